@@ -183,7 +183,7 @@ CAKE_API cake_env_t *cake_node_env(const cake_node_t *node);
 
 /* Writes the UUID of the node's cluster to text. Unlike the cluster ID, the UUID differs between any two clusters, and
  * changes with a recovery. Returns 0, CAKE_EINVAL, CAKE_ECLOSED, or CAKE_ENOTFOUND if the node has no UUID yet. A
- * cluster in which no node opens registers never has one. */
+ * cluster in which no node opens registers gets one only from a recovery. */
 CAKE_API int cake_node_cluster_uuid(cake_node_t *node, char text[CAKE_UUID_TEXT_MAX]);
 
 /* ---- the cluster's clock: never blocks --------------------------------------------------------------------------- */

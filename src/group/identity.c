@@ -98,7 +98,7 @@ static bool is_client_write(const cake_group_t *group, const cake__raft_entry_t 
            (executor->is_client_write == NULL || executor->is_client_write(outcome.effects));
 }
 
-/* The library creates only the group of the Redis databases by itself. A snapshot may hold anything. */
+/* Only the group of the Redis databases is created automatically. A snapshot may hold anything. */
 static bool has_new_write(const cake_group_t *group)
 {
     if (group->id != 0 && strcmp(group->name, CAKE__DATABASE_GROUP) != 0)

@@ -23,17 +23,27 @@ static bool is_recent(const cake_node_t *node, uint64_t time_ns)
     return time_ns != 0 && cake__now_ns(node->env) - time_ns < CONFLICT_MS * CAKE_NS_PER_MS;
 }
 
+static const char *cause_of(cake__ruling_t ruling)
+{
+    switch (ruling) {
+    case CAKE__MEET_SUPERSEDED:
+        return "this node has stopped serving, because datacake recover has continued its cluster without it";
+    case CAKE__MEET_SUPERSEDES:
+        return "a node that datacake recover has removed has returned, and is refused";
+    case CAKE__MEET_RESTORED:
+        return "a restored cluster and its original have met, and refuse each other";
+    case CAKE__MEET_LOST_DISK:
+        return "this node has stopped serving, because a node of its cluster is a member of another cluster, and has "
+               "lost or changed its disk";
+    case CAKE__MEET_STOPS:
+        return "a node with the data of another cluster is refused, and that cluster has stopped serving";
+    default:
+        return "two clusters with different data have met, and refuse each other";
+    }
+}
+
 static void describe(cake__conflict_t *conflict)
 {
-    static const char *const causes[] = {
-        [CAKE__MEET_SUPERSEDED] = "this node has stopped serving, because datacake recover has continued its cluster "
-                                  "without it",
-        [CAKE__MEET_SUPERSEDES] = "a node that datacake recover has removed has returned, and is refused",
-        [CAKE__MEET_RESTORED] = "a restored cluster and its original have met, and refuse each other",
-        [CAKE__MEET_LOST_DISK] = "this node has stopped serving, because its cluster contains a node that has lost or "
-                                 "changed its disk, and that another cluster still counts as a member",
-        [CAKE__MEET_STOPS] = "a node with the data of another cluster is refused, and that cluster has stopped serving",
-        [CAKE__MEET_SEPARATE] = "two clusters with different data have met, and refuse each other"};
     char uuid[CAKE__UUID_TEXT_BYTES], address[CAKE_ADDR_TEXT_MAX];
     const char *remedy = "remove the other cluster's nodes from the seeds, or restart the nodes of the unwanted "
                          "cluster with empty data directories";
@@ -45,7 +55,7 @@ static void describe(cake__conflict_t *conflict)
     cake__uuid_format(&conflict->rival.uuid, uuid);
     cake_addr_format(&conflict->rival.addr, address);
     snprintf(conflict->cause, sizeof conflict->cause, "%s (node %u at %s belongs to cluster %s)",
-             causes[conflict->verdict], conflict->rival.node_id, address, uuid);
+             cause_of(conflict->verdict), conflict->rival.node_id, address, uuid);
     snprintf(conflict->remedy, sizeof conflict->remedy, "%s", remedy);
 }
 
