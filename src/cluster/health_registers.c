@@ -143,6 +143,21 @@ static void check_forming(cake__checkup_t *checkup)
                            "this node is looking for its cluster, and creates a new one if there is none");
 }
 
+/* The identity shows that the cluster has used registers, so the node has lost its copy of the voters. */
+static void check_missing_voters(cake__checkup_t *checkup)
+{
+    const cake__identity_t *identity = cake__identity(checkup->node);
+    char why[CAKE_REGISTER_MESSAGE_MAX] = "";
+    if (identity == NULL || !identity->has_writes || checkup->parts.registers->options.is_manual)
+        return;
+    (void)cake__registers_trouble(checkup->parts.registers, why);
+    cake__checkup_report(
+        checkup, (cake__problem_t){"registers_unavailable", CAKE_SEVERITY_CRITICAL, CAKE__UNREADY, CAKE_ENOTJOINED},
+        "Node %u belongs to a cluster that has used registers, but knows no voters.%s%s\n"
+        "Start the other nodes. If all voters are permanently lost, run: datacake recover",
+        checkup->node->id, why[0] != 0 ? " It reports: " : "", why);
+}
+
 void cake__health_check_registers(cake__checkup_t *checkup)
 {
     cake_registers_t *registers = checkup->parts.registers;
@@ -150,6 +165,7 @@ void cake__health_check_registers(cake__checkup_t *checkup)
     if (registers == NULL)
         return;
     if (cake__configuration(registers)->set == 0) {
+        check_missing_voters(checkup);
         check_forming(checkup);
     } else if (registers->stance.is_stopped) {
         (void)cake__registers_trouble(registers, why);

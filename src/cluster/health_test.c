@@ -212,6 +212,23 @@ static void lost_registers_block_readiness_only_if_they_were_used(void **state)
     }
 }
 
+static void a_node_that_has_lost_only_its_registers_waits_for_the_voters(void **state)
+{
+    test_cluster_t test = {0};
+    voting_open(&test.voting, 3);
+    assert_int_equal(put_if(&test.voting, 1, "key", "value", 0, NULL), 0);
+    wait_ms(&test, 3000);
+    for (int id = 1; id <= 3; id++)
+        crash_node(&test, id);
+    for (int id = 1; id <= 2; id++) {
+        lose_disk(&test.voting, id);
+        start_registers(&test, id);
+    }
+    assert_int_equal(await_signal(&test, 1, CAKE_SIGNAL_READY, 30000), CAKE_ETIMEDOUT);
+    assert_unready(&test, 1, "knows no voters");
+    test_close(&test);
+}
+
 static void ignore_outcome(int err, const cake_cluster_outcome_t *outcome, void *arg)
 {
 }
@@ -428,6 +445,7 @@ int main(void)
         cmocka_unit_test(a_later_replica_does_not_make_a_node_unready),
         cmocka_unit_test(a_group_without_a_majority_is_critical_but_does_not_block_readiness),
         cmocka_unit_test(lost_registers_block_readiness_only_if_they_were_used),
+        cmocka_unit_test(a_node_that_has_lost_only_its_registers_waits_for_the_voters),
         cmocka_unit_test(a_drained_node_first_becomes_unready_and_then_stops_serving),
         cmocka_unit_test(an_empty_node_says_why_it_waits_and_a_minority_of_seeds_is_advice),
         cmocka_unit_test(a_single_node_with_a_stopped_replica_is_not_ready),
