@@ -6,6 +6,8 @@
 #include <string.h>
 #include <time.h>
 
+#include <datacake/group.h>
+
 #define DEFAULT_TIMEOUT_MS 300000u
 #define TIMEOUT_MAX_MS     (7u * 24 * 3600 * 1000)
 #define GRACE_MS           30000u /* The node reports its own timeout within this additional time. */
@@ -127,6 +129,8 @@ static int exit_status_of(const char *code)
         return EXIT_NOT_FOUND;
     if (strcmp(code, "invalid_argument") == 0 || strcmp(code, "needs_confirm") == 0)
         return EXIT_USAGE;
+    if (strcmp(code, "closing") == 0)
+        return EXIT_UNREACHABLE;
     return strcmp(code, "not_enough_nodes") == 0 ? EXIT_CONSISTENCY : EXIT_OTHER;
 }
 
@@ -175,8 +179,7 @@ static int run_operation(const args_t *args, const char *path, json_t *body, int
     uint64_t timeout_ms;
     client_t *client = NULL;
     int status = read_timeout(args, &timeout_ms);
-    const bool is_complete = json_object_set_new(body, "timeout_ms", json_integer((json_int_t)timeout_ms)) == 0 &&
-                             (!args_has(args, "confirm") || json_object_set_new(body, "confirm", json_true()) == 0);
+    const bool is_complete = json_object_set_new(body, "timeout_ms", json_integer((json_int_t)timeout_ms)) == 0;
     char *text = is_complete ? json_dumps(body, JSON_COMPACT) : NULL;
     if (status == 0)
         status = text == NULL ? fail(args, EXIT_OTHER, "out of memory") : client_from_args(args, &client);
@@ -210,8 +213,8 @@ static int run_forget(const args_t *args)
     uint64_t id;
     if (parse_number(args->operands[0], 1, UINT16_MAX, &id) != 0)
         return fail(args, EXIT_USAGE, "the node ID must be a number from 1 to 65535, not \"%s\"", args->operands[0]);
-    return run_operation(args, "/cluster/forget?progress=1", json_pack("{s:i,s:b}", "node", (int)id, "drain", drains),
-                         drains ? NULL : forget_on_old_node);
+    json_t *body = json_pack("{s:i,s:b,s:b}", "node", (int)id, "drain", drains, "confirm", args_has(args, "confirm"));
+    return run_operation(args, "/cluster/forget?progress=1", body, drains ? NULL : forget_on_old_node);
 }
 
 static int run_replicas(const args_t *args)
@@ -220,8 +223,9 @@ static int run_replicas(const args_t *args)
     uint64_t count;
     if (parse_number(args->operands[0], 1, UINT16_MAX, &count) != 0)
         return fail(args, EXIT_USAGE, "the count must be a positive number, not \"%s\"", args->operands[0]);
-    if (group != NULL && !is_utf8_name(group, strlen(group)))
-        return fail(args, EXIT_USAGE, "--group must be UTF-8 without control characters");
+    if (group != NULL && (group[0] == 0 || strlen(group) > CAKE_GROUP_NAME_MAX || !is_utf8_name(group, strlen(group))))
+        return fail(args, EXIT_USAGE, "--group must be 1 to %u bytes of UTF-8 without control characters",
+                    CAKE_GROUP_NAME_MAX);
     return run_operation(args, "/cluster/replicas?progress=1",
                          json_pack("{s:i,s:s*}", "count", (int)count, "group", group), NULL);
 }
@@ -231,7 +235,8 @@ static int run_recover(const args_t *args)
     const char *keep = args_value(args, "keep", NULL);
     if (keep != NULL && parse_group_id(keep) == 0)
         return fail(args, EXIT_USAGE, "--keep must be the 16 hexadecimal digits of a group's ID, not \"%s\"", keep);
-    return run_operation(args, "/cluster/recover?progress=1", json_pack("{s:s*}", "keep", keep), NULL);
+    return run_operation(args, "/cluster/recover?progress=1",
+                         json_pack("{s:s*,s:b}", "keep", keep, "confirm", args_has(args, "confirm")), NULL);
 }
 
 /* ---- Commands ---------------------------------------------------------------------------------------------------- */

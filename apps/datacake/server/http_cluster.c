@@ -4,12 +4,15 @@
 #include "server/http_cluster.h"
 
 #include <stdlib.h>
+#include <string.h>
 
 #include <datacake/cluster.h>
+#include <datacake/group.h>
 
 #define TIMEOUT_MAX_MS (7 * 24 * 3600 * 1000)
 #define UNSENT_MAX     (64u << 10) /* Progress is dropped while the client has this many bytes left to read. */
 #define NEEDS_CONFIRM  "needs_confirm"
+#define TOO_MANY       "this node is already running too many operations; wait until one has ended, or use another node"
 
 /* The request and the operation share this struct, and the last of them to end frees it. */
 typedef struct {
@@ -90,6 +93,8 @@ static void on_outcome(int err, const cake_cluster_outcome_t *outcome, void *arg
     job->is_running = false;
     job->err = err == CAKE_ECANCELED ? CAKE_ECLOSED : err; /* Only a stop of the server cancels a waiting client. */
     job->outcome = *outcome;
+    if (job->err == CAKE_ECLOSED)
+        strcpy(job->outcome.message, "this node is stopping; repeat the command against another node to continue");
     write_outcome(job, &job->unsent);
     wake_request(job);
     release_job(job);
@@ -153,9 +158,11 @@ static const char *read_operation(json_t *body, cake_cluster_operation_t *operat
                                "timeout_ms", &timeout_ms) == 0;
         operation->node_id = (uint16_t)number;
     } else if (operation->action == CAKE_CLUSTER_REPLICAS) {
-        example = "{\"count\":5} or {\"count\":5,\"group\":\"accounts\"}, with a positive count";
-        is_valid = json_unpack(body, "{s:I,s?s,s?I!}", "count", &number, "group", &operation->group, "timeout_ms",
-                               &timeout_ms) == 0;
+        example = "{\"count\":5} or {\"count\":5,\"group\":\"accounts\"}, with a positive count and a group's name";
+        is_valid =
+            json_unpack(body, "{s:I,s?s,s?I!}", "count", &number, "group", &operation->group, "timeout_ms",
+                        &timeout_ms) == 0 &&
+            (operation->group == NULL || (operation->group[0] != 0 && strlen(operation->group) <= CAKE_GROUP_NAME_MAX));
         operation->count = (uint32_t)number;
     } else {
         example = "{\"confirm\":true} or {\"confirm\":true,\"keep\":\"5f3a9c0e12d47b61\"}, with the 16 hexadecimal "
@@ -204,7 +211,7 @@ static httpd_next_t serve_operation(request_t *request, cake_cluster_action_t ac
     const int err = request->refusal != 0 ? 0 : start_job(request, &operation, is_streamed);
     json_decref(body);
     if (request->refusal != 0 || err != 0)
-        return request_error(request, err, NULL);
+        return request_error(request, err, err == CAKE_EBUSY ? TOO_MANY : NULL);
     if (is_streamed)
         return request_stream(request, "application/x-ndjson", read_lines, request->own, NULL);
     return respond_when_done(request, request->own);
