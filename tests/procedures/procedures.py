@@ -1,0 +1,294 @@
+"""An operator who knows only the manual. Each procedure runs the blocks of its section, and follows the text between."""
+import collections
+import random
+import re
+import shutil
+import signal
+import time
+from collections.abc import Callable
+
+from load import Load, request
+from machines import Machine, Outcome
+from manual import block, blocks
+from processes import DATACAKE, Cluster, wait_for
+
+TOUR = 1, 3, 5, 3, 1
+NEEDS_CONFIRM = 2
+
+
+class Operator:
+    def __init__(self, cluster: Cluster, seed: int) -> None:
+        self.cluster, self.random, self.load = cluster, random.Random(seed), Load(seed)
+        self.machines: list[Machine] = []  # The first three members are the seeds.
+        self.replicas = 3
+        self.has_promise = False  # The last procedure has ended with a signal that permits the next failure.
+        self.done: collections.Counter[str] = collections.Counter()
+        self.interruptions = 0
+        self.journal = open(cluster.dir / "journal", "w", buffering=1)  # noqa: SIM115
+
+    # ---- Steps ------------------------------------------------------------------------------------------------------
+
+    def note(self, text: str) -> None:
+        self.journal.write(f"{time.strftime('%T')} {text.rstrip()}\n")
+
+    def attempt(self, machine: Machine, text: str, through: Machine | None = None,
+                kill_after_s: float | None = None) -> Outcome:
+        self.note(f"on node {machine.id}, through node {(through or machine).id}:\n{text}")
+        outcome = machine.shell(text, through or machine, kill_after_s)
+        self.note(f"status {outcome.status}\n{outcome.output}")
+        return outcome
+
+    def run(self, machine: Machine, text: str, through: Machine | None = None) -> str:
+        return succeeded(self.attempt(machine, text, through))
+
+    def attempt_with_interruption(self, machine: Machine, text: str, through: list[Machine]) -> Outcome:
+        """Sometimes kills the command, and repeats it through any node."""
+        first, second = self.random.choices(through, k=2)
+        outcome = self.attempt(machine, text, first, self.random.choice([None, None, 0.02, 0.1, 0.5]))
+        if outcome.status != -signal.SIGKILL:
+            return outcome
+        self.interruptions += 1
+        return self.attempt(machine, text, second)
+
+    def new_machine(self, node_id: int, program: str = DATACAKE) -> Machine:
+        machine = Machine(self.cluster, node_id, program, lambda: self.machines[:3])
+        machine.before_stop = lambda: self.distrust(machine)
+        return machine
+
+    def trust(self, machine: Machine) -> None:
+        self.load.members = [other for other in self.load.members if other is not machine] + [machine]
+        self.load.others = [other for other in self.load.others if other is not machine]
+
+    def distrust(self, machine: Machine) -> None:
+        self.withdraw(machine)
+        self.load.others = [*self.load.others, machine]
+
+    def withdraw(self, machine: Machine) -> None:
+        self.load.members = [other for other in self.load.members if other is not machine]
+        self.load.others = [other for other in self.load.others if other is not machine]
+
+    def except_for(self, machine: Machine) -> list[Machine]:
+        return [other for other in self.machines if other is not machine]
+
+    def crash(self, machine: Machine) -> None:
+        """Loses a machine at a moment at which the cluster has promised to survive the loss."""
+        if not self.has_promise:
+            self.run(machine, "datacake wait --safe-to-stop")
+        self.note(f"node {machine.id} is lost")
+        self.withdraw(machine)
+        machine.kill()
+        if self.random.random() < 0.7:
+            self.load.prove_service()
+
+    def wait_until_down(self, lost: Machine) -> None:
+        def is_alive(machine: Machine) -> bool:
+            members = request(machine, "GET", "/members").json()["members"]
+            return any(member["id"] == lost.id and member["status"] == "alive" for member in members)
+
+        wait_for(f"node {lost.id} down", lambda: not any(is_alive(machine) for machine in self.machines))
+
+    def run_with_safe_stop(self, machine: Machine, text: str) -> None:
+        """Usually keeps the node down until the others have proved that the stop was safe."""
+        if self.random.random() < 0.7:
+            machine.after_stop = self.load.prove_service
+        self.run(machine, text)
+        machine.after_stop = lambda: None
+
+    # ---- Procedures -------------------------------------------------------------------------------------------------
+
+    def deploy(self, count: int, program: str = DATACAKE) -> None:
+        """Starts all nodes in any order and probes their readiness, as a parallel StatefulSet does."""
+        self.machines = [self.new_machine(node_id, program) for node_id in range(1, count + 1)]
+        for machine in self.random.sample(self.machines, count):
+            self.run(machine, block("deploy", "Set up three nodes", "systemctl"))
+        for machine in self.machines:
+            wait_for(f"node {machine.id} ready", machine.is_ready)
+            self.trust(machine)
+        self.load.start()
+
+    def upgrade(self) -> None:
+        self.load.audit()
+        for machine in self.random.sample(self.machines, len(self.machines)):
+            install, check = blocks("upgrade", "Upgrade a cluster")
+            self.run_with_safe_stop(machine, install)
+            wait_for("a ready node", lambda: re.search(r"ready +yes|is ready", self.attempt(machine, check).output))  # noqa: B023
+            self.trust(machine)
+
+    def add(self) -> None:
+        used = {machine.id for machine in self.machines}
+        machine = self.new_machine(self.random.choice([n for n in range(1, 8) if n not in used]))
+        self.distrust(machine)
+        self.run(machine, *blocks("nodes", "Add a node"))
+        self.machines.append(machine)
+        self.trust(machine)
+
+    def restart(self) -> None:
+        machine = self.random.choice(self.machines)
+        text, = blocks("nodes", "Restart a node")
+        if len(self.machines) >= 3:
+            self.run_with_safe_stop(machine, text)
+        else:
+            with self.load.outage():
+                self.run(machine, text.split("\n", 1)[1])
+        self.trust(machine)
+
+    def replace_running(self) -> None:
+        machine = self.random.choice(self.machines)
+        self.run_with_safe_stop(machine, blocks("nodes", "Replace a node")[0])
+        self.start_replacement(machine)
+
+    def replace_dead(self) -> None:
+        machine = self.random.choice(self.machines)
+        self.crash(machine)
+        self.start_replacement(machine)
+
+    def start_replacement(self, old: Machine) -> None:
+        _, move, start = blocks("nodes", "Replace a node")
+        self.withdraw(old)
+        if self.random.random() < 0.5:
+            machine = old
+            self.run(machine, move)
+            machine.delete_old_data()
+        else:
+            machine = self.machines[self.machines.index(old)] = self.new_machine(old.id)
+        self.distrust(machine)
+        self.run(machine, start)
+        self.trust(machine)
+
+    def remove_running(self) -> None:
+        machine = self.random.choice(self.machines)
+        plain, confirmed = blocks("nodes", "Remove (decommission) a node")
+        documents = self.load.documents
+        self.withdraw(machine)
+        with documents.lock:  # The drain must deliver a write that may still be queued.
+            number = documents.attempted = documents.attempted + 1
+            request(machine, "PUT", f"/kv/load/{number}?consistency=none", b"")
+            documents.present.add(number)
+        machine.before_stop = lambda: None
+        outcome = self.attempt_with_interruption(machine, plain, self.except_for(machine))
+        if outcome.status == NEEDS_CONFIRM and len(self.machines) <= self.replicas:
+            assert "--confirm" in outcome.output, outcome.output
+            outcome = self.attempt_with_interruption(machine, confirmed, self.except_for(machine))
+        succeeded(outcome)
+        machine.stop_service()
+        self.machines.remove(machine)
+
+    def remove_dead(self) -> None:
+        machine = self.random.choice(self.machines)
+        text, = blocks("nodes", "Remove a node that is down")
+        self.crash(machine)
+        self.machines.remove(machine)
+        self.wait_until_down(machine)
+        if "--confirm" in succeeded(self.attempt_with_interruption(machine, text, self.machines)):
+            assert len(self.machines) < self.replicas, "another node could have taken the votes"
+            succeeded(self.attempt_with_interruption(machine, text.rstrip() + " --confirm", self.machines))
+
+    def change_replicas(self) -> None:
+        self.replicas = 5 if len(self.machines) >= 5 and self.replicas == 3 else 3
+        text, = blocks("nodes", "Change the number of voters")
+        text = re.sub(r"\d+", str(self.replicas), text)
+        succeeded(self.attempt_with_interruption(self.machines[0], text, self.machines))
+        wait_for("the new voters", lambda: len(self.voters()) == self.replicas)
+
+    def voters(self) -> list[Machine]:
+        ids = [voter["id"] for voter in self.machines[0].status()["registers"]["acceptors"]]
+        return [machine for machine in self.machines if machine.id in ids]
+
+    def recover(self) -> None:
+        """Loses at least half of the voters. The replacements are added by later procedures."""
+        self.run(self.machines[0], "datacake wait --safe-to-stop")
+        stored = self.load.documents.acknowledged
+        self.load.audit()
+        voters = self.voters()
+        lost = self.random.sample(voters, self.random.randint((len(voters) + 1) // 2, len(voters) - 1))
+        with self.load.outage():
+            for machine in lost:
+                self.note(f"node {machine.id} is lost")
+                self.withdraw(machine)
+                machine.kill()
+                self.machines.remove(machine)
+            with self.load.paused():
+                for client in self.load.clients:
+                    client.roll_back(stored if client is self.load.documents else 0, client.attempted)
+            text, = blocks("nodes", "Recover from a lost quorum")
+            succeeded(self.attempt_with_interruption(self.machines[0], text, self.machines))
+
+    def back_up_and_restore(self) -> None:
+        source = self.random.choice(self.machines)
+        backup = source.dir / "var/backups/datacake/monday"
+        before = [client.acknowledged for client in self.load.clients]
+        output = self.run(source, *blocks("backup", "Create a backup"))
+        assert "warning:" not in output, output
+        with self.load.paused():
+            after = [client.attempted for client in self.load.clients]
+        self.run(source, block("backup", "Verify a backup", "--verify"))
+        self.load.prove_service()  # The restore must undo these writes.
+        clear, restore, start = blocks("backup", "Restore a whole cluster")
+        with self.load.outage():
+            for machine in self.machines:
+                self.run(machine, clear)
+                machine.delete_old_data()
+            with self.load.paused():
+                for client, least, most in zip(self.load.clients, before, after):
+                    client.roll_back(least, most)
+            succeeded(self.attempt_with_interruption(source, restore, [source]))
+            self.run(source, start)
+            self.trust(source)
+        for machine in self.except_for(source):
+            self.run(machine, start)
+            self.trust(machine)
+        shutil.rmtree(backup)
+
+    # ---- Sequences --------------------------------------------------------------------------------------------------
+
+    def perform(self, procedure: Callable[..., None], *arguments: object) -> None:
+        name = procedure.__name__
+        self.note(f"==== {name} with the nodes {[machine.id for machine in self.machines]}")
+        procedure(*arguments)
+        self.has_promise = name.startswith("replace")
+        if name.startswith("remove") or self.random.random() < 0.3:  # A pause would hide a signal that comes too early.
+            self.load.audit()
+        self.check()
+        self.done[name] += 1
+
+    def check(self) -> None:
+        assert not self.load.problems, self.load.problems
+        for machine in self.machines:
+            assert machine.process.poll() is None, f"node {machine.id} has exited"
+
+    def choose_detour(self) -> Callable[[], None]:
+        choices = [self.restart, self.restart, self.back_up_and_restore]
+        if len(self.machines) >= 3:
+            choices += [self.restart, self.recover, *[self.replace_running, self.replace_dead] * 3]
+        if len(self.machines) >= 5:
+            choices += [self.change_replicas] * 5
+        return self.random.choice(choices)
+
+    def resize(self, size: int) -> None:
+        if len(self.machines) < size:
+            self.perform(self.add)
+        elif len(self.machines) >= 3 and self.random.random() < 0.3:
+            self.perform(self.remove_dead)
+        else:
+            self.perform(self.remove_running)
+
+    def tour(self, detours: int) -> None:
+        """Grows and shrinks the cluster, with up to `detours` random procedures at each size."""
+        for size in TOUR:
+            while len(self.machines) != size:
+                self.resize(size)
+                if detours > 0 and self.random.random() < 0.2:
+                    self.perform(self.choose_detour())
+            for _ in range(self.random.randint(0, detours if size > 1 else min(detours, 1))):
+                self.perform(self.choose_detour())
+
+    def finish(self) -> None:
+        self.load.audit()
+        self.load.stop()
+        self.check()
+        self.cluster.end()
+
+
+def succeeded(outcome: Outcome) -> str:
+    assert outcome.status == 0, f"a step of the manual has failed with status {outcome.status}:\n{outcome.output}"
+    return outcome.output
