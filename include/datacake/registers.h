@@ -313,7 +313,7 @@ CAKE_API int cake_register_async(cake_registers_t *registers, const cake_registe
  * cannot fail. */
 CAKE_API void cake_register_id(cake_registers_t *registers, uint8_t out[CAKE_REGISTER_ID_LEN]);
 
-/* ---- Managing the acceptors (docs/operations/acceptors.md) ------------------------------------------------------- */
+/* ---- Managing the acceptors (the voters; see also cluster.h) ----------------------------------------------------- */
 
 /* This struct describes one acceptor, as the local node sees it. */
 typedef struct cake_acceptor {

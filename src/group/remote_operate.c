@@ -83,7 +83,7 @@ static int refuse_split(operator_t *self, const survey_t *survey)
     if (cake__survey_is_split(&survey->group))
         return explain_failure(self, CAKE_ECONFLICT,
                                "the group is split, because its name has been given to two groups; compare them with "
-                               "datacake groups, and choose one with --keep");
+                               "datacake recover, and choose one with --keep");
     if (survey->group.latest.old_leader != 0 && survey->group.latest.leader_count > 1)
         return explain_failure(self, CAKE_ECONFLICT,
                                "the group has two leaders and may be split; try again, and upgrade node %u if the "
@@ -221,7 +221,7 @@ static int keep_from_any_node(operator_t *self)
         err = keep_on_hosts(self, &sides);
     cake__buf_free(&hosts);
     if (err == CAKE_ENOTENOUGHNODES && !is_explained(self))
-        return explain_failure(self, err, "the registers are unavailable; check datacake acceptors, and try again");
+        return explain_failure(self, err, "the registers are unavailable; check datacake doctor, and try again");
     return err;
 }
 
@@ -262,7 +262,7 @@ static int delete_from_any_node(operator_t *self)
     if (err == CAKE_ENOTENOUGHNODES)
         return explain_failure(self, err,
                                "cannot delete the group, because it has no leader or the registers are unavailable; "
-                               "check with datacake groups and datacake acceptors");
+                               "check with datacake groups and datacake doctor");
     return err == CAKE_EUNCERTAIN ? explain_uncertainty(self, CAKE_ETIMEDOUT) : err;
 }
 

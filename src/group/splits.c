@@ -30,7 +30,7 @@ static void report_split(const cake_group_t *group)
 {
     cake__log(group->groups->node->log, CAKE_LOG_ERROR,
               "group \"%s\" is split: its name has been given to two groups, and this node knows the one with ID "
-              "%016" PRIx64 "; both keep their data and reject writes; compare them with: datacake groups",
+              "%016" PRIx64 "; both keep their data and reject writes; compare them with: datacake recover",
               group->name, group->id);
 }
 
@@ -180,8 +180,8 @@ static void conclude_without_replicas(cake_group_t *group, bool is_complete)
         set_split(group, false);
         cake__log(group->groups->node->log, CAKE_LOG_ERROR,
                   "group \"%s\" is lost, because no member has a replica of it; restore a backup, or start again with "
-                  "an empty group by running: datacake groups %s --delete --confirm",
-                  group->name, group->name);
+                  "an empty group by running: datacake recover",
+                  group->name);
     }
 }
 

@@ -20,7 +20,7 @@ void cake__wal_renew_identity(cake_groups_t *groups, const char *cause)
     if (cause != NULL)
         cake__log(groups->node->log, CAKE_LOG_WARN,
                   "the write-ahead log of this node's groups %s, so its replicas do not vote; each group replaces its "
-                  "replica, or needs a rescue if it has lost its majority",
+                  "replica, or needs datacake recover if it has lost its majority",
                   cause);
     wal->position.storage = cake__draw_u64(groups->env) | 1;
     wal->identity_row = wal->position.row + (wal->state == CAKE__WAL_IDLE ? 1 : 2);

@@ -38,7 +38,7 @@ static void explain(const cake__register_call_t *call, cake_register_result_t *r
     else if (result->err == CAKE_ETOOBIG)
         text = "the sum would overflow a 64-bit integer; nothing was changed";
     else if (result->err == CAKE_ENOTENOUGHNODES)
-        text = "no majority of the acceptors responded in time; nothing was changed";
+        text = "no majority of the voters responded in time; nothing was changed";
     bool is_of_set = result->err == CAKE_ENOTENOUGHNODES || result->err == CAKE_EDUPLICATE;
     if (!is_of_set || cake__registers_trouble(call->registers, result->message) == 0)
         snprintf(result->message, sizeof result->message, "%s", text);

@@ -164,7 +164,7 @@ static void without_a_majority_nothing_is_claimed(void **state)
     crash(&voting, 3);
     pass_ms(&voting, 30000);
     assert_int_equal(call(&voting, 1, put, &result), CAKE_ENOTENOUGHNODES);
-    assert_non_null(strstr(result.message, "acceptors 2, 3 are down"));
+    assert_non_null(strstr(result.message, "voters 2, 3 are down"));
     assert_int_equal(call(&voting, 1, (cake_register_request_t){.verb = CAKE_REGISTER_GET}, &result),
                      CAKE_ENOTENOUGHNODES);
     crash(&voting, 1);

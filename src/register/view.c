@@ -13,7 +13,7 @@
 
 #define PUBLISHED CAKE__NODE_KEY_PREFIX CAKE__REGISTERS
 #define STOPPED                                                                                                        \
-    "the cluster has an older set of acceptors than the set that this node knows: restart this node with empty "       \
+    "the cluster has an older set of voters than the set that this node knows: restart this node with empty "          \
     "register storage"
 
 /* ---- what nodes publish ------------------------------------------------------------------------------------------ */
@@ -147,7 +147,7 @@ void cake__configuration_learn(cake_registers_t *registers, const cake__configur
     stance->since = since;
     list_nodes(told, told->old, old, sizeof old);
     list_nodes(told, told->new, new, sizeof new);
-    cake__log(registers->node->log, CAKE_LOG_INFO, "the register acceptors are %s%s%s (epoch %" PRIu64 ")", old,
+    cake__log(registers->node->log, CAKE_LOG_INFO, "the voters are %s%s%s (epoch %" PRIu64 ")", old,
               told->new != 0 ? ", changing to " : "", new, told->epoch);
     cake__links_reset(registers);
     cake__stance_changed(registers);
@@ -239,15 +239,14 @@ static int trouble_of_forming(cake_registers_t *registers, char why[CAKE_REGISTE
     char awaited[CAKE__BOOTSTRAP_TEXT_MAX];
     if (registers->options.is_manual) {
         snprintf(why, CAKE_REGISTER_MESSAGE_MAX,
-                 "registers have no acceptors yet: choose them with datacake acceptors --set");
+                 "registers have no voters yet: choose them with datacake acceptors --set");
         return CAKE_ENOTENOUGHNODES;
     }
     const cake__bootstrap_status_t status = cake__forming_status(registers);
     if (status.cause == CAKE__BOOTSTRAP_PERMITTED)
         return 0;
     cake__bootstrap_explain(&status, awaited);
-    snprintf(why, CAKE_REGISTER_MESSAGE_MAX, "registers have no acceptors yet: this node is waiting for %.197s",
-             awaited);
+    snprintf(why, CAKE_REGISTER_MESSAGE_MAX, "registers have no voters yet: this node is waiting for %.197s", awaited);
     return CAKE_ENOTENOUGHNODES;
 }
 
@@ -271,10 +270,10 @@ int cake__registers_trouble(cake_registers_t *registers, char why[CAKE_REGISTER_
         bool is_for_good = !cake__is_quorum(configuration, ~keeper->lost);
         list_nodes(configuration, is_for_good ? keeper->lost : ~keeper->alive, away, sizeof away);
         snprintf(why, CAKE_REGISTER_MESSAGE_MAX,
-                 is_for_good ? "registers have no majority: acceptors %s have lost their disks or run on restored "
-                               "copies. To continue with the remaining data, run: datacake acceptors --rescue"
-                             : "registers have no majority: acceptors %s are down. Start them or, if they are "
-                               "permanently lost, run: datacake acceptors --rescue",
+                 is_for_good ? "registers have no majority: voters %s have lost their disks or run on restored "
+                               "copies. To continue with the remaining data, run: datacake recover"
+                             : "registers have no majority: voters %s are down. Start them or, if they are "
+                               "permanently lost, run: datacake recover",
                  away);
         err = CAKE_ENOTENOUGHNODES;
     }

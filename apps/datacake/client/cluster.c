@@ -14,10 +14,10 @@ static const flag_t cluster_flags[] = {
 
 static const flag_t acceptors_flags[] = {
     {"set", "IDS",
-     "Makes these nodes the acceptors. IDS is a list of node IDs such as 1,2,3, or auto to let the cluster choose."},
+     "Makes these nodes the voters. IDS is a list of node IDs such as 1,2,3, or auto to let the cluster choose."},
     {"rescue", NULL,
-     "Recovers from the permanent loss of a majority of the acceptors by continuing with the remaining ones. "
-     "Acknowledged changes to registers may be lost."},
+     "Recovers from the permanent loss of a majority of the voters by continuing with the remaining ones. "
+     "Acknowledged changes to registers may be lost. Prefer datacake recover, which covers the whole cluster."},
     {"json", NULL, "Prints the node's JSON response."},
     CLIENT_FLAGS,
     {NULL, NULL, NULL},
@@ -299,7 +299,7 @@ static int run_acceptors(const args_t *args)
 const command_t acceptors_command = {
     .name = "acceptors",
     .operands = "",
-    .summary = "show or change the acceptors, the nodes that store registers and locks",
+    .summary = "show or choose the voters (acceptors), the nodes that store registers and locks",
     .flags = acceptors_flags,
     .is_patient = true,
     .run = run_acceptors,

@@ -12,7 +12,9 @@ static const flag_t groups_flags[] = {
     {"transfer", "NODE_ID",
      "Makes this node the preferred leader of the group NAME, and waits until it leads. The value auto restores "
      "automatic balancing."},
-    {"drain", "NODE_ID", "Starts to move the leaderships and replicas of this node to other nodes."},
+    {"drain", "NODE_ID",
+     "Starts to move the leaderships and replicas of this node to other nodes. To remove the node, run datacake forget "
+     "--drain instead."},
     {"undrain", "NODE_ID", "Stops draining this node."},
     {"backup", "PATH",
      "Makes each live node that hosts groups copy its data into the new directory PATH/node-ID on its own machine. "
@@ -20,7 +22,7 @@ static const flag_t groups_flags[] = {
     {"node", "NODE_ID", "Restricts --backup to this node."},
     {"rescue", NULL,
      "Recovers the group NAME from the permanent loss of its majority by continuing with its newest replica. "
-     "Acknowledged commands may be lost. Requires --confirm."},
+     "Acknowledged commands may be lost. Requires --confirm. Prefer datacake recover, which covers the whole cluster."},
     {"delete", NULL, "Deletes the group NAME and all its data. Requires --confirm."},
     {"keep", "ID",
      "Ends a split of the group NAME by keeping the side with this ID and erasing the other side. Requires --confirm."},
@@ -291,7 +293,7 @@ static const groups_mode_t modes[] = {
     {"rescue", NAME_REQUIRED, rescue_group,
      "a rescue loses the acknowledged commands that the newest reachable replica lacks. If the registers are "
      "unavailable, a rescue also succeeds for a group that has been deleted, which then counts as split when the "
-     "registers return. Check datacake acceptors, start all nodes that still have a replica, make sure that the "
+     "registers return. Check datacake doctor, start all nodes that still have a replica, make sure that the "
      "missing nodes are stopped, and then add --confirm"},
     {"delete", NAME_REQUIRED, delete_group,
      "a deletion permanently erases all data of the group; add --confirm to delete it"},

@@ -64,8 +64,7 @@ httpd_next_t register_list_keys(request_t *request)
 {
     const int err = request->answer.err;
     if (err == CAKE_ENOTENOUGHNODES)
-        return request_error(request, err,
-                             "no majority of the acceptors is available; run datacake acceptors to see why");
+        return request_error(request, err, "no majority of the voters is available; run datacake doctor to see why");
     if (err != 0)
         return request_error(request, err, err == CAKE_EINVAL ? "the prefix is longer than any register key" : NULL);
     if (!request->is_started)

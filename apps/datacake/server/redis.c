@@ -60,7 +60,7 @@ static int read_db(const args_t *args, const char *text, redis_flags_t *out)
     if (db->is_strong && db->level != CAKE_NONE)
         return fail(args, EXIT_USAGE,
                     "--redis-db %s: a strong database does not accept a consistency level, because every write goes to "
-                    "a majority of the acceptors",
+                    "a majority of the voters",
                     text);
     for (size_t i = 0; i < out->db_count; i++) {
         if (out->dbs[i].number == db->number)

@@ -66,11 +66,11 @@ const flag_t serve_flags[] = {
      "start. Default: 1."},
     {"timeout-ms", "N", "How long a request waits to reach its consistency level, in milliseconds. Default: 2000."},
     {"acceptors", "MODE",
-     "auto or manual. Selects how the acceptors, the nodes that store registers, are chosen and replaced. With manual, "
+     "auto or manual. Selects how the voters, the nodes that store registers, are chosen and replaced. With manual, "
      "you do that with datacake acceptors --set. Default: auto."},
     {"acceptors-patience-s", "N",
-     "Selects the timers of version 0.3.0 for the registers: an acceptor that has lost its data is replaced after this "
-     "many seconds, and an acceptor that is only down after 30 times as long. Default: not set."},
+     "Selects the timers of version 0.3.0 for the registers: a voter that has lost its data is replaced after this "
+     "many seconds, and a voter that is only down after 30 times as long. Default: not set."},
     {"replace-after", "SECONDS",
      "How long a node may be unreachable before its votes move to another node. Default: 300."},
     {"max-memory-mib", "N",

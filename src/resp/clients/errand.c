@@ -198,7 +198,7 @@ static bool fail(const turn_t *turn, int err, const char *problem)
     if (turn->errand != NULL && !turn->errand->server->step.is_reading && is_abandoned(turn->errand))
         turn->call->client->ends = true;
     if (err == CAKE_EUNCERTAIN)
-        cake__reply_error(&turn->call->reply, "UNCERTAIN no majority of the acceptors responded in time. The key may "
+        cake__reply_error(&turn->call->reply, "UNCERTAIN no majority of the voters responded in time. The key may "
                                               "have changed or may still change: read it before you retry");
     else
         cake__reply_failure(&turn->call->reply, err, problem);
