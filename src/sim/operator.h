@@ -3,6 +3,7 @@
  *   operator_workload.c    draws the plan, runs the clients and the storms, and checks the final state
  *   operator_commands.c    runs commands through cake_cluster_operate_async, and repeats interrupted commands
  *   operator_procedures.c  has the procedures, such as a replacement or a recovery
+ *   operator_backup.c      backs up a cluster, and restores it on a simulated disk
  *   check_signals.c        checks that the signals of the nodes are true
  *
  * The operator decides only by the results of commands. The checkers and the choice of faults also look inside the

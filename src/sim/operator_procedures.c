@@ -304,11 +304,19 @@ static uint64_t lose_majority(cake__operator_run_t *run)
     return lost;
 }
 
-/* A recovery may lose the writes that no survivor has. */
+/* The database continues with another log, which may reuse terms and indexes. */
+static void forget_log(cake__operator_run_t *run)
+{
+    cake__observed_group_t *group = cake__observed_group(run->trial, CAKE_REDIS_GROUP);
+    memset(run->database->states, 0, sizeof run->database->states);
+    cake__map_free(&group->leaders);
+    group->commit_index = 0;
+}
+
+/* A recovery or a restore may lose the writes that no survivor has. */
 static void forgive_losses(cake__operator_run_t *run, uint32_t first_demand)
 {
     cake__trial_t *trial = run->trial;
-    cake__observed_group_t *group = cake__observed_group(trial, CAKE_REDIS_GROUP);
     for (uint32_t i = 0; i < trial->op_count; i++) {
         bool survives = false;
         CAKE__MEMBERS_FOR_EACH(node, trial)
@@ -320,9 +328,7 @@ static void forgive_losses(cake__operator_run_t *run, uint32_t first_demand)
     memset(trial->floors, 0, (size_t)trial->plan.keyspaces * trial->plan.keys * sizeof *trial->floors);
     cake__histories_end(trial);
     cake__forget_outcomes(run->database, first_demand);
-    memset(run->database->states, 0, sizeof run->database->states);
-    cake__map_free(&group->leaders);
-    group->commit_index = 0;
+    forget_log(run);
 }
 
 /* Only the inventory can then tell a new node that the database exists. */
@@ -373,13 +379,52 @@ static void recover_cluster(cake__operator_run_t *run)
     }
 }
 
+/* Every node is lost. If no client has written since the backup, the histories must continue without a gap. */
+static void restore_cluster(cake__operator_run_t *run)
+{
+    cake__trial_t *trial = run->trial;
+    cake__trial_node_t *source = draw_member(run), *other = draw_member(run);
+    const bool has_later_writes = draw_below(run, 2) == 0, needs_others = count_voters(run) > 1;
+    cake__note(trial, "procedure: restore a backup");
+    cake__operator_pause_clients(run);
+    if (!cake__await_recovery(trial))
+        return;
+    const uint32_t first_demand = run->database->demand_count;
+    run->are_clients_paused = !has_later_writes;
+    cake__back_up_cluster(source);
+    cake__operator_pass(run, draw_below(run, 1000));
+    CAKE__MEMBERS_FOR_EACH(node, trial)
+    {
+        kill_node(node);
+    }
+    cake__operator_pause_clients(run);
+    if (cake__has_failed(trial))
+        return;
+    replace_disk(run, source);
+    cake__restore_cluster(source);
+    cake__acceptors_forget(trial);
+    forget_log(run);
+    source->is_out_of_service = false;
+    if (has_later_writes)
+        forgive_losses(run, first_demand);
+    run->are_clients_paused = false;
+    cake__storm_begin(run);
+    start_node(source);
+    if (!cake__await_signal(run, source, CAKE_SIGNAL_READY))
+        return;
+    if (other != source && needs_others && draw_below(run, 2) == 0)
+        return_fenced_node(run, other);
+    if (draw_below(run, 2) == 0)
+        add_nodes(run, 2);
+}
+
 /* ---- Sequences --------------------------------------------------------------------------------------------------- */
 
 /* Returns false if the drawn procedure does not suit the cluster. */
 static bool try_any_procedure(cake__operator_run_t *run)
 {
     const uint32_t members = cake__member_count(run->trial), voters = count_voters(run);
-    const uint32_t choice = draw_below(run, 12);
+    const uint32_t choice = draw_below(run, 13);
     if (choice < 2 && members + 2 <= MEMBERS_MAX)
         add_nodes(run, 1 + draw_below(run, 2));
     else if (choice == 2)
@@ -394,8 +439,10 @@ static bool try_any_procedure(cake__operator_run_t *run)
         set_replicas(run, draw_replicas(run));
     else if (choice == 9 && members >= 3)
         dispute_replicas(run);
-    else if (choice >= 10 && voters >= 2)
+    else if ((choice == 10 || choice == 11) && voters >= 2)
         recover_cluster(run);
+    else if (choice == 12)
+        restore_cluster(run);
     else
         return false;
     return true;

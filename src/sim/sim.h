@@ -442,6 +442,10 @@ void cake__verify_lost(cake__trial_node_t *node, uint32_t keyspace, uint32_t key
 /* ---- operator.h ---------------------------------------------------------------------------------------------------*/
 
 bool cake__has_operator_workload(const cake__trial_t *trial);
+/* Gives the node's disk a backup of the whole cluster, which must be healthy. */
+void cake__back_up_cluster(cake__trial_node_t *node);
+/* Turns the disk, which holds such a backup, into a new cluster. The node must be down. */
+void cake__restore_cluster(cake__trial_node_t *node);
 void cake__operator_plan(cake__trial_t *trial);
 void cake__operator_run(cake__trial_t *trial); /* Runs all phases, from the first start to the shutdown. */
 

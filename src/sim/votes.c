@@ -164,7 +164,7 @@ static const cake_storage_ops_t votes_ops = {
 
 /* ---- life ---------------------------------------------------------------------------------------------------------*/
 
-static cake__votes_t *new_storage(cake__disk_t *disk, const char *rows)
+cake__votes_t *cake__votes_create(cake__disk_t *disk, const char *rows)
 {
     cake__votes_t *votes = cake__sim_alloc(sizeof *votes);
     *votes = (cake__votes_t){.base.ops = &votes_ops, .disk = disk, .rows = rows};
@@ -176,11 +176,11 @@ void cake__votes_new(cake__disk_t *disk)
 {
     if (disk->trial->registers == NULL)
         return;
-    disk->votes = new_storage(disk, "registers");
+    disk->votes = cake__votes_create(disk, "registers");
     if (disk->trial->groups == NULL)
         return;
-    disk->wal = new_storage(disk, "WAL rows");
-    disk->snapshots = new_storage(disk, "snapshot rows");
+    disk->wal = cake__votes_create(disk, "WAL rows");
+    disk->snapshots = cake__votes_create(disk, "snapshot rows");
 }
 
 void cake__votes_open(cake__votes_t *votes)
