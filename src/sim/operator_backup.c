@@ -48,19 +48,21 @@ void cake__restore_cluster(cake__trial_node_t *node)
 {
     cake__disk_t *disk = &node->disk;
     cake__votes_t *const parts[PARTS] = {disk->votes, disk->wal, disk->snapshots};
+    cake_env_t *env = cake__host_env(node->host); /* A new machine is already up. */
     const cake_restore_options_t options = {.size = sizeof options,
                                             .store = &disk->base,
                                             .registers = &disk->votes->base,
                                             .wal = &disk->wal->base,
                                             .snapshots = &disk->snapshots->base,
-                                            .env = cake__host_start(node->host)};
+                                            .env = env != NULL ? env : cake__host_start(node->host)};
     cake_cluster_outcome_t outcome = CAKE_CLUSTER_OUTCOME_INIT;
     (void)cake__disk_open(disk);
     for (size_t i = 0; i < PARTS; i++)
         cake__votes_open(parts[i]);
     cake__note_of(node, CAKE__MARK_EVENT, "is restored as a new cluster");
     if (cake_restore(&options, &outcome) != 0)
-        cake__violation(node->trial, "progress", "the restore of node %u has failed: %.200s", node->id, outcome.message);
+        cake__violation(node->trial, "progress", "the restore of node %u has failed: %.200s", node->id,
+                        outcome.message);
     cake_storage_close(&disk->base);
     for (size_t i = 0; i < PARTS; i++)
         cake_storage_close(&parts[i]->base);

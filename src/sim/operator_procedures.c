@@ -150,6 +150,18 @@ static void copy_disk(cake__operator_run_t *run, cake__trial_node_t *node)
     cake__operator_pass(run, draw_below(run, 2000));
 }
 
+/* The first node of a cluster often has no seeds. It must not found a second cluster while the others can reach it. */
+static void start_empty_node(cake__operator_run_t *run, cake__trial_node_t *node, const cake__host_t *old_host)
+{
+    const bool is_reachable = !run->trial->is_chaotic && node->host == old_host;
+    if (node->id == 1 && is_reachable && draw_below(run, 2) == 0) {
+        cake__note_of(node, CAKE__MARK_EVENT, "has no seeds");
+        node->is_out_of_service = false;
+        cake__node_up(node, false);
+    }
+    start_node(node);
+}
+
 /* In a cluster that has all of its votes, either signal alone must make the next replacement safe. */
 static void replace_nodes(cake__operator_run_t *run)
 {
@@ -160,6 +172,7 @@ static void replace_nodes(cake__operator_run_t *run)
         return;
     for (uint32_t left = 1 + draw_below(run, 3); left > 0; left--) {
         cake__trial_node_t *node = draw_member(run);
+        const cake__host_t *host = node->host;
         if (left == 1 && draw_below(run, 4) == 0)
             copy_disk(run, node);
         if (!trusts_readiness && !cake__await_signal(run, node, CAKE_SIGNAL_SAFE_TO_STOP))
@@ -168,7 +181,7 @@ static void replace_nodes(cake__operator_run_t *run)
         forfeit_local_writes(node);
         replace_disk(run, node);
         check_availability_sometimes(run);
-        start_node(node);
+        start_empty_node(run, node, host);
         if (trusts_readiness && !cake__await_signal(run, node, CAKE_SIGNAL_READY))
             return;
     }
