@@ -14,9 +14,9 @@ import manual
 from processes import DATACAKE, ENVIRONMENT, PATIENCE_S, Cluster, Node, free_port
 
 # The test has only one user, so sudo drops the user and the owner.
-SUDO = """#!/bin/bash
+SUDO = """#!/bin/sh
 [ "$1" != -u ] || shift 2
-[ "$1 $2 $3" != "install -d -o" ] || set -- install -d "${@:5}"
+[ "$1 $2 $3" != "install -d -o" ] || { shift 4; set -- install -d "$@"; }
 exec "$@"
 """
 # The standard input of a block is a socket, on which the test receives these commands and confirms them.
@@ -99,9 +99,8 @@ class Machine(Node):
         output = self.dir / "output"
         ours, theirs = socket.socketpair()
         with theirs, open(output, "wb") as file:
-            shell = subprocess.Popen(["bash", "-e", "-o", "pipefail", "-c", script], stdin=theirs, stdout=file,
-                                     stderr=file, cwd=self.dir / "var/backups/datacake", env=environment,
-                                     start_new_session=True)
+            shell = subprocess.Popen(["sh", "-ec", script], stdin=theirs, stdout=file, stderr=file, env=environment,
+                                     cwd=self.dir / "var/backups/datacake", start_new_session=True)
         try:
             self.serve_commands(ours, PATIENCE_S if kill_after_s is None else kill_after_s)
         except BaseException as error:
