@@ -170,12 +170,22 @@ int cake__share_begin(const cake_alloc_t *alloc, uint64_t run, cake_hlc_t since,
                             &part, 1, out);
 }
 
+bool cake__share_hides_setting(const cake__shares_t *shares, const cake__share_t *share)
+{
+    for (size_t i = 0; i < shares->count && share->is_set; i++) {
+        const cake__share_t *other = shares->items[i];
+        if (other != share && cake__share_has_setting(other) && other->since <= share->since)
+            return true;
+    }
+    return false;
+}
+
 /* A share of version 0.2.0 always has an entry for its own run, so there is room for `taken`. Another replica can have
  * seen more than the share has if the local disk has rejected a write that was already sent. */
 void cake__share_rebase(cake__share_t *share, const cake__shares_t *shares, const cake__cutoff_t *cutoff)
 {
     if (share->is_set && share != latest_setting(shares, cutoff))
-        share->is_set = share->is_deleted = false;
+        share->is_set = share->is_deleted = share->since >= cutoff->written && cake__share_hides_setting(shares, share);
     share->since = cake__max_u64(share->since, cutoff->written);
     if (share->taken.writes > share->part.writes)
         share->part = share->taken;

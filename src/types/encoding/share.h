@@ -148,8 +148,14 @@ int cake__shares_sum(const cake__shares_t *shares, const cake__cutoff_t *cutoff,
 uint64_t cake__shares_writer(const cake__shares_t *shares, uint64_t run, const cake__cutoff_t *final,
                              cake_hlc_t expired);
 
+/* Returns whether the share has overwritten or deleted a setting that another share still has. */
+bool cake__share_hides_setting(const cake__shares_t *shares, const cake__share_t *share);
+
 /* Prepares a share for a new version that does not depend on other records: the share absorbs its `taken`, and loses a
- * setting that has been overwritten. Resets and collection tombstones can be purged only because of this step. */
+ * setting that has been overwritten. Resets and collection tombstones can be purged only because of this step.
+ *
+ * A setting that hides an older one becomes a deletion instead. For example, node 1 has set 1, node 2 has set 2, and
+ * node 3 has set 3. A replica can receive node 2's next version before node 3's setting, and must not show 1 again. */
 void cake__share_rebase(cake__share_t *share, const cake__shares_t *shares, const cake__cutoff_t *cutoff);
 
 /* Adds an amount to the share and to *value. Returns CAKE_ETOOBIG, and changes nothing, if either would overflow. */

@@ -208,6 +208,30 @@ static void everything_added_counts_unless_a_setting_had_seen_it(void **state)
     }
 }
 
+/* Each node sets the counter in turn. The first node receives the second node's next increment before the last setting. */
+static void an_overwritten_setting_does_not_return_on_a_lagging_node(void **state)
+{
+    world_t world = {.nodes = {{.run = 0}, {.run = 1}, {.run = 2}}};
+    node_t *nodes = world.nodes;
+    int64_t value;
+    (void)state;
+    cake__random_init(&world.random, 1);
+    for (uint32_t i = 0; i < NODES; i++) {
+        for (uint32_t earlier = 0; earlier < i; earlier++)
+            take(&nodes[i], *cake__shares_find(&nodes[earlier].shares, earlier));
+        set(&world, &nodes[i], false);
+    }
+    take(&nodes[1], *cake__shares_find(&nodes[2].shares, 2));
+    add(&world, &nodes[1]);
+    take(&nodes[0], *cake__shares_find(&nodes[1].shares, 1));
+    assert_int_not_equal(world.set[0].to, 0);
+    assert_int_equal(cake__shares_value(&nodes[0].shares, DROP(0), &value), 0);
+    assert_int_equal(value, world.added[0].by);
+    check(&world);
+    for (uint32_t i = 0; i < NODES; i++)
+        cake__shares_free(&cake__libc_alloc, &nodes[i].shares);
+}
+
 static void sums_stay_within_64_bits(void **state)
 {
     cake__share_t one = {.part = {1, 1, INT64_MAX - 1}}, two = {.part = {2, 1, 5}};
@@ -242,6 +266,7 @@ int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(everything_added_counts_unless_a_setting_had_seen_it),
+        cmocka_unit_test(an_overwritten_setting_does_not_return_on_a_lagging_node),
         cmocka_unit_test(sums_stay_within_64_bits),
         cmocka_unit_test(damaged_records_are_refused),
     };

@@ -44,16 +44,6 @@ static void delete_dropped(cake__counter_t *counter)
     }
 }
 
-static bool has_older_setting(const cake__shares_t *shares, const cake__share_t *than)
-{
-    for (size_t i = 0; i < shares->count; i++) {
-        if (shares->items[i] != than && cake__share_has_setting(shares->items[i]) &&
-            shares->items[i]->since <= than->since)
-            return true;
-    }
-    return false;
-}
-
 /* An idle share adds nothing to the value. */
 static bool is_idle(const cake__shares_t *shares, const cake__share_t *share)
 {
@@ -110,7 +100,7 @@ static bool is_in_unstable_fold(const cake__shares_t *shares, const cake__share_
 static bool is_redundant(const cake__shares_t *shares, const cake__share_t *share, const cake__compaction_t *compaction)
 {
     bool is_needed =
-        !is_stable(share, compaction) || !is_idle(shares, share) || (share->is_set && has_older_setting(shares, share));
+        !is_stable(share, compaction) || !is_idle(shares, share) || cake__share_hides_setting(shares, share);
     is_needed = is_needed || is_in_unstable_fold(shares, share, compaction);
     for (uint32_t i = 0; i < share->seen_count && !is_needed; i++)
         is_needed = !is_entry_covered(shares, share, &share->seen[i], compaction);
