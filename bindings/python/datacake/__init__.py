@@ -22,10 +22,12 @@ The calls in this module block, and any thread may use any object. :mod:`datacak
 asyncio.
 """
 from . import _c, aio
+from ._backup import Backup, restore
 from ._blocking import Extension, Node
 from ._client import Client
 from ._database import Database
 from ._group import Group
+from ._health import Finding, Health, Quorum
 from ._machine import LogEntry, StateMachine
 from ._registers import Lock, Register
 from ._server import Call, current_call
@@ -40,6 +42,7 @@ from .errors import (
     BusyError,
     CanceledError,
     ClosedError,
+    ConfirmationRequiredError,
     ConflictError,
     DisconnectedError,
     Error,
@@ -65,6 +68,7 @@ __all__ = [
     "BYTES",
     "TEXT",
     "TLS",
+    "Backup",
     "Batch",
     "BusyError",
     "Call",
@@ -74,6 +78,7 @@ __all__ = [
     "Client",
     "ClosedError",
     "Codec",
+    "ConfirmationRequiredError",
     "ConflictError",
     "Counter",
     "Database",
@@ -82,7 +87,9 @@ __all__ = [
     "Entry",
     "Error",
     "Extension",
+    "Finding",
     "Group",
+    "Health",
     "InvalidError",
     "Keyspace",
     "Level",
@@ -99,6 +106,7 @@ __all__ = [
     "NotFoundError",
     "NotJoinedError",
     "Put",
+    "Quorum",
     "RedisList",
     "Register",
     "RejectedError",
@@ -120,4 +128,5 @@ __all__ = [
     "Watch",
     "aio",
     "current_call",
+    "restore",
 ]

@@ -4,10 +4,13 @@ from collections.abc import Iterable
 from typing import Any, Literal, Self, overload
 
 from . import aio
+from ._backup import Backup
 from ._client import Client
 from ._database import Database
 from ._group import Group
+from ._health import Health, Signal
 from ._machine import StateMachine
+from ._progress import Progress
 from ._registers import Lock, Register
 from ._service import Service
 from ._store import Keyspace
@@ -65,6 +68,7 @@ class Node:
     :param snapshot_after_bytes: The growth of a Raft log that triggers a snapshot. Default: 16 KiB to 16 MiB.
     :param bootstrap_expect: The number of empty nodes that must be up before they create a new cluster. With 0, the
         node only joins an existing cluster. Default: the node waits only for its seeds.
+    :param replace_after: How long a voter or a replica of a group can be unreachable before another node replaces it.
     :raises InvalidError: A setting is invalid.
     :raises ConflictError: The address is in use, or the data directory belongs to another node.
     :raises BusyError: Another running node is using the data directory.
@@ -78,11 +82,11 @@ class Node:
                  data_center: str = "default", keys: Iterable[bytes] = (), tls: TLS | None = None,
                  timeout: Duration = 2, redis: str | None = None, extensions: Iterable[Extension] = (),
                  machines: Iterable[type[StateMachine]] | None = None, snapshot_after_bytes: int | None = None,
-                 bootstrap_expect: int | None = None) -> None:
+                 bootstrap_expect: int | None = None, replace_after: Duration = 300) -> None:
         self._aio = aio.Node(id, listen, seeds=seeds, data=data, storage=storage, advertise=advertise, cluster=cluster,
                              data_center=data_center, keys=keys, tls=tls, timeout=timeout, redis=redis,
                              machines=machines, snapshot_after_bytes=snapshot_after_bytes,
-                             bootstrap_expect=bootstrap_expect)
+                             bootstrap_expect=bootstrap_expect, replace_after=replace_after)
         block(self._aio.start())
         self.id, self.address, self.redis_address = id, self._aio.address, self._aio.redis_address
         try:
@@ -316,13 +320,94 @@ class Node:
         """
         block(self._aio._extensions.remove(extension))
 
-    def forget(self, id: int) -> None:
-        """Remove (decommission) a node that is permanently down, so that consistency levels no longer count it.
+    def cluster_uuid(self) -> str | None:
+        """Return the UUID of the cluster, or ``None`` if the node has not created or joined a cluster yet.
 
-        :raises NotFoundError: No replica has this ID.
-        :raises BusyError: The node is still up.
+        The UUID differs between any two clusters, and changes with a recovery or a restore.
         """
-        block(self._aio.forget(id))
+        return block(self._aio.cluster_uuid())
+
+    def health(self) -> Health:
+        """Return the signals of this node, and the current problems of the node and its cluster.
+
+        The call does not wait for other nodes, so the first call may report a ready node as not ready yet.
+        """
+        return block(self._aio.health())
+
+    def wait(self, signal: Signal = "ready", *, timeout: Duration | None = 300,
+             progress: Progress | None = None) -> None:
+        """Wait until this node gives a signal. Unlike :meth:`wait_ready`, the call also covers registers and groups.
+
+        :param signal: ``"serving"``, ``"ready"`` or ``"safe_to_stop"``. :class:`~datacake.Health` describes them.
+        :param timeout: The maximum time to wait, or ``None`` for no limit.
+        :param progress: A function that is called with a description of each step, and then of the outcome.
+        :raises TimedOutError: The node does not give the signal in time. The message gives the reason.
+        :raises ConflictError: The cluster has too few voters for this node to become safe to stop.
+        """
+        block(self._aio.wait(signal, timeout=timeout, progress=progress))
+
+    def forget(self, id: int, *, drain: bool = False, confirm: bool = False, timeout: Duration | None = 300,
+               progress: Progress | None = None) -> None:
+        """Remove (decommission) a node, so that consistency levels no longer count it and its votes move.
+
+        With ``drain``, ``confirm`` or ``progress``, the call waits until the votes have moved, and can be repeated
+        after an interruption. Otherwise, the call returns as soon as this node has stored the removal.
+
+        :param drain: Allow the node to be running. It hands over its votes and delivers its queued writes first.
+        :param confirm: Continue with fewer voters if no other node can take over the votes.
+        :param timeout: The maximum time to wait, or ``None`` for no limit.
+        :param progress: A function that is called with a description of each step, and then of the outcome.
+        :raises NotFoundError: No replica has this ID.
+        :raises BusyError: The node is still up. A call that waits raises ``ConflictError`` instead.
+        :raises ConfirmationRequiredError: No other node can take over the votes of the running node.
+        :raises NotEnoughNodesError: The remaining nodes would have no majority.
+        :raises TimedOutError: The removal is unfinished. Repeat the call to continue.
+        """
+        block(self._aio.forget(id, drain=drain, confirm=confirm, timeout=timeout, progress=progress))
+
+    def set_replicas(self, count: int, *, group: str | None = None, timeout: Duration | None = 300,
+                     progress: Progress | None = None) -> None:
+        """Change the number of voters, which store the registers, the locks and the consistent databases.
+
+        :param count: The new number of voters, from 1 to 7. The cluster must already have that many nodes.
+        :param group: The name of a Raft group. The call then changes only the number of that group's replicas.
+        :param timeout: The maximum time to wait, or ``None`` for no limit.
+        :param progress: A function that is called with a description of each step, and then of the outcome.
+        :raises NotEnoughNodesError: Too few nodes are up.
+        :raises NotFoundError: The group does not exist.
+        :raises TimedOutError: The change is unfinished. Repeat the call to continue.
+        """
+        block(self._aio.set_replicas(count, group=group, timeout=timeout, progress=progress))
+
+    def recover(self, *, confirm: bool = False, keep: int | None = None, timeout: Duration | None = 300,
+                progress: Progress | None = None) -> str:
+        """Continue the cluster on its live nodes after a majority is permanently lost, and return a report.
+
+        Acknowledged writes that only the lost nodes had are gone. Stop all holders of locks before the call.
+
+        :param confirm: Accept the losses. Otherwise, the call changes nothing.
+        :param keep: The ID of the side of a split Raft group that survives. The exception for a split lists the IDs.
+        :param timeout: The maximum time to wait, or ``None`` for no limit.
+        :param progress: A function that is called with a description of each step, and then of the outcome.
+        :raises ConfirmationRequiredError: ``confirm`` is not set. The message lists the lost nodes and the losses.
+        :raises ConflictError: Only a minority is down, or a split group requires ``keep``.
+        :raises TimedOutError: The recovery is unfinished. Repeat the call to continue.
+        """
+        return block(self._aio.recover(confirm=confirm, keep=keep, timeout=timeout, progress=progress))
+
+    def backup(self, directory: Path, *, progress: Progress | None = None) -> Backup:
+        """Back up the documents, registers and Raft groups of the running cluster, for :func:`restore`.
+
+        The backup has the documents of all live nodes, and every change of a register or group that was acknowledged
+        before the call. After an exception or a crash, repeat the call. An unfinished backup cannot be restored.
+
+        :param directory: The directory for the backup, which must be empty or not exist. Its parent must exist.
+        :param progress: A function that is called with a description of each step.
+        :raises InvalidError: This node has no data directory.
+        :raises ConflictError: The directory is not empty, or a group is split.
+        :raises NotEnoughNodesError: The registers or a group lack a majority.
+        """
+        return block(self._aio.backup(directory, progress=progress))
 
     def choose_acceptors(self, *ids: int) -> None:
         """Make the nodes with these IDs the acceptors, which store registers and locks.

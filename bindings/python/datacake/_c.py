@@ -106,6 +106,13 @@ def int64(number: int) -> int:
     return operator.index(number)
 
 
+def flag(name: str, value: bool) -> bool:
+    """A string such as "no" must not confirm a loss of data."""
+    if not isinstance(value, bool):
+        raise TypeError(f"{name} must be True or False, not {value!r}")
+    return value
+
+
 def seconds(duration: Duration) -> float:
     if isinstance(duration, datetime.timedelta):
         return duration.total_seconds()

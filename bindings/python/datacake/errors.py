@@ -33,6 +33,13 @@ class ConflictError(Error):
     """
 
 
+class ConfirmationRequiredError(ConflictError):
+    """A cluster operation could lose data or fault tolerance, and the message says how. Nothing was changed.
+
+    To accept the loss, repeat the call with ``confirm=True``.
+    """
+
+
 class LockLostError(ConflictError):
     """A lock was lost while it was held, usually because its lease expired. Another client may have held it since."""
 

@@ -17,6 +17,7 @@ from ._extensions import Extension
 from ._group import Group
 from ._node import Node
 from ._registers import Lock, Register
+from ._restore import restore
 from ._store import Counter, Keyspace, Map, RedisList, Set, SortedSet
 from ._watch import Watch
 
@@ -37,4 +38,5 @@ __all__ = [
     "Set",
     "SortedSet",
     "Watch",
+    "restore",
 ]

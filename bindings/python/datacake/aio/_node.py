@@ -7,8 +7,12 @@ from collections.abc import Iterable
 from typing import Any, Literal, Self, overload
 
 from .. import _c, _server, errors
+from .._backup import Backup, back_up, check_data_directory
 from .._c import ffi, lib
+from .._health import SIGNALS, Health, Signal, read_health
 from .._machine import MachineHost, StateMachine
+from .._operations import operate
+from .._progress import Progress
 from .._runtime import Runtime, through
 from .._service import Service
 from .._values import BYTES, TLS, Codec, Duration, Level, Member, Path, V
@@ -50,6 +54,7 @@ class Node:
     :param snapshot_after_bytes: The growth of a Raft log that triggers a snapshot. Default: 16 KiB to 16 MiB.
     :param bootstrap_expect: The number of empty nodes that must be up before they create a new cluster. With 0, the
         node only joins an existing cluster. Default: the node waits only for its seeds.
+    :param replace_after: How long a voter or a replica of a group can be unreachable before another node replaces it.
     :raises InvalidError: A setting is invalid.
     :raises ConflictError: The address is in use, or the data directory belongs to another node.
     :raises BusyError: Another running node is using the data directory.
@@ -63,7 +68,7 @@ class Node:
                  data_center: str = "default", keys: Iterable[bytes] = (), tls: TLS | None = None,
                  timeout: Duration = 2, redis: str | None = None, extensions: Iterable[Extension] = (),
                  machines: Iterable[type[StateMachine]] | None = None, snapshot_after_bytes: int | None = None,
-                 bootstrap_expect: int | None = None) -> None:
+                 bootstrap_expect: int | None = None, replace_after: Duration = 300) -> None:
         node_id(id)
         if storage not in ("sqlite", "lmdb"):
             raise errors.InvalidError(f"storage must be 'sqlite' or 'lmdb', not {storage!r}")
@@ -77,6 +82,8 @@ class Node:
         self.redis_address = redis
         self._listen, self._storage, self._timeout_ms = listen, storage, _c.milliseconds(timeout)
         self._data = None if data is None else pathlib.Path(data).absolute()
+        self._settings = Backup(operator.index(id), os.fsdecode(cluster), storage)
+        self._replace_after_ms = _c.milliseconds(replace_after)
         self._runtime = Runtime(id)
         self._cluster = Cluster(self._runtime, id, data_center)
         self._extensions, self._initial_extensions = Extensions(self._runtime), list(extensions)
@@ -360,13 +367,113 @@ class Node:
         """
         await self._extensions.remove(extension)
 
-    async def forget(self, id: int) -> None:
-        """Remove (decommission) a node that is permanently down, so that consistency levels no longer count it.
+    async def cluster_uuid(self) -> str | None:
+        """Return the UUID of the cluster, or ``None`` if the node has not created or joined a cluster yet.
 
-        :raises NotFoundError: No replica has this ID.
-        :raises BusyError: The node is still up.
+        The UUID differs between any two clusters, and changes with a recovery or a restore.
         """
-        await briefly(lambda: self._runtime.call("store_forget", self._runtime.store, id, about=f"node {id}"))
+        runtime, uuid = self._runtime, ffi.new("char[]", lib.CAKE_UUID_TEXT_MAX)
+        try:
+            await briefly(lambda: runtime.call("node_cluster_uuid", runtime.node[0], uuid))
+        except errors.NotFoundError:
+            return None
+        return _c.text(uuid)
+
+    async def health(self) -> Health:
+        """Return the signals of this node, and the current problems of the node and its cluster.
+
+        The call does not wait for other nodes, so the first call may report a ready node as not ready yet.
+        """
+        return await briefly(lambda: read_health(self._runtime))
+
+    async def wait(self, signal: Signal = "ready", *, timeout: Duration | None = 300,
+                   progress: Progress | None = None) -> None:
+        """Wait until this node gives a signal. Unlike :meth:`wait_ready`, the call also covers registers and groups.
+
+        :param signal: ``"serving"``, ``"ready"`` or ``"safe_to_stop"``. :class:`~datacake.Health` describes them.
+        :param timeout: The maximum time to wait, or ``None`` for no limit.
+        :param progress: A function that is called with a description of each step, and then of the outcome.
+        :raises TimedOutError: The node does not give the signal in time. The message gives the reason.
+        :raises ConflictError: The cluster has too few voters for this node to become safe to stop.
+        """
+        if signal not in SIGNALS:
+            raise errors.InvalidError(f"signal must be 'serving', 'ready' or 'safe_to_stop', not {signal!r}")
+        await operate(self._runtime, timeout, progress, action=lib.CAKE_CLUSTER_WAIT, signal=SIGNALS[signal])
+
+    async def forget(self, id: int, *, drain: bool = False, confirm: bool = False, timeout: Duration | None = 300,
+                     progress: Progress | None = None) -> None:
+        """Remove (decommission) a node, so that consistency levels no longer count it and its votes move.
+
+        With ``drain``, ``confirm`` or ``progress``, the call waits until the votes have moved, and can be repeated
+        after an interruption. Otherwise, the call returns as soon as this node has stored the removal.
+
+        :param drain: Allow the node to be running. It hands over its votes and delivers its queued writes first.
+        :param confirm: Continue with fewer voters if no other node can take over the votes.
+        :param timeout: The maximum time to wait, or ``None`` for no limit.
+        :param progress: A function that is called with a description of each step, and then of the outcome.
+        :raises NotFoundError: No replica has this ID.
+        :raises BusyError: The node is still up. A call that waits raises ``ConflictError`` instead.
+        :raises ConfirmationRequiredError: No other node can take over the votes of the running node.
+        :raises NotEnoughNodesError: The remaining nodes would have no majority.
+        :raises TimedOutError: The removal is unfinished. Repeat the call to continue.
+        """
+        if _c.flag("drain", drain) | _c.flag("confirm", confirm) or progress is not None:
+            await operate(self._runtime, timeout, progress, action=lib.CAKE_CLUSTER_FORGET, node_id=node_id(id),
+                          drain=drain, confirm=confirm)
+        else:
+            await briefly(lambda: self._runtime.call("store_forget", self._runtime.store, id, about=f"node {id}"))
+
+    async def set_replicas(self, count: int, *, group: str | None = None, timeout: Duration | None = 300,
+                           progress: Progress | None = None) -> None:
+        """Change the number of voters, which store the registers, the locks and the consistent databases.
+
+        :param count: The new number of voters, from 1 to 7. The cluster must already have that many nodes.
+        :param group: The name of a Raft group. The call then changes only the number of that group's replicas.
+        :param timeout: The maximum time to wait, or ``None`` for no limit.
+        :param progress: A function that is called with a description of each step, and then of the outcome.
+        :raises NotEnoughNodesError: Too few nodes are up.
+        :raises NotFoundError: The group does not exist.
+        :raises TimedOutError: The change is unfinished. Repeat the call to continue.
+        """
+        if not 1 <= operator.index(count) <= lib.CAKE_ACCEPTORS_MAX:
+            raise errors.InvalidError(f"count must be from 1 to {lib.CAKE_ACCEPTORS_MAX}, not {count}")
+        await operate(self._runtime, timeout, progress, action=lib.CAKE_CLUSTER_REPLICAS, count=count,
+                      group=ffi.NULL if group is None else ffi.new("char[]", _c.name(group)))
+
+    async def recover(self, *, confirm: bool = False, keep: int | None = None, timeout: Duration | None = 300,
+                      progress: Progress | None = None) -> str:
+        """Continue the cluster on its live nodes after a majority is permanently lost, and return a report.
+
+        Acknowledged writes that only the lost nodes had are gone. Stop all holders of locks before the call.
+
+        :param confirm: Accept the losses. Otherwise, the call changes nothing.
+        :param keep: The ID of the side of a split Raft group that survives. The exception for a split lists the IDs.
+        :param timeout: The maximum time to wait, or ``None`` for no limit.
+        :param progress: A function that is called with a description of each step, and then of the outcome.
+        :raises ConfirmationRequiredError: ``confirm`` is not set. The message lists the lost nodes and the losses.
+        :raises ConflictError: Only a minority is down, or a split group requires ``keep``.
+        :raises TimedOutError: The recovery is unfinished. Repeat the call to continue.
+        """
+        if keep is not None and not 0 < operator.index(keep) < 2**64:
+            raise errors.InvalidError(f"keep must be from 1 to 2**64 - 1, not {keep}")
+        return await operate(self._runtime, timeout, progress, action=lib.CAKE_CLUSTER_RECOVER,
+                             confirm=_c.flag("confirm", confirm), keep_id=keep or 0)
+
+    async def backup(self, directory: Path, *, progress: Progress | None = None) -> Backup:
+        """Back up the documents, registers and Raft groups of the running cluster, for :func:`restore`.
+
+        The backup has the documents of all live nodes, and every change of a register or group that was acknowledged
+        before the call. After an exception or a crash, repeat the call. An unfinished backup cannot be restored.
+
+        :param directory: The directory for the backup, which must be empty or not exist. Its parent must exist.
+        :param progress: A function that is called with a description of each step.
+        :raises InvalidError: This node has no data directory.
+        :raises ConflictError: The directory is not empty, or a group is split.
+        :raises NotEnoughNodesError: The registers or a group lack a majority.
+        """
+        if self._data is None:
+            raise errors.InvalidError("this node keeps its data in memory; back up through a node with data=...")
+        return await back_up(self._runtime, self._data, self._settings, directory, progress)
 
     async def choose_acceptors(self, *ids: int) -> None:
         """Make the nodes with these IDs the acceptors, which store registers and locks.
@@ -396,12 +503,15 @@ class Node:
 
     def _start(self) -> None:
         runtime, address = self._runtime, ffi.new("char[]", 256)
+        if self._data is not None:
+            check_data_directory(self._data)
         runtime.call("node_start", self._config, runtime.node, about=f"node {self.id} at {self._listen}")
         _c.check(lib.node_address(runtime.gate, runtime.node[0], address, len(address)))
         self.address = _c.text(address)
         runtime.store = self._open("store", _c.sized("cake_store_options_t", timeout_ms=self._timeout_ms))
         runtime.registers = self._open("registers", _c.sized("cake_registers_options_t", timeout_ms=self._timeout_ms,
-                                                             store=runtime.store))
+                                                             store=runtime.store,
+                                                             replace_after_ms=self._replace_after_ms))
         if self.redis_address is not None or self._machines is not None:
             self._groups = self._open_groups()
         if self.redis_address is not None:

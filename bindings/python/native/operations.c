@@ -1,0 +1,130 @@
+/* operations.c implements operations.h. generate.py compiles it after glue.c, in the same translation unit. */
+#include <datacake/backup.h>
+#include <datacake/datacake.h>
+#include <datacake/lmdb.h>
+#include <datacake/sqlite.h>
+
+#include <stdlib.h>
+#include <string.h>
+
+#ifndef HAVE_GLUE_H
+#include "glue.h"
+#endif
+#include "operations.h"
+
+/* ---- Operations -------------------------------------------------------------------------------------------------- */
+
+void cancellation_request(bool *is_canceled)
+{
+    __atomic_store_n(is_canceled, true, __ATOMIC_SEQ_CST);
+}
+
+static bool is_operation_canceled(void *arg)
+{
+    operation_job_t *job = arg;
+    return __atomic_load_n(&job->is_canceled, __ATOMIC_SEQ_CST);
+}
+
+/* Without memory, the message is dropped. */
+static void on_operation_progress(const char *message, void *arg)
+{
+    const operation_job_t *job = arg;
+    letter_t *letter = letter_new(job->last->mailbox, job->last->route);
+    if (letter != NULL)
+        on_done(&(cake_result_t){.err = OPERATION_PROGRESS, .message = message}, letter);
+}
+
+static void on_operation_outcome(int err, const cake_cluster_outcome_t *outcome, void *arg)
+{
+    operation_job_t *job = arg;
+    job->outcome = *outcome;
+    on_done(&(cake_result_t){.err = err}, job->last);
+}
+
+int operation_start(gate_t *gate, cake_node_t *node, cake_cluster_operation_t *operation, operation_job_t *job,
+                    mailbox_t *mailbox, uint64_t route)
+{
+    if (!gate_enter(gate))
+        return CAKE_ECLOSED;
+    operation->on_progress = on_operation_progress;
+    operation->is_canceled = is_operation_canceled;
+    operation->arg = job;
+    job->last = letter_new(mailbox, route);
+    const int err =
+        job->last == NULL ? CAKE_ENOMEM : cake_cluster_operate_async(node, operation, on_operation_outcome, job);
+    if (err != 0)
+        letter_free(job->last);
+    gate_count(gate, -1);
+    return err;
+}
+
+/* ---- Backups ----------------------------------------------------------------------------------------------------- */
+
+static bool is_backup_canceled(void *arg)
+{
+    backup_job_t *job = arg;
+    return __atomic_load_n(&job->is_canceled, __ATOMIC_SEQ_CST) || !gate_is_open(job->gate);
+}
+
+static int open_backup_part(const char *path, cake_storage_t **storage, void *arg)
+{
+    const backup_job_t *job = arg;
+    const cake_lmdb_options_t lmdb = {.size = sizeof lmdb, .log = job->log, .lanes = 1};
+    const cake_sqlite_options_t sqlite = {.size = sizeof sqlite, .log = job->log, .lanes = 1};
+    return job->uses_lmdb ? cake_lmdb_open(path, &lmdb, storage) : cake_sqlite_open(path, &sqlite, storage);
+}
+
+int backup_run(backup_job_t *job, cake_node_t *node, const char *dir, unsigned parts)
+{
+    const cake_backup_options_t options = {.size = sizeof options,
+                                           .dir = dir,
+                                           .open = open_backup_part,
+                                           .parts = parts,
+                                           .is_canceled = is_backup_canceled,
+                                           .arg = job};
+    if (!gate_enter(job->gate))
+        return CAKE_ECLOSED;
+    job->outcome.size = sizeof job->outcome;
+    const int err = cake_backup(node, &options, &job->outcome);
+    const bool is_open = gate_is_open(job->gate);
+    gate_count(job->gate, -1);
+    return err == CAKE_ECANCELED && !is_open ? CAKE_ECLOSED : err;
+}
+
+/* ---- Findings ---------------------------------------------------------------------------------------------------- */
+
+static const char *append_finding_text(char **end, const char *text)
+{
+    const size_t size = strlen(text) + 1;
+    const char *copy = memcpy(*end, text, size);
+    *end += size;
+    return copy;
+}
+
+void on_finding(const cake_finding_t *finding, void *arg)
+{
+    finding_list_t *list = arg;
+    const char *group = finding->group != NULL ? finding->group : "";
+    const size_t node_bytes = finding->node_count * sizeof *finding->nodes;
+    const size_t text_bytes = strlen(finding->code) + strlen(finding->cause) + strlen(finding->remedy) + strlen(group);
+    finding_copy_t *copy = malloc(sizeof *copy + node_bytes + text_bytes + 4);
+    if (copy == NULL) {
+        list->lacks_memory = true;
+        return;
+    }
+    *copy = (finding_copy_t){.older = list->newest, .finding = *finding};
+    list->newest = copy;
+    if (node_bytes > 0)
+        copy->finding.nodes = memcpy(copy + 1, finding->nodes, node_bytes);
+    char *end = (char *)(copy + 1) + node_bytes;
+    copy->finding.code = append_finding_text(&end, finding->code);
+    copy->finding.cause = append_finding_text(&end, finding->cause);
+    copy->finding.remedy = append_finding_text(&end, finding->remedy);
+    copy->finding.group = append_finding_text(&end, group);
+}
+
+void finding_list_clear(finding_list_t *list)
+{
+    for (finding_copy_t *copy; (copy = list->newest) != NULL; free(copy))
+        list->newest = copy->older;
+}

@@ -1,0 +1,46 @@
+/* operations.h connects cluster operations, health reports and backups to Python. cffi reads this file too, so it has
+ * no directives. */
+
+/* An operation posts letters with its progress, and then one letter with its result. Python owns this struct, and keeps
+ * it until that last letter has arrived or the node has stopped. */
+typedef struct {
+    bool is_canceled; /* This member is atomic. */
+    letter_t *last;
+    cake_cluster_outcome_t outcome; /* This member is valid once the last letter has arrived. */
+} operation_job_t;
+
+enum { OPERATION_PROGRESS = 1 }; /* A letter with this value in err has a progress message as its note. */
+
+/* Starts an operation. After an error, no letter follows. */
+int operation_start(gate_t *gate, cake_node_t *node, cake_cluster_operation_t *operation, operation_job_t *job,
+                    mailbox_t *mailbox, uint64_t route);
+
+/* Sets the member is_canceled of an operation or a backup, from any thread. */
+void cancellation_request(bool *is_canceled);
+
+/* This struct holds the arguments and the outcome of backup_run. */
+typedef struct {
+    bool is_canceled; /* This member is atomic. */
+    gate_t *gate;     /* The backup is also canceled when this gate of the node shuts. */
+    const cake_log_t *log;
+    bool uses_lmdb; /* Otherwise, the registers or the groups are written with SQLite. */
+    cake_cluster_outcome_t outcome;
+} backup_job_t;
+
+/* Runs cake_backup for these parts. The call blocks. */
+int backup_run(backup_job_t *job, cake_node_t *node, const char *dir, unsigned parts);
+
+/* The strings and the node IDs of the finding are in the same allocation as this struct. */
+typedef struct finding_copy {
+    struct finding_copy *older;
+    cake_finding_t finding;
+} finding_copy_t;
+
+/* on_finding collects copies of findings in this struct. */
+typedef struct {
+    finding_copy_t *newest;
+    bool lacks_memory;
+} finding_list_t;
+
+void on_finding(const cake_finding_t *finding, void *list);
+void finding_list_clear(finding_list_t *list);
