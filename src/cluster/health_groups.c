@@ -100,10 +100,10 @@ static void check_replica(const cake_group_state_t *state, void *arg)
     cake__checkup_t *checkup = arg;
     const cake_group_t *group = cake__map_get_u64(&checkup->parts.groups->by_id, state->id);
     const unsigned id = checkup->node->id;
-    const unsigned if_served = cake__group_executor(group) != NULL ? CAKE__UNREADY : 0;
+    /* A split denies no signal, because an unready node would stop the rolling upgrade that the remedy requires. */
     if (state->is_split) {
         cake__checkup_report(
-            checkup, (cake__problem_t){"group_split", CAKE_SEVERITY_CRITICAL, if_served, CAKE_ECONFLICT, state->name},
+            checkup, (cake__problem_t){"group_split", CAKE_SEVERITY_CRITICAL, .group = state->name},
             "Group %s is split: it was created twice, so its replicas reject writes, and reads depend on "
             "the node.\n"
             "No data has been discarded. Upgrade all nodes. To compare the sides and keep one, run: datacake recover",
@@ -114,9 +114,8 @@ static void check_replica(const cake_group_state_t *state, void *arg)
         return;
     check_lag(checkup, state);
     check_voters(checkup, state);
-    const unsigned denied = group->replica->failure != 0                ? CAKE__UNREADY
-                            : cake__replica_is_log_full(group->replica) ? if_served
-                                                                        : 0;
+    const bool blocks_port = cake__group_executor(group) != NULL && cake__replica_is_log_full(group->replica);
+    const unsigned denied = group->replica->failure != 0 || blocks_port ? CAKE__UNREADY : 0;
     if (state->err != 0)
         cake__checkup_report(
             checkup, (cake__problem_t){"group_replica_error", CAKE_SEVERITY_WARNING, denied, state->err, state->name},

@@ -11,6 +11,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 
+#define STARTING_NS       (5000 * CAKE_NS_PER_MS) /* Missing notifications are normal for this long after a start. */
 #define EXPLANATION_BYTES (CAKE__BOOTSTRAP_TEXT_MAX + 64u)
 
 static void check_identity(cake__checkup_t *checkup)
@@ -135,6 +136,8 @@ void cake__health_check_port(cake__checkup_t *checkup)
                            __builtin_ctzll(facts.misconfigured_dbs));
     if (facts.is_leaderless)
         report_missing_leader(checkup);
+    else if (facts.misses_notifications && cake__now_ns(checkup->node->env) - health->started_ns < STARTING_NS)
+        cake__checkup_deny(checkup, CAKE__NOT_SERVING, CAKE_ENOTJOINED, CAKE__CONTACTING);
     else if (facts.misses_notifications)
         cake__checkup_report(
             checkup,

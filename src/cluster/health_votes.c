@@ -6,7 +6,6 @@
 #include "group/placement.h"
 
 #include <stdio.h>
-#include <stdlib.h>
 
 /* A live member that the groups have not reached within this time after their start counts as down. */
 #define CONTACT_MS 3000u
@@ -158,13 +157,12 @@ static void check_expectations(cake__checkup_t *checkup)
 /* A reachable node with a wrong clock or a full disk still votes, but no majority should depend on it. */
 static cake__raft_set_t find_fit(const cake__group_replica_t *replica)
 {
-    const uint64_t skew_ms =
-        cake__replica_has_wrong_clock(replica) ? UINT64_MAX : replica->group->groups->node->clock.max_drift_ms;
+    const bool trusts_own_clock = !cake__replica_has_wrong_clock(replica);
     cake__raft_set_t fit = cake__replica_reachable(replica);
     for (unsigned i = 0; i < replica->raft.config.count; i++) {
         const cake__group_peer_t *peer = cake__replica_peer(replica, replica->raft.config.members[i].id);
         if (peer != NULL && ((peer->flags & CAKE__GROUP_UNFIT) || peer->room_bytes == 0 ||
-                             (uint64_t)llabs(cake__clocks_offset_ms(peer)) > skew_ms))
+                             (trusts_own_clock && peer->clock.verdict == CAKE__CLOCK_FAR)))
             fit &= (cake__raft_set_t)~cake__raft_bit(i);
     }
     return fit;
@@ -229,7 +227,7 @@ void cake__health_check_group_votes(cake__checkup_t *checkup)
             check_replica(checkup, replica);
         else if (!health->has_group_votes && cake__group_executor(group) != NULL && cake__group_awaits_vote(group))
             report_expectation(checkup, group->name);
-        if (cake__group_active(group) != NULL && !replica->raft.config.is_deleted)
+        if (replica != NULL && cake__replica_is_active(replica) && !replica->raft.config.is_deleted)
             check_survival(checkup, replica);
     }
     if (!health->has_group_votes && cake__checkup_is_ready(checkup))

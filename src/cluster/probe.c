@@ -60,7 +60,7 @@ static const cake__group_replica_t *find_counterpart(const cake_groups_t *groups
 static bool expects_this_node(const cake_groups_t *groups, const cake_group_state_t *state)
 {
     const cake_quorum_t quorum = cake_group_quorum(state);
-    if (state->is_lost || state->err == CAKE_ENOTFOUND || state->err == CAKE_ECORRUPT ||
+    if (state->is_lost || state->is_split || state->err == CAKE_ENOTFOUND || state->err == CAKE_ECORRUPT ||
         (state->leader == 0 && 2 * quorum.up <= quorum.voters))
         return false;
     bool is_listed = false;

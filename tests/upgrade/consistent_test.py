@@ -245,6 +245,7 @@ def test_rolling_upgrade_under_writes(cluster):
                 (two, two.stop, RELEASED, [two]), (two, two.stop, DATACAKE, []),
                 (three, three.stop, DATACAKE, [three])]):
             replace(producers[node.id - 1], program, end)
+            assert one.run("wait", "--safe-to-stop").status == 0
             for leader in leaders:
                 make_leader(leader)
                 wait_for_progress(producers)
