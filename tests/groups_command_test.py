@@ -177,7 +177,8 @@ def check_deletion(server, host):
     assert [count_commands(host, name) for name in NAMES] == [0, 10]
 
 
-def test_a_whole_cluster_is_restored_and_rescued(cluster):
+@contextlib.contextmanager
+def restored_cluster(cluster):
     """The hosts are the only acceptors, so their backups must also restore the registers."""
     server = cluster.add("--storage", "memory")
     with running_hosts(server, "hosts", [2, 3, 4]) as hosts:
@@ -190,6 +191,20 @@ def test_a_whole_cluster_is_restored_and_rescued(cluster):
     wait_for("the HTTP port", lambda: server.ask_ready().get("code") != "no_answer")
     with running_hosts(server, "backup", [2, 3, 4]) as hosts:
         wait_for("the restored replicas", lambda: [len(group["replicas"]) for group in get_listing(server)["groups"]] == [3, 3])
+        yield server, hosts
+
+
+def test_a_whole_cluster_is_restored_and_recovered(cluster):
+    with restored_cluster(cluster) as (server, hosts):
+        result = server.run("recover", "--confirm")
+        assert result.status == 0, result.err
+        wait_for("the restored register", lambda: server.ask("GET", "/registers/app/owner").body == b"ada")
+        wait_for_members(server, [2, 3, 4])
+        assert [count_commands(hosts[0], name) for name in NAMES] == [12, 10]
+
+
+def test_a_whole_cluster_is_restored_and_rescued(cluster):
+    with restored_cluster(cluster) as (server, hosts):
         assert re.match("accounts continues from the replica on node [34];", operate(server, NAMES[0], "--rescue", "--confirm"))
         operate(server, NAMES[1], "--rescue", "--confirm")
         wait_for("the rescue of the registers", lambda: server.run("acceptors", "--rescue").status == 0)
