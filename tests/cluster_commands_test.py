@@ -127,6 +127,7 @@ def test_wait_outlasts_a_node_that_is_not_listening(cluster: Cluster) -> None:
 
 def test_a_drain_asks_before_it_shrinks_and_can_be_repeated(cluster: Cluster) -> None:
     first, second, third = start_voters(cluster, 3)
+    assert "\nvoters           1,2,3\n" in succeeds(first, "status")
     fails(first.run("forget", "3"), 5, "--drain")
     fails(first.run("forget", "3", "--drain"), 2, "--confirm")
     answer = post(first, "forget", {"node": 3, "drain": True})

@@ -57,6 +57,15 @@ static void print_peers(const json_t *peers)
                                               json_is_true(json_object_get(peer, "replica")) ? "" : ", no replica");
 }
 
+static void print_voters(const json_t *voters)
+{
+    const char *prefix = "voters           ";
+    for (size_t i = 0; i < json_array_size(voters); i++, prefix = ",")
+        printf("%s%lld", prefix, number_of(json_array_get(voters, i), "id"));
+    if (json_array_size(voters) > 0)
+        putchar('\n');
+}
+
 /* One "name value" per line, so that scripts can read it, too. */
 static void print_status(const json_t *root)
 {
@@ -88,6 +97,7 @@ static void print_status(const json_t *root)
     printf("version          %s\n", text_of(node, "version"));
     if (json_object_get(node, "cluster_uuid") != NULL)
         printf("cluster-uuid     %s\n", text_of(node, "cluster_uuid"));
+    print_voters(json_object_get(json_object_get(root, "registers"), "acceptors"));
     print_peers(json_object_get(root, "peers"));
     if (json_is_true(json_object_get(cluster, "isolated")))
         printf("warning          isolated: half of this node's probes get no response\n");
