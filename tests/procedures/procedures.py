@@ -10,7 +10,7 @@ from collections.abc import Callable
 from load import Load, request
 from machines import Machine, Outcome
 from manual import block, blocks
-from processes import DATACAKE, Cluster, wait_for
+from processes import DATACAKE, Cluster, refused, wait_for
 
 TOUR = 1, 3, 5, 3, 1
 NEEDS_CONFIRM = 2
@@ -107,12 +107,19 @@ class Operator:
         self.load.start()
 
     def upgrade(self) -> None:
+        _, install, wait = blocks("upgrade", "Upgrade a cluster")
         self.load.audit()
         for machine in self.random.sample(self.machines, len(self.machines)):
-            install, check = blocks("upgrade", "Upgrade a cluster")
+            self.wait_for_old_safe_stop(machine)
             self.run_with_safe_stop(machine, install)
-            wait_for("a ready node", lambda: re.search(r"ready +yes|is ready", self.attempt(machine, check).output))  # noqa: B023
+            self.run(machine, wait)
             self.trust(machine)
+
+    def wait_for_old_safe_stop(self, machine: Machine) -> None:
+        """Version 0.3.0 lacks the signal, which today's command must not mistake for a permission."""
+        refused(machine.run("wait", "--safe-to-stop"), 5, "upgrade the node")
+        wait_for("all members", lambda: self.run(machine, "datacake members").count(" alive ") == len(self.machines))
+        wait_for("all voters", lambda: "voter" not in self.attempt(machine, "datacake doctor").output)
 
     def add(self) -> None:
         used = {machine.id for machine in self.machines}
@@ -191,8 +198,8 @@ class Operator:
         wait_for("the new voters", lambda: len(self.voters()) == self.replicas)
 
     def voters(self) -> list[Machine]:
-        ids = [voter["id"] for voter in self.machines[0].status()["registers"]["acceptors"]]
-        return [machine for machine in self.machines if machine.id in ids]
+        ids = re.findall(r"\d+", self.run(self.machines[0], "datacake status | grep ^voters"))
+        return [machine for machine in self.machines if str(machine.id) in ids]
 
     def recover(self) -> None:
         """Loses at least half of the voters. The replacements are added by later procedures."""
