@@ -160,6 +160,50 @@ static void a_restore_refuses_a_backup_without_the_consistent_databases(void **s
     discard(&backup);
 }
 
+/* The set of voters implies only the first UUID of a cluster. */
+static void a_backup_of_a_restored_cluster_can_rejoin_it(void **state)
+{
+    test_cluster_t test = {.voting.options.is_manual = true};
+    test_backup_t first = {0}, second = {0};
+    test_open(&test, 4);
+    assert_int_equal(put_if(&test.voting, 2, "lock", "held", 0, NULL), 0);
+    assert_int_equal(back_up(&test, 4, CAKE_BACKUP_REGISTERS | CAKE_BACKUP_GROUPS, &first), 0);
+    crash_node(&test, 4);
+    assert_int_equal(restore(&test, 4, &first), 0);
+    start_restored(&test, 4, &first);
+    assert_int_equal(add(&test, 4), 1);
+    assert_int_equal(back_up(&test, 4, CAKE_BACKUP_REGISTERS | CAKE_BACKUP_GROUPS, &second), 0);
+    crash_node(&test, 4);
+    start_restored(&test, 4, &second);
+    test_close(&test);
+    discard(&first);
+    discard(&second);
+}
+
+/* Version 0.3.0 stores no UUID. Its cluster has no client writes to registers here, so it would adopt a stranger. */
+static void a_backup_without_a_uuid_still_names_its_original(void **state)
+{
+    test_cluster_t test = {.voting.options.is_manual = true};
+    const cake_meta_write_t erasure = {.name = cake__slice_str(CAKE__CLUSTER_META)};
+    cake__conflict_t conflict;
+    voting_open(&test.voting, 3);
+    wait_ms(&test, 3000);
+    crash_node(&test, 3);
+    const cake_restore_options_t files = {.size = sizeof files,
+                                          .store = test.voting.cluster.members[3].storage,
+                                          .registers = test.voting.nodes[3].storage,
+                                          .env = cake__host_env(test.voting.cluster.members[1].host)};
+    assert_int_equal(files.store->ops->write(files.store, &(cake_batch_t){.metas = &erasure, .meta_count = 1}), 0);
+    assert_int_equal(cake_restore(&files, NULL), 0);
+    restart(&test.voting, 3);
+    assert_int_equal(put_text(&test.voting.cluster, 3, "doc", "trial", CAKE_NONE), 0);
+    wait_ms(&test, 20000);
+    assert_text(&test.voting.cluster, 1, "doc", NULL);
+    assert_true(cake__identity_conflict(test.voting.cluster.members[1].node, &conflict));
+    assert_int_equal(conflict.verdict, CAKE__MEET_RESTORED);
+    test_close(&test);
+}
+
 static void a_backup_fails_instead_of_lacking_acknowledged_writes(void **state)
 {
     test_cluster_t test = {0};
@@ -184,6 +228,8 @@ int main(void)
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(a_backup_through_any_node_restores_as_a_working_cluster),
         cmocka_unit_test(a_restore_refuses_a_backup_without_the_consistent_databases),
+        cmocka_unit_test(a_backup_of_a_restored_cluster_can_rejoin_it),
+        cmocka_unit_test(a_backup_without_a_uuid_still_names_its_original),
         cmocka_unit_test(a_backup_fails_instead_of_lacking_acknowledged_writes),
     };
     cmocka_set_test_filter(getenv("CAKE_TEST_ONLY"));

@@ -2,6 +2,7 @@
 #include "cluster/new_identity.h"
 
 #include "group/identity.h"
+#include "register/archive.h"
 #include "store/replicas/cluster_uuid.h"
 
 #define ENCODED_MAX 128u /* A forked identity has no survivors and no rival. */
@@ -16,13 +17,13 @@ static int read_original(cake_storage_t *store, cake_storage_t *registers, cake_
 {
     int err = store == NULL ? CAKE_ENOTFOUND : cake__identity_read_meta(store, out);
     if (err == CAKE_ENOTFOUND && registers != NULL)
-        err = cake__identity_read_meta(registers, out);
+        err = cake__registers_read_stored_identity(registers, out);
     if (err == CAKE_ENOTFOUND && wal != NULL)
         err = cake__wal_read_identity(wal, out);
     return err;
 }
 
-/* A backup of version 0.3.0 names no original. The two clusters then count as unrelated if they meet. */
+/* A backup from before the first voters names no original. The two clusters then count as unrelated if they meet. */
 int cake__identity_restore(cake_storage_t *store, cake_storage_t *registers, cake_storage_t *wal, uint64_t unix_ms,
                            uint64_t random)
 {

@@ -1,6 +1,7 @@
 /* archive.c copies the registers into a backup, and continues them after a restore (archive.h). */
 #include "register/archive.h"
 
+#include "register/identity.h"
 #include "register/keeper.h"
 #include "register/record.h"
 #include "register/stance.h"
@@ -130,6 +131,8 @@ static void describe_copy(register_export_t *export)
     cake__name_rows(&stance, export->batch.rows);
     cake__stance_encode(registers->node, 0, &stance, &export->batch.stance);
     cake__witness_save(registers, &(cake__progress_t){0}, &export->batch.stance);
+    cake__registers_put_identity(registers, &export->batch);
+    export->batch.has_news = true;
 }
 
 static int begin_attempt(void *arg)
@@ -161,13 +164,14 @@ static int copy_quorum(register_export_t *export)
 int cake__registers_export(cake_registers_t *registers, cake_storage_t *storage, bool (*is_canceled)(void *arg),
                            void *arg)
 {
-    register_export_t export = {.registers = registers,
-                                .is_canceled = is_canceled,
-                                .arg = arg,
-                                .after.alloc = registers->alloc,
-                                .rows.alloc = registers->alloc,
-                                .disk = {.storage = storage, .alloc = registers->alloc, .run = 1},
-                                .batch = {.is_joint = true, .stance.alloc = registers->alloc, .now_ms = 1}};
+    register_export_t export = {
+        .registers = registers,
+        .is_canceled = is_canceled,
+        .arg = arg,
+        .after.alloc = registers->alloc,
+        .rows.alloc = registers->alloc,
+        .disk = {.storage = storage, .alloc = registers->alloc, .run = 1},
+        .batch = {.is_joint = true, .stance.alloc = registers->alloc, .identity.alloc = registers->alloc, .now_ms = 1}};
     bool is_backup;
     int err = cake__acceptor_disk_load(&export.disk, &export.rows, &is_backup);
     if (err == 0)
@@ -176,6 +180,7 @@ int cake__registers_export(cake_registers_t *registers, cake_storage_t *storage,
         err = copy_quorum(&export);
     cake__acceptor_disk_free(&export.disk);
     cake__buf_free(&export.batch.stance);
+    cake__buf_free(&export.batch.identity);
     cake__buf_free(&export.after);
     cake__buf_free(&export.rows);
     return err;
@@ -183,8 +188,7 @@ int cake__registers_export(cake_registers_t *registers, cake_storage_t *storage,
 
 /* ---- Restores ---------------------------------------------------------------------------------------------------- */
 
-/* Returns 0, CAKE_ENOTFOUND if there were no voters yet, CAKE_EUNAVAILABLE if the node was no voter, or an error. */
-static int find_stored_rows(cake_storage_t *storage, char rows[CAKE__ROWS_NAME_BYTES])
+static int read_stance(cake_storage_t *storage, cake__stance_t *out)
 {
     cake__acceptor_disk_t disk = {.storage = storage, .alloc = &cake__libc_alloc};
     cake__buf_t saved = {.alloc = disk.alloc};
@@ -196,12 +200,28 @@ static int find_stored_rows(cake_storage_t *storage, char rows[CAKE__ROWS_NAME_B
         cake__stance_decode(&reader, &stored);
     cake__acceptor_disk_free(&disk);
     cake__buf_free(&saved);
-    if (err != 0 || reader.err != 0)
-        return err != 0 ? err : CAKE_ECORRUPT;
-    if (stored.stance.since == 0)
-        return stored.stance.configuration.set == 0 ? CAKE_ENOTFOUND : CAKE_EUNAVAILABLE;
-    cake__name_rows(&stored.stance, rows);
+    *out = stored.stance;
+    return err == 0 && reader.err != 0 ? CAKE_ECORRUPT : err;
+}
+
+/* Returns 0, CAKE_ENOTFOUND if there were no voters yet, CAKE_EUNAVAILABLE if the node was no voter, or an error. */
+static int find_stored_rows(cake_storage_t *storage, char rows[CAKE__ROWS_NAME_BYTES])
+{
+    cake__stance_t stance;
+    const int err = read_stance(storage, &stance);
+    if (err != 0)
+        return err;
+    if (stance.since == 0)
+        return stance.configuration.set == 0 ? CAKE_ENOTFOUND : CAKE_EUNAVAILABLE;
+    cake__name_rows(&stance, rows);
     return 0;
+}
+
+int cake__registers_read_stored_identity(cake_storage_t *storage, cake__identity_t *out)
+{
+    cake__stance_t stance;
+    const int err = read_stance(storage, &stance);
+    return err != 0 ? err : cake__registers_read_identity(storage, &stance, out);
 }
 
 int cake__registers_read_stored(cake_storage_t *storage, const char *keyspace, const char *key, cake_doc_t **doc,

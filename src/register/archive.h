@@ -5,6 +5,7 @@
 #ifndef CAKE_REGISTER_ARCHIVE_H
 #define CAKE_REGISTER_ARCHIVE_H
 
+#include "node/identity_rules.h"
 #include "register/registers.h"
 
 /* Fills an empty storage backend, which then opens as a copy of this node's registers. is_canceled may be NULL. The
@@ -17,6 +18,8 @@ int cake__registers_export(cake_registers_t *registers, cake_storage_t *storage,
  * The call blocks. Returns 0, CAKE_ENOTFOUND, CAKE_EUNAVAILABLE if the backend is not that of a voter, or its error. */
 int cake__registers_read_stored(cake_storage_t *storage, const char *keyspace, const char *key, cake_doc_t **doc,
                                 cake_slice_t *value);
+/* Reads the identity from such a backend. The call blocks. Returns 0, CAKE_ENOTFOUND or an error of the backend. */
+int cake__registers_read_stored_identity(cake_storage_t *storage, cake__identity_t *out);
 
 /* Marks a storage backend that no node has opened as that of a new cluster. Returns 0 or an error of the backend. */
 int cake__registers_mark_founder(cake_storage_t *storage);

@@ -119,6 +119,16 @@ static bool has_member(void *registers, uint16_t node_id)
 }
 
 /* A stopped set has lost against an older one under version 0.3.0, so it does not identify the node's cluster. */
+int cake__registers_read_identity(cake_storage_t *storage, const cake__stance_t *stance, cake__identity_t *out)
+{
+    const int err = cake__identity_read_meta(storage, out);
+    if (err != CAKE_ENOTFOUND || stance->configuration.set == 0 || stance->is_stopped)
+        return err;
+    const cake__uuid_t implied = cake__uuid_of_set(&stance->configuration);
+    cake__identity_init(out, &implied);
+    return 0;
+}
+
 int cake__registers_load_identity(cake_registers_t *registers, const char *rows)
 {
     static const cake__holder_ops_t ops = {.kind = CAKE__HOLDER_REGISTERS,
@@ -129,14 +139,8 @@ int cake__registers_load_identity(cake_registers_t *registers, const char *rows)
                                            .has_majority = has_majority,
                                            .has_member = has_member};
     cake_storage_t *storage = registers->serving->disk.storage;
-    const cake__stance_t *stance = &registers->stance;
     cake__identity_t stored;
-    int err = cake__identity_read_meta(storage, &stored);
-    if (err == CAKE_ENOTFOUND && stance->configuration.set != 0 && !stance->is_stopped) {
-        const cake__uuid_t implied = cake__uuid_of_set(&stance->configuration);
-        cake__identity_init(&stored, &implied);
-        err = 0;
-    }
+    const int err = cake__registers_read_identity(storage, &registers->stance, &stored);
     if (err != 0 && err != CAKE_ENOTFOUND)
         return err;
     const int found =

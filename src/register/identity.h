@@ -7,12 +7,15 @@
 
 #include "node/identity.h"
 #include "register/disk.h"
+#include "register/stance.h"
 
 static inline cake__uuid_t cake__uuid_of_set(const cake__configuration_t *configuration)
 {
     return cake__uuid_make(configuration->formed_ms, configuration->set);
 }
 
+/* Reads the meta, or else derives the identity from the storage's stance. Returns CAKE_ENOTFOUND if neither has one. */
+int cake__registers_read_identity(cake_storage_t *storage, const cake__stance_t *stance, cake__identity_t *out);
 /* Checks the storage after the stance is loaded. rows names the keyspace of the rows. The function blocks. */
 int cake__registers_load_identity(cake_registers_t *registers, const char *rows);
 /* Adds the identity to a batch of the writer, and reports that batch after it has ended. */
