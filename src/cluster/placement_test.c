@@ -370,6 +370,31 @@ static void a_drained_node_delivers_its_writes_and_never_returns(void **state)
     test_close(&test);
 }
 
+static void a_node_whose_drain_was_abandoned_accepts_writes_again(void **state)
+{
+    test_cluster_t test = {0};
+    refusing_t refusing[4];
+    open_cluster(&test, 4);
+    for (int id = 1; id <= 3; id++)
+        refuse_documents(test.voting.cluster.members[id].storage, &refusing[id], CAKE_EIO);
+    assert_int_equal(put_text(&test.voting.cluster, 4, "a", "x", CAKE_NONE), 0);
+    expect(&test, 1, drain(4, false), CAKE_ETIMEDOUT, "waiting for node 4 to deliver its writes");
+    cluster_cut_off(&test.voting.cluster, 4, true);
+    wait_ms(&test, 20000);
+    expect(&test, 1, forget(4, false), 0, "node 4 was removed");
+    for (int id = 1; id <= 3; id++)
+        refusing[id].err = 0;
+    cluster_cut_off(&test.voting.cluster, 4, false);
+    wait_ms(&test, 60000);
+    assert_false(cake__voter_facts(registers_on(&test, 4)).is_draining);
+
+    for (int id = 1; id <= 3; id++) /* A second drain must also deliver the later write. */
+        refusing[id].err = CAKE_EIO;
+    assert_int_equal(put_text(&test.voting.cluster, 4, "b", "y", CAKE_NONE), 0);
+    expect(&test, 1, drain(4, false), CAKE_ETIMEDOUT, "waiting for node 4 to deliver its writes");
+    test_close(&test);
+}
+
 static void a_drain_waits_for_a_node_that_is_down(void **state)
 {
     test_cluster_t test = {0};
@@ -567,6 +592,7 @@ int main(void)
         cmocka_unit_test(without_a_majority_only_the_store_changes),
         cmocka_unit_test(a_cluster_grows_from_one_node_to_five_and_back),
         cmocka_unit_test(a_drained_node_delivers_its_writes_and_never_returns),
+        cmocka_unit_test(a_node_whose_drain_was_abandoned_accepts_writes_again),
         cmocka_unit_test(a_drain_waits_for_a_node_that_is_down),
         cmocka_unit_test(a_group_keeps_its_own_count),
         cmocka_unit_test(two_operators_do_not_share_one_successor),

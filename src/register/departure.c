@@ -6,7 +6,8 @@
  *   4. The node marks its disk, and leaves the membership.
  *   5. Any other node removes it from the replicas of the store.
  *
- * The coordinator deletes a departure when its node joins again. */
+ * The coordinator deletes a departure when its node joins again. A drain ends early if the operator removes the node
+ * while it is unreachable, or if a recovery loses the record. The node then accepts writes again. */
 #include "register/keeper.h"
 #include "register/view.h"
 #include "store/replicas/peers.h"
@@ -100,6 +101,9 @@ void cake__departures_advance(void *arg)
     cake__leaving_t *leaving = &registers->keeper->leaving;
     const cake__record_t *record = cake__record(registers);
     bool is_unfinished = false;
+    if (registers->options.store != NULL && cake__record_is_known(registers) &&
+        cake__departure_of(registers, registers->node->id) == NULL)
+        cake__store_stay(registers->options.store);
     for (unsigned i = 0; i < record->count && !leaving->has_left; i++)
         is_unfinished |= advance_departure(registers, &record->departures[i]);
     if (is_unfinished)

@@ -89,6 +89,15 @@ bool cake__store_deliver(cake_store_t *store)
     return live > 0 && lacking == 0;
 }
 
+/* A later drain has to copy the contexts again. */
+void cake__store_stay(cake_store_t *store)
+{
+    if (store->is_retired)
+        return;
+    store->is_retiring = false;
+    cake__retirement_free(store);
+}
+
 /* A broken disk must not keep its node in the cluster. Without the mark, the node leaves again after a restart. */
 static void on_marked(cake__task_t *task, int err)
 {

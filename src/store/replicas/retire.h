@@ -13,6 +13,8 @@ bool cake__store_deliver(cake_store_t *store);
 /* Ends all calls to other nodes, and marks the storage backend. Returns whether the attempt to write the mark is over.
  * The caller repeats the call until it returns true. cake__store_deliver must have been called. */
 bool cake__store_retire(cake_store_t *store);
+/* Accepts writes again after cake__store_deliver, unless cake__store_retire has been called. */
+void cake__store_stay(cake_store_t *store);
 
 /* Logs why the store cannot be opened, and returns the error. */
 int cake__retirement_refuse(const cake_store_t *store);
