@@ -352,13 +352,19 @@ static int choose_first_voters(cake__operation_t *operation)
     return cake__operation_wait(operation, "choosing new voters");
 }
 
+/* A plan without a new UUID has no survivors. A rescue could then create a second database in a partition. */
 static int repair(cake__operation_t *operation)
 {
     const cake__recovery_t *recovery = operation->state;
     const cake__cluster_parts_t *parts = &operation->parts;
+    const damage_t damage = assess(operation);
+    if (recovery->survivors.len == 0 && has_lost_majority(operation, &damage))
+        return cake__operation_say(operation, CAKE_ECONFLICT,
+                                   "the cluster or a group has lost a majority during the recovery; start the missing "
+                                   "nodes, or run datacake recover again to see the possible losses");
     if (parts->store != NULL && parts->store->settling->stored_registry != parts->store->settling->registry)
         return cake__operation_wait(operation, "storing the removal of the lost nodes");
-    if (assess(operation).has_no_voters)
+    if (damage.has_no_voters)
         return choose_first_voters(operation);
     if (parts->registers != NULL && cake__configuration(parts->registers)->set != 0 && !recovery->do_registers_serve)
         return await_registers(operation);

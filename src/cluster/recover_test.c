@@ -409,6 +409,31 @@ static void a_split_ends_after_the_other_side_has_been_saved(void **state)
     test_close(&test);
 }
 
+/* The end of a split needs no new UUID, so a rescue would leave the majority behind the partition serving. */
+static void a_partition_while_a_split_ends_causes_no_rescue(void **state)
+{
+    test_cluster_t test = {.options.diverged_dir = "/diverged", .voting.options.is_manual = true};
+    saving_disk_t wals[7], snapshots[7];
+    const cake_group_options_t options = {.size = sizeof options, .replicas = 6, .min_replicas = 6};
+    cake_group_t *healthy;
+    recovery_run_t run;
+    split_group(&test);
+    const uint64_t kept = replica_on(&test, 2).id;
+    assert_int_equal(cake_group_open(test.nodes[2].groups, "h", "tally", &options, &healthy), 0);
+    assert_int_equal(cake_group_transfer(healthy, 1), 0);
+    for (int id = 1; id <= 6; id++) {
+        let_save(&wals[id], test.nodes[id].wal.storage, id == 5 ? CAKE_ENOSPC : 0);
+        let_save(&snapshots[id], test.nodes[id].snapshots.storage, 0);
+    }
+    start_recovery(&test, 2, true, kept, &run);
+    wait_ms(&test, SETTLE_MS);
+    cluster_cut_off(&test.voting.cluster, 2, true);
+    wait_ms(&test, 60000);
+    assert_int_equal(healthy->replica->raft.config.count, 6);
+    assert_outcome(&test, &run, CAKE_ECONFLICT, "has lost a majority during the recovery");
+    test_close(&test);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -424,6 +449,7 @@ int main(void)
         cmocka_unit_test(a_survivor_without_registers_gets_new_voters),
         cmocka_unit_test(a_group_without_replicas_starts_again_empty),
         cmocka_unit_test(a_split_ends_after_the_other_side_has_been_saved),
+        cmocka_unit_test(a_partition_while_a_split_ends_causes_no_rescue),
     };
     cmocka_set_test_filter(getenv("CAKE_TEST_ONLY"));
     return cmocka_run_group_tests(tests, NULL, NULL);
