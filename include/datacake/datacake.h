@@ -2,6 +2,7 @@
 #ifndef DATACAKE_DATACAKE_H
 #define DATACAKE_DATACAKE_H
 
+#include <datacake/backup.h>
 #include <datacake/cluster.h>
 #include <datacake/consistent.h>
 #include <datacake/env.h>

@@ -69,8 +69,8 @@ typedef struct cake__inventory {
     uint64_t history;    /* This is 0 while the registers have no acceptors. */
     uint64_t history_ns; /* The node has learned of the history at this time. */
     bool is_rescued;
-    /* If this run of the node has formed the first acceptors, and so begun the history, this hash covers the runs of the
-     * members at that time. Otherwise it is 0. */
+    /* If this run of the node has formed the first acceptors, and so begun the history, this hash covers the runs of
+     * the members at that time. Otherwise it is 0. */
     uint64_t founders_hash;
     cake__inventory_stage_t stage;
     cake__delay_t delay; /* This member keeps the stage at CAKE__INVENTORY_NEEDED. */

@@ -208,7 +208,7 @@ static void everything_added_counts_unless_a_setting_had_seen_it(void **state)
     }
 }
 
-/* Each node sets the counter in turn. The first node receives the second node's next increment before the last setting. */
+/* Each node sets the counter in turn. Node 0 receives the next increment of node 1 before the last setting. */
 static void an_overwritten_setting_does_not_return_on_a_lagging_node(void **state)
 {
     world_t world = {.nodes = {{.run = 0}, {.run = 1}, {.run = 2}}};
