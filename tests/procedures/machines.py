@@ -99,8 +99,8 @@ class Machine(Node):
         output = self.dir / "output"
         ours, theirs = socket.socketpair()
         with theirs, open(output, "wb") as file:
-            shell = subprocess.Popen(["sh", "-ec", script], stdin=theirs, stdout=file, stderr=file, env=environment,
-                                     cwd=self.dir / "var/backups/datacake", start_new_session=True)
+            shell = subprocess.Popen(["sh", "-ec", script], stdin=theirs.fileno(), stdout=file, stderr=file,
+                                     env=environment, cwd=self.dir / "var/backups/datacake", start_new_session=True)
         try:
             self.serve_commands(ours, PATIENCE_S if kill_after_s is None else kill_after_s)
         except BaseException as error:

@@ -49,9 +49,8 @@ def run_seed(seed: int) -> tuple[Operator, bool]:
     try:
         operate(operator, seed)
     except Exception:
-        journal = (cluster.dir / "journal").read_text().splitlines()
-        print(f"FAILED  seed {seed}; the journal, logs and data are in {cluster.dir}", *journal[-30:],
-              *operator.load.problems, traceback.format_exc(), sep="\n", flush=True)
+        print(f"FAILED  seed {seed}; the journal, logs and data are in {cluster.dir}", operator.describe_failure(),
+              traceback.format_exc(), sep="\n", flush=True)
         return operator, False
     finally:
         operator.load.has_ended.set()

@@ -1,4 +1,4 @@
-"""An operator who knows only the manual. Each procedure runs the blocks of its section, and follows the text between."""
+"""An operator who knows only the manual. Each procedure runs the blocks of its section, and follows the text."""
 import collections
 import random
 import re
@@ -24,12 +24,16 @@ class Operator:
         self.has_promise = False  # The last procedure has ended with a signal that permits the next failure.
         self.done: collections.Counter[str] = collections.Counter()
         self.interruptions = 0
-        self.journal = open(cluster.dir / "journal", "w", buffering=1)  # noqa: SIM115
+        self.journal = cluster.dir / "journal"
 
     # ---- Steps ------------------------------------------------------------------------------------------------------
 
     def note(self, text: str) -> None:
-        self.journal.write(f"{time.strftime('%T')} {text.rstrip()}\n")
+        with self.journal.open("a") as file:
+            file.write(f"{time.strftime('%T')} {text.rstrip()}\n")
+
+    def describe_failure(self) -> str:
+        return "\n".join(self.journal.read_text().splitlines()[-30:] + self.load.problems)
 
     def attempt(self, machine: Machine, text: str, through: Machine | None = None,
                 kill_after_s: float | None = None) -> Outcome:
@@ -125,7 +129,7 @@ class Operator:
         used = {machine.id for machine in self.machines}
         machine = self.new_machine(self.random.choice([n for n in range(1, 8) if n not in used]))
         self.distrust(machine)
-        self.run(machine, *blocks("nodes", "Add a node"))
+        self.run(machine, block("nodes", "Add a node", "systemctl"))
         self.machines.append(machine)
         self.trust(machine)
 
@@ -224,7 +228,7 @@ class Operator:
         source = self.random.choice(self.machines)
         backup = source.dir / "var/backups/datacake/monday"
         before = [client.acknowledged for client in self.load.clients]
-        output = self.run(source, *blocks("backup", "Create a backup"))
+        output = self.run(source, block("backup", "Create a backup", "--http"))
         assert "warning:" not in output, output
         with self.load.paused():
             after = [client.attempted for client in self.load.clients]
