@@ -513,6 +513,27 @@ static void start_storing_second_chunk(void)
     ADVANCE_UNTIL(A | C, node_of(C)->storing.number == 1);
 }
 
+static size_t count_intercepted_entries(unsigned from, unsigned to)
+{
+    const raft_packet_t packet = intercept_packet(from, to);
+    cake__reader_t reader = cake__reader(packet.bytes, packet.len);
+    cake__raft_decoded_t decoded;
+    cake__raft_message_decode(&reader, &decoded);
+    assert_true(reader.err == 0 && decoded.message.kind == CAKE__RAFT_APPEND_ENTRIES);
+    return decoded.message.entry_count;
+}
+
+static void a_repeated_probe_carries_no_entry(void **state)
+{
+    start_led_by_a(A | B | C);
+    elect_leader(B, C);
+    reconnect_follower(B, A);
+    assert_int_equal(count_intercepted_entries(B, A), 1);
+    STEP(B, RETRY);
+    STEP(B, RETRY);
+    assert_int_equal(count_intercepted_entries(B, A), 0);
+}
+
 static void a_snapshot_transfer_resumes_after_a_lost_message(void **state)
 {
     start_storing_second_chunk();
@@ -626,6 +647,7 @@ int main(void)
         STORY(a_transfer_waits_until_the_transferee_has_caught_up),
         STORY(a_cancelled_transfer_lets_writes_resume),
         STORY(only_a_voter_that_stays_can_be_the_transferee),
+        STORY(a_repeated_probe_carries_no_entry),
         STORY(a_snapshot_transfer_resumes_after_a_lost_message),
         STORY(a_failed_chunk_restarts_the_transfer),
         STORY(chunks_of_two_leaders_are_never_mixed),
