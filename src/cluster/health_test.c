@@ -1,5 +1,6 @@
 /* These tests check that the signals are honest, and that the findings name the causes. */
 #include "cluster/health_test.h"
+#include "sim/env/world.h"
 
 static void open_ready(test_cluster_t *test)
 {
@@ -315,6 +316,33 @@ static void a_node_of_a_small_cluster_is_never_safe_to_stop(void **state)
     }
 }
 
+/* A draining node gets no new replicas, and keeps its replica of "g" for lack of a successor. */
+static void a_probe_does_not_fetch_the_other_groups_of_the_voters(void **state)
+{
+    enum { GROUPS = 200, REPORT_BYTES_MIN = 50 };
+    test_cluster_t test = {0};
+    open_ready(&test);
+    (void)cake_groups_drain(test.nodes[1].groups, true);
+    wait_ms(&test, 1000);
+    for (int i = 0; i < GROUPS; i++) {
+        const cake_group_options_t options = {sizeof options, .replicas = 2};
+        cake_group_t *group;
+        cake_doc_t *result;
+        char name[32];
+        snprintf(name, sizeof name, "other-%d", i);
+        assert_int_equal(cake_group_open(test.nodes[2].groups, name, "tally", &options, &group), 0);
+        assert_int_equal(number_of(cake_group_submit(group, "", 0, &result), &result), 1);
+        cake_group_close(group);
+    }
+    wait_ms(&test, 10000);
+    cake__host_t *host = test.voting.cluster.members[1].host;
+    cake__host_limit_line(host, 100000000);
+    assert_int_equal(await_safety(&test, 1), 0);
+    print_message("the probe has received %zu bytes\n", (size_t)host->line_in.bytes);
+    assert_in_range(host->line_in.bytes, 1, GROUPS * REPORT_BYTES_MIN);
+    test_close(&test);
+}
+
 /* Gossip still considers node 3 alive, so only the missing confirmation keeps node 1 from being safe to stop. */
 static void assert_unconfirmed(test_cluster_t *test)
 {
@@ -451,6 +479,7 @@ int main(void)
         cmocka_unit_test(a_single_node_with_a_stopped_replica_is_not_ready),
         cmocka_unit_test(a_single_node_that_cannot_write_its_log_is_not_ready),
         cmocka_unit_test(a_node_of_a_small_cluster_is_never_safe_to_stop),
+        cmocka_unit_test(a_probe_does_not_fetch_the_other_groups_of_the_voters),
         cmocka_unit_test(a_replica_of_the_store_that_has_just_failed_does_not_count),
         cmocka_unit_test(a_voter_of_the_registers_that_has_just_failed_does_not_count),
         cmocka_unit_test(a_voter_of_a_group_that_has_just_failed_does_not_count),

@@ -132,13 +132,13 @@ static void on_inspected(cake_reply_t *reply, void *arg)
     end_call(probe);
 }
 
-static void inspect(cake__probe_peer_t *peer)
+static void inspect(cake__probe_peer_t *peer, const char *prefix)
 {
     cake_node_t *node = peer->probe->node;
     const cake_call_options_t options = {.size = sizeof options, .timeout_ms = TIMEOUT_MS};
     cake__buf_t request = {.alloc = node->alloc};
     cake_channel_t *channel;
-    cake__groups_inspection_encode("", &request);
+    cake__groups_inspection_encode(prefix, &request);
     const cake_slice_t body = cake__buf_slice(&request);
     if (request.err == 0 && cake_node_channel(node, peer->node_id, &channel) == 0 &&
         cake_channel_call_async(channel, CAKE__GROUPS_INSPECT_PATH, &body, 1, &options, on_inspected, peer, NULL) == 0)
@@ -210,9 +210,30 @@ static void pulse(cake__probe_peer_t *peer, cake_store_t *store)
 
 /* ---- Rounds ------------------------------------------------------------------------------------------------------ */
 
+/* Anyone can make a server probe, and its peers may be programs with thousands of other groups. The probe therefore asks
+ * only for the names that start like those of all local replicas. */
+static void find_common_prefix(const cake_groups_t *groups, char prefix[CAKE_GROUP_NAME_MAX + 1])
+{
+    bool is_first = true;
+    CAKE__GROUPS_FOR_EACH(group, groups)
+    {
+        if (cake__group_active(group) == NULL)
+            continue;
+        size_t len = 0;
+        while (group->name[len] != 0 && (is_first || prefix[len] == group->name[len]))
+            len++;
+        memcpy(prefix, group->name, len);
+        prefix[len] = 0;
+        is_first = false;
+    }
+}
+
 static void ask_peers(cake__health_probe_t *probe, cake__cluster_parts_t parts)
 {
     const cake_node_t *node = probe->node;
+    char prefix[CAKE_GROUP_NAME_MAX + 1] = "";
+    if (probe->groups.count > 0)
+        find_common_prefix(parts.groups, prefix);
     for (size_t i = 0; i < node->told_count; i++) {
         const cake_member_t *member = &node->told[i].member;
         if (member->node_id == node->id || !cake__member_is_live(member))
@@ -220,7 +241,7 @@ static void ask_peers(cake__health_probe_t *probe, cake__cluster_parts_t parts)
         cake__probe_peer_t *peer = &probe->peers[probe->peer_count++];
         *peer = (cake__probe_peer_t){.probe = probe, .node_id = member->node_id};
         if (probe->purpose == CAKE__PROBE_EXPECTATIONS || probe->groups.count > 0)
-            inspect(peer);
+            inspect(peer, prefix);
         if (probe->purpose == CAKE__PROBE_VOTERS && parts.registers != NULL)
             read_register(peer, parts.registers);
         if (probe->purpose == CAKE__PROBE_VOTERS && parts.store != NULL)
