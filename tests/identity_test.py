@@ -6,10 +6,11 @@ import sys
 from processes import Cluster, Node, main, wait_for
 
 CONSISTENT = ("--drain-s", "0", "--redis", "127.0.0.1:0", "--redis-db", "0=consistent")
+OTHER_MODES = ("--redis-db", "1=data", "--redis-db", "2=strong")
 
 
-def send(node: Node, *words: str) -> bytes:
-    return node.ask("POST", "/redis/0", json.dumps({"commands": [words]}).encode()).body
+def send(node: Node, *words: str, db: int = 0) -> bytes:
+    return node.ask("POST", f"/redis/{db}", json.dumps({"commands": [words]}).encode()).body
 
 
 def uuid_of(node: Node) -> str:
@@ -18,7 +19,7 @@ def uuid_of(node: Node) -> str:
 
 def start_first_node_empty(cluster: Cluster) -> list[Node]:
     """The first node has no seeds while the others are down, so it creates a second cluster."""
-    nodes = cluster.of(3, *CONSISTENT)
+    nodes = cluster.of(3, *CONSISTENT, *OTHER_MODES)
     assert all(node.run("wait", "--safe-to-stop").status == 0 for node in nodes)
     assert b"OK" in send(nodes[0], "SET", "order", "paid")
     original = uuid_of(nodes[0])
@@ -50,6 +51,9 @@ def test_a_first_node_that_has_written_stops(cluster: Cluster) -> None:
     start_survivors(nodes)
     wait_for("the stop", lambda: "has stopped serving" in nodes[0].ask_ready().get("message", ""))
     assert b"first" not in send(nodes[0], "GET", "lock")
+    for db in range(3):
+        reply = send(nodes[0], "SET", "key", "value", db=db)
+        assert b"MISCONF this node has stopped serving" in reply, (db, reply)
     assert b"paid" in send(nodes[1], "GET", "order")
 
 

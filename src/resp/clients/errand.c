@@ -201,7 +201,7 @@ static bool fail(const turn_t *turn, int err, const char *problem)
         cake__reply_error(&turn->call->reply, "UNCERTAIN no majority of the voters responded in time. The key may "
                                               "have changed or may still change: read it before you retry");
     else
-        cake__reply_failure(&turn->call->reply, err, problem);
+        cake__reply_node_failure(turn->call->client->server, &turn->call->reply, err, problem);
     return true;
 }
 

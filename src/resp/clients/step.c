@@ -1,5 +1,6 @@
 #include "resp/clients/step.h"
 
+#include "node/identity.h"
 #include "resp/clients/rights.h"
 #include "resp/commands/listing.h"
 #include "resp/server.h"
@@ -184,6 +185,17 @@ void cake__reply_failure(const cake__reply_t *reply, int err, const char *proble
     cake__reply_error(reply, "%s %s", code_of(err), problem != NULL ? problem : cake_strerror(err));
 }
 
+/* A step may run on another thread, which cannot read the details of the conflict. */
+void cake__reply_node_failure(const cake__resp_server_t *server, const cake__reply_t *reply, int err,
+                              const char *problem)
+{
+    if ((err == CAKE_EUNAVAILABLE || err == CAKE_EDUPLICATE) && cake__identity_is_stopped(server->store->node))
+        cake__reply_error(reply, "MISCONF this node has stopped serving, because datacake recover has continued "
+                                 "without it or two clusters have met; run datacake doctor");
+    else
+        cake__reply_failure(reply, err, problem);
+}
+
 /* The one command of the step is at fault, and was its last. */
 static void refuse(cake__resp_server_t *server, int err)
 {
@@ -193,7 +205,7 @@ static void refuse(cake__resp_server_t *server, int err)
     client->out.len = server->step.last_answer;
     client->gaps.len = client->owed.len = 0;
     if (server->step.is_answered)
-        cake__reply_failure(&reply, is_full ? CAKE_ENOMEM : err, server->txn.problem);
+        cake__reply_node_failure(server, &reply, is_full ? CAKE_ENOMEM : err, server->txn.problem);
     cake__count_error(server, &client->out, server->step.last_answer);
     end_step(server, true, false);
 }

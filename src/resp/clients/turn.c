@@ -234,7 +234,7 @@ static outcome_t run_in_step(cake__resp_call_t *call, const cake__listed_t *list
     if (does_write ? client->commands < client->lost.until : db != NULL && is_lost_read(client, listed)) {
         if (is_exec(listed))
             cake__multi_end(client);
-        cake__reply_failure(&call->reply, client->lost.err, NULL);
+        cake__reply_node_failure(server, &call->reply, client->lost.err, NULL);
         return DONE;
     }
     client->has_run_write = (listed->flags & CAKE__COMMAND_WRITES) != 0;
