@@ -52,22 +52,6 @@ bool cake__sentinel_is_stranded(const cake__resp_client_t *client)
     return client->id <= client->server->sentinel.last_stranded_id && client->server->dbs[client->db].is_consistent;
 }
 
-/* A client whose command is in flight first receives the error, which says whether the command may have run. */
-static void disconnect_stranded(cake__resp_server_t *server)
-{
-    CAKE_LIST_FOR_EACH(link, &server->clients)
-    {
-        cake__resp_client_t *client = CAKE_CONTAINER_OF(link, cake__resp_client_t, link);
-        if (client->id > server->sentinel.last_stranded_id)
-            break;
-        if (client->is_in_step || client->is_closing || client->ends || !cake__sentinel_is_stranded(client) ||
-            cake__forward_is_out(client) || cake__forward_is_answered(client))
-            continue;
-        client->ends = true;
-        cake__client_go_on(client);
-    }
-}
-
 static void check_leader(void *arg)
 {
     cake__resp_server_t *server = arg;
@@ -88,7 +72,8 @@ static void check_leader(void *arg)
                   "Sentinel clients move to another node",
                   GRACE_MS / 1000);
     }
-    disconnect_stranded(server);
+    if (sentinel->last_stranded_id != 0)
+        cake__outage_release(server, cake__sentinel_is_stranded);
 }
 
 void cake__sentinel_start(cake__resp_server_t *server)

@@ -112,6 +112,8 @@ void cake__notices_tell(struct cake__resp_server *server);
 /* Every port reports its state to the health of its node, even without consistent databases. */
 int cake__outage_start(struct cake__resp_server *server);
 void cake__outage_stop(struct cake__resp_server *server);
+/* Closes the connections of the clients that `matches` selects. */
+void cake__outage_release(struct cake__resp_server *server, bool (*matches)(const cake__resp_client_t *client));
 void cake__outage_check(struct cake__resp_server *server);
 /* Returns whether the client has selected a consistent database during an outage. A step may call this function and
  * the next one on any thread. */

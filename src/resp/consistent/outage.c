@@ -46,17 +46,19 @@ void cake__outage_reply(cake__resp_call_t *call)
 
 static bool is_waiting_for_news(const cake__resp_client_t *client)
 {
-    return client->interests.counts[CAKE__AWAITED] > 0 || cake__subscriptions(client) > 0 || client->tracking.is_on;
+    return cake__outage_affects(client) &&
+           (client->interests.counts[CAKE__AWAITED] > 0 || cake__subscriptions(client) > 0 || client->tracking.is_on);
 }
 
-/* A client whose command is in flight first receives the reply, which may carry a job that the command has taken. */
-static void release_clients(cake__resp_server_t *server)
+/* A client whose command is in flight first receives the reply, which may carry a job that the command has taken, or
+ * say whether the command may have run. */
+void cake__outage_release(cake__resp_server_t *server, bool (*matches)(const cake__resp_client_t *client))
 {
     CAKE_LIST_FOR_EACH(link, &server->clients)
     {
         cake__resp_client_t *client = CAKE_CONTAINER_OF(link, cake__resp_client_t, link);
-        if (client->is_in_step || client->is_closing || client->ends || !cake__outage_affects(client) ||
-            !is_waiting_for_news(client) || cake__forward_is_out(client) || cake__forward_is_answered(client))
+        if (client->is_in_step || client->is_closing || client->ends || !matches(client) ||
+            cake__forward_is_out(client) || cake__forward_is_answered(client))
             continue;
         client->ends = true;
         cake__client_go_on(client);
@@ -84,5 +86,5 @@ void cake__outage_check(cake__resp_server_t *server)
     if (!atomic_exchange(&consistent->has_outage, has_outage) && has_outage)
         begin_outage(server);
     if (has_outage)
-        release_clients(server);
+        cake__outage_release(server, is_waiting_for_news);
 }
