@@ -2,6 +2,7 @@
 #include "cluster/health.h"
 #include "group/fitness.h"
 #include "group/inventory.h"
+#include "group/replica.h"
 #include "node/bootstrap.h"
 #include "node/identity.h"
 #include "register/keeper.h"
@@ -58,17 +59,18 @@ void cake__health_check_fitness(cake__checkup_t *checkup)
     if (fitness.clock_offset_ms != 0)
         cake__checkup_report(checkup,
                              (cake__problem_t){"clock_wrong", CAKE_SEVERITY_CRITICAL, CAKE__UNREADY, CAKE_EDRIFT},
-                             "No majority confirms the clock of node %u, so the node leads no group. The clock is %lld "
-                             "s %s the clock of node %u.\n"
+                             "No majority confirms the clock of node %u. The clock is %lld s %s the clock of node "
+                             "%u.\n"
                              "Synchronize the clocks with NTP.",
                              id, llabs(fitness.clock_offset_ms / 1000),
                              fitness.clock_offset_ms > 0 ? "ahead of" : "behind", fitness.clock_witness);
     if (fitness.full_disk != NULL)
-        cake__checkup_report(checkup,
-                             (cake__problem_t){"disk_full", CAKE_SEVERITY_CRITICAL, CAKE__UNREADY, CAKE_ENOSPC},
-                             "The disk of node %u is full (%.300s). Reads and deletes still work.\n"
-                             "Delete keys, or enlarge the disk.",
-                             id, fitness.full_disk);
+        cake__checkup_report(
+            checkup, (cake__problem_t){"disk_full", CAKE_SEVERITY_CRITICAL, CAKE__UNREADY, CAKE_ENOSPC},
+            "The disk of node %u is full (%.300s). %s", id, fitness.full_disk,
+            fitness.wal_err == CAKE_ENOSPC ? "The reserve is used up too, so the node cannot store deletes.\n"
+                                             "Enlarge the disk, or replace the node."
+                                           : "Reads and deletes still work.\nDelete keys, or enlarge the disk.");
 }
 
 /* A node without seeds needs seeds first, which the server's diagnosis advises. */
@@ -123,6 +125,17 @@ static void report_missing_leader(cake__checkup_t *checkup)
                              "%s\n%s", cause, remedy);
 }
 
+static void check_port_clock(cake__checkup_t *checkup)
+{
+    const cake_groups_t *groups = checkup->parts.groups;
+    const cake__group_replica_t *replica =
+        groups == NULL || groups->executor == NULL ? NULL : cake__group_active(groups->executor->group);
+    if (replica != NULL && cake__replica_lacks_clock_majority(replica))
+        cake__checkup_deny(checkup, CAKE__NOT_SERVING, CAKE_EDRIFT,
+                           "The replicas of the consistent Redis databases disagree on the time. Synchronize the "
+                           "clocks with NTP.");
+}
+
 void cake__health_check_port(cake__checkup_t *checkup)
 {
     const cake__health_t *health = checkup->health;
@@ -134,6 +147,7 @@ void cake__health_check_port(cake__checkup_t *checkup)
                            "Redis database %d has another mode on other nodes; start all nodes with the same "
                            "--redis-db flags",
                            __builtin_ctzll(facts.misconfigured_dbs));
+    check_port_clock(checkup);
     if (facts.is_leaderless)
         report_missing_leader(checkup);
     else if (facts.misses_notifications && cake__now_ns(checkup->node->env) - health->started_ns < STARTING_NS)

@@ -154,14 +154,16 @@ static void check_expectations(cake__checkup_t *checkup)
 
 /* ---- Safety of a stop -------------------------------------------------------------------------------------------- */
 
-/* A reachable node with a wrong clock or a full disk still votes, but no majority should depend on it. */
+/* A reachable node with a wrong clock or a full disk still votes, but no majority should depend on it. If this
+ * node has the same fault, its stop makes nothing worse, and the repair may require that stop. */
 static cake__raft_set_t find_fit(const cake__group_replica_t *replica)
 {
     const bool trusts_own_clock = !cake__replica_has_wrong_clock(replica);
+    const bool has_room = replica->group->groups->peers->self->room_bytes > 0;
     cake__raft_set_t fit = cake__replica_reachable(replica);
     for (unsigned i = 0; i < replica->raft.config.count; i++) {
         const cake__group_peer_t *peer = cake__replica_peer(replica, replica->raft.config.members[i].id);
-        if (peer != NULL && ((peer->flags & CAKE__GROUP_UNFIT) || peer->room_bytes == 0 ||
+        if (peer != NULL && ((peer->flags & CAKE__GROUP_UNFIT) || (has_room && peer->room_bytes == 0) ||
                              (trusts_own_clock && peer->clock.verdict == CAKE__CLOCK_FAR)))
             fit &= (cake__raft_set_t)~cake__raft_bit(i);
     }

@@ -3,8 +3,9 @@
 #include "group/fitness.h"
 #include "group/replica.h"
 
-#define CLOSE_MS    5000 /* A leader whose clock differs more from a majority hands over, if it has a successor. */
-#define PRECISE_MS  1000 /* A wider estimate replaces the previous one only if they contradict each other. */
+#define CLOSE_MS    5000  /* A leader whose clock differs more from a majority hands over, if it has a successor. */
+#define PRECISE_MS  1000  /* A wider estimate replaces the previous one only if they contradict each other. */
+#define DISPUTE_MS  2000u /* A jump of all clocks looks like a dispute until the next heartbeats. */
 #define JUMP_MS     100
 #define WALL_MS_MAX (UINT64_C(1) << 60) /* Differences of times up to this one do not overflow. */
 
@@ -45,6 +46,7 @@ static void set_verdict(cake__group_peer_t *peer, cake__clock_verdict_t verdict)
                   "confirms runs no commands as a leader, so synchronize the clocks with NTP",
                   peer->node_id, (double)cake__clocks_offset_ms(peer) / 1000);
     peer->clock.verdict = verdict;
+    groups->peers->clocks.changed_ns = groups->now_ns;
     groups->peers->clocks.has_skew = false;
     CAKE__GROUP_PEERS_FOR_EACH(other, groups)
     {
@@ -153,4 +155,37 @@ bool cake__replica_may_use_clock(cake__group_replica_t *replica)
     sort_members(replica, sets);
     return is_confirmed(replica, sets) &&
            (!cake__replica_has_skewed_clock(replica) || cake__replica_eligible(replica) == 0);
+}
+
+bool cake__replica_has_clock_dispute(cake__group_replica_t *replica)
+{
+    const uint64_t changed_ns = replica->group->groups->peers->clocks.changed_ns;
+    return cake__replica_has_wrong_clock(replica) && cake__replica_eligible(replica) == 0 &&
+           cake__group_is_due(replica->group, changed_ns + DISPUTE_MS * CAKE_NS_PER_MS);
+}
+
+uint64_t cake__replica_earliest_wall_ms(const cake__group_replica_t *replica)
+{
+    const cake__raft_config_t *config = &replica->raft.config;
+    const uint64_t wall_ms = cake__wall_ms(replica->group->groups->env);
+    cake__raft_set_t sets[CAKE__CLOCK_FAR + 1];
+    int64_t ahead_ms = 0;
+    sort_members(replica, sets);
+    for (unsigned i = 0; i < config->count; i++) {
+        if ((sets[CAKE__CLOCK_FAR] & cake__raft_bit(i)) == 0)
+            continue;
+        const int64_t offset_ms = cake__clocks_offset_ms(cake__replica_peer(replica, config->members[i].id));
+        ahead_ms = offset_ms > ahead_ms ? offset_ms : ahead_ms;
+    }
+    return wall_ms - cake__min_u64(wall_ms, (uint64_t)ahead_ms);
+}
+
+bool cake__replica_lacks_clock_majority(const cake__group_replica_t *replica)
+{
+    cake__raft_set_t sets[CAKE__CLOCK_FAR + 1];
+    if (!cake__replica_has_wrong_clock(replica))
+        return false;
+    sort_members(replica, sets);
+    const cake__raft_set_t others = sets[CAKE__CLOCK_FAR] | sets[CAKE__CLOCK_UNTOLD];
+    return !cake__raft_config_is_quorum(&replica->raft.config, others & cake__replica_reachable(replica));
 }

@@ -27,8 +27,9 @@ typedef struct cake__peer_clock {
 } cake__peer_clock_t;
 
 typedef struct cake__group_clocks {
-    int64_t epoch_ms; /* The verdicts are based on this epoch of the local clock. */
-    bool has_skew;    /* At least one peer is ahead, behind or far. */
+    int64_t epoch_ms;    /* The verdicts are based on this epoch of the local clock. */
+    uint64_t changed_ns; /* A verdict has last changed at this time. */
+    bool has_skew;       /* At least one peer is ahead, behind or far. */
 } cake__group_clocks_t;
 
 void cake__clocks_stamp(const cake__group_peer_t *peer, cake__group_heartbeat_t *heartbeat);
@@ -44,5 +45,11 @@ bool cake__replica_has_wrong_clock(const cake__group_replica_t *replica);
 bool cake__replica_has_skewed_clock(const cake__group_replica_t *replica);
 /* Returns whether a leader may run commands by its clock now. Otherwise, the group is touched when that changes. */
 bool cake__replica_may_use_clock(cake__group_replica_t *replica);
+/* Returns whether a leader's clock has been wrong for some time, and no successor exists. Waiting does not help then. */
+bool cake__replica_has_clock_dispute(cake__group_replica_t *replica);
+/* Returns the time of the slowest clock among the local one and the voters' clocks that are far from it. */
+uint64_t cake__replica_earliest_wall_ms(const cake__group_replica_t *replica);
+/* Returns whether the clock is wrong, and the other reachable voters are no majority that could serve instead. */
+bool cake__replica_lacks_clock_majority(const cake__group_replica_t *replica);
 
 #endif

@@ -40,10 +40,6 @@ cake__fitness_t cake__groups_fitness(cake_groups_t *groups)
     {
         const cake__group_replica_t *replica = cake__group_active(group);
         is_clock_wrong |= replica != NULL && cake__replica_has_wrong_clock(replica);
-        if (replica != NULL && replica->failure != 0 && replica->machine.kind != NULL) {
-            fitness.stopped_group = group->name;
-            fitness.stopped_err = replica->failure;
-        }
     }
     if (is_clock_wrong && witness != NULL) {
         fitness.clock_offset_ms = cake__clocks_offset_ms(witness);

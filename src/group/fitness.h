@@ -13,9 +13,6 @@ typedef struct cake__fitness {
     uint16_t clock_witness;
     /* This is the path of the disk that has only its reserve left, or NULL. Reads and deletes still work. */
     const char *full_disk;
-    /* The state machine of this group has failed on this node with stopped_err. The name is NULL if none has. */
-    const char *stopped_group;
-    int stopped_err;
     int wal_err; /* The latest write to the write-ahead log has failed with this error, unless it is 0. */
 } cake__fitness_t;
 

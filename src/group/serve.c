@@ -69,15 +69,21 @@ bool cake__replica_is_backlogged(const cake__group_replica_t *replica)
            cake__raft_log_bytes(log, replica->applied, log->last) >= CAKE__GROUP_BACKLOG_BYTES;
 }
 
+/* The time of a group never decreases, so a time that is too late cannot be corrected. While the voters disagree,
+ * commands therefore get the earliest of their times. */
 static void propose_request(cake__group_replica_t *replica, const cake__group_request_t *request)
 {
     cake_groups_t *groups = replica->group->groups;
     cake__buf_t *entry = &groups->scratch;
-    if (replica->failure != 0 || cake__replica_is_backlogged(replica) || is_pending(replica, request) ||
-        !cake__replica_may_use_clock(replica))
+    if (replica->failure != 0 || cake__replica_is_backlogged(replica) || is_pending(replica, request))
+        return;
+    const bool distrusts_clock = !cake__replica_may_use_clock(replica);
+    if (distrusts_clock && !cake__replica_has_clock_dispute(replica))
         return;
     cake__buf_clear(entry);
     cake__group_entry_encode(groups, request, entry);
+    if (entry->err == 0 && distrusts_clock)
+        cake__store_le(entry->data, cake__replica_earliest_wall_ms(replica), TIME_BYTES);
     if (entry->err == 0)
         (void)cake__replica_step(replica, (cake__raft_event_t){CAKE__RAFT_PROPOSE, .command = cake__buf_slice(entry)});
 }

@@ -33,6 +33,7 @@ typedef struct attempt {
     cake__buf_t items;           /* A worker has its own copy of the items. */
     cake__buf_t results;
     cake__buf_t effects;
+    bool is_refused; /* The voters disagree on the time, so no item runs. */
     char full_disk[CAKE__FULL_DISK_BYTES];
 } attempt_t;
 
@@ -156,6 +157,15 @@ static void run_items(attempt_t *attempt, bool is_on_worker)
     } while (!is_on_worker && results->err == 0 && results->len + attempt->effects.len < execution.batch_bytes);
 }
 
+static void refuse_items(attempt_t *attempt)
+{
+    cake__reader_t items = cake__reader(attempt->request.items.data, attempt->request.items.len);
+    while (items.err == 0 && cake__reader_left(&items) > 0) {
+        (void)cake__get_string(&items, CAKE__EXECUTED_ITEM_MAX);
+        cake__put_u64(&attempt->results, (uint32_t)CAKE_EDRIFT);
+    }
+}
+
 /* Appends effects that the state already includes. After an error, the state has to be rebuilt. */
 static int log_effects(cake__group_replica_t *replica, cake__group_request_t header, cake_slice_t results,
                        cake_slice_t effects)
@@ -220,7 +230,7 @@ static int settle_effects(attempt_t *attempt, bool is_current)
     const bool has_effects = attempt->effects.len > 0;
     int err = attempt->outcome == CAKE__STATE_BROKEN ? CAKE_ENOMEM : attempt->results.err;
     cake__clocks_refresh(attempt->job.replica->group->groups);
-    if (err == 0 && cake__replica_has_wrong_clock(attempt->job.replica))
+    if (err == 0 && !attempt->is_refused && cake__replica_has_wrong_clock(attempt->job.replica))
         err = CAKE_EDRIFT;
     if (err == 0 && has_effects)
         err = is_current ? log_attempt(attempt) : CAKE_EUNAVAILABLE;
@@ -319,13 +329,16 @@ static void start_attempt(cake__group_replica_t *replica, slot_t *slot)
     attempt_t attempt = {.job.replica = replica,
                          .executor = cake__group_executor(replica->group),
                          .request = slot->request,
+                         .is_refused = cake__replica_has_clock_dispute(replica),
                          .results.alloc = alloc,
                          .effects.alloc = alloc};
     cake__group_reply_t known = {.sequence = slot->request.sequence};
     const bool is_new = cake__group_machine_admits(&replica->machine, &slot->request, &known);
     attempt.generation = known.generation;
     prepare_execution(&attempt);
-    if (is_new)
+    if (is_new && attempt.is_refused)
+        refuse_items(&attempt);
+    else if (is_new)
         run_items(&attempt, false);
     else if (known.sequence == slot->request.sequence)
         cake__put_bytes(&attempt.results, known.results.data, known.results.len);
@@ -373,7 +386,8 @@ void cake__replica_execute(cake__group_replica_t *replica)
             slot->barrier.index <= replica->raft.commit)
             send_slot_reply(replica, slot);
         else if (slot->stage == SLOT_QUEUED && may_execute(replica) && !cake__audit_doubts_leader(replica) &&
-                 cake__replica_may_use_clock(replica) && cake__audit_verify(replica))
+                 (cake__replica_may_use_clock(replica) || cake__replica_has_clock_dispute(replica)) &&
+                 cake__audit_verify(replica))
             start_attempt(replica, slot);
     }
 }

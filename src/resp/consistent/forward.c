@@ -278,6 +278,9 @@ static void reply_unavailable(cake__resp_call_t *call, const cake__listed_t *lis
     if (err == CAKE_EUNAVAILABLE && cake__identity_conflict(call->client->server->store->node, &conflict) &&
         conflict.is_stopped)
         cake__reply_error(&call->reply, "MISCONF %s; run datacake doctor", conflict.cause);
+    else if (err == CAKE_EDRIFT)
+        cake__reply_error(&call->reply, "MISCONF the clocks of the replicas disagree, so the command has not run; "
+                                        "synchronize the clocks with NTP");
     else if (err == CAKE_ENOTENOUGHNODES && group != NULL && cake__group_obstacle(group, why))
         cake__reply_error(&call->reply, "NOREPLICAS %s; the command has not run", why);
     else if (err == CAKE_EUNCERTAIN &&

@@ -171,6 +171,7 @@ static void a_node_that_starts_with_a_wrong_clock_does_not_lead(void **state)
     assert_in_range(fitness_of(&site, 1).clock_offset_ms, 2 * HOUR_MS - 1000, 2 * HOUR_MS);
     assert_int_equal(fitness_of(&site, 2).clock_offset_ms, 0);
     assert_unready(&site.test, 1, "No majority confirms the clock of node 1");
+    assert_int_equal(signal_of(&site.test, 1, CAKE_SIGNAL_SERVING).err, 0);
     assert_int_equal(signal_of(&site.test, 2, CAKE_SIGNAL_SAFE_TO_STOP).err, CAKE_ENOTENOUGHNODES);
 
     jump_clock(&site, 1, -2 * HOUR_MS);
@@ -193,6 +194,32 @@ static void a_leader_whose_clock_jumps_ahead_expires_nothing(void **state)
         assert_in_range(leader_seen_by(&site, 1), 2, 3);
         test_close(&site.test);
     }
+}
+
+static struct {
+    site_t *site;
+    cake__execution_outcome_t (*execute)(cake__executor_t *executor, const cake__execution_t *execution);
+} late_jump;
+
+static cake__execution_outcome_t jump_and_execute(cake__executor_t *executor, const cake__execution_t *execution)
+{
+    executor->execute = late_jump.execute;
+    jump_clock(late_jump.site, 1, 2 * HOUR_MS);
+    return executor->execute(executor, execution);
+}
+
+static void a_jump_between_the_check_and_the_command_expires_nothing(void **state)
+{
+    site_t site = {0};
+    open_led_site(&site);
+    assert_reply(&site, 1, "SET session x EX 3600\r\n", "+OK\r\n");
+    cake__executor_t *executor = &server_on(&site, 1)->consistent.executor;
+    late_jump.site = &site;
+    late_jump.execute = executor->execute;
+    executor->execute = jump_and_execute;
+    assert_reply(&site, 1, "EXISTS session\r\n", ":1\r\n");
+    assert_in_range(leader_seen_by(&site, 1), 2, 3);
+    test_close(&site.test);
 }
 
 static void a_lock_outlives_the_correction_of_a_clock(void **state)
@@ -241,9 +268,13 @@ static void two_nodes_that_disagree_wait_for_a_third(void **state)
     jump_clock(&site, 1, 2 * HOUR_MS);
     restart_with_clock(&site, 3, 0);
     wait_ms(&site.test, 10000);
-    assert_int_not_equal(send_commands(&site, 3, "EXISTS session\r\n").err, 0);
+    for (int id = 1; id <= 3; id += 2) {
+        assert_int_equal(send_commands(&site, id, "DEL session\r\n").err, CAKE_EDRIFT);
+        assert_int_equal(signal_of(&site.test, id, CAKE_SIGNAL_SERVING).err, CAKE_EDRIFT);
+    }
     assert_int_not_equal(fitness_of(&site, 3).clock_offset_ms, 0);
     restart_with_clock(&site, 2, 0);
+    await_ready(&site.test, 3);
     assert_reply(&site, 3, "EXISTS session\r\n", ":1\r\n");
     test_close(&site.test);
 }
@@ -289,6 +320,29 @@ static void the_group_of_a_program_gets_no_wrong_time(void **state)
     test_close(&test);
 }
 
+/* Nodes 1 and 3 have not heard node 2 since their starts. */
+static void the_group_of_a_program_continues_with_the_earlier_of_two_clocks(void **state)
+{
+    for (int fast = 1; fast <= 3; fast += 2) {
+        test_cluster_t test = {0};
+        test_open(&test, 3);
+        assert_int_equal(add(&test, 1), 1);
+        for (int id = 1; id <= 3; id++)
+            crash_node(&test, id);
+        for (int id = 1; id <= 3; id += 2) {
+            cake__host_start(test.voting.cluster.members[id].host);
+            cake__host_jump_clock(test.voting.cluster.members[id].host, id == fast ? 2 * HOUR_MS : 0);
+            restart_node(&test, id);
+        }
+        wait_ms(&test, 10000);
+        const uint64_t before_ms = cake__world_wall_ms(test.voting.cluster.world);
+        assert_int_equal(add(&test, 1), 2);
+        wait_ms(&test, 1000);
+        assert_in_range(group_on(&test, 3, "g")->replica->machine.time_ms, before_ms - 1000, before_ms + 2000);
+        test_close(&test);
+    }
+}
+
 static void a_heartbeat_of_version_0_3_has_no_clock_and_no_limit(void **state)
 {
     static const uint8_t bytes[2 + 4 + 1 + 9 * 8] = {7};
@@ -307,8 +361,8 @@ static void a_stopped_replica_hands_over_and_is_reported(void **state)
     test.nodes[1].apply_err = CAKE_EINTERNAL;
     assert_int_equal(add(&test, 1), 1);
     assert_in_range(replica_on(&test, 2).leader, 2, 3);
-    assert_string_equal(cake__groups_fitness(test.nodes[1].groups).stopped_group, "g");
-    assert_null(cake__groups_fitness(test.nodes[2].groups).stopped_group);
+    assert_finding(&test, 1, "group_replica_error", "The state machine has returned an error");
+    assert_finding(&test, 2, "group_replica_error", NULL);
     test_close(&test);
 }
 
@@ -323,6 +377,7 @@ static void full_disks_reject_growth_and_deletes_make_room(void **state)
     assert_string_equal(fitness_of(site, 1).full_disk, "/small");
     assert_unready(&site->test, 1, "The disk of node 1 is full (/small).");
     assert_int_equal(signal_of(&site->test, 1, CAKE_SIGNAL_SERVING).err, 0);
+    assert_int_equal(await_signal(&site->test, 2, CAKE_SIGNAL_SAFE_TO_STOP, 1000), 0);
     assert_int_equal(leader_seen_by(site, 2), 1);
     assert_reply(site, 3, "STRLEN k0\r\n", ":20000\r\n");
     assert_rejected(send_commands(site, 3, "LPUSH list a\r\n"));
@@ -384,6 +439,22 @@ static void a_leader_with_a_full_disk_hands_over_to_a_majority_with_room(void **
     test_close(&site->test);
 }
 
+static void a_node_whose_disk_is_too_small_resumes_on_a_larger_disk(void **state)
+{
+    fixture_t fixture = {0};
+    site_t *site = open_on_disks(&fixture, 1);
+    for (int key = 0; fitness_of(site, 1).wal_err == 0; key++) {
+        assert_in_range(key, 0, 2 * DISK_BYTES / 20000);
+        assert_string_equal(set_value(site, 2, key, 20000).reply, "+OK\r\n");
+        wait_ms(&site->test, 100);
+    }
+    assert_unready(&site->test, 1, "Enlarge the disk, or replace the node.");
+    assert_reply(site, 1, "DEL k0\r\n", ":1\r\n");
+    fixture.disks[1].total_bytes = 100 * DISK_BYTES;
+    await_ready(&site->test, 1);
+    test_close(&site->test);
+}
+
 /* All disks are equally unfit, which must not keep a leader with a worse problem in place. */
 static void a_full_node_replaces_a_leader_with_a_wrong_clock(void **state)
 {
@@ -400,6 +471,7 @@ int main(void)
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(a_node_that_starts_with_a_wrong_clock_does_not_lead),
         cmocka_unit_test(a_leader_whose_clock_jumps_ahead_expires_nothing),
+        cmocka_unit_test(a_jump_between_the_check_and_the_command_expires_nothing),
         cmocka_unit_test(a_lock_outlives_the_correction_of_a_clock),
         cmocka_unit_test(the_only_candidate_leads_until_a_successor_has_its_log),
         cmocka_unit_test(two_nodes_that_disagree_wait_for_a_third),
@@ -408,9 +480,11 @@ int main(void)
         cmocka_unit_test(a_voter_that_is_down_remains_a_witness),
         cmocka_unit_test(small_skews_and_common_jumps_cause_no_outage),
         cmocka_unit_test(the_group_of_a_program_gets_no_wrong_time),
+        cmocka_unit_test(the_group_of_a_program_continues_with_the_earlier_of_two_clocks),
         cmocka_unit_test(full_disks_reject_growth_and_deletes_make_room),
         cmocka_unit_test(a_command_that_is_larger_than_the_room_is_rejected),
         cmocka_unit_test(a_leader_with_a_full_disk_hands_over_to_a_majority_with_room),
+        cmocka_unit_test(a_node_whose_disk_is_too_small_resumes_on_a_larger_disk),
         cmocka_unit_test(a_full_node_replaces_a_leader_with_a_wrong_clock),
     };
     cmocka_set_test_filter(getenv("CAKE_TEST_ONLY"));
