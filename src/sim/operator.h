@@ -18,7 +18,8 @@
 
 #include <datacake/cluster.h>
 
-#define CAKE__OPERATORS 2u
+#define CAKE__OPERATORS      2u
+#define CAKE__DEFAULT_VOTERS 3u
 
 typedef enum cake__attempt_state {
     CAKE__ATTEMPT_DONE,
@@ -55,6 +56,11 @@ typedef struct cake__operator_run {
 static inline uint32_t cake__operator_below(const cake__operator_run_t *run, uint64_t bound)
 {
     return (uint32_t)cake__below(run->trial, CAKE__TRIAL_DRAW_WORKLOAD, bound);
+}
+
+static inline void cake__expect_replicas(const cake__operator_run_t *run, uint32_t count)
+{
+    run->database->replicas = cake__observed_group(run->trial, CAKE_REDIS_GROUP)->replicas = count;
 }
 
 /* operator_workload.c. Time passes in these functions. */

@@ -270,7 +270,7 @@ static void set_replicas(cake__operator_run_t *run, uint32_t count)
 {
     cake__note(run->trial, "procedure: change to %u replicas", (unsigned)count);
     (void)cake__operate(run, replicas_command(count));
-    run->database->replicas = cake__observed_group(run->trial, CAKE_REDIS_GROUP)->replicas = count;
+    cake__expect_replicas(run, count);
 }
 
 /* Either operator may win or give up. One of them then repeats the command alone. */
@@ -417,6 +417,7 @@ static void restore_cluster(cake__operator_run_t *run)
     cake__restore_cluster(source);
     cake__acceptors_forget(trial);
     forget_log(run);
+    cake__expect_replicas(run, CAKE__DEFAULT_VOTERS); /* A new cluster does not inherit the replica count. */
     source->is_out_of_service = false;
     if (has_later_writes)
         forgive_losses(run, first_demand);

@@ -150,7 +150,7 @@ static void simplify_clients(cake__operator_run_t *run)
     database->kinds &= 1u << CAKE__DEMAND_COMMAND | 1u << CAKE__DEMAND_MULTI | 1u << CAKE__DEMAND_WATCH;
     database->policy = NULL;
     database->has_small_entries = database->leaders_only_read = false;
-    database->replicas = cake__observed_group(run->trial, CAKE_REDIS_GROUP)->replicas = 3;
+    cake__expect_replicas(run, CAKE__DEFAULT_VOTERS);
     run->client_ms = 50u << cake__operator_below(run, 3);
 }
 
