@@ -87,7 +87,8 @@ bool cake__is_previous_disk_acceptor(const cake__trial_node_t *node)
     const cake__acceptors_t *acceptors = &node->trial->registers->acceptors;
     CAKE__MEMBERS_FOR_EACH(member, node->trial)
     {
-        cake__acceptors_see(member);
+        if (member->state == CAKE__IS_UP) /* A node that is stopping may have freed its registers. */
+            cake__acceptors_see(member);
     }
     const cake__configuration_t *latest = acceptors->count == 0 ? NULL : &acceptors->seen[acceptors->count - 1];
     for (unsigned i = 0; latest != NULL && i < latest->count; i++) {

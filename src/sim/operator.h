@@ -39,7 +39,6 @@ typedef struct cake__instruction {
     uint32_t starts;          /* This number identifies the process of that node. */
     uint64_t due_ns;
     cake_post_t post;
-    int err;
     char message[240]; /* This is the latest progress or outcome. */
 } cake__instruction_t;
 

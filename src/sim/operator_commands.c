@@ -33,7 +33,8 @@ static void end_attempt(cake__instruction_t *command, int err, const char *messa
     cake__note_of(command->node, CAKE__MARK_EVENT, "`%s` ends with %s: %s", name, err == 0 ? "ok" : cake_err_name(err),
                   message);
     snprintf(command->message, sizeof command->message, "%.*s", (int)sizeof command->message - 1, message);
-    command->err = err;
+    for (char *line_end; (line_end = strchr(command->message, '\n')) != NULL;)
+        *line_end = ' ';
     command->state = err == 0 || command->is_tried_once ? CAKE__ATTEMPT_DONE : CAKE__ATTEMPT_DUE;
     command->due_ns = cake__world_now_ns(command->node->trial->world) + REPEAT_NS;
 }
