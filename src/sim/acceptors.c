@@ -36,13 +36,14 @@ static bool has_lost_registers(const cake__trial_t *trial)
     return trial->groups != NULL && trial->groups->has_lost_registers;
 }
 
-bool cake__may_miss_members(const cake__trial_t *trial)
+/* Empty nodes look like a new cluster only if their seeds are empty too. Before the first acceptors exist, nodes that
+ * have removed the other nodes can also choose their own. Runs with groups have neither case. */
+static bool may_bootstrap_twice(const cake__trial_t *trial)
 {
-    bool have_few_seeds = trial->first_count == 1 || (trial->scenes != NULL && trial->scenes->seeds > 0);
-    if (cake__has_operator_workload(trial))
-        return false;
-    return (trial->plan.kinds & CAKE_SIM_FORGET) != 0 || trial->was_taken_over ||
-           (have_few_seeds && cake__has_lost_disks(trial));
+    const bool have_few_seeds = trial->first_count == 1 || (trial->scenes != NULL && trial->scenes->seeds > 0);
+    const bool may_remove = (trial->plan.kinds & CAKE_SIM_FORGET) != 0 || trial->was_taken_over;
+    return trial->groups == NULL &&
+           ((have_few_seeds && cake__has_lost_disks(trial)) || (may_remove && trial->registers->is_first_use_forming));
 }
 
 void cake__acceptors_see(const cake__trial_node_t *node)
@@ -66,7 +67,7 @@ void cake__acceptors_see(const cake__trial_node_t *node)
     CAKE_ASSERT(acceptors->seen != NULL);
     acceptors->seen[acceptors->count++] = *known;
     acceptors->has_two_sets |= known->set != acceptors->seen[0].set;
-    if (known->set != acceptors->seen[0].set && !cake__may_miss_members(trial) && !has_lost_registers(trial))
+    if (known->set != acceptors->seen[0].set && !may_bootstrap_twice(trial) && !has_lost_registers(trial))
         cake__violation(trial, "acceptors", "node %u knows a second, independent set of acceptors", node->id);
     trial->result->acceptor_changes += known->new != 0;
     char ids[8 * CAKE__VOTERS_MAX] = "";

@@ -1,7 +1,6 @@
 /* check_groups.c implements the checkers "elections", "groups" and "idle", which apply to any state machine. A node
  * reports its replicas whenever it writes to its WAL, which every new leader and every new configuration causes. */
 #include "sim/groups.h"
-#include "sim/registers.h"
 
 #include <inttypes.h>
 #include <stdio.h>
@@ -41,19 +40,18 @@ static uint64_t nodes_with_lost_disks(const cake__trial_t *trial)
     return lost;
 }
 
-/* The inventory finds a group unless the members with its replicas are unknown, or the only replica is lost too. */
+/* The inventory finds a group unless its only replica is lost too. */
 bool cake__may_groups_form_twice(const cake__trial_t *trial)
 {
     const struct cake__trial_groups *all = trial->groups;
-    if (all->is_restoring || cake__has_operator_workload(trial) ||
-        !(trial->registers->acceptors.has_two_sets || all->has_lost_registers))
+    if (all->is_restoring || !all->has_lost_registers)
         return false;
     CAKE_LIST_FOR_EACH(link, &all->observed)
     {
         if ((group_of(link)->essential_nodes & nodes_with_lost_disks(trial)) != 0)
             return true;
     }
-    return cake__may_miss_members(trial);
+    return false;
 }
 
 /* ---- Reports of replicas ----------------------------------------------------------------------------------------- */

@@ -96,7 +96,7 @@ void cake__observe_groups(cake__trial_node_t *node);
 /* Returns whether the group has no leader, and a lost disk may have destroyed its majority. */
 bool cake__is_group_lost(const cake__trial_t *trial, const cake__observed_group_t *group);
 bool cake__is_any_group_lost(const cake__trial_t *trial);
-/* Returns whether the registers have lost the names of the groups, and the inventory may have missed every replica.
+/* Returns whether the registers have lost the names of the groups, and every replica of a group may be lost too.
  * A group may then have been created again, and its history proves nothing. */
 bool cake__may_groups_form_twice(const cake__trial_t *trial);
 bool cake__are_groups_recovered(cake__trial_t *trial, char *why, size_t size);

@@ -116,8 +116,6 @@ cake__votes_t *cake__votes_create(cake__disk_t *disk, const char *rows);
 void cake__votes_open(cake__votes_t *votes); /* draws whether a refused batch turns up */
 /* Erases a range of rows of a WAL. If is_lasting is false, the rows are only hidden until after the next start. */
 void cake__votes_lose_tail(cake__votes_t *wal, uint64_t first_row, uint64_t last_row, bool is_lasting);
-/* Returns whether some nodes may never have heard of the other nodes, or may have removed them. */
-bool cake__may_miss_members(const cake__trial_t *trial);
 void cake__acceptors_start(cake__trial_t *trial);
 void cake__acceptors_see(const cake__trial_node_t *node);
 void cake__check_history(const cake__history_t *history);
