@@ -154,12 +154,30 @@ static void copy_disk(cake__operator_run_t *run, cake__trial_node_t *node)
 static void start_empty_node(cake__operator_run_t *run, cake__trial_node_t *node, const cake__host_t *old_host)
 {
     const bool is_reachable = !run->trial->is_chaotic && node->host == old_host;
-    if (node->id == 1 && is_reachable && draw_below(run, 2) == 0) {
+    if (node->id == 1 && is_reachable) {
         cake__note_of(node, CAKE__MARK_EVENT, "has no seeds");
         node->is_out_of_service = false;
         cake__node_up(node, false);
     }
     start_node(node);
+}
+
+/* A learner otherwise catches up too quickly for a premature signal to show. The end of the storm heals the link. */
+static void delay_leader(cake__operator_run_t *run, const cake__trial_node_t *learner)
+{
+    cake__trial_t *trial = run->trial;
+    const uint64_t delay_ms = 100 + draw_below(run, 400);
+    if (!trial->is_chaotic || (trial->options.faults & CAKE_SIM_DELAY) == 0 || draw_below(run, 3) == 0)
+        return;
+    const cake__observed_group_t *group = cake__observed_group(trial, CAKE_REDIS_GROUP);
+    CAKE__MEMBERS_FOR_EACH(node, trial)
+    {
+        if (group->states[node->id - 1].leader != node->id)
+            continue;
+        cake__note_of(node, CAKE__MARK_EVENT, "its link to node %u is slow", learner->id);
+        cake__world_slow_link(trial->world, cake__host_number(node->host), cake__host_number(learner->host),
+                              delay_ms * CAKE_NS_PER_MS);
+    }
 }
 
 /* In a cluster that has all of its votes, either signal alone must make the next replacement safe. */
@@ -181,6 +199,9 @@ static void replace_nodes(cake__operator_run_t *run)
         forfeit_local_writes(node);
         replace_disk(run, node);
         check_availability_sometimes(run);
+        if (draw_below(run, 2) == 0)
+            cake__storm_begin(run);
+        delay_leader(run, node);
         start_empty_node(run, node, host);
         if (trusts_readiness && !cake__await_signal(run, node, CAKE_SIGNAL_READY))
             return;

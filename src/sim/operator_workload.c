@@ -15,7 +15,7 @@ static uint32_t shorten(uint32_t duration_ms, uint32_t divisor)
     return duration_ms == 0 ? 0 : 1 + duration_ms / divisor;
 }
 
-/* The procedures add and remove the nodes, and destroy the disks. Storms have only the faults that end by themselves. */
+/* The procedures add and remove the nodes, and destroy the disks. The faults of a storm end by themselves. */
 void cake__operator_plan(cake__trial_t *trial)
 {
     cake__plan_t *plan = &trial->plan;

@@ -402,7 +402,7 @@ void cake__registers_last_round(cake__trial_t *trial);
 bool cake__have_registers_answered(cake__trial_t *trial, char *why, size_t size);
 void cake__check_registers(cake__trial_t *trial);
 bool cake__are_registers_gone(cake__trial_t *trial, char *why, size_t size);
-void cake__histories_end(cake__trial_t *trial);     /* checks them; clients go on with other keys */
+void cake__histories_end(cake__trial_t *trial);     /* Checks the histories, and gives the clients new keys. */
 void cake__ask_registers(cake__trial_node_t *node); /* Sends a random call. */
 int cake__write_register(cake__trial_node_t *node); /* Waits for the result of a write, and returns it. */
 void cake__acceptors_forget(cake__trial_t *trial);  /* No member knows the configurations anymore. */
