@@ -3,6 +3,7 @@
 #include "cluster/intent.h"
 #include "cluster/roll.h"
 #include "group/placement.h"
+#include "group/remote.h"
 
 typedef struct {
     cake__intent_t intent;
@@ -10,7 +11,9 @@ typedef struct {
     bool is_stored;       /* The count has been stored, so any other count belongs to a later operation. */
     bool is_database_due; /* A replica of the database has reported other voters than it will have. */
     bool has_result;
-    int result; /* This is the latest reply of the group's leader. */
+    int result;        /* This is the latest reply of the group's leader. */
+    uint16_t relay_id; /* A node without groups reaches the leader through this node. */
+    cake_call_t *relay_call;
 } resizing_t;
 
 static int say_overtaken(cake__operation_t *operation)
@@ -32,6 +35,33 @@ static void on_leader_reply(int err, cake_slice_t result, void *arg)
     cake__operation_end_call(operation);
 }
 
+/* After a failed call, the outcome is unknown, and the next step asks another node. */
+static void on_relay_reply(cake_reply_t *reply, void *arg)
+{
+    cake__operation_t *operation = arg;
+    resizing_t *resizing = operation->state;
+    int result;
+    if (cake_reply_err(reply) != 0 || cake__groups_result_decode(cake_reply_body(reply), &result) != 0)
+        result = CAKE_EUNCERTAIN;
+    cake_reply_free(reply);
+    cake_call_free(resizing->relay_call);
+    on_leader_reply(result, cake__slice(NULL, 0), operation);
+}
+
+static int ask_through_relay(cake__operation_t *operation)
+{
+    const cake_call_options_t options = {.size = sizeof options, .timeout_ms = CAKE__GROUPS_ACTION_TIMEOUT_MS};
+    resizing_t *resizing = operation->state;
+    const char *name = operation->request.group;
+    const uint8_t head[] = {(uint8_t)operation->request.count, !resizing->is_stored};
+    const cake_slice_t parts[] = {cake__slice(head, sizeof head), cake__slice(name, strlen(name) + 1)};
+    cake_channel_t *channel;
+    const int err = cake_node_channel(operation->node, resizing->relay_id, &channel);
+    return err != 0 ? err
+                    : cake_channel_call_async(channel, CAKE__GROUPS_COUNT_PATH, parts, CAKE_COUNT_OF(parts), &options,
+                                              on_relay_reply, operation, &resizing->relay_call);
+}
+
 static int resize_group(cake__operation_t *operation)
 {
     resizing_t *resizing = operation->state;
@@ -39,8 +69,6 @@ static int resize_group(cake__operation_t *operation)
     const unsigned count = operation->request.count;
     if (strcmp(name, CAKE__DATABASE_GROUP) == 0)
         return cake__operation_say(operation, CAKE_EINVAL, "group %s follows the voters, so omit the group", name);
-    if (operation->parts.groups == NULL)
-        return cake__operation_say(operation, CAKE_ECONFLICT, "this node has no groups; use a node that has them");
     if (resizing->has_result && resizing->result == 0)
         return cake__operation_say(operation, 0, "the replica count of group %s is %u", name, count);
     if (resizing->result == CAKE_ECONFLICT)
@@ -50,13 +78,12 @@ static int resize_group(cake__operation_t *operation)
     if (resizing->result == CAKE_ENOTENOUGHNODES && !resizing->is_stored)
         return cake__operation_say(operation, CAKE_ENOTENOUGHNODES,
                                    "group %s has no majority, or fewer than %u nodes can host it", name, count);
-    const uint8_t item[CAKE__COUNT_REQUEST_BYTES] = {(uint8_t)count, !resizing->is_stored};
-    cake_group_t *group;
-    int err = cake_group_open(operation->parts.groups, name, NULL, NULL, &group);
-    if (err == 0)
-        err = cake__group_start_call(group, CAKE__GROUP_TRANSFER, cake__slice(item, sizeof item), on_leader_reply,
-                                     operation);
-    cake_group_close(group);
+    cake_groups_t *groups = operation->parts.groups;
+    if (groups == NULL && (resizing->relay_id = cake__roll_next_host(operation->node, resizing->relay_id)) == 0)
+        return cake__operation_say(operation, CAKE_ENOTFOUND, "no live node hosts groups");
+    const int err = groups == NULL ? ask_through_relay(operation)
+                                   : cake__groups_request_count(groups, name, (uint8_t)count, !resizing->is_stored,
+                                                                on_leader_reply, operation);
     if (err != 0)
         return cake__operation_say(operation, err, "cannot ask group %s: %s", name, cake_strerror(err));
     cake__operation_begin_call(operation);

@@ -21,6 +21,19 @@ static bool find_kinds(const cake_node_t *node, const cake_member_t *member, cak
            cake__gossip_get_key(&gossiped, cake__slice_str(CAKE__NODE_KEY_PREFIX CAKE__GROUPS), kinds);
 }
 
+uint16_t cake__roll_next_host(const cake_node_t *node, uint16_t after)
+{
+    uint16_t next = 0;
+    for (size_t i = 0; i < node->told_count; i++) {
+        const cake_member_t *member = &node->told[i].member;
+        const bool is_nearer = next == 0 || (uint16_t)(member->node_id - after - 1) < (uint16_t)(next - after - 1);
+        cake_slice_t kinds;
+        if (is_nearer && find_kinds(node, member, &kinds))
+            next = member->node_id;
+    }
+    return next;
+}
+
 bool cake__roll_can_host(const cake__operation_t *operation, const cake_member_t *member, const char *kind)
 {
     const cake_groups_t *groups = operation->parts.groups;

@@ -16,6 +16,8 @@ typedef struct cake__roll {
 void cake__roll_call(cake__roll_t *roll, cake__operation_t *operation, const char *prefix, cake_groups_report_fn fn);
 /* Returns whether the previous roll call is old enough for another one. */
 bool cake__roll_is_due(const cake__roll_t *roll, const cake__operation_t *operation);
+/* Returns the live node that hosts groups and follows the given node in the circle of IDs, or 0 if there is none. */
+uint16_t cake__roll_next_host(const cake_node_t *node, uint16_t after);
 /* Returns whether the member is up, has this kind of state machine, and is not leaving. The registers must be open. */
 bool cake__roll_can_host(const cake__operation_t *operation, const cake_member_t *member, const char *kind);
 

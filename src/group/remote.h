@@ -3,6 +3,7 @@
  *   method    request                                        reply
  *   inspect   a prefix of names, and whether to list them    a record of metrics, and one record for each replica
  *   operate   an action, a node ID, a name and a directory   the error code of the action
+ *   count     a replica count, 1 to set it, and a name       the error code of the leader (placement.h)
  *   export    see export.h
  *
  *   remote_wire.c   the formats                 remote.c           calls to other nodes, and inspections
@@ -18,6 +19,7 @@
 
 #define CAKE__GROUPS_INSPECT_PATH       "/" CAKE__GROUPS "/inspect"
 #define CAKE__GROUPS_OPERATE_PATH       "/" CAKE__GROUPS "/operate"
+#define CAKE__GROUPS_COUNT_PATH         "/" CAKE__GROUPS "/count"
 #define CAKE__GROUPS_INSPECT_TIMEOUT_MS 2000u
 #define CAKE__GROUPS_ACTION_TIMEOUT_MS  12000u /* This exceeds the default timeout of a group, whose error says more. */
 /* This limit leaves room for the names of a backup's files in a path of 1,024 bytes. */
@@ -79,6 +81,10 @@ void cake__groups_serve_export(cake_rpc_call_t *call, void *arg);
 /* Appends this node's reply to an inspection. Returns 0 or an error. */
 int cake__groups_answer_inspection(cake_groups_t *groups, cake_slice_t request, cake__buf_t *reply);
 void cake__groups_serve_inspect(cake_rpc_call_t *call, void *arg);
+/* Asks the group's leader to set its replica count, or to check the count. fn runs unless the function fails. */
+int cake__groups_request_count(cake_groups_t *groups, const char *name, uint8_t count, bool is_change, cake_group_fn fn,
+                               void *arg);
+void cake__groups_serve_count(cake_rpc_call_t *call, void *arg);
 /* This handler blocks, so it runs on a worker thread. */
 void cake__groups_serve_operate(cake_rpc_call_t *call, void *arg);
 

@@ -1,4 +1,5 @@
 /* remote_serve.c handles the methods of remote.h on a node that hosts groups. */
+#include "group/placement.h"
 #include "group/remote.h"
 
 #include <inttypes.h>
@@ -54,6 +55,43 @@ void cake__groups_serve_inspect(cake_rpc_call_t *call, void *arg)
     const int err = cake__groups_answer_inspection(groups, cake_rpc_body(call), &reply);
     (void)(err != 0 ? cake_rpc_fail(call, err, NULL) : cake_rpc_reply(call, reply.data, reply.len));
     cake__buf_free(&reply);
+}
+
+/* The result travels in the body, so that the caller can tell a failed action from a failed call. */
+static void reply_with_result(cake_rpc_call_t *call, int err)
+{
+    uint8_t result[4];
+    cake__store_le(result, (uint32_t)err, sizeof result);
+    (void)cake_rpc_reply(call, result, sizeof result);
+}
+
+int cake__groups_request_count(cake_groups_t *groups, const char *name, uint8_t count, bool is_change, cake_group_fn fn,
+                               void *arg)
+{
+    const uint8_t item[CAKE__COUNT_REQUEST_BYTES] = {count, is_change};
+    cake_group_t *group;
+    int err = cake_group_open(groups, name, NULL, NULL, &group);
+    if (err != 0)
+        return err;
+    err = cake__group_start_call(group, CAKE__GROUP_TRANSFER, cake__slice(item, sizeof item), fn, arg);
+    cake_group_close(group);
+    return err;
+}
+
+static void on_count_result(int err, cake_slice_t result, void *call)
+{
+    reply_with_result(call, err);
+}
+
+void cake__groups_serve_count(cake_rpc_call_t *call, void *arg)
+{
+    const cake_slice_t body = cake_rpc_body(call);
+    const uint8_t *bytes = body.data;
+    int err = CAKE_EPARSE;
+    if (body.len > 2 && memchr(bytes + 2, 0, body.len - 2) != NULL)
+        err = cake__groups_request_count(arg, (const char *)bytes + 2, bytes[0], bytes[1] != 0, on_count_result, call);
+    if (err != 0)
+        (void)cake_rpc_fail(call, err, NULL);
 }
 
 typedef struct {
@@ -118,13 +156,10 @@ static int run_operation(cake_groups_t *groups, const cake_groups_operation_t *o
     return cake_groups_drain(groups, operation->action == CAKE_GROUPS_DRAIN);
 }
 
-/* The result travels in the body, so that the caller can tell a failed action from a failed call. The groups outlive
- * this handler, because they close only after their service has answered all calls. */
+/* The groups outlive this handler, because they close only after their service has answered all calls. */
 void cake__groups_serve_operate(cake_rpc_call_t *call, void *arg)
 {
     cake_groups_operation_t operation;
-    uint8_t result[4];
     const bool is_valid = cake__groups_operation_decode(cake_rpc_body(call), &operation);
-    cake__store_le(result, (uint32_t)(is_valid ? run_operation(arg, &operation) : CAKE_EPARSE), sizeof result);
-    (void)cake_rpc_reply(call, result, sizeof result);
+    reply_with_result(call, is_valid ? run_operation(arg, &operation) : CAKE_EPARSE);
 }
