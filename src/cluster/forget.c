@@ -28,6 +28,7 @@ typedef struct {
     char groups[OUTLOOKS][CAKE_GROUP_NAME_MAX + 1]; /* The latest roll call has found a group with this outlook. */
     unsigned outlooks, previous_outlooks;           /* These sets belong to the latest two roll calls. */
     bool is_draining;                               /* The record has had the node's drain. */
+    bool has_seen_stop;                             /* The latest step has found the draining node down. */
     bool is_removed;                                /* The drain has finished, or the node was stopped. */
     uint64_t storage;                               /* The drain concerns this disk. */
     uint64_t confirm_ns; /* A drain that has lost its successor asks for confirm at this time, unless it is 0. */
@@ -288,7 +289,7 @@ static int watch_drain(cake__operation_t *operation, const cake__departure_t *de
         removal->confirm_ns = cake__deadline_ns(operation->node->env, SUCCESSOR_MS);
     else if (cake__now_ns(operation->node->env) >= removal->confirm_ns)
         return ask_to_shrink(operation, &verdict);
-    if (verdict.outlook > (departure->may_shrink ? CAN_SHRINK : CAN_MOVE) && has_roll(operation->state))
+    if (verdict.outlook > CAN_SHRINK && has_roll(operation->state))
         (void)cake__operation_wait(operation, "waiting for a node that can take the vote of node %u in %s", node_id,
                                    verdict.quorum);
     else if (verdict.outlook != HAS_MOVED)
@@ -327,11 +328,14 @@ static int drain_running(cake__operation_t *operation)
 }
 
 /* A node that is down may have writes that no other node has. It may also just seem down to a node that has restarted.
- * Only a current record can show that the drain has finished. */
+ * A drained node leaves right after its last write of the record, so only a later read shows whether it has finished. */
 static int drain_stopped(cake__operation_t *operation)
 {
     removal_t *removal = operation->state;
     cake_registers_t *registers = operation->parts.registers;
+    if (!removal->has_seen_stop)
+        removal->intent.called_ns = 0;
+    removal->has_seen_stop = true;
     if (!cake__intent_read(&removal->intent, operation))
         return CAKE__OPERATION_WAITS;
     const cake__departure_t *departure = cake__record_find(cake__record(registers), operation->request.node_id);
@@ -347,7 +351,7 @@ static int drain_stopped(cake__operation_t *operation)
 
 static int step(cake__operation_t *operation)
 {
-    const removal_t *removal = operation->state;
+    removal_t *removal = operation->state;
     cake_registers_t *registers = operation->parts.registers;
     const uint16_t node_id = operation->request.node_id;
     const cake_member_t *member = cake__node_told(operation->node, node_id);
@@ -359,6 +363,7 @@ static int step(cake__operation_t *operation)
                        : cake__operation_say(operation, CAKE_ECONFLICT, "this node has been removed; use another node");
     if (!is_self && (member == NULL || !cake__member_is_live(member)))
         return may_drain && !removal->is_removed ? drain_stopped(operation) : remove_stopped(operation);
+    removal->has_seen_stop = false;
     if (!is_self && member->status == CAKE_SUSPECT)
         return cake__operation_wait(operation, "waiting to see whether node %u is down", node_id);
     if (removal->is_removed)
