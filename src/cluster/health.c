@@ -1,12 +1,15 @@
 /* health.c runs a checkup, and provides the verdicts and the phrases that the checks share. */
 #include "cluster/health.h"
+#include "group/group.h"
+#include "register/voters.h"
 
 #include <stdarg.h>
 #include <stdio.h>
 
-#define EXTENSION       "datacake.health"
-#define FINDING_BYTES   1024u
-#define NAMED_NODES_MAX 8u
+#define EXTENSION        "datacake.health"
+#define FINDING_BYTES    1024u
+#define NAMED_NODES_MAX  8u
+#define FIRST_CONTACT_NS (5000 * CAKE_NS_PER_MS) /* A node may need this long after its start to find a leader. */
 
 /* ---- Quorums and phrases ----------------------------------------------------------------------------------------- */
 
@@ -74,6 +77,28 @@ unsigned cake__count_live_members(const cake_node_t *node)
     for (size_t i = 0; i < node->told_count; i++)
         count += cake__member_is_live(&node->told[i].member);
     return count;
+}
+
+/* A node that has restarted knows the voters, but not the members that are down. */
+static bool is_any_node_missing(const cake__checkup_t *checkup)
+{
+    const cake_node_t *node = checkup->node;
+    const cake__configuration_t *configuration = cake__configuration(checkup->parts.groups->options.registers);
+    for (unsigned i = 0; i < configuration->count; i++) {
+        if (cake__node_told(node, configuration->voters[i].node_id) == NULL)
+            return true;
+    }
+    return cake__count_live_members(node) < node->told_count;
+}
+
+/* A recovery can lose data, so a start or an election must not suggest one. */
+const char *cake__advise_on_majority(const cake__checkup_t *checkup)
+{
+    if (cake__now_ns(checkup->node->env) - checkup->parts.groups->start_ns < FIRST_CONTACT_NS)
+        return "The node has just started, and is still contacting the other nodes.";
+    if (!is_any_node_missing(checkup))
+        return "An election takes a few seconds. If the state persists, run: datacake doctor";
+    return "Start the missing nodes, or repair the network. If the majority is permanently lost, run: datacake recover";
 }
 
 /* ---- Verdicts and findings --------------------------------------------------------------------------------------- */

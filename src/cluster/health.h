@@ -18,7 +18,7 @@
 #define CAKE__REDUNDANT_VOTERS 3u
 #define CAKE__NODE_SET_MAX     64u
 
-#define CAKE__WAIT_REMEDY "Keep the other nodes running, and run: datacake wait"
+#define CAKE__WAIT_REMEDY "Keep the other nodes running until datacake wait returns."
 #define CAKE__CONTACTING  "this node has just started and is still contacting the other nodes"
 
 /* These bits select the signals to deny. A node that is not serving is not ready either. */
@@ -110,6 +110,8 @@ cake__phrase_t cake__phrase_tolerance(cake_quorum_t quorum);
 /* Says how to get missing voters back. Their nodes may be running, for example on a new disk. */
 cake__phrase_t cake__phrase_revival(const cake_node_t *node, const cake__node_set_t *missing);
 unsigned cake__count_live_members(const cake_node_t *node);
+/* Says what to do about a group whose majority the node cannot see. The groups must be open. */
+const char *cake__advise_on_majority(const cake__checkup_t *checkup);
 
 /* health_node.c */
 void cake__health_check_node(cake__checkup_t *checkup);

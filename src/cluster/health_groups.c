@@ -95,6 +95,13 @@ static void check_voters(cake__checkup_t *checkup, const cake_group_state_t *sta
     }
 }
 
+/* A new replica has the group's first configuration until it has received the leader's snapshot or log. */
+static bool is_copying(const cake__group_replica_t *replica)
+{
+    const cake__raft_t *raft = &replica->raft;
+    return raft->leader != 0 && cake__raft_config_select(&raft->config, raft->self) == 0;
+}
+
 static void check_replica(const cake_group_state_t *state, void *arg)
 {
     cake__checkup_t *checkup = arg;
@@ -113,7 +120,8 @@ static void check_replica(const cake_group_state_t *state, void *arg)
     if (state->is_settling)
         return;
     check_lag(checkup, state);
-    check_voters(checkup, state);
+    if (!is_copying(group->replica))
+        check_voters(checkup, state);
     const bool blocks_port = cake__group_executor(group) != NULL && cake__replica_is_log_full(group->replica);
     const unsigned denied = group->replica->failure != 0 || blocks_port ? CAKE__UNREADY : 0;
     if (state->err != 0)

@@ -104,9 +104,7 @@ static void explain_missing_leader(const cake__checkup_t *checkup, const cake_gr
     if (cake__group_obstacle(group, obstacle))
         snprintf(remedy, EXPLANATION_BYTES, "The node reports: %s", obstacle);
     else
-        snprintf(remedy, EXPLANATION_BYTES,
-                 "Start the missing nodes, or repair the network. If the majority is permanently lost, run: datacake "
-                 "recover");
+        snprintf(remedy, EXPLANATION_BYTES, "%s", cake__advise_on_majority(checkup));
 }
 
 /* A replica and a lost group have more specific findings. */

@@ -25,12 +25,16 @@ static cake__raft_set_t members_on(const cake__raft_config_t *config, uint16_t n
 
 /* ---- Readiness --------------------------------------------------------------------------------------------------- */
 
+static bool has_majority(const cake__group_replica_t *replica)
+{
+    return replica->raft.leader != 0 ||
+           cake__raft_config_is_quorum(&replica->raft.config, cake__replica_reachable(replica));
+}
+
 /* An application's group without a majority cannot make progress, and must not keep the node from serving the rest. */
 static bool affects_readiness(const cake__group_replica_t *replica)
 {
-    return !replica->raft.config.is_deleted &&
-           (cake__group_executor(replica->group) != NULL || replica->raft.leader != 0 ||
-            cake__raft_config_is_quorum(&replica->raft.config, cake__replica_reachable(replica)));
+    return !replica->raft.config.is_deleted && (cake__group_executor(replica->group) != NULL || has_majority(replica));
 }
 
 static bool counts_previous_disk(const cake__group_replica_t *replica)
@@ -73,9 +77,7 @@ static void check_replica(cake__checkup_t *checkup, const cake__group_replica_t 
     if (counts_previous_disk(replica)) {
         cake__checkup_report(checkup, catching_up(name),
                              "Group %s still counts the previous disk of node %u as a voter.\n%s", name, id,
-                             cake__raft_config_is_quorum(&replica->raft.config, cake__replica_reachable(replica))
-                                 ? CAKE__WAIT_REMEDY
-                                 : "Start the other nodes. If the majority is permanently lost, run: datacake recover");
+                             has_majority(replica) ? CAKE__WAIT_REMEDY : cake__advise_on_majority(checkup));
         return;
     }
     if (checkup->health->has_group_votes)
