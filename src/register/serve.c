@@ -98,7 +98,7 @@ static int get_stance(cake_registers_t *registers, cake_slice_t bytes, bool is_b
         uptime_resume(registers, uptime.run, uptime.serial);
     if (!is_backup && saved.place == registers->options.place)
         stance->storage = saved.stance.storage;
-    else if (stance->since != 0)
+    else if (stance->since != 0 && !registers->serving->disk.is_founder)
         cake__log(node->log, CAKE_LOG_WARN,
                   "this node's registers are a copy (restored or moved), so they do not vote in place of the original "
                   "acceptor");

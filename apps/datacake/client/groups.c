@@ -70,7 +70,7 @@ static void print_group(const json_t *group, int term_width)
         snprintf(lag_text, sizeof(lag_text), "%lld", lag);
     if (number_of(group, "leader") != 0)
         snprintf(leader_text, sizeof(leader_text), "%lld", number_of(group, "leader"));
-    printf("%6s %*lld %6s  %-7s  %-20s %-12s %s\n", leader_text, term_width, number_of(group, "term"), lag_text,
+    printf("%6s %*lld %6s  %-7s  %-20s %-14s %s\n", leader_text, term_width, number_of(group, "term"), lag_text,
            is_so(group, "healthy") ? "yes" : "no", members.len == 0 ? "-" : members.data, text_of(group, "kind"),
            text_of(group, "name"));
     text_free(&members);
@@ -99,7 +99,7 @@ static void print_groups(const args_t *args, const json_t *root)
         const int digits = snprintf(NULL, 0, "%lld", number_of(item, "term"));
         term_width = digits > term_width ? digits : term_width;
     }
-    printf("%6s %*s %6s  %-7s  %-20s %-12s %s\n", "leader", term_width, "term", "lag", "healthy", "members", "kind",
+    printf("%6s %*s %6s  %-7s  %-20s %-14s %s\n", "leader", term_width, "term", "lag", "healthy", "members", "kind",
            "name");
     json_array_foreach(json_object_get(root, "groups"), i, item) print_group(item, term_width);
     fflush(stdout);

@@ -42,7 +42,9 @@ static int poll_signal(client_t *client, const char *path, char reason[REASON_MA
         status = response.status == 200 ? EXIT_DONE : client_explain(&response, reason, REASON_MAX);
     *is_final = err == 0 && response.status < 500;
     if (err == 0 && response.status == 400)
-        snprintf(reason, REASON_MAX, "the node does not know this signal; upgrade the node to version 0.4.0");
+        snprintf(
+            reason, REASON_MAX,
+            "versions before 0.4.0 do not give this signal; check with datacake members and datacake doctor instead");
     response_free(&response);
     return status == EXIT_DONE || status == EXIT_UNREACHABLE ? status : EXIT_OTHER;
 }
