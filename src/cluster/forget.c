@@ -328,7 +328,7 @@ static int drain_running(cake__operation_t *operation)
 }
 
 /* A node that is down may have writes that no other node has. It may also just seem down to a node that has restarted.
- * A drained node leaves right after its last write of the record, so only a later read shows whether it has finished. */
+ * A drained node leaves right after its last write of the record, so only a later read shows the end of its drain. */
 static int drain_stopped(cake__operation_t *operation)
 {
     removal_t *removal = operation->state;
