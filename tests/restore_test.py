@@ -80,6 +80,34 @@ def test_the_files_of_a_voter_become_a_cluster(cluster):
     assert_serves_data(nodes[1])
 
 
+def test_a_backup_of_a_drained_node_becomes_a_cluster(cluster):
+    first, _, drained = start_together(cluster, *CONSISTENT)
+    write_data(first)
+    assert first.run("forget", "3", "--drain", "--confirm").status == 0
+    assert drained.run("backup", cluster.dir / "backup").status == 0
+    erase(cluster.nodes)
+    assert restore(drained, cluster.dir / "backup").status == 0
+    drained.start(wait=False)
+    wait_for("the restored node", drained.is_ready)
+    assert_serves_data(drained)
+
+
+def test_a_backup_of_a_restored_cluster_starts_without_a_new_cluster(cluster):
+    node = cluster.add(*CONSISTENT)
+    write_data(node)
+    for name, flags in ("first", ["--new-cluster"]), ("second", []):
+        wait_for("a ready node", node.is_ready)
+        assert node.run("backup", cluster.dir / name).status == 0
+        erase([node])
+        assert run("restore", *flags, "--data-dir", node.dir / "data", cluster.dir / name).status == 0
+        node.start(wait=False)
+    wait_for("the HTTP port", lambda: node.ask_ready().get("code") != "no_answer")
+    result = node.run("recover", "--confirm")
+    assert result.status == 0, result.err
+    wait_for("the recovered node", node.is_ready)
+    assert_serves_data(node)
+
+
 def test_a_copied_directory_of_a_single_node_recovers(cluster):
     node = cluster.add(*CONSISTENT)
     write_data(node)

@@ -10,7 +10,7 @@
 
 /* Returns 0 if the backend contains a store, CAKE_ENOTFOUND if it does not, or the backend's error. */
 int cake__store_check_stored(cake_storage_t *storage);
-/* Erases all knowledge of the other nodes, and marks the store as joined. Returns 0 or the backend's error. */
+/* Erases all knowledge of the old cluster, and marks the store as joined. Returns 0 or the backend's error. */
 int cake__store_found(cake_storage_t *storage);
 
 #endif
