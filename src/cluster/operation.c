@@ -1,11 +1,14 @@
 /* operation.c runs the steps of operations, and ends an operation on a timeout, a cancellation or the node's stop. */
 #include "cluster/operation.h"
 
+#include "node/features.h"
+
 #include <stdarg.h>
 #include <stdio.h>
 
 #define EXTENSION          "datacake.operations"
 #define TICK_MS            50u
+#define VERSION_MS         5000u
 #define DEFAULT_TIMEOUT_MS 300000u
 
 /* The first operation of a node adds this extension, so that the node's stop waits for the operations. */
@@ -95,6 +98,34 @@ static int interrupt(cake__operation_t *operation, int err, const char *cause)
                                operation->progress);
 }
 
+/* Returns a live member that has published no version, or 0. */
+static uint16_t find_unknown_version(const cake_node_t *node)
+{
+    for (size_t i = 0; i < node->told_count; i++) {
+        const cake_member_t *member = &node->told[i].member;
+        cake__version_t version;
+        if (member->node_id != node->id && cake__member_is_live(member) &&
+            !cake__node_version(node, member->node_id, &version))
+            return member->node_id;
+    }
+    return 0;
+}
+
+/* Gossip brings the version of a starting node after the node itself, and a step would mistake that node for an old
+ * one. The wait is limited, because version 0.1.0 publishes no version. */
+static int take_step(cake__operation_t *operation)
+{
+    cake_env_t *env = operation->node->env;
+    const uint16_t unknown = operation->request.action == CAKE_CLUSTER_WAIT ? 0 : find_unknown_version(operation->node);
+    if (unknown == 0)
+        operation->versions_ns = 0;
+    else if (operation->versions_ns == 0)
+        operation->versions_ns = cake__deadline_ns(env, VERSION_MS);
+    if (cake__now_ns(env) < operation->versions_ns)
+        return cake__operation_wait(operation, "waiting for node %u to report its version", unknown);
+    return operation->action->step(operation);
+}
+
 /* The timeout is checked after the step, so that even the shortest timeout allows one step. */
 static int advance(cake__operation_t *operation)
 {
@@ -104,7 +135,7 @@ static int advance(cake__operation_t *operation)
     if (request->is_canceled != NULL && request->is_canceled(request->arg))
         return interrupt(operation, CAKE_ECANCELED, "the operation was canceled");
     operation->parts = cake__cluster_parts(operation->node);
-    const int result = operation->pending > 0 ? CAKE__OPERATION_WAITS : operation->action->step(operation);
+    const int result = operation->pending > 0 ? CAKE__OPERATION_WAITS : take_step(operation);
     if (result == CAKE__OPERATION_WAITS && cake__now_ns(operation->node->env) >= operation->deadline_ns)
         return interrupt(operation, CAKE_ETIMEDOUT, "the operation timed out");
     return result;

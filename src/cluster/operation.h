@@ -1,8 +1,8 @@
 /* operation.h declares how an action of cake_cluster_operate runs on the event loop.
  *
- * An action is a step function, which is called repeatedly. Each step looks at the state of the cluster, starts the next
- * missing change, and reports what it waits for. The cluster itself holds all state that a repetition of the operation
- * needs, so the node may crash between any two steps. */
+ * An action is a step function, which is called repeatedly. Each step looks at the state of the cluster, starts the
+ * next missing change, and reports what it waits for. The cluster itself holds all state that a repetition of the
+ * operation needs, so the node may crash between any two steps. */
 #ifndef CAKE_CLUSTER_OPERATION_H
 #define CAKE_CLUSTER_OPERATION_H
 
@@ -39,6 +39,7 @@ struct cake__operation {
     const cake__cluster_action_t *action;
     cake_timer_t tick;
     uint64_t deadline_ns;
+    uint64_t versions_ns; /* The wait for an unknown version ends at this time. It is 0 while all are known. */
     size_t pending;
     int result; /* The result is CAKE__OPERATION_WAITS until the operation ends. */
     cake_cluster_outcome_t outcome;
