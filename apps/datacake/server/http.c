@@ -45,10 +45,21 @@ void http_add_event(http_t *http, const char *kind, const char *format, ...)
     pthread_mutex_unlock(&http->lock);
 }
 
+/* Returns whether the member has become suspect, or is no longer suspect. */
+static bool note_suspicion(http_t *http, const cake_member_t *member)
+{
+    uint8_t *bits = &http->suspects[member->node_id / 8];
+    const uint8_t bit = (uint8_t)(1u << member->node_id % 8), before = *bits;
+    *bits = (uint8_t)(member->status == CAKE_SUSPECT ? before | bit : before & ~bit);
+    return *bits != before;
+}
+
 /* On the loop of the node. */
 static void membership_changed(void *arg, cake_membership_kind_t kind, const cake_member_t *member)
 {
     http_t *http = arg;
+    if (!note_suspicion(http, member) && kind == CAKE_MEMBER_UPDATED)
+        return; /* Most updates concern published keys, and would repeat the previous line. */
     const char *what = kind == CAKE_MEMBER_JOINED ? "joined" : kind == CAKE_MEMBER_LEFT ? "left" : "changed";
     if (kind == CAKE_MEMBER_LEFT && member->status == CAKE_DEAD)
         what = "died";

@@ -206,7 +206,8 @@ struct http {
     uint64_t event_count; /* ever */
     bool is_job_running;  /* a /verify */
     cake_watch_t *membership_watch;
-    text_t group_hosts; /* These are the latest metrics of groups (group_metrics.c). */
+    uint8_t suspects[(UINT16_MAX + 1) / 8]; /* The bit of a node ID is set if the log last called the node suspect. */
+    text_t group_hosts;                     /* These are the latest metrics of groups (group_metrics.c). */
 
     pthread_mutex_t counted_lock; /* of the next two */
     struct counted *counted;
