@@ -276,6 +276,9 @@ int cake__checkup_run(cake_node_t *node, const cake__health_probe_t *probe, cake
     cake__health_check_registers(&checkup);
     cake__health_check_group_votes(&checkup);
     cake__health_check_bootstrap_risk(&checkup);
+    /* No quorum depends on a drained node, and no voter would confirm that to a node that has left. */
+    if (checkup.parts.registers != NULL && cake__voter_facts(checkup.parts.registers).is_removed)
+        result->signals[CAKE_SIGNAL_SAFE_TO_STOP] = (cake_signal_state_t){0};
     cake__health_t *health = checkup.health;
     const bool is_ready = cake__checkup_is_ready(&checkup);
     health->has_documents = checkup.parts.store != NULL && (health->has_documents || is_ready);

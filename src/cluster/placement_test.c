@@ -462,6 +462,48 @@ static void the_record_waits_for_the_last_upgrade(void **state)
 
 /* ---- Rivals and crashes ------------------------------------------------------------------------------------------ */
 
+static void refuse_false_alarm(const char *progress, void *arg)
+{
+    assert_null(strstr(progress, "is down"));
+}
+
+static void a_node_that_has_finished_its_drain_is_not_reported_as_down(void **state)
+{
+    test_cluster_t test = {0};
+    open_cluster(&test, 5);
+    for (int id = 5; id > 1; id--) {
+        cake_cluster_operation_t operation = drain(id, true);
+        operation.on_progress = refuse_false_alarm;
+        expect(&test, 1, operation, 0, "was removed");
+    }
+    test_close(&test);
+}
+
+static int withdraw_version(void *node)
+{
+    return cake__features_withdraw(node);
+}
+
+static int publish_version(void *node)
+{
+    return cake__features_publish(node);
+}
+
+static void an_operation_waits_for_the_version_of_a_starting_node(void **state)
+{
+    test_cluster_t test = {0};
+    operated_t operated;
+    open_cluster(&test, 4);
+    assert_int_equal(cake__node_call(node_of(&test, 4), withdraw_version, node_of(&test, 4)), 0);
+    wait_ms(&test, 3000);
+    start(&test, 1, drain(2, false), &operated);
+    wait_ms(&test, 1000);
+    assert_int_equal(cake__node_call(node_of(&test, 4), publish_version, node_of(&test, 4)), 0);
+    await(&test, &operated);
+    assert_int_equal(operated.err, 0);
+    test_close(&test);
+}
+
 static void two_operators_do_not_share_one_successor(void **state)
 {
     test_cluster_t test = {0};
@@ -599,6 +641,8 @@ int main(void)
         cmocka_unit_test(a_drain_whose_successor_is_gone_asks_to_confirm),
         cmocka_unit_test(of_two_counts_one_wins),
         cmocka_unit_test(the_record_waits_for_the_last_upgrade),
+        cmocka_unit_test(a_node_that_has_finished_its_drain_is_not_reported_as_down),
+        cmocka_unit_test(an_operation_waits_for_the_version_of_a_starting_node),
         cmocka_unit_test(a_concurrent_intent_does_not_overwrite_the_record),
         cmocka_unit_test(a_shrink_waits_for_a_majority_of_the_remaining_voters),
         cmocka_unit_test(a_drain_resumes_after_any_crash),

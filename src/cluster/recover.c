@@ -377,6 +377,8 @@ static int step(cake__operation_t *operation)
 {
     cake__recovery_t *recovery = operation->state;
     cake_env_t *env = operation->node->env;
+    if (operation->parts.registers != NULL && cake__voter_facts(operation->parts.registers).is_removed)
+        return cake__operation_say(operation, CAKE_ECONFLICT, "this node has been removed; use another node");
     if (recovery->by_name.alloc == NULL) {
         cake__list_init(&recovery->calls);
         cake__list_init(&recovery->groups);
