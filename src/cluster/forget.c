@@ -370,6 +370,11 @@ static int step(cake__operation_t *operation)
         return cake__operation_say(operation, CAKE_ECONFLICT, "node %u has started again during its removal", node_id);
     if (may_drain)
         return drain_running(operation);
+    if (is_self)
+        return cake__operation_say(operation, CAKE_ECONFLICT,
+                                   "this node cannot remove itself while it is alive; stop it, then run datacake "
+                                   "forget against another node%s",
+                                   registers != NULL ? ", or add --drain" : "");
     return cake__operation_say(operation, CAKE_ECONFLICT, "cannot remove a node that is alive; stop it first%s",
                                registers != NULL ? ", or add --drain" : "");
 }
