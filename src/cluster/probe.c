@@ -210,7 +210,7 @@ static void pulse(cake__probe_peer_t *peer, cake_store_t *store)
 
 /* ---- Rounds ------------------------------------------------------------------------------------------------------ */
 
-/* Anyone can make a server probe, and its peers may be programs with thousands of other groups. The probe therefore asks
+/* Anyone can make a server probe, and its peers may be programs with thousands of groups. The probe therefore asks
  * only for the names that start like those of all local replicas. */
 static void find_common_prefix(const cake_groups_t *groups, char prefix[CAKE_GROUP_NAME_MAX + 1])
 {

@@ -45,7 +45,7 @@ bool cake__replica_has_wrong_clock(const cake__group_replica_t *replica);
 bool cake__replica_has_skewed_clock(const cake__group_replica_t *replica);
 /* Returns whether a leader may run commands by its clock now. Otherwise, the group is touched when that changes. */
 bool cake__replica_may_use_clock(cake__group_replica_t *replica);
-/* Returns whether a leader's clock has been wrong for some time, and no successor exists. Waiting does not help then. */
+/* Returns whether a leader's clock has been wrong for some time, and no successor exists. */
 bool cake__replica_has_clock_dispute(cake__group_replica_t *replica);
 /* Returns the time of the slowest clock among the local one and the voters' clocks that are far from it. */
 uint64_t cake__replica_earliest_wall_ms(const cake__group_replica_t *replica);

@@ -59,7 +59,7 @@ void cake__step_written(struct cake__resp_server *server, int err);
 /* Opens the script thread for the client's slow command. If that fails, the command keeps its timeout error. */
 bool cake__step_open_script_thread(cake__resp_client_t *client);
 void cake__reply_failure(const cake__reply_t *reply, int err, const char *problem); /* problem may be NULL */
-/* Works like cake__reply_failure for an error of the store or of the registers, which a stopped node may have caused. */
+/* Works like cake__reply_failure for an error of the store or the registers, which a stopped node may have caused. */
 void cake__reply_node_failure(const struct cake__resp_server *server, const cake__reply_t *reply, int err,
                               const char *problem);
 
