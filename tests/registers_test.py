@@ -280,7 +280,7 @@ def answers(node: Node) -> Node:
 
 
 def is_lost_until_a_rescue(node: Node) -> None:
-    bad(answers(node).ask("PUT", "/registers/k/a", b"second", NEW), 503, "not_enough_nodes", "--rescue")
+    bad(answers(node).ask("PUT", "/registers/k/a", b"second", NEW), 503, "not_enough_nodes", "datacake recover")
     assert ids_of(node, "lost") == [1]
     node.kill()
     assert ids_of(answers(node), "lost") == [1]
@@ -337,7 +337,7 @@ def test_a_restored_node_is_replaced_and_wiped_seeds_make_no_second_winner(clust
         answers(node)
     wait_for("two that are lost", lambda: all(ids_of(node, "lost") == [1, 2] for node in nodes))
     for node in nodes:
-        bad(node.ask("PUT", "/registers/k/a", b"second", NEW), 503, "not_enough_nodes", "--rescue")
+        bad(node.ask("PUT", "/registers/k/a", b"second", NEW), 503, "not_enough_nodes", "datacake recover")
     assert good(first.ask("POST", "/acceptors/rescue"))["set"] == before["set"]
     assert first.ask("GET", "/registers/k/a").body == b"first"
 
