@@ -8,7 +8,6 @@
 #include "register/keeper.h"
 #include "register/voters.h"
 
-#include <ctype.h>
 #include <stdio.h>
 #include <stdlib.h>
 
@@ -20,7 +19,8 @@ static void check_identity(cake__checkup_t *checkup)
     cake__conflict_t conflict;
     if (!cake__identity_conflict(checkup->node, &conflict))
         return;
-    conflict.remedy[0] = (char)toupper((unsigned char)conflict.remedy[0]);
+    if (conflict.remedy[0] >= 'a' && conflict.remedy[0] <= 'z')
+        conflict.remedy[0] = (char)(conflict.remedy[0] - 'a' + 'A');
     cake__checkup_report(checkup,
                          (cake__problem_t){"cluster_conflict", CAKE_SEVERITY_CRITICAL,
                                            conflict.is_stopped ? CAKE__NOT_SERVING : 0, CAKE_EUNAVAILABLE},
