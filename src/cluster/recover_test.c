@@ -167,6 +167,29 @@ static void a_recovery_waits_for_nodes_that_are_starting(void **state)
     test_close(&test);
 }
 
+/* The store loads the identity before it finds the damaged list of replicas. */
+static void a_store_that_has_failed_to_open_does_not_delay_a_recovery(void **state)
+{
+    test_cluster_t test = {0};
+    const cake_meta_write_t damage = {cake__slice_str("replica/9"), cake__slice_str("?")};
+    open_with_data(&test, 3);
+    member_t *member = &test.voting.cluster.members[4];
+    cake_storage_t *storage;
+    cake_store_t *store;
+    assert_int_equal(cake_memory_open(&storage), 0);
+    assert_int_equal(storage->ops->write(storage, &(cake_batch_t){.metas = &damage, .meta_count = 1}), 0);
+    cluster_add(&test.voting.cluster);
+    cluster_start(&test.voting.cluster, 4);
+    wait_ms(&test, SETTLE_MS);
+    assert_int_equal(cake_store_close(member->store), 0);
+    member->store = NULL;
+    assert_int_equal(cake_store_open(member->node, storage, NULL, &store), CAKE_ECORRUPT);
+    cake_storage_close(storage);
+    crash_nodes(&test, 2, 3);
+    recover(&test, 1, true, 0, 0, "new UUID");
+    test_close(&test);
+}
+
 static void old_nodes_that_return_stop_serving(void **state)
 {
     test_cluster_t test = {0};
@@ -440,6 +463,7 @@ int main(void)
         cmocka_unit_test(one_of_three_nodes_continues_after_the_confirmation),
         cmocka_unit_test(a_recovery_is_refused_while_a_majority_is_up),
         cmocka_unit_test(a_recovery_waits_for_nodes_that_are_starting),
+        cmocka_unit_test(a_store_that_has_failed_to_open_does_not_delay_a_recovery),
         cmocka_unit_test(old_nodes_that_return_stop_serving),
         cmocka_unit_test(a_recovery_can_be_repeated_after_a_crash_at_any_moment),
         cmocka_unit_test(a_recovery_does_not_continue_without_a_survivor),

@@ -407,6 +407,8 @@ static int open_groups(cake_node_t *node, const cake_groups_options_t *options, 
         free_extension(opening.extension);
     else if ((err = opening.err) == 0)
         *out = &opening.extension->groups;
+    if (err != 0)
+        cake__identity_unload(node, CAKE__HOLDER_GROUPS);
     return err;
 }
 

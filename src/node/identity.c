@@ -334,6 +334,25 @@ int cake__identity_load(cake_node_t *node, const cake__holder_ops_t *ops, const 
     return cake__identity_is_enabled(node) ? cake__node_call(node, load_on_loop, &load) : 0;
 }
 
+typedef struct {
+    cake_node_t *node;
+    cake__holder_kind_t kind;
+} unload_t;
+
+static int unload_on_loop(void *arg)
+{
+    const unload_t *unload = arg;
+    cake__holder_t *holder = &unload->node->identity->holders[unload->kind];
+    if (holder->ops != NULL && !holder->is_open)
+        cake__identity_on_extension(unload->node, holder->ops->extension, false);
+    return 0;
+}
+
+void cake__identity_unload(cake_node_t *node, cake__holder_kind_t kind)
+{
+    (void)cake__node_call(node, unload_on_loop, &(unload_t){node, kind});
+}
+
 /* The first write of a new extension is the identity, so its data never reaches an empty disk without one. */
 void cake__identity_on_extension(cake_node_t *node, const char *name, bool is_open)
 {

@@ -73,6 +73,9 @@ typedef struct cake__holder_ops {
  * thread may call this function. */
 int cake__identity_load(cake_node_t *node, const cake__holder_ops_t *ops, const cake__identity_t *stored,
                         bool has_writes);
+/* Undoes cake__identity_load after an open has failed. An open extension of that kind is not affected. Any thread may
+ * call this function, even if the load has not happened. */
+void cake__identity_unload(cake_node_t *node, cake__holder_kind_t kind);
 /* Appends the identity to out, and returns the version that cake__identity_saved needs. The node must have a UUID. */
 uint64_t cake__identity_snapshot(const cake_node_t *node, cake__buf_t *out);
 uint64_t cake__identity_version(const cake_node_t *node);

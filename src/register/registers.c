@@ -1,4 +1,5 @@
 /* registers.c: the start and the end of a node's registers. */
+#include "node/identity.h"
 #include "register/archive.h"
 #include "register/calls.h"
 #include "register/chores.h"
@@ -191,6 +192,8 @@ static int open_registers(cake_node_t *node, cake_storage_t *storage, const cake
         free_house(opening.house);
     else if ((err = opening.err) == 0)
         *out = &opening.house->registers;
+    if (err != 0)
+        cake__identity_unload(node, CAKE__HOLDER_REGISTERS);
     return err;
 }
 

@@ -652,6 +652,8 @@ int cake_store_open(cake_node_t *node, cake_storage_t *storage, const cake_store
     if (err == 0)
         err = cake_node_add_extension(node, &extension, store);
     if (err != 0) {
+        if (err != CAKE_ECLOSED) /* The store does not hold the node, which may be gone. */
+            cake__identity_unload(node, CAKE__HOLDER_STORE);
         undo_start(store);
         return err;
     }
