@@ -46,7 +46,8 @@ typedef struct cake_backup_options {
  *
  * The call blocks. Returns 0, an error of a storage backend or of the callback, or one of these errors:
  *
- * - CAKE_ENOTENOUGHNODES: The registers or a group lack a majority. cake_groups_backup can still copy one node.
+ * - CAKE_ENOTENOUGHNODES: The registers or a group lack a majority, or a live node has not reported its groups for 30
+ *   seconds. cake_groups_backup can still copy one node.
  * - CAKE_ECONFLICT: A group is split, or the directory already contains a backup.
  * - CAKE_EUNAVAILABLE: The store's backend does not support backups.
  * - CAKE_EVERSION: The leader of a group runs a version before 0.4.0.

@@ -7,12 +7,14 @@
 #include "group/export.h"
 #include "group/remote.h"
 #include "register/archive.h"
+#include "register/voters.h"
 #include "store/store.h"
 
 #include <stdio.h>
 
 #define DIR_BYTES      4096u
 #define LEADER_WAIT_MS 5000u
+#define HOST_WAIT_MS   30000u /* Gossip declares a crashed node dead within this time. */
 
 typedef struct {
     cake__list_t link;
@@ -34,6 +36,9 @@ typedef struct {
     cake__list_t groups;
     cake__map_t by_name;
     int inspection_err;
+    cake_member_t *members; /* During an inspection, a member that has reported its replicas gets the ID 0. */
+    size_t member_count;
+    uint16_t silent; /* This live node hosts groups, but was missing from the latest inspection. It may be 0. */
     cake__snapshot_disk_t disk;
     char path[DIR_BYTES + 16];
 } backup_t;
@@ -103,6 +108,10 @@ static void note_replica(const cake_groups_report_t *report, void *arg)
 {
     backup_t *backup = arg;
     const cake_group_state_t *replica = report->replica;
+    for (size_t i = 0; report->stats != NULL && i < backup->member_count; i++) {
+        if (backup->members[i].node_id == report->node_id)
+            backup->members[i].node_id = 0;
+    }
     if (replica == NULL || replica->is_lost || replica->err == CAKE_ENOTFOUND)
         return;
     backup_group_t *group = find_group(backup, replica->name);
@@ -119,6 +128,29 @@ static void note_replica(const cake_groups_report_t *report, void *arg)
     group->leader = report->node_id;
     group->request =
         (cake__export_request_t){.group_id = replica->id, .term = replica->term, .min_index = replica->last_index + 1};
+}
+
+/* A node that times out or is still opening its groups may have the only replicas of a group. Such a node is
+ * harmless if the backup is only for the consistent databases, and their group has been found. */
+static int inspect_groups(backup_t *backup)
+{
+    const char *prefix = backup->options.group_prefix != NULL ? backup->options.group_prefix : "";
+    int err = cake_node_members(backup->node, &backup->members, &backup->member_count);
+    if (err != 0)
+        return err;
+    err = cake_groups_inspect(backup->node, prefix, note_replica, backup);
+    const backup_group_t *named = cake__map_get(&backup->by_name, cake__slice_str(prefix));
+    const bool has_all =
+        strcmp(prefix, CAKE__DATABASE_GROUP) == 0 && named != NULL && (named->is_seen || named->is_copied);
+    backup->silent = 0;
+    for (size_t i = 0; !has_all && i < backup->member_count; i++) {
+        const cake_member_t *member = &backup->members[i];
+        if (member->node_id != 0 && cake__member_is_live(member) &&
+            cake__node_publishes(backup->node, member->node_id, CAKE_GROUPS_PUBLISHED))
+            backup->silent = member->node_id;
+    }
+    cake_members_free(backup->members);
+    return err != 0 ? err : backup->inspection_err;
 }
 
 /* A snapshot is a whole replica, so the log stays empty. */
@@ -157,16 +189,15 @@ static int back_up_group(backup_t *backup, backup_group_t *group)
 /* Copies the remaining groups that have a leader. *leaderless receives one of the other groups, or NULL. */
 static int back_up_led_groups(backup_t *backup, const backup_group_t **leaderless)
 {
-    const char *prefix = backup->options.group_prefix != NULL ? backup->options.group_prefix : "";
     CAKE_LIST_FOR_EACH(link, &backup->groups)
     {
         backup_group_t *group = CAKE_CONTAINER_OF(link, backup_group_t, link);
         group->is_seen = group->is_split = false;
         group->leader = 0;
     }
-    const int inspection_err = cake_groups_inspect(backup->node, prefix, note_replica, backup);
-    if (inspection_err != 0 || backup->inspection_err != 0)
-        return inspection_err != 0 ? inspection_err : backup->inspection_err;
+    const int inspection_err = inspect_groups(backup);
+    if (inspection_err != 0)
+        return inspection_err;
     *leaderless = NULL;
     CAKE_LIST_FOR_EACH(link, &backup->groups)
     {
@@ -184,9 +215,15 @@ static int back_up_groups(backup_t *backup)
 {
     const backup_group_t *leaderless = NULL;
     int err = back_up_led_groups(backup, &leaderless);
-    const uint64_t deadline_ns = cake__deadline_ns(backup->node->env, LEADER_WAIT_MS);
-    while (err == 0 && leaderless != NULL) {
-        err = cake__groups_pause(backup->node, &backup->cancellation, deadline_ns);
+    const uint64_t leader_ns = cake__deadline_ns(backup->node->env, LEADER_WAIT_MS);
+    const uint64_t host_ns = cake__deadline_ns(backup->node->env, HOST_WAIT_MS);
+    while (err == 0 && (leaderless != NULL || backup->silent != 0)) {
+        err = cake__groups_pause(backup->node, &backup->cancellation, leaderless != NULL ? leader_ns : host_ns);
+        if (err == CAKE_ETIMEDOUT && leaderless == NULL)
+            return cake__outcome_say(&backup->outcome, CAKE_ENOTENOUGHNODES,
+                                     "cannot back up the groups, because node %u does not report its replicas; repeat "
+                                     "the backup when that node is ready or stopped",
+                                     backup->silent);
         if (err == CAKE_ETIMEDOUT)
             return cake__outcome_say(&backup->outcome, CAKE_ENOTENOUGHNODES,
                                      "cannot back up the group \"%s\", because it has no leader", leaderless->name);

@@ -223,6 +223,34 @@ static void a_backup_fails_instead_of_lacking_acknowledged_writes(void **state)
     discard(&backup);
 }
 
+/* Node 4 learns of the group only from the nodes that have its replicas. */
+static void a_backup_fails_while_a_live_node_is_opening_its_groups(void **state)
+{
+    test_cluster_t test = {0};
+    test_backup_t backup = {0};
+    test_open(&test, 3);
+    add_until(&test, 1, 2);
+    cluster_add(&test.voting.cluster);
+    cluster_start(&test.voting.cluster, 4);
+    for (int id = 1; id <= 3; id++) {
+        crash_node(&test, id);
+        restart(&test.voting, id);
+        assert_int_equal(cake_node_publish(test.voting.cluster.members[id].node, CAKE_GROUPS_PUBLISHED, "", 1), 0);
+    }
+    wait_ms(&test, 5000);
+    assert_int_equal(back_up(&test, 4, CAKE_BACKUP_GROUPS, &backup), CAKE_ENOTENOUGHNODES);
+    assert_non_null(strstr(backup.outcome.message, "does not report its replicas"));
+    for (int id = 1; id <= 3; id++)
+        open_groups(&test, id);
+    assert_int_equal(back_up(&test, 4, CAKE_BACKUP_GROUPS, &backup), 0);
+    discard(&backup);
+    crash_node(&test, 3); /* The backup outlasts the time for which a crashed node seems alive. */
+    assert_int_equal(back_up(&test, 4, CAKE_BACKUP_GROUPS, &backup), 0);
+    assert_non_null(backup.snapshots.storage);
+    test_close(&test);
+    discard(&backup);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -231,6 +259,7 @@ int main(void)
         cmocka_unit_test(a_backup_of_a_restored_cluster_can_rejoin_it),
         cmocka_unit_test(a_backup_without_a_uuid_still_names_its_original),
         cmocka_unit_test(a_backup_fails_instead_of_lacking_acknowledged_writes),
+        cmocka_unit_test(a_backup_fails_while_a_live_node_is_opening_its_groups),
     };
     cmocka_set_test_filter(getenv("CAKE_TEST_ONLY"));
     return cmocka_run_group_tests(tests, NULL, NULL);

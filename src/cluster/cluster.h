@@ -22,5 +22,7 @@ typedef struct cake__cluster_parts {
 
 /* The caller runs on the event loop thread, and may use the parts until it returns to the event loop. */
 cake__cluster_parts_t cake__cluster_parts(cake_node_t *node);
+/* Returns whether a member has announced a part, or any other name. Any thread may call this function. */
+bool cake__node_publishes(cake_node_t *node, uint16_t node_id, const char *name);
 
 #endif

@@ -11,3 +11,10 @@ cake__cluster_parts_t cake__cluster_parts(cake_node_t *node)
                                    .registers = cake__node_extension_arg(node, CAKE__REGISTERS),
                                    .groups = cake__node_extension_arg(node, CAKE__GROUPS)};
 }
+
+bool cake__node_publishes(cake_node_t *node, uint16_t node_id, const char *name)
+{
+    char value[1];
+    size_t len = sizeof value;
+    return cake_node_published(node, node_id, name, value, &len) != CAKE_ENOTFOUND;
+}

@@ -73,7 +73,6 @@ static inline cake__recovered_group_t *cake__recovered_group_after(const cake__r
 /* recover_survey.c */
 /* Appends the ID to a list such as "2, 3". A full list ends with "...". */
 void cake__node_list_add(char list[CAKE__NODE_LIST_BYTES], uint16_t node_id);
-bool cake__node_publishes(cake_node_t *node, uint16_t node_id, const char *name);
 void cake__recovery_start_survey(cake__operation_t *operation);
 /* Starts an action on another node or on this one. The result arrives in group->done or group->failure. */
 void cake__recovery_start_action(cake__operation_t *operation, cake__recovered_group_t *group,

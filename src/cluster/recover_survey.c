@@ -99,13 +99,6 @@ static void add_to_side(cake__recovered_group_t *group, uint16_t node_id, const 
     }
 }
 
-bool cake__node_publishes(cake_node_t *node, uint16_t node_id, const char *name)
-{
-    char value[1];
-    size_t len = sizeof value;
-    return cake_node_published(node, node_id, name, value, &len) != CAKE_ENOTFOUND;
-}
-
 /* A server announces its groups before it opens them, which can take minutes. */
 static bool hosts_groups(cake_node_t *node, uint16_t node_id)
 {
