@@ -232,7 +232,7 @@ static void ask_peers(cake__health_probe_t *probe, cake__cluster_parts_t parts)
 {
     const cake_node_t *node = probe->node;
     char prefix[CAKE_GROUP_NAME_MAX + 1] = "";
-    if (probe->groups.count > 0)
+    if (probe->purpose == CAKE__PROBE_VOTERS && parts.groups != NULL)
         find_common_prefix(parts.groups, prefix);
     for (size_t i = 0; i < node->told_count; i++) {
         const cake_member_t *member = &node->told[i].member;
