@@ -3,6 +3,7 @@
  * name, and a backup with a store is complete. */
 #include <datacake/backup.h>
 
+#include "cluster/group_list.h"
 #include "cluster/outcome.h"
 #include "group/export.h"
 #include "group/remote.h"
@@ -33,8 +34,7 @@ typedef struct {
     cake_groups_operation_t cancellation;
     cake_cluster_outcome_t outcome;
     cake__cluster_parts_t parts; /* The backup is a caller of the store and the registers, so neither can be freed. */
-    cake__list_t groups;
-    cake__map_t by_name;
+    cake__group_list_t groups;
     int inspection_err;
     cake_member_t *members; /* During an inspection, a member that has reported its replicas gets the ID 0. */
     size_t member_count;
@@ -88,21 +88,6 @@ static int back_up_registers(backup_t *backup)
 
 /* ---- Groups ------------------------------------------------------------------------------------------------------ */
 
-static backup_group_t *find_group(backup_t *backup, const char *name)
-{
-    backup_group_t *group = cake__map_get(&backup->by_name, cake__slice_str(name));
-    if (group != NULL || (group = cake__calloc(backup->node->alloc, 1, sizeof *group + strlen(name) + 1)) == NULL)
-        return group;
-    memcpy(group->name, name, strlen(name) + 1);
-    if (cake__map_put(&backup->by_name, cake__slice_str(group->name), group) != 0) {
-        cake__free(backup->node->alloc, group);
-        return NULL;
-    }
-    cake__list_init(&group->link);
-    cake__list_push_back(&backup->groups, &group->link);
-    return group;
-}
-
 /* A replica with CAKE_ENOTFOUND belongs to a group that is being deleted. */
 static void note_replica(const cake_groups_report_t *report, void *arg)
 {
@@ -114,7 +99,7 @@ static void note_replica(const cake_groups_report_t *report, void *arg)
     }
     if (replica == NULL || replica->is_lost || replica->err == CAKE_ENOTFOUND)
         return;
-    backup_group_t *group = find_group(backup, replica->name);
+    backup_group_t *group = cake__group_list_get(&backup->groups, replica->name);
     if (group == NULL) {
         backup->inspection_err = CAKE_ENOMEM;
         return;
@@ -139,7 +124,7 @@ static int inspect_groups(backup_t *backup)
     if (err != 0)
         return err;
     err = cake_groups_inspect(backup->node, prefix, note_replica, backup);
-    const backup_group_t *named = cake__map_get(&backup->by_name, cake__slice_str(prefix));
+    const backup_group_t *named = cake__map_get(&backup->groups.by_name, cake__slice_str(prefix));
     const bool has_all =
         strcmp(prefix, CAKE__DATABASE_GROUP) == 0 && named != NULL && (named->is_seen || named->is_copied);
     backup->silent = 0;
@@ -189,7 +174,7 @@ static int back_up_group(backup_t *backup, backup_group_t *group)
 /* Copies the remaining groups that have a leader. *leaderless receives one of the other groups, or NULL. */
 static int back_up_led_groups(backup_t *backup, const backup_group_t **leaderless)
 {
-    CAKE_LIST_FOR_EACH(link, &backup->groups)
+    CAKE_LIST_FOR_EACH(link, &backup->groups.entries)
     {
         backup_group_t *group = CAKE_CONTAINER_OF(link, backup_group_t, link);
         group->is_seen = group->is_split = false;
@@ -199,7 +184,7 @@ static int back_up_led_groups(backup_t *backup, const backup_group_t **leaderles
     if (inspection_err != 0)
         return inspection_err;
     *leaderless = NULL;
-    CAKE_LIST_FOR_EACH(link, &backup->groups)
+    CAKE_LIST_FOR_EACH(link, &backup->groups.entries)
     {
         backup_group_t *group = CAKE_CONTAINER_OF(link, backup_group_t, link);
         const int err = group->is_seen && !group->is_copied ? back_up_group(backup, group) : 0;
@@ -294,12 +279,9 @@ static int run_backup(backup_t *backup)
     backup->disk.env = node->env;
     backup->disk.alloc = node->alloc;
     cake__lock_init(&backup->disk.lock);
-    cake__list_init(&backup->groups);
-    cake__map_init_unordered(&backup->by_name, node->alloc);
+    CAKE__GROUP_LIST_INIT(&backup->groups, node->alloc, backup_group_t);
     const int err = back_up_parts(backup);
-    for (cake__list_t *link; (link = cake__list_pop_front(&backup->groups)) != NULL;)
-        cake__free(node->alloc, CAKE_CONTAINER_OF(link, backup_group_t, link));
-    cake__map_free(&backup->by_name);
+    cake__group_list_free(&backup->groups);
     return err;
 }
 

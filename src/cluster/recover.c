@@ -139,8 +139,8 @@ static int check_members(cake__operation_t *operation)
     if (dead != 0)
         return cake__operation_wait(
             operation, "node %u has failed during the recovery; start it, or repeat the recovery without it", dead);
-    if (recovery->silent != 0)
-        silent = recovery->silent;
+    if (recovery->roll.silent != 0)
+        silent = recovery->roll.silent;
     for (size_t i = 0; i < node->told_count; i++) {
         const cake_member_t *member = &node->told[i].member;
         if (member->status == CAKE_SUSPECT && member->node_id > silent)
@@ -379,10 +379,8 @@ static int step(cake__operation_t *operation)
     cake_env_t *env = operation->node->env;
     if (operation->parts.registers != NULL && cake__voter_facts(operation->parts.registers).is_removed)
         return cake__operation_say(operation, CAKE_ECONFLICT, "this node has been removed; use another node");
-    if (recovery->by_name.alloc == NULL) {
-        cake__list_init(&recovery->calls);
-        cake__list_init(&recovery->groups);
-        cake__map_init_unordered(&recovery->by_name, operation->node->alloc);
+    if (recovery->groups.by_name.alloc == NULL) {
+        CAKE__GROUP_LIST_INIT(&recovery->groups, operation->node->alloc, cake__recovered_group_t);
         cake__buf_init(&recovery->survivors, operation->node->alloc);
     }
     if (!recovery->has_survey) {
@@ -392,7 +390,9 @@ static int step(cake__operation_t *operation)
         return CAKE__OPERATION_WAITS;
     }
     recovery->has_survey = false;
-    recovery->survey_ns = cake__deadline_ns(env, SURVEY_PAUSE_MS + recovery->by_name.count / GROUPS_PER_MS);
+    recovery->survey_ns = cake__deadline_ns(env, SURVEY_PAUSE_MS + recovery->groups.by_name.count / GROUPS_PER_MS);
+    if (recovery->err == 0)
+        recovery->err = recovery->roll.err;
     if (recovery->err != 0)
         return cake__operation_say(operation, recovery->err, "cannot survey the groups: %s",
                                    cake_strerror(recovery->err));
@@ -407,14 +407,9 @@ static int step(cake__operation_t *operation)
 static void release(cake__operation_t *operation)
 {
     cake__recovery_t *recovery = operation->state;
-    if (recovery->by_name.alloc == NULL)
+    if (recovery->groups.by_name.alloc == NULL)
         return;
-    while (!cake__list_is_empty(&recovery->groups)) {
-        cake__recovered_group_t *group = cake__recovered_group_after(recovery, &recovery->groups);
-        cake__list_remove(&group->link);
-        cake__free(operation->node->alloc, group);
-    }
-    cake__map_free(&recovery->by_name);
+    cake__group_list_free(&recovery->groups);
     cake__buf_free(&recovery->survivors);
 }
 

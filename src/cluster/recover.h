@@ -13,7 +13,8 @@
 #ifndef CAKE_CLUSTER_RECOVER_H
 #define CAKE_CLUSTER_RECOVER_H
 
-#include "cluster/operation.h"
+#include "cluster/group_list.h"
+#include "cluster/roll.h"
 #include "group/survey.h"
 
 #define CAKE__RECOVERY_SIDES_MAX 3u
@@ -31,6 +32,7 @@ typedef struct cake__recovered_group {
     cake__survey_t survey; /* This member and the next one come from the latest survey. */
     cake__split_side_t sides[CAKE__RECOVERY_SIDES_MAX];
     cake__survey_terms_t terms;
+    cake_groups_action_t started; /* This is the latest action. */
     /* This action has succeeded on terms.chosen, unless it is 0. A rescue has kept the log up to rescued_index. */
     cake_groups_action_t done;
     uint64_t rescued_index;
@@ -47,12 +49,10 @@ typedef enum cake__recovery_stage {
 
 typedef struct cake__recovery {
     cake__recovery_stage_t stage;
-    cake__list_t calls; /* These calls to other nodes are running. */
-    cake__list_t groups;
-    cake__map_t by_name;
+    cake__roll_t roll;
+    cake__group_list_t groups;
     bool has_survey;    /* No step has acted on the latest survey yet. */
     uint64_t survey_ns; /* The next survey starts at this time. */
-    uint16_t silent;    /* This live node has not responded to the latest survey. It may be 0. */
     int err;            /* The latest survey is incomplete because of this local error, or 0. */
     uint16_t hostless;  /* This live node is a member of a group, but has not opened its groups. It may be 0. */
     uint64_t hosted_ns; /* The latest survey without such a node has ended at this time. */
@@ -61,13 +61,14 @@ typedef struct cake__recovery {
 } cake__recovery_t;
 
 #define CAKE__RECOVERED_GROUPS_FOR_EACH(group, recovery)                                                               \
-    for (cake__recovered_group_t *group = cake__recovered_group_after(recovery, &(recovery)->groups); (group) != NULL; \
-         (group) = cake__recovered_group_after(recovery, &(group)->link))
+    for (cake__recovered_group_t *group = cake__recovered_group_after(recovery, &(recovery)->groups.entries);          \
+         (group) != NULL; (group) = cake__recovered_group_after(recovery, &(group)->link))
 
 static inline cake__recovered_group_t *cake__recovered_group_after(const cake__recovery_t *recovery,
                                                                    const cake__list_t *link)
 {
-    return link->next == &recovery->groups ? NULL : CAKE_CONTAINER_OF(link->next, cake__recovered_group_t, link);
+    return link->next == &recovery->groups.entries ? NULL
+                                                   : CAKE_CONTAINER_OF(link->next, cake__recovered_group_t, link);
 }
 
 /* recover_survey.c */

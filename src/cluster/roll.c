@@ -5,13 +5,15 @@
 #include "group/remote.h"
 #include "register/voters.h"
 
-#define TIMEOUT_MS 2000u
-#define PAUSE_MS   250u
+#define PAUSE_MS 250u
 
 typedef struct {
+    cake__list_t link;
     cake__roll_t *roll;
     cake_call_t *handle;
     uint16_t node_id;
+    cake__roll_reply_fn fn;
+    void *arg;
 } roll_call_t;
 
 static bool find_kinds(const cake_node_t *node, const cake_member_t *member, cake_slice_t *kinds)
@@ -50,75 +52,131 @@ bool cake__roll_is_due(const cake__roll_t *roll, const cake__operation_t *operat
     return roll->started_ns == 0 || cake__now_ns(operation->node->env) - roll->started_ns >= PAUSE_MS * CAKE_NS_PER_MS;
 }
 
-static void on_report(const cake_groups_report_t *report, void *arg)
-{
-    const cake__roll_t *roll = arg;
-    roll->operation->parts = cake__cluster_parts(roll->operation->node);
-    if (report->replica != NULL && roll->operation->parts.registers != NULL)
-        roll->fn(report, roll->operation);
-}
+/* ---- Calls ------------------------------------------------------------------------------------------------------- */
 
 static void on_reply(cake_reply_t *reply, void *arg)
 {
     roll_call_t *call = arg;
-    cake__roll_t *roll = call->roll;
-    if (cake_reply_err(reply) != 0 ||
-        cake__groups_reports_decode(call->node_id, cake_reply_body(reply), on_report, roll) != 0)
-        roll->silent = call->node_id;
+    cake__operation_t *operation = call->roll->operation;
+    call->fn(call->roll, call->node_id, reply, call->arg);
     cake_reply_free(reply);
     cake_call_free(call->handle);
-    cake__free(roll->operation->node->alloc, call);
-    cake__operation_end_call(roll->operation);
+    cake__list_remove(&call->link);
+    cake__free(operation->node->alloc, call);
+    cake__operation_end_call(operation);
 }
 
-static bool call_node(cake__roll_t *roll, uint16_t node_id, cake_slice_t request)
+int cake__roll_send(cake__roll_t *roll, uint16_t node_id, const char *path, uint64_t timeout_ms,
+                    const cake__buf_t *request, cake__roll_reply_fn fn, void *arg)
 {
-    const cake_call_options_t options = {.size = sizeof options, .timeout_ms = TIMEOUT_MS};
+    const cake_call_options_t options = {.size = sizeof options, .timeout_ms = timeout_ms};
+    const cake_slice_t body = cake__buf_slice(request);
     cake_node_t *node = roll->operation->node;
     cake_channel_t *channel;
-    roll_call_t *call = cake__malloc(node->alloc, sizeof *call);
+    roll_call_t *call = request->err == 0 ? cake__malloc(node->alloc, sizeof *call) : NULL;
     if (call == NULL)
-        return false;
-    *call = (roll_call_t){.roll = roll, .node_id = node_id};
-    if (cake_node_channel(node, node_id, &channel) != 0 ||
-        cake_channel_call_async(channel, CAKE__GROUPS_INSPECT_PATH, &request, 1, &options, on_reply, call,
-                                &call->handle) != 0) {
+        return CAKE_ENOMEM;
+    *call = (roll_call_t){.roll = roll, .node_id = node_id, .fn = fn, .arg = arg};
+    int err = cake_node_channel(node, node_id, &channel);
+    if (err == 0)
+        err = cake_channel_call_async(channel, path, &body, 1, &options, on_reply, call, &call->handle);
+    if (err != 0) {
         cake__free(node->alloc, call);
-        return false;
+        return err;
     }
+    cake__list_init(&call->link);
+    cake__list_push_back(&roll->calls, &call->link);
     cake__operation_begin_call(roll->operation);
-    return true;
+    return 0;
 }
 
-typedef struct {
-    cake__roll_t *roll;
-    const char *prefix;
-} own_listing_t;
-
-static void on_own_replica(const cake_group_state_t *replica, void *arg)
+void cake__roll_cancel(cake__roll_t *roll)
 {
-    const own_listing_t *listing = arg;
-    if (strncmp(replica->name, listing->prefix, strlen(listing->prefix)) == 0)
-        on_report(&(cake_groups_report_t){.node_id = listing->roll->operation->node->id, .replica = replica},
-                  listing->roll);
+    CAKE_LIST_FOR_EACH(link, &roll->calls)
+    {
+        cake_call_cancel(CAKE_CONTAINER_OF(link, roll_call_t, link)->handle);
+    }
+}
+
+/* ---- The roll call ----------------------------------------------------------------------------------------------- */
+
+/* A server announces its groups before it opens them, which can take minutes. */
+static bool hosts_groups(const cake__roll_t *roll, uint16_t node_id)
+{
+    return cake__node_publishes(roll->operation->node, node_id, CAKE_GROUPS_PUBLISHED);
+}
+
+/* The roll names the greatest ID, so that messages do not depend on the order of the replies. */
+static void note_silence(cake__roll_t *roll, uint16_t node_id)
+{
+    roll->silent = (uint16_t)cake__max_u64(roll->silent, node_id);
+}
+
+static void on_report(const cake_groups_report_t *report, void *arg)
+{
+    const cake__roll_t *roll = arg;
+    roll->operation->parts = cake__cluster_parts(roll->operation->node);
+    if (report->replica == NULL)
+        return;
+    if (roll->is_for_recovery || (!report->replica->is_lost && roll->operation->parts.registers != NULL))
+        roll->fn(report, roll->operation);
+}
+
+static void on_inspected(cake__roll_t *roll, uint16_t node_id, cake_reply_t *reply, void *arg)
+{
+    int err = cake_reply_err(reply);
+    if (err == 0)
+        err = cake__groups_reports_decode(node_id, cake_reply_body(reply), on_report, roll);
+    if (err != 0 && (err != CAKE_EUNAVAILABLE || hosts_groups(roll, node_id)))
+        note_silence(roll, node_id);
 }
 
 /* A node behind a port mapping may be unable to reach its own public address, so the node does not call itself. */
-void cake__roll_call(cake__roll_t *roll, cake__operation_t *operation, const char *prefix, cake_groups_report_fn fn)
+static void inspect_own_groups(cake__roll_t *roll, const cake__buf_t *request)
 {
-    const cake_node_t *node = operation->node;
+    const cake_node_t *node = roll->operation->node;
+    cake_groups_t *groups = roll->operation->parts.groups;
+    cake__buf_t reply = {.alloc = node->alloc};
+    roll->err = request->err;
+    if (roll->err == 0 && groups != NULL)
+        roll->err = cake__groups_answer_inspection(groups, cake__buf_slice(request), &reply);
+    if (roll->err == 0 && groups != NULL)
+        roll->err = cake__groups_reports_decode(node->id, cake__buf_slice(&reply), on_report, roll);
+    if (roll->err != 0 || (groups == NULL && hosts_groups(roll, node->id)))
+        note_silence(roll, node->id);
+    cake__buf_free(&reply);
+}
+
+static void start_roll(cake__roll_t *roll, const char *prefix)
+{
+    const cake_node_t *node = roll->operation->node;
     cake__buf_t request = {.alloc = node->alloc};
-    *roll = (cake__roll_t){.operation = operation, .fn = fn, .started_ns = cake__now_ns(node->env)};
+    roll->started_ns = cake__now_ns(node->env);
+    cake__list_init(&roll->calls);
     cake__groups_inspection_encode(prefix, &request);
+    if (roll->is_for_recovery)
+        cake__put_u8(&request, CAKE__INSPECTION_RECOVERY);
+    inspect_own_groups(roll, &request);
     for (size_t i = 0; i < node->told_count; i++) {
-        const cake_member_t *member = &node->told[i].member;
-        cake_slice_t kinds;
-        if (member->node_id != node->id && find_kinds(node, member, &kinds) &&
-            (request.err != 0 || !call_node(roll, member->node_id, cake__buf_slice(&request))))
-            roll->silent = member->node_id;
+        const uint16_t node_id = node->told[i].member.node_id;
+        if (node_id == node->id || !cake__member_is_live(&node->told[i].member) ||
+            (!roll->is_for_recovery && !hosts_groups(roll, node_id)))
+            continue;
+        if (cake__roll_send(roll, node_id, CAKE__GROUPS_INSPECT_PATH, CAKE__GROUPS_INSPECT_TIMEOUT_MS, &request,
+                            on_inspected, NULL) != 0)
+            note_silence(roll, node_id);
     }
     cake__buf_free(&request);
-    if (operation->parts.groups != NULL &&
-        cake_groups_list(operation->parts.groups, on_own_replica, &(own_listing_t){roll, prefix}) != 0)
-        roll->silent = node->id;
+}
+
+void cake__roll_call(cake__roll_t *roll, cake__operation_t *operation, const char *prefix, cake_groups_report_fn fn)
+{
+    *roll = (cake__roll_t){.operation = operation, .fn = fn};
+    start_roll(roll, prefix);
+}
+
+void cake__roll_call_for_recovery(cake__roll_t *roll, cake__operation_t *operation, cake_groups_report_fn fn)
+{
+    *roll = (cake__roll_t){.operation = operation, .fn = fn, .is_for_recovery = true};
+    start_roll(roll, "");
 }
