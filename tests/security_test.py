@@ -434,7 +434,7 @@ def test_users_keep_to_their_rights_on_every_route(cluster):
             def at(keyspace, key, pattern=pattern):
                 return re.sub("{[^}]*}", key, pattern.replace("{keyspace}", keyspace).replace("{id}", "9"), count=1).replace("{", "a%2F")
             own, has_key = at("web", "a%2F1"), pattern.count("{") > 1
-            is_admin = pattern in ("/verify", "/members/{id}", "/acceptors", "/acceptors/rescue") or pattern.startswith("/groups/")
+            is_admin = pattern in ("/verify", "/members/{id}", "/acceptors", "/acceptors/rescue") or pattern.startswith(("/groups/", "/cluster/"))
             is_sifted = pattern in ("/kv", "/watch/{keyspace}") or (method, pattern) == ("POST", "/kv/{keyspace}")
             is_add = method == "POST" and pattern.startswith(("/counters", "/registers"))
             is_transaction = (method, pattern) == ("POST", "/consistent/{keyspace}")  # Each of its keys is checked.

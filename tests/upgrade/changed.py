@@ -94,8 +94,8 @@ CHANGED_SINCE_0_2_0: list[Change] = [
     Change(
         "security_test.py",
         '"/acceptors/rescue")',
-        '"/acceptors/rescue") or pattern.startswith("/groups/")',
-        "the new routes below /groups/ require the admin right",
+        '"/acceptors/rescue") or pattern.startswith(("/groups/", "/cluster/"))',
+        "the new routes below /groups/ and /cluster/ require the admin right",
     ),
     Change(
         "security_test.py",
@@ -126,6 +126,12 @@ CHANGED_SINCE_0_2_0: list[Change] = [
 
 
 CHANGED_SINCE_0_3_0: list[Change] = [
+    Change(
+        "security_test.py",
+        'pattern.startswith("/groups/")',
+        'pattern.startswith(("/groups/", "/cluster/"))',
+        "the new routes below /cluster/ require the admin right",
+    ),
     Change(
         "backup_test.py",
         """    wait_for("the advice to rescue", lambda: rescues == [
