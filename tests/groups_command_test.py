@@ -186,9 +186,7 @@ def restored_cluster(cluster):
         assert server.ask("PUT", "/registers/app/owner", b"ada").status == 200
         create_backups(server, hosts)
     server.stop()
-    server.flags += ("--bootstrap-expect", "0")  # The empty server has no seeds, and would found another cluster.
-    server.start(wait=False)
-    wait_for("the HTTP port", lambda: server.ask_ready().get("code") != "no_answer")
+    server.start()  # The empty server creates a cluster, and leaves it for the restored hosts.
     with running_hosts(server, "backup", [2, 3, 4]) as hosts:
         wait_for("the restored replicas", lambda: [len(group["replicas"]) for group in get_listing(server)["groups"]] == [3, 3])
         yield server, hosts

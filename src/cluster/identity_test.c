@@ -405,6 +405,25 @@ static void a_stray_disk_leaves_the_cluster_working(void **state)
     test_close(&scene.test);
 }
 
+/* Host 4 has no majority, like a restored node. Hosts 1 and 2 have each created a cluster, and only host 2 has data. */
+static void only_an_empty_seed_joins_a_cluster_without_a_majority(void **state)
+{
+    scene_t scene = {0};
+    scene_open(&scene);
+    run(&scene, "456", "456");
+    assert_int_equal(put_register(&scene, 4, "order"), 0);
+    const cake__uuid_t original = uuid_of(&scene, 4);
+    kill_hosts(&scene, "456");
+    run(&scene, "12", "");
+    assert_int_equal(put_document(&scene, 2, "own"), 0);
+    run(&scene, "4", "2");
+    assert_conflict(&scene, 2, CAKE__MEET_SEPARATE);
+    kill_hosts(&scene, "4");
+    run(&scene, "4", "1");
+    assert_cluster(&scene, "14", original);
+    test_close(&scene.test);
+}
+
 static void a_recovery_fences_the_lost_nodes(void **state)
 {
     scene_t scene = {0};
@@ -518,6 +537,7 @@ int main(void)
         cmocka_unit_test(calls_of_another_cluster_are_rejected),
         cmocka_unit_test(a_mixture_of_disks_is_refused),
         cmocka_unit_test(a_stray_disk_leaves_the_cluster_working),
+        cmocka_unit_test(only_an_empty_seed_joins_a_cluster_without_a_majority),
         cmocka_unit_test(a_recovery_fences_the_lost_nodes),
         cmocka_unit_test(a_recovery_survives_a_crash_between_the_backends),
         cmocka_unit_test(a_restored_cluster_and_its_original_both_continue),

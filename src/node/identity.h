@@ -65,6 +65,7 @@ typedef struct cake__holder_ops {
     /* Discards the state of a cluster without client writes, which has adopted another UUID. */
     int (*abandon)(void *holder);
     bool (*has_majority)(void *holder);
+    bool (*has_documents)(void *holder);
     bool (*has_member)(void *holder, uint16_t node_id);
 } cake__holder_ops_t;
 

@@ -15,6 +15,7 @@
 #define CARD_IS_STORED    0x02u
 #define CARD_HAS_MAJORITY 0x04u
 #define CARD_IS_ALONE     0x08u
+#define CARD_IS_EMPTY     0x10u
 
 /* ---- UUIDs ------------------------------------------------------------------------------------------------------- */
 
@@ -146,13 +147,14 @@ static bool has_lost_disk(const cake__card_t *own, const cake__card_t *other)
            (own->is_alone || is_older(&other->identity.root, &own->identity.root));
 }
 
-/* A working cluster must not give up its registers for those of a stray disk, which has no majority. */
+/* A working cluster must not give up its registers for those of a stray disk, which has no majority. An empty node
+ * has nothing to lose, and may be the seed of restored nodes, which have no majority before their recovery. */
 static bool adopts(const cake__card_t *own, const cake__card_t *other)
 {
     if (own->identity.has_writes)
         return false;
     if (other->identity.has_writes)
-        return other->has_majority || has_lost_disk(own, other);
+        return other->has_majority || own->is_empty || has_lost_disk(own, other);
     if (own->has_majority != other->has_majority)
         return other->has_majority;
     return is_older(&other->identity.uuid, &own->identity.uuid);
@@ -281,7 +283,8 @@ void cake__card_encode(const cake__card_t *card, cake__buf_t *out)
     cake__put_u16(out, card->node_id);
     put_address(out, card->addr);
     cake__put_u8(out, (uint8_t)((card->has_storage ? CARD_HAS_STORAGE : 0) | (card->is_stored ? CARD_IS_STORED : 0) |
-                                (card->has_majority ? CARD_HAS_MAJORITY : 0) | (card->is_alone ? CARD_IS_ALONE : 0)));
+                                (card->has_majority ? CARD_HAS_MAJORITY : 0) | (card->is_alone ? CARD_IS_ALONE : 0) |
+                                (card->is_empty ? CARD_IS_EMPTY : 0)));
     cake__put_u8(out, (uint8_t)card->recognition);
     cake__identity_encode(&card->identity, out);
 }
@@ -298,6 +301,7 @@ bool cake__card_decode(cake_slice_t bytes, cake__card_t *out)
     out->is_stored = (flags & CARD_IS_STORED) != 0;
     out->has_majority = (flags & CARD_HAS_MAJORITY) != 0;
     out->is_alone = (flags & CARD_IS_ALONE) != 0;
+    out->is_empty = (flags & CARD_IS_EMPTY) != 0;
     out->recognition = (cake__recognition_t)recognition;
     return cake__identity_decode(cake__slice(reader.at, cake__reader_left(&reader)), &out->identity) == 0;
 }

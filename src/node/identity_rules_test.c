@@ -30,6 +30,7 @@ static void draw_card(cake__random_t *random, cake__card_t *card)
     card->is_stored = draw_flag(random);
     card->has_majority = draw_flag(random);
     card->is_alone = draw_flag(random);
+    card->is_empty = card->is_alone && card->has_majority && draw_flag(random);
     card->recognition = (cake__recognition_t)cake__random_below(random, 3);
     assert_int_equal(cake_addr_parse(draw_flag(random) ? "10.0.0.1:7000" : "[fd00::1]:7000", &card->addr), 0);
     const cake__uuid_t root = draw_uuid(random, 3);

@@ -254,6 +254,14 @@ static cake__recognition_t recognize(cake_node_t *node, uint16_t node_id, const 
     return is_listed && is_seed(node, addr) ? CAKE__RECOGNIZED_SEED : CAKE__UNRECOGNIZED;
 }
 
+/* A store that is still opening may have documents. */
+static bool may_have_documents(cake_node_t *node)
+{
+    const cake__holder_t *store = &node->identity->holders[CAKE__HOLDER_STORE];
+    void *arg = cake__holder_arg(node, store);
+    return store->ops != NULL && (arg == NULL || store->ops->has_documents(arg));
+}
+
 static void make_card(cake_node_t *node, uint16_t stranger_id, const cake_addr_t *addr, cake__card_t *out)
 {
     const cake__holder_t *registers = &node->identity->holders[CAKE__HOLDER_REGISTERS];
@@ -263,6 +271,7 @@ static void make_card(cake_node_t *node, uint16_t stranger_id, const cake_addr_t
     cake__identity_card(node, out);
     out->has_majority = arg != NULL && !cake__has_stopped(&out->identity) && registers->ops->has_majority(arg);
     out->is_alone = counters.live == 1;
+    out->is_empty = out->is_alone && out->has_majority && !may_have_documents(node);
     out->recognition = recognize(node, stranger_id, addr);
 }
 

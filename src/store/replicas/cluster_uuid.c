@@ -45,6 +45,12 @@ static int save(void *holder)
     return 0;
 }
 
+static bool has_documents(void *store)
+{
+    cake_store_stats_t stats;
+    return cake_store_stats(store, &stats) != 0 || stats.keyspaces > 0;
+}
+
 static bool has_member(void *store, uint16_t node_id)
 {
     const cake__peer_t *peer = cake__peer_find(store, node_id);
@@ -69,6 +75,7 @@ int cake__store_load_identity(cake_store_t *store)
                                            .extension = CAKE__STORE_EXTENSION,
                                            .name = "document storage",
                                            .save = save,
+                                           .has_documents = has_documents,
                                            .has_member = has_member};
     cake__identity_t stored;
     const int err = cake__identity_read_meta(store->storage, &stored);
