@@ -69,7 +69,7 @@ typedef struct cake__card {
     bool is_stored;
     bool has_majority;
     bool is_alone; /* The node has no other live member. */
-    bool is_empty; /* The node is alone, is a majority by itself, and has no documents. */
+    bool is_empty; /* The node is the only live member and the only voter, and has no documents. */
     cake__recognition_t recognition;
     cake__identity_t identity;
 } cake__card_t;
