@@ -184,15 +184,22 @@ class Operator:
         machine.stop_service()
         self.machines.remove(machine)
 
-    def remove_dead(self) -> None:
+    def remove_dead(self, confirms: bool = True) -> None:
         machine = self.random.choice(self.machines)
         text, = blocks("nodes", "Remove a node that is down")
         self.crash(machine)
         self.machines.remove(machine)
         self.wait_until_down(machine)
-        if "--confirm" in succeeded(self.attempt_with_interruption(machine, text, self.machines)):
-            assert len(self.machines) < self.replicas, "another node could have taken the votes"
+        if "--confirm" not in succeeded(self.attempt_with_interruption(machine, text, self.machines)):
+            return
+        assert len(self.machines) < self.replicas, "another node could have taken the votes"
+        if confirms:
             succeeded(self.attempt_with_interruption(machine, text.rstrip() + " --confirm", self.machines))
+
+    def remove_dead_and_add(self) -> None:
+        """The removed node may keep its votes until the new node takes them."""
+        self.remove_dead(confirms=False)
+        self.add()
 
     def change_replicas(self) -> None:
         self.replicas = 5 if len(self.machines) >= 5 and self.replicas == 3 else 3
@@ -212,6 +219,7 @@ class Operator:
         self.load.audit()
         voters = self.voters()
         lost = self.random.sample(voters, self.random.randint((len(voters) + 1) // 2, len(voters) - 1))
+        lost += [machine for machine in self.machines if machine not in voters and self.random.random() < 0.3]
         with self.load.outage():
             for machine in lost:
                 self.note(f"node {machine.id} is lost")
@@ -223,16 +231,53 @@ class Operator:
                     client.roll_back(stored if client is self.load.documents else 0, client.attempted)
             text, = blocks("nodes", "Recover from a lost quorum")
             succeeded(self.attempt_with_interruption(self.machines[0], text, self.machines))
+        if self.random.random() < 0.5:
+            self.bring_back(self.random.choice(lost))
+
+    def bring_back(self, lost: Machine) -> None:
+        """A node that returns after a recovery must say why it does not serve, and must not disturb the cluster."""
+        self.note(f"node {lost.id} returns")
+        lost.start_service()
+        self.distrust(lost)
+        wait_for("the refusal", lambda: "reports that" in lost.ask_ready().get("message", ""))
+        self.load.prove_service()
+        lost.stop_service()
+        self.withdraw(lost)
+
+    def back_up(self, source: Machine) -> None:
+        backup = source.dir / "var/backups/datacake/monday"
+        shutil.rmtree(backup, ignore_errors=True)
+        text = block("backup", "Create a backup", "--http")
+        outcome = self.attempt(source, text, source, self.random.choice([None, 0.05, 0.3]))
+
+        def repeat() -> Outcome | None:
+            """The node needs a moment to notice that the killed client has gone."""
+            outcome = self.attempt(source, text)
+            return None if "try again later" in outcome.output else outcome
+
+        if outcome.status == -signal.SIGKILL and not backup.exists():
+            self.interruptions += 1
+            outcome = wait_for("the end of the interrupted backup", repeat)
+        assert backup.exists() and "warning:" not in outcome.output, outcome.output
+        self.run(source, block("backup", "Verify a backup", "--verify"))
+
+    def restore_one_node(self) -> None:
+        machine = self.random.choice(self.machines)
+        clear, restore, start = blocks("backup", "Restore a whole cluster")
+        self.back_up(machine)
+        self.load.prove_service()  # The node must fetch these writes again.
+        self.run_with_safe_stop(machine, "datacake wait --safe-to-stop\n" + clear)
+        machine.delete_old_data()
+        self.run(machine, restore.replace(" --new-cluster", ""))
+        self.run(machine, start)
+        self.trust(machine)
 
     def back_up_and_restore(self) -> None:
         source = self.random.choice(self.machines)
-        backup = source.dir / "var/backups/datacake/monday"
         before = [client.acknowledged for client in self.load.clients]
-        output = self.run(source, block("backup", "Create a backup", "--http"))
-        assert "warning:" not in output, output
+        self.back_up(source)
         with self.load.paused():
             after = [client.attempted for client in self.load.clients]
-        self.run(source, block("backup", "Verify a backup", "--verify"))
         self.load.prove_service()  # The restore must undo these writes.
         clear, restore, start = blocks("backup", "Restore a whole cluster")
         with self.load.outage():
@@ -248,7 +293,6 @@ class Operator:
         for machine in self.except_for(source):
             self.run(machine, start)
             self.trust(machine)
-        shutil.rmtree(backup)
 
     # ---- Sequences --------------------------------------------------------------------------------------------------
 
@@ -270,7 +314,8 @@ class Operator:
     def choose_detour(self) -> Callable[[], None]:
         choices = [self.restart, self.restart, self.back_up_and_restore]
         if len(self.machines) >= 3:
-            choices += [self.restart, self.recover, *[self.replace_running, self.replace_dead] * 3]
+            choices += [self.restart, self.recover, self.restore_one_node, self.remove_dead_and_add]
+            choices += [self.replace_running, self.replace_dead] * 3
         if len(self.machines) >= 5:
             choices += [self.change_replicas] * 5
         return self.random.choice(choices)
