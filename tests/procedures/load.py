@@ -185,7 +185,7 @@ class Load:
                 with client.lock:
                     if machines := self.members + self.others:
                         self.attempt(client, rng.choice(machines))
-            except Exception as error:  # The operator's thread reports the problem.
+            except Exception as error:  # noqa: BLE001 (the operator's thread reports the problem)
                 self.problems.append(f"{time.strftime('%T')} {error!r}")
                 return
 

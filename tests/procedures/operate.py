@@ -26,10 +26,10 @@ def parse_arguments() -> argparse.Namespace:
     return parser.parse_args()
 
 
-OPTIONS = parse_arguments()
+OPTIONS = parse_arguments()  # processes.py reads the first argument when it is imported.
 
-from procedures import Operator  # noqa: E402 (processes.py reads the arguments when it is imported)
-from processes import Cluster  # noqa: E402
+from procedures import Operator
+from processes import Cluster
 
 
 def operate(operator: Operator, seed: int) -> None:
@@ -48,7 +48,7 @@ def run_seed(seed: int) -> tuple[Operator, bool]:
     operator = Operator(cluster, seed)
     try:
         operate(operator, seed)
-    except Exception:
+    except Exception:  # noqa: BLE001 (the other clusters continue)
         print(f"FAILED  seed {seed}; the journal, logs and data are in {cluster.dir}", operator.describe_failure(),
               traceback.format_exc(), sep="\n", flush=True)
         return operator, False
