@@ -5,6 +5,8 @@
 #include "group/replica.h"
 #include "group/wal.h"
 
+#include <stdio.h>
+
 #define RECOVERY_NS (30 * CAKE__SECOND_NS) /* Connections that a storm has broken silently can last this long. */
 #define POLL_NS     (20 * CAKE_NS_PER_MS)
 #define REPEAT_MS   500u
@@ -109,9 +111,22 @@ static void require_write(cake__operator_run_t *run, cake__trial_node_t *node, c
     }
 }
 
+/* A member that was stopping at the end of the storm restarts later. */
+static bool are_members_up(cake__trial_t *trial, char *why, size_t size)
+{
+    CAKE__MEMBERS_FOR_EACH(node, trial)
+    {
+        snprintf(why, size, "node %u does not start", node->id);
+        if (node->state != CAKE__IS_UP)
+            return false;
+    }
+    return true;
+}
+
 void cake__check_available(cake__operator_run_t *run, cake__trial_node_t *node)
 {
     cake__storm_end(run);
+    (void)cake__await(run->trial, "progress", are_members_up, CAKE__OPERATOR_NS);
     require_write(run, node, "store", write_document);
     require_write(run, node, "registers", cake__write_register);
     cake__require_success(run->database, node, (cake__demand_t){.kind = CAKE__DEMAND_MULTI, .reads = 1, .appends = 1});
