@@ -121,7 +121,7 @@ class Operator:
 
     def wait_for_old_safe_stop(self, machine: Machine) -> None:
         """Version 0.3.0 lacks the signal, which today's command must not mistake for a permission."""
-        refused(machine.run("wait", "--safe-to-stop"), 5, "upgrade the node")
+        refused(machine.run("wait", "--safe-to-stop"), 5, "before 0.4.0")
         wait_for("all members", lambda: self.run(machine, "datacake members").count(" alive ") == len(self.machines))
         wait_for("all voters", lambda: "voter" not in self.attempt(machine, "datacake doctor").output)
 
