@@ -551,6 +551,23 @@ static void of_two_counts_one_wins(void **state)
     test_close(&test);
 }
 
+/* The count returns to 3 after the coordinator has decided to shrink, but before the configuration changes. */
+static void an_overtaken_shrink_is_undone_immediately(void **state)
+{
+    test_cluster_t test = {0};
+    operated_t operated;
+    open_cluster(&test, 3);
+    start(&test, 1, replicas(1, NULL), &operated);
+    while (registers_on(&test, 1)->keeper->choice.own_epoch == 0)
+        assert_true(cake__world_step(test.voting.cluster.world));
+    registers_on(&test, 1)->keeper->copy.record.replicas = 3;
+    await(&test, &operated);
+    wait_ms(&test, 10000);
+    assert_true(state_of(&test.voting, 1).epoch > 1);
+    assert_int_equal(register_voters(&test, 1), set_of("123"));
+    test_close(&test);
+}
+
 static int record_own_drain(void *arg)
 {
     cake_registers_t *registers = arg;
@@ -640,6 +657,7 @@ int main(void)
         cmocka_unit_test(two_operators_do_not_share_one_successor),
         cmocka_unit_test(a_drain_whose_successor_is_gone_asks_to_confirm),
         cmocka_unit_test(of_two_counts_one_wins),
+        cmocka_unit_test(an_overtaken_shrink_is_undone_immediately),
         cmocka_unit_test(the_record_waits_for_the_last_upgrade),
         cmocka_unit_test(a_node_that_has_finished_its_drain_is_not_reported_as_down),
         cmocka_unit_test(an_operation_waits_for_the_version_of_a_starting_node),

@@ -311,8 +311,8 @@ void cake__choice_renew(cake_registers_t *registers)
     const unsigned before = configuration->new != 0 ? (unsigned)__builtin_popcount(configuration->old) : choice->count;
     choice->count = (unsigned)__builtin_popcount(next_voters(configuration));
     choice->joint_epoch = configuration->new != 0 ? configuration->epoch : 0;
-    choice->is_held =
-        !cake__is_rescue_epoch(configuration->epoch) && (configuration->epoch == 1 || choice->count < before);
+    choice->is_held = !cake__is_rescue_epoch(configuration->epoch) && configuration->epoch != choice->own_epoch &&
+                      (configuration->epoch == 1 || choice->count < before);
     choice->held_ticks = 0;
     choice->held_counts = counts_of(cake__record(registers));
 }

@@ -108,7 +108,10 @@ static cake__wanted_t own_wish(cake_registers_t *registers)
     (void)has_fresh_record(registers, is_draining ? RECORD_FRESH_MS : RECORD_PERIOD_MS);
     const cake__wanted_t wanted = cake__choose_voters(registers);
     const bool is_change = wanted.count > 0 && !is_as_wanted(configuration, &wanted);
-    return is_change && has_fresh_record(registers, RECORD_FRESH_MS) ? wanted : nothing;
+    if (!is_change || !has_fresh_record(registers, RECORD_FRESH_MS))
+        return nothing;
+    registers->keeper->choice.own_epoch = configuration->epoch + 1;
+    return wanted;
 }
 
 static void end_order(cake_registers_t *registers, int err)

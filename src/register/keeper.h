@@ -69,6 +69,7 @@ typedef struct cake__choice {
      * same counts. */
     bool is_held;
     unsigned held_ticks, held_counts;
+    uint64_t own_epoch; /* This node has proposed this epoch as the coordinator, so the change is no order. */
 } cake__choice_t;
 
 typedef struct cake__leaving {
