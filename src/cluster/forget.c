@@ -274,14 +274,13 @@ static int begin_drain(cake__operation_t *operation)
     return store_departure(operation, CAKE__IS_DRAINING);
 }
 
+/* A node can get a vote just before its departure reaches the last stage, and then stays until that vote has moved. */
 static int watch_drain(cake__operation_t *operation, const cake__departure_t *departure)
 {
     removal_t *removal = operation->state;
     const uint16_t node_id = operation->request.node_id;
-    if (departure->stage == CAKE__IS_REMOVED)
-        return cake__operation_wait(operation, "waiting for node %u to leave", node_id);
     if (operation->request.confirm && !departure->may_shrink)
-        return store_departure(operation, CAKE__IS_DRAINING);
+        return store_departure(operation, departure->stage);
     const verdict_t verdict = judge_votes(operation, HAS_NO_MAJORITY);
     if (verdict.outlook != CAN_SHRINK || departure->may_shrink)
         removal->confirm_ns = 0;
@@ -294,6 +293,8 @@ static int watch_drain(cake__operation_t *operation, const cake__departure_t *de
                                    verdict.quorum);
     else if (verdict.outlook != HAS_MOVED)
         return wait_for_vote(operation, &verdict);
+    else if (departure->stage == CAKE__IS_REMOVED)
+        (void)cake__operation_wait(operation, "waiting for node %u to leave", node_id);
     else if (has_roll(operation->state))
         (void)cake__operation_wait(operation, "waiting for node %u to deliver its writes", node_id);
     return call_roll(operation);

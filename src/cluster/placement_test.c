@@ -578,6 +578,29 @@ static int record_own_drain(void *arg)
     return 0;
 }
 
+static int record_own_removal(void *arg)
+{
+    cake_registers_t *registers = arg;
+    cake__record_t record = *cake__record(registers);
+    assert_true(cake__record_put(
+        &record, (cake__departure_t){registers->stance.storage, CAKE__IS_REMOVED, registers->node->id}));
+    cake__record_sync(registers, &record);
+    return 0;
+}
+
+/* Node 3 has become a voter just as its drain was ending. */
+static void a_removed_node_with_a_vote_asks_to_confirm(void **state)
+{
+    test_cluster_t test = {0};
+    open_cluster(&test, 3);
+    assert_int_equal(cake__registers_run(registers_on(&test, 3), record_own_removal, registers_on(&test, 3)), 0);
+    wait_ms(&test, 2000);
+    expect(&test, 1, drain(3, false), CAKE_ECONFLICT, "repeat with --confirm");
+    expect(&test, 1, drain(3, true), 0, "node 3 was removed");
+    assert_voters(&test, "12");
+    test_close(&test);
+}
+
 static void a_concurrent_intent_does_not_overwrite_the_record(void **state)
 {
     test_cluster_t test = {0};
@@ -657,6 +680,7 @@ int main(void)
         cmocka_unit_test(two_operators_do_not_share_one_successor),
         cmocka_unit_test(a_drain_whose_successor_is_gone_asks_to_confirm),
         cmocka_unit_test(of_two_counts_one_wins),
+        cmocka_unit_test(a_removed_node_with_a_vote_asks_to_confirm),
         cmocka_unit_test(an_overtaken_shrink_is_undone_immediately),
         cmocka_unit_test(the_record_waits_for_the_last_upgrade),
         cmocka_unit_test(a_node_that_has_finished_its_drain_is_not_reported_as_down),
