@@ -390,8 +390,10 @@ static void recover_cluster(cake__operator_run_t *run)
     run->are_clients_paused = false;
     cake__operator_pass(run, draw_below(run, 1000));
     const uint64_t lost = lose_majority(run);
-    if (draw_below(run, 4) == 0)
+    if (draw_below(run, 4) == 0) {
         lose_registers(trial);
+        cake__expect_replicas(run, CAKE__DEFAULT_VOTERS); /* The replica count was in a register. */
+    }
     cake__operator_pause_clients(run);
     forgive_losses(run, first_demand);
     run->are_clients_paused = false;
