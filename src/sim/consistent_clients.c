@@ -304,7 +304,8 @@ static bool is_error_expected(const cake__consistent_run_t *run, const cake__dem
         return run->policy != NULL || (trial->plan.kinds & CAKE_SIM_ALLOC) != 0 ||
                demand->kind == CAKE__DEMAND_FAILING_SCRIPT;
     if (has_prefix(error, "MISCONF ") || has_prefix(error, "EXECABORT Transaction discarded because of: MISCONF "))
-        return (trial->plan.has_reserve && trial->plan.full_ms != 0) || (trial->plan.kinds & CAKE_SIM_CLOCK) != 0;
+        return (trial->plan.has_reserve && trial->plan.full_ms != 0) ||
+               (trial->plan.kinds & (CAKE_SIM_CLOCK | CAKE_SIM_DISK_ERROR)) != 0;
     if (has_prefix(error, "UNCERTAIN ") || has_prefix(error, "NOREPLICAS "))
         return trial->plan.kinds != 0;
     return demand->kind == CAKE__DEMAND_FAILING_SCRIPT || (trial->plan.kinds & CAKE_SIM_ALLOC) != 0;
