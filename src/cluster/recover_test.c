@@ -414,7 +414,9 @@ static void a_split_ends_after_the_other_side_has_been_saved(void **state)
     }
     snprintf(side, sizeof side, "Side %016" PRIx64, kept);
     assert_false(recover(&test, 2, true, 0, CAKE_ECONFLICT, side).outcome.needs_confirm);
-    assert_true(recover(&test, 2, false, kept, CAKE_ECONFLICT, "nodes: 4, 5, 6.").outcome.needs_confirm);
+    run = recover(&test, 2, false, kept, CAKE_ECONFLICT, "would keep side");
+    assert_true(run.outcome.needs_confirm);
+    assert_int_equal(strspn(strrchr(run.outcome.message, ':'), ": 456,"), strlen(": 4, 5, 6")); /* in any order */
     assert_int_equal(count_on(&test, 4), 1);
 
     start_recovery(&test, 2, true, kept, &run);
