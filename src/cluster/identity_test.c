@@ -525,6 +525,117 @@ static void an_upgrade_derives_one_uuid_and_can_be_undone(void **state)
     test_close(&scene.test);
 }
 
+/* All nodes lose their registers, and node 3 runs a version without UUIDs while the cluster chooses new voters. */
+static void choose_voters_with_old_node(scene_t *scene, bool loses_all_disks, bool is_copied)
+{
+    const cake_meta_write_t copy_mark = {cake__slice_str(CAKE_JOINED_META), cake__slice_str(CAKE_JOINED_IN_COPY)};
+    scene_open(scene);
+    run(scene, "123", "123");
+    const cake__uuid_t uuid = uuid_of(scene, 1);
+    kill_hosts(scene, "123");
+    for (int host = 1; host <= 3; host++)
+        lose_disk(&scene->test.voting, host);
+    if (loses_all_disks)
+        erase(scene, 3);
+    scene->is_old[3] = true;
+    run(scene, "123", "123");
+    assert_int_equal(change_to(&scene->test.voting, 1, "123"), 0);
+    assert_int_equal(put_register(scene, 3, "lock"), 0);
+    scene->is_old[3] = false;
+    for (int round = 0; round < 2; round++) {
+        cake_storage_t *storage = scene->test.voting.nodes[3].storage;
+        kill_hosts(scene, "3");
+        if (is_copied)
+            assert_int_equal(storage->ops->write(storage, &(cake_batch_t){.metas = &copy_mark, .meta_count = 1}), 0);
+        run(scene, "3", "123");
+        assert_cluster(scene, "123", uuid);
+        assert_register(&scene->test.voting, 3, "lock", "taken");
+    }
+}
+
+static void a_downgraded_node_accepts_its_new_registers(void **state)
+{
+    for (int is_copied = 0; is_copied < 2; is_copied++) {
+        scene_t scene = {0};
+        choose_voters_with_old_node(&scene, false, is_copied);
+        test_close(&scene.test);
+    }
+}
+
+static void an_upgraded_node_learns_the_uuid_of_new_voters(void **state)
+{
+    scene_t scene = {0};
+    choose_voters_with_old_node(&scene, true, false);
+    test_close(&scene.test);
+}
+
+/* Replaces the identity in the store of a host that is down, as if a crash had prevented a later write. */
+static void rewind_store(scene_t *scene, int host, const cake__identity_t *identity)
+{
+    cake_storage_t *storage = member_of(scene, host)->storage;
+    cake__buf_t bytes = {.alloc = &cake__libc_alloc};
+    cake__identity_encode(identity, &bytes);
+    const cake_meta_write_t meta = {cake__slice_str(CAKE__CLUSTER_META), cake__buf_slice(&bytes)};
+    assert_int_equal(storage->ops->write(storage, &(cake_batch_t){.metas = &meta, .meta_count = 1}), 0);
+    cake__buf_free(&bytes);
+}
+
+static void a_first_write_survives_a_crash_and_a_meeting(void **state)
+{
+    scene_t scene = {0};
+    cake__identity_t unwritten;
+    const cake__uuid_t uuid = lose_first_disk(&scene);
+    assert_int_equal(cake__identity_read_meta(member_of(&scene, 1)->storage, &unwritten), 0);
+    assert_int_equal(put_register(&scene, 1, "lock"), 0);
+    kill_hosts(&scene, "1");
+    rewind_store(&scene, 1, &unwritten);
+    start_node(&scene, 1);
+    open_store(&scene, 1);
+    run(&scene, "23", "1");
+    open_registers(&scene.test.voting, 1);
+    open_groups(&scene.test, 1);
+    wait_ms(&scene.test, SETTLE_MS);
+    assert_stopped(&scene, 1, CAKE__MEET_LOST_DISK);
+    assert_cluster(&scene, "23", uuid);
+    test_close(&scene.test);
+}
+
+static int fail_write(cake_storage_t *storage, const cake_batch_t *batch)
+{
+    return CAKE_EIO;
+}
+
+static void a_failed_first_write_delays_an_adoption(void **state)
+{
+    scene_t scene = {0};
+    const cake__uuid_t uuid = lose_first_disk(&scene), own = uuid_of(&scene, 1);
+    scene.test.voting.nodes[1].refusing.ops.write = fail_write;
+    assert_int_not_equal(put_register(&scene, 1, "lock"), 0);
+    run(&scene, "23", "1");
+    assert_cluster(&scene, "1", own);
+    scene.test.voting.nodes[1].refusing.ops.write = write_or_refuse;
+    wait_ms(&scene.test, 4 * SETTLE_MS);
+    assert_cluster(&scene, "123", uuid);
+    test_close(&scene.test);
+}
+
+/* The store has missed the adoption, and hears of a write in the former cluster before the registers are open. */
+static void an_adoption_survives_a_crash_between_the_backends(void **state)
+{
+    scene_t scene = {0};
+    cake__identity_t former;
+    const cake__uuid_t uuid = lose_first_disk(&scene);
+    assert_int_equal(cake__identity_read_meta(member_of(&scene, 1)->storage, &former), 0);
+    run(&scene, "23", "1");
+    kill_hosts(&scene, "1");
+    former.has_writes = true;
+    rewind_store(&scene, 1, &former);
+    run(&scene, "1", "");
+    assert_cluster(&scene, "123", uuid);
+    assert_register(&scene.test.voting, 1, "order", "taken");
+    test_close(&scene.test);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -542,6 +653,11 @@ int main(void)
         cmocka_unit_test(a_recovery_survives_a_crash_between_the_backends),
         cmocka_unit_test(a_restored_cluster_and_its_original_both_continue),
         cmocka_unit_test(an_upgrade_derives_one_uuid_and_can_be_undone),
+        cmocka_unit_test(a_downgraded_node_accepts_its_new_registers),
+        cmocka_unit_test(an_upgraded_node_learns_the_uuid_of_new_voters),
+        cmocka_unit_test(a_first_write_survives_a_crash_and_a_meeting),
+        cmocka_unit_test(a_failed_first_write_delays_an_adoption),
+        cmocka_unit_test(an_adoption_survives_a_crash_between_the_backends),
     };
     cmocka_set_test_filter(getenv("CAKE_TEST_ONLY"));
     return cmocka_run_group_tests(tests, NULL, NULL);

@@ -1,9 +1,10 @@
 /* identity.c keeps the node's identity, gossips it, and has each open storage backend record it. */
 #include "node/identity_state.h"
 
-#define RETRY_MS   200u  /* A failed write of the identity is repeated after this time. */
-#define VISIT_MS   2000u /* A stopped node asks the other cluster for its state this often. */
-#define HEARSAY_MS 5000u /* A node waits this long for the card of a UUID that it has heard. */
+#define RETRY_MS   200u   /* A failed write of the identity is repeated after this time. */
+#define VISIT_MS   2000u  /* A stopped node asks the other cluster for its state this often. */
+#define HEARSAY_MS 5000u  /* A node waits this long for the card of a UUID that it has heard. */
+#define OPENING_MS 60000u /* A storage backend that has not been loaded after this time is no longer in use. */
 
 bool cake__identity_is_enabled(const cake_node_t *node)
 {
@@ -62,9 +63,18 @@ void cake__identity_set_fence(cake_node_t *node, const cake__uuid_t *uuid)
     cake__identity_wake(node);
 }
 
+static uint8_t loaded_backends(const cake__identity_state_t *state)
+{
+    uint8_t backends = 0;
+    for (size_t i = 0; i < CAKE__HOLDER_KINDS; i++)
+        backends |= (uint8_t)((state->holders[i].ops != NULL) << i);
+    return backends;
+}
+
 static void changed(cake_node_t *node)
 {
     cake__identity_state_t *state = node->identity;
+    state->identity.backends |= loaded_backends(state);
     state->version++;
     state->must_disconnect |=
         cake__uuid_is_set(&state->fenced) && !cake__uuid_equal(&state->fenced, &state->identity.uuid);
@@ -72,12 +82,18 @@ static void changed(cake_node_t *node)
     cake__identity_set_fence(node, &state->identity.uuid);
 }
 
+static bool is_same_cluster(const cake_node_t *node, const cake__identity_t *next)
+{
+    const cake__identity_t *own = &node->identity->identity;
+    return cake__uuid_equal(&own->family, &next->family) || cake__identity_follows(own, next, node->id);
+}
+
 /* The members whose cards have not arrived yet may belong to the cluster that the node has only heard of. */
 static void replace(cake_node_t *node, const cake__identity_t *identity)
 {
     cake__identity_state_t *state = node->identity;
     state->must_forget_all |= cake__uuid_is_set(&state->fenced) && !cake__uuid_equal(&state->fenced, &identity->uuid) &&
-                              !cake__uuid_equal(&state->identity.family, &identity->family);
+                              !is_same_cluster(node, identity);
     state->identity = *identity;
     changed(node);
 }
@@ -87,7 +103,8 @@ void cake__identity_take(cake_node_t *node, const cake__identity_t *identity)
     const cake__identity_t *own = &node->identity->identity;
     cake__identity_t taken = *identity;
     taken.abandoned = own->abandoned;
-    taken.has_writes |= own->has_writes && cake__uuid_equal(&own->family, &identity->family);
+    taken.backends = own->backends;
+    taken.has_writes |= own->has_writes && is_same_cluster(node, identity);
     replace(node, &taken);
 }
 
@@ -101,6 +118,18 @@ bool cake__identity_propose(cake_node_t *node, const cake__uuid_t *uuid)
     cake__identity_init(&state->identity, uuid);
     changed(node);
     return true;
+}
+
+void cake__identity_note_set(cake_node_t *node, const cake__uuid_t *implied)
+{
+    cake__identity_t *identity = &node->identity->identity;
+    const bool is_alias =
+        !cake__uuid_equal(implied, &identity->uuid) && !cake__uuid_equal(implied, &identity->abandoned);
+    const cake__uuid_t alias = is_alias ? *implied : (cake__uuid_t){{0}};
+    if (cake__identity(node) == NULL || identity->era > 0 || cake__uuid_equal(&alias, &identity->alias))
+        return;
+    identity->alias = alias;
+    changed(node);
 }
 
 static void log_stop(cake_node_t *node)
@@ -139,6 +168,7 @@ int cake__identity_supersede(cake_node_t *node, const uint16_t *survivors, size_
         identity->overruled = identity->rival.family;
     identity->era = (uint32_t)cake__max_u64(identity->era, identity->rival.era) + 1;
     identity->uuid = uuid;
+    identity->is_derived = false;
     identity->has_writes = true;
     identity->stop = CAKE__MEET_SAME;
     identity->rival = (cake__rival_t){0};
@@ -211,13 +241,29 @@ void cake__identity_note_write(cake_node_t *node)
     }
 }
 
+/* A crash can leave a client's first write in one backend, before the other backends have recorded that it exists. */
+static bool may_hide_write(cake_node_t *node)
+{
+    const cake__identity_state_t *state = node->identity;
+    const bool is_opening = cake__now_ns(node->env) - state->loaded_ns < OPENING_MS * CAKE_NS_PER_MS;
+    for (size_t i = 0; i < CAKE__HOLDER_KINDS; i++) {
+        const cake__holder_t *holder = &state->holders[i];
+        void *arg = cake__holder_arg(node, holder);
+        if (holder->ops == NULL && is_opening && (state->identity.backends >> i & 1) != 0)
+            return true;
+        if (arg != NULL && holder->ops->is_writing != NULL && holder->ops->is_writing(arg))
+            return true;
+    }
+    return false;
+}
+
 void cake__identity_adopt(cake_node_t *node, const cake__card_t *other)
 {
     cake__identity_state_t *state = node->identity;
     char own_text[CAKE__UUID_TEXT_BYTES], other_text[CAKE__UUID_TEXT_BYTES];
     cake__card_t own;
     cake__identity_card(node, &own);
-    if (!own.is_stored)
+    if (!own.is_stored || may_hide_write(node))
         return;
     cake__uuid_format(&own.identity.uuid, own_text);
     cake__uuid_format(&other->identity.uuid, other_text);
@@ -265,7 +311,20 @@ static int refuse_mixture(const load_t *load, const cake__holder_t *other)
     return CAKE_ECONFLICT;
 }
 
-/* The backends are written one by one, so a crash can leave them one recovery or one adoption apart. */
+/* The store may have heard of a write on another node, but only the other backends can hold one. */
+static bool may_abandon(const cake__identity_state_t *state)
+{
+    return !state->identity.has_writes || loaded_backends(state) == 1u << CAKE__HOLDER_STORE;
+}
+
+static void replace_alias(cake_node_t *node, const cake__identity_t *stored)
+{
+    cake__identity_t known = *stored;
+    known.alias = node->identity->identity.uuid;
+    cake__identity_take(node, &known);
+}
+
+/* The backends are written one by one, so a crash can leave them one recovery, one adoption or one alias apart. */
 static int reconcile(const load_t *load, const cake__holder_t *other, bool *must_abandon)
 {
     cake_node_t *node = load->node;
@@ -276,17 +335,23 @@ static int reconcile(const load_t *load, const cake__holder_t *other, bool *must
             cake__identity_stop(node, stored->stop, &stored->rival);
         if (!cake__uuid_is_set(&own->abandoned))
             state->identity.abandoned = stored->abandoned;
+        state->identity.is_derived &= stored->is_derived;
     } else if (cake__identity_follows(own, stored, node->id)) {
         replace(node, stored);
     } else if (cake__uuid_equal(&own->abandoned, &stored->family) && !stored->has_writes && !load->has_writes) {
         *must_abandon = true;
-    } else if (cake__uuid_equal(&stored->abandoned, &own->family) && !own->has_writes) {
+    } else if (cake__uuid_equal(&stored->abandoned, &own->family) && may_abandon(state)) {
         replace(node, stored);
         for (size_t i = 0; i < CAKE__HOLDER_KINDS; i++)
             state->holders[i].must_abandon = state->holders[i].ops != NULL;
+    } else if (cake__identity_may_be_alias(stored, own)) {
+        cake__identity_note_set(node, &stored->uuid);
+    } else if (cake__identity_may_be_alias(own, stored)) {
+        replace_alias(node, stored);
     } else if (!cake__identity_follows(stored, own, node->id)) {
         return refuse_mixture(load, other);
     }
+    state->identity.backends |= stored->backends;
     return 0;
 }
 
@@ -318,10 +383,13 @@ static int load_on_loop(void *arg)
     else if (load->stored != NULL && reconcile(load, other, &must_abandon) != 0)
         return CAKE_ECONFLICT;
     *holder = (cake__holder_t){.ops = load->ops, .must_abandon = must_abandon};
+    state->loaded_ns = cake__now_ns(node->env);
     if (load->has_writes || (load->stored != NULL && load->stored->has_writes))
         cake__identity_note_write(node);
     if (cake__identity(node) == NULL)
         return 0;
+    if ((loaded_backends(state) & ~state->identity.backends) != 0)
+        changed(node);
     cake__meeting_review(node);
     publish(node);
     return 0;

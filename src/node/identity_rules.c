@@ -1,6 +1,7 @@
 /* identity_rules.c encodes identities, and decides what happens when two clusters meet.
  *
- *   identity  format, uuid, family, root, overruled, abandoned, era, has_writes, stop, [rival], count, survivors
+ *   identity  format, uuid, family, root, overruled, abandoned, alias, era, backends, has_writes, stop, [rival],
+ *             count, survivors
  *   rival     uuid, family, era, node ID, address
  *   card      node ID, address, flags, recognition, identity */
 #include "node/identity_rules.h"
@@ -80,7 +81,8 @@ void cake__identity_init(cake__identity_t *identity, const cake__uuid_t *uuid)
 
 bool cake__identity_is_plain(const cake__identity_t *identity)
 {
-    return identity->era == 0 && !cake__has_stopped(identity) && !cake__uuid_is_set(&identity->abandoned);
+    return identity->era == 0 && !cake__has_stopped(identity) && !cake__uuid_is_set(&identity->abandoned) &&
+           !cake__uuid_is_set(&identity->alias);
 }
 
 void cake__identity_fork(cake__identity_t *identity, const cake__uuid_t *uuid)
@@ -107,12 +109,32 @@ static bool has_kept_author(const cake__identity_t *identity, const cake__identi
     return other->survivor_count > 0 && is_survivor(identity, other->survivors[0]);
 }
 
+/* A cluster creates its later sets after its first one, and admits no version 0.3.0 after a recovery or a restore. */
+bool cake__identity_may_be_alias(const cake__identity_t *derived, const cake__identity_t *other)
+{
+    return derived->is_derived && other->era == 0 && is_older(&other->uuid, &derived->uuid) &&
+           !cake__uuid_equal(&other->abandoned, &derived->uuid);
+}
+
+/* If each UUID is the alias of the other one, or both have the same alias, the older UUID stays. */
+static bool is_alias_of(const cake__identity_t *alias, const cake__identity_t *other)
+{
+    const bool is_named = cake__uuid_equal(&other->alias, &alias->uuid);
+    if (alias->era != 0 || !cake__uuid_is_set(&other->alias))
+        return false;
+    if (is_named && !cake__uuid_equal(&alias->alias, &other->uuid))
+        return true;
+    return (is_named || cake__uuid_equal(&other->alias, &alias->alias)) && is_older(&other->family, &alias->uuid);
+}
+
 /* Two recoveries can start from one UUID. For example, node 1 recovers with the survivors 1 and 2, and crashes before
  * node 2 hears of that. Node 2 then recovers alone. The second recovery wins, because the first one has counted on its
  * author. If each counts on the other's author, two operators have worked at once, and the later UUID wins. If neither
  * does, the sides of a partition have recovered separately, and neither supersedes the other. */
 bool cake__identity_supersedes(const cake__identity_t *later, const cake__identity_t *earlier)
 {
+    if (is_alias_of(earlier, later))
+        return true;
     if (cake__uuid_equal(&later->overruled, &earlier->family) && later->era > earlier->era)
         return true;
     if (!cake__uuid_equal(&later->family, &earlier->family))
@@ -125,6 +147,8 @@ bool cake__identity_supersedes(const cake__identity_t *later, const cake__identi
 
 bool cake__identity_follows(const cake__identity_t *earlier, const cake__identity_t *later, uint16_t node_id)
 {
+    if (is_alias_of(earlier, later))
+        return later->era == 0 || is_survivor(later, node_id);
     return cake__uuid_equal(&later->family, &earlier->family) && cake__identity_supersedes(later, earlier) &&
            is_survivor(later, node_id);
 }
@@ -223,7 +247,9 @@ void cake__identity_encode(const cake__identity_t *identity, cake__buf_t *out)
     put_uuid(out, &identity->root);
     put_uuid(out, &identity->overruled);
     put_uuid(out, &identity->abandoned);
+    put_uuid(out, &identity->alias);
     cake__put_u32(out, identity->era);
+    cake__put_u8(out, identity->backends);
     cake__put_u8(out, identity->has_writes);
     if (cake__has_stopped(identity)) {
         cake__put_u8(out, identity->stop == CAKE__MEET_SUPERSEDED ? STOP_SUPERSEDED : STOP_LOST_DISK);
@@ -264,7 +290,9 @@ int cake__identity_decode(cake_slice_t bytes, cake__identity_t *out)
     out->root = get_uuid(&reader);
     out->overruled = get_uuid(&reader);
     out->abandoned = get_uuid(&reader);
+    out->alias = get_uuid(&reader);
     out->era = cake__get_u32(&reader);
+    out->backends = cake__get_u8(&reader);
     out->has_writes = cake__get_u8(&reader) != 0;
     if (!get_stop(&reader, out))
         return CAKE_ECORRUPT;

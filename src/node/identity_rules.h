@@ -3,7 +3,10 @@
  *                  uuid  family  root  era
  *   bootstrap       A      A      A     0
  *   recover         B      A      A     1     B supersedes A.
- *   restore         C      C      A     2     C refuses A and B. */
+ *   restore         C      C      A     2     C refuses A and B.
+ *
+ * A cluster that has lost all of its registers keeps its UUID A, although its new set of acceptors implies a UUID D. A
+ * node of version 0.3.0 stores only the set, and derives D when it is upgraded. D is therefore an *alias* of A. */
 #ifndef CAKE_NODE_IDENTITY_RULES_H
 #define CAKE_NODE_IDENTITY_RULES_H
 
@@ -46,7 +49,10 @@ typedef struct cake__identity {
     cake__uuid_t root;      /* A restore keeps this UUID too. */
     cake__uuid_t overruled; /* This family had stopped the cluster before a recovery, which supersedes both. */
     cake__uuid_t abandoned; /* This node has left that family by rule 3. Other nodes ignore the member. */
+    cake__uuid_t alias;     /* The current set of acceptors implies this UUID, unless that set is the first one. */
     uint32_t era;
+    uint8_t backends;    /* Each bit is a kind of storage backend that this node has. Other nodes ignore the member. */
+    bool is_derived;     /* The UUID comes from a set that version 0.3.0 has stored. The member is not encoded. */
     bool has_writes;     /* A client has written to the registers or to a group. */
     cake__ruling_t stop; /* This is SUPERSEDED or LOST_DISK after a stop, and otherwise SAME. */
     cake__rival_t rival; /* This node has caused the stop. */
@@ -98,8 +104,11 @@ void cake__identity_init(cake__identity_t *identity, const cake__uuid_t *uuid);
 bool cake__identity_is_plain(const cake__identity_t *identity);
 /* Turns the identity of a backup into that of a new cluster. */
 void cake__identity_fork(cake__identity_t *identity, const cake__uuid_t *uuid);
-/* Returns whether a node with the earlier identity takes the later one, because it has survived that recovery. */
+/* Returns whether a node with the earlier identity takes the later one, because it has survived that recovery or has
+ * only known the alias. */
 bool cake__identity_follows(const cake__identity_t *earlier, const cake__identity_t *later, uint16_t node_id);
+/* Returns whether the derived identity may be an alias of the other one, which has not recorded that alias. */
+bool cake__identity_may_be_alias(const cake__identity_t *derived, const cake__identity_t *other);
 bool cake__identity_supersedes(const cake__identity_t *later, const cake__identity_t *earlier);
 cake__ruling_t cake__identity_judge(const cake__card_t *own, const cake__card_t *other);
 

@@ -36,6 +36,9 @@ static void draw_card(cake__random_t *random, cake__card_t *card)
     const cake__uuid_t root = draw_uuid(random, 3);
     cake__identity_init(identity, &root);
     identity->has_writes = draw_flag(random);
+    const cake__uuid_t alias = draw_uuid(random, 3);
+    if (cake__random_below(random, 4) == 0 && !cake__uuid_equal(&alias, &root))
+        identity->alias = alias;
     if (cake__random_below(random, 5) == 0) {
         const cake__uuid_t restored = cake__uuid_make(10, cake__random_below(random, UINT32_MAX));
         cake__identity_fork(identity, &restored);

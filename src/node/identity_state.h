@@ -20,6 +20,7 @@ typedef struct cake__identity_state {
     uint64_t version;          /* This counts the changes of the identity. */
     atomic_bool is_stopped;
     cake__holder_t holders[CAKE__HOLDER_KINDS];
+    uint64_t loaded_ns; /* The latest holder was loaded at this time. */
     cake_timer_t timer;
 
     /* Gossip and RPC check this UUID. A node without an identity may have heard it from the first node that it met.
@@ -49,7 +50,7 @@ bool cake__identity_is_enabled(const cake_node_t *node);
 void cake__identity_wake(cake_node_t *node);
 /* Replaces the identity with that of another node. */
 void cake__identity_take(cake_node_t *node, const cake__identity_t *identity);
-/* Applies rule 3, unless a storage backend has not yet recorded the previous change. */
+/* Applies rule 3, unless a storage backend may still turn out to have a client's write or an earlier UUID. */
 void cake__identity_adopt(cake_node_t *node, const cake__card_t *other);
 void cake__identity_stop(cake_node_t *node, cake__ruling_t verdict, const cake__rival_t *rival);
 void cake__identity_set_fence(cake_node_t *node, const cake__uuid_t *uuid);

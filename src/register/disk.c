@@ -8,11 +8,13 @@
 
 #include <stdio.h>
 
-#define FORMAT         1u
-#define META           "acceptor"
-#define PAGE_ROWS      1024u
-#define PAGE_BYTES     (1u << 20)
-#define ERASED_AT_ONCE 256u
+#define FORMAT           1u
+#define META             "acceptor"
+#define JOINED_UNCHECKED "\1"
+#define JOINED_CHECKED   "\4"
+#define PAGE_ROWS        1024u
+#define PAGE_BYTES       (1u << 20)
+#define ERASED_AT_ONCE   256u
 
 typedef struct entry {
     cake__pledge_t pledge;
@@ -346,8 +348,10 @@ static int erase_old_rows(cake__acceptor_disk_t *disk)
 
 /* ---- batches ----------------------------------------------------------------------------------------------------- */
 
-static int save(cake__acceptor_disk_t *disk, cake_slice_t stance, cake_slice_t identity)
+static int save(cake__acceptor_disk_t *disk, const cake__register_batch_t *source)
 {
+    const cake_slice_t stance = cake__buf_slice(&source->stance), identity = cake__buf_slice(&source->identity);
+    const char *joined = source->is_set_checked ? JOINED_CHECKED : JOINED_UNCHECKED;
     cake__buf_t value;
     cake__buf_init(&value, disk->alloc);
     cake__acceptor_look_ahead(&disk->acceptor, disk->highest);
@@ -357,7 +361,7 @@ static int save(cake__acceptor_disk_t *disk, cake_slice_t stance, cake_slice_t i
     cake__put_u64(&value, disk->acceptor.gone);
     cake__put_bytes(&value, stance.data, stance.len);
     const cake_meta_write_t metas[] = {{cake__slice_str(META), cake__buf_slice(&value)},
-                                       {cake__slice_str(CAKE_JOINED_META), cake__slice("\1", 1)},
+                                       {cake__slice_str(CAKE_JOINED_META), cake__slice_str(joined)},
                                        {cake__slice_str(CAKE__CLUSTER_META), identity}};
     const size_t meta_count = !disk->is_dirty ? 1 : identity.len == 0 ? 2 : 3;
     const cake_batch_t batch = {
@@ -392,7 +396,7 @@ static void write_batch(cake__acceptor_disk_t *disk, cake__register_batch_t *bat
     if (batch->has_written)
         batch->err = batch->stance.err != 0 ? batch->stance.err : batch->identity.err;
     if (batch->has_written && batch->err == 0)
-        batch->err = save(disk, cake__buf_slice(&batch->stance), cake__buf_slice(&batch->identity));
+        batch->err = save(disk, batch);
     /* Rule 4. The storage may bring a failed batch back after a restart, unless a later one has succeeded. */
     disk->is_dirty = batch->err != 0;
     if (batch->err != 0) {
@@ -447,6 +451,7 @@ static int load_meta(void *arg, cake_slice_t name, cake_slice_t value)
     cake__acceptor_disk_t *disk = loading->disk;
     if (cake__slice_equal(name, cake__slice_str(CAKE_JOINED_META))) {
         disk->is_founder = cake__slice_equal(value, cake__slice_str(CAKE__JOINED_FOUNDER));
+        disk->is_set_unchecked = !cake__slice_equal(value, cake__slice_str(JOINED_CHECKED));
         *loading->is_backup = disk->is_founder || cake__slice_equal(value, cake__slice_str(CAKE_JOINED_IN_COPY));
         return 0;
     }

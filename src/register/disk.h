@@ -6,7 +6,7 @@
  *           the uptime clock (serve.h), and as its actor the ID of that clock. A row with another ID waits since the
  *           start of this process.
  *   metas   "acceptor": format u8, serial, bound, gone (u64 each), then what serve.c has made of the stance
- *           CAKE_JOINED_META: 1, or 2 in a backup, or CAKE__JOINED_FOUNDER
+ *           CAKE_JOINED_META: 1, or 4 if the set is checked (identity.h), or 2 in a backup, or CAKE__JOINED_FOUNDER
  *           CAKE__CLUSTER_META: see identity.h */
 #ifndef CAKE_REGISTER_DISK_H
 #define CAKE_REGISTER_DISK_H
@@ -51,8 +51,9 @@ typedef struct cake__acceptor_disk {
     uint64_t memory_limit;  /* This is the limit of an in-memory backend, or 0. */
     uint64_t memory_bytes;  /* This estimates the size of that backend after the current batch. */
     bool is_dirty;
-    bool has_old_rows; /* may have */
-    bool is_founder;   /* The storage comes from the restore of a new cluster, and has not been written since. */
+    bool has_old_rows;     /* may have */
+    bool is_founder;       /* The storage comes from the restore of a new cluster, and has not been written since. */
+    bool is_set_unchecked; /* The loaded storage had no record that its set was checked (identity.h). */
     char rows[CAKE__ROWS_NAME_BYTES];
     cake__map_t pledges;
     cake__key_hasher_t hasher;
@@ -71,6 +72,7 @@ typedef struct cake__register_batch {
     int err;                   /* then no answer may leave */
     cake__buf_t identity;      /* This is empty unless the identity needs a meta. */
     uint64_t identity_version;
+    bool is_set_checked;
     bool has_written;
     bool has_rejected; /* A row did not fit into the memory limit. */
     uint64_t now_ms;   /* its requests have come by then */

@@ -44,6 +44,7 @@ void cake__registers_put_identity(const cake_registers_t *registers, cake__regis
     const cake__stance_t *stance = &registers->stance;
     cake__buf_clear(&batch->identity);
     batch->identity_version = cake__identity_version(registers->node);
+    batch->is_set_checked = identity != NULL && stance->configuration.set != 0;
     if (identity == NULL)
         return;
     const bool is_implied =
@@ -62,6 +63,14 @@ void cake__registers_identity_written(cake_registers_t *registers, const cake__r
         if (disk->writes[i].kind == CAKE_WRITE_PUT && is_of_client(disk->writes[i].key))
             cake__identity_note_write(registers->node);
     }
+}
+
+void cake__registers_note_set(cake_registers_t *registers)
+{
+    const cake__stance_t *stance = &registers->stance;
+    const cake__uuid_t implied = stance->is_stopped ? (cake__uuid_t){{0}} : cake__uuid_of_set(&stance->configuration);
+    if (stance->configuration.set != 0)
+        cake__identity_note_set(registers->node, &implied);
 }
 
 bool cake__registers_admit_set(cake_registers_t *registers, const cake__configuration_t *told)
@@ -83,6 +92,7 @@ bool cake__registers_admit_set(cake_registers_t *registers, const cake__configur
 
 static int save(void *registers)
 {
+    cake__registers_note_set(registers);
     cake__serving_save(registers);
     return 0;
 }
@@ -98,6 +108,13 @@ static int abandon(void *holder)
     cake__links_reset(registers);
     cake__stance_changed(registers);
     return 0;
+}
+
+/* A batch that has failed may reappear after a restart, until a later one has succeeded. */
+static bool is_writing(void *holder)
+{
+    const cake_registers_t *registers = holder;
+    return registers->serving->writer.is_running || registers->serving->disk.is_dirty;
 }
 
 static bool has_majority(void *holder)
@@ -126,6 +143,7 @@ int cake__registers_read_identity(cake_storage_t *storage, const cake__stance_t 
         return err;
     const cake__uuid_t implied = cake__uuid_of_set(&stance->configuration);
     cake__identity_init(out, &implied);
+    out->is_derived = true;
     return 0;
 }
 
@@ -136,13 +154,15 @@ int cake__registers_load_identity(cake_registers_t *registers, const char *rows)
                                            .name = "register storage",
                                            .save = save,
                                            .abandon = abandon,
+                                           .is_writing = is_writing,
                                            .has_majority = has_majority,
                                            .has_member = has_member};
     cake_storage_t *storage = registers->serving->disk.storage;
-    cake__identity_t stored;
+    cake__identity_t stored = {.is_derived = false};
     const int err = cake__registers_read_identity(storage, &registers->stance, &stored);
     if (err != 0 && err != CAKE_ENOTFOUND)
         return err;
+    stored.is_derived &= registers->serving->disk.is_set_unchecked;
     const int found =
         storage->ops->scan(storage, cake__slice_str(rows), &(cake_scan_t){.keys_only = true}, on_row, NULL);
     if (found != 0 && found != FOUND)

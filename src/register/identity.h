@@ -1,7 +1,9 @@
 /* identity.h ties the registers to the cluster's identity (node/identity.h).
  *
  * The saved set of acceptors implies the identity of most clusters. Only any other identity needs a meta, which is
- * written together with the stance. Version 0.3.0 refuses a storage with that meta, but opens all others. */
+ * written together with the stance. Version 0.3.0 refuses a storage with that meta, but opens all others.
+ * That version cannot tell whether its set is the cluster's first one, so the meta "joined" records whether a version
+ * with UUIDs has checked the set. A copy of the files loses that record. */
 #ifndef CAKE_REGISTER_IDENTITY_H
 #define CAKE_REGISTER_IDENTITY_H
 
@@ -21,6 +23,8 @@ int cake__registers_load_identity(cake_registers_t *registers, const char *rows)
 /* Adds the identity to a batch of the writer, and reports that batch after it has ended. */
 void cake__registers_put_identity(const cake_registers_t *registers, cake__register_batch_t *batch);
 void cake__registers_identity_written(cake_registers_t *registers, const cake__register_batch_t *batch);
+/* Reports the current set to the node's identity, whose alias it may be. */
+void cake__registers_note_set(cake_registers_t *registers);
 /* Returns whether the configuration may belong to this node's cluster. The first one gives the cluster its UUID, and
  * replaces the configuration of a cluster that the node has abandoned. */
 bool cake__registers_admit_set(cake_registers_t *registers, const cake__configuration_t *told);

@@ -84,6 +84,7 @@ void cake__view_renew(void *arg)
 
 void cake__stance_changed(cake_registers_t *registers)
 {
+    cake__registers_note_set(registers);
     cake__serving_save(registers);
     look_at_voters(registers);
     registers->keeper->is_published = false;
