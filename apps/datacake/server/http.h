@@ -49,6 +49,9 @@ typedef struct http_options {
     uint32_t consistent_dbs;            /* Bit N is set if database N is consistent. */
     const char *const *strong_prefixes; /* These are the values of --redis-strong. The caller keeps them. */
     size_t strong_prefix_count;
+    /* This callback runs once, on any thread, before the server first reports that it is ready. */
+    void (*on_ready)(void *arg);
+    void *arg;
 } http_options_t;
 
 #define HTTP_NAMES_MAX 16u

@@ -16,6 +16,8 @@ void health_read(http_t *http, cake_health_t *health, cake_finding_fn fn, void *
     *health = (cake_health_t)CAKE_HEALTH_INIT;
     if (http_enter(http)) {
         (void)cake_cluster_health(http->options.node, health, fn, arg); /* An error denies all signals. */
+        if (health->signals[CAKE_SIGNAL_READY].err == 0 && !atomic_exchange(&http->was_ready, true))
+            http->options.on_ready(http->options.arg);
         http_leave(http);
         return;
     }

@@ -174,7 +174,7 @@ struct http {
     uint64_t started_wall_ms;
     uint16_t node_id;
 
-    atomic_bool is_stopping, is_draining;
+    atomic_bool is_stopping, is_draining, was_ready;
     bool asks_token, has_users;
     atomic_uint asking_count; /* This many requests are asking the other voters whether a stop is safe. */
     atomic_int inside;        /* threads that use the store right now */

@@ -295,6 +295,8 @@ static int start_http(server_t *server)
         .strong_prefixes = server->redis.prefixes,
         .strong_prefix_count = server->redis.prefix_count,
         .certificate = server->certificate,
+        .on_ready = server_say_ready,
+        .arg = server,
     };
     char address[HTTPD_ADDRESS_MAX], published[sizeof(address) + 8];
     tell_address(server, address);

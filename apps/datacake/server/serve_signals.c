@@ -24,8 +24,9 @@ int server_fail_duplicate(server_t *server)
                 why);
 }
 
-static void say_ready(const server_t *server)
+void server_say_ready(void *arg)
 {
+    const server_t *server = arg;
     char line[256];
     int len =
         snprintf(line, sizeof(line), "datacake: node %u is ready: listen %s, http %s://%s\n",
@@ -50,7 +51,6 @@ static void look_whether_ready(const server_t *server, watch_t *watch)
     const cake_signal_state_t readiness = health.signals[CAKE_SIGNAL_READY];
     if (readiness.err == 0) {
         if (!watch->was_ready) {
-            say_ready(server);
             memory_release_start();
         } else if (watch->told_err != 0) {
             log_line(&server->log, CAKE_LOG_INFO, "this node is ready, and accepts quorum writes again");

@@ -62,4 +62,7 @@ int server_read_flags(server_t *server);
 int server_fail_duplicate(server_t *server);
 int server_run(server_t *server, const sigset_t *signals);
 
+/* Prints the line that scripts wait for. The argument is the server. */
+void server_say_ready(void *arg);
+
 #endif
