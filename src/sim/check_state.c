@@ -48,6 +48,22 @@ void cake__check_keyspace(cake__trial_node_t *node, uint32_t keyspace, const cak
 
 /* ---- the others ---------------------------------------------------------------------------------------------------*/
 
+/* Gossip lists a removed node for some seconds after that node has tried to start. It must not be a replica. */
+static size_t drop_strangers(const cake__trial_t *trial, cake_peer_info_t *peers, size_t count)
+{
+    size_t kept = 0;
+    for (size_t i = 0; i < count; i++) {
+        bool is_expected = peers[i].is_replica;
+        CAKE__MEMBERS_FOR_EACH(member, trial)
+        {
+            is_expected |= member->id == peers[i].node_id;
+        }
+        if (is_expected)
+            peers[kept++] = peers[i];
+    }
+    return kept;
+}
+
 void cake__check_peers(cake__trial_node_t *node)
 {
     cake__trial_t *trial = node->trial;
@@ -58,6 +74,7 @@ void cake__check_peers(cake__trial_node_t *node)
         calm_since_ns = cake__max_u64(calm_since_ns, trial->nodes[i]->started_ns);
     uint64_t calm_ms = (cake__world_now_ns(trial->world) - calm_since_ns) / CAKE_NS_PER_MS;
     int err = cake_store_peers(node->store, &peers, &count);
+    count = drop_strangers(trial, peers, count);
     if (err != 0 || count != cake__member_count(trial) - 1)
         cake__violation(trial, "state", "node %u listed %zu of its %u peers: %s", node->id, count,
                         (unsigned)cake__member_count(trial) - 1, cake_err_name(err));
