@@ -329,7 +329,7 @@ static void a_cluster_grows_from_one_node_to_five_and_back(void **state)
         expect(&test, id == 2 ? id : 5, drain(id, id >= 3), 0, "was removed from the cluster");
         kill_node(&test, id);
         assert_int_equal(store_replicas(&test, 5), 5 - id);
-        assert_voters(&test, id == 1 ? "234" : "12345" + id);
+        assert_voters(&test, id == 1 ? "234" : &"12345"[id]);
     }
     assert_int_equal(group_voters(&test, "g"), set_of("5"));
     assert_int_equal(add(&test, 5), 2);
