@@ -109,12 +109,14 @@ static bool write_without_the_time(uint64_t seed)
     cake__host_jump_clock(cluster.members[1].host, -120000);
     cluster_start(&cluster, 1);
     cluster_wait(&cluster, knows_node_2, 20000);
+    cake__host_pause(cluster.members[2].host);
+    const int first = put_text(&cluster, 1, "other", "v", CAKE_NONE); /* the first write is not sent ahead */
     if (cake__peer_find(cluster.members[1].store, 2)->told_wall_ms != 0) {
+        cake__host_resume(cluster.members[2].host);
         cluster_close(&cluster);
         return false;
     }
-    cake__host_pause(cluster.members[2].host);
-    assert_int_equal(put_text(&cluster, 1, "other", "v", CAKE_NONE), 0); /* the first write is not sent ahead */
+    assert_int_equal(first, 0);
     cake__world_at(cluster.world, cake__world_now_ns(cluster.world) + 2010 * CAKE_NS_PER_MS, resume,
                    cluster.members[2].host);
     int err = put_text(&cluster, 1, "a", "later", CAKE_QUORUM);
