@@ -160,6 +160,36 @@ static void a_restore_refuses_a_backup_without_the_consistent_databases(void **s
     discard(&backup);
 }
 
+static int reject_write(cake_storage_t *storage, const cake_batch_t *batch)
+{
+    return CAKE_EIO;
+}
+
+/* A node that crashes before its first write draws another storage ID at its next start, so no peer may learn the
+ * first ID. */
+static void restored_registers_open_only_after_storing_their_voter(void **state)
+{
+    test_cluster_t test = {.voting.options.is_manual = true};
+    test_backup_t backup = {0};
+    cake_registers_t *registers;
+    test_open(&test, 4);
+    assert_int_equal(put_if(&test.voting, 2, "lock", "held", 0, NULL), 0);
+    assert_int_equal(back_up(&test, 4, CAKE_BACKUP_REGISTERS | CAKE_BACKUP_GROUPS, &backup), 0);
+    crash_node(&test, 4);
+    assert_int_equal(restore(&test, 4, &backup), 0);
+    cluster_start(&test.voting.cluster, 4);
+    const cake_storage_ops_t working = backup.registers.refusing.ops;
+    backup.registers.refusing.ops.write = reject_write;
+    assert_int_equal(
+        cake_registers_open(test.voting.cluster.members[4].node, backup.registers.storage, NULL, &registers), CAKE_EIO);
+    backup.registers.refusing.ops = working;
+    crash_node(&test, 4);
+    start_restored(&test, 4, &backup);
+    assert_register(&test.voting, 4, "lock", "held");
+    test_close(&test);
+    discard(&backup);
+}
+
 /* The set of voters implies only the first UUID of a cluster. */
 static void a_backup_of_a_restored_cluster_can_rejoin_it(void **state)
 {
@@ -256,6 +286,7 @@ int main(void)
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(a_backup_through_any_node_restores_as_a_working_cluster),
         cmocka_unit_test(a_restore_refuses_a_backup_without_the_consistent_databases),
+        cmocka_unit_test(restored_registers_open_only_after_storing_their_voter),
         cmocka_unit_test(a_backup_of_a_restored_cluster_can_rejoin_it),
         cmocka_unit_test(a_backup_without_a_uuid_still_names_its_original),
         cmocka_unit_test(a_backup_fails_instead_of_lacking_acknowledged_writes),

@@ -1,6 +1,5 @@
 /* registers.c: the start and the end of a node's registers. */
 #include "node/identity.h"
-#include "register/archive.h"
 #include "register/calls.h"
 #include "register/chores.h"
 #include "register/keeper.h"
@@ -184,8 +183,6 @@ static int open_registers(cake_node_t *node, cake_storage_t *storage, const cake
     if (opening.house == NULL)
         return CAKE_ENOMEM;
     int err = cake__serving_load(&opening.house->registers, storage);
-    if (err == 0 && opening.house->serving.disk.is_founder)
-        cake__registers_found(&opening.house->registers);
     if (err == 0)
         err = cake__run_and_wait(node->env, open_on_loop, &opening, &opening.gate);
     if (err != 0)

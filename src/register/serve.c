@@ -1,6 +1,7 @@
 /* serve.c: see serve.h. stance.h has the saved form of the stance. */
 #include "register/serve.h"
 
+#include "register/archive.h"
 #include "register/calls.h"
 #include "register/chores.h"
 #include "register/identity.h"
@@ -287,6 +288,20 @@ static int check_storage(const cake_registers_t *registers, cake_storage_t *stor
     return err;
 }
 
+/* The first configuration of a restored cluster is stored before any other node can learn it. After a crash, the node
+ * would otherwise found the same epoch again with another storage ID, and its peers would keep the first ID. */
+static int found_cluster(cake_registers_t *registers)
+{
+    cake__register_batch_t *batch = &registers->serving->writer.batch;
+    cake__registers_found(registers);
+    cake__name_rows(&registers->stance, batch->rows);
+    batch->now_ms = next_ms(registers);
+    batch->has_news = true;
+    put_stance(registers, &batch->stance);
+    cake__acceptor_disk_write(&registers->serving->disk, batch);
+    return batch->err;
+}
+
 int cake__serving_load(cake_registers_t *registers, cake_storage_t *storage)
 {
     cake__serving_t *serving = registers->serving;
@@ -305,6 +320,8 @@ int cake__serving_load(cake_registers_t *registers, cake_storage_t *storage)
     cake__name_rows(&registers->stance, batch->rows);
     if (err == 0)
         err = cake__registers_load_identity(registers, batch->rows);
+    if (err == 0 && serving->disk.is_founder)
+        err = found_cluster(registers);
     serving->serial = serving->first_serial = serving->disk.serial;
     serving->acceptor = serving->disk.acceptor;
     serving->has_news = registers->stance.storage == drawn;
