@@ -48,6 +48,24 @@ static bool has_announced(const cake_groups_t *groups, uint16_t node_id)
     return cake_node_published(groups->node, node_id, CAKE__GROUPS, NULL, &len) != CAKE_ENOTFOUND;
 }
 
+/* A node that has lost its disk knows no members until it meets them, so its census alone proves nothing. The voters
+ * know the members, and a creation requires a quorum of them anyway. */
+static cake__delay_t find_missing_voter(const cake_groups_t *groups)
+{
+    const cake__configuration_t *configuration = cake__configuration(groups->options.registers);
+    cake__delay_t delay = {CAKE__DELAY_NONE, 0};
+    cake__voters_t live = 0;
+    for (unsigned i = 0; i < configuration->count; i++) {
+        const uint16_t node_id = configuration->voters[i].node_id;
+        const cake_member_t *member = cake__node_told(groups->node, node_id);
+        if (node_id == groups->node->id || (member != NULL && cake__member_is_live(member)))
+            live |= 1u << i;
+        else
+            note_delay(&delay, CAKE__DELAY_DOWN, node_id);
+    }
+    return cake__is_quorum(configuration, live) ? (cake__delay_t){CAKE__DELAY_NONE, 0} : delay;
+}
+
 uint64_t cake__census_count_live(const cake_groups_t *groups)
 {
     uint64_t count = 1;
@@ -225,7 +243,7 @@ void cake__census_start(cake_groups_t *groups)
     census->replica_count = census->hostless_hash = 0;
     census->hostless = 0;
     census->absent = cake__census_find_missing(groups);
-    census->unfinished = (cake__delay_t){CAKE__DELAY_NONE, 0};
+    census->unfinished = find_missing_voter(groups);
     cake__groups_inspection_encode("", &request);
     cake__put_u8(&request, cake__splits_begin(groups));
     for (size_t i = 0; i < node->told_count; i++) {

@@ -173,6 +173,29 @@ static void a_member_that_is_down_blocks_creation_until_it_returns(void **state)
     test_close(&test);
 }
 
+/* Node 4 knows the rescued voters, but restarts before its empty store has learned of any member. */
+static void an_empty_node_does_not_take_the_inventory_alone(void **state)
+{
+    test_cluster_t test = {0};
+    open_with_one_acceptor(&test, 5);
+    crash_replicas(&test);
+    lose_registers(&test, 5);
+    wait_ms(&test, SETTLE_MS);
+    crash_node(&test, 4);
+    crash_node(&test, 5);
+    cake_storage_close(test.voting.cluster.members[4].storage);
+    test.voting.cluster.members[4].storage = NULL;
+    disk_lose(&test.nodes[4].wal);
+    restart_node(&test, 4);
+    wait_ms(&test, SETTLE_MS);
+    assert_delay(&test, 4, "node 5 is down");
+    for (int id = 1; id <= 3; id++)
+        restart_node(&test, id);
+    restart_node(&test, 5);
+    assert_int_equal(add(&test, 4), 6);
+    test_close(&test);
+}
+
 static void a_removed_member_and_later_failures_do_not_block_creation(void **state)
 {
     test_cluster_t test = {0};
@@ -637,6 +660,7 @@ int main(void)
         cmocka_unit_test(a_new_node_finds_the_group_after_a_rescue_of_the_registers),
         cmocka_unit_test(a_creation_that_began_before_a_rescue_does_not_succeed_after_it),
         cmocka_unit_test(the_write_of_a_descriptor_is_marked_to_end_with_a_rescue),
+        cmocka_unit_test(an_empty_node_does_not_take_the_inventory_alone),
         cmocka_unit_test(a_member_that_is_down_blocks_creation_until_it_returns),
         cmocka_unit_test(a_removed_member_and_later_failures_do_not_block_creation),
         cmocka_unit_test(creation_waits_until_the_replicas_have_written_their_descriptors),
