@@ -2,6 +2,8 @@
  * reports its replicas whenever it writes to its WAL, which every new leader and every new configuration causes. */
 #include "sim/groups.h"
 
+#include "group/replica.h"
+
 #include <inttypes.h>
 #include <stdio.h>
 
@@ -200,6 +202,20 @@ static const char *find_replica_problem(const cake__observed_group_t *group, con
     return state->applied_index < group->commit_index ? "has not applied all committed entries" : NULL;
 }
 
+/* A replica can apply an entry that only the other replicas have stored. A rescue from that replica loses the entry
+ * if its node crashes first. */
+static bool has_stored_commits(const cake__trial_node_t *node, const cake__observed_group_t *observed)
+{
+    if ((observed->holders & node_bit(node->id)) == 0)
+        return true;
+    CAKE__GROUPS_FOR_EACH(group, node->group_host->groups)
+    {
+        if (group->id == observed->id && group->replica != NULL)
+            return group->replica->raft.log.stable >= observed->commit_index;
+    }
+    return true;
+}
+
 static bool is_group_recovered(const cake__trial_t *trial, const cake__observed_group_t *group, char *why, size_t size)
 {
     const cake_group_state_t *leader = find_leader(trial, group);
@@ -214,6 +230,8 @@ static bool is_group_recovered(const cake__trial_t *trial, const cake__observed_
     }
     for (uint32_t id = 1; id <= trial->node_count; id++) {
         const char *problem = find_replica_problem(group, leader, (uint16_t)id);
+        if (problem == NULL && !has_stored_commits(trial->nodes[id - 1], group))
+            problem = "has not stored all committed entries";
         if (problem != NULL) {
             snprintf(why, size, "the replica of group %s on node %u %s", group->name, (unsigned)id, problem);
             return false;
