@@ -543,7 +543,8 @@ void cake__conn_finish(cake__conn_t *conn, int err)
 {
     if (conn->state != CAKE__CONN_OPEN)
         return;
-    if ((!conn->kind->is_server || !conn->has_read) && conn->is_writing) {
+    const bool is_silent = conn->kind->is_server && !conn->has_read;
+    if ((is_silent && conn->kind->tls != NULL) || ((is_silent || !conn->kind->is_server) && conn->is_writing)) {
         cake__conn_end(conn, err);
         return;
     }
