@@ -31,6 +31,7 @@
 #include "store/documents/task.h"
 #include "store/documents/wipe.h"
 #include "store/reading/read.h"
+#include "store/replicas/join.h"
 #include "store/replicas/peers.h"
 #include "store/replicas/settle.h"
 #include "store/sending/distributor.h"
@@ -591,6 +592,7 @@ static void read_own_copy(read_at_t *read)
     cake_store_t *store = read->store;
     read->lacks_data = store->lacks_data;
     read->is_current = takes_answer(read, store->settling->registry, cake__settle_is_outside(store));
+    read->is_current &= !cake__join_delays(store, read->level);
     store->env->ops->timer_cancel(store->env, &read->slow_timer); /* belongs to the loop */
     read->is_reading = true;
     read->work = (cake_work_t){.run = run_local, .done = on_local_read, .arg = read};

@@ -1,5 +1,5 @@
 /* Promises of a node that has lost its disk and has met nobody yet: what it writes and deletes meanwhile brings nothing
- * back that the others have deleted. */
+ * back that the others have deleted, and the node is no quorum alone while a survivor can reach it. */
 #include "store/cluster_test.h"
 #include "store/store.h"
 
@@ -41,10 +41,87 @@ static void what_a_lonely_node_deletes_brings_nothing_back(void **state)
     }
 }
 
+static void restart_empty_without_seeds(cluster_t *cluster, uint64_t seed)
+{
+    cluster_open(cluster, 3, seed, NULL);
+    cluster_wait(cluster, cluster_takes_levels, 30000);
+    assert_int_equal(put_text(cluster, 1, "k", "old", CAKE_QUORUM), 0);
+    cluster_wait(cluster, cluster_is_equal, 30000);
+    cluster_crash(cluster, 1);
+    cake_storage_close(cluster->members[1].storage);
+    cluster->members[1].storage = NULL;
+    cluster->members[1].has_no_seeds = true;
+    cluster_start(cluster, 1);
+}
+
+static bool has_one_joined(void *arg)
+{
+    const cluster_t *cluster = arg;
+    return cluster->members[1].store->is_joined;
+}
+
+static void an_empty_node_without_seeds_reads_from_the_survivors(void **state)
+{
+    (void)state;
+    for (uint64_t seed = 1; seed <= 5; seed++) {
+        cluster_t cluster = {0};
+        cake_doc_t *doc = NULL;
+        restart_empty_without_seeds(&cluster, seed);
+        cluster_wait(&cluster, has_one_joined, 30000);
+        assert_int_equal(cake_store_get_at(cluster.members[1].store, "ks", cake_key_str("k"), CAKE_QUORUM, &doc), 0);
+        assert_true(cake__slice_equal(cake_doc_value(doc), cake__slice_str("old")));
+        cake_doc_free(doc);
+        cluster_close(&cluster);
+    }
+}
+
+static void an_empty_node_without_seeds_writes_to_the_survivors(void **state)
+{
+    (void)state;
+    for (uint64_t seed = 1; seed <= 5; seed++) {
+        cluster_t cluster = {0};
+        cake_doc_t *doc = NULL;
+        restart_empty_without_seeds(&cluster, seed);
+        assert_int_equal(put_text(&cluster, 1, "new", "1", CAKE_QUORUM), 0);
+        cluster_crash(&cluster, 1);
+        cluster_wait(&cluster, cluster_takes_levels, 30000);
+        assert_int_equal(cake_store_get_at(cluster.members[2].store, "ks", cake_key_str("new"), CAKE_QUORUM, &doc), 0);
+        cake_doc_free(doc);
+        cluster_close(&cluster);
+    }
+}
+
+static void count_success(const cake_result_t *result, void *arg)
+{
+    int *count = arg;
+    *count += result->err == 0;
+}
+
+static void the_first_calls_of_a_single_node_succeed_in_order(void **state)
+{
+    (void)state;
+    cluster_t cluster = {.options.timeout_ms = 500};
+    cake_doc_t *doc = NULL;
+    int count = 0;
+    cluster_open(&cluster, 1, 1, NULL);
+    cake_store_t *store = cluster.members[1].store;
+    assert_int_equal(cake_store_put_async(store, "ks", cake_key_str("k"), "1", 1, CAKE_QUORUM, count_success, &count),
+                     0);
+    assert_int_equal(cake_store_put_async(store, "ks", cake_key_str("k"), "2", 1, CAKE_NONE, count_success, &count), 0);
+    assert_int_equal(cake_store_get_at(store, "ks", cake_key_str("other"), CAKE_QUORUM, &doc), CAKE_ENOTFOUND);
+    cake__world_run_for(cluster.world, SECOND_NS);
+    assert_int_equal(count, 2);
+    assert_text(&cluster, 1, "k", "2");
+    cluster_close(&cluster);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(what_a_lonely_node_deletes_brings_nothing_back),
+        cmocka_unit_test(an_empty_node_without_seeds_reads_from_the_survivors),
+        cmocka_unit_test(an_empty_node_without_seeds_writes_to_the_survivors),
+        cmocka_unit_test(the_first_calls_of_a_single_node_succeed_in_order),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

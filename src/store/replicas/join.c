@@ -9,7 +9,8 @@
  * It joins by a replica that is settled, if there is one. Other nodes that join at the same time say so: their answers
  * count for no majority (cake__level_takes_answer).
  *
- * A node without seeds has joined when it starts, unless it has the option bootstrap_expect.
+ * A node without seeds has joined when it starts, unless it has the option bootstrap_expect. The node may have lost its
+ * disk, so it is no quorum alone until it has listened for survivors during the quiet period.
  *
  * A new cluster begins with the node of the lowest ID, by the rule of node/bootstrap.h. Every member must have a store,
  * and must report that it has nothing and that it misses no seed. The other nodes then join that node. A member that is
@@ -185,6 +186,42 @@ static void leave_failing(cake_store_t *store, cake__peer_t *peer)
     cake__join_leave(store, peer->node_id);
 }
 
+/* ---- listening for survivors --------------------------------------------------------------------------------------*/
+
+bool cake__join_delays(const cake_store_t *store, cake_consistency_t level)
+{
+    bool is_majority = level == CAKE_QUORUM || level == CAKE_LOCAL_QUORUM || level == CAKE_EACH_QUORUM;
+    return store->joining->is_listening && (is_majority || level == CAKE_ALL);
+}
+
+static void end_listening(cake_store_t *store)
+{
+    store->joining->is_listening = false;
+    cake__writes_release_held(store);
+}
+
+static bool has_other_voter(const cake_store_t *store)
+{
+    CAKE_LIST_FOR_EACH(link, &store->peers->all)
+    {
+        if (cake__peer_has_vote(CAKE_CONTAINER_OF(link, cake__peer_t, link)))
+            return true;
+    }
+    return false;
+}
+
+/* A short timeout shortens the period, so that the first calls of a single node still succeed. */
+static void listen_for_survivors(cake_store_t *store)
+{
+    const uint64_t most_ms = store->options.timeout_ms - store->options.timeout_ms / 4;
+    const cake__bootstrap_view_t view = {.quiet_ms = cake__min_u64(CAKE__BOOTSTRAP_QUIET_MS, most_ms)};
+    const cake__bootstrap_status_t status = cake__bootstrap_poll(store->node, &view);
+    if (status.left_ms == 0)
+        end_listening(store);
+    else
+        cake__timer_arm_ms(store->env, &store->joining->timer, cake__bootstrap_poll_ms(&status));
+}
+
 /* ---- the steps ----------------------------------------------------------------------------------------------------*/
 
 static void look(cake_store_t *store)
@@ -235,6 +272,8 @@ static void settle(cake_store_t *store)
 void cake__join_try(cake_store_t *store)
 {
     static void (*const steps[])(cake_store_t * store) = {look, list, pull, settle};
+    if (store->joining->is_listening && store->state == CAKE__STORE_RUNNING && has_other_voter(store))
+        end_listening(store); /* Every quorum now needs a node that compares its replicas with ours. */
     cake__join_step_t step = store->joining->step;
     if (store->joining->is_declaring || store->state != CAKE__STORE_RUNNING)
         return;
@@ -341,8 +380,8 @@ static void look_for_new(cake_store_t *store, cake__bootstrap_cause_t cause)
         declare_joined(store, false);
 }
 
-/* The first write of a single node does not wait for the quiet period. If the node has lost its disk, its cluster finds
- * it, and the documents merge. */
+/* A single node accepts writes at level none before the quiet period ends. If the node has lost its disk, its cluster
+ * finds it, and the documents merge. */
 static bool starts_immediately(const cake_store_t *store)
 {
     return !cake__node_has_other_seeds(store->node) && store->node->bootstrap.expect == 0;
@@ -383,6 +422,8 @@ static void on_join_timer(void *arg)
     cake__registry_store_again(store);
     cake__join_try(store);
     cake__settle_ask(store);
+    if (store->joining->is_listening)
+        listen_for_survivors(store);
     if (store->is_joined && !store->is_alone) {
         cake__join_watch(store);
         return;
@@ -435,7 +476,10 @@ void cake__join_start(cake_store_t *store)
     const bool is_single = starts_immediately(store);
     if (store->is_joined && store->is_alone && is_single && find_missing_replica(store) == NULL)
         end_alone(store); /* it has no seeds, and misses no replica: it is the cluster */
-    if (!store->is_joined && is_single)
+    if (!store->is_joined && is_single) {
+        store->joining->is_listening = true;
         declare_joined(store, false);
+        listen_for_survivors(store);
+    }
     cake__join_watch(store);
 }

@@ -21,6 +21,7 @@ typedef struct cake__joining {
     bool is_declaring;         /* "joined" is on its way to the disk; nothing else happens until then */
     uint64_t patience_ns;      /* until then only a replica that is settled is joined by */
     bool was_replica;          /* The store was a replica among others before this run, so its node is not empty. */
+    bool is_listening;         /* The store began without seeds in this run, and a survivor may still appear. */
     bool sees_new;             /* this node and all that it knows are new or alone */
     uint64_t missing_told_ns;  /* when it was last logged that a seed, replica or store is missing; 0: never */
     uint64_t deadline_ns;      /* for finding whom to join */
@@ -38,6 +39,8 @@ void cake__join_watch(cake_store_t *store);                   /* looks again and
 void cake__join_continue(cake_store_t *store);
 /* Takes writes at all levels, or has waited join_timeout_ms for that. */
 bool cake__join_is_over(const cake_store_t *store);
+/* Reports whether calls at this level must wait, because the node may be a replica that has lost its disk. */
+bool cake__join_delays(const cake_store_t *store, cake_consistency_t level);
 int cake__join_load(cake_store_t *store, cake_slice_t value); /* of CAKE_JOINED_META */
 
 #endif

@@ -13,6 +13,7 @@
 #include "store/documents/wipe.h"
 #include "store/documents/task.h"
 #include "store/replicas/features.h"
+#include "store/replicas/join.h"
 #include "store/replicas/peers.h"
 #include "store/replicas/settle.h"
 #include "store/sending/distributor.h"
@@ -280,6 +281,16 @@ static void begin(cake__write_call_t *write);
 bool cake__writes_may_begin(const cake_store_t *store, cake_consistency_t level)
 {
     return store->is_joined && (level == CAKE_NONE || cake__stamps_are_known(store, level));
+}
+
+/* While a new node listens for survivors, every write stays behind a held write, which preserves their order. */
+static bool must_hold(const cake__write_call_t *write)
+{
+    const cake_store_t *store = write->store;
+    if (!cake__writes_may_begin(store, write->level) || cake__join_delays(store, write->level))
+        return true;
+    return store->joining->is_listening && write->link.prev != &store->writing->calls &&
+           CAKE_CONTAINER_OF(write->link.prev, cake__write_call_t, link)->phase == CAKE__WRITE_HELD;
 }
 
 static void on_deadline(void *arg)
@@ -638,7 +649,7 @@ static void on_posted(void *arg)
         fail(write, CAKE_EUNAVAILABLE);
     } else if (store->is_retiring) {
         fail(write, CAKE_ENOTJOINED);
-    } else if (!cake__writes_may_begin(store, write->level)) {
+    } else if (must_hold(write)) {
         write->phase = CAKE__WRITE_HELD;
         store->env->ops->timer_arm(store->env, &write->timer, write->deadline_ns);
     } else {
@@ -664,7 +675,7 @@ void cake__writes_release_held(cake_store_t *store)
     CAKE_LIST_FOR_EACH_SAFE(link, &store->writing->calls)
     {
         cake__write_call_t *write = CAKE_CONTAINER_OF(link, cake__write_call_t, link);
-        if (write->phase != CAKE__WRITE_HELD || !cake__writes_may_begin(store, write->level))
+        if (write->phase != CAKE__WRITE_HELD || must_hold(write))
             continue;
         store->env->ops->timer_cancel(store->env, &write->timer);
         begin(write);
