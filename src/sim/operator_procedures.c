@@ -154,7 +154,8 @@ static void copy_disk(cake__operator_run_t *run, cake__trial_node_t *node)
 static void start_empty_node(cake__operator_run_t *run, cake__trial_node_t *node, const cake__host_t *old_host)
 {
     const bool is_reachable = !run->trial->is_chaotic && node->host == old_host;
-    if (node->id == 1 && is_reachable) {
+    const bool listens_fully = run->trial->plan.timeout_ms >= 1500; /* A shorter timeout shortens the quiet period. */
+    if (node->id == 1 && is_reachable && listens_fully) {
         cake__note_of(node, CAKE__MARK_EVENT, "has no seeds");
         node->is_out_of_service = false;
         cake__node_up(node, false);
