@@ -601,6 +601,27 @@ static void a_removed_node_with_a_vote_asks_to_confirm(void **state)
     test_close(&test);
 }
 
+static int leave_membership(void *node)
+{
+    cake__membership_leave(node);
+    return 0;
+}
+
+/* Node 4 leaves like a drained node and keeps running, but a partition hides its farewell from all other nodes. */
+static void an_unheard_departure_ends_the_membership(void **state)
+{
+    (void)state;
+    test_cluster_t test = {0};
+    open_cluster(&test, 4);
+    cluster_cut_off(&test.voting.cluster, 4, true);
+    assert_int_equal(cake__run_on_loop(node_of(&test, 4)->env, leave_membership, node_of(&test, 4)), 0);
+    wait_ms(&test, 2500);
+    cluster_cut_off(&test.voting.cluster, 4, false);
+    wait_ms(&test, 30000);
+    assert_false(cake__member_is_live(cake__node_told(node_of(&test, 1), 4)));
+    test_close(&test);
+}
+
 static void a_concurrent_intent_does_not_overwrite_the_record(void **state)
 {
     test_cluster_t test = {0};
@@ -681,6 +702,7 @@ int main(void)
         cmocka_unit_test(a_drain_whose_successor_is_gone_asks_to_confirm),
         cmocka_unit_test(of_two_counts_one_wins),
         cmocka_unit_test(a_removed_node_with_a_vote_asks_to_confirm),
+        cmocka_unit_test(an_unheard_departure_ends_the_membership),
         cmocka_unit_test(an_overtaken_shrink_is_undone_immediately),
         cmocka_unit_test(the_record_waits_for_the_last_upgrade),
         cmocka_unit_test(a_node_that_has_finished_its_drain_is_not_reported_as_down),

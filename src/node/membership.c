@@ -198,6 +198,10 @@ static void handle_ping(cake_rpc_call_t *call, void *arg)
         return;
     }
     cake__gossip_self(node->gossip, &self);
+    if (self.status == CAKE__GOSSIP_LEFT) { /* A drained node keeps running, but never refutes a suspicion. */
+        cake_rpc_fail(call, CAKE_ECLOSED, NULL);
+        return;
+    }
     put_who(body, &self.who);
     cake_rpc_reply(call, body, sizeof body);
 }
