@@ -36,8 +36,8 @@ static void all_take_a_condition(cluster_t *cluster)
 }
 
 /* Node 3 has dropped a tombstone while it was cut off, so it writes anew what it gets. Just then 1 and 2 change the
- * deadline. */
-static void change_beside_a_repair(cluster_t *cluster, uint64_t ttl_ms, uint64_t seed)
+ * deadline. Returns CAKE_EBUSY if node 1 happens to be repairing at that moment too. */
+static int try_beside_a_repair(cluster_t *cluster, uint64_t ttl_ms, uint64_t seed)
 {
     const cake_edit_t edit = {.key = KEY, .value = "value", .len = 5, .ttl_ms = 600000};
     cake_write_options_t options = CAKE_WRITE_OPTIONS_INIT;
@@ -51,7 +51,18 @@ static void change_beside_a_repair(cluster_t *cluster, uint64_t ttl_ms, uint64_t
     cake__world_run_for(cluster->world, 100 * SECOND_NS);
     cake__world_heal(cluster->world);
     cluster_wait(cluster, has_reached_3, 60000);
-    assert_int_equal(cake_store_expire(cluster->members[1].store, "ks", KEY, ttl_ms, &options, NULL), 0);
+    return cake_store_expire(cluster->members[1].store, "ks", KEY, ttl_ms, &options, NULL);
+}
+
+static void change_beside_a_repair(cluster_t *cluster, uint64_t ttl_ms, uint64_t first_seed)
+{
+    int err = try_beside_a_repair(cluster, ttl_ms, first_seed);
+    for (uint64_t seed = first_seed + 1; err == CAKE_EBUSY && seed < first_seed + 50; seed++) {
+        cluster_close(cluster);
+        *cluster = (cluster_t){0};
+        err = try_beside_a_repair(cluster, ttl_ms, seed);
+    }
+    assert_int_equal(err, 0);
 }
 
 static void settle(cluster_t *cluster)
@@ -74,18 +85,21 @@ static void a_deadline_stays_taken_away(void **state)
 }
 
 /* It brings the copy to both before a session does. */
+/* Whether the read or the repair brings the copy to node 1 first depends on the seed. */
 static void also_after_a_read_at_all(void **state)
 {
     (void)state;
-    cluster_t cluster = {0};
-    cake_doc_t *doc = NULL;
-    change_beside_a_repair(&cluster, 0, 790);
-    assert_int_equal(cake_store_get_at(cluster.members[1].store, "ks", KEY, CAKE_ALL, &doc), 0);
-    cake_doc_free(doc);
-    settle(&cluster);
-    cake__world_run_for(cluster.world, 600 * SECOND_NS);
-    assert_text(&cluster, 3, "a", "value");
-    cluster_close(&cluster);
+    for (uint64_t seed = 790; seed < 800; seed++) {
+        cluster_t cluster = {0};
+        cake_doc_t *doc = NULL;
+        change_beside_a_repair(&cluster, 0, seed);
+        assert_int_equal(cake_store_get_at(cluster.members[1].store, "ks", KEY, CAKE_ALL, &doc), 0);
+        cake_doc_free(doc);
+        settle(&cluster);
+        cake__world_run_for(cluster.world, 600 * SECOND_NS);
+        assert_text(&cluster, 3, "a", "value");
+        cluster_close(&cluster);
+    }
 }
 
 static void what_was_ended_early_stays_gone(void **state)
