@@ -1,5 +1,6 @@
 """Tests the commands wait, forget, replicas and recover, and the routes below /cluster/. src/cluster tests the
 operations themselves, and access_test.py tests every route with every kind of user."""
+import itertools
 import json
 import re
 import subprocess
@@ -142,7 +143,7 @@ def test_a_drain_asks_before_it_shrinks_and_can_be_repeated(cluster: Cluster) ->
     assert succeeds(third, "wait", "--safe-to-stop", "--timeout", "1s") == "the node is safe to stop\n"
     fails(third.run("recover", "--confirm"), 5, "has been removed")
     statuses = re.findall(r"node 2 at \S+ is (\w+)", (first.dir / "log").read_text())
-    assert statuses and ("alive", "alive") not in zip(statuses, statuses[1:]), statuses
+    assert statuses and ("alive", "alive") not in itertools.pairwise(statuses), statuses
 
 
 def test_recover_lists_the_losses_before_it_changes_anything(cluster: Cluster) -> None:
