@@ -89,7 +89,7 @@ static void a_deadline_stays_taken_away(void **state)
 static void also_after_a_read_at_all(void **state)
 {
     (void)state;
-    for (uint64_t seed = 790; seed < 800; seed++) {
+    for (uint64_t seed = 790; seed < 830; seed++) {
         cluster_t cluster = {0};
         cake_doc_t *doc = NULL;
         change_beside_a_repair(&cluster, 0, seed);
