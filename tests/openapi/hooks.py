@@ -34,6 +34,8 @@ def resolve_conflicts(case: Case) -> None:
         headers["If-None-Match"] = '"0"'
     if "wait" in case.query:
         headers.pop("Idempotency-Key", None)
+    if "serving" in case.query:
+        case.query.pop("safe-to-stop", None)
 
 
 @schemathesis.hook
