@@ -177,6 +177,7 @@ static void an_emptied_node_does_not_count_a_pause_as_listening(void **state)
     pass_ms(&voting, 30000);
     cake__host_resume(voting.cluster.members[1].host);
     pass_ms(&voting, 100);
+    assert_int_equal(state_of(&voting, 1).set, 0);
     cluster_cut_off(&voting.cluster, 1, false);
     pass_ms(&voting, 3000);
     assert_int_equal(state_of(&voting, 1).set, set);
@@ -195,6 +196,7 @@ static void the_quiet_period_restarts_for_each_new_member(void **state)
     pass_ms(&voting, 20000);
     start(&voting, 2);
     pass_ms(&voting, 450);
+    assert_int_equal(state_of(&voting, 1).set, 0);
     cake__world_cut_both(voting.cluster.world, 2, 3, false);
     pass_ms(&voting, 3000);
     assert_int_equal(state_of(&voting, 2).set, set);
