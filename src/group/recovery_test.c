@@ -118,7 +118,7 @@ static int scan_broken(cake_storage_t *storage, cake_slice_t keyspace, const cak
 static int get_broken(cake_storage_t *storage, cake_slice_t keyspace, cake_slice_t key, cake_doc_t **doc)
 {
     const broken_index_t *index = (const broken_index_t *)storage->ops;
-    const bool is_hidden = cake__load_be(key.data, 8) - index->hidden_row < index->hidden_count;
+    const bool is_hidden = key.len == 8 && cake__load_be(key.data, 8) - index->hidden_row < index->hidden_count;
     return is_hidden ? CAKE_ENOTFOUND : index->intact->get(storage, keyspace, key, doc);
 }
 
