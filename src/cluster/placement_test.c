@@ -395,6 +395,18 @@ static void a_node_whose_drain_was_abandoned_accepts_writes_again(void **state)
     test_close(&test);
 }
 
+static void a_node_that_has_closed_its_replicas_does_not_leave(void **state)
+{
+    test_cluster_t test = {0};
+    open_cluster(&test, 4);
+    assert_int_equal(cake_groups_close(test.nodes[3].groups), 0);
+    expect(&test, 1, drain(3, false), CAKE_ETIMEDOUT, "node 3");
+    assert_false(test.voting.cluster.members[3].store->is_retired);
+    open_groups(&test, 3);
+    expect(&test, 1, drain(3, false), 0, "node 3 was removed");
+    test_close(&test);
+}
+
 static void a_drain_waits_for_a_node_that_is_down(void **state)
 {
     test_cluster_t test = {0};
@@ -696,6 +708,7 @@ int main(void)
         cmocka_unit_test(a_cluster_grows_from_one_node_to_five_and_back),
         cmocka_unit_test(a_drained_node_delivers_its_writes_and_never_returns),
         cmocka_unit_test(a_node_whose_drain_was_abandoned_accepts_writes_again),
+        cmocka_unit_test(a_node_that_has_closed_its_replicas_does_not_leave),
         cmocka_unit_test(a_drain_waits_for_a_node_that_is_down),
         cmocka_unit_test(a_group_keeps_its_own_count),
         cmocka_unit_test(two_operators_do_not_share_one_successor),

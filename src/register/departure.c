@@ -44,14 +44,17 @@ bool cake__may_shrink(const cake_registers_t *registers, uint16_t node_id)
 void cake__departure_note_replicas(cake_registers_t *registers, bool has_replicas)
 {
     registers->keeper->leaving.has_no_replicas = !has_replicas;
+    registers->keeper->leaving.has_replicas = has_replicas;
 }
 
+/* A stopping node closes its groups before its registers, and its replicas are then still on its disk. */
 static bool holds_votes(cake_registers_t *registers)
 {
     size_t len = 0;
     const bool has_groups =
         cake_node_published(registers->node, registers->node->id, CAKE__GROUPS_KEY, NULL, &len) != CAKE_ENOTFOUND;
-    return cake__own_voter(registers) >= 0 || (has_groups && !registers->keeper->leaving.has_no_replicas);
+    return cake__own_voter(registers) >= 0 || registers->keeper->leaving.has_replicas ||
+           (has_groups && !registers->keeper->leaving.has_no_replicas);
 }
 
 static void advance_own_departure(cake_registers_t *registers, cake__departure_t departure)
