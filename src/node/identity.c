@@ -478,18 +478,22 @@ static void on_timer(void *arg)
         cake__timer_arm_ms(node->env, &state->timer, must_retry ? RETRY_MS : VISIT_MS);
 }
 
-int cake__identity_start(cake_node_t *node)
+int cake__identity_create(cake_node_t *node)
 {
     cake__identity_state_t *state = node->identity = cake__calloc(node->alloc, 1, sizeof *state);
     if (state == NULL)
         return CAKE_ENOMEM;
     state->timer = CAKE_TIMER_INIT(on_timer, node);
     state->fence = (cake__rpc_fence_t){.admits = cake__meeting_admit_call, .arg = node};
-    if (!cake__identity_is_enabled(node))
-        return 0;
-    cake__gossip_set_cluster(node->gossip, &(cake__gossip_cluster_t){.is_enabled = true});
-    cake__rpc_server_set_fence(node->server, &state->fence);
     return 0;
+}
+
+void cake__identity_start(cake_node_t *node)
+{
+    if (!cake__identity_is_enabled(node))
+        return;
+    cake__gossip_set_cluster(node->gossip, &(cake__gossip_cluster_t){.is_enabled = true});
+    cake__rpc_server_set_fence(node->server, &node->identity->fence);
 }
 
 void cake__identity_close(cake_node_t *node)

@@ -85,7 +85,8 @@ uint64_t cake__identity_version(const cake_node_t *node);
 void cake__identity_saved(cake_node_t *node, cake__holder_kind_t kind, uint64_t version, int err);
 /* A node without a UUID takes this one. Returns false while the node waits for another one that it has heard of. */
 bool cake__identity_propose(cake_node_t *node, const cake__uuid_t *uuid);
-/* Records the UUID that the node's set of acceptors implies. The UUID is 0 if that set has stopped. */
+/* Records the UUID that is derived from the node's set of acceptors. The caller passes a UUID of zero bytes if the set
+ * has lost against another set, and therefore no longer identifies the cluster. */
 void cake__identity_note_set(cake_node_t *node, const cake__uuid_t *implied);
 /* Records that a client has written to the registers or to a group, which rules out rule 3 for good. */
 void cake__identity_note_write(cake_node_t *node);

@@ -43,7 +43,9 @@ typedef struct cake__identity_state {
 } cake__identity_state_t;
 
 /* identity.c */
-int cake__identity_start(cake_node_t *node);
+/* The state must exist before the node opens its ports, because every datagram and connection consults the identity. */
+int cake__identity_create(cake_node_t *node);
+void cake__identity_start(cake_node_t *node);
 void cake__identity_close(cake_node_t *node);
 void cake__identity_on_extension(cake_node_t *node, const char *name, bool is_open);
 bool cake__identity_is_enabled(const cake_node_t *node);

@@ -200,7 +200,7 @@ void cake__meeting_review(cake_node_t *node)
 {
     cake__identity_state_t *state = node->identity;
     cake__uuid_t heard;
-    if (state == NULL || state->is_reviewing || node->state >= CAKE__NODE_LEAVING || !cake__identity_is_enabled(node))
+    if (state->is_reviewing || node->state >= CAKE__NODE_LEAVING || !cake__identity_is_enabled(node))
         return;
     memcpy(heard.bytes, cake__gossip_cluster(node->gossip)->uuid, sizeof heard.bytes);
     if (!cake__uuid_equal(&heard, &state->fenced))

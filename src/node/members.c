@@ -184,7 +184,7 @@ void cake__tell_watchers(cake_node_t *node)
 {
     if (node->is_duplicate)
         check_waits(node); /* no change will come that does it */
-    if (!node->tell_again || node->is_telling || node->identity == NULL || node->identity->is_reviewing)
+    if (!node->tell_again || node->is_telling || node->identity->is_reviewing)
         return;
     node->is_telling = true;
     while (node->tell_again) {

@@ -325,13 +325,15 @@ static int start_on_loop(void *arg)
     cake_node_t *node = request->node;
     int err = copy_config(node, request->config);
     if (err == 0)
+        err = cake__identity_create(node);
+    if (err == 0)
         err = open_ports(node);
     if (err == 0)
         err = cake__membership_start(node);
-    if (err == 0)
-        err = cake__identity_start(node);
-    if (err == 0)
-        err = cake__features_publish(node);
+    if (err != 0)
+        return err;
+    cake__identity_start(node);
+    err = cake__features_publish(node);
     if (err != 0)
         return err;
     cake__seeds_start(node);
