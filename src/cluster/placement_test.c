@@ -402,6 +402,11 @@ static void a_node_that_has_closed_its_replicas_does_not_leave(void **state)
     assert_int_equal(cake_groups_close(test.nodes[3].groups), 0);
     expect(&test, 1, drain(3, false), CAKE_ETIMEDOUT, "node 3");
     assert_false(test.voting.cluster.members[3].store->is_retired);
+    crash_node(&test, 3);
+    cluster_start(&test.voting.cluster, 3);
+    open_registers(&test.voting, 3);
+    expect(&test, 1, drain(3, false), CAKE_ETIMEDOUT, "node 3");
+    assert_false(test.voting.cluster.members[3].store->is_retired);
     open_groups(&test, 3);
     expect(&test, 1, drain(3, false), 0, "node 3 was removed");
     test_close(&test);

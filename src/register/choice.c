@@ -14,9 +14,10 @@
 
 /* These delays are measured in ticks. */
 typedef struct {
-    unsigned lost, away; /* A voter keeps its place for this long after it has lost its disk, or has gone down. */
-    unsigned member;     /* A node with a store or with groups must be up for this long. */
-    unsigned client;     /* Any other node may be a short-lived client, and must be up for this long. */
+    unsigned lost;   /* A voter that has lost its disk is replaced after this delay. */
+    unsigned away;   /* A voter that is down is replaced after this delay. */
+    unsigned member; /* A node with a store or with groups must be up for this long. */
+    unsigned client; /* Any other node may be a short-lived client, and must be up for this long. */
 } delays_t;
 
 static delays_t find_delays(const cake_registers_t *registers)

@@ -9,6 +9,7 @@
  * The coordinator deletes a departure when its node joins again. A drain ends early if the operator removes the node
  * while it is unreachable, or if a recovery loses the record. The node then accepts writes again. */
 #include "register/keeper.h"
+#include "register/serve.h"
 #include "register/view.h"
 #include "store/replicas/peers.h"
 #include "store/replicas/retire.h"
@@ -43,18 +44,21 @@ bool cake__may_shrink(const cake_registers_t *registers, uint16_t node_id)
 
 void cake__departure_note_replicas(cake_registers_t *registers, bool has_replicas)
 {
-    registers->keeper->leaving.has_no_replicas = !has_replicas;
-    registers->keeper->leaving.has_replicas = has_replicas;
+    registers->keeper->leaving.have_groups_reported = true;
+    if (registers->has_replicas == has_replicas)
+        return;
+    registers->has_replicas = has_replicas;
+    cake__serving_save(registers);
 }
 
-/* A stopping node closes its groups before its registers, and its replicas are then still on its disk. */
+/* A node opens its groups after its registers, and closes them first. Its replicas are on its disk in the meantime. */
 static bool holds_votes(cake_registers_t *registers)
 {
     size_t len = 0;
     const bool has_groups =
         cake_node_published(registers->node, registers->node->id, CAKE__GROUPS_KEY, NULL, &len) != CAKE_ENOTFOUND;
-    return cake__own_voter(registers) >= 0 || registers->keeper->leaving.has_replicas ||
-           (has_groups && !registers->keeper->leaving.has_no_replicas);
+    return cake__own_voter(registers) >= 0 || registers->has_replicas ||
+           (has_groups && !registers->keeper->leaving.have_groups_reported);
 }
 
 static void advance_own_departure(cake_registers_t *registers, cake__departure_t departure)

@@ -12,6 +12,7 @@
 #define META             "acceptor"
 #define JOINED_UNCHECKED "\1"
 #define JOINED_CHECKED   "\4"
+#define JOINED_REPLICAS  "\5" /* The set was checked, and the groups of the node have replicas. */
 #define PAGE_ROWS        1024u
 #define PAGE_BYTES       (1u << 20)
 #define ERASED_AT_ONCE   256u
@@ -351,7 +352,9 @@ static int erase_old_rows(cake__acceptor_disk_t *disk)
 static int save(cake__acceptor_disk_t *disk, const cake__register_batch_t *source)
 {
     const cake_slice_t stance = cake__buf_slice(&source->stance), identity = cake__buf_slice(&source->identity);
-    const char *joined = source->is_set_checked ? JOINED_CHECKED : JOINED_UNCHECKED;
+    const char *joined = !source->is_set_checked ? JOINED_UNCHECKED
+                         : source->has_replicas  ? JOINED_REPLICAS
+                                                 : JOINED_CHECKED;
     cake__buf_t value;
     cake__buf_init(&value, disk->alloc);
     cake__acceptor_look_ahead(&disk->acceptor, disk->highest);
@@ -451,7 +454,8 @@ static int load_meta(void *arg, cake_slice_t name, cake_slice_t value)
     cake__acceptor_disk_t *disk = loading->disk;
     if (cake__slice_equal(name, cake__slice_str(CAKE_JOINED_META))) {
         disk->is_founder = cake__slice_equal(value, cake__slice_str(CAKE__JOINED_FOUNDER));
-        disk->is_set_unchecked = !cake__slice_equal(value, cake__slice_str(JOINED_CHECKED));
+        disk->had_replicas = cake__slice_equal(value, cake__slice_str(JOINED_REPLICAS));
+        disk->is_set_unchecked = !disk->had_replicas && !cake__slice_equal(value, cake__slice_str(JOINED_CHECKED));
         *loading->is_backup = disk->is_founder || cake__slice_equal(value, cake__slice_str(CAKE_JOINED_IN_COPY));
         return 0;
     }

@@ -54,6 +54,7 @@ typedef struct cake__acceptor_disk {
     bool has_old_rows;     /* may have */
     bool is_founder;       /* The storage comes from the restore of a new cluster, and has not been written since. */
     bool is_set_unchecked; /* The loaded storage had no record that its set was checked (identity.h). */
+    bool had_replicas;     /* The loaded storage recorded that the groups of the node have replicas. */
     char rows[CAKE__ROWS_NAME_BYTES];
     cake__map_t pledges;
     cake__key_hasher_t hasher;
@@ -73,6 +74,7 @@ typedef struct cake__register_batch {
     cake__buf_t identity;      /* This is empty unless the identity needs a meta. */
     uint64_t identity_version;
     bool is_set_checked;
+    bool has_replicas;
     bool has_written;
     bool has_rejected; /* A row did not fit into the memory limit. */
     uint64_t now_ms;   /* its requests have come by then */

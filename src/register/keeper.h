@@ -74,8 +74,7 @@ typedef struct cake__choice {
 
 typedef struct cake__leaving {
     cake_timer_t timer;
-    bool has_no_replicas; /* The groups have reported that. */
-    bool has_replicas;    /* The groups have reported that, and may have been closed since. */
+    bool have_groups_reported; /* The groups have reported their replicas since the registers were opened. */
     bool has_left;
 } cake__leaving_t;
 

@@ -54,6 +54,7 @@ struct cake_registers {
 
     bool is_repair_disabled; /* Tests set this member to keep the acceptors different (repair.h). */
     bool is_founder;         /* This run of the node has been asked to form the first acceptors. */
+    bool has_replicas;       /* The groups of this node had replicas at their last report. This member is stored. */
     bool is_stopping;
     size_t pending; /* callbacks that are still to come: calls to other nodes, work on lanes, the service */
 };

@@ -207,6 +207,7 @@ static void start_batch(void *arg)
         batch->now_ms = next_ms(registers);
         put_stance(registers, &batch->stance);
         cake__registers_put_identity(registers, batch);
+        batch->has_replicas = registers->has_replicas;
         batch->has_news = serving->has_news;
         serving->has_news = false;
         cake__chores_ask_page(registers, &batch->waiting);
@@ -326,6 +327,7 @@ int cake__serving_load(cake_registers_t *registers, cake_storage_t *storage)
     serving->acceptor = serving->disk.acceptor;
     serving->has_news = registers->stance.storage == drawn;
     registers->highest = serving->acceptor.floor;
+    registers->has_replicas = serving->disk.had_replicas;
     return err;
 }
 
