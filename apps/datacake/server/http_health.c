@@ -44,31 +44,22 @@ static httpd_next_t respond(request_t *request, cake_signal_t signal, const cake
 
 static void note_reason(const char *message, void *arg)
 {
-    cake_signal_state_t *state = arg;
+    const request_t *request = arg;
+    cake_signal_state_t *state = request->own;
     snprintf(state->why, sizeof state->why, "%s", message);
 }
 
-static void *ask_voters(void *arg)
+static void on_voters_asked(int err, const cake_cluster_outcome_t *outcome, void *arg)
 {
     request_t *request = arg;
     http_t *http = request->http;
     cake_signal_state_t *state = request->own;
-    const cake_cluster_operation_t operation = {.size = sizeof operation,
-                                                .action = CAKE_CLUSTER_WAIT,
-                                                .signal = CAKE_SIGNAL_SAFE_TO_STOP,
-                                                .timeout_ms = ASKING_MS,
-                                                .on_progress = note_reason,
-                                                .arg = state};
-    cake_cluster_outcome_t outcome = CAKE_CLUSTER_OUTCOME_INIT;
-    state->err = cake_cluster_operate(http->options.node, &operation, &outcome);
-    if (state->err == CAKE_ETIMEDOUT)
-        state->err = CAKE_ENOTENOUGHNODES;
-    else
-        note_reason(outcome.message, state);
+    state->err = err == CAKE_ETIMEDOUT ? CAKE_ENOTENOUGHNODES : err;
+    if (err != CAKE_ETIMEDOUT)
+        note_reason(outcome->message, request);
     atomic_fetch_sub(&http->asking_count, 1);
     http_leave(http);
     request_resume(request);
-    return NULL;
 }
 
 static httpd_next_t start_asking(request_t *request)
@@ -77,13 +68,26 @@ static httpd_next_t start_asking(request_t *request)
     http_t *http = request->http;
     const bool has_room = atomic_fetch_add(&http->asking_count, 1) < ASKING_MAX;
     cake_signal_state_t *state = request->own = has_room ? malloc(sizeof *state) : NULL;
-    if (state != NULL) {
-        *state = busy;
-        if (job_start(request, ask_voters))
-            return HTTPD_GO_ON;
+    if (state == NULL) {
+        atomic_fetch_sub(&http->asking_count, 1);
+        return respond(request, CAKE_SIGNAL_SAFE_TO_STOP, &busy);
     }
-    atomic_fetch_sub(&http->asking_count, 1);
-    return state != NULL ? HTTPD_GO_ON : respond(request, CAKE_SIGNAL_SAFE_TO_STOP, &busy);
+    *state = busy;
+    const cake_cluster_operation_t operation = {.size = sizeof operation,
+                                                .action = CAKE_CLUSTER_WAIT,
+                                                .signal = CAKE_SIGNAL_SAFE_TO_STOP,
+                                                .timeout_ms = ASKING_MS,
+                                                .on_progress = note_reason,
+                                                .arg = request};
+    request_suspend(request);
+    atomic_fetch_add(&http->inside, 1);
+    const int err = cake_cluster_operate_async(http->options.node, &operation, on_voters_asked, request);
+    if (err != 0) {
+        cake_cluster_outcome_t outcome = CAKE_CLUSTER_OUTCOME_INIT;
+        snprintf(outcome.message, sizeof outcome.message, "%s", cake_strerror(err));
+        on_voters_asked(err, &outcome, request);
+    }
+    return HTTPD_GO_ON;
 }
 
 static bool has_bare_query(request_t *request, const char *name)
