@@ -1,5 +1,5 @@
 # datacake: the server and the command. On public headers only; linked with the layers, as all that is built in this tree.
-file(GLOB sources CONFIGURE_DEPENDS *.c */*.c)
+file(GLOB sources CONFIGURE_DEPENDS *.c */*.c */*/*.c)
 set(tests ${sources})
 list(FILTER sources EXCLUDE REGEX "(_test|/main)\\.c$")
 list(FILTER tests INCLUDE REGEX "_test\\.c$")
@@ -39,8 +39,10 @@ endif()
 
 if(BUILD_TESTING AND CMOCKA_FOUND)
   foreach(source ${tests})
-    get_filename_component(stem ${source} NAME_WE)
-    string(REGEX REPLACE "_test$" "" stem ${stem})
+    # The name omits the first folder: server/http/routes_test.c becomes app-http_routes.
+    file(RELATIVE_PATH stem ${CMAKE_CURRENT_SOURCE_DIR} ${source})
+    string(REGEX REPLACE "^([^/]+/)?(.+)_test\\.c$" "\\2" stem ${stem})
+    string(REPLACE "/" "_" stem ${stem})
     add_executable(app-${stem} ${source})
     target_link_libraries(app-${stem} PRIVATE datacake_app PkgConfig::CMOCKA)
     cake_add_test(app-${stem} ${source} unit)

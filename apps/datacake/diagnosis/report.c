@@ -2,9 +2,9 @@
 #include "diagnosis/report.h"
 
 #include "diagnosis/findings.h"
-#include "server/http_diagnosis.h"
-#include "server/http_health.h"
-#include "server/resources.h"
+#include "server/http/diagnosis.h"
+#include "server/http/health.h"
+#include "server/metrics/resources.h"
 
 #include <limits.h>
 #include <stdio.h>

@@ -21,7 +21,7 @@
 #ifndef DATACAKE_APP_REPORT_H
 #define DATACAKE_APP_REPORT_H
 
-#include "server/http.h"
+#include "server/http/http.h"
 
 /* Other nodes request a report by calling this path without a body. */
 #define REPORT_PATH "/datacake.server/report"

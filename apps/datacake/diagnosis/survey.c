@@ -2,7 +2,7 @@
 #include "diagnosis/survey.h"
 
 #include "diagnosis/report.h"
-#include "server/http_request.h"
+#include "server/http/request.h"
 
 #include <semaphore.h>
 #include <stdlib.h>

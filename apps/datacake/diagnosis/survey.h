@@ -2,7 +2,7 @@
 #ifndef DATACAKE_APP_SURVEY_H
 #define DATACAKE_APP_SURVEY_H
 
-#include "server/http.h"
+#include "server/http/http.h"
 
 /* A node that has not sent its report within this time counts as unresponsive. */
 #define SURVEY_TIMEOUT_MS 1000u

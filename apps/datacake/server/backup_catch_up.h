@@ -5,7 +5,7 @@
 
 #include "backup/manifest.h"
 #include "server/backup_staging.h"
-#include "server/http.h"
+#include "server/http/http.h"
 
 /* Fetches the registers and the consistent databases from the cluster, and waits until the node has stored the
  * documents of all live nodes. If a fetch fails, the snapshot takes the node's own files. Each thing that the backup

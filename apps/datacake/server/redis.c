@@ -1,7 +1,7 @@
 #include "server/redis.h"
 
 #include "server/addresses.h"
-#include "server/resources.h"
+#include "server/metrics/resources.h"
 
 #include <stdio.h>
 #include <stdlib.h>

@@ -6,7 +6,7 @@
 #include <datacake/node.h>
 
 #include "command.h"
-#include "server/http_certificate.h"
+#include "server/http/certificate.h"
 #include "server/log.h"
 
 #define SECURITY_MESSAGE_MAX  512

@@ -2,7 +2,7 @@
 #include "common/clock.h"
 #include "common/output.h"
 #include "input/users_file.h"
-#include "server/http_health.h"
+#include "server/http/health.h"
 #include "server/faults.h"
 #include "server/memory.h"
 #include "server/server.h"

@@ -7,8 +7,8 @@
 #include "command.h"
 #include "input/token.h"
 #include "server/datadir.h"
-#include "server/http.h"
-#include "server/http_diagnosis.h"
+#include "server/http/http.h"
+#include "server/http/diagnosis.h"
 #include "server/redis.h"
 #include "server/security.h"
 

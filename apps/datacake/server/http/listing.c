@@ -1,0 +1,389 @@
+/* http/listing.c: what a keyspace or a collection holds, a line each, in pages that are made as the client reads.
+ *
+ *   /kv/{}                                documents, without the records of types, which stand behind them
+ *   /maps/{}/{}, /sets/{}/{}, /lists/{}/{}
+ *                                         fields, members and items, as documents
+ *   /maps/{}, /sets/{}, /sorted/{}, /lists/{}, /counters/{}
+ *                                         which of them there are; with values=1 all that they hold
+ *   /unlisted/{}                          of how many keys these leave something out */
+#include "server/http/request.h"
+
+#include "command.h"
+#include "common/lines.h"
+
+#include <stdlib.h>
+#include <string.h>
+
+#define PAGE_BYTES (256u << 10)
+#define PAGE_LINES 512u
+#define WAITS      1
+
+typedef struct name {
+    unsigned char bytes[CAKE_KEY_MAX];
+    size_t len;
+    const text_t *longer; /* has the bytes, if there is no room here */
+} name_t;
+
+/* Up to where a listing has come. */
+typedef struct place {
+    name_t key;       /* the last map, set or counter */
+    name_t name;      /* the last document, field or member */
+    uint64_t ends_ms; /* the map or set at key */
+    uint64_t left;    /* how many may still be listed: documents, or maps and so on */
+    bool is_within;   /* the map or set at key has more */
+    bool is_last;
+} place_t;
+
+typedef struct listing {
+    request_t *request;                        /* there for as long as the client reads */
+    int (*make_page)(struct listing *listing); /* WAITS: the request is suspended; to be called again */
+    line_kind_t kind;
+    text_t prefix, page;
+    text_t long_names[2], *long_name; /* one for the place before this page, one for those in it */
+    size_t page_at;                   /* sent so far */
+    uint64_t room;                    /* lines that the page may still have */
+    uint64_t unlisted;                /* keys, so far */
+    place_t at;
+    bool has_values, has_paused;
+    bool omits_lists;     /* The client does not read lists, so they count as unlisted. */
+    bool has_met_records; /* of types */
+    bool shows_records;   /* they are the program's own */
+} listing_t;
+
+static const struct {
+    cake_kind_t kind;
+    int (*scan)(cake_types_t *, cake_key_t, const cake_scan_t *, cake_doc_fn, void *);
+} types_of[LINE_KINDS] = {
+    [LINE_FIELD] = {CAKE_MAP, cake_map_scan},        [LINE_MEMBER] = {CAKE_SET, cake_set_scan},
+    [LINE_SCORED] = {CAKE_SORTED, cake_sorted_scan}, [LINE_COUNTER] = {CAKE_COUNTER, NULL},
+    [LINE_ITEM] = {CAKE_LIST, cake_list_scan},
+};
+
+static void listing_free(void *arg)
+{
+    listing_t *listing = arg;
+    text_free(&listing->prefix);
+    text_free(&listing->page);
+    text_free(&listing->long_names[0]);
+    text_free(&listing->long_names[1]);
+    free(listing);
+}
+
+static cake_slice_t slice_of(const name_t *name)
+{
+    return (cake_slice_t){name->len > sizeof(name->bytes) ? (const void *)name->longer->data : name->bytes, name->len};
+}
+
+static void set_name(name_t *name, cake_slice_t bytes)
+{
+    memcpy(name->bytes, bytes.len == 0 ? "" : bytes.data, bytes.len);
+    name->len = bytes.len;
+}
+
+/* 1: the page is full. */
+static int end_line(listing_t *listing)
+{
+    listing->room--;
+    return listing->room == 0 || listing->page.len >= PAGE_BYTES ? 1 : 0;
+}
+
+/* The same for the line of a document, field or member, behind which the listing goes on. */
+static int end_line_of(listing_t *listing, cake_slice_t name)
+{
+    name_t *last = &listing->at.name;
+    if (name.len <= sizeof(last->bytes)) {
+        set_name(last, name);
+        return end_line(listing);
+    }
+    text_clear(listing->long_name);
+    text_append(listing->long_name, name.data, name.len);
+    last->longer = listing->long_name;
+    last->len = name.len;
+    return listing->long_name->failed ? CAKE_ENOMEM : end_line(listing);
+}
+
+/* ---- documents --------------------------------------------------------------------------------------------------- */
+
+static int list_document(void *arg, const cake_doc_t *doc)
+{
+    listing_t *listing = arg;
+    cake_slice_t key = cake_doc_key(doc), value = cake_doc_value(doc);
+    bool is_of_keyspace = listing->request->route->collection == COLLECTION_NONE;
+    listing->has_met_records = is_of_keyspace && !listing->shows_records && *(const unsigned char *)key.data == 0xff;
+    if (listing->has_met_records)
+        return 1;
+    line_write(&listing->page, key, listing->has_values ? &value : NULL, cake_doc_timestamp(doc),
+               cake_doc_expires(doc));
+    listing->at.left--;
+    return end_line_of(listing, key);
+}
+
+static int list_more_documents(listing_t *listing)
+{
+    request_t *request = listing->request;
+    place_t *at = &listing->at;
+    const name_t after = at->name; /* it changes meanwhile */
+    const cake_scan_t range = {.prefix = {listing->prefix.data, listing->prefix.len},
+                               .after = slice_of(&after),
+                               .limit = at->left < listing->room ? at->left : listing->room,
+                               .keys_only = !listing->has_values};
+    int err = request->route->collection != COLLECTION_NONE
+                  ? collection_scan(request, &range, list_document, listing)
+                  : cake_store_scan(request->http->options.store, request->keyspace, &range, list_document, listing);
+    at->is_last = err == 0 || at->left == 0;
+    if (err > 0 && listing->has_met_records) {
+        err = cake_types_allowed(request->http->options.store, request->keyspace);
+        listing->shows_records = err == CAKE_ECONFLICT;
+        at->is_last = err == 0;
+        err = listing->shows_records ? 0 : err;
+    }
+    return err;
+}
+
+/* ---- counters, maps and sets ------------------------------------------------------------------------------------- */
+
+static int list_element(void *arg, const cake_doc_t *doc)
+{
+    listing_t *listing = arg;
+    line_t line = {.kind = listing->kind,
+                   .key = slice_of(&listing->at.key),
+                   .name = cake_doc_key(doc),
+                   .value = cake_doc_value(doc),
+                   .expires_ms = cake_doc_expires(doc)};
+    if (line.kind == LINE_SCORED && line.value.len == sizeof(line.score))
+        memcpy(&line.score, line.value.data, sizeof(line.score));
+    line_write_element(&listing->page, &line, cake_doc_timestamp(doc));
+    return end_line_of(listing, line.name);
+}
+
+/* Behind all that it holds: what is written afterwards changes nothing about it. */
+static void list_end(listing_t *listing)
+{
+    const line_t line = {
+        .kind = listing->kind, .key = slice_of(&listing->at.key), .expires_ms = listing->at.ends_ms, .is_end = true};
+    if (line.expires_ms != 0)
+        line_write_element(&listing->page, &line, 0);
+}
+
+static int list_key(void *arg, const cake_listed_t *listed)
+{
+    listing_t *listing = arg;
+    const line_t line = {.kind = listing->kind, .key = listed->key, .number = listed->value};
+    listing->at.ends_ms = listed->ends_ms;
+    set_name(&listing->at.key, listed->key);
+    listing->at.name.len = 0;
+    listing->at.left--;
+    listing->at.is_within = listing->has_values && line.kind != LINE_COUNTER;
+    if (listing->at.is_within) /* its elements follow */
+        return 1;
+    if (listing->has_values)
+        line_write_element(&listing->page, &line, 0);
+    else
+        line_write(&listing->page, line.key, NULL, 0, listed->ends_ms);
+    if (listing->has_values)
+        list_end(listing);
+    return end_line(listing);
+}
+
+static int note_record(void *arg, const cake_doc_t *doc)
+{
+    (void)doc;
+    *(bool *)arg = true;
+    return 0;
+}
+
+/* Types are opened only where there are any. */
+static int look_for_records(listing_t *listing)
+{
+    static const cake_scan_t first = {.prefix = {"\xff", 1}, .limit = 1, .keys_only = true};
+    const request_t *request = listing->request;
+    int err = listing->has_met_records ? 0
+                                       : cake_store_scan(request->http->options.store, request->keyspace, &first,
+                                                         note_record, &listing->has_met_records);
+    listing->at.is_last = err == 0 && !listing->has_met_records;
+    return err;
+}
+
+static int list_more_elements(listing_t *listing)
+{
+    place_t *at = &listing->at;
+    const name_t after = at->is_within ? at->name : at->key; /* it changes meanwhile */
+    cake_scan_t range = {.after = slice_of(&after), .keys_only = !listing->has_values};
+    cake_types_t *types;
+    int err = look_for_records(listing);
+    if (err != 0 || at->is_last)
+        return err;
+    err = counters_hold(listing->request, &types);
+    if (err != 0)
+        return err;
+    if (at->is_within) {
+        err = types_of[listing->kind].scan(types, cake_key_bytes(at->key.bytes, at->key.len), &range, list_element,
+                                           listing);
+        at->is_within = err > 0;
+        if (err == 0)
+            list_end(listing);
+        at->is_last = err == 0 && at->left == 0;
+        return err;
+    }
+    range.prefix = (cake_slice_t){listing->prefix.data, listing->prefix.len};
+    range.limit = at->left;
+    err = cake_types_list(types, types_of[listing->kind].kind, &range, list_key, listing);
+    err = err == CAKE_ECONFLICT ? 0 : err; /* a keyspace that takes no types has none */
+    at->is_last = err == 0 || (at->left == 0 && !at->is_within);
+    return err;
+}
+
+/* ---- pages ------------------------------------------------------------------------------------------------------- */
+
+/* WAITS: for room; to be called again. */
+static int make_page(listing_t *listing)
+{
+    request_t *request = listing->request;
+    const place_t before = listing->at;
+    int err = 0;
+    if (!request_take_room(request, 0))
+        return request->refusal == 0 ? WAITS : CAKE_EBUSY;
+    text_clear(&listing->page);
+    listing->page_at = 0;
+    listing->room = PAGE_LINES;
+    listing->long_name = &listing->long_names[before.name.longer == listing->long_names];
+    while (err >= 0 && !listing->at.is_last && listing->room > 0 && listing->page.len < PAGE_BYTES)
+        err = listing->kind == LINE_DOCUMENT ? list_more_documents(listing) : list_more_elements(listing);
+    if (err < 0 || listing->page.failed)
+        return err < 0 ? err : CAKE_ENOMEM;
+    if (request_take_room(request, listing->page.size))
+        return 0;
+    text_free(&listing->page); /* it is made again when there is room for it */
+    listing->at = before;
+    return request->refusal == 0 ? WAITS : CAKE_EBUSY;
+}
+
+static ssize_t read_listing(void *arg, char *out, size_t max)
+{
+    listing_t *listing = arg;
+    http_t *http = listing->request->http;
+    while (listing->page_at == listing->page.len) {
+        if (listing->at.is_last)
+            return HTTPD_STREAM_ENDS;
+        if (!http_enter(http))
+            return HTTPD_STREAM_BREAKS;
+        int err = listing->make_page(listing);
+        http_leave(http);
+        if (err != 0)
+            return err == WAITS ? 0 : HTTPD_STREAM_BREAKS;
+    }
+    size_t len = listing->page.len - listing->page_at;
+    len = len < max ? len : max;
+    memcpy(out, listing->page.data + listing->page_at, len);
+    listing->page_at += len;
+    atomic_fetch_add(&http->sent_bytes, len);
+    return (ssize_t)len;
+}
+
+static void take_range(request_t *request, listing_t *listing)
+{
+    const char *limit = request_query(request, "limit");
+    text_t after = TEXT_INIT(0);
+    if (request_query_bytes(request, "prefix", &listing->prefix) == 0 &&
+        request_query_bytes(request, "after", &after) == 0)
+        set_name(listing->kind == LINE_DOCUMENT ? &listing->at.name : &listing->at.key,
+                 (cake_slice_t){after.data, after.len});
+    text_free(&after);
+    if (limit != NULL && parse_number(limit, 1, UINT64_MAX / 2, &listing->at.left) != 0)
+        request_refuse(request, 400, "invalid_argument", "limit must be a positive integer");
+    listing->has_values = request_query_flag(request, "values") ||
+                          (listing->kind == LINE_DOCUMENT && request->route->collection == COLLECTION_LIST);
+}
+
+static httpd_next_t list(request_t *request, line_kind_t kind)
+{
+    listing_t *listing = calloc(1, sizeof(*listing));
+    if (listing == NULL)
+        return request_error(request, CAKE_ENOMEM, NULL);
+    listing->request = request;
+    listing->make_page = make_page;
+    listing->kind = kind;
+    listing->at.left = UINT64_MAX / 2;
+    take_range(request, listing);
+    int err = request->refusal != 0 ? CAKE_EINVAL : make_page(listing);
+    if (err != 0) {
+        listing_free(listing);
+        if (err == CAKE_EINVAL && kind != LINE_DOCUMENT)
+            request_refuse(
+                request, 400, "invalid_argument",
+                "prefix or after is too long; the key of a counter or collection has at most about 490 bytes");
+        return err == WAITS ? HTTPD_GO_ON : request_error(request, err, NULL);
+    }
+    return request_stream(request, "application/x-ndjson", read_listing, listing, listing_free);
+}
+
+httpd_next_t list_documents(request_t *request)
+{
+    return list(request, LINE_DOCUMENT);
+}
+
+httpd_next_t list_elements(request_t *request)
+{
+    static const line_kind_t kinds[] = {LINE_COUNTER, LINE_FIELD, LINE_MEMBER, LINE_SCORED, LINE_ITEM};
+    return list(request, kinds[request->route->collection]);
+}
+
+/* ---- what only Redis shows --------------------------------------------------------------------------------------- */
+
+static int count_key(void *arg, const cake_listed_t *listed)
+{
+    (void)listed;
+    ((listing_t *)arg)->unlisted++;
+    return 0;
+}
+
+/* The page is a space, which shows that the answer is being made, or the answer. */
+static int count_more(listing_t *listing)
+{
+    const cake_slice_t prefix = {listing->prefix.data, listing->prefix.len};
+    name_t *place = &listing->at.key;
+    cake_types_t *types;
+    int err = look_for_records(listing);
+    if (err == 0 && listing->has_met_records && (err = counters_hold(listing->request, &types)) == 0)
+        err = (listing->omits_lists ? cake_types_unlisted : cake_types_redis_only)(types, prefix, place->bytes,
+                                                                                   &place->len, count_key, listing);
+    if (err != 0 && err != CAKE_ECONFLICT) /* a keyspace that takes no types lists all */
+        return err;
+    listing->at.is_last = err != 0 || place->len == 0;
+    text_clear(&listing->page);
+    listing->page_at = 0;
+    if (listing->at.is_last)
+        text_printf(&listing->page, "{\"count\":%llu}\n", (unsigned long long)listing->unlisted);
+    else
+        text_add(&listing->page, " ");
+    return listing->page.failed ? CAKE_ENOMEM : 0;
+}
+
+/* After each page the other connections of this worker have their turn. */
+static int make_count_page(listing_t *listing)
+{
+    listing->has_paused = !listing->has_paused;
+    if (!listing->has_paused)
+        return count_more(listing);
+    request_pause(listing->request);
+    request_resume(listing->request);
+    return WAITS;
+}
+
+httpd_next_t list_unlisted(request_t *request)
+{
+    listing_t *listing = calloc(1, sizeof(*listing));
+    if (listing == NULL)
+        return request_error(request, CAKE_ENOMEM, NULL);
+    listing->request = request;
+    listing->make_page = make_count_page;
+    listing->omits_lists = !request_query_flag(request, "without_lists");
+    int err = request->refusal != 0 ? CAKE_EINVAL : request_query_bytes(request, "prefix", &listing->prefix);
+    if (err == 0)
+        err = count_more(listing);
+    if (err != 0) {
+        listing_free(listing);
+        return request_error(request, err, NULL);
+    }
+    return request_stream(request, "application/json", read_listing, listing, listing_free);
+}

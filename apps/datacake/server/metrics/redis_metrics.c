@@ -1,0 +1,98 @@
+/* redis_metrics.c implements redis_metrics.h. */
+#include "server/metrics/redis_metrics.h"
+
+#include "server/metrics/exposition.h"
+
+#include <stdio.h>
+
+#define COMMAND_CALLS   "datacake_redis_command_calls_total"
+#define COMMAND_ERRORS  "datacake_redis_command_errors_total"
+#define COMMAND_SECONDS "datacake_redis_command_seconds_total"
+
+static void write_totals(text_t *text, const cake_redis_stats_t *stats)
+{
+    const struct {
+        const char *name, *help;
+        uint64_t value;
+    } rows[] = {
+        {"datacake_redis_clients", "Number of open Redis connections.", stats->clients},
+        {"datacake_redis_max_clients", "Maximum number of Redis connections.", stats->max_clients},
+        {"datacake_redis_blocked_clients", "Number of Redis clients that wait in a blocking command.",
+         stats->blocked_clients},
+        {"datacake_redis_client_memory_bytes", "Buffered commands and replies of Redis clients, in bytes.",
+         stats->client_memory_bytes},
+        {"datacake_redis_connections_total", "Redis connections that were opened.", stats->connections},
+        {"datacake_redis_rejected_connections_total", "Redis connections above --redis-max-clients.",
+         stats->rejected_connections},
+        {"datacake_redis_disconnected_clients_total", "Redis clients that exceeded a buffer limit.",
+         stats->disconnected_clients},
+        {"datacake_redis_failed_logins_total", "Redis logins with a wrong user name or password.",
+         stats->failed_logins},
+        {"datacake_redis_commands_total", "Redis commands that have run.", stats->commands},
+        {"datacake_redis_errors_total", "Error replies to Redis commands.", stats->errors},
+        {"datacake_redis_received_bytes_total", "Bytes received from Redis clients.", stats->received_bytes},
+        {"datacake_redis_sent_bytes_total", "Bytes sent to Redis clients.", stats->sent_bytes},
+        {"datacake_redis_keyspace_hits_total", "Redis reads that found data (cache hits).", stats->keyspace_hits},
+        {"datacake_redis_keyspace_misses_total", "Redis reads that found no data (cache misses).",
+         stats->keyspace_misses},
+        {"datacake_redis_evicted_keys_total", "Keys that this node has evicted from cache databases.",
+         stats->evicted_keys},
+        {"datacake_redis_lost_messages_total", "Pub/sub messages that did not reach another node.",
+         stats->lost_messages},
+        {"datacake_redis_leaderless",
+         "1 if this node has known no leader of the consistent databases for 3 seconds, otherwise 0.",
+         stats->is_leaderless},
+        {"datacake_redis_consistent_keys", "Number of keys in the consistent databases.", stats->consistent_keys},
+        {"datacake_redis_consistent_memory_bytes", "Size of the consistent databases, in bytes.",
+         stats->consistent_bytes},
+        {"datacake_redis_consistent_max_memory_bytes", "Memory limit of the consistent databases, in bytes, or 0.",
+         stats->consistent_max_bytes},
+        {"datacake_redis_consistent_evicted_keys_total",
+         "Keys that this node has evicted from the consistent databases as their leader.",
+         stats->consistent_evicted_keys},
+        {"datacake_redis_misconfigured_databases",
+         "Number of databases that this node rejects because other nodes use another mode.",
+         (uint64_t)__builtin_popcountll(stats->misconfigured_dbs)}};
+    for (size_t i = 0; i < sizeof rows / sizeof rows[0]; i++)
+        expose_metric(text, rows[i].name, rows[i].help, (double)rows[i].value);
+}
+
+/* The samples of a family must be adjacent, so each family is collected separately. */
+typedef struct {
+    text_t calls, errors, seconds;
+} command_samples_t;
+
+static void collect_command(const cake_redis_command_stats_t *stats, void *arg)
+{
+    command_samples_t *samples = arg;
+    char labels[64];
+    (void)snprintf(labels, sizeof labels, "command=\"%s\"", stats->name);
+    expose_sample(&samples->calls, COMMAND_CALLS, labels, (double)(stats->calls + stats->rejected));
+    expose_sample(&samples->errors, COMMAND_ERRORS, labels, (double)(stats->failed + stats->rejected));
+    expose_sample(&samples->seconds, COMMAND_SECONDS, labels, (double)stats->run_ns / 1e9);
+}
+
+static void write_commands(text_t *text, cake_redis_t *redis)
+{
+    command_samples_t samples = {0};
+    (void)cake_redis_command_stats(redis, collect_command, &samples); /* A closing port reports no commands. */
+    expose_family(text, COMMAND_CALLS, "Calls of a Redis command, including rejected calls.");
+    expose_collected(text, &samples.calls);
+    expose_family(text, COMMAND_ERRORS, "Calls of a Redis command that failed or were rejected.");
+    expose_collected(text, &samples.errors);
+    expose_family(text, COMMAND_SECONDS,
+                  "Time spent running a Redis command, without waiting for commits or replication.");
+    expose_collected(text, &samples.seconds);
+}
+
+void redis_metrics_write(cake_redis_t *redis, text_t *text)
+{
+    static const char latency[] = "datacake_redis_command_duration_seconds";
+    cake_redis_stats_t stats = CAKE_REDIS_STATS_INIT;
+    if (cake_redis_stats(redis, &stats) != 0)
+        return;
+    write_totals(text, &stats);
+    write_commands(text, redis);
+    expose_histogram_family(text, latency, "Latency of Redis commands, including commits and replication.");
+    expose_histogram(text, latency, "", &stats.command_duration);
+}

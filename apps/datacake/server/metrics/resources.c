@@ -1,0 +1,145 @@
+/* resources.c implements resources.h for Linux. */
+#include "server/metrics/resources.h"
+
+#include <dirent.h>
+#include <errno.h>
+#include <fcntl.h>
+#include <limits.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+#include <sys/resource.h>
+#include <sys/stat.h>
+#include <sys/statvfs.h>
+#include <unistd.h>
+
+#define STAT_BLOCK_BYTES    512u
+#define DIRECTORY_DEPTH_MAX 4u
+
+/* Returns the number at this position in the first line of a file, or 0 if there is none. */
+static uint64_t file_number(const char *path, unsigned position)
+{
+    char line[128];
+    uint64_t number = 0;
+    FILE *file = fopen(path, "re");
+    if (file == NULL)
+        return 0;
+    char *at = fgets(line, sizeof line, file);
+    for (unsigned i = 0; at != NULL && i <= position; i++)
+        number = strtoull(at, &at, 10);
+    (void)fclose(file);
+    return number;
+}
+
+/* In this file, the limit 0 means that there is no limit. */
+static uint64_t lower_limit(uint64_t a, uint64_t b)
+{
+    return a == 0 || (b != 0 && b < a) ? b : a;
+}
+
+/* A cgroup is also bound by the limits of its ancestors. This function overwrites `group`. */
+static uint64_t hierarchy_limit(const char *mount, char *group, const char *file)
+{
+    uint64_t limit = 0;
+    for (char *end = group + strcspn(group, "\n"); end != NULL; end = strrchr(group, '/')) {
+        char path[PATH_MAX];
+        *end = '\0';
+        if (snprintf(path, sizeof path, "%s%s/%s", mount, group, file) < (int)sizeof path)
+            limit = lower_limit(limit, file_number(path, 0));
+    }
+    return limit;
+}
+
+/* The line of cgroup v2 is "0::GROUP", and the line of the memory controller of cgroup v1 is "N:memory:GROUP". */
+static uint64_t cgroup_memory_limit(void)
+{
+    static const char v2[] = "0::", v1[] = ":memory:";
+    char line[PATH_MAX];
+    uint64_t limit = 0;
+    FILE *file = fopen("/proc/self/cgroup", "re");
+    if (file == NULL)
+        return 0;
+    while (fgets(line, sizeof line, file) != NULL) {
+        char *controller = strstr(line, v1);
+        if (strncmp(line, v2, strlen(v2)) == 0)
+            limit = lower_limit(limit, hierarchy_limit("/sys/fs/cgroup", line + strlen(v2), "memory.max"));
+        else if (controller != NULL)
+            limit = lower_limit(
+                limit, hierarchy_limit("/sys/fs/cgroup/memory", controller + strlen(v1), "memory.limit_in_bytes"));
+    }
+    (void)fclose(file);
+    return limit;
+}
+
+static uint64_t memory_limit(const args_t *args)
+{
+    uint64_t flag_mib = 0;
+    const long pages = sysconf(_SC_PHYS_PAGES);
+    const uint64_t ram_bytes = pages > 0 ? (uint64_t)pages * (uint64_t)sysconf(_SC_PAGESIZE) : 0;
+    (void)args_number(args, "max-process-memory-mib", 0, UINT32_MAX, &flag_mib); /* The start has validated it. */
+    return lower_limit(flag_mib << 20, lower_limit(cgroup_memory_limit(), ram_bytes));
+}
+
+/* A process that has reached its limit cannot open the directory. */
+static uint64_t count_open_files(uint64_t limit)
+{
+    uint64_t count = 0;
+    DIR *directory = opendir("/proc/self/fd");
+    if (directory == NULL)
+        return errno == EMFILE ? limit : 0;
+    while (readdir(directory) != NULL)
+        count++;
+    (void)closedir(directory);
+    return count > 3 ? count - 3 : 0; /* The entries include ".", ".." and the descriptor of the directory. */
+}
+
+uint64_t resources_resident_bytes(void)
+{
+    return file_number("/proc/self/statm", 1) * (uint64_t)sysconf(_SC_PAGESIZE);
+}
+
+void resources_read(const http_options_t *options, resources_t *out)
+{
+    struct rlimit files = {0};
+    struct statvfs disk;
+    (void)getrlimit(RLIMIT_NOFILE, &files);
+    *out = (resources_t){.resident_bytes = resources_resident_bytes(),
+                         .memory_limit_bytes = memory_limit(options->args),
+                         .open_files = count_open_files(files.rlim_cur),
+                         .max_files = files.rlim_cur};
+    if (options->data_dir == NULL || statvfs(options->data_dir, &disk) != 0 || disk.f_blocks == 0)
+        return;
+    out->has_disk = true;
+    out->disk_bytes = (uint64_t)disk.f_blocks * disk.f_frsize;
+    out->disk_available_bytes = (uint64_t)disk.f_bavail * disk.f_frsize;
+}
+
+/* The sum counts allocated blocks, because the files of LMDB are sparse. */
+static uint64_t tree_size(int parent, const char *name, unsigned depth)
+{
+    uint64_t bytes = 0;
+    const int fd = openat(parent, name, O_RDONLY | O_DIRECTORY | O_CLOEXEC);
+    if (fd < 0)
+        return 0;
+    DIR *directory = fdopendir(fd);
+    if (directory == NULL) {
+        close(fd);
+        return 0;
+    }
+    for (const struct dirent *entry; (entry = readdir(directory)) != NULL;) {
+        struct stat info;
+        if (entry->d_name[0] == '.' || fstatat(fd, entry->d_name, &info, AT_SYMLINK_NOFOLLOW) != 0)
+            continue;
+        if (S_ISDIR(info.st_mode) && depth < DIRECTORY_DEPTH_MAX)
+            bytes += tree_size(fd, entry->d_name, depth + 1);
+        else
+            bytes += (uint64_t)info.st_blocks * STAT_BLOCK_BYTES;
+    }
+    (void)closedir(directory);
+    return bytes;
+}
+
+uint64_t directory_size(const char *path)
+{
+    return tree_size(AT_FDCWD, path, 0);
+}
