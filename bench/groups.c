@@ -4,7 +4,7 @@
  *   bench-groups
  *       Runs three nodes in this process, in memory, to show the cost of the protocol alone.
  *   bench-groups memory|sqlite|lmdb DIR SNAPSHOT_AFTER_BYTES NODE_ID [SEED]
- *       Runs one of three nodes for scripts/bench-groups. The node prints "listening ADDRESS" and "ready".
+ *       Runs one of three nodes for bench/scripts/bench-groups. The node prints "listening ADDRESS" and "ready".
  *
  * A node stops gracefully on SIGTERM or at the end of its input. It prints one line for each of these commands:
  *

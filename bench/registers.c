@@ -9,7 +9,8 @@
  *   bench-registers etcd ADDRESS
  *       Clients of that member, by gRPC on one connection. Prints "ready".
  *
- * The last two read lines "put|new|set|get - CLIENTS SECONDS -", as scripts/bench-registers sends them, and answer
+ * The last two read lines "put|new|set|get - CLIENTS SECONDS -", as bench/scripts/bench-registers sends them, and
+ * answer
  *   row SYSTEM 3 - OP - CLIENTS CALLS/S CPU_US DONE FAILED LONGEST_MS */
 #include <semaphore.h>
 #include <string.h>

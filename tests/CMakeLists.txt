@@ -4,7 +4,15 @@ if(NOT BUILD_TESTING OR NOT CMOCKA_FOUND)
   return()
 endif()
 
-file(GLOB tests CONFIGURE_DEPENDS *_test.c)
+# The other folders contain support code, or tests that scripts/check starts in its own way.
+function(cake_find_tests result extension)
+  set(patterns * groups/* http/* operations/* redis/*)
+  list(TRANSFORM patterns APPEND _test.${extension})
+  file(GLOB found CONFIGURE_DEPENDS ${patterns})
+  set(${result} ${found} PARENT_SCOPE)
+endfunction()
+
+cake_find_tests(tests c)
 foreach(source ${tests})
   get_filename_component(stem ${source} NAME_WE)
   string(REGEX REPLACE "_test$" "" stem ${stem})
@@ -21,7 +29,7 @@ add_executable(instructions-commands instructions/commands.c)
 target_link_libraries(instructions-commands PRIVATE cake_all PkgConfig::CMOCKA)
 
 # interfaces_test.py calls the C API through this program.
-add_executable(interfaces-driver interfaces/driver.c)
+add_executable(interfaces-driver redis/interfaces/driver.c)
 target_link_libraries(interfaces-driver PRIVATE cake_all)
 
 # groups_command_test.py adds nodes with groups to a cluster through this program.
@@ -34,8 +42,9 @@ add_dependencies(group-nodes soak-group-node)
 
 # Each FILE_test.py or FILE_test.sh becomes the test test-FILE, and gets the directory with the programs of this build as
 # its argument. If both files exist, the shell script starts the Python file.
-file(GLOB scripts CONFIGURE_DEPENDS *_test.sh *_test.py)
-foreach(script ${scripts})
+cake_find_tests(shell_scripts sh)
+cake_find_tests(python_scripts py)
+foreach(script ${shell_scripts} ${python_scripts})
   get_filename_component(stem ${script} NAME_WE)
   set(command ${script})
   if(script MATCHES "\\.py$")

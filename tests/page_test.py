@@ -5,7 +5,7 @@ import json
 import signal
 import sys
 
-from browser import CHROMIUM, Chromium, Tab
+from support.browser import CHROMIUM, Chromium, Tab
 from processes import free_port, main, run, wait_for
 
 MARKUP = "<img src=x onerror=\"document.title='hacked'\">"

@@ -1,8 +1,8 @@
 #!/usr/bin/env python3
 """Generates the Redis tables and the chart of docs/reference/benchmarks.md. Usage: benchmarks.py RESULTS
 
-RESULTS is the file that `scripts/bench-commands --results RESULTS` writes. Each table replaces the text between the
-comments "results: NAME" and "end of results" in the page."""
+RESULTS is the file that `bench/scripts/bench-commands --results RESULTS` writes. Each table replaces the text between
+the comments "results: NAME" and "end of results" in the page."""
 import json
 import math
 import pathlib

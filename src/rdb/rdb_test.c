@@ -1,4 +1,4 @@
-/* Tests of the reader and the writer. tests/redis_dump_test.py checks the encodings against a real server. */
+/* Tests of the reader and the writer. tests/redis/redis_dump_test.py checks the encodings against a real server. */
 #include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>

@@ -63,9 +63,7 @@ class Machine(Node):
         config = self.dir / "datacake.conf"
         config.write_text("".join(f"{name} = {value}\n" for name, value in settings))
         self.data.mkdir(mode=0o700, exist_ok=True)
-        with open(self.dir / "log", "ab") as log:
-            self.process = subprocess.Popen([self.program, "serve", "--config", config], stdin=subprocess.DEVNULL,
-                                            stdout=log, stderr=log, env=ENVIRONMENT)
+        self.spawn(self.program, "serve", "--config", config)
 
     def stop_service(self) -> None:
         if self.process:

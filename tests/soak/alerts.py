@@ -29,26 +29,27 @@ if len(sys.argv) < 2 or sys.argv[1].startswith("-"):
     sys.exit(__doc__)
 
 from processes import Cluster, Node, Tls, free_port, main, wait_for
-from redis_client import Client
+from support.redis_client import Client
+from support.servers import Server
 
 FLAGS = ("--demo-faults", "--redis", "127.0.0.1:0", "--redis-db", "0=consistent")
 LIMIT_S = 60
 DOWNTIME_S = 40  # Each node of the rolling restart stays down this long, as during a reboot.
 
 
-class Prometheus:
+class Prometheus(Server):
     """A Prometheus server that scrapes a cluster every 5 seconds, as the manual recommends."""
 
     def __init__(self, cluster: Cluster) -> None:
+        super().__init__("prometheus", cluster.dir / "prometheus")
         self.port = free_port()
         targets = [f"127.0.0.1:{node.http}" for node in cluster.nodes]
         config = cluster.dir / "prometheus.yml"
         job = {"job_name": "datacake", "scrape_interval": "5s", "static_configs": [{"targets": targets}]}
         rules = str(ROOT / "packaging/monitoring/alerts.yml")
         config.write_text(json.dumps({"rule_files": [rules], "scrape_configs": [job]}))
-        self.process = subprocess.Popen(
-            ["prometheus", f"--config.file={config}", f"--storage.tsdb.path={cluster.dir / 'tsdb'}",
-             f"--web.listen-address=127.0.0.1:{self.port}", "--log.level=error"])
+        self.spawn("prometheus", f"--config.file={config}", f"--storage.tsdb.path={self.dir / 'tsdb'}",
+                   f"--web.listen-address=127.0.0.1:{self.port}", "--log.level=error")
 
     def query(self, expression: str) -> list[dict[str, Any]]:
         """Returns the labels of the resulting series. The list is empty while Prometheus is starting."""
@@ -85,8 +86,7 @@ def monitored(cluster: Cluster) -> Iterator[Prometheus]:
         assert not prometheus.fired()
         yield prometheus
     finally:
-        prometheus.process.terminate()
-        prometheus.process.wait()
+        prometheus.kill()
         cluster.abandon()
         for node in cluster.nodes:
             node.process = None
@@ -119,8 +119,7 @@ def start(cluster: Cluster, count: int, *flags: str) -> list[Node]:
     for node_id in range(len(cluster.nodes) + 1, len(cluster.nodes) + count + 1):
         cluster.nodes.append(Node(cluster, node_id, *FLAGS, *flags))
         cluster.nodes[-1].start(wait=False)
-    for node in cluster.nodes:
-        wait_for("an open port", lambda node=node: node.ask_ready().get("code") != "no_answer")
+    wait_for("open ports", lambda: all(node.ask_ready().get("code") != "no_answer" for node in cluster.nodes))
     return list(cluster.nodes)
 
 

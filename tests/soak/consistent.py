@@ -30,10 +30,10 @@ from typing import Any
 sys.path.append(str(pathlib.Path(__file__).resolve().parents[1]))
 
 from nodes import Node
-from redis_client import Client
 from registers import set_acceptors
 from serializable import Append, Operation, Outcome, Read, Transaction, find_anomalies
 from soak import HEAL_S, Soak
+from support.redis_client import Client
 
 REDIS_PORT = 6380
 USER = "soak"  # A Redis port on an address other than loopback requires users.

@@ -15,9 +15,9 @@ import sys
 from collections.abc import Iterator
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parent.parent))
-from doctor_test import MEMORY, REDIS, diagnose, wait_finding
 from processes import Cluster, Node, Tls, free_port, main, refused, run, wait_for
-from redis_client import Client
+from support.diagnosis import MEMORY, REDIS, diagnose, wait_finding
+from support.redis_client import Client
 
 MIB = 1 << 20
 

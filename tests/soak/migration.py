@@ -10,7 +10,6 @@ import argparse
 import multiprocessing
 import pathlib
 import random
-import shutil
 import signal
 import subprocess
 import sys
@@ -21,7 +20,9 @@ from typing import Any
 import redis  # type: ignore[import]
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parent.parent))
-from processes import DATACAKE, Cluster, free_port, wait_for
+from processes import DATACAKE, Cluster
+from support.redis_server import RedisServer
+from support.servers import free_port, memory_bytes, wait_for
 
 DBS = 2
 PATIENCE_S = 1200
@@ -67,14 +68,6 @@ def is_up(port: int) -> bool:
         return connect(port).execute_command("DBSIZE") >= 0
     except redis.RedisError:
         return False
-
-
-def start_server(program: str, directory: pathlib.Path) -> tuple[subprocess.Popen[bytes], int]:
-    port = free_port()
-    process = subprocess.Popen([program, "--bind", "127.0.0.1", "--port", str(port), "--dir", directory, "--save", "",
-                                "--logfile", "log", "--repl-backlog-size", "64mb"])
-    wait_for("the server", lambda: is_up(port))
-    return process, port
 
 
 def random_commands(rng: random.Random, keys: int, has_field_ttls: bool) -> list[list[Any]]:
@@ -193,11 +186,6 @@ def compare(source_port: int, ports: dict[str, int], has_field_ttls: bool) -> in
     return sum(differences.values())
 
 
-def peak_mib(pid: int) -> float:
-    status = pathlib.Path(f"/proc/{pid}/status").read_text()
-    return int(status.split("VmHWM:")[1].split()[0]) / 1024
-
-
 def migrate(cluster: Cluster, port: int, targets: list[str], keys: int, has_field_ttls: bool) -> None:
     stop, began = multiprocessing.Event(), time.monotonic()
     written: Any = multiprocessing.Value("q")
@@ -218,7 +206,7 @@ def migrate(cluster: Cluster, port: int, targets: list[str], keys: int, has_fiel
                 stop.set()
                 writer.join()
                 print(f"{time.monotonic() - began:6.1f} s  (stopped after {written.value} writes; the migration has used"
-                      f" {peak_mib(process.pid):.0f} MiB)")
+                      f" {memory_bytes(process.pid, 'VmHWM') / 2**20:.0f} MiB)")
                 process.send_signal(signal.SIGINT)
         assert process.wait() == 0, "the migration has failed"
     finally:
@@ -232,12 +220,10 @@ def main() -> int:
     parser.add_argument("--keys", type=int, default=1_000_000)
     parser.add_argument("--nodes", type=int, default=3)
     options = parser.parse_args()
-    cluster, servers = Cluster(), []
-    try:
-        for name in "source", "copy":
-            (cluster.dir / name).mkdir()
-        server, port = start_server(options.server, cluster.dir / "source")
-        servers.append(server)
+    with (Cluster() as cluster,
+          RedisServer(options.server, cluster.dir / "source", "--repl-backlog-size", "64mb") as source,
+          RedisServer(options.server, cluster.dir / "copy") as copy):
+        port = source.start().port
         has_field_ttls = connect(port).execute_command("COMMAND", "INFO", "HEXPIRE") != [None]
         for first in range(0, options.keys, 10000):
             connect(port).execute_command("EVAL", FILL, 0, first, min(first + 10000, options.keys) - 1,
@@ -251,18 +237,11 @@ def main() -> int:
 
         time.sleep(4)  # The short TTLs end, so the keys are the same during the whole comparison.
         is_valkey = b"valkey_version" in connect(port).execute_command("INFO", "server")
-        with (cluster.dir / "copy" / "dump.rdb").open("wb") as file:
+        copy.dir.mkdir()
+        with (copy.dir / "dump.rdb").open("wb") as file:
             subprocess.run([DATACAKE, "export", "--format", "valkey" if is_valkey and has_field_ttls else "rdb",
                             *targets], stdout=file, check=True)
-        server, copy_port = start_server(options.server, cluster.dir / "copy")
-        servers.append(server)
-        return 1 if compare(port, {"Datacake": ports[-1], "the export": copy_port}, has_field_ttls) else 0
-    finally:
-        for server in servers:
-            server.kill()
-            server.wait()
-        cluster.abandon()
-        shutil.rmtree(cluster.dir, ignore_errors=True)
+        return 1 if compare(port, {"Datacake": ports[-1], "the export": copy.start().port}, has_field_ttls) else 0
 
 
 def has_all_replicas(port: int, count: int) -> bool:

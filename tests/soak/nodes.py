@@ -1,6 +1,5 @@
 """Real nodes, and the networks between them."""
 import atexit
-import ctypes
 import http.client
 import json
 import os
@@ -10,14 +9,11 @@ import pathlib
 import signal
 import struct
 import subprocess
-import time
+import sys
 
-ENVIRONMENT = {k: v for k, v in os.environ.items() if not k.startswith("DATACAKE_")}
-LIBC = ctypes.CDLL(None)
-
-
-def die_with_parent():
-    LIBC.prctl(1, signal.SIGKILL)  # PR_SET_PDEATHSIG: no process is left, however the script ends
+sys.path.append(str(pathlib.Path(__file__).resolve().parents[1]))
+from support.cluster import serve_command
+from support.servers import Server, die_with_parent, memory_bytes
 
 
 class Loopback:
@@ -105,22 +101,21 @@ def build_skew(directory):
     return library
 
 
-class Node:
+class Node(Server):
     """life: how often it was started. is_heard: it answers, so its signal handlers are installed. is_wanted: it was not told to
     end, so it should be running."""
     def __init__(self, program, network, directory, node_id, flags, skew_library):
+        super().__init__(f"node {node_id}", directory / f"node-{node_id}")
         self.program, self.network, self.id, self.flags = program, network, node_id, flags
         self.address = network.addresses[node_id]
-        self.dir = directory / f"node-{node_id}"
         self.data = self.dir / "data"
         self.dir.mkdir()
-        self.environment = dict(ENVIRONMENT)
         if skew_library:
             self.environment.update(LD_PRELOAD=str(skew_library), DATACAKE_SKEW=str(self.dir / "skew"))
             options = self.environment.get("ASAN_OPTIONS", "")  # a sanitizer refuses to be the second library
             self.environment["ASAN_OPTIONS"] = f"{options}:verify_asan_link_order=0" if options else "verify_asan_link_order=0"
         self.set_skew(0)
-        self.process, self.life, self.blocked, self.applied = None, 0, set(), set()
+        self.life, self.blocked, self.applied = 0, set(), set()
         self.is_heard = self.is_wanted = self.is_paused = False
         self.peak_kib = 0
         self.headers = {}  # Every HTTP request has these headers.
@@ -130,12 +125,9 @@ class Node:
         self.is_heard, self.is_wanted, self.applied = False, True, None
         if self.data.exists():
             (self.data / "blocked").unlink(missing_ok=True)
-        words = [self.program, "serve", "--node-id", str(self.id), "--data-dir", str(self.data), "--listen",
-                 f"{self.address}:7001", "--http", f"{self.address}:8001", *self.network.flags, *self.flags,
-                 *(f"--seed={self.network.addresses[i]}:7001" for i in seeds)]
-        with open(self.dir / "log", "ab") as log:
-            self.process = subprocess.Popen(self.network.command(self.id, words), stdout=log, stderr=log,
-                                            env=self.environment, preexec_fn=die_with_parent)
+        words = serve_command(self.program, self.id, f"{self.address}:7001", f"{self.address}:8001", self.data,
+                              (f"{self.network.addresses[i]}:7001" for i in seeds))
+        self.spawn(*self.network.command(self.id, [*words, *self.network.flags, *self.flags]), preexec_fn=die_with_parent)
 
     def set_skew(self, milliseconds):
         with open(self.dir / "skew", "r+b" if (self.dir / "skew").exists() else "wb") as file:
@@ -145,9 +137,7 @@ class Node:
         self.is_wanted = self.is_heard = self.is_paused = False
         if self.process:
             self.note_memory()
-            self.process.kill()
-            self.process.wait()
-            self.process = None
+        super().kill()
 
     def end(self):
         self.is_wanted = self.is_heard = False
@@ -172,12 +162,7 @@ class Node:
         self.process.send_signal(signal.SIGSTOP if is_paused else signal.SIGCONT)
 
     def note_memory(self):
-        try:
-            with open(f"/proc/{self.process.pid}/status") as status:
-                peak = next((line for line in status if line.startswith("VmHWM")), None)
-            self.peak_kib = max(self.peak_kib, int(peak.split()[1]) if peak else 0)
-        except OSError:
-            pass
+        self.peak_kib = max(self.peak_kib, memory_bytes(self.process.pid, "VmHWM") // 1024)
 
     def tend(self):
         """Tells the node which others are cut off from it, as soon as it can receive signals."""
@@ -209,16 +194,3 @@ class Node:
             return json.loads(self.ask("GET", "/status", timeout=60)[1])
         except (OSError, http.client.HTTPException, ValueError):
             return None
-
-    def log_tail(self, lines=25):
-        text = (self.dir / "log").read_text(errors="replace")
-        return "\n".join(text.splitlines()[-lines:])
-
-
-def wait_for(condition, seconds, step=0.1):
-    deadline = time.monotonic() + seconds
-    while True:
-        value = condition()
-        if value or time.monotonic() > deadline:
-            return value
-        time.sleep(step)

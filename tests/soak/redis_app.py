@@ -24,7 +24,9 @@ import tempfile
 import time
 from collections.abc import Callable
 
-from nodes import Loopback, Node, die_with_parent, wait_for
+sys.path.append(str(pathlib.Path(__file__).resolve().parents[1]))
+from nodes import Loopback, Node
+from support.servers import die_with_parent, poll
 
 PATIENCE_S = 60
 BRIEF_S, LONG_S = 2, 3600  # how long sessions last
@@ -115,9 +117,9 @@ class Trial:
                                                    preexec_fn=die_with_parent))  # noqa: PLW1509 (no threads yet)
         versions = {site.stdout.readline().decode().strip() for site in self.sites if site.stdout}
         assert "" not in versions, "the application does not start: see site-log"
-        assert wait_for(lambda: all(is_serving(node) for node in self.nodes), PATIENCE_S), "the nodes do not start"
+        assert poll(lambda: all(is_serving(node) for node in self.nodes), PATIENCE_S), "the nodes do not start"
         zeros = " ".join(f"{key} 0" for key in COUNTERS.values())
-        assert wait_for(lambda: cli(self.nodes[0], f"MSET {zeros}", "WAIT 2 1000")[1] == "2", PATIENCE_S)
+        assert poll(lambda: cli(self.nodes[0], f"MSET {zeros}", "WAIT 2 1000")[1] == "2", PATIENCE_S)
         self.say(f"three nodes, each with {versions.pop()} and redis-cli")
 
     def stop(self) -> None:
@@ -211,7 +213,7 @@ class Trial:
         nodes, expired = [node for node in self.nodes if node.process], self.expired()
         for node in nodes:
             self.check_expired(node, expired)
-        assert wait_for(lambda: not self.difference(nodes), PATIENCE_S), self.difference(nodes)
+        assert poll(lambda: not self.difference(nodes), PATIENCE_S), self.difference(nodes)
         counters = ", ".join(f"{who} {cli(nodes[0], f'GET {key}')[0]} of {len(self.increments[who])} sent"
                              for who, key in COUNTERS.items())
         ended = sum(session.logout is not None for session in self.sessions)
@@ -234,7 +236,7 @@ class Trial:
         self.phase("2 and 3 go on")
         self.check()
         first.start([2, 3])
-        assert wait_for(lambda: is_serving(first), PATIENCE_S), "node 1 does not start again"
+        assert poll(lambda: is_serving(first), PATIENCE_S), "node 1 does not start again"
         self.check_expired(first, self.expired())
         self.check()
         self.phase("1 is back")

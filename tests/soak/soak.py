@@ -30,7 +30,8 @@ import time
 
 from clients import BulkClient, Client, parse_stamp
 from history import ACKNOWLEDGED, OPEN, REFUSED, History
-from nodes import Loopback, Namespaces, Node, build_skew, wait_for
+from nodes import Loopback, Namespaces, Node, build_skew
+from support.servers import poll
 
 HEAL_S = 120  # to be whole and equal again; a loaded machine is slow
 PROBLEMS_MAX = 20
@@ -200,7 +201,7 @@ class Soak:
 
     def rest(self):
         self.is_open = False
-        if not wait_for(lambda: all(c.is_idle for c in self.clients), 120, 0.02):
+        if not poll(lambda: all(c.is_idle for c in self.clients), 120, 0.02):
             self.fail("a client hangs")
 
     def is_whole(self):
@@ -241,7 +242,7 @@ class Soak:
 
     def wait(self, what, condition, seconds):
         began = time.monotonic()
-        if wait_for(condition, seconds):
+        if poll(condition, seconds):
             return time.monotonic() - began
         self.fail(f"not {what} within {seconds} s")
         self.show_states()
@@ -294,7 +295,7 @@ class Soak:
 
     def form(self):
         self.nodes[0].start([])
-        wait_for(lambda: self.nodes[0].answers("/readyz"), 60)
+        poll(lambda: self.nodes[0].answers("/readyz"), 60)
         for node in self.nodes[1:]:
             self.start(node)
         return self.wait("whole", self.is_whole, HEAL_S) is not None

@@ -31,10 +31,10 @@ import sys
 import time
 from typing import Any
 
-from nodes import die_with_parent
 from patterns import PATTERNS, Command, cache_size_mib
-from processes import PATIENCE_S, Cluster, Node, free_port
-from redis_client import Client
+from support.cluster import Cluster, Node
+from support.redis_client import Client
+from support.servers import PATIENCE_S, cpu_time_s, die_with_parent, free_port, memory_bytes
 from trend import MIN_WINDOW_SAMPLES, Sample, find_trends
 
 TICK_S = 0.01
@@ -64,15 +64,6 @@ def sample_interval_s(options: argparse.Namespace) -> float:
     return max(1, options.duration_s / 200)
 
 
-def cpu_time_s(pid: int) -> float:
-    """Reads the clock that clock_getcpuclockid(3) returns on Linux. The times in /proc have steps of 10 ms."""
-    return time.clock_gettime(~pid << 3 | 2)
-
-
-def memory_mib(pid: int) -> float:
-    return int(pathlib.Path(f"/proc/{pid}/statm").read_text().split()[1]) * os.sysconf("SC_PAGESIZE") / 2**20
-
-
 def disk_mib(node: Node) -> float:
     """Returns the space of the database files. The size of SQLite's WAL depends on checkpoints, not on the data."""
     files = [file for suffix in ("sqlite", "mdb") for file in node.dir.rglob(f"*.{suffix}")]
@@ -84,7 +75,7 @@ class Soak:
 
     def __init__(self, pattern: str, options: argparse.Namespace) -> None:
         self.pattern, self.options = pattern, options
-        self.cluster = Cluster()
+        self.cluster = Cluster(options.bin_dir.resolve() / "datacake", "--timeout-ms", "30000")
         self.clients: dict[Node, Client] = {}  # Only the nodes that are ready have a client and receive commands.
         self.operations = self.commands = self.errors = 0
         self.first_error = ""
@@ -101,7 +92,6 @@ class Soak:
         print(f"\n{self.pattern}: {self.options.rate} commands a second, {' '.join(flags)}")
         for node_id in 1, 2, 3:
             node = Node(self.cluster, node_id, "--redis", f"127.0.0.1:{free_port()}", *flags)
-            node.program = str(self.options.bin_dir.resolve() / "datacake")
             self.cluster.nodes.append(node)
             node.start(limit=die_with_parent)
         self.cluster.wait_whole()
@@ -166,7 +156,7 @@ class Soak:
 
     def measure(self, node: Node, is_warm: bool, client_cpu_us: float) -> Sample:
         pid, store = node.process.pid, node.status()["store"]
-        return Sample(node.id, pid, is_warm, len(self.clients) < len(self.cluster.nodes), memory_mib(pid),
+        return Sample(node.id, pid, is_warm, len(self.clients) < len(self.cluster.nodes), memory_bytes(pid) / 2**20,
                       disk_mib(node), self.cpu_per_command_us(pid), client_cpu_us, store["live"], store["tombstones"])
 
     def run_load(self) -> list[str]:

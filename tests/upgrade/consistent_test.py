@@ -9,8 +9,8 @@ import sys
 import threading
 
 from upgrade_test import DATACAKE, RELEASED, Node, command, main, replace, wait_for  # isort: skip
-from consistent_server_test import GROUP, REDIS, wait_for_voters
 from data_types_test import DAY_S, assert_same, checked, database, read_key
+from support.consistent import GROUP, REDIS, wait_for_voters
 
 CONSISTENT = (*REDIS, "--redis-db", "*=consistent")
 DATABASES = (0, 1, 2)

@@ -10,7 +10,7 @@ import sys
 import threading
 
 from upgrade_test import DATACAKE, RELEASED, Node, command, main, replace, wait_for  # isort: skip
-from redis_client import Client
+from support.redis_client import Client
 
 REDIS = ("--redis", "127.0.0.1:0", "--redis-db", "0=data,level=quorum", "--redis-db", "1=cache", "--redis-db", "2=strong")
 DAY_S = 86400

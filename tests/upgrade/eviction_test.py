@@ -5,11 +5,11 @@
 import sys
 
 from upgrade_test import DATACAKE, main, wait_for  # isort: skip
-from consistent_rescue_test import find
-from consistent_server_test import wait_for_voters
 from consistent_test import CONSISTENT, make_leader, start_released, write_until_snapshot
 from data_types_test import checked
-from redis_client import Client
+from support.consistent import wait_for_voters
+from support.redis_client import Client
+from support.rescue import find
 
 EVICTING = ("--redis-maxmemory", "4mb", "--redis-maxmemory-policy", "allkeys-lru")
 

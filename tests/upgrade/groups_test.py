@@ -5,7 +5,7 @@
 import sys
 
 from upgrade_test import RELEASED, Node, main, wait_for  # isort: skip
-from group_nodes import GroupNode, wait_for_voters
+from support.group_nodes import GroupNode, wait_for_voters
 
 
 def check_released_node(node, value):

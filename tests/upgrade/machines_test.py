@@ -6,7 +6,7 @@ import pathlib
 import sys
 
 from upgrade_test import RELEASED, main, wait_for  # isort: skip
-from group_nodes import GROUPS, GroupNode, wait_for_voters
+from support.group_nodes import GROUPS, GroupNode, wait_for_voters
 
 RELEASED_NODE = str(pathlib.Path(RELEASED).with_name("soak-group-node"))
 WRITES_PER_SNAPSHOT = 60  # A replica of soak-group-node takes a snapshot after 4 KiB of log.

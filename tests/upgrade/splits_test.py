@@ -6,7 +6,9 @@ import shutil
 import sys
 
 from upgrade_test import DATACAKE, RELEASED, Node, main, wait_for  # isort: skip
-from consistent_rescue_test import (
+from support.consistent import CONSISTENT, GROUP, wait_for_voters
+from support.redis_client import Client
+from support.rescue import (
     find,
     get_acceptors,
     lose_registers,
@@ -14,8 +16,6 @@ from consistent_rescue_test import (
     start_replica_and_acceptor,
     succeed,
 )
-from consistent_server_test import CONSISTENT, GROUP, wait_for_voters
-from redis_client import Client
 
 
 def upgrade(node):

@@ -1,4 +1,4 @@
-/* tar_test.c tests the headers of archives. tests/backup_test.py tests whole archives. */
+/* tar_test.c tests the headers of archives. tests/operations/backup_test.py tests whole archives. */
 #include "backup/tar.h"
 
 #include <setjmp.h>

@@ -1,4 +1,4 @@
-/* File systems that tell little. tests/registers_test.py has real copies. */
+/* File systems that tell little. tests/operations/registers_test.py has real copies. */
 #include "server/place.h"
 
 #include <setjmp.h>

@@ -1,4 +1,4 @@
-// This program is one node of a three-node cluster of dragonboat or hashicorp/raft, for scripts/bench-groups.
+// This program is one node of a three-node cluster of dragonboat or hashicorp/raft, for bench/scripts/bench-groups.
 //
 //	peer-raft dragonboat|hashicorp DIR NODE_ID ADDRESS_1 ADDRESS_2 ADDRESS_3
 //

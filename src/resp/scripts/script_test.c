@@ -219,7 +219,7 @@ static void a_loaded_script_stays_until_it_is_flushed(void **state)
                   ":1\r\n+OK\r\n*1\r\n:0\r\n");
 }
 
-/* tests/locale_test.sh runs this test in a locale with a decimal comma. */
+/* tests/redis/locale_test.sh runs this test in a locale with a decimal comma. */
 static void numbers_do_not_follow_the_locale(void **state)
 {
     (void)setlocale(LC_ALL, "");

@@ -1,0 +1,110 @@
+#!/usr/bin/env python3
+"""Damaged files on one node of three do not lose a write that was acknowledged at quorum.
+
+The tests build the worst case. Only nodes 1 and 2 have the writes, the files of node 2 are damaged, and node 1 is down
+when nodes 2 and 3 restart. Usage: damage_test.py BIN_DIR [NAME...]"""
+# ctest: no-tsan no-asan: sqlite-damage runs the same code under the sanitizers
+import concurrent.futures
+import pathlib
+import sys
+from collections.abc import Callable
+
+sys.path.append(str(pathlib.Path(__file__).resolve().parents[1]))
+from processes import Cluster, Node, main, wait_for
+from registers_test import formed
+
+PATHS = ("/kv/books/a?consistency=quorum", "/registers/names/a")
+OLD, NEW = b"the old value" * 4000, b"the new value"
+Damage = Callable[[bytes], bytes]
+
+
+def flip_bit(data: bytes, offset: int) -> bytes:
+    return data[:offset] + bytes([data[offset] ^ 1]) + data[offset + 1:]
+
+
+def write_paths(node: Node, value: bytes) -> None:
+    for path in PATHS:
+        wait_for(path, lambda path=path: node.ask("PUT", path, value).status == 200)
+
+
+def expect_no_stale_read(*nodes: Node) -> None:
+    wait_for("contact between the nodes", lambda: all(
+        node.ask_ready().get("code") != "no_answer" and node.status()["cluster"]["alive"] >= 2 for node in nodes))
+    with concurrent.futures.ThreadPoolExecutor() as pool:
+        reads = [(node.id, path, pool.submit(node.ask, "GET", path)) for node in nodes for path in PATHS]
+    stale = [(node_id, path) for node_id, path, read in reads
+             if read.result().status < 500 and read.result().body != NEW]
+    assert not stale, f"stale reads: {stale}"
+
+
+def expect_refusal(node: Node, peer: Node, file: pathlib.Path) -> None:
+    log = node.dir / "log"
+    log.write_text("")
+    node.start(wait=False)
+    wait_for("a start or an exit", lambda: node.process.poll() is not None or is_serving(node))
+    if node.process.poll() is None:
+        expect_no_stale_read(node, peer)
+        raise AssertionError(f"the node has started although {file} is damaged")
+    assert node.process.returncode > 0, file
+    assert str(file.parent) in log.read_text() and "move the damaged directory away" in log.read_text(), file
+    node.process = None
+
+
+def is_serving(node: Node) -> bool:
+    try:
+        return node.ask("GET", "/healthz").status == 200
+    except OSError:
+        return False
+
+
+def survive(cluster: Cluster, storage: str, damages: list[tuple[str, Damage]]) -> None:
+    one, two, three = formed(cluster, 3, "--storage", storage, "--timeout-ms", "1000")
+    three.kill()
+    write_paths(one, OLD)
+    two.stop()  # A clean stop moves the old values from SQLite's log into its database file.
+    two.start()
+    write_paths(one, NEW)
+    two.kill()
+    one.kill()
+    three.start(wait=False)
+
+    data = two.dir / "data"
+    for directory in (data / "store", data / "registers"):
+        intact = {file: file.read_bytes() for file in directory.glob("lane-*")}
+        for name, damage in damages:
+            (directory / name).write_bytes(damage(intact[directory / name]))
+            expect_refusal(two, three, directory / name)
+            for file, content in intact.items():
+                file.write_bytes(content)
+
+    for name in ("store", "registers"):  # The error message gives this advice.
+        (data / name).rename(two.dir / name)
+    two.start(wait=False)
+    expect_no_stale_read(two, three)
+    one.start()
+    for node in cluster.nodes:
+        for path in PATHS:
+            wait_for(f"{path} on node {node.id}", lambda node=node, path=path: node.ask("GET", path).body == NEW)
+    for node in cluster.nodes:
+        node.kill()
+
+
+def test_damaged_sqlite_files(cluster: Cluster) -> None:
+    survive(cluster, "sqlite", [
+        ("lane-000.sqlite-wal", lambda data: flip_bit(data, data.index(NEW))),
+        ("lane-000.sqlite-wal", lambda data: data[:data.index(NEW)]),
+        ("lane-000.sqlite", lambda data: data[:len(data.rstrip(b"\0")) // 2]),
+        ("lane-000.sqlite", lambda data: b""),
+    ])
+
+
+def test_damaged_lmdb_files(cluster: Cluster) -> None:
+    survive(cluster, "lmdb", [
+        ("lane-000.mdb", lambda data: data[:data.index(NEW)]),
+        ("lane-000.mdb", lambda data: data[:8192]),
+        ("lane-000.mdb", lambda data: b""),
+    ])
+
+
+if __name__ == "__main__":
+    sys.exit(main(globals()))

@@ -1,0 +1,362 @@
+"""Tests `datacake import`, `export --format rdb` and `migrate` against a real redis-server, if one is installed."""
+import contextlib
+import gzip
+import os
+import pathlib
+import shutil
+import signal
+import socket
+import subprocess
+import sys
+import time
+from collections.abc import Iterator
+from typing import Any
+
+sys.path.append(str(pathlib.Path(__file__).resolve().parents[1]))
+from processes import DATACAKE, ENVIRONMENT, PATIENCE_S, Cluster, Node, Tls, free_port, main, refused, run, wait_for
+from support.redis_client import Client
+from support.redis_server import RedisServer
+
+# Debian's redis-check-rdb is the server if it is started under the name redis-server.
+SERVER = shutil.which("redis-server") or shutil.which("redis-check-rdb")
+LATER_MS = 4_000_000_000_000
+LIBRARY = "#!lua name=greetings\nredis.register_function('hello', function() return 'hi' end)"
+READS = {b"string": ["GET"], b"list": ["LRANGE", 0, -1], b"set": ["SMEMBERS"], b"zset": ["ZRANGE", 0, -1, "WITHSCORES"],
+         b"hash": ["HGETALL"], b"stream": ["XRANGE", "-", "+"]}
+
+
+class Redis(RedisServer, Client):
+    """A redis-server process together with one connection to it."""
+
+    def __init__(self, cluster: Cluster, name: str, *flags: str) -> None:
+        super().__init__(SERVER, cluster.dir / name, "--hz", "100", *flags)
+        self.url = f"redis://127.0.0.1:{self.port}"
+        self.start()
+
+    def start(self) -> None:
+        super().start()
+        self.file = socket.create_connection(("127.0.0.1", self.port), timeout=PATIENCE_S).makefile("rwb")
+
+    def save(self) -> str:
+        assert self("SAVE") == b"OK"
+        return str(self.dir / "dump.rdb")
+
+
+class Migration:
+    def __init__(self, cluster: Cluster, process_flags: tuple[str, ...]) -> None:
+        self.log = cluster.dir / "migration" / "log"
+        self.log.parent.mkdir(exist_ok=True)
+        self.seen = 0
+        with self.log.open("wb") as log:
+            self.process = subprocess.Popen([DATACAKE, "migrate", *process_flags], stdout=log, stderr=log,
+                                            env=ENVIRONMENT | {"TMPDIR": str(cluster.dir)})
+
+    def expect(self, text: str) -> None:
+        """Waits until the output has this text after the text that was expected last."""
+        def find() -> int:
+            has_exited = self.process.poll() is not None
+            found = self.log.read_text().find(text, self.seen) + 1
+            assert found or not has_exited, f"the migration has exited without printing {text!r}"
+            return found
+        self.seen = wait_for(text, find)
+
+    def finish(self) -> None:
+        self.process.send_signal(signal.SIGINT)
+        self.expect("migration complete")
+        assert self.process.wait(PATIENCE_S) == 0
+
+    @contextlib.contextmanager
+    def paused(self) -> Iterator[None]:
+        self.process.send_signal(signal.SIGSTOP)
+        os.waitid(os.P_PID, self.process.pid, os.WSTOPPED | os.WEXITED | os.WNOWAIT)
+        yield
+        self.process.send_signal(signal.SIGCONT)
+
+
+@contextlib.contextmanager
+def migrating(cluster: Cluster, *flags: str) -> Iterator[Migration]:
+    migration = Migration(cluster, flags)
+    try:
+        yield migration
+    finally:
+        migration.process.kill()
+        migration.process.wait()
+
+
+def start(cluster: Cluster, *modes: str) -> tuple[Node, Client, str]:
+    """Starts a node whose databases have these modes. The last result is the flag that names its Redis port."""
+    address = f"127.0.0.1:{free_port()}"
+    node = cluster.add("--storage", "memory", "--redis", address,
+                       *(f"--redis-db={db}={mode}" for db, mode in enumerate(modes)))
+    client = Client(node)
+    wait_for("the databases", lambda: isinstance(client("DBSIZE"), int))
+    return node, client, f"--redis={address}"
+
+
+def write(client: Client, *lines: str) -> None:
+    for line in lines:
+        reply = client(*line.split())
+        assert not isinstance(reply, RuntimeError), (line, reply)
+
+
+def fill(redis: Redis, db: int, has_streams: bool) -> None:
+    write(redis, f"SELECT {db}", f"SET text {db}", f"SET expiring x PXAT {LATER_MS}", "RPUSH list c a b a",
+          "SADD numbers 1 2 300000", "SADD names x y", "ZADD scores 0.1 a -inf b 1e300 c", "HSET hash f 1 g two",
+          f"PEXPIREAT hash {LATER_MS + 1}", "PFADD visitors a b c")
+    redis("SET", b"\xff\x00key", bytes(range(256)) * 4)
+    redis("SET", "", "")
+    if has_streams:
+        write(redis, "XADD stream 1-1 f v", "XADD stream 2-0 g w", "XADD stream 3-0 g x", "XGROUP CREATE stream team 0",
+              "XREADGROUP GROUP team ada COUNT 2 STREAMS stream >", "XDEL stream 1-1",
+              "XGROUP CREATE empty team $ MKSTREAM")
+
+
+def fill_large(redis: Redis) -> None:
+    """These values are too large for one RESTORE."""
+    words = [f"{number:04}".encode() + number.to_bytes(2, "big") * 100 for number in range(1500)]
+    write(redis, "CONFIG SET rdbcompression no")
+    redis("RPUSH", "large list", *words)
+    redis("SADD", "large set", *words)
+    redis("HSET", "large hash", *words)
+    redis("ZADD", "large zset", *(part for number, word in enumerate(words) for part in (number / 7, word)))
+    redis("PEXPIREAT", "large list", LATER_MS)
+
+
+def read_key(client: Client, key: bytes) -> Any:
+    kind = client("TYPE", key)
+    value = client(READS[kind][0], key, *READS[kind][1:])
+    if kind == b"set":
+        value = sorted(value)
+    elif kind == b"hash":
+        value = dict(zip(value[::2], value[1::2]))
+    elif kind == b"zset":
+        value = list(zip(value[::2], map(float, value[1::2])))
+    elif kind == b"stream":
+        value = value, [(group, client("XPENDING", key, group[1])) for group in client("XINFO", "GROUPS", key)]
+    return kind, value, client("PEXPIRETIME", key)
+
+
+def assert_equal(expected: Client, actual: Client, dbs: int) -> None:
+    for db in reversed(range(dbs)):
+        assert expected("SELECT", db) == actual("SELECT", db) == b"OK"
+        assert sorted(expected("KEYS", "*")) == sorted(actual("KEYS", "*")), db
+        for key in expected("KEYS", "*"):
+            assert read_key(expected, key) == read_key(actual, key), (db, key)
+
+
+def test_an_rdb_file_is_imported_and_exported(cluster: Cluster) -> None:
+    _, client, target = start(cluster, "consistent", "data", "cache")
+    with Redis(cluster, "source") as source:
+        for db in 2, 1, 0:
+            fill(source, db, has_streams=db == 0)
+        fill_large(source)
+        source("FUNCTION", "LOAD", LIBRARY)
+        client("SADD", "large list", "replaced")
+        imported = run("import", source.save(), target)
+        assert imported.status == 0 and b"imported 36 keys and 1 function library" in imported.out, imported.err
+        assert_equal(source, client, 3)
+        assert client("FCALL", "hello", 0) == b"hi" and "keep no state" in imported.err
+        packed = gzip.compress((source.dir / "dump.rdb").read_bytes(), 1)
+        assert b'"put":10,' in run("import", "-", "--db=1", "--json", target, stdin=packed).out
+
+        exported = run("export", "--format=rdb", target)
+        assert (exported.status, exported.err) == (0, "exported 36 keys\n"), exported.err
+        (cluster.dir / "copy").mkdir()
+        (cluster.dir / "copy" / "dump.rdb").write_bytes(exported.out)
+        with Redis(cluster, "copy") as copy:
+            assert_equal(source, copy, 3)
+            assert copy("FCALL", "hello", 0) == b"hi"
+        assert run("export", "--format=rdb", "--db=0", "--prefix=large", target).err == "exported 4 keys\n"
+
+
+def test_an_export_warns_about_strong_keys(cluster: Cluster) -> None:
+    address = f"127.0.0.1:{free_port()}"
+    cluster.add("--storage", "memory", "--redis", address, "--redis-strong", "lock:")
+    exported = run("export", "--format=rdb", "--redis", address)
+    assert exported.status == 0 and "lacks the strong keys" in exported.err, exported.err
+
+
+def test_an_export_has_each_key_once(cluster: Cluster) -> None:
+    """On a node with a disk, SCAN returns a number twice if another node has written it with both SET and INCR."""
+    _, writer, _ = start(cluster, "data")
+    address = f"127.0.0.1:{free_port()}"
+    reader = Client(cluster.add("--storage", "sqlite", "--redis", address))
+    cluster.wait_whole()
+    write(writer, "SET number 5", "INCR number")
+    wait_for("the number", lambda: reader("GET", "number") == b"6")
+    assert run("export", "--format=rdb", "--redis", address).err.startswith("exported 1 key")
+
+
+def test_a_file_that_cannot_be_imported_changes_nothing(cluster: Cluster) -> None:
+    _, client, target = start(cluster, "consistent", "data")
+    with Redis(cluster, "source") as source:
+        fill(source, 0, has_streams=True)
+        for db, command, advice in ((1, "XADD events * f v", '"events" in database 1 is a stream'),
+                                    (1, f"SET {'k' * 451} v", "--redis-db 1=consistent"),
+                                    (5, "SET k v", "database 5 is in use")):
+            write(source, f"SELECT {db}", command)
+            refused(run("import", source.save(), target), 5, advice, "nothing was stored")
+            write(source, "FLUSHDB")
+        path = source.save()
+        refused(run("import", "keyspace", path), 5, "without a keyspace")
+        refused(run("import", path, "--http=127.0.0.1:1"), 2, "--redis")
+        refused(run("import", path, f"--redis={source.url}"), 5, "not a Datacake node")
+        whole, broken = (source.dir / "dump.rdb").read_bytes(), cluster.dir / "broken.rdb"
+        for content, status in ((whole[:-20], 5), (whole.replace(b"two", b"too"), 5), (whole * 2, 5),
+                                (whole + b"*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$13\r\nof forty byte\r\n", 5),
+                                (b"key\tvalue\n", 2)):
+            broken.write_bytes(content)
+            refused(run("import", str(broken), target), status, "broken.rdb")
+        assert client("DBSIZE") == 0
+        write(client, "CONFIG SET maxmemory 100kb maxmemory-policy allkeys-lru")
+        source("SELECT", 0)
+        source("MSET", *(part for number in range(2000) for part in (number, "x" * 100)))
+        refused(run("import", source.save(), target, "--progress=none"), 5, "has evicted")
+
+
+def test_the_base_of_an_append_only_file_is_rejected(cluster: Cluster) -> None:
+    _, client, target = start(cluster, "consistent")
+    with Redis(cluster, "source") as source:
+        write(source, "SET deleted x", "CONFIG SET appendonly yes")
+        wait_for("the base file", lambda: list(source.dir.glob("appendonlydir/*.base.rdb")))
+        write(source, "DEL deleted")
+        base, = source.dir.glob("appendonlydir/*.base.rdb")
+        refused(run("import", str(base), target), 5, "append-only", "nothing was stored")
+        refused(run("import", "-", target, stdin=base.read_bytes()), 5, "append-only", "nothing was stored")
+    assert client("DBSIZE") == 0
+
+
+def test_rows_do_not_overwrite_each_other_silently(cluster: Cluster) -> None:
+    node, client, _ = start(cluster, "consistent")
+    table = cluster.dir / "products.csv"
+    table.write_text("sku,name\nA1,Mug\n,Kettle\nB2,Plate\nA1,Fork\n")
+    imported = run("import", "redis-0", str(table), "--key-field=sku", f"--http=127.0.0.1:{node.http}")
+    assert imported.status == 5 and ":3: the key is empty" in imported.err, imported.err
+    assert ":5: warning: an earlier row has the same key" in imported.err, imported.err
+    assert sorted(client("KEYS", "*")) == [b"A1", b"B2"]
+
+
+def test_a_migration_copies_results_that_servers_compute_differently(cluster: Cluster) -> None:
+    _, client, target = start(cluster, "consistent")
+    with Redis(cluster, "source") as source:
+        for number in range(200):
+            write(source, f"SADD users user-{number}", f"GEOADD shops {13 + number * 37 % 200 / 100} 52.5 {number}")
+        with migrating(cluster, source.url, target) as migration:
+            migration.expect("ready to switch")
+            write(source, "SORT users BY missing-* ALPHA LIMIT 0 20 STORE sorted", "RENAME sorted renamed",
+                  "GEOSEARCHSTORE near shops FROMLONLAT 14 52.5 BYRADIUS 60 km COUNT 5 ANY",
+                  "GEORADIUS shops 14 52.5 60 km COUNT 5 ANY STOREDIST distances")
+            migration.finish()
+        assert_equal(source, client, 1)
+
+
+def test_a_migration_does_not_finish_from_a_replica_without_its_primary(cluster: Cluster) -> None:
+    _, _, target = start(cluster, "consistent")
+    with Redis(cluster, "primary") as primary, Redis(cluster, "source") as source:
+        source("REPLICAOF", "127.0.0.1", primary.port)
+        wait_for("the replica", lambda: b"master_link_status:up" in source("INFO", "replication"))
+        with migrating(cluster, source.url, target, "--timeout=100ms") as migration:
+            migration.expect("ready to switch")
+            primary.process.kill()
+            migration.expect("has lost its primary")
+            assert migration.process.wait(PATIENCE_S) == 3
+
+
+def test_a_migration_follows_writes_and_holds_expiry(cluster: Cluster) -> None:
+    _, client, target = start(cluster, "consistent", "data")
+    with Redis(cluster, "source") as source:
+        fill(source, 1, has_streams=False)
+        fill(source, 0, has_streams=True)
+        client("SET", "stale", "x")
+        refused(run("migrate", source.url, target), 5, "--replace", "nothing was changed")
+        with migrating(cluster, source.url, target, "--replace") as migration:
+            migration.expect("verified 22 keys: no differences")
+            write(source, "SELECT 1", "LPOP list", "RENAME list moved", "SETNX lock 1", "PFADD visitors d", "SELECT 7",
+                  "FLUSHDB", "SELECT 0",
+                  "MULTI", "INCR count", "SPOP names", "EXEC", "XREADGROUP GROUP team bob STREAMS stream >",
+                  "PFADD visitors d", "SET session a PX 1500", "SET canary a PX 1500")
+            source("FUNCTION", "LOAD", LIBRARY)
+            wait_for("the writes", lambda: client("EXISTS", "count"))
+            with migration.paused():
+                write(source, "APPEND session b", "PERSIST session", "CLIENT KILL TYPE replica", "INCR count")
+                write(client, f"SET held x PXAT {time.time_ns() // 1_000_000 + 1}")
+                wait_for("the old expiry time", lambda: source("EXISTS", "canary") == 0)
+                assert client("DEL", "held") == 1
+            migration.expect("resumed the replication stream")
+            migration.finish()
+            assert "rejected the source's LPOP in database 1" in migration.log.read_text()
+            assert migration.log.read_text().count("keep no state") == 1
+        assert_equal(source, client, 2)
+        assert client("FCALL", "hello", 0) == b"hi"
+        write(client, "SET brief x PX 1")
+        wait_for("the clock to run again", lambda: client("EXISTS", "brief") == 0, seconds=20)
+
+
+def test_a_migration_survives_restarts(cluster: Cluster) -> None:
+    node, client, target = start(cluster, "consistent")
+    with Redis(cluster, "source", "--repl-diskless-sync", "no") as source:
+        fill(source, 0, has_streams=True)
+        with migrating(cluster, source.url, target) as migration:
+            migration.expect("ready to switch")
+            source.save()
+            write(source, "SET unsaved x", "RPUSH list unsaved")
+            wait_for("the writes", lambda: client("EXISTS", "unsaved"))
+            with migration.paused():
+                source.__exit__()
+                source.start()
+            migration.expect("copying all keys again")
+            migration.expect("ready to switch")
+            assert_equal(source, client, 1)
+
+            with migration.paused():
+                write(client, "SET extra x", "LSET list 0 wrong", "DEL names", "PERSIST hash", "XACK stream team 2-0",
+                      "CLIENT KILL TYPE normal")
+            migration.expect("copied 5 again")
+            migration.expect("ready to switch")
+            assert_equal(source, client, 1)
+
+            with migration.paused():
+                node.kill()
+                write(source, "INCR count")
+                client = Client(node.start())
+            migration.expect("ready to switch")
+            assert_equal(source, client, 1)
+
+            with migration.paused():
+                source.__exit__()
+                (source.dir / "dump.rdb").unlink()
+                source.start()
+            migration.expect("restarted with only 0 keys, so the 13 keys in Datacake were kept")
+            assert migration.process.wait(PATIENCE_S) == 5 and client("DBSIZE") == 13
+
+
+def test_a_migration_logs_in_over_tls(cluster: Cluster) -> None:
+    tls, tls_port, port = Tls(cluster.dir), free_port(), free_port()
+    cert, key, password, users = str(tls.cert), str(tls.key), cluster.dir / "password", cluster.dir / "users"
+    password.write_text("p@ss word for a test\n")
+    assert run("user", str(users), "mover", "read", "write", "admin", f"--password={password}").status == 0
+    node = cluster.add("--storage=memory", f"--redis=127.0.0.1:{port}", "--redis-db=0=consistent", "--redis-cert", cert,
+                       "--redis-key", key, f"--users={users}")
+    client = Client(node, tls.context)
+    assert client("AUTH", "mover", "p@ss word for a test") == b"OK"
+    wait_for("the database", lambda: client("DBSIZE") == 0)
+    with Redis(cluster, "source", "--tls-port", str(tls_port), "--tls-cert-file", cert, "--tls-key-file", key,
+               "--tls-ca-cert-file", cert) as source:
+        write(source, "SET k v")
+        source("CONFIG", "SET", "requirepass", "p@ss word for a test")
+        flags = [f"--redis=rediss://127.0.0.1:{port}", f"--redis-ca={cert}", "--redis-user=mover",
+                 f"--redis-password={password}", f"--source-cert={cert}", f"--source-key={key}", "--finish-when-idle=0"]
+        refused(run("migrate", f"rediss://127.0.0.1:{tls_port}", *flags), 3, "--source-ca")
+        flags.append(f"--source-ca={cert}")
+        refused(run("migrate", f"rediss://127.0.0.1:{tls_port}", *flags), 5, "--source-password")
+        with migrating(cluster, f"rediss://:p%40ss%20word%20for%20a%20test@127.0.0.1:{tls_port}", *flags) as migration:
+            migration.expect("migration complete")
+            assert "word" not in migration.log.read_text()
+    assert client("GET", "k") == b"v"
+
+
+if __name__ == "__main__":
+    if SERVER is None:
+        print("skipped: redis-server is not installed")
+        sys.exit(0)
+    sys.exit(main(globals()))
