@@ -4,6 +4,7 @@
  * groups. It uses the method "inspect" (remote.h), which nodes of version 0.3.0 serve too. */
 #include "group/remote.h"
 #include "register/view.h"
+#include "store/store.h"
 
 #define CALL_TIMEOUT_MS 2000u
 #define STARTING_MS     10000u /* A member that has run for this long without opening its groups has none. */
@@ -49,9 +50,10 @@ static bool has_announced(const cake_groups_t *groups, uint16_t node_id)
 }
 
 /* A node that has lost its disk knows no members until it meets them, so its census alone proves nothing. The voters
- * know the members, and a creation requires a quorum of them anyway. */
+ * know the members, and a creation requires a quorum of them anyway. A rescue, however, can make a new node a voter. */
 static cake__delay_t find_missing_voter(const cake_groups_t *groups)
 {
+    const cake_store_t *store = groups->options.registers->options.store;
     const cake__configuration_t *configuration = cake__configuration(groups->options.registers);
     cake__delay_t delay = {CAKE__DELAY_NONE, 0};
     cake__voters_t live = 0;
@@ -63,7 +65,11 @@ static cake__delay_t find_missing_voter(const cake_groups_t *groups)
         else
             note_delay(&delay, CAKE__DELAY_DOWN, node_id);
     }
-    return cake__is_quorum(configuration, live) ? (cake__delay_t){CAKE__DELAY_NONE, 0} : delay;
+    if (!cake__is_quorum(configuration, live))
+        return delay;
+    if (groups->inventory->is_rescued && store != NULL && !store->is_joined)
+        return (cake__delay_t){CAKE__DELAY_JOINING, groups->node->id};
+    return (cake__delay_t){CAKE__DELAY_NONE, 0};
 }
 
 uint64_t cake__census_count_live(const cake_groups_t *groups)

@@ -30,6 +30,7 @@ typedef enum cake__delay_cause {
     CAKE__DELAY_SILENT,
     CAKE__DELAY_STARTING,
     CAKE__DELAY_CHECKING,
+    CAKE__DELAY_JOINING,
 } cake__delay_cause_t;
 
 typedef struct cake__delay {

@@ -196,6 +196,32 @@ static void an_empty_node_does_not_take_the_inventory_alone(void **state)
     test_close(&test);
 }
 
+/* Node 4 is the only voter after its rescue, and restarts with a store that has not learned of any member. */
+static void an_empty_voter_takes_no_inventory_before_it_has_joined(void **state)
+{
+    test_cluster_t test = {0};
+    open_with_one_acceptor(&test, 4);
+    crash_node(&test, 4);
+    lose_disk(&test.voting, 4);
+    cluster_start(&test.voting.cluster, 4);
+    open_registers(&test.voting, 4);
+    wait_ms(&test, SETTLE_MS);
+    crash_replicas(&test);
+    assert_int_equal(cake_registers_rescue(test.voting.nodes[4].registers, NULL), 0);
+    wait_ms(&test, 1000);
+    crash_node(&test, 4);
+    cake_storage_close(test.voting.cluster.members[4].storage);
+    test.voting.cluster.members[4].storage = NULL;
+    disk_lose(&test.nodes[4].wal);
+    restart_node(&test, 4);
+    wait_ms(&test, SETTLE_MS);
+    assert_delay(&test, 4, "node 4 has not joined");
+    for (int id = 1; id <= 3; id++)
+        restart_node(&test, id);
+    assert_int_equal(add(&test, 4), 6);
+    test_close(&test);
+}
+
 static void a_removed_member_and_later_failures_do_not_block_creation(void **state)
 {
     test_cluster_t test = {0};
@@ -661,6 +687,7 @@ int main(void)
         cmocka_unit_test(a_creation_that_began_before_a_rescue_does_not_succeed_after_it),
         cmocka_unit_test(the_write_of_a_descriptor_is_marked_to_end_with_a_rescue),
         cmocka_unit_test(an_empty_node_does_not_take_the_inventory_alone),
+        cmocka_unit_test(an_empty_voter_takes_no_inventory_before_it_has_joined),
         cmocka_unit_test(a_member_that_is_down_blocks_creation_until_it_returns),
         cmocka_unit_test(a_removed_member_and_later_failures_do_not_block_creation),
         cmocka_unit_test(creation_waits_until_the_replicas_have_written_their_descriptors),
