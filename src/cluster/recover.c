@@ -318,23 +318,23 @@ static int finish_fencing(cake__operation_t *operation)
     return CAKE__OPERATION_WAITS;
 }
 
-static void on_registers_read(const cake_register_result_t *result, void *arg)
+static void on_probe_written(const cake_register_result_t *result, void *arg)
 {
     cake__operation_t *operation = arg;
     cake__recovery_t *recovery = operation->state;
-    recovery->do_registers_serve = result->err == 0 || result->err == CAKE_ENOTFOUND;
+    recovery->do_registers_serve = result->err == 0;
     cake_doc_free(result->doc);
     cake__operation_end_call(operation);
 }
 
-/* The voters respond only after they have stored their configuration, so a read proves that the rescue is durable. */
+/* A voter stores its configuration with every write, so a write proves that the rescue is durable. A read does not. */
 static int await_registers(cake__operation_t *operation)
 {
     const cake_register_request_t request = {.size = sizeof request,
-                                             .verb = CAKE_REGISTER_GET,
+                                             .verb = CAKE_REGISTER_PUT,
                                              .keyspace = "datacake.recovery",
                                              .key = cake_key_str("probe")};
-    if (cake_register_async(operation->parts.registers, &request, on_registers_read, operation) == 0)
+    if (cake_register_async(operation->parts.registers, &request, on_probe_written, operation) == 0)
         cake__operation_begin_call(operation);
     return cake__operation_wait(operation, "the registers do not respond yet");
 }

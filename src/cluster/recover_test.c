@@ -125,6 +125,34 @@ static void one_of_three_nodes_continues_after_the_confirmation(void **state)
     test_close(&test);
 }
 
+static cake_registers_t *failing_registers;
+
+static int fail_after_the_rescue(cake_storage_t *storage, const cake_batch_t *batch)
+{
+    return cake__configuration(failing_registers)->epoch >> 32 != 0 ? CAKE_EIO : write_or_refuse(storage, batch);
+}
+
+static void a_recovery_waits_until_the_voters_are_stored(void **state)
+{
+    test_cluster_t test = {0};
+    recovery_run_t run;
+    open_with_data(&test, 3);
+    crash_nodes(&test, 2, 3);
+    wait_ms(&test, DEATH_MS);
+    failing_registers = test.voting.nodes[1].registers;
+    test.voting.nodes[1].refusing.ops.write = fail_after_the_rescue;
+    start_recovery(&test, 1, true, 0, &run);
+    wait_ms(&test, SETTLE_MS);
+    assert_int_equal(state_of(&test.voting, 1).count, 1);
+    assert_int_equal(run.err, 1);
+    test.voting.nodes[1].refusing.ops.write = write_or_refuse;
+    assert_outcome(&test, &run, 0, "Registers and locks continue");
+    crash_node(&test, 1);
+    restart_node(&test, 1);
+    assert_serving(&test, 1, 5);
+    test_close(&test);
+}
+
 static void a_recovery_is_refused_while_a_majority_is_up(void **state)
 {
     test_cluster_t test = {0};
@@ -463,6 +491,7 @@ int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(one_of_three_nodes_continues_after_the_confirmation),
+        cmocka_unit_test(a_recovery_waits_until_the_voters_are_stored),
         cmocka_unit_test(a_recovery_is_refused_while_a_majority_is_up),
         cmocka_unit_test(a_recovery_waits_for_nodes_that_are_starting),
         cmocka_unit_test(a_store_that_has_failed_to_open_does_not_delay_a_recovery),
