@@ -312,6 +312,8 @@ static void lose_registers(cake__trial_t *trial)
     for (uint32_t i = 0; i < trial->node_count; i++) {
         if (trial->nodes[i]->waiting > 0 || trial->nodes[i]->state == CAKE__IS_STARTING)
             return;
+        if (trial->plan.has_versions && trial->nodes[i]->disk.backup != NULL)
+            return; /* If no node has stored the UUID, the backup would belong to another cluster afterward. */
     }
     trial->groups->has_lost_registers = true;
     for (uint32_t i = 0; i < trial->node_count; i++) {
