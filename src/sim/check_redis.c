@@ -95,7 +95,8 @@ static bool is_explained(const cake__act_t *act, const cake__answer_t *error)
     if (is_error(error, "OOM"))
         return (plan->kinds & CAKE_SIM_ALLOC) != 0;
     if (is_error(error, "TRYAGAIN")) /* too much is under way, or a repair decides whether the key stays */
-        return plan->pending_bytes != 0 || cake__may_lose_writes(trial) || (plan->kinds & CAKE_SIM_ALLOC) != 0;
+        return plan->pending_bytes != 0 || cake__may_lose_writes(trial) || trial->result->joins > 0 ||
+               (plan->kinds & CAKE_SIM_ALLOC) != 0;
     if (is_error(error, "MISCONF"))
         return (plan->kinds & (CAKE_SIM_CLOCK | CAKE_SIM_DISK_ERROR)) != 0;
     if (is_error(error, "READONLY"))
