@@ -19,7 +19,7 @@ static int64_t set_fields(cake__resp_call_t *call)
     cake__parts_t hash;
     int64_t added = 0;
     cake__notify_new(call, call->words[1]);
-    if (!cake__parts_open(call->txn, CAKE__KEY_HASH, call->words[1], &hash))
+    if (!cake__elements_open(call->txn, CAKE__KEY_HASH, call->words[1], &hash))
         return 0;
     for (size_t i = 2; i < call->count; i += 2) {
         added += !cake__elements_have(&hash, call->words[i]);

@@ -306,7 +306,7 @@ void cake__entry_put(cake__txn_t *txn, cake__key_kind_t kind, cake_slice_t key, 
     cake__parts_t parts;
     if (kind != CAKE__KEY_SORTED)
         cake__element_put(txn, kind, key, entry->name, entry->value, entry->expires_ms);
-    else if (cake__parts_open(txn, kind, key, &parts))
+    else if (cake__elements_open(txn, kind, key, &parts))
         cake__elements_put_score(&parts, entry->name, entry->score, entry->expires_ms);
 }
 

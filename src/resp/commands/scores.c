@@ -73,8 +73,8 @@ static void set_scores(cake__resp_call_t *call, unsigned options, size_t first)
         return;
     if ((options & ONLY_OLD) == 0)
         cake__notify_new(call, call->words[1]);
-    const bool is_open = ((options & ONLY_OLD) != 0 ? cake__parts_find : cake__parts_open)(call->txn, CAKE__KEY_SORTED,
-                                                                                           call->words[1], &set);
+    const bool is_open = ((options & ONLY_OLD) != 0 ? cake__elements_find : cake__elements_open)(
+        call->txn, CAKE__KEY_SORTED, call->words[1], &set);
     for (size_t i = first; is_open && i < call->count; i += 2) {
         (void)cake__double_of(call->words[i], &score);
         const bool is_there = cake__elements_get(&set, call->words[i + 1], &member);

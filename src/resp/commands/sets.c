@@ -7,7 +7,7 @@ static int64_t add_members(cake__resp_call_t *call, cake_slice_t key, size_t fir
     cake__parts_t set;
     int64_t added = 0;
     cake__notify_new(call, key);
-    if (!cake__parts_open(call->txn, CAKE__KEY_SET, key, &set))
+    if (!cake__elements_open(call->txn, CAKE__KEY_SET, key, &set))
         return 0;
     for (size_t i = first; i < call->count; i++) {
         added += !cake__elements_have(&set, call->words[i]);

@@ -52,7 +52,8 @@ static int set_up(void **state)
     cake__commands_init(&fixture->server.table);
     fixture->client.server = &fixture->server;
     fixture->direct = (cake__direct_t){cake__dataset_new(alloc), .effects.bytes.alloc = alloc, .budget = SIZE_MAX};
-    fixture->txn = (cake__txn_t){.alloc = alloc, .direct = &fixture->direct, .now_ms = 1700000000000};
+    fixture->txn = (cake__txn_t){.alloc = alloc, .now_ms = 1700000000000};
+    cake__direct_attach(&fixture->txn, &fixture->direct);
     fixture->out.alloc = alloc;
     fixture->call =
         (cake__resp_call_t){&fixture->client, &fixture->txn, .reply = {&fixture->out, 2}, .is_consistent = true};

@@ -24,6 +24,6 @@ bool cake__history_enter(cake__runner_t *runner, uint64_t history)
     runner->first_version = cake__max_u64(dataset->version + JUMP_MIN, runner->wall_ms * 1000);
     cake__runner_begin_unit(runner);
     runner->direct.budget = runner->given_budget = SIZE_MAX;
-    cake__direct_put_record(&runner->server->txn, name, &value);
+    cake__raw_put(&runner->server->txn, name, value);
     return cake__runner_end_unit(runner) == 0;
 }

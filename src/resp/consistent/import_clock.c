@@ -17,7 +17,7 @@ void cake__import_clock_store(cake__runner_t *runner, uint64_t clock_ms)
     uint8_t value[CLOCK_BYTES];
     cake__store_le(value, clock_ms, 8);
     cake__store_le(value + 8, clock_ms == 0 ? 0 : runner->wall_ms + LEASE_MS, 8);
-    cake__txn_put(&runner->server->txn, cake__slice_str(CLOCK_RECORD), cake__slice(value, sizeof value), 0);
+    cake__raw_put(&runner->server->txn, cake__slice_str(CLOCK_RECORD), cake__slice(value, sizeof value));
 }
 
 uint64_t cake__import_clock_now(const cake__dataset_t *dataset, uint64_t wall_ms)

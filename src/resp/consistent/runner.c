@@ -351,7 +351,7 @@ static void store_settings(cake__runner_t *runner, cake_slice_t body)
         if (reader.err == 0 && setting == CAKE__SETTING_IMPORT_CLOCK)
             cake__import_clock_store(runner, cake__load_le(value, sizeof value));
         else if (reader.err == 0 && setting < CAKE__SETTINGS)
-            cake__txn_put(&runner->server->txn, setting_record(setting, name), cake__slice(value, sizeof value), 0);
+            cake__raw_put(&runner->server->txn, setting_record(setting, name), cake__slice(value, sizeof value));
         else
             return;
     }
@@ -497,7 +497,7 @@ cake__runner_t *cake__runner_new(const cake__resp_server_t *server)
         runner->server->txn.db = &runner->server->dbs[i].keys;
     }
     runner->server->consistent.script_timeout_ms = server->consistent.script_timeout_ms;
-    runner->server->txn.direct = &runner->direct;
+    cake__direct_attach(&runner->server->txn, &runner->direct);
     runner->server->step.is_joined = true;
     runner->client->out.max = REPLY_MAX;
     return runner;

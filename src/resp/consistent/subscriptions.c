@@ -141,7 +141,7 @@ static uint64_t read_lease(cake__txn_t *txn, uint16_t node_id, uint64_t *epoch)
 {
     uint8_t key[sizeof LEASE + 1];
     cake__found_t found = {.value = {NULL, 0}};
-    (void)cake__txn_get(txn, lease_key(node_id, key), &found);
+    (void)cake__raw_get(txn, lease_key(node_id, key), &found);
     cake__reader_t reader = cake__reader(found.value.data, found.value.len);
     *epoch = cake__get_u64(&reader);
     return cake__get_u64(&reader);
@@ -151,7 +151,7 @@ static bool delete_if_of_node(void *arg, const cake__found_t *record)
 {
     const record_visit_t *visit = arg;
     if (node_of(record) == visit->node_id)
-        cake__txn_delete(visit->txn, record->key);
+        cake__raw_delete(visit->txn, record->key);
     return true;
 }
 
@@ -161,12 +161,12 @@ static void renew_lease(cake__txn_t *txn, uint16_t node_id, uint64_t epoch)
     uint64_t old_epoch;
     const uint64_t expires_ms = read_lease(txn, node_id, &old_epoch);
     if (old_epoch != epoch)
-        cake__txn_scan(txn, &(cake__range_t){.prefix = cake__slice_str(SUBSCRIBERS)}, NULL, delete_if_of_node,
+        cake__raw_scan(txn, &(cake__range_t){.prefix = cake__slice_str(SUBSCRIBERS)}, delete_if_of_node,
                        &(record_visit_t){.txn = txn, .node_id = node_id});
     cake__store_le(value, epoch, 8);
     cake__store_le(value + 8, txn->now_ms + LEASE_MS, 8);
     if (old_epoch != epoch || expires_ms < txn->now_ms + LEASE_MS - RENEWAL_MS / 2)
-        cake__txn_put(txn, lease_key(node_id, key), cake__slice(value, sizeof value), 0);
+        cake__raw_put(txn, lease_key(node_id, key), cake__slice(value, sizeof value));
 }
 
 static void begin_key(cake__buf_t *key, unsigned kind)
@@ -191,9 +191,9 @@ void cake__subscriptions_store(cake__txn_t *txn, cake_slice_t body)
         cake__store_le(value, count, sizeof value);
         cake__txn_fail(txn, reader.err != 0 ? reader.err : key.err);
         if (count == 0)
-            cake__txn_delete(txn, cake__buf_slice(&key));
+            cake__raw_delete(txn, cake__buf_slice(&key));
         else
-            cake__txn_put(txn, cake__buf_slice(&key), cake__slice(value, sizeof value), 0);
+            cake__raw_put(txn, cake__buf_slice(&key), cake__slice(value, sizeof value));
     }
     cake__buf_free(&key);
 }
@@ -217,11 +217,11 @@ uint64_t cake__subscriptions_count(cake__txn_t *txn, const cake__message_t *mess
     begin_key(&prefix, message->kind);
     cake__put_string(&prefix, message->channel);
     cake__txn_fail(txn, prefix.err);
-    cake__txn_scan(txn, &(cake__range_t){.prefix = cake__buf_slice(&prefix)}, NULL, add_subscribers, &visit);
+    cake__raw_scan(txn, &(cake__range_t){.prefix = cake__buf_slice(&prefix)}, add_subscribers, &visit);
     begin_key(&prefix, CAKE__PATTERN);
     visit.channel = &message->channel;
     if (message->kind == CAKE__CHANNEL)
-        cake__txn_scan(txn, &(cake__range_t){.prefix = cake__buf_slice(&prefix)}, NULL, add_subscribers, &visit);
+        cake__raw_scan(txn, &(cake__range_t){.prefix = cake__buf_slice(&prefix)}, add_subscribers, &visit);
     cake__buf_free(&prefix);
     return visit.count;
 }

@@ -219,8 +219,8 @@ static void call_from_dataset(cake__resp_call_t *call)
     place_t place;
     cake__found_t function, library;
     if (!find_place(FUNCTION, call->words[1], &wanted.function) ||
-        !cake__txn_get(call->txn, wanted.function.key, &function) || !find_place(LIBRARY, function.value, &place) ||
-        !cake__txn_get(call->txn, place.key, &library)) {
+        !cake__raw_get(call->txn, wanted.function.key, &function) || !find_place(LIBRARY, function.value, &place) ||
+        !cake__raw_get(call->txn, place.key, &library)) {
         cake__reply_error(&call->reply, "ERR Function not found");
         return;
     }
@@ -274,7 +274,7 @@ static int push_keys(lua_State *lua, const char *prefix, const cake_slice_t *val
     int count = 0;
     cake__buf_clear(&scripts->out);
     const cake__range_t range = {.prefix = cake__slice_str(prefix), .keys_only = value == NULL};
-    cake__txn_scan(scripts->call->txn, &range, NULL, on_found, &(gathering_t){&scripts->out, value});
+    cake__raw_scan(scripts->call->txn, &range, on_found, &(gathering_t){&scripts->out, value});
     if (scripts->out.err != 0)
         cake__script_end(lua, CAKE__SCRIPT_NO_MEMORY);
     lua_newtable(lua);
@@ -289,7 +289,7 @@ static void delete_all(lua_State *lua, const char *prefix, const cake_slice_t *v
 {
     for (int i = push_keys(lua, prefix, value); i > 0; i--) {
         lua_rawgeti(lua, -1, i);
-        cake__txn_delete(cake__scripts_in(lua)->call->txn, text_at(lua, -1));
+        cake__raw_delete(cake__scripts_in(lua)->call->txn, text_at(lua, -1));
         lua_pop(lua, 1);
     }
     lua_pop(lua, 1);
@@ -325,8 +325,8 @@ static bool are_functions_free(lua_State *lua, cake__resp_call_t *call, const pl
         cake__found_t found;
         place_t other;
         has_some = true;
-        if (cake__txn_get(call->txn, text_at(lua, -2), &found) && !cake__slice_equal(found.value, library->name) &&
-            find_place(LIBRARY, found.value, &other) && cake__txn_get(call->txn, other.key, &found)) {
+        if (cake__raw_get(call->txn, text_at(lua, -2), &found) && !cake__slice_equal(found.value, library->name) &&
+            find_place(LIBRARY, found.value, &other) && cake__raw_get(call->txn, other.key, &found)) {
             lua_rawgeti(lua, -1, NAME);
             cake__reply_error(&call->reply, "ERR Function %s already exists", lua_tostring(lua, -1));
             return false;
@@ -348,7 +348,7 @@ static void load(lua_State *lua, cake__resp_call_t *call)
         cake__reply_error(&call->reply, "ERR %s", problem);
         return;
     }
-    if (!replaces && cake__txn_get(call->txn, library.key, &found)) {
+    if (!replaces && cake__raw_get(call->txn, library.key, &found)) {
         cake__reply_error(&call->reply, "ERR Library '%.*s' already exists", (int)name.len, (const char *)name.data);
         return;
     }
@@ -364,9 +364,9 @@ static void load(lua_State *lua, cake__resp_call_t *call)
     if (!run_library(lua, code) || !are_functions_free(lua, call, &library))
         return;
     delete_all(lua, FUNCTION, &library.name);
-    cake__txn_put(call->txn, library.key, code, 0);
+    cake__raw_put(call->txn, library.key, code);
     for (lua_pushnil(lua); lua_next(lua, -2) != 0; lua_pop(lua, 1))
-        cake__txn_put(call->txn, text_at(lua, -2), library.name, 0);
+        cake__raw_put(call->txn, text_at(lua, -2), library.name);
     cake__reply_bulk(&call->reply, name);
 }
 
@@ -374,12 +374,12 @@ static void delete_library(lua_State *lua, cake__resp_call_t *call)
 {
     cake__found_t found;
     place_t library;
-    if (!find_place(LIBRARY, call->words[2], &library) || !cake__txn_get(call->txn, library.key, &found)) {
+    if (!find_place(LIBRARY, call->words[2], &library) || !cake__raw_get(call->txn, library.key, &found)) {
         cake__reply_error(&call->reply, "ERR Library not found");
         return;
     }
     delete_all(lua, FUNCTION, &library.name);
-    cake__txn_delete(call->txn, library.key);
+    cake__raw_delete(call->txn, library.key);
     cake__reply_status(&call->reply, "OK");
 }
 
@@ -437,7 +437,7 @@ static int push_libraries(lua_State *lua, cake__resp_call_t *call, cake_slice_t 
         cake_slice_t name;
         place_t library;
         lua_rawgeti(lua, -1, i);
-        bool is_there = cake__txn_get(call->txn, text_at(lua, -1), &found);
+        bool is_there = cake__raw_get(call->txn, text_at(lua, -1), &found);
         lua_pop(lua, 1);
         if (is_there && read_name(found.value, &name, &library) == NULL && cake__glob(pattern, name)) {
             push_text(lua, found.value);

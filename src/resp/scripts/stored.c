@@ -41,7 +41,10 @@ static cake__object_t *find_record(const cake__txn_t *txn, const char *prefix, c
 static void put_record(cake__txn_t *txn, const char *prefix, const char *sha, const cake_slice_t *text)
 {
     const script_record_t record = record_of(prefix, sha);
-    cake__direct_put_record(txn, cake__slice_str(record.key), text);
+    if (text != NULL)
+        cake__raw_put(txn, cake__slice_str(record.key), *text);
+    else
+        cake__raw_delete(txn, cake__slice_str(record.key));
 }
 
 /* The member used_ms of a script holds the number of its latest use, because the clock stands still during a request.
@@ -89,7 +92,7 @@ void cake__stored_script_cache(cake__txn_t *txn, const char *sha, cake_slice_t t
         if (usage.least_used == NULL || (usage.count < CACHED_COUNT_MAX && usage.bytes + text.len <= bytes_max) ||
             !cake__direct_spend(txn, 1))
             break;
-        cake__direct_put_record(txn, cake__object_key(usage.least_used), NULL);
+        cake__raw_delete(txn, cake__object_key(usage.least_used));
     }
     put_record(txn, CACHED, sha, &text);
     (void)cake__stored_script_find(txn, sha, &stored);
@@ -108,13 +111,13 @@ bool cake__stored_script_load(cake__txn_t *txn, const char *sha, cake_slice_t te
 
 static bool delete_record(void *txn, const cake__found_t *found)
 {
-    cake__txn_delete(txn, found->key);
+    cake__raw_delete(txn, found->key);
     return true;
 }
 
 void cake__stored_scripts_flush(cake__txn_t *txn)
 {
-    cake__direct_scan_records(txn, cake__slice_str(ALL), delete_record, txn);
+    cake__raw_scan(txn, &(cake__range_t){.prefix = cake__slice_str(ALL)}, delete_record, txn);
 }
 
 size_t cake__stored_scripts_count(const cake__dataset_t *dataset)

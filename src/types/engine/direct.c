@@ -1,6 +1,7 @@
 #include "types/engine/direct.h"
 
 #include "storage/storage.h"
+#include "types/engine/engine.h"
 
 #define PATCH_MIN 128u /* A string that keeps at least this many bytes is logged as a patch. */
 
@@ -82,6 +83,25 @@ cake__object_t *cake__direct_find(cake__txn_t *txn, cake_slice_t key)
     return object;
 }
 
+static cake__key_kind_t key_kind(cake__txn_t *txn, cake_slice_t key)
+{
+    const cake__object_t *object = cake__direct_peek(txn, key);
+    return object == NULL ? CAKE__KEY_NONE : object->kind;
+}
+
+static bool key_fits(cake__txn_t *txn, cake_slice_t key, cake__key_kind_t kind)
+{
+    const cake__object_t *object = cake__direct_peek(txn, key);
+    return object == NULL || object->kind == kind;
+}
+
+static bool key_expires(cake__txn_t *txn, cake_slice_t key, uint64_t *expires_ms)
+{
+    const cake__object_t *object = cake__direct_peek(txn, key);
+    *expires_ms = object == NULL ? 0 : object->expires_ms;
+    return object != NULL;
+}
+
 bool cake__direct_delete(cake__txn_t *txn, cake_slice_t key)
 {
     const bool exists = cake__direct_peek(txn, key) != NULL;
@@ -96,7 +116,7 @@ void cake__direct_expire(cake__txn_t *txn, cake_slice_t key, uint64_t expires_ms
         cake__direct_change(txn, (cake__effect_t){CAKE__EFFECT_EXPIRE, .key = key, .expires_ms = expires_ms});
 }
 
-void cake__direct_get_string(cake__txn_t *txn, cake_slice_t key, cake__string_t *out)
+static void get_string(cake__txn_t *txn, cake_slice_t key, cake__string_t *out)
 {
     const cake__object_t *object = cake__direct_find(txn, key);
     out->is_there = object != NULL && object->kind == CAKE__KEY_STRING;
@@ -145,6 +165,14 @@ void cake__direct_set_string(cake__txn_t *txn, cake_slice_t key, cake_slice_t va
         mark_used(txn, key);
 }
 
+static cake__added_t add_to_string(cake__txn_t *txn, cake_slice_t key, int64_t by, int64_t *sum)
+{
+    cake__string_t string;
+    *sum = 0;
+    get_string(txn, key, &string);
+    return cake__string_add_in_place(txn, key, &string, by, sum);
+}
+
 /* ---- Members ----------------------------------------------------------------------------------------------------- */
 
 static cake__collection_t *find_collection(cake__txn_t *txn, cake__key_kind_t kind, cake_slice_t key)
@@ -188,7 +216,26 @@ void cake__direct_put(cake__txn_t *txn, cake__key_kind_t kind, cake_slice_t key,
         mark_used(txn, key);
 }
 
-void cake__direct_remove(cake__txn_t *txn, cake__key_kind_t kind, cake_slice_t key, cake_slice_t name)
+/* Opening a collection only notes its key, because the first put creates the collection. */
+static bool open_members(cake__txn_t *txn, cake__key_kind_t kind, cake_slice_t key, cake__parts_t *out)
+{
+    out->txn = txn;
+    out->kind = kind;
+    out->key = key;
+    return true;
+}
+
+static bool get_member(cake__parts_t *parts, cake_slice_t name, cake__element_t *out)
+{
+    return cake__direct_get(parts->txn, parts->kind, parts->key, name, out);
+}
+
+static void put_member(cake__parts_t *parts, cake_slice_t name, cake_slice_t value, uint64_t expires_ms)
+{
+    cake__direct_put(parts->txn, parts->kind, parts->key, name, value, expires_ms);
+}
+
+static void remove_member(cake__txn_t *txn, cake__key_kind_t kind, cake_slice_t key, cake_slice_t name)
 {
     cake__scored_t member;
     if (find_member(find_collection(txn, kind, key), name, &member))
@@ -281,25 +328,32 @@ static void iterate(const iteration_t *iteration, cake__cursor_t *cursor, size_t
     }
 }
 
-void cake__direct_walk_keys(cake__txn_t *txn, cake__cursor_t *cursor, size_t most, cake__key_fn fn, void *arg)
+static void walk_keys(cake__txn_t *txn, cake__cursor_t *cursor, size_t most, uint64_t since_ms, cake__key_fn fn,
+                      void *arg)
 {
     iterate(&(iteration_t){txn, CAKE__KEY_NONE, .key_fn = fn, .arg = arg}, cursor, most);
 }
 
-void cake__direct_walk(cake__txn_t *txn, cake__key_kind_t kind, cake_slice_t key, cake__cursor_t *cursor, size_t most,
-                       cake__element_fn fn, void *arg)
+/* A key of a dataset keeps its position when its type changes. */
+static bool is_walk_complete(const cake__txn_t *txn, uint64_t since_ms)
 {
-    iterate(&(iteration_t){txn, kind, key, .element_fn = fn, .arg = arg}, cursor, most);
+    return true;
 }
 
-/* ---- Records ----------------------------------------------------------------------------------------------------- */
+static void walk_members(cake__txn_t *txn, cake__key_kind_t kind, cake_slice_t key, cake__cursor_t *cursor,
+                         cake__range_t range, cake__element_fn fn, void *arg)
+{
+    iterate(&(iteration_t){txn, kind, key, .element_fn = fn, .arg = arg}, cursor, range.most);
+}
+
+/* ---- Raw records, which are the strings of the hidden database --------------------------------------------------- */
 
 static cake__found_t describe_record(const cake__object_t *object)
 {
     return (cake__found_t){.key = cake__object_key(object), .value = cake__object_string(object)};
 }
 
-bool cake__direct_get_record(cake__txn_t *txn, cake_slice_t key, cake__found_t *out)
+static bool get_record(cake__txn_t *txn, cake_slice_t key, cake__found_t *out)
 {
     const cake__object_t *object =
         txn->err != 0 ? NULL : cake__dataset_find(txn->direct->dataset, CAKE__DATASET_META, key);
@@ -308,18 +362,19 @@ bool cake__direct_get_record(cake__txn_t *txn, cake_slice_t key, cake__found_t *
     return object != NULL;
 }
 
-void cake__direct_put_record(cake__txn_t *txn, cake_slice_t key, const cake_slice_t *value)
+static void put_record(cake__txn_t *txn, cake_slice_t key, const cake_slice_t *value)
 {
     cake__found_t found;
-    const bool exists = cake__direct_get_record(txn, key, &found);
+    const bool exists = get_record(txn, key, &found);
     if (value == NULL && exists)
         change_in(txn, &(cake__effect_t){CAKE__EFFECT_DELETE, CAKE__DATASET_META, key});
     else if (value != NULL && !(exists && cake__slice_equal(found.value, *value)))
         change_in(txn, &(cake__effect_t){CAKE__EFFECT_SET, CAKE__DATASET_META, key, .value = *value});
 }
 
-void cake__direct_scan_records(cake__txn_t *txn, cake_slice_t prefix, cake__found_fn fn, void *arg)
+static void scan_records(cake__txn_t *txn, const cake__range_t *range, cake__found_fn fn, void *arg)
 {
+    const cake_slice_t prefix = range->prefix;
     const cake__order_t *order = &txn->direct->dataset->dbs[CAKE__DATASET_META]->by_name;
     cake__order_walk_t walk = cake__order_from(order, cake__name_rank(order, prefix), false);
     for (const cake__scored_t *entry; txn->err == 0 && (entry = cake__order_next(&walk)) != NULL;) {
@@ -330,4 +385,42 @@ void cake__direct_scan_records(cake__txn_t *txn, cake_slice_t prefix, cake__foun
         if (txn->direct->changes != changes)
             walk = walk_after(order, found.key, false);
     }
+}
+
+/* ---- The engine -------------------------------------------------------------------------------------------------- */
+
+/* The limit of a dataset is CAKE__EFFECTS_MAX, which each change checks. */
+static bool has_room(cake__txn_t *txn, size_t edits, size_t bytes)
+{
+    return txn->err == 0;
+}
+
+const cake__engine_t cake__direct_engine = {
+    .key_kind = key_kind,
+    .key_fits = key_fits,
+    .key_delete = cake__direct_delete,
+    .key_expires = key_expires,
+    .key_expire = cake__direct_expire,
+    .keys_walk = walk_keys,
+    .keys_walk_is_complete = is_walk_complete,
+    .string_get = get_string,
+    .string_set = cake__direct_set_string,
+    .string_add = add_to_string,
+    .elements_find = open_members,
+    .elements_open = open_members,
+    .elements_get = get_member,
+    .elements_put = put_member,
+    .element_delete = remove_member,
+    .elements_order = cake__direct_order,
+    .elements_walk = walk_members,
+    .has_room = has_room,
+    .raw_get = get_record,
+    .raw_put = put_record,
+    .raw_scan = scan_records,
+};
+
+void cake__direct_attach(cake__txn_t *txn, cake__direct_t *direct)
+{
+    txn->engine = &cake__direct_engine;
+    txn->direct = direct;
 }

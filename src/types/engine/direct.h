@@ -1,8 +1,7 @@
 /* direct.h: the operations of key.h on a dataset (dataset/dataset.h), which one writer changes directly.
  *
- * The functions of key.h and elements.h call these functions if txn->direct is set, so each Redis command has one
- * implementation for all database modes. Nothing has to merge here: numbers are added in place, and a key may have any
- * length. Every change is applied to the dataset immediately, and is recorded as an effect.
+ * Nothing has to merge in this engine (engine.h): numbers are added in place, and a key may have any length. Every
+ * change is applied to the dataset immediately, and is recorded as an effect.
  *
  * A key whose expiry time has passed is deleted, by a recorded effect, when a command looks it up. No command ever sees
  * a key as missing that the log still has, so a later leader with a slower clock cannot bring the key back. */
@@ -33,6 +32,9 @@ typedef struct cake__direct {
     void (*on_expired)(struct cake__direct *direct, cake_slice_t key, bool are_fields);
 } cake__direct_t;
 
+/* Makes a transaction work on the dataset instead of the store. */
+void cake__direct_attach(cake__txn_t *txn, cake__direct_t *direct);
+
 /* Charges this many operations to the budget. Returns whether the transaction may continue. */
 bool cake__direct_spend(cake__txn_t *txn, size_t operations);
 /* Applies and records an effect in the current database. */
@@ -44,24 +46,14 @@ cake__object_t *cake__direct_peek(cake__txn_t *txn, cake_slice_t key);
 
 bool cake__direct_delete(cake__txn_t *txn, cake_slice_t key);
 void cake__direct_expire(cake__txn_t *txn, cake_slice_t key, uint64_t expires_ms);
-void cake__direct_get_string(cake__txn_t *txn, cake_slice_t key, cake__string_t *out);
 void cake__direct_set_string(cake__txn_t *txn, cake_slice_t key, cake_slice_t value, uint64_t expires_ms);
-void cake__direct_walk_keys(cake__txn_t *txn, cake__cursor_t *cursor, size_t most, cake__key_fn fn, void *arg);
 
 bool cake__direct_get(cake__txn_t *txn, cake__key_kind_t kind, cake_slice_t key, cake_slice_t name,
                       cake__element_t *out);
 void cake__direct_put(cake__txn_t *txn, cake__key_kind_t kind, cake_slice_t key, cake_slice_t name, cake_slice_t value,
                       uint64_t expires_ms);
-void cake__direct_remove(cake__txn_t *txn, cake__key_kind_t kind, cake_slice_t key, cake_slice_t name);
 /* Except for a sorted set, the entries have the values of the members, and cake__name_rank searches the order. */
 const cake__order_t *cake__direct_order(cake__txn_t *txn, cake__key_kind_t kind, cake_slice_t key);
-void cake__direct_walk(cake__txn_t *txn, cake__key_kind_t kind, cake_slice_t key, cake__cursor_t *cursor, size_t most,
-                       cake__element_fn fn, void *arg);
-
-/* The *records* of transaction.h are the strings of the hidden database. A value of NULL deletes the record. */
-bool cake__direct_get_record(cake__txn_t *txn, cake_slice_t key, cake__found_t *out);
-void cake__direct_put_record(cake__txn_t *txn, cake_slice_t key, const cake_slice_t *value);
-void cake__direct_scan_records(cake__txn_t *txn, cake_slice_t prefix, cake__found_fn fn, void *arg);
 
 /* Fails the transaction, because the disk has no room for its data. */
 static inline void cake__direct_reject_growth(cake__txn_t *txn, const char *problem)

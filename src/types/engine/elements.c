@@ -4,7 +4,7 @@
 #include "storage/storage.h"
 #include "types/encoding/element.h"
 #include "types/engine/counter.h"
-#include "types/engine/direct.h"
+#include "types/engine/engine.h"
 
 /* After this many deleted records in a row, the rank index tells faster than a scan whether an element is left. */
 #define DELETED_MAX   64u
@@ -116,30 +116,12 @@ bool cake__element_read(cake__parts_t *parts, const cake__record_key_t *record, 
     }
 }
 
-bool cake__elements_get(cake__parts_t *parts, cake_slice_t name, cake__element_t *out)
+bool cake__merging_elements_get(cake__parts_t *parts, cake_slice_t name, cake__element_t *out)
 {
-    if (parts->txn->direct != NULL)
-        return cake__direct_get(parts->txn, parts->kind, parts->key, name, out);
     cake__record_key_t record;
     const bool exists = record_of_name(parts, name, &record) && cake__element_read(parts, &record, out);
     out->name = name;
     return exists;
-}
-
-bool cake__elements_have(cake__parts_t *parts, cake_slice_t name)
-{
-    cake__element_t element;
-    const size_t held = parts->txn->read_count;
-    const bool exists = cake__elements_get(parts, name, &element);
-    cake__txn_release_to(parts->txn, held);
-    return exists;
-}
-
-bool cake__element_get(cake__txn_t *txn, cake__key_kind_t kind, cake_slice_t key, cake_slice_t name,
-                       cake__element_t *out)
-{
-    cake__parts_t parts;
-    return cake__parts_find(txn, kind, key, &parts) && cake__elements_get(&parts, name, out);
 }
 
 /* ---- scanning -----------------------------------------------------------------------------------------------------*/
@@ -202,31 +184,16 @@ static bool report_to_caller(void *arg, cake_slice_t suffix, const cake__element
     return caller->fn(caller->arg, element);
 }
 
-static void walk_elements(cake__txn_t *txn, cake__key_kind_t kind, cake_slice_t key, cake__cursor_t *cursor,
-                          cake__range_t range, caller_t caller)
+void cake__merging_elements_walk(cake__txn_t *txn, cake__key_kind_t kind, cake_slice_t key, cake__cursor_t *cursor,
+                                 cake__range_t range, cake__element_fn fn, void *arg)
 {
     cake__parts_t parts;
-    if (txn->direct != NULL) {
-        cake__direct_walk(txn, kind, key, cursor, range.most, caller.fn, caller.arg);
-    } else if (cake__parts_find(txn, kind, key, &parts)) {
+    if (cake__parts_find(txn, kind, key, &parts)) {
         range.prefix = cake__record_bytes(&parts.prefix);
-        cake__elements_scan(&parts, &range, cursor, report_to_caller, &caller);
+        cake__elements_scan(&parts, &range, cursor, report_to_caller, &(caller_t){fn, arg});
     } else {
         cursor->is_over |= txn->err == 0;
     }
-}
-
-void cake__elements_walk(cake__txn_t *txn, cake__key_kind_t kind, cake_slice_t key, cake__cursor_t *cursor, size_t most,
-                         cake__element_fn fn, void *arg)
-{
-    cake__cursor_t whole = {0};
-    walk_elements(txn, kind, key, cursor != NULL ? cursor : &whole, (cake__range_t){.most = most}, (caller_t){fn, arg});
-}
-
-void cake__elements_stream(cake__txn_t *txn, cake__key_kind_t kind, cake_slice_t key, cake__cursor_t *cursor,
-                           size_t most, cake__element_fn fn, void *arg)
-{
-    walk_elements(txn, kind, key, cursor, (cake__range_t){.most = most, .is_streamed = true}, (caller_t){fn, arg});
 }
 
 typedef struct {
@@ -278,7 +245,7 @@ void cake__list_read(cake__txn_t *txn, cake_slice_t key, cake__order_walk_t *ran
     if (!ranks->is_descending && cake__min_u64(count, ranks->left + 1) >= SCANNED_LEAST)
         scan_items(&parts, &scan);
     while (scan.next != NULL && txn->err == 0) {
-        advance_item(&scan, !cake__elements_get(&parts, scan.next->name, &item) || fn(arg, &item));
+        advance_item(&scan, !cake__merging_elements_get(&parts, scan.next->name, &item) || fn(arg, &item));
         cake__txn_release_to(txn, read_count);
     }
     cake__txn_release_to(txn, held);
@@ -346,15 +313,11 @@ void cake__element_reset_counter(cake__parts_t *parts, const cake__record_key_t 
     cake__counter_free(&counter);
 }
 
-void cake__elements_put(cake__parts_t *parts, cake_slice_t name, cake_slice_t value, uint64_t expires_ms)
+void cake__merging_elements_put(cake__parts_t *parts, cake_slice_t name, cake_slice_t value, uint64_t expires_ms)
 {
     cake__txn_t *txn = parts->txn;
     cake__record_key_t record;
     cake__buf_t joined;
-    if (txn->direct != NULL) {
-        cake__direct_put(txn, parts->kind, parts->key, name, value, expires_ms);
-        return;
-    }
     if (!record_of_name(parts, name, &record)) {
         cake__refuse_key(txn);
         return;
@@ -373,30 +336,9 @@ void cake__elements_put(cake__parts_t *parts, cake_slice_t name, cake_slice_t va
     cake__element_reset_counter(parts, &record);
 }
 
-void cake__elements_put_score(cake__parts_t *parts, cake_slice_t member, double score, uint64_t expires_ms)
-{
-    uint64_t sortable;
-    uint8_t value[sizeof sortable];
-    (void)cake__score_sortable(score, &sortable);
-    cake__store_be(value, sortable, sizeof value);
-    cake__elements_put(parts, member, cake__slice(value, sizeof value), expires_ms);
-}
-
-void cake__element_put(cake__txn_t *txn, cake__key_kind_t kind, cake_slice_t key, cake_slice_t name, cake_slice_t value,
-                       uint64_t expires_ms)
-{
-    cake__parts_t parts;
-    if (cake__parts_open(txn, kind, key, &parts))
-        cake__elements_put(&parts, name, value, expires_ms);
-}
-
 /* The tombstone is written even if the collection does not exist here, because it may still be on its way. */
-void cake__element_delete(cake__txn_t *txn, cake__key_kind_t kind, cake_slice_t key, cake_slice_t name)
+void cake__merging_element_delete(cake__txn_t *txn, cake__key_kind_t kind, cake_slice_t key, cake_slice_t name)
 {
-    if (txn->direct != NULL) {
-        cake__direct_remove(txn, kind, key, name);
-        return;
-    }
     cake__parts_t parts;
     cake__record_key_t record;
     if (!cake__prefix_of(kind, key, &record) || !cake__parts_open(txn, kind, key, &parts) ||

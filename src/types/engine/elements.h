@@ -11,6 +11,10 @@ static inline cake_slice_t cake__element_suffix(const cake__parts_t *parts, cake
     return cake__slice((const uint8_t *)record.data + parts->prefix.len, record.len - parts->prefix.len);
 }
 
+/* The next six functions work with both engines. The first two open a collection for reading or for writing, and
+ * return false in the same cases as cake__parts_find and cake__parts_open. */
+bool cake__elements_find(cake__txn_t *txn, cake__key_kind_t kind, cake_slice_t key, cake__parts_t *out);
+bool cake__elements_open(cake__txn_t *txn, cake__key_kind_t kind, cake_slice_t key, cake__parts_t *out);
 bool cake__elements_get(cake__parts_t *parts, cake_slice_t name, cake__element_t *out);
 bool cake__elements_have(cake__parts_t *parts, cake_slice_t name);
 void cake__elements_put(cake__parts_t *parts, cake_slice_t name, cake_slice_t value, uint64_t expires_ms);

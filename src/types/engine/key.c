@@ -1,6 +1,6 @@
 /* Operations on whole keys of any type, and iteration over all keys. */
 #include "types/engine/counter.h"
-#include "types/engine/direct.h"
+#include "types/engine/engine.h"
 #include "types/engine/elements.h"
 
 static cake__key_kind_t collection_kind(cake__txn_t *txn, cake_slice_t key)
@@ -27,21 +27,17 @@ static bool is_string(cake__txn_t *txn, cake_slice_t key)
     return cake__string_visit(txn, key, keep_expiry, &expires_ms);
 }
 
-cake__key_kind_t cake__key_kind(cake__txn_t *txn, cake_slice_t key)
+cake__key_kind_t cake__merging_key_kind(cake__txn_t *txn, cake_slice_t key)
 {
-    if (txn->direct != NULL) {
-        const cake__object_t *object = cake__direct_peek(txn, key);
-        return object == NULL ? CAKE__KEY_NONE : object->kind;
-    }
     return is_string(txn, key) ? CAKE__KEY_STRING : collection_kind(txn, key);
 }
 
-bool cake__key_fits(cake__txn_t *txn, cake_slice_t key, cake__key_kind_t kind)
+bool cake__merging_key_fits(cake__txn_t *txn, cake_slice_t key, cake__key_kind_t kind)
 {
     cake__directory_entry_t *entry;
-    if (txn->direct == NULL && (cake__db_lookup(txn, key, &entry) & CAKE__HAS_COLLECTION & ~CAKE__HAS_PARTS(kind)) == 0)
+    if ((cake__db_lookup(txn, key, &entry) & CAKE__HAS_COLLECTION & ~CAKE__HAS_PARTS(kind)) == 0)
         return kind == CAKE__KEY_STRING || !is_string(txn, key);
-    cake__key_kind_t found = cake__key_kind(txn, key);
+    cake__key_kind_t found = cake__merging_key_kind(txn, key);
     return found == CAKE__KEY_NONE || found == kind;
 }
 
@@ -79,26 +75,19 @@ void cake__key_replace_parts(cake__txn_t *txn, cake_slice_t key, uint64_t expire
 }
 
 /* The tombstone is written even if the key does not exist here, because an older value may still be on its way. */
-bool cake__key_delete(cake__txn_t *txn, cake_slice_t key)
+bool cake__merging_key_delete(cake__txn_t *txn, cake_slice_t key)
 {
-    if (txn->direct != NULL)
-        return cake__direct_delete(txn, key);
     cake__record_key_t room;
     cake_slice_t document;
-    bool was_there = cake__key_kind(txn, key) != CAKE__KEY_NONE;
+    bool was_there = cake__merging_key_kind(txn, key) != CAKE__KEY_NONE;
     if (cake__document_of(key, &room, &document))
         cake__txn_delete(txn, document);
     delete_parts(txn, key, false, 0);
     return was_there;
 }
 
-bool cake__key_expires(cake__txn_t *txn, cake_slice_t key, uint64_t *expires_ms)
+bool cake__merging_key_expires(cake__txn_t *txn, cake_slice_t key, uint64_t *expires_ms)
 {
-    if (txn->direct != NULL) {
-        const cake__object_t *object = cake__direct_peek(txn, key);
-        *expires_ms = object == NULL ? 0 : object->expires_ms;
-        return object != NULL;
-    }
     cake__parts_t parts;
     *expires_ms = 0;
     if (cake__string_visit(txn, key, keep_expiry, expires_ms))
@@ -110,15 +99,11 @@ bool cake__key_expires(cake__txn_t *txn, cake_slice_t key, uint64_t *expires_ms)
     return true;
 }
 
-void cake__key_expire(cake__txn_t *txn, cake_slice_t key, uint64_t expires_ms)
+void cake__merging_key_expire(cake__txn_t *txn, cake_slice_t key, uint64_t expires_ms)
 {
-    if (txn->direct != NULL) {
-        cake__direct_expire(txn, key, expires_ms);
-        return;
-    }
     cake__string_t string;
     cake__parts_t parts;
-    cake__string_get(txn, key, &string);
+    cake__merging_string_get(txn, key, &string);
     cake__key_kind_t kind = string.is_there ? CAKE__KEY_STRING : collection_kind(txn, key);
     if (string.has_document)
         cake__txn_extend(txn, &string.document, expires_ms);
@@ -189,7 +174,7 @@ static bool on_record(void *arg, const cake__found_t *found)
     if (cake__dead_keys_skip(dead, walk->txn, prefix, walk->cursor))
         return true;
     size_t held = walk->txn->read_count;
-    cake__string_get(walk->txn, owner.key, &string);
+    cake__merging_string_get(walk->txn, owner.key, &string);
     cake__key_kind_t kind = string.is_there ? CAKE__KEY_STRING : collection_kind(walk->txn, owner.key);
     cake__txn_release_to(walk->txn, held);
     skip_records(walk->cursor, prefix.len);
@@ -204,21 +189,16 @@ static void on_moved(void *arg, cake_slice_t key)
 {
     walk_t *walk = arg;
     const size_t held = walk->txn->read_count;
-    const cake__key_kind_t kind = cake__key_kind(walk->txn, key);
+    const cake__key_kind_t kind = cake__merging_key_kind(walk->txn, key);
     cake__txn_release_to(walk->txn, held);
     if (kind != CAKE__KEY_NONE)
         (void)walk->fn(walk->arg, key, kind);
 }
 
-void cake__keys_walk(cake__txn_t *txn, cake__cursor_t *cursor, size_t most, uint64_t since_ms, cake__key_fn fn,
-                     void *arg)
+void cake__merging_keys_walk(cake__txn_t *txn, cake__cursor_t *cursor, size_t most, uint64_t since_ms, cake__key_fn fn,
+                             void *arg)
 {
-    cake__cursor_t whole = {0};
-    if (txn->direct != NULL) {
-        cake__direct_walk_keys(txn, cursor != NULL ? cursor : &whole, most, fn, arg);
-        return;
-    }
-    walk_t walk = {txn, cursor != NULL ? cursor : &whole, since_ms != 0, fn, arg};
+    walk_t walk = {txn, cursor, since_ms != 0, fn, arg};
     bool may_pause = txn->may_pause;
     bool is_only_looking = txn->is_only_looking;
     size_t pending = txn->count;
@@ -234,7 +214,7 @@ void cake__keys_walk(cake__txn_t *txn, cake__cursor_t *cursor, size_t most, uint
     txn->is_only_looking = is_only_looking;
 }
 
-bool cake__keys_walk_is_complete(const cake__txn_t *txn, uint64_t since_ms)
+bool cake__merging_keys_walk_is_complete(const cake__txn_t *txn, uint64_t since_ms)
 {
-    return txn->direct != NULL || !txn->has_directory || since_ms > txn->db->directory.moved.lost_ms;
+    return !txn->has_directory || since_ms > txn->db->directory.moved.lost_ms;
 }

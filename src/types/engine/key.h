@@ -1,4 +1,4 @@
-/* key.h: keys as the Redis commands see them. A key has one type, and is stored as described in encoding/owner.h.
+/* key.h: keys as the Redis commands see them. A key has one type. Two engines implement this header (engine.h).
  *
  * All functions run in a transaction (transaction.h) and leave failures and pauses there. A command that may have to
  * read a lot, through cake__elements_count or cake__elements_order, must do so before its first edit. Returned bytes
@@ -118,5 +118,16 @@ void cake__keys_walk(cake__txn_t *txn, cake__cursor_t *cursor, size_t most, uint
                      void *arg);
 /* Returns false if the iteration that began at since_ms may have missed such a key, and must begin again. */
 bool cake__keys_walk_is_complete(const cake__txn_t *txn, uint64_t since_ms);
+
+/* ---- limits and raw records ---------------------------------------------------------------------------------------*/
+
+/* Fails the transaction, and returns false, if it is too large or could never hold so many edits or bytes. */
+bool cake__txn_has_room(cake__txn_t *txn, size_t edits, size_t bytes);
+
+/* A raw record has no type and no TTL. The Redis port keeps its scripts, functions and settings in such records. */
+bool cake__raw_get(cake__txn_t *txn, cake_slice_t key, cake__found_t *out);
+void cake__raw_put(cake__txn_t *txn, cake_slice_t key, cake_slice_t value);
+void cake__raw_delete(cake__txn_t *txn, cake_slice_t key);
+void cake__raw_scan(cake__txn_t *txn, const cake__range_t *range, cake__found_fn fn, void *arg);
 
 #endif

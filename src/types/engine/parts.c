@@ -64,12 +64,6 @@ static void read_cutoffs(cake__parts_t *parts)
 /* Returns false if the key has none of the `wanted` bits, unless `wanted` is 0. */
 static bool open_parts(cake__txn_t *txn, cake__key_kind_t kind, cake_slice_t key, unsigned wanted, cake__parts_t *out)
 {
-    if (txn->direct != NULL) {
-        out->txn = txn;
-        out->kind = kind;
-        out->key = key;
-        return true;
-    }
     out->has = cake__db_lookup(txn, key, &out->entry);
     if ((wanted != 0 && (out->has & wanted) == 0) || txn->err != 0 || !cake__prefix_of(kind, key, &out->prefix))
         return false;

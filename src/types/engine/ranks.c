@@ -1,6 +1,6 @@
 /* Loads the rank index of a collection (rank_index.h) and brings it up to date. */
 #include "store/documents/expiry.h"
-#include "types/engine/direct.h"
+#include "types/engine/engine.h"
 #include "types/engine/elements.h"
 
 static const cake__order_t empty_order = {0};
@@ -130,15 +130,8 @@ const cake__order_t *cake__ranks_of(cake__parts_t *parts)
     return &empty_order;
 }
 
-const cake__order_t *cake__elements_order(cake__txn_t *txn, cake__key_kind_t kind, cake_slice_t key)
+const cake__order_t *cake__merging_elements_order(cake__txn_t *txn, cake__key_kind_t kind, cake_slice_t key)
 {
-    if (txn->direct != NULL)
-        return cake__direct_order(txn, kind, key);
     cake__parts_t parts;
     return cake__parts_find(txn, kind, key, &parts) ? cake__ranks_of(&parts) : &empty_order;
-}
-
-size_t cake__elements_count(cake__txn_t *txn, cake__key_kind_t kind, cake_slice_t key)
-{
-    return cake__elements_order(txn, kind, key)->count;
 }

@@ -2,7 +2,7 @@
  * callback does not run while the backend is being read, so it may read as well. A streamed scan without pending edits
  * needs no pages. */
 #include "types/engine/db.h"
-#include "types/engine/direct.h"
+#include "types/engine/engine.h"
 #include "types/engine/pending.h"
 #include "store/reading/read.h"
 
@@ -152,10 +152,6 @@ static void load_snapshot(cake__txn_t *txn, const cake__range_t *range, page_t *
 
 void cake__txn_scan(cake__txn_t *txn, const cake__range_t *range, cake__cursor_t *cursor, cake__found_fn fn, void *arg)
 {
-    if (txn->direct != NULL) {
-        cake__direct_scan_records(txn, range->prefix, fn, arg);
-        return;
-    }
     cake__cursor_t own;
     page_t page = {.is_last = range->only_pending};
     cake__buf_init(&page.rows, txn->alloc);

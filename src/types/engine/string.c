@@ -3,7 +3,7 @@
 #include "store/reading/read.h"
 #include "types/encoding/element.h"
 #include "types/engine/counter.h"
-#include "types/engine/direct.h"
+#include "types/engine/engine.h"
 #include "types/engine/evictor.h"
 #include "types/engine/reclaimer.h"
 
@@ -117,12 +117,8 @@ static bool has_document_changed(cake__txn_t *txn, cake_slice_t key, const cake_
     return txn->err == 0 && version != (string->has_document ? string->document.version : 0);
 }
 
-void cake__string_get(cake__txn_t *txn, cake_slice_t key, cake__string_t *out)
+void cake__merging_string_get(cake__txn_t *txn, cake_slice_t key, cake__string_t *out)
 {
-    if (txn->direct != NULL) {
-        cake__direct_get_string(txn, key, out);
-        return;
-    }
     do
         cake__string_get_document(txn, key, out);
     while (add_counter(txn, key, out) && has_document_changed(txn, key, out));
@@ -163,12 +159,8 @@ bool cake__string_visit(cake__txn_t *txn, cake_slice_t key, cake__text_fn fn, vo
     return string.is_there;
 }
 
-void cake__string_set(cake__txn_t *txn, cake_slice_t key, cake_slice_t value, uint64_t expires_ms)
+void cake__merging_string_set(cake__txn_t *txn, cake_slice_t key, cake_slice_t value, uint64_t expires_ms)
 {
-    if (txn->direct != NULL) {
-        cake__direct_set_string(txn, key, value, expires_ms);
-        return;
-    }
     cake__record_key_t room;
     cake_slice_t document;
     if (!cake__document_of(key, &room, &document))
@@ -203,9 +195,8 @@ void cake__string_remove_counter(cake__txn_t *txn, cake_slice_t key, bool is_rep
     cake__counter_free(&counter);
 }
 
-/* Writes the sum as a plain value. Registers and datasets need that, and so does a sum whose increments alone exceed
- * 64 bits. */
-static cake__added_t add_in_place(cake__txn_t *txn, cake_slice_t key, cake__string_t *string, int64_t by, int64_t *sum)
+cake__added_t cake__string_add_in_place(cake__txn_t *txn, cake_slice_t key, cake__string_t *string, int64_t by,
+                                        int64_t *sum)
 {
     cake__added_t added = cake__number_add(string->is_there ? &string->text : NULL, by, sum);
     if (added == CAKE__ADDED && cake__number_plus(NULL, *sum, string->number, &string->text))
@@ -233,22 +224,22 @@ static bool open_number(cake__txn_t *txn, cake_slice_t key, cake__string_t *stri
     }
 }
 
-cake__added_t cake__string_add(cake__txn_t *txn, cake_slice_t key, int64_t by, int64_t *sum)
+cake__added_t cake__merging_string_add(cake__txn_t *txn, cake_slice_t key, int64_t by, int64_t *sum)
 {
     cake__string_t string;
     cake__parts_t shares;
     cake__counter_t counter;
     *sum = 0;
-    if (txn->copy != NULL || txn->direct != NULL) {
-        (txn->direct != NULL ? cake__direct_get_string : cake__string_get_document)(txn, key, &string);
-        return add_in_place(txn, key, &string, by, sum);
+    if (txn->copy != NULL) {
+        cake__string_get_document(txn, key, &string);
+        return cake__string_add_in_place(txn, key, &string, by, sum);
     }
     if (!open_number(txn, key, &string, &shares, &counter))
         return CAKE__ADDED;
     include_counter(&string, &counter);
     cake__added_t added = cake__number_add(string.is_there ? &string.text : NULL, by, sum);
     if (added == CAKE__ADDED && !cake__counter_add(&counter, by))
-        added = add_in_place(txn, key, &string, by, sum);
+        added = cake__string_add_in_place(txn, key, &string, by, sum);
     cake__string_flush_counter(&string, &counter);
     cake__counter_free(&counter);
     return added;

@@ -1,7 +1,7 @@
 #include "types/engine/pending.h"
 
 #include "types/engine/db.h"
-#include "types/engine/direct.h"
+#include "types/engine/engine.h"
 #include "storage/storage.h"
 #include "store/documents/expiry.h"
 #include "store/documents/keyspace.h"
@@ -24,7 +24,8 @@ uint64_t cake__run_renew(const cake_store_t *store, uint64_t run)
 
 void cake__txn_init_reader(cake__txn_t *txn, cake_store_t *store)
 {
-    *txn = (cake__txn_t){.store = store, .alloc = store->alloc, .stamp_limit = UINT64_MAX};
+    *txn = (cake__txn_t){
+        .store = store, .alloc = store->alloc, .engine = &cake__merging_engine, .stamp_limit = UINT64_MAX};
     txn->pages.alloc = txn->alloc;
     txn->pages.page_min = CAKE__PAGE_BYTES;
     cake__map_init_unordered(&txn->by_key, txn->alloc);
@@ -246,8 +247,6 @@ static bool copy_stored(cake__txn_t *txn, cake_slice_t key, cake__found_t *out)
 
 bool cake__txn_get(cake__txn_t *txn, cake_slice_t key, cake__found_t *out)
 {
-    if (txn->direct != NULL)
-        return cake__direct_get_record(txn, key, out);
     if (txn->err != 0)
         return false;
     const cake__pending_t *pending = txn->count == 0 ? NULL : cake__map_get(&txn->by_key, key);
@@ -341,10 +340,8 @@ static void take_out(cake__txn_t *txn, cake__pending_t *pending)
     txn->bytes -= pending->key.len + pending->value.len;
 }
 
-bool cake__txn_has_room(cake__txn_t *txn, size_t edits, size_t bytes)
+bool cake__merging_has_room(cake__txn_t *txn, size_t edits, size_t bytes)
 {
-    if (txn->direct != NULL)
-        return txn->err == 0;
     if (cake__max_u64(txn->count, edits) > CAKE__MANY_MAX || cake__max_u64(txn->bytes, bytes) > CAKE__UNIT_BYTES_MAX)
         cake__txn_refuse(
             txn,
@@ -389,15 +386,11 @@ static void add(cake__txn_t *txn, cake_slice_t key, const cake__pending_t *from)
     if (txn->has_directory)
         txn->err =
             cake__directory_touch(&txn->db->directory, key, from->is_delete ? CAKE__TOUCH_DELETE : CAKE__TOUCH_PUT);
-    (void)cake__txn_has_room(txn, 0, 0);
+    (void)cake__merging_has_room(txn, 0, 0);
 }
 
 void cake__txn_put(cake__txn_t *txn, cake_slice_t key, cake_slice_t value, uint64_t expires_ms)
 {
-    if (txn->direct != NULL) {
-        cake__direct_put_record(txn, key, &value);
-        return;
-    }
     if (value.len > txn->store->options.max_value_bytes)
         cake__txn_refuse(txn, "string exceeds maximum allowed size (--max-value-mib)");
     if (txn->copy != NULL)
@@ -412,10 +405,7 @@ void cake__txn_put_as_of(cake__txn_t *txn, cake_slice_t key, cake_slice_t value,
 
 void cake__txn_delete(cake__txn_t *txn, cake_slice_t key)
 {
-    if (txn->direct != NULL)
-        cake__direct_put_record(txn, key, NULL);
-    else
-        add(txn, key, &(cake__pending_t){.is_delete = true});
+    add(txn, key, &(cake__pending_t){.is_delete = true});
 }
 
 /* A tombstone cannot say which version it replaces, so the delete is written as a version that has already expired. */

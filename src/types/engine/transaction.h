@@ -55,20 +55,21 @@ typedef struct cake__copy {
 typedef struct cake__txn {
     cake_store_t *store;
     const cake_alloc_t *alloc;
-    uint64_t run;     /* This identifies the writer's counter shares. */
-    uint64_t changes; /* This is the number of the writer's last change to a share. */
+    const struct cake__engine *engine; /* The engine implements key.h (engine.h). */
+    struct cake__direct *direct;       /* The direct engine keeps its state here. The member is NULL for the store. */
+    uint64_t run;                      /* This identifies the writer's counter shares. */
+    uint64_t changes;                  /* This is the number of the writer's last change to a share. */
 
     /* These members belong to the current transaction. */
     struct cake__db *db; /* This is NULL until a command needs a database. */
     cake__copy_t *copy;
-    struct cake__direct *direct; /* If this is set, the transaction works on a dataset instead of the store. */
-    bool has_directory;          /* The transaction uses and maintains db->directory. */
-    bool borrows_rows;           /* Reads point into the in-memory backend, which cannot change meanwhile. */
-    bool is_foreign;             /* The transaction only reads, on a thread of the application. */
-    bool has_peers;              /* Other nodes may be writing concurrently. */
-    bool writes_format_2;        /* All replicas have CAKE__FEATURE_FORMAT_2. */
-    bool ignores_ranks; /* Another transaction of the database may be uncommitted, so rank indexes are left alone. */
-    bool has_shares;    /* A share of `run` is among the edits. */
+    bool has_directory;   /* The transaction uses and maintains db->directory. */
+    bool borrows_rows;    /* Reads point into the in-memory backend, which cannot change meanwhile. */
+    bool is_foreign;      /* The transaction only reads, on a thread of the application. */
+    bool has_peers;       /* Other nodes may be writing concurrently. */
+    bool writes_format_2; /* All replicas have CAKE__FEATURE_FORMAT_2. */
+    bool ignores_ranks;   /* Another transaction of the database may be uncommitted, so rank indexes are left alone. */
+    bool has_shares;      /* A share of `run` is among the edits. */
     cake_hlc_t cleared_below;
     cake_hlc_t stamp_limit;  /* The write fails as stale unless its timestamps are below this one. */
     uint64_t repairs;        /* So many repairs had removed records, which watches do not report. */
@@ -165,8 +166,6 @@ bool cake__txn_deletes(const cake__txn_t *txn, cake_slice_t key);
 bool cake__txn_writes(const cake__txn_t *txn, const cake_change_t *change);
 /* Adds the hash (cake__hash_bytes) of every key that has a pending edit to the map. Returns 0 or CAKE_ENOMEM. */
 int cake__txn_list_keys(const cake__txn_t *txn, cake__map_t *hashes);
-/* Fails the transaction, and returns false, if it is too large or could never hold so many edits or bytes. */
-bool cake__txn_has_room(cake__txn_t *txn, size_t edits, size_t bytes);
 cake__found_t cake__found_stored(const cake_doc_t *doc);
 void cake__found_of_row(const cake_row_t *row, cake__found_t *out);
 
