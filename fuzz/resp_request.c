@@ -3,7 +3,7 @@
 
 #include "resp/protocol/request.h"
 
-static const cake__resp_limits_t limits = {.words = 1000, .word_bytes = 1 << 16, .bytes = 1 << 17};
+static const cake__resp_limits_t limits = {.argc = 1000, .arg_bytes = 1 << 16, .bytes = 1 << 17};
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 
@@ -40,9 +40,9 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
         CAKE_ASSERT(err == other && used == again);
         if (err != 0)
             break;
-        CAKE_ASSERT(used > 0 && used <= size - at && whole.count == pieces.count);
-        for (size_t i = 0; i < whole.count; i++)
-            CAKE_ASSERT(cake__slice_equal(whole.words[i], pieces.words[i]));
+        CAKE_ASSERT(used > 0 && used <= size - at && whole.argc == pieces.argc);
+        for (size_t i = 0; i < whole.argc; i++)
+            CAKE_ASSERT(cake__slice_equal(whole.argv[i], pieces.argv[i]));
         at += used;
     }
     cake__resp_free(&whole);

@@ -334,7 +334,7 @@ static void a_read_is_repeated_if_its_number_is_replaced_meanwhile(void **state)
 
     interrupt_next_read(&site, &interruption, "SET read 100", "+OK\r\n");
     cake__string_get(&script.txn, cake__slice_str("read"), &string);
-    assert_true(string.is_there && cake__slice_equal(string.text, hundred));
+    assert_true(string.exists && cake__slice_equal(string.text, hundred));
 
     interrupt_next_read(&site, &interruption, "HSET hash n 100", ":0\r\n");
     assert_true(cake__element_get(&script.txn, CAKE__KEY_HASH, cake__slice_str("hash"), cake__slice_str("n"), &field));

@@ -33,7 +33,7 @@ static size_t count_commands(void)
 static described_t *find_entry(cake_slice_t name)
 {
     for (described_t *entry = cake__catalog; entry->name != NULL; entry++) {
-        if (cake__word_is(name, entry->name))
+        if (cake__arg_is(name, entry->name))
             return entry;
     }
     return NULL;
@@ -55,9 +55,9 @@ static int arity_of(const cake__listed_t *listed, described_t *entry)
 
 static bool accepts_names(cake__resp_call_t *call)
 {
-    if (call->count - 2 > NAMES_MAX)
+    if (call->argc - 2 > NAMES_MAX)
         cake__reply_error(&call->reply, "ERR too many command names: the limit is %u", NAMES_MAX);
-    return call->count - 2 <= NAMES_MAX;
+    return call->argc - 2 <= NAMES_MAX;
 }
 
 /* ---- ACL categories ---------------------------------------------------------------------------------------------- */
@@ -95,7 +95,7 @@ static const struct {
 static size_t find_category(cake_slice_t name)
 {
     size_t i = 0;
-    while (i < CAKE_COUNT_OF(categories) && !cake__word_is(name, categories[i].name + 1))
+    while (i < CAKE_COUNT_OF(categories) && !cake__arg_is(name, categories[i].name + 1))
         i++;
     return i;
 }
@@ -122,7 +122,7 @@ static bool matches_category(const cake__resp_call_t *call, described_t *entry, 
 
 static bool matches_pattern(const cake__resp_call_t *call, described_t *entry, cake_slice_t pattern)
 {
-    return cake__name_fits(pattern, entry->name);
+    return cake__glob_match_name(pattern, entry->name);
 }
 
 static void reply_names(cake__resp_call_t *call,
@@ -141,27 +141,27 @@ static void reply_names(cake__resp_call_t *call,
 
 void cake__run_acl_cat(cake__resp_call_t *call)
 {
-    if (call->count == 2) {
+    if (call->argc == 2) {
         cake__reply_array(&call->reply, CAKE_COUNT_OF(categories));
         for (size_t i = 0; i < CAKE_COUNT_OF(categories); i++)
             cake__reply_text(&call->reply, categories[i].name + 1);
-    } else if (call->count == 3 && find_category(call->words[2]) < CAKE_COUNT_OF(categories)) {
-        reply_names(call, matches_category, call->words[2]);
+    } else if (call->argc == 3 && find_category(call->argv[2]) < CAKE_COUNT_OF(categories)) {
+        reply_names(call, matches_category, call->argv[2]);
     } else {
-        cake__reply_error(&call->reply, "ERR Unknown category '%.*s'", CAKE__QUOTED(call->words[2]));
+        cake__reply_error(&call->reply, "ERR Unknown category '%.*s'", CAKE__QUOTED(call->argv[2]));
     }
 }
 
 static void run_list(cake__resp_call_t *call)
 {
-    const bool has_filter = call->count == 5 && cake__word_is(call->words[2], "filterby");
-    if (call->count == 2)
+    const bool has_filter = call->argc == 5 && cake__arg_is(call->argv[2], "filterby");
+    if (call->argc == 2)
         reply_names(call, matches_pattern, cake__slice_str("*"));
-    else if (has_filter && cake__word_is(call->words[3], "pattern"))
-        reply_names(call, matches_pattern, call->words[4]);
-    else if (has_filter && cake__word_is(call->words[3], "aclcat"))
-        reply_names(call, matches_category, call->words[4]);
-    else if (has_filter && cake__word_is(call->words[3], "module"))
+    else if (has_filter && cake__arg_is(call->argv[3], "pattern"))
+        reply_names(call, matches_pattern, call->argv[4]);
+    else if (has_filter && cake__arg_is(call->argv[3], "aclcat"))
+        reply_names(call, matches_category, call->argv[4]);
+    else if (has_filter && cake__arg_is(call->argv[3], "module"))
         cake__reply_array(&call->reply, 0);
     else
         cake__syntax_error(call);
@@ -198,7 +198,7 @@ static void reply_usage(const cake__reply_t *reply, cake__key_usage_t usage)
     cake__reply_flags(reply, flags[usage], CAKE_COUNT_OF(flags[usage]));
 }
 
-/* The specifications follow cake__command_key. Returns their number. */
+/* The specifications follow cake__command_next_key. Returns their number. */
 static size_t list_key_specs(const cake__listed_t *listed, described_t *entry, key_spec_t specs[KEY_SPECS_MAX])
 {
     const cake__command_t *row = listed->command;
@@ -270,7 +270,7 @@ static described_t *find_invocation(const cake_slice_t *words, size_t count)
     if (entry == NULL || is_subcommand(entry))
         return NULL;
     for (size_t i = count > 1 ? count_subcommands(entry) : 0; i > 0; i--) {
-        if (cake__word_is(words[1], strchr(entry[i].name, '|') + 1))
+        if (cake__arg_is(words[1], strchr(entry[i].name, '|') + 1))
             return &entry[i];
     }
     return entry;
@@ -281,31 +281,31 @@ static cake__key_usage_t usage_of_key(described_t *entry, const cake_slice_t *wo
 {
     bool is_blind_set = strcmp(entry->name, "set") == 0;
     for (size_t i = 3; i < count && is_blind_set; i++)
-        is_blind_set = !cake__word_is(words[i], "get") && !cake__word_is(words[i], "ifeq");
+        is_blind_set = !cake__arg_is(words[i], "get") && !cake__arg_is(words[i], "ifeq");
     return is_blind_set ? CAKE__USAGE_REPLACES : entry->usage[!is_first && entry->usage[1] != CAKE__USAGE_NONE];
 }
 
 static void run_getkeys(cake__resp_call_t *call)
 {
-    const cake_slice_t *words = call->words + 2;
+    const cake_slice_t *words = call->argv + 2;
     const cake__command_t *command = cake__command_find(&call->client->server->table, words[0]);
-    const size_t count = call->count - 2;
+    const size_t count = call->argc - 2;
     described_t *entry = find_invocation(words, count);
-    const bool has_flags = cake__word_is(call->words[1], "getkeysandflags");
+    const bool has_flags = cake__arg_is(call->argv[1], "getkeysandflags");
     size_t keys = 0;
     if (command == NULL || !cake__words_fit(command->words, count)) {
         cake__reply_error(&call->reply, command == NULL ? "ERR Invalid command specified"
                                                         : "ERR Invalid number of arguments specified for command");
         return;
     }
-    for (size_t at = 0; (at = cake__command_key(command, words, count, at)) != 0;)
+    for (size_t at = 0; (at = cake__command_next_key(command, words, count, at)) != 0;)
         keys++;
     if (entry == NULL || (keys == 0 && (command->flags & (CAKE__COMMAND_COUNTED | CAKE__COMMAND_STREAM_KEYS)) == 0)) {
         cake__reply_error(&call->reply, "ERR The command has no key arguments");
         return;
     }
     cake__reply_array(&call->reply, keys);
-    for (size_t at = 0, i = 0; (at = cake__command_key(command, words, count, at)) != 0; i++) {
+    for (size_t at = 0, i = 0; (at = cake__command_next_key(command, words, count, at)) != 0; i++) {
         if (has_flags)
             cake__reply_array(&call->reply, 2);
         cake__reply_bulk(&call->reply, words[at]);
@@ -372,7 +372,7 @@ static void reply_info(const cake__resp_call_t *call, described_t *entry)
 
 static void run_info(cake__resp_call_t *call)
 {
-    if (call->count <= 2) {
+    if (call->argc <= 2) {
         cake__reply_array(&call->reply, count_commands());
         for (described_t *entry = cake__catalog; entry->name != NULL; entry += 1 + count_subcommands(entry))
             reply_info(call, entry);
@@ -380,9 +380,9 @@ static void run_info(cake__resp_call_t *call)
     }
     if (!accepts_names(call))
         return;
-    cake__reply_array(&call->reply, call->count - 2);
-    for (size_t i = 2; i < call->count; i++) {
-        described_t *entry = find_entry(call->words[i]);
+    cake__reply_array(&call->reply, call->argc - 2);
+    for (size_t i = 2; i < call->argc; i++) {
+        described_t *entry = find_entry(call->argv[i]);
         if (entry == NULL)
             cake__reply_null_array(&call->reply);
         else
@@ -421,7 +421,7 @@ static void reply_docs(const cake__reply_t *reply, described_t *entry)
 static void run_docs(cake__resp_call_t *call)
 {
     size_t count = 0;
-    if (call->count == 2) {
+    if (call->argc == 2) {
         cake__reply_map(&call->reply, count_commands());
         for (described_t *entry = cake__catalog; entry->name != NULL; entry += 1 + count_subcommands(entry))
             reply_docs(&call->reply, entry);
@@ -429,11 +429,11 @@ static void run_docs(cake__resp_call_t *call)
     }
     if (!accepts_names(call))
         return;
-    for (size_t i = 2; i < call->count; i++)
-        count += find_entry(call->words[i]) != NULL;
+    for (size_t i = 2; i < call->argc; i++)
+        count += find_entry(call->argv[i]) != NULL;
     cake__reply_map(&call->reply, count);
-    for (size_t i = 2; i < call->count; i++) {
-        described_t *entry = find_entry(call->words[i]);
+    for (size_t i = 2; i < call->argc; i++) {
+        described_t *entry = find_entry(call->argv[i]);
         if (entry != NULL)
             reply_docs(&call->reply, entry);
     }
@@ -450,7 +450,7 @@ static void run_command(cake__resp_call_t *call)
         {"list", run_list, -2, false},
         {NULL},
     };
-    if (call->count == 1)
+    if (call->argc == 1)
         run_info(call);
     else
         cake__run_subcommand(call, "command", rows);

@@ -127,12 +127,12 @@ static void on_batch_posted(void *arg)
 /* XREAD and XREADGROUP block only with the option BLOCK, which stands between the names of GROUP and STREAMS. */
 static bool is_blocking_stream_read(const cake_redis_command_t *command)
 {
-    if (!cake__word_is(command->words[0], "xread") && !cake__word_is(command->words[0], "xreadgroup"))
+    if (!cake__arg_is(command->words[0], "xread") && !cake__arg_is(command->words[0], "xreadgroup"))
         return false;
-    for (size_t i = 1; i < command->count && !cake__word_is(command->words[i], "streams"); i++) {
-        if (cake__word_is(command->words[i], "block"))
+    for (size_t i = 1; i < command->count && !cake__arg_is(command->words[i], "streams"); i++) {
+        if (cake__arg_is(command->words[i], "block"))
             return true;
-        i += cake__word_is(command->words[i], "group") ? 2 : 0;
+        i += cake__arg_is(command->words[i], "group") ? 2 : 0;
     }
     return false;
 }
@@ -141,7 +141,7 @@ bool cake__command_may_block(const cake_redis_command_t *command)
 {
     static const char *const blocking[] = {"blmove",   "blmpop",   "blpop", "brpop",   "brpoplpush", "bzmpop",
                                            "bzpopmax", "bzpopmin", "wait",  "waitaof", NULL};
-    return cake__word_among(command->words[0], blocking) >= 0 || is_blocking_stream_read(command);
+    return cake__arg_index(command->words[0], blocking) >= 0 || is_blocking_stream_read(command);
 }
 
 bool cake_redis_is_batchable(const cake_redis_command_t *command)
@@ -154,10 +154,10 @@ bool cake_redis_is_batchable(const cake_redis_command_t *command)
     if (command == NULL || command->words == NULL || command->count == 0)
         return false;
     const cake_slice_t name = command->words[0];
-    if (command->count > 1 && cake__word_is(name, "client"))
-        return cake__word_among(command->words[1], client_modes) < 0;
-    return !cake__command_may_block(command) && cake__word_among(name, pushing) < 0 &&
-           cake__word_among(name, session) < 0;
+    if (command->count > 1 && cake__arg_is(name, "client"))
+        return cake__arg_index(command->words[1], client_modes) < 0;
+    return !cake__command_may_block(command) && cake__arg_index(name, pushing) < 0 &&
+           cake__arg_index(name, session) < 0;
 }
 
 /* A request has the same encoding as a reply that is an array of strings. */
@@ -168,7 +168,7 @@ static int batch_encode(const cake_redis_batch_t *from, cake__buf_t *out)
         const cake_redis_command_t *command = &from->commands[i];
         if (!cake_redis_is_batchable(command))
             return CAKE_EINVAL;
-        if (command->count > CAKE__COMMAND_WORDS_MAX)
+        if (command->count > CAKE__RESP_ARGS_MAX)
             return CAKE_ETOOBIG;
         cake__reply_array(&encoder, command->count);
         for (size_t k = 0; k < command->count; k++)

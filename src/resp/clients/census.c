@@ -17,7 +17,7 @@ typedef struct cake__census {
 static void encode_request(const cake__resp_call_t *call, cake__buf_t *out)
 {
     static const char *const names[] = {"numsub", "shardnumsub", "channels", "shardchannels", NULL};
-    const int subcommand = cake__word_among(call->words[1], names);
+    const int subcommand = cake__arg_index(call->argv[1], names);
     const bool is_pattern = subcommand < 0 || subcommand >= 2;
     uint32_t dbs = 0;
     for (unsigned db = 0; db < CAKE_REDIS_DBS_MAX; db++)
@@ -26,10 +26,10 @@ static void encode_request(const cake__resp_call_t *call, cake__buf_t *out)
     cake__put_u8(out, subcommand < 0 ? CAKE__PATTERN : subcommand % 2 == 0 ? CAKE__CHANNEL : CAKE__SHARD);
     cake__put_u32(out, dbs);
     cake__put_u8(out, is_pattern);
-    if (is_pattern && call->count == 2)
+    if (is_pattern && call->argc == 2)
         cake__put_string(out, cake__slice_str("*"));
-    for (size_t i = 2; i < call->count; i++)
-        cake__put_string(out, call->words[i]);
+    for (size_t i = 2; i < call->argc; i++)
+        cake__put_string(out, call->argv[i]);
 }
 
 static void report_topic(const cake__topic_t *topic, uint32_t dbs, cake__buf_t *out)
@@ -74,7 +74,7 @@ static int answer_request(const cake__resp_server_t *server, cake_slice_t reques
     } else {
         const cake_slice_t pattern = cake__get_string(&reader, SIZE_MAX);
         CAKE_LIST_FOR_EACH(link, &server->interests.topics[kind])
-        if (cake__glob(pattern, cake__topic_at(link)->name))
+        if (cake__glob_match(pattern, cake__topic_at(link)->name))
             report_topic(cake__topic_at(link), dbs, out);
     }
     return err != 0 ? err : reader.err != 0 ? reader.err : out->err;
@@ -181,16 +181,16 @@ static int add_up(const cake__resp_client_t *client, const cake__buf_t *response
 static void reply_totals(cake__resp_call_t *call, const cake__map_t *totals)
 {
     const total_t *total;
-    if (cake__word_is(call->words[1], "numpat")) {
+    if (cake__arg_is(call->argv[1], "numpat")) {
         cake__reply_integer(&call->reply, (int64_t)totals->count);
-    } else if (cake__word_is(call->words[1], "numsub") || cake__word_is(call->words[1], "shardnumsub")) {
-        cake__reply_array(&call->reply, 2 * (call->count - 2));
-        for (size_t i = 2; i < call->count; i++) {
-            total = cake__map_get(totals, call->words[i]);
-            cake__reply_bulk(&call->reply, call->words[i]);
+    } else if (cake__arg_is(call->argv[1], "numsub") || cake__arg_is(call->argv[1], "shardnumsub")) {
+        cake__reply_array(&call->reply, 2 * (call->argc - 2));
+        for (size_t i = 2; i < call->argc; i++) {
+            total = cake__map_get(totals, call->argv[i]);
+            cake__reply_bulk(&call->reply, call->argv[i]);
             cake__reply_integer(&call->reply, total != NULL ? (int64_t)total->subscribers : 0);
         }
-    } else if (call->count <= 3 || cake__syntax_error(call)) {
+    } else if (call->argc <= 3 || cake__syntax_error(call)) {
         cake__reply_array(&call->reply, totals->count);
         for (size_t cursor = 0; (total = cake__map_next(totals, &cursor)) != NULL;)
             cake__reply_bulk(&call->reply, total->name);

@@ -64,7 +64,7 @@ static size_t reach(cake__resp_server_t *server, const cake__message_t *message,
     cake__list_t *patterns = &server->interests.topics[CAKE__PATTERN];
     size_t count = reach_topic(cake__topic_find(&server->interests, message->kind, message->channel), message, tells);
     for (cake__list_t *link = patterns->next; message->kind == CAKE__CHANNEL && link != patterns; link = link->next)
-        if (cake__glob(cake__topic_at(link)->name, message->channel))
+        if (cake__glob_match(cake__topic_at(link)->name, message->channel))
             count += reach_topic(cake__topic_at(link), message, tells);
     return count;
 }
@@ -129,15 +129,15 @@ void cake__messages_send(cake__resp_server_t *server)
 /* By the first letter of the command's name, if that has one more than `plain`. */
 static cake__interest_kind_t kind_of(const cake__resp_call_t *call, const char *plain)
 {
-    if (call->words[0].len == strlen(plain))
+    if (call->argv[0].len == strlen(plain))
         return CAKE__CHANNEL;
-    return (*(const char *)call->words[0].data | 32) == 'p' ? CAKE__PATTERN : CAKE__SHARD;
+    return (*(const char *)call->argv[0].data | 32) == 'p' ? CAKE__PATTERN : CAKE__SHARD;
 }
 
 static void run_publish(cake__resp_call_t *call)
 {
     const cake__message_t message = {
-        .kind = kind_of(call, "publish"), .channel = call->words[1], .text = call->words[2], .db = call->client->db};
+        .kind = kind_of(call, "publish"), .channel = call->argv[1], .text = call->argv[2], .db = call->client->db};
     if (!cake__may_use_channel(call, CAKE_MAY_WRITE, message.channel, false))
         return;
     if (cake__message_add(call->client->server, &message))
@@ -158,7 +158,7 @@ static void confirm(cake__resp_call_t *call, const char *what, const cake_slice_
     cake__buf_init(&text, call->txn->alloc);
     cake__put_text(&text, "%s%s", letters[kind], what);
     cake__reply_push(&call->reply, 3);
-    cake__reply_made(&call->reply, &text);
+    cake__reply_buffer(&call->reply, &text);
     if (name != NULL)
         cake__reply_bulk(&call->reply, *name);
     else
@@ -168,14 +168,14 @@ static void confirm(cake__resp_call_t *call, const char *what, const cake_slice_
 
 static bool may_subscribe(cake__resp_call_t *call, cake__interest_kind_t kind)
 {
-    if (call->client->interests.counts[kind] + call->count - 1 > CAKE__INTERESTS_MAX) {
+    if (call->client->interests.counts[kind] + call->argc - 1 > CAKE__INTERESTS_MAX) {
         cake__reply_error(&call->reply, "ERR too many subscriptions: the limit is %u per connection",
                           CAKE__INTERESTS_MAX);
         return false;
     }
-    for (size_t i = 1; i < call->count; i++)
-        if (!cake__slice_equal(call->words[i], cake__slice_str(CAKE__INVALIDATIONS)) &&
-            !cake__may_use_channel(call, CAKE_MAY_READ, call->words[i], kind == CAKE__PATTERN))
+    for (size_t i = 1; i < call->argc; i++)
+        if (!cake__slice_equal(call->argv[i], cake__slice_str(CAKE__INVALIDATIONS)) &&
+            !cake__may_use_channel(call, CAKE_MAY_READ, call->argv[i], kind == CAKE__PATTERN))
             return false;
     return true;
 }
@@ -189,14 +189,14 @@ static void run_subscribe(cake__resp_call_t *call)
     }
     if (!cake__has_subscribers(call->client->server))
         cake__relay_listen(call->client->server);
-    for (size_t i = 1; i < call->count; i++) {
-        cake__interest_t *subscription = cake__interest_add(call->client, kind, call->words[i], 0);
+    for (size_t i = 1; i < call->argc; i++) {
+        cake__interest_t *subscription = cake__interest_add(call->client, kind, call->argv[i], 0);
         if (subscription == NULL) {
             cake__reply_failure(&call->reply, CAKE_ENOMEM, NULL);
             return;
         }
         subscription->selected_db = call->client->db;
-        confirm(call, "subscribe", &call->words[i], 0);
+        confirm(call, "subscribe", &call->argv[i], 0);
     }
 }
 
@@ -210,17 +210,17 @@ static void run_unsubscribe(cake__resp_call_t *call)
 {
     cake__interest_kind_t kind = kind_of(call, "unsubscribe");
     cake__list_t *all = &call->client->interests.lists[kind];
-    if (call->count == 1 && cake__list_is_empty(all))
+    if (call->argc == 1 && cake__list_is_empty(all))
         confirm(call, "unsubscribe", NULL, 0);
-    while (call->count == 1 && !cake__list_is_empty(all)) {
+    while (call->argc == 1 && !cake__list_is_empty(all)) {
         confirm(call, "unsubscribe", &cake__interest_of_client(all->next)->topic->name, 1);
         cake__interest_end(cake__interest_of_client(all->next));
     }
-    for (size_t i = 1; i < call->count; i++) {
-        cake__interest_t *interest = cake__interest_find(call->client, kind, call->words[i], 0);
+    for (size_t i = 1; i < call->argc; i++) {
+        cake__interest_t *interest = cake__interest_find(call->client, kind, call->argv[i], 0);
         if (interest != NULL)
             cake__interest_end(interest);
-        confirm(call, "unsubscribe", &call->words[i], 0);
+        confirm(call, "unsubscribe", &call->argv[i], 0);
     }
 }
 

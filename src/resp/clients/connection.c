@@ -238,7 +238,7 @@ static bool lingers(const cake__resp_client_t *client)
     if (client->interests.counts[CAKE__REPLICAS] > 0)
         return true;
     return cake__resp_peek(cake__slice(client->in.data + client->at, client->in.len - client->at), words) > 0 &&
-           cake__word_is(words[0], "wait");
+           cake__arg_is(words[0], "wait");
 }
 
 void cake__client_go_on(cake__resp_client_t *client)

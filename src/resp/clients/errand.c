@@ -120,13 +120,13 @@ static void note_change(cake__txn_t *txn, rehearsal_t *out)
     bool keeps = copy->version != 0 && !copy->is_renewed && string.expires_ms == copy->found.expires_ms;
     uint64_t ttl_ms = keeps || string.expires_ms <= txn->now_ms ? 0 : string.expires_ms - txn->now_ms;
     cake__buf_clear(&out->value);
-    out->has_change = txn->err == 0 && txn->count > 0 && (string.is_there || copy->version != 0);
+    out->has_change = txn->err == 0 && txn->count > 0 && (string.exists || copy->version != 0);
     if (out->has_change && string.text.len > CAKE_REGISTER_VALUE_MAX)
         cake__txn_refuse(txn, "the value is too large: the limit for a strong key is 1 MiB");
     else if (out->has_change)
         cake__put_bytes(&out->value, string.text.data, string.text.len);
     cake__txn_fail(txn, out->value.err);
-    out->change = (cake_register_request_t){.verb = string.is_there ? CAKE_REGISTER_PUT : CAKE_REGISTER_DEL,
+    out->change = (cake_register_request_t){.verb = string.exists ? CAKE_REGISTER_PUT : CAKE_REGISTER_DEL,
                                             .condition = CAKE_REGISTER_IF_VERSION,
                                             .expected = copy->version,
                                             .value = cake__buf_slice(&out->value),
@@ -292,8 +292,8 @@ static bool is_plain(const turn_t *turn)
 {
     const cake__resp_call_t *call = turn->call;
     bool is = (turn->listed->flags & (CAKE__COMMAND_PLAIN | CAKE__COMMAND_ADDS)) != 0;
-    for (size_t i = 3; i < call->count && is; i++)
-        is = cake__word_among(call->words[i], (const char *const[]){"get", "ifeq", NULL}) < 0 &&
+    for (size_t i = 3; i < call->argc && is; i++)
+        is = cake__arg_index(call->argv[i], (const char *const[]){"get", "ifeq", NULL}) < 0 &&
              strstr(turn->listed->command->name, "expire") == NULL;
     return is;
 }

@@ -311,10 +311,10 @@ static void put_keyspace(cake__buf_t *text, const cake__resp_client_t *caller)
 static bool is_requested(const cake__resp_call_t *call, const char *section)
 {
     const bool is_default = strcmp(section, "commandstats") != 0;
-    bool is_named = call->count == 1 && is_default;
-    for (const cake_slice_t *word = call->words + 1; word < call->words + call->count; word++)
-        is_named |= cake__word_is(*word, section) || cake__word_is(*word, "all") ||
-                    cake__word_is(*word, "everything") || (is_default && cake__word_is(*word, "default"));
+    bool is_named = call->argc == 1 && is_default;
+    for (const cake_slice_t *word = call->argv + 1; word < call->argv + call->argc; word++)
+        is_named |= cake__arg_is(*word, section) || cake__arg_is(*word, "all") || cake__arg_is(*word, "everything") ||
+                    (is_default && cake__arg_is(*word, "default"));
     return is_named;
 }
 

@@ -52,9 +52,9 @@ bool cake__needs_validation(const cake__resp_call_t *call, const cake__listed_t 
     if ((listed->flags & CAKE__COMMAND_VALIDATED) == 0)
         return false;
     if ((listed->flags & CAKE__COMMAND_BLIND) == 0)
-        return call->count > 2 || !cake__only_reads(listed); /* MGET with one key is a plain GET. */
-    for (size_t i = 3; i < call->count; i++) {               /* The command is SET. */
-        if (cake__word_among(call->words[i], reading_options) >= 0)
+        return call->argc > 2 || !cake__only_reads(listed); /* MGET with one key is a plain GET. */
+    for (size_t i = 3; i < call->argc; i++) {               /* The command is SET. */
+        if (cake__arg_index(call->argv[i], reading_options) >= 0)
             return true;
     }
     return false;
@@ -91,8 +91,8 @@ void cake__read_set_add_command(const cake__resp_call_t *call, const cake__liste
         return;
     if (cake__may_use_any_key(listed))
         add_use(call, call->client->db, ANY_KEY);
-    for (size_t at = 0; (at = cake__command_key(listed->command, call->words, call->count, at)) != 0;)
-        cake__read_set_add_key(call, call->client->db, call->words[at]);
+    for (size_t at = 0; (at = cake__command_next_key(listed->command, call->argv, call->argc, at)) != 0;)
+        cake__read_set_add_key(call, call->client->db, call->argv[at]);
 }
 
 /* ---- changed keys -------------------------------------------------------------------------------------------------*/

@@ -105,8 +105,8 @@ static void run_waitaof(cake__resp_call_t *call)
 {
     const cake__resp_server_t *server = call->client->server;
     int64_t local, replicas, timeout_ms;
-    if (!cake__word_integer(call, call->words[1], &local) || !cake__word_integer(call, call->words[2], &replicas) ||
-        !cake__word_integer(call, call->words[3], &timeout_ms))
+    if (!cake__arg_integer(call, call->argv[1], &local) || !cake__arg_integer(call, call->argv[2], &replicas) ||
+        !cake__arg_integer(call, call->argv[3], &timeout_ms))
         return;
     if (local < 0 || local > 1) {
         cake__reply_error(&call->reply, "ERR value is out of range, value must between 0 and 1");
@@ -129,8 +129,8 @@ static void run_wait(cake__resp_call_t *call)
     cake__resp_client_t *client = call->client;
     int64_t timeout_ms;
     uint64_t now_ms = cake__wall_ms(client->server->store->env);
-    if (!cake__word_integer(call, call->words[1], &client->wanted_replicas) ||
-        !cake__word_integer(call, call->words[2], &timeout_ms))
+    if (!cake__arg_integer(call, call->argv[1], &client->wanted_replicas) ||
+        !cake__arg_integer(call, call->argv[2], &timeout_ms))
         return;
     if (timeout_ms < 0) {
         cake__reply_error(&call->reply, "ERR timeout is negative");

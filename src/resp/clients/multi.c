@@ -9,7 +9,7 @@
 /* The words of a command that was queued; *at moves behind it. False: no memory. */
 static bool read_queued(cake__resp_client_t *client, cake__resp_request_t *request, size_t *at)
 {
-    static const cake__resp_limits_t limits = {CAKE__COMMAND_WORDS_MAX, UINT32_MAX, UINT32_MAX, false};
+    static const cake__resp_limits_t limits = {CAKE__RESP_ARGS_MAX, UINT32_MAX, UINT32_MAX, false};
     size_t used = 0;
     int err =
         cake__resp_read(request, &limits, cake__slice(client->queued.data + *at, client->queued.len - *at), &used);
@@ -66,7 +66,7 @@ static bool fits_strong_key(cake__resp_call_t *call, const cake__listed_t *liste
     multi->has_others |= call->is_strong
                              ? has_key && !cake__slice_equal(strong_key(client), cake__first_key(call, listed))
                              : (listed->flags & CAKE__COMMAND_NO_DATA) == 0 || listed->command->run == cake__run_select;
-    return !multi->has_others || !(has_key || call->is_strong) || cake__answer_error(call, WITH_OTHERS);
+    return !multi->has_others || !(has_key || call->is_strong) || cake__reject(call, WITH_OTHERS);
 }
 
 static const char *refusal_of(const cake__resp_call_t *call, const cake__listed_t *listed)
@@ -74,18 +74,18 @@ static const char *refusal_of(const cake__resp_call_t *call, const cake__listed_
     static const char *const outside_only[] = {"save", "shutdown", "sync", "psync", NULL};
     const cake__multi_t *multi = &call->client->multi;
     size_t bytes = call->client->queued.len - multi->from;
-    for (size_t i = 0; i < call->count; i++)
-        bytes += call->words[i].len;
+    for (size_t i = 0; i < call->argc; i++)
+        bytes += call->argv[i].len;
     if (bytes > QUEUED_MAX)
         return "the transaction is too large: the limit is 48 MiB of commands";
-    if (call->is_consistent && cake__word_among(call->words[0], outside_only) >= 0)
+    if (call->is_consistent && cake__arg_index(call->argv[0], outside_only) >= 0)
         return "Command not allowed inside a transaction";
     if (call->is_consistent)
         return multi->db == CAKE__NO_DB || call->client->server->dbs[multi->db].is_consistent ||
                        !cake__needs_data(listed)
                    ? NULL
                    : "a transaction cannot combine a consistent database with another mode";
-    if (multi->words + call->count > WORDS_MAX)
+    if (multi->words + call->argc > WORDS_MAX)
         return "the transaction is too large: the limit is 262144 arguments, including command names";
     if (cake__needs_data(listed) && multi->db != CAKE__NO_DB &&
         (multi->drops || (listed->flags & CAKE__COMMAND_DROPS) != 0))
@@ -99,13 +99,13 @@ void cake__multi_queue(cake__resp_call_t *call, const cake__command_t *command)
 {
     cake__resp_client_t *client = call->client;
     cake__multi_t *multi = &client->multi;
-    const cake__listed_t *listed = cake__listed_find(&client->server->table, call->words[0]);
+    const cake__listed_t *listed = cake__listed_find(&client->server->table, call->argv[0]);
     const cake__reply_t to = {.out = &client->queued, .version = 2};
     const char *refusal = refusal_of(call, listed);
     if (refusal != NULL)
         cake__reply_error(&call->reply, "ERR %s", refusal);
     if (refusal != NULL || !cake__subcommand_check(call, listed) || !fits_strong_key(call, listed) ||
-        (command->run == cake__run_select && !cake__word_db(call, call->words[1], &multi->selected))) {
+        (command->run == cake__run_select && !cake__arg_db(call, call->argv[1], &multi->selected))) {
         multi->is_refused = true;
         return;
     }
@@ -114,16 +114,16 @@ void cake__multi_queue(cake__resp_call_t *call, const cake__command_t *command)
     multi->writes |= cake__may_write(listed);
     multi->drops |= (listed->flags & CAKE__COMMAND_DROPS) != 0;
     multi->changes_tracking |= cake__is_named(call, "client") &&
-                               (cake__word_is(call->words[1], "tracking") || cake__word_is(call->words[1], "caching"));
+                               (cake__arg_is(call->argv[1], "tracking") || cake__arg_is(call->argv[1], "caching"));
     multi->has_config |= cake__is_named(call, "config");
     multi->count++;
-    multi->words += call->count;
-    cake__reply_array(&to, call->count);
-    size_t key = call->is_strong ? cake__command_key(command, call->words, call->count, 0) : call->count;
-    for (size_t i = 0; i < call->count; i++) {
-        cake__reply_bulk(&to, call->words[i]);
+    multi->words += call->argc;
+    cake__reply_array(&to, call->argc);
+    size_t key = call->is_strong ? cake__command_next_key(command, call->argv, call->argc, 0) : call->argc;
+    for (size_t i = 0; i < call->argc; i++) {
+        cake__reply_bulk(&to, call->argv[i]);
         if (i == key) {
-            multi->key_len = call->words[i].len;
+            multi->key_len = call->argv[i].len;
             multi->key_at = client->queued.len - strlen("\r\n") - multi->key_len - multi->from;
         }
     }
@@ -136,9 +136,9 @@ bool cake__multi_all(cake__resp_client_t *client,
     cake__resp_request_t request = {.alloc = client->server->alloc};
     bool all_fit = client->is_in_multi && client->queued.err == 0;
     for (size_t i = 0, at = client->multi.from; all_fit && i < client->multi.count; i++) {
-        all_fit = read_queued(client, &request, &at) && request.count > 0;
-        const cake__resp_call_t call = cake__call_of(client, request.words, request.count);
-        all_fit = all_fit && fits(&call, cake__listed_find(&client->server->table, request.words[0]));
+        all_fit = read_queued(client, &request, &at) && request.argc > 0;
+        const cake__resp_call_t call = cake__call_of(client, request.argv, request.argc);
+        all_fit = all_fit && fits(&call, cake__listed_find(&client->server->table, request.argv[0]));
     }
     cake__resp_free(&request);
     return all_fit;
@@ -148,11 +148,11 @@ void cake__multi_list_settings(cake__resp_client_t *client, cake__buf_t *setting
 {
     cake__resp_request_t request = {.alloc = client->server->alloc};
     for (size_t i = 0, at = client->multi.from; client->multi.has_config && i < client->multi.count; i++) {
-        if (!read_queued(client, &request, &at) || request.count == 0) {
+        if (!read_queued(client, &request, &at) || request.argc == 0) {
             settings->err = CAKE_ENOMEM;
             break;
         }
-        const cake__resp_call_t call = cake__call_of(client, request.words, request.count);
+        const cake__resp_call_t call = cake__call_of(client, request.argv, request.argc);
         if (cake__is_named(&call, "config"))
             cake__config_list_shared(&call, settings);
     }
@@ -180,7 +180,7 @@ bool cake__multi_key(cake__resp_call_t *exec, cake_slice_t *key)
         *key = key->len > 0 ? *key : watched->topic->name;
         is_alone &= watched->db == client->db && cake__slice_equal(watched->topic->name, *key);
     }
-    return is_alone || cake__answer_error(exec, WITH_OTHERS);
+    return is_alone || cake__reject(exec, WITH_OTHERS);
 }
 
 static bool has_watched_changed(cake__resp_call_t *call)
@@ -211,12 +211,12 @@ static void run_queued(cake__resp_call_t *exec)
     cake__resp_request_t request = {.alloc = exec->txn->alloc};
     for (size_t i = 0, at = client->multi.from; i < client->multi.count; i++) {
         size_t from = at;
-        if (!read_queued(client, &request, &at) || request.count == 0) {
+        if (!read_queued(client, &request, &at) || request.argc == 0) {
             cake__txn_fail(exec->txn, CAKE_ENOMEM);
             break;
         }
-        cake__resp_call_t call = cake__call_of(client, request.words, request.count);
-        const cake__listed_t *listed = cake__listed_find(&client->server->table, request.words[0]);
+        cake__resp_call_t call = cake__call_of(client, request.argv, request.argc);
+        const cake__listed_t *listed = cake__listed_find(&client->server->table, request.argv[0]);
         if (listed == NULL) {
             cake__txn_refuse(exec->txn, "the leader does not know a command of the transaction; nothing was written");
             break;
@@ -285,8 +285,8 @@ static void fill_gaps(cake__resp_client_t *client)
             client->out.err = CAKE_ENOMEM;
             break;
         }
-        cake__resp_call_t call = cake__call_of(client, request.words, request.count);
-        const cake__command_t *command = cake__command_find(&client->server->table, request.words[0]);
+        cake__resp_call_t call = cake__call_of(client, request.argv, request.argc);
+        const cake__command_t *command = cake__command_find(&client->server->table, request.argv[0]);
         if (cake__command_admit(&call))
             command->run(&call);
     }
@@ -328,18 +328,18 @@ static void run_watch(cake__resp_call_t *call)
         client->multi.is_refused = true;
         return;
     }
-    if (client->interests.counts[CAKE__WATCHED] + call->count - 1 > CAKE__INTERESTS_MAX) {
+    if (client->interests.counts[CAKE__WATCHED] + call->argc - 1 > CAKE__INTERESTS_MAX) {
         cake__reply_error(&call->reply, "ERR too many watched keys: the limit is %u per connection",
                           CAKE__INTERESTS_MAX);
         return;
     }
-    for (size_t i = 1; i < call->count && call->txn->err == 0; i++) {
-        if (cake__interest_find(client, CAKE__WATCHED, call->words[i], client->db) != NULL)
+    for (size_t i = 1; i < call->argc && call->txn->err == 0; i++) {
+        if (cake__interest_find(client, CAKE__WATCHED, call->argv[i], client->db) != NULL)
             continue;
         uint64_t expires_ms = 0;
-        bool is_there = cake__key_expires(call->txn, call->words[i], &expires_ms);
+        bool is_there = cake__key_expires(call->txn, call->argv[i], &expires_ms);
         cake__interest_t *watched =
-            call->txn->err != 0 ? NULL : cake__interest_add(client, CAKE__WATCHED, call->words[i], client->db);
+            call->txn->err != 0 ? NULL : cake__interest_add(client, CAKE__WATCHED, call->argv[i], client->db);
         if (watched == NULL) {
             cake__txn_fail(call->txn, CAKE_ENOMEM);
             break;

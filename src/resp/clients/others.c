@@ -23,30 +23,30 @@ static void run_getname(cake__resp_call_t *call)
 
 static void run_setname(cake__resp_call_t *call)
 {
-    if (cake__word_name(call, call->words[2], "Client names", call->client->name))
+    if (cake__arg_name(call, call->argv[2], "Client names", call->client->name))
         cake__reply_ok(&call->reply);
 }
 
 static void run_setinfo(cake__resp_call_t *call)
 {
     cake__resp_client_t *client = call->client;
-    bool is_name = cake__word_is(call->words[2], "lib-name");
-    if (!is_name && !cake__word_is(call->words[2], "lib-ver"))
-        cake__reply_error(&call->reply, "ERR Unrecognized option '%.*s'", CAKE__QUOTED(call->words[2]));
-    else if (cake__word_name(call, call->words[3], is_name ? "lib-name" : "lib-ver",
-                             is_name ? client->library : client->library_version))
+    bool is_name = cake__arg_is(call->argv[2], "lib-name");
+    if (!is_name && !cake__arg_is(call->argv[2], "lib-ver"))
+        cake__reply_error(&call->reply, "ERR Unrecognized option '%.*s'", CAKE__QUOTED(call->argv[2]));
+    else if (cake__arg_name(call, call->argv[3], is_name ? "lib-name" : "lib-ver",
+                            is_name ? client->library : client->library_version))
         cake__reply_ok(&call->reply);
 }
 
 static void run_reply(cake__resp_call_t *call)
 {
     cake__resp_client_t *client = call->client;
-    if (cake__word_is(call->words[2], "on")) {
+    if (cake__arg_is(call->argv[2], "on")) {
         client->is_silent = false;
         client->skips = 0;
-    } else if (cake__word_is(call->words[2], "off")) {
+    } else if (cake__arg_is(call->argv[2], "off")) {
         client->is_silent = true;
-    } else if (cake__word_is(call->words[2], "skip")) {
+    } else if (cake__arg_is(call->argv[2], "skip")) {
         client->skips = 2;
     } else {
         cake__syntax_error(call);
@@ -59,12 +59,12 @@ static void run_reply(cake__resp_call_t *call)
 static void run_switch(cake__resp_call_t *call)
 {
     cake__resp_client_t *client = call->client;
-    const bool is_on = cake__word_is(call->words[2], "on");
-    if (!is_on && !cake__word_is(call->words[2], "off")) {
+    const bool is_on = cake__arg_is(call->argv[2], "on");
+    if (!is_on && !cake__arg_is(call->argv[2], "off")) {
         cake__syntax_error(call);
         return;
     }
-    if (cake__word_is(call->words[1], "no-touch"))
+    if (cake__arg_is(call->argv[1], "no-touch"))
         client->keeps_idle_times = is_on;
     else
         client->avoids_eviction = is_on && cake__may_administer(client);
@@ -188,14 +188,14 @@ static client_filter_t read_filter(const cake__resp_call_t *call, size_t at)
 {
     static const char *const names[] = {"id",      "type",  "user", "addr",   "laddr", "ip",     "name", "lib-name",
                                         "lib-ver", "flags", "db",   "maxage", "idle",  "skipme", NULL};
-    const cake_slice_t word = call->words[at];
-    const size_t prefix = word.len > 4 && cake__word_is(cake__slice(word.data, 4), "not-") ? 4 : 0;
+    const cake_slice_t word = call->argv[at];
+    const size_t prefix = word.len > 4 && cake__arg_is(cake__slice(word.data, 4), "not-") ? 4 : 0;
     const cake_slice_t name = prefix == 0 ? word : cake__slice((const char *)word.data + prefix, word.len - prefix);
-    client_filter_t filter = {(client_filter_field_t)cake__word_among(name, names), prefix > 0, at + 1, at + 2};
+    client_filter_t filter = {(client_filter_field_t)cake__arg_index(name, names), prefix > 0, at + 1, at + 2};
     int64_t id;
-    if (filter.end > call->count || (filter.is_negated && filter.field >= FILTER_MAXAGE))
+    if (filter.end > call->argc || (filter.is_negated && filter.field >= FILTER_MAXAGE))
         filter.field = FILTER_UNKNOWN;
-    while (filter.field == FILTER_ID && filter.end < call->count && cake__resp_integer(call->words[filter.end], &id))
+    while (filter.field == FILTER_ID && filter.end < call->argc && cake__resp_integer(call->argv[filter.end], &id))
         filter.end++;
     return filter;
 }
@@ -220,7 +220,7 @@ static bool check_filter_value(cake__resp_call_t *call, client_filter_field_t fi
     const char *name = field == FILTER_ID ? "client-id" : field == FILTER_IDLE ? "idle" : "maxage";
     int64_t number = 0;
     const bool is_number = cake__resp_integer(value, &number);
-    if (field == FILTER_SKIPME && !cake__word_is(value, "yes") && !cake__word_is(value, "no"))
+    if (field == FILTER_SKIPME && !cake__arg_is(value, "yes") && !cake__arg_is(value, "no"))
         cake__syntax_error(call);
     else if (is_age && !is_number)
         cake__reply_error(&call->reply, "ERR %s is not an integer or out of range", name);
@@ -230,10 +230,10 @@ static bool check_filter_value(cake__resp_call_t *call, client_filter_field_t fi
         cake__reply_error(&call->reply, "ERR DB index is out of range");
     else if (field == FILTER_FLAGS && (value.len == 0 || !has_letters("N" FLAG_LETTERS, value)))
         cake__reply_error(&call->reply, "ERR Unknown flags '%.*s': use N" FLAG_LETTERS, CAKE__QUOTED(value));
-    else if (field == FILTER_TYPE && cake__word_among(value, types) < 0)
+    else if (field == FILTER_TYPE && cake__arg_index(value, types) < 0)
         cake__reply_error(&call->reply, "ERR Unknown client type '%.*s'", CAKE__QUOTED(value));
     else if (field == FILTER_USER &&
-             (users == NULL ? !cake__word_is(value, "default") : cake_users_find(users, value) == NULL))
+             (users == NULL ? !cake__arg_is(value, "default") : cake_users_find(users, value) == NULL))
         cake__reply_error(&call->reply, "ERR No such user '%.*s'", CAKE__QUOTED(value));
     else
         return true;
@@ -243,12 +243,12 @@ static bool check_filter_value(cake__resp_call_t *call, client_filter_field_t fi
 /* Replies with an error, and returns false, unless all words after the subcommand are valid filters. */
 static bool are_filters(cake__resp_call_t *call)
 {
-    for (size_t at = 2; at < call->count;) {
+    for (size_t at = 2; at < call->argc;) {
         const client_filter_t filter = read_filter(call, at);
         if (filter.field == FILTER_UNKNOWN)
             return cake__syntax_error(call);
         for (at = filter.value; at < filter.end; at++) {
-            if (!check_filter_value(call, filter.field, call->words[at]))
+            if (!check_filter_value(call, filter.field, call->argv[at]))
                 return false;
         }
     }
@@ -284,7 +284,7 @@ static bool fits_filter(const cake__resp_client_t *client, client_filter_field_t
     case FILTER_ID:
         return client->id == (uint64_t)number;
     case FILTER_TYPE:
-        return cake__word_is(value, cake__subscriptions(client) > 0 ? "pubsub" : "normal");
+        return cake__arg_is(value, cake__subscriptions(client) > 0 ? "pubsub" : "normal");
     case FILTER_USER:
         return cake__slice_equal(value, cake__slice_str(cake__user_name(client)));
     case FILTER_ADDR:
@@ -316,15 +316,15 @@ static bool fits_filter(const cake__resp_client_t *client, client_filter_field_t
 
 static bool fits_filters(const cake__resp_call_t *call, const cake__resp_client_t *client, bool skips_caller)
 {
-    for (size_t at = 2; at < call->count;) {
+    for (size_t at = 2; at < call->argc;) {
         const client_filter_t filter = read_filter(call, at);
         bool fits = false;
         for (at = filter.value; at < filter.end; at++)
-            fits |= fits_filter(client, filter.field, call->words[at], call->txn->now_ms);
+            fits |= fits_filter(client, filter.field, call->argv[at], call->txn->now_ms);
         if (fits == filter.is_negated)
             return false;
         if (filter.field == FILTER_SKIPME)
-            skips_caller = cake__word_is(call->words[filter.value], "yes");
+            skips_caller = cake__arg_is(call->argv[filter.value], "yes");
     }
     return !client->is_closing && !(skips_caller && client == call->client);
 }
@@ -338,20 +338,20 @@ static cake__resp_client_t *find_client(const cake__resp_call_t *call, int64_t i
 static bool has_filter_after_ids(const cake__resp_call_t *call)
 {
     const client_filter_t ids = read_filter(call, 2);
-    return ids.end < call->count && read_filter(call, ids.end).field >= 0;
+    return ids.end < call->argc && read_filter(call, ids.end).field >= 0;
 }
 
 static void run_list(cake__resp_call_t *call)
 {
     cake__list_t *clients = &call->client->server->clients;
-    bool has_ids = call->count > 3 && cake__word_is(call->words[2], "id") && !has_filter_after_ids(call);
+    bool has_ids = call->argc > 3 && cake__arg_is(call->argv[2], "id") && !has_filter_after_ids(call);
     cake__buf_t text;
     if (!has_ids && !are_filters(call))
         return;
     cake__buf_init(&text, call->txn->alloc);
-    for (size_t i = 3; has_ids && i < call->count; i++) {
+    for (size_t i = 3; has_ids && i < call->argc; i++) {
         int64_t id;
-        if (!cake__resp_integer(call->words[i], &id)) {
+        if (!cake__resp_integer(call->argv[i], &id)) {
             cake__reply_error(&call->reply, "ERR Invalid client ID");
             cake__buf_free(&text);
             return;
@@ -367,14 +367,14 @@ static void run_list(cake__resp_call_t *call)
 
 static void run_kill(cake__resp_call_t *call)
 {
-    bool is_by_address = call->count == 3;
+    bool is_by_address = call->argc == 3;
     int64_t count = 0;
     if (!is_by_address && !are_filters(call))
         return;
     CAKE_LIST_FOR_EACH(link, &call->client->server->clients)
     {
         cake__resp_client_t *client = client_at(link);
-        if (is_by_address ? client->is_closing || !is_at(&client->peer, call->words[2])
+        if (is_by_address ? client->is_closing || !is_at(&client->peer, call->argv[2])
                           : !fits_filters(call, client, true))
             continue;
         count++;
@@ -395,12 +395,12 @@ static void run_kill(cake__resp_call_t *call)
 static void run_unblock(cake__resp_call_t *call)
 {
     int64_t id;
-    bool is_error = call->count == 4 && cake__word_is(call->words[3], "error");
-    if (call->count > 4 || (call->count == 4 && !is_error && !cake__word_is(call->words[3], "timeout"))) {
+    bool is_error = call->argc == 4 && cake__arg_is(call->argv[3], "error");
+    if (call->argc > 4 || (call->argc == 4 && !is_error && !cake__arg_is(call->argv[3], "timeout"))) {
         cake__reply_error(&call->reply, "ERR CLIENT UNBLOCK reason should be TIMEOUT or ERROR");
         return;
     }
-    if (!cake__word_integer(call, call->words[2], &id))
+    if (!cake__arg_integer(call, call->argv[2], &id))
         return;
     cake__resp_client_t *client = find_client(call, id);
     bool waits = client != NULL && client->waits_until_ms != 0;
@@ -425,13 +425,13 @@ static void run_pause(cake__resp_call_t *call)
 {
     cake__resp_server_t *server = call->client->server;
     cake_env_t *env = server->store->env;
-    bool only_writes = call->count == 4 && cake__word_is(call->words[3], "write");
+    bool only_writes = call->argc == 4 && cake__arg_is(call->argv[3], "write");
     int64_t ms = 0;
-    if (call->count > 4 || (call->count == 4 && !only_writes && !cake__word_is(call->words[3], "all"))) {
+    if (call->argc > 4 || (call->argc == 4 && !only_writes && !cake__arg_is(call->argv[3], "all"))) {
         cake__reply_error(&call->reply, "ERR CLIENT PAUSE mode must be WRITE or ALL");
         return;
     }
-    if (!cake__resp_integer(call->words[2], &ms) || ms < 0) {
+    if (!cake__resp_integer(call->argv[2], &ms) || ms < 0) {
         cake__reply_error(&call->reply, "ERR timeout is %s", ms < 0 ? "negative" : "not an integer or out of range");
         return;
     }

@@ -18,7 +18,7 @@ static bool is_private(const cake__resp_call_t *call, const cake__listed_t *list
 {
     static const char *const handshake[] = {"setinfo", "setname", "id", NULL};
     return (listed->flags & CAKE__COMMAND_PRIVATE) != 0 || listed->command->run == cake__run_info ||
-           (cake__is_named(call, "client") && cake__word_among(call->words[1], handshake) >= 0);
+           (cake__is_named(call, "client") && cake__arg_index(call->argv[1], handshake) >= 0);
 }
 
 static bool may_read_written_key(const cake__resp_call_t *call, const cake__listed_t *listed)
@@ -31,8 +31,8 @@ static bool may_read_written_key(const cake__resp_call_t *call, const cake__list
         cake__map_clear(written);
         return true;
     }
-    for (size_t at = 0; (at = cake__command_key(listed->command, call->words, call->count, at)) != 0;) {
-        if (cake__map_get_u64(written, cake__hash_bytes(call->words[at].data, call->words[at].len)) != NULL)
+    for (size_t at = 0; (at = cake__command_next_key(listed->command, call->argv, call->argc, at)) != 0;) {
+        if (cake__map_get_u64(written, cake__hash_bytes(call->argv[at].data, call->argv[at].len)) != NULL)
             return true;
     }
     return false;
@@ -84,7 +84,7 @@ bool cake__overtaking_admits(const cake__resp_call_t *call)
 {
     cake__resp_client_t *client = call->client;
     if (!client->server->step.is_writing ||
-        cake__may_overtake(call, cake__listed_find(&client->server->table, call->words[0])))
+        cake__may_overtake(call, cake__listed_find(&client->server->table, call->argv[0])))
         return true;
     client->is_deferred = client->was_deferred = true;
     cake__txn_fail(call->txn, CAKE__PAUSED);

@@ -36,7 +36,7 @@ static bool refuse_command(cake__resp_call_t *call)
     const cake__resp_client_t *client = call->client;
     const char *part = client->last_subcommand;
     cake__reply_error(&call->reply, "NOPERM User %s has no permissions to run the '%s%s%s' command",
-                      cake__user_name(client), cake__command_find(&client->server->table, call->words[0])->name,
+                      cake__user_name(client), cake__command_find(&client->server->table, call->argv[0])->name,
                       part == NULL ? "" : "|", part == NULL ? "" : part);
     return false;
 }
@@ -84,18 +84,18 @@ bool cake__may_use_channel(cake__resp_call_t *call, unsigned rights, cake_slice_
 /* Of a command that names no keys: what all begin with that it may tell or change. */
 static cake_slice_t reach_of(const cake__resp_call_t *call)
 {
-    cake_slice_t pattern = cake__word_is(call->words[0], "keys") ? call->words[1] : NO_KEY;
-    for (size_t i = 2; cake__word_is(call->words[0], "scan") && i + 1 < call->count; i += 2)
-        pattern = cake__word_is(call->words[i], "match") ? call->words[i + 1] : pattern;
+    cake_slice_t pattern = cake__arg_is(call->argv[0], "keys") ? call->argv[1] : NO_KEY;
+    for (size_t i = 2; cake__arg_is(call->argv[0], "scan") && i + 1 < call->argc; i += 2)
+        pattern = cake__arg_is(call->argv[i], "match") ? call->argv[i + 1] : pattern;
     return beginning_of(pattern);
 }
 
 static cake_access_t access_of(const cake__resp_call_t *call, const cake__listed_t *listed)
 {
     bool is_blind = (listed->flags & CAKE__COMMAND_BLIND) != 0;
-    for (size_t i = 3; i < call->count && cake__word_is(call->words[0], "set"); i += 2)
-        is_blind &= cake__word_is(call->words[i], "ex") || cake__word_is(call->words[i], "px");
-    if (!cake__command_writes(listed->command, call->words, call->count))
+    for (size_t i = 3; i < call->argc && cake__arg_is(call->argv[0], "set"); i += 2)
+        is_blind &= cake__arg_is(call->argv[i], "ex") || cake__arg_is(call->argv[i], "px");
+    if (!cake__command_writes(listed->command, call->argv, call->argc))
         return CAKE_ACCESS_READ;
     return is_blind ? CAKE_ACCESS_WRITE : CAKE_ACCESS_UPDATE;
 }
@@ -111,16 +111,16 @@ static bool may_use_keys(cake__resp_call_t *call, const cake__listed_t *listed, 
     if (permission == CAKE_DENIED_ADMIN || permission == CAKE_DENIED_WRITE || permission == CAKE_DENIED_READ)
         return refuse_command(call);
     if (command->first == 0 || (listed->flags & CAKE__COMMAND_ANY_KEY) != 0) {
-        bool is_all = cake__word_is(call->words[0], "flushall");
+        bool is_all = cake__arg_is(call->argv[0], "flushall");
         for (unsigned other = 0; is_all && other < CAKE_REDIS_DBS_MAX; other++)
             if (!may(client, kind, other, NO_KEY))
                 return refuse_command(call);
         return may(client, kind, is_all ? CAKE__NO_DB : db, reach_of(call)) || refuse_command(call);
     }
-    for (size_t at = 0; (at = cake__command_key(command, call->words, call->count, at)) != 0;) {
-        if (!may(client, kind, db, call->words[at])) {
+    for (size_t at = 0; (at = cake__command_next_key(command, call->argv, call->argc, at)) != 0;) {
+        if (!may(client, kind, db, call->argv[at])) {
             cake__reply_error(&call->reply, "NOPERM User %s has no permissions to access the '%.*s' key",
-                              cake__user_name(client), CAKE__QUOTED(call->words[at]));
+                              cake__user_name(client), CAKE__QUOTED(call->argv[at]));
             return false;
         }
         kind = stores ? CAKE_ACCESS_READ : kind;
@@ -132,7 +132,7 @@ static bool may_use_keys(cake__resp_call_t *call, const cake__listed_t *listed, 
 static bool changes_for_all(const cake__resp_call_t *call, const cake__listed_t *listed)
 {
     if (listed->command->run == cake__command_function)
-        return !cake__word_is(call->words[1], "list") && !cake__word_is(call->words[1], "stats");
+        return !cake__arg_is(call->argv[1], "list") && !cake__arg_is(call->argv[1], "stats");
     return (listed->flags & CAKE__COMMAND_ADMIN) != 0;
 }
 
@@ -209,13 +209,13 @@ void cake__users_renew(cake__resp_server_t *server)
 
 static void run_auth(cake__resp_call_t *call)
 {
-    if (call->count > 3)
+    if (call->argc > 3)
         cake__syntax_error(call);
-    else if (call->count == 2 && call->client->server->users == NULL)
+    else if (call->argc == 2 && call->client->server->users == NULL)
         cake__reply_error(&call->reply, "ERR AUTH <password> called without any password configured for the default "
                                         "user. Are you sure your configuration is correct?");
-    else if (cake__login(call, call->count == 2 ? cake__slice_str("default") : call->words[1],
-                         call->words[call->count - 1]))
+    else if (cake__login(call, call->argc == 2 ? cake__slice_str("default") : call->argv[1],
+                         call->argv[call->argc - 1]))
         cake__reply_ok(&call->reply);
 }
 
@@ -251,7 +251,7 @@ static void list_users(cake__resp_call_t *call)
     for (size_t i = 0; i < count; i++) {
         const cake_user_t *user = users == NULL ? NULL : cake_users_at(users, i);
         const char *name = user == NULL ? "default" : cake_user_name(user);
-        if (cake__word_is(call->words[1], "users")) {
+        if (cake__arg_is(call->argv[1], "users")) {
             cake__reply_text(&call->reply, name);
             continue;
         }
@@ -260,17 +260,17 @@ static void list_users(cake__resp_call_t *call)
         cake__put_u8(&text, ' ');
         put_patterns(&text, user, "&");
         cake__put_text(&text, " %s", commands_of(user));
-        cake__reply_made(&call->reply, &text);
+        cake__reply_buffer(&call->reply, &text);
     }
 }
 
 static void get_user(cake__resp_call_t *call)
 {
     const cake_users_t *users = call->client->server->users;
-    const cake_user_t *user = users == NULL ? NULL : cake_users_find(users, call->words[2]);
+    const cake_user_t *user = users == NULL ? NULL : cake_users_find(users, call->argv[2]);
     const cake__reply_t *reply = &call->reply;
     cake__buf_t text;
-    if (user == NULL && (users != NULL || !cake__slice_equal(call->words[2], cake__slice_str("default")))) {
+    if (user == NULL && (users != NULL || !cake__slice_equal(call->argv[2], cake__slice_str("default")))) {
         cake__reply_null(reply);
         return;
     }
@@ -287,7 +287,7 @@ static void get_user(cake__resp_call_t *call)
     for (int i = 0; i < 2; i++) {
         cake__reply_text(reply, i == 0 ? "keys" : "channels");
         put_patterns(&text, user, i == 0 ? "~" : "&");
-        cake__reply_made(reply, &text);
+        cake__reply_buffer(reply, &text);
     }
     cake__reply_text(reply, "selectors");
     cake__reply_array(reply, 0);
@@ -298,14 +298,14 @@ static bool may_use_arguments(cake__resp_call_t *call)
 {
     unsigned db;
     if (cake__is_named(call, "select"))
-        return cake__word_db(call, call->words[1], &db);
+        return cake__arg_db(call, call->argv[1], &db);
     static const char *const names[] = {"publish", "spublish", "subscribe", "ssubscribe", "psubscribe", NULL};
-    const int command = cake__word_among(call->words[0], names);
+    const int command = cake__arg_index(call->argv[0], names);
     if (command == 0 || command == 1)
-        return cake__may_use_channel(call, CAKE_MAY_WRITE, call->words[1], false);
-    for (size_t i = 1; command >= 0 && i < call->count; i++) {
-        if (!cake__slice_equal(call->words[i], cake__slice_str(CAKE__INVALIDATIONS)) &&
-            !cake__may_use_channel(call, CAKE_MAY_READ, call->words[i], cake__is_named(call, "psubscribe")))
+        return cake__may_use_channel(call, CAKE_MAY_WRITE, call->argv[1], false);
+    for (size_t i = 1; command >= 0 && i < call->argc; i++) {
+        if (!cake__slice_equal(call->argv[i], cake__slice_str(CAKE__INVALIDATIONS)) &&
+            !cake__may_use_channel(call, CAKE_MAY_READ, call->argv[i], cake__is_named(call, "psubscribe")))
             return false;
     }
     return true;
@@ -319,8 +319,8 @@ static void reply_rights_of(const cake__resp_call_t *call, const cake_user_t *us
     const char *own_subcommand = client->last_subcommand;
     cake__buf_t error = {.alloc = call->txn->alloc};
     cake__resp_call_t check = *call;
-    check.words += 3;
-    check.count -= 3;
+    check.argv += 3;
+    check.argc -= 3;
     check.reply.out = &error;
     client->user = user;
     client->last_subcommand = NULL;
@@ -343,13 +343,13 @@ static void reply_rights_of(const cake__resp_call_t *call, const cake_user_t *us
 static void run_dryrun(cake__resp_call_t *call)
 {
     const cake_users_t *users = call->client->server->users;
-    const cake_user_t *user = users == NULL ? NULL : cake_users_find(users, call->words[2]);
-    const cake__listed_t *listed = cake__listed_find(&call->client->server->table, call->words[3]);
-    if (user == NULL && (users != NULL || !cake__slice_equal(call->words[2], cake__slice_str("default"))))
-        cake__reply_error(&call->reply, "ERR User '%.*s' not found", CAKE__QUOTED(call->words[2]));
+    const cake_user_t *user = users == NULL ? NULL : cake_users_find(users, call->argv[2]);
+    const cake__listed_t *listed = cake__listed_find(&call->client->server->table, call->argv[3]);
+    if (user == NULL && (users != NULL || !cake__slice_equal(call->argv[2], cake__slice_str("default"))))
+        cake__reply_error(&call->reply, "ERR User '%.*s' not found", CAKE__QUOTED(call->argv[2]));
     else if (listed == NULL)
-        cake__reply_error(&call->reply, "ERR Command '%.*s' not found", CAKE__QUOTED(call->words[3]));
-    else if (!cake__words_fit(listed->command->words, call->count - 3))
+        cake__reply_error(&call->reply, "ERR Command '%.*s' not found", CAKE__QUOTED(call->argv[3]));
+    else if (!cake__words_fit(listed->command->words, call->argc - 3))
         cake__reply_error(&call->reply, "ERR wrong number of arguments for '%s' command", listed->command->name);
     else
         reply_rights_of(call, user, listed);
@@ -360,11 +360,11 @@ static void run_genpass(cake__resp_call_t *call)
     cake_env_t *env = call->client->server->store->env;
     uint8_t digits[PASSWORD_BITS_MAX / 4];
     int64_t bits = 256;
-    if (call->count > 3) {
+    if (call->argc > 3) {
         cake__syntax_error(call);
         return;
     }
-    if (call->count == 3 && (!cake__resp_integer(call->words[2], &bits) || bits <= 0 || bits > PASSWORD_BITS_MAX)) {
+    if (call->argc == 3 && (!cake__resp_integer(call->argv[2], &bits) || bits <= 0 || bits > PASSWORD_BITS_MAX)) {
         cake__reply_error(&call->reply, "ERR ACL GENPASS requires a number of bits from 1 to %d", PASSWORD_BITS_MAX);
         return;
     }

@@ -137,11 +137,11 @@ static void tell_master(cake__resp_call_t *call)
     char host[CAKE_ADDR_TEXT_MAX];
     if (!own_host(call, host))
         return;
-    if (call->count == 2)
+    if (call->argc == 2)
         cake__reply_array(reply, 1);
     cake__reply_map(reply, 6);
     cake__reply_text(reply, "name");
-    cake__reply_bulk(reply, call->count == 2 ? cake__slice_str(SERVICE) : call->words[2]);
+    cake__reply_bulk(reply, call->argc == 2 ? cake__slice_str(SERVICE) : call->argv[2]);
     cake__reply_pair(reply, "ip", host);
     cake__reply_text(reply, "port");
     cake__reply_digits(reply, call->client->server->addr.port);

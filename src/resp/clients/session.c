@@ -11,16 +11,16 @@ void cake__run_ok(cake__resp_call_t *call)
 
 static void run_ping(cake__resp_call_t *call)
 {
-    if (call->count > 2) {
+    if (call->argc > 2) {
         cake__reply_error(&call->reply, "ERR wrong number of arguments for 'ping' command");
     } else if (cake__outage_affects(call->client)) {
         cake__outage_reply(call);
     } else if (call->reply.version < 3 && cake__subscriptions(call->client) > 0) {
         cake__reply_array(&call->reply, 2);
         cake__reply_text(&call->reply, "pong");
-        cake__reply_bulk(&call->reply, call->count == 2 ? call->words[1] : cake__slice("", 0));
-    } else if (call->count == 2) {
-        cake__reply_bulk(&call->reply, call->words[1]);
+        cake__reply_bulk(&call->reply, call->argc == 2 ? call->argv[1] : cake__slice("", 0));
+    } else if (call->argc == 2) {
+        cake__reply_bulk(&call->reply, call->argv[1]);
     } else {
         cake__reply_status(&call->reply, "PONG");
     }
@@ -28,7 +28,7 @@ static void run_ping(cake__resp_call_t *call)
 
 static void run_echo(cake__resp_call_t *call)
 {
-    cake__reply_bulk(&call->reply, call->words[1]);
+    cake__reply_bulk(&call->reply, call->argv[1]);
 }
 
 static void run_time(cake__resp_call_t *call)
@@ -50,11 +50,11 @@ static void run_reset(cake__resp_call_t *call)
     cake__reply_status(&call->reply, "RESET");
 }
 
-bool cake__word_db(cake__resp_call_t *call, cake_slice_t word, unsigned *db)
+bool cake__arg_db(cake__resp_call_t *call, cake_slice_t word, unsigned *db)
 {
     const cake__resp_client_t *client = call->client;
     int64_t number;
-    if (!cake__word_integer(call, word, &number))
+    if (!cake__arg_integer(call, word, &number))
         return false;
     if (number < 0 || number >= CAKE_REDIS_DBS_MAX || !client->server->dbs[number].is_there) {
         cake__reply_error(&call->reply, "ERR DB index is out of range");
@@ -71,11 +71,11 @@ bool cake__word_db(cake__resp_call_t *call, cake_slice_t word, unsigned *db)
 
 void cake__run_select(cake__resp_call_t *call)
 {
-    if (cake__word_db(call, call->words[1], &call->client->db))
+    if (cake__arg_db(call, call->argv[1], &call->client->db))
         cake__reply_ok(&call->reply);
 }
 
-bool cake__word_name(cake__resp_call_t *call, cake_slice_t word, const char *what, char out[CAKE__CLIENT_NAME_MAX])
+bool cake__arg_name(cake__resp_call_t *call, cake_slice_t word, const char *what, char out[CAKE__CLIENT_NAME_MAX])
 {
     const uint8_t *at = word.data;
     if (word.len >= CAKE__CLIENT_NAME_MAX) {
@@ -100,14 +100,14 @@ static bool take_hello_options(cake__resp_call_t *call)
     char name[CAKE__CLIENT_NAME_MAX];
     const cake_slice_t *login = NULL;
     memcpy(name, call->client->name, sizeof name);
-    for (size_t i = 2; i < call->count; i++) {
-        if (cake__word_is(call->words[i], "auth") && i + 2 < call->count) {
-            login = &call->words[i + 1];
+    for (size_t i = 2; i < call->argc; i++) {
+        if (cake__arg_is(call->argv[i], "auth") && i + 2 < call->argc) {
+            login = &call->argv[i + 1];
             i += 2;
-        } else if (!cake__word_is(call->words[i], "setname") || i + 1 == call->count) {
-            cake__reply_error(&call->reply, "ERR Syntax error in HELLO option '%.*s'", CAKE__QUOTED(call->words[i]));
+        } else if (!cake__arg_is(call->argv[i], "setname") || i + 1 == call->argc) {
+            cake__reply_error(&call->reply, "ERR Syntax error in HELLO option '%.*s'", CAKE__QUOTED(call->argv[i]));
             return false;
-        } else if (!cake__word_name(call, call->words[++i], "Client names", name)) {
+        } else if (!cake__arg_name(call, call->argv[++i], "Client names", name)) {
             return false;
         }
     }
@@ -127,7 +127,7 @@ static void run_hello(cake__resp_call_t *call)
     cake__resp_client_t *client = call->client;
     const cake__reply_t *reply = &call->reply;
     int64_t version = client->version;
-    if (call->count > 1 && !cake__resp_integer(call->words[1], &version)) {
+    if (call->argc > 1 && !cake__resp_integer(call->argv[1], &version)) {
         cake__reply_error(reply, "ERR Protocol version is not an integer or out of range");
         return;
     }
@@ -163,14 +163,13 @@ static void flush_dataset(const cake__resp_call_t *call, bool is_all)
 
 static void run_flush(cake__resp_call_t *call)
 {
-    bool is_known =
-        call->count == 1 ||
-        (call->count == 2 && (cake__word_is(call->words[1], "async") || cake__word_is(call->words[1], "sync")));
+    bool is_known = call->argc == 1 ||
+                    (call->argc == 2 && (cake__arg_is(call->argv[1], "async") || cake__arg_is(call->argv[1], "sync")));
     if (!is_known) {
         cake__syntax_error(call);
         return;
     }
-    const bool is_all = cake__word_is(call->words[0], "flushall");
+    const bool is_all = cake__arg_is(call->argv[0], "flushall");
     if (call->is_consistent)
         flush_dataset(call, is_all);
     else

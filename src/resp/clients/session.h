@@ -9,8 +9,8 @@
 void cake__run_ok(cake__resp_call_t *call);
 void cake__run_select(cake__resp_call_t *call);
 /* These answer with an error, and return false. */
-bool cake__word_db(cake__resp_call_t *call, cake_slice_t word, unsigned *db);
-bool cake__word_name(cake__resp_call_t *call, cake_slice_t word, const char *what, char out[CAKE__CLIENT_NAME_MAX]);
+bool cake__arg_db(cake__resp_call_t *call, cake_slice_t word, unsigned *db);
+bool cake__arg_name(cake__resp_call_t *call, cake_slice_t word, const char *what, char out[CAKE__CLIENT_NAME_MAX]);
 
 /* ---- info.c -------------------------------------------------------------------------------------------------------*/
 
@@ -34,7 +34,7 @@ void cake__format_ip(const cake_addr_t *addr, char out[CAKE_ADDR_TEXT_MAX]);
 /* If the command is a valid CONFIG SET, appends its settings of the consistent databases to the body of an item. */
 void cake__config_list_shared(const cake__resp_call_t *call, cake__buf_t *body);
 const char *cake__eviction_policy(const cake__resp_client_t *client);
-bool cake__name_fits(cake_slice_t pattern, const char *name); /* pattern: in letters of any size */
+bool cake__glob_match_name(cake_slice_t pattern, const char *name); /* pattern: in letters of any size */
 
 /* ---- about.c ------------------------------------------------------------------------------------------------------*/
 

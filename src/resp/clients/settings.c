@@ -87,14 +87,14 @@ static void list_settings(const cake__resp_client_t *client, setting_t out[SETTI
             snprintf(out[i].value, VALUE_TEXT, "%lld", (long long)*out[i].number);
 }
 
-bool cake__name_fits(cake_slice_t pattern, const char *name)
+bool cake__glob_match_name(cake_slice_t pattern, const char *name)
 {
     uint8_t small[128];
     for (size_t i = 0; i < pattern.len && i < sizeof small; i++) {
         uint8_t c = ((const uint8_t *)pattern.data)[i];
         small[i] = c >= 'A' && c <= 'Z' ? c | 32 : c;
     }
-    return pattern.len <= sizeof small && cake__glob(cake__slice(small, pattern.len), cake__slice_str(name));
+    return pattern.len <= sizeof small && cake__glob_match(cake__slice(small, pattern.len), cake__slice_str(name));
 }
 
 static void run_get(cake__resp_call_t *call)
@@ -104,8 +104,8 @@ static void run_get(cake__resp_call_t *call)
     size_t count = 0;
     list_settings(call->client, settings);
     for (size_t i = 0; i < SETTINGS; i++) {
-        for (size_t k = 2; k < call->count && !fits[i]; k++)
-            fits[i] = cake__name_fits(call->words[k], settings[i].name);
+        for (size_t k = 2; k < call->argc && !fits[i]; k++)
+            fits[i] = cake__glob_match_name(call->argv[k], settings[i].name);
         count += fits[i];
     }
     cake__reply_map(&call->reply, count);
@@ -127,7 +127,7 @@ static bool is_tuning(cake_slice_t name)
                                            "hz",
                                            "dynamic-hz"};
     for (size_t i = 0; i < CAKE_COUNT_OF(patterns); i++)
-        if (cake__glob(cake__slice_str(patterns[i]), name))
+        if (cake__glob_match(cake__slice_str(patterns[i]), name))
             return true;
     return false;
 }
@@ -144,7 +144,7 @@ static bool read_bytes(cake_slice_t text, uint64_t *bytes)
         digits++;
     if (!cake__resp_integer(cake__slice(letters, digits), &number))
         return false;
-    const int unit = cake__word_among(cake__slice(letters + digits, text.len - digits), units);
+    const int unit = cake__arg_index(cake__slice(letters + digits, text.len - digits), units);
     return unit >= 0 && !__builtin_mul_overflow((uint64_t)number, factors[unit], bytes);
 }
 
@@ -154,13 +154,13 @@ static int find_shared(const cake__resp_client_t *client, cake_slice_t name)
     static const char *const names[CAKE__SETTINGS + 1] = {EVENTS, "maxmemory", "maxmemory-policy", STREAM_BATCH};
     if (!client->server->dbs[client->db].is_consistent)
         return -1;
-    return cake__word_is(name, IMPORT_CLOCK) ? (int)CAKE__SETTING_IMPORT_CLOCK : cake__word_among(name, names);
+    return cake__arg_is(name, IMPORT_CLOCK) ? (int)CAKE__SETTING_IMPORT_CLOCK : cake__arg_index(name, names);
 }
 
 /* Returns why the setting cannot have this value, or NULL. */
 static const char *read_shared(int setting, cake_slice_t text, uint64_t *value)
 {
-    const int policy = cake__word_among(text, cake__eviction_policies);
+    const int policy = cake__arg_index(text, cake__eviction_policies);
     unsigned events = 0;
     if (setting == (int)CAKE__SETTING_IMPORT_CLOCK)
         return read_bytes(text, value) ? NULL : "argument must be a Unix time in milliseconds, or 0";
@@ -217,9 +217,9 @@ static const char *set_one(const cake__resp_client_t *client, cake_slice_t name,
     const int shared = find_shared(client, name);
     if (shared >= 0)
         return set_shared(client, shared, value, applies);
-    if (cake__word_is(name, "maxmemory-clients"))
+    if (cake__arg_is(name, "maxmemory-clients"))
         return set_client_memory(server, value, applies);
-    if (cake__word_is(name, EVENTS)) {
+    if (cake__arg_is(name, EVENTS)) {
         if (!cake__events_read(value, &events))
             return BAD_EVENTS;
         server->events = applies ? events : server->events;
@@ -227,9 +227,9 @@ static const char *set_one(const cake__resp_client_t *client, cake_slice_t name,
     }
     list_settings(client, settings);
     for (const setting_t *setting = settings; setting < settings + SETTINGS; setting++) {
-        if (cake__word_is(name, setting->name) && cake__word_is(value, setting->value) && setting->number == NULL)
+        if (cake__arg_is(name, setting->name) && cake__arg_is(value, setting->value) && setting->number == NULL)
             return NULL;
-        if (setting->number == NULL || !cake__word_is(name, setting->name))
+        if (setting->number == NULL || !cake__arg_is(name, setting->name))
             continue;
         if (!cake__resp_integer(value, &number) || number < setting->least || number > setting->most)
             return "argument must be an integer within the allowed range";
@@ -243,15 +243,15 @@ static const char *set_one(const cake__resp_client_t *client, cake_slice_t name,
 /* Replies with an error, and returns false, unless all pairs of CONFIG SET are valid. */
 static bool check_changes(cake__resp_call_t *call)
 {
-    if (call->count % 2 != 0)
-        return cake__answer_error(call, "ERR wrong number of arguments for 'config|set' command");
-    for (size_t i = 2; i < call->count; i += 2) {
-        const char *problem = set_one(call->client, call->words[i], call->words[i + 1], false);
+    if (call->argc % 2 != 0)
+        return cake__reject(call, "ERR wrong number of arguments for 'config|set' command");
+    for (size_t i = 2; i < call->argc; i += 2) {
+        const char *problem = set_one(call->client, call->argv[i], call->argv[i + 1], false);
         for (size_t k = 2; k < i && k <= 2 * (size_t)SETTINGS; k += 2)
-            problem = cake__slice_equal(call->words[k], call->words[i]) ? "duplicate parameter" : problem;
+            problem = cake__slice_equal(call->argv[k], call->argv[i]) ? "duplicate parameter" : problem;
         if (problem != NULL) {
             cake__reply_error(&call->reply, "ERR CONFIG SET failed (possibly related to argument '%.*s') - %s",
-                              CAKE__QUOTED(call->words[i]), problem);
+                              CAKE__QUOTED(call->argv[i]), problem);
             return false;
         }
     }
@@ -262,12 +262,12 @@ void cake__config_list_shared(const cake__resp_call_t *call, cake__buf_t *body)
 {
     const size_t reply_start = call->reply.out->len;
     cake__resp_call_t check = *call;
-    const bool is_valid = cake__word_is(call->words[1], "set") && cake__is_admin(&check) && check_changes(&check);
+    const bool is_valid = cake__arg_is(call->argv[1], "set") && cake__is_admin(&check) && check_changes(&check);
     call->reply.out->len = reply_start;
-    for (size_t i = 2; is_valid && i < call->count; i += 2) {
-        const int setting = find_shared(call->client, call->words[i]);
+    for (size_t i = 2; is_valid && i < call->argc; i += 2) {
+        const int setting = find_shared(call->client, call->argv[i]);
         uint64_t value = 0;
-        if (setting < 0 || read_shared(setting, call->words[i + 1], &value) != NULL)
+        if (setting < 0 || read_shared(setting, call->argv[i + 1], &value) != NULL)
             continue;
         cake__put_varint(body, (uint64_t)setting);
         cake__put_varint(body, value);
@@ -279,15 +279,15 @@ static void run_set(cake__resp_call_t *call)
     cake__resp_server_t *server = call->client->server;
     if (!check_changes(call))
         return;
-    for (size_t i = 2; i < call->count && !call->client->is_in_multi; i += 2) {
-        if (find_shared(call->client, call->words[i]) >= 0 && cake__forward_error(call->client) != 0) {
+    for (size_t i = 2; i < call->argc && !call->client->is_in_multi; i += 2) {
+        if (find_shared(call->client, call->argv[i]) >= 0 && cake__forward_error(call->client) != 0) {
             cake__reply_error(&call->reply,
                               "UNCERTAIN a majority of the replicas has not confirmed the setting in time");
             return;
         }
     }
-    for (size_t i = 2; i < call->count; i += 2)
-        (void)set_one(call->client, call->words[i], call->words[i + 1], true);
+    for (size_t i = 2; i < call->argc; i += 2)
+        (void)set_one(call->client, call->argv[i], call->argv[i + 1], true);
     cake__slow_keep(server, (uint64_t)server->statistics.slow_max);
     cake__tracking_trim(server);
     cake__reply_ok(&call->reply);

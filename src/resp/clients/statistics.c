@@ -37,10 +37,10 @@ void cake__count_lookups(const cake__resp_call_t *call, const cake__listed_t *li
     if (direct == NULL || !cake__only_reads(listed))
         return;
     const cake__key_table_t *table = &direct->dataset->dbs[direct->db]->objects;
-    if (listed->command->last == -1 && call->count > 2 && cake__key_table_is_large(table))
-        cake__key_table_prefetch(table, call->words + 1, (size_t)cake__min_u64(call->count - 1, CAKE__PREFETCHED_KEYS));
-    for (size_t at = 0; (at = cake__command_key(listed->command, call->words, call->count, at)) != 0;) {
-        const cake__object_t *object = cake__dataset_find(direct->dataset, direct->db, call->words[at]);
+    if (listed->command->last == -1 && call->argc > 2 && cake__key_table_is_large(table))
+        cake__key_table_prefetch(table, call->argv + 1, (size_t)cake__min_u64(call->argc - 1, CAKE__PREFETCHED_KEYS));
+    for (size_t at = 0; (at = cake__command_next_key(listed->command, call->argv, call->argc, at)) != 0;) {
+        const cake__object_t *object = cake__dataset_find(direct->dataset, direct->db, call->argv[at]);
         const bool is_hit = object != NULL && (object->expires_ms == 0 || object->expires_ms > call->txn->now_ms);
         cake__stat_add(is_hit ? &statistics->keyspace_hits : &statistics->keyspace_misses, 1);
     }
@@ -49,9 +49,9 @@ void cake__count_lookups(const cake__resp_call_t *call, const cake__listed_t *li
 static cake_slice_t shown_word(const cake__resp_call_t *call, const cake__listed_t *listed, size_t at)
 {
     bool is_secret =
-        at > 0 && ((listed->flags & CAKE__COMMAND_SECRET) != 0 || cake__word_is(call->words[at - 1], "requirepass") ||
-                   cake__word_is(call->words[at - 1], "masterauth"));
-    return is_secret ? cake__slice_str("(redacted)") : call->words[at];
+        at > 0 && ((listed->flags & CAKE__COMMAND_SECRET) != 0 || cake__arg_is(call->argv[at - 1], "requirepass") ||
+                   cake__arg_is(call->argv[at - 1], "masterauth"));
+    return is_secret ? cake__slice_str("(redacted)") : call->argv[at];
 }
 
 /* ---- SLOWLOG ------------------------------------------------------------------------------------------------------*/
@@ -67,20 +67,20 @@ void cake__slow_keep(cake__resp_server_t *server, uint64_t count)
 
 static void put_words(const cake__reply_t *to, const cake__resp_call_t *call, const cake__listed_t *listed)
 {
-    size_t count = (size_t)cake__min_u64(call->count, WORDS_KEPT);
+    size_t count = (size_t)cake__min_u64(call->argc, WORDS_KEPT);
     cake__buf_t text;
     cake__buf_init(&text, call->txn->alloc);
     cake__reply_array(to, count);
     for (size_t i = 0; i < count; i++) {
         const cake_slice_t word = shown_word(call, listed, i);
-        if (i + 1 == count && count < call->count) {
-            cake__put_text(&text, "... (%zu more arguments)", call->count - i);
+        if (i + 1 == count && count < call->argc) {
+            cake__put_text(&text, "... (%zu more arguments)", call->argc - i);
         } else {
             cake__put_bytes(&text, word.data, (size_t)cake__min_u64(word.len, BYTES_KEPT));
             if (word.len > BYTES_KEPT)
                 cake__put_text(&text, "... (%zu more bytes)", word.len - BYTES_KEPT);
         }
-        cake__reply_made(to, &text);
+        cake__reply_buffer(to, &text);
     }
 }
 
@@ -115,7 +115,7 @@ static void get_slow(cake__resp_call_t *call)
 {
     const cake__statistics_t *statistics = &call->client->server->statistics;
     int64_t most = 10;
-    if (call->count > 3 || (call->count == 3 && (!cake__resp_integer(call->words[2], &most) || most < -1))) {
+    if (call->argc > 3 || (call->argc == 3 && (!cake__resp_integer(call->argv[2], &most) || most < -1))) {
         cake__reply_error(&call->reply, "ERR count should be greater than or equal to -1");
         return;
     }
@@ -176,7 +176,7 @@ void cake__monitor(cake__resp_call_t *call, const cake__listed_t *listed)
     cake__buf_init(&text, call->txn->alloc);
     cake__put_text(&text, "+%llu.%03u000 [%u %s]", (unsigned long long)(call->txn->now_ms / 1000),
                    (unsigned)(call->txn->now_ms % 1000), client->db, addr);
-    for (size_t i = 0; i < call->count; i++)
+    for (size_t i = 0; i < call->argc; i++)
         put_quoted(&text, shown_word(call, listed, i));
     cake__put_bytes(&text, "\r\n", 2);
     if (text.err == 0)

@@ -382,9 +382,9 @@ static void look_ahead(cake__resp_server_t *server)
     size_t count = 0;
     for (cake__list_t *link = clients->next; link != clients && count < CAKE__PREFETCH_MAX; link = link->next) {
         const cake__resp_request_t *request = &client_at(link)->request;
-        if (request->count > 1)
-            all[count++] = (cake__prefetch_t){.key = request->words[1],
-                                              .name = request->count > 2 ? request->words[2] : cake__slice(NULL, 0)};
+        if (request->argc > 1)
+            all[count++] = (cake__prefetch_t){.key = request->argv[1],
+                                              .name = request->argc > 2 ? request->argv[2] : cake__slice(NULL, 0)};
     }
     cake__db_prefetch(&server->dbs[client_at(clients->next)->db].keys, all, count);
 }

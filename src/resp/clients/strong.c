@@ -32,7 +32,7 @@ static bool is_strong(const cake__resp_db_t *db, cake_slice_t key)
 
 cake_slice_t cake__first_key(const cake__resp_call_t *call, const cake__listed_t *listed)
 {
-    return call->words[cake__command_key(listed->command, call->words, call->count, 0)];
+    return call->argv[cake__command_next_key(listed->command, call->argv, call->argc, 0)];
 }
 
 static bool refuse_kind(cake__resp_call_t *call, const cake__listed_t *listed)
@@ -61,19 +61,19 @@ bool cake__strong_route(cake__resp_call_t *call, const cake__listed_t *listed, u
         return true;
     if (listed->command->first == 0)
         return !db->is_strong || (listed->flags & CAKE__COMMAND_NO_KEYS) != 0 || refuse_kind(call, listed);
-    for (size_t at = 0; (at = cake__command_key(listed->command, call->words, call->count, at)) != 0;) {
-        call->is_strong |= is_strong(db, call->words[at]);
-        is_one &= cake__slice_equal(call->words[at], cake__first_key(call, listed));
+    for (size_t at = 0; (at = cake__command_next_key(listed->command, call->argv, call->argc, at)) != 0;) {
+        call->is_strong |= is_strong(db, call->argv[at]);
+        is_one &= cake__slice_equal(call->argv[at], cake__first_key(call, listed));
     }
     if (!call->is_strong)
         return true;
     if ((listed->flags & CAKE__COMMAND_STRONG) == 0)
         return refuse_kind(call, listed);
     if (!is_one)
-        return cake__answer_error(call, "CROSSSLOT " CAKE__ONE_KEY ": send one command per key");
+        return cake__reject(call, "CROSSSLOT " CAKE__ONE_KEY ": send one command per key");
     if (cake__will_cache(call->client) && cake__only_reads(listed))
-        return cake__answer_error(
-            call, "ERR CLIENT TRACKING cannot report changes to strong keys: read them with tracking off");
+        return cake__reject(call,
+                            "ERR CLIENT TRACKING cannot report changes to strong keys: read them with tracking off");
     return check_key(call, db, cake__first_key(call, listed));
 }
 
@@ -82,6 +82,6 @@ bool cake__strong_admits(cake__resp_call_t *call, const cake__listed_t *listed)
     const cake__copy_t *copy = call->txn->copy;
     bool fits = call->is_strong ? copy != NULL && cake__slice_equal(copy->key, cake__first_key(call, listed))
                                 : copy == NULL || !cake__needs_data(listed);
-    return fits || cake__answer_error(call, "CROSSSLOT " CAKE__ONE_KEY
-                                            ": a script must pass its strong key as KEYS[1] and use no other key");
+    return fits || cake__reject(call, "CROSSSLOT " CAKE__ONE_KEY
+                                      ": a script must pass its strong key as KEYS[1] and use no other key");
 }

@@ -19,8 +19,8 @@ void cake__track(cake__resp_call_t *call, const cake__listed_t *listed)
                            (!client->tracking.is_broadcast && cake__will_cache(client));
     if (!may_cache || !cake__only_reads(listed))
         return;
-    for (size_t at = 0; (at = cake__command_key(listed->command, call->words, call->count, at)) != 0;)
-        if (cake__interest_add(client, CAKE__CACHED, call->words[at], 0) == NULL)
+    for (size_t at = 0; (at = cake__command_next_key(listed->command, call->argv, call->argc, at)) != 0;)
+        if (cake__interest_add(client, CAKE__CACHED, call->argv[at], 0) == NULL)
             cake__txn_fail(call->txn, CAKE_ENOMEM);
 }
 
@@ -158,13 +158,13 @@ void cake__invalidate_all(cake__resp_server_t *server)
 
 static bool is_option(const cake__resp_call_t *call, size_t at, const char *name) /* that has a value */
 {
-    return at + 1 < call->count && cake__word_is(call->words[at], name);
+    return at + 1 < call->argc && cake__arg_is(call->argv[at], name);
 }
 
 /* The place of the next prefix behind `at`, among options that were read; 0: there is none. */
 static size_t next_prefix(const cake__resp_call_t *call, size_t at)
 {
-    while (++at < call->count) {
+    while (++at < call->argc) {
         if (is_option(call, at, "prefix"))
             return at + 1;
         at += is_option(call, at, "redirect");
@@ -174,13 +174,13 @@ static size_t next_prefix(const cake__resp_call_t *call, size_t at)
 
 static bool read_options(cake__resp_call_t *call, cake__tracking_t *out)
 {
-    for (size_t i = 3; i < call->count; i++) {
-        const cake_slice_t word = call->words[i];
-        bool *flag = cake__word_is(word, "bcast")    ? &out->is_broadcast
-                     : cake__word_is(word, "optin")  ? &out->opts_in
-                     : cake__word_is(word, "optout") ? &out->opts_out
-                     : cake__word_is(word, "noloop") ? &out->skips_own
-                                                     : NULL;
+    for (size_t i = 3; i < call->argc; i++) {
+        const cake_slice_t word = call->argv[i];
+        bool *flag = cake__arg_is(word, "bcast")    ? &out->is_broadcast
+                     : cake__arg_is(word, "optin")  ? &out->opts_in
+                     : cake__arg_is(word, "optout") ? &out->opts_out
+                     : cake__arg_is(word, "noloop") ? &out->skips_own
+                                                    : NULL;
         int64_t id;
         if (flag != NULL) {
             *flag = true;
@@ -189,7 +189,7 @@ static bool read_options(cake__resp_call_t *call, cake__tracking_t *out)
         } else if (!is_option(call, i, "redirect") || out->redirect != 0) {
             cake__syntax_error(call);
             return false;
-        } else if (!cake__resp_integer(call->words[++i], &id) ||
+        } else if (!cake__resp_integer(call->argv[++i], &id) ||
                    cake__map_get_u64(&call->client->server->by_id, (uint64_t)id) == NULL) {
             cake__reply_error(&call->reply, "ERR The client ID you want redirect to does not exist");
             return false;
@@ -212,7 +212,7 @@ static const char *conflict_of(const cake__resp_call_t *call, const cake__tracki
     if (has->is_on && (has->is_broadcast != wanted->is_broadcast || (has->opts_in && wanted->opts_out) ||
                        (has->opts_out && wanted->opts_in)))
         return "turn tracking off before switching between BCAST, OPTIN and OPTOUT";
-    if (client->interests.counts[CAKE__PREFIX] + call->count / 2 > PREFIXES_MAX)
+    if (client->interests.counts[CAKE__PREFIX] + call->argc / 2 > PREFIXES_MAX)
         return "too many prefixes";
     return to != NULL && to->user != client->user ? "the client to redirect to belongs to another user" : NULL;
 }
@@ -230,10 +230,10 @@ static bool are_apart(cake__resp_call_t *call)
 {
     for (size_t at = 2; (at = next_prefix(call, at)) != 0;) {
         CAKE_LIST_FOR_EACH(link, &call->client->interests.lists[CAKE__PREFIX])
-        if (overlap(call, call->words[at], cake__interest_of_client(link)->topic->name))
+        if (overlap(call, call->argv[at], cake__interest_of_client(link)->topic->name))
             return false;
         for (size_t other = at; (other = next_prefix(call, other)) != 0;)
-            if (overlap(call, call->words[at], call->words[other]))
+            if (overlap(call, call->argv[at], call->argv[other]))
                 return false;
     }
     return true;
@@ -249,7 +249,7 @@ static void turn_on(cake__resp_call_t *call, const cake__tracking_t *wanted)
         return;
     bool is_noted = cake__interest_add(client, CAKE__TRACKER, NO_NAME, 0) != NULL;
     for (size_t at = 2; (at = next_prefix(call, at)) != 0;)
-        is_noted &= cake__interest_add(client, CAKE__PREFIX, call->words[at], 0) != NULL;
+        is_noted &= cake__interest_add(client, CAKE__PREFIX, call->argv[at], 0) != NULL;
     if (wanted->is_broadcast && next_prefix(call, 2) == 0)
         is_noted &= cake__interest_add(client, CAKE__PREFIX, NO_NAME, 0) != NULL;
     client->tracking = *wanted;
@@ -262,12 +262,12 @@ static void turn_on(cake__resp_call_t *call, const cake__tracking_t *wanted)
 
 void cake__run_tracking(cake__resp_call_t *call)
 {
-    cake__tracking_t wanted = {.is_on = cake__word_is(call->words[2], "on")};
+    cake__tracking_t wanted = {.is_on = cake__arg_is(call->argv[2], "on")};
     if (!read_options(call, &wanted))
         return;
     if (wanted.is_on) {
         turn_on(call, &wanted);
-    } else if (cake__word_is(call->words[2], "off")) {
+    } else if (cake__arg_is(call->argv[2], "off")) {
         cake__tracking_end(call->client);
         cake__reply_ok(&call->reply);
     } else {
@@ -278,11 +278,11 @@ void cake__run_tracking(cake__resp_call_t *call)
 void cake__run_caching(cake__resp_call_t *call)
 {
     const cake__tracking_t *tracking = &call->client->tracking;
-    bool is_yes = cake__word_is(call->words[2], "yes");
+    bool is_yes = cake__arg_is(call->argv[2], "yes");
     if (!tracking->is_on) {
         cake__reply_error(&call->reply, "ERR CLIENT CACHING can be called only when the client is in tracking mode "
                                         "with OPTIN or OPTOUT mode enabled");
-    } else if (!is_yes && !cake__word_is(call->words[2], "no")) {
+    } else if (!is_yes && !cake__arg_is(call->argv[2], "no")) {
         cake__syntax_error(call);
     } else if (is_yes ? !tracking->opts_in : !tracking->opts_out) {
         cake__reply_error(&call->reply, "ERR CLIENT CACHING %s is only valid when tracking is enabled in %s mode.",

@@ -25,8 +25,8 @@ cake__resp_call_t cake__call_of(cake__resp_client_t *client, const cake_slice_t 
     cake__resp_server_t *server = client->server;
     return (cake__resp_call_t){.client = client,
                                .txn = cake__current_txn(server),
-                               .words = words,
-                               .count = count,
+                               .argv = words,
+                               .argc = count,
                                .reply = cake__reply_to(client),
                                .is_cache = server->dbs[client->db].is_cache,
                                .is_consistent = server->dbs[client->db].is_consistent};
@@ -37,11 +37,11 @@ cake__resp_call_t cake__call_of(cake__resp_client_t *client, const cake_slice_t 
 static void refuse_unknown(cake__resp_call_t *call)
 {
     char words[160] = "";
-    for (size_t i = 1, len = 0; i < call->count && len < 128; i++)
+    for (size_t i = 1, len = 0; i < call->argc && len < 128; i++)
         len += (size_t)snprintf(words + len, sizeof words - len, "'%.*s' ",
-                                (int)cake__min_u64(call->words[i].len, 128 - len), (const char *)call->words[i].data);
+                                (int)cake__min_u64(call->argv[i].len, 128 - len), (const char *)call->argv[i].data);
     cake__reply_error(&call->reply, "ERR unknown command '%.*s', with args beginning with: %s",
-                      CAKE__QUOTED(call->words[0]), words);
+                      CAKE__QUOTED(call->argv[0]), words);
 }
 
 /* False, with the error. */
@@ -49,12 +49,12 @@ static bool may_run(cake__resp_call_t *call, const cake__listed_t *listed, unsig
 {
     cake__resp_client_t *client = call->client;
     const cake__command_t *command = listed->command;
-    if (!cake__words_fit(command->words, call->count)) {
+    if (!cake__words_fit(command->words, call->argc)) {
         cake__reply_error(&call->reply, "ERR wrong number of arguments for '%s' command", command->name);
         return false;
     }
     call->is_consistent = client->server->dbs[db].is_consistent;
-    if (call->count - 1 > CAKE__ARGUMENTS_MAX && !call->is_consistent) {
+    if (call->argc - 1 > CAKE__ARGUMENTS_MAX && !call->is_consistent) {
         cake__reply_error(&call->reply, "ERR too many arguments for '%s' command: the limit is %u", command->name,
                           CAKE__ARGUMENTS_MAX);
         return false;
@@ -77,7 +77,7 @@ static bool may_run(cake__resp_call_t *call, const cake__listed_t *listed, unsig
     }
     call->is_cache = client->server->dbs[db].is_cache;
     return cake__strong_route(call, listed, db) &&
-           ((listed->flags & CAKE__COMMAND_EXCLUSIVE) == 0 || cake__may_exclude(call));
+           ((listed->flags & CAKE__COMMAND_EXCLUSIVE) == 0 || cake__require_atomic(call));
 }
 
 unsigned cake__db_of(const cake__listed_t *listed, unsigned selected)
@@ -90,7 +90,7 @@ bool cake__command_check(cake__resp_call_t *call, const cake__command_t *command
     cake__commands_t *table = &call->client->server->table;
     if (command == NULL)
         refuse_unknown(call);
-    return command != NULL && may_run(call, cake__listed_find(table, call->words[0]), call->client->db);
+    return command != NULL && may_run(call, cake__listed_find(table, call->argv[0]), call->client->db);
 }
 
 /* As in Redis, a script that has begun to write may finish even if memory is full. A full disk undoes the whole
@@ -100,10 +100,10 @@ static bool admit_to_dataset(cake__resp_call_t *call, const cake__listed_t *list
     cake__direct_t *direct = call->txn->direct;
     if (direct->full_disk != NULL && cake__may_grow(listed)) {
         cake__direct_reject_growth(call->txn, direct->full_disk);
-        return cake__answer_error(call, "MISCONF the disk is full");
+        return cake__reject(call, "MISCONF the disk is full");
     }
     if (direct->is_full && cake__may_grow(listed))
-        return cake__answer_error(call, CAKE__OVER_MAXMEMORY);
+        return cake__reject(call, CAKE__OVER_MAXMEMORY);
     direct->is_full &= (listed->flags & CAKE__COMMAND_WRITES) == 0;
     direct->db = call->client->db;
     return true;
@@ -112,7 +112,7 @@ static bool admit_to_dataset(cake__resp_call_t *call, const cake__listed_t *list
 bool cake__command_admit(cake__resp_call_t *call)
 {
     cake__resp_client_t *client = call->client;
-    cake__listed_t *listed = cake__listed_find(&client->server->table, call->words[0]);
+    cake__listed_t *listed = cake__listed_find(&client->server->table, call->argv[0]);
     if (!may_run(call, listed, client->db) || !cake__strong_admits(call, listed))
         return false;
     if (call->txn->direct != NULL && !admit_to_dataset(call, listed))
@@ -170,8 +170,8 @@ static bool fits_step(const cake__resp_client_t *client, const cake__listed_t *l
 
 bool cake__await_keys(const cake__resp_call_t *call, const cake__command_t *command)
 {
-    for (size_t at = 0; (at = cake__command_key(command, call->words, call->count, at)) != 0;)
-        if (cake__interest_add(call->client, CAKE__AWAITED, call->words[at], call->client->db) == NULL)
+    for (size_t at = 0; (at = cake__command_next_key(command, call->argv, call->argc, at)) != 0;)
+        if (cake__interest_add(call->client, CAKE__AWAITED, call->argv[at], call->client->db) == NULL)
             return false;
     return true;
 }
@@ -181,8 +181,8 @@ static bool is_awaited(const cake__resp_call_t *call, const cake__listed_t *list
     const cake__interests_t *interests = &call->client->server->interests;
     if (interests->counts[CAKE__AWAITED] == 0)
         return false;
-    for (size_t at = 0; (at = cake__command_key(listed->command, call->words, call->count, at)) != 0;)
-        if (cake__topic_find(interests, CAKE__AWAITED, call->words[at]) != NULL)
+    for (size_t at = 0; (at = cake__command_next_key(listed->command, call->argv, call->argc, at)) != 0;)
+        if (cake__topic_find(interests, CAKE__AWAITED, call->argv[at]) != NULL)
             return true;
     return is_exec(listed);
 }
@@ -396,8 +396,8 @@ static bool may_start(cake__resp_call_t *call, const cake__listed_t *listed)
 
 static outcome_t run_command(cake__resp_client_t *client)
 {
-    cake__resp_call_t call = cake__call_of(client, client->request.words, client->request.count);
-    cake__listed_t *listed = cake__listed_find(&client->server->table, call.words[0]);
+    cake__resp_call_t call = cake__call_of(client, client->request.argv, client->request.argc);
+    cake__listed_t *listed = cake__listed_find(&client->server->table, call.argv[0]);
     size_t answer = client->out.len;
     client->last_command = listed == NULL ? NULL : listed->command->name;
     client->last_subcommand = NULL;
@@ -440,13 +440,13 @@ static outcome_t run_command(cake__resp_client_t *client)
 /* A page on another site can have a browser send a request here, with commands in its body. */
 static bool is_of_browser(cake_slice_t name)
 {
-    return (name.len == 4 && cake__word_is(name, "post")) || (name.len == 5 && cake__word_is(name, "host:"));
+    return (name.len == 4 && cake__arg_is(name, "post")) || (name.len == 5 && cake__arg_is(name, "host:"));
 }
 
 /* A connection is ended on the loop only: that could not be taken back. */
 static outcome_t run_next(cake__resp_client_t *client)
 {
-    static const cake__resp_limits_t usual = {CAKE__COMMAND_WORDS_MAX, 512u << 20, CAKE__COMMAND_MAX, false};
+    static const cake__resp_limits_t usual = {CAKE__RESP_ARGS_MAX, 512u << 20, CAKE__COMMAND_MAX, false};
     static const cake__resp_limits_t of_strangers = {10, 16384, CAKE__COMMAND_MAX, true};
     const cake_slice_t left = cake__slice(client->in.data + client->at, client->in.len - client->at);
     size_t used = 0;
@@ -454,7 +454,7 @@ static outcome_t run_next(cake__resp_client_t *client)
     client->is_half = err == CAKE_EBUSY;
     if (client->is_half)
         return AGAIN;
-    if (err != 0 || (client->request.count > 0 && is_of_browser(client->request.words[0]))) {
+    if (err != 0 || (client->request.argc > 0 && is_of_browser(client->request.argv[0]))) {
         const cake__reply_t reply = cake__reply_to(client);
         if (client->server->step.is_reading)
             return ELSEWHERE;
@@ -463,7 +463,7 @@ static outcome_t run_next(cake__resp_client_t *client)
         client->ends = true;
         return AGAIN;
     }
-    outcome_t outcome = client->request.count == 0 ? DONE : run_command(client);
+    outcome_t outcome = client->request.argc == 0 ? DONE : run_command(client);
     client->at += outcome == DONE ? used : 0;
     return outcome;
 }

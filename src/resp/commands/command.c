@@ -31,7 +31,7 @@ const cake__command_t *const cake__data_commands[] = {cake__bit_rows,
                                                       cake__transfer_rows,
                                                       NULL};
 
-size_t cake__command_key(const cake__command_t *command, const cake_slice_t *words, size_t count, size_t after)
+size_t cake__command_next_key(const cake__command_t *command, const cake_slice_t *words, size_t count, size_t after)
 {
     size_t first = (size_t)command->first;
     size_t end = command->last < 0 ? count + 1 - (size_t)-command->last : (size_t)command->last + 1;
@@ -61,16 +61,15 @@ bool cake__command_writes(const cake__command_t *command, const cake_slice_t *wo
            ((command->flags & CAKE__COMMAND_GEO_TARGET) != 0 && cake__geo_target(words, count) != 0);
 }
 
-bool cake__may_exclude(cake__resp_call_t *call)
+bool cake__require_atomic(cake__resp_call_t *call)
 {
     return call->is_cache || call->is_strong || call->is_consistent ||
-           cake__answer_error(call,
-                              "ERR this operation must be atomic, but in database mode data two nodes could run it "
+           cake__reject(call, "ERR this operation must be atomic, but in database mode data two nodes could run it "
                               "concurrently and both succeed. Use mode consistent (--redis-db N=consistent), which "
                               "behaves like one Redis server");
 }
 
-bool cake__require_consistent(cake__resp_call_t *call)
+bool cake__require_dataset(cake__resp_call_t *call)
 {
     if (call->is_consistent)
         return true;
@@ -80,7 +79,7 @@ bool cake__require_consistent(cake__resp_call_t *call)
     return false;
 }
 
-bool cake__command_waits(cake__resp_call_t *call, uint64_t until_ms)
+bool cake__block(cake__resp_call_t *call, uint64_t until_ms)
 {
     cake__resp_client_t *client = call->client;
     if (until_ms == 0 || client->is_in_multi || call->txn->err != 0)
@@ -91,7 +90,7 @@ bool cake__command_waits(cake__resp_call_t *call, uint64_t until_ms)
     return client->wants_to_wait;
 }
 
-bool cake__key_is(cake__resp_call_t *call, cake_slice_t key, cake__key_kind_t kind)
+bool cake__check_type(cake__resp_call_t *call, cake_slice_t key, cake__key_kind_t kind)
 {
     return cake__key_fits(call->txn, key, kind) || cake__wrong_type(call);
 }
@@ -99,12 +98,13 @@ bool cake__key_is(cake__resp_call_t *call, cake_slice_t key, cake__key_kind_t ki
 bool cake__read_string(cake__resp_call_t *call, cake_slice_t key, cake__string_t *out)
 {
     cake__string_get(call->txn, key, out);
-    return out->is_there || cake__key_is(call, key, CAKE__KEY_STRING);
+    return out->exists || cake__check_type(call, key, CAKE__KEY_STRING);
 }
 
 void cake__visit_string(cake__resp_call_t *call, cake__text_fn fn, void *arg)
 {
-    if (!cake__string_visit(call->txn, call->words[1], fn, arg) && cake__key_is(call, call->words[1], CAKE__KEY_STRING))
+    if (!cake__string_visit(call->txn, call->argv[1], fn, arg) &&
+        cake__check_type(call, call->argv[1], CAKE__KEY_STRING))
         fn(arg, cake__slice("", 0), 0);
 }
 
@@ -117,7 +117,7 @@ const char *cake__kind_name(cake__key_kind_t kind)
 /* B stands before those that block. */
 cake__key_kind_t cake__kind_of_command(const cake__resp_call_t *call)
 {
-    const char *name = call->words[0].data;
+    const char *name = call->argv[0].data;
     int letter = name[(name[0] | 32) == 'b'] | 32;
     return letter == 'h'   ? CAKE__KEY_HASH
            : letter == 's' ? CAKE__KEY_SET
@@ -127,13 +127,13 @@ cake__key_kind_t cake__kind_of_command(const cake__resp_call_t *call)
 
 static size_t result_limit(const cake__txn_t *txn)
 {
-    return txn->result_max != 0 ? txn->result_max : CAKE__ANSWER_MAX;
+    return txn->result_max != 0 ? txn->result_max : CAKE__REPLY_MAX;
 }
 
 bool cake__result_fits(cake__txn_t *txn, size_t bytes)
 {
     if (bytes > result_limit(txn))
-        cake__txn_refuse(txn, txn->result_max != 0 ? CAKE__SCRIPT_TOO_LARGE : CAKE__ANSWER_TOO_LONG);
+        cake__txn_refuse(txn, txn->result_max != 0 ? CAKE__SCRIPT_TOO_LARGE : CAKE__REPLY_TOO_LONG);
     return txn->err == 0;
 }
 
@@ -160,7 +160,7 @@ bool cake__reply_fits(cake__resp_call_t *call, size_t more)
     return true;
 }
 
-void cake__answer_value(cake__resp_call_t *call, const cake_slice_t *value)
+void cake__reply_value(cake__resp_call_t *call, const cake_slice_t *value)
 {
     if (value == NULL)
         cake__reply_null(&call->reply);
@@ -195,10 +195,10 @@ void cake__notify_removed(cake__resp_call_t *call, cake__key_kind_t kind, const 
 
 bool cake__delete(cake__resp_call_t *call, cake_slice_t key)
 {
-    bool was_there = cake__key_delete(call->txn, key);
-    if (was_there)
+    bool existed = cake__key_delete(call->txn, key);
+    if (existed)
         cake__notify_change(call, CAKE__KEY_NONE, "del", key);
-    return was_there;
+    return existed;
 }
 
 void cake__expire(cake__resp_call_t *call, cake_slice_t key, int64_t unix_ms)

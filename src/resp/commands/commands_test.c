@@ -384,9 +384,9 @@ static void each_command_tells_its_keys(void **state)
         const cake__command_t *command = cake__command_find(&table, words[0]);
         for (size_t at = 1; at < count; at++) {
             if (*(const char *)words[at].data == 'K')
-                assert_int_equal(key = cake__command_key(command, words, count, key), at);
+                assert_int_equal(key = cake__command_next_key(command, words, count, key), at);
         }
-        assert_int_equal(cake__command_key(command, words, count, key), 0);
+        assert_int_equal(cake__command_next_key(command, words, count, key), 0);
     }
 }
 

@@ -1,17 +1,17 @@
 #include "resp/commands/cursors.h"
 
 #define RESTARTS_MASK UINT64_C(31)
-#define RESTARTS_MAX  20u                 /* by then a page has all */
+#define RESTARTS_MAX  20u                 /* After this many restarts, one page holds everything. */
 #define RESTART_FLAG  (RESTARTS_MASK + 1) /* Numbers up to this flag and the mask are never known. */
 #define NUMBER_MASK   ((UINT64_C(1) << 53) - 1)
 
 typedef struct {
     cake__list_t link;
-    uint64_t number, before; /* before: the one of its scan that led to it, which a client may send again */
+    uint64_t number, before; /* `before` is the previous cursor of the scan, which a client may send again. */
     uint64_t since_ms;
     size_t len;
     uint8_t after[];
-} kept_t;
+} saved_cursor_t;
 
 void cake__cursors_init(cake__cursors_t *cursors, const cake_alloc_t *alloc)
 {
@@ -19,69 +19,70 @@ void cake__cursors_init(cake__cursors_t *cursors, const cake_alloc_t *alloc)
     cake__list_init(&cursors->all);
 }
 
-static void forget(cake__cursors_t *cursors, uint64_t number)
+static void remove_cursor(cake__cursors_t *cursors, uint64_t number)
 {
-    kept_t *kept = cake__map_remove_u64(&cursors->by_number, number);
-    if (kept != NULL)
-        cake__list_remove(&kept->link);
-    cake__free(cursors->by_number.alloc, kept);
+    saved_cursor_t *saved = cake__map_remove_u64(&cursors->by_number, number);
+    if (saved != NULL)
+        cake__list_remove(&saved->link);
+    cake__free(cursors->by_number.alloc, saved);
 }
 
-static void forget_oldest(cake__cursors_t *cursors)
+static void evict_oldest(cake__cursors_t *cursors)
 {
-    forget(cursors, CAKE_CONTAINER_OF(cursors->all.next, kept_t, link)->number);
+    remove_cursor(cursors, CAKE_CONTAINER_OF(cursors->all.next, saved_cursor_t, link)->number);
 }
 
 void cake__cursors_free(cake__cursors_t *cursors)
 {
     while (cursors->by_number.count > 0)
-        forget_oldest(cursors);
+        evict_oldest(cursors);
     cake__map_free(&cursors->by_number);
 }
 
-cake__scan_place_t cake__cursors_find(const cake__cursors_t *cursors, uint64_t number, uint64_t now_ms,
+cake__scan_state_t cake__cursors_find(const cake__cursors_t *cursors, uint64_t number, uint64_t now_ms,
                                       cake__cursor_t *out)
 {
-    const kept_t *kept = cake__map_get_u64(&cursors->by_number, number);
-    unsigned restarts = (unsigned)cake__min_u64((number & RESTARTS_MASK) + (kept == NULL && number != 0), RESTARTS_MAX);
+    const saved_cursor_t *saved = cake__map_get_u64(&cursors->by_number, number);
+    unsigned restarts =
+        (unsigned)cake__min_u64((number & RESTARTS_MASK) + (saved == NULL && number != 0), RESTARTS_MAX);
     out->is_over = false;
     out->len = 0;
-    if (kept == NULL)
-        return (cake__scan_place_t){.since_ms = now_ms, .restarts = restarts};
-    memcpy(out->after, kept->after, kept->len);
-    out->len = kept->len;
-    return (cake__scan_place_t){.number = number, .since_ms = kept->since_ms, .restarts = restarts};
+    if (saved == NULL)
+        return (cake__scan_state_t){.since_ms = now_ms, .restarts = restarts};
+    memcpy(out->after, saved->after, saved->len);
+    out->len = saved->len;
+    return (cake__scan_state_t){.number = number, .since_ms = saved->since_ms, .restarts = restarts};
 }
 
-uint64_t cake__cursors_keep(cake__cursors_t *cursors, cake__txn_t *txn, const cake__scan_place_t *from,
+uint64_t cake__cursors_keep(cake__cursors_t *cursors, cake__txn_t *txn, const cake__scan_state_t *from,
                             const cake__cursor_t *cursor)
 {
     if (txn->err != 0)
         return 0;
-    const kept_t *last = cake__map_get_u64(&cursors->by_number, from->number);
+    const saved_cursor_t *last = cake__map_get_u64(&cursors->by_number, from->number);
     if (last != NULL)
-        forget(cursors, last->before);
+        remove_cursor(cursors, last->before);
     if (cursor->is_over)
         return 0;
     uint64_t number = 0;
     while (number <= (RESTART_FLAG | RESTARTS_MASK) || cake__map_get_u64(&cursors->by_number, number) != NULL)
         number = (cake__draw_u64(txn->store->env) & NUMBER_MASK & ~RESTARTS_MASK) | from->restarts;
-    kept_t *kept = cake__malloc(cursors->by_number.alloc, sizeof *kept + cursor->len);
-    if (kept == NULL || cake__map_put_u64(&cursors->by_number, number, kept) != 0) {
-        cake__free(cursors->by_number.alloc, kept);
+    saved_cursor_t *saved = cake__malloc(cursors->by_number.alloc, sizeof *saved + cursor->len);
+    if (saved == NULL || cake__map_put_u64(&cursors->by_number, number, saved) != 0) {
+        cake__free(cursors->by_number.alloc, saved);
         cake__txn_fail(txn, CAKE_ENOMEM);
         return 0;
     }
-    *kept = (kept_t){.number = number, .before = from->number, .since_ms = from->since_ms, .len = cursor->len};
-    memcpy(kept->after, cursor->after, cursor->len);
-    cake__list_init(&kept->link);
-    cake__list_push_back(&cursors->all, &kept->link);
+    *saved = (saved_cursor_t){.number = number, .before = from->number, .since_ms = from->since_ms, .len = cursor->len};
+    memcpy(saved->after, cursor->after, cursor->len);
+    cake__list_init(&saved->link);
+    cake__list_push_back(&cursors->all, &saved->link);
     if (cursors->by_number.count > CAKE__CURSORS_MAX)
-        forget_oldest(cursors);
+        evict_oldest(cursors);
     return number;
 }
 
-uint64_t cake__cursors_restart(const cake__scan_place_t *from)
+uint64_t cake__cursors_restart(const cake__scan_state_t *from)
 {
     return RESTART_FLAG | from->restarts;
 }

@@ -1,37 +1,40 @@
-/* cursors.h: where scans stand. Clients want a number, so this node remembers the place that each stands for.
+/* cursors.h: the positions of running scans. Clients expect a numeric cursor, so the node remembers which position each
+ * number stands for.
  *
- *      number:  48 bits that are drawn | 5 bits: how often the scan has begun again         exact in a double, too
+ *      cursor:  48 random bits | 5 bits: how often the scan has restarted          (exact in a double)
  *
- * A number that is not known (it was forgotten, or is of another node or run) begins the scan again: repeats are
- * allowed, gaps are not. Each time its pages get four times as long, so it ends even if no number is ever known. */
+ * An unknown cursor, which has been evicted or comes from another node or process, restarts the scan, because a scan
+ * may repeat keys but must not miss any. Each restart makes the pages four times as long, so a scan ends even if no
+ * cursor is ever known. */
 #ifndef CAKE_RESP_COMMANDS_CURSORS_H
 #define CAKE_RESP_COMMANDS_CURSORS_H
 
 #include "types/engine/transaction.h"
 
-#define CAKE__CURSORS_MAX 16384u /* then the oldest is forgotten; a scan keeps its last two */
+/* A scan keeps its last two cursors. Beyond this limit, the oldest cursor is evicted. */
+#define CAKE__CURSORS_MAX 16384u
 
 typedef struct cake__cursors {
     cake__map_t by_number;
-    cake__list_t all;     /* the oldest first */
-    cake__cursor_t drawn; /* behind the keys of which RANDOMKEY took one last */
+    cake__list_t all;          /* The oldest cursor comes first. */
+    cake__cursor_t random_key; /* RANDOMKEY continues after this position. */
 } cake__cursors_t;
 
-typedef struct cake__scan_place {
-    uint64_t number;   /* by which it was found; 0: it begins */
-    uint64_t since_ms; /* when it began */
+typedef struct cake__scan_state {
+    uint64_t number;   /* The client has sent this cursor. The value 0 starts a scan. */
+    uint64_t since_ms; /* The scan has started at this time. */
     unsigned restarts;
-} cake__scan_place_t;
+} cake__scan_state_t;
 
 void cake__cursors_init(cake__cursors_t *cursors, const cake_alloc_t *alloc);
 void cake__cursors_free(cake__cursors_t *cursors);
 
-cake__scan_place_t cake__cursors_find(const cake__cursors_t *cursors, uint64_t number, uint64_t now_ms,
+cake__scan_state_t cake__cursors_find(const cake__cursors_t *cursors, uint64_t number, uint64_t now_ms,
                                       cake__cursor_t *out);
-/* The number with which the scan that was at `from` continues; 0: it is over, or the transaction has failed. */
-uint64_t cake__cursors_keep(cake__cursors_t *cursors, cake__txn_t *txn, const cake__scan_place_t *from,
+/* Returns the cursor with which the scan continues, or 0 if the scan is complete or the transaction has failed. */
+uint64_t cake__cursors_keep(cake__cursors_t *cursors, cake__txn_t *txn, const cake__scan_state_t *from,
                             const cake__cursor_t *cursor);
-/* Returns a number with which the scan that was at `from` begins again. */
-uint64_t cake__cursors_restart(const cake__scan_place_t *from);
+/* Returns a cursor that restarts the scan. */
+uint64_t cake__cursors_restart(const cake__scan_state_t *from);
 
 #endif

@@ -1,10 +1,10 @@
-/* Commands that draw fields or members at random. */
+/* random.c picks fields or members at random. */
 #include "resp/commands/rows.h"
 
-#define REPEATED_MAX 100000 /* draws that may tell a member again: a client chooses how many */
-#define FEW          64u    /* one of so many members: more are not looked up one by one */
+#define REPEATED_MAX 100000 /* The client chooses the size of a sample with repetitions, so it needs a limit. */
+#define FEW          64u    /* A sample of less than one in this many members is looked up by rank. */
 
-#define REPEATED_CONSISTENT_MAX 5000000 /* The reply to so many draws of short members stays below its limit. */
+#define REPEATED_CONSISTENT_MAX 5000000 /* The reply with this many short members stays below its limit. */
 
 typedef struct {
     cake__listing_t listing;
@@ -13,91 +13,90 @@ typedef struct {
     const cake__order_t *order;
     uint64_t seed;
     bool repeats;
-} draw_t;
+} sample_t;
 
-static size_t below(draw_t *draw, size_t count)
+static size_t random_below(sample_t *sample, size_t count)
 {
-    return (size_t)(cake__mix64(draw->seed += UINT64_C(0x9e3779b97f4a7c15)) % count);
+    return (size_t)(cake__mix64(sample->seed += UINT64_C(0x9e3779b97f4a7c15)) % count);
 }
 
-static void draw_few(draw_t *draw, size_t count)
+static void pick_few(sample_t *sample, size_t count)
 {
-    cake__txn_t *txn = draw->listing.txn;
-    cake__map_t drawn;
-    cake__map_init_unordered(&drawn, txn->alloc);
+    cake__txn_t *txn = sample->listing.txn;
+    cake__map_t picked;
+    cake__map_init_unordered(&picked, txn->alloc);
     while (count > 0 && txn->err == 0) {
-        size_t place = below(draw, draw->order->count);
-        if (cake__map_get_u64(&drawn, place) != NULL)
+        size_t rank = random_below(sample, sample->order->count);
+        if (cake__map_get_u64(&picked, rank) != NULL)
             continue;
-        if (--count > 0 && !draw->repeats)
-            cake__txn_fail(txn, cake__map_put_u64(&drawn, place, draw));
-        cake__order_walk_t walk = cake__order_from(draw->order, place, false);
-        (void)cake__listing_add_member(&draw->listing, draw->kind, draw->key, cake__order_next(&walk));
+        if (--count > 0 && !sample->repeats)
+            cake__txn_fail(txn, cake__map_put_u64(&picked, rank, sample));
+        cake__order_walk_t walk = cake__order_from(sample->order, rank, false);
+        (void)cake__listing_add_member(&sample->listing, sample->kind, sample->key, cake__order_next(&walk));
     }
-    cake__map_free(&drawn);
+    cake__map_free(&picked);
 }
 
-static void draw_many(draw_t *draw, size_t count)
+static void pick_many(sample_t *sample, size_t count)
 {
-    cake__txn_t *txn = draw->listing.txn;
-    size_t left = draw->order->count;
+    cake__txn_t *txn = sample->listing.txn;
+    size_t left = sample->order->count;
     cake__scored_t *members = cake__calloc(txn->alloc, left, sizeof *members);
     if (members == NULL) {
         cake__txn_fail(txn, CAKE_ENOMEM);
         return;
     }
-    cake__order_walk_t walk = cake__order_from(draw->order, 0, false);
+    cake__order_walk_t walk = cake__order_from(sample->order, 0, false);
     for (size_t i = 0; i < left; i++)
         members[i] = *cake__order_next(&walk);
     for (; count > 0 && left > 0 && txn->err == 0; count--) {
-        size_t place = below(draw, left);
-        (void)cake__listing_add_member(&draw->listing, draw->kind, draw->key, &members[place]);
-        if (!draw->repeats)
-            members[place] = members[--left];
+        size_t rank = random_below(sample, left);
+        (void)cake__listing_add_member(&sample->listing, sample->kind, sample->key, &members[rank]);
+        if (!sample->repeats)
+            members[rank] = members[--left];
     }
     cake__free(txn->alloc, members);
 }
 
-/* Of word 1. A negative count may tell a member twice. */
-static void draw_members(cake__resp_call_t *call, int64_t count, bool with_values, draw_t *draw)
+/* Samples the collection in argument 1. With a negative count, a member may be picked repeatedly. */
+static void pick_members(cake__resp_call_t *call, int64_t count, bool with_values, sample_t *sample)
 {
     size_t wanted = (size_t)(count < 0 ? -count : count);
-    cake__listing_init(&draw->listing, call);
-    draw->listing.omits_values = !with_values;
-    draw->kind = cake__kind_of_command(call);
-    draw->key = call->words[1];
-    draw->order = cake__elements_order(call->txn, draw->kind, draw->key);
-    draw->seed = cake__draw_u64(call->txn->store->env);
-    draw->repeats = count < 0;
-    if (draw->order->count > 0)
-        (wanted == 1 || wanted < draw->order->count / FEW ? draw_few : draw_many)(draw, wanted);
+    cake__listing_init(&sample->listing, call);
+    sample->listing.omits_values = !with_values;
+    sample->kind = cake__kind_of_command(call);
+    sample->key = call->argv[1];
+    sample->order = cake__elements_order(call->txn, sample->kind, sample->key);
+    sample->seed = cake__draw_u64(call->txn->store->env);
+    sample->repeats = count < 0;
+    if (sample->order->count > 0)
+        (wanted == 1 || wanted < sample->order->count / FEW ? pick_few : pick_many)(sample, wanted);
 }
 
-/* option: the one that asks for `more`; NULL: there is none */
 static void tell_drawn(cake__resp_call_t *call, const char *option, unsigned more)
 {
     int64_t count = 1;
-    draw_t draw;
-    bool has_more = call->count == 4 && option != NULL && cake__word_is(call->words[3], option);
-    if ((call->count > 2 && !cake__word_integer(call, call->words[2], &count)) ||
-        (call->count > 3 && !has_more && !cake__syntax_error(call)))
+    sample_t sample;
+    bool has_more = call->argc == 4 && option != NULL && cake__arg_is(call->argv[3], option);
+    if ((call->argc > 2 && !cake__arg_integer(call, call->argv[2], &count)) ||
+        (call->argc > 3 && !has_more && !cake__syntax_error(call)))
         return;
     const int repeated_max = call->is_consistent ? REPEATED_CONSISTENT_MAX : REPEATED_MAX;
     if (count < -repeated_max) {
         cake__reply_error(&call->reply, "ERR value is out of range, must be at least %d", -repeated_max);
         return;
     }
-    if (!cake__key_is(call, call->words[1], cake__kind_of_command(call)))
+    if (!cake__check_type(call, call->argv[1], cake__kind_of_command(call)))
         return;
-    draw_members(call, count, has_more, &draw);
-    unsigned shown = call->count == 2 ? CAKE__SHOW_BARE : has_more ? more | CAKE__SHOW_PAIRS_3 : 0;
-    cake__listing_reply(&draw.listing, &call->reply, CAKE__SHOW_NAMES | shown);
-    cake__listing_free(&draw.listing);
+    pick_members(call, count, has_more, &sample);
+    unsigned format = call->argc == 2 ? CAKE__AS_BARE : has_more ? more | CAKE__AS_RESP3_PAIRS : 0;
+    cake__listing_reply(&sample.listing, &call->reply, CAKE__WITH_NAMES | format);
+    cake__listing_free(&sample.listing);
 }
 
 static void run_hrandfield(cake__resp_call_t *call)
 {
-    tell_drawn(call, "withvalues", CAKE__SHOW_VALUES);
+    tell_drawn(call, "withvalues", CAKE__WITH_VALUES);
 }
 
 static void run_srandmember(cake__resp_call_t *call)
@@ -107,23 +106,23 @@ static void run_srandmember(cake__resp_call_t *call)
 
 static void run_zrandmember(cake__resp_call_t *call)
 {
-    tell_drawn(call, "withscores", CAKE__SHOW_SCORES);
+    tell_drawn(call, "withscores", CAKE__WITH_SCORES);
 }
 
 static void run_spop(cake__resp_call_t *call)
 {
     int64_t count;
-    draw_t draw;
-    if (!cake__read_taken(call, &count) || !cake__key_is(call, call->words[1], CAKE__KEY_SET))
+    sample_t sample;
+    if (!cake__read_taken(call, &count) || !cake__check_type(call, call->argv[1], CAKE__KEY_SET))
         return;
-    const size_t members = cake__elements_count(call->txn, CAKE__KEY_SET, call->words[1]);
+    const size_t members = cake__elements_count(call->txn, CAKE__KEY_SET, call->argv[1]);
     if (!cake__txn_has_room(call->txn, (size_t)cake__min_u64(members, (uint64_t)count), 0))
         return;
-    draw_members(call, count, false, &draw);
-    cake__listing_remove(&draw.listing, call, CAKE__KEY_SET, call->words[1], "spop");
-    cake__listing_reply(&draw.listing, &call->reply,
-                        CAKE__SHOW_NAMES | (call->count == 2 ? CAKE__SHOW_BARE : CAKE__SHOW_SET));
-    cake__listing_free(&draw.listing);
+    pick_members(call, count, false, &sample);
+    cake__listing_remove(&sample.listing, call, CAKE__KEY_SET, call->argv[1], "spop");
+    cake__listing_reply(&sample.listing, &call->reply,
+                        CAKE__WITH_NAMES | (call->argc == 2 ? CAKE__AS_BARE : CAKE__AS_SET));
+    cake__listing_free(&sample.listing);
 }
 
 const cake__command_t cake__draw_rows[] = {

@@ -15,7 +15,7 @@ typedef struct {
     cake__txn_t *txn;
     cake_slice_t key;
     cake__key_kind_t kind;
-    uint64_t count; /* This many elements have been visited. */
+    uint64_t count; /* So many elements have been visited. */
     cake__stream_restorer_t restorer;
 } restoration_t;
 
@@ -85,12 +85,12 @@ bool cake__dump_check(cake__resp_call_t *call, cake_slice_t dump)
     if (call->txn->err != 0)
         return false;
     if (input.err == CAKE_ECORRUPT)
-        return cake__answer_error(call, "ERR DUMP payload version or checksum are wrong");
+        return cake__reject(call, "ERR DUMP payload version or checksum are wrong");
     if (input.err == CAKE_EVERSION) {
         cake__reply_error(&call->reply, "ERR Bad data format: %s", input.problem);
         return false;
     }
-    return (input.err == 0 && restoration.count > 0) || cake__answer_error(call, "ERR Bad data format");
+    return (input.err == 0 && restoration.count > 0) || cake__reject(call, "ERR Bad data format");
 }
 
 static void restore_member(const restoration_t *restoration, const cake_rdb_element_t *item)

@@ -24,7 +24,7 @@ typedef struct cake__stream_restorer {
 } cake__stream_restorer_t;
 
 void cake__stream_visit(cake__resp_call_t *call, cake_slice_t key, cake_rdb_visit_fn visit, void *arg);
-/* Writes the rows of one element. The other stream files trust their rows, and src/rdb has validated the element. */
+/* Writes the records of one element. The other stream files trust their records, and src/rdb has validated the element. */
 void cake__stream_restore(cake__stream_restorer_t *restorer, const cake_rdb_element_t *element);
 
 #endif

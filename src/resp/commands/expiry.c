@@ -1,17 +1,17 @@
-/* Commands on the deadlines of keys. */
+/* expire.c has the commands on the TTLs of keys. */
 #include "resp/commands/rows.h"
 
-/* The options of EXPIRE, in the order of their names. */
+/* The options of EXPIRE have one bit each, in the order of their names below. */
 enum { IF_NONE = 1, IF_ANY = 2, IF_LATER = 4, IF_EARLIER = 8 };
 
 static void run_ttl(cake__resp_call_t *call)
 {
     static const char *const names[] = {"ttl", "pttl", "expiretime", "pexpiretime", NULL};
-    cake__time_unit_t unit = (cake__time_unit_t)cake__word_among(call->words[0], names);
+    cake__time_unit_t unit = (cake__time_unit_t)cake__arg_index(call->argv[0], names);
     uint64_t ms;
-    bool is_there = cake__key_expires(call->txn, call->words[1], &ms);
-    if (!is_there || ms == 0) {
-        cake__reply_integer(&call->reply, is_there ? -1 : -2);
+    bool exists = cake__key_expires(call->txn, call->argv[1], &ms);
+    if (!exists || ms == 0) {
+        cake__reply_integer(&call->reply, exists ? -1 : -2);
         return;
     }
     if (unit == CAKE__EX || unit == CAKE__PX)
@@ -19,26 +19,26 @@ static void run_ttl(cake__resp_call_t *call)
     cake__reply_integer(&call->reply, (int64_t)(unit == CAKE__EX || unit == CAKE__EXAT ? (ms + 500) / 1000 : ms));
 }
 
-static bool read_conditions(cake__resp_call_t *call, unsigned *out)
+static bool parse_conditions(cake__resp_call_t *call, unsigned *out)
 {
     static const char *const names[] = {"nx", "xx", "gt", "lt", NULL};
     *out = 0;
-    for (size_t i = 3; i < call->count; i++) {
-        int option = cake__word_among(call->words[i], names);
+    for (size_t i = 3; i < call->argc; i++) {
+        int option = cake__arg_index(call->argv[i], names);
         if (option < 0) {
-            cake__reply_error(&call->reply, "ERR Unsupported option %.*s", (int)cake__min_u64(call->words[i].len, 64),
-                              (const char *)call->words[i].data);
+            cake__reply_error(&call->reply, "ERR Unsupported option %.*s", (int)cake__min_u64(call->argv[i].len, 64),
+                              (const char *)call->argv[i].data);
             return false;
         }
         *out |= 1u << option;
     }
     if ((*out & IF_NONE) != 0 && *out != IF_NONE)
-        return cake__answer_error(call, "ERR NX and XX, GT or LT options at the same time are not compatible");
+        return cake__reject(call, "ERR NX and XX, GT or LT options at the same time are not compatible");
     return (*out & IF_LATER) == 0 || (*out & IF_EARLIER) == 0 ||
-           cake__answer_error(call, "ERR GT and LT options at the same time are not compatible");
+           cake__reject(call, "ERR GT and LT options at the same time are not compatible");
 }
 
-/* Without a deadline a key ends later than any time. */
+/* A key without a TTL counts as expiring last. */
 static unsigned conditions_met(uint64_t old_ms, int64_t new_ms)
 {
     if (old_ms == 0)
@@ -49,18 +49,18 @@ static unsigned conditions_met(uint64_t old_ms, int64_t new_ms)
 static void run_expire(cake__resp_call_t *call)
 {
     static const char *const names[] = {"expire", "pexpire", "expireat", "pexpireat", NULL};
-    cake__time_unit_t unit = (cake__time_unit_t)cake__word_among(call->words[0], names);
+    cake__time_unit_t unit = (cake__time_unit_t)cake__arg_index(call->argv[0], names);
     unsigned conditions;
     int64_t new_ms;
     uint64_t old_ms;
-    if (!read_conditions(call, &conditions) || !cake__word_deadline(call, call->words[2], unit, INT64_MIN, &new_ms))
+    if (!parse_conditions(call, &conditions) || !cake__arg_expiry(call, call->argv[2], unit, INT64_MIN, &new_ms))
         return;
-    const bool exists = cake__key_expires(call->txn, call->words[1], &old_ms);
+    const bool exists = cake__key_expires(call->txn, call->argv[1], &old_ms);
     const bool is_allowed = (conditions & ~conditions_met(old_ms, new_ms)) == 0;
     if (exists && is_allowed)
-        cake__expire(call, call->words[1], new_ms);
+        cake__expire(call, call->argv[1], new_ms);
     else if (is_allowed && new_ms > (int64_t)call->txn->now_ms)
-        cake__key_expire_survivors(call->txn, call->words[1], (uint64_t)new_ms);
+        cake__key_expire_survivors(call->txn, call->argv[1], (uint64_t)new_ms);
     cake__reply_integer(&call->reply, exists && is_allowed);
 }
 
@@ -76,7 +76,7 @@ bool cake__persist(cake__resp_call_t *call, cake_slice_t key)
 
 static void run_persist(cake__resp_call_t *call)
 {
-    cake__reply_integer(&call->reply, cake__persist(call, call->words[1]));
+    cake__reply_integer(&call->reply, cake__persist(call, call->argv[1]));
 }
 
 const cake__command_t cake__expiry_rows[] = {

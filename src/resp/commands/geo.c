@@ -1,6 +1,6 @@
-/* Places on the earth, as members of a sorted set. The map is a grid of 2^26 by 2^26 cells, and a score has the bits of
- * a cell's column and row in turns, as in Redis. So each square of 2^n by 2^n cells is a range of scores, and a search
- * reads the few squares around its area. */
+/* geo.c has the geospatial commands, which store locations as members of a sorted set. The map is a grid of 2^26 by
+ * 2^26 cells. As in Redis, a score interleaves the bits of a cell's column and row. Each aligned square of 2^n by 2^n
+ * cells is therefore a range of scores, and a search reads the few squares that cover its area. */
 #include <math.h>
 #include <stdio.h>
 
@@ -9,7 +9,7 @@
 
 #define GRID_BITS     26
 #define LONGITUDE_MAX 180.0
-#define LATITUDE_MAX  85.05112878 /* where the maps of the web end */
+#define LATITUDE_MAX  85.05112878 /* The Web Mercator projection ends here. */
 #define RADIUS_M      6372797.560856
 #define RADIANS       (M_PI / 180)
 
@@ -17,9 +17,9 @@ typedef struct {
     double longitude, latitude;
 } point_t;
 
-/* ---- the grid -----------------------------------------------------------------------------------------------------*/
+/* ---- The grid ---------------------------------------------------------------------------------------------------- */
 
-/* The column or row; beyond the map it is negative, or greater than any. */
+/* Returns a column or row. Outside the map, the result is negative or greater than every valid one. */
 static int64_t line_of(double degrees, double most)
 {
     return (int64_t)floor((degrees + most) / (2 * most) * (1 << GRID_BITS));
@@ -64,11 +64,11 @@ static double meters_between(point_t a, point_t b)
            asin(fmin(1, sqrt(north * north + cos(a.latitude * RADIANS) * cos(b.latitude * RADIANS) * east * east)));
 }
 
-/* ---- words and answers --------------------------------------------------------------------------------------------*/
+/* ---- Arguments and replies --------------------------------------------------------------------------------------- */
 
-static bool read_point(cake__resp_call_t *call, const cake_slice_t *words, point_t *out)
+static bool parse_point(cake__resp_call_t *call, const cake_slice_t *args, point_t *out)
 {
-    if (!cake__word_double(call, words[0], &out->longitude) || !cake__word_double(call, words[1], &out->latitude))
+    if (!cake__arg_double(call, args[0], &out->longitude) || !cake__arg_double(call, args[1], &out->latitude))
         return false;
     bool is_on_map = fabs(out->longitude) <= LONGITUDE_MAX && fabs(out->latitude) <= LATITUDE_MAX;
     if (!is_on_map)
@@ -76,21 +76,21 @@ static bool read_point(cake__resp_call_t *call, const cake_slice_t *words, point
     return is_on_map;
 }
 
-static bool read_unit(cake__resp_call_t *call, cake_slice_t word, double *meters)
+static bool parse_unit(cake__resp_call_t *call, cake_slice_t arg, double *meters)
 {
     static const char *const names[] = {"m", "km", "ft", "mi", NULL};
     static const double lengths[] = {1, 1, 1000, 0.3048, 1609.34};
-    int unit = cake__word_among(word, names);
+    int unit = cake__arg_index(arg, names);
     *meters = lengths[unit + 1];
-    return unit >= 0 || cake__answer_error(call, "ERR unsupported unit provided. please use M, KM, FT, MI");
+    return unit >= 0 || cake__reject(call, "ERR unsupported unit provided. please use M, KM, FT, MI");
 }
 
-static bool find(cake__resp_call_t *call, cake_slice_t key, cake_slice_t name, point_t *out)
+static bool find_point(cake__resp_call_t *call, cake_slice_t key, cake_slice_t name, point_t *out)
 {
     cake__element_t member;
-    bool is_there = cake__element_get(call->txn, CAKE__KEY_SORTED, key, name, &member);
-    *out = point_of(is_there ? cake__entry_of(CAKE__KEY_SORTED, &member).score : 0);
-    return is_there;
+    bool exists = cake__element_get(call->txn, CAKE__KEY_SORTED, key, name, &member);
+    *out = point_of(exists ? cake__entry_of(CAKE__KEY_SORTED, &member).score : 0);
+    return exists;
 }
 
 static void reply_point(const cake__reply_t *reply, point_t point)
@@ -107,7 +107,7 @@ static void reply_distance(const cake__reply_t *reply, double distance)
     cake__reply_text(reply, text);
 }
 
-/* The usual geohash, whose map goes to the poles. */
+/* Replies with the standard geohash, whose map extends to the poles. */
 static void reply_hash(const cake__reply_t *reply, point_t point)
 {
     uint64_t cell = cell_of(point, 90);
@@ -117,39 +117,39 @@ static void reply_hash(const cake__reply_t *reply, point_t point)
     cake__reply_text(reply, text);
 }
 
-/* ---- single members -----------------------------------------------------------------------------------------------*/
+/* ---- Single members ---------------------------------------------------------------------------------------------- */
 
 static void run_geoadd(cake__resp_call_t *call)
 {
     static const char *const names[] = {"nx", "xx", "ch", NULL};
-    enum { ONLY_NEW = 1, ONLY_OLD = 2, COUNTS_CHANGED = 4 };
-    const cake_slice_t key = call->words[1];
+    enum { IF_MISSING = 1, IF_EXISTS = 2, COUNTS_CHANGED = 4 };
+    const cake_slice_t key = call->argv[1];
     unsigned options = 0;
     size_t first = 2;
     int64_t added = 0, changed = 0;
     point_t point, old;
-    for (int option; first < call->count && (option = cake__word_among(call->words[first], names)) >= 0; first++)
+    for (int option; first < call->argc && (option = cake__arg_index(call->argv[first], names)) >= 0; first++)
         options |= 1u << option;
-    if ((first == call->count || (call->count - first) % 3 != 0 || (~options & (ONLY_NEW | ONLY_OLD)) == 0) &&
+    if ((first == call->argc || (call->argc - first) % 3 != 0 || (~options & (IF_MISSING | IF_EXISTS)) == 0) &&
         !cake__syntax_error(call))
         return;
-    for (size_t i = first; i < call->count; i += 3) {
-        if (!read_point(call, call->words + i, &point))
+    for (size_t i = first; i < call->argc; i += 3) {
+        if (!parse_point(call, call->argv + i, &point))
             return;
     }
-    if (!cake__key_is(call, key, CAKE__KEY_SORTED))
+    if (!cake__check_type(call, key, CAKE__KEY_SORTED))
         return;
-    if ((options & ONLY_OLD) == 0)
+    if ((options & IF_EXISTS) == 0)
         cake__notify_new(call, key);
-    for (size_t i = first; i < call->count && read_point(call, call->words + i, &point); i += 3) {
+    for (size_t i = first; i < call->argc && parse_point(call, call->argv + i, &point); i += 3) {
         uint64_t cell = cell_of(point, LATITUDE_MAX);
-        bool is_there = find(call, key, call->words[i + 2], &old);
-        if ((options & (is_there ? ONLY_NEW : ONLY_OLD)) != 0)
+        bool exists = find_point(call, key, call->argv[i + 2], &old);
+        if ((options & (exists ? IF_MISSING : IF_EXISTS)) != 0)
             continue;
         cake__entry_put(call->txn, CAKE__KEY_SORTED, key,
-                        &(cake__entry_t){.name = call->words[i + 2], .score = (double)cell});
-        added += !is_there;
-        changed += !is_there || cell != cell_of(old, LATITUDE_MAX);
+                        &(cake__entry_t){.name = call->argv[i + 2], .score = (double)cell});
+        added += !exists;
+        changed += !exists || cell != cell_of(old, LATITUDE_MAX);
     }
     if (changed > 0)
         cake__notify_change(call, CAKE__KEY_SORTED, "zadd", key);
@@ -160,11 +160,11 @@ static void run_geopos(cake__resp_call_t *call)
 {
     bool as_hash = cake__is_named(call, "geohash");
     point_t point;
-    if (!cake__key_is(call, call->words[1], CAKE__KEY_SORTED))
+    if (!cake__check_type(call, call->argv[1], CAKE__KEY_SORTED))
         return;
-    cake__reply_array(&call->reply, call->count - 2);
-    for (size_t i = 2; i < call->count; i++) {
-        if (find(call, call->words[1], call->words[i], &point))
+    cake__reply_array(&call->reply, call->argc - 2);
+    for (size_t i = 2; i < call->argc; i++) {
+        if (find_point(call, call->argv[1], call->argv[i], &point))
             (as_hash ? reply_hash : reply_point)(&call->reply, point);
         else
             (as_hash ? cake__reply_null : cake__reply_null_array)(&call->reply);
@@ -175,19 +175,19 @@ static void run_geodist(cake__resp_call_t *call)
 {
     double unit_m = 1;
     point_t a, b;
-    if ((call->count > 5 && !cake__syntax_error(call)) ||
-        (call->count == 5 && !read_unit(call, call->words[4], &unit_m)) ||
-        !cake__key_is(call, call->words[1], CAKE__KEY_SORTED))
+    if ((call->argc > 5 && !cake__syntax_error(call)) ||
+        (call->argc == 5 && !parse_unit(call, call->argv[4], &unit_m)) ||
+        !cake__check_type(call, call->argv[1], CAKE__KEY_SORTED))
         return;
-    if (find(call, call->words[1], call->words[2], &a) && find(call, call->words[1], call->words[3], &b))
+    if (find_point(call, call->argv[1], call->argv[2], &a) && find_point(call, call->argv[1], call->argv[3], &b))
         reply_distance(&call->reply, meters_between(a, b) / unit_m);
     else
         cake__reply_null(&call->reply);
 }
 
-/* ---- searches -----------------------------------------------------------------------------------------------------*/
+/* ---- Searches ---------------------------------------------------------------------------------------------------- */
 
-/* Their options, in the order of their names. */
+/* The options of a search are in the order of their names in parse_search. */
 enum {
     WITH_DISTANCE,
     WITH_SCORE,
@@ -206,91 +206,89 @@ enum {
 
 typedef struct {
     cake_slice_t key;
-    size_t target;       /* This is the position of the key that receives the result, or 0. */
+    size_t target;       /* The key at this position receives the result. The value 0 means that nothing is stored. */
     bool is_radius_form; /* The command is GEORADIUS or a variant, which have no options for the center and area. */
     bool has[OPTIONS];
     point_t center;
-    double north_m, east_m; /* how far from the center */
+    double north_m, east_m; /* The area extends this far from its center. */
     double unit_m;
     int64_t most;
 } search_t;
 
-static bool read_area(cake__resp_call_t *call, const cake_slice_t *words, bool is_box, search_t *search)
+static bool parse_area(cake__resp_call_t *call, const cake_slice_t *args, bool is_box, search_t *search)
 {
-    if (!cake__word_double(call, words[0], &search->east_m) ||
-        !cake__word_double(call, words[is_box], &search->north_m))
+    if (!cake__arg_double(call, args[0], &search->east_m) || !cake__arg_double(call, args[is_box], &search->north_m))
         return false;
     if (search->east_m < 0 || search->north_m < 0)
-        return cake__answer_error(call,
-                                  is_box ? "ERR height or width cannot be negative" : "ERR radius cannot be negative");
-    if (!read_unit(call, words[1 + is_box], &search->unit_m))
+        return cake__reject(call, is_box ? "ERR height or width cannot be negative" : "ERR radius cannot be negative");
+    if (!parse_unit(call, args[1 + is_box], &search->unit_m))
         return false;
     search->east_m = fmin(search->east_m * search->unit_m / (1 + is_box), M_PI * RADIUS_M);
     search->north_m = fmin(search->north_m * search->unit_m / (1 + is_box), M_PI * RADIUS_M);
     return true;
 }
 
-/* words: those that follow it */
-static bool read_option(cake__resp_call_t *call, int option, const cake_slice_t *words, search_t *search)
+/* `args` points to the arguments after the name of the option. */
+static bool parse_option(cake__resp_call_t *call, int option, const cake_slice_t *args, search_t *search)
 {
     switch (option) {
     case COUNT:
-        return cake__word_at_least(call, *words, 1, "ERR COUNT must be > 0", &search->most);
+        return cake__arg_at_least(call, *args, 1, "ERR COUNT must be > 0", &search->most);
     case FROM_MEMBER:
-        return find(call, search->key, *words, &search->center) ||
+        return find_point(call, search->key, *args, &search->center) ||
                cake__key_kind(call->txn, search->key) == CAKE__KEY_NONE ||
-               cake__answer_error(call, "ERR could not decode requested zset member");
+               cake__reject(call, "ERR could not decode requested zset member");
     case FROM_POINT:
-        return read_point(call, words, &search->center);
+        return parse_point(call, args, &search->center);
     case BY_RADIUS:
     case BY_BOX:
-        return read_area(call, words, option == BY_BOX, search);
+        return parse_area(call, args, option == BY_BOX, search);
     default:
         return true;
     }
 }
 
-static bool is_store_option(cake_slice_t word)
+static bool is_store_option(cake_slice_t arg)
 {
-    return cake__word_is(word, "store") || cake__word_is(word, "storedist");
+    return cake__arg_is(arg, "store") || cake__arg_is(arg, "storedist");
 }
 
 /* The only other option with a value is COUNT, whose value is a number. */
-size_t cake__geo_target(const cake_slice_t *words, size_t count)
+size_t cake__geo_target(const cake_slice_t *args, size_t count)
 {
     size_t target = 0;
-    for (size_t i = cake__word_is(words[0], "georadius") ? 6 : 5; i + 1 < count; i++) {
-        if (is_store_option(words[i]))
+    for (size_t i = cake__arg_is(args[0], "georadius") ? 6 : 5; i + 1 < count; i++) {
+        if (is_store_option(args[i]))
             target = ++i;
     }
     return target;
 }
 
-/* From word `i` on. */
-static bool read_search(cake__resp_call_t *call, size_t i, search_t *search)
+/* Parses the options from argument `i` on. */
+static bool parse_search(cake__resp_call_t *call, size_t i, search_t *search)
 {
     const bool stores = search->target != 0;
     static const char *const names[] = {"withdist",  "withhash",   "withcoord",  "asc",      "desc",  "any", "count",
                                         "storedist", "frommember", "fromlonlat", "byradius", "bybox", NULL};
-    static const size_t words[OPTIONS] = {
+    static const size_t args[OPTIONS] = {
         [COUNT] = 1, [FROM_MEMBER] = 1, [FROM_POINT] = 2, [BY_RADIUS] = 2, [BY_BOX] = 3};
     bool *has = search->has;
-    for (; i < call->count; i++) {
-        int option = cake__word_among(call->words[i], names);
-        if (search->is_radius_form && i < search->target && is_store_option(call->words[i])) {
+    for (; i < call->argc; i++) {
+        int option = cake__arg_index(call->argv[i], names);
+        if (search->is_radius_form && i < search->target && is_store_option(call->argv[i])) {
             has[STORE_DISTANCE] = option == STORE_DISTANCE;
             i++;
             continue;
         }
-        if (option < 0 || i + words[option] >= call->count || (option == STORE_DISTANCE && !stores) ||
+        if (option < 0 || i + args[option] >= call->argc || (option == STORE_DISTANCE && !stores) ||
             (search->is_radius_form && option >= STORE_DISTANCE))
             return cake__syntax_error(call);
         has[option] = true;
         if ((has[FROM_MEMBER] && has[FROM_POINT]) || (has[BY_RADIUS] && has[BY_BOX]))
             return cake__syntax_error(call);
-        if (!read_option(call, option, call->words + i + 1, search))
+        if (!parse_option(call, option, call->argv + i + 1, search))
             return false;
-        i += words[option];
+        i += args[option];
     }
     if (stores && (has[WITH_DISTANCE] || has[WITH_SCORE] || has[WITH_POINT])) {
         cake__reply_error(&call->reply, "ERR %s is not compatible with WITHDIST, WITHHASH and WITHCOORD options",
@@ -298,10 +296,10 @@ static bool read_search(cake__resp_call_t *call, size_t i, search_t *search)
         return false;
     }
     if (!has[FROM_MEMBER] && !has[FROM_POINT])
-        return cake__answer_error(call, "ERR exactly one of FROMMEMBER or FROMLONLAT can be specified for GEOSEARCH");
+        return cake__reject(call, "ERR exactly one of FROMMEMBER or FROMLONLAT can be specified for GEOSEARCH");
     if (!has[BY_RADIUS] && !has[BY_BOX])
-        return cake__answer_error(call, "ERR exactly one of BYRADIUS and BYBOX can be specified for GEOSEARCH");
-    return !has[ANY] || has[COUNT] || cake__answer_error(call, "ERR the ANY argument requires COUNT argument");
+        return cake__reject(call, "ERR exactly one of BYRADIUS and BYBOX can be specified for GEOSEARCH");
+    return !has[ANY] || has[COUNT] || cake__reject(call, "ERR the ANY argument requires COUNT argument");
 }
 
 static bool is_within(const search_t *search, point_t point)
@@ -312,7 +310,8 @@ static bool is_within(const search_t *search, point_t point)
            meters_between((point_t){search->center.longitude, point.latitude}, point) <= search->east_m;
 }
 
-/* The value of an entry is the member's score, and its score its distance: less than 0 if the farthest come first. */
+/* The value of a resulting entry is the member's score. The score of the entry is its distance, which is negated if the
+ * farthest member comes first. */
 static void read_square(const search_t *search, const cake__order_t *order, uint64_t cell, int bits,
                         cake__listing_t *out)
 {
@@ -334,7 +333,7 @@ static void read_square(const search_t *search, const cake__order_t *order, uint
     }
 }
 
-/* A meter is the more degrees wide, the nearer to a pole the area comes. Columns go round the earth. */
+/* The closer the area comes to a pole, the more degrees of longitude it spans. Columns wrap around the earth. */
 static void read_squares(const search_t *search, cake__listing_t *out)
 {
     const cake__order_t *order = cake__elements_order(out->txn, CAKE__KEY_SORTED, search->key);
@@ -368,7 +367,7 @@ static void reply_found(const cake__reply_t *reply, const search_t *search, cons
     size_t more = (size_t)has[WITH_DISTANCE] + has[WITH_SCORE] + has[WITH_POINT];
     cake__reply_array(reply, found->count);
     for (size_t i = 0; i < found->count; i++) {
-        const cake__entry_t *entry = &found->all[i];
+        const cake__entry_t *entry = &found->entries[i];
         if (more > 0)
             cake__reply_array(reply, 1 + more);
         cake__reply_bulk(reply, entry->name);
@@ -386,34 +385,34 @@ static void reply_found(const cake__reply_t *reply, const search_t *search, cons
 static bool may_store_radius(cake__resp_call_t *call)
 {
     if (!call->is_consistent)
-        return cake__answer_error(call, "ERR STORE and STOREDIST are not supported: use GEOSEARCHSTORE");
+        return cake__reject(call, "ERR STORE and STOREDIST are not supported: use GEOSEARCHSTORE");
     if (call->txn->direct->full_disk != NULL)
         cake__direct_reject_growth(call->txn, call->txn->direct->full_disk);
-    return !call->txn->direct->is_full || cake__answer_error(call, CAKE__OVER_MAXMEMORY);
+    return !call->txn->direct->is_full || cake__reject(call, CAKE__OVER_MAXMEMORY);
 }
 
-/* GEORADIUS and GEORADIUSBYMEMBER have the center and the radius behind the key, without their names. */
-static bool read_command(cake__resp_call_t *call, bool stores, search_t *search)
+/* GEORADIUS and GEORADIUSBYMEMBER have the center and the radius after the key, without option names. */
+static bool parse_command(cake__resp_call_t *call, bool stores, search_t *search)
 {
     const cake__command_name_t name = cake__command_name(call);
     int from = strstr(name.text, "member") != NULL ? FROM_MEMBER : FROM_POINT;
     size_t area = from == FROM_MEMBER ? 3 : 4;
-    if (!cake__key_is(call, search->key, CAKE__KEY_SORTED))
+    if (!cake__check_type(call, search->key, CAKE__KEY_SORTED))
         return false;
     if (strstr(name.text, "radius") == NULL)
-        return read_search(call, 2 + stores, search);
+        return parse_search(call, 2 + stores, search);
     search->is_radius_form = search->has[from] = search->has[BY_RADIUS] = true;
-    search->target = strstr(name.text, "_ro") != NULL ? 0 : cake__geo_target(call->words, call->count);
-    return read_option(call, from, call->words + 2, search) && read_area(call, call->words + area, false, search) &&
-           read_search(call, area + 2, search) && (search->target == 0 || may_store_radius(call));
+    search->target = strstr(name.text, "_ro") != NULL ? 0 : cake__geo_target(call->argv, call->argc);
+    return parse_option(call, from, call->argv + 2, search) && parse_area(call, call->argv + area, false, search) &&
+           parse_search(call, area + 2, search) && (search->target == 0 || may_store_radius(call));
 }
 
 static void run_search(cake__resp_call_t *call)
 {
     bool stores = cake__is_named(call, "geosearchstore");
-    search_t search = {.key = call->words[1 + stores], .target = stores, .most = INT64_MAX};
+    search_t search = {.key = call->argv[1 + stores], .target = stores, .most = INT64_MAX};
     cake__listing_t found;
-    if (!read_command(call, stores, &search))
+    if (!parse_command(call, stores, &search))
         return;
     cake__listing_init(&found, call);
     read_squares(&search, &found);
@@ -421,9 +420,10 @@ static void run_search(cake__resp_call_t *call)
         cake__listing_sort(&found, true);
     found.count = call->txn->err != 0 ? 0 : (size_t)cake__min_u64(found.count, (uint64_t)search.most);
     for (size_t i = 0; i < found.count && search.target != 0; i++)
-        found.all[i].score = search.has[STORE_DISTANCE] ? fabs(found.all[i].score) : stored_score(&found.all[i]);
+        found.entries[i].score =
+            search.has[STORE_DISTANCE] ? fabs(found.entries[i].score) : stored_score(&found.entries[i]);
     if (search.target != 0)
-        cake__listing_store(&found, call, CAKE__KEY_SORTED, call->words[search.target],
+        cake__listing_store(&found, call, CAKE__KEY_SORTED, call->argv[search.target],
                             stores ? "geosearchstore" : "georadiusstore");
     else
         reply_found(&call->reply, &search, &found);

@@ -1,4 +1,4 @@
-/* PFADD, PFCOUNT and PFMERGE. Where writes have one order, a HyperLogLog is a string, as in Redis.
+/* hyperloglog.c has PFADD, PFCOUNT and PFMERGE. Where writes have one order, a HyperLogLog is a string, as in Redis.
  *
  * Concurrent writes of a string would overwrite each other, so the modes data and cache store a HyperLogLog as a set.
  * The set has a member "hll:REGISTER:RANK" for each register that is not empty, and the highest rank of a register
@@ -12,7 +12,7 @@
 
 #define MEMBER_SHAPE "hll:00000:00"
 #define MEMBER_BYTES (sizeof MEMBER_SHAPE - 1)
-#define REMOVED_MAX  (2 * CAKE__HLL_REGISTERS) /* This keeps a command below the limit of one write. */
+#define REMOVED_MAX  (2 * CAKE__HLL_REGISTERS) /* The limit keeps a command within the size of one write. */
 #define NO_HLL       "WRONGTYPE Key is not a valid HyperLogLog string value."
 
 #define BYTES_PER_OPERATION 32u /* Decoding so many bytes takes about as long as one operation on the dataset. */
@@ -24,7 +24,7 @@ typedef struct {
 
 typedef struct {
     cake__key_kind_t kind;
-    uint64_t expires_ms; /* This is set only for a string. */
+    uint64_t expires_ms; /* Only a string has its expiry time here. */
 } hll_key_t;
 
 static bool stores_strings(const cake__resp_call_t *call)
@@ -93,14 +93,14 @@ static void compare_with_set(cake__hll_t *hll, const cake__order_t *order, cake_
 static void put_member(cake__resp_call_t *call, hll_member_t member)
 {
     char text[CAKE__NUMBER_TEXT];
-    cake__element_put(call->txn, CAKE__KEY_SET, call->words[1], format_member(member, text), cake__slice("", 0), 0);
+    cake__element_put(call->txn, CAKE__KEY_SET, call->argv[1], format_member(member, text), cake__slice("", 0), 0);
 }
 
 /* Raises the registers of the set to those of the sketch, and returns whether any has changed. A string, such as one
  * that was copied from Redis, becomes a set. Members are added first, because an empty set would lose its TTL. */
 static bool write_set(cake__resp_call_t *call, const hll_key_t *stored, cake__hll_t *hll)
 {
-    const cake_slice_t key = call->words[1];
+    const cake_slice_t key = call->argv[1];
     cake__listing_t superseded;
     cake__listing_init(&superseded, call);
     if (stored->kind == CAKE__KEY_SET)
@@ -113,7 +113,7 @@ static bool write_set(cake__resp_call_t *call, const hll_key_t *stored, cake__hl
     for (size_t i = 0; (i = cake__hll_next(hll, i)) < CAKE__HLL_REGISTERS; i++)
         put_member(call, (hll_member_t){(unsigned)i, hll->ranks[i]});
     for (size_t i = 0; i < superseded.count; i++)
-        cake__element_delete(call->txn, CAKE__KEY_SET, key, superseded.all[i].name);
+        cake__element_delete(call->txn, CAKE__KEY_SET, key, superseded.entries[i].name);
     if (stored->expires_ms != 0)
         cake__key_expire(call->txn, key, stored->expires_ms);
     cake__listing_free(&superseded);
@@ -126,7 +126,7 @@ static bool write_set(cake__resp_call_t *call, const hll_key_t *stored, cake__hl
  * just the registers that it needs. */
 static bool read_key(cake__resp_call_t *call, cake_slice_t key, bool is_target, cake__hll_t *hll, hll_key_t *out)
 {
-    const size_t held = call->txn->read_count;
+    const size_t read_mark = call->txn->read_count;
     cake__string_t string;
     *out = (hll_key_t){cake__key_kind(call->txn, key)};
     if (out->kind == CAKE__KEY_SET && !stores_strings(call))
@@ -138,16 +138,16 @@ static bool read_key(cake__resp_call_t *call, cake_slice_t key, bool is_target, 
     if (call->is_consistent)
         (void)cake__direct_spend(call->txn, string.text.len / BYTES_PER_OPERATION);
     const cake__hll_status_t status = cake__hll_merge_string(hll, string.text);
-    cake__txn_release_to(call->txn, held);
+    cake__txn_release_to(call->txn, read_mark);
     return status == CAKE__HLL_VALID ||
-           cake__answer_error(call, status == CAKE__HLL_CORRUPT ? "INVALIDOBJ Corrupted HLL object detected" : NO_HLL);
+           cake__reject(call, status == CAKE__HLL_CORRUPT ? "INVALIDOBJ Corrupted HLL object detected" : NO_HLL);
 }
 
 static bool read_sources(cake__resp_call_t *call, size_t first, cake__hll_t *hll)
 {
     hll_key_t source;
-    for (size_t i = first; i < call->count && call->txn->err == 0; i++) {
-        if (!read_key(call, call->words[i], false, hll, &source))
+    for (size_t i = first; i < call->argc && call->txn->err == 0; i++) {
+        if (!read_key(call, call->argv[i], false, hll, &source))
             return false;
     }
     return true;
@@ -157,30 +157,30 @@ static bool read_sources(cake__resp_call_t *call, size_t first, cake__hll_t *hll
 static bool write_target(cake__resp_call_t *call, const hll_key_t *stored, cake__hll_t *hll)
 {
     uint8_t string[CAKE__HLL_STRING_MAX];
-    cake__notify_new(call, call->words[1]);
+    cake__notify_new(call, call->argv[1]);
     if (stores_strings(call))
-        cake__string_set(call->txn, call->words[1], cake__slice(string, cake__hll_encode(hll, string)),
+        cake__string_set(call->txn, call->argv[1], cake__slice(string, cake__hll_encode(hll, string)),
                          stored->expires_ms);
     else if (!write_set(call, stored, hll))
         return false;
-    cake__notify_change(call, CAKE__KEY_STRING, "pfadd", call->words[1]);
+    cake__notify_change(call, CAKE__KEY_STRING, "pfadd", call->argv[1]);
     return true;
 }
 
-/* This is the usual case for a large HyperLogLog. Returns false, without a reply, if the key is no dense string. */
+/* A large HyperLogLog is usually a dense string. Returns false, without a reply, if the key is anything else. */
 static bool add_to_dense_string(cake__resp_call_t *call)
 {
     uint8_t copy[CAKE__HLL_STRING_MAX];
     cake__string_t string;
     bool has_changed = false;
-    cake__string_get(call->txn, call->words[1], &string);
+    cake__string_get(call->txn, call->argv[1], &string);
     if (!cake__hll_is_dense(string.text))
         return false;
     memcpy(copy, string.text.data, sizeof copy);
-    for (size_t i = 2; i < call->count; i++)
-        has_changed |= cake__hll_add_dense(copy, call->words[i]);
+    for (size_t i = 2; i < call->argc; i++)
+        has_changed |= cake__hll_add_dense(copy, call->argv[i]);
     if (has_changed)
-        cake__write_string(call, call->words[1], cake__slice(copy, sizeof copy), string.expires_ms, "pfadd");
+        cake__write_string(call, call->argv[1], cake__slice(copy, sizeof copy), string.expires_ms, "pfadd");
     cake__reply_integer(&call->reply, has_changed);
     return true;
 }
@@ -191,11 +191,11 @@ static void run_pfadd(cake__resp_call_t *call)
         return;
     cake__hll_t hll = {0};
     hll_key_t stored;
-    if (!read_key(call, call->words[1], true, &hll, &stored))
+    if (!read_key(call, call->argv[1], true, &hll, &stored))
         return;
     bool may_change = stored.kind == CAKE__KEY_NONE;
-    for (size_t i = 2; i < call->count; i++)
-        may_change |= cake__hll_add(&hll, call->words[i]);
+    for (size_t i = 2; i < call->argc; i++)
+        may_change |= cake__hll_add(&hll, call->argv[i]);
     cake__reply_integer(&call->reply, may_change && write_target(call, &stored, &hll));
 }
 
@@ -210,7 +210,7 @@ static void run_pfmerge(cake__resp_call_t *call)
 {
     cake__hll_t hll = {0};
     hll_key_t stored;
-    if (!read_key(call, call->words[1], true, &hll, &stored) || !read_sources(call, 2, &hll))
+    if (!read_key(call, call->argv[1], true, &hll, &stored) || !read_sources(call, 2, &hll))
         return;
     (void)write_target(call, &stored, &hll);
     cake__reply_ok(&call->reply);

@@ -1,4 +1,4 @@
-/* Commands on whole keys of any kind. */
+/* keys.c has the commands on whole keys of any type, and on whole databases. */
 #include "resp/clients/news.h"
 #include "resp/clients/session.h"
 #include "resp/commands/rows.h"
@@ -7,31 +7,31 @@
 #include "resp/server.h"
 #include "types/engine/direct.h"
 
-#define MOVED_MAX    32000u /* elements: each is written and deleted, in one batch */
-#define RECORD_BYTES 200u   /* in memory, beside key and value */
+#define MOVED_MAX    32000u /* The store writes and deletes each element of a renamed key in one batch. */
+#define RECORD_BYTES 200u   /* A record needs about this much memory besides its key and value. */
 #define SAMPLES      5
 #define SAMPLE_BYTES (128u << 20)
 
 static void run_del(cake__resp_call_t *call)
 {
     int64_t count = 0;
-    for (size_t i = 1; i < call->count; i++)
-        count += cake__delete(call, call->words[i]);
+    for (size_t i = 1; i < call->argc; i++)
+        count += cake__delete(call, call->argv[i]);
     cake__reply_integer(&call->reply, count);
 }
 
 static void run_exists(cake__resp_call_t *call)
 {
     int64_t count = 0;
-    for (size_t i = 1; i < call->count; i++)
-        count += cake__key_kind(call->txn, call->words[i]) != CAKE__KEY_NONE;
+    for (size_t i = 1; i < call->argc; i++)
+        count += cake__key_kind(call->txn, call->argv[i]) != CAKE__KEY_NONE;
     cake__reply_integer(&call->reply, count);
 }
 
 static void run_touch(cake__resp_call_t *call)
 {
-    for (size_t i = 1; i < call->count && call->is_consistent; i++) {
-        cake__object_t *object = cake__direct_peek(call->txn, call->words[i]);
+    for (size_t i = 1; i < call->argc && call->is_consistent; i++) {
+        cake__object_t *object = cake__direct_peek(call->txn, call->argv[i]);
         if (object != NULL)
             object->used_ms = call->txn->now_ms; /* CLIENT NO-TOUCH does not apply to this command. */
     }
@@ -40,53 +40,55 @@ static void run_touch(cake__resp_call_t *call)
 
 static void run_type(cake__resp_call_t *call)
 {
-    cake__reply_status(&call->reply, cake__kind_name(cake__key_kind(call->txn, call->words[1])));
+    cake__reply_status(&call->reply, cake__kind_name(cake__key_kind(call->txn, call->argv[1])));
 }
 
-/* ---- from word 1 to word 2 ----------------------------------------------------------------------------------------*/
+/* ---- RENAME and COPY in the store -------------------------------------------------------------------------------- */
 
 typedef struct {
     cake__listing_t listing;
     cake__key_kind_t kind;
-} part_t;
+} copied_t;
 
 static bool on_element(void *arg, const cake__element_t *element)
 {
-    part_t *part = arg;
-    const cake__entry_t entry = cake__entry_of(part->kind, element);
-    return cake__listing_add(&part->listing, &entry) && part->listing.count <= MOVED_MAX &&
-           cake__txn_has_room(part->listing.txn, 0, part->listing.bytes.len);
+    copied_t *copied = arg;
+    const cake__entry_t entry = cake__entry_of(copied->kind, element);
+    return cake__listing_add(&copied->listing, &entry) && copied->listing.count <= MOVED_MAX &&
+           cake__txn_has_room(copied->listing.txn, 0, copied->listing.bytes.len);
 }
 
-/* What was moved is deleted one by one: a DEL would also take elements that have not arrived here. */
+/* The elements of a renamed key are deleted one by one, because a DEL would also delete elements that have not reached
+ * this node yet. */
 static bool copy_elements(cake__resp_call_t *call, cake__key_kind_t kind, bool moves)
 {
-    const cake_slice_t from = call->words[1], to = call->words[2];
-    part_t part = {.kind = kind};
+    const cake_slice_t from = call->argv[1], to = call->argv[2];
+    copied_t copied = {.kind = kind};
     uint64_t expires_ms;
     (void)cake__key_expires(call->txn, from, &expires_ms);
-    cake__listing_init(&part.listing, call);
-    cake__elements_walk(call->txn, kind, from, NULL, 0, on_element, &part);
-    size_t count = part.listing.count;
+    cake__listing_init(&copied.listing, call);
+    cake__elements_walk(call->txn, kind, from, NULL, 0, on_element, &copied);
+    size_t count = copied.listing.count;
     if (count <= MOVED_MAX) {
         (void)cake__key_delete(call->txn, to);
         for (size_t i = 0; i < count; i++)
-            cake__entry_put(call->txn, kind, to, &part.listing.all[i]);
+            cake__entry_put(call->txn, kind, to, &copied.listing.entries[i]);
         if (expires_ms != 0)
             cake__key_expire(call->txn, to, expires_ms);
-        for (size_t i = count; i > 0 && moves; i--) /* from the end: each looks for the first one that is left */
-            cake__element_delete(call->txn, kind, from, part.listing.all[i - 1].name);
+        /* Each delete looks for the first remaining element, so the last goes first. */
+        for (size_t i = count; i > 0 && moves; i--)
+            cake__element_delete(call->txn, kind, from, copied.listing.entries[i - 1].name);
     } else {
         cake__reply_error(&call->reply, "ERR the key has more than %u elements, which is too many to rename or copy",
                           MOVED_MAX);
     }
-    cake__listing_free(&part.listing);
+    cake__listing_free(&copied.listing);
     return count <= MOVED_MAX;
 }
 
 static bool copy_key(cake__resp_call_t *call, cake__key_kind_t kind, bool moves)
 {
-    const cake_slice_t from = call->words[1], to = call->words[2];
+    const cake_slice_t from = call->argv[1], to = call->argv[2];
     cake__string_t string;
     if (kind == CAKE__KEY_STRING) {
         cake__string_get(call->txn, from, &string);
@@ -106,66 +108,67 @@ static bool copy_key(cake__resp_call_t *call, cake__key_kind_t kind, bool moves)
 
 static void run_rename(cake__resp_call_t *call)
 {
-    bool only_new = cake__is_named(call, "renamenx");
-    cake__key_kind_t kind = cake__key_kind(call->txn, call->words[1]);
+    bool is_nx = cake__is_named(call, "renamenx");
+    cake__key_kind_t kind = cake__key_kind(call->txn, call->argv[1]);
     if (kind == CAKE__KEY_NONE) {
-        (void)cake__answer_error(call, "ERR no such key");
+        (void)cake__reject(call, "ERR no such key");
         return;
     }
-    bool moves = only_new ? cake__key_kind(call->txn, call->words[2]) == CAKE__KEY_NONE
-                          : !cake__slice_equal(call->words[1], call->words[2]);
+    bool moves = is_nx ? cake__key_kind(call->txn, call->argv[2]) == CAKE__KEY_NONE
+                       : !cake__slice_equal(call->argv[1], call->argv[2]);
     if (moves && call->is_consistent)
         (void)cake__transfer_key(
-            call, &(cake__transfer_t){call->txn->direct->db, call->words[2], true, "rename_from", "rename_to"});
+            call, &(cake__transfer_t){call->txn->direct->db, call->argv[2], true, "rename_from", "rename_to"});
     else if (moves && !copy_key(call, kind, true))
         return;
-    if (only_new)
+    if (is_nx)
         cake__reply_integer(&call->reply, moves);
     else
         cake__reply_status(&call->reply, "OK");
 }
 
-static bool read_copy(cake__resp_call_t *call, cake__transfer_t *copy)
+static bool parse_copy(cake__resp_call_t *call, cake__transfer_t *copy)
 {
     int64_t db = call->client->db;
-    size_t db_word = 0;
-    for (size_t i = 3; i < call->count; i++) {
-        if (cake__word_is(call->words[i], "replace"))
+    size_t db_at = 0;
+    for (size_t i = 3; i < call->argc; i++) {
+        if (cake__arg_is(call->argv[i], "replace"))
             copy->replaces = true;
-        else if (!cake__word_is(call->words[i], "db") || i + 1 == call->count)
+        else if (!cake__arg_is(call->argv[i], "db") || i + 1 == call->argc)
             return cake__syntax_error(call);
-        else if (!cake__word_integer(call, call->words[db_word = ++i], &db))
+        else if (!cake__arg_integer(call, call->argv[db_at = ++i], &db))
             return false;
     }
     if (db != (int64_t)call->client->db && call->is_consistent)
-        return cake__word_target_db(call, call->words[db_word], copy->key, &copy->db);
+        return cake__word_target_db(call, call->argv[db_at], copy->key, &copy->db);
     if (db != (int64_t)call->client->db)
-        return cake__answer_error(call, "ERR copying a key to another database requires that both databases are in "
-                                        "mode consistent (--redis-db N=consistent)");
-    return !cake__slice_equal(call->words[1], call->words[2]) ||
-           cake__answer_error(call, "ERR source and destination objects are the same");
+        return cake__reject(call, "ERR copying a key to another database requires that both databases are in "
+                                  "mode consistent (--redis-db N=consistent)");
+    return !cake__slice_equal(call->argv[1], call->argv[2]) ||
+           cake__reject(call, "ERR source and destination objects are the same");
 }
 
 static void run_copy(cake__resp_call_t *call)
 {
-    cake__transfer_t copy = {call->client->db, call->words[2], .to_event = "copy_to"};
-    if (!read_copy(call, &copy))
+    cake__transfer_t copy = {call->client->db, call->argv[2], .to_event = "copy_to"};
+    if (!parse_copy(call, &copy))
         return;
     if (call->is_consistent) {
         cake__reply_integer(&call->reply, cake__transfer_key(call, &copy));
         return;
     }
-    cake__key_kind_t kind = cake__key_kind(call->txn, call->words[1]);
-    bool may = kind != CAKE__KEY_NONE && (copy.replaces || cake__key_kind(call->txn, call->words[2]) == CAKE__KEY_NONE);
-    if (!may || copy_key(call, kind, false))
-        cake__reply_integer(&call->reply, may);
+    cake__key_kind_t kind = cake__key_kind(call->txn, call->argv[1]);
+    bool is_allowed =
+        kind != CAKE__KEY_NONE && (copy.replaces || cake__key_kind(call->txn, call->argv[2]) == CAKE__KEY_NONE);
+    if (!is_allowed || copy_key(call, kind, false))
+        cake__reply_integer(&call->reply, is_allowed);
 }
 
-/* ---- how word 2 is stored -----------------------------------------------------------------------------------------*/
+/* ---- MEMORY USAGE and OBJECT ------------------------------------------------------------------------------------- */
 
 static bool is_subcommand(cake__resp_call_t *call, bool is_known, const char *help)
 {
-    if (cake__word_is(call->words[1], "help") && call->count == 2) {
+    if (cake__arg_is(call->argv[1], "help") && call->argc == 2) {
         cake__reply_array(&call->reply, 2);
         cake__reply_status(&call->reply, "OBJECT <subcommand> [<arg> ...]. Subcommands are:");
         cake__reply_status(&call->reply, help);
@@ -173,7 +176,7 @@ static bool is_subcommand(cake__resp_call_t *call, bool is_known, const char *he
     }
     if (!is_known)
         cake__reply_error(&call->reply, "ERR unknown subcommand or wrong number of arguments for '%.*s'. Try %s",
-                          (int)cake__min_u64(call->words[1].len, 64), (const char *)call->words[1].data, help);
+                          (int)cake__min_u64(call->argv[1].len, 64), (const char *)call->argv[1].data, help);
     return is_known;
 }
 
@@ -191,16 +194,16 @@ static bool add_to_sample(void *arg, const cake__element_t *element)
     return ++sample->count < sample->most && sample->bytes < SAMPLE_BYTES;
 }
 
-/* An estimate, of a collection from its first elements. */
+/* The size of a collection in the store is estimated from its first elements. */
 static void tell_usage(cake__resp_call_t *call)
 {
     int64_t samples = SAMPLES;
     cake__string_t string;
-    bool has_samples = call->count == 5 && cake__word_is(call->words[3], "samples");
-    if ((call->count > 3 && !has_samples && !cake__syntax_error(call)) ||
-        (has_samples && !cake__word_at_least(call, call->words[4], 0, "ERR syntax error", &samples)))
+    bool has_samples = call->argc == 5 && cake__arg_is(call->argv[3], "samples");
+    if ((call->argc > 3 && !has_samples && !cake__syntax_error(call)) ||
+        (has_samples && !cake__arg_at_least(call, call->argv[4], 0, "ERR syntax error", &samples)))
         return;
-    const cake_slice_t key = call->words[2];
+    const cake_slice_t key = call->argv[2];
     sample_t sample = {.kind = cake__key_kind(call->txn, key),
                        .most = samples == 0 ? CAKE__STEP_RECORDS
                                             : (size_t)cake__min_u64((uint64_t)samples, CAKE__STEP_RECORDS)};
@@ -236,25 +239,24 @@ static int64_t idle_seconds(const cake__resp_call_t *call, const cake__object_t 
     return (int64_t)((call->txn->now_ms - cake__min_u64(used_ms, call->txn->now_ms)) / 1000);
 }
 
-/* Tools expect the names of Redis: those of its forms that come nearest. Only consistent databases have idle times. */
 static void run_object(cake__resp_call_t *call)
 {
     static const char *const questions[] = {"encoding", "refcount", "idletime", "freq", NULL};
     static const char *const encodings[] = {"", "embstr", "hashtable", "hashtable", "skiplist", "quicklist", "stream"};
-    int question = cake__word_among(call->words[1], questions);
+    int question = cake__arg_index(call->argv[1], questions);
     cake__string_t string = {0};
     int64_t number;
-    if (!is_subcommand(call, question >= 0 && call->count == 3, "OBJECT ENCODING|REFCOUNT|IDLETIME|FREQ <key>"))
+    if (!is_subcommand(call, question >= 0 && call->argc == 3, "OBJECT ENCODING|REFCOUNT|IDLETIME|FREQ <key>"))
         return;
-    cake__key_kind_t kind = cake__key_kind(call->txn, call->words[2]);
-    const cake__object_t *object = call->is_consistent ? cake__direct_peek(call->txn, call->words[2]) : NULL;
+    cake__key_kind_t kind = cake__key_kind(call->txn, call->argv[2]);
+    const cake__object_t *object = call->is_consistent ? cake__direct_peek(call->txn, call->argv[2]) : NULL;
     if (!call->is_consistent)
-        cake__string_get(call->txn, call->words[2], &string);
+        cake__string_get(call->txn, call->argv[2], &string);
     else if (object != NULL && kind == CAKE__KEY_STRING)
         string.text = cake__object_string(object);
     if (kind == CAKE__KEY_NONE)
         cake__reply_null(&call->reply);
-    else if (object != NULL && cake__word_is(call->words[1], "idletime"))
+    else if (object != NULL && cake__arg_is(call->argv[1], "idletime"))
         cake__reply_integer(&call->reply, idle_seconds(call, object));
     else if (question > 0)
         cake__reply_integer(&call->reply, question == 1);

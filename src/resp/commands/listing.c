@@ -15,14 +15,14 @@ void cake__listing_init(cake__listing_t *listing, const cake__resp_call_t *call)
 
 void cake__listing_free(cake__listing_t *listing)
 {
-    cake__free(listing->txn->alloc, listing->all);
+    cake__free(listing->txn->alloc, listing->entries);
     cake__buf_free(&listing->bytes);
 }
 
-/* The entries from `first` on have their bytes from `at` on. */
-static void point(const cake__listing_t *listing, size_t first, const uint8_t *at)
+/* Points the entries from `first` on to their bytes, which start at `at`. */
+static void point_to_bytes(const cake__listing_t *listing, size_t first, const uint8_t *at)
 {
-    for (cake__entry_t *entry = listing->all + first; entry < listing->all + listing->count; entry++) {
+    for (cake__entry_t *entry = listing->entries + first; entry < listing->entries + listing->count; entry++) {
         entry->name.data = at;
         entry->value.data = at + entry->name.len;
         at += entry->name.len + entry->value.len;
@@ -40,26 +40,28 @@ bool cake__listing_add(cake__listing_t *listing, const cake__entry_t *entry)
     if (!cake__result_fits(txn, listing->replied + at + len + listing->count * sizeof *entry))
         return false;
     if (listing->count == listing->capacity)
-        listing->all = cake__result_reserve(txn, listing->all, listing->count, &listing->capacity, sizeof *entry);
-    cake__entry_t *all = cake__grow(txn->alloc, listing->all, listing->count, &listing->capacity, sizeof *all);
-    listing->all = all != NULL ? all : listing->all;
-    if (all != NULL && at + len >= capacity)
+        listing->entries =
+            cake__result_reserve(txn, listing->entries, listing->count, &listing->capacity, sizeof *entry);
+    cake__entry_t *entries =
+        cake__grow(txn->alloc, listing->entries, listing->count, &listing->capacity, sizeof *entries);
+    listing->entries = entries != NULL ? entries : listing->entries;
+    if (entries != NULL && at + len >= capacity)
         bytes->data = cake__result_reserve(txn, bytes->data, at, &bytes->capacity, 1);
-    if (all == NULL || !cake__buf_reserve(bytes, len + 1)) {
+    if (entries == NULL || !cake__buf_reserve(bytes, len + 1)) {
         cake__txn_fail(txn, CAKE_ENOMEM);
         return false;
     }
     cake__put_bytes(bytes, entry->name.data, entry->name.len);
     cake__put_bytes(bytes, entry->value.data, entry->value.len);
-    all[listing->count++] = *entry;
+    entries[listing->count++] = *entry;
     if (bytes->capacity != capacity)
-        point(listing, 0, bytes->data);
+        point_to_bytes(listing, 0, bytes->data);
     else
-        point(listing, listing->count - 1, bytes->data + at);
+        point_to_bytes(listing, listing->count - 1, bytes->data + at);
     return true;
 }
 
-/* Entries of one name stay as they were added: their bytes say how. */
+/* Entries with the same name keep their order, which the addresses of their bytes reveal. */
 static int by_name(const void *a, const void *b)
 {
     const cake__entry_t *one = a, *two = b;
@@ -76,7 +78,7 @@ static int by_score_and_name(const void *a, const void *b)
 void cake__listing_sort(cake__listing_t *listing, bool by_score)
 {
     if (listing->count > 1 && listing->txn->err == 0)
-        cake__sort(listing->all, listing->count, sizeof *listing->all, by_score ? by_score_and_name : by_name);
+        cake__sort(listing->entries, listing->count, sizeof *listing->entries, by_score ? by_score_and_name : by_name);
 }
 
 cake__entry_t cake__entry_of(cake__key_kind_t kind, const cake__element_t *element)
@@ -89,7 +91,7 @@ cake__entry_t cake__entry_of(cake__key_kind_t kind, const cake__element_t *eleme
     return entry;
 }
 
-/* ---- from the order of a collection -------------------------------------------------------------------------------*/
+/* ---- Ranges of a collection -------------------------------------------------------------------------------------- */
 
 cake__span_t cake__span_of(size_t count, int64_t from, int64_t to)
 {
@@ -104,17 +106,18 @@ bool cake__listing_add_member(cake__listing_t *listing, cake__key_kind_t kind, c
 {
     cake__entry_t entry = {.name = member->name, .score = kind == CAKE__KEY_SORTED ? cake__score_of(member->score) : 0};
     cake__element_t element;
-    size_t held = listing->txn->read_count;
+    size_t read_mark = listing->txn->read_count;
     const bool has_value = !listing->omits_values && (kind == CAKE__KEY_HASH || kind == CAKE__KEY_LIST);
     if (has_value && listing->txn->direct != NULL) {
         entry.value = member->value;
     } else if (has_value) {
-        if (!cake__element_get(listing->txn, kind, key, member->name, &element)) /* it has gone just now */
+        /* Another node has just deleted the element. */
+        if (!cake__element_get(listing->txn, kind, key, member->name, &element))
             return listing->txn->err == 0;
         entry.value = element.value;
     }
     bool is_added = cake__listing_add(listing, &entry);
-    cake__txn_release_to(listing->txn, held);
+    cake__txn_release_to(listing->txn, read_mark);
     return is_added;
 }
 
@@ -140,19 +143,19 @@ void cake__listing_add_span(cake__listing_t *listing, cake__key_kind_t kind, cak
     }
 }
 
-/* ---- in steps -----------------------------------------------------------------------------------------------------*/
+/* ---- Listings that pause ----------------------------------------------------------------------------------------- */
 
 bool cake__listing_resume(cake__listing_t *listing, cake__resp_call_t *call)
 {
-    cake__listing_t *waiting = call->client->listing;
-    if (waiting == NULL) {
+    cake__listing_t *paused = call->client->listing;
+    if (paused == NULL) {
         cake__listing_init(listing, call);
         return false;
     }
-    *listing = *waiting;
+    *listing = *paused;
     listing->txn = call->txn;
     listing->has_read = false;
-    cake__free(call->txn->alloc, waiting);
+    cake__free(call->txn->alloc, paused);
     call->client->listing = NULL;
     return true;
 }
@@ -179,77 +182,77 @@ void cake__listing_leave(cake__listing_t *listing, cake__resp_call_t *call)
     cake__listing_free(listing);
 }
 
-void cake__listing_drop(cake__listing_t **waiting)
+void cake__listing_drop(cake__listing_t **paused)
 {
-    if (*waiting == NULL)
+    if (*paused == NULL)
         return;
-    cake__listing_free(*waiting);
-    cake__free((*waiting)->txn->alloc, *waiting);
-    *waiting = NULL;
+    cake__listing_free(*paused);
+    cake__free((*paused)->txn->alloc, *paused);
+    *paused = NULL;
 }
 
-/* ---- what is done with one ----------------------------------------------------------------------------------------*/
+/* ---- Using a listing --------------------------------------------------------------------------------------------- */
 
 /* Returns whether each entry is an array of its own. */
-static bool reply_header(const cake__reply_t *reply, size_t count, unsigned shown)
+static bool reply_header(const cake__reply_t *reply, size_t count, unsigned format)
 {
-    const size_t each = (size_t)((shown & CAKE__SHOW_NAMES) != 0) + ((shown & CAKE__SHOW_VALUES) != 0) +
-                        ((shown & CAKE__SHOW_SCORES) != 0);
+    const size_t each = (size_t)((format & CAKE__WITH_NAMES) != 0) + ((format & CAKE__WITH_VALUES) != 0) +
+                        ((format & CAKE__WITH_SCORES) != 0);
     const bool are_pairs =
-        each == 2 && (shown & (CAKE__SHOW_PAIRS | (reply->version > 2 ? CAKE__SHOW_PAIRS_3 : 0))) != 0;
-    if ((shown & CAKE__SHOW_MAP) != 0)
+        each == 2 && (format & (CAKE__AS_PAIRS | (reply->version > 2 ? CAKE__AS_RESP3_PAIRS : 0))) != 0;
+    if ((format & CAKE__AS_MAP) != 0)
         cake__reply_map(reply, count);
-    else if ((shown & CAKE__SHOW_SET) != 0)
+    else if ((format & CAKE__AS_SET) != 0)
         cake__reply_set(reply, count);
-    else if ((shown & CAKE__SHOW_BARE) == 0)
+    else if ((format & CAKE__AS_BARE) == 0)
         cake__reply_array(reply, count * (are_pairs ? 1 : each));
     else if (count == 0)
         cake__reply_null(reply);
     return are_pairs;
 }
 
-static inline void reply_entry(const cake__reply_t *reply, const cake__entry_t *entry, unsigned shown, bool is_pair)
+static inline void reply_entry(const cake__reply_t *reply, const cake__entry_t *entry, unsigned format, bool is_pair)
 {
     if (is_pair)
         cake__reply_array(reply, 2);
-    if ((shown & CAKE__SHOW_NAMES) != 0)
+    if ((format & CAKE__WITH_NAMES) != 0)
         cake__reply_bulk(reply, entry->name);
-    if ((shown & CAKE__SHOW_VALUES) != 0)
+    if ((format & CAKE__WITH_VALUES) != 0)
         cake__reply_bulk(reply, entry->value);
-    if ((shown & CAKE__SHOW_SCORES) != 0)
+    if ((format & CAKE__WITH_SCORES) != 0)
         cake__reply_double(reply, entry->score);
 }
 
-void cake__listing_reply(const cake__listing_t *listing, const cake__reply_t *reply, unsigned shown)
+void cake__listing_reply(const cake__listing_t *listing, const cake__reply_t *reply, unsigned format)
 {
     if (listing->txn->err != 0)
         return;
-    const bool are_pairs = reply_header(reply, listing->count, shown);
+    const bool are_pairs = reply_header(reply, listing->count, format);
     for (size_t i = 0; i < listing->count; i++) {
         cake__buf_t *out = reply->out;
         if (out->len >= CAKE__LARGE_RESULT)
             out->data = cake__result_reserve(listing->txn, out->data, out->len, &out->capacity, 1);
-        reply_entry(reply, &listing->all[i], shown, are_pairs);
+        reply_entry(reply, &listing->entries[i], format, are_pairs);
     }
 }
 
 /* The order must have everything that is shown. */
-static void reply_from_order(cake__resp_call_t *call, const cake__order_t *order, cake__span_t span, unsigned shown)
+static void reply_from_order(cake__resp_call_t *call, const cake__order_t *order, cake__span_t span, unsigned format)
 {
     cake__order_walk_t walk = cake__order_from(order, span.first, span.is_descending);
     const size_t count = (size_t)cake__min_u64(span.count, walk.left);
     if (call->txn->err != 0 || (call->txn->direct != NULL && !cake__direct_spend(call->txn, count)))
         return;
-    const bool are_pairs = reply_header(&call->reply, count, shown);
+    const bool are_pairs = reply_header(&call->reply, count, format);
     for (size_t i = 0; i < count; i++) {
         const cake__scored_t *member = cake__order_next(&walk);
         const cake__entry_t entry = {.name = member->name,
                                      .value = member->value,
-                                     .score = (shown & CAKE__SHOW_SCORES) != 0 ? cake__score_of(member->score) : 0};
+                                     .score = (format & CAKE__WITH_SCORES) != 0 ? cake__score_of(member->score) : 0};
         const size_t len = entry.name.len + entry.value.len;
         if (call->reply.out->len + len >= CAKE__LARGE_RESULT && !cake__reply_fits(call, len))
             return;
-        reply_entry(&call->reply, &entry, shown, are_pairs);
+        reply_entry(&call->reply, &entry, format, are_pairs);
     }
 }
 
@@ -272,13 +275,13 @@ static bool reply_item(void *arg, const cake__element_t *item)
 /* Copies the values of a list from the store straight into the reply. The header comes first and has the count of the
  * rank index. If an item has been deleted meanwhile, that count is wrong, so the function removes what it has written
  * and returns false. */
-static bool reply_from_store(cake__resp_call_t *call, cake_slice_t key, cake__span_t span, unsigned shown)
+static bool reply_from_store(cake__resp_call_t *call, cake_slice_t key, cake__span_t span, unsigned format)
 {
     cake__order_walk_t walk =
         cake__order_from(cake__elements_order(call->txn, CAKE__KEY_LIST, key), span.first, span.is_descending);
     const size_t count = (size_t)cake__min_u64(span.count, walk.left), start = call->reply.out->len;
     item_reply_t items = {.call = call};
-    (void)reply_header(&call->reply, count, shown);
+    (void)reply_header(&call->reply, count, format);
     cake__list_read(call->txn, key, &walk, count, reply_item, &items);
     if (items.count != count)
         call->reply.out->len = start;
@@ -286,18 +289,18 @@ static bool reply_from_store(cake__resp_call_t *call, cake_slice_t key, cake__sp
 }
 
 void cake__reply_span(cake__resp_call_t *call, cake__key_kind_t kind, cake_slice_t key, cake__span_t span,
-                      unsigned shown)
+                      unsigned format)
 {
     cake__listing_t listing;
-    if (call->txn->direct != NULL || (shown & CAKE__SHOW_VALUES) == 0) {
-        reply_from_order(call, cake__elements_order(call->txn, kind, key), span, shown);
+    if (call->txn->direct != NULL || (format & CAKE__WITH_VALUES) == 0) {
+        reply_from_order(call, cake__elements_order(call->txn, kind, key), span, format);
         return;
     }
-    if (kind == CAKE__KEY_LIST && reply_from_store(call, key, span, shown))
+    if (kind == CAKE__KEY_LIST && reply_from_store(call, key, span, format))
         return;
     cake__listing_init(&listing, call);
     cake__listing_add_span(&listing, kind, key, span);
-    cake__listing_reply(&listing, &call->reply, shown);
+    cake__listing_reply(&listing, &call->reply, format);
     cake__listing_free(&listing);
 }
 
@@ -321,7 +324,7 @@ void cake__listing_store(const cake__listing_t *listing, cake__resp_call_t *call
     cake__notify_new(call, key);
     (void)cake__key_delete(call->txn, key);
     for (size_t i = 0; i < listing->count; i++)
-        cake__entry_put(call->txn, kind, key, &listing->all[i]);
+        cake__entry_put(call->txn, kind, key, &listing->entries[i]);
     cake__notify_change(call, kind, event, key);
 }
 
@@ -331,7 +334,7 @@ void cake__listing_remove(const cake__listing_t *listing, cake__resp_call_t *cal
     if (!cake__txn_has_room(call->txn, listing->count, 0))
         return;
     for (size_t i = 0; i < listing->count; i++)
-        cake__element_delete(call->txn, kind, key, listing->all[i].name);
+        cake__element_delete(call->txn, kind, key, listing->entries[i].name);
     if (listing->count > 0)
         cake__notify_removed(call, kind, event, key);
 }

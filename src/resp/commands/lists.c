@@ -1,12 +1,12 @@
-/* Commands on lists. An item is a record whose name is its place, and items stand in the order of these:
+/* list.c has the commands on lists. An item is an element whose name is its *sort key*:
  *
- *      pushed       the middle, less or plus the time | tag         but always before the first or behind the last one
- *      inserted     bytes that sort between its neighbours | tag
+ *      pushed     MIDDLE minus or plus the time | tag       (always before the first item or after the last one)
+ *      inserted   bytes that sort between its neighbors | tag
  *
- * The tag is drawn. So what two nodes add at the same time stays, and a place that was deleted is not used again.
+ * The tag is random. Items that two nodes add concurrently therefore both stay, and a deleted sort key is never reused.
  *
- * A consistent database has one writer, and needs neither times nor tags. A place there is a sequence of 64-bit digits:
- * one digit for a pushed item, and more for an inserted one. */
+ * A consistent database has one writer, and needs neither times nor tags. A sort key there is a sequence of 64-bit
+ * digits: one digit for a pushed item, and more for an inserted one. */
 #include "resp/commands/rows.h"
 #include "resp/server.h"
 #include "types/engine/direct.h"
@@ -17,9 +17,9 @@
 #define DIGIT_BYTES  sizeof(uint64_t)
 #define INSERT_STEP  (UINT64_C(1) << 32)
 
-static bool is_list(cake__resp_call_t *call)
+static bool check_list(cake__resp_call_t *call)
 {
-    return cake__key_is(call, call->words[1], CAKE__KEY_LIST);
+    return cake__check_type(call, call->argv[1], CAKE__KEY_LIST);
 }
 
 static const cake__order_t *order_of(cake__resp_call_t *call, cake_slice_t key)
@@ -27,34 +27,34 @@ static const cake__order_t *order_of(cake__resp_call_t *call, cake_slice_t key)
     return cake__elements_order(call->txn, CAKE__KEY_LIST, key);
 }
 
-/* Empty if there is none. */
-static cake_slice_t place_at(const cake__order_t *order, size_t index)
+/* Returns an empty slice if the list has no such item. */
+static cake_slice_t sort_key_at(const cake__order_t *order, size_t index)
 {
     return index < order->count ? cake__order_at(order, index).name : cake__slice("", 0);
 }
 
-/* It does not end with a zero, so that there is room before each place. */
-static uint64_t draw_tag(cake__resp_call_t *call)
+/* A tag never ends with a zero byte, so that an item can be inserted before any other. */
+static uint64_t random_tag(cake__resp_call_t *call)
 {
     return cake__random_u64(&call->client->server->list_tags) | 1;
 }
 
-size_t cake__put_at_end(cake__resp_call_t *call, cake_slice_t key, const cake_slice_t *values, size_t count,
-                        bool in_front)
+size_t cake__list_add(cake__resp_call_t *call, cake_slice_t key, const cake_slice_t *values, size_t count,
+                      bool in_front)
 {
-    uint8_t place[2 * sizeof(uint64_t)];
+    uint8_t sort_key[2 * sizeof(uint64_t)];
     const cake__order_t *order = order_of(call, key);
-    const cake_slice_t end = place_at(order, in_front ? 0 : order->count - 1);
-    const size_t place_len = call->is_consistent ? DIGIT_BYTES : sizeof place;
+    const cake_slice_t end = sort_key_at(order, in_front ? 0 : order->count - 1);
+    const size_t key_len = call->is_consistent ? DIGIT_BYTES : sizeof sort_key;
     uint64_t ticks = call->is_consistent ? 0 : call->txn->now_ms * TICKS_PER_MS;
     uint64_t at = end.len >= sizeof at ? cake__load_be(end.data, sizeof at) : MIDDLE;
     size_t len = order->count + count;
     if (!call->is_consistent)
-        cake__store_be(place + sizeof at, draw_tag(call), sizeof at);
+        cake__store_be(sort_key + sizeof at, random_tag(call), sizeof at);
     for (size_t i = 0; i < count; i++) {
         at = in_front ? cake__min_u64(at - 1, MIDDLE - ticks) : cake__max_u64(at + 1, MIDDLE + ticks);
-        cake__store_be(place, at, sizeof at);
-        cake__element_put(call->txn, CAKE__KEY_LIST, key, cake__slice(place, place_len), values[i], 0);
+        cake__store_be(sort_key, at, sizeof at);
+        cake__element_put(call->txn, CAKE__KEY_LIST, key, cake__slice(sort_key, key_len), values[i], 0);
     }
     if (count > BULK_PUSH) /* Otherwise the next command on the list would pay for indexing these items. */
         (void)order_of(call, key);
@@ -64,54 +64,54 @@ size_t cake__put_at_end(cake__resp_call_t *call, cake_slice_t key, const cake_sl
 size_t cake__push(cake__resp_call_t *call, cake_slice_t key, const cake_slice_t *values, size_t count, bool in_front)
 {
     cake__notify_new(call, key);
-    size_t len = cake__put_at_end(call, key, values, count, in_front);
+    size_t len = cake__list_add(call, key, values, count, in_front);
     cake__notify_change(call, CAKE__KEY_LIST, in_front ? "lpush" : "rpush", key);
     return len;
 }
 
 static void run_push(cake__resp_call_t *call)
 {
-    bool only_old = cake__is_named(call, "lpushx") || cake__is_named(call, "rpushx");
+    bool needs_list = cake__is_named(call, "lpushx") || cake__is_named(call, "rpushx");
     bool in_front = cake__is_named(call, "lpush") || cake__is_named(call, "lpushx");
-    if (!is_list(call))
+    if (!check_list(call))
         return;
-    if (only_old && order_of(call, call->words[1])->count == 0)
+    if (needs_list && order_of(call, call->argv[1])->count == 0)
         cake__reply_integer(&call->reply, 0);
     else
         cake__reply_integer(&call->reply,
-                            (int64_t)cake__push(call, call->words[1], call->words + 2, call->count - 2, in_front));
+                            (int64_t)cake__push(call, call->argv[1], call->argv + 2, call->argc - 2, in_front));
 }
 
-/* ---- by their indices ---------------------------------------------------------------------------------------------*/
+/* ---- Items by index ---------------------------------------------------------------------------------------------- */
 
-static bool read_span(cake__resp_call_t *call, size_t *len, cake__span_t *out)
+static bool find_span(cake__resp_call_t *call, size_t *len, cake__span_t *out)
 {
     int64_t from, to;
-    if (!cake__word_integer(call, call->words[2], &from) ||
-        !cake__word_integer(call, call->words[call->count - 1], &to) || !is_list(call))
+    if (!cake__arg_integer(call, call->argv[2], &from) || !cake__arg_integer(call, call->argv[call->argc - 1], &to) ||
+        !check_list(call))
         return false;
-    *len = order_of(call, call->words[1])->count;
+    *len = order_of(call, call->argv[1])->count;
     *out = cake__span_of(*len, from, to);
     return true;
 }
 
-/* LINDEX is a range of one. */
+/* LINDEX is a range of one item. */
 static void run_lrange(cake__resp_call_t *call)
 {
     cake__span_t span;
     size_t len;
-    if (read_span(call, &len, &span))
-        cake__reply_span(call, CAKE__KEY_LIST, call->words[1], span,
-                         CAKE__SHOW_VALUES | (call->count == 3 ? CAKE__SHOW_BARE : 0));
+    if (find_span(call, &len, &span))
+        cake__reply_span(call, CAKE__KEY_LIST, call->argv[1], span,
+                         CAKE__WITH_VALUES | (call->argc == 3 ? CAKE__AS_BARE : 0));
 }
 
 static void run_ltrim(cake__resp_call_t *call)
 {
-    const cake_slice_t key = call->words[1];
+    const cake_slice_t key = call->argv[1];
     cake__listing_t listing;
     cake__span_t kept;
     size_t len;
-    if (!read_span(call, &len, &kept) || !cake__txn_has_room(call->txn, len - kept.count, 0))
+    if (!find_span(call, &len, &kept) || !cake__txn_has_room(call->txn, len - kept.count, 0))
         return;
     cake__listing_init(&listing, call);
     listing.omits_values = true;
@@ -128,50 +128,51 @@ static void run_ltrim(cake__resp_call_t *call)
 static void run_lset(cake__resp_call_t *call)
 {
     int64_t index;
-    if (!is_list(call))
+    if (!check_list(call))
         return;
-    const cake__order_t *order = order_of(call, call->words[1]);
-    if ((order->count == 0 && !cake__answer_error(call, "ERR no such key")) ||
-        !cake__word_integer(call, call->words[2], &index))
+    const cake__order_t *order = order_of(call, call->argv[1]);
+    if ((order->count == 0 && !cake__reject(call, "ERR no such key")) ||
+        !cake__arg_integer(call, call->argv[2], &index))
         return;
     const cake__span_t span = cake__span_of(order->count, index, index);
     if (span.count == 0) {
-        (void)cake__answer_error(call, "ERR index out of range");
+        (void)cake__reject(call, "ERR index out of range");
         return;
     }
-    cake__element_put(call->txn, CAKE__KEY_LIST, call->words[1], place_at(order, span.first), call->words[3], 0);
-    cake__notify_change(call, CAKE__KEY_LIST, "lset", call->words[1]);
+    cake__element_put(call->txn, CAKE__KEY_LIST, call->argv[1], sort_key_at(order, span.first), call->argv[3], 0);
+    cake__notify_change(call, CAKE__KEY_LIST, "lset", call->argv[1]);
     cake__reply_status(&call->reply, "OK");
 }
 
-/* ---- by their values ----------------------------------------------------------------------------------------------*/
+/* ---- Items by value ---------------------------------------------------------------------------------------------- */
 
 typedef struct {
     cake_slice_t value;
     bool from_end;
-    uint64_t skipped;      /* of those that are equal */
-    uint64_t most, looked; /* to find, and to look at; 0: all */
+    uint64_t skipped;            /* The search skips this many matches. */
+    uint64_t most, max_examined; /* The search finds and examines at most this many items, where 0 means all. */
 } search_t;
 
 static bool read_item(cake__resp_call_t *call, const cake__scored_t *entry, cake__element_t *out)
 {
     if (!call->is_consistent)
-        return cake__element_get(call->txn, CAKE__KEY_LIST, call->words[1], entry->name, out);
+        return cake__element_get(call->txn, CAKE__KEY_LIST, call->argv[1], entry->name, out);
     out->name = entry->name;
     out->value = entry->value;
     return cake__direct_spend(call->txn, 1);
 }
 
-/* The score of each is its index. */
+/* The score of each resulting entry is its index in the list. */
 static void search_items(cake__resp_call_t *call, search_t search, cake__listing_t *out)
 {
-    const cake__order_t *order = order_of(call, call->words[1]);
+    const cake__order_t *order = order_of(call, call->argv[1]);
     cake__order_walk_t walk = cake__order_from(order, 0, search.from_end);
     cake__element_t item;
-    size_t held = call->txn->read_count;
+    size_t read_mark = call->txn->read_count;
     cake__listing_init(out, call);
-    for (size_t i = 0; i < order->count && call->txn->err == 0 && (search.looked == 0 || i < search.looked); i++) {
-        cake__txn_release_to(call->txn, held);
+    for (size_t i = 0; i < order->count && call->txn->err == 0 && (search.max_examined == 0 || i < search.max_examined);
+         i++) {
+        cake__txn_release_to(call->txn, read_mark);
         if (!read_item(call, cake__order_next(&walk), &item) || !cake__slice_equal(item.value, search.value))
             continue;
         const cake__entry_t entry = {.name = item.name, .score = (double)(search.from_end ? order->count - 1 - i : i)};
@@ -191,35 +192,34 @@ static void run_lrem(cake__resp_call_t *call)
 {
     cake__listing_t found;
     int64_t count;
-    if (!cake__word_integer(call, call->words[2], &count) || !is_list(call))
+    if (!cake__arg_integer(call, call->argv[2], &count) || !check_list(call))
         return;
-    search_items(call, (search_t){.value = call->words[3], .from_end = count < 0, .most = magnitude(count)}, &found);
-    cake__listing_remove(&found, call, CAKE__KEY_LIST, call->words[1], "lrem");
+    search_items(call, (search_t){.value = call->argv[3], .from_end = count < 0, .most = magnitude(count)}, &found);
+    cake__listing_remove(&found, call, CAKE__KEY_LIST, call->argv[1], "lrem");
     cake__reply_integer(&call->reply, (int64_t)found.count);
     cake__listing_free(&found);
 }
 
-static bool read_search(cake__resp_call_t *call, search_t *out, bool *has_count)
+static bool parse_search(cake__resp_call_t *call, search_t *out, bool *has_count)
 {
     static const char *const names[] = {"rank", "count", "maxlen", NULL};
     static const char *const errors[] = {"ERR value is out of range", "ERR COUNT can't be negative",
                                          "ERR MAXLEN can't be negative"};
     int64_t numbers[] = {1, 1, 0};
-    for (size_t i = 3; i < call->count; i += 2) {
-        int option = i + 1 < call->count ? cake__word_among(call->words[i], names) : -1;
+    for (size_t i = 3; i < call->argc; i += 2) {
+        int option = i + 1 < call->argc ? cake__arg_index(call->argv[i], names) : -1;
         if (option < 0)
             return cake__syntax_error(call);
-        if ((option == 0 && !cake__word_integer(call, call->words[i + 1], &numbers[0])) ||
-            !cake__word_at_least(call, call->words[i + 1], option == 0 ? -INT64_MAX : 0, errors[option],
-                                 &numbers[option]))
+        if ((option == 0 && !cake__arg_integer(call, call->argv[i + 1], &numbers[0])) ||
+            !cake__arg_at_least(call, call->argv[i + 1], option == 0 ? -INT64_MAX : 0, errors[option],
+                                &numbers[option]))
             return false;
         *has_count |= option == 1;
     }
-    *out = (search_t){call->words[2], numbers[0] < 0, magnitude(numbers[0]) - 1, (uint64_t)numbers[1],
+    *out = (search_t){call->argv[2], numbers[0] < 0, magnitude(numbers[0]) - 1, (uint64_t)numbers[1],
                       (uint64_t)numbers[2]};
     return numbers[0] != 0 ||
-           cake__answer_error(call,
-                              "ERR RANK can't be zero: use 1 to start from the first match, 2 from the second ... "
+           cake__reject(call, "ERR RANK can't be zero: use 1 to start from the first match, 2 from the second ... "
                               "or use negative to start from the end of the list");
 }
 
@@ -228,7 +228,7 @@ static void run_lpos(cake__resp_call_t *call)
     cake__listing_t found;
     search_t search = {0};
     bool has_count = false;
-    if (!read_search(call, &search, &has_count) || !is_list(call))
+    if (!parse_search(call, &search, &has_count) || !check_list(call))
         return;
     search_items(call, search, &found);
     if (has_count)
@@ -236,11 +236,11 @@ static void run_lpos(cake__resp_call_t *call)
     else if (found.count == 0)
         cake__reply_null(&call->reply);
     for (size_t i = 0; i < found.count; i++)
-        cake__reply_integer(&call->reply, (int64_t)found.all[i].score);
+        cake__reply_integer(&call->reply, (int64_t)found.entries[i].score);
     cake__listing_free(&found);
 }
 
-/* Bytes that sort between two places, whatever follows them. */
+/* Appends bytes that sort between two sort keys, whatever bytes follow them. */
 static void put_between(cake_slice_t low, cake_slice_t high, cake__buf_t *out)
 {
     bool is_below_high = false;
@@ -255,9 +255,9 @@ static void put_between(cake_slice_t low, cake_slice_t high, cake__buf_t *out)
     }
 }
 
-/* Appends a place between two places of a consistent database. If only one neighbor has a digit at some position, the
- * new digit stays close to it, so two billion insertions before or after the same item need no further digit. The last
- * digit is never 0, which leaves room before every place. */
+/* Appends a sort key between two others in a consistent database. If only one neighbor has a digit at some position,
+ * the new digit stays close to it, so two billion insertions before or after the same item need no further digit. The
+ * last digit is never 0, which leaves space before every sort key. */
 static void put_digits_between(cake_slice_t low, cake_slice_t high, cake__buf_t *out)
 {
     bool is_below_high = false;
@@ -275,41 +275,41 @@ static void put_digits_between(cake_slice_t low, cake_slice_t high, cake__buf_t 
     }
 }
 
-/* So that it gets this index. */
+/* Inserts the element of LINSERT so that it gets this index. */
 static void insert(cake__resp_call_t *call, const cake__order_t *order, size_t index)
 {
     uint8_t tag[sizeof(uint64_t)];
-    cake__buf_t place;
+    cake__buf_t sort_key;
     if (index == 0 || index >= order->count) {
-        (void)cake__put_at_end(call, call->words[1], &call->words[4], 1, index == 0);
+        (void)cake__list_add(call, call->argv[1], &call->argv[4], 1, index == 0);
         return;
     }
-    cake__buf_init(&place, call->txn->alloc);
+    cake__buf_init(&sort_key, call->txn->alloc);
     if (call->is_consistent) {
-        put_digits_between(place_at(order, index - 1), place_at(order, index), &place);
+        put_digits_between(sort_key_at(order, index - 1), sort_key_at(order, index), &sort_key);
     } else {
-        put_between(place_at(order, index - 1), place_at(order, index), &place);
-        cake__store_be(tag, draw_tag(call), sizeof tag);
-        cake__put_bytes(&place, tag, sizeof tag);
+        put_between(sort_key_at(order, index - 1), sort_key_at(order, index), &sort_key);
+        cake__store_be(tag, random_tag(call), sizeof tag);
+        cake__put_bytes(&sort_key, tag, sizeof tag);
     }
-    cake__txn_fail(call->txn, place.err);
-    cake__element_put(call->txn, CAKE__KEY_LIST, call->words[1], cake__buf_slice(&place), call->words[4], 0);
-    cake__buf_free(&place);
+    cake__txn_fail(call->txn, sort_key.err);
+    cake__element_put(call->txn, CAKE__KEY_LIST, call->argv[1], cake__buf_slice(&sort_key), call->argv[4], 0);
+    cake__buf_free(&sort_key);
 }
 
 static void run_linsert(cake__resp_call_t *call)
 {
     static const char *const sides[] = {"before", "after", NULL};
-    int side = cake__word_among(call->words[2], sides);
+    int side = cake__arg_index(call->argv[2], sides);
     cake__listing_t found;
-    if ((side < 0 && !cake__syntax_error(call)) || !is_list(call))
+    if ((side < 0 && !cake__syntax_error(call)) || !check_list(call))
         return;
-    search_items(call, (search_t){.value = call->words[3], .most = 1}, &found);
-    const cake__order_t *order = order_of(call, call->words[1]);
+    search_items(call, (search_t){.value = call->argv[3], .most = 1}, &found);
+    const cake__order_t *order = order_of(call, call->argv[1]);
     int64_t len = (int64_t)order->count;
     if (found.count > 0) {
-        insert(call, order, (size_t)found.all[0].score + (size_t)side);
-        cake__notify_change(call, CAKE__KEY_LIST, "linsert", call->words[1]);
+        insert(call, order, (size_t)found.entries[0].score + (size_t)side);
+        cake__notify_change(call, CAKE__KEY_LIST, "linsert", call->argv[1]);
     }
     cake__reply_integer(&call->reply, found.count > 0 ? len + 1 : len == 0 ? 0 : -1);
     cake__listing_free(&found);

@@ -1,4 +1,4 @@
-/* Commands of Redis that have no meaning here. Each says why. */
+/* unsupported.c has the commands of Redis that have no meaning here. Each command replies with the reason. */
 #include "resp/commands/rows.h"
 
 static void refuse(cake__resp_call_t *call, const char *why)
@@ -7,21 +7,21 @@ static void refuse(cake__resp_call_t *call, const char *why)
     cake__reply_error(&call->reply, "ERR '%s' is not supported: %s", name.text, why);
 }
 
-static void no_dumps(cake__resp_call_t *call)
+static void refuse_migration(cake__resp_call_t *call)
 {
     refuse(call, "a node does not connect to other Redis servers; use datacake export and datacake import");
 }
 
-static void no_links(cake__resp_call_t *call)
+static void refuse_replication(cake__resp_call_t *call)
 {
     refuse(call, "there is no primary, and every node accepts writes; connect nodes with --seed");
 }
 
-static void no_modules(cake__resp_call_t *call)
+static void run_module(cake__resp_call_t *call)
 {
-    if (call->count == 2 && cake__word_is(call->words[1], "list")) {
+    if (call->argc == 2 && cake__arg_is(call->argv[1], "list")) {
         cake__reply_array(&call->reply, 0);
-    } else if (call->count == 2 && cake__word_is(call->words[1], "help")) {
+    } else if (call->argc == 2 && cake__arg_is(call->argv[1], "help")) {
         cake__reply_array(&call->reply, 2);
         cake__reply_status(&call->reply, "MODULE <subcommand> [<arg> ...]. Subcommands are:");
         cake__reply_status(&call->reply, "LIST");
@@ -30,23 +30,23 @@ static void no_modules(cake__resp_call_t *call)
     }
 }
 
-static void no_files(cake__resp_call_t *call)
+static void refuse_persistence(cake__resp_call_t *call)
 {
     refuse(call,
            "the on-disk storage backends persist each write as it happens; use datacake backup to make a snapshot");
 }
 
-static void no_shutdown(cake__resp_call_t *call)
+static void refuse_shutdown(cake__resp_call_t *call)
 {
     refuse(call, "clients cannot stop a node; send SIGTERM to its process");
 }
 
 const cake__command_t cake__refused_rows[] = {
-    {"bgrewriteaof", no_files, -1, READS, 0, 0, 0}, {"bgsave", no_files, -1, READS, 0, 0, 0},
-    {"failover", no_links, -1, READS, 0, 0, 0},     {"lastsave", no_files, -1, READS, 0, 0, 0},
-    {"migrate", no_dumps, -1, READS, 0, 0, 0},      {"module", no_modules, -1, READS, 0, 0, 0},
-    {"psync", no_links, -1, READS, 0, 0, 0},        {"replconf", no_links, -1, READS, 0, 0, 0},
-    {"replicaof", no_links, -1, READS, 0, 0, 0},    {"save", no_files, -1, READS, 0, 0, 0},
-    {"shutdown", no_shutdown, -1, READS, 0, 0, 0},  {"slaveof", no_links, -1, READS, 0, 0, 0},
-    {"sync", no_links, -1, READS, 0, 0, 0},         {NULL},
+    {"bgrewriteaof", refuse_persistence, -1, READS, 0, 0, 0}, {"bgsave", refuse_persistence, -1, READS, 0, 0, 0},
+    {"failover", refuse_replication, -1, READS, 0, 0, 0},     {"lastsave", refuse_persistence, -1, READS, 0, 0, 0},
+    {"migrate", refuse_migration, -1, READS, 0, 0, 0},        {"module", run_module, -1, READS, 0, 0, 0},
+    {"psync", refuse_replication, -1, READS, 0, 0, 0},        {"replconf", refuse_replication, -1, READS, 0, 0, 0},
+    {"replicaof", refuse_replication, -1, READS, 0, 0, 0},    {"save", refuse_persistence, -1, READS, 0, 0, 0},
+    {"shutdown", refuse_shutdown, -1, READS, 0, 0, 0},        {"slaveof", refuse_replication, -1, READS, 0, 0, 0},
+    {"sync", refuse_replication, -1, READS, 0, 0, 0},         {NULL},
 };

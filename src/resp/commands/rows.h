@@ -21,20 +21,20 @@ extern const cake__command_t cake__bit_rows[], cake__combine_rows[], cake__draw_
 extern const cake__command_t cake__field_ttl_rows[], cake__hyperloglog_rows[], cake__transfer_rows[];
 
 /* Before the first item or behind the last one; returns how many there are then. _push: with its events (lists.c). */
-size_t cake__put_at_end(cake__resp_call_t *call, cake_slice_t key, const cake_slice_t *values, size_t count,
-                        bool in_front);
+size_t cake__list_add(cake__resp_call_t *call, cake_slice_t key, const cake_slice_t *values, size_t count,
+                      bool in_front);
 size_t cake__push(cake__resp_call_t *call, cake_slice_t key, const cake_slice_t *values, size_t count, bool in_front);
 
 /* Returns the position of the key after the STORE option of SORT, or 0 (sort.c). */
-size_t cake__sort_target(const cake_slice_t *words, size_t count);
+size_t cake__sort_target(const cake_slice_t *args, size_t count);
 /* Returns the position of the key after STORE or STOREDIST in GEORADIUS or GEORADIUSBYMEMBER, or 0 (geo.c). */
-size_t cake__geo_target(const cake_slice_t *words, size_t count);
+size_t cake__geo_target(const cake_slice_t *args, size_t count);
 
 extern const cake__command_t cake__stream_entry_rows[], cake__stream_group_rows[], cake__stream_info_rows[],
     cake__stream_pending_rows[], cake__stream_read_rows[];
 
-/* Works like cake__command_key for XREAD and XREADGROUP (stream_read.c). */
-size_t cake__stream_read_key(const cake_slice_t *words, size_t count, size_t after);
+/* Works like cake__command_next_key for XREAD and XREADGROUP (stream_read.c). */
+size_t cake__stream_read_key(const cake_slice_t *args, size_t count, size_t after);
 
 /* The count of a pop, which is word 2; 1 if there is none (pops.c). */
 bool cake__read_taken(cake__resp_call_t *call, int64_t *count);
@@ -46,8 +46,8 @@ bool cake__persist(cake__resp_call_t *call, cake_slice_t key);
 void cake__write_string(cake__resp_call_t *call, cake_slice_t key, cake_slice_t text, uint64_t expires_ms,
                         const char *event);
 /* A copy to change and to free, with zeros up to `len` bytes. NULL: it is too long, or memory is short (texts.c). */
-uint8_t *cake__copy_text(cake__resp_call_t *call, cake_slice_t text, uint64_t len);
+uint8_t *cake__copy_string(cake__resp_call_t *call, cake_slice_t text, uint64_t len);
 /* The bytes or bits from..to of `count`. A range that ends before the first one has that one (texts.c). */
-cake__span_t cake__text_span(size_t count, int64_t from, int64_t to);
+cake__span_t cake__string_span(size_t count, int64_t from, int64_t to);
 
 #endif

@@ -1,79 +1,79 @@
-/* Commands that walk through all keys, or through all elements of one: at once, or a page for each cursor. */
+/* scan.c iterates over all keys, or over all elements of one key, either completely or page by page. */
 #include <stdio.h>
 
 #include "resp/commands/rows.h"
 #include "resp/server.h"
 #include "types/engine/direct.h"
 
-#define KEYS_PAGE     10u  /* records, unless COUNT says otherwise */
-#define ELEMENTS_PAGE 256u /* programs count on getting a small collection whole */
-#define DRAWN_AMONG   64u
+#define KEYS_PAGE     10u  /* A page covers this many records, unless the command has COUNT. */
+#define ELEMENTS_PAGE 256u /* Programs rely on getting a small collection in one page. */
+#define RANDOM_AMONG  64u
 #define ALL           UINT64_MAX
 
 typedef struct {
     cake__listing_t listing;
-    cake__key_kind_t kind;              /* of the collection, which is word 1; none: it walks through keys */
-    const cake_slice_t *pattern, *type; /* NULL: any */
-    unsigned shown;                     /* 0: they are only counted */
+    cake__key_kind_t kind;              /* The collection is in argument 1. CAKE__KEY_NONE iterates over keys. */
+    const cake_slice_t *pattern, *type; /* A filter that is NULL accepts everything. */
+    unsigned format;                    /* If the format is 0, the entries are only counted. */
 } walk_t;
 
-static bool take(walk_t *walk, const cake__entry_t *entry)
+static bool add_entry(walk_t *walk, const cake__entry_t *entry)
 {
-    if (walk->pattern != NULL && !cake__glob(*walk->pattern, entry->name))
+    if (walk->pattern != NULL && !cake__glob_match(*walk->pattern, entry->name))
         return true;
     walk->listing.total++;
-    return walk->shown == 0 || cake__listing_add(&walk->listing, entry);
+    return walk->format == 0 || cake__listing_add(&walk->listing, entry);
 }
 
 static bool on_key(void *arg, cake_slice_t key, cake__key_kind_t kind)
 {
     walk_t *walk = arg;
-    bool is_other = walk->type != NULL && !cake__word_is(*walk->type, cake__kind_name(kind));
-    return is_other || take(walk, &(cake__entry_t){.name = key});
+    bool is_other = walk->type != NULL && !cake__arg_is(*walk->type, cake__kind_name(kind));
+    return is_other || add_entry(walk, &(cake__entry_t){.name = key});
 }
 
 static bool on_element(void *arg, const cake__element_t *element)
 {
     walk_t *walk = arg;
     cake__entry_t entry = cake__entry_of(walk->kind, element);
-    entry.value.len = (walk->shown & CAKE__SHOW_VALUES) != 0 ? entry.value.len : 0;
-    return take(walk, &entry);
+    entry.value.len = (walk->format & CAKE__WITH_VALUES) != 0 ? entry.value.len : 0;
+    return add_entry(walk, &entry);
 }
 
-static void gather(cake__resp_call_t *call, walk_t *walk, uint64_t most)
+static void collect(cake__resp_call_t *call, walk_t *walk, uint64_t most)
 {
     cake__listing_t *listing = &walk->listing;
     for (size_t records; (records = cake__listing_next(listing, most)) > 0;) {
         if (walk->kind == CAKE__KEY_NONE)
-            cake__keys_walk(call->txn, &listing->cursor, records, listing->place.since_ms, on_key, walk);
+            cake__keys_walk(call->txn, &listing->cursor, records, listing->scan.since_ms, on_key, walk);
         else
-            cake__elements_stream(call->txn, walk->kind, call->words[1], &listing->cursor, records, on_element, walk);
+            cake__elements_stream(call->txn, walk->kind, call->argv[1], &listing->cursor, records, on_element, walk);
     }
 }
 
-/* ---- all at once --------------------------------------------------------------------------------------------------*/
+/* ---- Complete iterations ----------------------------------------------------------------------------------------- */
 
-static void tell_all(cake__resp_call_t *call, cake__key_kind_t kind, const cake_slice_t *pattern, unsigned shown)
+static void reply_all(cake__resp_call_t *call, cake__key_kind_t kind, const cake_slice_t *pattern, unsigned format)
 {
-    walk_t walk = {.kind = kind, .pattern = pattern, .shown = shown};
-    if (kind != CAKE__KEY_NONE && !cake__key_is(call, call->words[1], kind))
+    walk_t walk = {.kind = kind, .pattern = pattern, .format = format};
+    if (kind != CAKE__KEY_NONE && !cake__check_type(call, call->argv[1], kind))
         return;
     if (kind != CAKE__KEY_NONE && call->is_consistent) {
-        cake__reply_span(call, kind, call->words[1], (cake__span_t){.count = SIZE_MAX}, shown);
+        cake__reply_span(call, kind, call->argv[1], (cake__span_t){.count = SIZE_MAX}, format);
         return;
     }
     (void)cake__listing_resume(&walk.listing, call);
-    gather(call, &walk, ALL);
-    if (shown == 0)
+    collect(call, &walk, ALL);
+    if (format == 0)
         cake__reply_integer(&call->reply, (int64_t)walk.listing.total);
     else
-        cake__listing_reply(&walk.listing, &call->reply, shown);
+        cake__listing_reply(&walk.listing, &call->reply, format);
     cake__listing_leave(&walk.listing, call);
 }
 
 static void run_keys(cake__resp_call_t *call)
 {
-    tell_all(call, CAKE__KEY_NONE, &call->words[1], CAKE__SHOW_NAMES);
+    reply_all(call, CAKE__KEY_NONE, &call->argv[1], CAKE__WITH_NAMES);
 }
 
 /* Deletes the expired keys of a consistent database, and returns the order of the remaining keys. */
@@ -91,94 +91,95 @@ static void run_dbsize(cake__resp_call_t *call)
     if (call->is_consistent)
         cake__reply_integer(&call->reply, (int64_t)live_keys(call->txn)->count);
     else
-        tell_all(call, CAKE__KEY_NONE, NULL, 0);
+        reply_all(call, CAKE__KEY_NONE, NULL, 0);
 }
 
 static void run_hgetall(cake__resp_call_t *call)
 {
-    tell_all(call, CAKE__KEY_HASH, NULL, CAKE__SHOW_NAMES | CAKE__SHOW_VALUES | CAKE__SHOW_MAP);
+    reply_all(call, CAKE__KEY_HASH, NULL, CAKE__WITH_NAMES | CAKE__WITH_VALUES | CAKE__AS_MAP);
 }
 
 static void run_hkeys(cake__resp_call_t *call)
 {
-    tell_all(call, CAKE__KEY_HASH, NULL, CAKE__SHOW_NAMES);
+    reply_all(call, CAKE__KEY_HASH, NULL, CAKE__WITH_NAMES);
 }
 
 static void run_hvals(cake__resp_call_t *call)
 {
-    tell_all(call, CAKE__KEY_HASH, NULL, CAKE__SHOW_VALUES);
+    reply_all(call, CAKE__KEY_HASH, NULL, CAKE__WITH_VALUES);
 }
 
 static void run_smembers(cake__resp_call_t *call)
 {
-    tell_all(call, CAKE__KEY_SET, NULL, CAKE__SHOW_NAMES | CAKE__SHOW_SET);
+    reply_all(call, CAKE__KEY_SET, NULL, CAKE__WITH_NAMES | CAKE__AS_SET);
 }
 
-/* A storage cannot find the n-th key. So each call draws one of the next few, round and round. */
-static void draw_stored_key(cake__resp_call_t *call)
+/* A storage backend cannot find a key by its rank. Each call therefore picks one of the next few keys, and the position
+ * wraps around at the end. */
+static void pick_stored_key(cake__resp_call_t *call)
 {
-    walk_t walk = {.shown = CAKE__SHOW_NAMES};
+    walk_t walk = {.format = CAKE__WITH_NAMES};
     cake__listing_t *listing = &walk.listing;
-    cake__cursor_t *drawn = &call->client->server->cursors.drawn;
+    cake__cursor_t *random_key = &call->client->server->cursors.random_key;
     if (!cake__listing_resume(listing, call)) {
-        listing->cursor = *drawn;
-        listing->source = drawn->len > 0; /* those before it are left */
+        listing->cursor = *random_key;
+        listing->source = random_key->len > 0; /* The keys before the position are still to be tried. */
     }
     while (listing->count == 0 && call->txn->err == 0 && (!listing->cursor.is_over || listing->source > 0)) {
         if (listing->cursor.is_over)
             cake__listing_init(listing, call);
-        gather(call, &walk, listing->records + (listing->records == 0 ? DRAWN_AMONG : CAKE__STEP_RECORDS));
+        collect(call, &walk, listing->records + (listing->records == 0 ? RANDOM_AMONG : CAKE__STEP_RECORDS));
     }
     if (call->txn->err == 0)
-        *drawn = listing->cursor.is_over ? (cake__cursor_t){0} : listing->cursor;
+        *random_key = listing->cursor.is_over ? (cake__cursor_t){0} : listing->cursor;
     uint64_t at = cake__draw_u64(call->txn->store->env);
-    cake__answer_value(call, listing->count == 0 ? NULL : &listing->all[at % listing->count].name);
+    cake__reply_value(call, listing->count == 0 ? NULL : &listing->entries[at % listing->count].name);
     cake__listing_leave(listing, call);
 }
 
 static void run_randomkey(cake__resp_call_t *call)
 {
     if (!call->is_consistent) {
-        draw_stored_key(call);
+        pick_stored_key(call);
         return;
     }
     const cake__order_t *keys = live_keys(call->txn);
     const uint64_t random = cake__draw_u64(call->txn->store->env);
-    const cake__scored_t drawn = cake__order_at(keys, keys->count == 0 ? 0 : (size_t)(random % keys->count));
-    cake__answer_value(call, keys->count == 0 ? NULL : &drawn.name);
+    const cake__scored_t random_key = cake__order_at(keys, keys->count == 0 ? 0 : (size_t)(random % keys->count));
+    cake__reply_value(call, keys->count == 0 ? NULL : &random_key.name);
 }
 
-/* ---- page by page -------------------------------------------------------------------------------------------------*/
+/* ---- Pages ------------------------------------------------------------------------------------------------------- */
 
-static bool read_cursor(cake__resp_call_t *call, cake_slice_t word, uint64_t *out)
+static bool parse_cursor(cake__resp_call_t *call, cake_slice_t arg, uint64_t *out)
 {
-    bool is_number = word.len > 0;
+    bool is_number = arg.len > 0;
     *out = 0;
-    for (size_t i = 0; i < word.len && is_number; i++) {
-        uint64_t digit = (uint64_t)((const uint8_t *)word.data)[i] - '0';
+    for (size_t i = 0; i < arg.len && is_number; i++) {
+        uint64_t digit = (uint64_t)((const uint8_t *)arg.data)[i] - '0';
         is_number = digit <= 9 && !__builtin_mul_overflow(*out, 10, out) && !__builtin_add_overflow(*out, digit, out);
     }
-    return is_number || cake__answer_error(call, "ERR invalid cursor");
+    return is_number || cake__reject(call, "ERR invalid cursor");
 }
 
-static bool read_options(cake__resp_call_t *call, size_t i, walk_t *walk, int64_t *page)
+static bool parse_options(cake__resp_call_t *call, size_t i, walk_t *walk, int64_t *page)
 {
     static const char *const types[] = {"string", "hash", "set", "zset", "list", "stream", NULL};
-    for (; i < call->count; i++) {
-        const cake_slice_t option = call->words[i];
-        bool has_value = i + 1 < call->count;
-        if (has_value && cake__word_is(option, "match")) {
-            walk->pattern = &call->words[++i];
-        } else if (has_value && cake__word_is(option, "count")) {
-            if (!cake__word_integer(call, call->words[++i], page) || (*page < 1 && !cake__syntax_error(call)))
+    for (; i < call->argc; i++) {
+        const cake_slice_t option = call->argv[i];
+        bool has_value = i + 1 < call->argc;
+        if (has_value && cake__arg_is(option, "match")) {
+            walk->pattern = &call->argv[++i];
+        } else if (has_value && cake__arg_is(option, "count")) {
+            if (!cake__arg_integer(call, call->argv[++i], page) || (*page < 1 && !cake__syntax_error(call)))
                 return false;
-        } else if (has_value && walk->kind == CAKE__KEY_NONE && cake__word_is(option, "type")) {
-            walk->type = &call->words[++i];
-            if (cake__word_among(*walk->type, types) < 0)
-                return cake__answer_error(call, "ERR unknown type name");
-        } else if ((walk->kind == CAKE__KEY_HASH && cake__word_is(option, "novalues")) ||
-                   (walk->kind == CAKE__KEY_SORTED && cake__word_is(option, "noscores"))) {
-            walk->shown = CAKE__SHOW_NAMES;
+        } else if (has_value && walk->kind == CAKE__KEY_NONE && cake__arg_is(option, "type")) {
+            walk->type = &call->argv[++i];
+            if (cake__arg_index(*walk->type, types) < 0)
+                return cake__reject(call, "ERR unknown type name");
+        } else if ((walk->kind == CAKE__KEY_HASH && cake__arg_is(option, "novalues")) ||
+                   (walk->kind == CAKE__KEY_SORTED && cake__arg_is(option, "noscores"))) {
+            walk->format = CAKE__WITH_NAMES;
         } else {
             return cake__syntax_error(call);
         }
@@ -186,51 +187,51 @@ static bool read_options(cake__resp_call_t *call, size_t i, walk_t *walk, int64_
     return true;
 }
 
-static void tell_page(cake__resp_call_t *call, cake__key_kind_t kind, unsigned shown)
+static void reply_page(cake__resp_call_t *call, cake__key_kind_t kind, unsigned format)
 {
-    walk_t walk = {.kind = kind, .shown = CAKE__SHOW_NAMES | shown};
+    walk_t walk = {.kind = kind, .format = CAKE__WITH_NAMES | format};
     cake__listing_t *listing = &walk.listing;
     cake__cursors_t *cursors = &call->client->server->cursors;
     size_t at = kind == CAKE__KEY_NONE ? 1 : 2;
     int64_t page = kind == CAKE__KEY_NONE ? KEYS_PAGE : ELEMENTS_PAGE;
     uint64_t number, most;
     char text[CAKE__NUMBER_TEXT];
-    if (!read_cursor(call, call->words[at], &number) || !read_options(call, at + 1, &walk, &page) ||
-        (kind != CAKE__KEY_NONE && !cake__key_is(call, call->words[1], kind)))
+    if (!parse_cursor(call, call->argv[at], &number) || !parse_options(call, at + 1, &walk, &page) ||
+        (kind != CAKE__KEY_NONE && !cake__check_type(call, call->argv[1], kind)))
         return;
     if (!cake__listing_resume(listing, call))
-        listing->place = cake__cursors_find(cursors, number, call->txn->now_ms, &listing->cursor);
-    gather(call, &walk, __builtin_mul_overflow(page, UINT64_C(1) << 2 * listing->place.restarts, &most) ? ALL : most);
-    number = cake__cursors_keep(cursors, call->txn, &listing->place, &listing->cursor);
-    if (number == 0 && kind == CAKE__KEY_NONE && listing->place.number != 0 &&
-        !cake__keys_walk_is_complete(call->txn, listing->place.since_ms))
-        number = cake__cursors_restart(&listing->place);
+        listing->scan = cake__cursors_find(cursors, number, call->txn->now_ms, &listing->cursor);
+    collect(call, &walk, __builtin_mul_overflow(page, UINT64_C(1) << 2 * listing->scan.restarts, &most) ? ALL : most);
+    number = cake__cursors_keep(cursors, call->txn, &listing->scan, &listing->cursor);
+    if (number == 0 && kind == CAKE__KEY_NONE && listing->scan.number != 0 &&
+        !cake__keys_walk_is_complete(call->txn, listing->scan.since_ms))
+        number = cake__cursors_restart(&listing->scan);
     (void)snprintf(text, sizeof text, "%llu", (unsigned long long)number);
     cake__reply_array(&call->reply, 2);
     cake__reply_text(&call->reply, text);
     cake__listing_reply(listing, &(cake__reply_t){.out = call->reply.out, .version = 2},
-                        walk.shown); /* scores as text */
+                        walk.format); /* Scores are strings in both protocols. */
     cake__listing_leave(listing, call);
 }
 
 static void run_scan(cake__resp_call_t *call)
 {
-    tell_page(call, CAKE__KEY_NONE, 0);
+    reply_page(call, CAKE__KEY_NONE, 0);
 }
 
 static void run_hscan(cake__resp_call_t *call)
 {
-    tell_page(call, CAKE__KEY_HASH, CAKE__SHOW_VALUES);
+    reply_page(call, CAKE__KEY_HASH, CAKE__WITH_VALUES);
 }
 
 static void run_sscan(cake__resp_call_t *call)
 {
-    tell_page(call, CAKE__KEY_SET, 0);
+    reply_page(call, CAKE__KEY_SET, 0);
 }
 
 static void run_zscan(cake__resp_call_t *call)
 {
-    tell_page(call, CAKE__KEY_SORTED, CAKE__SHOW_SCORES);
+    reply_page(call, CAKE__KEY_SORTED, CAKE__WITH_SCORES);
 }
 
 const cake__command_t cake__scan_rows[] = {

@@ -1,13 +1,11 @@
-/* stream.h: streams and their consumer groups. Only consistent databases have streams.
+/* stream.h: how streams and their consumer groups are stored. Only consistent databases have streams.
  *
- *   stream_rows.c      how a stream is stored      stream_entries.c   XADD, XTRIM, XDEL, XSETID, XLEN, XRANGE
- *   stream_ids.c       IDs in commands and rows    stream_read.c      XREAD, XREADGROUP
- *   stream_replies.c   parts of replies            stream_pending.c   XACK, XPENDING, XCLAIM, XAUTOCLAIM
- *   stream_info.c      XINFO                       stream_groups.c    XGROUP
- *   stream_dump.c      DUMP and RESTORE
+ *      stream.c           the commands                  stream_records.c   reading and writing records
+ *      stream_ids.c       IDs in arguments and names    stream_dump.c      DUMP and RESTORE
+ *      stream_replies.c   parts of replies
  *
  * A stream is one collection of a dataset, so replication, snapshots, rollback and COPY need no code for streams. The
- * members of the collection are *rows*, sorted by name:
+ * members of the collection are *records*, sorted by name:
  *
  *      name                                     value
  *      HEADER                                   last ID, greatest deleted ID, removed entries, last number
@@ -18,11 +16,11 @@
  *      OWNED, consumer number | ID              nothing
  *      ID                                       the fields and values of the entry
  *
- * The header keeps an empty stream alive. The rows with a common prefix form a *table*. The size of a table, or of a
- * range in it, is the difference of two ranks, so no row stores a count that would have to be logged with each change.
+ * The header keeps an empty stream alive. The records with a common prefix form a *table*. The size of a table, or of a
+ * range in it, is the difference of two ranks, so no record stores a count that each change would have to log.
  *
- * All functions leave failures in the transaction, and find nothing after a failure. Slices point into the dataset,
- * and are valid until the command ends. */
+ * All functions leave failures in the transaction, and find nothing after a failure. Slices point into the dataset, and
+ * are valid until the command ends. */
 #ifndef CAKE_RESP_COMMANDS_STREAM_H
 #define CAKE_RESP_COMMANDS_STREAM_H
 
@@ -45,14 +43,14 @@ typedef struct cake__stream_range {
 #define CAKE__STREAM_ALL     ((cake__stream_range_t){{0, 0}, {UINT64_MAX, UINT64_MAX}})
 #define CAKE__STREAM_UNKNOWN UINT64_MAX /* Replies show this count or time as -1 or null. */
 
-/* This is a command's view of a stream. The members of a stream that does not exist are 0. */
+/* A command sees a stream through this struct. If the stream does not exist, its numbers and IDs are 0. */
 typedef struct cake__stream {
     cake__resp_call_t *call;
     cake_slice_t key;
     bool exists;
     uint64_t length;
-    cake__stream_id_t first_id;       /* This is the ID of the oldest entry, or 0-0 if the stream is empty. */
-    cake__stream_id_t top_id;         /* This is the ID of the newest entry, or 0-0 if the stream is empty. */
+    cake__stream_id_t first_id;       /* The oldest entry has this ID, which is 0-0 if the stream is empty. */
+    cake__stream_id_t top_id;         /* The newest entry has this ID, which is 0-0 if the stream is empty. */
     cake__stream_id_t last_id;        /* A new entry needs a greater ID than this one. */
     cake__stream_id_t max_deleted_id; /* XDEL has deleted no greater ID. Trimming does not count. */
     uint64_t removed;                 /* So many entries were added to the stream and are gone. */
@@ -82,7 +80,7 @@ typedef struct cake__stream_pending {
     uint64_t deliveries;
 } cake__stream_pending_t;
 
-/* These values are stored in the log and in snapshots. */
+/* The log and the snapshots store these values. */
 typedef enum cake__stream_table {
     CAKE__STREAM_HEADER = 0x00,
     CAKE__STREAM_GROUPS = 0x10,
@@ -93,16 +91,16 @@ typedef enum cake__stream_table {
     CAKE__STREAM_ENTRIES = 0xf0,
 } cake__stream_table_t;
 
-/* A scan visits a range of rows. Between two steps, the caller may change the current row and any row outside the
+/* A scan visits a range of records. Between two steps, the caller may change the current record and any record outside the
  * range. A descending scan allows no changes. */
 typedef struct cake__stream_scan {
     const cake__stream_t *stream;
-    size_t left; /* So many rows are still to come. The caller may reduce this number. */
+    size_t left; /* So many records are still to come. The caller may reduce this number. */
     size_t prefix_len;
     cake__order_walk_t walk;
     uint64_t changes; /* `walk` is valid while the transaction has this many changes. */
     cake__scored_t upcoming;
-    cake_slice_t suffix; /* This is the name of the current row, without the prefix of its table. */
+    cake_slice_t suffix; /* The name of the current record ends with these bytes, after the table's prefix. */
     cake_slice_t value;
 } cake__stream_scan_t;
 
@@ -132,7 +130,7 @@ static inline int64_t cake__stream_ms_since(const cake__stream_t *stream, uint64
 
 #define CAKE__STREAM_NAME_MAX 32u
 
-/* This is the name of a row, except for the name of a group or a consumer at its end. */
+/* The struct holds the name of a record, except for the name of a group or a consumer at its end. */
 typedef struct cake__stream_name {
     size_t len;
     uint8_t bytes[CAKE__STREAM_NAME_MAX];
@@ -143,21 +141,21 @@ cake__stream_name_t cake__stream_id_name(cake__stream_table_t table, uint64_t nu
 /* Decodes the part of a name that follows the prefix. */
 cake__stream_id_t cake__stream_id_decode(cake_slice_t suffix);
 
-/* These functions change an ID to its successor or predecessor. They return false if there is none. */
+/* The next two functions change an ID to its successor or predecessor. They return false if there is none. */
 bool cake__stream_id_increment(cake__stream_id_t *id);
 bool cake__stream_id_decrement(cake__stream_id_t *id);
 /* Returns the range of all greater IDs. */
 cake__stream_range_t cake__stream_range_after(cake__stream_id_t id);
 /* Parses "ms-seq" or "ms". The second form gets default_seq. */
-bool cake__stream_id_parse(cake_slice_t word, uint64_t default_seq, cake__stream_id_t *out);
-bool cake__word_stream_id(cake__resp_call_t *call, cake_slice_t word, cake__stream_id_t *out);
-/* Checks that all words from this position on are IDs, so that a command fails before its first change. */
-bool cake__words_are_stream_ids(cake__resp_call_t *call, size_t first);
+bool cake__stream_id_parse(cake_slice_t arg, uint64_t default_seq, cake__stream_id_t *out);
+bool cake__arg_stream_id(cake__resp_call_t *call, cake_slice_t arg, cake__stream_id_t *out);
+/* Checks that all arguments from this position on are IDs, so that a command fails before its first change. */
+bool cake__args_are_stream_ids(cake__resp_call_t *call, size_t first);
 /* The ends of a range may also be "-", "+", or "(" and an ID that is excluded. */
-bool cake__word_stream_start(cake__resp_call_t *call, cake_slice_t word, cake__stream_id_t *out);
-bool cake__word_stream_end(cake__resp_call_t *call, cake_slice_t word, cake__stream_id_t *out);
+bool cake__arg_stream_start(cake__resp_call_t *call, cake_slice_t arg, cake__stream_id_t *out);
+bool cake__arg_stream_end(cake__resp_call_t *call, cake_slice_t arg, cake__stream_id_t *out);
 
-/* ---- Rows (stream_rows.c) ---------------------------------------------------------------------------------------- */
+/* ---- Records (stream_records.c) ---------------------------------------------------------------------------------------- */
 
 /* Replies with an error and returns false if the key has another type, or if the database is not consistent. */
 bool cake__stream_open(cake__resp_call_t *call, cake_slice_t key, cake__stream_t *out);
@@ -170,13 +168,13 @@ cake__stream_scan_t cake__stream_scan_ids(const cake__stream_t *stream, cake__st
                                           cake__stream_range_t range);
 cake__stream_scan_t cake__stream_scan_ids_descending(const cake__stream_t *stream, cake__stream_table_t table,
                                                      uint64_t number, cake__stream_range_t range);
-/* Moves to the next row. Each step uses up budget, so a long scan pauses the command. */
+/* Moves to the next record. Each step uses up budget, so a long scan pauses the command. */
 bool cake__stream_scan_next(cake__stream_scan_t *scan);
-/* Removes all remaining rows of the scan. */
+/* Removes all remaining records of the scan. */
 void cake__stream_scan_remove(cake__stream_scan_t *scan);
 
 /* The next two functions update `length`, but not first_id and top_id. After a removal, save the header. */
-void cake__stream_entry_add(cake__stream_t *stream, cake__stream_id_t id, const cake_slice_t *words, size_t count);
+void cake__stream_entry_add(cake__stream_t *stream, cake__stream_id_t id, const cake_slice_t *args, size_t count);
 bool cake__stream_entry_remove(cake__stream_t *stream, cake__stream_id_t id);
 /* *fields is for cake__stream_reply_entry. */
 bool cake__stream_entry_find(const cake__stream_t *stream, cake__stream_id_t id, cake_slice_t *fields);
@@ -228,11 +226,7 @@ bool cake__stream_reply_no_group(const cake__stream_t *stream, cake_slice_t name
 bool cake__stream_reply_bad_options(cake__resp_call_t *call, const char *command);
 void cake__stream_notify(const cake__stream_t *stream, const char *event);
 
-/* ---- The lag of a group (stream_groups.c) ------------------------------------------------------------------------ */
-
-/* Moves the group past an entry that is being delivered. The caller must save the group. */
 void cake__stream_group_advance(const cake__stream_t *stream, cake__stream_group_t *group, cake__stream_id_t id);
-/* Counts the entries that the group has yet to read. Returns false if deletions make the number unknown. */
 bool cake__stream_group_lag(const cake__stream_t *stream, const cake__stream_group_t *group, int64_t *lag);
 
 #endif

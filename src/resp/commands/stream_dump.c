@@ -1,4 +1,4 @@
-/* stream_dump.c converts between the rows of a stream and the elements of datacake/rdb.h. */
+/* stream_dump.c converts between the records of a stream and the elements of datacake/rdb.h. */
 #include "resp/commands/dump.h"
 
 typedef struct {
@@ -17,7 +17,7 @@ static cake__stream_id_t from_rdb_id(cake_rdb_id_t id)
     return (cake__stream_id_t){id.ms, id.seq};
 }
 
-/* ---- From rows to elements --------------------------------------------------------------------------------------- */
+/* ---- From records to elements --------------------------------------------------------------------------------------- */
 
 static void emit_element(const stream_visitor_t *visitor, const cake_rdb_element_t *element)
 {
@@ -90,7 +90,7 @@ void cake__stream_visit(cake__resp_call_t *call, cake_slice_t key, cake_rdb_visi
     }
 }
 
-/* ---- From elements to rows --------------------------------------------------------------------------------------- */
+/* ---- From elements to records --------------------------------------------------------------------------------------- */
 
 static void restore_state(cake__stream_t *stream, const cake_rdb_element_t *state)
 {

@@ -1,4 +1,3 @@
-/* stream_entries.c has the commands that add, remove and list the entries of a stream. */
 #include "resp/commands/rows.h"
 #include "resp/commands/stream.h"
 #include "resp/server.h"
@@ -10,18 +9,18 @@
 
 typedef enum { TRIM_NOTHING, TRIM_TO_LENGTH, TRIM_TO_ID } stream_trim_kind_t;
 
-/* These are the options of XADD and XTRIM. */
+/* XADD and XTRIM share these options. */
 typedef struct {
     stream_trim_kind_t kind;
     int64_t max_length;
     cake__stream_id_t min_id;
     bool is_approximate;
-    int64_t limit;          /* This is -1 without LIMIT. LIMIT 0 means that there is no limit. */
+    int64_t limit;          /* The limit is -1 without LIMIT. LIMIT 0 means that there is no limit. */
     bool needs_stream;      /* XADD has the option NOMKSTREAM. */
-    uint64_t batch_entries; /* This is the setting stream-node-max-entries. */
+    uint64_t batch_entries; /* The setting stream-node-max-entries has this value. */
 } stream_trim_t;
 
-/* This is the ID argument of XADD: "*", "ms-*" or a whole ID. */
+/* The ID argument of XADD is "*", "ms-*" or a whole ID. */
 typedef struct {
     cake__stream_id_t id;
     bool has_ms;
@@ -30,38 +29,37 @@ typedef struct {
 
 /* ---- Trimming ---------------------------------------------------------------------------------------------------- */
 
-/* Reads "MAXLEN|MINID [=|~] threshold" from word *at on, and leaves *at at the threshold. */
-static bool read_threshold(cake__resp_call_t *call, size_t *at, stream_trim_t *trim)
+/* Parses "MAXLEN|MINID [=|~] threshold" from argument *at on, and leaves *at at the threshold. */
+static bool parse_threshold(cake__resp_call_t *call, size_t *at, stream_trim_t *trim)
 {
     if (trim->kind != TRIM_NOTHING)
-        return cake__answer_error(call,
-                                  "ERR syntax error, MAXLEN and MINID options at the same time are not compatible");
-    trim->kind = cake__word_is(call->words[(*at)++], "maxlen") ? TRIM_TO_LENGTH : TRIM_TO_ID;
-    if (*at + 1 < call->count && (cake__word_is(call->words[*at], "~") || cake__word_is(call->words[*at], "=")))
-        trim->is_approximate = cake__word_is(call->words[(*at)++], "~");
+        return cake__reject(call, "ERR syntax error, MAXLEN and MINID options at the same time are not compatible");
+    trim->kind = cake__arg_is(call->argv[(*at)++], "maxlen") ? TRIM_TO_LENGTH : TRIM_TO_ID;
+    if (*at + 1 < call->argc && (cake__arg_is(call->argv[*at], "~") || cake__arg_is(call->argv[*at], "=")))
+        trim->is_approximate = cake__arg_is(call->argv[(*at)++], "~");
     if (trim->kind == TRIM_TO_ID)
-        return cake__word_stream_id(call, call->words[*at], &trim->min_id);
-    return cake__word_integer(call, call->words[*at], &trim->max_length) &&
-           (trim->max_length >= 0 || cake__answer_error(call, "ERR The MAXLEN argument must be >= 0."));
+        return cake__arg_stream_id(call, call->argv[*at], &trim->min_id);
+    return cake__arg_integer(call, call->argv[*at], &trim->max_length) &&
+           (trim->max_length >= 0 || cake__reject(call, "ERR The MAXLEN argument must be >= 0."));
 }
 
-/* Reads options from word 2 on, and stores the position of the first other word in *end. */
-static bool read_trim_options(cake__resp_call_t *call, bool is_xadd, stream_trim_t *trim, size_t *end)
+/* Parses the options from argument 2 on, and stores the position of the first other argument in *end. */
+static bool parse_trim_options(cake__resp_call_t *call, bool is_xadd, stream_trim_t *trim, size_t *end)
 {
     const uint64_t *settings = call->client->server->consistent.status.settings;
     *trim = (stream_trim_t){.limit = -1, .batch_entries = settings[CAKE__SETTING_STREAM_BATCH]};
-    for (*end = 2; *end < call->count; ++*end) {
-        const cake_slice_t word = call->words[*end];
-        const bool has_value = *end + 1 < call->count;
-        if (has_value && (cake__word_is(word, "maxlen") || cake__word_is(word, "minid"))) {
-            if (!read_threshold(call, end, trim))
+    for (*end = 2; *end < call->argc; ++*end) {
+        const cake_slice_t arg = call->argv[*end];
+        const bool has_value = *end + 1 < call->argc;
+        if (has_value && (cake__arg_is(arg, "maxlen") || cake__arg_is(arg, "minid"))) {
+            if (!parse_threshold(call, end, trim))
                 return false;
-        } else if (has_value && cake__word_is(word, "limit")) {
-            if (!cake__word_integer(call, call->words[++*end], &trim->limit))
+        } else if (has_value && cake__arg_is(arg, "limit")) {
+            if (!cake__arg_integer(call, call->argv[++*end], &trim->limit))
                 return false;
             if (trim->limit < 0)
-                return cake__answer_error(call, "ERR The LIMIT argument must be >= 0.");
-        } else if (is_xadd && cake__word_is(word, "nomkstream")) {
+                return cake__reject(call, "ERR The LIMIT argument must be >= 0.");
+        } else if (is_xadd && cake__arg_is(arg, "nomkstream")) {
             trim->needs_stream = true;
         } else {
             return is_xadd || cake__syntax_error(call);
@@ -73,12 +71,11 @@ static bool read_trim_options(cake__resp_call_t *call, bool is_xadd, stream_trim
 static bool check_trim_options(cake__resp_call_t *call, bool is_xadd, const stream_trim_t *trim)
 {
     if (trim->kind == TRIM_NOTHING && trim->limit > 0)
-        return cake__answer_error(call,
-                                  "ERR syntax error, LIMIT cannot be used without specifying a trimming strategy");
+        return cake__reject(call, "ERR syntax error, LIMIT cannot be used without specifying a trimming strategy");
     if (trim->kind == TRIM_NOTHING && !is_xadd)
-        return cake__answer_error(call, "ERR syntax error, XTRIM must be called with a trimming strategy");
+        return cake__reject(call, "ERR syntax error, XTRIM must be called with a trimming strategy");
     return trim->limit < 0 || trim->is_approximate ||
-           cake__answer_error(call, "ERR syntax error, LIMIT cannot be used without the special ~ option");
+           cake__reject(call, "ERR syntax error, LIMIT cannot be used without the special ~ option");
 }
 
 /* Returns how many of the entries that the scan has left fit the limit and end with a whole batch. Batches are
@@ -123,53 +120,53 @@ static void run_xtrim(cake__resp_call_t *call)
     stream_trim_t trim;
     cake__stream_t stream;
     size_t end;
-    if (read_trim_options(call, false, &trim, &end) && check_trim_options(call, false, &trim) &&
-        cake__stream_open(call, call->words[1], &stream))
+    if (parse_trim_options(call, false, &trim, &end) && check_trim_options(call, false, &trim) &&
+        cake__stream_open(call, call->argv[1], &stream))
         cake__reply_integer(&call->reply, (int64_t)trim_stream(&stream, &trim));
 }
 
 /* ---- Adding ------------------------------------------------------------------------------------------------------ */
 
-static bool read_id_request(cake__resp_call_t *call, cake_slice_t word, stream_id_request_t *request)
+static bool parse_id_request(cake__resp_call_t *call, cake_slice_t arg, stream_id_request_t *request)
 {
-    *request = (stream_id_request_t){.has_ms = !cake__word_is(word, "*")};
+    *request = (stream_id_request_t){.has_ms = !cake__arg_is(arg, "*")};
     if (!request->has_ms)
         return true;
-    const char *dash = word.len == 0 ? NULL : memchr(word.data, '-', word.len);
-    request->has_seq = dash == NULL || (size_t)(dash - (const char *)word.data) + 2 != word.len || dash[1] != '*';
-    return cake__word_stream_id(call, cake__slice(word.data, word.len - (request->has_seq ? 0 : 2)), &request->id);
+    const char *dash = arg.len == 0 ? NULL : memchr(arg.data, '-', arg.len);
+    request->has_seq = dash == NULL || (size_t)(dash - (const char *)arg.data) + 2 != arg.len || dash[1] != '*';
+    return cake__arg_stream_id(call, cake__slice(arg.data, arg.len - (request->has_seq ? 0 : 2)), &request->id);
 }
 
 /* An automatic ID is greater than the last one even if the clock has gone back, as it may after a failover. */
 static bool choose_id(const cake__stream_t *stream, const stream_id_request_t *request, cake__stream_id_t *id)
 {
-    cake__stream_id_t least = stream->last_id;
+    cake__stream_id_t minimum = stream->last_id;
     *id = request->has_ms ? request->id : (cake__stream_id_t){stream->call->txn->now_ms, 0};
-    if (!cake__stream_id_increment(&least))
-        return cake__answer_error(stream->call,
-                                  "ERR The stream has exhausted the last possible ID, unable to add more items");
-    if (!cake__stream_id_less(*id, least))
+    if (!cake__stream_id_increment(&minimum))
+        return cake__reject(stream->call,
+                            "ERR The stream has exhausted the last possible ID, unable to add more items");
+    if (!cake__stream_id_less(*id, minimum))
         return true;
-    if (request->has_seq || (request->has_ms && id->ms != least.ms))
-        return cake__answer_error(stream->call,
-                                  "ERR The ID specified in XADD is equal or smaller than the target stream top item");
-    *id = least;
+    if (request->has_seq || (request->has_ms && id->ms != minimum.ms))
+        return cake__reject(stream->call,
+                            "ERR The ID specified in XADD is equal or smaller than the target stream top item");
+    *id = minimum;
     return true;
 }
 
 /* Stores the position of the first field in *fields_at. */
-static bool read_xadd(cake__resp_call_t *call, stream_trim_t *trim, stream_id_request_t *request, size_t *fields_at)
+static bool parse_xadd(cake__resp_call_t *call, stream_trim_t *trim, stream_id_request_t *request, size_t *fields_at)
 {
     size_t at;
     *request = (stream_id_request_t){0};
-    if (!read_trim_options(call, true, trim, &at) ||
-        (at < call->count && !read_id_request(call, call->words[at], request)) || !check_trim_options(call, true, trim))
+    if (!parse_trim_options(call, true, trim, &at) ||
+        (at < call->argc && !parse_id_request(call, call->argv[at], request)) || !check_trim_options(call, true, trim))
         return false;
     *fields_at = at + 1;
-    if (*fields_at >= call->count || (call->count - *fields_at) % 2 != 0)
-        return cake__wrong_count(call);
+    if (*fields_at >= call->argc || (call->argc - *fields_at) % 2 != 0)
+        return cake__wrong_arity(call);
     return !request->has_seq || !cake__stream_id_equal(request->id, CAKE__STREAM_ID_MIN) ||
-           cake__answer_error(call, "ERR The ID specified in XADD must be greater than 0-0");
+           cake__reject(call, "ERR The ID specified in XADD must be greater than 0-0");
 }
 
 /* XADD key [NOMKSTREAM] [MAXLEN|MINID [=|~] threshold [LIMIT count]] id field value ... */
@@ -180,12 +177,12 @@ static void run_xadd(cake__resp_call_t *call)
     cake__stream_t stream;
     cake__stream_id_t id;
     size_t fields_at = 0;
-    if (!read_xadd(call, &trim, &request, &fields_at) || !cake__stream_open(call, call->words[1], &stream))
+    if (!parse_xadd(call, &trim, &request, &fields_at) || !cake__stream_open(call, call->argv[1], &stream))
         return;
     if (!stream.exists && trim.needs_stream) {
         cake__reply_null(&call->reply);
     } else if (choose_id(&stream, &request, &id)) {
-        cake__stream_entry_add(&stream, id, call->words + fields_at, call->count - fields_at);
+        cake__stream_entry_add(&stream, id, call->argv + fields_at, call->argc - fields_at);
         cake__stream_notify(&stream, "xadd");
         (void)trim_stream(&stream, &trim);
         cake__stream_reply_id(&call->reply, id);
@@ -199,11 +196,11 @@ static void run_xdel(cake__resp_call_t *call)
 {
     cake__stream_t stream;
     int64_t deleted = 0;
-    if (!cake__stream_open(call, call->words[1], &stream) || (stream.exists && !cake__words_are_stream_ids(call, 2)))
+    if (!cake__stream_open(call, call->argv[1], &stream) || (stream.exists && !cake__args_are_stream_ids(call, 2)))
         return;
-    for (size_t i = 2; i < call->count; i++) {
+    for (size_t i = 2; i < call->argc; i++) {
         cake__stream_id_t id;
-        if (!cake__stream_id_parse(call->words[i], 0, &id) || !cake__stream_entry_remove(&stream, id))
+        if (!cake__stream_id_parse(call->argv[i], 0, &id) || !cake__stream_entry_remove(&stream, id))
             continue;
         if (cake__stream_id_less(stream.max_deleted_id, id))
             stream.max_deleted_id = id;
@@ -216,30 +213,30 @@ static void run_xdel(cake__resp_call_t *call)
     cake__reply_integer(&call->reply, deleted);
 }
 
-/* These are the arguments of XSETID. */
+/* XSETID has these arguments. */
 typedef struct {
     cake__stream_id_t last_id;
     cake__stream_id_t max_deleted_id; /* The value 0-0 keeps the ID of the stream. */
     int64_t entries_added;            /* The value -1 keeps the count of the stream. */
 } stream_position_t;
 
-static bool read_position(cake__resp_call_t *call, stream_position_t *position)
+static bool parse_position(cake__resp_call_t *call, stream_position_t *position)
 {
     *position = (stream_position_t){.entries_added = -1};
-    if (!cake__word_stream_id(call, call->words[2], &position->last_id))
+    if (!cake__arg_stream_id(call, call->argv[2], &position->last_id))
         return false;
-    for (size_t i = 3; i < call->count; i += 2) {
-        if (i + 1 < call->count && cake__word_is(call->words[i], "entriesadded")) {
-            if (!cake__word_integer(call, call->words[i + 1], &position->entries_added))
+    for (size_t i = 3; i < call->argc; i += 2) {
+        if (i + 1 < call->argc && cake__arg_is(call->argv[i], "entriesadded")) {
+            if (!cake__arg_integer(call, call->argv[i + 1], &position->entries_added))
                 return false;
             if (position->entries_added < 0)
-                return cake__answer_error(call, "ERR entries_added must be positive");
-        } else if (i + 1 < call->count && cake__word_is(call->words[i], "maxdeletedid")) {
-            if (!cake__word_stream_id(call, call->words[i + 1], &position->max_deleted_id))
+                return cake__reject(call, "ERR entries_added must be positive");
+        } else if (i + 1 < call->argc && cake__arg_is(call->argv[i], "maxdeletedid")) {
+            if (!cake__arg_stream_id(call, call->argv[i + 1], &position->max_deleted_id))
                 return false;
             if (cake__stream_id_less(position->last_id, position->max_deleted_id))
-                return cake__answer_error(
-                    call, "ERR The ID specified in XSETID is smaller than the provided max_deleted_entry_id");
+                return cake__reject(call,
+                                    "ERR The ID specified in XSETID is smaller than the provided max_deleted_entry_id");
         } else {
             return cake__syntax_error(call);
         }
@@ -251,14 +248,13 @@ static bool check_position(const cake__stream_t *stream, const stream_position_t
 {
     cake__resp_call_t *call = stream->call;
     if (!stream->exists)
-        return cake__answer_error(call, "ERR no such key");
+        return cake__reject(call, "ERR no such key");
     if (cake__stream_id_less(position->last_id, stream->max_deleted_id))
-        return cake__answer_error(call, "ERR The ID specified in XSETID is smaller than current max_deleted_entry_id");
+        return cake__reject(call, "ERR The ID specified in XSETID is smaller than current max_deleted_entry_id");
     if (cake__stream_id_less(position->last_id, stream->top_id))
-        return cake__answer_error(call, "ERR The ID specified in XSETID is smaller than the target stream top item");
+        return cake__reject(call, "ERR The ID specified in XSETID is smaller than the target stream top item");
     return position->entries_added < 0 || (uint64_t)position->entries_added >= stream->length ||
-           cake__answer_error(call,
-                              "ERR The entries_added specified in XSETID is smaller than the target stream length");
+           cake__reject(call, "ERR The entries_added specified in XSETID is smaller than the target stream length");
 }
 
 /* XSETID key id [ENTRIESADDED count] [MAXDELETEDID id] */
@@ -266,7 +262,7 @@ static void run_xsetid(cake__resp_call_t *call)
 {
     stream_position_t position;
     cake__stream_t stream;
-    if (!read_position(call, &position) || !cake__stream_open(call, call->words[1], &stream) ||
+    if (!parse_position(call, &position) || !cake__stream_open(call, call->argv[1], &stream) ||
         !check_position(&stream, &position))
         return;
     stream.last_id = position.last_id;
@@ -284,17 +280,17 @@ static void run_xsetid(cake__resp_call_t *call)
 static void run_xlen(cake__resp_call_t *call)
 {
     cake__stream_t stream;
-    if (cake__stream_open(call, call->words[1], &stream))
+    if (cake__stream_open(call, call->argv[1], &stream))
         cake__reply_integer(&call->reply, (int64_t)stream.length);
 }
 
-static bool read_range_count(cake__resp_call_t *call, int64_t *count)
+static bool parse_range_count(cake__resp_call_t *call, int64_t *count)
 {
     *count = INT64_MAX;
-    for (size_t i = 4; i < call->count; i += 2) {
-        if (i + 1 == call->count || !cake__word_is(call->words[i], "count"))
+    for (size_t i = 4; i < call->argc; i += 2) {
+        if (i + 1 == call->argc || !cake__arg_is(call->argv[i], "count"))
             return cake__syntax_error(call);
-        if (!cake__word_integer(call, call->words[i + 1], count))
+        if (!cake__arg_integer(call, call->argv[i + 1], count))
             return false;
     }
     return true;
@@ -307,9 +303,9 @@ static void run_xrange(cake__resp_call_t *call)
     cake__stream_range_t range;
     cake__stream_t stream;
     int64_t count;
-    if (!cake__word_stream_start(call, call->words[is_descending ? 3 : 2], &range.first) ||
-        !cake__word_stream_end(call, call->words[is_descending ? 2 : 3], &range.last) ||
-        !read_range_count(call, &count) || !cake__stream_open(call, call->words[1], &stream))
+    if (!cake__arg_stream_start(call, call->argv[is_descending ? 3 : 2], &range.first) ||
+        !cake__arg_stream_end(call, call->argv[is_descending ? 2 : 3], &range.last) ||
+        !parse_range_count(call, &count) || !cake__stream_open(call, call->argv[1], &stream))
         return;
     if (stream.exists && count <= 0)
         cake__reply_null_array(&call->reply);

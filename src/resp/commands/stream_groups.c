@@ -1,8 +1,3 @@
-/* stream_groups.c has XGROUP, and computes the lag of a consumer group.
- *
- * The lag is the number of entries that were ever added, minus the number that the group has read. As in Redis, the
- * second number is a counter. A *gap*, which is an entry that XDEL has deleted between two others, invalidates the
- * counter of a group that has yet to pass it, because the stream does not record how many entries the gap had. */
 #include "resp/commands/rows.h"
 #include "resp/commands/stream.h"
 
@@ -52,18 +47,18 @@ bool cake__stream_group_lag(const cake__stream_t *stream, const cake__stream_gro
 /* ---- XGROUP ------------------------------------------------------------------------------------------------------ */
 
 /* Reads the options of CREATE, or those of SETID if may_create is NULL. */
-static bool read_group_options(cake__resp_call_t *call, bool *may_create, uint64_t *entries_read)
+static bool parse_group_options(cake__resp_call_t *call, bool *may_create, uint64_t *entries_read)
 {
     int64_t count = -1;
-    for (size_t i = 5; i < call->count; i++) {
-        if (may_create != NULL && cake__word_is(call->words[i], "mkstream"))
+    for (size_t i = 5; i < call->argc; i++) {
+        if (may_create != NULL && cake__arg_is(call->argv[i], "mkstream"))
             *may_create = true;
-        else if (i + 1 == call->count || !cake__word_is(call->words[i], "entriesread"))
+        else if (i + 1 == call->argc || !cake__arg_is(call->argv[i], "entriesread"))
             return cake__stream_reply_bad_options(call, "XGROUP");
-        else if (!cake__word_integer(call, call->words[++i], &count))
+        else if (!cake__arg_integer(call, call->argv[++i], &count))
             return false;
         else if (count < -1)
-            return cake__answer_error(call, "ERR value for ENTRIESREAD must be positive or -1");
+            return cake__reject(call, "ERR value for ENTRIESREAD must be positive or -1");
     }
     *entries_read = count < 0 ? CAKE__STREAM_UNKNOWN : (uint64_t)count;
     return true;
@@ -71,31 +66,30 @@ static bool read_group_options(cake__resp_call_t *call, bool *may_create, uint64
 
 static bool open_for_xgroup(cake__resp_call_t *call, bool may_create, cake__stream_t *stream)
 {
-    if (!cake__stream_open(call, call->words[2], stream))
+    if (!cake__stream_open(call, call->argv[2], stream))
         return false;
     return stream->exists || may_create ||
-           cake__answer_error(call, "ERR The XGROUP subcommand requires the key to exist. Note that for CREATE you may "
-                                    "want to use the MKSTREAM option to create an empty stream automatically.");
+           cake__reject(call, "ERR The XGROUP subcommand requires the key to exist. Note that for CREATE you may "
+                              "want to use the MKSTREAM option to create an empty stream automatically.");
 }
 
 static bool open_named_group(cake__resp_call_t *call, cake__stream_t *stream, cake__stream_group_t *group)
 {
     if (!open_for_xgroup(call, false, stream))
         return false;
-    return cake__stream_group_find(stream, call->words[3], group) ||
-           cake__stream_reply_no_group(stream, call->words[3]);
+    return cake__stream_group_find(stream, call->argv[3], group) || cake__stream_reply_no_group(stream, call->argv[3]);
 }
 
 /* XGROUP CREATE key group id|$ [MKSTREAM] [ENTRIESREAD count] */
 static void run_xgroup_create(cake__resp_call_t *call)
 {
     cake__stream_t stream;
-    cake__stream_group_t group = {.name = call->words[3]}, existing;
+    cake__stream_group_t group = {.name = call->argv[3]}, existing;
     bool may_create = false;
-    if (!read_group_options(call, &may_create, &group.entries_read) || !open_for_xgroup(call, may_create, &stream))
+    if (!parse_group_options(call, &may_create, &group.entries_read) || !open_for_xgroup(call, may_create, &stream))
         return;
     group.delivered_id = stream.last_id;
-    if (!cake__word_is(call->words[4], "$") && !cake__word_stream_id(call, call->words[4], &group.delivered_id))
+    if (!cake__arg_is(call->argv[4], "$") && !cake__arg_stream_id(call, call->argv[4], &group.delivered_id))
         return;
     if (cake__stream_group_find(&stream, group.name, &existing)) {
         cake__reply_error(&call->reply, "BUSYGROUP Consumer Group name already exists");
@@ -109,17 +103,17 @@ static void run_xgroup_create(cake__resp_call_t *call)
 /* XGROUP SETID key group id|$|-|+ [ENTRIESREAD count] */
 static void run_xgroup_setid(cake__resp_call_t *call)
 {
-    const cake_slice_t word = call->words[4];
+    const cake_slice_t arg = call->argv[4];
     cake__stream_t stream;
     cake__stream_group_t group;
     uint64_t entries_read = CAKE__STREAM_UNKNOWN;
-    if (!read_group_options(call, NULL, &entries_read) || !open_named_group(call, &stream, &group))
+    if (!parse_group_options(call, NULL, &entries_read) || !open_named_group(call, &stream, &group))
         return;
-    if (cake__word_is(word, "$"))
+    if (cake__arg_is(arg, "$"))
         group.delivered_id = stream.last_id;
-    else if (cake__word_is(word, "-") || cake__word_is(word, "+"))
-        group.delivered_id = cake__word_is(word, "-") ? CAKE__STREAM_ID_MIN : CAKE__STREAM_ID_MAX;
-    else if (!cake__word_stream_id(call, word, &group.delivered_id))
+    else if (cake__arg_is(arg, "-") || cake__arg_is(arg, "+"))
+        group.delivered_id = cake__arg_is(arg, "-") ? CAKE__STREAM_ID_MIN : CAKE__STREAM_ID_MAX;
+    else if (!cake__arg_stream_id(call, arg, &group.delivered_id))
         return;
     group.entries_read = entries_read;
     cake__stream_group_save(&stream, &group);
@@ -134,7 +128,7 @@ static void run_xgroup_destroy(cake__resp_call_t *call)
     cake__stream_group_t group;
     if (!open_for_xgroup(call, false, &stream))
         return;
-    const bool exists = cake__stream_group_find(&stream, call->words[3], &group);
+    const bool exists = cake__stream_group_find(&stream, call->argv[3], &group);
     if (exists) {
         cake__stream_group_remove(&stream, &group);
         cake__stream_notify(&stream, "xgroup-destroy");
@@ -150,9 +144,9 @@ static void run_xgroup_createconsumer(cake__resp_call_t *call)
     cake__stream_consumer_t consumer;
     if (!open_named_group(call, &stream, &group))
         return;
-    const bool is_new = !cake__stream_consumer_find(&stream, &group, call->words[4], &consumer);
+    const bool is_new = !cake__stream_consumer_find(&stream, &group, call->argv[4], &consumer);
     if (is_new) {
-        consumer = cake__stream_consumer_visit(&stream, &group, call->words[4]);
+        consumer = cake__stream_consumer_visit(&stream, &group, call->argv[4]);
         cake__stream_consumer_save(&stream, &consumer);
     }
     cake__reply_integer(&call->reply, is_new);
@@ -167,7 +161,7 @@ static void run_xgroup_delconsumer(cake__resp_call_t *call)
     size_t pending_count = 0;
     if (!open_named_group(call, &stream, &group))
         return;
-    if (cake__stream_consumer_find(&stream, &group, call->words[4], &consumer)) {
+    if (cake__stream_consumer_find(&stream, &group, call->argv[4], &consumer)) {
         pending_count = cake__stream_consumer_remove(&stream, &consumer);
         cake__stream_notify(&stream, "xgroup-delconsumer");
     }

@@ -1,18 +1,18 @@
-/* stream_ids.c parses stream IDs, and encodes them in the names of rows.
+/* stream_ids.c parses stream IDs, and encodes them in the names of records.
  *
  * A number in a name is one byte with a tag and the length, followed by the significant bytes, big-endian. Such numbers
  * sort correctly, and none is a prefix of another. The ID 1700000000000-0 becomes
  *
  *      f6 01 8b cf e5 68 00 | f0
  *
- * An order compares the first 8 bytes of two names without reading the rows, and these bytes hold the whole time. The
- * tag of IDs is the greatest one, so a new entry is the last row of its stream, which is the cheapest to insert. */
+ * An order compares the first 8 bytes of two names without reading the records, and these bytes hold the whole time. The
+ * tag of IDs is the greatest one, so a new entry is the last record of its stream, which is the cheapest to insert. */
 #include "resp/commands/stream.h"
 
 #define LENGTH_BITS 0x0fu
 #define INVALID_ID  "ERR Invalid stream ID specified as stream command argument"
 
-/* ---- Names of rows ----------------------------------------------------------------------------------------------- */
+/* ---- Names of records ----------------------------------------------------------------------------------------------- */
 
 static void append_number(cake__stream_name_t *name, cake__stream_table_t tag, uint64_t number)
 {
@@ -77,7 +77,7 @@ cake__stream_range_t cake__stream_range_after(cake__stream_id_t id)
     return (cake__stream_range_t){id, has_next ? CAKE__STREAM_ID_MAX : CAKE__STREAM_ID_MIN};
 }
 
-/* ---- Words of commands ------------------------------------------------------------------------------------------- */
+/* ---- Arguments --------------------------------------------------------------------------------------------------- */
 
 static bool parse_digits(const char *text, size_t len, uint64_t *out)
 {
@@ -90,56 +90,55 @@ static bool parse_digits(const char *text, size_t len, uint64_t *out)
     return len > 0;
 }
 
-bool cake__stream_id_parse(cake_slice_t word, uint64_t default_seq, cake__stream_id_t *out)
+bool cake__stream_id_parse(cake_slice_t arg, uint64_t default_seq, cake__stream_id_t *out)
 {
-    const char *text = word.data, *dash = word.len == 0 ? NULL : memchr(text, '-', word.len);
-    const size_t ms_len = dash == NULL ? word.len : (size_t)(dash - text);
+    const char *text = arg.data, *dash = arg.len == 0 ? NULL : memchr(text, '-', arg.len);
+    const size_t ms_len = dash == NULL ? arg.len : (size_t)(dash - text);
     out->seq = default_seq;
     return parse_digits(text, ms_len, &out->ms) &&
-           (dash == NULL || parse_digits(dash + 1, word.len - ms_len - 1, &out->seq));
+           (dash == NULL || parse_digits(dash + 1, arg.len - ms_len - 1, &out->seq));
 }
 
-bool cake__word_stream_id(cake__resp_call_t *call, cake_slice_t word, cake__stream_id_t *out)
+bool cake__arg_stream_id(cake__resp_call_t *call, cake_slice_t arg, cake__stream_id_t *out)
 {
-    return cake__stream_id_parse(word, 0, out) || cake__answer_error(call, INVALID_ID);
+    return cake__stream_id_parse(arg, 0, out) || cake__reject(call, INVALID_ID);
 }
 
-bool cake__words_are_stream_ids(cake__resp_call_t *call, size_t first)
+bool cake__args_are_stream_ids(cake__resp_call_t *call, size_t first)
 {
     cake__stream_id_t id;
-    for (size_t i = first; i < call->count; i++) {
-        if (!cake__word_stream_id(call, call->words[i], &id))
+    for (size_t i = first; i < call->argc; i++) {
+        if (!cake__arg_stream_id(call, call->argv[i], &id))
             return false;
     }
     return true;
 }
 
-static bool read_bound(cake__resp_call_t *call, cake_slice_t word, uint64_t default_seq, cake__stream_id_t *out,
-                       bool *is_excluded)
+static bool parse_bound(cake__resp_call_t *call, cake_slice_t arg, uint64_t default_seq, cake__stream_id_t *out,
+                        bool *is_excluded)
 {
-    *is_excluded = word.len > 0 && *(const char *)word.data == '(';
-    *out = cake__word_is(word, "+") ? CAKE__STREAM_ID_MAX : CAKE__STREAM_ID_MIN;
-    if (cake__word_is(word, "+") || cake__word_is(word, "-"))
+    *is_excluded = arg.len > 0 && *(const char *)arg.data == '(';
+    *out = cake__arg_is(arg, "+") ? CAKE__STREAM_ID_MAX : CAKE__STREAM_ID_MIN;
+    if (cake__arg_is(arg, "+") || cake__arg_is(arg, "-"))
         return true;
     if (*is_excluded)
-        word = cake__slice((const char *)word.data + 1, word.len - 1);
-    return cake__stream_id_parse(word, default_seq, out) || cake__answer_error(call, INVALID_ID);
+        arg = cake__slice((const char *)arg.data + 1, arg.len - 1);
+    return cake__stream_id_parse(arg, default_seq, out) || cake__reject(call, INVALID_ID);
 }
 
-bool cake__word_stream_start(cake__resp_call_t *call, cake_slice_t word, cake__stream_id_t *out)
+bool cake__arg_stream_start(cake__resp_call_t *call, cake_slice_t arg, cake__stream_id_t *out)
 {
     bool is_excluded;
-    if (!read_bound(call, word, 0, out, &is_excluded))
+    if (!parse_bound(call, arg, 0, out, &is_excluded))
         return false;
     return !is_excluded || cake__stream_id_increment(out) ||
-           cake__answer_error(call, "ERR invalid start ID for the interval");
+           cake__reject(call, "ERR invalid start ID for the interval");
 }
 
-bool cake__word_stream_end(cake__resp_call_t *call, cake_slice_t word, cake__stream_id_t *out)
+bool cake__arg_stream_end(cake__resp_call_t *call, cake_slice_t arg, cake__stream_id_t *out)
 {
     bool is_excluded;
-    if (!read_bound(call, word, UINT64_MAX, out, &is_excluded))
+    if (!parse_bound(call, arg, UINT64_MAX, out, &is_excluded))
         return false;
-    return !is_excluded || cake__stream_id_decrement(out) ||
-           cake__answer_error(call, "ERR invalid end ID for the interval");
+    return !is_excluded || cake__stream_id_decrement(out) || cake__reject(call, "ERR invalid end ID for the interval");
 }

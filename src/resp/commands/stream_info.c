@@ -1,10 +1,9 @@
-/* stream_info.c has XINFO, which describes a stream, its groups and their consumers. */
 #include "resp/commands/rows.h"
 #include "resp/commands/stream.h"
 
 #define FULL_DEFAULT_COUNT 10
 
-/* ---- Fields of the maps ------------------------------------------------------------------------------------------ */
+/* ---- The fields of XINFO ----------------------------------------------------------------------------------------- */
 
 /* CAKE__STREAM_UNKNOWN becomes -1. */
 static void reply_number_field(const cake__reply_t *reply, const char *name, uint64_t number)
@@ -42,7 +41,7 @@ static void begin_named_map(cake__resp_call_t *call, size_t field_count, cake_sl
 {
     cake__reply_map(&call->reply, field_count);
     cake__reply_text(&call->reply, "name");
-    cake__answer_value(call, &name);
+    cake__reply_value(call, &name);
 }
 
 static void reply_progress_fields(const cake__stream_t *stream, const cake__stream_group_t *group)
@@ -104,7 +103,7 @@ static void reply_full_group(const cake__stream_t *stream, const cake__stream_gr
 static void reply_stream_fields(const cake__stream_t *stream)
 {
     const cake__reply_t *reply = &stream->call->reply;
-    /* Redis reports the size of its index here. The closest equivalent is the number of pages that the rows fill. */
+    /* Redis reports the size of its index here. The closest equivalent is the number of pages that the records fill. */
     const cake__object_t *object = cake__direct_peek(stream->call->txn, stream->key);
     const uint64_t blocks = object == NULL ? 0 : cake__object_bytes(object) / CAKE__PAGE_BYTES + 1;
     reply_number_field(reply, "length", stream->length);
@@ -118,18 +117,17 @@ static void reply_stream_fields(const cake__stream_t *stream)
 
 static bool open_for_xinfo(cake__resp_call_t *call, cake__stream_t *stream)
 {
-    return cake__stream_open(call, call->words[2], stream) &&
-           (stream->exists || cake__answer_error(call, "ERR no such key"));
+    return cake__stream_open(call, call->argv[2], stream) && (stream->exists || cake__reject(call, "ERR no such key"));
 }
 
 /* Reads "FULL [COUNT count]". COUNT 0 means that there is no limit. */
-static bool read_full_count(cake__resp_call_t *call, uint64_t *most)
+static bool parse_full_count(cake__resp_call_t *call, uint64_t *most)
 {
     int64_t count = FULL_DEFAULT_COUNT;
-    const bool has_count = call->count == 6 && cake__word_is(call->words[4], "count");
-    if (!cake__word_is(call->words[3], "full") || (call->count != 4 && !has_count))
+    const bool has_count = call->argc == 6 && cake__arg_is(call->argv[4], "count");
+    if (!cake__arg_is(call->argv[3], "full") || (call->argc != 4 && !has_count))
         return cake__stream_reply_bad_options(call, "XINFO");
-    if (has_count && !cake__word_integer(call, call->words[5], &count))
+    if (has_count && !cake__arg_integer(call, call->argv[5], &count))
         return false;
     *most = count < 0 ? FULL_DEFAULT_COUNT : count == 0 ? UINT64_MAX : (uint64_t)count;
     return true;
@@ -138,10 +136,10 @@ static bool read_full_count(cake__resp_call_t *call, uint64_t *most)
 /* XINFO STREAM key [FULL [COUNT count]] */
 static void run_xinfo_stream(cake__resp_call_t *call)
 {
-    const bool is_full = call->count > 3;
+    const bool is_full = call->argc > 3;
     cake__stream_t stream;
     uint64_t most = 0;
-    if (!open_for_xinfo(call, &stream) || (is_full && !read_full_count(call, &most)))
+    if (!open_for_xinfo(call, &stream) || (is_full && !parse_full_count(call, &most)))
         return;
     const cake__stream_scan_t entries = cake__stream_scan_ids(&stream, CAKE__STREAM_ENTRIES, 0, CAKE__STREAM_ALL);
     cake__stream_scan_t groups = cake__stream_scan_names(&stream, CAKE__STREAM_GROUPS, 0);
@@ -192,8 +190,8 @@ static void run_xinfo_consumers(cake__resp_call_t *call)
     cake__stream_group_t group;
     if (!open_for_xinfo(call, &stream))
         return;
-    if (!cake__stream_group_find(&stream, call->words[3], &group)) {
-        (void)cake__stream_reply_no_group(&stream, call->words[3]);
+    if (!cake__stream_group_find(&stream, call->argv[3], &group)) {
+        (void)cake__stream_reply_no_group(&stream, call->argv[3]);
         return;
     }
     cake__stream_scan_t scan = cake__stream_scan_names(&stream, CAKE__STREAM_CONSUMERS, group.number);

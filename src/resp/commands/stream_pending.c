@@ -1,4 +1,3 @@
-/* stream_pending.c has the commands that acknowledge, list and claim the pending entries of a consumer group. */
 #include "resp/commands/rows.h"
 #include "resp/commands/stream.h"
 
@@ -6,15 +5,15 @@
 #define AUTOCLAIM_COUNT_MAX     (INT64_MAX / 16)
 #define AUTOCLAIM_SCAN_FACTOR   10u /* XAUTOCLAIM examines at most this many pending entries for each one of COUNT. */
 
-/* Opens the stream in word 1 and the group in word 2, or replies with an error. */
+/* Opens the stream in argument 1 and the group in argument 2, or replies with an error. */
 static bool open_stream_and_group(cake__resp_call_t *call, cake__stream_t *stream, cake__stream_group_t *group)
 {
-    if (!cake__stream_open(call, call->words[1], stream))
+    if (!cake__stream_open(call, call->argv[1], stream))
         return false;
-    if (cake__stream_group_find(stream, call->words[2], group))
+    if (cake__stream_group_find(stream, call->argv[2], group))
         return true;
-    cake__reply_error(&call->reply, "NOGROUP No such key '%.*s' or consumer group '%.*s'", CAKE__QUOTED(call->words[1]),
-                      CAKE__QUOTED(call->words[2]));
+    cake__reply_error(&call->reply, "NOGROUP No such key '%.*s' or consumer group '%.*s'", CAKE__QUOTED(call->argv[1]),
+                      CAKE__QUOTED(call->argv[2]));
     return false;
 }
 
@@ -24,15 +23,15 @@ static void run_xack(cake__resp_call_t *call)
     cake__stream_t stream;
     cake__stream_group_t group;
     int64_t acknowledged = 0;
-    if (!cake__stream_open(call, call->words[1], &stream))
+    if (!cake__stream_open(call, call->argv[1], &stream))
         return;
-    const bool has_group = cake__stream_group_find(&stream, call->words[2], &group);
-    if (has_group && !cake__words_are_stream_ids(call, 3))
+    const bool has_group = cake__stream_group_find(&stream, call->argv[2], &group);
+    if (has_group && !cake__args_are_stream_ids(call, 3))
         return;
-    for (size_t i = 3; has_group && i < call->count; i++) {
+    for (size_t i = 3; has_group && i < call->argc; i++) {
         cake__stream_pending_t pending;
         cake__stream_id_t id;
-        if (cake__stream_id_parse(call->words[i], 0, &id) &&
+        if (cake__stream_id_parse(call->argv[i], 0, &id) &&
             cake__stream_pending_find(&stream, group.number, id, &pending)) {
             cake__stream_pending_remove(&stream, group.number, &pending);
             acknowledged++;
@@ -47,7 +46,7 @@ typedef struct {
     int64_t min_idle_ms;
     cake__stream_range_t range;
     int64_t count;
-    const cake_slice_t *consumer; /* This is NULL for the entries of all consumers. */
+    const cake_slice_t *consumer; /* NULL selects the entries of all consumers. */
 } stream_pending_filter_t;
 
 static void reply_first_id(cake__stream_scan_t scan)
@@ -110,7 +109,7 @@ static void reply_pending_entries(const cake__stream_t *stream, const cake__stre
         const cake_slice_t name = cake__stream_consumer_name(stream, pending.consumer_number);
         cake__reply_array(reply, 4);
         cake__stream_reply_id(reply, pending.id);
-        cake__answer_value(stream->call, &name);
+        cake__reply_value(stream->call, &name);
         cake__reply_integer(reply, idle_ms);
         cake__reply_integer(reply, (int64_t)pending.deliveries);
         count++;
@@ -118,20 +117,20 @@ static void reply_pending_entries(const cake__stream_t *stream, const cake__stre
     cake__stream_reply_wrap(reply, start, (size_t)count);
 }
 
-static bool read_pending_filter(cake__resp_call_t *call, stream_pending_filter_t *filter)
+static bool parse_pending_filter(cake__resp_call_t *call, stream_pending_filter_t *filter)
 {
-    if (call->count < 6 || call->count > 9)
+    if (call->argc < 6 || call->argc > 9)
         return cake__syntax_error(call);
-    const bool has_idle = cake__word_is(call->words[3], "idle");
+    const bool has_idle = cake__arg_is(call->argv[3], "idle");
     const size_t at = has_idle ? 5 : 3;
-    if (has_idle && !cake__word_integer(call, call->words[4], &filter->min_idle_ms))
+    if (has_idle && !cake__arg_integer(call, call->argv[4], &filter->min_idle_ms))
         return false;
-    if (call->count < at + 3)
+    if (call->argc < at + 3)
         return cake__syntax_error(call);
-    filter->consumer = call->count > at + 3 ? &call->words[at + 3] : NULL;
-    return cake__word_integer(call, call->words[at + 2], &filter->count) &&
-           cake__word_stream_start(call, call->words[at], &filter->range.first) &&
-           cake__word_stream_end(call, call->words[at + 1], &filter->range.last);
+    filter->consumer = call->argc > at + 3 ? &call->argv[at + 3] : NULL;
+    return cake__arg_integer(call, call->argv[at + 2], &filter->count) &&
+           cake__arg_stream_start(call, call->argv[at], &filter->range.first) &&
+           cake__arg_stream_end(call, call->argv[at + 1], &filter->range.last);
 }
 
 /* XPENDING key group [[IDLE ms] start end count [consumer]] */
@@ -140,9 +139,9 @@ static void run_xpending(cake__resp_call_t *call)
     stream_pending_filter_t filter = {0};
     cake__stream_t stream;
     cake__stream_group_t group;
-    if ((call->count > 3 && !read_pending_filter(call, &filter)) || !open_stream_and_group(call, &stream, &group))
+    if ((call->argc > 3 && !parse_pending_filter(call, &filter)) || !open_stream_and_group(call, &stream, &group))
         return;
-    if (call->count == 3)
+    if (call->argc == 3)
         reply_pending_summary(&stream, &group);
     else
         reply_pending_entries(&stream, &group, &filter);
@@ -150,7 +149,7 @@ static void run_xpending(cake__resp_call_t *call)
 
 /* ---- Claiming ---------------------------------------------------------------------------------------------------- */
 
-/* This is the state of an XCLAIM or XAUTOCLAIM command. */
+/* XCLAIM and XAUTOCLAIM keep their state in this struct. */
 typedef struct {
     cake__stream_t stream;
     cake__stream_group_t group;
@@ -191,33 +190,34 @@ static stream_claim_result_t claim_entry(stream_claim_t *claim, cake__stream_pen
     return CLAIM_TAKEN;
 }
 
-static bool read_claim_number(cake__resp_call_t *call, cake_slice_t word, const char *error, int64_t *out)
+static bool parse_claim_number(cake__resp_call_t *call, cake_slice_t arg, const char *error, int64_t *out)
 {
-    return cake__word_at_least(call, word, INT64_MIN, error, out);
+    return cake__arg_at_least(call, arg, INT64_MIN, error, out);
 }
 
-/* Reads the option in word *at, and leaves *at at its last word. A time in the future or before 1970 means now. */
-static bool read_claim_option(cake__resp_call_t *call, size_t *at, stream_claim_t *claim)
+/* Parses the option in argument *at, and leaves *at at its last argument. A time in the future or before 1970 means
+ * now. */
+static bool parse_claim_option(cake__resp_call_t *call, size_t *at, stream_claim_t *claim)
 {
-    const cake_slice_t option = call->words[*at];
+    const cake_slice_t option = call->argv[*at];
     const uint64_t now_ms = call->txn->now_ms;
-    const bool has_value = *at + 1 < call->count, is_idle = cake__word_is(option, "idle");
+    const bool has_value = *at + 1 < call->argc, is_idle = cake__arg_is(option, "idle");
     int64_t ms;
-    if (cake__word_is(option, "force")) {
+    if (cake__arg_is(option, "force")) {
         claim->is_forced = true;
-    } else if (cake__word_is(option, "justid")) {
+    } else if (cake__arg_is(option, "justid")) {
         claim->wants_only_ids = true;
-    } else if (has_value && (is_idle || cake__word_is(option, "time"))) {
+    } else if (has_value && (is_idle || cake__arg_is(option, "time"))) {
         const char *error =
             is_idle ? "ERR Invalid IDLE option argument for XCLAIM" : "ERR Invalid TIME option argument for XCLAIM";
-        if (!read_claim_number(call, call->words[++*at], error, &ms))
+        if (!parse_claim_number(call, call->argv[++*at], error, &ms))
             return false;
         claim->delivered_ms = ms < 0 || (uint64_t)ms > now_ms ? now_ms : is_idle ? now_ms - (uint64_t)ms : (uint64_t)ms;
-    } else if (has_value && cake__word_is(option, "retrycount")) {
-        return read_claim_number(call, call->words[++*at], "ERR Invalid RETRYCOUNT option argument for XCLAIM",
-                                 &claim->deliveries);
-    } else if (has_value && cake__word_is(option, "lastid")) {
-        return cake__word_stream_id(call, call->words[++*at], &claim->last_id);
+    } else if (has_value && cake__arg_is(option, "retrycount")) {
+        return parse_claim_number(call, call->argv[++*at], "ERR Invalid RETRYCOUNT option argument for XCLAIM",
+                                  &claim->deliveries);
+    } else if (has_value && cake__arg_is(option, "lastid")) {
+        return cake__arg_stream_id(call, call->argv[++*at], &claim->last_id);
     } else {
         cake__reply_error(&call->reply, "ERR Unrecognized XCLAIM option '%.*s'", CAKE__QUOTED(option));
         return false;
@@ -234,20 +234,20 @@ static void run_xclaim(cake__resp_call_t *call)
     cake__stream_id_t id;
     size_t ids_end = 5, claimed = 0;
     if (!open_stream_and_group(call, &claim.stream, &claim.group) ||
-        !read_claim_number(call, call->words[4], "ERR Invalid min-idle-time argument for XCLAIM", &claim.min_idle_ms))
+        !parse_claim_number(call, call->argv[4], "ERR Invalid min-idle-time argument for XCLAIM", &claim.min_idle_ms))
         return;
-    while (ids_end < call->count && cake__stream_id_parse(call->words[ids_end], 0, &id))
+    while (ids_end < call->argc && cake__stream_id_parse(call->argv[ids_end], 0, &id))
         ids_end++;
-    for (size_t at = ids_end; at < call->count; at++) {
-        if (!read_claim_option(call, &at, &claim))
+    for (size_t at = ids_end; at < call->argc; at++) {
+        if (!parse_claim_option(call, &at, &claim))
             return;
     }
     if (cake__stream_id_less(claim.group.delivered_id, claim.last_id)) {
         claim.group.delivered_id = claim.last_id;
         cake__stream_group_save(&claim.stream, &claim.group);
     }
-    claim.consumer = cake__stream_consumer_visit(&claim.stream, &claim.group, call->words[3]);
-    for (size_t i = 5; i < ids_end && cake__stream_id_parse(call->words[i], 0, &id); i++) {
+    claim.consumer = cake__stream_consumer_visit(&claim.stream, &claim.group, call->argv[3]);
+    for (size_t i = 5; i < ids_end && cake__stream_id_parse(call->argv[i], 0, &id); i++) {
         cake__stream_pending_t pending;
         (void)cake__stream_pending_find(&claim.stream, claim.group.number, id, &pending);
         claimed += claim_entry(&claim, pending) == CLAIM_TAKEN;
@@ -256,22 +256,22 @@ static void run_xclaim(cake__resp_call_t *call)
     cake__stream_reply_wrap(&call->reply, start, claimed);
 }
 
-static bool read_autoclaim(cake__resp_call_t *call, stream_claim_t *claim, cake__stream_id_t *first, int64_t *count)
+static bool parse_autoclaim(cake__resp_call_t *call, stream_claim_t *claim, cake__stream_id_t *first, int64_t *count)
 {
     static const char bad_count[] = "ERR COUNT must be > 0";
-    if (!read_claim_number(call, call->words[4], "ERR Invalid min-idle-time argument for XAUTOCLAIM",
-                           &claim->min_idle_ms) ||
-        !cake__word_stream_start(call, call->words[5], first))
+    if (!parse_claim_number(call, call->argv[4], "ERR Invalid min-idle-time argument for XAUTOCLAIM",
+                            &claim->min_idle_ms) ||
+        !cake__arg_stream_start(call, call->argv[5], first))
         return false;
-    for (size_t i = 6; i < call->count; i++) {
-        if (cake__word_is(call->words[i], "justid"))
+    for (size_t i = 6; i < call->argc; i++) {
+        if (cake__arg_is(call->argv[i], "justid"))
             claim->wants_only_ids = true;
-        else if (i + 1 == call->count || !cake__word_is(call->words[i], "count"))
+        else if (i + 1 == call->argc || !cake__arg_is(call->argv[i], "count"))
             return cake__syntax_error(call);
-        else if (!cake__word_at_least(call, call->words[++i], 1, bad_count, count))
+        else if (!cake__arg_at_least(call, call->argv[++i], 1, bad_count, count))
             return false;
         else if (*count > AUTOCLAIM_COUNT_MAX)
-            return cake__answer_error(call, bad_count);
+            return cake__reject(call, bad_count);
     }
     return true;
 }
@@ -283,10 +283,10 @@ static void run_xautoclaim(cake__resp_call_t *call)
     stream_claim_t claim = {.delivered_ms = call->txn->now_ms, .deliveries = -1};
     cake__stream_range_t range = CAKE__STREAM_ALL;
     int64_t count = AUTOCLAIM_DEFAULT_COUNT;
-    if (!read_autoclaim(call, &claim, &range.first, &count) ||
+    if (!parse_autoclaim(call, &claim, &range.first, &count) ||
         !open_stream_and_group(call, &claim.stream, &claim.group))
         return;
-    claim.consumer = cake__stream_consumer_visit(&claim.stream, &claim.group, call->words[3]);
+    claim.consumer = cake__stream_consumer_visit(&claim.stream, &claim.group, call->argv[3]);
     cake__reply_array(&call->reply, 3);
 
     const size_t start = call->reply.out->len;

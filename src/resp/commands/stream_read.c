@@ -1,77 +1,68 @@
-/* stream_read.c has XREAD and XREADGROUP, which read several streams and may block.
- *
- * A blocked command runs again from the start when one of its keys has changed. Two things differ in such an attempt:
- *
- * - The ID "$" means the last ID at the time of the first attempt. client->resume keeps the IDs of all keys.
- * - XREADGROUP writes nothing unless it delivers entries. Otherwise two blocked consumers would wake each other
- *   forever by updating their seen times. */
 #include "resp/clients/client.h"
 #include "resp/commands/rows.h"
 #include "resp/commands/stream.h"
 
-#define OPTION_WORDS_MAX 64u /* The options are skipped once for each key, so their number needs a limit. */
-#define SAVED_ID_BYTES   16u
+#define OPTION_ARGS_MAX 64u /* The options are skipped once for each key, so their number needs a limit. */
+#define SAVED_ID_BYTES  16u
 
 typedef struct {
     cake__resp_call_t *call;
-    const cake_slice_t *group; /* This points to the names of the group and the consumer, or is NULL for XREAD. */
+    const cake_slice_t *group; /* The names of the group and the consumer are here. XREAD has NULL. */
     const cake_slice_t *keys;  /* The IDs follow the keys. */
     size_t key_count;
     uint64_t most;     /* The reply has at most this many entries of each stream. */
-    uint64_t until_ms; /* This is 0 without BLOCK. */
+    uint64_t until_ms; /* The command blocks until this time, which is 0 without BLOCK. */
     bool is_noack;
     bool is_resumed; /* An earlier attempt has blocked. */
 } stream_read_t;
 
-/* ---- Arguments --------------------------------------------------------------------------------------------------- */
-
-/* Returns the number of words of the option that starts with this word. */
-static size_t option_length(cake_slice_t word)
+/* Returns how many arguments the option has, including its name. */
+static size_t option_length(cake_slice_t arg)
 {
-    return cake__word_is(word, "group") ? 3 : cake__word_is(word, "count") || cake__word_is(word, "block") ? 2 : 1;
+    return cake__arg_is(arg, "group") ? 3 : cake__arg_is(arg, "count") || cake__arg_is(arg, "block") ? 2 : 1;
 }
 
-/* Returns the position after the word STREAMS, or 0. The parser and the access check must agree on this position. */
-static size_t find_first_key(const cake_slice_t *words, size_t count)
+/* Returns the position after STREAMS, or 0. The parser and the access check must agree on this position. */
+static size_t find_first_key(const cake_slice_t *args, size_t count)
 {
-    for (size_t at = 1; at + 1 < count && at < OPTION_WORDS_MAX; at += option_length(words[at])) {
-        if (cake__word_is(words[at], "streams"))
+    for (size_t at = 1; at + 1 < count && at < OPTION_ARGS_MAX; at += option_length(args[at])) {
+        if (cake__arg_is(args[at], "streams"))
             return at + 1;
     }
     return 0;
 }
 
-size_t cake__stream_read_key(const cake_slice_t *words, size_t count, size_t after)
+size_t cake__stream_read_key(const cake_slice_t *args, size_t count, size_t after)
 {
-    const size_t first = find_first_key(words, count), next = after == 0 ? first : after + 1;
+    const size_t first = find_first_key(args, count), next = after == 0 ? first : after + 1;
     return first != 0 && (count - first) % 2 == 0 && next < first + (count - first) / 2 ? next : 0;
 }
 
-static bool read_block_time(cake__resp_call_t *call, cake_slice_t word, uint64_t *until_ms)
+static bool parse_block_time(cake__resp_call_t *call, cake_slice_t arg, uint64_t *until_ms)
 {
     int64_t ms;
-    if (!cake__word_at_least(call, word, INT64_MIN, "ERR timeout is not an integer or out of range", &ms))
+    if (!cake__arg_at_least(call, arg, INT64_MIN, "ERR timeout is not an integer or out of range", &ms))
         return false;
     if (ms < 0 || (uint64_t)ms > INT64_MAX - call->txn->now_ms)
-        return cake__answer_error(call, ms < 0 ? "ERR timeout is negative" : "ERR timeout is out of range");
+        return cake__reject(call, ms < 0 ? "ERR timeout is negative" : "ERR timeout is out of range");
     *until_ms = ms == 0 ? UINT64_MAX : call->txn->now_ms + (uint64_t)ms;
     return true;
 }
 
-static bool read_option(stream_read_t *read, const cake_slice_t *option, bool is_xreadgroup)
+static bool parse_xread_option(stream_read_t *read, const cake_slice_t *option, bool is_xreadgroup)
 {
     cake__resp_call_t *call = read->call;
-    const bool is_group = cake__word_is(option[0], "group");
+    const bool is_group = cake__arg_is(option[0], "group");
     int64_t count;
-    if (cake__word_is(option[0], "block"))
-        return read_block_time(call, option[1], &read->until_ms);
-    if (cake__word_is(option[0], "count")) {
-        if (!cake__word_integer(call, option[1], &count))
+    if (cake__arg_is(option[0], "block"))
+        return parse_block_time(call, option[1], &read->until_ms);
+    if (cake__arg_is(option[0], "count")) {
+        if (!cake__arg_integer(call, option[1], &count))
             return false;
         read->most = count > 0 ? (uint64_t)count : UINT64_MAX;
         return true;
     }
-    if (!is_group && !cake__word_is(option[0], "noack"))
+    if (!is_group && !cake__arg_is(option[0], "noack"))
         return cake__syntax_error(call);
     if (is_group)
         read->group = option + 1;
@@ -83,28 +74,28 @@ static bool read_option(stream_read_t *read, const cake_slice_t *option, bool is
     return is_xreadgroup;
 }
 
-static bool read_arguments(cake__resp_call_t *call, stream_read_t *read)
+static bool parse_xread(cake__resp_call_t *call, stream_read_t *read)
 {
     const bool is_xreadgroup = cake__is_named(call, "xreadgroup");
-    const size_t first = find_first_key(call->words, call->count), end = first == 0 ? call->count : first - 1;
+    const size_t first = find_first_key(call->argv, call->argc), end = first == 0 ? call->argc : first - 1;
     *read = (stream_read_t){
-        .call = call, .keys = call->words + first, .key_count = (call->count - first) / 2, .most = UINT64_MAX};
-    for (size_t at = 1; at + option_length(call->words[at]) <= end;) {
-        if (!read_option(read, call->words + at, is_xreadgroup))
+        .call = call, .keys = call->argv + first, .key_count = (call->argc - first) / 2, .most = UINT64_MAX};
+    for (size_t at = 1; at + option_length(call->argv[at]) <= end;) {
+        if (!parse_xread_option(read, call->argv + at, is_xreadgroup))
             return false;
-        if ((at += option_length(call->words[at])) == end)
+        if ((at += option_length(call->argv[at])) == end)
             break;
     }
     if (first == 0)
         return cake__syntax_error(call);
-    if ((call->count - first) % 2 != 0) {
+    if ((call->argc - first) % 2 != 0) {
         cake__reply_error(&call->reply,
                           "ERR Unbalanced '%s' list of streams: for each stream key an ID or '%c' must be specified.",
                           is_xreadgroup ? "xreadgroup" : "xread", is_xreadgroup ? '>' : '$');
         return false;
     }
     read->is_resumed = call->client->resume.len == read->key_count * SAVED_ID_BYTES;
-    return !is_xreadgroup || read->group != NULL || cake__answer_error(call, "ERR Missing GROUP option for XREADGROUP");
+    return !is_xreadgroup || read->group != NULL || cake__reject(call, "ERR Missing GROUP option for XREADGROUP");
 }
 
 /* A blocked XREAD treats a key of another type as missing, and continues to wait. */
@@ -120,7 +111,7 @@ static bool open_key(const stream_read_t *read, size_t index, cake__stream_t *st
 static bool check_key(const stream_read_t *read, size_t index)
 {
     cake__resp_call_t *call = read->call;
-    const cake_slice_t word = read->keys[read->key_count + index];
+    const cake_slice_t arg = read->keys[read->key_count + index];
     cake__stream_t stream;
     cake__stream_group_t group;
     cake__stream_id_t id;
@@ -132,31 +123,31 @@ static bool check_key(const stream_read_t *read, size_t index)
                           CAKE__QUOTED(stream.key), CAKE__QUOTED(read->group[0]));
         return false;
     }
-    if (cake__word_is(word, "$"))
+    if (cake__arg_is(arg, "$"))
         return read->group == NULL ||
-               cake__answer_error(call, "ERR The $ ID is meaningless in the context of XREADGROUP: you want to read "
-                                        "the history of this consumer by specifying a proper ID, or use the > ID to "
-                                        "get new messages. The $ ID would just return an empty result set.");
-    if (cake__word_is(word, ">"))
+               cake__reject(call, "ERR The $ ID is meaningless in the context of XREADGROUP: you want to read "
+                                  "the history of this consumer by specifying a proper ID, or use the > ID to "
+                                  "get new messages. The $ ID would just return an empty result set.");
+    if (cake__arg_is(arg, ">"))
         return read->group != NULL ||
-               cake__answer_error(call, "ERR The > ID can be specified only when calling XREADGROUP using the GROUP "
-                                        "<group> <consumer> option.");
-    return (read->group == NULL && cake__word_is(word, "+")) || cake__word_stream_id(call, word, &id);
+               cake__reject(call, "ERR The > ID can be specified only when calling XREADGROUP using the GROUP "
+                                  "<group> <consumer> option.");
+    return (read->group == NULL && cake__arg_is(arg, "+")) || cake__arg_stream_id(call, arg, &id);
 }
 
 /* Returns the ID after which the command reads a stream. "+" starts at the newest entry, and means the same as "$" if
  * the stream is empty. The result has no meaning for ">". */
 static cake__stream_id_t start_id(const stream_read_t *read, size_t index, const cake__stream_t *stream)
 {
-    const cake_slice_t word = read->keys[read->key_count + index];
+    const cake_slice_t arg = read->keys[read->key_count + index];
     cake__stream_id_t id = stream->top_id;
     if (read->is_resumed) {
         const uint8_t *saved = read->call->client->resume.data + index * SAVED_ID_BYTES;
         return (cake__stream_id_t){cake__load_le(saved, 8), cake__load_le(saved + 8, 8)};
     }
-    if (cake__word_is(word, "+") && cake__stream_id_decrement(&id))
+    if (cake__arg_is(arg, "+") && cake__stream_id_decrement(&id))
         return id;
-    return cake__stream_id_parse(word, 0, &id) ? id : stream->last_id;
+    return cake__stream_id_parse(arg, 0, &id) ? id : stream->last_id;
 }
 
 /* ---- Delivering -------------------------------------------------------------------------------------------------- */
@@ -226,7 +217,7 @@ static void deliver_history(const stream_read_t *read, const cake__stream_t *str
 /* The next two functions return whether they have added the stream to the reply. */
 static bool serve_consumer(const stream_read_t *read, size_t index, cake__stream_t *stream)
 {
-    const bool wants_history = !cake__word_is(read->keys[read->key_count + index], ">");
+    const bool wants_history = !cake__arg_is(read->keys[read->key_count + index], ">");
     cake__stream_group_t group;
     if (!cake__stream_group_find(stream, read->group[0], &group))
         return false;
@@ -253,7 +244,7 @@ static bool serve_reader(const stream_read_t *read, size_t index, const cake__st
     return true;
 }
 
-/* ---- The commands ------------------------------------------------------------------------------------------------ */
+/* ---- Blocking ---------------------------------------------------------------------------------------------------- */
 
 static void remember_ids(const stream_read_t *read)
 {
@@ -279,7 +270,7 @@ static void run_xread(cake__resp_call_t *call)
     const size_t start = call->reply.out->len;
     stream_read_t read;
     size_t served = 0;
-    if (!read_arguments(call, &read))
+    if (!parse_xread(call, &read))
         return;
     for (size_t i = 0; i < read.key_count; i++) {
         if (!check_key(&read, i))
@@ -294,7 +285,7 @@ static void run_xread(cake__resp_call_t *call)
         const size_t end = call->reply.out->len;
         (call->reply.version == 2 ? cake__reply_array : cake__reply_map)(&call->reply, served);
         cake__stream_reply_move(&call->reply, end, start);
-    } else if (!cake__command_waits(call, read.until_ms)) {
+    } else if (!cake__block(call, read.until_ms)) {
         cake__reply_null_array(&call->reply);
     } else if (!read.is_resumed) {
         remember_ids(&read);

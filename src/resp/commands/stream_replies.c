@@ -2,7 +2,7 @@
 #include "resp/commands/stream.h"
 
 #define ID_TEXT_MAX 41u  /* An ID has two numbers of at most 20 digits, and a dash. */
-#define MOVED_MAX   128u /* This is enough for an ID and the headers of two arrays. */
+#define MOVED_MAX   128u /* An ID and the headers of two arrays fit into this many bytes. */
 
 /* Writes the digits so that they end before `end`, and returns their start. */
 static char *prepend_digits(char *end, uint64_t number)
@@ -73,7 +73,7 @@ bool cake__stream_reply_no_group(const cake__stream_t *stream, cake_slice_t name
 bool cake__stream_reply_bad_options(cake__resp_call_t *call, const char *command)
 {
     cake__reply_error(&call->reply, "ERR unknown subcommand or wrong number of arguments for '%.*s'. Try %s HELP.",
-                      CAKE__QUOTED(call->words[1]), command);
+                      CAKE__QUOTED(call->argv[1]), command);
     return false;
 }
 

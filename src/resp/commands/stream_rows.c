@@ -1,42 +1,42 @@
-/* stream_rows.c reads and writes the rows of a stream, which stream.h lists. The value of an entry is a varint count
+/* stream_records.c reads and writes the records of a stream, which stream.h lists. The value of an entry is a varint count
  * followed by that many strings. The values of the header, groups, consumers and pending entries are varints.
  *
- * The header is not rewritten when an entry is added, so XADD logs only one row. The last ID is therefore the greater
+ * The header is not rewritten when an entry is added, so XADD logs only one record. The last ID is therefore the greater
  * of the ID in the header and that of the newest entry, and the header counts removed entries instead of added ones. */
 #include "resp/commands/stream.h"
 
 #define VARINT_MAX  10u
-#define NUMBERS_MAX 6u /* No row has more numbers in its value than the header. */
+#define NUMBERS_MAX 6u /* No record has more numbers in its value than the header. */
 #define NOTHING     cake__slice("", 0)
 
-/* ---- Any row ----------------------------------------------------------------------------------------------------- */
+/* ---- Any record ----------------------------------------------------------------------------------------------------- */
 
 static cake_slice_t name_slice(const cake__stream_name_t *name)
 {
     return cake__slice(name->bytes, name->len);
 }
 
-static const cake__order_t *rows_of(const cake__stream_t *stream)
+static const cake__order_t *records_of(const cake__stream_t *stream)
 {
     return cake__direct_order(stream->call->txn, CAKE__KEY_STREAM, stream->key);
 }
 
-/* Leaves *value empty if there is no such row. */
-static bool find_row(const cake__stream_t *stream, cake_slice_t name, cake_slice_t *value)
+/* Leaves *value empty if there is no such record. */
+static bool find_record(const cake__stream_t *stream, cake_slice_t name, cake_slice_t *value)
 {
-    cake__element_t row;
-    const bool exists = cake__direct_get(stream->call->txn, CAKE__KEY_STREAM, stream->key, name, &row);
-    *value = exists ? row.value : NOTHING;
+    cake__element_t record;
+    const bool exists = cake__direct_get(stream->call->txn, CAKE__KEY_STREAM, stream->key, name, &record);
+    *value = exists ? record.value : NOTHING;
     return exists;
 }
 
-static void put_row(const cake__stream_t *stream, cake_slice_t name, cake_slice_t value)
+static void put_record(const cake__stream_t *stream, cake_slice_t name, cake_slice_t value)
 {
     cake__direct_put(stream->call->txn, CAKE__KEY_STREAM, stream->key, name, value, 0);
 }
 
-/* The row must exist. */
-static void remove_row(const cake__stream_t *stream, cake_slice_t name)
+/* The record must exist. */
+static void remove_record(const cake__stream_t *stream, cake_slice_t name)
 {
     cake__direct_change(stream->call->txn, (cake__effect_t){CAKE__EFFECT_REMOVE, .key = stream->key, .name = name});
 }
@@ -48,7 +48,7 @@ static void put_numbers(const cake__stream_t *stream, cake_slice_t name, const u
     CAKE_ASSERT(count <= NUMBERS_MAX);
     for (size_t i = 0; i < count; i++)
         cake__put_varint(&value, numbers[i]);
-    put_row(stream, name, cake__buf_slice(&value));
+    put_record(stream, name, cake__buf_slice(&value));
 }
 
 static cake__stream_id_t read_id(cake__reader_t *reader)
@@ -57,7 +57,7 @@ static cake__stream_id_t read_id(cake__reader_t *reader)
     return (cake__stream_id_t){ms, cake__get_varint(reader)};
 }
 
-/* Returns the name of the row of a group or a consumer. The caller frees the buffer. */
+/* Returns the name of the record of a group or a consumer. The caller frees the buffer. */
 static cake__buf_t make_long_name(const cake__stream_t *stream, cake__stream_table_t table, uint64_t number,
                                   cake_slice_t suffix)
 {
@@ -71,9 +71,9 @@ static cake__buf_t make_long_name(const cake__stream_t *stream, cake__stream_tab
 
 /* ---- The header -------------------------------------------------------------------------------------------------- */
 
-static void load_stream(cake__stream_t *stream, const cake__order_t *rows)
+static void load_stream(cake__stream_t *stream, const cake__order_t *records)
 {
-    const cake_slice_t header = cake__order_at(rows, 0).value;
+    const cake_slice_t header = cake__order_at(records, 0).value;
     cake__reader_t reader = cake__reader(header.data, header.len);
     stream->exists = true;
     stream->last_id = read_id(&reader);
@@ -81,12 +81,12 @@ static void load_stream(cake__stream_t *stream, const cake__order_t *rows)
     stream->removed = cake__get_varint(&reader);
     stream->last_number = cake__get_varint(&reader);
 
-    const size_t first = cake__name_rank(rows, cake__slice(&(uint8_t){CAKE__STREAM_ENTRIES}, 1));
-    stream->length = rows->count - first;
+    const size_t first = cake__name_rank(records, cake__slice(&(uint8_t){CAKE__STREAM_ENTRIES}, 1));
+    stream->length = records->count - first;
     if (stream->length == 0)
         return;
-    stream->first_id = cake__stream_id_decode(cake__order_at(rows, first).name);
-    stream->top_id = cake__stream_id_decode(cake__order_at(rows, rows->count - 1).name);
+    stream->first_id = cake__stream_id_decode(cake__order_at(records, first).name);
+    stream->top_id = cake__stream_id_decode(cake__order_at(records, records->count - 1).name);
     if (cake__stream_id_less(stream->last_id, stream->top_id))
         stream->last_id = stream->top_id;
 }
@@ -94,7 +94,7 @@ static void load_stream(cake__stream_t *stream, const cake__order_t *rows)
 bool cake__stream_open(cake__resp_call_t *call, cake_slice_t key, cake__stream_t *out)
 {
     *out = (cake__stream_t){.call = call, .key = key};
-    if (!cake__require_consistent(call))
+    if (!cake__require_dataset(call))
         return false;
     const cake__object_t *object = cake__direct_find(call->txn, key);
     if (object != NULL && object->kind != CAKE__KEY_STREAM)
@@ -128,13 +128,13 @@ static void read_ahead(cake__stream_scan_t *scan)
 static cake__stream_scan_t begin_scan(const cake__stream_t *stream, size_t prefix_len, cake_slice_t start,
                                       cake_slice_t end, bool is_descending)
 {
-    const cake__order_t *rows = rows_of(stream);
-    const size_t start_rank = cake__name_rank(rows, start), end_rank = cake__name_rank(rows, end);
+    const cake__order_t *records = records_of(stream);
+    const size_t start_rank = cake__name_rank(records, start), end_rank = cake__name_rank(records, end);
     cake__stream_scan_t scan = {
         .stream = stream,
         .left = start_rank < end_rank ? end_rank - start_rank : 0,
         .prefix_len = prefix_len,
-        .walk = cake__order_from(rows, is_descending ? rows->count - end_rank : start_rank, is_descending),
+        .walk = cake__order_from(records, is_descending ? records->count - end_rank : start_rank, is_descending),
         .changes = stream->call->txn->direct->changes,
     };
     read_ahead(&scan);
@@ -174,42 +174,42 @@ bool cake__stream_scan_next(cake__stream_scan_t *scan)
     cake__txn_t *txn = scan->stream->call->txn;
     if (scan->left == 0 || !cake__direct_spend(txn, 1))
         return false;
-    const cake__scored_t row = scan->upcoming;
+    const cake__scored_t record = scan->upcoming;
     if (--scan->left > 0 && scan->changes != txn->direct->changes) {
         CAKE_ASSERT(!scan->walk.is_descending);
-        const cake__order_t *rows = rows_of(scan->stream);
-        scan->walk = cake__order_from(rows, cake__name_rank(rows, row.name) + 1, false);
+        const cake__order_t *records = records_of(scan->stream);
+        scan->walk = cake__order_from(records, cake__name_rank(records, record.name) + 1, false);
         scan->changes = txn->direct->changes;
     }
     read_ahead(scan);
-    scan->suffix = cake__slice((const char *)row.name.data + scan->prefix_len, row.name.len - scan->prefix_len);
-    scan->value = row.value;
+    scan->suffix = cake__slice((const char *)record.name.data + scan->prefix_len, record.name.len - scan->prefix_len);
+    scan->value = record.value;
     return txn->err == 0;
 }
 
 void cake__stream_scan_remove(cake__stream_scan_t *scan)
 {
     for (cake_slice_t name = scan->upcoming.name; cake__stream_scan_next(scan); name = scan->upcoming.name)
-        remove_row(scan->stream, name);
+        remove_record(scan->stream, name);
 }
 
 /* ---- Entries ----------------------------------------------------------------------------------------------------- */
 
-void cake__stream_entry_add(cake__stream_t *stream, cake__stream_id_t id, const cake_slice_t *words, size_t count)
+void cake__stream_entry_add(cake__stream_t *stream, cake__stream_id_t id, const cake_slice_t *args, size_t count)
 {
     const cake__stream_name_t name = cake__stream_id_name(CAKE__STREAM_ENTRIES, 0, id);
     cake__buf_t fields = {.alloc = stream->call->txn->alloc};
     size_t bytes = VARINT_MAX;
     for (size_t i = 0; i < count; i++)
-        bytes += VARINT_MAX + words[i].len;
+        bytes += VARINT_MAX + args[i].len;
     (void)cake__buf_reserve(&fields, bytes);
     cake__put_varint(&fields, count);
     for (size_t i = 0; i < count; i++)
-        cake__put_string(&fields, words[i]);
+        cake__put_string(&fields, args[i]);
     cake__txn_fail(stream->call->txn, fields.err);
     if (!stream->exists)
         cake__stream_save(stream);
-    put_row(stream, name_slice(&name), cake__buf_slice(&fields));
+    put_record(stream, name_slice(&name), cake__buf_slice(&fields));
     cake__buf_free(&fields);
     stream->last_id = id;
     stream->length++;
@@ -218,16 +218,16 @@ void cake__stream_entry_add(cake__stream_t *stream, cake__stream_id_t id, const 
 bool cake__stream_entry_find(const cake__stream_t *stream, cake__stream_id_t id, cake_slice_t *fields)
 {
     const cake__stream_name_t name = cake__stream_id_name(CAKE__STREAM_ENTRIES, 0, id);
-    return find_row(stream, name_slice(&name), fields);
+    return find_record(stream, name_slice(&name), fields);
 }
 
 bool cake__stream_entry_remove(cake__stream_t *stream, cake__stream_id_t id)
 {
     const cake__stream_name_t name = cake__stream_id_name(CAKE__STREAM_ENTRIES, 0, id);
     cake_slice_t fields;
-    if (!find_row(stream, name_slice(&name), &fields))
+    if (!find_record(stream, name_slice(&name), &fields))
         return false;
-    remove_row(stream, name_slice(&name));
+    remove_record(stream, name_slice(&name));
     stream->length--;
     stream->removed++;
     return true;
@@ -247,10 +247,10 @@ cake__stream_group_t cake__stream_group_decode(cake_slice_t name, cake_slice_t v
 
 bool cake__stream_group_find(const cake__stream_t *stream, cake_slice_t name, cake__stream_group_t *out)
 {
-    cake__buf_t row_name = make_long_name(stream, CAKE__STREAM_GROUPS, 0, name);
+    cake__buf_t record_name = make_long_name(stream, CAKE__STREAM_GROUPS, 0, name);
     cake_slice_t value;
-    const bool exists = find_row(stream, cake__buf_slice(&row_name), &value);
-    cake__buf_free(&row_name);
+    const bool exists = find_record(stream, cake__buf_slice(&record_name), &value);
+    cake__buf_free(&record_name);
     *out = cake__stream_group_decode(name, value);
     return exists;
 }
@@ -279,7 +279,7 @@ void cake__stream_group_remove(const cake__stream_t *stream, const cake__stream_
         (void)cake__stream_consumer_remove(stream, &consumer);
     }
     cake__buf_t name = make_long_name(stream, CAKE__STREAM_GROUPS, 0, group->name);
-    remove_row(stream, cake__buf_slice(&name));
+    remove_record(stream, cake__buf_slice(&name));
     cake__buf_free(&name);
 }
 
@@ -299,10 +299,10 @@ cake__stream_consumer_t cake__stream_consumer_decode(const cake__stream_group_t 
 bool cake__stream_consumer_find(const cake__stream_t *stream, const cake__stream_group_t *group, cake_slice_t name,
                                 cake__stream_consumer_t *out)
 {
-    cake__buf_t row_name = make_long_name(stream, CAKE__STREAM_CONSUMERS, group->number, name);
+    cake__buf_t record_name = make_long_name(stream, CAKE__STREAM_CONSUMERS, group->number, name);
     cake_slice_t value;
-    const bool exists = find_row(stream, cake__buf_slice(&row_name), &value);
-    cake__buf_free(&row_name);
+    const bool exists = find_record(stream, cake__buf_slice(&record_name), &value);
+    cake__buf_free(&record_name);
     *out = cake__stream_consumer_decode(group, name, value);
     return exists;
 }
@@ -310,8 +310,8 @@ bool cake__stream_consumer_find(const cake__stream_t *stream, const cake__stream
 void cake__stream_consumer_register(cake__stream_t *stream, cake__stream_consumer_t *consumer)
 {
     consumer->number = ++stream->last_number;
-    const cake__stream_name_t row_name = cake__stream_prefix(CAKE__STREAM_CONSUMER_NAMES, consumer->number);
-    put_row(stream, name_slice(&row_name), consumer->name);
+    const cake__stream_name_t record_name = cake__stream_prefix(CAKE__STREAM_CONSUMER_NAMES, consumer->number);
+    put_record(stream, name_slice(&record_name), consumer->name);
     cake__stream_save(stream);
 }
 
@@ -347,17 +347,17 @@ size_t cake__stream_consumer_remove(const cake__stream_t *stream, const cake__st
     }
     const cake__stream_name_t number_name = cake__stream_prefix(CAKE__STREAM_CONSUMER_NAMES, consumer->number);
     cake__buf_t name = make_long_name(stream, CAKE__STREAM_CONSUMERS, consumer->group_number, consumer->name);
-    remove_row(stream, name_slice(&number_name));
-    remove_row(stream, cake__buf_slice(&name));
+    remove_record(stream, name_slice(&number_name));
+    remove_record(stream, cake__buf_slice(&name));
     cake__buf_free(&name);
     return pending_count;
 }
 
 cake_slice_t cake__stream_consumer_name(const cake__stream_t *stream, uint64_t number)
 {
-    const cake__stream_name_t row_name = cake__stream_prefix(CAKE__STREAM_CONSUMER_NAMES, number);
+    const cake__stream_name_t record_name = cake__stream_prefix(CAKE__STREAM_CONSUMER_NAMES, number);
     cake_slice_t name;
-    (void)find_row(stream, name_slice(&row_name), &name);
+    (void)find_record(stream, name_slice(&record_name), &name);
     return name;
 }
 
@@ -377,7 +377,7 @@ bool cake__stream_pending_find(const cake__stream_t *stream, uint64_t group_numb
 {
     const cake__stream_name_t name = cake__stream_id_name(CAKE__STREAM_PENDING, group_number, id);
     cake_slice_t value;
-    const bool exists = find_row(stream, name_slice(&name), &value);
+    const bool exists = find_record(stream, name_slice(&name), &value);
     *out = cake__stream_pending_decode(id, value);
     return exists;
 }
@@ -391,18 +391,18 @@ void cake__stream_pending_assign(const cake__stream_t *stream, const cake__strea
     if (pending->consumer_number == consumer->number)
         return;
     name = cake__stream_id_name(CAKE__STREAM_OWNED, consumer->number, pending->id);
-    put_row(stream, name_slice(&name), NOTHING);
+    put_record(stream, name_slice(&name), NOTHING);
     if (pending->consumer_number == 0)
         return;
     name = cake__stream_id_name(CAKE__STREAM_OWNED, pending->consumer_number, pending->id);
-    remove_row(stream, name_slice(&name));
+    remove_record(stream, name_slice(&name));
 }
 
 void cake__stream_pending_remove(const cake__stream_t *stream, uint64_t group_number,
                                  const cake__stream_pending_t *pending)
 {
     cake__stream_name_t name = cake__stream_id_name(CAKE__STREAM_PENDING, group_number, pending->id);
-    remove_row(stream, name_slice(&name));
+    remove_record(stream, name_slice(&name));
     name = cake__stream_id_name(CAKE__STREAM_OWNED, pending->consumer_number, pending->id);
-    remove_row(stream, name_slice(&name));
+    remove_record(stream, name_slice(&name));
 }

@@ -27,9 +27,9 @@ static int run_line(stream_fixture_t *fixture, const char *line)
 {
     cake_slice_t words[16];
     cake__resp_call_t call = fixture->call;
-    for (call.words = words; *line != '\0'; line += strspn(line, " ")) {
-        words[call.count] = cake__slice(line, strcspn(line, " "));
-        line += words[call.count++].len;
+    for (call.argv = words; *line != '\0'; line += strspn(line, " ")) {
+        words[call.argc] = cake__slice(line, strcspn(line, " "));
+        line += words[call.argc++].len;
     }
     cake__buf_clear(&fixture->out);
     cake__effect_writer_truncate(&fixture->direct.effects, 0);

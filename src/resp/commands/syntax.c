@@ -1,11 +1,11 @@
-/* syntax.c converts the syntax of a command into the tree of arguments that COMMAND DOCS returns.
+/* syntax.c converts the syntax in a command's row into the tree of arguments that COMMAND DOCS returns.
  *
  *      value       an argument                     TOKEN       a literal word
  *      [a b]       an optional sequence            (a b)       a required sequence
  *      (a|b c)     a choice of sequences           a...        a repetition
  *
  * For example, "key [NX|XX] (score member)..." is a key, an optional "oneof" of two tokens, and a repeated "block". The
- * only input is the catalog, so the brackets are known to be balanced. */
+ * only input comes from the rows, so the brackets are known to be balanced. */
 #include "resp/commands/catalog.h"
 #include "resp/commands/command.h"
 
@@ -15,7 +15,7 @@ typedef struct syntax_span {
 } syntax_span_t;
 
 typedef struct syntax_argument {
-    syntax_span_t token; /* This word precedes the argument. It may be empty. */
+    syntax_span_t token; /* The token precedes the argument, and may be empty. */
     bool is_optional;
     bool is_repeated;
     bool repeats_token;
@@ -102,12 +102,12 @@ static const char *type_of_value(cake_slice_t name)
         "start",  "numkeys", "numlocal", "numfields", "numreplicas", "milliseconds", NULL};
     static const char *const doubles[] = {"height", "increment", "latitude", "longitude", "radius",
                                           "score",  "timeout",   "weight",   "width",     NULL};
-    return cake__word_among(name, keys) >= 0       ? "key"
-           : cake__word_among(name, integers) >= 0 ? "integer"
-           : cake__word_among(name, doubles) >= 0  ? "double"
-           : strncmp(name.data, "unix-", 5) == 0   ? "unix-time"
-           : cake__word_is(name, "pattern")        ? "pattern"
-                                                   : "string";
+    return cake__arg_index(name, keys) >= 0       ? "key"
+           : cake__arg_index(name, integers) >= 0 ? "integer"
+           : cake__arg_index(name, doubles) >= 0  ? "double"
+           : strncmp(name.data, "unix-", 5) == 0  ? "unix-time"
+           : cake__arg_is(name, "pattern")        ? "pattern"
+                                                  : "string";
 }
 
 /* Writes the COMMAND DOCS map of one argument, whose name is the first word of `text`. If the argument has nested

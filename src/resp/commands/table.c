@@ -106,7 +106,7 @@ cake__listed_t *cake__listed_find(cake__commands_t *commands, cake_slice_t name)
     for (size_t at = place_of(name); commands->places[at].command != NULL; at = (at + 1) % CAKE__COMMAND_PLACES) {
         cake__listed_t *listed = &commands->places[at];
         if (listed->name_len == name.len &&
-            (listed->tag != 0 ? listed->tag == tag : cake__word_is(name, listed->command->name)))
+            (listed->tag != 0 ? listed->tag == tag : cake__arg_is(name, listed->command->name)))
             return listed;
     }
     return NULL;
@@ -145,20 +145,20 @@ void cake__run_subcommand(cake__resp_call_t *call, const char *name, const cake_
 {
     char room[NAME_MAX_BYTES];
     const cake__subcommand_t *row = rows;
-    while (row->name != NULL && !cake__word_is(call->words[1], row->name))
+    while (row->name != NULL && !cake__arg_is(call->argv[1], row->name))
         row++;
     call->client->last_subcommand = row->name;
-    const bool is_help = row->name == NULL && cake__word_is(call->words[1], "help");
-    if (is_help && call->count > 2)
+    const bool is_help = row->name == NULL && cake__arg_is(call->argv[1], "help");
+    if (is_help && call->argc > 2)
         cake__reply_error(&call->reply, "ERR wrong number of arguments for '%s|help' command", name);
     else if (is_help && call->only_checks)
         return;
     else if (is_help)
         help(call, name, rows);
     else if (row->name == NULL)
-        cake__reply_error(&call->reply, "ERR unknown subcommand '%.*s'. Try %s HELP.", CAKE__QUOTED(call->words[1]),
+        cake__reply_error(&call->reply, "ERR unknown subcommand '%.*s'. Try %s HELP.", CAKE__QUOTED(call->argv[1]),
                           in_capitals(name, room));
-    else if (!cake__words_fit(row->words, call->count))
+    else if (!cake__words_fit(row->words, call->argc))
         cake__reply_error(&call->reply, "ERR wrong number of arguments for '%s|%s' command", name, row->name);
     else if ((!row->is_admins || cake__is_admin(call)) && !call->only_checks)
         row->run(call);
@@ -169,7 +169,7 @@ bool cake__subcommand_check(const cake__resp_call_t *call, const cake__listed_t 
     const size_t answered = call->reply.out->len;
     cake__resp_call_t check = *call;
     check.only_checks = true;
-    if ((listed->flags & CAKE__COMMAND_CONTAINER) != 0 && call->count > 1)
+    if ((listed->flags & CAKE__COMMAND_CONTAINER) != 0 && call->argc > 1)
         listed->command->run(&check);
     return call->reply.out->len == answered;
 }

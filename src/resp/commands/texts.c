@@ -1,12 +1,11 @@
-/* Commands on parts of strings. A string is written whole: of two nodes that change parts at once, the later wins. */
 #include "resp/commands/rows.h"
 
-#define COMPARED_MAX (16u << 20) /* the product of two lengths; so the shorter fits 16 bits */
+#define COMPARED_MAX (16u << 20) /* LCS limits the product of both lengths, so the shorter length fits 16 bits. */
 
-uint8_t *cake__copy_text(cake__resp_call_t *call, cake_slice_t text, uint64_t len)
+uint8_t *cake__copy_string(cake__resp_call_t *call, cake_slice_t text, uint64_t len)
 {
     if (len > call->txn->store->options.max_value_bytes) {
-        (void)cake__answer_error(call, "ERR string exceeds maximum allowed size (--max-value-mib)");
+        (void)cake__reject(call, "ERR string exceeds maximum allowed size (--max-value-mib)");
         return NULL;
     }
     uint8_t *copy = cake__calloc(call->txn->alloc, 1, (size_t)len + 1);
@@ -17,21 +16,21 @@ uint8_t *cake__copy_text(cake__resp_call_t *call, cake_slice_t text, uint64_t le
     return copy;
 }
 
-cake__span_t cake__text_span(size_t count, int64_t from, int64_t to)
+cake__span_t cake__string_span(size_t count, int64_t from, int64_t to)
 {
     return cake__span_of(count, from, to < -(int64_t)count && (from >= 0 || from <= to) ? 0 : to);
 }
 
 static void write_at(cake__resp_call_t *call, const cake__string_t *string, uint64_t at, const char *event)
 {
-    const cake_slice_t with = call->words[call->count - 1];
-    uint64_t len = cake__max_u64(string->text.len, at + with.len);
-    uint8_t *text = cake__copy_text(call, string->text, len);
+    const cake_slice_t part = call->argv[call->argc - 1];
+    uint64_t len = cake__max_u64(string->text.len, at + part.len);
+    uint8_t *text = cake__copy_string(call, string->text, len);
     if (text == NULL)
         return;
-    if (with.len > 0)
-        memcpy(text + at, with.data, with.len);
-    cake__write_string(call, call->words[1], cake__slice(text, (size_t)len), string->expires_ms, event);
+    if (part.len > 0)
+        memcpy(text + at, part.data, part.len);
+    cake__write_string(call, call->argv[1], cake__slice(text, (size_t)len), string->expires_ms, event);
     cake__free(call->txn->alloc, text);
     cake__reply_integer(&call->reply, (int64_t)len);
 }
@@ -39,7 +38,7 @@ static void write_at(cake__resp_call_t *call, const cake__string_t *string, uint
 static void run_append(cake__resp_call_t *call)
 {
     cake__string_t string;
-    if (cake__read_string(call, call->words[1], &string))
+    if (cake__read_string(call, call->argv[1], &string))
         write_at(call, &string, string.text.len, "append");
 }
 
@@ -47,11 +46,10 @@ static void run_setrange(cake__resp_call_t *call)
 {
     cake__string_t string;
     int64_t at;
-    if (!cake__word_integer(call, call->words[2], &at) ||
-        (at < 0 && !cake__answer_error(call, "ERR offset is out of range")) ||
-        !cake__read_string(call, call->words[1], &string))
+    if (!cake__arg_integer(call, call->argv[2], &at) || (at < 0 && !cake__reject(call, "ERR offset is out of range")) ||
+        !cake__read_string(call, call->argv[1], &string))
         return;
-    if (call->words[3].len == 0)
+    if (call->argv[3].len == 0)
         cake__reply_integer(&call->reply, (int64_t)string.text.len);
     else
         write_at(call, &string, (uint64_t)at, "setrange");
@@ -65,15 +63,15 @@ typedef struct {
 static void reply_range(void *arg, cake_slice_t text, uint64_t expires_ms)
 {
     const range_t *range = arg;
-    const cake__span_t span = cake__text_span(text.len, range->from, range->to);
+    const cake__span_t span = cake__string_span(text.len, range->from, range->to);
     const cake_slice_t part = cake__slice(span.count == 0 ? "" : (const char *)text.data + span.first, span.count);
-    cake__answer_value(range->call, &part);
+    cake__reply_value(range->call, &part);
 }
 
 static void run_getrange(cake__resp_call_t *call)
 {
     range_t range = {.call = call};
-    if (cake__word_integer(call, call->words[2], &range.from) && cake__word_integer(call, call->words[3], &range.to))
+    if (cake__arg_integer(call, call->argv[2], &range.from) && cake__arg_integer(call, call->argv[3], &range.to))
         cake__visit_string(call, reply_range, &range);
 }
 
@@ -87,129 +85,128 @@ static void run_strlen(cake__resp_call_t *call)
     cake__visit_string(call, reply_length, &call->reply);
 }
 
-/* ---- what two have in common --------------------------------------------------------------------------------------*/
+/* ---- LCS: the longest common subsequence ------------------------------------------------------------------------- */
 
 typedef struct {
-    bool tells_len, tells_places, tells_each_len;
-    int64_t least; /* bytes of a match that is told */
+    bool wants_len, wants_indexes, wants_match_len;
+    int64_t minimum; /* The reply omits shorter matches. */
     const uint8_t *a, *b;
-    size_t rows, columns; /* one more than these have bytes */
-    uint16_t *lens;       /* [i][j]: of the longest common part of the first i and the first j bytes */
-} common_t;
+    size_t rows, columns; /* Each number is the length of one string, plus 1. */
+    uint16_t *lens;       /* Cell [i][j] has the length of the LCS of the first i and the first j bytes. */
+} lcs_t;
 
-static bool read_common(cake__resp_call_t *call, common_t *out)
+static bool parse_lcs(cake__resp_call_t *call, lcs_t *out)
 {
-    for (size_t i = 3; i < call->count; i++) {
-        if (cake__word_is(call->words[i], "len"))
-            out->tells_len = true;
-        else if (cake__word_is(call->words[i], "idx"))
-            out->tells_places = true;
-        else if (cake__word_is(call->words[i], "withmatchlen"))
-            out->tells_each_len = true;
-        else if (!cake__word_is(call->words[i], "minmatchlen") || i + 1 == call->count)
+    for (size_t i = 3; i < call->argc; i++) {
+        if (cake__arg_is(call->argv[i], "len"))
+            out->wants_len = true;
+        else if (cake__arg_is(call->argv[i], "idx"))
+            out->wants_indexes = true;
+        else if (cake__arg_is(call->argv[i], "withmatchlen"))
+            out->wants_match_len = true;
+        else if (!cake__arg_is(call->argv[i], "minmatchlen") || i + 1 == call->argc)
             return cake__syntax_error(call);
-        else if (!cake__word_integer(call, call->words[++i], &out->least))
+        else if (!cake__arg_integer(call, call->argv[++i], &out->minimum))
             return false;
     }
-    return !(out->tells_len && out->tells_places) ||
-           cake__answer_error(call, "ERR If you want both the length and indexes, please just use IDX.");
+    return !(out->wants_len && out->wants_indexes) ||
+           cake__reject(call, "ERR If you want both the length and indexes, please just use IDX.");
 }
 
-static uint16_t *len_at(const common_t *common, size_t i, size_t j)
+static uint16_t *len_at(const lcs_t *lcs, size_t i, size_t j)
 {
-    return &common->lens[i * common->columns + j];
+    return &lcs->lens[i * lcs->columns + j];
 }
 
-static size_t compare(const common_t *common)
+static size_t fill_table(const lcs_t *lcs)
 {
-    for (size_t i = 1; i < common->rows; i++) {
-        for (size_t j = 1; j < common->columns; j++)
-            *len_at(common, i, j) =
-                (uint16_t)(common->a[i - 1] == common->b[j - 1]
-                               ? *len_at(common, i - 1, j - 1) + 1u
-                               : cake__max_u64(*len_at(common, i - 1, j), *len_at(common, i, j - 1)));
+    for (size_t i = 1; i < lcs->rows; i++) {
+        for (size_t j = 1; j < lcs->columns; j++)
+            *len_at(lcs, i, j) = (uint16_t)(lcs->a[i - 1] == lcs->b[j - 1]
+                                                ? *len_at(lcs, i - 1, j - 1) + 1u
+                                                : cake__max_u64(*len_at(lcs, i - 1, j), *len_at(lcs, i, j - 1)));
     }
-    return *len_at(common, common->rows - 1, common->columns - 1);
+    return *len_at(lcs, lcs->rows - 1, lcs->columns - 1);
 }
 
-static void reply_match(const cake__reply_t *reply, const common_t *common, const size_t from[2], size_t len)
+static void reply_match(const cake__reply_t *reply, const lcs_t *lcs, const size_t from[2], size_t len)
 {
-    cake__reply_array(reply, common->tells_each_len ? 3 : 2);
+    cake__reply_array(reply, lcs->wants_match_len ? 3 : 2);
     for (int i = 0; i < 2; i++) {
         cake__reply_array(reply, 2);
         cake__reply_integer(reply, (int64_t)from[i]);
         cake__reply_integer(reply, (int64_t)(from[i] + len - 1));
     }
-    if (common->tells_each_len)
+    if (lcs->wants_match_len)
         cake__reply_integer(reply, (int64_t)len);
 }
 
-/* From the end, and returns how many matches there are. text and reply may be NULL. */
-static size_t trace(const common_t *common, uint8_t *text, const cake__reply_t *reply)
+/* Walks the table back from its end, and returns the number of matches. `text` and `reply` may be NULL. */
+static size_t trace_back(const lcs_t *lcs, uint8_t *text, const cake__reply_t *reply)
 {
     size_t matches = 0;
-    for (size_t i = common->rows - 1, j = common->columns - 1; i > 0 && j > 0;) {
+    for (size_t i = lcs->rows - 1, j = lcs->columns - 1; i > 0 && j > 0;) {
         size_t len = 0;
-        for (; i > 0 && j > 0 && common->a[i - 1] == common->b[j - 1]; len++)
+        for (; i > 0 && j > 0 && lcs->a[i - 1] == lcs->b[j - 1]; len++)
             i--, j--;
         if (len == 0) {
-            *(*len_at(common, i - 1, j) > *len_at(common, i, j - 1) ? &i : &j) -= 1;
+            *(*len_at(lcs, i - 1, j) > *len_at(lcs, i, j - 1) ? &i : &j) -= 1;
             continue;
         }
         if (text != NULL)
-            memcpy(text + *len_at(common, i, j), common->a + i, len);
-        matches += (int64_t)len >= common->least;
-        if (reply != NULL && (int64_t)len >= common->least)
-            reply_match(reply, common, (const size_t[]){i, j}, len);
+            memcpy(text + *len_at(lcs, i, j), lcs->a + i, len);
+        matches += (int64_t)len >= lcs->minimum;
+        if (reply != NULL && (int64_t)len >= lcs->minimum)
+            reply_match(reply, lcs, (const size_t[]){i, j}, len);
     }
     return matches;
 }
 
-static void reply_common(const cake__reply_t *reply, const common_t *common, size_t len)
+static void reply_lcs(const cake__reply_t *reply, const lcs_t *lcs, size_t len)
 {
-    uint8_t text[1u << 12]; /* the root of COMPARED_MAX */
-    if (common->tells_places) {
+    uint8_t text[1u << 12]; /* The shorter string has at most the square root of COMPARED_MAX bytes. */
+    if (lcs->wants_indexes) {
         cake__reply_map(reply, 2);
         cake__reply_text(reply, "matches");
-        cake__reply_array(reply, trace(common, NULL, NULL));
-        (void)trace(common, NULL, reply);
+        cake__reply_array(reply, trace_back(lcs, NULL, NULL));
+        (void)trace_back(lcs, NULL, reply);
         cake__reply_text(reply, "len");
     }
-    if (common->tells_places || common->tells_len) {
+    if (lcs->wants_indexes || lcs->wants_len) {
         cake__reply_integer(reply, (int64_t)len);
         return;
     }
     CAKE_ASSERT(len <= sizeof text);
-    (void)trace(common, text, NULL);
+    (void)trace_back(lcs, text, NULL);
     cake__reply_bulk(reply, cake__slice(text, len));
 }
 
 static void run_lcs(cake__resp_call_t *call)
 {
     cake__string_t one, two;
-    common_t common = {0};
-    bool fit = cake__key_fits(call->txn, call->words[1], CAKE__KEY_STRING) &&
-               cake__key_fits(call->txn, call->words[2], CAKE__KEY_STRING);
-    if ((!fit && !cake__answer_error(call, "ERR The specified keys must contain string values")) ||
-        !read_common(call, &common))
+    lcs_t lcs = {0};
+    bool are_strings = cake__key_fits(call->txn, call->argv[1], CAKE__KEY_STRING) &&
+                       cake__key_fits(call->txn, call->argv[2], CAKE__KEY_STRING);
+    if ((!are_strings && !cake__reject(call, "ERR The specified keys must contain string values")) ||
+        !parse_lcs(call, &lcs))
         return;
-    cake__string_get(call->txn, call->words[1], &one);
-    cake__string_get(call->txn, call->words[2], &two);
-    common.a = one.text.data;
-    common.b = two.text.data;
-    common.rows = one.text.len + 1;
-    common.columns = two.text.len + 1;
-    if (common.rows > COMPARED_MAX / common.columns) {
-        (void)cake__answer_error(
+    cake__string_get(call->txn, call->argv[1], &one);
+    cake__string_get(call->txn, call->argv[2], &two);
+    lcs.a = one.text.data;
+    lcs.b = two.text.data;
+    lcs.rows = one.text.len + 1;
+    lcs.columns = two.text.len + 1;
+    if (lcs.rows > COMPARED_MAX / lcs.columns) {
+        (void)cake__reject(
             call, "ERR the strings are too long for LCS: the product of their lengths is limited to about 16 million");
         return;
     }
-    common.lens = cake__calloc(call->txn->alloc, common.rows * common.columns, sizeof *common.lens);
-    if (common.lens != NULL)
-        reply_common(&call->reply, &common, compare(&common));
+    lcs.lens = cake__calloc(call->txn->alloc, lcs.rows * lcs.columns, sizeof *lcs.lens);
+    if (lcs.lens != NULL)
+        reply_lcs(&call->reply, &lcs, fill_table(&lcs));
     else
         cake__txn_fail(call->txn, CAKE_ENOMEM);
-    cake__free(call->txn->alloc, common.lens);
+    cake__free(call->txn->alloc, lcs.lens);
 }
 
 const cake__command_t cake__text_rows[] = {

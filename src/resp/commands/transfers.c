@@ -1,5 +1,3 @@
-/* Commands that transfer whole values in consistent databases: between keys, between databases, and to and from a
- * client. RENAME and MOVE log a single effect, so a value may have any size. */
 #include "resp/commands/transfers.h"
 
 #include "resp/clients/news.h"
@@ -14,7 +12,7 @@ typedef struct {
     bool replaces;
     bool is_absolute;
     int64_t idle_s;
-    int64_t expires_ms; /* This is 0 if the key gets no TTL. */
+    int64_t expires_ms; /* The value 0 means that the key gets no TTL. */
 } restore_options_t;
 
 /* Makes keys and events refer to another database, and returns the previous one. */
@@ -25,10 +23,10 @@ static unsigned switch_db(cake__resp_call_t *call, unsigned db)
     return previous;
 }
 
-bool cake__word_target_db(cake__resp_call_t *call, cake_slice_t word, cake_slice_t key, unsigned *db)
+bool cake__word_target_db(cake__resp_call_t *call, cake_slice_t arg, cake_slice_t key, unsigned *db)
 {
     int64_t number;
-    if (!cake__word_integer(call, word, &number))
+    if (!cake__arg_integer(call, arg, &number))
         return false;
     if (number >= 0 && number < CAKE_REDIS_DBS_MAX && !call->client->server->dbs[number].is_consistent) {
         cake__reply_error(&call->reply,
@@ -37,7 +35,7 @@ bool cake__word_target_db(cake__resp_call_t *call, cake_slice_t word, cake_slice
                           (unsigned)number);
         return false;
     }
-    if (!cake__word_db(call, word, db))
+    if (!cake__arg_db(call, arg, db))
         return false;
     if (cake__may_update(call->client, *db, key))
         return true;
@@ -73,7 +71,7 @@ static void copy_value(cake__txn_t *txn, const cake__object_t *source, cake_slic
 bool cake__transfer_key(cake__resp_call_t *call, const cake__transfer_t *transfer)
 {
     cake__txn_t *txn = call->txn;
-    const cake__object_t *source = cake__direct_find(txn, call->words[1]);
+    const cake__object_t *source = cake__direct_find(txn, call->argv[1]);
     if (source == NULL)
         return false;
     const unsigned source_db = switch_db(call, transfer->db);
@@ -84,12 +82,12 @@ bool cake__transfer_key(cake__resp_call_t *call, const cake__transfer_t *transfe
         if (transfer->from_event == NULL)
             copy_value(txn, source, transfer->key);
         else
-            cake__direct_change(txn, (cake__effect_t){CAKE__EFFECT_RENAME, .key = transfer->key, .name = call->words[1],
+            cake__direct_change(txn, (cake__effect_t){CAKE__EFFECT_RENAME, .key = transfer->key, .name = call->argv[1],
                                                       .other_db = source_db});
         set_used(txn, transfer->key, txn->now_ms);
         (void)switch_db(call, source_db);
         if (transfer->from_event != NULL)
-            cake__notify_change(call, CAKE__KEY_NONE, transfer->from_event, call->words[1]);
+            cake__notify_change(call, CAKE__KEY_NONE, transfer->from_event, call->argv[1]);
         (void)switch_db(call, transfer->db);
         cake__notify_change(call, CAKE__KEY_NONE, transfer->to_event, transfer->key);
     }
@@ -99,30 +97,30 @@ bool cake__transfer_key(cake__resp_call_t *call, const cake__transfer_t *transfe
 
 static void run_move(cake__resp_call_t *call)
 {
-    cake__transfer_t move = {.key = call->words[1], .from_event = "move_from", .to_event = "move_to"};
-    if (!cake__require_consistent(call) || !cake__word_target_db(call, call->words[2], move.key, &move.db))
+    cake__transfer_t move = {.key = call->argv[1], .from_event = "move_from", .to_event = "move_to"};
+    if (!cake__require_dataset(call) || !cake__word_target_db(call, call->argv[2], move.key, &move.db))
         return;
     if (move.db == call->txn->direct->db)
-        (void)cake__answer_error(call, "ERR source and destination objects are the same");
+        (void)cake__reject(call, "ERR source and destination objects are the same");
     else
         cake__reply_integer(&call->reply, cake__transfer_key(call, &move));
 }
 
-static bool check_index(cake__resp_call_t *call, cake_slice_t word, const char *error)
+static bool check_index(cake__resp_call_t *call, cake_slice_t arg, const char *error)
 {
     int64_t number;
-    return (cake__resp_integer(word, &number) && number >= INT32_MIN && number <= INT32_MAX) ||
-           cake__answer_error(call, error);
+    return (cake__resp_integer(arg, &number) && number >= INT32_MIN && number <= INT32_MAX) ||
+           cake__reject(call, error);
 }
 
 static void run_swapdb(cake__resp_call_t *call)
 {
     const cake_slice_t all_keys = cake__slice("", 0);
     unsigned first = 0, second = 0;
-    if (!cake__require_consistent(call) || !check_index(call, call->words[1], "ERR invalid first DB index") ||
-        !check_index(call, call->words[2], "ERR invalid second DB index") ||
-        !cake__word_target_db(call, call->words[1], all_keys, &first) ||
-        !cake__word_target_db(call, call->words[2], all_keys, &second))
+    if (!cake__require_dataset(call) || !check_index(call, call->argv[1], "ERR invalid first DB index") ||
+        !check_index(call, call->argv[2], "ERR invalid second DB index") ||
+        !cake__word_target_db(call, call->argv[1], all_keys, &first) ||
+        !cake__word_target_db(call, call->argv[2], all_keys, &second))
         return;
     const unsigned selected = switch_db(call, first);
     if (first != second)
@@ -137,37 +135,37 @@ static void run_dump(cake__resp_call_t *call)
 {
     cake__txn_t *txn = call->txn;
     cake__buf_t dump = {.alloc = txn->alloc};
-    if (!cake__require_consistent(call))
+    if (!cake__require_dataset(call))
         return;
-    const cake__object_t *object = cake__direct_find(txn, call->words[1]);
+    const cake__object_t *object = cake__direct_find(txn, call->argv[1]);
     if (object == NULL) {
         cake__reply_null(&call->reply);
     } else if (cake__result_fits(txn, (size_t)cake__object_bytes(object) / 8)) {
         cake__dump_write(call, object, &dump);
         const cake_slice_t bytes = cake__buf_slice(&dump);
-        cake__answer_value(call, &bytes);
+        cake__reply_value(call, &bytes);
     }
     cake__buf_free(&dump);
 }
 
 /* FREQ is accepted and ignored, because eviction does not count how often a key is used. */
-static bool read_restore_options(cake__resp_call_t *call, restore_options_t *out)
+static bool parse_restore_options(cake__resp_call_t *call, restore_options_t *out)
 {
     bool has_usage = false;
     int64_t number;
-    for (size_t i = 4; i < call->count; i++) {
-        const bool is_idle = cake__word_is(call->words[i], "idletime");
-        if (cake__word_is(call->words[i], "replace")) {
+    for (size_t i = 4; i < call->argc; i++) {
+        const bool is_idle = cake__arg_is(call->argv[i], "idletime");
+        if (cake__arg_is(call->argv[i], "replace")) {
             out->replaces = true;
-        } else if (cake__word_is(call->words[i], "absttl")) {
+        } else if (cake__arg_is(call->argv[i], "absttl")) {
             out->is_absolute = true;
-        } else if (has_usage || i + 1 == call->count || !(is_idle || cake__word_is(call->words[i], "freq"))) {
+        } else if (has_usage || i + 1 == call->argc || !(is_idle || cake__arg_is(call->argv[i], "freq"))) {
             return cake__syntax_error(call);
-        } else if (!cake__word_integer(call, call->words[++i], &number)) {
+        } else if (!cake__arg_integer(call, call->argv[++i], &number)) {
             return false;
         } else if (number < 0 || (!is_idle && number > UINT8_MAX)) {
-            return cake__answer_error(call, is_idle ? "ERR Invalid IDLETIME value, must be >= 0"
-                                                    : "ERR Invalid FREQ value, must be >= 0 and <= 255");
+            return cake__reject(call, is_idle ? "ERR Invalid IDLETIME value, must be >= 0"
+                                              : "ERR Invalid FREQ value, must be >= 0 and <= 255");
         } else {
             out->idle_s = is_idle ? number : 0;
             has_usage = true;
@@ -176,33 +174,32 @@ static bool read_restore_options(cake__resp_call_t *call, restore_options_t *out
     return true;
 }
 
-static bool read_restore_ttl(cake__resp_call_t *call, restore_options_t *options)
+static bool parse_restore_ttl(cake__resp_call_t *call, restore_options_t *options)
 {
-    if (!cake__word_integer(call, call->words[2], &options->expires_ms))
+    if (!cake__arg_integer(call, call->argv[2], &options->expires_ms))
         return false;
     if (options->expires_ms < 0)
-        return cake__answer_error(call, "ERR Invalid TTL value, must be >= 0");
+        return cake__reject(call, "ERR Invalid TTL value, must be >= 0");
     return options->expires_ms == 0 ||
-           cake__word_deadline(call, call->words[2], options->is_absolute ? CAKE__PXAT : CAKE__PX, 1,
-                               &options->expires_ms);
+           cake__arg_expiry(call, call->argv[2], options->is_absolute ? CAKE__PXAT : CAKE__PX, 1, &options->expires_ms);
 }
 
 static void run_restore(cake__resp_call_t *call)
 {
     cake__txn_t *txn = call->txn;
-    const cake_slice_t key = call->words[1];
+    const cake_slice_t key = call->argv[1];
     restore_options_t options = {0};
-    if (!cake__require_consistent(call) || !read_restore_options(call, &options))
+    if (!cake__require_dataset(call) || !parse_restore_options(call, &options))
         return;
     if (!options.replaces && cake__direct_peek(txn, key) != NULL) {
-        (void)cake__answer_error(call, "BUSYKEY Target key name already exists.");
+        (void)cake__reject(call, "BUSYKEY Target key name already exists.");
         return;
     }
-    if (!read_restore_ttl(call, &options) || !cake__dump_check(call, call->words[3]))
+    if (!parse_restore_ttl(call, &options) || !cake__dump_check(call, call->argv[3]))
         return;
     const bool has_existed = cake__direct_delete(txn, key);
     if (options.expires_ms == 0 || (uint64_t)options.expires_ms > txn->now_ms)
-        cake__dump_restore(call, key, call->words[3]);
+        cake__dump_restore(call, key, call->argv[3]);
     if (options.expires_ms != 0)
         cake__direct_expire(txn, key, (uint64_t)options.expires_ms);
     set_used(txn, key, txn->now_ms - 1000 * cake__min_u64((uint64_t)options.idle_s, (txn->now_ms - 1) / 1000));

@@ -1,4 +1,3 @@
-/* What the words of a command say, and the errors that commands share. */
 #include <errno.h>
 #include <math.h>
 #include <stdio.h>
@@ -12,22 +11,22 @@ static uint8_t lower(uint8_t c)
     return c >= 'A' && c <= 'Z' ? c | 32 : c;
 }
 
-bool cake__word_is(cake_slice_t word, const char *option)
+bool cake__arg_is(cake_slice_t arg, const char *option)
 {
-    const uint8_t *at = word.data;
-    for (size_t i = 0; i < word.len; i++) {
-        if (lower(at[i]) != (uint8_t)option[i]) /* its end is a zero, which ends this, too */
+    const uint8_t *at = arg.data;
+    for (size_t i = 0; i < arg.len; i++) {
+        if (lower(at[i]) != (uint8_t)option[i])
             return false;
         if (option[i] == '\0')
             return false;
     }
-    return option[word.len] == '\0';
+    return option[arg.len] == '\0';
 }
 
-int cake__word_among(cake_slice_t word, const char *const *options)
+int cake__arg_index(cake_slice_t arg, const char *const *options)
 {
     for (int i = 0; options[i] != NULL; i++) {
-        if (cake__word_is(word, options[i]))
+        if (cake__arg_is(arg, options[i]))
             return i;
     }
     return -1;
@@ -36,14 +35,14 @@ int cake__word_among(cake_slice_t word, const char *const *options)
 cake__command_name_t cake__command_name(const cake__resp_call_t *call)
 {
     cake__command_name_t name = {""};
-    for (size_t i = 0; i < call->words[0].len && i < sizeof name.text - 1; i++)
-        name.text[i] = (char)lower(((const uint8_t *)call->words[0].data)[i]);
+    for (size_t i = 0; i < call->argv[0].len && i < sizeof name.text - 1; i++)
+        name.text[i] = (char)lower(((const uint8_t *)call->argv[0].data)[i]);
     return name;
 }
 
-/* ---- errors -------------------------------------------------------------------------------------------------------*/
+/* ---- Errors ------------------------------------------------------------------------------------------------------ */
 
-bool cake__answer_error(cake__resp_call_t *call, const char *error)
+bool cake__reject(cake__resp_call_t *call, const char *error)
 {
     cake__reply_error(&call->reply, "%s", error);
     return false;
@@ -51,42 +50,42 @@ bool cake__answer_error(cake__resp_call_t *call, const char *error)
 
 bool cake__syntax_error(cake__resp_call_t *call)
 {
-    return cake__answer_error(call, "ERR syntax error");
+    return cake__reject(call, "ERR syntax error");
 }
 
 bool cake__wrong_type(cake__resp_call_t *call)
 {
-    return cake__answer_error(call, "WRONGTYPE Operation against a key holding the wrong kind of value");
+    return cake__reject(call, "WRONGTYPE Operation against a key holding the wrong kind of value");
 }
 
-bool cake__wrong_count(cake__resp_call_t *call)
+bool cake__wrong_arity(cake__resp_call_t *call)
 {
     const cake__command_name_t name = cake__command_name(call);
     cake__reply_error(&call->reply, "ERR wrong number of arguments for '%s' command", name.text);
     return false;
 }
 
-/* ---- numbers ------------------------------------------------------------------------------------------------------*/
+/* ---- Numbers ----------------------------------------------------------------------------------------------------- */
 
-bool cake__word_at_least(cake__resp_call_t *call, cake_slice_t word, int64_t least, const char *error, int64_t *out)
+bool cake__arg_at_least(cake__resp_call_t *call, cake_slice_t arg, int64_t minimum, const char *error, int64_t *out)
 {
     *out = 0;
-    return (cake__resp_integer(word, out) && *out >= least) || cake__answer_error(call, error);
+    return (cake__resp_integer(arg, out) && *out >= minimum) || cake__reject(call, error);
 }
 
-bool cake__word_integer(cake__resp_call_t *call, cake_slice_t word, int64_t *out)
+bool cake__arg_integer(cake__resp_call_t *call, cake_slice_t arg, int64_t *out)
 {
-    return cake__word_at_least(call, word, INT64_MIN, "ERR value is not an integer or out of range", out);
+    return cake__arg_at_least(call, arg, INT64_MIN, "ERR value is not an integer or out of range", out);
 }
 
-bool cake__word_deadline(cake__resp_call_t *call, cake_slice_t word, cake__time_unit_t unit, int64_t least,
-                         int64_t *unix_ms)
+bool cake__arg_expiry(cake__resp_call_t *call, cake_slice_t arg, cake__time_unit_t unit, int64_t minimum,
+                      int64_t *unix_ms)
 {
     int64_t scale = unit == CAKE__EX || unit == CAKE__EXAT ? 1000 : 1;
     int64_t from = unit == CAKE__EX || unit == CAKE__PX ? (int64_t)call->txn->now_ms : 0;
-    if (!cake__word_integer(call, word, unix_ms))
+    if (!cake__arg_integer(call, arg, unix_ms))
         return false;
-    if (*unix_ms >= least && !__builtin_mul_overflow(*unix_ms, scale, unix_ms) &&
+    if (*unix_ms >= minimum && !__builtin_mul_overflow(*unix_ms, scale, unix_ms) &&
         !__builtin_add_overflow(*unix_ms, from, unix_ms)) {
         const int64_t latest_ms = call->is_consistent ? INT64_MAX : (int64_t)(call->txn->now_ms + CAKE_TTL_MAX_MS);
         *unix_ms = *unix_ms < latest_ms ? *unix_ms : latest_ms;
@@ -97,70 +96,70 @@ bool cake__word_deadline(cake__resp_call_t *call, cake_slice_t word, cake__time_
     return false;
 }
 
-/* A double is read as one: by way of a long one it would be rounded twice. */
-static bool read_fraction(cake_slice_t word, bool is_long, long double *out)
+/* A double is parsed directly, because going through a long double would round it twice. */
+static bool parse_float(cake_slice_t arg, bool is_long, long double *out)
 {
-    char text[CAKE__FRACTION_TEXT], *end;
+    char text[CAKE__FLOAT_TEXT], *end;
     *out = 0;
-    if (word.len == 0 || word.len >= sizeof text)
+    if (arg.len == 0 || arg.len >= sizeof text)
         return false;
-    memcpy(text, word.data, word.len);
-    text[word.len] = '\0';
+    memcpy(text, arg.data, arg.len);
+    text[arg.len] = '\0';
     errno = 0;
     *out = is_long ? strtold(text, &end) : (long double)strtod(text, &end);
-    bool is_lost = errno == ERANGE && (isinf(*out) || *out == 0);
-    return end == text + word.len && text[0] > ' ' && !is_lost && !isnan(*out);
+    bool is_out_of_range = errno == ERANGE && (isinf(*out) || *out == 0);
+    return end == text + arg.len && text[0] > ' ' && !is_out_of_range && !isnan(*out);
 }
 
 /* Most scores are integers, such as timestamps, which do not need strtod. */
-bool cake__double_of(cake_slice_t word, double *out)
+bool cake__parse_double(cake_slice_t arg, double *out)
 {
     const int64_t exact_max = INT64_C(1) << 53;
     int64_t integer;
-    if (cake__resp_integer(word, &integer) && integer >= -exact_max && integer <= exact_max) {
+    if (cake__resp_integer(arg, &integer) && integer >= -exact_max && integer <= exact_max) {
         *out = (double)integer;
         return true;
     }
     long double number;
-    bool is_number = read_fraction(word, false, &number);
+    bool is_number = parse_float(arg, false, &number);
     *out = (double)number;
     return is_number;
 }
 
-bool cake__word_double(cake__resp_call_t *call, cake_slice_t word, double *out)
+bool cake__arg_double(cake__resp_call_t *call, cake_slice_t arg, double *out)
 {
-    return cake__double_of(word, out) || cake__answer_error(call, "ERR value is not a valid float");
+    return cake__parse_double(arg, out) || cake__reject(call, "ERR value is not a valid float");
 }
 
-/* With more digits than are shown, so that 1.1 and 2.2 make 3.3. */
-bool cake__word_add(cake__resp_call_t *call, cake_slice_t word, const char *error, char *room, cake_slice_t *text)
+/* The sum is computed with more digits than it is printed with, so that 1.1 plus 2.2 is 3.3. */
+bool cake__arg_add_float(cake__resp_call_t *call, cake_slice_t arg, const char *error, char *buffer, cake_slice_t *text)
 {
     long double number, by;
-    if (!read_fraction(word, true, &by))
-        return cake__answer_error(call, "ERR value is not a valid float");
-    if (!read_fraction(*text, true, &number))
-        return cake__answer_error(call, error);
+    if (!parse_float(arg, true, &by))
+        return cake__reject(call, "ERR value is not a valid float");
+    if (!parse_float(*text, true, &number))
+        return cake__reject(call, error);
     if (!isfinite(number + by))
-        return cake__answer_error(call, "ERR increment would produce NaN or Infinity");
-    size_t len = (size_t)snprintf(room, CAKE__FRACTION_TEXT, "%.17Lf", number + by);
-    while (room[len - 1] == '0')
+        return cake__reject(call, "ERR increment would produce NaN or Infinity");
+    size_t len = (size_t)snprintf(buffer, CAKE__FLOAT_TEXT, "%.17Lf", number + by);
+    while (buffer[len - 1] == '0')
         len--;
-    len -= room[len - 1] == '.';
-    *text = len == 2 && memcmp(room, "-0", 2) == 0 ? cake__slice_str("0") : cake__slice(room, len);
+    len -= buffer[len - 1] == '.';
+    *text = len == 2 && memcmp(buffer, "-0", 2) == 0 ? cake__slice_str("0") : cake__slice(buffer, len);
     return true;
 }
 
-/* ---- patterns -----------------------------------------------------------------------------------------------------*/
+/* ---- Glob patterns ----------------------------------------------------------------------------------------------- */
 
-/* Each * is tried at the shortest first; a later one makes earlier ones final, so this takes time in proportion to both
- * lengths. */
-bool cake__glob(cake_slice_t pattern, cake_slice_t text)
+/* Each * first matches as little as possible, and only the latest * is ever retried. Matching therefore takes time in
+ * proportion to the product of both lengths, and never exponential time. */
+bool cake__glob_match(cake_slice_t pattern, cake_slice_t text)
 {
     const uint8_t *p = pattern.data, *p_end = p + pattern.len, *t = text.data, *t_end = t + text.len;
     const uint8_t *star = NULL, *from = NULL;
     while (t < t_end) {
         const uint8_t *next = p;
-        bool fits = false;
+        bool matches = false;
         if (p < p_end && *p == '*') {
             star = ++p;
             from = t;
@@ -168,10 +167,10 @@ bool cake__glob(cake_slice_t pattern, cake_slice_t text)
         }
         if (p < p_end && *p == '?') {
             next = p + 1;
-            fits = true;
+            matches = true;
         } else if (p < p_end && *p == '[') {
-            bool is_not = ++next < p_end && *next == '^';
-            next += is_not;
+            bool is_negated = ++next < p_end && *next == '^';
+            next += is_negated;
             for (; next < p_end && *next != ']'; next++) {
                 next += *next == '\\' && p_end - next > 1;
                 uint8_t first = *next, last = first;
@@ -179,15 +178,15 @@ bool cake__glob(cake_slice_t pattern, cake_slice_t text)
                     last = next[2];
                     next += 2;
                 }
-                fits |= (*t >= first && *t <= last) || (*t >= last && *t <= first);
+                matches |= (*t >= first && *t <= last) || (*t >= last && *t <= first);
             }
             next += next < p_end;
-            fits ^= is_not;
+            matches ^= is_negated;
         } else if (p < p_end) {
             next += *p == '\\' && p_end - p > 1;
-            fits = *next++ == *t;
+            matches = *next++ == *t;
         }
-        if (fits) {
+        if (matches) {
             p = next;
             t++;
         } else if (star != NULL) {

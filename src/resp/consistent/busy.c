@@ -171,8 +171,8 @@ static int inquire(cake__resp_client_t *client, cake__script_activity_t victim)
 /* Returns the kind of script that the command kills, or CAKE__RUNS_NOTHING. */
 static cake__script_activity_t victim_of(const cake__resp_call_t *call, const cake__listed_t *listed)
 {
-    if (call->count != 2 || !cake__runs_scripts(listed) || call->client->is_in_multi ||
-        !cake__word_is(call->words[1], "kill"))
+    if (call->argc != 2 || !cake__runs_scripts(listed) || call->client->is_in_multi ||
+        !cake__arg_is(call->argv[1], "kill"))
         return CAKE__RUNS_NOTHING;
     return cake__is_named(call, "script") ? CAKE__RUNS_SCRIPT : CAKE__RUNS_FUNCTION;
 }
@@ -182,7 +182,7 @@ static bool is_allowed_while_busy(const cake__resp_call_t *call)
 {
     static const char *const names[] = {"auth", "hello", "multi",  "discard",  "watch", "unwatch",
                                         "quit", "reset", "select", "sentinel", NULL};
-    return cake__word_among(call->words[0], names) >= 0;
+    return cake__arg_index(call->argv[0], names) >= 0;
 }
 
 static void reply_to_kill(const cake__resp_call_t *call, int response)

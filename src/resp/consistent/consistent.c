@@ -122,7 +122,7 @@ int cake__consistent_init(cake__resp_server_t *server, const cake_redis_options_
 {
     cake__consistent_t *consistent = &server->consistent;
     const char *policy_name = options->max_memory_policy != NULL ? options->max_memory_policy : "noeviction";
-    const int policy = cake__word_among(cake__slice_str(policy_name), cake__eviction_policies);
+    const int policy = cake__arg_index(cake__slice_str(policy_name), cake__eviction_policies);
     if (options->consistent_dbs == 0)
         return 0;
     if (options->groups == NULL || options->consistent_dbs >> CAKE_REDIS_DBS_MAX != 0 || policy < 0)

@@ -188,7 +188,7 @@ static bool is_fair(const cake__resp_client_t *client, const cake__listed_t *lis
 /* The reply to a push can arrive before its effects. The next step sends the commands of woken clients first. */
 static void yield_to_blocked_clients(const cake__resp_call_t *call)
 {
-    cake__topic_t *topic = cake__topic_find(&call->client->server->interests, CAKE__AWAITED, call->words[1]);
+    cake__topic_t *topic = cake__topic_find(&call->client->server->interests, CAKE__AWAITED, call->argv[1]);
     call->client->forward->yielding_command = 0;
     if (topic == NULL)
         return;
@@ -207,9 +207,9 @@ static size_t measure_command(const cake__resp_client_t *client, size_t offset, 
     cake__resp_request_t request = {.alloc = client->server->alloc};
     cake_slice_t words[CAKE__RESP_PEEKED];
     size_t len = left.len == 0 ? 0 : cake__resp_peek(left, words), used;
-    if (len == 0 && left.len > 0 && cake__resp_read(&request, &limits, left, &used) == 0 && request.count > 0) {
-        words[0] = request.words[0];
-        words[1] = request.words[request.count > 1];
+    if (len == 0 && left.len > 0 && cake__resp_read(&request, &limits, left, &used) == 0 && request.argc > 0) {
+        words[0] = request.argv[0];
+        words[1] = request.argv[request.argc > 1];
         len = used;
     }
     const cake__listed_t *listed = len == 0 ? NULL : cake__listed_find(&client->server->table, words[0]);
@@ -229,9 +229,9 @@ static void describe_pipeline(const cake__resp_call_t *call, cake__item_t *item,
     item->count = 1;
     if (len == 0) {
         const cake__reply_t to = {.out = buffer, .version = 2};
-        cake__reply_array(&to, call->count);
-        for (size_t i = 0; i < call->count; i++)
-            cake__reply_bulk(&to, call->words[i]);
+        cake__reply_array(&to, call->argc);
+        for (size_t i = 0; i < call->argc; i++)
+            cake__reply_bulk(&to, call->argv[i]);
         item->body = cake__buf_slice(buffer);
         return;
     }
@@ -300,7 +300,7 @@ static bool is_last_and_may_block(const cake__resp_call_t *call, const cake__ite
 {
     return item->attempt == CAKE__ATTEMPT_FIRST && item->count == 1 &&
            call->client->at + item->body.len == call->client->in.len &&
-           cake__command_may_block(&(cake_redis_command_t){call->words, call->count});
+           cake__command_may_block(&(cake_redis_command_t){call->argv, call->argc});
 }
 
 bool cake__forward_command(cake__resp_call_t *call, const cake__listed_t *listed)
@@ -330,8 +330,7 @@ bool cake__forward_command(cake__resp_call_t *call, const cake__listed_t *listed
         describe_transaction(client, &item, &buffer);
     } else {
         cake__multi_end(client);
-        return !cake__answer_error(call,
-                                   "EXECABORT a transaction cannot combine a consistent database with another mode");
+        return !cake__reject(call, "EXECABORT a transaction cannot combine a consistent database with another mode");
     }
     if (client->waits_until_ms != 0)
         item.resume = cake__buf_slice(&client->resume);

@@ -13,12 +13,12 @@
 
 void cake__nested_record(const cake__resp_call_t *call, bool is_rejected, size_t reply_start)
 {
-    if (call->txn->direct == NULL || call->count == 0)
+    if (call->txn->direct == NULL || call->argc == 0)
         return;
     cake__runner_t *runner = CAKE_CONTAINER_OF(call->txn->direct, cake__runner_t, direct);
     const cake__buf_t *out = call->reply.out;
     const bool is_error = out->len > reply_start && out->data[reply_start] == '-';
-    const size_t count = runner->is_monitored ? call->count : 1;
+    const size_t count = runner->is_monitored ? call->argc : 1;
     if (runner->trace.len >= TRACE_MAX)
         return;
     cake__put_u8(&runner->trace, is_rejected);
@@ -28,7 +28,7 @@ void cake__nested_record(const cake__resp_call_t *call, bool is_rejected, size_t
     cake__put_varint(&runner->trace, count);
     for (size_t i = 0; i < count; i++)
         cake__put_string(&runner->trace,
-                         cake__slice(call->words[i].data, (size_t)cake__min_u64(call->words[i].len, TRACE_MAX)));
+                         cake__slice(call->argv[i].data, (size_t)cake__min_u64(call->argv[i].len, TRACE_MAX)));
 }
 
 void cake__nested_record_duration(cake__runner_t *runner, uint64_t start_ns)
@@ -60,8 +60,8 @@ static void show_command(const cake__resp_call_t *outer, const cake__listed_t *l
     cake__resp_call_t call = *outer;
     for (size_t i = 0; all != NULL && i < count; i++)
         all[i] = cake__get_string(&words, SIZE_MAX);
-    call.words = all;
-    call.count = count;
+    call.argv = all;
+    call.argc = count;
     call.reply.out = outer->client->is_in_multi ? outer->reply.out : NULL;
     if (all != NULL)
         cake__monitor(&call, listed);

@@ -223,7 +223,7 @@ static size_t prefetch_keys(const cake__key_table_t *table, cake_slice_t command
 /* Returns false if the first command is postponed. A worker runs only one command. */
 static bool run_pipeline(cake__runner_t *runner, const cake__item_t *item)
 {
-    static const cake__resp_limits_t limits = {CAKE__COMMAND_WORDS_MAX, UINT32_MAX, UINT32_MAX, false};
+    static const cake__resp_limits_t limits = {CAKE__RESP_ARGS_MAX, UINT32_MAX, UINT32_MAX, false};
     cake__resp_client_t *client = runner->client;
     cake__resp_request_t *request = &client->request;
     const uint8_t *body = item->body.data;
@@ -233,7 +233,7 @@ static bool run_pipeline(cake__runner_t *runner, const cake__item_t *item)
         if (at >= prefetched && item->count > 1 && cake__key_table_is_large(table))
             prefetched = at + prefetch_keys(table, left);
         const int err = cake__resp_read(request, &limits, left, &used);
-        if (err != 0 || request->count == 0) {
+        if (err != 0 || request->argc == 0) {
             const cake__reply_t reply = cake__reply_to(client);
             cake__resp_free(request);
             *request = (cake__resp_request_t){.alloc = runner->server->alloc};
@@ -243,7 +243,7 @@ static bool run_pipeline(cake__runner_t *runner, const cake__item_t *item)
             keep_reply(runner);
             break;
         }
-        if (!run_unit(runner, item, request->words, request->count))
+        if (!run_unit(runner, item, request->argv, request->argc))
             return at > 0;
         if (client->wants_to_wait)
             break;

@@ -22,7 +22,7 @@ static void open_full_site(site_t *site)
     runner->loop_budget = 10;
     runner->keys_per_unit = 2;
     runner->defaults[CAKE__SETTING_MAX_MEMORY] = cake__dataset_bytes(dataset_on(site, 1)) / 2;
-    runner->defaults[CAKE__SETTING_POLICY] = (uint64_t)cake__word_among(S("allkeys-lru"), cake__eviction_policies);
+    runner->defaults[CAKE__SETTING_POLICY] = (uint64_t)cake__arg_index(S("allkeys-lru"), cake__eviction_policies);
 }
 
 static void assert_evictions_replicated(site_t *site)
@@ -64,7 +64,7 @@ static void nothing_is_evicted_from_a_broken_dataset(void **state)
     cake__scored_t stale = {.score = UINT64_MAX - 1, .name = S("missing")};
     runner->status.settings[CAKE__SETTING_MAX_MEMORY] = 1;
     runner->status.settings[CAKE__SETTING_POLICY] =
-        (uint64_t)cake__word_among(S("volatile-lru"), cake__eviction_policies);
+        (uint64_t)cake__arg_index(S("volatile-lru"), cake__eviction_policies);
     assert_int_equal(cake__order_put(&dataset->pages, &dataset->dbs[0]->by_due, &stale, NULL), 0);
     dataset->is_broken = true;
     assert_true(cake__upkeep_evict(runner));

@@ -89,10 +89,10 @@ void cake__subscriptions_anticipate(const cake__resp_call_t *call, cake__interes
 {
     cake__resp_server_t *server = call->client->server;
     begin_body(server, body);
-    for (size_t i = 1; i < call->count; i++) {
-        const cake__topic_t *topic = cake__topic_find(&server->interests, kind, call->words[i]);
-        if (cake__interest_find(call->client, kind, call->words[i], 0) == NULL)
-            put_topic(body, kind, call->words[i], topic == NULL ? 1 : topic->count + 1);
+    for (size_t i = 1; i < call->argc; i++) {
+        const cake__topic_t *topic = cake__topic_find(&server->interests, kind, call->argv[i]);
+        if (cake__interest_find(call->client, kind, call->argv[i], 0) == NULL)
+            put_topic(body, kind, call->argv[i], topic == NULL ? 1 : topic->count + 1);
     }
 }
 
@@ -204,7 +204,7 @@ static bool add_subscribers(void *arg, const cake__found_t *record)
     cake__reader_t key = cake__reader(record->key.data, record->key.len);
     uint64_t epoch;
     (void)cake__get_bytes(&key, strlen(SUBSCRIBERS) + 1);
-    if ((visit->channel == NULL || cake__glob(cake__get_string(&key, SIZE_MAX), *visit->channel)) &&
+    if ((visit->channel == NULL || cake__glob_match(cake__get_string(&key, SIZE_MAX), *visit->channel)) &&
         read_lease(visit->txn, node_of(record), &epoch) > visit->txn->now_ms)
         visit->count += cake__load_le(record->value.data, 8);
     return true;

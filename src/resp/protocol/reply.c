@@ -21,7 +21,7 @@ static uint8_t *end_line(uint8_t *at)
     return at + 2;
 }
 
-/* Writes a line with a type and a number. Returns the room for this many further bytes, or NULL after an error. */
+/* Writes a line with a type and a number. Returns space for this many further bytes, or NULL after an error. */
 static inline uint8_t *put_header(const cake__reply_t *reply, char kind, int64_t number, size_t more)
 {
     const size_t short_len = number < 0 || number > 999 ? 0 : 1u + (number > 9) + (number > 99);
@@ -114,10 +114,10 @@ void cake__reply_digits(const cake__reply_t *reply, uint64_t number)
 
 void cake__reply_flags(const cake__reply_t *reply, const char *const *flags, size_t count)
 {
-    size_t told = 0;
+    size_t present = 0;
     for (size_t i = 0; i < count; i++)
-        told += flags[i] != NULL;
-    cake__reply_set(reply, told);
+        present += flags[i] != NULL;
+    cake__reply_set(reply, present);
     for (size_t i = 0; i < count; i++)
         if (flags[i] != NULL)
             cake__reply_status(reply, flags[i]);
@@ -135,7 +135,7 @@ void cake__put_text(cake__buf_t *text, const char *format, ...)
     va_end(args);
 }
 
-static void end_made(const cake__reply_t *reply, cake__buf_t *text)
+static void end_buffer(const cake__reply_t *reply, cake__buf_t *text)
 {
     put(reply, (const char *)text->data, text->len);
     put(reply, "\r\n", 2);
@@ -143,10 +143,10 @@ static void end_made(const cake__reply_t *reply, cake__buf_t *text)
     cake__buf_free(text);
 }
 
-void cake__reply_made(const cake__reply_t *reply, cake__buf_t *text)
+void cake__reply_buffer(const cake__reply_t *reply, cake__buf_t *text)
 {
     put_number(reply, '$', (int64_t)text->len);
-    end_made(reply, text);
+    end_buffer(reply, text);
 }
 
 void cake__reply_verbatim(const cake__reply_t *reply, cake__buf_t *text)
@@ -154,35 +154,35 @@ void cake__reply_verbatim(const cake__reply_t *reply, cake__buf_t *text)
     size_t kind_len = reply->version < 3 ? 0 : 4;
     put_number(reply, reply->version < 3 ? '$' : '=', (int64_t)(kind_len + text->len));
     put(reply, "txt:", kind_len);
-    end_made(reply, text);
+    end_buffer(reply, text);
 }
 
-size_t cake__double_text(double number, char *room)
+size_t cake__double_text(double number, char *buffer)
 {
     int precision = 1;
     if (isinf(number))
-        return (size_t)snprintf(room, 40, "%s", number > 0 ? "inf" : "-inf");
+        return (size_t)snprintf(buffer, 40, "%s", number > 0 ? "inf" : "-inf");
     if (fabs(number) < 1e17 && number == (double)(int64_t)number) {
-        const size_t len = cake__number_text((int64_t)number, room);
-        room[len] = '\0';
+        const size_t len = cake__number_text((int64_t)number, buffer);
+        buffer[len] = '\0';
         return len;
     }
     do
-        snprintf(room, 40, "%.*g", precision, number);
-    while (precision++ < 17 && strtod(room, NULL) != number);
-    return strlen(room);
+        snprintf(buffer, 40, "%.*g", precision, number);
+    while (precision++ < 17 && strtod(buffer, NULL) != number);
+    return strlen(buffer);
 }
 
 void cake__reply_double(const cake__reply_t *reply, double number)
 {
-    char room[40];
-    size_t len = cake__double_text(number, room);
+    char buffer[40];
+    size_t len = cake__double_text(number, buffer);
     if (reply->version < 3) {
-        cake__reply_bulk(reply, cake__slice(room, len));
+        cake__reply_bulk(reply, cake__slice(buffer, len));
         return;
     }
     put(reply, ",", 1);
-    put(reply, room, len);
+    put(reply, buffer, len);
     put(reply, "\r\n", 2);
 }
 

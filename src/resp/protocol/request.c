@@ -4,7 +4,7 @@
 
 #include <stdio.h>
 
-#define USUAL_WORDS_MAX 16u
+#define USUAL_ARGS_MAX 16u
 
 static int refuse(cake__resp_request_t *request, const char *problem)
 {
@@ -17,18 +17,18 @@ bool cake__resp_integer(cake_slice_t text, int64_t *out)
     return cake__number_of(text, out);
 }
 
-static int add_word(cake__resp_request_t *request, cake_slice_t word)
+static int add_arg(cake__resp_request_t *request, cake_slice_t arg)
 {
-    cake_slice_t *words =
-        cake__grow(request->alloc, request->words, request->count, &request->capacity, sizeof *request->words);
-    if (words == NULL)
+    cake_slice_t *args =
+        cake__grow(request->alloc, request->argv, request->argc, &request->capacity, sizeof *request->argv);
+    if (args == NULL)
         return CAKE_ENOMEM;
-    request->words = words;
-    request->words[request->count++] = word;
+    request->argv = args;
+    request->argv[request->argc++] = arg;
     return 0;
 }
 
-/* The line from `at` on, without its end. CAKE_EBUSY: it has none yet. */
+/* Finds the line that starts at request->at, without its line feed. Returns CAKE_EBUSY if the line is incomplete. */
 static int find_line(const cake__resp_request_t *request, cake_slice_t data, cake_slice_t *line)
 {
     const uint8_t *from = (const uint8_t *)data.data + request->at;
@@ -40,9 +40,9 @@ static int find_line(const cake__resp_request_t *request, cake_slice_t data, cak
     return 0;
 }
 
-/* ---- words with their lengths -------------------------------------------------------------------------------------*/
+/* ---- Multibulk requests ------------------------------------------------------------------------------------------ */
 
-/* The line at `at`, if it is as nearly all are: that sign, and a number of up to 6 digits. Where it ends, or 0. */
+/* Parses the usual form of a header, which is the sign and at most 6 digits. Returns the end of its line, or 0. */
 static inline size_t take_short(cake_slice_t data, size_t at, uint8_t sign, size_t *out)
 {
     const uint8_t *bytes = data.data;
@@ -58,25 +58,25 @@ static inline size_t take_short(cake_slice_t data, size_t at, uint8_t sign, size
     return bytes[end + 1] == '\n' ? end + 2 : 0;
 }
 
-/* A command that is whole, and all of whose lengths are such: how many bytes it has, or 0. Of its *count words the
- * first `room` go into `words`. */
-static inline size_t take_usual(cake_slice_t data, cake_slice_t *words, size_t room, size_t *count)
+/* Parses a complete command whose headers all have the usual form. Returns its length in bytes, or 0. Only the first
+ * `capacity` of its *argc arguments are stored. */
+static inline size_t take_usual(cake_slice_t data, cake_slice_t *args, size_t capacity, size_t *argc)
 {
-    size_t len, at = take_short(data, 0, '*', count);
-    if (at == 0 || *count > USUAL_WORDS_MAX)
+    size_t len, at = take_short(data, 0, '*', argc);
+    if (at == 0 || *argc > USUAL_ARGS_MAX)
         return 0;
-    for (size_t i = 0, all = *count; i < all; i++) {
+    for (size_t i = 0, all = *argc; i < all; i++) {
         at = take_short(data, at, '$', &len);
         if (at == 0 || data.len - at < len + 2)
             return 0;
-        if (i < room)
-            words[i] = cake__slice((const uint8_t *)data.data + at, len);
+        if (i < capacity)
+            args[i] = cake__slice((const uint8_t *)data.data + at, len);
         at += len + 2;
     }
     return at;
 }
 
-/* The number behind a `*` or `$`. */
+/* Parses the number after a `*` or `$`. */
 static int read_number(cake__resp_request_t *request, cake_slice_t data, const char *too_long, int64_t *out)
 {
     cake_slice_t line;
@@ -94,7 +94,7 @@ static int read_number(cake__resp_request_t *request, cake_slice_t data, const c
     const char *text = line.data;
     size_t len = line.len - (line.len > 1 && text[line.len - 1] == '\r');
     if (!cake__resp_integer(cake__slice(text + 1, len - 1), out))
-        *out = INT64_MAX; /* above every limit */
+        *out = INT64_MAX; /* The value exceeds every limit. */
     request->at += line.len + 1;
     return 0;
 }
@@ -105,7 +105,7 @@ static int read_count(cake__resp_request_t *request, const cake__resp_limits_t *
     int err = read_number(request, data, "too big mbulk count string", &count);
     if (err != 0)
         return err;
-    if (count > 0 && (uint64_t)count > limits->words)
+    if (count > 0 && (uint64_t)count > limits->argc)
         return refuse(request, limits->is_before_auth && count <= INT32_MAX ? "unauthenticated multibulk length"
                                                                             : "invalid multibulk length");
     request->expected = count < 0 ? 0 : (uint64_t)count;
@@ -123,37 +123,37 @@ static int read_len(cake__resp_request_t *request, const cake__resp_limits_t *li
     int err = read_number(request, data, "too big bulk count string", &len);
     if (err != 0)
         return err;
-    if (len < 0 || (uint64_t)len > limits->word_bytes)
+    if (len < 0 || (uint64_t)len > limits->arg_bytes)
         return refuse(request,
                       limits->is_before_auth && len > 0 ? "unauthenticated bulk length" : "invalid bulk length");
     if (request->at + (uint64_t)len > limits->bytes)
         return refuse(request, "the command is too long");
-    request->word_len = (uint64_t)len;
+    request->arg_len = (uint64_t)len;
     request->has_len = true;
     return 0;
 }
 
-/* The words are kept as places until all are there, since the buffer may move. */
-static int read_words(cake__resp_request_t *request, const cake__resp_limits_t *limits, cake_slice_t data)
+/* Arguments are kept as offsets until the command is complete, because the buffer may move. */
+static int read_args(cake__resp_request_t *request, const cake__resp_limits_t *limits, cake_slice_t data)
 {
-    while (request->count < request->expected) {
+    while (request->argc < request->expected) {
         int err = request->at == data.len ? CAKE_EBUSY : request->has_len ? 0 : read_len(request, limits, data);
         if (err != 0)
             return err;
-        if (data.len - request->at < request->word_len + 2)
+        if (data.len - request->at < request->arg_len + 2)
             return CAKE_EBUSY;
-        err = add_word(request, cake__slice((const void *)(uintptr_t)request->at, (size_t)request->word_len));
+        err = add_arg(request, cake__slice((const void *)(uintptr_t)request->at, (size_t)request->arg_len));
         if (err != 0)
             return err;
-        request->at += (size_t)request->word_len + 2;
+        request->at += (size_t)request->arg_len + 2;
         request->has_len = false;
     }
-    for (size_t i = 0; i < request->count; i++)
-        request->words[i].data = (const uint8_t *)data.data + (uintptr_t)request->words[i].data;
+    for (size_t i = 0; i < request->argc; i++)
+        request->argv[i].data = (const uint8_t *)data.data + (uintptr_t)request->argv[i].data;
     return 0;
 }
 
-/* ---- words in a line ----------------------------------------------------------------------------------------------*/
+/* ---- Inline requests --------------------------------------------------------------------------------------------- */
 
 static bool is_space(uint8_t c)
 {
@@ -165,7 +165,7 @@ static int hex(uint8_t c)
     return c >= '0' && c <= '9' ? c - '0' : (c | 32) >= 'a' && (c | 32) <= 'f' ? (c | 32) - 'a' + 10 : -1;
 }
 
-/* One character of a word in double quotes, with what \ stands for. */
+/* Decodes one character or escape sequence within double quotes. */
 static const uint8_t *take_escaped(const uint8_t *at, const uint8_t *end, uint8_t *out)
 {
     static const char names[] = "nrtba", bytes[] = "\n\r\t\b\a";
@@ -181,8 +181,8 @@ static const uint8_t *take_escaped(const uint8_t *at, const uint8_t *end, uint8_
     return at + 2;
 }
 
-/* Appends the word to request->line. NULL: quotes do not end, or something follows them at once. */
-static const uint8_t *take_word(cake__resp_request_t *request, const uint8_t *at, const uint8_t *end)
+/* Appends an argument to request->line. Returns NULL if a quote is not closed, or is not followed by a space. */
+static const uint8_t *take_inline_arg(cake__resp_request_t *request, const uint8_t *at, const uint8_t *end)
 {
     uint8_t quote = 0, c;
     while (at < end && (quote != 0 || !is_space(*at))) {
@@ -205,7 +205,7 @@ static const uint8_t *take_word(cake__resp_request_t *request, const uint8_t *at
     return quote == 0 ? at : NULL;
 }
 
-static int read_line(cake__resp_request_t *request, cake_slice_t data)
+static int read_inline(cake__resp_request_t *request, cake_slice_t data)
 {
     cake_slice_t line;
     int err = find_line(request, data, &line);
@@ -220,34 +220,34 @@ static int read_line(cake__resp_request_t *request, cake_slice_t data)
         if (at == end)
             break;
         size_t from = request->line.len;
-        at = take_word(request, at, end);
+        at = take_inline_arg(request, at, end);
         if (at == NULL)
             return refuse(request, "unbalanced quotes in request");
-        err = add_word(request, cake__slice((const void *)(uintptr_t)from, request->line.len - from));
+        err = add_arg(request, cake__slice((const void *)(uintptr_t)from, request->line.len - from));
     }
-    for (size_t i = 0; i < request->count && request->line.len > 0; i++) /* the buffer does not grow any more */
-        request->words[i].data = request->line.data + (uintptr_t)request->words[i].data;
+    for (size_t i = 0; i < request->argc && request->line.len > 0; i++) /* The buffer no longer moves. */
+        request->argv[i].data = request->line.data + (uintptr_t)request->argv[i].data;
     return err != 0 ? err : request->line.err;
 }
 
-/* ---- commands -----------------------------------------------------------------------------------------------------*/
+/* ---- Commands ---------------------------------------------------------------------------------------------------- */
 
 static void begin(cake__resp_request_t *request)
 {
     cake__buf_free(&request->line);
     *request = (cake__resp_request_t){
-        .alloc = request->alloc, .words = request->words, .capacity = request->capacity, .line.alloc = request->alloc};
+        .alloc = request->alloc, .argv = request->argv, .capacity = request->capacity, .line.alloc = request->alloc};
 }
 
-/* In one go, where there is room for the words and no limit is near. */
+/* Parses a command in one pass, if its arguments fit the array and it is far from every limit. */
 static bool read_usual(cake__resp_request_t *request, const cake__resp_limits_t *limits, cake_slice_t data,
                        size_t *used)
 {
-    size_t count, len = take_usual(data, request->words, request->capacity, &count);
-    if (len == 0 || count > request->capacity || count > limits->words || len > limits->word_bytes ||
+    size_t count, len = take_usual(data, request->argv, request->capacity, &count);
+    if (len == 0 || count > request->capacity || count > limits->argc || len > limits->arg_bytes ||
         len > limits->bytes || request->line.data != NULL)
         return false;
-    request->count = count;
+    request->argc = count;
     *used = len;
     return true;
 }
@@ -262,28 +262,28 @@ int cake__resp_read(cake__resp_request_t *request, const cake__resp_limits_t *li
     if (data.len == 0)
         return CAKE_EBUSY;
     if (*(const uint8_t *)data.data != '*')
-        err = read_line(request, data);
+        err = read_inline(request, data);
     else if (request->expected == 0)
         err = read_count(request, limits, data);
     if (err == 0 && request->expected > 0)
-        err = read_words(request, limits, data);
+        err = read_args(request, limits, data);
     if (err == 0)
         *used = request->at;
     if (err != CAKE_EBUSY)
-        request->at = 0; /* the next call begins anew */
+        request->at = 0; /* The next call starts a new command. */
     return err;
 }
 
-size_t cake__resp_peek(cake_slice_t data, cake_slice_t words[CAKE__RESP_PEEKED])
+size_t cake__resp_peek(cake_slice_t data, cake_slice_t args[CAKE__RESP_PEEKED])
 {
     size_t count;
-    words[0] = words[1] = words[2] = cake__slice(NULL, 0);
-    return take_usual(data, words, CAKE__RESP_PEEKED, &count);
+    args[0] = args[1] = args[2] = cake__slice(NULL, 0);
+    return take_usual(data, args, CAKE__RESP_PEEKED, &count);
 }
 
 void cake__resp_free(cake__resp_request_t *request)
 {
-    cake__free(request->alloc, request->words);
+    cake__free(request->alloc, request->argv);
     cake__buf_free(&request->line);
     *request = (cake__resp_request_t){.alloc = request->alloc};
 }

@@ -10,7 +10,7 @@
 
 #include "resp/protocol/request.h"
 
-static const cake__resp_limits_t limits = {.words = 1000, .word_bytes = 1 << 20, .bytes = 1 << 21};
+static const cake__resp_limits_t limits = {.argc = 1000, .arg_bytes = 1 << 20, .bytes = 1 << 21};
 
 typedef struct {
     cake_slice_t bytes;
@@ -40,10 +40,10 @@ static void assert_words(const cake__resp_request_t *request, const char *words)
 {
     char text[256];
     size_t len = 0;
-    for (size_t i = 0; i < request->count; i++) {
+    for (size_t i = 0; i < request->argc; i++) {
         text[len++] = '|';
-        memcpy(text + len, request->words[i].data, request->words[i].len);
-        len += request->words[i].len;
+        memcpy(text + len, request->argv[i].data, request->argv[i].len);
+        len += request->argv[i].len;
     }
     text[len] = '\0';
     assert_string_equal(text, words);

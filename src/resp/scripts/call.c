@@ -7,9 +7,9 @@
 #include "resp/scripts/script.h"
 #include "resp/server.h"
 
-#define WRITES_MAX 65536u /* documents of a script */
+#define WRITES_MAX 65536u /* A script writes at most this many records. */
 #define WRITE_MAX  (48u << 20)
-#define CALL_STEPS 100u /* that a command takes, at least */
+#define CALL_STEPS 100u /* A command costs at least this many steps. */
 
 /* Commands that expect an integer do not accept an exponent. */
 static size_t number_text(double number, char text[40])
@@ -19,17 +19,17 @@ static size_t number_text(double number, char text[40])
                                      : cake__double_text(number, text);
 }
 
-/* Makes a call of the arguments, which answers into scripts->out. Its words are in memory that Lua frees. Returns why
- * there is none. */
-static const char *take_call(lua_State *lua, cake__resp_call_t *call)
+/* Builds a call from the Lua arguments, which replies into scripts->out. Lua owns the memory of the arguments. Returns
+ * NULL, or an error message. */
+static const char *build_call(lua_State *lua, cake__resp_call_t *call)
 {
     cake__scripts_t *scripts = cake__scripts_in(lua);
     int count = lua_gettop(lua);
     uint64_t bytes = 0;
-    cake_slice_t *words = lua_newuserdata(lua, (size_t)count * sizeof *words);
+    cake_slice_t *args = lua_newuserdata(lua, (size_t)count * sizeof *args);
     *call = *scripts->call;
-    call->words = words;
-    call->count = (size_t)count;
+    call->argv = args;
+    call->argc = (size_t)count;
     call->reply = (cake__reply_t){.out = &scripts->out, .version = scripts->version};
     cake__buf_clear(&scripts->out);
     if (scripts->is_loading)
@@ -42,17 +42,17 @@ static const char *take_call(lua_State *lua, cake__resp_call_t *call)
         } else if (lua_type(lua, i + 1) != LUA_TSTRING) {
             return "ERR Command arguments must be strings or integers";
         }
-        words[i].data = lua_tolstring(lua, i + 1, &words[i].len);
-        bytes += words[i].len;
+        args[i].data = lua_tolstring(lua, i + 1, &args[i].len);
+        bytes += args[i].len;
     }
     if (bytes > CAKE__COMMAND_MAX) /* The arguments may all be the same string, which the heap holds only once. */
-        cake__script_end(lua, CAKE__SCRIPT_TOO_LARGE);
+        cake__script_abort(lua, CAKE__SCRIPT_TOO_LARGE);
     return count == 0 ? "ERR Please specify at least one argument for this call" : NULL;
 }
 
 static const cake__command_t *command_of(const cake__resp_call_t *call)
 {
-    return cake__command_find(&call->client->server->table, call->words[0]);
+    return cake__command_find(&call->client->server->table, call->argv[0]);
 }
 
 static bool is_select(const cake__command_t *command)
@@ -60,11 +60,11 @@ static bool is_select(const cake__command_t *command)
     return strcmp(command->name, "select") == 0;
 }
 
-/* Some scripts select the database that they have anyway. The connection's stays as it is. */
-static void note_database(cake__scripts_t *scripts, cake__resp_call_t *call)
+/* Some scripts select the database that they already have. The database of the connection never changes. */
+static void select_database(cake__scripts_t *scripts, cake__resp_call_t *call)
 {
     int64_t number;
-    if (!cake__word_integer(call, call->words[1], &number))
+    if (!cake__arg_integer(call, call->argv[1], &number))
         return;
     if (number < 0 || number >= CAKE_REDIS_DBS_MAX || !call->client->server->dbs[number].is_there) {
         cake__reply_error(&call->reply, "ERR DB index is out of range");
@@ -74,32 +74,32 @@ static void note_database(cake__scripts_t *scripts, cake__resp_call_t *call)
         cake__run_select(call);
         return;
     }
-    scripts->is_elsewhere = number != call->client->db;
+    scripts->has_switched_db = number != call->client->db;
     cake__reply_status(&call->reply, "OK");
 }
 
-/* What scripts are told in words of their own. NULL: nothing of that. */
+/* Returns the error for a command that scripts may not call, or NULL. */
 static const char *refusal_of(const cake__scripts_t *scripts, const cake__resp_call_t *call,
                               const cake__command_t *command)
 {
     if (command == NULL)
         return "ERR Unknown command called from script";
-    if (command->words > 0 ? call->count != (size_t)command->words : call->count < (size_t)-command->words)
+    if (command->words > 0 ? call->argc != (size_t)command->words : call->argc < (size_t)-command->words)
         return "ERR Wrong number of args calling command from script";
     if (is_select(command) || command->run == cake__run_info)
         return NULL;
-    if (scripts->is_elsewhere)
+    if (scripts->has_switched_db)
         return "ERR A script can use only the database that its connection has selected";
     if ((command->flags &
          (CAKE__COMMAND_STATE | CAKE__COMMAND_NO_SCRIPT | (call->is_consistent ? 0 : CAKE__COMMAND_DROPS))) != 0)
         return "ERR This command is not allowed from script";
-    if (scripts->only_reads && cake__command_writes(command, call->words, call->count))
+    if (scripts->is_read_only && cake__command_writes(command, call->argv, call->argc))
         return "ERR Write commands are not allowed from read-only scripts.";
     return NULL;
 }
 
 /* The writes of a script are not replicated before it ends. */
-static bool answers_wait(cake__resp_call_t *call)
+static bool reply_to_wait(cake__resp_call_t *call)
 {
     const bool is_aof = cake__is_named(call, "waitaof");
     if (!is_aof && !cake__is_named(call, "wait"))
@@ -116,15 +116,15 @@ static bool answers_wait(cake__resp_call_t *call)
 static bool run(lua_State *lua, cake__resp_call_t *call, const cake__command_t *command)
 {
     if (!cake__overtaking_admits(call))
-        cake__script_end(lua, "the script has to wait for a write");
-    if (!cake__command_admit(call) || ((command->flags & CAKE__COMMAND_WRITES) != 0 && !cake__may_exclude(call)))
+        cake__script_abort(lua, "the script has to wait for a write");
+    if (!cake__command_admit(call) || ((command->flags & CAKE__COMMAND_WRITES) != 0 && !cake__require_atomic(call)))
         return false;
     if (is_select(command))
-        note_database(cake__scripts_in(lua), call);
+        select_database(cake__scripts_in(lua), call);
     else
         command->run(call);
     cake__txn_release(call->txn);
-    if (call->client->wants_to_wait) { /* a script waits for nothing */
+    if (call->client->wants_to_wait) { /* A script never blocks. */
         call->client->wants_to_wait = false;
         if (call->is_consistent)
             call->client->waits_until_ms = 0;
@@ -132,9 +132,9 @@ static bool run(lua_State *lua, cake__resp_call_t *call, const cake__command_t *
         cake__reply_null(&call->reply);
     }
     if (call->txn->count > WRITES_MAX || call->txn->bytes > WRITE_MAX)
-        cake__script_end(lua, "the script exceeded the write limit of 65536 elements or 48 MiB; nothing was written");
+        cake__script_abort(lua, "the script exceeded the write limit of 65536 elements or 48 MiB; nothing was written");
     if (call->txn->err != 0)
-        cake__script_end(lua, "a command in the script failed");
+        cake__script_abort(lua, "a command in the script failed");
     return true;
 }
 
@@ -142,24 +142,24 @@ static int call_command(lua_State *lua, bool raises)
 {
     cake__scripts_t *scripts = cake__scripts_in(lua);
     cake__resp_call_t call;
-    const char *refusal = take_call(lua, &call);
+    const char *refusal = build_call(lua, &call);
     const cake__command_t *command = refusal == NULL ? command_of(&call) : NULL;
     refusal = refusal != NULL ? refusal : refusal_of(scripts, &call, command);
-    const bool is_wait = call.is_consistent && command != NULL && answers_wait(&call);
+    const bool is_wait = call.is_consistent && command != NULL && reply_to_wait(&call);
     if (refusal != NULL && !is_wait)
         cake__reply_error(&call.reply, "%s", refusal);
     const bool has_run = is_wait || (refusal == NULL && run(lua, &call, command));
     if (command != NULL)
         cake__nested_record(&call, !has_run, 0);
-    cake__put_u8(&scripts->out, 0); /* lines are looked through as text */
+    cake__put_u8(&scripts->out, 0); /* The parser treats lines as C strings. */
     if (scripts->out.err != 0)
-        cake__script_end(lua, scripts->out.err == CAKE_ENOMEM ? CAKE__SCRIPT_NO_MEMORY : CAKE__SCRIPT_TOO_LARGE);
+        cake__script_abort(lua, scripts->out.err == CAKE_ENOMEM ? CAKE__SCRIPT_NO_MEMORY : CAKE__SCRIPT_TOO_LARGE);
     scripts->steps += CALL_STEPS;
-    cake__script_look(lua);
-    lua_settop(lua, 0); /* as many as there is room for */
+    cake__script_check_clock(lua);
+    lua_settop(lua, 0); /* The arguments may have filled the stack. */
     const uint8_t *at = scripts->out.data;
     bool is_error = *at == '-';
-    cake__script_push(lua, &at);
+    cake__script_push_reply(lua, &at);
     return raises && is_error ? lua_error(lua) : 1;
 }
 
@@ -168,7 +168,7 @@ static int call_raising(lua_State *lua)
     return call_command(lua, true);
 }
 
-static int call_telling(lua_State *lua)
+static int call_protected(lua_State *lua)
 {
     return call_command(lua, false);
 }
@@ -176,7 +176,7 @@ static int call_telling(lua_State *lua)
 static int check_rights(lua_State *lua)
 {
     cake__resp_call_t call;
-    const char *refusal = take_call(lua, &call);
+    const char *refusal = build_call(lua, &call);
     const cake__command_t *command = refusal == NULL ? command_of(&call) : NULL;
     if (command == NULL) {
         cake__script_push_error(lua,
@@ -187,19 +187,19 @@ static int check_rights(lua_State *lua)
     return 1;
 }
 
-/* ---- the rest of `redis` ------------------------------------------------------------------------------------------*/
+/* ---- The other functions of `redis` ------------------------------------------------------------------------------ */
 
-static const char *only_text(lua_State *lua)
+static const char *only_argument(lua_State *lua)
 {
     if (lua_gettop(lua) != 1 || lua_type(lua, 1) != LUA_TSTRING)
         luaL_error(lua, "wrong number or type of arguments");
     return lua_tostring(lua, 1);
 }
 
-/* As Redis has it: the first of several words is the code, and one word alone gets ERR. */
+/* As in Redis, the first word is the error code, and a single word gets the code ERR. */
 static int make_error(lua_State *lua)
 {
-    const char *text = only_text(lua);
+    const char *text = only_argument(lua);
     text += *text == '-';
     if (strchr(text, ' ') == NULL)
         text = lua_pushfstring(lua, *text == '\0' ? "ERR%s" : "ERR %s", text);
@@ -209,7 +209,7 @@ static int make_error(lua_State *lua)
 
 static int make_status(lua_State *lua)
 {
-    (void)only_text(lua);
+    (void)only_argument(lua);
     lua_createtable(lua, 0, 1);
     lua_insert(lua, 1);
     lua_setfield(lua, 1, "ok");
@@ -246,7 +246,7 @@ static int set_version(lua_State *lua)
     return 0;
 }
 
-/* A node's log is not for its clients. */
+/* Clients may not write to the log of a node. */
 static int log_nothing(lua_State *lua)
 {
     if (lua_gettop(lua) < 2)
@@ -255,20 +255,20 @@ static int log_nothing(lua_State *lua)
     return level >= 0 && level <= 3 ? 0 : luaL_error(lua, "Invalid log level.");
 }
 
-static int set_copies(lua_State *lua)
+static int set_replication(lua_State *lua)
 {
     return luaL_checknumber(lua, 1) == 3
                ? 0
                : luaL_error(lua, "Invalid replication flags: every write is replicated to all nodes");
 }
 
-static int say_yes(lua_State *lua)
+static int return_true(lua_State *lua)
 {
     lua_pushboolean(lua, 1);
     return 1;
 }
 
-static int say_no(lua_State *lua)
+static int return_false(lua_State *lua)
 {
     lua_pushboolean(lua, 0);
     return 1;
@@ -277,7 +277,7 @@ static int say_no(lua_State *lua)
 int cake__script_open_redis(lua_State *lua)
 {
     static const luaL_Reg functions[] = {{"call", call_raising},
-                                         {"pcall", call_telling},
+                                         {"pcall", call_protected},
                                          {"acl_check_cmd", check_rights},
                                          {"error_reply", make_error},
                                          {"status_reply", make_status},
@@ -285,10 +285,10 @@ int cake__script_open_redis(lua_State *lua)
                                          {"setresp", set_version},
                                          {"register_function", cake__script_register},
                                          {"log", log_nothing},
-                                         {"replicate_commands", say_yes},
-                                         {"set_repl", set_copies},
-                                         {"breakpoint", say_no},
-                                         {"debug", say_no},
+                                         {"replicate_commands", return_true},
+                                         {"set_repl", set_replication},
+                                         {"breakpoint", return_false},
+                                         {"debug", return_false},
                                          {NULL, NULL}};
     static const struct {
         const char *name;

@@ -1,11 +1,12 @@
-/* Libraries of functions are documents, so every node has them, also after a restart:
+/* functions.c has FCALL and FUNCTION. Libraries are stored as raw records, so every node has them, even after a
+ * restart:
  *
- *      library/NAME     its code
- *      function/NAME    the name of its library; both names in small letters
+ *      library/NAME     the code of the library
+ *      function/NAME    the name of the function's library; both names are in lowercase
  *
- * Each FCALL runs the code anew, which registers the functions, and then calls one of these: so a call leaves nothing
- * in the library's variables, and all nodes answer alike. After two nodes have changed a library at the same time, a
- * function's document may name one that does not have it: it is not found then. */
+ * Each FCALL runs the library's code again, which registers its functions, and then calls one of them. A call therefore
+ * leaves nothing in the library's variables, and all nodes reply alike. After two nodes have changed a library
+ * concurrently, a function's record may name a library that lacks the function. The function is then not found. */
 #include <stdio.h>
 
 #include <datacake/users.h>
@@ -21,29 +22,29 @@
 #define NAME_LEN_MAX 200u
 #define NAME_RULE    "names must consist of 1 to 200 letters, numbers, or underscores(_)"
 
-enum { NAME = 1, CALLBACK, FLAGS, DESCRIPTION }; /* of a function that is registered */
+enum { NAME = 1, CALLBACK, FLAGS, DESCRIPTION }; /* A registered function is a table with these fields. */
 
 typedef struct {
     char data[sizeof FUNCTION + NAME_LEN_MAX];
     cake_slice_t key, name;
-} place_t;
+} record_name_t;
 
-/* False: this is no name. */
-static bool find_place(const char *prefix, cake_slice_t name, place_t *place)
+/* Returns false if the name is invalid. */
+static bool make_name(const char *prefix, cake_slice_t name, record_name_t *record)
 {
     size_t len = strlen(prefix);
     if (name.len == 0 || name.len > NAME_LEN_MAX)
         return false;
-    memcpy(place->data, prefix, len + 1);
+    memcpy(record->data, prefix, len + 1);
     for (size_t i = 0; i < name.len; i++) {
         char letter = ((const char *)name.data)[i];
         letter = (char)(letter >= 'A' && letter <= 'Z' ? letter | 32 : letter);
         if (!((letter >= 'a' && letter <= 'z') || (letter >= '0' && letter <= '9') || letter == '_'))
             return false;
-        place->data[len + i] = letter;
+        record->data[len + i] = letter;
     }
-    place->key = cake__slice(place->data, len + name.len);
-    place->name = cake__slice(place->data + len, name.len);
+    record->key = cake__slice(record->data, len + name.len);
+    record->name = cake__slice(record->data + len, name.len);
     return true;
 }
 
@@ -59,9 +60,9 @@ static void push_text(lua_State *lua, cake_slice_t text)
     lua_pushlstring(lua, text.data, text.len);
 }
 
-/* ---- running a library --------------------------------------------------------------------------------------------*/
+/* ---- Running a library ------------------------------------------------------------------------------------------- */
 
-/* Makes name, callback, flags and description the arguments. */
+/* Leaves the name, the callback, the flags and the description on the stack, in both forms of the call. */
 static void spread_arguments(lua_State *lua)
 {
     static const char *const names[] = {"function_name", "callback", "flags", "description", NULL};
@@ -73,13 +74,13 @@ static void spread_arguments(lua_State *lua)
         luaL_error(lua, "wrong number of arguments to server.register_function");
     lua_settop(lua, 5);
     for (lua_pushnil(lua); lua_next(lua, 1) != 0;) {
-        int place = 0;
-        while (names[place] != NULL &&
-               (lua_type(lua, -2) != LUA_TSTRING || !cake__word_is(text_at(lua, -2), names[place])))
-            place++;
-        if (names[place] == NULL)
+        int record = 0;
+        while (names[record] != NULL &&
+               (lua_type(lua, -2) != LUA_TSTRING || !cake__arg_is(text_at(lua, -2), names[record])))
+            record++;
+        if (names[record] == NULL)
             luaL_error(lua, "unknown argument given to server.register_function");
-        lua_replace(lua, 2 + place);
+        lua_replace(lua, 2 + record);
     }
     lua_remove(lua, 1);
 }
@@ -102,11 +103,11 @@ static unsigned flags_at(lua_State *lua, int index)
 
 int cake__script_register(lua_State *lua)
 {
-    place_t place;
+    record_name_t record;
     if (!cake__scripts_in(lua)->is_loading)
         return luaL_error(lua, "server.register_function can only be called on FUNCTION LOAD command");
     spread_arguments(lua);
-    if (!find_place(FUNCTION, text_at(lua, 1), &place))
+    if (!make_name(FUNCTION, text_at(lua, 1), &record))
         return luaL_error(lua, "Function " NAME_RULE);
     if (!lua_isfunction(lua, 2))
         return luaL_error(lua, "callback argument given to server.register_function must be a function");
@@ -114,9 +115,9 @@ int cake__script_register(lua_State *lua)
         return luaL_error(lua, "description argument given to server.register_function must be a string");
     lua_pushinteger(lua, flags_at(lua, 3));
     lua_replace(lua, 3);
-    lua_getfield(lua, LUA_REGISTRYINDEX, CAKE__SCRIPT_OWN);
+    lua_getfield(lua, LUA_REGISTRYINDEX, CAKE__SCRIPT_LOCALS);
     lua_getfield(lua, -1, "functions");
-    push_text(lua, place.key);
+    push_text(lua, record.key);
     lua_pushvalue(lua, -1);
     lua_rawget(lua, -3);
     if (!lua_isnil(lua, -1))
@@ -131,27 +132,27 @@ int cake__script_register(lua_State *lua)
     return 0;
 }
 
-/* Pushes its functions, by the keys of their documents. False: answered. */
+/* Pushes a table of the library's functions, by the keys of their records. Returns false after an error reply. */
 static bool run_library(lua_State *lua, cake_slice_t code)
 {
     cake__scripts_t *scripts = cake__scripts_in(lua);
-    cake_slice_t heading;
+    cake_slice_t shebang;
     int functions = lua_gettop(lua) + 1;
     lua_newtable(lua);
-    lua_getfield(lua, LUA_REGISTRYINDEX, CAKE__SCRIPT_OWN);
+    lua_getfield(lua, LUA_REGISTRYINDEX, CAKE__SCRIPT_LOCALS);
     lua_pushvalue(lua, functions);
     lua_setfield(lua, -2, "functions");
     push_text(lua, code);
-    if (!cake__script_heading(&code, &heading)) { /* written by other means than FUNCTION */
+    if (!cake__script_shebang(&code, &shebang)) { /* FUNCTION LOAD has not written this record. */
         cake__reply_error(&scripts->call->reply, "ERR Missing library metadata");
         return false;
     }
-    if (!cake__script_recall(lua)) {
+    if (!cake__script_cache_find(lua)) {
         if (!cake__script_compile(lua, code, "@user_function")) {
             cake__reply_error(&scripts->call->reply, "ERR Error compiling function: %s", lua_tostring(lua, -1));
             return false;
         }
-        cake__script_remember(lua);
+        cake__script_cache_add(lua);
     }
     scripts->is_loading = true;
     if (!cake__script_run(lua, 0)) {
@@ -170,10 +171,10 @@ static void note_name(lua_State *lua, cake_slice_t name)
     snprintf(scripts->name, sizeof scripts->name, "%.*s", (int)name.len, (const char *)name.data);
 }
 
-/* ---- FCALL --------------------------------------------------------------------------------------------------------*/
+/* ---- FCALL ------------------------------------------------------------------------------------------------------- */
 
 typedef struct {
-    place_t function;
+    record_name_t function;
     cake_slice_t code;
 } wanted_t;
 
@@ -181,7 +182,7 @@ static int call_function(lua_State *lua)
 {
     cake__scripts_t *scripts = cake__scripts_in(lua);
     const wanted_t *wanted = scripts->arg;
-    note_name(lua, scripts->call->words[1]);
+    note_name(lua, scripts->call->argv[1]);
     if (!run_library(lua, wanted->code))
         return 0;
     push_text(lua, wanted->function.key);
@@ -191,24 +192,24 @@ static int call_function(lua_State *lua)
         return 0;
     }
     lua_rawgeti(lua, -1, FLAGS);
-    scripts->only_reads = cake__word_is(scripts->call->words[0], "fcall_ro");
-    if (!cake__script_take_flags(lua, (unsigned)lua_tointeger(lua, -1)))
+    scripts->is_read_only = cake__arg_is(scripts->call->argv[0], "fcall_ro");
+    if (!cake__script_apply_flags(lua, (unsigned)lua_tointeger(lua, -1)))
         return 0;
     lua_rawgeti(lua, -2, CALLBACK);
-    if (!cake__script_push_words(lua))
+    if (!cake__script_push_args(lua))
         return 0;
     (void)cake__script_run(lua, 2);
-    cake__script_answer(lua);
+    cake__script_reply(lua);
     return 0;
 }
 
-/* Past the transaction, which is that of the client's database. *doc NULL: there is none. */
-static int read_document(const cake__resp_call_t *call, const char *prefix, cake_slice_t name, place_t *place,
+/* Bypasses the transaction, which belongs to the client's database. *doc stays NULL if there is no such record. */
+static int read_document(const cake__resp_call_t *call, const char *prefix, cake_slice_t name, record_name_t *record,
                          cake_doc_t **doc)
 {
-    if (!find_place(prefix, name, place))
+    if (!make_name(prefix, name, record))
         return 0;
-    const cake_key_t key = cake_key_bytes(place->key.data, place->key.len);
+    const cake_key_t key = cake_key_bytes(record->key.data, record->key.len);
     int err = cake__store_get_in_work(call->txn->store, CAKE_FUNCTIONS_KEYSPACE, &key, 1, doc);
     return err == CAKE_ENOTFOUND ? 0 : err;
 }
@@ -216,11 +217,11 @@ static int read_document(const cake__resp_call_t *call, const char *prefix, cake
 static void call_from_dataset(cake__resp_call_t *call)
 {
     wanted_t wanted;
-    place_t place;
+    record_name_t record;
     cake__found_t function, library;
-    if (!find_place(FUNCTION, call->words[1], &wanted.function) ||
-        !cake__raw_get(call->txn, wanted.function.key, &function) || !find_place(LIBRARY, function.value, &place) ||
-        !cake__raw_get(call->txn, place.key, &library)) {
+    if (!make_name(FUNCTION, call->argv[1], &wanted.function) ||
+        !cake__raw_get(call->txn, wanted.function.key, &function) || !make_name(LIBRARY, function.value, &record) ||
+        !cake__raw_get(call->txn, record.key, &library)) {
         cake__reply_error(&call->reply, "ERR Function not found");
         return;
     }
@@ -235,11 +236,11 @@ void cake__command_fcall(cake__resp_call_t *call)
         return;
     }
     wanted_t wanted;
-    place_t place;
+    record_name_t record;
     cake_doc_t *function = NULL, *library = NULL;
-    int err = read_document(call, FUNCTION, call->words[1], &wanted.function, &function);
+    int err = read_document(call, FUNCTION, call->argv[1], &wanted.function, &function);
     if (function != NULL)
-        err = read_document(call, LIBRARY, cake_doc_value(function), &place, &library);
+        err = read_document(call, LIBRARY, cake_doc_value(function), &record, &library);
     if (err != 0) {
         cake__reply_error(&call->reply, "ERR %s", cake_strerror(err));
     } else if (library == NULL) {
@@ -252,31 +253,32 @@ void cake__command_fcall(cake__resp_call_t *call)
     cake_doc_free(function);
 }
 
-/* ---- FUNCTION -----------------------------------------------------------------------------------------------------*/
+/* ---- FUNCTION ---------------------------------------------------------------------------------------------------- */
 
 typedef struct {
     cake__buf_t *keys;
-    const cake_slice_t *value; /* NULL: any */
-} gathering_t;
+    const cake_slice_t *value; /* NULL matches every value. */
+} key_filter_t;
 
 static bool on_found(void *arg, const cake__found_t *found)
 {
-    const gathering_t *gathering = arg;
-    if (gathering->value == NULL || cake__slice_equal(found->value, *gathering->value))
-        cake__put_string(gathering->keys, found->key);
+    const key_filter_t *filter = arg;
+    if (filter->value == NULL || cake__slice_equal(found->value, *filter->value))
+        cake__put_string(filter->keys, found->key);
     return true;
 }
 
-/* Pushes a list of the keys with a prefix, and returns its length. Lua's errors may not leave a scan. */
+/* Pushes a list of the keys with a prefix, and returns its length. The keys are buffered first, because a Lua error
+ * must not unwind through a scan. */
 static int push_keys(lua_State *lua, const char *prefix, const cake_slice_t *value)
 {
     cake__scripts_t *scripts = cake__scripts_in(lua);
     int count = 0;
     cake__buf_clear(&scripts->out);
     const cake__range_t range = {.prefix = cake__slice_str(prefix), .keys_only = value == NULL};
-    cake__raw_scan(scripts->call->txn, &range, on_found, &(gathering_t){&scripts->out, value});
+    cake__raw_scan(scripts->call->txn, &range, on_found, &(key_filter_t){&scripts->out, value});
     if (scripts->out.err != 0)
-        cake__script_end(lua, CAKE__SCRIPT_NO_MEMORY);
+        cake__script_abort(lua, CAKE__SCRIPT_NO_MEMORY);
     lua_newtable(lua);
     for (cake__reader_t keys = cake__reader(scripts->out.data, scripts->out.len); cake__reader_left(&keys) > 0;) {
         push_text(lua, cake__get_string(&keys, SIZE_MAX));
@@ -295,38 +297,38 @@ static void delete_all(lua_State *lua, const char *prefix, const cake_slice_t *v
     lua_pop(lua, 1);
 }
 
-/* Of "#!lua name=x". Returns what is wrong with it. */
-static const char *read_name(cake_slice_t code, cake_slice_t *name, place_t *library)
+/* Parses "#!lua name=x". Returns NULL, or an error message. */
+static const char *parse_library_name(cake_slice_t code, cake_slice_t *name, record_name_t *library)
 {
-    cake_slice_t heading;
+    cake_slice_t shebang;
     *name = cake__slice(NULL, 0);
-    if (!cake__script_heading(&code, &heading))
+    if (!cake__script_shebang(&code, &shebang))
         return "Missing library metadata";
-    if (!cake__word_is(cake__script_cut(&heading, ' '), "lua"))
+    if (!cake__arg_is(cake__script_split(&shebang, ' '), "lua"))
         return "Engine not found";
-    while (heading.len > 0) {
-        cake_slice_t word = cake__script_cut(&heading, ' ');
+    while (shebang.len > 0) {
+        cake_slice_t word = cake__script_split(&shebang, ' ');
         if (word.len == 0)
             continue;
-        if (name->data != NULL || !cake__script_option(&word, "name="))
+        if (name->data != NULL || !cake__script_strip_prefix(&word, "name="))
             return "Invalid metadata value given";
         *name = word;
     }
     if (name->data == NULL)
         return "Library name was not given";
-    return find_place(LIBRARY, *name, library) ? NULL : "Library " NAME_RULE;
+    return make_name(LIBRARY, *name, library) ? NULL : "Library " NAME_RULE;
 }
 
-/* Of those on the stack. False: answered. */
-static bool are_functions_free(lua_State *lua, cake__resp_call_t *call, const place_t *library)
+/* Checks that no other library has one of the functions on the stack. Returns false after an error reply. */
+static bool are_functions_free(lua_State *lua, cake__resp_call_t *call, const record_name_t *library)
 {
     bool has_some = false;
     for (lua_pushnil(lua); lua_next(lua, -2) != 0; lua_pop(lua, 1)) {
         cake__found_t found;
-        place_t other;
+        record_name_t other;
         has_some = true;
         if (cake__raw_get(call->txn, text_at(lua, -2), &found) && !cake__slice_equal(found.value, library->name) &&
-            find_place(LIBRARY, found.value, &other) && cake__raw_get(call->txn, other.key, &found)) {
+            make_name(LIBRARY, found.value, &other) && cake__raw_get(call->txn, other.key, &found)) {
             lua_rawgeti(lua, -1, NAME);
             cake__reply_error(&call->reply, "ERR Function %s already exists", lua_tostring(lua, -1));
             return false;
@@ -339,11 +341,12 @@ static bool are_functions_free(lua_State *lua, cake__resp_call_t *call, const pl
 
 static void load(lua_State *lua, cake__resp_call_t *call)
 {
-    cake_slice_t code = call->words[call->count - 1], name;
+    cake_slice_t code = call->argv[call->argc - 1], name;
     cake__found_t found;
-    place_t library;
-    bool replaces = call->count == 4 && cake__word_is(call->words[2], "replace");
-    const char *problem = call->count > 3 && !replaces ? "Unknown option given" : read_name(code, &name, &library);
+    record_name_t library;
+    bool replaces = call->argc == 4 && cake__arg_is(call->argv[2], "replace");
+    const char *problem =
+        call->argc > 3 && !replaces ? "Unknown option given" : parse_library_name(code, &name, &library);
     if (problem != NULL) {
         cake__reply_error(&call->reply, "ERR %s", problem);
         return;
@@ -373,8 +376,8 @@ static void load(lua_State *lua, cake__resp_call_t *call)
 static void delete_library(lua_State *lua, cake__resp_call_t *call)
 {
     cake__found_t found;
-    place_t library;
-    if (!find_place(LIBRARY, call->words[2], &library) || !cake__raw_get(call->txn, library.key, &found)) {
+    record_name_t library;
+    if (!make_name(LIBRARY, call->argv[2], &library) || !cake__raw_get(call->txn, library.key, &found)) {
         cake__reply_error(&call->reply, "ERR Library not found");
         return;
     }
@@ -383,8 +386,8 @@ static void delete_library(lua_State *lua, cake__resp_call_t *call)
     cake__reply_status(&call->reply, "OK");
 }
 
-/* The one on the stack. */
-static void tell_function(lua_State *lua, const cake__reply_t *reply)
+/* Describes the function on the stack. */
+static void reply_function(lua_State *lua, const cake__reply_t *reply)
 {
     cake__reply_map(reply, 3);
     cake__reply_text(reply, "name");
@@ -392,7 +395,7 @@ static void tell_function(lua_State *lua, const cake__reply_t *reply)
     cake__reply_bulk(reply, text_at(lua, -1));
     cake__reply_text(reply, "description");
     lua_rawgeti(lua, -2, DESCRIPTION);
-    cake__script_answer(lua);
+    cake__script_reply(lua);
     cake__reply_text(reply, "flags");
     lua_rawgeti(lua, -2, FLAGS);
     unsigned flags = (unsigned)lua_tointeger(lua, -1);
@@ -404,13 +407,13 @@ static void tell_function(lua_State *lua, const cake__reply_t *reply)
     lua_pop(lua, 2);
 }
 
-/* Its functions are on the stack. */
-static void tell_library(lua_State *lua, const cake__reply_t *reply, cake_slice_t code, bool with_code)
+/* Describes a library, whose functions are on the stack. */
+static void reply_library(lua_State *lua, const cake__reply_t *reply, cake_slice_t code, bool with_code)
 {
     cake_slice_t name;
-    place_t library;
+    record_name_t library;
     size_t count = 0;
-    (void)read_name(code, &name, &library);
+    (void)parse_library_name(code, &name, &library);
     cake__reply_map(reply, 3 + (size_t)with_code);
     cake__reply_text(reply, "library_name");
     cake__reply_bulk(reply, name);
@@ -421,25 +424,25 @@ static void tell_library(lua_State *lua, const cake__reply_t *reply, cake_slice_
         count++;
     cake__reply_array(reply, count);
     for (lua_pushnil(lua); lua_next(lua, -2) != 0; lua_pop(lua, 1))
-        tell_function(lua, reply);
+        reply_function(lua, reply);
     if (with_code) {
         cake__reply_text(reply, "library_code");
         cake__reply_bulk(reply, code);
     }
 }
 
-/* Pushes a list of the code of each library with such a name, and returns its length. */
+/* Pushes a list of the code of the libraries whose names match, and returns its length. */
 static int push_libraries(lua_State *lua, cake__resp_call_t *call, cake_slice_t pattern)
 {
     int all = push_keys(lua, LIBRARY, NULL), count = 0;
     for (int i = 1; i <= all; i++) {
         cake__found_t found;
         cake_slice_t name;
-        place_t library;
+        record_name_t library;
         lua_rawgeti(lua, -1, i);
-        bool is_there = cake__raw_get(call->txn, text_at(lua, -1), &found);
+        bool exists = cake__raw_get(call->txn, text_at(lua, -1), &found);
         lua_pop(lua, 1);
-        if (is_there && read_name(found.value, &name, &library) == NULL && cake__glob(pattern, name)) {
+        if (exists && parse_library_name(found.value, &name, &library) == NULL && cake__glob_match(pattern, name)) {
             push_text(lua, found.value);
             lua_rawseti(lua, -2, ++count);
         }
@@ -451,11 +454,11 @@ static void list(lua_State *lua, cake__resp_call_t *call)
 {
     cake_slice_t pattern = cake__slice_str("*");
     bool with_code = false;
-    for (size_t i = 2; i < call->count; i++) {
-        if (cake__word_is(call->words[i], "withcode")) {
+    for (size_t i = 2; i < call->argc; i++) {
+        if (cake__arg_is(call->argv[i], "withcode")) {
             with_code = true;
-        } else if (cake__word_is(call->words[i], "libraryname") && i + 1 < call->count) {
-            pattern = call->words[++i];
+        } else if (cake__arg_is(call->argv[i], "libraryname") && i + 1 < call->argc) {
+            pattern = call->argv[++i];
         } else {
             cake__syntax_error(call);
             return;
@@ -467,11 +470,11 @@ static void list(lua_State *lua, cake__resp_call_t *call)
         lua_settop(lua, 1);
         lua_rawgeti(lua, 1, i);
         if (run_library(lua, text_at(lua, 2)))
-            tell_library(lua, &call->reply, text_at(lua, 2), with_code);
+            reply_library(lua, &call->reply, text_at(lua, 2), with_code);
     }
 }
 
-static void tell_counts(lua_State *lua, const cake__reply_t *reply)
+static void reply_stats(lua_State *lua, const cake__reply_t *reply)
 {
     cake__reply_map(reply, 2);
     cake__reply_text(reply, "running_script");
@@ -489,22 +492,22 @@ static void tell_counts(lua_State *lua, const cake__reply_t *reply)
 static int manage(lua_State *lua)
 {
     cake__resp_call_t *call = cake__scripts_in(lua)->call;
-    const cake_slice_t what = call->words[1];
-    if (cake__word_is(what, "load") && call->count > 2) {
+    const cake_slice_t what = call->argv[1];
+    if (cake__arg_is(what, "load") && call->argc > 2) {
         load(lua, call);
-    } else if (cake__word_is(what, "delete") && call->count == 3) {
+    } else if (cake__arg_is(what, "delete") && call->argc == 3) {
         delete_library(lua, call);
-    } else if (cake__word_is(what, "flush")) {
-        if (!cake__script_is_flush(call, "FUNCTION"))
+    } else if (cake__arg_is(what, "flush")) {
+        if (!cake__script_check_flush(call, "FUNCTION"))
             return 0;
         delete_all(lua, FUNCTION, NULL);
         delete_all(lua, LIBRARY, NULL);
         cake__reply_status(&call->reply, "OK");
-    } else if (cake__word_is(what, "list")) {
+    } else if (cake__arg_is(what, "list")) {
         list(lua, call);
-    } else if (cake__word_is(what, "stats") && call->count == 2) {
-        tell_counts(lua, &call->reply);
-    } else if (cake__word_is(what, "help") && call->count == 2) {
+    } else if (cake__arg_is(what, "stats") && call->argc == 2) {
+        reply_stats(lua, &call->reply);
+    } else if (cake__arg_is(what, "help") && call->argc == 2) {
         cake__script_help(call, "FUNCTION <subcommand> [<arg> ...]. Subcommands are:\nLOAD [REPLACE] <code>\n"
                                 "DELETE <library>\nLIST [LIBRARYNAME <pattern>] [WITHCODE]\nSTATS\n"
                                 "FLUSH [ASYNC|SYNC]\nKILL");

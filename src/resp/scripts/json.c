@@ -1,18 +1,19 @@
-/* cjson, which is Lua CJSON behind guards. The library has its buffers from malloc, and cannot be stopped: so what it
- * will take at most is measured before, and long texts are given to it in pieces. Its settings would outlast a script:
- * so each gets an instance of its own. */
+/* json.c provides cjson, which is Lua CJSON with guards. The library allocates its buffers with malloc, and cannot be
+ * interrupted. The guards therefore compute an upper bound on its memory first, and pass long texts in pieces. Each
+ * script gets its own instance, because settings would otherwise outlast the script. */
 #include <lauxlib.h>
 #include <lua-cjson.h>
 
 #include "resp/scripts/script.h"
 
 #define DEPTH_MAX    1000
-#define SPARSE_MAX   10           /* nulls for each member of an array */
-#define VALUE_BYTES  80u          /* of text: a number, and these nulls */
-#define ESCAPE_BYTES 6u           /* \u0000 */
-#define MEMBER_BYTES 160u         /* of Lua's heap: a table, and a place in one that has just doubled */
-#define BUFFER_MAX   (256u << 10) /* that waits for the next collection */
-#define PIECE_MAX    (16u << 10)  /* of text to decode at once: strings of one hash take its square in time */
+#define SPARSE_MAX   10           /* A sparse array has at most this many nulls for each member. */
+#define VALUE_BYTES  80u          /* The text of a number and those nulls needs at most this many bytes. */
+#define ESCAPE_BYTES 6u           /* The longest escape is \u0000. */
+#define MEMBER_BYTES 160u         /* Lua needs this much for a table, and a slot in a table that has just doubled. */
+#define BUFFER_MAX   (256u << 10) /* A larger buffer causes a garbage collection after the script. */
+/* Longer texts are decoded in pieces, because colliding strings take quadratic time. */
+#define PIECE_MAX (16u << 10)
 
 /* The functions from cjson.new keep their instance in this table. For the global cjson, the upvalue is nil. */
 #define HOLDER lua_upvalueindex(2)
@@ -23,7 +24,7 @@ static void find_function(lua_State *lua, const char *name)
     if (lua_istable(lua, HOLDER))
         lua_pushvalue(lua, HOLDER);
     else
-        lua_getfield(lua, LUA_REGISTRYINDEX, CAKE__SCRIPT_OWN);
+        lua_getfield(lua, LUA_REGISTRYINDEX, CAKE__SCRIPT_LOCALS);
     lua_getfield(lua, -1, "cjson");
     if (lua_isnil(lua, -1)) {
         lua_pop(lua, 1);
@@ -44,12 +45,12 @@ static int pass_on(lua_State *lua, const char *name)
     return lua_gettop(lua);
 }
 
-/* Adds the text of the value on the stack to *bytes. A table that is in another twice counts twice. */
+/* Adds an upper bound on the text of the value on the stack to *bytes. A table that occurs twice counts twice. */
 static void measure(lua_State *lua, int depth, uint64_t *bytes)
 {
     *bytes += VALUE_BYTES + (lua_type(lua, -1) == LUA_TSTRING ? ESCAPE_BYTES * (uint64_t)lua_objlen(lua, -1) : 0);
     cake__script_spend(lua, 48);
-    cake__script_need(lua, *bytes);
+    cake__script_reserve(lua, *bytes);
     if (!lua_istable(lua, -1))
         return;
     if (depth > DEPTH_MAX)
@@ -85,14 +86,14 @@ static int encode(lua_State *lua)
     return pass_on(lua, "encode");
 }
 
-/* ---- decoding: the library's function is at the bottom of the stack, and the text above it ---- */
+/* ---- Decoding, with the library's function at the bottom of the stack, and the text above it --------------------- */
 
 typedef struct {
     const char *first, *at, *end;
     int depth_left;
 } text_t;
 
-/* The text on the stack becomes its value. */
+/* Replaces the text on the stack with its value. */
 static void decode_piece(lua_State *lua)
 {
     cake__scripts_t *scripts = cake__scripts_in(lua);
@@ -106,7 +107,7 @@ static void decode_piece(lua_State *lua)
         lua_error(lua);
 }
 
-/* Behind spaces; a zero at the end, as Lua's strings have it. */
+/* Skips white space, and returns the next character. A Lua string ends with a zero byte. */
 static char next_of(text_t *text)
 {
     while (*text->at == ' ' || *text->at == '\t' || *text->at == '\r' || *text->at == '\n')
@@ -121,19 +122,19 @@ static bool take(text_t *text, char sign)
     return is_next;
 }
 
-static void expect(lua_State *lua, const text_t *text, bool is_there, const char *what)
+static void expect(lua_State *lua, const text_t *text, bool exists, const char *what)
 {
-    if (!is_there)
+    if (!exists)
         luaL_error(lua, "Expected %s at character %d", what, (int)(text->at - text->first) + 1);
 }
 
-/* A string, a number or a word. */
+/* Decodes a string, a number or a literal. */
 static void decode_single(lua_State *lua, text_t *text)
 {
     const char *from = text->at;
     bool is_string = take(text, '"');
     text->at += strcspn(text->at, is_string ? "\"\\" : ",:[]{}");
-    if (is_string && *text->at == '"') { /* nothing in it is escaped */
+    if (is_string && *text->at == '"') { /* The string has no escapes. */
         cake__script_spend(lua, 16);
         lua_pushlstring(lua, from + 1, (size_t)(text->at++ - from) - 1);
         return;
@@ -188,7 +189,7 @@ static int decode(lua_State *lua)
     const char *bytes = luaL_checklstring(lua, 1, &len);
     for (size_t i = 0; i < len; i++)
         members += bytes[i] == ',' || bytes[i] == ':' || bytes[i] == '[';
-    cake__script_need(lua, 2 * (uint64_t)len + MEMBER_BYTES * (uint64_t)members);
+    cake__script_reserve(lua, 2 * (uint64_t)len + MEMBER_BYTES * (uint64_t)members);
     find_function(lua, "decode");
     if (len <= PIECE_MAX) {
         decode_piece(lua);
@@ -198,11 +199,11 @@ static int decode(lua_State *lua)
         (void)next_of(&text);
         expect(lua, &text, text.at == text.end, "the end");
     }
-    cake__script_look(lua);
+    cake__script_check_clock(lua);
     return 1;
 }
 
-/* ---- settings ---- */
+/* ---- Settings ---------------------------------------------------------------------------------------------------- */
 
 static int set_by_name(lua_State *lua)
 {
@@ -217,7 +218,7 @@ static int set_sparse(lua_State *lua)
     return pass_on(lua, "encode_sparse_array");
 }
 
-/* The library would lose any other if a script were ended. */
+/* The library always keeps its buffer, because an aborted script would leak a temporary one. */
 static int keep_buffer(lua_State *lua)
 {
     lua_pushboolean(lua, 1);

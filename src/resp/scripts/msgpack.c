@@ -1,5 +1,5 @@
-/* cmsgpack: values <-> MessagePack, without its extensions. A number is packed in the fewest bytes that
- * give it again; a table with the keys 1 to n is an array, any other a map. */
+/* msgpack.c provides cmsgpack, which converts between Lua values and MessagePack without extensions. A number is packed
+ * into the fewest bytes that preserve it. A table with the keys 1 to n is an array, and any other table is a map. */
 #include <float.h>
 #include <math.h>
 
@@ -7,10 +7,10 @@
 
 #include "resp/scripts/script.h"
 
-#define PACKED_DEPTH 16 /* of tables; deeper ones are nil, so that one may be in itself */
+#define PACKED_DEPTH 16 /* Deeper tables are packed as nil, so that a table may contain itself. */
 #define READ_DEPTH   1000
 
-/* First bytes. Where a kind has several, each is followed by twice as many bytes of a number as the one before. */
+/* A value starts with one of these bytes. Each further format of a type has a number of twice the size. */
 enum {
     SHORT_MAP = 0x80,
     SHORT_ARRAY = 0x90,
@@ -29,7 +29,7 @@ enum {
     SHORT_NEGATIVE = 0xe0
 };
 
-/* ---- packing ------------------------------------------------------------------------------------------------------*/
+/* ---- Packing ----------------------------------------------------------------------------------------------------- */
 
 static void put(cake__buf_t *out, unsigned first, uint64_t number, size_t size)
 {
@@ -38,7 +38,7 @@ static void put(cake__buf_t *out, unsigned first, uint64_t number, size_t size)
     cake__put_bytes(out, bytes, 1 + size);
 }
 
-/* By the first of a kind's forms, which begin with one of `size` bytes, that has room for `reach`. */
+/* Uses the smallest format of a type that can hold `reach`. The first format has a number of `size` bytes. */
 static void put_fitting(cake__buf_t *out, unsigned first, size_t size, uint64_t number, uint64_t reach)
 {
     for (; size < 8 && reach >> (8 * size) != 0; size *= 2)
@@ -74,8 +74,8 @@ static void pack_table(lua_State *lua, cake__buf_t *out, int depth)
     luaL_checkstack(lua, 4, "in cmsgpack.pack");
     for (lua_pushnil(lua); lua_next(lua, -2) != 0; lua_pop(lua, 1), count++) {
         double key = lua_type(lua, -2) == LUA_TNUMBER ? lua_tonumber(lua, -2) : 0;
-        int64_t place = cake__script_integer(key);
-        last = cake__max_u64(last, place > 0 && (double)place == key ? (uint64_t)place : UINT64_MAX);
+        int64_t index = cake__script_integer(key);
+        last = cake__max_u64(last, index > 0 && (double)index == key ? (uint64_t)index : UINT64_MAX);
     }
     bool is_array = last == count;
     if (count < 16)
@@ -96,13 +96,13 @@ static void pack_table(lua_State *lua, cake__buf_t *out, int depth)
     }
 }
 
-/* The one on the stack, which it removes. */
+/* Packs and pops the value on the stack. */
 static void pack_value(lua_State *lua, cake__buf_t *out, int depth)
 {
     int type = lua_type(lua, -1);
     size_t len = type == LUA_TSTRING ? lua_objlen(lua, -1) : 0;
     cake__script_spend(lua, 16 + len / 64);
-    cake__script_need(lua, out->len + len);
+    cake__script_reserve(lua, out->len + len);
     if (type == LUA_TSTRING) {
         if (len < 32)
             cake__put_u8(out, (uint8_t)(SHORT_TEXT | len));
@@ -134,7 +134,7 @@ static int pack(lua_State *lua)
     return 1;
 }
 
-/* ---- unpacking ----------------------------------------------------------------------------------------------------*/
+/* ---- Unpacking --------------------------------------------------------------------------------------------------- */
 
 static const uint8_t *take(lua_State *lua, cake__reader_t *in, size_t len)
 {
@@ -211,7 +211,7 @@ static void push_value(lua_State *lua, cake__reader_t *in, int depth)
         luaL_error(lua, "Bad data format in input.");
 }
 
-/* Pushes where the next value begins, or -1, and up to so many values; returns the number of these. */
+/* Pushes the offset of the next value, or -1, and then at most `most` values. Returns the number of values. */
 static int push_values(lua_State *lua, int64_t most, int64_t offset)
 {
     size_t len;

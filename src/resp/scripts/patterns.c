@@ -1,5 +1,6 @@
-/* string.find, match, gmatch and gsub, as section 5.4.1 of the manual of Lua 5.1 has them. Lua's own cannot be stopped,
- * and a pattern of forty bytes keeps them for years, one of some kilobytes overflows the stack. These spend steps. */
+/* patterns.c provides string.find, match, gmatch and gsub, as section 5.4.1 of the Lua 5.1 manual defines them. Lua's
+ * own functions cannot be interrupted: a pattern of forty bytes can run for years, and a pattern of some kilobytes
+ * overflows the stack. The functions here charge steps instead. */
 #include <ctype.h>
 
 #include <lauxlib.h>
@@ -10,22 +11,22 @@
 #define DEPTH_MAX    200
 
 typedef struct {
-    const char *from, *to; /* to NULL: it is still open */
-    bool is_place;         /* () */
+    const char *from, *to; /* `to` is NULL while the capture is open. */
+    bool is_position;      /* The capture is "()", which yields a position. */
 } capture_t;
 
 typedef struct {
     lua_State *lua;
     const char *text, *text_end, *pattern, *pattern_end;
     bool is_anchored;
-    const char *from, *to; /* the last match */
+    const char *from, *to; /* The last match covers this range. */
     int depth, count;
     capture_t captures[CAPTURES_MAX];
 } search_t;
 
-/* ---- one character ------------------------------------------------------------------------------------------------*/
+/* ---- Single characters ------------------------------------------------------------------------------------------- */
 
-/* What follows a %: a class, or the character itself. */
+/* `name` follows a %, and is either a class or the character itself. */
 static bool is_of_class(uint8_t byte, uint8_t name)
 {
     static const char names[] = "acdlpsuwxzACDLPSUWXZ";
@@ -34,13 +35,13 @@ static bool is_of_class(uint8_t byte, uint8_t name)
     const char *found = memchr(names, name, sizeof names - 1);
     if (found == NULL)
         return byte == name;
-    size_t place = (size_t)(found - names);
-    bool is_in = place % 10 == 9 ? byte == 0 : byte < 128 && tests[place % 10](byte) != 0;
-    return is_in == (place < 10);
+    size_t position = (size_t)(found - names);
+    bool is_in = position % 10 == 9 ? byte == 0 : byte < 128 && tests[position % 10](byte) != 0;
+    return is_in == (position < 10);
 }
 
-/* Whether it is what the pattern says from `item` to `end`: a character, a dot, %x or [...]. */
-static bool fits(uint8_t byte, const char *item, const char *end)
+/* Tests a byte against the pattern from `item` to `end`, which is a character, a dot, %x or [...]. */
+static bool matches(uint8_t byte, const char *item, const char *end)
 {
     const uint8_t *at = (const uint8_t *)item, *last = (const uint8_t *)end - 1;
     if (*at != '[')
@@ -66,7 +67,7 @@ static const char *end_of_item(const search_t *search, const char *item)
         luaL_error(search->lua, "malformed pattern (ends with '%%')");
     if (*item != '[')
         return item + len;
-    size_t first = left > 1 && item[1] == '^' ? 2 : 1; /* which may be a ] */
+    size_t first = left > 1 && item[1] == '^' ? 2 : 1; /* The first character of a set may be a ]. */
     for (len = first; len < left && (len == first || item[len] != ']');)
         len += item[len] == '%' ? 2 : 1;
     if (len >= left)
@@ -75,27 +76,27 @@ static const char *end_of_item(const search_t *search, const char *item)
     return item + len + 1;
 }
 
-static bool fits_at(const search_t *search, const char *at, const char *item, const char *end)
+static bool matches_at(const search_t *search, const char *at, const char *item, const char *end)
 {
     cake__script_spend(search->lua, 3 + (uint64_t)(end - item) / 4);
-    return at < search->text_end && fits((uint8_t)*at, item, end);
+    return at < search->text_end && matches((uint8_t)*at, item, end);
 }
 
-/* ---- a pattern: these return the end of what matches, or NULL -----------------------------------------------------*/
+/* ---- Patterns: each function returns the end of the match, or NULL ----------------------------------------------- */
 
 static const char *match(search_t *search, const char *at, const char *item);
 
-/* An item with ?, *, + or - at its end, and the rest. */
+/* Matches an item that ends with ?, *, + or -, and then the rest of the pattern. */
 static const char *match_repeated(search_t *search, const char *at, const char *item, const char *end)
 {
     const char *found = NULL;
     if (*end == '-') {
-        while ((found = match(search, at, end + 1)) == NULL && fits_at(search, at, item, end))
+        while ((found = match(search, at, end + 1)) == NULL && matches_at(search, at, item, end))
             at++;
         return found;
     }
     ptrdiff_t count = 0;
-    while ((*end != '?' || count == 0) && fits_at(search, at + count, item, end))
+    while ((*end != '?' || count == 0) && matches_at(search, at + count, item, end))
         count++;
     for (; found == NULL && count >= (*end == '+'); count--)
         found = match(search, at + count, end + 1);
@@ -104,11 +105,11 @@ static const char *match_repeated(search_t *search, const char *at, const char *
 
 static const char *match_opening(search_t *search, const char *at, const char *item)
 {
-    bool is_place = item + 1 < search->pattern_end && item[1] == ')';
+    bool is_position = item + 1 < search->pattern_end && item[1] == ')';
     if (search->count == CAPTURES_MAX)
         luaL_error(search->lua, "too many captures");
-    search->captures[search->count++] = (capture_t){at, is_place ? at : NULL, is_place};
-    const char *found = match(search, at, item + 1 + is_place);
+    search->captures[search->count++] = (capture_t){at, is_position ? at : NULL, is_position};
+    const char *found = match(search, at, item + 1 + is_position);
     search->count -= found == NULL;
     return found;
 }
@@ -127,7 +128,7 @@ static const char *match_closing(search_t *search, const char *at, const char *i
     return NULL;
 }
 
-/* %bxy, %f[...] and %1 leave no choice: they match alone, and move *item. */
+/* The items %bxy, %f[...] and %1 need no backtracking. Each function matches only its item, and advances *item. */
 static const char *pass_balanced(const search_t *search, const char *at, const char **item)
 {
     const char *pair = *item + 2;
@@ -151,7 +152,7 @@ static const char *pass_frontier(const search_t *search, const char *at, const c
         luaL_error(search->lua, "missing '[' after '%%f' in pattern");
     *item = end_of_item(search, set);
     uint8_t before = at == search->text ? 0 : (uint8_t)at[-1], after = at == search->text_end ? 0 : (uint8_t)*at;
-    return !fits(before, set, *item) && fits(after, set, *item) ? at : NULL;
+    return !matches(before, set, *item) && matches(after, set, *item) ? at : NULL;
 }
 
 static const char *pass_captured(const search_t *search, const char *at, const char **item)
@@ -164,7 +165,7 @@ static const char *pass_captured(const search_t *search, const char *at, const c
     }
     const capture_t *capture = &search->captures[number];
     size_t len = (size_t)(capture->to - capture->from);
-    if (capture->is_place || len > (size_t)(search->text_end - at))
+    if (capture->is_position || len > (size_t)(search->text_end - at))
         return NULL;
     cake__script_spend(search->lua, len / 64);
     return memcmp(at, capture->from, len) == 0 ? at + len : NULL;
@@ -192,7 +193,7 @@ static const char *match_items(search_t *search, const char *at, const char *ite
             const char *end = end_of_item(search, item);
             if (end < search->pattern_end && (*end == '?' || *end == '*' || *end == '+' || *end == '-'))
                 return match_repeated(search, at, item, end);
-            at = fits_at(search, at, item, end) ? at + 1 : NULL;
+            at = matches_at(search, at, item, end) ? at + 1 : NULL;
             item = end;
         }
     }
@@ -208,9 +209,9 @@ static const char *match(search_t *search, const char *at, const char *item)
     return found;
 }
 
-/* ---- searching ----------------------------------------------------------------------------------------------------*/
+/* ---- Searching --------------------------------------------------------------------------------------------------- */
 
-/* Of the text at this place of the stack, and the pattern at the next. */
+/* `text` and `pattern` are indexes of the Lua stack. */
 static void begin(search_t *search, lua_State *lua, int text, int pattern, bool may_anchor)
 {
     size_t len;
@@ -236,13 +237,13 @@ static bool find_from(search_t *search, size_t offset)
     return false;
 }
 
-/* Where the next match may begin. */
-static size_t offset_behind(const search_t *search)
+/* Returns the offset at which the next match may begin. */
+static size_t offset_after(const search_t *search)
 {
     return (size_t)(search->to - search->text) + (search->to == search->from);
 }
 
-/* Without captures, the whole match is the first. */
+/* If the pattern has no captures, the whole match is capture 0. */
 static void push_capture(const search_t *search, int number)
 {
     const capture_t whole = {search->from, search->to, false};
@@ -251,7 +252,7 @@ static void push_capture(const search_t *search, int number)
     const capture_t *capture = number < search->count ? &search->captures[number] : &whole;
     if (capture->to == NULL) {
         luaL_error(search->lua, "unfinished capture");
-    } else if (capture->is_place) {
+    } else if (capture->is_position) {
         lua_pushinteger(search->lua, capture->from - search->text + 1);
     } else {
         cake__script_spend(search->lua, 1 + (uint64_t)(capture->to - capture->from) / 64);
@@ -270,8 +271,8 @@ static int push_captures(const search_t *search, int at_least)
 
 static size_t first_offset(const search_t *search)
 {
-    int64_t len = search->text_end - search->text, place = cake__script_integer(luaL_optnumber(search->lua, 3, 1));
-    int64_t offset = place < 0 ? len + place : place - 1;
+    int64_t len = search->text_end - search->text, position = cake__script_integer(luaL_optnumber(search->lua, 3, 1));
+    int64_t offset = position < 0 ? len + position : position - 1;
     return offset < 0 ? 0 : (size_t)(offset < len ? offset : len);
 }
 
@@ -308,14 +309,14 @@ static int match_first(lua_State *lua)
     return find_from(&search, first_offset(&search)) ? push_captures(&search, 1) : push_nothing(lua);
 }
 
-/* Upvalues: text, pattern, offset. */
+/* The upvalues are the text, the pattern and the offset. */
 static int match_next(lua_State *lua)
 {
     search_t search;
     begin(&search, lua, lua_upvalueindex(1), lua_upvalueindex(2), false);
     if (!find_from(&search, (size_t)lua_tointeger(lua, lua_upvalueindex(3))))
         return 0;
-    lua_pushinteger(lua, (lua_Integer)offset_behind(&search));
+    lua_pushinteger(lua, (lua_Integer)offset_after(&search));
     lua_replace(lua, lua_upvalueindex(3));
     return push_captures(&search, 1);
 }
@@ -330,12 +331,12 @@ static int match_all(lua_State *lua)
     return 1;
 }
 
-/* ---- replacing: by the third argument -----------------------------------------------------------------------------*/
+/* ---- Replacing a match with the third argument ------------------------------------------------------------------- */
 
 static void add_template(const search_t *search, luaL_Buffer *out)
 {
     size_t len;
-    const char *at = lua_tolstring(search->lua, 3, &len), *end = at + len; /* where there is a 0 */
+    const char *at = lua_tolstring(search->lua, 3, &len), *end = at + len; /* A zero byte is at `end`. */
     cake__script_spend(search->lua, len);
     for (; at < end; at++) {
         bool is_escaped = *at == '%';
@@ -383,7 +384,7 @@ static int replace(lua_State *lua)
     most = search.is_anchored && most > 1 ? 1 : most;
     const char *done = search.text;
     luaL_buffinit(lua, &out);
-    for (size_t offset = 0; count < most && find_from(&search, offset); offset = offset_behind(&search), count++) {
+    for (size_t offset = 0; count < most && find_from(&search, offset); offset = offset_after(&search), count++) {
         luaL_addlstring(&out, done, (size_t)(search.from - done));
         if (is_template)
             add_template(&search, &out);

@@ -1,5 +1,8 @@
-/* Scripts share the globals and the libraries, so they see these through views: empty tables that show what is behind
- * them, and refuse changes. What is set past that guard would hide what is behind, so all that can do so checks. */
+/* sandbox.c decides what scripts may use of Lua.
+ *
+ * All scripts share the globals and the libraries, and therefore see them through *views*. A view is an empty table
+ * that reads from the real table and rejects changes. A field that was set in the view itself would hide the real one,
+ * so every function that bypasses metamethods checks for views. */
 #include <lauxlib.h>
 #include <lua-bitop.h>
 #include <lualib.h>
@@ -7,9 +10,9 @@
 #include "resp/scripts/script.h"
 #include "resp/server.h"
 
-#define RESULTS_MAX 8000 /* of a function in C */
+#define RESULTS_MAX 8000 /* A C function returns at most this many values. */
 
-/* ---- views --------------------------------------------------------------------------------------------------------*/
+/* ---- Views ------------------------------------------------------------------------------------------------------- */
 
 static int refuse_change(lua_State *lua)
 {
@@ -21,7 +24,7 @@ static int refuse_unknown(lua_State *lua)
     return luaL_error(lua, "Script attempted to access nonexistent global variable '%s'", luaL_optstring(lua, 2, "?"));
 }
 
-/* Replaces the table on the stack by a view of it. */
+/* Replaces the table on the stack with a view of it. */
 static void protect(lua_State *lua)
 {
     lua_newtable(lua);
@@ -30,13 +33,13 @@ static void protect(lua_State *lua)
     lua_setfield(lua, -2, "__index");
     lua_pushcfunction(lua, refuse_change);
     lua_setfield(lua, -2, "__newindex");
-    lua_pushvalue(lua, -2); /* instead of the real one, which could be changed */
+    lua_pushvalue(lua, -2); /* getmetatable returns the view, because the real metatable could be changed. */
     lua_setfield(lua, -2, "__metatable");
     lua_setmetatable(lua, -2);
     lua_remove(lua, -2);
 }
 
-/* The first argument, which has to be a table. */
+/* Examines the first argument, which must be a table. */
 static bool is_view(lua_State *lua)
 {
     luaL_checktype(lua, 1, LUA_TTABLE);
@@ -67,9 +70,9 @@ static int all_pairs(lua_State *lua)
     return 3;
 }
 
-/* ---- guards: each has Lua's own function as its upvalue -----------------------------------------------------------*/
+/* ---- Guards, each of which has Lua's own function as its upvalue ------------------------------------------------- */
 
-static int go_on(lua_State *lua)
+static int call_original(lua_State *lua)
 {
     return lua_tocfunction(lua, lua_upvalueindex(1))(lua);
 }
@@ -82,14 +85,14 @@ static void set_integer(lua_State *lua, int argument, lua_Integer number)
 
 static int guard_change(lua_State *lua)
 {
-    return is_view(lua) ? refuse_change(lua) : go_on(lua);
+    return is_view(lua) ? refuse_change(lua) : call_original(lua);
 }
 
-/* A table of thirty members can have a length of a billion, and a place can be as far below 0. */
-static void spend_from(lua_State *lua, int64_t place)
+/* A table with thirty members can have a length of a billion, and an index can be equally far below 0. */
+static void spend_from(lua_State *lua, int64_t index)
 {
     int64_t len = (int64_t)lua_objlen(lua, 1);
-    cake__script_spend(lua, place < len ? (uint64_t)(len - place) : 0);
+    cake__script_spend(lua, index < len ? (uint64_t)(len - index) : 0);
 }
 
 static int guard_insert(lua_State *lua)
@@ -103,10 +106,10 @@ static int guard_remove(lua_State *lua)
 {
     if (lua_istable(lua, 1) && !lua_isnoneornil(lua, 2))
         spend_from(lua, luaL_checkint(lua, 2));
-    return go_on(lua);
+    return call_original(lua);
 }
 
-/* Of the function that is its upvalue, which may be one in C; nil: of `<`. */
+/* Charges for a call of the upvalue, which may be a C function. If the upvalue is nil, the call compares with `<`. */
 static int call_counted(lua_State *lua)
 {
     cake__script_spend(lua, cake__scripts_in(lua)->large > 0 ? 40 : 8);
@@ -124,7 +127,7 @@ static int guard_calls(lua_State *lua)
 {
     lua_settop(lua, 2);
     lua_pushcclosure(lua, call_counted, 1);
-    return go_on(lua);
+    return call_original(lua);
 }
 
 /* Lua's own count of the results can overflow. */
@@ -132,7 +135,7 @@ static int guard_unpack(lua_State *lua)
 {
     luaL_checktype(lua, 1, LUA_TTABLE);
     int64_t first = luaL_optint(lua, 2, 1), last = luaL_optint(lua, 3, (int)lua_objlen(lua, 1));
-    return last - first >= RESULTS_MAX ? luaL_error(lua, "too many results to unpack") : go_on(lua);
+    return last - first >= RESULTS_MAX ? luaL_error(lua, "too many results to unpack") : call_original(lua);
 }
 
 static int guard_repeat(lua_State *lua)
@@ -143,23 +146,23 @@ static int guard_repeat(lua_State *lua)
     if (len == 0 || count < 0)
         set_integer(lua, 2, 0);
     else
-        cake__script_need(lua, (uint64_t)len * (uint64_t)count);
-    return go_on(lua);
+        cake__script_reserve(lua, (uint64_t)len * (uint64_t)count);
+    return call_original(lua);
 }
 
-/* With the least of all numbers as its digits, the library writes outside of its buffer. */
+/* With the most negative number of digits, the library would write outside its buffer. */
 static int guard_hex(lua_State *lua)
 {
     double digits = luaL_optnumber(lua, 2, 8);
     if (!(digits >= -8 && digits <= 8))
         set_integer(lua, 2, digits < 0 ? -8 : 8);
-    return go_on(lua);
+    return call_original(lua);
 }
 
-/* As in Redis: of an error of redis.call it gives the text. */
+/* As in Redis, pcall returns the text of an error from redis.call. */
 static int guard_pcall(lua_State *lua)
 {
-    int results = go_on(lua);
+    int results = call_original(lua);
     if (lua_toboolean(lua, 1) || !lua_istable(lua, -1))
         return results;
     lua_pushliteral(lua, "err");
@@ -168,7 +171,7 @@ static int guard_pcall(lua_State *lua)
     return results;
 }
 
-/* ---- instead of Lua's own -----------------------------------------------------------------------------------------*/
+/* ---- Replacements for Lua's own functions ------------------------------------------------------------------------ */
 
 static int load_text(lua_State *lua)
 {
@@ -192,10 +195,10 @@ static int collect_garbage(lua_State *lua)
         return 1;
     }
     cake__script_spend(lua, option == 0 ? 0 : cake__scripts_in(lua)->bytes / 16);
-    return go_on(lua);
+    return call_original(lua);
 }
 
-static int draw(lua_State *lua)
+static int random_number(lua_State *lua)
 {
     cake__random_t *random = &cake__scripts_in(lua)->random;
     int count = lua_gettop(lua);
@@ -222,7 +225,7 @@ static int clock_s(lua_State *lua)
     return 1;
 }
 
-/* ---- the globals --------------------------------------------------------------------------------------------------*/
+/* ---- The globals ------------------------------------------------------------------------------------------------- */
 
 static int open_empty(lua_State *lua)
 {
@@ -237,7 +240,7 @@ static int open_string(lua_State *lua)
     return 1;
 }
 
-/* Pushes a library. Each change gets what was there as its upvalue; NULL takes it away. */
+/* Pushes a library. Each replacement gets the original function as its upvalue, and NULL removes a function. */
 static void open_library(lua_State *lua, lua_CFunction open, const luaL_Reg *changes)
 {
     lua_pushcfunction(lua, open);
@@ -258,7 +261,7 @@ static void open_libraries(lua_State *lua)
     static const luaL_Reg table[] = {{"insert", guard_insert}, {"remove", guard_remove},  {"sort", guard_calls},
                                      {"foreach", guard_calls}, {"foreachi", guard_calls}, {NULL, NULL}};
     static const luaL_Reg string[] = {{"rep", guard_repeat}, {NULL, NULL}};
-    static const luaL_Reg math[] = {{"random", draw}, {"randomseed", seed}, {NULL, NULL}};
+    static const luaL_Reg math[] = {{"random", random_number}, {"randomseed", seed}, {NULL, NULL}};
     static const luaL_Reg os[] = {{"clock", clock_s}, {NULL, NULL}};
     static const luaL_Reg bit[] = {{"tohex", guard_hex}, {NULL, NULL}};
     static const struct {
@@ -284,7 +287,7 @@ static void open_libraries(lua_State *lua)
     lua_setglobal(lua, "coroutine");
     lua_getglobal(lua, "redis");
     lua_setglobal(lua, "server");
-    lua_pushliteral(lua, ""); /* the methods of strings */
+    lua_pushliteral(lua, ""); /* The methods of strings need protection too. */
     (void)lua_getmetatable(lua, -1);
     lua_getglobal(lua, "string");
     lua_setfield(lua, -2, "__metatable");
@@ -313,7 +316,7 @@ void cake__script_make_globals(lua_State *lua)
                                     {NULL, NULL}};
     open_library(lua, luaopen_base, base);
     open_libraries(lua);
-    lua_createtable(lua, 0, 1); /* globals that are not there */
+    lua_createtable(lua, 0, 1); /* Reading an undefined global is an error. */
     lua_pushcfunction(lua, refuse_unknown);
     lua_setfield(lua, -2, "__index");
     lua_setmetatable(lua, -2);

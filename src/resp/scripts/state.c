@@ -1,5 +1,7 @@
-/* A script is ended by its allocator: once there is a problem it gets no more memory, and Lua unwinds without calling
- * any handler of the script's. Who catches that fails again at the next instruction. */
+/* state.c owns the Lua state, and limits the time and memory of a script.
+ *
+ * The allocator aborts a script. Once there is a problem, the script gets no more memory, and Lua unwinds without
+ * calling any of the script's handlers. A script that catches the error fails again at its next instruction. */
 #include <stdio.h>
 
 #include <lauxlib.h>
@@ -7,18 +9,18 @@
 #include "resp/scripts/script.h"
 #include "resp/server.h"
 
-#define STEPS_PER_MS 400000u /* Simulated time stands still, so there the number of steps limits a script. */
-#define STEPS_SURE   5000u   /* these it gets, also where the machine or its disk stalls */
-#define LOOK_AFTER   2000u   /* steps */
-#define HOOK_AFTER   200     /* instructions */
-#define HOOK_LARGE   8       /* the same, while there are large blocks */
-#define LARGE        (256u << 10)
-#define PIECE        4096u       /* of a text that is compiled */
-#define GARBAGE_MAX  (8u << 20)  /* that stays from one script to the next */
-#define KNOWN_MAX    1000u       /* scripts; beyond, all are forgotten, and clients send them again */
-#define KEPT_MAX     (64u << 20) /* the same */
+#define STEPS_PER_MS     400000u /* Simulated time stands still, so there the number of steps limits a script. */
+#define STEPS_GUARANTEED 5000u   /* A script gets this many steps even if the machine or its disk stalls. */
+#define CLOCK_STEPS      2000u   /* The clock is read after this many steps. */
+#define HOOK_AFTER       200     /* The hook runs after this many instructions. */
+#define HOOK_LARGE       8       /* The hook runs more often while the heap has large blocks. */
+#define LARGE            (256u << 10)
+#define PIECE            4096u      /* The compiler gets its source in pieces of this size. */
+#define GARBAGE_MAX      (8u << 20) /* At most this much garbage stays from one script to the next. */
+#define CACHED_MAX       1000u /* Beyond this many scripts, the cache is emptied, and clients send their scripts again. */
+#define KEPT_MAX         (64u << 20) /* The cache is also emptied beyond this size of the heap. */
 
-/* ---- limits -------------------------------------------------------------------------------------------------------*/
+/* ---- Limits ------------------------------------------------------------------------------------------------------ */
 
 cake__scripts_t *cake__scripts_in(lua_State *lua)
 {
@@ -42,7 +44,7 @@ static void on_instructions(lua_State *lua, lua_Debug *debug)
     (void)debug;
     cake__scripts_in(lua)->steps += (uint64_t)lua_gethookcount(lua);
     set_hook(lua);
-    cake__script_look(lua);
+    cake__script_check_clock(lua);
 }
 
 static void note_problem(cake__scripts_t *scripts, const char *problem)
@@ -51,10 +53,9 @@ static void note_problem(cake__scripts_t *scripts, const char *problem)
     set_hook(scripts->lua);
 }
 
-/* The names of FCALL, FCALL_RO and FUNCTION begin with the same letter. */
 static bool is_function(const cake__resp_call_t *call)
 {
-    return (*(const char *)call->words[0].data | 32) == 'f';
+    return (*(const char *)call->argv[0].data | 32) == 'f';
 }
 
 static const char *killed_text(const cake__resp_call_t *call)
@@ -66,9 +67,9 @@ static const char *killed_text(const cake__resp_call_t *call)
 static void note_steps(cake__scripts_t *scripts, uint64_t steps)
 {
     scripts->steps += steps;
-    if (scripts->steps < scripts->looks_at || scripts->steps < STEPS_SURE)
+    if (scripts->steps < scripts->clock_step || scripts->steps < STEPS_GUARANTEED)
         return;
-    scripts->looks_at = scripts->steps + LOOK_AFTER;
+    scripts->clock_step = scripts->steps + CLOCK_STEPS;
     if (atomic_load(&scripts->call->client->server->consistent.busy.activity) == CAKE__RUNS_KILLED)
         note_problem(scripts, killed_text(scripts->call));
     if (scripts->steps > scripts->limit_ms * STEPS_PER_MS ||
@@ -79,7 +80,7 @@ static void note_steps(cake__scripts_t *scripts, uint64_t steps)
     }
 }
 
-void cake__script_end(lua_State *lua, const char *problem)
+void cake__script_abort(lua_State *lua, const char *problem)
 {
     note_problem(cake__scripts_in(lua), problem);
     (void)lua_newuserdata(lua, 1);
@@ -90,20 +91,20 @@ void cake__script_spend(lua_State *lua, uint64_t steps)
     cake__scripts_t *scripts = cake__scripts_in(lua);
     note_steps(scripts, steps);
     if (scripts->problem != NULL)
-        cake__script_end(lua, scripts->problem);
+        cake__script_abort(lua, scripts->problem);
 }
 
-void cake__script_look(lua_State *lua)
+void cake__script_check_clock(lua_State *lua)
 {
-    cake__scripts_in(lua)->looks_at = 0;
+    cake__scripts_in(lua)->clock_step = 0;
     cake__script_spend(lua, 0);
 }
 
-void cake__script_need(lua_State *lua, uint64_t bytes)
+void cake__script_reserve(lua_State *lua, uint64_t bytes)
 {
     const cake__scripts_t *scripts = cake__scripts_in(lua);
     if (scripts->bytes + bytes > scripts->bytes_max)
-        cake__script_end(lua, CAKE__SCRIPT_TOO_LARGE);
+        cake__script_abort(lua, CAKE__SCRIPT_TOO_LARGE);
 }
 
 static bool may_grow(cake__scripts_t *scripts, size_t by)
@@ -126,7 +127,7 @@ static void *resize(void *arg, void *data, size_t old_size, size_t size)
     if (size == 0)
         cake__free(scripts->alloc, data);
     else if ((moved = cake__realloc(scripts->alloc, data, size)) == NULL && size <= old_size)
-        moved = data; /* Lua counts on it that making smaller never fails */
+        moved = data; /* Lua relies on shrinking to succeed. */
     if (moved == NULL && size > 0) {
         if (scripts->call != NULL)
             note_problem(scripts, CAKE__SCRIPT_NO_MEMORY);
@@ -139,14 +140,14 @@ static void *resize(void *arg, void *data, size_t old_size, size_t size)
     return moved;
 }
 
-/* ---- compiling and running ----------------------------------------------------------------------------------------*/
+/* ---- Compiling and running --------------------------------------------------------------------------------------- */
 
-/* In pieces, as some texts take the square of their length. */
+/* Some sources take quadratic time to compile, so the limits are checked between pieces. */
 static const char *read_piece(lua_State *lua, void *arg, size_t *len)
 {
     cake_slice_t *left = arg;
     const char *piece = left->data;
-    cake__script_look(lua);
+    cake__script_check_clock(lua);
     *len = (size_t)cake__min_u64(left->len, PIECE);
     if (*len > 0)
         *left = cake__slice(piece + *len, left->len - *len);
@@ -155,8 +156,7 @@ static const char *read_piece(lua_State *lua, void *arg, size_t *len)
 
 bool cake__script_compile(lua_State *lua, cake_slice_t text, const char *source)
 {
-    if (text.len > 0 &&
-        *(const char *)text.data == LUA_SIGNATURE[0]) { /* nothing checks these: they could do anything */
+    if (text.len > 0 && *(const char *)text.data == LUA_SIGNATURE[0]) { /* Lua does not verify bytecode. */
         lua_pushliteral(lua, "loading precompiled Lua bytecode is not allowed");
         return false;
     }
@@ -165,7 +165,7 @@ bool cake__script_compile(lua_State *lua, cake_slice_t text, const char *source)
     return err == 0;
 }
 
-/* Any error becomes {err = ...} with the place where it was made. */
+/* Converts any error to {err = ...}, with the position at which it was raised. */
 static int on_error(lua_State *lua)
 {
     lua_Debug debug = {.currentline = 0};
@@ -193,16 +193,16 @@ bool cake__script_run(lua_State *lua, int arguments)
     int err = lua_pcall(lua, arguments, 1, handler);
     lua_remove(lua, handler);
     cake__script_spend(lua, 0);
-    if (err != 0 && err != LUA_ERRRUN) { /* the handler did not get to run */
+    if (err != 0 && err != LUA_ERRRUN) { /* The handler has not run. */
         lua_pop(lua, 1);
         cake__script_push_error(lua, "ERR the script failed");
     }
     return err == 0;
 }
 
-/* ---- the state ----------------------------------------------------------------------------------------------------*/
+/* ---- The Lua state ----------------------------------------------------------------------------------------------- */
 
-static void renew(lua_State *lua, const char *name)
+static void replace_table(lua_State *lua, const char *name)
 {
     lua_newtable(lua);
     lua_setfield(lua, LUA_REGISTRYINDEX, name);
@@ -210,14 +210,14 @@ static void renew(lua_State *lua, const char *name)
 
 static void evict_cached(lua_State *lua)
 {
-    renew(lua, CAKE__SCRIPT_KNOWN);
+    replace_table(lua, CAKE__SCRIPT_CACHE);
     cake__scripts_in(lua)->count = 0;
 }
 
-void cake__script_forget_all(lua_State *lua)
+void cake__script_cache_flush(lua_State *lua)
 {
     evict_cached(lua);
-    renew(lua, CAKE__SCRIPT_PINNED);
+    replace_table(lua, CAKE__SCRIPT_PINNED);
     cake__scripts_in(lua)->pinned = 0;
 }
 
@@ -243,16 +243,16 @@ static void store_in(lua_State *lua, const char *table)
     lua_pop(lua, 1);
 }
 
-bool cake__script_recall(lua_State *lua)
+bool cake__script_cache_find(lua_State *lua)
 {
-    return find_in(lua, CAKE__SCRIPT_PINNED, -1) || find_in(lua, CAKE__SCRIPT_KNOWN, -1);
+    return find_in(lua, CAKE__SCRIPT_PINNED, -1) || find_in(lua, CAKE__SCRIPT_CACHE, -1);
 }
 
-void cake__script_remember(lua_State *lua)
+void cake__script_cache_add(lua_State *lua)
 {
-    if (cake__scripts_in(lua)->count == KNOWN_MAX)
+    if (cake__scripts_in(lua)->count == CACHED_MAX)
         evict_cached(lua);
-    store_in(lua, CAKE__SCRIPT_KNOWN);
+    store_in(lua, CAKE__SCRIPT_CACHE);
     cake__scripts_in(lua)->count++;
 }
 
@@ -269,7 +269,7 @@ bool cake__script_pin(lua_State *lua)
     scripts->pinned++;
     lua_pushvalue(lua, -2);
     lua_pushnil(lua);
-    store_in(lua, CAKE__SCRIPT_KNOWN);
+    store_in(lua, CAKE__SCRIPT_CACHE);
     lua_pop(lua, 2);
     scripts->count--;
     return true;
@@ -281,14 +281,14 @@ static int on_unprotected_error(lua_State *coroutine)
 {
     lua_State *main_thread = cake__scripts_in(coroutine)->lua;
     CAKE_ASSERT(main_thread != coroutine);
-    cake__script_end(main_thread, CAKE__SCRIPT_NO_MEMORY);
+    cake__script_abort(main_thread, CAKE__SCRIPT_NO_MEMORY);
     return 0;
 }
 
 static int make_state(lua_State *lua)
 {
     (void)lua_atpanic(lua, on_unprotected_error);
-    cake__script_forget_all(lua);
+    cake__script_cache_flush(lua);
     cake__script_make_globals(lua);
     return 0;
 }
@@ -317,9 +317,9 @@ void cake__scripts_free(cake__scripts_t *scripts)
     cake__free(scripts->alloc, scripts);
 }
 
-static void forget_last(lua_State *lua)
+static void clear_last_run(lua_State *lua)
 {
-    renew(lua, CAKE__SCRIPT_OWN);
+    replace_table(lua, CAKE__SCRIPT_LOCALS);
     lua_getfield(lua, LUA_REGISTRYINDEX, CAKE__SCRIPT_GLOBALS);
     lua_pushnil(lua);
     lua_setfield(lua, -2, "KEYS");
@@ -332,14 +332,14 @@ static int begin(lua_State *lua)
 {
     const cake__lua_fn *fn = lua_touserdata(lua, 1);
     lua_settop(lua, 0);
-    forget_last(lua);
+    clear_last_run(lua);
     return (*fn)(lua);
 }
 
 static int collect(lua_State *lua)
 {
     cake__scripts_t *scripts = cake__scripts_in(lua);
-    forget_last(lua);
+    clear_last_run(lua);
     (void)lua_gc(lua, LUA_GCCOLLECT, 0);
     if (scripts->bytes > KEPT_MAX) {
         evict_cached(lua);
@@ -366,11 +366,11 @@ static void set_limits(cake__scripts_t *scripts, cake__resp_call_t *call)
                                       server->step.is_on_script_thread ? UINT64_MAX : CAKE__SCRIPT_MS);
     scripts->call = call;
     scripts->version = 2;
-    scripts->steps = scripts->looks_at = 0;
+    scripts->steps = scripts->clock_step = 0;
     scripts->until_ns = since_ns + scripts->limit_ms * CAKE_NS_PER_MS;
     scripts->out.max = call->txn->result_max = CAKE__SCRIPT_BYTES;
     scripts->bytes_max = scripts->bytes + CAKE__SCRIPT_BYTES;
-    scripts->only_reads = scripts->is_loading = scripts->is_elsewhere = scripts->is_in_cjson = false;
+    scripts->is_read_only = scripts->is_loading = scripts->has_switched_db = scripts->is_in_cjson = false;
     scripts->problem = NULL;
     cake__random_init(&scripts->random, server->txn.run + ++scripts->runs);
     set_hook(scripts->lua);
@@ -379,7 +379,7 @@ static void set_limits(cake__scripts_t *scripts, cake__resp_call_t *call)
 void cake__script_enter(cake__resp_call_t *call, cake__lua_fn fn, const void *arg)
 {
     cake__resp_server_t *server = call->client->server;
-    size_t answered = call->reply.out->len;
+    size_t reply_start = call->reply.out->len;
     const unsigned db = call->client->db;
     if (call->txn->err != 0) /* An earlier command of the transaction has failed. */
         return;
@@ -396,7 +396,7 @@ void cake__script_enter(cake__resp_call_t *call, cake__lua_fn fn, const void *ar
     if (is_killable)
         cake__busy_begin_script(server, is_function(call) ? CAKE__RUNS_FUNCTION : CAKE__RUNS_SCRIPT);
     if (lua_cpcall(scripts->lua, begin, &fn) != 0) {
-        call->reply.out->len = answered;
+        call->reply.out->len = reply_start;
         cake__reply_error(&call->reply, "ERR %s", scripts->problem != NULL ? scripts->problem : "the script failed");
         if (scripts->problem == scripts->too_long && call->txn->err == 0 && may_move_to_script_thread(call))
             call->client->slow_command = call->client->commands + 1;

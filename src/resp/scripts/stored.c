@@ -4,13 +4,13 @@
 #include "resp/scripts/script.h"
 
 #define ALL     "script/"
-#define ALL_END "script0" /* This is the first name after all names that begin with ALL. */
+#define ALL_END "script0" /* No name that begins with ALL sorts after this one. */
 #define LOADED  ALL "loaded/"
 #define CACHED  ALL "cached/"
 
 #define CACHED_COUNT_MAX 500u
 #define CACHED_BYTES_MAX (64u << 20)
-#define FULL_BYTES_MAX   (4u << 20) /* This limits each kind of script while the dataset is over maxmemory. */
+#define FULL_BYTES_MAX   (4u << 20) /* Each kind of script has this limit while the dataset is over maxmemory. */
 
 typedef struct script_record {
     char key[sizeof LOADED + CAKE__SHA_TEXT];

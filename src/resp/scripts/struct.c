@@ -1,10 +1,11 @@
-/* struct.pack, unpack and size: values <-> bytes, by a format of these letters. It is the same on all machines.
+/* struct.c provides struct.pack, unpack and size, which convert between values and bytes. A format has the same meaning
+ * on all machines, and consists of these letters:
  *
- *      >  <  =      the highest byte first; last; last          !n     align to n, 8 without it
- *      b  h  l  T   integers of 1, 2, 8 and 8 bytes             x      a byte that is 0
- *      in           of n bytes, 4 without it                    f  d   numbers of 4 and 8 bytes
- *      B  H  L  In  the same without a sign                     s      text that ends with a 0
- *      cn           n bytes of text; c0: all of it, or in unpack as many as the number before says */
+ *      >  <  =      big-endian; little-endian; little-endian    !n     align to n bytes (default: 8)
+ *      b  h  l  T   integers of 1, 2, 8 and 8 bytes             x      a zero byte
+ *      in           an integer of n bytes (default: 4)          f  d   floats of 4 and 8 bytes
+ *      B  H  L  In  the unsigned integers                       s      a string that ends with a zero byte
+ *      cn           n bytes; c0 packs a whole string, and unpacks as many bytes as the preceding number says */
 #include <float.h>
 #include <math.h>
 
@@ -12,7 +13,7 @@
 
 #include "resp/scripts/script.h"
 
-#define INTEGER_MAX 32u /* bytes */
+#define INTEGER_MAX 32u /* An integer has at most this many bytes. */
 
 typedef enum { SIGNED, UNSIGNED, REAL, BYTES, TEXT, GAP } kind_t;
 
@@ -21,7 +22,7 @@ typedef struct {
     const char *at;
     bool is_big;
     size_t align;
-    /* the item that was read last */
+    /* The remaining members describe the current item. */
     kind_t kind;
     size_t size, padding;
 } format_t;
@@ -42,7 +43,7 @@ static size_t take_size(format_t *format, size_t otherwise, size_t most)
     return size;
 }
 
-/* False: it is no item, but says how the next ones are. */
+/* Returns false if the letter is not an item, but sets the byte order or the alignment. */
 static bool take_letter(format_t *format)
 {
     static const struct {
@@ -74,7 +75,7 @@ static bool take_letter(format_t *format)
     return false;
 }
 
-/* For an item that comes behind so many bytes. False: there are no more. */
+/* Advances to the next item, which starts at this offset. Returns false at the end of the format. */
 static bool next_item(format_t *format, size_t offset)
 {
     do {
@@ -86,8 +87,8 @@ static bool next_item(format_t *format, size_t offset)
     return true;
 }
 
-/* Of the byte with this weight. */
-static size_t place_of(const format_t *format, size_t weight)
+/* Returns the offset of a byte, where weight 0 is the least significant one. */
+static size_t offset_of(const format_t *format, size_t weight)
 {
     return format->is_big ? format->size - 1 - weight : weight;
 }
@@ -109,7 +110,7 @@ static double number_of(const format_t *format, const uint8_t *bytes)
     size_t size = (size_t)cake__min_u64(format->size, 8);
     uint64_t bits = 0, sign = size == 0 ? 0 : UINT64_C(1) << (8 * size - 1);
     for (size_t i = 0; i < size; i++)
-        bits |= (uint64_t)bytes[place_of(format, i)] << (8 * i);
+        bits |= (uint64_t)bytes[offset_of(format, i)] << (8 * i);
     if (format->kind != REAL)
         return format->kind == SIGNED ? (double)(int64_t)((bits ^ sign) - sign) : (double)bits;
     uint32_t small_bits = (uint32_t)bits;
@@ -133,12 +134,12 @@ static int pack(lua_State *lua)
         if (format.kind == BYTES || format.kind == TEXT) {
             const char *text = luaL_checklstring(lua, argument, &len);
             luaL_argcheck(lua, len >= format.size, argument, "string too short");
-            cake__script_need(lua, out->len + len);
+            cake__script_reserve(lua, out->len + len);
             cake__put_bytes(out, text, format.size == 0 ? len + (format.kind == TEXT) : format.size);
         } else if (format.kind != GAP) {
             uint64_t bits = bits_of(&format, luaL_checknumber(lua, argument));
             for (size_t i = 0; i < format.size && i < 8; i++)
-                bytes[place_of(&format, i)] = (uint8_t)(bits >> (8 * i));
+                bytes[offset_of(&format, i)] = (uint8_t)(bits >> (8 * i));
             cake__put_bytes(out, bytes, format.size);
         }
     }
@@ -163,7 +164,7 @@ static int unpack(lua_State *lua)
             format.size = (size_t)cake__script_integer(lua_tonumber(lua, -1));
             lua_pop(lua, 1);
         } else if (format.kind == TEXT) {
-            format.size = strlen(data + at) + 1; /* Lua has a 0 behind each string */
+            format.size = strlen(data + at) + 1; /* Lua ends every string with a zero byte. */
         }
         luaL_argcheck(lua, at <= len && format.size <= len - at, 2, "data string too short");
         if (format.kind == BYTES || format.kind == TEXT)
@@ -175,7 +176,7 @@ static int unpack(lua_State *lua)
     return lua_gettop(lua) - 2;
 }
 
-static int tell_size(lua_State *lua)
+static int packed_size(lua_State *lua)
 {
     format_t format = format_of(lua);
     size_t size = 0;
@@ -187,7 +188,7 @@ static int tell_size(lua_State *lua)
 
 int cake__script_open_struct(lua_State *lua)
 {
-    static const luaL_Reg functions[] = {{"pack", pack}, {"unpack", unpack}, {"size", tell_size}, {NULL, NULL}};
+    static const luaL_Reg functions[] = {{"pack", pack}, {"unpack", unpack}, {"size", packed_size}, {NULL, NULL}};
     lua_newtable(lua);
     luaL_register(lua, NULL, functions);
     return 1;

@@ -1,14 +1,14 @@
-/* Answers and Lua's values:
+/* value.c converts between replies and Lua values:
  *
- *      a number           an integer; of a number, what is before the point
- *      text               a string
- *      nothing            false; from Lua also nil
- *      OK                 {ok = "OK"}
- *      an error           {err = "ERR ..."}
- *      a list             a table with 1, 2, ...; to clients up to the first nil
+ *      integer            a number; a Lua number loses its fraction
+ *      bulk string        a string
+ *      null               false; nil also becomes null
+ *      status             {ok = "OK"}
+ *      error              {err = "ERR ..."}
+ *      array              a table with the keys 1, 2, ...; a reply ends at the first nil
  *
- * After redis.setresp(3) also booleans, {double = 1.5}, {map = {...}} and {set = {...}}; to clients also
- * {big_number = "1"} and {verbatim_string = {format = "txt", string = "..."}}. */
+ * After redis.setresp(3), there are also booleans, {double = 1.5}, {map = {...}} and {set = {...}}. A script may also
+ * return {big_number = "1"} and {verbatim_string = {format = "txt", string = "..."}}. */
 #include <stdio.h>
 #include <stdlib.h>
 
@@ -37,9 +37,9 @@ static void push_many(lua_State *lua, const uint8_t **at, char kind, int count)
 {
     lua_createtable(lua, kind == '*' ? count : 0, kind == '*' ? 0 : count);
     for (int i = 1; i <= count; i++) {
-        cake__script_push(lua, at);
+        cake__script_push_reply(lua, at);
         if (kind == '%')
-            cake__script_push(lua, at);
+            cake__script_push_reply(lua, at);
         else if (kind == '~')
             lua_pushboolean(lua, 1);
         if (kind == '*')
@@ -51,7 +51,7 @@ static void push_many(lua_State *lua, const uint8_t **at, char kind, int count)
         push_field(lua, kind == '%' ? "map" : "set");
 }
 
-void cake__script_push(lua_State *lua, const uint8_t **at)
+void cake__script_push_reply(lua_State *lua, const uint8_t **at)
 {
     size_t len;
     char kind = (char)**at;
@@ -70,13 +70,13 @@ void cake__script_push(lua_State *lua, const uint8_t **at)
         lua_pushboolean(lua, *line == 't');
     } else if (kind == '_') {
         lua_pushnil(lua);
-    } else if (*line == '-') { /* $-1, *-1 */
+    } else if (*line == '-') { /* RESP2 has the nulls $-1 and *-1. */
         lua_pushboolean(lua, 0);
     } else if (kind == '$') {
         len = strtoul(line, NULL, 10);
         lua_pushlstring(lua, (const char *)*at, len);
         *at += len + 2;
-    } else if (kind == '=') { /* behind "txt:" */
+    } else if (kind == '=') { /* The text follows a format such as "txt:". */
         len = strtoul(line, NULL, 10);
         lua_createtable(lua, 0, 2);
         lua_pushlstring(lua, (const char *)*at, 3);
@@ -100,46 +100,46 @@ void cake__script_push_packed(lua_State *lua)
 {
     const cake__buf_t *out = &cake__scripts_in(lua)->out;
     if (out->err != 0)
-        cake__script_end(lua, CAKE__SCRIPT_NO_MEMORY);
+        cake__script_abort(lua, CAKE__SCRIPT_NO_MEMORY);
     lua_pushlstring(lua, out->len == 0 ? "" : (const char *)out->data, out->len);
 }
 
-static void push_list(lua_State *lua, const cake_slice_t *words, size_t count)
+static void push_list(lua_State *lua, const cake_slice_t *args, size_t count)
 {
     lua_createtable(lua, (int)count, 0);
     for (size_t i = 0; i < count; i++) {
-        lua_pushlstring(lua, words[i].data, words[i].len);
+        lua_pushlstring(lua, args[i].data, args[i].len);
         lua_rawseti(lua, -2, (int)i + 1);
     }
 }
 
-bool cake__script_push_words(lua_State *lua)
+bool cake__script_push_args(lua_State *lua)
 {
     cake__resp_call_t *call = cake__scripts_in(lua)->call;
     int64_t keys;
-    if (!cake__word_integer(call, call->words[2], &keys))
+    if (!cake__arg_integer(call, call->argv[2], &keys))
         return false;
-    if (keys < 0 || (uint64_t)keys > call->count - 3) {
+    if (keys < 0 || (uint64_t)keys > call->argc - 3) {
         cake__reply_error(&call->reply, keys < 0 ? "ERR Number of keys can't be negative"
                                                  : "ERR Number of keys can't be greater than number of args");
         return false;
     }
-    push_list(lua, call->words + 3, (size_t)keys);
-    push_list(lua, call->words + 3 + keys, call->count - 3 - (size_t)keys);
+    push_list(lua, call->argv + 3, (size_t)keys);
+    push_list(lua, call->argv + 3 + keys, call->argc - 3 - (size_t)keys);
     return true;
 }
 
-/* ---- to clients ---------------------------------------------------------------------------------------------------*/
+/* ---- From Lua values to replies ---------------------------------------------------------------------------------- */
 
 typedef struct {
     lua_State *lua;
     const cake__reply_t *reply;
-    size_t before; /* of reply->out */
-} answering_t;
+    size_t before; /* The reply starts at this offset of its buffer. */
+} encoder_t;
 
-static void answer(const answering_t *to, int depth);
+static void reply_value(const encoder_t *to, int depth);
 
-/* A member of the table on the stack. False: it has none of this name and type. */
+/* Pushes a field of the table on the stack. Returns false if the table has no field of this name and type. */
 static bool get_field(lua_State *lua, const char *name, int type)
 {
     lua_pushstring(lua, name);
@@ -150,25 +150,25 @@ static bool get_field(lua_State *lua, const char *name, int type)
     return false;
 }
 
-static void answer_list(const answering_t *to, int depth)
+static void reply_array(const encoder_t *to, int depth)
 {
     lua_State *lua = to->lua;
     const cake__reply_t *reply = to->reply;
     int count = 0;
-    for (bool is_there = true; is_there; count += is_there) {
+    for (bool exists = true; exists; count += exists) {
         lua_rawgeti(lua, -1, count + 1);
-        is_there = !lua_isnil(lua, -1);
+        exists = !lua_isnil(lua, -1);
         lua_pop(lua, 1);
     }
     cake__reply_array(reply, (size_t)count);
     for (int i = 1; i <= count; i++) {
         lua_rawgeti(lua, -1, i);
-        answer(to, depth + 1);
+        reply_value(to, depth + 1);
     }
 }
 
-/* A map or set, which is on the stack. */
-static void answer_members(const answering_t *to, int depth, bool is_map)
+/* Replies with the map or set on the stack. */
+static void reply_members(const encoder_t *to, int depth, bool is_map)
 {
     lua_State *lua = to->lua;
     const cake__reply_t *reply = to->reply;
@@ -181,16 +181,16 @@ static void answer_members(const answering_t *to, int depth, bool is_map)
         cake__reply_set(reply, count);
     for (lua_pushnil(lua); lua_next(lua, -2) != 0;) {
         lua_pushvalue(lua, -2);
-        answer(to, depth + 1);
+        reply_value(to, depth + 1);
         if (is_map)
-            answer(to, depth + 1);
+            reply_value(to, depth + 1);
         else
             lua_pop(lua, 1);
     }
 }
 
-/* The string on the stack as a line of this kind. What would end it is a space. */
-static void answer_line(const answering_t *to, char kind)
+/* Replies with the string on the stack as a line of this type. Line breaks become spaces. */
+static void reply_line(const encoder_t *to, char kind)
 {
     const char *text = lua_tostring(to->lua, -1);
     cake__buf_t *out = to->reply->out;
@@ -206,14 +206,14 @@ static void answer_line(const answering_t *to, char kind)
         out->data[i] = out->data[i] == '\r' || out->data[i] == '\n' ? ' ' : out->data[i];
 }
 
-/* {format = ..., string = ...} is on the stack. */
-static void answer_verbatim(const answering_t *to)
+/* The table {format = ..., string = ...} is on the stack. */
+static void reply_verbatim(const encoder_t *to)
 {
     char head[40];
     size_t len = 0;
     const char *format = "txt", *text = "";
     if (get_field(to->lua, "format", LUA_TSTRING)) {
-        format = lua_tostring(to->lua, -1); /* the table keeps these */
+        format = lua_tostring(to->lua, -1); /* The table keeps the strings alive. */
         lua_pop(to->lua, 1);
     }
     if (get_field(to->lua, "string", LUA_TSTRING)) {
@@ -234,7 +234,7 @@ int64_t cake__script_integer(double number)
     return number >= -0x1p63 && number < 0x1p63 ? (int64_t)number : INT64_MIN;
 }
 
-static void answer_table(const answering_t *to, int depth)
+static void reply_table(const encoder_t *to, int depth)
 {
     lua_State *lua = to->lua;
     const cake__reply_t *reply = to->reply;
@@ -242,34 +242,34 @@ static void answer_table(const answering_t *to, int depth)
         const char *text = lua_tostring(lua, -1);
         cake__reply_error(reply, "%s", text + (*text == '-'));
     } else if (get_field(lua, "ok", LUA_TSTRING)) {
-        answer_line(to, '+');
+        reply_line(to, '+');
     } else if (get_field(lua, "big_number", LUA_TSTRING)) {
-        answer_line(to, reply->version < 3 ? '$' : '(');
+        reply_line(to, reply->version < 3 ? '$' : '(');
     } else if (get_field(lua, "verbatim_string", LUA_TTABLE)) {
-        answer_verbatim(to);
+        reply_verbatim(to);
     } else if (get_field(lua, "double", LUA_TNUMBER)) {
         cake__reply_double(reply, lua_tonumber(lua, -1));
     } else if (get_field(lua, "map", LUA_TTABLE)) {
-        answer_members(to, depth, true);
+        reply_members(to, depth, true);
     } else if (get_field(lua, "set", LUA_TTABLE)) {
-        answer_members(to, depth, false);
+        reply_members(to, depth, false);
     } else {
-        answer_list(to, depth);
+        reply_array(to, depth);
         return;
     }
     lua_pop(lua, 1);
 }
 
-static void answer(const answering_t *to, int depth)
+static void reply_value(const encoder_t *to, int depth)
 {
     lua_State *lua = to->lua;
     const cake__reply_t *reply = to->reply;
     size_t len;
     const char *text;
     luaL_checkstack(lua, 5, "reached lua stack limit");
-    cake__script_spend(lua, 24); /* a table that is in another twice is answered twice */
+    cake__script_spend(lua, 24); /* A table that occurs twice is also written twice. */
     if (reply->out->len - to->before > CAKE__SCRIPT_BYTES)
-        cake__script_end(lua, "the script's reply exceeds the limit of 64 MiB; nothing was written");
+        cake__script_abort(lua, "the script's reply exceeds the limit of 64 MiB; nothing was written");
     switch (depth > DEPTH_MAX ? LUA_TNONE : lua_type(lua, -1)) {
     case LUA_TSTRING:
         text = lua_tolstring(lua, -1, &len);
@@ -287,7 +287,7 @@ static void answer(const answering_t *to, int depth)
             cake__reply_null(reply);
         break;
     case LUA_TTABLE:
-        answer_table(to, depth);
+        reply_table(to, depth);
         break;
     case LUA_TNONE:
         cake__reply_error(reply, "ERR reached lua stack limit");
@@ -298,8 +298,8 @@ static void answer(const answering_t *to, int depth)
     lua_pop(lua, 1);
 }
 
-void cake__script_answer(lua_State *lua)
+void cake__script_reply(lua_State *lua)
 {
     const cake__reply_t *reply = &cake__scripts_in(lua)->call->reply;
-    answer(&(answering_t){lua, reply, reply->out->len}, 0);
+    reply_value(&(encoder_t){lua, reply, reply->out->len}, 0);
 }

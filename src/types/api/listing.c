@@ -118,11 +118,11 @@ static int list(listing_t *listing, uint64_t limit, cake_listed_fn fn, void *arg
         err = listing->look_at(listing, &listed);
         if (err != 0 && err != CAKE_ENOTFOUND)
             return err;
-        bool is_there = err == 0;
-        err = is_there ? fn(arg, &listed) : 0;
+        bool exists = err == 0;
+        err = exists ? fn(arg, &listed) : 0;
         if (err != 0)
             return err;
-        reported += is_there;
+        reported += exists;
         (void)skip_key(listing, cake__slice(listing->key, listing->len));
     }
     return 0;

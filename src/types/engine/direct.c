@@ -119,10 +119,10 @@ void cake__direct_expire(cake__txn_t *txn, cake_slice_t key, uint64_t expires_ms
 static void get_string(cake__txn_t *txn, cake_slice_t key, cake__string_t *out)
 {
     const cake__object_t *object = cake__direct_find(txn, key);
-    out->is_there = object != NULL && object->kind == CAKE__KEY_STRING;
+    out->exists = object != NULL && object->kind == CAKE__KEY_STRING;
     out->has_document = false;
-    out->text = out->is_there ? cake__object_string(object) : cake__slice("", 0);
-    out->expires_ms = out->is_there ? object->expires_ms : 0;
+    out->text = out->exists ? cake__object_string(object) : cake__slice("", 0);
+    out->expires_ms = out->exists ? object->expires_ms : 0;
     out->counted = 0;
 }
 

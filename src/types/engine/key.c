@@ -79,11 +79,11 @@ bool cake__merging_key_delete(cake__txn_t *txn, cake_slice_t key)
 {
     cake__record_key_t room;
     cake_slice_t document;
-    bool was_there = cake__merging_key_kind(txn, key) != CAKE__KEY_NONE;
+    bool existed = cake__merging_key_kind(txn, key) != CAKE__KEY_NONE;
     if (cake__document_of(key, &room, &document))
         cake__txn_delete(txn, document);
     delete_parts(txn, key, false, 0);
-    return was_there;
+    return existed;
 }
 
 bool cake__merging_key_expires(cake__txn_t *txn, cake_slice_t key, uint64_t *expires_ms)
@@ -104,11 +104,11 @@ void cake__merging_key_expire(cake__txn_t *txn, cake_slice_t key, uint64_t expir
     cake__string_t string;
     cake__parts_t parts;
     cake__merging_string_get(txn, key, &string);
-    cake__key_kind_t kind = string.is_there ? CAKE__KEY_STRING : collection_kind(txn, key);
+    cake__key_kind_t kind = string.exists ? CAKE__KEY_STRING : collection_kind(txn, key);
     if (string.has_document)
         cake__txn_extend(txn, &string.document, expires_ms);
-    if (string.is_there ? cake__string_find_shares(txn, key, &string, &parts)
-                        : kind != CAKE__KEY_NONE && cake__parts_find(txn, kind, key, &parts))
+    if (string.exists ? cake__string_find_shares(txn, key, &string, &parts)
+                      : kind != CAKE__KEY_NONE && cake__parts_find(txn, kind, key, &parts))
         cake__parts_set_expiry(&parts, expires_ms);
 }
 
@@ -175,7 +175,7 @@ static bool on_record(void *arg, const cake__found_t *found)
         return true;
     size_t held = walk->txn->read_count;
     cake__merging_string_get(walk->txn, owner.key, &string);
-    cake__key_kind_t kind = string.is_there ? CAKE__KEY_STRING : collection_kind(walk->txn, owner.key);
+    cake__key_kind_t kind = string.exists ? CAKE__KEY_STRING : collection_kind(walk->txn, owner.key);
     cake__txn_release_to(walk->txn, held);
     skip_records(walk->cursor, prefix.len);
     cake__dead_keys_note(dead, walk->txn, prefix, kind == CAKE__KEY_NONE);

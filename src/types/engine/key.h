@@ -34,7 +34,7 @@ void cake__key_expire_survivors(cake__txn_t *txn, cake_slice_t key, uint64_t exp
 
 /* Do not copy this struct, because `text` may point into it. */
 typedef struct cake__string {
-    bool is_there, has_document;
+    bool exists, has_document;
     cake__found_t document;
     cake_slice_t text;
     uint64_t expires_ms; /* This is 0 if there is no TTL. */

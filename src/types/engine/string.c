@@ -43,9 +43,9 @@ void cake__string_get_document(cake__txn_t *txn, cake_slice_t key, cake__string_
 {
     note_use(txn, key);
     out->has_document = find_document(txn, key, &out->document);
-    out->is_there = out->has_document;
-    out->text = out->is_there ? out->document.value : cake__slice("", 0);
-    out->expires_ms = out->is_there ? out->document.expires_ms : 0;
+    out->exists = out->has_document;
+    out->text = out->exists ? out->document.value : cake__slice("", 0);
+    out->expires_ms = out->exists ? out->document.expires_ms : 0;
     out->counted = 0;
 }
 
@@ -83,7 +83,7 @@ static void include_counter(cake__string_t *string, const cake__counter_t *count
         return;
     string->expires_ms = string->has_document ? string->expires_ms : counter->parts->expires_ms;
     string->counted = cake__counter_written(counter);
-    string->is_there = true;
+    string->exists = true;
 }
 
 /* Returns false if the string certainly has no shares. */
@@ -151,12 +151,12 @@ bool cake__string_visit(cake__txn_t *txn, cake_slice_t key, cake__text_fn fn, vo
     const size_t held = txn->read_count;
     cake__string_t string;
     cake__string_get(txn, key, &string);
-    if (string.is_there)
+    if (string.exists)
         fn(arg, string.text, string.expires_ms);
     if (txn->has_directory && string.text.len >= LARGE_STRING)
         txn->db->directory.has_large_strings = true;
     cake__txn_release_to(txn, held);
-    return string.is_there;
+    return string.exists;
 }
 
 void cake__merging_string_set(cake__txn_t *txn, cake_slice_t key, cake_slice_t value, uint64_t expires_ms)
@@ -198,7 +198,7 @@ void cake__string_remove_counter(cake__txn_t *txn, cake_slice_t key, bool is_rep
 cake__added_t cake__string_add_in_place(cake__txn_t *txn, cake_slice_t key, cake__string_t *string, int64_t by,
                                         int64_t *sum)
 {
-    cake__added_t added = cake__number_add(string->is_there ? &string->text : NULL, by, sum);
+    cake__added_t added = cake__number_add(string->exists ? &string->text : NULL, by, sum);
     if (added == CAKE__ADDED && cake__number_plus(NULL, *sum, string->number, &string->text))
         cake__string_set(txn, key, string->text, string->expires_ms);
     return added;
@@ -237,7 +237,7 @@ cake__added_t cake__merging_string_add(cake__txn_t *txn, cake_slice_t key, int64
     if (!open_number(txn, key, &string, &shares, &counter))
         return CAKE__ADDED;
     include_counter(&string, &counter);
-    cake__added_t added = cake__number_add(string.is_there ? &string.text : NULL, by, sum);
+    cake__added_t added = cake__number_add(string.exists ? &string.text : NULL, by, sum);
     if (added == CAKE__ADDED && !cake__counter_add(&counter, by))
         added = cake__string_add_in_place(txn, key, &string, by, sum);
     cake__string_flush_counter(&string, &counter);
