@@ -107,16 +107,16 @@ cake_layer(store ROOMS documents wire writing sending reading replicas catching_
            USES base env hlc gossip rpc node crdt storage LINKS cake::ZSTD cake::OPENSSL
            TESTS_USE simenv uv)
 
-# Which other rooms of the store each may look into; all may use store/store.h.
-cake_room(store/documents SEES wire writing reading sending replicas catching_up watching)
-cake_room(store/wire SEES documents replicas)
-cake_room(store/writing SEES documents wire sending replicas)
-cake_room(store/sending SEES documents wire writing replicas catching_up)
-cake_room(store/reading SEES documents wire sending replicas)
-cake_room(store/replicas SEES documents wire writing sending reading catching_up)
-cake_room(store/catching_up SEES documents wire writing sending reading replicas)
-cake_room(store/watching SEES documents reading replicas)
-cake_room(store/verifying SEES documents wire sending reading replicas catching_up)
+# Each line lists the other modules whose headers a module may include. ".." stands for the layer's own folder.
+cake_room(store/documents SEES .. wire writing reading sending replicas catching_up watching)
+cake_room(store/wire SEES .. documents replicas)
+cake_room(store/writing SEES .. documents wire sending replicas)
+cake_room(store/sending SEES .. documents wire writing replicas catching_up)
+cake_room(store/reading SEES .. documents wire sending replicas)
+cake_room(store/replicas SEES .. documents wire writing sending reading catching_up)
+cake_room(store/catching_up SEES .. documents wire writing sending reading replicas)
+cake_room(store/watching SEES .. documents reading replicas)
+cake_room(store/verifying SEES .. documents wire sending reading replicas catching_up)
 
 cake_layer(types ROOMS encoding dataset engine api USES base env hlc crdt rpc node storage store
            LINKS cake::OPENSSL cake::XXHASH TESTS_USE simenv)
@@ -142,6 +142,11 @@ cake_layer(rdb USES base)
 cake_layer(resp ROOMS protocol commands clients scripts consistent HEADERS redis consistent
            USES base env hlc gossip crdt rpc node storage store types paxos register raft group cluster users rdb
            LINKS cake::LUA cake::OPENSSL m TESTS_USE simenv)
+cake_room(resp/protocol SEES)
+cake_room(resp/commands SEES protocol)
+cake_room(resp/scripts SEES protocol commands)
+cake_room(resp/clients SEES .. protocol commands scripts consistent)
+cake_room(resp/consistent SEES .. protocol commands scripts clients)
 
 cake_layer(sim USES base env hlc gossip rpc node crdt storage disk sqlite store types paxos register group cluster resp simenv
            LINKS cake::SQLITE)

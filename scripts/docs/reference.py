@@ -3,7 +3,7 @@
 
   cli.md, configuration.md   from `datacake help` and `datacake help COMMAND`
   metrics.md                 from GET /metrics of a node that this script starts
-  redis-commands.md          from the command table in src/resp, checked against COMMAND LIST of that node
+  redis-commands.md          from the rows of the commands in src/resp, checked against COMMAND LIST of that node
 
 Only the text between the lines "<!-- generated: begin -->" and "<!-- generated: end -->" is replaced.
 """
@@ -19,7 +19,7 @@ import sys
 import textwrap
 import threading
 from collections.abc import Iterable
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 
 ROOT = pathlib.Path(__file__).resolve().parent.parent.parent
 BEGIN, END = "<!-- generated: begin -->\n", "<!-- generated: end -->\n"
@@ -102,105 +102,84 @@ def metrics_page(metrics: str) -> list[str]:
 
 # ---- redis-commands.md -----------------------------------------------------------------------------------------------
 
-# A command belongs to the first group whose pattern matches its whole name.
-GROUPS = {
-    "Connection": "auth|client|echo|hello|ping|quit|readonly|readwrite|reset|select",
-    "Server": "acl|command|config|dbsize|flush.*|info|latency|memory|monitor|role|sentinel|slowlog|time|wait.*",
-    "Transactions": "discard|exec|multi|(un)?watch",
-    "Scripts and functions": "eval.*|fcall.*|function|script",
-    "Pub/sub": ".*subscribe|s?publish|pubsub",
-    "Keys and TTL": "copy|del|dump|exists|p?expire.*|keys|move|object|persist|p?ttl|randomkey|rename.*|restore|scan|"
-                    "sort.*|swapdb|touch|type|unlink",
-    "HyperLogLog": "pf.*",
-    "Bitmaps": "bit.*|[gs]etbit",
-    "Strings": "append|(de|in)cr.*|delifeq|[mp]?[gs]et.*|lcs|strlen|substr",
-    "Geospatial": "geo.*",
-    "Hashes": "h.*",
-    "Streams": "x.*",
-    "Sets": "s.*",
-    "Sorted sets": "b?z.*",
-    "Lists": "b?[lr].*",
-}
-# The command table does not contain the following facts, because the functions that run these commands decide them.
-PARTLY_IN_DATA = {"set": "without `NX`, `GET`, `IFEQ`", "bitfield": "without `INCRBY`", "zincrby": "integers only",
-                  "zadd": "`INCR` by integers only", "eval": "read-only", "evalsha": "read-only", "fcall": "read-only"}
-OWN_RIGHTS = {"set": "write (read for some options)", "function": "admin (`LIST`, `STATS`: any user)",
-              "georadius": "read (write for `STORE`)", "georadiusbymember": "read (write for `STORE`)",
-              "publish": "write", "spublish": "write", "subscribe": "read", "psubscribe": "read", "ssubscribe": "read"}
-ONLY_CONSISTENT = "dump|move|restore|swapdb|hp?(expire.*|ttl)|hpersist|h[gs]etex|hgetdel|x.*|waitaof"
-WITHOUT_KEY = {"memory purge", "memory stats"}
-ALWAYS_FAIL = {"acl deluser", "acl setuser", "config rewrite"}
+# A group that is not listed here gets its name as its title.
+TITLES = {"BITMAP": "Bitmaps", "CLUSTER": "Connection", "GENERIC": "Keys and TTL", "GEO": "Geospatial", "HASH": "Hashes",
+          "HYPERLOGLOG": "HyperLogLog", "LIST": "Lists", "PUBSUB": "Pub/sub", "SCRIPTING": "Scripts and functions",
+          "SENTINEL": "Server", "SET": "Sets", "SORTED_SET": "Sorted sets", "STREAM": "Streams", "STRING": "Strings"}
 
 
 @dataclass
 class Command:
-    flags: set[str]  # Names of cake__command_flag_t and cake__server_flag, without CAKE__COMMAND_.
+    """Holds the parts of a row (src/resp/commands/command.h) that the manual shows."""
+    name: str
+    flags: set[str]  # The names lack the prefix CMD_.
+    group: str
     has_keys: bool
-    is_refused: bool
-    subcommands: dict[str, bool] = field(default_factory=dict)  # The value says whether the admin right is required.
+    always_fails: bool
+    options: dict[str, str]  # These are the optional members, such as role and doc_right.
 
 
-def read_commands() -> dict[str, Command]:
-    """Reads the rows of the command table, the `traits` of table.c and the tables of subcommands."""
-    paths = sorted(path for path in ROOT.glob("src/resp/*/*.[ch]") if "_test" not in path.name)
+def read_rows() -> dict[str, list[Command]]:
+    """Returns the rows of each array in src/resp, by the name of the array."""
+    paths = sorted(path for path in ROOT.glob("src/resp/**/*.c") if "_test" not in path.name)
     source = "".join(path.read_text(encoding="utf-8") for path in paths)
-    macros = dict(re.findall(r"(?m)^#define (\w+) +(.*CAKE__COMMAND_.*)", source))
-
-    def flags_in(expression: str) -> set[str]:
-        return set(re.findall(r"CAKE__COMMAND_(\w+)", re.sub(r"\w+", lambda m: macros.get(m[0], m[0]), expression)))
-
-    commands = {}
-    for array, rows in re.findall(r"(?ms)^const cake__command_t (\w+)\[\] = \{(.*?)\};", source):
-        for name, flags, first_key in re.findall(r'\{"(\w+)",\s*\w+,\s*-?\d+,([^,]+),\s*(\d+),', rows):
-            is_refused = array == "cake__refused_rows" or "UNSUPPORTED" in flags
-            commands[name] = Command(flags_in(flags), first_key != "0", is_refused)
-    for flags, names in re.findall(r'\{(CAKE__COMMAND_[\w |]+),((?:\s*"[^"]*")+)\}', source):
-        for name in re.findall(r"\w+", names):
-            commands[name].flags |= flags_in(flags)
-    for rows, name in re.findall(r'(?s)subcommand_t rows\[\] = \{(.*?)\};.*?run_subcommand\(call, "(\w+)"', source):
-        found = re.findall(r'\{"([\w-]+)",[^}]*(true|false)\}', rows)
-        commands[name].subcommands = {subcommand: is_admins == "true" for subcommand, is_admins in found}
-    return commands
+    arrays: dict[str, list[Command]] = {}
+    for array, rows in re.findall(r"(?ms)^(?:static )?const cake__command_t (\w+)\[\] = \{(.*?)^\};", source):
+        arrays[array] = [
+            Command(name, set(re.findall(r"\bCMD_(\w+)", row)), re.findall(r"\bGROUP_(\w+)", row)[0],
+                    has_keys=bool(re.search(r"\{KEY", row)), always_fails='"Fails, ' in row,
+                    options=dict(re.findall(r'\.(\w+) = "?((?<=")[^"]*|\w+)', row)))
+            for name, row in re.findall(r'(?ms)^    \{"([\w-]+)",(.*?)\},$(?!\n     )', rows)]
+    return arrays
 
 
-def command_row(name: str, command: Command, needs_admin: bool) -> list[str]:
-    """Follows cake__has_rights (rights.c), cake__strong_route (strong.c) and cake__may_exclude (command.c)."""
+def required_right(command: Command, subcommand: Command) -> str:
+    """Follows cake__has_rights (rights.c)."""
     flags = command.flags
-    uses_data = not flags & {"STATE", "NO_DATA"}
-    if "OPEN" in flags:
-        right = "no login"
-    elif needs_admin or "ADMIN" in flags:
-        right = "admin"
-    elif not uses_data or "NO_KEYS" in flags:
-        right = "any user"
-    elif "WRITES" in flags:
-        right = "write" if "BLIND" in flags else "read, write"
+    by_role = {"ROLE_PUBLISH": "write", "ROLE_SUBSCRIBE": "read"}.get(command.options.get("role", ""))
+    if right := command.options.get("doc_right", by_role):
+        return right
+    if "NO_AUTH" in flags:
+        return "no login"
+    if "ADMIN" in flags | subcommand.flags:
+        return "admin"
+    if flags & {"ON_LOOP", "NO_DATA", "INDIRECT"}:
+        return "any user"
+    if "WRITE" in flags:
+        return "write" if "BLIND" in flags else "read, write"
+    return "read"
+
+
+def mode_columns(command: Command, subcommand: Command) -> list[str]:
+    """Follows cake__strong_route (strong.c) and cake__require_atomic (call.c)."""
+    flags = command.flags
+    if "DATASET" in flags:
+        return ["yes", "no", "no", "no"]
+    in_data = "no" if "ATOMIC" in flags else command.options.get("doc_in_data", "yes")
+    if subcommand.has_keys:
+        in_strong = "STRONG" in flags
     else:
-        right = "read"
-    if re.fullmatch(ONLY_CONSISTENT, name):
-        return [f"`{name.upper()}`", "yes", "no", "no", "no", right]
-    in_data = "no" if "EXCLUSIVE" in flags else PARTLY_IN_DATA.get(name, "yes")
-    in_strong = not uses_data or name in WITHOUT_KEY or ("STRONG" if command.has_keys else "NO_KEYS") in flags
-    return [f"`{name.upper()}`", "yes", in_data, "yes", "yes" if in_strong else "no", OWN_RIGHTS.get(name, right)]
+        in_strong = command.has_keys or bool(flags & {"ON_LOOP", "NO_DATA", "INDIRECT"})
+    return ["yes", in_data, "yes", "yes" if in_strong else "no"]
 
 
 def redis_page(served: set[str]) -> list[str]:
-    commands = read_commands()
-    supported = {name for name, command in commands.items() if not command.is_refused}
+    arrays = read_rows()
+    commands = [command for array, rows in arrays.items() if array.startswith("cake__") for command in rows]
+    supported = {command.name for command in commands if command.group != "UNSUPPORTED"}
     if served != supported:
-        sys.exit(f"The command table in src/resp and COMMAND LIST differ in: {sorted(served ^ supported)}")
-    groups: dict[str, list[list[str]]] = {title: [] for title in GROUPS}
+        sys.exit(f"The rows in src/resp and COMMAND LIST differ in: {sorted(served ^ supported)}")
+    groups: dict[str, list[list[str]]] = {}
     unsupported = []
-    for name, command in sorted(commands.items()):
-        title = next((title for title, pattern in GROUPS.items() if re.fullmatch(pattern, name)), None)
-        for subcommand, needs_admin in (command.subcommands or {"": False}).items():
-            full_name = f"{name} {subcommand}".strip()
-            if command.is_refused or full_name in ALWAYS_FAIL:
-                unsupported.append(f"`{full_name.upper()}`")
-            elif title is None:
-                sys.exit(f"The command {name} has no group. Add it to GROUPS in {__file__}.")
-            else:
-                groups[title].append(command_row(full_name, command, needs_admin))
+    for command in sorted(commands, key=lambda command: command.name):
+        lists_subcommands = "subcommands" in command.options and "OWN_DISPATCH" not in command.flags
+        for subcommand in arrays[command.options["subcommands"]] if lists_subcommands else [command]:
+            name = f"`{command.name} {subcommand.name}`" if lists_subcommands else f"`{command.name}`"
+            if command.group == "UNSUPPORTED" or subcommand.always_fails:
+                unsupported.append(name.upper())
+            elif subcommand.name != "help":
+                row = [name.upper(), *mode_columns(command, subcommand), required_right(command, subcommand)]
+                groups.setdefault(TITLES.get(command.group, command.group.capitalize()), []).append(row)
     header = ["Command", "`consistent`", "`data`", "`cache`", "`strong`", "Right"]
     blocks = []
     for title in sorted(groups):

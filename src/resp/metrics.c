@@ -80,15 +80,15 @@ typedef struct {
 static int report_commands(void *arg)
 {
     const command_stats_request_t *request = arg;
-    for (size_t i = 0; i < CAKE__COMMAND_PLACES; i++) {
-        const cake__listed_t *listed = &request->server->table.places[i];
-        if (listed->command == NULL)
+    for (size_t i = 0; i < CAKE__COMMAND_SLOTS; i++) {
+        const cake__command_slot_t *slot = &request->server->runtime.table.slots[i];
+        if (slot->command == NULL)
             continue;
-        const cake_redis_command_stats_t stats = {.name = listed->command->name,
-                                                  .calls = cake__stat_read(&listed->calls),
-                                                  .failed = cake__stat_read(&listed->failed),
-                                                  .rejected = cake__stat_read(&listed->rejected),
-                                                  .run_ns = cake__stat_read(&listed->ns)};
+        const cake_redis_command_stats_t stats = {.name = slot->command->name,
+                                                  .calls = cake__stat_read(&slot->calls),
+                                                  .failed = cake__stat_read(&slot->failed),
+                                                  .rejected = cake__stat_read(&slot->rejected),
+                                                  .run_ns = cake__stat_read(&slot->ns)};
         if (stats.calls + stats.rejected > 0)
             request->fn(&stats, request->arg);
     }

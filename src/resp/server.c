@@ -1,8 +1,10 @@
 /* Opening and closing. */
 #include "resp/server.h"
 
+#include "resp/clients/caller.h"
 #include "resp/clients/session.h"
 #include "resp/clients/tracking.h"
+#include "resp/commands/registry.h"
 #include "resp/scripts/script.h"
 #include "types/engine/reclaimer.h"
 
@@ -24,7 +26,7 @@ void cake__server_free(cake__resp_server_t *server)
     cake__levels_free(server);
     cake__relay_free(server);
     cake__slow_keep(server, 0);
-    cake__cursors_free(&server->cursors);
+    cake__cursors_free(&server->runtime.cursors);
     cake__txn_free(&server->txn);
     cake__txn_free(&server->overtaking_txn);
     cake__map_free(&server->step.written_keys);
@@ -175,6 +177,7 @@ void cake__server_add_db(cake__resp_server_t *server, const cake_redis_db_t *fro
     db->server = server;
     db->is_there = true;
     db->is_cache = from->is_cache;
+    db->capabilities.allows_atomic = from->is_cache;
     db->is_strong = from->is_strong;
     db->level = from->level;
 }
@@ -235,7 +238,7 @@ cake__resp_server_t *cake__server_new(cake_store_t *store)
         return NULL;
     server->store = store;
     server->alloc = store->alloc;
-    server->started_ms = cake__wall_ms(store->env);
+    server->runtime.started_ms = cake__wall_ms(store->env);
     server->cached_max = CAKE__CACHED_MAX;
     server->pause_timer = CAKE_TIMER_INIT(cake__pause_end, server);
     cake__list_t *const lists[] = {&server->clients, &server->ready, &server->woken, &server->paused, &server->gone};
@@ -244,13 +247,15 @@ cake__resp_server_t *cake__server_new(cake_store_t *store)
     cake__map_init(&server->by_id, store->alloc);
     cake__buf_init(&server->messages, store->alloc);
     cake__buf_init(&server->strong.prefixes, store->alloc);
-    cake__commands_init(&server->table);
-    cake__cursors_init(&server->cursors, store->alloc);
+    cake__command_table_init(&server->runtime.table);
+    cake__command_table_add(&server->runtime.table, cake__data_commands);
+    cake__command_table_add(&server->runtime.table, cake__server_commands);
+    cake__cursors_init(&server->runtime.cursors, store->alloc);
     cake__interests_init(&server->interests, store->alloc);
     cake__news_init(&server->news, store->alloc);
     cake__statistics_init(&server->statistics);
     cake__txn_init(&server->txn, store);
-    cake__random_init(&server->list_tags, server->txn.run);
+    cake__random_init(&server->runtime.list_tags, server->txn.run);
     cake__txn_init_reader(&server->overtaking_txn, store);
     cake__relay_init(server);
     cake__step_init(server);

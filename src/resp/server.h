@@ -14,13 +14,14 @@
  *      protection.c    limits on buffers                   census.c      PUBSUB, for the whole cluster
  *      isolation.c     conflicts with writes that do not come from this port
  *      modes.c         nodes with other database modes     sentinel.c    SENTINEL, and failover of its clients
- *      session.c, others.c, about.c, settings.c, info.c    commands about this connection, others, and the server
+ *      caller.c        the callbacks through which commands and scripts reach their client
+ *      session.c, others.c, settings.c, info.c    commands about this connection, others, and the server
  *      batch.c         a client inside the process, for cake_redis_run_async
  *
  * The commands on consistent databases take another path, which consistent/consistent.h describes.
  *
  * A step may read on another thread. Meanwhile all of the server is its own, but for the part that says otherwise: the
- * loop only moves bytes, and notes what happens. Commands that need more than data (CAKE__COMMAND_STATE) run on the
+ * loop only moves bytes, and notes what happens. Commands that need more than data (CMD_ON_LOOP) run on the
  * loop, between steps, and so does all that tells one client of another's doing. */
 #ifndef CAKE_RESP_SERVER_H
 #define CAKE_RESP_SERVER_H
@@ -29,7 +30,6 @@
 
 #include <datacake/redis.h>
 
-#include "base/random.h"
 #include "resp/clients/census.h"
 #include "resp/clients/channels.h"
 #include "resp/clients/client.h"
@@ -44,13 +44,13 @@
 #include "resp/clients/statistics.h"
 #include "resp/clients/step.h"
 #include "resp/clients/strong.h"
-#include "resp/commands/cursors.h"
 #include "resp/consistent/consistent.h"
 #include "types/engine/evictor.h"
 
 typedef struct cake__resp_db {
     struct cake__resp_server *server;
     bool is_there, is_cache, is_strong, is_consistent;
+    cake__capabilities_t capabilities; /* A strong key has more (strong.c). */
     cake_consistency_t level;
     cake__db_t keys;
     cake_watch_t *watch;
@@ -66,7 +66,6 @@ typedef struct cake__resp_server {
     cake_addr_t addr;
     uint32_t max_clients;
     uint32_t io_threads;
-    uint64_t started_ms;
     locale_t c_locale;                      /* Commands run in this locale, whichever locale the application has set. */
     void (*usage)(cake_redis_usage_t *out); /* NULL */
 
@@ -96,18 +95,16 @@ typedef struct cake__resp_server {
     cake_users_t *users; /* NULL: whoever connects may do anything */
     cake__resp_db_t dbs[CAKE__FUNCTIONS_DB + 1];
     cake__strong_t strong;
-    cake__commands_t table;
+    cake__runtime_t runtime;
     cake__interests_t interests;
     cake__buf_t messages; /* that go out once the step is written (channels.h) */
     unsigned events;      /* notify-keyspace-events; changed on the loop only */
     int64_t cached_max;   /* keys of CLIENT TRACKING */
-    cake__cursors_t cursors;
     cake__statistics_t statistics;
     struct cake__scripts *scripts; /* NULL: there were none yet */
     int64_t script_timeout_ms;
     cake__txn_t txn;
     cake__txn_t overtaking_txn; /* Reads use this transaction while `txn` is being written. */
-    cake__random_t list_tags;   /* This generator is seeded with the random run of `txn` at each start. */
     cake__step_t step;
     cake__isolation_t isolation;
     cake__housekeeping_t housekeeping;
@@ -118,6 +115,12 @@ static inline cake__txn_t *cake__current_txn(cake__resp_server_t *server)
     return server->step.is_writing ? &server->overtaking_txn : &server->txn;
 }
 
+static inline void cake__db_make_consistent(cake__resp_db_t *db)
+{
+    db->is_consistent = true;
+    db->capabilities = (cake__capabilities_t){.allows_atomic = true, .orders_writes = true, .has_dataset = true};
+}
+
 /* Returns a server that has no databases and does not listen, or NULL if there is no memory. */
 cake__resp_server_t *cake__server_new(cake_store_t *store);
 void cake__server_add_db(cake__resp_server_t *server, const cake_redis_db_t *from);
@@ -126,7 +129,7 @@ void cake__server_free(cake__resp_server_t *server);
 void cake__server_check_ended(cake__resp_server_t *server);
 
 /* False, with the error: the client may not run it now. */
-bool cake__command_check(cake__resp_call_t *call, const cake__command_t *command);
+bool cake__command_check(cake__resp_call_t *call);
 /* For a command within EXEC or a script, before it runs: the user's rights, and what the client caches. False: it is
  * answered with an error. */
 bool cake__command_admit(cake__resp_call_t *call);

@@ -1,6 +1,8 @@
 #include "resp/clients/batch.h"
 
+#include "resp/clients/caller.h"
 #include "resp/clients/rights.h"
+#include "resp/commands/registry.h"
 #include "users/users.h"
 
 #define REPLIES_MAX (64u << 20)
@@ -124,49 +126,44 @@ static void on_batch_posted(void *arg)
     cake__store_leave(store);
 }
 
-/* XREAD and XREADGROUP block only with the option BLOCK, which stands between the names of GROUP and STREAMS. */
-static bool is_blocking_stream_read(const cake_redis_command_t *command)
+static bool has_name(const cake_redis_command_t *command)
 {
-    if (!cake__arg_is(command->words[0], "xread") && !cake__arg_is(command->words[0], "xreadgroup"))
-        return false;
-    for (size_t i = 1; i < command->count && !cake__arg_is(command->words[i], "streams"); i++) {
-        if (cake__arg_is(command->words[i], "block"))
-            return true;
-        i += cake__arg_is(command->words[i], "group") ? 2 : 0;
-    }
-    return false;
+    return command != NULL && command->words != NULL && command->count > 0;
 }
 
-bool cake__command_may_block(const cake_redis_command_t *command)
+/* The row is NULL for an unknown command. The port disconnects a client that sends POST or Host:, like a browser. */
+static bool is_batchable(const cake__command_t *row, const cake_redis_command_t *command)
 {
-    static const char *const blocking[] = {"blmove",   "blmpop",   "blpop", "brpop",   "brpoplpush", "bzmpop",
-                                           "bzpopmax", "bzpopmin", "wait",  "waitaof", NULL};
-    return cake__arg_index(command->words[0], blocking) >= 0 || is_blocking_stream_read(command);
+    if (row == NULL)
+        return !cake__arg_is(command->words[0], "post") && !cake__arg_is(command->words[0], "host:");
+    row = cake__command_resolve(row, command->words, command->count);
+    return (cake__command_flags(row, command->words, command->count) & (CMD_NO_BATCH | CMD_BLOCKING)) == 0;
 }
 
+static const cake__command_t *search_lists(const cake__command_t *const *lists, cake_slice_t name)
+{
+    const cake__command_t *row = NULL;
+    for (size_t i = 0; lists[i] != NULL && row == NULL; i++)
+        row = cake__command_search(lists[i], name);
+    return row;
+}
+
+/* The function has no server, and therefore no hash table of the commands. */
 bool cake_redis_is_batchable(const cake_redis_command_t *command)
 {
-    static const char *const pushing[] = {"monitor",   "psubscribe",   "punsubscribe", "ssubscribe",
-                                          "subscribe", "sunsubscribe", "unsubscribe",  NULL};
-    /* The port disconnects a client that sends POST or Host:, because that client is a browser. */
-    static const char *const session[] = {"auth", "hello", "quit", "reset", "post", "host:", NULL};
-    static const char *const client_modes[] = {"reply", "tracking", NULL};
-    if (command == NULL || command->words == NULL || command->count == 0)
+    if (!has_name(command))
         return false;
-    const cake_slice_t name = command->words[0];
-    if (command->count > 1 && cake__arg_is(name, "client"))
-        return cake__arg_index(command->words[1], client_modes) < 0;
-    return !cake__command_may_block(command) && cake__arg_index(name, pushing) < 0 &&
-           cake__arg_index(name, session) < 0;
+    const cake__command_t *row = search_lists(cake__data_commands, command->words[0]);
+    return is_batchable(row != NULL ? row : search_lists(cake__server_commands, command->words[0]), command);
 }
 
 /* A request has the same encoding as a reply that is an array of strings. */
-static int batch_encode(const cake_redis_batch_t *from, cake__buf_t *out)
+static int batch_encode(cake__command_table_t *table, const cake_redis_batch_t *from, cake__buf_t *out)
 {
     const cake__reply_t encoder = {.out = out, .version = 2};
     for (size_t i = 0; i < from->count; i++) {
         const cake_redis_command_t *command = &from->commands[i];
-        if (!cake_redis_is_batchable(command))
+        if (!has_name(command) || !is_batchable(cake__command_find(table, command->words[0]), command))
             return CAKE_EINVAL;
         if (command->count > CAKE__RESP_ARGS_MAX)
             return CAKE_ETOOBIG;
@@ -202,7 +199,7 @@ int cake_redis_run_async(cake_redis_t *redis, const cake_redis_batch_t *given, c
                              .arg = arg};
     if (batch->has_user)
         memcpy(batch->user_name, from.user, strlen(from.user));
-    int err = batch_encode(&from, &batch->commands);
+    int err = batch_encode(&server->runtime.table, &from, &batch->commands);
     if (err == 0)
         err = cake__store_enter(server->store);
     if (err != 0)

@@ -18,7 +18,5 @@ void cake__batch_close(struct cake__batch *batch);
 void cake__batch_finish(struct cake__batch *batch);
 /* Returns whether the caller of the batch no longer waits for the replies. */
 bool cake__batch_is_abandoned(const struct cake__batch *batch);
-/* Returns whether a command may wait, for example for an element. The command must have a name. */
-bool cake__command_may_block(const cake_redis_command_t *command);
 
 #endif

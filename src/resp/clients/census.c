@@ -21,7 +21,7 @@ static void encode_request(const cake__resp_call_t *call, cake__buf_t *out)
     const bool is_pattern = subcommand < 0 || subcommand >= 2;
     uint32_t dbs = 0;
     for (unsigned db = 0; db < CAKE_REDIS_DBS_MAX; db++)
-        dbs |= cake__may_see_db(call->client, db) ? 1u << db : 0;
+        dbs |= cake__may_see_db(cake__client_of(call), db) ? 1u << db : 0;
     cake__buf_init(out, call->txn->alloc);
     cake__put_u8(out, subcommand < 0 ? CAKE__PATTERN : subcommand % 2 == 0 ? CAKE__CHANNEL : CAKE__SHARD);
     cake__put_u32(out, dbs);
@@ -116,14 +116,14 @@ static void on_response(cake_reply_t *reply, void *arg)
 
 bool cake__census_collect(const cake__resp_call_t *call)
 {
-    cake__resp_server_t *server = call->client->server;
-    census_t *census = call->client->census != NULL ? NULL : cake__calloc(server->alloc, 1, sizeof *census);
+    cake__resp_server_t *server = cake__client_of(call)->server;
+    census_t *census = cake__client_of(call)->census != NULL ? NULL : cake__calloc(server->alloc, 1, sizeof *census);
     cake__buf_t request;
     if (census == NULL)
-        return !cake__census_is_waiting(call->client);
+        return !cake__census_is_waiting(cake__client_of(call));
     census->server = server;
-    census->client = call->client;
-    call->client->census = census;
+    census->client = cake__client_of(call);
+    cake__client_of(call)->census = census;
     cake__buf_init(&census->responses, server->alloc);
     encode_request(call, &request);
     const cake_slice_t body = cake__buf_slice(&request);
@@ -199,7 +199,7 @@ static void reply_totals(cake__resp_call_t *call, const cake__map_t *totals)
 
 static void run_census(cake__resp_call_t *call)
 {
-    const cake__resp_client_t *client = call->client;
+    const cake__resp_client_t *client = cake__client_of(call);
     cake__buf_t request, own;
     cake__map_t totals;
     total_t *total;
@@ -220,12 +220,26 @@ static void run_census(cake__resp_call_t *call)
     cake__buf_free(&request);
 }
 
-void cake__run_pubsub(cake__resp_call_t *call)
-{
-    static const cake__subcommand_t rows[] = {
-        {"channels", run_census, -2, false},    {"numpat", run_census, 2, false},
-        {"numsub", run_census, -2, false},      {"shardchannels", run_census, -2, false},
-        {"shardnumsub", run_census, -2, false}, {NULL},
-    };
-    cake__run_subcommand(call, "pubsub", rows);
-}
+/* clang-format off */
+static const cake__command_t pubsub_subcommands[] = {
+    {"channels", run_census, -2, 0, GROUP_PUBSUB, NO_KEYS,
+     "[pattern]", "Lists the channels that have subscribers."},
+    {"numpat", run_census, 2, 0, GROUP_PUBSUB, NO_KEYS,
+     "", "Counts the patterns that have subscribers."},
+    {"numsub", run_census, -2, 0, GROUP_PUBSUB, NO_KEYS,
+     "[channel...]", "Counts the subscribers of channels."},
+    {"shardchannels", run_census, -2, 0, GROUP_PUBSUB, NO_KEYS,
+     "[pattern]", "Lists the shard channels that have subscribers."},
+    {"shardnumsub", run_census, -2, 0, GROUP_PUBSUB, NO_KEYS,
+     "[channel...]", "Counts the subscribers of shard channels."},
+    {"help", cake__run_help, 2, 0, GROUP_PUBSUB, NO_KEYS,
+     "", "Lists the subcommands.", .categories = ACL_SLOW},
+    {NULL},
+};
+
+const cake__command_t cake__census_commands[] = {
+    {"pubsub", cake__run_subcommand, -2, CMD_NO_DATA, GROUP_PUBSUB, NO_KEYS,
+     "", "Inspects the subscriptions on all nodes.", .role = ROLE_PUBSUB, .subcommands = pubsub_subcommands},
+    {NULL},
+};
+/* clang-format on */

@@ -15,6 +15,5 @@ bool cake__census_collect(const cake__resp_call_t *call);
 bool cake__census_is_waiting(const cake__resp_client_t *client);
 void cake__census_drop(cake__resp_client_t *client);
 void cake__census_serve(cake_rpc_call_t *call, void *arg);
-void cake__run_pubsub(cake__resp_call_t *call);
 
 #endif

@@ -126,24 +126,21 @@ void cake__messages_send(cake__resp_server_t *server)
 
 /* ---- commands -----------------------------------------------------------------------------------------------------*/
 
-/* By the first letter of the command's name, if that has one more than `plain`. */
-static cake__interest_kind_t kind_of(const cake__resp_call_t *call, const char *plain)
+static cake__interest_kind_t kind_of(const cake__resp_call_t *call)
 {
-    if (call->argv[0].len == strlen(plain))
-        return CAKE__CHANNEL;
-    return (*(const char *)call->argv[0].data | 32) == 'p' ? CAKE__PATTERN : CAKE__SHARD;
+    return (cake__interest_kind_t)call->command->variant;
 }
 
 static void run_publish(cake__resp_call_t *call)
 {
     const cake__message_t message = {
-        .kind = kind_of(call, "publish"), .channel = call->argv[1], .text = call->argv[2], .db = call->client->db};
+        .kind = kind_of(call), .channel = call->argv[1], .text = call->argv[2], .db = cake__client_of(call)->db};
     if (!cake__may_use_channel(call, CAKE_MAY_WRITE, message.channel, false))
         return;
-    if (cake__message_add(call->client->server, &message))
-        cake__reply_integer(&call->reply,
-                            (int64_t)(call->txn->direct != NULL ? cake__subscriptions_count(call->txn, &message)
-                                                                : reach(call->client->server, &message, false)));
+    if (cake__message_add(cake__client_of(call)->server, &message))
+        cake__reply_integer(&call->reply, (int64_t)(call->txn->direct != NULL
+                                                        ? cake__subscriptions_count(call->txn, &message)
+                                                        : reach(cake__client_of(call)->server, &message, false)));
     else
         cake__reply_failure(&call->reply, CAKE_ENOMEM, NULL);
 }
@@ -151,8 +148,8 @@ static void run_publish(cake__resp_call_t *call)
 /* name NULL: there was none. ended: so many of the client's subscriptions count no longer. */
 static void confirm(cake__resp_call_t *call, const char *what, const cake_slice_t *name, size_t ended)
 {
-    cake__interest_kind_t kind = kind_of(call, what);
-    const size_t *counts = call->client->interests.counts;
+    cake__interest_kind_t kind = kind_of(call);
+    const size_t *counts = cake__client_of(call)->interests.counts;
     size_t count = kind == CAKE__SHARD ? counts[CAKE__SHARD] : counts[CAKE__CHANNEL] + counts[CAKE__PATTERN];
     cake__buf_t text;
     cake__buf_init(&text, call->txn->alloc);
@@ -168,7 +165,7 @@ static void confirm(cake__resp_call_t *call, const char *what, const cake_slice_
 
 static bool may_subscribe(cake__resp_call_t *call, cake__interest_kind_t kind)
 {
-    if (call->client->interests.counts[kind] + call->argc - 1 > CAKE__INTERESTS_MAX) {
+    if (cake__client_of(call)->interests.counts[kind] + call->argc - 1 > CAKE__INTERESTS_MAX) {
         cake__reply_error(&call->reply, "ERR too many subscriptions: the limit is %u per connection",
                           CAKE__INTERESTS_MAX);
         return false;
@@ -182,34 +179,28 @@ static bool may_subscribe(cake__resp_call_t *call, cake__interest_kind_t kind)
 
 static void run_subscribe(cake__resp_call_t *call)
 {
-    cake__interest_kind_t kind = kind_of(call, "subscribe");
+    cake__interest_kind_t kind = kind_of(call);
     if (!may_subscribe(call, kind)) {
-        call->client->server->consistent.epoch = 0; /* The leader has already counted these subscriptions. */
+        cake__client_of(call)->server->consistent.epoch = 0; /* The leader has already counted these subscriptions. */
         return;
     }
-    if (!cake__has_subscribers(call->client->server))
-        cake__relay_listen(call->client->server);
+    if (!cake__has_subscribers(cake__client_of(call)->server))
+        cake__relay_listen(cake__client_of(call)->server);
     for (size_t i = 1; i < call->argc; i++) {
-        cake__interest_t *subscription = cake__interest_add(call->client, kind, call->argv[i], 0);
+        cake__interest_t *subscription = cake__interest_add(cake__client_of(call), kind, call->argv[i], 0);
         if (subscription == NULL) {
             cake__reply_failure(&call->reply, CAKE_ENOMEM, NULL);
             return;
         }
-        subscription->selected_db = call->client->db;
+        subscription->selected_db = cake__client_of(call)->db;
         confirm(call, "subscribe", &call->argv[i], 0);
     }
 }
 
-bool cake__is_subscribing(const cake__resp_call_t *call, const cake__listed_t *listed, cake__interest_kind_t *kind)
-{
-    *kind = kind_of(call, "subscribe");
-    return listed->command->run == run_subscribe;
-}
-
 static void run_unsubscribe(cake__resp_call_t *call)
 {
-    cake__interest_kind_t kind = kind_of(call, "unsubscribe");
-    cake__list_t *all = &call->client->interests.lists[kind];
+    cake__interest_kind_t kind = kind_of(call);
+    cake__list_t *all = &cake__client_of(call)->interests.lists[kind];
     if (call->argc == 1 && cake__list_is_empty(all))
         confirm(call, "unsubscribe", NULL, 0);
     while (call->argc == 1 && !cake__list_is_empty(all)) {
@@ -217,25 +208,38 @@ static void run_unsubscribe(cake__resp_call_t *call)
         cake__interest_end(cake__interest_of_client(all->next));
     }
     for (size_t i = 1; i < call->argc; i++) {
-        cake__interest_t *interest = cake__interest_find(call->client, kind, call->argv[i], 0);
+        cake__interest_t *interest = cake__interest_find(cake__client_of(call), kind, call->argv[i], 0);
         if (interest != NULL)
             cake__interest_end(interest);
         confirm(call, "unsubscribe", &call->argv[i], 0);
     }
 }
 
-#define SUBSCRIBES (CAKE__COMMAND_STATE | CAKE__COMMAND_SUBSCRIBED | CAKE__COMMAND_PUSHES)
-#define PUBLISHES  (CAKE__COMMAND_NO_DATA | CAKE__COMMAND_MAY_WRITE)
-
+/* clang-format off */
 const cake__command_t cake__channel_commands[] = {
-    {"psubscribe", run_subscribe, -2, SUBSCRIBES, 0, 0, 0},
-    {"publish", run_publish, 3, PUBLISHES, 0, 0, 0},
-    {"pubsub", cake__run_pubsub, -2, CAKE__COMMAND_NO_DATA, 0, 0, 0},
-    {"punsubscribe", run_unsubscribe, -1, SUBSCRIBES, 0, 0, 0},
-    {"spublish", run_publish, 3, PUBLISHES, 0, 0, 0},
-    {"ssubscribe", run_subscribe, -2, SUBSCRIBES, 0, 0, 0},
-    {"subscribe", run_subscribe, -2, SUBSCRIBES, 0, 0, 0},
-    {"sunsubscribe", run_unsubscribe, -1, SUBSCRIBES, 0, 0, 0},
-    {"unsubscribe", run_unsubscribe, -1, SUBSCRIBES, 0, 0, 0},
+    {"psubscribe", run_subscribe, -2, CMD_ON_LOOP | CMD_PUSHES | CMD_NO_BATCH | CMD_ALLOW_SUBSCRIBED, GROUP_PUBSUB,
+     NO_KEYS,
+     "pattern...", "Subscribes to the channels that match.", .variant = CAKE__PATTERN, .role = ROLE_SUBSCRIBE},
+    {"publish", run_publish, 3, CMD_MAY_WRITE | CMD_NO_DATA | CMD_FAST, GROUP_PUBSUB, NO_KEYS,
+     "channel message", "Sends a message to the subscribers on all nodes.", .variant = CAKE__CHANNEL,
+     .role = ROLE_PUBLISH},
+    {"punsubscribe", run_unsubscribe, -1, CMD_ON_LOOP | CMD_PUSHES | CMD_NO_BATCH | CMD_ALLOW_SUBSCRIBED, GROUP_PUBSUB,
+     NO_KEYS,
+     "[pattern...]", "Cancels subscriptions to patterns.", .variant = CAKE__PATTERN},
+    {"spublish", run_publish, 3, CMD_MAY_WRITE | CMD_NO_DATA | CMD_FAST, GROUP_PUBSUB, NO_KEYS,
+     "channel message", "Sends a message on a shard channel.", .variant = CAKE__SHARD, .role = ROLE_PUBLISH},
+    {"ssubscribe", run_subscribe, -2, CMD_ON_LOOP | CMD_PUSHES | CMD_NO_BATCH | CMD_ALLOW_SUBSCRIBED, GROUP_PUBSUB,
+     NO_KEYS,
+     "channel...", "Subscribes to shard channels.", .variant = CAKE__SHARD, .role = ROLE_SUBSCRIBE},
+    {"subscribe", run_subscribe, -2, CMD_ON_LOOP | CMD_PUSHES | CMD_NO_BATCH | CMD_ALLOW_SUBSCRIBED, GROUP_PUBSUB,
+     NO_KEYS,
+     "channel...", "Subscribes to channels.", .variant = CAKE__CHANNEL, .role = ROLE_SUBSCRIBE},
+    {"sunsubscribe", run_unsubscribe, -1, CMD_ON_LOOP | CMD_PUSHES | CMD_NO_BATCH | CMD_ALLOW_SUBSCRIBED, GROUP_PUBSUB,
+     NO_KEYS,
+     "[channel...]", "Cancels subscriptions to shard channels.", .variant = CAKE__SHARD},
+    {"unsubscribe", run_unsubscribe, -1, CMD_ON_LOOP | CMD_PUSHES | CMD_NO_BATCH | CMD_ALLOW_SUBSCRIBED, GROUP_PUBSUB,
+     NO_KEYS,
+     "[channel...]", "Cancels subscriptions to channels.", .variant = CAKE__CHANNEL},
     {NULL},
 };
+/* clang-format on */

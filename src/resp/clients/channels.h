@@ -18,8 +18,6 @@ void cake__message_encode(const cake__message_t *message, cake__buf_t *messages)
 bool cake__has_subscribers(const struct cake__resp_server *server); /* subscriptions change on the loop only */
 
 bool cake__message_add(struct cake__resp_server *server, const cake__message_t *message); /* false: no room */
-/* Returns whether the command is SUBSCRIBE, PSUBSCRIBE or SSUBSCRIBE. */
-bool cake__is_subscribing(const cake__resp_call_t *call, const cake__listed_t *listed, cake__interest_kind_t *kind);
 /* ---- between steps ---- */
 /* Delivers messages in the encoding of server->messages, and may also relay them to the other nodes. */
 void cake__messages_tell(struct cake__resp_server *server, cake_slice_t messages, bool relays);

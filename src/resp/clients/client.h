@@ -12,12 +12,11 @@
 #include <datacake/users.h>
 
 #include "resp/clients/interests.h"
-#include "resp/commands/table.h"
-#include "resp/protocol/request.h"
+#include "resp/commands/args.h"
+#include "resp/commands/subcommand.h"
 
 #define CAKE__CLIENT_NAME_MAX 256u
 #define CAKE__UNREAD_MAX      (1u << 20)         /* answers that a client has not read: its commands wait */
-#define CAKE__COMMAND_MAX     (64u << 20)        /* bytes */
 #define CAKE__ARGUMENTS_MAX   65536u             /* of a command: it runs in one piece, while others wait */
 #define CAKE__FUNCTIONS_DB    CAKE_REDIS_DBS_MAX /* that of FUNCTION, which no client selects, watches or flushes */
 #define CAKE__NO_DB           (CAKE__FUNCTIONS_DB + 1)
@@ -71,11 +70,11 @@ typedef struct cake__resp_client {
     bool is_in_step, is_held, is_writing, is_stopped; /* is_stopped: its stream is not read */
     bool has_ended, is_closing, is_closed;            /* has_ended: no more will arrive */
 
+    cake__caller_t caller; /* Commands see only this member of the client (caller.h). */
     cake__resp_request_t request;
     cake__buf_t in, out;
     size_t at;
     size_t asked;                  /* in `out`, where the last answer ends */
-    struct cake__listing *listing; /* of its command that has paused */
     struct cake__errand *errand;   /* of its command on a strong key (strong.h) */
     struct cake__forward *forward; /* This holds its commands on a consistent database (consistent/forward.c). */
     struct cake__census *census;   /* A PUBSUB command collects the subscriptions of all nodes here (census.h). */
@@ -103,7 +102,6 @@ typedef struct cake__resp_client {
     bool is_woken;           /* One of its keys has changed while its command was forwarded again. */
     bool is_overdue;         /* its timer has woken it once */
     uint64_t waits_until_ms; /* Unix; 0: none */
-    cake__buf_t resume;      /* A blocked command keeps these bytes for its next attempt, such as the IDs of XREAD. */
     int64_t wanted_replicas; /* by WAIT */
 
     const cake_user_t *user; /* NULL: it has not said, or there are no users */
@@ -114,7 +112,7 @@ typedef struct cake__resp_client {
     bool avoids_eviction;  /* CLIENT NO-EVICT is on. */
     unsigned skips;        /* SKIP: this command, and the next one */
     char name[CAKE__CLIENT_NAME_MAX], library[CAKE__CLIENT_NAME_MAX], library_version[CAKE__CLIENT_NAME_MAX];
-    const char *last_command, *last_subcommand; /* NULL */
+    const char *last_command; /* NULL */
     uint64_t active_ms, commands;
     uint64_t nested_commands; /* The client's scripts have run this many commands on the leader. */
     uint64_t last_write;      /* The client had run this many commands before its last write. */
@@ -137,6 +135,18 @@ typedef struct cake__resp_client {
     cake_dot_t written[CAKE__FUNCTIONS_DB + 1]; /* all that it wrote has this dot or an earlier one */
     uint32_t written_dbs;                       /* a bit for each of these that has one */
 } cake__resp_client_t;
+
+/* Returns the client that has sent a command. */
+static inline cake__resp_client_t *cake__client_of(const cake__resp_call_t *call)
+{
+    return CAKE_CONTAINER_OF(call->caller, cake__resp_client_t, caller);
+}
+
+/* Returns whether the key of the call is a strong key (strong.h). */
+static inline bool cake__is_on_register(const cake__resp_call_t *call)
+{
+    return call->db.orders_writes && !call->db.has_dataset;
+}
 
 static inline size_t cake__subscriptions(const cake__resp_client_t *client)
 {

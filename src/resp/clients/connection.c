@@ -1,5 +1,6 @@
 /* The bytes of connections, and their beginning and end. */
 #include "resp/clients/batch.h"
+#include "resp/clients/caller.h"
 #include "resp/clients/rights.h"
 #include "resp/clients/tracking.h"
 #include "resp/commands/listing.h"
@@ -237,8 +238,10 @@ static bool lingers(const cake__resp_client_t *client)
         return false;
     if (client->interests.counts[CAKE__REPLICAS] > 0)
         return true;
-    return cake__resp_peek(cake__slice(client->in.data + client->at, client->in.len - client->at), words) > 0 &&
-           cake__arg_is(words[0], "wait");
+    if (cake__resp_peek(cake__slice(client->in.data + client->at, client->in.len - client->at), words) == 0)
+        return false;
+    const cake__command_t *next = cake__command_find(&client->server->runtime.table, words[0]);
+    return next != NULL && next->role == ROLE_WAIT;
 }
 
 void cake__client_go_on(cake__resp_client_t *client)
@@ -296,7 +299,7 @@ void cake__client_reset(cake__resp_client_t *client)
 static void reset_buffers(cake__resp_client_t *client, const cake_alloc_t *alloc)
 {
     cake__buf_t *const bufs[] = {&client->in,     &client->more, &client->out,  &client->sent,
-                                 &client->queued, &client->gaps, &client->owed, &client->resume};
+                                 &client->queued, &client->gaps, &client->owed, &client->caller.resume};
     for (size_t i = 0; i < CAKE_COUNT_OF(bufs); i++) {
         cake__buf_free(bufs[i]);
         cake__buf_init(bufs[i], alloc);
@@ -309,7 +312,7 @@ void cake__client_free(cake__resp_client_t *client)
     if (client->batch != NULL)
         cake__batch_finish(client->batch);
     cake__client_reset(client);
-    cake__listing_drop(&client->listing);
+    cake__listing_drop(&client->caller.listing);
     cake__errand_drop(client);
     cake__forward_drop(client);
     cake__census_drop(client);
@@ -345,6 +348,7 @@ cake__resp_client_t *cake__client_new(cake__resp_server_t *server)
         return NULL;
     }
     client->server = server;
+    client->caller = (cake__caller_t){.ops = &cake__client_ops.caller, .runtime = &server->runtime};
     client->id = ++server->last_id;
     client->since_ms = client->active_ms = cake__wall_ms(server->store->env);
     client->timer = CAKE_TIMER_INIT(on_timer, client);

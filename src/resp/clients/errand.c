@@ -44,7 +44,6 @@ typedef struct cake__errand {
 typedef struct turn {
     errand_t *errand;
     cake__resp_call_t *call;
-    const cake__listed_t *listed;
     cake_slice_t key;
 } turn_t;
 
@@ -93,17 +92,17 @@ bool cake__errand_has_change(const cake__resp_client_t *client)
 
 static bool is_exec(const turn_t *turn)
 {
-    return turn->listed->command->run == cake__multi_exec;
+    return turn->call->command->role == ROLE_EXEC;
 }
 
 /* A transaction stays as it is, for the next time. */
 static void run_command(const turn_t *turn)
 {
-    cake__resp_client_t *client = turn->call->client;
+    cake__resp_client_t *client = cake__client_of(turn->call);
     const cake__multi_t multi = client->multi;
-    if (cake__runs_scripts(turn->listed))
-        cake__monitor(turn->call, turn->listed);
-    turn->listed->command->run(turn->call);
+    if (cake__runs_scripts(turn->call->command))
+        cake__monitor(turn->call);
+    turn->call->command->run(turn->call);
     if (is_exec(turn)) {
         client->multi = multi;
         client->is_in_multi = true;
@@ -196,12 +195,12 @@ static bool is_abandoned(void *arg)
 static bool fail(const turn_t *turn, int err, const char *problem)
 {
     if (turn->errand != NULL && !turn->errand->server->step.is_reading && is_abandoned(turn->errand))
-        turn->call->client->ends = true;
+        cake__client_of(turn->call)->ends = true;
     if (err == CAKE_EUNCERTAIN)
         cake__reply_error(&turn->call->reply, "UNCERTAIN no majority of the voters responded in time. The key may "
                                               "have changed or may still change: read it before you retry");
     else
-        cake__reply_node_failure(turn->call->client->server, &turn->call->reply, err, problem);
+        cake__reply_node_failure(cake__client_of(turn->call)->server, &turn->call->reply, err, problem);
     return true;
 }
 
@@ -270,7 +269,7 @@ static bool end_reading(const turn_t *turn, const cake_register_result_t *result
         copy = (cake__copy_t){.version = result->version,
                               .found = {.value = cake_doc_value(result->doc), .expires_ms = result->ends_ms}};
     if (!rehearse(turn, &copy, sent))
-        return !restarts_script(turn->call->client);
+        return !restarts_script(cake__client_of(turn->call));
     return sent->has_change ? begin_changing(turn, result) : answer(turn, sent);
 }
 
@@ -287,15 +286,10 @@ static bool end_changing(const turn_t *turn, const cake_register_result_t *resul
 
 /* ---- without one --------------------------------------------------------------------------------------------------*/
 
-/* What it does and says depends only on whether the key is there; or it adds. */
+/* A register can run these commands without being read first. */
 static bool is_plain(const turn_t *turn)
 {
-    const cake__resp_call_t *call = turn->call;
-    bool is = (turn->listed->flags & (CAKE__COMMAND_PLAIN | CAKE__COMMAND_ADDS)) != 0;
-    for (size_t i = 3; i < call->argc && is; i++)
-        is = cake__arg_index(call->argv[i], (const char *const[]){"get", "ifeq", NULL}) < 0 &&
-             strstr(turn->listed->command->name, "expire") == NULL;
-    return is;
+    return (cake__call_flags(turn->call) & CMD_IGNORES_VALUE) != 0 || turn->call->command->role == ROLE_INCREMENT;
 }
 
 static bool begin_plainly(const turn_t *turn)
@@ -317,7 +311,7 @@ static bool begin_plainly(const turn_t *turn)
     }
     if (some.is_renewed && !some.is_put)
         sent->change.verb = CAKE_REGISTER_TOUCH;
-    if ((turn->listed->flags & CAKE__COMMAND_ADDS) != 0 && cake__resp_integer(sent->change.value, &sent->change.number))
+    if (turn->call->command->role == ROLE_INCREMENT && cake__resp_integer(sent->change.value, &sent->change.number))
         sent->change.verb = CAKE_REGISTER_ADD;
     return send(turn, CHANGING_PLAINLY, sent->change);
 }
@@ -342,7 +336,7 @@ static bool end_plainly(const turn_t *turn, const cake_register_result_t *result
 
 static bool begin(turn_t *turn)
 {
-    cake__resp_client_t *client = turn->call->client;
+    cake__resp_client_t *client = cake__client_of(turn->call);
     cake__resp_server_t *server = client->server;
     turn->errand = client->errand = cake__calloc(server->alloc, 1, sizeof *turn->errand);
     if (turn->errand == NULL)
@@ -359,30 +353,30 @@ static bool begin(turn_t *turn)
  * the client has seen the key in between. */
 static void note_watched_key(const turn_t *turn, const cake_register_result_t *result)
 {
-    cake__resp_client_t *client = turn->call->client;
+    cake__resp_client_t *client = cake__client_of(turn->call);
     cake__interest_t *watched = cake__interest_find(client, CAKE__WATCHED, turn->key, client->db);
     if (watched != NULL && watched->version == 0 &&
         (result->err == 0 || (result->err == CAKE_ECONFLICT && result->version != 0)))
         watched->version = UINT64_MAX;
 }
 
-bool cake__errand_run(cake__resp_call_t *call, const cake__listed_t *listed)
+bool cake__errand_run(cake__resp_call_t *call)
 {
     static bool (*const ends[])(const turn_t *, const cake_register_result_t *) = {[READING] = end_reading,
                                                                                    [REHEARSED] = begin_changing,
                                                                                    [CHANGING] = end_changing,
                                                                                    [CHANGING_PLAINLY] = end_plainly};
-    turn_t turn = {.errand = call->client->errand, .call = call, .listed = listed};
-    CAKE_ASSERT(!cake__errand_is_out(call->client));
+    turn_t turn = {.errand = cake__client_of(call)->errand, .call = call};
+    CAKE_ASSERT(!cake__errand_is_out(cake__client_of(call)));
     if (!is_exec(&turn))
-        turn.key = cake__first_key(call, listed);
+        turn.key = cake__first_key(call);
     if (!is_exec(&turn) && turn.errand != NULL)
         note_watched_key(&turn, &turn.errand->result);
     bool is_answered = (is_exec(&turn) && !cake__multi_key(call, &turn.key)) ||
                        (turn.errand == NULL ? begin(&turn) : ends[turn.errand->stage](&turn, &turn.errand->result));
     if (is_answered && is_exec(&turn))
-        cake__multi_end(call->client);
+        cake__multi_end(cake__client_of(call));
     if (is_answered)
-        cake__errand_drop(call->client);
+        cake__errand_drop(cake__client_of(call));
     return is_answered;
 }

@@ -1,6 +1,7 @@
 /* What tools ask about the server: INFO, ROLE, LATENCY. A figure that this node does not have is left out. */
 #include "resp/clients/rights.h"
 #include "resp/clients/session.h"
+#include "resp/commands/keys.h"
 #include "resp/scripts/script.h"
 #include "resp/server.h"
 #include "storage/storage.h"
@@ -16,7 +17,7 @@ static void put_server(cake__buf_t *text, const cake__resp_client_t *caller)
 {
     const cake__resp_server_t *server = caller->server;
     uint64_t now_ms = cake__current_txn(caller->server)->now_ms,
-             up_s = (now_ms - cake__min_u64(now_ms, server->started_ms)) / 1000;
+             up_s = (now_ms - cake__min_u64(now_ms, server->runtime.started_ms)) / 1000;
     cake__put_text(text, "redis_version:" CAKE__REDIS_VERSION "\r\ndatacake_version:%s\r\n", cake_version());
     put(text, "datacake_has_strong_prefixes", server->strong.prefixes.len > 0);
     cake__put_text(text, "redis_git_sha1:00000000\r\nredis_mode:standalone\r\nrun_id:%040llx\r\n",
@@ -248,14 +249,14 @@ static void put_cpu(cake__buf_t *text, const cake__resp_client_t *caller)
 static void put_commands(cake__buf_t *text, const cake__resp_client_t *caller)
 {
     const cake__resp_server_t *server = caller->server;
-    for (const cake__listed_t *listed = server->table.places; listed < server->table.places + CAKE__COMMAND_PLACES;
-         listed++)
-        if (listed->calls + listed->rejected > 0)
+    for (const cake__command_slot_t *slot = server->runtime.table.slots;
+         slot < server->runtime.table.slots + CAKE__COMMAND_SLOTS; slot++)
+        if (slot->calls + slot->rejected > 0)
             cake__put_text(
                 text, "cmdstat_%s:calls=%llu,usec=%llu,usec_per_call=%.2f,rejected_calls=%llu,failed_calls=%llu\r\n",
-                listed->command->name, (unsigned long long)listed->calls, (unsigned long long)(listed->ns / 1000),
-                (double)listed->ns / 1000 / (double)cake__max_u64(listed->calls, 1),
-                (unsigned long long)listed->rejected, (unsigned long long)listed->failed);
+                slot->command->name, (unsigned long long)slot->calls, (unsigned long long)(slot->ns / 1000),
+                (double)slot->ns / 1000 / (double)cake__max_u64(slot->calls, 1), (unsigned long long)slot->rejected,
+                (unsigned long long)slot->failed);
 }
 
 static void put_errors(cake__buf_t *text, const cake__resp_client_t *caller)
@@ -326,13 +327,14 @@ bool cake__info_reports_dataset(const cake__resp_call_t *call)
 /* Keys cannot be counted during a write, so an INFO that overtakes one reports the previous count. */
 bool cake__info_prepare(const cake__resp_call_t *call)
 {
-    if (call->client->has_counted_keys || !is_requested(call, "keyspace"))
+    if (cake__client_of(call)->has_counted_keys || !is_requested(call, "keyspace"))
         return true;
-    call->client->has_counted_keys = true;
-    return !cake__housekeeping_count_keys(call->client->server) || call->client->server->step.is_writing;
+    cake__client_of(call)->has_counted_keys = true;
+    return !cake__housekeeping_count_keys(cake__client_of(call)->server) ||
+           cake__client_of(call)->server->step.is_writing;
 }
 
-void cake__run_info(cake__resp_call_t *call)
+static void run_info(cake__resp_call_t *call)
 {
     static const struct {
         const char *name, *title;
@@ -350,7 +352,7 @@ void cake__run_info(cake__resp_call_t *call)
                     {"errorstats", "Errorstats", put_errors},
                     {"cluster", "Cluster", put_cluster, true},
                     {"keyspace", "Keyspace", put_keyspace}};
-    const cake__resp_server_t *server = call->client->server;
+    const cake__resp_server_t *server = cake__client_of(call)->server;
     const bool is_in_script = server->step.is_reading || call->txn->direct != NULL;
     cake__buf_t text;
     cake__buf_init(&text, call->txn->alloc);
@@ -359,15 +361,15 @@ void cake__run_info(cake__resp_call_t *call)
             (sections[i].put == put_raft && server->consistent.dbs == 0))
             continue;
         cake__put_text(&text, "%s# %s\r\n", text.len == 0 ? "" : "\r\n", sections[i].title);
-        sections[i].put(&text, call->client);
+        sections[i].put(&text, cake__client_of(call));
     }
     cake__reply_verbatim(&call->reply, &text);
 }
 
 /* Within a step: it looks at nothing that is the loop's. */
-void cake__run_memory_stats(cake__resp_call_t *call)
+static void run_memory_stats(cake__resp_call_t *call)
 {
-    const cake__resp_server_t *server = call->client->server;
+    const cake__resp_server_t *server = cake__client_of(call)->server;
     cake_redis_usage_t usage = {0};
     if (server->usage != NULL)
         server->usage(&usage);
@@ -392,11 +394,6 @@ static void run_role(cake__resp_call_t *call)
     cake__reply_array(&call->reply, 0);
 }
 
-static void run_cluster(cake__resp_call_t *call)
-{
-    cake__reply_error(&call->reply, "ERR This instance has cluster support disabled");
-}
-
 /* ---- LATENCY: as in Redis with its monitor turned off -------------------------------------------------------------*/
 
 static void tell_none(cake__resp_call_t *call)
@@ -409,20 +406,39 @@ static void tell_no_histogram(cake__resp_call_t *call)
     cake__reply_map(&call->reply, 0);
 }
 
-static void run_latency(cake__resp_call_t *call)
-{
-    static const cake__subcommand_t rows[] = {{"histogram", tell_no_histogram, -2, false},
-                                              {"history", tell_none, 3, false},
-                                              {"latest", tell_none, 2, false},
-                                              {NULL}};
-    cake__run_subcommand(call, "latency", rows);
-}
-
-const cake__command_t cake__info_commands[] = {
-    {"cluster", run_cluster, -2, CAKE__COMMAND_NO_DATA | CAKE__COMMAND_UNSUPPORTED | CAKE__COMMAND_NO_SCRIPT, 0, 0, 0},
-    {"info", cake__run_info, -1, CAKE__COMMAND_STATE, 0, 0, 0},
-    {"latency", run_latency, -2, CAKE__COMMAND_NO_DATA, 0, 0, 0},
-    {"role", run_role, 1, CAKE__COMMAND_NO_DATA, 0, 0, 0},
-    {"sentinel", cake__run_sentinel, -2, CAKE__COMMAND_NO_DATA, 0, 0, 0},
+/* clang-format off */
+static const cake__command_t latency_subcommands[] = {
+    {"histogram", tell_no_histogram, -2, 0, GROUP_SERVER, NO_KEYS,
+     "[command...]", "Returns an empty map.", .categories = ACL_ADMIN},
+    {"history", tell_none, 3, 0, GROUP_SERVER, NO_KEYS,
+     "event", "Returns an empty list.", .categories = ACL_ADMIN},
+    {"latest", tell_none, 2, 0, GROUP_SERVER, NO_KEYS,
+     "", "Returns an empty list.", .categories = ACL_ADMIN},
+    HELP_SUBCOMMAND(GROUP_SERVER),
     {NULL},
 };
+
+static const cake__command_t memory_subcommands[] = {
+    {"purge", cake__run_ok, 2, 0, GROUP_SERVER, NO_KEYS,
+     "", "Has no effect."},
+    {"stats", run_memory_stats, 2, 0, GROUP_SERVER, NO_KEYS,
+     "", "Returns the memory of the process, the keys and Lua."},
+    {"usage", cake__run_memory_usage, -3, CMD_READONLY, GROUP_SERVER, {KEY(2, KEY_RO)},
+     "key [SAMPLES count]", "Estimates the size of a key in bytes."},
+    HELP_SUBCOMMAND(GROUP_SERVER),
+    {NULL},
+};
+
+const cake__command_t cake__info_commands[] = {
+    {"info", run_info, -1, CMD_ON_LOOP, GROUP_SERVER, NO_KEYS,
+     "[section...]", "Returns the state and the counters of the server.", .role = ROLE_INFO,
+     .categories = ACL_DANGEROUS},
+    {"latency", cake__run_subcommand, -2, CMD_NO_DATA, GROUP_SERVER, NO_KEYS,
+     "", "Replies like Redis with its latency monitor turned off.", .subcommands = latency_subcommands},
+    {"memory", cake__run_subcommand, -2, CMD_READONLY, GROUP_SERVER, {KEY(2, 0)},
+     "", "Inspects the use of memory.", .subcommands = memory_subcommands},
+    {"role", run_role, 1, CMD_NO_DATA | CMD_PRIVATE | CMD_FAST, GROUP_SERVER, NO_KEYS,
+     "", "Returns master, because every node accepts writes.", .categories = ACL_ADMIN},
+    {NULL},
+};
+/* clang-format on */

@@ -46,27 +46,19 @@ static uint64_t hash_key(unsigned db, cake_slice_t key)
 
 /* ---- used keys ----------------------------------------------------------------------------------------------------*/
 
-bool cake__needs_validation(const cake__resp_call_t *call, const cake__listed_t *listed)
+/* MGET with one key is a plain GET. */
+bool cake__needs_validation(const cake__resp_call_t *call)
 {
-    static const char *const reading_options[] = {"nx", "xx", "get", "ifeq", "keepttl", NULL};
-    if ((listed->flags & CAKE__COMMAND_VALIDATED) == 0)
-        return false;
-    if ((listed->flags & CAKE__COMMAND_BLIND) == 0)
-        return call->argc > 2 || !cake__only_reads(listed); /* MGET with one key is a plain GET. */
-    for (size_t i = 3; i < call->argc; i++) {               /* The command is SET. */
-        if (cake__arg_index(call->argv[i], reading_options) >= 0)
-            return true;
-    }
-    return false;
+    return (cake__call_flags(call) & CMD_VALIDATED) != 0 && (call->argc > 2 || !cake__only_reads(call->command));
 }
 
 static void add_use(const cake__resp_call_t *call, unsigned db, uint64_t hash)
 {
-    cake__resp_server_t *server = call->client->server;
+    cake__resp_server_t *server = cake__client_of(call)->server;
     cake__read_set_t *set = current_set(server);
     if (call->txn->copy != NULL || (current_locks(server) >> db & 1) != 0)
         return;
-    const key_use_t use = {call->client, set->count < KEYS_MAX ? hash : ANY_KEY, db};
+    const key_use_t use = {cake__client_of(call), set->count < KEYS_MAX ? hash : ANY_KEY, db};
     const key_use_t *last = set->count == 0 ? NULL : &set->uses[set->count - 1];
     if (last != NULL && last->client == use.client && last->hash == use.hash && last->db == db)
         return;
@@ -85,14 +77,14 @@ void cake__read_set_add_key(const cake__resp_call_t *call, unsigned db, cake_sli
     add_use(call, db, hash_key(db, key));
 }
 
-void cake__read_set_add_command(const cake__resp_call_t *call, const cake__listed_t *listed)
+void cake__read_set_add_command(const cake__resp_call_t *call)
 {
-    if (!cake__needs_data(listed) || (listed->flags & CAKE__COMMAND_NO_KEYS) != 0)
+    if (!cake__needs_data(call->command) || cake__has_flag(call, CMD_INDIRECT))
         return;
-    if (cake__may_use_any_key(listed))
-        add_use(call, call->client->db, ANY_KEY);
-    for (size_t at = 0; (at = cake__command_next_key(listed->command, call->argv, call->argc, at)) != 0;)
-        cake__read_set_add_key(call, call->client->db, call->argv[at]);
+    if (cake__may_use_any_key(call->command))
+        add_use(call, cake__client_of(call)->db, ANY_KEY);
+    for (size_t at = 0; (at = cake__next_key(call, at)) != 0;)
+        cake__read_set_add_key(call, cake__client_of(call)->db, call->argv[at]);
 }
 
 /* ---- changed keys -------------------------------------------------------------------------------------------------*/

@@ -1,7 +1,7 @@
 /* isolation.h: isolates commands from writes that do not come from this Redis port.
  *
  * The Redis clients of a node never run concurrently, but peers, HTTP clients and the application can write while a
- * step reads or while its write is queued. Scripts, transactions and commands with CAKE__COMMAND_VALIDATED use
+ * step reads or while its write is queued. Scripts, transactions and commands with CMD_VALIDATED use
  * optimistic concurrency control. Their keys form the step's *read set*, which is validated after the reads
  * and again when the write is staged. If one of the keys has changed, the step is rolled back.
  *
@@ -48,8 +48,8 @@ void cake__isolation_free(cake__isolation_t *isolation, const cake_alloc_t *allo
 /* ---- in a command -------------------------------------------------------------------------------------------------*/
 
 /* Returns whether the command needs validation even outside a script or transaction. */
-bool cake__needs_validation(const cake__resp_call_t *call, const cake__listed_t *listed);
-void cake__read_set_add_command(const cake__resp_call_t *call, const cake__listed_t *listed);
+bool cake__needs_validation(const cake__resp_call_t *call);
+void cake__read_set_add_command(const cake__resp_call_t *call);
 void cake__read_set_add_key(const cake__resp_call_t *call, unsigned db, cake_slice_t key);
 /* Returns whether the client's next command has had a conflict, and needs a lock that the step does not have. */
 bool cake__isolation_lacks_lock(const cake__resp_client_t *client);

@@ -103,7 +103,7 @@ static int64_t count_consistent_replicas(const cake__resp_server_t *server)
 
 static void run_waitaof(cake__resp_call_t *call)
 {
-    const cake__resp_server_t *server = call->client->server;
+    const cake__resp_server_t *server = cake__client_of(call)->server;
     int64_t local, replicas, timeout_ms;
     if (!cake__arg_integer(call, call->argv[1], &local) || !cake__arg_integer(call, call->argv[2], &replicas) ||
         !cake__arg_integer(call, call->argv[3], &timeout_ms))
@@ -114,7 +114,7 @@ static void run_waitaof(cake__resp_call_t *call)
         cake__reply_error(&call->reply, "ERR value is out of range, must be positive");
     } else if (timeout_ms < 0) {
         cake__reply_error(&call->reply, "ERR timeout is negative");
-    } else if (!server->dbs[call->client->db].is_consistent) {
+    } else if (!server->dbs[cake__client_of(call)->db].is_consistent) {
         cake__reply_error(&call->reply, "ERR WAITAOF requires a consistent database; in this database, use WAIT");
     } else {
         const bool is_durable = cake__executor_is_durable(&server->consistent.executor);
@@ -126,7 +126,7 @@ static void run_waitaof(cake__resp_call_t *call)
 
 static void run_wait(cake__resp_call_t *call)
 {
-    cake__resp_client_t *client = call->client;
+    cake__resp_client_t *client = cake__client_of(call);
     int64_t timeout_ms;
     uint64_t now_ms = cake__wall_ms(client->server->store->env);
     if (!cake__arg_integer(call, call->argv[1], &client->wanted_replicas) ||
@@ -397,8 +397,14 @@ void cake__levels_free(cake__resp_server_t *server)
         cake__receipts_free(&server->dbs[i].receipts);
 }
 
+/* clang-format off */
 const cake__command_t cake__level_commands[] = {
-    {"wait", run_wait, 3, CAKE__COMMAND_STATE, 0, 0, 0},
-    {"waitaof", run_waitaof, 4, CAKE__COMMAND_STATE, 0, 0, 0},
+    {"wait", run_wait, 3, CMD_ON_LOOP | CMD_BLOCKING, GROUP_GENERIC, NO_KEYS,
+     "numreplicas milliseconds", "Waits for replicas to have the connection's writes.", .role = ROLE_WAIT,
+     .categories = ACL_CONNECTION},
+    {"waitaof", run_waitaof, 4, CMD_ON_LOOP | CMD_BLOCKING | CMD_DATASET, GROUP_GENERIC, NO_KEYS,
+     "numlocal numreplicas milliseconds", "Counts the disks that have the connection's writes.", .role = ROLE_WAITAOF,
+     .categories = ACL_CONNECTION},
     {NULL},
 };
+/* clang-format on */

@@ -25,7 +25,7 @@ typedef struct {
 
 static node_modes_t own_modes(const cake__resp_server_t *server)
 {
-    node_modes_t modes = {.started_ms = server->started_ms};
+    node_modes_t modes = {.started_ms = server->runtime.started_ms};
     for (unsigned db = 0; db < CAKE_REDIS_DBS_MAX; db++) {
         modes.served_dbs |= (uint32_t)server->dbs[db].is_there << db;
         modes.consistent_dbs |= (uint32_t)server->dbs[db].is_consistent << db;

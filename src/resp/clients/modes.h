@@ -13,7 +13,7 @@
 
 #include <datacake/redis.h>
 
-#include "resp/commands/command.h"
+#include "resp/protocol/reply.h"
 
 struct cake__resp_server;
 

@@ -19,7 +19,7 @@ static bool read_queued(cake__resp_client_t *client, cake__resp_request_t *reque
 
 static void run_multi(cake__resp_call_t *call)
 {
-    cake__resp_client_t *client = call->client;
+    cake__resp_client_t *client = cake__client_of(call);
     if (client->is_in_multi) {
         cake__reply_error(&call->reply, "ERR MULTI calls can not be nested");
         client->multi.is_refused = true;
@@ -39,11 +39,11 @@ void cake__multi_end(cake__resp_client_t *client)
 
 static void run_discard(cake__resp_call_t *call)
 {
-    if (!call->client->is_in_multi) {
+    if (!cake__client_of(call)->is_in_multi) {
         cake__reply_error(&call->reply, "ERR DISCARD without MULTI");
         return;
     }
-    cake__multi_end(call->client);
+    cake__multi_end(cake__client_of(call));
     cake__reply_ok(&call->reply);
 }
 
@@ -58,68 +58,67 @@ static cake_slice_t strong_key(const cake__resp_client_t *client)
 }
 
 /* Of a command that is about to be queued. False: answered. */
-static bool fits_strong_key(cake__resp_call_t *call, const cake__listed_t *listed)
+static bool fits_strong_key(cake__resp_call_t *call)
 {
-    cake__resp_client_t *client = call->client;
+    cake__resp_client_t *client = cake__client_of(call);
     cake__multi_t *multi = &client->multi;
     bool has_key = multi->key_len > 0 && client->queued.err == 0;
-    multi->has_others |= call->is_strong
-                             ? has_key && !cake__slice_equal(strong_key(client), cake__first_key(call, listed))
-                             : (listed->flags & CAKE__COMMAND_NO_DATA) == 0 || listed->command->run == cake__run_select;
-    return !multi->has_others || !(has_key || call->is_strong) || cake__reject(call, WITH_OTHERS);
+    multi->has_others |= cake__is_on_register(call)
+                             ? has_key && !cake__slice_equal(strong_key(client), cake__first_key(call))
+                             : !cake__has_flag(call, CMD_NO_DATA) || call->command->role == ROLE_SELECT;
+    return !multi->has_others || !(has_key || cake__is_on_register(call)) || cake__reject(call, WITH_OTHERS);
 }
 
-static const char *refusal_of(const cake__resp_call_t *call, const cake__listed_t *listed)
+static const char *refusal_of(const cake__resp_call_t *call)
 {
-    static const char *const outside_only[] = {"save", "shutdown", "sync", "psync", NULL};
-    const cake__multi_t *multi = &call->client->multi;
-    size_t bytes = call->client->queued.len - multi->from;
+    const cake__multi_t *multi = &cake__client_of(call)->multi;
+    size_t bytes = cake__client_of(call)->queued.len - multi->from;
     for (size_t i = 0; i < call->argc; i++)
         bytes += call->argv[i].len;
     if (bytes > QUEUED_MAX)
         return "the transaction is too large: the limit is 48 MiB of commands";
-    if (call->is_consistent && cake__arg_index(call->argv[0], outside_only) >= 0)
+    if (call->db.has_dataset && cake__has_flag(call, CMD_NO_MULTI))
         return "Command not allowed inside a transaction";
-    if (call->is_consistent)
-        return multi->db == CAKE__NO_DB || call->client->server->dbs[multi->db].is_consistent ||
-                       !cake__needs_data(listed)
+    if (call->db.has_dataset)
+        return multi->db == CAKE__NO_DB || cake__client_of(call)->server->dbs[multi->db].is_consistent ||
+                       !cake__needs_data(call->command)
                    ? NULL
                    : "a transaction cannot combine a consistent database with another mode";
     if (multi->words + call->argc > WORDS_MAX)
         return "the transaction is too large: the limit is 262144 arguments, including command names";
-    if (cake__needs_data(listed) && multi->db != CAKE__NO_DB &&
-        (multi->drops || (listed->flags & CAKE__COMMAND_DROPS) != 0))
+    if (cake__needs_data(call->command) && multi->db != CAKE__NO_DB &&
+        (multi->drops || cake__has_flag(call, CMD_FLUSH)))
         return "FLUSHDB and FLUSHALL cannot share a transaction with other commands on keys: send them before MULTI";
-    if (cake__needs_data(listed) && multi->db != CAKE__NO_DB && multi->db != cake__db_of(listed, multi->selected))
+    if (cake__needs_data(call->command) && multi->db != CAKE__NO_DB &&
+        multi->db != cake__db_of(call->command, multi->selected))
         return "all keys of a transaction must be in the same database";
     return NULL;
 }
 
-void cake__multi_queue(cake__resp_call_t *call, const cake__command_t *command)
+void cake__multi_queue(cake__resp_call_t *call)
 {
-    cake__resp_client_t *client = call->client;
+    cake__resp_client_t *client = cake__client_of(call);
     cake__multi_t *multi = &client->multi;
-    const cake__listed_t *listed = cake__listed_find(&client->server->table, call->argv[0]);
+    const cake__command_t *command = call->command;
     const cake__reply_t to = {.out = &client->queued, .version = 2};
-    const char *refusal = refusal_of(call, listed);
+    const char *refusal = refusal_of(call);
     if (refusal != NULL)
         cake__reply_error(&call->reply, "ERR %s", refusal);
-    if (refusal != NULL || !cake__subcommand_check(call, listed) || !fits_strong_key(call, listed) ||
-        (command->run == cake__run_select && !cake__arg_db(call, call->argv[1], &multi->selected))) {
+    if (refusal != NULL || !cake__subcommand_check(call) || !fits_strong_key(call) ||
+        (command->role == ROLE_SELECT && !cake__arg_db(call, call->argv[1], &multi->selected))) {
         multi->is_refused = true;
         return;
     }
-    if (cake__needs_data(listed))
-        multi->db = call->is_consistent ? multi->selected : cake__db_of(listed, multi->selected);
-    multi->writes |= cake__may_write(listed);
-    multi->drops |= (listed->flags & CAKE__COMMAND_DROPS) != 0;
-    multi->changes_tracking |= cake__is_named(call, "client") &&
-                               (cake__arg_is(call->argv[1], "tracking") || cake__arg_is(call->argv[1], "caching"));
-    multi->has_config |= cake__is_named(call, "config");
+    if (cake__needs_data(command))
+        multi->db = call->db.has_dataset ? multi->selected : cake__db_of(command, multi->selected);
+    multi->writes |= cake__may_write(command);
+    multi->drops |= (command->flags & CMD_FLUSH) != 0;
+    multi->changes_tracking |= cake__command_resolve(command, call->argv, call->argc)->role == ROLE_TRACKING;
+    multi->has_config |= call->command->role == ROLE_CONFIG;
     multi->count++;
     multi->words += call->argc;
     cake__reply_array(&to, call->argc);
-    size_t key = call->is_strong ? cake__command_next_key(command, call->argv, call->argc, 0) : call->argc;
+    size_t key = cake__is_on_register(call) ? cake__next_key(call, 0) : call->argc;
     for (size_t i = 0; i < call->argc; i++) {
         cake__reply_bulk(&to, call->argv[i]);
         if (i == key) {
@@ -130,15 +129,14 @@ void cake__multi_queue(cake__resp_call_t *call, const cake__command_t *command)
     cake__reply_status(&call->reply, "QUEUED");
 }
 
-bool cake__multi_all(cake__resp_client_t *client,
-                     bool (*fits)(const cake__resp_call_t *call, const cake__listed_t *listed))
+bool cake__multi_all(cake__resp_client_t *client, bool (*fits)(const cake__resp_call_t *call))
 {
     cake__resp_request_t request = {.alloc = client->server->alloc};
     bool all_fit = client->is_in_multi && client->queued.err == 0;
     for (size_t i = 0, at = client->multi.from; all_fit && i < client->multi.count; i++) {
         all_fit = read_queued(client, &request, &at) && request.argc > 0;
         const cake__resp_call_t call = cake__call_of(client, request.argv, request.argc);
-        all_fit = all_fit && fits(&call, cake__listed_find(&client->server->table, request.argv[0]));
+        all_fit = all_fit && fits(&call);
     }
     cake__resp_free(&request);
     return all_fit;
@@ -153,7 +151,7 @@ void cake__multi_list_settings(cake__resp_client_t *client, cake__buf_t *setting
             break;
         }
         const cake__resp_call_t call = cake__call_of(client, request.argv, request.argc);
-        if (cake__is_named(&call, "config"))
+        if (call.command->role == ROLE_CONFIG)
             cake__config_list_shared(&call, settings);
     }
     client->multi.has_sent_settings = true;
@@ -171,7 +169,7 @@ bool cake__multi_is_strong(const cake__resp_client_t *client)
 
 bool cake__multi_key(cake__resp_call_t *exec, cake_slice_t *key)
 {
-    cake__resp_client_t *client = exec->client;
+    cake__resp_client_t *client = cake__client_of(exec);
     bool is_alone = !client->multi.has_others;
     *key = strong_key(client);
     CAKE_LIST_FOR_EACH(link, &client->interests.lists[CAKE__WATCHED])
@@ -186,8 +184,8 @@ bool cake__multi_key(cake__resp_call_t *exec, cake_slice_t *key)
 static bool has_watched_changed(cake__resp_call_t *call)
 {
     const cake__copy_t *copy = call->txn->copy;
-    bool has_changed = copy == NULL && call->client->has_changed;
-    CAKE_LIST_FOR_EACH(link, &call->client->interests.lists[CAKE__WATCHED])
+    bool has_changed = copy == NULL && cake__client_of(call)->has_changed;
+    CAKE_LIST_FOR_EACH(link, &cake__client_of(call)->interests.lists[CAKE__WATCHED])
     {
         const cake__interest_t *watched = cake__interest_of_client(link);
         has_changed |= copy != NULL ? watched->version != copy->version || watched->expires_ms != copy->found.expires_ms
@@ -198,7 +196,7 @@ static bool has_watched_changed(cake__resp_call_t *call)
 
 static void add_watched_to_read_set(const cake__resp_call_t *call)
 {
-    CAKE_LIST_FOR_EACH(link, &call->client->interests.lists[CAKE__WATCHED])
+    CAKE_LIST_FOR_EACH(link, &cake__client_of(call)->interests.lists[CAKE__WATCHED])
     {
         const cake__interest_t *watched = cake__interest_of_client(link);
         cake__read_set_add_key(call, (unsigned)watched->db, watched->topic->name);
@@ -207,7 +205,7 @@ static void add_watched_to_read_set(const cake__resp_call_t *call)
 
 static void run_queued(cake__resp_call_t *exec)
 {
-    cake__resp_client_t *client = exec->client;
+    cake__resp_client_t *client = cake__client_of(exec);
     cake__resp_request_t request = {.alloc = exec->txn->alloc};
     for (size_t i = 0, at = client->multi.from; i < client->multi.count; i++) {
         size_t from = at;
@@ -216,25 +214,25 @@ static void run_queued(cake__resp_call_t *exec)
             break;
         }
         cake__resp_call_t call = cake__call_of(client, request.argv, request.argc);
-        const cake__listed_t *listed = cake__listed_find(&client->server->table, request.argv[0]);
-        if (listed == NULL) {
+        const cake__command_t *command = call.command;
+        if (command == NULL) {
             cake__txn_refuse(exec->txn, "the leader does not know a command of the transaction; nothing was written");
             break;
         }
-        const cake__command_t *command = listed->command;
+
         size_t answer = client->out.len;
-        if ((command->flags & CAKE__COMMAND_STATE) != 0) {
+        if ((command->flags & CMD_ON_LOOP) != 0) {
             cake__put_u64(&client->gaps, answer);
             cake__put_u64(&client->gaps, from);
-        } else if (!exec->is_consistent && cake__needs_data(listed) &&
-                   cake__db_of(listed, client->db) != client->multi.db) {
+        } else if (!exec->db.has_dataset && cake__needs_data(command) &&
+                   cake__db_of(command, client->db) != client->multi.db) {
             cake__reply_error(&call.reply, "NOPERM the preceding SELECT was denied");
         } else if (cake__command_admit(&call)) {
             command->run(&call);
             cake__txn_release(exec->txn);
             cake__nested_record(&call, false, answer);
         }
-        if (exec->is_consistent && command->run == cake__run_select && client->out.err == 0 &&
+        if (exec->db.has_dataset && command->role == ROLE_SELECT && client->out.err == 0 &&
             client->out.data[answer] == '-') {
             cake__txn_refuse(exec->txn, "a SELECT of the transaction has failed; nothing was written");
         }
@@ -249,7 +247,7 @@ static void run_queued(cake__resp_call_t *exec)
 
 void cake__multi_exec(cake__resp_call_t *call)
 {
-    cake__resp_client_t *client = call->client;
+    cake__resp_client_t *client = cake__client_of(call);
     if (!client->is_in_multi) {
         cake__reply_error(&call->reply, "ERR EXEC without MULTI");
         return;
@@ -286,7 +284,7 @@ static void fill_gaps(cake__resp_client_t *client)
             break;
         }
         cake__resp_call_t call = cake__call_of(client, request.argv, request.argc);
-        const cake__command_t *command = cake__command_find(&client->server->table, request.argv[0]);
+        const cake__command_t *command = call.command;
         if (cake__command_admit(&call))
             command->run(&call);
     }
@@ -322,7 +320,7 @@ void cake__multi_finish(cake__resp_client_t *client)
 
 static void run_watch(cake__resp_call_t *call)
 {
-    cake__resp_client_t *client = call->client;
+    cake__resp_client_t *client = cake__client_of(call);
     if (client->is_in_multi) {
         cake__reply_error(&call->reply, "ERR WATCH inside MULTI is not allowed");
         client->multi.is_refused = true;
@@ -361,17 +359,27 @@ void cake__unwatch(cake__resp_client_t *client)
 
 static void run_unwatch(cake__resp_call_t *call)
 {
-    call->client->unwatches = true;
+    cake__client_of(call)->unwatches = true;
     cake__reply_ok(&call->reply);
 }
 
-#define OWN (CAKE__COMMAND_NO_SCRIPT | CAKE__COMMAND_AT_ONCE)
-
+/* clang-format off */
 const cake__command_t cake__multi_commands[] = {
-    {"discard", run_discard, 1, OWN | CAKE__COMMAND_NO_DATA, 0, 0, 0},
-    {"exec", cake__multi_exec, 1, OWN | CAKE__COMMAND_NO_KEYS, 0, 0, 0},
-    {"multi", run_multi, 1, OWN | CAKE__COMMAND_NO_DATA, 0, 0, 0},
-    {"unwatch", run_unwatch, 1, CAKE__COMMAND_NO_SCRIPT | CAKE__COMMAND_NO_DATA | CAKE__COMMAND_PRIVATE, 0, 0, 0},
-    {"watch", run_watch, -2, OWN | CAKE__COMMAND_WATCHES | CAKE__COMMAND_EXCLUSIVE, 1, -1, 1},
+    {"discard", run_discard, 1, CMD_NO_DATA | CMD_PRIVATE | CMD_FAST | CMD_NO_SCRIPT | CMD_NO_QUEUE | CMD_ALLOW_BUSY,
+     GROUP_TRANSACTIONS, NO_KEYS,
+     "", "Abandons the queued commands."},
+    {"exec", cake__multi_exec, 1, CMD_INDIRECT | CMD_NO_SCRIPT | CMD_NO_QUEUE, GROUP_TRANSACTIONS, NO_KEYS,
+     "", "Runs the queued commands atomically.", .role = ROLE_EXEC},
+    {"multi", run_multi, 1, CMD_NO_DATA | CMD_PRIVATE | CMD_FAST | CMD_NO_SCRIPT | CMD_NO_QUEUE | CMD_ALLOW_BUSY,
+     GROUP_TRANSACTIONS, NO_KEYS,
+     "", "Starts to queue commands for EXEC."},
+    {"unwatch", run_unwatch, 1, CMD_NO_DATA | CMD_PRIVATE | CMD_FAST | CMD_NO_SCRIPT | CMD_ALLOW_BUSY,
+     GROUP_TRANSACTIONS, NO_KEYS,
+     "", "Cancels WATCH for all keys."},
+    {"watch", run_watch, -2,
+     CMD_WATCH | CMD_FAST | CMD_NO_SCRIPT | CMD_NO_QUEUE | CMD_ALLOW_BUSY | CMD_ATOMIC | CMD_STRONG,
+     GROUP_TRANSACTIONS, {KEY_RANGE(1, -1, 1, KEY_RO)},
+     "key...", "Makes the next EXEC fail if one of the keys changes."},
     {NULL},
 };
+/* clang-format on */

@@ -5,6 +5,7 @@
 #include "resp/clients/tracking.h"
 #include "resp/server.h"
 #include "store/frontend.h"
+#include "types/engine/direct.h"
 #include "types/engine/reclaimer.h"
 
 #define CHANGES_MAX  (64u << 20) /* bytes */
@@ -77,20 +78,21 @@ static void notify(cake__resp_server_t *server, unsigned db, const char *event, 
 
 bool cake__is_notified(const cake__resp_call_t *call, char class)
 {
-    return is_told(call->client->server, class);
+    return is_told(cake__client_of(call)->server, class);
 }
 
 void cake__notify(cake__resp_call_t *call, char class, const char *event, cake_slice_t key)
 {
-    cake__resp_server_t *server = call->client->server;
+    cake__resp_server_t *server = cake__client_of(call)->server;
+    const unsigned db = call->txn->direct != NULL ? call->txn->direct->db : cake__client_of(call)->db;
     if (class != 'n' && class != 'm' && call->txn->copy == NULL &&
         cake__topic_find(&server->interests, CAKE__WATCHED, key) != NULL) {
-        cake__put_u8(&server->news.modified, (uint8_t)call->client->db);
+        cake__put_u8(&server->news.modified, (uint8_t)db);
         cake__put_string(&server->news.modified, key);
         cake__txn_fail(call->txn, server->news.modified.err);
     }
     if (cake__is_notified(call, class))
-        notify(server, call->client->db, event, key);
+        notify(server, db, event, key);
 }
 
 /* ---- noting -------------------------------------------------------------------------------------------------------*/

@@ -10,26 +10,26 @@ static cake__resp_client_t *client_at(cake__list_t *link)
 
 static void run_id(cake__resp_call_t *call)
 {
-    cake__reply_integer(&call->reply, (int64_t)call->client->id);
+    cake__reply_integer(&call->reply, (int64_t)cake__client_of(call)->id);
 }
 
 static void run_getname(cake__resp_call_t *call)
 {
-    if (call->client->name[0] == '\0')
+    if (cake__client_of(call)->name[0] == '\0')
         cake__reply_null(&call->reply);
     else
-        cake__reply_text(&call->reply, call->client->name);
+        cake__reply_text(&call->reply, cake__client_of(call)->name);
 }
 
 static void run_setname(cake__resp_call_t *call)
 {
-    if (cake__arg_name(call, call->argv[2], "Client names", call->client->name))
+    if (cake__arg_name(call, call->argv[2], "Client names", cake__client_of(call)->name))
         cake__reply_ok(&call->reply);
 }
 
 static void run_setinfo(cake__resp_call_t *call)
 {
-    cake__resp_client_t *client = call->client;
+    cake__resp_client_t *client = cake__client_of(call);
     bool is_name = cake__arg_is(call->argv[2], "lib-name");
     if (!is_name && !cake__arg_is(call->argv[2], "lib-ver"))
         cake__reply_error(&call->reply, "ERR Unrecognized option '%.*s'", CAKE__QUOTED(call->argv[2]));
@@ -40,7 +40,7 @@ static void run_setinfo(cake__resp_call_t *call)
 
 static void run_reply(cake__resp_call_t *call)
 {
-    cake__resp_client_t *client = call->client;
+    cake__resp_client_t *client = cake__client_of(call);
     if (cake__arg_is(call->argv[2], "on")) {
         client->is_silent = false;
         client->skips = 0;
@@ -58,7 +58,7 @@ static void run_reply(cake__resp_call_t *call)
 /* Only an admin can exempt a connection from the limit on buffers, because that limit protects the other users. */
 static void run_switch(cake__resp_call_t *call)
 {
-    cake__resp_client_t *client = call->client;
+    cake__resp_client_t *client = cake__client_of(call);
     const bool is_on = cake__arg_is(call->argv[2], "on");
     if (!is_on && !cake__arg_is(call->argv[2], "off")) {
         cake__syntax_error(call);
@@ -106,7 +106,7 @@ static void describe(cake__buf_t *text, const cake__resp_client_t *client, uint6
 {
     char addr[CAKE_ADDR_TEXT_MAX], own_addr[CAKE_ADDR_TEXT_MAX], flags[sizeof FLAG_LETTERS];
     const size_t *counts = client->interests.counts;
-    const char *part = client->last_subcommand;
+    const char *part = client->caller.subcommand == NULL ? NULL : client->caller.subcommand->name;
     size_t words_bytes = client->request.capacity * sizeof(cake_slice_t);
     size_t out_bytes = client->out.capacity + client->sent.capacity;
     cake_addr_format(&client->peer, addr);
@@ -144,7 +144,7 @@ static void run_info(cake__resp_call_t *call)
 {
     cake__buf_t text;
     cake__buf_init(&text, call->txn->alloc);
-    describe(&text, call->client, call->txn->now_ms);
+    describe(&text, cake__client_of(call), call->txn->now_ms);
     cake__put_u8(&text, '\n');
     cake__reply_verbatim(&call->reply, &text);
 }
@@ -215,7 +215,7 @@ static bool has_letters(const char *letters, cake_slice_t wanted)
 static bool check_filter_value(cake__resp_call_t *call, client_filter_field_t field, cake_slice_t value)
 {
     static const char *const types[] = {"normal", "pubsub", "master", "primary", "replica", "slave", NULL};
-    const cake_users_t *users = call->client->server->users;
+    const cake_users_t *users = cake__client_of(call)->server->users;
     const bool is_age = field == FILTER_MAXAGE || field == FILTER_IDLE;
     const char *name = field == FILTER_ID ? "client-id" : field == FILTER_IDLE ? "idle" : "maxage";
     int64_t number = 0;
@@ -326,12 +326,12 @@ static bool fits_filters(const cake__resp_call_t *call, const cake__resp_client_
         if (filter.field == FILTER_SKIPME)
             skips_caller = cake__arg_is(call->argv[filter.value], "yes");
     }
-    return !client->is_closing && !(skips_caller && client == call->client);
+    return !client->is_closing && !(skips_caller && client == cake__client_of(call));
 }
 
 static cake__resp_client_t *find_client(const cake__resp_call_t *call, int64_t id)
 {
-    cake__resp_client_t *client = cake__map_get_u64(&call->client->server->by_id, (uint64_t)id);
+    cake__resp_client_t *client = cake__map_get_u64(&cake__client_of(call)->server->by_id, (uint64_t)id);
     return client == NULL || client->is_closing ? NULL : client;
 }
 
@@ -343,7 +343,7 @@ static bool has_filter_after_ids(const cake__resp_call_t *call)
 
 static void run_list(cake__resp_call_t *call)
 {
-    cake__list_t *clients = &call->client->server->clients;
+    cake__list_t *clients = &cake__client_of(call)->server->clients;
     bool has_ids = call->argc > 3 && cake__arg_is(call->argv[2], "id") && !has_filter_after_ids(call);
     cake__buf_t text;
     if (!has_ids && !are_filters(call))
@@ -371,7 +371,7 @@ static void run_kill(cake__resp_call_t *call)
     int64_t count = 0;
     if (!is_by_address && !are_filters(call))
         return;
-    CAKE_LIST_FOR_EACH(link, &call->client->server->clients)
+    CAKE_LIST_FOR_EACH(link, &cake__client_of(call)->server->clients)
     {
         cake__resp_client_t *client = client_at(link);
         if (is_by_address ? client->is_closing || !is_at(&client->peer, call->argv[2])
@@ -379,7 +379,7 @@ static void run_kill(cake__resp_call_t *call)
             continue;
         count++;
         client->ends = true;
-        if (client != call->client)
+        if (client != cake__client_of(call))
             cake__client_close(client);
     }
     if (!is_by_address)
@@ -423,7 +423,7 @@ void cake__pause_end(void *arg)
 
 static void run_pause(cake__resp_call_t *call)
 {
-    cake__resp_server_t *server = call->client->server;
+    cake__resp_server_t *server = cake__client_of(call)->server;
     cake_env_t *env = server->store->env;
     bool only_writes = call->argc == 4 && cake__arg_is(call->argv[3], "write");
     int64_t ms = 0;
@@ -444,36 +444,56 @@ static void run_pause(cake__resp_call_t *call)
 
 static void run_unpause(cake__resp_call_t *call)
 {
-    cake__pause_end(call->client->server);
+    cake__pause_end(cake__client_of(call)->server);
     cake__reply_ok(&call->reply);
 }
 
-static void run_client(cake__resp_call_t *call)
-{
-    static const cake__subcommand_t rows[] = {
-        {"caching", cake__run_caching, 3, false},
-        {"getname", run_getname, 2, false},
-        {"getredir", cake__run_getredir, 2, false},
-        {"id", run_id, 2, false},
-        {"info", run_info, 2, false},
-        {"kill", run_kill, -3, true},
-        {"list", run_list, -2, true},
-        {"no-evict", run_switch, 3, false},
-        {"no-touch", run_switch, 3, false},
-        {"pause", run_pause, -3, true},
-        {"reply", run_reply, 3, false},
-        {"setinfo", run_setinfo, 4, false},
-        {"setname", run_setname, 3, false},
-        {"tracking", cake__run_tracking, -3, false},
-        {"trackinginfo", cake__run_trackinginfo, 2, false},
-        {"unblock", run_unblock, -3, true},
-        {"unpause", run_unpause, 2, true},
-        {NULL},
-    };
-    cake__run_subcommand(call, "client", rows);
-}
-
-const cake__command_t cake__other_commands[] = {
-    {"client", run_client, -2, CAKE__COMMAND_STATE | CAKE__COMMAND_KEEPS_OPTION, 0, 0, 0},
+/* clang-format off */
+static const cake__command_t client_subcommands[] = {
+    {"caching", cake__run_caching, 3, 0, GROUP_CONNECTION, NO_KEYS,
+     "(YES|NO)", "Decides whether the keys of the next command are tracked.", .role = ROLE_TRACKING},
+    {"getname", run_getname, 2, 0, GROUP_CONNECTION, NO_KEYS,
+     "", "Returns the name of the connection."},
+    {"getredir", cake__run_getredir, 2, 0, GROUP_CONNECTION, NO_KEYS,
+     "", "Returns the ID of the connection that receives invalidations."},
+    {"id", run_id, 2, CMD_PRIVATE, GROUP_CONNECTION, NO_KEYS,
+     "", "Returns the ID of the connection."},
+    {"info", run_info, 2, 0, GROUP_CONNECTION, NO_KEYS,
+     "", "Describes the connection."},
+    {"kill", run_kill, -3, CMD_ADMIN, GROUP_CONNECTION, NO_KEYS,
+     "(address|(filter value)...)", "Closes connections of this node.", .categories = ACL_ADMIN | ACL_CONNECTION},
+    {"list", run_list, -2, CMD_ADMIN, GROUP_CONNECTION, NO_KEYS,
+     "[filter value]...", "Describes the connections of this node.", .categories = ACL_ADMIN | ACL_CONNECTION},
+    {"no-evict", run_switch, 3, 0, GROUP_CONNECTION, NO_KEYS,
+     "(ON|OFF)", "Exempts an admin's connection from the shared limit on buffers.",
+     .categories = ACL_ADMIN | ACL_CONNECTION},
+    {"no-touch", run_switch, 3, 0, GROUP_CONNECTION, NO_KEYS,
+     "(ON|OFF)", "Stops the connection's reads from resetting idle times."},
+    {"pause", run_pause, -3, CMD_ADMIN, GROUP_CONNECTION, NO_KEYS,
+     "milliseconds [WRITE|ALL]", "Delays the commands of this node's clients.",
+     .categories = ACL_ADMIN | ACL_CONNECTION},
+    {"reply", run_reply, 3, CMD_NO_BATCH, GROUP_CONNECTION, NO_KEYS,
+     "(ON|OFF|SKIP)", "Turns replies on or off."},
+    {"setinfo", run_setinfo, 4, CMD_PRIVATE, GROUP_CONNECTION, NO_KEYS,
+     "(LIB-NAME name|LIB-VER version)", "Records the client's library."},
+    {"setname", run_setname, 3, CMD_PRIVATE, GROUP_CONNECTION, NO_KEYS,
+     "name", "Names the connection."},
+    {"tracking", cake__run_tracking, -3, CMD_NO_BATCH, GROUP_CONNECTION, NO_KEYS,
+     "(ON|OFF) [REDIRECT client-id] [PREFIX prefix]... [BCAST] [OPTIN] [OPTOUT] [NOLOOP]",
+     "Turns invalidations for client-side caching on or off.", .role = ROLE_TRACKING},
+    {"trackinginfo", cake__run_trackinginfo, 2, 0, GROUP_CONNECTION, NO_KEYS,
+     "", "Returns the tracking options of the connection."},
+    {"unblock", run_unblock, -3, CMD_ADMIN, GROUP_CONNECTION, NO_KEYS,
+     "client-id [TIMEOUT|ERROR]", "Ends the wait of a blocked client.", .categories = ACL_ADMIN | ACL_CONNECTION},
+    {"unpause", run_unpause, 2, CMD_ADMIN, GROUP_CONNECTION, NO_KEYS,
+     "", "Ends CLIENT PAUSE early.", .categories = ACL_ADMIN | ACL_CONNECTION},
+    HELP_SUBCOMMAND(GROUP_CONNECTION),
     {NULL},
 };
+
+const cake__command_t cake__client_commands[] = {
+    {"client", cake__run_subcommand, -2, CMD_ON_LOOP, GROUP_CONNECTION, NO_KEYS,
+     "", "Inspects and controls connections.", .role = ROLE_CLIENT, .subcommands = client_subcommands},
+    {NULL},
+};
+/* clang-format on */

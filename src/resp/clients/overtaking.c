@@ -14,77 +14,74 @@ bool cake__overtaking_is_possible(const cake__resp_server_t *server)
     return !server->store->is_inline && server->store->reads_anywhere;
 }
 
-static bool is_private(const cake__resp_call_t *call, const cake__listed_t *listed)
+static bool is_private(const cake__resp_call_t *call)
 {
-    static const char *const handshake[] = {"setinfo", "setname", "id", NULL};
-    return (listed->flags & CAKE__COMMAND_PRIVATE) != 0 || listed->command->run == cake__run_info ||
-           (cake__is_named(call, "client") && cake__arg_index(call->argv[1], handshake) >= 0);
+    return cake__has_flag(call, CMD_PRIVATE) || call->command->role == ROLE_INFO ||
+           (cake__command_resolve(call->command, call->argv, call->argc)->flags & CMD_PRIVATE) != 0;
 }
 
-static bool may_read_written_key(const cake__resp_call_t *call, const cake__listed_t *listed)
+static bool may_read_written_key(const cake__resp_call_t *call)
 {
-    cake__resp_server_t *server = call->client->server;
+    cake__resp_server_t *server = cake__client_of(call)->server;
     cake__map_t *written = &server->step.written_keys;
-    if (cake__may_use_any_key(listed))
+    if (cake__may_use_any_key(call->command))
         return true;
     if (written->count == 0 && cake__txn_list_keys(&server->txn, written) != 0) {
         cake__map_clear(written);
         return true;
     }
-    for (size_t at = 0; (at = cake__command_next_key(listed->command, call->argv, call->argc, at)) != 0;) {
+    for (size_t at = 0; (at = cake__next_key(call, at)) != 0;) {
         if (cake__map_get_u64(written, cake__hash_bytes(call->argv[at].data, call->argv[at].len)) != NULL)
             return true;
     }
     return false;
 }
 
-static bool has_unrelated_keys(const cake__resp_call_t *call, const cake__listed_t *listed)
+static bool has_unrelated_keys(const cake__resp_call_t *call)
 {
-    const cake__resp_server_t *server = call->client->server;
+    const cake__resp_server_t *server = cake__client_of(call)->server;
     const cake__step_t *step = &server->step;
     if (step->drops == CAKE__DROPS_ALL)
         return false;
-    return step->db != &server->dbs[call->client->db] ||
-           (step->drops == CAKE__DROPS_NONE && !may_read_written_key(call, listed));
+    return step->db != &server->dbs[cake__client_of(call)->db] ||
+           (step->drops == CAKE__DROPS_NONE && !may_read_written_key(call));
 }
 
-static bool is_unrelated_read(const cake__resp_call_t *call, const cake__listed_t *listed)
+static bool is_unrelated_read(const cake__resp_call_t *call)
 {
-    return (cake__only_reads(listed) || (listed->flags & CAKE__COMMAND_WATCHES) != 0) &&
-           has_unrelated_keys(call, listed);
+    return (cake__only_reads(call->command) || cake__has_flag(call, CMD_WATCH)) && has_unrelated_keys(call);
 }
 
 /* SCRIPT and FUNCTION have no keys, and do not count. */
-static bool is_script(const cake__listed_t *listed)
+static bool is_script(const cake__command_t *command)
 {
-    return cake__runs_scripts(listed) && listed->command->first != 0;
+    return cake__runs_scripts(command) && cake__has_keys(command);
 }
 
-static bool may_try_script(const cake__resp_call_t *call, const cake__listed_t *listed)
+static bool may_try_script(const cake__resp_call_t *call)
 {
-    const cake__resp_client_t *client = call->client;
-    return is_script(listed) && !client->was_deferred && !cake__needs_script_thread(client) &&
+    const cake__resp_client_t *client = cake__client_of(call);
+    return is_script(call->command) && !client->was_deferred && !cake__needs_script_thread(client) &&
            !cake__errand_has_change(client) && client->server->step.db != &client->server->dbs[CAKE__FUNCTIONS_DB] &&
-           has_unrelated_keys(call, listed);
+           has_unrelated_keys(call);
 }
 
-static bool is_plain_exec(const cake__resp_client_t *client, const cake__listed_t *listed)
+static bool is_plain_exec(const cake__resp_client_t *client, const cake__command_t *command)
 {
-    return listed->command->run == cake__multi_exec && !client->multi.writes &&
-           client->interests.counts[CAKE__WATCHED] == 0;
+    return command->role == ROLE_EXEC && !client->multi.writes && client->interests.counts[CAKE__WATCHED] == 0;
 }
 
-bool cake__may_overtake(const cake__resp_call_t *call, const cake__listed_t *listed)
+bool cake__may_overtake(const cake__resp_call_t *call)
 {
-    return is_unrelated_read(call, listed) || is_private(call, listed) || may_try_script(call, listed) ||
-           (is_plain_exec(call->client, listed) && cake__multi_all(call->client, is_unrelated_read));
+    return is_unrelated_read(call) || is_private(call) || may_try_script(call) ||
+           (is_plain_exec(cake__client_of(call), call->command) &&
+            cake__multi_all(cake__client_of(call), is_unrelated_read));
 }
 
 bool cake__overtaking_admits(const cake__resp_call_t *call)
 {
-    cake__resp_client_t *client = call->client;
-    if (!client->server->step.is_writing ||
-        cake__may_overtake(call, cake__listed_find(&client->server->table, call->argv[0])))
+    cake__resp_client_t *client = cake__client_of(call);
+    if (!client->server->step.is_writing || cake__may_overtake(call))
         return true;
     client->is_deferred = client->was_deferred = true;
     cake__txn_fail(call->txn, CAKE__PAUSED);
@@ -93,10 +90,10 @@ bool cake__overtaking_admits(const cake__resp_call_t *call)
 
 /* A read that has been deferred once joins the step. Otherwise a stream of writes to its key could starve it.
  * A script joins the step if the previous command of its client has written, so that such scripts share a commit. */
-bool cake__should_overtake(const cake__resp_client_t *client, const cake__listed_t *listed)
+bool cake__should_overtake(const cake__resp_client_t *client, const cake__command_t *command)
 {
     return cake__overtaking_is_possible(client->server) && client->server->txn.count > 0 &&
-           (cake__only_reads(listed) || is_plain_exec(client, listed) ||
-            (is_script(listed) && !client->has_run_write)) &&
+           (cake__only_reads(command) || is_plain_exec(client, command) ||
+            (is_script(command) && !client->has_run_write)) &&
            !client->has_had_turn && !client->was_deferred;
 }

@@ -2,7 +2,7 @@
 
 #include "resp/clients/session.h"
 #include "resp/clients/tracking.h"
-#include "resp/scripts/script.h"
+#include "resp/commands/describe.h"
 #include "storage/storage.h"
 
 #define PASSWORD_BITS_MAX 4096
@@ -33,11 +33,11 @@ bool cake__may_see_db(const cake__resp_client_t *client, unsigned db)
 
 static bool refuse_command(cake__resp_call_t *call)
 {
-    const cake__resp_client_t *client = call->client;
-    const char *part = client->last_subcommand;
+    const cake__resp_client_t *client = cake__client_of(call);
+    const cake__command_t *subcommand = call->caller->subcommand;
     cake__reply_error(&call->reply, "NOPERM User %s has no permissions to run the '%s%s%s' command",
-                      cake__user_name(client), cake__command_find(&client->server->table, call->argv[0])->name,
-                      part == NULL ? "" : "|", part == NULL ? "" : part);
+                      cake__user_name(client), call->command->name, subcommand == NULL ? "" : "|",
+                      subcommand == NULL ? "" : subcommand->name);
     return false;
 }
 
@@ -48,7 +48,7 @@ bool cake__may_administer(const cake__resp_client_t *client)
 
 bool cake__is_admin(cake__resp_call_t *call)
 {
-    return cake__may_administer(call->client) || refuse_command(call);
+    return cake__may_administer(cake__client_of(call)) || refuse_command(call);
 }
 
 /* What all that fits a pattern begins with. */
@@ -71,53 +71,49 @@ static bool is_server_channel(cake_slice_t name)
 bool cake__may_use_channel(cake__resp_call_t *call, unsigned rights, cake_slice_t name, bool is_pattern)
 {
     const cake_access_t kind = rights == CAKE_MAY_WRITE ? CAKE_ACCESS_WRITE : CAKE_ACCESS_READ;
-    const unsigned db = kind == CAKE_ACCESS_WRITE && is_server_channel(name) ? CAKE__NO_DB : call->client->db;
-    if (may(call->client, kind, db, is_pattern ? beginning_of(name) : name))
+    const unsigned db = kind == CAKE_ACCESS_WRITE && is_server_channel(name) ? CAKE__NO_DB : cake__client_of(call)->db;
+    if (may(cake__client_of(call), kind, db, is_pattern ? beginning_of(name) : name))
         return true;
     cake__reply_error(&call->reply, "NOPERM User %s has no permissions to access the '%.*s' channel",
-                      cake__user_name(call->client), CAKE__QUOTED(name));
+                      cake__user_name(cake__client_of(call)), CAKE__QUOTED(name));
     return false;
 }
 
 /* ---- commands -----------------------------------------------------------------------------------------------------*/
 
-/* Of a command that names no keys: what all begin with that it may tell or change. */
+/* Returns the prefix of all keys that a command without key arguments may return or change. */
 static cake_slice_t reach_of(const cake__resp_call_t *call)
 {
-    cake_slice_t pattern = cake__arg_is(call->argv[0], "keys") ? call->argv[1] : NO_KEY;
-    for (size_t i = 2; cake__arg_is(call->argv[0], "scan") && i + 1 < call->argc; i += 2)
-        pattern = cake__arg_is(call->argv[i], "match") ? call->argv[i + 1] : pattern;
-    return beginning_of(pattern);
+    const size_t at = call->command->find_pattern == NULL ? 0 : call->command->find_pattern(call->argv, call->argc);
+    return at == 0 ? NO_KEY : beginning_of(call->argv[at]);
 }
 
-static cake_access_t access_of(const cake__resp_call_t *call, const cake__listed_t *listed)
+static cake_access_t access_of(const cake__resp_call_t *call)
 {
-    bool is_blind = (listed->flags & CAKE__COMMAND_BLIND) != 0;
-    for (size_t i = 3; i < call->argc && cake__arg_is(call->argv[0], "set"); i += 2)
-        is_blind &= cake__arg_is(call->argv[i], "ex") || cake__arg_is(call->argv[i], "px");
-    if (!cake__command_writes(listed->command, call->argv, call->argc))
+    const unsigned flags = cake__call_flags(call);
+    if ((flags & CMD_WRITE) == 0)
         return CAKE_ACCESS_READ;
-    return is_blind ? CAKE_ACCESS_WRITE : CAKE_ACCESS_UPDATE;
+    return (flags & CMD_BLIND) != 0 ? CAKE_ACCESS_WRITE : CAKE_ACCESS_UPDATE;
 }
 
-static bool may_use_keys(cake__resp_call_t *call, const cake__listed_t *listed, unsigned db)
+static bool may_use_keys(cake__resp_call_t *call, unsigned db)
 {
-    const cake__resp_client_t *client = call->client;
-    const cake__command_t *command = listed->command;
-    cake_access_t kind = access_of(call, listed);
-    bool stores = (listed->flags & CAKE__COMMAND_STORES) != 0;
+    const cake__resp_client_t *client = cake__client_of(call);
+    const cake__command_t *command = call->command;
+    cake_access_t kind = access_of(call);
+    const bool stores = (command->keys[1].flags & KEY_RO) != 0; /* The keys after the first one are sources. */
     const cake_permission_t permission =
         cake_user_check(client->user, kind, client->server->dbs[db].keys.keyspace, NO_KEY);
     if (permission == CAKE_DENIED_ADMIN || permission == CAKE_DENIED_WRITE || permission == CAKE_DENIED_READ)
         return refuse_command(call);
-    if (command->first == 0 || (listed->flags & CAKE__COMMAND_ANY_KEY) != 0) {
-        bool is_all = cake__arg_is(call->argv[0], "flushall");
+    if (!cake__has_keys(command) || cake__has_flag(call, CMD_ANY_KEY)) {
+        bool is_all = command->role == ROLE_FLUSHALL;
         for (unsigned other = 0; is_all && other < CAKE_REDIS_DBS_MAX; other++)
             if (!may(client, kind, other, NO_KEY))
                 return refuse_command(call);
         return may(client, kind, is_all ? CAKE__NO_DB : db, reach_of(call)) || refuse_command(call);
     }
-    for (size_t at = 0; (at = cake__command_next_key(command, call->argv, call->argc, at)) != 0;) {
+    for (size_t at = 0; (at = cake__next_key(call, at)) != 0;) {
         if (!may(client, kind, db, call->argv[at])) {
             cake__reply_error(&call->reply, "NOPERM User %s has no permissions to access the '%.*s' key",
                               cake__user_name(client), CAKE__QUOTED(call->argv[at]));
@@ -129,47 +125,48 @@ static bool may_use_keys(cake__resp_call_t *call, const cake__listed_t *listed, 
 }
 
 /* Functions are those of all users. */
-static bool changes_for_all(const cake__resp_call_t *call, const cake__listed_t *listed)
+static bool changes_for_all(const cake__resp_call_t *call)
 {
-    if (listed->command->run == cake__command_function)
-        return !cake__arg_is(call->argv[1], "list") && !cake__arg_is(call->argv[1], "stats");
-    return (listed->flags & CAKE__COMMAND_ADMIN) != 0;
+    if (call->command->role != ROLE_FUNCTION)
+        return cake__has_flag(call, CMD_ADMIN);
+    const cake__command_t *subcommand = cake__command_search(call->command->subcommands, call->argv[1]);
+    return subcommand == NULL || (subcommand->flags & CMD_ADMIN) != 0;
 }
 
-bool cake__has_rights(cake__resp_call_t *call, const cake__listed_t *listed, unsigned db)
+bool cake__has_rights(cake__resp_call_t *call, unsigned db)
 {
-    if ((listed->flags & CAKE__COMMAND_OPEN) != 0)
+    if (cake__has_flag(call, CMD_NO_AUTH))
         return true;
-    if (call->client->user == NULL) {
+    if (cake__client_of(call)->user == NULL) {
         cake__reply_error(&call->reply, "NOAUTH Authentication required.");
         return false;
     }
-    if (changes_for_all(call, listed))
+    if (changes_for_all(call))
         return cake__is_admin(call);
-    return !cake__needs_data(listed) || (listed->flags & CAKE__COMMAND_NO_KEYS) != 0 || may_use_keys(call, listed, db);
+    return !cake__needs_data(call->command) || cake__has_flag(call, CMD_INDIRECT) || may_use_keys(call, db);
 }
 
 /* ---- users --------------------------------------------------------------------------------------------------------*/
 
 bool cake__login(cake__resp_call_t *call, cake_slice_t name, cake_slice_t password)
 {
-    const cake_users_t *users = call->client->server->users;
-    cake_env_t *env = call->client->server->store->env;
+    const cake_users_t *users = cake__client_of(call)->server->users;
+    cake_env_t *env = cake__client_of(call)->server->store->env;
     const cake_user_t *user = NULL;
     int err = users != NULL                                         ? cake_users_login(users, name, password, &user)
               : cake__slice_equal(name, cake__slice_str("default")) ? 0
                                                                     : CAKE_EUNAUTHENTICATED;
     if (err == CAKE_EUNAUTHENTICATED)
-        cake__protection_note_failed_login(call->client);
+        cake__protection_note_failed_login(cake__client_of(call));
     if (err == CAKE_EUNAUTHENTICATED)
         cake__reply_error(&call->reply, "WRONGPASS invalid username-password pair or user is disabled.");
     else if (err != 0)
         cake__reply_failure(&call->reply, err, NULL);
     if (err != 0)
         return false;
-    call->client->user = user;
-    call->client->avoids_eviction &= cake__may_administer(call->client);
-    env->ops->timer_cancel(env, &call->client->timer);
+    cake__client_of(call)->user = user;
+    cake__client_of(call)->avoids_eviction &= cake__may_administer(cake__client_of(call));
+    env->ops->timer_cancel(env, &cake__client_of(call)->timer);
     return true;
 }
 
@@ -211,7 +208,7 @@ static void run_auth(cake__resp_call_t *call)
 {
     if (call->argc > 3)
         cake__syntax_error(call);
-    else if (call->argc == 2 && call->client->server->users == NULL)
+    else if (call->argc == 2 && cake__client_of(call)->server->users == NULL)
         cake__reply_error(&call->reply, "ERR AUTH <password> called without any password configured for the default "
                                         "user. Are you sure your configuration is correct?");
     else if (cake__login(call, call->argc == 2 ? cake__slice_str("default") : call->argv[1],
@@ -243,7 +240,7 @@ static void put_patterns(cake__buf_t *text, const cake_user_t *user, const char 
 
 static void list_users(cake__resp_call_t *call)
 {
-    const cake_users_t *users = call->client->server->users;
+    const cake_users_t *users = cake__client_of(call)->server->users;
     size_t count = users == NULL ? 1 : cake_users_count(users);
     cake__buf_t text;
     cake__buf_init(&text, call->txn->alloc);
@@ -266,7 +263,7 @@ static void list_users(cake__resp_call_t *call)
 
 static void get_user(cake__resp_call_t *call)
 {
-    const cake_users_t *users = call->client->server->users;
+    const cake_users_t *users = cake__client_of(call)->server->users;
     const cake_user_t *user = users == NULL ? NULL : cake_users_find(users, call->argv[2]);
     const cake__reply_t *reply = &call->reply;
     cake__buf_t text;
@@ -297,37 +294,36 @@ static void get_user(cake__resp_call_t *call)
 static bool may_use_arguments(cake__resp_call_t *call)
 {
     unsigned db;
-    if (cake__is_named(call, "select"))
+    if (call->command->role == ROLE_SELECT)
         return cake__arg_db(call, call->argv[1], &db);
-    static const char *const names[] = {"publish", "spublish", "subscribe", "ssubscribe", "psubscribe", NULL};
-    const int command = cake__arg_index(call->argv[0], names);
-    if (command == 0 || command == 1)
+    if (call->command->role == ROLE_PUBLISH)
         return cake__may_use_channel(call, CAKE_MAY_WRITE, call->argv[1], false);
-    for (size_t i = 1; command >= 0 && i < call->argc; i++) {
+    for (size_t i = 1; call->command->role == ROLE_SUBSCRIBE && i < call->argc; i++) {
         if (!cake__slice_equal(call->argv[i], cake__slice_str(CAKE__INVALIDATIONS)) &&
-            !cake__may_use_channel(call, CAKE_MAY_READ, call->argv[i], cake__is_named(call, "psubscribe")))
+            !cake__may_use_channel(call, CAKE_MAY_READ, call->argv[i], call->command->variant == CAKE__PATTERN))
             return false;
     }
     return true;
 }
 
 /* Runs the real checks as the other user, and turns their error into a string. */
-static void reply_rights_of(const cake__resp_call_t *call, const cake_user_t *user, const cake__listed_t *listed)
+static void reply_rights_of(const cake__resp_call_t *call, const cake_user_t *user, const cake__command_t *command)
 {
-    cake__resp_client_t *client = call->client;
+    cake__resp_client_t *client = cake__client_of(call);
     const cake_user_t *own_user = client->user;
-    const char *own_subcommand = client->last_subcommand;
+    const cake__command_t *own_subcommand = client->caller.subcommand;
     cake__buf_t error = {.alloc = call->txn->alloc};
     cake__resp_call_t check = *call;
+    check.command = command;
     check.argv += 3;
     check.argc -= 3;
     check.reply.out = &error;
     client->user = user;
-    client->last_subcommand = NULL;
-    const bool is_allowed = (user == NULL || cake__has_rights(&check, listed, client->db)) &&
-                            cake__subcommand_check(&check, listed) && may_use_arguments(&check);
+    client->caller.subcommand = NULL;
+    const bool is_allowed = (user == NULL || cake__has_rights(&check, client->db)) && cake__subcommand_check(&check) &&
+                            may_use_arguments(&check);
     client->user = own_user;
-    client->last_subcommand = own_subcommand;
+    client->caller.subcommand = own_subcommand;
     const cake_slice_t prefix = cake__slice_str("-NOPERM ");
     if (error.err != 0)
         cake__reply_failure(&call->reply, error.err, NULL);
@@ -342,22 +338,22 @@ static void reply_rights_of(const cake__resp_call_t *call, const cake_user_t *us
 
 static void run_dryrun(cake__resp_call_t *call)
 {
-    const cake_users_t *users = call->client->server->users;
+    const cake_users_t *users = cake__client_of(call)->server->users;
     const cake_user_t *user = users == NULL ? NULL : cake_users_find(users, call->argv[2]);
-    const cake__listed_t *listed = cake__listed_find(&call->client->server->table, call->argv[3]);
+    const cake__command_t *command = cake__command_find(&cake__client_of(call)->server->runtime.table, call->argv[3]);
     if (user == NULL && (users != NULL || !cake__slice_equal(call->argv[2], cake__slice_str("default"))))
         cake__reply_error(&call->reply, "ERR User '%.*s' not found", CAKE__QUOTED(call->argv[2]));
-    else if (listed == NULL)
+    else if (command == NULL)
         cake__reply_error(&call->reply, "ERR Command '%.*s' not found", CAKE__QUOTED(call->argv[3]));
-    else if (!cake__words_fit(listed->command->words, call->argc - 3))
-        cake__reply_error(&call->reply, "ERR wrong number of arguments for '%s' command", listed->command->name);
+    else if (!cake__arity_fits(command, call->argc - 3))
+        cake__reply_error(&call->reply, "ERR wrong number of arguments for '%s' command", command->name);
     else
-        reply_rights_of(call, user, listed);
+        reply_rights_of(call, user, command);
 }
 
 static void run_genpass(cake__resp_call_t *call)
 {
-    cake_env_t *env = call->client->server->store->env;
+    cake_env_t *env = cake__client_of(call)->server->store->env;
     uint8_t digits[PASSWORD_BITS_MAX / 4];
     int64_t bits = 256;
     if (call->argc > 3) {
@@ -377,7 +373,7 @@ static void run_genpass(cake__resp_call_t *call)
 
 static void who_am_i(cake__resp_call_t *call)
 {
-    cake__reply_text(&call->reply, cake__user_name(call->client));
+    cake__reply_text(&call->reply, cake__user_name(cake__client_of(call)));
 }
 
 static void refuse_change(cake__resp_call_t *call)
@@ -387,20 +383,37 @@ static void refuse_change(cake__resp_call_t *call)
         "ERR users are defined in the --users file: edit it with `datacake user`, then send SIGHUP to the server");
 }
 
-static void run_acl(cake__resp_call_t *call)
-{
-    static const cake__subcommand_t rows[] = {
-        {"cat", cake__run_acl_cat, -2, false}, {"deluser", refuse_change, -3, true},
-        {"dryrun", run_dryrun, -4, true},      {"genpass", run_genpass, -2, false},
-        {"getuser", get_user, 3, true},        {"list", list_users, 2, true},
-        {"setuser", refuse_change, -3, true},  {"users", list_users, 2, true},
-        {"whoami", who_am_i, 2, false},        {NULL},
-    };
-    cake__run_subcommand(call, "acl", rows);
-}
-
-const cake__command_t cake__rights_commands[] = {
-    {"acl", run_acl, -2, CAKE__COMMAND_STATE | CAKE__COMMAND_SECRET, 0, 0, 0},
-    {"auth", run_auth, -2, CAKE__COMMAND_STATE | CAKE__COMMAND_OPEN | CAKE__COMMAND_SECRET, 0, 0, 0},
+/* clang-format off */
+static const cake__command_t acl_subcommands[] = {
+    {"cat", cake__run_acl_cat, -2, 0, GROUP_SERVER, NO_KEYS,
+     "[category]", "Lists the categories, or the commands of one category."},
+    {"deluser", refuse_change, -3, CMD_ADMIN, GROUP_SERVER, NO_KEYS,
+     "username...", "Fails, because users are defined in a file.", .categories = ACL_ADMIN},
+    {"dryrun", run_dryrun, -4, CMD_ADMIN, GROUP_SERVER, NO_KEYS,
+     "username command [argument...]", "Checks whether a user may run a command.", .categories = ACL_ADMIN},
+    {"genpass", run_genpass, -2, 0, GROUP_SERVER, NO_KEYS,
+     "[bits]", "Returns a random password."},
+    {"getuser", get_user, 3, CMD_ADMIN, GROUP_SERVER, NO_KEYS,
+     "username", "Returns the rights of a user.", .categories = ACL_ADMIN},
+    {"list", list_users, 2, CMD_ADMIN, GROUP_SERVER, NO_KEYS,
+     "", "Lists all users with their rights.", .categories = ACL_ADMIN},
+    {"setuser", refuse_change, -3, CMD_ADMIN, GROUP_SERVER, NO_KEYS,
+     "username [rule...]", "Fails, because users are defined in a file.", .categories = ACL_ADMIN},
+    {"users", list_users, 2, CMD_ADMIN, GROUP_SERVER, NO_KEYS,
+     "", "Lists the names of all users.", .categories = ACL_ADMIN},
+    {"whoami", who_am_i, 2, 0, GROUP_SERVER, NO_KEYS,
+     "", "Returns the user of the connection."},
+    HELP_SUBCOMMAND(GROUP_SERVER),
     {NULL},
 };
+
+const cake__command_t cake__rights_commands[] = {
+    {"acl", cake__run_subcommand, -2, CMD_ON_LOOP | CMD_SENSITIVE, GROUP_SERVER, NO_KEYS,
+     "", "Inspects users and their rights.", .subcommands = acl_subcommands},
+    {"auth", run_auth, -2,
+     CMD_ON_LOOP | CMD_PRIVATE | CMD_FAST | CMD_NO_BATCH | CMD_ALLOW_BUSY | CMD_NO_AUTH | CMD_SENSITIVE,
+     GROUP_CONNECTION, NO_KEYS,
+     "[username] password", "Logs in as a user."},
+    {NULL},
+};
+/* clang-format on */

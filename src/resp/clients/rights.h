@@ -22,7 +22,7 @@ bool cake__may_administer(const cake__resp_client_t *client);
 bool cake__may_see_db(const cake__resp_client_t *client, unsigned db);
 
 /* These answer with an error, and return false. */
-bool cake__has_rights(cake__resp_call_t *call, const cake__listed_t *listed, unsigned db);
+bool cake__has_rights(cake__resp_call_t *call, unsigned db);
 bool cake__is_admin(cake__resp_call_t *call);
 bool cake__may_use_channel(cake__resp_call_t *call, unsigned rights, cake_slice_t name, bool is_pattern);
 bool cake__login(cake__resp_call_t *call, cake_slice_t name, cake_slice_t password);

@@ -38,12 +38,12 @@ static void a_stranger_may_only_say_who_it_is(void **state)
 {
     scene_t *scene = open_with_users(state);
     client_t *client = scene_client(scene, 1);
-    const cake__listed_t *places = scene_server(scene, 1)->table.places;
-    for (const cake__listed_t *listed = places; listed < places + CAKE__COMMAND_PLACES; listed++) {
+    const cake__command_slot_t *slots = scene_server(scene, 1)->runtime.table.slots;
+    for (const cake__command_slot_t *slot = slots; slot < slots + CAKE__COMMAND_SLOTS; slot++) {
         char line[64];
-        if (listed->command == NULL || strstr("auth hello quit reset", listed->command->name) != NULL)
+        if (slot->command == NULL || strstr("auth hello quit reset", slot->command->name) != NULL)
             continue;
-        snprintf(line, sizeof line, "%s%.*s", listed->command->name, 2 * (abs(listed->command->words) - 1),
+        snprintf(line, sizeof line, "%s%.*s", slot->command->name, 2 * (abs(slot->command->arity) - 1),
                  " 1 1 1 1 1 1 1 1 1");
         assert_answer(client, line, "-NOAUTH Authentication required.\r\n");
     }

@@ -106,7 +106,7 @@ static bool offer_node(cake__resp_server_t *server)
 static bool own_host(cake__resp_call_t *call, char host[CAKE_ADDR_TEXT_MAX])
 {
     static const uint8_t any[16] = {0};
-    cake_addr_t addr = call->client->server->addr;
+    cake_addr_t addr = cake__client_of(call)->server->addr;
     if (memcmp(addr.ip, any, addr.family == 4 ? 4 : 16) == 0) {
         cake__reply_error(
             &call->reply,
@@ -122,13 +122,13 @@ static void tell_address(cake__resp_call_t *call)
     char host[CAKE_ADDR_TEXT_MAX];
     if (!own_host(call, host))
         return;
-    if (!offer_node(call->client->server)) { /* The client then asks the next node. */
+    if (!offer_node(cake__client_of(call)->server)) { /* The client then asks the next node. */
         cake__reply_null_array(&call->reply);
         return;
     }
     cake__reply_array(&call->reply, 2);
     cake__reply_text(&call->reply, host);
-    cake__reply_digits(&call->reply, call->client->server->addr.port);
+    cake__reply_digits(&call->reply, cake__client_of(call)->server->addr.port);
 }
 
 static void tell_master(cake__resp_call_t *call)
@@ -144,8 +144,8 @@ static void tell_master(cake__resp_call_t *call)
     cake__reply_bulk(reply, call->argc == 2 ? cake__slice_str(SERVICE) : call->argv[2]);
     cake__reply_pair(reply, "ip", host);
     cake__reply_text(reply, "port");
-    cake__reply_digits(reply, call->client->server->addr.port);
-    cake__reply_pair(reply, "flags", offer_node(call->client->server) ? "master" : "s_down,o_down,master");
+    cake__reply_digits(reply, cake__client_of(call)->server->addr.port);
+    cake__reply_pair(reply, "flags", offer_node(cake__client_of(call)->server) ? "master" : "s_down,o_down,master");
     cake__reply_pair(reply, "num-slaves", "0");
     cake__reply_pair(reply, "num-other-sentinels", "0");
 }
@@ -155,14 +155,27 @@ static void reply_no_peers(cake__resp_call_t *call)
     cake__reply_array(&call->reply, 0);
 }
 
-void cake__run_sentinel(cake__resp_call_t *call)
-{
-    static const cake__subcommand_t rows[] = {{"get-master-addr-by-name", tell_address, 3, false},
-                                              {"master", tell_master, 3, false},
-                                              {"masters", tell_master, 2, false},
-                                              {"replicas", reply_no_peers, 3, false},
-                                              {"sentinels", reply_no_peers, 3, false},
-                                              {"slaves", reply_no_peers, 3, false},
-                                              {NULL}};
-    cake__run_subcommand(call, "sentinel", rows);
-}
+/* clang-format off */
+static const cake__command_t sentinel_subcommands[] = {
+    {"get-master-addr-by-name", tell_address, 3, 0, GROUP_SENTINEL, NO_KEYS,
+     "name", "Returns the address of this node if it is ready."},
+    {"master", tell_master, 3, 0, GROUP_SENTINEL, NO_KEYS,
+     "name", "Describes this node as a master."},
+    {"masters", tell_master, 2, 0, GROUP_SENTINEL, NO_KEYS,
+     "", "Lists this node as the only master."},
+    {"replicas", reply_no_peers, 3, 0, GROUP_SENTINEL, NO_KEYS,
+     "name", "Returns an empty list."},
+    {"sentinels", reply_no_peers, 3, 0, GROUP_SENTINEL, NO_KEYS,
+     "name", "Returns an empty list."},
+    {"slaves", reply_no_peers, 3, 0, GROUP_SENTINEL, NO_KEYS,
+     "name", "Returns an empty list."},
+    HELP_SUBCOMMAND(GROUP_SENTINEL),
+    {NULL},
+};
+
+const cake__command_t cake__sentinel_commands[] = {
+    {"sentinel", cake__run_subcommand, -2, CMD_NO_DATA | CMD_PRIVATE | CMD_ALLOW_BUSY, GROUP_SENTINEL, NO_KEYS,
+     "", "Lets Sentinel clients find a ready node.", .subcommands = sentinel_subcommands},
+    {NULL},
+};
+/* clang-format on */

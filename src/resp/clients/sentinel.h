@@ -18,8 +18,8 @@
 #include <datacake/node.h>
 
 #include "env/env.h"
-#include "resp/commands/command.h"
 
+struct cake__resp_client;
 struct cake__resp_server;
 
 typedef struct cake__sentinel {
@@ -45,7 +45,5 @@ void cake__sentinel_note_failure(struct cake__resp_server *server, const cake_me
 
 /* Returns whether the node has lost its leader, and closes this connection as soon as no command is in flight. */
 bool cake__sentinel_is_stranded(const struct cake__resp_client *client);
-
-void cake__run_sentinel(cake__resp_call_t *call);
 
 #endif

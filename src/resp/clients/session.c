@@ -1,8 +1,7 @@
-/* Commands about the connection that sends them; and FLUSHDB, which is a kind of step. */
+/* Commands about the connection that sends them. */
 #include "resp/clients/session.h"
 
 #include "resp/clients/rights.h"
-#include "types/engine/direct.h"
 
 void cake__run_ok(cake__resp_call_t *call)
 {
@@ -13,9 +12,9 @@ static void run_ping(cake__resp_call_t *call)
 {
     if (call->argc > 2) {
         cake__reply_error(&call->reply, "ERR wrong number of arguments for 'ping' command");
-    } else if (cake__outage_affects(call->client)) {
+    } else if (cake__outage_affects(cake__client_of(call))) {
         cake__outage_reply(call);
-    } else if (call->reply.version < 3 && cake__subscriptions(call->client) > 0) {
+    } else if (call->reply.version < 3 && cake__subscriptions(cake__client_of(call)) > 0) {
         cake__reply_array(&call->reply, 2);
         cake__reply_text(&call->reply, "pong");
         cake__reply_bulk(&call->reply, call->argc == 2 ? call->argv[1] : cake__slice("", 0));
@@ -41,18 +40,18 @@ static void run_time(cake__resp_call_t *call)
 static void run_quit(cake__resp_call_t *call)
 {
     cake__reply_ok(&call->reply);
-    call->client->ends = true;
+    cake__client_of(call)->ends = true;
 }
 
 static void run_reset(cake__resp_call_t *call)
 {
-    cake__client_reset(call->client);
+    cake__client_reset(cake__client_of(call));
     cake__reply_status(&call->reply, "RESET");
 }
 
 bool cake__arg_db(cake__resp_call_t *call, cake_slice_t word, unsigned *db)
 {
-    const cake__resp_client_t *client = call->client;
+    const cake__resp_client_t *client = cake__client_of(call);
     int64_t number;
     if (!cake__arg_integer(call, word, &number))
         return false;
@@ -69,9 +68,9 @@ bool cake__arg_db(cake__resp_call_t *call, cake_slice_t word, unsigned *db)
     return true;
 }
 
-void cake__run_select(cake__resp_call_t *call)
+static void run_select(cake__resp_call_t *call)
 {
-    if (cake__arg_db(call, call->argv[1], &call->client->db))
+    if (cake__arg_db(call, call->argv[1], &cake__client_of(call)->db))
         cake__reply_ok(&call->reply);
 }
 
@@ -99,7 +98,7 @@ static bool take_hello_options(cake__resp_call_t *call)
 {
     char name[CAKE__CLIENT_NAME_MAX];
     const cake_slice_t *login = NULL;
-    memcpy(name, call->client->name, sizeof name);
+    memcpy(name, cake__client_of(call)->name, sizeof name);
     for (size_t i = 2; i < call->argc; i++) {
         if (cake__arg_is(call->argv[i], "auth") && i + 2 < call->argc) {
             login = &call->argv[i + 1];
@@ -113,18 +112,18 @@ static bool take_hello_options(cake__resp_call_t *call)
     }
     if (login != NULL && !cake__login(call, login[0], login[1]))
         return false;
-    if (cake__is_stranger(call->client)) {
+    if (cake__is_stranger(cake__client_of(call))) {
         cake__reply_error(&call->reply, "NOAUTH HELLO must be called with the client already authenticated, or with "
                                         "AUTH <user> <pass>");
         return false;
     }
-    memcpy(call->client->name, name, sizeof name);
+    memcpy(cake__client_of(call)->name, name, sizeof name);
     return true;
 }
 
 static void run_hello(cake__resp_call_t *call)
 {
-    cake__resp_client_t *client = call->client;
+    cake__resp_client_t *client = cake__client_of(call);
     const cake__reply_t *reply = &call->reply;
     int64_t version = client->version;
     if (call->argc > 1 && !cake__resp_integer(call->argv[1], &version)) {
@@ -151,45 +150,33 @@ static void run_hello(cake__resp_call_t *call)
     cake__reply_array(reply, 0);
 }
 
-static void flush_dataset(const cake__resp_call_t *call, bool is_all)
-{
-    cake__direct_t *direct = call->txn->direct;
-    for (direct->db = 0; direct->db < CAKE_REDIS_DBS_MAX; direct->db++) {
-        if (direct->db == call->client->db || (is_all && direct->dataset->dbs[direct->db]->by_name.count > 0))
-            cake__direct_change(call->txn, (cake__effect_t){.type = CAKE__EFFECT_FLUSH});
-    }
-    direct->db = call->client->db;
-}
-
-static void run_flush(cake__resp_call_t *call)
-{
-    bool is_known = call->argc == 1 ||
-                    (call->argc == 2 && (cake__arg_is(call->argv[1], "async") || cake__arg_is(call->argv[1], "sync")));
-    if (!is_known) {
-        cake__syntax_error(call);
-        return;
-    }
-    const bool is_all = cake__arg_is(call->argv[0], "flushall");
-    if (call->is_consistent)
-        flush_dataset(call, is_all);
-    else
-        call->client->server->step.drops = is_all ? CAKE__DROPS_ALL : CAKE__DROPS_ONE;
-    cake__reply_ok(&call->reply);
-}
-
-#define ALWAYS (CAKE__COMMAND_STATE | CAKE__COMMAND_OPEN | CAKE__COMMAND_SUBSCRIBED | CAKE__COMMAND_AT_ONCE)
-
+/* clang-format off */
 const cake__command_t cake__session_commands[] = {
-    {"echo", run_echo, 2, CAKE__COMMAND_NO_DATA, 0, 0, 0},
-    {"flushall", run_flush, -1, CAKE__COMMAND_WRITES | CAKE__COMMAND_DROPS, 0, 0, 0},
-    {"flushdb", run_flush, -1, CAKE__COMMAND_WRITES | CAKE__COMMAND_DROPS, 0, 0, 0},
-    {"hello", run_hello, -1, CAKE__COMMAND_STATE | CAKE__COMMAND_OPEN | CAKE__COMMAND_SECRET, 0, 0, 0},
-    {"ping", run_ping, -1, CAKE__COMMAND_NO_DATA | CAKE__COMMAND_SUBSCRIBED, 0, 0, 0},
-    {"quit", run_quit, -1, ALWAYS, 0, 0, 0},
-    {"readonly", cake__run_ok, 1, CAKE__COMMAND_NO_DATA, 0, 0, 0},
-    {"readwrite", cake__run_ok, 1, CAKE__COMMAND_NO_DATA, 0, 0, 0},
-    {"reset", run_reset, 1, ALWAYS, 0, 0, 0},
-    {"select", cake__run_select, 2, CAKE__COMMAND_NO_DATA | CAKE__COMMAND_NO_SCRIPT, 0, 0, 0},
-    {"time", run_time, 1, CAKE__COMMAND_NO_DATA, 0, 0, 0},
+    {"echo", run_echo, 2, CMD_NO_DATA | CMD_PRIVATE | CMD_FAST, GROUP_CONNECTION, NO_KEYS,
+     "message", "Returns its argument."},
+    {"hello", run_hello, -1,
+     CMD_ON_LOOP | CMD_PRIVATE | CMD_FAST | CMD_NO_BATCH | CMD_ALLOW_BUSY | CMD_NO_AUTH | CMD_SENSITIVE,
+     GROUP_CONNECTION, NO_KEYS,
+     "[protocol [AUTH username password] [SETNAME name]]", "Selects RESP2 or RESP3, and describes the server."},
+    {"ping", run_ping, -1, CMD_NO_DATA | CMD_PRIVATE | CMD_FAST | CMD_ALLOW_SUBSCRIBED, GROUP_CONNECTION, NO_KEYS,
+     "[message]", "Tests the connection."},
+    {"quit", run_quit, -1,
+     CMD_ON_LOOP | CMD_PRIVATE | CMD_FAST | CMD_NO_QUEUE | CMD_NO_BATCH | CMD_ALLOW_SUBSCRIBED |
+     CMD_ALLOW_BUSY | CMD_NO_AUTH, GROUP_CONNECTION, NO_KEYS,
+     "", "Asks the server to close the connection."},
+    {"readonly", cake__run_ok, 1, CMD_NO_DATA | CMD_PRIVATE | CMD_FAST, GROUP_CLUSTER, NO_KEYS,
+     "", "Has no effect, because every node serves reads."},
+    {"readwrite", cake__run_ok, 1, CMD_NO_DATA | CMD_PRIVATE | CMD_FAST, GROUP_CLUSTER, NO_KEYS,
+     "", "Has no effect, because every node serves writes."},
+    {"reset", run_reset, 1,
+     CMD_ON_LOOP | CMD_FAST | CMD_NO_QUEUE | CMD_NO_BATCH | CMD_ALLOW_SUBSCRIBED | CMD_ALLOW_BUSY | CMD_NO_AUTH,
+     GROUP_CONNECTION, NO_KEYS,
+     "", "Restores the initial state of the connection."},
+    {"select", run_select, 2, CMD_NO_DATA | CMD_PRIVATE | CMD_FAST | CMD_NO_SCRIPT | CMD_ALLOW_BUSY, GROUP_CONNECTION,
+     NO_KEYS,
+     "db", "Selects a database.", .role = ROLE_SELECT},
+    {"time", run_time, 1, CMD_NO_DATA | CMD_PRIVATE | CMD_FAST, GROUP_SERVER, NO_KEYS,
+     "", "Returns the time of this node."},
     {NULL},
 };
+/* clang-format on */

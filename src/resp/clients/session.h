@@ -7,7 +7,6 @@
 /* ---- session.c ----------------------------------------------------------------------------------------------------*/
 
 void cake__run_ok(cake__resp_call_t *call);
-void cake__run_select(cake__resp_call_t *call);
 /* These answer with an error, and return false. */
 bool cake__arg_db(cake__resp_call_t *call, cake_slice_t word, unsigned *db);
 bool cake__arg_name(cake__resp_call_t *call, cake_slice_t word, const char *what, char out[CAKE__CLIENT_NAME_MAX]);
@@ -18,8 +17,6 @@ bool cake__arg_name(cake__resp_call_t *call, cake_slice_t word, const char *what
 bool cake__info_prepare(const cake__resp_call_t *call);
 /* Returns whether INFO includes a section with numbers from the leader of the consistent databases. */
 bool cake__info_reports_dataset(const cake__resp_call_t *call);
-void cake__run_info(cake__resp_call_t *call);
-void cake__run_memory_stats(cake__resp_call_t *call);
 
 /* ---- others.c -----------------------------------------------------------------------------------------------------*/
 
@@ -34,10 +31,5 @@ void cake__format_ip(const cake_addr_t *addr, char out[CAKE_ADDR_TEXT_MAX]);
 /* If the command is a valid CONFIG SET, appends its settings of the consistent databases to the body of an item. */
 void cake__config_list_shared(const cake__resp_call_t *call, cake__buf_t *body);
 const char *cake__eviction_policy(const cake__resp_client_t *client);
-bool cake__glob_match_name(cake_slice_t pattern, const char *name); /* pattern: in letters of any size */
-
-/* ---- about.c ------------------------------------------------------------------------------------------------------*/
-
-void cake__run_acl_cat(cake__resp_call_t *call);
 
 #endif

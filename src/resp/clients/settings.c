@@ -87,22 +87,12 @@ static void list_settings(const cake__resp_client_t *client, setting_t out[SETTI
             snprintf(out[i].value, VALUE_TEXT, "%lld", (long long)*out[i].number);
 }
 
-bool cake__glob_match_name(cake_slice_t pattern, const char *name)
-{
-    uint8_t small[128];
-    for (size_t i = 0; i < pattern.len && i < sizeof small; i++) {
-        uint8_t c = ((const uint8_t *)pattern.data)[i];
-        small[i] = c >= 'A' && c <= 'Z' ? c | 32 : c;
-    }
-    return pattern.len <= sizeof small && cake__glob_match(cake__slice(small, pattern.len), cake__slice_str(name));
-}
-
 static void run_get(cake__resp_call_t *call)
 {
     setting_t settings[SETTINGS];
     bool fits[SETTINGS] = {false};
     size_t count = 0;
-    list_settings(call->client, settings);
+    list_settings(cake__client_of(call), settings);
     for (size_t i = 0; i < SETTINGS; i++) {
         for (size_t k = 2; k < call->argc && !fits[i]; k++)
             fits[i] = cake__glob_match_name(call->argv[k], settings[i].name);
@@ -246,7 +236,7 @@ static bool check_changes(cake__resp_call_t *call)
     if (call->argc % 2 != 0)
         return cake__reject(call, "ERR wrong number of arguments for 'config|set' command");
     for (size_t i = 2; i < call->argc; i += 2) {
-        const char *problem = set_one(call->client, call->argv[i], call->argv[i + 1], false);
+        const char *problem = set_one(cake__client_of(call), call->argv[i], call->argv[i + 1], false);
         for (size_t k = 2; k < i && k <= 2 * (size_t)SETTINGS; k += 2)
             problem = cake__slice_equal(call->argv[k], call->argv[i]) ? "duplicate parameter" : problem;
         if (problem != NULL) {
@@ -265,7 +255,7 @@ void cake__config_list_shared(const cake__resp_call_t *call, cake__buf_t *body)
     const bool is_valid = cake__arg_is(call->argv[1], "set") && cake__is_admin(&check) && check_changes(&check);
     call->reply.out->len = reply_start;
     for (size_t i = 2; is_valid && i < call->argc; i += 2) {
-        const int setting = find_shared(call->client, call->argv[i]);
+        const int setting = find_shared(cake__client_of(call), call->argv[i]);
         uint64_t value = 0;
         if (setting < 0 || read_shared(setting, call->argv[i + 1], &value) != NULL)
             continue;
@@ -276,18 +266,18 @@ void cake__config_list_shared(const cake__resp_call_t *call, cake__buf_t *body)
 
 static void run_set(cake__resp_call_t *call)
 {
-    cake__resp_server_t *server = call->client->server;
+    cake__resp_server_t *server = cake__client_of(call)->server;
     if (!check_changes(call))
         return;
-    for (size_t i = 2; i < call->argc && !call->client->is_in_multi; i += 2) {
-        if (find_shared(call->client, call->argv[i]) >= 0 && cake__forward_error(call->client) != 0) {
+    for (size_t i = 2; i < call->argc && !cake__client_of(call)->is_in_multi; i += 2) {
+        if (find_shared(cake__client_of(call), call->argv[i]) >= 0 && cake__forward_error(cake__client_of(call)) != 0) {
             cake__reply_error(&call->reply,
                               "UNCERTAIN a majority of the replicas has not confirmed the setting in time");
             return;
         }
     }
     for (size_t i = 2; i < call->argc; i += 2)
-        (void)set_one(call->client, call->argv[i], call->argv[i + 1], true);
+        (void)set_one(cake__client_of(call), call->argv[i], call->argv[i + 1], true);
     cake__slow_keep(server, (uint64_t)server->statistics.slow_max);
     cake__tracking_trim(server);
     cake__reply_ok(&call->reply);
@@ -295,7 +285,7 @@ static void run_set(cake__resp_call_t *call)
 
 static void run_resetstat(cake__resp_call_t *call)
 {
-    cake__statistics_reset(call->client->server);
+    cake__statistics_reset(cake__client_of(call)->server);
     cake__reply_ok(&call->reply);
 }
 
@@ -304,17 +294,23 @@ static void run_rewrite(cake__resp_call_t *call)
     cake__reply_error(&call->reply, "ERR The server is running without a config file");
 }
 
-static void run_config(cake__resp_call_t *call)
-{
-    static const cake__subcommand_t rows[] = {{"get", run_get, -3, false},
-                                              {"resetstat", run_resetstat, 2, true},
-                                              {"rewrite", run_rewrite, 2, true},
-                                              {"set", run_set, -4, true},
-                                              {NULL}};
-    cake__run_subcommand(call, "config", rows);
-}
-
-const cake__command_t cake__settings_commands[] = {
-    {"config", run_config, -2, CAKE__COMMAND_STATE, 0, 0, 0},
+/* clang-format off */
+static const cake__command_t config_subcommands[] = {
+    {"get", run_get, -3, 0, GROUP_SERVER, NO_KEYS,
+     "pattern...", "Returns the settings whose names match.", .categories = ACL_ADMIN},
+    {"resetstat", run_resetstat, 2, CMD_ADMIN, GROUP_SERVER, NO_KEYS,
+     "", "Resets the counters of INFO on this node.", .categories = ACL_ADMIN},
+    {"rewrite", run_rewrite, 2, CMD_ADMIN, GROUP_SERVER, NO_KEYS,
+     "", "Fails, because the server never writes its configuration file.", .categories = ACL_ADMIN},
+    {"set", run_set, -4, CMD_ADMIN, GROUP_SERVER, NO_KEYS,
+     "(setting value)...", "Changes settings.", .categories = ACL_ADMIN},
+    HELP_SUBCOMMAND(GROUP_SERVER),
     {NULL},
 };
+
+const cake__command_t cake__settings_commands[] = {
+    {"config", cake__run_subcommand, -2, CMD_ON_LOOP, GROUP_SERVER, NO_KEYS,
+     "", "Reads and changes settings.", .role = ROLE_CONFIG, .subcommands = config_subcommands},
+    {NULL},
+};
+/* clang-format on */

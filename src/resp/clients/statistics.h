@@ -36,14 +36,14 @@ void cake__statistics_reset(struct cake__resp_server *server); /* the counts */
 void cake__slow_keep(struct cake__resp_server *server, uint64_t count);
 
 /* It has run, and its answer begins there. Moves step.now_ns on. */
-void cake__count_command(cake__resp_call_t *call, cake__listed_t *listed, size_t answer);
+void cake__count_command(cake__resp_call_t *call, cake__command_slot_t *slot, size_t answer);
 bool cake__count_error(struct cake__resp_server *server, const cake__buf_t *out, size_t answer); /* if it is one */
 /* Counts the keys of a read command on a consistent database as hits or misses, before the command runs. */
-void cake__count_lookups(const cake__resp_call_t *call, const cake__listed_t *listed);
+void cake__count_lookups(const cake__resp_call_t *call);
 /* Starts the latency measurement, unless it is running. Call this function when bytes of a client have arrived. */
 void cake__latency_start(cake__resp_client_t *client);
 /* Records the latency of the commands that have been answered since the last call. The client must not be in a step. */
 void cake__latency_record(cake__resp_client_t *client);
-void cake__monitor(cake__resp_call_t *call, const cake__listed_t *listed);
+void cake__monitor(cake__resp_call_t *call);
 
 #endif

@@ -56,9 +56,9 @@ static void isolate(cake__resp_client_t *client, uint64_t until)
 static void take_back(cake__resp_client_t *client)
 {
     const cake__client_mark_t *before = &client->before;
-    if (client->has_had_turn && client->listing != NULL) {
+    if (client->has_had_turn && client->caller.listing != NULL) {
         isolate(client, client->commands + 1);
-        cake__listing_drop(&client->listing);
+        cake__listing_drop(&client->caller.listing);
     }
     client->at = before->at;
     client->out.len = before->out_len;

@@ -65,20 +65,20 @@ void cake__reply_node_failure(const struct cake__resp_server *server, const cake
 
 /* ---- overtaking.c -------------------------------------------------------------------------------------------------*/
 
-static inline bool cake__may_use_any_key(const cake__listed_t *listed)
+static inline bool cake__may_use_any_key(const cake__command_t *command)
 {
-    return listed->command->first == 0 || (listed->flags & CAKE__COMMAND_ANY_KEY) != 0;
+    return !cake__has_keys(command) || (command->flags & CMD_ANY_KEY) != 0;
 }
 
 /* Returns whether the storage backend can be read while a write waits for the disk. */
 bool cake__overtaking_is_possible(const struct cake__resp_server *server);
 /* Returns whether the command may run before the write that is in progress has finished. */
-bool cake__may_overtake(const cake__resp_call_t *call, const cake__listed_t *listed);
+bool cake__may_overtake(const cake__resp_call_t *call);
 /* Call this before each command of a script. If the script overtakes a write but the command may not, the function
  * pauses the transaction and returns false. The script then starts again after the write. */
 bool cake__overtaking_admits(const cake__resp_call_t *call);
 /* Returns whether the command should stay out of the current step, in order to overtake its write. */
-bool cake__should_overtake(const cake__resp_client_t *client, const cake__listed_t *listed);
+bool cake__should_overtake(const cake__resp_client_t *client, const cake__command_t *command);
 
 /* ---- turn.c -------------------------------------------------------------------------------------------------------*/
 
@@ -89,18 +89,18 @@ static inline bool cake__needs_script_thread(const cake__resp_client_t *client)
 }
 
 void cake__turn_in_step(cake__resp_client_t *client);
-unsigned cake__db_of(const cake__listed_t *listed, unsigned selected); /* that a command on data uses */
+unsigned cake__db_of(const cake__command_t *command, unsigned selected); /* that a command on data uses */
 /* Lets the client wait for the keys of its command. Returns false if there is no memory. */
-bool cake__await_keys(const cake__resp_call_t *call, const cake__command_t *command);
-cake__resp_call_t cake__call_of(cake__resp_client_t *client, const cake_slice_t *words, size_t count);
+bool cake__await_keys(const cake__resp_call_t *call);
+/* The command of the result is NULL if its name is unknown, or if there are no arguments. */
+cake__resp_call_t cake__call_of(cake__resp_client_t *client, const cake_slice_t *argv, size_t argc);
 
 /* ---- multi.c ------------------------------------------------------------------------------------------------------*/
 
-void cake__multi_queue(cake__resp_call_t *call, const cake__command_t *command);
+void cake__multi_queue(cake__resp_call_t *call);
 void cake__multi_exec(cake__resp_call_t *call);
 /* Returns whether `fits` is true for every queued command. */
-bool cake__multi_all(cake__resp_client_t *client,
-                     bool (*fits)(const cake__resp_call_t *call, const cake__listed_t *listed));
+bool cake__multi_all(cake__resp_client_t *client, bool (*fits)(const cake__resp_call_t *call));
 /* Appends the shared settings that the queued commands change, as the body of a CAKE__ITEM_SETTINGS. */
 void cake__multi_list_settings(cake__resp_client_t *client, cake__buf_t *settings);
 bool cake__multi_is_strong(const cake__resp_client_t *client);    /* by a key that it has, or watches */

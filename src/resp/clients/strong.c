@@ -30,17 +30,17 @@ static bool is_strong(const cake__resp_db_t *db, cake_slice_t key)
     return db->is_strong;
 }
 
-cake_slice_t cake__first_key(const cake__resp_call_t *call, const cake__listed_t *listed)
+cake_slice_t cake__first_key(const cake__resp_call_t *call)
 {
-    return call->argv[cake__command_next_key(listed->command, call->argv, call->argc, 0)];
+    return call->argv[cake__next_key(call, 0)];
 }
 
-static bool refuse_kind(cake__resp_call_t *call, const cake__listed_t *listed)
+static bool refuse_kind(cake__resp_call_t *call)
 {
     cake__reply_error(&call->reply,
                       "ERR '%s' is not supported on strong keys: they hold only strings, and " CAKE__ONE_KEY
                       ". Use a database in mode data or cache",
-                      listed->command->name);
+                      call->command->name);
     return false;
 }
 
@@ -52,36 +52,36 @@ static bool check_key(cake__resp_call_t *call, const cake__resp_db_t *db, cake_s
     return key.len > 0 && key.len <= most;
 }
 
-bool cake__strong_route(cake__resp_call_t *call, const cake__listed_t *listed, unsigned number)
+bool cake__strong_route(cake__resp_call_t *call, unsigned number)
 {
-    const cake__resp_db_t *db = &call->client->server->dbs[number];
-    bool is_one = true;
-    call->is_strong = false;
-    if (call->client->server->strong.registers == NULL || !cake__needs_data(listed))
+    const cake__resp_db_t *db = &cake__client_of(call)->server->dbs[number];
+    bool has_strong_key = false, is_one = true;
+    if (cake__client_of(call)->server->strong.registers == NULL || !cake__needs_data(call->command))
         return true;
-    if (listed->command->first == 0)
-        return !db->is_strong || (listed->flags & CAKE__COMMAND_NO_KEYS) != 0 || refuse_kind(call, listed);
-    for (size_t at = 0; (at = cake__command_next_key(listed->command, call->argv, call->argc, at)) != 0;) {
-        call->is_strong |= is_strong(db, call->argv[at]);
-        is_one &= cake__slice_equal(call->argv[at], cake__first_key(call, listed));
+    if (!cake__has_keys(call->command))
+        return !db->is_strong || cake__has_flag(call, CMD_INDIRECT) || refuse_kind(call);
+    for (size_t at = 0; (at = cake__next_key(call, at)) != 0;) {
+        has_strong_key |= is_strong(db, call->argv[at]);
+        is_one &= cake__slice_equal(call->argv[at], cake__first_key(call));
     }
-    if (!call->is_strong)
+    if (!has_strong_key)
         return true;
-    if ((listed->flags & CAKE__COMMAND_STRONG) == 0)
-        return refuse_kind(call, listed);
+    call->db = CAKE__REGISTER_CAPABILITIES;
+    if (!cake__has_flag(call, CMD_STRONG))
+        return refuse_kind(call);
     if (!is_one)
         return cake__reject(call, "CROSSSLOT " CAKE__ONE_KEY ": send one command per key");
-    if (cake__will_cache(call->client) && cake__only_reads(listed))
+    if (cake__will_cache(cake__client_of(call)) && cake__only_reads(call->command))
         return cake__reject(call,
                             "ERR CLIENT TRACKING cannot report changes to strong keys: read them with tracking off");
-    return check_key(call, db, cake__first_key(call, listed));
+    return check_key(call, db, cake__first_key(call));
 }
 
-bool cake__strong_admits(cake__resp_call_t *call, const cake__listed_t *listed)
+bool cake__strong_admits(cake__resp_call_t *call)
 {
     const cake__copy_t *copy = call->txn->copy;
-    bool fits = call->is_strong ? copy != NULL && cake__slice_equal(copy->key, cake__first_key(call, listed))
-                                : copy == NULL || !cake__needs_data(listed);
+    bool fits = cake__is_on_register(call) ? copy != NULL && cake__slice_equal(copy->key, cake__first_key(call))
+                                           : copy == NULL || !cake__needs_data(call->command);
     return fits || cake__reject(call, "CROSSSLOT " CAKE__ONE_KEY
                                       ": a script must pass its strong key as KEYS[1] and use no other key");
 }

@@ -13,6 +13,8 @@
 
 #define CAKE__ONE_KEY "each strong key is a separate linearizable register"
 
+#define CAKE__REGISTER_CAPABILITIES ((cake__capabilities_t){.allows_atomic = true, .orders_writes = true})
+
 /* Of a server. */
 typedef struct cake__strong {
     cake_registers_t *registers; /* NULL: no key is strong */
@@ -23,17 +25,17 @@ typedef struct cake__strong {
 /* ---- strong.c -----------------------------------------------------------------------------------------------------*/
 
 int cake__strong_init(cake__strong_t *strong, const cake_redis_options_t *options); /* CAKE_EINVAL, CAKE_ENOMEM */
-cake_slice_t cake__first_key(const cake__resp_call_t *call, const cake__listed_t *listed); /* it has one */
+cake_slice_t cake__first_key(const cake__resp_call_t *call);                        /* it has one */
 
-/* These answer with an error, and return false. _route sets call->is_strong; _admits follows it, for a command within
- * EXEC or a script. */
-bool cake__strong_route(cake__resp_call_t *call, const cake__listed_t *listed, unsigned db);
-bool cake__strong_admits(cake__resp_call_t *call, const cake__listed_t *listed);
+/* The next two functions return false after an error reply. The first gives a call on a strong key its capabilities.
+ * The second follows it for a command within EXEC or a script. */
+bool cake__strong_route(cake__resp_call_t *call, unsigned db);
+bool cake__strong_admits(cake__resp_call_t *call);
 
 /* ---- errand.c: on the loop ----------------------------------------------------------------------------------------*/
 
 /* False: it waits, and is to run again once its client has a turn. */
-bool cake__errand_run(cake__resp_call_t *call, const cake__listed_t *listed);
+bool cake__errand_run(cake__resp_call_t *call);
 /* Returns whether the next cake__errand_run has to be called on the script thread instead. */
 bool cake__errand_needs_script_thread(const cake__resp_client_t *client);
 /* Returns whether the client's command has produced a change of its register. */

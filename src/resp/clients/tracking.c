@@ -12,14 +12,14 @@ bool cake__will_cache(const cake__resp_client_t *client)
     return tracking->is_on && (tracking->opts_in ? client->has_opted : !tracking->opts_out || !client->has_opted);
 }
 
-void cake__track(cake__resp_call_t *call, const cake__listed_t *listed)
+void cake__track(cake__resp_call_t *call)
 {
-    cake__resp_client_t *client = call->client;
+    cake__resp_client_t *client = cake__client_of(call);
     const bool may_cache = (client->is_in_multi && client->multi.changes_tracking) ||
                            (!client->tracking.is_broadcast && cake__will_cache(client));
-    if (!may_cache || !cake__only_reads(listed))
+    if (!may_cache || !cake__only_reads(call->command))
         return;
-    for (size_t at = 0; (at = cake__command_next_key(listed->command, call->argv, call->argc, at)) != 0;)
+    for (size_t at = 0; (at = cake__next_key(call, at)) != 0;)
         if (cake__interest_add(client, CAKE__CACHED, call->argv[at], 0) == NULL)
             cake__txn_fail(call->txn, CAKE_ENOMEM);
 }
@@ -190,7 +190,7 @@ static bool read_options(cake__resp_call_t *call, cake__tracking_t *out)
             cake__syntax_error(call);
             return false;
         } else if (!cake__resp_integer(call->argv[++i], &id) ||
-                   cake__map_get_u64(&call->client->server->by_id, (uint64_t)id) == NULL) {
+                   cake__map_get_u64(&cake__client_of(call)->server->by_id, (uint64_t)id) == NULL) {
             cake__reply_error(&call->reply, "ERR The client ID you want redirect to does not exist");
             return false;
         } else {
@@ -202,7 +202,7 @@ static bool read_options(cake__resp_call_t *call, cake__tracking_t *out)
 
 static const char *conflict_of(const cake__resp_call_t *call, const cake__tracking_t *wanted)
 {
-    const cake__resp_client_t *client = call->client;
+    const cake__resp_client_t *client = cake__client_of(call);
     const cake__resp_client_t *to = cake__map_get_u64(&client->server->by_id, wanted->redirect);
     const cake__tracking_t *has = &client->tracking;
     if (!wanted->is_broadcast && next_prefix(call, 2) != 0)
@@ -229,7 +229,7 @@ static bool overlap(cake__resp_call_t *call, cake_slice_t prefix, cake_slice_t o
 static bool are_apart(cake__resp_call_t *call)
 {
     for (size_t at = 2; (at = next_prefix(call, at)) != 0;) {
-        CAKE_LIST_FOR_EACH(link, &call->client->interests.lists[CAKE__PREFIX])
+        CAKE_LIST_FOR_EACH(link, &cake__client_of(call)->interests.lists[CAKE__PREFIX])
         if (overlap(call, call->argv[at], cake__interest_of_client(link)->topic->name))
             return false;
         for (size_t other = at; (other = next_prefix(call, other)) != 0;)
@@ -241,7 +241,7 @@ static bool are_apart(cake__resp_call_t *call)
 
 static void turn_on(cake__resp_call_t *call, const cake__tracking_t *wanted)
 {
-    cake__resp_client_t *client = call->client;
+    cake__resp_client_t *client = cake__client_of(call);
     const char *conflict = conflict_of(call, wanted);
     if (conflict != NULL)
         cake__reply_error(&call->reply, "ERR %s", conflict);
@@ -268,7 +268,7 @@ void cake__run_tracking(cake__resp_call_t *call)
     if (wanted.is_on) {
         turn_on(call, &wanted);
     } else if (cake__arg_is(call->argv[2], "off")) {
-        cake__tracking_end(call->client);
+        cake__tracking_end(cake__client_of(call));
         cake__reply_ok(&call->reply);
     } else {
         cake__syntax_error(call);
@@ -277,7 +277,7 @@ void cake__run_tracking(cake__resp_call_t *call)
 
 void cake__run_caching(cake__resp_call_t *call)
 {
-    const cake__tracking_t *tracking = &call->client->tracking;
+    const cake__tracking_t *tracking = &cake__client_of(call)->tracking;
     bool is_yes = cake__arg_is(call->argv[2], "yes");
     if (!tracking->is_on) {
         cake__reply_error(&call->reply, "ERR CLIENT CACHING can be called only when the client is in tracking mode "
@@ -288,19 +288,19 @@ void cake__run_caching(cake__resp_call_t *call)
         cake__reply_error(&call->reply, "ERR CLIENT CACHING %s is only valid when tracking is enabled in %s mode.",
                           is_yes ? "YES" : "NO", is_yes ? "OPTIN" : "OPTOUT");
     } else {
-        call->client->has_opted = true;
+        cake__client_of(call)->has_opted = true;
         cake__reply_ok(&call->reply);
     }
 }
 
 void cake__run_getredir(cake__resp_call_t *call)
 {
-    cake__reply_integer(&call->reply, cake__redirect_of(call->client));
+    cake__reply_integer(&call->reply, cake__redirect_of(cake__client_of(call)));
 }
 
 void cake__run_trackinginfo(cake__resp_call_t *call)
 {
-    cake__resp_client_t *client = call->client;
+    cake__resp_client_t *client = cake__client_of(call);
     const cake__tracking_t *has = &client->tracking;
     const char *const flags[] = {has->is_on ? "on" : "off",
                                  has->is_broadcast ? "bcast" : NULL,

@@ -10,8 +10,8 @@
 #define CAKE__INVALIDATIONS "__redis__:invalidate" /* the channel, in RESP2 */
 #define CAKE__CACHED_MAX    1000000u               /* keys; beyond, clients are told to forget the oldest */
 
-bool cake__will_cache(const cake__resp_client_t *client);                /* what its next command reads */
-void cake__track(cake__resp_call_t *call, const cake__listed_t *listed); /* Call this before the command runs. */
+bool cake__will_cache(const cake__resp_client_t *client); /* what its next command reads */
+void cake__track(cake__resp_call_t *call);                /* Call this before the command runs. */
 void cake__tracking_end(cake__resp_client_t *client);
 
 /* ---- between steps. author: who has changed it, or NULL ----------------------------------------------------------*/

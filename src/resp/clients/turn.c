@@ -5,7 +5,6 @@
 #include "resp/clients/session.h"
 #include "resp/clients/tracking.h"
 #include "resp/commands/listing.h"
-#include "resp/scripts/script.h"
 #include "resp/server.h"
 #include "types/engine/direct.h"
 
@@ -20,16 +19,22 @@ typedef enum outcome {
     AGAIN      /* it has paused, or waits */
 } outcome_t;
 
-cake__resp_call_t cake__call_of(cake__resp_client_t *client, const cake_slice_t *words, size_t count)
+static cake__resp_call_t make_call(cake__resp_client_t *client, const cake__command_t *command,
+                                   const cake_slice_t *argv, size_t argc)
 {
-    cake__resp_server_t *server = client->server;
-    return (cake__resp_call_t){.client = client,
-                               .txn = cake__current_txn(server),
-                               .argv = words,
-                               .argc = count,
+    return (cake__resp_call_t){.command = command,
+                               .argv = argv,
+                               .argc = argc,
                                .reply = cake__reply_to(client),
-                               .is_cache = server->dbs[client->db].is_cache,
-                               .is_consistent = server->dbs[client->db].is_consistent};
+                               .txn = cake__current_txn(client->server),
+                               .caller = &client->caller,
+                               .db = client->server->dbs[client->db].capabilities};
+}
+
+cake__resp_call_t cake__call_of(cake__resp_client_t *client, const cake_slice_t *argv, size_t argc)
+{
+    return make_call(client, argc == 0 ? NULL : cake__command_find(&client->server->runtime.table, argv[0]), argv,
+                     argc);
 }
 
 /* ---- refusals -----------------------------------------------------------------------------------------------------*/
@@ -45,23 +50,23 @@ static void refuse_unknown(cake__resp_call_t *call)
 }
 
 /* False, with the error. */
-static bool may_run(cake__resp_call_t *call, const cake__listed_t *listed, unsigned db)
+static bool may_run(cake__resp_call_t *call, unsigned db)
 {
-    cake__resp_client_t *client = call->client;
-    const cake__command_t *command = listed->command;
-    if (!cake__words_fit(command->words, call->argc)) {
+    cake__resp_client_t *client = cake__client_of(call);
+    const cake__command_t *command = call->command;
+    if (!cake__arity_fits(command, call->argc)) {
         cake__reply_error(&call->reply, "ERR wrong number of arguments for '%s' command", command->name);
         return false;
     }
-    call->is_consistent = client->server->dbs[db].is_consistent;
-    if (call->argc - 1 > CAKE__ARGUMENTS_MAX && !call->is_consistent) {
+    call->db = client->server->dbs[db].capabilities;
+    if (call->argc - 1 > CAKE__ARGUMENTS_MAX && !call->db.has_dataset) {
         cake__reply_error(&call->reply, "ERR too many arguments for '%s' command: the limit is %u", command->name,
                           CAKE__ARGUMENTS_MAX);
         return false;
     }
-    if (client->server->users != NULL && !cake__has_rights(call, listed, db))
+    if (client->server->users != NULL && !cake__has_rights(call, db))
         return false;
-    if (client->version < 3 && cake__subscriptions(client) > 0 && (listed->flags & CAKE__COMMAND_SUBSCRIBED) == 0 &&
+    if (client->version < 3 && cake__subscriptions(client) > 0 && !cake__has_flag(call, CMD_ALLOW_SUBSCRIBED) &&
         client->gaps.len == 0) {
         cake__reply_error(&call->reply,
                           "ERR Can't execute '%s': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are "
@@ -69,74 +74,68 @@ static bool may_run(cake__resp_call_t *call, const cake__listed_t *listed, unsig
                           command->name);
         return false;
     }
-    if (call->is_consistent)
+    if (call->db.has_dataset)
         return true;
-    if (!client->server->step.is_joined && cake__needs_data(listed)) {
+    if (!client->server->step.is_joined && cake__needs_data(call->command)) {
         cake__reply_failure(&call->reply, CAKE_ENOTJOINED, NULL);
         return false;
     }
-    call->is_cache = client->server->dbs[db].is_cache;
-    return cake__strong_route(call, listed, db) &&
-           ((listed->flags & CAKE__COMMAND_EXCLUSIVE) == 0 || cake__require_atomic(call));
+    return cake__strong_route(call, db) && (!cake__has_flag(call, CMD_ATOMIC) || cake__require_atomic(call));
 }
 
-unsigned cake__db_of(const cake__listed_t *listed, unsigned selected)
+unsigned cake__db_of(const cake__command_t *command, unsigned selected)
 {
-    return listed->command->run == cake__command_function ? CAKE__FUNCTIONS_DB : selected;
+    return command->role == ROLE_FUNCTION ? CAKE__FUNCTIONS_DB : selected;
 }
 
-bool cake__command_check(cake__resp_call_t *call, const cake__command_t *command)
+bool cake__command_check(cake__resp_call_t *call)
 {
-    cake__commands_t *table = &call->client->server->table;
-    if (command == NULL)
-        refuse_unknown(call);
-    return command != NULL && may_run(call, cake__listed_find(table, call->argv[0]), call->client->db);
+    return may_run(call, cake__client_of(call)->db);
 }
 
 /* As in Redis, a script that has begun to write may finish even if memory is full. A full disk undoes the whole
  * script or transaction instead. */
-static bool admit_to_dataset(cake__resp_call_t *call, const cake__listed_t *listed)
+static bool admit_to_dataset(cake__resp_call_t *call)
 {
     cake__direct_t *direct = call->txn->direct;
-    if (direct->full_disk != NULL && cake__may_grow(listed)) {
+    if (direct->full_disk != NULL && cake__may_grow(call->command)) {
         cake__direct_reject_growth(call->txn, direct->full_disk);
         return cake__reject(call, "MISCONF the disk is full");
     }
-    if (direct->is_full && cake__may_grow(listed))
+    if (direct->is_full && cake__may_grow(call->command))
         return cake__reject(call, CAKE__OVER_MAXMEMORY);
-    direct->is_full &= (listed->flags & CAKE__COMMAND_WRITES) == 0;
-    direct->db = call->client->db;
+    direct->is_full &= !cake__has_flag(call, CMD_WRITE);
+    direct->db = cake__client_of(call)->db;
     return true;
 }
 
 bool cake__command_admit(cake__resp_call_t *call)
 {
-    cake__resp_client_t *client = call->client;
-    cake__listed_t *listed = cake__listed_find(&client->server->table, call->argv[0]);
-    if (!may_run(call, listed, client->db) || !cake__strong_admits(call, listed))
+    cake__resp_client_t *client = cake__client_of(call);
+    if (!may_run(call, client->db) || !cake__strong_admits(call))
         return false;
-    if (call->txn->direct != NULL && !admit_to_dataset(call, listed))
+    if (call->txn->direct != NULL && !admit_to_dataset(call))
         return false;
-    cake__track(call, listed);
-    cake__monitor(call, listed);
+    cake__track(call);
+    cake__monitor(call);
     if (call->txn->direct == NULL)
-        cake__read_set_add_command(call, listed);
-    cake__count_lookups(call, listed);
-    client->has_run_write |= (listed->flags & CAKE__COMMAND_WRITES) != 0;
-    cake__stat_add(&listed->calls, 1);
+        cake__read_set_add_command(call);
+    cake__count_lookups(call);
+    client->has_run_write |= cake__has_flag(call, CMD_WRITE);
+    cake__stat_add(&cake__command_slot_find(&client->server->runtime.table, call->argv[0])->calls, 1);
     return true;
 }
 
 /* ---- where a command runs -----------------------------------------------------------------------------------------*/
 
-static bool is_exec(const cake__listed_t *listed)
+static bool is_exec(const cake__command_t *command)
 {
-    return listed->command->run == cake__multi_exec;
+    return command->role == ROLE_EXEC;
 }
 
-static bool writes(const cake__resp_client_t *client, const cake__listed_t *listed)
+static bool writes(const cake__resp_client_t *client, const cake__command_t *command)
 {
-    return is_exec(listed) ? client->multi.writes : cake__may_write(listed);
+    return is_exec(command) ? client->multi.writes : cake__may_write(command);
 }
 
 static bool has_paused(cake__txn_t *txn)
@@ -152,92 +151,90 @@ static bool is_isolated(const cake__resp_client_t *client)
 }
 
 /* WATCH hears of changes once they are written. So it begins and ends in a step that has made none so far. */
-static bool fits_step(const cake__resp_client_t *client, const cake__listed_t *listed, const cake__resp_db_t *db)
+static bool fits_step(const cake__resp_client_t *client, const cake__command_t *command, const cake__resp_db_t *db)
 {
     const cake__resp_server_t *server = client->server;
-    bool is_about_watches = (listed->flags & CAKE__COMMAND_WATCHES) != 0 ||
-                            (is_exec(listed) && client->interests.counts[CAKE__WATCHED] > 0);
+    bool is_about_watches =
+        (command->flags & CMD_WATCH) != 0 || (is_exec(command) && client->interests.counts[CAKE__WATCHED] > 0);
     if (is_about_watches && (server->txn.count + server->news.modified.len > 0 || client->unwatches))
         return false;
-    if (((listed->flags & CAKE__COMMAND_DROPS) != 0 || client->multi.drops || is_isolated(client)) &&
-        server->step.ran > 0)
+    if (((command->flags & CMD_FLUSH) != 0 || client->multi.drops || is_isolated(client)) && server->step.ran > 0)
         return false;
     if ((cake__needs_script_thread(client) && !server->step.is_on_script_thread) ||
-        cake__should_overtake(client, listed))
+        cake__should_overtake(client, command))
         return false;
     return db == NULL || server->step.db == NULL || server->step.db == db;
 }
 
-bool cake__await_keys(const cake__resp_call_t *call, const cake__command_t *command)
+bool cake__await_keys(const cake__resp_call_t *call)
 {
-    for (size_t at = 0; (at = cake__command_next_key(command, call->argv, call->argc, at)) != 0;)
-        if (cake__interest_add(call->client, CAKE__AWAITED, call->argv[at], call->client->db) == NULL)
+    for (size_t at = 0; (at = cake__next_key(call, at)) != 0;)
+        if (cake__interest_add(cake__client_of(call), CAKE__AWAITED, call->argv[at], cake__client_of(call)->db) == NULL)
             return false;
     return true;
 }
 
-static bool is_awaited(const cake__resp_call_t *call, const cake__listed_t *listed)
+static bool is_awaited(const cake__resp_call_t *call)
 {
-    const cake__interests_t *interests = &call->client->server->interests;
+    const cake__interests_t *interests = &cake__client_of(call)->server->interests;
     if (interests->counts[CAKE__AWAITED] == 0)
         return false;
-    for (size_t at = 0; (at = cake__command_next_key(listed->command, call->argv, call->argc, at)) != 0;)
+    for (size_t at = 0; (at = cake__next_key(call, at)) != 0;)
         if (cake__topic_find(interests, CAKE__AWAITED, call->argv[at]) != NULL)
             return true;
-    return is_exec(listed);
+    return is_exec(call->command);
 }
 
 /* Returns false while a command such as INFO, CONFIG or SUBSCRIBE waits for other nodes or for a count of keys. */
-static bool is_prepared(const cake__resp_call_t *call, const cake__listed_t *listed)
+static bool is_prepared(const cake__resp_call_t *call)
 {
-    if (!cake__forward_prepare(call, listed))
+    if (!cake__forward_prepare(call))
         return false;
-    return listed->command->run == cake__run_pubsub
-               ? cake__census_collect(call)
-               : listed->command->run != cake__run_info || cake__info_prepare(call);
+    return call->command->role == ROLE_PUBSUB ? cake__census_collect(call)
+                                              : call->command->role != ROLE_INFO || cake__info_prepare(call);
 }
 
-static outcome_t run_plainly(cake__resp_call_t *call, const cake__listed_t *listed)
+static outcome_t run_plainly(cake__resp_call_t *call)
 {
-    listed->command->run(call);
-    return call->client->wants_to_wait ? AGAIN : DONE;
+    call->command->run(call);
+    return cake__client_of(call)->wants_to_wait ? AGAIN : DONE;
 }
 
 /* A command that pauses is not atomic anyway, so its keys are not validated. */
-static void run_on_data(cake__resp_call_t *call, const cake__listed_t *listed)
+static void run_on_data(cake__resp_call_t *call)
 {
-    const bool is_resumed = call->client->listing != NULL;
-    if (call->client->tracking.is_on)
-        cake__track(call, listed);
-    if (cake__runs_scripts(listed))
-        cake__monitor(call, listed);
-    call->txn->may_pause = (listed->flags & CAKE__COMMAND_NO_SCRIPT) == 0;
-    listed->command->run(call);
+    const bool is_resumed = cake__client_of(call)->caller.listing != NULL;
+    if (cake__client_of(call)->tracking.is_on)
+        cake__track(call);
+    if (cake__runs_scripts(call->command))
+        cake__monitor(call);
+    call->txn->may_pause = !cake__has_flag(call, CMD_NO_SCRIPT);
+    call->command->run(call);
     call->txn->may_pause = false;
-    if (call->txn->err == 0 && !is_resumed && cake__needs_validation(call, listed))
-        cake__read_set_add_command(call, listed);
+    if (call->txn->err == 0 && !is_resumed && cake__needs_validation(call))
+        cake__read_set_add_command(call);
 }
 
-static bool is_lost_read(const cake__resp_client_t *client, const cake__listed_t *listed)
+static bool is_lost_read(const cake__resp_client_t *client, const cake__command_t *command)
 {
-    return client->commands < client->lost.reads_until && (listed->flags & CAKE__COMMAND_WATCHES) == 0;
+    return client->commands < client->lost.reads_until && (command->flags & CMD_WATCH) == 0;
 }
 
-static outcome_t run_in_step(cake__resp_call_t *call, const cake__listed_t *listed, cake__resp_db_t *db)
+static outcome_t run_in_step(cake__resp_call_t *call, cake__resp_db_t *db)
 {
-    cake__resp_client_t *client = call->client;
+    cake__resp_client_t *client = cake__client_of(call);
     cake__resp_server_t *server = client->server;
     cake__step_t *step = &server->step;
     size_t answer = client->out.len, published = server->messages.len;
     const uint64_t edits_before = call->txn->edits_made;
-    bool does_write = writes(client, listed);
-    if (does_write ? client->commands < client->lost.until : db != NULL && is_lost_read(client, listed)) {
-        if (is_exec(listed))
+    bool does_write = writes(client, call->command);
+    if (does_write ? client->commands < client->lost.until : db != NULL && is_lost_read(client, call->command)) {
+        if (is_exec(call->command))
             cake__multi_end(client);
         cake__reply_node_failure(server, &call->reply, client->lost.err, NULL);
         return DONE;
     }
-    client->has_run_write = (listed->flags & CAKE__COMMAND_WRITES) != 0;
+    client->has_run_write = cake__has_flag(call, CMD_WRITE);
     step->is_isolated = is_isolated(client);
     if (db != NULL) {
         step->db = db;
@@ -245,11 +242,11 @@ static outcome_t run_in_step(cake__resp_call_t *call, const cake__listed_t *list
         if (has_paused(call->txn))
             return AGAIN;
     }
-    run_on_data(call, listed);
+    run_on_data(call);
     cake__txn_release(call->txn);
     if (call->txn->err != CAKE__PAUSED)
-        cake__listing_drop(&client->listing);
-    if (client->wants_to_wait && !cake__await_keys(call, listed->command))
+        cake__listing_drop(&client->caller.listing);
+    if (client->wants_to_wait && !cake__await_keys(call))
         cake__txn_fail(call->txn, CAKE_ENOMEM);
     client->wants_to_wait &= call->txn->err == 0;
     if (has_paused(call->txn) || client->wants_to_wait) {
@@ -265,7 +262,7 @@ static outcome_t run_in_step(cake__resp_call_t *call, const cake__listed_t *list
         step->has_empty_write |= is_empty && db->level != CAKE_NONE;
         step->writers += !client->has_written;
         step->writer = client;
-        step->wakes |= !is_empty && is_awaited(call, listed);
+        step->wakes |= !is_empty && is_awaited(call);
         client->has_written = true;
         client->last_write = client->commands;
         if ((db->level != CAKE_NONE || step->drops != CAKE__DROPS_NONE) && step->is_answered)
@@ -275,18 +272,19 @@ static outcome_t run_in_step(cake__resp_call_t *call, const cake__listed_t *list
 }
 
 /* The command makes no edits, so its failure affects no other command. */
-static outcome_t run_overtaking(cake__resp_call_t *call, const cake__listed_t *listed)
+static outcome_t run_overtaking(cake__resp_call_t *call)
 {
-    cake__resp_client_t *client = call->client;
+    cake__resp_client_t *client = cake__client_of(call);
     cake__txn_t *txn = call->txn;
     const size_t answer = client->out.len, published = client->server->messages.len;
-    if ((listed->flags & CAKE__COMMAND_WATCHES) != 0 && client->unwatches)
+    if (cake__has_flag(call, CMD_WATCH) && client->unwatches)
         return ELSEWHERE;
     client->has_run_write = false;
     cake__db_open(&client->server->dbs[client->db].keys, txn);
     if (txn->err != CAKE__PAUSED)
-        run_on_data(call, listed);
-    if (cake__runs_scripts(listed) && cake__needs_script_thread(client)) { /* A long script would delay the writers. */
+        run_on_data(call);
+    if (cake__runs_scripts(call->command) &&
+        cake__needs_script_thread(client)) { /* A long script would delay the writers. */
         client->slow_command = 0;
         client->is_deferred = client->was_deferred = true;
         txn->err = CAKE__PAUSED;
@@ -303,33 +301,33 @@ static outcome_t run_overtaking(cake__resp_call_t *call, const cake__listed_t *l
 }
 
 /* Commands on strong keys run between steps, but a long script gets a step of its own on the script thread. */
-static outcome_t run_on_strong_key(cake__resp_call_t *call, const cake__listed_t *listed)
+static outcome_t run_on_strong_key(cake__resp_call_t *call)
 {
-    cake__step_t *step = &call->client->server->step;
-    if (cake__errand_needs_script_thread(call->client)) {
+    cake__step_t *step = &cake__client_of(call)->server->step;
+    if (cake__errand_needs_script_thread(cake__client_of(call))) {
         if (!step->is_on_script_thread || step->db != NULL || step->ran > 0)
             return ELSEWHERE;
         step->is_isolated = true;
     } else if (step->is_reading) {
         return ELSEWHERE;
     }
-    return cake__errand_run(call, listed) ? DONE : AGAIN;
+    return cake__errand_run(call) ? DONE : AGAIN;
 }
 
-static outcome_t run_somewhere(cake__resp_call_t *call, const cake__listed_t *listed)
+static outcome_t run_somewhere(cake__resp_call_t *call)
 {
-    cake__resp_client_t *client = call->client;
+    cake__resp_client_t *client = cake__client_of(call);
     cake__resp_server_t *server = client->server;
     const cake__step_t *step = &server->step;
-    const bool is_forwarded = cake__forward_is_answered(client) || cake__is_forwarded(client, listed);
+    const bool is_forwarded = cake__forward_is_answered(client) || cake__is_forwarded(client, call->command);
     if (is_forwarded && step->is_reading)
         return ELSEWHERE;
     if (step->is_writing &&
-        (is_forwarded ? is_exec(listed) : is_lost_read(client, listed) || !cake__may_overtake(call, listed))) {
+        (is_forwarded ? is_exec(call->command) : is_lost_read(client, call->command) || !cake__may_overtake(call))) {
         client->is_deferred = client->was_deferred = true;
         return AGAIN;
     }
-    if (cake__forward_is_answered(client) && cake__forward_take(call, listed))
+    if (cake__forward_is_answered(client) && cake__forward_take(call))
         return DONE;
     if (client->wants_to_wait)
         return AGAIN;
@@ -337,40 +335,41 @@ static outcome_t run_somewhere(cake__resp_call_t *call, const cake__listed_t *li
         cake__reply_error(&call->reply, "UNBLOCKED client unblocked via CLIENT UNBLOCK");
         return DONE;
     }
-    if ((listed->flags & CAKE__COMMAND_STATE) != 0 || listed->command->run == cake__run_pubsub)
-        return step->is_reading ? ELSEWHERE : is_prepared(call, listed) ? run_plainly(call, listed) : AGAIN;
-    client->is_paused = step->pause == CAKE__PAUSE_ALL || (step->pause == CAKE__PAUSE_WRITES && writes(client, listed));
+    if (cake__has_flag(call, CMD_ON_LOOP) || call->command->role == ROLE_PUBSUB)
+        return step->is_reading ? ELSEWHERE : is_prepared(call) ? run_plainly(call) : AGAIN;
+    client->is_paused =
+        step->pause == CAKE__PAUSE_ALL || (step->pause == CAKE__PAUSE_WRITES && writes(client, call->command));
     if (client->is_paused)
         return AGAIN;
     if (is_forwarded)
-        return cake__forward_command(call, listed) ? DONE : AGAIN;
-    if ((listed->flags & CAKE__COMMAND_NO_DATA) != 0)
-        return run_plainly(call, listed);
-    if (call->is_strong || (is_exec(listed) && cake__multi_is_strong(client)))
-        return run_on_strong_key(call, listed);
+        return cake__forward_command(call) ? DONE : AGAIN;
+    if (cake__has_flag(call, CMD_NO_DATA))
+        return run_plainly(call);
+    if (cake__is_on_register(call) || (is_exec(call->command) && cake__multi_is_strong(client)))
+        return run_on_strong_key(call);
     if (cake__isolation_lacks_lock(client)) {
         client->awaits_lock = client->was_deferred = true;
         return AGAIN;
     }
     if (step->is_writing)
-        return step->is_reading ? run_overtaking(call, listed) : ELSEWHERE;
-    unsigned number = !is_exec(listed)      ? cake__db_of(listed, client->db)
-                      : client->is_in_multi ? client->multi.db
-                                            : CAKE__NO_DB;
+        return step->is_reading ? run_overtaking(call) : ELSEWHERE;
+    unsigned number = !is_exec(call->command) ? cake__db_of(call->command, client->db)
+                      : client->is_in_multi   ? client->multi.db
+                                              : CAKE__NO_DB;
     cake__resp_db_t *db = number == CAKE__NO_DB ? NULL : &server->dbs[number];
-    return step->is_reading && fits_step(client, listed, db) ? run_in_step(call, listed, db) : ELSEWHERE;
+    return step->is_reading && fits_step(client, call->command, db) ? run_in_step(call, db) : ELSEWHERE;
 }
 
 /* ---- commands -----------------------------------------------------------------------------------------------------*/
 
-static void end_command(cake__resp_client_t *client, const cake__listed_t *listed, size_t answer)
+static void end_command(cake__resp_client_t *client, const cake__command_t *command, size_t answer)
 {
-    unsigned flags = listed == NULL ? 0 : listed->flags;
-    if ((client->is_silent || client->skips > 0) && (flags & CAKE__COMMAND_PUSHES) == 0)
+    unsigned flags = command == NULL ? 0 : command->flags;
+    if ((client->is_silent || client->skips > 0) && (flags & CMD_PUSHES) == 0)
         client->out.len = answer;
     client->skips -= client->skips > 0;
-    client->has_opted &= client->is_in_multi || (flags & CAKE__COMMAND_KEEPS_OPTION) != 0;
-    cake__listing_drop(&client->listing); /* it may have been refused after a pause */
+    client->has_opted &= client->is_in_multi || (command != NULL && command->role == ROLE_CLIENT);
+    cake__listing_drop(&client->caller.listing); /* it may have been refused after a pause */
     client->asked = client->out.len;
     client->commands++;
     client->active_ms = cake__current_txn(client->server)->now_ms;
@@ -386,54 +385,56 @@ static void end_command(cake__resp_client_t *client, const cake__listed_t *liste
 }
 
 /* Scripts and transactions are checked only here, so a conflict of modes cannot stop them halfway. */
-static bool may_start(cake__resp_call_t *call, const cake__listed_t *listed)
+static bool may_start(cake__resp_call_t *call)
 {
-    const cake__resp_client_t *client = call->client;
+    const cake__resp_client_t *client = cake__client_of(call);
     const unsigned db = client->is_in_multi ? client->multi.selected : client->db;
-    return may_run(call, listed, db) && (!(cake__needs_data(listed) || cake__may_write(listed)) ||
-                                         cake__modes_admit(client->server, &call->reply, db));
+    return may_run(call, db) && (!(cake__needs_data(call->command) || cake__may_write(call->command)) ||
+                                 cake__modes_admit(client->server, &call->reply, db));
 }
 
 static outcome_t run_command(cake__resp_client_t *client)
 {
-    cake__resp_call_t call = cake__call_of(client, client->request.argv, client->request.argc);
-    cake__listed_t *listed = cake__listed_find(&client->server->table, call.argv[0]);
+    cake__command_slot_t *slot = cake__command_slot_find(&client->server->runtime.table, client->request.argv[0]);
+    const cake__command_t *command = slot == NULL ? NULL : slot->command;
+    cake__resp_call_t call = make_call(client, command, client->request.argv, client->request.argc);
     size_t answer = client->out.len;
-    client->last_command = listed == NULL ? NULL : listed->command->name;
-    client->last_subcommand = NULL;
-    if (listed == NULL)
+    client->last_command = command == NULL ? NULL : command->name;
+    client->caller.subcommand = NULL;
+    if (command == NULL)
         refuse_unknown(&call);
-    call.is_strong = client->errand != NULL; /* it may have happened: to refuse it now would be a lie */
-    cake__busy_verdict_t verdict = listed == NULL ? CAKE__BUSY_REJECTED : CAKE__BUSY_PASSED;
-    if (listed != NULL && !call.is_strong && !cake__forward_is_answered(client))
-        verdict = may_start(&call, listed) ? cake__busy_check(&call, listed) : CAKE__BUSY_REJECTED;
+    if (client->errand != NULL) /* The command may have taken effect, so it can no longer be refused. */
+        call.db = CAKE__REGISTER_CAPABILITIES;
+    cake__busy_verdict_t verdict = command == NULL ? CAKE__BUSY_REJECTED : CAKE__BUSY_PASSED;
+    if (command != NULL && client->errand == NULL && !cake__forward_is_answered(client))
+        verdict = may_start(&call) ? cake__busy_check(&call) : CAKE__BUSY_REJECTED;
     if (verdict == CAKE__BUSY_NEEDS_LOOP || verdict == CAKE__BUSY_INQUIRING)
         return verdict == CAKE__BUSY_NEEDS_LOOP ? ELSEWHERE : AGAIN;
     if (verdict == CAKE__BUSY_REJECTED) {
         client->multi.is_refused = true;
-        if (listed != NULL && is_exec(listed) && client->is_in_multi)
+        if (command != NULL && is_exec(command) && client->is_in_multi)
             cake__multi_end(client); /* for its client the transaction is over */
-        if (listed != NULL)
-            cake__stat_add(&listed->rejected, 1);
+        if (command != NULL)
+            cake__stat_add(&slot->rejected, 1);
         cake__count_error(client->server, &client->out, answer);
     } else if (verdict == CAKE__BUSY_ANSWERED) {
-        cake__count_command(&call, listed, answer);
-    } else if (client->is_in_multi && (listed->flags & CAKE__COMMAND_AT_ONCE) == 0) {
-        cake__multi_queue(&call, listed->command);
+        cake__count_command(&call, slot, answer);
+    } else if (client->is_in_multi && (command->flags & CMD_NO_QUEUE) == 0) {
+        cake__multi_queue(&call);
     } else {
         bool has_waited = client->waits_until_ms != 0;
-        outcome_t outcome = run_somewhere(&call, listed);
+        outcome_t outcome = run_somewhere(&call);
         if (outcome != DONE) {
             client->out.len = answer;
             if (client->wants_to_wait && !has_waited)
-                cake__monitor(&call, listed);
+                cake__monitor(&call);
             client->is_waiting = client->wants_to_wait;
             client->wants_to_wait = false;
             return outcome;
         }
-        cake__count_command(&call, listed, answer);
+        cake__count_command(&call, slot, answer);
     }
-    end_command(client, listed, answer);
+    end_command(client, command, answer);
     return DONE;
 }
 

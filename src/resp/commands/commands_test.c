@@ -2,7 +2,7 @@
 #include <stdlib.h>
 
 #include "resp/clients_test.h"
-#include "resp/commands/table.h"
+#include "resp/commands/registry.h"
 
 #define END  "$3\r\nend\r\n"
 #define MANY 5000 /* more than two steps read */
@@ -354,40 +354,21 @@ static void a_lack_of_memory_shortens_no_answer(void **state)
 
 /* ---- rows ---------------------------------------------------------------------------------------------------------*/
 
-static void each_command_tells_its_keys(void **state)
+/* The manual takes its column of modes from CMD_DATASET. Some stream commands reject these arguments first. */
+static void commands_that_need_a_dataset_are_rejected_in_a_cache(void **state)
 {
-    static const char *const lines[] = {"get K",
-                                        "mset K v K v",
-                                        "blpop K K 0",
-                                        "bitop and K K K",
-                                        "zunionstore K 2 K K weights 1 2",
-                                        "zunion 1 K withscores",
-                                        "blmpop 0 2 K K left",
-                                        "sintercard 9 a",
-                                        "object encoding K",
-                                        "object help",
-                                        "xread count 1 block 0 streams K K 0 $",
-                                        "xreadgroup group streams streams noack streams K >",
-                                        "xread streams a b 0",
-                                        "xgroup create K g $",
-                                        "xinfo help",
-                                        "keys *"};
-    static cake__commands_t table;
-    cake__commands_init(&table);
-    for (size_t i = 0; i < CAKE_COUNT_OF(lines); i++) {
-        cake_slice_t words[16];
-        size_t count = 0, key = 0;
-        for (const char *at = lines[i]; *at != '\0'; at += strspn(at, " ")) {
-            words[count] = cake__slice(at, strcspn(at, " "));
-            at += words[count++].len;
+    scene_t scene;
+    scene_open(&scene, 1, 0);
+    for (size_t i = 0; cake__data_commands[i] != NULL; i++) {
+        for (const cake__command_t *row = cake__data_commands[i]; row->name != NULL; row++) {
+            const char *reply =
+                ask(&scene.clients[1], "%s%.*s", row->name, 2 * (abs(row->arity) - 1), " 1 1 1 1 1 1 1");
+            const bool is_rejected = strstr(reply, "requires a database in mode consistent") != NULL;
+            if (is_rejected != ((row->flags & CMD_DATASET) != 0) && !(row->group == GROUP_STREAM && *reply == '-'))
+                fail_msg("%s: %s", row->name, reply);
         }
-        const cake__command_t *command = cake__command_find(&table, words[0]);
-        for (size_t at = 1; at < count; at++) {
-            if (*(const char *)words[at].data == 'K')
-                assert_int_equal(key = cake__command_next_key(command, words, count, key), at);
-        }
-        assert_int_equal(cake__command_next_key(command, words, count, key), 0);
     }
+    scene_close(&scene);
 }
 
 int main(void)
@@ -404,7 +385,7 @@ int main(void)
         cmocka_unit_test(answers_that_take_several_steps_are_whole),
         cmocka_unit_test(a_scan_goes_page_by_page_and_misses_nothing_wherever_it_is_sent),
         cmocka_unit_test(a_lack_of_memory_shortens_no_answer),
-        cmocka_unit_test(each_command_tells_its_keys),
+        cmocka_unit_test(commands_that_need_a_dataset_are_rejected_in_a_cache),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

@@ -2,59 +2,47 @@
 
 #include "rdb/decode.h"
 #include "rdb/encode.h"
+#include "resp/commands/registry.h"
+#include "types/engine/direct.h"
 
 #define FIRST_ITEM          (UINT64_C(1) << 63) /* A list can grow equally far in both directions from this number. */
 #define BYTES_PER_OPERATION 64u                 /* Encoding or verifying so many bytes uses up one operation. */
-
-static const cake__key_kind_t kinds_by_type[] = {
-    [CAKE_RDB_STRING] = CAKE__KEY_STRING, [CAKE_RDB_LIST] = CAKE__KEY_LIST, [CAKE_RDB_SET] = CAKE__KEY_SET,
-    [CAKE_RDB_ZSET] = CAKE__KEY_SORTED,   [CAKE_RDB_HASH] = CAKE__KEY_HASH, [CAKE_RDB_STREAM] = CAKE__KEY_STREAM,
-};
 
 typedef struct {
     cake__txn_t *txn;
     cake_slice_t key;
     cake__key_kind_t kind;
     uint64_t count; /* So many elements have been visited. */
-    cake__stream_restorer_t restorer;
 } restoration_t;
 
 /* ---- DUMP -------------------------------------------------------------------------------------------------------- */
 
-static cake_rdb_type_t type_of_kind(cake__key_kind_t kind)
+void cake__dump_string(cake__resp_call_t *call, const cake__object_t *object, cake_rdb_visit_fn visit, void *arg)
 {
-    size_t type = 0;
-    while (type < CAKE_COUNT_OF(kinds_by_type) && kinds_by_type[type] != kind)
-        type++;
-    CAKE_ASSERT(type < CAKE_COUNT_OF(kinds_by_type));
-    return (cake_rdb_type_t)type;
+    (void)visit(arg, &(cake_rdb_element_t){.value = cake__object_string(object)});
 }
 
-static void encode_members(const cake__object_t *object, cake__rdb_encoder_t *encoder)
+void cake__dump_items(cake__resp_call_t *call, const cake__object_t *object, cake_rdb_visit_fn visit, void *arg)
 {
     cake__order_walk_t walk = cake__order_from(&object->collection->by_name, 0, false);
-    while (walk.left > 0 && encoder->err == 0) {
+    for (int err = 0; walk.left > 0 && err == 0;) {
         const cake__scored_t *member = cake__order_next(&walk);
         cake_rdb_element_t item = {.name = member->name, .value = member->value, .expires_ms = member->expires_ms};
         if (object->kind == CAKE__KEY_SORTED)
             item.score = cake__score_of(cake__load_be(member->value.data, sizeof(uint64_t)));
-        (void)cake__rdb_encoder_add(encoder, &item);
+        err = visit(arg, &item);
     }
 }
 
 void cake__dump_write(cake__resp_call_t *call, const cake__object_t *object, cake__buf_t *out)
 {
+    const cake__data_type_t *type = &cake__data_types[object->kind];
     cake__rdb_encoder_t encoder;
     if (!cake__direct_spend(call->txn, (size_t)cake__object_bytes(object) / BYTES_PER_OPERATION))
         return;
     cake__rdb_encoder_init(&encoder, CAKE_RDB_REDIS, out->alloc, out->max);
-    cake__rdb_encoder_begin(&encoder, type_of_kind(object->kind));
-    if (object->kind == CAKE__KEY_STRING)
-        (void)cake__rdb_encoder_add(&encoder, &(cake_rdb_element_t){.value = cake__object_string(object)});
-    else if (object->kind == CAKE__KEY_STREAM)
-        cake__stream_visit(call, cake__object_key(object), cake__rdb_encoder_add, &encoder);
-    else
-        encode_members(object, &encoder);
+    cake__rdb_encoder_begin(&encoder, type->rdb_type);
+    type->dump(call, object, cake__rdb_encoder_add, &encoder);
     cake__rdb_put_dump(out, &encoder);
     cake__txn_fail(call->txn, out->err);
     cake__rdb_encoder_free(&encoder);
@@ -93,8 +81,21 @@ bool cake__dump_check(cake__resp_call_t *call, cake_slice_t dump)
     return (input.err == 0 && restoration.count > 0) || cake__reject(call, "ERR Bad data format");
 }
 
-static void restore_member(const restoration_t *restoration, const cake_rdb_element_t *item)
+static int restore_value(void *arg, const cake_rdb_element_t *element)
 {
+    const restoration_t *restoration = arg;
+    cake__direct_set_string(restoration->txn, restoration->key, element->value, 0);
+    return restoration->txn->err == 0 ? 0 : CAKE_ECANCELED;
+}
+
+void cake__restore_string(cake__resp_call_t *call, cake__key_kind_t kind, cake_slice_t key, cake__rdb_input_t *input)
+{
+    cake__rdb_dump_decode(input, restore_value, &(restoration_t){call->txn, key, kind});
+}
+
+static int restore_item(void *arg, const cake_rdb_element_t *item)
+{
+    restoration_t *restoration = arg;
     cake__effect_t put = {CAKE__EFFECT_PUT,     .key = restoration->key,        .name = item->name,
                           .value = item->value, .expires_ms = item->expires_ms, .kind = restoration->kind};
     uint8_t bytes[sizeof(uint64_t)];
@@ -108,28 +109,29 @@ static void restore_member(const restoration_t *restoration, const cake_rdb_elem
     }
     if (item->expires_ms == 0 || item->expires_ms > restoration->txn->now_ms)
         cake__direct_change(restoration->txn, put);
-}
-
-static int restore_element(void *arg, const cake_rdb_element_t *element)
-{
-    restoration_t *restoration = arg;
-    if (restoration->kind == CAKE__KEY_STRING)
-        cake__direct_set_string(restoration->txn, restoration->key, element->value, 0);
-    else if (restoration->kind == CAKE__KEY_STREAM)
-        cake__stream_restore(&restoration->restorer, element);
-    else
-        restore_member(restoration, element);
     restoration->count++;
     return restoration->txn->err == 0 ? 0 : CAKE_ECANCELED;
 }
 
+void cake__restore_items(cake__resp_call_t *call, cake__key_kind_t kind, cake_slice_t key, cake__rdb_input_t *input)
+{
+    cake__rdb_dump_decode(input, restore_item, &(restoration_t){call->txn, key, kind});
+}
+
+static cake__key_kind_t kind_of_rdb_type(cake_rdb_type_t type)
+{
+    size_t kind = CAKE__KEY_STRING;
+    while (kind < CAKE__KEY_KINDS && cake__data_types[kind].rdb_type != type)
+        kind++;
+    CAKE_ASSERT(kind < CAKE__KEY_KINDS);
+    return (cake__key_kind_t)kind;
+}
+
 void cake__dump_restore(cake__resp_call_t *call, cake_slice_t key, cake_slice_t dump)
 {
-    /* A stream that claims to exist already sends no event when its header is written. */
-    restoration_t restoration = {call->txn, key, .restorer.stream = {call, key, .exists = true}};
     cake__rdb_input_t input;
-    restoration.kind = kinds_by_type[cake__rdb_dump_open(&input, dump, call->txn->alloc)];
-    cake__rdb_dump_decode(&input, restore_element, &restoration);
+    const cake__key_kind_t kind = kind_of_rdb_type(cake__rdb_dump_open(&input, dump, call->txn->alloc));
+    cake__data_types[kind].restore(call, kind, key, &input);
     cake__rdb_input_free(&input);
     cake__txn_fail(call->txn, input.err);
 }

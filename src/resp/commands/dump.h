@@ -5,26 +5,29 @@
 
 #include <datacake/rdb.h>
 
-#include "resp/commands/stream.h"
+#include "resp/commands/call.h"
+
+struct cake__object;
+struct cake__rdb_input;
 
 /* Writes the payload of an object of the current database to an empty buffer. */
-void cake__dump_write(cake__resp_call_t *call, const cake__object_t *object, cake__buf_t *out);
+void cake__dump_write(cake__resp_call_t *call, const struct cake__object *object, cake__buf_t *out);
 /* Validates a payload from a client without changing anything. Replies with an error before it returns false. */
 bool cake__dump_check(cake__resp_call_t *call, cake_slice_t dump);
 /* Creates a key that does not exist from a valid payload. Fields that have expired are left out. Sends no events. */
 void cake__dump_restore(cake__resp_call_t *call, cake_slice_t key, cake_slice_t dump);
 
-/* ---- Streams (stream_dump.c) ------------------------------------------------------------------------------------- */
+/* ---- The functions of each data type (registry.h) ---------------------------------------------------------------- */
 
-/* The group and the consumer are those of the latest elements. */
-typedef struct cake__stream_restorer {
-    cake__stream_t stream;
-    cake__stream_group_t group;
-    cake__stream_consumer_t consumer;
-} cake__stream_restorer_t;
+/* Passes each element of an object to `visit`. */
+typedef void cake__dump_fn(cake__resp_call_t *call, const struct cake__object *object, cake_rdb_visit_fn visit,
+                           void *arg);
+/* Decodes an opened payload, which is known to be valid, into a key that does not exist. */
+typedef void cake__restore_fn(cake__resp_call_t *call, cake__key_kind_t kind, cake_slice_t key,
+                              struct cake__rdb_input *input);
 
-void cake__stream_visit(cake__resp_call_t *call, cake_slice_t key, cake_rdb_visit_fn visit, void *arg);
-/* Writes the records of one element. The other stream files trust their records, and src/rdb has validated the element. */
-void cake__stream_restore(cake__stream_restorer_t *restorer, const cake_rdb_element_t *element);
+/* The functions for items serve every type whose elements are plain fields, members or list items. */
+cake__dump_fn cake__dump_string, cake__dump_items, cake__dump_stream;
+cake__restore_fn cake__restore_string, cake__restore_items, cake__restore_stream;
 
 #endif

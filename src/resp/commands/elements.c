@@ -1,6 +1,7 @@
 /* elements.c counts, reads and deletes the elements of any type of collection. An element is deleted even if it does
  * not exist here, because another node may have added it a moment ago, and the later write wins. */
-#include "resp/commands/rows.h"
+#include "resp/commands/collections.h"
+#include "resp/commands/registry.h"
 
 static bool check_type(cake__resp_call_t *call)
 {
@@ -21,7 +22,7 @@ static bool has_element(cake__resp_call_t *call, cake_slice_t name)
     return exists;
 }
 
-static void run_size(cake__resp_call_t *call)
+void cake__run_count(cake__resp_call_t *call)
 {
     if (check_type(call))
         cake__reply_integer(&call->reply,
@@ -42,13 +43,13 @@ static void reply_element(cake__resp_call_t *call, cake_slice_t name)
         cake__reply_value(call, exists ? &element.value : NULL);
 }
 
-static void run_get(cake__resp_call_t *call)
+void cake__run_get_element(cake__resp_call_t *call)
 {
     if (check_type(call))
         reply_element(call, call->argv[2]);
 }
 
-static void run_get_many(cake__resp_call_t *call)
+void cake__run_get_elements(cake__resp_call_t *call)
 {
     if (!check_type(call))
         return;
@@ -59,7 +60,7 @@ static void run_get_many(cake__resp_call_t *call)
     }
 }
 
-static void run_remove(cake__resp_call_t *call)
+void cake__run_remove_elements(cake__resp_call_t *call)
 {
     cake__key_kind_t kind = cake__kind_of_command(call);
     int64_t removed = 0;
@@ -69,18 +70,7 @@ static void run_remove(cake__resp_call_t *call)
         removed += has_element(call, call->argv[i]);
         cake__element_delete(call->txn, kind, call->argv[1], call->argv[i]);
     }
-    const cake__command_name_t name = cake__command_name(call);
     if (removed > 0)
-        cake__notify_removed(call, kind, name.text, call->argv[1]);
+        cake__notify_removed(call, kind, call->command->name, call->argv[1]);
     cake__reply_integer(&call->reply, removed);
 }
-
-const cake__command_t cake__element_rows[] = {
-    {"hdel", run_remove, -3, WRITES, 1, 1, 1},     {"hget", run_get, 3, READS, 1, 1, 1},
-    {"hlen", run_size, 2, READS, 1, 1, 1},         {"hmget", run_get_many, -3, READS, 1, 1, 1},
-    {"llen", run_size, 2, READS, 1, 1, 1},         {"scard", run_size, 2, READS, 1, 1, 1},
-    {"sismember", run_get, 3, READS, 1, 1, 1},     {"smismember", run_get_many, -3, READS, 1, 1, 1},
-    {"srem", run_remove, -3, WRITES, 1, 1, 1},     {"zcard", run_size, 2, READS, 1, 1, 1},
-    {"zmscore", run_get_many, -3, READS, 1, 1, 1}, {"zrem", run_remove, -3, WRITES, 1, 1, 1},
-    {"zscore", run_get, 3, READS, 1, 1, 1},        {NULL},
-};

@@ -4,7 +4,8 @@
 #include <math.h>
 #include <stdio.h>
 
-#include "resp/commands/rows.h"
+#include "resp/commands/args.h"
+#include "resp/commands/listing.h"
 #include "types/engine/direct.h"
 
 #define GRID_BITS     26
@@ -12,6 +13,9 @@
 #define LATITUDE_MAX  85.05112878 /* The Web Mercator projection ends here. */
 #define RADIUS_M      6372797.560856
 #define RADIANS       (M_PI / 180)
+
+/* The variant of a row says how the command differs from GEOPOS or GEOSEARCH. */
+enum { AS_GEOHASH = 1, AROUND_POINT, AROUND_MEMBER };
 
 typedef struct {
     double longitude, latitude;
@@ -158,7 +162,7 @@ static void run_geoadd(cake__resp_call_t *call)
 
 static void run_geopos(cake__resp_call_t *call)
 {
-    bool as_hash = cake__is_named(call, "geohash");
+    const bool as_hash = call->command->variant == AS_GEOHASH;
     point_t point;
     if (!cake__check_type(call, call->argv[1], CAKE__KEY_SORTED))
         return;
@@ -253,15 +257,20 @@ static bool is_store_option(cake_slice_t arg)
     return cake__arg_is(arg, "store") || cake__arg_is(arg, "storedist");
 }
 
-/* The only other option with a value is COUNT, whose value is a number. */
-size_t cake__geo_target(const cake_slice_t *args, size_t count)
+/* Finds the key of the last STORE or STOREDIST. The only other option with a value is COUNT, which has a number. */
+static size_t find_store_key(const cake__command_t *command, const cake_slice_t *argv, size_t argc, size_t after)
 {
     size_t target = 0;
-    for (size_t i = cake__arg_is(args[0], "georadius") ? 6 : 5; i + 1 < count; i++) {
-        if (is_store_option(args[i]))
+    for (size_t i = (size_t)-command->arity; i + 1 < argc; i++) {
+        if (is_store_option(argv[i]))
             target = ++i;
     }
-    return target;
+    return target > after ? target : 0;
+}
+
+static unsigned refine_georadius(const cake__command_t *command, const cake_slice_t *argv, size_t argc)
+{
+    return command->flags | (find_store_key(command, argv, argc, 0) != 0 ? CMD_WRITE : 0);
 }
 
 /* Parses the options from argument `i` on. */
@@ -384,7 +393,7 @@ static void reply_found(const cake__reply_t *reply, const search_t *search, cons
  * database can add a write to such a command. */
 static bool may_store_radius(cake__resp_call_t *call)
 {
-    if (!call->is_consistent)
+    if (!call->db.has_dataset)
         return cake__reject(call, "ERR STORE and STOREDIST are not supported: use GEOSEARCHSTORE");
     if (call->txn->direct->full_disk != NULL)
         cake__direct_reject_growth(call->txn, call->txn->direct->full_disk);
@@ -394,22 +403,21 @@ static bool may_store_radius(cake__resp_call_t *call)
 /* GEORADIUS and GEORADIUSBYMEMBER have the center and the radius after the key, without option names. */
 static bool parse_command(cake__resp_call_t *call, bool stores, search_t *search)
 {
-    const cake__command_name_t name = cake__command_name(call);
-    int from = strstr(name.text, "member") != NULL ? FROM_MEMBER : FROM_POINT;
+    int from = call->command->variant == AROUND_MEMBER ? FROM_MEMBER : FROM_POINT;
     size_t area = from == FROM_MEMBER ? 3 : 4;
     if (!cake__check_type(call, search->key, CAKE__KEY_SORTED))
         return false;
-    if (strstr(name.text, "radius") == NULL)
+    if (call->command->variant == 0)
         return parse_search(call, 2 + stores, search);
     search->is_radius_form = search->has[from] = search->has[BY_RADIUS] = true;
-    search->target = strstr(name.text, "_ro") != NULL ? 0 : cake__geo_target(call->argv, call->argc);
+    search->target = cake__next_key(call, 1);
     return parse_option(call, from, call->argv + 2, search) && parse_area(call, call->argv + area, false, search) &&
            parse_search(call, area + 2, search) && (search->target == 0 || may_store_radius(call));
 }
 
 static void run_search(cake__resp_call_t *call)
 {
-    bool stores = cake__is_named(call, "geosearchstore");
+    const bool stores = cake__has_flag(call, CMD_WRITE);
     search_t search = {.key = call->argv[1 + stores], .target = stores, .most = INT64_MAX};
     cake__listing_t found;
     if (!parse_command(call, stores, &search))
@@ -430,16 +438,47 @@ static void run_search(cake__resp_call_t *call)
     cake__listing_free(&found);
 }
 
-const cake__command_t cake__geo_rows[] = {
-    {"geoadd", run_geoadd, -5, WRITES, 1, 1, 1},
-    {"geodist", run_geodist, -4, READS, 1, 1, 1},
-    {"geohash", run_geopos, -2, READS, 1, 1, 1},
-    {"geopos", run_geopos, -2, READS, 1, 1, 1},
-    {"georadius", run_search, -6, CAKE__COMMAND_GEO_TARGET, 1, 1, 1},
-    {"georadius_ro", run_search, -6, READS, 1, 1, 1},
-    {"georadiusbymember", run_search, -5, CAKE__COMMAND_GEO_TARGET, 1, 1, 1},
-    {"georadiusbymember_ro", run_search, -5, READS, 1, 1, 1},
-    {"geosearch", run_search, -7, READS, 1, 1, 1},
-    {"geosearchstore", run_search, -8, STORES, 1, 2, 1},
+/* ---- Rows -------------------------------------------------------------------------------------------------------- */
+
+#define GEO_UNIT    "(M|KM|FT|MI)"
+#define GEO_DETAILS "[WITHCOORD] [WITHDIST] [WITHHASH]"
+#define GEO_ORDER   "[COUNT count [ANY]] [ASC|DESC]"
+#define GEO_AREA                                                                                                       \
+    "(FROMMEMBER member|FROMLONLAT longitude latitude) (BYRADIUS radius " GEO_UNIT "|BYBOX width height " GEO_UNIT ")"
+
+/* clang-format off */
+const cake__command_t cake__geo_commands[] = {
+    {"geoadd", run_geoadd, -5, CMD_WRITE, GROUP_GEO, {KEY(1, KEY_RW | KEY_UPDATE)},
+     "key [NX|XX] [CH] (longitude latitude member)...", "Adds members with their coordinates."},
+    {"geodist", run_geodist, -4, CMD_READONLY, GROUP_GEO, {KEY(1, KEY_RO | KEY_ACCESS)},
+     "key member other-member [M|KM|FT|MI]", "Measures the distance between two members."},
+    {"geohash", run_geopos, -2, CMD_READONLY, GROUP_GEO, {KEY(1, KEY_RO | KEY_ACCESS)},
+     "key [member...]", "Returns the geohashes of members.", .variant = AS_GEOHASH},
+    {"geopos", run_geopos, -2, CMD_READONLY, GROUP_GEO, {KEY(1, KEY_RO | KEY_ACCESS)},
+     "key [member...]", "Returns the coordinates of members."},
+    {"georadius", run_search, -6, CMD_READONLY | CMD_MAY_WRITE, GROUP_GEO,
+     {KEY(1, KEY_RO | KEY_ACCESS), KEY_AFTER("STORE", 6, KEY_OW | KEY_UPDATE),
+      KEY_AFTER("STOREDIST", 6, KEY_OW | KEY_UPDATE)},
+     "key longitude latitude radius " GEO_UNIT  GEO_DETAILS  GEO_ORDER  "[STORE destination|STOREDIST destination]",
+     "Finds the members near a point.", .variant = AROUND_POINT, .categories = ACL_WRITE | ACL_GEO,
+     .refine_flags = refine_georadius, .find_key = find_store_key, .doc_right = "read (write for `STORE`)"},
+    {"georadius_ro", run_search, -6, CMD_READONLY, GROUP_GEO, {KEY(1, KEY_RO | KEY_ACCESS)},
+     "key longitude latitude radius " GEO_UNIT  GEO_DETAILS  GEO_ORDER, "Works like GEORADIUS without STORE.",
+     .variant = AROUND_POINT},
+    {"georadiusbymember", run_search, -5, CMD_READONLY | CMD_MAY_WRITE, GROUP_GEO,
+     {KEY(1, KEY_RO | KEY_ACCESS), KEY_AFTER("STORE", 5, KEY_OW | KEY_UPDATE),
+      KEY_AFTER("STOREDIST", 5, KEY_OW | KEY_UPDATE)},
+     "key member radius " GEO_UNIT  GEO_DETAILS  GEO_ORDER " [STORE destination|STOREDIST destination]",
+     "Finds the members near a member.", .variant = AROUND_MEMBER, .categories = ACL_WRITE | ACL_GEO,
+     .refine_flags = refine_georadius, .find_key = find_store_key, .doc_right = "read (write for `STORE`)"},
+    {"georadiusbymember_ro", run_search, -5, CMD_READONLY, GROUP_GEO, {KEY(1, KEY_RO | KEY_ACCESS)},
+     "key member radius " GEO_UNIT  GEO_DETAILS  GEO_ORDER, "Works like GEORADIUSBYMEMBER without STORE.",
+     .variant = AROUND_MEMBER},
+    {"geosearch", run_search, -7, CMD_READONLY, GROUP_GEO, {KEY(1, KEY_RO | KEY_ACCESS)},
+     "key " GEO_AREA  GEO_ORDER  GEO_DETAILS, "Finds the members in a circle or box."},
+    {"geosearchstore", run_search, -8, CMD_WRITE | CMD_VALIDATED, GROUP_GEO,
+     {KEY(1, KEY_OW | KEY_UPDATE), KEY(2, KEY_RO | KEY_ACCESS)},
+     "destination source " GEO_AREA  GEO_ORDER " [STOREDIST]", "Stores the result of GEOSEARCH."},
     {NULL},
 };
+/* clang-format on */

@@ -1,16 +1,18 @@
 /* keys.c has the commands on whole keys of any type, and on whole databases. */
-#include "resp/clients/news.h"
-#include "resp/clients/session.h"
-#include "resp/commands/rows.h"
-#include "resp/commands/transfers.h"
-#include "resp/protocol/request.h"
-#include "resp/server.h"
+#include "resp/commands/keys.h"
+
+#include "resp/commands/args.h"
+#include "resp/commands/collections.h"
+#include "resp/commands/registry.h"
+#include "resp/commands/subcommand.h"
 #include "types/engine/direct.h"
 
 #define MOVED_MAX    32000u /* The store writes and deletes each element of a renamed key in one batch. */
 #define RECORD_BYTES 200u   /* A record needs about this much memory besides its key and value. */
 #define SAMPLES      5
 #define SAMPLE_BYTES (128u << 20)
+#define EMBEDDED_MAX 44u /* Redis calls a string of at most this many bytes "embstr". */
+#define OBJECT_USAGE "OBJECT ENCODING|REFCOUNT|IDLETIME|FREQ <key>"
 
 static void run_del(cake__resp_call_t *call)
 {
@@ -30,7 +32,7 @@ static void run_exists(cake__resp_call_t *call)
 
 static void run_touch(cake__resp_call_t *call)
 {
-    for (size_t i = 1; i < call->argc && call->is_consistent; i++) {
+    for (size_t i = 1; i < call->argc && call->db.has_dataset; i++) {
         cake__object_t *object = cake__direct_peek(call->txn, call->argv[i]);
         if (object != NULL)
             object->used_ms = call->txn->now_ms; /* CLIENT NO-TOUCH does not apply to this command. */
@@ -40,10 +42,10 @@ static void run_touch(cake__resp_call_t *call)
 
 static void run_type(cake__resp_call_t *call)
 {
-    cake__reply_status(&call->reply, cake__kind_name(cake__key_kind(call->txn, call->argv[1])));
+    cake__reply_status(&call->reply, cake__data_types[cake__key_kind(call->txn, call->argv[1])].name);
 }
 
-/* ---- RENAME and COPY in the store -------------------------------------------------------------------------------- */
+/* ---- Transfers in the store -------------------------------------------------------------------------------------- */
 
 typedef struct {
     cake__listing_t listing;
@@ -99,16 +101,92 @@ static bool copy_key(cake__resp_call_t *call, cake__key_kind_t kind, bool moves)
         return false;
     }
     if (call->txn->err == 0)
-        cake__notify(call, 'n', "new", to);
+        call->caller->ops->notify(call, 'n', "new", to);
     if (moves)
         cake__notify_change(call, CAKE__KEY_NONE, "rename_from", from);
     cake__notify_change(call, CAKE__KEY_NONE, moves ? "rename_to" : "copy_to", to);
     return true;
 }
 
+/* ---- Transfers in a dataset. RENAME and MOVE log a single effect, so a value may have any size. ------------------ */
+
+/* The destination of a transfer must differ from its source. */
+typedef struct {
+    unsigned db;
+    cake_slice_t key;
+    bool replaces;          /* An existing destination is overwritten. */
+    const char *from_event; /* If the event is NULL, the source is copied. Otherwise the source is removed. */
+    const char *to_event;
+} transfer_t;
+
+/* Makes keys and events refer to another database of the dataset, and returns the previous one. */
+static unsigned switch_db(cake__resp_call_t *call, unsigned db)
+{
+    const unsigned previous = call->txn->direct->db;
+    call->txn->direct->db = db;
+    return previous;
+}
+
+static void set_used(cake__txn_t *txn, cake_slice_t key, uint64_t used_ms)
+{
+    cake__object_t *object = cake__direct_peek(txn, key);
+    if (object != NULL)
+        object->used_ms = used_ms;
+}
+
+/* A copy is logged member by member. Followers rely on the size of a log entry to tell how long applying it takes. */
+static void copy_value(cake__txn_t *txn, const cake__object_t *source, cake_slice_t key)
+{
+    if (source->kind == CAKE__KEY_STRING) {
+        cake__direct_set_string(txn, key, cake__object_string(source), source->expires_ms);
+        return;
+    }
+    cake__order_walk_t walk = cake__order_from(&source->collection->by_name, 0, false);
+    while (txn->err == 0 && walk.left > 0) {
+        cake__effect_t put = cake__member_effect(cake__order_next(&walk), source->kind);
+        put.key = key;
+        cake__direct_change(txn, put);
+    }
+    if (source->expires_ms != 0)
+        cake__direct_expire(txn, key, source->expires_ms);
+}
+
+/* Transfers the key in argument 1, with its TTL. Returns false if the source is missing, or if the destination exists
+ * and may not be replaced. */
+static bool transfer_key(cake__resp_call_t *call, const transfer_t *transfer)
+{
+    cake__txn_t *txn = call->txn;
+    const cake__object_t *source = cake__direct_find(txn, call->argv[1]);
+    if (source == NULL)
+        return false;
+    const unsigned source_db = switch_db(call, transfer->db);
+    const bool is_free = transfer->replaces || cake__direct_peek(txn, transfer->key) == NULL;
+    if (is_free) {
+        (void)cake__direct_delete(txn, transfer->key);
+        cake__notify_new(call, transfer->key);
+        if (transfer->from_event == NULL)
+            copy_value(txn, source, transfer->key);
+        else
+            cake__direct_change(txn, (cake__effect_t){CAKE__EFFECT_RENAME, .key = transfer->key, .name = call->argv[1],
+                                                      .other_db = source_db});
+        set_used(txn, transfer->key, txn->now_ms);
+        (void)switch_db(call, source_db);
+        if (transfer->from_event != NULL)
+            cake__notify_change(call, CAKE__KEY_NONE, transfer->from_event, call->argv[1]);
+        (void)switch_db(call, transfer->db);
+        cake__notify_change(call, CAKE__KEY_NONE, transfer->to_event, transfer->key);
+    }
+    (void)switch_db(call, source_db);
+    return is_free;
+}
+
+/* ---- RENAME, COPY and MOVE --------------------------------------------------------------------------------------- */
+
+enum { IF_MISSING = 1 }; /* RENAMENX has this variant. */
+
 static void run_rename(cake__resp_call_t *call)
 {
-    bool is_nx = cake__is_named(call, "renamenx");
+    const bool is_nx = call->command->variant == IF_MISSING;
     cake__key_kind_t kind = cake__key_kind(call->txn, call->argv[1]);
     if (kind == CAKE__KEY_NONE) {
         (void)cake__reject(call, "ERR no such key");
@@ -116,9 +194,8 @@ static void run_rename(cake__resp_call_t *call)
     }
     bool moves = is_nx ? cake__key_kind(call->txn, call->argv[2]) == CAKE__KEY_NONE
                        : !cake__slice_equal(call->argv[1], call->argv[2]);
-    if (moves && call->is_consistent)
-        (void)cake__transfer_key(
-            call, &(cake__transfer_t){call->txn->direct->db, call->argv[2], true, "rename_from", "rename_to"});
+    if (moves && call->db.has_dataset)
+        (void)transfer_key(call, &(transfer_t){call->txn->direct->db, call->argv[2], true, "rename_from", "rename_to"});
     else if (moves && !copy_key(call, kind, true))
         return;
     if (is_nx)
@@ -127,9 +204,9 @@ static void run_rename(cake__resp_call_t *call)
         cake__reply_status(&call->reply, "OK");
 }
 
-static bool parse_copy(cake__resp_call_t *call, cake__transfer_t *copy)
+static bool parse_copy(cake__resp_call_t *call, transfer_t *copy)
 {
-    int64_t db = call->client->db;
+    int64_t db = copy->db;
     size_t db_at = 0;
     for (size_t i = 3; i < call->argc; i++) {
         if (cake__arg_is(call->argv[i], "replace"))
@@ -139,9 +216,9 @@ static bool parse_copy(cake__resp_call_t *call, cake__transfer_t *copy)
         else if (!cake__arg_integer(call, call->argv[db_at = ++i], &db))
             return false;
     }
-    if (db != (int64_t)call->client->db && call->is_consistent)
-        return cake__word_target_db(call, call->argv[db_at], copy->key, &copy->db);
-    if (db != (int64_t)call->client->db)
+    if (db != (int64_t)copy->db && call->db.has_dataset)
+        return call->caller->ops->parse_target_db(call, call->argv[db_at], copy->key, &copy->db);
+    if (db != (int64_t)copy->db)
         return cake__reject(call, "ERR copying a key to another database requires that both databases are in "
                                   "mode consistent (--redis-db N=consistent)");
     return !cake__slice_equal(call->argv[1], call->argv[2]) ||
@@ -150,11 +227,11 @@ static bool parse_copy(cake__resp_call_t *call, cake__transfer_t *copy)
 
 static void run_copy(cake__resp_call_t *call)
 {
-    cake__transfer_t copy = {call->client->db, call->argv[2], .to_event = "copy_to"};
+    transfer_t copy = {call->caller->ops->selected_db(call), call->argv[2], .to_event = "copy_to"};
     if (!parse_copy(call, &copy))
         return;
-    if (call->is_consistent) {
-        cake__reply_integer(&call->reply, cake__transfer_key(call, &copy));
+    if (call->db.has_dataset) {
+        cake__reply_integer(&call->reply, transfer_key(call, &copy));
         return;
     }
     cake__key_kind_t kind = cake__key_kind(call->txn, call->argv[1]);
@@ -164,21 +241,213 @@ static void run_copy(cake__resp_call_t *call)
         cake__reply_integer(&call->reply, is_allowed);
 }
 
-/* ---- MEMORY USAGE and OBJECT ------------------------------------------------------------------------------------- */
-
-static bool is_subcommand(cake__resp_call_t *call, bool is_known, const char *help)
+static void run_move(cake__resp_call_t *call)
 {
-    if (cake__arg_is(call->argv[1], "help") && call->argc == 2) {
-        cake__reply_array(&call->reply, 2);
-        cake__reply_status(&call->reply, "OBJECT <subcommand> [<arg> ...]. Subcommands are:");
-        cake__reply_status(&call->reply, help);
-        return false;
-    }
-    if (!is_known)
-        cake__reply_error(&call->reply, "ERR unknown subcommand or wrong number of arguments for '%.*s'. Try %s",
-                          (int)cake__min_u64(call->argv[1].len, 64), (const char *)call->argv[1].data, help);
-    return is_known;
+    transfer_t move = {.key = call->argv[1], .from_event = "move_from", .to_event = "move_to"};
+    if (!cake__require_dataset(call) || !call->caller->ops->parse_target_db(call, call->argv[2], move.key, &move.db))
+        return;
+    if (move.db == call->txn->direct->db)
+        (void)cake__reject(call, "ERR source and destination objects are the same");
+    else
+        cake__reply_integer(&call->reply, transfer_key(call, &move));
 }
+
+/* ---- DUMP and RESTORE -------------------------------------------------------------------------------------------- */
+
+typedef struct {
+    bool replaces;
+    bool is_absolute;
+    int64_t idle_s;
+    int64_t expires_ms; /* The value 0 means that the key gets no TTL. */
+} restore_options_t;
+
+static void run_dump(cake__resp_call_t *call)
+{
+    cake__txn_t *txn = call->txn;
+    cake__buf_t dump = {.alloc = txn->alloc};
+    if (!cake__require_dataset(call))
+        return;
+    const cake__object_t *object = cake__direct_find(txn, call->argv[1]);
+    if (object == NULL) {
+        cake__reply_null(&call->reply);
+    } else if (cake__result_fits(txn, (size_t)cake__object_bytes(object) / 8)) {
+        cake__dump_write(call, object, &dump);
+        const cake_slice_t bytes = cake__buf_slice(&dump);
+        cake__reply_value(call, &bytes);
+    }
+    cake__buf_free(&dump);
+}
+
+/* FREQ is accepted and ignored, because eviction does not count how often a key is used. */
+static bool parse_restore_options(cake__resp_call_t *call, restore_options_t *out)
+{
+    bool has_usage = false;
+    int64_t number;
+    for (size_t i = 4; i < call->argc; i++) {
+        const bool is_idle = cake__arg_is(call->argv[i], "idletime");
+        if (cake__arg_is(call->argv[i], "replace")) {
+            out->replaces = true;
+        } else if (cake__arg_is(call->argv[i], "absttl")) {
+            out->is_absolute = true;
+        } else if (has_usage || i + 1 == call->argc || !(is_idle || cake__arg_is(call->argv[i], "freq"))) {
+            return cake__syntax_error(call);
+        } else if (!cake__arg_integer(call, call->argv[++i], &number)) {
+            return false;
+        } else if (number < 0 || (!is_idle && number > UINT8_MAX)) {
+            return cake__reject(call, is_idle ? "ERR Invalid IDLETIME value, must be >= 0"
+                                              : "ERR Invalid FREQ value, must be >= 0 and <= 255");
+        } else {
+            out->idle_s = is_idle ? number : 0;
+            has_usage = true;
+        }
+    }
+    return true;
+}
+
+static bool parse_restore_ttl(cake__resp_call_t *call, restore_options_t *options)
+{
+    if (!cake__arg_integer(call, call->argv[2], &options->expires_ms))
+        return false;
+    if (options->expires_ms < 0)
+        return cake__reject(call, "ERR Invalid TTL value, must be >= 0");
+    return options->expires_ms == 0 ||
+           cake__arg_expiry(call, call->argv[2], options->is_absolute ? CAKE__PXAT : CAKE__PX, 1, &options->expires_ms);
+}
+
+static void run_restore(cake__resp_call_t *call)
+{
+    cake__txn_t *txn = call->txn;
+    const cake_slice_t key = call->argv[1];
+    restore_options_t options = {0};
+    if (!cake__require_dataset(call) || !parse_restore_options(call, &options))
+        return;
+    if (!options.replaces && cake__direct_peek(txn, key) != NULL) {
+        (void)cake__reject(call, "BUSYKEY Target key name already exists.");
+        return;
+    }
+    if (!parse_restore_ttl(call, &options) || !cake__dump_check(call, call->argv[3]))
+        return;
+    const bool has_existed = cake__direct_delete(txn, key);
+    if (options.expires_ms == 0 || (uint64_t)options.expires_ms > txn->now_ms)
+        cake__dump_restore(call, key, call->argv[3]);
+    if (options.expires_ms != 0)
+        cake__direct_expire(txn, key, (uint64_t)options.expires_ms);
+    set_used(txn, key, txn->now_ms - 1000 * cake__min_u64((uint64_t)options.idle_s, (txn->now_ms - 1) / 1000));
+    if (cake__direct_peek(txn, key) != NULL) {
+        call->caller->ops->notify(call, 'n', "new", key);
+        cake__notify_change(call, CAKE__KEY_NONE, "restore", key);
+    } else if (has_existed) {
+        cake__notify_change(call, CAKE__KEY_NONE, "del", key);
+    }
+    cake__reply_ok(&call->reply);
+}
+
+/* ---- Whole databases --------------------------------------------------------------------------------------------- */
+
+static void run_keys(cake__resp_call_t *call)
+{
+    cake__reply_all(call, CAKE__KEY_NONE, &call->argv[1], CAKE__WITH_NAMES);
+}
+
+static size_t find_keys_pattern(const cake_slice_t *argv, size_t argc)
+{
+    return 1;
+}
+
+static void run_scan(cake__resp_call_t *call)
+{
+    cake__reply_page(call, CAKE__KEY_NONE, 0);
+}
+
+/* The last MATCH option counts. */
+static size_t find_scan_pattern(const cake_slice_t *argv, size_t argc)
+{
+    size_t position = 0;
+    for (size_t i = 2; i + 1 < argc; i += 2)
+        position = cake__arg_is(argv[i], "match") ? i + 1 : position;
+    return position;
+}
+
+/* Deletes the expired keys of a consistent database, and returns the order of the remaining keys. */
+static const cake__order_t *live_keys(cake__txn_t *txn)
+{
+    const cake__database_t *database = txn->direct->dataset->dbs[txn->direct->db];
+    cake__scored_t due;
+    while (txn->err == 0 && (due = cake__order_at(&database->by_due, 0)).score != 0 && due.score <= txn->now_ms)
+        (void)cake__direct_peek(txn, due.name);
+    return &database->by_name;
+}
+
+static void run_dbsize(cake__resp_call_t *call)
+{
+    if (call->db.has_dataset)
+        cake__reply_integer(&call->reply, (int64_t)live_keys(call->txn)->count);
+    else
+        cake__reply_all(call, CAKE__KEY_NONE, NULL, 0);
+}
+
+static void run_randomkey(cake__resp_call_t *call)
+{
+    if (!call->db.has_dataset) {
+        cake__reply_random_stored_key(call);
+        return;
+    }
+    const cake__order_t *keys = live_keys(call->txn);
+    const uint64_t random = cake__draw_u64(call->txn->store->env);
+    const cake__scored_t random_key = cake__order_at(keys, keys->count == 0 ? 0 : (size_t)(random % keys->count));
+    cake__reply_value(call, keys->count == 0 ? NULL : &random_key.name);
+}
+
+static bool check_index(cake__resp_call_t *call, cake_slice_t arg, const char *error)
+{
+    int64_t number;
+    return (cake__resp_integer(arg, &number) && number >= INT32_MIN && number <= INT32_MAX) ||
+           cake__reject(call, error);
+}
+
+static void run_swapdb(cake__resp_call_t *call)
+{
+    const cake_slice_t all_keys = cake__slice("", 0);
+    unsigned first = 0, second = 0;
+    if (!cake__require_dataset(call) || !check_index(call, call->argv[1], "ERR invalid first DB index") ||
+        !check_index(call, call->argv[2], "ERR invalid second DB index") ||
+        !call->caller->ops->parse_target_db(call, call->argv[1], all_keys, &first) ||
+        !call->caller->ops->parse_target_db(call, call->argv[2], all_keys, &second))
+        return;
+    const unsigned selected = switch_db(call, first);
+    if (first != second)
+        cake__direct_change(call->txn, (cake__effect_t){CAKE__EFFECT_SWAP, .other_db = second});
+    (void)switch_db(call, selected);
+    cake__reply_ok(&call->reply);
+}
+
+static void flush_dataset(cake__txn_t *txn, bool is_all)
+{
+    cake__direct_t *direct = txn->direct;
+    const unsigned selected = direct->db;
+    for (direct->db = 0; direct->db < CAKE__DATASET_META; direct->db++) {
+        if (direct->db == selected || (is_all && direct->dataset->dbs[direct->db]->by_name.count > 0))
+            cake__direct_change(txn, (cake__effect_t){.type = CAKE__EFFECT_FLUSH});
+    }
+    direct->db = selected;
+}
+
+static void run_flush(cake__resp_call_t *call)
+{
+    static const char *const options[] = {"async", "sync", NULL};
+    const bool is_all = call->command->role == ROLE_FLUSHALL;
+    if (call->argc > 2 || (call->argc == 2 && cake__arg_index(call->argv[1], options) < 0)) {
+        (void)cake__syntax_error(call);
+        return;
+    }
+    if (call->db.has_dataset)
+        flush_dataset(call->txn, is_all);
+    else
+        call->caller->ops->drop_keyspaces(call, is_all);
+    cake__reply_ok(&call->reply);
+}
+
+/* ---- MEMORY USAGE and OBJECT ------------------------------------------------------------------------------------- */
 
 typedef struct {
     cake__key_kind_t kind;
@@ -195,7 +464,7 @@ static bool add_to_sample(void *arg, const cake__element_t *element)
 }
 
 /* The size of a collection in the store is estimated from its first elements. */
-static void tell_usage(cake__resp_call_t *call)
+void cake__run_memory_usage(cake__resp_call_t *call)
 {
     int64_t samples = SAMPLES;
     cake__string_t string;
@@ -209,7 +478,7 @@ static void tell_usage(cake__resp_call_t *call)
                                             : (size_t)cake__min_u64((uint64_t)samples, CAKE__STEP_RECORDS)};
     if (sample.kind == CAKE__KEY_NONE) {
         cake__reply_null(&call->reply);
-    } else if (call->is_consistent) {
+    } else if (call->db.has_dataset) {
         const cake__object_t *object = cake__direct_peek(call->txn, key);
         cake__reply_integer(&call->reply, object == NULL ? 0 : (int64_t)cake__object_bytes(object));
     } else if (sample.kind == CAKE__KEY_STRING) {
@@ -223,59 +492,147 @@ static void tell_usage(cake__resp_call_t *call)
     }
 }
 
-static void run_memory(cake__resp_call_t *call)
-{
-    static const cake__subcommand_t rows[] = {{"purge", cake__run_ok, 2, false},
-                                              {"stats", cake__run_memory_stats, 2, false},
-                                              {"usage", tell_usage, -3, false},
-                                              {NULL}};
-    cake__run_subcommand(call, "memory", rows);
-}
-
 /* Uses are not replicated, so a key that this node has never used counts as idle since the node started. */
 static int64_t idle_seconds(const cake__resp_call_t *call, const cake__object_t *object)
 {
-    const uint64_t used_ms = object->used_ms != 0 ? object->used_ms : call->client->server->started_ms;
+    const uint64_t used_ms = object->used_ms != 0 ? object->used_ms : call->caller->runtime->started_ms;
     return (int64_t)((call->txn->now_ms - cake__min_u64(used_ms, call->txn->now_ms)) / 1000);
+}
+
+/* Returns the type of the key of an OBJECT subcommand. The function has replied if the key does not exist. */
+static cake__key_kind_t find_object(cake__resp_call_t *call)
+{
+    const cake__key_kind_t kind = cake__key_kind(call->txn, call->argv[2]);
+    if (kind == CAKE__KEY_NONE)
+        cake__reply_null(&call->reply);
+    return kind;
+}
+
+/* Looking at a string in a dataset must not reset its idle time. */
+static const char *string_encoding(cake__resp_call_t *call, cake_slice_t key)
+{
+    const cake__object_t *object = call->db.has_dataset ? cake__direct_peek(call->txn, key) : NULL;
+    cake__string_t string = {0};
+    int64_t number;
+    if (!call->db.has_dataset)
+        cake__string_get(call->txn, key, &string);
+    else if (object != NULL)
+        string.text = cake__object_string(object);
+    if (cake__resp_integer(string.text, &number))
+        return "int";
+    return string.text.len > EMBEDDED_MAX ? "raw" : cake__data_types[CAKE__KEY_STRING].encoding;
+}
+
+static void run_object_encoding(cake__resp_call_t *call)
+{
+    const cake__key_kind_t kind = find_object(call);
+    if (kind != CAKE__KEY_NONE)
+        cake__reply_text(&call->reply, kind == CAKE__KEY_STRING ? string_encoding(call, call->argv[2])
+                                                                : cake__data_types[kind].encoding);
+}
+
+static void run_object_freq(cake__resp_call_t *call)
+{
+    if (find_object(call) != CAKE__KEY_NONE)
+        cake__reply_integer(&call->reply, 0);
+}
+
+/* Only a dataset has idle times. */
+static void run_object_idletime(cake__resp_call_t *call)
+{
+    if (find_object(call) == CAKE__KEY_NONE)
+        return;
+    const cake__object_t *object = call->db.has_dataset ? cake__direct_peek(call->txn, call->argv[2]) : NULL;
+    cake__reply_integer(&call->reply, object == NULL ? 0 : idle_seconds(call, object));
+}
+
+static void run_object_refcount(cake__resp_call_t *call)
+{
+    if (find_object(call) != CAKE__KEY_NONE)
+        cake__reply_integer(&call->reply, 1);
+}
+
+static void run_object_help(cake__resp_call_t *call)
+{
+    cake__reply_array(&call->reply, 2);
+    cake__reply_status(&call->reply, "OBJECT <subcommand> [<arg> ...]. Subcommands are:");
+    cake__reply_status(&call->reply, OBJECT_USAGE);
 }
 
 static void run_object(cake__resp_call_t *call)
 {
-    static const char *const questions[] = {"encoding", "refcount", "idletime", "freq", NULL};
-    static const char *const encodings[] = {"", "embstr", "hashtable", "hashtable", "skiplist", "quicklist", "stream"};
-    int question = cake__arg_index(call->argv[1], questions);
-    cake__string_t string = {0};
-    int64_t number;
-    if (!is_subcommand(call, question >= 0 && call->argc == 3, "OBJECT ENCODING|REFCOUNT|IDLETIME|FREQ <key>"))
-        return;
-    cake__key_kind_t kind = cake__key_kind(call->txn, call->argv[2]);
-    const cake__object_t *object = call->is_consistent ? cake__direct_peek(call->txn, call->argv[2]) : NULL;
-    if (!call->is_consistent)
-        cake__string_get(call->txn, call->argv[2], &string);
-    else if (object != NULL && kind == CAKE__KEY_STRING)
-        string.text = cake__object_string(object);
-    if (kind == CAKE__KEY_NONE)
-        cake__reply_null(&call->reply);
-    else if (object != NULL && cake__arg_is(call->argv[1], "idletime"))
-        cake__reply_integer(&call->reply, idle_seconds(call, object));
-    else if (question > 0)
-        cake__reply_integer(&call->reply, question == 1);
-    else
-        cake__reply_text(&call->reply, cake__resp_integer(string.text, &number) ? "int"
-                                       : string.text.len > 44                   ? "raw"
-                                                                                : encodings[kind]);
+    if (!cake__try_subcommand(call))
+        cake__reply_error(&call->reply, "ERR unknown subcommand or wrong number of arguments for '%.*s'. Try %s",
+                          (int)cake__min_u64(call->argv[1].len, 64), (const char *)call->argv[1].data, OBJECT_USAGE);
 }
 
-const cake__command_t cake__key_rows[] = {
-    {"copy", run_copy, -3, WRITES, 1, 2, 1},
-    {"del", run_del, -2, WRITES, 1, -1, 1},
-    {"exists", run_exists, -2, READS, 1, -1, 1},
-    {"memory", run_memory, -2, READS, 2, 2, 1},
-    {"object", run_object, -2, READS, 2, 2, 1},
-    {"rename", run_rename, 3, WRITES, 1, 2, 1},
-    {"renamenx", run_rename, 3, WINS, 1, 2, 1},
-    {"touch", run_touch, -2, READS, 1, -1, 1},
-    {"type", run_type, 2, READS, 1, 1, 1},
-    {"unlink", run_del, -2, WRITES, 1, -1, 1},
+/* ---- Rows -------------------------------------------------------------------------------------------------------- */
+
+/* clang-format off */
+static const cake__command_t object_subcommands[] = {
+    {"encoding", run_object_encoding, 3, CMD_READONLY, GROUP_GENERIC, {KEY(2, KEY_RO)},
+     "key", "Returns the nearest encoding of Redis."},
+    {"freq", run_object_freq, 3, CMD_READONLY, GROUP_GENERIC, {KEY(2, KEY_RO)},
+     "key", "Returns 0, because uses are not counted."},
+    {"idletime", run_object_idletime, 3, CMD_READONLY, GROUP_GENERIC, {KEY(2, KEY_RO)},
+     "key", "Returns the seconds since a key was used."},
+    {"refcount", run_object_refcount, 3, CMD_READONLY, GROUP_GENERIC, {KEY(2, KEY_RO)},
+     "key", "Returns 1, because keys share no values."},
+    {"help", run_object_help, 2, 0, GROUP_GENERIC, NO_KEYS,
+     "", "Lists the subcommands."},
     {NULL},
 };
+
+const cake__command_t cake__keys_commands[] = {
+    {"copy", run_copy, -3, CMD_WRITE | CMD_VALIDATED, GROUP_GENERIC,
+     {KEY(1, KEY_RO | KEY_ACCESS), KEY(2, KEY_OW | KEY_UPDATE)},
+     "source destination [DB db] [REPLACE]", "Copies a key with its TTL."},
+    {"dbsize", run_dbsize, 1, CMD_READONLY | CMD_FAST, GROUP_SERVER, NO_KEYS,
+     "", "Counts the keys of the selected database.", .categories = ACL_KEYSPACE},
+    {"del", run_del, -2, CMD_WRITE | CMD_ALLOW_OOM | CMD_BLIND | CMD_STRONG | CMD_IGNORES_VALUE, GROUP_GENERIC,
+     {KEY_RANGE(1, -1, 1, KEY_RM | KEY_DELETE)},
+     "key...", "Deletes keys."},
+    {"dump", run_dump, 2, CMD_READONLY | CMD_DATASET, GROUP_GENERIC, {KEY(1, KEY_RO | KEY_ACCESS)},
+     "key", "Encodes a value for RESTORE."},
+    {"exists", run_exists, -2, CMD_READONLY | CMD_FAST | CMD_VALIDATED | CMD_STRONG, GROUP_GENERIC,
+     {KEY_RANGE(1, -1, 1, KEY_RO)},
+     "key...", "Counts how many of the keys exist."},
+    {"flushall", run_flush, -1, CMD_WRITE | CMD_ALLOW_OOM | CMD_FLUSH | CMD_BLIND, GROUP_SERVER, NO_KEYS,
+     "[ASYNC|SYNC]", "Deletes the keys of all databases.", .role = ROLE_FLUSHALL,
+     .categories = ACL_KEYSPACE | ACL_DANGEROUS},
+    {"flushdb", run_flush, -1, CMD_WRITE | CMD_ALLOW_OOM | CMD_FLUSH | CMD_BLIND, GROUP_SERVER, NO_KEYS,
+     "[ASYNC|SYNC]", "Deletes the keys of the selected database.", .categories = ACL_KEYSPACE | ACL_DANGEROUS},
+    {"keys", run_keys, 2, CMD_READONLY, GROUP_GENERIC, NO_KEYS,
+     "pattern", "Lists all keys that match.", .categories = ACL_KEYSPACE | ACL_DANGEROUS,
+     .find_pattern = find_keys_pattern},
+    {"move", run_move, 3, CMD_WRITE | CMD_ALLOW_OOM | CMD_FAST | CMD_DATASET, GROUP_GENERIC,
+     {KEY(1, KEY_RW | KEY_ACCESS | KEY_UPDATE)},
+     "key db", "Moves a key to another database."},
+    {"object", run_object, -2, CMD_READONLY | CMD_OWN_DISPATCH, GROUP_GENERIC, {KEY(2, 0)},
+     "", "Inspects how a key is stored.", .subcommands = object_subcommands},
+    {"randomkey", run_randomkey, 1, CMD_READONLY, GROUP_GENERIC, NO_KEYS,
+     "", "Picks a key at random."},
+    {"rename", run_rename, 3, CMD_WRITE | CMD_ALLOW_OOM | CMD_VALIDATED, GROUP_GENERIC,
+     {KEY(1, KEY_RW | KEY_ACCESS | KEY_DELETE), KEY(2, KEY_OW | KEY_UPDATE)},
+     "source destination", "Renames a key, replacing the destination."},
+    {"renamenx", run_rename, 3, CMD_WRITE | CMD_ALLOW_OOM | CMD_FAST | CMD_ATOMIC | CMD_VALIDATED, GROUP_GENERIC,
+     {KEY(1, KEY_RW | KEY_ACCESS | KEY_DELETE), KEY(2, KEY_OW | KEY_INSERT)},
+     "source destination", "Renames a key unless the destination exists.", .variant = IF_MISSING},
+    {"restore", run_restore, -4, CMD_WRITE | CMD_DATASET, GROUP_GENERIC, {KEY(1, KEY_OW | KEY_UPDATE)},
+     "key milliseconds dump [REPLACE] [ABSTTL] [IDLETIME seconds] [FREQ count]",
+     "Writes a key from the output of DUMP.", .categories = ACL_KEYSPACE | ACL_DANGEROUS},
+    {"scan", run_scan, -2, CMD_READONLY, GROUP_GENERIC, NO_KEYS,
+     "cursor [MATCH pattern] [COUNT count] [TYPE type]", "Returns the next page of keys.",
+     .find_pattern = find_scan_pattern},
+    {"swapdb", run_swapdb, 3, CMD_WRITE | CMD_ALLOW_OOM | CMD_FAST | CMD_DATASET, GROUP_SERVER, NO_KEYS,
+     "db other-db", "Exchanges the keys of two databases.", .categories = ACL_KEYSPACE | ACL_DANGEROUS},
+    {"touch", run_touch, -2, CMD_READONLY | CMD_FAST | CMD_STRONG, GROUP_GENERIC, {KEY_RANGE(1, -1, 1, KEY_RO)},
+     "key...", "Resets the idle time of keys."},
+    {"type", run_type, 2, CMD_READONLY | CMD_FAST | CMD_STRONG, GROUP_GENERIC, {KEY(1, KEY_RO)},
+     "key", "Returns the data type of a key."},
+    {"unlink", run_del, -2, CMD_WRITE | CMD_ALLOW_OOM | CMD_FAST | CMD_BLIND | CMD_STRONG | CMD_IGNORES_VALUE,
+     GROUP_GENERIC, {KEY_RANGE(1, -1, 1, KEY_RM | KEY_DELETE)},
+     "key...", "Works like DEL."},
+    {NULL},
+};
+/* clang-format on */

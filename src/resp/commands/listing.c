@@ -1,7 +1,6 @@
 #include "resp/commands/listing.h"
 
 #include "base/sort.h"
-#include "resp/clients/client.h"
 #include "types/engine/direct.h"
 
 #define USUAL_ITEM_BYTES   128u /* Reading a range of a list preallocates this much for each item. */
@@ -9,7 +8,8 @@
 
 void cake__listing_init(cake__listing_t *listing, const cake__resp_call_t *call)
 {
-    *listing = (cake__listing_t){.txn = call->txn, .replied = call->reply.out->len};
+    *listing =
+        (cake__listing_t){.txn = call->txn, .has_dataset = call->db.has_dataset, .replied = call->reply.out->len};
     cake__buf_init(&listing->bytes, call->txn->alloc);
 }
 
@@ -35,7 +35,7 @@ bool cake__listing_add(cake__listing_t *listing, const cake__entry_t *entry)
     cake__buf_t *bytes = &listing->bytes;
     size_t at = bytes->len, capacity = bytes->capacity;
     const size_t len = entry->name.len + entry->value.len;
-    if (txn->direct != NULL && !cake__direct_spend(txn, 1))
+    if (listing->has_dataset && !cake__direct_spend(txn, 1))
         return false;
     if (!cake__result_fits(txn, listing->replied + at + len + listing->count * sizeof *entry))
         return false;
@@ -108,7 +108,7 @@ bool cake__listing_add_member(cake__listing_t *listing, cake__key_kind_t kind, c
     cake__element_t element;
     size_t read_mark = listing->txn->read_count;
     const bool has_value = !listing->omits_values && (kind == CAKE__KEY_HASH || kind == CAKE__KEY_LIST);
-    if (has_value && listing->txn->direct != NULL) {
+    if (has_value && listing->has_dataset) {
         entry.value = member->value;
     } else if (has_value) {
         /* Another node has just deleted the element. */
@@ -130,7 +130,7 @@ void cake__listing_add_span(cake__listing_t *listing, cake__key_kind_t kind, cak
 {
     cake__order_walk_t walk =
         cake__order_from(cake__elements_order(listing->txn, kind, key), span.first, span.is_descending);
-    if (kind == CAKE__KEY_LIST && !listing->omits_values && listing->txn->direct == NULL) {
+    if (kind == CAKE__KEY_LIST && !listing->omits_values && !listing->has_dataset) {
         const size_t items = (size_t)cake__min_u64(cake__min_u64(span.count, walk.left), RESERVED_ITEMS_MAX);
         if (listing->count == 0 && items > 0)
             (void)cake__buf_reserve(&listing->bytes, items * USUAL_ITEM_BYTES);
@@ -147,7 +147,7 @@ void cake__listing_add_span(cake__listing_t *listing, cake__key_kind_t kind, cak
 
 bool cake__listing_resume(cake__listing_t *listing, cake__resp_call_t *call)
 {
-    cake__listing_t *paused = call->client->listing;
+    cake__listing_t *paused = call->caller->listing;
     if (paused == NULL) {
         cake__listing_init(listing, call);
         return false;
@@ -156,7 +156,7 @@ bool cake__listing_resume(cake__listing_t *listing, cake__resp_call_t *call)
     listing->txn = call->txn;
     listing->has_read = false;
     cake__free(call->txn->alloc, paused);
-    call->client->listing = NULL;
+    call->caller->listing = NULL;
     return true;
 }
 
@@ -164,7 +164,7 @@ size_t cake__listing_next(cake__listing_t *listing, uint64_t most)
 {
     size_t records = (size_t)cake__min_u64(most - listing->records, CAKE__STEP_RECORDS);
     if (records == 0 || listing->cursor.is_over || listing->txn->err != 0 ||
-        (listing->has_read && listing->txn->direct == NULL && cake__txn_pause(listing->txn)))
+        (listing->has_read && !listing->has_dataset && cake__txn_pause(listing->txn)))
         return 0;
     listing->has_read = true;
     listing->records += records;
@@ -173,9 +173,9 @@ size_t cake__listing_next(cake__listing_t *listing, uint64_t most)
 
 void cake__listing_leave(cake__listing_t *listing, cake__resp_call_t *call)
 {
-    if (call->txn->err == CAKE__PAUSED && !call->is_consistent) { /* A consistent command starts again. */
-        call->client->listing = cake__memdup(call->txn->alloc, listing, sizeof *listing);
-        if (call->client->listing != NULL)
+    if (call->txn->err == CAKE__PAUSED && !call->db.has_dataset) { /* A consistent command starts again. */
+        call->caller->listing = cake__memdup(call->txn->alloc, listing, sizeof *listing);
+        if (call->caller->listing != NULL)
             return;
         call->txn->err = CAKE_ENOMEM;
     }
@@ -241,7 +241,7 @@ static void reply_from_order(cake__resp_call_t *call, const cake__order_t *order
 {
     cake__order_walk_t walk = cake__order_from(order, span.first, span.is_descending);
     const size_t count = (size_t)cake__min_u64(span.count, walk.left);
-    if (call->txn->err != 0 || (call->txn->direct != NULL && !cake__direct_spend(call->txn, count)))
+    if (call->txn->err != 0 || (call->db.has_dataset && !cake__direct_spend(call->txn, count)))
         return;
     const bool are_pairs = reply_header(&call->reply, count, format);
     for (size_t i = 0; i < count; i++) {
@@ -292,7 +292,7 @@ void cake__reply_span(cake__resp_call_t *call, cake__key_kind_t kind, cake_slice
                       unsigned format)
 {
     cake__listing_t listing;
-    if (call->txn->direct != NULL || (format & CAKE__WITH_VALUES) == 0) {
+    if (call->db.has_dataset || (format & CAKE__WITH_VALUES) == 0) {
         reply_from_order(call, cake__elements_order(call->txn, kind, key), span, format);
         return;
     }

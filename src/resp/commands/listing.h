@@ -7,8 +7,7 @@
 #ifndef CAKE_RESP_COMMANDS_LISTING_H
 #define CAKE_RESP_COMMANDS_LISTING_H
 
-#include "resp/commands/command.h"
-#include "resp/commands/cursors.h"
+#include "resp/commands/call.h"
 
 typedef struct cake__entry {
     cake_slice_t name, value; /* The name of a list item is its sort key. */
@@ -23,6 +22,7 @@ typedef struct cake__listing {
     size_t count, capacity;
     cake__buf_t bytes;
     size_t replied;    /* The earlier replies of a MULTI have this size, and count toward the limit of the result. */
+    bool has_dataset;  /* The orders of a dataset have the values, and reading them uses up budget. */
     bool omits_values; /* Fields and items are added from the order without their values. */
     /* The remaining members record the progress of a command that may pause. */
     cake__cursor_t cursor;

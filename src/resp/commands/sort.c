@@ -1,7 +1,10 @@
 /* sort.c has SORT, which orders the elements of a key by their own values, or by the values of the keys that a pattern
  * derives from them. The command may therefore read any key. */
 #include "base/sort.h"
-#include "resp/commands/rows.h"
+#include "resp/commands/args.h"
+#include "resp/commands/list.h"
+#include "resp/commands/listing.h"
+#include "resp/commands/registry.h"
 
 #define LOOKUPS_MAX (1u << 22) /* The client chooses the number of GET patterns, so their lookups need a limit. */
 
@@ -13,20 +16,21 @@ typedef struct {
 } options_t;
 
 /* Returns how many arguments the option at position `i` has, including its name, or 0 if it is invalid. */
-static size_t option_length(const cake__resp_call_t *call, size_t i)
+static size_t option_length(const cake_slice_t *argv, size_t argc, size_t i)
 {
     static const char *const names[] = {"asc", "desc", "alpha", "by", "get", "store", "limit", NULL};
     static const size_t counts[] = {0, 1, 1, 1, 2, 2, 2, 3};
-    size_t count = counts[1 + cake__arg_index(call->argv[i], names)];
-    return i + count <= call->argc ? count : 0;
+    size_t count = counts[1 + cake__arg_index(argv[i], names)];
+    return i + count <= argc ? count : 0;
 }
 
 static bool parse_options(cake__resp_call_t *call, options_t *out)
 {
     *out = (options_t){.limit = -1};
-    for (size_t i = 2; i < call->argc; i += option_length(call, i)) {
+    for (size_t i = 2; i < call->argc; i += option_length(call->argv, call->argc, i)) {
         const cake_slice_t *args = call->argv + i;
-        if (option_length(call, i) == 0 || (cake__arg_is(*args, "store") && cake__is_named(call, "sort_ro")))
+        if (option_length(call->argv, call->argc, i) == 0 ||
+            (cake__arg_is(*args, "store") && cake__has_flag(call, CMD_READONLY)))
             return cake__syntax_error(call);
         if (cake__arg_is(*args, "limit") &&
             (!cake__arg_integer(call, args[1], &out->skipped) || !cake__arg_integer(call, args[2], &out->limit)))
@@ -40,13 +44,13 @@ static bool parse_options(cake__resp_call_t *call, options_t *out)
     return true;
 }
 
-size_t cake__sort_target(const cake_slice_t *args, size_t count)
+/* The last STORE option counts. */
+static size_t find_store_key(const cake__command_t *command, const cake_slice_t *argv, size_t argc, size_t after)
 {
-    const cake__resp_call_t call = {.argv = args, .argc = count};
     size_t target = 0;
-    for (size_t i = 2; i < count && option_length(&call, i) > 0; i += option_length(&call, i))
-        target = cake__arg_is(args[i], "store") ? i + 1 : target;
-    return target;
+    for (size_t i = 2; i < argc && option_length(argv, argc, i) > 0; i += option_length(argv, argc, i))
+        target = cake__arg_is(argv[i], "store") ? i + 1 : target;
+    return target > after ? target : 0;
 }
 
 static const char *star_of(cake_slice_t pattern)
@@ -113,7 +117,7 @@ static cake__span_t selected_span(const options_t *options, size_t count)
 /* Fails the transaction if the result for so many elements needs too many lookups or writes. */
 static void check_result_size(cake__resp_call_t *call, const options_t *options, size_t count)
 {
-    if (!call->is_consistent && count * (options->gets == 0 ? 0 : call->argc / 2) > LOOKUPS_MAX)
+    if (!call->db.has_dataset && count * (options->gets == 0 ? 0 : call->argc / 2) > LOOKUPS_MAX)
         cake__txn_refuse(call->txn, "SORT with GET would look up too many values: the limit is about 4 million");
     if (options->target != NULL)
         (void)cake__txn_has_room(call->txn, count * (options->gets == 0 ? 1 : options->gets), 0);
@@ -164,7 +168,7 @@ static void read_result(cake__resp_call_t *call, const options_t *options, const
         const cake_slice_t name = sorted->entries[span.is_descending ? sorted->count - 1 - at : at].name;
         if (options->gets == 0)
             look_up(out, cake__slice_str("#"), name);
-        for (size_t i = 2; i < call->argc && options->gets > 0; i += option_length(call, i)) {
+        for (size_t i = 2; i < call->argc && options->gets > 0; i += option_length(call->argv, call->argc, i)) {
             if (cake__arg_is(call->argv[i], "get"))
                 look_up(out, call->argv[i + 1], name);
         }
@@ -196,8 +200,7 @@ static void run_sort(cake__resp_call_t *call)
     cake__key_kind_t kind = cake__key_kind(call->txn, call->argv[1]);
     cake__listing_t sorted, result;
     options_t options;
-    const bool is_sortable = kind != CAKE__KEY_STRING && kind != CAKE__KEY_HASH && kind != CAKE__KEY_STREAM;
-    if (!parse_options(call, &options) || (!is_sortable && !cake__wrong_type(call)))
+    if (!parse_options(call, &options) || (!cake__data_types[kind].is_sortable && !cake__wrong_type(call)))
         return;
     cake__listing_init(&sorted, call);
     cake__listing_init(&result, call);
@@ -209,8 +212,18 @@ static void run_sort(cake__resp_call_t *call)
     cake__listing_free(&sorted);
 }
 
-const cake__command_t cake__sort_rows[] = {
-    {"sort", run_sort, -2, WRITES, 1, 1, 1},
-    {"sort_ro", run_sort, -2, READS, 1, 1, 1},
+/* ---- Rows -------------------------------------------------------------------------------------------------------- */
+
+/* clang-format off */
+const cake__command_t cake__sort_commands[] = {
+    {"sort", run_sort, -2, CMD_WRITE | CMD_ANY_KEY | CMD_VALIDATED, GROUP_GENERIC,
+     {KEY(1, KEY_RO | KEY_ACCESS), KEY_AFTER("STORE", 2, KEY_OW | KEY_UPDATE)},
+     "key [BY pattern] [LIMIT offset count] [GET pattern]... [ASC|DESC] [ALPHA] [STORE destination]",
+     "Sorts the elements of a collection.", .categories = ACL_LIST | ACL_SET | ACL_SORTED_SET | ACL_DANGEROUS,
+     .find_key = find_store_key},
+    {"sort_ro", run_sort, -2, CMD_READONLY | CMD_ANY_KEY | CMD_VALIDATED, GROUP_GENERIC, {KEY(1, KEY_RO | KEY_ACCESS)},
+     "key [BY pattern] [LIMIT offset count] [GET pattern]... [ASC|DESC] [ALPHA]", "Works like SORT without STORE.",
+     .categories = ACL_LIST | ACL_SET | ACL_SORTED_SET | ACL_DANGEROUS},
     {NULL},
 };
+/* clang-format on */

@@ -24,7 +24,7 @@
 #ifndef CAKE_RESP_COMMANDS_STREAM_H
 #define CAKE_RESP_COMMANDS_STREAM_H
 
-#include "resp/commands/table.h"
+#include "resp/commands/args.h"
 #include "types/engine/direct.h"
 
 typedef struct cake__stream_id {
@@ -225,8 +225,5 @@ void cake__stream_reply_wrap(const cake__reply_t *reply, size_t start, size_t co
 bool cake__stream_reply_no_group(const cake__stream_t *stream, cake_slice_t name);
 bool cake__stream_reply_bad_options(cake__resp_call_t *call, const char *command);
 void cake__stream_notify(const cake__stream_t *stream, const char *event);
-
-void cake__stream_group_advance(const cake__stream_t *stream, cake__stream_group_t *group, cake__stream_id_t id);
-bool cake__stream_group_lag(const cake__stream_t *stream, const cake__stream_group_t *group, int64_t *lag);
 
 #endif

@@ -1,5 +1,7 @@
 /* stream_dump.c converts between the records of a stream and the elements of datacake/rdb.h. */
+#include "rdb/decode.h"
 #include "resp/commands/dump.h"
+#include "resp/commands/stream.h"
 
 typedef struct {
     cake__stream_t stream;
@@ -73,11 +75,11 @@ static void visit_group(const stream_visitor_t *visitor, const cake__stream_grou
     }
 }
 
-void cake__stream_visit(cake__resp_call_t *call, cake_slice_t key, cake_rdb_visit_fn visit, void *arg)
+void cake__dump_stream(cake__resp_call_t *call, const cake__object_t *object, cake_rdb_visit_fn visit, void *arg)
 {
     stream_visitor_t visitor = {.visit = visit, .arg = arg};
     const cake__stream_t *stream = &visitor.stream;
-    if (!cake__stream_open(call, key, &visitor.stream))
+    if (!cake__stream_open(call, cake__object_key(object), &visitor.stream))
         return;
     visit_entries(&visitor);
     emit_element(&visitor, &(cake_rdb_element_t){CAKE_RDB_STREAM_STATE, .id = to_rdb_id(stream->last_id),
@@ -91,6 +93,13 @@ void cake__stream_visit(cake__resp_call_t *call, cake_slice_t key, cake_rdb_visi
 }
 
 /* ---- From elements to records --------------------------------------------------------------------------------------- */
+
+/* The group and the consumer are those of the latest elements. */
+typedef struct {
+    cake__stream_t stream;
+    cake__stream_group_t group;
+    cake__stream_consumer_t consumer;
+} stream_restorer_t;
 
 static void restore_state(cake__stream_t *stream, const cake_rdb_element_t *state)
 {
@@ -109,7 +118,7 @@ static void restore_group(cake__stream_t *stream, const cake_rdb_element_t *elem
     cake__stream_group_create(stream, group);
 }
 
-static void restore_consumer(cake__stream_restorer_t *restorer, const cake_rdb_element_t *element)
+static void restore_consumer(stream_restorer_t *restorer, const cake_rdb_element_t *element)
 {
     cake__stream_consumer_t *consumer = &restorer->consumer;
     if (cake__stream_consumer_find(&restorer->stream, &restorer->group, element->name, consumer))
@@ -120,8 +129,10 @@ static void restore_consumer(cake__stream_restorer_t *restorer, const cake_rdb_e
     cake__stream_consumer_save(&restorer->stream, consumer);
 }
 
-void cake__stream_restore(cake__stream_restorer_t *restorer, const cake_rdb_element_t *element)
+/* The other stream files trust their records, and src/rdb has validated the element. */
+static int restore_element(void *arg, const cake_rdb_element_t *element)
 {
+    stream_restorer_t *restorer = arg;
     cake__stream_t *stream = &restorer->stream;
     const cake__stream_id_t id = from_rdb_id(element->id);
     if (element->kind == CAKE_RDB_ENTRY)
@@ -135,4 +146,12 @@ void cake__stream_restore(cake__stream_restorer_t *restorer, const cake_rdb_elem
     else
         cake__stream_pending_assign(stream, &restorer->consumer,
                                     &(cake__stream_pending_t){id, 0, element->delivered_ms, element->deliveries});
+    return stream->call->txn->err == 0 ? 0 : CAKE_ECANCELED;
+}
+
+void cake__restore_stream(cake__resp_call_t *call, cake__key_kind_t kind, cake_slice_t key, cake__rdb_input_t *input)
+{
+    /* A stream that claims to exist already sends no event when its header is written. */
+    stream_restorer_t restorer = {.stream = {call, key, .exists = true}};
+    cake__rdb_dump_decode(input, restore_element, &restorer);
 }

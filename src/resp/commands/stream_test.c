@@ -9,18 +9,42 @@
 
 #include "rdb/rdb.h"
 #include "resp/commands/dump.h"
-#include "resp/server.h"
+#include "resp/commands/registry.h"
 
-#define KEY cake__slice_str("s")
+#define STREAM_KEY cake__slice_str("s")
 
 typedef struct {
-    cake__resp_server_t server;
-    cake__resp_client_t client;
+    cake__runtime_t runtime;
+    cake__caller_t caller;
     cake__direct_t direct;
     cake__txn_t txn;
     cake__buf_t out;
     cake__resp_call_t call;
 } stream_fixture_t;
+
+static bool wants_no_events(const cake__resp_call_t *call, char class)
+{
+    return false;
+}
+
+static void ignore_event(cake__resp_call_t *call, char class, const char *event, cake_slice_t key)
+{
+}
+
+static bool allow_subcommand(cake__resp_call_t *call, const cake__command_t *subcommand)
+{
+    return true;
+}
+
+static uint64_t no_entry_limit(const cake__resp_call_t *call)
+{
+    return 0;
+}
+
+static const cake__caller_ops_t caller_ops = {.wants_events = wants_no_events,
+                                              .notify = ignore_event,
+                                              .may_run_subcommand = allow_subcommand,
+                                              .stream_node_entries = no_entry_limit};
 
 /* Runs a command without committing it, and returns the error of the transaction. */
 static int run_line(stream_fixture_t *fixture, const char *line)
@@ -33,7 +57,8 @@ static int run_line(stream_fixture_t *fixture, const char *line)
     }
     cake__buf_clear(&fixture->out);
     cake__effect_writer_truncate(&fixture->direct.effects, 0);
-    cake__command_find(&fixture->server.table, words[0])->run(&call);
+    call.command = cake__command_find(&fixture->runtime.table, words[0]);
+    call.command->run(&call);
     return fixture->txn.err;
 }
 
@@ -49,14 +74,14 @@ static int set_up(void **state)
 {
     const cake_alloc_t *alloc = &cake__libc_alloc;
     stream_fixture_t *fixture = *state = cake__calloc(alloc, 1, sizeof *fixture);
-    cake__commands_init(&fixture->server.table);
-    fixture->client.server = &fixture->server;
+    cake__command_table_add(&fixture->runtime.table, cake__data_commands);
+    fixture->caller = (cake__caller_t){.ops = &caller_ops, .runtime = &fixture->runtime};
     fixture->direct = (cake__direct_t){cake__dataset_new(alloc), .effects.bytes.alloc = alloc, .budget = SIZE_MAX};
     fixture->txn = (cake__txn_t){.alloc = alloc, .now_ms = 1700000000000};
     cake__direct_attach(&fixture->txn, &fixture->direct);
     fixture->out.alloc = alloc;
-    fixture->call =
-        (cake__resp_call_t){&fixture->client, &fixture->txn, .reply = {&fixture->out, 2}, .is_consistent = true};
+    fixture->call = (cake__resp_call_t){
+        .reply = {&fixture->out, 2}, .txn = &fixture->txn, .caller = &fixture->caller, .db.has_dataset = true};
     for (int i = 0; i < 200; i++)
         (void)run_line(fixture, "XADD s * f v");
     (void)run_line(fixture, "XGROUP CREATE s g 0");
@@ -113,13 +138,13 @@ static bool restore_and_use(stream_fixture_t *fixture, cake_slice_t dump)
     static const char *const lines[] = {"XINFO STREAM s FULL", "XAUTOCLAIM s g c 0 -", "XGROUP DESTROY s g",
                                         "XGROUP DESTROY s h", "XTRIM s MAXLEN 0"};
     bool is_valid = cake__dump_check(&fixture->call, dump);
-    if (is_valid && cake__direct_delete(&fixture->txn, KEY))
-        cake__dump_restore(&fixture->call, KEY, dump);
+    if (is_valid && cake__direct_delete(&fixture->txn, STREAM_KEY))
+        cake__dump_restore(&fixture->call, STREAM_KEY, dump);
     is_valid &= fixture->txn.err == 0;
     for (size_t i = 0; is_valid && i < CAKE_COUNT_OF(lines); i++) {
         cake__buf_t again = {.alloc = fixture->txn.alloc};
         assert_int_equal(run_line(fixture, lines[i]), 0);
-        cake__dump_write(&fixture->call, cake__direct_find(&fixture->txn, KEY), &again);
+        cake__dump_write(&fixture->call, cake__direct_find(&fixture->txn, STREAM_KEY), &again);
         assert_true(cake__dump_check(&fixture->call, cake__buf_slice(&again)));
         cake__buf_free(&again);
     }
@@ -135,7 +160,7 @@ static void restore_rejects_the_streams_that_commands_cannot_use(void **state)
     assert_int_equal(run_line(fixture, "XGROUP CREATECONSUMER s g c"), 0);
     assert_int_equal(run_line(fixture, "XTRIM s MAXLEN 2"), 0);
     cake__dataset_commit(fixture->direct.dataset);
-    cake__dump_write(&fixture->call, cake__direct_find(&fixture->txn, KEY), &dump);
+    cake__dump_write(&fixture->call, cake__direct_find(&fixture->txn, STREAM_KEY), &dump);
     assert_true(restore_and_use(fixture, cake__buf_slice(&dump)));
     const size_t value_len = dump.len - 10;
     for (size_t bit = 8; bit < 8 * value_len; bit++) {

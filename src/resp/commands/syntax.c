@@ -6,8 +6,9 @@
  *
  * For example, "key [NX|XX] (score member)..." is a key, an optional "oneof" of two tokens, and a repeated "block". The
  * only input comes from the rows, so the brackets are known to be balanced. */
-#include "resp/commands/catalog.h"
-#include "resp/commands/command.h"
+#include "resp/commands/syntax.h"
+
+#include "resp/commands/args.h"
 
 typedef struct syntax_span {
     const char *start;
@@ -67,29 +68,6 @@ static bool take_ellipsis(syntax_span_t *item)
     const bool is_repeated = item->end[-1] == '.';
     item->end -= is_repeated ? 3 : 0;
     return is_repeated;
-}
-
-/* The catalog puts the shortest alternative of a choice first. */
-static size_t count_required(syntax_span_t choice)
-{
-    size_t count = 0;
-    for (syntax_span_t rest = take_part(&choice, '|'); rest.start < rest.end;) {
-        syntax_span_t item = take_part(&rest, ' ');
-        (void)take_ellipsis(&item);
-        count +=
-            *item.start == '(' ? count_required((syntax_span_t){item.start + 1, item.end - 1}) : *item.start != '[';
-    }
-    return count;
-}
-
-size_t cake__syntax_required(const char *syntax)
-{
-    return count_required(span_of_syntax(syntax));
-}
-
-bool cake__syntax_is_variable(const char *syntax)
-{
-    return strpbrk(syntax, "[.") != NULL;
 }
 
 /* The name of a value decides its type. */

@@ -169,20 +169,12 @@ static int inquire(cake__resp_client_t *client, cake__script_activity_t victim)
 }
 
 /* Returns the kind of script that the command kills, or CAKE__RUNS_NOTHING. */
-static cake__script_activity_t victim_of(const cake__resp_call_t *call, const cake__listed_t *listed)
+static cake__script_activity_t victim_of(const cake__resp_call_t *call)
 {
-    if (call->argc != 2 || !cake__runs_scripts(listed) || call->client->is_in_multi ||
-        !cake__arg_is(call->argv[1], "kill"))
+    if (call->command->subcommands == NULL || call->argc != 2 || cake__client_of(call)->is_in_multi ||
+        cake__command_resolve(call->command, call->argv, call->argc)->role != ROLE_KILL)
         return CAKE__RUNS_NOTHING;
-    return cake__is_named(call, "script") ? CAKE__RUNS_SCRIPT : CAKE__RUNS_FUNCTION;
-}
-
-/* Redis allows most of these commands too. SELECT and SENTINEL let a client move elsewhere. */
-static bool is_allowed_while_busy(const cake__resp_call_t *call)
-{
-    static const char *const names[] = {"auth", "hello", "multi",  "discard",  "watch", "unwatch",
-                                        "quit", "reset", "select", "sentinel", NULL};
-    return cake__arg_index(call->argv[0], names) >= 0;
+    return call->command->role == ROLE_FUNCTION ? CAKE__RUNS_FUNCTION : CAKE__RUNS_SCRIPT;
 }
 
 static void reply_to_kill(const cake__resp_call_t *call, int response)
@@ -195,15 +187,15 @@ static void reply_to_kill(const cake__resp_call_t *call, int response)
         cake__reply_ok(&call->reply);
 }
 
-cake__busy_verdict_t cake__busy_check(cake__resp_call_t *call, const cake__listed_t *listed)
+cake__busy_verdict_t cake__busy_check(cake__resp_call_t *call)
 {
-    cake__resp_client_t *client = call->client;
+    cake__resp_client_t *client = cake__client_of(call);
     cake__resp_server_t *server = client->server;
     if (!server->dbs[client->db].is_consistent || client->admitted_command == client->commands + 1)
         return CAKE__BUSY_PASSED;
-    const cake__script_activity_t victim = victim_of(call, listed);
+    const cake__script_activity_t victim = victim_of(call);
     if (victim == CAKE__RUNS_NOTHING &&
-        (!atomic_load(&server->consistent.busy.is_warned) || is_allowed_while_busy(call))) {
+        (!atomic_load(&server->consistent.busy.is_warned) || cake__has_flag(call, CMD_ALLOW_BUSY))) {
         client->admitted_command = client->commands + 1;
         return CAKE__BUSY_PASSED;
     }
@@ -215,7 +207,7 @@ cake__busy_verdict_t cake__busy_check(cake__resp_call_t *call, const cake__liste
     if (cake__busy_is_inquiring(client))
         return CAKE__BUSY_INQUIRING;
     if (response > CAKE__RUNS_NOTHING && response != (int)victim) {
-        const bool is_exec = listed->command->run == cake__multi_exec;
+        const bool is_exec = call->command->role == ROLE_EXEC;
         cake__reply_error(&call->reply, "%s" BUSY_TEXT, is_exec ? "EXECABORT Transaction discarded because of: " : "",
                           response == CAKE__RUNS_SCRIPT ? "SCRIPT" : "FUNCTION");
         return CAKE__BUSY_REJECTED;

@@ -47,7 +47,7 @@ typedef enum cake__busy_verdict {
 
 /* ---- The client's node ---- */
 /* Call this function for a command that has passed all other checks, before it runs or is queued. */
-cake__busy_verdict_t cake__busy_check(cake__resp_call_t *call, const cake__listed_t *listed);
+cake__busy_verdict_t cake__busy_check(cake__resp_call_t *call);
 bool cake__busy_is_inquiring(const cake__resp_client_t *client);
 void cake__busy_drop(cake__resp_client_t *client);
 void cake__busy_serve_warning(cake_rpc_call_t *call, void *server);

@@ -129,7 +129,8 @@ int cake__consistent_init(cake__resp_server_t *server, const cake_redis_options_
         return CAKE_EINVAL;
     for (unsigned i = 0; i < CAKE_REDIS_DBS_MAX; i++) {
         cake__resp_db_t *db = &server->dbs[i];
-        db->is_consistent = (options->consistent_dbs >> i & 1) != 0;
+        if ((options->consistent_dbs >> i & 1) != 0)
+            cake__db_make_consistent(db);
         if (db->is_consistent && (!db->is_there || db->is_cache || db->is_strong || db->level != CAKE_NONE))
             return CAKE_EINVAL;
     }

@@ -76,16 +76,16 @@ int cake__consistent_submit(struct cake__resp_server *server, const cake__item_t
 void cake__consistent_set(struct cake__resp_server *server, cake__shared_setting_t setting, uint64_t value);
 
 /* forward.c. A step may call the first three functions on any thread. */
-bool cake__is_forwarded(const cake__resp_client_t *client, const cake__listed_t *listed);
+bool cake__is_forwarded(const cake__resp_client_t *client, const cake__command_t *command);
 bool cake__forward_is_out(const cake__resp_client_t *client);
 /* Returns whether the leader has answered the client's next command, which therefore must not be rejected. */
 bool cake__forward_is_answered(const cake__resp_client_t *client);
 /* Sends the command and its pipeline. Returns true if the command has instead been answered with an error. */
-bool cake__forward_command(cake__resp_call_t *call, const cake__listed_t *listed);
+bool cake__forward_command(cake__resp_call_t *call);
 /* Returns true if the command has its reply. Otherwise, the client either wants to wait or has to send again. */
-bool cake__forward_take(cake__resp_call_t *call, const cake__listed_t *listed);
+bool cake__forward_take(cake__resp_call_t *call);
 /* Some commands run on this node, but after a round trip to the leader. Returns false until that has ended. */
-bool cake__forward_prepare(const cake__resp_call_t *call, const cake__listed_t *listed);
+bool cake__forward_prepare(const cake__resp_call_t *call);
 /* Returns the error of that round trip. */
 int cake__forward_error(const cake__resp_client_t *client);
 void cake__forward_drop(cake__resp_client_t *client);

@@ -14,7 +14,6 @@
  * A blocking command at the end of the input therefore counts as delayed much sooner. */
 #include "group/group.h"
 #include "node/identity.h"
-#include "resp/clients/batch.h"
 #include "resp/clients/rights.h"
 #include "resp/clients/session.h"
 #include "resp/clients/tracking.h"
@@ -94,14 +93,14 @@ static bool is_transaction_consistent(const cake__resp_client_t *client)
 }
 
 /* PUBLISH needs no data, but is ordered with the writes. */
-bool cake__is_forwarded(const cake__resp_client_t *client, const cake__listed_t *listed)
+bool cake__is_forwarded(const cake__resp_client_t *client, const cake__command_t *command)
 {
     if (client->server->consistent.dbs == 0)
         return false;
-    if (listed->command->run == cake__multi_exec)
+    if (command->role == ROLE_EXEC)
         return client->is_in_multi && !client->multi.is_refused && client->queued.err == 0 &&
                (is_transaction_consistent(client) || count_consistent_watches(client) > 0);
-    return client->server->dbs[client->db].is_consistent && (cake__needs_data(listed) || cake__may_write(listed)) &&
+    return client->server->dbs[client->db].is_consistent && (cake__needs_data(command) || cake__may_write(command)) &&
            !client->is_in_multi;
 }
 
@@ -160,9 +159,9 @@ static int send_item(cake__resp_client_t *client, const cake__item_t *item, forw
     return err;
 }
 
-static bool may_be_pipelined(const cake__resp_client_t *client, const cake__listed_t *listed)
+static bool may_be_pipelined(const cake__resp_client_t *client, const cake__command_t *command)
 {
-    return listed != NULL && (listed->flags & CAKE__COMMAND_AT_ONCE) == 0 && cake__is_forwarded(client, listed);
+    return command != NULL && (command->flags & CMD_NO_QUEUE) == 0 && cake__is_forwarded(client, command);
 }
 
 /* In Redis, a push serves the blocked clients before the next command runs. A pipeline therefore ends between a write
@@ -172,14 +171,14 @@ typedef struct pipeline_fairness {
     bool would_overtake;
 } pipeline_fairness_t;
 
-static bool is_fair(const cake__resp_client_t *client, const cake__listed_t *listed, cake_slice_t key,
+static bool is_fair(const cake__resp_client_t *client, const cake__command_t *command, cake_slice_t key,
                     pipeline_fairness_t *fairness)
 {
     const cake__interests_t *interests = &client->server->interests;
-    if (interests->counts[CAKE__AWAITED] == 0 || (listed->flags & CAKE__COMMAND_WRITES) == 0 ||
+    if (interests->counts[CAKE__AWAITED] == 0 || (command->flags & CMD_WRITE) == 0 ||
         cake__topic_find(interests, CAKE__AWAITED, key) == NULL)
         return true;
-    const bool pops = (listed->flags & CAKE__COMMAND_EXCLUSIVE) != 0;
+    const bool pops = (command->flags & CMD_ATOMIC) != 0;
     fairness->would_overtake = pops && fairness->has_pushed;
     fairness->has_pushed |= !pops;
     return !fairness->would_overtake;
@@ -188,8 +187,8 @@ static bool is_fair(const cake__resp_client_t *client, const cake__listed_t *lis
 /* The reply to a push can arrive before its effects. The next step sends the commands of woken clients first. */
 static void yield_to_blocked_clients(const cake__resp_call_t *call)
 {
-    cake__topic_t *topic = cake__topic_find(&call->client->server->interests, CAKE__AWAITED, call->argv[1]);
-    call->client->forward->yielding_command = 0;
+    cake__topic_t *topic = cake__topic_find(&cake__client_of(call)->server->interests, CAKE__AWAITED, call->argv[1]);
+    cake__client_of(call)->forward->yielding_command = 0;
     if (topic == NULL)
         return;
     CAKE_LIST_FOR_EACH(link, &topic->interests)
@@ -212,8 +211,8 @@ static size_t measure_command(const cake__resp_client_t *client, size_t offset, 
         words[1] = request.argv[request.argc > 1];
         len = used;
     }
-    const cake__listed_t *listed = len == 0 ? NULL : cake__listed_find(&client->server->table, words[0]);
-    const bool fits = may_be_pipelined(client, listed) && is_fair(client, listed, words[1], fairness);
+    const cake__command_t *command = len == 0 ? NULL : cake__command_find(&client->server->runtime.table, words[0]);
+    const bool fits = may_be_pipelined(client, command) && is_fair(client, command, words[1], fairness);
     cake__resp_free(&request);
     return fits ? len : 0;
 }
@@ -222,7 +221,7 @@ static size_t measure_command(const cake__resp_client_t *client, size_t offset, 
 static void describe_pipeline(const cake__resp_call_t *call, cake__item_t *item, cake__buf_t *buffer,
                               pipeline_fairness_t *fairness)
 {
-    const cake__resp_client_t *client = call->client;
+    const cake__resp_client_t *client = cake__client_of(call);
     const bool is_alone =
         client->tracking.is_on || client->waits_until_ms != 0 || client->server->pause != CAKE__PAUSE_NONE;
     size_t len = measure_command(client, 0, fairness);
@@ -263,19 +262,19 @@ static void describe_transaction(cake__resp_client_t *client, cake__item_t *item
         item->body = cake__slice(client->queued.data + client->multi.from, client->queued.len - client->multi.from);
 }
 
-static bool is_without_effects(const cake__resp_call_t *call, const cake__listed_t *listed)
+static bool is_without_effects(const cake__resp_call_t *call)
 {
-    return listed != NULL && cake__has_no_effects(listed);
+    return call->command != NULL && cake__has_no_effects(call->command);
 }
 
 /* The group knows whether the item was sent. A command that was sent may have run, unless it cannot have effects. */
-static void reply_unavailable(cake__resp_call_t *call, const cake__listed_t *listed, int err)
+static void reply_unavailable(cake__resp_call_t *call, int err)
 {
-    const bool is_exec = listed->command->run == cake__multi_exec;
-    const cake_group_t *group = call->client->server->consistent.executor.group;
+    const bool is_exec = call->command->role == ROLE_EXEC;
+    const cake_group_t *group = cake__client_of(call)->server->consistent.executor.group;
     char why[CAKE__GROUP_OBSTACLE_BYTES];
     cake__conflict_t conflict;
-    if (err == CAKE_EUNAVAILABLE && cake__identity_conflict(call->client->server->store->node, &conflict) &&
+    if (err == CAKE_EUNAVAILABLE && cake__identity_conflict(cake__client_of(call)->server->store->node, &conflict) &&
         conflict.is_stopped)
         cake__reply_error(&call->reply, "MISCONF %s; run datacake doctor", conflict.cause);
     else if (err == CAKE_EDRIFT)
@@ -283,8 +282,8 @@ static void reply_unavailable(cake__resp_call_t *call, const cake__listed_t *lis
                                         "synchronize the clocks with NTP");
     else if (err == CAKE_ENOTENOUGHNODES && group != NULL && cake__group_obstacle(group, why))
         cake__reply_error(&call->reply, "NOREPLICAS %s; the command has not run", why);
-    else if (err == CAKE_EUNCERTAIN &&
-             !(is_exec ? cake__multi_all(call->client, is_without_effects) : cake__has_no_effects(listed)))
+    else if (err == CAKE_EUNCERTAIN && !(is_exec ? cake__multi_all(cake__client_of(call), is_without_effects)
+                                                 : cake__has_no_effects(call->command)))
         cake__reply_error(&call->reply, "UNCERTAIN a majority of the replicas has not confirmed the command in time; "
                                         "it may or may not have run");
     else if (err == CAKE_EUNCERTAIN || err == CAKE_ENOTENOUGHNODES || err == CAKE_ECLOSED)
@@ -293,19 +292,19 @@ static void reply_unavailable(cake__resp_call_t *call, const cake__listed_t *lis
     else
         cake__reply_failure(&call->reply, err, NULL);
     if (is_exec)
-        cake__multi_end(call->client);
+        cake__multi_end(cake__client_of(call));
 }
 
 static bool is_last_and_may_block(const cake__resp_call_t *call, const cake__item_t *item)
 {
     return item->attempt == CAKE__ATTEMPT_FIRST && item->count == 1 &&
-           call->client->at + item->body.len == call->client->in.len &&
-           cake__command_may_block(&(cake_redis_command_t){call->argv, call->argc});
+           cake__client_of(call)->at + item->body.len == cake__client_of(call)->in.len &&
+           (cake__call_flags(call) & CMD_BLOCKING) != 0;
 }
 
-bool cake__forward_command(cake__resp_call_t *call, const cake__listed_t *listed)
+bool cake__forward_command(cake__resp_call_t *call)
 {
-    cake__resp_client_t *client = call->client;
+    cake__resp_client_t *client = cake__client_of(call);
     if (client->forward != NULL && client->forward->yielding_command == client->commands + 1) {
         yield_to_blocked_clients(call);
         return false;
@@ -323,7 +322,7 @@ bool cake__forward_command(cake__resp_call_t *call, const cake__listed_t *listed
                          .author = client->tracking.skips_own ? cake__author_of(client) : 0,
                          .script_timeout_ms = (uint64_t)client->server->script_timeout_ms,
                          .user = cake__slice_str(client->user == NULL ? "" : cake__user_name(client))};
-    if (listed->command->run != cake__multi_exec) {
+    if (call->command->role != ROLE_EXEC) {
         describe_pipeline(call, &item, &buffer, &fairness);
     } else if (is_transaction_consistent(client) && client->server->dbs[client->db].is_consistent &&
                count_consistent_watches(client) == client->interests.counts[CAKE__WATCHED]) {
@@ -333,11 +332,11 @@ bool cake__forward_command(cake__resp_call_t *call, const cake__listed_t *listed
         return !cake__reject(call, "EXECABORT a transaction cannot combine a consistent database with another mode");
     }
     if (client->waits_until_ms != 0)
-        item.resume = cake__buf_slice(&client->resume);
+        item.resume = cake__buf_slice(&client->caller.resume);
     const int err = buffer.err != 0 ? buffer.err : send_item(client, &item, FORWARD_OUT);
     cake__buf_free(&buffer);
     if (err != 0) {
-        reply_unavailable(call, listed, err);
+        reply_unavailable(call, err);
         return true;
     }
     client->forward->yielding_command = fairness.would_overtake ? client->commands + item.count + 1 : 0;
@@ -393,15 +392,15 @@ static void finish_transaction(const forward_t *forward, size_t reply_start)
 }
 
 /* Returns true if the command has failed instead. */
-static bool block_command(const forward_t *forward, cake__resp_call_t *call, const cake__listed_t *listed)
+static bool block_command(const forward_t *forward, cake__resp_call_t *call)
 {
-    cake__resp_client_t *client = call->client;
+    cake__resp_client_t *client = cake__client_of(call);
     const bool is_first = client->waits_until_ms == 0;
     if (is_first && __builtin_add_overflow(call->txn->now_ms, forward->result.wait_ms, &client->waits_until_ms))
         client->waits_until_ms = UINT64_MAX;
-    cake__buf_clear(&client->resume);
-    cake__put_bytes(&client->resume, forward->result.resume.data, forward->result.resume.len);
-    if (client->resume.err != 0 || !cake__await_keys(call, listed->command)) {
+    cake__buf_clear(&client->caller.resume);
+    cake__put_bytes(&client->caller.resume, forward->result.resume.data, forward->result.resume.len);
+    if (client->caller.resume.err != 0 || !cake__await_keys(call)) {
         cake__reply_failure(&call->reply, CAKE_ENOMEM, NULL);
         return true;
     }
@@ -412,35 +411,35 @@ static bool block_command(const forward_t *forward, cake__resp_call_t *call, con
 
 /* The later commands of a client that has gone must not run without the failed ones. A blocked command of such a
  * client gets no reply, as in Redis. */
-static bool take_error(forward_t *forward, cake__resp_call_t *call, const cake__listed_t *listed)
+static bool take_error(forward_t *forward, cake__resp_call_t *call)
 {
-    cake__resp_client_t *client = call->client;
+    cake__resp_client_t *client = cake__client_of(call);
     const bool has_gone = cake__client_has_gone(client);
-    const bool is_last = listed->command->run == cake__multi_exec || --forward->count == 0;
+    const bool is_last = call->command->role == ROLE_EXEC || --forward->count == 0;
     forward->stage = is_last ? FORWARD_IDLE : FORWARD_ANSWERED;
     client->wants_to_wait = has_gone && is_blocked(forward);
     if (!client->wants_to_wait)
-        reply_unavailable(call, listed, forward->err);
+        reply_unavailable(call, forward->err);
     client->ends |= is_last && (has_gone || cake__sentinel_is_stranded(client));
     return !client->wants_to_wait;
 }
 
-bool cake__forward_take(cake__resp_call_t *call, const cake__listed_t *listed)
+bool cake__forward_take(cake__resp_call_t *call)
 {
-    cake__resp_client_t *client = call->client;
+    cake__resp_client_t *client = cake__client_of(call);
     forward_t *forward = client->forward;
-    const bool is_exec = listed->command->run == cake__multi_exec;
+    const bool is_exec = call->command->role == ROLE_EXEC;
     const size_t reply_start = client->out.len;
     if (forward->err != 0)
-        return take_error(forward, call, listed);
+        return take_error(forward, call);
     if (cake__reader_left(&forward->replies) == 0) {
         forward->stage = FORWARD_IDLE;
-        return block_command(forward, call, listed);
+        return block_command(forward, call);
     }
     const cake_slice_t reply = cake__get_string(&forward->replies, SIZE_MAX);
     cake__put_bytes(&client->out, reply.data, reply.len);
-    if (cake__runs_scripts(listed))
-        cake__monitor(call, listed);
+    if (cake__runs_scripts(call->command))
+        cake__monitor(call);
     call->is_error_counted = cake__nested_replay(call, cake__get_string(&forward->traces, SIZE_MAX));
     if (is_exec)
         finish_transaction(forward, reply_start);
@@ -468,42 +467,41 @@ static void use_preparation(forward_t *forward, bool subscribes)
 }
 
 /* A node without a replica learns the size of the majority from the leader. */
-static bool reports_status(const cake__resp_call_t *call, const cake__listed_t *listed)
+static bool reports_status(const cake__resp_call_t *call)
 {
-    const cake__resp_server_t *server = call->client->server;
-    return (listed->command->run == cake__run_info && cake__info_reports_dataset(call)) ||
-           (server->dbs[call->client->db].is_consistent &&
-            (cake__is_named(call, "wait") || cake__is_named(call, "waitaof")) &&
+    const cake__resp_server_t *server = cake__client_of(call)->server;
+    return (call->command->role == ROLE_INFO && cake__info_reports_dataset(call)) ||
+           (server->dbs[cake__client_of(call)->db].is_consistent &&
+            (call->command->role == ROLE_WAIT || call->command->role == ROLE_WAITAOF) &&
             cake__executor_quorum(&server->consistent.executor) == 0);
 }
 
 /* INFO has to work without a majority, so it waits for a leader only while this node hears one. */
-bool cake__forward_prepare(const cake__resp_call_t *call, const cake__listed_t *listed)
+bool cake__forward_prepare(const cake__resp_call_t *call)
 {
-    cake__resp_client_t *client = call->client;
+    cake__resp_client_t *client = cake__client_of(call);
     cake__resp_server_t *server = client->server;
-    cake__interest_kind_t kind;
     if (server->consistent.dbs == 0)
         return true;
     const bool is_consistent = server->dbs[client->db].is_consistent;
-    const bool subscribes = is_consistent && cake__is_subscribing(call, listed, &kind);
+    const bool subscribes = is_consistent && call->command->role == ROLE_SUBSCRIBE;
     if (is_in_stage(client, FORWARD_PREPARED)) {
         use_preparation(client->forward, subscribes);
         return true;
     }
-    if (!subscribes && !(is_consistent && cake__is_named(call, "config")) &&
-        !(reports_status(call, listed) && cake__consistent_is_ready(server)))
+    if (!subscribes && !(is_consistent && call->command->role == ROLE_CONFIG) &&
+        !(reports_status(call) && cake__consistent_is_ready(server)))
         return true;
     cake__buf_t body = {.alloc = server->alloc};
     if (subscribes)
-        cake__subscriptions_anticipate(call, kind, &body);
-    else if (cake__is_named(call, "config"))
+        cake__subscriptions_anticipate(call, (cake__interest_kind_t)call->command->variant, &body);
+    else if (call->command->role == ROLE_CONFIG)
         cake__config_list_shared(call, &body);
     const cake__item_t item = {subscribes ? CAKE__ITEM_SUBSCRIPTIONS : CAKE__ITEM_SETTINGS,
                                .body = cake__buf_slice(&body)};
     const bool is_sent = body.err == 0 && send_item(client, &item, FORWARD_PREPARING) == 0;
     if (is_sent)
-        client->forward->is_optional = listed->command->run == cake__run_info;
+        client->forward->is_optional = call->command->role == ROLE_INFO;
     if (!is_sent && client->forward != NULL)
         client->forward->err = CAKE_ENOMEM;
     if (subscribes && !is_sent)

@@ -53,24 +53,25 @@ static void add_duration(cake__resp_server_t *server, cake__reader_t words)
 }
 
 /* A monitor shows "lua" as the origin of a command whose reply does not go to the connection. */
-static void show_command(const cake__resp_call_t *outer, const cake__listed_t *listed, cake__reader_t words,
+static void show_command(const cake__resp_call_t *outer, const cake__command_t *command, cake__reader_t words,
                          size_t count)
 {
     cake_slice_t *all = cake__calloc(outer->txn->alloc, count, sizeof *all);
     cake__resp_call_t call = *outer;
     for (size_t i = 0; all != NULL && i < count; i++)
         all[i] = cake__get_string(&words, SIZE_MAX);
+    call.command = command;
     call.argv = all;
     call.argc = count;
-    call.reply.out = outer->client->is_in_multi ? outer->reply.out : NULL;
+    call.reply.out = cake__client_of(outer)->is_in_multi ? outer->reply.out : NULL;
     if (all != NULL)
-        cake__monitor(&call, listed);
+        cake__monitor(&call);
     cake__free(outer->txn->alloc, all);
 }
 
 bool cake__nested_replay(const cake__resp_call_t *call, cake_slice_t trace)
 {
-    cake__resp_server_t *server = call->client->server;
+    cake__resp_server_t *server = cake__client_of(call)->server;
     cake__reader_t reader = cake__reader(trace.data, trace.len);
     bool has_failed = false;
     while (cake__reader_left(&reader) > 0) {
@@ -79,7 +80,7 @@ bool cake__nested_replay(const cake__resp_call_t *call, cake_slice_t trace)
         const uint64_t count = cake__get_varint(&reader);
         const cake__reader_t words = reader;
         const cake_slice_t name = cake__get_string(&reader, SIZE_MAX);
-        cake__listed_t *listed = cake__listed_find(&server->table, name);
+        cake__command_slot_t *slot = cake__command_slot_find(&server->runtime.table, name);
         for (uint64_t i = 1; i < count && reader.err == 0; i++)
             (void)cake__get_string(&reader, SIZE_MAX);
         if (reader.err != 0 || count == 0)
@@ -90,14 +91,14 @@ bool cake__nested_replay(const cake__resp_call_t *call, cake_slice_t trace)
         }
         has_failed =
             cake__count_error(server, &(cake__buf_t){.data = (uint8_t *)(uintptr_t)error.data, .len = error.len}, 0);
-        if (listed == NULL)
+        if (slot == NULL)
             continue;
-        cake__stat_add(is_rejected ? &listed->rejected : &listed->calls, 1);
-        cake__stat_add(&listed->failed, !is_rejected && has_failed);
+        cake__stat_add(is_rejected ? &slot->rejected : &slot->calls, 1);
+        cake__stat_add(&slot->failed, !is_rejected && has_failed);
         server->statistics.commands += !is_rejected;
-        call->client->nested_commands += !is_rejected && !call->client->is_in_multi;
+        cake__client_of(call)->nested_commands += !is_rejected && !cake__client_of(call)->is_in_multi;
         if (!is_rejected && server->interests.counts[CAKE__MONITOR] > 0)
-            show_command(call, listed, words, (size_t)count);
+            show_command(call, slot->command, words, (size_t)count);
     }
     return has_failed;
 }

@@ -1,6 +1,6 @@
 #include "resp/consistent/request.h"
 
-#include "types/encoding/owner.h"
+#include "resp/commands/registry.h"
 
 /* A result is one allocation. Its outcomes, its entries and a copy of the reply follow this struct. */
 typedef struct {
@@ -94,15 +94,12 @@ bool cake__request_read_operation(cake__reader_t *reader, cake_consistent_operat
 /* Returns false at the end of an outcome. */
 static bool read_entry(cake__reader_t *reader, cake_consistent_entry_t *out)
 {
-    static const char *const types[] = {
-        [CAKE__KEY_STRING] = "string", [CAKE__KEY_HASH] = "hash", [CAKE__KEY_SET] = "set",
-        [CAKE__KEY_SORTED] = "zset",   [CAKE__KEY_LIST] = "list", [CAKE__KEY_STREAM] = "stream"};
     const uint8_t kind = cake__get_u8(reader);
-    if (kind >= CAKE_COUNT_OF(types))
+    if (kind >= CAKE__KEY_KINDS)
         reader->err = CAKE_EPARSE;
     if (kind == CAKE__KEY_NONE || reader->err != 0)
         return false;
-    out->type = types[kind];
+    out->type = cake__data_types[kind].name;
     out->key = cake__get_string(reader, SIZE_MAX);
     out->value = cake__get_string(reader, SIZE_MAX);
     out->version = cake__get_varint(reader);

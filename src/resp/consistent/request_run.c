@@ -103,14 +103,14 @@ static bool scan_keys(request_run_t *run, const cake_consistent_operation_t *sca
 /* The command RESTORE validates the dump and publishes the events. */
 static void restore_key(cake__resp_call_t *outer, const cake_consistent_operation_t *restore, uint64_t expires_ms)
 {
-    cake__resp_client_t *client = outer->client;
+    cake__resp_client_t *client = cake__client_of(outer);
     char time[CAKE__NUMBER_TEXT];
     (void)snprintf(time, sizeof time, "%" PRIu64, expires_ms);
     const cake_slice_t words[] = {cake__slice_str("restore"), restore->key,
                                   cake__slice_str(time),      restore->value,
                                   cake__slice_str("absttl"),  cake__slice_str("replace")};
     cake__resp_call_t call = cake__call_of(client, words, CAKE_COUNT_OF(words));
-    cake__listed_find(&client->server->table, words[0])->command->run(&call);
+    call.command->run(&call);
     cake__txn_fail(call.txn, client->out.err);
     if (call.txn->err == 0 && client->out.len > 0 && client->out.data[0] == '-')
         cake__txn_refuse(call.txn, "the dump is damaged, or has a type or version that is not supported");

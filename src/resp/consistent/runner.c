@@ -71,11 +71,8 @@ int cake__runner_end_unit(cake__runner_t *runner)
 
 void cake__runner_notify(cake__runner_t *runner, char class, const char *event, cake_slice_t key)
 {
-    const unsigned selected = runner->client->db;
-    runner->client->db = runner->direct.db;
     cake__resp_call_t call = cake__call_of(runner->client, NULL, 0);
     cake__notify(&call, class, event, key);
-    runner->client->db = selected;
 }
 
 static void on_expired(cake__direct_t *direct, cake_slice_t key, bool are_fields)
@@ -105,9 +102,9 @@ static void check_watches(cake__runner_t *runner, cake_slice_t watches)
     runner->direct.db = runner->client->db;
 }
 
-static bool needs_no_memory(const cake__resp_call_t *call, const cake__listed_t *listed)
+static bool needs_no_memory(const cake__resp_call_t *call)
 {
-    return listed == NULL || !cake__may_grow(listed);
+    return call->command == NULL || !cake__may_grow(call->command);
 }
 
 static void store_settings(cake__runner_t *runner, cake_slice_t body);
@@ -133,13 +130,13 @@ static void run_transaction(cake__runner_t *runner, const cake__item_t *item, ca
 }
 
 /* A node may report that a command without effects has not run, even if the leader has run it. */
-static void run_command(cake__runner_t *runner, cake__resp_call_t *call, const cake__listed_t *listed)
+static void run_command(cake__runner_t *runner, cake__resp_call_t *call)
 {
-    if (listed == NULL || (listed->flags & CAKE__COMMAND_STATE) != 0 || listed->command->run == cake__multi_exec)
+    if (call->command == NULL || cake__has_flag(call, CMD_ON_LOOP) || call->command->role == ROLE_EXEC)
         cake__reply_error(&call->reply, "ERR the leader of the consistent databases does not know this command");
     else if (cake__command_admit(call))
-        listed->command->run(call);
-    if (cake__runner_has_written(runner) && cake__has_no_effects(listed))
+        call->command->run(call);
+    if (cake__runner_has_written(runner) && cake__has_no_effects(call->command))
         cake__txn_refuse(call->txn, "a read-only command has tried to write");
 }
 
@@ -149,9 +146,8 @@ static bool run_unit(cake__runner_t *runner, const cake__item_t *item, const cak
     cake__resp_client_t *client = runner->client;
     cake__resp_call_t call = cake__call_of(client, words, count);
     const unsigned db = client->db;
-    const cake__listed_t *listed = words == NULL ? NULL : cake__listed_find(&runner->server->table, words[0]);
     /* LOOP_BUDGET moves any other slow command to a worker, so the fast commands need not read the clock. */
-    const bool may_be_slow = runner->is_on_worker || listed == NULL || cake__runs_scripts(listed);
+    const bool may_be_slow = runner->is_on_worker || call.command == NULL || cake__runs_scripts(call.command);
     const uint64_t start_ns = may_be_slow ? cake__now_ns(runner->server->store->env) : 0;
     runner->direct.is_full = !cake__upkeep_evict(runner);
     if (cake__runner_is_entry_full(runner) || runner->direct.dataset->is_broken)
@@ -161,11 +157,11 @@ static bool run_unit(cake__runner_t *runner, const cake__item_t *item, const cak
     if (words == NULL)
         run_transaction(runner, item, &call);
     else
-        run_command(runner, &call, listed);
-    cake__listing_drop(&client->listing);
+        run_command(runner, &call);
+    cake__listing_drop(&client->caller.listing);
     if (client->out.err == CAKE_ETOOBIG)
         cake__txn_refuse(call.txn, "the reply would exceed 128 MiB: request the data in smaller parts");
-    cake__txn_fail(call.txn, client->out.err != 0 ? client->out.err : client->resume.err);
+    cake__txn_fail(call.txn, client->out.err != 0 ? client->out.err : client->caller.resume.err);
     cake__runner_check_room(runner);
     if (runner->is_split && cake__runner_has_written(runner))
         cake__txn_fail(call.txn, CAKE_EUNAVAILABLE);
@@ -249,7 +245,7 @@ static bool run_pipeline(cake__runner_t *runner, const cake__item_t *item)
             break;
         keep_reply(runner);
         client->waits_until_ms = 0;
-        cake__buf_clear(&client->resume);
+        cake__buf_clear(&client->caller.resume);
         if (runner->is_on_worker || runner->work >= runner->loop_budget || runner->replies.len >= CAKE__UNREAD_MAX ||
             runner->replies.err != 0 || runner->direct.dataset->is_broken)
             break;
@@ -284,7 +280,7 @@ static bool run_for_client(cake__runner_t *runner, const cake__item_t *item)
     client->tracking.is_on = item->is_tracked;
     runner->is_monitored = item->is_monitored;
     client->waits_until_ms = waits_until_ms[item->attempt];
-    cake__put_bytes(&client->resume, item->resume.data, item->resume.len);
+    cake__put_bytes(&client->caller.resume, item->resume.data, item->resume.len);
     if (item->user.len > 0 && client->user == NULL)
         cake__reply_error(&reply, "NOPERM the leader of the consistent databases does not have the user '%.*s'",
                           CAKE__QUOTED(item->user));
@@ -407,7 +403,7 @@ static void write_result(const cake__runner_t *runner, const cake__execution_t *
                                         .db = client->db,
                                         .wait_ms = until_ms - runner->server->txn.now_ms,
                                         .uses = cake__buf_slice(&runner->uses),
-                                        .resume = cake__buf_slice(&client->resume),
+                                        .resume = cake__buf_slice(&client->caller.resume),
                                         .gaps = cake__buf_slice(&client->gaps),
                                         .traces = cake__buf_slice(&runner->traces),
                                         .replies = cake__buf_slice(&runner->replies)};
@@ -419,8 +415,8 @@ static void write_result(const cake__runner_t *runner, const cake__execution_t *
 static bool run_item(cake__runner_t *runner, const cake__execution_t *execution, const cake__item_t *item)
 {
     cake__resp_client_t *client = runner->client;
-    cake__buf_t *const buffers[] = {&runner->replies, &runner->traces, &runner->uses,
-                                    &client->out,     &client->resume, &client->gaps};
+    cake__buf_t *const buffers[] = {&runner->replies, &runner->traces,        &runner->uses,
+                                    &client->out,     &client->caller.resume, &client->gaps};
     const locale_t locale = uselocale(runner->server->c_locale);
     bool has_run = true;
     client->db = item->db;
@@ -493,7 +489,7 @@ cake__runner_t *cake__runner_new(const cake__resp_server_t *server)
         if (!server->dbs[i].is_consistent)
             continue;
         cake__server_add_db(runner->server, &(cake_redis_db_t){.number = i, .keyspace = server->dbs[i].keys.keyspace});
-        runner->server->dbs[i].is_consistent = true;
+        cake__db_make_consistent(&runner->server->dbs[i]);
         runner->server->txn.db = &runner->server->dbs[i].keys;
     }
     runner->server->consistent.script_timeout_ms = server->consistent.script_timeout_ms;

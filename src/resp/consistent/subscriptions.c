@@ -87,11 +87,11 @@ void cake__subscriptions_renew(cake__resp_server_t *server)
 
 void cake__subscriptions_anticipate(const cake__resp_call_t *call, cake__interest_kind_t kind, cake__buf_t *body)
 {
-    cake__resp_server_t *server = call->client->server;
+    cake__resp_server_t *server = cake__client_of(call)->server;
     begin_body(server, body);
     for (size_t i = 1; i < call->argc; i++) {
         const cake__topic_t *topic = cake__topic_find(&server->interests, kind, call->argv[i]);
-        if (cake__interest_find(call->client, kind, call->argv[i], 0) == NULL)
+        if (cake__interest_find(cake__client_of(call), kind, call->argv[i], 0) == NULL)
             put_topic(body, kind, call->argv[i], topic == NULL ? 1 : topic->count + 1);
     }
 }

@@ -10,9 +10,10 @@
 
 #include "base/bytes.h"
 
-#define CAKE__RESP_LINE_MAX 65536u     /* An inline request or a header has at most this many bytes. */
-#define CAKE__RESP_ARGS_MAX (1u << 21) /* The limit allows a million pairs, such as fields with their values. */
-#define CAKE__RESP_PEEKED   3u         /* cake__resp_peek returns this many arguments. */
+#define CAKE__COMMAND_MAX   (64u << 20) /* A command has at most this many bytes. */
+#define CAKE__RESP_LINE_MAX 65536u      /* An inline request or a header has at most this many bytes. */
+#define CAKE__RESP_ARGS_MAX (1u << 21)  /* The limit allows a million pairs, such as fields with their values. */
+#define CAKE__RESP_PEEKED   3u          /* cake__resp_peek returns this many arguments. */
 
 typedef struct cake__resp_limits {
     uint64_t argc;

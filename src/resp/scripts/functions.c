@@ -12,10 +12,10 @@
 #include <datacake/users.h>
 #include <lauxlib.h>
 
-#include "types/engine/db.h"
 #include "resp/scripts/script.h"
-#include "types/engine/direct.h"
 #include "store/frontend.h"
+#include "types/engine/db.h"
+#include "types/engine/direct.h"
 
 #define LIBRARY      "library/"
 #define FUNCTION     "function/"
@@ -192,7 +192,7 @@ static int call_function(lua_State *lua)
         return 0;
     }
     lua_rawgeti(lua, -1, FLAGS);
-    scripts->is_read_only = cake__arg_is(scripts->call->argv[0], "fcall_ro");
+    scripts->is_read_only = !cake__has_flag(scripts->call, CMD_MAY_WRITE);
     if (!cake__script_apply_flags(lua, (unsigned)lua_tointeger(lua, -1)))
         return 0;
     lua_rawgeti(lua, -2, CALLBACK);
@@ -226,12 +226,12 @@ static void call_from_dataset(cake__resp_call_t *call)
         return;
     }
     wanted.code = library.value;
-    cake__script_enter(call, call_function, &wanted);
+    cake__script_enter(call, CAKE__SCRIPT_FUNCTION, call_function, &wanted);
 }
 
-void cake__command_fcall(cake__resp_call_t *call)
+static void run_fcall(cake__resp_call_t *call)
 {
-    if (call->is_consistent) {
+    if (call->db.has_dataset) {
         call_from_dataset(call);
         return;
     }
@@ -247,7 +247,7 @@ void cake__command_fcall(cake__resp_call_t *call)
         cake__reply_error(&call->reply, "ERR Function not found");
     } else {
         wanted.code = cake_doc_value(library);
-        cake__script_enter(call, call_function, &wanted);
+        cake__script_enter(call, CAKE__SCRIPT_FUNCTION, call_function, &wanted);
     }
     cake_doc_free(library);
     cake_doc_free(function);
@@ -339,8 +339,9 @@ static bool are_functions_free(lua_State *lua, cake__resp_call_t *call, const re
     return has_some;
 }
 
-static void load(lua_State *lua, cake__resp_call_t *call)
+static int load_library(lua_State *lua)
 {
+    cake__resp_call_t *call = cake__scripts_in(lua)->call;
     cake_slice_t code = call->argv[call->argc - 1], name;
     cake__found_t found;
     record_name_t library;
@@ -349,41 +350,54 @@ static void load(lua_State *lua, cake__resp_call_t *call)
         call->argc > 3 && !replaces ? "Unknown option given" : parse_library_name(code, &name, &library);
     if (problem != NULL) {
         cake__reply_error(&call->reply, "ERR %s", problem);
-        return;
+        return 0;
     }
     if (!replaces && cake__raw_get(call->txn, library.key, &found)) {
         cake__reply_error(&call->reply, "ERR Library '%.*s' already exists", (int)name.len, (const char *)name.data);
-        return;
+        return 0;
     }
-    if (call->is_consistent && call->txn->direct->full_disk != NULL) {
+    if (call->db.has_dataset && call->txn->direct->full_disk != NULL) {
         cake__direct_reject_growth(call->txn, call->txn->direct->full_disk);
-        return;
+        return 0;
     }
-    if (call->is_consistent && call->txn->direct->is_full) {
+    if (call->db.has_dataset && call->txn->direct->is_full) {
         cake__reply_error(&call->reply, CAKE__OVER_MAXMEMORY);
-        return;
+        return 0;
     }
     note_name(lua, name);
     if (!run_library(lua, code) || !are_functions_free(lua, call, &library))
-        return;
+        return 0;
     delete_all(lua, FUNCTION, &library.name);
     cake__raw_put(call->txn, library.key, code);
     for (lua_pushnil(lua); lua_next(lua, -2) != 0; lua_pop(lua, 1))
         cake__raw_put(call->txn, text_at(lua, -2), library.name);
     cake__reply_bulk(&call->reply, name);
+    return 0;
 }
 
-static void delete_library(lua_State *lua, cake__resp_call_t *call)
+static void run_function_load(cake__resp_call_t *call)
 {
+    cake__script_enter(call, CAKE__SCRIPT_FUNCTION, load_library, NULL);
+}
+
+static int delete_library(lua_State *lua)
+{
+    cake__resp_call_t *call = cake__scripts_in(lua)->call;
     cake__found_t found;
     record_name_t library;
     if (!make_name(LIBRARY, call->argv[2], &library) || !cake__raw_get(call->txn, library.key, &found)) {
         cake__reply_error(&call->reply, "ERR Library not found");
-        return;
+        return 0;
     }
     delete_all(lua, FUNCTION, &library.name);
     cake__raw_delete(call->txn, library.key);
     cake__reply_status(&call->reply, "OK");
+    return 0;
+}
+
+static void run_function_delete(cake__resp_call_t *call)
+{
+    cake__script_enter(call, CAKE__SCRIPT_FUNCTION, delete_library, NULL);
 }
 
 /* Describes the function on the stack. */
@@ -450,8 +464,9 @@ static int push_libraries(lua_State *lua, cake__resp_call_t *call, cake_slice_t 
     return count;
 }
 
-static void list(lua_State *lua, cake__resp_call_t *call)
+static int list_libraries(lua_State *lua)
 {
+    cake__resp_call_t *call = cake__scripts_in(lua)->call;
     cake_slice_t pattern = cake__slice_str("*");
     bool with_code = false;
     for (size_t i = 2; i < call->argc; i++) {
@@ -461,7 +476,7 @@ static void list(lua_State *lua, cake__resp_call_t *call)
             pattern = call->argv[++i];
         } else {
             cake__syntax_error(call);
-            return;
+            return 0;
         }
     }
     int count = push_libraries(lua, call, pattern);
@@ -472,10 +487,17 @@ static void list(lua_State *lua, cake__resp_call_t *call)
         if (run_library(lua, text_at(lua, 2)))
             reply_library(lua, &call->reply, text_at(lua, 2), with_code);
     }
+    return 0;
 }
 
-static void reply_stats(lua_State *lua, const cake__reply_t *reply)
+static void run_function_list(cake__resp_call_t *call)
 {
+    cake__script_enter(call, CAKE__SCRIPT_FUNCTION, list_libraries, NULL);
+}
+
+static int count_libraries(lua_State *lua)
+{
+    const cake__reply_t *reply = &cake__scripts_in(lua)->call->reply;
     cake__reply_map(reply, 2);
     cake__reply_text(reply, "running_script");
     cake__reply_null(reply);
@@ -487,42 +509,76 @@ static void reply_stats(lua_State *lua, const cake__reply_t *reply)
     cake__reply_integer(reply, push_keys(lua, LIBRARY, NULL));
     cake__reply_text(reply, "functions_count");
     cake__reply_integer(reply, push_keys(lua, FUNCTION, NULL));
-}
-
-static int manage(lua_State *lua)
-{
-    cake__resp_call_t *call = cake__scripts_in(lua)->call;
-    const cake_slice_t what = call->argv[1];
-    if (cake__arg_is(what, "load") && call->argc > 2) {
-        load(lua, call);
-    } else if (cake__arg_is(what, "delete") && call->argc == 3) {
-        delete_library(lua, call);
-    } else if (cake__arg_is(what, "flush")) {
-        if (!cake__script_check_flush(call, "FUNCTION"))
-            return 0;
-        delete_all(lua, FUNCTION, NULL);
-        delete_all(lua, LIBRARY, NULL);
-        cake__reply_status(&call->reply, "OK");
-    } else if (cake__arg_is(what, "list")) {
-        list(lua, call);
-    } else if (cake__arg_is(what, "stats") && call->argc == 2) {
-        reply_stats(lua, &call->reply);
-    } else if (cake__arg_is(what, "help") && call->argc == 2) {
-        cake__script_help(call, "FUNCTION <subcommand> [<arg> ...]. Subcommands are:\nLOAD [REPLACE] <code>\n"
-                                "DELETE <library>\nLIST [LIBRARYNAME <pattern>] [WITHCODE]\nSTATS\n"
-                                "FLUSH [ASYNC|SYNC]\nKILL");
-    } else {
-        cake__script_unknown(call, "FUNCTION");
-    }
     return 0;
 }
 
-void cake__command_function(cake__resp_call_t *call)
+static void run_function_stats(cake__resp_call_t *call)
 {
-    if (call->is_consistent || strcmp(call->txn->db->keyspace, CAKE_FUNCTIONS_KEYSPACE) == 0)
-        cake__script_enter(call, manage, NULL);
+    cake__script_enter(call, CAKE__SCRIPT_FUNCTION, count_libraries, NULL);
+}
+
+static int flush_libraries(lua_State *lua)
+{
+    cake__resp_call_t *call = cake__scripts_in(lua)->call;
+    if (!cake__script_check_flush(call, "FUNCTION"))
+        return 0;
+    delete_all(lua, FUNCTION, NULL);
+    delete_all(lua, LIBRARY, NULL);
+    cake__reply_ok(&call->reply);
+    return 0;
+}
+
+static void run_function_flush(cake__resp_call_t *call)
+{
+    cake__script_enter(call, CAKE__SCRIPT_FUNCTION, flush_libraries, NULL);
+}
+
+static void run_function_help(cake__resp_call_t *call)
+{
+    cake__script_help(call, "FUNCTION <subcommand> [<arg> ...]. Subcommands are:\nLOAD [REPLACE] <code>\n"
+                            "DELETE <library>\nLIST [LIBRARYNAME <pattern>] [WITHCODE]\nSTATS\n"
+                            "FLUSH [ASYNC|SYNC]\nKILL");
+}
+
+static void run_function(cake__resp_call_t *call)
+{
+    if (call->db.has_dataset || strcmp(call->txn->db->keyspace, CAKE_FUNCTIONS_KEYSPACE) == 0)
+        cake__script_dispatch(call, "FUNCTION");
     else
         cake__reply_error(
             &call->reply,
             "ERR FUNCTION is not allowed inside MULTI, because a transaction can write to only one database");
 }
+
+/* clang-format off */
+static const cake__command_t function_subcommands[] = {
+    {"delete", run_function_delete, 3, CMD_ADMIN, GROUP_SCRIPTING, NO_KEYS,
+     "library", "Deletes a library.", .categories = ACL_WRITE | ACL_SCRIPTING},
+    {"flush", run_function_flush, -2, CMD_ADMIN, GROUP_SCRIPTING, NO_KEYS,
+     "[ASYNC|SYNC]", "Deletes all libraries.", .categories = ACL_WRITE | ACL_SCRIPTING},
+    {"kill", cake__run_script_kill, 2, CMD_ADMIN, GROUP_SCRIPTING, NO_KEYS,
+     "", "Aborts a slow function.", .role = ROLE_KILL},
+    {"list", run_function_list, -2, 0, GROUP_SCRIPTING, NO_KEYS,
+     "[LIBRARYNAME pattern] [WITHCODE]", "Lists libraries and their functions."},
+    {"load", run_function_load, -3, CMD_ADMIN, GROUP_SCRIPTING, NO_KEYS,
+     "[REPLACE] code", "Stores a library.", .categories = ACL_WRITE | ACL_SCRIPTING},
+    {"stats", run_function_stats, 2, 0, GROUP_SCRIPTING, NO_KEYS,
+     "", "Counts libraries and functions."},
+    {"help", run_function_help, 2, CMD_ADMIN, GROUP_SCRIPTING, NO_KEYS,
+     "", "Lists the subcommands."},
+    {NULL},
+};
+
+const cake__command_t cake__function_commands[] = {
+    {"fcall", run_fcall, -3, CMD_MAY_WRITE | CMD_INDIRECT | CMD_NO_SCRIPT, GROUP_SCRIPTING,
+     {KEY_COUNT(2, KEY_RW | KEY_ACCESS | KEY_UPDATE)},
+     "function numkeys [key...] [argument...]", "Calls a function.", .doc_in_data = "read-only"},
+    {"fcall_ro", run_fcall, -3, CMD_INDIRECT | CMD_NO_SCRIPT, GROUP_SCRIPTING, {KEY_COUNT(2, KEY_RO | KEY_ACCESS)},
+     "function numkeys [key...] [argument...]", "Calls a function that may not write."},
+    {"function", run_function, -2, CMD_MAY_WRITE | CMD_INDIRECT | CMD_NO_SCRIPT | CMD_OWN_DISPATCH, GROUP_SCRIPTING,
+     NO_KEYS,
+     "", "Manages libraries of functions.", .role = ROLE_FUNCTION, .subcommands = function_subcommands,
+     .doc_right = "admin (`LIST`, `STATS`: any user)"},
+    {NULL},
+};
+/* clang-format on */

@@ -8,7 +8,6 @@
 #include <lualib.h>
 
 #include "resp/scripts/script.h"
-#include "resp/server.h"
 
 #define RESULTS_MAX 8000 /* A C function returns at most this many values. */
 

@@ -7,7 +7,6 @@
 #include <lauxlib.h>
 
 #include "resp/scripts/script.h"
-#include "resp/server.h"
 
 #define STEPS_PER_MS     400000u /* Simulated time stands still, so there the number of steps limits a script. */
 #define STEPS_GUARANTEED 5000u   /* A script gets this many steps even if the machine or its disk stalls. */
@@ -53,15 +52,10 @@ static void note_problem(cake__scripts_t *scripts, const char *problem)
     set_hook(scripts->lua);
 }
 
-static bool is_function(const cake__resp_call_t *call)
+static const char *killed_text(const cake__scripts_t *scripts)
 {
-    return (*(const char *)call->argv[0].data | 32) == 'f';
-}
-
-static const char *killed_text(const cake__resp_call_t *call)
-{
-    return is_function(call) ? "Script killed by user with FUNCTION KILL; nothing was written"
-                             : "Script killed by user with SCRIPT KILL; nothing was written";
+    return scripts->kind == CAKE__SCRIPT_FUNCTION ? "Script killed by user with FUNCTION KILL; nothing was written"
+                                                  : "Script killed by user with SCRIPT KILL; nothing was written";
 }
 
 static void note_steps(cake__scripts_t *scripts, uint64_t steps)
@@ -70,8 +64,8 @@ static void note_steps(cake__scripts_t *scripts, uint64_t steps)
     if (scripts->steps < scripts->clock_step || scripts->steps < STEPS_GUARANTEED)
         return;
     scripts->clock_step = scripts->steps + CLOCK_STEPS;
-    if (atomic_load(&scripts->call->client->server->consistent.busy.activity) == CAKE__RUNS_KILLED)
-        note_problem(scripts, killed_text(scripts->call));
+    if (cake__script_ops(scripts->call)->is_killed(scripts->call))
+        note_problem(scripts, killed_text(scripts));
     if (scripts->steps > scripts->limit_ms * STEPS_PER_MS ||
         cake__now_ns(scripts->call->txn->store->env) > scripts->until_ns) {
         snprintf(scripts->too_long, sizeof scripts->too_long,
@@ -350,63 +344,51 @@ static int collect(lua_State *lua)
     return 0;
 }
 
-static bool may_move_to_script_thread(const cake__resp_call_t *call)
+static void set_limits(cake__scripts_t *scripts, cake__resp_call_t *call, const cake__script_start_t *start)
 {
-    const cake__resp_server_t *server = call->client->server;
-    return server->script_timeout_ms > CAKE__SCRIPT_MS && !server->step.is_on_script_thread &&
-           (server->store->reads_anywhere || call->is_consistent);
-}
-
-/* The scripts of one transaction share the time before they are moved. */
-static void set_limits(cake__scripts_t *scripts, cake__resp_call_t *call)
-{
-    const cake__resp_server_t *server = call->client->server;
-    const uint64_t since_ns = may_move_to_script_thread(call) ? server->step.now_ns : cake__now_ns(server->store->env);
-    scripts->limit_ms = cake__min_u64((uint64_t)server->script_timeout_ms,
-                                      server->step.is_on_script_thread ? UINT64_MAX : CAKE__SCRIPT_MS);
+    scripts->limit_ms = start->limit_ms;
     scripts->call = call;
     scripts->version = 2;
     scripts->steps = scripts->clock_step = 0;
-    scripts->until_ns = since_ns + scripts->limit_ms * CAKE_NS_PER_MS;
+    scripts->until_ns = start->since_ns + scripts->limit_ms * CAKE_NS_PER_MS;
     scripts->out.max = call->txn->result_max = CAKE__SCRIPT_BYTES;
     scripts->bytes_max = scripts->bytes + CAKE__SCRIPT_BYTES;
     scripts->is_read_only = scripts->is_loading = scripts->has_switched_db = scripts->is_in_cjson = false;
     scripts->problem = NULL;
-    cake__random_init(&scripts->random, server->txn.run + ++scripts->runs);
+    cake__random_init(&scripts->random, start->seed + ++scripts->runs);
     set_hook(scripts->lua);
 }
 
-void cake__script_enter(cake__resp_call_t *call, cake__lua_fn fn, const void *arg)
+void cake__script_enter(cake__resp_call_t *call, cake__script_kind_t kind, cake__lua_fn fn, const void *arg)
 {
-    cake__resp_server_t *server = call->client->server;
-    size_t reply_start = call->reply.out->len;
-    const unsigned db = call->client->db;
+    const cake__script_ops_t *ops = cake__script_ops(call);
+    const size_t reply_start = call->reply.out->len;
+    cake__scripts_t **state = ops->state(call);
+    cake__script_start_t start;
+    bool has_timed_out = false;
     if (call->txn->err != 0) /* An earlier command of the transaction has failed. */
         return;
-    if (server->scripts == NULL)
-        server->scripts = make_scripts(server->alloc);
-    cake__scripts_t *scripts = server->scripts;
+    if (*state == NULL)
+        *state = make_scripts(call->txn->alloc);
+    cake__scripts_t *scripts = *state;
     if (scripts == NULL) {
         cake__reply_error(&call->reply, "OOM not enough memory to run scripts");
         return;
     }
-    set_limits(scripts, call);
+    ops->begin(call, kind, &start);
+    set_limits(scripts, call, &start);
+    scripts->kind = kind;
     scripts->arg = arg;
-    const bool is_killable = call->is_consistent && server->step.is_on_script_thread;
-    if (is_killable)
-        cake__busy_begin_script(server, is_function(call) ? CAKE__RUNS_FUNCTION : CAKE__RUNS_SCRIPT);
     if (lua_cpcall(scripts->lua, begin, &fn) != 0) {
         call->reply.out->len = reply_start;
         cake__reply_error(&call->reply, "ERR %s", scripts->problem != NULL ? scripts->problem : "the script failed");
-        if (scripts->problem == scripts->too_long && call->txn->err == 0 && may_move_to_script_thread(call))
-            call->client->slow_command = call->client->commands + 1;
+        has_timed_out = scripts->problem == scripts->too_long && call->txn->err == 0;
         if (scripts->problem != NULL && call->txn->err == 0)
             cake__txn_refuse(call->txn, scripts->problem);
     }
-    if (is_killable && cake__busy_end_script(server))
-        cake__txn_refuse(call->txn, killed_text(call));
+    if (ops->end(call, &start, has_timed_out))
+        cake__txn_refuse(call->txn, killed_text(scripts));
     scripts->call = NULL;
-    call->client->db = db;
     call->txn->result_max = 0;
     if (scripts->has_garbage || scripts->bytes > scripts->kept + GARBAGE_MAX)
         (void)lua_cpcall(scripts->lua, collect, NULL);

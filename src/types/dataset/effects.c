@@ -70,7 +70,7 @@ void cake__effect_writer_truncate(cake__effect_writer_t *writer, size_t len)
 
 static bool is_valid_put(uint64_t kind, const cake__effect_t *put)
 {
-    return kind > CAKE__KEY_STRING && kind <= CAKE__KEY_STREAM && (kind == CAKE__KEY_HASH || put->expires_ms == 0) &&
+    return kind > CAKE__KEY_STRING && kind < CAKE__KEY_KINDS && (kind == CAKE__KEY_HASH || put->expires_ms == 0) &&
            (kind != CAKE__KEY_SORTED || put->value.len == sizeof(uint64_t));
 }
 

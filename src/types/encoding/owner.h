@@ -10,7 +10,8 @@
 
 #include "types/encoding/record.h"
 
-/* While concurrent writes of several types are being resolved, a key reads as the first type in this list. */
+/* While concurrent writes of several types are being resolved, a key reads as the first type in this list. Logs and
+ * snapshots store these numbers, so a new type goes at the end. */
 typedef enum cake__key_kind {
     CAKE__KEY_NONE,
     CAKE__KEY_STRING,
@@ -18,7 +19,8 @@ typedef enum cake__key_kind {
     CAKE__KEY_SET,
     CAKE__KEY_SORTED,
     CAKE__KEY_LIST,
-    CAKE__KEY_STREAM /* Only a dataset (dataset/dataset.h) has streams. */
+    CAKE__KEY_STREAM, /* Only a dataset (dataset/dataset.h) has the types from here on. */
+    CAKE__KEY_KINDS
 } cake__key_kind_t;
 
 typedef enum cake__record_role {
