@@ -116,15 +116,21 @@ int cake__rdb_encoder_add(void *arg, const cake_rdb_element_t *element)
 
 /* ---- Finishing a value ------------------------------------------------------------------------------------------- */
 
+static const uint8_t encoding_of_type[] = {
+    [CAKE_RDB_STRING] = CAKE__RDB_AS_STRING, [CAKE_RDB_LIST] = CAKE__RDB_AS_LIST,
+    [CAKE_RDB_SET] = CAKE__RDB_AS_SET,       [CAKE_RDB_ZSET] = CAKE__RDB_AS_ZSET,
+    [CAKE_RDB_HASH] = CAKE__RDB_AS_HASH,     [CAKE_RDB_STREAM] = CAKE__RDB_AS_STREAM_2,
+};
+
+bool cake__rdb_can_encode(cake_rdb_type_t type)
+{
+    return (size_t)type < CAKE_COUNT_OF(encoding_of_type);
+}
+
 unsigned cake__rdb_encoder_encoding(const cake__rdb_encoder_t *encoder)
 {
-    static const uint8_t by_type[] = {
-        [CAKE_RDB_STRING] = CAKE__RDB_AS_STRING, [CAKE_RDB_LIST] = CAKE__RDB_AS_LIST,
-        [CAKE_RDB_SET] = CAKE__RDB_AS_SET,       [CAKE_RDB_ZSET] = CAKE__RDB_AS_ZSET,
-        [CAKE_RDB_HASH] = CAKE__RDB_AS_HASH,     [CAKE_RDB_STREAM] = CAKE__RDB_AS_STREAM_2,
-    };
     if (encoder->value.earliest_ms == 0)
-        return by_type[encoder->value.type];
+        return encoding_of_type[encoder->value.type];
     return encoder->dialect == CAKE_RDB_VALKEY ? CAKE__RDB_AS_VALKEY_TTL_HASH : CAKE__RDB_AS_TTL_HASH;
 }
 

@@ -50,6 +50,7 @@ void cake__rdb_encoder_free(cake__rdb_encoder_t *encoder);
 void cake__rdb_encoder_begin(cake__rdb_encoder_t *encoder, cake_rdb_type_t type);
 /* This is a cake_rdb_visit_fn for an encoder. It returns CAKE_EINVAL for an element that is out of order. */
 int cake__rdb_encoder_add(void *encoder, const cake_rdb_element_t *element);
+bool cake__rdb_can_encode(cake_rdb_type_t type);
 unsigned cake__rdb_encoder_encoding(const cake__rdb_encoder_t *encoder);
 /* The next two functions finish the value, and leave any error in out->err. The second needs an empty buffer. */
 void cake__rdb_put_value(cake__buf_t *out, cake__rdb_encoder_t *encoder);

@@ -66,7 +66,7 @@ static void finish_key(cake_rdb_writer_t *writer)
 
 static int begin_key(cake_rdb_writer_t *writer, const cake_rdb_record_t *key)
 {
-    if ((unsigned)key->type > CAKE_RDB_STREAM)
+    if (!cake__rdb_can_encode(key->type))
         return CAKE_EINVAL;
     cake__buf_clear(&writer->key);
     cake__put_bytes(&writer->key, key->name.data, key->name.len);

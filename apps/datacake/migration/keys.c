@@ -2,19 +2,21 @@
 
 #include <stdlib.h>
 
+#include "migration/redis_types.h"
+
 /* A server runs a batch without interruption, so these limits bound the delay of its other clients. */
 #define BATCH_KEYS  500u
 #define BATCH_BYTES (4u << 20)
 
-static const struct {
-    const char *name;
-    const char *length_command;
-    const char *read_command;
-} types[] = {
-    [CAKE_RDB_STRING] = {"string", "STRLEN", "GET"}, [CAKE_RDB_LIST] = {"list", "LLEN", "LRANGE"},
-    [CAKE_RDB_SET] = {"set", "SCARD", "SMEMBERS"},   [CAKE_RDB_ZSET] = {"zset", "ZCARD", "ZRANGE"},
-    [CAKE_RDB_HASH] = {"hash", "HLEN", "HGETALL"},   [CAKE_RDB_STREAM] = {"stream", "XLEN", "DUMP"},
-};
+/* A type that this program does not know counts as a string, so that reading its value fails. */
+static cake_rdb_type_t type_of_reply(const redisReply *reply)
+{
+    for (size_t type = 0; redis_types[type].name != NULL; type++) {
+        if (reply_is_among(reply, redis_types[type].name))
+            return (cake_rdb_type_t)type;
+    }
+    return CAKE_RDB_STRING;
+}
 
 void page_free(key_page_t *page)
 {
@@ -55,9 +57,7 @@ bool keys_probe(redis_link_t *link, probed_key_t *keys, size_t count, bool wants
     for (size_t i = 0; i < count; i++) {
         if (!link_expect(link))
             return false;
-        keys[i].type = CAKE_RDB_STREAM;
-        while (keys[i].type != CAKE_RDB_STRING && !reply_is_among(link->reply, types[keys[i].type].name))
-            keys[i].type--;
+        keys[i].type = type_of_reply(link->reply);
         if (wants_sizes && !link_expect(link))
             return false;
         if (wants_sizes)
@@ -80,8 +80,8 @@ size_t page_batch_size(const key_page_t *page)
 void key_queue_read(redis_link_t *link, const probed_key_t *key, const char *expiry_command, value_form_t form)
 {
     const cake_slice_t command = WORD(form == VALUE_DUMP     ? "DUMP"
-                                      : form == VALUE_LENGTH ? types[key->type].length_command
-                                                             : types[key->type].read_command);
+                                      : form == VALUE_LENGTH ? redis_types[key->type].length_command
+                                                             : redis_types[key->type].read_command);
     link_queue(link, WORDS(WORD(expiry_command), key->name));
     if (form == VALUE_ELEMENTS && key->type == CAKE_RDB_LIST)
         link_queue(link, WORDS(command, key->name, WORD("0"), WORD("-1")));

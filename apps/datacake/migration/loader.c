@@ -2,6 +2,8 @@
 
 #include <stdio.h>
 
+#include "migration/redis_types.h"
+
 #define ARGUMENTS_MAX   1000u
 #define ARGUMENTS_BYTES (64u << 10)
 #define MERGING_KEY_MAX 450u /* A key may have this many bytes in the modes data, cache and strong. */
@@ -119,14 +121,10 @@ static bool arguments_flush(target_t *target, argument_list_t *list, resp_words_
 
 static bool elements_flush(loader_t *loader)
 {
-    static const char *const verbs[] = {[CAKE_RDB_LIST] = "RPUSH",
-                                        [CAKE_RDB_SET] = "SADD",
-                                        [CAKE_RDB_ZSET] = "ZADD",
-                                        [CAKE_RDB_HASH] = "HSET",
-                                        [CAKE_RDB_STREAM] = "XADD"};
     const cake_rdb_record_t *key = loader->key;
     loader->elements.db = key->db;
-    return arguments_flush(loader->target, &loader->elements, WORDS(WORD(verbs[key->type]), key->name));
+    return arguments_flush(loader->target, &loader->elements,
+                           WORDS(WORD(redis_types[key->type].add_command), key->name));
 }
 
 /* ---- Keys that are written with one command ---------------------------------------------------------------------- */

@@ -222,18 +222,14 @@ static void run_census(cake__resp_call_t *call)
 
 /* clang-format off */
 static const cake__command_t pubsub_subcommands[] = {
-    {"channels", run_census, -2, 0, GROUP_PUBSUB, NO_KEYS,
-     "[pattern]", "Lists the channels that have subscribers."},
-    {"numpat", run_census, 2, 0, GROUP_PUBSUB, NO_KEYS,
-     "", "Counts the patterns that have subscribers."},
-    {"numsub", run_census, -2, 0, GROUP_PUBSUB, NO_KEYS,
-     "[channel...]", "Counts the subscribers of channels."},
+    {"channels", run_census, -2, 0, GROUP_PUBSUB, NO_KEYS, "[pattern]", "Lists the channels that have subscribers."},
+    {"numpat", run_census, 2, 0, GROUP_PUBSUB, NO_KEYS, "", "Counts the patterns that have subscribers."},
+    {"numsub", run_census, -2, 0, GROUP_PUBSUB, NO_KEYS, "[channel...]", "Counts the subscribers of channels."},
     {"shardchannels", run_census, -2, 0, GROUP_PUBSUB, NO_KEYS,
      "[pattern]", "Lists the shard channels that have subscribers."},
     {"shardnumsub", run_census, -2, 0, GROUP_PUBSUB, NO_KEYS,
      "[channel...]", "Counts the subscribers of shard channels."},
-    {"help", cake__run_help, 2, 0, GROUP_PUBSUB, NO_KEYS,
-     "", "Lists the subcommands.", .categories = ACL_SLOW},
+    {"help", cake__run_help, 2, 0, GROUP_PUBSUB, NO_KEYS, "", "Lists the subcommands.", .categories = ACL_SLOW},
     {NULL},
 };
 

@@ -410,17 +410,14 @@ static void tell_no_histogram(cake__resp_call_t *call)
 static const cake__command_t latency_subcommands[] = {
     {"histogram", tell_no_histogram, -2, 0, GROUP_SERVER, NO_KEYS,
      "[command...]", "Returns an empty map.", .categories = ACL_ADMIN},
-    {"history", tell_none, 3, 0, GROUP_SERVER, NO_KEYS,
-     "event", "Returns an empty list.", .categories = ACL_ADMIN},
-    {"latest", tell_none, 2, 0, GROUP_SERVER, NO_KEYS,
-     "", "Returns an empty list.", .categories = ACL_ADMIN},
+    {"history", tell_none, 3, 0, GROUP_SERVER, NO_KEYS, "event", "Returns an empty list.", .categories = ACL_ADMIN},
+    {"latest", tell_none, 2, 0, GROUP_SERVER, NO_KEYS, "", "Returns an empty list.", .categories = ACL_ADMIN},
     HELP_SUBCOMMAND(GROUP_SERVER),
     {NULL},
 };
 
 static const cake__command_t memory_subcommands[] = {
-    {"purge", cake__run_ok, 2, 0, GROUP_SERVER, NO_KEYS,
-     "", "Has no effect."},
+    {"purge", cake__run_ok, 2, 0, GROUP_SERVER, NO_KEYS, "", "Has no effect."},
     {"stats", run_memory_stats, 2, 0, GROUP_SERVER, NO_KEYS,
      "", "Returns the memory of the process, the keys and Lua."},
     {"usage", cake__run_memory_usage, -3, CMD_READONLY, GROUP_SERVER, {KEY(2, KEY_RO)},

@@ -135,8 +135,10 @@ bool cake__multi_all(cake__resp_client_t *client, bool (*fits)(const cake__resp_
     bool all_fit = client->is_in_multi && client->queued.err == 0;
     for (size_t i = 0, at = client->multi.from; all_fit && i < client->multi.count; i++) {
         all_fit = read_queued(client, &request, &at) && request.argc > 0;
-        const cake__resp_call_t call = cake__call_of(client, request.argv, request.argc);
-        all_fit = all_fit && fits(&call);
+        if (all_fit) {
+            const cake__resp_call_t call = cake__call_of(client, request.argv, request.argc);
+            all_fit = fits(&call);
+        }
     }
     cake__resp_free(&request);
     return all_fit;
@@ -284,9 +286,8 @@ static void fill_gaps(cake__resp_client_t *client)
             break;
         }
         cake__resp_call_t call = cake__call_of(client, request.argv, request.argc);
-        const cake__command_t *command = call.command;
         if (cake__command_admit(&call))
-            command->run(&call);
+            call.command->run(&call);
     }
     cake__put_bytes(&client->out, answers.data + copied, answers.len - copied);
     client->out.len = is_answered ? client->out.len : cake__min_u64(client->out.len, answers.len);
@@ -366,16 +367,13 @@ static void run_unwatch(cake__resp_call_t *call)
 /* clang-format off */
 const cake__command_t cake__multi_commands[] = {
     {"discard", run_discard, 1, CMD_NO_DATA | CMD_PRIVATE | CMD_FAST | CMD_NO_SCRIPT | CMD_NO_QUEUE | CMD_ALLOW_BUSY,
-     GROUP_TRANSACTIONS, NO_KEYS,
-     "", "Abandons the queued commands."},
+     GROUP_TRANSACTIONS, NO_KEYS, "", "Abandons the queued commands."},
     {"exec", cake__multi_exec, 1, CMD_INDIRECT | CMD_NO_SCRIPT | CMD_NO_QUEUE, GROUP_TRANSACTIONS, NO_KEYS,
      "", "Runs the queued commands atomically.", .role = ROLE_EXEC},
     {"multi", run_multi, 1, CMD_NO_DATA | CMD_PRIVATE | CMD_FAST | CMD_NO_SCRIPT | CMD_NO_QUEUE | CMD_ALLOW_BUSY,
-     GROUP_TRANSACTIONS, NO_KEYS,
-     "", "Starts to queue commands for EXEC."},
+     GROUP_TRANSACTIONS, NO_KEYS, "", "Starts to queue commands for EXEC."},
     {"unwatch", run_unwatch, 1, CMD_NO_DATA | CMD_PRIVATE | CMD_FAST | CMD_NO_SCRIPT | CMD_ALLOW_BUSY,
-     GROUP_TRANSACTIONS, NO_KEYS,
-     "", "Cancels WATCH for all keys."},
+     GROUP_TRANSACTIONS, NO_KEYS, "", "Cancels WATCH for all keys."},
     {"watch", run_watch, -2,
      CMD_WATCH | CMD_FAST | CMD_NO_SCRIPT | CMD_NO_QUEUE | CMD_ALLOW_BUSY | CMD_ATOMIC | CMD_STRONG,
      GROUP_TRANSACTIONS, {KEY_RANGE(1, -1, 1, KEY_RO)},

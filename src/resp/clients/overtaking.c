@@ -16,7 +16,7 @@ bool cake__overtaking_is_possible(const cake__resp_server_t *server)
 
 static bool is_private(const cake__resp_call_t *call)
 {
-    return cake__has_flag(call, CMD_PRIVATE) || call->command->role == ROLE_INFO ||
+    return call->command->role == ROLE_INFO || cake__has_flag(call, CMD_PRIVATE) ||
            (cake__command_resolve(call->command, call->argv, call->argc)->flags & CMD_PRIVATE) != 0;
 }
 

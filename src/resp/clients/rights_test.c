@@ -156,7 +156,7 @@ static void new_users_hold_for_connections_that_are_there(void **state)
 static bool has_paused(void *server)
 {
     const cake__list_t *clients = &((cake__resp_server_t *)server)->clients;
-    return CAKE_CONTAINER_OF(clients->next, cake__resp_client_t, link)->listing != NULL;
+    return CAKE_CONTAINER_OF(clients->next, cake__resp_client_t, link)->caller.listing != NULL;
 }
 
 static void what_a_refused_command_has_read_is_not_told_by_the_next(void **state)

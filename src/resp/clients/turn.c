@@ -112,6 +112,7 @@ static bool admit_to_dataset(cake__resp_call_t *call)
 bool cake__command_admit(cake__resp_call_t *call)
 {
     cake__resp_client_t *client = cake__client_of(call);
+    call->caller->subcommand = NULL;
     if (!may_run(call, client->db) || !cake__strong_admits(call))
         return false;
     if (call->txn->direct != NULL && !admit_to_dataset(call))

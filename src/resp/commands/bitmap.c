@@ -317,8 +317,7 @@ const cake__command_t cake__bitmap_commands[] = {
      "key [GET type position|SET type position value|INCRBY type position amount|OVERFLOW (WRAP|SAT|FAIL)]...",
      "Reads and changes integers inside a string.", .doc_in_data = "without `INCRBY`"},
     {"bitfield_ro", run_bitfield, -2, CMD_READONLY | CMD_FAST | CMD_STRONG, GROUP_BITMAP,
-     {KEY(1, KEY_RO | KEY_ACCESS)},
-     "key [GET type position]...", "Reads integers inside a string."},
+     {KEY(1, KEY_RO | KEY_ACCESS)}, "key [GET type position]...", "Reads integers inside a string."},
     {"bitop", run_bitop, -4, CMD_WRITE | CMD_VALIDATED, GROUP_BITMAP,
      {KEY(2, KEY_OW | KEY_UPDATE), KEY_RANGE(3, -1, 1, KEY_RO | KEY_ACCESS)},
      "(AND|OR|XOR|NOT) destination key...", "Combines strings bit by bit."},
@@ -327,8 +326,7 @@ const cake__command_t cake__bitmap_commands[] = {
     {"getbit", run_getbit, 3, CMD_READONLY | CMD_FAST | CMD_STRONG, GROUP_BITMAP, {KEY(1, KEY_RO | KEY_ACCESS)},
      "key offset", "Reads one bit."},
     {"setbit", run_setbit, 4, CMD_WRITE | CMD_VALIDATED | CMD_STRONG, GROUP_BITMAP,
-     {KEY(1, KEY_RW | KEY_ACCESS | KEY_UPDATE)},
-     "key offset bit", "Writes one bit, and returns the old bit."},
+     {KEY(1, KEY_RW | KEY_ACCESS | KEY_UPDATE)}, "key offset bit", "Writes one bit, and returns the old bit."},
     {NULL},
 };
 /* clang-format on */

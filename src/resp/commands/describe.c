@@ -420,8 +420,7 @@ static void run_command(cake__resp_call_t *call)
 
 /* clang-format off */
 static const cake__command_t command_subcommands[] = {
-    {"count", run_count, 2, 0, GROUP_SERVER, NO_KEYS,
-     "", "Counts the commands.", .categories = ACL_CONNECTION},
+    {"count", run_count, 2, 0, GROUP_SERVER, NO_KEYS, "", "Counts the commands.", .categories = ACL_CONNECTION},
     {"docs", run_docs, -2, 0, GROUP_SERVER, NO_KEYS,
      "[command...]", "Returns the summary and the arguments of commands.", .categories = ACL_CONNECTION},
     {"getkeys", run_getkeys, -3, 0, GROUP_SERVER, NO_KEYS,
@@ -433,8 +432,7 @@ static const cake__command_t command_subcommands[] = {
     {"list", run_list, -2, 0, GROUP_SERVER, NO_KEYS,
      "[FILTERBY (MODULE name|ACLCAT category|PATTERN pattern)]", "Lists the names of commands.",
      .categories = ACL_CONNECTION},
-    {"help", cake__run_help, 2, 0, GROUP_SERVER, NO_KEYS,
-     "", "Lists the subcommands.", .categories = ACL_CONNECTION},
+    {"help", cake__run_help, 2, 0, GROUP_SERVER, NO_KEYS, "", "Lists the subcommands.", .categories = ACL_CONNECTION},
     {NULL},
 };
 

@@ -216,11 +216,9 @@ static void run_pfmerge(cake__resp_call_t *call)
 /* clang-format off */
 const cake__command_t cake__hyperloglog_commands[] = {
     {"pfadd", run_pfadd, -2, CMD_WRITE | CMD_FAST | CMD_BLIND | CMD_STRONG, GROUP_HYPERLOGLOG,
-     {KEY(1, KEY_RW | KEY_INSERT)},
-     "key [element...]", "Adds elements to a HyperLogLog."},
+     {KEY(1, KEY_RW | KEY_INSERT)}, "key [element...]", "Adds elements to a HyperLogLog."},
     {"pfcount", run_pfcount, -2, CMD_READONLY | CMD_STRONG, GROUP_HYPERLOGLOG,
-     {KEY_RANGE(1, -1, 1, KEY_RO | KEY_ACCESS)},
-     "key...", "Estimates the number of distinct elements."},
+     {KEY_RANGE(1, -1, 1, KEY_RO | KEY_ACCESS)}, "key...", "Estimates the number of distinct elements."},
     {"pfmerge", run_pfmerge, -2, CMD_WRITE, GROUP_HYPERLOGLOG,
      {KEY(1, KEY_RW | KEY_ACCESS | KEY_INSERT), KEY_RANGE(2, -1, 1, KEY_RO | KEY_ACCESS)},
      "destination [key...]", "Adds HyperLogLogs to the destination."},

@@ -1337,8 +1337,7 @@ static const cake__command_t xinfo_subcommands[] = {
 
 const cake__command_t cake__stream_commands[] = {
     {"xack", run_xack, -4, CMD_WRITE | CMD_ALLOW_OOM | CMD_FAST | CMD_DATASET, GROUP_STREAM,
-     {KEY(1, KEY_RW | KEY_UPDATE)},
-     "key group id...", "Acknowledges pending entries."},
+     {KEY(1, KEY_RW | KEY_UPDATE)}, "key group id...", "Acknowledges pending entries."},
     {"xadd", run_xadd, -5, CMD_WRITE | CMD_FAST | CMD_DATASET, GROUP_STREAM, {KEY(1, KEY_RW | KEY_UPDATE)},
      "key [NOMKSTREAM] [" TRIMMING "] (*|id) (field value)...", "Appends an entry."},
     {"xautoclaim", run_xautoclaim, -6, CMD_WRITE | CMD_ALLOW_OOM | CMD_FAST | CMD_DATASET, GROUP_STREAM,
@@ -1350,8 +1349,7 @@ const cake__command_t cake__stream_commands[] = {
      "key group consumer min-idle-ms id... [IDLE milliseconds] [TIME unix-milliseconds] [RETRYCOUNT count] "
      "[FORCE] [JUSTID] [LASTID id]", "Gives pending entries to a consumer."},
     {"xdel", run_xdel, -3, CMD_WRITE | CMD_ALLOW_OOM | CMD_FAST | CMD_DATASET, GROUP_STREAM,
-     {KEY(1, KEY_RW | KEY_DELETE)},
-     "key id...", "Deletes entries."},
+     {KEY(1, KEY_RW | KEY_DELETE)}, "key id...", "Deletes entries."},
     {"xgroup", cake__run_subcommand, -2, CMD_WRITE | CMD_DATASET, GROUP_STREAM, {KEY(2, 0)},
      "", "Manages consumer groups.", .subcommands = xgroup_subcommands},
     {"xinfo", cake__run_subcommand, -2, CMD_READONLY | CMD_DATASET, GROUP_STREAM, {KEY(2, 0)},

@@ -310,18 +310,12 @@ static void run_script(cake__resp_call_t *call)
 
 /* clang-format off */
 static const cake__command_t script_subcommands[] = {
-    {"exists", run_script_exists, -3, 0, GROUP_SCRIPTING, NO_KEYS,
-     "sha1...", "Checks which scripts are loaded."},
-    {"flush", run_script_flush, -2, 0, GROUP_SCRIPTING, NO_KEYS,
-     "[ASYNC|SYNC]", "Unloads all scripts."},
-    {"kill", cake__run_script_kill, 2, 0, GROUP_SCRIPTING, NO_KEYS,
-     "", "Aborts a slow script.", .role = ROLE_KILL},
-    {"load", run_script_load, 3, 0, GROUP_SCRIPTING, NO_KEYS,
-     "script", "Loads a script, and returns its digest."},
-    {"show", run_script_show, 3, 0, GROUP_SCRIPTING, NO_KEYS,
-     "sha1", "Returns the source of a loaded script."},
-    {"help", run_script_help, 2, 0, GROUP_SCRIPTING, NO_KEYS,
-     "", "Lists the subcommands."},
+    {"exists", run_script_exists, -3, 0, GROUP_SCRIPTING, NO_KEYS, "sha1...", "Checks which scripts are loaded."},
+    {"flush", run_script_flush, -2, 0, GROUP_SCRIPTING, NO_KEYS, "[ASYNC|SYNC]", "Unloads all scripts."},
+    {"kill", cake__run_script_kill, 2, 0, GROUP_SCRIPTING, NO_KEYS, "", "Aborts a slow script.", .role = ROLE_KILL},
+    {"load", run_script_load, 3, 0, GROUP_SCRIPTING, NO_KEYS, "script", "Loads a script, and returns its digest."},
+    {"show", run_script_show, 3, 0, GROUP_SCRIPTING, NO_KEYS, "sha1", "Returns the source of a loaded script."},
+    {"help", run_script_help, 2, 0, GROUP_SCRIPTING, NO_KEYS, "", "Lists the subcommands."},
     {NULL},
 };
 

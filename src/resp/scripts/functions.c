@@ -562,10 +562,8 @@ static const cake__command_t function_subcommands[] = {
      "[LIBRARYNAME pattern] [WITHCODE]", "Lists libraries and their functions."},
     {"load", run_function_load, -3, CMD_ADMIN, GROUP_SCRIPTING, NO_KEYS,
      "[REPLACE] code", "Stores a library.", .categories = ACL_WRITE | ACL_SCRIPTING},
-    {"stats", run_function_stats, 2, 0, GROUP_SCRIPTING, NO_KEYS,
-     "", "Counts libraries and functions."},
-    {"help", run_function_help, 2, CMD_ADMIN, GROUP_SCRIPTING, NO_KEYS,
-     "", "Lists the subcommands."},
+    {"stats", run_function_stats, 2, 0, GROUP_SCRIPTING, NO_KEYS, "", "Counts libraries and functions."},
+    {"help", run_function_help, 2, CMD_ADMIN, GROUP_SCRIPTING, NO_KEYS, "", "Lists the subcommands."},
     {NULL},
 };
 
