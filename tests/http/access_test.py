@@ -135,7 +135,8 @@ def test_every_redis_command(cluster: Cluster) -> None:
     node, commands, failures = start(cluster), documented_commands(), []
     admin = log_in(node, "admin")
     listed = {name.decode().upper().partition("|")[0] for name in admin("COMMAND", "LIST")}
-    for_admins = {name.decode().upper().replace("|", " ") for name in admin("ACL", "CAT", "admin")}
+    rows = [row for command in admin("COMMAND") for row in (command, *command[9])]
+    for_admins = {name.decode().upper().replace("|", " ") for name, _, flags, *_ in rows if b"admin" in flags}
     assert for_admins & set(commands) == {name for name, (_, right) in commands.items() if right == "admin"}
     documented = {name.split()[0] for name in commands}
     if listed != documented:
