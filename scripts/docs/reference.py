@@ -173,13 +173,15 @@ def redis_page(served: set[str]) -> list[str]:
     unsupported = []
     for command in sorted(commands, key=lambda command: command.name):
         lists_subcommands = "subcommands" in command.options and "OWN_DISPATCH" not in command.flags
+        is_about_server = command.group == "GENERIC" and "ON_LOOP" in command.flags  # Redis lists WAIT with the keys.
+        title = "Server" if is_about_server else TITLES.get(command.group, command.group.capitalize())
         for subcommand in arrays[command.options["subcommands"]] if lists_subcommands else [command]:
             name = f"`{command.name} {subcommand.name}`" if lists_subcommands else f"`{command.name}`"
             if command.group == "UNSUPPORTED" or subcommand.always_fails:
                 unsupported.append(name.upper())
             elif subcommand.name != "help":
                 row = [name.upper(), *mode_columns(command, subcommand), required_right(command, subcommand)]
-                groups.setdefault(TITLES.get(command.group, command.group.capitalize()), []).append(row)
+                groups.setdefault(title, []).append(row)
     header = ["Command", "`consistent`", "`data`", "`cache`", "`strong`", "Right"]
     blocks = []
     for title in sorted(groups):

@@ -43,7 +43,7 @@ typedef enum cake__command_flag {
 
     /* Access control */
     CMD_NO_AUTH = 1 << 21,   /* The command is allowed before AUTH. */
-    CMD_ADMIN = 1 << 22,     /* The command requires the admin right. */
+    CMD_ADMIN = 1 << 22,     /* The command requires the admin right of the users file. */
     CMD_BLIND = 1 << 23,     /* The write reveals at most a count, so it does not require the read right. */
     CMD_SENSITIVE = 1 << 24, /* The arguments may include a password, which MONITOR and SLOWLOG must not show. */
 
@@ -61,7 +61,7 @@ typedef enum cake__command_role {
     ROLE_EXEC,      /* The command stands for all queued commands. */
     ROLE_SELECT,    /* The command changes the database of the commands after it. */
     ROLE_FLUSHALL,  /* The command writes to every database. */
-    ROLE_INCREMENT, /* The command adds an integer and replies with the sum, which a register can do by itself. */
+    ROLE_INCREMENT, /* The command adds an integer and replies with the sum, which a register supports natively. */
     ROLE_FUNCTION,  /* The command works on the libraries of functions, which have their own database. */
     ROLE_KILL,      /* The subcommand aborts the running script. */
     ROLE_CLIENT,    /* CLIENT CACHING applies to the next command that does not have this role. */
@@ -177,10 +177,10 @@ typedef struct cake__command {
 
     /* The remaining members are optional. */
 
-    /* Commands that share a function tell it with this number what to do. */
+    /* If several commands share a function, this number selects its behavior. */
     unsigned variant;
     cake__command_role_t role;
-    /* These ACL categories replace the category of the group. cake__command_categories adds those of the flags. */
+    /* The ACL categories here replace the category of the group. cake__command_categories adds those of the flags. */
     unsigned categories;
     /* A *container* has these rows, whose last one has no name. The container's flags and key positions decide how
      * all of its subcommands run. A subcommand's own flags and keys decide who may run it. */

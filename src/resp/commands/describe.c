@@ -233,7 +233,7 @@ static void reply_key_specs(const cake__reply_t *reply, const cake__command_t *r
         reply_key_spec(reply, &row->keys[i]);
 }
 
-/* These three numbers are older than the key specifications, and cover only the keys at fixed positions. */
+/* The first key, last key and step predate key specifications, and cover only the keys at fixed positions. */
 static void reply_key_range(const cake__reply_t *reply, const cake__command_t *row)
 {
     cake__key_spec_t range = {0};

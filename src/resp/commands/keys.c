@@ -134,7 +134,7 @@ static void set_used(cake__txn_t *txn, cake_slice_t key, uint64_t used_ms)
         object->used_ms = used_ms;
 }
 
-/* A copy is logged member by member. Followers rely on the size of a log entry to tell how long applying it takes. */
+/* A copy is logged member by member, because followers estimate the work of a log entry from its size. */
 static void copy_value(cake__txn_t *txn, const cake__object_t *source, cake_slice_t key)
 {
     if (source->kind == CAKE__KEY_STRING) {

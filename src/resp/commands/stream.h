@@ -91,8 +91,8 @@ typedef enum cake__stream_table {
     CAKE__STREAM_ENTRIES = 0xf0,
 } cake__stream_table_t;
 
-/* A scan visits a range of records. Between two steps, the caller may change the current record and any record outside the
- * range. A descending scan allows no changes. */
+/* A scan visits a range of records. Between two steps, the caller may change the current record and any record
+ * outside the range. A descending scan allows no changes. */
 typedef struct cake__stream_scan {
     const cake__stream_t *stream;
     size_t left; /* So many records are still to come. The caller may reduce this number. */
@@ -155,7 +155,7 @@ bool cake__args_are_stream_ids(cake__resp_call_t *call, size_t first);
 bool cake__arg_stream_start(cake__resp_call_t *call, cake_slice_t arg, cake__stream_id_t *out);
 bool cake__arg_stream_end(cake__resp_call_t *call, cake_slice_t arg, cake__stream_id_t *out);
 
-/* ---- Records (stream_records.c) ---------------------------------------------------------------------------------------- */
+/* ---- Records (stream_records.c) ---------------------------------------------------------------------------------- */
 
 /* Replies with an error and returns false if the key has another type, or if the database is not consistent. */
 bool cake__stream_open(cake__resp_call_t *call, cake_slice_t key, cake__stream_t *out);

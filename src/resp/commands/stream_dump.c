@@ -19,7 +19,7 @@ static cake__stream_id_t from_rdb_id(cake_rdb_id_t id)
     return (cake__stream_id_t){id.ms, id.seq};
 }
 
-/* ---- From records to elements --------------------------------------------------------------------------------------- */
+/* ---- From records to elements ------------------------------------------------------------------------------------ */
 
 static void emit_element(const stream_visitor_t *visitor, const cake_rdb_element_t *element)
 {
@@ -92,7 +92,7 @@ void cake__dump_stream(cake__resp_call_t *call, const cake__object_t *object, ca
     }
 }
 
-/* ---- From elements to records --------------------------------------------------------------------------------------- */
+/* ---- From elements to records ------------------------------------------------------------------------------------ */
 
 /* The group and the consumer are those of the latest elements. */
 typedef struct {

@@ -1,18 +1,19 @@
 /* stream_ids.c parses stream IDs, and encodes them in the names of records.
  *
- * A number in a name is one byte with a tag and the length, followed by the significant bytes, big-endian. Such numbers
- * sort correctly, and none is a prefix of another. The ID 1700000000000-0 becomes
+ * A number in a name is one byte with a tag and the length, followed by the significant bytes, big-endian. Such
+ * numbers sort correctly, and none is a prefix of another. The ID 1700000000000-0 becomes
  *
  *      f6 01 8b cf e5 68 00 | f0
  *
- * An order compares the first 8 bytes of two names without reading the records, and these bytes hold the whole time. The
- * tag of IDs is the greatest one, so a new entry is the last record of its stream, which is the cheapest to insert. */
+ * An order compares the first 8 bytes of two names without reading the records, and these bytes hold the whole time.
+ * The tag of IDs is the greatest one, so a new entry is the last record of its stream, which is the cheapest to
+ * insert. */
 #include "resp/commands/stream.h"
 
 #define LENGTH_BITS 0x0fu
 #define INVALID_ID  "ERR Invalid stream ID specified as stream command argument"
 
-/* ---- Names of records ----------------------------------------------------------------------------------------------- */
+/* ---- Names of records -------------------------------------------------------------------------------------------- */
 
 static void append_number(cake__stream_name_t *name, cake__stream_table_t tag, uint64_t number)
 {

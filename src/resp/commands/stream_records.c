@@ -1,15 +1,16 @@
-/* stream_records.c reads and writes the records of a stream, which stream.h lists. The value of an entry is a varint count
- * followed by that many strings. The values of the header, groups, consumers and pending entries are varints.
+/* stream_records.c reads and writes the records of a stream, which stream.h lists. The value of an entry is a varint
+ * count followed by that many strings. The values of the header, groups, consumers and pending entries are varints.
  *
- * The header is not rewritten when an entry is added, so XADD logs only one record. The last ID is therefore the greater
- * of the ID in the header and that of the newest entry, and the header counts removed entries instead of added ones. */
+ * The header is not rewritten when an entry is added, so XADD logs only one record. The last ID is therefore the
+ * greater of the ID in the header and that of the newest entry, and the header counts removed entries instead of
+ * added ones. */
 #include "resp/commands/stream.h"
 
 #define VARINT_MAX  10u
 #define NUMBERS_MAX 6u /* No record has more numbers in its value than the header. */
 #define NOTHING     cake__slice("", 0)
 
-/* ---- Any record ----------------------------------------------------------------------------------------------------- */
+/* ---- Any record -------------------------------------------------------------------------------------------------- */
 
 static cake_slice_t name_slice(const cake__stream_name_t *name)
 {
@@ -44,7 +45,7 @@ static void remove_record(const cake__stream_t *stream, cake_slice_t name)
 static void put_numbers(const cake__stream_t *stream, cake_slice_t name, const uint64_t *numbers, size_t count)
 {
     uint8_t bytes[NUMBERS_MAX * VARINT_MAX];
-    cake__buf_t value = {.data = bytes, .capacity = sizeof bytes}; /* This buffer never has to grow. */
+    cake__buf_t value = {.data = bytes, .capacity = sizeof bytes}; /* The buffer never has to grow. */
     CAKE_ASSERT(count <= NUMBERS_MAX);
     for (size_t i = 0; i < count; i++)
         cake__put_varint(&value, numbers[i]);

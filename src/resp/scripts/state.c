@@ -14,9 +14,9 @@
 #define HOOK_AFTER       200     /* The hook runs after this many instructions. */
 #define HOOK_LARGE       8       /* The hook runs more often while the heap has large blocks. */
 #define LARGE            (256u << 10)
-#define PIECE            4096u      /* The compiler gets its source in pieces of this size. */
-#define GARBAGE_MAX      (8u << 20) /* At most this much garbage stays from one script to the next. */
-#define CACHED_MAX       1000u /* Beyond this many scripts, the cache is emptied, and clients send their scripts again. */
+#define PIECE            4096u       /* The compiler gets its source in pieces of this size. */
+#define GARBAGE_MAX      (8u << 20)  /* At most this much garbage stays from one script to the next. */
+#define CACHED_MAX       1000u       /* The cache is emptied beyond this many scripts, and clients send them again. */
 #define KEPT_MAX         (64u << 20) /* The cache is also emptied beyond this size of the heap. */
 
 /* ---- Limits ------------------------------------------------------------------------------------------------------ */
