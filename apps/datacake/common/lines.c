@@ -4,7 +4,6 @@
 #include "common/clock.h"
 #include "common/shape.h"
 
-#include <assert.h>
 #include <math.h>
 #include <stdio.h>
 #include <string.h>
@@ -18,43 +17,33 @@
 #define DIGITS     "0123456789"
 #define TTL_MAX_S  1e9 /* A larger "ttl" is probably a Unix time. */
 
+static const char *const member_names[] = {"key",     "value",  "map",     "field", "set",      "member",
+                                           "sorted",  "score",  "counter", "list",  "position", "ttl",
+                                           "expires", "delete", "dump",    NULL};
+
 static int refuse(line_t *line, int err, const char *message)
 {
     snprintf(line->message, sizeof(line->message), "%s", message);
     return err;
 }
 
-/* The bytes that a JSON value stands for: a string's own, or those of {"base64": ...}. CAKE_ENOTFOUND: neither. */
-static int json_bytes(const json_t *value, text_t *decoded, cake_slice_t *out)
-{
-    if (json_is_string(value)) {
-        *out = (cake_slice_t){json_string_value(value), json_string_length(value)};
-        return 0;
-    }
-    const json_t *base64 =
-        json_is_object(value) && json_object_size(value) == 1 ? json_object_get(value, "base64") : NULL;
-    if (!json_is_string(base64))
-        return CAKE_ENOTFOUND;
-    int err = base64_decode(decoded, json_string_value(base64), json_string_length(base64));
-    *out = (cake_slice_t){decoded->data, decoded->len};
-    return err;
-}
-
 /* "key", or the name of a member that stands for one. */
 static int take_name(line_t *line, const char *member, text_t *decoded, cake_slice_t *out)
 {
-    const json_t *key = json_object_get(line->root, member);
-    int err = key == NULL ? CAKE_EPARSE : json_bytes(key, decoded, out);
-    if (json_is_number(key)) {
-        *out = line_member(line->text.data, line->text.len, line->root, key);
+    const json_view_t key = json_view_get(&line->members, member);
+    int err = key.data == NULL ? CAKE_EPARSE : json_view_bytes(key, decoded, out);
+    if (json_view_is_number(key)) {
+        *out = (cake_slice_t){key.data, key.len};
         err = 0;
     }
     bool is_key = out == &line->key, is_fit = out->len > 0 && (!is_key || out->len <= CAKE_KEY_MAX);
-    if (key == NULL)
+    if (key.data == NULL)
         snprintf(line->message, sizeof(line->message), "\"%s\" is missing", member);
     else if (err == CAKE_ENOTFOUND)
         snprintf(line->message, sizeof(line->message), "\"%s\" must be a string, a number or {\"base64\": \"...\"}",
                  member);
+    else if (err == CAKE_ENOMEM)
+        refuse(line, err, cake_strerror(err));
     else if (err != 0)
         snprintf(line->message, sizeof(line->message), "\"%s\" is not valid base64", member);
     else if (!is_fit)
@@ -65,57 +54,11 @@ static int take_name(line_t *line, const char *member, text_t *decoded, cake_sli
     return err == CAKE_ENOTFOUND ? CAKE_EPARSE : err;
 }
 
-/* The text of the object's n-th member (0, 1, ...). text holds a whole object. */
-static cake_slice_t text_of_member(const char *text, size_t len, size_t n)
+static bool begins_with_date(json_view_t value)
 {
-    size_t depth = 0, start = 0, end = 0;
-    bool is_in_string = false;
-    for (size_t i = 0; i < len && end == 0; i++) {
-        if (is_in_string) {
-            is_in_string = text[i] != '"';
-            i += text[i] == '\\';
-        } else if (text[i] == '"') {
-            is_in_string = true;
-        } else if (depth == 1 && text[i] == ':' && start == 0) {
-            start = n-- == 0 ? i + 1 : 0;
-        } else if (depth == 1 && start > 0 && (text[i] == ',' || text[i] == '}')) {
-            end = i;
-        } else {
-            depth += text[i] == '{' || text[i] == '[';
-            depth -= text[i] == '}' || text[i] == ']';
-        }
-    }
-    assert(start > 0 && end > start);
-    while (strchr(JSON_SPACE, text[start]) != NULL)
-        start++;
-    while (strchr(JSON_SPACE, text[end - 1]) != NULL)
-        end--;
-    return (cake_slice_t){text + start, end - start};
-}
-
-/* Members come in the order of the text. */
-static size_t place_of_member(json_t *object, const json_t *wanted)
-{
-    const char *name;
-    json_t *member;
-    size_t place = 0;
-    json_object_foreach(object, name, member)
-    {
-        if (member == wanted)
-            break;
-        place++;
-    }
-    return place;
-}
-
-cake_slice_t line_member(const char *text, size_t len, json_t *object, const json_t *member)
-{
-    return text_of_member(text, len, place_of_member(object, member));
-}
-
-static bool begins_with_date(const char *text)
-{
-    return text != NULL && strspn(text, DIGITS) >= 4 && text[strspn(text, DIGITS)] == '-';
+    char text[JSON_VIEW_SHORT_MAX];
+    (void)json_view_short_string(value, text);
+    return strspn(text, DIGITS) >= 4 && text[strspn(text, DIGITS)] == '-';
 }
 
 /* Returns the Unix time in ms of a text such as "2026-12-24T11:20:30.5+01:00", or 0 if it is not a time after 1970. */
@@ -144,11 +87,13 @@ static uint64_t parse_time(const char *text)
 /* As in Redis, -1 means that there is no TTL. */
 static int take_ttl(line_t *line)
 {
-    const json_t *ttl = json_object_get(line->root, "ttl");
-    double seconds = json_number_value(ttl);
-    if (json_is_string(ttl) && !read_score(json_string_value(ttl), json_string_length(ttl), &seconds))
+    char copy[JSON_VIEW_SHORT_MAX];
+    const json_view_t ttl = json_view_get(&line->members, "ttl");
+    const cake_slice_t text = json_view_short_string(ttl, copy);
+    double seconds = json_view_number(ttl);
+    if (text.data != NULL && !read_score(text.data, text.len, &seconds))
         seconds = 0;
-    if (ttl == NULL || json_is_null(ttl) || seconds == -1)
+    if (ttl.data == NULL || json_view_is(ttl, JSON_NULL) || seconds == -1)
         return 0;
     if (!(seconds > 0 && seconds <= TTL_MAX_S))
         return refuse(line, CAKE_EINVAL,
@@ -161,32 +106,33 @@ static int take_ttl(line_t *line)
 /* The first release ignored "expires", so a document may have a member of that name that is not a date. */
 static int take_expires(line_t *line)
 {
-    const json_t *expires = json_object_get(line->root, "expires");
-    const char *text = json_string_value(expires);
-    if (expires == NULL || json_is_null(expires) || (line->kind == LINE_DOCUMENT && !begins_with_date(text)))
+    char text[JSON_VIEW_SHORT_MAX];
+    const json_view_t expires = json_view_get(&line->members, "expires");
+    if (expires.data == NULL || json_view_is(expires, JSON_NULL) ||
+        (line->kind == LINE_DOCUMENT && !begins_with_date(expires)))
         return take_ttl(line);
-    line->expires_ms = text == NULL ? 0 : parse_time(text);
+    line->expires_ms = json_view_short_string(expires, text).data == NULL ? 0 : parse_time(text);
     if (line->expires_ms == 0)
         return refuse(line, CAKE_EINVAL, "\"expires\" must be a time like 2026-12-24T10:20:30.123Z, with a time zone");
     return 0;
 }
 
-static int take_value(line_t *line, const char *text, size_t len, size_t max_value_bytes)
+static int take_value(line_t *line, size_t max_value_bytes)
 {
-    const json_t *is_delete = json_object_get(line->root, "delete");
-    if (is_delete != NULL && !json_is_true(is_delete))
+    const json_view_t is_delete = json_view_get(&line->members, "delete");
+    if (is_delete.data != NULL && !json_view_is(is_delete, JSON_TRUE))
         return refuse(line, CAKE_EPARSE, "\"delete\" can only be true");
-    line->is_delete = is_delete != NULL;
+    line->is_delete = is_delete.data != NULL;
     if (line->is_delete)
         return 0;
-    const json_t *value = json_object_get(line->root, "value");
-    if (value == NULL && json_object_get(line->root, "dump") != NULL)
+    const json_view_t value = json_view_get(&line->members, "value");
+    if (value.data == NULL && json_view_has(&line->members, "dump"))
         return refuse(line, CAKE_EPARSE, "a line with \"dump\" can be imported only into a consistent Redis database");
-    if (value == NULL)
+    if (value.data == NULL)
         return refuse(line, CAKE_EPARSE, "\"value\" is missing");
-    int err = json_bytes(value, &line->decoded_value, &line->value);
+    int err = json_view_bytes(value, &line->decoded_value, &line->value);
     if (err == CAKE_ENOTFOUND) {
-        line->value = line_member(text, len, line->root, value);
+        line->value = (cake_slice_t){value.data, value.len};
         err = 0;
     }
     if (err != 0)
@@ -217,15 +163,17 @@ void line_explain(const char *text, size_t len, const char *said, char *out, siz
 static int take_root(line_t *line, const char *text, size_t len)
 {
     memset(line, 0, sizeof(*line));
-    line->text = (cake_slice_t){text, len};
     json_error_t error;
     /* No number is looked at, so that one of any length may be there. */
-    line->root = json_loadb(text, len, JSON_REJECT_DUPLICATES | JSON_ALLOW_NUL | JSON_DECODE_INT_AS_REAL, &error);
-    if (line->root == NULL) {
+    const int err = json_view_open(&line->root, text, len, JSON_REJECT_DUPLICATES | JSON_DECODE_INT_AS_REAL, &error);
+    if (err == CAKE_ENOMEM)
+        return refuse(line, err, error.text);
+    if (err != 0) {
         line_explain(text, len, error.text, line->message, sizeof(line->message));
-        return CAKE_EPARSE;
+        return err;
     }
-    if (!json_is_object(line->root))
+    line->members = json_view_find(line->root, member_names);
+    if (!json_view_is(line->root, JSON_OBJECT))
         return refuse(line, CAKE_EPARSE, "a line must be an object with \"key\" and \"value\"");
     return 0;
 }
@@ -244,21 +192,26 @@ const line_names_t line_names[LINE_KINDS] = {
     [LINE_COUNTER] = {"counter", NULL, "value"}, [LINE_ITEM] = {"list", "position", NULL},
 };
 
-line_kind_t line_kind_of(const json_t *object)
+static line_kind_t kind_of_members(const json_view_members_t *members)
 {
     line_kind_t kind = LINE_DOCUMENT;
-    while (kind < LINE_KINDS && json_object_get(object, line_names[kind].key) == NULL)
+    while (kind < LINE_KINDS && !json_view_has(members, line_names[kind].key))
         kind++;
     return kind;
 }
 
-const char *line_ignored_member(json_t *object)
+line_kind_t line_kind_of(json_view_t object)
 {
-    const line_kind_t kind = line_kind_of(object);
-    const char *name;
-    json_t *member;
+    const json_view_members_t members = json_view_find(object, member_names);
+    return kind_of_members(&members);
+}
+
+json_view_t line_ignored_member(json_view_t object)
+{
+    const json_view_members_t members = json_view_find(object, member_names);
+    const line_kind_t kind = kind_of_members(&members);
     if (kind == LINE_KINDS)
-        return NULL;
+        return (json_view_t){0};
     const line_names_t *names = &line_names[kind];
     const char *const known[] = {names->key,
                                  names->name,
@@ -266,29 +219,28 @@ const char *line_ignored_member(json_t *object)
                                  "ttl",
                                  "delete",
                                  "timestamp",
-                                 json_object_get(object, "value") == NULL ? "dump" : NULL,
+                                 json_view_has(&members, "value") ? NULL : "dump",
                                  kind == LINE_MEMBER || kind == LINE_SCORED ? NULL : "value"};
-    json_object_foreach(object, name, member)
-    {
+    for (json_view_iterator_t member = json_view_iterate(object); json_view_next(&member);) {
         bool is_known =
-            json_is_null(member) ||
-            (strcmp(name, "expires") == 0 && (kind != LINE_DOCUMENT || begins_with_date(json_string_value(member))));
+            json_view_is(member.value, JSON_NULL) ||
+            (json_view_equals(member.name, "expires") && (kind != LINE_DOCUMENT || begins_with_date(member.value)));
         for (size_t i = 0; i < sizeof(known) / sizeof(known[0]); i++)
-            is_known = is_known || (known[i] != NULL && strcmp(name, known[i]) == 0);
+            is_known = is_known || (known[i] != NULL && json_view_equals(member.name, known[i]));
         if (!is_known)
-            return name;
+            return member.name;
     }
-    return NULL;
+    return (json_view_t){0};
 }
 
 /* The number as it was written, or in quotes: doubles don't hold all whole ones. */
-static int take_number(line_t *line, const char *text, size_t len)
+static int take_number(line_t *line)
 {
     const char *name = line_names[line->kind].number;
-    const json_t *value = json_object_get(line->root, name);
-    cake_slice_t number = {json_string_value(value), json_string_length(value)};
-    if (json_is_number(value))
-        number = line_member(text, len, line->root, value);
+    char copy[JSON_VIEW_SHORT_MAX];
+    const json_view_t value = json_view_get(&line->members, name);
+    const cake_slice_t number =
+        json_view_is_number(value) ? (cake_slice_t){value.data, value.len} : json_view_short_string(value, copy);
     bool is_read =
         number.data != NULL && (line->kind == LINE_COUNTER ? read_integer(number.data, number.len, &line->number)
                                                            : read_score(number.data, number.len, &line->score));
@@ -309,16 +261,16 @@ static bool is_name_short(const line_t *line)
     return len <= CAKE_KEY_MAX - 4;
 }
 
-static int take_element(line_t *line, const char *text, size_t len, size_t max_value_bytes)
+static int take_element(line_t *line, size_t max_value_bytes)
 {
-    if (json_object_get(line->root, "delete") != NULL)
+    if (json_view_has(&line->members, "delete"))
         return refuse(line, CAKE_EPARSE,
                       "\"delete\" applies only to documents; collections and counters cannot be deleted this way");
     int err = take_name(line, line_names[line->kind].key, &line->decoded_key, &line->key);
     const char *content = line->kind == LINE_COUNTER ? "value" : line_names[line->kind].name;
     if (err == 0)
         err = take_expires(line);
-    line->is_end = line->expires_ms != 0 && json_object_get(line->root, content) == NULL;
+    line->is_end = line->expires_ms != 0 && !json_view_has(&line->members, content);
     if (err == 0 && line->kind == LINE_COUNTER && line->expires_ms != 0 && !line->is_end)
         return refuse(line, CAKE_EINVAL, "the expiry time of a counter must be on a separate line, without \"value\"");
     if (err == 0 && line->is_end)
@@ -335,9 +287,9 @@ static int take_element(line_t *line, const char *text, size_t len, size_t max_v
     if (err == 0 && line->kind == LINE_ITEM && line->expires_ms != 0)
         return refuse(line, CAKE_EINVAL, "the expiry time of a list must be on a separate line, without \"position\"");
     if (err == 0 && (line->kind == LINE_FIELD || line->kind == LINE_ITEM))
-        return take_value(line, text, len, max_value_bytes);
+        return take_value(line, max_value_bytes);
     if (err == 0 && line_names[line->kind].number != NULL)
-        err = take_number(line, text, len);
+        err = take_number(line);
     return err;
 }
 
@@ -364,18 +316,13 @@ int line_parse(line_t *line, const char *text, size_t len, size_t max_value_byte
     if (take_usual(line, text, len, max_value_bytes))
         return 0;
     int err = take_root(line, text, len);
-    line->kind = err != 0 ? LINE_DOCUMENT : line_kind_of(line->root);
+    line->kind = err != 0 ? LINE_DOCUMENT : kind_of_members(&line->members);
     if (err == 0 && line->kind != LINE_DOCUMENT && line->kind != LINE_KINDS)
-        return take_element(line, text, len, max_value_bytes);
+        return take_element(line, max_value_bytes);
     line->kind = LINE_DOCUMENT;
     if (err == 0)
         err = take_name(line, "key", &line->decoded_key, &line->key);
-    return err != 0 ? err : take_value(line, text, len, max_value_bytes);
-}
-
-int line_json_bytes(const json_t *value, text_t *decoded, cake_slice_t *out)
-{
-    return json_bytes(value, decoded, out);
+    return err != 0 ? err : take_value(line, max_value_bytes);
 }
 
 int line_parse_consistent(line_t *line, const char *text, size_t len, size_t max_value_bytes)
@@ -383,7 +330,7 @@ int line_parse_consistent(line_t *line, const char *text, size_t len, size_t max
     int err = take_root(line, text, len);
     if (err != 0)
         return err;
-    const line_kind_t kind = line_kind_of(line->root);
+    const line_kind_t kind = kind_of_members(&line->members);
     if (kind != LINE_DOCUMENT && kind != LINE_KINDS)
         return refuse(line, CAKE_EINVAL,
                       "a consistent database can import collections and counters only from the export of a "
@@ -391,21 +338,18 @@ int line_parse_consistent(line_t *line, const char *text, size_t len, size_t max
     err = take_name(line, "key", &line->decoded_key, &line->key);
     if (err != 0 && err != CAKE_EINVAL) /* CAKE_EINVAL concerns only the length of the key. */
         return err;
-    const json_t *dump = json_object_get(line->root, "dump");
-    if (dump == NULL || json_object_get(line->root, "value") != NULL || json_object_get(line->root, "delete") != NULL)
-        return take_value(line, text, len, max_value_bytes);
-    err = json_is_string(dump) ? base64_decode(&line->decoded_value, json_string_value(dump), json_string_length(dump))
-                               : CAKE_EPARSE;
+    const json_view_t dump = json_view_get(&line->members, "dump");
+    if (dump.data == NULL || json_view_has(&line->members, "value") || json_view_has(&line->members, "delete"))
+        return take_value(line, max_value_bytes);
+    err = json_view_base64(dump, &line->decoded_value, &line->value);
     if (err != 0)
         return refuse(line, err, err == CAKE_EPARSE ? "\"dump\" is not valid base64" : cake_strerror(err));
     line->is_dump = true;
-    line->value = (cake_slice_t){line->decoded_value.data, line->decoded_value.len};
     return take_expires(line);
 }
 
 void line_free(line_t *line)
 {
-    json_decref(line->root);
     text_free(&line->decoded_key);
     text_free(&line->decoded_name);
     text_free(&line->decoded_value);

@@ -2,7 +2,7 @@
 #ifndef DATACAKE_APP_LINES_H
 #define DATACAKE_APP_LINES_H
 
-#include "common/text.h"
+#include "common/json_view.h"
 
 #include <datacake/hlc.h>
 
@@ -44,10 +44,10 @@ typedef struct line {
     int64_t number;      /* a counter's value */
     uint64_t expires_ms; /* Unix; 0: it stays */
     bool is_delete;
-    bool is_dump;      /* The value is the dump of a key of a consistent database. */
-    bool is_end;       /* of a whole map, set or counter */
-    cake_slice_t text; /* root was parsed from this text. */
-    json_t *root;
+    bool is_dump; /* The value is the dump of a key of a consistent database. */
+    bool is_end;  /* of a whole map, set or counter */
+    json_view_t root;
+    json_view_members_t members; /* These members of the root have a meaning in some kind of line. */
     text_t decoded_key, decoded_name, decoded_value;
     char message[LINE_MESSAGE_MAX]; /* why it was refused */
 } line_t;
@@ -60,18 +60,13 @@ int line_parse(line_t *line, const char *text, size_t len, size_t max_value_byte
 /* Works like line_parse, for a consistent database. A key may have any length, and a line may be {"key": K, "dump":
  * BASE64}. The lines of collections and counters are errors. */
 int line_parse_consistent(line_t *line, const char *text, size_t len, size_t max_value_bytes);
-/* Reads a string or {"base64": "..."}. Returns 0, CAKE_ENOTFOUND for other values, CAKE_EPARSE or CAKE_ENOMEM. */
-int line_json_bytes(const json_t *value, text_t *decoded, cake_slice_t *out);
 /* Works like line_parse, but looks only at the key, which is that of a document. */
 int line_parse_key(line_t *line, const char *text, size_t len);
 void line_free(line_t *line);
-/* Returns the name of a member that line_parse would ignore, or NULL. "timestamp" does not count. */
-const char *line_ignored_member(json_t *object);
+/* Returns the name of a member that line_parse would ignore, or a missing value. "timestamp" does not count. */
+json_view_t line_ignored_member(json_view_t object);
 /* Why text is no JSON: said is what the library says of it. */
 void line_explain(const char *text, size_t len, const char *said, char *out, size_t size);
-/* The text of a member of the object that was parsed from text, as it was written: numbers that are read and written
- * again are not the same. */
-cake_slice_t line_member(const char *text, size_t len, json_t *object, const json_t *member);
 
 /* Makes such a line of JSON, with its newline, from "key<TAB>value". Escapes are \t \n \r \\ and \x with two hex
  * digits. CAKE_EPARSE: there is no tab. CAKE_ENOMEM. */
@@ -91,7 +86,7 @@ void line_write_dump(text_t *out, cake_slice_t key, cake_slice_t dump, uint64_t 
 /* Writes what is no document, from its kind, key, name, value, score, number, expires_ms and is_end. */
 void line_write_element(text_t *out, const line_t *line, uint64_t timestamp);
 /* What the JSON of a line stands for; LINE_KINDS: none of these. */
-line_kind_t line_kind_of(const json_t *object);
+line_kind_t line_kind_of(json_view_t object);
 
 /* "2026-11-22T10:20:30.123Z". Returns out. */
 const char *line_time(uint64_t unix_ms, char out[CAKE_HLC_TEXT_MAX]);

@@ -177,8 +177,14 @@ void text_json_bytes(text_t *text, cake_slice_t bytes)
         text_append(text, "\"", 1);
         return;
     }
-    json_t *value = bytes_to_json(bytes.data, bytes.len);
-    text_json(text, value);
+    json_t *value = json_stringn(bytes.data, bytes.len);
+    if (value != NULL) {
+        text_json(text, value);
+    } else {
+        text_add(text, "{\"base64\":\"");
+        base64_encode(text, bytes.data, bytes.len);
+        text_add(text, "\"}");
+    }
     json_decref(value);
 }
 

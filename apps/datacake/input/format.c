@@ -3,7 +3,6 @@
 
 #include "common/clock.h"
 #include "common/shape.h"
-#include "input/binary_json.h"
 
 #include <math.h>
 #include <stdio.h>
@@ -12,6 +11,7 @@
 #include <strings.h>
 
 #define FIRST_LINE_MAX (32u << 10)
+#define SHOWN_KEY_MAX  100u
 #define TTL_MAX_S      3e9 /* 95 years */
 
 /* ---- which one --------------------------------------------------------------------------------------------------- */
@@ -53,42 +53,54 @@ static bool is_named(const char *path, const char *ending)
     return len > end_len && strncasecmp(path + len - end_len, ending, end_len) == 0;
 }
 
-static bool has(const json_t *object, const char *name)
-{
-    return json_object_get(object, name) != NULL;
-}
+/* The documents of etcd, Consul and redis-dump have these members. */
+static const char *const member_names[] = {
+    "key", "value", "header", "kvs", "create_revision", "mod_revision", "lease", "flags", "db", "type", "ttl", NULL};
 
 /* A number, also one that other programs have written again as text; absent if there is none, and NAN if it is none. */
-static double number_of(const json_t *value, double absent)
+static double number_of(json_view_t value, double absent)
 {
-    const char *text = json_string_value(value);
-    char *end = NULL;
-    if (value == NULL || json_is_null(value))
+    char text[JSON_VIEW_SHORT_MAX], *end = NULL;
+    if (value.data == NULL || json_view_is(value, JSON_NULL))
         return absent;
-    double number = text == NULL ? json_number_value(value) : strtod(text, &end);
-    return json_is_number(value) || (text != NULL && end != text && *end == 0) ? number : NAN;
+    if (json_view_short_string(value, text).data == NULL)
+        return json_view_is_number(value) ? json_view_number(value) : NAN;
+    const double number = strtod(text, &end);
+    return end != text && *end == 0 ? number : NAN;
 }
 
 /* What etcdctl prints where there is no key: only {"header": {"cluster_id": ...}}. */
-static bool is_empty_answer(const json_t *object)
+static bool is_empty_answer(const json_view_members_t *object)
 {
-    return has(json_object_get(object, "header"), "cluster_id") && !has(object, "key") && !has(object, "kvs");
+    static const char *const header_names[] = {"cluster_id", NULL};
+    return json_view_find(json_view_get(object, "header"), header_names).found_count > 0 &&
+           !json_view_has(object, "key") && !json_view_has(object, "kvs");
+}
+
+/* Reads a piece that may be from any program. Invalid JSON gives a missing value. */
+static json_view_t view_leniently(const text_t *piece)
+{
+    json_view_t root;
+    (void)json_view_open(&root, piece->data, piece->len, JSON_VIEW_BINARY | JSON_DECODE_INT_AS_REAL, NULL);
+    return root;
 }
 
 /* Files of others are told by members that ours don't have. UNKNOWN: this is no document. */
 static format_kind_t guess_object(const text_t *piece)
 {
-    json_t *object = binary_json_load(piece, JSON_DECODE_INT_AS_REAL, NULL);
-    format_kind_t kind = line_kind_of(object) < LINE_KINDS ? FORMAT_JSON : FORMAT_UNKNOWN;
-    if (is_empty_answer(object) || (has(object, "create_revision") && has(object, "mod_revision")))
-        kind = FORMAT_ETCD;
-    else if (kind == FORMAT_JSON && has(object, "value") && has(object, "flags") &&
-             (json_object_size(object) == 3 || !isnan(number_of(json_object_get(object, "flags"), 0))))
-        kind = FORMAT_CONSUL;
-    else if (kind == FORMAT_JSON && has(object, "db") && has(object, "type") && has(object, "ttl"))
-        kind = FORMAT_REDIS;
-    json_decref(object);
-    return kind;
+    const json_view_t root = view_leniently(piece);
+    const json_view_members_t object = json_view_find(root, member_names);
+    if (is_empty_answer(&object) ||
+        (json_view_has(&object, "create_revision") && json_view_has(&object, "mod_revision")))
+        return FORMAT_ETCD;
+    if (line_kind_of(root) == LINE_KINDS)
+        return FORMAT_UNKNOWN;
+    if (json_view_has(&object, "value") && json_view_has(&object, "flags") &&
+        (object.size == 3 || !isnan(number_of(json_view_get(&object, "flags"), 0))))
+        return FORMAT_CONSUL;
+    return json_view_has(&object, "db") && json_view_has(&object, "type") && json_view_has(&object, "ttl")
+               ? FORMAT_REDIS
+               : FORMAT_JSON;
 }
 
 /* Ends an object that was cut off behind the name of its last member. */
@@ -232,30 +244,41 @@ static int check_row_key(format_t *format, cake_slice_t key, const text_t *row)
     return warnings_examine_key(&format->warnings, key, row) ? 0 : CAKE_ENOMEM;
 }
 
-static cake_slice_t slice_of(const json_t *string)
+/* Returns the bytes of a string, which may replace the contents of `room`. If there is no memory, `out` fails. */
+static cake_slice_t decode_string(json_view_t string, text_t *room, text_t *out)
 {
-    return (cake_slice_t){json_string_value(string), json_string_length(string)};
+    text_clear(room);
+    const cake_slice_t bytes = json_view_string(string, room);
+    out->failed |= room->failed;
+    return bytes;
+}
+
+/* A value that is not a string stands for its exact text. */
+static cake_slice_t decode_field(json_view_t value, text_t *room, text_t *out)
+{
+    return json_view_is(value, JSON_STRING) ? decode_string(value, room, out) : (cake_slice_t){value.data, value.len};
 }
 
 /* {"sku": "a1", "name": "Mug"}: the key is a field of the document. */
-static int take_fields(format_t *format, json_t *object, const text_t *piece, text_t *out)
+static int take_fields(format_t *format, json_view_t root, const text_t *piece, text_t *out)
 {
-    const json_t *key = json_object_get(object, format->key_field);
-    const json_t *value = format->value_field == NULL ? object : json_object_get(object, format->value_field);
-    if (key == NULL || (!json_is_string(key) && !json_is_number(key)) || value == NULL) {
+    const json_view_members_t object =
+        json_view_find(root, (const char *[]){format->key_field, format->value_field, NULL});
+    const json_view_t key = json_view_get(&object, format->key_field);
+    const json_view_t value = format->value_field == NULL ? root : json_view_get(&object, format->value_field);
+    if ((!json_view_is(key, JSON_STRING) && !json_view_is_number(key)) || value.data == NULL) {
         snprintf(format->message, sizeof(format->message),
                  "field \"%.100s\" is missing, or is not a string or a number",
-                 key == NULL || value != NULL ? format->key_field : format->value_field);
+                 key.data == NULL || value.data != NULL ? format->key_field : format->value_field);
         return CAKE_EPARSE;
     }
-    const cake_slice_t name = json_is_string(key) ? slice_of(key) : line_member(piece->data, piece->len, object, key);
-    const int err = check_row_key(format, name, piece);
+    const cake_slice_t name = decode_field(key, &format->key, out);
+    const int err = out->failed ? CAKE_ENOMEM : check_row_key(format, name, piece);
     if (err != 0)
         return err;
     return write_line(out, name,
-                      json_is_string(value) ? slice_of(value)
-                      : value == object     ? (cake_slice_t){piece->data, piece->len}
-                                            : line_member(piece->data, piece->len, object, value));
+                      format->value_field == NULL ? (cake_slice_t){piece->data, piece->len}
+                                                  : decode_field(value, &format->made, out));
 }
 
 /* The strings of a document of another program. */
@@ -278,29 +301,30 @@ static int take_strings(format_t *format, cake_slice_t key, cake_slice_t value, 
     return write_line(out, key, value);
 }
 
-static int take_entry(format_t *format, const json_t *object, text_t *out)
+static int take_entry(format_t *format, const json_view_members_t *object, text_t *out)
 {
-    const json_t *key = json_object_get(object, "key"), *value = json_object_get(object, "value");
+    const json_view_t key = json_view_get(object, "key"), value = json_view_get(object, "value");
     if (is_empty_answer(object))
         return CAKE_ENOTFOUND;
-    if (number_of(json_object_get(object, "lease"), 0) != 0)
+    if (number_of(json_view_get(object, "lease"), 0) != 0)
         return refuse(format, CAKE_EPARSE, "the key has an etcd lease, and the file does not contain its expiry time");
-    if (isnan(number_of(json_object_get(object, "flags"), 0)))
+    if (isnan(number_of(json_view_get(object, "flags"), 0)))
         return refuse(
             format, CAKE_EPARSE,
             "\"flags\" must be a number in a Consul export; if this file is not from Consul, use --format ndjson");
-    if (key == NULL)
+    if (key.data == NULL)
         return refuse(format, CAKE_EPARSE, "\"key\" is missing");
-    if (!json_is_string(key) || (value != NULL && !json_is_string(value) && !json_is_null(value)))
+    if (!json_view_is(key, JSON_STRING) ||
+        (value.data != NULL && !json_view_is(value, JSON_STRING) && !json_view_is(value, JSON_NULL)))
         return refuse(format, CAKE_EPARSE, "\"key\" and \"value\" must be strings");
-    return take_strings(format, slice_of(key), json_is_string(value) ? slice_of(value) : (cake_slice_t){"", 0}, out);
+    return take_strings(format, decode_string(key, &format->key, out), decode_string(value, &format->name, out), out);
 }
 
 /* ---- what redis-dump prints -------------------------------------------------------------------------------------- */
 
 bool format_has_more(const format_t *format)
 {
-    return format->rest.root != NULL;
+    return format->rest.has_element || format->rest.ends_ms != 0;
 }
 
 /* Returns CAKE_ENOTFOUND if the key is to be skipped, and CAKE_EINVAL if the user has to choose a database. */
@@ -313,12 +337,10 @@ static int check_database(format_t *format, const text_t *piece)
     if (shape_skip(&rest, "{\"db\":#,", NULL)) {
         number = (double)strtoull(piece->data + strlen(start), NULL, 10);
     } else {
-        json_t *object = binary_json_load(piece, JSON_DECODE_INT_AS_REAL, NULL);
-        bool has_number = has(object, "db");
-        number = number_of(json_object_get(object, "db"), NAN);
-        json_decref(object);
-        if (!has_number)
+        const json_view_members_t object = json_view_find(view_leniently(piece), member_names);
+        if (!json_view_has(&object, "db"))
             return 0;
+        number = number_of(json_view_get(&object, "db"), NAN);
     }
     if (!(number >= 0 && number <= UINT32_MAX))
         return refuse(format, CAKE_EPARSE, "\"db\" must be the number of a Redis database");
@@ -337,52 +359,30 @@ static int check_database(format_t *format, const text_t *piece)
     return CAKE_EINVAL;
 }
 
-/* Decodes a string of a Redis dump into `room`. If there is no memory, `out` fails. */
-static cake_slice_t decode_string(const char *string, text_t *room, text_t *out)
-{
-    cake_slice_t bytes = binary_json_decode(string == NULL ? "" : string, room);
-    out->failed |= room->failed;
-    return bytes;
-}
-
-static void end_rest(format_t *format)
-{
-    json_decref(format->rest.root);
-    format->rest.root = NULL;
-}
-
 /* {"NAME": "VALUE", ...}, ["MEMBER", ...] or [["MEMBER", SCORE], ...]; and then when it ends. */
 static int take_rest(format_t *format, text_t *out)
 {
-    const json_t *all = format->rest.value, *value;
+    json_view_t value = format->rest.elements.value;
     line_t line = format->rest.line;
-    char *field = format->rest.next_field;
-    if (format->rest.is_over) {
+    if (!format->rest.has_element) {
         line.expires_ms = format->rest.ends_ms;
         line.is_end = true;
         line_write_element(out, &line, 0);
-        end_rest(format);
+        format->rest.ends_ms = 0;
         return out->failed ? CAKE_ENOMEM : 0;
     }
-    if (line.kind == LINE_FIELD) {
-        const char *name = json_object_iter_key(field);
-        value = json_object_iter_value(field);
-        line.name = decode_string(name, &format->name, out);
-        line.value = decode_string(json_string_value(value), &format->made, out);
-        format->rest.next_field = json_object_iter_next((json_t *)(uintptr_t)all, field);
-    } else {
-        const json_t *entry = json_array_get(all, format->rest.next++);
-        value = line.kind == LINE_SCORED ? json_array_get(entry, 0) : entry;
-        line.name = decode_string(json_string_value(value), &format->name, out);
-        line.score = line.kind == LINE_SCORED ? number_of(json_array_get(entry, 1), NAN) : 0;
+    if (line.kind == LINE_SCORED) {
+        json_view_iterator_t pair = json_view_iterate(value);
+        value = !pair.has_names && json_view_next(&pair) ? pair.value : (json_view_t){0};
+        line.score = json_view_next(&pair) ? number_of(pair.value, NAN) : NAN;
     }
-    bool is_good = json_is_string(value) && !isnan(line.score);
+    line.name = decode_string(line.kind == LINE_FIELD ? format->rest.elements.name : value, &format->name, out);
+    if (line.kind == LINE_FIELD)
+        line.value = decode_string(value, &format->made, out);
+    bool is_good = json_view_is(value, JSON_STRING) && !isnan(line.score);
     if (is_good)
         line_write_element(out, &line, 0);
-    format->rest.is_over =
-        line.kind == LINE_FIELD ? format->rest.next_field == NULL : format->rest.next == json_array_size(all);
-    if (format->rest.is_over && format->rest.ends_ms == 0)
-        end_rest(format);
+    format->rest.has_element = json_view_next(&format->rest.elements);
     if (!is_good)
         return refuse(format, CAKE_EPARSE,
                       "invalid redis-dump line: a field value or member is not a string, or a score is not a number");
@@ -399,27 +399,57 @@ static line_kind_t kind_of_redis(const char *type)
     return kind <= LINE_SCORED ? kind : LINE_KINDS;
 }
 
-static int take_redis(format_t *format, json_t *object, text_t *out)
+/* The elements are read from a copy, because the caller may replace the piece before the last one has been taken. */
+static int begin_rest(format_t *format, line_kind_t kind, cake_slice_t key, json_view_t value, uint64_t expires_ms,
+                      text_t *out)
 {
-    const json_t *key = json_object_get(object, "key");
-    json_t *value = json_object_get(object, "value");
-    const char *type = json_string_value(json_object_get(object, "type"));
-    double ttl = number_of(json_object_get(object, "ttl"), -1);
-    line_kind_t kind = type == NULL ? LINE_KINDS : kind_of_redis(type);
-    if (ttl == -2 || (type != NULL && strcmp(type, "none") == 0)) /* it was gone when its value was asked for */
+    text_t *text = &format->rest.text;
+    text_clear(text);
+    text_append(text, key.data, key.len);
+    text_append(text, value.data, value.len);
+    out->failed |= text->failed;
+    if (out->failed)
+        return CAKE_ENOMEM;
+    format->rest.elements = json_view_iterate((json_view_t){text->data + key.len, value.len});
+    format->rest.has_element = json_view_next(&format->rest.elements);
+    if (!format->rest.has_element)
         return CAKE_ENOTFOUND;
-    cake_slice_t key_bytes = decode_string(json_string_value(key), &format->key, out);
-    if (json_is_string(key) && type != NULL && kind == LINE_KINDS) {
-        snprintf(format->message, sizeof(format->message),
-                 "\"%.100s\" is a %.20s; only strings, hashes, sets and sorted sets can be imported",
-                 is_utf8_name(key_bytes.data, key_bytes.len) ? (const char *)key_bytes.data : json_string_value(key),
-                 type);
-        return CAKE_EPARSE;
-    }
-    bool is_whole = kind == LINE_DOCUMENT ? json_is_string(value)
-                    : kind == LINE_FIELD  ? json_is_object(value)
-                                          : json_is_array(value);
-    if (!json_is_string(key) || type == NULL || !is_whole)
+    format->rest.line = (line_t){.kind = kind, .key = {text->data, key.len}};
+    format->rest.ends_ms = expires_ms;
+    return take_rest(format, out);
+}
+
+static int refuse_type(format_t *format, cake_slice_t key, const char *type)
+{
+    const size_t shown = key.len < SHOWN_KEY_MAX ? key.len : SHOWN_KEY_MAX;
+    text_t name = TEXT_INIT(0);
+    if (is_utf8_name(key.data, key.len))
+        text_append(&name, key.data, shown);
+    else
+        percent_encode(&name, key.data, shown);
+    snprintf(format->message, sizeof(format->message),
+             "\"%.100s\" is a %.20s; only strings, hashes, sets and sorted sets can be imported",
+             name.data == NULL ? "" : name.data, type);
+    text_free(&name);
+    return CAKE_EPARSE;
+}
+
+static int take_redis(format_t *format, const json_view_members_t *object, text_t *out)
+{
+    char type[JSON_VIEW_SHORT_MAX];
+    const json_view_t key = json_view_get(object, "key"), value = json_view_get(object, "value");
+    const bool has_type = json_view_short_string(json_view_get(object, "type"), type).data != NULL;
+    double ttl = number_of(json_view_get(object, "ttl"), -1);
+    line_kind_t kind = kind_of_redis(type);
+    if (ttl == -2 || strcmp(type, "none") == 0) /* it was gone when its value was asked for */
+        return CAKE_ENOTFOUND;
+    cake_slice_t key_bytes = decode_string(key, &format->key, out);
+    if (json_view_is(key, JSON_STRING) && has_type && kind == LINE_KINDS)
+        return refuse_type(format, key_bytes, type);
+    bool is_whole = json_view_is(value, kind == LINE_DOCUMENT ? JSON_STRING
+                                        : kind == LINE_FIELD  ? JSON_OBJECT
+                                                              : JSON_ARRAY);
+    if (!json_view_is(key, JSON_STRING) || !has_type || !is_whole)
         return refuse(format, CAKE_EPARSE,
                       "invalid redis-dump line: it must have a \"key\", a \"type\" and a \"value\" of that type");
     if (isnan(ttl))
@@ -428,20 +458,11 @@ static int take_redis(format_t *format, json_t *object, text_t *out)
     format->now_ms = format->now_ms == 0 ? wall_ms() : format->now_ms;
     uint64_t expires_ms = ttl < 0 ? 0 : format->now_ms + (uint64_t)((ttl < TTL_MAX_S ? ttl : TTL_MAX_S) * 1000);
     if (kind == LINE_DOCUMENT) {
-        cake_slice_t bytes = decode_string(json_string_value(value), &format->made, out);
+        cake_slice_t bytes = decode_string(value, &format->made, out);
         line_write(out, key_bytes, &bytes, 0, expires_ms);
         return out->failed ? CAKE_ENOMEM : 0;
     }
-    if (json_object_size(value) + json_array_size(value) == 0)
-        return CAKE_ENOTFOUND;
-    format->rest.root = json_incref(object);
-    format->rest.value = value;
-    format->rest.line = (line_t){.kind = kind, .key = key_bytes};
-    format->rest.ends_ms = expires_ms;
-    format->rest.is_over = false;
-    format->rest.next = 0;
-    format->rest.next_field = json_object_iter(value);
-    return take_rest(format, out);
+    return begin_rest(format, kind, key_bytes, value, expires_ms, out);
 }
 
 /* ---- objects ----------------------------------------------------------------------------------------------------- */
@@ -470,20 +491,19 @@ static int take_object(format_t *format, const text_t *piece, text_t *out)
     if (usual[format->kind] != NULL && shape_skip(&rest, usual[format->kind], parts) && rest.len == 0)
         return take_strings(format, parts[0], parts[1], out);
     json_error_t error; /* numbers may be of any length */
-    const size_t flags = JSON_REJECT_DUPLICATES | JSON_ALLOW_NUL | JSON_DECODE_INT_AS_REAL;
-    json_t *object = format->kind == FORMAT_REDIS ? binary_json_load(piece, flags, &error)
-                                                  : json_loadb(piece->data, piece->len, flags, &error);
-    if (!json_is_object(object)) {
-        line_explain(piece->data, piece->len, object == NULL ? error.text : "expected an object", format->message,
+    json_view_t root;
+    const size_t flags =
+        JSON_REJECT_DUPLICATES | JSON_DECODE_INT_AS_REAL | (format->kind == FORMAT_REDIS ? JSON_VIEW_BINARY : 0);
+    err = json_view_open(&root, piece->data, piece->len, flags, &error);
+    if (!json_view_is(root, JSON_OBJECT)) {
+        line_explain(piece->data, piece->len, err != 0 ? error.text : "expected an object", format->message,
                      sizeof(format->message));
-        err = CAKE_EPARSE;
-    } else if (format->kind == FORMAT_JSON) {
-        err = take_fields(format, object, piece, out);
-    } else {
-        err = format->kind == FORMAT_REDIS ? take_redis(format, object, out) : take_entry(format, object, out);
+        return CAKE_EPARSE;
     }
-    json_decref(object);
-    return err;
+    if (format->kind == FORMAT_JSON)
+        return take_fields(format, root, piece, out);
+    const json_view_members_t object = json_view_find(root, member_names);
+    return format->kind == FORMAT_REDIS ? take_redis(format, &object, out) : take_entry(format, &object, out);
 }
 
 /* ---- lines ------------------------------------------------------------------------------------------------------- */
@@ -737,7 +757,9 @@ int format_line(format_t *format, const text_t *piece, text_t *out)
 
 void format_free(format_t *format)
 {
-    end_rest(format);
+    text_free(&format->rest.text);
+    format->rest.has_element = false;
+    format->rest.ends_ms = 0;
     text_free(&format->made);
     text_free(&format->key);
     text_free(&format->name);

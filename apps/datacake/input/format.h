@@ -50,14 +50,12 @@ typedef struct format {
     warnings_t warnings;
     text_t key, name; /* These hold the decoded key and element name of the current document. */
 
-    struct { /* of a collection, which is a document for each field or member */
-        json_t *root;
-        const json_t *value;
-        line_t line; /* kind and key */
-        size_t next;
-        void *next_field;
-        uint64_t ends_ms; /* all of it; 0: never */
-        bool is_over;     /* but for that */
+    struct {                           /* of a collection, which is a document for each field or member */
+        text_t text;                   /* This is a copy of the collection's JSON. */
+        json_view_iterator_t elements; /* The iterator is at the element that comes next. */
+        line_t line;                   /* kind and key */
+        uint64_t ends_ms;              /* all of it; 0: never */
+        bool has_element;
     } rest;
 
     text_t made;             /* what is made for one document: decoded strings, a row as an object */

@@ -33,11 +33,11 @@ void warnings_examine_row(warnings_t *warnings, cake_slice_t key, cake_slice_t v
             warnings->found |= WARNING_HEADER;
 }
 
-static bool is_base64(const json_t *value)
+static bool is_base64(json_view_t value)
 {
     text_t decoded = TEXT_INIT(0);
-    bool is_valid =
-        json_is_string(value) && base64_decode(&decoded, json_string_value(value), json_string_length(value)) == 0;
+    cake_slice_t bytes;
+    const bool is_valid = json_view_base64(value, &decoded, &bytes) == 0;
     text_free(&decoded);
     return is_valid;
 }
@@ -47,18 +47,22 @@ void warnings_examine_json(warnings_t *warnings, const text_t *document)
     if (warnings->examined == EXAMINED_MAX || document->len > EXAMINED_BYTES_MAX)
         return;
     warnings->examined++;
-    json_t *object = json_loadb(document->data, document->len, JSON_ALLOW_NUL | JSON_DECODE_INT_AS_REAL, NULL);
-    const char *ignored = line_ignored_member(object);
-    if (json_object_get(object, "flags") != NULL && is_base64(json_object_get(object, "value"))) {
+    static const char *const names[] = {"flags", "value", NULL};
+    json_view_t object;
+    (void)json_view_open(&object, document->data, document->len, JSON_DECODE_INT_AS_REAL, NULL);
+    const json_view_members_t members = json_view_find(object, names);
+    const json_view_t name = line_ignored_member(object);
+    if (json_view_has(&members, "flags") && is_base64(json_view_get(&members, "value"))) {
         warnings->found |= WARNING_CONSUL;
-    } else if (ignored != NULL) {
+    } else if (name.data != NULL) {
+        char ignored[JSON_VIEW_SHORT_MAX];
+        (void)json_view_short_string(name, ignored);
         warnings->found |= WARNING_FIELD;
         snprintf(warnings->field, sizeof(warnings->field), "the field \"%.60s\" is ignored; %s",
                  is_utf8_name(ignored, strlen(ignored)) ? ignored : "?",
                  strcmp(ignored, "expires") == 0 ? "an expiry time must look like 2026-12-24T10:20:30Z"
                                                  : "to store whole objects, use --key-field NAME");
     }
-    json_decref(object);
 }
 
 bool warnings_examine_key(warnings_t *warnings, cake_slice_t key, const text_t *row)

@@ -8,7 +8,7 @@
 #include "server/http/redis.h"
 
 #include "command.h"
-#include "common/lines.h"
+#include "common/json_view.h"
 
 #include <stdlib.h>
 
@@ -20,21 +20,32 @@
 typedef struct redis_input {
     cake_redis_command_t *commands;
     cake_slice_t *words; /* This array has the words of all commands. */
-    text_t *decoded;     /* Each word has one of these buffers, for bytes that were given in base64. */
     size_t word_count;
+    text_t decoded; /* This buffer holds the words with escapes or in base64. It is reserved once, and never moves. */
 } redis_input_t;
 
-static void input_add_command(request_t *request, redis_input_t *input, const json_t *words, size_t index)
+/* Counts the words up to the first one that cannot be valid, where input_add_command stops. */
+static size_t count_words(json_view_t list)
+{
+    size_t count = 0;
+    for (json_view_iterator_t command = json_view_iterate(list); json_view_next(&command);) {
+        for (json_view_iterator_t word = json_view_iterate(command.value); json_view_next(&word); count++)
+            if (!json_view_is(word.value, JSON_STRING) && !json_view_is(word.value, JSON_OBJECT))
+                return count + 1;
+    }
+    return count;
+}
+
+static void input_add_command(request_t *request, redis_input_t *input, json_view_t words, size_t index)
 {
     cake_redis_command_t *command = &input->commands[index];
-    *command = (cake_redis_command_t){input->words + input->word_count, json_array_size(words)};
-    int err = command->count == 0 ? CAKE_EINVAL : 0;
-    for (size_t i = 0; i < command->count && err == 0; i++, input->word_count++)
-        err = line_json_bytes(json_array_get(words, i), &input->decoded[input->word_count],
-                              &input->words[input->word_count]);
+    *command = (cake_redis_command_t){input->words + input->word_count, 0};
+    int err = json_view_is(words, JSON_ARRAY) ? 0 : CAKE_EINVAL;
+    for (json_view_iterator_t word = json_view_iterate(words); err == 0 && json_view_next(&word); command->count++)
+        err = json_view_bytes(word.value, &input->decoded, &input->words[input->word_count++]);
     if (err == CAKE_ENOMEM)
         request_refuse(request, 503, "out_of_memory", "out of memory; try again");
-    else if (err != 0)
+    else if (err != 0 || command->count == 0)
         request_refuse(request, 400, "invalid_argument",
                        "commands[%zu] is invalid; a command is a non-empty array of strings or {\"base64\": \"...\"}",
                        index);
@@ -48,7 +59,6 @@ static void input_add_command(request_t *request, redis_input_t *input, const js
 static void on_replies(int err, cake_slice_t replies, void *arg)
 {
     request_t *request = arg;
-    text_clear(&request->body);
     text_append(&request->body, replies.data, replies.len);
     request->answer.err = err == 0 && request->body.failed ? CAKE_EUNCERTAIN : err;
     request_resume(request);
@@ -65,33 +75,34 @@ static void submit_commands(request_t *request, const cake_redis_command_t *list
 }
 
 /* Returns false if the request has been refused. Otherwise the request may already be freed. */
-static bool start_commands(request_t *request, const json_t *root)
+static bool start_commands(request_t *request, const text_t *body)
 {
-    const json_t *list = json_object_get(root, "commands");
-    const size_t count = json_array_size(list);
-    if (!json_is_array(list) || json_object_size(root) != 1 || count > COMMANDS_MAX) {
+    static const char *const names[] = {"commands", NULL};
+    json_view_t root;
+    if (json_view_open(&root, body->data, body->len, JSON_REJECT_DUPLICATES, NULL) == CAKE_ENOMEM)
+        request_refuse(request, 503, "out_of_memory", "out of memory; try again");
+    const json_view_members_t members = json_view_find(root, names);
+    const json_view_t list = json_view_get(&members, "commands");
+    const size_t count = json_view_size(list);
+    if (!json_view_is(list, JSON_ARRAY) || members.size != 1 || count > COMMANDS_MAX) {
         request_refuse(request, 400, "invalid_argument",
                        "the body must be a JSON object like {\"commands\": [[\"GET\", \"key\"]]}, with at most %u "
                        "commands",
                        COMMANDS_MAX);
         return false;
     }
-    size_t words = 0;
-    for (size_t i = 0; i < count; i++)
-        words += json_array_size(json_array_get(list, i));
-    redis_input_t input = {calloc(count + 1, sizeof(*input.commands)), calloc(words + 1, sizeof(*input.words)),
-                           calloc(words + 1, sizeof(*input.decoded)), 0};
-    const bool has_memory = input.commands != NULL && input.words != NULL && input.decoded != NULL;
+    redis_input_t input = {calloc(count + 1, sizeof(*input.commands)),
+                           calloc(count_words(list) + 1, sizeof(*input.words))};
+    const bool has_memory = input.commands != NULL && input.words != NULL && text_reserve(&input.decoded, list.len);
     if (!has_memory)
         request_refuse(request, 503, "out_of_memory", "out of memory; try again");
-    for (size_t i = 0; has_memory && i < count && request->refusal == 0; i++)
-        input_add_command(request, &input, json_array_get(list, i), i);
+    json_view_iterator_t command = json_view_iterate(list);
+    for (size_t i = 0; has_memory && request->refusal == 0 && json_view_next(&command); i++)
+        input_add_command(request, &input, command.value, i);
     const bool is_valid = request->refusal == 0;
     if (is_valid)
         submit_commands(request, input.commands, count);
-    for (size_t i = 0; i < input.word_count; i++)
-        text_free(&input.decoded[i]);
-    free(input.decoded);
+    text_free(&input.decoded);
     free(input.words);
     free(input.commands);
     return is_valid;
@@ -192,9 +203,9 @@ httpd_next_t redis_run_commands(request_t *request)
         return request->answer.err != 0 ? answer_batch_error(request, request->answer.err) : answer_replies(request);
     if (!select_database(request))
         return request_error(request, 0, NULL);
-    json_t *root = json_loadb(request->body.len == 0 ? "" : request->body.data, request->body.len,
-                              JSON_REJECT_DUPLICATES | JSON_ALLOW_NUL, NULL);
-    const bool has_started = start_commands(request, root);
-    json_decref(root);
+    text_t body = request->body; /* The words point into the body, which on_replies must not reuse. */
+    request->body = TEXT_INIT(0);
+    const bool has_started = start_commands(request, &body);
+    text_free(&body);
     return has_started ? HTTPD_GO_ON : request_error(request, 0, NULL);
 }
