@@ -11,8 +11,6 @@
 
 #include "rdb/packed.h"
 
-#define SCORE_TEXT_MAX 255u
-
 enum { NODE_PLAIN = 1, NODE_PACKED = 2 };
 enum { SCORE_NAN = 253, SCORE_INFINITY = 254, SCORE_MINUS_INFINITY = 255 };
 
@@ -29,12 +27,12 @@ static const encoding_row_t *row_of(const cake__rdb_decoder_t *decoder);
 /* Returns NaN for invalid text. The locale of the program must not change the meaning of the decimal point. */
 static double parse_score(cake__rdb_input_t *input, cake_slice_t text)
 {
-    char terminated[SCORE_TEXT_MAX + 1], *end;
+    char terminated[CAKE__RDB_SHORT_MAX + 1], *end;
     int64_t integer;
+    if (text.len == 0 || text.len > CAKE__RDB_SHORT_MAX)
+        return NAN;
     if (cake__number_of(text, &integer))
         return (double)integer;
-    if (text.len == 0 || text.len > SCORE_TEXT_MAX)
-        return NAN;
     const locale_t c_locale = newlocale(LC_ALL_MASK, "C", (locale_t)0);
     if (c_locale == (locale_t)0) {
         cake__rdb_check(input, CAKE_ENOMEM);
@@ -114,26 +112,26 @@ static void decode_packed(const cake__rdb_decoder_t *decoder)
     const bool has_ttls = decoder->encoding == CAKE__RDB_AS_TTL_HASH_LISTPACK;
     if (has_ttls)
         (void)cake__rdb_get_le(input, 8); /* This is the earliest expiry time. */
-    const cake_slice_t container = cake__rdb_get_string(input, &input->value);
+    const cake__rdb_stored_t container = cake__rdb_get_stored(input);
     if (input->is_skipping)
         return;
-    cake__rdb_cursor_t cursor = cake__rdb_cursor(row_of(decoder)->packing, container);
-    cake__rdb_digits_t name_digits, value_digits;
+    cake__rdb_cursor_t cursor;
+    cake__rdb_cursor_open(&cursor, input, row_of(decoder)->packing, container, "a listpack, ziplist or intset");
     cake_rdb_element_t item = {0};
-    while (cake__rdb_cursor_has_more(&cursor) && input->err == 0) {
+    while (cake__rdb_cursor_left(&cursor) > 0) {
+        cake__buf_clear(&input->name);
+        cake__buf_clear(&input->value);
         if (type != CAKE_RDB_LIST)
-            item.name = cake__rdb_next_string(&cursor, &name_digits);
+            item.name = cake__rdb_next_string(&cursor, &input->name);
         if (type == CAKE_RDB_LIST || type == CAKE_RDB_HASH)
-            item.value = cake__rdb_next_string(&cursor, &value_digits);
+            item.value = cake__rdb_next_string(&cursor, &input->value);
         if (type == CAKE_RDB_ZSET)
-            item.score = parse_score(input, cake__rdb_next_string(&cursor, &value_digits));
+            item.score = parse_score(input, cake__rdb_next_string(&cursor, &input->value));
         const int64_t ms = has_ttls ? cake__rdb_next_integer(&cursor) : 0;
         item.expires_ms = ms == 0 ? 0 : cake__rdb_expiry(ms);
-        if (cursor.items.err == 0)
-            emit_item(decoder, &item);
+        emit_item(decoder, &item);
     }
-    if (!cake__rdb_cursor_is_complete(&cursor))
-        cake__rdb_malformed(input, "a listpack, ziplist or intset");
+    cake__rdb_cursor_finish(&cursor);
 }
 
 static void decode_quicklist(const cake__rdb_decoder_t *decoder)

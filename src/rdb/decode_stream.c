@@ -11,6 +11,8 @@
 #include "rdb/decode.h"
 #include "rdb/packed.h"
 
+#define ITEM_BYTES_MIN 2u /* An item of a listpack has at least this many bytes. */
+
 typedef struct {
     cake_rdb_id_t id;
     uint64_t delivered_ms;
@@ -21,8 +23,8 @@ typedef struct {
 typedef struct {
     const cake__rdb_decoder_t *decoder;
     cake__rdb_input_t *input;
-    cake__buf_t fields;  /* This is an array of slices, for the fields and values of the current entry. */
-    cake__buf_t digits;  /* This is an array of cake__rdb_digits_t, with one for each slice. */
+    cake_slice_t *words; /* This array has the fields and values of the current entry. */
+    size_t word_capacity;
     cake__buf_t pending; /* This is an array of unclaimed_entry_t, sorted by ID. */
     size_t claimed;
     uint64_t length;
@@ -32,9 +34,10 @@ typedef struct {
 
 typedef struct {
     cake_rdb_id_t base;
-    cake__rdb_cursor_t items;
-    cake__rdb_cursor_t fields; /* This cursor stays at the first field of the node. */
+    cake__rdb_stored_t listpack;
     uint64_t field_count;
+    uint64_t field_bytes; /* This is the total length of the node's fields. */
+    cake__rdb_cursor_t items;
 } stream_node_t;
 
 static cake_rdb_id_t get_id(cake__rdb_input_t *input)
@@ -49,45 +52,95 @@ static cake_rdb_id_t get_raw_id(cake__rdb_input_t *input)
     return (cake_rdb_id_t){ms, cake__rdb_get_be(input, 8)};
 }
 
-static void *resize_array(cake__rdb_input_t *input, cake__buf_t *array, size_t bytes)
+/* ---- Entries ----------------------------------------------------------------------------------------------------- */
+
+/* Moves a new cursor to the first field of a node, and returns the number of live entries. */
+static uint64_t open_node(cake__rdb_input_t *input, stream_node_t *node, cake__rdb_cursor_t *cursor)
 {
-    cake__buf_clear(array);
-    void *items = cake__buf_extend(array, bytes);
-    cake__rdb_check(input, array->err);
-    return items;
+    cake__rdb_cursor_open(cursor, input, CAKE__RDB_LISTPACK, node->listpack, "a stream node");
+    const uint64_t live_count = (uint64_t)cake__rdb_next_integer(cursor);
+    (void)cake__rdb_next_integer(cursor);
+    node->field_count = (uint64_t)cake__rdb_next_integer(cursor);
+    return live_count;
 }
 
-/* ---- Entries ----------------------------------------------------------------------------------------------------- */
+/* Returns the total length of the items. */
+static uint64_t skip_items(cake__rdb_cursor_t *cursor, uint64_t count)
+{
+    uint64_t len = 0;
+    for (uint64_t i = 0; i < count && cursor->input->err == 0; i++)
+        len += cake__rdb_next_string(cursor, NULL).len;
+    return len;
+}
+
+/* A slice is eight times as large as the smallest item, so the array has no spare capacity. */
+static bool reserve_words(stream_decoder_t *stream, size_t count)
+{
+    if (count <= stream->word_capacity)
+        return true;
+    cake__free(stream->input->alloc, stream->words);
+    stream->words = cake__calloc(stream->input->alloc, count, sizeof *stream->words);
+    stream->word_capacity = stream->words == NULL ? 0 : count;
+    cake__rdb_check(stream->input, stream->words == NULL ? CAKE_ENOMEM : 0);
+    return stream->words != NULL;
+}
+
+/* Reads the fields and values of an entry. The buffer of the expanded words and of the digits may move while it grows,
+ * so those words get their addresses last. */
+static void read_words(stream_decoder_t *stream, stream_node_t *node, size_t count, bool has_same_fields)
+{
+    cake__rdb_input_t *input = stream->input;
+    cake__rdb_cursor_t node_fields;
+    if (!reserve_words(stream, count))
+        return;
+    if (has_same_fields)
+        (void)open_node(input, node, &node_fields);
+    cake__buf_clear(&input->value);
+    for (size_t i = 0; i < count && input->err == 0; i++) {
+        const size_t used = input->value.len;
+        stream->words[i] =
+            cake__rdb_next_string(has_same_fields && i % 2 == 0 ? &node_fields : &node->items, &input->value);
+        if (input->value.len > used)
+            stream->words[i].data = NULL;
+    }
+    for (size_t i = 0, offset = 0; i < count && input->err == 0; i++) {
+        if (stream->words[i].data == NULL) {
+            stream->words[i].data = input->value.data + offset;
+            offset += stream->words[i].len;
+        }
+    }
+}
 
 static void decode_entry(stream_decoder_t *stream, stream_node_t *node)
 {
-    cake__rdb_cursor_t *items = &node->items, node_fields = node->fields;
+    cake__rdb_cursor_t *items = &node->items;
     const uint64_t flags = (uint64_t)cake__rdb_next_integer(items);
     const bool has_same_fields = (flags & CAKE__RDB_ENTRY_SAME_FIELDS) != 0;
+    const bool is_deleted = (flags & CAKE__RDB_ENTRY_DELETED) != 0;
+    const uint64_t items_per_field = has_same_fields ? 1 : 2;
     cake_rdb_element_t entry = {.kind = CAKE_RDB_ENTRY, .id = node->base};
     entry.id.ms += (uint64_t)cake__rdb_next_integer(items);
     entry.id.seq += (uint64_t)cake__rdb_next_integer(items);
     entry.field_count = has_same_fields ? node->field_count : (uint64_t)cake__rdb_next_integer(items);
-    if (entry.field_count == 0 || entry.field_count > cake__reader_left(&items->items) / 2) {
-        items->items.err = CAKE_EPARSE;
+    if (entry.field_count == 0 || entry.field_count > cake__rdb_cursor_left(items) / ITEM_BYTES_MIN / items_per_field) {
+        cake__rdb_malformed(stream->input, "a stream node");
         return;
     }
-    const size_t count = 2 * entry.field_count;
-    cake_slice_t *fields = resize_array(stream->input, &stream->fields, count * sizeof *fields);
-    cake__rdb_digits_t *digits = resize_array(stream->input, &stream->digits, count * sizeof *digits);
-    if (fields == NULL || digits == NULL)
-        return;
-    for (size_t i = 0; i < count; i++)
-        fields[i] = cake__rdb_next_string(has_same_fields && i % 2 == 0 ? &node_fields : items, &digits[i]);
+    if (is_deleted || stream->input->is_measuring) {
+        entry.value.len =
+            skip_items(items, items_per_field * entry.field_count) + (has_same_fields ? node->field_bytes : 0);
+    } else {
+        read_words(stream, node, 2 * entry.field_count, has_same_fields);
+        entry.fields = stream->words;
+    }
     (void)cake__rdb_next_integer(items);
-    if (items->items.err != 0 || (flags & CAKE__RDB_ENTRY_DELETED) != 0)
+    if (stream->input->err != 0 || is_deleted)
         return;
     if (cake__rdb_id_compare(entry.id, stream->last_id) <= 0)
         cake__rdb_malformed(stream->input, "the order of the stream entries");
     stream->last_id = entry.id;
     if (stream->length++ == 0)
         stream->first_id = entry.id;
-    entry.fields = fields;
     cake__rdb_emit(stream->decoder, &entry);
 }
 
@@ -95,26 +148,23 @@ static void decode_node(stream_decoder_t *stream)
 {
     cake__rdb_input_t *input = stream->input;
     const cake_slice_t base = cake__rdb_get_string(input, &input->name);
-    const cake_slice_t listpack = cake__rdb_get_string(input, &input->value);
+    const cake__rdb_stored_t listpack = cake__rdb_get_stored(input);
     if (input->is_skipping)
         return;
     if (base.len != CAKE__RDB_ID_BYTES) {
         cake__rdb_malformed(input, "the ID of a stream node");
         return;
     }
-    stream_node_t node = {.base = {cake__load_be(base.data, 8), cake__load_be((const uint8_t *)base.data + 8, 8)},
-                          .items = cake__rdb_cursor(CAKE__RDB_LISTPACK, listpack)};
-    const uint64_t length_after = stream->length + (uint64_t)cake__rdb_next_integer(&node.items);
+    stream_node_t node; /* An initializer would clear the window of the cursor. */
+    node.base = (cake_rdb_id_t){cake__load_be(base.data, 8), cake__load_be((const uint8_t *)base.data + 8, 8)};
+    node.listpack = listpack;
+    const uint64_t length_after = stream->length + open_node(input, &node, &node.items);
+    node.field_bytes = skip_items(&node.items, node.field_count);
     (void)cake__rdb_next_integer(&node.items);
-    node.field_count = (uint64_t)cake__rdb_next_integer(&node.items);
-    node.fields = node.items;
-    cake__rdb_digits_t digits;
-    for (uint64_t i = 0; i < node.field_count && node.items.items.err == 0; i++)
-        (void)cake__rdb_next_string(&node.items, &digits);
-    (void)cake__rdb_next_integer(&node.items);
-    while (cake__rdb_cursor_has_more(&node.items) && input->err == 0)
+    while (cake__rdb_cursor_left(&node.items) > 0)
         decode_entry(stream, &node);
-    if (!cake__rdb_cursor_is_complete(&node.items) || stream->length != length_after)
+    cake__rdb_cursor_finish(&node.items);
+    if (stream->length != length_after)
         cake__rdb_malformed(input, "a stream node");
 }
 
@@ -253,7 +303,7 @@ void cake__rdb_decode_stream(const cake__rdb_decoder_t *decoder)
 {
     cake__rdb_input_t *input = decoder->input;
     stream_decoder_t stream = {.decoder = decoder, .input = input};
-    stream.fields = stream.digits = stream.pending = (cake__buf_t){.alloc = input->alloc};
+    stream.pending = (cake__buf_t){.alloc = input->alloc};
     for (uint64_t left = cake__rdb_get_length(input); left > 0 && input->err == 0; left--)
         decode_node(&stream);
     decode_state(&stream);
@@ -261,7 +311,6 @@ void cake__rdb_decode_stream(const cake__rdb_decoder_t *decoder)
         decode_group(&stream);
     if (decoder->encoding >= CAKE__RDB_AS_STREAM_4)
         reject_producers(input);
-    cake__buf_free(&stream.fields);
-    cake__buf_free(&stream.digits);
+    cake__free(input->alloc, stream.words);
     cake__buf_free(&stream.pending);
 }

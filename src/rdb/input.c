@@ -13,13 +13,13 @@ void cake__rdb_input_init(cake__rdb_input_t *input, cake_slice_t bytes, const ca
 {
     const cake__reader_t all = cake__reader(bytes.data, bytes.len);
     *input = (cake__rdb_input_t){.alloc = alloc, .start = all.at, .at = all.at, .end = all.end};
-    input->window = input->compressed = input->name = input->value = (cake__buf_t){.alloc = alloc};
+    input->window = input->stored = input->name = input->value = (cake__buf_t){.alloc = alloc};
 }
 
 void cake__rdb_input_free(cake__rdb_input_t *input)
 {
     cake__buf_free(&input->window);
-    cake__buf_free(&input->compressed);
+    cake__buf_free(&input->stored);
     cake__buf_free(&input->name);
     cake__buf_free(&input->value);
 }
@@ -163,31 +163,51 @@ static cake_slice_t get_integer_string(cake__rdb_input_t *input, unsigned size, 
     return cake__buf_slice(storage);
 }
 
-static cake_slice_t get_compressed_string(cake__rdb_input_t *input, cake__buf_t *storage)
+/* An uncompressed string may be placed in `storage`. */
+static cake__rdb_stored_t get_stored_string(cake__rdb_input_t *input, cake__buf_t *storage)
 {
-    const uint64_t compressed_len = cake__rdb_get_length(input);
-    const uint64_t len = cake__rdb_get_length(input);
-    const cake_slice_t compressed = get_raw_string(input, compressed_len, &input->compressed);
-    cake__buf_clear(storage);
-    if (input->err != 0 || input->is_skipping)
-        return cake__buf_slice(storage);
-    const bool is_plausible = len > 0 && len <= EXPANDED_MAX && len <= compressed.len * EXPANSION_MAX;
-    uint8_t *out = is_plausible ? cake__buf_extend(storage, len) : NULL;
-    if (!is_plausible || (out != NULL && !cake__rdb_lzf_expand(compressed, out, len)))
+    const uint64_t first = cake__rdb_get_le(input, 1);
+    cake__rdb_stored_t string = {.is_compressed = first == CAKE__RDB_LZF};
+    if (string.is_compressed) {
+        const uint64_t compressed_len = cake__rdb_get_length(input);
+        string.len = cake__rdb_get_length(input);
+        string.bytes = get_raw_string(input, compressed_len, &input->stored);
+        if (!input->is_skipping &&
+            (string.len == 0 || string.len > EXPANDED_MAX || string.len > string.bytes.len * EXPANSION_MAX))
+            cake__rdb_malformed(input, "a compressed string");
+    } else {
+        const bool is_integer = first >= CAKE__RDB_INT_8 && first <= CAKE__RDB_INT_32;
+        string.bytes = is_integer ? get_integer_string(input, 1u << (first - CAKE__RDB_INT_8), storage)
+                                  : get_raw_string(input, finish_length(input, first), storage);
+        string.len = string.bytes.len;
+    }
+    cake__rdb_check(input, storage->err);
+    return input->err != 0 || input->is_skipping || string.len == 0 ? (cake__rdb_stored_t){{"", 0}} : string;
+}
+
+cake__rdb_stored_t cake__rdb_get_stored(cake__rdb_input_t *input)
+{
+    return get_stored_string(input, &input->stored);
+}
+
+cake_slice_t cake__rdb_take_string(cake__rdb_input_t *input, cake__rdb_source_t *source, uint64_t len,
+                                   cake__buf_t *storage)
+{
+    const bool is_kept = storage != NULL && (!input->is_measuring || len <= CAKE__RDB_SHORT_MAX);
+    const cake_slice_t string = cake__rdb_source_take(source, len, is_kept ? storage : NULL);
+    cake__rdb_check(input, is_kept ? storage->err : 0);
+    if (source->compressed.err != 0)
         cake__rdb_malformed(input, "a compressed string");
-    return cake__buf_slice(storage);
+    return input->err != 0 ? cake__slice("", 0) : string;
 }
 
 cake_slice_t cake__rdb_get_string(cake__rdb_input_t *input, cake__buf_t *storage)
 {
-    const uint64_t first = cake__rdb_get_le(input, 1);
-    cake_slice_t string;
-    if (first == CAKE__RDB_LZF)
-        string = get_compressed_string(input, storage);
-    else if (first >= CAKE__RDB_INT_8 && first <= CAKE__RDB_INT_32)
-        string = get_integer_string(input, 1u << (first - CAKE__RDB_INT_8), storage);
-    else
-        string = get_raw_string(input, finish_length(input, first), storage);
-    cake__rdb_check(input, storage->err);
-    return input->err != 0 || input->is_skipping || string.len == 0 ? cake__slice("", 0) : string;
+    const cake__rdb_stored_t string = get_stored_string(input, storage);
+    if (!string.is_compressed)
+        return string.bytes;
+    cake__rdb_source_t source;
+    cake__rdb_source_open(&source, string);
+    cake__buf_clear(storage);
+    return cake__rdb_take_string(input, &source, string.len, storage);
 }

@@ -8,9 +8,11 @@
 #ifndef CAKE_RDB_INPUT_H
 #define CAKE_RDB_INPUT_H
 
+#include "rdb/lzf.h"
 #include "rdb/rdb.h"
 
 #define CAKE__RDB_PROBLEM_MAX 200u
+#define CAKE__RDB_SHORT_MAX   255u /* The text of a number or of a stream ID is at most this long. */
 
 typedef struct cake__rdb_input {
     const cake_alloc_t *alloc;
@@ -26,8 +28,11 @@ typedef struct cake__rdb_input {
     uint64_t crc;        /* This is the checksum of the discarded bytes. */
     unsigned version;
     bool is_skipping; /* Strings are passed over and returned as empty, and values are not validated. */
-    cake__buf_t compressed;
-    cake__buf_t name; /* The next two buffers hold the strings of the current element. */
+    /* Values are validated and visited in constant memory, apart from the pending IDs of a consumer group. Only the
+     * lengths of an element's strings are valid. A stream entry has no `fields`, and value.len is their length. */
+    bool is_measuring;
+    cake__buf_t stored; /* This buffer holds a compressed string or a container, unless the input is in memory. */
+    cake__buf_t name;   /* The next two buffers hold the strings of the current element. */
     cake__buf_t value;
     int err;
     char problem[CAKE__RDB_PROBLEM_MAX];
@@ -52,6 +57,11 @@ uint64_t cake__rdb_get_length(cake__rdb_input_t *input);
 void cake__rdb_skip_lengths(cake__rdb_input_t *input, unsigned count);
 /* Returns a string, which is valid until `storage` is used again. */
 cake_slice_t cake__rdb_get_string(cake__rdb_input_t *input, cake__buf_t *storage);
+/* Returns a string without expanding it. The bytes are valid until the next string is read. */
+cake__rdb_stored_t cake__rdb_get_stored(cake__rdb_input_t *input);
+/* Works like cake__rdb_source_take, but discards a long string if the input is measuring. */
+cake_slice_t cake__rdb_take_string(cake__rdb_input_t *input, cake__rdb_source_t *source, uint64_t len,
+                                   cake__buf_t *storage);
 
 /* Returns the checksum of all parsed bytes. */
 uint64_t cake__rdb_input_crc(const cake__rdb_input_t *input);

@@ -2,7 +2,8 @@
 
 #define TERMINATOR     0xffu
 #define COUNT_UNKNOWN  0xffffu
-#define LISTPACK_FRAME 7u /* The header and the terminator have this many bytes. */
+#define LISTPACK_FRAME 7u  /* The header and the terminator have this many bytes. */
+#define HEADER_MAX     16u /* No header of a container or of an item is longer. */
 
 /* These are the first bytes of the items of a listpack. A byte below LP_STRING_6 is an integer. */
 enum { LP_STRING_6 = 0x80, LP_INT_13 = 0xc0, LP_STRING_12 = 0xe0, LP_STRING_32 = 0xf0, LP_INT_16, LP_INT_64 = 0xf4 };
@@ -23,40 +24,75 @@ enum {
 
 static const uint8_t listpack_int_sizes[] = {2, 3, 4, 8};
 
-/* An item is an integer if string.data is NULL. */
+/* This struct describes an item whose header has been read. The bytes of a string come next in the source. */
 typedef struct {
-    cake_slice_t string;
+    bool is_string;
+    uint32_t len;
     int64_t number;
 } packed_item_t;
 
 /* ---- Reading ----------------------------------------------------------------------------------------------------- */
 
-cake__rdb_cursor_t cake__rdb_cursor(cake__rdb_packing_t packing, cake_slice_t container)
+static size_t terminator_bytes(const cake__rdb_cursor_t *cursor)
 {
-    cake__rdb_cursor_t cursor = {.packing = packing, .items = cake__reader(container.data, container.len)};
-    cake__reader_t *items = &cursor.items;
-    const uint32_t size = cake__get_u32(items);
-    if (packing == CAKE__RDB_INTSET) {
-        cursor.width = size;
-        cursor.expected = cake__get_u32(items);
-        if (size != 2 && size != 4 && size != 8)
-            items->err = CAKE_EPARSE;
-        return cursor;
-    }
-    if (packing == CAKE__RDB_ZIPLIST)
-        (void)cake__get_u32(items);
-    const uint16_t count = cake__get_u16(items);
-    cursor.expected = count == COUNT_UNKNOWN ? CAKE_RDB_UNKNOWN : count;
-    if (size == container.len && cake__reader_left(items) > 0 && items->end[-1] == TERMINATOR)
-        items->end--;
-    else
-        items->err = CAKE_EPARSE;
-    return cursor;
+    return cursor->packing == CAKE__RDB_INTSET ? 0 : 1;
 }
 
-static packed_item_t get_string_item(cake__reader_t *items, size_t len)
+/* Fails the input if the condition is false, if a read has failed, or if a read has consumed the terminator. */
+static void require(cake__rdb_cursor_t *cursor, bool is_valid)
 {
-    return (packed_item_t){.string = cake__slice(cake__get_bytes(items, len), len)};
+    const cake__rdb_source_t *source = &cursor->source;
+    if (!is_valid || cake__rdb_source_has_failed(source) || cake__rdb_source_left(source) < terminator_bytes(cursor))
+        cake__rdb_malformed(cursor->input, source->compressed.err != 0 ? "a compressed string" : cursor->part);
+}
+
+/* Returns a reader that has the next header. */
+static cake__reader_t *fill_header(cake__rdb_cursor_t *cursor)
+{
+    if (cake__reader_left(&cursor->source.ready) < HEADER_MAX)
+        cake__rdb_source_fill(&cursor->source, HEADER_MAX);
+    return &cursor->source.ready;
+}
+
+void cake__rdb_cursor_open(cake__rdb_cursor_t *cursor, cake__rdb_input_t *input, cake__rdb_packing_t packing,
+                           cake__rdb_stored_t container, const char *part)
+{
+    cursor->input = input;
+    cursor->part = part;
+    cursor->packing = packing;
+    cursor->count = 0;
+    cake__rdb_source_open(&cursor->source, container);
+    cake__reader_t *header = fill_header(cursor);
+    const uint32_t size = cake__get_u32(header);
+    cursor->width = size;
+    if (packing == CAKE__RDB_INTSET) {
+        cursor->expected = cake__get_u32(header);
+        require(cursor, size == 2 || size == 4 || size == 8);
+        return;
+    }
+    if (packing == CAKE__RDB_ZIPLIST)
+        (void)cake__get_u32(header);
+    const uint16_t count = cake__get_u16(header);
+    cursor->expected = count == COUNT_UNKNOWN ? CAKE_RDB_UNKNOWN : count;
+    require(cursor, size == container.len);
+}
+
+uint64_t cake__rdb_cursor_left(const cake__rdb_cursor_t *cursor)
+{
+    return cursor->input->err != 0 ? 0 : cake__rdb_source_left(&cursor->source) - terminator_bytes(cursor);
+}
+
+void cake__rdb_cursor_finish(cake__rdb_cursor_t *cursor)
+{
+    const cake__reader_t *rest = fill_header(cursor);
+    const size_t len = terminator_bytes(cursor);
+    require(cursor, cake__reader_left(rest) == len && (len == 0 || *rest->at == TERMINATOR) &&
+                        (cursor->expected == CAKE_RDB_UNKNOWN || cursor->expected == cursor->count));
+}
+
+static packed_item_t string_item(uint32_t len)
+{
+    return (packed_item_t){.is_string = true, .len = len};
 }
 
 static packed_item_t get_integer_item(cake__reader_t *items, size_t size)
@@ -75,26 +111,22 @@ static size_t back_size_bytes(size_t item_size)
 
 static packed_item_t get_listpack_item(cake__reader_t *items)
 {
-    const uint8_t *start = items->at;
     const unsigned first = cake__get_u8(items);
     packed_item_t item = {0};
     if (first < LP_STRING_6)
         item.number = first;
     else if (first < LP_INT_13)
-        item = get_string_item(items, first - LP_STRING_6);
+        item = string_item(first - LP_STRING_6);
     else if (first < LP_STRING_12)
         item.number = cake__rdb_signed(first << 8 | cake__get_u8(items), 13);
     else if (first < LP_STRING_32)
-        item = get_string_item(items, (first - LP_STRING_12) << 8 | cake__get_u8(items));
+        item = string_item((first - LP_STRING_12) << 8 | cake__get_u8(items));
     else if (first == LP_STRING_32)
-        item = get_string_item(items, cake__get_u32(items));
+        item = string_item(cake__get_u32(items));
     else if (first <= LP_INT_64)
         item = get_integer_item(items, listpack_int_sizes[first - LP_INT_16]);
     else
         items->err = CAKE_EPARSE;
-    const uint8_t *back_size = cake__get_bytes(items, back_size_bytes((size_t)(items->at - start)));
-    if (back_size != NULL && back_size[0] == 0) /* See put_back_size. */
-        (void)cake__get_u8(items);
     return item;
 }
 
@@ -105,7 +137,7 @@ static packed_item_t get_ziplist_item(cake__reader_t *items)
     const unsigned first = cake__get_u8(items);
     switch (first) {
     case ZL_STRING_32:
-        return get_string_item(items, __builtin_bswap32(cake__get_u32(items)));
+        return string_item(__builtin_bswap32(cake__get_u32(items)));
     case ZL_INT_8:
         return get_integer_item(items, 1);
     case ZL_INT_16:
@@ -120,40 +152,67 @@ static packed_item_t get_ziplist_item(cake__reader_t *items)
         break;
     }
     if (first < ZL_STRING_14)
-        return get_string_item(items, first);
+        return string_item(first);
     if (first < ZL_STRING_32)
-        return get_string_item(items, (first - ZL_STRING_14) << 8 | cake__get_u8(items));
+        return string_item((first - ZL_STRING_14) << 8 | cake__get_u8(items));
     if (first < ZL_ZERO || first == TERMINATOR)
         items->err = CAKE_EPARSE;
     return (packed_item_t){.number = first - ZL_ZERO};
 }
 
-static packed_item_t next_item(cake__rdb_cursor_t *cursor)
+static packed_item_t begin_item(cake__rdb_cursor_t *cursor)
 {
-    cake__reader_t *items = &cursor->items;
-    if (items->err != 0)
+    if (cursor->input->err != 0)
         return (packed_item_t){0};
-    const packed_item_t item = cursor->packing == CAKE__RDB_LISTPACK  ? get_listpack_item(items)
-                               : cursor->packing == CAKE__RDB_ZIPLIST ? get_ziplist_item(items)
-                                                                      : get_integer_item(items, cursor->width);
-    cursor->count++;
-    return items->err == 0 ? item : (packed_item_t){0};
+    cake__reader_t *items = fill_header(cursor);
+    cursor->item_left = cake__rdb_source_left(&cursor->source);
+    return cursor->packing == CAKE__RDB_LISTPACK  ? get_listpack_item(items)
+           : cursor->packing == CAKE__RDB_ZIPLIST ? get_ziplist_item(items)
+                                                  : get_integer_item(items, cursor->width);
 }
 
-cake_slice_t cake__rdb_next_string(cake__rdb_cursor_t *cursor, cake__rdb_digits_t *digits)
+/* Returns whether the item was valid. */
+static bool end_item(cake__rdb_cursor_t *cursor)
 {
-    const packed_item_t item = next_item(cursor);
-    if (item.string.data != NULL)
-        return item.string;
-    return cake__slice(digits->text, cake__number_text(item.number, digits->text));
+    if (cursor->input->err != 0)
+        return false;
+    if (cursor->packing == CAKE__RDB_LISTPACK) {
+        const uint64_t size = cursor->item_left - cake__rdb_source_left(&cursor->source);
+        cake__reader_t *items = fill_header(cursor);
+        const uint8_t *back_size = cake__get_bytes(items, back_size_bytes(size));
+        if (back_size != NULL && back_size[0] == 0) /* See put_back_size. */
+            (void)cake__get_u8(items);
+    }
+    cursor->count++;
+    require(cursor, true);
+    return cursor->input->err == 0;
+}
+
+cake_slice_t cake__rdb_next_string(cake__rdb_cursor_t *cursor, cake__buf_t *storage)
+{
+    const packed_item_t item = begin_item(cursor);
+    cake_slice_t string = {0};
+    if (item.is_string) {
+        string = cake__rdb_take_string(cursor->input, &cursor->source, item.len, storage);
+    } else {
+        char digits[CAKE__INTEGER_TEXT];
+        string.len = cake__number_text(item.number, digits);
+        uint8_t *out = storage == NULL ? NULL : cake__buf_extend(storage, string.len);
+        string.data = out == NULL ? NULL : memcpy(out, digits, string.len);
+        cake__rdb_check(cursor->input, storage == NULL ? 0 : storage->err);
+    }
+    return end_item(cursor) ? string : cake__slice("", 0);
 }
 
 int64_t cake__rdb_next_integer(cake__rdb_cursor_t *cursor)
 {
-    packed_item_t item = next_item(cursor);
-    if (item.string.data != NULL && !cake__number_of(item.string, &item.number))
-        cursor->items.err = CAKE_EPARSE;
-    return item.number;
+    packed_item_t item = begin_item(cursor);
+    if (item.is_string) {
+        cake__rdb_source_fill(&cursor->source, CAKE__INTEGER_TEXT);
+        const uint8_t *text = item.len > CAKE__INTEGER_TEXT ? NULL : cake__get_bytes(&cursor->source.ready, item.len);
+        require(cursor, text != NULL && cake__number_of(cake__slice(text, item.len), &item.number));
+    }
+    return end_item(cursor) ? item.number : 0;
 }
 
 /* ---- Writing listpacks ------------------------------------------------------------------------------------------- */

@@ -7,7 +7,7 @@
 #define CAKE_RDB_PACKED_H
 
 #include "base/number.h"
-#include "rdb/rdb.h"
+#include "rdb/input.h"
 
 typedef enum cake__rdb_packing {
     CAKE__RDB_UNPACKED,
@@ -16,35 +16,29 @@ typedef enum cake__rdb_packing {
     CAKE__RDB_INTSET,
 } cake__rdb_packing_t;
 
-/* A cursor reads the items in order. After a malformed item or a read past the end, it returns zeros. */
+/* A cursor reads the items in order, and never expands a whole container. Errors are left in the input. After an error,
+ * the functions return zeros and empty strings. */
 typedef struct cake__rdb_cursor {
+    cake__rdb_input_t *input;
+    const char *part; /* An error message uses this name for the container. */
     cake__rdb_packing_t packing;
-    cake__reader_t items; /* items.err reports a malformed container. */
-    size_t width;         /* This is the size of an item of an intset. */
-    uint64_t expected;    /* The header has this number of items, or CAKE_RDB_UNKNOWN. */
-    uint64_t count;       /* This many items have been read. */
+    size_t width;       /* This is the size of an item of an intset. */
+    uint64_t expected;  /* The header has this number of items, or CAKE_RDB_UNKNOWN. */
+    uint64_t count;     /* This many items have been read. */
+    uint64_t item_left; /* The source had this many bytes left before the current item. */
+    cake__rdb_source_t source;
 } cake__rdb_cursor_t;
 
-/* This struct holds the text of an item that is stored as an integer. */
-typedef struct cake__rdb_digits {
-    char text[CAKE__INTEGER_TEXT];
-} cake__rdb_digits_t;
-
-cake__rdb_cursor_t cake__rdb_cursor(cake__rdb_packing_t packing, cake_slice_t container);
-cake_slice_t cake__rdb_next_string(cake__rdb_cursor_t *cursor, cake__rdb_digits_t *digits);
+void cake__rdb_cursor_open(cake__rdb_cursor_t *cursor, cake__rdb_input_t *input, cake__rdb_packing_t packing,
+                           cake__rdb_stored_t container, const char *part);
+/* Returns the number of bytes of the unread items, or 0 after an error. */
+uint64_t cake__rdb_cursor_left(const cake__rdb_cursor_t *cursor);
+/* Returns the next item as text, which is either in the container or appended to `storage`. If `storage` is NULL, only
+ * the length of the result is valid. */
+cake_slice_t cake__rdb_next_string(cake__rdb_cursor_t *cursor, cake__buf_t *storage);
 int64_t cake__rdb_next_integer(cake__rdb_cursor_t *cursor);
-
-static inline bool cake__rdb_cursor_has_more(const cake__rdb_cursor_t *cursor)
-{
-    return cursor->items.err == 0 && cake__reader_left(&cursor->items) > 0;
-}
-
-/* Returns whether all items have been read and the container was valid. */
-static inline bool cake__rdb_cursor_is_complete(const cake__rdb_cursor_t *cursor)
-{
-    return cake__reader_done(&cursor->items) &&
-           (cursor->expected == CAKE_RDB_UNKNOWN || cursor->expected == cursor->count);
-}
+/* Verifies the end of the container and its number of items, after the last item has been read. */
+void cake__rdb_cursor_finish(cake__rdb_cursor_t *cursor);
 
 /* A section is a sequence of encoded things whose number has to be written before them. */
 typedef struct cake__rdb_section {

@@ -3,7 +3,7 @@
  *   reader.c   the records of a file         writer.c   the records of a file
  *   dump.c     the payload of RESTORE        encode.h   a value from its elements, and the payload of DUMP
  *   decode.h   the elements of a value       packed.h   listpacks, ziplists and intsets
- *   input.h    lengths, strings and errors   crc64.c    the checksum          lzf.c   compressed strings
+ *   input.h    lengths, strings and errors   crc64.c    the checksum          lzf.h   compressed strings
  *
  *      file:      "REDIS0010" or "VALKEY080" | record... | OP_END | CRC-64
  *      key:       [OP_EXPIRY_MS time] | u8 encoding | key | value
@@ -107,9 +107,6 @@ static inline int64_t cake__rdb_signed(uint64_t value, unsigned bits)
 
 /* Continues a checksum, which starts at 0. */
 uint64_t cake__rdb_crc64(uint64_t crc, const void *data, size_t len);
-
-/* Decompresses LZF data. Returns false unless the data is valid and expands to exactly `len` bytes. */
-bool cake__rdb_lzf_expand(cake_slice_t compressed, uint8_t *out, size_t len);
 
 /* Appends the version and the checksum to a payload. */
 void cake__rdb_dump_seal(cake__buf_t *dump, unsigned version);
