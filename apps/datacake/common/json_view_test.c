@@ -1,4 +1,4 @@
-/* A view accepts the same texts as Jansson, and reads the same values. tests/operations/request_memory_test.py measures
+/* A view accepts the same texts as Jansson, and reads the same values. tests/http/request_memory_test.py measures
  * the memory. */
 #include "common/json_view.h"
 

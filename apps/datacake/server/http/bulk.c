@@ -162,6 +162,15 @@ static void add_item(bulk_t *bulk, const line_t *line)
     bulk->holds = batch_of(line);
 }
 
+/* The batch has a copy of the line, and the write makes further copies, so a long line gives up its buffers first. */
+static void release_long_line(bulk_t *bulk)
+{
+    if (bulk->converted.len > BATCH_BYTES)
+        text_free(&bulk->converted);
+    if (bulk->cutter.piece.len > BATCH_BYTES && !format_has_more(&bulk->format))
+        text_free(&bulk->cutter.piece);
+}
+
 /* Makes a line of ours from one of another format. */
 static int convert(bulk_t *bulk, const text_t **line, const char **message)
 {
@@ -266,6 +275,8 @@ static void end_line(request_t *request, bulk_t *bulk)
     else if (!bulk->is_held)
         add_item(bulk, &line);
     line_free(&line);
+    if (err == 0 && !bulk->is_held)
+        release_long_line(bulk);
 }
 
 static void give_up(request_t *request, bulk_t *bulk, int err)

@@ -108,6 +108,8 @@ void kv_take_body(request_t *request, const char *data, size_t *len)
     if (total > max_bytes(request)) {
         refuse_large(request);
     } else if (request_take_room(request, total)) {
+        if (request->body.len == 0) /* A buffer that grows in steps leaves its earlier copies with the allocator. */
+            (void)text_reserve(&request->body, request->wanted);
         text_append(&request->body, data, *len);
         if (request->body.failed)
             request_refuse(request, 503, "out_of_memory", "out of memory; try again");
