@@ -7,12 +7,16 @@
 
 #define FIRST_ITEM          (UINT64_C(1) << 63) /* A list can grow equally far in both directions from this number. */
 #define BYTES_PER_OPERATION 64u                 /* Encoding or verifying so many bytes uses up one operation. */
+#define EFFECT_BYTES_MIN    5u         /* An effect has at least so many bytes besides its name and its value. */
+#define ENTRY_FIELDS_MAX    (1u << 20) /* No XADD has more fields, and each one takes 32 bytes during a restore. */
 
 typedef struct {
     cake__txn_t *txn;
     cake_slice_t key;
     cake__key_kind_t kind;
-    uint64_t count; /* So many elements have been visited. */
+    uint64_t count;        /* So many elements have been visited. */
+    uint64_t effect_bytes; /* Writing the checked elements takes at least so many bytes of effects. */
+    uint64_t member_count; /* So many members have been written. */
 } restoration_t;
 
 /* ---- DUMP -------------------------------------------------------------------------------------------------------- */
@@ -50,10 +54,40 @@ void cake__dump_write(cake__resp_call_t *call, const cake__object_t *object, cak
 
 /* ---- RESTORE ----------------------------------------------------------------------------------------------------- */
 
+static cake__key_kind_t kind_of_rdb_type(cake_rdb_type_t type)
+{
+    size_t kind = CAKE__KEY_STRING;
+    while (kind < CAKE__KEY_KINDS && cake__data_types[kind].rdb_type != type)
+        kind++;
+    CAKE_ASSERT(kind < CAKE__KEY_KINDS);
+    return (cake__key_kind_t)kind;
+}
+
+static bool has_expired(const restoration_t *restoration, const cake_rdb_element_t *element)
+{
+    return element->expires_ms != 0 && element->expires_ms <= restoration->txn->now_ms;
+}
+
+/* Returns a lower bound for the effects of a measured element. A position in a list and a score have eight bytes. */
+static uint64_t effect_bytes_of(cake__key_kind_t kind, const cake_rdb_element_t *element)
+{
+    if (element->kind == CAKE_RDB_ENTRY || element->kind == CAKE_RDB_PENDING)
+        return EFFECT_BYTES_MIN + CAKE__RDB_ID_BYTES + 2 * element->field_count + element->value.len;
+    const bool has_number = kind == CAKE__KEY_LIST || kind == CAKE__KEY_SORTED;
+    return EFFECT_BYTES_MIN + element->name.len + element->value.len + (has_number ? sizeof(uint64_t) : 0);
+}
+
+/* A small payload can expand to a large value, so the limits are checked before any element is held in memory. */
 static int check_element(void *arg, const cake_rdb_element_t *element)
 {
     restoration_t *restoration = arg;
     restoration->count++;
+    if (!has_expired(restoration, element))
+        restoration->effect_bytes += effect_bytes_of(restoration->kind, element);
+    cake__direct_check_size(restoration->txn, restoration->kind == CAKE__KEY_STRING ? element->value.len : 0,
+                            restoration->effect_bytes);
+    if (element->field_count > ENTRY_FIELDS_MAX)
+        cake__txn_refuse(restoration->txn, "the stream entry is too large: an entry can have at most 1,048,576 fields");
     if (!cake__direct_spend(restoration->txn, 1 + element->field_count))
         return CAKE_ECANCELED;
     return element->expires_ms <= CAKE__FIELD_EXPIRY_MAX ? 0 : CAKE_EPARSE;
@@ -65,7 +99,8 @@ bool cake__dump_check(cake__resp_call_t *call, cake_slice_t dump)
     cake__rdb_input_t input;
     if (!cake__direct_spend(call->txn, dump.len / BYTES_PER_OPERATION))
         return false;
-    (void)cake__rdb_dump_open(&input, dump, call->txn->alloc);
+    restoration.kind = kind_of_rdb_type(cake__rdb_dump_open(&input, dump, call->txn->alloc));
+    input.is_measuring = true;
     cake__rdb_dump_decode(&input, check_element, &restoration);
     cake__rdb_input_free(&input);
     if (input.err == CAKE_ENOMEM)
@@ -93,6 +128,15 @@ void cake__restore_string(cake__resp_call_t *call, cake__key_kind_t kind, cake_s
     cake__rdb_dump_decode(input, restore_value, &(restoration_t){call->txn, key, kind});
 }
 
+/* Repeated members compress well, and would fill the log without adding to the value. Redis rejects them too. */
+static void put_new_member(restoration_t *restoration, cake__effect_t put)
+{
+    cake__direct_change(restoration->txn, put);
+    const cake__object_t *object = cake__direct_peek(restoration->txn, restoration->key);
+    if (object != NULL && object->collection->by_name.count != ++restoration->member_count)
+        cake__txn_refuse(restoration->txn, "Bad data format: two members or fields have the same name");
+}
+
 static int restore_item(void *arg, const cake_rdb_element_t *item)
 {
     restoration_t *restoration = arg;
@@ -107,8 +151,8 @@ static int restore_item(void *arg, const cake_rdb_element_t *item)
         cake__store_be(bytes, sortable, sizeof bytes);
         put.value = cake__slice(bytes, sizeof bytes);
     }
-    if (item->expires_ms == 0 || item->expires_ms > restoration->txn->now_ms)
-        cake__direct_change(restoration->txn, put);
+    if (!has_expired(restoration, item))
+        put_new_member(restoration, put);
     restoration->count++;
     return restoration->txn->err == 0 ? 0 : CAKE_ECANCELED;
 }
@@ -116,15 +160,6 @@ static int restore_item(void *arg, const cake_rdb_element_t *item)
 void cake__restore_items(cake__resp_call_t *call, cake__key_kind_t kind, cake_slice_t key, cake__rdb_input_t *input)
 {
     cake__rdb_dump_decode(input, restore_item, &(restoration_t){call->txn, key, kind});
-}
-
-static cake__key_kind_t kind_of_rdb_type(cake_rdb_type_t type)
-{
-    size_t kind = CAKE__KEY_STRING;
-    while (kind < CAKE__KEY_KINDS && cake__data_types[kind].rdb_type != type)
-        kind++;
-    CAKE_ASSERT(kind < CAKE__KEY_KINDS);
-    return (cake__key_kind_t)kind;
 }
 
 void cake__dump_restore(cake__resp_call_t *call, cake_slice_t key, cake_slice_t dump)

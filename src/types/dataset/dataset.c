@@ -31,6 +31,7 @@ typedef struct cake__undo {
         };
         cake__object_t *heir; /* A handover exchanges the members of this object with those of `object`. */
         unsigned other_db;
+        bool is_new_collection; /* STEP_OBJECT has created `object` without members. */
     };
 } undo_t;
 
@@ -317,16 +318,35 @@ static int set_string(cake__dataset_t *dataset, const cake__effect_t *effect, ca
     return replace_object(dataset, effect->db, old_object, object);
 }
 
+static bool has_just_created(const cake__dataset_t *dataset, const cake__object_t *object)
+{
+    if (dataset->undo_count == 0)
+        return false;
+    const undo_t *last = &dataset->undo[dataset->undo_count - 1];
+    return last->kind == STEP_OBJECT && last->is_new_collection && last->object == object;
+}
+
+/* A rollback removes a new collection as a whole, so the members that directly follow its creation need no entries in
+ * the undo log. Those entries would be several times as large as small members. */
 static int put_member(cake__dataset_t *dataset, const cake__effect_t *effect, cake__object_t *object)
 {
     int err = object == NULL || object->kind == effect->kind ? 0 : CAKE_ECORRUPT;
     if (object == NULL) {
         object = cake__object_new(dataset, effect->kind, effect->key);
-        err = object == NULL ? CAKE_ENOMEM : replace_object(dataset, effect->db, NULL, object);
+        err = object == NULL
+                  ? CAKE_ENOMEM
+                  : take_step(dataset, &(undo_t){STEP_OBJECT, effect->db, NULL, object, .is_new_collection = true});
     }
-    return err != 0 ? err
-                    : take_step(dataset, &(undo_t){STEP_MEMBER, effect->db, object,
-                                                   .member = {0, effect->name, effect->value, effect->expires_ms}});
+    if (err != 0)
+        return err;
+    const bool is_new = has_just_created(dataset, object);
+    err = take_step(dataset, &(undo_t){STEP_MEMBER, effect->db, object,
+                                       .member = {0, effect->name, effect->value, effect->expires_ms}});
+    if (err == 0 && is_new) {
+        dataset->undo_count--;
+        dataset->unlogged_count++;
+    }
+    return err;
 }
 
 static int remove_member(cake__dataset_t *dataset, const cake__effect_t *effect, cake__object_t *object)
@@ -472,7 +492,8 @@ static void stamp_step(cake__dataset_t *dataset, const undo_t *step)
 
 static void end_changes(cake__dataset_t *dataset, size_t step_count)
 {
-    dataset->undo_count = 0;
+    step_count += dataset->unlogged_count;
+    dataset->undo_count = dataset->unlogged_count = 0;
     if (dataset->undo_capacity > UNDO_KEPT) {
         cake__free(dataset->alloc, dataset->undo);
         dataset->undo = NULL;

@@ -24,6 +24,14 @@ static bool spend_budget(cake__txn_t *txn)
     return cake__direct_spend(txn, 1);
 }
 
+void cake__direct_check_size(cake__txn_t *txn, uint64_t string_len, uint64_t effect_bytes)
+{
+    if (string_len > 0 && string_len > txn->store->options.max_value_bytes)
+        cake__txn_refuse(txn, "string exceeds maximum allowed size (--max-value-mib)");
+    if (txn->direct->effects.bytes.len - txn->direct->command_start + effect_bytes > CAKE__EFFECTS_MAX)
+        cake__txn_refuse(txn, "the write is too large: a command, transaction or script can write at most 256 MiB");
+}
+
 static void change_in(cake__txn_t *txn, const cake__effect_t *effect)
 {
     cake__direct_t *direct = txn->direct;
@@ -31,8 +39,7 @@ static void change_in(cake__txn_t *txn, const cake__effect_t *effect)
         return;
     cake__effect_write(&direct->effects, effect);
     cake__txn_fail(txn, direct->effects.bytes.err);
-    if (direct->effects.bytes.len - direct->command_start > CAKE__EFFECTS_MAX)
-        cake__txn_refuse(txn, "the write is too large: a command, transaction or script can write at most 256 MiB");
+    cake__direct_check_size(txn, 0, 0);
     if (txn->err == 0)
         cake__txn_fail(txn, cake__dataset_change(direct->dataset, effect));
     direct->changes++;
@@ -156,8 +163,7 @@ void cake__direct_set_string(cake__txn_t *txn, cake_slice_t key, cake_slice_t va
 {
     const cake__object_t *object = cake__direct_find(txn, key);
     cake__effect_t set = {CAKE__EFFECT_SET, .key = key, .value = value, .expires_ms = expires_ms};
-    if (value.len > txn->store->options.max_value_bytes)
-        cake__txn_refuse(txn, "string exceeds maximum allowed size (--max-value-mib)");
+    cake__direct_check_size(txn, value.len, 0);
     if (object != NULL && object->kind == CAKE__KEY_STRING)
         reduce_to_patch(&set, cake__object_string(object));
     cake__direct_change(txn, set);

@@ -37,6 +37,8 @@ void cake__direct_attach(cake__txn_t *txn, cake__direct_t *direct);
 
 /* Charges this many operations to the budget. Returns whether the transaction may continue. */
 bool cake__direct_spend(cake__txn_t *txn, size_t operations);
+/* Refuses the transaction unless it may write a string of this length, and this many more bytes of effects. */
+void cake__direct_check_size(cake__txn_t *txn, uint64_t string_len, uint64_t effect_bytes);
 /* Applies and records an effect in the current database. */
 void cake__direct_change(cake__txn_t *txn, cake__effect_t effect);
 /* Returns the object of a key that has not expired, or NULL. */
