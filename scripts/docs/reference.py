@@ -103,9 +103,10 @@ def metrics_page(metrics: str) -> list[str]:
 # ---- redis-commands.md -----------------------------------------------------------------------------------------------
 
 # A group that is not listed here gets its name as its title.
-TITLES = {"BITMAP": "Bitmaps", "CLUSTER": "Connection", "GENERIC": "Keys and TTL", "GEO": "Geospatial", "HASH": "Hashes",
-          "HYPERLOGLOG": "HyperLogLog", "LIST": "Lists", "PUBSUB": "Pub/sub", "SCRIPTING": "Scripts and functions",
-          "SENTINEL": "Server", "SET": "Sets", "SORTED_SET": "Sorted sets", "STREAM": "Streams", "STRING": "Strings"}
+TITLES = {"BITMAP": "Bitmaps", "CLUSTER": "Connection", "GENERIC": "Keys and TTL", "GEO": "Geospatial",
+          "HASH": "Hashes", "HYPERLOGLOG": "HyperLogLog", "LIST": "Lists", "PUBSUB": "Pub/sub",
+          "SCRIPTING": "Scripts and functions", "SENTINEL": "Server", "SET": "Sets", "SORTED_SET": "Sorted sets",
+          "STREAM": "Streams", "STRING": "Strings"}
 
 
 @dataclass

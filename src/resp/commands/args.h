@@ -19,6 +19,8 @@ bool cake__parse_double(cake_slice_t arg, double *out);
 /* The units have the names of the options of SET. */
 typedef enum cake__time_unit { CAKE__EX, CAKE__PX, CAKE__EXAT, CAKE__PXAT } cake__time_unit_t;
 
+#define CAKE__EXPIRY_SYNTAX "EX seconds|PX milliseconds|EXAT unix-seconds|PXAT unix-milliseconds"
+
 /* Converts a TTL or a time to an expiry time. The argument must be at least `minimum`. */
 bool cake__arg_expiry(cake__resp_call_t *call, cake_slice_t arg, cake__time_unit_t unit, int64_t minimum,
                       int64_t *unix_ms);

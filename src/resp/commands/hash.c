@@ -233,8 +233,6 @@ static void notify_expiry(cake__resp_call_t *call, uint64_t expires_ms)
         cake__notify_change(call, CAKE__KEY_HASH, expires_ms == 0 ? "hpersist" : "hexpire", call->argv[1]);
 }
 
-/* ---- Setting and reading the TTLs of fields ---------------------------------------------------------------------- */
-
 /* The condition is the position of NX, XX, GT or LT in that list, or -1. A field without a TTL expires last. */
 static bool meets_condition(int condition, uint64_t old_ms, uint64_t new_ms)
 {
@@ -381,7 +379,6 @@ static void run_hsetex(cake__resp_call_t *call)
 
 /* ---- Rows -------------------------------------------------------------------------------------------------------- */
 
-#define EXPIRY     "EX seconds|PX milliseconds|EXAT unix-seconds|PXAT unix-milliseconds"
 #define FIELD_LIST "FIELDS numfields field..."
 
 /* clang-format off */
@@ -406,7 +403,7 @@ const cake__command_t cake__hash_commands[] = {
      {KEY(1, KEY_RW | KEY_ACCESS | KEY_DELETE)}, "key " FIELD_LIST, "Reads and deletes fields."},
     {"hgetex", run_hgetex, -5, CMD_WRITE | CMD_ALLOW_OOM | CMD_FAST | CMD_DATASET, GROUP_HASH,
      {KEY(1, KEY_RW | KEY_ACCESS | KEY_UPDATE)},
-     "key [" EXPIRY "|PERSIST] " FIELD_LIST, "Reads fields, and changes their TTL."},
+     "key [" CAKE__EXPIRY_SYNTAX "|PERSIST] " FIELD_LIST, "Reads fields, and changes their TTL."},
     {"hincrby", run_hincrby, 4, CMD_WRITE | CMD_FAST, GROUP_HASH, {KEY(1, KEY_RW | KEY_ACCESS | KEY_UPDATE)},
      "key field amount", "Adds to an integer in a field."},
     {"hincrbyfloat", run_hincrbyfloat, 4, CMD_WRITE | CMD_FAST | CMD_ATOMIC | CMD_VALIDATED, GROUP_HASH,
@@ -438,7 +435,7 @@ const cake__command_t cake__hash_commands[] = {
     {"hset", run_hset, -4, CMD_WRITE | CMD_FAST | CMD_BLIND, GROUP_HASH, {KEY(1, KEY_RW | KEY_UPDATE)},
      "key (field value)...", "Writes fields."},
     {"hsetex", run_hsetex, -6, CMD_WRITE | CMD_FAST | CMD_DATASET, GROUP_HASH, {KEY(1, KEY_RW | KEY_INSERT)},
-     "key [FNX|FXX] [" EXPIRY "|KEEPTTL] FIELDS numfields (field value)...", "Writes fields with a TTL."},
+     "key [FNX|FXX] [" CAKE__EXPIRY_SYNTAX "|KEEPTTL] FIELDS numfields (field value)...", "Writes fields with a TTL."},
     {"hsetnx", run_hsetnx, 4, CMD_WRITE | CMD_FAST | CMD_ATOMIC | CMD_VALIDATED, GROUP_HASH,
      {KEY(1, KEY_RW | KEY_INSERT)}, "key field value", "Writes a field unless it exists."},
     {"hstrlen", run_hstrlen, 3, CMD_READONLY | CMD_FAST, GROUP_HASH, {KEY(1, KEY_RO)},

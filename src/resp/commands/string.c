@@ -480,8 +480,6 @@ static void run_lcs(cake__resp_call_t *call)
 
 /* ---- Rows -------------------------------------------------------------------------------------------------------- */
 
-#define EXPIRY "EX seconds|PX milliseconds|EXAT unix-seconds|PXAT unix-milliseconds"
-
 /* clang-format off */
 const cake__command_t cake__string_commands[] = {
     {"append", run_append, 3, CMD_WRITE | CMD_FAST | CMD_VALIDATED | CMD_STRONG, GROUP_STRING,
@@ -497,7 +495,7 @@ const cake__command_t cake__string_commands[] = {
     {"getdel", run_getdel, 2, CMD_WRITE | CMD_ALLOW_OOM | CMD_FAST | CMD_ATOMIC | CMD_VALIDATED | CMD_STRONG,
      GROUP_STRING, {KEY(1, KEY_RW | KEY_ACCESS | KEY_DELETE)}, "key", "Reads and deletes a string."},
     {"getex", run_getex, -2, CMD_WRITE | CMD_ALLOW_OOM | CMD_FAST | CMD_STRONG, GROUP_STRING,
-     {KEY(1, KEY_RW | KEY_ACCESS | KEY_UPDATE)}, "key [" EXPIRY "|PERSIST]", "Reads a string, and changes its TTL."},
+     {KEY(1, KEY_RW | KEY_ACCESS | KEY_UPDATE)}, "key [" CAKE__EXPIRY_SYNTAX "|PERSIST]", "Reads a string, and changes its TTL."},
     {"getrange", run_getrange, 4, CMD_READONLY | CMD_STRONG, GROUP_STRING, {KEY(1, KEY_RO | KEY_ACCESS)},
      "key start end", "Reads a part of a string."},
     {"getset", run_getset, 3, CMD_WRITE | CMD_FAST | CMD_ATOMIC | CMD_VALIDATED | CMD_STRONG, GROUP_STRING,
@@ -523,7 +521,8 @@ const cake__command_t cake__string_commands[] = {
      "key milliseconds value", "Writes a string with a TTL in milliseconds.", .variant = CAKE__PX},
     {"set", run_set, -3, CMD_WRITE | CMD_BLIND | CMD_STRONG | CMD_IGNORES_VALUE, GROUP_STRING,
      {KEY(1, KEY_RW | KEY_ACCESS | KEY_UPDATE | KEY_VARIABLE)},
-     "key value [NX|XX|IFEQ expected] [GET] [" EXPIRY "|KEEPTTL]", "Writes a string, replacing a key of any type.",
+     "key value [NX|XX|IFEQ expected] [GET] [" CAKE__EXPIRY_SYNTAX "|KEEPTTL]",
+     "Writes a string, replacing a key of any type.",
      .refine_flags = refine_set, .doc_in_data = "without `NX`, `GET`, `IFEQ`",
      .doc_right = "write (read for some options)"},
     {"setex", run_setex, 4, CMD_WRITE | CMD_BLIND | CMD_STRONG | CMD_IGNORES_VALUE, GROUP_STRING,

@@ -1,10 +1,10 @@
 #include "resp/scripts/stored.h"
 
-#include "storage/storage.h"
 #include "resp/scripts/script.h"
+#include "storage/storage.h"
 
 #define ALL     "script/"
-#define ALL_END "script0" /* No name that begins with ALL sorts after this one. */
+#define ALL_END "script0" /* The name sorts directly after all names that begin with ALL. */
 #define LOADED  ALL "loaded/"
 #define CACHED  ALL "cached/"
 
