@@ -121,6 +121,8 @@ static void to_read_and_to_write_are_two_rights(void **state)
     assert_contains(logger, "GETDEL k", "-NOPERM ");
     assert_contains(reader, "DEL k", "-NOPERM ");
     assert_contains(reader, "EVAL \"return redis.call('del', 'k')\" 0", "-NOPERM ");
+    assert_contains(reader, "EVAL \"redis.call('memory', 'usage', 'k') return redis.call('del', 'k')\" 0",
+                    " the 'del' command");
     assert_answer(reader, "GET k", "$1\r\nv\r\n");
     assert_contains(reader, "PSUBSCRIBE __keyevent*", "psubscribe");
     assert_answer(admin, "CONFIG SET notify-keyspace-events E$\r\nSELECT 1\r\nSET a v\r\nSELECT 0\r\nSET b v",
