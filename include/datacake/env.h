@@ -108,6 +108,7 @@ typedef void (*cake_resolve_fn)(void *arg, int err, const cake_addr_t *addrs, si
 
 #define CAKE_STREAM_IOV_MAX 64     /* slices per write */
 #define CAKE_DATAGRAM_MAX   65507u /* bytes */
+#define CAKE_UNIX_PATH_MAX  107u   /* bytes in the path of a Unix socket, without the terminator */
 
 #define CAKE_TLS_OTHER_KEYS_MAX 7u
 
@@ -207,6 +208,17 @@ typedef struct cake_env_ops {
      * closed. Call it at most once for a listener. Returns 0, CAKE_ENOMEM, or CAKE_EINTERNAL if a thread cannot be
      * started. This member is NULL in an environment without I/O threads. */
     int (*listener_offload)(cake_listener_t *listener, unsigned count);
+
+    /* Version 8: listens on a Unix socket, whose file gets the permission bits `mode`. If mode is 0, the umask decides.
+     * The function replaces a socket on which no process listens, and listener_close removes the file. The listener and
+     * the peers of its streams have the address family 0. If `sibling` is not NULL, the new listener shares the I/O
+     * threads of that listener. This member is NULL in an environment without Unix sockets. The errors are:
+     *   CAKE_EADDRINUSE  A process listens on the path, or may do so.
+     *   CAKE_EINVAL      The path is empty, is longer than CAKE_UNIX_PATH_MAX, or names a file that is not a socket.
+     *   CAKE_EIO         The file cannot be created, for example because its directory is missing.
+     *   CAKE_ENOMEM, or CAKE_EBUSY if the process has no file descriptor left. */
+    int (*listen_unix)(cake_env_t *env, const char *path, unsigned mode, cake_listener_t *sibling,
+                       cake_accept_fn accept, void *arg, cake_listener_t **out);
 } cake_env_ops_t;
 
 /* Implementations begin with this. */

@@ -261,7 +261,7 @@ static void close_env(cake_env_t *base)
 }
 
 static const cake_env_ops_t uv_ops = {
-    .version = 7,
+    .version = 8,
     .now_ns = now_ns,
     .wall_ms = wall_ms,
     .random = fill_random,
@@ -305,6 +305,7 @@ static const cake_env_ops_t uv_ops = {
     .is_here = is_here,
     .tls_open_public = cake__tls_open_public,
     .listener_offload = cake__uv_listener_offload,
+    .listen_unix = cake__uv_listen_unix,
 };
 
 int cake_uv_env_new(const cake_uv_options_t *given, cake_env_t **out)

@@ -6,6 +6,7 @@
  *   tls.c    TLS as a machine without sockets          secure.c    streams with it
  *   stream.c listeners, connects, streams. A stream with TLS has its bytes go through secure.c.
  *   offload.c  streams whose sockets belong to I/O threads
+ *   socket_file.c  the file of a Unix socket
  *
  * One turn of the loop: due timers, callbacks of libuv (posts and sockets among them), then end_turn before it sleeps:
  *
@@ -130,6 +131,8 @@ void cake__uv_lane_close(cake_lane_t *lane, cake_event_fn closed, void *arg);
 /* ---- stream.c ---- */
 
 int cake__uv_listen(cake_env_t *env, const cake_addr_t *addr, cake_accept_fn accept, void *arg, cake_listener_t **out);
+int cake__uv_listen_unix(cake_env_t *env, const char *path, unsigned mode, cake_listener_t *sibling,
+                         cake_accept_fn accept, void *arg, cake_listener_t **out);
 void cake__uv_listener_addr(cake_listener_t *listener, cake_addr_t *out);
 int cake__uv_listener_offload(cake_listener_t *listener, unsigned count);
 void cake__uv_listener_close(cake_listener_t *listener, cake_event_fn closed, void *arg);

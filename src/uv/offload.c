@@ -36,7 +36,7 @@ typedef struct {
 
 struct cake__io_threads {
     cake__uvenv_t *env;
-    size_t refs; /* The listener and each stream hold a reference. */
+    size_t refs; /* Each listener and each stream holds a reference. */
     unsigned count;
     io_thread_t threads[];
 };
@@ -400,6 +400,13 @@ int cake__io_threads_open(cake__uvenv_t *env, unsigned count, cake__io_threads_t
     }
     *out = pool;
     return 0;
+}
+
+cake__io_threads_t *cake__io_threads_retain(cake__io_threads_t *pool)
+{
+    if (pool != NULL)
+        pool->refs++;
+    return pool;
 }
 
 void cake__io_threads_release(cake__io_threads_t *pool)

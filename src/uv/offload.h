@@ -9,7 +9,10 @@ typedef struct cake__io_threads cake__io_threads_t;
 /* Starts the threads. Returns 0, CAKE_ENOMEM or CAKE_EINTERNAL. */
 int cake__io_threads_open(cake__uvenv_t *env, unsigned count, cake__io_threads_t **out);
 
-/* Gives up the opener's reference. The threads exit once their streams are closed too. pool may be NULL. */
+/* Adds a reference, and returns pool, which may be NULL. */
+cake__io_threads_t *cake__io_threads_retain(cake__io_threads_t *pool);
+
+/* Gives up a reference. The threads exit once their streams are closed too. pool may be NULL. */
 void cake__io_threads_release(cake__io_threads_t *pool);
 
 /* Returns a proxy stream that owns the connected socket. Without memory, it closes the socket and returns NULL. */

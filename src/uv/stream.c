@@ -1,4 +1,4 @@
-/* Listeners, connects and streams over TCP. */
+/* Listeners, connects and streams over TCP and Unix sockets. */
 #include "uv/stream.h"
 
 #include <errno.h>
@@ -11,6 +11,7 @@
 
 #include "env/env.h"
 #include "uv/offload.h"
+#include "uv/socket_file.h"
 
 #define LISTEN_BACKLOG 1024
 #define ACCEPTS_MAX    64   /* connections before all others have their turn again */
@@ -30,6 +31,7 @@ struct cake_listener {
     cake_accept_fn accept;
     void *arg;
     cake_addr_t addr;
+    cake__socket_file_t file; /* The path is empty for a TCP listener. */
     bool is_closing;
     cake_event_fn closed;
     void *closed_arg;
@@ -279,7 +281,6 @@ static cake_stream_t *new_stream(cake__uvenv_t *env)
     int err = uv_tcp_init(&env->loop, &stream->tcp); /* makes no socket yet, so it does not fail */
     CAKE_ASSERT(err == 0);
     stream->tcp.data = stream;
-    uv_tcp_nodelay(&stream->tcp, 1);
     env->open_count++;
     return stream;
 }
@@ -375,6 +376,7 @@ int cake__uv_connect(cake_env_t *base, const cake_addr_t *addr, const cake_strea
     stream->is_started = true;
     stream->peer = *addr;
     stream->connect.data = stream;
+    uv_tcp_nodelay(&stream->tcp, 1);
     cake__uv_from_addr(addr, &to);
     int err = uv_tcp_connect(&stream->connect, &stream->tcp, (const struct sockaddr *)&to, on_connected);
     if (err != 0) {
@@ -408,6 +410,7 @@ cake_stream_t *cake__uv_adopt(cake__uvenv_t *env, int socket)
         return NULL;
     }
     stream->is_connected = true;
+    uv_tcp_nodelay(&stream->tcp, 1); /* A Unix socket rejects the options of TCP, and does not need them. */
     enable_keepalive(stream);
     return stream;
 }
@@ -504,6 +507,7 @@ void cake__uv_listener_close(cake_listener_t *listener, cake_event_fn closed, vo
     listener->closed_arg = arg;
     cake__uv_timer_cancel(&listener->env->base, &listener->pause);
     uv_close((uv_handle_t *)&listener->poll, on_listener_closed);
+    cake__socket_file_remove(&listener->file);
     close(listener->socket);
     close(listener->spare);
 }
@@ -537,31 +541,77 @@ static int bind_and_listen(cake_listener_t *listener, const cake_addr_t *addr)
     return 0;
 }
 
+static cake_listener_t *new_listener(cake__uvenv_t *env, cake_accept_fn accept, void *arg)
+{
+    cake_listener_t *listener = cake__calloc(&env->base.alloc, 1, sizeof *listener);
+    if (listener == NULL)
+        return NULL;
+    listener->env = env;
+    listener->socket = -1;
+    listener->accept = accept;
+    listener->arg = arg;
+    listener->pause = CAKE_TIMER_INIT(end_pause, listener);
+    return listener;
+}
+
+/* Frees a listener that has not started to accept. */
+static void discard_listener(cake_listener_t *listener)
+{
+    cake__socket_file_remove(&listener->file);
+    if (listener->socket >= 0)
+        close(listener->socket);
+    cake__free(&listener->env->base.alloc, listener);
+}
+
+/* Returns 0 or an error of libuv. */
+static int start_accepting(cake_listener_t *listener)
+{
+    int err = uv_poll_init(&listener->env->loop, &listener->poll, listener->socket);
+    if (err != 0)
+        return err;
+    listener->poll.data = listener;
+    listener->spare = open("/", O_RDONLY | O_CLOEXEC);
+    listener->env->open_count++;
+    end_pause(listener);
+    return 0;
+}
+
 int cake__uv_listen(cake_env_t *base, const cake_addr_t *addr, cake_accept_fn accept, void *arg, cake_listener_t **out)
 {
     cake__uvenv_t *env = cake__uvenv(base);
     cake__uv_check_on_loop(env);
     if (addr->family != 4 && addr->family != 6)
         return CAKE_EINVAL;
-    cake_listener_t *listener = cake__calloc(&base->alloc, 1, sizeof *listener);
+    cake_listener_t *listener = new_listener(env, accept, arg);
     if (listener == NULL)
         return CAKE_ENOMEM;
-    listener->env = env;
-    listener->accept = accept;
-    listener->arg = arg;
-    listener->pause = CAKE_TIMER_INIT(end_pause, listener);
     int err = uv_translate_sys_error(bind_and_listen(listener, addr));
     if (err == 0)
-        err = uv_poll_init(&env->loop, &listener->poll, listener->socket);
+        err = start_accepting(listener);
     if (err != 0) {
-        close(listener->socket);
-        cake__free(&base->alloc, listener);
+        discard_listener(listener);
         return cake__uv_bound(env, addr, err);
     }
-    listener->poll.data = listener;
-    listener->spare = open("/", O_RDONLY | O_CLOEXEC);
-    env->open_count++;
-    end_pause(listener);
+    *out = listener;
+    return 0;
+}
+
+int cake__uv_listen_unix(cake_env_t *base, const char *path, unsigned mode, cake_listener_t *sibling,
+                         cake_accept_fn accept, void *arg, cake_listener_t **out)
+{
+    cake__uvenv_t *env = cake__uvenv(base);
+    cake__uv_check_on_loop(env);
+    cake_listener_t *listener = new_listener(env, accept, arg);
+    if (listener == NULL)
+        return CAKE_ENOMEM;
+    int err = cake__socket_file_listen(&listener->file, path, mode, LISTEN_BACKLOG, &base->log, &listener->socket);
+    if (err == 0)
+        err = cake__uv_err(start_accepting(listener));
+    if (err != 0) {
+        discard_listener(listener);
+        return err;
+    }
+    listener->io_threads = cake__io_threads_retain(sibling != NULL ? sibling->io_threads : NULL);
     *out = listener;
     return 0;
 }
