@@ -33,7 +33,8 @@
  *                     (docs/internals/types.md)
  *   IDENTITY          stores the UUID of its cluster, and refuses other clusters (identity.h)
  *   VOTERS            honors the cluster record (register/record.h), and reads replica counts in the logs of groups
- *   FEEDS             answers the records LISTEN and RECEIPT of the groups (group/feed.h, group/stream.c) */
+ *   FEEDS             answers the records LISTEN and RECEIPT of the groups (group/feed.h, group/stream.c)
+ *   USERS             stores and enforces the users of ACL SETUSER (resp/acl/replica.h) */
 #define CAKE__FEATURES(X)                                                                                              \
     X(TELLS, 0, "versions")                                                                                            \
     X(SETTLES, 1, "settling")                                                                                          \
@@ -47,7 +48,8 @@
     X(FORMAT_2, 9, "format 2 of collection tombstones and TTLs")                                                       \
     X(IDENTITY, 16, "cluster UUIDs")                                                                                   \
     X(VOTERS, 19, "draining and replica counts")                                                                       \
-    X(FEEDS, 22, "feeds of effects, and receipts for large records")
+    X(FEEDS, 22, "feeds of effects, and receipts for large records")                                                   \
+    X(USERS, 29, "replicated users")
 
 typedef enum cake__feature {
 #define CAKE__FEATURE_ENUM(name, bit, text) CAKE__FEATURE_##name = (bit),

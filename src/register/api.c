@@ -5,10 +5,10 @@
 
 #define UUID_VERSION 7u
 
-static int take_name(const cake_register_request_t *request, char out[CAKE__NAME_MAX], size_t *len)
+static int take_name(const cake_register_request_t *request, bool is_private, char out[CAKE__NAME_MAX], size_t *len)
 {
     const cake_slice_t keyspace = cake_slice_str(request->keyspace), key = cake_key_slice(&request->key);
-    if (!cake__is_name(keyspace, CAKE_KEYSPACE_NAME_MAX) || key.len == 0 ||
+    if ((!is_private && !cake__is_name(keyspace, CAKE_KEYSPACE_NAME_MAX)) || key.len == 0 ||
         key.len > CAKE_REGISTER_NAME_MAX - keyspace.len)
         return CAKE_EINVAL;
     memcpy(out, keyspace.data, keyspace.len + 1);
@@ -80,7 +80,8 @@ int cake__register_start(cake_registers_t *registers, const cake_register_reques
     size_t name_len;
     cake__paxos_change_t change;
     cake__register_call_t *call;
-    if ((err = take_name(&request, name, &name_len)) != 0 || (err = take_change(registers, &request, &change)) != 0 ||
+    if ((err = take_name(&request, extras.is_private, name, &name_len)) != 0 ||
+        (err = take_change(registers, &request, &change)) != 0 ||
         (err = cake__register_new(registers, cake__slice(name, name_len), &change,
                                   request.timeout_ms != 0 ? request.timeout_ms : registers->options.timeout_ms,
                                   &call)) != 0) {
@@ -88,7 +89,7 @@ int cake__register_start(cake_registers_t *registers, const cake_register_reques
         return err;
     }
     call->kind = request.verb == CAKE_REGISTER_WAIT ? CAKE__CALL_WAIT : CAKE__CALL_PLAIN;
-    call->is_counted = true;
+    call->is_counted = !extras.is_private;
     call->fn = fn;
     call->arg = arg;
     call->ends_with_rescue = extras.ends_with_rescue;

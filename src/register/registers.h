@@ -95,6 +95,9 @@ typedef struct cake__register_extras {
     /* A rescue can empty a register, after which an older compare-and-set would succeed although it has already lost.
      * A call with this flag ends with a rescue, and is never forwarded, because another node could run it afterward. */
     bool ends_with_rescue;
+    /* The name of the keyspace may begin with the byte 2, so that no client can read, list or change the register. The
+     * statistics omit such a call. */
+    bool is_private;
     uint64_t delayed_ns; /* The first call of is_abandoned is at this time. Default: after CAKE__DELAYED_MS. */
 } cake__register_extras_t;
 

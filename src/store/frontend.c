@@ -81,6 +81,65 @@ void cake__keyspace_unlock(cake__keyspace_lock_t *lock)
     cake__free(held->store->alloc, lock);
 }
 
+/* ---- local state ------------------------------------------------------------------------------------------------- */
+
+#define LOCAL_STATE_META "frontend"
+
+typedef struct {
+    cake__task_t task;
+    cake_store_t *store;
+    cake_meta_write_t meta;
+    cake__buf_t value;
+    void (*done)(void *arg, int err);
+    void *arg;
+} state_write_t;
+
+static void on_state_written(cake__task_t *task, int err)
+{
+    state_write_t write = *CAKE_CONTAINER_OF(task, state_write_t, task);
+    cake__free(write.store->alloc, CAKE_CONTAINER_OF(task, state_write_t, task));
+    cake__buf_free(err == 0 ? &write.store->local_state : &write.value);
+    if (err == 0)
+        write.store->local_state = write.value;
+    write.done(write.arg, err);
+}
+
+int cake__local_state_save(cake_store_t *store, cake_slice_t value, void (*done)(void *arg, int err), void *arg)
+{
+    if (cake__store_is_stopping(store))
+        return CAKE_ECLOSED;
+    state_write_t *write = cake__malloc(store->alloc, sizeof *write);
+    if (write == NULL)
+        return CAKE_ENOMEM;
+    *write = (state_write_t){.store = store, .value.alloc = store->alloc, .done = done, .arg = arg};
+    cake__put_bytes(&write->value, value.data, value.len);
+    if (write->value.err != 0) {
+        cake__free(store->alloc, write);
+        return CAKE_ENOMEM;
+    }
+    write->meta = (cake_meta_write_t){cake__slice_str(LOCAL_STATE_META), cake__buf_slice(&write->value)};
+    write->task = (cake__task_t){
+        .finish = on_state_written, .metas = &write->meta, .meta_count = 1, .is_apart = true, .may_overdraw = true};
+    cake__lane_submit(&store->lanes->all[0], &write->task);
+    return 0;
+}
+
+static int on_state_read(void *arg, cake_slice_t name, cake_slice_t value)
+{
+    cake__buf_t *state = arg;
+    if (cake__slice_equal(name, cake__slice_str(LOCAL_STATE_META)))
+        cake__put_bytes(state, value.data, value.len);
+    return state->err;
+}
+
+int cake__local_state_load(cake_store_t *store)
+{
+    cake__buf_init(&store->local_state, store->alloc);
+    const int err = store->storage->ops->metas(store->storage, 0, cake__slice_str(LOCAL_STATE_META), on_state_read,
+                                               &store->local_state);
+    return store->local_state.err != 0 ? store->local_state.err : err;
+}
+
 /* ---- peers --------------------------------------------------------------------------------------------------------*/
 
 bool cake__store_next_peer(const cake_store_t *store, cake__peer_view_t *view)
@@ -96,6 +155,11 @@ bool cake__store_next_peer(const cake_store_t *store, cake__peer_view_t *view)
                                 .may_serve_redis = cake__peer_understands(peer, CAKE__FEATURE_TELLS),
                                 .has_format_2 = cake__peer_understands(peer, CAKE__FEATURE_FORMAT_2)};
     return true;
+}
+
+bool cake__store_lacks(const cake_store_t *store, cake__feature_t feature, char out[CAKE__STORE_LACKING_TEXT])
+{
+    return cake__replicas_lack(store, feature, out);
 }
 
 void cake__store_flush_to(const cake__peer_view_t *view)

@@ -37,6 +37,16 @@ cake__keyspace_lock_t *cake__keyspace_lock(cake_store_t *store, cake_slice_t key
 /* Frees a lock that has been granted, and resumes the delayed writes in their order. */
 void cake__keyspace_unlock(cake__keyspace_lock_t *lock);
 
+/* ---- local state ------------------------------------------------------------------------------------------------- */
+
+/* The server may keep one value in the storage backend. The store does not replicate the value, and no client can read
+ * it. store->local_state is the value that was last written, and is empty at first. */
+
+/* Writes a copy of the value. If the result is 0, `done` runs later, and gets 0 once the value is durable. */
+int cake__local_state_save(cake_store_t *store, cake_slice_t value, void (*done)(void *arg, int err), void *arg);
+/* The store calls this function while it opens. */
+int cake__local_state_load(cake_store_t *store);
+
 /* ---- peers --------------------------------------------------------------------------------------------------------*/
 
 typedef struct cake__peer_view {
@@ -50,6 +60,9 @@ typedef struct cake__peer_view {
 
 /* Advances to the next peer, starting from a zeroed view. Returns false after the last peer. */
 bool cake__store_next_peer(const cake_store_t *store, cake__peer_view_t *view);
+/* Returns true, and describes the node, if this node or a replica lacks a feature. Replicas that are down count too. */
+#define CAKE__STORE_LACKING_TEXT 128u
+bool cake__store_lacks(const cake_store_t *store, cake__feature_t feature, char out[CAKE__STORE_LACKING_TEXT]);
 /* Sends the writes that are queued for the peer without waiting for a full batch. */
 void cake__store_flush_to(const cake__peer_view_t *view);
 

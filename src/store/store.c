@@ -9,6 +9,7 @@
 #include "store/catching_up/pulse.h"
 #include "store/catching_up/serve.h"
 #include "store/catching_up/want.h"
+#include "store/frontend.h"
 #include "store/documents/agent.h"
 #include "store/documents/clearing.h"
 #include "store/documents/expiry.h"
@@ -200,6 +201,7 @@ static void free_store(cake_store_t *store)
     for (size_t cursor = 0; (agent = cake__map_next(&store->agents, &cursor)) != NULL;)
         agent->free(agent);
     cake__map_free(&store->agents);
+    cake__buf_free(&store->local_state);
     cake__lock_destroy(&store->writing->failure_lock);
     cake__free(store->alloc, store);
 }
@@ -493,6 +495,8 @@ static int load_store(cake_store_t *store)
         err = write_identity(store);
     if (err == 0)
         err = cake__registry_load(store);
+    if (err == 0)
+        err = cake__local_state_load(store);
     if (err == 0)
         err = cake__keyspaces_load(store);
     if (err == 0)

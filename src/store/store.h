@@ -107,6 +107,7 @@ struct cake_store {
     uint32_t borrowers;      /* open types and Redis servers; only the loop changes it */
     cake__list_t outcalls;
     const cake__witness_t *witness; /* NULL: none */
+    cake__buf_t local_state;        /* frontend.h describes these bytes. */
     cake__map_t agents;             /* This maps keyspace names to agents (documents/agent.h). */
 
     struct cake__documents *documents;
