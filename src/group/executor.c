@@ -68,6 +68,29 @@ bool cake__executor_is_durable(const cake__executor_t *executor)
     return executor->group != NULL && (executor->group->groups->options.wal->ops->flags & CAKE_STORAGE_INLINE) == 0;
 }
 
+bool cake__executor_report_snapshots(const cake__executor_t *executor, cake__snapshot_report_t *out)
+{
+    if (cake__executor_state(executor) == NULL)
+        return false;
+    const cake__group_replica_t *replica = executor->group->replica;
+    *out = replica->report;
+    out->number = cake__max_u64(out->number, replica->machine.loaded_count);
+    out->is_saving = replica->is_saving;
+    out->has_failed = replica->snapshot_ns != 0;
+    if (replica->is_saving)
+        out->saving_ms = (cake__now_ns(executor->group->groups->env) - replica->save_start_ns) / CAKE_NS_PER_MS;
+    return true;
+}
+
+void cake__executor_request_snapshot(const cake__executor_t *executor, uint64_t number)
+{
+    cake__snapshot_report_t report;
+    if (!cake__executor_report_snapshots(executor, &report) || report.number >= number || report.is_saving)
+        return;
+    executor->group->replica->is_snapshot_due = true;
+    cake__group_touch(executor->group);
+}
+
 void cake__executor_avoid_leading(cake__executor_t *executor, bool avoids)
 {
     if (executor->group == NULL || executor->avoids_leading == avoids)

@@ -50,6 +50,17 @@ typedef enum cake__execution_outcome {
     CAKE__STATE_BROKEN, /* The state does not match the effects, and must be rebuilt. */
 } cake__execution_outcome_t;
 
+/* This struct describes the snapshots of a replica since its node has started. */
+typedef struct cake__snapshot_report {
+    uint64_t number;       /* The latest snapshot includes the effects up to this number. */
+    uint64_t stored_ms;    /* The replica has last taken or received a snapshot at this Unix time, or never if 0. */
+    uint64_t save_count;   /* The replica has taken this many snapshots. */
+    uint64_t last_save_ms; /* The latest of those snapshots has taken this long. */
+    uint64_t saving_ms;    /* If is_saving is true, the current save has been running for this long. */
+    bool is_saving;
+    bool has_failed; /* The latest attempt has failed, and the replica keeps trying. */
+} cake__snapshot_report_t;
+
 typedef struct cake__executor cake__executor_t;
 struct cake__executor {
     cake__execution_outcome_t (*execute)(cake__executor_t *executor, const cake__execution_t *execution);
@@ -89,6 +100,11 @@ uint16_t cake__executor_leader(const cake__executor_t *executor);
 unsigned cake__executor_quorum(const cake__executor_t *executor);
 /* Returns whether this node's write-ahead log is on a disk. */
 bool cake__executor_is_durable(const cake__executor_t *executor);
+/* Returns false, and leaves *out unchanged, whenever cake__executor_state returns NULL. */
+bool cake__executor_report_snapshots(const cake__executor_t *executor, cake__snapshot_report_t *out);
+/* Asks the local replica for a snapshot, unless its latest one includes the effects with this number. A snapshot may
+ * start before those effects are applied, so repeat the call until the report has the number. */
+void cake__executor_request_snapshot(const cake__executor_t *executor, uint64_t number);
 void cake__executor_avoid_leading(cake__executor_t *executor, bool avoids);
 
 #endif

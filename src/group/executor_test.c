@@ -223,6 +223,41 @@ static void the_leader_remembers_four_runs_of_a_node(void **state)
     close_test(&test);
 }
 
+static void request_snapshot(void *arg)
+{
+    const counting_executor_t *executor = arg;
+    cake__executor_request_snapshot(&executor->base, executor->committed);
+}
+
+static cake__snapshot_report_t request_and_report(executor_test_t *test, int id)
+{
+    cake__snapshot_report_t report;
+    wait_ms(&test->cluster, 1000);
+    run_on_loop(test, id, request_snapshot);
+    wait_ms(&test->cluster, 500);
+    assert_true(cake__executor_report_snapshots(&test->executors[id].base, &report));
+    return report;
+}
+
+static void a_requested_snapshot_is_taken_once_and_retried_after_a_failure(void **state)
+{
+    executor_test_t test = {0};
+    open_test(&test);
+    for (int id = 1; id <= 2; id++) {
+        const cake__snapshot_report_t report = request_and_report(&test, id);
+        assert_true(report.number == 3 && report.save_count == 1 && report.stored_ms != 0 && !report.is_saving);
+        assert_int_equal(request_and_report(&test, id).save_count, 1);
+    }
+    assert_int_equal(run_item(&test, 1, "add"), 4);
+    test.cluster.nodes[2].snapshots.refusing.err = CAKE_EIO;
+    cake__snapshot_report_t report = request_and_report(&test, 2);
+    assert_true(report.has_failed && report.number == 3);
+    test.cluster.nodes[2].snapshots.refusing.err = 0;
+    report = request_and_report(&test, 2);
+    assert_true(!report.has_failed && report.number == 4 && report.save_count == 2);
+    close_test(&test);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -232,6 +267,7 @@ int main(void)
         cmocka_unit_test(a_snapshot_omits_uncommitted_effects),
         cmocka_unit_test(a_delayed_copy_of_a_request_without_effects_does_not_run),
         cmocka_unit_test(the_leader_remembers_four_runs_of_a_node),
+        cmocka_unit_test(a_requested_snapshot_is_taken_once_and_retried_after_a_failure),
     };
     cmocka_set_test_filter(getenv("CAKE_TEST_ONLY"));
     return cmocka_run_group_tests(tests, NULL, NULL);

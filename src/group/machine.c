@@ -220,7 +220,7 @@ static uint64_t read_number(cake_input_t *snapshot)
 static int load_sessions(cake__group_machine_t *machine, cake_input_t *snapshot)
 {
     cake__group_request_t latest = {.kind = CAKE__GROUP_SUBMIT};
-    machine->command_count = read_number(snapshot);
+    machine->loaded_count = machine->command_count = read_number(snapshot);
     machine->time_ms = read_number(snapshot);
     while ((latest.generation = read_number(snapshot)) != 0) {
         latest.node_id = (uint16_t)read_number(snapshot);
@@ -267,5 +267,5 @@ void cake__group_machine_destroy(cake__group_machine_t *machine)
         cake__free(machine->alloc, session);
     }
     machine->is_created = machine->has_diverged = false;
-    machine->command_count = machine->time_ms = 0;
+    machine->loaded_count = machine->command_count = machine->time_ms = 0;
 }

@@ -49,6 +49,7 @@ typedef struct cake__group_machine {
     void *state;
     cake__group_session_t *sessions;
     uint64_t command_count;
+    uint64_t loaded_count; /* The loaded snapshot has included this many commands. */
     uint64_t time_ms;
     cake__state_checks_t *checks; /* This is NULL unless the group has an executor. */
     bool is_created;

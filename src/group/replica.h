@@ -86,6 +86,8 @@ struct cake__group_replica {
     int save_failure;     /* The latest attempt has failed with this error, if snapshot_ns is not 0. */
     bool is_snapshot_due; /* A snapshot is needed even though the log is short. */
     bool is_saving;
+    uint64_t save_start_ns;         /* The latest save has started at this time. */
+    cake__snapshot_report_t report; /* The members that describe finished snapshots are kept here. */
 
     uint64_t settled_ns; /* Until this time, the replica is just being created or deleted. */
     bool has_diverged;

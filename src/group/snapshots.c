@@ -18,6 +18,7 @@ typedef struct {
     cake__manifest_t manifest;
     cake__buf_t chunk;
     void *view;
+    uint64_t command_count; /* The view includes this many commands. */
     bool is_last_chunk;
     cake__raft_message_t message; /* This message is sent when its chunk has been read into `doc`. */
     cake__replica_send_fn send;
@@ -62,6 +63,7 @@ void cake__replica_adopt_file(cake__group_replica_t *replica, cake__manifest_t *
     replica->file = manifest->file;
     replica->is_snapshot_due = false;
     replica->snapshot_ns = 0;
+    replica->report.stored_ms = cake__wall_ms(group->groups->env);
     group->is_member_dirty = true;
     (void)cake__replica_step(replica,
                              (cake__raft_event_t){CAKE__RAFT_SNAPSHOT_STORED, .snapshot = &manifest->snapshot});
@@ -169,6 +171,9 @@ static void finish_save(void *arg)
         return;
     }
     groups->stats.snapshots_taken++;
+    replica->report.save_count++;
+    replica->report.number = job->command_count;
+    replica->report.last_save_ms = (cake__now_ns(groups->env) - replica->save_start_ns) / CAKE_NS_PER_MS;
     cake__replica_adopt_file(replica, &job->manifest);
 }
 
@@ -193,6 +198,8 @@ static int start_save(cake__group_replica_t *replica)
     if (kind->freeze == NULL)
         cake__replica_occupy_machine(replica);
     job->job.worker = cake__snapshot_disk_is_shared(&groups->disk) ? cake__group_find_worker(groups) : NULL;
+    job->command_count = replica->machine.command_count;
+    replica->save_start_ns = cake__now_ns(groups->env);
     replica->is_saving = true;
     groups->save_count++;
     cake__replica_submit(&job->job, run_save);
