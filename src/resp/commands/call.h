@@ -21,7 +21,7 @@
 #include "resp/protocol/reply.h"
 #include "types/engine/elements.h"
 
-#define CAKE__REDIS_VERSION "7.2.4" /* The server reports this version to clients. */
+#define CAKE__REDIS_VERSION "7.4.0" /* The server reports this version to clients. */
 
 /* The capabilities say what the database guarantees for the keys of a call. Each one implies the ones above it. */
 typedef struct cake__capabilities {
