@@ -121,6 +121,7 @@ static bool run(lua_State *lua, cake__resp_call_t *call)
         call->command->run(call);
     cake__txn_release(call->txn);
     if (ops->cancel_block(call)) { /* A script never blocks. */
+        cake__buf_clear(&call->caller->resume);
         cake__buf_clear(call->reply.out);
         cake__reply_null(&call->reply);
     }
@@ -286,7 +287,7 @@ int cake__script_open_redis(lua_State *lua)
         int number;
     } numbers[] = {
         {"LOG_DEBUG", 0}, {"LOG_VERBOSE", 1}, {"LOG_NOTICE", 2},   {"LOG_WARNING", 3}, {"REPL_NONE", 0},
-        {"REPL_AOF", 1},  {"REPL_SLAVE", 2},  {"REPL_REPLICA", 2}, {"REPL_ALL", 3},    {"REDIS_VERSION_NUM", 0x070204}};
+        {"REPL_AOF", 1},  {"REPL_SLAVE", 2},  {"REPL_REPLICA", 2}, {"REPL_ALL", 3},    {"REDIS_VERSION_NUM", 0x070400}};
     lua_newtable(lua);
     luaL_register(lua, NULL, functions);
     for (size_t i = 0; i < CAKE_COUNT_OF(numbers); i++) {
