@@ -131,6 +131,8 @@ void cake__restore_string(cake__resp_call_t *call, cake__key_kind_t kind, cake_s
 /* Repeated members compress well, and would fill the log without adding to the value. Redis rejects them too. */
 static void put_new_member(restoration_t *restoration, cake__effect_t put)
 {
+    if (put.kind == CAKE__KEY_HASH)
+        cake__direct_check_size(restoration->txn, put.value.len, 0);
     cake__direct_change(restoration->txn, put);
     const cake__object_t *object = cake__direct_peek(restoration->txn, restoration->key);
     if (object != NULL && object->collection->by_name.count != ++restoration->member_count)

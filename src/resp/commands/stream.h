@@ -88,7 +88,7 @@ typedef enum cake__stream_table {
     CAKE__STREAM_CONSUMER_NAMES = 0x30,
     CAKE__STREAM_PENDING = 0x40,
     CAKE__STREAM_OWNED = 0x50,
-    CAKE__STREAM_ENTRIES = 0xf0,
+    CAKE__STREAM_ENTRIES = CAKE__STREAM_ENTRY_TAG,
 } cake__stream_table_t;
 
 /* A scan visits a range of records. Between two steps, the caller may change the current record and any record

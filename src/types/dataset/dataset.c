@@ -11,6 +11,7 @@
 #define UNDO_KEPT      1024u
 #define EFFECT_STEPS   4u  /* One effect adds at most this many steps to the undo log, and this much garbage. */
 #define COLLECT_MARGIN 64u /* A commit frees this much more garbage than it adds. */
+#define STAMPED_BYTES  (512u << 10) /* A commit visits the keys of a flushed or swapped database up to this size. */
 
 typedef enum { STEP_OBJECT, STEP_STRING, STEP_MEMBER, STEP_EXPIRY, STEP_HANDOVER, STEP_FLUSH, STEP_SWAP } step_kind_t;
 
@@ -74,7 +75,8 @@ bool cake__dataset_has_changed(const cake__dataset_t *dataset, unsigned db, cake
     const cake__object_t *object = cake__dataset_find(dataset, db, key);
     if (object == NULL)
         return has_existed || dataset->deleted[bucket_of(db, key)] > version;
-    return object->version > version || dataset->dbs[db]->version > version;
+    const uint64_t changed = object->kind == CAKE__KEY_STREAM ? object->collection->watched_version : object->version;
+    return changed > version || dataset->dbs[db]->version > version;
 }
 
 /* ---- Steps ------------------------------------------------------------------------------------------------------- */
@@ -480,14 +482,48 @@ int cake__dataset_apply(cake__dataset_t *dataset, cake_slice_t effects)
 
 /* ---- Commit and rollback ----------------------------------------------------------------------------------------- */
 
+static void stamp_object(const cake__dataset_t *dataset, const undo_t *step)
+{
+    step->object->version = dataset->version;
+    if (step->object->kind != CAKE__KEY_STREAM)
+        return;
+    const cake_slice_t name = step->kind == STEP_MEMBER ? step->member.name : cake__slice(NULL, 0);
+    if (name.len == 0 || *(const uint8_t *)name.data >= CAKE__STREAM_ENTRY_TAG)
+        step->object->collection->watched_version = dataset->version;
+}
+
+/* Notes that the keys of a database have left the number `db`. If the database is large or unknown (NULL), all missing
+ * keys count as deleted. */
+static void stamp_departure(cake__dataset_t *dataset, unsigned db, const cake__database_t *database)
+{
+    if (database == NULL || database->bytes > STAMPED_BYTES) {
+        for (size_t i = 0; i < CAKE__DELETION_BUCKETS; i++)
+            dataset->deleted[i] = dataset->version;
+        return;
+    }
+    for (cake__order_walk_t walk = cake__order_from(&database->by_name, 0, false); walk.left > 0;)
+        dataset->deleted[bucket_of(db, cake__order_next(&walk)->name)] = dataset->version;
+}
+
+/* Later steps of the same commit may have changed the two databases since the swap. */
+static void stamp_swap(cake__dataset_t *dataset, const undo_t *step)
+{
+    const bool is_last = step == &dataset->undo[dataset->undo_count - 1];
+    dataset->dbs[step->db]->version = dataset->dbs[step->other_db]->version = dataset->version;
+    stamp_departure(dataset, step->db, is_last ? dataset->dbs[step->other_db] : NULL);
+    stamp_departure(dataset, step->other_db, is_last ? dataset->dbs[step->db] : NULL);
+}
+
 static void stamp_step(cake__dataset_t *dataset, const undo_t *step)
 {
     if (step->object != NULL)
-        step->object->version = dataset->version;
+        stamp_object(dataset, step);
     else if (step->kind == STEP_OBJECT)
         dataset->deleted[bucket_of(step->db, cake__object_key(step->item))] = dataset->version;
+    else if (step->kind == STEP_FLUSH)
+        stamp_departure(dataset, step->db, step->item);
     else if (step->kind == STEP_SWAP)
-        dataset->dbs[step->db]->version = dataset->dbs[step->other_db]->version = dataset->version;
+        stamp_swap(dataset, step);
 }
 
 static void end_changes(cake__dataset_t *dataset, size_t step_count)

@@ -26,6 +26,7 @@
 #define CAKE__DATASET_META     16u /* This hidden database holds scripts, functions, settings and subscriptions. */
 #define CAKE__DATASET_DBS      (CAKE__DATASET_META + 1)
 #define CAKE__DELETION_BUCKETS 4096u
+#define CAKE__STREAM_ENTRY_TAG 0xf0 /* The name of a stream's entry begins with at least this byte. */
 
 /* A *member* is a field, a member of a set, an item of a list, or a row of a stream.
  * Invariant: outside cake__dataset_change, a collection that belongs to a key is not empty. */
@@ -33,9 +34,12 @@ typedef struct cake__collection {
     cake__order_t by_name; /* The members have the score 0 here. */
     cake__order_t by_rank; /* This order has the names of a sorted set by score, or the fields with a TTL by expiry. */
     uint64_t bytes;
-    uint64_t field_due_ms; /* This is the earliest expiry time of a field, or 0. */
-    uint64_t checksum;     /* This is the sum over the members (checksum.h). */
-    uint64_t weight;       /* This is the hash of the key, which may be too long to hash for each member. */
+    union {
+        uint64_t field_due_ms;    /* A hash keeps the earliest expiry time of a field here, or 0. */
+        uint64_t watched_version; /* A stream has last changed in this version, apart from its header and groups. */
+    };
+    uint64_t checksum; /* This is the sum over the members (checksum.h). */
+    uint64_t weight;   /* This is the hash of the key, which may be too long to hash for each member. */
 } cake__collection_t;
 
 /* An object is a key with its value. The bytes of the key follow the struct, and then the collection. */
@@ -159,7 +163,8 @@ void cake__dataset_roll_back(cake__dataset_t *dataset);
  * an error, the dataset can only be freed. */
 int cake__dataset_apply(cake__dataset_t *dataset, cake_slice_t effects);
 uint64_t cake__dataset_bytes(const cake__dataset_t *dataset);
-/* Returns whether the key may have changed since a version, at which it did or did not exist. */
+/* Returns whether the key may have changed since a version, at which it did or did not exist. As for WATCH in Redis,
+ * the work of consumer groups does not count as a change of a stream. */
 bool cake__dataset_has_changed(const cake__dataset_t *dataset, unsigned db, cake_slice_t key, uint64_t version,
                                bool has_existed);
 

@@ -207,7 +207,8 @@ bool cake__direct_get(cake__txn_t *txn, cake__key_kind_t kind, cake_slice_t key,
     return exists;
 }
 
-/* As in Redis, adding an existing member to a set changes nothing, but writing a field always counts as a change. */
+/* As in Redis, adding an existing member to a set changes nothing, but writing a field always counts as a change.
+ * A field that already exceeds the limit on values can still get a new TTL. */
 void cake__direct_put(cake__txn_t *txn, cake__key_kind_t kind, cake_slice_t key, cake_slice_t name, cake_slice_t value,
                       uint64_t expires_ms)
 {
@@ -216,6 +217,9 @@ void cake__direct_put(cake__txn_t *txn, cake__key_kind_t kind, cake_slice_t key,
     cake__scored_t member;
     if (is_set && find_member(collection, name, &member) && cake__slice_equal(member.value, value))
         return;
+    if (kind == CAKE__KEY_HASH && value.len > txn->store->options.max_value_bytes &&
+        !(find_member(collection, name, &member) && cake__slice_equal(member.value, value)))
+        cake__direct_check_size(txn, value.len, 0);
     cake__direct_change(txn, (cake__effect_t){CAKE__EFFECT_PUT, .key = key, .name = name, .value = value,
                                               .expires_ms = kind == CAKE__KEY_HASH ? expires_ms : 0, .kind = kind});
     if (collection == NULL)
