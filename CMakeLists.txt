@@ -19,8 +19,16 @@ string(REPLACE ";" "." PROJECT_VERSION "${version}")
 # As a part of another project (FetchContent, add_subdirectory) there are only the libraries, as datacake::core and so on,
 # and only those are built that it links.
 option(CAKE_PROGRAMS "the server, examples, tests, benchmarks and what is installed" ${PROJECT_IS_TOP_LEVEL})
-if(CAKE_PROGRAMS)
+option(CAKE_REDIS "the Redis port with Lua, and the simulator, the programs and the tests, which need that port" ON)
+if(CAKE_PYTHON AND NOT CAKE_REDIS)
+  message(FATAL_ERROR " the Python package includes the Redis port: remove -DCAKE_REDIS=OFF")
+endif()
+if(CAKE_PROGRAMS AND CAKE_REDIS)
   include(CTest)
+else()
+  set(BUILD_TESTING OFF)
+endif()
+if(CAKE_PROGRAMS)
   include(GNUInstallDirs)
   option(CAKE_WERROR "treat warnings as errors" OFF)
   option(CAKE_JEMALLOC "link the datacake program, but not the libraries, with jemalloc" ON)
@@ -28,11 +36,8 @@ if(CAKE_PROGRAMS)
   set(CAKE_SANITIZE "" CACHE STRING "sanitizers, as in -fsanitize=")
   option(CAKE_COVERAGE "instrument for coverage" OFF)
   set(CMAKE_EXPORT_COMPILE_COMMANDS ON)
-else()
-  set(BUILD_TESTING OFF)
-  if(NOT PROJECT_IS_TOP_LEVEL)
-    set_property(DIRECTORY PROPERTY EXCLUDE_FROM_ALL ON)
-  endif()
+elseif(NOT PROJECT_IS_TOP_LEVEL)
+  set_property(DIRECTORY PROPERTY EXCLUDE_FROM_ALL ON)
 endif()
 if(PROJECT_IS_TOP_LEVEL AND NOT CMAKE_BUILD_TYPE)
   set(CMAKE_BUILD_TYPE RelWithDebInfo CACHE STRING "kind of build" FORCE)
@@ -56,11 +61,12 @@ cake_needs(NGHTTP2 core libnghttp2-dev libnghttp2)
 cake_needs(OPENSSL core libssl-dev openssl)
 cake_needs(ZSTD core libzstd-dev libzstd)
 cake_needs(XXHASH core libxxhash-dev libxxhash)
-# Scripts are written for Lua 5.1, and expect these two of its libraries; later versions differ.
-cake_needs(LUA core "liblua5.1-0-dev;lua-cjson-dev;lua-bitop-dev" lua5.1-cjson lua5.1-bitop lua5.1)
+if(CAKE_REDIS) # Scripts are written for Lua 5.1, and expect these two of its libraries; later versions differ.
+  cake_needs(LUA core "liblua5.1-0-dev;lua-cjson-dev;lua-bitop-dev" lua5.1-cjson lua5.1-bitop lua5.1)
+endif()
 cake_needs(SQLITE sqlite libsqlite3-dev sqlite3)
 cake_needs(LMDB lmdb liblmdb-dev lmdb)
-if(CAKE_PROGRAMS)
+if(CAKE_PROGRAMS AND CAKE_REDIS)
   # http-parser is unmaintained, but Debian 12 does not have its successor llhttp.
   if(PKG_CONFIG_FOUND)
     pkg_check_modules(CAKE_LLHTTP QUIET libllhttp>=9.2)
@@ -139,23 +145,29 @@ cake_layer(users USES base LINKS cake::OPENSSL)
 
 cake_layer(rdb USES base)
 
-cake_layer(resp ROOMS protocol commands clients scripts consistent HEADERS redis consistent
-           USES base env hlc gossip crdt rpc node storage store types paxos register raft group cluster users rdb
-           LINKS cake::LUA cake::OPENSSL m TESTS_USE simenv)
+if(CAKE_REDIS)
+  cake_layer(resp ROOMS protocol commands scripts session modes/merging modes/strong modes/consistent server
+             HEADERS redis consistent
+             USES base env hlc gossip crdt rpc node storage store types paxos register raft group cluster users rdb
+             LINKS cake::LUA cake::OPENSSL m TESTS_USE simenv)
+  cake_layer(sim USES base env hlc gossip rpc node crdt storage disk sqlite store types paxos register group cluster resp
+             simenv LINKS cake::SQLITE)
+endif()
+# The modules of the Redis port have no cycle. scripts/tidy checks that, and also checks their symbols against these rows.
 cake_room(resp/protocol SEES)
 cake_room(resp/commands SEES protocol)
 cake_room(resp/scripts SEES protocol commands)
-cake_room(resp/clients SEES .. protocol commands scripts consistent)
-cake_room(resp/consistent SEES .. protocol commands scripts clients)
-
-cake_layer(sim USES base env hlc gossip rpc node crdt storage disk sqlite store types paxos register group cluster resp simenv
-           LINKS cake::SQLITE)
+cake_room(resp/session SEES protocol commands scripts)
+cake_room(resp/modes/merging SEES protocol commands scripts session)
+cake_room(resp/modes/strong SEES protocol commands scripts session)
+cake_room(resp/modes/consistent SEES protocol commands scripts session)
+cake_room(resp/server SEES protocol commands scripts session modes/merging modes/strong modes/consistent)
 
 cake_libraries()
 if(CAKE_PYTHON)
   cake_python_module()
 endif()
-if(NOT CAKE_PROGRAMS)
+if(NOT CAKE_PROGRAMS OR NOT CAKE_REDIS)
   return()
 endif()
 

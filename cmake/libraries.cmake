@@ -104,6 +104,21 @@ function(cake_uv_archive)
   endif()
 endfunction()
 
+# Without the Redis port, the headers of the omitted layers are not installed, and datacake.h does not include them.
+function(cake_install_headers)
+  set(source ${PROJECT_SOURCE_DIR}/include/datacake)
+  file(GLOB headers CONFIGURE_DEPENDS ${source}/*.h)
+  if(NOT CAKE_REDIS)
+    list(FILTER headers EXCLUDE REGEX "/(redis|consistent|sim|datacake)\\.h$")
+    file(READ ${source}/datacake.h umbrella)
+    string(REGEX REPLACE "#include <datacake/(redis|consistent)\\.h>\n" "" umbrella "${umbrella}")
+    file(WRITE ${PROJECT_BINARY_DIR}/datacake.h "${umbrella}")
+    set_property(DIRECTORY APPEND PROPERTY CMAKE_CONFIGURE_DEPENDS ${source}/datacake.h)
+    list(APPEND headers ${PROJECT_BINARY_DIR}/datacake.h)
+  endif()
+  install(FILES ${headers} DESTINATION ${CMAKE_INSTALL_INCLUDEDIR}/datacake)
+endfunction()
+
 function(cake_libraries)
   if(CAKE_PROGRAMS)
     cake_everything()
@@ -115,24 +130,36 @@ function(cake_libraries)
 
   cake_library(datacake-crdt LAYERS base hlc crdt
     DESCRIPTION "Hybrid logical clock and replicated set of Datacake, alone")
-  cake_library(datacake LAYERS base hlc crdt env view rpc gossip storage disk node store types paxos register raft group cluster users rdb resp uv
+  if(CAKE_REDIS)
+    set(redis_layer resp)
+    set(lua_target cake::LUA)
+    set(lua_libraries lua5.1-cjson lua5.1-bitop lua5.1)
+  else()
+    set(redis_layer "")
+    set(lua_target "")
+    set(lua_libraries "")
+  endif()
+  cake_library(datacake
+    LAYERS base hlc crdt env view rpc gossip storage disk node store types paxos register raft group cluster users rdb
+           ${redis_layer} uv
     DESCRIPTION "Eventually consistent distributed systems: membership, RPC and replicated keyspaces"
-    LINKS cake::UV cake::NGHTTP2 cake::OPENSSL cake::ZSTD cake::XXHASH cake::LUA m pthread
-    PKG libuv libnghttp2 openssl libzstd libxxhash lua5.1-cjson lua5.1-bitop lua5.1
-    SYSTEM uv nghttp2 ssl crypto zstd xxhash lua5.1-cjson lua5.1-bitop lua5.1 m pthread)
+    LINKS cake::UV cake::NGHTTP2 cake::OPENSSL cake::ZSTD cake::XXHASH ${lua_target} m pthread
+    PKG libuv libnghttp2 openssl libzstd libxxhash ${lua_libraries}
+    SYSTEM uv nghttp2 ssl crypto zstd xxhash ${lua_libraries} m pthread)
   cake_library(datacake-sqlite LAYERS sqlite NEEDS datacake DESCRIPTION "SQLite storage of Datacake"
     LINKS cake::SQLITE PKG sqlite3 SYSTEM sqlite3)
   cake_library(datacake-lmdb LAYERS lmdb NEEDS datacake DESCRIPTION "LMDB storage of Datacake"
     LINKS cake::LMDB PKG lmdb SYSTEM lmdb)
-  cake_library(datacake-sim LAYERS sim simenv NEEDS datacake-sqlite datacake
-    DESCRIPTION "Deterministic simulator of Datacake clusters"
-    LINKS cake::SQLITE PKG datacake-sqlite sqlite3 SYSTEM sqlite3)
+  if(CAKE_REDIS)
+    cake_library(datacake-sim LAYERS sim simenv NEEDS datacake-sqlite datacake
+      DESCRIPTION "Deterministic simulator of Datacake clusters"
+      LINKS cake::SQLITE PKG datacake-sqlite sqlite3 SYSTEM sqlite3)
+  endif()
 
   if(NOT CAKE_PROGRAMS)
     return()
   endif()
-  install(DIRECTORY ${PROJECT_SOURCE_DIR}/include/datacake DESTINATION ${CMAKE_INSTALL_INCLUDEDIR}
-    FILES_MATCHING PATTERN "*.h")
+  cake_install_headers()
   include(CMakePackageConfigHelpers)
   configure_package_config_file(${PROJECT_SOURCE_DIR}/cmake/package.cmake.in ${PROJECT_BINARY_DIR}/datacakeConfig.cmake
     INSTALL_DESTINATION ${CMAKE_INSTALL_LIBDIR}/cmake/datacake)

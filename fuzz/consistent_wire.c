@@ -1,6 +1,6 @@
 /* This target passes arbitrary bytes to the decoders of the consistent databases: effects, snapshots and items. A
  * dataset that has accepted the bytes must survive saving and loading, and a decoded item must survive encoding. */
-#include "resp/consistent/item.h"
+#include "resp/modes/consistent/item.h"
 #include "types/dataset/checksum.h"
 #include "types/dataset/snapshot.h"
 

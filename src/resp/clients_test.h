@@ -3,7 +3,7 @@
 #ifndef CAKE_RESP_CLIENTS_TEST_H
 #define CAKE_RESP_CLIENTS_TEST_H
 
-#include "resp/server.h"
+#include "resp/server/server.h"
 #include "store/cluster_test.h"
 
 #define REDIS_PORT 6379

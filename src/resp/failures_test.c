@@ -1,5 +1,5 @@
 /* A failed allocation or read has no lasting effect on the counts of collections or on the purge of tombstones. */
-#include "resp/clients/scene_test.h"
+#include "resp/server/scene_test.h"
 
 #define PONG "+PONG\r\n"
 

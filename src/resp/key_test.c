@@ -1,5 +1,5 @@
 /* Promises of reading keys. */
-#include "resp/clients/scene_test.h"
+#include "resp/server/scene_test.h"
 
 #define HELD_MAX 8u
 
@@ -29,7 +29,7 @@ static void a_command_does_not_keep_the_values_that_it_is_done_with(void **state
                   "redis.call('rpush', 'l', i) redis.call('hset', 'many', i, 1) end\" 0",
                   OK ":1\r\n:1\r\n" NIL);
     assert_answer(client, "LLEN l", ":50\r\n");
-    held.txn = &scene_server(scene, 1)->txn;
+    held.txn = &scene_server(scene, 1)->context.txn;
     held.get = scene->storages[1].ops.get;
     scene->storages[1].ops.get = get_and_count;
     for (size_t i = 0; i < CAKE_COUNT_OF(lines); i++) {

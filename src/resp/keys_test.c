@@ -1,6 +1,6 @@
 /* How keys merge that two nodes have changed while they were apart. */
-#include "resp/clients/scene_test.h"
-#include "resp/server.h"
+#include "resp/server/scene_test.h"
+#include "resp/server/server.h"
 
 typedef struct {
     scene_t *scene;
@@ -157,7 +157,7 @@ static void a_range_of_a_list_has_stored_and_pending_items(void **state)
 
 static cake__directory_t *directory_of(const pair_t *pair)
 {
-    return &scene_server(pair->scene, 1)->dbs[0].keys.directory;
+    return &scene_server(pair->scene, 1)->context.dbs[0].keys.directory;
 }
 
 /* SET moves the counter behind the cursor. A failed allocation then discards the directory, which recorded the move. */

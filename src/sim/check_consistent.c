@@ -87,7 +87,8 @@ void cake__check_blocked_clients(cake__consistent_run_t *run, const cake__datase
         const cake__object_t *list = find_key(dataset, 0, "key", pipeline->first);
         if (run->demands[pipeline->first]->kind == CAKE__DEMAND_WAIT && list != NULL && port != NULL)
             (void)cake__demand_require(
-                run, pipeline->first, cake__topic_find(&port->interests, CAKE__AWAITED, cake__object_key(list)) == NULL,
+                run, pipeline->first,
+                cake__topic_find(&port->context.interests, CAKE__AWAITED, cake__object_key(list)) == NULL,
                 "is still blocked, although its list has an element");
     }
 }

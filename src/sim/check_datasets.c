@@ -6,7 +6,7 @@
 #include "sim/consistent.h"
 
 #include "group/replica.h"
-#include "resp/consistent/runner.h"
+#include "resp/modes/consistent/runner.h"
 
 #include <inttypes.h>
 

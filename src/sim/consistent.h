@@ -16,7 +16,7 @@
 #ifndef CAKE_SIM_CONSISTENT_H
 #define CAKE_SIM_CONSISTENT_H
 
-#include "resp/server.h"
+#include "resp/server/server.h"
 #include "sim/groups.h"
 #include "sim/redis.h"
 #include "types/dataset/dataset.h"

@@ -2,7 +2,7 @@
 #include "sim/consistent.h"
 
 #include "group/peers.h"
-#include "resp/consistent/runner.h"
+#include "resp/modes/consistent/runner.h"
 
 #define RECOVERY_NS           (15 * CAKE__SECOND_NS) /* Requests may still fail for this long after the faults. */
 #define POLL_NS               (CAKE__SECOND_NS / 2)
@@ -13,7 +13,7 @@
 #define ALL_LOGS              ((1u << CAKE__LOGS) - 1)
 
 /* A node without a replica can miss the last write while its stream reconnects. The node notices that when it renews
- * its lease, which it does every five seconds (resp/consistent/subscriptions.c). */
+ * its lease, which it does every five seconds (resp/modes/consistent/subscriptions.c). */
 #define GAP_NOTICED_NS (6000 * CAKE_NS_PER_MS)
 
 static uint32_t draw_below(const cake__consistent_run_t *run, uint64_t bound)

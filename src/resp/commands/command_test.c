@@ -6,7 +6,7 @@
 
 #include <cmocka.h>
 
-#include "resp/clients/caller.h"
+#include "resp/server/server.h"
 #include "resp/commands/registry.h"
 
 static cake__command_table_t table;

@@ -1,0 +1,243 @@
+#include "resp/modes/consistent/busy.h"
+
+#include "resp/session/rights.h"
+#include "resp/modes/consistent/runner.h"
+#include "store/frontend.h"
+
+#define POLL_MS          10u
+#define WARNING_MS       200u
+#define CALL_MS          1000u
+#define THRESHOLD_MAX_MS 5000u /* A command that waited much longer would time out with a misleading error. */
+
+#define BUSY_TEXT "BUSY Redis is busy running a script. You can only call %s KILL."
+
+/* While the RPC is in flight, the RPC owns this struct. Otherwise the client owns it. */
+typedef struct cake__inquiry {
+    cake__consistent_t *consistent;
+    cake__session_t *session; /* This is NULL once the client has disconnected. */
+    bool is_in_flight;
+    int response; /* This is a cake__script_activity_t, or an error. */
+} inquiry_t;
+
+/* ---- The worker -------------------------------------------------------------------------------------------------- */
+
+/* Only a script on a worker can be killed. A script whose time limit equals the threshold causes no BUSY errors. */
+static void begin_script(cake__resp_call_t *call, cake__script_kind_t kind, cake__script_start_t *out)
+{
+    cake__runner_t *runner = cake__runner_of(call);
+    const uint64_t threshold_ms = cake__min_u64(runner->script.threshold_ms, THRESHOLD_MAX_MS);
+    cake__session_ops.begin(call, kind, out);
+    if (!runner->is_on_worker)
+        return;
+    atomic_store(&runner->script.threshold_ns, threshold_ms < (uint64_t)runner->context.script_timeout_ms
+                                                   ? cake__deadline_ns(runner->context.store->env, threshold_ms)
+                                                   : CAKE_NEVER);
+    atomic_store(&runner->script.activity, kind == CAKE__SCRIPT_FUNCTION ? CAKE__RUNS_FUNCTION : CAKE__RUNS_SCRIPT);
+}
+
+static bool is_script_killed(const cake__resp_call_t *call)
+{
+    return atomic_load(&cake__runner_of(call)->script.activity) == CAKE__RUNS_KILLED;
+}
+
+static bool end_script(cake__resp_call_t *call, const cake__script_start_t *start, bool has_timed_out)
+{
+    cake__runner_t *runner = cake__runner_of(call);
+    (void)cake__session_ops.end(call, start, has_timed_out);
+    return runner->is_on_worker && atomic_exchange(&runner->script.activity, CAKE__RUNS_NOTHING) == CAKE__RUNS_KILLED;
+}
+
+cake__script_ops_t cake__killable_script_ops(void)
+{
+    cake__script_ops_t ops = cake__session_ops;
+    ops.begin = begin_script;
+    ops.is_killed = is_script_killed;
+    ops.end = end_script;
+    return ops;
+}
+
+/* ---- The leader -------------------------------------------------------------------------------------------------- */
+
+static cake__script_activity_t handle_inquiry(const cake__consistent_t *consistent, cake__script_activity_t victim)
+{
+    if (consistent->runner == NULL)
+        return CAKE__RUNS_NOTHING;
+    cake__running_script_t *script = &consistent->runner->script;
+    cake__script_activity_t activity = victim;
+    if (victim != CAKE__RUNS_NOTHING && atomic_compare_exchange_strong(&script->activity, &activity, CAKE__RUNS_KILLED))
+        return victim;
+    activity = atomic_load(&script->activity);
+    if (activity == CAKE__RUNS_KILLED || activity == victim ||
+        cake__now_ns(consistent->store->env) < atomic_load(&script->threshold_ns))
+        return CAKE__RUNS_NOTHING;
+    return activity;
+}
+
+void cake__busy_serve_inquiry(cake_rpc_call_t *call, cake__consistent_t *consistent)
+{
+    const cake_slice_t body = cake_rpc_body(call);
+    if (body.len == 0 || *(const uint8_t *)body.data > CAKE__RUNS_FUNCTION) {
+        (void)cake_rpc_fail(call, CAKE_EPARSE, NULL);
+        return;
+    }
+    const uint8_t response =
+        (uint8_t)handle_inquiry(consistent, (cake__script_activity_t)(*(const uint8_t *)body.data));
+    (void)cake_rpc_reply(call, &response, sizeof response);
+}
+
+static void on_warning_sent(cake_reply_t *reply, void *arg)
+{
+    cake__consistent_t *consistent = arg;
+    cake_reply_free(reply);
+    consistent->context->calls--;
+    cake__resp_context_check_closed(consistent->context);
+}
+
+static void warn_nodes(cake__consistent_t *consistent)
+{
+    atomic_store(&consistent->busy.is_warned, true);
+    for (cake__peer_view_t view = {0}; cake__store_next_peer(consistent->store, &view);) {
+        consistent->context->calls +=
+            view.is_up && view.has_format_2 &&
+            cake__store_call_path(consistent->store, view.node_id, "/" CAKE__RESP_SERVICE "/busy", NULL, 0, CALL_MS,
+                                  on_warning_sent, consistent, NULL) == 0;
+    }
+}
+
+static void on_poll(void *arg)
+{
+    cake__consistent_t *consistent = arg;
+    cake__busy_t *busy = &consistent->busy;
+    cake_env_t *env = consistent->store->env;
+    if (!consistent->executor.is_busy)
+        return;
+    if (cake__now_ns(env) >= busy->warning_ns && handle_inquiry(consistent, CAKE__RUNS_NOTHING) != CAKE__RUNS_NOTHING) {
+        busy->warning_ns = cake__deadline_ns(env, WARNING_MS);
+        warn_nodes(consistent);
+    }
+    cake__timer_arm_ms(env, &busy->timer, POLL_MS);
+}
+
+void cake__busy_watch(cake__consistent_t *consistent)
+{
+    cake__busy_t *busy = &consistent->busy;
+    busy->warning_ns = 0;
+    if (busy->timer.is_armed)
+        return;
+    busy->timer = CAKE_TIMER_INIT(on_poll, consistent);
+    cake__timer_arm_ms(consistent->store->env, &busy->timer, POLL_MS);
+}
+
+/* ---- The client's node ------------------------------------------------------------------------------------------- */
+
+void cake__busy_serve_warning(cake_rpc_call_t *call, cake__consistent_t *consistent)
+{
+    atomic_store(&consistent->busy.is_warned, true);
+    (void)cake_rpc_reply(call, NULL, 0);
+}
+
+bool cake__busy_is_inquiring(const cake__session_t *session)
+{
+    return session->consistent->inquiry != NULL && session->consistent->inquiry->is_in_flight;
+}
+
+void cake__busy_cancel(cake__session_t *session)
+{
+    if (cake__busy_is_inquiring(session))
+        session->consistent->inquiry->session = NULL;
+    else if (session->consistent->inquiry != NULL)
+        cake__free(session->context->alloc, session->consistent->inquiry);
+    session->consistent->inquiry = NULL;
+}
+
+static void on_inquiry_response(cake_reply_t *reply, void *arg)
+{
+    inquiry_t *inquiry = arg;
+    cake__consistent_t *consistent = inquiry->consistent;
+    const cake_slice_t body = cake_reply_body(reply);
+    inquiry->response = cake_reply_err(reply) == 0 && body.len > 0 ? *(const uint8_t *)body.data : CAKE_EUNCERTAIN;
+    inquiry->is_in_flight = false;
+    cake_reply_free(reply);
+    consistent->context->calls--;
+    if (inquiry->session != NULL)
+        cake__session_resume(inquiry->session);
+    else
+        cake__free(consistent->alloc, inquiry);
+    cake__resp_context_check_closed(consistent->context);
+}
+
+/* Returns the response or an error. The result has no meaning while the client is inquiring. */
+static int inquire(cake__session_t *session, cake__script_activity_t victim)
+{
+    cake__consistent_t *consistent = session->context->consistent;
+    const uint16_t leader = cake__executor_leader(&consistent->executor);
+    const uint8_t byte = (uint8_t)victim;
+    const cake_slice_t body = cake__slice(&byte, sizeof byte);
+    if (session->consistent->inquiry != NULL)
+        return session->consistent->inquiry->response;
+    if (leader == consistent->store->node->id)
+        return (int)handle_inquiry(consistent, victim);
+    if (leader == 0)
+        return CAKE_EUNAVAILABLE;
+    if ((session->consistent->inquiry = cake__malloc(consistent->alloc, sizeof *session->consistent->inquiry)) == NULL)
+        return CAKE_ENOMEM;
+    *session->consistent->inquiry = (inquiry_t){consistent, session, .response = CAKE_EUNAVAILABLE};
+    session->consistent->inquiry->is_in_flight =
+        cake__store_call_path(consistent->store, leader, "/" CAKE__RESP_SERVICE "/inquire", &body, 1, CALL_MS,
+                              on_inquiry_response, session->consistent->inquiry, NULL) == 0;
+    consistent->context->calls += session->consistent->inquiry->is_in_flight;
+    return session->consistent->inquiry->response;
+}
+
+/* Returns the kind of script that the command kills, or CAKE__RUNS_NOTHING. */
+static cake__script_activity_t victim_of(const cake__resp_call_t *call)
+{
+    if (call->command->subcommands == NULL || call->argc != 2 || cake__session_of(call)->state.is_in_multi ||
+        cake__command_resolve(call->command, call->argv, call->argc)->role != ROLE_KILL)
+        return CAKE__RUNS_NOTHING;
+    return call->command->role == ROLE_FUNCTION ? CAKE__RUNS_FUNCTION : CAKE__RUNS_SCRIPT;
+}
+
+static void reply_to_kill(const cake__resp_call_t *call, int response)
+{
+    if (response < 0)
+        cake__reply_error(&call->reply, "UNCERTAIN the leader has not responded; the script may still be running");
+    else if (response == CAKE__RUNS_NOTHING)
+        cake__reply_error(&call->reply, "NOTBUSY No scripts in execution right now.");
+    else
+        cake__reply_ok(&call->reply);
+}
+
+cake__outcome_t cake__busy_check(cake__resp_call_t *call)
+{
+    cake__session_t *session = cake__session_of(call);
+    cake__consistent_t *consistent = session->context->consistent;
+    if (session->consistent->admitted_command == session->state.commands + 1)
+        return CAKE__PROCEED;
+    const cake__script_activity_t victim = victim_of(call);
+    if (victim == CAKE__RUNS_NOTHING &&
+        (!atomic_load(&consistent->busy.is_warned) || cake__has_flag(call, CMD_ALLOW_BUSY))) {
+        session->consistent->admitted_command = session->state.commands + 1;
+        return CAKE__PROCEED;
+    }
+    if (consistent->context->phase.is_reading)
+        return CAKE__ELSEWHERE;
+    if (victim != CAKE__RUNS_NOTHING && !cake__is_admin(call))
+        return CAKE__REJECTED;
+    const int response = inquire(session, victim);
+    if (cake__busy_is_inquiring(session))
+        return CAKE__AGAIN;
+    if (response > CAKE__RUNS_NOTHING && response != (int)victim) {
+        const bool is_exec = call->command->role == ROLE_EXEC;
+        cake__reply_error(&call->reply, "%s" BUSY_TEXT, is_exec ? "EXECABORT Transaction discarded because of: " : "",
+                          response == CAKE__RUNS_SCRIPT ? "SCRIPT" : "FUNCTION");
+        return CAKE__REJECTED;
+    }
+    if (victim != CAKE__RUNS_NOTHING) {
+        reply_to_kill(call, response);
+        return CAKE__DONE;
+    }
+    atomic_store(&consistent->busy.is_warned, false);
+    session->consistent->admitted_command = session->state.commands + 1;
+    return CAKE__PROCEED;
+}

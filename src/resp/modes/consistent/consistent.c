@@ -1,0 +1,197 @@
+#include "resp/modes/consistent/runner.h"
+
+#define TICK_MS          100u
+#define COLLECT_PER_TICK 20000u
+
+static cake__consistent_t *consistent_of(cake__executor_t *executor)
+{
+    return CAKE_CONTAINER_OF(executor, cake__consistent_t, executor);
+}
+
+int cake__consistent_submit(cake__consistent_t *consistent, const cake__item_t *item, cake_group_fn fn, void *arg)
+{
+    cake__buf_t *bytes = &consistent->scratch;
+    cake__item_encode(item, bytes);
+    const int err =
+        bytes->err != 0 ? bytes->err : cake__executor_submit(&consistent->executor, cake__buf_slice(bytes), fn, arg);
+    cake__buf_reuse(bytes);
+    return err;
+}
+
+bool cake__consistent_is_ready(const cake__consistent_t *consistent)
+{
+    return cake__feed_state(consistent->executor.group).hears_leader;
+}
+
+static void on_setting_changed(int err, cake_slice_t result, void *arg)
+{
+    const cake__consistent_t *consistent = arg;
+    if (err != 0)
+        cake__log(consistent->store->node->log, CAKE_LOG_WARN,
+                  "CONFIG SET may not have reached the consistent databases: %s", cake_strerror(err));
+}
+
+void cake__consistent_set(cake__consistent_t *consistent, cake__shared_setting_t setting, uint64_t value)
+{
+    cake__buf_t body = {.alloc = consistent->alloc};
+    cake__put_varint(&body, setting);
+    cake__put_varint(&body, value);
+    const cake__item_t item = {CAKE__ITEM_SETTINGS, .body = cake__buf_slice(&body)};
+    const int err =
+        body.err != 0 ? body.err : cake__consistent_submit(consistent, &item, on_setting_changed, consistent);
+    on_setting_changed(err, cake__slice(NULL, 0), consistent);
+    consistent->status.settings[setting] = value;
+    cake__buf_free(&body);
+}
+
+/* ---- The timer --------------------------------------------------------------------------------------------------- */
+
+static void start_upkeep(cake__consistent_t *consistent);
+
+static void on_upkeep_done(int err, cake_slice_t result, void *arg)
+{
+    cake__consistent_t *consistent = arg;
+    consistent->is_upkeep_running = false;
+    if (err == 0)
+        start_upkeep(consistent);
+}
+
+static void start_upkeep(cake__consistent_t *consistent)
+{
+    const cake__dataset_t *dataset = cake__executor_state(&consistent->executor);
+    if (consistent->is_upkeep_running || dataset == NULL || consistent->executor.is_busy ||
+        cake__executor_leader(&consistent->executor) != consistent->store->node->id ||
+        !cake__upkeep_is_due(consistent->runner, dataset, cake__wall_ms(consistent->store->env)))
+        return;
+    consistent->is_upkeep_running = cake__consistent_submit(consistent, &(cake__item_t){.type = CAKE__ITEM_UPKEEP},
+                                                            on_upkeep_done, consistent) == 0;
+}
+
+static void update_status(cake__consistent_t *consistent, const cake__dataset_t *dataset)
+{
+    const uint64_t now_ns = cake__now_ns(consistent->store->env);
+    const uint64_t elapsed_ms = (now_ns - consistent->sampled_ns) / CAKE_NS_PER_MS;
+    if (dataset != NULL)
+        cake__runner_describe(consistent->runner, dataset, &consistent->status);
+    if (!consistent->executor.is_busy)
+        consistent->runner->status.quorum = cake__executor_quorum(&consistent->executor);
+    consistent->peak_bytes = cake__max_u64(consistent->peak_bytes, consistent->status.bytes);
+    if (elapsed_ms < 1000)
+        return;
+    const uint64_t commands =
+        consistent->context->commands - cake__min_u64(consistent->context->commands, consistent->sampled_commands);
+    consistent->commands_per_second = commands * 1000 / elapsed_ms;
+    consistent->sampled_commands = consistent->context->commands;
+    consistent->sampled_ns = now_ns;
+}
+
+static void on_tick(void *arg)
+{
+    cake__consistent_t *consistent = arg;
+    cake__dataset_t *dataset = cake__executor_state(&consistent->executor);
+    if (dataset != NULL)
+        cake__dataset_collect(dataset, COLLECT_PER_TICK);
+    if (!consistent->context->phase.is_reading) /* INFO in a script on another database reads the status. */
+        update_status(consistent, dataset);
+    start_upkeep(consistent);
+    cake__subscriptions_renew(consistent);
+    cake__outage_check(consistent);
+    cake__timer_arm_ms(consistent->store->env, &consistent->timer, TICK_MS);
+}
+
+/* ---- Startup and shutdown ---------------------------------------------------------------------------------------- */
+
+static cake__execution_outcome_t execute_item(cake__executor_t *executor, const cake__execution_t *execution)
+{
+    cake__consistent_t *consistent = consistent_of(executor);
+    if (!execution->is_on_worker)
+        cake__runner_use_users(consistent->runner, consistent->context->users);
+    const cake__execution_outcome_t outcome = cake__runner_execute(consistent->runner, execution);
+    if (outcome == CAKE__POSTPONED && !execution->is_on_worker)
+        cake__busy_watch(consistent);
+    return outcome;
+}
+
+static void on_executor_idle(cake__executor_t *executor)
+{
+    cake__resp_context_check_closed(consistent_of(executor)->context);
+}
+
+int cake__consistent_init(cake__consistent_t *consistent, cake__resp_context_t *context,
+                          const cake_redis_options_t *options)
+{
+    const char *policy_name = options->max_memory_policy != NULL ? options->max_memory_policy : "noeviction";
+    const int policy = cake__arg_index(cake__slice_str(policy_name), cake__eviction_policies);
+    *consistent = (cake__consistent_t){context, context->store, context->alloc};
+    context->consistent = consistent;
+    if (options->consistent_dbs == 0)
+        return 0;
+    if (options->groups == NULL || options->consistent_dbs >> CAKE_REDIS_DBS_MAX != 0 || policy < 0)
+        return CAKE_EINVAL;
+    uint32_t adopted_dbs = 0;
+    for (const cake_redis_db_t *from = options->dbs; from < options->dbs + options->db_count; from++) {
+        if ((options->consistent_dbs >> from->number & 1) == 0 || from->is_cache || from->is_strong ||
+            from->level != CAKE_NONE)
+            continue;
+        context->dbs[from->number].mode = &cake__consistent_mode;
+        context->dbs[from->number].capabilities = CAKE__DATASET_CAPABILITIES;
+        adopted_dbs |= 1u << from->number;
+    }
+    if (adopted_dbs != options->consistent_dbs)
+        return CAKE_EINVAL;
+    *consistent = (cake__consistent_t){.context = context,
+                                       .store = context->store,
+                                       .alloc = context->alloc,
+                                       .dbs = options->consistent_dbs,
+                                       .groups = options->groups,
+                                       .replicas = options->replicas,
+                                       .script_timeout_ms = (uint64_t)consistent->context->script_timeout_ms,
+                                       .executor = {.execute = execute_item,
+                                                    .on_committed = cake__notices_note,
+                                                    .on_skipped = cake__notices_skip,
+                                                    .wants_effects = cake__notices_are_wanted,
+                                                    .is_client_write = cake__is_client_write,
+                                                    .on_reset = cake__notices_reset,
+                                                    .on_idle = on_executor_idle},
+                                       .status.settings = {consistent->context->events, options->max_memory_bytes,
+                                                           (uint64_t)policy, CAKE__STREAM_BATCH},
+                                       .timer = CAKE_TIMER_INIT(on_tick, consistent),
+                                       .scratch.alloc = consistent->alloc,
+                                       .changes.alloc = consistent->alloc,
+                                       .messages.alloc = consistent->alloc};
+    consistent->runner = cake__runner_new(consistent);
+    return consistent->runner == NULL ? CAKE_ENOMEM : 0;
+}
+
+/* The first node creates the group alone, and the group grows as other nodes join. */
+int cake__consistent_start(cake__consistent_t *consistent)
+{
+    const cake_group_options_t options = {sizeof options, .replicas = consistent->replicas, .min_replicas = 1};
+    if (consistent->dbs == 0)
+        return 0;
+    cake__outage_postpone(consistent);
+    const int err = cake__executor_attach(&consistent->executor, consistent->groups, CAKE_REDIS_GROUP, &options);
+    if (err == 0)
+        cake__timer_arm_ms(consistent->store->env, &consistent->timer, 0);
+    return err;
+}
+
+void cake__consistent_stop(cake__consistent_t *consistent)
+{
+
+    if (consistent->dbs == 0)
+        return;
+    consistent->store->env->ops->timer_cancel(consistent->store->env, &consistent->timer);
+    consistent->store->env->ops->timer_cancel(consistent->store->env, &consistent->busy.timer);
+    cake__executor_detach(&consistent->executor);
+}
+
+void cake__consistent_free(cake__consistent_t *consistent)
+{
+    if (consistent->dbs == 0)
+        return;
+    cake__runner_free(consistent->runner);
+    cake__buf_free(&consistent->scratch);
+    cake__buf_free(&consistent->changes);
+    cake__buf_free(&consistent->messages);
+}

@@ -1,0 +1,160 @@
+/* consistent.h: the databases in mode consistent, which are one Raft group. See docs/internals/consistent.md.
+ *
+ *      client ──▶ forward.c ──▶ item ──▶ runner.c, on the leader ──▶ effects ──▶ log ──▶ notices.c, on every node
+ *
+ *   consistent.c     startup, shutdown and the timer        item.h           the formats of items and results
+ *   forward.c        a client's commands and their replies  runner.h         running commands against the dataset
+ *   notices.c        waking clients, and their messages     upkeep.c         expiry and eviction
+ *   subscriptions.c  the subscriptions of all nodes         machine.c        the state machine
+ *   nested.c         the statistics of nested commands      request.h        the requests of the C API
+ *   busy.h           BUSY errors and SCRIPT KILL            history.c        the versions after a rescue
+ *   outage.c         the clients of a node that is not serving
+ *
+ * The functions here run on the event loop thread, and do nothing if no database is consistent. */
+#ifndef CAKE_RESP_MODES_CONSISTENT_CONSISTENT_H
+#define CAKE_RESP_MODES_CONSISTENT_CONSISTENT_H
+
+#include <stdatomic.h>
+
+#include "group/executor.h"
+#include "resp/session/channels.h"
+#include "resp/modes/consistent/busy.h"
+#include "resp/modes/consistent/item.h"
+
+/* The mode keeps this state for each session. */
+typedef struct cake__consistent_session {
+    struct cake__forward *forward; /* The pointer is NULL until the session sends its first item (forward.c). */
+    struct cake__inquiry *inquiry; /* The current command asks the leader about a long script (busy.h). */
+    uint64_t admitted_command;     /* The command with this number, counting from 1, can no longer fail with BUSY. */
+} cake__consistent_session_t;
+
+typedef struct cake__consistent {
+    cake__resp_context_t *context;
+    cake_store_t *store;
+    const cake_alloc_t *alloc;
+    uint32_t dbs; /* This mask has a bit for each consistent database. */
+    cake_groups_t *groups;
+    uint32_t replicas;
+    uint64_t script_timeout_ms; /* In Redis, CONFIG SET cannot make a script fail, so it cannot lower this limit. */
+    cake__executor_t executor;
+    struct cake__runner *runner;
+    cake__busy_t busy;
+    cake__dataset_status_t
+        status; /* The leader has sent this status. The local replica updates its keys and settings. */
+    uint64_t peak_bytes;
+    uint64_t commands_per_second;
+    uint64_t sampled_commands; /* The server had run this many commands when commands_per_second was computed. */
+    uint64_t sampled_ns;
+    cake_timer_t timer;
+    bool is_upkeep_running;
+    cake__buf_t scratch;
+
+    uint64_t noted;         /* The effects up to this number have arrived. */
+    uint64_t passed;        /* The effects up to this number cannot wake a client that blocks from now on. */
+    uint64_t subscribed_at; /* The messages up to this number are older than all subscriptions of this node. */
+    cake__buf_t changes;    /* These changed keys have the encoding of news.h, and wait like the messages. */
+    cake__buf_t messages;   /* These messages wait until no step is running. */
+    bool has_replaced_keys; /* All keys count as changed. */
+    bool has_stale_caches;  /* All caching clients have to flush their caches. */
+    bool has_lost_messages;
+    bool has_notices; /* A step has to call cake__notices_deliver. */
+
+    uint64_t epoch;      /* A new epoch replaces all subscriptions of this node. It is 0 if one is needed. */
+    uint64_t renewal_ns; /* The node renews the lease of its subscriptions at this time. */
+
+    uint64_t outage_ns; /* An outage begins at this time, unless the node serves before it. */
+    atomic_bool has_outage;
+    /* The sessions up to this ID were open when the node lost its leader. The value is 0 while it has a leader. */
+    uint64_t last_stranded_id;
+} cake__consistent_t;
+
+#define CAKE__DATASET_CAPABILITIES                                                                                     \
+    ((cake__capabilities_t){.allows_atomic = true, .orders_writes = true, .has_dataset = true})
+#define CAKE__LRU_SAMPLES 10u /* Eviction chooses the least recently used of this many random keys. */
+
+/* The names end with NULL. */
+extern const char *const cake__eviction_policies[];
+
+/* mode.c */
+
+extern const cake__mode_t cake__consistent_mode;
+
+/* The next two functions implement `settings` and `put_memory` of cake__mode_t, on a node and in the runner. */
+cake__db_settings_t cake__dataset_settings(const uint64_t settings[CAKE__SETTINGS]);
+void cake__dataset_put_memory(uint64_t limit, uint64_t bytes, uint64_t peak_bytes, cake__buf_t *text);
+
+/* consistent.c */
+
+/* Gives the consistent databases their mode. Returns 0, CAKE_EINVAL or CAKE_ENOMEM. */
+int cake__consistent_init(cake__consistent_t *consistent, cake__resp_context_t *context,
+                          const cake_redis_options_t *options);
+int cake__consistent_start(cake__consistent_t *consistent);
+/* The server must then wait until executor.is_busy is false. */
+void cake__consistent_stop(cake__consistent_t *consistent);
+void cake__consistent_free(cake__consistent_t *consistent);
+/* Returns whether this node hears a leader, directly or through a follower. */
+bool cake__consistent_is_ready(const cake__consistent_t *consistent);
+/* Sends an item to the leader. If the function returns 0, fn receives an encoded cake__item_result_t or an error. */
+int cake__consistent_submit(cake__consistent_t *consistent, const cake__item_t *item, cake_group_fn fn, void *arg);
+/* Starts to change a setting. Later commands of this node see the new value. */
+void cake__consistent_set(cake__consistent_t *consistent, cake__shared_setting_t setting, uint64_t value);
+
+/* forward.c. A step may call the first three functions on any thread. */
+bool cake__is_forwarded(const cake__session_t *session, const cake__command_t *command);
+bool cake__forward_is_in_flight(const cake__session_t *session);
+/* Returns whether the leader has answered the client's next command, which therefore must not be rejected. */
+bool cake__forward_has_result(const cake__session_t *session);
+/* Sends the command and its pipeline. Returns true if the command has instead been answered with an error. */
+bool cake__forward_command(cake__resp_call_t *call);
+/* Returns true if the command has its reply. Otherwise, the client either wants to wait or has to send again. */
+bool cake__forward_take(cake__resp_call_t *call);
+/* Some commands run on this node, but after a round trip to the leader. Returns false until that has ended. */
+bool cake__forward_prepare(const cake__resp_call_t *call);
+/* Returns the error of that round trip. */
+int cake__forward_error(const cake__session_t *session);
+void cake__forward_cancel(cake__session_t *session);
+
+/* nested.c */
+/* The runner calls this function after each command of a script or transaction. */
+void cake__nested_record(const cake__resp_call_t *call, bool is_rejected, size_t reply_start);
+/* Counts the commands of a trace, and shows them to monitors. Returns whether the last one has failed. */
+bool cake__nested_replay(const cake__resp_call_t *call, cake_slice_t trace);
+
+/* notices.c */
+/* Returns the number that marks the client's effects. */
+uint64_t cake__author_of(const cake__session_t *session);
+void cake__notices_reset(cake__executor_t *executor);
+void cake__notices_note(cake__executor_t *executor, uint64_t number, cake_slice_t effects);
+void cake__notices_skip(cake__executor_t *executor, uint64_t number);
+bool cake__notices_are_wanted(cake__executor_t *executor);
+/* Queues a message for the subscribers of this node only. */
+void cake__notices_publish(cake__consistent_t *consistent, cake_slice_t channel, cake_slice_t text);
+/* Call this function while no step reads or writes, and after the clients have taken their replies. */
+void cake__notices_deliver(cake__consistent_t *consistent);
+
+/* outage.c */
+/* Returns whether the node has lost its leader, and closes this session as soon as no command is in flight. */
+bool cake__outage_is_stranded(const cake__session_t *session);
+/* Closes the connections of the clients that `matches` selects. */
+void cake__outage_release(cake__consistent_t *consistent, bool (*matches)(const cake__session_t *session));
+/* Restarts the time after which a node that does not serve has an outage. */
+void cake__outage_postpone(cake__consistent_t *consistent);
+void cake__outage_check(cake__consistent_t *consistent);
+/* Returns whether the client has selected a consistent database during an outage. A step may call this function and
+ * the next one on any thread. */
+bool cake__outage_affects(const cake__session_t *session);
+void cake__outage_reply(cake__resp_call_t *call);
+
+/* subscriptions.c */
+/* Writes the body of an item that counts the names of a subscribing command as if it had run. */
+void cake__subscriptions_anticipate(const cake__resp_call_t *call, cake__interest_kind_t kind, cake__buf_t *body);
+/* Reports the number of subscribers of a topic to the leader. */
+void cake__subscriptions_report(cake__consistent_t *consistent, const cake__topic_t *topic);
+void cake__subscriptions_renew(cake__consistent_t *consistent);
+/* Returns whether the effects change anything but the records of subscribers. */
+bool cake__is_client_write(cake_slice_t effects);
+/* The next two functions run on the leader, in any thread. */
+void cake__subscriptions_store(cake__txn_t *txn, cake_slice_t body);
+uint64_t cake__subscriptions_count(cake__txn_t *txn, const cake__message_t *message);
+
+#endif

@@ -1,0 +1,543 @@
+/* forward.c sends the commands of a client to the leader, and hands out the replies.
+ *
+ * A client has one item in flight, which includes the commands that it has pipelined. Its turn stops meanwhile, and
+ * later meets the same commands again, each of which then takes its reply.
+ *
+ * A blocked command waits on this node, so it survives a change of the leader. It is sent again when one of its keys
+ * has changed, and a last time when its timeout has passed.
+ *
+ * The end of a client's input can mean that the client has gone, or that it only waits for its replies. Redis runs the
+ * commands that it has received in both cases, except for a blocked one. This node does the same as long as the leader
+ * accepts them promptly. Once an item is delayed, the item and all later commands of that client are dropped.
+ *
+ * A worker whose socket times out disconnects long before that delay, and a pop would take a job that nobody receives.
+ * A blocking command at the end of the input therefore counts as delayed much sooner. */
+#include "group/group.h"
+#include "node/identity.h"
+#include "resp/session/rights.h"
+#include "resp/session/multi.h"
+#include "resp/modes/consistent/consistent.h"
+#include "resp/session/tracking.h"
+
+#define PIPELINE_COMMANDS 1024u
+#define PIPELINE_BYTES    (256u << 10)
+#define BLOCKING_DELAY_MS 10u
+
+typedef enum forward_stage {
+    FORWARD_IDLE,
+    FORWARD_IN_FLIGHT,
+    FORWARD_HAS_RESULT,
+    FORWARD_PREPARING, /* The item is out, and its command will run on this node. */
+    FORWARD_PREPARED,
+} forward_stage_t;
+
+typedef struct cake__forward {
+    cake__consistent_t *consistent;
+    cake__session_t *session; /* This is NULL if the client has gone while the item was out. */
+    forward_stage_t stage;
+    uint64_t blocked_ns; /* The item counts as a blocked command from this time on, which may be CAKE_NEVER. */
+    bool is_optional;    /* The command can run without the result of the item. */
+    int err;
+    /* The command with this number, counting from 1, would take an element for which other clients wait. */
+    uint64_t yielding_command;
+    uint64_t count; /* The error applies to this many further commands. */
+    cake__buf_t bytes;
+    cake__item_result_t result;
+    cake__reader_t replies;
+    cake__reader_t traces;
+} forward_t;
+
+static bool is_in_stage(const cake__session_t *session, forward_stage_t stage)
+{
+    return session->consistent->forward != NULL && session->consistent->forward->stage == stage;
+}
+
+bool cake__forward_is_in_flight(const cake__session_t *session)
+{
+    return is_in_stage(session, FORWARD_IN_FLIGHT) || is_in_stage(session, FORWARD_PREPARING);
+}
+
+bool cake__forward_has_result(const cake__session_t *session)
+{
+    return is_in_stage(session, FORWARD_HAS_RESULT);
+}
+
+static void free_forward(forward_t *forward)
+{
+    cake__buf_free(&forward->bytes);
+    cake__free(forward->consistent->alloc, forward);
+}
+
+void cake__forward_cancel(cake__session_t *session)
+{
+    if (cake__forward_is_in_flight(session))
+        session->consistent->forward->session = NULL;
+    else if (session->consistent->forward != NULL)
+        free_forward(session->consistent->forward);
+    session->consistent->forward = NULL;
+}
+
+/* ---- Sending ----------------------------------------------------------------------------------------------------- */
+
+static size_t count_consistent_watches(const cake__session_t *session)
+{
+    const cake__list_t *watched = &session->interests.lists[CAKE__WATCHED];
+    size_t count = 0;
+    for (cake__list_t *link = watched->next; link != watched; link = link->next)
+        count += session->context->dbs[cake__interest_of_session(link)->db].capabilities.has_dataset;
+    return count;
+}
+
+static bool is_transaction_consistent(const cake__session_t *session)
+{
+    return session->context->dbs[session->state.multi.db == CAKE__NO_DB ? session->state.db : session->state.multi.db]
+        .capabilities.has_dataset;
+}
+
+/* PUBLISH needs no data, but is ordered with the writes. */
+bool cake__is_forwarded(const cake__session_t *session, const cake__command_t *command)
+{
+
+    if (command->role == ROLE_EXEC)
+        return session->state.is_in_multi && !session->state.multi.is_refused && session->queued.err == 0 &&
+               (is_transaction_consistent(session) || count_consistent_watches(session) > 0);
+    return session->context->dbs[session->state.db].capabilities.has_dataset &&
+           (cake__needs_data(command) || cake__may_write(command)) && !session->state.is_in_multi;
+}
+
+static void on_result(int err, cake_slice_t bytes, void *arg)
+{
+    forward_t *forward = arg;
+    if (forward->session == NULL) {
+        if (forward->stage == FORWARD_PREPARING)
+            forward->consistent->epoch = 0;
+        free_forward(forward);
+        return;
+    }
+    cake__buf_reuse(&forward->bytes);
+    cake__put_bytes(&forward->bytes, bytes.data, bytes.len);
+    const bool is_valid =
+        forward->bytes.err == 0 && cake__item_result_decode(cake__buf_slice(&forward->bytes), &forward->result);
+    forward->err = err != 0 || is_valid ? err : CAKE_EUNCERTAIN;
+    if (forward->err == 0) {
+        forward->replies = cake__reader(forward->result.replies.data, forward->result.replies.len);
+        forward->traces = cake__reader(forward->result.traces.data, forward->result.traces.len);
+    }
+    forward->stage = forward->stage == FORWARD_IN_FLIGHT ? FORWARD_HAS_RESULT : FORWARD_PREPARED;
+    cake__session_resume(forward->session);
+}
+
+static bool is_blocked(const forward_t *forward)
+{
+    return forward->blocked_ns != CAKE_NEVER && forward->blocked_ns <= cake__now_ns(forward->consistent->store->env);
+}
+
+static bool is_item_abandoned(void *arg, bool is_delayed)
+{
+    const forward_t *forward = arg;
+    if (forward->is_optional && (is_delayed || !cake__consistent_is_ready(forward->consistent)))
+        return true;
+    return (is_delayed || is_blocked(forward)) &&
+           (forward->session == NULL || cake__session_has_gone(forward->session));
+}
+
+static int send_item(cake__session_t *session, const cake__item_t *item, forward_stage_t stage)
+{
+    cake__consistent_t *consistent = session->context->consistent;
+    if (session->consistent->forward == NULL) {
+        if ((session->consistent->forward = cake__malloc(consistent->alloc, sizeof *session->consistent->forward)) ==
+            NULL)
+            return CAKE_ENOMEM;
+        *session->consistent->forward =
+            (forward_t){.consistent = consistent, .session = session, .bytes.alloc = consistent->alloc};
+    }
+    const int err = cake__consistent_submit(consistent, item, on_result, session->consistent->forward);
+    if (err == 0)
+        cake__group_client_allow_drop(consistent->executor.group, is_item_abandoned);
+    session->consistent->forward->blocked_ns = item->attempt == CAKE__ATTEMPT_FIRST ? CAKE_NEVER : 0;
+    session->consistent->forward->stage = err == 0 ? stage : FORWARD_IDLE;
+    session->consistent->forward->is_optional = false;
+    session->consistent->forward->err = err;
+    session->consistent->forward->count = item->count;
+    session->blocking.is_woken = false;
+    return err;
+}
+
+static bool may_be_pipelined(const cake__session_t *session, const cake__command_t *command)
+{
+    return command != NULL && (command->flags & CMD_NO_QUEUE) == 0 && cake__is_forwarded(session, command);
+}
+
+/* In Redis, a push serves the blocked clients before the next command runs. A pipeline therefore ends between a write
+ * to a key for which clients of this node wait, and a pop from such a key. */
+typedef struct pipeline_fairness {
+    bool has_pushed;
+    bool would_overtake;
+} pipeline_fairness_t;
+
+static bool is_fair(const cake__session_t *session, const cake__command_t *command, cake_slice_t key,
+                    pipeline_fairness_t *fairness)
+{
+    const cake__interests_t *interests = &session->context->interests;
+    if (interests->counts[CAKE__AWAITED] == 0 || (command->flags & CMD_WRITE) == 0 ||
+        cake__topic_find(interests, CAKE__AWAITED, key) == NULL)
+        return true;
+    const bool pops = (command->flags & CMD_ATOMIC) != 0;
+    fairness->would_overtake = pops && fairness->has_pushed;
+    fairness->has_pushed |= !pops;
+    return !fairness->would_overtake;
+}
+
+/* The reply to a push can arrive before its effects. The next step sends the commands of woken clients first. */
+static void yield_to_blocked_clients(const cake__resp_call_t *call)
+{
+    cake__topic_t *topic = cake__topic_find(&cake__session_of(call)->context->interests, CAKE__AWAITED, call->argv[1]);
+    cake__session_of(call)->consistent->forward->yielding_command = 0;
+    if (topic == NULL)
+        return;
+    CAKE_LIST_FOR_EACH(link, &topic->interests)
+    {
+        cake__session_wake(cake__interest_of_topic(link)->session);
+    }
+}
+
+/* Returns the length of the first command if it is complete, short and may join a pipeline, and otherwise 0. */
+static size_t measure_command(const cake__session_t *session, size_t offset, pipeline_fairness_t *fairness)
+{
+    static const cake__resp_limits_t limits = {PIPELINE_BYTES, PIPELINE_BYTES, PIPELINE_BYTES, false};
+    const size_t at = session->state.offset + offset;
+    const cake_slice_t left = cake__slice(session->in.data + at, session->in.len - at);
+    cake__resp_request_t request = {.alloc = session->context->alloc};
+    cake_slice_t args[CAKE__RESP_PEEKED];
+    size_t len = left.len == 0 ? 0 : cake__resp_peek(left, args), used;
+    if (len == 0 && left.len > 0 && cake__resp_read(&request, &limits, left, &used) == 0 && request.argc > 0) {
+        args[0] = request.argv[0];
+        args[1] = request.argv[request.argc > 1];
+        len = used;
+    }
+    const cake__command_t *command = len == 0 ? NULL : cake__command_find(&session->context->runtime.table, args[0]);
+    const bool fits = may_be_pipelined(session, command) && is_fair(session, command, args[1], fairness);
+    cake__resp_free(&request);
+    return fits ? len : 0;
+}
+
+/* The body is the client's own bytes if possible, and otherwise a new encoding in the buffer. */
+static void describe_pipeline(const cake__resp_call_t *call, cake__item_t *item, cake__buf_t *buffer,
+                              pipeline_fairness_t *fairness)
+{
+    const cake__session_t *session = cake__session_of(call);
+    const bool is_alone =
+        session->tracking.is_on || session->state.blocked_until_ms != 0 || session->context->pause != CAKE__PAUSE_NONE;
+    size_t len = measure_command(session, 0, fairness);
+    item->count = 1;
+    if (len == 0) {
+        const cake__reply_t to = {.out = buffer, .version = 2};
+        cake__reply_array(&to, call->argc);
+        for (size_t i = 0; i < call->argc; i++)
+            cake__reply_bulk(&to, call->argv[i]);
+        item->body = cake__buf_slice(buffer);
+        return;
+    }
+    for (size_t next; !is_alone && item->count < PIPELINE_COMMANDS && len < PIPELINE_BYTES &&
+                      (next = measure_command(session, len, fairness)) > 0;
+         len += next)
+        item->count++;
+    item->body = cake__slice(session->in.data + session->state.offset, len);
+}
+
+static void list_queued_settings(cake__session_t *session, cake__buf_t *settings)
+{
+    cake__resp_request_t request = {.alloc = session->context->alloc};
+    for (size_t i = 0, at = session->state.multi.from;
+         session->state.multi.has_config && i < session->state.multi.count; i++) {
+        if (!cake__multi_read(session, &request, &at) || request.argc == 0) {
+            settings->err = CAKE_ENOMEM;
+            break;
+        }
+        const cake__resp_call_t call = cake__call_of(session, request.argv, request.argc);
+        if (call.command->role == ROLE_CONFIG)
+            session->context->host->list_shared_settings(&call, settings);
+    }
+    session->state.multi.has_sent_settings = true;
+    cake__resp_free(&request);
+}
+
+static void describe_transaction(cake__session_t *session, cake__item_t *item, cake__buf_t *buffer)
+{
+    CAKE_LIST_FOR_EACH(link, &session->interests.lists[CAKE__WATCHED])
+    {
+        const cake__interest_t *watched = cake__interest_of_session(link);
+        cake__key_read_encode(
+            &(cake__key_read_t){true, watched->existed, (unsigned)watched->db, watched->version, watched->topic->name},
+            buffer);
+    }
+    const size_t watches_len = buffer->len;
+    list_queued_settings(session, buffer);
+    item->type = CAKE__ITEM_TRANSACTION;
+    item->is_tracked |= session->state.multi.changes_tracking;
+    item->count = session->state.multi.count;
+    item->watches = cake__slice(buffer->data, watches_len);
+    if (buffer->len > watches_len)
+        item->settings = cake__slice(buffer->data + watches_len, buffer->len - watches_len);
+    if (item->count > 0)
+        item->body = cake__slice(session->queued.data + session->state.multi.from,
+                                 session->queued.len - session->state.multi.from);
+}
+
+static bool is_without_effects(const cake__resp_call_t *call)
+{
+    return call->command != NULL && cake__has_no_effects(call->command);
+}
+
+/* The group knows whether the item was sent. A command that was sent may have run, unless it cannot have effects. */
+static void reply_unavailable(cake__resp_call_t *call, int err)
+{
+    const bool is_exec = call->command->role == ROLE_EXEC;
+    const cake_group_t *group = cake__session_of(call)->context->consistent->executor.group;
+    char why[CAKE__GROUP_OBSTACLE_BYTES];
+    cake__conflict_t conflict;
+    if (err == CAKE_EUNAVAILABLE && cake__identity_conflict(cake__session_of(call)->context->store->node, &conflict) &&
+        conflict.is_stopped)
+        cake__reply_error(&call->reply, "MISCONF %s; run datacake doctor", conflict.cause);
+    else if (err == CAKE_EDRIFT)
+        cake__reply_error(&call->reply, "MISCONF the clocks of the replicas disagree, so the command has not run; "
+                                        "synchronize the clocks with NTP");
+    else if (err == CAKE_ENOTENOUGHNODES && group != NULL && cake__group_obstacle(group, why))
+        cake__reply_error(&call->reply, "NOREPLICAS %s; the command has not run", why);
+    else if (err == CAKE_EUNCERTAIN && !(is_exec ? cake__multi_all(cake__session_of(call), is_without_effects)
+                                                 : cake__has_no_effects(call->command)))
+        cake__reply_error(&call->reply, "UNCERTAIN a majority of the replicas has not confirmed the command in time; "
+                                        "it may or may not have run");
+    else if (err == CAKE_EUNCERTAIN || err == CAKE_ENOTENOUGHNODES || err == CAKE_ECLOSED)
+        cake__reply_error(&call->reply,
+                          "NOREPLICAS a majority of the replicas is not reachable; the command has not run");
+    else
+        cake__reply_failure(&call->reply, err, NULL);
+    if (is_exec)
+        cake__multi_end(cake__session_of(call));
+}
+
+static bool is_last_and_may_block(const cake__resp_call_t *call, const cake__item_t *item)
+{
+    return item->attempt == CAKE__ATTEMPT_FIRST && item->count == 1 &&
+           cake__session_of(call)->state.offset + item->body.len == cake__session_of(call)->in.len &&
+           (cake__call_flags(call) & CMD_BLOCKING) != 0;
+}
+
+bool cake__forward_command(cake__resp_call_t *call)
+{
+    cake__session_t *session = cake__session_of(call);
+    if (session->consistent->forward != NULL &&
+        session->consistent->forward->yielding_command == session->state.commands + 1) {
+        yield_to_blocked_clients(call);
+        return false;
+    }
+    pipeline_fairness_t fairness = {false, false};
+    cake__buf_t buffer = {.alloc = session->context->alloc};
+    cake__item_t item = {.attempt = session->state.blocked_until_ms == 0                  ? CAKE__ATTEMPT_FIRST
+                                    : call->txn->now_ms < session->state.blocked_until_ms ? CAKE__ATTEMPT_RESUMED
+                                                                                          : CAKE__ATTEMPT_FINAL,
+                         .db = session->state.db,
+                         .protocol = session->protocol,
+                         .is_tracked = cake__will_cache(session) && !session->tracking.is_broadcast,
+                         .is_monitored = session->context->interests.counts[CAKE__MONITOR] > 0,
+                         .keeps_idle_times = session->keeps_idle_times,
+                         .author = session->tracking.is_noloop ? cake__author_of(session) : 0,
+                         .script_timeout_ms = (uint64_t)session->context->script_timeout_ms,
+                         .user = cake__slice_str(session->user == NULL ? "" : cake__user_name(session))};
+    if (call->command->role != ROLE_EXEC) {
+        describe_pipeline(call, &item, &buffer, &fairness);
+    } else if (is_transaction_consistent(session) &&
+               session->context->dbs[session->state.db].capabilities.has_dataset &&
+               count_consistent_watches(session) == session->interests.counts[CAKE__WATCHED]) {
+        describe_transaction(session, &item, &buffer);
+    } else {
+        cake__multi_end(session);
+        return !cake__reject(call, "EXECABORT a transaction cannot combine a consistent database with another mode");
+    }
+    if (session->state.blocked_until_ms != 0)
+        item.resume = cake__buf_slice(&session->caller.resume);
+    const int err = buffer.err != 0 ? buffer.err : send_item(session, &item, FORWARD_IN_FLIGHT);
+    cake__buf_free(&buffer);
+    if (err != 0) {
+        reply_unavailable(call, err);
+        return true;
+    }
+    session->consistent->forward->yielding_command =
+        fairness.would_overtake ? session->state.commands + item.count + 1 : 0;
+    if (is_last_and_may_block(call, &item))
+        session->consistent->forward->blocked_ns = cake__deadline_ns(session->context->store->env, BLOCKING_DELAY_MS);
+    return false;
+}
+
+/* ---- Replies ----------------------------------------------------------------------------------------------------- */
+
+/* Returns whether this node may already have reported changes that the result does not include. */
+static bool is_overtaken(const forward_t *forward)
+{
+    return forward->consistent->passed > forward->result.number;
+}
+
+/* A client whose keys cannot be recorded is disconnected, because it would miss their changes. */
+static void add_uses(const forward_t *forward)
+{
+    cake__session_t *session = forward->session;
+    cake__reader_t uses = cake__reader(forward->result.uses.data, forward->result.uses.len);
+    for (cake__key_read_t use; cake__key_read_decode(&uses, &use);) {
+        const cake__interest_kind_t kind = use.is_watched ? CAKE__WATCHED : CAKE__CACHED;
+        const bool is_new = cake__interest_find(session, kind, use.key, use.db) == NULL;
+        cake__interest_t *interest = cake__interest_add(session, kind, use.key, use.db);
+        if (interest == NULL) {
+            session->out.err = CAKE_ENOMEM;
+        } else if (use.is_watched && is_new) {
+            interest->existed = use.exists;
+            interest->version = use.version;
+        } else if (!use.is_watched && is_overtaken(forward)) {
+            cake__invalidate(session->context, use.key, NULL);
+        }
+    }
+}
+
+/* The leader skips commands on the connection, such as CLIENT SETNAME, and leaves a *gap* in the reply of EXEC for
+ * this node to fill. Each gap has an offset in that reply, and the offset of its command in the transaction. */
+static void finish_transaction(const forward_t *forward, size_t reply_start)
+{
+    cake__session_t *session = forward->session;
+    cake__reader_t gaps = cake__reader(forward->result.gaps.data, forward->result.gaps.len);
+    while (cake__reader_left(&gaps) >= 2 * sizeof(uint64_t)) {
+        cake__put_u64(&session->gaps, reply_start + cake__get_u64(&gaps));
+        cake__put_u64(&session->gaps, session->state.multi.from + cake__get_u64(&gaps));
+    }
+    if (session->gaps.err != 0) {
+        session->out.err = session->gaps.err;
+        cake__buf_clear(&session->gaps);
+    }
+    session->state.db = forward->result.db;
+    cake__multi_end(session);
+}
+
+/* Returns true if the command has failed instead. */
+static bool block_command(const forward_t *forward, cake__resp_call_t *call)
+{
+    cake__session_t *session = cake__session_of(call);
+    const bool is_first = session->state.blocked_until_ms == 0;
+    if (is_first &&
+        __builtin_add_overflow(call->txn->now_ms, forward->result.wait_ms, &session->state.blocked_until_ms))
+        session->state.blocked_until_ms = UINT64_MAX;
+    cake__buf_clear(&session->caller.resume);
+    cake__put_bytes(&session->caller.resume, forward->result.resume.data, forward->result.resume.len);
+    if (session->caller.resume.err != 0 || !cake__await_keys(call)) {
+        cake__reply_failure(&call->reply, CAKE_ENOMEM, NULL);
+        return true;
+    }
+    session->blocking.is_requested = call->txn->now_ms < session->state.blocked_until_ms &&
+                                     !(is_first ? is_overtaken(forward) : session->blocking.is_woken);
+    return false;
+}
+
+/* The later commands of a client that has gone must not run without the failed ones. A blocked command of such a
+ * client gets no reply, as in Redis. */
+static bool take_error(forward_t *forward, cake__resp_call_t *call)
+{
+    cake__session_t *session = cake__session_of(call);
+    const bool has_gone = cake__session_has_gone(session);
+    const bool is_last = call->command->role == ROLE_EXEC || --forward->count == 0;
+    forward->stage = is_last ? FORWARD_IDLE : FORWARD_HAS_RESULT;
+    session->blocking.is_requested = has_gone && is_blocked(forward);
+    if (!session->blocking.is_requested)
+        reply_unavailable(call, forward->err);
+    session->closes_after_reply |= is_last && (has_gone || cake__outage_is_stranded(session));
+    return !session->blocking.is_requested;
+}
+
+bool cake__forward_take(cake__resp_call_t *call)
+{
+    cake__session_t *session = cake__session_of(call);
+    forward_t *forward = session->consistent->forward;
+    const bool is_exec = call->command->role == ROLE_EXEC;
+    const size_t reply_start = session->out.len;
+    if (forward->err != 0)
+        return take_error(forward, call);
+    if (cake__reader_left(&forward->replies) == 0) {
+        forward->stage = FORWARD_IDLE;
+        return block_command(forward, call);
+    }
+    const cake_slice_t reply = cake__get_string(&forward->replies, SIZE_MAX);
+    cake__put_bytes(&session->out, reply.data, reply.len);
+    if (cake__runs_scripts(call->command))
+        cake__monitor(call);
+    call->is_error_counted = cake__nested_replay(call, cake__get_string(&forward->traces, SIZE_MAX));
+    if (is_exec)
+        finish_transaction(forward, reply_start);
+    if (cake__reader_left(&forward->replies) == 0 && forward->result.wait_ms == 0) {
+        add_uses(forward);
+        forward->stage = FORWARD_IDLE;
+        cake__buf_reuse(&forward->bytes);
+    }
+    return true;
+}
+
+/* ---- Preparing --------------------------------------------------------------------------------------------------- */
+
+static void use_preparation(forward_t *forward, bool subscribes)
+{
+    cake__consistent_t *consistent = forward->consistent;
+    forward->stage = FORWARD_IDLE;
+    if (forward->err == 0 &&
+        !cake__dataset_status_decode(cake__get_string(&forward->replies, SIZE_MAX), &consistent->status))
+        forward->err = CAKE_ENOMEM;
+    if (subscribes && forward->err != 0)
+        consistent->epoch = 0;
+    else if (subscribes && !cake__has_subscribers(forward->consistent->context))
+        consistent->subscribed_at = cake__max_u64(consistent->subscribed_at, forward->result.number);
+}
+
+/* A node without a replica learns the size of the majority from the leader. */
+static bool reports_status(const cake__resp_call_t *call)
+{
+    const cake__consistent_t *consistent = cake__session_of(call)->context->consistent;
+    return (call->command->role == ROLE_INFO &&
+            (cake__info_includes(call, "keyspace") || cake__info_includes(call, "memory") ||
+             cake__info_includes(call, "stats"))) ||
+           (consistent->context->dbs[cake__session_of(call)->state.db].capabilities.has_dataset &&
+            (call->command->role == ROLE_WAIT || call->command->role == ROLE_WAITAOF) &&
+            cake__executor_quorum(&consistent->executor) == 0);
+}
+
+/* INFO has to work without a majority, so it waits for a leader only while this node hears one. */
+bool cake__forward_prepare(const cake__resp_call_t *call)
+{
+    cake__session_t *session = cake__session_of(call);
+    cake__consistent_t *consistent = session->context->consistent;
+
+    const bool is_consistent = consistent->context->dbs[session->state.db].capabilities.has_dataset;
+    const bool subscribes = is_consistent && call->command->role == ROLE_SUBSCRIBE;
+    if (is_in_stage(session, FORWARD_PREPARED)) {
+        use_preparation(session->consistent->forward, subscribes);
+        return true;
+    }
+    if (!subscribes && !(is_consistent && call->command->role == ROLE_CONFIG) &&
+        !(reports_status(call) && cake__consistent_is_ready(consistent)))
+        return true;
+    cake__buf_t body = {.alloc = consistent->alloc};
+    if (subscribes)
+        cake__subscriptions_anticipate(call, (cake__interest_kind_t)call->command->variant, &body);
+    else if (call->command->role == ROLE_CONFIG)
+        session->context->host->list_shared_settings(call, &body);
+    const cake__item_t item = {subscribes ? CAKE__ITEM_SUBSCRIPTIONS : CAKE__ITEM_SETTINGS,
+                               .body = cake__buf_slice(&body)};
+    const bool is_sent = body.err == 0 && send_item(session, &item, FORWARD_PREPARING) == 0;
+    if (is_sent)
+        session->consistent->forward->is_optional = call->command->role == ROLE_INFO;
+    if (!is_sent && session->consistent->forward != NULL)
+        session->consistent->forward->err = CAKE_ENOMEM;
+    if (subscribes && !is_sent)
+        consistent->epoch = 0;
+    cake__buf_free(&body);
+    return !is_sent;
+}
+
+int cake__forward_error(const cake__session_t *session)
+{
+    return session->consistent->forward == NULL ? CAKE_ENOMEM : session->consistent->forward->err;
+}

@@ -1,0 +1,104 @@
+/* nested.c reports the commands within scripts and transactions to the client's node, for its statistics and MONITOR.
+ *
+ *      trace   for each command: u8 outcome | the beginning of its reply if that is an error | varint count | words
+ *
+ * Unless the node has a monitor, the only word is the name of the command.
+ *
+ * A last entry can report how long the whole unit ran on the leader, for the slow log. Its words are an empty name and
+ * the nanoseconds as a u64. Older nodes skip that entry, like any command that they do not know. */
+#include "resp/modes/consistent/runner.h"
+
+#define TRACE_MAX   (64u << 10) /* The commands after this many bytes are not reported. */
+#define ERROR_BYTES 16u
+
+void cake__nested_record(const cake__resp_call_t *call, bool is_rejected, size_t reply_start)
+{
+    if (call->argc == 0)
+        return;
+    cake__runner_t *runner = cake__runner_of(call);
+    const cake__buf_t *out = call->reply.out;
+    const bool is_error = out->len > reply_start && out->data[reply_start] == '-';
+    const size_t count = runner->is_monitored ? call->argc : 1;
+    if (runner->trace.len >= TRACE_MAX)
+        return;
+    cake__put_u8(&runner->trace, is_rejected);
+    cake__put_string(&runner->trace, is_error ? cake__slice(out->data + reply_start,
+                                                            (size_t)cake__min_u64(out->len - reply_start, ERROR_BYTES))
+                                              : cake__slice(NULL, 0));
+    cake__put_varint(&runner->trace, count);
+    for (size_t i = 0; i < count; i++)
+        cake__put_string(&runner->trace,
+                         cake__slice(call->argv[i].data, (size_t)cake__min_u64(call->argv[i].len, TRACE_MAX)));
+}
+
+void cake__nested_record_duration(cake__runner_t *runner, uint64_t start_ns)
+{
+    const uint64_t ns = cake__now_ns(runner->context.store->env) - start_ns;
+    if (ns < CAKE_NS_PER_MS)
+        return;
+    cake__put_u8(&runner->trace, false);
+    cake__put_string(&runner->trace, cake__slice(NULL, 0));
+    cake__put_varint(&runner->trace, 2);
+    cake__put_string(&runner->trace, cake__slice(NULL, 0));
+    cake__put_varint(&runner->trace, sizeof ns);
+    cake__put_u64(&runner->trace, ns);
+}
+
+/* cake__count_command measures a command from step.now_ns, so an earlier start adds the leader's time to it. */
+static void add_duration(cake__resp_context_t *context, cake__reader_t args)
+{
+    (void)cake__get_string(&args, 0);
+    if (cake__get_varint(&args) == sizeof(uint64_t))
+        context->phase.now_ns -= cake__get_u64(&args);
+}
+
+/* A monitor shows "lua" as the origin of a command whose reply does not go to the connection. */
+static void show_command(const cake__resp_call_t *outer, const cake__command_t *command, cake__reader_t args,
+                         size_t count)
+{
+    cake_slice_t *all = cake__calloc(outer->txn->alloc, count, sizeof *all);
+    cake__resp_call_t call = *outer;
+    for (size_t i = 0; all != NULL && i < count; i++)
+        all[i] = cake__get_string(&args, SIZE_MAX);
+    call.command = command;
+    call.argv = all;
+    call.argc = count;
+    call.reply.out = cake__session_of(outer)->state.is_in_multi ? outer->reply.out : NULL;
+    if (all != NULL)
+        cake__monitor(&call);
+    cake__free(outer->txn->alloc, all);
+}
+
+bool cake__nested_replay(const cake__resp_call_t *call, cake_slice_t trace)
+{
+    cake__resp_context_t *context = cake__session_of(call)->context;
+    cake__reader_t reader = cake__reader(trace.data, trace.len);
+    bool has_failed = false;
+    while (cake__reader_left(&reader) > 0) {
+        const bool is_rejected = cake__get_u8(&reader) != 0;
+        const cake_slice_t error = cake__get_string(&reader, ERROR_BYTES);
+        const uint64_t count = cake__get_varint(&reader);
+        const cake__reader_t args = reader;
+        const cake_slice_t name = cake__get_string(&reader, SIZE_MAX);
+        cake__command_slot_t *slot = cake__command_slot_find(&context->runtime.table, name);
+        for (uint64_t i = 1; i < count && reader.err == 0; i++)
+            (void)cake__get_string(&reader, SIZE_MAX);
+        if (reader.err != 0 || count == 0)
+            break;
+        if (name.len == 0) {
+            add_duration(context, args);
+            continue;
+        }
+        has_failed =
+            cake__count_error(context, &(cake__buf_t){.data = (uint8_t *)(uintptr_t)error.data, .len = error.len}, 0);
+        if (slot == NULL)
+            continue;
+        cake__stat_add(is_rejected ? &slot->rejected : &slot->calls, 1);
+        cake__stat_add(&slot->failed, !is_rejected && has_failed);
+        context->statistics.commands += !is_rejected;
+        cake__session_of(call)->nested_commands += !is_rejected && !cake__session_of(call)->state.is_in_multi;
+        if (!is_rejected && context->interests.counts[CAKE__MONITOR] > 0)
+            show_command(call, slot->command, args, (size_t)count);
+    }
+    return has_failed;
+}

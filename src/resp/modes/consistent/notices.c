@@ -1,0 +1,165 @@
+/* notices.c turns committed effects into news for the clients of this node: changed keys and published messages. */
+#include "resp/session/tracking.h"
+#include "resp/modes/consistent/consistent.h"
+#include "types/dataset/dataset.h"
+#include "resp/session/changes.h"
+
+#define BACKLOG_MAX    (64u << 20)
+#define CLIENT_ID_BITS 48u
+
+/* A step that reads may be adding interests at this moment. */
+static bool may_await_keys(const cake__consistent_t *consistent)
+{
+    const size_t *counts = consistent->context->interests.counts;
+    return consistent->context->phase.is_reading ||
+           counts[CAKE__AWAITED] + counts[CAKE__TRACKER] + counts[CAKE__CACHED] > 0;
+}
+
+static void note_messages(cake__consistent_t *consistent, cake_slice_t messages)
+{
+    const bool is_full = consistent->messages.len > BACKLOG_MAX;
+    if (!is_full)
+        cake__put_bytes(&consistent->messages, messages.data, messages.len);
+    consistent->has_lost_messages |= is_full || consistent->messages.err != 0;
+}
+
+uint64_t cake__author_of(const cake__session_t *session)
+{
+    return (uint64_t)session->context->store->node->id << CLIENT_ID_BITS | session->id;
+}
+
+/* Returns the ID of the local client that has marked the effects up to the next commit, or 0. */
+static uint64_t find_author(const cake__consistent_t *consistent, cake__reader_t reader, cake__effect_t effect)
+{
+    while (consistent->context->interests.counts[CAKE__TRACKER] > 0 && cake__effect_read(&reader, &effect) &&
+           effect.type != CAKE__EFFECT_COMMIT) {
+        if (effect.type == CAKE__EFFECT_AUTHOR && effect.version >> CLIENT_ID_BITS == consistent->store->node->id)
+            return effect.version & ((UINT64_C(1) << CLIENT_ID_BITS) - 1);
+    }
+    return 0;
+}
+
+static void note_key(cake__consistent_t *consistent, uint64_t db, cake_slice_t key, uint64_t author_id)
+{
+    if (db == CAKE__DATASET_META || consistent->has_replaced_keys)
+        return;
+    /* The change counts as a rewrite, because the leader checks the watched keys. */
+    cake__changed_encode(&(cake__changed_t){key, (unsigned)db, .is_rewrite = true, .author_id = author_id},
+                         &consistent->changes);
+    consistent->has_replaced_keys = consistent->changes.err != 0 || consistent->changes.len > BACKLOG_MAX;
+}
+
+static void note_effects(cake__consistent_t *consistent, cake_slice_t effects, bool wants_keys, bool wants_messages)
+{
+    cake__reader_t reader = cake__reader(effects.data, effects.len);
+    cake__effect_t effect = {0};
+    const void *last_key = NULL;
+    for (uint64_t author_id = find_author(consistent, reader, effect); cake__effect_read(&reader, &effect);) {
+        if (effect.type == CAKE__EFFECT_MESSAGE && wants_messages)
+            note_messages(consistent, effect.value);
+        if (effect.type == CAKE__EFFECT_COMMIT) {
+            author_id = find_author(consistent, reader, effect);
+            last_key = NULL;
+        }
+        if (!wants_keys || effect.type == CAKE__EFFECT_MESSAGE || effect.type == CAKE__EFFECT_COMMIT ||
+            effect.type == CAKE__EFFECT_AUTHOR)
+            continue;
+        if (effect.type == CAKE__EFFECT_RENAME)
+            note_key(consistent, effect.other_db, effect.name, author_id);
+        if (effect.type == CAKE__EFFECT_FLUSH || effect.type == CAKE__EFFECT_SWAP)
+            consistent->has_replaced_keys = true;
+        else if (effect.key.data != last_key)
+            note_key(consistent, effect.db, effect.key, author_id);
+        last_key = effect.key.data;
+    }
+}
+
+void cake__notices_reset(cake__executor_t *executor)
+{
+    cake__consistent_t *consistent = CAKE_CONTAINER_OF(executor, cake__consistent_t, executor);
+    consistent->noted = consistent->passed = consistent->subscribed_at = consistent->epoch = 0;
+    consistent->has_replaced_keys = consistent->has_lost_messages = consistent->has_notices = true;
+    cake__resp_context_request_step(consistent->context);
+}
+
+bool cake__notices_are_wanted(cake__executor_t *executor)
+{
+    const cake__consistent_t *consistent = CAKE_CONTAINER_OF(executor, cake__consistent_t, executor);
+    return may_await_keys(consistent) || cake__has_subscribers(consistent->context);
+}
+
+void cake__notices_skip(cake__executor_t *executor, uint64_t number)
+{
+    cake__consistent_t *consistent = CAKE_CONTAINER_OF(executor, cake__consistent_t, executor);
+    if (number <= consistent->noted)
+        return;
+    consistent->noted = number;
+    if (may_await_keys(consistent))
+        consistent->has_replaced_keys = true;
+    else
+        consistent->passed = number;
+    consistent->has_lost_messages |= number > consistent->subscribed_at && cake__has_subscribers(consistent->context);
+    if (!consistent->has_replaced_keys && !consistent->has_lost_messages)
+        return;
+    consistent->has_notices = true;
+    cake__resp_context_request_step(consistent->context);
+}
+
+void cake__notices_note(cake__executor_t *executor, uint64_t number, cake_slice_t effects)
+{
+    cake__consistent_t *consistent = CAKE_CONTAINER_OF(executor, cake__consistent_t, executor);
+    const bool wants_keys = may_await_keys(consistent);
+    const bool wants_messages = number > consistent->subscribed_at && cake__has_subscribers(consistent->context);
+    if (number <= consistent->noted)
+        return;
+    cake__notices_skip(executor, number - 1);
+    consistent->noted = number;
+    if (!wants_keys)
+        consistent->passed = number;
+    if (!wants_keys && !wants_messages)
+        return;
+    note_effects(consistent, effects, wants_keys, wants_messages);
+    consistent->has_notices = true;
+    cake__resp_context_request_step(consistent->context);
+}
+
+void cake__notices_publish(cake__consistent_t *consistent, cake_slice_t channel, cake_slice_t text)
+{
+    cake__message_encode(&(cake__message_t){CAKE__CHANNEL, channel, text, .db = CAKE__NO_DB}, &consistent->messages);
+    consistent->has_lost_messages |= consistent->messages.err != 0;
+    consistent->has_notices = true;
+    cake__resp_context_request_step(consistent->context);
+}
+
+/* In Redis, a subscriber loses messages only together with its connection. Clients rely on that to resynchronize. */
+static void disconnect_subscribers(cake__consistent_t *consistent)
+{
+    CAKE_LIST_FOR_EACH(link, &consistent->context->sessions)
+    {
+        cake__session_t *session = CAKE_CONTAINER_OF(link, cake__session_t, link);
+        if (cake__subscriptions(session) > 0 && consistent->context->dbs[session->state.db].capabilities.has_dataset &&
+            !session->is_closing)
+            cake__session_disconnect(session, "this node has missed messages of the consistent databases");
+    }
+}
+
+void cake__notices_deliver(cake__consistent_t *consistent)
+{
+    if (!consistent->has_notices)
+        return;
+    consistent->has_notices = false;
+    if (consistent->changes.len > 0 && consistent->changes.err == 0)
+        cake__changes_deliver(consistent->context, cake__buf_slice(&consistent->changes));
+    if (consistent->has_replaced_keys)
+        cake__changes_touch_all(consistent->context, consistent->dbs, false);
+    else if (consistent->has_stale_caches)
+        cake__invalidate_all(consistent->context);
+    if (consistent->has_lost_messages)
+        disconnect_subscribers(consistent);
+    if (consistent->messages.err == 0)
+        cake__messages_deliver(consistent->context, cake__buf_slice(&consistent->messages), false);
+    cake__buf_reuse(&consistent->changes);
+    cake__buf_reuse(&consistent->messages);
+    consistent->has_replaced_keys = consistent->has_stale_caches = consistent->has_lost_messages = false;
+    consistent->passed = consistent->noted;
+}

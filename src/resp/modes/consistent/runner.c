@@ -1,0 +1,587 @@
+#include "resp/modes/consistent/runner.h"
+
+#include "group/wire.h"
+#include "resp/session/rights.h"
+#include "resp/commands/listing.h"
+#include "resp/scripts/stored.h"
+#include "resp/session/events.h"
+#include "resp/session/multi.h"
+
+#define LOOP_BUDGET    30000u     /* This many operations on the dataset take a few milliseconds. */
+#define LOOP_BYTES     (4u << 20) /* A longer item runs on a worker. */
+#define KEYS_PER_UNIT  1000u
+#define REPLY_MAX      (128u << 20)
+#define TRACES_MAX     (16u << 20) /* Further nested commands of an item are not reported. */
+#define SETTING_RECORD "setting/0"
+#define SMALL_GROWTH   (64u << 10)
+#define ENTRY_BATCHES  8u /* Effects of this many batches fill a log entry. */
+
+_Static_assert(ENTRY_BATCHES *CAKE__GROUP_BATCH_BYTES + CAKE__EFFECTS_MAX + CAKE__UNREAD_MAX + REPLY_MAX + TRACES_MAX <
+                   CAKE__GROUP_OUTCOME_MAX - CAKE__GROUP_BATCH_BYTES,
+               "the last unit of a request must fit into its log entry");
+
+/* ---- Units ------------------------------------------------------------------------------------------------------- */
+
+void cake__runner_begin_unit(cake__runner_t *runner)
+{
+    cake__txn_t *txn = &runner->context.txn;
+    runner->direct.command_start = runner->direct.effects.bytes.len;
+    runner->direct.budget = runner->given_budget = runner->is_on_worker ? SIZE_MAX : runner->loop_budget;
+    runner->direct.db = runner->session.state.db;
+    runner->earlier_writes = runner->direct.changes - runner->direct.expiries;
+    runner->direct.full_disk = runner->direct.command_start >= runner->room_bytes ? runner->full_disk : NULL;
+    runner->earlier_bytes = runner->full_disk == NULL ? 0 : cake__dataset_bytes(runner->direct.dataset);
+    runner->author = 0;
+    txn->err = 0;
+    txn->problem = NULL;
+}
+
+/* A command that may add data never starts on a full disk. Other commands, such as EXPIRE or a script that is cached,
+ * may add a little, because clients need them to delete data. */
+void cake__runner_check_room(cake__runner_t *runner)
+{
+    const cake__direct_t *direct = &runner->direct;
+    if (runner->full_disk == NULL)
+        return;
+    const uint64_t bytes = cake__dataset_bytes(direct->dataset);
+    const uint64_t growth = bytes - cake__min_u64(bytes, runner->earlier_bytes);
+    if (growth > SMALL_GROWTH && cake__max_u64(growth, direct->effects.bytes.len) > runner->room_bytes)
+        cake__direct_reject_growth(&runner->context.txn, runner->full_disk);
+}
+
+int cake__runner_end_unit(cake__runner_t *runner)
+{
+    cake__direct_t *direct = &runner->direct;
+    cake__txn_t *txn = &runner->context.txn;
+    cake__buf_t *messages = &runner->context.messages;
+    const uint64_t version = cake__max_u64(direct->dataset->version + 1, runner->first_version);
+    runner->work += runner->given_budget - direct->budget;
+    direct->budget = SIZE_MAX;
+    if (messages->len > 0)
+        cake__direct_change(txn, (cake__effect_t){CAKE__EFFECT_MESSAGE, .value = cake__buf_slice(messages)});
+    if (direct->effects.bytes.len > direct->command_start && runner->author != 0)
+        cake__direct_change(txn, (cake__effect_t){CAKE__EFFECT_AUTHOR, .version = runner->author});
+    if (direct->effects.bytes.len > direct->command_start)
+        cake__direct_change(txn, (cake__effect_t){CAKE__EFFECT_COMMIT, .version = version});
+    cake__buf_reuse(messages);
+    if (txn->err != 0) {
+        cake__dataset_roll_back(direct->dataset);
+        cake__effect_writer_truncate(&direct->effects, direct->command_start);
+    }
+    return txn->err;
+}
+
+void cake__runner_notify(cake__runner_t *runner, char class, const char *event, cake_slice_t key)
+{
+    cake__resp_call_t call = cake__call_of(&runner->session, NULL, 0);
+    cake__notify(&call, class, event, key);
+}
+
+static void on_expired(cake__direct_t *direct, cake_slice_t key, bool are_fields)
+{
+    cake__runner_t *runner = CAKE_CONTAINER_OF(direct, cake__runner_t, direct);
+    runner->status.expired_keys += !are_fields;
+    runner->author = 0;
+    cake__runner_notify(runner, are_fields ? 'h' : 'x', are_fields ? "hexpired" : "expired", key);
+    if (are_fields && cake__dataset_find(direct->dataset, direct->db, key) == NULL)
+        cake__runner_notify(runner, 'g', "del", key);
+}
+
+/* ---- Commands ---------------------------------------------------------------------------------------------------- */
+
+/* A version outside the current history belongs to commands that a rescue or a deletion of the group has lost. */
+static void check_watches(cake__runner_t *runner, cake_slice_t watches)
+{
+    cake__reader_t reader = cake__reader(watches.data, watches.len);
+    for (cake__key_read_t watch; cake__key_read_decode(&reader, &watch);) {
+        runner->direct.db = watch.db;
+        const bool exists = cake__direct_peek(&runner->context.txn, watch.key) != NULL;
+        runner->session.is_watch_broken |=
+            exists != watch.exists || watch.version < runner->first_version ||
+            watch.version > runner->direct.dataset->version ||
+            cake__dataset_has_changed(runner->direct.dataset, watch.db, watch.key, watch.version, watch.exists);
+    }
+    runner->direct.db = runner->session.state.db;
+}
+
+static bool needs_no_memory(const cake__resp_call_t *call)
+{
+    return call->command == NULL || !cake__may_grow(call->command);
+}
+
+static void store_settings(cake__runner_t *runner, cake_slice_t body);
+
+static void run_transaction(cake__runner_t *runner, const cake__item_t *item, cake__resp_call_t *call)
+{
+    cake__session_t *session = &runner->session;
+    check_watches(runner, item->watches);
+    cake__put_bytes(&session->queued, item->body.data, item->body.len);
+    cake__txn_fail(call->txn, session->queued.err);
+    session->state.is_in_multi = true;
+    session->state.multi = (cake__multi_t){.count = (size_t)item->count};
+    if (runner->direct.is_full && !cake__multi_all(session, needs_no_memory)) {
+        cake__reply_error(&call->reply, "EXECABORT Transaction discarded because of: " CAKE__OVER_MAXMEMORY);
+    } else {
+        cake__multi_exec(call);
+        if (!session->is_watch_broken)
+            store_settings(runner, item->settings);
+    }
+    session->state.is_in_multi = false;
+    session->is_watch_broken = false;
+    cake__buf_reuse(&session->queued);
+}
+
+/* A node may report that a command without effects has not run, even if the leader has run it. */
+static void run_command(cake__runner_t *runner, cake__resp_call_t *call)
+{
+    if (call->command == NULL || cake__has_flag(call, CMD_ON_LOOP) || call->command->role == ROLE_EXEC)
+        cake__reply_error(&call->reply, "ERR the leader of the consistent databases does not know this command");
+    else if (cake__command_admit(call))
+        call->command->run(call);
+    if (cake__runner_has_written(runner) && cake__has_no_effects(call->command))
+        cake__txn_refuse(call->txn, "a read-only command has tried to write");
+}
+
+/* Runs a command, or the transaction of the item if there are no words. Returns false if it is postponed. */
+static bool run_unit(cake__runner_t *runner, const cake__item_t *item, const cake_slice_t *args, size_t count)
+{
+    cake__session_t *session = &runner->session;
+    cake__resp_call_t call = cake__call_of(session, args, count);
+    const unsigned db = session->state.db;
+    /* LOOP_BUDGET moves any other slow command to a worker, so the fast commands need not read the clock. */
+    const bool may_be_slow = runner->is_on_worker || call.command == NULL || cake__runs_scripts(call.command);
+    const uint64_t start_ns = may_be_slow ? cake__now_ns(runner->context.store->env) : 0;
+    runner->direct.is_full = !cake__upkeep_evict(runner);
+    if (cake__runner_is_entry_full(runner) || runner->direct.dataset->is_broken)
+        return false;
+    cake__runner_begin_unit(runner);
+    runner->author = item->author;
+    if (args == NULL)
+        run_transaction(runner, item, &call);
+    else
+        run_command(runner, &call);
+    cake__listing_drop(&session->caller.listing);
+    if (session->out.err == CAKE_ETOOBIG)
+        cake__txn_refuse(call.txn, "the reply would exceed 128 MiB: request the data in smaller parts");
+    cake__txn_fail(call.txn, session->out.err != 0 ? session->out.err : session->caller.resume.err);
+    cake__runner_check_room(runner);
+    if (runner->is_split && cake__runner_has_written(runner))
+        cake__txn_fail(call.txn, CAKE_EUNAVAILABLE);
+    const int err = cake__runner_end_unit(runner);
+    const bool needs_worker = err == CAKE__PAUSED || cake__needs_script_thread(session);
+    if (err == 0) {
+        if (may_be_slow)
+            cake__nested_record_duration(runner, start_ns);
+        (void)cake__upkeep_evict(runner);
+        return true;
+    }
+    cake__buf_reuse(&runner->trace);
+    cake__buf_reuse(&session->out);
+    cake__buf_clear(&session->gaps);
+    cake__interests_end(session, CAKE__WATCHED);
+    session->state.db = db;
+    session->blocking.is_requested = false;
+    session->slow_command = 0;
+    if (needs_worker)
+        return false;
+    if (may_be_slow)
+        cake__nested_record_duration(runner, start_ns);
+    if (runner->is_split && err == CAKE_EUNAVAILABLE)
+        cake__reply_error(&call.reply, "MISCONF " CAKE__SPLIT_PROBLEM);
+    else
+        cake__reply_failure(&call.reply, err, call.txn->problem);
+    return true;
+}
+
+static void keep_reply(cake__runner_t *runner)
+{
+    const bool has_trace = runner->trace.err == 0 && runner->traces.len + runner->trace.len <= TRACES_MAX;
+    cake__put_string(&runner->traces, cake__slice(runner->trace.data, has_trace ? runner->trace.len : 0));
+    cake__buf_reuse(&runner->trace);
+    cake__put_string(&runner->replies, cake__buf_slice(&runner->session.out));
+    if (runner->session.out.err != 0)
+        runner->replies.err = runner->session.out.err;
+    cake__buf_reuse(&runner->session.out);
+}
+
+/* Prefetches the first keys of the next commands. Returns the length of those commands. */
+static size_t prefetch_keys(const cake__key_table_t *table, cake_slice_t commands)
+{
+    cake_slice_t keys[CAKE__PREFETCHED_KEYS], args[CAKE__RESP_PEEKED];
+    size_t count = 0, at = 0;
+    for (size_t len = 1; count < CAKE__PREFETCHED_KEYS && len > 0; at += len) {
+        len = cake__resp_peek(cake__slice((const uint8_t *)commands.data + at, commands.len - at), args);
+        keys[count] = args[1];
+        count += len > 0;
+    }
+    cake__key_table_prefetch(table, keys, count);
+    return at;
+}
+
+/* Returns false if the first command is postponed. A worker runs only one command. */
+static bool run_pipeline(cake__runner_t *runner, const cake__item_t *item)
+{
+    static const cake__resp_limits_t limits = {CAKE__RESP_ARGS_MAX, UINT32_MAX, UINT32_MAX, false};
+    cake__session_t *session = &runner->session;
+    cake__resp_request_t *request = &session->request;
+    const uint8_t *body = item->body.data;
+    for (size_t at = 0, prefetched = 0, used; at < item->body.len; at += used) {
+        const cake__key_table_t *table = &runner->direct.dataset->dbs[session->state.db]->objects;
+        const cake_slice_t left = cake__slice(body + at, item->body.len - at);
+        if (at >= prefetched && item->count > 1 && cake__key_table_is_large(table))
+            prefetched = at + prefetch_keys(table, left);
+        const int err = cake__resp_read(request, &limits, left, &used);
+        if (err != 0 || request->argc == 0) {
+            const cake__reply_t reply = cake__reply_to(session);
+            cake__resp_free(request);
+            *request = (cake__resp_request_t){.alloc = runner->context.alloc};
+            if (at > 0)
+                break;
+            cake__reply_failure(&reply, err == CAKE_ENOMEM ? err : CAKE_EPARSE, NULL);
+            keep_reply(runner);
+            break;
+        }
+        if (!run_unit(runner, item, request->argv, request->argc))
+            return at > 0;
+        if (session->blocking.is_requested)
+            break;
+        keep_reply(runner);
+        session->state.blocked_until_ms = 0;
+        cake__buf_clear(&session->caller.resume);
+        if (runner->is_on_worker || runner->work >= runner->loop_budget || runner->replies.len >= CAKE__UNREAD_MAX ||
+            runner->replies.err != 0 || runner->direct.dataset->is_broken)
+            break;
+    }
+    return true;
+}
+
+static void list_uses(cake__runner_t *runner, cake__interest_kind_t kind)
+{
+    CAKE_LIST_FOR_EACH(link, &runner->session.interests.lists[kind])
+    {
+        const cake__interest_t *interest = cake__interest_of_session(link);
+        cake__key_read_encode(&(cake__key_read_t){kind == CAKE__WATCHED, interest->existed, (unsigned)interest->db,
+                                                  runner->direct.dataset->version, interest->topic->name},
+                              &runner->uses);
+    }
+    cake__interests_end(&runner->session, kind);
+}
+
+/* Returns false if the item is postponed. */
+static bool run_for_client(cake__runner_t *runner, const cake__item_t *item)
+{
+    static const uint64_t waits_until_ms[] = {[CAKE__ATTEMPT_RESUMED] = UINT64_MAX, [CAKE__ATTEMPT_FINAL] = 1};
+    cake__resp_context_t *context = &runner->context;
+    cake__session_t *session = &runner->session;
+    const cake__reply_t reply = {&session->out, session->protocol = item->protocol};
+    bool has_run = true;
+    context->script_timeout_ms = (int64_t)cake__max_u64(item->script_timeout_ms, runner->script_timeout_ms);
+    runner->script.threshold_ms = item->script_timeout_ms;
+    context->users = item->user.len == 0 ? NULL : runner->users;
+    session->user = context->users == NULL ? NULL : cake_users_find(context->users, item->user);
+    session->tracking.is_on = item->is_tracked;
+    runner->is_monitored = item->is_monitored;
+    session->state.blocked_until_ms = waits_until_ms[item->attempt];
+    cake__put_bytes(&session->caller.resume, item->resume.data, item->resume.len);
+    if (item->user.len > 0 && session->user == NULL)
+        cake__reply_error(&reply, "NOPERM the leader of the consistent databases does not have the user '%.*s'",
+                          CAKE__QUOTED(item->user));
+    else if (!context->dbs[item->db].exists)
+        cake__reply_error(&reply, "MISCONF database %u is not consistent on the leader; the command has not run",
+                          item->db);
+    else
+        has_run = item->type == CAKE__ITEM_COMMANDS ? run_pipeline(runner, item) : run_unit(runner, item, NULL, 0);
+    if (!session->blocking.is_requested && (session->out.len > 0 || session->out.err != 0))
+        keep_reply(runner);
+    list_uses(runner, CAKE__WATCHED);
+    list_uses(runner, CAKE__CACHED);
+    context->users = NULL;
+    return has_run;
+}
+
+/* ---- Other items ------------------------------------------------------------------------------------------------- */
+
+static cake_slice_t setting_record(uint64_t setting, char name[sizeof SETTING_RECORD])
+{
+    memcpy(name, SETTING_RECORD, sizeof SETTING_RECORD);
+    name[sizeof SETTING_RECORD - 2] = (char)('0' + setting);
+    return cake__slice(name, sizeof SETTING_RECORD - 1);
+}
+
+static void read_settings(const cake__runner_t *runner, const cake__dataset_t *dataset, uint64_t *settings)
+{
+    char name[sizeof SETTING_RECORD];
+    for (size_t i = 0; i < CAKE__SETTINGS; i++) {
+        const cake__object_t *record = cake__dataset_find(dataset, CAKE__DATASET_META, setting_record(i, name));
+        const cake_slice_t value = record == NULL ? cake__slice(NULL, 0) : cake__object_string(record);
+        settings[i] = value.len == 8 ? cake__load_le(value.data, 8) : runner->defaults[i];
+    }
+}
+
+void cake__runner_describe(const cake__runner_t *runner, const cake__dataset_t *dataset, cake__dataset_status_t *status)
+{
+    read_settings(runner, dataset, status->settings);
+    for (unsigned db = 0; db < CAKE_REDIS_DBS_MAX; db++) {
+        status->keys[db] = dataset->dbs[db]->by_name.count;
+        status->expiring[db] = dataset->dbs[db]->by_due.count;
+    }
+    status->bytes = cake__dataset_bytes(dataset);
+    status->changes = dataset->unsaved_count;
+    status->scripts = cake__stored_scripts_count(dataset);
+}
+
+/* The context needs the settings for its clock, for keyspace events, and for INFO in a script. */
+static void load_settings(cake__runner_t *runner)
+{
+    runner->context.txn.now_ms = cake__import_clock_now(runner->direct.dataset, runner->wall_ms);
+    read_settings(runner, runner->direct.dataset, runner->status.settings);
+
+    runner->context.events = (unsigned)runner->status.settings[CAKE__SETTING_EVENTS];
+}
+
+static void store_settings(cake__runner_t *runner, cake_slice_t body)
+{
+    char name[sizeof SETTING_RECORD];
+    uint8_t value[8];
+    for (cake__reader_t reader = cake__reader(body.data, body.len); cake__reader_left(&reader) > 0;) {
+        const uint64_t setting = cake__get_varint(&reader);
+        cake__store_le(value, cake__get_varint(&reader), sizeof value);
+        if (reader.err == 0 && setting == CAKE__SETTING_IMPORT_CLOCK)
+            cake__import_clock_store(runner, cake__load_le(value, sizeof value));
+        else if (reader.err == 0 && setting < CAKE__SETTINGS)
+            cake__raw_put(&runner->context.txn, setting_record(setting, name), cake__slice(value, sizeof value));
+        else
+            return;
+    }
+}
+
+/* The item has no reply if it has failed. */
+static void run_for_node(cake__runner_t *runner, const cake__item_t *item)
+{
+    const cake__dataset_t *dataset = runner->direct.dataset;
+    cake__dataset_status_t *status = &runner->status;
+    cake__runner_begin_unit(runner);
+    runner->direct.budget = runner->given_budget = SIZE_MAX;
+    if (item->type == CAKE__ITEM_SETTINGS)
+        store_settings(runner, item->body);
+    else if (item->type == CAKE__ITEM_SUBSCRIPTIONS)
+        cake__subscriptions_store(&runner->context.txn, item->body);
+    else
+        cake__upkeep_expire(runner);
+    if (cake__runner_end_unit(runner) != 0)
+        return;
+    load_settings(runner);
+    (void)cake__upkeep_evict(runner);
+    cake__runner_describe(runner, dataset, status);
+    status->keyspace_hits = runner->context.statistics.keyspace_hits;
+    status->keyspace_misses = runner->context.statistics.keyspace_misses;
+    cake__dataset_status_encode(status, &runner->session.out);
+    keep_reply(runner);
+}
+
+/* ---- Items ------------------------------------------------------------------------------------------------------- */
+
+static void begin_request(cake__runner_t *runner, const cake__execution_t *execution)
+{
+    cake__resp_context_t *context = &runner->context;
+    runner->direct.dataset = execution->state;
+    runner->is_on_worker = context->phase.is_on_script_thread = execution->is_on_worker;
+    runner->is_split = execution->is_split;
+    runner->full_disk = execution->full_disk;
+    runner->room_bytes = execution->room_bytes;
+    runner->work = 0;
+    runner->first_version = 0;
+    runner->entry_bytes = ENTRY_BATCHES * execution->batch_bytes;
+    context->phase.now_ns = cake__now_ns(context->store->env);
+    runner->wall_ms = cake__wall_ms(context->store->env);
+    load_settings(runner);
+}
+
+static void write_result(const cake__runner_t *runner, const cake__execution_t *execution)
+{
+    const cake__session_t *session = &runner->session;
+    const uint64_t until_ms =
+        session->blocking.is_requested ? session->state.blocked_until_ms : runner->context.txn.now_ms;
+    const cake__item_result_t result = {.number = execution->number,
+                                        .db = session->state.db,
+                                        .wait_ms = until_ms - runner->context.txn.now_ms,
+                                        .uses = cake__buf_slice(&runner->uses),
+                                        .resume = cake__buf_slice(&session->caller.resume),
+                                        .gaps = cake__buf_slice(&session->gaps),
+                                        .traces = cake__buf_slice(&runner->traces),
+                                        .replies = cake__buf_slice(&runner->replies)};
+    cake__item_result_encode(&result, execution->result);
+    if (runner->replies.err != 0 || runner->uses.err != 0)
+        execution->result->err = CAKE_ENOMEM;
+}
+
+static bool run_item(cake__runner_t *runner, const cake__execution_t *execution, const cake__item_t *item)
+{
+    cake__session_t *session = &runner->session;
+    cake__buf_t *const buffers[] = {&runner->replies, &runner->traces,         &runner->uses,
+                                    &session->out,    &session->caller.resume, &session->gaps};
+    const locale_t locale = uselocale(runner->context.c_locale);
+    bool has_run = true;
+    session->state.db = item->db;
+    runner->direct.keeps_idle_times = item->keeps_idle_times;
+    session->blocking.is_requested = false;
+    runner->direct.effects = (cake__effect_writer_t){.bytes = *execution->effects};
+    if (execution->history != 0 && runner->first_version == 0 && !cake__history_enter(runner, execution->history))
+        has_run = false;
+    else if (item->type == CAKE__ITEM_COMMANDS || item->type == CAKE__ITEM_TRANSACTION)
+        has_run = run_for_client(runner, item);
+    else if (item->type != CAKE__ITEM_REQUEST)
+        run_for_node(runner, item);
+    else if ((has_run = cake__request_run(runner, item, &session->out)))
+        keep_reply(runner);
+    if (item->settings.len > 0)
+        load_settings(runner);
+    *execution->effects = runner->direct.effects.bytes;
+    (void)uselocale(locale);
+    write_result(runner, execution);
+    for (size_t i = 0; i < CAKE_COUNT_OF(buffers); i++)
+        cake__buf_reuse(buffers[i]);
+    return has_run;
+}
+
+cake__execution_outcome_t cake__runner_execute(cake__runner_t *runner, const cake__execution_t *execution)
+{
+    cake__item_t item;
+    if (execution->is_first)
+        begin_request(runner, execution);
+    if (!cake__item_decode(execution->item, &item))
+        return CAKE__EXECUTED;
+    cake__dataset_pin(runner->direct.dataset, execution->item);
+    const bool has_run =
+        (execution->is_on_worker || (runner->work < runner->loop_budget && item.body.len < LOOP_BYTES)) &&
+        run_item(runner, execution, &item);
+    cake__dataset_pin(runner->direct.dataset, cake__slice(NULL, 0));
+    return runner->direct.dataset->is_broken ? CAKE__STATE_BROKEN : has_run ? CAKE__EXECUTED : CAKE__POSTPONED;
+}
+
+/* ---- The mode of the runner's databases -------------------------------------------------------------------------- */
+
+/* Counts the keys of a read command as hits or misses, before the command runs. */
+static void count_lookups(const cake__resp_call_t *call)
+{
+    cake__statistics_t *statistics = &cake__session_of(call)->context->statistics;
+    const cake__direct_t *direct = call->txn->direct;
+    if (!cake__only_reads(call->command))
+        return;
+    const cake__key_table_t *table = &direct->dataset->dbs[direct->db]->objects;
+    if (call->command->keys[0].last == -1 && call->argc > 2 && cake__key_table_is_large(table))
+        cake__key_table_prefetch(table, call->argv + 1, (size_t)cake__min_u64(call->argc - 1, CAKE__PREFETCHED_KEYS));
+    for (size_t at = 0; (at = cake__next_key(call, at)) != 0;) {
+        const cake__object_t *object = cake__dataset_find(direct->dataset, direct->db, call->argv[at]);
+        const bool is_hit = object != NULL && (object->expires_ms == 0 || object->expires_ms > call->txn->now_ms);
+        cake__stat_add(is_hit ? &statistics->keyspace_hits : &statistics->keyspace_misses, 1);
+    }
+}
+
+/* As in Redis, a script that has begun to write may finish even if memory is full. A full disk undoes the whole
+ * script or transaction instead. */
+static bool admit_to_dataset(cake__resp_call_t *call)
+{
+    cake__direct_t *direct = call->txn->direct;
+    if (direct->full_disk != NULL && cake__may_grow(call->command)) {
+        cake__direct_reject_growth(call->txn, direct->full_disk);
+        return cake__reject(call, "MISCONF the disk is full");
+    }
+    if (direct->is_full && cake__may_grow(call->command))
+        return cake__reject(call, CAKE__OVER_MAXMEMORY);
+    direct->is_full &= !cake__has_flag(call, CMD_WRITE);
+    direct->db = cake__session_of(call)->state.db;
+    count_lookups(call);
+    return true;
+}
+
+static bool admit(cake__resp_call_t *call, const cake__resp_db_t *db)
+{
+    return true;
+}
+
+static cake__db_settings_t report_settings(const cake__resp_db_t *db)
+{
+    return cake__dataset_settings(CAKE_CONTAINER_OF(db->context, cake__runner_t, context)->status.settings);
+}
+
+static uint64_t put_memory(const cake__resp_db_t *db, uint64_t resident_bytes, cake__buf_t *text)
+{
+    cake__dataset_put_memory(report_settings(db).max_memory, cake__dataset_bytes(db->context->txn.direct->dataset), 0,
+                             text);
+    return 0;
+}
+
+/* No dispatcher runs here, so the table has only the functions that commands and scripts need. */
+static const cake__mode_t runner_mode = {
+    .admit = admit,
+    .admit_nested = admit_to_dataset,
+    .record_nested = cake__nested_record,
+    .count_subscribers = cake__subscriptions_count,
+    .settings = report_settings,
+    .put_memory = put_memory,
+};
+
+/* ---- Lifetime ---------------------------------------------------------------------------------------------------- */
+
+void cake__runner_use_users(cake__runner_t *runner, cake_users_t *users)
+{
+    if (runner->users == users)
+        return;
+    cake_users_release(runner->users);
+    runner->users = cake_users_retain(users);
+}
+
+static void add_dbs(cake__runner_t *runner, const cake__consistent_t *consistent)
+{
+    for (unsigned i = 0; i < CAKE_REDIS_DBS_MAX; i++) {
+        if ((consistent->dbs >> i & 1) == 0)
+            continue;
+        const cake_redis_db_t from = {.number = i, .keyspace = consistent->context->dbs[i].keys.keyspace};
+        cake__resp_db_t *db = cake__resp_context_add_db(&runner->context, &from);
+        db->mode = &runner_mode;
+        db->capabilities = CAKE__DATASET_CAPABILITIES;
+        runner->context.txn.db = &db->keys;
+    }
+}
+
+cake__runner_t *cake__runner_new(const cake__consistent_t *consistent)
+{
+    cake__runner_t *runner = cake__calloc(consistent->alloc, 1, sizeof *runner);
+    if (runner == NULL)
+        return NULL;
+    const int err = cake__resp_context_init(&runner->context, consistent->store, consistent->context->command_lists);
+    cake__session_init(&runner->session, &runner->context);
+    runner->ops = cake__killable_script_ops();
+    runner->session.caller.ops = &runner->ops.caller;
+    runner->session.out.max = REPLY_MAX;
+    runner->context.phase.is_joined = true;
+    runner->direct.on_expired = on_expired;
+    runner->script_timeout_ms = consistent->script_timeout_ms;
+    runner->loop_budget = LOOP_BUDGET;
+    runner->keys_per_unit = KEYS_PER_UNIT;
+    runner->replies.alloc = runner->trace.alloc = runner->traces.alloc = runner->uses.alloc = consistent->alloc;
+    memcpy(runner->defaults, consistent->status.settings, sizeof runner->defaults);
+    add_dbs(runner, consistent);
+    cake__direct_attach(&runner->context.txn, &runner->direct);
+    if (err == 0)
+        return runner;
+    cake__runner_free(runner);
+    return NULL;
+}
+
+void cake__runner_free(cake__runner_t *runner)
+{
+    if (runner == NULL)
+        return;
+    const cake_alloc_t *alloc = runner->replies.alloc;
+    cake__session_free(&runner->session);
+    runner->context.txn.db = NULL;
+    cake__resp_context_free(&runner->context);
+    cake_users_release(runner->users);
+    cake__buf_free(&runner->replies);
+    cake__buf_free(&runner->trace);
+    cake__buf_free(&runner->traces);
+    cake__buf_free(&runner->uses);
+    cake__free(alloc, runner);
+}

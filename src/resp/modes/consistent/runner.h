@@ -1,0 +1,108 @@
+/* runner.h: the leader's side of the consistent databases.
+ *
+ * The runner has one session, with a context of its own. For each item, the session takes on the state of the client,
+ * and runs the ordinary command functions against the dataset. The runner shares nothing with the server, so a worker
+ * can use it while the event loop thread serves the other databases. */
+#ifndef CAKE_RESP_MODES_CONSISTENT_RUNNER_H
+#define CAKE_RESP_MODES_CONSISTENT_RUNNER_H
+
+#include "resp/modes/consistent/consistent.h"
+#include "types/engine/direct.h"
+
+#define CAKE__SPLIT_PROBLEM                                                                                            \
+    "the consistent databases are split into two copies, which reject writes; run: datacake doctor"
+
+typedef struct cake__runner {
+    cake__direct_t direct;
+    cake__resp_context_t context;
+    cake__session_t session;
+    cake__script_ops_t ops; /* The session uses these callbacks (busy.h). */
+    cake__running_script_t script;
+    uint64_t script_timeout_ms; /* No item can lower the time limit of scripts below this value. */
+    cake_users_t *users;
+    uint64_t defaults[CAKE__SETTINGS];
+    cake__dataset_status_t status;
+    size_t loop_budget; /* A unit that needs more operations moves to a worker. Tests lower this limit and the next. */
+    size_t keys_per_unit; /* One unit of upkeep deletes at most this many keys. */
+    /* No unit starts, and upkeep stops, once the log entry has this many bytes of effects. A unit adds at most
+     * CAKE__EFFECTS_MAX, so the entry stays below the size that followers accept. */
+    size_t entry_bytes;
+    bool is_on_worker;
+    bool is_split;           /* The group is split, so keys expire, but nothing else may change. */
+    uint64_t wall_ms;        /* The current request has begun at this time of the wall clock. */
+    size_t work;             /* The current request has used this much of the budget of the event loop thread. */
+    size_t given_budget;     /* The current unit has started with this budget. */
+    uint64_t first_version;  /* The current history starts at this version (history.c), or 0. */
+    uint64_t earlier_writes; /* The units before the current one have made this many changes besides expiries. */
+    const char *full_disk;   /* This member and the next one come from the current cake__execution_t. */
+    uint64_t room_bytes;
+    uint64_t earlier_bytes; /* The dataset had this size before the current unit, if full_disk is set. */
+    bool is_monitored;
+    uint64_t author; /* This number marks the effects of the current unit. It is reset if a key expires. */
+    cake__buf_t trace;
+    cake__buf_t traces;
+    cake__buf_t replies;
+    cake__buf_t uses;
+} cake__runner_t;
+
+static inline cake__runner_t *cake__runner_of(const cake__resp_call_t *call)
+{
+    return CAKE_CONTAINER_OF(cake__session_of(call), cake__runner_t, session);
+}
+
+static inline bool cake__runner_is_entry_full(const cake__runner_t *runner)
+{
+    return runner->direct.effects.bytes.len >= runner->entry_bytes;
+}
+
+/* Returns whether the current unit has changed anything other than by deleting expired keys and fields. */
+static inline bool cake__runner_has_written(const cake__runner_t *runner)
+{
+    return runner->direct.changes - runner->direct.expiries != runner->earlier_writes;
+}
+
+/* runner.c */
+/* Returns NULL if there is no memory. */
+cake__runner_t *cake__runner_new(const cake__consistent_t *consistent);
+void cake__runner_free(cake__runner_t *runner);
+void cake__runner_use_users(cake__runner_t *runner, cake_users_t *users);
+cake__execution_outcome_t cake__runner_execute(cake__runner_t *runner, const cake__execution_t *execution);
+/* Copies the settings, the numbers of keys and the size of a dataset into a status. The runner may be busy. */
+void cake__runner_describe(const cake__runner_t *runner, const cake__dataset_t *dataset,
+                           cake__dataset_status_t *status);
+/* A *unit* is a command, a transaction or a piece of upkeep. Its changes and messages are all kept or all undone. */
+void cake__runner_begin_unit(cake__runner_t *runner);
+/* Returns 0, or the error for which the unit has been undone. */
+int cake__runner_end_unit(cake__runner_t *runner);
+/* Fails the current unit of a client if it has added more data than the disks have room for. */
+void cake__runner_check_room(cake__runner_t *runner);
+/* Publishes a keyspace event for a key in the database of runner->direct. */
+void cake__runner_notify(cake__runner_t *runner, char class, const char *event, cake_slice_t key);
+
+/* history.c */
+/* Sets runner->first_version, and starts the history if it is new. Returns false if there is no memory. */
+bool cake__history_enter(cake__runner_t *runner, uint64_t history);
+
+/* import_clock.c */
+/* Stops the clock of the dataset at clock_ms. The value 0 returns to the wall clock. */
+void cake__import_clock_store(cake__runner_t *runner, uint64_t clock_ms);
+/* Returns the time by which the keys of the dataset expire. */
+uint64_t cake__import_clock_now(const cake__dataset_t *dataset, uint64_t wall_ms);
+
+/* nested.c */
+/* Tells the client's node how long the current unit has run, unless that is less than a millisecond. */
+void cake__nested_record_duration(cake__runner_t *runner, uint64_t start_ns);
+
+/* request_run.c */
+/* Returns false, without a reply, if the request is postponed. */
+bool cake__request_run(cake__runner_t *runner, const cake__item_t *item, cake__buf_t *reply);
+
+/* upkeep.c */
+bool cake__upkeep_is_due(const cake__runner_t *runner, const cake__dataset_t *dataset, uint64_t now_ms);
+/* Deletes some of the keys that have expired. */
+void cake__upkeep_expire(cake__runner_t *runner);
+/* Evicts some keys if the dataset is over its limit. Returns false if it stays so, and nothing can be evicted.
+ * The evictions may fill the log entry. */
+bool cake__upkeep_evict(cake__runner_t *runner);
+
+#endif

@@ -1,0 +1,408 @@
+#include "resp/modes/merging/levels.h"
+
+#include <stdio.h>
+
+#include "resp/modes/merging/merging.h"
+
+#define POLL_MS    2u
+#define SPAN_BYTES 16u /* in client->owed: where an answer begins and ends */
+
+typedef struct {
+    struct cake__hold *hold;
+    bool is_committed;
+} held_write_t;
+
+/* The clients that wait for the writes of one step: it has one, but FLUSHALL one for each database. `uncommitted` has
+ * one more until all writes have begun, and `unreached` until the step has ended. */
+typedef struct cake__hold {
+    cake__merging_t *merging;
+    cake__list_t sessions;
+    size_t uncommitted, unreached;
+    int err, level_err; /* the first of a write that is not on this node; of one that is */
+    bool has_written;   /* At least one of the writes is on this node. */
+    cake__resp_db_t *db;
+    cake_timer_t timer; /* While this timer runs, the clients also wait for the writes up to `earlier`. */
+    cake_dot_t earlier;
+    uint64_t until_ns;
+    size_t count;
+    held_write_t writes[CAKE_REDIS_DBS_MAX];
+} hold_t;
+
+/* ---- receipts -----------------------------------------------------------------------------------------------------*/
+
+static void on_delivered(void *arg, const cake__peer_t *peer, const struct cake__unit *unit)
+{
+    cake__merging_t *merging = arg;
+    for (size_t i = 0; i <= CAKE__FUNCTIONS_DB; i++) {
+        cake__resp_db_t *db = &merging->context->dbs[i];
+        if (!db->exists || !cake__receipts_delivered(&db->merging->receipts, peer, unit))
+            continue;
+        merging->watcher.has_receipts = true;
+        if (merging->context->phase.is_reading || merging->context->interests.counts[CAKE__REPLICAS] > 0)
+            cake__step_request(merging);
+    }
+}
+
+void cake__level_note(cake__session_t *session)
+{
+    cake__merging_t *merging = session->context->merging;
+    for (size_t i = 0; i <= CAKE__FUNCTIONS_DB; i++) {
+        cake__resp_db_t *db = &merging->context->dbs[i];
+        bool is_written = db == merging->step.db || (db->exists && merging->context->phase.drops == CAKE__DROPS_ALL);
+        if (!is_written || !cake__receipts_after_write(&db->merging->receipts))
+            continue;
+        session->merging->written[i] = db->merging->receipts.last;
+        session->merging->written_dbs |= 1u << i;
+    }
+}
+
+/* ---- WAIT ---------------------------------------------------------------------------------------------------------*/
+
+static bool has_all(const cake__peer_t *peer, const cake__session_t *session)
+{
+    for (size_t i = 0; session->merging->written_dbs >> i != 0; i++) {
+        if (!cake__receipts_cover(&session->context->dbs[i].merging->receipts, peer, session->merging->written[i]))
+            return false;
+    }
+    return true;
+}
+
+static int64_t count_replicas(const cake__session_t *session, bool hurries)
+{
+    int64_t count = 0;
+    for (cake__peer_view_t view = {0}; cake__store_next_peer(session->context->store, &view);) {
+        if (!view.is_replica || !view.is_up)
+            continue;
+        if (has_all(view.peer, session))
+            count++;
+        else if (hurries)
+            cake__store_flush_to(&view);
+    }
+    return count;
+}
+
+void cake__waits_check(cake__merging_t *merging)
+{
+    const cake__topic_t *topic = cake__topic_find(&merging->context->interests, CAKE__REPLICAS, cake__slice("", 0));
+    if (topic == NULL)
+        return;
+    CAKE_LIST_FOR_EACH(link, &topic->interests)
+    {
+        const cake__interest_t *waiting = cake__interest_of_topic(link);
+        if (waiting->session->blocking.is_blocked &&
+            count_replicas(waiting->session, false) >= waiting->session->merging->wanted_replicas)
+            cake__session_wake(waiting->session);
+    }
+}
+
+static void run_waitaof(cake__resp_call_t *call)
+{
+    const cake__resp_db_t *db = cake__selected_db(cake__session_of(call));
+    int64_t local, replicas, timeout_ms;
+    if (!cake__arg_integer(call, call->argv[1], &local) || !cake__arg_integer(call, call->argv[2], &replicas) ||
+        !cake__arg_integer(call, call->argv[3], &timeout_ms))
+        return;
+    if (local < 0 || local > 1) {
+        cake__reply_error(&call->reply, "ERR value is out of range, value must between 0 and 1");
+    } else if (replicas < 0) {
+        cake__reply_error(&call->reply, "ERR value is out of range, must be positive");
+    } else if (timeout_ms < 0) {
+        cake__reply_error(&call->reply, "ERR timeout is negative");
+    } else if (db->mode->replication == NULL) {
+        cake__reply_error(&call->reply, "ERR WAITAOF requires a consistent database; in this database, use WAIT");
+    } else {
+        const cake__replication_t replication = db->mode->replication(db);
+        cake__reply_array(&call->reply, 2);
+        cake__reply_integer(&call->reply, replication.is_durable);
+        cake__reply_integer(&call->reply, replication.is_durable ? replication.replicas : 0);
+    }
+}
+
+static void run_wait(cake__resp_call_t *call)
+{
+    cake__session_t *session = cake__session_of(call);
+    int64_t timeout_ms;
+    uint64_t now_ms = cake__wall_ms(session->context->store->env);
+    if (!cake__arg_integer(call, call->argv[1], &session->merging->wanted_replicas) ||
+        !cake__arg_integer(call, call->argv[2], &timeout_ms))
+        return;
+    if (timeout_ms < 0) {
+        cake__reply_error(&call->reply, "ERR timeout is negative");
+        return;
+    }
+    const cake__resp_db_t *db = cake__selected_db(session);
+    if (db->mode->replication != NULL) {
+        cake__reply_integer(&call->reply, db->mode->replication(db).replicas);
+        return;
+    }
+    int64_t count = count_replicas(session, session->merging->wanted_replicas > 0);
+    if (count < session->merging->wanted_replicas && !session->state.is_in_multi) {
+        if (session->state.blocked_until_ms == 0)
+            session->state.blocked_until_ms = timeout_ms == 0 ? UINT64_MAX : now_ms + (uint64_t)timeout_ms;
+        session->blocking.is_requested = now_ms < session->state.blocked_until_ms &&
+                                         cake__interest_add(session, CAKE__REPLICAS, cake__slice("", 0), 0) != NULL;
+    }
+    cake__reply_integer(&call->reply, count);
+}
+
+/* ---- levels -------------------------------------------------------------------------------------------------------*/
+
+void cake__level_add_reply(cake__session_t *session, size_t reply_start)
+{
+
+    cake__put_u64(&session->merging->provisional, reply_start);
+    cake__put_u64(&session->merging->provisional, session->out.len);
+    cake__txn_fail(&session->context->txn, session->merging->provisional.err);
+    session->merging->provisional.err = 0;
+}
+
+void cake__level_extend_reply(cake__session_t *session, size_t was_len)
+{
+    uint8_t *end = session->merging->provisional.len == 0
+                       ? NULL
+                       : session->merging->provisional.data + session->merging->provisional.len - SPAN_BYTES / 2;
+    if (end != NULL && cake__load_le(end, 8) == was_len)
+        cake__store_le(end, session->out.len, 8);
+}
+
+static void replace_provisional_replies(cake__session_t *session, int err)
+{
+    cake__reader_t spans = cake__reader(session->merging->provisional.data, session->merging->provisional.len);
+    cake__buf_t replies = session->out;
+    const cake__reply_t reply = cake__reply_to(session);
+    size_t copied = 0;
+    session->out = (cake__buf_t){.alloc = replies.alloc, .max = replies.max, .err = replies.err};
+    while (cake__reader_left(&spans) > 0 && session->out.err == 0) {
+        size_t from = (size_t)cake__get_u64(&spans), to = (size_t)cake__get_u64(&spans);
+        if (from == to || replies.data[from] == '-')
+            continue;
+        cake__put_bytes(&session->out, replies.data + copied, from - copied);
+        cake__reply_failure(&reply, CAKE_ECONSISTENCY, cake_strerror(err));
+        copied = to;
+    }
+    cake__put_bytes(&session->out, replies.data + copied, replies.len - copied);
+    cake__buf_free(&replies);
+}
+
+bool cake__level_holds(cake__session_t *session)
+{
+    hold_t *hold = session->context->merging->levels.of_step;
+    if (hold == NULL || session->merging->provisional.len == 0) {
+        session->merging->provisional.len = 0;
+        return false;
+    }
+    cake__session_move(session, CAKE__SESSION_HELD, &hold->sessions);
+    return true;
+}
+
+static void on_written(const cake_result_t *result, void *arg)
+{
+    cake__merging_t *merging = arg;
+    if (result->err == CAKE_EVERSION && result->message != NULL) { /* This message names the node. */
+        snprintf(merging->step.problem, sizeof merging->step.problem, "%s", result->message);
+        merging->context->txn.problem = merging->step.problem;
+    }
+    cake__step_written(merging, result->err);
+}
+
+/* A write is on this node, or will not be. With the last one the step ends. */
+static void count_committed(hold_t *hold, const cake_result_t *result)
+{
+    hold->err = hold->err != 0 ? hold->err : result->err;
+    if (--hold->uncommitted > 0)
+        return;
+    if (hold->err != 0 && hold->has_written) { /* FLUSHALL has emptied only some databases, and cannot be undone. */
+        hold->level_err = CAKE_EUNCERTAIN;
+        hold->err = 0;
+    }
+    on_written(hold->err == result->err ? result : &(cake_result_t){.err = hold->err}, hold->merging);
+}
+
+static void on_committed(void *arg, void *write_arg)
+{
+    hold_t *hold = ((cake__merging_t *)arg)->levels.of_step;
+    for (size_t i = 0; hold != NULL && i < hold->count; i++) {
+        if (write_arg != &hold->writes[i])
+            continue;
+        hold->writes[i].is_committed = hold->has_written = true;
+        count_committed(hold, &(cake_result_t){.err = 0});
+        return;
+    }
+}
+
+static void count_reached(hold_t *hold)
+{
+    cake__merging_t *merging = hold->merging;
+    if (--hold->unreached > 0)
+        return;
+    hold->db->merging->has_missed_level |= hold->level_err != 0;
+    while (!cake__list_is_empty(&hold->sessions)) {
+        cake__session_t *session = CAKE_CONTAINER_OF(hold->sessions.next, cake__session_t, queue_link);
+        if (hold->level_err != 0)
+            replace_provisional_replies(session, hold->level_err);
+        session->merging->provisional.len = 0;
+        cake__session_move(session, CAKE__SESSION_IDLE, NULL);
+        cake__session_resume(session);
+    }
+    cake__free(merging->alloc, hold);
+    merging->levels.holds--;
+    cake__resp_context_check_closed(merging->context);
+}
+
+static void on_reached(const cake_result_t *result, void *arg)
+{
+    const held_write_t *write = arg;
+    hold_t *hold = write->hold;
+    const bool is_here = write->is_committed || result->err == CAKE_ECONSISTENCY; /* it must not run again */
+    hold->has_written |= is_here || result->err == 0;
+    if (is_here)
+        hold->level_err = hold->level_err != 0 ? hold->level_err : result->err;
+    if (!write->is_committed)
+        count_committed(hold, is_here ? &(cake_result_t){.err = 0} : result);
+    count_reached(hold);
+}
+
+/* NULL: there is no memory, and the step has ended. */
+static hold_t *begin_hold(cake__merging_t *merging)
+{
+    hold_t *hold = cake__calloc(merging->alloc, 1, sizeof *hold);
+    if (hold == NULL) {
+        cake__step_written(merging, CAKE_ENOMEM);
+        return NULL;
+    }
+    hold->merging = merging;
+    hold->db = merging->step.db;
+    hold->uncommitted = hold->unreached = 1;
+    cake__list_init(&hold->sessions);
+    for (size_t i = 0; i < CAKE_COUNT_OF(hold->writes); i++)
+        hold->writes[i].hold = hold;
+    merging->levels.of_step = hold;
+    merging->levels.holds++;
+    return hold;
+}
+
+/* The next write has begun, unless with an error. */
+static void add_to_hold(hold_t *hold, int err)
+{
+    hold->err = hold->err != 0 ? hold->err : err;
+    hold->count++;
+    hold->uncommitted += err == 0;
+    hold->unreached += err == 0;
+}
+
+static void close_hold(hold_t *hold)
+{
+    count_committed(hold, &(cake_result_t){.err = 0});
+}
+
+void cake__level_end_step(cake__merging_t *merging)
+{
+    hold_t *hold = merging->levels.of_step;
+    merging->levels.of_step = NULL;
+    if (hold != NULL)
+        count_reached(hold);
+}
+
+static void poll_earlier_writes(void *arg)
+{
+    hold_t *hold = arg;
+    cake_env_t *env = hold->merging->store->env;
+    if (cake__receipts_reach(&hold->db->merging->receipts, hold->db->level, hold->earlier)) {
+        hold->db->merging->has_missed_level &= !cake__dot_equal(hold->earlier, hold->db->merging->receipts.last);
+    } else if (!hold->merging->context->is_closing && cake__now_ns(env) < hold->until_ns) {
+        cake__timer_arm_ms(env, &hold->timer, POLL_MS);
+        return;
+    } else {
+        hold->level_err = CAKE_ECONSISTENCY;
+    }
+    count_reached(hold);
+}
+
+/* A command that finds nothing to change may be the retry of a write that has not reached its level. For example, the
+ * second of two PERSIST commands finds no TTL. Its reply therefore waits until the earlier writes have replicated. */
+static void await_earlier_writes(hold_t *hold)
+{
+    const cake_store_t *store = hold->merging->store;
+    hold->timer = CAKE_TIMER_INIT(poll_earlier_writes, hold);
+    hold->earlier = hold->db->merging->receipts.last;
+    hold->until_ns = cake__deadline_ns(store->env, store->options.timeout_ms);
+    hold->unreached++;
+    cake__timer_arm_ms(store->env, &hold->timer, 0);
+}
+
+void cake__level_write(cake__merging_t *merging)
+{
+    cake__resp_db_t *db = merging->step.db;
+    cake__receipts_before_write(&db->merging->receipts);
+    if (db->level == CAKE_NONE) {
+        int err = cake__txn_write(&merging->context->txn, CAKE_NONE, on_written, merging);
+        if (err != 0)
+            cake__step_written(merging, err);
+        return;
+    }
+    hold_t *hold = begin_hold(merging);
+    if (hold == NULL)
+        return;
+    if (merging->step.has_empty_write && (db->merging->has_missed_level || merging->levels.holds > 1))
+        await_earlier_writes(hold);
+    if (merging->context->txn.count > 0)
+        add_to_hold(hold, cake__txn_write(&merging->context->txn, db->level, on_reached, &hold->writes[0]));
+    close_hold(hold);
+}
+
+void cake__level_drop(cake__merging_t *merging)
+{
+    hold_t *hold = begin_hold(merging);
+    if (hold == NULL)
+        return;
+    for (unsigned i = 0; i < CAKE_REDIS_DBS_MAX; i++) {
+        const cake__resp_db_t *db = &merging->context->dbs[i];
+        cake_write_options_t options = CAKE_WRITE_OPTIONS_INIT;
+        if (!db->exists || (db != merging->step.db && merging->context->phase.drops != CAKE__DROPS_ALL))
+            continue;
+        options.level = db->level;
+        merging->watcher.dropped |= 1u << i;
+        add_to_hold(hold, cake_store_drop_async(merging->store, db->keys.keyspace, &options, on_reached,
+                                                &hold->writes[hold->count]));
+    }
+    close_hold(hold);
+}
+
+static bool owns_write(void *arg, void *write_arg)
+{
+    const hold_t *hold = ((cake__merging_t *)arg)->levels.of_step;
+    bool owns = write_arg == arg;
+    for (size_t i = 0; hold != NULL && i < hold->count; i++)
+        owns |= write_arg == &hold->writes[i];
+    return owns;
+}
+
+void cake__levels_start(cake__merging_t *merging)
+{
+    for (size_t i = 0; i <= CAKE__FUNCTIONS_DB; i++)
+        merging->context->dbs[i].merging->receipts =
+            (cake__receipts_t){.store = merging->store, .keyspace = merging->context->dbs[i].keys.name};
+    merging->levels.witness = (cake__witness_t){
+        on_committed, on_delivered, cake__watcher_on_removed, owns_write, cake__isolation_may_stage, merging};
+    merging->store->witness = &merging->levels.witness;
+}
+
+void cake__levels_free(cake__merging_t *merging)
+{
+    if (merging->levels.witness.arg != NULL)
+        merging->store->witness = NULL;
+    for (size_t i = 0; i <= CAKE__FUNCTIONS_DB; i++)
+        cake__receipts_free(&merging->context->dbs[i].merging->receipts);
+}
+
+/* clang-format off */
+const cake__command_t cake__level_commands[] = {
+    {"wait", run_wait, 3, CMD_ON_LOOP | CMD_BLOCKING, GROUP_GENERIC, NO_KEYS,
+     "numreplicas milliseconds", "Waits for replicas to have the connection's writes.", .role = ROLE_WAIT,
+     .categories = ACL_CONNECTION},
+    {"waitaof", run_waitaof, 4, CMD_ON_LOOP | CMD_BLOCKING | CMD_DATASET, GROUP_GENERIC, NO_KEYS,
+     "numlocal numreplicas milliseconds", "Counts the disks that have the connection's writes.", .role = ROLE_WAITAOF,
+     .categories = ACL_CONNECTION},
+    {NULL},
+};
+/* clang-format on */

@@ -1,0 +1,192 @@
+#include "resp/modes/merging/merging.h"
+
+#include "types/engine/reclaimer.h"
+
+/* ---- The mode ---------------------------------------------------------------------------------------------------- */
+
+static bool admit_nested(cake__resp_call_t *call)
+{
+    cake__read_set_add_command(call);
+    return true;
+}
+
+static cake__outcome_t schedule(cake__resp_call_t *call)
+{
+    cake__session_t *session = cake__session_of(call);
+    if (!session->context->phase.is_writing || cake__may_overtake(call))
+        return CAKE__PROCEED;
+    cake__session_defer(session);
+    return CAKE__AGAIN;
+}
+
+/* INFO waits for one step, in which the first page of keys is counted. Keys cannot be counted during a write, so an
+ * INFO that overtakes one reports the previous count. */
+static bool prepare(const cake__resp_call_t *call)
+{
+    const cake__session_t *session = cake__session_of(call);
+    if (call->command->role != ROLE_INFO || session->merging->has_counted_keys ||
+        !cake__info_includes(call, "keyspace"))
+        return true;
+    session->merging->has_counted_keys = true;
+    return !cake__housekeeping_count_keys(session->context->merging) || session->context->phase.is_writing;
+}
+
+static void finish(cake__session_t *session)
+{
+    session->merging->has_counted_keys = false;
+}
+
+static void cancel(cake__session_t *session)
+{
+    cake__buf_free(&session->merging->provisional);
+}
+
+static cake__db_settings_t report_settings(const cake__resp_db_t *db)
+{
+    cake__db_settings_t settings = cake__keyspace_settings(db);
+    if (db->merging->is_cache && settings.max_memory != 0)
+        settings.eviction_policy = "allkeys-lru";
+    return settings;
+}
+
+/* The count of a large database may be outdated. If there are only strings, the number of records is exact. */
+static void put_keyspace(const cake__resp_db_t *db, cake__buf_t *text)
+{
+    const size_t records = cake__store_live_records(db->context->store, db->keys.name);
+    const cake__key_count_t *count = &db->merging->counter.last;
+    const bool has_only_strings = db->keys.directory.read.is_over && db->keys.directory.keys.count == 0;
+    const size_t keys = has_only_strings ? records : (size_t)cake__min_u64(count->keys, records);
+    if (keys > 0)
+        cake__put_text(text, "db%u:keys=%zu,expires=%zu,avg_ttl=%.0f\r\n", cake__db_number(db), keys,
+                       (size_t)cake__min_u64(count->expiring, keys),
+                       count->ttl_sum_ms / (double)cake__max_u64(count->expiring, 1));
+    cake__keyspace_put_summary(db, db->merging->is_cache ? "cache" : "data", text);
+}
+
+const cake__mode_t cake__merging_mode = {
+    .admit = cake__keyspace_admit,
+    .admit_nested = admit_nested,
+    .guard_key = cake__read_set_add_key,
+    .settings = report_settings,
+    .put_memory = cake__keyspace_put_memory,
+    .put_keyspace = put_keyspace,
+    .schedule = schedule,
+    .run = cake__step_run,
+    .prepare = prepare,
+    .finish = finish,
+    .cancel = cancel,
+};
+
+/* ---- Lifetime ---------------------------------------------------------------------------------------------------- */
+
+void cake__merging_init(cake__merging_t *merging, cake__resp_context_t *context)
+{
+    context->merging = merging;
+    merging->context = context;
+    merging->store = context->store;
+    merging->alloc = context->alloc;
+    for (size_t i = 0; i < CAKE_COUNT_OF(merging->dbs); i++)
+        context->dbs[i].merging = &merging->dbs[i];
+    cake__watcher_init(&merging->watcher, merging->alloc);
+    cake__step_init(merging);
+    cake__isolation_init(&merging->isolation, merging->alloc);
+}
+
+void cake__merging_add_session(cake__session_t *session, cake__merging_session_t *state)
+{
+    session->merging = state;
+    cake__buf_init(&state->provisional, session->context->alloc);
+}
+
+void cake__merging_adopt(cake__resp_db_t *db, bool is_cache)
+{
+    db->mode = &cake__merging_mode;
+    db->merging->is_cache = db->capabilities.allows_atomic = is_cache;
+}
+
+/* Other writers can change the keyspace of any database that has no dataset, so all those keyspaces are watched. */
+int cake__merging_attach(cake__merging_t *merging)
+{
+    int err = 0;
+    for (size_t i = 0; i < CAKE_REDIS_DBS_MAX && err == 0; i++) {
+        cake__resp_db_t *db = &merging->context->dbs[i];
+        if (db->mode == &cake__merging_mode)
+            err = cake__reclaimer_attach(&db->keys, true);
+        if (db->exists && !db->capabilities.has_dataset && err == 0)
+            err = cake_store_watch(merging->store, db->keys.keyspace, cake__watcher_on_change, db, &db->merging->watch);
+    }
+    return err;
+}
+
+void cake__merging_detach(cake__merging_t *merging)
+{
+    for (size_t i = 0; i < CAKE_REDIS_DBS_MAX; i++) {
+        cake__resp_db_t *db = &merging->context->dbs[i];
+        cake_watch_stop(db->merging->watch);
+        if (db->keys.reclaimer != NULL)
+            cake__reclaimer_detach(&db->keys);
+    }
+}
+
+void cake__merging_start(cake__merging_t *merging)
+{
+    cake__levels_start(merging);
+    cake__housekeeping_start(merging);
+}
+
+int cake__merging_start_evictor(cake__merging_t *merging)
+{
+    cake__db_t *caches[CAKE_REDIS_DBS_MAX];
+    size_t count = 0;
+    for (size_t i = 0; i < CAKE_REDIS_DBS_MAX; i++) {
+        if (merging->dbs[i].is_cache)
+            caches[count++] = &merging->context->dbs[i].keys;
+    }
+    return cake__evictor_start(merging->store, caches, count, &merging->evictor);
+}
+
+static void on_evictor_stopped(void *arg)
+{
+    cake__merging_t *merging = arg;
+    merging->evictor = NULL;
+    cake__resp_context_check_closed(merging->context);
+}
+
+void cake__merging_stop(cake__merging_t *merging)
+{
+    if (merging->evictor != NULL)
+        cake__evictor_stop(merging->evictor, on_evictor_stopped, merging);
+}
+
+static void on_script_thread_closed(void *arg)
+{
+    cake__merging_t *merging = arg;
+    merging->step.script_thread = NULL;
+    merging->step.is_running = false;
+    cake__resp_context_check_closed(merging->context);
+}
+
+bool cake__merging_close(cake__merging_t *merging)
+{
+    cake_env_t *env = merging->store->env;
+    if (merging->step.is_wanted || merging->step.is_running || merging->levels.holds > 0 || merging->evictor != NULL ||
+        merging->isolation.wanted_dbs != 0)
+        return false;
+    if (merging->step.script_thread != NULL) {
+        merging->step.is_running = true;
+        env->ops->lane_close(merging->step.script_thread, on_script_thread_closed, merging);
+        return false;
+    }
+    env->ops->timer_cancel(env, &merging->housekeeping.timer);
+    for (size_t i = 0; i < CAKE_REDIS_DBS_MAX; i++)
+        cake_watch_stop(merging->dbs[i].watch);
+    return true;
+}
+
+void cake__merging_free(cake__merging_t *merging)
+{
+    cake__levels_free(merging);
+    cake__map_free(&merging->step.written_keys);
+    cake__isolation_free(&merging->isolation, merging->alloc);
+    cake__buf_free(&merging->watcher.changes);
+}

@@ -1,0 +1,484 @@
+#include "resp/modes/merging/step.h"
+
+#include "resp/session/multi.h"
+#include "resp/commands/listing.h"
+#include "resp/modes/merging/merging.h"
+#include "store/frontend.h"
+#include "resp/session/changes.h"
+#include "resp/session/channels.h"
+
+#define CLIENTS_MAX 256u                 /* of a step */
+#define STEP_NS     (2 * CAKE_NS_PER_MS) /* after which no turn begins in it */
+#define TRIES       10u                  /* of a command whose document keeps changing */
+#define THROTTLE_MS 5u
+
+static cake__session_t *session_at(cake__list_t *link)
+{
+    return CAKE_CONTAINER_OF(link, cake__session_t, queue_link);
+}
+
+static void notify_host(cake__merging_t *merging, cake__step_point_t point)
+{
+    merging->context->host->on_step(merging->context, point);
+}
+
+/* By a post, so that the loop has a turn before each step. */
+void cake__step_request(cake__merging_t *merging)
+{
+    cake__step_t *step = &merging->step;
+    const bool has_overtakers = merging->context->phase.is_writing && !merging->context->phase.is_reading &&
+                                cake__overtaking_is_possible(merging) && !cake__list_is_empty(&merging->context->ready);
+    if (step->is_wanted || (step->is_running && !has_overtakers))
+        return;
+    step->is_wanted = true;
+    if (step->is_throttled)
+        cake__timer_arm_ms(merging->store->env, &step->throttle, THROTTLE_MS);
+    else
+        merging->store->env->ops->post(merging->store->env, &step->post);
+}
+
+/* ---- taking back --------------------------------------------------------------------------------------------------*/
+
+static void isolate(cake__session_t *session, uint64_t until)
+{
+    session->merging->isolated_until = cake__max_u64(session->merging->isolated_until, until);
+}
+
+/* A paused command loses what it has read. It is isolated, so that other clients cannot cause that again. */
+static void roll_back(cake__session_t *session)
+{
+
+    if (session->merging->has_had_turn && session->caller.listing != NULL) {
+        isolate(session, session->state.commands + 1);
+        cake__listing_drop(&session->caller.listing);
+    }
+    cake__session_roll_back(session, &session->merging->checkpoint);
+    session->merging->provisional.len = 0;
+    session->merging->has_had_turn = false;
+}
+
+/* ---- its end ------------------------------------------------------------------------------------------------------*/
+
+/* The reply of EXEC grows when its gaps are filled, and may be provisional. */
+static void finish_transaction(cake__session_t *session)
+{
+    const size_t len = session->out.len;
+    const bool has_gaps = session->gaps.len > 0;
+    cake__multi_finish(session);
+    if (has_gaps)
+        cake__level_extend_reply(session, len);
+}
+
+/* Those that have not had their turn are the first in the next step. */
+static void release(cake__merging_t *merging, cake__session_t *session, cake__list_t *first)
+{
+    cake__session_move(session, CAKE__SESSION_IDLE, NULL);
+    if (session->is_closed) {
+        cake__session_move(session, CAKE__SESSION_GONE, &merging->context->gone);
+        return;
+    }
+    if (cake__level_holds(session))
+        return;
+    if (session->obstacle == CAKE__OBSTACLE_PAUSE && merging->context->pause != CAKE__PAUSE_NONE)
+        cake__session_move(session, CAKE__SESSION_PAUSED, &merging->context->paused);
+    else if (session->obstacle == CAKE__OBSTACLE_LOCK)
+        cake__isolation_await_lock(session);
+    else if (session->obstacle == CAKE__OBSTACLE_WRITE && merging->context->phase.is_writing)
+        cake__session_move(session, CAKE__SESSION_DEFERRED, &merging->step.deferred);
+    else if (!session->merging->has_had_turn)
+        cake__session_move(session, CAKE__SESSION_READY, first);
+    cake__session_resume(session);
+}
+
+static void serve_first(cake__merging_t *merging, cake__list_t *sessions)
+{
+    cake__list_splice(sessions, &merging->context->ready);
+    cake__list_splice(&merging->context->ready, sessions);
+}
+
+static void release_all(cake__merging_t *merging)
+{
+    cake__list_t first;
+    cake__list_init(&first);
+    while (!cake__list_is_empty(&merging->step.sessions))
+        release(merging, session_at(merging->step.sessions.next), &first);
+    serve_first(merging, &first);
+}
+
+static void finish_step(cake__merging_t *merging)
+{
+    cake__isolation_end_step(merging);
+    merging->step.is_running = false;
+    merging->context->commands = merging->context->statistics.commands;
+    merging->context->errors = merging->context->statistics.errors;
+    if (!cake__list_is_empty(&merging->context->ready) || !cake__list_is_empty(&merging->context->woken) ||
+        !cake__list_is_empty(&merging->context->gone) || merging->context->host->has_work(merging->context) ||
+        cake__isolation_has_granted_locks(&merging->isolation) ||
+        (merging->housekeeping.is_due && !merging->context->is_closing))
+        cake__step_request(merging);
+    cake__resp_context_check_closed(merging->context);
+}
+
+static void end_step(cake__merging_t *merging, bool keeps_replies, bool is_written)
+{
+    cake__step_t *step = &merging->step;
+    cake__txn_end(&merging->context->txn, is_written);
+    cake__changes_end_step(merging->context, is_written);
+    CAKE_LIST_FOR_EACH(link, &step->sessions)
+    {
+        cake__session_t *session = session_at(link);
+        if (!keeps_replies)
+            roll_back(session);
+        if (is_written && session->merging->has_written)
+            cake__level_note(session);
+        finish_transaction(session);
+    }
+    if (!is_written)
+        cake__buf_clear(&merging->context->messages);
+    cake__messages_flush(merging->context);
+    cake__watcher_deliver(merging);
+    notify_host(merging, CAKE__STEP_DELIVERS);
+    step->db = NULL;
+    step->writers = 0;
+    serve_first(merging, &step->deferred);
+    release_all(merging);
+    cake__level_end_step(merging);
+    finish_step(merging);
+}
+
+/* The one command of the step is at fault, and was its last. */
+static void refuse(cake__merging_t *merging, int err)
+{
+    cake__session_t *session = merging->step.last;
+    const cake__reply_t reply = cake__reply_to(session);
+    bool is_full = err == CAKE_ENOSPC && merging->store->is_inline;
+    session->out.len = merging->step.last_reply_start;
+    session->gaps.len = session->merging->provisional.len = 0;
+    if (merging->step.has_reply)
+        cake__reply_node_failure(merging->context, &reply, is_full ? CAKE_ENOMEM : err, merging->context->txn.problem);
+    cake__count_error(merging->context, &session->out, merging->step.last_reply_start);
+    end_step(merging, true, false);
+}
+
+/* A batch is sent while the disk is busy with it. So to run its commands again might add or push twice. */
+static void lose_writes(cake__merging_t *merging, int err)
+{
+    const bool was_sent = merging->context->txn.has_peers && cake__txn_was_sent_ahead(&merging->context->txn);
+    CAKE_LIST_FOR_EACH(link, &merging->step.sessions)
+    {
+        cake__session_t *session = session_at(link);
+        if (was_sent && session->merging->has_written)
+            session->merging->lost.reads_until = session->merging->last_write;
+        session->merging->lost.until = cake__max_u64(session->merging->lost.until, session->state.commands);
+        session->merging->lost.err = err;
+    }
+    end_step(merging, false, false);
+}
+
+bool cake__step_open_script_thread(cake__session_t *session)
+{
+    cake__step_t *step = &session->context->merging->step;
+    cake_env_t *env = session->context->store->env;
+    if (step->script_thread == NULL && env->ops->lane_open(env, "cake-script", &step->script_thread) != 0)
+        session->slow_command = 0;
+    return step->script_thread != NULL;
+}
+
+bool cake__step_claim_script_thread(cake__resp_context_t *context)
+{
+    cake__step_t *step = &context->merging->step;
+    if (!context->phase.is_on_script_thread || step->db != NULL || step->ran > 0)
+        return false;
+    step->is_isolated = true;
+    return true;
+}
+
+/* Returns whether the last command of the step was a script that has to be repeated on the script thread. */
+static bool moves_to_script_thread(cake__merging_t *merging)
+{
+    cake__step_t *step = &merging->step;
+    return merging->context->txn.err != 0 && step->ran > 0 && !merging->context->phase.is_on_script_thread &&
+           step->last->slow_command == step->last->state.commands && cake__step_open_script_thread(step->last);
+}
+
+static void conclude_step(cake__merging_t *merging, int err)
+{
+    cake__step_t *step = &merging->step;
+    bool may_change = err == CAKE_ECONFLICT || err == CAKE_ENOTFOUND; /* a document that was extended */
+    bool is_alone = !moves_to_script_thread(merging) && step->is_isolated && step->ran > 0;
+    bool may_be_sent =
+        (err == CAKE_EIO || err == CAKE_ENOSPC) && merging->context->txn.err == 0 && !merging->store->is_inline;
+    if (may_be_sent && !is_alone) {
+        lose_writes(merging, err);
+        return;
+    }
+    if (may_change && step->tries++ < TRIES) { /* Running the commands one by one would cost a commit for each. */
+        end_step(merging, false, false);
+        return;
+    }
+    step->tries = 0;
+    if (err != 0 && !is_alone) {
+        CAKE_LIST_FOR_EACH(link, &step->sessions)
+        isolate(session_at(link), session_at(link)->state.commands);
+        end_step(merging, false, false);
+        return;
+    }
+    step->is_throttled = step->writers > 0 && cake__store_needs_slower_writes(merging->store);
+    if (err == 0)
+        end_step(merging, true, true);
+    else
+        refuse(merging, err);
+}
+
+void cake__step_written(cake__merging_t *merging, int err)
+{
+    cake__step_t *step = &merging->step;
+    step->has_result = merging->context->phase.is_reading;
+    step->result = err;
+    if (merging->context->phase.is_reading)
+        return;
+    merging->context->phase.is_writing = false;
+    cake__map_clear(&step->written_keys);
+    cake__list_splice(&step->sessions, &step->writing);
+    if (merging->isolation.is_write_stale)
+        end_step(merging, false, false);
+    else
+        conclude_step(merging, err);
+}
+
+/* ---- writing ------------------------------------------------------------------------------------------------------*/
+
+/* What has arrived meanwhile goes behind the commands that are left. */
+static void append_late_input(cake__session_t *session)
+{
+    if (session->late_input.len > 0) {
+        cake__put_bytes(&session->in, session->late_input.data, session->late_input.len);
+        session->needs_input = false;
+    }
+    cake__buf_free(&session->late_input);
+}
+
+static void end_reading(cake__merging_t *merging)
+{
+    merging->context->phase.is_reading = false;
+    CAKE_LIST_FOR_EACH(link, &merging->step.sessions)
+    append_late_input(session_at(link));
+    CAKE_LIST_FOR_EACH(link, &merging->step.writing)
+    append_late_input(session_at(link));
+    for (size_t i = 0;
+         i <= CAKE__FUNCTIONS_DB && (!merging->store->is_inline || merging->context->phase.is_on_script_thread); i++) {
+        cake__db_t *db = &merging->context->dbs[i].keys;
+        db->is_off_loop = false;
+        if (db->late.len > 0 || db->late.err != 0)
+            cake__db_catch_up(db);
+    }
+}
+
+/* Clients whose replies do not depend on the write leave the step before the write starts. */
+static void begin_writing(cake__merging_t *merging)
+{
+    cake__step_t *step = &merging->step;
+    merging->context->phase.is_writing = true;
+    merging->context->phase.is_on_script_thread = false;
+    CAKE_LIST_FOR_EACH_SAFE(link, &step->sessions)
+    {
+        cake__session_t *session = session_at(link);
+        if (cake__overtaking_is_possible(merging) &&
+            (!session->merging->has_had_turn || session->merging->is_independent)) {
+            finish_transaction(session);
+        } else {
+            cake__list_remove(link);
+            cake__list_push_back(&step->writing, link);
+        }
+    }
+    release_all(merging);
+    cake__isolation_begin_writing(merging);
+    cake__step_request(merging);
+    (merging->context->phase.drops != CAKE__DROPS_NONE ? cake__level_drop : cake__level_write)(merging);
+}
+
+/* A drop must not be repeated, and the only command of a step is to blame if the transaction has failed. */
+static void on_read(void *arg)
+{
+    cake__merging_t *merging = arg;
+    cake__step_t *step = &merging->step;
+    end_reading(merging);
+    if (merging->context->txn.err == 0 && !cake__isolation_end_reading(merging)) {
+        end_step(merging, false, false);
+        return;
+    }
+    step->is_isolated |=
+        merging->context->phase.drops != CAKE__DROPS_NONE || (step->ran == 1 && merging->context->txn.err != 0);
+    cake__evictor_make_room(&merging->context->txn);
+    if (merging->context->txn.err == 0 &&
+        (merging->context->txn.count > 0 || merging->context->phase.drops != CAKE__DROPS_NONE || step->has_empty_write))
+        begin_writing(merging);
+    else
+        conclude_step(merging, merging->context->txn.err);
+}
+
+static void on_overtaken(void *arg)
+{
+    cake__merging_t *merging = arg;
+    end_reading(merging);
+    (void)cake__isolation_end_reading(merging);
+    CAKE_LIST_FOR_EACH(link, &merging->step.sessions)
+    {
+        if (session_at(link)->merging->has_conflict)
+            roll_back(session_at(link));
+        finish_transaction(session_at(link));
+    }
+    release_all(merging);
+    if (merging->step.has_result)
+        cake__step_written(merging, merging->step.result);
+    else
+        cake__step_request(merging);
+}
+
+/* ---- its beginning ------------------------------------------------------------------------------------------------*/
+
+/* The first command of each has been read on the loop. */
+static void look_ahead(cake__merging_t *merging)
+{
+    cake__list_t *sessions = &merging->step.sessions;
+    cake__prefetch_t all[CAKE__PREFETCH_MAX];
+    size_t count = 0;
+    for (cake__list_t *link = sessions->next; link != sessions && count < CAKE__PREFETCH_MAX; link = link->next) {
+        const cake__resp_request_t *request = &session_at(link)->request;
+        if (request->argc > 1)
+            all[count++] = (cake__prefetch_t){.key = request->argv[1],
+                                              .name = request->argc > 2 ? request->argv[2] : cake__slice(NULL, 0)};
+    }
+    cake__db_prefetch(&merging->context->dbs[session_at(sessions->next)->state.db].keys, all, count);
+}
+
+static void read_step(void *arg)
+{
+    cake__merging_t *merging = arg;
+    merging->context->phase.now_ns = cake__now_ns(merging->store->env);
+    merging->step.until_ns = merging->context->phase.now_ns + STEP_NS;
+    const locale_t locale = uselocale(merging->context->c_locale);
+    look_ahead(merging);
+    CAKE_LIST_FOR_EACH(link, &merging->step.sessions)
+    cake__turn_in_step(session_at(link));
+    (void)uselocale(locale);
+}
+
+static void prepare_step(cake__merging_t *merging)
+{
+    notify_host(merging, CAKE__STEP_BEGINS);
+    cake__watcher_deliver(merging);
+    notify_host(merging, CAKE__STEP_DELIVERS);
+    serve_first(merging, &merging->context->woken);
+}
+
+/* The clients that need data stay in the step. */
+static void take_sessions(cake__merging_t *merging)
+{
+    cake__step_t *step = &merging->step;
+    merging->context->phase.now_ns = cake__now_ns(merging->store->env);
+    step->until_ns = merging->context->phase.now_ns + STEP_NS;
+    cake__current_txn(merging->context)->now_ms = cake__wall_ms(merging->store->env);
+    const locale_t locale = uselocale(merging->context->c_locale);
+    for (size_t i = 0; i < CLIENTS_MAX && !cake__list_is_empty(&merging->context->ready) &&
+                       merging->context->phase.now_ns < step->until_ns;
+         i++) {
+        cake__session_t *session = session_at(merging->context->ready.next);
+        cake__session_move(session, CAKE__SESSION_RUNNING, &step->sessions);
+        session->obstacle = CAKE__OBSTACLE_NONE;
+        session->merging->has_had_turn = session->merging->has_written = session->merging->has_conflict = false;
+        merging->context->phase.pause = merging->context->pause;
+        cake__turn_on_loop(session);
+    }
+    (void)uselocale(locale);
+    merging->context->phase.pause = merging->context->pause;
+    CAKE_LIST_FOR_EACH(link, &step->sessions)
+    finish_transaction(session_at(link));
+    if (!merging->context->phase.is_writing)
+        notify_host(merging, CAKE__STEP_TOOK_TURNS);
+    CAKE_LIST_FOR_EACH_SAFE(link, &step->sessions)
+    {
+        cake__session_t *session = session_at(link);
+        if (session->merging->has_had_turn) {
+            release(merging, session, &merging->context->ready);
+        } else {
+            session->merging->checkpoint = cake__session_checkpoint(session);
+        }
+    }
+}
+
+static void begin_reading(cake__merging_t *merging, cake_event_fn read, cake_event_fn done)
+{
+    cake__step_t *step = &merging->step;
+    merging->context->phase.is_reading = true;
+    cake__txn_begin(cake__current_txn(merging->context));
+    cake__isolation_begin_reading(merging);
+    merging->context->changes.noted_before_reading = merging->watcher.noted;
+    step->work = (cake_work_t){.run = read, .done = done, .arg = merging};
+    if (!merging->context->phase.is_on_script_thread) {
+        cake__store_read(merging->store, cake__slice_str("redis"), &step->work);
+        return;
+    }
+    for (size_t i = 0; i <= CAKE__FUNCTIONS_DB; i++)
+        merging->context->dbs[i].keys.is_off_loop = true;
+    merging->store->env->ops->lane_submit(step->script_thread, &step->work);
+}
+
+static void begin_overtaking(cake__merging_t *merging)
+{
+    take_sessions(merging);
+    if (cake__list_is_empty(&merging->step.sessions))
+        cake__step_request(merging);
+    else
+        begin_reading(merging, read_step, on_overtaken);
+}
+
+static void begin_step(cake__merging_t *merging)
+{
+    cake__step_t *step = &merging->step;
+    step->is_running = true;
+    merging->context->phase.is_joined = merging->store->is_joined;
+    step->ran = 0;
+    step->is_throttled = step->wakes = step->is_isolated = merging->context->phase.is_on_script_thread =
+        step->has_empty_write = false;
+    merging->context->phase.drops = CAKE__DROPS_NONE;
+    prepare_step(merging);
+    if (cake__housekeeping_prepare(merging)) {
+        begin_reading(merging, cake__housekeeping_read, on_read);
+        return;
+    }
+    if (cake__isolation_has_granted_locks(&merging->isolation)) {
+        cake__isolation_claim_locks(&merging->isolation);
+        serve_first(merging, &merging->isolation.waiting);
+    }
+    take_sessions(merging);
+    if (cake__list_is_empty(&step->sessions)) {
+        finish_step(merging);
+        return;
+    }
+    for (size_t i = 0; i < CAKE_REDIS_DBS_MAX; i++)
+        if (merging->context->dbs[i].exists)
+            cake__db_copy_context(&merging->context->dbs[i].keys);
+    merging->context->phase.is_on_script_thread = cake__needs_script_thread(session_at(step->sessions.next));
+    begin_reading(merging, read_step, on_read);
+}
+
+static void on_wanted(void *arg)
+{
+    cake__merging_t *merging = arg;
+    merging->step.is_wanted = false;
+    if (!merging->context->phase.is_writing)
+        begin_step(merging);
+    else if (!merging->context->phase.is_reading)
+        begin_overtaking(merging);
+}
+
+void cake__step_init(cake__merging_t *merging)
+{
+    merging->step.throttle = CAKE_TIMER_INIT(on_wanted, merging);
+    cake__list_init(&merging->step.sessions);
+    cake__list_init(&merging->step.writing);
+    cake__list_init(&merging->step.deferred);
+    cake__map_init_unordered(&merging->step.written_keys, merging->alloc);
+    merging->step.post = (cake_post_t){.fn = on_wanted, .arg = merging};
+}

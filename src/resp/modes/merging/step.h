@@ -1,0 +1,83 @@
+/* step.h: the commands of many sessions, as one write.
+ *
+ *      between steps ─▶ reading: turns of sessions, which edit ─▶ writing ─▶ replies ─▶ a turn of the loop
+ *
+ * A step has one database. While it runs, the next commands accumulate. If it fails, nothing has been written, and its
+ * sessions are rolled back. Each of their commands then gets a step of its own, so that only the faulty one fails.
+ *
+ * While the write of a step waits for the disk, reads of other keys overtake it, in rounds that write nothing
+ * (overtaking.c). A script that runs for long is rolled back and repeated on the script thread. A step is also
+ * rolled back if another writer changes a key that it depends on (isolation.h). */
+#ifndef CAKE_RESP_MODES_MERGING_STEP_H
+#define CAKE_RESP_MODES_MERGING_STEP_H
+
+#include "resp/session/context.h"
+
+/* The parts of this state that commands need are in context->phase. */
+typedef struct cake__step {
+    /* These members always belong to the event loop. */
+    bool is_wanted;
+    bool is_running;
+    bool is_throttled; /* The next step starts by the timer, to give the store time to purge tombstones. */
+    cake_timer_t throttle;
+    cake_post_t post;
+    cake_work_t work;
+    unsigned tries;
+    cake_lane_t *script_thread; /* The thread is NULL until a script needs it. */
+    bool has_result;            /* The write has finished with `result` while overtaking reads were running. */
+    int result;
+    char problem[256];     /* The write has failed with this message. */
+    cake__list_t writing;  /* These sessions wait for the write. */
+    cake__list_t deferred; /* These sessions wait for the next step, because they could not overtake the write. */
+
+    cake__map_t written_keys; /* The map has the hashes of the keys of the write, once a read has needed them. */
+    cake__list_t sessions;
+    uint64_t until_ns;       /* No turn begins after this time. */
+    cake__resp_db_t *db;     /* The database is NULL until a command needs one. */
+    size_t ran;              /* So many commands have run. */
+    bool is_isolated;        /* No further command may join the step. */
+    bool has_empty_write;    /* A write command has found nothing to change. */
+    cake__session_t *last;   /* The last command came from this session. */
+    size_t last_reply_start; /* The reply of that command starts at this offset. */
+    bool has_reply;          /* CLIENT REPLY does not suppress that reply. */
+    size_t writers;          /* So many sessions have written. */
+    cake__session_t *writer; /* The last write came from this session. */
+    bool wakes;              /* The step writes a key for which a session waits, whose turn must be next. */
+} cake__step_t;
+
+/* ---- step.c ------------------------------------------------------------------------------------------------------ */
+
+void cake__step_init(struct cake__merging *merging);
+/* Schedules a step, because there is work for it or for the time between steps. */
+void cake__step_request(struct cake__merging *merging);
+void cake__step_written(struct cake__merging *merging, int err);
+/* The next two functions implement the members of cake__host_t that have these names. */
+bool cake__step_open_script_thread(cake__session_t *session);
+bool cake__step_claim_script_thread(cake__resp_context_t *context);
+
+/* ---- turn.c and run.c -------------------------------------------------------------------------------------------- */
+
+/* Runs the next commands of a session, as long as they need no step. */
+void cake__turn_on_loop(cake__session_t *session);
+void cake__turn_in_step(cake__session_t *session);
+/* Implements `run` of cake__mode_t. */
+cake__outcome_t cake__step_run(cake__resp_call_t *call);
+
+/* Returns whether a read has to fail because of a lost write (merging.h). */
+bool cake__is_lost_read(const cake__session_t *session, const cake__command_t *command);
+
+/* ---- overtaking.c -------------------------------------------------------------------------------------------------*/
+
+static inline bool cake__may_use_any_key(const cake__command_t *command)
+{
+    return !cake__has_keys(command) || (command->flags & CMD_ANY_KEY) != 0;
+}
+
+/* Returns whether the storage backend can be read while a write waits for the disk. */
+bool cake__overtaking_is_possible(const struct cake__merging *merging);
+/* Returns whether the command may run before the write that is in progress has finished. */
+bool cake__may_overtake(const cake__resp_call_t *call);
+/* Returns whether the command should stay out of the current step, in order to overtake its write. */
+bool cake__should_overtake(const cake__session_t *session, const cake__command_t *command);
+
+#endif

@@ -1,0 +1,134 @@
+#include "resp/modes/merging/merging.h"
+#include "resp/session/changes.h"
+#include "resp/session/channels.h"
+#include "resp/session/tracking.h"
+#include "store/frontend.h"
+#include "types/engine/reclaimer.h"
+
+#define CHANGES_MAX  (64u << 20) /* bytes */
+#define CHANGES_KEPT (1u << 20)
+
+static unsigned event_of(const cake__resp_db_t *db, const cake_change_t *change, const cake__owner_t *owner)
+{
+    if (change->is_expired && owner->role == CAKE__ROLE_LEASE) /* The TTL of a deleted key may run out too. */
+        return cake__reclaimer_is_emptied(db->keys.reclaimer, owner) ? CAKE__EVENT_NONE : CAKE__EVENT_EXPIRED;
+    if (change->is_expired)
+        return owner->role == CAKE__ROLE_DOCUMENT ? CAKE__EVENT_EXPIRED : CAKE__EVENT_NONE;
+    if (change->is_local || db->context->merging->watcher.is_sweeping || change->expires_ms == CAKE__GONE_MS)
+        return CAKE__EVENT_NONE;
+    if (owner->role == CAKE__ROLE_DOCUMENT)
+        return change->is_delete ? CAKE__EVENT_DELETED : CAKE__EVENT_SET;
+    return owner->role == CAKE__ROLE_PART ? CAKE__EVENT_PARTS + 2u * owner->kind + change->is_delete : CAKE__EVENT_NONE;
+}
+
+/* A step that reads may be adding interests just now. */
+static bool may_matter(const cake__merging_t *merging)
+{
+    const size_t *counts = merging->context->interests.counts;
+    return merging->context->phase.is_reading ||
+           (merging->context->events != 0 && cake__has_subscribers(merging->context)) ||
+           counts[CAKE__WATCHED] + counts[CAKE__AWAITED] + counts[CAKE__TRACKER] + counts[CAKE__CACHED] > 0;
+}
+
+static void note(cake__resp_db_t *db, const cake_change_t *change)
+{
+    cake__merging_t *merging = db->context->merging;
+    const cake__step_t *step = &merging->step;
+
+    cake__owner_t owner;
+    if (!change->is_expired) /* The time stands still for a command, so an expiry is not a conflict. */
+        cake__isolation_note_change(merging, cake__db_number(db), change->key);
+    if (!may_matter(merging) || !cake__owner_of(change->key, &owner))
+        return;
+    const bool is_own = change->is_local && merging->context->phase.is_writing && step->writers == 1 &&
+                        step->db == db && step->writer->tracking.is_noloop &&
+                        cake__map_get(&merging->context->txn.by_key, change->key) != NULL;
+    const bool is_rewrite =
+        (owner.role == CAKE__ROLE_PART || (owner.role == CAKE__ROLE_DOCUMENT && !change->is_delete)) &&
+        change->is_local && merging->context->phase.is_writing && step->db == db &&
+        cake__txn_writes(&merging->context->txn, change);
+    const cake__changed_t changed = {
+        .key = owner.key,
+        .db = cake__db_number(db),
+        .event = merging->context->events == 0 ? CAKE__EVENT_NONE : event_of(db, change, &owner),
+        .is_delete = change->is_delete || change->expires_ms == CAKE__GONE_MS || owner.role == CAKE__ROLE_WIPE,
+        .is_rewrite = is_rewrite,
+        .author_id = is_own ? step->writer->id : 0};
+    cake__changed_encode(&changed, &merging->watcher.changes);
+    merging->watcher.noted++;
+    cake__step_request(merging);
+}
+
+/* The lookup is skipped if no key has parts, because then a document cannot conflict with anything. */
+static bool is_from_own_step(const cake__resp_db_t *db, const cake_change_t *change)
+{
+    const cake__txn_t *txn = &db->context->txn;
+    return change->is_local && db->context->phase.is_writing && txn->db == &db->keys &&
+           ((!db->context->phase.is_reading && db->keys.directory.keys.count == 0 &&
+             !cake__may_be_collected(change->key)) ||
+            cake__map_get(&txn->by_key, change->key) != NULL);
+}
+
+/* A wipe was told itself, and so was a drop by this node. Of those by others there is no word but by documents. */
+void cake__watcher_on_change(void *arg, const cake_change_t *change)
+{
+    cake__resp_db_t *db = arg;
+    cake__merging_t *merging = db->context->merging;
+    cake__db_changed(&db->keys, change,
+                     (merging->context->phase.is_reading ? CAKE__CHANGED_DURING_READ : 0u) |
+                         (is_from_own_step(db, change) ? CAKE__CHANGED_BY_OWNER : 0u));
+    bool is_dropped = change->timestamp < cake__cleared_below(merging->store, db->keys.name);
+    if (is_dropped ? change->timestamp >= db->merging->flushed_below : !merging->watcher.is_sweeping)
+        note(db, change);
+    merging->watcher.is_sweeping = false;
+}
+
+void cake__watcher_on_removed(void *arg, const cake_change_t *change)
+{
+    cake__merging_t *merging = arg;
+    cake__owner_t owner;
+    for (cake__resp_db_t *db = merging->context->dbs; db < merging->context->dbs + CAKE_REDIS_DBS_MAX; db++) {
+        if (!db->exists || strcmp(db->keys.keyspace, change->keyspace) != 0)
+            continue;
+        merging->watcher.is_sweeping = !change->is_expired;
+        if (!change->is_expired || !cake__owner_of(change->key, &owner))
+            continue;
+        merging->context->statistics.expired_keys += event_of(db, change, &owner) == CAKE__EVENT_EXPIRED;
+        if (owner.role == CAKE__ROLE_LEASE)
+            note(db, change);
+    }
+}
+
+void cake__watcher_init(cake__watcher_t *watcher, const cake_alloc_t *alloc)
+{
+    cake__buf_init(&watcher->changes, alloc);
+
+    watcher->changes.max = CHANGES_MAX;
+}
+
+void cake__watcher_deliver(cake__merging_t *merging)
+{
+    cake__watcher_t *watcher = &merging->watcher;
+    for (unsigned i = 0; watcher->dropped >> i != 0; i++) {
+        if ((watcher->dropped >> i & 1) != 0)
+            merging->context->dbs[i].merging->flushed_below =
+                cake__cleared_below(merging->store, merging->context->dbs[i].keys.name);
+    }
+    if (watcher->dropped != 0)
+        cake__changes_touch_all(merging->context, watcher->dropped, true);
+    if (watcher->changes.err != 0)
+        cake__changes_touch_all(merging->context, UINT32_MAX, false);
+    if (watcher->changes.len > 0)
+        cake__changes_deliver(merging->context, cake__buf_slice(&watcher->changes));
+    if (watcher->has_receipts)
+        cake__waits_check(merging);
+    cake__tracking_trim(merging->context);
+    if (watcher->changes.capacity > CHANGES_KEPT) {
+        cake__buf_free(&watcher->changes);
+        cake__watcher_init(watcher, merging->alloc);
+    }
+    cake__buf_clear(&watcher->changes);
+    merging->context->changes.delivered = watcher->noted;
+    watcher->dropped = 0;
+    watcher->has_receipts = false;
+}

@@ -1,0 +1,219 @@
+/* dispatch.c parses the next command of a client, checks it, and passes it to a mode (session/mode.h). */
+#include <stdio.h>
+
+#include "resp/commands/listing.h"
+#include "resp/server/server.h"
+#include "resp/session/multi.h"
+#include "resp/session/rights.h"
+
+/* ---- Checks ------------------------------------------------------------------------------------------------------ */
+
+static void refuse_unknown(cake__resp_call_t *call)
+{
+    char args[160] = "";
+    for (size_t i = 1, len = 0; i < call->argc && len < 128; i++)
+        len += (size_t)snprintf(args + len, sizeof args - len, "'%.*s' ",
+                                (int)cake__min_u64(call->argv[i].len, 128 - len), (const char *)call->argv[i].data);
+    cake__reply_error(&call->reply, "ERR unknown command '%.*s', with args beginning with: %s",
+                      CAKE__QUOTED(call->argv[0]), args);
+}
+
+/* Scripts and transactions are checked only here, so a conflict of modes cannot stop them halfway. */
+static cake__outcome_t check(const cake__resp_server_t *server, cake__resp_call_t *call)
+{
+    const cake__session_t *session = cake__session_of(call);
+    const unsigned db = session->state.is_in_multi ? session->state.multi.selected : session->state.db;
+    if (call->command == NULL) {
+        refuse_unknown(call);
+        return CAKE__REJECTED;
+    }
+    if (!cake__command_may_run(call, db))
+        return CAKE__REJECTED;
+    if ((cake__needs_data(call->command) || cake__may_write(call->command)) &&
+        !cake__mode_check_admit(server, &call->reply, db))
+        return CAKE__REJECTED;
+    const cake__mode_t *mode = cake__selected_db(session)->mode;
+    return mode->intercept == NULL ? CAKE__PROCEED : mode->intercept(call);
+}
+
+/* ---- Dispatching ------------------------------------------------------------------------------------------------- */
+
+/* Returns the mode that has started the next command of the session, or NULL. */
+static const cake__mode_t *find_owner(const cake__session_t *session)
+{
+    for (const cake__mode_t *const *mode = session->context->modes; *mode != NULL; mode++) {
+        if ((*mode)->has_started != NULL && (*mode)->has_started(session))
+            return *mode;
+    }
+    return NULL;
+}
+
+/* The selected database does not decide alone, because keys can have a strong prefix, and EXEC follows its commands. */
+static const cake__mode_t *route(const cake__resp_call_t *call)
+{
+    const cake__mode_t *const *mode = cake__session_of(call)->context->modes;
+    while ((*mode)->claims != NULL && !(*mode)->claims(call))
+        mode++;
+    return *mode;
+}
+
+/* A command of the server runs on the event loop, after the modes and other nodes have provided what it needs. */
+static cake__outcome_t run_on_loop(cake__resp_call_t *call)
+{
+    const cake__resp_context_t *context = cake__session_of(call)->context;
+    if (context->phase.is_reading)
+        return CAKE__ELSEWHERE;
+    for (const cake__mode_t *const *mode = context->modes; *mode != NULL; mode++) {
+        if ((*mode)->prepare != NULL && !(*mode)->prepare(call))
+            return CAKE__AGAIN;
+    }
+    if (call->command->role == ROLE_PUBSUB && !cake__pubsub_collect(call))
+        return CAKE__AGAIN;
+    return cake__run_without_data(call);
+}
+
+static bool is_paused(const cake__resp_call_t *call)
+{
+    const cake__pause_t pause = cake__session_of(call)->context->phase.pause;
+    return pause == CAKE__PAUSE_ALL || (pause == CAKE__PAUSE_WRITES && cake__call_may_write(call));
+}
+
+static cake__outcome_t dispatch(cake__resp_call_t *call, const cake__mode_t *owner)
+{
+    cake__session_t *session = cake__session_of(call);
+    const cake__mode_t *mode = owner != NULL ? owner : route(call);
+    cake__outcome_t outcome = mode->schedule(call);
+    if (outcome == CAKE__PROCEED && owner != NULL)
+        outcome = mode->resume(call);
+    if (outcome != CAKE__PROCEED)
+        return outcome;
+    if (session->blocking.is_cancelled) {
+        cake__reply_error(&call->reply, "UNBLOCKED client unblocked via CLIENT UNBLOCK");
+        return CAKE__DONE;
+    }
+    if (cake__has_flag(call, CMD_ON_LOOP) || call->command->role == ROLE_PUBSUB)
+        return run_on_loop(call);
+    if (!is_paused(call))
+        return mode->run(call);
+    session->obstacle = CAKE__OBSTACLE_PAUSE;
+    return CAKE__AGAIN;
+}
+
+/* ---- Outcomes ---------------------------------------------------------------------------------------------------- */
+
+/* A rejected command aborts the transaction. A rejected EXEC also ends the transaction. */
+static void count_rejection(const cake__resp_call_t *call, cake__command_slot_t *slot, size_t reply_start)
+{
+    cake__session_t *session = cake__session_of(call);
+    session->state.multi.is_refused = true;
+    if (slot != NULL && cake__is_exec(slot->command) && session->state.is_in_multi)
+        cake__multi_end(session);
+    if (slot != NULL)
+        cake__stat_add(&slot->rejected, 1);
+    cake__count_error(session->context, &session->out, reply_start);
+}
+
+/* The command stays in the input. MONITOR shows a blocking command when it first blocks. */
+static void suspend_command(cake__resp_call_t *call, size_t reply_start, bool has_blocked_before)
+{
+    cake__session_t *session = cake__session_of(call);
+    session->out.len = reply_start;
+    if (session->blocking.is_requested && !has_blocked_before)
+        cake__monitor(call);
+    session->blocking.is_blocked = session->blocking.is_requested;
+    session->blocking.is_requested = false;
+}
+
+static void end_command(cake__resp_client_t *client, const cake__command_t *command, size_t reply_start)
+{
+    cake__session_t *session = &client->session;
+    cake__session_state_t *state = &session->state;
+    if ((session->is_silent || state->skips > 0) && (command == NULL || (command->flags & CMD_PUSHES) == 0))
+        session->out.len = reply_start;
+    state->skips -= state->skips > 0;
+    state->has_caching_flag &= state->is_in_multi || (command != NULL && command->role == ROLE_CLIENT);
+    state->commands++;
+    cake__listing_drop(&session->caller.listing); /* The command may have been rejected after a pause. */
+    session->was_deferred = false;
+    client->replies_end = session->out.len;
+    client->active_ms = cake__current_txn(session->context)->now_ms;
+    if (client->query != NULL)
+        cake__pubsub_cancel(client);
+    for (const cake__mode_t *const *mode = session->context->modes; *mode != NULL; mode++) {
+        if ((*mode)->finish != NULL)
+            (*mode)->finish(session);
+    }
+    if (state->blocked_until_ms != 0) {
+        state->blocked_until_ms = 0;
+        session->blocking.is_cancelled = client->is_overdue = false;
+        cake__interests_end(session, CAKE__AWAITED);
+        cake__interests_end(session, CAKE__REPLICAS);
+    }
+}
+
+static cake__outcome_t run_command(cake__resp_client_t *client)
+{
+    cake__session_t *session = &client->session;
+    cake__command_slot_t *slot = cake__command_slot_find(&session->context->runtime.table, session->request.argv[0]);
+    const cake__command_t *command = slot == NULL ? NULL : slot->command;
+    cake__resp_call_t call = cake__call_with(session, command, session->request.argv, session->request.argc);
+    const cake__mode_t *owner = command == NULL ? NULL : find_owner(session);
+    const size_t reply_start = session->out.len;
+    const bool has_blocked_before = session->state.blocked_until_ms != 0;
+    client->last_command = command == NULL ? NULL : command->name;
+    session->caller.subcommand = NULL;
+
+    cake__outcome_t outcome = owner != NULL ? CAKE__PROCEED : check(client->server, &call);
+    const bool is_queued =
+        outcome == CAKE__PROCEED && session->state.is_in_multi && !cake__has_flag(&call, CMD_NO_QUEUE);
+    if (is_queued)
+        cake__multi_queue(&call);
+    else if (outcome == CAKE__PROCEED)
+        outcome = dispatch(&call, owner);
+
+    if (outcome == CAKE__ELSEWHERE || outcome == CAKE__AGAIN) {
+        suspend_command(&call, reply_start, has_blocked_before);
+        return outcome;
+    }
+    if (outcome == CAKE__DONE)
+        cake__count_command(&call, slot, reply_start);
+    else if (outcome == CAKE__REJECTED)
+        count_rejection(&call, slot, reply_start);
+    end_command(client, command, reply_start);
+    return CAKE__DONE;
+}
+
+/* ---- Parsing ----------------------------------------------------------------------------------------------------- */
+
+/* A page on another site can have a browser send a request here, with commands in its body. */
+static bool is_of_browser(cake_slice_t name)
+{
+    return (name.len == 4 && cake__arg_is(name, "post")) || (name.len == 5 && cake__arg_is(name, "host:"));
+}
+
+/* Only the event loop closes a connection, because a rollback could not undo that. */
+cake__outcome_t cake__dispatch_next(cake__session_t *session)
+{
+    static const cake__resp_limits_t usual = {CAKE__RESP_ARGS_MAX, 512u << 20, CAKE__COMMAND_MAX, false};
+    static const cake__resp_limits_t before_auth = {10, 16384, CAKE__COMMAND_MAX, true};
+    cake__resp_request_t *request = &session->request;
+    const size_t offset = session->state.offset;
+    const cake_slice_t left = cake__slice(session->in.data + offset, session->in.len - offset);
+    size_t used = 0;
+    const int err = cake__resp_read(request, cake__needs_auth(session) ? &before_auth : &usual, left, &used);
+    session->needs_input = err == CAKE_EBUSY;
+    if (session->needs_input)
+        return CAKE__AGAIN;
+    if (err != 0 || (request->argc > 0 && is_of_browser(request->argv[0]))) {
+        const cake__reply_t reply = cake__reply_to(session);
+        if (session->context->phase.is_reading)
+            return CAKE__ELSEWHERE;
+        if (err != 0)
+            cake__reply_failure(&reply, err, err == CAKE_EPARSE ? request->problem : NULL);
+        session->closes_after_reply = true;
+        return CAKE__AGAIN;
+    }
+    const cake__outcome_t outcome = request->argc == 0 ? CAKE__DONE : run_command(cake__client_of_session(session));
+    session->state.offset += outcome == CAKE__DONE ? used : 0;
+    return outcome;
+}

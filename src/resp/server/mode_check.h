@@ -1,0 +1,41 @@
+/* modes.h detects nodes that disagree on whether a database is consistent. Such nodes would keep two unrelated sets of
+ * keys under one database number, so only one side may serve the database.
+ *
+ * Each Redis port publishes its modes by gossip. For each database, the side with more live nodes continues, and the
+ * nodes of the other side reject commands. In a tie, the side with the longest-running Redis port continues. Therefore,
+ * a node that is started with wrong flags never stops the nodes that were already running. A node does not count if it
+ * has no Redis port, or does not serve the database. A node that lacks one of the consistent databases of the cluster
+ * leaves the leadership to other nodes. */
+#ifndef CAKE_RESP_SERVER_MODE_CHECK_H
+#define CAKE_RESP_SERVER_MODE_CHECK_H
+
+#include <stdatomic.h>
+
+#include <datacake/redis.h>
+
+#include "resp/protocol/reply.h"
+
+struct cake__resp_server;
+
+typedef struct cake__mode_check {
+    cake_watch_t *watch;
+    /* This is the ID of a node whose mode overrules this node's mode of the database, or 0. The event loop writes the
+     * array, and steps read it. */
+    _Atomic uint16_t overruled_by[CAKE_REDIS_DBS_MAX];
+    /* Bit N is set while a live node disagrees about database N, whichever side continues. */
+    uint32_t disputed_dbs;
+    bool is_published; /* A node publishes nothing until it or a peer has a consistent database. */
+} cake__mode_check_t;
+
+/* Publishes the modes, and warns about keys that a change of mode has hidden. Call cake__mode_check_stop even after an
+ * error. */
+int cake__mode_check_start(struct cake__resp_server *server);
+void cake__mode_check_stop(struct cake__resp_server *server);
+
+/* Returns a mask in which bit N is set if this node must not serve database N. */
+uint32_t cake__overruled_dbs(const struct cake__resp_server *server);
+
+/* Returns false, and replies with the error, if this node must not serve the database. */
+bool cake__mode_check_admit(const struct cake__resp_server *server, const cake__reply_t *reply, unsigned db);
+
+#endif

@@ -1,0 +1,38 @@
+/* relay.h: what is published, on its way to the other nodes: at most once, and in order.
+ *
+ *      a call       version 1, the sender's id u16, its run u64, a number u64; each message: flags u8, channel, text
+ *      its answer   whether there are subscribers, u8
+ *
+ * Bit 0 of the flags marks a shard channel. The other bits are the publisher's database plus 1. They are 0 if either
+ * node runs version 0.2.0.
+ *
+ * One call to a node is under way at a time; meanwhile messages gather. A node without subscribers is left out for a
+ * second, or until it calls: it does so, without messages, when it gets its first one. */
+#ifndef CAKE_RESP_SERVER_RELAY_H
+#define CAKE_RESP_SERVER_RELAY_H
+
+#include "resp/session/channels.h"
+
+struct cake__resp_server;
+
+typedef struct cake__relay {
+    cake__list_t lines;   /* to other nodes */
+    cake__buf_t received; /* messages that wait for the end of a step */
+    cake_deferred_t flush;
+    uint64_t number;     /* The last call had this number. */
+    uint64_t sent, lost; /* messages, for each node */
+
+    bool is_serving;
+} cake__relay_t;
+
+void cake__relay_init(struct cake__resp_server *server);
+int cake__relay_start(struct cake__resp_server *server);
+void cake__relay_stop(struct cake__resp_server *server); /* it has ended when it neither serves nor has calls */
+void cake__relay_free(struct cake__resp_server *server);
+
+/* ---- between steps ---- */
+void cake__relay_add(struct cake__resp_server *server, const cake__message_t *message);
+void cake__relay_listen(struct cake__resp_server *server);  /* this node gets its first subscriber */
+void cake__relay_deliver(struct cake__resp_server *server); /* what was heard */
+
+#endif

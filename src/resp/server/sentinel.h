@@ -1,0 +1,47 @@
+/* sentinel.h lets Sentinel-aware clients find a node that can serve them, and leave a node that no longer can.
+ *
+ * Every available node names itself as the master, and an unavailable node names no master. A client that has all nodes
+ * as its sentinels therefore connects to an available node. A node with consistent databases is unavailable while it
+ * knows no leader, except during the first seconds, in which a normal election ends. A node is also unavailable while
+ * other nodes overrule the mode of one of its databases (modes.h).
+ *
+ * Clients ask the sentinels again only when they reconnect. A node that has named itself therefore closes its
+ * connections when it becomes unavailable, as a Redis Sentinel does on a master that it demotes.
+ *
+ * Some clients, such as Jedis, wait for the message +switch-master instead. When a member fails or leaves, a node with
+ * consistent databases therefore announces itself to its own subscribers. */
+#ifndef CAKE_RESP_SERVER_SENTINEL_H
+#define CAKE_RESP_SERVER_SENTINEL_H
+
+#include <stdatomic.h>
+
+#include <datacake/node.h>
+
+#include "env/env.h"
+
+struct cake__resp_server;
+
+typedef struct cake__sentinel {
+    cake_timer_t timer;
+    /* The node counts as having a leader until this time. The value is 0 before the first leader. */
+    uint64_t grace_until_ns;
+
+    /* This is the address of the member whose failure is still to be announced, or an empty string. */
+    char failed_address[CAKE_ADDR_TEXT_MAX];
+    bool is_confirming; /* A request to the leader is in flight, and the announcement follows its reply. */
+    /* SENTINEL can run on another thread, where it uses only the next two members. */
+    atomic_bool is_leaderless;
+    atomic_bool has_named_itself;
+} cake__sentinel_t;
+
+/* Reports the state of the port to the health of its node, even without consistent databases. */
+int cake__sentinel_attach(struct cake__resp_server *server);
+void cake__sentinel_detach(struct cake__resp_server *server);
+/* Starts to watch the leader, if the server has consistent databases. */
+void cake__sentinel_start(struct cake__resp_server *server);
+void cake__sentinel_stop(struct cake__resp_server *server);
+
+/* Schedules the message +switch-master for a member that is dead or has left. */
+void cake__sentinel_note_failure(struct cake__resp_server *server, const cake_member_t *member);
+
+#endif

@@ -1,0 +1,301 @@
+/* server.c opens and closes the Redis port. */
+#include "resp/server/server.h"
+
+#include "resp/session/commands.h"
+#include "resp/session/events.h"
+#include "resp/session/multi.h"
+
+#define NAME "datacake.redis"
+
+extern const cake__command_t cake__auth_commands[], cake__client_commands[], cake__config_commands[],
+    cake__handshake_commands[], cake__info_commands[], cake__pubsub_commands[], cake__sentinel_commands[],
+    cake__subscribe_commands[];
+
+const cake__command_t *const cake__server_commands[] = {
+    cake__pubsub_commands,    cake__channel_commands,  cake__subscribe_commands,  cake__client_commands,
+    cake__eval_commands,      cake__function_commands, cake__info_commands,       cake__level_commands,
+    cake__multi_commands,     cake__auth_commands,     cake__sentinel_commands,   cake__session_commands,
+    cake__handshake_commands, cake__config_commands,   cake__statistics_commands, NULL,
+};
+
+/* ---- closing ------------------------------------------------------------------------------------------------------*/
+
+static void free_server(cake__resp_server_t *server)
+{
+    cake__consistent_free(&server->consistent);
+    cake__resp_context_free(&server->context);
+    cake__merging_free(&server->merging);
+    cake__strong_free(&server->strong);
+    if (server->tls != NULL)
+        server->store->env->ops->tls_close(server->tls);
+    cake_users_release(server->next_users);
+    cake__relay_free(server);
+    cake__free(server->alloc, server);
+}
+
+void cake__server_check_closed(cake__resp_server_t *server)
+{
+    cake_event_fn ended = server->ended;
+    void *arg = server->ended_arg;
+    cake_env_t *env = server->store->env;
+    if (ended == NULL || server->listener != NULL || !cake__list_is_empty(&server->context.sessions) ||
+        server->context.calls > 0 || server->relay.is_serving || server->consistent.executor.is_busy ||
+        !cake__merging_close(&server->merging))
+        return;
+    env->ops->defer_cancel(env, &server->relay.flush);
+    env->ops->timer_cancel(env, &server->pause_timer);
+    env->ops->timer_cancel(env, &server->protection.login_timer);
+    cake__store_take_back(server->store);
+    free_server(server);
+    ended(arg);
+}
+
+static void on_listener_closed(void *arg)
+{
+    cake__resp_server_t *server = arg;
+    server->listener = NULL;
+    cake__server_check_closed(server);
+}
+
+static void stop(cake_node_t *node, void *arg, cake_event_fn ended, void *ended_arg)
+{
+    cake__resp_server_t *server = arg;
+    (void)node;
+    server->context.is_closing = true;
+    server->ended = ended;
+    server->ended_arg = ended_arg;
+    server->store->env->ops->listener_close(server->listener, on_listener_closed, server);
+    CAKE_LIST_FOR_EACH(link, &server->context.sessions)
+    cake__client_close(CAKE_CONTAINER_OF(link, cake__resp_client_t, session.link));
+    cake__sentinel_stop(server);
+    cake__mode_check_stop(server);
+    cake__sentinel_detach(server);
+    cake__consistent_stop(&server->consistent);
+    cake__merging_stop(&server->merging);
+    cake__relay_stop(server);
+}
+
+/* ---- opening ------------------------------------------------------------------------------------------------------*/
+
+static void do_nothing(void *arg)
+{
+    (void)arg;
+}
+
+static int start(cake_node_t *node, void *arg)
+{
+    cake__resp_server_t *server = arg;
+    cake_env_t *env = server->store->env;
+    (void)node;
+    int err = env->ops->listen(env, &server->context.addr, cake__client_accept, server, &server->listener);
+    if (err != 0)
+        return err;
+    if (server->io_threads > 0 && env->ops->version >= 7 && env->ops->listener_offload != NULL)
+        err = env->ops->listener_offload(server->listener, server->io_threads);
+    if (err == 0)
+        err = cake__merging_attach(&server->merging);
+    if (err == 0)
+        err = cake__sentinel_attach(server);
+    if (err == 0)
+        err = cake__consistent_start(&server->consistent);
+    if (err == 0)
+        err = cake__mode_check_start(server);
+    if (err == 0)
+        err = cake__relay_start(server);
+    if (err != 0) {
+        cake__mode_check_stop(server);
+        cake__sentinel_detach(server);
+        cake__consistent_stop(&server->consistent);
+        cake__merging_detach(&server->merging);
+        env->ops->listener_close(server->listener, do_nothing, NULL);
+        return err;
+    }
+    env->ops->listener_addr(server->listener, &server->context.addr);
+    cake__merging_start(&server->merging);
+    cake__sentinel_start(server);
+    cake__store_lend(server->store);
+    return 0;
+}
+
+static int take_dbs(cake__resp_server_t *server, const cake_redis_options_t *options)
+{
+    for (size_t i = 0; i < options->db_count; i++) {
+        const cake_redis_db_t *from = &options->dbs[i];
+        bool is_known = from->number < CAKE_REDIS_DBS_MAX && from->keyspace != NULL &&
+                        cake__is_name(cake__slice_str(from->keyspace), CAKE_KEYSPACE_NAME_MAX) &&
+                        cake_consistency_name(from->level) != NULL &&
+                        (!from->is_strong || (!from->is_cache && from->level == CAKE_NONE));
+        for (size_t k = 0; k < i && is_known; k++)
+            is_known = strcmp(options->dbs[k].keyspace, from->keyspace) != 0;
+        if (!is_known || server->context.dbs[from->number].exists)
+            return CAKE_EINVAL;
+        cake__merging_adopt(cake__resp_context_add_db(&server->context, from), from->is_cache);
+    }
+    const cake_redis_db_t functions = {.number = CAKE__FUNCTIONS_DB, .keyspace = CAKE_FUNCTIONS_KEYSPACE};
+    cake__merging_adopt(cake__resp_context_add_db(&server->context, &functions), false);
+    return server->context.dbs[0].exists ? 0 : CAKE_EINVAL;
+}
+
+/* Every database starts in the merging mode, and the other modes take over theirs. */
+static int init_modes(cake__resp_server_t *server, const cake_redis_options_t *options)
+{
+    const cake__mode_t **next = server->context.modes;
+    int err = cake__consistent_init(&server->consistent, &server->context, options);
+    if (err == 0)
+        err = cake__strong_init(&server->strong, &server->context, options);
+    if (server->consistent.dbs != 0)
+        *next++ = &cake__consistent_mode;
+    if (server->strong.registers != NULL)
+        *next++ = &cake__strong_mode;
+    *next = &cake__merging_mode;
+    return err;
+}
+
+static int open_tls(cake_env_t *env, const char *cert_file, const char *key_file, cake_tls_t **out)
+{
+    if (cert_file == NULL && key_file == NULL)
+        return 0;
+    if (cert_file == NULL || key_file == NULL || env->ops->version < 6 || env->ops->tls_open_public == NULL)
+        return CAKE_EINVAL;
+    return env->ops->tls_open_public(env, cert_file, key_file, out);
+}
+
+static int take_options(cake__resp_server_t *server, const cake_redis_options_t *options)
+{
+    const char *addr = options->listen_addr != NULL ? options->listen_addr : "127.0.0.1:6379";
+    server->max_clients = options->max_clients != 0 ? options->max_clients : 10000;
+    server->context.users = cake_users_retain(options->users);
+    server->context.usage = options->usage;
+    server->io_threads = options->io_threads;
+    server->context.script_timeout_ms = options->script_timeout_ms != 0 ? (int64_t)options->script_timeout_ms : 5000;
+    cake__protection_init(server, options->client_memory_bytes);
+    if (cake_addr_parse(addr, &server->context.addr) != 0 ||
+        options->script_timeout_ms > CAKE_REDIS_SCRIPT_TIMEOUT_MAX_MS ||
+        options->io_threads > CAKE_REDIS_IO_THREADS_MAX ||
+        (options->users == NULL && !options->trusts_network && !cake__addr_is_loopback(&server->context.addr)) ||
+        (options->events != NULL && !cake__events_read(cake__slice_str(options->events), &server->context.events)))
+        return CAKE_EINVAL;
+    int err = take_dbs(server, options);
+    if (err == 0)
+        err = init_modes(server, options);
+    return err != 0 ? err : open_tls(server->store->env, options->cert_file, options->key_file, &server->tls);
+}
+
+/* Returns a server that has no databases and does not listen, or NULL if there is no memory. */
+static cake__resp_server_t *new_server(cake_store_t *store)
+{
+    cake__resp_server_t *server = cake__calloc(store->alloc, 1, sizeof *server);
+    if (server == NULL)
+        return NULL;
+    const int err = cake__resp_context_init(&server->context, store, cake__server_commands);
+    server->context.host = &cake__server_host;
+    server->store = store;
+    server->alloc = store->alloc;
+    server->pause_timer = CAKE_TIMER_INIT(cake__pause_end, server);
+    cake__merging_init(&server->merging, &server->context);
+    cake__relay_init(server);
+    if (err == 0)
+        return server;
+    free_server(server);
+    return NULL;
+}
+
+typedef struct {
+    cake__resp_server_t *server;
+    bool is_added; /* then the node frees it, and may have done so already */
+} opening_t;
+
+static int open_on_loop(void *arg)
+{
+    static const cake_extension_t extension = {NAME, start, stop};
+    opening_t *opening = arg;
+    int err = cake_node_add_extension(opening->server->store->node, &extension, opening->server);
+    opening->is_added = err == 0;
+    return err != 0 ? err : cake__merging_start_evictor(&opening->server->merging);
+}
+
+int cake_redis_open(cake_store_t *store, const cake_redis_options_t *given, cake_redis_t **redis)
+{
+    cake_redis_options_t options = {0};
+    if (store == NULL || given == NULL || redis == NULL)
+        return CAKE_EINVAL;
+    *redis = NULL;
+    int err = cake__options_copy(&options, sizeof options, given);
+    if (err == 0)
+        err = cake__store_enter(store);
+    if (err != 0)
+        return err;
+    opening_t opening = {.server = new_server(store)};
+    err = opening.server == NULL ? CAKE_ENOMEM : take_options(opening.server, &options);
+    if (err == 0)
+        err = cake__run_on_loop(store->env, open_on_loop, &opening);
+    if (err == 0)
+        *redis = (cake_redis_t *)opening.server;
+    else if (opening.is_added)
+        (void)cake_node_remove_extension(store->node, NAME);
+    else if (opening.server != NULL)
+        free_server(opening.server);
+    cake__store_leave(store);
+    return err;
+}
+
+/* ---- while it runs ------------------------------------------------------------------------------------------------*/
+
+typedef struct {
+    cake__resp_server_t *server;
+    cake_users_t *users;
+    cake_tls_t *tls;
+} renewal_t;
+
+/* Leaves in it what is to be released. */
+static int renew(void *arg)
+{
+    renewal_t *renewal = arg;
+    cake__resp_server_t *server = renewal->server;
+    const renewal_t old = {server, server->next_users, server->tls};
+    if (renewal->tls != NULL && server->tls == NULL)
+        return CAKE_EINVAL;
+    if (renewal->tls != NULL) {
+        server->tls = renewal->tls;
+        renewal->tls = old.tls;
+    } else {
+        server->next_users = renewal->users;
+        renewal->users = old.users;
+        cake__step_request(&server->merging);
+    }
+    return 0;
+}
+
+int cake_redis_set_users(cake_redis_t *redis, cake_users_t *users)
+{
+    if (redis == NULL || users == NULL)
+        return CAKE_EINVAL;
+    renewal_t renewal = {(cake__resp_server_t *)redis, cake_users_retain(users), NULL};
+    int err = cake__store_run(renewal.server->store, renew, &renewal);
+    cake_users_release(renewal.users);
+    return err;
+}
+
+int cake_redis_reload_tls(cake_redis_t *redis, const char *cert_file, const char *key_file)
+{
+    if (redis == NULL || cert_file == NULL)
+        return CAKE_EINVAL;
+    renewal_t renewal = {(cake__resp_server_t *)redis, NULL, NULL};
+    cake_store_t *store = renewal.server->store;
+    int err = open_tls(store->env, cert_file, key_file, &renewal.tls);
+    if (err != 0)
+        return err;
+    err = cake__store_run(store, renew, &renewal);
+    store->env->ops->tls_close(renewal.tls);
+    return err;
+}
+
+void cake_redis_addr(const cake_redis_t *redis, cake_addr_t *out)
+{
+    *out = ((const cake__resp_server_t *)redis)->context.addr;
+}
+
+int cake_redis_close(cake_redis_t *redis)
+{
+    return redis == NULL ? 0 : cake_node_remove_extension(((cake__resp_server_t *)redis)->store->node, NAME);
+}

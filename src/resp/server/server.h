@@ -1,0 +1,95 @@
+/* server.h: the Redis port of a node, which owns the clients and the modes.
+ *
+ *      connection.c ─▶ a turn in a step ─▶ dispatch.c ─▶ the mode of the database ─▶ the command ─▶ connection.c
+ *
+ *      server.c           opening and closing              host.c         the callbacks of sessions and modes
+ *      connection.c       bytes in and out                 batch.h        clients inside the process
+ *      dispatch.c         one command                      protection.h   limits on buffers
+ *      handshake.c        HELLO, RESET and QUIT            auth.c         AUTH and ACL
+ *      client_command.c   CLIENT                           config.c       CONFIG
+ *      info.c             INFO                             metrics.c      the counters of the C API
+ *      subscribe.c        SUBSCRIBE                        pubsub.h       PUBSUB, for the whole cluster
+ *      relay.h            messages between nodes           sentinel.h     SENTINEL and health
+ *      mode_check.h       nodes with other modes           consistent_api.c   datacake/consistent.h */
+#ifndef CAKE_RESP_SERVER_SERVER_H
+#define CAKE_RESP_SERVER_SERVER_H
+
+#include "resp/modes/strong/strong.h"
+#include "resp/server/client.h"
+#include "resp/server/mode_check.h"
+#include "resp/server/protection.h"
+#include "resp/server/pubsub.h"
+#include "resp/server/relay.h"
+#include "resp/server/sentinel.h"
+
+typedef struct cake__resp_server {
+    cake_store_t *store;
+    const cake_alloc_t *alloc;
+    cake__resp_context_t context;
+    cake__merging_t merging;
+    cake__strong_t strong;
+    cake__consistent_t consistent;
+
+    /* The remaining members always belong to the event loop. */
+    uint32_t max_clients;
+    uint32_t io_threads;
+    cake_listener_t *listener;
+    cake_tls_t *tls;          /* The pointer is NULL without TLS. */
+    cake_users_t *next_users; /* Unless the pointer is NULL, these users apply from the next step on. */
+    uint64_t last_id;
+    uint64_t rejected; /* So many connections have exceeded max_clients. */
+    uint64_t bytes_in;
+    uint64_t bytes_out;
+    cake_histogram_t command_duration;
+    cake_timer_t pause_timer;
+    cake__protection_t protection;
+    cake__relay_t relay;
+    cake__mode_check_t modes;
+    cake__sentinel_t sentinel;
+    cake_event_fn ended; /* The function is set while the port closes, and is called at the end. */
+    void *ended_arg;
+} cake__resp_server_t;
+
+static inline cake__resp_server_t *cake__server_of(const cake__resp_context_t *context)
+{
+    CAKE_ASSERT(context->host != NULL);
+    return CAKE_CONTAINER_OF((uintptr_t)context, cake__resp_server_t, context);
+}
+
+/* server.c */
+
+/* The list has the rows of all commands besides cake__data_commands, and ends with NULL. */
+extern const cake__command_t *const cake__server_commands[];
+
+/* Frees the server if it is closing and nothing is left to wait for. */
+void cake__server_check_closed(cake__resp_server_t *server);
+
+/* host.c */
+
+extern const cake__host_t cake__server_host;
+
+/* dispatch.c */
+
+cake__outcome_t cake__dispatch_next(cake__session_t *session);
+
+/* auth.c */
+
+/* Returns false after an error reply. */
+bool cake__login(cake__resp_call_t *call, cake_slice_t name, cake_slice_t password);
+/* Switches to server->next_users. Call this function between steps. */
+void cake__users_renew(cake__resp_server_t *server);
+
+/* client_command.c */
+
+void cake__pause_end(void *server);
+/* Splits "HOST:PORT" or "[HOST]:PORT" in place. The text becomes the host, and the result is the port. */
+const char *cake__split_address(char *text);
+/* Writes the address without its port and brackets. */
+void cake__format_ip(const cake_addr_t *addr, char out[CAKE_ADDR_TEXT_MAX]);
+
+/* config.c */
+
+/* If the command is a valid CONFIG SET, appends its settings of the consistent databases to the body of an item. */
+void cake__config_list_shared(const cake__resp_call_t *call, cake__buf_t *body);
+
+#endif

@@ -1,0 +1,325 @@
+#include "resp/session/tracking.h"
+
+#include "resp/session/rights.h"
+#include "storage/storage.h"
+#include "resp/session/changes.h"
+
+#define NO_NAME      cake__slice("", 0)
+#define PREFIXES_MAX 1024u /* of a client */
+
+bool cake__will_cache(const cake__session_t *session)
+{
+    const cake__tracking_t *tracking = &session->tracking;
+    return tracking->is_on && (tracking->opts_in ? session->state.has_caching_flag
+                                                 : !tracking->opts_out || !session->state.has_caching_flag);
+}
+
+void cake__track(cake__resp_call_t *call)
+{
+    cake__session_t *session = cake__session_of(call);
+    const bool may_cache = (session->state.is_in_multi && session->state.multi.changes_tracking) ||
+                           (!session->tracking.is_broadcast && cake__will_cache(session));
+    if (!may_cache || !cake__only_reads(call->command))
+        return;
+    for (size_t at = 0; (at = cake__next_key(call, at)) != 0;)
+        if (cake__interest_add(session, CAKE__CACHED, call->argv[at], 0) == NULL)
+            cake__txn_fail(call->txn, CAKE_ENOMEM);
+}
+
+void cake__tracking_end(cake__session_t *session)
+{
+    session->tracking = (cake__tracking_t){0};
+    session->state.has_caching_flag = false;
+    cake__interests_end(session, CAKE__CACHED);
+    cake__interests_end(session, CAKE__PREFIX);
+    cake__interests_end(session, CAKE__TRACKER);
+}
+
+/* ---- telling ------------------------------------------------------------------------------------------------------*/
+
+/* Who is told, with all of the message but its keys. NULL: nobody can be. */
+static cake__session_t *begin_message(cake__session_t *session)
+{
+    uint64_t id = session->tracking.redirect;
+    cake__session_t *to = id == 0 ? session : cake__map_get_u64(&session->context->by_id, id);
+    bool is_gone = to == NULL || to->is_closing;
+    const cake__reply_t push = cake__reply_to(is_gone ? session : to);
+    session->tracking.is_broken |= is_gone && id != 0;
+    if (is_gone && id != 0 && push.version > 2 && !session->is_closing) {
+        cake__reply_push(&push, 2);
+        cake__reply_text(&push, "tracking-redir-broken");
+        cake__reply_integer(&push, (int64_t)id);
+        cake__session_pushed(session);
+    }
+    if (is_gone || !session->tracking.is_on || (push.version < 3 && (id == 0 || cake__subscriptions(to) == 0)))
+        return NULL;
+    cake__reply_push(&push, push.version < 3 ? 3 : 2);
+    if (push.version < 3)
+        cake__reply_text(&push, "message");
+    cake__reply_text(&push, push.version < 3 ? CAKE__INVALIDATIONS : "invalidate");
+    return to;
+}
+
+static void invalidate_topic(cake__topic_t *topic, const cake__session_t *author)
+{
+    for (size_t left = topic->count; left > 0; left--) {
+        cake__interest_t *interest = cake__interest_of_topic(topic->interests.next);
+        cake__session_t *session = interest->session;
+        bool is_own = author != NULL && session == author && author->tracking.is_noloop;
+        cake__session_t *to = is_own ? NULL : begin_message(session);
+        if (to != NULL) {
+            const cake__reply_t push = cake__reply_to(to);
+            cake__reply_array(&push, 1);
+            cake__reply_bulk(&push, topic->name);
+            cake__session_pushed(to);
+        }
+        /* It may have read the key again after its own write, in the same step. */
+        if (is_own) {
+            cake__list_remove(&interest->of_topic);
+            cake__list_push_back(&topic->interests, &interest->of_topic);
+        } else {
+            cake__interest_end(interest);
+        }
+    }
+}
+
+void cake__invalidate(cake__resp_context_t *context, cake_slice_t key, const cake__session_t *author)
+{
+    cake__topic_t *topic = cake__topic_find(&context->interests, CAKE__CACHED, key);
+    if (topic != NULL)
+        invalidate_topic(topic, author);
+}
+
+void cake__tracking_trim(cake__resp_context_t *context)
+{
+    while (context->interests.by_name[CAKE__CACHED].count > (uint64_t)context->cached_max)
+        invalidate_topic(cake__topic_at(context->interests.topics[CAKE__CACHED].next), NULL);
+}
+
+/* push NULL: they are only counted. */
+static size_t put_changed(const cake__interest_t *prefix, cake_slice_t changes, const cake__reply_t *push)
+{
+    const cake__session_t *session = prefix->session;
+    cake__reader_t reader = cake__reader(changes.data, changes.len);
+    cake_slice_t last = cake__slice(NULL, 0);
+    cake__changed_t changed;
+    size_t count = 0;
+    while (cake__changed_next(&reader, &changed)) {
+        bool is_own = changed.author_id == session->id && session->tracking.is_noloop;
+        if (is_own || !cake__slice_has_prefix(changed.key, prefix->topic->name) ||
+            (count > 0 && cake__slice_equal(changed.key, last)) || !cake__may_read(session, changed.db, changed.key))
+            continue;
+        last = changed.key;
+        count++;
+        if (push != NULL)
+            cake__reply_bulk(push, changed.key);
+    }
+    return count;
+}
+
+static void invalidate_prefix(const cake__interest_t *prefix, cake_slice_t changes)
+{
+    size_t count = put_changed(prefix, changes, NULL);
+    cake__session_t *to = count == 0 ? NULL : begin_message(prefix->session);
+    if (to == NULL)
+        return;
+    const cake__reply_t push = cake__reply_to(to);
+    cake__reply_array(&push, count);
+    (void)put_changed(prefix, changes, &push);
+    cake__session_pushed(to);
+}
+
+void cake__invalidate_prefixes(cake__resp_context_t *context, cake_slice_t changes)
+{
+    CAKE_LIST_FOR_EACH(topic, &context->interests.topics[CAKE__PREFIX])
+    {
+        CAKE_LIST_FOR_EACH(link, &cake__topic_at(topic)->interests)
+        invalidate_prefix(cake__interest_of_topic(link), changes);
+    }
+}
+
+void cake__invalidate_all(cake__resp_context_t *context)
+{
+    cake__topic_t *trackers = cake__topic_find(&context->interests, CAKE__TRACKER, NO_NAME);
+    if (trackers == NULL)
+        return;
+    CAKE_LIST_FOR_EACH(link, &trackers->interests)
+    {
+        cake__session_t *session = cake__interest_of_topic(link)->session, *to = begin_message(session);
+        cake__interests_end(session, CAKE__CACHED);
+        if (to != NULL) {
+            const cake__reply_t push = cake__reply_to(to);
+            cake__reply_null(&push);
+            cake__session_pushed(to);
+        }
+    }
+}
+
+/* ---- commands -----------------------------------------------------------------------------------------------------*/
+
+static bool is_option(const cake__resp_call_t *call, size_t at, const char *name) /* that has a value */
+{
+    return at + 1 < call->argc && cake__arg_is(call->argv[at], name);
+}
+
+/* The place of the next prefix behind `at`, among options that were read; 0: there is none. */
+static size_t next_prefix(const cake__resp_call_t *call, size_t at)
+{
+    while (++at < call->argc) {
+        if (is_option(call, at, "prefix"))
+            return at + 1;
+        at += is_option(call, at, "redirect");
+    }
+    return 0;
+}
+
+static bool read_options(cake__resp_call_t *call, cake__tracking_t *out)
+{
+    for (size_t i = 3; i < call->argc; i++) {
+        const cake_slice_t arg = call->argv[i];
+        bool *flag = cake__arg_is(arg, "bcast")    ? &out->is_broadcast
+                     : cake__arg_is(arg, "optin")  ? &out->opts_in
+                     : cake__arg_is(arg, "optout") ? &out->opts_out
+                     : cake__arg_is(arg, "noloop") ? &out->is_noloop
+                                                   : NULL;
+        int64_t id;
+        if (flag != NULL) {
+            *flag = true;
+        } else if (is_option(call, i, "prefix")) {
+            i++;
+        } else if (!is_option(call, i, "redirect") || out->redirect != 0) {
+            cake__syntax_error(call);
+            return false;
+        } else if (!cake__resp_integer(call->argv[++i], &id) ||
+                   cake__map_get_u64(&cake__session_of(call)->context->by_id, (uint64_t)id) == NULL) {
+            cake__reply_error(&call->reply, "ERR The client ID you want redirect to does not exist");
+            return false;
+        } else {
+            out->redirect = (uint64_t)id;
+        }
+    }
+    return true;
+}
+
+static const char *conflict_of(const cake__resp_call_t *call, const cake__tracking_t *wanted)
+{
+    const cake__session_t *session = cake__session_of(call);
+    const cake__session_t *to = cake__map_get_u64(&session->context->by_id, wanted->redirect);
+    const cake__tracking_t *has = &session->tracking;
+    if (!wanted->is_broadcast && next_prefix(call, 2) != 0)
+        return "PREFIX option requires BCAST mode to be enabled";
+    if (wanted->opts_in + wanted->opts_out + wanted->is_broadcast > 1)
+        return "only one of BCAST, OPTIN and OPTOUT can be specified";
+    if (has->is_on && (has->is_broadcast != wanted->is_broadcast || (has->opts_in && wanted->opts_out) ||
+                       (has->opts_out && wanted->opts_in)))
+        return "turn tracking off before switching between BCAST, OPTIN and OPTOUT";
+    if (session->interests.counts[CAKE__PREFIX] + call->argc / 2 > PREFIXES_MAX)
+        return "too many prefixes";
+    return to != NULL && to->user != session->user ? "the client to redirect to belongs to another user" : NULL;
+}
+
+static bool overlap(cake__resp_call_t *call, cake_slice_t prefix, cake_slice_t other)
+{
+    if (prefix.len == other.len || !(cake__slice_has_prefix(prefix, other) || cake__slice_has_prefix(other, prefix)))
+        return false;
+    cake__reply_error(&call->reply, "ERR Prefix '%.*s' overlaps with prefix '%.*s' of the same client",
+                      CAKE__QUOTED(prefix), CAKE__QUOTED(other));
+    return true;
+}
+
+static bool are_apart(cake__resp_call_t *call)
+{
+    for (size_t at = 2; (at = next_prefix(call, at)) != 0;) {
+        CAKE_LIST_FOR_EACH(link, &cake__session_of(call)->interests.lists[CAKE__PREFIX])
+        if (overlap(call, call->argv[at], cake__interest_of_session(link)->topic->name))
+            return false;
+        for (size_t other = at; (other = next_prefix(call, other)) != 0;)
+            if (overlap(call, call->argv[at], call->argv[other]))
+                return false;
+    }
+    return true;
+}
+
+static void turn_on(cake__resp_call_t *call, const cake__tracking_t *wanted)
+{
+    cake__session_t *session = cake__session_of(call);
+    const char *conflict = conflict_of(call, wanted);
+    if (conflict != NULL)
+        cake__reply_error(&call->reply, "ERR %s", conflict);
+    if (conflict != NULL || !are_apart(call))
+        return;
+    bool is_noted = cake__interest_add(session, CAKE__TRACKER, NO_NAME, 0) != NULL;
+    for (size_t at = 2; (at = next_prefix(call, at)) != 0;)
+        is_noted &= cake__interest_add(session, CAKE__PREFIX, call->argv[at], 0) != NULL;
+    if (wanted->is_broadcast && next_prefix(call, 2) == 0)
+        is_noted &= cake__interest_add(session, CAKE__PREFIX, NO_NAME, 0) != NULL;
+    session->tracking = *wanted;
+    session->closes_after_reply |= !is_noted; /* it could not trust what it keeps */
+    if (is_noted)
+        cake__reply_ok(&call->reply);
+    else
+        cake__reply_failure(&call->reply, CAKE_ENOMEM, NULL);
+}
+
+void cake__run_tracking(cake__resp_call_t *call)
+{
+    cake__tracking_t wanted = {.is_on = cake__arg_is(call->argv[2], "on")};
+    if (!read_options(call, &wanted))
+        return;
+    if (wanted.is_on) {
+        turn_on(call, &wanted);
+    } else if (cake__arg_is(call->argv[2], "off")) {
+        cake__tracking_end(cake__session_of(call));
+        cake__reply_ok(&call->reply);
+    } else {
+        cake__syntax_error(call);
+    }
+}
+
+void cake__run_caching(cake__resp_call_t *call)
+{
+    const cake__tracking_t *tracking = &cake__session_of(call)->tracking;
+    bool is_yes = cake__arg_is(call->argv[2], "yes");
+    if (!tracking->is_on) {
+        cake__reply_error(&call->reply, "ERR CLIENT CACHING can be called only when the client is in tracking mode "
+                                        "with OPTIN or OPTOUT mode enabled");
+    } else if (!is_yes && !cake__arg_is(call->argv[2], "no")) {
+        cake__syntax_error(call);
+    } else if (is_yes ? !tracking->opts_in : !tracking->opts_out) {
+        cake__reply_error(&call->reply, "ERR CLIENT CACHING %s is only valid when tracking is enabled in %s mode.",
+                          is_yes ? "YES" : "NO", is_yes ? "OPTIN" : "OPTOUT");
+    } else {
+        cake__session_of(call)->state.has_caching_flag = true;
+        cake__reply_ok(&call->reply);
+    }
+}
+
+void cake__run_getredir(cake__resp_call_t *call)
+{
+    cake__reply_integer(&call->reply, cake__redirect_of(cake__session_of(call)));
+}
+
+void cake__run_trackinginfo(cake__resp_call_t *call)
+{
+    cake__session_t *session = cake__session_of(call);
+    const cake__tracking_t *has = &session->tracking;
+    const char *const flags[] = {has->is_on ? "on" : "off",
+                                 has->is_broadcast ? "bcast" : NULL,
+                                 has->opts_in    ? "optin"
+                                 : has->opts_out ? "optout"
+                                                 : NULL,
+                                 !session->state.has_caching_flag ? NULL
+                                 : has->opts_in                   ? "caching-yes"
+                                                                  : "caching-no",
+                                 has->is_noloop ? "noloop" : NULL,
+                                 has->is_broken ? "broken_redirect" : NULL};
+    cake__reply_map(&call->reply, 3);
+    cake__reply_text(&call->reply, "flags");
+    cake__reply_flags(&call->reply, flags, CAKE_COUNT_OF(flags));
+    cake__reply_text(&call->reply, "redirect");
+    cake__run_getredir(call);
+    cake__reply_text(&call->reply, "prefixes");
+    cake__reply_array(&call->reply, session->interests.counts[CAKE__PREFIX]);
+    CAKE_LIST_FOR_EACH(link, &session->interests.lists[CAKE__PREFIX])
+    cake__reply_bulk(&call->reply, cake__interest_of_session(link)->topic->name);
+}

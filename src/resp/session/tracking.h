@@ -1,0 +1,33 @@
+/* tracking.h: clients that keep what they have read, and are told when it has changed: here or on any other node.
+ *
+ * Keys count by their names, in whichever database. A client may be told of a key that has not changed, never the
+ * other way. */
+#ifndef CAKE_RESP_SESSION_TRACKING_H
+#define CAKE_RESP_SESSION_TRACKING_H
+
+#include "resp/session/context.h"
+
+#define CAKE__INVALIDATIONS "__redis__:invalidate" /* the channel, in RESP2 */
+#define CAKE__CACHED_MAX    1000000u               /* keys; beyond, clients are told to forget the oldest */
+
+bool cake__will_cache(const cake__session_t *session); /* what its next command reads */
+void cake__track(cake__resp_call_t *call);             /* Call this before the command runs. */
+void cake__tracking_end(cake__session_t *session);
+
+/* ---- between steps. author: who has changed it, or NULL ----------------------------------------------------------*/
+void cake__invalidate(struct cake__resp_context *context, cake_slice_t key, const cake__session_t *author);
+void cake__invalidate_prefixes(struct cake__resp_context *context, cake_slice_t changes); /* as news.h has them */
+void cake__invalidate_all(struct cake__resp_context *context);
+void cake__tracking_trim(struct cake__resp_context *context);
+
+void cake__run_tracking(cake__resp_call_t *call);
+void cake__run_trackinginfo(cake__resp_call_t *call);
+void cake__run_caching(cake__resp_call_t *call);
+void cake__run_getredir(cake__resp_call_t *call);
+
+static inline int64_t cake__redirect_of(const cake__session_t *session)
+{
+    return session->tracking.is_on ? (int64_t)session->tracking.redirect : -1;
+}
+
+#endif
