@@ -1,4 +1,4 @@
-/* api.c implements datacake/consistent.h. The caller encodes a request, and the event loop thread submits it. */
+/* consistent_api.c implements datacake/consistent.h. The caller encodes a request, and the event loop submits it. */
 #include "group/group.h"
 #include "resp/modes/consistent/request.h"
 #include "resp/server/server.h"

@@ -16,7 +16,7 @@ static void run_reset(cake__resp_call_t *call)
     cake__reply_status(&call->reply, "RESET");
 }
 
-/* False, with the error: then none of them has taken effect. */
+/* Returns false after an error reply, in which case no option has taken effect. */
 static bool take_hello_options(cake__resp_call_t *call)
 {
     char name[CAKE__CLIENT_NAME_MAX];

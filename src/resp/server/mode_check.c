@@ -1,4 +1,4 @@
-/* modes.c compares the database modes of the live nodes, as modes.h describes. */
+/* mode_check.c compares the database modes of the live nodes, as mode_check.h describes. */
 #include "resp/server/mode_check.h"
 
 #include "resp/server/server.h"
@@ -16,7 +16,7 @@ typedef struct {
     uint64_t started_ms;
 } node_modes_t;
 
-/* This struct counts the live nodes that serve one database in one mode. */
+/* A side consists of the live nodes that serve one database in one mode. */
 typedef struct {
     unsigned node_count;
     uint16_t oldest_id;
@@ -101,7 +101,7 @@ static int publish_modes(cake__resp_server_t *server)
     cake__store_le(value, modes.served_dbs, 4);
     cake__store_le(value + 4, modes.consistent_dbs, 4);
     cake__store_le(value + 8, modes.started_ms, 8);
-    server->modes.is_published = true; /* This keeps on_membership from publishing again during the call. */
+    server->modes.is_published = true; /* The flag keeps on_membership from publishing again during the call. */
     const int err = cake_node_publish(server->store->node, MODES_NAME, value, sizeof value);
     server->modes.is_published = err == 0;
     return err;
@@ -136,7 +136,8 @@ static void on_membership(void *arg, cake_membership_kind_t kind, const cake_mem
     cake__executor_avoid_leading(&server->consistent.executor, lacks_db);
 }
 
-/* This is no reason to refuse the start, because a wrongly started node can replicate such records to every node. */
+/* Hidden keys are no reason to refuse the start, because a wrongly started node can replicate such records to every
+ * node. */
 static void warn_of_hidden_keys(cake__resp_server_t *server)
 {
     for (unsigned i = 0; i < CAKE_REDIS_DBS_MAX; i++) {

@@ -1,5 +1,5 @@
-/* modes.h detects nodes that disagree on whether a database is consistent. Such nodes would keep two unrelated sets of
- * keys under one database number, so only one side may serve the database.
+/* mode_check.h detects nodes that disagree on whether a database is consistent. Such nodes would keep two unrelated
+ * sets of keys under one database number, so only one side may serve the database.
  *
  * Each Redis port publishes its modes by gossip. For each database, the side with more live nodes continues, and the
  * nodes of the other side reject commands. In a tie, the side with the longest-running Redis port continues. Therefore,
@@ -19,8 +19,8 @@ struct cake__resp_server;
 
 typedef struct cake__mode_check {
     cake_watch_t *watch;
-    /* This is the ID of a node whose mode overrules this node's mode of the database, or 0. The event loop writes the
-     * array, and steps read it. */
+    /* Each element is the ID of a node whose mode overrules this node's mode of the database, or 0. The event loop
+     * writes the array, and steps read it. */
     _Atomic uint16_t overruled_by[CAKE_REDIS_DBS_MAX];
     /* Bit N is set while a live node disagrees about database N, whichever side continues. */
     uint32_t disputed_dbs;

@@ -7,7 +7,7 @@
 
 typedef struct cake__protection {
     uint64_t buffer_limit;
-    uint64_t buffered; /* This is the sum of `buffered` over all clients. */
+    uint64_t buffered; /* The buffers of all clients together have this size. */
     uint64_t disconnected;
     uint64_t failed_logins;
     uint64_t logged_logins; /* So many of the failed logins have been reported in the log. */

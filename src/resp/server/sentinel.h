@@ -3,7 +3,7 @@
  * Every available node names itself as the master, and an unavailable node names no master. A client that has all nodes
  * as its sentinels therefore connects to an available node. A node with consistent databases is unavailable while it
  * knows no leader, except during the first seconds, in which a normal election ends. A node is also unavailable while
- * other nodes overrule the mode of one of its databases (modes.h).
+ * other nodes overrule the mode of one of its databases (mode_check.h).
  *
  * Clients ask the sentinels again only when they reconnect. A node that has named itself therefore closes its
  * connections when it becomes unavailable, as a Redis Sentinel does on a master that it demotes.
@@ -26,7 +26,7 @@ typedef struct cake__sentinel {
     /* The node counts as having a leader until this time. The value is 0 before the first leader. */
     uint64_t grace_until_ns;
 
-    /* This is the address of the member whose failure is still to be announced, or an empty string. */
+    /* The failure of the member with this address is still to be announced, unless the string is empty. */
     char failed_address[CAKE_ADDR_TEXT_MAX];
     bool is_confirming; /* A request to the leader is in flight, and the announcement follows its reply. */
     /* SENTINEL can run on another thread, where it uses only the next two members. */

@@ -3,7 +3,7 @@
 #include "resp/session/rights.h"
 #include "resp/session/tracking.h"
 
-/* The names of commands and messages begin with it. */
+/* The names of the commands and their replies begin with this letter. */
 static const char *const letters[] = {[CAKE__CHANNEL] = "", [CAKE__PATTERN] = "p", [CAKE__SHARD] = "s"};
 
 static cake__interest_kind_t kind_of(const cake__resp_call_t *call)
@@ -11,7 +11,7 @@ static cake__interest_kind_t kind_of(const cake__resp_call_t *call)
     return (cake__interest_kind_t)call->command->variant;
 }
 
-/* name NULL: there was none. ended: so many of the client's subscriptions count no longer. */
+/* The name is NULL if the client had no subscription. The count in the reply omits `ended` subscriptions. */
 static void confirm(cake__resp_call_t *call, const char *what, const cake_slice_t *name, size_t ended)
 {
     cake__interest_kind_t kind = kind_of(call);

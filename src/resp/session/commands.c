@@ -1,4 +1,4 @@
-/* Commands about the connection that sends them. */
+/* commands.c implements the commands that need only a session. */
 #include "resp/session/commands.h"
 
 #include "resp/session/rights.h"

@@ -5,10 +5,9 @@
 #include "resp/session/channels.h"
 #include "types/engine/direct.h"
 
-/* Each has the bit of its place. g: any key, $ l s h z: of that type, x: its time came, n: a new one; K, E: under the
- * key's name, the event's. */
+/* The position of a letter is the bit of its class. The letters have the same meaning as in Redis. */
 static const char classes[] = "g$lshzxetdnKEm";
-#define ALL_CLASSES 0x3ffu /* that A stands for */
+#define ALL_CLASSES 0x3ffu /* The letter A stands for these classes. */
 
 static unsigned bit_of(char class)
 {

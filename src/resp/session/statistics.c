@@ -4,13 +4,13 @@
 
 #include "resp/session/channels.h"
 
-#define ARGUMENTS_KEPT 32u  /* of a slow command */
-#define BYTES_KEPT     128u /* of each */
+#define ARGUMENTS_KEPT 32u  /* SLOWLOG keeps this many arguments of a command. */
+#define BYTES_KEPT     128u /* SLOWLOG keeps this many bytes of an argument. */
 
 typedef struct slow {
     cake__list_t link;
     size_t len;
-    uint8_t reply[]; /* its part of SLOWLOG GET */
+    uint8_t reply[]; /* The entry is encoded as SLOWLOG GET returns it. */
 } slow_t;
 
 void cake__statistics_init(cake__statistics_t *statistics)
@@ -192,7 +192,7 @@ static void run_monitor(cake__resp_call_t *call)
         cake__reply_failure(&call->reply, CAKE_ENOMEM, NULL);
 }
 
-/* ---- counting -----------------------------------------------------------------------------------------------------*/
+/* ---- Counting ---------------------------------------------------------------------------------------------------- */
 
 bool cake__count_error(cake__resp_context_t *context, const cake__buf_t *out, size_t reply_start)
 {

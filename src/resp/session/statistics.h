@@ -1,11 +1,11 @@
-/* statistics.h: commands that have run: counted, kept if they were slow, and shown to who monitors. One whose step
- * fails counts each time that it runs. */
+/* statistics.h: the counters of commands, SLOWLOG and MONITOR. A command whose step is rolled back counts each time
+ * that it runs. */
 #ifndef CAKE_RESP_SESSION_STATISTICS_H
 #define CAKE_RESP_SESSION_STATISTICS_H
 
 #include "resp/session/session.h"
 
-#define CAKE__ERROR_CODES 32u /* further ones count in the sum only: scripts may make them up */
+#define CAKE__ERROR_CODES 32u /* Further codes count only in the total, because scripts can invent codes. */
 
 typedef struct cake__statistics {
     uint64_t commands;
@@ -16,13 +16,14 @@ typedef struct cake__statistics {
         char code[16];
         uint64_t count;
     } codes[CAKE__ERROR_CODES];
-    cake__list_t slow; /* the newest first */
+    cake__list_t slow; /* The newest entry of SLOWLOG comes first. */
     uint64_t slow_count, slow_id;
-    int64_t slow_us, slow_max; /* from when on a command is kept, or never if negative; how many */
+    int64_t slow_us; /* SLOWLOG keeps commands that take this long. A negative value turns it off. */
+    int64_t slow_max;
 } cake__statistics_t;
 
-/* These functions access the counters that a step may increase on another thread while the event loop reads them. Only
- * one thread writes at a time, so the addition needs no locked instruction. */
+/* The next two functions access counters that a step may increase on another thread while the event loop reads them.
+ * Only one thread writes at a time, so the addition needs no locked instruction. */
 static inline void cake__stat_add(uint64_t *counter, uint64_t count) /* NOLINT(readability-non-const-parameter) */
 {
     __atomic_store_n(counter, *counter + count, __ATOMIC_RELAXED);
@@ -34,13 +35,14 @@ static inline uint64_t cake__stat_read(const uint64_t *counter)
 }
 
 void cake__statistics_init(cake__statistics_t *statistics);
-void cake__statistics_reset(struct cake__resp_context *context); /* the counts */
+/* Resets the counters, but keeps SLOWLOG. */
+void cake__statistics_reset(struct cake__resp_context *context);
 void cake__slowlog_trim(struct cake__resp_context *context, uint64_t count);
 
-/* It has run, and its answer begins there. Moves step.now_ns on. */
+/* Counts a command that has run, and advances phase.now_ns. */
 void cake__count_command(cake__resp_call_t *call, cake__command_slot_t *slot, size_t reply_start);
-bool cake__count_error(struct cake__resp_context *context, const cake__buf_t *out,
-                       size_t reply_start); /* if it is one */
+/* Counts the reply if it is an error, and returns whether it is. */
+bool cake__count_error(struct cake__resp_context *context, const cake__buf_t *out, size_t reply_start);
 /* Shows a command to the sessions that have sent MONITOR. */
 void cake__monitor(cake__resp_call_t *call);
 

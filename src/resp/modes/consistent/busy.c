@@ -14,9 +14,9 @@
 /* While the RPC is in flight, the RPC owns this struct. Otherwise the client owns it. */
 typedef struct cake__inquiry {
     cake__consistent_t *consistent;
-    cake__session_t *session; /* This is NULL once the client has disconnected. */
+    cake__session_t *session; /* The session is NULL once the client has disconnected. */
     bool is_in_flight;
-    int response; /* This is a cake__script_activity_t, or an error. */
+    int response; /* The response is a cake__script_activity_t, or an error. */
 } inquiry_t;
 
 /* ---- The worker -------------------------------------------------------------------------------------------------- */

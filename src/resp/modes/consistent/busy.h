@@ -38,7 +38,7 @@ typedef struct cake__busy {
 typedef struct cake__running_script {
     _Atomic cake__script_activity_t activity;
     _Atomic uint64_t threshold_ns; /* The script causes BUSY errors from this time on. */
-    uint64_t threshold_ms;         /* This is the setting busy-reply-threshold of the current item. */
+    uint64_t threshold_ms;         /* The current item has this value of busy-reply-threshold. */
 } cake__running_script_t;
 
 /* ---- The client's node ---- */

@@ -4,7 +4,7 @@
 
 #define INTERVAL_MS      500u
 #define URGENT_MS        2u
-#define REST_PER_PAGE_MS 250u /* This limits the CPU time that frequent INFO commands cost on a large database. */
+#define REST_PER_PAGE_MS 250u /* The rest limits the CPU time that frequent INFO commands cost on a large database. */
 
 static void on_timer(void *arg)
 {

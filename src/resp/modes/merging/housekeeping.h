@@ -15,13 +15,13 @@ typedef struct cake__key_count {
     double ttl_sum_ms;
 } cake__key_count_t;
 
-/* This is the state of counting the keys of one database. */
+/* A counter counts the keys of one database, one page in each step. */
 typedef struct cake__key_counter {
     bool is_running;
     cake__cursor_t cursor;
     uint64_t pages;
     cake__key_count_t partial;
-    cake__key_count_t last; /* This is the last complete count, or the partial one if that is larger. */
+    cake__key_count_t last; /* INFO shows the last complete count, or the partial one if that is larger. */
     uint64_t next_ns;       /* The next count does not start before this time. */
 } cake__key_counter_t;
 
@@ -29,7 +29,7 @@ typedef struct cake__housekeeping {
     cake_timer_t timer;
     bool is_due;
     bool has_failed; /* The last step could not read a database. */
-    uint32_t dbs;    /* This has a bit for each database that the step works on. */
+    uint32_t dbs;    /* The mask has a bit for each database that the step works on. */
 } cake__housekeeping_t;
 
 void cake__housekeeping_start(struct cake__merging *merging);

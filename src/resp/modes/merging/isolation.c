@@ -5,7 +5,7 @@
 
 #define KEYS_MAX  (1u << 18) /* Beyond so many used or changed keys, a read set tracks whole databases. */
 #define USES_KEPT 4096u
-#define ANY_KEY   0u /* This hash stands for all keys of a database. */
+#define ANY_KEY   0u /* The hash stands for all keys of a database. */
 
 typedef struct cake__key_use {
     cake__session_t *session;
@@ -44,7 +44,7 @@ static uint64_t hash_key(unsigned db, cake_slice_t key)
     return cake__quick_hash(key) + db;
 }
 
-/* ---- used keys ----------------------------------------------------------------------------------------------------*/
+/* ---- Used keys --------------------------------------------------------------------------------------------------- */
 
 /* MGET with one key is a plain GET. */
 bool cake__needs_validation(const cake__resp_call_t *call)
@@ -87,7 +87,7 @@ void cake__read_set_add_command(const cake__resp_call_t *call)
         cake__read_set_add_key(call, cake__session_of(call)->state.db, call->argv[at]);
 }
 
-/* ---- changed keys -------------------------------------------------------------------------------------------------*/
+/* ---- Changed keys ------------------------------------------------------------------------------------------------ */
 
 typedef struct {
     cake__read_set_t *set;
@@ -128,7 +128,7 @@ static void add_unreported_changes(cake__merging_t *merging, cake__read_set_t *s
     }
 }
 
-/* ---- validation ---------------------------------------------------------------------------------------------------*/
+/* ---- Validation -------------------------------------------------------------------------------------------------- */
 
 static bool has_key_changed(const cake__read_set_t *set, const key_use_t *use)
 {
@@ -217,7 +217,7 @@ bool cake__isolation_may_stage(void *arg)
     return is_valid;
 }
 
-/* ---- locks --------------------------------------------------------------------------------------------------------*/
+/* ---- Locks ------------------------------------------------------------------------------------------------------- */
 
 bool cake__isolation_lacks_lock(const cake__session_t *session)
 {

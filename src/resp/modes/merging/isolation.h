@@ -25,7 +25,7 @@ typedef struct cake__read_set {
 
     /* The event loop thread owns these members. */
     bool is_open;        /* Changes are being recorded. */
-    cake__map_t changed; /* This map has the hashes of the keys that have changed since the reads began. */
+    cake__map_t changed; /* The map has the hashes of the keys that have changed since the reads began. */
     uint32_t changed_dbs;
     uint32_t wholly_changed_dbs; /* All keys count as changed, after a drop or because `changed` is full. */
     cake_hlc_t cleared_below[CAKE_REDIS_DBS_MAX];
@@ -35,7 +35,7 @@ typedef struct cake__isolation {
     cake__read_set_t of_step;
     cake__read_set_t of_overtakers;
     bool is_write_stale;  /* The second validation has rejected the write of the step. */
-    cake__list_t waiting; /* These clients wait for the locks of wanted_dbs. */
+    cake__list_t waiting; /* The sessions in this list wait for the locks of wanted_dbs. */
     uint32_t wanted_dbs;
     uint32_t locked_dbs; /* The current step has these locks. */
     cake__keyspace_lock_t *locks[CAKE_REDIS_DBS_MAX];
@@ -45,7 +45,7 @@ typedef struct cake__isolation {
 void cake__isolation_init(cake__isolation_t *isolation, const cake_alloc_t *alloc);
 void cake__isolation_free(cake__isolation_t *isolation, const cake_alloc_t *alloc);
 
-/* ---- in a command -------------------------------------------------------------------------------------------------*/
+/* ---- In a command ------------------------------------------------------------------------------------------------ */
 
 /* Returns whether the command needs validation even outside a script or transaction. */
 bool cake__needs_validation(const cake__resp_call_t *call);
@@ -54,7 +54,7 @@ void cake__read_set_add_key(const cake__resp_call_t *call, unsigned db, cake_sli
 /* Returns whether the client's next command has had a conflict, and needs a lock that the step does not have. */
 bool cake__isolation_lacks_lock(const cake__session_t *session);
 
-/* ---- on the event loop thread -------------------------------------------------------------------------------------*/
+/* ---- On the event loop thread ------------------------------------------------------------------------------------ */
 
 /* Starts the read set of a step, or of a round of overtaking reads. */
 void cake__isolation_begin_reading(struct cake__merging *merging);
@@ -63,12 +63,12 @@ void cake__isolation_note_change(struct cake__merging *merging, unsigned db, cak
 bool cake__isolation_end_reading(struct cake__merging *merging);
 /* Keeps the keys of the clients that are still in the step, for the second validation. */
 void cake__isolation_begin_writing(struct cake__merging *merging);
-/* This is the second validation, as cake__witness_t.may_stage. */
+/* Validates the read set for the second time, as cake__witness_t.may_stage. */
 bool cake__isolation_may_stage(void *arg);
 /* Stops recording changes and releases the locks of the step. */
 void cake__isolation_end_step(struct cake__merging *merging);
 
-/* Adds the client to the waiting clients, and requests its locks. */
+/* Adds the session to the waiting sessions, and requests its locks. */
 void cake__isolation_await_lock(cake__session_t *session);
 bool cake__isolation_has_granted_locks(const cake__isolation_t *isolation);
 /* Gives the granted locks to the step that begins, which must serve the waiting clients first. */

@@ -26,13 +26,13 @@ typedef struct cake__lost_write {
 
 /* The mode keeps this state for each session. A number of commands is compared with state.commands. */
 typedef struct cake__merging_session {
-    /* These members describe the current step. */
+    /* The first group of members describes the current step. */
     cake__checkpoint_t checkpoint;
     bool has_had_turn;
     bool has_written;
     bool is_independent;     /* The replies do not depend on the write of the step. */
     bool has_conflict;       /* A key that the session has used has changed meanwhile (isolation.h). */
-    cake__buf_t provisional; /* These replies are true only if the consistency level is reached (levels.c). */
+    cake__buf_t provisional; /* The buffer lists the replies that depend on the consistency level (levels.c). */
 
     uint64_t isolated_until; /* Each command before this one gets a step of its own. */
     uint64_t locked_until;   /* The commands before this one need the locks of needed_locks. */

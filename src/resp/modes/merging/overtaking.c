@@ -1,11 +1,11 @@
-/* Decides which commands may run while the write of a step waits for the disk.
+/* overtaking.c decides which commands may run while the write of a step waits for the disk.
  *
  * The write can become visible at any moment, or fail, and the rank indexes already contain its edits. A read therefore
  * overtakes the write only if they have no key in common. A command that affects other clients has to wait, because the
  * clients of the write may still be rolled back.
  *
- * Nothing says in advance whether a script writes. It therefore starts as a read, and is abandoned at its first command
- * that may not overtake. */
+ * Nothing says in advance whether a script writes. A script therefore starts as a read, and is abandoned at its first
+ * command that may not overtake. */
 #include "resp/session/multi.h"
 #include "resp/modes/merging/merging.h"
 

@@ -5,8 +5,8 @@
 
 #define TURN_COMMANDS 1024u
 #define TURN_NS       (CAKE_NS_PER_MS / 2)
-#define EDITS_MAX     4096u      /* of a step: then it is written */
-#define BYTES_MAX     (8u << 20) /* the same, and of its messages */
+#define EDITS_MAX     4096u      /* A step with this many edits is written. */
+#define BYTES_MAX     (8u << 20) /* So is a step with this many bytes of edits and messages. */
 
 static bool has_more(const cake__session_t *session)
 {
@@ -37,7 +37,7 @@ static bool is_full(const cake__merging_t *merging)
            merging->context->txn.bytes + merging->context->messages.len >= BYTES_MAX || step->is_isolated;
 }
 
-/* Returns up to where it has looked. */
+/* Prefetches the keys of the next commands. Returns the offset after the last of them. */
 static size_t look_ahead(const cake__session_t *session)
 {
     cake__prefetch_t all[CAKE__PREFETCH_MAX];

@@ -1,9 +1,9 @@
-/* A command on a strong key. It is *rehearsed* on a copy of the register: that gives an answer, and perhaps a change.
- * The answer is sent once it is known to be true.
+/* register_op.c runs a command on a strong key. A *dry run* on a copy of the register produces a reply, and perhaps a
+ * change. The reply is sent once it is known to be true.
  *
- *      most         read ─▶ rehearse ─▶ change, if the version is still that ─▶ answer
- *                    ▲─────────────────────────── overtaken ──┘
- *      plain ones   rehearse with a key and with none ─▶ change, on the condition that this needs ─▶ one of the answers
+ *      most commands   read ─▶ dry run ─▶ write if the version is unchanged ─▶ reply
+ *                       ▲───────────────────── conflict ──┘
+ *      blind writes    dry runs with and without the key ─▶ conditional write ─▶ the matching reply
  *
  * A change is sent again only when it is known not to have happened. A command that is delayed is dropped if its
  * client has gone, together with that client's later commands. */
@@ -13,7 +13,7 @@
 #include "types/engine/db.h"
 #include "resp/session/multi.h"
 
-#define RETRY_MS 5000u /* of one that is overtaken again and again */
+#define RETRY_MS 5000u /* A command that keeps meeting conflicts fails after this time. */
 
 typedef struct outcome {
     cake__buf_t reply, messages, value;
@@ -28,19 +28,20 @@ typedef enum stage {
     WRITING_BLINDLY
 } stage_t;
 
-/* Invariant: it belongs to its call while that is out, and else to its client. */
+/* While a register request is in flight, the request owns this struct. Otherwise the session owns it. */
 typedef struct cake__register_op {
     cake__strong_t *strong;
-    cake__session_t *session; /* NULL: it has gone */
+    cake__session_t *session; /* The session is NULL once the client has gone. */
     stage_t stage;
     bool is_in_flight;
     uint64_t until_ns;
     uint64_t delayed_ns;           /* The command counts as delayed from this time on. */
-    cake_register_result_t result; /* of the last call */
-    dry_run_t sent, otherwise;     /* otherwise: of a plain one whose condition does not hold */
+    cake_register_result_t result; /* The last request has had this result. */
+    dry_run_t sent;
+    dry_run_t otherwise; /* A blind write has this outcome if its condition is false. */
 } register_op_t;
 
-/* Its words move between turns. */
+/* The arguments of a command move between turns, so each turn finds the key again. */
 typedef struct turn {
     register_op_t *op;
     cake__resp_call_t *call;
@@ -88,14 +89,14 @@ bool cake__register_op_has_change(const cake__session_t *session)
     return session->strong != NULL && session->strong->stage != READING;
 }
 
-/* ---- rehearsing ---------------------------------------------------------------------------------------------------*/
+/* ---- Dry runs ---------------------------------------------------------------------------------------------------- */
 
 static bool is_exec(const turn_t *turn)
 {
     return turn->call->command->role == ROLE_EXEC;
 }
 
-/* A transaction stays as it is, for the next time. */
+/* The transaction stays open, because EXEC may have to run again. */
 static void run_command(const turn_t *turn)
 {
     cake__session_t *session = cake__session_of(turn->call);
@@ -110,7 +111,7 @@ static void run_command(const turn_t *turn)
     }
 }
 
-/* A deadline that nobody has set stays the lease that it is: counted anew by this node's clock, it could end early. */
+/* A TTL that the command has not set is kept as a lease. Recomputed from this node's clock, it could expire early. */
 static void note_change(cake__txn_t *txn, dry_run_t *out)
 {
     const cake__copy_t *copy = txn->copy;
@@ -142,7 +143,7 @@ static int move_end(cake__buf_t *from, size_t at, cake__buf_t *to)
     return from->err != 0 ? from->err : to->err;
 }
 
-/* False: it has failed, and is answered. */
+/* Returns false after an error reply. */
 static bool dry_run(const turn_t *turn, cake__copy_t *copy, dry_run_t *out)
 {
     cake__strong_t *strong = turn->op->strong;
@@ -150,7 +151,7 @@ static bool dry_run(const turn_t *turn, cake__copy_t *copy, dry_run_t *out)
     cake__buf_t *replies = turn->call->reply.out;
     size_t reply_start = replies->len, published = strong->context->messages.len;
     cake__record_key_t room;
-    cake__db_t empty; /* the documents of the keyspace are not this key's */
+    cake__db_t empty; /* The command must not see the documents of the keyspace. */
     cake__db_init(&empty, strong->store, "", txn->run);
     if (!strong->context->phase.is_reading)
         cake__txn_begin(txn);
@@ -174,14 +175,14 @@ static bool dry_run(const turn_t *turn, cake__copy_t *copy, dry_run_t *out)
     return has_run;
 }
 
-/* ---- calls. From here on, true: the command is answered -----------------------------------------------------------*/
+/* ---- Requests. From here on, a result of true means that the command has its reply. ------------------------------ */
 
 static bool send_reply(const turn_t *turn, const dry_run_t *outcome)
 {
     cake__buf_t *messages = &turn->op->strong->context->messages;
     cake__put_bytes(turn->call->reply.out, outcome->reply.data, outcome->reply.len);
     cake__put_bytes(messages, outcome->messages.data, outcome->messages.len);
-    messages->err = 0; /* they come at most once */
+    messages->err = 0; /* Messages are delivered at most once, so they may be lost. */
     return true;
 }
 
@@ -237,7 +238,7 @@ static bool send(const turn_t *turn, stage_t stage, cake_register_request_t requ
     return false;
 }
 
-/* ---- with a read --------------------------------------------------------------------------------------------------*/
+/* ---- Commands that read first ------------------------------------------------------------------------------------ */
 
 static bool begin_reading(const turn_t *turn)
 {
@@ -284,7 +285,7 @@ static bool end_writing(const turn_t *turn, const cake_register_result_t *result
     return begin_reading(turn);
 }
 
-/* ---- without one --------------------------------------------------------------------------------------------------*/
+/* ---- Blind writes ------------------------------------------------------------------------------------------------ */
 
 /* A register can run these commands without being read first. */
 static bool is_blind(const turn_t *turn)
@@ -332,7 +333,7 @@ static bool end_blind_write(const turn_t *turn, const cake_register_result_t *re
     return send_reply(turn, sent);
 }
 
-/* ---- turns --------------------------------------------------------------------------------------------------------*/
+/* ---- Turns ------------------------------------------------------------------------------------------------------- */
 
 static bool begin(turn_t *turn)
 {
