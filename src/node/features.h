@@ -34,6 +34,7 @@
  *   IDENTITY          stores the UUID of its cluster, and refuses other clusters (identity.h)
  *   VOTERS            honors the cluster record (register/record.h), and reads replica counts in the logs of groups
  *   FEEDS             answers the records LISTEN and RECEIPT of the groups (group/feed.h, group/stream.c)
+ *   CLIENTS           has unique client IDs, and serves CLIENT for other nodes (resp/server/query.h, redirect.h)
  *   USERS             stores and enforces the users of ACL SETUSER (resp/acl/replica.h) */
 #define CAKE__FEATURES(X)                                                                                              \
     X(TELLS, 0, "versions")                                                                                            \
@@ -49,6 +50,7 @@
     X(IDENTITY, 16, "cluster UUIDs")                                                                                   \
     X(VOTERS, 19, "draining and replica counts")                                                                       \
     X(FEEDS, 22, "feeds of effects, and receipts for large records")                                                   \
+    X(CLIENTS, 28, "CLIENT commands across nodes")                                                                     \
     X(USERS, 29, "replicated users")
 
 typedef enum cake__feature {

@@ -31,10 +31,12 @@ typedef struct cake__resp_client {
     struct cake__resp_server *server;
 
     /* These members have the same owner as the session. */
-    struct cake__pubsub_query *query; /* A PUBSUB command collects the subscriptions of all nodes here (pubsub.h). */
-    size_t replies_end;               /* The output after this offset consists of pushed messages. */
-    bool is_overdue;                  /* The timer has already woken the blocked command. */
-    bool avoids_eviction;             /* CLIENT NO-EVICT is on. */
+    struct cake__query *query; /* The command collects the responses of other nodes here (query.h). */
+    uint64_t unblocked_until;  /* CLIENT UNBLOCK ends the first command that blocks, up to this number from 1 on. */
+    bool is_unblocked_with_error;
+    size_t replies_end;   /* The output after this offset consists of pushed messages. */
+    bool is_overdue;      /* The timer has already woken the blocked command. */
+    bool avoids_eviction; /* CLIENT NO-EVICT is on. */
 
     /* CLIENT LIST shows these members. */
     uint64_t since_ms;
@@ -63,6 +65,9 @@ static inline cake__resp_client_t *cake__client_of(const cake__resp_call_t *call
 
 /* ---- connection.c. All functions run on the event loop. ---------------------------------------------------------- */
 
+uint64_t cake__next_client_id(struct cake__resp_server *server);
+/* Returns NULL unless the ID belongs to an open connection of this node. */
+cake__resp_client_t *cake__client_find(const struct cake__resp_server *server, uint64_t id);
 /* Returns a client without a stream, or NULL if there is no memory. */
 cake__resp_client_t *cake__client_new(struct cake__resp_server *server);
 void cake__client_accept(void *server, cake_stream_t *stream);

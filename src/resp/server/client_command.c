@@ -1,4 +1,6 @@
 /* CLIENT: what connections say of themselves, and what an operator does with them. */
+#include <stdio.h>
+
 #include "resp/session/rights.h"
 #include "resp/session/commands.h"
 #include "resp/session/tracking.h"
@@ -191,18 +193,35 @@ typedef struct client_filter {
     size_t end;   /* The next filter starts at this position. */
 } client_filter_t;
 
-static client_filter_t read_filter(const cake__resp_call_t *call, size_t at)
+/* A request is a command about connections, which may have come from another node. Nodes send its arguments as strings.
+ * The response has the lines of CLIENT LIST, or the count of CLIENT KILL or CLIENT UNBLOCK as a varint. */
+typedef struct client_request {
+    cake__resp_server_t *server;
+    const cake_slice_t *argv;
+    size_t argc;
+    const cake__resp_client_t *caller; /* The pointer is NULL on another node. */
+    uint64_t now_ms;
+} client_request_t;
+
+static client_request_t request_of(const cake__resp_call_t *call)
+{
+    const cake__resp_client_t *client = cake__client_of(call);
+    return (client_request_t){client->server, call->argv, call->argc, client, call->txn->now_ms};
+}
+
+static client_filter_t read_filter(const client_request_t *request, size_t at)
 {
     static const char *const names[] = {"id",      "type",  "user", "addr",   "laddr", "ip",     "name", "lib-name",
                                         "lib-ver", "flags", "db",   "maxage", "idle",  "skipme", NULL};
-    const cake_slice_t arg = call->argv[at];
+    const cake_slice_t arg = request->argv[at];
     const size_t prefix = arg.len > 4 && cake__arg_is(cake__slice(arg.data, 4), "not-") ? 4 : 0;
     const cake_slice_t name = prefix == 0 ? arg : cake__slice((const char *)arg.data + prefix, arg.len - prefix);
     client_filter_t filter = {(client_filter_field_t)cake__arg_index(name, names), prefix > 0, at + 1, at + 2};
     int64_t id;
-    if (filter.end > call->argc || (filter.is_negated && filter.field >= FILTER_MAXAGE))
+    if (filter.end > request->argc || (filter.is_negated && filter.field >= FILTER_MAXAGE))
         filter.field = FILTER_UNKNOWN;
-    while (filter.field == FILTER_ID && filter.end < call->argc && cake__resp_integer(call->argv[filter.end], &id))
+    while (filter.field == FILTER_ID && filter.end < request->argc &&
+           cake__resp_integer(request->argv[filter.end], &id))
         filter.end++;
     return filter;
 }
@@ -250,8 +269,9 @@ static bool check_filter_value(cake__resp_call_t *call, client_filter_field_t fi
 /* Replies with an error, and returns false, unless all words after the subcommand are valid filters. */
 static bool are_filters(cake__resp_call_t *call)
 {
+    const client_request_t request = request_of(call);
     for (size_t at = 2; at < call->argc;) {
-        const client_filter_t filter = read_filter(call, at);
+        const client_filter_t filter = read_filter(&request, at);
         if (filter.field == FILTER_UNKNOWN)
             return cake__syntax_error(call);
         for (at = filter.value; at < filter.end; at++) {
@@ -321,103 +341,277 @@ static bool fits_filter(const cake__resp_client_t *client, client_filter_field_t
     }
 }
 
-static bool fits_filters(const cake__resp_call_t *call, const cake__resp_client_t *client, bool skips_caller)
+static bool fits_filters(const client_request_t *request, const cake__resp_client_t *client, bool skips_caller)
 {
-    for (size_t at = 2; at < call->argc;) {
-        const client_filter_t filter = read_filter(call, at);
+    for (size_t at = 2; at < request->argc;) {
+        const client_filter_t filter = read_filter(request, at);
         bool fits = false;
+        if (filter.field == FILTER_UNKNOWN) /* A newer node may know more filters. */
+            return false;
         for (at = filter.value; at < filter.end; at++)
-            fits |= fits_filter(client, filter.field, call->argv[at], call->txn->now_ms);
+            fits |= fits_filter(client, filter.field, request->argv[at], request->now_ms);
         if (fits == filter.is_negated)
             return false;
         if (filter.field == FILTER_SKIPME)
-            skips_caller = cake__arg_is(call->argv[filter.value], "yes");
+            skips_caller = cake__arg_is(request->argv[filter.value], "yes");
     }
-    return !client->session.is_closing && !(skips_caller && client == cake__client_of(call));
+    return !client->session.is_closing && !(skips_caller && client == request->caller);
 }
 
-static cake__resp_client_t *find_client(const cake__resp_call_t *call, int64_t id)
+/* Returns 0 if the argument is not a number. */
+static uint64_t id_at(const client_request_t *request, size_t at)
 {
-    const cake__session_t *session = cake__map_get_u64(&cake__session_of(call)->context->by_id, (uint64_t)id);
-    return session == NULL || session->is_closing ? NULL : cake__client_of_session(session);
+    int64_t id;
+    return cake__resp_integer(request->argv[at], &id) ? (uint64_t)id : 0;
 }
 
-static bool has_filter_after_ids(const cake__resp_call_t *call)
+/* ---- The connections of one node --------------------------------------------------------------------------------- */
+
+static bool has_only_ids(const client_request_t *request)
 {
-    const client_filter_t ids = read_filter(call, 2);
-    return ids.end < call->argc && read_filter(call, ids.end).field >= 0;
+    if (request->argc < 4 || !cake__arg_is(request->argv[2], "id"))
+        return false;
+    const client_filter_t ids = read_filter(request, 2);
+    return ids.end == request->argc || read_filter(request, ids.end).field == FILTER_UNKNOWN;
 }
 
-static void run_list(cake__resp_call_t *call)
+static void list_clients(const client_request_t *request, cake__buf_t *text)
 {
-    cake__list_t *clients = &cake__client_of(call)->server->context.sessions;
-    bool has_ids = call->argc > 3 && cake__arg_is(call->argv[2], "id") && !has_filter_after_ids(call);
-    cake__buf_t text;
-    if (!has_ids && !are_filters(call))
-        return;
-    cake__buf_init(&text, call->txn->alloc);
-    for (size_t i = 3; has_ids && i < call->argc; i++) {
-        int64_t id;
-        if (!cake__resp_integer(call->argv[i], &id)) {
-            cake__reply_error(&call->reply, "ERR Invalid client ID");
-            cake__buf_free(&text);
-            return;
+    if (has_only_ids(request)) {
+        for (size_t at = 3; at < request->argc; at++) {
+            const cake__resp_client_t *client = cake__client_find(request->server, id_at(request, at));
+            if (client != NULL)
+                describe_with_counters(text, client, request->now_ms);
         }
-        if (find_client(call, id) != NULL)
-            describe_with_counters(&text, find_client(call, id), call->txn->now_ms);
+        return;
     }
-    for (cake__list_t *link = clients->next; !has_ids && link != clients; link = link->next)
-        if (fits_filters(call, client_at(link), false))
-            describe_with_counters(&text, client_at(link), call->txn->now_ms);
-    cake__reply_verbatim(&call->reply, &text);
+    CAKE_LIST_FOR_EACH(link, &request->server->context.sessions)
+    {
+        if (fits_filters(request, client_at(link), false))
+            describe_with_counters(text, client_at(link), request->now_ms);
+    }
 }
 
-static void run_kill(cake__resp_call_t *call)
+static uint64_t kill_clients(const client_request_t *request)
 {
-    bool is_by_address = call->argc == 3;
-    int64_t count = 0;
-    if (!is_by_address && !are_filters(call))
-        return;
-    CAKE_LIST_FOR_EACH(link, &cake__client_of(call)->server->context.sessions)
+    uint64_t count = 0;
+    CAKE_LIST_FOR_EACH(link, &request->server->context.sessions)
     {
         cake__resp_client_t *client = client_at(link);
-        if (is_by_address ? client->session.is_closing || !is_at(&client->session.peer, call->argv[2])
-                          : !fits_filters(call, client, true))
+        if (!fits_filters(request, client, true))
             continue;
         count++;
         client->session.closes_after_reply = true;
-        if (client != cake__client_of(call))
+        if (client != request->caller)
             cake__client_close(client);
     }
-    if (!is_by_address)
-        cake__reply_integer(&call->reply, count);
+    return count;
+}
+
+void cake__client_unblock(cake__resp_client_t *client)
+{
+    client->unblocked_until = 0;
+    client->session.state.blocked_until_ms = 1;
+    client->session.blocking.is_cancelled = client->is_unblocked_with_error;
+    cake__client_wake(client);
+}
+
+/* A command that is on its way to the leader would have blocked already in Redis, so its wait ends when it begins. */
+static bool unblock_client(const client_request_t *request)
+{
+    cake__resp_client_t *client = cake__client_find(request->server, id_at(request, 2));
+    if (client == NULL)
+        return false;
+    client->is_unblocked_with_error = request->argc == 4 && cake__arg_is(request->argv[3], "error");
+    if (client->session.state.blocked_until_ms != 0) {
+        cake__client_unblock(client);
+        return true;
+    }
+    client->unblocked_until = cake__forward_last_blocking(&client->session);
+    return client->unblocked_until != 0;
+}
+
+static int answer_request(cake__resp_server_t *server, cake_slice_t body, cake__buf_t *response)
+{
+    cake__reader_t reader = cake__reader(body.data, body.len);
+    const uint64_t argc = cake__get_varint(&reader);
+    if (argc < 2 || argc > body.len)
+        return CAKE_EPARSE;
+    cake_slice_t *argv = cake__calloc(server->alloc, (size_t)argc, sizeof *argv);
+    if (argv == NULL)
+        return CAKE_ENOMEM;
+    for (size_t i = 0; i < argc; i++)
+        argv[i] = cake__get_string(&reader, SIZE_MAX);
+    const client_request_t request = {server, argv, (size_t)argc, NULL, cake__wall_ms(server->store->env)};
+    int err = 0;
+    if (reader.err == 0 && cake__arg_is(argv[1], "list"))
+        list_clients(&request, response);
+    else if (reader.err == 0 && argc > 2 && cake__arg_is(argv[1], "kill"))
+        cake__put_varint(response, kill_clients(&request));
+    else if (reader.err == 0 && argc > 2 && cake__arg_is(argv[1], "unblock"))
+        cake__put_varint(response, unblock_client(&request));
+    else
+        err = CAKE_EPARSE;
+    cake__free(server->alloc, argv);
+    return err;
+}
+
+void cake__clients_on_call(cake_rpc_call_t *call, void *server)
+{
+    cake__query_accept(server, call, answer_request);
+}
+
+/* ---- The connections of all nodes -------------------------------------------------------------------------------- */
+
+/* Returns the first filter of a field that is not negated. Its `end` is 0 if there is none. */
+static client_filter_t find_filter(const client_request_t *request, client_filter_field_t field)
+{
+    for (size_t at = 2; at < request->argc;) {
+        const client_filter_t filter = read_filter(request, at);
+        if (filter.field == field && !filter.is_negated)
+            return filter;
+        at = filter.end;
+    }
+    return (client_filter_t){field, false, 0, 0};
+}
+
+static client_filter_t find_ids(const client_request_t *request)
+{
+    return cake__arg_is(request->argv[1], "unblock") ? (client_filter_t){FILTER_ID, false, 2, 3}
+                                                     : find_filter(request, FILTER_ID);
+}
+
+/* Several nodes can have the same address, such as 0.0.0.0:6379 or one on the loopback interface. An address that this
+ * node has therefore means this node. */
+static bool names_own_address(const client_request_t *request)
+{
+    const client_filter_t local = find_filter(request, FILTER_LADDR), remote = find_filter(request, FILTER_ADDR);
+    CAKE_LIST_FOR_EACH(link, &request->server->context.sessions)
+    {
+        if ((local.end != 0 && fits_filter(client_at(link), FILTER_LADDR, request->argv[local.value], 0)) ||
+            (remote.end != 0 && fits_filter(client_at(link), FILTER_ADDR, request->argv[remote.value], 0)))
+            return true;
+    }
+    return false;
+}
+
+static bool needs_node(const void *request, uint16_t node_id)
+{
+    const client_filter_t ids = find_ids(request);
+    for (size_t at = ids.value; at < ids.end; at++) {
+        if (cake__node_of_client(id_at(request, at)) == node_id)
+            return true;
+    }
+    return ids.end == 0 && !names_own_address(request);
+}
+
+/* Returns NULL after an error reply, or while the command waits for other nodes. */
+static cake__query_t *ask_nodes(cake__resp_call_t *call, const client_request_t *request)
+{
+    const cake__resp_client_t *client = cake__client_of(call);
+    if (client->query == NULL) {
+        cake__buf_t body = {.alloc = client->server->alloc};
+        cake__put_varint(&body, request->argc);
+        for (size_t i = 0; i < request->argc; i++)
+            cake__put_string(&body, request->argv[i]);
+        (void)cake__query_start(call, &(cake__query_request_t){"/" CAKE__RESP_SERVICE "/clients", CAKE__FEATURE_CLIENTS,
+                                                               &body, needs_node, request});
+        cake__buf_free(&body);
+    }
+    return client->session.awaits_nodes ? NULL : client->query;
+}
+
+static uint64_t add_counts(const cake__query_t *query)
+{
+    uint64_t sum = 0;
+    for (cake__reader_t reader = cake__reader(query->responses.data, query->responses.len);
+         cake__reader_left(&reader) > 0;)
+        sum += cake__get_varint(&reader);
+    return sum;
+}
+
+/* Operators need the list most during a failure, so a node may be left out unless an ID names it. */
+static void run_list(cake__resp_call_t *call)
+{
+    const client_request_t request = request_of(call);
+    if (has_only_ids(&request)) {
+        if (read_filter(&request, 2).end < call->argc || !cake__resp_integer(call->argv[3], &(int64_t){0})) {
+            cake__reply_error(&call->reply, "ERR Invalid client ID");
+            return;
+        }
+    } else if (!are_filters(call)) {
+        return;
+    }
+    const cake__query_t *query = ask_nodes(call, &request);
+    if (query == NULL)
+        return;
+    if (query->absence != CAKE__ABSENCE_NONE && find_ids(&request).end != 0) {
+        cake__query_reply_absence(call, "its connections cannot be listed");
+        return;
+    }
+    cake__buf_t text = {.alloc = call->txn->alloc};
+    list_clients(&request, &text);
+    cake__put_bytes(&text, query->responses.data, query->responses.len);
+    cake__reply_verbatim(&call->reply, &text);
+}
+
+/* The count stays true if a node is not asked, so only a request for certain connections of that node fails. */
+static void run_kill(cake__resp_call_t *call)
+{
+    const cake_slice_t by_address[] = {
+        call->argv[0],        call->argv[1], cake__slice_str("addr"), call->argv[2], cake__slice_str("skipme"),
+        cake__slice_str("no")};
+    const bool is_by_address = call->argc == 3;
+    client_request_t request = request_of(call);
+    if (is_by_address) {
+        request.argv = by_address;
+        request.argc = CAKE_COUNT_OF(by_address);
+    }
+    const cake__query_t *query = is_by_address || are_filters(call) ? ask_nodes(call, &request) : NULL;
+    if (query == NULL)
+        return;
+    const uint64_t count = kill_clients(&request) + add_counts(query);
+    const bool is_complete = find_filter(&request, FILTER_ADDR).end != 0
+                                 ? count > 0
+                                 : find_ids(&request).end == 0 && query->absence != CAKE__ABSENCE_SILENT;
+    char consequence[64];
+    (void)snprintf(consequence, sizeof consequence, "connections closed on the other nodes: %llu",
+                   (unsigned long long)count);
+    if (query->absence != CAKE__ABSENCE_NONE && !is_complete)
+        cake__query_reply_absence(call, consequence);
+    else if (!is_by_address)
+        cake__reply_integer(&call->reply, (int64_t)count);
     else if (count > 0)
         cake__reply_ok(&call->reply);
     else
         cake__reply_error(&call->reply, "ERR No such client");
 }
 
-/* ---- waiting ------------------------------------------------------------------------------------------------------*/
-
 static void run_unblock(cake__resp_call_t *call)
 {
+    const client_request_t request = request_of(call);
     int64_t id;
-    bool is_error = call->argc == 4 && cake__arg_is(call->argv[3], "error");
-    if (call->argc > 4 || (call->argc == 4 && !is_error && !cake__arg_is(call->argv[3], "timeout"))) {
+    if (call->argc > 4 ||
+        (call->argc == 4 && !cake__arg_is(call->argv[3], "error") && !cake__arg_is(call->argv[3], "timeout"))) {
         cake__reply_error(&call->reply, "ERR CLIENT UNBLOCK reason should be TIMEOUT or ERROR");
         return;
     }
-    if (!cake__arg_integer(call, call->argv[2], &id))
-        return;
-    cake__resp_client_t *client = find_client(call, id);
-    bool waits = client != NULL && client->session.state.blocked_until_ms != 0;
-    if (waits) {
-        client->session.state.blocked_until_ms = 1;
-        client->session.blocking.is_cancelled = is_error;
-        cake__client_wake(client);
-    }
-    cake__reply_integer(&call->reply, waits);
+    const cake__query_t *query = cake__arg_integer(call, call->argv[2], &id) ? ask_nodes(call, &request) : NULL;
+    if (query != NULL && query->absence != CAKE__ABSENCE_NONE)
+        cake__query_reply_absence(call, "the client may still be blocked");
+    else if (query != NULL)
+        cake__reply_integer(&call->reply, unblock_client(&request) || add_counts(query) > 0);
 }
+
+/* Each command of a transaction needs a query of its own. */
+static void run_client(cake__resp_call_t *call)
+{
+    cake__run_subcommand(call);
+    if (!cake__session_of(call)->awaits_nodes)
+        cake__query_end(cake__client_of(call));
+}
+
+/* ---- Pausing ----------------------------------------------------------------------------------------------------- */
 
 void cake__pause_end(void *arg)
 {
@@ -470,9 +664,9 @@ static const cake__command_t client_subcommands[] = {
     {"id", run_id, 2, CMD_PRIVATE, GROUP_CONNECTION, NO_KEYS, "", "Returns the ID of the connection."},
     {"info", run_info, 2, 0, GROUP_CONNECTION, NO_KEYS, "", "Describes the connection."},
     {"kill", run_kill, -3, CMD_ADMIN, GROUP_CONNECTION, NO_KEYS,
-     "(address|(filter value)...)", "Closes connections of this node.", .categories = ACL_ADMIN | ACL_CONNECTION},
+     "(address|(filter value)...)", "Closes connections on all nodes.", .categories = ACL_ADMIN | ACL_CONNECTION},
     {"list", run_list, -2, CMD_ADMIN, GROUP_CONNECTION, NO_KEYS,
-     "[filter value]...", "Describes the connections of this node.", .categories = ACL_ADMIN | ACL_CONNECTION},
+     "[filter value]...", "Describes the connections of all nodes.", .categories = ACL_ADMIN | ACL_CONNECTION},
     {"no-evict", run_switch, 3, 0, GROUP_CONNECTION, NO_KEYS,
      "(ON|OFF)", "Exempts an admin's connection from the shared limit on buffers.",
      .categories = ACL_ADMIN | ACL_CONNECTION},
@@ -499,7 +693,7 @@ static const cake__command_t client_subcommands[] = {
 };
 
 const cake__command_t cake__client_commands[] = {
-    {"client", cake__run_subcommand, -2, CMD_ON_LOOP, GROUP_CONNECTION, NO_KEYS,
+    {"client", run_client, -2, CMD_ON_LOOP, GROUP_CONNECTION, NO_KEYS,
      "", "Inspects and controls connections.", .role = ROLE_CLIENT, .subcommands = client_subcommands},
     {NULL},
 };

@@ -281,7 +281,17 @@ static bool has_request_in_flight(const cake__resp_client_t *client)
         if ((*mode)->is_in_flight != NULL && (*mode)->is_in_flight(&client->session))
             return true;
     }
-    return cake__pubsub_is_waiting(client);
+    return client->session.awaits_nodes;
+}
+
+/* The reply of EXEC is incomplete while one of its commands waits for other nodes. Only a turn can complete it. */
+static void resume_transaction(cake__resp_client_t *client)
+{
+    cake__session_t *session = &client->session;
+    if (session->status != CAKE__SESSION_IDLE || session->awaits_nodes || session->is_closing)
+        return;
+    cake__session_move(session, CAKE__SESSION_READY, &session->context->ready);
+    cake__step_request(&client->server->merging);
 }
 
 void cake__client_resume(cake__resp_client_t *client)
@@ -297,6 +307,10 @@ void cake__client_resume(cake__resp_client_t *client)
     compact_input(client);
     shrink_replies(&client->session.out);
     cake__protection_measure(client);
+    if (client->session.gaps.len > 0) {
+        resume_transaction(client);
+        return;
+    }
     if (!client->session.is_closing && !delays_replies(client))
         send_replies(client);
     bool has_command = !client->session.closes_after_reply && !client->session.needs_input &&
@@ -330,7 +344,7 @@ void cake__client_free(cake__resp_client_t *client)
     if (client->connection.batch != NULL)
         cake__batch_finish(client->connection.batch);
     cake__session_free(&client->session);
-    cake__pubsub_cancel(client);
+    cake__query_end(client);
     (void)cake__map_remove_u64(&server->context.by_id, client->session.id);
     cake__buf_free(&client->connection.sent);
     cake__free(server->alloc, client);
@@ -350,18 +364,33 @@ void cake__client_closed(void *arg)
     cake__step_request(&server->merging);
 }
 
+uint64_t cake__next_client_id(cake__resp_server_t *server)
+{
+    const uint64_t sequence = (server->last_id + 1) % (UINT64_C(1) << CAKE__CLIENT_SEQUENCE_BITS);
+    server->last_id = (uint64_t)server->store->node->id << CAKE__CLIENT_SEQUENCE_BITS | sequence;
+    return server->last_id;
+}
+
+cake__resp_client_t *cake__client_find(const cake__resp_server_t *server, uint64_t id)
+{
+    const cake__session_t *session = cake__map_get_u64(&server->context.by_id, id);
+    return session == NULL || session->is_closing ? NULL : cake__client_of_session(session);
+}
+
 cake__resp_client_t *cake__client_new(cake__resp_server_t *server)
 {
+    const uint64_t id = cake__next_client_id(server);
     cake__resp_client_t *client = cake__calloc(server->alloc, 1, sizeof *client);
-    if (client == NULL || cake__map_put_u64(&server->context.by_id, server->last_id + 1, &client->session) != 0) {
+    if (client == NULL || cake__map_put_u64(&server->context.by_id, id, &client->session) != 0) {
         cake__free(server->alloc, client);
         return NULL;
     }
+    server->accepted++;
     client->server = server;
     cake__session_init(&client->session, &server->context);
     cake__merging_add_session(&client->session, &client->merging);
     client->session.consistent = &client->consistent;
-    client->session.id = ++server->last_id;
+    client->session.id = id;
     client->since_ms = client->active_ms = cake__wall_ms(server->store->env);
     client->connection.timer = CAKE_TIMER_INIT(on_timer, client);
     client->connection.stall_timer = CAKE_TIMER_INIT(on_stall_timer, client);

@@ -68,8 +68,10 @@ static cake__outcome_t run_on_loop(cake__resp_call_t *call)
             return CAKE__AGAIN;
     }
     if (call->command->role == ROLE_PUBSUB && !cake__pubsub_collect(call))
-        return CAKE__AGAIN;
-    return cake__run_without_data(call);
+        return CAKE__DONE;
+    const cake__session_t *session = cake__session_of(call);
+    const cake__outcome_t outcome = session->awaits_nodes ? CAKE__AGAIN : cake__run_without_data(call);
+    return session->awaits_nodes ? CAKE__AGAIN : outcome;
 }
 
 static bool is_paused(const cake__resp_call_t *call)
@@ -138,7 +140,7 @@ static void end_command(cake__resp_client_t *client, const cake__command_t *comm
     client->replies_end = session->out.len;
     client->active_ms = cake__current_txn(session->context)->now_ms;
     if (client->query != NULL)
-        cake__pubsub_cancel(client);
+        cake__query_end(client);
     for (const cake__mode_t *const *mode = session->context->modes; *mode != NULL; mode++) {
         if ((*mode)->finish != NULL)
             (*mode)->finish(session);
@@ -173,6 +175,8 @@ static cake__outcome_t run_command(cake__resp_client_t *client)
 
     if (outcome == CAKE__ELSEWHERE || outcome == CAKE__AGAIN) {
         suspend_command(&call, reply_start, has_blocked_before);
+        if (session->state.blocked_until_ms != 0 && session->state.commands < client->unblocked_until)
+            cake__client_unblock(client);
         return outcome;
     }
     if (outcome == CAKE__DONE)

@@ -47,6 +47,8 @@ static void on_step(cake__resp_context_t *context, cake__step_point_t point)
         break;
     case CAKE__STEP_DELIVERS:
         cake__relay_deliver(server);
+        cake__query_serve(server);
+        cake__redirects_maintain(server);
         break;
     case CAKE__STEP_TOOK_TURNS:
         cake__notices_deliver(&server->consistent);
@@ -79,6 +81,9 @@ const cake__host_t cake__server_host = {
     .list_shared_settings = cake__config_list_shared,
     .relay = relay,
     .on_subscription = on_subscription,
+    .open_route = cake__redirect_open,
+    .send_on_route = cake__redirect_send,
+    .close_route = cake__redirect_close,
     .on_step = on_step,
     .has_work = has_work,
     .check_closed = check_closed,

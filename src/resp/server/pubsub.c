@@ -3,16 +3,6 @@
 #include "resp/session/rights.h"
 #include "resp/server/server.h"
 
-#define CALL_MS 1000u
-
-/* While calls are in flight, they own this struct. Otherwise the client owns it. */
-typedef struct cake__pubsub_query {
-    cake__resp_server_t *server;
-    cake__resp_client_t *client; /* This is NULL once the client has disconnected. */
-    size_t calls;
-    cake__buf_t responses;
-} query_t;
-
 /* ---- one node -----------------------------------------------------------------------------------------------------*/
 
 static void encode_request(const cake__resp_call_t *call, cake__buf_t *out)
@@ -93,63 +83,16 @@ void cake__pubsub_serve(cake_rpc_call_t *call, void *arg)
 
 /* ---- the other nodes ----------------------------------------------------------------------------------------------*/
 
-static void free_query(query_t *query)
+bool cake__pubsub_collect(cake__resp_call_t *call)
 {
-    cake__buf_free(&query->responses);
-    cake__free(query->server->alloc, query);
-}
-
-static void on_response(cake_reply_t *reply, void *arg)
-{
-    query_t *query = arg;
-    cake__resp_server_t *server = query->server;
-    if (cake_reply_err(reply) == 0)
-        cake__put_bytes(&query->responses, cake_reply_body(reply).data, cake_reply_body(reply).len);
-    cake_reply_free(reply);
-    server->context.calls--;
-    query->calls--;
-    if (query->client != NULL)
-        cake__client_resume(query->client);
-    else if (query->calls == 0)
-        free_query(query);
-    cake__server_check_closed(server);
-}
-
-bool cake__pubsub_collect(const cake__resp_call_t *call)
-{
-    cake__resp_server_t *server = cake__client_of(call)->server;
-    query_t *query = cake__client_of(call)->query != NULL ? NULL : cake__calloc(server->alloc, 1, sizeof *query);
-    cake__buf_t request;
-    if (query == NULL)
-        return !cake__pubsub_is_waiting(cake__client_of(call));
-    query->server = server;
-    query->client = cake__client_of(call);
-    cake__client_of(call)->query = query;
-    cake__buf_init(&query->responses, server->alloc);
-    encode_request(call, &request);
-    const cake_slice_t body = cake__buf_slice(&request);
-    for (cake__peer_view_t view = {0}; request.err == 0 && cake__store_next_peer(server->store, &view);) {
-        query->calls += view.is_up && view.has_format_2 &&
-                        cake__store_call_path(server->store, view.node_id, "/" CAKE__RESP_SERVICE "/census", &body, 1,
-                                              CALL_MS, on_response, query, NULL) == 0;
-    }
-    cake__buf_free(&request);
-    server->context.calls += query->calls;
-    return query->calls == 0;
-}
-
-bool cake__pubsub_is_waiting(const cake__resp_client_t *client)
-{
-    return client->query != NULL && client->query->calls > 0;
-}
-
-void cake__pubsub_cancel(cake__resp_client_t *client)
-{
-    if (cake__pubsub_is_waiting(client))
-        client->query->client = NULL;
-    else if (client->query != NULL)
-        free_query(client->query);
-    client->query = NULL;
+    cake__buf_t body;
+    if (cake__client_of(call)->query != NULL)
+        return true;
+    encode_request(call, &body);
+    const cake__query_request_t request = {"/" CAKE__RESP_SERVICE "/census", CAKE__FEATURE_FORMAT_2, .body = &body};
+    const bool is_started = cake__query_start(call, &request) != NULL;
+    cake__buf_free(&body);
+    return is_started;
 }
 
 /* ---- the command --------------------------------------------------------------------------------------------------*/
@@ -201,7 +144,7 @@ static void reply_totals(cake__resp_call_t *call, const cake__map_t *totals)
 static void run_pubsub(cake__resp_call_t *call)
 {
     const cake__session_t *session = cake__session_of(call);
-    query_t *query = cake__has_client(session) ? cake__client_of(call)->query : NULL;
+    cake__query_t *query = cake__has_client(session) ? cake__client_of(call)->query : NULL;
     cake__buf_t request, own;
     cake__map_t totals;
     total_t *total;

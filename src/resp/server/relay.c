@@ -3,11 +3,13 @@
 #include "resp/server/server.h"
 #include "store/frontend.h"
 
-#define VERSION    1u
-#define HEAD_BYTES 19u
-#define QUEUED_MAX (8u << 20) /* bytes for one node, or from all: further messages are lost */
-#define QUIET_MS   1000u
-#define CALL_MS    5000u
+#define VERSION         1u
+#define RECORDS_VERSION 2u
+#define RECORD_FLAGS    128u
+#define HEAD_BYTES      19u
+#define QUEUED_MAX      (8u << 20) /* bytes for one node, or from all: further messages are lost */
+#define QUIET_MS        1000u
+#define CALL_MS         5000u
 
 typedef struct line {
     cake__list_t link;
@@ -16,6 +18,7 @@ typedef struct line {
     cake__buf_t queued;
     uint64_t queued_count, sent_count;
     bool is_due;           /* a call, even without messages */
+    bool has_records;      /* The queue contains records of redirect.h. */
     cake__outcall_t *call; /* NULL: none is under way */
     bool has_called;       /* the node, since ours began: its answer may be out of date */
     uint64_t skip_until_ns;
@@ -66,7 +69,7 @@ static void on_response(cake_reply_t *reply, void *arg)
 static void call(peer_link_t *line)
 {
     cake__resp_server_t *server = line->server;
-    uint8_t head[HEAD_BYTES] = {VERSION};
+    uint8_t head[HEAD_BYTES] = {line->has_records ? RECORDS_VERSION : VERSION};
     cake__store_le(head + 1, cake_node_id(server->store->node), 2);
     cake__store_le(head + 3, server->context.run_id, 8);
     cake__store_le(head + 11, ++server->relay.number, 8);
@@ -77,7 +80,7 @@ static void call(peer_link_t *line)
     *(err == 0 ? &server->relay.sent : &server->relay.lost) += line->queued_count;
     line->sent_count = line->queued_count;
     line->queued_count = 0;
-    line->is_due = line->has_called = false;
+    line->is_due = line->has_records = line->has_called = false;
     cake__buf_free(&line->queued);
 }
 
@@ -92,18 +95,35 @@ static void flush(void *arg)
     }
 }
 
-static void enqueue(peer_link_t *line, const cake__message_t *message, bool sends_db)
+/* Returns false if the queue is full. */
+static bool append(cake__buf_t *queued, unsigned flags, cake_slice_t first, cake_slice_t second)
 {
-    cake__buf_t *queued = &line->queued;
-    size_t len = queued->len;
+    const size_t len = queued->len;
     if (len < QUEUED_MAX) {
-        cake__put_u8(queued, (uint8_t)((message->kind == CAKE__SHARD) | (sends_db ? (message->db + 1) << 1 : 0)));
-        cake__put_string(queued, message->channel);
-        cake__put_string(queued, message->text);
+        cake__put_u8(queued, (uint8_t)flags);
+        cake__put_string(queued, first);
+        cake__put_string(queued, second);
     }
     queued->len = queued->err == 0 ? queued->len : len;
     queued->err = 0;
-    *(queued->len > len ? &line->queued_count : &line->server->relay.lost) += 1;
+    return queued->len > len;
+}
+
+static void enqueue(peer_link_t *line, const cake__message_t *message, bool sends_db)
+{
+    const unsigned flags = (message->kind == CAKE__SHARD) | (sends_db ? (message->db + 1) << 1 : 0);
+    const bool is_queued = append(&line->queued, flags, message->channel, message->text);
+    *(is_queued ? &line->queued_count : &line->server->relay.lost) += 1;
+}
+
+void cake__relay_add_record(cake__resp_server_t *server, uint16_t node_id, cake_slice_t header, cake_slice_t keys)
+{
+    peer_link_t *line = link_to(server, node_id);
+    if (line == NULL ||
+        !append(&line->queued, RECORD_FLAGS, header, keys.len <= QUEUED_MAX ? keys : cake__slice(NULL, 0)))
+        return;
+    line->is_due = line->has_records = true;
+    flush_later(server);
 }
 
 /* message NULL: a call, whether they have subscribers or not. Nodes of version 0.1.0 have no clients of Redis. */
@@ -132,11 +152,13 @@ void cake__relay_listen(cake__resp_server_t *server)
 
 /* ---- hearing ------------------------------------------------------------------------------------------------------*/
 
-static bool read_message(cake__reader_t *reader, cake__message_t *out)
+/* The two strings of a record take the place of the channel and the text. */
+static bool read_message(cake__reader_t *reader, cake__message_t *out, bool *is_record)
 {
     const unsigned flags = cake__get_u8(reader), db = (flags >> 1) - 1;
     *out = (cake__message_t){.kind = (flags & 1) != 0 ? CAKE__SHARD : CAKE__CHANNEL,
                              .db = db < CAKE_REDIS_DBS_MAX ? db : CAKE__NO_DB};
+    *is_record = flags == RECORD_FLAGS;
     out->channel = cake__get_string(reader, SIZE_MAX);
     out->text = cake__get_string(reader, SIZE_MAX);
     return reader->err == 0;
@@ -148,12 +170,14 @@ static int receive(cake__resp_server_t *server, cake_slice_t body)
     cake__reader_t reader = cake__reader(body.data, body.len);
     cake__buf_t *received = &server->relay.received;
     cake__message_t message;
-    if (cake__get_u8(&reader) != VERSION)
+    bool is_record;
+    const unsigned version = cake__get_u8(&reader);
+    if (version != VERSION && version != RECORDS_VERSION)
         return CAKE_EVERSION;
     uint16_t node_id = cake__get_u16(&reader);
     uint64_t run = cake__get_u64(&reader), number = cake__get_u64(&reader);
     while (cake__reader_left(&reader) > 0)
-        (void)read_message(&reader, &message);
+        (void)read_message(&reader, &message, &is_record);
     peer_link_t *line = reader.err != 0 ? NULL : link_to(server, node_id);
     if (line == NULL)
         return reader.err != 0 ? CAKE_EPARSE : CAKE_ENOMEM;
@@ -161,7 +185,7 @@ static int receive(cake__resp_server_t *server, cake_slice_t body)
         return CAKE_EBUSY;
     line->received_run = run;
     line->received_number = number;
-    if (body.len == HEAD_BYTES) {
+    if (body.len == HEAD_BYTES || version == RECORDS_VERSION) { /* Records may hide the call for a first subscriber. */
         line->has_called = true;
         line->skip_until_ns = 0;
     }
@@ -184,8 +208,13 @@ void cake__relay_deliver(cake__resp_server_t *server)
 {
     cake__reader_t reader = cake__reader(server->relay.received.data, server->relay.received.len);
     cake__message_t message;
-    while (read_message(&reader, &message))
-        cake__message_deliver(&server->context, &message);
+    bool is_record;
+    while (read_message(&reader, &message, &is_record)) {
+        if (is_record)
+            cake__redirect_receive(server, message.channel, message.text);
+        else
+            cake__message_deliver(&server->context, &message);
+    }
     cake__buf_free(&server->relay.received);
 }
 
@@ -220,6 +249,8 @@ int cake__relay_start(cake__resp_server_t *server)
 {
     static const cake_rpc_method_t methods[] = {{"publish", on_call, 0},
                                                 {"census", cake__pubsub_serve, 0},
+                                                {"clients", cake__clients_on_call, 0},
+                                                {"redirect", cake__redirect_on_call, 0},
                                                 {"busy", on_busy_warning, 0},
                                                 {"inquire", on_busy_inquiry, 0}};
     const cake_rpc_service_t service = {CAKE__RESP_SERVICE, methods, CAKE_COUNT_OF(methods), server, on_removed};

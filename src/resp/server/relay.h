@@ -4,7 +4,8 @@
  *      its answer   whether there are subscribers, u8
  *
  * Bit 0 of the flags marks a shard channel. The other bits are the publisher's database plus 1. They are 0 if either
- * node runs version 0.2.0.
+ * node runs version 0.2.0. The flags 128 mark a record of redirect.h instead of a message. A call with such records has
+ * version 2, which older nodes refuse.
  *
  * One call to a node is under way at a time; meanwhile messages gather. A node without subscribers is left out for a
  * second, or until it calls: it does so, without messages, when it gets its first one. */
@@ -29,6 +30,8 @@ void cake__relay_init(struct cake__resp_server *server);
 int cake__relay_start(struct cake__resp_server *server);
 void cake__relay_stop(struct cake__resp_server *server); /* it has ended when it neither serves nor has calls */
 void cake__relay_free(struct cake__resp_server *server);
+/* Queues a record of redirect.h for one node. Like a message, the record may be lost. */
+void cake__relay_add_record(struct cake__resp_server *server, uint16_t node_id, cake_slice_t header, cake_slice_t keys);
 
 /* ---- between steps ---- */
 void cake__relay_add(struct cake__resp_server *server, const cake__message_t *message);

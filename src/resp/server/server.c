@@ -30,6 +30,8 @@ static void free_server(cake__resp_server_t *server)
         server->store->env->ops->tls_close(server->tls);
     cake_users_release(server->next_users);
     cake__relay_free(server);
+    cake__redirects_free(server);
+    cake__buf_free(&server->accepted_queries);
     cake__free(server->alloc, server);
 }
 
@@ -44,6 +46,7 @@ void cake__server_check_closed(cake__resp_server_t *server)
         return;
     env->ops->defer_cancel(env, &server->relay.flush);
     env->ops->timer_cancel(env, &server->pause_timer);
+    env->ops->timer_cancel(env, &server->redirects.timer);
     env->ops->timer_cancel(env, &server->protection.login_timer);
     cake__store_take_back(server->store);
     free_server(server);
@@ -194,6 +197,10 @@ static cake__resp_server_t *new_server(cake_store_t *store)
     server->pause_timer = CAKE_TIMER_INIT(cake__pause_end, server);
     cake__merging_init(&server->merging, &server->context);
     cake__relay_init(server);
+    cake__redirects_init(server);
+    cake__buf_init(&server->accepted_queries, server->alloc);
+    /* A random start keeps an ID from before a restart from naming a new client. Half of the range is left to grow. */
+    server->last_id = cake__draw_u64(store->env) >> (64 - (CAKE__CLIENT_SEQUENCE_BITS - 1));
     if (err == 0)
         return server;
     free_server(server);

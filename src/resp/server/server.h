@@ -9,6 +9,7 @@
  *      client_command.c   CLIENT                           config.c       CONFIG
  *      info.c             INFO                             metrics.c      the counters of the C API
  *      subscribe.c        SUBSCRIBE                        pubsub.h       PUBSUB, for the whole cluster
+ *      query.h            requests to other nodes          redirect.h     invalidations for other nodes
  *      relay.h            messages between nodes           sentinel.h     SENTINEL and health
  *      mode_check.h       nodes with other modes           consistent_api.c   datacake/consistent.h */
 #ifndef CAKE_RESP_SERVER_SERVER_H
@@ -19,6 +20,8 @@
 #include "resp/server/mode_check.h"
 #include "resp/server/protection.h"
 #include "resp/server/pubsub.h"
+#include "resp/server/query.h"
+#include "resp/server/redirect.h"
 #include "resp/server/relay.h"
 #include "resp/server/sentinel.h"
 
@@ -37,6 +40,7 @@ typedef struct cake__resp_server {
     cake_tls_t *tls;          /* The pointer is NULL without TLS. */
     cake_users_t *next_users; /* Unless the pointer is NULL, these users apply from the next step on. */
     uint64_t last_id;
+    uint64_t accepted; /* So many clients have connected. */
     uint64_t rejected; /* So many connections have exceeded max_clients. */
     uint64_t bytes_in;
     uint64_t bytes_out;
@@ -44,6 +48,8 @@ typedef struct cake__resp_server {
     cake_timer_t pause_timer;
     cake__protection_t protection;
     cake__relay_t relay;
+    cake__redirects_t redirects;
+    cake__buf_t accepted_queries; /* These calls of other nodes wait for the end of a step (query.c). */
     cake__mode_check_t modes;
     cake__sentinel_t sentinel;
     cake_event_fn ended; /* The function is set while the port closes, and is called at the end. */
@@ -82,6 +88,10 @@ void cake__users_renew(cake__resp_server_t *server);
 /* client_command.c */
 
 void cake__pause_end(void *server);
+/* Serves CLIENT LIST, KILL and UNBLOCK for another node. */
+void cake__clients_on_call(cake_rpc_call_t *call, void *server);
+/* Ends the wait of a command that has blocked, as CLIENT UNBLOCK has requested. */
+void cake__client_unblock(cake__resp_client_t *client);
 /* Splits "HOST:PORT" or "[HOST]:PORT" in place. The text becomes the host, and the result is the port. */
 const char *cake__split_address(char *text);
 /* Writes the address without its port and brackets. */

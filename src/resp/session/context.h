@@ -44,6 +44,10 @@ typedef struct cake__host {
     void (*relay)(cake__resp_context_t *context, const struct cake__message *message);
     /* Reports that a channel or pattern has gained or lost a subscriber. */
     void (*on_subscription)(cake__resp_context_t *context, const cake__topic_t *topic);
+    /* Returns a route to a session of another node. The result is 0 after an error reply, or if the command waits. */
+    uint64_t (*open_route)(cake__resp_call_t *call, uint64_t target);
+    void (*send_on_route)(cake__session_t *tracker, cake_slice_t keys);
+    void (*close_route)(cake__session_t *tracker);
     /* Lets the server do the work that is safe only at certain points of a step. */
     void (*on_step)(cake__resp_context_t *context, cake__step_point_t point);
     /* Returns whether such work is waiting. */
@@ -131,6 +135,15 @@ int cake__resp_context_init(cake__resp_context_t *context, cake_store_t *store,
 void cake__resp_context_free(cake__resp_context_t *context);
 /* Adds a database, which still needs its mode. */
 cake__resp_db_t *cake__resp_context_add_db(cake__resp_context_t *context, const cake_redis_db_t *from);
+
+/* A client ID consists of the 16 bits of a node ID and a sequence number, so it fits into the 53 bits of a double.
+ * Version 0.3.0 and earlier use only a sequence number, so their IDs appear to belong to node 0. */
+#define CAKE__CLIENT_SEQUENCE_BITS 37u
+
+static inline uint16_t cake__node_of_client(uint64_t id)
+{
+    return (uint16_t)(id >> CAKE__CLIENT_SEQUENCE_BITS);
+}
 
 static inline unsigned cake__db_number(const cake__resp_db_t *db)
 {

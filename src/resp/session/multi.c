@@ -253,48 +253,75 @@ void cake__multi_exec(cake__resp_call_t *call)
     cake__multi_end(session);
 }
 
-/* Each gap: its place in the answers, and that of its command in the queue. */
+/* A gap consists of its offset in the replies, and the offset of its command in the queue. */
+#define GAP_BYTES 16u
+#define NO_REPLY  UINT64_MAX
+
+void cake__multi_move_gaps(cake__session_t *session, size_t from, size_t to)
+{
+    for (size_t at = 0; at < session->gaps.len; at += GAP_BYTES) {
+        const uint64_t offset = cake__load_le(session->gaps.data + at, 8);
+        cake__store_le(session->gaps.data + at, offset < from || offset == NO_REPLY ? NO_REPLY : offset - from + to, 8);
+    }
+}
+
+/* Returns false if the command waits for other nodes, and has no reply yet. */
+static bool fill_gap(cake__session_t *session, cake__resp_request_t *request, size_t at)
+{
+    if (!cake__multi_read(session, request, &at)) {
+        session->out.err = CAKE_ENOMEM;
+        return true;
+    }
+    cake__resp_call_t call = cake__call_of(session, request->argv, request->argc);
+    if (session->is_gap_started || cake__command_admit(&call))
+        call.command->run(&call);
+    session->is_gap_started = session->awaits_nodes;
+    return !session->awaits_nodes;
+}
+
 static void fill_gaps(cake__session_t *session)
 {
     cake__resp_request_t request = {.alloc = session->context->alloc};
-    cake__reader_t gaps = cake__reader(session->gaps.data, session->gaps.len);
-    cake__buf_t replies = session->out;
-    size_t copied = 0;
-    bool has_reply = cake__load_le(session->gaps.data, 8) <= replies.len; /* else CLIENT REPLY has taken it */
+    cake__buf_t *gaps = &session->gaps, replies = session->out;
+    const bool has_reply = cake__load_le(gaps->data, 8) <= replies.len; /* CLIENT REPLY may have dropped the reply. */
+    size_t copied = 0, filled = 0;
     session->out = (cake__buf_t){.alloc = replies.alloc, .max = replies.max, .err = replies.err};
-    session->state.is_in_multi = true; /* so that none of them waits */
-    while (cake__reader_left(&gaps) > 0 && session->out.err == 0) {
-        size_t place = (size_t)cake__get_u64(&gaps), at = (size_t)cake__get_u64(&gaps);
-        place = has_reply ? place : replies.len;
-        cake__put_bytes(&session->out, replies.data + copied, place - copied);
-        copied = place;
-        if (!cake__multi_read(session, &request, &at)) {
-            session->out.err = CAKE_ENOMEM;
+    session->state.is_in_multi = true; /* No command may block. */
+    for (; filled < gaps->len && session->out.err == 0; filled += GAP_BYTES) {
+        const size_t offset = has_reply ? (size_t)cake__load_le(gaps->data + filled, 8) : replies.len;
+        cake__put_bytes(&session->out, replies.data + copied, offset - copied);
+        copied = offset;
+        if (!fill_gap(session, &request, (size_t)cake__load_le(gaps->data + filled + 8, 8)))
             break;
-        }
-        cake__resp_call_t call = cake__call_of(session, request.argv, request.argc);
-        if (cake__command_admit(&call))
-            call.command->run(&call);
+    }
+    if (session->awaits_nodes) {
+        gaps->len -= filled;
+        memmove(gaps->data, gaps->data + filled, gaps->len);
+        cake__multi_move_gaps(session, has_reply ? copied : SIZE_MAX, session->out.len);
+    } else {
+        cake__buf_free(gaps);
     }
     cake__put_bytes(&session->out, replies.data + copied, replies.len - copied);
     session->out.len = has_reply ? session->out.len : cake__min_u64(session->out.len, replies.len);
-
     session->state.is_in_multi = session->state.has_caching_flag = false;
     cake__buf_free(&replies);
-    cake__buf_free(&session->gaps);
     cake__resp_free(&request);
 }
 
 void cake__multi_finish(cake__session_t *session)
 {
     cake__buf_t *queued = &session->queued;
-    if (session->gaps.len > 0) {
+    if (session->is_gap_started && session->context->phase.is_writing) {
+        cake__session_defer(session);
+    } else if (session->gaps.len > 0 && !session->awaits_nodes) {
         const locale_t locale = uselocale(session->context->c_locale);
         fill_gaps(session);
         (void)uselocale(locale);
     }
     if (session->unwatches)
         cake__unwatch(session);
+    if (session->gaps.len > 0)
+        return;
     if (!session->state.is_in_multi) {
         cake__buf_free(queued);
     } else if (session->state.multi.from > 0) {

@@ -17,8 +17,11 @@ bool cake__multi_is_strong(const cake__session_t *session);
 /* Finds the key of such a transaction. Returns false after an error reply if the transaction has other keys. */
 bool cake__multi_key(cake__resp_call_t *exec, cake_slice_t *key);
 void cake__multi_end(cake__session_t *session);
-/* Completes the reply of EXEC. Call this function on the event loop, once no rollback is possible. */
+/* Completes the reply of EXEC. Call this function on the event loop, once no rollback is possible. If a command waits
+ * for other nodes, session->gaps is not empty afterward, and the replies must not be sent yet. */
 void cake__multi_finish(cake__session_t *session);
+/* Follows the replies from offset `from` on to their new offset `to`. The gaps before `from` have lost their reply. */
+void cake__multi_move_gaps(cake__session_t *session, size_t from, size_t to);
 void cake__unwatch(cake__session_t *session);
 
 #endif

@@ -74,6 +74,8 @@ typedef struct cake__tracking {
     bool is_noloop;
     bool is_broken;    /* The target of the redirection has disconnected. */
     uint64_t redirect; /* The session with this ID receives the invalidations. The value 0 means this session. */
+    uint64_t route;    /* Unless it is 0, this route leads to a target on another node (server/redirect.h). */
+    uint64_t routed;   /* This many invalidations were sent on the route. */
 } cake__tracking_t;
 
 /* Commands that run in a step may change only this part of their session, so a rollback copies one struct. */
@@ -130,6 +132,7 @@ typedef struct cake__session {
     uint64_t slow_command; /* The command with this number, counting from 1, has to run on the script thread. */
     bool has_run_write;    /* The command is a write command, or has called one. */
     bool was_deferred;     /* The command has already waited for a write or a lock. */
+    bool awaits_nodes;     /* The command runs again when other nodes have responded (server/query.h). */
 
     /* Settings */
     const cake_user_t *user; /* The user is NULL before AUTH, and if the port has no users. */
@@ -141,6 +144,7 @@ typedef struct cake__session {
     /* Transactions, subscriptions and tracking */
     cake__buf_t queued;   /* The commands after MULTI wait here, encoded in RESP. */
     cake__buf_t gaps;     /* The reply of EXEC lacks the replies of these commands (multi.c). */
+    bool is_gap_started;  /* The command of the first gap has been admitted, and has had to wait. */
     bool is_watch_broken; /* A watched key has changed. */
     bool unwatches;       /* The watches end as soon as no rollback is possible. */
     cake__interested_t interests;

@@ -26,9 +26,16 @@ void cake__track(cake__resp_call_t *call)
             cake__txn_fail(call->txn, CAKE_ENOMEM);
 }
 
+static void set_options(cake__session_t *session, cake__tracking_t options)
+{
+    if (session->tracking.route != 0)
+        session->context->host->close_route(session);
+    session->tracking = options;
+}
+
 void cake__tracking_end(cake__session_t *session)
 {
-    session->tracking = (cake__tracking_t){0};
+    set_options(session, (cake__tracking_t){0});
     session->state.has_caching_flag = false;
     cake__interests_end(session, CAKE__CACHED);
     cake__interests_end(session, CAKE__PREFIX);
@@ -37,42 +44,65 @@ void cake__tracking_end(cake__session_t *session)
 
 /* ---- telling ------------------------------------------------------------------------------------------------------*/
 
-/* Who is told, with all of the message but its keys. NULL: nobody can be. */
-static cake__session_t *begin_message(cake__session_t *session)
+cake__topic_t *cake__trackers(cake__resp_context_t *context)
 {
-    uint64_t id = session->tracking.redirect;
-    cake__session_t *to = id == 0 ? session : cake__map_get_u64(&session->context->by_id, id);
-    bool is_gone = to == NULL || to->is_closing;
-    const cake__reply_t push = cake__reply_to(is_gone ? session : to);
-    session->tracking.is_broken |= is_gone && id != 0;
-    if (is_gone && id != 0 && push.version > 2 && !session->is_closing) {
-        cake__reply_push(&push, 2);
-        cake__reply_text(&push, "tracking-redir-broken");
-        cake__reply_integer(&push, (int64_t)id);
-        cake__session_pushed(session);
-    }
-    if (is_gone || !session->tracking.is_on || (push.version < 3 && (id == 0 || cake__subscriptions(to) == 0)))
-        return NULL;
+    return cake__topic_find(&context->interests, CAKE__TRACKER, NO_NAME);
+}
+
+void cake__tracking_report_broken(cake__session_t *session)
+{
+    const cake__reply_t push = cake__reply_to(session);
+    session->tracking.is_broken = true;
+    if (push.version < 3 || session->is_closing)
+        return;
+    cake__reply_push(&push, 2);
+    cake__reply_text(&push, "tracking-redir-broken");
+    cake__reply_integer(&push, (int64_t)session->tracking.redirect);
+    cake__session_pushed(session);
+}
+
+void cake__tracking_push(cake__session_t *target, cake_slice_t keys)
+{
+    const cake__reply_t push = cake__reply_to(target);
+    if (target->is_closing || (push.version < 3 && cake__subscriptions(target) == 0))
+        return;
     cake__reply_push(&push, push.version < 3 ? 3 : 2);
     if (push.version < 3)
         cake__reply_text(&push, "message");
     cake__reply_text(&push, push.version < 3 ? CAKE__INVALIDATIONS : "invalidate");
-    return to;
+    if (keys.len == 0)
+        cake__reply_null(&push);
+    else
+        cake__put_bytes(push.out, keys.data, keys.len);
+    cake__session_pushed(target);
+}
+
+/* If there was no memory for the keys, all keys are invalidated. */
+static void send_invalidation(cake__session_t *session, const cake__buf_t *array)
+{
+    const cake_slice_t keys = cake__slice(array->data, array->err == 0 ? array->len : 0);
+    const uint64_t id = session->tracking.redirect;
+    cake__session_t *target = id == 0 ? session : cake__map_get_u64(&session->context->by_id, id);
+    if (session->tracking.route != 0)
+        session->context->host->send_on_route(session, keys);
+    else if (id != 0 && (target == NULL || target->is_closing))
+        cake__tracking_report_broken(session);
+    else if (session->tracking.is_on && (id != 0 || session->protocol > 2))
+        cake__tracking_push(target, keys);
 }
 
 static void invalidate_topic(cake__topic_t *topic, const cake__session_t *author)
 {
+    cake__buf_t keys = {.alloc = cake__interest_of_topic(topic->interests.next)->session->context->alloc};
+    const cake__reply_t encoder = {.out = &keys, .version = 2};
+    cake__reply_array(&encoder, 1);
+    cake__reply_bulk(&encoder, topic->name);
     for (size_t left = topic->count; left > 0; left--) {
         cake__interest_t *interest = cake__interest_of_topic(topic->interests.next);
         cake__session_t *session = interest->session;
         bool is_own = author != NULL && session == author && author->tracking.is_noloop;
-        cake__session_t *to = is_own ? NULL : begin_message(session);
-        if (to != NULL) {
-            const cake__reply_t push = cake__reply_to(to);
-            cake__reply_array(&push, 1);
-            cake__reply_bulk(&push, topic->name);
-            cake__session_pushed(to);
-        }
+        if (!is_own)
+            send_invalidation(session, &keys);
         /* It may have read the key again after its own write, in the same step. */
         if (is_own) {
             cake__list_remove(&interest->of_topic);
@@ -81,6 +111,7 @@ static void invalidate_topic(cake__topic_t *topic, const cake__session_t *author
             cake__interest_end(interest);
         }
     }
+    cake__buf_free(&keys);
 }
 
 void cake__invalidate(cake__resp_context_t *context, cake_slice_t key, const cake__session_t *author)
@@ -120,13 +151,14 @@ static size_t put_changed(const cake__interest_t *prefix, cake_slice_t changes, 
 static void invalidate_prefix(const cake__interest_t *prefix, cake_slice_t changes)
 {
     size_t count = put_changed(prefix, changes, NULL);
-    cake__session_t *to = count == 0 ? NULL : begin_message(prefix->session);
-    if (to == NULL)
+    if (count == 0)
         return;
-    const cake__reply_t push = cake__reply_to(to);
-    cake__reply_array(&push, count);
-    (void)put_changed(prefix, changes, &push);
-    cake__session_pushed(to);
+    cake__buf_t keys = {.alloc = prefix->session->context->alloc};
+    const cake__reply_t encoder = {.out = &keys, .version = 2};
+    cake__reply_array(&encoder, count);
+    (void)put_changed(prefix, changes, &encoder);
+    send_invalidation(prefix->session, &keys);
+    cake__buf_free(&keys);
 }
 
 void cake__invalidate_prefixes(cake__resp_context_t *context, cake_slice_t changes)
@@ -140,18 +172,14 @@ void cake__invalidate_prefixes(cake__resp_context_t *context, cake_slice_t chang
 
 void cake__invalidate_all(cake__resp_context_t *context)
 {
-    cake__topic_t *trackers = cake__topic_find(&context->interests, CAKE__TRACKER, NO_NAME);
+    cake__topic_t *trackers = cake__trackers(context);
     if (trackers == NULL)
         return;
     CAKE_LIST_FOR_EACH(link, &trackers->interests)
     {
-        cake__session_t *session = cake__interest_of_topic(link)->session, *to = begin_message(session);
+        cake__session_t *session = cake__interest_of_topic(link)->session;
+        send_invalidation(session, &(cake__buf_t){0});
         cake__interests_end(session, CAKE__CACHED);
-        if (to != NULL) {
-            const cake__reply_t push = cake__reply_to(to);
-            cake__reply_null(&push);
-            cake__session_pushed(to);
-        }
     }
 }
 
@@ -173,6 +201,17 @@ static size_t next_prefix(const cake__resp_call_t *call, size_t at)
     return 0;
 }
 
+static bool is_remote(const cake__resp_context_t *context, uint64_t id)
+{
+    return id != 0 && cake__node_of_client(id) != context->store->node->id;
+}
+
+/* Only its own node knows whether a remote target exists. */
+static bool may_exist(const cake__resp_context_t *context, int64_t id)
+{
+    return id > 0 && (is_remote(context, (uint64_t)id) || cake__map_get_u64(&context->by_id, (uint64_t)id) != NULL);
+}
+
 static bool read_options(cake__resp_call_t *call, cake__tracking_t *out)
 {
     for (size_t i = 3; i < call->argc; i++) {
@@ -190,9 +229,8 @@ static bool read_options(cake__resp_call_t *call, cake__tracking_t *out)
         } else if (!is_option(call, i, "redirect") || out->redirect != 0) {
             cake__syntax_error(call);
             return false;
-        } else if (!cake__resp_integer(call->argv[++i], &id) ||
-                   cake__map_get_u64(&cake__session_of(call)->context->by_id, (uint64_t)id) == NULL) {
-            cake__reply_error(&call->reply, "ERR The client ID you want redirect to does not exist");
+        } else if (!cake__resp_integer(call->argv[++i], &id) || !may_exist(cake__session_of(call)->context, id)) {
+            cake__reply_error(&call->reply, "ERR " CAKE__NO_TARGET);
             return false;
         } else {
             out->redirect = (uint64_t)id;
@@ -215,7 +253,7 @@ static const char *conflict_of(const cake__resp_call_t *call, const cake__tracki
         return "turn tracking off before switching between BCAST, OPTIN and OPTOUT";
     if (session->interests.counts[CAKE__PREFIX] + call->argc / 2 > PREFIXES_MAX)
         return "too many prefixes";
-    return to != NULL && to->user != session->user ? "the client to redirect to belongs to another user" : NULL;
+    return to != NULL && to->user != session->user ? CAKE__FOREIGN_TARGET : NULL;
 }
 
 static bool overlap(cake__resp_call_t *call, cake_slice_t prefix, cake_slice_t other)
@@ -240,7 +278,7 @@ static bool are_apart(cake__resp_call_t *call)
     return true;
 }
 
-static void turn_on(cake__resp_call_t *call, const cake__tracking_t *wanted)
+static void turn_on(cake__resp_call_t *call, cake__tracking_t *wanted)
 {
     cake__session_t *session = cake__session_of(call);
     const char *conflict = conflict_of(call, wanted);
@@ -248,12 +286,15 @@ static void turn_on(cake__resp_call_t *call, const cake__tracking_t *wanted)
         cake__reply_error(&call->reply, "ERR %s", conflict);
     if (conflict != NULL || !are_apart(call))
         return;
+    if (is_remote(session->context, wanted->redirect) &&
+        (wanted->route = session->context->host->open_route(call, wanted->redirect)) == 0)
+        return;
     bool is_noted = cake__interest_add(session, CAKE__TRACKER, NO_NAME, 0) != NULL;
     for (size_t at = 2; (at = next_prefix(call, at)) != 0;)
         is_noted &= cake__interest_add(session, CAKE__PREFIX, call->argv[at], 0) != NULL;
     if (wanted->is_broadcast && next_prefix(call, 2) == 0)
         is_noted &= cake__interest_add(session, CAKE__PREFIX, NO_NAME, 0) != NULL;
-    session->tracking = *wanted;
+    set_options(session, *wanted);
     session->closes_after_reply |= !is_noted; /* it could not trust what it keeps */
     if (is_noted)
         cake__reply_ok(&call->reply);

@@ -7,8 +7,10 @@
 
 #include "resp/session/context.h"
 
-#define CAKE__INVALIDATIONS "__redis__:invalidate" /* the channel, in RESP2 */
-#define CAKE__CACHED_MAX    1000000u               /* keys; beyond, clients are told to forget the oldest */
+#define CAKE__INVALIDATIONS  "__redis__:invalidate" /* the channel, in RESP2 */
+#define CAKE__CACHED_MAX     1000000u               /* keys; beyond, clients are told to forget the oldest */
+#define CAKE__NO_TARGET      "The client ID you want redirect to does not exist"
+#define CAKE__FOREIGN_TARGET "the client to redirect to belongs to another user"
 
 bool cake__will_cache(const cake__session_t *session); /* what its next command reads */
 void cake__track(cake__resp_call_t *call);             /* Call this before the command runs. */
@@ -19,6 +21,12 @@ void cake__invalidate(struct cake__resp_context *context, cake_slice_t key, cons
 void cake__invalidate_prefixes(struct cake__resp_context *context, cake_slice_t changes); /* as news.h has them */
 void cake__invalidate_all(struct cake__resp_context *context);
 void cake__tracking_trim(struct cake__resp_context *context);
+/* Returns the topic of all sessions that have turned tracking on, or NULL if there are none. */
+cake__topic_t *cake__trackers(cake__resp_context_t *context);
+/* Sends an invalidation to the target of a redirection. `keys` is an array in RESP. No bytes mean all keys. */
+void cake__tracking_push(cake__session_t *target, cake_slice_t keys);
+/* Notifies a session that the target of its redirection is gone. */
+void cake__tracking_report_broken(cake__session_t *session);
 
 void cake__run_tracking(cake__resp_call_t *call);
 void cake__run_trackinginfo(cake__resp_call_t *call);

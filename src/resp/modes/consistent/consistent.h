@@ -108,6 +108,8 @@ bool cake__forward_has_result(const cake__session_t *session);
 bool cake__forward_command(cake__resp_call_t *call);
 /* Returns true if the command has its reply. Otherwise, the client either wants to wait or has to send again. */
 bool cake__forward_take(cake__resp_call_t *call);
+/* Returns the number, counting from 1, of the last command that is on its way to the leader and may block, or 0. */
+uint64_t cake__forward_last_blocking(const cake__session_t *session);
 /* Some commands run on this node, but after a round trip to the leader. Returns false until that has ended. */
 bool cake__forward_prepare(const cake__resp_call_t *call);
 /* Returns the error of that round trip. */
@@ -121,8 +123,6 @@ void cake__nested_record(const cake__resp_call_t *call, bool is_rejected, size_t
 bool cake__nested_replay(const cake__resp_call_t *call, cake_slice_t trace);
 
 /* notices.c */
-/* Returns the number that marks the client's effects. */
-uint64_t cake__author_of(const cake__session_t *session);
 void cake__notices_reset(cake__executor_t *executor);
 void cake__notices_note(cake__executor_t *executor, uint64_t number, cake_slice_t effects);
 void cake__notices_skip(cake__executor_t *executor, uint64_t number);

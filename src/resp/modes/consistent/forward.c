@@ -40,7 +40,8 @@ typedef struct cake__forward {
     int err;
     /* The command with this number, counting from 1, would take an element for which other clients wait. */
     uint64_t yielding_command;
-    uint64_t count; /* The error applies to this many further commands. */
+    uint64_t count;        /* The error applies to this many further commands. */
+    uint64_t last_command; /* The item ends with the command that has this number, counting from 1. */
     cake__buf_t bytes;
     cake__item_result_t result;
     cake__reader_t replies;
@@ -159,6 +160,7 @@ static int send_item(cake__session_t *session, const cake__item_t *item, forward
     session->consistent->forward->is_optional = false;
     session->consistent->forward->err = err;
     session->consistent->forward->count = item->count;
+    session->consistent->forward->last_command = session->state.commands + item->count;
     session->blocking.is_woken = false;
     return err;
 }
@@ -284,9 +286,47 @@ static void describe_transaction(cake__session_t *session, cake__item_t *item, c
                                  session->queued.len - session->state.multi.from);
 }
 
+uint64_t cake__forward_last_blocking(const cake__session_t *session)
+{
+    static const cake__resp_limits_t limits = {CAKE__RESP_ARGS_MAX, UINT32_MAX, UINT32_MAX, false};
+    if (session->state.is_in_multi || !(is_in_stage(session, FORWARD_IN_FLIGHT) || cake__forward_has_result(session)))
+        return 0;
+    cake__resp_request_t request = {.alloc = session->context->alloc};
+    size_t at = session->state.offset, used = 0;
+    uint64_t last = 0;
+    for (uint64_t number = session->state.commands + 1; number <= session->consistent->forward->last_command;
+         number++) {
+        if (cake__resp_read(&request, &limits, cake__slice(session->in.data + at, session->in.len - at), &used) != 0 ||
+            request.argc == 0)
+            break;
+        const cake__command_t *command = cake__command_find(&session->context->runtime.table, request.argv[0]);
+        if (command != NULL && (cake__command_flags(command, request.argv, request.argc) & CMD_BLOCKING) != 0)
+            last = number;
+        at += used;
+    }
+    cake__resp_free(&request);
+    return last;
+}
+
 static bool is_without_effects(const cake__resp_call_t *call)
 {
     return call->command != NULL && cake__has_no_effects(call->command);
+}
+
+/* A leader steps down soon after it has lost its majority, so a leader that is still heard has one. */
+static void reply_timeout(cake__resp_call_t *call, int err, bool may_have_run)
+{
+    const cake__consistent_t *consistent = cake__session_of(call)->context->consistent;
+    const char *code = may_have_run ? "UNCERTAIN" : "NOREPLICAS";
+    const char *outcome = may_have_run ? "it may or may not have run" : "the command has not run";
+    if (err != CAKE_ECLOSED && consistent->executor.group != NULL && cake__consistent_is_ready(consistent))
+        cake__reply_error(
+            &call->reply,
+            "%s the leader is reachable, but is too busy or too new to have finished the command in time; %s", code,
+            outcome);
+    else
+        cake__reply_error(&call->reply, "%s a majority of the replicas %s; %s", code,
+                          may_have_run ? "has not confirmed the command in time" : "is not reachable", outcome);
 }
 
 /* The group knows whether the item was sent. A command that was sent may have run, unless it cannot have effects. */
@@ -306,11 +346,9 @@ static void reply_unavailable(cake__resp_call_t *call, int err)
         cake__reply_error(&call->reply, "NOREPLICAS %s; the command has not run", why);
     else if (err == CAKE_EUNCERTAIN && !(is_exec ? cake__multi_all(cake__session_of(call), is_without_effects)
                                                  : cake__has_no_effects(call->command)))
-        cake__reply_error(&call->reply, "UNCERTAIN a majority of the replicas has not confirmed the command in time; "
-                                        "it may or may not have run");
+        reply_timeout(call, err, true);
     else if (err == CAKE_EUNCERTAIN || err == CAKE_ENOTENOUGHNODES || err == CAKE_ECLOSED)
-        cake__reply_error(&call->reply,
-                          "NOREPLICAS a majority of the replicas is not reachable; the command has not run");
+        reply_timeout(call, err, false);
     else
         cake__reply_failure(&call->reply, err, NULL);
     if (is_exec)
@@ -342,7 +380,7 @@ bool cake__forward_command(cake__resp_call_t *call)
                          .is_tracked = cake__will_cache(session) && !session->tracking.is_broadcast,
                          .is_monitored = session->context->interests.counts[CAKE__MONITOR] > 0,
                          .keeps_idle_times = session->keeps_idle_times,
-                         .author = session->tracking.is_noloop ? cake__author_of(session) : 0,
+                         .author = session->tracking.is_noloop ? session->id : 0,
                          .script_timeout_ms = (uint64_t)session->context->script_timeout_ms,
                          .user = cake__slice_str(session->user == NULL ? "" : cake__user_name(session))};
     if (call->command->role != ROLE_EXEC) {

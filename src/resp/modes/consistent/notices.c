@@ -4,8 +4,7 @@
 #include "types/dataset/dataset.h"
 #include "resp/session/changes.h"
 
-#define BACKLOG_MAX    (64u << 20)
-#define CLIENT_ID_BITS 48u
+#define BACKLOG_MAX (64u << 20)
 
 /* A step that reads may be adding interests at this moment. */
 static bool may_await_keys(const cake__consistent_t *consistent)
@@ -23,18 +22,13 @@ static void note_messages(cake__consistent_t *consistent, cake_slice_t messages)
     consistent->has_lost_messages |= is_full || consistent->messages.err != 0;
 }
 
-uint64_t cake__author_of(const cake__session_t *session)
-{
-    return (uint64_t)session->context->store->node->id << CLIENT_ID_BITS | session->id;
-}
-
 /* Returns the ID of the local client that has marked the effects up to the next commit, or 0. */
 static uint64_t find_author(const cake__consistent_t *consistent, cake__reader_t reader, cake__effect_t effect)
 {
     while (consistent->context->interests.counts[CAKE__TRACKER] > 0 && cake__effect_read(&reader, &effect) &&
            effect.type != CAKE__EFFECT_COMMIT) {
-        if (effect.type == CAKE__EFFECT_AUTHOR && effect.version >> CLIENT_ID_BITS == consistent->store->node->id)
-            return effect.version & ((UINT64_C(1) << CLIENT_ID_BITS) - 1);
+        if (effect.type == CAKE__EFFECT_AUTHOR && cake__node_of_client(effect.version) == consistent->store->node->id)
+            return effect.version;
     }
     return 0;
 }

@@ -2,6 +2,7 @@
 
 #include <stdio.h>
 
+#include "resp/session/multi.h"
 #include "resp/modes/merging/merging.h"
 
 #define POLL_MS    2u
@@ -180,6 +181,7 @@ static void replace_provisional_replies(cake__session_t *session, int err)
         cake__reply_failure(&reply, CAKE_ECONSISTENCY, cake_strerror(err));
         copied = to;
     }
+    cake__multi_move_gaps(session, copied + 1, session->out.len + 1); /* A gap can be at the very end of a reply. */
     cake__put_bytes(&session->out, replies.data + copied, replies.len - copied);
     cake__buf_free(&replies);
 }

@@ -1,0 +1,140 @@
+/* These tests cover rare cases in which a consistent database has to behave like one Redis server.
+ * ctest: no-tsan: the simulated cluster has no threads */
+#include "resp/modes/consistent/site_test.h"
+#include "resp/server/ids_test.h"
+
+#define RAN     OK "*0\r\n"
+#define ABORTED OK "*-1\r\n"
+
+/* The watcher is on node 2, and the writer is on node 3. */
+typedef struct {
+    site_t site;
+    client_t watcher, writer;
+} pair_t;
+
+static int open_pair(void **state)
+{
+    pair_t *pair = *state = calloc(1, sizeof *pair);
+    open_led_site(&pair->site);
+    client_open(&pair->watcher, &pair->site.test.voting.cluster, 2);
+    client_open(&pair->writer, &pair->site.test.voting.cluster, 3);
+    return 0;
+}
+
+static int close_pair(void **state)
+{
+    pair_t *pair = *state;
+    client_close(&pair->watcher);
+    client_close(&pair->writer);
+    test_close(&pair->site.test);
+    free(pair);
+    return 0;
+}
+
+static void assert_watch(pair_t *pair, const char *commands, const char *part_of_reply, const char *outcome)
+{
+    assert_answer(&pair->watcher, "WATCH key", OK);
+    assert_contains(&pair->writer, commands, part_of_reply);
+    wait_ms(&pair->site.test, 100);
+    cake__buf_clear(&pair->writer.in);
+    assert_answer(&pair->watcher, "MULTI\r\nEXEC", outcome);
+}
+
+static void watch_notices_a_key_that_was_created_and_flushed(void **state)
+{
+    assert_watch(*state, "SET key 1\r\nFLUSHDB", OK, ABORTED);
+    assert_watch(*state, "SET other 1\r\nFLUSHALL", OK, RAN);
+    assert_watch(*state, "SETRANGE large 1000000 x\r\nSET key 1\r\nFLUSHDB", ":1000001", ABORTED);
+}
+
+static void watch_ignores_consumer_groups_but_not_entries(void **state)
+{
+    pair_t *pair = *state;
+    assert_answer(&pair->writer, "XGROUP CREATE key group 0 MKSTREAM\r\nXADD key 1-1 f v", OK "$3\r\n1-1\r\n");
+    assert_watch(pair, "XREADGROUP GROUP group worker STREAMS key >", "1-1", RAN);
+    assert_watch(pair, "XACK key group 1-1", ":1", RAN);
+    assert_watch(pair, "XADD key 2-1 f v", "2-1", ABORTED);
+    assert_watch(pair, "XDEL key 2-1", ":1", ABORTED);
+    assert_watch(pair, "EXPIRE key 1000", ":1", ABORTED);
+    assert_watch(pair, "DEL key\r\nXGROUP CREATE key group 0 MKSTREAM", ":1", ABORTED);
+}
+
+static void a_script_keeps_no_ids_of_a_read_that_found_nothing(void **state)
+{
+    pair_t *pair = *state;
+    assert_answer(&pair->writer, "XADD a 9-1 f v\r\nXADD b 1-1 f v", "$3\r\n9-1\r\n$3\r\n1-1\r\n");
+    assert_contains(&pair->writer,
+                    "EVAL \"redis.pcall('XREAD','BLOCK',1,'STREAMS','a','$') "
+                    "return redis.call('XREAD','STREAMS','b','0')\" 0",
+                    "1-1");
+}
+
+static void a_field_obeys_the_limit_on_values(void **state)
+{
+    pair_t *pair = *state;
+    assert_answer(&pair->writer, "HSET hash old 123456789", ":1\r\n");
+    server_on(&pair->site, 1)->store->options.max_value_bytes = 8;
+    assert_contains(&pair->writer, "HSET hash a 1 b 123456789", "--max-value-mib");
+    assert_answer(&pair->writer, "HSET hash a 12345678", ":1\r\n");
+    assert_answer(&pair->writer, "HEXPIRE hash 100 FIELDS 1 old", "*1\r\n:1\r\n");
+    server_on(&pair->site, 1)->store->options.max_value_bytes = 1u << 20;
+}
+
+/* The leader runs no item meanwhile, as during a long command. */
+static void set_leader_busy(pair_t *pair, bool is_busy)
+{
+    server_on(&pair->site, 1)->consistent.executor.is_busy = is_busy;
+}
+
+/* The watcher's pipeline is still on its way when CLIENT UNBLOCK arrives from another node. */
+static void assert_unblocked(pair_t *pair, const char *pipeline, const char *command, const char *replies)
+{
+    const uint64_t id = id_of(&pair->watcher);
+    set_leader_busy(pair, true);
+    say(&pair->watcher, pipeline);
+    wait_ms(&pair->site.test, 100);
+    assert_answer(&pair->writer, WITH_ID(command, id), strstr(pipeline, "BL") != NULL ? ":1\r\n" : ":0\r\n");
+    set_leader_busy(pair, false);
+    assert_heard(&pair->watcher, replies);
+}
+
+static void unblock_ends_a_command_on_its_way_to_the_leader(void **state)
+{
+    pair_t *pair = *state;
+    assert_unblocked(pair, "BLPOP jobs 0\r\n", "CLIENT UNBLOCK #", "*-1\r\n");
+    assert_unblocked(pair, "SET k 1\r\nXREAD BLOCK 0 STREAMS s $\r\n", "CLIENT UNBLOCK # ERROR",
+                     OK "-UNBLOCKED client unblocked via CLIENT UNBLOCK\r\n");
+    assert_unblocked(pair, "XREAD STREAMS s 0\r\n", "CLIENT UNBLOCK #", "*-1\r\n");
+    assert_unblocked(pair, "RPUSH jobs a\r\nBLPOP jobs 0\r\n", "CLIENT UNBLOCK # ERROR",
+                     ":1\r\n*2\r\n$4\r\njobs\r\n$1\r\na\r\n");
+    say(&pair->watcher, "BLPOP jobs 0\r\n");
+    wait_ms(&pair->site.test, 1000);
+    assert_int_equal(pair->watcher.in.len, 0);
+    assert_answer(&pair->writer, "MULTI\r\nSET k 2\r\nCLIENT KILL TYPE normal\r\nGET k\r\nEXEC",
+                  OK QUEUED QUEUED QUEUED "*3\r\n" OK ":1\r\n$1\r\n2\r\n");
+}
+
+static void a_busy_leader_is_not_reported_as_unreachable(void **state)
+{
+    pair_t *pair = *state;
+    set_leader_busy(pair, true);
+    assert_contains(&pair->watcher, "GET k", "-NOREPLICAS the leader is reachable");
+    assert_contains(&pair->watcher, "SET k 1", "-UNCERTAIN the leader is reachable");
+    set_leader_busy(pair, false);
+    cluster_cut_off(&pair->site.test.voting.cluster, 2, true);
+    assert_contains(&pair->watcher, "GET k", "-NOREPLICAS a majority of the replicas is not reachable");
+}
+
+int main(void)
+{
+    const struct CMUnitTest tests[] = {
+        cmocka_unit_test_setup_teardown(watch_notices_a_key_that_was_created_and_flushed, open_pair, close_pair),
+        cmocka_unit_test_setup_teardown(watch_ignores_consumer_groups_but_not_entries, open_pair, close_pair),
+        cmocka_unit_test_setup_teardown(a_script_keeps_no_ids_of_a_read_that_found_nothing, open_pair, close_pair),
+        cmocka_unit_test_setup_teardown(a_field_obeys_the_limit_on_values, open_pair, close_pair),
+        cmocka_unit_test_setup_teardown(unblock_ends_a_command_on_its_way_to_the_leader, open_pair, close_pair),
+        cmocka_unit_test_setup_teardown(a_busy_leader_is_not_reported_as_unreachable, open_pair, close_pair),
+    };
+    cmocka_set_test_filter(getenv("CAKE_TEST_ONLY"));
+    return cmocka_run_group_tests(tests, NULL, NULL);
+}
