@@ -34,7 +34,7 @@ static int copy_stats(void *arg)
     request->stats = (cake_redis_stats_t){.size = request->stats.size,
                                           .clients = server->context.by_id.count,
                                           .client_memory_bytes = server->protection.buffered,
-                                          .connections = server->last_id,
+                                          .connections = server->accepted,
                                           .rejected_connections = server->rejected,
                                           .disconnected_clients = server->protection.disconnected,
                                           .failed_logins = server->protection.failed_logins,
