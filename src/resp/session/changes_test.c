@@ -1,5 +1,5 @@
 /* What clients are told without asking. */
-#include "resp/server/scene_test.h"
+#include "resp/server/ids_test.h"
 
 #define MESSAGE(text)   "*3\r\n$7\r\nmessage\r\n$1\r\nc\r\n$1\r\n" text "\r\n"
 #define INVALIDATE(key) ">2\r\n$10\r\ninvalidate\r\n*1\r\n$1\r\n" key "\r\n"
@@ -125,8 +125,10 @@ static void what_was_flushed_is_not_told_again_key_by_key(void **state)
 {
     scene_t *scene = scene_open(state, 1);
     client_t *listener = scene_client(scene, 1), *client = scene_client(scene, 1);
+    const uint64_t id = id_of(listener);
     assert_contains(listener, "SUBSCRIBE __redis__:invalidate", "subscribe");
-    assert_answer(client, "SET a 1\r\nSET b 1 PX 300\r\nFLUSHDB\r\nCLIENT TRACKING ON BCAST REDIRECT 1", OK OK OK OK);
+    assert_answer(client, WITH_ID("SET a 1\r\nSET b 1 PX 300\r\nFLUSHDB\r\nCLIENT TRACKING ON BCAST REDIRECT #", id),
+                  OK OK OK OK);
     scene_pass(scene, 2000);
     assert_answer(client, "SET c 1", OK);
     assert_heard(listener, "*3\r\n$7\r\nmessage\r\n$20\r\n__redis__:invalidate\r\n*1\r\n$1\r\nc\r\n");
@@ -136,8 +138,9 @@ static void a_prefix_is_told_to_another_connection(void **state)
 {
     scene_t *scene = scene_open(state, 1);
     client_t *listener = scene_client(scene, 1), *client = scene_client(scene, 1);
+    const uint64_t id = id_of(listener);
     assert_contains(listener, "SUBSCRIBE __redis__:invalidate", "subscribe");
-    assert_answer(client, "CLIENT TRACKING ON BCAST PREFIX a REDIRECT 1\r\nMSET a1 v b v a2 v", OK OK);
+    assert_answer(client, WITH_ID("CLIENT TRACKING ON BCAST PREFIX a REDIRECT #\r\nMSET a1 v b v a2 v", id), OK OK);
     assert_heard(listener, "*3\r\n$7\r\nmessage\r\n$20\r\n__redis__:invalidate\r\n*2\r\n$2\r\na1\r\n$2\r\na2\r\n");
 }
 

@@ -1,5 +1,5 @@
 /* What an answer says of other nodes. */
-#include "resp/server/scene_test.h"
+#include "resp/server/ids_test.h"
 #include "store/documents/lane.h"
 
 static void a_write_with_a_level_is_on_most_nodes_and_holds_up_nobody(void **state)
@@ -53,10 +53,11 @@ static void a_client_or_its_node_may_end_while_a_level_is_waited_for(void **stat
 {
     scene_t *scene = scene_open(state, 3);
     client_t *killed = scene_client(scene, 1), *other = scene_client(scene, 1);
+    const uint64_t id = id_of(killed);
     cluster_cut_off(&scene->cluster, 1, true);
     say(killed, "SELECT 3\r\nSET k v\r\n");
     scene_pass(scene, 50);
-    assert_answer(other, "CLIENT KILL ID 1", ":1\r\n");
+    assert_answer(other, WITH_ID("CLIENT KILL ID #", id), ":1\r\n");
     say(other, "SELECT 3\r\nSET k v\r\n");
     scene_pass(scene, 50);
     assert_true(killed->is_closed);

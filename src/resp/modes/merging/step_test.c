@@ -1,5 +1,5 @@
 /* Promises of steps, transactions and connections. */
-#include "resp/server/scene_test.h"
+#include "resp/server/ids_test.h"
 
 static void transactions_in_a_pipeline_are_written_together(void **state)
 {
@@ -120,9 +120,10 @@ static void those_that_wait_are_served_in_order(void **state)
     assert_answer(pusher, "RPUSH jobs a\r\nLPOP jobs", ":1\r\n" NIL);
     assert_heard(first, "*2\r\n$4\r\njobs\r\n$1\r\na\r\n");
     assert_heard(second, "*-1\r\n");
+    const uint64_t id = id_of(first);
     say(first, "BLPOP jobs 0\r\n");
     scene_pass(scene, 100);
-    assert_answer(pusher, "CLIENT UNBLOCK 1 ERROR", ":1\r\n");
+    assert_answer(pusher, WITH_ID("CLIENT UNBLOCK # ERROR", id), ":1\r\n");
     assert_heard(first, "-UNBLOCKED client unblocked via CLIENT UNBLOCK\r\n");
     assert_int_equal(scene_server(scene, 1)->context.interests.by_key.count, 0);
 }
