@@ -31,6 +31,7 @@ typedef struct cake__execution {
     cake_slice_t item;  /* An empty item stands for a call that its node has dropped, and must do nothing. */
     uint64_t number;    /* The state includes the effects with this number, and all earlier ones. */
     uint64_t history;   /* This number changes with each rescue or new creation of the group. Until then, it is 0. */
+    uint16_t node_id;   /* The request comes from this node. */
     size_t batch_bytes; /* No further item runs once the results and the effects have this size together. */
     bool is_first;      /* The item is the first one of its request. */
     bool is_split;      /* The name belongs to two groups, so the item must not write. */

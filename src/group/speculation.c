@@ -122,6 +122,7 @@ static void prepare_execution(attempt_t *attempt)
     attempt->execution = (cake__execution_t){.history = is_first_history ? 0 : cake__replica_history(replica),
                                              .state = replica->machine.state,
                                              .number = replica->machine.command_count,
+                                             .node_id = attempt->request.node_id,
                                              .batch_bytes = replica->group->groups->peers->limits.batch_bytes,
                                              .is_first = true,
                                              .is_split = replica->group->is_split,

@@ -78,21 +78,6 @@ static cake_slice_t element_at(const cake__object_t *object, size_t index)
                        CAKE__NUMBER_DIGITS);
 }
 
-/* The network may have lost the reply to a client, so the check asks the node whether the client is still blocked. */
-void cake__check_blocked_clients(cake__consistent_run_t *run, const cake__dataset_t *dataset)
-{
-    CAKE__PIPELINES_FOR_EACH(pipeline, run)
-    {
-        cake__resp_server_t *port = run->ports[pipeline->node->id - 1];
-        const cake__object_t *list = find_key(dataset, 0, "key", pipeline->first);
-        if (run->demands[pipeline->first]->kind == CAKE__DEMAND_WAIT && list != NULL && port != NULL)
-            (void)cake__demand_require(
-                run, pipeline->first,
-                cake__topic_find(&port->context.interests, CAKE__AWAITED, cake__object_key(list)) == NULL,
-                "is still blocked, although its list has an element");
-    }
-}
-
 /* ---- Outcomes ---------------------------------------------------------------------------------------------------- */
 
 static void check_outcome(cake__consistent_run_t *run, const cake__demand_t *demand, bool has_run)

@@ -2,6 +2,7 @@
  *
  *   consistent_workload.c  opens the Redis ports, draws the requests, and runs the final round
  *   consistent_clients.c   sends the requests as Redis commands, and checks each reply
+ *   consistent_workers.c   lets several clients block on one list, and checks which of them are served
  *   consistent_incidents.c isolates a node, or restores the group from a backup, after the random faults
  *   check_consistent.c     checks the whole history against the final dataset
  *   check_datasets.c       compares the datasets of the replicas throughout the run
@@ -25,6 +26,7 @@
 #define CAKE__LIST_LOGS     2u /* These logs are lists. The other logs are strings. */
 #define CAKE__NUMBER_DIGITS 4u
 #define CAKE__DEMANDS_MAX   10000u
+#define CAKE__FINAL_DEMANDS 2000u /* The last step and the final rounds need fewer requests than this. */
 #define CAKE__KNOWN_STATES  64u
 #define CAKE__PATIENCE_MS   15000u /* A patient client waits longer than its node waits for the leader. */
 
@@ -38,8 +40,8 @@ typedef enum cake__demand_kind {
     CAKE__DEMAND_PUSH,           /* The target is 0 for the queue of the pops, and 1 for the queue of the moves. */
     CAKE__DEMAND_POP,
     CAKE__DEMAND_MOVE, /* The element moves to a key of this request, which shows the outcome even without a reply. */
-    CAKE__DEMAND_WAIT, /* The client blocks on a key of this request, without a timeout. */
-    CAKE__DEMAND_WAKE, /* The client pushes to the key of the target. */
+    CAKE__DEMAND_WAIT, /* The client blocks on the key of the target, without a timeout. */
+    CAKE__DEMAND_WAKE, /* The client pushes `copies` elements to the key of the target. */
     CAKE__DEMAND_SET_TTL,
     CAKE__DEMAND_GET_TTL, /* The client reads the key of the target. */
     CAKE__DEMAND_PUBLISH, /* If the target is 1, a read-only script publishes the message. */
@@ -66,6 +68,8 @@ typedef struct cake__demand {
     uint32_t reply_tick;
     uint32_t predecessor; /* This request has succeeded earlier on the same connection, unless the number is 0. */
     uint32_t target;
+    uint32_t copies;
+    uint32_t blocked_tick;   /* The client has been seen blocked at this tick, unless it is 0. */
     bool is_abandoned;       /* The client has disconnected before its node could reach a leader. */
     uint32_t replies_before; /* This many replies, such as QUEUED, precede the reply that has the result. */
     uint32_t replies_after;
@@ -165,6 +169,11 @@ void cake__require_success(cake__consistent_run_t *run, cake__trial_node_t *node
 /* Waits until the replicas agree, and checks the whole history against their dataset. */
 void cake__check_database(cake__consistent_run_t *run);
 
+/* consistent_workers.c */
+/* Starts up to four clients that block on a new list, the first one on this node. One push follows after the delay. */
+void cake__start_workers(cake__consistent_run_t *run, cake__trial_node_t *node, uint64_t delay_ms);
+void cake__check_blocked_clients(cake__consistent_run_t *run, const cake__dataset_t *dataset);
+
 /* consistent_incidents.c. Time passes in these functions. */
 /* Rescues the registers, or has new acceptors chosen, if that is necessary. Returns false after a violation. */
 bool cake__repair_registers(cake__trial_t *trial);
@@ -196,7 +205,6 @@ void cake__check_log_element(cake__consistent_run_t *run, uint32_t reader, unsig
 uint32_t cake__check_queue_element(cake__consistent_run_t *run, unsigned queue, cake_slice_t element);
 /* Allows a rescue to take back the requests from this number on. A rejected request must still not have run. */
 void cake__forget_outcomes(cake__consistent_run_t *run, uint32_t first);
-void cake__check_blocked_clients(cake__consistent_run_t *run, const cake__dataset_t *dataset);
 void cake__check_consistent_history(cake__consistent_run_t *run, const cake__dataset_t *dataset);
 
 /* check_datasets.c */

@@ -142,6 +142,14 @@ static void add_memory_limit(cake__pipeline_t *pipeline, cake__demand_t *demand)
     demand->replies_before = is_multi ? 2 : 0;
 }
 
+/* The checker finds the connection by its name. */
+static void add_wait(cake__pipeline_t *pipeline, cake__demand_t *demand)
+{
+    add_command(pipeline, "CLIENT SETNAME %u", (unsigned)demand->number);
+    add_command(pipeline, "BLPOP key%u 0", (unsigned)demand->target);
+    demand->replies_before = 1;
+}
+
 static void add_commands(cake__pipeline_t *pipeline, cake__demand_t *demand)
 {
     const unsigned number = demand->number, target = demand->target, ms = demand->duration_ms;
@@ -160,9 +168,9 @@ static void add_commands(cake__pipeline_t *pipeline, cake__demand_t *demand)
     else if (demand->kind == CAKE__DEMAND_MOVE)
         add_command(pipeline, "BLMOVE queue1 key%u LEFT RIGHT %u.%03u", number, ms / 1000, ms % 1000);
     else if (demand->kind == CAKE__DEMAND_WAIT)
-        add_command(pipeline, "BLPOP key%u 0", number);
+        add_wait(pipeline, demand);
     else if (demand->kind == CAKE__DEMAND_WAKE)
-        add_command(pipeline, "RPUSH key%u %04u", target, number);
+        add_command(pipeline, "RPUSH key%u%.*s", target, 2 * (int)demand->copies, " x x x x");
     else if (demand->kind == CAKE__DEMAND_SET_TTL)
         add_command(pipeline, "SET key%u 1 PX %u", number, ms);
     else if (demand->kind == CAKE__DEMAND_GET_TTL)

@@ -6,9 +6,8 @@
 
 #define RECOVERY_NS           (15 * CAKE__SECOND_NS) /* Requests may still fail for this long after the faults. */
 #define POLL_NS               (CAKE__SECOND_NS / 2)
-#define FINAL_DEMANDS         2000u /* The last step and the final rounds need fewer requests than this. */
-#define ENTRY_DIVISOR         2048u /* A log entry then has at most 223 KiB. */
-#define SMALL_ENTRY_STEPS_MAX 400u  /* The replies of a longer run could fill such an entry. */
+#define ENTRY_DIVISOR         2048u                 /* A log entry then has at most 223 KiB. */
+#define SMALL_ENTRY_STEPS_MAX 400u                  /* The replies of a longer run could fill such an entry. */
 #define BULK_LATENCY_NS       (20 * CAKE_NS_PER_MS) /* A bulk request needs dozens of round trips. */
 #define ALL_LOGS              ((1u << CAKE__LOGS) - 1)
 
@@ -138,22 +137,6 @@ void cake__send_any(cake__consistent_run_t *run, cake__trial_node_t *node, uint6
     cake__pipeline_send(pipeline, patience_ms);
 }
 
-static void wake_waiter(void *arg)
-{
-    const cake__pipeline_t *waiter = arg;
-    cake__consistent_run_t *run = waiter->run;
-    if (run->trial->is_chaotic && run->demand_count < CAKE__DEMANDS_MAX - FINAL_DEMANDS)
-        (void)send_alone(run, draw_node(run), (cake__demand_t){.kind = CAKE__DEMAND_WAKE, .target = waiter->first},
-                         CAKE__PATIENCE_MS);
-}
-
-static void start_waiter(cake__consistent_run_t *run, cake__trial_node_t *node, uint64_t delay_ms)
-{
-    cake__world_t *world = run->trial->world;
-    cake__world_at(world, cake__world_now_ns(world) + delay_ms * CAKE_NS_PER_MS, wake_waiter,
-                   send_alone(run, node, (cake__demand_t){.kind = CAKE__DEMAND_WAIT}, 0));
-}
-
 /* Random faults seldom expose a stale or uncommitted read. An isolated leader can serve a stale read until it steps
  * down. Followers with full disks confirm the leadership but not the writes, which a power cut then destroys. */
 static void aim_fault(cake__consistent_run_t *run, cake__trial_node_t *leader)
@@ -175,18 +158,18 @@ static void send_burst(void *arg, cake_sim_t *sim, uint16_t node_id, cake_node_t
     cake__trial_node_t *node = sim->nodes[node_id - 1];
     if (sim->result->steps % 4 == 0)
         cake__check_datasets(run);
-    if (run->bursts_left == 0 || run->demand_count >= CAKE__DEMANDS_MAX - FINAL_DEMANDS)
+    if (run->bursts_left == 0 || run->demand_count >= CAKE__DEMANDS_MAX - CAKE__FINAL_DEMANDS)
         return;
     if (--run->bursts_left == 0) {
         const uint64_t delay_ms = draw_below(run, 8000);
         for (uint32_t i = 0; i < sim->node_count; i++)
-            start_waiter(run, sim->nodes[i], delay_ms);
+            cake__start_workers(run, sim->nodes[i], delay_ms);
         return;
     }
     if (believes_it_leads(run, node))
         aim_fault(run, node);
     if ((run->kinds >> CAKE__DEMAND_WAIT & 1) != 0 && draw_below(run, 10) == 0)
-        start_waiter(run, node, draw_below(run, 1u << draw_below(run, 12)));
+        cake__start_workers(run, node, draw_below(run, 1u << draw_below(run, 12)));
     if ((run->kinds >> CAKE__DEMAND_SUBSCRIBE & 1) != 0 && draw_below(run, 25) == 0)
         (void)send_alone(run, node, (cake__demand_t){.kind = CAKE__DEMAND_SUBSCRIBE},
                          draw_below(run, 2) == 0 ? 0 : 1 + draw_below(run, 3000));

@@ -60,6 +60,9 @@ typedef struct cake__pop {
 void cake__run_blocking_pop(cake__resp_call_t *call); /* BLPOP, BRPOP, BZPOPMIN and BZPOPMAX have this function. */
 void cake__run_mpop(cake__resp_call_t *call);         /* LMPOP, ZMPOP, BLMPOP and BZMPOP have this function. */
 
+/* Describes the wait for the keys of the row's first key specification. */
+cake__wait_t cake__pop_describe_wait(const cake__resp_call_t *call);
+
 /* Returns a pop of one element from argument 1. */
 cake__pop_t cake__pop_of(const cake__resp_call_t *call);
 /* The next three functions return false after an error reply. The count is argument 2, or 1 if that is absent. */

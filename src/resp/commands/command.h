@@ -11,6 +11,7 @@
 #define CAKE_RESP_COMMANDS_COMMAND_H
 
 #include "base/bytes.h"
+#include "types/encoding/owner.h"
 
 typedef struct cake__resp_call cake__resp_call_t;
 
@@ -165,6 +166,15 @@ typedef struct cake__key_spec {
 
 /* ---- Rows -------------------------------------------------------------------------------------------------------- */
 
+/* This struct describes the elements for which a blocked command waits. Its slices point into the arguments. */
+typedef struct cake__wait {
+    cake__key_kind_t kind;
+    const cake_slice_t *keys;
+    size_t key_count;
+    cake_slice_t group; /* The command is a consumer of this group. */
+    uint64_t most;      /* The command takes at most this many elements from a key. It only reads if the number is 0. */
+} cake__wait_t;
+
 typedef struct cake__command {
     const char *name; /* The name is in lowercase. */
     void (*run)(cake__resp_call_t *call);
@@ -191,6 +201,8 @@ typedef struct cake__command {
     size_t (*find_key)(const struct cake__command *command, const cake_slice_t *argv, size_t argc, size_t after);
     /* Returns the position of the pattern that all keys in the reply match, or 0. */
     size_t (*find_pattern)(const cake_slice_t *argv, size_t argc);
+    /* A command that blocks on keys needs this function, which may assume that the command has accepted its arguments. */
+    cake__wait_t (*describe_wait)(const cake__resp_call_t *call);
     /* The manual shows these texts if the flags do not say what works in mode data, or which right is required. */
     const char *doc_in_data;
     const char *doc_right;

@@ -3,6 +3,7 @@
 #include "resp/commands/args.h"
 #include "resp/commands/collections.h"
 #include "resp/commands/registry.h"
+#include "resp/protocol/request.h"
 
 #define TIMEOUT_MAX_S 9e15 /* In milliseconds, this timeout still fits 63 bits. */
 
@@ -119,4 +120,18 @@ void cake__run_mpop(cake__resp_call_t *call)
     cake__reply_array(&call->reply, 2);
     cake__reply_bulk(&call->reply, pop.key);
     cake__pop_finish(call, &pop, CAKE__AS_PAIRS);
+}
+
+cake__wait_t cake__pop_describe_wait(const cake__resp_call_t *call)
+{
+    const cake__key_spec_t *spec = &call->command->keys[0];
+    int64_t key_count = spec->last < 0 ? (int64_t)call->argc - 2 : 1, most = 1;
+    size_t first = 1;
+    if (spec->search == CAKE__KEYS_BY_COUNT) {
+        first = 3;
+        (void)cake__resp_integer(call->argv[2], &key_count);
+        if (first + (size_t)key_count + 1 < call->argc)
+            (void)cake__resp_integer(call->argv[call->argc - 1], &most);
+    }
+    return (cake__wait_t){cake__kind_of_command(call), call->argv + first, (size_t)key_count, .most = (uint64_t)most};
 }

@@ -760,6 +760,16 @@ static void remember_ids(const stream_read_t *read)
         cake__buf_clear(resume);
 }
 
+static cake__wait_t describe_xread_wait(const cake__resp_call_t *call)
+{
+    cake__resp_call_t accepted = *call;
+    stream_read_t read;
+    (void)parse_xread(&accepted, &read);
+    if (read.group == NULL)
+        return (cake__wait_t){CAKE__KEY_STREAM, read.keys, read.key_count, .most = 0};
+    return (cake__wait_t){CAKE__KEY_STREAM, read.keys, read.key_count, read.group[0], read.most};
+}
+
 static void run_xread(cake__resp_call_t *call)
 {
     const size_t start = call->reply.out->len;
@@ -1363,12 +1373,13 @@ const cake__command_t cake__stream_commands[] = {
      "key first-id last-id [COUNT count]", "Reads the entries between two IDs."},
     {"xread", run_xread, -4, CMD_READONLY | CMD_DATASET, GROUP_STREAM, {KEYS_AFTER("STREAMS", 1, KEY_RO | KEY_ACCESS)},
      "[COUNT count] [BLOCK milliseconds] STREAMS key... id...", "Reads the entries after an ID.",
-     .categories = ACL_STREAM | ACL_BLOCKING, .refine_flags = refine_xread, .find_key = find_stream_key},
+     .categories = ACL_STREAM | ACL_BLOCKING, .refine_flags = refine_xread, .find_key = find_stream_key,
+     .describe_wait = describe_xread_wait},
     {"xreadgroup", run_xread, -7, CMD_WRITE | CMD_ALLOW_OOM | CMD_DATASET, GROUP_STREAM,
      {KEYS_AFTER("STREAMS", 4, KEY_RO | KEY_ACCESS)},
      "GROUP group consumer [COUNT count] [BLOCK milliseconds] [NOACK] STREAMS key... id...",
      "Reads entries as a consumer of a group.", .categories = ACL_STREAM | ACL_BLOCKING, .refine_flags = refine_xread,
-     .find_key = find_stream_key},
+     .find_key = find_stream_key, .describe_wait = describe_xread_wait},
     {"xrevrange", run_xrange, -4, CMD_READONLY | CMD_DATASET, GROUP_STREAM, {KEY(1, KEY_RO | KEY_ACCESS)},
      "key last-id first-id [COUNT count]", "Works like XRANGE in reverse order.", .variant = DESCENDING},
     {"xsetid", run_xsetid, -3, CMD_WRITE | CMD_FAST | CMD_DATASET, GROUP_STREAM, {KEY(1, KEY_RW | KEY_UPDATE)},

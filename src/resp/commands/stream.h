@@ -138,6 +138,9 @@ typedef struct cake__stream_name {
 
 cake__stream_name_t cake__stream_prefix(cake__stream_table_t table, uint64_t number);
 cake__stream_name_t cake__stream_id_name(cake__stream_table_t table, uint64_t number, cake__stream_id_t id);
+/* The next two functions classify the name of a record. */
+bool cake__stream_is_entry_record(cake_slice_t name);
+bool cake__stream_is_group_record(cake_slice_t name, cake_slice_t *group_name);
 /* Decodes the part of a name that follows the prefix. */
 cake__stream_id_t cake__stream_id_decode(cake_slice_t suffix);
 

@@ -47,6 +47,19 @@ cake__stream_name_t cake__stream_id_name(cake__stream_table_t table, uint64_t nu
     return name;
 }
 
+bool cake__stream_is_entry_record(cake_slice_t name)
+{
+    return name.len > 0 && *(const uint8_t *)name.data >= CAKE__STREAM_ENTRIES;
+}
+
+bool cake__stream_is_group_record(cake_slice_t name, cake_slice_t *group_name)
+{
+    if (name.len == 0 || *(const uint8_t *)name.data != CAKE__STREAM_GROUPS)
+        return false;
+    *group_name = cake__slice((const uint8_t *)name.data + 1, name.len - 1);
+    return true;
+}
+
 cake__stream_id_t cake__stream_id_decode(cake_slice_t suffix)
 {
     cake__reader_t reader = cake__reader(suffix.data, suffix.len);

@@ -228,23 +228,11 @@ static void compact_input(cake__resp_client_t *client)
 
 void cake__client_wake(cake__resp_client_t *client)
 {
-    client->session.blocking.is_woken = true;
     if (!client->session.blocking.is_blocked)
         return;
     client->session.blocking.is_blocked = false;
     ops_of(client)->timer_cancel(client->server->store->env, &client->connection.timer);
     cake__client_resume(client);
-}
-
-static void on_timer(void *arg)
-{
-    cake__resp_client_t *client = arg;
-    if (cake__needs_auth(&client->session)) {
-        cake__client_close(client);
-        return;
-    }
-    client->is_overdue = true;
-    cake__client_wake(client);
 }
 
 static void arm_block_timer(cake__resp_client_t *client)
@@ -256,6 +244,22 @@ static void arm_block_timer(cake__resp_client_t *client)
                                                     cake__min_u64(client->session.state.blocked_until_ms, now_ms);
     uint64_t most_ms = client->session.interests.counts[CAKE__REPLICAS] > 0 ? REPLICAS_MS : WAIT_SLICE_MS;
     cake__timer_arm_ms(env, &client->connection.timer, cake__min_u64(left_ms, most_ms));
+}
+
+static void on_timer(void *arg)
+{
+    cake__resp_client_t *client = arg;
+    if (cake__needs_auth(&client->session)) {
+        cake__client_close(client);
+        return;
+    }
+    if (client->session.blocking.is_blocked && client->session.waiter.state != CAKE__WAITER_IDLE &&
+        cake__wall_ms(client->server->store->env) < client->session.state.blocked_until_ms) {
+        arm_block_timer(client);
+        return;
+    }
+    client->is_overdue = true;
+    cake__client_wake(client);
 }
 
 /* Who sends WAIT behind its writes gets all answers in one piece, unless that takes longer than REPLICAS_MS. */
@@ -294,8 +298,19 @@ static void resume_transaction(cake__resp_client_t *client)
     cake__step_request(&client->server->merging);
 }
 
+/* A woken client that cannot run must not keep an element from the clients after it. */
+static void stall_waiter(cake__resp_client_t *client)
+{
+    if (client->session.waiter.state != CAKE__WAITER_AWAKE)
+        return;
+    cake__waiter_stall(&client->session.context->waiters, &client->session.waiter);
+    cake__step_request(&client->server->merging);
+}
+
 void cake__client_resume(cake__resp_client_t *client)
 {
+    if (client->session.status == CAKE__SESSION_HELD)
+        stall_waiter(client);
     if (client->session.status == CAKE__SESSION_RUNNING || client->session.status == CAKE__SESSION_HELD ||
         client->session.is_closing)
         return;
@@ -320,6 +335,8 @@ void cake__client_resume(cake__resp_client_t *client)
         cake__client_close(client);
     if (client->session.is_closing)
         return;
+    if (is_over || client->session.out.len >= CAKE__UNREAD_MAX)
+        stall_waiter(client);
     if (client->session.blocking.is_blocked)
         arm_block_timer(client);
     if (client->connection.is_stopped && wants_bytes(client)) {

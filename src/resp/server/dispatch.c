@@ -126,10 +126,19 @@ static void suspend_command(cake__resp_call_t *call, size_t reply_start, bool ha
     session->blocking.is_requested = false;
 }
 
+static cake_slice_t find_reply(const cake__session_t *session, size_t reply_start)
+{
+    const bool has_reply = session->out.err == 0 && session->out.len > reply_start;
+    return has_reply ? cake__slice(session->out.data + reply_start, session->out.len - reply_start)
+                     : cake__slice(NULL, 0);
+}
+
 static void end_command(cake__resp_client_t *client, const cake__command_t *command, size_t reply_start)
 {
     cake__session_t *session = &client->session;
     cake__session_state_t *state = &session->state;
+    if (session->waiter.state != CAKE__WAITER_IDLE)
+        cake__waiter_leave(&session->context->waiters, &session->waiter, find_reply(session, reply_start));
     if ((session->is_silent || state->skips > 0) && (command == NULL || (command->flags & CMD_PUSHES) == 0))
         session->out.len = reply_start;
     state->skips -= state->skips > 0;
@@ -148,7 +157,6 @@ static void end_command(cake__resp_client_t *client, const cake__command_t *comm
     if (state->blocked_until_ms != 0) {
         state->blocked_until_ms = 0;
         session->blocking.is_cancelled = client->is_overdue = false;
-        cake__interests_end(session, CAKE__AWAITED);
         cake__interests_end(session, CAKE__REPLICAS);
     }
 }

@@ -25,23 +25,6 @@ static void put_server(cake__buf_t *text, const cake__session_t *caller)
     cake__info_put(text, "uptime_in_days", up_s / 86400);
 }
 
-/* Counts the keys whose deletion would unblock a client. Only XREADGROUP returns when its key is deleted. */
-static uint64_t count_keys_of_blocked_consumers(const cake__resp_server_t *server)
-{
-    uint64_t count = 0;
-    CAKE_LIST_FOR_EACH(topic_link, &server->context.interests.topics[CAKE__AWAITED])
-    {
-        bool has_consumer = false;
-        CAKE_LIST_FOR_EACH(link, &cake__topic_at(topic_link)->interests)
-        {
-            const char *command = cake__client_of_session(cake__interest_of_topic(link)->session)->last_command;
-            has_consumer |= command != NULL && strcmp(command, "xreadgroup") == 0;
-        }
-        count += has_consumer;
-    }
-    return count;
-}
-
 static void put_clients(cake__buf_t *text, const cake__session_t *caller)
 {
     const cake__resp_server_t *server = cake__server_of(caller->context);
@@ -64,8 +47,8 @@ static void put_clients(cake__buf_t *text, const cake__session_t *caller)
     cake__info_put(text, "pubsub_clients", subscribed);
     cake__info_put(text, "watching_clients", watching);
     cake__info_put(text, "total_watched_keys", server->context.interests.by_name[CAKE__WATCHED].count);
-    cake__info_put(text, "total_blocking_keys", server->context.interests.by_name[CAKE__AWAITED].count);
-    cake__info_put(text, "total_blocking_keys_on_nokey", count_keys_of_blocked_consumers(server));
+    cake__info_put(text, "total_blocking_keys", server->context.waiters.by_name.count);
+    cake__info_put(text, "total_blocking_keys_on_nokey", cake__waiters_count_group_keys(&server->context.waiters));
 }
 
 static void put_memory(cake__buf_t *text, const cake__session_t *caller)
@@ -121,7 +104,7 @@ static void put_stats(cake__buf_t *text, const cake__session_t *caller)
     const cake__resp_server_t *server = cake__server_of(caller->context);
     const cake__interests_t *interests = &server->context.interests;
     const cake__dataset_status_t *status = &server->consistent.status;
-    cake__info_put(text, "total_connections_received", server->last_id);
+    cake__info_put(text, "total_connections_received", server->accepted);
     cake__info_put(text, "total_commands_processed", server->context.statistics.commands);
     cake__info_put(text, "expired_keys", server->context.statistics.expired_keys + status->expired_keys);
     cake__info_put(text, "evicted_keys", cake__evictor_count(server->merging.evictor) + status->evicted_keys);

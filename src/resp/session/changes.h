@@ -18,6 +18,8 @@ typedef struct cake__changed {
     unsigned event;
     bool is_delete;
     bool is_rewrite;    /* The record may have had the same value before, so the change does not affect WATCH. */
+    bool is_element;    /* The record is an element of a collection. */
+    bool is_signaled;   /* The mode informs the waiters itself. */
     uint64_t author_id; /* Unless the ID is 0, this session has made the change and ignores its own changes. */
 } cake__changed_t;
 

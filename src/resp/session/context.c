@@ -4,6 +4,11 @@
 #include "resp/scripts/script.h"
 #include "resp/session/tracking.h"
 
+static void wake_waiter(cake__waiter_t *waiter)
+{
+    cake__session_wake(CAKE_CONTAINER_OF(waiter, cake__session_t, waiter));
+}
+
 int cake__resp_context_init(cake__resp_context_t *context, cake_store_t *store,
                             const cake__command_t *const *command_lists)
 {
@@ -24,6 +29,7 @@ int cake__resp_context_init(cake__resp_context_t *context, cake_store_t *store,
     cake__buf_init(&context->messages, store->alloc);
     cake__buf_init(&context->changes.modified, store->alloc);
     cake__interests_init(&context->interests, store->alloc);
+    cake__waiters_init(&context->waiters, store->alloc, wake_waiter);
     cake__statistics_init(&context->statistics);
     cake__txn_init(&context->txn, store);
     cake__random_init(&context->runtime.list_tags, context->txn.run);
@@ -47,6 +53,7 @@ void cake__resp_context_free(cake__resp_context_t *context)
     if (context->c_locale != (locale_t)0)
         freelocale(context->c_locale);
     cake__interests_free(&context->interests);
+    cake__waiters_free(&context->waiters);
     cake__map_free(&context->by_id);
     cake__buf_free(&context->changes.modified);
     cake__buf_free(&context->messages);

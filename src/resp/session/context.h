@@ -118,6 +118,7 @@ struct cake__resp_context {
     cake__resp_db_t dbs[CAKE__FUNCTIONS_DB + 1];
     cake__runtime_t runtime;
     cake__interests_t interests;
+    cake__waiters_t waiters;
     cake__changes_t changes;
     cake__buf_t messages; /* These messages are delivered once the step is written (channels.h). */
     unsigned events;      /* Only the event loop changes notify-keyspace-events. */

@@ -1,4 +1,4 @@
-/* interests.h: who wants to hear of what: channels, and keys that are watched, cached or waited for.
+/* interests.h: who wants to hear of what: channels, and keys that are watched or cached.
  *
  *      kind, name ──▶ topic ──▶ interest, interest, ...      in the order in which they came
  *      client, kind ──────────▶ interest, interest, ...
@@ -18,7 +18,6 @@ typedef enum cake__interest_kind {
     CAKE__PATTERN,
     CAKE__SHARD,
     CAKE__WATCHED,  /* WATCH */
-    CAKE__AWAITED,  /* BLPOP and its like */
     CAKE__CACHED,   /* CLIENT TRACKING */
     CAKE__PREFIX,   /* the same, BCAST */
     CAKE__REPLICAS, /* WAIT; without a name */

@@ -47,6 +47,7 @@ void cake__session_init(cake__session_t *session, cake__resp_context_t *context)
     reset_buffers(session, context->alloc);
     for (size_t kind = 0; kind < CAKE__INTEREST_KINDS; kind++)
         cake__list_init(&session->interests.lists[kind]);
+    cake__waiter_init(&session->waiter);
     cake__list_init(&session->link);
     cake__list_init(&session->queue_link);
 }
@@ -68,6 +69,7 @@ void cake__session_reset(cake__session_t *session)
 void cake__session_free(cake__session_t *session)
 {
     cake__session_reset(session);
+    cake__waiter_leave(&session->context->waiters, &session->waiter, cake__slice(NULL, 0));
     cake__listing_drop(&session->caller.listing);
     for (const cake__mode_t *const *mode = session->context->modes; *mode != NULL; mode++) {
         if ((*mode)->cancel != NULL)
@@ -82,6 +84,8 @@ void cake__session_free(cake__session_t *session)
 void cake__session_roll_back(cake__session_t *session, const cake__checkpoint_t *checkpoint)
 {
     const uint64_t blocked_until_ms = session->state.blocked_until_ms;
+    if (session->state.commands != checkpoint->state.commands) /* The waiter belongs to a later command. */
+        cake__waiter_leave(&session->context->waiters, &session->waiter, cake__slice(NULL, 0));
     session->state = checkpoint->state;
     if (session->state.blocked_until_ms == 0) /* A blocked command keeps its timeout when it is repeated. */
         session->state.blocked_until_ms = blocked_until_ms;
@@ -97,11 +101,14 @@ cake__resp_call_t cake__call_of(cake__session_t *session, const cake_slice_t *ar
     return cake__call_with(session, command, argv, argc);
 }
 
-bool cake__await_keys(const cake__resp_call_t *call)
+bool cake__await_keys(const cake__resp_call_t *call, bool is_stale)
 {
-    for (size_t at = 0; (at = cake__next_key(call, at)) != 0;)
-        if (cake__interest_add(cake__session_of(call), CAKE__AWAITED, call->argv[at],
-                               cake__session_of(call)->state.db) == NULL)
-            return false;
-    return true;
+    cake__session_t *session = cake__session_of(call);
+    cake__waiters_t *waiters = &session->context->waiters;
+    if (session->waiter.state != CAKE__WAITER_IDLE) {
+        cake__waiter_sleep(waiters, &session->waiter);
+        return true;
+    }
+    const cake__wait_t wait = call->command->describe_wait(call);
+    return cake__waiter_join(waiters, &session->waiter, session->state.db, &wait, is_stale);
 }

@@ -14,6 +14,7 @@
 #include <datacake/redis.h>
 #include <datacake/users.h>
 
+#include "resp/blocking/waiters.h"
 #include "resp/commands/args.h"
 #include "resp/commands/subcommand.h"
 #include "resp/session/interests.h"
@@ -96,11 +97,10 @@ typedef struct cake__checkpoint {
     size_t queued_len;
 } cake__checkpoint_t;
 
-/* A blocked command runs again when one of its keys has changed, and when its timeout has passed. */
+/* A blocked command runs again when its waiter is woken, and when its timeout has passed. */
 typedef struct cake__blocking {
     bool is_requested; /* The command that has just run wants to block. */
     bool is_blocked;   /* The session takes no turn until it is woken. */
-    bool is_woken;     /* One of the keys has changed since the command was last sent to the leader. */
     bool is_cancelled; /* CLIENT UNBLOCK has requested an error reply. */
 } cake__blocking_t;
 
@@ -129,6 +129,7 @@ typedef struct cake__session {
     cake__session_state_t state;
     cake__obstacle_t obstacle;
     cake__blocking_t blocking;
+    cake__waiter_t waiter;
     uint64_t slow_command; /* The command with this number, counting from 1, has to run on the script thread. */
     bool has_run_write;    /* The command is a write command, or has called one. */
     bool was_deferred;     /* The command has already waited for a write or a lock. */
@@ -164,8 +165,9 @@ void cake__session_reset(cake__session_t *session);
 /* Changes the status, and moves the session to the end of a list. The list is NULL for CAKE__SESSION_IDLE. */
 void cake__session_move(cake__session_t *session, cake__session_status_t status, cake__list_t *list);
 void cake__session_roll_back(cake__session_t *session, const cake__checkpoint_t *checkpoint);
-/* Registers the keys of a command that blocks. Returns false if there is no memory. */
-bool cake__await_keys(const cake__resp_call_t *call);
+/* Queues a command that has found nothing, or keeps it queued. Returns false if there is no memory. cake__waiter_join
+ * explains is_stale. */
+bool cake__await_keys(const cake__resp_call_t *call, bool is_stale);
 
 static inline cake__checkpoint_t cake__session_checkpoint(const cake__session_t *session)
 {

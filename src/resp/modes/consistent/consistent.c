@@ -158,6 +158,7 @@ int cake__consistent_init(cake__consistent_t *consistent, cake__resp_context_t *
                                        .timer = CAKE_TIMER_INIT(on_tick, consistent),
                                        .scratch.alloc = consistent->alloc,
                                        .changes.alloc = consistent->alloc,
+                                       .signals.alloc = consistent->alloc,
                                        .messages.alloc = consistent->alloc};
     consistent->runner = cake__runner_new(consistent);
     return consistent->runner == NULL ? CAKE_ENOMEM : 0;
@@ -193,5 +194,6 @@ void cake__consistent_free(cake__consistent_t *consistent)
     cake__runner_free(consistent->runner);
     cake__buf_free(&consistent->scratch);
     cake__buf_free(&consistent->changes);
+    cake__buf_free(&consistent->signals);
     cake__buf_free(&consistent->messages);
 }

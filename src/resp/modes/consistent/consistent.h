@@ -53,6 +53,7 @@ typedef struct cake__consistent {
     uint64_t passed;        /* The effects up to this number cannot wake a client that blocks from now on. */
     uint64_t subscribed_at; /* The messages up to this number are older than all subscriptions of this node. */
     cake__buf_t changes;    /* These changed keys have the encoding of news.h, and wait like the messages. */
+    cake__buf_t signals;    /* These changes are for the blocked commands (blocking/signals.h). */
     cake__buf_t messages;   /* These messages wait until no step is running. */
     bool has_replaced_keys; /* All keys count as changed. */
     bool has_stale_caches;  /* All caching clients have to flush their caches. */

@@ -40,6 +40,7 @@ typedef struct cake__forward {
     int err;
     /* The command with this number, counting from 1, would take an element for which other clients wait. */
     uint64_t yielding_command;
+    uint64_t pushed;       /* The commands before that command have pushed about this many elements. */
     uint64_t count;        /* The error applies to this many further commands. */
     uint64_t last_command; /* The item ends with the command that has this number, counting from 1. */
     cake__buf_t bytes;
@@ -161,7 +162,7 @@ static int send_item(cake__session_t *session, const cake__item_t *item, forward
     session->consistent->forward->err = err;
     session->consistent->forward->count = item->count;
     session->consistent->forward->last_command = session->state.commands + item->count;
-    session->blocking.is_woken = false;
+    cake__waiter_begin_attempt(&session->waiter);
     return err;
 }
 
@@ -173,34 +174,39 @@ static bool may_be_pipelined(const cake__session_t *session, const cake__command
 /* In Redis, a push serves the blocked clients before the next command runs. A pipeline therefore ends between a write
  * to a key for which clients of this node wait, and a pop from such a key. */
 typedef struct pipeline_fairness {
-    bool has_pushed;
+    uint64_t pushed;
     bool would_overtake;
 } pipeline_fairness_t;
 
-static bool is_fair(const cake__session_t *session, const cake__command_t *command, cake_slice_t key,
+static bool is_fair(const cake__session_t *session, const cake__command_t *command, cake_slice_t key, size_t argc,
                     pipeline_fairness_t *fairness)
 {
-    const cake__interests_t *interests = &session->context->interests;
-    if (interests->counts[CAKE__AWAITED] == 0 || (command->flags & CMD_WRITE) == 0 ||
-        cake__topic_find(interests, CAKE__AWAITED, key) == NULL)
+    if ((command->flags & CMD_WRITE) == 0 || !cake__is_key_awaited(&session->context->waiters, key))
         return true;
     const bool pops = (command->flags & CMD_ATOMIC) != 0;
-    fairness->would_overtake = pops && fairness->has_pushed;
-    fairness->has_pushed |= !pops;
+    fairness->would_overtake = pops && fairness->pushed > 0;
+    fairness->pushed += pops ? 0 : cake__max_u64(argc, 3) - 2;
     return !fairness->would_overtake;
 }
 
 /* The reply to a push can arrive before its effects. The next step sends the commands of woken clients first. */
 static void yield_to_blocked_clients(const cake__resp_call_t *call)
 {
-    cake__topic_t *topic = cake__topic_find(&cake__session_of(call)->context->interests, CAKE__AWAITED, call->argv[1]);
-    cake__session_of(call)->consistent->forward->yielding_command = 0;
-    if (topic == NULL)
-        return;
-    CAKE_LIST_FOR_EACH(link, &topic->interests)
-    {
-        cake__session_wake(cake__interest_of_topic(link)->session);
-    }
+    cake__session_t *session = cake__session_of(call);
+    forward_t *forward = session->consistent->forward;
+    forward->yielding_command = 0;
+    cake__waiters_signal(&session->context->waiters,
+                         &(cake__signal_t){CAKE__SIGNAL_ELEMENTS, session->state.db, call->argv[1],
+                                           .count = forward->pushed, .is_urgent = true});
+}
+
+/* The command must be a complete array in RESP. */
+static size_t count_arguments(const uint8_t *command)
+{
+    size_t count = 0;
+    while (*++command != '\r')
+        count = count * 10 + (size_t)(*command - '0');
+    return count;
 }
 
 /* Returns the length of the first command if it is complete, short and may join a pipeline, and otherwise 0. */
@@ -212,13 +218,15 @@ static size_t measure_command(const cake__session_t *session, size_t offset, pip
     cake__resp_request_t request = {.alloc = session->context->alloc};
     cake_slice_t args[CAKE__RESP_PEEKED];
     size_t len = left.len == 0 ? 0 : cake__resp_peek(left, args), used;
+    size_t argc = len == 0 ? 0 : count_arguments(left.data);
     if (len == 0 && left.len > 0 && cake__resp_read(&request, &limits, left, &used) == 0 && request.argc > 0) {
         args[0] = request.argv[0];
         args[1] = request.argv[request.argc > 1];
+        argc = request.argc;
         len = used;
     }
     const cake__command_t *command = len == 0 ? NULL : cake__command_find(&session->context->runtime.table, args[0]);
-    const bool fits = may_be_pipelined(session, command) && is_fair(session, command, args[1], fairness);
+    const bool fits = may_be_pipelined(session, command) && is_fair(session, command, args[1], argc, fairness);
     cake__resp_free(&request);
     return fits ? len : 0;
 }
@@ -370,7 +378,7 @@ bool cake__forward_command(cake__resp_call_t *call)
         yield_to_blocked_clients(call);
         return false;
     }
-    pipeline_fairness_t fairness = {false, false};
+    pipeline_fairness_t fairness = {0, false};
     cake__buf_t buffer = {.alloc = session->context->alloc};
     cake__item_t item = {.attempt = session->state.blocked_until_ms == 0                  ? CAKE__ATTEMPT_FIRST
                                     : call->txn->now_ms < session->state.blocked_until_ms ? CAKE__ATTEMPT_RESUMED
@@ -403,6 +411,7 @@ bool cake__forward_command(cake__resp_call_t *call)
     }
     session->consistent->forward->yielding_command =
         fairness.would_overtake ? session->state.commands + item.count + 1 : 0;
+    session->consistent->forward->pushed = fairness.pushed;
     if (is_last_and_may_block(call, &item))
         session->consistent->forward->blocked_ns = cake__deadline_ns(session->context->store->env, BLOCKING_DELAY_MS);
     return false;
@@ -464,12 +473,13 @@ static bool block_command(const forward_t *forward, cake__resp_call_t *call)
         session->state.blocked_until_ms = UINT64_MAX;
     cake__buf_clear(&session->caller.resume);
     cake__put_bytes(&session->caller.resume, forward->result.resume.data, forward->result.resume.len);
-    if (session->caller.resume.err != 0 || !cake__await_keys(call)) {
+    if (session->caller.resume.err != 0 || !cake__await_keys(call, is_overtaken(forward))) {
         cake__reply_failure(&call->reply, CAKE_ENOMEM, NULL);
         return true;
     }
-    session->blocking.is_requested = call->txn->now_ms < session->state.blocked_until_ms &&
-                                     !(is_first ? is_overtaken(forward) : session->blocking.is_woken);
+    cake__waiter_set_ranks(&session->waiter, forward->result.ranks);
+    session->blocking.is_requested =
+        call->txn->now_ms < session->state.blocked_until_ms && session->waiter.state == CAKE__WAITER_ASLEEP;
     return false;
 }
 
@@ -502,6 +512,7 @@ bool cake__forward_take(cake__resp_call_t *call)
     }
     const cake_slice_t reply = cake__get_string(&forward->replies, SIZE_MAX);
     cake__put_bytes(&session->out, reply.data, reply.len);
+    cake__waiter_set_ranks(&session->waiter, forward->result.ranks);
     if (cake__runs_scripts(call->command))
         cake__monitor(call);
     call->is_error_counted = cake__nested_replay(call, cake__get_string(&forward->traces, SIZE_MAX));

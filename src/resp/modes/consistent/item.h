@@ -49,7 +49,10 @@ typedef struct cake__item_result {
     uint64_t wait_ms;  /* The command after the last reply blocks for this long, unless it is 0. */
     cake_slice_t uses; /* The client now watches or caches these keys (cake__key_read_t). */
     cake_slice_t resume;
-    cake_slice_t gaps;    /* The client's node has to run these commands of the transaction (clients/multi.c). */
+    union {                 /* Version 0.3.0 sends no ranks, and ignores them. */
+        cake_slice_t gaps;  /* The client's node has to run these commands of a transaction (session/multi.c). */
+        cake_slice_t ranks; /* A blocking command has these ranks for its keys (blocking/rotation.h). */
+    };
     cake_slice_t traces;  /* Each reply has a string here, which lists its nested commands (nested.c). */
     cake_slice_t replies; /* Each reply is a string. The remaining commands have not run. */
 } cake__item_result_t;

@@ -3,6 +3,7 @@
 #include "resp/modes/consistent/consistent.h"
 #include "types/dataset/dataset.h"
 #include "resp/session/changes.h"
+#include "resp/blocking/signals.h"
 
 #define BACKLOG_MAX (64u << 20)
 
@@ -10,8 +11,8 @@
 static bool may_await_keys(const cake__consistent_t *consistent)
 {
     const size_t *counts = consistent->context->interests.counts;
-    return consistent->context->phase.is_reading ||
-           counts[CAKE__AWAITED] + counts[CAKE__TRACKER] + counts[CAKE__CACHED] > 0;
+    return consistent->context->phase.is_reading || cake__waiters_exist(&consistent->context->waiters) ||
+           counts[CAKE__TRACKER] + counts[CAKE__CACHED] > 0;
 }
 
 static void note_messages(cake__consistent_t *consistent, cake_slice_t messages)
@@ -38,9 +39,17 @@ static void note_key(cake__consistent_t *consistent, uint64_t db, cake_slice_t k
     if (db == CAKE__DATASET_META || consistent->has_replaced_keys)
         return;
     /* The change counts as a rewrite, because the leader checks the watched keys. */
-    cake__changed_encode(&(cake__changed_t){key, (unsigned)db, .is_rewrite = true, .author_id = author_id},
-                         &consistent->changes);
+    cake__changed_encode(
+        &(cake__changed_t){key, (unsigned)db, .is_rewrite = true, .is_signaled = true, .author_id = author_id},
+        &consistent->changes);
     consistent->has_replaced_keys = consistent->changes.err != 0 || consistent->changes.len > BACKLOG_MAX;
+}
+
+static void note_signals(cake__consistent_t *consistent, cake_slice_t effects)
+{
+    if (!consistent->has_replaced_keys)
+        cake__signals_note(&consistent->signals, effects);
+    consistent->has_replaced_keys |= consistent->signals.err != 0 || consistent->signals.len > BACKLOG_MAX;
 }
 
 static void note_effects(cake__consistent_t *consistent, cake_slice_t effects, bool wants_keys, bool wants_messages)
@@ -113,6 +122,8 @@ void cake__notices_note(cake__executor_t *executor, uint64_t number, cake_slice_
     if (!wants_keys && !wants_messages)
         return;
     note_effects(consistent, effects, wants_keys, wants_messages);
+    if (wants_keys)
+        note_signals(consistent, effects);
     consistent->has_notices = true;
     cake__resp_context_request_step(consistent->context);
 }
@@ -144,6 +155,8 @@ void cake__notices_deliver(cake__consistent_t *consistent)
     consistent->has_notices = false;
     if (consistent->changes.len > 0 && consistent->changes.err == 0)
         cake__changes_deliver(consistent->context, cake__buf_slice(&consistent->changes));
+    if (consistent->signals.len > 0 && consistent->signals.err == 0)
+        cake__signals_deliver(cake__buf_slice(&consistent->signals), &consistent->context->waiters);
     if (consistent->has_replaced_keys)
         cake__changes_touch_all(consistent->context, consistent->dbs, false);
     else if (consistent->has_stale_caches)
@@ -153,6 +166,7 @@ void cake__notices_deliver(cake__consistent_t *consistent)
     if (consistent->messages.err == 0)
         cake__messages_deliver(consistent->context, cake__buf_slice(&consistent->messages), false);
     cake__buf_reuse(&consistent->changes);
+    cake__buf_reuse(&consistent->signals);
     cake__buf_reuse(&consistent->messages);
     consistent->has_replaced_keys = consistent->has_stale_caches = consistent->has_lost_messages = false;
     consistent->passed = consistent->noted;

@@ -30,8 +30,8 @@ void cake__outage_reply(cake__resp_call_t *call)
 
 static bool awaits_notifications(const cake__session_t *session)
 {
-    return cake__outage_affects(session) && (session->interests.counts[CAKE__AWAITED] > 0 ||
-                                             cake__subscriptions(session) > 0 || session->tracking.is_on);
+    return cake__outage_affects(session) &&
+           (session->waiter.state != CAKE__WAITER_IDLE || cake__subscriptions(session) > 0 || session->tracking.is_on);
 }
 
 /* A client whose command is in flight first receives the reply, which may carry a job that the command has taken, or

@@ -142,6 +142,23 @@ static void run_command(cake__runner_t *runner, cake__resp_call_t *call)
         cake__txn_refuse(call->txn, "a read-only command has tried to write");
 }
 
+/* Only a command that is or was blocked needs its ranks. Such a command is the last one of its item. */
+static void record_attempt(cake__runner_t *runner, const cake__item_t *item, const cake__resp_call_t *call)
+{
+    cake__session_t *session = &runner->session;
+    const bool has_blocked = session->blocking.is_requested;
+    if (!has_blocked && (session->out.len == 0 || session->out.data[0] == '-'))
+        return;
+    const cake__attempt_t attempt = {.node_id = runner->node_id,
+                                     .db = session->state.db,
+                                     .wait = call->command->describe_wait(call),
+                                     .has_blocked = has_blocked,
+                                     .reply = cake__buf_slice(&session->out),
+                                     .now_ns = runner->context.phase.now_ns};
+    cake__rotation_record(&runner->rotation, &attempt,
+                          has_blocked || item->attempt != CAKE__ATTEMPT_FIRST ? &session->gaps : NULL);
+}
+
 /* Runs a command, or the transaction of the item if there are no words. Returns false if it is postponed. */
 static bool run_unit(cake__runner_t *runner, const cake__item_t *item, const cake_slice_t *args, size_t count)
 {
@@ -170,6 +187,8 @@ static bool run_unit(cake__runner_t *runner, const cake__item_t *item, const cak
     const int err = cake__runner_end_unit(runner);
     const bool needs_worker = err == CAKE__PAUSED || cake__needs_script_thread(session);
     if (err == 0) {
+        if (call.command != NULL && call.command->describe_wait != NULL)
+            record_attempt(runner, item, &call);
         if (may_be_slow)
             cake__nested_record_duration(runner, start_ns);
         (void)cake__upkeep_evict(runner);
@@ -386,6 +405,7 @@ static void begin_request(cake__runner_t *runner, const cake__execution_t *execu
     cake__resp_context_t *context = &runner->context;
     runner->direct.dataset = execution->state;
     runner->is_on_worker = context->phase.is_on_script_thread = execution->is_on_worker;
+    runner->node_id = execution->node_id;
     runner->is_split = execution->is_split;
     runner->full_disk = execution->full_disk;
     runner->room_bytes = execution->room_bytes;
@@ -558,6 +578,7 @@ cake__runner_t *cake__runner_new(const cake__consistent_t *consistent)
     runner->context.phase.is_joined = true;
     runner->direct.on_expired = on_expired;
     runner->script_timeout_ms = consistent->script_timeout_ms;
+    runner->rotation.alloc = consistent->alloc;
     runner->loop_budget = LOOP_BUDGET;
     runner->keys_per_unit = KEYS_PER_UNIT;
     runner->replies.alloc = runner->trace.alloc = runner->traces.alloc = runner->uses.alloc = consistent->alloc;
@@ -579,6 +600,7 @@ void cake__runner_free(cake__runner_t *runner)
     runner->context.txn.db = NULL;
     cake__resp_context_free(&runner->context);
     cake_users_release(runner->users);
+    cake__rotation_free(&runner->rotation);
     cake__buf_free(&runner->replies);
     cake__buf_free(&runner->trace);
     cake__buf_free(&runner->traces);

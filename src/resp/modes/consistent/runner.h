@@ -6,6 +6,7 @@
 #ifndef CAKE_RESP_MODES_CONSISTENT_RUNNER_H
 #define CAKE_RESP_MODES_CONSISTENT_RUNNER_H
 
+#include "resp/blocking/rotation.h"
 #include "resp/modes/consistent/consistent.h"
 #include "types/engine/direct.h"
 
@@ -37,6 +38,8 @@ typedef struct cake__runner {
     const char *full_disk;   /* This member and the next one come from the current cake__execution_t. */
     uint64_t room_bytes;
     uint64_t earlier_bytes; /* The dataset had this size before the current unit, if full_disk is set. */
+    uint16_t node_id;       /* The current request comes from this node. */
+    cake__rotation_t rotation;
     bool is_monitored;
     uint64_t author; /* This number marks the effects of the current unit. It is reset if a key expires. */
     cake__buf_t trace;

@@ -72,8 +72,8 @@ static bool may_miss_changes(const cake__consistent_t *consistent)
 {
     const size_t *counts = consistent->context->interests.counts;
     return cake__executor_state(&consistent->executor) == NULL && consistent->executor.feed.source == 0 &&
-           (consistent->context->phase.is_reading ||
-            counts[CAKE__AWAITED] + counts[CAKE__TRACKER] + counts[CAKE__CACHED] > 0);
+           (consistent->context->phase.is_reading || cake__waiters_exist(&consistent->context->waiters) ||
+            counts[CAKE__TRACKER] + counts[CAKE__CACHED] > 0);
 }
 
 /* The first report of a node also makes it find or create the group. */

@@ -154,6 +154,7 @@ static void on_evictor_stopped(void *arg)
 
 void cake__merging_stop(cake__merging_t *merging)
 {
+    merging->store->env->ops->timer_cancel(merging->store->env, &merging->step.deferral);
     if (merging->evictor != NULL)
         cake__evictor_stop(merging->evictor, on_evictor_stopped, merging);
 }

@@ -36,11 +36,11 @@ static bool fits_step(const cake__session_t *session, const cake__command_t *com
 
 static bool is_awaited(const cake__resp_call_t *call)
 {
-    const cake__interests_t *interests = &cake__session_of(call)->context->interests;
-    if (interests->counts[CAKE__AWAITED] == 0)
+    const cake__waiters_t *waiters = &cake__session_of(call)->context->waiters;
+    if (!cake__waiters_exist(waiters))
         return false;
     for (size_t at = 0; (at = cake__next_key(call, at)) != 0;)
-        if (cake__topic_find(interests, CAKE__AWAITED, call->argv[at]) != NULL)
+        if (cake__is_key_awaited(waiters, call->argv[at]))
             return true;
     return cake__is_exec(call->command);
 }
@@ -88,11 +88,13 @@ static cake__outcome_t run_in_step(cake__resp_call_t *call, cake__resp_db_t *db)
         if (has_paused(call->txn))
             return CAKE__AGAIN;
     }
+    step->has_attempts |= session->waiter.state != CAKE__WAITER_IDLE;
+    cake__waiter_begin_attempt(&session->waiter);
     run_on_data(call);
     cake__txn_release(call->txn);
     if (call->txn->err != CAKE__PAUSED)
         cake__listing_drop(&session->caller.listing);
-    if (session->blocking.is_requested && !cake__await_keys(call))
+    if (session->blocking.is_requested && call->txn->err == 0 && !cake__await_keys(call, false))
         cake__txn_fail(call->txn, CAKE_ENOMEM);
     session->blocking.is_requested &= call->txn->err == 0;
     if (has_paused(call->txn) || session->blocking.is_requested) {

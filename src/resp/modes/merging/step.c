@@ -86,7 +86,8 @@ static void release(cake__merging_t *merging, cake__session_t *session, cake__li
     else if (session->obstacle == CAKE__OBSTACLE_WRITE && merging->context->phase.is_writing)
         cake__session_move(session, CAKE__SESSION_DEFERRED, &merging->step.deferred);
     else if (!session->merging->has_had_turn)
-        cake__session_move(session, CAKE__SESSION_READY, first);
+        cake__session_move(session, CAKE__SESSION_READY,
+                           session->state.blocked_until_ms != 0 ? &merging->context->woken : first);
     cake__session_resume(session);
 }
 
@@ -105,6 +106,13 @@ static void release_all(cake__merging_t *merging)
     serve_first(merging, &first);
 }
 
+static bool has_due_wakeups(const cake__merging_t *merging)
+{
+    const cake__waiters_t *waiters = &merging->context->waiters;
+    return cake__waiters_need_dispatch(waiters) || (!cake__list_is_empty(&waiters->deferring) &&
+                                                    !merging->step.deferral.is_armed && !merging->context->is_closing);
+}
+
 static void finish_step(cake__merging_t *merging)
 {
     cake__isolation_end_step(merging);
@@ -113,7 +121,7 @@ static void finish_step(cake__merging_t *merging)
     merging->context->errors = merging->context->statistics.errors;
     if (!cake__list_is_empty(&merging->context->ready) || !cake__list_is_empty(&merging->context->woken) ||
         !cake__list_is_empty(&merging->context->gone) || merging->context->host->has_work(merging->context) ||
-        cake__isolation_has_granted_locks(&merging->isolation) ||
+        has_due_wakeups(merging) || cake__isolation_has_granted_locks(&merging->isolation) ||
         (merging->housekeeping.is_due && !merging->context->is_closing))
         cake__step_request(merging);
     cake__resp_context_check_closed(merging->context);
@@ -135,6 +143,8 @@ static void end_step(cake__merging_t *merging, bool keeps_replies, bool is_writt
     }
     if (!is_written)
         cake__buf_clear(&merging->context->messages);
+    if (!is_written && step->has_attempts) /* Pops that have used their wake-ups are undone. */
+        cake__waiters_doubt_all(&merging->context->waiters, 1u << cake__db_number(step->db));
     cake__messages_flush(merging->context);
     cake__watcher_deliver(merging);
     notify_host(merging, CAKE__STEP_DELIVERS);
@@ -364,11 +374,22 @@ static void read_step(void *arg)
     (void)uselocale(locale);
 }
 
+static void wake_waiters(cake__merging_t *merging)
+{
+    cake_env_t *env = merging->store->env;
+    if (!has_due_wakeups(merging))
+        return;
+    const uint64_t now_ns = cake__now_ns(env), due_ns = cake__waiters_dispatch(&merging->context->waiters, now_ns);
+    if (due_ns != UINT64_MAX && !merging->step.deferral.is_armed && !merging->context->is_closing)
+        cake__timer_arm_ms(env, &merging->step.deferral, (due_ns - now_ns) / CAKE_NS_PER_MS + 1);
+}
+
 static void prepare_step(cake__merging_t *merging)
 {
     notify_host(merging, CAKE__STEP_BEGINS);
     cake__watcher_deliver(merging);
     notify_host(merging, CAKE__STEP_DELIVERS);
+    wake_waiters(merging);
     serve_first(merging, &merging->context->woken);
 }
 
@@ -439,6 +460,7 @@ static void begin_step(cake__merging_t *merging)
     step->is_running = true;
     merging->context->phase.is_joined = merging->store->is_joined;
     step->ran = 0;
+    step->has_attempts = false;
     step->is_throttled = step->wakes = step->is_isolated = merging->context->phase.is_on_script_thread =
         step->has_empty_write = false;
     merging->context->phase.drops = CAKE__DROPS_NONE;
@@ -473,8 +495,14 @@ static void on_wanted(void *arg)
         begin_overtaking(merging);
 }
 
+static void on_deferral_due(void *merging)
+{
+    cake__step_request(merging);
+}
+
 void cake__step_init(cake__merging_t *merging)
 {
+    merging->step.deferral = CAKE_TIMER_INIT(on_deferral_due, merging);
     merging->step.throttle = CAKE_TIMER_INIT(on_wanted, merging);
     cake__list_init(&merging->step.sessions);
     cake__list_init(&merging->step.writing);

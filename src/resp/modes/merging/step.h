@@ -20,6 +20,8 @@ typedef struct cake__step {
     bool is_running;
     bool is_throttled; /* The next step starts by the timer, to give the store time to purge tombstones. */
     cake_timer_t throttle;
+    cake_timer_t deferral; /* The timer requests a step when deferred wake-ups are due. */
+    bool has_attempts;     /* A blocked command has run again in this step. */
     cake_post_t post;
     cake_work_t work;
     unsigned tries;

@@ -27,7 +27,8 @@ static bool may_matter(const cake__merging_t *merging)
     const size_t *counts = merging->context->interests.counts;
     return merging->context->phase.is_reading ||
            (merging->context->events != 0 && cake__has_subscribers(merging->context)) ||
-           counts[CAKE__WATCHED] + counts[CAKE__AWAITED] + counts[CAKE__TRACKER] + counts[CAKE__CACHED] > 0;
+           cake__waiters_exist(&merging->context->waiters) ||
+           counts[CAKE__WATCHED] + counts[CAKE__TRACKER] + counts[CAKE__CACHED] > 0;
 }
 
 static void note(cake__resp_db_t *db, const cake_change_t *change)
@@ -53,6 +54,7 @@ static void note(cake__resp_db_t *db, const cake_change_t *change)
         .event = merging->context->events == 0 ? CAKE__EVENT_NONE : event_of(db, change, &owner),
         .is_delete = change->is_delete || change->expires_ms == CAKE__GONE_MS || owner.role == CAKE__ROLE_WIPE,
         .is_rewrite = is_rewrite,
+        .is_element = owner.role == CAKE__ROLE_PART,
         .author_id = is_own ? step->writer->id : 0};
     cake__changed_encode(&changed, &merging->watcher.changes);
     merging->watcher.noted++;
