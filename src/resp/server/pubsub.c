@@ -3,7 +3,7 @@
 #include "resp/session/rights.h"
 #include "resp/server/server.h"
 
-/* ---- one node -----------------------------------------------------------------------------------------------------*/
+/* ---- One node ---------------------------------------------------------------------------------------------------- */
 
 static void encode_request(const cake__resp_call_t *call, cake__buf_t *out)
 {
@@ -81,7 +81,7 @@ void cake__pubsub_serve(cake_rpc_call_t *call, void *arg)
     cake__buf_free(&response);
 }
 
-/* ---- the other nodes ----------------------------------------------------------------------------------------------*/
+/* ---- The other nodes --------------------------------------------------------------------------------------------- */
 
 bool cake__pubsub_collect(cake__resp_call_t *call)
 {
@@ -95,7 +95,7 @@ bool cake__pubsub_collect(cake__resp_call_t *call)
     return is_started;
 }
 
-/* ---- the command --------------------------------------------------------------------------------------------------*/
+/* ---- The command ------------------------------------------------------------------------------------------------- */
 
 typedef struct {
     cake_slice_t name;

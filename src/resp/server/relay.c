@@ -7,7 +7,7 @@
 #define RECORDS_VERSION 2u
 #define RECORD_FLAGS    128u
 #define HEAD_BYTES      19u
-#define QUEUED_MAX      (8u << 20) /* bytes for one node, or from all: further messages are lost */
+#define QUEUED_MAX      (8u << 20) /* Messages are lost beyond this many bytes for one node, or from all nodes. */
 #define QUIET_MS        1000u
 #define CALL_MS         5000u
 
@@ -17,15 +17,16 @@ typedef struct line {
     uint16_t node_id;
     cake__buf_t queued;
     uint64_t queued_count, sent_count;
-    bool is_due;           /* a call, even without messages */
+    bool is_due;           /* The node needs a call, even if there are no messages. */
     bool has_records;      /* The queue contains records of redirect.h. */
-    cake__outcall_t *call; /* NULL: none is under way */
-    bool has_called;       /* the node, since ours began: its answer may be out of date */
+    cake__outcall_t *call; /* The call is NULL unless one is in flight. */
+    bool has_called;       /* The node has called since our call began, so its response may be outdated. */
     uint64_t skip_until_ns;
     uint64_t received_run, received_number;
 } peer_link_t;
 
-static peer_link_t *link_to(cake__resp_server_t *server, uint16_t node_id) /* NULL: no memory */
+/* Returns NULL if there is no memory. */
+static peer_link_t *link_to(cake__resp_server_t *server, uint16_t node_id)
 {
     CAKE_LIST_FOR_EACH(link, &server->relay.lines)
     if (CAKE_CONTAINER_OF(link, peer_link_t, link)->node_id == node_id)
@@ -41,7 +42,7 @@ static peer_link_t *link_to(cake__resp_server_t *server, uint16_t node_id) /* NU
     return line;
 }
 
-/* ---- sending ------------------------------------------------------------------------------------------------------*/
+/* ---- Sending ----------------------------------------------------------------------------------------------------- */
 
 static void flush_later(cake__resp_server_t *server)
 {
@@ -126,7 +127,8 @@ void cake__relay_add_record(cake__resp_server_t *server, uint16_t node_id, cake_
     flush_later(server);
 }
 
-/* message NULL: a call, whether they have subscribers or not. Nodes of version 0.1.0 have no clients of Redis. */
+/* If the message is NULL, every node gets an empty call, even without subscribers. Nodes of version 0.1.0 have no Redis
+ * port. */
 static void send_to_all(cake__resp_server_t *server, const cake__message_t *message)
 {
     for (cake__peer_view_t view = {0}; cake__store_next_peer(server->store, &view);) {
@@ -150,7 +152,7 @@ void cake__relay_listen(cake__resp_server_t *server)
     send_to_all(server, NULL);
 }
 
-/* ---- hearing ------------------------------------------------------------------------------------------------------*/
+/* ---- Receiving --------------------------------------------------------------------------------------------------- */
 
 /* The two strings of a record take the place of the channel and the text. */
 static bool read_message(cake__reader_t *reader, cake__message_t *out, bool *is_record)
@@ -164,7 +166,7 @@ static bool read_message(cake__reader_t *reader, cake__message_t *out, bool *is_
     return reader->err == 0;
 }
 
-/* A call that its sender has given up may come after the next one. */
+/* A call that has timed out may arrive after the next call, and is then rejected. */
 static int receive(cake__resp_server_t *server, cake_slice_t body)
 {
     cake__reader_t reader = cake__reader(body.data, body.len);
@@ -218,7 +220,7 @@ void cake__relay_deliver(cake__resp_server_t *server)
     cake__buf_free(&server->relay.received);
 }
 
-/* ---- beginning and end --------------------------------------------------------------------------------------------*/
+/* ---- Lifetime ---------------------------------------------------------------------------------------------------- */
 
 void cake__relay_init(cake__resp_server_t *server)
 {
@@ -227,7 +229,7 @@ void cake__relay_init(cake__resp_server_t *server)
     server->relay.flush = CAKE_DEFERRED_INIT(flush, server);
 }
 
-/* Closing goes on in a later turn: this may be called within cake__relay_stop. */
+/* The call may come from within cake__relay_stop, so closing continues in a later step. */
 static void on_removed(void *arg)
 {
     cake__resp_server_t *server = arg;

@@ -17,25 +17,29 @@
 struct cake__resp_server;
 
 typedef struct cake__relay {
-    cake__list_t lines;   /* to other nodes */
-    cake__buf_t received; /* messages that wait for the end of a step */
+    cake__list_t lines;   /* The list has a link to each other node. */
+    cake__buf_t received; /* The messages of other nodes wait here for the end of a step. */
     cake_deferred_t flush;
-    uint64_t number;     /* The last call had this number. */
-    uint64_t sent, lost; /* messages, for each node */
+    uint64_t number; /* The last call had this number. */
+    uint64_t sent;   /* A message counts once for each node, here and in `lost`. */
+    uint64_t lost;
 
     bool is_serving;
 } cake__relay_t;
 
 void cake__relay_init(struct cake__resp_server *server);
 int cake__relay_start(struct cake__resp_server *server);
-void cake__relay_stop(struct cake__resp_server *server); /* it has ended when it neither serves nor has calls */
+/* The relay has stopped once is_serving is false and no calls are in flight. */
+void cake__relay_stop(struct cake__resp_server *server);
 void cake__relay_free(struct cake__resp_server *server);
 /* Queues a record of redirect.h for one node. Like a message, the record may be lost. */
 void cake__relay_add_record(struct cake__resp_server *server, uint16_t node_id, cake_slice_t header, cake_slice_t keys);
 
-/* ---- between steps ---- */
+/* ---- Between steps ---- */
 void cake__relay_add(struct cake__resp_server *server, const cake__message_t *message);
-void cake__relay_listen(struct cake__resp_server *server);  /* this node gets its first subscriber */
-void cake__relay_deliver(struct cake__resp_server *server); /* what was heard */
+/* Informs the other nodes that this node gets its first subscriber. */
+void cake__relay_listen(struct cake__resp_server *server);
+/* Delivers the messages that other nodes have sent. */
+void cake__relay_deliver(struct cake__resp_server *server);
 
 #endif

@@ -41,7 +41,7 @@ bool cake__changed_next(cake__reader_t *changes, cake__changed_t *out)
     return changes->err == 0;
 }
 
-/* ---- telling ------------------------------------------------------------------------------------------------------*/
+/* ---- Delivery ---------------------------------------------------------------------------------------------------- */
 
 /* Breaks the watches of a key in the databases of the mask. Deleting a missing key changes nothing.
  * `number` is the position of the change among the noted ones, or UINT64_MAX. */

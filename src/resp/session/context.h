@@ -67,7 +67,7 @@ typedef struct cake__host {
 typedef enum cake__drops { CAKE__DROPS_NONE, CAKE__DROPS_ONE, CAKE__DROPS_ALL } cake__drops_t;
 typedef enum cake__pause { CAKE__PAUSE_NONE, CAKE__PAUSE_WRITES, CAKE__PAUSE_ALL } cake__pause_t;
 
-/* The phase tells a command under which conditions it runs. The step (modes/merging/step.h) maintains it. */
+/* The phase describes the conditions under which a command runs. The step (modes/merging/step.h) maintains it. */
 typedef struct cake__phase {
     bool is_reading; /* Commands are running in a step, perhaps on another thread. */
     bool is_writing; /* The write of a step is in progress, and commands can only overtake it. */
@@ -86,7 +86,7 @@ typedef struct cake__changes {
 } cake__changes_t;
 
 struct cake__resp_context {
-    /* These members do not change while the port is open. */
+    /* The first group of members does not change while the port is open. */
     const cake__host_t *host; /* The runner has no host. */
     cake_store_t *store;
     const cake_alloc_t *alloc;
@@ -100,11 +100,11 @@ struct cake__resp_context {
     uint64_t run_id;
     void (*usage)(cake_redis_usage_t *out); /* The function may be NULL. */
 
-    /* These members always belong to the event loop. */
+    /* The second group always belongs to the event loop. */
     cake__list_t sessions; /* The list is in the order of the IDs. */
     cake__map_t by_id;
     cake__list_t ready;
-    cake__list_t woken; /* These sessions are ready too, and come first because they were blocked. */
+    cake__list_t woken; /* Sessions that were blocked are ready in this list, and come first. */
     cake__list_t paused;
     cake__list_t gone;
     cake__pause_t pause;
@@ -120,7 +120,7 @@ struct cake__resp_context {
     cake__interests_t interests;
     cake__waiters_t waiters;
     cake__changes_t changes;
-    cake__buf_t messages; /* These messages are delivered once the step is written (channels.h). */
+    cake__buf_t messages; /* The messages are delivered once the step is written (channels.h). */
     unsigned events;      /* Only the event loop changes notify-keyspace-events. */
     int64_t cached_max;   /* CLIENT TRACKING remembers at most this many keys. */
     cake__statistics_t statistics;

@@ -1,11 +1,11 @@
-/* Several commands at once. EXEC runs them within one step. Those that belong on the loop leave gaps in its answer, and
- * run once the others are written. */
+/* EXEC runs the queued commands within one step. A command with CMD_ON_LOOP leaves a *gap* in the reply, and runs once
+ * the other commands are written. */
 #include "resp/session/commands.h"
 #include "resp/session/context.h"
 #include "resp/session/multi.h"
 
-#define QUEUED_MAX    (48u << 20)               /* bytes */
-#define ARGUMENTS_MAX (4 * CAKE__ARGUMENTS_MAX) /* of all its commands, which run in one piece */
+#define QUEUED_MAX    (48u << 20)               /* The queued commands have at most this many bytes. */
+#define ARGUMENTS_MAX (4 * CAKE__ARGUMENTS_MAX) /* The commands of a transaction run in one piece. */
 
 bool cake__multi_read(cake__session_t *session, cake__resp_request_t *request, size_t *at)
 {
@@ -31,7 +31,7 @@ static void run_multi(cake__resp_call_t *call)
     cake__reply_ok(&call->reply);
 }
 
-/* The commands stay until cake__multi_finish, as the step may be taken back. */
+/* The commands stay queued until cake__multi_finish, because the step may be rolled back. */
 void cake__multi_end(cake__session_t *session)
 {
     session->state.is_in_multi = session->state.multi.writes = session->state.multi.drops = false;
@@ -58,7 +58,7 @@ static cake_slice_t strong_key(const cake__session_t *session)
     return cake__slice(multi->key_len == 0 ? NULL : session->queued.data + multi->from + multi->key_at, multi->key_len);
 }
 
-/* Of a command that is about to be queued. False: answered. */
+/* Checks a command that is about to be queued. Returns false after an error reply. */
 static bool fits_strong_key(cake__resp_call_t *call)
 {
     cake__session_t *session = cake__session_of(call);

@@ -5,7 +5,7 @@
 #include "resp/session/changes.h"
 
 #define NO_NAME      cake__slice("", 0)
-#define PREFIXES_MAX 1024u /* of a client */
+#define PREFIXES_MAX 1024u /* A session tracks at most this many prefixes. */
 
 bool cake__will_cache(const cake__session_t *session)
 {
@@ -42,7 +42,7 @@ void cake__tracking_end(cake__session_t *session)
     cake__interests_end(session, CAKE__TRACKER);
 }
 
-/* ---- telling ------------------------------------------------------------------------------------------------------*/
+/* ---- Invalidation ------------------------------------------------------------------------------------------------ */
 
 cake__topic_t *cake__trackers(cake__resp_context_t *context)
 {
@@ -103,7 +103,7 @@ static void invalidate_topic(cake__topic_t *topic, const cake__session_t *author
         bool is_own = author != NULL && session == author && author->tracking.is_noloop;
         if (!is_own)
             send_invalidation(session, &keys);
-        /* It may have read the key again after its own write, in the same step. */
+        /* The session may have read the key again after its own write, in the same step. */
         if (is_own) {
             cake__list_remove(&interest->of_topic);
             cake__list_push_back(&topic->interests, &interest->of_topic);
@@ -127,7 +127,7 @@ void cake__tracking_trim(cake__resp_context_t *context)
         invalidate_topic(cake__topic_at(context->interests.topics[CAKE__CACHED].next), NULL);
 }
 
-/* push NULL: they are only counted. */
+/* Returns the number of changed keys with the prefix, and also writes them unless `push` is NULL. */
 static size_t put_changed(const cake__interest_t *prefix, cake_slice_t changes, const cake__reply_t *push)
 {
     const cake__session_t *session = prefix->session;
@@ -183,14 +183,15 @@ void cake__invalidate_all(cake__resp_context_t *context)
     }
 }
 
-/* ---- commands -----------------------------------------------------------------------------------------------------*/
+/* ---- Commands ---------------------------------------------------------------------------------------------------- */
 
-static bool is_option(const cake__resp_call_t *call, size_t at, const char *name) /* that has a value */
+/* Returns whether the argument is this option, and is followed by a value. */
+static bool is_option(const cake__resp_call_t *call, size_t at, const char *name)
 {
     return at + 1 < call->argc && cake__arg_is(call->argv[at], name);
 }
 
-/* The place of the next prefix behind `at`, among options that were read; 0: there is none. */
+/* Returns the position of the next prefix after `at`, or 0. The options must be valid. */
 static size_t next_prefix(const cake__resp_call_t *call, size_t at)
 {
     while (++at < call->argc) {
@@ -295,7 +296,7 @@ static void turn_on(cake__resp_call_t *call, cake__tracking_t *wanted)
     if (wanted->is_broadcast && next_prefix(call, 2) == 0)
         is_noted &= cake__interest_add(session, CAKE__PREFIX, NO_NAME, 0) != NULL;
     set_options(session, *wanted);
-    session->closes_after_reply |= !is_noted; /* it could not trust what it keeps */
+    session->closes_after_reply |= !is_noted; /* The client could not trust its cache. */
     if (is_noted)
         cake__reply_ok(&call->reply);
     else

@@ -1,24 +1,26 @@
-/* tracking.h: clients that keep what they have read, and are told when it has changed: here or on any other node.
+/* tracking.h: client-side caching. A client is notified when a key that it has read changes on any node.
  *
- * Keys count by their names, in whichever database. A client may be told of a key that has not changed, never the
- * other way. */
+ * Keys are tracked by name, regardless of their database. A client may get an invalidation for a key that has not
+ * changed, but never misses a change. */
 #ifndef CAKE_RESP_SESSION_TRACKING_H
 #define CAKE_RESP_SESSION_TRACKING_H
 
 #include "resp/session/context.h"
 
-#define CAKE__INVALIDATIONS  "__redis__:invalidate" /* the channel, in RESP2 */
-#define CAKE__CACHED_MAX     1000000u               /* keys; beyond, clients are told to forget the oldest */
+#define CAKE__INVALIDATIONS  "__redis__:invalidate" /* RESP2 clients receive invalidations on this channel. */
+#define CAKE__CACHED_MAX     1000000u               /* Beyond this many keys, the oldest ones are invalidated. */
 #define CAKE__NO_TARGET      "The client ID you want redirect to does not exist"
 #define CAKE__FOREIGN_TARGET "the client to redirect to belongs to another user"
 
-bool cake__will_cache(const cake__session_t *session); /* what its next command reads */
-void cake__track(cake__resp_call_t *call);             /* Call this before the command runs. */
+/* Returns whether the client will cache what its next command reads. */
+bool cake__will_cache(const cake__session_t *session);
+void cake__track(cake__resp_call_t *call); /* Call this before the command runs. */
 void cake__tracking_end(cake__session_t *session);
 
-/* ---- between steps. author: who has changed it, or NULL ----------------------------------------------------------*/
+/* ---- Between steps. The author has changed the key, and may be NULL. --------------------------------------------- */
 void cake__invalidate(struct cake__resp_context *context, cake_slice_t key, const cake__session_t *author);
-void cake__invalidate_prefixes(struct cake__resp_context *context, cake_slice_t changes); /* as news.h has them */
+/* The changes have the encoding of changes.h. */
+void cake__invalidate_prefixes(struct cake__resp_context *context, cake_slice_t changes);
 void cake__invalidate_all(struct cake__resp_context *context);
 void cake__tracking_trim(struct cake__resp_context *context);
 /* Returns the topic of all sessions that have turned tracking on, or NULL if there are none. */

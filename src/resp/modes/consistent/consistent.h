@@ -9,6 +9,7 @@
  *   nested.c         the statistics of nested commands      request.h        the requests of the C API
  *   busy.h           BUSY errors and SCRIPT KILL            history.c        the versions after a rescue
  *   outage.c         the clients of a node that is not serving
+ *   mode.c           the table of the mode (session/mode.h)
  *
  * The functions here run on the event loop thread, and do nothing if no database is consistent. */
 #ifndef CAKE_RESP_MODES_CONSISTENT_CONSISTENT_H
@@ -32,7 +33,7 @@ typedef struct cake__consistent {
     cake__resp_context_t *context;
     cake_store_t *store;
     const cake_alloc_t *alloc;
-    uint32_t dbs; /* This mask has a bit for each consistent database. */
+    uint32_t dbs; /* The mask has a bit for each consistent database. */
     cake_groups_t *groups;
     uint32_t replicas;
     uint64_t script_timeout_ms; /* In Redis, CONFIG SET cannot make a script fail, so it cannot lower this limit. */
@@ -52,15 +53,15 @@ typedef struct cake__consistent {
     uint64_t noted;         /* The effects up to this number have arrived. */
     uint64_t passed;        /* The effects up to this number cannot wake a client that blocks from now on. */
     uint64_t subscribed_at; /* The messages up to this number are older than all subscriptions of this node. */
-    cake__buf_t changes;    /* These changed keys have the encoding of news.h, and wait like the messages. */
+    cake__buf_t changes;    /* The changed keys have the encoding of session/changes.h, and wait like the messages. */
     cake__buf_t signals;    /* These changes are for the blocked commands (blocking/signals.h). */
-    cake__buf_t messages;   /* These messages wait until no step is running. */
+    cake__buf_t messages;   /* The messages wait until no step is running. */
     bool has_replaced_keys; /* All keys count as changed. */
     bool has_stale_caches;  /* All caching clients have to flush their caches. */
     bool has_lost_messages;
     bool has_notices; /* A step has to call cake__notices_deliver. */
 
-    uint64_t epoch;      /* A new epoch replaces all subscriptions of this node. It is 0 if one is needed. */
+    uint64_t epoch;      /* A new epoch replaces all subscriptions of this node. The value 0 requests a new one. */
     uint64_t renewal_ns; /* The node renews the lease of its subscriptions at this time. */
 
     uint64_t outage_ns; /* An outage begins at this time, unless the node serves before it. */
@@ -103,9 +104,9 @@ void cake__consistent_set(cake__consistent_t *consistent, cake__shared_setting_t
 /* forward.c. A step may call the first three functions on any thread. */
 bool cake__is_forwarded(const cake__session_t *session, const cake__command_t *command);
 bool cake__forward_is_in_flight(const cake__session_t *session);
-/* Returns whether the leader has answered the client's next command, which therefore must not be rejected. */
+/* Returns whether the leader has replied to the session's next command, which therefore must not be rejected. */
 bool cake__forward_has_result(const cake__session_t *session);
-/* Sends the command and its pipeline. Returns true if the command has instead been answered with an error. */
+/* Sends the command and its pipeline. Returns true if the command has instead received an error reply. */
 bool cake__forward_command(cake__resp_call_t *call);
 /* Returns true if the command has its reply. Otherwise, the client either wants to wait or has to send again. */
 bool cake__forward_take(cake__resp_call_t *call);

@@ -1,4 +1,4 @@
-/* notices.c turns committed effects into news for the clients of this node: changed keys and published messages. */
+/* notices.c turns committed effects into changed keys and published messages for the clients of this node. */
 #include "resp/session/tracking.h"
 #include "resp/modes/consistent/consistent.h"
 #include "types/dataset/dataset.h"

@@ -6,21 +6,22 @@
 #include "resp/modes/merging/merging.h"
 
 #define POLL_MS    2u
-#define SPAN_BYTES 16u /* in client->owed: where an answer begins and ends */
+#define SPAN_BYTES 16u /* A provisional reply is recorded as the offsets of its start and its end. */
 
 typedef struct {
     struct cake__hold *hold;
     bool is_committed;
 } held_write_t;
 
-/* The clients that wait for the writes of one step: it has one, but FLUSHALL one for each database. `uncommitted` has
- * one more until all writes have begun, and `unreached` until the step has ended. */
+/* A hold has the sessions that wait for the writes of one step. A step has one write, except that FLUSHALL has one for
+ * each database. `uncommitted` is one higher until all writes have begun, and `unreached` until the step has ended. */
 typedef struct cake__hold {
     cake__merging_t *merging;
     cake__list_t sessions;
     size_t uncommitted, unreached;
-    int err, level_err; /* the first of a write that is not on this node; of one that is */
-    bool has_written;   /* At least one of the writes is on this node. */
+    int err;          /* The first write that is not on this node has failed with this error. */
+    int level_err;    /* The first write that is on this node has missed its level with this error. */
+    bool has_written; /* At least one of the writes is on this node. */
     cake__resp_db_t *db;
     cake_timer_t timer; /* While this timer runs, the clients also wait for the writes up to `earlier`. */
     cake_dot_t earlier;
@@ -29,7 +30,7 @@ typedef struct cake__hold {
     held_write_t writes[CAKE_REDIS_DBS_MAX];
 } hold_t;
 
-/* ---- receipts -----------------------------------------------------------------------------------------------------*/
+/* ---- Receipts ---------------------------------------------------------------------------------------------------- */
 
 static void on_delivered(void *arg, const cake__peer_t *peer, const struct cake__unit *unit)
 {
@@ -146,7 +147,7 @@ static void run_wait(cake__resp_call_t *call)
     cake__reply_integer(&call->reply, count);
 }
 
-/* ---- levels -------------------------------------------------------------------------------------------------------*/
+/* ---- Levels ------------------------------------------------------------------------------------------------------ */
 
 void cake__level_add_reply(cake__session_t *session, size_t reply_start)
 {
@@ -200,14 +201,14 @@ bool cake__level_holds(cake__session_t *session)
 static void on_written(const cake_result_t *result, void *arg)
 {
     cake__merging_t *merging = arg;
-    if (result->err == CAKE_EVERSION && result->message != NULL) { /* This message names the node. */
+    if (result->err == CAKE_EVERSION && result->message != NULL) { /* The message names the node. */
         snprintf(merging->step.problem, sizeof merging->step.problem, "%s", result->message);
         merging->context->txn.problem = merging->step.problem;
     }
     cake__step_written(merging, result->err);
 }
 
-/* A write is on this node, or will not be. With the last one the step ends. */
+/* Counts a write that has been committed on this node, or has failed. The last such write ends the step. */
 static void count_committed(hold_t *hold, const cake_result_t *result)
 {
     hold->err = hold->err != 0 ? hold->err : result->err;
@@ -255,7 +256,8 @@ static void on_reached(const cake_result_t *result, void *arg)
 {
     const held_write_t *write = arg;
     hold_t *hold = write->hold;
-    const bool is_here = write->is_committed || result->err == CAKE_ECONSISTENCY; /* it must not run again */
+    /* A write that has been applied on this node must not run again. */
+    const bool is_here = write->is_committed || result->err == CAKE_ECONSISTENCY;
     hold->has_written |= is_here || result->err == 0;
     if (is_here)
         hold->level_err = hold->level_err != 0 ? hold->level_err : result->err;
@@ -264,7 +266,7 @@ static void on_reached(const cake_result_t *result, void *arg)
     count_reached(hold);
 }
 
-/* NULL: there is no memory, and the step has ended. */
+/* Returns NULL if there is no memory, in which case the step has ended. */
 static hold_t *begin_hold(cake__merging_t *merging)
 {
     hold_t *hold = cake__calloc(merging->alloc, 1, sizeof *hold);
@@ -283,7 +285,7 @@ static hold_t *begin_hold(cake__merging_t *merging)
     return hold;
 }
 
-/* The next write has begun, unless with an error. */
+/* Counts the next write, which has begun unless there is an error. */
 static void add_to_hold(hold_t *hold, int err)
 {
     hold->err = hold->err != 0 ? hold->err : err;

@@ -16,7 +16,7 @@ static bool is_isolated(const cake__session_t *session)
     return session->state.commands < session->merging->isolated_until;
 }
 
-/* WATCH hears of changes once they are written. So it begins and ends in a step that has made none so far. */
+/* WATCH learns of changes only once they are written, so it must begin and end in a step that has made none so far. */
 static bool fits_step(const cake__session_t *session, const cake__command_t *command, const cake__resp_db_t *db)
 {
     const cake__merging_t *merging = session->context->merging;

@@ -7,9 +7,9 @@
 #include "resp/session/changes.h"
 #include "resp/session/channels.h"
 
-#define CLIENTS_MAX 256u                 /* of a step */
-#define STEP_NS     (2 * CAKE_NS_PER_MS) /* after which no turn begins in it */
-#define TRIES       10u                  /* of a command whose document keeps changing */
+#define CLIENTS_MAX 256u                 /* A step serves at most this many sessions. */
+#define STEP_NS     (2 * CAKE_NS_PER_MS) /* No turn begins once a step has run for this long. */
+#define TRIES       10u                  /* A step is repeated this often if one of its documents keeps changing. */
 #define THROTTLE_MS 5u
 
 static cake__session_t *session_at(cake__list_t *link)
@@ -22,7 +22,7 @@ static void notify_host(cake__merging_t *merging, cake__step_point_t point)
     merging->context->host->on_step(merging->context, point);
 }
 
-/* By a post, so that the loop has a turn before each step. */
+/* The step starts through a post, so that the event loop handles I/O before each step. */
 void cake__step_request(cake__merging_t *merging)
 {
     cake__step_t *step = &merging->step;
@@ -37,14 +37,14 @@ void cake__step_request(cake__merging_t *merging)
         merging->store->env->ops->post(merging->store->env, &step->post);
 }
 
-/* ---- taking back --------------------------------------------------------------------------------------------------*/
+/* ---- Rollback ---------------------------------------------------------------------------------------------------- */
 
 static void isolate(cake__session_t *session, uint64_t until)
 {
     session->merging->isolated_until = cake__max_u64(session->merging->isolated_until, until);
 }
 
-/* A paused command loses what it has read. It is isolated, so that other clients cannot cause that again. */
+/* A paused command loses what it has read. The command is isolated, so that other clients cannot cause that again. */
 static void roll_back(cake__session_t *session)
 {
 
@@ -57,7 +57,7 @@ static void roll_back(cake__session_t *session)
     session->merging->has_had_turn = false;
 }
 
-/* ---- its end ------------------------------------------------------------------------------------------------------*/
+/* ---- The end of a step ------------------------------------------------------------------------------------------- */
 
 /* The reply of EXEC grows when its gaps are filled, and may be provisional. */
 static void finish_transaction(cake__session_t *session)
@@ -69,7 +69,7 @@ static void finish_transaction(cake__session_t *session)
         cake__level_extend_reply(session, len);
 }
 
-/* Those that have not had their turn are the first in the next step. */
+/* A session that has not had its turn goes into `first`, and is among the first of the next step. */
 static void release(cake__merging_t *merging, cake__session_t *session, cake__list_t *first)
 {
     cake__session_move(session, CAKE__SESSION_IDLE, NULL);
@@ -156,7 +156,7 @@ static void end_step(cake__merging_t *merging, bool keeps_replies, bool is_writt
     finish_step(merging);
 }
 
-/* The one command of the step is at fault, and was its last. */
+/* Replaces the reply of the step's only command with the error. */
 static void refuse(cake__merging_t *merging, int err)
 {
     cake__session_t *session = merging->step.last;
@@ -170,7 +170,8 @@ static void refuse(cake__merging_t *merging, int err)
     end_step(merging, true, false);
 }
 
-/* A batch is sent while the disk is busy with it. So to run its commands again might add or push twice. */
+/* The store sends a batch to its peers while the disk is still writing it. Repeating the commands could therefore
+ * increment or push twice. */
 static void lose_writes(cake__merging_t *merging, int err)
 {
     const bool was_sent = merging->context->txn.has_peers && cake__txn_was_sent_ahead(&merging->context->txn);
@@ -214,7 +215,8 @@ static bool moves_to_script_thread(cake__merging_t *merging)
 static void conclude_step(cake__merging_t *merging, int err)
 {
     cake__step_t *step = &merging->step;
-    bool may_change = err == CAKE_ECONFLICT || err == CAKE_ENOTFOUND; /* a document that was extended */
+    /* The TTL change of a document fails in these ways if the document has changed meanwhile. */
+    bool may_change = err == CAKE_ECONFLICT || err == CAKE_ENOTFOUND;
     bool is_alone = !moves_to_script_thread(merging) && step->is_isolated && step->ran > 0;
     bool may_be_sent =
         (err == CAKE_EIO || err == CAKE_ENOSPC) && merging->context->txn.err == 0 && !merging->store->is_inline;
@@ -256,9 +258,9 @@ void cake__step_written(cake__merging_t *merging, int err)
         conclude_step(merging, err);
 }
 
-/* ---- writing ------------------------------------------------------------------------------------------------------*/
+/* ---- Writing ----------------------------------------------------------------------------------------------------- */
 
-/* What has arrived meanwhile goes behind the commands that are left. */
+/* Appends the bytes that have arrived during the reads to the remaining commands. */
 static void append_late_input(cake__session_t *session)
 {
     if (session->late_input.len > 0) {
@@ -345,9 +347,9 @@ static void on_overtaken(void *arg)
         cake__step_request(merging);
 }
 
-/* ---- its beginning ------------------------------------------------------------------------------------------------*/
+/* ---- The beginning of a step ------------------------------------------------------------------------------------- */
 
-/* The first command of each has been read on the loop. */
+/* Prefetches the key of each session's first command, which the event loop has already parsed. */
 static void look_ahead(cake__merging_t *merging)
 {
     cake__list_t *sessions = &merging->step.sessions;

@@ -15,7 +15,7 @@
 
 /* The parts of this state that commands need are in context->phase. */
 typedef struct cake__step {
-    /* These members always belong to the event loop. */
+    /* The first group of members always belongs to the event loop. */
     bool is_wanted;
     bool is_running;
     bool is_throttled; /* The next step starts by the timer, to give the store time to purge tombstones. */
@@ -29,8 +29,8 @@ typedef struct cake__step {
     bool has_result;            /* The write has finished with `result` while overtaking reads were running. */
     int result;
     char problem[256];     /* The write has failed with this message. */
-    cake__list_t writing;  /* These sessions wait for the write. */
-    cake__list_t deferred; /* These sessions wait for the next step, because they could not overtake the write. */
+    cake__list_t writing;  /* The sessions in this list wait for the write. */
+    cake__list_t deferred; /* The sessions in this list could not overtake the write, and wait for the next step. */
 
     cake__map_t written_keys; /* The map has the hashes of the keys of the write, once a read has needed them. */
     cake__list_t sessions;

@@ -5,7 +5,7 @@
 #include "store/frontend.h"
 #include "types/engine/reclaimer.h"
 
-#define CHANGES_MAX  (64u << 20) /* bytes */
+#define CHANGES_MAX  (64u << 20) /* Beyond this many bytes of changes, all keys count as changed. */
 #define CHANGES_KEPT (1u << 20)
 
 static unsigned event_of(const cake__resp_db_t *db, const cake_change_t *change, const cake__owner_t *owner)
@@ -71,7 +71,8 @@ static bool is_from_own_step(const cake__resp_db_t *db, const cake_change_t *cha
             cake__map_get(&txn->by_key, change->key) != NULL);
 }
 
-/* A wipe was told itself, and so was a drop by this node. Of those by others there is no word but by documents. */
+/* A collection tombstone and a drop by this node have already been reported, so the records that they remove are
+ * skipped. A drop by another node is known only through its records. */
 void cake__watcher_on_change(void *arg, const cake_change_t *change)
 {
     cake__resp_db_t *db = arg;
