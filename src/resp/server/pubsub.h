@@ -1,4 +1,4 @@
-/* census.h: the PUBSUB command, which reports the subscriptions of all nodes.
+/* pubsub.h: the PUBSUB command, which reports the subscriptions of all nodes.
  *
  *      request    kind of subscription u8, a bit for each database that the user may see u32, is_pattern u8, names
  *      response   for each matching channel: name, number of subscribers varint

@@ -1,14 +1,14 @@
-/* relay.h: what is published, on its way to the other nodes: at most once, and in order.
+/* relay.h: carries published messages to the other nodes, at most once and in order.
  *
- *      a call       version 1, the sender's id u16, its run u64, a number u64; each message: flags u8, channel, text
- *      its answer   whether there are subscribers, u8
+ *      request    version 1, the sender's ID u16, its run u64, a number u64; each message: flags u8, channel, text
+ *      response   whether the node has subscribers, u8
  *
  * Bit 0 of the flags marks a shard channel. The other bits are the publisher's database plus 1. They are 0 if either
  * node runs version 0.2.0. The flags 128 mark a record of redirect.h instead of a message. A call with such records has
  * version 2, which older nodes refuse.
  *
- * One call to a node is under way at a time; meanwhile messages gather. A node without subscribers is left out for a
- * second, or until it calls: it does so, without messages, when it gets its first one. */
+ * Each node has one call in flight, and further messages accumulate meanwhile. A node without subscribers is skipped
+ * for a second, or until it makes a call. A node makes an empty call when it gets its first subscriber. */
 #ifndef CAKE_RESP_SERVER_RELAY_H
 #define CAKE_RESP_SERVER_RELAY_H
 
