@@ -43,6 +43,24 @@ def test_every_node_reports_and_kills_a_long_script(cluster):
         assert caller.read() == b"PONG"
 
 
+def test_every_node_names_the_running_function(cluster):
+    clients = [Client(node) for node in start_together(cluster, *CONSISTENT, "--redis-script-timeout-ms", "600000")]
+    caller = Client(cluster.nodes[0])
+    assert caller("CONFIG", "SET", "busy-reply-threshold", 1) == b"OK"
+    assert caller("FUNCTION", "LOAD", LIBRARY) == b"library"
+    idle = caller("FUNCTION", "STATS")
+    assert idle[:2] == [b"running_script", None]
+    caller.send("FCALL", "endless", 0, "secret")
+    caller.file.flush()
+    for client in clients:
+        wait_for("a BUSY error", lambda client=client: str(client("PING")).startswith("BUSY"))
+        stats = client("FUNCTION", "STATS")
+        assert stats[1][:5] == [b"name", b"endless", b"command", [b"fcall", b"endless"], b"duration_ms"]
+        assert stats[2:] == idle[2:]
+    assert clients[0]("FUNCTION", "KILL") == b"OK" and "killed" in str(caller.read())
+    assert caller("FUNCTION", "STATS") == idle
+
+
 def test_eval_keeps_only_the_recently_used_scripts(cluster):
     client = connect(cluster)
     assert client("EVAL", "return 'loaded'", 0) == b"loaded"

@@ -125,6 +125,28 @@ static void a_busy_leader_is_not_reported_as_unreachable(void **state)
     assert_contains(&pair->watcher, "GET k", "-NOREPLICAS a majority of the replicas is not reachable");
 }
 
+/* The subscriber is on a follower, which learns of a commit later than the publisher does. */
+static void unsubscribe_follows_the_messages_that_were_counted(void **state)
+{
+    pair_t *pair = *state;
+    client_t publisher;
+    client_open(&publisher, &pair->site.test.voting.cluster, 1);
+    for (int round = 0; round < 20; round++) {
+        assert_answer(&pair->watcher, "SUBSCRIBE c", "*3\r\n$9\r\nsubscribe\r\n$1\r\nc\r\n:1\r\n");
+        cake__world_cut_both(publisher.cluster->world, 1, 2, round == 0);
+        assert_answer(round % 2 == 0 ? &publisher : &pair->writer, "PUBLISH c m", ":1\r\n");
+        cake__world_heal(publisher.cluster->world);
+        say(&pair->watcher, "UNSUBSCRIBE c\r\n");
+        assert_heard(&pair->watcher, "*3\r\n$7\r\nmessage\r\n$1\r\nc\r\n$1\r\nm\r\n"
+                                     "*3\r\n$11\r\nunsubscribe\r\n$1\r\nc\r\n:0\r\n");
+    }
+    assert_contains(&pair->watcher, "SUBSCRIBE c", "subscribe");
+    set_leader_busy(pair, true);
+    assert_contains(&pair->watcher, "UNSUBSCRIBE", "unsubscribe");
+    set_leader_busy(pair, false);
+    client_close(&publisher);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -134,6 +156,7 @@ int main(void)
         cmocka_unit_test_setup_teardown(a_field_obeys_the_limit_on_values, open_pair, close_pair),
         cmocka_unit_test_setup_teardown(unblock_ends_a_command_on_its_way_to_the_leader, open_pair, close_pair),
         cmocka_unit_test_setup_teardown(a_busy_leader_is_not_reported_as_unreachable, open_pair, close_pair),
+        cmocka_unit_test_setup_teardown(unsubscribe_follows_the_messages_that_were_counted, open_pair, close_pair),
     };
     cmocka_set_test_filter(getenv("CAKE_TEST_ONLY"));
     return cmocka_run_group_tests(tests, NULL, NULL);

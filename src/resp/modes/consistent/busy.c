@@ -1,5 +1,7 @@
 #include "resp/modes/consistent/busy.h"
 
+#include <stdio.h>
+
 #include "resp/session/rights.h"
 #include "resp/modes/consistent/runner.h"
 #include "store/frontend.h"
@@ -17,9 +19,28 @@ typedef struct cake__inquiry {
     cake__session_t *session; /* The session is NULL once the client has disconnected. */
     bool is_in_flight;
     int response; /* The response is a cake__script_activity_t, or an error. */
+    cake__function_stats_t function;
 } inquiry_t;
 
 /* ---- The worker -------------------------------------------------------------------------------------------------- */
+
+/* FUNCTION LOAD runs Lua code too, but calls no function. */
+static void publish_function(const cake__resp_call_t *call, cake__script_kind_t kind)
+{
+    cake__runner_t *runner = cake__runner_of(call);
+    cake__function_stats_t function = {.is_read_only = !cake__may_write(call->command)};
+    if (kind == CAKE__SCRIPT_FUNCTION && call->command->role != ROLE_FUNCTION) {
+        cake__function_stats_count(runner->direct.dataset, &function);
+        (void)snprintf(function.running, sizeof function.running, "%.*s", (int)call->argv[1].len,
+                       (const char *)call->argv[1].data);
+    }
+    const uint64_t now_ns = cake__now_ns(runner->context.store->env);
+    while (atomic_exchange(&runner->script.is_locked, true))
+        continue;
+    runner->script.function = function;
+    runner->script.since_ns = now_ns;
+    atomic_store(&runner->script.is_locked, false);
+}
 
 /* Only a script on a worker can be killed. A script whose time limit equals the threshold causes no BUSY errors. */
 static void begin_script(cake__resp_call_t *call, cake__script_kind_t kind, cake__script_start_t *out)
@@ -29,6 +50,7 @@ static void begin_script(cake__resp_call_t *call, cake__script_kind_t kind, cake
     cake__session_ops.begin(call, kind, out);
     if (!runner->is_on_worker)
         return;
+    publish_function(call, kind);
     atomic_store(&runner->script.threshold_ns, threshold_ms < (uint64_t)runner->context.script_timeout_ms
                                                    ? cake__deadline_ns(runner->context.store->env, threshold_ms)
                                                    : CAKE_NEVER);
@@ -73,6 +95,20 @@ static cake__script_activity_t handle_inquiry(const cake__consistent_t *consiste
     return activity;
 }
 
+static cake__function_stats_t running_function(const cake__consistent_t *consistent)
+{
+    cake__running_script_t *script = consistent->runner == NULL ? NULL : &consistent->runner->script;
+    if (script == NULL || atomic_load(&script->activity) != CAKE__RUNS_FUNCTION ||
+        atomic_exchange(&script->is_locked, true))
+        return (cake__function_stats_t){0};
+    cake__function_stats_t function = script->function;
+    const uint64_t since_ns = script->since_ns;
+    atomic_store(&script->is_locked, false);
+    const uint64_t now_ns = cake__now_ns(consistent->store->env);
+    function.duration_ms = (now_ns - cake__min_u64(now_ns, since_ns)) / CAKE_NS_PER_MS;
+    return function;
+}
+
 void cake__busy_serve_inquiry(cake_rpc_call_t *call, cake__consistent_t *consistent)
 {
     const cake_slice_t body = cake_rpc_body(call);
@@ -80,9 +116,15 @@ void cake__busy_serve_inquiry(cake_rpc_call_t *call, cake__consistent_t *consist
         (void)cake_rpc_fail(call, CAKE_EPARSE, NULL);
         return;
     }
-    const uint8_t response =
+    const cake__function_stats_t function = running_function(consistent);
+    const uint8_t activity =
         (uint8_t)handle_inquiry(consistent, (cake__script_activity_t)(*(const uint8_t *)body.data));
-    (void)cake_rpc_reply(call, &response, sizeof response);
+    cake__buf_t stats = {.alloc = consistent->alloc};
+    if (function.running[0] != '\0')
+        cake__function_stats_encode(&function, &stats);
+    const cake_slice_t parts[] = {cake__slice(&activity, sizeof activity), cake__buf_slice(&stats)};
+    (void)cake_rpc_replyv(call, parts, stats.len > 0 ? 2 : 1);
+    cake__buf_free(&stats);
 }
 
 static void on_warning_sent(cake_reply_t *reply, void *arg)
@@ -154,8 +196,11 @@ static void on_inquiry_response(cake_reply_t *reply, void *arg)
 {
     inquiry_t *inquiry = arg;
     cake__consistent_t *consistent = inquiry->consistent;
-    const cake_slice_t body = cake_reply_body(reply);
-    inquiry->response = cake_reply_err(reply) == 0 && body.len > 0 ? *(const uint8_t *)body.data : CAKE_EUNCERTAIN;
+    cake__reader_t body = cake__reader(cake_reply_body(reply).data, cake_reply_body(reply).len);
+    inquiry->response =
+        cake_reply_err(reply) == 0 && cake__reader_left(&body) > 0 ? cake__get_u8(&body) : CAKE_EUNCERTAIN;
+    if (inquiry->response >= 0)
+        cake__function_stats_decode(&body, &inquiry->function);
     inquiry->is_in_flight = false;
     cake_reply_free(reply);
     consistent->context->calls--;
@@ -208,6 +253,24 @@ static void reply_to_kill(const cake__resp_call_t *call, int response)
         cake__reply_ok(&call->reply);
 }
 
+static bool is_function_stats(const cake__resp_call_t *call)
+{
+    return call->command->role == ROLE_FUNCTION && call->argc == 2 && cake__arg_is(call->argv[1], "stats") &&
+           !cake__session_of(call)->state.is_in_multi;
+}
+
+/* Returns false if no function runs. The leader can then run the command. */
+static bool reply_running_function(const cake__resp_call_t *call)
+{
+    const cake__session_t *session = cake__session_of(call);
+    const inquiry_t *inquiry = session->consistent->inquiry;
+    const cake__function_stats_t function =
+        inquiry != NULL ? inquiry->function : running_function(session->context->consistent);
+    if (function.running[0] != '\0')
+        cake__function_stats_reply(&call->reply, &function);
+    return function.running[0] != '\0';
+}
+
 cake__outcome_t cake__busy_check(cake__resp_call_t *call)
 {
     cake__session_t *session = cake__session_of(call);
@@ -215,7 +278,7 @@ cake__outcome_t cake__busy_check(cake__resp_call_t *call)
     if (session->consistent->admitted_command == session->state.commands + 1)
         return CAKE__PROCEED;
     const cake__script_activity_t victim = victim_of(call);
-    if (victim == CAKE__RUNS_NOTHING &&
+    if (victim == CAKE__RUNS_NOTHING && !is_function_stats(call) &&
         (!atomic_load(&consistent->busy.is_warned) || cake__has_flag(call, CMD_ALLOW_BUSY))) {
         session->consistent->admitted_command = session->state.commands + 1;
         return CAKE__PROCEED;
@@ -227,6 +290,8 @@ cake__outcome_t cake__busy_check(cake__resp_call_t *call)
     const int response = inquire(session, victim);
     if (cake__busy_is_inquiring(session))
         return CAKE__AGAIN;
+    if (is_function_stats(call) && reply_running_function(call))
+        return CAKE__DONE;
     if (response > CAKE__RUNS_NOTHING && response != (int)victim) {
         const bool is_exec = call->command->role == ROLE_EXEC;
         cake__reply_error(&call->reply, "%s" BUSY_TEXT, is_exec ? "EXECABORT Transaction discarded because of: " : "",

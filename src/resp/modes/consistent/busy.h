@@ -4,11 +4,13 @@
  * bypass the group. When the script passes its threshold, the leader sends a *warning* to every node, and repeats it
  * while the script runs. A warned node sends an *inquiry* to the leader before each command, and rejects the command if
  * the script is still running. The first other response ends the warning. A late warning thus costs one round trip, and
- * never causes a BUSY error after the script has ended. SCRIPT KILL is an inquiry too, and needs no warning.
+ * never causes a BUSY error after the script has ended. SCRIPT KILL and FUNCTION STATS are inquiries too, and need no
+ * warning.
  *
  *      warning     no bytes, and an empty response
  *      inquiry     u8 the kind of script to kill, or CAKE__RUNS_NOTHING
- *      response    u8 the kind of script that has been killed or that is past its threshold, or CAKE__RUNS_NOTHING */
+ *      response    u8 the kind of script that has been killed or that is past its threshold, or CAKE__RUNS_NOTHING
+ *                  | the statistics of a running function (function_stats.h), which version 0.3.0 omits */
 #ifndef CAKE_RESP_MODES_CONSISTENT_BUSY_H
 #define CAKE_RESP_MODES_CONSISTENT_BUSY_H
 
@@ -16,6 +18,7 @@
 
 #include <datacake/rpc.h>
 
+#include "resp/scripts/function_stats.h"
 #include "resp/session/context.h"
 #include "resp/session/caller.h"
 
@@ -39,6 +42,9 @@ typedef struct cake__running_script {
     _Atomic cake__script_activity_t activity;
     _Atomic uint64_t threshold_ns; /* The script causes BUSY errors from this time on. */
     uint64_t threshold_ms;         /* The current item has this value of busy-reply-threshold. */
+    atomic_bool is_locked; /* The lock guards the next two members, and the event loop thread never waits for it. */
+    cake__function_stats_t function; /* The worker runs this function, unless it has no name or `activity` differs. */
+    uint64_t since_ns;
 } cake__running_script_t;
 
 /* ---- The client's node ---- */

@@ -22,6 +22,7 @@
 #define PIPELINE_COMMANDS 1024u
 #define PIPELINE_BYTES    (256u << 10)
 #define BLOCKING_DELAY_MS 10u
+#define DRAIN_MS          1000u
 
 typedef enum forward_stage {
     FORWARD_IDLE,
@@ -43,6 +44,10 @@ typedef struct cake__forward {
     uint64_t pushed;       /* The commands before that command have pushed about this many elements. */
     uint64_t count;        /* The error applies to this many further commands. */
     uint64_t last_command; /* The item ends with the command that has this number, counting from 1. */
+    /* The UNSUBSCRIBE with this number, counting from 1, waits for the messages in the effects up to drain_number. */
+    uint64_t draining_command;
+    uint64_t drain_number; /* The number is UINT64_MAX until the leader has reported it. */
+    uint64_t drain_until_ns;
     cake__buf_t bytes;
     cake__item_result_t result;
     cake__reader_t replies;
@@ -553,6 +558,41 @@ static bool reports_status(const cake__resp_call_t *call)
             cake__executor_quorum(&consistent->executor) == 0);
 }
 
+static bool unsubscribes(const cake__resp_call_t *call)
+{
+    return cake__has_flag(call, CMD_PUSHES) && call->command->role != ROLE_SUBSCRIBE &&
+           cake__subscriptions(cake__session_of(call)) > 0;
+}
+
+/* The reply to PUBLISH can overtake its message, so UNSUBSCRIBE asks the leader for the number of the latest effects,
+ * and asks again until those have arrived. The command then yields once, because messages are delivered after the turns.
+ * Returns true if the command may run. */
+static bool drain_messages(cake__session_t *session)
+{
+    cake__consistent_t *consistent = session->context->consistent;
+    forward_t *forward = session->consistent->forward;
+    const bool is_first = forward == NULL || forward->draining_command != session->state.commands + 1;
+    if (is_first ? !cake__consistent_is_ready(consistent) : forward->stage != FORWARD_PREPARED)
+        return true;
+    if (!is_first) {
+        forward->stage = FORWARD_IDLE;
+        forward->drain_number = forward->err != 0 ? 0 : cake__min_u64(forward->drain_number, forward->result.number);
+        if (consistent->noted >= forward->drain_number ||
+            cake__now_ns(consistent->store->env) >= forward->drain_until_ns)
+            return false;
+    }
+    if (send_item(session, &(cake__item_t){CAKE__ITEM_SETTINGS}, FORWARD_PREPARING) != 0)
+        return true;
+    forward = session->consistent->forward;
+    forward->is_optional = true;
+    if (is_first) {
+        forward->draining_command = session->state.commands + 1;
+        forward->drain_number = UINT64_MAX;
+        forward->drain_until_ns = cake__deadline_ns(consistent->store->env, DRAIN_MS);
+    }
+    return false;
+}
+
 /* INFO has to work without a majority, so it waits for a leader only while this node hears one. */
 bool cake__forward_prepare(const cake__resp_call_t *call)
 {
@@ -561,6 +601,8 @@ bool cake__forward_prepare(const cake__resp_call_t *call)
 
     const bool is_consistent = consistent->context->dbs[session->state.db].capabilities.has_dataset;
     const bool subscribes = is_consistent && call->command->role == ROLE_SUBSCRIBE;
+    if (is_consistent && unsubscribes(call))
+        return drain_messages(session);
     if (is_in_stage(session, FORWARD_PREPARED)) {
         use_preparation(session->consistent->forward, subscribes);
         return true;
