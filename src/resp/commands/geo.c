@@ -52,7 +52,9 @@ static double middle_of(uint64_t bits, double most)
     uint64_t line = 0;
     for (int i = 0; i < GRID_BITS; i++)
         line |= (bits >> 2 * i & 1) << i;
-    return ((double)line + 0.5) / (1 << GRID_BITS) * 2 * most - most;
+    const double low = (double)line / (1 << GRID_BITS) * (2 * most) - most;
+    const double high = (double)(line + 1) / (1 << GRID_BITS) * (2 * most) - most;
+    return (low + high) / 2; /* The mean of the edges rounds as in Redis, and clients compare every digit. */
 }
 
 static point_t point_of(double score)
@@ -63,7 +65,8 @@ static point_t point_of(double score)
 
 static double meters_between(point_t a, point_t b)
 {
-    double north = sin((b.latitude - a.latitude) * RADIANS / 2), east = sin((b.longitude - a.longitude) * RADIANS / 2);
+    const double north = sin((b.latitude * RADIANS - a.latitude * RADIANS) / 2);
+    const double east = sin((b.longitude * RADIANS - a.longitude * RADIANS) / 2);
     return 2 * RADIUS_M *
            asin(fmin(1, sqrt(north * north + cos(a.latitude * RADIANS) * cos(b.latitude * RADIANS) * east * east)));
 }
