@@ -56,12 +56,18 @@ typedef struct cake_redis_db {
 /* This is the maximum of io_threads. */
 #define CAKE_REDIS_IO_THREADS_MAX 64u
 
-/* This struct holds the resource usage of the process, which the INFO command reports. */
+/* This struct describes the process and its resource usage, for the INFO command. The node passes a zeroed struct. */
 typedef struct cake_redis_usage {
     /* This is the resident memory of the process in bytes, or 0 if it is unknown. */
     uint64_t resident_bytes;
     /* These are the user and system CPU times of the process, in microseconds. */
     uint64_t user_us, system_us;
+    /* This is the ID of the process, or 0 if it is unknown. */
+    uint64_t process_id;
+    /* This is the physical memory of the machine in bytes, or 0 if it is unknown. */
+    uint64_t system_memory_bytes;
+    /* This string describes the operating system, like "Linux 6.1.0 x86_64". It is empty if the system is unknown. */
+    char os[200];
 } cake_redis_usage_t;
 
 /* These are the options of cake_redis_open. Initialize the struct with CAKE_REDIS_OPTIONS_INIT. A member that is zero
@@ -69,7 +75,7 @@ typedef struct cake_redis_usage {
 typedef struct cake_redis_options {
     /* CAKE_REDIS_OPTIONS_INIT sets this member to the size of the struct. */
     size_t size;
-    /* The Redis port listens on this numeric address. Port 0 selects a free port. Default: "127.0.0.1:6379". */
+    /* The Redis port listens on this numeric address. Port 0 selects a free port. Default: "127.0.0.1:6379", or no TCP port if unix_socket is set. */
     const char *listen_addr;
     /* This array defines the databases. It is required and must include database 0. */
     const cake_redis_db_t *dbs;
@@ -119,6 +125,12 @@ typedef struct cake_redis_options {
     /* This many I/O threads read and write the clients' sockets and do their TLS. Commands still run on the event loop.
      * The maximum is CAKE_REDIS_IO_THREADS_MAX. The simulator ignores this member. Default: 0, for no I/O threads. */
     uint32_t io_threads;
+    /* The Redis port also listens on a Unix socket with this path, which has at most CAKE_UNIX_PATH_MAX bytes. These connections never use TLS. A socket that a killed process has left behind is replaced, and closing the port removes the file. The simulator has no Unix sockets. Default: no Unix socket. */
+    const char *unix_socket;
+    /* These are the permission bits of that socket, such as 0660. Default: 0, which lets the umask decide. */
+    uint32_t unix_socket_mode;
+    /* This is the initial value of the Redis setting client-output-buffer-limit. Classes that the string omits keep their defaults. Default: "normal 0 0 0 pubsub 32mb 8mb 60". */
+    const char *output_buffer_limits;
 } cake_redis_options_t;
 
 /* This macro initializes a cake_redis_options_t with the defaults. */
@@ -130,20 +142,25 @@ typedef struct cake_redis_options {
 /* Returns the state machine of the consistent databases, for the machines of cake_groups_options_t. */
 CAKE_API const cake_machine_t *cake_redis_machine(void);
 
+/* Returns NULL if the text is a valid value of output_buffer_limits, and otherwise a static string with the reason. */
+CAKE_API const char *cake_redis_check_output_limits(const char *text);
+
 /* Opens the Redis port for a store and stores its handle in *redis. options must not be NULL. The function copies the
  * strings and arrays in the options. Any thread may call this function.
  *
  * Returns 0 or one of these errors:
  *
- * - CAKE_EINVAL: An option violates the rules in cake_redis_options_t or cake_redis_db_t.
- * - CAKE_EADDRINUSE: Another socket already listens on the address.
+ * - CAKE_EINVAL: An option violates the rules in cake_redis_options_t or cake_redis_db_t, or unix_socket names a
+ *   file that is not a socket.
+ * - CAKE_EADDRINUSE: Another socket already listens on the address or on the path.
+ * - CAKE_EIO: The Unix socket cannot be created. The log has the reason.
  * - CAKE_EDUPLICATE: The node already has a Redis port.
  * - CAKE_ENOTFOUND or CAKE_EPARSE: The certificate file or the key file is missing or invalid.
  * - CAKE_EINTERNAL: An I/O thread could not be started.
  * - CAKE_ENOMEM or CAKE_ECLOSED: The node is out of memory, or the store is closing. */
 CAKE_API int cake_redis_open(cake_store_t *store, const cake_redis_options_t *options, cake_redis_t **redis);
 
-/* Stores the address on which the Redis port listens in *out. Any thread may call this function. */
+/* Stores the address on which the Redis port listens in *out. Without a TCP port, its family is 0. Any thread may call this function. */
 CAKE_API void cake_redis_addr(const cake_redis_t *redis, cake_addr_t *out);
 
 /* These are the metrics of a Redis port. Initialize the struct with CAKE_REDIS_STATS_INIT. */

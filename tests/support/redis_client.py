@@ -1,4 +1,5 @@
 """A minimal Redis client for the process tests. It returns an error reply as a RuntimeError and does not raise it."""
+import pathlib
 import re
 import socket
 import ssl
@@ -18,11 +19,16 @@ def connect(node: Node) -> socket.socket | None:
 
 
 class Client:
-    """One connection to a node. The constructor waits until the node has finished loading."""
+    """One connection to a node or its Unix socket. The constructor waits until the node has finished loading."""
 
-    def __init__(self, node: Node, tls: ssl.SSLContext | None = None) -> None:
-        plain = wait_for("the Redis port", lambda: connect(node))
-        self.port = plain.getpeername()[1]
+    def __init__(self, node: Node | pathlib.Path, tls: ssl.SSLContext | None = None) -> None:
+        if isinstance(node, pathlib.Path):
+            plain = socket.socket(socket.AF_UNIX)
+            plain.settimeout(PATIENCE_S)
+            plain.connect(str(node))
+        else:
+            plain = wait_for("the Redis port", lambda: connect(node))
+            self.port = plain.getpeername()[1]
         self.file = (tls.wrap_socket(plain, server_hostname="127.0.0.1") if tls else plain).makefile("rwb")
         wait_for("the end of loading", lambda: "loading:1" not in str(self("INFO", "persistence")))
 

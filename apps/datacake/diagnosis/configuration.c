@@ -87,7 +87,7 @@ static json_t *describe_settings(const configuration_source_t *source)
         "{s:o,s:s,s:s,s:s}", "--max-value-mib", json_sprintf("%" PRIu64, source->max_value_mib), "--acceptors",
         source->has_manual_acceptors ? "manual" : "auto", "--users", args_has(args, "users") ? "set" : "not set",
         "--http-token", args_has(args, "http-token") ? "set" : "not set");
-    if (redis->address != NULL) {
+    if (redis_is_enabled(redis)) {
         json_object_set_new(settings, "--redis-db", describe_databases(redis));
         json_object_set_new(settings, "--redis-strong", describe_prefixes(args));
     }

@@ -3,11 +3,16 @@
 #include "server/addresses.h"
 #include "server/metrics/resources.h"
 
+#include <errno.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 #include <strings.h>
 #include <sys/resource.h>
+#include <sys/socket.h>
+#include <sys/stat.h>
+#include <sys/un.h>
+#include <sys/utsname.h>
 #include <unistd.h>
 
 #define EVENT_LETTERS      "KEg$lshzxetdnmA"
@@ -123,9 +128,14 @@ static int read_consistent_flags(const args_t *args, redis_flags_t *out)
     return args_number(args, "redis-replicas", 1, CAKE_GROUP_REPLICAS_MAX, &out->replicas);
 }
 
-static int read_listening(const args_t *args, redis_flags_t *out)
+static int read_address(const args_t *args, redis_flags_t *out)
 {
     cake_addr_t addr;
+    if (out->address == NULL)
+        return args_has(args, "redis-cert")
+                   ? fail(args, EXIT_USAGE,
+                          "--redis-cert requires --redis IP:PORT, because a Unix socket does not use TLS")
+                   : 0;
     if (cake_addr_parse(out->address, &addr) != 0)
         return fail(args, EXIT_USAGE, "--redis must be IP:PORT, not \"%s\"", out->address);
     if (out->users == NULL && !address_is_loopback(out->address))
@@ -133,6 +143,43 @@ static int read_listening(const args_t *args, redis_flags_t *out)
                     "--redis %s: without --users, the Redis port must use a loopback address such as 127.0.0.1:%u; "
                     "see: datacake help user",
                     out->address, addr.port);
+    return 0;
+}
+
+static int read_socket(const args_t *args, redis_flags_t *out)
+{
+    const char *mode = args_value(args, "redis-socket-mode", NULL);
+    struct stat status;
+    if (out->socket_path == NULL)
+        return 0;
+    const size_t len = strlen(out->socket_path);
+    if (len == 0 || len > CAKE_UNIX_PATH_MAX)
+        return fail(args, EXIT_USAGE, "--redis-socket must be a path of 1 to %u bytes, but it has %zu",
+                    CAKE_UNIX_PATH_MAX, len);
+    if (lstat(out->socket_path, &status) == 0 && !S_ISSOCK(status.st_mode))
+        return fail(args, EXIT_USAGE,
+                    "--redis-socket %s: the file exists and is not a socket; remove it or choose another path",
+                    out->socket_path);
+    if (mode == NULL)
+        return 0;
+    const unsigned long bits = strtoul(mode, NULL, 8);
+    if (mode[strspn(mode, "01234567")] != '\0' || bits == 0 || bits > 0777)
+        return fail(args, EXIT_USAGE,
+                    "--redis-socket-mode must be an octal number from 1 to 777, such as 660, not \"%s\"", mode);
+    out->socket_mode = (unsigned)bits;
+    return 0;
+}
+
+static int read_listening(const args_t *args, redis_flags_t *out)
+{
+    if (read_address(args, out) != 0 || read_socket(args, out) != 0)
+        return EXIT_USAGE;
+    const char *limits = args_value(args, "redis-output-buffer-limit", NULL);
+    const char *problem = limits == NULL ? NULL : cake_redis_check_output_limits(limits);
+    if (problem != NULL)
+        return fail(args, EXIT_USAGE,
+                    "--redis-output-buffer-limit must be like \"pubsub 64mb 16mb 60\", not \"%s\": %s", limits,
+                    problem);
     if (args_has(args, "redis-cert") != args_has(args, "redis-key"))
         return fail(args, EXIT_USAGE, "--redis-cert and --redis-key must be used together");
     const char *events = args_value(args, "redis-events", "");
@@ -169,16 +216,36 @@ int redis_read(const args_t *args, redis_flags_t *out)
                                          "redis-max-clients",
                                          "redis-events",
                                          "redis-io-threads",
+                                         "redis-output-buffer-limit",
                                          "redis-client-memory-mib",
                                          "redis-script-timeout-ms"};
     out->address = args_value(args, "redis", NULL);
-    for (size_t i = 0; i < sizeof(others) / sizeof(others[0]) && out->address == NULL; i++)
+    out->socket_path = args_value(args, "redis-socket", NULL);
+    if (out->socket_path == NULL && args_has(args, "redis-socket-mode"))
+        return fail(args, EXIT_USAGE, "--redis-socket-mode requires --redis-socket PATH");
+    for (size_t i = 0; i < sizeof(others) / sizeof(others[0]) && !redis_is_enabled(out); i++)
         if (args_has(args, others[i]))
             return fail(args, EXIT_USAGE, "--%s requires --redis IP:PORT", others[i]);
-    if (out->address != NULL &&
+    if (redis_is_enabled(out) &&
         (read_listening(args, out) != 0 || read_prefixes(args, out) != 0 || read_dbs(args, out) != 0))
         return EXIT_USAGE;
     return read_consistent_flags(args, out);
+}
+
+int redis_check_socket_is_free(const args_t *args, const redis_flags_t *flags)
+{
+    struct sockaddr_un addr = {.sun_family = AF_UNIX};
+    const int probe = flags->socket_path == NULL ? -1 : socket(AF_UNIX, SOCK_STREAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0);
+    if (probe < 0)
+        return 0;
+    snprintf(addr.sun_path, sizeof addr.sun_path, "%s", flags->socket_path);
+    const bool is_in_use = connect(probe, (const struct sockaddr *)&addr, sizeof addr) == 0 || errno == EAGAIN;
+    close(probe);
+    if (!is_in_use)
+        return 0;
+    return fail(args, EXIT_OTHER,
+                "--redis-socket %s: the socket is in use by another process; stop that process or choose another path",
+                flags->socket_path);
 }
 
 static uint64_t microseconds(struct timeval time)
@@ -193,6 +260,12 @@ static void tell_usage(cake_redis_usage_t *out)
     out->user_us = microseconds(usage.ru_utime);
     out->system_us = microseconds(usage.ru_stime);
     out->resident_bytes = resources_resident_bytes();
+    out->process_id = (uint64_t)getpid();
+    const long pages = sysconf(_SC_PHYS_PAGES);
+    out->system_memory_bytes = pages > 0 ? (uint64_t)pages * (uint64_t)sysconf(_SC_PAGESIZE) : 0;
+    struct utsname names;
+    if (uname(&names) == 0)
+        snprintf(out->os, sizeof out->os, "%s %s %s", names.sysname, names.release, names.machine);
 }
 
 static const char *reason_of(int err)
@@ -210,7 +283,19 @@ static const char *reason_of(int err)
     }
 }
 
-int redis_open(const args_t *args, redis_flags_t *flags, cake_store_t *store, char address[CAKE_ADDR_TEXT_MAX])
+/* The error code does not say which listener has failed, but the library logs the reason for a Unix socket. */
+static int fail_to_open(const args_t *args, const redis_flags_t *flags, log_t *log, int err)
+{
+    const int status = err == CAKE_EINVAL ? EXIT_USAGE : EXIT_OTHER;
+    char why[LOG_KEPT_MAX];
+    log_kept(log, cake_strerror(err), why);
+    if (flags->address == NULL || strstr(why, "Unix socket") != NULL)
+        return fail(args, status, "--redis-socket: %s", why);
+    return fail(args, status, "--redis %s: %s", flags->address, reason_of(err));
+}
+
+int redis_open(const args_t *args, redis_flags_t *flags, cake_store_t *store, log_t *log,
+               char address[CAKE_ADDR_TEXT_MAX])
 {
     cake_redis_options_t options = CAKE_REDIS_OPTIONS_INIT;
     cake_addr_t addr;
@@ -221,6 +306,9 @@ int redis_open(const args_t *args, redis_flags_t *flags, cake_store_t *store, ch
         return fail(args, EXIT_OTHER,
                     "strong Redis keys require registers, which are disabled on this node; see the log for the reason");
     options.listen_addr = flags->address;
+    options.unix_socket = flags->socket_path;
+    options.unix_socket_mode = flags->socket_mode;
+    options.output_buffer_limits = args_value(args, "redis-output-buffer-limit", NULL);
     options.dbs = flags->dbs;
     options.db_count = flags->db_count;
     options.max_clients = (uint32_t)flags->max_clients;
@@ -242,8 +330,7 @@ int redis_open(const args_t *args, redis_flags_t *flags, cake_store_t *store, ch
     options.max_memory_policy = flags->max_memory_policy;
     int err = cake_redis_open(store, &options, &flags->redis);
     if (err != 0)
-        return fail(args, err == CAKE_EINVAL ? EXIT_USAGE : EXIT_OTHER, "--redis %s: %s", flags->address,
-                    reason_of(err));
+        return fail_to_open(args, flags, log, err);
     cake_redis_addr(flags->redis, &addr);
     cake_addr_format(&addr, address);
     return 0;

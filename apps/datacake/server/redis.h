@@ -14,7 +14,9 @@
 #define REDIS_PREFIXES_MAX 16u
 
 typedef struct redis_flags {
-    const char *address; /* NULL: none */
+    const char *address;     /* NULL: none */
+    const char *socket_path; /* This is NULL if there is no Unix socket. */
+    unsigned socket_mode;    /* The value 0 lets the umask decide. */
     cake_redis_db_t dbs[CAKE_REDIS_DBS_MAX];
     size_t db_count;
     uint64_t client_memory_mib, script_timeout_ms; /* The value 0 selects the default. */
@@ -33,10 +35,18 @@ typedef struct redis_flags {
     cake_redis_t *redis;           /* once it is open */
 } redis_flags_t;
 
+static inline bool redis_is_enabled(const redis_flags_t *flags)
+{
+    return flags->address != NULL || flags->socket_path != NULL;
+}
+
 /* 0, or EXIT_USAGE, and then it has said why. */
 int redis_read(const args_t *args, redis_flags_t *out);
+/* Fails if another process listens on the Unix socket, so that the node exits before it writes to its data directory or joins a cluster. Returns 0 or the exit status. */
+int redis_check_socket_is_free(const args_t *args, const redis_flags_t *flags);
 /* 0, or the exit status. address: where it listens, for people */
-int redis_open(const args_t *args, redis_flags_t *flags, cake_store_t *store, char address[CAKE_ADDR_TEXT_MAX]);
+int redis_open(const args_t *args, redis_flags_t *flags, cake_store_t *store, log_t *log,
+               char address[CAKE_ADDR_TEXT_MAX]);
 /* On SIGHUP, when flags->users may be others. Returns true if the port has reloaded its certificate. */
 bool redis_reload(const args_t *args, redis_flags_t *flags, const log_t *log);
 /* Returns how many file descriptors the Redis port needs for max_clients. */

@@ -376,6 +376,8 @@ static int serve(server_t *server, const sigset_t *signals)
 {
     int status = open_http(server);
     if (status == 0)
+        status = redis_check_socket_is_free(server->args, &server->redis);
+    if (status == 0)
         status = open_data(server);
     if (status == 0)
         status = start_node(server);
@@ -385,8 +387,8 @@ static int serve(server_t *server, const sigset_t *signals)
         status = open_registers(server);
     if (status == 0 && server->redis.consistent_dbs != 0)
         status = open_groups(server);
-    if (status == 0 && server->redis.address != NULL)
-        status = redis_open(server->args, &server->redis, server->store, server->redis_address);
+    if (status == 0 && redis_is_enabled(&server->redis))
+        status = redis_open(server->args, &server->redis, server->store, &server->log, server->redis_address);
     if (status == 0)
         status = describe_configuration(server);
     if (status == 0)
@@ -399,6 +401,9 @@ static int serve(server_t *server, const sigset_t *signals)
                  server->scheme, server->http_address, cake_version());
         if (server->redis.address != NULL)
             log_line(&server->log, CAKE_LOG_INFO, "clients of Redis are served at %s", server->redis_address);
+        if (server->redis.socket_path != NULL)
+            log_line(&server->log, CAKE_LOG_INFO, "the Redis port listens on the Unix socket %s",
+                     server->redis.socket_path);
         status = server_run(server, signals);
         log_line(&server->log, CAKE_LOG_INFO, "node %u is shutting down", cake_node_id(server->node));
         pthread_sigmask(SIG_UNBLOCK, signals, NULL); /* a second signal ends the process at once */

@@ -18,6 +18,9 @@ const flag_t serve_flags[] = {
     {"redis", "IP:PORT",
      "The address of the Redis port. Without --users, it must be a loopback address. Port 0 selects a free port. "
      "Default: no Redis port."},
+    {"redis-socket", "PATH",
+     "Serves Redis clients on this Unix socket, with or without --redis. Default: no Unix socket."},
+    {"redis-socket-mode", "OCTAL", "The permissions of --redis-socket, such as 660. Default: the umask decides."},
     {"redis-db", "N=MODE",
      "Sets the mode of Redis database N, from 0 to 15. The full syntax is N=MODE[,keyspace=NAME][,level=LEVEL]. Mode "
      "consistent behaves like one Redis server and is replicated with Raft. Mode data rejects commands such as SET NX "
@@ -46,6 +49,10 @@ const flag_t serve_flags[] = {
     {"redis-client-memory-mib", "N",
      "Limits the buffers of all Redis clients together. Above the limit, the clients with the largest buffers are "
      "disconnected. Default: 1024, or the node's memory limit if that is lower, but at least 32."},
+    {"redis-output-buffer-limit", "LIMITS",
+     "Disconnects a Redis client that has too much unread output. The value is that of client-output-buffer-limit in "
+     "Redis: a class, a hard limit, a soft limit and seconds, for one or more classes. Default: \"normal 0 0 0 pubsub "
+     "32mb 8mb 60\"."},
     {"redis-script-timeout-ms", "N",
      "Aborts a Lua script after this time. An aborted script writes nothing. Default: 5000."},
     {"users", "FILE",

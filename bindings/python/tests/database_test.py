@@ -32,6 +32,16 @@ def ask_redis(node: Node, command: str) -> bytes:
 
 
 class Databases(unittest.TestCase):
+    def test_the_port_can_be_a_unix_socket(self) -> None:
+        with tempfile.TemporaryDirectory() as directory, socket.socket(socket.AF_UNIX) as connection:
+            address = f"unix://{directory}/redis.sock"
+            with Node(9, timeout=PATIENCE, redis=address) as node:
+                self.assertEqual(node.redis_address, address)
+                connection.connect(f"{directory}/redis.sock")
+                connection.sendall(b"ECHO x\r\n")
+                self.assertEqual(connection.recv(7), b"$1\r\nx\r\n")
+                self.assertRaises(datacake.Error, Node, 10, redis=address)
+
     def test_keys_are_those_of_redis_clients(self) -> None:
         db = nodes[0].database(0, TEXT)
         version = db.put("n", "41", ttl=1000, if_version=0)

@@ -174,3 +174,18 @@ bool cake__glob_match_name(cake_slice_t pattern, const char *name)
     return pattern.len <= sizeof lowercase &&
            cake__glob_match(cake__slice(lowercase, pattern.len), cake__slice_str(name));
 }
+
+bool cake__parse_size(cake_slice_t text, uint64_t *bytes)
+{
+    static const char *const units[] = {"", "b", "k", "kb", "m", "mb", "g", "gb", NULL};
+    static const uint64_t factors[] = {1, 1, 1000, 1u << 10, 1000000, 1u << 20, 1000000000, 1u << 30};
+    const char *letters = text.data;
+    size_t digits = 0;
+    int64_t number;
+    while (digits < text.len && letters[digits] >= '0' && letters[digits] <= '9')
+        digits++;
+    if (!cake__resp_integer(cake__slice(letters, digits), &number))
+        return false;
+    const int unit = cake__arg_index(cake__slice(letters + digits, text.len - digits), units);
+    return unit >= 0 && !__builtin_mul_overflow((uint64_t)number, factors[unit], bytes);
+}

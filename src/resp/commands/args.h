@@ -32,6 +32,9 @@ bool cake__arg_expiry(cake__resp_call_t *call, cake_slice_t arg, cake__time_unit
 bool cake__arg_add_float(cake__resp_call_t *call, cake_slice_t arg, const char *error, char *buffer,
                          cake_slice_t *text);
 
+/* Accepts the units of Redis: k, m and g are powers of 1000, and kb, mb and gb are powers of 1024. */
+bool cake__parse_size(cake_slice_t text, uint64_t *bytes);
+
 /* Matches a pattern in the syntax of KEYS. */
 bool cake__glob_match(cake_slice_t pattern, cake_slice_t text);
 /* Matches a pattern in any case against a name in lowercase. */

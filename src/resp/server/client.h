@@ -8,8 +8,10 @@
 /* A connection always belongs to the event loop. */
 typedef struct cake__connection {
     cake_stream_t *stream;
-    struct cake__batch *batch; /* The client of a batch has no stream (batch.h). */
-    cake__buf_t sent;          /* The stream is writing these replies. */
+    struct cake__batch *batch;   /* The client of a batch has no stream (batch.h). */
+    cake__buf_t sent;            /* The stream is writing these replies. */
+    size_t sent_messages;        /* So many bytes of `sent` are pushed messages. */
+    uint64_t over_soft_limit_ns; /* The output has exceeded its soft limit since this time, unless it is 0. */
     bool is_writing;
     bool is_stopped;          /* The stream is not read, because too many commands are waiting. */
     bool has_ended;           /* No more bytes will arrive. */
@@ -61,6 +63,12 @@ static inline cake__resp_client_t *cake__client_of_session(const cake__session_t
 static inline cake__resp_client_t *cake__client_of(const cake__resp_call_t *call)
 {
     return cake__client_of_session(cake__session_of(call));
+}
+
+/* Returns the size of the pushed messages that the stream has not been given yet. */
+static inline size_t cake__client_waiting_messages(const cake__resp_client_t *client)
+{
+    return client->session.out.len - (size_t)cake__min_u64(client->session.out.len, client->replies_end);
 }
 
 /* ---- connection.c. All functions run on the event loop. ---------------------------------------------------------- */

@@ -5,6 +5,7 @@
 #include "resp/session/commands.h"
 #include "resp/session/tracking.h"
 #include "resp/server/server.h"
+#include "resp/session/address.h"
 
 static cake__resp_client_t *client_at(cake__list_t *link)
 {
@@ -76,7 +77,7 @@ static void run_switch(cake__resp_call_t *call)
 
 /* ---- descriptions -------------------------------------------------------------------------------------------------*/
 
-#define FLAG_LETTERS "OPxbtRBdeT"
+#define FLAG_LETTERS "OPxbtRBdUeT"
 
 static void format_flags(const cake__resp_client_t *client, char text[sizeof FLAG_LETTERS])
 {
@@ -89,6 +90,7 @@ static void format_flags(const cake__resp_client_t *client, char text[sizeof FLA
                         client->session.tracking.is_broken,
                         client->session.tracking.is_broadcast,
                         client->session.is_watch_broken,
+                        client->session.socket_path != NULL,
                         client->avoids_eviction,
                         client->session.keeps_idle_times};
     size_t len = 0;
@@ -108,13 +110,13 @@ static unsigned long long seconds_since(uint64_t then_ms, uint64_t now_ms)
 /* The environment does not reveal file descriptors, so fd is -1. */
 static void describe(cake__buf_t *text, const cake__resp_client_t *client, uint64_t now_ms)
 {
-    char addr[CAKE_ADDR_TEXT_MAX], own_addr[CAKE_ADDR_TEXT_MAX], flags[sizeof FLAG_LETTERS];
+    char addr[CAKE__SESSION_ADDRESS_TEXT], own_addr[CAKE__SESSION_ADDRESS_TEXT], flags[sizeof FLAG_LETTERS];
     const size_t *counts = client->session.interests.counts;
     const char *part = client->session.caller.subcommand == NULL ? NULL : client->session.caller.subcommand->name;
     size_t argv_bytes = client->session.request.capacity * sizeof(cake_slice_t);
     size_t out_bytes = client->session.out.capacity + client->connection.sent.capacity;
-    cake_addr_format(&client->session.peer, addr);
-    cake_addr_format(&client->server->context.addr, own_addr);
+    cake__session_format_address(&client->session, &client->session.peer, addr);
+    cake__session_format_address(&client->session, &client->server->context.addr, own_addr);
     format_flags(client, flags);
     cake__put_text(text, "id=%llu addr=%s laddr=%s fd=-1 name=%s age=%llu idle=%llu flags=%s",
                    (unsigned long long)client->session.id, addr, own_addr, client->session.name,
@@ -160,10 +162,10 @@ static void run_info(cake__resp_call_t *call)
 
 /* ---- LIST and KILL ------------------------------------------------------------------------------------------------*/
 
-static bool is_at(const cake_addr_t *addr, cake_slice_t text)
+static bool is_at(const cake__resp_client_t *client, const cake_addr_t *addr, cake_slice_t text)
 {
-    char own[CAKE_ADDR_TEXT_MAX];
-    cake_addr_format(addr, own);
+    char own[CAKE__SESSION_ADDRESS_TEXT];
+    cake__session_format_address(&client->session, addr, own);
     return cake__slice_equal(text, cake__slice_str(own));
 }
 
@@ -315,9 +317,9 @@ static bool fits_filter(const cake__resp_client_t *client, client_filter_field_t
     case FILTER_USER:
         return cake__slice_equal(value, cake__slice_str(cake__user_name(&client->session)));
     case FILTER_ADDR:
-        return is_at(&client->session.peer, value);
+        return is_at(client, &client->session.peer, value);
     case FILTER_LADDR:
-        return is_at(&client->server->context.addr, value);
+        return is_at(client, &client->server->context.addr, value);
     case FILTER_IP:
         cake__format_ip(&client->session.peer, ip);
         return cake__slice_equal(value, cake__slice_str(ip));

@@ -8,7 +8,6 @@
 #define KEPT_MAX            (64u << 10) /* of a buffer that is empty */
 #define AHEAD_MAX           (1u << 20)  /* bytes that are read ahead of the commands */
 #define UNAUTHENTICATED_MAX (1u << 18)  /* the same before AUTH */
-#define PUSHED_MAX          (8u << 20)  /* messages that a subscriber has not read: it is cut */
 #define REPLY_MAX           (1u << 30)  /* of one command: its client is cut */
 #define AUTH_TIMEOUT_MS     60000u      /* for AUTH */
 #define STALL_MS            10000u
@@ -90,6 +89,7 @@ static void send_replies(cake__resp_client_t *client)
         return;
     }
     const cake__buf_t sent = client->connection.sent;
+    client->connection.sent_messages = cake__client_waiting_messages(client);
     client->connection.sent = client->session.out;
     client->session.out = sent;
     client->replies_end = 0;
@@ -103,8 +103,7 @@ static void send_replies(cake__resp_client_t *client)
 
 void cake__client_pushed(cake__resp_client_t *client)
 {
-    if (client->connection.is_writing && client->session.out.len > client->replies_end + PUSHED_MAX)
-        cake__protection_disconnect(client, "it has more than 8 MiB of unread messages");
+    cake__protection_check_output(client);
     cake__client_resume(client);
 }
 
@@ -427,9 +426,13 @@ void cake__client_accept(void *arg, cake_stream_t *stream)
     cake__resp_server_t *server = arg;
     const cake_env_ops_t *ops = server->store->env->ops;
     bool is_extra = server->context.by_id.count >= server->max_clients;
-    size_t rejections_max = server->tls == NULL ? REJECTIONS_MAX : 0; /* a handshake could take any time */
+    cake_addr_t peer;
+    ops->stream_peer(stream, &peer);
+    const bool is_socket = peer.family == 0 && server->listeners.socket != NULL;
+    cake_tls_t *tls = is_socket ? NULL : server->tls;         /* A Unix socket does not use TLS. */
+    size_t rejections_max = tls == NULL ? REJECTIONS_MAX : 0; /* a handshake could take any time */
     bool is_taken = server->ended == NULL && server->context.by_id.count < server->max_clients + rejections_max &&
-                    (server->tls == NULL || ops->stream_secure(stream, server->tls) == 0);
+                    (tls == NULL || ops->stream_secure(stream, tls) == 0);
     cake__resp_client_t *client = is_taken ? cake__client_new(server) : NULL;
     server->rejected += is_extra;
     if (client == NULL) {
@@ -437,7 +440,8 @@ void cake__client_accept(void *arg, cake_stream_t *stream)
         return;
     }
     client->connection.stream = stream;
-    ops->stream_peer(stream, &client->session.peer);
+    client->session.peer = peer;
+    client->session.socket_path = is_socket ? server->listeners.socket_path : NULL;
     ops->stream_start(stream, &handlers, client);
     if (is_extra) {
         const cake__reply_t reply = cake__reply_to(&client->session);

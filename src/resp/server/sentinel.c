@@ -120,11 +120,14 @@ static bool offer_node(cake__resp_server_t *server)
 
 /* ---- The command ------------------------------------------------------------------------------------------------- */
 
-/* Returns false, and replies with the error, if the Redis port listens on a wildcard address. */
+/* Returns false, and replies with the error, if the Redis port has no address that it could report. */
 static bool own_host(cake__resp_call_t *call, char host[CAKE_ADDR_TEXT_MAX])
 {
     static const uint8_t any[16] = {0};
     cake_addr_t addr = cake__session_of(call)->context->addr;
+    if (addr.family == 0)
+        return cake__reject(call,
+                            "ERR SENTINEL cannot report an address, because this node has no TCP port: set --redis");
     if (memcmp(addr.ip, any, addr.family == 4 ? 4 : 16) == 0) {
         cake__reply_error(
             &call->reply,

@@ -40,14 +40,14 @@ void cake__server_check_closed(cake__resp_server_t *server)
     cake_event_fn ended = server->ended;
     void *arg = server->ended_arg;
     cake_env_t *env = server->store->env;
-    if (ended == NULL || server->listener != NULL || !cake__list_is_empty(&server->context.sessions) ||
+    if (ended == NULL || server->closing_listeners > 0 || !cake__list_is_empty(&server->context.sessions) ||
         server->context.calls > 0 || server->relay.is_serving || server->consistent.executor.is_busy ||
         !cake__merging_close(&server->merging))
         return;
     env->ops->defer_cancel(env, &server->relay.flush);
     env->ops->timer_cancel(env, &server->pause_timer);
     env->ops->timer_cancel(env, &server->redirects.timer);
-    env->ops->timer_cancel(env, &server->protection.login_timer);
+    cake__protection_stop(server);
     cake__store_take_back(server->store);
     free_server(server);
     ended(arg);
@@ -56,7 +56,7 @@ void cake__server_check_closed(cake__resp_server_t *server)
 static void on_listener_closed(void *arg)
 {
     cake__resp_server_t *server = arg;
-    server->listener = NULL;
+    server->closing_listeners--;
     cake__server_check_closed(server);
 }
 
@@ -67,7 +67,8 @@ static void stop(cake_node_t *node, void *arg, cake_event_fn ended, void *ended_
     server->context.is_closing = true;
     server->ended = ended;
     server->ended_arg = ended_arg;
-    server->store->env->ops->listener_close(server->listener, on_listener_closed, server);
+    server->closing_listeners =
+        cake__listeners_close(&server->listeners, server->store->env, on_listener_closed, server);
     CAKE_LIST_FOR_EACH(link, &server->context.sessions)
     cake__client_close(CAKE_CONTAINER_OF(link, cake__resp_client_t, session.link));
     cake__sentinel_stop(server);
@@ -90,13 +91,13 @@ static int start(cake_node_t *node, void *arg)
     cake__resp_server_t *server = arg;
     cake_env_t *env = server->store->env;
     (void)node;
-    int err = env->ops->listen(env, &server->context.addr, cake__client_accept, server, &server->listener);
-    if (err != 0)
+    int err = cake__listeners_open(&server->listeners, env, cake__client_accept, server);
+    if (err != 0) {
+        (void)cake__listeners_close(&server->listeners, env, do_nothing, NULL);
         return err;
-    if (server->io_threads > 0 && env->ops->version >= 7 && env->ops->listener_offload != NULL)
-        err = env->ops->listener_offload(server->listener, server->io_threads);
-    if (err == 0)
-        err = cake__merging_attach(&server->merging);
+    }
+    server->context.addr = server->listeners.addr;
+    err = cake__merging_attach(&server->merging);
     if (err == 0)
         err = cake__sentinel_attach(server);
     if (err == 0)
@@ -110,10 +111,9 @@ static int start(cake_node_t *node, void *arg)
         cake__sentinel_detach(server);
         cake__consistent_stop(&server->consistent);
         cake__merging_detach(&server->merging);
-        env->ops->listener_close(server->listener, do_nothing, NULL);
+        (void)cake__listeners_close(&server->listeners, env, do_nothing, NULL);
         return err;
     }
-    env->ops->listener_addr(server->listener, &server->context.addr);
     cake__merging_start(&server->merging);
     cake__sentinel_start(server);
     cake__store_lend(server->store);
@@ -165,17 +165,13 @@ static int open_tls(cake_env_t *env, const char *cert_file, const char *key_file
 
 static int take_options(cake__resp_server_t *server, const cake_redis_options_t *options)
 {
-    const char *addr = options->listen_addr != NULL ? options->listen_addr : "127.0.0.1:6379";
     server->max_clients = options->max_clients != 0 ? options->max_clients : 10000;
     server->context.users = cake_users_retain(options->users);
     server->context.usage = options->usage;
-    server->io_threads = options->io_threads;
     server->context.script_timeout_ms = options->script_timeout_ms != 0 ? (int64_t)options->script_timeout_ms : 5000;
-    cake__protection_init(server, options->client_memory_bytes);
-    if (cake_addr_parse(addr, &server->context.addr) != 0 ||
+    if (cake__protection_init(server, options) != 0 ||
+        cake__listeners_init(&server->listeners, server->store->env, options) != 0 ||
         options->script_timeout_ms > CAKE_REDIS_SCRIPT_TIMEOUT_MAX_MS ||
-        options->io_threads > CAKE_REDIS_IO_THREADS_MAX ||
-        (options->users == NULL && !options->trusts_network && !cake__addr_is_loopback(&server->context.addr)) ||
         (options->events != NULL && !cake__events_read(cake__slice_str(options->events), &server->context.events)))
         return CAKE_EINVAL;
     int err = take_dbs(server, options);

@@ -11,12 +11,14 @@
  *      subscribe.c        SUBSCRIBE                        pubsub.h       PUBSUB, for the whole cluster
  *      query.h            requests to other nodes          redirect.h     invalidations for other nodes
  *      relay.h            messages between nodes           sentinel.h     SENTINEL and health
- *      mode_check.h       nodes with other modes           consistent_api.c   datacake/consistent.h */
+ *      mode_check.h       nodes with other modes           consistent_api.c   datacake/consistent.h
+ *      listeners.h        TCP and the Unix socket          output_limits.h    client-output-buffer-limit */
 #ifndef CAKE_RESP_SERVER_SERVER_H
 #define CAKE_RESP_SERVER_SERVER_H
 
 #include "resp/modes/strong/strong.h"
 #include "resp/server/client.h"
+#include "resp/server/listeners.h"
 #include "resp/server/mode_check.h"
 #include "resp/server/protection.h"
 #include "resp/server/pubsub.h"
@@ -35,8 +37,8 @@ typedef struct cake__resp_server {
 
     /* The remaining members always belong to the event loop. */
     uint32_t max_clients;
-    uint32_t io_threads;
-    cake_listener_t *listener;
+    cake__listeners_t listeners;
+    unsigned closing_listeners;
     cake_tls_t *tls;          /* The pointer is NULL without TLS. */
     cake_users_t *next_users; /* Unless the pointer is NULL, these users apply from the next step on. */
     uint64_t last_id;

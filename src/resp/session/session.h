@@ -107,7 +107,8 @@ typedef struct cake__blocking {
 typedef struct cake__session {
     struct cake__resp_context *context;
     uint64_t id;
-    cake_addr_t peer; /* MONITOR and SLOWLOG show this address. */
+    cake_addr_t peer;        /* MONITOR and SLOWLOG show this address. */
+    const char *socket_path; /* The path is NULL unless the client has connected to the Unix socket. */
 
     /* These members always belong to the event loop. */
     cake__session_status_t status;

@@ -1,3 +1,4 @@
+#include "resp/session/address.h"
 #include "resp/session/statistics.h"
 
 #include "resp/session/context.h"
@@ -95,11 +96,11 @@ static void keep_slow(const cake__resp_call_t *call, uint64_t us)
 {
     cake__resp_context_t *context = cake__session_of(call)->context;
     cake__statistics_t *statistics = &context->statistics;
-    char addr[CAKE_ADDR_TEXT_MAX];
+    char addr[CAKE__SESSION_ADDRESS_TEXT];
     cake__buf_t entry;
     const cake__reply_t to = {.out = &entry, .version = 2};
     cake__buf_init(&entry, context->alloc);
-    cake_addr_format(&cake__session_of(call)->peer, addr);
+    cake__session_format_address(cake__session_of(call), &cake__session_of(call)->peer, addr);
     cake__reply_array(&to, 6);
     cake__reply_integer(&to, (int64_t)statistics->slow_id++);
     cake__reply_integer(&to, (int64_t)(call->txn->now_ms / 1000));
@@ -167,11 +168,13 @@ static void put_quoted(cake__buf_t *text, cake_slice_t arg)
 void cake__monitor(cake__resp_call_t *call)
 {
     const cake__session_t *session = cake__session_of(call);
-    char addr[CAKE_ADDR_TEXT_MAX] = "lua";
+    char addr[CAKE__SESSION_ADDRESS_TEXT] = "lua";
     cake__buf_t text;
     if (session->context->interests.counts[CAKE__MONITOR] == 0 || cake__has_flag(call, CMD_ADMIN))
         return;
-    if (call->reply.out == &session->out)
+    if (call->reply.out == &session->out && session->socket_path != NULL)
+        (void)snprintf(addr, sizeof addr, "unix:%s", session->socket_path);
+    else if (call->reply.out == &session->out)
         cake_addr_format(&session->peer, addr);
     cake__buf_init(&text, call->txn->alloc);
     cake__put_text(&text, "+%llu.%03u000 [%u %s]", (unsigned long long)(call->txn->now_ms / 1000),

@@ -47,7 +47,7 @@ class Node:
     :param tls: The certificates for mutual TLS between nodes. Default: no TLS.
     :param timeout: The time limit for a write to reach its consistency level, and for a register operation.
     :param redis: The loopback ``IP:PORT`` of a Redis port whose 16 databases are consistent, which :meth:`database`
-        requires. Port 0 selects a free port. Default: no Redis port.
+        requires. Port 0 selects a free port, and ``unix://PATH`` selects a Unix socket. Default: no Redis port.
     :param extensions: The extensions to start with the node, in this order. See :meth:`add_extension`.
     :param machines: The state machine classes whose Raft groups this node can replicate. :meth:`group` requires this
         list, which is empty if the node only sends requests.
@@ -545,14 +545,16 @@ class Node:
 
     def _open_redis(self, listen: str, groups: Any) -> None:
         runtime, redis, address = self._runtime, ffi.new("cake_redis_t **"), ffi.new("char[]", 256)
-        listen_addr = ffi.new("char[]", _c.name(listen))
+        is_socket = listen.startswith("unix://")
+        where = ffi.new("char[]", _c.name(listen.removeprefix("unix://")))
         keyspaces = [ffi.new("char[]", b"redis-%d" % number) for number in range(DATABASES)]
         dbs = ffi.new("cake_redis_db_t[]", [{"number": n, "keyspace": name} for n, name in enumerate(keyspaces)])
-        options = _c.sized("cake_redis_options_t", listen_addr=listen_addr, dbs=dbs, db_count=DATABASES, groups=groups,
-                           consistent_dbs=2**DATABASES - 1)
-        runtime.call("redis_open", runtime.store, options, redis, about=f"the Redis port at {listen} (loopback only)")
+        options = _c.sized("cake_redis_options_t", dbs=dbs, db_count=DATABASES, groups=groups,
+                           consistent_dbs=2**DATABASES - 1, **{"unix_socket" if is_socket else "listen_addr": where})
+        runtime.call("redis_open", runtime.store, options, redis,
+                     about=f"the Redis port at {listen}{'' if is_socket else ' (loopback only)'}")
         _c.check(lib.redis_address(runtime.gate, redis[0], address))
-        runtime.redis, self.redis_address = redis[0], _c.text(address)
+        runtime.redis, self.redis_address = redis[0], listen if is_socket else _c.text(address)
 
     def _open(self, part: str, options: Any) -> Any:
         runtime, path = self._runtime, self._data and self._data / part

@@ -149,6 +149,7 @@ static uint64_t heap_bytes(scene_t *scene)
 
 static void who_does_not_read_waits_and_subscribers_are_cut(void **state)
 {
+    ((scene_t *)*state)->options.output_buffer_limits = "pubsub 8mb 0 0";
     scene_t *scene = scene_open(state, 1);
     client_t *slow = scene_client(scene, 1), *reader = scene_client(scene, 1), *other = scene_client(scene, 1);
     assert_answer(other, "SETRANGE big 99999 x", ":100000\r\n");
