@@ -48,10 +48,8 @@ static void refuse_cluster(cake__resp_call_t *call)
 /* clang-format off */
 const cake__command_t cake__unsupported_commands[] = {
     {"bgrewriteaof", refuse_persistence, -1, CMD_READONLY, GROUP_UNSUPPORTED},
-    {"bgsave", refuse_persistence, -1, CMD_READONLY, GROUP_UNSUPPORTED},
     {"cluster", refuse_cluster, -2, CMD_NO_DATA | CMD_NO_SCRIPT, GROUP_UNSUPPORTED},
     {"failover", refuse_replication, -1, CMD_READONLY, GROUP_UNSUPPORTED},
-    {"lastsave", refuse_persistence, -1, CMD_READONLY, GROUP_UNSUPPORTED},
     {"migrate", refuse_migration, -1, CMD_READONLY, GROUP_UNSUPPORTED},
     {"module", run_module, -1, CMD_READONLY, GROUP_UNSUPPORTED},
     {"psync", refuse_replication, -1, CMD_READONLY | CMD_NO_MULTI, GROUP_UNSUPPORTED},

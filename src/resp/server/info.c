@@ -2,11 +2,21 @@
 #include "resp/session/rights.h"
 #include "resp/session/commands.h"
 #include "resp/commands/keys.h"
+#include "resp/modes/consistent/saving.h"
 #include "resp/scripts/script.h"
 #include "resp/server/server.h"
 #include "storage/storage.h"
 #include "store/frontend.h"
 #include "types/engine/direct.h"
+
+/* The members are 0 if the application provides no values. */
+static cake_redis_usage_t read_usage(const cake__resp_context_t *context)
+{
+    cake_redis_usage_t usage = {0};
+    if (context->usage != NULL)
+        context->usage(&usage);
+    return usage;
+}
 
 static void put_server(cake__buf_t *text, const cake__session_t *caller)
 {
@@ -18,7 +28,12 @@ static void put_server(cake__buf_t *text, const cake__session_t *caller)
     cake__put_text(text, "redis_git_sha1:00000000\r\nredis_mode:standalone\r\nrun_id:%040llx\r\n",
                    (unsigned long long)context->run_id);
     cake__info_put(text, "datacake_node_id", cake_node_id(context->store->node));
+    const cake_redis_usage_t usage = read_usage(context);
+    if (usage.os[0] != '\0')
+        cake__put_text(text, "os:%.*s\r\n", (int)sizeof usage.os, usage.os);
     cake__info_put(text, "arch_bits", 8 * sizeof(void *));
+    if (usage.process_id != 0)
+        cake__info_put(text, "process_id", usage.process_id);
     cake__info_put(text, "tcp_port", context->addr.port);
     cake__info_put(text, "server_time_usec", now_ms * 1000);
     cake__info_put(text, "uptime_in_seconds", up_s);
@@ -54,11 +69,11 @@ static void put_clients(cake__buf_t *text, const cake__session_t *caller)
 static void put_memory(cake__buf_t *text, const cake__session_t *caller)
 {
     const cake__resp_context_t *context = caller->context;
-    cake_redis_usage_t usage = {0};
-    if (context->usage != NULL)
-        context->usage(&usage);
+    const cake_redis_usage_t usage = read_usage(context);
     const cake__resp_db_t *db = cake__selected_db(caller);
     const uint64_t scripts = db->mode->put_memory(db, usage.resident_bytes, text);
+    if (usage.system_memory_bytes != 0)
+        cake__info_put_size(text, "total_system_memory", usage.system_memory_bytes);
     cake__put_text(text, "maxmemory_policy:%s\r\n", db->mode->settings(db).eviction_policy);
     cake__info_put(text, "used_memory_lua", context->scripts == NULL ? 0 : context->scripts->bytes);
     cake__info_put(text, "number_of_cached_scripts", scripts);
@@ -88,15 +103,16 @@ static void put_persistence(cake__buf_t *text, const cake__session_t *caller)
 {
     const cake__resp_server_t *server = cake__server_of(caller->context);
     cake__info_put(text, "loading", !server->store->is_joined);
-    cake__info_put(text, "rdb_bgsave_in_progress", 0);
+    cake__saving_put_info(&server->consistent, text);
     cake__info_put(text, "aof_enabled", cake__executor_is_durable(&server->consistent.executor));
     cake__info_put(text, "aof_rewrite_in_progress", 0);
+    cake__info_put(text, "aof_rewrite_scheduled", 0);
     if (server->consistent.dbs == 0)
         return;
-    cake__info_put(text, "rdb_changes_since_last_save", server->consistent.status.changes);
     const int err = find_replica(server).state.err;
     const char *status = err == CAKE_EIO || err == CAKE_ENOSPC ? "err" : "ok";
-    cake__put_text(text, "rdb_last_bgsave_status:%s\r\naof_last_write_status:%s\r\n", status, status);
+    cake__put_text(text, "rdb_last_bgsave_status:%s\r\naof_last_write_status:%s\r\n",
+                   cake__saving_has_failed(&server->consistent) ? "err" : status, status);
 }
 
 static void put_stats(cake__buf_t *text, const cake__session_t *caller)
@@ -114,6 +130,9 @@ static void put_stats(cake__buf_t *text, const cake__session_t *caller)
         cake__info_put(text, "keyspace_misses", status->keyspace_misses);
     }
     cake__info_put(text, "evicted_clients", server->protection.disconnected);
+    cake__info_put(text, "client_output_buffer_limit_disconnections", server->protection.over_output_limits);
+    cake__info_put(text, "total_forks", 0); /* Snapshots need no child process. */
+    cake__info_put(text, "latest_fork_usec", 0);
     cake__info_put(text, "acl_access_denied_auth", server->protection.failed_logins);
     cake__info_put(text, "total_net_input_bytes", server->bytes_in);
     cake__info_put(text, "total_net_output_bytes", server->bytes_out);
@@ -130,6 +149,12 @@ static void put_stats(cake__buf_t *text, const cake__session_t *caller)
 }
 
 /* Other nodes are no replicas as Redis has them: clients would take them for read-only, and look for their ports. */
+static void put_role(cake__buf_t *text, const cake__session_t *caller)
+{
+    cake__put_text(text, "role:master\r\nconnected_slaves:0\r\nmaster_failover_state:no-failover\r\n");
+}
+
+/* The ID and the offset identify a state of the consistent databases. Without them, each start is a new history. */
 static void put_replication(cake__buf_t *text, const cake__session_t *caller)
 {
     const cake__resp_server_t *server = cake__server_of(caller->context);
@@ -138,8 +163,12 @@ static void put_replication(cake__buf_t *text, const cake__session_t *caller)
         replicas += view.is_replica;
         there += view.is_replica && view.is_up;
     }
-    cake__put_text(text, "role:master\r\nconnected_slaves:0\r\n");
+    const uint64_t history = server->consistent.executor.history;
+    put_role(text, caller);
+    cake__put_text(text, "master_replid:%040llx\r\n",
+                   (unsigned long long)(history != 0 ? history : server->context.run_id));
     cake__info_put(text, "master_repl_offset", find_replica(server).state.commit_index);
+    cake__info_put(text, "repl_backlog_active", 0);
     cake__info_put(text, "datacake_other_replicas", replicas);
     cake__info_put(text, "datacake_other_replicas_there", there);
 }
@@ -227,29 +256,29 @@ static void run_info(cake__resp_call_t *call)
     static const struct {
         const char *name, *title;
         void (*put)(cake__buf_t *text, const cake__session_t *caller);
-        bool is_for_scripts; /* The section reads only the context. */
-    } sections[] = {{"server", "Server", put_server, true},
+        void (*put_in_script)(cake__buf_t *text, const cake__session_t *caller); /* It reads only the context. */
+    } sections[] = {{"server", "Server", put_server, put_server},
                     {"clients", "Clients", put_clients},
-                    {"memory", "Memory", put_memory, true},
+                    {"memory", "Memory", put_memory, put_memory},
                     {"persistence", "Persistence", put_persistence},
                     {"stats", "Stats", put_stats},
-                    {"replication", "Replication", put_replication},
+                    {"replication", "Replication", put_replication, put_role},
                     {"raft", "Raft", put_raft},
-                    {"cpu", "CPU", put_cpu, true},
+                    {"cpu", "CPU", put_cpu, put_cpu},
                     {"commandstats", "Commandstats", put_commands},
                     {"errorstats", "Errorstats", put_errors},
-                    {"cluster", "Cluster", put_cluster, true},
+                    {"cluster", "Cluster", put_cluster, put_cluster},
                     {"keyspace", "Keyspace", put_keyspace}};
     const cake__resp_context_t *context = cake__session_of(call)->context;
     const bool is_in_script = context->phase.is_reading || call->txn->direct != NULL;
     cake__buf_t text;
     cake__buf_init(&text, call->txn->alloc);
     for (size_t i = 0; i < CAKE_COUNT_OF(sections); i++) {
-        if (!cake__info_includes(call, sections[i].name) || (is_in_script && !sections[i].is_for_scripts) ||
+        if (!cake__info_includes(call, sections[i].name) || (is_in_script && sections[i].put_in_script == NULL) ||
             (sections[i].put == put_raft && context->consistent->dbs == 0))
             continue;
         cake__put_text(&text, "%s# %s\r\n", text.len == 0 ? "" : "\r\n", sections[i].title);
-        sections[i].put(&text, cake__session_of(call));
+        (is_in_script ? sections[i].put_in_script : sections[i].put)(&text, cake__session_of(call));
     }
     cake__reply_verbatim(&call->reply, &text);
 }
@@ -258,9 +287,7 @@ static void run_info(cake__resp_call_t *call)
 static void run_memory_stats(cake__resp_call_t *call)
 {
     const cake__resp_context_t *context = cake__session_of(call)->context;
-    cake_redis_usage_t usage = {0};
-    if (context->usage != NULL)
-        context->usage(&usage);
+    const cake_redis_usage_t usage = read_usage(context);
     const struct {
         const char *name;
         uint64_t bytes;
@@ -272,6 +299,31 @@ static void run_memory_stats(cake__resp_call_t *call)
         cake__reply_text(&call->reply, figures[i].name);
         cake__reply_integer(&call->reply, (int64_t)figures[i].bytes);
     }
+}
+
+/* The node does not examine its allocator, so the two reports only say where to look. */
+static void run_memory_doctor(cake__resp_call_t *call)
+{
+    cake__buf_t text = {.alloc = call->txn->alloc};
+    cake__put_text(&text, "This command makes no diagnosis. See INFO memory, or run: datacake doctor\n");
+    cake__reply_verbatim(&call->reply, &text);
+}
+
+static void run_malloc_stats(cake__resp_call_t *call)
+{
+    cake__reply_text(&call->reply, "Stats not supported for the current allocator");
+}
+
+static void run_lolwut(cake__resp_call_t *call)
+{
+    cake__buf_t text = {.alloc = call->txn->alloc};
+    cake__put_text(&text, "Datacake ver. %s\n", cake_version());
+    cake__reply_verbatim(&call->reply, &text);
+}
+
+static void run_lastsave(cake__resp_call_t *call)
+{
+    cake__reply_integer(&call->reply, (int64_t)cake__saving_last_time(cake__session_of(call)->context->consistent));
 }
 
 static void run_role(cake__resp_call_t *call)
@@ -289,6 +341,11 @@ static void reply_empty_array(cake__resp_call_t *call)
     cake__reply_array(&call->reply, 0);
 }
 
+static void reply_zero(cake__resp_call_t *call)
+{
+    cake__reply_integer(&call->reply, 0);
+}
+
 static void reply_empty_map(cake__resp_call_t *call)
 {
     cake__reply_map(&call->reply, 0);
@@ -301,11 +358,14 @@ static const cake__command_t latency_subcommands[] = {
     {"history", reply_empty_array, 3, 0, GROUP_SERVER, NO_KEYS, "event", "Returns an empty list.",
      .categories = ACL_ADMIN},
     {"latest", reply_empty_array, 2, 0, GROUP_SERVER, NO_KEYS, "", "Returns an empty list.", .categories = ACL_ADMIN},
+    {"reset", reply_zero, -2, 0, GROUP_SERVER, NO_KEYS, "[event...]", "Returns 0.", .categories = ACL_ADMIN},
     HELP_SUBCOMMAND(GROUP_SERVER),
     {NULL},
 };
 
 static const cake__command_t memory_subcommands[] = {
+    {"doctor", run_memory_doctor, 2, 0, GROUP_SERVER, NO_KEYS, "", "Refers to datacake doctor."},
+    {"malloc-stats", run_malloc_stats, 2, 0, GROUP_SERVER, NO_KEYS, "", "Says that the allocator has no statistics."},
     {"purge", cake__run_ok, 2, 0, GROUP_SERVER, NO_KEYS, "", "Has no effect."},
     {"stats", run_memory_stats, 2, 0, GROUP_SERVER, NO_KEYS,
      "", "Returns the memory of the process, the keys and Lua."},
@@ -316,11 +376,17 @@ static const cake__command_t memory_subcommands[] = {
 };
 
 const cake__command_t cake__info_commands[] = {
+    {"bgsave", cake__run_bgsave, -1, CMD_INDIRECT | CMD_ADMIN | CMD_NO_SCRIPT | CMD_DATASET, GROUP_SERVER, NO_KEYS,
+     "[SCHEDULE]", "Makes every replica of the consistent databases take a snapshot.", .categories = ACL_ADMIN},
     {"info", run_info, -1, CMD_ON_LOOP, GROUP_SERVER, NO_KEYS,
      "[section...]", "Returns the state and the counters of the server.", .role = ROLE_INFO,
      .categories = ACL_DANGEROUS},
+    {"lastsave", run_lastsave, 1, CMD_ON_LOOP | CMD_NO_SCRIPT | CMD_FAST, GROUP_SERVER, NO_KEYS,
+     "", "Returns the time of the latest snapshot.", .role = ROLE_INFO, .categories = ACL_ADMIN},
     {"latency", cake__run_subcommand, -2, CMD_NO_DATA, GROUP_SERVER, NO_KEYS,
      "", "Replies like Redis with its latency monitor turned off.", .subcommands = latency_subcommands},
+    {"lolwut", run_lolwut, -1, CMD_NO_DATA | CMD_PRIVATE | CMD_FAST, GROUP_SERVER, NO_KEYS,
+     "[VERSION version]", "Returns the version of Datacake."},
     {"memory", cake__run_subcommand, -2, CMD_READONLY, GROUP_SERVER, {KEY(2, 0)},
      "", "Inspects the use of memory.", .subcommands = memory_subcommands},
     {"role", run_role, 1, CMD_NO_DATA | CMD_PRIVATE | CMD_FAST, GROUP_SERVER, NO_KEYS,

@@ -1,4 +1,5 @@
 #include "resp/modes/consistent/runner.h"
+#include "resp/modes/consistent/saving.h"
 
 #define TICK_MS          100u
 #define COLLECT_PER_TICK 20000u
@@ -93,6 +94,7 @@ static void on_tick(void *arg)
         cake__dataset_collect(dataset, COLLECT_PER_TICK);
     if (!consistent->context->phase.is_reading) /* INFO in a script on another database reads the status. */
         update_status(consistent, dataset);
+    cake__saving_tick(consistent);
     start_upkeep(consistent);
     cake__subscriptions_renew(consistent);
     cake__outage_check(consistent);
@@ -106,6 +108,7 @@ static cake__execution_outcome_t execute_item(cake__executor_t *executor, const 
     cake__consistent_t *consistent = consistent_of(executor);
     if (!execution->is_on_worker)
         cake__runner_use_users(consistent->runner, consistent->context->users);
+    consistent->runner->number = execution->number;
     const cake__execution_outcome_t outcome = cake__runner_execute(consistent->runner, execution);
     if (outcome == CAKE__POSTPONED && !execution->is_on_worker)
         cake__busy_watch(consistent);
@@ -172,6 +175,7 @@ int cake__consistent_start(cake__consistent_t *consistent)
         return 0;
     cake__outage_postpone(consistent);
     const int err = cake__executor_attach(&consistent->executor, consistent->groups, CAKE_REDIS_GROUP, &options);
+    consistent->runner->is_durable = cake__executor_is_durable(&consistent->executor);
     if (err == 0)
         cake__timer_arm_ms(consistent->store->env, &consistent->timer, 0);
     return err;

@@ -1,6 +1,7 @@
 #include "resp/modes/consistent/item.h"
 
-#define STATUS_NUMBERS (sizeof(cake__dataset_status_t) / sizeof(uint64_t))
+#define STATUS_NUMBERS   (sizeof(cake__dataset_status_t) / sizeof(uint64_t))
+#define REQUIRED_NUMBERS (offsetof(cake__dataset_status_t, snapshot_request) / sizeof(uint64_t))
 
 static unsigned get_below(cake__reader_t *reader, unsigned limit)
 {
@@ -117,7 +118,7 @@ bool cake__dataset_status_decode(cake_slice_t bytes, cake__dataset_status_t *out
     cake__reader_t reader = cake__reader(bytes.data, bytes.len);
     uint64_t numbers[STATUS_NUMBERS];
     for (size_t i = 0; i < STATUS_NUMBERS; i++)
-        numbers[i] = cake__get_varint(&reader);
+        numbers[i] = i < REQUIRED_NUMBERS || cake__reader_left(&reader) > 0 ? cake__get_varint(&reader) : 0;
     if (reader.err == 0)
         memcpy(out, numbers, sizeof numbers);
     return reader.err == 0;

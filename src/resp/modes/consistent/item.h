@@ -79,6 +79,17 @@ typedef enum cake__shared_setting {
  * is fixed, and a leader of an older version ignores it. See import_clock.c. */
 #define CAKE__SETTING_IMPORT_CLOCK 64u
 
+/* The members are those of cake__snapshot_report_t. */
+typedef struct cake__snapshot_status {
+    uint64_t number;
+    uint64_t stored_ms;
+    uint64_t save_count;
+    uint64_t last_save_ms;
+    uint64_t saving_ms;
+    uint64_t is_saving;
+    uint64_t has_failed;
+} cake__snapshot_status_t;
+
 typedef struct cake__dataset_status {
     uint64_t settings[CAKE__SETTINGS];
     uint64_t keys[CAKE_REDIS_DBS_MAX];
@@ -91,6 +102,9 @@ typedef struct cake__dataset_status {
     uint64_t keyspace_hits;
     uint64_t keyspace_misses;
     uint64_t quorum; /* This many replicas have every acknowledged write. */
+    /* A leader of version 0.3.0 does not send the remaining members, which are then 0. */
+    uint64_t snapshot_request; /* The latest BGSAVE has stored this number (saving.h). */
+    cake__snapshot_status_t snapshots;
 } cake__dataset_status_t;
 
 void cake__item_encode(const cake__item_t *item, cake__buf_t *out);
