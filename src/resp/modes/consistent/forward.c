@@ -552,7 +552,7 @@ static bool reports_status(const cake__resp_call_t *call)
     const cake__consistent_t *consistent = cake__session_of(call)->context->consistent;
     return (call->command->role == ROLE_INFO &&
             (cake__info_includes(call, "keyspace") || cake__info_includes(call, "memory") ||
-             cake__info_includes(call, "stats"))) ||
+             cake__info_includes(call, "stats") || cake__info_includes(call, "persistence"))) ||
            (consistent->context->dbs[cake__session_of(call)->state.db].capabilities.has_dataset &&
             (call->command->role == ROLE_WAIT || call->command->role == ROLE_WAITAOF) &&
             cake__executor_quorum(&consistent->executor) == 0);
