@@ -146,7 +146,7 @@ cake_layer(users USES base LINKS cake::OPENSSL)
 cake_layer(rdb USES base)
 
 if(CAKE_REDIS)
-  cake_layer(resp ROOMS protocol commands scripts blocking session modes/merging modes/strong modes/consistent server
+  cake_layer(resp ROOMS protocol commands scripts acl blocking session modes/merging modes/strong modes/consistent server
              HEADERS redis consistent
              USES base env hlc gossip crdt rpc node storage store types paxos register raft group cluster users rdb
              LINKS cake::LUA cake::OPENSSL m TESTS_USE simenv)
@@ -157,12 +157,13 @@ endif()
 cake_room(resp/protocol SEES)
 cake_room(resp/commands SEES protocol)
 cake_room(resp/scripts SEES protocol commands)
+cake_room(resp/acl SEES protocol commands)
 cake_room(resp/blocking SEES protocol commands)
-cake_room(resp/session SEES protocol commands scripts blocking)
+cake_room(resp/session SEES protocol commands scripts acl blocking)
 cake_room(resp/modes/merging SEES protocol commands scripts blocking session)
 cake_room(resp/modes/strong SEES protocol commands scripts blocking session)
-cake_room(resp/modes/consistent SEES protocol commands scripts blocking session)
-cake_room(resp/server SEES protocol commands scripts blocking session modes/merging modes/strong modes/consistent)
+cake_room(resp/modes/consistent SEES protocol commands scripts acl blocking session)
+cake_room(resp/server SEES protocol commands scripts acl blocking session modes/merging modes/strong modes/consistent)
 
 cake_libraries()
 if(CAKE_PYTHON)

@@ -85,7 +85,7 @@ typedef struct cake_redis_options {
     uint32_t max_clients;
     /* Clients must log in as one of these users. The Redis port retains its own reference to the set. Default: NULL,
      * which gives every client all rights. Without users, listen_addr must be a loopback address unless trusts_network
-     * is true. */
+     * is true. ACL SETUSER can add users and restrict the default user, if the node has registers. */
     cake_users_t *users;
     /* If this member is true, the Redis port may listen on any address even though users is NULL. Default: false. */
     bool trusts_network;

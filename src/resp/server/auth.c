@@ -1,263 +1,203 @@
-/* auth.c implements AUTH and ACL, and applies a new set of users to the connections. */
-#include "resp/commands/describe.h"
-#include "resp/server/server.h"
-#include "resp/session/commands.h"
+/* auth.c implements AUTH, and applies new users to the connections. */
+#include "resp/server/auth.h"
+
 #include "resp/session/rights.h"
-#include "resp/session/tracking.h"
-#include "storage/storage.h"
 
-#define PASSWORD_BITS_MAX 4096
-#define NO_KEY            cake__slice("", 0)
+const cake_user_t *cake__find_file_user(const cake__resp_context_t *context, cake_slice_t name)
+{
+    return context->users == NULL ? NULL : cake_users_find(context->users, name);
+}
 
-/* ---- users --------------------------------------------------------------------------------------------------------*/
+const cake__acl_user_t *cake__find_replicated_user(const cake__resp_context_t *context, cake_slice_t name)
+{
+    const cake__acl_user_t *user = cake__acl_find(context->access.set, name);
+    const bool is_hidden = user == NULL || context->access.is_loading || cake__find_file_user(context, name) != NULL ||
+                           cake__acl_is_ignored(user, context->users != NULL);
+    return is_hidden ? NULL : user;
+}
+
+/* ---- Logins ------------------------------------------------------------------------------------------------------ */
+
+static void stop_login_timer(cake__resp_client_t *client)
+{
+    client->server->store->env->ops->timer_cancel(client->server->store->env, &client->connection.timer);
+}
+
+/* Every attempt computes one hash, whether or not the user exists. */
+static int check_password(cake__session_t *session, cake_slice_t name, cake_slice_t password)
+{
+    const cake__resp_context_t *context = session->context;
+    const cake__acl_user_t *replicated = cake__find_replicated_user(context, name);
+    const cake_user_t *of_file = NULL;
+    cake__acl_login_t login = {.unix_ms = cake__wall_ms(context->store->env)};
+    int err = 0;
+    if (cake__find_file_user(context, name) != NULL)
+        err = cake_users_login(context->users, name, password, &of_file);
+    else if (password.len <= CAKE_PASSWORD_MAX)
+        err = cake__acl_digest(password, login.digest);
+    else if (replicated == NULL || !replicated->needs_no_password)
+        err = CAKE_EUNAUTHENTICATED;
+    if (err == 0 && of_file == NULL && (replicated == NULL || !cake__acl_accepts(replicated, login.digest)))
+        err = CAKE_EUNAUTHENTICATED;
+    if (err != 0)
+        return err;
+    session->user = of_file;
+    session->access.user = replicated;
+    session->access.login = login;
+    return 0;
+}
 
 bool cake__login(cake__resp_call_t *call, cake_slice_t name, cake_slice_t password)
 {
-    const cake_users_t *users = cake__client_of(call)->server->context.users;
-    cake_env_t *env = cake__client_of(call)->server->store->env;
-    const cake_user_t *user = NULL;
-    int err = users != NULL                                         ? cake_users_login(users, name, password, &user)
-              : cake__slice_equal(name, cake__slice_str("default")) ? 0
-                                                                    : CAKE_EUNAUTHENTICATED;
-    if (err == CAKE_EUNAUTHENTICATED)
-        cake__protection_note_failed_login(cake__client_of(call));
-    if (err == CAKE_EUNAUTHENTICATED)
-        cake__reply_error(&call->reply, "WRONGPASS invalid username-password pair or user is disabled.");
-    else if (err != 0)
-        cake__reply_failure(&call->reply, err, NULL);
-    if (err != 0)
-        return false;
-    cake__session_of(call)->user = user;
-    cake__client_of(call)->avoids_eviction &= cake__may_administer(cake__session_of(call));
-    env->ops->timer_cancel(env, &cake__client_of(call)->connection.timer);
-    return true;
-}
-
-/* A connection ends if its user is gone, or may no longer hear what it has subscribed to. */
-void cake__users_renew(cake__resp_server_t *server)
-{
-    cake_users_t *old = server->context.users;
-    if (server->next_users == NULL)
-        return;
-    server->context.users = server->next_users;
-    server->next_users = NULL;
-    CAKE_LIST_FOR_EACH(link, &server->context.sessions)
-    {
-        cake__resp_client_t *client = CAKE_CONTAINER_OF(link, cake__resp_client_t, session.link);
-        bool was_known = client->session.user != NULL;
-        client->session.user = was_known ? cake_users_renew(server->context.users, client->session.user) : NULL;
-        client->avoids_eviction &= cake__may_administer(&client->session);
-        if ((was_known && client->session.user == NULL) || !cake__may_keep_subscriptions(&client->session))
-            cake__client_close(client);
+    cake__resp_client_t *client = cake__client_of(call);
+    const cake__resp_context_t *context = client->session.context;
+    if (context->access.is_loading && cake__find_file_user(context, name) == NULL)
+        return cake__reject(call, CAKE__USERS_LOADING);
+    const int err = check_password(&client->session, name, password);
+    if (err == CAKE_EUNAUTHENTICATED) {
+        cake__protection_note_failed_login(client);
+        cake__report_denial(call, CAKE__ACL_DENIED_LOGIN, name, cake__slice_str("AUTH"));
+        return cake__reject(call, "WRONGPASS invalid username-password pair or user is disabled.");
     }
-    cake_users_release(old);
+    if (err != 0) {
+        cake__reply_failure(&call->reply, err, NULL);
+        return false;
+    }
+    client->avoids_eviction &=
+        client->session.user != NULL ? cake__may_administer(&client->session) : cake__has_all_rights(&client->session);
+    stop_login_timer(client);
+    return true;
 }
 
 static void run_auth(cake__resp_call_t *call)
 {
     if (call->argc > 3)
         cake__syntax_error(call);
-    else if (call->argc == 2 && cake__client_of(call)->server->context.users == NULL)
+    else if (call->argc == 2 && cake__session_of(call)->context->access.open_user != NULL)
         cake__reply_error(&call->reply, "ERR AUTH <password> called without any password configured for the default "
                                         "user. Are you sure your configuration is correct?");
-    else if (cake__login(call, call->argc == 2 ? cake__slice_str("default") : call->argv[1],
+    else if (cake__login(call, call->argc == 2 ? cake__slice_str(CAKE__ACL_DEFAULT) : call->argv[1],
                          call->argv[call->argc - 1]))
         cake__reply_ok(&call->reply);
 }
 
-/* ---- ACL: users in the words of Redis. NULL stands for the one there is without a file. ---------------------------*/
-
-static const char *commands_of(const cake_user_t *user)
+/* The description has only the fields of CLIENT INFO that a step may read. */
+static void log_denial(const cake__resp_call_t *call, cake__acl_denial_t denial)
 {
-    unsigned rights = user == NULL ? CAKE_MAY_ADMIN : cake_user_rights(user);
-    if ((rights & CAKE_MAY_ADMIN) != 0)
-        return "+@all";
-    if ((rights & CAKE_MAY_WRITE) == 0)
-        return "+@all -@admin -@write";
-    return (rights & CAKE_MAY_READ) != 0 ? "+@all -@admin" : "+@all -@admin -@read";
+    const cake__resp_client_t *client = cake__client_of(call);
+    const cake__session_t *session = &client->session;
+    cake__resp_context_t *context = session->context;
+    const uint64_t now_ms = cake__wall_ms(context->store->env);
+    cake__buf_t text = {.alloc = context->alloc};
+    char addr[CAKE_ADDR_TEXT_MAX];
+    cake_addr_format(&session->peer, addr);
+    cake__put_text(&text, "id=%llu addr=%s name=%s age=%llu db=%u cmd=%s user=%s resp=%u lib-name=%s lib-ver=%s",
+                   (unsigned long long)session->id, addr, session->name,
+                   (unsigned long long)((now_ms - cake__min_u64(now_ms, client->since_ms)) / 1000), session->state.db,
+                   client->last_command == NULL ? "NULL" : client->last_command, cake__user_name(session),
+                   session->protocol, client->library, client->library_version);
+    denial.client = cake__buf_slice(&text);
+    if (text.err == 0)
+        cake__acl_log_add(&context->access.log, context->alloc, &denial, now_ms);
+    cake__buf_free(&text);
 }
 
-static void put_patterns(cake__buf_t *text, const cake_user_t *user, const char *sign)
+/* ---- New users --------------------------------------------------------------------------------------------------- */
+
+/* Returns false if the connection has to close. */
+static bool renew_replicated_user(cake__session_t *session)
 {
-    for (size_t i = 0; i == 0 || (user != NULL && cake_user_prefix(user, i).len > 0); i++) {
-        const cake_slice_t prefix = user == NULL ? NO_KEY : cake_user_prefix(user, i);
-        cake__put_text(text, "%s%s", i == 0 ? "" : " ", sign);
-        cake__put_bytes(text, prefix.data, prefix.len);
-        cake__put_u8(text, '*');
+    const cake__resp_context_t *context = session->context;
+    const cake__acl_user_t *old = session->access.user;
+    const cake__acl_user_t *user = cake__acl_renew(context->access.set, old, &session->access.login);
+    const bool is_hidden = user != NULL && user != cake__find_replicated_user(context, user->name);
+    session->access.user = is_hidden ? NULL : user;
+    if (session->access.user != NULL)
+        return true;
+    if (cake__is_changing_users(session)) { /* The connection closes after the reply. */
+        session->access.user = &cake__acl_nobody;
+        return true;
     }
+    return is_hidden && old->needs_no_password && cake__acl_is_default(old->name); /* The client can still log in. */
 }
 
-static void list_users(cake__resp_call_t *call)
+/* A connection closes if its user is gone, or may no longer receive what it has subscribed to. */
+static void renew_client(cake__resp_client_t *client)
 {
-    const cake_users_t *users = cake__client_of(call)->server->context.users;
-    size_t count = users == NULL ? 1 : cake_users_count(users);
-    cake__buf_t text;
-    cake__buf_init(&text, call->txn->alloc);
-    cake__reply_array(&call->reply, count);
-    for (size_t i = 0; i < count; i++) {
-        const cake_user_t *user = users == NULL ? NULL : cake_users_at(users, i);
-        const char *name = user == NULL ? "default" : cake_user_name(user);
-        if (cake__arg_is(call->argv[1], "users")) {
-            cake__reply_text(&call->reply, name);
-            continue;
-        }
-        cake__put_text(&text, "user %s on %s", name, user == NULL ? "nopass " : "");
-        put_patterns(&text, user, "~");
-        cake__put_u8(&text, ' ');
-        put_patterns(&text, user, "&");
-        cake__put_text(&text, " %s", commands_of(user));
-        cake__reply_buffer(&call->reply, &text);
+    cake__session_t *session = &client->session;
+    bool may_stay = true;
+    if (session->user != NULL) {
+        session->user = cake_users_renew(session->context->users, session->user);
+        may_stay = session->user != NULL;
+    } else if (session->access.user == NULL && session->context->access.open_user != NULL && !session->is_closing) {
+        cake__log_out(session);
+        stop_login_timer(client);
+    } else if (session->access.user != NULL && session->access.user != &cake__acl_superuser) {
+        may_stay = renew_replicated_user(session);
     }
+    client->avoids_eviction &= cake__may_administer(session);
+    if (!may_stay || !cake__may_keep_subscriptions(session))
+        cake__client_close(client);
 }
 
-static void get_user(cake__resp_call_t *call)
+bool cake__users_have_changed(const cake__resp_server_t *server)
 {
-    const cake_users_t *users = cake__client_of(call)->server->context.users;
-    const cake_user_t *user = users == NULL ? NULL : cake_users_find(users, call->argv[2]);
-    const cake__reply_t *reply = &call->reply;
-    cake__buf_t text;
-    if (user == NULL && (users != NULL || !cake__slice_equal(call->argv[2], cake__slice_str("default")))) {
-        cake__reply_null(reply);
-        return;
+    const cake__context_access_t *access = &server->context.access;
+    return server->next_users != NULL ||
+           (access->replica != NULL && (cake__acl_replica_set(access->replica) != access->set ||
+                                        cake__acl_replica_is_loading(access->replica) != access->is_loading));
+}
+
+static void switch_users(cake__resp_server_t *server)
+{
+    cake__resp_context_t *context = &server->context;
+    cake__context_access_t *access = &context->access;
+    cake_users_t *old_file = server->next_users != NULL ? context->users : NULL;
+    cake__acl_set_t *old_set = access->replica != NULL ? access->set : NULL;
+    context->users = server->next_users != NULL ? server->next_users : context->users;
+    server->next_users = NULL;
+    if (access->replica != NULL) {
+        access->set = cake__acl_set_retain(cake__acl_replica_set(access->replica));
+        access->is_loading = cake__acl_replica_is_loading(access->replica);
+        cake__acl_replica_enforce(access->replica, cake__acl_revision(access->set));
     }
-    cake__buf_init(&text, call->txn->alloc);
-    cake__reply_map(reply, 6);
-    cake__reply_text(reply, "flags");
-    cake__reply_set(reply, user == NULL ? 2 : 1);
-    cake__reply_text(reply, "on");
-    if (user == NULL)
-        cake__reply_text(reply, "nopass");
-    cake__reply_text(reply, "passwords");
-    cake__reply_array(reply, 0);
-    cake__reply_pair(reply, "commands", commands_of(user));
-    for (int i = 0; i < 2; i++) {
-        cake__reply_text(reply, i == 0 ? "keys" : "channels");
-        put_patterns(&text, user, i == 0 ? "~" : "&");
-        cake__reply_buffer(reply, &text);
-    }
-    cake__reply_text(reply, "selectors");
-    cake__reply_array(reply, 0);
+    const cake__acl_user_t *user = cake__find_replicated_user(context, cake__slice_str(CAKE__ACL_DEFAULT));
+    access->open_user = user != NULL && user->is_on && user->needs_no_password ? user : NULL;
+    CAKE_LIST_FOR_EACH(link, &context->sessions)
+    renew_client(CAKE_CONTAINER_OF(link, cake__resp_client_t, session.link));
+    cake_users_release(old_file);
+    cake__acl_set_release(old_set);
 }
 
-/* SELECT and the commands of pub/sub check their arguments only when they run. */
-static bool may_use_arguments(cake__resp_call_t *call)
+void cake__users_renew(cake__resp_server_t *server)
 {
-    unsigned db;
-    if (call->command->role == ROLE_SELECT)
-        return cake__arg_db(call, call->argv[1], &db);
-    if (call->command->role == ROLE_PUBLISH)
-        return cake__may_use_channel(call, CAKE_MAY_WRITE, call->argv[1], false);
-    for (size_t i = 1; call->command->role == ROLE_SUBSCRIBE && i < call->argc; i++) {
-        if (!cake__slice_equal(call->argv[i], cake__slice_str(CAKE__INVALIDATIONS)) &&
-            !cake__may_use_channel(call, CAKE_MAY_READ, call->argv[i], call->command->variant == CAKE__PATTERN))
-            return false;
-    }
-    return true;
+    if (cake__users_have_changed(server))
+        switch_users(server);
 }
 
-/* Runs the real checks as the other user, and turns their error into a string. */
-static void reply_rights_of(const cake__resp_call_t *call, const cake_user_t *user, const cake__command_t *command)
+static void on_replica_changed(void *arg)
 {
-    cake__resp_client_t *client = cake__client_of(call);
-    const cake_user_t *own_user = client->session.user;
-    const cake__command_t *own_subcommand = client->session.caller.subcommand;
-    cake__buf_t error = {.alloc = call->txn->alloc};
-    cake__resp_call_t check = *call;
-    check.command = command;
-    check.argv += 3;
-    check.argc -= 3;
-    check.reply.out = &error;
-    client->session.user = user;
-    client->session.caller.subcommand = NULL;
-    const bool is_allowed = (user == NULL || cake__has_rights(&check, client->session.state.db)) &&
-                            cake__subcommand_check(&check) && may_use_arguments(&check);
-    client->session.user = own_user;
-    client->session.caller.subcommand = own_subcommand;
-    const cake_slice_t prefix = cake__slice_str("-NOPERM ");
-    if (error.err != 0)
-        cake__reply_failure(&call->reply, error.err, NULL);
-    else if (is_allowed)
-        cake__reply_ok(&call->reply);
-    else if (cake__slice_has_prefix(cake__buf_slice(&error), prefix))
-        cake__reply_bulk(&call->reply, cake__slice(error.data + prefix.len, error.len - prefix.len - 2));
-    else
-        cake__put_bytes(call->reply.out, error.data, error.len);
-    cake__buf_free(&error);
+    cake__step_request(&((cake__resp_server_t *)arg)->merging);
 }
 
-static void run_dryrun(cake__resp_call_t *call)
+int cake__users_start(cake__resp_server_t *server)
 {
-    const cake_users_t *users = cake__client_of(call)->server->context.users;
-    const cake_user_t *user = users == NULL ? NULL : cake_users_find(users, call->argv[2]);
-    const cake__command_t *command =
-        cake__command_find(&cake__client_of(call)->server->context.runtime.table, call->argv[3]);
-    if (user == NULL && (users != NULL || !cake__slice_equal(call->argv[2], cake__slice_str("default"))))
-        cake__reply_error(&call->reply, "ERR User '%.*s' not found", CAKE__QUOTED(call->argv[2]));
-    else if (command == NULL)
-        cake__reply_error(&call->reply, "ERR Command '%.*s' not found", CAKE__QUOTED(call->argv[3]));
-    else if (!cake__arity_fits(command, call->argc - 3))
-        cake__reply_error(&call->reply, "ERR wrong number of arguments for '%s' command", command->name);
-    else
-        reply_rights_of(call, user, command);
+    cake__context_access_t *access = &server->context.access;
+    access->on_denial = log_denial;
+    const int err = cake__acl_replica_open(server->store, on_replica_changed, server, &access->replica);
+    if (err == 0)
+        switch_users(server);
+    return err;
 }
 
-static void run_genpass(cake__resp_call_t *call)
+void cake__users_stop(cake__resp_server_t *server)
 {
-    cake_env_t *env = cake__client_of(call)->server->store->env;
-    uint8_t digits[PASSWORD_BITS_MAX / 4];
-    int64_t bits = 256;
-    if (call->argc > 3) {
-        cake__syntax_error(call);
-        return;
-    }
-    if (call->argc == 3 && (!cake__resp_integer(call->argv[2], &bits) || bits <= 0 || bits > PASSWORD_BITS_MAX)) {
-        cake__reply_error(&call->reply, "ERR ACL GENPASS requires a number of bits from 1 to %d", PASSWORD_BITS_MAX);
-        return;
-    }
-    const size_t len = (size_t)(bits + 3) / 4;
-    env->ops->random(env, digits, len);
-    for (size_t i = 0; i < len; i++)
-        digits[i] = (uint8_t) "0123456789abcdef"[digits[i] % 16];
-    cake__reply_bulk(&call->reply, cake__slice(digits, len));
-}
-
-static void who_am_i(cake__resp_call_t *call)
-{
-    cake__reply_text(&call->reply, cake__user_name(cake__session_of(call)));
-}
-
-static void refuse_change(cake__resp_call_t *call)
-{
-    cake__reply_error(
-        &call->reply,
-        "ERR users are defined in the --users file: edit it with `datacake user`, then send SIGHUP to the server");
+    cake__acl_replica_close(server->context.access.replica);
+    server->context.access.replica = NULL;
 }
 
 /* clang-format off */
-static const cake__command_t acl_subcommands[] = {
-    {"cat", cake__run_acl_cat, -2, 0, GROUP_SERVER, NO_KEYS,
-     "[category]", "Lists the categories, or the commands of one category."},
-    {"deluser", refuse_change, -3, CMD_ADMIN, GROUP_SERVER, NO_KEYS,
-     "username...", "Fails, because users are defined in a file.", .categories = ACL_ADMIN},
-    {"dryrun", run_dryrun, -4, CMD_ADMIN, GROUP_SERVER, NO_KEYS,
-     "username command [argument...]", "Checks whether a user may run a command.", .categories = ACL_ADMIN},
-    {"genpass", run_genpass, -2, 0, GROUP_SERVER, NO_KEYS, "[bits]", "Returns a random password."},
-    {"getuser", get_user, 3, CMD_ADMIN, GROUP_SERVER, NO_KEYS,
-     "username", "Returns the rights of a user.", .categories = ACL_ADMIN},
-    {"list", list_users, 2, CMD_ADMIN, GROUP_SERVER, NO_KEYS,
-     "", "Lists all users with their rights.", .categories = ACL_ADMIN},
-    {"setuser", refuse_change, -3, CMD_ADMIN, GROUP_SERVER, NO_KEYS,
-     "username [rule...]", "Fails, because users are defined in a file.", .categories = ACL_ADMIN},
-    {"users", list_users, 2, CMD_ADMIN, GROUP_SERVER, NO_KEYS,
-     "", "Lists the names of all users.", .categories = ACL_ADMIN},
-    {"whoami", who_am_i, 2, 0, GROUP_SERVER, NO_KEYS, "", "Returns the user of the connection."},
-    HELP_SUBCOMMAND(GROUP_SERVER),
-    {NULL},
-};
-
 const cake__command_t cake__auth_commands[] = {
-    {"acl", cake__run_subcommand, -2, CMD_ON_LOOP | CMD_SENSITIVE, GROUP_SERVER, NO_KEYS,
-     "", "Inspects users and their rights.", .subcommands = acl_subcommands},
     {"auth", run_auth, -2,
      CMD_ON_LOOP | CMD_PRIVATE | CMD_FAST | CMD_NO_BATCH | CMD_ALLOW_BUSY | CMD_NO_AUTH | CMD_SENSITIVE,
      GROUP_CONNECTION, NO_KEYS,

@@ -2,7 +2,6 @@
 
 #include "resp/session/rights.h"
 #include "resp/commands/registry.h"
-#include "users/users.h"
 #include "resp/server/server.h"
 
 #define REPLIES_MAX (64u << 20)
@@ -18,7 +17,6 @@ typedef struct cake__batch {
     cake__buf_t replies;
     bool has_user;
     char user_name[CAKE_USER_NAME_MAX + 1];
-    cake_user_t superuser; /* A batch without a user runs as this one. The leader grants all rights to an empty name. */
     cake_timer_t timeout;
     cake_deferred_t closed;
     cake_redis_batch_fn fn;
@@ -78,11 +76,11 @@ static void on_batch_timeout(void *client)
     cake__client_close(client);
 }
 
-/* Stores NULL if the server has no users. */
+/* Stores NULL if the batch has no user, and therefore all rights. */
 static int batch_find_user(cake__batch_t *batch, const cake_user_t **out)
 {
     const cake__resp_server_t *server = batch->server;
-    *out = server->context.users == NULL ? NULL : &batch->superuser;
+    *out = NULL;
     if (!batch->has_user)
         return 0;
     *out = server->context.users == NULL ? NULL
@@ -104,6 +102,7 @@ static int batch_start(cake__batch_t *batch)
         return CAKE_ENOMEM;
     client->connection.batch = batch;
     client->session.user = user;
+    client->session.access.user = user == NULL ? &cake__acl_superuser : NULL;
     client->session.state.db = batch->db;
     client->session.in = batch->commands;
     client->session.out.max = REPLIES_MAX;
@@ -195,7 +194,6 @@ int cake_redis_run_async(cake_redis_t *redis, const cake_redis_batch_t *given, c
                              .commands = {.alloc = server->alloc, .max = CAKE__COMMAND_MAX},
                              .replies = {.alloc = server->alloc, .max = REPLIES_MAX},
                              .has_user = from.user != NULL,
-                             .superuser = {.name = {"", 0}, .rights = CAKE_MAY_READ | CAKE_MAY_WRITE | CAKE_MAY_ADMIN},
                              .fn = fn,
                              .is_abandoned = from.is_abandoned,
                              .arg = arg};

@@ -4,7 +4,7 @@
 #include "resp/session/rights.h"
 #include "resp/session/commands.h"
 #include "resp/session/tracking.h"
-#include "resp/server/server.h"
+#include "resp/server/auth.h"
 #include "resp/session/address.h"
 
 static cake__resp_client_t *client_at(cake__list_t *link)
@@ -243,7 +243,6 @@ static bool has_letters(const char *letters, cake_slice_t wanted)
 static bool check_filter_value(cake__resp_call_t *call, client_filter_field_t field, cake_slice_t value)
 {
     static const char *const types[] = {"normal", "pubsub", "master", "primary", "replica", "slave", NULL};
-    const cake_users_t *users = cake__client_of(call)->server->context.users;
     const bool is_age = field == FILTER_MAXAGE || field == FILTER_IDLE;
     const char *name = field == FILTER_ID ? "client-id" : field == FILTER_IDLE ? "idle" : "maxage";
     int64_t number = 0;
@@ -260,8 +259,7 @@ static bool check_filter_value(cake__resp_call_t *call, client_filter_field_t fi
         cake__reply_error(&call->reply, "ERR Unknown flags '%.*s': use N" FLAG_LETTERS, CAKE__QUOTED(value));
     else if (field == FILTER_TYPE && cake__arg_index(value, types) < 0)
         cake__reply_error(&call->reply, "ERR Unknown client type '%.*s'", CAKE__QUOTED(value));
-    else if (field == FILTER_USER &&
-             (users == NULL ? !cake__arg_is(value, "default") : cake_users_find(users, value) == NULL))
+    else if (field == FILTER_USER && !cake__user_exists(cake__session_of(call)->context, value))
         cake__reply_error(&call->reply, "ERR No such user '%.*s'", CAKE__QUOTED(value));
     else
         return true;

@@ -4,11 +4,12 @@
 #include "resp/session/rights.h"
 #include "resp/session/commands.h"
 #include "resp/session/tracking.h"
-#include "resp/server/server.h"
+#include "resp/server/auth.h"
 #include "storage/storage.h"
 #include "resp/session/events.h"
 
 #define EVENTS       "notify-keyspace-events"
+#define PASSWORD     "requirepass"
 #define STREAM_BATCH "stream-node-max-entries"
 #define IMPORT_CLOCK "import-clock-ms"
 #define BAD_EVENTS   "Invalid event class character. Use 'Ag$lshzxeKEtmdn'."
@@ -188,6 +189,8 @@ static const char *set_one(const cake__resp_client_t *client, cake_slice_t name,
     unsigned events;
     int64_t number;
     const int shared = find_shared(client, name);
+    if (cake__arg_is(name, PASSWORD))
+        return "the password changes the users of the cluster, so set it with a command of its own";
     if (shared >= 0)
         return set_shared(client, shared, value, applies);
     if (cake__arg_is(name, "maxmemory-clients"))
@@ -235,7 +238,11 @@ void cake__config_list_shared(const cake__resp_call_t *call, cake__buf_t *body)
 {
     const size_t reply_start = call->reply.out->len;
     cake__resp_call_t check = *call;
-    const bool is_valid = cake__arg_is(call->argv[1], "set") && cake__is_admin(&check) && check_changes(&check);
+    cake__session_t *session = cake__session_of(call);
+    session->access.is_probing = true;
+    const bool is_valid = cake__arg_is(call->argv[1], "set") && cake__has_rights(&check, session->state.db) &&
+                          cake__is_admin(&check) && check_changes(&check);
+    session->access.is_probing = false;
     call->reply.out->len = reply_start;
     for (size_t i = 2; is_valid && i < call->argc; i += 2) {
         const int setting = find_shared(cake__client_of(call), call->argv[i]);
@@ -250,6 +257,10 @@ void cake__config_list_shared(const cake__resp_call_t *call, cake__buf_t *body)
 static void run_set(cake__resp_call_t *call)
 {
     cake__resp_server_t *server = cake__client_of(call)->server;
+    if (call->argc == 4 && cake__arg_is(call->argv[2], PASSWORD)) {
+        cake__set_default_password(call, call->argv[3]);
+        return;
+    }
     if (!check_changes(call))
         return;
     for (size_t i = 2; i < call->argc && !cake__session_of(call)->state.is_in_multi; i += 2) {

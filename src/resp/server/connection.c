@@ -412,7 +412,7 @@ cake__resp_client_t *cake__client_new(cake__resp_server_t *server)
     client->connection.stall_timer = CAKE_TIMER_INIT(on_stall_timer, client);
     cake__buf_init(&client->connection.sent, server->alloc);
     client->session.out.max = client->connection.sent.max = REPLY_MAX;
-    if (server->context.users != NULL)
+    if (cake__needs_auth(&client->session))
         cake__timer_arm_ms(server->store->env, &client->connection.timer, AUTH_TIMEOUT_MS);
 
     cake__list_push_back(&server->context.sessions, &client->session.link);

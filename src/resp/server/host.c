@@ -1,5 +1,5 @@
 /* host.c implements the callbacks through which sessions and modes reach the server (session/context.h). */
-#include "resp/server/server.h"
+#include "resp/server/auth.h"
 
 static void resume(cake__session_t *session)
 {
@@ -58,7 +58,7 @@ static void on_step(cake__resp_context_t *context, cake__step_point_t point)
 
 static bool has_work(const cake__resp_context_t *context)
 {
-    return cake__server_of(context)->next_users != NULL || context->consistent->has_notices;
+    return cake__users_have_changed(cake__server_of(context)) || context->consistent->has_notices;
 }
 
 static void check_closed(cake__resp_context_t *context)

@@ -1,21 +1,36 @@
 /* server.c opens and closes the Redis port. */
 #include "resp/server/server.h"
 
+#include "resp/server/auth.h"
 #include "resp/session/commands.h"
 #include "resp/session/events.h"
 #include "resp/session/multi.h"
 
 #define NAME "datacake.redis"
 
+extern const cake__command_t cake__acl_commands[];
 extern const cake__command_t cake__auth_commands[], cake__client_commands[], cake__config_commands[],
     cake__handshake_commands[], cake__info_commands[], cake__pubsub_commands[], cake__sentinel_commands[],
     cake__subscribe_commands[];
 
 const cake__command_t *const cake__server_commands[] = {
-    cake__pubsub_commands,    cake__channel_commands,  cake__subscribe_commands,  cake__client_commands,
-    cake__eval_commands,      cake__function_commands, cake__info_commands,       cake__level_commands,
-    cake__multi_commands,     cake__auth_commands,     cake__sentinel_commands,   cake__session_commands,
-    cake__handshake_commands, cake__config_commands,   cake__statistics_commands, NULL,
+    cake__pubsub_commands,
+    cake__channel_commands,
+    cake__subscribe_commands,
+    cake__client_commands,
+    cake__eval_commands,
+    cake__function_commands,
+    cake__info_commands,
+    cake__level_commands,
+    cake__multi_commands,
+    cake__auth_commands,
+    cake__sentinel_commands,
+    cake__session_commands,
+    cake__handshake_commands,
+    cake__config_commands,
+    cake__statistics_commands,
+    cake__acl_commands,
+    NULL,
 };
 
 /* ---- closing ------------------------------------------------------------------------------------------------------*/
@@ -71,6 +86,7 @@ static void stop(cake_node_t *node, void *arg, cake_event_fn ended, void *ended_
         cake__listeners_close(&server->listeners, server->store->env, on_listener_closed, server);
     CAKE_LIST_FOR_EACH(link, &server->context.sessions)
     cake__client_close(CAKE_CONTAINER_OF(link, cake__resp_client_t, session.link));
+    cake__users_stop(server);
     cake__sentinel_stop(server);
     cake__mode_check_stop(server);
     cake__sentinel_detach(server);
@@ -99,6 +115,8 @@ static int start(cake_node_t *node, void *arg)
     server->context.addr = server->listeners.addr;
     err = cake__merging_attach(&server->merging);
     if (err == 0)
+        err = cake__users_start(server);
+    if (err == 0)
         err = cake__sentinel_attach(server);
     if (err == 0)
         err = cake__consistent_start(&server->consistent);
@@ -107,6 +125,7 @@ static int start(cake_node_t *node, void *arg)
     if (err == 0)
         err = cake__relay_start(server);
     if (err != 0) {
+        cake__users_stop(server);
         cake__mode_check_stop(server);
         cake__sentinel_detach(server);
         cake__consistent_stop(&server->consistent);

@@ -5,7 +5,7 @@
  *      server.c           opening and closing              host.c         the callbacks of sessions and modes
  *      connection.c       bytes in and out                 batch.h        clients inside the process
  *      dispatch.c         one command                      protection.h   limits on buffers
- *      handshake.c        HELLO, RESET and QUIT            auth.c         AUTH and ACL
+ *      handshake.c        HELLO, RESET and QUIT            auth.h         AUTH and ACL
  *      client_command.c   CLIENT                           config.c       CONFIG
  *      info.c             INFO                             metrics.c      the counters of the C API
  *      subscribe.c        SUBSCRIBE                        pubsub.h       PUBSUB, for the whole cluster
@@ -84,7 +84,7 @@ cake__outcome_t cake__dispatch_next(cake__session_t *session);
 
 /* Returns false after an error reply. */
 bool cake__login(cake__resp_call_t *call, cake_slice_t name, cake_slice_t password);
-/* Switches to server->next_users. Call this function between steps. */
+/* Switches to server->next_users and to the newest replicated users. Call this function between steps. */
 void cake__users_renew(cake__resp_server_t *server);
 
 /* client_command.c */

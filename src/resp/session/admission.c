@@ -17,7 +17,7 @@ bool cake__command_may_run(cake__resp_call_t *call, unsigned db)
                           CAKE__ARGUMENTS_MAX);
         return false;
     }
-    if (session->context->users != NULL && !cake__has_rights(call, db))
+    if (!cake__has_all_rights(session) && !cake__has_rights(call, db))
         return false;
     if (session->protocol < 3 && cake__subscriptions(session) > 0 && !cake__has_flag(call, CMD_ALLOW_SUBSCRIBED) &&
         session->gaps.len == 0) {
@@ -39,7 +39,11 @@ unsigned cake__db_of(const cake__command_t *command, unsigned selected)
 
 bool cake__command_check(cake__resp_call_t *call)
 {
-    return cake__command_may_run(call, cake__session_of(call)->state.db);
+    cake__session_t *session = cake__session_of(call);
+    session->access.is_probing = true;
+    const bool may_run = cake__command_may_run(call, session->state.db);
+    session->access.is_probing = false;
+    return may_run;
 }
 
 /* A transaction on a register may use no other key, and other transactions may use no register. */

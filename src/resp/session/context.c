@@ -19,6 +19,7 @@ int cake__resp_context_init(cake__resp_context_t *context, cake_store_t *store,
     context->store = store;
     context->alloc = store->alloc;
     context->command_lists = command_lists;
+    context->access.open_user = &cake__acl_initial_default;
     context->cached_max = CAKE__CACHED_MAX;
     context->runtime.started_ms = cake__wall_ms(store->env);
     cake__command_table_init(&context->runtime.table);
@@ -46,6 +47,8 @@ void cake__resp_context_free(cake__resp_context_t *context)
             cake__db_free(&context->dbs[i].keys);
     }
     cake_users_release(context->users);
+    cake__acl_set_release(context->access.set);
+    cake__acl_log_clear(&context->access.log, context->alloc);
     cake__slowlog_trim(context, 0);
     cake__cursors_free(&context->runtime.cursors);
     cake__txn_free(&context->txn);

@@ -114,7 +114,8 @@ struct cake__resp_context {
     bool is_closing;
 
     cake__phase_t phase;
-    cake_users_t *users; /* Without users, every client has all rights. */
+    cake_users_t *users; /* The pointer is NULL without a users file. */
+    cake__context_access_t access;
     cake__resp_db_t dbs[CAKE__FUNCTIONS_DB + 1];
     cake__runtime_t runtime;
     cake__interests_t interests;

@@ -1,20 +1,55 @@
-/* rights.h: what the user of a connection may do (datacake/users.h). Names of channels count as keys of its database.
- */
+/* rights.h: what the user of a session may do.
+ *
+ * A user of the users file (datacake/users.h) has rights on databases and key prefixes, and names of channels count as
+ * keys of the selected database. The rules of a replicated user (acl/users.h) refer only to the arguments of a command.
+ * cake__has_rights checks all of those rules, so the other checks let such a user pass. */
 #ifndef CAKE_RESP_SESSION_RIGHTS_H
 #define CAKE_RESP_SESSION_RIGHTS_H
 
 #include "resp/session/context.h"
 
-/* It has to say who it is. */
+#define CAKE__USERS_LOADING "LOADING this node is still fetching the users of the cluster"
+
 static inline bool cake__needs_auth(const cake__session_t *session)
 {
-    return session->context->users != NULL && session->user == NULL;
+    return session->user == NULL && session->access.user == NULL;
+}
+
+static inline bool cake__has_all_rights(const cake__session_t *session)
+{
+    return session->access.user != NULL && session->access.user->is_unrestricted;
 }
 
 static inline const char *cake__user_name(const cake__session_t *session)
 {
-    return session->user == NULL ? "default" : cake_user_name(session->user);
+    if (session->user != NULL)
+        return cake_user_name(session->user);
+    return session->access.user != NULL ? session->access.user->name.data : CAKE__ACL_DEFAULT;
 }
+
+/* Returns the bytes that tell the leader of the consistent databases what the user may do. */
+static inline cake_slice_t cake__user_for_leader(const cake__session_t *session)
+{
+    if (session->user != NULL)
+        return cake__slice_str(cake_user_name(session->user));
+    if (cake__has_all_rights(session))
+        return cake__slice("", 0);
+    /* An empty slice would grant all rights, and no user has the name "?". */
+    const bool has_ticket = session->access.user != NULL && session->access.user->ticket.len > 0;
+    return has_ticket ? session->access.user->ticket : cake__slice_str("?");
+}
+
+/* Returns whether the current command has started a change of users. No check may reject that command anymore. */
+static inline bool cake__is_changing_users(const cake__session_t *session)
+{
+    return session->access.change != NULL && session->access.changing_command == session->state.commands + 1;
+}
+
+/* Gives the session the user of a new connection. */
+void cake__log_out(cake__session_t *session);
+/* Reports a denial for ACL LOG. */
+void cake__report_denial(const cake__resp_call_t *call, cake__acl_reason_t reason, cake_slice_t user,
+                         cake_slice_t object);
 
 bool cake__may_read(const cake__session_t *session, unsigned db, cake_slice_t key);
 bool cake__may_update(const cake__session_t *session, unsigned db, cake_slice_t key);

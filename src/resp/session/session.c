@@ -2,6 +2,7 @@
 
 #include "resp/commands/listing.h"
 #include "resp/session/multi.h"
+#include "resp/session/rights.h"
 #include "resp/session/tracking.h"
 #include "resp/session/caller.h"
 
@@ -50,6 +51,7 @@ void cake__session_init(cake__session_t *session, cake__resp_context_t *context)
     cake__waiter_init(&session->waiter);
     cake__list_init(&session->link);
     cake__list_init(&session->queue_link);
+    cake__log_out(session);
 }
 
 void cake__session_reset(cake__session_t *session)
@@ -57,7 +59,7 @@ void cake__session_reset(cake__session_t *session)
     session->protocol = 2;
     session->state.db = session->state.skips = 0;
     session->name[0] = '\0';
-    session->user = NULL;
+    cake__log_out(session);
     session->is_silent = session->keeps_idle_times = false;
     cake__multi_end(session);
     cake__unwatch(session);
@@ -70,6 +72,7 @@ void cake__session_free(cake__session_t *session)
 {
     cake__session_reset(session);
     cake__waiter_leave(&session->context->waiters, &session->waiter, cake__slice(NULL, 0));
+    cake__acl_change_drop(session->access.change);
     cake__listing_drop(&session->caller.listing);
     for (const cake__mode_t *const *mode = session->context->modes; *mode != NULL; mode++) {
         if ((*mode)->cancel != NULL)

@@ -17,6 +17,7 @@
 #include "resp/blocking/waiters.h"
 #include "resp/commands/args.h"
 #include "resp/commands/subcommand.h"
+#include "resp/session/access.h"
 #include "resp/session/interests.h"
 
 #define CAKE__CLIENT_NAME_MAX 256u
@@ -136,8 +137,10 @@ typedef struct cake__session {
     bool was_deferred;     /* The command has already waited for a write or a lock. */
     bool awaits_nodes;     /* The command runs again when other nodes have responded (server/query.h). */
 
+    cake__session_access_t access;
+
     /* Settings */
-    const cake_user_t *user; /* The user is NULL before AUTH, and if the port has no users. */
+    const cake_user_t *user; /* The user is NULL unless it comes from the users file. */
     unsigned protocol;       /* The version of RESP is 2 or 3. */
     bool is_silent;          /* CLIENT REPLY is off. */
     bool keeps_idle_times;   /* CLIENT NO-TOUCH is on. */

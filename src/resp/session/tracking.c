@@ -254,7 +254,7 @@ static const char *conflict_of(const cake__resp_call_t *call, const cake__tracki
         return "turn tracking off before switching between BCAST, OPTIN and OPTOUT";
     if (session->interests.counts[CAKE__PREFIX] + call->argc / 2 > PREFIXES_MAX)
         return "too many prefixes";
-    return to != NULL && to->user != session->user ? CAKE__FOREIGN_TARGET : NULL;
+    return to != NULL && strcmp(cake__user_name(to), cake__user_name(session)) != 0 ? CAKE__FOREIGN_TARGET : NULL;
 }
 
 static bool overlap(cake__resp_call_t *call, cake_slice_t prefix, cake_slice_t other)

@@ -395,7 +395,7 @@ bool cake__forward_command(cake__resp_call_t *call)
                          .keeps_idle_times = session->keeps_idle_times,
                          .author = session->tracking.is_noloop ? session->id : 0,
                          .script_timeout_ms = (uint64_t)session->context->script_timeout_ms,
-                         .user = cake__slice_str(session->user == NULL ? "" : cake__user_name(session))};
+                         .user = cake__user_for_leader(session)};
     if (call->command->role != ROLE_EXEC) {
         describe_pipeline(call, &item, &buffer, &fairness);
     } else if (is_transaction_consistent(session) &&

@@ -35,9 +35,9 @@ typedef struct cake__item {
     uint64_t author; /* Unless it is 0, this number marks the effects, because the client ignores its own changes. */
     /* This is busy-reply-threshold on the client's node. The leader raises its own time limit to this value. */
     uint64_t script_timeout_ms;
-    uint64_t count;        /* This is the number of commands in the body. */
-    cake_slice_t user;     /* This name is empty if the client has all rights. */
-    cake_slice_t watches;  /* The transaction runs only if none of these keys (cake__key_read_t) has changed. */
+    uint64_t count;       /* This is the number of commands in the body. */
+    cake_slice_t user;    /* The bytes are a name of the users file, a ticket (acl/users.h), or empty for all rights. */
+    cake_slice_t watches; /* The transaction runs only if none of these keys (cake__key_read_t) has changed. */
     cake_slice_t settings; /* The transaction also changes these settings (see CAKE__ITEM_SETTINGS). */
     cake_slice_t resume;
     cake_slice_t body;

@@ -5,11 +5,14 @@
  * Unless the node has a monitor, the only word is the name of the command.
  *
  * A last entry can report how long the whole unit ran on the leader, for the slow log. Its words are an empty name and
- * the nanoseconds as a u64. Older nodes skip that entry, like any command that they do not know. */
+ * the nanoseconds as a u64. Older nodes skip that entry, like any command that they do not know.
+ * A denial for ACL LOG has three words: an empty name, its reason and context as one byte each, and its object. */
 #include "resp/modes/consistent/runner.h"
+#include "resp/session/rights.h"
 
-#define TRACE_MAX   (64u << 10) /* The commands after this many bytes are not reported. */
-#define ERROR_BYTES 16u
+#define TRACE_MAX    (64u << 10) /* The commands after this many bytes are not reported. */
+#define ERROR_BYTES  16u
+#define DENIAL_WORDS 3u
 
 void cake__nested_record(const cake__resp_call_t *call, bool is_rejected, size_t reply_start)
 {
@@ -29,6 +32,33 @@ void cake__nested_record(const cake__resp_call_t *call, bool is_rejected, size_t
     for (size_t i = 0; i < count; i++)
         cake__put_string(&runner->trace,
                          cake__slice(call->argv[i].data, (size_t)cake__min_u64(call->argv[i].len, TRACE_MAX)));
+}
+
+void cake__nested_record_denial(const cake__resp_call_t *call, cake__acl_denial_t denial)
+{
+    cake__buf_t *trace = &cake__runner_of(call)->trace;
+    const uint8_t kind[] = {(uint8_t)denial.reason, (uint8_t)denial.context};
+    if (trace->len >= TRACE_MAX)
+        return;
+    cake__put_u8(trace, true);
+    cake__put_string(trace, cake__slice(NULL, 0));
+    cake__put_varint(trace, DENIAL_WORDS);
+    cake__put_string(trace, cake__slice(NULL, 0));
+    cake__put_string(trace, cake__slice(kind, sizeof kind));
+    cake__put_string(trace,
+                     cake__slice(denial.object.data, (size_t)cake__min_u64(denial.object.len, CAKE__ACL_LOG_TEXT)));
+}
+
+static void replay_denial(const cake__resp_call_t *call, cake__reader_t args)
+{
+    const cake__session_t *session = cake__session_of(call);
+    (void)cake__get_string(&args, 0);
+    const bool has_kind = cake__get_varint(&args) == 2;
+    const unsigned reason = cake__get_u8(&args), context = cake__get_u8(&args);
+    const cake__acl_denial_t denial = {(cake__acl_reason_t)reason, (cake__acl_context_t)context,
+                                       cake__get_string(&args, SIZE_MAX), cake__slice_str(cake__user_name(session))};
+    if (has_kind && reason > CAKE__ACL_ALLOWED && reason < CAKE__ACL_DENIED_LOGIN && context <= CAKE__ACL_IN_SCRIPT)
+        session->context->access.on_denial(call, denial);
 }
 
 void cake__nested_record_duration(cake__runner_t *runner, uint64_t start_ns)
@@ -86,7 +116,10 @@ bool cake__nested_replay(const cake__resp_call_t *call, cake_slice_t trace)
         if (reader.err != 0 || count == 0)
             break;
         if (name.len == 0) {
-            add_duration(context, args);
+            if (count == DENIAL_WORDS)
+                replay_denial(call, args);
+            else
+                add_duration(context, args);
             continue;
         }
         has_failed =

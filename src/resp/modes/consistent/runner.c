@@ -296,13 +296,15 @@ static bool run_for_client(cake__runner_t *runner, const cake__item_t *item)
     bool has_run = true;
     context->script_timeout_ms = (int64_t)cake__max_u64(item->script_timeout_ms, runner->script_timeout_ms);
     runner->script.threshold_ms = item->script_timeout_ms;
-    context->users = item->user.len == 0 ? NULL : runner->users;
-    session->user = context->users == NULL ? NULL : cake_users_find(context->users, item->user);
+    if (item->user.len > 0) {
+        session->access.user = cake__acl_read_ticket(item->user, &runner->ticket_user) ? &runner->ticket_user : NULL;
+        session->user = runner->users == NULL ? NULL : cake_users_find(runner->users, item->user);
+    }
     session->tracking.is_on = item->is_tracked;
     runner->is_monitored = item->is_monitored;
     session->state.blocked_until_ms = waits_until_ms[item->attempt];
     cake__put_bytes(&session->caller.resume, item->resume.data, item->resume.len);
-    if (item->user.len > 0 && session->user == NULL)
+    if (cake__needs_auth(session))
         cake__reply_error(&reply, "NOPERM the leader of the consistent databases does not have the user '%.*s'",
                           CAKE__QUOTED(item->user));
     else if (!context->dbs[item->db].exists)
@@ -314,7 +316,8 @@ static bool run_for_client(cake__runner_t *runner, const cake__item_t *item)
         keep_reply(runner);
     list_uses(runner, CAKE__WATCHED);
     list_uses(runner, CAKE__CACHED);
-    context->users = NULL;
+    session->user = NULL;
+    session->access.user = context->access.open_user;
     return has_run;
 }
 
@@ -576,6 +579,7 @@ cake__runner_t *cake__runner_new(const cake__consistent_t *consistent)
     runner->session.caller.ops = &runner->ops.caller;
     runner->session.out.max = REPLY_MAX;
     runner->context.phase.is_joined = true;
+    runner->context.access.on_denial = cake__nested_record_denial;
     runner->direct.on_expired = on_expired;
     runner->script_timeout_ms = consistent->script_timeout_ms;
     runner->rotation.alloc = consistent->alloc;

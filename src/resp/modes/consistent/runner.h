@@ -21,6 +21,7 @@ typedef struct cake__runner {
     cake__running_script_t script;
     uint64_t script_timeout_ms; /* No item can lower the time limit of scripts below this value. */
     cake_users_t *users;
+    cake__acl_user_t ticket_user; /* The user points into the current item. */
     uint64_t defaults[CAKE__SETTINGS];
     cake__dataset_status_t status;
     size_t loop_budget; /* A unit that needs more operations moves to a worker. Tests lower this limit and the next. */
@@ -96,6 +97,7 @@ uint64_t cake__import_clock_now(const cake__dataset_t *dataset, uint64_t wall_ms
 
 /* nested.c */
 /* Tells the client's node how long the current unit has run, unless that is less than a millisecond. */
+void cake__nested_record_denial(const cake__resp_call_t *call, cake__acl_denial_t denial);
 void cake__nested_record_duration(cake__runner_t *runner, uint64_t start_ns);
 
 /* request_run.c */

@@ -1,0 +1,53 @@
+/* replica.h: this node's copy of the cluster's users, and the changes that this node makes to them.
+ *
+ * A private register orders the changes. Every Redis port also keeps a durable copy of the newest set that it has seen,
+ * and checks logins only against that copy. Logins therefore need no majority, not even after a restart.
+ *
+ *      QUEUED ──> READING ──> WRITING ──> SPREADING ──> DONE
+ *         ^          the register │        until every live Redis port enforces the set and has stored it
+ *         └───────────────────────┘ after a conflict
+ *
+ * A copy never goes back to a lower revision. Nodes publish their revision by gossip, and a node that lags fetches the
+ * set from a peer. Every node also reads the register regularly, which finds a change whose author has crashed.
+ *
+ * A recovery can set the register back. A change therefore starts from the newest set among the register and all live
+ * nodes, and uses the register only for its compare-and-set. Revisions begin with the time of day, so that a change
+ * after a recovery also outranks a lost change that a returning node still has.
+ *
+ * All functions run on the event loop thread. */
+#ifndef CAKE_RESP_ACL_REPLICA_H
+#define CAKE_RESP_ACL_REPLICA_H
+
+#include <datacake/store.h>
+
+#include "resp/acl/rules.h"
+
+#define CAKE__ACL_CHANGES_MAX 256u   /* This many changes can be in progress on one node. */
+#define CAKE__ACL_TIMEOUT_MS  15000u /* A change ends after this time, unless its register call is still running. */
+
+typedef struct cake__acl_replica cake__acl_replica_t;
+typedef struct cake__acl_change cake__acl_change_t;
+
+/* Loads the stored copy, and starts to follow the cluster. `changed` runs whenever the results of the next two
+ * functions may have changed. Returns 0, or an error of cake__acl_set_decode or cake_node_add_service. */
+int cake__acl_replica_open(cake_store_t *store, cake_event_fn changed, void *arg, cake__acl_replica_t **out);
+/* Returns the newest set, without a new reference. */
+cake__acl_set_t *cake__acl_replica_set(const cake__acl_replica_t *replica);
+/* Returns whether the cluster has users although this node has not received any set yet. */
+bool cake__acl_replica_is_loading(const cake__acl_replica_t *replica);
+/* The owner calls this function once all commands that start from now on are checked against this revision. */
+void cake__acl_replica_enforce(cake__acl_replica_t *replica, uint64_t revision);
+/* Ends all callbacks to the owner. The replica may be NULL, and frees itself when its calls have ended. The owner still
+ * has to drop its changes. */
+void cake__acl_replica_close(cake__acl_replica_t *replica);
+
+/* Starts a change with a copy of the edit. `done` runs later, when the change has an outcome. Returns NULL, and an
+ * error in *refusal, if the change cannot start. */
+cake__acl_change_t *cake__acl_change_start(cake__acl_replica_t *replica, const cake__acl_edit_t *edit,
+                                           cake_event_fn done, void *arg, cake__acl_outcome_t *refusal);
+/* Returns NULL while the change is in progress. */
+const cake__acl_outcome_t *cake__acl_change_outcome(const cake__acl_change_t *change);
+/* Gives up a change, which may be NULL. A change that is in progress continues without its callback. */
+void cake__acl_change_drop(cake__acl_change_t *change);
+
+#endif

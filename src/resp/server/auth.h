@@ -1,0 +1,25 @@
+/* auth.h: logins, and the users of the port. auth.c applies new users to the connections, and acl_command.c has ACL. */
+#ifndef CAKE_RESP_SERVER_AUTH_H
+#define CAKE_RESP_SERVER_AUTH_H
+
+#include "resp/server/server.h"
+
+/* Loads the replicated users. Call cake__users_stop even after an error. */
+int cake__users_start(cake__resp_server_t *server);
+void cake__users_stop(cake__resp_server_t *server);
+/* Returns whether cake__users_renew has work. */
+bool cake__users_have_changed(const cake__resp_server_t *server);
+
+/* The next two functions return NULL unless the name stands for this kind of user on this node. */
+const cake_user_t *cake__find_file_user(const cake__resp_context_t *context, cake_slice_t name);
+const cake__acl_user_t *cake__find_replicated_user(const cake__resp_context_t *context, cake_slice_t name);
+
+static inline bool cake__user_exists(const cake__resp_context_t *context, cake_slice_t name)
+{
+    return cake__find_file_user(context, name) != NULL || cake__find_replicated_user(context, name) != NULL;
+}
+
+/* Runs CONFIG SET requirepass. An empty password lets clients work without a login. */
+void cake__set_default_password(cake__resp_call_t *call, cake_slice_t password);
+
+#endif
