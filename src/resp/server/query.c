@@ -138,7 +138,7 @@ void cake__query_accept(cake__resp_server_t *server, cake_rpc_call_t *call, cake
     cake__step_request(&server->merging);
 }
 
-/* A late CLIENT UNBLOCK could end a later command of its target, so a request is dropped once its caller has given up. */
+/* A late CLIENT UNBLOCK could end a later command of its target, so a request that has timed out is dropped. */
 static void answer(cake__resp_server_t *server, const accepted_call_t *entry)
 {
     cake__buf_t response;

@@ -43,7 +43,7 @@ typedef struct cake__query_request {
 typedef int (*cake__query_fn)(struct cake__resp_server *server, cake_slice_t request, cake__buf_t *response);
 
 /* ---- The node of the command, on the event loop ---- */
-/* Returns the new client->query, or NULL after an error reply. The command has to wait if session.awaits_nodes is set. */
+/* Returns the new client->query, or NULL after an error reply. The command waits if session.awaits_nodes is set. */
 cake__query_t *cake__query_start(cake__resp_call_t *call, const cake__query_request_t *request);
 /* Replies with an error that names the absent node, and ends with `consequence`. */
 void cake__query_reply_absence(cake__resp_call_t *call, const char *consequence);

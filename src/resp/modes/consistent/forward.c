@@ -565,8 +565,8 @@ static bool unsubscribes(const cake__resp_call_t *call)
 }
 
 /* The reply to PUBLISH can overtake its message, so UNSUBSCRIBE asks the leader for the number of the latest effects,
- * and asks again until those have arrived. The command then yields once, because messages are delivered after the turns.
- * Returns true if the command may run. */
+ * and asks again until those have arrived. The command then yields once, because messages are delivered after the
+ * turns. Returns true if the command may run. */
 static bool drain_messages(cake__session_t *session)
 {
     cake__consistent_t *consistent = session->context->consistent;
