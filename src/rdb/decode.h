@@ -36,4 +36,7 @@ cake_rdb_type_t cake__rdb_dump_open(cake__rdb_input_t *input, cake_slice_t dump,
 /* Decodes the value of an opened payload. */
 void cake__rdb_dump_decode(cake__rdb_input_t *input, cake_rdb_visit_fn visit, void *arg);
 
+/* Checks the version and the checksum of a payload, and initializes the input with the bytes before them. */
+void cake__rdb_dump_unseal(cake__rdb_input_t *input, cake_slice_t dump, const cake_alloc_t *alloc);
+
 #endif

@@ -10,19 +10,24 @@ void cake__rdb_dump_seal(cake__buf_t *dump, unsigned version)
     cake__put_le(dump, cake__rdb_crc64(0, dump->data, dump->len), CHECKSUM_BYTES);
 }
 
-cake_rdb_type_t cake__rdb_dump_open(cake__rdb_input_t *input, cake_slice_t dump, const cake_alloc_t *alloc)
+void cake__rdb_dump_unseal(cake__rdb_input_t *input, cake_slice_t dump, const cake_alloc_t *alloc)
 {
     cake__rdb_input_init(input, dump, alloc);
     if (dump.len < VERSION_BYTES + CHECKSUM_BYTES || cake__load_le(input->end - CHECKSUM_BYTES, CHECKSUM_BYTES) !=
                                                          cake__rdb_crc64(0, dump.data, dump.len - CHECKSUM_BYTES)) {
         cake__rdb_check(input, CAKE_ECORRUPT);
-        return CAKE_RDB_STRING;
+        return;
     }
     input->end -= VERSION_BYTES + CHECKSUM_BYTES;
     const unsigned version = input->version = (unsigned)cake__load_le(input->end, VERSION_BYTES);
     if (!cake__rdb_is_known_version(version, CAKE_RDB_REDIS) && !cake__rdb_is_known_version(version, CAKE_RDB_VALKEY))
         cake__rdb_fail(input, CAKE_EVERSION, "RDB version %u is not supported; copy the key with commands", version);
-    return cake__rdb_type_of(input, (unsigned)cake__rdb_get_le(input, 1));
+}
+
+cake_rdb_type_t cake__rdb_dump_open(cake__rdb_input_t *input, cake_slice_t dump, const cake_alloc_t *alloc)
+{
+    cake__rdb_dump_unseal(input, dump, alloc);
+    return input->err != 0 ? CAKE_RDB_STRING : cake__rdb_type_of(input, (unsigned)cake__rdb_get_le(input, 1));
 }
 
 void cake__rdb_dump_decode(cake__rdb_input_t *input, cake_rdb_visit_fn visit, void *arg)

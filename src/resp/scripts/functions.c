@@ -12,15 +12,19 @@
 #include <datacake/users.h>
 #include <lauxlib.h>
 
+#include "rdb/decode.h"
+#include "rdb/encode.h"
 #include "resp/scripts/script.h"
 #include "store/frontend.h"
 #include "types/engine/db.h"
 #include "types/engine/direct.h"
 
-#define LIBRARY      "library/"
-#define FUNCTION     "function/"
-#define NAME_LEN_MAX 200u
-#define NAME_RULE    "names must consist of 1 to 200 letters, numbers, or underscores(_)"
+#define LIBRARY       "library/"
+#define FUNCTION      "function/"
+#define EXPANSION_MAX 3u /* The code in a payload may be this many times as long as the payload, or EXPANDED_MIN. */
+#define EXPANDED_MIN  (1u << 20)
+#define NAME_LEN_MAX  200u
+#define NAME_RULE     "names must consist of 1 to 200 letters, numbers, or underscores(_)"
 
 enum { NAME = 1, CALLBACK, FLAGS, DESCRIPTION }; /* A registered function is a table with these fields. */
 
@@ -339,39 +343,55 @@ static bool are_functions_free(lua_State *lua, cake__resp_call_t *call, const re
     return has_some;
 }
 
-static int load_library(lua_State *lua)
+/* Returns false after an error reply. */
+static bool check_library(cake__resp_call_t *call, cake_slice_t code, bool replaces)
 {
-    cake__resp_call_t *call = cake__scripts_in(lua)->call;
-    cake_slice_t code = call->argv[call->argc - 1], name;
+    cake_slice_t name;
     cake__found_t found;
     record_name_t library;
-    bool replaces = call->argc == 4 && cake__arg_is(call->argv[2], "replace");
-    const char *problem =
-        call->argc > 3 && !replaces ? "Unknown option given" : parse_library_name(code, &name, &library);
-    if (problem != NULL) {
+    const char *problem = parse_library_name(code, &name, &library);
+    if (problem != NULL)
         cake__reply_error(&call->reply, "ERR %s", problem);
-        return 0;
-    }
-    if (!replaces && cake__raw_get(call->txn, library.key, &found)) {
+    else if (!replaces && cake__raw_get(call->txn, library.key, &found))
         cake__reply_error(&call->reply, "ERR Library '%.*s' already exists", (int)name.len, (const char *)name.data);
-        return 0;
-    }
-    if (call->db.has_dataset && call->txn->direct->full_disk != NULL) {
+    else if (call->db.has_dataset && call->txn->direct->full_disk != NULL)
         cake__direct_reject_growth(call->txn, call->txn->direct->full_disk);
-        return 0;
-    }
-    if (call->db.has_dataset && call->txn->direct->is_full) {
+    else if (call->db.has_dataset && call->txn->direct->is_full)
         cake__reply_error(&call->reply, CAKE__OVER_MAXMEMORY);
-        return 0;
-    }
+    else
+        return true;
+    return false;
+}
+
+/* Stores a library that has passed check_library, and returns its name. The name is empty after an error reply. */
+static cake_slice_t store_library(lua_State *lua, cake__resp_call_t *call, cake_slice_t code)
+{
+    cake_slice_t name;
+    record_name_t library;
+    const char *problem = parse_library_name(code, &name, &library);
+    CAKE_ASSERT(problem == NULL);
     note_name(lua, name);
     if (!run_library(lua, code) || !are_functions_free(lua, call, &library))
-        return 0;
+        return cake__slice(NULL, 0);
     delete_all(lua, FUNCTION, &library.name);
     cake__raw_put(call->txn, library.key, code);
     for (lua_pushnil(lua); lua_next(lua, -2) != 0; lua_pop(lua, 1))
         cake__raw_put(call->txn, text_at(lua, -2), library.name);
-    cake__reply_bulk(&call->reply, name);
+    return name;
+}
+
+static int load_library(lua_State *lua)
+{
+    cake__resp_call_t *call = cake__scripts_in(lua)->call;
+    const cake_slice_t code = call->argv[call->argc - 1];
+    const bool replaces = call->argc == 4 && cake__arg_is(call->argv[2], "replace");
+    if (call->argc > 3 && !replaces) {
+        cake__reply_error(&call->reply, "ERR Unknown option given");
+    } else if (check_library(call, code, replaces)) {
+        const cake_slice_t name = store_library(lua, call, code);
+        if (name.len > 0)
+            cake__reply_bulk(&call->reply, name);
+    }
     return 0;
 }
 
@@ -533,11 +553,111 @@ static void run_function_flush(cake__resp_call_t *call)
     cake__script_enter(call, CAKE__SCRIPT_FUNCTION, flush_libraries, NULL);
 }
 
+/* ---- FUNCTION DUMP and RESTORE. The payload is that of Redis: the RDB records of the libraries, and a seal. ------- */
+
+static int dump_libraries(lua_State *lua)
+{
+    cake__scripts_t *scripts = cake__scripts_in(lua);
+    const int count = push_libraries(lua, scripts->call, cake__slice_str("*"));
+    cake__buf_clear(&scripts->out);
+    for (int i = 1; i <= count; i++) {
+        lua_rawgeti(lua, -1, i);
+        cake__put_u8(&scripts->out, CAKE__RDB_OP_FUNCTION);
+        cake__rdb_put_string(&scripts->out, text_at(lua, -1));
+        lua_pop(lua, 1);
+    }
+    cake__rdb_dump_seal(&scripts->out, CAKE__RDB_VERSION_REDIS_7_0);
+    if (scripts->out.err != 0)
+        cake__script_abort(lua, CAKE__SCRIPT_NO_MEMORY);
+    cake__reply_bulk(&scripts->call->reply, cake__buf_slice(&scripts->out));
+    return 0;
+}
+
+static void run_function_dump(cake__resp_call_t *call)
+{
+    cake__script_enter(call, CAKE__SCRIPT_FUNCTION, dump_libraries, NULL);
+}
+
+/* Pushes a list of the code in a payload, and returns its length, or -1 if the payload is refused. The input owns no
+ * memory, so a Lua error may unwind through this function. */
+static int push_payload(lua_State *lua, cake_slice_t payload)
+{
+    cake__scripts_t *scripts = cake__scripts_in(lua);
+    uint64_t room = cake__max_u64(EXPANDED_MIN, EXPANSION_MAX * (uint64_t)payload.len);
+    cake__rdb_input_t input;
+    int count = 0;
+    cake__rdb_dump_unseal(&input, payload, scripts->alloc);
+    lua_newtable(lua);
+    while (input.err == 0 && input.at < input.end) {
+        const bool is_library = cake__rdb_get_le(&input, 1) == CAKE__RDB_OP_FUNCTION;
+        const cake__rdb_stored_t stored = cake__rdb_get_stored(&input);
+        cake__rdb_source_t source;
+        if (!is_library || input.err != 0 || stored.len > room)
+            return -1;
+        room -= stored.len;
+        cake__rdb_source_open(&source, stored);
+        cake__buf_clear(&scripts->out);
+        push_text(lua, cake__rdb_take_string(&input, &source, stored.len, &scripts->out));
+        lua_rawseti(lua, -2, ++count);
+    }
+    return input.err == 0 ? count : -1;
+}
+
+static cake_slice_t push_code(lua_State *lua, int list, int position)
+{
+    lua_settop(lua, list);
+    lua_rawgeti(lua, list, position);
+    return text_at(lua, -1);
+}
+
+static int restore_libraries(lua_State *lua)
+{
+    enum { POLICY_APPEND, POLICY_REPLACE, POLICY_FLUSH };
+    static const char *const policies[] = {"append", "replace", "flush", NULL};
+    cake__resp_call_t *call = cake__scripts_in(lua)->call;
+    const int policy = call->argc == 3 ? POLICY_APPEND : cake__arg_index(call->argv[3], policies);
+    if (policy < 0 || call->argc > 4) {
+        cake__reply_error(&call->reply,
+                          "ERR Wrong restore policy given, value should be either FLUSH, APPEND or REPLACE.");
+        return 0;
+    }
+    const int count = push_payload(lua, call->argv[2]), list = lua_gettop(lua);
+    if (count < 0) {
+        cake__reply_error(&call->reply,
+                          "ERR DUMP payload version or checksum are wrong, or its libraries are damaged or too large");
+        return 0;
+    }
+    for (int i = 1; i <= count; i++) {
+        if (!check_library(call, push_code(lua, list, i), policy != POLICY_APPEND))
+            return 0;
+    }
+    if (policy == POLICY_FLUSH) {
+        delete_all(lua, FUNCTION, NULL);
+        delete_all(lua, LIBRARY, NULL);
+    }
+    for (int i = 1; i <= count; i++) {
+        if (store_library(lua, call, push_code(lua, list, i)).len == 0) {
+            cake__txn_refuse(call->txn,
+                             "a library fails to load, or one of its functions already exists; nothing was restored");
+            return 0;
+        }
+    }
+    cake__reply_ok(&call->reply);
+    return 0;
+}
+
+static void run_function_restore(cake__resp_call_t *call)
+{
+    cake__script_enter(call, CAKE__SCRIPT_FUNCTION, restore_libraries, NULL);
+}
+
+/* ---- The commands ------------------------------------------------------------------------------------------------ */
+
 static void run_function_help(cake__resp_call_t *call)
 {
     cake__script_help(call, "FUNCTION <subcommand> [<arg> ...]. Subcommands are:\nLOAD [REPLACE] <code>\n"
                             "DELETE <library>\nLIST [LIBRARYNAME <pattern>] [WITHCODE]\nSTATS\n"
-                            "FLUSH [ASYNC|SYNC]\nKILL");
+                            "FLUSH [ASYNC|SYNC]\nKILL\nDUMP\nRESTORE <payload> [FLUSH|APPEND|REPLACE]");
 }
 
 static void run_function(cake__resp_call_t *call)
@@ -554,6 +674,7 @@ static void run_function(cake__resp_call_t *call)
 static const cake__command_t function_subcommands[] = {
     {"delete", run_function_delete, 3, CMD_ADMIN, GROUP_SCRIPTING, NO_KEYS,
      "library", "Deletes a library.", .categories = ACL_WRITE | ACL_SCRIPTING},
+    {"dump", run_function_dump, 2, 0, GROUP_SCRIPTING, NO_KEYS, "", "Serializes all libraries."},
     {"flush", run_function_flush, -2, CMD_ADMIN, GROUP_SCRIPTING, NO_KEYS,
      "[ASYNC|SYNC]", "Deletes all libraries.", .categories = ACL_WRITE | ACL_SCRIPTING},
     {"kill", cake__run_script_kill, 2, CMD_ADMIN, GROUP_SCRIPTING, NO_KEYS,
@@ -562,6 +683,8 @@ static const cake__command_t function_subcommands[] = {
      "[LIBRARYNAME pattern] [WITHCODE]", "Lists libraries and their functions."},
     {"load", run_function_load, -3, CMD_ADMIN, GROUP_SCRIPTING, NO_KEYS,
      "[REPLACE] code", "Stores a library.", .categories = ACL_WRITE | ACL_SCRIPTING},
+    {"restore", run_function_restore, -3, CMD_ADMIN, GROUP_SCRIPTING, NO_KEYS,
+     "payload [FLUSH|APPEND|REPLACE]", "Stores the libraries of a dump.", .categories = ACL_WRITE | ACL_SCRIPTING},
     {"stats", run_function_stats, 2, 0, GROUP_SCRIPTING, NO_KEYS, "", "Counts libraries and functions."},
     {"help", run_function_help, 2, CMD_ADMIN, GROUP_SCRIPTING, NO_KEYS, "", "Lists the subcommands."},
     {NULL},
@@ -576,7 +699,7 @@ const cake__command_t cake__function_commands[] = {
     {"function", run_function, -2, CMD_MAY_WRITE | CMD_INDIRECT | CMD_NO_SCRIPT | CMD_OWN_DISPATCH, GROUP_SCRIPTING,
      NO_KEYS,
      "", "Manages libraries of functions.", .role = ROLE_FUNCTION, .subcommands = function_subcommands,
-     .doc_right = "admin (`LIST`, `STATS`: any user)"},
+     .doc_right = "admin (`DUMP`, `LIST`, `STATS`: any user)"},
     {NULL},
 };
 /* clang-format on */
