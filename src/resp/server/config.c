@@ -8,12 +8,13 @@
 #include "storage/storage.h"
 #include "resp/session/events.h"
 
-#define EVENTS       "notify-keyspace-events"
-#define PASSWORD     "requirepass"
-#define STREAM_BATCH "stream-node-max-entries"
-#define IMPORT_CLOCK "import-clock-ms"
-#define BAD_EVENTS   "Invalid event class character. Use 'Ag$lshzxeKEtmdn'."
-#define VALUE_TEXT   CAKE_ADDR_TEXT_MAX
+#define EVENTS        "notify-keyspace-events"
+#define PASSWORD      "requirepass"
+#define STREAM_BATCH  "stream-node-max-entries"
+#define IMPORT_CLOCK  "import-clock-ms"
+#define BAD_EVENTS    "Invalid event class character. Use 'Ag$lshzxeKEtmdn'."
+#define OUTPUT_LIMITS "client-output-buffer-limit"
+#define VALUE_TEXT    CAKE__OUTPUT_LIMITS_TEXT
 
 typedef struct setting {
     const char *name;
@@ -22,7 +23,7 @@ typedef struct setting {
     int64_t least, most;
 } setting_t;
 
-enum { SETTINGS = 25 };
+enum { SETTINGS = 29 };
 
 static void list_settings(const cake__resp_client_t *client, setting_t out[SETTINGS])
 {
@@ -42,6 +43,9 @@ static void list_settings(const cake__resp_client_t *client, setting_t out[SETTI
         {.name = STREAM_BATCH},
         {.name = "maxmemory-policy"},
         {.name = "bind"},
+        {.name = OUTPUT_LIMITS},
+        {.name = "unixsocket"},
+        {.name = "unixsocketperm"},
         {"slowlog-log-slower-than", "", &server->context.statistics.slow_us, -1, INT64_MAX},
         {"slowlog-max-len", "", &server->context.statistics.slow_max, 0, 100000},
         {"tracking-table-max-keys", "", &server->context.cached_max, 1, CAKE__CACHED_MAX},
@@ -49,11 +53,12 @@ static void list_settings(const cake__resp_client_t *client, setting_t out[SETTI
         {"busy-reply-threshold", "", &server->context.script_timeout_ms, 1, CAKE_REDIS_SCRIPT_TIMEOUT_MAX_MS},
         {.name = "appendonly", .value = "no"},
         {.name = "save"},
-        {.name = "timeout", .value = "0"},
+        {"timeout", "", &server->protection.idle_timeout_s, 0, INT32_MAX},
         {.name = "tcp-keepalive", .value = "60"},
         {.name = "replicaof"},
         {.name = "slaveof"},
         {.name = "replica-read-only", .value = "no"},
+        {.name = "hash-max-listpack-entries", .value = "0"}, /* No hash is stored as a listpack. */
         {.name = "cluster-enabled", .value = "no"},
     };
     const uint64_t numbers[] = {server->max_clients, server->context.addr.port, server->store->options.max_value_bytes,
@@ -64,7 +69,11 @@ static void list_settings(const cake__resp_client_t *client, setting_t out[SETTI
     for (size_t i = 0; i < CAKE_COUNT_OF(numbers); i++)
         snprintf(out[1 + i].value, VALUE_TEXT, "%llu", (unsigned long long)numbers[i]);
     snprintf(out[1 + CAKE_COUNT_OF(numbers)].value, VALUE_TEXT, "%s", of_db.eviction_policy);
-    cake__format_ip(&server->context.addr, out[2 + CAKE_COUNT_OF(numbers)].value);
+    if (server->context.addr.family != 0)
+        cake__format_ip(&server->context.addr, out[2 + CAKE_COUNT_OF(numbers)].value);
+    cake__output_limits_format(&server->protection.output_limits, out[3 + CAKE_COUNT_OF(numbers)].value);
+    snprintf(out[4 + CAKE_COUNT_OF(numbers)].value, VALUE_TEXT, "%s", server->listeners.socket_path);
+    snprintf(out[5 + CAKE_COUNT_OF(numbers)].value, VALUE_TEXT, "%o", server->listeners.socket_mode);
     for (size_t i = 0; i < SETTINGS; i++)
         if (out[i].number != NULL)
             snprintf(out[i].value, VALUE_TEXT, "%lld", (long long)*out[i].number);
@@ -105,22 +114,6 @@ static bool is_tuning(cake_slice_t name)
     return false;
 }
 
-/* Accepts the units of Redis: k, m and g are powers of 1000, and kb, mb and gb are powers of 1024. */
-static bool read_bytes(cake_slice_t text, uint64_t *bytes)
-{
-    static const char *const units[] = {"", "b", "k", "kb", "m", "mb", "g", "gb", NULL};
-    static const uint64_t factors[] = {1, 1, 1000, 1u << 10, 1000000, 1u << 20, 1000000000, 1u << 30};
-    const char *letters = text.data;
-    size_t digits = 0;
-    int64_t number;
-    while (digits < text.len && letters[digits] >= '0' && letters[digits] <= '9')
-        digits++;
-    if (!cake__resp_integer(cake__slice(letters, digits), &number))
-        return false;
-    const int unit = cake__arg_index(cake__slice(letters + digits, text.len - digits), units);
-    return unit >= 0 && !__builtin_mul_overflow((uint64_t)number, factors[unit], bytes);
-}
-
 /* Returns which setting of the consistent databases has this name, or -1. */
 static int find_shared(const cake__resp_client_t *client, cake_slice_t name)
 {
@@ -136,12 +129,13 @@ static const char *read_shared(int setting, cake_slice_t text, uint64_t *value)
     const int policy = cake__arg_index(text, cake__eviction_policies);
     unsigned events = 0;
     if (setting == (int)CAKE__SETTING_IMPORT_CLOCK)
-        return read_bytes(text, value) ? NULL : "argument must be a Unix time in milliseconds, or 0";
+        return cake__parse_size(text, value) ? NULL : "argument must be a Unix time in milliseconds, or 0";
     if (setting == CAKE__SETTING_MAX_MEMORY)
-        return read_bytes(text, value) ? NULL : "argument must be a memory value";
+        return cake__parse_size(text, value) ? NULL : "argument must be a memory value";
     if (setting == CAKE__SETTING_STREAM_BATCH)
-        return read_bytes(text, value) && *value <= UINT32_MAX ? NULL
-                                                               : "argument must be an integer within the allowed range";
+        return cake__parse_size(text, value) && *value <= UINT32_MAX
+                   ? NULL
+                   : "argument must be an integer within the allowed range";
     if (setting == CAKE__SETTING_EVENTS && !cake__events_read(text, &events))
         return BAD_EVENTS;
     *value = setting == CAKE__SETTING_EVENTS ? events : (uint64_t)policy;
@@ -171,7 +165,7 @@ static const char *set_client_memory(cake__resp_server_t *server, cake_slice_t t
 {
     const bool is_percentage = text.len > 0 && ((const char *)text.data)[text.len - 1] == '%';
     uint64_t value;
-    if (!read_bytes(cake__slice(text.data, text.len - is_percentage), &value))
+    if (!cake__parse_size(cake__slice(text.data, text.len - is_percentage), &value))
         return "argument must be a memory or percent value";
     if (is_percentage && value > 100)
         return "percentage argument must be less or equal to 100";
@@ -195,6 +189,10 @@ static const char *set_one(const cake__resp_client_t *client, cake_slice_t name,
         return set_shared(client, shared, value, applies);
     if (cake__arg_is(name, "maxmemory-clients"))
         return set_client_memory(server, value, applies);
+    if (cake__arg_is(name, OUTPUT_LIMITS)) {
+        cake__output_limits_t copy = server->protection.output_limits;
+        return cake__output_limits_parse(value, applies ? &server->protection.output_limits : &copy);
+    }
     if (cake__arg_is(name, EVENTS)) {
         if (!cake__events_read(value, &events))
             return BAD_EVENTS;
@@ -274,6 +272,7 @@ static void run_set(cake__resp_call_t *call)
     for (size_t i = 2; i < call->argc; i += 2)
         (void)set_one(cake__client_of(call), call->argv[i], call->argv[i + 1], true);
     cake__slowlog_trim(&server->context, (uint64_t)server->context.statistics.slow_max);
+    cake__protection_review(server);
     cake__tracking_trim(&server->context);
     cake__reply_ok(&call->reply);
 }
