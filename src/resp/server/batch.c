@@ -10,7 +10,7 @@
 typedef struct cake__batch {
     cake_post_t post;
     cake__resp_server_t *server;
-    cake__resp_client_t *client; /* This is NULL until the event loop thread has started the batch. */
+    cake__resp_client_t *client; /* The client is NULL until the event loop thread has started the batch. */
     unsigned db;
     size_t count;
     cake__buf_t commands; /* The client takes this buffer over. */

@@ -32,7 +32,7 @@ typedef struct cake__resp_client {
     cake__consistent_session_t consistent;
     struct cake__resp_server *server;
 
-    /* These members have the same owner as the session. */
+    /* The next group of members has the same owner as the session. */
     struct cake__query *query; /* The command collects the responses of other nodes here (query.h). */
     uint64_t unblocked_until;  /* CLIENT UNBLOCK ends the first command that blocks, up to this number from 1 on. */
     bool is_unblocked_with_error;

@@ -1,4 +1,4 @@
-/* CLIENT: what connections say of themselves, and what an operator does with them. */
+/* client_command.c implements the CLIENT command. */
 #include <stdio.h>
 
 #include "resp/session/rights.h"
@@ -75,7 +75,7 @@ static void run_switch(cake__resp_call_t *call)
     cake__reply_ok(&call->reply);
 }
 
-/* ---- descriptions -------------------------------------------------------------------------------------------------*/
+/* ---- Descriptions ------------------------------------------------------------------------------------------------ */
 
 #define FLAG_LETTERS "OPxbtRBdUeT"
 
@@ -191,7 +191,7 @@ typedef enum client_filter_field {
 typedef struct client_filter {
     client_filter_field_t field;
     bool is_negated;
-    size_t value; /* This is the position of the value. ID accepts several values. */
+    size_t value; /* The value is the argument at this position. ID accepts several values. */
     size_t end;   /* The next filter starts at this position. */
 } client_filter_t;
 
@@ -266,7 +266,7 @@ static bool check_filter_value(cake__resp_call_t *call, client_filter_field_t fi
     return false;
 }
 
-/* Replies with an error, and returns false, unless all words after the subcommand are valid filters. */
+/* Replies with an error, and returns false, unless all arguments after the subcommand are valid filters. */
 static bool are_filters(cake__resp_call_t *call)
 {
     const client_request_t request = request_of(call);

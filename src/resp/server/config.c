@@ -19,7 +19,7 @@
 typedef struct setting {
     const char *name;
     char value[VALUE_TEXT];
-    int64_t *number; /* NULL: CONFIG SET does not change it, */
+    int64_t *number; /* If the pointer is NULL, CONFIG SET cannot change the setting. */
     int64_t least, most;
 } setting_t;
 
@@ -96,7 +96,7 @@ static void run_get(cake__resp_call_t *call)
             cake__reply_pair(&call->reply, settings[i].name, settings[i].value);
 }
 
-/* These settings tune the internals of Redis. No client can observe them, so every value is already in effect. */
+/* Some settings tune the internals of Redis. No client can observe them, so every value is already in effect. */
 static bool is_tuning(cake_slice_t name)
 {
     static const char *const patterns[] = {"*-max-listpack-*",

@@ -1,19 +1,19 @@
-/* The bytes of connections, and their beginning and end. */
+/* connection.c accepts and closes connections, and moves bytes between their streams and their sessions. */
 #include "resp/server/batch.h"
 #include "resp/session/rights.h"
 #include "resp/server/server.h"
 #include "store/histogram.h"
 
-#define READ_BYTES          16384u      /* bytes to read at a time, at least */
-#define KEPT_MAX            (64u << 10) /* of a buffer that is empty */
-#define AHEAD_MAX           (1u << 20)  /* bytes that are read ahead of the commands */
-#define UNAUTHENTICATED_MAX (1u << 18)  /* the same before AUTH */
-#define REPLY_MAX           (1u << 30)  /* of one command: its client is cut */
-#define AUTH_TIMEOUT_MS     60000u      /* for AUTH */
+#define READ_BYTES          16384u      /* A read has room for about this many bytes, or more. */
+#define KEPT_MAX            (64u << 10) /* An idle client keeps a buffer of at most this size. */
+#define AHEAD_MAX           (1u << 20)  /* The connection reads this far ahead of the commands. */
+#define UNAUTHENTICATED_MAX (1u << 18)  /* Before AUTH, it reads only this far ahead. */
+#define REPLY_MAX           (1u << 30)  /* A larger reply disconnects its client. */
+#define AUTH_TIMEOUT_MS     60000u      /* A client has this much time to log in. */
 #define STALL_MS            10000u
-#define REJECTIONS_MAX      64u    /* that are told at a time that there are too many; others are just closed */
-#define WAIT_SLICE_MS       60000u /* the time of day may jump */
-#define REPLICAS_MS         20u    /* between looks at what replicas have got by catching up */
+#define REJECTIONS_MAX      64u    /* So many surplus clients get an error. Others are just closed. */
+#define WAIT_SLICE_MS       60000u /* A blocked client rereads the wall clock, which may jump. */
+#define REPLICAS_MS         20u    /* WAIT checks this often for replicas that have caught up. */
 
 static const cake_env_ops_t *ops_of(const cake__resp_client_t *client)
 {
@@ -65,7 +65,7 @@ static void record_latency(cake__resp_client_t *client)
         client->connection.arrived_ns = 0;
 }
 
-/* ---- out ----------------------------------------------------------------------------------------------------------*/
+/* ---- Output ------------------------------------------------------------------------------------------------------ */
 
 /* A reply that was discarded leaves a large buffer behind, which the client's other replies must not keep in memory. */
 static void shrink_replies(cake__buf_t *out)
@@ -117,14 +117,15 @@ static void on_sent(void *arg, int err)
     cake__client_resume(client);
 }
 
-/* ---- in -----------------------------------------------------------------------------------------------------------*/
+/* ---- Input ------------------------------------------------------------------------------------------------------- */
 
 static bool is_read_by_step(const cake__resp_client_t *client)
 {
     return client->session.status == CAKE__SESSION_RUNNING && client->server->context.phase.is_reading;
 }
 
-/* Many clients send a whole pipeline before they read: while answers wait for that, we take much more of it. */
+/* Many clients send a whole pipeline before they read. The connection therefore reads much further ahead while replies
+ * are backed up. */
 static bool wants_bytes(const cake__resp_client_t *client)
 {
     if (is_read_by_step(client))
@@ -169,7 +170,7 @@ static void on_stall_timer(void *arg)
     watch_for_stall(client);
 }
 
-/* Room grows with what has arrived, whatever length is announced. */
+/* The buffer grows with the bytes that have arrived, not with the length that a command announces. */
 static void on_buffer(void *arg, void **data, size_t *size)
 {
     cake__resp_client_t *client = arg;
@@ -208,7 +209,8 @@ static void on_read(void *arg, void *data, intptr_t len)
     cake__client_resume(client);
 }
 
-/* What is left moves to the front only when that is less than what was done: else long pipelines would take ages. */
+/* The remaining input moves to the front only if it is shorter than the consumed input. Otherwise a long pipeline would
+ * take quadratic time. */
 static void compact_input(cake__resp_client_t *client)
 {
     size_t left = client->session.in.len - client->session.state.offset;
@@ -223,7 +225,7 @@ static void compact_input(cake__resp_client_t *client)
         cake__resp_free(&client->session.request);
 }
 
-/* ---- turns --------------------------------------------------------------------------------------------------------*/
+/* ---- Turns ------------------------------------------------------------------------------------------------------- */
 
 void cake__client_wake(cake__resp_client_t *client)
 {
@@ -261,7 +263,8 @@ static void on_timer(void *arg)
     cake__client_wake(client);
 }
 
-/* Who sends WAIT behind its writes gets all answers in one piece, unless that takes longer than REPLICAS_MS. */
+/* A client that pipelines WAIT after its writes gets all replies together, unless that takes longer than REPLICAS_MS.
+ * */
 static bool delays_replies(const cake__resp_client_t *client)
 {
     cake_slice_t args[CAKE__RESP_PEEKED];
@@ -352,7 +355,7 @@ void cake__client_resume(cake__resp_client_t *client)
     }
 }
 
-/* ---- beginning and end --------------------------------------------------------------------------------------------*/
+/* ---- Lifetime ---------------------------------------------------------------------------------------------------- */
 
 void cake__client_free(cake__resp_client_t *client)
 {
@@ -429,8 +432,9 @@ void cake__client_accept(void *arg, cake_stream_t *stream)
     cake_addr_t peer;
     ops->stream_peer(stream, &peer);
     const bool is_socket = peer.family == 0 && server->listeners.socket != NULL;
-    cake_tls_t *tls = is_socket ? NULL : server->tls;         /* A Unix socket does not use TLS. */
-    size_t rejections_max = tls == NULL ? REJECTIONS_MAX : 0; /* a handshake could take any time */
+    cake_tls_t *tls = is_socket ? NULL : server->tls; /* A Unix socket does not use TLS. */
+    /* A TLS handshake could take any time, so surplus TLS clients get no error. */
+    size_t rejections_max = tls == NULL ? REJECTIONS_MAX : 0;
     bool is_taken = server->ended == NULL && server->context.by_id.count < server->max_clients + rejections_max &&
                     (tls == NULL || ops->stream_secure(stream, tls) == 0);
     cake__resp_client_t *client = is_taken ? cake__client_new(server) : NULL;

@@ -1,4 +1,4 @@
-/* What tools ask about the server: INFO, ROLE, LATENCY. A figure that this node does not have is left out. */
+/* info.c implements INFO, MEMORY, ROLE and LATENCY. INFO omits the fields for which this node has no value. */
 #include "resp/session/rights.h"
 #include "resp/session/commands.h"
 #include "resp/commands/keys.h"
@@ -148,7 +148,8 @@ static void put_stats(cake__buf_t *text, const cake__session_t *caller)
     cake__info_put(text, "total_error_replies", server->context.statistics.errors);
 }
 
-/* Other nodes are no replicas as Redis has them: clients would take them for read-only, and look for their ports. */
+/* The other nodes are not listed as replicas, because clients would treat them as read-only and look for their ports.
+ * */
 static void put_role(cake__buf_t *text, const cake__session_t *caller)
 {
     cake__put_text(text, "role:master\r\nconnected_slaves:0\r\nmaster_failover_state:no-failover\r\n");
@@ -283,7 +284,7 @@ static void run_info(cake__resp_call_t *call)
     cake__reply_verbatim(&call->reply, &text);
 }
 
-/* Within a step: it looks at nothing that is the loop's. */
+/* The subcommand runs in a step, so it reads nothing that belongs to the event loop. */
 static void run_memory_stats(cake__resp_call_t *call)
 {
     const cake__resp_context_t *context = cake__session_of(call)->context;

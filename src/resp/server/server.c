@@ -33,7 +33,7 @@ const cake__command_t *const cake__server_commands[] = {
     NULL,
 };
 
-/* ---- closing ------------------------------------------------------------------------------------------------------*/
+/* ---- Closing ----------------------------------------------------------------------------------------------------- */
 
 static void free_server(cake__resp_server_t *server)
 {
@@ -95,7 +95,7 @@ static void stop(cake_node_t *node, void *arg, cake_event_fn ended, void *ended_
     cake__relay_stop(server);
 }
 
-/* ---- opening ------------------------------------------------------------------------------------------------------*/
+/* ---- Opening ----------------------------------------------------------------------------------------------------- */
 
 static void do_nothing(void *arg)
 {
@@ -224,7 +224,7 @@ static cake__resp_server_t *new_server(cake_store_t *store)
 
 typedef struct {
     cake__resp_server_t *server;
-    bool is_added; /* then the node frees it, and may have done so already */
+    bool is_added; /* The node now frees the server, and may have done so already. */
 } opening_t;
 
 static int open_on_loop(void *arg)
@@ -261,7 +261,7 @@ int cake_redis_open(cake_store_t *store, const cake_redis_options_t *given, cake
     return err;
 }
 
-/* ---- while it runs ------------------------------------------------------------------------------------------------*/
+/* ---- While the port is open -------------------------------------------------------------------------------------- */
 
 typedef struct {
     cake__resp_server_t *server;
@@ -269,7 +269,7 @@ typedef struct {
     cake_tls_t *tls;
 } renewal_t;
 
-/* Leaves in it what is to be released. */
+/* Swaps the users or the certificate, and leaves the old ones in the argument for the caller to release. */
 static int renew(void *arg)
 {
     renewal_t *renewal = arg;

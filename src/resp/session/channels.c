@@ -3,7 +3,7 @@
 #include "resp/session/rights.h"
 #include "resp/session/tracking.h"
 
-#define MESSAGES_KEPT (1u << 20) /* bytes */
+#define MESSAGES_KEPT (1u << 20) /* An empty buffer of messages keeps at most this capacity. */
 
 bool cake__has_subscribers(const cake__resp_context_t *context)
 {
@@ -11,7 +11,7 @@ bool cake__has_subscribers(const cake__resp_context_t *context)
     return counts[CAKE__CHANNEL] + counts[CAKE__PATTERN] + counts[CAKE__SHARD] > 0;
 }
 
-/* ---- messages -----------------------------------------------------------------------------------------------------*/
+/* ---- Messages ---------------------------------------------------------------------------------------------------- */
 
 static bool may_receive(const cake__session_t *session, const cake__message_t *message)
 {
@@ -55,7 +55,7 @@ static size_t reach_topic(cake__topic_t *topic, const cake__message_t *message, 
     return count;
 }
 
-/* How many subscriptions it is for. */
+/* Returns the number of subscriptions that match the message. */
 static size_t reach(cake__resp_context_t *context, const cake__message_t *message, bool delivers)
 {
     cake__list_t *patterns = &context->interests.topics[CAKE__PATTERN];
@@ -122,7 +122,7 @@ void cake__messages_flush(cake__resp_context_t *context)
     cake__buf_clear(&context->messages);
 }
 
-/* ---- commands -----------------------------------------------------------------------------------------------------*/
+/* ---- Commands ---------------------------------------------------------------------------------------------------- */
 
 static void run_publish(cake__resp_call_t *call)
 {

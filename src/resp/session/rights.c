@@ -110,7 +110,7 @@ bool cake__is_admin(cake__resp_call_t *call)
     return cake__may_administer(cake__session_of(call)) || refuse_command(call);
 }
 
-/* What all that fits a pattern begins with. */
+/* Returns the prefix that all matches of a pattern share. */
 static cake_slice_t beginning_of(cake_slice_t pattern)
 {
     size_t len = 0;
@@ -137,7 +137,7 @@ bool cake__may_use_channel(cake__resp_call_t *call, unsigned rights, cake_slice_
     return refuse(call, CAKE__ACL_DENIED_CHANNEL, name);
 }
 
-/* ---- commands -----------------------------------------------------------------------------------------------------*/
+/* ---- Commands ---------------------------------------------------------------------------------------------------- */
 
 /* Returns the prefix of all keys that a command without key arguments may return or change. */
 static cake_slice_t reach_of(const cake__resp_call_t *call)
@@ -179,7 +179,7 @@ static bool may_use_keys(cake__resp_call_t *call, unsigned db)
     return true;
 }
 
-/* Functions are those of all users. */
+/* Returns whether the command affects all users, as a change of the functions does. */
 static bool changes_for_all(const cake__resp_call_t *call)
 {
     if (call->command->role != ROLE_FUNCTION)

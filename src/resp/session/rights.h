@@ -1,8 +1,5 @@
-/* rights.h: what the user of a session may do.
- *
- * A user of the users file (datacake/users.h) has rights on databases and key prefixes, and names of channels count as
- * keys of the selected database. The rules of a replicated user (acl/users.h) refer only to the arguments of a command.
- * cake__has_rights checks all of those rules, so the other checks let such a user pass. */
+/* rights.h: checks the rights of a session's user (datacake/users.h). The name of a channel counts as a key of the
+ * selected database. */
 #ifndef CAKE_RESP_SESSION_RIGHTS_H
 #define CAKE_RESP_SESSION_RIGHTS_H
 
@@ -56,7 +53,7 @@ bool cake__may_update(const cake__session_t *session, unsigned db, cake_slice_t 
 bool cake__may_administer(const cake__session_t *session);
 bool cake__may_see_db(const cake__session_t *session, unsigned db);
 
-/* These answer with an error, and return false. */
+/* The next three functions return false after an error reply. */
 bool cake__has_rights(cake__resp_call_t *call, unsigned db);
 bool cake__is_admin(cake__resp_call_t *call);
 bool cake__may_use_channel(cake__resp_call_t *call, unsigned rights, cake_slice_t name, bool is_pattern);

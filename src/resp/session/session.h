@@ -111,7 +111,7 @@ typedef struct cake__session {
     cake_addr_t peer;        /* MONITOR and SLOWLOG show this address. */
     const char *socket_path; /* The path is NULL unless the client has connected to the Unix socket. */
 
-    /* These members always belong to the event loop. */
+    /* The next group of members always belongs to the event loop. */
     cake__session_status_t status;
     cake__list_t queue_link;
     cake__list_t link;      /* The list is context->sessions. */

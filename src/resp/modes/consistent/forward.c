@@ -34,7 +34,7 @@ typedef enum forward_stage {
 
 typedef struct cake__forward {
     cake__consistent_t *consistent;
-    cake__session_t *session; /* This is NULL if the client has gone while the item was out. */
+    cake__session_t *session; /* The session is NULL if the client has gone while the item was in flight. */
     forward_stage_t stage;
     uint64_t blocked_ns; /* The item counts as a blocked command from this time on, which may be CAKE_NEVER. */
     bool is_optional;    /* The command can run without the result of the item. */

@@ -28,14 +28,14 @@ typedef struct cake__item {
     cake__item_type_t type;
     cake__item_attempt_t attempt;
     unsigned db;
-    unsigned protocol;     /* This is the version of RESP for the replies. */
+    unsigned protocol;     /* The replies use this version of RESP. */
     bool keeps_idle_times; /* The client has sent CLIENT NO-TOUCH ON. */
     bool is_tracked;       /* The client caches the keys that it reads. */
     bool is_monitored;     /* The client's node has a monitor. */
     uint64_t author; /* Unless it is 0, this number marks the effects, because the client ignores its own changes. */
-    /* This is busy-reply-threshold on the client's node. The leader raises its own time limit to this value. */
+    /* The client's node has this busy-reply-threshold. The leader raises its own time limit to that value. */
     uint64_t script_timeout_ms;
-    uint64_t count;       /* This is the number of commands in the body. */
+    uint64_t count;       /* The body has this many commands. */
     cake_slice_t user;    /* The bytes are a name of the users file, a ticket (acl/users.h), or empty for all rights. */
     cake_slice_t watches; /* The transaction runs only if none of these keys (cake__key_read_t) has changed. */
     cake_slice_t settings; /* The transaction also changes these settings (see CAKE__ITEM_SETTINGS). */
@@ -45,7 +45,7 @@ typedef struct cake__item {
 
 typedef struct cake__item_result {
     uint64_t number;   /* The item has seen the effects up to this number (group/executor.h). */
-    unsigned db;       /* This database is selected afterward. */
+    unsigned db;       /* The commands leave this database selected. */
     uint64_t wait_ms;  /* The command after the last reply blocks for this long, unless it is 0. */
     cake_slice_t uses; /* The client now watches or caches these keys (cake__key_read_t). */
     cake_slice_t resume;
@@ -57,16 +57,16 @@ typedef struct cake__item_result {
     cake_slice_t replies; /* Each reply is a string. The remaining commands have not run. */
 } cake__item_result_t;
 
-/* This struct describes a key that a client has read. */
+/* A client has read this key, and now watches or caches it. */
 typedef struct cake__key_read {
     bool is_watched;
     bool exists;
     unsigned db;
-    uint64_t version; /* This was the version of the dataset. */
+    uint64_t version; /* The dataset had this version at the time of the read. */
     cake_slice_t key;
 } cake__key_read_t;
 
-/* These settings apply to the whole group. Each has the default of the leader until CONFIG SET changes it. */
+/* The shared settings apply to the whole group. Each has the default of the leader until CONFIG SET changes it. */
 typedef enum cake__shared_setting {
     CAKE__SETTING_EVENTS,
     CAKE__SETTING_MAX_MEMORY,
@@ -75,7 +75,7 @@ typedef enum cake__shared_setting {
     CAKE__SETTINGS
 } cake__shared_setting_t;
 
-/* This number identifies the setting import-clock-ms in an item. The setting is not part of the status, whose encoding
+/* An item identifies the setting import-clock-ms by this number. The setting is not part of the status, whose encoding
  * is fixed, and a leader of an older version ignores it. See import_clock.c. */
 #define CAKE__SETTING_IMPORT_CLOCK 64u
 
@@ -95,13 +95,13 @@ typedef struct cake__dataset_status {
     uint64_t keys[CAKE_REDIS_DBS_MAX];
     uint64_t expiring[CAKE_REDIS_DBS_MAX];
     uint64_t bytes;
-    uint64_t changes; /* This many commands have had effects since the latest snapshot. */
+    uint64_t changes; /* So many commands have had effects since the latest snapshot. */
     uint64_t scripts;
-    uint64_t expired_keys; /* This member and the next three count what the current leader has done. */
+    uint64_t expired_keys; /* The four counters from here on cover only the term of the current leader. */
     uint64_t evicted_keys;
     uint64_t keyspace_hits;
     uint64_t keyspace_misses;
-    uint64_t quorum; /* This many replicas have every acknowledged write. */
+    uint64_t quorum; /* So many replicas have every acknowledged write. */
     /* A leader of version 0.3.0 does not send the remaining members, which are then 0. */
     uint64_t snapshot_request; /* The latest BGSAVE has stored this number (saving.h). */
     cake__snapshot_status_t snapshots;

@@ -74,7 +74,7 @@ void cake__nested_record_duration(cake__runner_t *runner, uint64_t start_ns)
     cake__put_u64(&runner->trace, ns);
 }
 
-/* cake__count_command measures a command from step.now_ns, so an earlier start adds the leader's time to it. */
+/* cake__count_command measures a command from phase.now_ns, so an earlier start adds the leader's time to it. */
 static void add_duration(cake__resp_context_t *context, cake__reader_t args)
 {
     (void)cake__get_string(&args, 0);

@@ -7,7 +7,7 @@
 #include "resp/session/events.h"
 #include "resp/session/multi.h"
 
-#define LOOP_BUDGET    30000u     /* This many operations on the dataset take a few milliseconds. */
+#define LOOP_BUDGET    30000u     /* So many operations on the dataset take a few milliseconds. */
 #define LOOP_BYTES     (4u << 20) /* A longer item runs on a worker. */
 #define KEYS_PER_UNIT  1000u
 #define REPLY_MAX      (128u << 20)
@@ -159,7 +159,7 @@ static void record_attempt(cake__runner_t *runner, const cake__item_t *item, con
                           has_blocked || item->attempt != CAKE__ATTEMPT_FIRST ? &session->gaps : NULL);
 }
 
-/* Runs a command, or the transaction of the item if there are no words. Returns false if it is postponed. */
+/* Runs a command, or the transaction of the item if `args` is NULL. Returns false if the unit is postponed. */
 static bool run_unit(cake__runner_t *runner, const cake__item_t *item, const cake_slice_t *args, size_t count)
 {
     cake__session_t *session = &runner->session;

@@ -38,13 +38,13 @@ typedef struct cake__runner {
     size_t given_budget;     /* The current unit has started with this budget. */
     uint64_t first_version;  /* The current history starts at this version (history.c), or 0. */
     uint64_t earlier_writes; /* The units before the current one have made this many changes besides expiries. */
-    const char *full_disk;   /* This member and the next one come from the current cake__execution_t. */
+    const char *full_disk;   /* The current cake__execution_t provides full_disk and room_bytes. */
     uint64_t room_bytes;
     uint64_t earlier_bytes; /* The dataset had this size before the current unit, if full_disk is set. */
     uint16_t node_id;       /* The current request comes from this node. */
     cake__rotation_t rotation;
     bool is_monitored;
-    uint64_t author; /* This number marks the effects of the current unit. It is reset if a key expires. */
+    uint64_t author; /* The author marks the effects of the current unit, and is reset if a key expires. */
     cake__buf_t trace;
     cake__buf_t traces;
     cake__buf_t replies;
