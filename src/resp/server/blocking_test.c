@@ -174,6 +174,13 @@ static void keys_that_arrive_whole_serve_the_first_clients(void **state)
     assert_wakes(*state, "FLUSHDB", 1, "....................");
 }
 
+static void a_restored_list_serves_the_first_clients(void **state)
+{
+    add_workers(*state, 2, 4, "BLPOP jobs 0");
+    assert_wakes(*state, "RPUSH spare a b\r\nEVAL \"redis.call('restore', 'jobs', 0, redis.call('dump', 'spare'))\" 0",
+                 2, "xx..");
+}
+
 static void consumers_notice_a_moved_cursor_and_a_destroyed_group(void **state)
 {
     change(*state, "XGROUP CREATE s g $ MKSTREAM");
@@ -364,6 +371,28 @@ static void a_pop_that_cannot_be_written_passes_its_element_on(void **state)
     scene->storages[1].err = 0;
 }
 
+static int pause_reading(void *client)
+{
+    ((client_t *)client)->env->ops->stream_pause(((client_t *)client)->stream);
+    return 0;
+}
+
+/* A client takes no turn while it has too many unread messages. */
+static void a_client_that_does_not_read_passes_its_element_on(void **state)
+{
+    scene_t *scene = scene_open(state, 1);
+    client_t *slow = scene_client(scene, 1), *next = scene_client(scene, 1), *producer = scene_client(scene, 1);
+    say(slow, "HELLO 3\r\nSUBSCRIBE c\r\nBLPOP jobs 0\r\n");
+    scene_pass(scene, 100);
+    say(next, "BLPOP jobs 0\r\n");
+    assert_int_equal(cake__run_on_loop(slow->env, pause_reading, slow), 0);
+    for (size_t i = 0; i < 4; i++)
+        assert_answer(producer, "EVAL \"return redis.call('publish', 'c', ('x'):rep(1e6))\" 0", ":1\r\n");
+    assert_answer(producer, "RPUSH jobs a", ":1\r\n");
+    assert_heard(next, "*2\r\n$4\r\njobs\r\n$1\r\na\r\n");
+    assert_int_equal(scene_server(scene, 1)->context.by_id.count, 3);
+}
+
 #define IN_SHOP(test) cmocka_unit_test_setup_teardown(test, open_shop, close_shop)
 
 int main(void)
@@ -376,6 +405,7 @@ int main(void)
         IN_SHOP(an_entry_wakes_one_consumer_of_each_group_and_every_reader),
         IN_SHOP(a_burst_is_served_in_one_round),
         IN_SHOP(keys_that_arrive_whole_serve_the_first_clients),
+        IN_SHOP(a_restored_list_serves_the_first_clients),
         IN_SHOP(consumers_notice_a_moved_cursor_and_a_destroyed_group),
         IN_SHOP(consumers_notice_that_their_key_is_gone),
         IN_SHOP(clients_keep_their_order_under_a_new_leader),
@@ -389,6 +419,7 @@ int main(void)
         IN_SHOP(nodes_with_several_consumers_take_turns),
         IN_SHOP(a_node_stops_deferring_to_a_node_whose_clients_have_gone),
         ON_BOTH(a_push_to_a_cache_wakes_one_client_for_each_element),
+        IN_MEMORY(a_client_that_does_not_read_passes_its_element_on),
         ON_BOTH(a_pop_that_cannot_be_written_passes_its_element_on),
     };
     cmocka_set_test_filter(getenv("CAKE_TEST_ONLY"));
