@@ -1,18 +1,18 @@
 /* nested.c reports the commands within scripts and transactions to the client's node, for its statistics and MONITOR.
  *
- *      trace   for each command: u8 outcome | the beginning of its reply if that is an error | varint count | words
+ *      trace   for each command: u8 outcome | the beginning of its reply if that is an error | varint count | argv
  *
- * Unless the node has a monitor, the only word is the name of the command.
+ * Unless the node has a monitor, the only argument is the name of the command.
  *
- * A last entry can report how long the whole unit ran on the leader, for the slow log. Its words are an empty name and
+ * A last entry can report how long the whole unit ran on the leader, for the slow log. Its argv is an empty name and
  * the nanoseconds as a u64. Older nodes skip that entry, like any command that they do not know.
- * A denial for ACL LOG has three words: an empty name, its reason and context as one byte each, and its object. */
+ * A denial for ACL LOG has three arguments: an empty name, its reason and context (one byte each), and its object. */
 #include "resp/modes/consistent/runner.h"
 #include "resp/session/rights.h"
 
-#define TRACE_MAX    (64u << 10) /* The commands after this many bytes are not reported. */
-#define ERROR_BYTES  16u
-#define DENIAL_WORDS 3u
+#define TRACE_MAX   (64u << 10) /* The commands after this many bytes are not reported. */
+#define ERROR_BYTES 16u
+#define DENIAL_ARGC 3u
 
 void cake__nested_record(const cake__resp_call_t *call, bool is_rejected, size_t reply_start)
 {
@@ -42,7 +42,7 @@ void cake__nested_record_denial(const cake__resp_call_t *call, cake__acl_denial_
         return;
     cake__put_u8(trace, true);
     cake__put_string(trace, cake__slice(NULL, 0));
-    cake__put_varint(trace, DENIAL_WORDS);
+    cake__put_varint(trace, DENIAL_ARGC);
     cake__put_string(trace, cake__slice(NULL, 0));
     cake__put_string(trace, cake__slice(kind, sizeof kind));
     cake__put_string(trace,
@@ -116,7 +116,7 @@ bool cake__nested_replay(const cake__resp_call_t *call, cake_slice_t trace)
         if (reader.err != 0 || count == 0)
             break;
         if (name.len == 0) {
-            if (count == DENIAL_WORDS)
+            if (count == DENIAL_ARGC)
                 replay_denial(call, args);
             else
                 add_duration(context, args);
