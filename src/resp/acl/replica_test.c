@@ -97,7 +97,12 @@ static void every_node_enforces_a_change_before_its_reply(void **state)
     for (int id = 1; id <= NODES; id++)
         assert_true(cluster_of(state)->members[id].store->local_state.len > 0);
     client_t *shop = log_in(state, 3, "AUTH shop old");
-    assert_answer(admin, "ACL SETUSER shop >new", OK);
+    cluster_cut_off(cluster_of(state), 3, true);
+    say(admin, "ACL SETUSER shop >new\r\n");
+    pass(state, 800);
+    assert_int_equal(admin->in.len, 0);
+    cluster_cut_off(cluster_of(state), 3, false);
+    assert_heard(admin, OK);
     assert_answer(probe, "AUTH shop old\r\nAUTH shop new", OK OK);
     assert_answer(admin, "ACL SETUSER shop <old -set", OK);
     assert_answer(probe, "AUTH shop old", WRONGPASS);
@@ -340,22 +345,30 @@ static void an_empty_node_stays_closed_until_it_has_the_users(void **state)
     assert_answer(client, "SELECT 1\r\nAUTH secret", NOAUTH OK);
 }
 
-/* Node 3 is cut off while the password is revoked, and is then the only voter that still has its registers. */
+static bool has_two_passwords(void *server)
+{
+    const cake__acl_set_t *set = cake__acl_replica_set(((cake__resp_server_t *)server)->context.access.replica);
+    return cake__acl_find(set, S("u"))->passwords.len > CAKE__ACL_DIGEST_LEN;
+}
+
+/* Node 3 is down while the password is revoked, and is then the only voter that still has its registers. */
 static void a_rescue_brings_no_password_back(void **state)
 {
     voting_t *voting = &site_of(state)->test.voting;
     client_t *admin = connect_to(state, 1);
     assert_answer(admin, "ACL SETUSER u on >old >new", OK);
-    cluster_cut_off(cluster_of(state), 3, true);
+    crash_node(&site_of(state)->test, 3);
     assert_answer(admin, "ACL SETUSER u <old", OK);
     lose_node(state, 1);
     crash_node(&site_of(state)->test, 2);
     lose_disk(voting, 2);
-    cluster_cut_off(cluster_of(state), 3, false);
+    start_node(state, 3);
     start_node(state, 2);
     pass(state, 30000);
     assert_int_equal(cake_registers_rescue(voting->nodes[3].registers, NULL), 0);
-    pass(state, 10000);
+    cake__world_t *world = cluster_of(state)->world;
+    assert_false(cake__world_run_until(world, has_two_passwords, server_on(site_of(state), 2),
+                                       cake__world_now_ns(world) + 15 * SECOND_NS));
     assert_answer(connect_to(state, 3), "AUTH u old\r\nACL SETUSER u +ping\r\nAUTH u old\r\nAUTH u new",
                   WRONGPASS OK WRONGPASS OK);
 }
