@@ -75,7 +75,8 @@ typedef struct cake_redis_usage {
 typedef struct cake_redis_options {
     /* CAKE_REDIS_OPTIONS_INIT sets this member to the size of the struct. */
     size_t size;
-    /* The Redis port listens on this numeric address. Port 0 selects a free port. Default: "127.0.0.1:6379", or no TCP port if unix_socket is set. */
+    /* The Redis port listens on this numeric address. Port 0 selects a free port. Default: "127.0.0.1:6379", or no TCP
+     * port if unix_socket is set. */
     const char *listen_addr;
     /* This array defines the databases. It is required and must include database 0. */
     const cake_redis_db_t *dbs;
@@ -125,11 +126,14 @@ typedef struct cake_redis_options {
     /* This many I/O threads read and write the clients' sockets and do their TLS. Commands still run on the event loop.
      * The maximum is CAKE_REDIS_IO_THREADS_MAX. The simulator ignores this member. Default: 0, for no I/O threads. */
     uint32_t io_threads;
-    /* The Redis port also listens on a Unix socket with this path, which has at most CAKE_UNIX_PATH_MAX bytes. These connections never use TLS. A socket that a killed process has left behind is replaced, and closing the port removes the file. The simulator has no Unix sockets. Default: no Unix socket. */
+    /* The Redis port also listens on a Unix socket with this path, which has at most CAKE_UNIX_PATH_MAX bytes. These
+     * connections never use TLS. A socket that a killed process has left behind is replaced, and closing the port
+     * removes the file. The simulator has no Unix sockets. Default: no Unix socket. */
     const char *unix_socket;
     /* These are the permission bits of that socket, such as 0660. Default: 0, which lets the umask decide. */
     uint32_t unix_socket_mode;
-    /* This is the initial value of the Redis setting client-output-buffer-limit. Classes that the string omits keep their defaults. Default: "normal 0 0 0 pubsub 32mb 8mb 60". */
+    /* This is the initial value of the Redis setting client-output-buffer-limit. Classes that the string omits keep
+     * their defaults. Default: "normal 0 0 0 pubsub 32mb 8mb 60". */
     const char *output_buffer_limits;
 } cake_redis_options_t;
 
@@ -160,7 +164,8 @@ CAKE_API const char *cake_redis_check_output_limits(const char *text);
  * - CAKE_ENOMEM or CAKE_ECLOSED: The node is out of memory, or the store is closing. */
 CAKE_API int cake_redis_open(cake_store_t *store, const cake_redis_options_t *options, cake_redis_t **redis);
 
-/* Stores the address on which the Redis port listens in *out. Without a TCP port, its family is 0. Any thread may call this function. */
+/* Stores the address on which the Redis port listens in *out. Without a TCP port, its family is 0. Any thread may call
+ * this function. */
 CAKE_API void cake_redis_addr(const cake_redis_t *redis, cake_addr_t *out);
 
 /* These are the metrics of a Redis port. Initialize the struct with CAKE_REDIS_STATS_INIT. */

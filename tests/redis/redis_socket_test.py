@@ -69,6 +69,8 @@ def test_info_describes_the_process(cluster):
     assert memory["total_system_memory"] == str(os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGESIZE"))
     assert memory["mem_fragmentation_ratio"] == f"{int(memory['used_memory_rss']) / int(memory['used_memory']):.2f}"
     assert client("CONFIG", "GET", "client-output-buffer-limit")[1].endswith(b" pubsub 1048576 0 0")
+    assert client("LOLWUT") == f"Datacake ver. {server['datacake_version']}\n".encode() and client("LATENCY", "RESET") == 0
+    assert b"datacake doctor" in client("MEMORY", "DOCTOR") and b"not supported" in client("MEMORY", "MALLOC-STATS")
 
 
 sys.exit(main(globals()))

@@ -42,7 +42,8 @@ static inline bool redis_is_enabled(const redis_flags_t *flags)
 
 /* 0, or EXIT_USAGE, and then it has said why. */
 int redis_read(const args_t *args, redis_flags_t *out);
-/* Fails if another process listens on the Unix socket, so that the node exits before it writes to its data directory or joins a cluster. Returns 0 or the exit status. */
+/* Fails if another process listens on the Unix socket, so that the node exits before it writes to its data directory or
+ * joins a cluster. Returns 0 or the exit status. */
 int redis_check_socket_is_free(const args_t *args, const redis_flags_t *flags);
 /* 0, or the exit status. address: where it listens, for people */
 int redis_open(const args_t *args, redis_flags_t *flags, cake_store_t *store, log_t *log,

@@ -32,7 +32,7 @@ static void run_module(cake__resp_call_t *call)
 static void refuse_persistence(cake__resp_call_t *call)
 {
     refuse(call,
-           "the on-disk storage backends persist each write as it happens; use datacake backup to make a snapshot");
+           "the on-disk storage backends persist each write as it happens; use BGSAVE, or datacake backup for a copy");
 }
 
 static void refuse_shutdown(cake__resp_call_t *call)

@@ -14,13 +14,14 @@
 
 #include "rdb/decode.h"
 #include "rdb/encode.h"
+#include "resp/scripts/function_stats.h"
 #include "resp/scripts/script.h"
 #include "store/frontend.h"
 #include "types/engine/db.h"
 #include "types/engine/direct.h"
 
-#define LIBRARY       "library/"
-#define FUNCTION      "function/"
+#define LIBRARY       CAKE__LIBRARY_PREFIX
+#define FUNCTION      CAKE__FUNCTION_PREFIX
 #define EXPANSION_MAX 3u /* The code in a payload may be this many times as long as the payload, or EXPANDED_MIN. */
 #define EXPANDED_MIN  (1u << 20)
 #define NAME_LEN_MAX  200u
@@ -517,18 +518,9 @@ static void run_function_list(cake__resp_call_t *call)
 
 static int count_libraries(lua_State *lua)
 {
-    const cake__reply_t *reply = &cake__scripts_in(lua)->call->reply;
-    cake__reply_map(reply, 2);
-    cake__reply_text(reply, "running_script");
-    cake__reply_null(reply);
-    cake__reply_text(reply, "engines");
-    cake__reply_map(reply, 1);
-    cake__reply_text(reply, "LUA");
-    cake__reply_map(reply, 2);
-    cake__reply_text(reply, "libraries_count");
-    cake__reply_integer(reply, push_keys(lua, LIBRARY, NULL));
-    cake__reply_text(reply, "functions_count");
-    cake__reply_integer(reply, push_keys(lua, FUNCTION, NULL));
+    cake__function_stats_t stats = {.libraries = (uint64_t)push_keys(lua, LIBRARY, NULL)};
+    stats.functions = (uint64_t)push_keys(lua, FUNCTION, NULL);
+    cake__function_stats_reply(&cake__scripts_in(lua)->call->reply, &stats);
     return 0;
 }
 
@@ -553,8 +545,9 @@ static void run_function_flush(cake__resp_call_t *call)
     cake__script_enter(call, CAKE__SCRIPT_FUNCTION, flush_libraries, NULL);
 }
 
-/* ---- FUNCTION DUMP and RESTORE. The payload is that of Redis: the RDB records of the libraries, and a seal. ------- */
+/* ---- FUNCTION DUMP and RESTORE ----------------------------------------------------------------------------------- */
 
+/* The payload is that of Redis: the RDB records of the libraries, a version and a checksum. */
 static int dump_libraries(lua_State *lua)
 {
     cake__scripts_t *scripts = cake__scripts_in(lua);

@@ -134,6 +134,16 @@ static void the_other_modes_have_no_snapshot(void **state)
     assert_true(started > 0 && persistence_field(client, "rdb_last_save_time:") == started);
 }
 
+/* A leader of version 0.3.0 sends the numbers before snapshot_request. */
+static void the_status_of_an_older_leader_has_no_snapshots(void **state)
+{
+    const uint8_t bytes[44] = {[43] = 1};
+    cake__dataset_status_t status = {.snapshot_request = 7};
+    assert_false(cake__dataset_status_decode(cake__slice(bytes, sizeof bytes - 1), &status));
+    assert_true(cake__dataset_status_decode(cake__slice(bytes, sizeof bytes), &status));
+    assert_true(status.quorum == 1 && status.snapshot_request == 0);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -141,6 +151,7 @@ int main(void)
         cmocka_unit_test(a_failure_is_reported_until_a_retry_succeeds),
         cmocka_unit_test(a_refused_bgsave_saves_nothing_and_a_queued_one_works),
         cmocka_unit_test(bgsave_fails_without_a_majority),
+        cmocka_unit_test(the_status_of_an_older_leader_has_no_snapshots),
         IN_MEMORY(the_other_modes_have_no_snapshot),
     };
     cmocka_set_test_filter(getenv("CAKE_TEST_ONLY"));
