@@ -15,7 +15,8 @@ SERVE = ("serve", "--node-id", "9", "--http=127.0.0.1:0", "--listen=127.0.0.1:0"
 def test_a_socket_serves_beside_a_tls_port_and_shares_its_threads(cluster):
     path, tls, big = cluster.dir / "redis.sock", Tls(cluster.dir), bytes(range(256)) * 8000
     node = cluster.add("--storage", "memory", "--redis", "127.0.0.1:0", "--redis-io-threads", "2", "--redis-cert",
-                       str(tls.cert), "--redis-key", str(tls.key), "--redis-socket", str(path), "--redis-socket-mode", "660")
+                       str(tls.cert), "--redis-key", str(tls.key), "--redis-socket", str(path),
+                       "--redis-socket-mode", "660")
     local, remote = Client(path), Client(node, tls.context)
     assert path.stat().st_mode == stat.S_IFSOCK | 0o660
     assert local("SET", "key", big) == b"OK" and remote("GET", "key") == big and local("GET", "key") == big
@@ -61,7 +62,8 @@ def test_bad_flags_are_refused(cluster):
 
 def test_info_describes_the_process(cluster):
     path, system = cluster.dir / "redis.sock", os.uname()
-    node = cluster.add("--storage", "memory", "--redis-socket", str(path), "--redis-output-buffer-limit", "pubsub 1mb 0 0")
+    node = cluster.add("--storage", "memory", "--redis-socket", str(path),
+                       "--redis-output-buffer-limit", "pubsub 1mb 0 0")
     client = Client(path)
     server, memory = get_info(client, "server"), get_info(client, "memory")
     assert server["process_id"] == str(node.process.pid)
@@ -69,7 +71,8 @@ def test_info_describes_the_process(cluster):
     assert memory["total_system_memory"] == str(os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGESIZE"))
     assert memory["mem_fragmentation_ratio"] == f"{int(memory['used_memory_rss']) / int(memory['used_memory']):.2f}"
     assert client("CONFIG", "GET", "client-output-buffer-limit")[1].endswith(b" pubsub 1048576 0 0")
-    assert client("LOLWUT") == f"Datacake ver. {server['datacake_version']}\n".encode() and client("LATENCY", "RESET") == 0
+    assert client("LOLWUT") == f"Datacake ver. {server['datacake_version']}\n".encode()
+    assert client("LATENCY", "RESET") == 0
     assert b"datacake doctor" in client("MEMORY", "DOCTOR") and b"not supported" in client("MEMORY", "MALLOC-STATS")
 
 

@@ -1,4 +1,5 @@
 """A minimal Redis client for the process tests. It returns an error reply as a RuntimeError and does not raise it."""
+import functools
 import pathlib
 import re
 import socket
@@ -27,7 +28,7 @@ class Client:
             plain.settimeout(PATIENCE_S)
             plain.connect(str(node))
         else:
-            plain = wait_for("the Redis port", lambda: connect(node))
+            plain = wait_for("the Redis port", functools.partial(connect, node))
             self.port = plain.getpeername()[1]
         self.file = (tls.wrap_socket(plain, server_hostname="127.0.0.1") if tls else plain).makefile("rwb")
         wait_for("the end of loading", lambda: "loading:1" not in str(self("INFO", "persistence")))
