@@ -312,7 +312,7 @@ static void run_memory_doctor(cake__resp_call_t *call)
 
 static void run_malloc_stats(cake__resp_call_t *call)
 {
-    cake__reply_text(&call->reply, "Stats not supported for the current allocator");
+    cake__reply_text(&call->reply, "Statistics of the allocator are not supported. See INFO memory.");
 }
 
 static void run_lolwut(cake__resp_call_t *call)
@@ -366,7 +366,7 @@ static const cake__command_t latency_subcommands[] = {
 
 static const cake__command_t memory_subcommands[] = {
     {"doctor", run_memory_doctor, 2, 0, GROUP_SERVER, NO_KEYS, "", "Refers to datacake doctor."},
-    {"malloc-stats", run_malloc_stats, 2, 0, GROUP_SERVER, NO_KEYS, "", "Says that the allocator has no statistics."},
+    {"malloc-stats", run_malloc_stats, 2, 0, GROUP_SERVER, NO_KEYS, "", "Refers to INFO memory."},
     {"purge", cake__run_ok, 2, 0, GROUP_SERVER, NO_KEYS, "", "Has no effect."},
     {"stats", run_memory_stats, 2, 0, GROUP_SERVER, NO_KEYS,
      "", "Returns the memory of the process, the keys and Lua."},
