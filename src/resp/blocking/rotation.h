@@ -1,13 +1,13 @@
 /* rotation.h lets the nodes take turns at the elements for which their clients wait.
  *
  * The leader's node learns of a push first, so its clients would win every race. For each queue (waiters.h), the leader
- * therefore orders the nodes by the time at which they last took an element. The result of an attempt reports the node's
- * *rank*, which is the number of waiting nodes before it. The node defers that many wake-ups, so that those nodes win.
+ * therefore orders the nodes by the time at which they last took an element. Each result reports the node's *rank*,
+ * which is the number of waiting nodes before it. The node defers that many wake-ups, so that those nodes win.
  *
  * A node counts as waiting if an attempt has found nothing since the node last took an element. Every push wakes such a
  * node, so a node that stays silent after another node's success has no waiters left.
  *
- * Ranks affect only fairness. The table has a fixed size, forgets the least recently used queues, and is not replicated. */
+ * Ranks affect only fairness. The table is not replicated, and forgets the least recently used queues. */
 #ifndef CAKE_RESP_BLOCKING_ROTATION_H
 #define CAKE_RESP_BLOCKING_ROTATION_H
 

@@ -142,11 +142,8 @@ static void free_key_if_unused(cake__waiters_t *waiters, awaited_key_t *key)
     cake__free(waiters->alloc, key);
 }
 
-static queue_t *open_queue(cake__waiters_t *waiters, unsigned db, cake_slice_t name, const cake__wait_t *wait)
+static queue_t *find_queue(awaited_key_t *key, unsigned db, const cake__wait_t *wait)
 {
-    awaited_key_t *key = open_key(waiters, name);
-    if (key == NULL)
-        return NULL;
     CAKE_LIST_FOR_EACH(link, &key->queues)
     {
         queue_t *queue = queue_at(link);
@@ -154,7 +151,27 @@ static queue_t *open_queue(cake__waiters_t *waiters, unsigned db, cake_slice_t n
             cake__slice_equal(queue->group, wait->group))
             return queue;
     }
-    queue_t *queue = cake__malloc(waiters->alloc, sizeof *queue + wait->group.len);
+    return NULL;
+}
+
+bool cake__waiters_precede(const cake__waiters_t *waiters, unsigned db, const cake__wait_t *wait)
+{
+    for (size_t i = 0; i < wait->key_count; i++) {
+        awaited_key_t *key = cake__map_get(&waiters->by_name, wait->keys[i]);
+        const queue_t *queue = key == NULL ? NULL : find_queue(key, db, wait);
+        if (queue == NULL || place_at(queue->places.prev)->waiter->state != CAKE__WAITER_ASLEEP)
+            return false;
+    }
+    return wait->most > 0;
+}
+
+static queue_t *open_queue(cake__waiters_t *waiters, unsigned db, cake_slice_t name, const cake__wait_t *wait)
+{
+    awaited_key_t *key = open_key(waiters, name);
+    queue_t *queue = key == NULL ? NULL : find_queue(key, db, wait);
+    if (key == NULL || queue != NULL)
+        return queue;
+    queue = cake__malloc(waiters->alloc, sizeof *queue + wait->group.len);
     if (queue == NULL) {
         free_key_if_unused(waiters, key);
         return NULL;

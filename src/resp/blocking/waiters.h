@@ -10,9 +10,9 @@
  *   - An attempt that finds nothing voids all tokens that are older than the attempt. The waiter keeps its place.
  *   - After any other outcome, such as an error or a disconnect, the tokens return to the queue.
  *
- * A queue therefore has at least as many tokens as its key has elements, so no wake-up is lost. A change whose number of
- * elements is unknown, such as RENAME, raises a *doubt*. The queue then wakes 1, 2, 4, ... waiters until an attempt finds
- * nothing.
+ * A queue therefore has at least as many tokens as its key has elements, so no wake-up is lost. A change whose number
+ * of elements is unknown, such as RENAME, raises a *doubt*. The queue then wakes 1, 2, 4, ... waiters until an attempt
+ * finds nothing.
  *
  * A queue wakes its waiters in *rounds*. A round hands out all tokens, but cannot pass a waiter of an earlier round,
  * which may find nothing and must then receive the next element. XREAD takes nothing away, so its queue wakes everyone.
@@ -58,7 +58,7 @@ typedef struct cake__waiters {
 } cake__waiters_t;
 
 typedef enum cake__signal_type {
-    CAKE__SIGNAL_ELEMENTS, /* The key has received at most `count` elements of this kind, or of any kind if it is NONE. */
+    CAKE__SIGNAL_ELEMENTS, /* The key has received at most `count` elements. The kind NONE means any kind. */
     CAKE__SIGNAL_REPLACED, /* The key may have any contents. */
     CAKE__SIGNAL_DELETED,  /* The key, or one of its consumer groups, is gone. */
     CAKE__SIGNAL_CURSOR,   /* The last delivered ID of `group` is now `cursor`. */
@@ -89,6 +89,9 @@ static inline bool cake__is_key_awaited(const cake__waiters_t *waiters, cake_sli
     return cake__waiters_exist(waiters) && cake__map_get(&waiters->by_name, key) != NULL;
 }
 
+/* Returns whether every queue of a new command ends with a sleeping waiter. The command must then not take an element
+ * in its first attempt. Nobody sleeps while elements outnumber waiters, so a backlog costs no further attempts. */
+bool cake__waiters_precede(const cake__waiters_t *waiters, unsigned db, const cake__wait_t *wait);
 /* Counts the keys for which a consumer of a group waits. */
 size_t cake__waiters_count_group_keys(const cake__waiters_t *waiters);
 
@@ -110,9 +113,9 @@ uint64_t cake__waiters_dispatch(cake__waiters_t *waiters, uint64_t now_ns);
 /* ---- Waiters. Except for cake__waiter_join, the functions do nothing with an idle waiter. ------------------------ */
 
 void cake__waiter_init(cake__waiter_t *waiter);
-/* Adds an idle waiter whose first attempt has found nothing. is_stale means that changes after that attempt may already
- * have been signaled. Returns false without memory. After this function and after cake__waiter_sleep, a waiter that is
- * not asleep has to make another attempt. */
+/* Adds an idle waiter whose first attempt has found nothing. is_stale means that the attempt may have left elements
+ * that have already been signaled. Returns false without memory. After this function and after cake__waiter_sleep, a
+ * waiter that is not asleep has to make another attempt. */
 bool cake__waiter_join(cake__waiters_t *waiters, cake__waiter_t *waiter, unsigned db, const cake__wait_t *wait,
                        bool is_stale);
 /* Call this function before each further attempt, whatever has caused the attempt. */

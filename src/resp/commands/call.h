@@ -86,8 +86,10 @@ typedef struct cake__caller_ops {
 typedef struct cake__caller {
     const cake__caller_ops_t *ops;
     cake__runtime_t *runtime;
-    struct cake__listing *listing;     /* A paused command keeps its progress here (listing.h). */
-    cake__buf_t resume;                /* A blocked command keeps bytes here for its next attempt. */
+    struct cake__listing *listing; /* A paused command keeps its progress here (listing.h). */
+    cake__buf_t resume;            /* A blocked command keeps bytes here for its next attempt. */
+    bool
+        is_overtaking; /* Earlier clients wait for the keys, so a blocking command blocks even if there are elements. */
     const cake__command_t *subcommand; /* The latest command has named this subcommand. The owner resets it to NULL. */
 } cake__caller_t;
 

@@ -201,7 +201,7 @@ typedef struct cake__command {
     size_t (*find_key)(const struct cake__command *command, const cake_slice_t *argv, size_t argc, size_t after);
     /* Returns the position of the pattern that all keys in the reply match, or 0. */
     size_t (*find_pattern)(const cake_slice_t *argv, size_t argc);
-    /* A command that blocks on keys needs this function, which may assume that the command has accepted its arguments. */
+    /* A command that blocks on keys needs this function. Invalid arguments may be reported as keys. */
     cake__wait_t (*describe_wait)(const cake__resp_call_t *call);
     /* The manual shows these texts if the flags do not say what works in mode data, or which right is required. */
     const char *doc_in_data;

@@ -52,7 +52,8 @@ bool cake__pop_find(cake__resp_call_t *call, cake__pop_t *pop, void (*none)(cons
         const bool fits = cake__key_fits(call->txn, pop->key, pop->kind);
         if (!fits && call->caller->ops->block_state(call) != CAKE__BLOCK_RESUMED)
             return cake__wrong_type(call);
-        const size_t count = fits ? cake__elements_count(call->txn, pop->kind, pop->key) : 0;
+        const size_t count =
+            fits && !call->caller->is_overtaking ? cake__elements_count(call->txn, pop->kind, pop->key) : 0;
         if (count == 0)
             continue;
         if (!cake__txn_has_room(call->txn, (size_t)cake__min_u64(count, (uint64_t)pop->most), 0))
@@ -130,6 +131,7 @@ cake__wait_t cake__pop_describe_wait(const cake__resp_call_t *call)
     if (spec->search == CAKE__KEYS_BY_COUNT) {
         first = 3;
         (void)cake__resp_integer(call->argv[2], &key_count);
+        key_count = (int64_t)cake__min_u64((uint64_t)key_count, call->argc - first);
         if (first + (size_t)key_count + 1 < call->argc)
             (void)cake__resp_integer(call->argv[call->argc - 1], &most);
     }

@@ -500,7 +500,8 @@ typedef struct {
     uint64_t most;     /* The reply has at most this many entries of each stream. */
     uint64_t until_ms; /* The command blocks until this time, which is 0 without BLOCK. */
     bool is_noack;
-    bool is_resumed; /* An earlier attempt has blocked. */
+    bool leaves_entries; /* The new entries belong to consumers that have blocked earlier. */
+    bool is_resumed;     /* An earlier attempt has blocked. */
 } stream_read_t;
 
 /* Returns how many arguments the option has, including its name. */
@@ -718,7 +719,7 @@ static bool serve_consumer(const stream_read_t *read, size_t index, cake__stream
     cake__stream_group_t group;
     if (!cake__stream_group_find(stream, read->group[0], &group))
         return false;
-    const bool has_new = cake__stream_id_less(group.delivered_id, stream->top_id);
+    const bool has_new = !read->leaves_entries && cake__stream_id_less(group.delivered_id, stream->top_id);
     if (read->is_resumed && !has_new)
         return false;
     cake__stream_consumer_t consumer = cake__stream_consumer_visit(stream, &group, read->group[1]);
@@ -762,12 +763,24 @@ static void remember_ids(const stream_read_t *read)
 
 static cake__wait_t describe_xread_wait(const cake__resp_call_t *call)
 {
-    cake__resp_call_t accepted = *call;
+    cake__buf_t error = {.alloc = call->txn->alloc};
+    cake__resp_call_t silent = *call;
     stream_read_t read;
-    (void)parse_xread(&accepted, &read);
+    silent.reply.out = &error;
+    (void)parse_xread(&silent, &read);
+    cake__buf_free(&error);
     if (read.group == NULL)
         return (cake__wait_t){CAKE__KEY_STREAM, read.keys, read.key_count, .most = 0};
     return (cake__wait_t){CAKE__KEY_STREAM, read.keys, read.key_count, read.group[0], read.most};
+}
+
+/* A read of the history never blocks. */
+static bool leaves_entries_to_others(const stream_read_t *read)
+{
+    bool leaves = read->call->caller->is_overtaking;
+    for (size_t i = 0; leaves && i < read->key_count; i++)
+        leaves = cake__arg_is(read->keys[read->key_count + i], ">");
+    return leaves;
 }
 
 static void run_xread(cake__resp_call_t *call)
@@ -777,6 +790,7 @@ static void run_xread(cake__resp_call_t *call)
     size_t served = 0;
     if (!parse_xread(call, &read))
         return;
+    read.leaves_entries = leaves_entries_to_others(&read);
     for (size_t i = 0; i < read.key_count; i++) {
         if (!check_key(&read, i))
             return;

@@ -275,6 +275,61 @@ static void a_pipelined_pop_yields_to_as_many_clients_as_were_pushed_for(void **
     assert_in_range(count_wakeups(shop), 2, 4);
 }
 
+/* The node has not heard of the push when the new command reaches the leader, because the push is not yet committed. */
+static void arrive_after_push(shop_t *shop, const char *push, const char *command)
+{
+    shop->base.test.nodes[2].wal.refusing.err = shop->base.test.nodes[3].wal.refusing.err = CAKE_EIO;
+    say(&shop->producer, push);
+    wait_ms(&shop->base.test, 20);
+    client_open(&shop->workers[shop->count], cluster_of(shop), 2);
+    say(&shop->workers[shop->count++], command);
+    wait_ms(&shop->base.test, 20);
+}
+
+static void commit_push(shop_t *shop)
+{
+    shop->base.test.nodes[2].wal.refusing.err = shop->base.test.nodes[3].wal.refusing.err = 0;
+    wait_ms(&shop->base.test, 3000);
+}
+
+static void a_new_command_does_not_overtake_the_clients_of_its_node(void **state)
+{
+    change(*state, "XGROUP CREATE s g $ MKSTREAM");
+    add_workers(*state, 2, 1, "BLPOP jobs 0");
+    add_workers(*state, 2, 1, READ_GROUP);
+    arrive_after_push(*state, "RPUSH jobs a\r\n", "BLPOP jobs 0\r\n");
+    commit_push(*state);
+    arrive_after_push(*state, "XADD s * f v\r\n", READ_GROUP "\r\n");
+    commit_push(*state);
+    assert_served(*state, "xx..");
+    assert_serves(*state, "RPUSH jobs a\r\nXADD s * f v", "..xx");
+}
+
+static void a_new_command_gets_the_element_if_the_earlier_client_has_gone(void **state)
+{
+    shop_t *shop = *state;
+    add_workers(shop, 2, 1, "BLPOP jobs 0");
+    arrive_after_push(shop, "RPUSH jobs a\r\n", "BLPOP jobs 0\r\n");
+    client_close(&shop->workers[0]);
+    commit_push(shop);
+    assert_served(shop, ".x");
+}
+
+static void invalid_commands_fail_while_other_clients_wait(void **state)
+{
+    static const char *const commands[] = {"BLMPOP 0 99 jobs LEFT",
+                                           "BLMPOP 0 -1 jobs LEFT",
+                                           "BLPOP jobs soon",
+                                           "BLMPOP 0 1 jobs LEFT COUNT 0",
+                                           "XREADGROUP GROUP g c BLOCK x STREAMS jobs >",
+                                           "XREAD BLOCK 0 COUNT 1 jobs"};
+    shop_t *shop = *state;
+    add_workers(shop, 1, 1, "BLPOP jobs 0");
+    for (size_t i = 0; i < CAKE_COUNT_OF(commands); i++)
+        assert_contains(&shop->producer, commands[i], "-ERR ");
+    assert_wakes(shop, "RPUSH jobs a", 1, "x");
+}
+
 /* ---- Several nodes ----------------------------------------------------------------------------------------------- */
 
 static void assert_nodes_take_turns(shop_t *shop, size_t per_node, const char *add, const char *take)
@@ -415,6 +470,9 @@ int main(void)
         IN_SHOP(a_woken_client_that_disconnects_passes_its_element_on),
         IN_SHOP(a_woken_client_that_is_unblocked_passes_its_element_on),
         IN_SHOP(a_pipelined_pop_yields_to_as_many_clients_as_were_pushed_for),
+        IN_SHOP(a_new_command_does_not_overtake_the_clients_of_its_node),
+        IN_SHOP(a_new_command_gets_the_element_if_the_earlier_client_has_gone),
+        IN_SHOP(invalid_commands_fail_while_other_clients_wait),
         IN_SHOP(nodes_with_one_worker_take_turns),
         IN_SHOP(nodes_with_several_consumers_take_turns),
         IN_SHOP(a_node_stops_deferring_to_a_node_whose_clients_have_gone),

@@ -38,6 +38,7 @@ typedef struct cake__forward {
     forward_stage_t stage;
     uint64_t blocked_ns; /* The item counts as a blocked command from this time on, which may be CAKE_NEVER. */
     bool is_optional;    /* The command can run without the result of the item. */
+    bool is_overtaking;  /* The first command blocks even if there are elements, because other clients wait for them. */
     int err;
     /* The command with this number, counting from 1, would take an element for which other clients wait. */
     uint64_t yielding_command;
@@ -164,6 +165,7 @@ static int send_item(cake__session_t *session, const cake__item_t *item, forward
     session->consistent->forward->blocked_ns = item->attempt == CAKE__ATTEMPT_FIRST ? CAKE_NEVER : 0;
     session->consistent->forward->stage = err == 0 ? stage : FORWARD_IDLE;
     session->consistent->forward->is_optional = false;
+    session->consistent->forward->is_overtaking = item->attempt == CAKE__ATTEMPT_FIRST && item->resume.len > 0;
     session->consistent->forward->err = err;
     session->consistent->forward->count = item->count;
     session->consistent->forward->last_command = session->state.commands + item->count;
@@ -375,6 +377,16 @@ static bool is_last_and_may_block(const cake__resp_call_t *call, const cake__ite
            (cake__call_flags(call) & CMD_BLOCKING) != 0;
 }
 
+static bool would_overtake_waiters(const cake__resp_call_t *call)
+{
+    const cake__session_t *session = cake__session_of(call);
+    if (!cake__waiters_exist(&session->context->waiters) || call->command->describe_wait == NULL ||
+        (cake__call_flags(call) & CMD_BLOCKING) == 0)
+        return false;
+    const cake__wait_t wait = call->command->describe_wait(call);
+    return cake__waiters_precede(&session->context->waiters, session->state.db, &wait);
+}
+
 bool cake__forward_command(cake__resp_call_t *call)
 {
     cake__session_t *session = cake__session_of(call);
@@ -408,6 +420,8 @@ bool cake__forward_command(cake__resp_call_t *call)
     }
     if (session->state.blocked_until_ms != 0)
         item.resume = cake__buf_slice(&session->caller.resume);
+    else if (would_overtake_waiters(call))
+        item.resume = cake__slice("", 1);
     const int err = buffer.err != 0 ? buffer.err : send_item(session, &item, FORWARD_IN_FLIGHT);
     cake__buf_free(&buffer);
     if (err != 0) {
@@ -478,7 +492,7 @@ static bool block_command(const forward_t *forward, cake__resp_call_t *call)
         session->state.blocked_until_ms = UINT64_MAX;
     cake__buf_clear(&session->caller.resume);
     cake__put_bytes(&session->caller.resume, forward->result.resume.data, forward->result.resume.len);
-    if (session->caller.resume.err != 0 || !cake__await_keys(call, is_overtaken(forward))) {
+    if (session->caller.resume.err != 0 || !cake__await_keys(call, is_overtaken(forward) || forward->is_overtaking)) {
         cake__reply_failure(&call->reply, CAKE_ENOMEM, NULL);
         return true;
     }

@@ -39,6 +39,8 @@ typedef struct cake__item {
     cake_slice_t user;    /* The bytes are a name of the users file, a ticket (acl/users.h), or empty for all rights. */
     cake_slice_t watches; /* The transaction runs only if none of these keys (cake__key_read_t) has changed. */
     cake_slice_t settings; /* The transaction also changes these settings (see CAKE__ITEM_SETTINGS). */
+    /* A blocked command gets these bytes back from its previous attempt. In a first attempt, one byte says that clients
+     * of the node already wait for the keys of the first command. Version 0.3.0 ignores that byte. */
     cake_slice_t resume;
     cake_slice_t body;
 } cake__item_t;

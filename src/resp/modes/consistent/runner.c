@@ -266,6 +266,7 @@ static bool run_pipeline(cake__runner_t *runner, const cake__item_t *item)
             break;
         keep_reply(runner);
         session->state.blocked_until_ms = 0;
+        session->caller.is_overtaking = false;
         cake__buf_clear(&session->caller.resume);
         if (runner->is_on_worker || runner->work >= runner->loop_budget || runner->replies.len >= CAKE__UNREAD_MAX ||
             runner->replies.err != 0 || runner->direct.dataset->is_broken)
@@ -303,7 +304,9 @@ static bool run_for_client(cake__runner_t *runner, const cake__item_t *item)
     session->tracking.is_on = item->is_tracked;
     runner->is_monitored = item->is_monitored;
     session->state.blocked_until_ms = waits_until_ms[item->attempt];
-    cake__put_bytes(&session->caller.resume, item->resume.data, item->resume.len);
+    session->caller.is_overtaking = item->attempt == CAKE__ATTEMPT_FIRST && item->resume.len > 0;
+    if (item->attempt != CAKE__ATTEMPT_FIRST)
+        cake__put_bytes(&session->caller.resume, item->resume.data, item->resume.len);
     if (cake__needs_auth(session))
         cake__reply_error(&reply, "NOPERM the leader of the consistent databases does not have the user '%.*s'",
                           CAKE__QUOTED(item->user));
@@ -314,6 +317,7 @@ static bool run_for_client(cake__runner_t *runner, const cake__item_t *item)
         has_run = item->type == CAKE__ITEM_COMMANDS ? run_pipeline(runner, item) : run_unit(runner, item, NULL, 0);
     if (!session->blocking.is_requested && (session->out.len > 0 || session->out.err != 0))
         keep_reply(runner);
+    session->caller.is_overtaking = false;
     list_uses(runner, CAKE__WATCHED);
     list_uses(runner, CAKE__CACHED);
     session->user = NULL;
