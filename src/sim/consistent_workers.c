@@ -12,12 +12,14 @@ static cake__demand_t *demand_of(const cake__pipeline_t *pipeline)
     return pipeline->run->demands[pipeline->first];
 }
 
-/* The network may have lost the reply to a client, so the function asks the node. */
+/* The network may have lost the reply to a client, so the function asks the node. The port of a node that is
+ * stopping may already be freed. */
 static bool is_blocked(const cake__pipeline_t *worker)
 {
     cake__resp_server_t *port = worker->run->ports[worker->node->id - 1];
     char name[16];
-    if (port == NULL || worker->is_closed || demand_of(worker)->kind != CAKE__DEMAND_WAIT)
+    if (worker->node->state != CAKE__IS_UP || port == NULL || worker->is_closed ||
+        demand_of(worker)->kind != CAKE__DEMAND_WAIT)
         return false;
     snprintf(name, sizeof name, "%u", (unsigned)worker->first);
     CAKE_LIST_FOR_EACH(link, &port->context.sessions)
