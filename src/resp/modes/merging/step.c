@@ -408,6 +408,7 @@ static void take_sessions(cake__merging_t *merging)
          i++) {
         cake__session_t *session = session_at(merging->context->ready.next);
         cake__session_move(session, CAKE__SESSION_RUNNING, &step->sessions);
+        cake__list_remove(&session->waiter.stall_link); /* The thread of the step must not unlink the waiter. */
         session->obstacle = CAKE__OBSTACLE_NONE;
         session->merging->has_had_turn = session->merging->has_written = session->merging->has_conflict = false;
         merging->context->phase.pause = merging->context->pause;
