@@ -2,6 +2,7 @@
  * ctest: no-tsan: the simulated cluster has no threads */
 #include "resp/modes/consistent/site_test.h"
 #include "resp/server/ids_test.h"
+#include "resp/session/changes.h"
 
 #define RAN     OK "*0\r\n"
 #define ABORTED OK "*-1\r\n"
@@ -147,6 +148,56 @@ static void unsubscribe_follows_the_messages_that_were_counted(void **state)
     client_close(&publisher);
 }
 
+#define INVALIDATION ">2\r\n$10\r\ninvalidate\r\n*1\r\n$3\r\nkey\r\n"
+
+/* The watcher's node misses the write, and learns of it only after the leader has retransmitted it. */
+static void write_unnoticed(pair_t *pair, const char *reply)
+{
+    cake__world_t *world = pair->site.test.voting.cluster.world;
+    cake__world_cut_both(world, 1, 2, true);
+    assert_answer(&pair->writer, "INCR key", reply);
+    cake__world_heal(world);
+}
+
+static void ping_follows_the_invalidations_of_acknowledged_writes(void **state)
+{
+    pair_t *pair = *state;
+    assert_contains(&pair->watcher, "HELLO 3", "proto");
+    write_unnoticed(pair, ":1\r\n");
+    assert_answer(&pair->watcher, "CLIENT TRACKING ON BCAST\r\nPING", OK "+PONG\r\n");
+    write_unnoticed(pair, ":2\r\n");
+    assert_answer(&pair->watcher, "PING", INVALIDATION "+PONG\r\n");
+    set_leader_busy(pair, true);
+    assert_answer(&pair->watcher, "PING", "+PONG\r\n");
+    set_leader_busy(pair, false);
+}
+
+/* Reports the latest write to the watcher's node again, as if its effects had arrived only now. */
+static void note_write(void *arg)
+{
+    cake__consistent_t *consistent = &server_on(&((pair_t *)arg)->site, 2)->consistent;
+    cake__changed_encode(&(cake__changed_t){S("key"), .is_rewrite = true, .number = consistent->noted},
+                         &consistent->changes);
+    consistent->has_notices = true;
+    cake__resp_context_request_step(consistent->context);
+}
+
+static void a_write_does_not_invalidate_a_read_that_has_seen_it(void **state)
+{
+    pair_t *pair = *state;
+    assert_contains(&pair->watcher, "HELLO 3", "proto");
+    assert_answer(&pair->watcher, "CLIENT TRACKING ON", OK);
+    assert_answer(&pair->writer, "INCR key", ":1\r\n");
+    wait_ms(&pair->site.test, 100);
+    assert_answer(&pair->watcher, "GET key", "$1\r\n1\r\n");
+    cake_post_t post = {.fn = note_write, .arg = pair};
+    cake_env_t *env = server_on(&pair->site, 2)->store->env;
+    env->ops->post(env, &post);
+    assert_answer(&pair->watcher, "PING", "+PONG\r\n");
+    assert_answer(&pair->writer, "INCR key", ":2\r\n");
+    assert_answer(&pair->watcher, "PING", INVALIDATION "+PONG\r\n");
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -157,6 +208,8 @@ int main(void)
         cmocka_unit_test_setup_teardown(unblock_ends_a_command_on_its_way_to_the_leader, open_pair, close_pair),
         cmocka_unit_test_setup_teardown(a_busy_leader_is_not_reported_as_unreachable, open_pair, close_pair),
         cmocka_unit_test_setup_teardown(unsubscribe_follows_the_messages_that_were_counted, open_pair, close_pair),
+        cmocka_unit_test_setup_teardown(ping_follows_the_invalidations_of_acknowledged_writes, open_pair, close_pair),
+        cmocka_unit_test_setup_teardown(a_write_does_not_invalidate_a_read_that_has_seen_it, open_pair, close_pair),
     };
     cmocka_set_test_filter(getenv("CAKE_TEST_ONLY"));
     return cmocka_run_group_tests(tests, NULL, NULL);

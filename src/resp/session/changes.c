@@ -24,6 +24,7 @@ void cake__changed_encode(const cake__changed_t *changed, cake__buf_t *out)
     cake__put_u8(out, (uint8_t)(changed->is_delete | changed->is_rewrite << 1 | changed->is_element << 2 |
                                 changed->is_signaled << 3));
     cake__put_varint(out, changed->author_id);
+    cake__put_varint(out, changed->number);
     cake__put_string(out, changed->key);
 }
 
@@ -37,6 +38,7 @@ bool cake__changed_next(cake__reader_t *changes, cake__changed_t *out)
     out->is_element = (bits & 4) != 0;
     out->is_signaled = (bits & 8) != 0;
     out->author_id = cake__get_varint(changes);
+    out->number = cake__get_varint(changes);
     out->key = cake__get_string(changes, SIZE_MAX);
     return changes->err == 0;
 }
@@ -98,7 +100,8 @@ void cake__changes_deliver(cake__resp_context_t *context, cake_slice_t changes)
         if (!changed.is_delete && !changed.is_signaled)
             signal_waiters(context, &changed);
         cake__invalidate(context, changed.key,
-                         changed.author_id != 0 ? cake__map_get_u64(&context->by_id, changed.author_id) : NULL);
+                         changed.author_id != 0 ? cake__map_get_u64(&context->by_id, changed.author_id) : NULL,
+                         changed.number);
         bool is_same = changed.event == last.event && changed.db == last.db && cake__slice_equal(changed.key, last.key);
         if (event != NULL && !is_same && cake__events_are_wanted(context, event[0]))
             cake__events_publish(context, changed.db, event + 1, changed.key);

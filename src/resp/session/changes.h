@@ -21,6 +21,7 @@ typedef struct cake__changed {
     bool is_element;    /* The record is an element of a collection. */
     bool is_signaled;   /* The mode informs the waiters itself. */
     uint64_t author_id; /* Unless the ID is 0, this session has made the change and ignores its own changes. */
+    uint64_t number;    /* Unless the number is 0, a read that has seen this number includes the change. */
 } cake__changed_t;
 
 void cake__changed_encode(const cake__changed_t *changed, cake__buf_t *out);

@@ -43,7 +43,7 @@ typedef struct cake__interest {
     uint64_t expires_ms;   /* The watched key had this expiry time then, or 0. */
     uint64_t first_change; /* The changes that were noted before this one (changes.h) happened before the WATCH. */
     bool is_strong;
-    uint64_t version; /* The register or the dataset had this version at the time of WATCH. */
+    uint64_t version; /* WATCH saw this version of the register or dataset. A cached key has a change number. */
 } cake__interest_t;
 
 /* A context indexes the interests of all its sessions. */

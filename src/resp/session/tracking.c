@@ -91,7 +91,7 @@ static void send_invalidation(cake__session_t *session, const cake__buf_t *array
         cake__tracking_push(target, keys);
 }
 
-static void invalidate_topic(cake__topic_t *topic, const cake__session_t *author)
+static void invalidate_topic(cake__topic_t *topic, const cake__session_t *author, uint64_t number)
 {
     cake__buf_t keys = {.alloc = cake__interest_of_topic(topic->interests.next)->session->context->alloc};
     const cake__reply_t encoder = {.out = &keys, .version = 2};
@@ -101,30 +101,30 @@ static void invalidate_topic(cake__topic_t *topic, const cake__session_t *author
         cake__interest_t *interest = cake__interest_of_topic(topic->interests.next);
         cake__session_t *session = interest->session;
         bool is_own = author != NULL && session == author && author->tracking.is_noloop;
-        if (!is_own)
-            send_invalidation(session, &keys);
+        const bool has_seen_change = number != 0 && number <= interest->version;
         /* The session may have read the key again after its own write, in the same step. */
-        if (is_own) {
+        if (is_own || has_seen_change) {
             cake__list_remove(&interest->of_topic);
             cake__list_push_back(&topic->interests, &interest->of_topic);
         } else {
+            send_invalidation(session, &keys);
             cake__interest_end(interest);
         }
     }
     cake__buf_free(&keys);
 }
 
-void cake__invalidate(cake__resp_context_t *context, cake_slice_t key, const cake__session_t *author)
+void cake__invalidate(cake__resp_context_t *context, cake_slice_t key, const cake__session_t *author, uint64_t number)
 {
     cake__topic_t *topic = cake__topic_find(&context->interests, CAKE__CACHED, key);
     if (topic != NULL)
-        invalidate_topic(topic, author);
+        invalidate_topic(topic, author, number);
 }
 
 void cake__tracking_trim(cake__resp_context_t *context)
 {
     while (context->interests.by_name[CAKE__CACHED].count > (uint64_t)context->cached_max)
-        invalidate_topic(cake__topic_at(context->interests.topics[CAKE__CACHED].next), NULL);
+        invalidate_topic(cake__topic_at(context->interests.topics[CAKE__CACHED].next), NULL, 0);
 }
 
 /* Returns the number of changed keys with the prefix, and also writes them unless `push` is NULL. */

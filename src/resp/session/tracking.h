@@ -18,7 +18,9 @@ void cake__track(cake__resp_call_t *call); /* Call this before the command runs.
 void cake__tracking_end(cake__session_t *session);
 
 /* ---- Between steps. The author has changed the key, and may be NULL. --------------------------------------------- */
-void cake__invalidate(struct cake__resp_context *context, cake_slice_t key, const cake__session_t *author);
+/* The number is that of cake__changed_t. */
+void cake__invalidate(struct cake__resp_context *context, cake_slice_t key, const cake__session_t *author,
+                      uint64_t number);
 /* The changes have the encoding of changes.h. */
 void cake__invalidate_prefixes(struct cake__resp_context *context, cake_slice_t changes);
 void cake__invalidate_all(struct cake__resp_context *context);

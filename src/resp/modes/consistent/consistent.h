@@ -114,7 +114,9 @@ bool cake__forward_take(cake__resp_call_t *call);
 uint64_t cake__forward_last_blocking(const cake__session_t *session);
 /* Some commands run on this node, but after a round trip to the leader. Returns false until that has ended. */
 bool cake__forward_prepare(const cake__resp_call_t *call);
-/* Returns the error of that round trip. */
+/* Delays a command that has to follow the invalidations of all acknowledged writes. */
+cake__outcome_t cake__forward_await_invalidations(const cake__resp_call_t *call);
+/* Returns the error of the round trip of cake__forward_prepare. */
 int cake__forward_error(const cake__session_t *session);
 void cake__forward_cancel(cake__session_t *session);
 

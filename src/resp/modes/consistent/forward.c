@@ -45,7 +45,8 @@ typedef struct cake__forward {
     uint64_t pushed;       /* The commands before that command have pushed about this many elements. */
     uint64_t count;        /* The error applies to this many further commands. */
     uint64_t last_command; /* The item ends with the command that has this number, counting from 1. */
-    /* The UNSUBSCRIBE with this number, counting from 1, waits for the messages in the effects up to drain_number. */
+    uint64_t history;      /* The effects had this history when the item was sent (group/executor.h). */
+    /* The command with this number, counting from 1, waits for the effects up to drain_number. */
     uint64_t draining_command;
     uint64_t drain_number; /* The number is UINT64_MAX until the leader has reported it. */
     uint64_t drain_until_ns;
@@ -169,6 +170,7 @@ static int send_item(cake__session_t *session, const cake__item_t *item, forward
     session->consistent->forward->err = err;
     session->consistent->forward->count = item->count;
     session->consistent->forward->last_command = session->state.commands + item->count;
+    session->consistent->forward->history = consistent->executor.history;
     cake__waiter_begin_attempt(&session->waiter);
     return err;
 }
@@ -444,7 +446,10 @@ static bool is_overtaken(const forward_t *forward)
     return forward->consistent->passed > forward->result.number;
 }
 
-/* A client whose keys cannot be recorded is disconnected, because it would miss their changes. */
+/* A client whose keys cannot be recorded is disconnected, because it would miss their changes.
+ *
+ * A read can overtake the effects that it has seen, and those must not invalidate it. Only the first read of a key
+ * stores its number, because the client may still cache the replies to earlier reads. */
 static void add_uses(const forward_t *forward)
 {
     cake__session_t *session = forward->session;
@@ -459,7 +464,9 @@ static void add_uses(const forward_t *forward)
             interest->existed = use.exists;
             interest->version = use.version;
         } else if (!use.is_watched && is_overtaken(forward)) {
-            cake__invalidate(session->context, use.key, NULL);
+            cake__invalidate(session->context, use.key, NULL, 0);
+        } else if (is_new && forward->history == forward->consistent->executor.history) {
+            interest->version = forward->result.number;
         }
     }
 }
@@ -578,10 +585,10 @@ static bool unsubscribes(const cake__resp_call_t *call)
            cake__subscriptions(cake__session_of(call)) > 0;
 }
 
-/* The reply to PUBLISH can overtake its message, so UNSUBSCRIBE asks the leader for the number of the latest effects,
- * and asks again until those have arrived. The command then yields once, because messages are delivered after the
- * turns. Returns true if the command may run. */
-static bool drain_messages(cake__session_t *session)
+/* The reply to a write can overtake its messages and invalidations. A command that has to follow them asks the leader
+ * for the number of the latest effects, and asks again until those have arrived. The command then yields once, because
+ * notices are delivered after the turns. Returns true if the command may run. */
+static bool drain_notices(cake__session_t *session)
 {
     cake__consistent_t *consistent = session->context->consistent;
     forward_t *forward = session->consistent->forward;
@@ -607,6 +614,28 @@ static bool drain_messages(cake__session_t *session)
     return false;
 }
 
+/* A caching client uses PING to catch up. CLIENT TRACKING must not apply its options to earlier writes. */
+static bool follows_invalidations(const cake__resp_call_t *call)
+{
+    if (call->command->role == ROLE_CLIENT)
+        return cake__command_resolve(call->command, call->argv, call->argc)->role == ROLE_TRACKING;
+    return cake__session_of(call)->tracking.is_on && cake__arg_is(call->argv[0], "ping");
+}
+
+/* No notices are delivered while a step writes. */
+cake__outcome_t cake__forward_await_invalidations(const cake__resp_call_t *call)
+{
+    cake__session_t *session = cake__session_of(call);
+    if (!follows_invalidations(call) || session->state.is_in_multi)
+        return CAKE__PROCEED;
+    if (session->context->phase.is_reading)
+        return CAKE__ELSEWHERE;
+    if (!session->context->phase.is_writing)
+        return drain_notices(session) ? CAKE__PROCEED : CAKE__AGAIN;
+    cake__session_defer(session);
+    return CAKE__AGAIN;
+}
+
 /* INFO has to work without a majority, so it waits for a leader only while this node hears one. */
 bool cake__forward_prepare(const cake__resp_call_t *call)
 {
@@ -616,7 +645,7 @@ bool cake__forward_prepare(const cake__resp_call_t *call)
     const bool is_consistent = consistent->context->dbs[session->state.db].capabilities.has_dataset;
     const bool subscribes = is_consistent && call->command->role == ROLE_SUBSCRIBE;
     if (is_consistent && unsubscribes(call))
-        return drain_messages(session);
+        return drain_notices(session);
     if (is_in_stage(session, FORWARD_PREPARED)) {
         use_preparation(session->consistent->forward, subscribes);
         return true;

@@ -7,6 +7,12 @@ static bool admit(cake__resp_call_t *call, const cake__resp_db_t *db)
     return true;
 }
 
+static cake__outcome_t intercept(cake__resp_call_t *call)
+{
+    const cake__outcome_t outcome = cake__busy_check(call);
+    return outcome == CAKE__PROCEED ? cake__forward_await_invalidations(call) : outcome;
+}
+
 static bool is_serving(cake__resp_call_t *call)
 {
     if (!cake__outage_affects(cake__session_of(call)))
@@ -117,7 +123,7 @@ static void put_keyspace(const cake__resp_db_t *db, cake__buf_t *text)
 
 const cake__mode_t cake__consistent_mode = {
     .admit = admit,
-    .intercept = cake__busy_check,
+    .intercept = intercept,
     .is_serving = is_serving,
     .replication = report_replication,
     .settings = report_settings,

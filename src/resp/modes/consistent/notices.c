@@ -39,9 +39,9 @@ static void note_key(cake__consistent_t *consistent, uint64_t db, cake_slice_t k
     if (db == CAKE__DATASET_META || consistent->has_replaced_keys)
         return;
     /* The change counts as a rewrite, because the leader checks the watched keys. */
-    cake__changed_encode(
-        &(cake__changed_t){key, (unsigned)db, .is_rewrite = true, .is_signaled = true, .author_id = author_id},
-        &consistent->changes);
+    cake__changed_encode(&(cake__changed_t){key, (unsigned)db, .is_rewrite = true, .is_signaled = true,
+                                            .author_id = author_id, .number = consistent->noted},
+                         &consistent->changes);
     consistent->has_replaced_keys = consistent->changes.err != 0 || consistent->changes.len > BACKLOG_MAX;
 }
 
