@@ -68,6 +68,8 @@ typedef struct cake_redis_usage {
     uint64_t system_memory_bytes;
     /* This string describes the operating system, like "Linux 6.1.0 x86_64". It is empty if the system is unknown. */
     char os[200];
+    /* The process has allocated this many bytes, which occupy pages of this total size. Both are 0 if unknown. */
+    uint64_t allocated_bytes, active_bytes;
 } cake_redis_usage_t;
 
 /* These are the options of cake_redis_open. Initialize the struct with CAKE_REDIS_OPTIONS_INIT. A member that is zero

@@ -69,11 +69,19 @@ def test_info_describes_the_process(cluster):
     assert server["process_id"] == str(node.process.pid)
     assert server["os"] == f"{system.sysname} {system.release} {system.machine}"
     assert memory["total_system_memory"] == str(os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGESIZE"))
-    assert memory["mem_fragmentation_ratio"] == f"{int(memory['used_memory_rss']) / int(memory['used_memory']):.2f}"
+    assert int(memory["used_memory_rss"]) > 0
     assert client("CONFIG", "GET", "client-output-buffer-limit")[1].endswith(b" pubsub 1048576 0 0")
     assert client("LOLWUT") == f"Datacake ver. {server['datacake_version']}\n".encode()
     assert client("LATENCY", "RESET") == 0
     assert b"datacake doctor" in client("MEMORY", "DOCTOR") and b"not supported" in client("MEMORY", "MALLOC-STATS")
+
+
+def test_an_empty_database_is_not_reported_as_fragmented(cluster):
+    path = cluster.dir / "redis.sock"
+    node = cluster.add("--storage", "memory", "--redis-socket", str(path), "--redis-db", "0=consistent")
+    ratio = get_info(Client(path), "memory").get("mem_fragmentation_ratio")
+    has_jemalloc = "jemalloc" in pathlib.Path(f"/proc/{node.process.pid}/maps").read_text()
+    assert not has_jemalloc if ratio is None else 1 <= float(ratio) < 3
 
 
 sys.exit(main(globals()))

@@ -25,10 +25,27 @@ static void release_heap(void)
     bool is_enabled = true;
     (void)mallctl("background_thread", NULL, NULL, &is_enabled, sizeof is_enabled);
 }
+
+/* A write to "epoch" refreshes the statistics. */
+void memory_read_heap(uint64_t *allocated_bytes, uint64_t *active_bytes)
+{
+    uint64_t epoch = 1;
+    size_t allocated = 0, active = 0, len = sizeof(size_t);
+    (void)mallctl("epoch", NULL, NULL, &epoch, sizeof epoch);
+    (void)mallctl("stats.allocated", &allocated, &len, NULL, 0);
+    (void)mallctl("stats.active", &active, &len, NULL, 0);
+    *allocated_bytes = allocated;
+    *active_bytes = active;
+}
 #else
 static void release_heap(void)
 {
     malloc_trim(0);
+}
+
+void memory_read_heap(uint64_t *allocated_bytes, uint64_t *active_bytes)
+{
+    *allocated_bytes = *active_bytes = 0;
 }
 #endif
 

@@ -1,6 +1,7 @@
 #include "server/redis.h"
 
 #include "server/addresses.h"
+#include "server/memory.h"
 #include "server/metrics/resources.h"
 
 #include <errno.h>
@@ -260,6 +261,7 @@ static void tell_usage(cake_redis_usage_t *out)
     out->user_us = microseconds(usage.ru_utime);
     out->system_us = microseconds(usage.ru_stime);
     out->resident_bytes = resources_resident_bytes();
+    memory_read_heap(&out->allocated_bytes, &out->active_bytes);
     out->process_id = (uint64_t)getpid();
     const long pages = sysconf(_SC_PHYS_PAGES);
     out->system_memory_bytes = pages > 0 ? (uint64_t)pages * (uint64_t)sysconf(_SC_PAGESIZE) : 0;

@@ -72,6 +72,11 @@ static void put_memory(cake__buf_t *text, const cake__session_t *caller)
     const cake_redis_usage_t usage = read_usage(context);
     const cake__resp_db_t *db = cake__selected_db(caller);
     const uint64_t scripts = db->mode->put_memory(db, usage.resident_bytes, text);
+    if (usage.resident_bytes != 0)
+        cake__info_put_size(text, "used_memory_rss", usage.resident_bytes);
+    if (usage.allocated_bytes != 0)
+        cake__put_text(text, "mem_fragmentation_ratio:%.2f\r\n",
+                       (double)usage.active_bytes / (double)usage.allocated_bytes);
     if (usage.system_memory_bytes != 0)
         cake__info_put_size(text, "total_system_memory", usage.system_memory_bytes);
     cake__put_text(text, "maxmemory_policy:%s\r\n", db->mode->settings(db).eviction_policy);

@@ -20,15 +20,6 @@ cake__db_settings_t cake__keyspace_settings(const cake__resp_db_t *db)
                                  .stream_batch = CAKE__STREAM_BATCH};
 }
 
-void cake__info_put_resident(cake__buf_t *text, uint64_t resident_bytes, uint64_t used_bytes)
-{
-    if (resident_bytes == 0)
-        return;
-    cake__info_put_size(text, "used_memory_rss", resident_bytes);
-    if (used_bytes != 0)
-        cake__put_text(text, "mem_fragmentation_ratio:%.2f\r\n", (double)resident_bytes / (double)used_bytes);
-}
-
 uint64_t cake__keyspace_put_memory(const cake__resp_db_t *db, uint64_t resident_bytes, cake__buf_t *text)
 {
     const cake__resp_context_t *context = db->context;
@@ -37,7 +28,6 @@ uint64_t cake__keyspace_put_memory(const cake__resp_db_t *db, uint64_t resident_
         cake__info_put(text, "used_memory_dataset", cake__memory_bytes(context->store->storage));
     if (resident_bytes != 0)
         cake__info_put_size(text, "used_memory", resident_bytes);
-    cake__info_put_resident(text, resident_bytes, resident_bytes);
     return context->scripts == NULL ? 0 : context->scripts->count + context->scripts->pinned;
 }
 

@@ -111,7 +111,5 @@ bool cake__keyspace_admit(cake__resp_call_t *call, const cake__resp_db_t *db);
 cake__db_settings_t cake__keyspace_settings(const cake__resp_db_t *db);
 uint64_t cake__keyspace_put_memory(const cake__resp_db_t *db, uint64_t resident_bytes, cake__buf_t *text);
 void cake__keyspace_put_summary(const cake__resp_db_t *db, const char *kind, cake__buf_t *text);
-/* Appends the resident memory, if it is known, and its ratio to used_memory. */
-void cake__info_put_resident(cake__buf_t *text, uint64_t resident_bytes, uint64_t used_bytes);
 
 #endif

@@ -107,7 +107,6 @@ static uint64_t put_memory(const cake__resp_db_t *db, uint64_t resident_bytes, c
     const cake__consistent_t *consistent = db->context->consistent;
     const cake__dataset_status_t *status = &consistent->status;
     cake__dataset_put_memory(status->settings[CAKE__SETTING_MAX_MEMORY], status->bytes, consistent->peak_bytes, text);
-    cake__info_put_resident(text, resident_bytes, status->bytes);
     return status->scripts;
 }
 
