@@ -7,6 +7,7 @@
 #include <openssl/crypto.h>
 
 #include "register/registers.h"
+#include "resp/acl/check.h"
 #include "store/frontend.h"
 
 #define NAME         "datacake.users" /* The service and the published revision have this name. */
@@ -31,6 +32,9 @@ struct cake__acl_change {
     cake_event_fn done; /* NULL means that the owner has dropped the change. */
     void *arg;
     cake__acl_edit_t edit;
+    cake__acl_author_t author;
+    cake__acl_user_t user; /* The author's set may be freed, so the change copies what cake__acl_renew reads. */
+    char name[CAKE__ACL_NAME_MAX];
     size_t text_len;      /* The words may include passwords, so their text is erased before it is freed. */
     cake_slice_t words[]; /* The text of the words follows the array. */
 };
@@ -62,7 +66,7 @@ struct cake__acl_replica {
     uint64_t storing;                     /* Unless it is 0, this revision is being stored. */
     uint64_t next_store_ns;
     bool is_loading;
-    bool has_read_register; /* From then on, an empty set is an earlier state of the cluster, and not ignorance. */
+    bool was_empty;
 
     bool is_register_called;
     cake__acl_change_t *active; /* The register call belongs to this change. NULL means that it is a regular read. */
@@ -371,6 +375,16 @@ static int write_proposal(cake__acl_replica_t *replica, cake__acl_change_t *chan
     return err;
 }
 
+static bool is_authorized(const cake__acl_set_t *set, const cake__acl_author_t *author)
+{
+    if (author->user == NULL)
+        return true;
+    const cake__acl_user_t *user = cake__acl_renew(set, author->user, &author->login);
+    const cake_slice_t argv[] = {cake__slice_str(author->command->name), cake__slice_str(author->subcommand->name)};
+    return user != NULL &&
+           cake__acl_check(user->permissions, author->command, argv, CAKE_COUNT_OF(argv)).reason == CAKE__ACL_ALLOWED;
+}
+
 /* The register had this version, and this node's copy is at least as new as the register's set. */
 static void propose(cake__acl_replica_t *replica, cake__acl_change_t *change, uint64_t version)
 {
@@ -383,6 +397,10 @@ static void propose(cake__acl_replica_t *replica, cake__acl_change_t *change, ui
         cake__max_u64((base >> NODE_ID_BITS) + 1, now_ms) << NODE_ID_BITS | cake_node_id(replica->store->node);
     if (cake__store_lacks(replica->store, CAKE__FEATURE_USERS, lacking)) {
         (void)cake__acl_fail(&change->outcome, "ERR users cannot change yet, because %s", lacking);
+        finish(replica, change);
+    } else if (!is_authorized(replica->set, &change->author)) {
+        (void)cake__acl_fail(&change->outcome, "NOPERM the cluster has revoked the login or the rights of this "
+                                               "connection; no user has changed");
         finish(replica, change);
     } else if (!cake__acl_apply(replica->set, &change->edit, change->revision, now_ms, &bytes, &change->outcome)) {
         finish(replica, change);
@@ -404,7 +422,7 @@ static void on_read(const cake_register_result_t *result, void *arg)
     if (result->doc != NULL)
         err = adopt_bytes(replica, cake_doc_value(result->doc));
     cake_doc_free(result->doc);
-    replica->has_read_register |= err == 0;
+    replica->was_empty |= err == 0 && replica->set == NULL;
     replica->next_poll_ns = cake__deadline_ns(replica->env, err == 0 ? POLL_MS : RETRY_MS);
     if (change != NULL && (err != 0 || replica->changed == NULL)) {
         fail(replica, change, err != 0 ? err : CAKE_ECLOSED);
@@ -471,7 +489,7 @@ static void on_timer(void *arg)
     cake__acl_replica_t *replica = arg;
     const uint64_t now_ns = cake__now_ns(replica->env), revision = cake__acl_revision(replica->set);
     const bool lags = is_lagging(replica), was_loading = replica->is_loading;
-    replica->is_loading = lags && revision == 0 && !replica->has_read_register;
+    replica->is_loading = (lags || was_loading) && revision == 0 && !replica->was_empty;
     if (replica->is_loading != was_loading)
         replica->changed(replica->arg);
     store_and_publish(replica);
@@ -489,8 +507,21 @@ static void on_timer(void *arg)
         replica->env->ops->timer_arm(replica->env, &replica->timer, next_ns);
 }
 
+static void copy_author(cake__acl_change_t *change, const cake__acl_author_t *author)
+{
+    const cake__acl_user_t *user = author->user;
+    if (user == NULL)
+        return;
+    memcpy(change->name, user->name.data, user->name.len);
+    change->user = (cake__acl_user_t){
+        .name = cake__slice(change->name, user->name.len), .created = user->created, .revocations = user->revocations};
+    change->author = *author;
+    change->author.user = &change->user;
+}
+
 cake__acl_change_t *cake__acl_change_start(cake__acl_replica_t *replica, const cake__acl_edit_t *edit,
-                                           cake_event_fn done, void *arg, cake__acl_outcome_t *refusal)
+                                           const cake__acl_author_t *author, cake_event_fn done, void *arg,
+                                           cake__acl_outcome_t *refusal)
 {
     size_t text_len = 0;
     for (size_t i = 0; i < edit->count; i++)
@@ -512,6 +543,7 @@ cake__acl_change_t *cake__acl_change_start(cake__acl_replica_t *replica, const c
                                    .arg = arg,
                                    .edit = *edit,
                                    .text_len = text_len};
+    copy_author(change, author);
     change->edit.words = change->words;
     char *text = (char *)(change->words + edit->count);
     for (size_t i = 0; i < edit->count; text += edit->words[i++].len) {
@@ -589,6 +621,16 @@ cake__acl_set_t *cake__acl_replica_set(const cake__acl_replica_t *replica)
 bool cake__acl_replica_is_loading(const cake__acl_replica_t *replica)
 {
     return replica->is_loading;
+}
+
+bool cake__acl_replica_was_empty(const cake__acl_replica_t *replica)
+{
+    return replica->was_empty;
+}
+
+bool cake__acl_replica_sees_users(const cake__acl_replica_t *replica)
+{
+    return replica->set != NULL || is_lagging(replica);
 }
 
 void cake__acl_replica_enforce(cake__acl_replica_t *replica, uint64_t revision)

@@ -323,6 +323,39 @@ static void an_empty_node_gets_the_users_without_a_majority(void **state)
     assert_answer(connect_to(state, 3), "SELECT 1\r\nAUTH secret", NOAUTH OK);
 }
 
+static void an_empty_node_drops_the_commands_that_it_admitted_without_a_password(void **state)
+{
+    client_t *admin = connect_to(state, 1);
+    assert_answer(admin, "CONFIG SET requirepass secret\r\nSET k old", OK OK);
+    lose_node(state, 3);
+    cluster_cut_off(cluster_of(state), 3, true);
+    start_node(state, 3);
+    client_t *writer = connect_to(state, 3), *author = connect_to(state, 3);
+    say(writer, "SET k new\r\n");
+    say(author, "ACL SETUSER early on\r\n");
+    pass(state, 300);
+    assert_int_equal(writer->in.len + author->in.len, 0);
+    cluster_cut_off(cluster_of(state), 3, false);
+    pass(state, 20000);
+    assert_answer(admin, "GET k\r\nACL GETUSER early", "$3\r\nold\r\n" NIL);
+}
+
+static void a_node_that_has_missed_a_revocation_makes_no_change_for_that_user(void **state)
+{
+    client_t *admin = connect_to(state, 1);
+    assert_answer(admin, "ACL SETUSER u on >secret +acl\r\nACL SETUSER v on >secret +acl", OK OK);
+    client_t *deleted = log_in(state, 3, "AUTH u secret"), *demoted = log_in(state, 3, "AUTH v secret");
+    cluster_cut_off(cluster_of(state), 3, true);
+    assert_answer(admin, "ACL DELUSER u\r\nACL SETUSER v -acl|setuser", ":1\r\n" OK);
+    say(deleted, "ACL SETUSER w on\r\n");
+    say(demoted, "ACL SETUSER w on\r\n");
+    pass(state, 300);
+    cluster_cut_off(cluster_of(state), 3, false);
+    pass(state, 20000);
+    assert_non_null(memmem(demoted->in.data, demoted->in.len, "-NOPERM the cluster has revoked", 31));
+    assert_answer(admin, "ACL GETUSER w", NIL);
+}
+
 static int stop_serving_users(void *node)
 {
     return cake_node_remove_service(node, "datacake.users");
@@ -340,6 +373,10 @@ static void an_empty_node_stays_closed_until_it_has_the_users(void **state)
     client_t *client = connect_to(state, 3);
     assert_contains(client, "SELECT 1", "-LOADING ");
     assert_contains(client, "AUTH default x", "-LOADING ");
+    cluster_cut_off(cluster_of(state), 1, true);
+    pass(state, 30000);
+    assert_contains(client, "SELECT 1", "-LOADING ");
+    cluster_cut_off(cluster_of(state), 1, false);
     start_node(state, 2);
     pass(state, 20000);
     assert_answer(client, "SELECT 1\r\nAUTH secret", NOAUTH OK);
@@ -449,6 +486,8 @@ int main(void)
         TEST(a_restart_without_a_majority_keeps_the_users),
         TEST(a_partitioned_node_catches_up_and_ends_late_logins),
         TEST(an_empty_node_gets_the_users_without_a_majority),
+        TEST(an_empty_node_drops_the_commands_that_it_admitted_without_a_password),
+        TEST(a_node_that_has_missed_a_revocation_makes_no_change_for_that_user),
         TEST(an_empty_node_stays_closed_until_it_has_the_users),
         TEST(a_rescue_brings_no_password_back),
         TEST(a_change_survives_the_crash_of_its_author),

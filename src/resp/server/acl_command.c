@@ -49,10 +49,14 @@ static void start_change(cake__resp_call_t *call, cake__acl_edit_t edit)
     edit.commands = &context->runtime.table;
     edit.has_file = context->users != NULL;
     edit.has_file_admin = has_administrator(context->users);
+    const cake__command_t *command = cake__command_find(edit.commands, call->argv[0]);
+    const cake__acl_author_t author = {session->access.user == &cake__acl_superuser ? NULL : session->access.user,
+                                       session->access.login, command,
+                                       cake__command_resolve(command, call->argv, call->argc)};
     cake__acl_change_drop(session->access.change);
     session->access.changing_command = session->state.commands + 1;
     session->access.change =
-        cake__acl_change_start(context->access.replica, &edit, on_changed, cake__client_of(call), &refusal);
+        cake__acl_change_start(context->access.replica, &edit, &author, on_changed, cake__client_of(call), &refusal);
     session->awaits_nodes = session->access.change != NULL;
     if (session->access.change == NULL)
         cake__reply_error(&call->reply, "%s", refusal.error);

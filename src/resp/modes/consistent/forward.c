@@ -39,6 +39,7 @@ typedef struct cake__forward {
     uint64_t blocked_ns; /* The item counts as a blocked command from this time on, which may be CAKE_NEVER. */
     bool is_optional;    /* The command can run without the result of the item. */
     bool is_overtaking;  /* The first command blocks even if there are elements, because other clients wait for them. */
+    bool is_unverified;  /* The client has not logged in, and this node did not know whether the cluster has users. */
     int err;
     /* The command with this number, counting from 1, would take an element for which other clients wait. */
     uint64_t yielding_command;
@@ -141,9 +142,20 @@ static bool is_blocked(const forward_t *forward)
     return forward->blocked_ns != CAKE_NEVER && forward->blocked_ns <= cake__now_ns(forward->consistent->store->env);
 }
 
+static bool is_unverified(const cake__session_t *session)
+{
+    const cake__context_access_t *access = &session->context->access;
+    return session->access.user == &cake__acl_initial_default && access->set == NULL && access->replica != NULL &&
+           !cake__acl_replica_was_empty(access->replica);
+}
+
+/* An empty node admits every client until it meets the cluster, and the leader trusts that decision. */
 static bool is_item_abandoned(void *arg, bool is_delayed)
 {
     const forward_t *forward = arg;
+    const cake__acl_replica_t *users = forward->consistent->context->access.replica;
+    if (forward->is_unverified && (users == NULL || cake__acl_replica_sees_users(users)))
+        return true;
     if (forward->is_optional && (is_delayed || !cake__consistent_is_ready(forward->consistent)))
         return true;
     return (is_delayed || is_blocked(forward)) &&
@@ -166,6 +178,7 @@ static int send_item(cake__session_t *session, const cake__item_t *item, forward
     session->consistent->forward->blocked_ns = item->attempt == CAKE__ATTEMPT_FIRST ? CAKE_NEVER : 0;
     session->consistent->forward->stage = err == 0 ? stage : FORWARD_IDLE;
     session->consistent->forward->is_optional = false;
+    session->consistent->forward->is_unverified = is_unverified(session);
     session->consistent->forward->is_overtaking = item->attempt == CAKE__ATTEMPT_FIRST && item->resume.len > 0;
     session->consistent->forward->err = err;
     session->consistent->forward->count = item->count;
