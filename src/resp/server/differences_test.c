@@ -148,6 +148,27 @@ static void unsubscribe_follows_the_messages_that_were_counted(void **state)
     client_close(&publisher);
 }
 
+static void a_pause_delays_neither_a_timeout_nor_unblock(void **state)
+{
+    pair_t *pair = *state;
+    client_t other;
+    client_open(&other, &pair->site.test.voting.cluster, 2);
+    const uint64_t id = id_of(&pair->watcher);
+    say(&pair->watcher, "BLPOP jobs 0\r\n");
+    say(&other, "BLPOP jobs 1\r\n");
+    wait_ms(&pair->site.test, 100);
+    client_t pauser;
+    client_open(&pauser, &pair->site.test.voting.cluster, 2);
+    assert_answer(&pauser, "CLIENT PAUSE 60000 WRITE", OK);
+    assert_answer(&pair->writer, WITH_ID("CLIENT UNBLOCK #", id), ":1\r\n");
+    wait_ms(&pair->site.test, 2000);
+    assert_true(pair->watcher.in.len > 0 && other.in.len > 0);
+    assert_heard(&pair->watcher, "*-1\r\n");
+    assert_heard(&other, "*-1\r\n");
+    client_close(&pauser);
+    client_close(&other);
+}
+
 #define INVALIDATION ">2\r\n$10\r\ninvalidate\r\n*1\r\n$3\r\nkey\r\n"
 
 /* The watcher's node misses the write, and learns of it only after the leader has retransmitted it. */
@@ -208,6 +229,7 @@ int main(void)
         cmocka_unit_test_setup_teardown(unblock_ends_a_command_on_its_way_to_the_leader, open_pair, close_pair),
         cmocka_unit_test_setup_teardown(a_busy_leader_is_not_reported_as_unreachable, open_pair, close_pair),
         cmocka_unit_test_setup_teardown(unsubscribe_follows_the_messages_that_were_counted, open_pair, close_pair),
+        cmocka_unit_test_setup_teardown(a_pause_delays_neither_a_timeout_nor_unblock, open_pair, close_pair),
         cmocka_unit_test_setup_teardown(ping_follows_the_invalidations_of_acknowledged_writes, open_pair, close_pair),
         cmocka_unit_test_setup_teardown(a_write_does_not_invalidate_a_read_that_has_seen_it, open_pair, close_pair),
     };

@@ -97,6 +97,10 @@ static cake__outcome_t dispatch(cake__resp_call_t *call, const cake__mode_t *own
         return run_on_loop(call);
     if (!is_paused(call))
         return mode->run(call);
+    if (session->waiter.state != CAKE__WAITER_IDLE && session->state.blocked_until_ms <= call->txn->now_ms) {
+        cake__reply_null_array(&call->reply); /* A timeout writes nothing, so it needs no last attempt. */
+        return CAKE__DONE;
+    }
     session->obstacle = CAKE__OBSTACLE_PAUSE;
     return CAKE__AGAIN;
 }
