@@ -4,8 +4,7 @@
 #include "group/remote.h"
 #include "group/replica.h"
 
-#define CALL_TIMEOUT_MS 30000u
-#define RESTARTS_MAX    4u /* A newer snapshot can replace the file during a transfer. */
+#define RESTARTS_MAX 4u /* A newer snapshot can replace the file during a transfer. */
 
 /* ---- The leader -------------------------------------------------------------------------------------------------- */
 
@@ -131,6 +130,15 @@ static cake__raft_id_t find_origin(const cake__raft_config_t *config, uint16_t n
     return origin;
 }
 
+void cake__export_request_encode(const cake__export_request_t *request, cake__buf_t *out)
+{
+    cake__put_u64(out, request->group_id);
+    cake__put_u64(out, request->term);
+    cake__put_u64(out, request->min_index);
+    cake__put_u64(out, request->file_id);
+    cake__put_u32(out, request->chunk);
+}
+
 int cake__export_reply_decode(cake_slice_t body, cake__manifest_t *manifest, cake_slice_t *chunk)
 {
     int result;
@@ -143,6 +151,20 @@ int cake__export_reply_decode(cake_slice_t body, cake__manifest_t *manifest, cak
     manifest->file.id = cake__get_u64(&reader);
     *chunk = cake__get_string(&reader, CAKE__SNAPSHOT_CHUNK_BYTES);
     return reader.err != 0 || manifest->file.id == 0 ? CAKE_EPARSE : 0;
+}
+
+/* cake__group_machine_encode_sessions defines the format. */
+bool cake__export_skip_sessions(cake_slice_t *bytes)
+{
+    cake__reader_t reader = cake__reader(bytes->data, bytes->len);
+    (void)cake__get_bytes(&reader, 2 * sizeof(uint64_t));
+    while (cake__get_u64(&reader) != 0) {
+        (void)cake__get_bytes(&reader, 3 * sizeof(uint64_t));
+        (void)cake__get_bytes(&reader, (size_t)cake__get_u64(&reader));
+    }
+    if (reader.err == 0)
+        *bytes = cake__slice(reader.at, cake__reader_left(&reader));
+    return reader.err == 0;
 }
 
 static int store_chunk(export_fetch_t *fetch, cake_slice_t body)
@@ -167,12 +189,8 @@ static int fetch_chunk(export_fetch_t *fetch)
 {
     cake__buf_t request = {.alloc = fetch->disk->alloc};
     cake_reply_t *reply = NULL;
-    cake__put_u64(&request, fetch->request.group_id);
-    cake__put_u64(&request, fetch->request.term);
-    cake__put_u64(&request, fetch->request.min_index);
-    cake__put_u64(&request, fetch->request.file_id);
-    cake__put_u32(&request, fetch->request.chunk);
-    int err = cake__groups_call(fetch->node, fetch->leader, "/" CAKE__GROUPS "/export", &request, CALL_TIMEOUT_MS,
+    cake__export_request_encode(&fetch->request, &request);
+    int err = cake__groups_call(fetch->node, fetch->leader, CAKE__EXPORT_PATH, &request, CAKE__EXPORT_CALL_MS,
                                 fetch->cancellation, &reply);
     if (err == 0)
         err = store_chunk(fetch, cake_reply_body(reply));

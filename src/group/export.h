@@ -1,4 +1,4 @@
-/* export.h declares how a backup fetches a fresh snapshot of a group from its leader, through the RPC method "export".
+/* export.h declares how a backup or SYNC fetches a fresh snapshot from a group's leader, by the RPC method "export".
  *
  *   request   group ID, term, least index, file ID, chunk number
  *   reply     the error code, and after a success the descriptor, the snapshot, the file ID and the bytes of the chunk
@@ -11,6 +11,8 @@
 
 #include "group/group.h"
 
+#define CAKE__EXPORT_PATH    "/" CAKE__GROUPS "/export"
+#define CAKE__EXPORT_CALL_MS 30000u
 #define CAKE__EXPORT_WAIT_MS 600000u /* A leader has this long to take a snapshot. */
 
 typedef struct cake__export_request {
@@ -21,8 +23,12 @@ typedef struct cake__export_request {
     uint32_t chunk;
 } cake__export_request_t;
 
+void cake__export_request_encode(const cake__export_request_t *request, cake__buf_t *out);
 /* Sets the descriptor, the snapshot and the file ID in *manifest. Returns 0, the leader's error or CAKE_EPARSE. */
 int cake__export_reply_decode(cake_slice_t body, cake__manifest_t *manifest, cake_slice_t *chunk);
+/* Advances from the start of a snapshot to the state of its machine. Returns false, and leaves *bytes unchanged, if the
+ * bytes end before that state. */
+bool cake__export_skip_sessions(cake_slice_t *bytes);
 
 /* Copies a snapshot from the leader into the disk, as a replica of this node. The caller sets the first three members
  * of the request, and holds the node. The call blocks. Returns 0, CAKE_ECANCELED, CAKE_ENOTENOUGHNODES if the leader

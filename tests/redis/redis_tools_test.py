@@ -1,8 +1,11 @@
-"""Tests COMMAND, CLIENT, CONFIG and ACL, with which libraries and tools inspect the Redis port."""
+"""Tests COMMAND, CLIENT, CONFIG, ACL and SYNC, with which libraries and tools inspect the Redis port."""
 import pathlib
 import random
 import re
+import shutil
+import subprocess
 import sys
+import tempfile
 from collections.abc import Iterator
 from typing import Any
 
@@ -118,6 +121,46 @@ def test_settings_and_generated_passwords(cluster: Cluster) -> None:
     password = ask(client, "ACL GENPASS")
     assert re.fullmatch(rb"[0-9a-f]{64}", password) and password != ask(client, "ACL GENPASS")
     assert len(ask(client, "ACL GENPASS 5")) == 2 and isinstance(ask(client, "ACL GENPASS 4097"), RuntimeError)
+
+
+def run_tool(*words: object) -> subprocess.CompletedProcess[str]:
+    return subprocess.run(list(map(str, words)), capture_output=True, text=True, timeout=120, check=False)
+
+
+def test_redis_cli_downloads_an_rdb_file(cluster: Cluster) -> None:
+    if not shutil.which("redis-cli") or not shutil.which("redis-check-rdb"):
+        print("skipped: redis-tools is not installed")
+        return
+    client = connect(cluster)
+    for line in ("SET text 1 EX 9999", "RPUSH list a b", "SADD set a", "ZADD zset 1.5 a", "SELECT 3", "HSET hash a 1",
+                 "XADD stream 1-1 a 1", "XGROUP CREATE stream group 0", "XREADGROUP GROUP group me STREAMS stream >"):
+        assert not isinstance(ask(client, line), RuntimeError), line
+    assert client("RPUSH", "long", *(b"%d" % n * 1000 for n in range(1000))) == 1000
+    library = "#!lua name=mine\nredis.register_function('one', function() return 1 end)"
+    assert client("FUNCTION", "LOAD", library) == b"mine"
+    with tempfile.TemporaryDirectory() as directory:
+        path = pathlib.Path(directory, "dump.rdb")
+        download = run_tool("redis-cli", "-p", client.port, "--rdb", path)
+        assert download.returncode == 0, download.stderr
+        check = run_tool("redis-check-rdb", path)
+        assert check.returncode == 0, check.stdout
+        assert all(text in check.stdout for text in ("Checksum OK", " 7 keys read", " 1 expires")), check.stdout
+        contents = path.read_bytes()
+        assert library.encode() in contents
+        for db, keys in ((0, ("text", "list", "set", "zset")), (3, ("hash", "stream", "long"))):
+            assert client("SELECT", db) == b"OK"
+            for key in keys:
+                dump = client("DUMP", key)  # A payload has the type, the value, and ten bytes of version and checksum.
+                assert dump[:1] + bytes([len(key)]) + key.encode() + dump[1:-10] in contents, key
+        assert run_tool("redis-cli", "-p", client.port, "--functions-rdb", path).returncode != 0
+
+
+def test_sync_requires_admin_rights(cluster: Cluster) -> None:
+    client = connect(cluster)
+    assert ask(client, "ACL SETUSER reader on >secret ~* +@all -@admin") == b"OK"
+    assert ask(client, "AUTH reader secret") == b"OK"
+    for line in ("REPLCONF capa eof rdb-only 1", "SYNC"):
+        assert "NOPERM" in str(ask(client, line))
 
 
 sys.exit(main(globals()))

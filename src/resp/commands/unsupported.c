@@ -53,12 +53,10 @@ const cake__command_t cake__unsupported_commands[] = {
     {"migrate", refuse_migration, -1, CMD_READONLY, GROUP_UNSUPPORTED},
     {"module", run_module, -1, CMD_READONLY, GROUP_UNSUPPORTED},
     {"psync", refuse_replication, -1, CMD_READONLY | CMD_NO_MULTI, GROUP_UNSUPPORTED},
-    {"replconf", refuse_replication, -1, CMD_READONLY, GROUP_UNSUPPORTED},
     {"replicaof", refuse_replication, -1, CMD_READONLY, GROUP_UNSUPPORTED},
     {"save", refuse_persistence, -1, CMD_READONLY | CMD_NO_MULTI, GROUP_UNSUPPORTED},
     {"shutdown", refuse_shutdown, -1, CMD_READONLY | CMD_NO_MULTI, GROUP_UNSUPPORTED},
     {"slaveof", refuse_replication, -1, CMD_READONLY, GROUP_UNSUPPORTED},
-    {"sync", refuse_replication, -1, CMD_READONLY | CMD_NO_MULTI, GROUP_UNSUPPORTED},
     {NULL},
 };
 /* clang-format on */

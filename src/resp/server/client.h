@@ -39,6 +39,8 @@ typedef struct cake__resp_client {
     size_t replies_end;   /* The output after this offset consists of pushed messages. */
     bool is_overdue;      /* The timer has already woken the blocked command. */
     bool avoids_eviction; /* CLIENT NO-EVICT is on. */
+    bool wants_rdb_only;  /* REPLCONF sets this member and the next one, and SYNC requires both. */
+    bool accepts_eof_mark;
 
     /* CLIENT LIST shows these members. */
     uint64_t since_ms;

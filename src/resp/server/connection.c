@@ -115,6 +115,7 @@ static void on_sent(void *arg, int err)
     if (err != 0)
         cake__client_close(client);
     cake__client_resume(client);
+    cake__sync_resume(client);
 }
 
 /* ---- Input ------------------------------------------------------------------------------------------------------- */
@@ -364,6 +365,7 @@ void cake__client_free(cake__resp_client_t *client)
         cake__batch_finish(client->connection.batch);
     cake__session_free(&client->session);
     cake__query_end(client);
+    cake__sync_cancel(client);
     (void)cake__map_remove_u64(&server->context.by_id, client->session.id);
     cake__buf_free(&client->connection.sent);
     cake__free(server->alloc, client);

@@ -11,26 +11,15 @@
 extern const cake__command_t cake__acl_commands[];
 extern const cake__command_t cake__auth_commands[], cake__client_commands[], cake__config_commands[],
     cake__handshake_commands[], cake__info_commands[], cake__pubsub_commands[], cake__sentinel_commands[],
-    cake__subscribe_commands[];
+    cake__subscribe_commands[], cake__sync_commands[];
 
 const cake__command_t *const cake__server_commands[] = {
-    cake__pubsub_commands,
-    cake__channel_commands,
-    cake__subscribe_commands,
-    cake__client_commands,
-    cake__eval_commands,
-    cake__function_commands,
-    cake__info_commands,
-    cake__level_commands,
-    cake__multi_commands,
-    cake__auth_commands,
-    cake__sentinel_commands,
-    cake__session_commands,
-    cake__handshake_commands,
-    cake__config_commands,
-    cake__statistics_commands,
-    cake__acl_commands,
-    NULL,
+    cake__pubsub_commands,    cake__channel_commands,  cake__subscribe_commands,
+    cake__client_commands,    cake__eval_commands,     cake__function_commands,
+    cake__info_commands,      cake__level_commands,    cake__multi_commands,
+    cake__auth_commands,      cake__sentinel_commands, cake__session_commands,
+    cake__handshake_commands, cake__config_commands,   cake__statistics_commands,
+    cake__acl_commands,       cake__sync_commands,     NULL,
 };
 
 /* ---- Closing ----------------------------------------------------------------------------------------------------- */

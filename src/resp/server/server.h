@@ -12,7 +12,8 @@
  *      query.h            requests to other nodes          redirect.h     invalidations for other nodes
  *      relay.h            messages between nodes           sentinel.h     SENTINEL and health
  *      mode_check.h       nodes with other modes           consistent_api.c   datacake/consistent.h
- *      listeners.h        TCP and the Unix socket          output_limits.h    client-output-buffer-limit */
+ *      listeners.h        TCP and the Unix socket          output_limits.h    client-output-buffer-limit
+ *      sync.c             RDB files for redis-cli --rdb */
 #ifndef CAKE_RESP_SERVER_SERVER_H
 #define CAKE_RESP_SERVER_SERVER_H
 
@@ -52,6 +53,7 @@ typedef struct cake__resp_server {
     cake__relay_t relay;
     cake__redirects_t redirects;
     cake__buf_t accepted_queries; /* These calls of other nodes wait for the end of a step (query.c). */
+    struct cake__sync *sync;      /* The pointer is NULL unless a client is receiving an RDB file. */
     cake__mode_check_t modes;
     cake__sentinel_t sentinel;
     cake_event_fn ended; /* The function is set while the port closes, and is called at the end. */
@@ -98,6 +100,13 @@ void cake__client_unblock(cake__resp_client_t *client);
 const char *cake__split_address(char *text);
 /* Writes the address without its port and brackets. */
 void cake__format_ip(const cake_addr_t *addr, char out[CAKE_ADDR_TEXT_MAX]);
+
+/* sync.c. Both functions do nothing unless the client is receiving an RDB file. */
+
+/* Continues the transfer after the connection has written its bytes. */
+void cake__sync_resume(const cake__resp_client_t *client);
+/* Detaches a client that is about to be freed. */
+void cake__sync_cancel(const cake__resp_client_t *client);
 
 /* config.c */
 

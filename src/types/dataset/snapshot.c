@@ -131,3 +131,13 @@ int cake__dataset_load(cake__dataset_t *dataset, uint64_t bytes, int (*read)(voi
     dataset->unsaved_count = 0;
     return err == 0 && dataset->misfit_count > 0 ? CAKE_ECORRUPT : err;
 }
+
+bool cake__dataset_take_block(cake_slice_t *bytes, cake_slice_t *effects)
+{
+    cake__reader_t reader = cake__reader(bytes->data, bytes->len);
+    effects->len = cake__get_u32(&reader);
+    effects->data = cake__get_bytes(&reader, effects->len);
+    if (reader.err == 0)
+        *bytes = cake__slice(reader.at, cake__reader_left(&reader));
+    return reader.err == 0;
+}

@@ -18,5 +18,7 @@ void cake__dataset_release(cake__dataset_view_t *view);
 /* Reads a snapshot of this many bytes into a new dataset. */
 int cake__dataset_load(cake__dataset_t *dataset, uint64_t bytes, int (*read)(void *arg, void *data, size_t len),
                        void *arg);
+/* Removes the first block from a part of a snapshot, and stores its effects. Returns false if it is incomplete. */
+bool cake__dataset_take_block(cake_slice_t *bytes, cake_slice_t *effects);
 
 #endif
