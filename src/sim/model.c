@@ -75,7 +75,7 @@ static void note_shown(const view_t *view, act_t *act)
 
 static bool follows_drop(const view_t *view, const act_t *act, const act_t *drop)
 {
-    return drop->span->most <= act->span->dropped_below || (is_older(drop, act) && knows(view, act, drop));
+    return drop->span->most < act->span->dropped_below || (is_older(drop, act) && knows(view, act, drop));
 }
 
 /* ---- kinds of acts ------------------------------------------------------------------------------------------------*/
