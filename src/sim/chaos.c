@@ -309,6 +309,8 @@ static void lose_registers(cake__trial_t *trial)
     const cake__acceptors_t *acceptors = &trial->registers->acceptors;
     if (trial->groups->has_lost_registers || cake__observed_group(trial, CAKE_REDIS_GROUP)->commit_index == 0)
         return;
+    if (trial->plan.has_versions && (trial->plan.kinds & CAKE_SIM_CLOCK) != 0)
+        return; /* An earlier version could form a set that seems older than the UUID, which the node then refuses. */
     for (uint32_t i = 0; i < trial->node_count; i++) {
         if (trial->nodes[i]->waiting > 0 || trial->nodes[i]->state == CAKE__IS_STARTING)
             return;
