@@ -61,7 +61,8 @@ ARGUMENTS = {name: arguments for names, arguments in {
     "WAITAOF": "0 0 1",
 }.items() for name in names.split(",")}
 SCOPES = {**dict.fromkeys(["DBSIZE", "RANDOMKEY", "SORT", "SORT_RO", "FLUSHDB", "SWAPDB"], "keyspace"),
-          "FLUSHALL": "node", "SELECT": "filtered", "MEMORY PURGE": "nothing", "MEMORY STATS": "nothing"}
+          "FLUSHALL": "node", "SELECT": "filtered", "MEMORY PURGE": "nothing", "MEMORY STATS": "nothing",
+          "MEMORY DOCTOR": "nothing", "MEMORY MALLOC-STATS": "nothing"}
 CHANGES_CONNECTION = {"HELLO", "QUIT", "RESET", "MONITOR", "MULTI", "SUBSCRIBE", "PSUBSCRIBE", "SSUBSCRIBE", "WATCH",
                       "CLIENT TRACKING"}
 PUBLIC_ROUTES = {"/", "/healthz", "/readyz", "/openapi.json", "/ui/{file}"}

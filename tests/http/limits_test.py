@@ -172,6 +172,7 @@ def test_limits_of_redis_clients(cluster):
         for _ in range(99):
             reader.send("GET", "s")
         assert reader("GET", "s") == VALUE and client("STRLEN", "s") == MIB
+    assert client("CONFIG", "SET", "client-output-buffer-limit", "pubsub 8mb 0 0") == b"OK"
     with memory_cap(node, "unread messages", 48):
         wait_for("the subscriber's disconnection", lambda: client("PUBLISH", "news", VALUE) == 0)
     assert all(reader.read() == VALUE for _ in range(99))
