@@ -82,9 +82,13 @@ static void no_read_sees_a_write_that_fails_afterward(void **state)
     scene->storages[1].err = 0;
 }
 
-static const cake__session_t *session_of(const cake__resp_server_t *server, uint64_t id)
+/* The first client that has connected has the number 1. */
+static const cake__session_t *session_of(const cake__resp_server_t *server, unsigned number)
 {
-    return cake__map_get_u64(&server->context.by_id, id);
+    cake__list_t *link = server->context.sessions.next;
+    while (--number > 0)
+        link = link->next;
+    return CAKE_CONTAINER_OF(link, cake__session_t, link);
 }
 
 static bool has_second_client_finished(void *server)
