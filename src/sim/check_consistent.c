@@ -89,13 +89,23 @@ static void check_outcome(cake__consistent_run_t *run, const cake__demand_t *dem
                                                     : "has run, but got a definite error");
 }
 
+/* An earlier request without a reply may have been delayed in the network, and have run as late as the lost ones. */
+static void forget_tail(cake__consistent_run_t *run, unsigned log, uint32_t first)
+{
+    cake__log_values_t *values = &run->logs[log];
+    while (values->length > 0) {
+        cake__demand_t *last = run->demands[values->numbers[values->length - 1]];
+        if (last->number < first && last->outcome != CAKE__DEMAND_UNCERTAIN)
+            return;
+        last->positions[log] = 0;
+        values->numbers[--values->length] = 0;
+    }
+}
+
 void cake__forget_outcomes(cake__consistent_run_t *run, uint32_t first)
 {
-    for (unsigned log = 0; log < CAKE__LOGS; log++) {
-        cake__log_values_t *values = &run->logs[log];
-        while (values->length > 0 && values->numbers[values->length - 1] >= first)
-            values->numbers[--values->length] = 0;
-    }
+    for (unsigned log = 0; log < CAKE__LOGS; log++)
+        forget_tail(run, log, first);
     for (uint32_t i = first; i < run->demand_count; i++) {
         cake__demand_t *demand = run->demands[i];
         if (demand->outcome == CAKE__DEMAND_REJECTED)
