@@ -15,6 +15,7 @@ GROWN: dict[str, str] = {
     "cake_change": "callbacks get a pointer to one",
     "cake_group_state": "callbacks and reports get a pointer to one",
     "cake_member": "cake_node_members; watchers get a pointer to one",
+    "cake_redis_usage": "the library owns the only one, and a callback gets a pointer to it",
     "cake_result": "cake_store_last_failure; callbacks get a pointer to one",
 }
 
