@@ -137,7 +137,7 @@ def test_oversized_commands(cluster):
         ("announced bytes", 16, b"command is too long", b"*1\r\n$%d\r\n" % (64 * MIB)),
         ("arguments of MULTI", 16, b"262144 arguments", multi(command("MGET" + " k" * 65535) * 4 + command("PING"))),
         ("bytes of MULTI", 160, b"48 MiB of commands", multi(command("SET k", VALUE) * 48)),
-        ("memory of a script", 160, SCRIPT, script(get + "local t = {} for i = 1, 64 do t[i] = i .. s end")),
+        ("memory of a script", 160, SCRIPT, script(get + "local t = {} for i = 1, 80 do t[i] = i .. s end")),
         ("reply of redis.call", 160, SCRIPT, script("redis.call('MGET'" + ", 's'" * 64 + ")")),
         ("arguments of redis.call", 160, SCRIPT, script(get + "redis.call('DEL'" + ", s" * 65 + ")")),
         ("subscriptions", 40, b"too many subscriptions", command("SUBSCRIBE", *range(65536)) + command("SUBSCRIBE k")),
