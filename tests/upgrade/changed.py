@@ -149,6 +149,14 @@ CHANGED_SINCE_0_3_0: list[Change] = [
     for result in back_up(other, cluster.dir / "backup"), verify""",
         "a backup lacks the registers only if the node cannot fetch them from the voters",
     ),
+    Change(
+        "access_test.py",
+        """for name in admin("ACL", "CAT", "admin")}""",
+        """for command in admin("COMMAND")
+                  for name, _, flags, *_ in (command, *command[9]) if b"admin" in flags}""",
+        "the category admin differed from that of Redis; the flag admin marks the commands that need the admin right",
+    ),
+    Change("access_test.py", "if listed != documented:", "if not listed >= documented:", "there are new commands"),
 ]
 
 CHANGES = {"0.1.0": CHANGED_SINCE_0_1_0, "0.2.0": CHANGED_SINCE_0_2_0, "0.3.0": CHANGED_SINCE_0_3_0}
