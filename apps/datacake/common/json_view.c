@@ -329,7 +329,11 @@ bool json_view_is(json_view_t value, json_type type)
                                        [JSON_TRUE] = 't',   [JSON_FALSE] = 'f', [JSON_NULL] = 'n'};
     if (!json_view_is_number(value))
         return value.data != NULL && *value.data == first_chars[type];
-    return type == (strspn(value.data, "-0123456789") == value.len ? JSON_INTEGER : JSON_REAL);
+    for (size_t i = 1; i < value.len; i++) {
+        if (value.data[i] < '0' || value.data[i] > '9')
+            return type == JSON_REAL;
+    }
+    return type == JSON_INTEGER;
 }
 
 /* A number is inside a container, so a delimiter follows it. */
