@@ -344,7 +344,7 @@ double json_view_number(json_view_t value)
 
 cake_slice_t json_view_string(json_view_t value, text_t *storage)
 {
-    if (!json_view_is(value, JSON_STRING))
+    if (value.data == NULL || !json_view_is(value, JSON_STRING))
         return (cake_slice_t){"", 0};
     if (memchr(value.data, '\\', value.len) == NULL)
         return (cake_slice_t){value.data + 1, value.len - 2};
