@@ -172,11 +172,14 @@ static void a_pause_delays_neither_a_timeout_nor_unblock(void **state)
 #define INVALIDATION ">2\r\n$10\r\ninvalidate\r\n*1\r\n$3\r\nkey\r\n"
 
 /* The watcher's node misses the write, and learns of it only after the leader has retransmitted it. */
-static void write_unnoticed(pair_t *pair, const char *reply)
+static void write_unnoticed(pair_t *pair, const char *reply, const char *commands_of_watcher)
 {
     cake__world_t *world = pair->site.test.voting.cluster.world;
     cake__world_cut_both(world, 1, 2, true);
+    cake__world_cut_both(world, 3, 2, true);
     assert_answer(&pair->writer, "INCR key", reply);
+    say(&pair->watcher, commands_of_watcher);
+    wait_ms(&pair->site.test, 20);
     cake__world_heal(world);
 }
 
@@ -184,10 +187,10 @@ static void ping_follows_the_invalidations_of_acknowledged_writes(void **state)
 {
     pair_t *pair = *state;
     assert_contains(&pair->watcher, "HELLO 3", "proto");
-    write_unnoticed(pair, ":1\r\n");
-    assert_answer(&pair->watcher, "CLIENT TRACKING ON BCAST\r\nPING", OK "+PONG\r\n");
-    write_unnoticed(pair, ":2\r\n");
-    assert_answer(&pair->watcher, "PING", INVALIDATION "+PONG\r\n");
+    write_unnoticed(pair, ":1\r\n", "CLIENT TRACKING ON BCAST\r\nPING\r\n");
+    assert_heard(&pair->watcher, OK "+PONG\r\n");
+    write_unnoticed(pair, ":2\r\n", "PING\r\n");
+    assert_heard(&pair->watcher, INVALIDATION "+PONG\r\n");
     set_leader_busy(pair, true);
     assert_answer(&pair->watcher, "PING", "+PONG\r\n");
     set_leader_busy(pair, false);

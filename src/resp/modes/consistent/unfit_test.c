@@ -1,6 +1,7 @@
 /* These tests give the nodes of a consistent database wrong clocks and small disks. */
 #include <datacake/consistent.h>
 
+#include "group/room.h"
 #include "cluster/health_test.h"
 #include "group/fitness.h"
 #include "resp/modes/consistent/site_test.h"
@@ -461,6 +462,8 @@ static void a_full_node_replaces_a_leader_with_a_wrong_clock(void **state)
     fixture_t fixture = {0};
     site_t *site = open_on_disks(&fixture, NODES);
     (void)fill(site);
+    for (int id = 1; id <= NODES; id++)
+        assert_false(cake__replica_is_crowded(server_on(site, id)->consistent.executor.group->replica));
     jump_clock(site, 1, HOUR_MS);
     assert_reply(site, 2, "DEL k0\r\n", ":1\r\n");
     test_close(&site->test);
