@@ -124,6 +124,8 @@ static void nominate_node(election_t *election, const cake_member_t *member)
         stance.is_stopped || (stance.configuration.set != 0 && stance.configuration.set != set) ||
         cake__is_departing(registers, member->node_id))
         return;
+    if (stance.is_unstored && set != 0) /* After a crash, the node would count as a voter that has lost its disk. */
+        return;
     unsigned delay = keeps_data(registers, member->node_id) ? election->delays.member : election->delays.client;
     for (const nominee_t *voter = election->all; voter < election->end; voter++) {
         if (voter->seat.node_id == member->node_id && voter->rank < MAY_GO)

@@ -6,7 +6,9 @@
  *           the uptime clock (serve.h), and as its actor the ID of that clock. A row with another ID waits since the
  *           start of this process.
  *   metas   "acceptor": format u8, serial, bound, gone (u64 each), then what serve.c has made of the stance
- *           CAKE_JOINED_META: 1, or 4 if the set is checked (identity.h), or 2 in a backup, or CAKE__JOINED_FOUNDER
+ *           CAKE_JOINED_META: 1, or 4 if the set is checked (identity.h), or 5 if the node's groups also have replicas,
+ *           or 2 in a backup, or CAKE__JOINED_FOUNDER. These facts share a meta, because version 0.3.0 ignores its
+ *           value but refuses any further meta.
  *           CAKE__CLUSTER_META: see identity.h */
 #ifndef CAKE_REGISTER_DISK_H
 #define CAKE_REGISTER_DISK_H
@@ -69,6 +71,7 @@ typedef struct cake__register_batch {
     bool is_joint;
     cake__acceptor_t acceptor; /* for reads: as it was before they began */
     cake__buf_t stance;        /* for writes, like the next */
+    uint64_t storage_id;       /* The stance has this storage ID. */
     bool has_news;             /* the stance has to be written, whatever else is */
     int err;                   /* then no answer may leave */
     cake__buf_t identity;      /* This is empty unless the identity needs a meta. */

@@ -30,6 +30,7 @@ typedef struct cake__stance {
     uint64_t since;   /* of the voter whose rows the storage has, which it may only be a copy of; 0: it has none */
     bool is_stopped;  /* it has met an earlier set */
     cake__configuration_t configuration; /* the latest that it knows to be chosen */
+    bool is_unstored; /* The storage ID is not on disk yet. Only the stance of another node has this information. */
 } cake__stance_t;
 
 struct cake_registers {

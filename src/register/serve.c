@@ -7,6 +7,7 @@
 #include "register/identity.h"
 #include "register/link.h"
 #include "register/stance.h"
+#include "register/view.h"
 #include "store/histogram.h"
 
 #include <stdio.h>
@@ -98,7 +99,7 @@ static int get_stance(cake_registers_t *registers, cake_slice_t bytes, bool is_b
     if (uptime.run != 0)
         uptime_resume(registers, uptime.run, uptime.serial);
     if (!is_backup && saved.place == registers->options.place)
-        stance->storage = saved.stance.storage;
+        registers->serving->stored_id = stance->storage = saved.stance.storage;
     else if (stance->since != 0 && !registers->serving->disk.is_founder)
         cake__log(node->log, CAKE_LOG_WARN,
                   "this node's registers are a copy (restored or moved), so they do not vote in place of the original "
@@ -156,6 +157,10 @@ static void take_written(cake_registers_t *registers, const cake__register_batch
     serving->serial = disk->serial;
     if (batch->has_written)
         serving->uptime_saved_ms = batch->now_ms;
+    if (batch->has_written && serving->stored_id != batch->storage_id) {
+        serving->stored_id = batch->storage_id;
+        cake__stance_publish_soon(registers);
+    }
     registers->highest = cake__max_u64(registers->highest, disk->highest);
     for (size_t i = 0; i < disk->write_count; i++) {
         registers->counts.collected += disk->writes[i].kind == CAKE_WRITE_ERASE;
@@ -206,6 +211,7 @@ static void start_batch(void *arg)
         lane->started_ns = cake__now_ns(registers->env);
         batch->now_ms = next_ms(registers);
         put_stance(registers, &batch->stance);
+        batch->storage_id = registers->stance.storage;
         cake__registers_put_identity(registers, batch);
         batch->has_replicas = registers->has_replicas;
         batch->has_news = serving->has_news;

@@ -25,6 +25,7 @@ typedef struct cake__serving {
     /* As of the last batch that has ended. */
     cake__acceptor_t acceptor;
     uint64_t serial, first_serial;
+    uint64_t stored_id; /* The stance on disk has this storage ID. */
     int err;
     uint64_t next_full_log_ns;
 

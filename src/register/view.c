@@ -1,4 +1,5 @@
-/* view.c: see view.h. A node publishes its storage and since (u64 each), is_stopped u8, and its configuration. */
+/* view.c: see view.h. A node publishes its storage and since (u64 each), is_stopped u8, and its configuration. One more
+ * byte follows while the storage ID is not on disk. */
 #include "register/view.h"
 
 #include "register/calls.h"
@@ -27,6 +28,8 @@ static void publish(cake_registers_t *registers)
     cake__put_u64(&bytes, stance->since);
     cake__put_u8(&bytes, stance->is_stopped);
     cake__put_configuration(&bytes, &stance->configuration);
+    if (registers->serving->stored_id != stance->storage)
+        cake__put_u8(&bytes, 1);
     registers->keeper->is_published =
         bytes.err == 0 && cake_node_publish(registers->node, CAKE__REGISTERS, bytes.data, bytes.len) == 0;
     cake__buf_free(&bytes);
@@ -49,6 +52,7 @@ bool cake__stance_of(const cake_registers_t *registers, uint16_t node_id, cake__
     out->since = cake__get_u64(&reader);
     out->is_stopped = cake__get_u8(&reader) != 0;
     cake__get_configuration(&reader, &out->configuration);
+    out->is_unstored = cake__reader_left(&reader) > 0 && cake__get_u8(&reader) != 0;
     return reader.err == 0;
 }
 
@@ -82,13 +86,18 @@ void cake__view_renew(void *arg)
 
 /* ---- the configuration ------------------------------------------------------------------------------------------- */
 
+void cake__stance_publish_soon(cake_registers_t *registers)
+{
+    registers->keeper->is_published = false;
+    registers->env->ops->defer(registers->env, &registers->keeper->renew);
+}
+
 void cake__stance_changed(cake_registers_t *registers)
 {
     cake__registers_note_set(registers);
     cake__serving_save(registers);
     look_at_voters(registers);
-    registers->keeper->is_published = false;
-    registers->env->ops->defer(registers->env, &registers->keeper->renew);
+    cake__stance_publish_soon(registers);
 }
 
 static void list_nodes(const cake__configuration_t *configuration, cake__voters_t voters, char *out, size_t size)

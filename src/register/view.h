@@ -8,6 +8,7 @@
 /* Takes it if it is later. Questions of the one before are closed. */
 void cake__configuration_learn(cake_registers_t *registers, const cake__configuration_t *told);
 void cake__stance_changed(cake_registers_t *registers);
+void cake__stance_publish_soon(cake_registers_t *registers);
 /* What a node has published, or this one's own. False: it is not ALIVE, or has no registers. */
 bool cake__stance_of(const cake_registers_t *registers, uint16_t node_id, cake__stance_t *out);
 void cake__view_renew(void *registers); /* members have changed */
