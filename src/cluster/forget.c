@@ -158,7 +158,17 @@ static int store_departure(cake__operation_t *operation, cake__departure_stage_t
                                          operation->request.confirm};
     if (!cake__record_put(&next, departure))
         return cake__operation_say(operation, CAKE_ECONFLICT, "%u nodes are draining already", CAKE__DEPARTURES_MAX);
+    if (operation->request.confirm)
+        (void)cake__confirm_removals(operation->parts.registers, &next);
     return cake__intent_write(&removal->intent, &next);
+}
+
+/* Returns whether the operator has confirmed more than the record allows. */
+static bool has_new_confirmation(const cake__operation_t *operation, const cake__departure_t *departure)
+{
+    cake__record_t next = *cake__record(operation->parts.registers);
+    return operation->request.confirm &&
+           (!departure->may_shrink || cake__confirm_removals(operation->parts.registers, &next));
 }
 
 /* ---- A stopped node ---------------------------------------------------------------------------------------------- */
@@ -207,8 +217,7 @@ static int move_votes(cake__operation_t *operation)
     const cake__departure_t *departure = cake__record_find(cake__record(registers), operation->request.node_id);
     const bool was_drained = departure != NULL && departure->stage == CAKE__IS_REMOVED;
     removal->storage = was_drained ? departure->storage : 0;
-    if (departure == NULL || departure->stage == CAKE__IS_DRAINING ||
-        operation->request.confirm > departure->may_shrink)
+    if (departure == NULL || departure->stage == CAKE__IS_DRAINING || has_new_confirmation(operation, departure))
         return store_departure(operation, was_drained ? CAKE__IS_REMOVED : CAKE__IS_FORGOTTEN);
     const verdict_t verdict = judge_votes(operation, departure->may_shrink ? CAN_SHRINK : CAN_MOVE);
     if (verdict.outlook != HAS_MOVED)
@@ -279,7 +288,7 @@ static int watch_drain(cake__operation_t *operation, const cake__departure_t *de
 {
     removal_t *removal = operation->state;
     const uint16_t node_id = operation->request.node_id;
-    if (operation->request.confirm && !departure->may_shrink)
+    if (has_new_confirmation(operation, departure))
         return store_departure(operation, departure->stage);
     const verdict_t verdict = judge_votes(operation, HAS_NO_MAJORITY);
     if (verdict.outlook != CAN_SHRINK || departure->may_shrink)

@@ -246,6 +246,27 @@ static void the_registers_first_move_to_the_database(void **state)
     test_close(&test);
 }
 
+static int refuse_write(cake_storage_t *storage, const cake_batch_t *batch)
+{
+    return CAKE_EIO;
+}
+
+static void a_node_votes_only_after_it_has_stored_its_disk_id(void **state)
+{
+    test_cluster_t test = {0};
+    open_cluster(&test, 1);
+    make_disk(&test.voting, 2);
+    test.voting.nodes[2].refusing.ops.write = refuse_write;
+    add_node(&test, 2);
+    wait_ms(&test, 8000);
+    crash_node(&test, 2);
+    test.voting.nodes[2].refusing.ops.write = write_or_refuse;
+    restart_node(&test, 2);
+    wait_ms(&test, 8000);
+    assert_voters(&test, "12");
+    test_close(&test);
+}
+
 /* ---- Removing ---------------------------------------------------------------------------------------------------- */
 
 static void the_votes_of_a_forgotten_node_move(void **state)
@@ -288,6 +309,23 @@ static void a_stopped_node_shrinks_the_quorums_only_with_confirm(void **state)
     assert_voters(&test, "123");
     assert_int_equal(cake__record(registers_on(&test, 2))->count, 0);
     test_close(&test);
+}
+
+static void a_confirmed_drain_also_ends_the_votes_of_removed_nodes(void **state)
+{
+    for (int is_released = 0; is_released <= 1; is_released++) {
+        test_cluster_t test = {0};
+        open_cluster(&test, 3);
+        kill_node(&test, 3);
+        if (is_released)
+            assert_int_equal(cake_store_forget(test.voting.cluster.members[1].store, 3), 0);
+        else
+            expect(&test, 1, forget(3, false), 0, "repeat with --confirm");
+        expect(&test, 1, drain(2, true), 0, "node 2 was removed");
+        assert_voters(&test, "1");
+        assert_int_equal(group_voters(&test, "g"), set_of("1"));
+        test_close(&test);
+    }
 }
 
 static void without_a_majority_only_the_store_changes(void **state)
@@ -707,7 +745,9 @@ int main(void)
         cmocka_unit_test(nodes_that_an_order_has_left_out_return_late),
         cmocka_unit_test(the_database_follows_an_order),
         cmocka_unit_test(the_registers_first_move_to_the_database),
+        cmocka_unit_test(a_node_votes_only_after_it_has_stored_its_disk_id),
         cmocka_unit_test(the_votes_of_a_forgotten_node_move),
+        cmocka_unit_test(a_confirmed_drain_also_ends_the_votes_of_removed_nodes),
         cmocka_unit_test(a_stopped_node_shrinks_the_quorums_only_with_confirm),
         cmocka_unit_test(without_a_majority_only_the_store_changes),
         cmocka_unit_test(a_cluster_grows_from_one_node_to_five_and_back),

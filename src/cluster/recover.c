@@ -318,25 +318,17 @@ static int finish_fencing(cake__operation_t *operation)
     return CAKE__OPERATION_WAITS;
 }
 
-static void on_probe_written(const cake_register_result_t *result, void *arg)
+/* A group that has kept its majority must lose the removed nodes too. The write also proves that a rescue of the
+ * registers is durable, because a voter stores its configuration with every write. A read would not prove that. */
+static int write_record(cake__operation_t *operation)
 {
-    cake__operation_t *operation = arg;
     cake__recovery_t *recovery = operation->state;
-    recovery->do_registers_serve = result->err == 0;
-    cake_doc_free(result->doc);
-    cake__operation_end_call(operation);
-}
-
-/* A voter stores its configuration with every write, so a write proves that the rescue is durable. A read does not. */
-static int await_registers(cake__operation_t *operation)
-{
-    const cake_register_request_t request = {.size = sizeof request,
-                                             .verb = CAKE_REGISTER_PUT,
-                                             .keyspace = "datacake.recovery",
-                                             .key = cake_key_str("probe")};
-    if (cake_register_async(operation->parts.registers, &request, on_probe_written, operation) == 0)
-        cake__operation_begin_call(operation);
-    return cake__operation_wait(operation, "the registers do not respond yet");
+    if (!cake__intent_read(&recovery->intent, operation))
+        return CAKE__OPERATION_WAITS;
+    cake__record_t next = *cake__record(operation->parts.registers);
+    if (recovery->survivors.len > 0)
+        (void)cake__confirm_removals(operation->parts.registers, &next);
+    return cake__intent_write(&recovery->intent, &next);
 }
 
 static void on_voters_chosen(const cake_register_result_t *result, void *operation)
@@ -366,8 +358,8 @@ static int repair(cake__operation_t *operation)
         return cake__operation_wait(operation, "storing the removal of the lost nodes");
     if (damage.has_no_voters)
         return choose_first_voters(operation);
-    if (parts->registers != NULL && cake__configuration(parts->registers)->set != 0 && !recovery->do_registers_serve)
-        return await_registers(operation);
+    if (parts->registers != NULL && cake__configuration(parts->registers)->set != 0 && !recovery->intent.has_written)
+        return write_record(operation);
     return cake__recovery_repair_groups(operation);
 }
 

@@ -14,6 +14,7 @@
 #define CAKE_CLUSTER_RECOVER_H
 
 #include "cluster/group_list.h"
+#include "cluster/intent.h"
 #include "cluster/roll.h"
 #include "group/survey.h"
 
@@ -56,7 +57,7 @@ typedef struct cake__recovery {
     int err;            /* The latest survey is incomplete because of this local error, or 0. */
     uint16_t hostless;  /* This live node is a member of a group, but has not opened its groups. It may be 0. */
     uint64_t hosted_ns; /* The latest survey without such a node has ended at this time. */
-    bool do_registers_serve;
+    cake__intent_t intent;
     cake__buf_t survivors; /* These are the IDs of the nodes that need the new UUID, as an array of uint16_t. */
 } cake__recovery_t;
 

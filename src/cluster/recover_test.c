@@ -125,6 +125,23 @@ static void one_of_three_nodes_continues_after_the_confirmation(void **state)
     test_close(&test);
 }
 
+static void a_group_that_has_kept_its_majority_drops_the_removed_nodes(void **state)
+{
+    test_cluster_t test = {0};
+    open_with_data(&test, 4);
+    const cake_group_state_t replica = replica_on(&test, replica_on(&test, 1).member_count > 0 ? 1 : 2);
+    const int first = replica.members[0].node_id, second = replica.members[1].node_id;
+    for (int id = 1; id <= 4; id++) {
+        if (id != first && id != second)
+            crash_node(&test, id);
+    }
+    recover(&test, first, true, 0, 0, "These nodes were removed");
+    wait_ms(&test, SETTLE_MS);
+    assert_int_equal(replica_on(&test, first).member_count, 2);
+    assert_serving(&test, second, 5);
+    test_close(&test);
+}
+
 static cake_registers_t *failing_registers;
 
 static int fail_after_the_rescue(cake_storage_t *storage, const cake_batch_t *batch)
@@ -491,6 +508,7 @@ int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(one_of_three_nodes_continues_after_the_confirmation),
+        cmocka_unit_test(a_group_that_has_kept_its_majority_drops_the_removed_nodes),
         cmocka_unit_test(a_recovery_waits_until_the_voters_are_stored),
         cmocka_unit_test(a_recovery_is_refused_while_a_majority_is_up),
         cmocka_unit_test(a_recovery_waits_for_nodes_that_are_starting),

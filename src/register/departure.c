@@ -16,14 +16,19 @@
 
 #define RETRY_MS 100u
 
+static bool is_alive(const cake_registers_t *registers, uint16_t node_id)
+{
+    const cake_member_t *member = cake__node_told(registers->node, node_id);
+    return member != NULL && member->status == CAKE_ALIVE;
+}
+
 const cake__departure_t *cake__departure_of(const cake_registers_t *registers, uint16_t node_id)
 {
     const cake__departure_t *departure = cake__record_find(cake__record(registers), node_id);
     cake__stance_t stance;
     if (departure == NULL)
         return NULL;
-    const cake_member_t *member = cake__node_told(registers->node, node_id);
-    const bool has_returned = departure->stage == CAKE__IS_FORGOTTEN ? member != NULL && member->status == CAKE_ALIVE
+    const bool has_returned = departure->stage == CAKE__IS_FORGOTTEN ? is_alive(registers, node_id)
                                                                      : cake__stance_of(registers, node_id, &stance) &&
                                                                            stance.storage != departure->storage;
     return has_returned ? NULL : departure;
@@ -40,6 +45,27 @@ bool cake__may_shrink(const cake_registers_t *registers, uint16_t node_id)
 {
     const cake__departure_t *departure = cake__departure_of(registers, node_id);
     return departure != NULL && departure->may_shrink;
+}
+
+bool cake__confirm_removals(const cake_registers_t *registers, cake__record_t *record)
+{
+    bool has_changed = false;
+    for (unsigned i = 0; i < record->count; i++) {
+        cake__departure_t *departure = &record->departures[i];
+        if (departure->stage != CAKE__IS_DRAINING && !departure->may_shrink)
+            has_changed = departure->may_shrink = true;
+    }
+    if (registers->options.store == NULL)
+        return has_changed;
+    CAKE_LIST_FOR_EACH(link, &registers->options.store->peers->all)
+    {
+        const cake__peer_t *peer = CAKE_CONTAINER_OF(link, cake__peer_t, link);
+        const cake__departure_t departure = {.stage = CAKE__IS_FORGOTTEN, .node_id = peer->node_id, .may_shrink = true};
+        if (cake__peer_is_forgotten(peer) && !is_alive(registers, peer->node_id) &&
+            record->count < CAKE__DEPARTURES_MAX && cake__record_find(record, peer->node_id) == NULL)
+            has_changed = cake__record_put(record, departure);
+    }
+    return has_changed;
 }
 
 void cake__departure_note_replicas(cake_registers_t *registers, bool has_replicas)

@@ -52,6 +52,9 @@ const cake__departure_t *cake__departure_of(const cake_registers_t *registers, u
 /* Returns whether the node is draining or has been removed, by the record or by the store. */
 bool cake__is_departing(const cake_registers_t *registers, uint16_t node_id);
 bool cake__may_shrink(const cake_registers_t *registers, uint16_t node_id);
+/* Lets the votes of all removed nodes end without successors, and returns whether that has changed the record. A quorum
+ * that shrinks must drop those nodes, because its remaining voters could otherwise lack a live majority. */
+bool cake__confirm_removals(const cake_registers_t *registers, cake__record_t *record);
 /* The groups report regularly whether this node has replicas, which keep a draining node in the cluster. */
 void cake__departure_note_replicas(cake_registers_t *registers, bool has_replicas);
 
