@@ -182,13 +182,17 @@ void cake__listing_leave(cake__listing_t *listing, cake__resp_call_t *call)
     cake__listing_free(listing);
 }
 
-void cake__listing_drop(cake__listing_t **paused)
+static CAKE__NOINLINE void drop_paused(cake__listing_t **paused)
 {
-    if (*paused == NULL)
-        return;
     cake__listing_free(*paused);
     cake__free((*paused)->txn->alloc, *paused);
     *paused = NULL;
+}
+
+void cake__listing_drop(cake__listing_t **paused)
+{
+    if (*paused != NULL)
+        drop_paused(paused);
 }
 
 /* ---- Using a listing --------------------------------------------------------------------------------------------- */

@@ -177,15 +177,21 @@ uint32_t cake__overruled_dbs(const cake__resp_server_t *server)
     return dbs;
 }
 
+static CAKE__NOINLINE void refuse_overruled(const cake__resp_server_t *server, const cake__reply_t *reply, unsigned db,
+                                            uint16_t other)
+{
+    const bool is_consistent = server->context.dbs[db].capabilities.has_dataset;
+    cake__reply_error(reply,
+                      "MISCONF database %u is %s on this node (node %u), but %s on node %u. The command has not "
+                      "run. Start all nodes with the same --redis-db flags.",
+                      db, describe_mode(is_consistent), cake_node_id(server->store->node),
+                      describe_mode(!is_consistent), other);
+}
+
 bool cake__mode_check_admit(const cake__resp_server_t *server, const cake__reply_t *reply, unsigned db)
 {
     const uint16_t other = db < CAKE_REDIS_DBS_MAX ? atomic_load(&server->modes.overruled_by[db]) : 0;
     if (other != 0)
-        cake__reply_error(reply,
-                          "MISCONF database %u is %s on this node (node %u), but %s on node %u. The command has not "
-                          "run. Start all nodes with the same --redis-db flags.",
-                          db, describe_mode(server->context.dbs[db].capabilities.has_dataset),
-                          cake_node_id(server->store->node),
-                          describe_mode(!server->context.dbs[db].capabilities.has_dataset), other);
+        refuse_overruled(server, reply, db, other);
     return other == 0;
 }

@@ -92,7 +92,7 @@ static void put_arguments(const cake__reply_t *to, const cake__resp_call_t *call
     }
 }
 
-static void keep_slow(const cake__resp_call_t *call, uint64_t us)
+static CAKE__NOINLINE void keep_slow(const cake__resp_call_t *call, uint64_t us)
 {
     cake__resp_context_t *context = cake__session_of(call)->context;
     cake__statistics_t *statistics = &context->statistics;
@@ -165,13 +165,11 @@ static void put_quoted(cake__buf_t *text, cake_slice_t arg)
     cake__put_u8(text, '"');
 }
 
-void cake__monitor(cake__resp_call_t *call)
+static CAKE__NOINLINE void publish_command(cake__resp_call_t *call)
 {
     const cake__session_t *session = cake__session_of(call);
     char addr[CAKE__SESSION_ADDRESS_TEXT] = "lua";
     cake__buf_t text;
-    if (session->context->interests.counts[CAKE__MONITOR] == 0 || cake__has_flag(call, CMD_ADMIN))
-        return;
     if (call->reply.out == &session->out && session->socket_path != NULL)
         (void)snprintf(addr, sizeof addr, "unix:%s", session->socket_path);
     else if (call->reply.out == &session->out)
@@ -185,6 +183,12 @@ void cake__monitor(cake__resp_call_t *call)
     if (text.err == 0)
         cake__message_add(session->context, &(cake__message_t){.kind = CAKE__MONITOR, .text = cake__buf_slice(&text)});
     cake__buf_free(&text);
+}
+
+void cake__monitor(cake__resp_call_t *call)
+{
+    if (cake__session_of(call)->context->interests.counts[CAKE__MONITOR] > 0 && !cake__has_flag(call, CMD_ADMIN))
+        publish_command(call);
 }
 
 static void run_monitor(cake__resp_call_t *call)
