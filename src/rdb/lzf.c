@@ -5,7 +5,7 @@
  *      111DDDDD LLLLLLLL DDDDDDDD    L + 9 bytes repeat the output from D + 1 bytes earlier. */
 #include "rdb/lzf.h"
 
-#define RUN_MAX 264u /* One instruction produces at most this many bytes. */
+#define RUN_MAX 264u /* One LZF instruction produces at most this many bytes. */
 
 void cake__rdb_source_open(cake__rdb_source_t *source, cake__rdb_stored_t string)
 {

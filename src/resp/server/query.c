@@ -3,7 +3,8 @@
 #include "resp/server/server.h"
 #include "store/frontend.h"
 
-#define ACCEPTED_MAX 16384u /* Further requests fail until a step has ended. */
+/* This many queries of other nodes can wait for the running step to end. Further queries fail. */
+#define ACCEPTED_MAX 16384u
 
 typedef struct node_call {
     cake__query_t *query;

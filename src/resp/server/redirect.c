@@ -23,7 +23,7 @@ typedef struct record {
     record_type_t type;
     uint64_t route;
     uint64_t tracker;
-    uint64_t invalidations; /* The count includes this record. */
+    uint64_t invalidations; /* The tracker has sent this many invalidations, including this record. */
 } record_t;
 
 /* The target's node keeps this end of a route. */

@@ -346,7 +346,7 @@ static int put_member(cake__dataset_t *dataset, const cake__effect_t *effect, ca
                                        .member = {0, effect->name, effect->value, effect->expires_ms}});
     if (err == 0 && is_new) {
         dataset->undo_count--;
-        dataset->unlogged_count++;
+        dataset->steps_without_undo++;
     }
     return err;
 }
@@ -528,8 +528,8 @@ static void stamp_step(cake__dataset_t *dataset, const undo_t *step)
 
 static void end_changes(cake__dataset_t *dataset, size_t step_count)
 {
-    step_count += dataset->unlogged_count;
-    dataset->undo_count = dataset->unlogged_count = 0;
+    step_count += dataset->steps_without_undo;
+    dataset->undo_count = dataset->steps_without_undo = 0;
     if (dataset->undo_capacity > UNDO_KEPT) {
         cake__free(dataset->alloc, dataset->undo);
         dataset->undo = NULL;

@@ -97,7 +97,7 @@ typedef struct cake__dataset {
 
     struct cake__undo *undo;
     size_t undo_count, undo_capacity;
-    size_t unlogged_count; /* This many provisional steps have no entry in the undo log. */
+    size_t steps_without_undo; /* This many provisional steps have no entry in the undo log. */
 
     cake__page_pool_t pages; /* The pool also says whether a snapshot is being saved. */
     cake__garbage_t *garbage;
