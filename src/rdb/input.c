@@ -175,6 +175,8 @@ static cake__rdb_stored_t get_stored_string(cake__rdb_input_t *input, cake__buf_
         if (!input->is_skipping &&
             (string.len == 0 || string.len > EXPANDED_MAX || string.len > string.bytes.len * EXPANSION_MAX))
             cake__rdb_malformed(input, "a compressed string");
+        if (input->err == 0 && input->may_expand != NULL && !input->may_expand(input->arg, string.len))
+            cake__rdb_check(input, CAKE_ECANCELED);
     } else {
         const bool is_integer = first >= CAKE__RDB_INT_8 && first <= CAKE__RDB_INT_32;
         string.bytes = is_integer ? get_integer_string(input, 1u << (first - CAKE__RDB_INT_8), storage)

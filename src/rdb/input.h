@@ -17,6 +17,9 @@
 typedef struct cake__rdb_input {
     const cake_alloc_t *alloc;
     cake_rdb_input_fn read; /* This is NULL if the whole input is in memory. */
+    /* This optional function receives the length of a compressed string before its expansion. Returning false fails
+     * the input with CAKE_ECANCELED. */
+    bool (*may_expand)(void *arg, uint64_t len);
     void *arg;
     cake__buf_t window;
     const uint8_t *start;

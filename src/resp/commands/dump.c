@@ -93,6 +93,12 @@ static int check_element(void *arg, const cake_rdb_element_t *element)
     return element->expires_ms <= CAKE__FIELD_EXPIRY_MAX ? 0 : CAKE_EPARSE;
 }
 
+/* One string can take seconds to expand, so the event loop thread must give up before it begins. */
+static bool spend_on_expansion(void *txn, uint64_t len)
+{
+    return cake__direct_spend(txn, (size_t)len / BYTES_PER_OPERATION);
+}
+
 bool cake__dump_check(cake__resp_call_t *call, cake_slice_t dump)
 {
     restoration_t restoration = {call->txn};
@@ -101,6 +107,8 @@ bool cake__dump_check(cake__resp_call_t *call, cake_slice_t dump)
         return false;
     restoration.kind = kind_of_rdb_type(cake__rdb_dump_open(&input, dump, call->txn->alloc));
     input.is_measuring = true;
+    input.may_expand = spend_on_expansion;
+    input.arg = call->txn;
     cake__rdb_dump_decode(&input, check_element, &restoration);
     cake__rdb_input_free(&input);
     if (input.err == CAKE_ENOMEM)

@@ -173,12 +173,32 @@ static void restore_rejects_the_streams_that_commands_cannot_use(void **state)
     cake__buf_free(&dump);
 }
 
+/* The string claims 64,000 bytes. Its first instruction is invalid, so any expansion ends with an error reply. */
+static void restore_spends_its_budget_before_it_expands_a_string(void **state)
+{
+    static const uint8_t header[] = {CAKE__RDB_AS_STRING, CAKE__RDB_LZF, 0x43, 0xe8, 0x80, 0, 0, 0xfa, 0};
+    stream_fixture_t *fixture = *state;
+    cake__buf_t dump = {.alloc = fixture->txn.alloc};
+    cake__put_bytes(&dump, header, sizeof header);
+    for (int i = 0; i < 1000; i++)
+        cake__put_u8(&dump, 0xff);
+    cake__rdb_dump_seal(&dump, CAKE__RDB_VERSION_REDIS_7_0);
+    fixture->direct.budget = 50;
+    assert_false(cake__dump_check(&fixture->call, cake__buf_slice(&dump)));
+    assert_int_equal(fixture->txn.err, CAKE__PAUSED);
+    roll_back(fixture);
+    assert_false(cake__dump_check(&fixture->call, cake__buf_slice(&dump)));
+    assert_int_equal(fixture->txn.err, 0);
+    cake__buf_free(&dump);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test_setup_teardown(xadd_logs_only_its_entry, set_up, tear_down),
         cmocka_unit_test_setup_teardown(the_budget_that_a_command_uses_depends_on_its_result, set_up, tear_down),
         cmocka_unit_test_setup_teardown(restore_rejects_the_streams_that_commands_cannot_use, set_up, tear_down),
+        cmocka_unit_test_setup_teardown(restore_spends_its_budget_before_it_expands_a_string, set_up, tear_down),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }
