@@ -11,8 +11,8 @@ from processes import main
 from support.memory import MIB, check_growth, measure, start_node
 
 SIZE = 2 * MIB
-WORDS = 200000
-WORD_BYTES = 100  # The Redis port uses this much memory for each argument of a running command.
+WORD_COUNTS = {"redis_many_words": 200000, "redis_empty_words": 700000}
+WORD_BYTES = 60  # A running command may use this much further memory for each argument.
 NDJSON = {"Content-Type": "application/x-ndjson"}
 
 
@@ -35,6 +35,7 @@ def redis_dump(kind, value):
 TREE = b"[%b]" % repeat(b"{}")
 BINARY = b'"%b"' % (b"\xff" * SIZE)
 ESCAPES = b'"%b"' % (b"a\\n" * (SIZE // 3))
+EXISTS = b'{"commands":[["EXISTS",%b]]}'
 PUT, FAILED = b'"put":1,', b'"failed":1,'
 
 # Each case has a path, a body, the expected status, and a part of the expected response.
@@ -45,7 +46,8 @@ CASES = {
     "redis_truncated": ("/redis/0", b'{"commands":%b' % TREE, 400, b"JSON object"),
     "redis_duplicate_names": ("/redis/0", b"{%b}" % repeat(b'"":0'), 400, b"JSON object"),
     "redis_most_commands": ("/redis/0", b'{"commands":[%b]}' % numbered(b'["SET","k","%0200d"]', 10000), 200, b"OK"),
-    "redis_many_words": ("/redis/0", b'{"commands":[["EXISTS",%b]]}' % numbered(b'"k:%d"', WORDS), 200, b"[0]"),
+    "redis_many_words": ("/redis/0", EXISTS % numbered(b'"k:%d"', WORD_COUNTS["redis_many_words"]), 200, b"[0]"),
+    "redis_empty_words": ("/redis/0", EXISTS % b",".join([b'""'] * WORD_COUNTS["redis_empty_words"]), 200, b"[0]"),
     "redis_long_word": ("/redis/0", b'{"commands":[["SET","k",%b]]}' % ESCAPES, 200, b"OK"),
     "transaction_too_many_steps": ("/consistent/db", b'{"then":%b}' % TREE, 400, b"at most 10000"),
     "transaction_tree_as_value": ("/consistent/db", b'{"then":[{"put":"k","value":%b}]}' % TREE, 400, b"then[0]"),
@@ -75,7 +77,7 @@ def check_case(name, cluster):
     node = start_node(cluster)
     answer, growth = measure(node, lambda: node.ask("POST", path, body))
     assert answer.status == status and text in answer.body, (answer.status, answer.body[:300])
-    check_growth(name, growth, len(body), WORD_BYTES * WORDS if name == "redis_many_words" else 0)
+    check_growth(name, growth, len(body), WORD_BYTES * WORD_COUNTS.get(name, 0))
 
 
 def test_compressed_bulk_counts_with_its_longest_line(cluster):

@@ -5,6 +5,7 @@
 #include <stdio.h>
 
 #define USUAL_ARGS_MAX 16u
+#define ARG_BYTES_MIN  (sizeof "$0\r\n\r\n" - 1)
 
 static int refuse(cake__resp_request_t *request, const char *problem)
 {
@@ -99,6 +100,20 @@ static int read_number(cake__resp_request_t *request, cake_slice_t data, const c
     return 0;
 }
 
+/* An array that grows in steps leaves freed copies in the process. A header alone must not cause a large allocation,
+ * so the array is reserved only if enough bytes for all arguments have arrived. */
+static int reserve_args(cake__resp_request_t *request, cake_slice_t data)
+{
+    if (request->expected <= request->capacity || request->expected > (data.len - request->at) / ARG_BYTES_MIN)
+        return 0;
+    cake_slice_t *args = cake__realloc(request->alloc, request->argv, (size_t)request->expected * sizeof *args);
+    if (args == NULL)
+        return CAKE_ENOMEM;
+    request->argv = args;
+    request->capacity = (size_t)request->expected;
+    return 0;
+}
+
 static int read_count(cake__resp_request_t *request, const cake__resp_limits_t *limits, cake_slice_t data)
 {
     int64_t count;
@@ -109,7 +124,7 @@ static int read_count(cake__resp_request_t *request, const cake__resp_limits_t *
         return refuse(request, limits->is_before_auth && count <= INT32_MAX ? "unauthenticated multibulk length"
                                                                             : "invalid multibulk length");
     request->expected = count < 0 ? 0 : (uint64_t)count;
-    return 0;
+    return request->expected > USUAL_ARGS_MAX ? reserve_args(request, data) : 0;
 }
 
 static int read_len(cake__resp_request_t *request, const cake__resp_limits_t *limits, cake_slice_t data)

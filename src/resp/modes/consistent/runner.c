@@ -10,6 +10,7 @@
 #define LOOP_BUDGET    30000u     /* So many operations on the dataset take a few milliseconds. */
 #define LOOP_BYTES     (4u << 20) /* A longer item runs on a worker. */
 #define KEYS_PER_UNIT  1000u
+#define KEPT_ARGS_MAX  4096u /* The runner frees a larger array of arguments after its item. */
 #define REPLY_MAX      (128u << 20)
 #define TRACES_MAX     (16u << 20) /* Further nested commands of an item are not reported. */
 #define SETTING_RECORD "setting/0"
@@ -318,6 +319,8 @@ static bool run_for_client(cake__runner_t *runner, const cake__item_t *item)
     if (!session->blocking.is_requested && (session->out.len > 0 || session->out.err != 0))
         keep_reply(runner);
     session->caller.is_overtaking = false;
+    if (session->request.capacity > KEPT_ARGS_MAX)
+        cake__resp_free(&session->request);
     list_uses(runner, CAKE__WATCHED);
     list_uses(runner, CAKE__CACHED);
     session->user = NULL;

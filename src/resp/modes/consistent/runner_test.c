@@ -1,5 +1,5 @@
-/* These tests check that the log gets every change that the leader makes, in entries of a limited size, and that
- * versions do not repeat. */
+/* These tests check that the log gets every change that the leader makes, in entries of a limited size, that
+ * versions do not repeat, and that a long command leaves no memory behind. */
 #include "resp/modes/consistent/site_test.h"
 
 #define KEYS 40
@@ -99,6 +99,21 @@ static void a_pipeline_ends_when_its_effects_fill_an_entry(void **state)
     test_close(&site.test);
 }
 
+static void the_leader_frees_the_arguments_of_a_long_command(void **state)
+{
+    site_t site = {0};
+    cake__buf_t command = {.alloc = &cake__libc_alloc};
+    open_led_site(&site);
+    cake__put_text(&command, "*5001\r\n$6\r\nEXISTS\r\n");
+    for (int i = 0; i < 5000; i++)
+        cake__put_text(&command, "$0\r\n\r\n");
+    const cake__item_t item = {CAKE__ITEM_COMMANDS, .body = cake__buf_slice(&command)};
+    assert_string_equal(send_item(&site, 2, item).reply, ":0\r\n");
+    assert_int_equal(server_on(&site, 1)->consistent.runner->session.request.capacity, 0);
+    cake__buf_free(&command);
+    test_close(&site.test);
+}
+
 static void a_split_group_serves_reads_and_rejects_writes(void **state)
 {
     site_t site = {0};
@@ -158,6 +173,7 @@ int main(void)
         cmocka_unit_test(nothing_is_evicted_from_a_broken_dataset),
         cmocka_unit_test(a_command_waits_for_evictions_that_fill_their_entries),
         cmocka_unit_test(a_pipeline_ends_when_its_effects_fill_an_entry),
+        cmocka_unit_test(the_leader_frees_the_arguments_of_a_long_command),
         cmocka_unit_test(a_split_group_serves_reads_and_rejects_writes),
         cmocka_unit_test(a_watch_fails_after_a_rescue),
         cmocka_unit_test(a_watch_fails_after_the_group_was_deleted),
