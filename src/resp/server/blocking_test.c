@@ -267,6 +267,19 @@ static void a_woken_client_that_is_unblocked_passes_its_element_on(void **state)
     assert_served(shop, "Ex.x");
 }
 
+static void an_unblocked_client_leaves_a_later_element_to_the_others(void **state)
+{
+    shop_t *shop = *state;
+    char commands[64];
+    add_workers(shop, 2, 2, "BLPOP jobs 0");
+    const cake__session_t *second =
+        CAKE_CONTAINER_OF(server_on(&shop->base, 2)->context.sessions.prev, cake__session_t, link);
+    (void)snprintf(commands, sizeof commands, "CLIENT UNBLOCK %llu\r\nRPUSH jobs a", (unsigned long long)second->id);
+    add_workers(shop, 2, 1, commands);
+    assert_heard(&shop->workers[1], "*-1\r\n");
+    assert_heard(&shop->workers[0], "*2\r\n$4\r\njobs\r\n$1\r\na\r\n");
+}
+
 static void a_pipelined_pop_yields_to_as_many_clients_as_were_pushed_for(void **state)
 {
     shop_t *shop = *state;
@@ -469,6 +482,7 @@ int main(void)
         IN_SHOP(a_client_that_finds_nothing_keeps_its_place),
         IN_SHOP(a_woken_client_that_disconnects_passes_its_element_on),
         IN_SHOP(a_woken_client_that_is_unblocked_passes_its_element_on),
+        IN_SHOP(an_unblocked_client_leaves_a_later_element_to_the_others),
         IN_SHOP(a_pipelined_pop_yields_to_as_many_clients_as_were_pushed_for),
         IN_SHOP(a_new_command_does_not_overtake_the_clients_of_its_node),
         IN_SHOP(a_new_command_gets_the_element_if_the_earlier_client_has_gone),

@@ -412,7 +412,7 @@ void cake__client_unblock(cake__resp_client_t *client)
 {
     client->unblocked_until = 0;
     client->session.state.blocked_until_ms = 1;
-    client->session.blocking.is_cancelled = client->is_unblocked_with_error;
+    client->session.blocking.is_cancelled = true;
     cake__client_wake(client);
 }
 

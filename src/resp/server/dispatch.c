@@ -80,6 +80,19 @@ static bool is_paused(const cake__resp_call_t *call)
     return pause == CAKE__PAUSE_ALL || (pause == CAKE__PAUSE_WRITES && cake__call_may_write(call));
 }
 
+/* A command that waits for keys gets no last attempt, which could remove an element that its client no longer expects.
+ * Returns false if the command has to produce its own reply, as WAIT does. */
+static bool reply_unblocked(cake__resp_call_t *call)
+{
+    if (cake__client_of(call)->is_unblocked_with_error)
+        cake__reply_error(&call->reply, "UNBLOCKED client unblocked via CLIENT UNBLOCK");
+    else if (cake__session_of(call)->waiter.state != CAKE__WAITER_IDLE)
+        cake__reply_null_array(&call->reply);
+    else
+        return false;
+    return true;
+}
+
 static cake__outcome_t dispatch(cake__resp_call_t *call, const cake__mode_t *owner)
 {
     cake__session_t *session = cake__session_of(call);
@@ -89,10 +102,8 @@ static cake__outcome_t dispatch(cake__resp_call_t *call, const cake__mode_t *own
         outcome = mode->resume(call);
     if (outcome != CAKE__PROCEED)
         return outcome;
-    if (session->blocking.is_cancelled) {
-        cake__reply_error(&call->reply, "UNBLOCKED client unblocked via CLIENT UNBLOCK");
+    if (session->blocking.is_cancelled && reply_unblocked(call))
         return CAKE__DONE;
-    }
     if (cake__has_flag(call, CMD_ON_LOOP) || call->command->role == ROLE_PUBSUB)
         return run_on_loop(call);
     if (!is_paused(call))

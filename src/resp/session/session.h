@@ -102,7 +102,7 @@ typedef struct cake__checkpoint {
 typedef struct cake__blocking {
     bool is_requested; /* The command that has just run wants to block. */
     bool is_blocked;   /* The session takes no turn until it is woken. */
-    bool is_cancelled; /* CLIENT UNBLOCK has requested an error reply. */
+    bool is_cancelled; /* CLIENT UNBLOCK has ended the wait. */
 } cake__blocking_t;
 
 typedef struct cake__session {
