@@ -2,6 +2,8 @@
  * procedure begins and ends with a cluster whose members have all reported that they are ready. */
 #include "sim/operator.h"
 
+#include "register/record.h"
+
 #define MEMBERS_MAX 6u
 #define MEETING_MS  5000u /* A removed node that returns has met the cluster after this time. */
 #define POLL_MS     20u
@@ -283,15 +285,16 @@ static uint32_t draw_replicas(const cake__operator_run_t *run)
     return 1 + 2 * draw_below(run, (cake__member_count(run->trial) + 1) / 2);
 }
 
-static cake__instruction_t replicas_command(uint32_t count)
+static cake__instruction_t replicas_command(cake__operator_run_t *run, uint32_t count)
 {
+    run->requested_counts |= 1u << count;
     return (cake__instruction_t){.operation = {.action = CAKE_CLUSTER_REPLICAS, .count = count}, .may_confirm = true};
 }
 
 static void set_replicas(cake__operator_run_t *run, uint32_t count)
 {
     cake__note(run->trial, "procedure: change to %u replicas", (unsigned)count);
-    (void)cake__operate(run, replicas_command(count));
+    (void)cake__operate(run, replicas_command(run, count));
     cake__expect_replicas(run, count);
 }
 
@@ -301,7 +304,7 @@ static void dispute_replicas(cake__operator_run_t *run)
     cake__instruction_t commands[CAKE__OPERATORS];
     cake__note(run->trial, "procedure: two operators change the replica count");
     for (size_t i = 0; i < CAKE__OPERATORS; i++) {
-        commands[i] = replicas_command(draw_replicas(run));
+        commands[i] = replicas_command(run, draw_replicas(run));
         commands[i].operation.timeout_ms = 1 + draw_below(run, 3000);
         commands[i].operation.confirm = commands[i].is_tried_once = true;
     }
@@ -379,6 +382,19 @@ static void lose_registers(cake__trial_t *trial)
     cake__acceptors_forget(trial);
 }
 
+/* The replica count is in a register, so a recovery can return it to the default or to an earlier request. */
+static void accept_earlier_count(cake__operator_run_t *run)
+{
+    CAKE__MEMBERS_FOR_EACH(node, run->trial)
+    {
+        if (node->state != CAKE__IS_UP || !cake__record_is_known(node->registers))
+            continue;
+        const uint32_t count = cake__record(node->registers)->replicas;
+        if (count == 0 || (run->requested_counts >> count & 1) != 0)
+            cake__expect_replicas(run, count != 0 ? count : CAKE__DEFAULT_VOTERS);
+    }
+}
+
 /* `recover` removes every node that it cannot reach, so several survivors must stay connected. */
 static void recover_cluster(cake__operator_run_t *run)
 {
@@ -405,6 +421,7 @@ static void recover_cluster(cake__operator_run_t *run)
     if (!cake__operate(run, (cake__instruction_t){.operation.action = CAKE_CLUSTER_RECOVER, .may_confirm = true}) ||
         !cake__await_signal_of_all(run, CAKE_SIGNAL_READY))
         return;
+    accept_earlier_count(run);
     check_availability_sometimes(run);
     cake__trial_node_t *old = trial->nodes[__builtin_ctzll(lost)];
     if (draw_below(run, 2) == 0)
