@@ -4,6 +4,7 @@
 #include "resp/server/ids_test.h"
 #include "resp/session/changes.h"
 
+#define ROUNDS  50u
 #define RAN     OK "*0\r\n"
 #define ABORTED OK "*-1\r\n"
 
@@ -196,6 +197,52 @@ static void ping_follows_the_invalidations_of_acknowledged_writes(void **state)
     set_leader_busy(pair, false);
 }
 
+/* Streams arrive in random segments, so node 2 sometimes reads the result of a write before the new commit index. The
+ * function returns as soon as that node has sent bytes to the watcher. */
+static void write_in_segments(pair_t *pair, const char *command)
+{
+    cake__world_t *world = pair->site.test.voting.cluster.world;
+    const cake__resp_server_t *server = server_on(&pair->site, 2);
+    const uint64_t sent = server->bytes_out;
+    cake__world_set_faults(world, &(cake__faults_t){.segment_rate = 1});
+    say(&pair->watcher, command);
+    while (server->bytes_out == sent)
+        cake__world_step(world);
+    cake__world_set_faults(world, NULL);
+}
+
+static void a_write_is_acknowledged_together_with_its_invalidation(void **state)
+{
+    pair_t *pair = *state;
+    assert_contains(&pair->watcher, "HELLO 3", "proto");
+    assert_answer(&pair->watcher, "CLIENT TRACKING ON BCAST", OK);
+    for (uint64_t round = 0; round < ROUNDS; round++) {
+        const uint64_t sent = server_on(&pair->site, 2)->bytes_out;
+        write_in_segments(pair, "SET key 1\r\n");
+        assert_true(server_on(&pair->site, 2)->bytes_out >= sent + strlen(INVALIDATION));
+        wait_ms(&pair->site.test, 20);
+        assert_int_equal(pair->watcher.in.len, strlen(OK INVALIDATION));
+        cake__buf_clear(&pair->watcher.in);
+    }
+}
+
+static void a_push_wakes_a_local_client_before_it_is_acknowledged(void **state)
+{
+    pair_t *pair = *state;
+    const cake__waiters_t *waiters = &server_on(&pair->site, 2)->context.waiters;
+    client_t worker;
+    client_open(&worker, &pair->site.test.voting.cluster, 2);
+    for (uint64_t round = 0; round < ROUNDS; round++) {
+        say(&worker, "BLPOP jobs 0\r\n");
+        wait_ms(&pair->site.test, 20);
+        write_in_segments(pair, "RPUSH jobs a\r\n");
+        assert_true(cake__waiters_need_dispatch(waiters) || waiters->wakeups > round);
+        assert_heard(&pair->watcher, ":1\r\n");
+        assert_heard(&worker, "*2\r\n$4\r\njobs\r\n$1\r\na\r\n");
+    }
+    client_close(&worker);
+}
+
 /* Reports the latest write to the watcher's node again, as if its effects had arrived only now. */
 static void note_write(void *arg)
 {
@@ -234,6 +281,8 @@ int main(void)
         cmocka_unit_test_setup_teardown(unsubscribe_follows_the_messages_that_were_counted, open_pair, close_pair),
         cmocka_unit_test_setup_teardown(a_pause_delays_neither_a_timeout_nor_unblock, open_pair, close_pair),
         cmocka_unit_test_setup_teardown(ping_follows_the_invalidations_of_acknowledged_writes, open_pair, close_pair),
+        cmocka_unit_test_setup_teardown(a_write_is_acknowledged_together_with_its_invalidation, open_pair, close_pair),
+        cmocka_unit_test_setup_teardown(a_push_wakes_a_local_client_before_it_is_acknowledged, open_pair, close_pair),
         cmocka_unit_test_setup_teardown(a_write_does_not_invalidate_a_read_that_has_seen_it, open_pair, close_pair),
     };
     cmocka_set_test_filter(getenv("CAKE_TEST_ONLY"));

@@ -163,6 +163,7 @@ int cake__consistent_init(cake__consistent_t *consistent, cake__resp_context_t *
                                        .changes.alloc = consistent->alloc,
                                        .signals.alloc = consistent->alloc,
                                        .messages.alloc = consistent->alloc};
+    cake__list_init(&consistent->held);
     consistent->runner = cake__runner_new(consistent);
     return consistent->runner == NULL ? CAKE_ENOMEM : 0;
 }

@@ -6,6 +6,9 @@
  * A blocked command waits on this node, so it survives a change of the leader. It is sent again when one of its keys
  * has changed, and a last time when its timeout has passed.
  *
+ * The result of a write can reach this node before its effects. The result is *held* until they arrive if the client
+ * could otherwise read its own outdated cache, or could overtake a blocked client that the write has to wake.
+ *
  * The end of a client's input can mean that the client has gone, or that it only waits for its replies. Redis runs the
  * commands that it has received in both cases, except for a blocked one. This node does the same as long as the leader
  * accepts them promptly. Once an item is delayed, the item and all later commands of that client are dropped.
@@ -22,11 +25,13 @@
 #define PIPELINE_COMMANDS 1024u
 #define PIPELINE_BYTES    (256u << 10)
 #define BLOCKING_DELAY_MS 10u
+#define PUSH_HOLD_MS      10u
 #define DRAIN_MS          1000u
 
 typedef enum forward_stage {
     FORWARD_IDLE,
     FORWARD_IN_FLIGHT,
+    FORWARD_HELD,
     FORWARD_HAS_RESULT,
     FORWARD_PREPARING, /* The item is out, and its command will run on this node. */
     FORWARD_PREPARED,
@@ -51,6 +56,9 @@ typedef struct cake__forward {
     uint64_t draining_command;
     uint64_t drain_number; /* The number is UINT64_MAX until the leader has reported it. */
     uint64_t drain_until_ns;
+    uint64_t hold_ms; /* The result may be held for this long. */
+    cake_timer_t hold_timer;
+    cake__list_t hold_link;
     cake__buf_t bytes;
     cake__item_result_t result;
     cake__reader_t replies;
@@ -64,7 +72,8 @@ static bool is_in_stage(const cake__session_t *session, forward_stage_t stage)
 
 bool cake__forward_is_in_flight(const cake__session_t *session)
 {
-    return is_in_stage(session, FORWARD_IN_FLIGHT) || is_in_stage(session, FORWARD_PREPARING);
+    return is_in_stage(session, FORWARD_IN_FLIGHT) || is_in_stage(session, FORWARD_PREPARING) ||
+           is_in_stage(session, FORWARD_HELD);
 }
 
 bool cake__forward_has_result(const cake__session_t *session)
@@ -78,8 +87,45 @@ static void free_forward(forward_t *forward)
     cake__free(forward->consistent->alloc, forward);
 }
 
+static void end_hold(forward_t *forward)
+{
+    cake_env_t *env = forward->consistent->store->env;
+    env->ops->timer_cancel(env, &forward->hold_timer);
+    cake__list_remove(&forward->hold_link);
+    forward->stage = FORWARD_HAS_RESULT;
+}
+
+static void release_result(void *arg)
+{
+    forward_t *forward = arg;
+    end_hold(forward);
+    cake__session_resume(forward->session);
+}
+
+static void hold_result(forward_t *forward)
+{
+    forward->stage = FORWARD_HELD;
+    forward->hold_timer = CAKE_TIMER_INIT(release_result, forward);
+    cake__timer_arm_ms(forward->consistent->store->env, &forward->hold_timer, forward->hold_ms);
+    cake__list_init(&forward->hold_link);
+    cake__list_push_back(&forward->consistent->held, &forward->hold_link);
+}
+
+/* The results arrive in about the order of their numbers, so a result is at worst released a moment too late. */
+void cake__forward_release(cake__consistent_t *consistent)
+{
+    while (!cake__list_is_empty(&consistent->held)) {
+        forward_t *forward = CAKE_CONTAINER_OF(consistent->held.next, forward_t, hold_link);
+        if (forward->result.number > consistent->noted)
+            break;
+        release_result(forward);
+    }
+}
+
 void cake__forward_cancel(cake__session_t *session)
 {
+    if (is_in_stage(session, FORWARD_HELD))
+        end_hold(session->consistent->forward);
     if (cake__forward_is_in_flight(session))
         session->consistent->forward->session = NULL;
     else if (session->consistent->forward != NULL)
@@ -107,7 +153,6 @@ static bool is_transaction_consistent(const cake__session_t *session)
 /* PUBLISH needs no data, but is ordered with the writes. */
 bool cake__is_forwarded(const cake__session_t *session, const cake__command_t *command)
 {
-
     if (command->role == ROLE_EXEC)
         return session->state.is_in_multi && !session->state.multi.is_refused && session->queued.err == 0 &&
                (is_transaction_consistent(session) || count_consistent_watches(session) > 0);
@@ -132,6 +177,10 @@ static void on_result(int err, cake_slice_t bytes, void *arg)
     if (forward->err == 0) {
         forward->replies = cake__reader(forward->result.replies.data, forward->result.replies.len);
         forward->traces = cake__reader(forward->result.traces.data, forward->result.traces.len);
+    }
+    if (forward->err == 0 && forward->hold_ms != 0 && forward->result.number > forward->consistent->noted) {
+        hold_result(forward);
+        return;
     }
     forward->stage = forward->stage == FORWARD_IN_FLIGHT ? FORWARD_HAS_RESULT : FORWARD_PREPARED;
     cake__session_resume(forward->session);
@@ -178,6 +227,7 @@ static int send_item(cake__session_t *session, const cake__item_t *item, forward
     session->consistent->forward->blocked_ns = item->attempt == CAKE__ATTEMPT_FIRST ? CAKE_NEVER : 0;
     session->consistent->forward->stage = err == 0 ? stage : FORWARD_IDLE;
     session->consistent->forward->is_optional = false;
+    session->consistent->forward->hold_ms = 0;
     session->consistent->forward->is_unverified = is_unverified(session);
     session->consistent->forward->is_overtaking = item->attempt == CAKE__ATTEMPT_FIRST && item->resume.len > 0;
     session->consistent->forward->err = err;
@@ -211,7 +261,7 @@ static bool is_fair(const cake__session_t *session, const cake__command_t *comma
     return !fairness->would_overtake;
 }
 
-/* The reply to a push can arrive before its effects. The next step sends the commands of woken clients first. */
+/* A hold can end before the effects of the push arrive. The next step sends the commands of woken clients first. */
 static void yield_to_blocked_clients(const cake__resp_call_t *call)
 {
     cake__session_t *session = cake__session_of(call);
@@ -319,7 +369,8 @@ static void describe_transaction(cake__session_t *session, cake__item_t *item, c
 uint64_t cake__forward_last_blocking(const cake__session_t *session)
 {
     static const cake__resp_limits_t limits = {CAKE__RESP_ARGS_MAX, UINT32_MAX, UINT32_MAX, false};
-    if (session->state.is_in_multi || !(is_in_stage(session, FORWARD_IN_FLIGHT) || cake__forward_has_result(session)))
+    if (session->state.is_in_multi || !(is_in_stage(session, FORWARD_IN_FLIGHT) || is_in_stage(session, FORWARD_HELD) ||
+                                        cake__forward_has_result(session)))
         return 0;
     cake__resp_request_t request = {.alloc = session->context->alloc};
     size_t at = session->state.offset, used = 0;
@@ -446,6 +497,10 @@ bool cake__forward_command(cake__resp_call_t *call)
     session->consistent->forward->yielding_command =
         fairness.would_overtake ? session->state.commands + item.count + 1 : 0;
     session->consistent->forward->pushed = fairness.pushed;
+    if (session->tracking.is_on && cake__call_may_write(call))
+        session->consistent->forward->hold_ms = DRAIN_MS;
+    else if (fairness.pushed > 0)
+        session->consistent->forward->hold_ms = PUSH_HOLD_MS;
     if (is_last_and_may_block(call, &item))
         session->consistent->forward->blocked_ns = cake__deadline_ns(session->context->store->env, BLOCKING_DELAY_MS);
     return false;

@@ -97,6 +97,7 @@ void cake__notices_skip(cake__executor_t *executor, uint64_t number)
     if (number <= consistent->noted)
         return;
     consistent->noted = number;
+    cake__forward_release(consistent);
     if (may_await_keys(consistent))
         consistent->has_replaced_keys = true;
     else
@@ -117,6 +118,7 @@ void cake__notices_note(cake__executor_t *executor, uint64_t number, cake_slice_
         return;
     cake__notices_skip(executor, number - 1);
     consistent->noted = number;
+    cake__forward_release(consistent);
     if (!wants_keys)
         consistent->passed = number;
     if (!wants_keys && !wants_messages)

@@ -427,12 +427,15 @@ static void begin_request(cake__runner_t *runner, const cake__execution_t *execu
     load_settings(runner);
 }
 
-static void write_result(const cake__runner_t *runner, const cake__execution_t *execution)
+/* All effects of a request share the next number. A client that caches keys or blocks must still learn of the effects
+ * of later items, so its result never has that number. */
+static void write_result(const cake__runner_t *runner, const cake__execution_t *execution, bool has_client_effects)
 {
     const cake__session_t *session = &runner->session;
+    const bool includes_request = has_client_effects && runner->uses.len == 0 && !session->blocking.is_requested;
     const uint64_t until_ms =
         session->blocking.is_requested ? session->state.blocked_until_ms : runner->context.txn.now_ms;
-    const cake__item_result_t result = {.number = execution->number,
+    const cake__item_result_t result = {.number = execution->number + includes_request,
                                         .db = session->state.db,
                                         .wait_ms = until_ms - runner->context.txn.now_ms,
                                         .uses = cake__buf_slice(&runner->uses),
@@ -451,6 +454,8 @@ static bool run_item(cake__runner_t *runner, const cake__execution_t *execution,
     cake__buf_t *const buffers[] = {&runner->replies, &runner->traces,         &runner->uses,
                                     &session->out,    &session->caller.resume, &session->gaps};
     const locale_t locale = uselocale(runner->context.c_locale);
+    const size_t effects_len = execution->effects->len;
+    const bool is_of_client = item->type == CAKE__ITEM_COMMANDS || item->type == CAKE__ITEM_TRANSACTION;
     bool has_run = true;
     session->state.db = item->db;
     runner->direct.keeps_idle_times = item->keeps_idle_times;
@@ -458,7 +463,7 @@ static bool run_item(cake__runner_t *runner, const cake__execution_t *execution,
     runner->direct.effects = (cake__effect_writer_t){.bytes = *execution->effects};
     if (execution->history != 0 && runner->first_version == 0 && !cake__history_enter(runner, execution->history))
         has_run = false;
-    else if (item->type == CAKE__ITEM_COMMANDS || item->type == CAKE__ITEM_TRANSACTION)
+    else if (is_of_client)
         has_run = run_for_client(runner, item);
     else if (item->type != CAKE__ITEM_REQUEST)
         run_for_node(runner, item);
@@ -468,7 +473,7 @@ static bool run_item(cake__runner_t *runner, const cake__execution_t *execution,
         load_settings(runner);
     *execution->effects = runner->direct.effects.bytes;
     (void)uselocale(locale);
-    write_result(runner, execution);
+    write_result(runner, execution, is_of_client && execution->effects->len > effects_len);
     for (size_t i = 0; i < CAKE_COUNT_OF(buffers); i++)
         cake__buf_reuse(buffers[i]);
     return has_run;
