@@ -71,7 +71,7 @@ static cake__trial_node_t *any_node(cake__trial_t *trial, cake__process_state_t 
     uint32_t first = (uint32_t)below(trial, trial->node_count);
     for (uint32_t i = 0; i < trial->node_count; i++) {
         cake__trial_node_t *node = trial->nodes[(first + i) % trial->node_count];
-        if (node->state == state && node->waiting == 0)
+        if (node->state == state && node->waiting == 0 && !cake__host_has_waiting_thread(node->host))
             return node;
     }
     return NULL;
@@ -644,7 +644,8 @@ void cake__chaos_isolate(cake__trial_node_t *node, uint64_t duration_ms)
 void cake__chaos_crash(cake__trial_node_t *node)
 {
     cake__trial_t *trial = node->trial;
-    if (!trial->is_chaotic || trial->plan.crash_ms == 0 || node->state != CAKE__IS_UP || node->waiting > 0)
+    if (!trial->is_chaotic || trial->plan.crash_ms == 0 || node->state != CAKE__IS_UP || node->waiting > 0 ||
+        cake__host_has_waiting_thread(node->host))
         return;
     trial->result->crashes++;
     cake__node_crash(node, CAKE__CRASH_DRAWN);

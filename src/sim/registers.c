@@ -31,7 +31,7 @@ static bool is_answer(const cake__wish_t *wish, int err)
            (err == CAKE_ETIMEDOUT && wish->request.verb == CAKE_REGISTER_WAIT);
 }
 
-static bool is_explained(const cake__wish_t *wish, int err)
+static bool is_explained(const cake__wish_t *wish, const cake__trial_node_t *node, int err)
 {
     const cake__trial_t *trial = wish->history->trial;
     const uint32_t kinds = trial->plan.kinds;
@@ -47,7 +47,7 @@ static bool is_explained(const cake__wish_t *wish, int err)
         return (kinds & CAKE_SIM_CLOCK) != 0 || trial->scenes != NULL;
     case CAKE_EDUPLICATE:
         return (kinds & CAKE_SIM_DUPLICATE_ID) != 0 || trial->replaced != NULL ||
-               trial->nodes[wish->node_id - 1]->is_out_of_service || trial->registers->acceptors.has_two_sets;
+               trial->nodes[node->id - 1]->is_out_of_service || trial->registers->acceptors.has_two_sets;
     default:
         return false;
     }
@@ -97,12 +97,13 @@ static void on_result(const cake_register_result_t *result, void *arg)
                   (unsigned)wish->number, (unsigned)wish->history->key,
                   result->err == 0 ? "ok" : cake_err_name(result->err), shown.value, shown.version);
     cake_doc_free(result->doc);
+    const cake__trial_node_t *node = try->node;
     try->node = NULL;
     wish->under_way--;
     wish->may_happen |= result->err == CAKE_EUNCERTAIN;
     if (is_answer(wish, result->err))
         take_answer(wish, result->err, shown);
-    else if (!is_explained(wish, result->err))
+    else if (!is_explained(wish, node, result->err))
         cake__violation(wish->history->trial, "answers", "register call %u failed unexpectedly with %s",
                         (unsigned)wish->number, cake_err_name(result->err));
     else if (wish->ended_ns == 0)

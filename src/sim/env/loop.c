@@ -139,13 +139,20 @@ static void step_until(cake__host_t *host, const uint64_t *value, uint64_t least
     CAKE_ASSERT((world->current == NULL || in_lane) && "the loop may not wait");
     world->current = NULL; /* a lane's thread waits as any other does */
     world->in_lane = false;
+    host->waiting_threads++;
     while (*value < least) {
         CAKE_ASSERT(world->queue_len > 0 && world->queue[0].at_ns <= until_ns && "nothing will end this wait");
         cake__world_step(world);
         CAKE_ASSERT(host->incarnation == incarnation && "the host of a waiting thread crashed");
     }
+    host->waiting_threads--;
     world->current = in_lane ? host : NULL;
     world->in_lane = in_lane;
+}
+
+bool cake__host_has_waiting_thread(const cake__host_t *host)
+{
+    return host->waiting_threads > 0;
 }
 
 void cake__sim_gate_wait(cake_env_t *base, cake_gate_t *gate)

@@ -137,6 +137,7 @@ typedef struct cake__sim_block {
 struct cake__host {
     cake__world_t *world;
     uint32_t number, incarnation;
+    uint32_t waiting_threads;
     char name[16];
     cake__simenv_t *env; /* NULL while down */
     bool is_silent;      /* down, and its machine too */
