@@ -57,11 +57,20 @@ static const cake__group_replica_t *find_counterpart(const cake_groups_t *groups
                                              : cake__map_get(&groups->by_name, cake__slice_str(state->name)));
 }
 
+/* An application's group without a majority must not keep the node unready. The database counts even then, because it
+ * may lack its majority only briefly, and the node does not serve without it. */
+static bool is_stuck(const cake_groups_t *groups, const cake_group_state_t *state)
+{
+    const cake_group_t *group = cake__map_get(&groups->by_name, cake__slice_str(state->name));
+    const cake_quorum_t quorum = cake_group_quorum(state);
+    return state->leader == 0 && 2 * quorum.up <= quorum.voters &&
+           (group == NULL || cake__group_executor(group) == NULL);
+}
+
 static bool expects_this_node(const cake_groups_t *groups, const cake_group_state_t *state)
 {
-    const cake_quorum_t quorum = cake_group_quorum(state);
     if (state->is_lost || state->is_split || state->err == CAKE_ENOTFOUND || state->err == CAKE_ECORRUPT ||
-        (state->leader == 0 && 2 * quorum.up <= quorum.voters))
+        is_stuck(groups, state))
         return false;
     bool is_listed = false;
     for (size_t i = 0; i < state->member_count; i++)

@@ -1,5 +1,6 @@
 /* These tests check the signals of nodes that serve consistent databases. */
 #include "cluster/health_test.h"
+#include "cluster/probe.h"
 #include "resp/modes/consistent/site_test.h"
 
 static void await_ready_without_alarm(site_t *site, int id)
@@ -93,11 +94,48 @@ static void a_node_suggests_a_recovery_only_after_it_has_looked_for_the_others(v
     test_close(&site.test);
 }
 
+typedef struct {
+    cake_node_t *node;
+    cake__health_probe_t *probe;
+} probing_t;
+
+static int start_probe(void *arg)
+{
+    probing_t *probing = arg;
+    probing->probe = cake__health_probe_start(probing->node, CAKE__PROBE_EXPECTATIONS, NULL);
+    return probing->probe == NULL ? CAKE_ENOMEM : 0;
+}
+
+static int release_probe(void *probe)
+{
+    cake__health_probe_release(probe);
+    return 0;
+}
+
+/* A node can still hear of a leader that has just lost its majority. The node must not become ready in that moment. */
+static void a_database_without_a_majority_still_expects_a_replaced_node(void **state)
+{
+    site_t site = {0};
+    open_led_site(&site);
+    crash_node(&site.test, 2);
+    erase_node(&site.test, 3);
+    start_registers(&site.test, 3);
+    open_redis(&site, 3);
+    wait_ms(&site.test, 20000);
+    probing_t probing = {.node = node_on(&site.test, 3)};
+    assert_int_equal(cake__run_on_loop(probing.node->env, start_probe, &probing), 0);
+    wait_ms(&site.test, 1000);
+    assert_string_equal(probing.probe->expecting_group, CAKE_REDIS_GROUP);
+    assert_int_equal(cake__run_on_loop(probing.node->env, release_probe, probing.probe), 0);
+    test_close(&site.test);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(three_replaced_nodes_keep_the_database),
         cmocka_unit_test(a_node_without_a_replica_stops_serving_with_the_leader),
+        cmocka_unit_test(a_database_without_a_majority_still_expects_a_replaced_node),
         cmocka_unit_test(a_healthy_start_suggests_no_recovery),
         cmocka_unit_test(a_node_suggests_a_recovery_only_after_it_has_looked_for_the_others),
         cmocka_unit_test(the_nodes_of_a_new_cluster_are_ready_once_they_all_vote),
