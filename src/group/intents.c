@@ -82,10 +82,6 @@ bool cake__group_awaits_vote(const cake_group_t *group)
     return awaits;
 }
 
-static void ignore_change(const cake_register_result_t *result, void *arg)
-{
-}
-
 static size_t add_node(uint16_t *ids, size_t count, uint16_t node_id)
 {
     for (size_t i = 0; i < count; i++) {
@@ -107,7 +103,7 @@ static void move_registers(const cake__group_replica_t *replica, cake_registers_
         count = add_node(ids, count, cake__raft_node_of(config->members[i].id));
     for (unsigned i = 0; i < voters->count && count < voters->count; i++)
         count = add_node(ids, count, voters->voters[i].node_id);
-    (void)cake_registers_change_async(registers, ids, count, ignore_change, NULL);
+    cake__order_suggest(registers, ids, count);
 }
 
 bool cake__replica_adopt_voters(cake__group_replica_t *replica)

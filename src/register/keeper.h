@@ -90,6 +90,7 @@ typedef struct cake__keeper {
     cake__choice_t choice;
     cake__leaving_t leaving;
     cake__order_t *order;
+    cake__order_t suggestion; /* The node gives this order itself, and an operator's order replaces it. */
     uint64_t proposed_epoch;
     unsigned rivals_met; /* tries to form a set that were refused */
     cake__repair_t repair;

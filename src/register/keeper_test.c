@@ -1,6 +1,7 @@
 /* There is one set of acceptors, which mends itself, and in which no copy of a disk votes. ctest: no-tsan: one
  * thread */
 #include "register/cluster_test.h"
+#include "register/voters.h"
 
 static void assert_acceptors(voting_t *voting, int id, const char *digits)
 {
@@ -356,6 +357,26 @@ static void a_storage_is_of_one_node_and_of_registers_alone(void **state)
     voting_close(&voting);
 }
 
+static int suggest_four_voters(void *registers)
+{
+    cake__order_suggest(registers, (const uint16_t[]){1, 2, 3, 4}, 4);
+    return 0;
+}
+
+/* Programs for earlier versions ask for the automatic choice after a start, when a node may be making its own. */
+static void an_automatic_change_does_not_refuse_an_order(void **state)
+{
+    for (uint64_t delay_ms = 0; delay_ms < 12; delay_ms += 2) {
+        voting_t voting = {0};
+        voting_open(&voting, 4);
+        cake_registers_t *registers = voting.nodes[1].registers;
+        assert_int_equal(cake__registers_run(registers, suggest_four_voters, registers), 0);
+        pass_ms(&voting, delay_ms);
+        assert_int_equal(change_to(&voting, 1, ""), 0);
+        voting_close(&voting);
+    }
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -372,6 +393,7 @@ int main(void)
         cmocka_unit_test(a_disk_that_is_put_back_helps_no_second_winner),
         cmocka_unit_test(copies_of_all_disks_go_on_only_by_a_rescue),
         cmocka_unit_test(a_storage_is_of_one_node_and_of_registers_alone),
+        cmocka_unit_test(an_automatic_change_does_not_refuse_an_order),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

@@ -88,19 +88,27 @@ static int find_wanted(cake_registers_t *registers, const uint16_t *ids, size_t 
 
 int cake__order_give(cake_registers_t *registers, const uint16_t *ids, size_t count, cake__order_t *order)
 {
+    cake__keeper_t *keeper = registers->keeper;
     if (registers->is_stopping)
         return CAKE_ECLOSED;
     cake__view_renew(registers);
-    if (registers->keeper->order != NULL || (count == 0 && cake__configuration(registers)->new != 0))
+    const bool is_stuck = cake__configuration(registers)->new != 0 && !cake__has_majority(registers);
+    if ((keeper->order != NULL && keeper->order != &keeper->suggestion) || (count == 0 && is_stuck))
         return refuse(order, CAKE_EBUSY,
                       "a change of the acceptors is already in progress; try again when it has finished");
     int err = find_wanted(registers, ids, count, order);
     if (err != 0)
         return err;
     order->moved_ns = cake__now_ns(registers->env);
-    registers->keeper->order = order;
-    cake__timer_arm_ms(registers->env, &registers->keeper->step, 0);
+    keeper->order = order;
+    cake__timer_arm_ms(registers->env, &keeper->step, 0);
     return 0;
+}
+
+void cake__order_suggest(cake_registers_t *registers, const uint16_t *ids, size_t count)
+{
+    if (registers->keeper->order == NULL && count <= CAKE__ACCEPTORS_MAX)
+        (void)cake__order_give(registers, ids, count, &registers->keeper->suggestion);
 }
 
 typedef struct change {
