@@ -6,6 +6,7 @@
  * stays away. */
 #include "sim/sim.h"
 #include "store/catching_up/want.h"
+#include "store/documents/clearing.h"
 #include "store/documents/expiry.h"
 #include "store/documents/keyspace.h"
 #include "store/writing/write.h"
@@ -17,7 +18,7 @@ static bool is_quiet(const cake_store_t *store)
     const cake__expiry_t *expiry = store->expiry; /* what is over stays in the set until the next tick */
     bool is_ending = expiry->count > 0 && expiry->deadlines[0].at / 2 <= cake__wall_ms(store->env);
     return !is_ending && cake__list_is_empty(&store->writing->calls) && store->wants->pulls_running == 0 &&
-           cake__list_is_empty(&store->wants->sources);
+           cake__list_is_empty(&store->wants->sources) && cake__list_is_empty(&store->clearings->burying);
 }
 
 bool cake__is_converged(cake__trial_t *trial, char *why, size_t size)
