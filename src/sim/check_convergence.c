@@ -157,7 +157,6 @@ static void check_node(cake__trial_t *trial, cake__trial_node_t *node, shown_t *
         live += counted.live;
     }
     check_stats(trial, node, live, &shown->fingerprint);
-    cake__check_peers(node);
 }
 
 /* Names a live record of one node that the other lacks, if there is one. */
@@ -178,14 +177,29 @@ static void name_difference(const cake__trial_node_t *node, const cake__trial_no
     }
 }
 
+static bool has_written_since(cake__trial_t *trial, uint64_t digest)
+{
+    bool has_written = false;
+    CAKE__MEMBERS_FOR_EACH(node, trial)
+    {
+        has_written |= node->store->documents->digest != digest;
+    }
+    return has_written;
+}
+
+/* A stalled lane can prolong the checks until a reclaimer writes. The nodes then differ until that write has spread. */
 void cake__check_final(cake__trial_t *trial)
 {
     shown_t first = {0};
     const cake__trial_node_t *first_node = cake__first_member(trial);
+    const uint64_t digest = first_node->store->documents->digest;
     CAKE__MEMBERS_FOR_EACH(node, trial)
     {
         shown_t shown = {0};
         check_node(trial, node, &shown);
+        if (trial->kinds != NULL && has_written_since(trial, digest))
+            continue;
+        cake__check_peers(node);
         first = node == first_node ? shown : first;
         bool are_equal = shown.fingerprint == first.fingerprint;
         for (uint32_t keyspace = 0; keyspace < trial->plan.keyspaces; keyspace++)
