@@ -126,7 +126,7 @@ def test_the_log_at_warn_says_what_an_operator_is_woken_for(cluster):
     assert status("") == 401 and status("s3cret") == 200
     assert "last one from 127.0.0.1" in wait_for("a word about tokens", lambda: lines(one, "wrong token"))[0]
     two.kill()
-    assert wait_for("its death", lambda: lines(one, "is dead"))
+    assert wait_for("its death", lambda: lines(one, "is dead") and lines(nodes[2], "is dead"))
     wait_for("that it is forgotten", lambda: status("s3cret", "/members/2", "DELETE") == 200)
     for node in (one, nodes[2]):
         wait_for("a word about it", lambda node=node: lines(node, "node 2 was removed (forgotten)"))
