@@ -52,7 +52,7 @@ const cake__departure_t *cake__departure_of(const cake_registers_t *registers, u
 /* Returns whether the node is draining or has been removed, by the record or by the store. */
 bool cake__is_departing(const cake_registers_t *registers, uint16_t node_id);
 bool cake__may_shrink(const cake_registers_t *registers, uint16_t node_id);
-/* Starts a change to these voters, unless this node is carrying out another one. An operator's change takes priority. */
+/* Starts a change to these voters, unless this node is carrying out another one. An operator's order replaces it. */
 void cake__order_suggest(cake_registers_t *registers, const uint16_t *ids, size_t count);
 /* Lets the votes of all removed nodes end without successors, and returns whether that has changed the record. A quorum
  * that shrinks must drop those nodes, because its remaining voters could otherwise lack a live majority. */
