@@ -35,11 +35,16 @@ async function askForKeyspace() {
   location.hash = `keys?${new URLSearchParams({ source })}`;
 }
 
+// The view has last seen this URL fragment. Any other fragment is a navigation whose event has not arrived yet.
+let shownFragment;
+
 // Returns the controls and the two panes for one source.
 function browse(source, params) {
   function remember(values) {
     for (const [name, value] of Object.entries({ source: source.id, ...values })) params.set(name, value);
+    if (location.hash !== shownFragment) return;
     history.replaceState(null, "", `#keys?${params}`);
+    shownFragment = location.hash;
   }
   async function open(key) {
     remember({ key: toEscaped(key.name), type: key.type });
@@ -76,6 +81,7 @@ function browse(source, params) {
 }
 
 export async function showKeys(root, { signal, params }) {
+  shownFragment = location.hash;
   const sources = await listSources(params.get("source")).catch(error => void fill(root, failure(error)));
   if (!sources || signal.aborted) return;
   const openKeyspace = button("Open keyspace", askForKeyspace);
