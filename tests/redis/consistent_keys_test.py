@@ -113,7 +113,7 @@ def test_long_keys_and_large_collections_work(cluster: Cluster) -> None:
         keys.update(page)
     assert keys == {first.encode(), second.encode(), b"list", b"union"}
     # The two keys can have the same address in consecutive requests.
-    few = 200
+    few = 2000  # Under ThreadSanitizer, changing all members of such a long key exceeds the timeout of a command.
     assert client("SREM", first, *range(1, few + 1)) == few
     assert (client("SCARD", first), client("SCARD", second)) == (count - few, count)
     assert client("SMOVE", first, second, 0) == 1 and client("SADD", first, *range(few)) == few
