@@ -163,7 +163,8 @@ static int store_departure(cake__operation_t *operation, cake__departure_stage_t
     return cake__intent_write(&removal->intent, &next);
 }
 
-/* Returns whether the operator has confirmed more than the record allows. */
+/* Returns whether the operator has passed --confirm, but the cluster record does not yet let the quorums drop this node
+ * and all removed nodes without successors. */
 static bool has_new_confirmation(const cake__operation_t *operation, const cake__departure_t *departure)
 {
     cake__record_t next = *cake__record(operation->parts.registers);

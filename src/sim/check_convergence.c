@@ -187,7 +187,8 @@ static bool has_written_since(cake__trial_t *trial, uint64_t digest)
     return has_written;
 }
 
-/* A stalled lane can prolong the checks until a reclaimer writes. The nodes then differ until that write has spread. */
+/* A slow simulated disk can prolong the checks until a node compacts a counter in the background. The nodes differ
+ * until that write has been replicated, so the comparison is skipped in that case. */
 void cake__check_final(cake__trial_t *trial)
 {
     shown_t first = {0};

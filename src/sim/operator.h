@@ -47,7 +47,7 @@ typedef struct cake__operator_run {
     cake__consistent_run_t *database;
     cake__instruction_t commands[CAKE__OPERATORS];
     uint64_t storm_ends_ns;
-    uint64_t clock_ahead_ms;   /* One clock is ahead by this much during the current storm. */
+    uint64_t clock_ahead_ms;   /* The current period of faults has set one node's clock ahead by this much. */
     uint32_t client_ms;        /* This is the mean time between two requests. */
     uint32_t requested_counts; /* Bit N is set if an operator has asked for N replicas. */
     bool are_clients_paused;

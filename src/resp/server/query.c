@@ -3,7 +3,8 @@
 #include "resp/server/server.h"
 #include "store/frontend.h"
 
-/* This many queries of other nodes can wait for the running step to end. Further queries fail. */
+/* A request of another node, such as CLIENT LIST, is queued until the current batch of commands has ended. The queue
+ * holds this many requests, and further ones fail with CAKE_EBUSY. */
 #define ACCEPTED_MAX 16384u
 
 typedef struct node_call {

@@ -132,7 +132,8 @@ cake_env_t *cake__host_start(cake__host_t *host);    /* a down host: after a cra
 
 void cake__host_pause(cake__host_t *host); /* its events wait, as by SIGSTOP */
 void cake__host_resume(cake__host_t *host);
-/* A host must not crash while one of its threads waits, because the stack of that thread runs the world. */
+/* Returns whether a simulated thread of the host is in a blocking call. The simulator keeps processing events from
+ * inside that call, so a crash of the host would free memory that the call still uses. */
 bool cake__host_has_waiting_thread(const cake__host_t *host);
 void cake__host_slow(cake__host_t *host, uint64_t event_cost_ns); /* each of its events takes so long; 0: none */
 void cake__host_jump_clock(cake__host_t *host, int64_t by_ms);

@@ -53,7 +53,7 @@ typedef struct cake__consistent {
     uint64_t noted;         /* The effects up to this number have arrived. */
     uint64_t passed;        /* The effects up to this number cannot wake a client that blocks from now on. */
     uint64_t subscribed_at; /* The messages up to this number are older than all subscriptions of this node. */
-    cake__list_t held;      /* These results wait for their effects (forward.c). */
+    cake__list_t held;      /* These replies wait until this node has applied their writes (forward.c). */
     cake__buf_t changes;    /* The changed keys have the encoding of session/changes.h, and wait like the messages. */
     cake__buf_t signals;    /* These changes are for the blocked commands (blocking/signals.h). */
     cake__buf_t messages;   /* The messages wait until no step is running. */
@@ -119,7 +119,7 @@ bool cake__forward_prepare(const cake__resp_call_t *call);
 cake__outcome_t cake__forward_await_invalidations(const cake__resp_call_t *call);
 /* Returns the error of the round trip of cake__forward_prepare. */
 int cake__forward_error(const cake__session_t *session);
-/* Hands out the held results whose effects have arrived. */
+/* Resumes the clients whose replies have waited for writes that this node has now applied. */
 void cake__forward_release(cake__consistent_t *consistent);
 void cake__forward_cancel(cake__session_t *session);
 

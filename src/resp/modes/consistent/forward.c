@@ -6,8 +6,9 @@
  * A blocked command waits on this node, so it survives a change of the leader. It is sent again when one of its keys
  * has changed, and a last time when its timeout has passed.
  *
- * The result of a write can reach this node before its effects. The result is *held* until they arrive if the client
- * could otherwise read its own outdated cache, or could overtake a blocked client that the write has to wake.
+ * The leader's reply to a write can reach this node before the node has applied the log entry. The node then *holds*
+ * the reply until it has applied that entry, in two cases. A caching client would otherwise read its outdated cache,
+ * and a producer's next command would run before the blocked client that its push has to wake.
  *
  * The end of a client's input can mean that the client has gone, or that it only waits for its replies. Redis runs the
  * commands that it has received in both cases, except for a blocked one. This node does the same as long as the leader
@@ -56,7 +57,7 @@ typedef struct cake__forward {
     uint64_t draining_command;
     uint64_t drain_number; /* The number is UINT64_MAX until the leader has reported it. */
     uint64_t drain_until_ns;
-    uint64_t hold_ms; /* The result may be held for this long. */
+    uint64_t hold_ms; /* The reply waits at most this long for the node to apply the write. */
     cake_timer_t hold_timer;
     cake__list_t hold_link;
     cake__buf_t bytes;
@@ -111,7 +112,8 @@ static void hold_result(forward_t *forward)
     cake__list_push_back(&forward->consistent->held, &forward->hold_link);
 }
 
-/* The results arrive in about the order of their numbers, so a result is at worst released a moment too late. */
+/* Replies arrive roughly in log order, so the search stops at the first reply whose write has not been applied. A
+ * reply that arrived out of order waits for that write too, or for its own timer. */
 void cake__forward_release(cake__consistent_t *consistent)
 {
     while (!cake__list_is_empty(&consistent->held)) {
@@ -261,7 +263,8 @@ static bool is_fair(const cake__session_t *session, const cake__command_t *comma
     return !fairness->would_overtake;
 }
 
-/* A hold can end before the effects of the push arrive. The next step sends the commands of woken clients first. */
+/* The reply to a push may have stopped waiting before this node has applied the push. The function therefore wakes the
+ * blocked clients itself, and the next step sends their commands first. */
 static void yield_to_blocked_clients(const cake__resp_call_t *call)
 {
     cake__session_t *session = cake__session_of(call);
