@@ -22,8 +22,12 @@
 #define CAKE__EXECUTED_KINDS    "datacake."
 #define CAKE__EXECUTED_ITEM_MAX (96u << 20)
 /* The state machine may answer this query with two 64-bit numbers: a checksum of its state, and the number of effects
- * that did not fit the state. The replicas then compare their states (audit.h). The query has to be fast. */
+ * that did not fit the state. The replicas then compare their states (audit.h). Two more numbers may follow: the bytes
+ * of live data in memory, and the bytes that a running snapshot holds back. The query has to be fast. */
 #define CAKE__EXECUTED_SUMMARY "summary"
+/* A new state receives this query, followed by the group's ID as 8 little-endian bytes, before it loads or applies
+ * anything. All replicas can derive the same hash seed from that ID. The result is ignored. */
+#define CAKE__EXECUTED_SEED "seed"
 
 /* This struct describes one item of a request. */
 typedef struct cake__execution {

@@ -48,13 +48,18 @@ static cake__group_session_t *update_session(cake__group_machine_t *machine, con
 
 static cake__state_summary_t summarize_state(const cake__group_machine_t *machine)
 {
-    uint8_t bytes[2 * sizeof(uint64_t)] = {0};
+    uint8_t bytes[4 * sizeof(uint64_t)] = {0};
     cake__buf_t buffer = {.data = bytes, .capacity = sizeof bytes};
     cake_output_t output = {.buffer = &buffer, .limit = sizeof bytes};
     const int err = machine->kind->query(machine->state, cake__slice_str(CAKE__EXECUTED_SUMMARY), &output);
-    if (err != 0 || buffer.len != sizeof bytes)
+    if (err != 0 || (buffer.len != sizeof bytes && buffer.len != sizeof bytes / 2))
         return (cake__state_summary_t){.exists = false};
-    return (cake__state_summary_t){true, cake__load_le(bytes, 8), cake__load_le(bytes + 8, 8)};
+    return (cake__state_summary_t){.exists = true,
+                                   .checksum = cake__load_le(bytes, 8),
+                                   .misfit_count = cake__load_le(bytes + 8, 8),
+                                   .has_sizes = buffer.len == sizeof bytes,
+                                   .live_bytes = cake__load_le(bytes + 16, 8),
+                                   .held_bytes = cake__load_le(bytes + 24, 8)};
 }
 
 void cake__group_machine_sign(const cake__group_machine_t *machine, cake__group_request_t *header)
@@ -245,11 +250,23 @@ static int load_snapshot(cake__group_machine_t *machine, cake_input_t *snapshot)
     return snapshot->err != 0 ? snapshot->err : err;
 }
 
+static void seed_state(const cake__group_machine_t *machine)
+{
+    uint8_t query[sizeof CAKE__EXECUTED_SEED - 1 + sizeof(uint64_t)];
+    cake__buf_t ignored = {.alloc = machine->alloc};
+    cake_output_t output = {.buffer = &ignored, .limit = 0};
+    memcpy(query, CAKE__EXECUTED_SEED, sizeof CAKE__EXECUTED_SEED - 1);
+    cake__store_le(query + sizeof CAKE__EXECUTED_SEED - 1, machine->group_id, sizeof(uint64_t));
+    (void)machine->kind->query(machine->state, cake__slice(query, sizeof query), &output);
+}
+
 int cake__group_machine_load(cake__group_machine_t *machine, const char *group, cake_input_t *snapshot)
 {
     cake__group_machine_destroy(machine);
     int err = machine->kind->create(machine->kind->arg, group, &machine->state);
     machine->is_created = err == 0;
+    if (err == 0 && machine->checks != NULL)
+        seed_state(machine);
     if (err == 0 && snapshot != NULL)
         err = load_snapshot(machine, snapshot);
     if (err == 0 && machine->checks != NULL)

@@ -29,6 +29,9 @@ typedef struct cake__state_summary {
     bool exists; /* The state machine has answered the query. */
     uint64_t checksum;
     uint64_t misfit_count; /* This many effects did not fit the state since it was created. */
+    bool has_sizes;        /* The answer has included the next two members. */
+    uint64_t live_bytes;
+    uint64_t held_bytes; /* A running snapshot keeps this much memory from being freed. */
 } cake__state_summary_t;
 
 /* This struct describes the latest replayed entry that has shown whether the state equals that of its leader. */
@@ -46,6 +49,7 @@ typedef struct cake__state_checks {
 typedef struct cake__group_machine {
     const cake_machine_t *kind; /* This is NULL if the node does not have the group's kind. */
     const cake_alloc_t *alloc;
+    uint64_t group_id;
     void *state;
     cake__group_session_t *sessions;
     uint64_t command_count;

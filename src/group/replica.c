@@ -51,7 +51,8 @@ int cake__replica_create(cake_group_t *group, cake__raft_member_t member)
         .origin = member.id,
         .storage = member.storage,
         .settled_ns = groups->phase == CAKE__GROUPS_LOADING ? 0 : cake__groups_after_ms(groups, SETTLE_MS),
-        .machine = {.kind = cake__groups_find_kind(groups, group->kind), .alloc = groups->alloc}};
+        .machine = {
+            .kind = cake__groups_find_kind(groups, group->kind), .alloc = groups->alloc, .group_id = group->id}};
     if (is_executed) {
         replica->speculation = (cake__group_speculation_t *)(replica + 1);
         *replica->speculation =
