@@ -10,9 +10,13 @@ from support.cluster import Node
 from support.servers import PATIENCE_S, wait_for
 
 
-def connect(node: Node) -> socket.socket | None:
-    """Connects to the last Redis port that the node has logged. Returns None while that port is closed."""
-    ports = re.findall(rb"clients of Redis are served at 127\.0\.0\.1:(\d+)", (node.dir / "log").read_bytes())
+def logged_ports(node: Node) -> list[bytes]:
+    return re.findall(rb"clients of Redis are served at 127\.0\.0\.1:(\d+)", (node.dir / "log").read_bytes())
+
+
+def connect(node: Node | int) -> socket.socket | None:
+    """Connects to a port, or to the last Redis port that a node has logged. Returns None while that port is closed."""
+    ports = [node] if isinstance(node, int) else logged_ports(node)
     try:
         return socket.create_connection(("127.0.0.1", int(ports[-1])), timeout=PATIENCE_S) if ports else None
     except ConnectionRefusedError:
@@ -20,9 +24,9 @@ def connect(node: Node) -> socket.socket | None:
 
 
 class Client:
-    """One connection to a node or its Unix socket. The constructor waits until the node has finished loading."""
+    """One connection to a node, a port or a Unix socket. The constructor waits until the server has loaded its data."""
 
-    def __init__(self, node: Node | pathlib.Path, tls: ssl.SSLContext | None = None) -> None:
+    def __init__(self, node: Node | int | pathlib.Path, tls: ssl.SSLContext | None = None) -> None:
         if isinstance(node, pathlib.Path):
             plain = socket.socket(socket.AF_UNIX)
             plain.settimeout(PATIENCE_S)
