@@ -152,7 +152,8 @@ typedef struct cake_groups_options {
      * Default: replace_after_ms of the registers. */
     uint64_t replace_after_ms;
     /* A replica takes a snapshot when its log has grown by this many bytes, and by at least the size of its previous
-     * snapshot. Default: 64 MiB divided by the number of the node's replicas, but between 16 KiB and 16 MiB. */
+     * snapshot. For that second condition, each entry counts as at least 4 KiB on average.
+     * Default: 64 MiB divided by the number of the node's replicas, but between 16 KiB and 16 MiB. */
     uint64_t snapshot_after_bytes;
     /* This number detects copies of the files, as in cake_registers_options_t. Default: 0. */
     uint64_t place;
@@ -362,6 +363,9 @@ CAKE_API int cake_groups_drain(cake_groups_t *groups, bool is_draining);
  * while the groups keep running. The registers are omitted if their storage backend does not support backups. To
  * restore the node, open its storage backends on these copies. A restored replica does not vote: its group replaces it,
  * or you call cake_group_rescue. After an error, the backup is incomplete and must not be restored.
+ *
+ * A replica of the consistent Redis databases first takes a snapshot and erases its older log, so that the copy has no
+ * deleted values. The call waits at most a minute for that.
  *
  * The call blocks. Returns 0, CAKE_EINVAL, CAKE_ECLOSED, CAKE_EDEADLK, CAKE_ECONFLICT if one of the copies exists,
  * CAKE_EUNAVAILABLE if the log or the snapshots do not support backups, or an error of a storage backend. */

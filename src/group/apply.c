@@ -6,6 +6,7 @@
 #include "group/replica.h"
 
 #define JOB_BYTES   (1u << 20)
+#define TURN_BYTES  (256u << 10) /* A turn applies about this many bytes of effects on the event loop thread. */
 #define JOB_ENTRIES 256u
 #define RELOAD_MS   1000u
 
@@ -95,6 +96,7 @@ static void finish_run(cake__group_replica_t *replica, uint64_t index, int err)
     replica->phase = CAKE__MACHINE_IDLE;
     replica->applied = index;
     replica->failure = 0;
+    cake__footprint_update(replica);
     cake__audit_compare(replica);
 }
 
@@ -177,6 +179,14 @@ static void run_load(void *arg)
     cake_doc_free(job->snapshot.doc);
 }
 
+static void finish_load(void *arg)
+{
+    cake__group_replica_t *replica = ((machine_job_t *)arg)->job.replica;
+    finish_job(arg);
+    if (replica->speculation != NULL)
+        replica->speculation->footprint.saved_bytes = replica->speculation->footprint.live_bytes;
+}
+
 static void start_load(cake__group_replica_t *replica)
 {
     const uint64_t index = replica->raft.snapshot.index;
@@ -188,6 +198,7 @@ static void start_load(cake__group_replica_t *replica)
         (cake_input_t){.disk = &replica->group->groups->disk, .file_id = replica->file.id, .left = replica->file.bytes};
     if (replica->speculation != NULL)
         replica->speculation->index = replica->speculation->term = 0;
+    job->job.finish = finish_load;
     submit_job(job, run_load);
 }
 
@@ -303,7 +314,7 @@ static void finish_replay(void *arg)
 static bool offload_outcome(cake__group_replica_t *replica)
 {
     const uint64_t index = replica->applied + 1, snapshot_bytes = replica->group->groups->options.snapshot_after_bytes;
-    const uint64_t inline_bytes = snapshot_bytes == 0 ? JOB_BYTES : cake__min_u64(snapshot_bytes / 16, JOB_BYTES);
+    const uint64_t inline_bytes = snapshot_bytes == 0 ? TURN_BYTES : cake__min_u64(snapshot_bytes / 16, TURN_BYTES);
     cake__group_request_t request;
     uint64_t time_ms;
     if (replica->speculation == NULL || index <= replica->speculation->index || index > replica->raft.commit ||
@@ -322,17 +333,36 @@ static bool offload_outcome(cake__group_replica_t *replica)
     return true;
 }
 
+/* Returns the index up to which the machine may apply the log now. A leader's state has its own effects already. */
+static uint64_t choose_entries(cake__group_replica_t *replica)
+{
+    const cake__raft_t *raft = &replica->raft;
+    cake_groups_t *groups = replica->group->groups;
+    const size_t most = (size_t)cake__min_u64(raft->commit - replica->applied, JOB_ENTRIES);
+    if (most == 0 || replica->speculation == NULL)
+        return replica->applied + cake__raft_log_fit(&raft->log, replica->applied, most, JOB_BYTES);
+    if (!cake__replica_is_speculating(replica) && cake__footprint_delays_writers(replica))
+        return replica->applied;
+    if (groups->turn_bytes >= TURN_BYTES) {
+        cake__group_touch(replica->group);
+        return replica->applied;
+    }
+    const uint64_t until =
+        replica->applied + cake__raft_log_fit(&raft->log, replica->applied, most, TURN_BYTES - groups->turn_bytes);
+    groups->turn_bytes += cake__raft_log_bytes(&raft->log, replica->applied, until);
+    return until;
+}
+
 static void start_run(cake__group_replica_t *replica)
 {
     const cake__raft_t *raft = &replica->raft;
-    const size_t most = (size_t)cake__min_u64(raft->commit - replica->applied, JOB_ENTRIES);
-    const uint64_t until = replica->applied + cake__raft_log_fit(&raft->log, replica->applied, most, JOB_BYTES);
+    const uint64_t until = choose_entries(replica);
     if ((until == replica->applied && cake__replica_find_read(replica, until) == NULL) || offload_outcome(replica))
         return;
     if (replica->machine.kind->is_nonblocking) {
         finish_run(replica, until, pass_requests(replica, NULL, until));
         cake__replica_save_if_due(replica);
-        if (until < raft->commit)
+        if (until < raft->commit && cake__recall_find_evicted(replica, until, until + 1) == 0)
             cake__group_touch(replica->group);
         return;
     }

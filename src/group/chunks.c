@@ -209,7 +209,8 @@ static int flush_chunk(cake_output_t *output)
     const uint64_t start_ns = cake__now_ns(disk->env);
     const int err = cake__chunks_append(disk, output->manifest, output->buffer, false);
     const uint64_t end_ns = cake__now_ns(disk->env);
-    if (err == 0 && output->is_paced && end_ns > start_ns && atomic_exchange(&disk->is_log_busy, false))
+    if (err == 0 && output->is_paced && !atomic_load_explicit(output->is_urgent, memory_order_relaxed) &&
+        end_ns > start_ns && atomic_exchange(&disk->is_log_busy, false))
         pause_until(disk->env, end_ns + cake__min_u64(PAUSE_FACTOR * (end_ns - start_ns), PAUSE_MAX_NS));
     return err;
 }

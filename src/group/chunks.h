@@ -52,8 +52,9 @@ struct cake_output {
     cake__buf_t *buffer;
     size_t limit; /* At this length of the buffer, a result is too large and a snapshot has a full chunk. */
     int err;
-    bool is_paced;               /* The snapshot pauses between chunks while the write-ahead log is busy. */
-    cake__snapshot_disk_t *disk; /* This member and the next one are NULL for a result. */
+    bool is_paced;                /* The snapshot pauses between chunks while the write-ahead log is busy. */
+    const atomic_bool *is_urgent; /* A paced snapshot stops pausing when this flag is set. */
+    cake__snapshot_disk_t *disk;  /* This member and the next one are NULL for a result. */
     cake__manifest_t *manifest;
 };
 

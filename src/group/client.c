@@ -377,7 +377,9 @@ static void deliver_results(cake__group_queue_t *queue, cake_slice_t bytes)
     for (uint32_t i = 0; i < queue->sent_count && cake__reader_left(&results) > 0; i++, link = link->next) {
         const int err = (int32_t)cake__get_u32(&results);
         const size_t len = cake__get_u32(&results);
-        answer_call(call_of(link), err, cake__slice(cake__get_bytes(&results, len), len));
+        const cake_slice_t result = cake__slice(cake__get_bytes(&results, len), len);
+        if (err != CAKE__GROUP_REPEAT || call_of(link)->kind != CAKE__GROUP_EXECUTE)
+            answer_call(call_of(link), err, result);
     }
 }
 

@@ -46,6 +46,10 @@ typedef struct cake__execution {
     uint64_t room_bytes;
     cake__buf_t *result; /* The executor appends to this buffer and to the next one. */
     cake__buf_t *effects;
+    /* The log needs the whole result of an item with effects, and nothing of any other item. The executor may store
+     * another number of bytes here. The length 0 allows the item to run again, and any other prefix must be a valid
+     * result. The client gets the logged version only if the leader's own reply does not arrive first. */
+    size_t *logged_len;
 } cake__execution_t;
 
 /* With any outcome, the executor must have appended the effects of every change that it has made to the state. */

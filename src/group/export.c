@@ -4,6 +4,7 @@
 #include "group/remote.h"
 #include "group/replica.h"
 
+#define SERVING_MS   5000u
 #define RESTARTS_MAX 4u /* A newer snapshot can replace the file during a transfer. */
 
 /* ---- The leader -------------------------------------------------------------------------------------------------- */
@@ -52,6 +53,8 @@ static int start_chunk(cake__group_replica_t *replica, cake__export_request_t re
     if (export == NULL)
         return CAKE_ENOMEM;
     request.file_id = replica->file.id;
+    if (replica->speculation != NULL) /* A new snapshot would end the transfer. */
+        replica->speculation->audit.serving_ns = cake__groups_after_ms(group->groups, SERVING_MS);
     *export = (export_job_t){.job = {.replica = replica, .finish = send_chunk},
                              .call = call,
                              .request = request,
@@ -76,6 +79,7 @@ static int prepare_snapshot(cake__group_replica_t *replica, const cake__export_r
     if (replica->raft.log.last + 1 == request->min_index)
         (void)cake__replica_step(replica, (cake__raft_event_t){CAKE__RAFT_PROPOSE, .command = {NULL, 0}});
     replica->is_snapshot_due |= replica->applied >= request->min_index;
+    atomic_store(&replica->is_save_urgent, true); /* The caller may have to wait for two saves. */
     cake__group_touch(replica->group);
     return CAKE_EBUSY;
 }

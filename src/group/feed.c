@@ -180,27 +180,35 @@ static bool read_outcome(const cake__raft_log_t *log, uint64_t index, cake__grou
            request.kind == CAKE__GROUP_EXECUTE && cake__group_outcome_decode(request.items, outcome);
 }
 
-/* Returns the index of the entry whose effects follow those with this number, or 0 if it is not within the limits. */
+/* Returns the index of the entry whose effects follow those with this number, or 0 if it is not within the limits. The
+ * numbers are consecutive, so the search can count the evicted entries. */
 static uint64_t find_successor(const cake__group_replica_t *replica, uint64_t number)
 {
     const cake__raft_log_t *log = &replica->raft.log;
-    cake__group_outcome_t outcome;
+    cake__group_outcome_t outcome = {.number = cake__group_executor(replica->group)->feed.published + 1};
     for (uint64_t index = replica->applied; index > log->base && replica->applied - index < REPLAY_ENTRIES &&
                                             cake__raft_log_bytes(log, index - 1, replica->applied) <= REPLAY_BYTES;
          index--) {
-        if (read_outcome(log, index, &outcome) && outcome.number <= number + 1)
+        const bool is_evicted = cake__raft_is_evicted(cake__raft_log_at(log, index));
+        outcome.number -= is_evicted;
+        if ((is_evicted || read_outcome(log, index, &outcome)) && outcome.number <= number + 1)
             return outcome.number > number ? index : 0;
     }
     return 0;
 }
 
-static void replay_effects(const cake__group_replica_t *replica, cake__group_peer_t *peer, uint64_t number)
+/* Returns false if the entries have to be recalled first. The listener then asks again. */
+static bool replay_effects(cake__group_replica_t *replica, cake__group_peer_t *peer, uint64_t number)
 {
     cake__group_outcome_t outcome;
-    for (uint64_t index = find_successor(replica, number); index != 0 && index <= replica->applied; index++) {
+    const uint64_t first = find_successor(replica, number);
+    if (first != 0 && !cake__recall_hold(replica, first))
+        return false;
+    for (uint64_t index = first; index != 0 && index <= replica->applied; index++) {
         if (read_outcome(&replica->raft.log, index, &outcome))
             send_effects(replica, peer, &outcome);
     }
+    return true;
 }
 
 static bool is_source(const cake__executor_t *executor)
@@ -217,8 +225,9 @@ void cake__feed_on_listen(cake_group_t *group, cake__group_peer_t *peer, cake_sl
     const bool includes_effects = cake__get_u8(&reader) != 0;
     if (reader.err != 0 || executor == NULL || !is_source(executor))
         return;
-    if (includes_effects && !is_listening(group, peer) && history == executor->history)
-        replay_effects(group->replica, peer, number);
+    if (includes_effects && !is_listening(group, peer) && history == executor->history &&
+        !replay_effects(group->replica, peer, number))
+        return;
     peer->listening_ns = includes_effects ? group->groups->now_ns : 0;
     cake__buf_t *reply = cake__group_record_begin(peer, CAKE__GROUP_PROGRESS, group->id);
     if (reply == NULL)

@@ -188,6 +188,7 @@ struct cake_groups {
     cake_deferred_t turn;
     cake_timer_t next_turn;
     bool is_in_turn;
+    uint64_t turn_bytes; /* The current turn has applied effects of this size. */
     cake__buf_t scratch;
 
     struct cake__group_peers *peers;
@@ -202,6 +203,7 @@ struct cake_groups {
     cake__list_t disposals; /* These retired replicas wait until their state machines are destroyed. */
     cake_work_t disposal;   /* This work destroys the first of them. */
     cake__list_t garbage;   /* These snapshot files wait to be erased. */
+    size_t garbage_count;   /* This number also includes the files that are being erased. */
 };
 
 #define CAKE__GROUPS_FOR_EACH(group, groups)                                                                           \

@@ -87,6 +87,7 @@ static void run_turn(void *arg)
         return;
     groups->now_ns = cake__now_ns(groups->env);
     groups->is_in_turn = true;
+    groups->turn_bytes = 0;
     cake__group_snapshots_dispatch(groups);
     cake__group_workers_dispatch(groups);
     for (unsigned pass = 0; pass < TURN_PASSES && has_local_work(groups); pass++) {

@@ -277,7 +277,9 @@ int cake_groups_backup(cake_groups_t *groups, const char *dir)
     int err = groups == NULL || dir == NULL || *dir == 0 ? CAKE_EINVAL : cake__callers_enter(&groups->callers);
     if (err != 0)
         return err;
-    err = groups->env->ops->on_loop(groups->env) ? CAKE_EDEADLK : cake__groups_back_up(groups, dir, false);
+    err = groups->env->ops->on_loop(groups->env) ? CAKE_EDEADLK : cake__groups_purge(groups);
+    if (err == 0)
+        err = cake__groups_back_up(groups, dir, false);
     cake__callers_leave(&groups->callers);
     return err;
 }

@@ -121,6 +121,19 @@ static void replay_member(cake__group_replica_t *replica, const member_record_t 
         cake__replica_mark_damaged(replica);
 }
 
+/* Only the first entries stay in memory. The state machine recalls the other entries when it reaches them. */
+static int replay_entry(cake__group_replica_t *replica, uint64_t index, uint64_t previous_term,
+                        cake__raft_entry_t entry)
+{
+    const cake__raft_log_t *log = &replica->raft.log;
+    const uint64_t bytes = cake__raft_log_bytes(log, log->base, cake__min_u64(index - 1, log->last)) + entry.data.len;
+    if (entry.kind == CAKE__RAFT_COMMAND && bytes > cake__recall_recent_bytes(replica->group->groups)) {
+        entry.data.data = NULL;
+        replica->residency.evicted = cake__max_u64(replica->residency.evicted, index);
+    }
+    return cake__raft_replay_entry(&replica->raft, index, previous_term, &entry);
+}
+
 /* If replica is NULL, the entries are skipped. */
 static int replay_entries(cake__group_replica_t *replica, cake__reader_t *reader, uint64_t row)
 {
@@ -132,7 +145,7 @@ static int replay_entries(cake__group_replica_t *replica, cake__reader_t *reader
         cake__raft_entry_decode(reader, &entry);
         entry.row = row;
         if (replica != NULL && reader->err == 0)
-            err = cake__raft_replay_entry(&replica->raft, ++index, previous_term, &entry);
+            err = replay_entry(replica, ++index, previous_term, entry);
         previous_term = entry.term;
     }
     return err;
@@ -340,6 +353,41 @@ int cake__groups_recover(cake_groups_t *groups)
     return err;
 }
 
+/* ---- Reading a row again ----------------------------------------------------------------------------------------- */
+
+static void skip_header(cake__reader_t *reader)
+{
+    (void)cake__get_bytes(reader, 1 + 2 + 8 + 8);
+    (void)cake__get_varint(reader);
+    (void)cake__get_varint(reader);
+    (void)cake__get_u8(reader);
+    while (cake__get_u16(reader) != 0)
+        (void)cake__wal_position_decode(reader);
+}
+
+void cake__wal_visit_entries(cake_groups_t *groups, uint64_t row, cake_slice_t value, cake__wal_entry_fn fn)
+{
+    cake__reader_t reader = cake__reader(value.data, value.len);
+    for (skip_header(&reader); reader.err == 0 && cake__reader_left(&reader) > 0;) {
+        const uint8_t kind = cake__get_u8(&reader);
+        const cake_group_t *group = cake__map_get_u64(&groups->by_id, cake__get_u64(&reader));
+        const cake__raft_id_t origin = cake__get_varint(&reader);
+        if (kind == CAKE__WAL_MEMBER)
+            (void)decode_member(&reader, origin);
+        if (kind != CAKE__WAL_ENTRIES)
+            continue;
+        uint64_t index = cake__get_varint(&reader);
+        (void)cake__get_varint(&reader);
+        for (uint64_t left = cake__get_varint(&reader); left > 0 && reader.err == 0; left--) {
+            cake__raft_entry_t entry;
+            cake__raft_entry_decode(&reader, &entry);
+            entry.row = row;
+            if (reader.err == 0 && group != NULL && group->replica != NULL && group->replica->origin == origin)
+                fn(group->replica, ++index, &entry);
+        }
+    }
+}
+
 /* ---- Looking into a backup --------------------------------------------------------------------------------------- */
 
 typedef struct {
@@ -354,16 +402,6 @@ static bool has_name(cake_slice_t descriptor, cake_slice_t name)
 {
     cake__group_descriptor_t decoded;
     return cake__group_descriptor_decode(descriptor, &decoded) && cake__slice_equal(decoded.name, name);
-}
-
-static void skip_header(cake__reader_t *reader)
-{
-    (void)cake__get_bytes(reader, 1 + 2 + 8 + 8);
-    (void)cake__get_varint(reader);
-    (void)cake__get_varint(reader);
-    (void)cake__get_u8(reader);
-    while (cake__get_u16(reader) != 0)
-        (void)cake__wal_position_decode(reader);
 }
 
 static int search_row(void *arg, const cake_row_t *row)

@@ -408,6 +408,7 @@ void cake__replica_advance(cake__group_replica_t *replica)
     cake__replica_apply(replica);
     if (replica->speculation != NULL && cake__replica_leads(replica))
         cake__replica_execute(replica);
+    cake__recall_advance(replica);
     if (cake__replica_leads(replica))
         lead(replica, reachable);
     else if (raft->leader == 0)

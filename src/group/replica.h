@@ -3,13 +3,16 @@
  *   replica.c    its lifetime, its messages and its timers    apply.c      loading and running the state machine
  *   serve.c      the requests that a replica receives         snapshots.c  taking, sending and receiving snapshots
  *   placement.c  which nodes are members, and who leads       speculation.c  running requests for an executor
- *   audit.h      comparing the states of the replicas */
+ *   audit.h      comparing the states of the replicas         recall.h     the part of the log that is in memory
+ *   footprint.h  limiting garbage and the memory of a save */
 #ifndef CAKE_GROUP_REPLICA_H
 #define CAKE_GROUP_REPLICA_H
 
 #include "group/audit.h"
+#include "group/footprint.h"
 #include "group/machine.h"
 #include "group/peers.h"
+#include "group/recall.h"
 #include "group/wal.h"
 #include "raft/raft.h"
 
@@ -44,6 +47,7 @@ typedef struct cake__group_speculation {
     bool has_predecessor;        /* A deleted group has had the same name. */
     cake__state_checks_t checks; /* The machine owns this member. */
     cake__audit_t audit;
+    cake__footprint_t footprint;
 } cake__group_speculation_t;
 
 struct cake__group_replica {
@@ -75,6 +79,7 @@ struct cake__group_replica {
     int failure;       /* This error has stopped the machine. */
     uint64_t phase_ns; /* A busy machine counts as stalled at this time. An unloaded machine is loaded at this time. */
     uint64_t applied;
+    cake__residency_t residency;
     cake__group_speculation_t *speculation; /* This may be NULL. */
     cake__list_t worker_link;
     uint64_t starved_ns; /* A replica that still waits for a worker at this time is unfit. */
@@ -86,6 +91,7 @@ struct cake__group_replica {
     int save_failure;     /* The latest attempt has failed with this error, if snapshot_ns is not 0. */
     bool is_snapshot_due; /* A snapshot is needed even though the log is short. */
     bool is_saving;
+    atomic_bool is_save_urgent;     /* The running save must not pause. */
     uint64_t save_start_ns;         /* The latest save has started at this time. */
     cake__snapshot_report_t report; /* The members that describe finished snapshots are kept here. */
 
@@ -200,7 +206,8 @@ void cake__replica_drop_read(cake__group_replica_t *replica, cake__group_read_t 
 /* Returns whether the leader has to pause before it appends further commands. */
 bool cake__replica_is_backlogged(const cake__group_replica_t *replica);
 void cake__group_entry_encode(const cake_groups_t *groups, const cake__group_request_t *request, cake__buf_t *out);
-/* Decodes the request and the leader's time from a log entry. Returns false if the entry has no request. */
+/* Decodes the request and the leader's time from a log entry. Returns false if the entry has no request, or is
+ * evicted. */
 bool cake__group_entry_decode(const cake__raft_entry_t *entry, cake__group_request_t *request, uint64_t *time_ms);
 void cake__group_send_reply(cake_group_t *group, const cake__group_reply_t *reply);
 void cake__group_on_reply(cake_groups_t *groups, uint64_t group_id, cake_slice_t body);
@@ -222,6 +229,7 @@ cake__group_worker_t *cake__group_find_worker(cake_groups_t *groups);
 void cake__group_workers_dispatch(cake_groups_t *groups);
 
 /* snapshots.c */
+uint64_t cake__group_default_threshold(const cake_groups_t *groups);
 uint64_t cake__group_snapshot_threshold(const cake_groups_t *groups);
 /* Returns whether snapshots have been failing for so long that the log must stop growing. */
 bool cake__replica_is_log_full(const cake__group_replica_t *replica);

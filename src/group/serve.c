@@ -43,7 +43,7 @@ void cake__group_entry_encode(const cake_groups_t *groups, const cake__group_req
 
 bool cake__group_entry_decode(const cake__raft_entry_t *entry, cake__group_request_t *request, uint64_t *time_ms)
 {
-    cake__reader_t reader = cake__reader(entry->data.data, entry->data.len);
+    cake__reader_t reader = cake__reader(entry->data.data, cake__raft_is_evicted(entry) ? 0 : entry->data.len);
     *time_ms = cake__get_le(&reader, TIME_BYTES);
     return entry->kind == CAKE__RAFT_COMMAND && cake__group_request_decode(cake__group_get_rest(&reader), request);
 }

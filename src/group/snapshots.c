@@ -6,8 +6,11 @@
 #define LOGS_BYTES      (64u << 20) /* By default, all replicas together collect this much log between snapshots. */
 #define THRESHOLD_MIN   (16u << 10)
 #define THRESHOLD_MAX   (16u << 20)
-#define TRANSFER_FACTOR 4u /* The log may grow this many times longer while a follower receives the snapshot. */
-#define REPAIR_FACTOR   8u /* The log may grow this many times longer while a repair needs the old snapshot. */
+#define TRANSFER_FACTOR 4u    /* The log may grow this many times longer while a follower receives the snapshot. */
+#define REPAIR_FACTOR   8u    /* The log may grow this many times longer while a repair needs the old snapshot. */
+#define ENTRY_WEIGHT    4096u /* Every entry stays in memory without its data, so it counts as at least this size. */
+#define QUIET_SHARE     4u    /* A quiet replica tolerates garbage up to this fraction of its next snapshot. */
+#define QUIET_BYTES     (1u << 20) /* Less garbage is not worth an early snapshot or an early erasing of rows. */
 #define SAVE_RETRY_MS   1000u
 #define SAVES_MAX       (CAKE__GROUP_WORKERS / 4) /* Saves leave most workers to the state machines. */
 #define FULL_FACTOR     16u          /* While snapshots fail, the log may grow to this many times its normal length. */
@@ -19,6 +22,7 @@ typedef struct {
     cake__buf_t chunk;
     void *view;
     uint64_t command_count; /* The view includes this many commands. */
+    uint64_t live_bytes;
     bool is_last_chunk;
     cake__raft_message_t message; /* This message is sent when its chunk has been read into `doc`. */
     cake__replica_send_fn send;
@@ -59,6 +63,10 @@ void cake__replica_adopt_file(cake__group_replica_t *replica, cake__manifest_t *
         cake__group_discard_file(group->groups, &manifest->file);
         return;
     }
+    const cake__raft_log_t *log = &replica->raft.log;
+    group->groups->wal->is_release_due |=
+        cake__raft_log_bytes(log, replica->raft.snapshot.index, cake__min_u64(manifest->snapshot.index, log->last)) >=
+        QUIET_BYTES;
     cake__group_discard_file(group->groups, &replica->file);
     replica->file = manifest->file;
     replica->is_snapshot_due = false;
@@ -71,20 +79,30 @@ void cake__replica_adopt_file(cake__group_replica_t *replica, cake__manifest_t *
 
 /* ---- Taking snapshots -------------------------------------------------------------------------------------------- */
 
-uint64_t cake__group_snapshot_threshold(const cake_groups_t *groups)
+uint64_t cake__group_default_threshold(const cake_groups_t *groups)
 {
-    if (groups->options.snapshot_after_bytes != 0)
-        return groups->options.snapshot_after_bytes;
     return cake__min_u64(cake__max_u64(LOGS_BYTES / (groups->stats.replicas + 1), THRESHOLD_MIN), THRESHOLD_MAX);
 }
 
+uint64_t cake__group_snapshot_threshold(const cake_groups_t *groups)
+{
+    const uint64_t option = groups->options.snapshot_after_bytes;
+    return option != 0 ? option : cake__group_default_threshold(groups);
+}
+
+/* A follower that is catching up from evicted entries would have to start over after a new snapshot too. */
 static bool is_being_sent(const cake__group_replica_t *replica)
 {
     const cake__raft_t *raft = &replica->raft;
     if (replica->speculation != NULL && replica->speculation->audit.serving_ns > replica->group->groups->now_ns)
         return true;
     for (unsigned i = 0; raft->leading != NULL && i < raft->config.count; i++) {
-        if (raft->leading->progress[i].flow == CAKE__RAFT_SNAPSHOTTING)
+        const cake__raft_progress_t *progress = &raft->leading->progress[i];
+        const cake__group_peer_t *peer = cake__replica_peer(replica, raft->config.members[i].id);
+        if (progress->flow == CAKE__RAFT_SNAPSHOTTING)
+            return true;
+        if (progress->flow == CAKE__RAFT_PIPELINING && peer != NULL && peer->is_up &&
+            progress->match < replica->residency.evicted && raft->config.members[i].id != raft->self)
             return true;
     }
     return false;
@@ -93,7 +111,8 @@ static bool is_being_sent(const cake__group_replica_t *replica)
 /* Raft thesis 5.1.2: waiting until the log has outgrown the snapshot keeps the cost of snapshots proportional. */
 static uint64_t normal_log_bytes(const cake__group_replica_t *replica)
 {
-    return cake__max_u64(cake__group_snapshot_threshold(replica->group->groups), replica->file.bytes);
+    return cake__max_u64(cake__group_snapshot_threshold(replica->group->groups),
+                         cake__max_u64(replica->file.bytes, cake__footprint_next_snapshot(replica)));
 }
 
 /* Returns the size of the entries that a new snapshot would release. */
@@ -109,14 +128,47 @@ bool cake__replica_is_log_full(const cake__group_replica_t *replica)
            releasable_bytes(replica) >= FULL_FACTOR * normal_log_bytes(replica) + (has_failed ? 0 : SAVING_BYTES);
 }
 
-static bool needs_snapshot(const cake__group_replica_t *replica)
+/* Returns the size of the data on disk that a new snapshot would free (footprint.h). */
+static uint64_t garbage_bytes(const cake__group_replica_t *replica)
+{
+    const uint64_t stored = replica->file.bytes + releasable_bytes(replica);
+    return stored - cake__min_u64(stored, cake__footprint_next_snapshot(replica));
+}
+
+/* Returns whether the log is at least `factor` times as long as a snapshot requires. */
+static bool has_outgrown(const cake__group_replica_t *replica, unsigned factor)
+{
+    const cake_groups_t *groups = replica->group->groups;
+    const uint64_t threshold = cake__group_snapshot_threshold(groups), next = cake__footprint_next_snapshot(replica);
+    const uint64_t bytes = releasable_bytes(replica) / factor;
+    const uint64_t weight = (replica->applied - replica->raft.snapshot.index) * ENTRY_WEIGHT / factor;
+    if (garbage_bytes(replica) / factor >= cake__max_u64(threshold, next))
+        return true;
+    return bytes >= threshold &&
+           (weight >= next || (groups->options.snapshot_after_bytes != 0 && bytes >= replica->file.bytes));
+}
+
+static bool has_idle_garbage(cake__group_replica_t *replica)
+{
+    if (replica->speculation == NULL || !replica->speculation->footprint.is_known)
+        return false;
+    const uint64_t least = cake__min_u64(cake__group_snapshot_threshold(replica->group->groups), QUIET_BYTES);
+    return garbage_bytes(replica) >= cake__max_u64(least, cake__footprint_next_snapshot(replica) / QUIET_SHARE) &&
+           cake__footprint_is_quiet(replica);
+}
+
+static bool needs_snapshot(cake__group_replica_t *replica)
 {
     const uint64_t bytes = releasable_bytes(replica), threshold = normal_log_bytes(replica);
     if (cake__repair_holds_snapshot(replica))
         return bytes >= REPAIR_FACTOR * cake__max_u64(threshold, THRESHOLD_MAX);
-    if (replica->is_snapshot_due)
+    if (replica->is_snapshot_due || bytes == 0)
         return bytes > 0;
-    return bytes >= threshold && (bytes / TRANSFER_FACTOR >= threshold || !is_being_sent(replica));
+    if (!has_outgrown(replica, 1) && !has_idle_garbage(replica))
+        return false;
+    return !is_being_sent(replica) ||
+           (bytes / TRANSFER_FACTOR >= cake__group_snapshot_threshold(replica->group->groups) &&
+            has_outgrown(replica, TRANSFER_FACTOR));
 }
 
 /* This function runs on a worker. job->chunk holds the encoded sessions. */
@@ -129,6 +181,7 @@ static void run_save(void *arg)
     cake_output_t output = {.buffer = &chunk,
                             .limit = CAKE__SNAPSHOT_CHUNK_BYTES,
                             .is_paced = kind->freeze != NULL,
+                            .is_urgent = &job->job.replica->is_save_urgent,
                             .disk = disk,
                             .manifest = &job->manifest};
     int err = cake_output_write(&output, job->chunk.data, job->chunk.len);
@@ -171,6 +224,8 @@ static void finish_save(void *arg)
         return;
     }
     groups->stats.snapshots_taken++;
+    if (replica->speculation != NULL)
+        replica->speculation->footprint.saved_bytes = job->live_bytes;
     replica->report.save_count++;
     replica->report.number = job->command_count;
     replica->report.last_save_ms = (cake__now_ns(groups->env) - replica->save_start_ns) / CAKE_NS_PER_MS;
@@ -199,6 +254,8 @@ static int start_save(cake__group_replica_t *replica)
         cake__replica_occupy_machine(replica);
     job->job.worker = cake__snapshot_disk_is_shared(&groups->disk) ? cake__group_find_worker(groups) : NULL;
     job->command_count = replica->machine.command_count;
+    job->live_bytes = replica->speculation == NULL ? 0 : replica->speculation->footprint.live_bytes;
+    atomic_store(&replica->is_save_urgent, false);
     replica->save_start_ns = cake__now_ns(groups->env);
     replica->is_saving = true;
     groups->save_count++;
@@ -378,6 +435,7 @@ static void on_erased(void *arg)
         return;
     }
     groups->pending--;
+    groups->garbage_count -= garbage->err == 0;
     if (garbage->err != 0)
         cake__list_push_back(&groups->garbage, &garbage->link);
     else
@@ -392,6 +450,7 @@ void cake__group_discard_file(cake_groups_t *groups, cake__snapshot_file_t *file
         *garbage =
             (garbage_t){.work = {.run = run_erase, .done = on_erased, .arg = garbage}, .groups = groups, .file = *file};
         garbage->file.chunk_count++;
+        groups->garbage_count++;
         cake__list_init(&garbage->link);
         cake__list_push_back(&groups->garbage, &garbage->link);
     }

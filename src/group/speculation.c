@@ -1,9 +1,13 @@
 /* speculation.c runs the requests for an executor on the leader, and releases their replies. See executor.h. */
 #include "group/replica.h"
+#include "node/features.h"
 
 /* A node can restart any number of times in one term. The leader keeps the slots of this many runs of each node, and so
  * assumes that a copy of a request is not still in transit after its node has restarted that often. */
 #define RUNS_KEPT 4u
+/* The log keeps the result of a read if it is smaller than this fraction of a batch, which is 64 bytes. */
+#define SMALL_RESULT_SHARE 16384u
+#define ENTRY_HEADER_BYTES 96u /* The rest of an entry rarely needs more than this size. */
 
 typedef enum slot_stage {
     SLOT_QUEUED,
@@ -33,6 +37,9 @@ typedef struct attempt {
     cake__buf_t items;           /* A worker has its own copy of the items. */
     cake__buf_t results;
     cake__buf_t effects;
+    cake__buf_t logged; /* The log gets these bytes instead of the first `abridged` bytes of the results. */
+    size_t abridged;
+    bool may_repeat; /* The client understands CAKE__GROUP_REPEAT. */
     bool is_refused; /* The voters disagree on the time, so no item runs. */
     char full_disk[CAKE__FULL_DISK_BYTES];
 } attempt_t;
@@ -119,6 +126,9 @@ static void prepare_execution(attempt_t *attempt)
     const uint64_t room_bytes = cake__replica_room(replica, attempt->full_disk);
     const bool is_first_history =
         !replica->speculation->has_predecessor && cake__replica_history(replica) == replica->group->id;
+    attempt->logged.alloc = replica->group->groups->alloc;
+    attempt->may_repeat =
+        cake__node_understands(replica->group->groups->node, attempt->request.node_id, CAKE__FEATURE_BOUNDS);
     attempt->execution = (cake__execution_t){.history = is_first_history ? 0 : cake__replica_history(replica),
                                              .state = replica->machine.state,
                                              .number = replica->machine.command_count,
@@ -130,6 +140,31 @@ static void prepare_execution(attempt_t *attempt)
                                              .room_bytes = room_bytes};
 }
 
+/* Shortens the logged version of the latest result, whose header is at `start`, to `len` bytes. */
+static void abridge_result(attempt_t *attempt, size_t start, size_t len)
+{
+    const cake__buf_t *results = &attempt->results;
+    const size_t full_len = results->len - start - 8;
+    if (len >= full_len || full_len - len < attempt->execution.batch_bytes / SMALL_RESULT_SHARE ||
+        (len == 0 && !attempt->may_repeat))
+        return;
+    cake__put_bytes(&attempt->logged, results->data + attempt->abridged, start - attempt->abridged);
+    cake__put_u32(&attempt->logged, len == 0 ? CAKE__GROUP_REPEAT : 0);
+    cake__put_u32(&attempt->logged, (uint32_t)len);
+    cake__put_bytes(&attempt->logged, results->data + start + 8, len);
+    attempt->abridged = results->len;
+}
+
+/* Without memory for the shorter version, the log gets all results. */
+static cake_slice_t results_for_log(attempt_t *attempt)
+{
+    const cake__buf_t *results = &attempt->results;
+    if (attempt->abridged == 0)
+        return cake__buf_slice(results);
+    cake__put_bytes(&attempt->logged, results->data + attempt->abridged, results->len - attempt->abridged);
+    return cake__buf_slice(attempt->logged.err == 0 ? &attempt->logged : results);
+}
+
 /* A worker runs only the first item, so that the other clients get their results in the next request. */
 static void run_items(attempt_t *attempt, bool is_on_worker)
 {
@@ -139,8 +174,11 @@ static void run_items(attempt_t *attempt, bool is_on_worker)
     execution.is_on_worker = is_on_worker;
     execution.result = results;
     execution.effects = &attempt->effects;
+    size_t logged_len;
+    execution.logged_len = &logged_len;
     do {
-        const size_t start = results->len;
+        const size_t start = results->len, effects_len = attempt->effects.len;
+        logged_len = SIZE_MAX;
         execution.item = cake__get_string(&items, CAKE__EXECUTED_ITEM_MAX);
         if (items.err != 0)
             return;
@@ -152,8 +190,10 @@ static void run_items(attempt_t *attempt, bool is_on_worker)
             attempt->outcome = outcome == CAKE__POSTPONED && !execution.is_first ? CAKE__EXECUTED : outcome;
             return;
         }
-        if (results->err == 0)
+        if (results->err == 0) {
             cake__store_le(results->data + start + 4, results->len - start - 8, 4);
+            abridge_result(attempt, start, attempt->effects.len == effects_len ? 0 : logged_len);
+        }
         execution.is_first = false;
     } while (!is_on_worker && results->err == 0 && results->len + attempt->effects.len < execution.batch_bytes);
 }
@@ -173,20 +213,25 @@ static int log_effects(cake__group_replica_t *replica, cake__group_request_t hea
 {
     cake_groups_t *groups = replica->group->groups;
     const cake__group_outcome_t outcome = {replica->machine.command_count + 1, results, effects};
-    cake__buf_t entry = {.alloc = groups->alloc};
-    int err = cake__group_machine_record(&replica->machine, &header, &outcome);
+    const size_t capacity = ENTRY_HEADER_BYTES + results.len + effects.len;
+    cake__buf_t entry = {.data = cake__malloc(groups->alloc, capacity), .capacity = capacity, .alloc = groups->alloc};
+    int err = entry.data == NULL ? CAKE_ENOMEM : cake__group_machine_record(&replica->machine, &header, &outcome);
+    if (err != 0) {
+        cake__buf_free(&entry);
+        return err;
+    }
     header.items = cake__slice(NULL, 0);
     cake__group_machine_sign(&replica->machine, &header);
     cake__group_entry_encode(groups, &header, &entry);
     cake__group_outcome_encode(&outcome, &entry);
-    if (err == 0)
-        err = entry.err;
-    if (err == 0)
-        err = cake__replica_step(replica, (cake__raft_event_t){CAKE__RAFT_PROPOSE, .command = cake__buf_slice(&entry)});
-    cake__buf_free(&entry);
-    if (err == 0)
-        replica->speculation->index = replica->raft.log.last;
-    return err;
+    const cake__raft_event_t event = {CAKE__RAFT_PROPOSE, .command = cake__buf_slice(&entry), .gives_command = true};
+    if ((err = entry.err != 0 ? entry.err : cake__replica_step(replica, event)) != 0) {
+        cake__buf_free(&entry);
+        return err;
+    }
+    replica->speculation->index = replica->raft.log.last;
+    cake__footprint_update(replica);
+    return 0;
 }
 
 /* An entry of the leader itself has the node ID 0, so it changes the session of no client. */
@@ -203,7 +248,7 @@ static int log_attempt(attempt_t *attempt)
     if (attempt->outcome == CAKE__POSTPONED)
         return log_own_effects(replica, effects);
     attempt->generation = attempt->request.generation;
-    return log_effects(replica, attempt->request, cake__buf_slice(&attempt->results), effects);
+    return log_effects(replica, attempt->request, results_for_log(attempt), effects);
 }
 
 /* An outcome that fits into no entry or reply is undone, and each of its items fails with CAKE_ETOOBIG. */
@@ -274,6 +319,7 @@ static void free_buffers(attempt_t *attempt)
     cake__buf_free(&attempt->items);
     cake__buf_free(&attempt->results);
     cake__buf_free(&attempt->effects);
+    cake__buf_free(&attempt->logged);
 }
 
 static void run_on_worker(void *attempt)
@@ -365,7 +411,8 @@ static bool may_execute(cake__group_replica_t *replica)
         speculation->term = raft->hard.term;
     }
     speculation->is_draining &= cake__replica_is_speculating(replica);
-    return speculation->term == raft->hard.term && !speculation->is_draining && !cake__replica_is_backlogged(replica);
+    return speculation->term == raft->hard.term && !speculation->is_draining && !cake__replica_is_backlogged(replica) &&
+           !cake__footprint_delays_writers(replica);
 }
 
 static void log_checkpoint(cake__group_replica_t *replica)

@@ -3,9 +3,10 @@
 #include "store/histogram.h"
 
 #define ROW_BYTES      (8u << 20) /* A row takes no further group once it has this size. */
-#define ERASE_ROWS     32u        /* One write erases at most this many rows, which limits its latency. */
-#define IDLE_ROWS      2u         /* Erasing writes a row too, so a log of this length is left alone. */
-#define GROUP_BYTES    256u       /* This is an estimate for the size of a member record. */
+#define ERASE_ROWS     128u       /* This limit and the next one bound the latency of a write that erases rows. */
+#define ERASE_BYTES    (16u << 20)
+#define IDLE_ROWS      2u   /* Erasing writes a row too, so a log of this length is left alone. */
+#define GROUP_BYTES    256u /* This is an estimate for the size of a member record. */
 #define CHECK_BYTES    (1u << 20)
 #define COPY_BYTES     (1u << 20)  /* A longer log is shortened by a snapshot, if possible, instead of being copied. */
 #define COPY_BYTES_MAX (96u << 20) /* A longer log is never copied. */
@@ -104,7 +105,8 @@ static void update_pinned_row(cake_groups_t *groups)
     {
         live += live_bytes(group);
     }
-    const uint64_t horizon = first_row_within(wal, 3 * live);
+    const uint64_t horizon = cake__max_u64(first_row_within(wal, 3 * live), wal->purged_row + 1);
+    wal->is_release_due = false;
     wal->unchecked_bytes = 0;
     wal->pinned_row = wal->position.row;
     CAKE__GROUPS_FOR_EACH(group, groups)
@@ -113,6 +115,7 @@ static void update_pinned_row(cake_groups_t *groups)
         wal->pinned_row = cake__min_u64(wal->pinned_row, row);
         if (row < horizon)
             unpin_group(group);
+        wal->is_release_due |= group->is_copy_due;
     }
 }
 
@@ -126,12 +129,24 @@ void cake__wal_release_rows(cake_groups_t *groups)
     cake__groups_schedule_turn(groups);
 }
 
+bool cake__wal_purge(cake_groups_t *groups, uint64_t row)
+{
+    cake__wal_t *wal = groups->wal;
+    if (wal->first_row == wal->row_count || wal->rows[wal->first_row].number > row)
+        return true;
+    wal->purged_row = cake__max_u64(wal->purged_row, row);
+    wal->unchecked_bytes = UINT64_MAX / 2;
+    wal->is_release_due = true;
+    return false;
+}
+
 static size_t count_erasable_rows(const cake__wal_t *wal)
 {
     size_t count = 0;
-    while (count < ERASE_ROWS && wal->first_row + count < wal->row_count &&
-           wal->rows[wal->first_row + count].number < wal->pinned_row)
-        count++;
+    for (uint64_t bytes = 0; count < ERASE_ROWS && bytes < ERASE_BYTES && wal->first_row + count < wal->row_count &&
+                             wal->rows[wal->first_row + count].number < wal->pinned_row;
+         count++)
+        bytes += wal->rows[wal->first_row + count].bytes;
     return count;
 }
 
@@ -201,10 +216,10 @@ static void encode_member(const cake_group_t *group, cake__buf_t *out)
 }
 
 /* Encodes the entries that need writing and, if that succeeds, tells the core that the write has started. */
-static void encode_entries(cake__group_replica_t *replica, uint64_t row, cake__buf_t *out)
+static void encode_entries(cake__group_replica_t *replica, uint64_t row, bool is_copy, cake__buf_t *out)
 {
     const cake__raft_log_t *log = &replica->raft.log;
-    const uint64_t after = replica->group->is_copy_due ? replica->raft.snapshot.index : log->written;
+    const uint64_t after = is_copy ? replica->raft.snapshot.index : log->written;
     const uint64_t until = log->written + cake__raft_log_fit(log, log->written, SIZE_MAX, ROW_BYTES);
     if (until > after) {
         encode_record_start(CAKE__WAL_ENTRIES, replica->group->id, replica->origin, out);
@@ -221,22 +236,26 @@ static void encode_entries(cake__group_replica_t *replica, uint64_t row, cake__b
     (void)cake__raft_step(&replica->raft, (cake__raft_event_t){CAKE__RAFT_WRITE_STARTED, .index = until});
 }
 
-/* Returns false, and leaves the row unchanged, if there is no memory. */
+/* Returns false, and leaves the row unchanged, if there is no memory. A copy waits for its evicted entries. */
 static bool add_group(cake__wal_t *wal, cake_group_t *group)
 {
     cake__group_replica_t *replica = group->replica;
     const size_t start = wal->row.len;
+    const bool is_copy =
+        group->is_copy_due &&
+        (replica == NULL || cake__recall_find_evicted(replica, replica->raft.snapshot.index, UINT64_MAX) == 0);
     if (replica != NULL && !cake__raft_hard_state_equal(replica->raft.hard, replica->raft.written))
         group->is_member_dirty = true;
     if (group->is_member_dirty)
         encode_member(group, &wal->row);
     if (replica != NULL)
-        encode_entries(replica, wal->position.row + 1, &wal->row);
+        encode_entries(replica, wal->position.row + 1, is_copy, &wal->row);
     if (!cake__buf_keep(&wal->row, start))
         return false;
     if (group->is_member_dirty)
         group->member_row = wal->position.row + 1;
-    group->is_member_dirty = group->is_copy_due = false;
+    group->is_member_dirty = false;
+    group->is_copy_due &= !is_copy;
     cake__list_remove(&group->wal_link);
     cake__list_push_back(&wal->writing, &group->wal_link);
     return true;
@@ -330,12 +349,35 @@ static void submit_row(cake_groups_t *groups)
     groups->env->ops->lane_submit(wal->lane, &wal->work);
 }
 
+static void shrink_buffers(cake_groups_t *groups)
+{
+    cake__wal_t *wal = groups->wal;
+    const size_t count = wal->row_count - wal->first_row, capacity = 2 * count + ERASE_ROWS;
+    cake__buf_free(&wal->row);
+    cake__wal_row_t *rows =
+        wal->row_capacity <= 2 * capacity ? NULL : cake__malloc(groups->alloc, capacity * sizeof *rows);
+    if (rows == NULL)
+        return;
+    memcpy(rows, wal->rows + wal->first_row, count * sizeof *rows);
+    cake__free(groups->alloc, wal->rows);
+    wal->rows = rows;
+    wal->first_row = 0;
+    wal->row_count = count;
+    wal->row_capacity = capacity;
+}
+
 void cake__wal_retry(cake_groups_t *groups)
 {
-    if (groups->wal->state == CAKE__WAL_FAILED)
+    cake__wal_t *wal = groups->wal;
+    if (wal->state == CAKE__WAL_FAILED)
         submit_row(groups);
-    else if (groups->wal->state == CAKE__WAL_IDLE)
-        cake__buf_free(&groups->wal->row);
+    if (wal->state != CAKE__WAL_IDLE)
+        return;
+    shrink_buffers(groups);
+    if (wal->is_release_due && wal->first_row < wal->row_count) {
+        wal->unchecked_bytes = UINT64_MAX / 2;
+        update_pinned_row(groups);
+    }
 }
 
 void cake__wal_flush(cake_groups_t *groups)

@@ -56,6 +56,10 @@ typedef struct cake__wal {
     cake__buf_t deletions;    /* The next row starts with these records, before it can erase rows of their groups. */
     bool has_deletions;       /* This node has discarded the member record of at least one deleted group. */
 
+    bool is_release_due; /* A tick has to compute pinned_row again, even if little is written. */
+    bool is_recalling;   /* The lane is reading rows (recall.h). */
+    uint64_t purged_row; /* The groups have to release the rows up to this one, however short the log is. */
+
     cake__group_room_t room;
 
     /* The remaining members describe the current write. */
@@ -90,6 +94,8 @@ void cake__wal_flush(cake_groups_t *groups);
 void cake__wal_retry(cake_groups_t *groups);
 /* Erases the rows that no group needs now, instead of after the log has grown further. */
 void cake__wal_release_rows(cake_groups_t *groups);
+/* Makes all groups release the rows up to this one. Returns whether those rows have been erased. */
+bool cake__wal_purge(cake_groups_t *groups, uint64_t row);
 bool cake__wal_is_stalled(const cake_groups_t *groups);
 /* Takes a new storage ID. cause is for the log, and is NULL for a new disk. */
 void cake__wal_renew_identity(cake_groups_t *groups, const char *cause);
@@ -99,5 +105,8 @@ bool cake__wal_reserve_row(cake_groups_t *groups);
 /* recovery.c */
 /* Rebuilds all replicas from the two storage backends. This function blocks. */
 int cake__groups_recover(cake_groups_t *groups);
+/* Calls fn for each entry in an unsealed row that belongs to a current replica. */
+typedef void (*cake__wal_entry_fn)(cake__group_replica_t *replica, uint64_t index, const cake__raft_entry_t *entry);
+void cake__wal_visit_entries(cake_groups_t *groups, uint64_t row, cake_slice_t value, cake__wal_entry_fn fn);
 
 #endif

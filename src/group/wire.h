@@ -142,6 +142,10 @@ typedef struct cake__group_outcome {
     cake_slice_t effects;
 } cake__group_outcome_t;
 
+/* In the log and in the sessions, this code may replace the result of an executed item that had no effects. The client
+ * sends such an item again. Only nodes with CAKE__FEATURE_BOUNDS get the code. */
+#define CAKE__GROUP_REPEAT 1
+
 typedef struct cake__group_reply {
     uint16_t node_id; /* This node has sent the request. */
     uint64_t run;

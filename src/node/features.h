@@ -35,7 +35,8 @@
  *   VOTERS            honors the cluster record (register/record.h), and reads replica counts in the logs of groups
  *   FEEDS             answers the records LISTEN and RECEIPT of the groups (group/feed.h, group/stream.c)
  *   CLIENTS           has unique client IDs, and serves CLIENT for other nodes (resp/server/query.h, redirect.h)
- *   USERS             stores and enforces the users of ACL SETUSER (resp/acl/replica.h) */
+ *   USERS             stores and enforces the users of ACL SETUSER (resp/acl/replica.h)
+ *   BOUNDS            repeats a call whose result the log has omitted (group/wire.h), and accepts larger entries */
 #define CAKE__FEATURES(X)                                                                                              \
     X(TELLS, 0, "versions")                                                                                            \
     X(SETTLES, 1, "settling")                                                                                          \
@@ -51,7 +52,8 @@
     X(VOTERS, 19, "draining and replica counts")                                                                       \
     X(FEEDS, 22, "feeds of effects, and receipts for large records")                                                   \
     X(CLIENTS, 28, "CLIENT commands across nodes")                                                                     \
-    X(USERS, 29, "replicated users")
+    X(USERS, 29, "replicated users")                                                                                   \
+    X(BOUNDS, 31, "logs without the replies of reads, and large strings")
 
 typedef enum cake__feature {
 #define CAKE__FEATURE_ENUM(name, bit, text) CAKE__FEATURE_##name = (bit),

@@ -13,9 +13,9 @@ cake__raft_progress_t *cake__raft_progress_of(const cake__raft_t *raft, cake__ra
     return raft->leading == NULL || position < 0 ? NULL : &raft->leading->progress[position];
 }
 
-static int append_entry(cake__raft_t *raft, cake__raft_entry_kind_t kind, cake_slice_t data)
+static int append_entry(cake__raft_t *raft, cake__raft_entry_kind_t kind, cake_slice_t data, bool is_given)
 {
-    const cake__raft_entry_t entry = {.term = raft->hard.term, .kind = kind, .data = data};
+    const cake__raft_entry_t entry = {.term = raft->hard.term, .kind = kind, .is_given = is_given, .data = data};
     return cake__raft_put_entry(raft, raft->log.last + 1, &entry);
 }
 
@@ -23,7 +23,7 @@ static int append_entry(cake__raft_t *raft, cake__raft_entry_kind_t kind, cake_s
 void cake__raft_become_leader(cake__raft_t *raft)
 {
     raft->leading = cake__calloc(raft->log.alloc, 1, cake__raft_leading_bytes(raft->config.count));
-    if (raft->leading == NULL || append_entry(raft, CAKE__RAFT_NOOP, cake__slice(NULL, 0)) != 0) {
+    if (raft->leading == NULL || append_entry(raft, CAKE__RAFT_NOOP, cake__slice(NULL, 0), false) != 0) {
         cake__raft_become_follower(raft, raft->hard.term, 0);
         return;
     }
@@ -79,7 +79,8 @@ static void replicate_to(cake__raft_t *raft, cake__raft_id_t to, cake__raft_prog
             (void)send_entries(raft, to, progress, progress->idle_ticks > 1 ? 0 : 1);
         break;
     case CAKE__RAFT_PIPELINING: /* Thesis 10.2.2: if a message is lost, the follower rejects the next one. */
-        while (progress->next <= raft->log.last && is_window_open(raft, progress))
+        while (progress->next <= raft->log.last && is_window_open(raft, progress) &&
+               !cake__raft_is_evicted(cake__raft_log_at(&raft->log, progress->next)))
             progress->next += send_entries(raft, to, progress, CAKE__RAFT_MESSAGE_ENTRIES);
         if (progress->is_due)
             (void)send_entries(raft, to, progress, 0);
@@ -259,7 +260,9 @@ int cake__raft_step_leader(cake__raft_t *raft, const cake__raft_event_t *event)
 {
     switch (event->kind) {
     case CAKE__RAFT_PROPOSE: /* Thesis 3.10: the log stops growing during a transfer, so the transferee can catch up. */
-        return raft->leading->transferee != 0 ? CAKE_EBUSY : append_entry(raft, CAKE__RAFT_COMMAND, event->command);
+        return raft->leading->transferee != 0
+                   ? CAKE_EBUSY
+                   : append_entry(raft, CAKE__RAFT_COMMAND, event->command, event->gives_command);
     case CAKE__RAFT_RECONFIGURE:
         return cake__raft_reconfigure(raft, event->config);
     case CAKE__RAFT_TRANSFER:

@@ -14,6 +14,7 @@ size_t cake__raft_log_fit(const cake__raft_log_t *log, uint64_t after, size_t ma
 {
     size_t count = 0;
     while (count < max_count && after + count < log->last &&
+           !cake__raft_is_evicted(cake__raft_log_at(log, after + count + 1)) &&
            (count == 0 || cake__raft_log_bytes(log, after, after + count + 1) <= max_bytes))
         count++;
     return count;
@@ -52,9 +53,12 @@ int cake__raft_log_put(cake__raft_log_t *log, uint64_t index, const cake__raft_e
     cake__raft_entry_t copy = *entry;
     if (index - log->base > log->capacity && !resize_entries(log))
         return CAKE_ENOMEM;
-    copy.data.data = copy.data.len == 0 ? NULL : cake__memdup(log->alloc, copy.data.data, copy.data.len);
-    if (copy.data.len > 0 && copy.data.data == NULL)
-        return CAKE_ENOMEM;
+    if (!entry->is_given && !cake__raft_is_evicted(entry)) {
+        copy.data.data = copy.data.len == 0 ? NULL : cake__memdup(log->alloc, copy.data.data, copy.data.len);
+        if (cake__raft_is_evicted(&copy))
+            return CAKE_ENOMEM;
+    }
+    copy.is_given = false;
     copy.end_bytes = bytes_until(log, index - 1) + sizeof copy + copy.data.len;
     free_entries(log, index - 1, log->last);
     log->stable = cake__min_u64(log->stable, index - 1);
@@ -62,6 +66,22 @@ int cake__raft_log_put(cake__raft_log_t *log, uint64_t index, const cake__raft_e
     log->last = index;
     *cake__raft_log_at(log, index) = copy;
     return 0;
+}
+
+void cake__raft_log_evict(cake__raft_log_t *log, uint64_t index)
+{
+    CAKE_ASSERT(index <= log->stable && cake__raft_log_at(log, index)->kind == CAKE__RAFT_COMMAND);
+    free_entries(log, index - 1, index);
+    cake__raft_log_at(log, index)->data.data = NULL;
+}
+
+bool cake__raft_log_restore(cake__raft_log_t *log, uint64_t index, const cake__raft_entry_t *stored)
+{
+    cake__raft_entry_t *entry = cake__raft_log_at(log, index);
+    CAKE_ASSERT(cake__raft_is_evicted(entry));
+    if (stored->term == entry->term && stored->data.len == entry->data.len)
+        entry->data.data = cake__memdup(log->alloc, stored->data.data, stored->data.len);
+    return entry->data.data != NULL;
 }
 
 void cake__raft_log_compact(cake__raft_log_t *log, uint64_t index)

@@ -168,6 +168,7 @@ typedef struct cake__raft_event {
         cake__raft_set_t reachable;
         uint64_t index;
     };
+    bool gives_command; /* If the event succeeds, the log takes over the allocation of `command`. */
 } cake__raft_event_t;
 
 /* A read is linearizable once a quorum has confirmed `round` in `term` and the state machine has applied `index`. */

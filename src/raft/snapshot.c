@@ -74,12 +74,15 @@ static void restart_transfers(cake__raft_t *raft)
 }
 
 /* Some entries before a new snapshot stay, so that a follower that lags slightly does not need the whole snapshot.
- * These are the entries since the previous snapshot, up to a size that does not grow with the state. */
+ * These are the entries since the previous snapshot, up to a size that does not grow with the state. An
+ * evicted entry cannot stay, because the host may now erase its stored copy. */
 static uint64_t last_unneeded_index(const cake__raft_log_t *log, uint64_t previous, uint64_t index)
 {
     while (cake__raft_log_bytes(log, previous, index) > TRAILING_BYTES)
         previous++;
-    return previous;
+    while (index > log->base && !cake__raft_is_evicted(cake__raft_log_at(log, index)))
+        index--;
+    return cake__max_u64(previous, index);
 }
 
 void cake__raft_adopt_snapshot(cake__raft_t *raft, const cake__raft_snapshot_t *snapshot)

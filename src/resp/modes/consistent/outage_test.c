@@ -216,6 +216,26 @@ static void a_listener_notices_effects_that_no_log_has(void **state)
     compact_a_push(&site);
 }
 
+/* The leader is idle for so long that the message and the push leave its memory. */
+static void a_listener_gets_effects_from_the_disk_of_the_leader(void **state)
+{
+    site_t site = {0};
+    waiting_t waiting;
+    open_with_two_replicas(&site);
+    open_waiting(&waiting, &site, 3);
+    cluster_cut_off(cluster_of(&site), 3, true);
+    const cake__group_replica_t *leader = redis_group_on(&site, 1)->replica;
+    const uint64_t last = leader->raft.log.last;
+    write_news(&site, 1);
+    assert_reply(&site, 1, "EVAL \"redis.call('set', 'pad', string.rep('x', 20000))\" 0\r\n", "$-1\r\n");
+    while (cake__recall_find_evicted(leader, last, UINT64_MAX) == 0)
+        wait_ms(&site.test, 10);
+    cluster_cut_off(cluster_of(&site), 3, false);
+    assert_news_heard(&waiting);
+    close_waiting(&waiting);
+    test_close(&site.test);
+}
+
 /* Node 3 has a replica that cannot apply anything, because its state machine counts as failed. */
 static void a_node_whose_replica_has_stopped_listens_to_the_leader(void **state)
 {
@@ -340,6 +360,7 @@ int main(void)
         cmocka_unit_test(an_idle_node_without_a_replica_notices_a_lost_majority),
         cmocka_unit_test(a_follower_notices_the_changes_in_a_snapshot),
         cmocka_unit_test(a_listener_notices_effects_that_no_log_has),
+        cmocka_unit_test(a_listener_gets_effects_from_the_disk_of_the_leader),
         cmocka_unit_test(a_node_whose_replica_has_stopped_listens_to_the_leader),
         cmocka_unit_test(old_replicas_serve_a_new_node_or_make_it_release_its_clients),
         cmocka_unit_test(a_new_node_notices_effects_that_old_replicas_have_lost),

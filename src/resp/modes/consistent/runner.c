@@ -15,7 +15,8 @@
 #define TRACES_MAX     (16u << 20) /* Further nested commands of an item are not reported. */
 #define SETTING_RECORD "setting/0"
 #define SMALL_GROWTH   (64u << 10)
-#define ENTRY_BATCHES  8u /* Effects of this many batches fill a log entry. */
+#define READS_SHARE    512u /* The reads before a write in one item return at most this fraction of an entry: 16 KiB. */
+#define ENTRY_BATCHES  8u   /* Effects of this many batches fill a log entry. */
 
 _Static_assert(ENTRY_BATCHES *CAKE__GROUP_BATCH_BYTES + CAKE__EFFECTS_MAX + CAKE__UNREAD_MAX + REPLY_MAX + TRACES_MAX <
                    CAKE__GROUP_OUTCOME_MAX - CAKE__GROUP_BATCH_BYTES,
@@ -186,6 +187,8 @@ static bool run_unit(cake__runner_t *runner, const cake__item_t *item, const cak
     if (runner->is_split && cake__runner_has_written(runner))
         cake__txn_fail(call.txn, CAKE_EUNAVAILABLE);
     const int err = cake__runner_end_unit(runner);
+    runner->has_unit_written = err == 0 && runner->direct.effects.bytes.len > runner->direct.command_start &&
+                               (call.command == NULL || !cake__has_no_effects(call.command));
     const bool needs_worker = err == CAKE__PAUSED || cake__needs_script_thread(session);
     if (err == 0) {
         if (call.command != NULL && call.command->describe_wait != NULL)
@@ -238,6 +241,23 @@ static size_t prefetch_keys(const cake__key_table_t *table, cake_slice_t command
     return at;
 }
 
+static bool only_reads(cake__runner_t *runner, cake_slice_t name)
+{
+    const cake__command_t *command = cake__command_find(&runner->context.runtime.table, name);
+    return command == NULL || cake__has_no_effects(command);
+}
+
+/* A command that has only expired or evicted keys may run again, so the log does not need its reply. */
+static void keep_pipelined_reply(cake__runner_t *runner)
+{
+    const size_t start = runner->replies.len;
+    keep_reply(runner);
+    if (runner->has_unit_written)
+        runner->written_len = runner->replies.len;
+    else
+        runner->read_len += runner->replies.len - start;
+}
+
 /* Returns false if the first command is postponed. A worker runs only one command. */
 static bool run_pipeline(cake__runner_t *runner, const cake__item_t *item)
 {
@@ -245,6 +265,7 @@ static bool run_pipeline(cake__runner_t *runner, const cake__item_t *item)
     cake__session_t *session = &runner->session;
     cake__resp_request_t *request = &session->request;
     const uint8_t *body = item->body.data;
+    runner->written_len = runner->read_len = 0;
     for (size_t at = 0, prefetched = 0, used; at < item->body.len; at += used) {
         const cake__key_table_t *table = &runner->direct.dataset->dbs[session->state.db]->objects;
         const cake_slice_t left = cake__slice(body + at, item->body.len - at);
@@ -261,11 +282,14 @@ static bool run_pipeline(cake__runner_t *runner, const cake__item_t *item)
             keep_reply(runner);
             break;
         }
+        /* The log would need the replies of all reads that precede a write. */
+        if (runner->read_len > runner->entry_bytes / READS_SHARE && !only_reads(runner, request->argv[0]))
+            break;
         if (!run_unit(runner, item, request->argv, request->argc))
             return at > 0;
         if (session->blocking.is_requested)
             break;
-        keep_reply(runner);
+        keep_pipelined_reply(runner);
         session->state.blocked_until_ms = 0;
         session->caller.is_overtaking = false;
         cake__buf_clear(&session->caller.resume);
@@ -448,15 +472,28 @@ static void write_result(const cake__runner_t *runner, const cake__execution_t *
         execution->result->err = CAKE_ENOMEM;
 }
 
+/* The replies come last in a result, and the client sends the commands without a reply again. A result that blocks or
+ * lists keys describes the whole pipeline, and cannot be shortened. */
+static void omit_last_reads(const cake__runner_t *runner, const cake__execution_t *execution, size_t result_len)
+{
+    if (runner->session.blocking.is_requested || execution->logged_len == NULL)
+        return;
+    if (runner->written_len == 0)
+        *execution->logged_len = 0;
+    else if (runner->written_len <= runner->replies.len && runner->uses.len == 0)
+        *execution->logged_len = result_len - (runner->replies.len - runner->written_len);
+}
+
 static bool run_item(cake__runner_t *runner, const cake__execution_t *execution, const cake__item_t *item)
 {
     cake__session_t *session = &runner->session;
     cake__buf_t *const buffers[] = {&runner->replies, &runner->traces,         &runner->uses,
                                     &session->out,    &session->caller.resume, &session->gaps};
     const locale_t locale = uselocale(runner->context.c_locale);
-    const size_t effects_len = execution->effects->len;
+    const size_t effects_len = execution->effects->len, result_start = execution->result->len;
     const bool is_of_client = item->type == CAKE__ITEM_COMMANDS || item->type == CAKE__ITEM_TRANSACTION;
     bool has_run = true;
+    runner->written_len = SIZE_MAX;
     session->state.db = item->db;
     runner->direct.keeps_idle_times = item->keeps_idle_times;
     session->blocking.is_requested = false;
@@ -474,6 +511,7 @@ static bool run_item(cake__runner_t *runner, const cake__execution_t *execution,
     *execution->effects = runner->direct.effects.bytes;
     (void)uselocale(locale);
     write_result(runner, execution, is_of_client && execution->effects->len > effects_len);
+    omit_last_reads(runner, execution, execution->result->len - result_start);
     for (size_t i = 0; i < CAKE_COUNT_OF(buffers); i++)
         cake__buf_reuse(buffers[i]);
     return has_run;

@@ -44,7 +44,10 @@ typedef struct cake__runner {
     uint16_t node_id;       /* The current request comes from this node. */
     cake__rotation_t rotation;
     bool is_monitored;
-    uint64_t author; /* The author marks the effects of the current unit, and is reset if a key expires. */
+    uint64_t author;       /* The author marks the effects of the current unit, and is reset if a key expires. */
+    bool has_unit_written; /* The latest unit of a client had effects, and is not a read-only command. */
+    size_t written_len;    /* The replies of a pipeline up to its last command that has written have this length. */
+    size_t read_len;       /* The replies of its other commands have this length. */
     cake__buf_t trace;
     cake__buf_t traces;
     cake__buf_t replies;
