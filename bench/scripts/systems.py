@@ -65,6 +65,9 @@ class System:
     def start(self, index: int) -> None:
         raise NotImplementedError
 
+    def is_ready(self, index: int) -> bool:
+        return True
+
     def release_free_pages(self) -> None:
         raise NotImplementedError
 
@@ -183,7 +186,8 @@ class Datacake(System):
             time.sleep(3)  # The group may still move its leadership to the preferred node.
 
     def raft_field(self, name: str) -> int:
-        return int(get_info(self.client(self.running()[0]), "raft").get(name, 0))
+        """A node that is connected already is preferred, because a node that has just started may still be loading."""
+        return int(get_info(self.client(next(iter(self.clients), self.running()[0])), "raft").get(name, 0))
 
     def leader(self) -> int:
         def find() -> int:
@@ -200,6 +204,9 @@ class Datacake(System):
         self.ports[index] = free_port()
         node.flags = ("--redis", f"127.0.0.1:{self.ports[index]}", *node.flags[2:])
         node.start(wait=False)
+
+    def is_ready(self, index: int) -> bool:
+        return self.nodes[index].is_ready()
 
     def release_free_pages(self) -> None:
         time.sleep(3)  # MEMORY PURGE has no effect, but the allocator returns free pages after two seconds.
@@ -312,6 +319,6 @@ class Stalls:
         with contextlib.ExitStack() as stack:
             for probe in self.probes:
                 probe.longest_s = 0
-                stack.enter_context(repeating(probe.ping, 0.002))
+                stack.enter_context(repeating(probe.ping, 0.004))
             work()
         return 1000 * max(probe.longest_s for probe in self.probes)

@@ -10,15 +10,16 @@ from support.cluster import Node
 from support.servers import PATIENCE_S, wait_for
 
 
-def logged_ports(node: Node) -> list[bytes]:
-    return re.findall(rb"clients of Redis are served at 127\.0\.0\.1:(\d+)", (node.dir / "log").read_bytes())
+def logged_ports(node: Node) -> list[int]:
+    log = (node.dir / "log").read_bytes()
+    return [int(port) for port in re.findall(rb"clients of Redis are served at 127\.0\.0\.1:(\d+)", log)]
 
 
 def connect(node: Node | int) -> socket.socket | None:
     """Connects to a port, or to the last Redis port that a node has logged. Returns None while that port is closed."""
     ports = [node] if isinstance(node, int) else logged_ports(node)
     try:
-        return socket.create_connection(("127.0.0.1", int(ports[-1])), timeout=PATIENCE_S) if ports else None
+        return socket.create_connection(("127.0.0.1", ports[-1]), timeout=PATIENCE_S) if ports else None
     except ConnectionRefusedError:
         return None
 
