@@ -1,11 +1,13 @@
 /* consistent.h is the built-in workload for the consistent Redis databases.
  *
- *   consistent_workload.c  opens the Redis ports, draws the requests, and runs the final round
- *   consistent_clients.c   sends the requests as Redis commands, and checks each reply
- *   consistent_workers.c   lets several clients block on one list, and checks which of them are served
- *   consistent_incidents.c isolates a node, or restores the group from a backup, after the random faults
- *   check_consistent.c     checks the whole history against the final dataset
- *   check_datasets.c       compares the datasets of the replicas throughout the run
+ *   consistent_workload.c     opens the Redis ports, draws the requests, and runs the final round
+ *   consistent_clients.c      sends the requests as Redis commands, and checks each reply
+ *   consistent_workers.c      lets several clients block on one list, and checks which of them are served
+ *   consistent_incidents.c    isolates a node, or restores the group from a backup, after the random faults
+ *   consistent_large_values.c works on large values in a further incident
+ *   check_stalls.c            charges virtual time for work, and checks that no step of an event loop is too long
+ *   check_consistent.c        checks the whole history against the final dataset
+ *   check_datasets.c          compares the datasets of the replicas throughout the run
  *
  * Every request has a unique number, which is also the value that it writes. Transactions read *logs*, and append to
  * them. A log never shrinks, so its final value shows the order of its writes, and the length that a read returns shows
@@ -30,6 +32,11 @@
 #define CAKE__KNOWN_STATES  64u
 #define CAKE__PATIENCE_MS   15000u /* A patient client waits longer than its node waits for the leader. */
 
+/* Spaces separate the words of a command, so scripts use tabs. The first script exceeds a lowered budget of the event
+ * loop, and the second one exceeds its memory limit. */
+#define CAKE__SHORT_LUA   "for\ti=1,200\tdo\tredis.call('GET','x')\tend;"
+#define CAKE__FAILING_LUA "string.rep('x',2^30);"
+
 typedef enum cake__demand_kind {
     CAKE__DEMAND_COMMAND, /* One command reads a log or appends to it. */
     CAKE__DEMAND_MULTI,
@@ -51,7 +58,14 @@ typedef enum cake__demand_kind {
     CAKE__DEMAND_LIMIT_MEMORY, /* The target is the new maxmemory, which is unique unless it is 0. */
     CAKE__DEMAND_BULK,         /* The effects of many short commands together exceed a lowered limit of a log entry. */
     CAKE__DEMAND_SUBSCRIBE,
+    CAKE__DEMAND_BATCH, /* The sender of the batch checks the replies. The workload never draws this kind. */
 } cake__demand_kind_t;
+
+typedef struct cake__batch {
+    cake__buf_t commands;
+    uint32_t count;
+    cake__buf_t replies; /* The buffer stays empty unless all replies arrive. */
+} cake__batch_t;
 
 typedef enum cake__demand_outcome {
     CAKE__DEMAND_UNCERTAIN, /* This is also the outcome of a request without a reply. */
@@ -69,6 +83,7 @@ typedef struct cake__demand {
     uint32_t predecessor; /* This request has succeeded earlier on the same connection, unless the number is 0. */
     uint32_t target;
     uint32_t copies;
+    cake__batch_t *batch;
     uint32_t blocked_tick;   /* The client has been seen blocked at this tick, unless it is 0. */
     bool is_abandoned;       /* The client has disconnected before its node could reach a leader. */
     uint32_t replies_before; /* This many replies, such as QUEUED, precede the reply that has the result. */
@@ -105,6 +120,7 @@ typedef struct cake__consistent_run {
     cake__host_t *host; /* All clients run on this host, which never fails. */
     uint32_t replicas;
     unsigned log_dbs[CAKE__LOGS]; /* All other keys are in database 0. */
+    unsigned scratch_db;          /* Only the incident with large values uses this database. */
     bool has_events;              /* Subscribers also receive the keyspace events of log 0. */
     uint32_t kinds;               /* This mask has a bit for each kind of request that the run uses. */
     bool leaders_only_read;       /* A node has one request in flight, so a stuck write would hold up its reads. */
@@ -166,6 +182,9 @@ void cake__pipeline_add_any(cake__pipeline_t *pipeline);
 void cake__send_any(cake__consistent_run_t *run, cake__trial_node_t *node, uint64_t patience_ms);
 /* Repeats a request until it succeeds. Reports a violation if the request still fails long after the faults. */
 void cake__require_success(cake__consistent_run_t *run, cake__trial_node_t *node, cake__demand_t demand);
+/* Returns whether the faults ended so long ago that every request must succeed. */
+bool cake__has_recovered(const cake__consistent_run_t *run);
+void cake__lower_budget(const cake__consistent_run_t *run, struct cake__runner *runner);
 /* Waits until the replicas agree, and checks the whole history against their dataset. */
 void cake__check_database(cake__consistent_run_t *run);
 
@@ -182,7 +201,12 @@ bool cake__rescue_database(cake__consistent_run_t *run);
 /* Draws which incidents happen. The cluster must be healthy before the call, and is healthy afterward. */
 void cake__run_incidents(cake__consistent_run_t *run);
 
+/* consistent_large_values.c. Time passes in this function. */
+void cake__use_large_values(cake__consistent_run_t *run);
+
 /* consistent_clients.c */
+/* Sends the commands on a new connection, and runs the simulation until that connection is closed. */
+void cake__run_batch(cake__consistent_run_t *run, cake__trial_node_t *node, cake__batch_t *batch);
 cake__pipeline_t *cake__pipeline_new(cake__consistent_run_t *run, cake__trial_node_t *node);
 /* Adds a copy of the request to the newest pipeline, and returns its number. */
 uint32_t cake__pipeline_add(cake__pipeline_t *pipeline, cake__demand_t demand);
@@ -206,6 +230,10 @@ uint32_t cake__check_queue_element(cake__consistent_run_t *run, unsigned queue, 
 /* Allows a rescue to take back the requests from this number on. A rejected request must still not have run. */
 void cake__forget_outcomes(cake__consistent_run_t *run, uint32_t first);
 void cake__check_consistent_history(cake__consistent_run_t *run, const cake__dataset_t *dataset);
+
+/* check_stalls.c. The first function replaces the callback of the executor. */
+cake__execution_outcome_t cake__execute_charged(cake__executor_t *executor, const cake__execution_t *execution);
+void cake__check_stalls(cake__consistent_run_t *run);
 
 /* check_datasets.c */
 /* Checks the replica of every node that is up against the replicas that have been seen before. */

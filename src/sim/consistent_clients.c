@@ -11,11 +11,8 @@
 #define BULK_WRITES 32u
 #define BULK_BYTES  8192u
 
-/* Spaces separate the words of a command, so the scripts use tabs. The loop exceeds the budget of the event loop, and
- * the short form exceeds a lowered budget. */
-#define LONG_LUA    "local\tt={};for\ti=1,500\tdo\tt[i]='x'\tend;for\ti=1,62\tdo\tredis.call('MGET',unpack(t))\tend;"
-#define SHORT_LUA   "for\ti=1,200\tdo\tredis.call('GET','x')\tend;"
-#define FAILING_LUA "string.rep('x',2^30);"
+/* The script exceeds the real budget of the event loop. */
+#define LONG_LUA "local\tt={};for\ti=1,500\tdo\tt[i]='x'\tend;for\ti=1,62\tdo\tredis.call('MGET',unpack(t))\tend;"
 
 /* ---- Commands ---------------------------------------------------------------------------------------------------- */
 
@@ -84,13 +81,13 @@ static command_list_t list_commands(const cake__consistent_run_t *run, const cak
 static void add_script(cake__pipeline_t *pipeline, const cake__demand_t *demand)
 {
     const command_list_t list = list_commands(pipeline->run, demand);
-    const char *long_lua = pipeline->run->loop_budget == 0 ? LONG_LUA : SHORT_LUA;
+    const char *long_lua = pipeline->run->loop_budget == 0 ? LONG_LUA : CAKE__SHORT_LUA;
     char calls[LINE_BYTES] = "";
     for (size_t i = 0, len = 0; i < list.count; i++)
         len += (size_t)snprintf(calls + len, sizeof calls - len, "redis.call('%s'),", list.lines[i]);
     add_command(pipeline, "EVAL local\tr={%s};%sreturn\tr 0", calls,
                 demand->kind == CAKE__DEMAND_LONG_SCRIPT      ? long_lua
-                : demand->kind == CAKE__DEMAND_FAILING_SCRIPT ? FAILING_LUA
+                : demand->kind == CAKE__DEMAND_FAILING_SCRIPT ? CAKE__FAILING_LUA
                                                               : "");
 }
 
@@ -150,6 +147,14 @@ static void add_wait(cake__pipeline_t *pipeline, cake__demand_t *demand)
     demand->replies_before = 1;
 }
 
+/* The result is the reply to a final PING, because the sender may expect any other reply to be an error. */
+static void add_batch(cake__pipeline_t *pipeline, cake__demand_t *demand)
+{
+    cake__put_bytes(&pipeline->out, demand->batch->commands.data, demand->batch->commands.len);
+    add_command(pipeline, "PING");
+    demand->replies_before = demand->batch->count;
+}
+
 static void add_commands(cake__pipeline_t *pipeline, cake__demand_t *demand)
 {
     const unsigned number = demand->number, target = demand->target, ms = demand->duration_ms;
@@ -189,6 +194,8 @@ static void add_commands(cake__pipeline_t *pipeline, cake__demand_t *demand)
         add_memory_limit(pipeline, demand);
     else if (demand->kind == CAKE__DEMAND_BULK)
         add_bulk_writes(pipeline, demand);
+    else if (demand->kind == CAKE__DEMAND_BATCH)
+        add_batch(pipeline, demand);
     else
         add_command(pipeline, "SUBSCRIBE news __keyspace@0__:log0");
 }
@@ -357,6 +364,8 @@ static bool consume_reply(cake__pipeline_t *pipeline)
             return false;
     }
     pipeline->parsed = pipeline->in.len - rest.len;
+    if (demand != NULL && demand->batch != NULL)
+        cake__put_bytes(&demand->batch->replies, pipeline->in.data, pipeline->parsed);
     if (demand != NULL) {
         pipeline->next++;
         check_reply(pipeline, demand, result);
@@ -531,6 +540,15 @@ static bool is_pipeline_closed(void *pipeline)
 void cake__pipeline_await(cake__pipeline_t *pipeline)
 {
     (void)cake__world_run_until(pipeline->run->trial->world, is_pipeline_closed, pipeline, CAKE_NEVER);
+}
+
+void cake__run_batch(cake__consistent_run_t *run, cake__trial_node_t *node, cake__batch_t *batch)
+{
+    cake__pipeline_t *pipeline = cake__pipeline_new(run, node);
+    cake__buf_clear(&batch->replies);
+    (void)cake__pipeline_add(pipeline, (cake__demand_t){.kind = CAKE__DEMAND_BATCH, .batch = batch});
+    cake__pipeline_send(pipeline, (uint64_t)batch->count * CAKE__PATIENCE_MS);
+    cake__pipeline_await(pipeline);
 }
 
 void cake__pipeline_free(cake__pipeline_t *pipeline)

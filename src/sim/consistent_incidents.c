@@ -1,5 +1,5 @@
-/* consistent_incidents.c stages two incidents after the random faults of the workload (consistent.h). Both need an
- * otherwise healthy cluster, because only then can the checker know what a node has sent, or what a rescue may lose. */
+/* consistent_incidents.c stages incidents after the random faults of the workload (consistent.h). They need an otherwise
+ * healthy cluster, because only then can the checker know what a node has sent, or what a rescue may lose. */
 #include "sim/consistent.h"
 
 #include "group/group.h"
@@ -324,10 +324,29 @@ static void restore_from_backup(cake__consistent_run_t *run)
     (void)cake__await_recovery(trial);
 }
 
+/* ---- Large values ------------------------------------------------------------------------------------------------ */
+
+/* The restart loads a snapshot that was saved while the large values were changing. */
+static void use_large_values_and_restart(cake__consistent_run_t *run)
+{
+    cake__trial_t *trial = run->trial;
+    cake__use_large_values(run);
+    cake__trial_node_t *node = draw_node_with(run, true);
+    if (cake__has_failed(trial) || node == NULL || (trial->plan.kinds & CAKE_SIM_CRASH) == 0)
+        return;
+    restart_calm(trial);
+    cake__node_crash(node, CAKE__CRASH_RESET);
+    start_node(node);
+    if (!cake__has_failed(trial))
+        (void)cake__await_recovery(trial);
+}
+
 void cake__run_incidents(cake__consistent_run_t *run)
 {
     cake__trial_t *trial = run->trial;
     const uint32_t choice = cake__consistent_below(run, 8);
+    if (choice == 2 && !cake__has_failed(trial))
+        use_large_values_and_restart(run);
     if (cake__has_failed(trial) || trial->plan.kinds == 0)
         return;
     if (choice == 0 && (trial->options.faults & CAKE_SIM_DISK_LOSS) != 0)

@@ -158,6 +158,7 @@ static void send_burst(void *arg, cake_sim_t *sim, uint16_t node_id, cake_node_t
     cake__trial_node_t *node = sim->nodes[node_id - 1];
     if (sim->result->steps % 4 == 0)
         cake__check_datasets(run);
+    cake__check_stalls(run);
     if (run->bursts_left == 0 || run->demand_count >= CAKE__DEMANDS_MAX - CAKE__FINAL_DEMANDS)
         return;
     if (--run->bursts_left == 0) {
@@ -179,11 +180,16 @@ static void send_burst(void *arg, cake_sim_t *sim, uint16_t node_id, cake_node_t
 
 /* ---- The final round --------------------------------------------------------------------------------------------- */
 
+bool cake__has_recovered(const cake__consistent_run_t *run)
+{
+    return cake__world_now_ns(run->trial->world) >= run->trial->calm_since_ns + RECOVERY_NS;
+}
+
 void cake__require_success(cake__consistent_run_t *run, cake__trial_node_t *node, cake__demand_t demand)
 {
     cake__trial_t *trial = run->trial;
     while (!cake__has_failed(trial)) {
-        const bool must_succeed = cake__world_now_ns(trial->world) >= trial->calm_since_ns + RECOVERY_NS;
+        const bool must_succeed = cake__has_recovered(run);
         cake__pipeline_t *pipeline = send_alone(run, node, demand, CAKE__PATIENCE_MS);
         cake__pipeline_await(pipeline);
         cake__check_datasets(run);
@@ -236,6 +242,7 @@ static void count_outcomes(const cake__consistent_run_t *run, cake_sim_result_t 
 
 void cake__check_database(cake__consistent_run_t *run)
 {
+    cake__check_stalls(run);
     const cake__dataset_t *dataset = cake__has_failed(run->trial) ? NULL : await_agreement(run);
     if (dataset != NULL)
         cake__check_consistent_history(run, dataset);
@@ -307,14 +314,18 @@ static void draw_limits(cake__consistent_run_t *run)
                run->has_small_entries ? "small" : "large");
 }
 
+void cake__lower_budget(const cake__consistent_run_t *run, cake__runner_t *runner)
+{
+    runner->loop_budget = run->loop_budget;
+    runner->keys_per_unit = run->keys_per_unit;
+}
+
 /* The limit of a record stays, because a record may also carry a megabyte of small entries, or of a snapshot. */
 static void lower_limits(const cake__consistent_run_t *run, const cake__consistent_t *consistent)
 {
     cake__group_limits_t *limits = &consistent->groups->peers->limits;
-    if (run->loop_budget != 0) {
-        consistent->runner->loop_budget = run->loop_budget;
-        consistent->runner->keys_per_unit = run->keys_per_unit;
-    }
+    if (run->loop_budget != 0)
+        cake__lower_budget(run, consistent->runner);
     if (run->has_small_entries) {
         const size_t record_bytes = limits->record_bytes;
         *limits = cake__group_limits(ENTRY_DIVISOR);
@@ -335,6 +346,7 @@ static void *begin_run(cake_sim_t *sim, void *arg)
     run->long_scripts_left = draw_below(run, 16) == 0 ? 12 : 1;
     run->bursts_left = draw_below(run, 3) == 0 ? 1 + draw_below(run, sim->options.steps / 2) : UINT32_MAX;
     run->log_dbs[1] = run->log_dbs[3] = draw_below(run, 2) == 0 ? 0 : 1 + draw_below(run, CAKE_REDIS_DBS_MAX - 1);
+    run->scratch_db = run->log_dbs[1] == 1 ? 2 : 1;
     run->has_events = draw_below(run, 2) == 0;
     if (run->replicas >= 3 && sim->options.nodes >= 3) {
         run->leaders_only_read = draw_below(run, 2) == 0;
@@ -370,19 +382,23 @@ static int open_port(void *arg, cake_sim_t *sim, uint16_t node_id, cake_node_t *
     options.listen_addr = address;
     options.trusts_network = true;
     const cake_redis_db_t dbs[] = {{.keyspace = CAKE__REDIS_KEYSPACE},
+                                   {.number = run->scratch_db, .keyspace = "scratch"},
                                    {.number = run->log_dbs[1], .keyspace = "second"}};
     options.dbs = dbs;
-    options.db_count = run->log_dbs[1] == 0 ? 1 : 2;
+    options.db_count = run->log_dbs[1] == 0 ? 2 : 3;
     options.events = run->has_events ? "Kl" : NULL;
     options.groups = cake_sim_groups(sim, node_id);
-    options.consistent_dbs = 1u | 1u << run->log_dbs[1];
+    options.consistent_dbs = 1u | 1u << run->scratch_db | 1u << run->log_dbs[1];
     options.replicas = run->replicas;
     options.max_memory_policy = run->policy;
     const int err = cake_redis_open(store, &options, &port);
     run->ports[node_id - 1] = err == 0 ? (cake__resp_server_t *)port : NULL;
-    if (err == 0)
-        lower_limits(run, &run->ports[node_id - 1]->consistent);
-    return err;
+    if (err != 0)
+        return err;
+    cake__consistent_t *consistent = &run->ports[node_id - 1]->consistent;
+    consistent->executor.execute = cake__execute_charged;
+    lower_limits(run, consistent);
+    return 0;
 }
 
 static void forget_port(void *arg, cake_sim_t *sim, uint16_t node_id)

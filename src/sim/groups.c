@@ -90,6 +90,7 @@ static cake_machine_t wrap_machine(cake__hosted_kind_t *kind)
     machine.size = sizeof machine;
     if (strcmp(machine.kind, CAKE_REDIS_GROUP) == 0) { /* The Redis port needs the dataset itself as the state. */
         machine.arg = &cake__host_env(kind->node->host)->alloc;
+        machine.apply = cake__apply_charged;
         return machine;
     }
     machine.arg = kind;

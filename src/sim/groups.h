@@ -115,4 +115,8 @@ void cake__deletion_run_end(cake__deletion_run_t *run);
 /* Sends a command, a query or a deletion. */
 void cake__deletion_run_step(cake__deletion_run_t *run, cake__trial_node_t *node);
 
+/* check_stalls.c */
+/* Applies effects to a consistent database, and charges their time to its host. */
+int cake__apply_charged(void *state, const cake_entry_t *entry, cake_output_t *result);
+
 #endif

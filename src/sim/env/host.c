@@ -276,6 +276,18 @@ void cake__host_slow(cake__host_t *host, uint64_t event_cost_ns)
     host->event_cost_ns = event_cost_ns;
 }
 
+void cake__env_charge(cake_env_t *env, uint64_t duration_ns)
+{
+    CAKE_ASSERT(env->ops == &cake__sim_ops);
+    if (cake__sim_on_loop(env))
+        cake__simenv(env)->host->charged_ns += duration_ns;
+}
+
+uint64_t cake__host_longest_step_ns(const cake__host_t *host)
+{
+    return host->longest_step_ns;
+}
+
 cake_env_t *cake__host_env(const cake__host_t *host)
 {
     return host->env == NULL ? NULL : &host->env->base;

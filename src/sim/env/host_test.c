@@ -311,6 +311,28 @@ static void test_a_slow_host_takes_its_time_for_each_event(void **state)
     cake__world_free(world);
 }
 
+static int start_ticker_and_work(void *arg)
+{
+    const ticker_t *ticker = arg;
+    cake__env_charge(ticker->env, ACTOR_SECOND_NS);
+    cake__env_charge(ticker->env, ACTOR_SECOND_NS);
+    return start_ticker(arg);
+}
+
+static void test_charged_work_delays_the_next_event(void **state)
+{
+    cake__world_t *world = quiet_world(1, 1);
+    ticker_t ticker = ticker_on(world);
+    cake__env_charge(ticker.env, ACTOR_SECOND_NS); /* The caller is not the loop, so its work is free. */
+    cake__run_on_loop(ticker.env, start_ticker_and_work, &ticker);
+    run_seconds(world, 1.9);
+    assert_int_equal(ticker.count, 0);
+    run_seconds(world, 0.2);
+    assert_int_equal(ticker.count, 3);
+    assert_int_equal(cake__host_longest_step_ns(cake__world_host(world, 1)), 2 * ACTOR_SECOND_NS);
+    cake__world_free(world);
+}
+
 /* What came first runs first, whether it had to wait or falls due at the very moment the host is free again. */
 static void test_a_slow_host_keeps_the_order(void **state)
 {
@@ -526,6 +548,7 @@ int main(void)
         cmocka_unit_test(test_a_connection_without_memory_is_reset),
         cmocka_unit_test(test_a_paused_host_does_all_later_in_order),
         cmocka_unit_test(test_a_slow_host_takes_its_time_for_each_event),
+        cmocka_unit_test(test_charged_work_delays_the_next_event),
         cmocka_unit_test(test_a_slow_host_keeps_the_order),
         cmocka_unit_test(test_wall_clocks_are_off_and_drift_and_jump),
         cmocka_unit_test(test_events_of_one_time_run_in_the_order_of_asking),

@@ -136,6 +136,11 @@ void cake__host_resume(cake__host_t *host);
  * inside that call, so a crash of the host would free memory that the call still uses. */
 bool cake__host_has_waiting_thread(const cake__host_t *host);
 void cake__host_slow(cake__host_t *host, uint64_t event_cost_ns); /* each of its events takes so long; 0: none */
+/* Adds this much virtual time to the current step of the environment's loop. The host's other events wait until that
+ * time has passed. A call from a lane has no effect. */
+void cake__env_charge(cake_env_t *env, uint64_t duration_ns);
+/* Returns the most time that was charged to one step of the host, in any of its processes. */
+uint64_t cake__host_longest_step_ns(const cake__host_t *host);
 void cake__host_jump_clock(cake__host_t *host, int64_t by_ms);
 void cake__host_drift_clock(cake__host_t *host, int64_t ppm); /* from now on */
 void cake__host_mend_clock(cake__host_t *host); /* what the world's is, and no drift; also while it is down */

@@ -205,7 +205,9 @@ static void run_on_host(cake__world_t *world, cake__host_t *host, cake__sim_even
     world->in_lane = false;
     cake__sim_run_deferred(host->env);
     world->current = NULL;
-    host->busy_until_ns = world->now_ns + host->event_cost_ns;
+    host->busy_until_ns = world->now_ns + host->event_cost_ns + host->charged_ns;
+    host->longest_step_ns = cake__max_u64(host->longest_step_ns, host->charged_ns);
+    host->charged_ns = 0;
     cake__sim_wake(host);
 }
 

@@ -143,6 +143,8 @@ struct cake__host {
     bool is_silent;      /* down, and its machine too */
     bool is_paused;
     uint64_t busy_until_ns, event_cost_ns;
+    uint64_t charged_ns; /* The current step has been charged this much time. */
+    uint64_t longest_step_ns;
     cake__list_t parked; /* events that were due while it could not run, in their order */
     cake__sim_event_t *wake;
     size_t parked_packets;

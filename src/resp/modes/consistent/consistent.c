@@ -103,7 +103,7 @@ static void on_tick(void *arg)
 
 /* ---- Startup and shutdown ---------------------------------------------------------------------------------------- */
 
-static cake__execution_outcome_t execute_item(cake__executor_t *executor, const cake__execution_t *execution)
+cake__execution_outcome_t cake__consistent_execute(cake__executor_t *executor, const cake__execution_t *execution)
 {
     cake__consistent_t *consistent = consistent_of(executor);
     if (!execution->is_on_worker)
@@ -149,7 +149,7 @@ int cake__consistent_init(cake__consistent_t *consistent, cake__resp_context_t *
                                        .groups = options->groups,
                                        .replicas = options->replicas,
                                        .script_timeout_ms = (uint64_t)consistent->context->script_timeout_ms,
-                                       .executor = {.execute = execute_item,
+                                       .executor = {.execute = cake__consistent_execute,
                                                     .on_committed = cake__notices_note,
                                                     .on_skipped = cake__notices_skip,
                                                     .wants_effects = cake__notices_are_wanted,

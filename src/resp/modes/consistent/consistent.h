@@ -92,6 +92,8 @@ void cake__dataset_put_memory(uint64_t limit, uint64_t bytes, uint64_t peak_byte
 int cake__consistent_init(cake__consistent_t *consistent, cake__resp_context_t *context,
                           const cake_redis_options_t *options);
 int cake__consistent_start(cake__consistent_t *consistent);
+/* Runs one item as the callback of the executor. The simulator wraps the function to charge time for its work. */
+cake__execution_outcome_t cake__consistent_execute(cake__executor_t *executor, const cake__execution_t *execution);
 /* The server must then wait until executor.is_busy is false. */
 void cake__consistent_stop(cake__consistent_t *consistent);
 void cake__consistent_free(cake__consistent_t *consistent);
