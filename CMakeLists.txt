@@ -108,6 +108,7 @@ cake_layer(storage USES base hlc LINKS cake::XXHASH)
 cake_layer(disk USES base storage)
 cake_layer(sqlite USES base storage disk LINKS cake::SQLITE)
 cake_layer(lmdb USES base storage disk LINKS cake::LMDB)
+cake_layer(segments USES base storage disk LINKS cake::XXHASH TESTS_USE sqlite lmdb)
 cake_layer(node HEADERS node tasks USES base env hlc gossip rpc LINKS cake::OPENSSL TESTS_USE simenv uv)
 cake_layer(store ROOMS documents wire writing sending reading replicas catching_up watching verifying
            USES base env hlc gossip rpc node crdt storage LINKS cake::ZSTD cake::OPENSSL

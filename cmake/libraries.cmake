@@ -140,8 +140,8 @@ function(cake_libraries)
     set(lua_libraries "")
   endif()
   cake_library(datacake
-    LAYERS base hlc crdt env view rpc gossip storage disk node store types paxos register raft group cluster users rdb
-           ${redis_layer} uv
+    LAYERS base hlc crdt env view rpc gossip storage disk segments node store types paxos register raft group cluster
+           users rdb ${redis_layer} uv
     DESCRIPTION "Eventually consistent distributed systems: membership, RPC and replicated keyspaces"
     LINKS cake::UV cake::NGHTTP2 cake::OPENSSL cake::ZSTD cake::XXHASH ${lua_target} m pthread
     PKG libuv libnghttp2 openssl libzstd libxxhash ${lua_libraries}

@@ -16,6 +16,7 @@
 #include <datacake/redis.h>
 #include <datacake/registers.h>
 #include <datacake/rpc.h>
+#include <datacake/segments.h>
 #include <datacake/storage.h>
 #include <datacake/store.h>
 #include <datacake/tasks.h>

@@ -17,7 +17,7 @@
  *
  * Files that end in lock and shm are shared memory, not data: they do not count, and a power cut removes them.
  * Directories made and files renamed are not on the disk until the directory that names them is synced: a power cut may
- * undo them. */
+ * undo them. With `undoes_removals`, it may also bring back any of the files that were removed or replaced since. */
 #ifndef CAKE_DISK_CALLS_TEST_H
 #define CAKE_DISK_CALLS_TEST_H
 
@@ -31,7 +31,7 @@
 #include "base/bytes.h"
 #include "disk/crash_test.h"
 
-#define CALLS_FILES_MAX 16
+#define CALLS_FILES_MAX 256
 #define CALLS_SECTOR    512
 
 typedef enum fault {
@@ -65,6 +65,8 @@ typedef struct disk_file {
 /* A directory that was made, or a file that was renamed, and that the directory above does not name on the disk yet. */
 typedef struct entry {
     char from[256], path[256]; /* from: "" for a directory */
+    bool is_removal;           /* The file `from` was removed, and is kept as `path`. */
+    bool is_replaced;          /* A rename has removed it, so the file returns exactly if that rename is undone. */
 } entry_t;
 
 static struct calls_disk {
@@ -74,7 +76,8 @@ static struct calls_disk {
     uint64_t calls;    /* so far */
     uint64_t fault_at; /* 0: none */
     fault_t fault;
-    bool is_watched, is_off;
+    bool is_watched, is_off, undoes_removals;
+    unsigned removals;
     bool has_cut;   /* FAULT_FULL: the first write has done half */
     bool has_quota; /* what is full is not the disk, but the user's part of it */
 } calls;
@@ -203,6 +206,8 @@ static void calls_undo_entries(fate_t fate, cake__random_t *random)
     bool is_undone = fate == FATE_DROP_ALL || (fate == FATE_KEEP_SOME && cake__random_below(random, 2) == 0);
     while (is_undone && calls.entry_count > 0) {
         const entry_t *entry = &calls.entries[--calls.entry_count];
+        if (entry->is_removal && !entry->is_replaced && fate == FATE_KEEP_SOME && cake__random_below(random, 2) == 0)
+            continue;
         if (entry->from[0] == '\0') {
             assert_int_equal(nftw(entry->path, calls_remove, 8, FTW_DEPTH | FTW_PHYS), 0);
             continue;
@@ -217,7 +222,7 @@ static void calls_settle_entries(const char *dir)
 {
     size_t kept = 0, len = strlen(dir);
     for (size_t i = 0; i < calls.entry_count; i++) {
-        const char *path = calls.entries[i].path;
+        const char *path = calls.entries[i].is_removal ? calls.entries[i].from : calls.entries[i].path;
         bool is_there = strncmp(path, dir, len) == 0 && path[len] == '/' && strchr(path + len + 1, '/') == NULL;
         if (!is_there)
             calls.entries[kept++] = calls.entries[i];
@@ -233,7 +238,24 @@ static void calls_note_entry(const char *from, const char *path)
     entry_t *entry = &calls.entries[calls.entry_count++];
     snprintf(entry->from, sizeof entry->from, "%s", from);
     snprintf(entry->path, sizeof entry->path, "%s", path);
+    entry->is_removal = false;
     calls_move_file(from, path);
+}
+
+/* Keeps a link to a file that is about to lose its name, at the top of the test directory. */
+static void calls_keep_removed(const char *path, bool is_replaced)
+{
+    const char *top = strstr(path, "/datacake-test-");
+    char kept[256];
+    if (!calls.undoes_removals || !calls.is_watched || top == NULL)
+        return;
+    const int top_len = (int)(top - path) + 1 + (int)strcspn(top + 1, "/");
+    (void)snprintf(kept, sizeof kept, "%.*s/removed-%d-%u", top_len, path, (int)getpid(), calls.removals++);
+    if (link(path, kept) != 0)
+        return;
+    calls_note_entry(path, kept);
+    calls.entries[calls.entry_count - 1].is_removal = true;
+    calls.entries[calls.entry_count - 1].is_replaced = is_replaced;
 }
 
 static void calls_arm(uint64_t at, fault_t fault)
@@ -473,8 +495,18 @@ int mkdir(const char *path, mode_t mode)
     return result;
 }
 
+int unlink(const char *path)
+{
+    if (calls.undoes_removals && calls.is_watched && calls.is_off)
+        return calls_fail(FAULT_EIO);
+    calls_keep_removed(path, false);
+    return unlinkat(AT_FDCWD, path, 0);
+}
+
 int rename(const char *from, const char *to)
 {
+    if (!calls.is_off)
+        calls_keep_removed(to, true);
     int result = calls.is_watched && calls.is_off ? calls_fail(FAULT_EIO)
                                                   : (int)syscall(SYS_renameat2, AT_FDCWD, from, AT_FDCWD, to, 0);
     if (result == 0)

@@ -10,7 +10,7 @@ bool cake__reserve_hold(cake__reserve_t *reserve)
     if (reserve->is_held)
         return true;
     int fd = open(reserve->path, O_RDWR | O_CREAT | O_CLOEXEC, CAKE__FILE_MODE);
-    int number = fd < 0 ? errno : cake__file_reserve(fd, 0, CAKE__RESERVE_BYTES);
+    int number = fd < 0 ? errno : cake__file_reserve(fd, 0, reserve->bytes != 0 ? reserve->bytes : CAKE__RESERVE_BYTES);
     if (fd >= 0)
         close(fd);
     reserve->is_held = number != ENOSPC && number != EDQUOT;

@@ -16,6 +16,7 @@
 
 typedef struct cake__reserve {
     char path[CAKE__PATH_MAX];
+    off_t bytes;  /* This is the size of the file. Default (0): CAKE__RESERVE_BYTES. */
     bool is_held; /* or cannot be had on this kind of file system */
 } cake__reserve_t;
 

@@ -1,3 +1,5 @@
+#include "storage/doc.h"
+
 #include "base/bytes.h"
 #include "base/deadline.h"
 #include "storage/storage.h"
@@ -14,34 +16,40 @@ struct cake_doc {
     uint8_t bytes[];
 };
 
-cake_doc_t *cake_doc_new(const cake_alloc_t *alloc, cake_slice_t key, cake_slice_t value, cake_hlc_t hlc,
-                         cake_dot_t dot)
+cake_doc_t *cake__doc_blank(const cake_alloc_t *alloc, const cake_row_t *row, uint8_t **value)
 {
     size_t size;
-    const cake__row_contents_t contents = cake__row_contents(value, hlc, dot);
-    value = contents.value;
     alloc = cake__alloc_or_default(alloc);
-    if (__builtin_add_overflow(sizeof(cake_doc_t) + key.len + 2, value.len, &size))
+    if (__builtin_add_overflow(sizeof(cake_doc_t) + row->key.len + 2, row->value.len, &size))
         return NULL;
     cake_doc_t *doc = cake__malloc(alloc, size);
     if (doc == NULL)
         return NULL;
-    *doc = (cake_doc_t){.alloc = *alloc,
-                        .hlc = contents.hlc,
-                        .original = contents.lineage.original.version,
-                        .dot = contents.dot,
-                        .expires_ms = contents.expires_ms,
-                        .lineage = contents.lineage,
-                        .key_len = key.len,
-                        .value_len = value.len};
-    uint8_t *to = doc->bytes;
-    if (value.len > 0)
-        memcpy(to, value.data, value.len);
-    to[value.len] = '\0';
-    to += value.len + 1;
-    if (key.len > 0)
-        memcpy(to, key.data, key.len);
-    to[key.len] = '\0';
+    *doc = (cake_doc_t){
+        .alloc = *alloc, .hlc = row->hlc, .dot = row->dot, .key_len = row->key.len, .value_len = row->value.len};
+    *value = doc->bytes;
+    doc->bytes[row->value.len] = '\0';
+    uint8_t *key = doc->bytes + row->value.len + 1;
+    if (row->key.len > 0)
+        memcpy(key, row->key.data, row->key.len);
+    key[row->key.len] = '\0';
+    return doc;
+}
+
+cake_doc_t *cake_doc_new(const cake_alloc_t *alloc, cake_slice_t key, cake_slice_t value, cake_hlc_t hlc,
+                         cake_dot_t dot)
+{
+    uint8_t *to;
+    const cake__row_contents_t contents = cake__row_contents(value, hlc, dot);
+    const cake_row_t row = {.key = key, .value = contents.value, .hlc = contents.hlc, .dot = contents.dot};
+    cake_doc_t *doc = cake__doc_blank(alloc, &row, &to);
+    if (doc == NULL)
+        return NULL;
+    doc->original = contents.lineage.original.version;
+    doc->expires_ms = contents.expires_ms;
+    doc->lineage = contents.lineage;
+    if (row.value.len > 0)
+        memcpy(to, row.value.data, row.value.len);
     return doc;
 }
 

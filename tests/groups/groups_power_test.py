@@ -1,9 +1,9 @@
-"""The power fails on all nodes of a cluster with groups on SQLite, and no acknowledged write may be lost.
+"""The power fails on all nodes of a cluster with groups in files, and no acknowledged write may be lost.
 
 Jepsen found such losses in NATS 2.12.1, also when the file of only one node was truncated or had a flipped bit.
 
-The tests with a damaged file assume that the kernel has written back the commit count of the SQLite backend, which is
-never synced. With DATACAKE_LOSE_COMMIT_COUNTS=1, that count is lost, the damage goes unnoticed, and the tests fail."""
+The tests with a damaged file assume that the kernel has written back last.position, which is rarely
+synced. With DATACAKE_LOSE_COMMIT_COUNTS=1, that file is lost, the damage goes unnoticed, and the tests fail."""
 # ctest: no-asan no-tsan: the nodes replace functions that the sanitizers intercept, and test-groups runs the same code
 import os
 import pathlib
@@ -32,7 +32,7 @@ def cut_power(nodes, kept_share=0):
         node.process.send_signal(signal.SIGSTOP)
     for node in nodes:
         node.kill()
-        assert any(node.dir.rglob("*.unsynced")), "unsynced.h has not seen the system calls of SQLite"
+        assert any(node.dir.rglob("*.unsynced")), "unsynced.h has not seen the system calls of the backends"
         lose_unsynced_writes(node.dir, kept_share)
 
 
@@ -71,7 +71,7 @@ def test_the_power_fails_everywhere_under_load(cluster):
     wait_for_voters(nodes, GROUPS)
 
 
-def survive_damage(cluster, damage):
+def survive_damage(cluster, damage, is_rejected):
     """Only two nodes have a write, and one of them loses it. That node must not elect the third node."""
     intact, damaged, lagging = nodes = start_cluster(cluster, 1)
     value = b"only on two nodes"
@@ -87,7 +87,7 @@ def survive_damage(cluster, damage):
 
     if os.environ.get("DATACAKE_LOSE_COMMIT_COUNTS"):
         lose_commit_counts(damaged.dir)
-    else:  # The node rejects the file, and the operator deletes it.
+    elif is_rejected:  # The node rejects the file, and the operator deletes it.
         assert damaged.start(wait=False).process.wait(PATIENCE_S) == EXIT_DAMAGED
         shutil.rmtree(damaged.dir / "data/wal")
     damaged.start()
@@ -102,13 +102,13 @@ def survive_damage(cluster, damage):
 def test_one_file_is_also_truncated(cluster):
     def truncate(data, offset):
         del data[offset:]
-    survive_damage(cluster, truncate)
+    survive_damage(cluster, truncate, is_rejected=True)
 
 
 def test_one_file_also_has_a_flipped_bit(cluster):
     def flip_bit(data, offset):
         data[offset] ^= 1
-    survive_damage(cluster, flip_bit)
+    survive_damage(cluster, flip_bit, is_rejected=False)
 
 
 if __name__ == "__main__":

@@ -9,6 +9,7 @@
 #include <unistd.h>
 
 #include <datacake/group.h>
+#include <datacake/segments.h>
 #include <datacake/sqlite.h>
 
 /* The time limit of the whole test ends a wait that never succeeds. */
@@ -134,8 +135,8 @@ static inline void host_start(host_t *host, uint16_t id, const char *cluster_id,
     host_check(cake_node_start(&config, &host->node), "start the node");
     host_check(cake_sqlite_open(host_path(host, prefix, "registers").text, NULL, &host->register_storage),
                "open the storage of the registers");
-    host_check(cake_sqlite_open(host_path(host, prefix, "wal").text, NULL, &options.wal), "open the write-ahead log");
-    host_check(cake_sqlite_open(host_path(host, prefix, "snapshots").text, NULL, &options.snapshots),
+    host_check(cake_segments_open(host_path(host, prefix, "wal").text, NULL, &options.wal), "open the write-ahead log");
+    host_check(cake_segments_open(host_path(host, prefix, "snapshots").text, NULL, &options.snapshots),
                "open the snapshots");
     host_check(cake_registers_open(host->node, host->register_storage, &manual, &host->registers),
                "open the registers");

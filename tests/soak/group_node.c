@@ -23,6 +23,7 @@
 #include <unistd.h>
 
 #include <datacake/group.h>
+#include <datacake/segments.h>
 #include <datacake/sqlite.h>
 
 #include "unsynced.h"
@@ -343,6 +344,14 @@ static cake_storage_t *storage_open(const char *dir)
     return storage;
 }
 
+static cake_storage_t *segments_open(const char *dir)
+{
+    const cake_segments_options_t options = {.size = sizeof options, .caller_verifies_values = true};
+    cake_storage_t *storage;
+    check_opened(cake_segments_open(dir, &options, &storage), dir);
+    return storage;
+}
+
 /* The four kinds cover apply on worker threads and on the event loop, each with and without freeze. */
 static void groups_start(void)
 {
@@ -363,8 +372,8 @@ static void groups_start(void)
     const cake_machine_t *const pointers[] = {&machines[0], &machines[1], &machines[2], &machines[3]};
     const cake_groups_options_t options = {.size = sizeof options,
                                            .registers = server.registers,
-                                           .wal = storage_open("wal"),
-                                           .snapshots = storage_open("snapshots"),
+                                           .wal = segments_open("wal"),
+                                           .snapshots = segments_open("snapshots"),
                                            .machines = pointers,
                                            .machine_count = 4,
                                            .timeout_ms = 2500,

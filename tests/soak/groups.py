@@ -55,7 +55,8 @@ def memory_mib(node: Node) -> float:
 
 def disk_mib(node: Node) -> float:
     """Returns the space of the database files. The size of SQLite's WAL depends on checkpoints, not on the data."""
-    return sum(path.stat().st_blocks for path in node.data.glob("*/*.sqlite")) * 512 / 2**20
+    return sum(path.stat().st_blocks for pattern in ("*/*.sqlite", "*/*.segment")
+               for path in node.data.glob(pattern)) * 512 / 2**20
 
 
 def is_healthy(replicas: dict[int, Any]) -> bool:
@@ -163,16 +164,15 @@ class Groups(Registers):
         return f"copy {names} of {node.id}"
 
     def corrupt_disk(self, node: Node) -> str:
-        """Truncates a database file or its SQLite WAL, or flips bits after the file's header."""
+        """Truncates a segment file, or flips bits in it."""
         self.kill(node)
         self.corrupted.add(node)
         files = sorted(node.data.glob(f"{self.random.choice(['wal', 'snapshots'])}/*"))
-        path = self.random.choice([path for path in files
-                                   if path.suffix in (".sqlite", ".sqlite-wal") and path.stat().st_size >= 4096])
+        path = self.random.choice([path for path in files if path.suffix == ".segment"])
         data = bytearray(path.read_bytes())
         flips = self.random.choice([0, 1, 30])
         for _ in range(flips):
-            data[self.random.randrange(100, len(data))] ^= 1 << self.random.randrange(8)
+            data[self.random.randrange(len(data))] ^= 1 << self.random.randrange(8)
         path.write_bytes(data if flips else data[:self.random.randrange(len(data))])
         return f"{f'flip {flips} bits in' if flips else 'truncate'} {path.relative_to(self.dir)}"
 

@@ -34,6 +34,8 @@ def lose_unsynced_writes(directory: pathlib.Path, kept_share: float = 0) -> int:
 
 
 def lose_commit_counts(directory: pathlib.Path) -> None:
-    """The SQLite backend never syncs its count files. A missing file has the same effect as the oldest count."""
+    """The backends do not sync their counts with each commit. A missing or empty file acts like the oldest count."""
+    for path in directory.rglob("last.position"):
+        path.write_bytes(b"")
     for path in list(directory.rglob("*.sqlite-commits")):
         path.unlink()

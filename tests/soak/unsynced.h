@@ -1,4 +1,4 @@
-/* unsynced.h records how to undo each change to a SQLite file that is not synced yet. After the process is killed,
+/* unsynced.h records how to undo each change to a data file that is not synced yet. After the process is killed,
  * power.py undoes those changes, as a power failure would. Include this header in one source file of a program, where
  * its functions replace those of the C library.
  *
@@ -36,11 +36,12 @@ static void undo_require(bool condition)
     abort();
 }
 
-/* Returns false unless the file is a SQLite database or its WAL. */
+/* Returns false unless the file is a SQLite database, its WAL or a segment. */
 static bool undo_path_of_file(const char *file, char path[PATH_MAX])
 {
     const char *suffix = strrchr(file, '.');
-    return suffix != NULL && (strcmp(suffix, ".sqlite") == 0 || strcmp(suffix, ".sqlite-wal") == 0) &&
+    return suffix != NULL &&
+           (strcmp(suffix, ".sqlite") == 0 || strcmp(suffix, ".sqlite-wal") == 0 || strcmp(suffix, ".segment") == 0) &&
            snprintf(path, PATH_MAX, "%s.unsynced", file) < PATH_MAX;
 }
 
@@ -64,7 +65,13 @@ static void undo_record(int fd, int64_t offset, int64_t max_len)
     undo_header_t *record = malloc(size);
     undo_require(record != NULL);
     *record = (undo_header_t){info.st_size, offset, len};
-    undo_require(pread(fd, record + 1, (size_t)len, offset) == len);
+    char link[32]; /* The descriptor may be write-only, and may require aligned buffers. */
+    (void)snprintf(link, sizeof link, "/proc/self/fd/%d", fd);
+    const bool is_write_only = (fcntl(fd, F_GETFL) & O_ACCMODE) == O_WRONLY;
+    const int readable = is_write_only ? open(link, O_RDONLY | O_CLOEXEC) : fd;
+    undo_require(pread(readable, record + 1, (size_t)len, offset) == len);
+    if (is_write_only)
+        close(readable);
     const int records = open(path, O_WRONLY | O_CREAT | O_APPEND | O_CLOEXEC, 0600);
     undo_require(records >= 0 && write(records, record, size) == (ssize_t)size);
     close(records);

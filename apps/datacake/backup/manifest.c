@@ -26,7 +26,11 @@ static const char *const databases[] = {DATADIR_WAL, DATADIR_SNAPSHOTS, "registe
  * such a log would change the contents of its database. */
 static bool is_lane_file(const char *name)
 {
-    const size_t prefix_len = strlen("lane-"), digits = 3;
+    const size_t prefix_len = strlen("lane-"), digits = 3, segment_digits = 10;
+    if (strspn(name, "0123456789") == segment_digits)
+        return strcmp(name + segment_digits, ".segment") == 0;
+    if (strcmp(name, "last.position") == 0)
+        return true;
     if (strncmp(name, "lane-", prefix_len) != 0 || strspn(name + prefix_len, "0123456789") != digits)
         return false;
     const char *suffix = name + prefix_len + digits;

@@ -9,6 +9,7 @@
 
 #include <datacake/backup.h>
 #include <datacake/lmdb.h>
+#include <datacake/segments.h>
 #include <datacake/sqlite.h>
 
 #define DETAIL_MAX 512u
@@ -18,7 +19,7 @@
 /* This struct holds the state of the copy of one database, such as the store. */
 typedef struct database_copy {
     const draft_t *draft;
-    bool is_sqlite;
+    bool is_sqlite; /* This member applies unless the directory has segment files. */
     char from[BACKUP_PATH_MAX];
     char to[BACKUP_PATH_MAX];
     cake_log_t log;
@@ -49,8 +50,11 @@ static int open_copy(database_copy_t *copy, cake_storage_t **storage)
 {
     cake_sqlite_options_t sqlite = CAKE_SQLITE_OPTIONS_INIT;
     cake_lmdb_options_t lmdb = CAKE_LMDB_OPTIONS_INIT;
-    sqlite.log = lmdb.log = &copy->log;
+    cake_segments_options_t segments = CAKE_SEGMENTS_OPTIONS_INIT;
+    sqlite.log = lmdb.log = segments.log = &copy->log;
     sqlite.cache_mib = 4;
+    if (cake_segments_exist(copy->to))
+        return cake_segments_open(copy->to, &segments, storage);
     return copy->is_sqlite ? cake_sqlite_open(copy->to, &sqlite, storage) : cake_lmdb_open(copy->to, &lmdb, storage);
 }
 
@@ -155,7 +159,9 @@ static int copy_database(const draft_t *draft, const char *name, bool is_sqlite,
     int err = CAKE_EBUSY;
     for (unsigned attempt = 0; attempt < ATTEMPTS_MAX && err == CAKE_EBUSY; attempt++) {
         copy.detail[0] = 0;
-        err = (is_sqlite ? cake_sqlite_copy : cake_lmdb_copy)(copy.from, copy.to, &copy.log);
+        err = cake_segments_exist(copy.from) ? cake_segments_copy(copy.from, copy.to, &copy.log)
+              : is_sqlite                    ? cake_sqlite_copy(copy.from, copy.to, &copy.log)
+                                             : cake_lmdb_copy(copy.from, copy.to, &copy.log);
     }
     if (err != 0)
         return err == CAKE_ENOTFOUND && is_optional ? 0 : report_failure(&copy, "copy", err);
@@ -169,8 +175,8 @@ static int copy_database(const draft_t *draft, const char *name, bool is_sqlite,
     return 0;
 }
 
-/* The log is copied first. A newer snapshot fits an older log, but a newer log may not fit an older snapshot. Both use
- * SQLite with every --storage. */
+/* The log is copied first. A newer snapshot fits an older log, but a newer log may not fit an older snapshot. The
+ * files of version 0.3.0 stay SQLite files, so that this version can still restore the copy. */
 static int copy_consistent_dbs(const draft_t *draft, backup_info_t *info)
 {
     char path[BACKUP_PATH_MAX];

@@ -44,7 +44,8 @@ static int inspect_directory(const args_t *args, const char *path, unsigned *lan
     for (const struct dirent *entry; status == 0 && (entry = readdir(directory)) != NULL;) {
         const char *name = entry->d_name;
         const bool is_lane = fnmatch("lane-???.sqlite", name, 0) == 0 || fnmatch("lane-???.mdb", name, 0) == 0;
-        const bool is_written = is_lane || strcmp(name, "lock") == 0 || strcmp(name, "generation") == 0;
+        const bool is_written = is_lane || strcmp(name, "lock") == 0 || strcmp(name, "generation") == 0 ||
+                                strcmp(name, "last.position") == 0 || fnmatch("*.segment", name, 0) == 0;
         *lanes += is_lane;
         if (is_written && faccessat(dirfd(directory), name, R_OK | W_OK, 0) != 0)
             status =

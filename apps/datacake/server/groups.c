@@ -7,8 +7,10 @@
 #include <errno.h>
 #include <stdio.h>
 #include <string.h>
+#include <sys/stat.h>
 
 #include <datacake/redis.h>
+#include <datacake/segments.h>
 #include <datacake/sqlite.h>
 
 #define GROUPS_PATH_MAX (DATADIR_PATH_MAX + 16)
@@ -53,8 +55,13 @@ static int report_open_error(const groups_setup_t *setup, int err)
                                      : "");
 }
 
-/* The backend is SQLite even with --storage lmdb. Every write waits for a commit to the log, and SQLite syncs once per
- * commit where LMDB syncs twice. */
+/* Version 0.3.0 used SQLite with every --storage. */
+static int open_sqlite(const char *path, cake_storage_t **storage, void *log)
+{
+    const cake_sqlite_options_t sqlite = {.size = sizeof sqlite, .log = log, .lanes = 1, .cache_mib = 4};
+    return cake_sqlite_open(path, &sqlite, storage);
+}
+
 static int open_backend(const groups_setup_t *setup, const char *name, cake_storage_t **storage)
 {
     if (setup->dir == NULL) {
@@ -62,12 +69,29 @@ static int open_backend(const groups_setup_t *setup, const char *name, cake_stor
         return cake_memory_open_with(&memory, storage);
     }
     char path[GROUPS_PATH_MAX];
+    cake_log_t log = *setup->hook;
     snprintf(path, sizeof path, "%s/%s", setup->dir, name);
-    cake_sqlite_options_t sqlite = CAKE_SQLITE_OPTIONS_INIT;
-    sqlite.lanes = 1;
-    sqlite.cache_mib = 4; /* The log and the snapshots are rarely read again. */
-    sqlite.log = setup->hook;
-    return cake_sqlite_open(path, &sqlite, storage);
+    const cake_segments_options_t options = {
+        .size = sizeof options, .log = &log, .caller_verifies_values = true, .open_previous = open_sqlite, .arg = &log};
+    return cake_segments_open(path, &options, storage);
+}
+
+static off_t sqlite_bytes(const groups_setup_t *setup, const char *name)
+{
+    char path[GROUPS_PATH_MAX + 32];
+    struct stat info;
+    (void)snprintf(path, sizeof path, "%s/%s/lane-000.sqlite", setup->dir, name);
+    return stat(path, &info) == 0 ? info.st_size : 0;
+}
+
+/* The larger directory is migrated first, so that a disk without room leaves both in the previous format. */
+static int open_backends(const groups_setup_t *setup, cake_groups_options_t *options)
+{
+    const char *const names[] = {DATADIR_WAL, DATADIR_SNAPSHOTS};
+    cake_storage_t **const storages[] = {&options->wal, &options->snapshots};
+    const size_t first = setup->dir != NULL && sqlite_bytes(setup, names[1]) > sqlite_bytes(setup, names[0]);
+    const int err = open_backend(setup, names[first], storages[first]);
+    return err != 0 ? err : open_backend(setup, names[1 - first], storages[1 - first]);
 }
 
 /* A copy of the log must not vote, because the original may have voted or acknowledged entries after the copy. */
@@ -109,9 +133,7 @@ int groups_open(const groups_setup_t *setup, cake_groups_t **groups)
     options.machine_count = 1;
     options.diverged_dir = setup->dir == NULL ? NULL : setup->diverged_dir;
     int status = 0;
-    int err = open_backend(setup, DATADIR_WAL, &options.wal);
-    if (err == 0)
-        err = open_backend(setup, DATADIR_SNAPSHOTS, &options.snapshots);
+    int err = open_backends(setup, &options);
     if (err == 0 && setup->dir != NULL)
         status = find_wal_place(setup, &options.place);
     if (err == 0 && status == 0)

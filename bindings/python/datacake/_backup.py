@@ -116,7 +116,7 @@ async def back_up(runtime: Runtime, data: pathlib.Path, settings: Backup, path: 
             for name, part in (("registers", lib.CAKE_BACKUP_REGISTERS), ("Raft groups", lib.CAKE_BACKUP_GROUPS),
                                ("documents", lib.CAKE_BACKUP_STORE)):
                 job.begin_step(f"copying the {name}")
-                job.c.uses_lmdb = settings.storage == "lmdb" and part != lib.CAKE_BACKUP_GROUPS
+                job.c.uses_lmdb = settings.storage == "lmdb"
                 _c.check(lib.backup_run(job.c, runtime.node[0], bytes(target), part), _c.text(job.c.outcome.message))
             job.begin_step("computing the checksums")
             checksums = {name: job.checksum(target / name) for name in _files(target)}
@@ -159,9 +159,15 @@ def _opened(path: pathlib.Path, backend: str) -> Iterator[Any]:
         lib.cake_storage_free(storage[0])
 
 
+def _backend(path: pathlib.Path, storage: str) -> str:
+    if path.name in _PARTS[:2]:
+        return storage
+    return "segments" if lib.cake_segments_exist(bytes(path)) else "sqlite"
+
+
 def _create_cluster(data: pathlib.Path, storage: str) -> None:
     with contextlib.ExitStack() as stack:
-        parts = {part: stack.enter_context(_opened(data / part, storage if part in _PARTS[:2] else "sqlite"))
+        parts = {part: stack.enter_context(_opened(data / part, _backend(data / part, storage)))
                  for part in _PARTS if (data / part).exists()}
         outcome = _c.sized("cake_cluster_outcome_t")
         _c.check(lib.cake_restore(_c.sized("cake_restore_options_t", **parts), outcome), _c.text(outcome.message))

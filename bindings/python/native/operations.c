@@ -71,6 +71,9 @@ static int open_backup_part(const char *path, cake_storage_t **storage, void *ar
     const backup_job_t *job = arg;
     const cake_lmdb_options_t lmdb = {.size = sizeof lmdb, .log = job->log, .lanes = 1};
     const cake_sqlite_options_t sqlite = {.size = sizeof sqlite, .log = job->log, .lanes = 1};
+    const cake_segments_options_t segments = {.size = sizeof segments, .log = job->log};
+    if (job->parts == CAKE_BACKUP_GROUPS)
+        return cake_segments_open(path, &segments, storage);
     return job->uses_lmdb ? cake_lmdb_open(path, &lmdb, storage) : cake_sqlite_open(path, &sqlite, storage);
 }
 
@@ -84,11 +87,18 @@ int backup_run(backup_job_t *job, cake_node_t *node, const char *dir, unsigned p
                                            .arg = job};
     if (!gate_enter(job->gate))
         return CAKE_ECLOSED;
+    job->parts = parts;
     job->outcome.size = sizeof job->outcome;
     const int err = cake_backup(node, &options, &job->outcome);
     const bool is_open = gate_is_open(job->gate);
     gate_count(job->gate, -1);
     return err == CAKE_ECANCELED && !is_open ? CAKE_ECLOSED : err;
+}
+
+int open_previous_groups(const char *dir, cake_storage_t **storage, void *log)
+{
+    const cake_sqlite_options_t sqlite = {.size = sizeof sqlite, .log = log, .lanes = 1};
+    return cake_sqlite_open(dir, &sqlite, storage);
 }
 
 /* ---- Findings ---------------------------------------------------------------------------------------------------- */

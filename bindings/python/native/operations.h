@@ -23,12 +23,16 @@ typedef struct {
     bool is_canceled; /* This member is atomic. */
     gate_t *gate;     /* The backup is also canceled when this gate of the node shuts. */
     const cake_log_t *log;
-    bool uses_lmdb; /* Otherwise, the registers or the groups are written with SQLite. */
+    bool uses_lmdb; /* Otherwise, the registers are written with SQLite. */
+    unsigned parts; /* backup_run sets this member. */
     cake_cluster_outcome_t outcome;
 } backup_job_t;
 
 /* Runs cake_backup for these parts. The call blocks. */
 int backup_run(backup_job_t *job, cake_node_t *node, const char *dir, unsigned parts);
+
+/* Opens the groups' SQLite files of version 0.3.0 for cake_segments_open. */
+int open_previous_groups(const char *dir, cake_storage_t **storage, void *log);
 
 /* The strings and the node IDs of the finding are in the same allocation as this struct. */
 typedef struct finding_copy {

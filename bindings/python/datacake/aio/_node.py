@@ -518,7 +518,7 @@ class Node:
             self._open_redis(self.redis_address, self._groups)
 
     def _open_groups(self) -> Any:
-        """Both backends are SQLite, which needs fewer syncs than LMDB to commit an entry of the log."""
+        """The log and the snapshots are in segment files. The SQLite files of version 0.3.0 are migrated."""
         runtime, groups = self._runtime, ffi.new("cake_groups_t **")
         wal, snapshots = ffi.new("cake_storage_t **"), ffi.new("cake_storage_t **")
         kinds = [] if self._machines is None else self._machines.start()
@@ -528,8 +528,9 @@ class Node:
                 if self._data is None:
                     runtime.call("memory_open", storage)
                 else:
-                    runtime.call("sqlite_open", bytes(self._data / name),
-                                 _c.sized("cake_sqlite_options_t", log=runtime.log, lanes=1), storage,
+                    files = _c.sized("cake_segments_options_t", log=runtime.log, caller_verifies_values=True,
+                                     open_previous=lib.open_previous_groups, arg=runtime.log)
+                    runtime.call("segments_open", bytes(self._data / name), files, storage,
                                  about=str(self._data / name))
             options = _c.sized("cake_groups_options_t", registers=runtime.registers, wal=wal[0], snapshots=snapshots[0],
                                machines=machines, machine_count=len(machines),
