@@ -91,7 +91,7 @@ static void survives_kills(void **state)
 
 /* ---- Reclaiming -------------------------------------------------------------------------------------------------- */
 
-/* Writes one row of a log unless `number` is 0, and erases one unless `erased` is 0. */
+/* Writes one row of a log and erases another one unless `erased` is 0. */
 static int write_row(cake_storage_t *storage, uint64_t number, uint64_t erased, const char *text)
 {
     const cake_key_t keys[] = {cake_key_u64(number), cake_key_u64(erased)};
@@ -101,8 +101,7 @@ static int write_row(cake_storage_t *storage, uint64_t number, uint64_t erased, 
         cake__suite_put("log", cake_key_slice(&keys[0]), cake__slice(value, sizeof value), 1),
         cake__suite_erase("log", cake_key_slice(&keys[1]))};
     const cake_meta_write_t meta = {cake__slice_str("last"), cake__slice(&number, sizeof number)};
-    return storage->ops->write(storage,
-                               &(cake_batch_t){0, writes + (number == 0), (number != 0) + (erased != 0), &meta, 1});
+    return storage->ops->write(storage, &(cake_batch_t){0, writes, erased != 0 ? 2 : 1, &meta, 1});
 }
 
 static void read_segments(const char *dir, cake__buf_t *all)
@@ -176,8 +175,15 @@ static void replace_snapshot(cake_storage_t *storage)
 {
     for (uint64_t number = 1; number <= 200; number++)
         assert_int_equal(write_row(storage, number, 0, number <= 110 ? SECRET : ""), 0);
-    for (uint64_t number = 110; number > 0; number--)
-        assert_int_equal(write_row(storage, 0, number, ""), 0);
+    for (uint64_t number = 110; number > 0;) {
+        cake_key_t keys[10];
+        cake_write_t writes[10];
+        for (size_t i = 0; i < CAKE_COUNT_OF(writes); i++) {
+            keys[i] = cake_key_u64(number--);
+            writes[i] = cake__suite_erase("log", cake_key_slice(&keys[i]));
+        }
+        assert_int_equal(storage->ops->write(storage, &(cake_batch_t){0, writes, CAKE_COUNT_OF(writes)}), 0);
+    }
 }
 
 static void a_purge_removes_the_rest_of_a_snapshot(void **state)

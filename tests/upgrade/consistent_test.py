@@ -5,11 +5,13 @@
 import hashlib
 import itertools
 import json
+import shutil
 import sys
 import threading
 
 from upgrade_test import DATACAKE, RELEASED, Node, command, main, replace, wait_for  # isort: skip
 from data_types_test import DAY_S, assert_same, checked, database, read_key
+from processes import PATIENCE_S
 from support.consistent import GROUP, REDIS, wait_for_voters
 
 CONSISTENT = (*REDIS, "--redis-db", "*=consistent")
@@ -144,6 +146,13 @@ def open_stored_data(cluster, storage):
     assert_same(read_everything(node.start(), marks), expected, "after a new snapshot")
     wait_for_voters([node])
 
+    node.stop()
+    assert [path.name for path in (node.dir / "data/wal").glob("lane-*")] == ["lane-000.sqlite"]
+    node.program = RELEASED
+    assert node.start(wait=False).process.wait(PATIENCE_S) != 0, "the released version opened the migrated files"
+    node.program = DATACAKE
+    assert_same(read_everything(node.start(), marks), expected, "after an attempt to downgrade")
+
 
 def test_log_and_snapshot_sqlite(cluster):
     open_stored_data(cluster, "sqlite")
@@ -239,12 +248,19 @@ def test_rolling_upgrade_under_writes(cluster):
     producers = [Producer(node) for node in nodes]
     for producer in producers:
         producer.start()
+
+    def stop_for_downgrade():
+        two.stop()
+        for name in ("wal", "snapshots"):
+            shutil.rmtree(two.dir / "data" / name)
+
     try:
         for turn, (node, end, program, leaders) in enumerate([
                 (one, one.stop, DATACAKE, [one, two]), (two, two.kill, DATACAKE, [three, two]),
-                (two, two.stop, RELEASED, [two]), (two, two.stop, DATACAKE, []),
+                (two, stop_for_downgrade, RELEASED, [two]), (two, two.stop, DATACAKE, []),
                 (three, three.stop, DATACAKE, [three])]):
             replace(producers[node.id - 1], program, end)
+            wait_for_voters(nodes)
             assert one.run("wait", "--safe-to-stop").status == 0
             for leader in leaders:
                 make_leader(leader)

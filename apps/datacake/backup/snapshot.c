@@ -1,6 +1,7 @@
 /* snapshot.c copies and checks the databases of a data directory, as snapshot.h describes. */
 #include "backup/snapshot.h"
 
+#include "backup/convert.h"
 #include "common/text.h"
 
 #include <errno.h>
@@ -150,6 +151,14 @@ static bool find_database(const draft_t *draft, const char *name, char path[BACK
     return access(path, F_OK) == 0 || errno != ENOENT;
 }
 
+/* Only the staging copy of a network backup has parts. */
+static int copy_files(const database_copy_t *copy)
+{
+    if (cake_segments_exist(copy->from))
+        return (copy->draft->parts != NULL ? convert_to_sqlite : cake_segments_copy)(copy->from, copy->to, &copy->log);
+    return (copy->is_sqlite ? cake_sqlite_copy : cake_lmdb_copy)(copy->from, copy->to, &copy->log);
+}
+
 /* Copies and checks the database in the subdirectory `name`. info may be NULL, and receives the counts otherwise. */
 static int copy_database(const draft_t *draft, const char *name, bool is_sqlite, bool is_optional, backup_info_t *info)
 {
@@ -159,9 +168,7 @@ static int copy_database(const draft_t *draft, const char *name, bool is_sqlite,
     int err = CAKE_EBUSY;
     for (unsigned attempt = 0; attempt < ATTEMPTS_MAX && err == CAKE_EBUSY; attempt++) {
         copy.detail[0] = 0;
-        err = cake_segments_exist(copy.from) ? cake_segments_copy(copy.from, copy.to, &copy.log)
-              : is_sqlite                    ? cake_sqlite_copy(copy.from, copy.to, &copy.log)
-                                             : cake_lmdb_copy(copy.from, copy.to, &copy.log);
+        err = copy_files(&copy);
     }
     if (err != 0)
         return err == CAKE_ENOTFOUND && is_optional ? 0 : report_failure(&copy, "copy", err);

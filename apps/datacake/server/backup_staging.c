@@ -16,7 +16,6 @@
 #include <datacake/backup.h>
 #include <datacake/lmdb.h>
 #include <datacake/redis.h>
-#include <datacake/segments.h>
 #include <datacake/sqlite.h>
 
 /* A snapshot is abandoned when less space than this is free, so that the node's own writes do not find a full disk. */
@@ -41,7 +40,6 @@ typedef struct {
     cake_storage_ops_t ops; /* This member is first, so that storage->ops leads back to the struct. */
     const cake_storage_ops_t *inner;
     const staging_t *staging;
-    unsigned part;
     bool is_lmdb;
     char dir[PARTS_PATH_MAX];
 } part_fetch_t;
@@ -69,9 +67,7 @@ static int open_part(const char *path, cake_storage_t **storage, void *arg)
     sqlite.cache_mib = 1;
     if (is_disk_low(fetch->dir))
         return CAKE_ENOSPC;
-    const int err = fetch->part == CAKE_BACKUP_GROUPS ? cake_segments_open(path, NULL, storage)
-                    : fetch->is_lmdb                  ? cake_lmdb_open(path, &lmdb, storage)
-                                                      : cake_sqlite_open(path, &sqlite, storage);
+    const int err = fetch->is_lmdb ? cake_lmdb_open(path, &lmdb, storage) : cake_sqlite_open(path, &sqlite, storage);
     if (err != 0)
         return err;
     fetch->inner = (*storage)->ops;
@@ -96,7 +92,7 @@ static void remove_part(const staging_t *staging, const char *name)
 
 int staging_fetch_part(const staging_t *staging, cake_node_t *node, unsigned part, bool is_lmdb)
 {
-    part_fetch_t fetch = {.staging = staging, .part = part, .is_lmdb = is_lmdb};
+    part_fetch_t fetch = {.staging = staging, .is_lmdb = is_lmdb};
     cake_backup_options_t options = CAKE_BACKUP_OPTIONS_INIT;
     find_part(staging, "", fetch.dir);
     options.dir = fetch.dir;
