@@ -1,5 +1,6 @@
 """Runs a consistent database or Valkey behind one interface, and measures its CPU time, memory, disk and stalls."""
 import argparse
+import concurrent.futures
 import contextlib
 import os
 import pathlib
@@ -88,8 +89,7 @@ class System:
 
     def ask(self, *words: object) -> Any:
         reply = self.client(self.leader())(*words)
-        if isinstance(reply, RuntimeError):
-            raise RuntimeError(f"{self.name} has replied to {words[0]}: {reply}")
+        assert not isinstance(reply, RuntimeError), f"{self.name} has replied to {words[0]}: {reply}"
         return reply
 
     def info(self, section: str) -> dict[str, str]:
@@ -254,23 +254,18 @@ def list_of(names: Sequence[str]) -> Callable[[str], list[str]]:
 @contextlib.contextmanager
 def repeating(step: Callable[[], object], pause_s: float) -> Iterator[None]:
     """Repeats the step on another thread while the block runs. An exception of the step is raised after the block."""
-    is_over, failures = threading.Event(), list[Exception]()
+    is_over = threading.Event()
 
     def repeat() -> None:
+        while not is_over.wait(pause_s):
+            step()
+    with concurrent.futures.ThreadPoolExecutor(1) as pool:
+        future = pool.submit(repeat)
         try:
-            while not is_over.wait(pause_s):
-                step()
-        except Exception as failure:
-            failures.append(failure)
-    thread = threading.Thread(target=repeat, daemon=True)
-    thread.start()
-    try:
-        yield
-    finally:
-        is_over.set()
-        thread.join(PATIENCE_S)
-    if failures:
-        raise failures[0]
+            yield
+        finally:
+            is_over.set()
+        future.result()
 
 
 class StallProbe:
@@ -300,7 +295,9 @@ class StallProbe:
         """A reading counts only if the reply is still missing after it, because this thread can be late too."""
         self.socket.sendall(b"PING\r\n")
         began_s = self.thread_cpu_s(self.loop)
+        deadline = time.monotonic() + PATIENCE_S
         while not self.has_reply(0.001):
+            assert time.monotonic() < deadline, f"the server has not replied to PING within {PATIENCE_S} s"
             now_s = self.thread_cpu_s(self.loop)
             if not self.has_reply(0):
                 self.longest_s = max(self.longest_s, now_s - began_s)

@@ -8,23 +8,15 @@ import math
 import pathlib
 import re
 import sys
-import textwrap
 
 PAGE = pathlib.Path(__file__).resolve().parents[2] / "docs/reference/benchmarks.md"
 CHART = PAGE.with_name("redis-cpu.svg")
 TITLES = {"merging": "Merging", "consistent": "Consistent", "merging-lmdb": "Merging, LMDB",
           "consistent-lmdb": "Consistent, LMDB"}
 COLORS = {"merging": "#0072b2", "consistent": "#e69f00"}
-LEVEL = dict.fromkeys(["HSET", "ZADD", "HGETALL", "LRANGE", "ZRANGE"], 1.0)
-UPDATES = ["INCR", "SADD", "LPUSH", "LPOP"]
-# The goals are CPU ratios, and apply to keys of 40 bytes.
-GOALS = {"merging": {"GET": 1.8, "MGET": 1.8, "SET": 1.4, "SET EX": 1.4} | LEVEL | dict.fromkeys(UPDATES, 0.8),
-         "consistent": {"GET": 1.3, "MGET": 1.3, "SET": 1.0, "SET EX": 1.0} | LEVEL | dict.fromkeys(UPDATES, 1.0)}
-# Each item has a description, and its goal in a merging database in bytes.
-ITEMS = {"string": ("String of 100 bytes", 190), "counter": ("Counter", None), "set member": ("Set member", 100),
-         "sorted set member": ("Sorted set member", None), "list item": ("List item", 110),
-         "hash": ("Hash with ten values of 20 bytes", 1200)}
-CONSISTENT_BYTES_GOAL = 1.5
+LATENCY_COMMANDS = ("GET", "SET", "INCR", "HSET", "LPUSH", "LRANGE")
+ITEMS = {"string": "String of 100 bytes", "counter": "Counter", "set member": "Set member",
+         "sorted set member": "Sorted set member", "list item": "List item", "hash": "Hash with ten values of 20 bytes"}
 
 Row = dict[str, dict[str, float]]
 Commands = dict[tuple[str, str], Row]  # The key is the command and the size of the collections.
@@ -43,35 +35,23 @@ def label(name: str, size: str) -> str:
     return f"`{name}`, {size}" if size else f"`{name}`"
 
 
-def with_goal(text: str, goal: str, is_met: bool) -> str:
-    return f"{text} (goal {goal}{'' if is_met else ', missed'})"
-
-
-def cpu_table(commands: Commands, goals: dict[str, dict[str, float]]) -> str:
-    rows = []
-    for (name, size), row in commands.items():
-        rows.append([label(name, size), f"{row['valkey']['cpu_us']:,.2f}"])
-        for system in TITLES:
-            ratio, goal = round(row[system]["ratio"], 2), goals.get(system, {}).get(name)
-            rows[-1].append(with_goal(f"{ratio:.2f}", str(goal), ratio >= goal) if goal else f"{ratio:.2f}")
-    return table(["Command", "Valkey: CPU, µs", *TITLES.values()], rows)
+def cpu_table(commands: Commands) -> str:
+    return table(["Command", "Valkey: CPU, µs", *TITLES.values()],
+                 [[label(*key), f"{row['valkey']['cpu_us']:,.2f}", *(f"{row[name]['ratio']:.2f}" for name in TITLES)]
+                  for key, row in commands.items()])
 
 
 def latency_table(commands: Commands) -> str:
     return table(["Command", "Valkey", *TITLES.values()],
                  [[label(*key), *(f"{row[system]['p50_us']:,.0f} / {row[system]['p99_us']:,.0f}"
-                                  for system in ["valkey", *TITLES])] for key, row in commands.items()])
+                                  for system in ["valkey", *TITLES])] for key, row in commands.items()
+                  if key[0] in LATENCY_COMMANDS and key[1] != "large"])
 
 
 def bytes_table(items: dict[str, Row]) -> str:
-    rows = []
-    for item, (title, goal) in ITEMS.items():
-        valkey, merging, consistent = (round(items[item][name]["bytes"]) for name in ["valkey", *COLORS])
-        limit = round(CONSISTENT_BYTES_GOAL * valkey)
-        rows.append([title, f"{valkey:,}",
-                     with_goal(f"{merging:,}", f"{goal:,}", merging <= goal) if goal else f"{merging:,}",
-                     with_goal(f"{consistent:,}", f"{limit:,}", consistent <= limit)])
-    return table(["Item", "Valkey", "Merging", "Consistent"], rows)
+    return table(["Item", "Valkey", "Merging"],
+                 [[title, *(f"{items[item][name]['bytes']:,.0f}" for name in ("valkey", "merging"))]
+                  for item, title in ITEMS.items()])
 
 
 def threads_table(commands: dict[str, Row]) -> str:
@@ -83,23 +63,6 @@ def threads_table(commands: dict[str, Row]) -> str:
                          f"{result['p99_us']:,.0f}", f"{result['cpu_us']:.1f}",
                          f"{result['cpu_us'] * result['loop_share']:.1f} ({result['loop_share']:.0%})"])
     return table(["Command", "System", "I/O threads", "Commands/s", "p99, µs", "CPU, µs", "Event loop, µs"], rows)
-
-
-def losses(commands: Commands, items: dict[str, Row]) -> str:
-    """Lists the worst result of each command and item for which Datacake loses."""
-    lines = []
-    for system in COLORS:
-        worst: dict[str, float] = {}
-        for (name, _), row in commands.items():
-            worst[name] = min(worst.get(name, math.inf), round(row[system]["ratio"], 2))
-        slower = [f"`{name}` ({ratio:.2f})" for name, ratio in worst.items() if ratio < 1]
-        sizes = {item: round(row[system]["bytes"] / row["valkey"]["bytes"], 1) for item, row in items.items()}
-        larger = [f"{item} ({times} times)" for item, times in sizes.items() if times > 1]
-        if slower:
-            lines.append(f"- **{TITLES[system]} databases use more CPU time** than Valkey for {', '.join(slower)}.")
-        if larger:
-            lines.append(f"- **{TITLES[system]} databases use more memory** than Valkey per {', '.join(larger)}.")
-    return "\n".join(textwrap.fill(line, 120, subsequent_indent="  ") for line in lines)
 
 
 def chart(commands: Commands) -> str:
@@ -134,9 +97,8 @@ def chart(commands: Commands) -> str:
 def main(path: pathlib.Path) -> None:
     results = json.loads(path.read_text(encoding="utf-8"))
     long_keys = with_keys_of(40, results["commands"])
-    blocks = {"losses": losses(long_keys, results["bytes"]),
-              "chart": f"![CPU ratios of Datacake to Valkey for each command]({CHART.name})",
-              "cpu-40": cpu_table(long_keys, GOALS), "cpu-16": cpu_table(with_keys_of(16, results["commands"]), {}),
+    blocks = {"chart": f"![CPU ratios of Datacake to Valkey for each command]({CHART.name})",
+              "cpu": cpu_table(long_keys),
               "latency": latency_table(long_keys), "bytes": bytes_table(results["bytes"]),
               "threads": threads_table(results["threads"])}
     page = re.sub(r"(<!-- results: (\S+) -->\n).*?(<!-- end of results -->)",
