@@ -26,7 +26,8 @@ static cake_storage_t *open_part(const char *dir, const char *part, int id)
 {
     char path[256];
     (void)snprintf(path, sizeof path, "%s/%s-%d", dir, part, id);
-    return open_storage("sqlite", path);
+    const bool is_of_groups = strcmp(part, "wal") == 0 || strcmp(part, "snapshots") == 0;
+    return is_of_groups ? open_group_storage("sqlite", path) : open_storage("sqlite", path);
 }
 
 static member_t start_member(const char *dir, const char *listen, int id, int count, const char *seed)

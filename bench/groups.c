@@ -124,8 +124,8 @@ static bench_node_t node_start(const char *kind, uint64_t snapshot_after_bytes, 
     started.node = start_node(kind, "registers", id, seed, &started.registers);
     const cake_groups_options_t options = {.size = sizeof options,
                                            .registers = started.registers,
-                                           .wal = open_storage(kind, "wal"),
-                                           .snapshots = open_storage(kind, "snapshots"),
+                                           .wal = open_group_storage(kind, "wal"),
+                                           .snapshots = open_group_storage(kind, "snapshots"),
                                            .machines = machines,
                                            .machine_count = 1,
                                            .snapshot_after_bytes = snapshot_after_bytes};

@@ -6,6 +6,7 @@
 
 #include <datacake/lmdb.h>
 #include <datacake/registers.h>
+#include <datacake/segments.h>
 #include <datacake/sqlite.h>
 
 #include "bench.h"
@@ -17,6 +18,15 @@ static inline cake_storage_t *open_storage(const char *kind, const char *dir)
     check(strcmp(kind, "memory") == 0 ? cake_memory_open(&storage)
           : strcmp(kind, "lmdb") == 0 ? cake_lmdb_open(dir, NULL, &storage)
                                       : cake_sqlite_open(dir, NULL, &storage),
+          "a storage");
+    return storage;
+}
+
+/* Opens the log or the snapshots of groups as the server does: in segment files, unless kind is "memory". */
+static inline cake_storage_t *open_group_storage(const char *kind, const char *dir)
+{
+    cake_storage_t *storage;
+    check(strcmp(kind, "memory") == 0 ? cake_memory_open(&storage) : cake_segments_open(dir, NULL, &storage),
           "a storage");
     return storage;
 }
