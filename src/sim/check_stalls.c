@@ -1,8 +1,8 @@
 /* check_stalls.c charges virtual time for the work of the consistent databases, and implements the checker "stalls".
  *
- * Work on an event loop keeps its host busy, so a long step delays heartbeats as on a real machine. A full budget always
- * takes the same time. When a run lowers the runner's budget, each operation is thus slower, and a hash of a thousand
- * fields stands for one of millions. Work on a worker thread is free.
+ * Work on an event loop keeps its host busy, so a long step delays heartbeats as on a real machine. A full budget
+ * always takes the same time. When a run lowers the runner's budget, each operation is thus slower, and a hash of a
+ * thousand fields stands for one of millions. Work on a worker thread is free.
  *
  * The leader's work is the runner's own count of operations, and a follower's work is the size of the effects. The
  * checker cannot see work that neither number includes; bench/scripts/bench-growth measures real stalls. */

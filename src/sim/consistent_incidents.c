@@ -1,5 +1,5 @@
-/* consistent_incidents.c stages incidents after the random faults of the workload (consistent.h). They need an otherwise
- * healthy cluster, because only then can the checker know what a node has sent, or what a rescue may lose. */
+/* consistent_incidents.c stages incidents after the random faults of the workload (consistent.h). They need an
+ * otherwise healthy cluster, because only then can the checker know what a node has sent or a rescue may lose. */
 #include "sim/consistent.h"
 
 #include "group/group.h"

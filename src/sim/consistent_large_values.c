@@ -1,5 +1,5 @@
-/* consistent_large_values.c stages the incident in which one client works on values that are large for the budget of the
- * event loop (consistent.h).
+/* consistent_large_values.c stages the incident in which one client works on values that are large for the budget of
+ * the event loop (consistent.h).
  *
  * The client has a database of its own, so it knows every reply in advance. The checker "stalls" watches the event
  * loops meanwhile, and the checker "datasets" compares the replicas after each batch of commands. */
@@ -241,7 +241,8 @@ static void rename_while_saving(scene_t *scene)
         add(scene, "+OK", "RENAME name%u name%u", round, round + 1);
         add(scene, ":1", "HDEL name%u %u", round + 1, round + 1);
         add(scene, "+OK", "RENAME key%u key%u", round + 1, round + 10);
-        add(scene, "", "BGSAVE SCHEDULE");
+        add(scene, "", "BGSAVE");
+        cake__put_text(&scene->expected, "+Background saving started\r\n");
         (void)run_batch(scene);
     }
     add_counted(scene, 2 * COMPACT_MAX - 3, "HLEN name3");
@@ -255,13 +256,16 @@ static void rename_while_saving(scene_t *scene)
 
 /* ---- The incident ------------------------------------------------------------------------------------------------ */
 
-static void lower_budgets(cake__consistent_run_t *run)
+/* BGSAVE requires a disk, and the simulated storage does not report itself as one. */
+static void prepare_runners(cake__consistent_run_t *run)
 {
     run->loop_budget = LOOP_BUDGET;
     run->keys_per_unit = KEYS_PER_UNIT;
     for (uint32_t i = 0; i < run->trial->node_count; i++) {
-        if (run->ports[i] != NULL)
-            cake__lower_budget(run, run->ports[i]->consistent.runner);
+        if (run->ports[i] == NULL)
+            continue;
+        cake__lower_budget(run, run->ports[i]->consistent.runner);
+        run->ports[i]->consistent.runner->is_durable = true;
     }
 }
 
@@ -272,7 +276,7 @@ void cake__use_large_values(cake__consistent_run_t *run)
     scene_t scene = {.run = run, .batch = {.commands.alloc = alloc, .replies.alloc = alloc}, .expected.alloc = alloc};
     scene.node = cake__draw_member(run->trial, CAKE__TRIAL_DRAW_WORKLOAD);
     cake__note(run->trial, "a client of node %u works on large values", scene.node->id);
-    lower_budgets(run);
+    prepare_runners(run);
     begin_batch(&scene);
     const uint32_t first = draw_below(&scene, CAKE_COUNT_OF(scenes));
     for (uint32_t i = first; i < first + 3 && !scene.is_over; i++) {
