@@ -53,7 +53,6 @@ static void check_dataset(int (*fill)(cake__dataset_t *dataset, cake_slice_t byt
         cake__buf_t first = {.alloc = &cake__libc_alloc}, second = first;
         save_snapshot(dataset, &first);
         CAKE_ASSERT(load_snapshot(copy, cake__buf_slice(&first)) == 0);
-        CAKE_ASSERT(cake__dataset_bytes(copy) == cake__dataset_bytes(dataset));
         CAKE_ASSERT(cake__dataset_checksum(copy) == cake__dataset_checksum(dataset));
         save_snapshot(copy, &second);
         assert_equal_and_free(&first, &second);

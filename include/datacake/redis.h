@@ -123,7 +123,7 @@ typedef struct cake_redis_options {
     /* This is the default of the Redis setting maxmemory for all consistent databases together. Default: no limit. */
     uint64_t max_memory_bytes;
     /* This is the default of maxmemory-policy: "noeviction", "allkeys-lru", "allkeys-random", "volatile-lru",
-     * "volatile-random" or "volatile-ttl". Default: "noeviction". */
+     * "volatile-random", "volatile-ttl", "allkeys-lfu" or "volatile-lfu". Default: "noeviction". */
     const char *max_memory_policy;
     /* This many I/O threads read and write the clients' sockets and do their TLS. Commands still run on the event loop.
      * The maximum is CAKE_REDIS_IO_THREADS_MAX. The simulator ignores this member. Default: 0, for no I/O threads. */

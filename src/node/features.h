@@ -36,6 +36,8 @@
  *   FEEDS             answers the records LISTEN and RECEIPT of the groups (group/feed.h, group/stream.c)
  *   CLIENTS           has unique client IDs, and serves CLIENT for other nodes (resp/server/query.h, redirect.h)
  *   USERS             stores and enforces the users of ACL SETUSER (resp/acl/replica.h)
+ *   RANGES            applies the effects that trim a collection or pad a string (types/dataset/effects.h), and repeats
+ *                     an ordered scan while the leader sorts the keys
  *   BOUNDS            repeats a call whose result the log has omitted (group/wire.h), and accepts larger entries */
 #define CAKE__FEATURES(X)                                                                                              \
     X(TELLS, 0, "versions")                                                                                            \
@@ -53,6 +55,7 @@
     X(FEEDS, 22, "feeds of effects, and receipts for large records")                                                   \
     X(CLIENTS, 28, "CLIENT commands across nodes")                                                                     \
     X(USERS, 29, "replicated users")                                                                                   \
+    X(RANGES, 30, "effects on ranges")                                                                                 \
     X(BOUNDS, 31, "logs without the replies of reads, and large strings")
 
 typedef enum cake__feature {

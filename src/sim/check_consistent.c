@@ -66,14 +66,16 @@ static uint32_t count_elements(const cake__object_t *object)
 {
     if (object == NULL)
         return 0;
-    return (uint32_t)(object->kind == CAKE__KEY_STRING ? object->string_len / CAKE__NUMBER_DIGITS
-                                                       : object->collection->by_name.count);
+    return (uint32_t)(object->kind == CAKE__KEY_STRING ? cake__object_string(object).len / CAKE__NUMBER_DIGITS
+                                                       : cake__object_members(object).count);
 }
 
 static cake_slice_t element_at(const cake__object_t *object, size_t index)
 {
-    if (object->kind != CAKE__KEY_STRING)
-        return cake__order_at(&object->collection->by_name, index).value;
+    if (object->kind != CAKE__KEY_STRING) {
+        const cake__order_t members = cake__object_members(object);
+        return cake__order_at(&members, index).value;
+    }
     return cake__slice((const char *)cake__object_string(object).data + index * CAKE__NUMBER_DIGITS,
                        CAKE__NUMBER_DIGITS);
 }
@@ -188,11 +190,12 @@ static void check_scripts_and_limits(cake__consistent_run_t *run, const cake__da
 {
     for (cake__order_walk_t walk = cake__order_from(&dataset->dbs[CAKE__DATASET_META]->by_name, 0, false);
          walk.left > 0;) {
-        const cake__object_t *record = cake__order_pointer(cake__order_next(&walk));
+        const cake__object_t *record = cake__dataset_find(dataset, CAKE__DATASET_META, cake__order_next(&walk)->name);
+        const cake_slice_t text = cake__object_string(record);
         if (!cake__slice_has_prefix(cake__object_key(record), cake__slice_str("script/loaded/")))
             continue;
         cake__demand_t *load = find_demand(
-            run, cake__slice(record->string + record->string_len - CAKE__NUMBER_DIGITS, CAKE__NUMBER_DIGITS));
+            run, cake__slice((const char *)text.data + text.len - CAKE__NUMBER_DIGITS, CAKE__NUMBER_DIGITS));
         if (cake__demand_require(run, 0, load != NULL, "is a stored script, but no client has loaded it"))
             load->is_found = true;
     }

@@ -20,28 +20,31 @@ static uint64_t add_to_hash(uint64_t hash, cake_slice_t bytes, uint64_t number)
     return cake__mix64(hash ^ cake__hash_bytes(bytes.data, bytes.len)) + number;
 }
 
-static uint64_t add_object(uint64_t hash, const cake__object_t *object)
+/* The form of a collection depends on its history, so neither its memory nor the sequence of its members counts. */
+static uint64_t hash_object(const cake__object_t *object)
 {
-    hash =
-        add_to_hash(cake__mix64(hash + object->kind) + object->version, cake__object_key(object), object->expires_ms);
+    uint64_t hash =
+        add_to_hash(cake__mix64(object->kind) + object->version, cake__object_key(object), cake__object_expiry(object));
     if (object->kind == CAKE__KEY_STRING)
         return add_to_hash(hash, cake__object_string(object), 0);
-    for (cake__order_walk_t walk = cake__order_from(&object->collection->by_name, 0, false); walk.left > 0;) {
+    for (cake__order_walk_t walk = cake__object_walk(object); walk.left > 0;) {
         const cake__scored_t *member = cake__order_next(&walk);
-        hash = add_to_hash(hash, member->value, add_to_hash(0, member->name, member->expires_ms));
+        hash += cake__mix64(add_to_hash(add_to_hash(0, member->name, member->expires_ms), member->value, 0));
     }
     return hash;
 }
 
 static dataset_summary_t summarize_dataset(const cake__dataset_t *dataset)
 {
-    dataset_summary_t summary = {.hash = cake__mix64(dataset->version) + cake__dataset_bytes(dataset)};
+    dataset_summary_t summary = {.hash = cake__mix64(dataset->version)};
     for (unsigned db = 0; db < CAKE__DATASET_DBS; db++) {
-        summary.hash = cake__mix64(summary.hash) + dataset->dbs[db]->by_due.count;
-        for (cake__order_walk_t keys = cake__order_from(&dataset->dbs[db]->by_name, 0, false); keys.left > 0;) {
-            const cake__object_t *object = cake__order_pointer(cake__order_next(&keys));
-            summary.hash = add_object(summary.hash, object);
-            summary.volatile_bytes += object->expires_ms != 0 ? cake__object_bytes(object) : 0;
+        const cake__database_t *database = dataset->dbs[db];
+        cake__key_walk_t keys = cake__key_table_walk(&database->objects, 0, CAKE__HASH_END);
+        summary.hash =
+            cake__mix64(cake__mix64(summary.hash) + database->by_expiry.count) + database->by_field_expiry.count;
+        for (const cake__object_t *object; (object = cake__key_table_next(&keys)) != NULL;) {
+            summary.hash += cake__mix64(hash_object(object));
+            summary.volatile_bytes += cake__object_expiry(object) != 0 ? cake__object_bytes(object) : 0;
         }
     }
     return summary;

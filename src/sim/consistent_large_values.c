@@ -11,13 +11,17 @@
 #include <stdarg.h>
 #include <stdio.h>
 
-#define LOOP_BUDGET   16u
-#define KEYS_PER_UNIT 8u
-#define LARGE_MIN     400u /* Deleting so many elements in one step is a stall. */
-#define COMPACT_MAX   128u /* A larger hash or set changes its representation. */
-#define STRING_MAX    4096u
-#define LINE_BYTES    512u
-#define QUOTED_MAX    60u
+#define LOOP_BUDGET    16u
+#define KEYS_PER_UNIT  8u
+#define LARGE_MIN      400u /* Deleting so many elements in one step is a stall. */
+#define COMPACT_MAX    128u /* A larger hash or set changes its representation. */
+#define STRING_MAX     4096u
+#define LINE_BYTES     512u
+#define TTL_MS         300u
+#define LASTING_KEYS   40u
+#define SCAN_COUNT     20u
+#define SCAN_CALLS_MAX 150u
+#define QUOTED_MAX     60u
 
 typedef struct scene {
     cake__consistent_run_t *run;
@@ -134,6 +138,26 @@ static cake_slice_t run_batch(scene_t *scene)
 static uint32_t draw_large(const scene_t *scene)
 {
     return LARGE_MIN + draw_below(scene, draw_below(scene, 8) == 0 ? 7 * LARGE_MIN : LARGE_MIN / 2);
+}
+
+/* The clock stands still during a script, so all items expire together. The client either reads them right after that,
+ * or leaves them to the leader's upkeep. */
+static void expire_together(scene_t *scene)
+{
+    const unsigned count = draw_large(scene);
+    const bool are_fields = draw_below(scene, 3) != 0;
+    add(scene, ":1", "HSET hash lasting 1");
+    if (are_fields)
+        add(scene, "$-1",
+            "EVAL for\ti=1,%u\tdo\tredis.call('HSET','hash',i,i);redis.call('HPEXPIRE','hash',%u,'FIELDS',1,i)\tend 0",
+            count, TTL_MS);
+    else
+        add(scene, "$-1", "EVAL for\ti=1,%u\tdo\tredis.call('SET',i,i,'PX',%u)\tend 0", count, TTL_MS);
+    (void)run_batch(scene);
+    cake__world_run_for(scene->run->trial->world, (TTL_MS + 10 + draw_below(scene, 2) * 1500) * CAKE_NS_PER_MS);
+    add(scene, "*2 $7 lasting $1 1", "HGETALL hash");
+    add(scene, "*1 $4 hash", "KEYS *");
+    add(scene, ":1", "DBSIZE");
 }
 
 /* Each collection keeps its elements from `first` on. */
@@ -254,6 +278,52 @@ static void rename_while_saving(scene_t *scene)
     }
 }
 
+/* Marks the lasting keys of a reply to SCAN, and copies its cursor. Returns false if the reply is an error. */
+static bool read_page(cake_slice_t reply, char cursor[32], uint64_t *found)
+{
+    cake__answer_t answer, keys;
+    if (!cake__answer_next(&reply, &answer) || answer.kind != '*' || !cake__answer_next(&reply, &answer) ||
+        !cake__answer_next(&reply, &keys))
+        return false;
+    snprintf(cursor, 32, "%.*s", (int)answer.text.len, (const char *)answer.text.data);
+    for (int64_t i = 0; i < keys.number && cake__answer_next(&reply, &answer); i++) {
+        if (answer.number > 0 && answer.number <= LASTING_KEYS)
+            *found |= UINT64_C(1) << (answer.number - 1);
+    }
+    return true;
+}
+
+/* Between two calls, the client adds more keys than a call returns, with names that sort after all earlier names. The
+ * database grows at first, and then keeps its size. */
+static void scan_under_writes(scene_t *scene)
+{
+    const uint32_t added = SCAN_COUNT + 4;
+    char cursor[32] = "0";
+    uint64_t found = 0;
+    add_loop(scene, 1, LASTING_KEYS, "'SET',i,i");
+    for (uint32_t call = 0; call < SCAN_CALLS_MAX; call++) {
+        add_loop(scene, call * added, (call + 1) * added - 1, "'SET','new'..(100000+i),i");
+        if (call >= 4)
+            add_loop(scene, (call - 4) * added, (call - 3) * added - 1, "'DEL','new'..(100000+i)");
+        add(scene, "", "SCAN %s COUNT %u", cursor, SCAN_COUNT);
+        const bool may_fail = !cake__has_recovered(scene->run);
+        const cake_slice_t reply = run_batch(scene);
+        if (!scene->is_over && !read_page(reply, cursor, &found)) {
+            scene->is_over = true;
+            if (!may_fail)
+                cake__violation(scene->run->trial, "consistent", "SCAN has failed long after the faults");
+        }
+        if (scene->is_over)
+            return;
+        if (strcmp(cursor, "0") != 0)
+            continue;
+        if (found != (UINT64_C(1) << LASTING_KEYS) - 1)
+            cake__violation(scene->run->trial, "consistent", "SCAN has missed a key that existed all the time");
+        return;
+    }
+    cake__violation(scene->run->trial, "consistent", "SCAN has not ended after %u calls", SCAN_CALLS_MAX);
+}
+
 /* ---- The incident ------------------------------------------------------------------------------------------------ */
 
 /* BGSAVE requires a disk, and the simulated storage does not report itself as one. */
@@ -271,7 +341,8 @@ static void prepare_runners(cake__consistent_run_t *run)
 
 void cake__use_large_values(cake__consistent_run_t *run)
 {
-    static void (*const scenes[])(scene_t *) = {trim_collection, patch_string, grow_and_shrink, rename_while_saving};
+    static void (*const scenes[])(scene_t *) = {expire_together, trim_collection,     patch_string,
+                                                grow_and_shrink, rename_while_saving, scan_under_writes};
     const cake_alloc_t *alloc = &cake__libc_alloc;
     scene_t scene = {.run = run, .batch = {.commands.alloc = alloc, .replies.alloc = alloc}, .expected.alloc = alloc};
     scene.node = cake__draw_member(run->trial, CAKE__TRIAL_DRAW_WORKLOAD);

@@ -294,7 +294,7 @@ static void check_run(void *run, cake_sim_t *sim)
 /* With the real limits, only megabytes of data would move a command to a worker, or fill a log entry. */
 static void draw_limits(cake__consistent_run_t *run)
 {
-    static const char *const policies[] = {"volatile-lru", "volatile-random", "volatile-ttl"};
+    static const char *const policies[] = {"volatile-lru", "volatile-random", "volatile-ttl", "volatile-lfu"};
     const uint32_t evicting_kinds = 1u << CAKE__DEMAND_FILL_CACHE | 1u << CAKE__DEMAND_LIMIT_MEMORY;
     if (draw_below(run, 4) != 0) {
         run->loop_budget = 16u << draw_below(run, 4);

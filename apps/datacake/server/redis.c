@@ -106,8 +106,8 @@ static int read_dbs(const args_t *args, redis_flags_t *out)
 static int read_consistent_flags(const args_t *args, redis_flags_t *out)
 {
     static const char *const flags[] = {"redis-replicas", "redis-maxmemory", "redis-maxmemory-policy"};
-    static const char *const policies[] = {"noeviction",     "allkeys-lru",     "volatile-lru",
-                                           "allkeys-random", "volatile-random", "volatile-ttl"};
+    static const char *const policies[] = {"noeviction",      "allkeys-lru",  "volatile-lru", "allkeys-random",
+                                           "volatile-random", "volatile-ttl", "allkeys-lfu",  "volatile-lfu"};
     for (size_t i = 0; i < sizeof(flags) / sizeof(flags[0]) && out->consistent_dbs == 0; i++)
         if (args_has(args, flags[i]))
             return fail(args, EXIT_USAGE, "--%s requires a consistent database, such as --redis-db 0=consistent",
@@ -124,7 +124,7 @@ static int read_consistent_flags(const args_t *args, redis_flags_t *out)
     if (policy != NULL && out->max_memory_policy == NULL)
         return fail(args, EXIT_USAGE,
                     "--redis-maxmemory-policy must be noeviction, allkeys-lru, volatile-lru, allkeys-random, "
-                    "volatile-random or volatile-ttl, not \"%s\"",
+                    "volatile-random, volatile-ttl, allkeys-lfu or volatile-lfu, not \"%s\"",
                     policy);
     return args_number(args, "redis-replicas", 1, CAKE_GROUP_REPLICAS_MAX, &out->replicas);
 }

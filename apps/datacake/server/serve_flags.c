@@ -33,7 +33,8 @@ const flag_t serve_flags[] = {
     {"redis-maxmemory", "SIZE",
      "The maximum memory of all consistent databases together, in MiB or with a unit such as 4gb. Default: no limit."},
     {"redis-maxmemory-policy", "POLICY",
-     "noeviction, allkeys-lru, volatile-lru, allkeys-random, volatile-random or volatile-ttl. Selects the keys that "
+     "noeviction, allkeys-lru, volatile-lru, allkeys-lfu, volatile-lfu, allkeys-random, volatile-random or "
+     "volatile-ttl. Selects the keys that "
      "are evicted from consistent databases at --redis-maxmemory. With noeviction, writes fail. Default: noeviction."},
     {"redis-strong", "PREFIX",
      "Makes the Redis keys that start with PREFIX strong (linearizable) in every database. Repeatable."},

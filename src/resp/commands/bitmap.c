@@ -2,9 +2,11 @@
  * end of the string read as 0. */
 #include "resp/commands/args.h"
 #include "resp/commands/string.h"
+#include "types/engine/direct.h"
 
 #define BITS_MAX     ((int64_t)4 << 30)
 #define COMBINED_MAX (256u << 20) /* BITOP limits the length of its result times the number of its sources. */
+#define SEARCH_STEPS 1024u        /* BITPOS charges its budget after every so many steps. */
 
 /* Reads at most 64 bits. */
 static uint64_t get_bits(cake_slice_t text, uint64_t at, unsigned count)
@@ -50,34 +52,97 @@ static void run_getbit(cake__resp_call_t *call)
         cake__visit_string(call, reply_bit, &query);
 }
 
-/* Frees the text. The modes that merge also write an unchanged text, so that it wins over a concurrent write. */
-static void write_bits(cake__resp_call_t *call, const cake__string_t *old, uint8_t *text, size_t len)
+/* ---- Writing ----------------------------------------------------------------------------------------------------- */
+
+/* A writer changes the string in argument 1. A dataset receives each change, and the store receives the whole string. */
+typedef struct {
+    cake__resp_call_t *call;
+    cake__string_t old;
+    cake_slice_t text; /* These are the current bytes. */
+    uint8_t *copy;     /* The store's string changes in this copy. */
+    bool has_changed;
+} bit_writer_t;
+
+static void write_to_dataset(bit_writer_t *writer, uint64_t at, cake_slice_t bytes)
 {
-    const bool is_same = cake__slice_equal(old->text, cake__slice(text, len));
-    if (is_same && !call->db.has_dataset)
-        cake__string_set(call->txn, call->argv[1], old->text, old->expires_ms);
-    else if (!is_same)
-        cake__write_string(call, call->argv[1], cake__slice(text, len), old->expires_ms, "setbit");
-    cake__free(call->txn->alloc, text);
+    cake__resp_call_t *call = writer->call;
+    if (!writer->has_changed)
+        cake__notify_new(call, call->argv[1]);
+    writer->has_changed = true;
+    cake__direct_write_at(call->txn, call->argv[1], at, bytes);
+    cake__dataset_end_command(call->txn->direct->dataset); /* BITFIELD may replace a short string many times. */
+    cake__string_get(call->txn, call->argv[1], &writer->old);
+    writer->text = writer->old.text;
+}
+
+/* Makes the string at least this long. Returns false after an error. */
+static bool open_writer(bit_writer_t *writer, size_t needed)
+{
+    const size_t len = (size_t)cake__max_u64(needed, writer->text.len);
+    if (!writer->call->db.has_dataset) {
+        writer->copy = cake__copy_string(writer->call, writer->text, len);
+        writer->text = cake__slice(writer->copy, len);
+        return writer->copy != NULL;
+    }
+    if (!cake__check_string_length(writer->call, len))
+        return false;
+    if (len > writer->text.len)
+        write_to_dataset(writer, len - 1, cake__slice("", 1));
+    return writer->call->txn->err == 0;
+}
+
+static void write_bits(bit_writer_t *writer, uint64_t at, unsigned count, uint64_t bits)
+{
+    uint8_t bytes[sizeof bits + 1];
+    const size_t first = (size_t)(at / 8), len = (size_t)((at + count + 7) / 8) - first;
+    if (writer->copy != NULL) {
+        set_bits(writer->copy, at, count, bits);
+        return;
+    }
+    if (writer->call->txn->err != 0)
+        return;
+    const uint8_t *current = (const uint8_t *)writer->text.data + first;
+    memcpy(bytes, current, len);
+    set_bits(bytes, at % 8, count, bits);
+    if (memcmp(bytes, current, len) != 0)
+        write_to_dataset(writer, first, cake__slice(bytes, len));
+}
+
+/* The modes that merge also write an unchanged text, so that it wins over a concurrent write. */
+static void close_writer(const bit_writer_t *writer)
+{
+    cake__resp_call_t *call = writer->call;
+    if (writer->has_changed)
+        cake__notify_change(call, CAKE__KEY_STRING, "setbit", call->argv[1]);
+    else if (writer->copy != NULL && cake__slice_equal(writer->old.text, writer->text))
+        cake__string_set(call->txn, call->argv[1], writer->old.text, writer->old.expires_ms);
+    else if (writer->copy != NULL)
+        cake__write_string(call, call->argv[1], writer->text, writer->old.expires_ms, "setbit");
+    cake__free(call->txn->alloc, writer->copy);
+}
+
+/* Returns false after an error reply. */
+static bool read_bits(cake__resp_call_t *call, bit_writer_t *out)
+{
+    *out = (bit_writer_t){.call = call};
+    const bool is_string = cake__read_string(call, call->argv[1], &out->old);
+    out->text = out->old.text;
+    return is_string;
 }
 
 static void run_setbit(cake__resp_call_t *call)
 {
     static const char *const bits[] = {"0", "1", NULL};
     int bit = cake__arg_index(call->argv[3], bits);
-    cake__string_t string;
+    bit_writer_t writer;
     int64_t at;
     if (!parse_offset(call, call->argv[2], 0, &at) ||
-        (bit < 0 && !cake__reject(call, "ERR bit is not an integer or out of range")) ||
-        !cake__read_string(call, call->argv[1], &string))
+        (bit < 0 && !cake__reject(call, "ERR bit is not an integer or out of range")) || !read_bits(call, &writer) ||
+        !open_writer(&writer, (size_t)at / 8 + 1))
         return;
-    size_t len = (size_t)cake__max_u64(string.text.len, (uint64_t)at / 8 + 1);
-    uint8_t *text = cake__copy_string(call, string.text, len);
-    if (text == NULL)
-        return;
-    cake__reply_integer(&call->reply, (int64_t)get_bits(string.text, (uint64_t)at, 1));
-    set_bits(text, (uint64_t)at, 1, (uint64_t)bit);
-    write_bits(call, &string, text, len);
+    cake__reply_integer(&call->reply, (int64_t)get_bits(writer.text, (uint64_t)at, 1));
+    write_bits(&writer, (uint64_t)at, 1, (uint64_t)bit);
+    close_writer(&writer);
 }
 
 /* ---- Ranges ------------------------------------------------------------------------------------------------------ */
@@ -116,7 +181,7 @@ static void run_bitcount(cake__resp_call_t *call)
     cake__span_t span;
     int64_t count = 0;
     uint64_t word;
-    if (!parse_range(call, 2, false, &string, &span))
+    if (!parse_range(call, 2, false, &string, &span) || !cake__spend_on_bytes(call, span.count / 8))
         return;
     for (size_t at = span.first, end = at + span.count; at < end;) {
         bool is_whole = load_word(string.text, at, end, &word);
@@ -137,8 +202,11 @@ static void run_bitpos(cake__resp_call_t *call)
         !parse_range(call, 3, true, &string, &span))
         return;
     size_t at = span.first, end = at + span.count;
-    while (at < end && get_bits(string.text, at, 1) != (uint64_t)bit)
+    for (size_t steps = 1; at < end && get_bits(string.text, at, 1) != (uint64_t)bit; steps++) {
+        if (steps % SEARCH_STEPS == 0 && !cake__spend_on_bytes(call, SEARCH_STEPS * sizeof word))
+            return;
         at += load_word(string.text, at, end, &word) && word == (uint64_t)bit - 1 ? 64 : 1;
+    }
     /* Without an end, the search continues past the string. */
     bool is_after_end = bit == 0 && (!string.exists || (call->argc < 5 && span.count > 0));
     cake__reply_integer(&call->reply, at < end || is_after_end ? (int64_t)at : -1);
@@ -179,7 +247,8 @@ static void run_bitop(cake__resp_call_t *call)
             !cake__reject(call, "ERR the input of BITOP is too large: the limit is 256 MiB"))
             return;
     }
-    uint8_t *text = cake__copy_string(call, cake__slice("", 0), len);
+    uint8_t *text =
+        cake__spend_on_bytes(call, len * (call->argc - 3)) ? cake__copy_string(call, cake__slice("", 0), len) : NULL;
     if (text == NULL)
         return;
     for (size_t i = 3; i < call->argc; i++) {
@@ -253,7 +322,7 @@ static int64_t get_field(cake_slice_t text, const field_t *field)
 }
 
 /* Returns false if the result does not fit and the overflow mode is FAIL. */
-static bool change_field(uint8_t *text, const field_t *field, int64_t old)
+static bool change_field(bit_writer_t *writer, const field_t *field, int64_t old)
 {
     int64_t maximum = (int64_t)((UINT64_C(1) << (field->width - field->is_signed)) - 1);
     int64_t minimum = field->is_signed ? -maximum - 1 : 0, sum;
@@ -264,28 +333,27 @@ static bool change_field(uint8_t *text, const field_t *field, int64_t old)
     if (is_beyond && field->overflow == FAIL)
         return false;
     sum = !is_beyond || field->overflow == WRAP ? sum : is_low ? minimum : maximum;
-    set_bits(text, (uint64_t)field->at, field->width, (uint64_t)sum);
+    write_bits(writer, (uint64_t)field->at, field->width, (uint64_t)sum);
     return true;
 }
 
-/* `changed` points to the bytes of `text`, or is NULL if no operation writes. */
-static void reply_fields(cake__resp_call_t *call, cake_slice_t text, uint8_t *changed)
+static void reply_fields(cake__resp_call_t *call, bit_writer_t *writer)
 {
     field_t field = {0};
     for (size_t i = 2; i < call->argc && parse_field(call, &i, &field);) {
         if (field.opcode == OVERFLOW)
             continue;
-        int64_t old = get_field(text, &field);
-        if (field.opcode != GET && changed != NULL && !change_field(changed, &field, old))
+        int64_t old = get_field(writer->text, &field);
+        if (field.opcode != GET && !change_field(writer, &field, old))
             cake__reply_null(&call->reply);
         else
-            cake__reply_integer(&call->reply, field.opcode == INCRBY ? get_field(text, &field) : old);
+            cake__reply_integer(&call->reply, field.opcode == INCRBY ? get_field(writer->text, &field) : old);
     }
 }
 
 static void run_bitfield(cake__resp_call_t *call)
 {
-    cake__string_t string;
+    bit_writer_t writer;
     field_t field = {0};
     size_t count = 0, needed = 0; /* The writes need this many bytes. */
     for (size_t i = 2; i < call->argc; count += field.opcode != OVERFLOW) {
@@ -294,16 +362,11 @@ static void run_bitfield(cake__resp_call_t *call)
         if (field.opcode == SET || field.opcode == INCRBY)
             needed = (size_t)cake__max_u64(needed, ((uint64_t)field.at + field.width + 7) / 8);
     }
-    if (!cake__read_string(call, call->argv[1], &string))
-        return;
-    size_t len = (size_t)cake__max_u64(needed, string.text.len);
-    uint8_t *text = needed > 0 ? cake__copy_string(call, string.text, len) : NULL;
-    if (needed > 0 && text == NULL)
+    if (!read_bits(call, &writer) || (needed > 0 && !open_writer(&writer, needed)))
         return;
     cake__reply_array(&call->reply, count);
-    reply_fields(call, text != NULL ? cake__slice(text, len) : string.text, text);
-    if (text != NULL)
-        write_bits(call, &string, text, len);
+    reply_fields(call, &writer);
+    close_writer(&writer);
 }
 
 /* ---- Rows -------------------------------------------------------------------------------------------------------- */

@@ -9,6 +9,7 @@ typedef struct {
     cake__list_t link;
     uint64_t number, before; /* `before` is the previous cursor of the scan, which a client may send again. */
     uint64_t since_ms;
+    uint64_t left;
     size_t len;
     uint8_t after[];
 } saved_cursor_t;
@@ -51,6 +52,7 @@ cake__scan_state_t cake__cursors_find(const cake__cursors_t *cursors, uint64_t n
         return (cake__scan_state_t){.since_ms = now_ms, .restarts = restarts};
     memcpy(out->after, saved->after, saved->len);
     out->len = saved->len;
+    out->left = saved->left;
     return (cake__scan_state_t){.number = number, .since_ms = saved->since_ms, .restarts = restarts};
 }
 
@@ -73,7 +75,8 @@ uint64_t cake__cursors_keep(cake__cursors_t *cursors, cake__txn_t *txn, const ca
         cake__txn_fail(txn, CAKE_ENOMEM);
         return 0;
     }
-    *saved = (saved_cursor_t){.number = number, .before = from->number, .since_ms = from->since_ms, .len = cursor->len};
+    *saved = (saved_cursor_t){
+        .number = number, .before = from->number, .since_ms = from->since_ms, .left = cursor->left, .len = cursor->len};
     memcpy(saved->after, cursor->after, cursor->len);
     cake__list_init(&saved->link);
     cake__list_push_back(&cursors->all, &saved->link);

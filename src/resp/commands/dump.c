@@ -28,7 +28,7 @@ void cake__dump_string(cake__resp_call_t *call, const cake__object_t *object, ca
 
 void cake__dump_items(cake__resp_call_t *call, const cake__object_t *object, cake_rdb_visit_fn visit, void *arg)
 {
-    cake__order_walk_t walk = cake__order_from(&object->collection->by_name, 0, false);
+    cake__order_walk_t walk = cake__object_walk(object);
     for (int err = 0; walk.left > 0 && err == 0;) {
         const cake__scored_t *member = cake__order_next(&walk);
         cake_rdb_element_t item = {.name = member->name, .value = member->value, .expires_ms = member->expires_ms};
@@ -143,7 +143,7 @@ static void put_new_member(restoration_t *restoration, cake__effect_t put)
         cake__direct_check_size(restoration->txn, put.value.len, 0);
     cake__direct_change(restoration->txn, put);
     const cake__object_t *object = cake__direct_peek(restoration->txn, restoration->key);
-    if (object != NULL && object->collection->by_name.count != ++restoration->member_count)
+    if (object != NULL && cake__object_members(object).count != ++restoration->member_count)
         cake__txn_refuse(restoration->txn, "Bad data format: two members or fields have the same name");
 }
 

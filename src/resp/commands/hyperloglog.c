@@ -148,14 +148,22 @@ static bool read_sources(cake__resp_call_t *call, size_t first, cake__hll_t *hll
     return true;
 }
 
+/* Most of a HyperLogLog stays as it was, so a dataset logs only the difference. */
+static void write_string(cake__resp_call_t *call, cake_slice_t string, uint64_t expires_ms)
+{
+    if (call->db.has_dataset)
+        cake__direct_revise_string(call->txn, call->argv[1], string);
+    else
+        cake__string_set(call->txn, call->argv[1], string, expires_ms);
+}
+
 /* Returns whether the key has changed. */
 static bool write_target(cake__resp_call_t *call, const hll_key_t *stored, cake__hll_t *hll)
 {
     uint8_t string[CAKE__HLL_STRING_MAX];
     cake__notify_new(call, call->argv[1]);
     if (call->db.orders_writes)
-        cake__string_set(call->txn, call->argv[1], cake__slice(string, cake__hll_encode(hll, string)),
-                         stored->expires_ms);
+        write_string(call, cake__slice(string, cake__hll_encode(hll, string)), stored->expires_ms);
     else if (!write_set(call, stored, hll))
         return false;
     cake__notify_change(call, CAKE__KEY_STRING, "pfadd", call->argv[1]);
@@ -174,8 +182,10 @@ static bool add_to_dense_string(cake__resp_call_t *call)
     memcpy(copy, string.text.data, sizeof copy);
     for (size_t i = 2; i < call->argc; i++)
         has_changed |= cake__hll_add_dense(copy, call->argv[i]);
-    if (has_changed)
-        cake__write_string(call, call->argv[1], cake__slice(copy, sizeof copy), string.expires_ms, "pfadd");
+    if (has_changed) {
+        write_string(call, cake__slice(copy, sizeof copy), string.expires_ms);
+        cake__notify_change(call, CAKE__KEY_STRING, "pfadd", call->argv[1]);
+    }
     cake__reply_integer(&call->reply, has_changed);
     return true;
 }

@@ -10,6 +10,7 @@
 #define MOVED_MAX    32000u /* The store writes and deletes each element of a renamed key in one batch. */
 #define RECORD_BYTES 200u   /* A record needs about this much memory besides its key and value. */
 #define SAMPLES      5
+#define EXPIRED_MAX  1000u /* DBSIZE deletes at most this many expired keys, and subtracts the others. */
 #define SAMPLE_BYTES (128u << 20)
 #define EMBEDDED_MAX 44u /* Redis calls a string of at most this many bytes "embstr". */
 #define OBJECT_USAGE "OBJECT ENCODING|REFCOUNT|IDLETIME|FREQ <key>"
@@ -35,7 +36,7 @@ static void run_touch(cake__resp_call_t *call)
     for (size_t i = 1; i < call->argc && call->db.has_dataset; i++) {
         cake__object_t *object = cake__direct_peek(call->txn, call->argv[i]);
         if (object != NULL)
-            object->used_ms = call->txn->now_ms; /* CLIENT NO-TOUCH does not apply to this command. */
+            cake__direct_touch(call->txn, object); /* CLIENT NO-TOUCH does not apply to this command. */
     }
     run_exists(call);
 }
@@ -127,28 +128,32 @@ static unsigned switch_db(cake__resp_call_t *call, unsigned db)
     return previous;
 }
 
-static void set_used(cake__txn_t *txn, cake_slice_t key, uint64_t used_ms)
+/* The eviction policy decides which of the two numbers is kept. */
+static void set_usage(cake__txn_t *txn, cake_slice_t key, uint64_t idle_s, unsigned frequency)
 {
     cake__object_t *object = cake__direct_peek(txn, key);
-    if (object != NULL)
-        object->used_ms = used_ms;
+    if (object != NULL && txn->direct->counts_uses)
+        cake__usage_set_frequency(object, frequency, txn->now_ms);
+    else if (object != NULL)
+        cake__usage_set_time(object, txn->now_ms - 1000 * cake__min_u64(idle_s, CAKE__USAGE_MAX - 1));
 }
 
 /* A copy is logged member by member, because followers estimate the work of a log entry from its size. */
 static void copy_value(cake__txn_t *txn, const cake__object_t *source, cake_slice_t key)
 {
+    const uint64_t expires_ms = cake__object_expiry(source);
     if (source->kind == CAKE__KEY_STRING) {
-        cake__direct_set_string(txn, key, cake__object_string(source), source->expires_ms);
+        cake__direct_set_string(txn, key, cake__object_string(source), expires_ms);
         return;
     }
-    cake__order_walk_t walk = cake__order_from(&source->collection->by_name, 0, false);
+    cake__order_walk_t walk = cake__object_walk(source);
     while (txn->err == 0 && walk.left > 0) {
         cake__effect_t put = cake__member_effect(cake__order_next(&walk), source->kind);
         put.key = key;
         cake__direct_change(txn, put);
     }
-    if (source->expires_ms != 0)
-        cake__direct_expire(txn, key, source->expires_ms);
+    if (expires_ms != 0)
+        cake__direct_expire(txn, key, expires_ms);
 }
 
 /* Transfers the key in argument 1, with its TTL. Returns false if the source is missing, or if the destination exists
@@ -159,6 +164,8 @@ static bool transfer_key(cake__resp_call_t *call, const transfer_t *transfer)
     const cake__object_t *source = cake__direct_find(txn, call->argv[1]);
     if (source == NULL)
         return false;
+    const unsigned frequency =
+        transfer->from_event == NULL ? CAKE__LFU_INITIAL : cake__usage_frequency(source, txn->now_ms);
     const unsigned source_db = switch_db(call, transfer->db);
     const bool is_free = transfer->replaces || cake__direct_peek(txn, transfer->key) == NULL;
     if (is_free) {
@@ -169,7 +176,7 @@ static bool transfer_key(cake__resp_call_t *call, const transfer_t *transfer)
         else
             cake__direct_change(txn, (cake__effect_t){CAKE__EFFECT_RENAME, .key = transfer->key, .name = call->argv[1],
                                                       .other_db = source_db});
-        set_used(txn, transfer->key, txn->now_ms);
+        set_usage(txn, transfer->key, 0, frequency);
         (void)switch_db(call, source_db);
         if (transfer->from_event != NULL)
             cake__notify_change(call, CAKE__KEY_NONE, transfer->from_event, call->argv[1]);
@@ -258,6 +265,7 @@ typedef struct {
     bool replaces;
     bool is_absolute;
     int64_t idle_s;
+    int64_t frequency;
     int64_t expires_ms; /* The value 0 means that the key gets no TTL. */
 } restore_options_t;
 
@@ -278,7 +286,6 @@ static void run_dump(cake__resp_call_t *call)
     cake__buf_free(&dump);
 }
 
-/* FREQ is accepted and ignored, because eviction does not count how often a key is used. */
 static bool parse_restore_options(cake__resp_call_t *call, restore_options_t *out)
 {
     bool has_usage = false;
@@ -297,7 +304,7 @@ static bool parse_restore_options(cake__resp_call_t *call, restore_options_t *ou
             return cake__reject(call, is_idle ? "ERR Invalid IDLETIME value, must be >= 0"
                                               : "ERR Invalid FREQ value, must be >= 0 and <= 255");
         } else {
-            out->idle_s = is_idle ? number : 0;
+            *(is_idle ? &out->idle_s : &out->frequency) = number;
             has_usage = true;
         }
     }
@@ -318,7 +325,7 @@ static void run_restore(cake__resp_call_t *call)
 {
     cake__txn_t *txn = call->txn;
     const cake_slice_t key = call->argv[1];
-    restore_options_t options = {0};
+    restore_options_t options = {.frequency = CAKE__LFU_INITIAL};
     if (!cake__require_dataset(call) || !parse_restore_options(call, &options))
         return;
     if (!options.replaces && cake__direct_peek(txn, key) != NULL) {
@@ -332,7 +339,7 @@ static void run_restore(cake__resp_call_t *call)
         cake__dump_restore(call, key, call->argv[3]);
     if (options.expires_ms != 0)
         cake__direct_expire(txn, key, (uint64_t)options.expires_ms);
-    set_used(txn, key, txn->now_ms - 1000 * cake__min_u64((uint64_t)options.idle_s, (txn->now_ms - 1) / 1000));
+    set_usage(txn, key, (uint64_t)options.idle_s, (unsigned)options.frequency);
     if (cake__direct_peek(txn, key) != NULL) {
         call->caller->ops->notify(call, 'n', "new", key);
         cake__notify_change(call, CAKE__KEY_NONE, "restore", key);
@@ -368,34 +375,35 @@ static size_t find_scan_pattern(const cake_slice_t *argv, size_t argc)
     return position;
 }
 
-/* Deletes the expired keys of a consistent database, and returns the order of the remaining keys. */
-static const cake__order_t *live_keys(cake__txn_t *txn)
+static size_t count_live_keys(cake__txn_t *txn)
 {
     const cake__database_t *database = txn->direct->dataset->dbs[txn->direct->db];
-    cake__scored_t due;
-    while (txn->err == 0 && (due = cake__order_at(&database->by_due, 0)).score != 0 && due.score <= txn->now_ms)
-        (void)cake__direct_peek(txn, due.name);
-    return &database->by_name;
+    (void)cake__direct_expire_due(txn, EXPIRED_MAX);
+    return database->objects.count - cake__order_place(&database->by_expiry, txn->now_ms + 1, cake__slice("", 0));
 }
 
 static void run_dbsize(cake__resp_call_t *call)
 {
     if (call->db.has_dataset)
-        cake__reply_integer(&call->reply, (int64_t)live_keys(call->txn)->count);
+        cake__reply_integer(&call->reply, (int64_t)count_live_keys(call->txn));
     else
         cake__reply_all(call, CAKE__KEY_NONE, NULL, 0);
 }
 
+/* A key that has expired is deleted, and another key is picked. */
 static void run_randomkey(cake__resp_call_t *call)
 {
+    cake__txn_t *txn = call->txn;
     if (!call->db.has_dataset) {
         cake__reply_random_stored_key(call);
         return;
     }
-    const cake__order_t *keys = live_keys(call->txn);
-    const uint64_t random = cake__draw_u64(call->txn->store->env);
-    const cake__scored_t random_key = cake__order_at(keys, keys->count == 0 ? 0 : (size_t)(random % keys->count));
-    cake__reply_value(call, keys->count == 0 ? NULL : &random_key.name);
+    const cake__key_table_t *keys = &txn->direct->dataset->dbs[txn->direct->db]->objects;
+    const cake__object_t *object = NULL;
+    while (object == NULL && keys->count > 0 && txn->err == 0)
+        object = cake__direct_peek(txn, cake__object_key(cake__key_table_pick(keys, cake__draw_u64(txn->store->env))));
+    const cake_slice_t key = object == NULL ? cake__slice("", 0) : cake__object_key(object);
+    cake__reply_value(call, object == NULL ? NULL : &key);
 }
 
 static bool check_index(cake__resp_call_t *call, cake_slice_t arg, const char *error)
@@ -426,7 +434,7 @@ static void flush_dataset(cake__txn_t *txn, bool is_all)
     cake__direct_t *direct = txn->direct;
     const unsigned selected = direct->db;
     for (direct->db = 0; direct->db < CAKE__DATASET_META; direct->db++) {
-        if (direct->db == selected || (is_all && direct->dataset->dbs[direct->db]->by_name.count > 0))
+        if (direct->db == selected || (is_all && direct->dataset->dbs[direct->db]->objects.count > 0))
             cake__direct_change(txn, (cake__effect_t){.type = CAKE__EFFECT_FLUSH});
     }
     direct->db = selected;
@@ -495,8 +503,10 @@ void cake__run_memory_usage(cake__resp_call_t *call)
 /* Uses are not replicated, so a key that this node has never used counts as idle since the node started. */
 static int64_t idle_seconds(const cake__resp_call_t *call, const cake__object_t *object)
 {
-    const uint64_t used_ms = object->used_ms != 0 ? object->used_ms : call->caller->runtime->started_ms;
-    return (int64_t)((call->txn->now_ms - cake__min_u64(used_ms, call->txn->now_ms)) / 1000);
+    const uint64_t now_ms = call->txn->now_ms;
+    if (cake__usage_of(object) != 0)
+        return cake__usage_idle_seconds(object, now_ms);
+    return (int64_t)((now_ms - cake__min_u64(call->caller->runtime->started_ms, now_ms)) / 1000);
 }
 
 /* Returns the type of the key of an OBJECT subcommand. The function has replied if the key does not exist. */
@@ -533,8 +543,11 @@ static void run_object_encoding(cake__resp_call_t *call)
 
 static void run_object_freq(cake__resp_call_t *call)
 {
-    if (find_object(call) != CAKE__KEY_NONE)
-        cake__reply_integer(&call->reply, 0);
+    if (find_object(call) == CAKE__KEY_NONE)
+        return;
+    const bool counts_uses = call->db.has_dataset && call->txn->direct->counts_uses;
+    const cake__object_t *object = counts_uses ? cake__direct_peek(call->txn, call->argv[2]) : NULL;
+    cake__reply_integer(&call->reply, object == NULL ? 0 : cake__usage_frequency(object, call->txn->now_ms));
 }
 
 /* Only a dataset has idle times. */
@@ -543,7 +556,10 @@ static void run_object_idletime(cake__resp_call_t *call)
     if (find_object(call) == CAKE__KEY_NONE)
         return;
     const cake__object_t *object = call->db.has_dataset ? cake__direct_peek(call->txn, call->argv[2]) : NULL;
-    cake__reply_integer(&call->reply, object == NULL ? 0 : idle_seconds(call, object));
+    if (object != NULL && call->txn->direct->counts_uses)
+        (void)cake__reject(call, "ERR An LFU maxmemory policy is selected, idle time not tracked.");
+    else
+        cake__reply_integer(&call->reply, object == NULL ? 0 : idle_seconds(call, object));
 }
 
 static void run_object_refcount(cake__resp_call_t *call)
@@ -573,7 +589,7 @@ static const cake__command_t object_subcommands[] = {
     {"encoding", run_object_encoding, 3, CMD_READONLY, GROUP_GENERIC, {KEY(2, KEY_RO)},
      "key", "Returns the nearest encoding of Redis."},
     {"freq", run_object_freq, 3, CMD_READONLY, GROUP_GENERIC, {KEY(2, KEY_RO)},
-     "key", "Returns 0, because uses are not counted."},
+     "key", "Returns the LFU counter of a key, or 0."},
     {"idletime", run_object_idletime, 3, CMD_READONLY, GROUP_GENERIC, {KEY(2, KEY_RO)},
      "key", "Returns the seconds since a key was used."},
     {"refcount", run_object_refcount, 3, CMD_READONLY, GROUP_GENERIC, {KEY(2, KEY_RO)},

@@ -142,24 +142,39 @@ static void run_lrange(cake__resp_call_t *call)
                          CAKE__WITH_VALUES | (call->argc == 3 ? CAKE__AS_BARE : 0));
 }
 
-static void run_ltrim(cake__resp_call_t *call)
+/* Both ends are listed first, because the store must be read before the first edit. */
+static void trim_stored(cake__resp_call_t *call, cake__span_t kept, size_t len)
 {
     const cake_slice_t key = call->argv[1];
     cake__listing_t listing;
-    cake__span_t kept;
-    size_t len;
-    if (!find_span(call, &len, &kept) || !cake__txn_has_room(call->txn, len - kept.count, 0))
-        return;
     cake__listing_init(&listing, call);
     listing.omits_values = true;
     cake__listing_add_span(&listing, CAKE__KEY_LIST, key, (cake__span_t){.count = kept.first});
     cake__listing_add_span(&listing, CAKE__KEY_LIST, key,
                            (cake__span_t){.first = kept.first + kept.count, .count = len});
-    cake__listing_remove(&listing, call, CAKE__KEY_LIST, key, "ltrim");
-    if (len > 0 && listing.count == 0)
+    for (size_t i = 0; i < listing.count; i++)
+        cake__element_delete(call->txn, CAKE__KEY_LIST, key, listing.entries[i].name);
+    cake__listing_free(&listing);
+}
+
+static void run_ltrim(cake__resp_call_t *call)
+{
+    const cake_slice_t key = call->argv[1];
+    cake__span_t kept;
+    size_t len;
+    if (!find_span(call, &len, &kept) || !cake__txn_has_room(call->txn, len - kept.count, 0))
+        return;
+    if (call->db.has_dataset) {
+        cake__direct_trim(call->txn, CAKE__KEY_LIST, key, kept.first + kept.count, len - kept.first - kept.count);
+        cake__direct_trim(call->txn, CAKE__KEY_LIST, key, 0, kept.first);
+    } else {
+        trim_stored(call, kept, len);
+    }
+    if (len > kept.count)
+        cake__notify_removed(call, CAKE__KEY_LIST, "ltrim", key);
+    else if (len > 0)
         cake__notify_change(call, CAKE__KEY_LIST, "ltrim", key);
     cake__reply_status(&call->reply, "OK");
-    cake__listing_free(&listing);
 }
 
 static void run_lset(cake__resp_call_t *call)

@@ -103,12 +103,10 @@ static size_t trim_stream(cake__stream_t *stream, const stream_trim_t *trim)
                               ? cake__stream_scan_ids(stream, CAKE__STREAM_ENTRIES, 0, kept_range).left
                               : (uint64_t)trim->max_length;
     scan.left -= (size_t)cake__min_u64(scan.left, kept);
-    const size_t count = scan.left = trim->is_approximate ? round_to_batches(scan, trim) : scan.left;
+    const size_t count = trim->is_approximate ? round_to_batches(scan, trim) : scan.left;
     if (count == 0)
         return 0;
-    cake__stream_scan_remove(&scan);
-    stream->length -= count;
-    stream->removed += count;
+    cake__stream_entries_trim(stream, count);
     cake__stream_save(stream);
     cake__stream_notify(stream, "xtrim");
     return count;

@@ -173,12 +173,11 @@ cake__stream_scan_t cake__stream_scan_ids_descending(const cake__stream_t *strea
                                                      uint64_t number, cake__stream_range_t range);
 /* Moves to the next record. Each step uses up budget, so a long scan pauses the command. */
 bool cake__stream_scan_next(cake__stream_scan_t *scan);
-/* Removes all remaining records of the scan. */
-void cake__stream_scan_remove(cake__stream_scan_t *scan);
 
-/* The next two functions update `length`, but not first_id and top_id. After a removal, save the header. */
+/* The next three functions update `length`, but not first_id and top_id. After a removal, save the header. */
 void cake__stream_entry_add(cake__stream_t *stream, cake__stream_id_t id, const cake_slice_t *args, size_t count);
 bool cake__stream_entry_remove(cake__stream_t *stream, cake__stream_id_t id);
+void cake__stream_entries_trim(cake__stream_t *stream, size_t count); /* The oldest entries are removed. */
 /* *fields is for cake__stream_reply_entry. */
 bool cake__stream_entry_find(const cake__stream_t *stream, cake__stream_id_t id, cake_slice_t *fields);
 

@@ -101,7 +101,7 @@ bool cake__stream_open(cake__resp_call_t *call, cake_slice_t key, cake__stream_t
     if (object != NULL && object->kind != CAKE__KEY_STREAM)
         return cake__wrong_type(call);
     if (object != NULL)
-        load_stream(out, &object->collection->by_name);
+        load_stream(out, &cake__object_collection(object)->by_name);
     return true;
 }
 
@@ -188,12 +188,6 @@ bool cake__stream_scan_next(cake__stream_scan_t *scan)
     return txn->err == 0;
 }
 
-void cake__stream_scan_remove(cake__stream_scan_t *scan)
-{
-    for (cake_slice_t name = scan->upcoming.name; cake__stream_scan_next(scan); name = scan->upcoming.name)
-        remove_record(scan->stream, name);
-}
-
 /* ---- Entries ----------------------------------------------------------------------------------------------------- */
 
 void cake__stream_entry_add(cake__stream_t *stream, cake__stream_id_t id, const cake_slice_t *args, size_t count)
@@ -214,6 +208,14 @@ void cake__stream_entry_add(cake__stream_t *stream, cake__stream_id_t id, const 
     cake__buf_free(&fields);
     stream->last_id = id;
     stream->length++;
+}
+
+void cake__stream_entries_trim(cake__stream_t *stream, size_t count)
+{
+    const size_t first = cake__name_rank(records_of(stream), cake__slice(&(uint8_t){CAKE__STREAM_ENTRIES}, 1));
+    cake__direct_trim(stream->call->txn, CAKE__KEY_STREAM, stream->key, first, count);
+    stream->length -= count;
+    stream->removed += count;
 }
 
 bool cake__stream_entry_find(const cake__stream_t *stream, cake__stream_id_t id, cake_slice_t *fields)

@@ -3,8 +3,10 @@
 
 #include "resp/commands/args.h"
 #include "types/engine/db.h"
+#include "types/engine/direct.h"
 
-#define COMPARED_MAX (16u << 20) /* LCS limits the product of both lengths, so the shorter length fits 16 bits. */
+#define COMPARED_MAX          (16u << 20) /* LCS limits the product of both lengths, so the shorter length fits 16 bits. */
+#define SCANNED_PER_OPERATION 128u
 
 bool cake__read_string(cake__resp_call_t *call, cake_slice_t key, cake__string_t *out)
 {
@@ -27,12 +29,21 @@ void cake__write_string(cake__resp_call_t *call, cake_slice_t key, cake_slice_t 
     cake__notify_change(call, CAKE__KEY_STRING, event, key);
 }
 
+bool cake__check_string_length(cake__resp_call_t *call, uint64_t len)
+{
+    return len <= call->txn->store->options.max_value_bytes ||
+           cake__reject(call, "ERR string exceeds maximum allowed size (--max-value-mib)");
+}
+
+bool cake__spend_on_bytes(cake__resp_call_t *call, uint64_t bytes)
+{
+    return !call->db.has_dataset || cake__direct_spend(call->txn, (size_t)(bytes / SCANNED_PER_OPERATION));
+}
+
 uint8_t *cake__copy_string(cake__resp_call_t *call, cake_slice_t text, uint64_t len)
 {
-    if (len > call->txn->store->options.max_value_bytes) {
-        (void)cake__reject(call, "ERR string exceeds maximum allowed size (--max-value-mib)");
+    if (!cake__check_string_length(call, len))
         return NULL;
-    }
     uint8_t *copy = cake__calloc(call->txn->alloc, 1, (size_t)len + 1);
     if (copy == NULL)
         cake__txn_fail(call->txn, CAKE_ENOMEM);
@@ -288,12 +299,21 @@ static void run_incrbyfloat(cake__resp_call_t *call)
     cake__reply_bulk(&call->reply, text);
 }
 
-/* ---- Parts of a string. The string is written whole, so the later of two concurrent changes wins. ---------------- */
+/* ---- Parts of a string. The store writes the whole string, so the later of two concurrent changes wins. ---------- */
 
 static void write_at(cake__resp_call_t *call, const cake__string_t *string, uint64_t at, const char *event)
 {
     const cake_slice_t part = call->argv[call->argc - 1];
     uint64_t len = cake__max_u64(string->text.len, at + part.len);
+    if (call->db.has_dataset) {
+        if (!cake__check_string_length(call, len))
+            return;
+        cake__notify_new(call, call->argv[1]);
+        cake__direct_write_at(call->txn, call->argv[1], at, part);
+        cake__notify_change(call, CAKE__KEY_STRING, event, call->argv[1]);
+        cake__reply_integer(&call->reply, (int64_t)len);
+        return;
+    }
     uint8_t *text = cake__copy_string(call, string->text, len);
     if (text == NULL)
         return;
@@ -470,6 +490,8 @@ static void run_lcs(cake__resp_call_t *call)
             call, "ERR the strings are too long for LCS: the product of their lengths is limited to about 16 million");
         return;
     }
+    if (!cake__spend_on_bytes(call, lcs.rows * lcs.columns * sizeof *lcs.lens))
+        return;
     lcs.lens = cake__calloc(call->txn->alloc, lcs.rows * lcs.columns, sizeof *lcs.lens);
     if (lcs.lens != NULL)
         reply_lcs(&call->reply, &lcs, fill_table(&lcs));

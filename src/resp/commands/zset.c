@@ -4,6 +4,7 @@
 
 #include "resp/commands/args.h"
 #include "resp/commands/collections.h"
+#include "types/engine/direct.h"
 
 #define EXACT_INTEGER_MAX 9007199254740992.0 /* A double represents every integer up to this one exactly. */
 
@@ -281,10 +282,26 @@ static void run_zrangestore(cake__resp_call_t *call)
     cake__listing_free(&listing);
 }
 
+static void trim_dataset(cake__resp_call_t *call)
+{
+    range_t range;
+    cake__span_t span;
+    if (!find_span(call, 1, &range, &span))
+        return;
+    cake__direct_trim(call->txn, CAKE__KEY_SORTED, call->argv[1], span.first, span.count);
+    if (span.count > 0)
+        cake__notify_removed(call, CAKE__KEY_SORTED, call->command->name, call->argv[1]);
+    cake__reply_integer(&call->reply, (int64_t)span.count);
+}
+
 static void run_zremrange(cake__resp_call_t *call)
 {
     range_t range;
     cake__listing_t listing;
+    if (call->db.has_dataset) {
+        trim_dataset(call);
+        return;
+    }
     if (!list_range(call, 1, &range, &listing))
         return;
     cake__listing_remove(&listing, call, CAKE__KEY_SORTED, call->argv[1], call->command->name);

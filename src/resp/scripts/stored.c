@@ -47,11 +47,12 @@ static void put_record(cake__txn_t *txn, const char *prefix, const char *sha, co
         cake__raw_delete(txn, cake__slice_str(record.key));
 }
 
-/* The member used_ms of a script holds the number of its latest use, because the clock stands still during a request.
- * A new leader lacks these numbers, and then evicts the oldest script. */
-static bool is_used_less(const cake__object_t *script, const cake__object_t *other)
+/* The usage of a script is the number of its latest use, because the clock stands still during a request. A new leader
+ * lacks these numbers, and then evicts the oldest script. */
+static uint64_t age_of(const cake__txn_t *txn, const cake__object_t *script)
 {
-    return script->used_ms != other->used_ms ? script->used_ms < other->used_ms : script->version < other->version;
+    const uint32_t usage = cake__usage_of(script);
+    return usage == 0 ? UINT64_MAX - script->version : (txn->direct->script_uses - usage) & CAKE__USAGE_MAX;
 }
 
 /* The walk stops when the size exceeds bytes_max. */
@@ -62,10 +63,10 @@ static script_usage_t measure_scripts(const cake__txn_t *txn, const char *prefix
     script_usage_t usage = {.count = 0};
     for (const cake__scored_t *entry; usage.bytes <= bytes_max && (entry = cake__order_next(&walk)) != NULL &&
                                       cake__slice_has_prefix(entry->name, cake__slice_str(prefix));) {
-        const cake__object_t *script = cake__order_pointer(entry);
+        const cake__object_t *script = cake__dataset_find(txn->direct->dataset, CAKE__DATASET_META, entry->name);
         usage.count++;
         usage.bytes += cake__object_bytes(script);
-        if (usage.least_used == NULL || is_used_less(script, usage.least_used))
+        if (usage.least_used == NULL || age_of(txn, script) > age_of(txn, usage.least_used))
             usage.least_used = script;
     }
     return usage;
@@ -76,7 +77,7 @@ bool cake__stored_script_find(cake__txn_t *txn, const char *sha, cake_slice_t *t
     cake__object_t *script = find_record(txn, LOADED, sha);
     if (script == NULL && (script = find_record(txn, CACHED, sha)) == NULL)
         return false;
-    script->used_ms = ++txn->direct->script_uses;
+    cake__usage_set(script, ++txn->direct->script_uses);
     *text = cake__object_string(script);
     return true;
 }

@@ -141,7 +141,7 @@ static const char *read_shared(int setting, cake_slice_t text, uint64_t *value)
     *value = setting == CAKE__SETTING_EVENTS ? events : (uint64_t)policy;
     if (setting == CAKE__SETTING_POLICY && policy < 0)
         return "argument(s) must be one of the following: noeviction, allkeys-lru, allkeys-random, volatile-lru, "
-               "volatile-random, volatile-ttl";
+               "volatile-random, volatile-ttl, allkeys-lfu, volatile-lfu";
     return NULL;
 }
 

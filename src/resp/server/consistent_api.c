@@ -9,6 +9,7 @@ typedef struct {
     const cake_alloc_t *alloc;
     unsigned db;
     bool writes;
+    bool scans; /* The body is kept, because the leader may ask for the request again. */
     cake__buf_t body;
     cake_consistent_fn fn;
     bool (*is_abandoned)(void *arg);
@@ -28,6 +29,8 @@ static void free_call(api_call_t *call)
     cake__free(call->alloc, call);
 }
 
+static int send_call(api_call_t *call);
+
 /* A write has run if its reply is lost here. A request that only reads has no outcome that could be unknown. */
 static void on_item_result(int err, cake_slice_t bytes, void *arg)
 {
@@ -41,6 +44,12 @@ static void on_item_result(int err, cake_slice_t bytes, void *arg)
         if (result == NULL && call->writes)
             err = CAKE_EUNCERTAIN;
     }
+    if (err == CAKE_EBUSY && result != NULL && call->scans) { /* The leader is still sorting the keys for a scan. */
+        cake_consistent_result_free(result);
+        result = NULL;
+        if ((err = send_call(call)) == 0)
+            return;
+    }
     call->fn(err == CAKE_EUNCERTAIN && !call->writes ? CAKE_ENOTENOUGHNODES : err, result, call->arg);
     free_call(call);
 }
@@ -51,13 +60,20 @@ static bool is_call_abandoned(void *arg, bool is_delayed)
     return is_delayed && call->is_abandoned(call->arg);
 }
 
-static int submit_call(api_call_t *call)
+static int send_call(api_call_t *call)
 {
     const cake__item_t item = {CAKE__ITEM_REQUEST, .db = call->db, .body = cake__buf_slice(&call->body)};
     const int err = cake__consistent_submit(&call->server->consistent, &item, on_item_result, call);
     if (err == 0 && call->is_abandoned != NULL)
         cake__group_client_allow_drop(call->server->consistent.executor.group, is_call_abandoned);
-    cake__buf_free(&call->body);
+    return err;
+}
+
+static int submit_call(api_call_t *call)
+{
+    const int err = send_call(call);
+    if (!call->scans)
+        cake__buf_free(&call->body);
     cake__store_leave(call->server->store);
     return err;
 }
@@ -96,9 +112,11 @@ int cake_consistent_async(cake_redis_t *redis, const cake_consistent_request_t *
         free_call(call);
         return err;
     }
-    for (size_t i = 0; i < request.operation_count; i++)
-        call->writes |=
-            request.operations[i].verb != CAKE_CONSISTENT_GET && request.operations[i].verb != CAKE_CONSISTENT_SCAN;
+    for (size_t i = 0; i < request.operation_count; i++) {
+        const cake_consistent_verb_t verb = request.operations[i].verb;
+        call->writes |= verb != CAKE_CONSISTENT_GET && verb != CAKE_CONSISTENT_SCAN;
+        call->scans |= verb == CAKE_CONSISTENT_SCAN;
+    }
     cake_env_t *env = server->store->env;
     if (!env->ops->on_loop(env))
         env->ops->post(env, &call->post);

@@ -81,7 +81,7 @@ static int write_key(const converter_t *converter, unsigned db, const cake__obje
 {
     const cake__data_type_t *type = &cake__data_types[object->kind];
     const cake_rdb_record_t record = {CAKE_RDB_KEY, cake__object_key(object), .type = type->rdb_type, .db = db,
-                                      .expires_ms = object->expires_ms};
+                                      .expires_ms = cake__object_expiry(object)};
     cake__direct_t direct = {converter->scratch, db, .budget = SIZE_MAX};
     cake__txn_t txn = {.alloc = converter->scratch->alloc};
     cake__resp_call_t call = {.txn = &txn, .db = CAKE__DATASET_CAPABILITIES};
@@ -103,27 +103,44 @@ static int write_object(const converter_t *converter, unsigned db, const cake__o
                           &(cake_rdb_record_t){CAKE_RDB_FUNCTION, .value = cake__object_string(object)});
 }
 
-/* Moves all keys but the last kept_count from the scratch dataset to the file. A snapshot has the same order. */
-static int move_keys(const converter_t *converter, size_t kept_count)
+/* Returns the last effect of a block that names a key. */
+static cake__effect_t find_last_key(cake_slice_t block)
+{
+    cake__reader_t reader = cake__reader(block.data, block.len);
+    cake__effect_t last = {.db = CAKE__DATASET_DBS};
+    for (cake__effect_t effect = {0}; cake__effect_read(&reader, &effect);)
+        last = effect.type != CAKE__EFFECT_COMMIT ? effect : last;
+    return last;
+}
+
+/* Moves all keys of a database but `kept`, which may be NULL, from the scratch dataset to the file. */
+static int move_database(const converter_t *converter, unsigned db, const cake__object_t *kept)
 {
     cake__dataset_t *scratch = converter->scratch;
-    size_t count = 0;
     int err = 0;
-    for (unsigned db = 0; db < CAKE__DATASET_DBS; db++)
-        count += scratch->dbs[db]->by_name.count;
-    for (unsigned db = 0; count > kept_count && err == 0; count--) {
-        while (scratch->dbs[db]->by_name.count == 0)
-            db++;
-        const cake__scored_t first = cake__order_at(&scratch->dbs[db]->by_name, 0);
-        const cake__object_t *object = cake__order_pointer(&first);
+    while (err == 0 && scratch->dbs[db]->objects.count > (kept != NULL)) {
+        cake__key_walk_t walk = cake__key_table_walk(&scratch->dbs[db]->objects, 0, CAKE__HASH_END);
+        const cake__object_t *object = cake__key_table_next(&walk);
+        if (object == kept)
+            object = cake__key_table_next(&walk);
         err = write_object(converter, db, object);
         if (err == 0)
             err = cake__dataset_change(scratch, &(cake__effect_t){CAKE__EFFECT_DELETE, db, cake__object_key(object)});
         if (err == 0)
             cake__dataset_commit(scratch);
     }
+    return err;
+}
+
+/* Moves all keys to the file, except for the last key of the block, which the next block may continue. */
+static int move_keys(const converter_t *converter, cake_slice_t block)
+{
+    const cake__effect_t last = find_last_key(block);
+    int err = 0;
+    for (unsigned db = 0; db < CAKE__DATASET_DBS && err == 0; db++)
+        err = move_database(converter, db, db == last.db ? cake__dataset_find(converter->scratch, db, last.key) : NULL);
     if (err == 0)
-        cake__dataset_collect(scratch, SIZE_MAX);
+        (void)cake__garbage_collect(&converter->scratch->garbage, SIZE_MAX);
     return err;
 }
 
@@ -136,7 +153,7 @@ static int convert_blocks(converter_t *converter)
     while (err == 0 && converter->has_skipped_sessions && cake__dataset_take_block(&rest, &block)) {
         err = cake__dataset_apply(converter->scratch, block);
         if (err == 0)
-            err = move_keys(converter, 1);
+            err = move_keys(converter, block);
     }
     if (rest.len < input->len)
         memmove(input->data, rest.data, rest.len);
@@ -148,7 +165,7 @@ static int finish_file(const converter_t *converter)
 {
     if (!converter->has_skipped_sessions || converter->input.len > 0 || converter->scratch->misfit_count > 0)
         return CAKE_ECORRUPT;
-    const int err = move_keys(converter, 0);
+    const int err = move_keys(converter, cake__slice("", 0));
     return err != 0 ? err : cake_rdb_write(converter->writer, &(cake_rdb_record_t){CAKE_RDB_END});
 }
 

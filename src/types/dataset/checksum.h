@@ -10,29 +10,23 @@
  *      database     the sum over the keys
  *      dataset      H(the sums of the 17 databases in little-endian order, 0)
  *
- * A change subtracts the old terms and adds the new ones, so its cost follows the size of the change. Collections and
- * strings of several blocks store their sums. Deleting or renaming a key therefore hashes at most one block. */
+ * A change subtracts the old terms and adds the new ones, so its cost follows the size of the change. A value with a
+ * body (object.h) stores its sum, so deleting or renaming its key hashes only the key. */
 #ifndef CAKE_TYPES_CHECKSUM_H
 #define CAKE_TYPES_CHECKSUM_H
 
 #include "types/dataset/dataset.h"
 
-#define CAKE__CHECKSUM_BLOCK_BYTES 1024u
-
-/* Returns how many bytes follow a string of this length in its allocation, and hold its sum. */
-static inline size_t cake__checksum_trailer_bytes(size_t len)
-{
-    return len > CAKE__CHECKSUM_BLOCK_BYTES ? sizeof(uint64_t) : 0;
-}
-
-/* Writes the trailer of a long string that the effect has made from the string `before`. */
-void cake__checksum_seal_string(char *string, size_t len, const cake__effect_t *effect, cake_slice_t before);
+/* Returns the sum over the blocks of a string that overlap the range from `from` up to `to`. */
+uint64_t cake__checksum_blocks(cake_slice_t string, size_t from, size_t to);
 uint64_t cake__checksum_member(const cake__scored_t *member);
 /* Returns the first factor of a key's term. */
 uint64_t cake__checksum_name(cake_slice_t key);
 /* The next two functions return the two factors of an object's term. */
 uint64_t cake__checksum_weight(const cake__object_t *object);
 uint64_t cake__checksum_value(const cake__object_t *object);
+/* Returns the summand of cake__checksum_value that covers the kind and the expiry time. */
+uint64_t cake__checksum_header(const cake__object_t *object);
 
 uint64_t cake__dataset_checksum(const cake__dataset_t *dataset);
 

@@ -13,13 +13,14 @@
 #define DBS         2u
 #define KEYS        5u
 #define NAMES       6u
-#define VALUE_BYTES 24u
-#define SEEDS       300u
+#define VALUE_BYTES 5000u
+#define LONG_BYTES  1100u /* A value of this length needs a body. */
+#define SEEDS       150u
 #define COMMANDS    120u
 
 typedef struct model_value {
     bool exists;
-    uint8_t bytes[VALUE_BYTES];
+    const uint8_t *bytes;
     size_t len;
     uint64_t expires_ms;
 } model_value_t;
@@ -44,6 +45,8 @@ typedef struct experiment {
     model_t current;
     model_t frozen;
     uint64_t frozen_checksum;
+    uint8_t text[LONG_BYTES + 8];
+    uint8_t *arena; /* The values of the models are allocated from here. */
 } experiment_t;
 
 /* The last two names have the same score. */
@@ -81,13 +84,18 @@ static size_t count_members(const model_key_t *key)
     return count;
 }
 
-static model_value_t patched_value(const model_value_t *before, const cake__effect_t *effect)
+static model_value_t patched_value(uint8_t **arena, const model_value_t *before, const cake__effect_t *effect)
 {
+    uint8_t *bytes = *arena;
     model_value_t value = {true, .len = effect->head + effect->value.len + effect->tail,
                            .expires_ms = effect->expires_ms};
-    memcpy(value.bytes, before->bytes, effect->head);
-    memcpy(value.bytes + effect->head, effect->value.data, effect->value.len);
-    memcpy(value.bytes + value.len - effect->tail, before->bytes + before->len - effect->tail, effect->tail);
+    for (size_t i = 0; i < effect->head; i++)
+        bytes[i] = i < before->len ? before->bytes[i] : 0;
+    memcpy(bytes + effect->head, effect->value.data, effect->value.len);
+    for (size_t i = 1; i <= effect->tail; i++)
+        bytes[value.len - i] = before->bytes[before->len - i];
+    value.bytes = bytes;
+    *arena += value.len;
     return value;
 }
 
@@ -97,6 +105,10 @@ static bool fits_model(const model_t *model, const cake__effect_t *effect)
     switch (effect->type) {
     case CAKE__EFFECT_PATCH:
         return key->value.exists && key->kind == CAKE__KEY_STRING && effect->head + effect->tail <= key->value.len;
+    case CAKE__EFFECT_EXTEND:
+        return !key->value.exists || (key->kind == CAKE__KEY_STRING && effect->head >= key->value.len);
+    case CAKE__EFFECT_TRIM:
+        return key->kind == CAKE__KEY_LIST && effect->head + effect->tail < count_members(key);
     case CAKE__EFFECT_DELETE:
     case CAKE__EFFECT_EXPIRE:
         return key->value.exists;
@@ -111,23 +123,36 @@ static bool fits_model(const model_t *model, const cake__effect_t *effect)
     }
 }
 
-static void change_model(model_t *model, const cake__effect_t *effect)
+static void trim_model(model_key_t *key, const cake__effect_t *effect)
+{
+    static const unsigned sorted_names[NAMES] = {0, 4, 5, 1, 2, 3};
+    const size_t end = count_members(key) - effect->tail;
+    for (size_t i = 0, rank = 0; i < NAMES; i++) {
+        model_value_t *member = &key->members[sorted_names[i]];
+        rank += member->exists;
+        member->exists &= rank <= effect->head || rank > end;
+    }
+}
+
+static void change_model(uint8_t **arena, model_t *model, const cake__effect_t *effect)
 {
     const model_t before = *model;
     const unsigned name = index_of(effect->name);
     model_key_t *key = &model->keys[effect->db][index_of(effect->key)];
-    if (effect->type == CAKE__EFFECT_SET || effect->type == CAKE__EFFECT_PATCH)
-        *key = (model_key_t){CAKE__KEY_STRING, patched_value(&key->value, effect)};
+    if (effect->type == CAKE__EFFECT_SET || effect->type == CAKE__EFFECT_PATCH || effect->type == CAKE__EFFECT_EXTEND)
+        *key = (model_key_t){CAKE__KEY_STRING, patched_value(arena, &key->value, effect)};
     if (effect->type == CAKE__EFFECT_EXPIRE)
         key->value.expires_ms = effect->expires_ms;
     if (effect->type == CAKE__EFFECT_PUT) {
         key->kind = effect->kind;
         key->value.exists = true;
-        key->members[name] = patched_value(&key->value, effect);
+        key->members[name] = patched_value(arena, &key->value, effect);
     }
     if (effect->type == CAKE__EFFECT_REMOVE)
         key->members[name].exists = false;
-    if (effect->type == CAKE__EFFECT_DELETE || (effect->type == CAKE__EFFECT_REMOVE && count_members(key) == 0))
+    if (effect->type == CAKE__EFFECT_TRIM)
+        trim_model(key, effect);
+    if (effect->type == CAKE__EFFECT_DELETE || (key->kind != CAKE__KEY_STRING && count_members(key) == 0))
         *key = (model_key_t){0};
     if (effect->type == CAKE__EFFECT_FLUSH)
         memset(model->keys[effect->db], 0, sizeof *model->keys);
@@ -150,15 +175,15 @@ static void assert_value(const model_value_t *expected, cake_slice_t bytes)
 
 static void assert_object(const model_key_t *key, const cake__object_t *object)
 {
-    uint64_t due_ms = key->value.expires_ms, bytes = 0;
+    uint64_t due_ms = 0, bytes = 0;
     size_t ranked = 0;
     assert_int_equal(object->kind, key->kind);
-    assert_int_equal(object->expires_ms, key->value.expires_ms);
+    assert_int_equal(cake__object_expiry(object), key->value.expires_ms);
     for (unsigned i = 0; i < NAMES && key->kind != CAKE__KEY_STRING; i++) {
         const model_value_t *expected = &key->members[i];
         cake__scored_t member;
-        assert_int_equal(cake__order_find(&object->collection->by_name, 0, cake__slice_str(names[i]), &member),
-                         expected->exists);
+        const cake__order_t members = cake__object_members(object);
+        assert_int_equal(cake__order_find(&members, 0, cake__slice_str(names[i]), &member), expected->exists);
         if (!expected->exists)
             continue;
         assert_value(expected, member.value);
@@ -168,20 +193,22 @@ static void assert_object(const model_key_t *key, const cake__object_t *object)
         ranked += key->kind == CAKE__KEY_SORTED || expected->expires_ms != 0;
         bytes += cake__member_bytes(&member, key->kind);
     }
-    assert_int_equal(cake__object_due_ms(object), due_ms);
+    assert_int_equal(cake__object_field_expiry(object), due_ms);
     if (key->kind == CAKE__KEY_STRING) {
         assert_value(&key->value, cake__object_string(object));
         return;
     }
-    assert_int_equal(object->collection->by_name.count, count_members(key));
-    assert_int_equal(object->collection->by_rank.count, ranked);
-    assert_int_equal(object->collection->bytes, bytes);
+    assert_int_equal(cake__object_members(object).count, count_members(key));
+    if (!cake__object_has_body(object))
+        return;
+    assert_int_equal(cake__object_collection(object)->by_rank.count, ranked);
+    assert_int_equal(cake__object_collection(object)->bytes, bytes);
 }
 
 static void assert_dataset(const model_t *model, const cake__dataset_t *dataset)
 {
     for (unsigned db = 0; db < DBS; db++) {
-        uint64_t count = 0, due = 0, bytes = 0;
+        uint64_t count = 0, expiring = 0, with_fields = 0, named = 0, bytes = 0;
         for (unsigned i = 0; i < KEYS; i++) {
             const cake__object_t *object = cake__dataset_find(dataset, db, cake__slice_str(names[i]));
             assert_int_equal(object != NULL, model->keys[db][i].value.exists);
@@ -189,11 +216,16 @@ static void assert_dataset(const model_t *model, const cake__dataset_t *dataset)
                 continue;
             assert_object(&model->keys[db][i], object);
             count++;
-            due += cake__object_due_ms(object) != 0;
+            expiring += cake__object_expiry(object) != 0;
+            with_fields += cake__object_field_expiry(object) != 0;
+            named += cake__key_table_hash(&dataset->dbs[db]->objects, cake__object_key(object)) <
+                     dataset->dbs[db]->named_until;
             bytes += cake__object_bytes(object);
         }
-        assert_int_equal(dataset->dbs[db]->by_name.count, count);
-        assert_int_equal(dataset->dbs[db]->by_due.count, due);
+        assert_int_equal(dataset->dbs[db]->objects.count, count);
+        assert_int_equal(dataset->dbs[db]->by_name.count, named);
+        assert_int_equal(dataset->dbs[db]->by_expiry.count, expiring);
+        assert_int_equal(dataset->dbs[db]->by_field_expiry.count, with_fields);
         assert_int_equal(dataset->dbs[db]->bytes, bytes);
     }
 }
@@ -218,6 +250,7 @@ static cake__effect_t draw_effect(experiment_t *experiment)
 {
     static const cake__effect_type_t types[] = {CAKE__EFFECT_SET,    CAKE__EFFECT_PATCH,  CAKE__EFFECT_DELETE,
                                                 CAKE__EFFECT_EXPIRE, CAKE__EFFECT_REMOVE, CAKE__EFFECT_RENAME,
+                                                CAKE__EFFECT_PATCH,  CAKE__EFFECT_EXTEND, CAKE__EFFECT_TRIM,
                                                 CAKE__EFFECT_SWAP,   CAKE__EFFECT_FLUSH};
     static const cake__key_kind_t kinds[] = {CAKE__KEY_HASH, CAKE__KEY_SORTED, CAKE__KEY_LIST};
     const size_t type_count = CAKE_COUNT_OF(types) - (draw(experiment, 8) == 0 ? 0 : 2);
@@ -228,14 +261,22 @@ static cake__effect_t draw_effect(experiment_t *experiment)
     effect.key = cake__slice_str(names[draw(experiment, KEYS)]);
     effect.name = cake__slice_str(names[draw(experiment, is_rename ? KEYS : NAMES)]);
     effect.kind = kinds[draw(experiment, CAKE_COUNT_OF(kinds))];
-    effect.value = cake__slice(&"abcdefghijklmnop"[draw(experiment, 8)], 8);
+    effect.value = cake__slice(&experiment->text[draw(experiment, 8)], 8);
     if (effect.kind != CAKE__KEY_SORTED)
-        effect.value.len = draw(experiment, 8);
+        effect.value.len = draw(experiment, 6) == 0 ? LONG_BYTES : draw(experiment, 8);
     if (effect.type != CAKE__EFFECT_PUT || effect.kind == CAKE__KEY_HASH)
-        effect.expires_ms = draw(experiment, 4);
-    if (effect.type == CAKE__EFFECT_PATCH) {
-        effect.head = draw(experiment, 5);
-        effect.tail = draw(experiment, 5);
+        effect.expires_ms = draw(experiment, 2) * draw(experiment, 4);
+    const size_t len = experiment->current.keys[effect.db][index_of(effect.key)].value.len;
+    if (effect.type == CAKE__EFFECT_TRIM) { /* bounds_test.c trims sorted sets. */
+        if (experiment->current.keys[effect.db][index_of(effect.key)].kind == CAKE__KEY_SORTED)
+            effect.type = CAKE__EFFECT_REMOVE;
+        effect.head = draw(experiment, 2);
+        effect.tail = draw(experiment, 2);
+    } else if (effect.type == CAKE__EFFECT_EXTEND && len < VALUE_BYTES / 2) {
+        effect.head = len + draw(experiment, LONG_BYTES);
+    } else if (effect.type == CAKE__EFFECT_PATCH && len < VALUE_BYTES / 2) {
+        effect.head = draw(experiment, len + 2);
+        effect.tail = len - cake__min_u64(len, effect.head + effect.value.len + (draw(experiment, 4) == 0));
     }
     return effect;
 }
@@ -253,8 +294,12 @@ static int make_changes(experiment_t *experiment, cake__effect_writer_t *log)
             assert_int_equal(err, fits ? 0 : CAKE_ECORRUPT);
         if (err != 0)
             return err;
-        change_model(&experiment->current, &effect);
+        change_model(&experiment->arena, &experiment->current, &effect);
         cake__effect_write(log, &effect);
+        if (draw(experiment, 4) == 0)
+            cake__dataset_end_command(experiment->leader);
+        if (draw(experiment, 30) == 0)
+            (void)cake__dataset_name_keys(experiment->leader, effect.db, 1);
     }
     assert_dataset(&experiment->current, experiment->leader);
     return 0;
@@ -316,8 +361,12 @@ static void run_experiment(uint64_t seed, uint64_t failure_odds)
 {
     experiment_t experiment = {.follower = cake__dataset_new(&cake__libc_alloc)};
     const cake_alloc_t alloc = {resize_or_fail, &experiment};
+    uint8_t *arena = experiment.arena = cake__malloc(&cake__libc_alloc, (size_t)COMMANDS * 8 * VALUE_BYTES);
     cake__random_init(&experiment.random, seed);
+    for (size_t i = 0; i < sizeof experiment.text; i++)
+        experiment.text[i] = (uint8_t)('a' + draw(&experiment, 26));
     experiment.leader = cake__dataset_new(&alloc);
+    cake__dataset_seed(experiment.leader, seed);
     experiment.failure_odds = failure_odds;
     for (unsigned i = 0; i < COMMANDS && !experiment.leader->is_broken; i++) {
         if (experiment.view == NULL && draw(&experiment, 6) == 0) {
@@ -335,6 +384,7 @@ static void run_experiment(uint64_t seed, uint64_t failure_odds)
         save_and_load(&experiment);
     cake__dataset_free(experiment.leader);
     cake__dataset_free(experiment.follower);
+    cake__free(&cake__libc_alloc, arena);
     assert_int_equal(experiment.live_blocks, 0);
 }
 

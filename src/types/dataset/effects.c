@@ -19,6 +19,9 @@ static const uint8_t members_of[] = {
     [CAKE__EFFECT_COMMIT] = VERSION,
     [CAKE__EFFECT_RENAME] = KEY | NAME | OTHER_DB,
     [CAKE__EFFECT_AUTHOR] = VERSION,
+    [CAKE__EFFECT_SLOW] = 0,
+    [CAKE__EFFECT_EXTEND] = KEY | VALUE | EXPIRY | ENDS,
+    [CAKE__EFFECT_TRIM] = KEY | ENDS,
 };
 
 static void write_target(cake__effect_writer_t *writer, const cake__effect_t *effect, bool has_key)
@@ -66,6 +69,21 @@ void cake__effect_writer_truncate(cake__effect_writer_t *writer, size_t len)
     writer->bytes.len = len;
     writer->bytes.err = 0;
     writer->key_at = 0;
+}
+
+void cake__effects_mark_slow(cake__effect_writer_t *writer)
+{
+    static const uint8_t mark[] = {CAKE__EFFECT_SLOW, 0};
+    cake__buf_t *bytes = &writer->bytes;
+    const size_t len = bytes->len;
+    if (len == 0 || bytes->data[0] == CAKE__EFFECT_SLOW || bytes->err != 0)
+        return;
+    const bool has_room = cake__buf_extend(bytes, sizeof mark) != NULL;
+    if (has_room) {
+        memmove(bytes->data + sizeof mark, bytes->data, len);
+        memcpy(bytes->data, mark, sizeof mark);
+    }
+    cake__effect_writer_truncate(writer, has_room ? len + sizeof mark : len);
 }
 
 static bool is_valid_put(uint64_t kind, const cake__effect_t *put)

@@ -22,6 +22,11 @@ typedef enum cake__effect_type {
     CAKE__EFFECT_COMMIT,  /* version: The effects since the previous commit are those of one command. */
     CAKE__EFFECT_RENAME,  /* name, other_db: That key of that database moves to this key, which must not exist. */
     CAKE__EFFECT_AUTHOR,  /* version: This client has sent the command. The dataset does not change. */
+    /* The remaining types require the feature RANGES on all nodes. */
+    CAKE__EFFECT_SLOW,   /* The effects take much longer to apply than their size suggests (group/executor.h). */
+    CAKE__EFFECT_EXTEND, /* value, expires_ms, head, tail: The string, which may be missing, grows to `head` bytes with
+                           * zeros, and then gets the value. `tail` is 0. */
+    CAKE__EFFECT_TRIM,   /* head, tail: A list, a stream or a sorted set keeps only its first and its last members. */
 } cake__effect_type_t;
 
 typedef struct cake__effect {
@@ -38,6 +43,13 @@ typedef struct cake__effect {
     uint64_t version;
 } cake__effect_t;
 
+/* Returns whether an effect changes keys, and is not only a note about the other effects. */
+static inline bool cake__effect_changes_keys(const cake__effect_t *effect)
+{
+    return effect->type != CAKE__EFFECT_MESSAGE && effect->type != CAKE__EFFECT_COMMIT &&
+           effect->type != CAKE__EFFECT_AUTHOR && effect->type != CAKE__EFFECT_SLOW;
+}
+
 typedef struct cake__effect_writer {
     cake__buf_t bytes;
     size_t key_at; /* The key of the previous effect starts at this offset, unless the offset is 0. */
@@ -49,6 +61,8 @@ typedef struct cake__effect_writer {
 void cake__effect_write(cake__effect_writer_t *writer, const cake__effect_t *effect);
 /* Discards the bytes from this length on, and clears the error. */
 void cake__effect_writer_truncate(cake__effect_writer_t *writer, size_t len);
+/* Puts the effect SLOW in front of the others, if there are any. Without memory, they stay as they are. */
+void cake__effects_mark_slow(cake__effect_writer_t *writer);
 /* Reads the next effect. *effect must be zeroed or hold the previous effect. Returns false at the end, or with
  * reader->err set if the bytes are malformed. */
 bool cake__effect_read(cake__reader_t *reader, cake__effect_t *effect);

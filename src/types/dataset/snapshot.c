@@ -6,7 +6,7 @@
 struct cake__dataset_view {
     cake__dataset_t *dataset;
     uint64_t version;
-    cake__order_t objects[CAKE__DATASET_DBS];
+    cake__key_table_t objects[CAKE__DATASET_DBS];
     uint64_t db_versions[CAKE__DATASET_DBS];
 };
 
@@ -23,24 +23,31 @@ cake__dataset_view_t *cake__dataset_freeze(cake__dataset_t *dataset)
     cake__dataset_view_t *view = cake__calloc(dataset->alloc, 1, sizeof *view);
     if (view == NULL)
         return NULL;
-    CAKE_ASSERT(dataset->undo_count == 0 && !atomic_load(&dataset->pages.is_shared));
+    CAKE_ASSERT(dataset->undo_count == 0 && !cake__garbage_has_snapshot(&dataset->garbage));
     view->dataset = dataset;
     view->version = dataset->version;
-    dataset->unsaved_count = 0;
     for (size_t i = 0; i < CAKE__DATASET_DBS; i++) {
         view->db_versions[i] = dataset->dbs[i]->version;
-        view->objects[i] = dataset->dbs[i]->by_name;
+        if (!cake__key_table_freeze(&dataset->dbs[i]->objects, dataset->alloc, &view->objects[i])) {
+            cake__dataset_release(view);
+            return NULL;
+        }
     }
-    dataset->pages.epoch++;
-    atomic_store(&dataset->pages.is_shared, true);
+    dataset->unsaved_count = 0;
+    dataset->frozen_version = dataset->highest_version;
+    dataset->garbage.pages.epoch++;
+    memset(dataset->garbage.hold.bytes, 0, sizeof dataset->garbage.hold.bytes);
+    atomic_store(&dataset->garbage.hold.unsaved_parts, CAKE__SNAPSHOT_PARTS);
     return view;
 }
 
 void cake__dataset_release(cake__dataset_view_t *view)
 {
     cake__dataset_t *dataset = view->dataset;
+    for (size_t i = 0; i < CAKE__DATASET_DBS; i++)
+        cake__free(dataset->alloc, view->objects[i].directory);
     cake__free(dataset->alloc, view);
-    atomic_store(&dataset->pages.is_shared, false);
+    atomic_store(&dataset->garbage.hold.unsaved_parts, 0);
 }
 
 static void end_block(saver_t *saver)
@@ -75,32 +82,42 @@ static void save_version(saver_t *saver, unsigned db, const cake__object_t *obje
 static void save_object(saver_t *saver, unsigned db, const cake__object_t *object)
 {
     const cake_slice_t key = cake__object_key(object);
+    const uint64_t expires_ms = cake__object_expiry(object);
     if (object->kind == CAKE__KEY_STRING) {
         save_effect(saver, &(cake__effect_t){CAKE__EFFECT_SET, db, key, .value = cake__object_string(object),
-                                             .expires_ms = object->expires_ms});
+                                             .expires_ms = expires_ms});
         return;
     }
-    cake__order_walk_t walk = cake__order_from(&object->collection->by_name, 0, false);
+    cake__order_walk_t walk = cake__object_walk(object);
     while (walk.left > 0 && saver->err == 0) {
         const cake__scored_t *member = cake__order_next(&walk);
         save_effect(saver, &(cake__effect_t){CAKE__EFFECT_PUT, db, key, member->name, member->value, member->expires_ms,
                                              object->kind});
     }
-    if (object->expires_ms != 0)
-        save_effect(saver, &(cake__effect_t){CAKE__EFFECT_EXPIRE, db, key, .expires_ms = object->expires_ms});
+    if (expires_ms != 0)
+        save_effect(saver, &(cake__effect_t){CAKE__EFFECT_EXPIRE, db, key, .expires_ms = expires_ms});
+}
+
+/* Saves the keys of all databases with a range of hashes. */
+static void save_part(saver_t *saver, uint64_t from, uint64_t to)
+{
+    for (unsigned db = 0; db < CAKE__DATASET_DBS; db++) {
+        cake__key_walk_t walk = cake__key_table_walk(&saver->view->objects[db], from, to);
+        for (const cake__object_t *object; saver->err == 0 && (object = cake__key_table_next(&walk)) != NULL;) {
+            save_object(saver, db, object);
+            save_version(saver, db, object);
+        }
+    }
 }
 
 int cake__dataset_save(const cake__dataset_view_t *view, int (*write)(void *arg, const void *data, size_t len),
                        void *arg)
 {
     saver_t saver = {view, write, arg, .block.bytes.alloc = view->dataset->alloc};
-    for (unsigned db = 0; db < CAKE__DATASET_DBS; db++) {
-        cake__order_walk_t walk = cake__order_from(&view->objects[db], 0, false);
-        while (walk.left > 0 && saver.err == 0) {
-            const cake__object_t *object = cake__order_pointer(cake__order_next(&walk));
-            save_object(&saver, db, object);
-            save_version(&saver, db, object);
-        }
+    const uint64_t width = CAKE__HASH_END / CAKE__SNAPSHOT_PARTS;
+    for (uint64_t from = 0; from < CAKE__HASH_END && saver.err == 0; from += width) {
+        save_part(&saver, from, from + width);
+        atomic_store(&view->dataset->garbage.hold.unsaved_parts, cake__part_of_hash((uint32_t)from));
     }
     end_block(&saver);
     cake__buf_free(&saver.block.bytes);

@@ -1,5 +1,6 @@
 /* snapshot.h: saving and loading a dataset. A snapshot is a sequence of blocks, each of which has a 32-bit length and
- * the effects that create some keys. Every block ends with a commit of the saved version. */
+ * the effects that create some keys. Every block ends with a commit of the saved version. The effects of a key are
+ * consecutive, but the keys have no particular order. */
 #ifndef CAKE_TYPES_SNAPSHOT_H
 #define CAKE_TYPES_SNAPSHOT_H
 
@@ -7,10 +8,10 @@
 
 typedef struct cake__dataset_view cake__dataset_view_t;
 
-/* Returns an immutable view, or NULL if there is no memory. The call copies 16 bytes per key. A dataset has at most one
- * view, and must outlive it. */
+/* Returns an immutable view, or NULL if there is no memory. A dataset has at most one view, and must outlive it. */
 cake__dataset_view_t *cake__dataset_freeze(cake__dataset_t *dataset);
-/* Any thread may call the next two functions. Saving returns 0, CAKE_ENOMEM or the error of `write`. */
+/* Any thread may call the next two functions. A view can be saved only once, because it gives up the keys that it has
+ * saved. Saving returns 0, CAKE_ENOMEM or the error of `write`. */
 int cake__dataset_save(const cake__dataset_view_t *view, int (*write)(void *arg, const void *data, size_t len),
                        void *arg);
 void cake__dataset_release(cake__dataset_view_t *view);

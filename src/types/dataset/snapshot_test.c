@@ -32,9 +32,9 @@ static void assert_only_key(const cake__dataset_t *dataset, unsigned db, const c
 {
     const cake__object_t *object = cake__dataset_find(dataset, db, cake__slice_str(key));
     assert_non_null(object);
-    assert_int_equal(object->collection->by_name.count, 2);
-    assert_int_equal(object->expires_ms, 70);
-    assert_int_equal(cake__order_at(&dataset->dbs[db]->by_due, 0).score, 50);
+    assert_int_equal(cake__object_members(object).count, 2);
+    assert_int_equal(cake__object_expiry(object), 70);
+    assert_int_equal(cake__order_at(&dataset->dbs[db]->by_field_expiry, 0).score, 50);
     assert_int_equal(dataset->dbs[db]->bytes, cake__object_bytes(object));
 }
 
@@ -64,7 +64,7 @@ static void a_rename_can_be_rolled_back_and_leaves_a_running_snapshot_alone(void
     change(dataset, transfer);
     cake__dataset_commit(dataset);
     assert_only_key(dataset, 1, "b");
-    assert_int_equal(dataset->dbs[0]->by_due.count, 0);
+    assert_int_equal(dataset->dbs[0]->by_field_expiry.count, 0);
     assert_int_equal(cake__dataset_change(dataset, &transfer), CAKE_ECORRUPT);
 
     assert_int_equal(cake__dataset_save(view, append_bytes, &saved), 0);

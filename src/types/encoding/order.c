@@ -4,6 +4,8 @@
 
 #include <math.h>
 
+#include "types/encoding/flat.h"
+
 #define SIGN        (UINT64_C(1) << 63)
 #define LEVELS_MAX  32u
 #define SPLIT_BYTES (CAKE__PAGE_BYTES / 8 * 7) /* A fuller page is split, because it would soon be copied again. */
@@ -41,6 +43,8 @@ bool cake__order_find(const cake__order_t *order, uint64_t score, cake_slice_t n
 {
     const cake__page_t *page = order->root;
     size_t slot;
+    if (order->flat != NULL)
+        return cake__flat_find(order->flat, name, out);
     for (; page != NULL && page->level > 0; page = cake__page_link(page, slot).child)
         (void)cake__page_search(page, score, name, &slot);
     if (page == NULL || !cake__page_search(page, score, name, &slot))
@@ -60,6 +64,8 @@ static size_t count_before(const cake__page_t *page, size_t slot)
 size_t cake__order_place(const cake__order_t *order, uint64_t score, cake_slice_t name)
 {
     size_t rank = 0, slot;
+    if (order->flat != NULL)
+        return cake__flat_place(order->flat, score, name);
     for (const cake__page_t *page = order->root; page != NULL;) {
         (void)cake__page_search(page, score, name, &slot);
         rank += count_before(page, slot);
@@ -92,11 +98,17 @@ const cake__scored_t *cake__order_next(cake__order_walk_t *walk)
 {
     if (walk->left == 0)
         return NULL;
-    if (walk->leaf == NULL)
-        walk->leaf =
-            find_leaf(walk->order, walk->is_descending ? walk->left - 1 : walk->order->count - walk->left, &walk->slot);
-    cake__entry_unpack(cake__page_entry(walk->leaf, walk->slot), &walk->entry);
+    const size_t rank = walk->is_descending ? walk->left - 1 : walk->order.count - walk->left;
     walk->left--;
+    if (walk->order.flat != NULL) {
+        if (walk->slot == 0 || walk->is_descending)
+            walk->slot = cake__flat_seek(walk->order.flat, rank);
+        walk->slot = cake__flat_read(walk->order.flat, walk->slot, &walk->entry);
+        return &walk->entry;
+    }
+    if (walk->leaf == NULL)
+        walk->leaf = find_leaf(&walk->order, rank, &walk->slot);
+    cake__entry_unpack(cake__page_entry(walk->leaf, walk->slot), &walk->entry);
     if (walk->is_descending ? walk->slot-- == 0 : ++walk->slot == walk->leaf->count)
         walk->leaf = NULL;
     return &walk->entry;
@@ -106,7 +118,9 @@ cake__scored_t cake__order_at(const cake__order_t *order, size_t rank)
 {
     cake__scored_t entry = {0};
     size_t slot;
-    if (rank < order->count) {
+    if (rank < order->count && order->flat != NULL) {
+        (void)cake__flat_read(order->flat, cake__flat_seek(order->flat, rank), &entry);
+    } else if (rank < order->count) {
         const cake__page_t *leaf = find_leaf(order, rank, &slot);
         cake__entry_unpack(cake__page_entry(leaf, slot), &entry);
     }
@@ -132,15 +146,16 @@ static bool replace_page(order_path_t *path, unsigned level, size_t room)
     return true;
 }
 
-/* The order must have a root. Returns 0, CAKE_ENOMEM, or CAKE_ENOTFOUND with the path to where the key belongs. */
-static int find_path(order_path_t *path, uint64_t score, cake_slice_t name)
+/* Finds the path down to a level that the order has. Returns 0, CAKE_ENOMEM, or CAKE_ENOTFOUND with the path to where
+ * the key belongs. */
+static int find_path(order_path_t *path, unsigned last_level, uint64_t score, cake_slice_t name)
 {
     unsigned level = path->order->root->level;
     for (path->pages[level] = path->order->root;; level--) {
         if (cake__page_pool_shares(path->pool, path->pages[level]->epoch) && !replace_page(path, level, 0))
             return CAKE_ENOMEM;
         const bool is_found = cake__page_search(path->pages[level], score, name, &path->slots[level]);
-        if (level == 0)
+        if (level == last_level)
             return is_found ? 0 : CAKE_ENOTFOUND;
         path->pages[level - 1] = cake__page_link(path->pages[level], path->slots[level]).child;
     }
@@ -299,7 +314,7 @@ int cake__order_put(cake__page_pool_t *pool, cake__order_t *order, cake__scored_
         return CAKE_ENOMEM;
     if (order->root == NULL)
         order->root = cake__page_new(pool, 0, packed.len);
-    int err = order->root == NULL ? CAKE_ENOMEM : find_path(&path, entry->score, entry->name);
+    int err = order->root == NULL ? CAKE_ENOMEM : find_path(&path, 0, entry->score, entry->name);
     if (err != CAKE_ENOMEM)
         err = err == 0 ? replace_entry(&path, &packed, old) : add_entry(&path, &packed);
     if (err == 0)
@@ -320,9 +335,9 @@ static void remove_levels(cake__page_pool_t *pool, cake__order_t *order)
     }
 }
 
-static void remove_entry(order_path_t *path)
+static void remove_entry(order_path_t *path, unsigned level)
 {
-    for (unsigned level = 0;; level++) {
+    for (;; level++) {
         cake__page_t *page = path->pages[level];
         cake__entry_retire_blobs(path->pool, cake__page_entry(page, path->slots[level]));
         (void)cake__page_remove(page, path->slots[level]);
@@ -346,13 +361,32 @@ int cake__order_remove(cake__page_pool_t *pool, cake__order_t *order, uint64_t s
     order_path_t path;
     path.pool = pool;
     path.order = order;
-    const int err = order->root == NULL ? CAKE_ENOTFOUND : find_path(&path, score, name);
+    const int err = order->root == NULL ? CAKE_ENOTFOUND : find_path(&path, 0, score, name);
     if (err != 0)
         return err;
     if (old != NULL)
         cake__entry_unpack(cake__page_entry(path.pages[0], path.slots[0]), old);
     change_counts(&path, -1);
-    remove_entry(&path);
+    remove_entry(&path, 0);
+    return 0;
+}
+
+int cake__order_take_leaf(cake__page_pool_t *pool, cake__order_t *order, size_t rank, size_t most, cake__order_t *taken)
+{
+    order_path_t path;
+    cake__scored_t first;
+    size_t slot;
+    const cake__page_t *leaf = find_leaf(order, rank, &slot);
+    if (slot != 0 || leaf->count > most || leaf == order->root)
+        return CAKE_ENOTFOUND;
+    path.pool = pool;
+    path.order = order;
+    cake__entry_unpack(cake__page_entry(leaf, 0), &first);
+    if (find_path(&path, 1, first.score, first.name) == CAKE_ENOMEM)
+        return CAKE_ENOMEM;
+    *taken = (cake__order_t){cake__page_link(path.pages[1], path.slots[1]).child, leaf->count};
+    change_counts(&path, -(int)leaf->count);
+    remove_entry(&path, 1);
     return 0;
 }
 

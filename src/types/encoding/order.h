@@ -6,7 +6,9 @@
  * A change never overwrites the bytes of an entry. The slices that an order returns therefore stay valid until the
  * next call of cake__page_pool_collect, even if their entry is replaced or removed. A walk is invalid after a change.
  *
- * A copy of the struct is a snapshot of the order while the pool is shared, because pages are then copied on write. */
+ * A copy of the struct is a snapshot of the order while the pool is shared, because pages are then copied on write.
+ *
+ * An order can also be a read-only view of a flat collection (flat.h), which keeps its own sequence of entries. */
 #ifndef CAKE_TYPES_ORDER_H
 #define CAKE_TYPES_ORDER_H
 
@@ -16,6 +18,7 @@
 typedef struct cake__order {
     cake__page_t *root;
     size_t count;
+    const uint8_t *flat; /* This is NULL unless the order is a view. */
 } cake__order_t;
 
 /* Converts a score to a number that sorts in the same way. Returns false if the score is NaN. */
@@ -28,7 +31,11 @@ int cake__order_put(cake__page_pool_t *pool, cake__order_t *order, cake__scored_
 /* `old` may be NULL. Returns 0, CAKE_ENOTFOUND, or CAKE_ENOMEM, which is possible only while the pool is shared. */
 int cake__order_remove(cake__page_pool_t *pool, cake__order_t *order, uint64_t score, cake_slice_t name,
                        cake__scored_t *old);
-/* Empties the order in constant time. The pool frees the pages later. */
+/* Moves a whole leaf to the empty order *taken, if a leaf of at most `most` entries starts at this rank. Returns 0,
+ * CAKE_ENOTFOUND or CAKE_ENOMEM. */
+int cake__order_take_leaf(cake__page_pool_t *pool, cake__order_t *order, size_t rank, size_t most,
+                          cake__order_t *taken);
+/* Empties an order that no snapshot uses, in constant time. The pool frees the pages later. */
 void cake__order_clear(cake__page_pool_t *pool, cake__order_t *order);
 
 bool cake__order_find(const cake__order_t *order, uint64_t score, cake_slice_t name, cake__scored_t *out);
@@ -46,10 +53,10 @@ static inline void *cake__order_pointer(const cake__scored_t *entry)
 }
 
 typedef struct cake__order_walk {
-    const cake__order_t *order;
+    cake__order_t order;
     const cake__page_t *leaf; /* This is NULL if the next entry has to be found by its rank. */
-    size_t slot;
-    size_t left; /* So many entries are still to come. */
+    size_t slot;              /* In a view, this is the offset of the next entry, or 0 if the offset is unknown. */
+    size_t left;              /* So many entries are still to come. */
     bool is_descending;
     cake__scored_t entry;
 } cake__order_walk_t;
@@ -58,7 +65,7 @@ typedef struct cake__order_walk {
 static inline cake__order_walk_t cake__order_from(const cake__order_t *order, size_t skipped, bool is_descending)
 {
     return (cake__order_walk_t){
-        .order = order, .left = skipped < order->count ? order->count - skipped : 0, .is_descending = is_descending};
+        .order = *order, .left = skipped < order->count ? order->count - skipped : 0, .is_descending = is_descending};
 }
 
 /* Returns NULL at the end. Otherwise the result points into the walk, and the next call overwrites it. */

@@ -22,6 +22,7 @@ typedef struct {
     cake__random_t random;
     uint64_t failure_odds;
     size_t live_blocks;
+    cake__page_hold_t hold;
     cake__page_pool_t pool;
     cake__order_t order, snapshot;
     order_model_t model, frozen;
@@ -82,6 +83,7 @@ static void change_key(order_trial_t *trial, uint32_t key, bool is_put)
     uint8_t text[TEXT_BYTES];
     const size_t value_len = (size_t)cake__random_below(&trial->random, 140);
     cake__scored_t entry = make_entry(key, value_len, text), old;
+    trial->pool.part = 0;
     const int err = is_put ? cake__order_put(&trial->pool, &trial->order, &entry, &old)
                            : cake__order_remove(&trial->pool, &trial->order, entry.score, entry.name, &old);
     if (err == CAKE_ENOMEM && trial->failure_odds != 0)
@@ -99,14 +101,14 @@ static void run_trial(uint64_t seed, uint64_t failure_odds)
 {
     order_trial_t trial = {.failure_odds = failure_odds};
     const cake_alloc_t alloc = {resize_or_fail, &trial};
-    trial.pool.alloc = &alloc;
+    trial.pool = (cake__page_pool_t){&alloc, .hold = &trial.hold};
     cake__random_init(&trial.random, seed);
     for (unsigned round = 0; round < 12; round++) {
         const uint64_t direction = cake__random_below(&trial.random, 3), puts = cake__random_below(&trial.random, 4);
         trial.snapshot = trial.order;
         trial.frozen = trial.model;
         trial.pool.epoch += round % 2;
-        atomic_store(&trial.pool.is_shared, round % 2 == 1);
+        atomic_store(&trial.hold.unsaved_parts, round % 2);
         for (uint32_t i = 0; i < KEYS; i++) {
             const uint32_t keys[] = {i, KEYS - 1 - i, (uint32_t)cake__random_below(&trial.random, KEYS)};
             change_key(&trial, keys[direction], cake__random_below(&trial.random, 3) < puts);
@@ -115,7 +117,7 @@ static void run_trial(uint64_t seed, uint64_t failure_odds)
         if (round % 2 == 1)
             assert_order(&trial.snapshot, &trial.frozen);
     }
-    atomic_store(&trial.pool.is_shared, false);
+    atomic_store(&trial.hold.unsaved_parts, 0);
     cake__order_clear(&trial.pool, &trial.order);
     cake__page_pool_collect(&trial.pool, SIZE_MAX);
     assert_int_equal(trial.live_blocks, 0);

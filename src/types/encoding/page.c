@@ -6,12 +6,14 @@
 #define HAS_SCORE    (1u << 14)
 #define HAS_EXPIRY   (1u << 15)
 
+#define ENTRIES_PER_FREE 32u /* Visiting this many entries takes about as long as freeing one block. */
+
 typedef struct {
     size_t len;
     uint8_t bytes[];
 } blob_body_t;
 
-/* A blob is the header of a page, followed by a body. */
+/* A blob is the header of a page with the size 0, followed by a body. */
 static blob_body_t *body_of(cake__page_t *blob)
 {
     return (void *)(blob + 1);
@@ -102,7 +104,7 @@ static bool append_field(cake__page_pool_t *pool, cake_slice_t field, unsigned s
         cake__page_t *blob = cake__malloc(pool->alloc, sizeof *blob + sizeof(blob_body_t) + field.len);
         if (blob == NULL)
             return false;
-        blob->epoch = pool->epoch;
+        *blob = (cake__page_t){.epoch = pool->epoch};
         body_of(blob)->len = field.len;
         memcpy(body_of(blob)->bytes, field.data, field.len);
         append_bytes(out, (const void *)&blob, sizeof(void *));
@@ -226,13 +228,11 @@ void cake__page_restore(cake__page_t *page, size_t slot, uint16_t offset)
     insert_slot(page, slot, offset, entry_bytes((const uint8_t *)page + offset));
 }
 
-/* A page gets an eighth more than it needs, so that many changes share the cost of a copy. The size is then rounded up
- * to a size class of the usual allocators, which have four classes for each power of two. */
+/* A page gets an eighth more than it needs, so that many changes share the cost of a copy. */
 static size_t size_for(const cake__page_pool_t *pool, size_t bytes)
 {
     const size_t wanted = (size_t)cake__max_u64(bytes + bytes / 8, cake__max_u64(pool->page_min, 64));
-    const size_t step = (size_t)1 << (63 - __builtin_clzll(wanted) - 2);
-    return (size_t)cake__min_u64((wanted + step - 1) / step * step, CAKE__PAGE_BYTES);
+    return (size_t)cake__min_u64(cake__size_class(wanted), CAKE__PAGE_BYTES);
 }
 
 cake__page_t *cake__page_new(cake__page_pool_t *pool, unsigned level, size_t bytes)
@@ -284,7 +284,21 @@ static cake__page_t *pop_page(cake__page_t **list)
 
 void cake__page_retire(cake__page_pool_t *pool, cake__page_t *page)
 {
-    push_page(cake__page_pool_shares(pool, page->epoch) ? &pool->held : &pool->retired, page);
+    if (!cake__page_pool_shares(pool, page->epoch)) {
+        push_page(&pool->retired, page);
+        return;
+    }
+    push_page(&pool->hold->pages[pool->part], page);
+    pool->hold->bytes[pool->part] += page->size != 0 ? page->size : body_of(page)->len;
+    pool->hold->count++;
+}
+
+/* Frees the pages and blobs of a list, and returns the rest of the budget. */
+static size_t free_pages(const cake__page_pool_t *pool, cake__page_t **list, size_t budget)
+{
+    for (; budget > 0 && *list != NULL; budget--)
+        cake__free(pool->alloc, pop_page(list));
+    return budget;
 }
 
 static void take_apart(cake__page_pool_t *pool, cake__page_t *page)
@@ -297,14 +311,21 @@ static void take_apart(cake__page_pool_t *pool, cake__page_t *page)
     cake__page_retire(pool, page);
 }
 
-void cake__page_pool_collect(cake__page_pool_t *pool, size_t count)
+size_t cake__page_pool_collect(cake__page_pool_t *pool, size_t budget)
 {
-    for (; count > 0 && (pool->held != NULL || pool->dropped != NULL) && !atomic_load(&pool->is_shared); count--) {
-        if (pool->held != NULL)
-            cake__free(pool->alloc, pop_page(&pool->held));
-        else
-            take_apart(pool, pop_page(&pool->dropped));
+    cake__page_hold_t *hold = pool->hold;
+    pool->part = CAKE__NO_PART;
+    (void)free_pages(pool, &pool->retired, SIZE_MAX);
+    if (hold != NULL && hold->count > 0) {
+        const size_t given = budget;
+        for (unsigned part = atomic_load(&hold->unsaved_parts); part < CAKE__SNAPSHOT_PARTS; part++)
+            budget = free_pages(pool, &hold->pages[part], budget);
+        hold->count -= given - budget;
     }
-    while (pool->retired != NULL)
-        cake__free(pool->alloc, pop_page(&pool->retired));
+    while (budget > 0 && pool->dropped != NULL) {
+        const size_t cost = pool->dropped->count / ENTRIES_PER_FREE;
+        take_apart(pool, pop_page(&pool->dropped));
+        budget -= (size_t)cake__min_u64(budget, cost + (SIZE_MAX - free_pages(pool, &pool->retired, SIZE_MAX)));
+    }
+    return budget;
 }

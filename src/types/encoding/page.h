@@ -13,9 +13,11 @@
 
 #include "base/base.h"
 
-#define CAKE__PAGE_BYTES   4096u
-#define CAKE__BLOB_LENGTH  127u /* A name or value of at least this length is stored in a blob. */
-#define CAKE__PACKED_BYTES (2 + 2 * CAKE__BLOB_LENGTH + 2 * sizeof(uint64_t))
+#define CAKE__PAGE_BYTES     4096u
+#define CAKE__BLOB_LENGTH    127u /* A name or value of at least this length is stored in a blob. */
+#define CAKE__SNAPSHOT_PARTS 64u
+#define CAKE__NO_PART        CAKE__SNAPSHOT_PARTS
+#define CAKE__PACKED_BYTES   (2 + 2 * CAKE__BLOB_LENGTH + 2 * sizeof(uint64_t))
 
 /* Entries sort by score, and then by name. */
 typedef struct cake__scored {
@@ -47,24 +49,44 @@ typedef struct cake__packed {
     uint8_t bytes[CAKE__PACKED_BYTES];
 } cake__packed_t;
 
-/* To take a snapshot of its orders, the owner of a pool increments `epoch` and sets is_shared. */
+/* A snapshot is saved in *parts*, from the highest number to 0, and stops using the memory of each part that it has
+ * saved. To take a snapshot, the owner of a pool increments the pool's epoch and sets unsaved_parts. */
+typedef struct cake__page_hold {
+    atomic_uint unsaved_parts;                 /* The thread that saves the snapshot lowers this number. */
+    cake__page_t *pages[CAKE__SNAPSHOT_PARTS]; /* These pages and blobs are retired, but the snapshot uses them. */
+    uint64_t bytes[CAKE__SNAPSHOT_PARTS];      /* The snapshot has held back this much memory. */
+    size_t count;
+} cake__page_hold_t;
+
 typedef struct cake__page_pool {
     const cake_alloc_t *alloc;
     uint16_t page_min; /* A short-lived order saves copies if its pages start at this size. */
     uint32_t epoch;
-    atomic_bool is_shared; /* Another thread reads the pages of earlier epochs. That thread clears this member. */
-    cake__page_t *retired; /* No order uses these pages and blobs. */
-    cake__page_t *held;    /* These are retired too, but a snapshot uses them. */
-    cake__page_t *dropped; /* These pages still own their children and blobs. */
+    cake__page_hold_t *hold; /* This is NULL if the pool never has a snapshot. */
+    unsigned part;           /* The order that is being changed belongs to this part, or to CAKE__NO_PART. */
+    cake__page_t *retired;   /* No order uses these pages and blobs. */
+    cake__page_t *dropped;   /* These pages still own their children and blobs. */
 } cake__page_pool_t;
+
+static inline bool cake__page_hold_covers(const cake__page_hold_t *hold, unsigned part)
+{
+    return part < atomic_load(&hold->unsaved_parts);
+}
 
 static inline bool cake__page_pool_shares(const cake__page_pool_t *pool, uint32_t epoch)
 {
-    return epoch != pool->epoch && atomic_load(&pool->is_shared);
+    return epoch != pool->epoch && cake__page_hold_covers(pool->hold, pool->part);
 }
 
-/* Frees all retired pages, and at most this many of the others. */
-void cake__page_pool_collect(cake__page_pool_t *pool, size_t count);
+/* Returns the size that the usual allocators use for a block. Above 128 bytes, they have four sizes per power of two. */
+static inline size_t cake__size_class(size_t bytes)
+{
+    const size_t step = bytes <= 128 ? 16 : (size_t)1 << (63 - __builtin_clzll(bytes - 1) - 2);
+    return (bytes + step - 1) & ~(step - 1);
+}
+
+/* Frees all retired pages, and about `budget` other pages and blobs. Returns the rest of the budget. */
+size_t cake__page_pool_collect(cake__page_pool_t *pool, size_t budget);
 
 /* The remaining functions are for order.c. */
 

@@ -9,6 +9,7 @@
 #define CAKE_TYPES_DIRECT_H
 
 #include "types/dataset/dataset.h"
+#include "types/dataset/usage.h"
 #include "types/engine/key.h"
 
 #define CAKE__EFFECTS_MAX      (256u << 20) /* This limits the effects of one command, transaction or script. */
@@ -22,18 +23,32 @@ typedef struct cake__direct {
     /* The transaction pauses after this many more operations. The caller then rolls the command back, and repeats it
      * where it may take longer. */
     size_t budget;
-    const char *full_disk; /* If the disk is full, a command that may add data fails with this error. */
-    bool is_full;          /* The dataset is over its memory limit, and the current command has not begun to write. */
-    bool keeps_idle_times; /* Looking up a key does not count as a use. */
-    uint64_t changes;      /* This number grows with every change. */
-    uint64_t expiries;     /* This many of those changes have deleted a key or a field that had expired. */
-    uint64_t script_uses;  /* This counter orders the stored scripts for eviction. */
+    const char *full_disk;  /* If the disk is full, a command that may add data fails with this error. */
+    bool is_full;           /* The dataset is over its memory limit, and the current command has not begun to write. */
+    bool keeps_idle_times;  /* Looking up a key does not count as a use. */
+    bool counts_uses;       /* The eviction policy is LFU. */
+    bool has_ranges;        /* All nodes understand the effects that require the feature RANGES. */
+    const void *used_key;   /* The current command has counted a use of the key at this address. */
+    uint64_t use_count;     /* This counter stands in for the random numbers of LFU. */
+    uint64_t script_uses;   /* This counter orders the stored scripts for eviction. */
+    uint64_t unlogged_work; /* The effects take this many more operations to apply than their size suggests. */
+    cake__order_t members;  /* The result of cake__direct_order may point here. */
+    uint64_t changes;       /* This number grows with every change. */
+    uint64_t expiries;      /* This many of those changes have deleted a key or a field that had expired. */
     /* This callback reports that a key has expired, or that fields of a hash have. */
     void (*on_expired)(struct cake__direct *direct, cake_slice_t key, bool are_fields);
 } cake__direct_t;
 
 /* Makes a transaction work on the dataset instead of the store. */
 void cake__direct_attach(cake__txn_t *txn, cake__direct_t *direct);
+
+/* Call this function before each command, also in a script or a transaction. Pointers into the dataset become invalid. */
+static inline void cake__direct_begin_command(cake__direct_t *direct)
+{
+    direct->used_key = NULL;
+    if (direct->dataset->superseded_count > 0)
+        cake__dataset_end_command(direct->dataset);
+}
 
 /* Charges this many operations to the budget. Returns whether the transaction may continue. */
 bool cake__direct_spend(cake__txn_t *txn, size_t operations);
@@ -45,17 +60,43 @@ void cake__direct_change(cake__txn_t *txn, cake__effect_t effect);
 cake__object_t *cake__direct_find(cake__txn_t *txn, cake_slice_t key);
 /* Works like cake__direct_find, but does not count as a use of the key. */
 cake__object_t *cake__direct_peek(cake__txn_t *txn, cake_slice_t key);
+/* Records a use of the key, for eviction. */
+void cake__direct_touch(cake__txn_t *txn, cake__object_t *object);
+/* Deletes at most `most` keys and fields of the current database that have expired, and returns their number. */
+size_t cake__direct_expire_due(cake__txn_t *txn, size_t most);
 
 bool cake__direct_delete(cake__txn_t *txn, cake_slice_t key);
 void cake__direct_expire(cake__txn_t *txn, cake_slice_t key, uint64_t expires_ms);
 void cake__direct_set_string(cake__txn_t *txn, cake_slice_t key, cake_slice_t value, uint64_t expires_ms);
+/* The next two functions change a key that is a string or does not exist, and keep its TTL. Earlier pointers to the
+ * string become invalid. The first one writes at an offset, after padding the string with zeros if necessary. The
+ * second one replaces the string, but logs only the part that differs. */
+void cake__direct_write_at(cake__txn_t *txn, cake_slice_t key, uint64_t at, cake_slice_t part);
+void cake__direct_revise_string(cake__txn_t *txn, cake_slice_t key, cake_slice_t value);
 
 bool cake__direct_get(cake__txn_t *txn, cake__key_kind_t kind, cake_slice_t key, cake_slice_t name,
                       cake__element_t *out);
 void cake__direct_put(cake__txn_t *txn, cake__key_kind_t kind, cake_slice_t key, cake_slice_t name, cake_slice_t value,
                       uint64_t expires_ms);
-/* Except for a sorted set, the entries have the values of the members, and cake__name_rank searches the order. */
+/* Removes a range of ranks from a list, a stream or a sorted set. */
+void cake__direct_trim(cake__txn_t *txn, cake__key_kind_t kind, cake_slice_t key, size_t first, size_t count);
+/* Except for a sorted set, the entries have the values of the members. In a stream, cake__name_rank searches the order.
+ * The result is valid until the next call or change. */
 const cake__order_t *cake__direct_order(cake__txn_t *txn, cake__key_kind_t kind, cake_slice_t key);
+
+/* direct_walk.c has these members of the engine. */
+void cake__direct_walk_keys(cake__txn_t *txn, cake__cursor_t *cursor, size_t most, uint64_t since_ms, cake__key_fn fn,
+                            void *arg);
+void cake__direct_walk_members(cake__txn_t *txn, cake__key_kind_t kind, cake_slice_t key, cake__cursor_t *cursor,
+                               cake__range_t range, cake__element_fn fn, void *arg);
+void cake__direct_scan_records(cake__txn_t *txn, const cake__range_t *range, cake__found_fn fn, void *arg);
+
+/* Returns whether the key or one of its fields has expired. */
+static inline bool cake__direct_is_due(const cake__txn_t *txn, const cake__object_t *object)
+{
+    return object->has_expiry &&
+           (cake__object_expiry(object) - 1 < txn->now_ms || cake__object_field_expiry(object) - 1 < txn->now_ms);
+}
 
 /* Fails the transaction, because the disk has no room for its data. */
 static inline void cake__direct_reject_growth(cake__txn_t *txn, const char *problem)

@@ -1,8 +1,10 @@
 #include "resp/modes/consistent/runner.h"
 #include "resp/modes/consistent/saving.h"
+#include "store/replicas/features.h"
 
 #define TICK_MS          100u
-#define COLLECT_PER_TICK 20000u
+#define COLLECTED_BLOCKS 8000u   /* Freeing this many blocks takes about a millisecond. */
+#define NAMES_KEPT_MS    300000u /* The order by name is freed this long after the last ordered scan. */
 
 static cake__consistent_t *consistent_of(cake__executor_t *executor)
 {
@@ -86,12 +88,29 @@ static void update_status(cake__consistent_t *consistent, const cake__dataset_t 
     consistent->sampled_ns = now_ns;
 }
 
+static void collect_garbage(void *arg)
+{
+    cake__consistent_t *consistent = arg;
+    cake__dataset_t *dataset = cake__executor_state(&consistent->executor);
+    if (dataset != NULL && cake__garbage_collect(&dataset->garbage, COLLECTED_BLOCKS))
+        cake__timer_arm_ms(consistent->store->env, &consistent->collector, 1);
+}
+
+static void drop_unused_names(cake__dataset_t *dataset, uint64_t now_ms)
+{
+    for (unsigned db = 0; db < CAKE_REDIS_DBS_MAX; db++) {
+        if (dataset->dbs[db]->named_until != 0 && now_ms - dataset->dbs[db]->scanned_ms > NAMES_KEPT_MS)
+            cake__dataset_drop_names(dataset, db);
+    }
+}
+
 static void on_tick(void *arg)
 {
     cake__consistent_t *consistent = arg;
     cake__dataset_t *dataset = cake__executor_state(&consistent->executor);
     if (dataset != NULL)
-        cake__dataset_collect(dataset, COLLECT_PER_TICK);
+        drop_unused_names(dataset, cake__import_clock_now(dataset, cake__wall_ms(consistent->store->env)));
+    collect_garbage(consistent);
     if (!consistent->context->phase.is_reading) /* INFO in a script on another database reads the status. */
         update_status(consistent, dataset);
     cake__saving_tick(consistent);
@@ -106,8 +125,10 @@ static void on_tick(void *arg)
 cake__execution_outcome_t cake__consistent_execute(cake__executor_t *executor, const cake__execution_t *execution)
 {
     cake__consistent_t *consistent = consistent_of(executor);
-    if (!execution->is_on_worker)
+    if (!execution->is_on_worker && execution->is_first) {
         cake__runner_use_users(consistent->runner, consistent->context->users);
+        consistent->runner->direct.has_ranges = cake__replicas_understand(consistent->store, CAKE__FEATURE_RANGES);
+    }
     consistent->runner->number = execution->number;
     const cake__execution_outcome_t outcome = cake__runner_execute(consistent->runner, execution);
     if (outcome == CAKE__POSTPONED && !execution->is_on_worker)
@@ -159,6 +180,7 @@ int cake__consistent_init(cake__consistent_t *consistent, cake__resp_context_t *
                                        .status.settings = {consistent->context->events, options->max_memory_bytes,
                                                            (uint64_t)policy, CAKE__STREAM_BATCH},
                                        .timer = CAKE_TIMER_INIT(on_tick, consistent),
+                                       .collector = CAKE_TIMER_INIT(collect_garbage, consistent),
                                        .scratch.alloc = consistent->alloc,
                                        .changes.alloc = consistent->alloc,
                                        .signals.alloc = consistent->alloc,
@@ -188,6 +210,7 @@ void cake__consistent_stop(cake__consistent_t *consistent)
     if (consistent->dbs == 0)
         return;
     consistent->store->env->ops->timer_cancel(consistent->store->env, &consistent->timer);
+    consistent->store->env->ops->timer_cancel(consistent->store->env, &consistent->collector);
     consistent->store->env->ops->timer_cancel(consistent->store->env, &consistent->busy.timer);
     cake__executor_detach(&consistent->executor);
 }

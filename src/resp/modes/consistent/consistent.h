@@ -47,6 +47,7 @@ typedef struct cake__consistent {
     uint64_t sampled_commands; /* The server had run this many commands when commands_per_second was computed. */
     uint64_t sampled_ns;
     cake_timer_t timer;
+    cake_timer_t collector; /* The timer runs while the dataset has more garbage to free. */
     bool is_upkeep_running;
     cake__buf_t scratch;
 
@@ -73,7 +74,7 @@ typedef struct cake__consistent {
 
 #define CAKE__DATASET_CAPABILITIES                                                                                     \
     ((cake__capabilities_t){.allows_atomic = true, .orders_writes = true, .has_dataset = true})
-#define CAKE__LRU_SAMPLES 10u /* Eviction chooses the least recently used of this many random keys. */
+#define CAKE__LRU_SAMPLES 10u /* Eviction chooses the least used of this many random keys. */
 
 /* The names end with NULL. */
 extern const char *const cake__eviction_policies[];

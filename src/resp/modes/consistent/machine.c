@@ -24,12 +24,19 @@ static int apply_effects(void *state, const cake_entry_t *entry, cake_output_t *
 
 static int summarize_dataset(void *state, cake_slice_t query, cake_output_t *result)
 {
-    const cake__dataset_t *dataset = state;
-    uint8_t summary[2 * sizeof(uint64_t)];
+    cake__dataset_t *dataset = state;
+    const cake_slice_t seed = cake__slice_str(CAKE__EXECUTED_SEED);
+    uint8_t summary[4 * sizeof(uint64_t)];
+    if (query.len == seed.len + sizeof(uint64_t) && memcmp(query.data, seed.data, seed.len) == 0) {
+        cake__dataset_seed(dataset, cake__load_le((const uint8_t *)query.data + seed.len, sizeof(uint64_t)));
+        return 0;
+    }
     if (!cake__slice_equal(query, cake__slice_str(CAKE__EXECUTED_SUMMARY)))
         return CAKE_EINVAL;
     cake__store_le(summary, cake__dataset_checksum(dataset), 8);
     cake__store_le(summary + 8, dataset->misfit_count, 8);
+    cake__store_le(summary + 16, cake__dataset_bytes(dataset), 8);
+    cake__store_le(summary + 24, cake__garbage_held_bytes(&dataset->garbage), 8);
     return cake_output_write(result, summary, sizeof summary);
 }
 

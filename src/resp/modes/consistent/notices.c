@@ -64,8 +64,7 @@ static void note_effects(cake__consistent_t *consistent, cake_slice_t effects, b
             author_id = find_author(consistent, reader, effect);
             last_key = NULL;
         }
-        if (!wants_keys || effect.type == CAKE__EFFECT_MESSAGE || effect.type == CAKE__EFFECT_COMMIT ||
-            effect.type == CAKE__EFFECT_AUTHOR)
+        if (!wants_keys || !cake__effect_changes_keys(&effect))
             continue;
         if (effect.type == CAKE__EFFECT_RENAME)
             note_key(consistent, effect.other_db, effect.name, author_id);

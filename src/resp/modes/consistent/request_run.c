@@ -11,6 +11,8 @@
 #define SCAN_BYTES  (4u << 20)
 #define OUTCOME_MAX (128u << 20)
 
+#define NAME_OPERATIONS 3u /* Adding a key to the order by name takes as long as this many operations. */
+
 typedef struct {
     cake__resp_call_t call;
     cake__buf_t outcomes;
@@ -35,7 +37,8 @@ static versioned_key_t look_up_key(cake__txn_t *txn, cake_slice_t key, bool is_u
         return (versioned_key_t){NULL, 0};
     if (direct->changes != changes)
         return (versioned_key_t){object, direct->dataset->version + 1};
-    return (versioned_key_t){object, cake__max_u64(object->version, direct->dataset->dbs[direct->db]->version)};
+    return (versioned_key_t){object, cake__max_u64(cake__dataset_version_of(direct->dataset, object),
+                                                   direct->dataset->dbs[direct->db]->version)};
 }
 
 static bool is_condition_true(const cake_consistent_condition_t *condition, versioned_key_t found)
@@ -70,10 +73,26 @@ static bool add_entry(request_run_t *run, versioned_key_t found, cake_consistent
     cake__put_string(&run->outcomes, is_string && content != CAKE_CONSISTENT_KEYS_ONLY ? cake__object_string(object)
                                                                                        : cake__buf_slice(&dump));
     cake__put_varint(&run->outcomes, found.version);
-    cake__put_varint(&run->outcomes, object->expires_ms);
+    cake__put_varint(&run->outcomes, cake__object_expiry(object));
     cake__txn_fail(txn, run->outcomes.err);
     cake__buf_free(&dump);
     return true;
+}
+
+/* Continues to build the order by name. If that takes more than one unit, the request fails with CAKE_EBUSY, and its
+ * node sends it again, so other clients run in between. Older nodes would not, so a worker builds the order for them. */
+static bool prepare_names(cake__txn_t *txn)
+{
+    cake__direct_t *direct = txn->direct;
+    cake__database_t *database = direct->dataset->dbs[direct->db];
+    const size_t most = direct->has_ranges ? direct->budget / (2 * NAME_OPERATIONS) + 1 : database->objects.count;
+    database->scanned_ms = txn->now_ms;
+    if (database->named_until == CAKE__HASH_END)
+        return true;
+    if (cake__direct_spend(txn, NAME_OPERATIONS * (size_t)cake__min_u64(most, database->objects.count)))
+        cake__txn_fail(txn, cake__dataset_name_keys(direct->dataset, direct->db, most));
+    cake__txn_fail(txn, database->named_until < CAKE__HASH_END ? CAKE_EBUSY : 0);
+    return txn->err == 0;
 }
 
 /* Returns whether more keys may follow. A key that has expired leaves the order, so its rank passes to the next key. */
@@ -82,6 +101,8 @@ static bool scan_keys(request_run_t *run, const cake_consistent_operation_t *sca
     cake__txn_t *txn = run->call.txn;
     const cake__order_t *order = &txn->direct->dataset->dbs[txn->direct->db]->by_name;
     const size_t end_len = run->outcomes.len + SCAN_BYTES;
+    if (!prepare_names(txn))
+        return false;
     size_t rank = cake__name_rank(order, scan->key);
     if (scan->after.data != NULL && cake__slice_compare(scan->after, scan->key) >= 0)
         rank = cake__name_rank(order, scan->after) +
@@ -145,6 +166,7 @@ static void run_operation(request_run_t *run, const cake_consistent_operation_t 
 {
     cake__txn_t *txn = run->call.txn;
     bool has_more = false;
+    cake__direct_begin_command(txn->direct);
     if (operation->verb == CAKE_CONSISTENT_GET)
         (void)add_entry(run, look_up_key(txn, operation->key, true), operation->content);
     else if (operation->verb == CAKE_CONSISTENT_SCAN)

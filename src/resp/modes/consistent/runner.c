@@ -10,6 +10,7 @@
 #define LOOP_BUDGET    30000u     /* So many operations on the dataset take a few milliseconds. */
 #define LOOP_BYTES     (4u << 20) /* A longer item runs on a worker. */
 #define KEYS_PER_UNIT  1000u
+#define SLOW_SHARE     16u /* Followers apply an entry on a worker if this share of the budget is not visible in it. */
 #define KEPT_ARGS_MAX  4096u /* The runner frees a larger array of arguments after its item. */
 #define REPLY_MAX      (128u << 20)
 #define TRACES_MAX     (16u << 20) /* Further nested commands of an item are not reported. */
@@ -375,8 +376,8 @@ void cake__runner_describe(const cake__runner_t *runner, const cake__dataset_t *
 {
     read_settings(runner, dataset, status->settings);
     for (unsigned db = 0; db < CAKE_REDIS_DBS_MAX; db++) {
-        status->keys[db] = dataset->dbs[db]->by_name.count;
-        status->expiring[db] = dataset->dbs[db]->by_due.count;
+        status->keys[db] = dataset->dbs[db]->objects.count;
+        status->expiring[db] = dataset->dbs[db]->by_expiry.count;
     }
     status->bytes = cake__dataset_bytes(dataset);
     status->changes = dataset->unsaved_count;
@@ -388,7 +389,7 @@ static void load_settings(cake__runner_t *runner)
 {
     runner->context.txn.now_ms = cake__import_clock_now(runner->direct.dataset, runner->wall_ms);
     read_settings(runner, runner->direct.dataset, runner->status.settings);
-
+    runner->direct.counts_uses = cake__upkeep_counts_uses(runner->status.settings[CAKE__SETTING_POLICY]);
     runner->context.events = (unsigned)runner->status.settings[CAKE__SETTING_EVENTS];
 }
 
@@ -444,6 +445,7 @@ static void begin_request(cake__runner_t *runner, const cake__execution_t *execu
     runner->full_disk = execution->full_disk;
     runner->room_bytes = execution->room_bytes;
     runner->work = 0;
+    runner->direct.unlogged_work = 0;
     runner->first_version = 0;
     runner->entry_bytes = ENTRY_BATCHES * execution->batch_bytes;
     context->phase.now_ns = cake__now_ns(context->store->env);
@@ -508,6 +510,8 @@ static bool run_item(cake__runner_t *runner, const cake__execution_t *execution,
         keep_reply(runner);
     if (item->settings.len > 0)
         load_settings(runner);
+    if (runner->direct.unlogged_work >= runner->loop_budget / SLOW_SHARE)
+        cake__effects_mark_slow(&runner->direct.effects);
     *execution->effects = runner->direct.effects.bytes;
     (void)uselocale(locale);
     write_result(runner, execution, is_of_client && execution->effects->len > effects_len);
@@ -546,7 +550,7 @@ static void count_lookups(const cake__resp_call_t *call)
         cake__key_table_prefetch(table, call->argv + 1, (size_t)cake__min_u64(call->argc - 1, CAKE__PREFETCHED_KEYS));
     for (size_t at = 0; (at = cake__next_key(call, at)) != 0;) {
         const cake__object_t *object = cake__dataset_find(direct->dataset, direct->db, call->argv[at]);
-        const bool is_hit = object != NULL && (object->expires_ms == 0 || object->expires_ms > call->txn->now_ms);
+        const bool is_hit = object != NULL && cake__object_expiry(object) - 1 >= call->txn->now_ms;
         cake__stat_add(is_hit ? &statistics->keyspace_hits : &statistics->keyspace_misses, 1);
     }
 }
@@ -556,6 +560,7 @@ static void count_lookups(const cake__resp_call_t *call)
 static bool admit_to_dataset(cake__resp_call_t *call)
 {
     cake__direct_t *direct = call->txn->direct;
+    cake__direct_begin_command(direct);
     if (direct->full_disk != NULL && cake__may_grow(call->command)) {
         cake__direct_reject_growth(call->txn, direct->full_disk);
         return cake__reject(call, "MISCONF the disk is full");

@@ -109,7 +109,9 @@ bool cake__request_run(cake__runner_t *runner, const cake__item_t *item, cake__b
 
 /* upkeep.c */
 bool cake__upkeep_is_due(const cake__runner_t *runner, const cake__dataset_t *dataset, uint64_t now_ms);
-/* Deletes some of the keys that have expired. */
+/* Returns whether an eviction policy is LFU. */
+bool cake__upkeep_counts_uses(uint64_t policy);
+/* Deletes some of the keys and fields that have expired. */
 void cake__upkeep_expire(cake__runner_t *runner);
 /* Evicts some keys if the dataset is over its limit. Returns false if it stays so, and nothing can be evicted.
  * The evictions may fill the log entry. */

@@ -6,7 +6,7 @@
 
 static size_t count_keys(const site_t *site, int id)
 {
-    return dataset_on(site, id)->dbs[0]->by_name.count;
+    return dataset_on(site, id)->dbs[0]->objects.count;
 }
 
 /* Afterward, the next command has to evict keys first, and a command that reads all keys needs a worker. */
@@ -65,7 +65,7 @@ static void nothing_is_evicted_from_a_broken_dataset(void **state)
     runner->status.settings[CAKE__SETTING_MAX_MEMORY] = 1;
     runner->status.settings[CAKE__SETTING_POLICY] =
         (uint64_t)cake__arg_index(S("volatile-lru"), cake__eviction_policies);
-    assert_int_equal(cake__order_put(&dataset->pages, &dataset->dbs[0]->by_due, &stale, NULL), 0);
+    assert_int_equal(cake__order_put(&dataset->garbage.index_pages, &dataset->dbs[0]->by_expiry, &stale, NULL), 0);
     dataset->is_broken = true;
     assert_true(cake__upkeep_evict(runner));
     assert_int_equal(count_keys(&site, 1), KEYS);

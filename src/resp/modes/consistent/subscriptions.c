@@ -105,8 +105,7 @@ bool cake__is_client_write(cake_slice_t effects)
 {
     cake__reader_t reader = cake__reader(effects.data, effects.len);
     for (cake__effect_t effect = {0}; cake__effect_read(&reader, &effect);) {
-        if (effect.type == CAKE__EFFECT_MESSAGE || effect.type == CAKE__EFFECT_COMMIT ||
-            effect.type == CAKE__EFFECT_AUTHOR)
+        if (!cake__effect_changes_keys(&effect))
             continue;
         if (effect.db != CAKE__DATASET_META ||
             !(is_record_of(effect.key, LEASE) || is_record_of(effect.key, SUBSCRIBERS)))

@@ -1,7 +1,10 @@
 /* upkeep.c deletes the keys that expire without being read, and evicts keys at the memory limit.
  *
- * As in Redis, LRU eviction is approximate: the least recently used key of a random sample is evicted. */
+ * As in Redis, LRU and LFU eviction are approximate: the least used key of a random sample is evicted. */
 #include "resp/modes/consistent/runner.h"
+
+#define OPERATIONS_PER_KEY 4u /* A unit ends early if its keys take more operations than this on average. */
+#define EXPIRED_AT_ONCE    16u
 
 typedef enum policy {
     NO_EVICTION,
@@ -10,78 +13,111 @@ typedef enum policy {
     VOLATILE_LRU,
     VOLATILE_RANDOM,
     VOLATILE_TTL,
+    ALL_KEYS_LFU, /* A leader of version 0.3.0 treats the last two policies like VOLATILE_RANDOM. */
+    VOLATILE_LFU,
 } policy_t;
 
-const char *const cake__eviction_policies[] = {
-    "noeviction", "allkeys-lru", "allkeys-random", "volatile-lru", "volatile-random", "volatile-ttl", NULL};
+const char *const cake__eviction_policies[] = {"noeviction",   "allkeys-lru",     "allkeys-random",
+                                               "volatile-lru", "volatile-random", "volatile-ttl",
+                                               "allkeys-lfu",  "volatile-lfu",    NULL};
 
 typedef struct victim {
     const cake__object_t *object;
     unsigned db;
 } victim_t;
 
-static bool find_due(const cake__dataset_t *dataset, unsigned db, uint64_t now_ms, cake__scored_t *first)
+bool cake__upkeep_counts_uses(uint64_t policy)
 {
-    *first = cake__order_at(&dataset->dbs[db]->by_due, 0);
-    return first->score != 0 && first->score <= now_ms;
+    return policy == ALL_KEYS_LFU || policy == VOLATILE_LFU;
 }
 
-/* Returns whether the current unit, which has deleted this many keys, has to leave the others to a later unit. */
+/* Returns whether the current unit, which has deleted this many keys or fields, has to leave the others to a later
+ * unit. */
 static bool is_unit_full(const cake__runner_t *runner, size_t count)
 {
-    return count >= runner->keys_per_unit || cake__runner_is_entry_full(runner);
+    return count >= runner->keys_per_unit || cake__runner_is_entry_full(runner) ||
+           runner->given_budget - runner->direct.budget >= OPERATIONS_PER_KEY * runner->keys_per_unit;
 }
 
+/* ---- Expiry ------------------------------------------------------------------------------------------------------ */
+
+static bool has_expired(const cake__order_t *order, uint64_t now_ms)
+{
+    return order->count > 0 && cake__order_at(order, 0).score <= now_ms;
+}
+
+/* The databases take turns, so that a mass expiry in one of them does not delay the others. */
 void cake__upkeep_expire(cake__runner_t *runner)
 {
     cake__txn_t *txn = &runner->context.txn;
-    size_t count = 0;
-    for (runner->direct.db = 0; runner->direct.db < CAKE_REDIS_DBS_MAX; runner->direct.db++) {
-        cake__scored_t entry;
-        for (; !is_unit_full(runner, count) && txn->err == 0 &&
-               find_due(runner->direct.dataset, runner->direct.db, txn->now_ms, &entry);
-             count++)
-            (void)cake__direct_peek(txn, entry.name);
+    for (size_t count = 0, earlier = SIZE_MAX; count != earlier;) {
+        earlier = count;
+        for (runner->direct.db = 0; runner->direct.db < CAKE_REDIS_DBS_MAX && !is_unit_full(runner, count);
+             runner->direct.db++)
+            count +=
+                cake__direct_expire_due(txn, (size_t)cake__min_u64(runner->keys_per_unit - count, EXPIRED_AT_ONCE));
     }
     runner->direct.db = 0;
 }
 
-static const cake__order_t *candidates_in(const cake__dataset_t *dataset, unsigned db, uint64_t policy)
+/* ---- Eviction ---------------------------------------------------------------------------------------------------- */
+
+static bool is_volatile(uint64_t policy)
 {
-    return policy >= VOLATILE_LRU ? &dataset->dbs[db]->by_due : &dataset->dbs[db]->by_name;
+    return policy >= VOLATILE_LRU && policy != ALL_KEYS_LFU;
+}
+
+static size_t count_in(const cake__database_t *database, uint64_t policy)
+{
+    return is_volatile(policy) ? database->by_expiry.count : database->objects.count;
 }
 
 static size_t count_candidates(const cake__dataset_t *dataset, uint64_t policy)
 {
     size_t count = 0;
     for (unsigned db = 0; db < CAKE_REDIS_DBS_MAX && policy != NO_EVICTION; db++)
-        count += candidates_in(dataset, db, policy)->count;
+        count += count_in(dataset->dbs[db], policy);
     return count;
 }
 
-static victim_t draw_candidate(const cake__runner_t *runner, uint64_t policy, size_t count)
+static victim_t draw_candidate(const cake__dataset_t *dataset, uint64_t policy, size_t count, uint64_t random)
 {
-    const cake__dataset_t *dataset = runner->direct.dataset;
-    size_t position = (size_t)(cake__draw_u64(runner->context.store->env) % count);
+    size_t position = (size_t)(random % count);
     unsigned db = 0;
-    for (; position >= candidates_in(dataset, db, policy)->count; db++)
-        position -= candidates_in(dataset, db, policy)->count;
-    const cake__scored_t entry =
-        cake__order_at(candidates_in(dataset, db, policy), policy == VOLATILE_TTL ? 0 : position);
+    for (; position >= count_in(dataset->dbs[db], policy); db++)
+        position -= count_in(dataset->dbs[db], policy);
+    if (!is_volatile(policy))
+        return (victim_t){cake__key_table_pick(&dataset->dbs[db]->objects, cake__mix64(random)), db};
+    const cake__scored_t entry = cake__order_at(&dataset->dbs[db]->by_expiry, policy == VOLATILE_TTL ? 0 : position);
     return (victim_t){cake__dataset_find(dataset, db, entry.name), db};
 }
 
-/* A hash is among the keys that are due if only its fields have TTLs, but then it is not volatile. */
-static victim_t choose_victim(const cake__runner_t *runner, uint64_t policy)
+/* The key with the highest rating is evicted. */
+static uint64_t rate_candidate(const cake__object_t *object, uint64_t policy, uint64_t now_ms)
 {
+    if (policy == VOLATILE_TTL)
+        return UINT64_MAX - cake__object_expiry(object);
+    return cake__upkeep_counts_uses(policy) ? UINT8_MAX - cake__usage_frequency(object, now_ms)
+                                            : cake__usage_idle_seconds(object, now_ms);
+}
+
+/* All candidates are drawn before the first one is read, so that their cache misses overlap. */
+static victim_t choose_victim(const cake__runner_t *runner, uint64_t policy, uint64_t *random)
+{
+    const uint64_t now_ms = runner->context.txn.now_ms;
     const size_t count = count_candidates(runner->direct.dataset, policy);
-    const bool is_lru = policy == ALL_KEYS_LRU || policy == VOLATILE_LRU;
-    victim_t best = {NULL, 0};
-    for (unsigned i = 0; count > 0 && i < CAKE__LRU_SAMPLES && (is_lru || best.object == NULL); i++) {
-        const victim_t drawn = draw_candidate(runner, policy, count);
-        if ((policy < VOLATILE_LRU || drawn.object->expires_ms != 0) &&
-            (best.object == NULL || drawn.object->used_ms < best.object->used_ms))
-            best = drawn;
+    const size_t samples = count == 0                                               ? 0
+                           : policy == ALL_KEYS_RANDOM || policy == VOLATILE_RANDOM ? 1
+                                                                                    : CAKE__LRU_SAMPLES;
+    victim_t drawn[CAKE__LRU_SAMPLES], best = {NULL, 0};
+    for (size_t i = 0; i < samples; i++) {
+        drawn[i] = draw_candidate(runner->direct.dataset, policy, count, cake__mix64(++*random));
+        __builtin_prefetch(drawn[i].object);
+    }
+    for (size_t i = 0; i < samples; i++) {
+        if (best.object == NULL ||
+            rate_candidate(drawn[i].object, policy, now_ms) > rate_candidate(best.object, policy, now_ms))
+            best = drawn[i];
     }
     return best;
 }
@@ -100,28 +136,31 @@ bool cake__upkeep_evict(cake__runner_t *runner)
     size_t count = 0;
     if (!is_over_limit(runner, runner->direct.dataset))
         return true;
+    uint64_t random = cake__draw_u64(runner->context.store->env);
     cake__runner_begin_unit(runner);
+    runner->direct.budget = runner->given_budget = SIZE_MAX;
     for (; !is_unit_full(runner, count) && txn->err == 0 && is_over_limit(runner, runner->direct.dataset); count++) {
-        const victim_t victim = choose_victim(runner, policy);
+        const victim_t victim = choose_victim(runner, policy, &random);
         if (victim.object == NULL)
             break;
         runner->direct.db = victim.db;
         cake__direct_change(txn, (cake__effect_t){CAKE__EFFECT_DELETE, .key = cake__object_key(victim.object)});
         cake__runner_notify(runner, 'e', "evicted", cake__object_key(victim.object));
     }
+    const bool is_full = is_unit_full(runner, count);
     if (cake__runner_end_unit(runner) != 0)
         return false;
     cake__stat_add(&runner->status.evicted_keys, count);
-    return is_unit_full(runner, count) || !is_over_limit(runner, runner->direct.dataset);
+    return is_full || cake__runner_is_entry_full(runner) || !is_over_limit(runner, runner->direct.dataset);
 }
 
-/* A dataset in which nothing can be evicted must not keep the leader busy, so only the first policies count. */
 bool cake__upkeep_is_due(const cake__runner_t *runner, const cake__dataset_t *dataset, uint64_t now_ms)
 {
     const uint64_t policy = runner->status.settings[CAKE__SETTING_POLICY];
-    bool is_due = policy < VOLATILE_LRU && is_over_limit(runner, dataset) && count_candidates(dataset, policy) > 0;
+    bool is_due = is_over_limit(runner, dataset) && count_candidates(dataset, policy) > 0;
     now_ms = cake__import_clock_now(dataset, now_ms);
     for (unsigned db = 0; db < CAKE_REDIS_DBS_MAX; db++)
-        is_due |= find_due(dataset, db, now_ms, &(cake__scored_t){0});
+        is_due |= has_expired(&dataset->dbs[db]->by_expiry, now_ms) ||
+                  has_expired(&dataset->dbs[db]->by_field_expiry, now_ms);
     return is_due;
 }

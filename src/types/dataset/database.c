@@ -1,0 +1,83 @@
+/* database.c keeps the indexes of a database in step with its key table. */
+#include "types/dataset/steps.h"
+
+cake__database_t *cake__database_new(const cake_alloc_t *alloc, unsigned db, uint64_t seed)
+{
+    cake__database_t *database = cake__malloc(alloc, sizeof *database);
+    if (database != NULL)
+        *database =
+            (cake__database_t){.objects.seed = seed, .named_until = db == CAKE__DATASET_META ? CAKE__HASH_END : 0};
+    return database;
+}
+
+void cake__dataset_rescore(cake__dataset_t *dataset, cake__page_pool_t *pool, cake__order_t *order, cake_slice_t name,
+                           uint64_t from, uint64_t to)
+{
+    if (from == to || dataset->is_broken)
+        return;
+    dataset->is_broken = (from != 0 && cake__order_remove(pool, order, from, name, NULL) != 0) ||
+                         (to != 0 && cake__order_put(pool, order, &(cake__scored_t){to, name}, NULL) != 0);
+}
+
+static void update_names(cake__dataset_t *dataset, cake__database_t *database, cake_slice_t key, bool exists)
+{
+    cake__page_pool_t *pool = &dataset->garbage.index_pages;
+    if (cake__key_table_hash(&database->objects, key) < database->named_until)
+        dataset->is_broken |= (exists ? cake__order_put(pool, &database->by_name, &(cake__scored_t){0, key}, NULL)
+                                      : cake__order_remove(pool, &database->by_name, 0, key, NULL)) != 0;
+}
+
+static void update_expiries(cake__dataset_t *dataset, cake__database_t *database, const cake__object_t *old_object,
+                            const cake__object_t *object)
+{
+    const cake_slice_t key = cake__object_key(object != NULL ? object : old_object);
+    cake__dataset_rescore(dataset, &dataset->garbage.index_pages, &database->by_expiry, key,
+                          old_object == NULL ? 0 : cake__object_expiry(old_object),
+                          object == NULL ? 0 : cake__object_expiry(object));
+    cake__dataset_rescore(dataset, &dataset->garbage.index_pages, &database->by_field_expiry, key,
+                          old_object == NULL ? 0 : cake__object_field_expiry(old_object),
+                          object == NULL ? 0 : cake__object_field_expiry(object));
+}
+
+bool cake__database_exchange(cake__dataset_t *dataset, cake__database_t *database, const cake__object_t *old_object,
+                             cake__object_t *object)
+{
+    CAKE_ASSERT(old_object != NULL || object != NULL);
+    database->searched_key.len = 0;
+    if (!cake__key_table_exchange(&database->objects, &dataset->garbage, old_object, object))
+        return false;
+    database->bytes +=
+        (object == NULL ? 0 : cake__object_bytes(object)) - (old_object == NULL ? 0 : cake__object_bytes(old_object));
+    if ((old_object == NULL || object == NULL) && database->named_until != 0)
+        update_names(dataset, database, cake__object_key(object != NULL ? object : old_object), object != NULL);
+    if ((old_object != NULL && old_object->has_expiry) || (object != NULL && object->has_expiry))
+        update_expiries(dataset, database, old_object, object);
+    return true;
+}
+
+/* ---- The order by name ------------------------------------------------------------------------------------------- */
+
+int cake__dataset_name_keys(cake__dataset_t *dataset, unsigned db, size_t most)
+{
+    cake__database_t *database = dataset->dbs[db];
+    cake__key_walk_t walk = cake__key_table_walk(&database->objects, database->named_until, CAKE__HASH_END);
+    size_t count = 0;
+    for (const cake__object_t *object; (object = cake__key_table_next(&walk)) != NULL; count++) {
+        cake__scored_t entry = {0, cake__object_key(object)};
+        if (count >= most && walk.hash >= database->named_until)
+            return 0;
+        if (cake__order_put(&dataset->garbage.index_pages, &database->by_name, &entry, NULL) != 0) {
+            cake__dataset_drop_names(dataset, db);
+            return CAKE_ENOMEM;
+        }
+        database->named_until = (uint64_t)walk.hash + 1;
+    }
+    database->named_until = CAKE__HASH_END;
+    return 0;
+}
+
+void cake__dataset_drop_names(cake__dataset_t *dataset, unsigned db)
+{
+    cake__order_clear(&dataset->garbage.index_pages, &dataset->dbs[db]->by_name);
+    dataset->dbs[db]->named_until = 0;
+}

@@ -1,0 +1,184 @@
+#include "types/encoding/flat.h"
+
+#include "base/bytes.h"
+#include "base/number.h"
+
+#define HEADER_BYTES  sizeof(uint16_t)
+#define LENGTHS_BYTES 2u
+#define COUNT_MASK    0x3fffu
+#define HAS_SCORES    0x4000u
+#define HAS_INTEGERS  0x8000u /* The set has only ever held integers. */
+
+#define TEXT_MAX       64u /* A name or a value has at most this many bytes. */
+#define COUNT_MAX      128u
+#define HASH_COUNT_MAX 512u /* This limit also applies to a set of integers. */
+
+static unsigned header_of(const uint8_t *flat)
+{
+    return (unsigned)cake__load_le(flat, HEADER_BYTES);
+}
+
+static size_t entry_bytes(const uint8_t *entry)
+{
+    return LENGTHS_BYTES + entry[0] + entry[1];
+}
+
+/* ---- Reading ----------------------------------------------------------------------------------------------------- */
+
+cake__order_t cake__flat_view(cake_slice_t flat)
+{
+    return (cake__order_t){.count = header_of(flat.data) & COUNT_MASK, .flat = flat.data};
+}
+
+size_t cake__flat_seek(const uint8_t *flat, size_t rank)
+{
+    size_t at = HEADER_BYTES;
+    for (; rank > 0; rank--)
+        at += entry_bytes(flat + at);
+    return at;
+}
+
+size_t cake__flat_read(const uint8_t *flat, size_t at, cake__scored_t *out)
+{
+    const uint8_t *entry = flat + at, *name = entry + LENGTHS_BYTES, *value = name + entry[0];
+    const uint64_t score = header_of(flat) & HAS_SCORES ? cake__load_be(value, sizeof score) : 0;
+    *out = (cake__scored_t){score, cake__slice(name, entry[0]), cake__slice(value, entry[1])};
+    return at + entry_bytes(entry);
+}
+
+/* Returns the offset of the entry, or 0. Names often share their beginning, so the last byte is compared first. */
+static size_t find_entry(const uint8_t *flat, cake_slice_t name)
+{
+    const uint8_t *entry = flat + HEADER_BYTES, *text = name.data;
+    for (size_t left = header_of(flat) & COUNT_MASK; left > 0; left--, entry += entry_bytes(entry)) {
+        if (entry[0] == name.len && (name.len == 0 || (entry[LENGTHS_BYTES + name.len - 1] == text[name.len - 1] &&
+                                                       memcmp(entry + LENGTHS_BYTES, text, name.len) == 0)))
+            return (size_t)(entry - flat);
+    }
+    return 0;
+}
+
+bool cake__flat_find(const uint8_t *flat, cake_slice_t name, cake__scored_t *out)
+{
+    const size_t at = find_entry(flat, name);
+    if (at != 0)
+        (void)cake__flat_read(flat, at, out);
+    return at != 0;
+}
+
+/* Both names are integers without leading zeros. */
+static bool is_smaller_integer(cake_slice_t left, cake_slice_t right)
+{
+    const bool is_negative = *(const char *)left.data == '-';
+    if (is_negative != (*(const char *)right.data == '-'))
+        return is_negative;
+    const int order = left.len != right.len ? (left.len < right.len ? -1 : 1) : memcmp(left.data, right.data, left.len);
+    return is_negative ? order > 0 : order < 0;
+}
+
+/* Returns the offset of the first entry that does not come before the score and the name, and stores its rank. */
+static size_t find_place(const uint8_t *flat, uint64_t score, cake_slice_t name, size_t *rank)
+{
+    const unsigned header = header_of(flat);
+    size_t at = HEADER_BYTES;
+    for (*rank = 0; *rank < (header & COUNT_MASK); ++*rank) {
+        cake__scored_t entry;
+        const size_t next = cake__flat_read(flat, at, &entry);
+        if (header & HAS_INTEGERS  ? !is_smaller_integer(entry.name, name)
+            : entry.score != score ? entry.score > score
+                                   : cake__slice_compare(entry.name, name) >= 0)
+            break;
+        at = next;
+    }
+    return at;
+}
+
+size_t cake__flat_place(const uint8_t *flat, uint64_t score, cake_slice_t name)
+{
+    size_t rank;
+    (void)find_place(flat, score, name, &rank);
+    return rank;
+}
+
+/* ---- Editing ----------------------------------------------------------------------------------------------------- */
+
+static cake__flat_edit_t cut_entries(cake_slice_t flat, size_t from, size_t to, size_t count)
+{
+    return (cake__flat_edit_t){flat,
+                               from,
+                               to - from,
+                               .added_at = from,
+                               .header = (uint16_t)(header_of(flat.data) - count),
+                               .len = flat.len - (to - from)};
+}
+
+cake__flat_edit_t cake__flat_trim(cake_slice_t flat, size_t first, size_t count)
+{
+    return cut_entries(flat, cake__flat_seek(flat.data, first), cake__flat_seek(flat.data, first + count), count);
+}
+
+bool cake__flat_remove(cake_slice_t flat, cake_slice_t name, cake__scored_t *old, cake__flat_edit_t *out)
+{
+    const size_t at = find_entry(flat.data, name);
+    if (at != 0)
+        *out = cut_entries(flat, at, cake__flat_read(flat.data, at, old), 1);
+    return at != 0;
+}
+
+bool cake__flat_put(cake_slice_t flat, cake__key_kind_t kind, const cake__scored_t *member, cake__scored_t *old,
+                    cake__flat_edit_t *out)
+{
+    static const uint8_t empty[CAKE__KEY_KINDS][HEADER_BYTES] = {
+        [CAKE__KEY_SET] = {0, HAS_INTEGERS >> 8}, [CAKE__KEY_SORTED] = {0, HAS_SCORES >> 8}};
+    size_t rank;
+    if (kind == CAKE__KEY_STREAM || member->name.len > TEXT_MAX || member->value.len > TEXT_MAX ||
+        member->expires_ms != 0)
+        return false;
+    if (flat.len == 0)
+        flat = cake__slice(empty[kind], HEADER_BYTES);
+    *old = (cake__scored_t){0};
+    if (!cake__flat_remove(flat, member->name, old, out))
+        *out = cut_entries(flat, flat.len, flat.len, 0);
+    if ((out->header & HAS_INTEGERS) != 0 && !cake__number_of(member->name, &(int64_t){0}))
+        out->header &= (uint16_t)~HAS_INTEGERS;
+    if (kind == CAKE__KEY_SORTED)
+        out->added_at = find_place(flat.data, cake__load_be(member->value.data, sizeof(uint64_t)), member->name, &rank);
+    else if (kind == CAKE__KEY_LIST || (out->header & HAS_INTEGERS) != 0)
+        out->added_at = find_place(flat.data, 0, member->name, &rank);
+    out->added = member;
+    out->header++;
+    out->len += LENGTHS_BYTES + member->name.len + member->value.len;
+    const size_t count_max = kind == CAKE__KEY_HASH || (out->header & HAS_INTEGERS) != 0 ? HASH_COUNT_MAX : COUNT_MAX;
+    return (out->header & COUNT_MASK) <= count_max && out->len <= CAKE__FLAT_BYTES_MAX;
+}
+
+static uint8_t *append_bytes(uint8_t *out, const void *data, size_t len)
+{
+    if (len > 0)
+        memcpy(out, data, len);
+    return out + len;
+}
+
+/* Copies a range of the source, which lies around the cut or beside it, without the cut. */
+static uint8_t *append_kept(uint8_t *out, const cake__flat_edit_t *edit, size_t from, size_t to)
+{
+    const uint8_t *source = edit->source.data;
+    if (from <= edit->cut_at && edit->cut_at < to) {
+        out = append_bytes(out, source + from, edit->cut_at - from);
+        from = edit->cut_at + edit->cut_len;
+    }
+    return append_bytes(out, source + from, to - from);
+}
+
+void cake__flat_write(const cake__flat_edit_t *edit, uint8_t *out)
+{
+    cake__store_le(out, edit->header, HEADER_BYTES);
+    out = append_kept(out + HEADER_BYTES, edit, HEADER_BYTES, edit->added_at);
+    if (edit->added != NULL) {
+        *out++ = (uint8_t)edit->added->name.len;
+        *out++ = (uint8_t)edit->added->value.len;
+        out = append_bytes(out, edit->added->name.data, edit->added->name.len);
+        out = append_bytes(out, edit->added->value.data, edit->added->value.len);
+    }
+    (void)append_kept(out, edit, edit->added_at, edit->source.len);
+}
