@@ -149,7 +149,7 @@ int cake__segments_roll(cake__segments_t *segments)
     char path[CAKE__PATH_MAX];
     cake__segments_header_encode(&header, bytes);
     cake__segments_path(segments->dir, header.number, path);
-    int err = settle_doubt(segments);
+    int err = last == NULL ? 0 : settle_doubt(segments);
     if (err == 0)
         err = cake__segments_publish(segments->dir, path, cake__slice(bytes, sizeof bytes), &appender->must_roll);
     if (err != 0)
@@ -204,6 +204,8 @@ int cake__segments_create(cake__segments_t *segments)
         err = CAKE_EIO;
     if (err == 0)
         err = cake__segments_publish(segments->dir, path, cake__slice(position, sizeof position), &is_renamed);
+    if (err != 0)
+        cake__log(&segments->log, CAKE_LOG_ERROR, "cannot create %s: %s", path, strerror(errno));
     if (err == 0)
         err = open_appender(segments, path);
     return err != 0 ? err : cake__segments_roll(segments);

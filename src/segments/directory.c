@@ -86,8 +86,10 @@ int cake__segments_publish(const char *dir, const char *path, cake_slice_t bytes
         *is_renamed = true;
         err = rename(draft, path) == 0 ? cake__dir_sync(dir) : cake__err_of_errno(errno);
     }
+    const int cause = errno;
     if (err != 0)
         (void)unlink(draft);
+    errno = cause;
     return err;
 }
 

@@ -2,13 +2,13 @@
  *
  *      segment     header, frames, and zeroes up to a multiple of 4 KiB
  *      header      magic, version, salt, number, length of the previous segment, first required segment, checksum
- *      frame       magic, length of the records, length of the values, first required segment, checksum, records, values
+ *      frame       magic, lengths of the records and the values, first required segment, checksum, records, values
  *      record      kind and flags, keyspace, key, ID, timestamp, dot, length of the value, checksum of the value
  *      position    number of the last segment, end of its last frame, checksum
  *
  * A frame is one batch. Its checksum covers the records but not the values, so opening the files need not read large
- * values. That checksum is seeded with the salt, the segment's number and the frame's offset. A frame is therefore valid
- * only in its own place, and a client cannot store a value that looks like a frame. */
+ * values. That checksum is seeded with the salt, the segment's number and the frame's offset. A frame is therefore
+ * valid only in its own place, and a client cannot store a value that looks like a frame. */
 #ifndef CAKE_SEGMENTS_FORMAT_H
 #define CAKE_SEGMENTS_FORMAT_H
 

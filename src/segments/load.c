@@ -158,14 +158,15 @@ static int load_file(loader_t *loader, cake__segment_file_t *file)
 static int load_files(loader_t *loader)
 {
     cake__segments_t *segments = loader->segments;
+    const uint64_t oldest = segments->first->number;
     cake__segments_header_t header;
     if (segments->last->number < loader->acknowledged.number)
         return report_missing(segments, loader->acknowledged.number);
     int err = read_header(loader, segments->first, &header);
     for (cake__segment_file_t *file = segments->first; file != NULL && err == 0; file = file->next)
         err = load_file(loader, file);
-    if (err == 0 && loader->first < segments->first->number)
-        return report_missing(segments, segments->first->number - 1);
+    if (err == 0 && loader->first < oldest)
+        return report_missing(segments, oldest - 1);
     return err;
 }
 

@@ -154,7 +154,8 @@ void cake__segments_path(const char *dir, uint64_t number, char out[CAKE__PATH_M
 int cake__segments_list(const char *dir, cake__buf_t *numbers);
 /* Returns the name of the database file of another backend in the directory, or NULL. */
 const char *cake__segments_find_previous(const char *dir);
-/* Atomically and durably replaces or creates a file. *is_renamed is set once the new file may have the name. */
+/* Atomically and durably replaces or creates a file. *is_renamed is set once the new file may have the name. After an
+ * error, errno has the cause. */
 int cake__segments_publish(const char *dir, const char *path, cake_slice_t bytes, bool *is_renamed);
 /* Writes the marker. `previous` is the result of cake__segments_find_previous, and that file is replaced. */
 int cake__segments_mark(const char *dir, const char *previous, bool *is_renamed);

@@ -221,7 +221,7 @@ static void an_idle_backend_purges_its_last_segment(void **state)
 static void a_backup_has_no_erased_values(void **state)
 {
     fixture_t *fixture = *state;
-    cake_storage_t *copy;
+    cake_storage_t *copy = NULL;
     replace_snapshot(&reopen(fixture)->base);
     assert_int_equal(open_copy(fixture, fixture->storage, &copy), 0);
     assert_false(has_secret(cake__segments_of(copy)->dir));
@@ -245,7 +245,7 @@ static void reads_and_copies_while_segments_are_deleted(void **state)
 {
     fixture_t *fixture = *state;
     pthread_t writer;
-    cake_storage_t *storage = &reopen(fixture)->base, *copy;
+    cake_storage_t *storage = &reopen(fixture)->base, *copy = NULL;
     assert_int_equal(pthread_create(&writer, NULL, write_log, fixture), 0);
     while (atomic_load(&fixture->written) < 50)
         sched_yield();

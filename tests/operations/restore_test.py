@@ -94,6 +94,26 @@ def test_a_backup_of_a_drained_node_becomes_a_cluster(cluster):
     assert_serves_data(drained)
 
 
+def test_a_backup_of_the_last_survivor_becomes_a_cluster(cluster):
+    """Without a leader, the node sends its own log. Version 0.3.0 accepts only database files in that download."""
+    first, second, survivor = start_together(cluster, *CONSISTENT)
+    write_data(survivor)
+    assert Client(survivor)("SET", "large", "x" * 2000000) == b"OK"
+    wait_for_voters(cluster.nodes)
+    assert survivor.run("backup", cluster.dir / "complete").status == 0  # The node has now caught up.
+    first.kill()
+    second.kill()
+    result = survivor.run("backup", cluster.dir / "backup")
+    assert result.status == 0 and "could not catch up with a leader" in result.err, result.err
+    assert [path.name for path in (cluster.dir / "backup/wal").iterdir()] == ["lane-000.sqlite"]
+    erase(cluster.nodes)
+    assert restore(survivor, cluster.dir / "backup").status == 0
+    survivor.start(wait=False)
+    wait_for("the restored node", survivor.is_ready)
+    assert_serves_data(survivor)
+    assert Client(survivor)("STRLEN", "large") == 2000000
+
+
 def test_a_backup_of_a_restored_cluster_starts_without_a_new_cluster(cluster):
     node = cluster.add(*CONSISTENT)
     write_data(node)
