@@ -120,6 +120,27 @@ static void rewrites_a_frame_that_was_never_synced(void **state)
     cake__test_dir_remove(&dir);
 }
 
+/* The failed attempt may have created the next segment, whose header fixes the length of the current one. */
+static void writes_after_a_failed_start_of_a_segment_survive(void **state)
+{
+    const cake_slice_t key = cake__slice_str("key");
+    for (uint64_t nth = 1; nth <= 3; nth++) {
+        cake__test_dir_t dir;
+        cake__suite_t suite = {.keeps = true};
+        cake__test_dir_make(&dir);
+        assert_int_equal(open_dir(dir.path, &suite.storage), 0);
+        calls_arm(nth, FAULT_EIO);
+        assert_int_equal(cake__segments_roll(cake__segments_of(suite.storage)), CAKE_EIO);
+        assert_int_equal(cake__suite_commit_one(&suite, cake__suite_put("rows", key, key, 1)), 0);
+        calls_end_process(suite.storage);
+        calls_forget();
+        assert_int_equal(open_dir(dir.path, &suite.storage), 0);
+        power_expect_rows(suite.storage, "rows", "key");
+        cake_storage_close(suite.storage);
+        cake__test_dir_remove(&dir);
+    }
+}
+
 static void a_full_disk_leaves_the_previous_files_alone(void **state)
 {
     cake__test_dir_t dir;
@@ -150,6 +171,7 @@ int main(void)
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(survives_a_fault_in_each_call_of_a_purge),
         cmocka_unit_test(rewrites_a_frame_that_was_never_synced),
+        cmocka_unit_test(writes_after_a_failed_start_of_a_segment_survive),
         cmocka_unit_test(a_full_disk_leaves_the_previous_files_alone),
     };
     calls.undoes_removals = true;
