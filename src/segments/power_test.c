@@ -141,6 +141,28 @@ static void writes_after_a_failed_start_of_a_segment_survive(void **state)
     }
 }
 
+static void only_an_erasure_gets_the_reserve(void **state)
+{
+    const cake_slice_t key = cake__slice_str("key");
+    cake__test_dir_t dir;
+    cake__suite_t suite = {.keeps = true};
+    cake__test_dir_make(&dir);
+    assert_int_equal(open_dir(dir.path, &suite.storage), 0);
+    cake__segments_t *segments = cake__segments_of(suite.storage);
+    assert_int_equal(cake__suite_commit_one(&suite, cake__suite_put("rows", key, key, 1)), 0);
+    calls_arm(1, FAULT_ENOSPC);
+    assert_int_equal(cake__suite_commit_one(&suite, cake__suite_put("rows", key, key, 2)), CAKE_ENOSPC);
+    calls_arm(1, FAULT_ENOSPC);
+    assert_int_equal(cake__suite_commit_one(&suite, cake__suite_erase("rows", key)), 0);
+    assert_false(cake__path_exists(segments->appender.reserve.path));
+    while (cake__segments_purge(segments))
+        continue;
+    assert_true(cake__path_exists(segments->appender.reserve.path));
+    cake_storage_close(suite.storage);
+    calls_forget();
+    cake__test_dir_remove(&dir);
+}
+
 static void a_full_disk_leaves_the_previous_files_alone(void **state)
 {
     cake__test_dir_t dir;
@@ -172,6 +194,7 @@ int main(void)
         cmocka_unit_test(survives_a_fault_in_each_call_of_a_purge),
         cmocka_unit_test(rewrites_a_frame_that_was_never_synced),
         cmocka_unit_test(writes_after_a_failed_start_of_a_segment_survive),
+        cmocka_unit_test(only_an_erasure_gets_the_reserve),
         cmocka_unit_test(a_full_disk_leaves_the_previous_files_alone),
     };
     calls.undoes_removals = true;

@@ -344,9 +344,15 @@ static cake_storage_t *storage_open(const char *dir)
     return storage;
 }
 
+static int open_previous(const char *dir, cake_storage_t **storage, void *arg)
+{
+    return cake_sqlite_open(dir, NULL, storage);
+}
+
 static cake_storage_t *segments_open(const char *dir)
 {
-    const cake_segments_options_t options = {.size = sizeof options, .caller_verifies_values = true};
+    const cake_segments_options_t options = {
+        .size = sizeof options, .caller_verifies_values = true, .open_previous = open_previous};
     cake_storage_t *storage;
     check_opened(cake_segments_open(dir, &options, &storage), dir);
     return storage;
