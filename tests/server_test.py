@@ -714,7 +714,7 @@ def test_usage_errors_are_one_line_with_status_2(cluster):
     refused(serve(cluster, "--bogus"), 2, "--bogus")
     refused(serve(cluster, "--node-id", "0"), 2, "node-id")
     refused(serve(cluster, "--node-id", "70000"), 2, "node-id")
-    refused(serve(cluster, "--max-value-mib", "47"), 2, "46")
+    refused(serve(cluster, "--max-value-mib", "513"), 2, "512")
     refused(serve(cluster, "--listen", "nowhere"), 2, "--listen", "nowhere")
     refused(serve(cluster, "--listen", "1.2.3.4:99999"), 2, "--listen")
     refused(serve(cluster, "--seed", "x y"), 2, "--seed")

@@ -9,8 +9,8 @@
  *   options.registers = registers;
  *   options.machines = machines;
  *   options.machine_count = 1;
- *   cake_sqlite_open("wal", NULL, &options.wal);
- *   cake_sqlite_open("snapshots", NULL, &options.snapshots);
+ *   cake_segments_open("wal", NULL, &options.wal);
+ *   cake_segments_open("snapshots", NULL, &options.snapshots);
  *   cake_groups_open(node, &options, &groups);
  *   cake_group_open(groups, "accounts", "ledger", NULL, &group);
  *   cake_group_submit(group, "deposit 5", 9, NULL);

@@ -48,7 +48,8 @@ typedef struct cake_redis_db {
 } cake_redis_db_t;
 
 /* This is the maximum number of Redis databases. Database numbers start at 0. */
-#define CAKE_REDIS_DBS_MAX 16u
+#define CAKE_REDIS_STRING_MAX (512u << 20)
+#define CAKE_REDIS_DBS_MAX    16u
 
 /* This is the maximum of script_timeout_ms, which is ten minutes. */
 #define CAKE_REDIS_SCRIPT_TIMEOUT_MAX_MS 600000u
@@ -137,6 +138,9 @@ typedef struct cake_redis_options {
     /* This is the initial value of the Redis setting client-output-buffer-limit. Classes that the string omits keep
      * their defaults. Default: "normal 0 0 0 pubsub 32mb 8mb 60". */
     const char *output_buffer_limits;
+    /* A string in a consistent database may have this many bytes, up to CAKE_REDIS_STRING_MAX. The value applies once
+     * all nodes run version 0.4.0 or later. Default: max_value_bytes of the store, which is also the minimum. */
+    uint64_t max_string_bytes;
 } cake_redis_options_t;
 
 /* This macro initializes a cake_redis_options_t with the defaults. */

@@ -12,12 +12,13 @@ static void enqueue_call(void *arg)
     cake__callers_leave(&groups->callers);
 }
 
-int cake__group_start_call(cake_group_t *group, cake__group_request_kind_t kind, cake_slice_t data, cake_group_fn fn,
-                           void *arg)
+int cake__group_start_joined_call(cake_group_t *group, cake__group_request_kind_t kind, const cake_slice_t parts[2],
+                                  cake_group_fn fn, void *arg)
 {
-    if (group == NULL || fn == NULL || (data.data == NULL && data.len > 0))
+    const size_t len = parts[0].len + parts[1].len;
+    if (group == NULL || fn == NULL || (parts[0].data == NULL && parts[0].len > 0))
         return CAKE_EINVAL;
-    if (data.len > (kind == CAKE__GROUP_EXECUTE ? CAKE__EXECUTED_ITEM_MAX : CAKE_GROUP_DATA_MAX))
+    if (len > (kind == CAKE__GROUP_EXECUTE ? CAKE__EXECUTED_LARGE_ITEM_MAX : CAKE_GROUP_DATA_MAX))
         return CAKE_ETOOBIG;
     cake_groups_t *groups = group->groups;
     if (cake__callers_enter(&groups->callers) != 0)
@@ -26,7 +27,7 @@ int cake__group_start_call(cake_group_t *group, cake__group_request_kind_t kind,
         cake__callers_leave(&groups->callers);
         return CAKE_EUNAVAILABLE;
     }
-    const size_t size = sizeof(cake__group_call_t) + data.len;
+    const size_t size = sizeof(cake__group_call_t) + len;
     const bool is_full = atomic_fetch_add_explicit(&groups->call_bytes, size, memory_order_relaxed) >= CALL_BYTES_MAX;
     cake__group_call_t *call = is_full ? NULL : cake__malloc(groups->alloc, size);
     if (call == NULL) {
@@ -39,14 +40,22 @@ int cake__group_start_call(cake_group_t *group, cake__group_request_kind_t kind,
                                  .fn = fn,
                                  .arg = arg,
                                  .kind = kind,
-                                 .len = (uint32_t)data.len};
-    if (data.len > 0)
-        memcpy(call->data, data.data, data.len);
+                                 .len = (uint32_t)len};
+    if (parts[0].len > 0)
+        memcpy(call->data, parts[0].data, parts[0].len);
+    if (parts[1].len > 0)
+        memcpy(call->data + parts[0].len, parts[1].data, parts[1].len);
     if (groups->env->ops->on_loop(groups->env))
         enqueue_call(call);
     else
         groups->env->ops->post(groups->env, &call->post);
     return 0;
+}
+
+int cake__group_start_call(cake_group_t *group, cake__group_request_kind_t kind, cake_slice_t data, cake_group_fn fn,
+                           void *arg)
+{
+    return cake__group_start_joined_call(group, kind, (const cake_slice_t[]){data, {NULL, 0}}, fn, arg);
 }
 
 int cake_group_submit_async(cake_group_t *group, const void *command, size_t len, cake_group_fn fn, void *arg)

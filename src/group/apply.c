@@ -310,21 +310,33 @@ static void finish_replay(void *arg)
     finish_job(job);
 }
 
-/* Returns whether the next entry has so many effects that the event loop thread must not apply them. */
-static bool offload_outcome(cake__group_replica_t *replica)
+/* Returns whether the entry has effects that the event loop thread must not apply. If so, *request is its request. */
+static bool is_slow(const cake__group_replica_t *replica, uint64_t index, cake__group_request_t *request)
 {
-    const uint64_t index = replica->applied + 1, snapshot_bytes = replica->group->groups->options.snapshot_after_bytes;
+    const uint64_t snapshot_bytes = replica->group->groups->options.snapshot_after_bytes;
     const uint64_t inline_bytes = snapshot_bytes == 0 ? TURN_BYTES : cake__min_u64(snapshot_bytes / 16, TURN_BYTES);
-    cake__group_request_t request;
+    cake__group_outcome_t outcome;
     uint64_t time_ms;
     if (replica->speculation == NULL || index <= replica->speculation->index || index > replica->raft.commit ||
-        cake__raft_log_bytes(&replica->raft.log, replica->applied, index) <= inline_bytes ||
-        !cake__group_entry_decode(cake__raft_log_at(&replica->raft.log, index), &request, &time_ms) ||
-        request.kind != CAKE__GROUP_EXECUTE)
+        !cake__group_entry_decode(cake__raft_log_at(&replica->raft.log, index), request, &time_ms) ||
+        request->kind != CAKE__GROUP_EXECUTE)
+        return false;
+    return cake__raft_log_bytes(&replica->raft.log, index - 1, index) > inline_bytes ||
+           (cake__group_outcome_decode(request->items, &outcome) && outcome.effects.len > 0 &&
+            *(const uint8_t *)outcome.effects.data == CAKE__EXECUTED_SLOW);
+}
+
+/* Returns whether the next entry belongs on a worker. */
+static bool offload_outcome(cake__group_replica_t *replica)
+{
+    const uint64_t index = replica->applied + 1;
+    cake__group_request_t request;
+    if (!is_slow(replica, index, &request))
         return false;
     machine_job_t *job = new_job(replica, index, true);
     if (job != NULL) {
         cake__put_bytes(&job->requests, request.items.data, request.items.len);
+        cake__groups_note_copy(replica->group->groups, request.items.len);
         job->executed = request;
         job->executed.items = cake__buf_slice(&job->requests);
         job->job.finish = finish_replay;
@@ -347,8 +359,10 @@ static uint64_t choose_entries(cake__group_replica_t *replica)
         cake__group_touch(replica->group);
         return replica->applied;
     }
-    const uint64_t until =
-        replica->applied + cake__raft_log_fit(&raft->log, replica->applied, most, TURN_BYTES - groups->turn_bytes);
+    const size_t count = cake__raft_log_fit(&raft->log, replica->applied, most, TURN_BYTES - groups->turn_bytes);
+    uint64_t until = replica->applied + (count > 0);
+    for (cake__group_request_t request; until < replica->applied + count && !is_slow(replica, until + 1, &request);)
+        until++;
     groups->turn_bytes += cake__raft_log_bytes(&raft->log, replica->applied, until);
     return until;
 }

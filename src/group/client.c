@@ -15,7 +15,8 @@
 #define SEARCH_MIN_MS  10u
 #define SEARCH_MAX_MS  500u
 #define SWEEP_MS       250u
-#define RECHECK_MS     1000u /* A search that has taken this long also checks whether the group has been deleted. */
+#define GRACE_MS       50000u /* While the nodes are patient, a call for an executor gets this much more time. */
+#define RECHECK_MS     1000u  /* A search that has taken this long also checks whether the group has been deleted. */
 
 /* The last item may cross the size of a batch, and the length of each item needs at most 4 bytes. */
 _Static_assert(CAKE__GROUP_BATCH_BYTES + CAKE_GROUP_DATA_MAX + 4 * REQUEST_CALLS <= CAKE__GROUP_ITEMS_MAX,
@@ -35,6 +36,7 @@ void cake__group_client_add(cake__group_call_t *call)
 {
     const cake_groups_t *groups = call->group->groups;
     call->deadline_ns = cake__deadline_ns(groups->env, groups->options.timeout_ms);
+    cake__groups_note_copy(call->group->groups, call->len);
     cake__list_init(&call->link);
     cake__list_push_back(&call->group->client.arrivals, &call->link);
     cake__group_touch(call->group);
@@ -276,12 +278,15 @@ static void send_request(cake_group_t *group, cake__group_request_kind_t kind, c
     }
     if (queue->sequence == 0)
         form_request(group, kind);
+    const size_t start = body->len;
     encode_request(group, kind, term, body);
+    const size_t len = body->len - start;
+    const uint64_t transfer_ms = len < group->groups->peers->limits.copy_bytes ? 0 : len / CAKE__GROUP_BYTES_PER_MS;
     cake__group_record_end(leader);
     queue->attempts = queue->sent_term == term ? queue->attempts + 1 : 0;
     queue->sent_term = term;
-    queue->resend_ns =
-        cake__group_wake_after(group, (uint64_t)RESEND_MS << cake__min_u64(queue->attempts, RESEND_DOUBLES));
+    queue->resend_ns = cake__group_wake_after(
+        group, transfer_ms + ((uint64_t)RESEND_MS << cake__min_u64(queue->attempts, RESEND_DOUBLES)));
 }
 
 /* The pause between searches is a quarter of the time that the oldest call has waited. */
@@ -325,9 +330,14 @@ static void advance_queue(cake_group_t *group, cake__group_request_kind_t kind)
     cake__group_queue_t *queue = &group->client.calls->queues[kind];
     if (group->is_split && (kind == CAKE__GROUP_SUBMIT || kind == CAKE__GROUP_DELETE))
         (void)fail_calls(queue, CAKE_NEVER, CAKE_ECONFLICT);
-    const uint64_t deadline_ns = fail_calls(queue, groups->now_ns, CAKE_ENOTENOUGHNODES);
+    const uint64_t grace_ns = kind == CAKE__GROUP_EXECUTE && cake__groups_are_patient(groups)
+                                  ? cake__min_u64(GRACE_MS * CAKE_NS_PER_MS, groups->now_ns)
+                                  : 0;
+    if (grace_ns != 0)
+        (void)cake__group_is_due(group, groups->peers->patient_ns);
+    const uint64_t deadline_ns = fail_calls(queue, groups->now_ns - grace_ns, CAKE_ENOTENOUGHNODES);
     const uint64_t called_ns = deadline_ns - groups->options.timeout_ms * CAKE_NS_PER_MS;
-    if (deadline_ns == CAKE_NEVER || cake__group_is_due(group, deadline_ns))
+    if (deadline_ns == CAKE_NEVER || cake__group_is_due(group, deadline_ns + grace_ns))
         return;
     /* Without the check, a deletion could succeed on an earlier incarnation and leave the current one alone. */
     if (kind == CAKE__GROUP_DELETE && group->id != 0 && group->confirmed_ns < called_ns)

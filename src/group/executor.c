@@ -27,10 +27,16 @@ void cake__executor_detach(cake__executor_t *executor)
     cake_group_close(group);
 }
 
+int cake__executor_submit_parts(cake__executor_t *executor, const cake_slice_t parts[2], cake_group_fn fn, void *arg)
+{
+    return executor->group == NULL
+               ? CAKE_ECLOSED
+               : cake__group_start_joined_call(executor->group, CAKE__GROUP_EXECUTE, parts, fn, arg);
+}
+
 int cake__executor_submit(cake__executor_t *executor, cake_slice_t item, cake_group_fn fn, void *arg)
 {
-    return executor->group == NULL ? CAKE_ECLOSED
-                                   : cake__group_start_call(executor->group, CAKE__GROUP_EXECUTE, item, fn, arg);
+    return cake__executor_submit_parts(executor, (const cake_slice_t[]){item, {NULL, 0}}, fn, arg);
 }
 
 void *cake__executor_state(const cake__executor_t *executor)
@@ -89,6 +95,12 @@ void cake__executor_request_snapshot(const cake__executor_t *executor, uint64_t 
         return;
     executor->group->replica->is_snapshot_due = true;
     cake__group_touch(executor->group);
+}
+
+void cake__executor_expect_copies(const cake__executor_t *executor, cake_env_t *env, size_t bytes)
+{
+    if (env->ops->on_loop(env) && executor->group != NULL)
+        cake__groups_expect_copies(executor->group->groups, bytes);
 }
 
 void cake__executor_avoid_leading(cake__executor_t *executor, bool avoids)

@@ -17,10 +17,15 @@
 #include <datacake/group.h>
 
 #include "base/bytes.h"
+#include "env/env.h"
 #include "group/feed.h"
 
 #define CAKE__EXECUTED_KINDS    "datacake."
 #define CAKE__EXECUTED_ITEM_MAX (96u << 20)
+/* A leader with CAKE__FEATURE_BOUNDS accepts an item of this size. */
+#define CAKE__EXECUTED_LARGE_ITEM_MAX (608u << 20)
+/* Effects that begin with this byte may take long however short they are, so a follower applies them on a worker. */
+#define CAKE__EXECUTED_SLOW 12u
 /* The state machine may answer this query with two 64-bit numbers: a checksum of its state, and the number of effects
  * that did not fit the state. The replicas then compare their states (audit.h). Two more numbers may follow: the bytes
  * of live data in memory, and the bytes that a running snapshot holds back. The query has to be fast. */
@@ -100,6 +105,8 @@ int cake__executor_attach(cake__executor_t *executor, cake_groups_t *groups, con
 void cake__executor_detach(cake__executor_t *executor);
 /* Sends an item to the leader. The function works like cake_group_submit_async. */
 int cake__executor_submit(cake__executor_t *executor, cake_slice_t item, cake_group_fn fn, void *arg);
+/* Sends the item that consists of these two parts. */
+int cake__executor_submit_parts(cake__executor_t *executor, const cake_slice_t parts[2], cake_group_fn fn, void *arg);
 
 /* Returns the state of the local replica, or NULL if there is none or if another thread is using it. */
 void *cake__executor_state(const cake__executor_t *executor);
@@ -114,6 +121,8 @@ bool cake__executor_report_snapshots(const cake__executor_t *executor, cake__sna
 /* Asks the local replica for a snapshot, unless its latest one includes the effects with this number. A snapshot may
  * start before those effects are applied, so repeat the call until the report has the number. */
 void cake__executor_request_snapshot(const cake__executor_t *executor, uint64_t number);
+/* Warns all nodes that this node may soon copy a value of this size (group.h). Another thread's call has no effect. */
+void cake__executor_expect_copies(const cake__executor_t *executor, cake_env_t *env, size_t bytes);
 void cake__executor_avoid_leading(cake__executor_t *executor, bool avoids);
 
 #endif

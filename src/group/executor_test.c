@@ -223,6 +223,42 @@ static void the_leader_remembers_four_runs_of_a_node(void **state)
     close_test(&test);
 }
 
+static void expect_huge_value(void *arg)
+{
+    const counting_executor_t *executor = arg;
+    cake__executor_expect_copies(&executor->base, executor->groups->env, 512u << 20);
+}
+
+/* To its peers, a leader that copies for seconds looks like one that is cut off. */
+static void a_leader_that_has_announced_a_huge_value_may_be_silent(void **state)
+{
+    executor_test_t test = {0};
+    open_test(&test);
+    run_on_loop(&test, 1, expect_huge_value);
+    wait_ms(&test.cluster, 300);
+    cluster_cut_off(&test.cluster.voting.cluster, 1, true);
+    wait_ms(&test.cluster, 3000);
+    assert_int_equal(cake__executor_leader(&test.executors[2].base), 1);
+    cluster_cut_off(&test.cluster.voting.cluster, 1, false);
+    wait_ms(&test.cluster, 25000);
+    cluster_cut_off(&test.cluster.voting.cluster, 1, true);
+    wait_ms(&test.cluster, 3000);
+    assert_in_range(cake__executor_leader(&test.executors[2].base), 2, 3);
+    close_test(&test);
+}
+
+/* Every record counts as large, so every turn ends early. */
+static void requests_complete_although_each_copy_ends_a_turn(void **state)
+{
+    executor_test_t test = {0};
+    open_test(&test);
+    for (int id = 1; id <= 3; id++)
+        test.executors[id].groups->peers->limits.copy_bytes = 1;
+    for (int id = 1; id <= 3; id++)
+        assert_int_equal(run_for_ms(&test, id, "add", 1000), 3 + id);
+    close_test(&test);
+}
+
 static void request_snapshot(void *arg)
 {
     const counting_executor_t *executor = arg;
@@ -267,6 +303,8 @@ int main(void)
         cmocka_unit_test(a_snapshot_omits_uncommitted_effects),
         cmocka_unit_test(a_delayed_copy_of_a_request_without_effects_does_not_run),
         cmocka_unit_test(the_leader_remembers_four_runs_of_a_node),
+        cmocka_unit_test(a_leader_that_has_announced_a_huge_value_may_be_silent),
+        cmocka_unit_test(requests_complete_although_each_copy_ends_a_turn),
         cmocka_unit_test(a_requested_snapshot_is_taken_once_and_retried_after_a_failure),
     };
     cmocka_set_test_filter(getenv("CAKE_TEST_ONLY"));

@@ -11,6 +11,7 @@ typedef struct {
     uint64_t held_blocks;
     uint64_t frozen_blocks;
     bool is_frozen;
+    bool has_left_loop; /* A worker has applied effects. */
     cake__executor_t executor;
     cake_groups_t *groups;
     char verb;
@@ -41,8 +42,10 @@ static void change_heap(heap_t *heap, char verb)
     heap->held_blocks += verb == 'o' && heap->is_frozen;
 }
 
-static int apply_to_heap(void *heap, const cake_entry_t *entry, cake_output_t *result)
+static int apply_to_heap(void *state, const cake_entry_t *entry, cake_output_t *result)
 {
+    heap_t *heap = state;
+    heap->has_left_loop |= !heap->groups->env->ops->on_loop(heap->groups->env);
     if (entry->command.len > 0)
         change_heap(heap, *(const char *)entry->command.data);
     return 0;
@@ -93,7 +96,7 @@ static cake__execution_outcome_t execute_verb(cake__executor_t *executor, const 
     const char verb = *(const char *)execution->item.data;
     change_heap(execution->state, verb);
     cake__put_u8(execution->effects, (uint8_t)verb);
-    cake__put_bytes(execution->effects, block, verb == 'f' ? 0 : sizeof block);
+    cake__put_bytes(execution->effects, block, verb == 'a' || verb == 'o' ? sizeof block : 0);
     return CAKE__EXECUTED;
 }
 
@@ -275,6 +278,19 @@ static void a_follower_delays_its_applies(void **state)
     close_test(&test);
 }
 
+static void a_follower_applies_slow_effects_on_a_worker(void **state)
+{
+    heap_test_t test = {0};
+    open_test(&test);
+    (void)run_verb(&test, 'f', 1);
+    wait_ms(&test.cluster, 100);
+    assert_false(test.heaps[2].has_left_loop);
+    (void)run_verb(&test, CAKE__EXECUTED_SLOW, 1);
+    wait_ms(&test.cluster, 100);
+    assert_true(test.heaps[2].has_left_loop);
+    close_test(&test);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -283,6 +299,7 @@ int main(void)
         cmocka_unit_test(a_purge_erases_even_little_garbage),
         cmocka_unit_test(a_leader_hurries_its_save_and_then_delays_requests),
         cmocka_unit_test(a_follower_delays_its_applies),
+        cmocka_unit_test(a_follower_applies_slow_effects_on_a_worker),
     };
     cmocka_set_test_filter(getenv("CAKE_TEST_ONLY"));
     return cmocka_run_group_tests(tests, NULL, NULL);

@@ -15,6 +15,11 @@
  * end of the loop's step, the *turn* advances every touched group, which does whatever its state requires. The turn
  * then starts one write to the log and one write to each peer. A group that has nothing to do has no timer.
  *
+ * The path of a large value has several copies, which together would silence the node for longer than its peers wait.
+ * A turn therefore ends after one large copy, and the loop sends its heartbeats before the next turn. Even one
+ * copy of a *huge* value, of 64 MiB or more, may take too long. A node therefore announces such a value in its
+ * heartbeats, and all nodes are *patient* for the next seconds: they allow more silence, and calls get more time.
+ *
  * All functions run on the event loop thread unless their comment says otherwise. */
 #ifndef CAKE_GROUP_GROUP_H
 #define CAKE_GROUP_GROUP_H
@@ -23,13 +28,14 @@
 #include "group/executor.h"
 #include "node/node.h"
 
-#define CAKE__GROUPS            "datacake.groups" /* This names the extension, its service, gossip key and registers. */
-#define CAKE__GROUP_KINDS_MAX   64u
-#define CAKE__GROUP_WORKERS     16u /* This many workers can be busy, not counting those that have stalled. */
-#define CAKE__GROUP_WORKERS_MAX 256u
-#define CAKE__GROUP_STALL_MS    2000u /* A disk or a state machine that is busy for this long counts as stalled. */
-#define CAKE__GROUP_RETRY_MS    100u
-#define CAKE__GROUP_PREFETCH    16u /* This many groups are prefetched together. */
+#define CAKE__GROUPS             "datacake.groups" /* This names the extension, its service, gossip key and registers. */
+#define CAKE__GROUP_KINDS_MAX    64u
+#define CAKE__GROUP_WORKERS      16u /* This many workers can be busy, not counting those that have stalled. */
+#define CAKE__GROUP_WORKERS_MAX  256u
+#define CAKE__GROUP_STALL_MS     2000u /* A disk or a state machine that is busy for this long counts as stalled. */
+#define CAKE__GROUP_RETRY_MS     100u
+#define CAKE__GROUP_BYTES_PER_MS (32u << 10) /* A timeout grows by one millisecond for this many bytes of data. */
+#define CAKE__GROUP_PREFETCH     16u         /* This many groups are prefetched together. */
 
 typedef struct cake__group_peer cake__group_peer_t;
 typedef struct cake__group_replica cake__group_replica_t;
@@ -188,7 +194,9 @@ struct cake_groups {
     cake_deferred_t turn;
     cake_timer_t next_turn;
     bool is_in_turn;
-    uint64_t turn_bytes; /* The current turn has applied effects of this size. */
+    bool has_copied;      /* This step of the loop has copied a large record, so further large copies have to wait. */
+    unsigned short_turns; /* This many turns in a row have ended early for that reason. */
+    uint64_t turn_bytes;  /* The current turn has applied effects of this size. */
     cake__buf_t scratch;
 
     struct cake__group_peers *peers;
@@ -227,11 +235,19 @@ static inline cake__executor_t *cake__group_executor(const cake_group_t *group)
     return executor != NULL && executor->group == group ? executor : NULL;
 }
 
-/* api.c. Any thread may call this function. */
+/* api.c. Any thread may call these functions. */
+int cake__group_start_joined_call(cake_group_t *group, cake__group_request_kind_t kind, const cake_slice_t parts[2],
+                                  cake_group_fn fn, void *arg);
 int cake__group_start_call(cake_group_t *group, cake__group_request_kind_t kind, cake_slice_t data, cake_group_fn fn,
                            void *arg);
 
+/* peers.c */
+/* Makes the nodes patient if a value of this size is huge. */
+void cake__groups_expect_copies(cake_groups_t *groups, size_t bytes);
+
 /* groups.c */
+/* Notes that the event loop thread has copied this many bytes. */
+void cake__groups_note_copy(cake_groups_t *groups, size_t bytes);
 void cake__groups_schedule_turn(cake_groups_t *groups);
 void cake__group_touch(cake_group_t *group);
 /* Returns whether the time has come. If it has not, the group will be touched at that time. */

@@ -5,6 +5,7 @@
 #include "register/voters.h"
 
 #define TURN_PASSES        6u    /* After this many passes, the turn yields to the other work of the loop. */
+#define SHORT_TURNS        8u    /* After this many turns that a large copy has ended, one turn runs completely. */
 #define LEAVE_MS           1500u /* A closing node waits at most this long for its transfers and calls. */
 #define POLL_MS            2u
 #define DEFAULT_TIMEOUT_MS 10000u
@@ -75,6 +76,17 @@ static void advance_touched(cake_groups_t *groups)
     }
 }
 
+void cake__groups_note_copy(cake_groups_t *groups, size_t bytes)
+{
+    groups->has_copied |= bytes >= groups->peers->limits.copy_bytes;
+    cake__groups_expect_copies(groups, bytes);
+}
+
+static bool must_yield(const cake_groups_t *groups)
+{
+    return groups->has_copied && groups->short_turns < SHORT_TURNS;
+}
+
 static bool has_local_work(const cake_groups_t *groups)
 {
     return !cake__list_is_empty(&groups->touched) || groups->peers->self->outbox.len > 0;
@@ -90,16 +102,20 @@ static void run_turn(void *arg)
     groups->turn_bytes = 0;
     cake__group_snapshots_dispatch(groups);
     cake__group_workers_dispatch(groups);
-    for (unsigned pass = 0; pass < TURN_PASSES && has_local_work(groups); pass++) {
+    for (unsigned pass = 0; pass < TURN_PASSES && has_local_work(groups) && !must_yield(groups); pass++) {
         cake__group_streams_deliver_local(groups);
-        advance_touched(groups);
+        if (!must_yield(groups))
+            advance_touched(groups);
     }
     cake__groups_note_writes(groups);
-    cake__wal_flush(groups);
+    if (!must_yield(groups))
+        cake__wal_flush(groups);
     groups->is_in_turn = false;
     cake__group_streams_flush(groups);
-    if (has_local_work(groups))
-        cake__timer_arm_ms(groups->env, &groups->next_turn, 0);
+    if (has_local_work(groups) || groups->has_copied)
+        cake__timer_arm_ms(groups->env, &groups->next_turn, groups->has_copied ? 1 : 0);
+    groups->short_turns = must_yield(groups) ? groups->short_turns + 1 : 0;
+    groups->has_copied = false;
 }
 
 typedef struct {

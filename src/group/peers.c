@@ -1,8 +1,10 @@
 /* peers.c detects failures once for each pair of nodes, so that idle groups need no messages. */
 #include "group/placement.h"
 
-#define TICK_MS    200u
-#define SILENCE_NS (1200 * CAKE_NS_PER_MS) /* A peer is down after this much silence. */
+#define TICK_MS     200u
+#define SILENCE_NS  (1200 * CAKE_NS_PER_MS) /* A peer is down after this much silence. */
+#define PATIENCE_MS 10000u                  /* While the nodes are patient, a peer is down after this much silence. */
+#define HUGE_COPIES 4u                      /* A huge value has this many times the size of a large copy. */
 
 /* Hashes differ briefly during every election. A constant difference is acted on after three more ticks, and a changing
  * difference after 24 ticks. */
@@ -87,6 +89,13 @@ void cake__group_peer_update(cake__group_peer_t *peer)
     update_peer(peer, false);
 }
 
+void cake__groups_expect_copies(cake_groups_t *groups, size_t bytes)
+{
+    cake__group_peers_t *peers = groups->peers;
+    if (bytes >= HUGE_COPIES * peers->limits.copy_bytes)
+        peers->patient_ns = peers->copying_ns = cake__deadline_ns(groups->env, PATIENCE_MS);
+}
+
 void cake__group_peer_encode_heartbeat(const cake__group_peer_t *peer, cake__buf_t *out)
 {
     const cake_groups_t *groups = peer->groups;
@@ -94,7 +103,8 @@ void cake__group_peer_encode_heartbeat(const cake__group_peer_t *peer, cake__buf
     cake__group_heartbeat_t heartbeat = {
         .node_id = groups->node->id,
         .process = cake__node_run(groups->node),
-        .flags = (uint8_t)(self->flags | (peer->heard_ns != 0 ? CAKE__GROUP_HEARS_YOU : 0)),
+        .flags = (uint8_t)(self->flags | (peer->heard_ns != 0 ? CAKE__GROUP_HEARS_YOU : 0) |
+                           (groups->peers->copying_ns > groups->now_ns ? CAKE__GROUP_COPYING : 0)),
         .start_row = groups->wal->start_row,
         .own = groups->wal->position,
         .yours = peer->position,
@@ -135,6 +145,9 @@ cake__group_peer_t *cake__group_on_heartbeat(cake_groups_t *groups, uint64_t inb
     if (peer == NULL || (inbound < peer->inbound && peer->heard_ns != 0) ||
         is_rolled_back(&peer->position, &heartbeat.own, heartbeat.start_row))
         return NULL;
+    if (heartbeat.flags & CAKE__GROUP_COPYING)
+        groups->peers->patient_ns = cake__groups_after_ms(groups, PATIENCE_MS);
+    heartbeat.flags &= (uint8_t)~CAKE__GROUP_COPYING;
     const bool has_changed = peer->inbound != inbound || peer->heard_ns == 0 || peer->flags != heartbeat.flags ||
                              peer->position.storage != heartbeat.own.storage;
     if (peer->position.storage == heartbeat.own.storage)
@@ -262,7 +275,8 @@ static void on_tick(void *arg)
     cake__placement_tick(groups);
     CAKE__GROUP_PEERS_FOR_EACH(peer, groups)
     {
-        if (peer->heard_ns + SILENCE_NS <= groups->now_ns)
+        if (peer->heard_ns + (cake__groups_are_patient(groups) ? PATIENCE_MS * CAKE_NS_PER_MS : SILENCE_NS) <=
+            groups->now_ns)
             peer->heard_ns = 0;
         cake__group_peer_update(peer);
         cake__group_stream_beat(peer);

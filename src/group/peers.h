@@ -37,6 +37,7 @@ struct cake__group_peer {
 
     cake_call_t *stream;
     cake__buf_t outbox;
+    size_t written_len;  /* The stream has taken this much of the outbox. */
     size_t record_start; /* The record that is being written starts at this offset of the outbox. */
     uint64_t inbound;    /* This is the number of the peer's latest incoming stream. */
 
@@ -49,6 +50,8 @@ typedef struct cake__group_peers {
     cake__group_peer_t *self;
     cake__group_clocks_t clocks;
     cake_timer_t tick;
+    uint64_t copying_ns; /* This node sends the flag CAKE__GROUP_COPYING until this time. */
+    uint64_t patient_ns; /* Until this time, this node or a peer has that flag. */
     cake_watch_t *watch;
     bool is_gossip_stale;
     bool are_hashes_stale;
@@ -70,6 +73,11 @@ static inline cake__group_peer_t *cake__group_peers_next(const cake_groups_t *gr
 static inline cake__group_peer_t *cake__group_peer_find(const cake_groups_t *groups, uint16_t node_id)
 {
     return cake__map_get_u64(&groups->peers->by_id, node_id);
+}
+
+static inline bool cake__groups_are_patient(const cake_groups_t *groups)
+{
+    return groups->peers->patient_ns > groups->now_ns;
 }
 
 /* peers.c */

@@ -305,6 +305,7 @@ static void start_recall(cake__group_replica_t *replica, uint64_t first)
             (index == first || recall->rows[recall->row_count - 1].number != entry->row))
             recall->rows[recall->row_count++].number = entry->row;
     }
+    cake__groups_expect_copies(groups, cake__raft_log_at(log, first)->data.len);
     groups->wal->is_recalling = true;
     groups->pending++;
     groups->env->ops->lane_submit(groups->wal->lane, &recall->work);

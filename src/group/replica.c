@@ -382,11 +382,35 @@ static void react_to_core(cake__group_replica_t *replica)
     cake__group_touch(replica->group);
 }
 
+/* Returns whether the next flush may send a large entry to the member at this position. */
+static bool awaits_large_entry(const cake__group_replica_t *replica, unsigned position)
+{
+    const cake__raft_log_t *log = &replica->raft.log;
+    const cake__raft_progress_t *progress = &replica->raft.leading->progress[position];
+    const uint64_t large = replica->group->groups->peers->limits.copy_bytes, after = progress->next - 1;
+    if (progress->flow != CAKE__RAFT_PIPELINING || after < log->base ||
+        cake__raft_log_bytes(log, after, log->last) < large ||
+        cake__raft_log_bytes(log, progress->match, after) >= host.window_bytes)
+        return false;
+    const uint64_t until = after + cake__raft_log_fit(log, after, SIZE_MAX, host.window_bytes);
+    return until > after && cake__raft_log_bytes(log, after, cake__min_u64(until + 1, log->last)) >= large &&
+           (until == log->last || !cake__raft_is_evicted(cake__raft_log_at(log, until + 1)));
+}
+
+/* Only one follower gets a large entry in each turn. */
 static cake__raft_set_t without_congested(const cake__group_replica_t *replica, cake__raft_set_t members)
 {
+    bool is_copying = false;
     for (unsigned i = 0; members != 0 && i < replica->raft.config.count; i++) {
-        if (!cake__group_peer_can_send(cake__replica_peer(replica, replica->raft.config.members[i].id)))
+        const cake__raft_id_t member = replica->raft.config.members[i].id;
+        const bool can_send = cake__group_peer_can_send(cake__replica_peer(replica, member));
+        const bool is_large =
+            can_send && (members & cake__raft_bit(i)) && member != replica->raft.self && awaits_large_entry(replica, i);
+        if (is_large && is_copying)
+            cake__group_touch(replica->group);
+        if (!can_send || (is_large && is_copying))
             members &= (cake__raft_set_t)~cake__raft_bit(i);
+        is_copying |= is_large;
     }
     return members;
 }

@@ -23,6 +23,7 @@ typedef struct cake__group_slot {
     cake__group_request_t request;
     cake__buf_t bytes; /* These are the items of the request, and later its results. */
     uint64_t generation;
+    uint64_t resend_ns; /* A large reply may be on its way until this time. */
     cake__raft_barrier_t barrier;
 } slot_t;
 
@@ -34,7 +35,7 @@ typedef struct attempt {
     cake__execution_outcome_t outcome;
     uint64_t generation;
     cake__execution_t execution; /* The event loop thread prepares these members, because a worker cannot. */
-    cake__buf_t items;           /* A worker has its own copy of the items. */
+    cake__buf_t items;           /* A worker borrows the items from their slot. */
     cake__buf_t results;
     cake__buf_t effects;
     cake__buf_t logged; /* The log gets these bytes instead of the first `abridged` bytes of the results. */
@@ -88,7 +89,10 @@ void cake__replica_drop_slots(cake__group_replica_t *replica)
 static void send_slot_reply(const cake__group_replica_t *replica, slot_t *slot)
 {
     const cake__group_request_t *request = &slot->request;
+    const cake_groups_t *groups = replica->group->groups;
+    const bool is_large = slot->bytes.len >= groups->peers->limits.copy_bytes;
     slot->stage = SLOT_ANSWERED;
+    slot->resend_ns = is_large ? cake__groups_after_ms(groups, slot->bytes.len / CAKE__GROUP_BYTES_PER_MS / 4) : 0;
     cake__group_send_reply(replica->group,
                            &(cake__group_reply_t){request->node_id, request->run, request->sequence, slot->generation,
                                                   cake__buf_slice(&slot->bytes), request->term});
@@ -100,7 +104,8 @@ void cake__replica_queue_execution(cake__group_replica_t *replica, const cake__g
     if (request->term != replica->raft.hard.term)
         return;
     if (slot != NULL && request->sequence <= slot->request.sequence) {
-        if (request->sequence == slot->request.sequence && slot->stage == SLOT_ANSWERED)
+        if (request->sequence == slot->request.sequence && slot->stage == SLOT_ANSWERED &&
+            slot->resend_ns <= replica->group->groups->now_ns)
             send_slot_reply(replica, slot);
         return;
     }
@@ -179,7 +184,7 @@ static void run_items(attempt_t *attempt, bool is_on_worker)
     do {
         const size_t start = results->len, effects_len = attempt->effects.len;
         logged_len = SIZE_MAX;
-        execution.item = cake__get_string(&items, CAKE__EXECUTED_ITEM_MAX);
+        execution.item = cake__get_string(&items, CAKE__EXECUTED_LARGE_ITEM_MAX);
         if (items.err != 0)
             return;
         cake__put_u64(results, 0);
@@ -202,7 +207,7 @@ static void refuse_items(attempt_t *attempt)
 {
     cake__reader_t items = cake__reader(attempt->request.items.data, attempt->request.items.len);
     while (items.err == 0 && cake__reader_left(&items) > 0) {
-        (void)cake__get_string(&items, CAKE__EXECUTED_ITEM_MAX);
+        (void)cake__get_string(&items, CAKE__EXECUTED_LARGE_ITEM_MAX);
         cake__put_u64(&attempt->results, (uint32_t)CAKE_EDRIFT);
     }
 }
@@ -231,6 +236,7 @@ static int log_effects(cake__group_replica_t *replica, cake__group_request_t hea
     }
     replica->speculation->index = replica->raft.log.last;
     cake__footprint_update(replica);
+    cake__groups_note_copy(groups, entry.len);
     return 0;
 }
 
@@ -300,6 +306,12 @@ static bool conclude_attempt(attempt_t *attempt)
         (void)cake__group_wake_after(replica->group, CAKE__GROUP_RETRY_MS);
     if (err != 0 || attempt->outcome == CAKE__POSTPONED) {
         slot->stage = SLOT_QUEUED;
+        if (attempt->items.data != NULL) {
+            cake__buf_free(&slot->bytes);
+            slot->bytes = attempt->items;
+            slot->request.items = cake__buf_slice(&slot->bytes);
+            attempt->items = (cake__buf_t){.alloc = slot->bytes.alloc};
+        }
         return err == 0 && replica->phase == CAKE__MACHINE_IDLE;
     }
     if (!has_effects)
@@ -346,11 +358,7 @@ static void move_to_worker(const attempt_t *postponed, slot_t *slot)
     cake_groups_t *groups = replica->group->groups;
     cake__group_worker_t *worker = cake__group_find_worker(groups);
     attempt_t *attempt = worker == NULL ? NULL : cake__malloc(groups->alloc, sizeof *attempt);
-    cake__buf_t items = {.alloc = groups->alloc};
-    cake__put_bytes(&items, slot->bytes.data, slot->bytes.len);
-    if (attempt == NULL || items.err != 0) {
-        cake__free(groups->alloc, attempt);
-        cake__buf_free(&items);
+    if (attempt == NULL) {
         (void)cake__group_wake_after(replica->group, CAKE__GROUP_RETRY_MS);
         return;
     }
@@ -358,10 +366,10 @@ static void move_to_worker(const attempt_t *postponed, slot_t *slot)
                            .executor = postponed->executor,
                            .request = postponed->request,
                            .generation = postponed->generation,
-                           .items = items,
+                           .items = slot->bytes,
                            .results.alloc = groups->alloc,
                            .effects.alloc = groups->alloc};
-    attempt->request.items = cake__buf_slice(&items);
+    slot->bytes = (cake__buf_t){.alloc = groups->alloc};
     prepare_execution(attempt);
     attempt->executor->is_busy = true;
     slot->stage = SLOT_RUNNING;
@@ -373,12 +381,15 @@ static void move_to_worker(const attempt_t *postponed, slot_t *slot)
 static void start_attempt(cake__group_replica_t *replica, slot_t *slot)
 {
     const cake_alloc_t *alloc = replica->group->groups->alloc;
+    cake__buf_t *scratch = &replica->group->groups->scratch; /* The effects reuse this buffer until the next tick. */
     attempt_t attempt = {.job.replica = replica,
                          .executor = cake__group_executor(replica->group),
                          .request = slot->request,
                          .is_refused = cake__replica_has_clock_dispute(replica),
                          .results.alloc = alloc,
-                         .effects.alloc = alloc};
+                         .effects = *scratch};
+    *scratch = (cake__buf_t){.alloc = alloc};
+    cake__buf_clear(&attempt.effects);
     cake__group_reply_t known = {.sequence = slot->request.sequence};
     const bool is_new = cake__group_machine_admits(&replica->machine, &slot->request, &known);
     attempt.generation = known.generation;
@@ -391,6 +402,9 @@ static void start_attempt(cake__group_replica_t *replica, slot_t *slot)
         cake__put_bytes(&attempt.results, known.results.data, known.results.len);
     if (conclude_attempt(&attempt))
         move_to_worker(&attempt, slot);
+    const cake__buf_t unused = *scratch;
+    *scratch = attempt.effects;
+    attempt.effects = unused;
     free_buffers(&attempt);
 }
 

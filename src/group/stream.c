@@ -15,15 +15,19 @@
 #define OUTBOX_BYTES (16u << 20)  /* An outbox of this size accepts no further record. */
 #define KEEP_BYTES   (128u << 10) /* An empty buffer keeps at most this much memory. */
 #define LARGE_BYTES  (16u << 10)
-#define KEY_BYTES    512u /* These first bytes of a record hold the numbers that identify its contents. */
+#define KEY_BYTES    512u       /* These first bytes of a record hold the numbers that identify its contents. */
+#define PIECE_BYTES  (1u << 20) /* A stream copies its input, so it gets a long outbox in pieces. */
 #define TRANSIT_KEYS 256u
 
 /* An APPEND_ENTRIES message has 12 numbers and each entry has 3, of which each needs at most 10 bytes. */
-_Static_assert(HEADER_BYTES + (12 + 3) * 10 + CAKE__GROUP_ENTRY_MAX <= CAKE__GROUP_COMMON_RECORD_MAX,
+_Static_assert(HEADER_BYTES + (12 + 3) * 10 + CAKE__GROUP_ENTRY_MAX <= CAKE__GROUP_LARGE_RECORD_MAX,
                "every follower must accept the message that carries the largest entry");
 _Static_assert(CAKE__GROUP_HEADERS_MAX + 2 * CAKE__GROUP_BATCH_BYTES + CAKE__EXECUTED_ITEM_MAX <=
                    CAKE__GROUP_COMMON_RECORD_MAX,
                "every leader must accept the request that carries the largest item");
+_Static_assert(CAKE__GROUP_HEADERS_MAX + 2 * CAKE__GROUP_BATCH_BYTES + CAKE__EXECUTED_LARGE_ITEM_MAX <=
+                   CAKE__GROUP_LARGE_RECORD_MAX,
+               "a leader of this version must accept the request that carries a large item");
 
 typedef struct {
     cake__list_t link;
@@ -62,7 +66,11 @@ static void start_record(cake__group_peer_t *peer, cake__group_record_kind_t kin
 static void finish_record(cake__group_peer_t *peer)
 {
     cake__buf_t *outbox = &peer->outbox;
-    if (outbox->len - peer->record_start > LENGTH_BYTES + peer->groups->peers->limits.record_bytes)
+    const size_t len = outbox->len - peer->record_start;
+    cake__groups_note_copy(peer->groups, len);
+    if (len > LENGTH_BYTES + peer->groups->peers->limits.record_bytes ||
+        (len > LENGTH_BYTES + CAKE__GROUP_COMMON_RECORD_MAX &&
+         !cake__node_understands(peer->groups->node, peer->node_id, CAKE__FEATURE_BOUNDS)))
         outbox->err = CAKE_ETOOBIG;
     if (cake__buf_keep(outbox, peer->record_start))
         cake__store_le(outbox->data + peer->record_start, outbox->len - peer->record_start - LENGTH_BYTES,
@@ -162,6 +170,7 @@ static void on_outbound_ended(cake_reply_t *reply, void *arg)
     peer->transit = NULL;
     peer->flags &= (uint8_t)~CAKE__GROUP_HEARS_YOU;
     cake__buf_free(&peer->outbox);
+    peer->written_len = 0;
     cake__group_peer_update(peer);
     peer->groups->pending--;
 }
@@ -182,13 +191,27 @@ void cake__group_stream_beat(cake__group_peer_t *peer)
     lead_with_heartbeat(peer);
 }
 
+/* Whole records may be dropped, but the next turn repeats a later piece for which there was no memory. */
+static void write_outbox(cake__group_peer_t *peer)
+{
+    cake__buf_t *outbox = &peer->outbox;
+    while (peer->written_len < outbox->len) {
+        const size_t rest = outbox->len - peer->written_len, len = rest < 2 * (size_t)PIECE_BYTES ? rest : PIECE_BYTES;
+        const int err = cake_call_write(peer->stream, outbox->data + peer->written_len, len);
+        if (err == CAKE_EBUSY || (err == CAKE_ENOMEM && peer->written_len > 0))
+            return;
+        peer->written_len = err == 0 ? peer->written_len + len : outbox->len;
+    }
+    peer->written_len = 0;
+    empty_buffer(outbox);
+}
+
 void cake__group_streams_flush(cake_groups_t *groups)
 {
     CAKE__GROUP_PEERS_FOR_EACH(peer, groups)
     {
-        if (peer->stream != NULL && peer->outbox.len > 0 &&
-            cake_call_write(peer->stream, peer->outbox.data, peer->outbox.len) != CAKE_EBUSY)
-            empty_buffer(&peer->outbox);
+        if (peer->stream != NULL && peer->outbox.len > 0)
+            write_outbox(peer);
     }
 }
 
@@ -276,6 +299,7 @@ static int consume_records(inbound_t *inbound)
         const size_t len = (size_t)cake__load_le(bytes->data + at, LENGTH_BYTES);
         if (len > inbound->groups->peers->limits.record_bytes)
             return CAKE_EPARSE;
+        cake__groups_expect_copies(inbound->groups, len);
         if (len > bytes->len - at - LENGTH_BYTES)
             break;
         if (at >= prefetched)
@@ -285,6 +309,7 @@ static int consume_records(inbound_t *inbound)
         const uint64_t group_id = cake__get_u64(&record);
         if (record.err != 0)
             return CAKE_EPARSE;
+        cake__groups_note_copy(inbound->groups, len);
         if (kind == CAKE__GROUP_HEARTBEAT)
             inbound->peer = cake__group_on_heartbeat(inbound->groups, inbound->number, cake__group_get_rest(&record));
         else if (inbound->peer != NULL && inbound->peer->is_up && inbound->peer->inbound == inbound->number)

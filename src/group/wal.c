@@ -1,5 +1,6 @@
 /* wal.c appends rows to the write-ahead log, and erases the rows that no group needs. */
 #include "group/replica.h"
+#include "storage/storage.h"
 #include "store/histogram.h"
 
 #define ROW_BYTES      (8u << 20) /* A row takes no further group once it has this size. */
@@ -12,8 +13,8 @@
 #define COPY_BYTES_MAX (96u << 20) /* A longer log is never copied. */
 
 /* A row has the records of earlier groups, the copied entries of its last group, and that group's new entries. */
-_Static_assert(2 * ROW_BYTES + COPY_BYTES_MAX + CAKE__GROUP_ENTRY_MAX < 1000000000u,
-               "a row with the largest entry must fit into SQLite's default limit for a value");
+_Static_assert(2 * ROW_BYTES + COPY_BYTES_MAX + CAKE__GROUP_ENTRY_MAX < CAKE__VALUE_HARD_MAX,
+               "a row with the largest entry must fit into a value of every storage backend");
 
 void cake__wal_renew_identity(cake_groups_t *groups, const char *cause)
 {
@@ -30,7 +31,7 @@ void cake__wal_renew_identity(cake_groups_t *groups, const char *cause)
 bool cake__wal_is_stalled(const cake_groups_t *groups)
 {
     const cake__wal_t *wal = groups->wal;
-    return wal->state != CAKE__WAL_IDLE && wal->started_ns + CAKE__GROUP_STALL_MS * CAKE_NS_PER_MS <= groups->now_ns;
+    return wal->state != CAKE__WAL_IDLE && wal->stall_ns <= groups->now_ns;
 }
 
 bool cake__wal_reserve_row(cake_groups_t *groups)
@@ -402,6 +403,8 @@ void cake__wal_flush(cake_groups_t *groups)
             break;
     }
     wal->started_ns = groups->now_ns;
+    wal->stall_ns = cake__groups_after_ms(groups, CAKE__GROUP_STALL_MS + wal->row.len / CAKE__GROUP_BYTES_PER_MS);
+    cake__groups_note_copy(groups, wal->row.len);
     if (is_needed || !cake__list_is_empty(&wal->writing))
         submit_row(groups);
 }

@@ -70,8 +70,9 @@ typedef struct cake__wal {
     size_t erase_count;
     bool is_new_identity; /* The row is the first one of its storage ID. */
     uint64_t started_ns;
-    int result;  /* The lane owns this member while it writes. */
-    int failure; /* This is the error of the previous attempt, or 0. */
+    uint64_t stall_ns; /* The write counts as stalled at this time. */
+    int result;        /* The lane owns this member while it writes. */
+    int failure;       /* This is the error of the previous attempt, or 0. */
 } cake__wal_t;
 
 /* A node must not use a storage ID that a crash could still undo. */

@@ -19,21 +19,25 @@
 
 /* Nodes of every version accept a record of this size. A node closes the stream if a record exceeds its limit. */
 #define CAKE__GROUP_COMMON_RECORD_MAX (448u << 20)
+/* A leader creates records of up to this size only for an executor, and only if all nodes have CAKE__FEATURE_BOUNDS. */
+#define CAKE__GROUP_LARGE_RECORD_MAX (832u << 20)
 /* This version accepts larger records. Version 0.3.0 appended any entry that fitted into a row of SQLite, which has
  * less than 1 GiB. Such an entry may be committed, so it has to be replicated and must not be discarded. */
 #define CAKE__GROUP_RECORD_MAX (1u << 30)
 /* The headers that surround one entry, one outcome or the items of one request need at most this many bytes. */
 #define CAKE__GROUP_HEADERS_MAX 1024u
 /* A leader appends no larger entry, so every follower accepts the message that carries the entry. */
-#define CAKE__GROUP_ENTRY_MAX (CAKE__GROUP_COMMON_RECORD_MAX - CAKE__GROUP_HEADERS_MAX)
+#define CAKE__GROUP_ENTRY_MAX (CAKE__GROUP_LARGE_RECORD_MAX - CAKE__GROUP_HEADERS_MAX)
 /* The results and the effects of one executed request fit into an entry if they have at most this size together. */
 #define CAKE__GROUP_OUTCOME_MAX (CAKE__GROUP_ENTRY_MAX - CAKE__GROUP_HEADERS_MAX)
+/* Nodes of every version accept an entry with an outcome of this size. */
+#define CAKE__GROUP_COMMON_OUTCOME_MAX (CAKE__GROUP_COMMON_RECORD_MAX - 2 * CAKE__GROUP_HEADERS_MAX)
 /* The items of a request of commands or queries have at most this size. */
 #define CAKE__GROUP_ITEMS_MAX (CAKE_GROUP_DATA_MAX + 2 * CAKE__GROUP_BATCH_BYTES)
 
 _Static_assert(CAKE__GROUP_RECORD_MAX >= 1000000000u + CAKE__GROUP_HEADERS_MAX, "an entry of version 0.3.0 must fit");
-_Static_assert(CAKE__GROUP_COMMON_RECORD_MAX <= CAKE__GROUP_RECORD_MAX, "this version must accept every new entry");
-_Static_assert(CAKE__GROUP_ITEMS_MAX + CAKE__GROUP_HEADERS_MAX <= CAKE__GROUP_ENTRY_MAX,
+_Static_assert(CAKE__GROUP_LARGE_RECORD_MAX <= CAKE__GROUP_RECORD_MAX, "this version must accept every new entry");
+_Static_assert(CAKE__GROUP_ITEMS_MAX + CAKE__GROUP_HEADERS_MAX <= CAKE__GROUP_COMMON_OUTCOME_MAX,
                "every request of commands must fit into an entry");
 _Static_assert(2 * sizeof(cake__raft_config_t) <= CAKE__GROUP_HEADERS_MAX,
                "a configuration must fit into an entry, even if each of its numbers becomes a long varint");
@@ -41,6 +45,7 @@ _Static_assert(2 * sizeof(cake__raft_config_t) <= CAKE__GROUP_HEADERS_MAX,
 /* The code reads its limits from this struct, so that tests can reach them with little data. */
 typedef struct cake__group_limits {
     size_t batch_bytes;   /* An executor takes no further item once the outcome of its request has this size. */
+    size_t copy_bytes;    /* A copy of this size ends the turn (group.h). */
     size_t outcome_bytes; /* CAKE__GROUP_OUTCOME_MAX */
     size_t entry_bytes;   /* CAKE__GROUP_ENTRY_MAX */
     size_t record_bytes;  /* CAKE__GROUP_RECORD_MAX */
@@ -50,8 +55,9 @@ typedef struct cake__group_limits {
  * 0.3.0, and must leave room for a chunk of a snapshot. All nodes must use the same divisor. */
 static inline cake__group_limits_t cake__group_limits(unsigned divisor)
 {
-    const size_t common_bytes = CAKE__GROUP_COMMON_RECORD_MAX / divisor;
+    const size_t common_bytes = divisor == 1 ? CAKE__GROUP_LARGE_RECORD_MAX : CAKE__GROUP_COMMON_RECORD_MAX / divisor;
     return (cake__group_limits_t){.batch_bytes = CAKE__GROUP_BATCH_BYTES / divisor,
+                                  .copy_bytes = 16 * (size_t)CAKE__GROUP_BATCH_BYTES / divisor,
                                   .outcome_bytes = common_bytes - 2 * (size_t)CAKE__GROUP_HEADERS_MAX,
                                   .entry_bytes = common_bytes - CAKE__GROUP_HEADERS_MAX,
                                   .record_bytes = divisor == 1 ? CAKE__GROUP_RECORD_MAX : common_bytes};
@@ -94,6 +100,7 @@ enum {
     CAKE__GROUP_HEARS_YOU = 1, /* The sender has recently received bytes from the receiver. */
     CAKE__GROUP_DRAINING = 2,  /* The sender wants to give up its replicas. */
     CAKE__GROUP_UNFIT = 4,     /* The sender must not lead, because it is draining or closing, or its disk stalls. */
+    CAKE__GROUP_COPYING = 8,   /* The sender handles a huge value, so nodes may be silent for longer (group.h). */
 };
 
 typedef struct cake__group_heartbeat {

@@ -15,7 +15,7 @@
 #include "base/deadline.h"
 
 #define CAKE__META_NAME_MAX  255u
-#define CAKE__VALUE_HARD_MAX (UINT32_C(1) << 29) /* what every storage of ours can keep; stores set a lower limit */
+#define CAKE__VALUE_HARD_MAX UINT32_C(990000000) /* what every storage of ours can keep; stores set a lower limit */
 
 /* What is wrong with the batch: 0, CAKE_EINVAL or CAKE_ETOOBIG. Ids of short keys must hold the key. */
 int cake__batch_check(const cake_batch_t *batch, unsigned lanes);

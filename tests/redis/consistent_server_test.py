@@ -131,6 +131,21 @@ def test_three_nodes_are_drained_down_to_one(cluster):
     assert "start it with an empty data directory" in (second.dir / "log").read_text()
 
 
+def test_only_strings_of_consistent_databases_exceed_the_size_of_a_command(cluster):
+    node = cluster.add(*REDIS, "--redis-db=0=consistent", "--redis-db=1=data", "--storage=memory",
+                       "--max-value-mib=66")
+    client, value = Client(node), b"x" * (65 << 20)
+    assert client("CONFIG", "GET", "proto-max-bulk-len")[1] == b"%d" % (66 << 20)
+    assert client("SET", "large", value) == b"OK"
+    assert client("APPEND", "large", b"y" * (1 << 20)) == 66 << 20
+    assert "exceeds maximum allowed size" in str(client("APPEND", "large", "z"))
+    assert client("GET", "large") == value + b"y" * (1 << 20)
+    assert "only a string" in str(client("SADD", "set", value))
+    other = Client(node)
+    assert other("SELECT", 1) == b"OK"
+    assert "exceeds maximum allowed size" in str(other("SETRANGE", "large", 46 << 20, "x"))
+
+
 def test_invalid_flags_are_refused(cluster):
     for flags, text in ((["--redis-db=*=cache"], "*=consistent"),
                         (["--redis-db=0=consistent,level=quorum"], "consistency level"),

@@ -315,6 +315,7 @@ int redis_open(const args_t *args, redis_flags_t *flags, cake_store_t *store, lo
     options.db_count = flags->db_count;
     options.max_clients = (uint32_t)flags->max_clients;
     options.client_memory_bytes = flags->client_memory_mib << 20;
+    options.max_string_bytes = flags->max_string_mib << 20;
     options.script_timeout_ms = flags->script_timeout_ms;
     options.io_threads = (uint32_t)flags->io_threads;
     options.users = flags->users;

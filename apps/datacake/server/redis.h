@@ -33,6 +33,7 @@ typedef struct redis_flags {
     cake_registers_t *registers;   /* borrowed; NULL: none */
     cake_users_t *users;           /* borrowed; NULL: none */
     cake_redis_t *redis;           /* once it is open */
+    uint64_t max_string_mib;
 } redis_flags_t;
 
 static inline bool redis_is_enabled(const redis_flags_t *flags)

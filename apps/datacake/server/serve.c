@@ -172,7 +172,7 @@ static int open_store(server_t *server)
 {
     cake_store_options_t options = CAKE_STORE_OPTIONS_INIT;
     options.timeout_ms = server->timeout_ms;
-    options.max_value_bytes = server->max_value_mib << 20;
+    options.max_value_bytes = server->max_document_mib << 20;
     options.max_tombstones = server->max_tombstones;
     options.tombstone_min_age_ms = server->max_process_mib != 0 ? 1000 : 0; /* Tombstones use a part of the limit. */
     options.queue_bytes =
@@ -281,7 +281,7 @@ static int start_http(server_t *server)
         .args = server->args,
         .diagnosis = &server->diagnosis,
         .log = &server->log,
-        .max_value_bytes = server->max_value_mib << 20,
+        .max_value_bytes = server->max_document_mib << 20,
         .max_body_bytes = server->max_body_mib << 20,
         .max_connections = (uint32_t)server->max_connections,
         .max_workers = server->max_workers,

@@ -90,7 +90,9 @@ const flag_t serve_flags[] = {
     {"max-tombstones", "N",
      "While a keyspace has more tombstones than this, a replica that is down is removed from the cluster after one "
      "minute instead of 24 hours, so that they can be purged. Default: 4000000."},
-    {"max-value-mib", "N", "The maximum size of a value, in MiB, up to 46. Default: 16."},
+    {"max-value-mib", "N",
+     "The maximum size of a value, in MiB, up to 512. Only the strings of consistent databases can exceed 46. "
+     "Default: 16."},
     {"max-body-mib", "N",
      "The maximum total size of the HTTP bodies that are held in memory at the same time, in MiB. Default: 256."},
     {"max-connections", "N", "The maximum number of concurrent HTTP connections. Default: 1024."},

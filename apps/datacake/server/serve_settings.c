@@ -48,7 +48,7 @@ static int read_numbers(server_t *server)
         args_number(args, "timeout-ms", 1, 3600000, &server->timeout_ms) != 0 ||
         args_number(args, "max-memory-mib", 1, 1u << 30, &server->max_memory_mib) != 0 ||
         args_number(args, "max-process-memory-mib", PROCESS_MIN_MIB, 1u << 30, &server->max_process_mib) != 0 ||
-        args_number(args, "max-value-mib", 1, VALUE_MAX_MIB, &server->max_value_mib) != 0 ||
+        args_number(args, "max-value-mib", 1, CAKE_REDIS_STRING_MAX >> 20, &server->max_value_mib) != 0 ||
         args_number(args, "max-body-mib", 4, 1u << 20, &server->max_body_mib) != 0 ||
         args_number(args, "max-connections", 1, 1u << 20, &server->max_connections) != 0 ||
         args_number(args, "acceptors-patience-s", 1, 86400, &server->patience_s) != 0 ||
@@ -60,7 +60,9 @@ static int read_numbers(server_t *server)
         return EXIT_USAGE;
     if (args_has(args, "bootstrap-expect") && server->bootstrap_expect == 0)
         server->bootstrap_expect = CAKE_BOOTSTRAP_NEVER;
-    if (server->max_body_mib < server->max_value_mib)
+    server->max_document_mib = server->max_value_mib < VALUE_MAX_MIB ? server->max_value_mib : VALUE_MAX_MIB;
+    server->redis.max_string_mib = server->max_value_mib;
+    if (server->max_body_mib < server->max_document_mib)
         return fail(args, EXIT_USAGE, "--max-body-mib must be at least --max-value-mib");
     return 0;
 }

@@ -47,7 +47,8 @@ typedef struct server {
     SSL_CTX *certificate; /* of the start; NULL: plain HTTP */
     redis_flags_t redis;
     char redis_address[CAKE_ADDR_TEXT_MAX];
-    const char *scheme; /* http, or https by that certificate */
+    const char *scheme;        /* http, or https by that certificate */
+    uint64_t max_document_mib; /* Only the strings of consistent databases may be larger, up to max_value_mib. */
     uint64_t node_id, lanes, timeout_ms, max_memory_mib, max_process_mib, max_value_mib, max_body_mib, max_connections,
         idle_s, drain_s;
 } server_t;

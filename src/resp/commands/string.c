@@ -31,7 +31,7 @@ void cake__write_string(cake__resp_call_t *call, cake_slice_t key, cake_slice_t 
 
 bool cake__check_string_length(cake__resp_call_t *call, uint64_t len)
 {
-    return len <= call->txn->store->options.max_value_bytes ||
+    return len <= cake__max_string_bytes(call->txn) ||
            cake__reject(call, "ERR string exceeds maximum allowed size (--max-value-mib)");
 }
 

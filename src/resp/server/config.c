@@ -61,7 +61,9 @@ static void list_settings(const cake__resp_client_t *client, setting_t out[SETTI
         {.name = "hash-max-listpack-entries", .value = "0"}, /* No hash is stored as a listpack. */
         {.name = "cluster-enabled", .value = "no"},
     };
-    const uint64_t numbers[] = {server->max_clients, server->context.addr.port, server->store->options.max_value_bytes,
+    const uint64_t string_bytes = cake__max_u64(server->store->options.max_value_bytes,
+                                                db->capabilities.has_dataset ? server->context.max_string_bytes : 0);
+    const uint64_t numbers[] = {server->max_clients, server->context.addr.port, string_bytes,
                                 CAKE_REDIS_DBS_MAX,  of_db.max_memory,          server->protection.buffer_limit,
                                 CAKE__LRU_SAMPLES,   CAKE__COMMAND_MAX,         of_db.stream_batch};
     memcpy(out, all, sizeof all);

@@ -218,17 +218,42 @@ static bool is_of_browser(cake_slice_t name)
     return (name.len == 4 && cake__arg_is(name, "post")) || (name.len == 5 && cake__arg_is(name, "host:"));
 }
 
+/* Returns the bytes by which a command may exceed CAKE__COMMAND_MAX, if it writes a string. */
+static uint32_t string_allowance(const cake__session_t *session)
+{
+    const bool is_forwarded =
+        session->context->dbs[session->state.db].capabilities.has_dataset && !session->state.is_in_multi;
+    return is_forwarded ? (uint32_t)session->context->max_string_bytes : 0;
+}
+
+/* Only the value of a string may take a command beyond CAKE__COMMAND_MAX. */
+static bool is_oversized(const cake__resp_request_t *request, size_t len)
+{
+    static const char *const writers[] = {"set", "setnx", "getset", "append", "setex", "psetex", "setrange", NULL};
+    if (len <= CAKE__COMMAND_MAX)
+        return false;
+    const int writer = request->argc < 3 ? -1 : cake__arg_index(request->argv[0], writers);
+    return writer < 0 || len - request->argv[writer < 4 ? 2 : request->argc - 1].len > CAKE__COMMAND_MAX;
+}
+
 /* Only the event loop closes a connection, because a rollback could not undo that. */
 cake__outcome_t cake__dispatch_next(cake__session_t *session)
 {
-    static const cake__resp_limits_t usual = {CAKE__RESP_ARGS_MAX, 512u << 20, CAKE__COMMAND_MAX, false};
+    const cake__resp_limits_t usual = {CAKE__RESP_ARGS_MAX, CAKE_REDIS_STRING_MAX,
+                                       CAKE__COMMAND_MAX + string_allowance(session), false};
     static const cake__resp_limits_t before_auth = {10, 16384, CAKE__COMMAND_MAX, true};
     cake__resp_request_t *request = &session->request;
     const size_t offset = session->state.offset;
     const cake_slice_t left = cake__slice(session->in.data + offset, session->in.len - offset);
     size_t used = 0;
-    const int err = cake__resp_read(request, cake__needs_auth(session) ? &before_auth : &usual, left, &used);
+    int err = cake__resp_read(request, cake__needs_auth(session) ? &before_auth : &usual, left, &used);
+    if (err == 0 && is_oversized(request, used)) {
+        (void)snprintf(request->problem, sizeof request->problem, "Protocol error: only a string may exceed 64 MiB");
+        err = CAKE_EPARSE;
+    }
     session->needs_input = err == CAKE_EBUSY;
+    if (session->needs_input && left.len > CAKE__COMMAND_MAX)
+        cake__executor_expect_copies(&session->context->consistent->executor, session->context->store->env, left.len);
     if (session->needs_input)
         return CAKE__AGAIN;
     if (err != 0 || (request->argc > 0 && is_of_browser(request->argv[0]))) {

@@ -176,9 +176,12 @@ static int take_options(cake__resp_server_t *server, const cake_redis_options_t 
     server->max_clients = options->max_clients != 0 ? options->max_clients : 10000;
     server->context.users = cake_users_retain(options->users);
     server->context.usage = options->usage;
+    if (options->max_string_bytes > server->store->options.max_value_bytes)
+        server->context.max_string_bytes = options->max_string_bytes;
     server->context.script_timeout_ms = options->script_timeout_ms != 0 ? (int64_t)options->script_timeout_ms : 5000;
     if (cake__protection_init(server, options) != 0 ||
         cake__listeners_init(&server->listeners, server->store->env, options) != 0 ||
+        options->max_string_bytes > CAKE_REDIS_STRING_MAX ||
         options->script_timeout_ms > CAKE_REDIS_SCRIPT_TIMEOUT_MAX_MS ||
         (options->events != NULL && !cake__events_read(cake__slice_str(options->events), &server->context.events)))
         return CAKE_EINVAL;

@@ -24,12 +24,20 @@ static bool spend_budget(cake__txn_t *txn)
     return cake__direct_spend(txn, 1);
 }
 
+uint64_t cake__max_string_bytes(const cake__txn_t *txn)
+{
+    return txn->direct != NULL && txn->direct->max_string_bytes != 0 ? txn->direct->max_string_bytes
+                                                                     : txn->store->options.max_value_bytes;
+}
+
 void cake__direct_check_size(cake__txn_t *txn, uint64_t string_len, uint64_t effect_bytes)
 {
-    if (string_len > 0 && string_len > txn->store->options.max_value_bytes)
+    if (string_len > 0 && string_len > cake__max_string_bytes(txn))
         cake__txn_refuse(txn, "string exceeds maximum allowed size (--max-value-mib)");
-    if (txn->direct->effects.bytes.len - txn->direct->command_start + effect_bytes > CAKE__EFFECTS_MAX)
-        cake__txn_refuse(txn, "the write is too large: a command, transaction or script can write at most 256 MiB");
+    if (txn->direct->effects.bytes.len - txn->direct->command_start + effect_bytes >
+        cake__max_u64(CAKE__EFFECTS_MAX, txn->direct->max_string_bytes + CAKE__STRING_SLACK))
+        cake__txn_refuse(txn, "the write is too large: a command, transaction or script can write at most 256 MiB, "
+                              "or one string of the maximum size");
 }
 
 static void change_in(cake__txn_t *txn, const cake__effect_t *effect)

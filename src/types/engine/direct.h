@@ -13,6 +13,7 @@
 #include "types/engine/key.h"
 
 #define CAKE__EFFECTS_MAX      (256u << 20) /* This limits the effects of one command, transaction or script. */
+#define CAKE__STRING_SLACK     (65u << 20)  /* The effects of the largest string also have room for its key. */
 #define CAKE__FIELD_EXPIRY_MAX ((UINT64_C(1) << 48) - 1) /* Redis has the same limit for the expiry time of a field. */
 
 typedef struct cake__direct {
@@ -23,6 +24,8 @@ typedef struct cake__direct {
     /* The transaction pauses after this many more operations. The caller then rolls the command back, and repeats it
      * where it may take longer. */
     size_t budget;
+    /* Unless it is 0, this limit for strings replaces the store's, and one such string fits into the effects. */
+    uint64_t max_string_bytes;
     const char *full_disk;  /* If the disk is full, a command that may add data fails with this error. */
     bool is_full;           /* The dataset is over its memory limit, and the current command has not begun to write. */
     bool keeps_idle_times;  /* Looking up a key does not count as a use. */
@@ -52,6 +55,8 @@ static inline void cake__direct_begin_command(cake__direct_t *direct)
 
 /* Charges this many operations to the budget. Returns whether the transaction may continue. */
 bool cake__direct_spend(cake__txn_t *txn, size_t operations);
+/* Returns the maximum length of a string. The transaction may be of any mode. */
+uint64_t cake__max_string_bytes(const cake__txn_t *txn);
 /* Refuses the transaction unless it may write a string of this length, and this many more bytes of effects. */
 void cake__direct_check_size(cake__txn_t *txn, uint64_t string_len, uint64_t effect_bytes);
 /* Applies and records an effect in the current database. */

@@ -14,9 +14,11 @@ static cake__consistent_t *consistent_of(cake__executor_t *executor)
 int cake__consistent_submit(cake__consistent_t *consistent, const cake__item_t *item, cake_group_fn fn, void *arg)
 {
     cake__buf_t *bytes = &consistent->scratch;
-    cake__item_encode(item, bytes);
-    const int err =
-        bytes->err != 0 ? bytes->err : cake__executor_submit(&consistent->executor, cake__buf_slice(bytes), fn, arg);
+    cake__item_t head = *item;
+    head.body.len = 0; /* The body comes last in the encoding, so the call can copy it directly. */
+    cake__item_encode(&head, bytes);
+    const cake_slice_t parts[] = {cake__buf_slice(bytes), item->body};
+    const int err = bytes->err != 0 ? bytes->err : cake__executor_submit_parts(&consistent->executor, parts, fn, arg);
     cake__buf_reuse(bytes);
     return err;
 }

@@ -22,6 +22,7 @@
 #include "resp/session/multi.h"
 #include "resp/modes/consistent/consistent.h"
 #include "resp/session/tracking.h"
+#include "store/replicas/features.h"
 
 #define PIPELINE_COMMANDS 1024u
 #define PIPELINE_BYTES    (256u << 10)
@@ -306,6 +307,17 @@ static size_t measure_command(const cake__session_t *session, size_t offset, pip
     return fits ? len : 0;
 }
 
+/* Returns the length of the current command if the client has sent it as an array, and otherwise 0. */
+static size_t measure_long_command(const cake__resp_call_t *call)
+{
+    const cake__session_t *session = cake__session_of(call);
+    const cake_slice_t last = call->argv[call->argc - 1];
+    const size_t left = session->in.len - session->state.offset;
+    const uint8_t *start = session->in.data + session->state.offset;
+    const uintptr_t end = (uintptr_t)last.data - (uintptr_t)start + last.len + 2;
+    return left > 0 && *start == '*' && end > last.len && end <= left && count_arguments(start) == call->argc ? end : 0;
+}
+
 /* The body is the client's own bytes if possible, and otherwise a new encoding in the buffer. */
 static void describe_pipeline(const cake__resp_call_t *call, cake__item_t *item, cake__buf_t *buffer,
                               pipeline_fairness_t *fairness)
@@ -315,6 +327,8 @@ static void describe_pipeline(const cake__resp_call_t *call, cake__item_t *item,
         session->tracking.is_on || session->state.blocked_until_ms != 0 || session->context->pause != CAKE__PAUSE_NONE;
     size_t len = measure_command(session, 0, fairness);
     item->count = 1;
+    if (len == 0 && measure_long_command(call) > PIPELINE_BYTES)
+        len = measure_long_command(call);
     if (len == 0) {
         const cake__reply_t to = {.out = buffer, .version = 2};
         cake__reply_array(&to, call->argc);
@@ -486,6 +500,13 @@ bool cake__forward_command(cake__resp_call_t *call)
     } else {
         cake__multi_end(session);
         return !cake__reject(call, "EXECABORT a transaction cannot combine a consistent database with another mode");
+    }
+    char lacking[CAKE__LACKING_TEXT];
+    if (item.body.len > CAKE__COMMAND_MAX &&
+        cake__replicas_lack(session->context->store, CAKE__FEATURE_BOUNDS, lacking)) {
+        cake__buf_free(&buffer);
+        cake__reply_error(&call->reply, "ERR the command is larger than 64 MiB, and %s", lacking);
+        return true;
     }
     if (session->state.blocked_until_ms != 0)
         item.resume = cake__buf_slice(&session->caller.resume);

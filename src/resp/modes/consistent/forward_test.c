@@ -109,7 +109,7 @@ static void an_outcome_that_fits_into_no_entry_fails_and_changes_nothing(void **
     assert_answer(&site->clients[2], "SETRANGE first 60000 x\r\nSETRANGE second 60000 x", ":60001\r\n:60001\r\n");
     for (int id = 1; id <= NODES; id++)
         site->base.test.nodes[id].groups->peers->limits = cake__group_limits(4096);
-    assert_contains(&site->clients[2], "SETRANGE large 200000 x", "-ERR ");
+    assert_contains(&site->clients[2], "EVAL \"redis.call('set', 'large', string.rep('x', 200000))\" 0", "-ERR ");
     assert_contains(&site->clients[1], "MGET first second", "-ERR ");
     assert_answer(&site->clients[2], "EXISTS large\r\nSET small 1", ":0\r\n" OK);
 }

@@ -247,7 +247,9 @@ static void a_repair_survives_writes_and_a_change_of_the_leader(void **state)
         assert_reply(&site, 2, "SET trigger 1\r\n", "+OK\r\n");
         if (has_changed_leader || stage_on(&site, 3) < CAKE__REPAIR_COPIED)
             continue;
+        site.test.nodes[3].snapshots.refusing.err = CAKE_EIO; /* The repair must not end before the transfer. */
         lead_from(&site, 2);
+        site.test.nodes[3].snapshots.refusing.err = 0;
         has_changed_leader = stage_on(&site, 3) != CAKE__REPAIR_NONE;
     }
     assert_true(has_changed_leader && stage_on(&site, 3) == CAKE__REPAIR_NONE);

@@ -6,6 +6,7 @@
 #include "resp/scripts/stored.h"
 #include "resp/session/events.h"
 #include "resp/session/multi.h"
+#include "store/replicas/features.h"
 
 #define LOOP_BUDGET    30000u     /* So many operations on the dataset take a few milliseconds. */
 #define LOOP_BYTES     (4u << 20) /* A longer item runs on a worker. */
@@ -13,15 +14,20 @@
 #define SLOW_SHARE     16u /* Followers apply an entry on a worker if this share of the budget is not visible in it. */
 #define KEPT_ARGS_MAX  4096u /* The runner frees a larger array of arguments after its item. */
 #define REPLY_MAX      (128u << 20)
-#define TRACES_MAX     (16u << 20) /* Further nested commands of an item are not reported. */
+#define LOOP_REPLY_MAX (20u << 20)  /* A command with a longer reply runs again on a worker. */
+#define LARGE_UNIT_MAX (768u << 20) /* This limits the effects and the reply of one unit together. */
+#define TRACES_MAX     (16u << 20)  /* Further nested commands of an item are not reported. */
 #define SETTING_RECORD "setting/0"
 #define SMALL_GROWTH   (64u << 10)
 #define READS_SHARE    512u /* The reads before a write in one item return at most this fraction of an entry: 16 KiB. */
 #define ENTRY_BATCHES  8u   /* Effects of this many batches fill a log entry. */
 
 _Static_assert(ENTRY_BATCHES *CAKE__GROUP_BATCH_BYTES + CAKE__EFFECTS_MAX + CAKE__UNREAD_MAX + REPLY_MAX + TRACES_MAX <
-                   CAKE__GROUP_OUTCOME_MAX - CAKE__GROUP_BATCH_BYTES,
+                   CAKE__GROUP_COMMON_OUTCOME_MAX - CAKE__GROUP_BATCH_BYTES,
                "the last unit of a request must fit into its log entry");
+_Static_assert(ENTRY_BATCHES *CAKE__GROUP_BATCH_BYTES + LARGE_UNIT_MAX + CAKE__UNREAD_MAX + TRACES_MAX <
+                   CAKE__GROUP_OUTCOME_MAX - CAKE__GROUP_BATCH_BYTES,
+               "a unit with a large string must fit into its log entry");
 
 /* ---- Units ------------------------------------------------------------------------------------------------------- */
 
@@ -162,6 +168,18 @@ static void record_attempt(cake__runner_t *runner, const cake__item_t *item, con
                           has_blocked || item->attempt != CAKE__ATTEMPT_FIRST ? &session->gaps : NULL);
 }
 
+static void check_reply_size(cake__runner_t *runner)
+{
+    cake__txn_t *txn = &runner->context.txn;
+    const cake__buf_t *out = &runner->session.out;
+    if (out->err == CAKE_ETOOBIG && !runner->is_on_worker)
+        cake__txn_fail(txn, CAKE__PAUSED);
+    else if (out->err == CAKE_ETOOBIG)
+        cake__txn_refuse(txn, "the reply would exceed 128 MiB: request the data in smaller parts");
+    else if (out->len + runner->direct.effects.bytes.len - runner->direct.command_start > LARGE_UNIT_MAX)
+        cake__txn_refuse(txn, "the written data and the reply would exceed 768 MiB together");
+}
+
 /* Runs a command, or the transaction of the item if `args` is NULL. Returns false if the unit is postponed. */
 static bool run_unit(cake__runner_t *runner, const cake__item_t *item, const cake_slice_t *args, size_t count)
 {
@@ -181,8 +199,7 @@ static bool run_unit(cake__runner_t *runner, const cake__item_t *item, const cak
     else
         run_command(runner, &call);
     cake__listing_drop(&session->caller.listing);
-    if (session->out.err == CAKE_ETOOBIG)
-        cake__txn_refuse(call.txn, "the reply would exceed 128 MiB: request the data in smaller parts");
+    check_reply_size(runner);
     cake__txn_fail(call.txn, session->out.err != 0 ? session->out.err : session->caller.resume.err);
     cake__runner_check_room(runner);
     if (runner->is_split && cake__runner_has_written(runner))
@@ -440,6 +457,13 @@ static void begin_request(cake__runner_t *runner, const cake__execution_t *execu
     cake__resp_context_t *context = &runner->context;
     runner->direct.dataset = execution->state;
     runner->is_on_worker = context->phase.is_on_script_thread = execution->is_on_worker;
+    /* Every request starts on the event loop thread, which alone may ask for the features. */
+    if (!execution->is_on_worker && runner->max_string_bytes != 0)
+        runner->direct.max_string_bytes =
+            cake__replicas_understand(context->store, CAKE__FEATURE_BOUNDS) ? runner->max_string_bytes : 0;
+    runner->session.out.max = execution->is_on_worker
+                                  ? cake__max_u64(REPLY_MAX, runner->direct.max_string_bytes + CAKE__UNREAD_MAX)
+                                  : LOOP_REPLY_MAX;
     runner->node_id = execution->node_id;
     runner->is_split = execution->is_split;
     runner->full_disk = execution->full_disk;
@@ -533,6 +557,8 @@ cake__execution_outcome_t cake__runner_execute(cake__runner_t *runner, const cak
         (execution->is_on_worker || (runner->work < runner->loop_budget && item.body.len < LOOP_BYTES)) &&
         run_item(runner, execution, &item);
     cake__dataset_pin(runner->direct.dataset, cake__slice(NULL, 0));
+    if (!has_run && execution->is_first && !execution->is_on_worker) /* The worker may return the largest string. */
+        cake__executor_expect_copies(runner->executor, runner->context.store->env, runner->direct.max_string_bytes);
     return runner->direct.dataset->is_broken ? CAKE__STATE_BROKEN : has_run ? CAKE__EXECUTED : CAKE__POSTPONED;
 }
 
@@ -632,7 +658,8 @@ cake__runner_t *cake__runner_new(const cake__consistent_t *consistent)
     cake__session_init(&runner->session, &runner->context);
     runner->ops = cake__killable_script_ops();
     runner->session.caller.ops = &runner->ops.caller;
-    runner->session.out.max = REPLY_MAX;
+    runner->executor = &consistent->executor;
+    runner->max_string_bytes = consistent->context->max_string_bytes;
     runner->context.phase.is_joined = true;
     runner->context.access.on_denial = cake__nested_record_denial;
     runner->direct.on_expired = on_expired;

@@ -29,8 +29,10 @@ typedef struct cake__runner {
     /* No unit starts, and upkeep stops, once the log entry has this many bytes of effects. A unit adds at most
      * CAKE__EFFECTS_MAX, so the entry stays below the size that followers accept. */
     size_t entry_bytes;
-    bool is_durable; /* The log and the snapshots of this node are on a disk. */
-    uint64_t number; /* The dataset included the effects up to this number before the current request. */
+    const cake__executor_t *executor;
+    uint64_t max_string_bytes; /* The dataset gets this limit while all nodes accept the entries for it. */
+    bool is_durable;           /* The log and the snapshots of this node are on a disk. */
+    uint64_t number;           /* The dataset included the effects up to this number before the current request. */
     bool is_on_worker;
     bool is_split;           /* The group is split, so keys expire, but nothing else may change. */
     uint64_t wall_ms;        /* The current request has begun at this time of the wall clock. */
