@@ -1,7 +1,7 @@
 #include "group/replica.h"
 
 #define RECENT_SHARE 8u          /* The recent log is this fraction of the log between two snapshots. */
-#define AHEAD_FACTOR 4u          /* A follower's unsent entries stay up to this multiple of the recent log. */
+#define AHEAD_SHARE  2u          /* A follower's unsent entries stay up to this fraction of the default for that log. */
 #define IDLE_BYTES   (16u << 10) /* An idle replica keeps at most this much of its log. */
 #define IDLE_MS      1000u
 #define HOLD_MS      2000u /* A listener asks again well within this time. */
@@ -87,7 +87,7 @@ static uint64_t next_for_follower(const cake__group_replica_t *replica, unsigned
 static readers_t list_readers(const cake__group_replica_t *replica)
 {
     const cake__raft_t *raft = &replica->raft;
-    const uint64_t ahead_bytes = AHEAD_FACTOR * cake__recall_recent_bytes(replica->group->groups);
+    const uint64_t ahead_bytes = cake__group_default_threshold(replica->group->groups) / AHEAD_SHARE;
     readers_t readers = {1, {{replica->applied + 1, CAKE__GROUP_BACKLOG_BYTES}}};
     for (unsigned i = 0; raft->leading != NULL && i < raft->config.count; i++) {
         const uint64_t next = next_for_follower(replica, i);

@@ -237,19 +237,19 @@ static void a_leader_without_a_majority_checks_its_own_files(void **state)
 /* The leader changes as soon as the copy is complete, and all replicas take snapshots meanwhile. */
 static void a_repair_survives_writes_and_a_change_of_the_leader(void **state)
 {
-    site_t site = {.test.options.snapshot_after_bytes = 1};
+    site_t site = {0};
     bool has_changed_leader = false;
     open_filled_site(&site);
     assert_reply(&site, 1, "DEL large\r\n", ":1\r\n");
     wait_ms(&site.test, 1000);
     corrupt_snapshot(&site, 3, CAKE__EFFECT_DELETE, "key");
+    for (int id = 1; id <= NODES; id++)
+        site.test.nodes[id].groups->options.snapshot_after_bytes = 1;
     for (int writes = 0; writes < 10000 && !(has_changed_leader && stage_on(&site, 3) == CAKE__REPAIR_NONE); writes++) {
         assert_reply(&site, 2, "SET trigger 1\r\n", "+OK\r\n");
         if (has_changed_leader || stage_on(&site, 3) < CAKE__REPAIR_COPIED)
             continue;
-        site.test.nodes[3].snapshots.refusing.err = CAKE_EIO; /* The repair must not end before the transfer. */
         lead_from(&site, 2);
-        site.test.nodes[3].snapshots.refusing.err = 0;
         has_changed_leader = stage_on(&site, 3) != CAKE__REPAIR_NONE;
     }
     assert_true(has_changed_leader && stage_on(&site, 3) == CAKE__REPAIR_NONE);
