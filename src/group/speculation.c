@@ -7,6 +7,7 @@
 #define RUNS_KEPT 4u
 /* The log keeps the result of a read if it is smaller than this fraction of a batch, which is 64 bytes. */
 #define SMALL_RESULT_SHARE 16384u
+#define ABRIDGE_MS         5000u
 #define ENTRY_HEADER_BYTES 96u /* The rest of an entry rarely needs more than this size. */
 
 typedef enum slot_stage {
@@ -23,6 +24,8 @@ typedef struct cake__group_slot {
     cake__group_request_t request;
     cake__buf_t bytes; /* These are the items of the request, and later its results. */
     uint64_t generation;
+    cake__buf_t abridged; /* This version replaces large results at abridge_ns, so an idle node does not keep them. */
+    uint64_t abridge_ns;
     uint64_t resend_ns; /* A large reply may be on its way until this time. */
     cake__raft_barrier_t barrier;
 } slot_t;
@@ -59,6 +62,7 @@ static void drop_slot(const cake__group_replica_t *replica, slot_t **link)
 {
     slot_t *slot = *link;
     *link = slot->next;
+    cake__buf_free(&slot->abridged);
     cake__buf_free(&slot->bytes);
     cake__free(replica->group->groups->alloc, slot);
 }
@@ -93,6 +97,7 @@ static void send_slot_reply(const cake__group_replica_t *replica, slot_t *slot)
     const bool is_large = slot->bytes.len >= groups->peers->limits.copy_bytes;
     slot->stage = SLOT_ANSWERED;
     slot->resend_ns = is_large ? cake__groups_after_ms(groups, slot->bytes.len / CAKE__GROUP_BYTES_PER_MS / 4) : 0;
+    slot->abridge_ns = cake__groups_after_ms(groups, ABRIDGE_MS);
     cake__group_send_reply(replica->group,
                            &(cake__group_reply_t){request->node_id, request->run, request->sequence, slot->generation,
                                                   cake__buf_slice(&slot->bytes), request->term});
@@ -116,6 +121,7 @@ void cake__replica_queue_execution(cake__group_replica_t *replica, const cake__g
         return;
     }
     cake__buf_free(&slot->bytes);
+    cake__buf_free(&slot->abridged);
     slot->bytes = items;
     slot->request = *request;
     slot->request.items = cake__buf_slice(&items);
@@ -167,6 +173,7 @@ static cake_slice_t results_for_log(attempt_t *attempt)
     if (attempt->abridged == 0)
         return cake__buf_slice(results);
     cake__put_bytes(&attempt->logged, results->data + attempt->abridged, results->len - attempt->abridged);
+    attempt->abridged = results->len;
     return cake__buf_slice(attempt->logged.err == 0 ? &attempt->logged : results);
 }
 
@@ -268,6 +275,7 @@ static void reject_if_too_large(attempt_t *attempt)
     for (size_t at = 0; at < results->len; count++)
         at += 8 + (size_t)cake__load_le(results->data + at + 4, 4);
     cake__buf_clear(results);
+    attempt->abridged = 0;
     while (count-- > 0)
         cake__put_u64(results, (uint32_t)CAKE_ETOOBIG);
     if (attempt->effects.len > 0)
@@ -289,6 +297,19 @@ static int settle_effects(attempt_t *attempt, bool is_current)
     if (err != 0 && (has_effects || attempt->outcome == CAKE__STATE_BROKEN))
         cake__replica_rebuild_machine(attempt->job.replica, err);
     return err;
+}
+
+static void keep_results(attempt_t *attempt, slot_t *slot)
+{
+    const cake__buf_t empty = {.alloc = attempt->results.alloc};
+    if (attempt->results.len >= attempt->execution.batch_bytes / 4 &&
+        results_for_log(attempt).len < attempt->results.len) {
+        slot->abridged = attempt->logged;
+        attempt->logged = empty;
+    }
+    cake__buf_free(&slot->bytes);
+    slot->bytes = attempt->results;
+    attempt->results = empty;
 }
 
 /* Every attempt ends here, whatever its outcome. Returns whether the request has to continue on a worker. */
@@ -320,9 +341,7 @@ static bool conclude_attempt(attempt_t *attempt)
     slot->barrier = (cake__raft_barrier_t){.round = has_effects ? 0 : cake__raft_read_barrier(&replica->raft).round,
                                            .index = replica->speculation->index};
     slot->generation = attempt->generation;
-    cake__buf_free(&slot->bytes);
-    slot->bytes = attempt->results;
-    attempt->results = (cake__buf_t){.alloc = slot->bytes.alloc};
+    keep_results(attempt, slot);
     return false;
 }
 
@@ -438,6 +457,15 @@ static void log_checkpoint(cake__group_replica_t *replica)
         cake__replica_rebuild_machine(replica, err);
 }
 
+static void abridge_if_due(cake_group_t *group, slot_t *slot)
+{
+    if (slot->stage != SLOT_ANSWERED || slot->abridged.data == NULL || !cake__group_is_due(group, slot->abridge_ns))
+        return;
+    cake__buf_free(&slot->bytes);
+    slot->bytes = slot->abridged;
+    slot->abridged = (cake__buf_t){.data = NULL};
+}
+
 void cake__replica_execute(cake__group_replica_t *replica)
 {
     const uint64_t confirmed = cake__raft_confirmed_round(&replica->raft);
@@ -451,5 +479,6 @@ void cake__replica_execute(cake__group_replica_t *replica)
                  (cake__replica_may_use_clock(replica) || cake__replica_has_clock_dispute(replica)) &&
                  cake__audit_verify(replica))
             start_attempt(replica, slot);
+        abridge_if_due(replica->group, slot);
     }
 }
