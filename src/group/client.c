@@ -15,6 +15,8 @@
 #define SEARCH_MIN_MS  10u
 #define SEARCH_MAX_MS  500u
 #define SWEEP_MS       250u
+#define GATHER_MIN_NS  200000u /* A faster request had no commit to pay for. */
+#define GATHER_MAX_NS  CAKE_NS_PER_MS
 #define GRACE_MS       50000u /* While the nodes are patient, a call for an executor gets this much more time. */
 #define RECHECK_MS     1000u  /* A search that has taken this long also checks whether the group has been deleted. */
 
@@ -222,6 +224,37 @@ static void sweep_if_due(cake_group_t *group)
 
 /* ---- Sending ----------------------------------------------------------------------------------------------------- */
 
+static uint32_t count_calls(const cake__group_queue_t *queue, uint32_t most)
+{
+    uint32_t count = 0;
+    for (const cake__list_t *link = queue->calls.next; link != &queue->calls && count < most; link = link->next)
+        count++;
+    return count;
+}
+
+/* The queue still has the calls of the request that has just ended. The wait never exceeds the time of that request. */
+static void start_gathering(const cake_group_t *group, const cake__group_queue_t *queue)
+{
+    cake__executor_t *executor = cake__group_executor(group);
+    if (executor == NULL)
+        return;
+    const uint64_t now_ns = group->groups->now_ns,
+                   took_ns = now_ns - cake__min_u64(executor->gathering.sent_ns, now_ns);
+    const uint32_t count = count_calls(queue, REQUEST_CALLS);
+    executor->gathering.count = count < CAKE__GATHER_CALLS || took_ns < GATHER_MIN_NS ? 0 : count - count / 4;
+    executor->gathering.until_ns = now_ns + cake__min_u64(took_ns, GATHER_MAX_NS);
+}
+
+static bool is_gathering(cake_group_t *group, const cake__group_queue_t *queue)
+{
+    cake__executor_t *executor = cake__group_executor(group);
+    if (executor == NULL || queue->sequence != 0)
+        return false;
+    cake__gathering_t *gathering = &executor->gathering;
+    gathering->sent_ns = group->groups->now_ns;
+    return count_calls(queue, gathering->count) < gathering->count && !cake__group_is_due(group, gathering->until_ns);
+}
+
 static void form_request(cake_group_t *group, cake__group_request_kind_t kind)
 {
     cake__group_queue_t *queue = &group->client.calls->queues[kind];
@@ -265,7 +298,7 @@ static void send_request(cake_group_t *group, cake__group_request_kind_t kind, c
 {
     cake__group_queue_t *queue = &group->client.calls->queues[kind];
     if ((queue->sent_term == term && !cake__group_is_due(group, queue->resend_ns)) ||
-        (kind == CAKE__GROUP_EXECUTE && term < queue->sent_term))
+        (kind == CAKE__GROUP_EXECUTE && (term < queue->sent_term || is_gathering(group, queue))))
         return;
     if (kind == CAKE__GROUP_EXECUTE && queue->sent_term != term && cake__group_peer_can_send(leader))
         drop_abandoned_calls(group, queue);
@@ -408,6 +441,8 @@ void cake__group_client_receive(cake_group_t *group, const cake__group_reply_t *
             client->previous_sequence = reply->sequence;
             client->previous_hash = cake__group_checksum(reply->results, 0);
         }
+        if (kind == CAKE__GROUP_EXECUTE)
+            start_gathering(group, queue);
         deliver_results(queue, reply->results);
         end_request(queue);
         cake__group_touch(group);

@@ -75,6 +75,15 @@ typedef struct cake__snapshot_report {
     bool has_failed; /* The latest attempt has failed, and the replica keeps trying. */
 } cake__snapshot_report_t;
 
+/* A commit costs the same system calls on all replicas, however few items it has. Under load, a node therefore waits
+ * briefly for the next calls of the clients that it has just answered. */
+#define CAKE__GATHER_CALLS 4u /* Fewer concurrent calls never wait. */
+typedef struct cake__gathering {
+    uint64_t sent_ns;  /* The node has formed its latest request at this time. */
+    uint64_t until_ns; /* The next request waits at most until this time, or until it has `count` calls. */
+    uint32_t count;
+} cake__gathering_t;
+
 typedef struct cake__executor cake__executor_t;
 struct cake__executor {
     cake__execution_outcome_t (*execute)(cake__executor_t *executor, const cake__execution_t *execution);
@@ -92,6 +101,7 @@ struct cake__executor {
     void (*on_idle)(cake__executor_t *executor); /* is_busy has become false. */
     cake_group_t *group;
     cake__feed_t feed;
+    cake__gathering_t gathering;
     uint64_t history;    /* This number identifies the history of the latest effects. It is 0 before the first ones. */
     bool avoids_leading; /* The node leads only if no other member can. */
     bool is_busy;        /* A worker is using the executor, which must not be freed. */

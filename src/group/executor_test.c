@@ -9,6 +9,7 @@ typedef struct counting_executor {
     uint64_t committed; /* This is the number of the latest effects that were reported as committed. */
     int64_t result;     /* This is the count or the error of this node's latest call. */
     cake_groups_t *groups;
+    cake_timer_t timer;
     const char *item;                  /* submit_item sends this item. */
     const cake__group_request_t *copy; /* deliver_copy passes this request to the replica. */
 } counting_executor_t;
@@ -223,6 +224,44 @@ static void the_leader_remembers_four_runs_of_a_node(void **state)
     close_test(&test);
 }
 
+static void submit_seven(void *executor)
+{
+    for (int i = 0; i < 7; i++)
+        submit_item(executor);
+}
+
+/* One client sends its next call immediately, and seven other clients follow a moment later. */
+static void submit_staggered(int err, cake_slice_t result, void *arg)
+{
+    counting_executor_t *executor = arg;
+    cake_env_t *env = executor->groups->env;
+    submit_item(executor);
+    executor->timer = CAKE_TIMER_INIT(submit_seven, executor);
+    env->ops->timer_arm(env, &executor->timer, cake__now_ns(env) + 100000);
+}
+
+static void submit_first_round(void *arg)
+{
+    counting_executor_t *executor = arg;
+    submit_seven(executor);
+    assert_int_equal(cake__executor_submit(&executor->base, cake__slice_str("add"), submit_staggered, executor), 0);
+}
+
+static void clients_that_were_answered_together_share_the_next_entry(void **state)
+{
+    executor_test_t test = {0};
+    open_test(&test);
+    const cake__raft_log_t *log = &test.executors[1].base.group->replica->raft.log;
+    const uint64_t last = log->last;
+    test.executors[1].item = "add";
+    run_on_loop(&test, 1, submit_first_round);
+    wait_ms(&test.cluster, 50);
+    assert_int_equal(test.executors[1].result, 3 + 16);
+    assert_int_equal(log->last, last + 2);
+    assert_int_equal(test.executors[2].committed, 3 + 2);
+    close_test(&test);
+}
+
 static void expect_huge_value(void *arg)
 {
     const counting_executor_t *executor = arg;
@@ -305,6 +344,7 @@ int main(void)
         cmocka_unit_test(the_leader_remembers_four_runs_of_a_node),
         cmocka_unit_test(a_leader_that_has_announced_a_huge_value_may_be_silent),
         cmocka_unit_test(requests_complete_although_each_copy_ends_a_turn),
+        cmocka_unit_test(clients_that_were_answered_together_share_the_next_entry),
         cmocka_unit_test(a_requested_snapshot_is_taken_once_and_retried_after_a_failure),
     };
     cmocka_set_test_filter(getenv("CAKE_TEST_ONLY"));

@@ -8,6 +8,7 @@
 #define LAG_MS         1000u /* A replica that is further behind than this time is not current. */
 #define HEARD_MS       1500u
 #define LEASE_MS       3000u /* A source sends effects for this long after the latest request. */
+#define ANNOUNCE_MS    2u    /* Under load, the commit index waits this long for an entry that carries it. */
 #define FED_MS         3000u
 #define REPLAY_ENTRIES 65536u /* A listener that has missed more entries or bytes gets none of them. */
 #define REPLAY_BYTES   (8u << 20)
@@ -161,7 +162,9 @@ void cake__replica_publish_effects(cake__group_replica_t *replica, const cake__g
     deliver_effects(group, cake__replica_history(replica), outcome->number, outcome->effects);
     if (executor != NULL)
         executor->feed.published = outcome->number;
-    if (leads)
+    if (leads && replica->speculation->is_loaded && replica->speculation->announce_ns == 0)
+        replica->speculation->announce_ns = cake__group_wake_after(group, ANNOUNCE_MS);
+    else if (leads && !replica->speculation->is_loaded)
         (void)cake__replica_step(replica, (cake__raft_event_t){.kind = CAKE__RAFT_ANNOUNCE_COMMIT});
     CAKE__GROUP_PEERS_FOR_EACH(peer, group->groups)
     {

@@ -43,8 +43,10 @@ typedef struct cake__group_speculation {
     struct cake__group_slot *slots;
     uint64_t index; /* The machine includes the log up to the entry with this index and term, unless both are 0. */
     uint64_t term;
-    bool is_draining;            /* No request runs until that entry is applied. */
-    bool has_predecessor;        /* A deleted group has had the same name. */
+    uint64_t announce_ns; /* The followers learn the commit index at this time, unless it is 0. */
+    bool is_loaded;       /* The latest request had so many items that another entry will probably follow soon. */
+    bool is_draining;     /* No request runs until that entry is applied. */
+    bool has_predecessor; /* A deleted group has had the same name. */
     cake__state_checks_t checks; /* The machine owns this member. */
     cake__audit_t audit;
     cake__footprint_t footprint;

@@ -43,8 +43,9 @@ typedef struct attempt {
     cake__buf_t effects;
     cake__buf_t logged; /* The log gets these bytes instead of the first `abridged` bytes of the results. */
     size_t abridged;
-    bool may_repeat; /* The client understands CAKE__GROUP_REPEAT. */
-    bool is_refused; /* The voters disagree on the time, so no item runs. */
+    unsigned item_count; /* This many items have run. */
+    bool may_repeat;     /* The client understands CAKE__GROUP_REPEAT. */
+    bool is_refused;     /* The voters disagree on the time, so no item runs. */
     char full_disk[CAKE__FULL_DISK_BYTES];
 } attempt_t;
 
@@ -207,6 +208,7 @@ static void run_items(attempt_t *attempt, bool is_on_worker)
             abridge_result(attempt, start, attempt->effects.len == effects_len ? 0 : logged_len);
         }
         execution.is_first = false;
+        attempt->item_count++;
     } while (!is_on_worker && results->err == 0 && results->len + attempt->effects.len < execution.batch_bytes);
 }
 
@@ -242,6 +244,7 @@ static int log_effects(cake__group_replica_t *replica, cake__group_request_t hea
         return err;
     }
     replica->speculation->index = replica->raft.log.last;
+    replica->speculation->announce_ns = 0;
     cake__footprint_update(replica);
     cake__groups_note_copy(groups, entry.len);
     return 0;
@@ -258,6 +261,7 @@ static int log_attempt(attempt_t *attempt)
 {
     cake__group_replica_t *replica = attempt->job.replica;
     const cake_slice_t effects = cake__buf_slice(&attempt->effects);
+    replica->speculation->is_loaded = attempt->item_count >= CAKE__GATHER_CALLS;
     if (attempt->outcome == CAKE__POSTPONED)
         return log_own_effects(replica, effects);
     attempt->generation = attempt->request.generation;
@@ -480,5 +484,10 @@ void cake__replica_execute(cake__group_replica_t *replica)
                  cake__audit_verify(replica))
             start_attempt(replica, slot);
         abridge_if_due(replica->group, slot);
+    }
+    if (replica->speculation->announce_ns != 0 &&
+        cake__group_is_due(replica->group, replica->speculation->announce_ns)) {
+        replica->speculation->announce_ns = 0;
+        (void)cake__replica_step(replica, (cake__raft_event_t){.kind = CAKE__RAFT_ANNOUNCE_COMMIT});
     }
 }
