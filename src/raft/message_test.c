@@ -14,8 +14,8 @@ static size_t encode_conversation(cake__buf_t *out)
     const cake__raft_snapshot_t snapshot = {.index = 6, .term = 2, .chunk_count = 1, .config = three_voters()};
     cake__buf_t config = {.alloc = &cake__libc_alloc};
     cake__raft_config_encode(&snapshot.config, &config);
-    const cake__raft_entry_t entries[] = {{1, CAKE__RAFT_COMMAND, cake__slice_str("x")},
-                                          {2, CAKE__RAFT_CONFIG, cake__buf_slice(&config)}};
+    const cake__raft_entry_t entries[] = {{1, CAKE__RAFT_COMMAND, .data = cake__slice_str("x")},
+                                          {2, CAKE__RAFT_CONFIG, .data = cake__buf_slice(&config)}};
     cake__raft_message_t messages[] = {
         {CAKE__RAFT_TIMEOUT_NOW},
         {CAKE__RAFT_VOTE_REPLY, .term = 1},
