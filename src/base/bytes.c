@@ -36,19 +36,11 @@ static size_t varint_bytes(uint64_t value)
     return (size_t)(70 - __builtin_clzll(value | 1)) / 7;
 }
 
-static uint8_t *store_varint(uint8_t *to, uint64_t value)
-{
-    for (; value >= 0x80; value >>= 7)
-        *to++ = (uint8_t)(value | 0x80);
-    *to = (uint8_t)value;
-    return to + 1;
-}
-
 void cake__put_long_varint(cake__buf_t *buf, uint64_t value)
 {
     uint8_t *to = cake__buf_extend(buf, varint_bytes(value));
     if (to != NULL)
-        (void)store_varint(to, value);
+        (void)cake__store_varint(to, value);
 }
 
 void cake__put_string(cake__buf_t *buf, cake_slice_t text)
@@ -56,7 +48,7 @@ void cake__put_string(cake__buf_t *buf, cake_slice_t text)
     uint8_t *to = cake__buf_extend(buf, varint_bytes(text.len) + text.len);
     if (to == NULL)
         return;
-    to = store_varint(to, text.len);
+    to = cake__store_varint(to, text.len);
     if (text.len > 0)
         cake__copy(to, text.data, text.len);
 }

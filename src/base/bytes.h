@@ -144,6 +144,17 @@ static inline void cake__put_u64(cake__buf_t *buf, uint64_t value)
 
 void cake__put_long_varint(cake__buf_t *buf, uint64_t value);
 
+#define CAKE__VARINT_MAX 10u
+
+/* Returns the end of the varint. */
+static inline uint8_t *cake__store_varint(uint8_t *to, uint64_t value)
+{
+    for (; value >= 0x80; value >>= 7)
+        *to++ = (uint8_t)(value | 0x80);
+    *to = (uint8_t)value;
+    return to + 1;
+}
+
 static inline void cake__put_varint(cake__buf_t *buf, uint64_t value)
 {
     if (value < 0x80)

@@ -14,7 +14,7 @@
 #include "storage/storage.h"
 
 #define BLOCK_BYTES   ((size_t)CAKE__SEGMENTS_BLOCK_BYTES)
-#define BUFFER_BYTES  ((1u << 20) + 2 * BLOCK_BYTES) /* A chunk of a snapshot needs only one write. */
+#define BUFFER_BYTES  ((256u << 10) + 2 * BLOCK_BYTES) /* A chunk of a snapshot needs four writes. */
 #define SEGMENT_MAX   (UINT64_C(256) << 20)
 #define SEGMENT_SHARE 16u /* A segment is full when it has this fraction of the size of all live rows. */
 #define DRAFT_KEPT    (64u << 10)

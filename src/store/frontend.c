@@ -157,6 +157,11 @@ bool cake__store_next_peer(const cake_store_t *store, cake__peer_view_t *view)
     return true;
 }
 
+bool cake__store_understands(const cake_store_t *store, cake__feature_t feature)
+{
+    return cake__replicas_understand(store, feature);
+}
+
 bool cake__store_lacks(const cake_store_t *store, cake__feature_t feature, char out[CAKE__STORE_LACKING_TEXT])
 {
     return cake__replicas_lack(store, feature, out);

@@ -60,7 +60,9 @@ typedef struct cake__peer_view {
 
 /* Advances to the next peer, starting from a zeroed view. Returns false after the last peer. */
 bool cake__store_next_peer(const cake_store_t *store, cake__peer_view_t *view);
-/* Returns true, and describes the node, if this node or a replica lacks a feature. Replicas that are down count too. */
+/* Returns whether this node and all replicas have a feature. Replicas that are down count too. */
+bool cake__store_understands(const cake_store_t *store, cake__feature_t feature);
+/* Returns the opposite, and describes a node that lacks the feature. */
 #define CAKE__STORE_LACKING_TEXT 128u
 bool cake__store_lacks(const cake_store_t *store, cake__feature_t feature, char out[CAKE__STORE_LACKING_TEXT]);
 /* Sends the writes that are queued for the peer without waiting for a full batch. */

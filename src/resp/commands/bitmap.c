@@ -54,7 +54,7 @@ static void run_getbit(cake__resp_call_t *call)
 
 /* ---- Writing ----------------------------------------------------------------------------------------------------- */
 
-/* A writer changes the string in argument 1. A dataset receives each change, and the store receives the whole string. */
+/* A writer changes the string in argument 1. A dataset receives each change, and the store the whole string. */
 typedef struct {
     cake__resp_call_t *call;
     cake__string_t old;

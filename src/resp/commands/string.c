@@ -5,7 +5,8 @@
 #include "types/engine/db.h"
 #include "types/engine/direct.h"
 
-#define COMPARED_MAX          (16u << 20) /* LCS limits the product of both lengths, so the shorter length fits 16 bits. */
+#define COMPARED_MAX (16u << 20) /* LCS limits the product of both lengths, so the shorter length fits 16 bits. */
+
 #define SCANNED_PER_OPERATION 128u
 
 bool cake__read_string(cake__resp_call_t *call, cake_slice_t key, cake__string_t *out)

@@ -13,7 +13,7 @@ void cake__write_string(cake__resp_call_t *call, cake_slice_t key, cake_slice_t 
                         const char *event);
 /* Returns false after an error reply if a string may not have this length. */
 bool cake__check_string_length(cake__resp_call_t *call, uint64_t len);
-/* Charges the budget of a consistent database for examining bytes one by one. Returns whether the command may continue. */
+/* Charges the budget of a dataset for examining bytes one by one. Returns whether the command may continue. */
 bool cake__spend_on_bytes(cake__resp_call_t *call, uint64_t bytes);
 /* Returns a copy that is padded with zeros to `len` bytes, and that the caller frees. Returns NULL after an error. */
 uint8_t *cake__copy_string(cake__resp_call_t *call, cake_slice_t text, uint64_t len);

@@ -1,5 +1,7 @@
 #include "types/dataset/steps.h"
 
+#define EFFECTS_AHEAD ((size_t)2 * CAKE__PREFETCHED_KEYS) /* A command usually has one change and a commit. */
+
 /* ---- Lifetime ---------------------------------------------------------------------------------------------------- */
 
 cake__dataset_t *cake__dataset_new(const cake_alloc_t *alloc)
@@ -189,18 +191,42 @@ static int force_effect(cake__dataset_t *dataset, const cake__effect_t *effect)
     return err == CAKE_ECORRUPT ? 0 : err;
 }
 
+/* Reads the next effects, and prefetches the keys that they have in the database of the first one. *last is the
+ * previous effect. Returns the number of effects. */
+static size_t read_ahead(const cake__dataset_t *dataset, cake__reader_t *reader, cake__effect_t *last,
+                         cake__effect_t effects[EFFECTS_AHEAD])
+{
+    cake_slice_t keys[CAKE__PREFETCHED_KEYS];
+    size_t count = 0, key_count = 0;
+    unsigned db = 0;
+    for (const void *key = NULL;
+         count < EFFECTS_AHEAD && key_count < CAKE__PREFETCHED_KEYS && cake__effect_read(reader, last);
+         key = last->key.data) {
+        effects[count++] = *last;
+        if (last->key.len == 0 || last->key.len >= CAKE__LONG_KEY || last->key.data == key)
+            continue;
+        db = key_count == 0 ? last->db : db;
+        keys[key_count] = last->key;
+        key_count += last->db == db;
+    }
+    if (cake__key_table_is_large(&dataset->dbs[db]->objects))
+        cake__key_table_prefetch(&dataset->dbs[db]->objects, keys, key_count);
+    return count;
+}
+
 int cake__dataset_apply(cake__dataset_t *dataset, cake_slice_t effects)
 {
     cake__reader_t reader = cake__reader(effects.data, effects.len);
-    cake__effect_t effect = {0};
+    cake__effect_t ahead[EFFECTS_AHEAD], last = {0};
     int err = 0;
     cake__dataset_pin(dataset, effects);
-    while (err == 0 && cake__effect_read(&reader, &effect)) {
-        err = cake__dataset_change(dataset, &effect);
-        if (err == CAKE_ECORRUPT)
-            err = force_effect(dataset, &effect);
-        if (dataset->superseded_count > 0)
-            cake__dataset_end_command(dataset);
+    while (err == 0 && reader.err == 0 && cake__reader_left(&reader) > 0) {
+        const size_t count = read_ahead(dataset, &reader, &last, ahead);
+        for (size_t i = 0; i < count && err == 0; i++) {
+            if ((err = cake__dataset_change(dataset, &ahead[i])) == CAKE_ECORRUPT)
+                err = force_effect(dataset, &ahead[i]);
+        }
+        cake__dataset_end_command(dataset);
     }
     cake__dataset_pin(dataset, cake__slice(NULL, 0));
     return err != 0 ? err : reader.err != 0 || dataset->undo_count > 0 ? CAKE_EPARSE : 0;

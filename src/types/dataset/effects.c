@@ -2,7 +2,8 @@
 
 #include "types/dataset/dataset.h"
 
-#define SAME_KEY 128u
+#define SAME_KEY      128u
+#define NUMBERS_BYTES (2 + 5 * CAKE__VARINT_MAX) /* An effect needs at most this much besides its strings. */
 
 enum { KEY = 1, NAME = 2, VALUE = 4, EXPIRY = 8, KIND = 16, ENDS = 32, OTHER_DB = 64, VERSION = 128 };
 
@@ -24,44 +25,50 @@ static const uint8_t members_of[] = {
     [CAKE__EFFECT_TRIM] = KEY | ENDS,
 };
 
-static void write_target(cake__effect_writer_t *writer, const cake__effect_t *effect, bool has_key)
+static uint8_t *store_string(uint8_t *to, cake_slice_t text)
 {
-    cake__buf_t *out = &writer->bytes;
-    if (has_key && writer->key_at != 0 && writer->db == effect->db && out->err == 0 &&
-        cake__slice_equal(effect->key, cake__slice(out->data + writer->key_at, writer->key_len))) {
-        cake__put_u8(out, (uint8_t)(effect->type | SAME_KEY));
-        return;
-    }
-    cake__put_u8(out, (uint8_t)effect->type);
-    cake__put_u8(out, (uint8_t)effect->db);
-    if (has_key)
-        cake__put_string(out, effect->key);
-    writer->key_at = has_key && out->err == 0 ? out->len - effect->key.len : 0;
-    writer->key_len = effect->key.len;
-    writer->db = effect->db;
+    to = cake__store_varint(to, text.len);
+    if (text.len > 0)
+        cake__copy(to, text.data, text.len);
+    return to + text.len;
+}
+
+static uint8_t *store_arguments(uint8_t *to, const cake__effect_t *effect, unsigned members)
+{
+    if (members & VALUE)
+        to = store_string(to, effect->value);
+    if (members & EXPIRY)
+        to = cake__store_varint(to, effect->expires_ms);
+    if (members & NAME)
+        to = store_string(to, effect->name);
+    if (members & KIND)
+        to = cake__store_varint(to, effect->kind);
+    if (members & ENDS)
+        to = cake__store_varint(cake__store_varint(to, effect->head), effect->tail);
+    if (members & OTHER_DB)
+        to = cake__store_varint(to, effect->other_db);
+    return members & VERSION ? cake__store_varint(to, effect->version) : to;
 }
 
 void cake__effect_write(cake__effect_writer_t *writer, const cake__effect_t *effect)
 {
     const unsigned members = members_of[effect->type];
     cake__buf_t *out = &writer->bytes;
-    write_target(writer, effect, members & KEY);
-    if (members & VALUE)
-        cake__put_string(out, effect->value);
-    if (members & EXPIRY)
-        cake__put_varint(out, effect->expires_ms);
-    if (members & NAME)
-        cake__put_string(out, effect->name);
-    if (members & KIND)
-        cake__put_varint(out, effect->kind);
-    if (members & ENDS) {
-        cake__put_varint(out, effect->head);
-        cake__put_varint(out, effect->tail);
+    const bool is_same_key = (members & KEY) && writer->key_at != 0 && writer->db == effect->db &&
+                             cake__slice_equal(effect->key, cake__slice(out->data + writer->key_at, writer->key_len));
+    uint8_t *to = cake__buf_extend(out, NUMBERS_BYTES + (is_same_key ? 0 : effect->key.len) + effect->name.len +
+                                            effect->value.len);
+    if (to == NULL)
+        return;
+    *to++ = (uint8_t)(effect->type | (is_same_key ? SAME_KEY : 0));
+    if (!is_same_key) {
+        *to++ = (uint8_t)effect->db;
+        to = members & KEY ? store_string(to, effect->key) : to;
+        writer->key_at = members & KEY ? (size_t)(to - out->data) - effect->key.len : 0;
+        writer->key_len = effect->key.len;
+        writer->db = effect->db;
     }
-    if (members & OTHER_DB)
-        cake__put_varint(out, effect->other_db);
-    if (members & VERSION)
-        cake__put_varint(out, effect->version);
+    out->len = (size_t)(store_arguments(to, effect, members) - out->data);
 }
 
 void cake__effect_writer_truncate(cake__effect_writer_t *writer, size_t len)

@@ -3,14 +3,15 @@
 #define XXH_INLINE_ALL
 #include <xxhash.h>
 
-#define LINE_BYTES    64u
-#define SPLIT_COUNT   800u /* A full segment with this many keys splits instead of growing. */
-#define MERGE_COUNT   200u /* Two neighbors with fewer keys together become one segment. */
-#define DOUBLED_COUNT 128u /* A segment with fewer keys doubles when it grows. */
-#define DEPTH_MAX     22u
-#define LINEAR_PROBES 12u
-#define PICK_TRIES    64u
-#define WALK_AHEAD    12 /* A walk prefetches the object that is this many slots ahead. */
+#define LINE_BYTES       64u
+#define PREFETCHED_BYTES 1024u
+#define SPLIT_COUNT      800u /* A full segment with this many keys splits instead of growing. */
+#define MERGE_COUNT      200u /* Two neighbors with fewer keys together become one segment. */
+#define DOUBLED_COUNT    128u /* A segment with fewer keys doubles when it grows. */
+#define DEPTH_MAX        22u
+#define LINEAR_PROBES    12u
+#define PICK_TRIES       64u
+#define WALK_AHEAD       12 /* A walk prefetches the object that is this many slots ahead. */
 
 typedef struct __attribute__((packed, aligned(4))) cake__key_slot {
     uint32_t hash;
@@ -104,9 +105,33 @@ cake__object_t *cake__key_table_find(cake__key_table_t *table, cake_slice_t key)
     return NULL;
 }
 
+static void prefetch_bytes(const void *start, size_t len)
+{
+    for (size_t at = 0; at < len; at += LINE_BYTES)
+        __builtin_prefetch((const char *)start + at);
+}
+
+/* Each loop waits for the misses of the previous one. */
+static void prefetch_values(const cake__object_t *const *objects, size_t count)
+{
+    const cake__collection_t *collections[CAKE__PREFETCHED_KEYS];
+    size_t found = 0;
+    for (size_t i = 0; i < count; i++) {
+        const cake_slice_t value = cake__object_value(objects[i]);
+        if (!cake__object_has_body(objects[i]))
+            prefetch_bytes(value.data, (size_t)cake__min_u64(value.len + LINE_BYTES / 2, PREFETCHED_BYTES));
+        else if ((collections[found] = cake__object_collection(objects[i])) != NULL)
+            prefetch_bytes(collections[found++], sizeof(cake__collection_t));
+    }
+    for (size_t i = 0; i < found; i++)
+        prefetch_bytes(collections[i]->by_name.root, (size_t)3 * LINE_BYTES);
+}
+
 void cake__key_table_prefetch(const cake__key_table_t *table, const cake_slice_t *keys, size_t count)
 {
+    const cake__object_t *objects[CAKE__PREFETCHED_KEYS];
     uint32_t hashes[CAKE__PREFETCHED_KEYS];
+    size_t found = 0;
     for (size_t i = 0; i < count; i++) {
         hashes[i] = cake__key_table_hash(table, keys[i]);
         const key_range_t *range = range_of(table, hashes[i]);
@@ -116,11 +141,10 @@ void cake__key_table_prefetch(const cake__key_table_t *table, const cake_slice_t
     }
     for (size_t i = 0; i < count; i++) {
         const key_slot_t *slot = seek_hash(range_of(table, hashes[i]), hashes[i]);
-        if (slot->hash == hashes[i] && slot->object != NULL) {
-            __builtin_prefetch(slot->object);
-            __builtin_prefetch((const char *)slot->object + LINE_BYTES);
-        }
+        if (slot->hash == hashes[i] && slot->object != NULL)
+            prefetch_bytes(objects[found++] = slot->object, (size_t)2 * LINE_BYTES);
     }
+    prefetch_values(objects, found);
 }
 
 cake__object_t *cake__key_table_next(cake__key_walk_t *walk)

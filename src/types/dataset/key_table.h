@@ -39,7 +39,7 @@ typedef struct cake__key_walk {
 /* A smaller table is usually in the CPU's cache. */
 static inline bool cake__key_table_is_large(const cake__key_table_t *table)
 {
-    return table->count >= 8192;
+    return table->count >= 2048;
 }
 
 uint32_t cake__key_table_hash(const cake__key_table_t *table, cake_slice_t key);
@@ -57,7 +57,7 @@ bool cake__key_table_exchange(cake__key_table_t *table, cake__garbage_t *garbage
 
 static inline cake__key_walk_t cake__key_table_walk(const cake__key_table_t *table, uint64_t from, uint64_t to)
 {
-    return (cake__key_walk_t){table, table->directory == NULL ? to : from, to};
+    return (cake__key_walk_t){.table = table, .from = table->directory == NULL ? to : from, .to = to};
 }
 
 /* Returns NULL at the end. */

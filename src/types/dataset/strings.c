@@ -52,7 +52,7 @@ static cake__object_t *build_string(const cake__dataset_t *dataset, const cake__
 
 /* ---- Changing in place ------------------------------------------------------------------------------------------- */
 
-/* The capacity grows by a quarter, so that a series of appends takes linear time. Returns NULL if there is no memory. */
+/* The capacity grows by a quarter, so that appends take linear time. Returns NULL if there is no memory. */
 static cake__long_string_t *reserve_bytes(const cake__dataset_t *dataset, cake__object_t *object, size_t len)
 {
     cake__long_string_t *string = (void *)cake__object_body(object);

@@ -9,7 +9,8 @@
 #define HAS_SCORES    0x4000u
 #define HAS_INTEGERS  0x8000u /* The set has only ever held integers. */
 
-#define TEXT_MAX       64u /* A name or a value has at most this many bytes. */
+#define TEXT_MAX       64u   /* A name or a value has at most this many bytes, */
+#define SHORT_BYTES    2048u /* or up to UINT8_MAX bytes if the collection has at most this size. */
 #define COUNT_MAX      128u
 #define HASH_COUNT_MAX 512u /* This limit also applies to a set of integers. */
 
@@ -130,9 +131,9 @@ bool cake__flat_put(cake_slice_t flat, cake__key_kind_t kind, const cake__scored
 {
     static const uint8_t empty[CAKE__KEY_KINDS][HEADER_BYTES] = {
         [CAKE__KEY_SET] = {0, HAS_INTEGERS >> 8}, [CAKE__KEY_SORTED] = {0, HAS_SCORES >> 8}};
+    const uint64_t text_len = cake__max_u64(member->name.len, member->value.len);
     size_t rank;
-    if (kind == CAKE__KEY_STREAM || member->name.len > TEXT_MAX || member->value.len > TEXT_MAX ||
-        member->expires_ms != 0)
+    if (kind == CAKE__KEY_STREAM || text_len > UINT8_MAX || member->expires_ms != 0)
         return false;
     if (flat.len == 0)
         flat = cake__slice(empty[kind], HEADER_BYTES);
@@ -149,7 +150,8 @@ bool cake__flat_put(cake_slice_t flat, cake__key_kind_t kind, const cake__scored
     out->header++;
     out->len += LENGTHS_BYTES + member->name.len + member->value.len;
     const size_t count_max = kind == CAKE__KEY_HASH || (out->header & HAS_INTEGERS) != 0 ? HASH_COUNT_MAX : COUNT_MAX;
-    return (out->header & COUNT_MASK) <= count_max && out->len <= CAKE__FLAT_BYTES_MAX;
+    return (out->header & COUNT_MASK) <= count_max &&
+           out->len <= (text_len <= TEXT_MAX ? CAKE__FLAT_BYTES_MAX : SHORT_BYTES);
 }
 
 static uint8_t *append_bytes(uint8_t *out, const void *data, size_t len)

@@ -78,7 +78,7 @@ static inline bool cake__page_pool_shares(const cake__page_pool_t *pool, uint32_
     return epoch != pool->epoch && cake__page_hold_covers(pool->hold, pool->part);
 }
 
-/* Returns the size that the usual allocators use for a block. Above 128 bytes, they have four sizes per power of two. */
+/* Returns the size of a block in the usual allocators. Above 128 bytes, they have four sizes per power of two. */
 static inline size_t cake__size_class(size_t bytes)
 {
     const size_t step = bytes <= 128 ? 16 : (size_t)1 << (63 - __builtin_clzll(bytes - 1) - 2);

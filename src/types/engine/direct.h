@@ -45,7 +45,7 @@ typedef struct cake__direct {
 /* Makes a transaction work on the dataset instead of the store. */
 void cake__direct_attach(cake__txn_t *txn, cake__direct_t *direct);
 
-/* Call this function before each command, also in a script or a transaction. Pointers into the dataset become invalid. */
+/* Call this function before each command, also a nested one. Pointers into the dataset become invalid. */
 static inline void cake__direct_begin_command(cake__direct_t *direct)
 {
     direct->used_key = NULL;

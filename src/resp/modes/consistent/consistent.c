@@ -1,6 +1,6 @@
 #include "resp/modes/consistent/runner.h"
 #include "resp/modes/consistent/saving.h"
-#include "store/replicas/features.h"
+#include "store/frontend.h"
 
 #define TICK_MS          100u
 #define COLLECTED_BLOCKS 8000u   /* Freeing this many blocks takes about a millisecond. */
@@ -129,7 +129,7 @@ cake__execution_outcome_t cake__consistent_execute(cake__executor_t *executor, c
     cake__consistent_t *consistent = consistent_of(executor);
     if (!execution->is_on_worker && execution->is_first) {
         cake__runner_use_users(consistent->runner, consistent->context->users);
-        consistent->runner->direct.has_ranges = cake__replicas_understand(consistent->store, CAKE__FEATURE_RANGES);
+        consistent->runner->direct.has_ranges = cake__store_understands(consistent->store, CAKE__FEATURE_RANGES);
     }
     consistent->runner->number = execution->number;
     const cake__execution_outcome_t outcome = cake__runner_execute(consistent->runner, execution);

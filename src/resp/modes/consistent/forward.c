@@ -22,7 +22,7 @@
 #include "resp/session/multi.h"
 #include "resp/modes/consistent/consistent.h"
 #include "resp/session/tracking.h"
-#include "store/replicas/features.h"
+#include "store/frontend.h"
 
 #define PIPELINE_COMMANDS 1024u
 #define PIPELINE_BYTES    (256u << 10)
@@ -501,9 +501,9 @@ bool cake__forward_command(cake__resp_call_t *call)
         cake__multi_end(session);
         return !cake__reject(call, "EXECABORT a transaction cannot combine a consistent database with another mode");
     }
-    char lacking[CAKE__LACKING_TEXT];
+    char lacking[CAKE__STORE_LACKING_TEXT];
     if (item.body.len > CAKE__COMMAND_MAX &&
-        cake__replicas_lack(session->context->store, CAKE__FEATURE_BOUNDS, lacking)) {
+        cake__store_lacks(session->context->store, CAKE__FEATURE_BOUNDS, lacking)) {
         cake__buf_free(&buffer);
         cake__reply_error(&call->reply, "ERR the command is larger than 64 MiB, and %s", lacking);
         return true;

@@ -80,7 +80,7 @@ static bool add_entry(request_run_t *run, versioned_key_t found, cake_consistent
 }
 
 /* Continues to build the order by name. If that takes more than one unit, the request fails with CAKE_EBUSY, and its
- * node sends it again, so other clients run in between. Older nodes would not, so a worker builds the order for them. */
+ * node sends it again, so other clients run in between. While an older node exists, a worker builds the order. */
 static bool prepare_names(cake__txn_t *txn)
 {
     cake__direct_t *direct = txn->direct;

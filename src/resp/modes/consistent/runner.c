@@ -6,7 +6,7 @@
 #include "resp/scripts/stored.h"
 #include "resp/session/events.h"
 #include "resp/session/multi.h"
-#include "store/replicas/features.h"
+#include "store/frontend.h"
 
 #define LOOP_BUDGET    30000u     /* So many operations on the dataset take a few milliseconds. */
 #define LOOP_BYTES     (4u << 20) /* A longer item runs on a worker. */
@@ -460,7 +460,7 @@ static void begin_request(cake__runner_t *runner, const cake__execution_t *execu
     /* Every request starts on the event loop thread, which alone may ask for the features. */
     if (!execution->is_on_worker && runner->max_string_bytes != 0)
         runner->direct.max_string_bytes =
-            cake__replicas_understand(context->store, CAKE__FEATURE_BOUNDS) ? runner->max_string_bytes : 0;
+            cake__store_understands(context->store, CAKE__FEATURE_BOUNDS) ? runner->max_string_bytes : 0;
     runner->session.out.max = execution->is_on_worker
                                   ? cake__max_u64(REPLY_MAX, runner->direct.max_string_bytes + CAKE__UNREAD_MAX)
                                   : LOOP_REPLY_MAX;
