@@ -15,6 +15,7 @@
 #define SUFFIX         ".segment"
 #define DIGITS         10u
 #define DRAFT          "file.new"
+#define MIGRATION      "migration.unfinished"
 #define LMDB_FILE      "lane-000.mdb"
 #define MARKER_BYTES   100u
 #define MARKER_VERSION 100u
@@ -152,8 +153,12 @@ int cake__segments_mark(const char *dir, const char *previous, bool *is_renamed)
 /* The directory is synced first, because the previous process may have failed to do that after its last rename. */
 int cake__segments_sweep(const char *dir)
 {
-    static const char *const leftovers[] = {CAKE__SEGMENTS_MARKER "-wal", CAKE__SEGMENTS_MARKER "-shm",
-                                            CAKE__SEGMENTS_MARKER "-commits", LMDB_FILE "-lock", DRAFT};
+    static const char *const leftovers[] = {CAKE__SEGMENTS_MARKER "-wal",
+                                            CAKE__SEGMENTS_MARKER "-shm",
+                                            CAKE__SEGMENTS_MARKER "-commits",
+                                            LMDB_FILE "-lock",
+                                            DRAFT,
+                                            MIGRATION};
     char from[CAKE__PATH_MAX], to[CAKE__PATH_MAX];
     join(dir, LMDB_FILE, from);
     join(dir, CAKE__SEGMENTS_MARKER, to);
@@ -165,7 +170,9 @@ int cake__segments_sweep(const char *dir)
     return err;
 }
 
-void cake__segments_discard(const char *dir)
+/* ---- Migration --------------------------------------------------------------------------------------------------- */
+
+static void discard_segments(const char *dir)
 {
     cake__buf_t numbers = {.alloc = &cake__libc_alloc};
     (void)cake__segments_list(dir, &numbers);
@@ -176,4 +183,37 @@ void cake__segments_discard(const char *dir)
     }
     cake__buf_free(&numbers);
     remove_file(dir, CAKE__SEGMENTS_POSITION);
+}
+
+/* A database also appears beside finished segments if someone deletes the marker and starts an earlier version. */
+int cake__segments_begin_migration(const char *dir, const char *previous, const cake_log_t *log)
+{
+    char path[CAKE__PATH_MAX];
+    cake__buf_t numbers = {.alloc = &cake__libc_alloc};
+    bool is_renamed;
+    const int err = cake__segments_list(dir, &numbers);
+    const bool has_segments = numbers.len > 0;
+    cake__buf_free(&numbers);
+    if (err != 0)
+        return err;
+    join(dir, MIGRATION, path);
+    if (has_segments && !cake__path_exists(path)) {
+        cake__log(log, CAKE_LOG_ERROR,
+                  "%s has both segment files and the database %s, and a migration would delete the segment files; to "
+                  "continue with the database, move *" SUFFIX " out of the directory",
+                  dir, previous);
+        return CAKE_ECONFLICT;
+    }
+    discard_segments(dir);
+    return cake__segments_publish(dir, path, cake__slice_str("\n"), &is_renamed);
+}
+
+/* The note has to outlast the segments, even in a power failure. */
+void cake__segments_cancel_migration(const char *dir)
+{
+    cake__buf_t numbers = {.alloc = &cake__libc_alloc};
+    discard_segments(dir);
+    if (cake__segments_list(dir, &numbers) == 0 && numbers.len == 0 && cake__dir_sync(dir) == 0)
+        remove_file(dir, MIGRATION);
+    cake__buf_free(&numbers);
 }

@@ -4,7 +4,6 @@
 #include <unistd.h>
 
 #define SEGMENT_BYTES (2u << 20)
-#define RESERVE_BYTES (1 << 20)
 #define NAME_BYTES    32u /* The name of every file in the directory is shorter than this. */
 
 /* ---- The chain of segments --------------------------------------------------------------------------------------- */
@@ -129,7 +128,7 @@ int cake__segments_new(const char *dir, const cake__segments_settings_t *setting
     segments->scratch.alloc = &segments->alloc;
     segments->appender.fd = segments->appender.position_fd = -1;
     segments->appender.draft.records.alloc = segments->appender.draft.values.alloc = &segments->alloc;
-    segments->appender.reserve.bytes = RESERVE_BYTES;
+    segments->appender.reserve.bytes = CAKE__SEGMENTS_RESERVE_BYTES;
     init_locks(segments);
     const cake_memory_options_t index = {.size = sizeof index, .alloc = alloc};
     const int err = cake_memory_open_with(&index, &segments->index);

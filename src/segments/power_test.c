@@ -163,6 +163,27 @@ static void only_an_erasure_gets_the_reserve(void **state)
     cake__test_dir_remove(&dir);
 }
 
+static void a_move_that_frees_nothing_leaves_the_reserve_alone(void **state)
+{
+    static const uint8_t large[CAKE__SEGMENTS_RESERVE_BYTES];
+    const cake_slice_t key = cake__slice_str("key"), value = cake__slice(large, sizeof large);
+    cake__test_dir_t dir;
+    cake__suite_t suite = {.keeps = true};
+    cake__test_dir_make(&dir);
+    assert_int_equal(open_dir(dir.path, &suite.storage), 0);
+    cake__segments_t *segments = cake__segments_of(suite.storage);
+    assert_int_equal(cake__suite_commit_one(&suite, cake__suite_put("rows", key, value, 1)), 0);
+    assert_int_equal(cake__segments_roll(segments), 0);
+    segments->reclaimer.purge_until = segments->first->number;
+    calls_arm(1, FAULT_FULL);
+    assert_false(cake__segments_purge(segments));
+    assert_true(segments->reclaimer.has_failed);
+    assert_true(cake__path_exists(segments->appender.reserve.path));
+    cake_storage_close(suite.storage);
+    calls_forget();
+    cake__test_dir_remove(&dir);
+}
+
 static void a_full_disk_leaves_the_previous_files_alone(void **state)
 {
     cake__test_dir_t dir;
@@ -195,6 +216,7 @@ int main(void)
         cmocka_unit_test(rewrites_a_frame_that_was_never_synced),
         cmocka_unit_test(writes_after_a_failed_start_of_a_segment_survive),
         cmocka_unit_test(only_an_erasure_gets_the_reserve),
+        cmocka_unit_test(a_move_that_frees_nothing_leaves_the_reserve_alone),
         cmocka_unit_test(a_full_disk_leaves_the_previous_files_alone),
     };
     calls.undoes_removals = true;

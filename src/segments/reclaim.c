@@ -66,7 +66,8 @@ static void add_live_records(cake__segments_t *segments, const cake__segments_fr
     }
 }
 
-/* Moves the live rows of the next frames of the first segment, which must not be the last one. */
+/* Moves the live rows of the next frames of the first segment, which must not be the last one. Moving frees no space
+ * until the segment is empty, so only its last rows may use the reserve that erasures need on a full disk. */
 static int move_rows(cake__segments_t *segments, uint64_t bytes)
 {
     const cake__segment_file_t *file = segments->first;
@@ -87,7 +88,7 @@ static int move_rows(cake__segments_t *segments, uint64_t bytes)
     }
     cake__buf_free(&window.bytes);
     if (err == 0 && (draft->records.len > 0 || draft->records.err != 0))
-        err = cake__segments_commit(segments, file->number, true);
+        err = cake__segments_commit(segments, file->number, file->live_bytes <= CAKE__SEGMENTS_RESERVE_BYTES / 2);
     cake__segments_draft_clear(draft);
     if (err == 0)
         segments->reclaimer.offset = offset;

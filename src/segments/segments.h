@@ -22,9 +22,10 @@
 #include "disk/reserve.h"
 #include "segments/format.h"
 
-#define CAKE__SEGMENTS_POSITION    "last.position"
-#define CAKE__SEGMENTS_MARKER      "lane-000.sqlite"
-#define CAKE__SEGMENTS_BLOCK_BYTES 4096u
+#define CAKE__SEGMENTS_POSITION      "last.position"
+#define CAKE__SEGMENTS_MARKER        "lane-000.sqlite"
+#define CAKE__SEGMENTS_BLOCK_BYTES   4096u
+#define CAKE__SEGMENTS_RESERVE_BYTES (1 << 20)
 
 /* Each segment holds a reference to the next one. A reader that holds the first segment can therefore use every
  * location that it finds in the index afterwards, even if the files are deleted meanwhile. */
@@ -161,8 +162,11 @@ int cake__segments_publish(const char *dir, const char *path, cake_slice_t bytes
 int cake__segments_mark(const char *dir, const char *previous, bool *is_renamed);
 /* Deletes what is left of the previous backend in a directory that has the marker. */
 int cake__segments_sweep(const char *dir);
-/* Deletes the files of an unfinished creation or migration. */
-void cake__segments_discard(const char *dir);
+/* Deletes the files of an unfinished migration, and durably notes that the next segments belong to a migration too.
+ * Returns CAKE_ECONFLICT, and changes nothing, if the directory has segments without that note. */
+int cake__segments_begin_migration(const char *dir, const char *previous, const cake_log_t *log);
+/* Deletes the files of a migration that has failed. */
+void cake__segments_cancel_migration(const char *dir);
 
 /* window.c */
 /* Reads up to *len bytes, and stores their number in *len. Fewer bytes mean that the file has ended. */

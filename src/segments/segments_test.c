@@ -334,6 +334,26 @@ static void a_damaged_database_is_not_migrated(void **state)
     cake_storage_close(storage);
 }
 
+/* An earlier version creates a database if the marker is missing. */
+static void a_migration_never_deletes_finished_segments(void **state)
+{
+    fixture_t *fixture = *state;
+    char marker[CAKE__PATH_MAX];
+    cake_storage_t *storage;
+    fixture->settings.given.open_previous = open_sqlite;
+    assert_int_equal(open_sqlite(fixture->dir.path, &storage, NULL), 0);
+    cake_storage_close(storage);
+    assert_int_equal(write_row(&reopen(fixture)->base, 1, 0, SECRET), 0);
+    cake_storage_close(fixture->storage);
+    fixture->storage = NULL;
+    assert_int_equal(cake__path_join(marker, fixture->dir.path, CAKE__SEGMENTS_MARKER), 0);
+    assert_int_equal(unlink(marker), 0);
+    assert_int_equal(open_sqlite(fixture->dir.path, &storage, NULL), 0);
+    cake_storage_close(storage);
+    assert_int_equal(cake__segments_open(fixture->dir.path, &fixture->settings, &fixture->storage), CAKE_ECONFLICT);
+    assert_true(has_secret(fixture->dir.path));
+}
+
 #define TEST(name) cmocka_unit_test_setup_teardown(name, set_up, tear_down)
 
 int main(void)
@@ -350,6 +370,7 @@ int main(void)
         TEST(reads_and_copies_while_segments_are_deleted),
         TEST(migrates_only_on_request_and_locks_the_other_backends_out),
         TEST(a_damaged_database_is_not_migrated),
+        TEST(a_migration_never_deletes_finished_segments),
     };
     cmocka_set_test_filter(getenv("CAKE_TEST_ONLY"));
     return cmocka_run_group_tests(tests, NULL, NULL);

@@ -219,7 +219,8 @@ static void report_full_disk(cake_storage_t *previous, const char *dir, const ca
 }
 
 /* The previous backend holds the lock of the directory. Returns CAKE_ECORRUPT if that backend is damaged. */
-static int copy_previous(cake_storage_t *previous, const char *dir, const cake__segments_settings_t *settings)
+static int copy_previous(cake_storage_t *previous, const char *dir, const char *name,
+                         const cake__segments_settings_t *settings)
 {
     const cake_log_t *log = settings->given.log;
     char report[MESSAGE_BYTES] = "a row cannot be read";
@@ -228,12 +229,14 @@ static int copy_previous(cake_storage_t *previous, const char *dir, const cake__
         return CAKE_ECONFLICT;
     }
     cake__log(log, CAKE_LOG_INFO, "migrating %s to segment files", dir);
-    cake__segments_discard(dir);
-    int err = previous->ops->check != NULL ? previous->ops->check(previous, report, sizeof report) : 0;
-    if (err == 0)
-        err = fill_directory(previous, dir, settings, false);
-    if (err != 0)
-        cake__segments_discard(dir);
+    int err = cake__segments_begin_migration(dir, name, log);
+    if (err == 0) {
+        err = previous->ops->check != NULL ? previous->ops->check(previous, report, sizeof report) : 0;
+        if (err == 0)
+            err = fill_directory(previous, dir, settings, false);
+        if (err != 0)
+            cake__segments_cancel_migration(dir);
+    }
     if (err == CAKE_ENOSPC)
         report_full_disk(previous, dir, log);
     else if (err == CAKE_ECORRUPT)
@@ -256,7 +259,7 @@ int cake__segments_migrate(const char *dir, const cake__segments_settings_t *set
     int err = options->open_previous(dir, &previous, options->arg);
     if (err != 0)
         return err;
-    err = copy_previous(previous, dir, settings);
+    err = copy_previous(previous, dir, name, settings);
     if (err == CAKE_ECORRUPT) {
         *damaged = previous;
         return 0;
@@ -267,7 +270,7 @@ int cake__segments_migrate(const char *dir, const cake__segments_settings_t *set
     (void)cake__reserves_give_up(dir);
     err = cake__segments_mark(dir, name, &is_renamed);
     if (!is_renamed)
-        cake__segments_discard(dir);
+        cake__segments_cancel_migration(dir);
     cake__dir_unlock(&lock);
     return err;
 }
