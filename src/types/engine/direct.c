@@ -53,10 +53,11 @@ static void change_in(cake__txn_t *txn, const cake__effect_t *effect)
     direct->changes++;
 }
 
-/* Charges operations that the followers also need, although the log does not show them. */
+/* Charges operations that the followers also need, although the log does not show them. Without the feature RANGES,
+ * the log shows all work, and must not get the effect SLOW. */
 static bool spend_unlogged(cake__txn_t *txn, size_t operations)
 {
-    txn->direct->unlogged_work += operations;
+    txn->direct->unlogged_work += txn->direct->has_ranges ? operations : 0;
     return cake__direct_spend(txn, operations);
 }
 

@@ -1,5 +1,6 @@
 /* These tests check that the log gets every change that the leader makes, in entries of a limited size, that
  * versions do not repeat, and that a long command leaves no memory behind. */
+#include "node/features.h"
 #include "resp/modes/consistent/site_test.h"
 
 #define KEYS 40
@@ -114,6 +115,36 @@ static void the_leader_frees_the_arguments_of_a_long_command(void **state)
     test_close(&site.test);
 }
 
+/* Returns the newest type among the effects of a command that pads a string with 2 MB of zeros. */
+static cake__effect_type_t pad_string(site_t *site)
+{
+    const cake__raft_log_t *log = &redis_group_on(site, 1)->replica->raft.log;
+    cake__effect_type_t newest = CAKE__EFFECT_SET;
+    cake__group_request_t request;
+    cake__group_outcome_t outcome;
+    cake__effect_t effect = {.db = 0};
+    uint64_t time_ms;
+    assert_int_equal(send_commands(site, 1, "DEL a\r\n").err, 0);
+    assert_reply(site, 1, "SETRANGE a 1999999 x\r\n", ":2000000\r\n");
+    assert_true(cake__group_entry_decode(cake__raft_log_at(log, log->last), &request, &time_ms));
+    assert_true(cake__group_outcome_decode(request.items, &outcome));
+    assert_true(outcome.effects.len > 0);
+    for (cake__reader_t reader = cake__reader(outcome.effects.data, outcome.effects.len);
+         cake__effect_read(&reader, &effect);)
+        newest = effect.type > newest ? effect.type : newest;
+    return newest;
+}
+
+static void a_mixed_cluster_gets_only_the_effects_of_earlier_versions(void **state)
+{
+    site_t site = {0};
+    open_led_site(&site);
+    assert_int_equal(pad_string(&site), CAKE__EFFECT_EXTEND);
+    site.test.nodes[1].groups->node->version.features &= ~(UINT64_C(1) << CAKE__FEATURE_RANGES);
+    assert_in_range(pad_string(&site), CAKE__EFFECT_COMMIT, CAKE__EFFECT_AUTHOR);
+    test_close(&site.test);
+}
+
 static void a_split_group_serves_reads_and_rejects_writes(void **state)
 {
     site_t site = {0};
@@ -174,6 +205,7 @@ int main(void)
         cmocka_unit_test(a_command_waits_for_evictions_that_fill_their_entries),
         cmocka_unit_test(a_pipeline_ends_when_its_effects_fill_an_entry),
         cmocka_unit_test(the_leader_frees_the_arguments_of_a_long_command),
+        cmocka_unit_test(a_mixed_cluster_gets_only_the_effects_of_earlier_versions),
         cmocka_unit_test(a_split_group_serves_reads_and_rejects_writes),
         cmocka_unit_test(a_watch_fails_after_a_rescue),
         cmocka_unit_test(a_watch_fails_after_the_group_was_deleted),
