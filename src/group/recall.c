@@ -234,6 +234,17 @@ static void restore_entry(cake__group_replica_t *replica, uint64_t index, const 
     replica->group->is_member_dirty |= replica->group->is_copy_due;
 }
 
+/* The replica does not lead until its state machine continues. */
+static void mark_unreadable(cake__group_replica_t *replica, uint64_t index, int err)
+{
+    if (replica->failure != 0)
+        return;
+    cake__log(replica->group->groups->node->log, CAKE_LOG_ERROR,
+              "cannot read log entry %llu of group \"%s\": %s; the replica applies nothing until a read succeeds",
+              (unsigned long long)index, replica->group->name, cake_strerror(err));
+    replica->failure = err;
+}
+
 /* A state that includes the entry makes the row unnecessary by a snapshot. Otherwise the node has lost an entry that it
  * has acknowledged, and acts as it does when it finds such a row at startup. */
 static void handle_failure(cake__group_replica_t *replica, uint64_t index, int err)
@@ -247,6 +258,8 @@ static void handle_failure(cake__group_replica_t *replica, uint64_t index, int e
     if (index > replica->applied) {
         if (is_damaged)
             cake__wal_renew_identity(group->groups, "has missing or damaged rows");
+        else if (index <= replica->raft.commit)
+            mark_unreadable(replica, index, err);
         return;
     }
     if (!replica->is_snapshot_due)

@@ -143,6 +143,34 @@ static void a_replica_that_needs_a_damaged_row_is_replaced(void **state)
     test_close(&test);
 }
 
+static int fail_to_read(cake_storage_t *storage, cake_slice_t keyspace, cake_slice_t key, cake_doc_t **doc)
+{
+    *doc = NULL;
+    return CAKE_EIO;
+}
+
+static void a_replica_that_cannot_read_its_log_does_not_lead(void **state)
+{
+    test_cluster_t test = {0};
+    open_test(&test);
+    add_large(&test, "g", COMMANDS);
+    for (int id = 1; id <= 3; id++)
+        crash_node(&test, id);
+    restart_node(&test, 1);
+    cake_storage_ops_t *ops = &test.nodes[1].wal.refusing.ops, working = *ops;
+    ops->get = fail_to_read;
+    restart_node(&test, 2);
+    restart_node(&test, 3);
+    wait_ms(&test, 10000);
+    (void)cake_group_transfer(group_on(&test, 2, "g"), 1);
+    assert_int_equal(add(&test, 2), COMMANDS + 1);
+    assert_int_equal(replica_on(&test, 1).err, CAKE_EIO);
+    ops->get = working.get;
+    wait_ms(&test, 5000);
+    assert_three_healthy_voters(&test, 1);
+    test_close(&test);
+}
+
 /* The 300 small entries weigh less than the snapshot, and their metadata would otherwise pile up. */
 static void many_small_entries_lead_to_a_snapshot(void **state)
 {
@@ -162,6 +190,7 @@ int main(void)
         cmocka_unit_test(an_idle_group_copies_its_evicted_entries_forward),
         cmocka_unit_test(a_snapshot_replaces_a_damaged_row_for_a_follower),
         cmocka_unit_test(a_replica_that_needs_a_damaged_row_is_replaced),
+        cmocka_unit_test(a_replica_that_cannot_read_its_log_does_not_lead),
         cmocka_unit_test(many_small_entries_lead_to_a_snapshot),
     };
     cmocka_set_test_filter(getenv("CAKE_TEST_ONLY"));
