@@ -224,6 +224,7 @@ static void a_listener_gets_effects_from_the_disk_of_the_leader(void **state)
     open_with_two_replicas(&site);
     open_waiting(&waiting, &site, 3);
     cluster_cut_off(cluster_of(&site), 3, true);
+    wait_ms(&site.test, 1600); /* The leader no longer writes to the stream. */
     const cake__group_replica_t *leader = redis_group_on(&site, 1)->replica;
     const uint64_t last = leader->raft.log.last;
     write_news(&site, 1);
