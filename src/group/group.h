@@ -34,7 +34,7 @@
 #define CAKE__GROUP_WORKERS_MAX  256u
 #define CAKE__GROUP_STALL_MS     2000u /* A disk or a state machine that is busy for this long counts as stalled. */
 #define CAKE__GROUP_RETRY_MS     100u
-#define CAKE__GROUP_BYTES_PER_MS (32u << 10) /* A timeout grows by one millisecond for this many bytes of data. */
+#define CAKE__GROUP_BYTES_PER_MS (32u << 10) /* A timeout grows by 1 ms for this many bytes of data. */
 #define CAKE__GROUP_PREFETCH     16u         /* This many groups are prefetched together. */
 
 typedef struct cake__group_peer cake__group_peer_t;

@@ -61,9 +61,9 @@ static int64_t usable_bytes_of(const cake__space_t *disk)
     return bytes - min_i64(bytes, log_reserve_of(disk) / 2);
 }
 
-/* Each further byte needs one byte in the log and two in the snapshots. The files of SQLite never shrink, and neither backend can use
- * the gaps of the other. If deletes have left gaps among the snapshots, the log keeps a smaller reserve, because the
- * disk could otherwise stay full without any data. */
+/* Each further byte needs one byte in the log and two in the snapshots. The files of SQLite never shrink, and neither
+ * backend can use the gaps of the other. If deletes have left gaps among the snapshots, the log keeps a smaller
+ * reserve, because the disk could otherwise stay full without any data. */
 static int64_t compute_room(const cake__space_t *disks, holdings_t holdings, unsigned *tightest)
 {
     const cake__space_t *log = &disks[LOG_DISK], *snapshots = &disks[SNAPSHOT_DISK];

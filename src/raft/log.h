@@ -61,7 +61,8 @@ static inline bool cake__raft_log_contains(const cake__raft_log_t *log, uint64_t
     return index >= log->base && index <= log->last && cake__raft_log_term(log, index) == term;
 }
 
-/* Returns the size of the entries in the range (after, until], even if they are evicted. Compacted entries count as 0. */
+/* Returns the size of the entries in the range (after, until], even if they are evicted. Compacted entries count as
+ * 0. */
 uint64_t cake__raft_log_bytes(const cake__raft_log_t *log, uint64_t after, uint64_t until);
 /* Returns how many entries that follow `after` fit into both limits. The first entry may exceed max_bytes. The count
  * ends before an evicted entry. */
