@@ -127,7 +127,7 @@ static void abandon_identity(cake_groups_t *groups)
     cake__wal_renew_identity(groups, "is older than the state that another node has seen");
     CAKE__GROUP_PEERS_FOR_EACH(peer, groups)
     {
-        cake__buf_clear(&peer->outbox);
+        cake__group_stream_drop_outbox(peer);
         cake__group_peer_update(peer);
     }
     cake__groups_schedule_turn(groups);

@@ -109,6 +109,8 @@ void cake__group_record_end(cake__group_peer_t *peer);
 /* Opens the stream if necessary, and sends a heartbeat unless one is waiting. */
 void cake__group_stream_beat(cake__group_peer_t *peer);
 void cake__group_streams_deliver_local(cake_groups_t *groups);
+/* Discards the unsent records. A stream that has taken a part of a record cannot continue, and is closed. */
+void cake__group_stream_drop_outbox(cake__group_peer_t *peer);
 void cake__group_streams_flush(cake_groups_t *groups);
 int cake__group_streams_start(cake_groups_t *groups);
 void cake__group_streams_stop(cake_groups_t *groups);

@@ -103,6 +103,25 @@ static void copies_of_a_large_command_and_its_reply_do_not_pile_up(void **state)
     test_close(&scene.test);
 }
 
+/* Node 1 learns that its disk was rolled back. Its later records must not become the rest of the entry. */
+static void a_half_sent_entry_is_not_continued_with_other_records(void **state)
+{
+    static const uint8_t command[CAKE_GROUP_DATA_MAX];
+    scene_t scene = {0};
+    test_open(&scene.test, 3);
+    cake_groups_t *groups = scene.test.nodes[1].groups;
+    const uint64_t storage = groups->wal->position.storage;
+    slow_down(&scene, 3);
+    assert_int_equal(cake_group_submit(group_on(&scene.test, 1, "g"), command, sizeof command, NULL), 0);
+    assert_true(cake__group_peer_find(groups, 3)->written_len > 0);
+    groups->wal->position.run++;
+    wait_ms(&scene.test, 20000);
+    assert_int_not_equal(groups->wal->position.storage, storage);
+    assert_int_equal(cake__group_peer_find(scene.test.nodes[3].groups, 1)->position.storage,
+                     groups->wal->position.storage);
+    test_close(&scene.test);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -110,6 +129,7 @@ int main(void)
         cmocka_unit_test(a_snapshot_resumes_after_a_broken_connection),
         cmocka_unit_test(a_chunk_that_the_follower_could_not_store_is_sent_again),
         cmocka_unit_test(copies_of_a_large_command_and_its_reply_do_not_pile_up),
+        cmocka_unit_test(a_half_sent_entry_is_not_continued_with_other_records),
     };
     cmocka_set_test_filter(getenv("CAKE_TEST_ONLY"));
     return cmocka_run_group_tests(tests, NULL, NULL);

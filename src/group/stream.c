@@ -206,6 +206,14 @@ static void write_outbox(cake__group_peer_t *peer)
     empty_buffer(outbox);
 }
 
+void cake__group_stream_drop_outbox(cake__group_peer_t *peer)
+{
+    if (peer->written_len > 0)
+        cake_call_cancel(peer->stream);
+    peer->written_len = 0;
+    cake__buf_clear(&peer->outbox);
+}
+
 void cake__group_streams_flush(cake_groups_t *groups)
 {
     CAKE__GROUP_PEERS_FOR_EACH(peer, groups)
