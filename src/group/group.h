@@ -28,7 +28,7 @@
 #include "group/executor.h"
 #include "node/node.h"
 
-#define CAKE__GROUPS             "datacake.groups" /* This names the extension, its service, gossip key and registers. */
+#define CAKE__GROUPS             "datacake.groups" /* This names the extension, service, gossip key and registers. */
 #define CAKE__GROUP_KINDS_MAX    64u
 #define CAKE__GROUP_WORKERS      16u /* This many workers can be busy, not counting those that have stalled. */
 #define CAKE__GROUP_WORKERS_MAX  256u
