@@ -337,8 +337,13 @@ void cake__listing_remove(const cake__listing_t *listing, cake__resp_call_t *cal
 {
     if (!cake__txn_has_room(call->txn, listing->count, 0))
         return;
-    for (size_t i = 0; i < listing->count; i++)
-        cake__element_delete(call->txn, kind, key, listing->entries[i].name);
+    for (size_t i = 0; i < listing->count; i++) {
+        const cake_slice_t name = listing->entries[i].name;
+        if (listing->has_dataset) /* The elements exist, so a dataset need not look for them first. */
+            cake__direct_change(call->txn, (cake__effect_t){CAKE__EFFECT_REMOVE, .key = key, .name = name});
+        else
+            cake__element_delete(call->txn, kind, key, name);
+    }
     if (listing->count > 0)
         cake__notify_removed(call, kind, event, key);
 }

@@ -124,7 +124,14 @@ static void prefetch_values(const cake__object_t *const *objects, size_t count)
             prefetch_bytes(collections[found++], sizeof(cake__collection_t));
     }
     for (size_t i = 0; i < found; i++)
-        prefetch_bytes(collections[i]->by_name.root, (size_t)3 * LINE_BYTES);
+        prefetch_bytes(collections[i]->by_name.root, (size_t)5 * LINE_BYTES);
+    for (size_t i = 0; i < found; i++) { /* A queue or a stream is used at its ends. */
+        const cake__page_t *root = collections[i]->by_name.root;
+        if (root != NULL && root->level == 1) {
+            prefetch_bytes(cake__page_link(root, 0).child, (size_t)2 * LINE_BYTES);
+            prefetch_bytes(cake__page_link(root, root->count - 1u).child, (size_t)2 * LINE_BYTES);
+        }
+    }
 }
 
 void cake__key_table_prefetch(const cake__key_table_t *table, const cake_slice_t *keys, size_t count)
