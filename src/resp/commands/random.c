@@ -68,7 +68,9 @@ void cake__pick_elements(cake__resp_call_t *call, int64_t count, bool with_value
     out->omits_values = !with_values;
     sample.order = cake__elements_order(call->txn, sample.kind, sample.key);
     sample.seed = cake__draw_u64(call->txn->store->env);
-    if (sample.order->count > 0)
+    if (call->db.has_dataset && !sample.repeats && wanted >= sample.order->count)
+        cake__listing_add_span(out, sample.kind, sample.key, (cake__span_t){.count = wanted});
+    else if (sample.order->count > 0)
         (wanted == 1 || wanted < sample.order->count / FEW ? pick_few : pick_many)(&sample, wanted);
 }
 

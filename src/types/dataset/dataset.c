@@ -176,7 +176,7 @@ int cake__dataset_change(cake__dataset_t *dataset, const cake__effect_t *effect)
 }
 
 /* The leader that has recorded the effect had another state. For example, version 0.3.0 evicted keys without logging
- * it. An effect that creates a key shows that the key did not exist for the clients, so the old value gives way. A
+ * it. An effect that creates a key shows that the key did not exist for the clients, so the old value is deleted. A
  * patch for another string, or the renaming of a missing key, leaves a value that is unknown here. */
 static int force_effect(cake__dataset_t *dataset, const cake__effect_t *effect)
 {

@@ -24,6 +24,7 @@
 #define CAKE__DATASET_META     16u /* This hidden database holds scripts, functions, settings and subscriptions. */
 #define CAKE__DATASET_DBS      (CAKE__DATASET_META + 1)
 #define CAKE__DELETION_BUCKETS 4096u
+#define CAKE__STAMPED_BYTES (512u << 10) /* A commit visits the keys of a flushed or swapped database up to this size. */
 #define CAKE__STREAM_ENTRY_TAG 0xf0 /* The name of a stream's entry begins with at least this byte. */
 
 /* The entries of the orders are keys without values. */
@@ -56,6 +57,10 @@ typedef struct cake__dataset {
     uint64_t misfit_count;    /* cake__dataset_apply has met this many effects that did not fit. */
     bool has_seed;
     bool is_broken; /* An allocation has failed in the middle of a change. The dataset can only be freed. */
+
+    /* The changes have copied or hashed about this many bytes that their effects do not contain. The sum only grows. */
+    uint64_t unlogged_bytes;
+    uint64_t wasted_bytes; /* The undo log holds this much of strings and flat collections that were never committed. */
 
     cake_slice_t pinned; /* See cake__dataset_pin. */
     uint64_t pin_count;

@@ -56,15 +56,19 @@ static void dispose_item(cake__garbage_t *garbage, cake__garbage_item_t item)
     }
 }
 
-void cake__garbage_add(cake__garbage_t *garbage, cake__garbage_item_t item, uint64_t bytes)
+void cake__garbage_hold(cake__garbage_t *garbage, cake__garbage_item_t item, uint64_t bytes)
 {
-    if (!cake__page_hold_covers(&garbage->hold, item.part)) {
-        dispose_item(garbage, item);
-        return;
-    }
     CAKE_ASSERT(garbage->arrivals.count < garbage->arrivals.capacity);
     garbage->arrivals.items[garbage->arrivals.count++] = item;
     garbage->hold.bytes[item.part] += bytes + sizeof item;
+}
+
+void cake__garbage_add(cake__garbage_t *garbage, cake__garbage_item_t item, uint64_t bytes)
+{
+    if (cake__page_hold_covers(&garbage->hold, item.part))
+        cake__garbage_hold(garbage, item, bytes);
+    else
+        dispose_item(garbage, item);
 }
 
 uint64_t cake__garbage_held_bytes(const cake__garbage_t *garbage)

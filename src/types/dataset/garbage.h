@@ -62,6 +62,8 @@ void cake__garbage_free(cake__garbage_t *garbage);
 bool cake__garbage_reserve(cake__garbage_t *garbage, size_t count);
 /* Frees an item of about this many bytes as soon as the snapshot has saved its part, which may be CAKE__NO_PART. */
 void cake__garbage_add(cake__garbage_t *garbage, cake__garbage_item_t item, uint64_t bytes);
+/* Works like cake__garbage_add for a real part, but keeps the item at least until the next collection. */
+void cake__garbage_hold(cake__garbage_t *garbage, cake__garbage_item_t item, uint64_t bytes);
 /* Frees about this many blocks. Returns whether more may be ready. Call the function between commands. */
 bool cake__garbage_collect(cake__garbage_t *garbage, size_t budget);
 /* Returns the size of the garbage that the running snapshot still needs. */

@@ -29,7 +29,7 @@ typedef struct {
 /* The hashes of a range have the same first `depth` bits. All entries of the directory for those hashes are equal. */
 typedef struct cake__key_range {
     segment_t *segment;
-    uint32_t homes; /* The hashes are spread over this many slots. The remaining slots take the overflow. */
+    uint32_t homes; /* The hashes are spread over this many slots. The remaining slots are for overflow. */
     uint32_t depth;
 } key_range_t;
 
@@ -216,7 +216,7 @@ static size_t round_capacity(size_t capacity)
     return (cake__size_class(segment_bytes(capacity)) - sizeof(segment_t)) / sizeof(key_slot_t);
 }
 
-/* Returns the end of the slots that the keys of a range take, and fills them in if the range has a segment. */
+/* Returns the end of the slots that the keys of a range occupy, and fills them in if the range has a segment. */
 static size_t place_keys(const cake__key_table_t *table, const key_range_t *range, uint64_t first, size_t *count)
 {
     const uint64_t last = first + width_of(range->depth) - 1;

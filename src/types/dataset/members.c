@@ -1,5 +1,5 @@
 /* members.c applies the effects PUT, REMOVE and TRIM. A collection starts flat (encoding/flat.h), and moves into
- * orders for good when it outgrows that form. */
+ * orders permanently when it outgrows that form. */
 #include "types/dataset/steps.h"
 
 #define SUPERSEDED_BYTES (16u << 20) /* A command that has copied this much stops copying flat collections. */
@@ -37,6 +37,7 @@ static int change_orders(cake__dataset_t *dataset, cake__collection_t *collectio
     const bool has_existed = old.name.data != NULL;
     const uint64_t from = has_existed ? rank_score(&old, kind) : 0,
                    to = step->is_removal ? 0 : rank_score(member, kind);
+    dataset->unlogged_bytes += has_existed ? old.value.len : 0;
     collection->bytes +=
         (step->is_removal ? 0 : cake__member_bytes(member, kind)) - (has_existed ? cake__member_bytes(&old, kind) : 0);
     collection->body.checksum += term_of(step->is_removal ? NULL : member) - term_of(&old);

@@ -6,7 +6,7 @@
 #define CHANGE_STEPS   4u           /* One change adds at most this many steps to the undo log. */
 #define CHANGE_GARBAGE 8u           /* One change discards at most this many items, including those of its steps. */
 #define COLLECT_MARGIN 4u           /* A commit frees this much more garbage than it adds. */
-#define STAMPED_BYTES  (512u << 10) /* A commit visits the keys of a flushed or swapped database up to this size. */
+#define MEMBER_BYTES 64u /* Hashing a short member takes about as long as copying this many bytes. */
 
 bool cake__steps_reserve(cake__dataset_t *dataset)
 {
@@ -89,8 +89,8 @@ cake__object_t *cake__steps_unshare(cake__dataset_t *dataset, unsigned db, cake_
     *copy = *object;
     const uint64_t bytes =
         object->kind == CAKE__KEY_STRING ? cake__object_bytes(object) : 2 * sizeof(cake__collection_t);
-    cake__garbage_add(garbage, (cake__garbage_item_t){body, CAKE__GARBAGE_BLOCK, part}, bytes);
-    cake__garbage_add(garbage, (cake__garbage_item_t){object, CAKE__GARBAGE_BLOCK, part}, 0);
+    cake__garbage_hold(garbage, (cake__garbage_item_t){body, CAKE__GARBAGE_BLOCK, part}, bytes);
+    cake__garbage_hold(garbage, (cake__garbage_item_t){object, CAKE__GARBAGE_BLOCK, part}, 0);
     return copy;
 }
 
@@ -136,8 +136,12 @@ int cake__steps_replace(cake__dataset_t *dataset, unsigned db, cake__object_t *o
         step = cake__steps_next(dataset, CAKE__STEP_OBJECT, db, object);
         step->item = old_object;
         step->is_new_collection = false;
+        if (old_object != NULL && cake__object_collection(old_object) == NULL && find_creation(dataset, old_object) != NULL)
+            dataset->wasted_bytes += cake__object_bytes(old_object);
         dataset->undo_count++;
     }
+    if (object != NULL && object->kind != CAKE__KEY_STRING)
+        dataset->unlogged_bytes += 2 * cake__object_value(object).len;
     if (object != NULL)
         object->version = (dataset->version + 1 + (uint64_t)(step - dataset->undo)) & CAKE__VERSION_MAX;
     if (object != NULL && old_object != NULL)
@@ -146,10 +150,16 @@ int cake__steps_replace(cake__dataset_t *dataset, unsigned db, cake__object_t *o
     return dataset->is_broken ? CAKE_ENOMEM : 0;
 }
 
+static uint64_t hash_value(cake__dataset_t *dataset, const cake__object_t *object)
+{
+    if (object != NULL && object->kind != CAKE__KEY_STRING && !cake__object_has_body(object))
+        dataset->unlogged_bytes += cake__object_value(object).len + MEMBER_BYTES * cake__object_members(object).count;
+    return object == NULL ? 0 : cake__checksum_value(object);
+}
+
 int cake__steps_exchange(cake__dataset_t *dataset, unsigned db, cake__object_t *old_object, cake__object_t *object)
 {
-    const uint64_t difference = (object == NULL ? 0 : cake__checksum_value(object)) -
-                                (old_object == NULL ? 0 : cake__checksum_value(old_object));
+    const uint64_t difference = hash_value(dataset, object) - hash_value(dataset, old_object);
     return cake__steps_replace(dataset, db, old_object, object,
                                cake__checksum_weight(object != NULL ? object : old_object) * difference);
 }
@@ -260,7 +270,7 @@ static void stamp_object(const cake__dataset_t *dataset, const cake__undo_t *ste
  * keys count as deleted. */
 static void stamp_departure(cake__dataset_t *dataset, unsigned db, const cake__database_t *database)
 {
-    if (database == NULL || database->bytes > STAMPED_BYTES) {
+    if (database == NULL || database->bytes > CAKE__STAMPED_BYTES) {
         for (size_t i = 0; i < CAKE__DELETION_BUCKETS; i++)
             dataset->deleted[i] = dataset->version;
         return;
@@ -321,6 +331,7 @@ static void end_changes(cake__dataset_t *dataset, size_t step_count)
 {
     step_count += dataset->steps_without_undo;
     dataset->undo_count = dataset->steps_without_undo = 0;
+    dataset->wasted_bytes = 0;
     cake__dataset_end_command(dataset);
     if (dataset->undo_capacity > UNDO_KEPT || dataset->superseded_capacity > UNDO_KEPT) {
         cake__free(dataset->alloc, dataset->undo);

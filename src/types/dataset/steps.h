@@ -34,8 +34,8 @@ typedef struct cake__undo {
             uint64_t string_checksum;
         };
         struct {
-            cake__scored_t member; /* The rollback writes this member, */
-            bool is_removal;       /* or removes the member with this name. */
+            cake__scored_t member; /* The rollback writes or removes this member. */
+            bool is_removal;       
         };
         unsigned leaf_part;
         struct {

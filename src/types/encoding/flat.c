@@ -9,8 +9,8 @@
 #define HAS_SCORES    0x4000u
 #define HAS_INTEGERS  0x8000u /* The set has only ever held integers. */
 
-#define TEXT_MAX       64u   /* A name or a value has at most this many bytes, */
-#define SHORT_BYTES    2048u /* or up to UINT8_MAX bytes if the collection has at most this size. */
+#define TEXT_MAX       64u   /* A name or a value usually has at most this many bytes. */
+#define SHORT_BYTES    2048u /* A collection of at most this size may have texts of UINT8_MAX bytes. */
 #define COUNT_MAX      128u
 #define HASH_COUNT_MAX 512u /* This limit also applies to a set of integers. */
 

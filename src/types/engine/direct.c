@@ -34,31 +34,43 @@ void cake__direct_check_size(cake__txn_t *txn, uint64_t string_len, uint64_t eff
 {
     if (string_len > 0 && string_len > cake__max_string_bytes(txn))
         cake__txn_refuse(txn, "string exceeds maximum allowed size (--max-value-mib)");
-    if (txn->direct->effects.bytes.len - txn->direct->command_start + effect_bytes >
+    const uint64_t logged_bytes = txn->direct->effects.bytes.len - txn->direct->command_start + effect_bytes;
+    if (cake__max_u64(logged_bytes, txn->direct->dataset->wasted_bytes) >
         cake__max_u64(CAKE__EFFECTS_MAX, txn->direct->max_string_bytes + CAKE__STRING_SLACK))
         cake__txn_refuse(txn, "the write is too large: a command, transaction or script can write at most 256 MiB, "
                               "or one string of the maximum size");
 }
 
+/* Charges operations that the followers also need, although the log does not show them. */
+static bool spend_unlogged(cake__txn_t *txn, size_t operations)
+{
+    txn->direct->unlogged_work += operations;
+    return cake__direct_spend(txn, operations);
+}
+
+/* A commit visits the keys of a small database that has been flushed or swapped, or else all deletion counters. */
+static size_t count_stamps(const cake__database_t *database)
+{
+    return database->bytes > CAKE__STAMPED_BYTES ? CAKE__DELETION_BUCKETS / 256 : database->objects.count / 4;
+}
+
 static void change_in(cake__txn_t *txn, const cake__effect_t *effect)
 {
     cake__direct_t *direct = txn->direct;
+    cake__dataset_t *dataset = direct->dataset;
     if (!cake__direct_spend(txn, 1 + (effect->key.len + effect->name.len + effect->value.len) / BYTES_PER_OPERATION))
         return;
     cake__effect_write(&direct->effects, effect);
     cake__txn_fail(txn, direct->effects.bytes.err);
     cake__direct_check_size(txn, 0, 0);
+    if (effect->type == CAKE__EFFECT_FLUSH || effect->type == CAKE__EFFECT_SWAP)
+        (void)spend_unlogged(txn, count_stamps(dataset->dbs[effect->db]) + count_stamps(dataset->dbs[effect->other_db]));
+    const uint64_t unlogged_bytes = dataset->unlogged_bytes;
     if (txn->err == 0)
-        cake__txn_fail(txn, cake__dataset_change(direct->dataset, effect));
+        cake__txn_fail(txn, cake__dataset_change(dataset, effect));
+    if (dataset->unlogged_bytes != unlogged_bytes)
+        (void)spend_unlogged(txn, (size_t)(dataset->unlogged_bytes - unlogged_bytes) / BYTES_PER_OPERATION);
     direct->changes++;
-}
-
-/* Charges operations that the followers also need, although the log does not show them. Without the feature RANGES,
- * the log shows all work, and must not get the effect SLOW. */
-static bool spend_unlogged(cake__txn_t *txn, size_t operations)
-{
-    txn->direct->unlogged_work += txn->direct->has_ranges ? operations : 0;
-    return cake__direct_spend(txn, operations);
 }
 
 void cake__direct_change(cake__txn_t *txn, cake__effect_t effect)
@@ -350,9 +362,12 @@ const cake__order_t *cake__direct_order(cake__txn_t *txn, cake__key_kind_t kind,
 
 void cake__direct_trim(cake__txn_t *txn, cake__key_kind_t kind, cake_slice_t key, size_t first, size_t count)
 {
-    const size_t total = cake__direct_order(txn, kind, key)->count;
-    if (count == 0 || txn->err != 0)
+    const cake__object_t *object = count == 0 ? NULL : find_collection(txn, kind, key);
+    if (object == NULL)
         return;
+    const size_t total = cake__object_members(object).count;
+    const size_t operations = (kind == CAKE__KEY_SORTED ? count : count / TRIMMED_PER_OPERATION) +
+                              (size_t)(cake__object_bytes(object) / total * count / BYTES_PER_OPERATION);
     if (count == total) {
         cake__direct_change(txn, (cake__effect_t){CAKE__EFFECT_DELETE, .key = key});
     } else if (!txn->direct->has_ranges) {
@@ -360,7 +375,7 @@ void cake__direct_trim(cake__txn_t *txn, cake__key_kind_t kind, cake_slice_t key
             const cake_slice_t name = cake__order_at(cake__direct_order(txn, kind, key), first).name;
             cake__direct_change(txn, (cake__effect_t){CAKE__EFFECT_REMOVE, .key = key, .name = name});
         }
-    } else if (spend_unlogged(txn, kind == CAKE__KEY_SORTED ? count : count / TRIMMED_PER_OPERATION)) {
+    } else if (spend_unlogged(txn, operations)) {
         cake__direct_change(
             txn, (cake__effect_t){CAKE__EFFECT_TRIM, .key = key, .head = first, .tail = total - first - count});
     }

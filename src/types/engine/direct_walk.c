@@ -23,7 +23,7 @@ void cake__direct_walk_keys(cake__txn_t *txn, cake__cursor_t *cursor, size_t mos
     uint64_t hash = cursor->len == 0 ? 0 : cake__load_le(cursor->after, sizeof(uint32_t));
     cake__key_walk_t walk = cake__key_table_walk(&direct->dataset->dbs[direct->db]->objects, hash, CAKE__HASH_END);
     const cake__object_t *object = NULL;
-    size_t reported = 0; /* So many keys with the latest hash have been reported. */
+    size_t reported = 0; /* This many keys with the latest hash have been reported. */
     for (size_t count = 0; cake__direct_spend(txn, 1) && (object = cake__key_table_next(&walk)) != NULL; count++) {
         const uint64_t changes = direct->changes;
         const bool is_new_hash = walk.hash != hash;
@@ -66,7 +66,7 @@ static cake__order_walk_t walk_after(const cake__order_t *order, cake_slice_t na
 }
 
 /* A cursor holds only the beginning of a long name, and cannot hold the empty name. A page therefore ends only before
- * a name that the cursor can tell from the last one. */
+ * a name that the cursor can distinguish from the last one. */
 static bool can_end_between(cake_slice_t last, cake_slice_t next)
 {
     return last.len > 0 &&

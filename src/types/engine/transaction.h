@@ -38,7 +38,7 @@ typedef struct cake__found {
 /* This is the position of a scan. A zeroed cursor starts at the beginning. */
 typedef struct cake__cursor {
     bool is_over;
-    uint64_t left; /* In a dataset, so many members were still to come, not counting those added during the scan. */
+    uint64_t left; /* In a dataset, this many members were still to come, not counting those added during the scan. */
     size_t len;
     uint8_t after[CAKE_KEY_MAX]; /* This is the key of the last record. */
 } cake__cursor_t;

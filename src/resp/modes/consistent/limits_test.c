@@ -62,6 +62,34 @@ static void a_short_command_logs_little_whatever_the_size_of_its_value(void **st
     close_equal_site(&site);
 }
 
+/* Returns whether the leader has marked the entry of the command for a worker. */
+static bool is_marked_slow(site_t *site, const char *command, const char *reply)
+{
+    const cake__raft_log_t *log = &redis_group_on(site, 1)->replica->raft.log;
+    cake__group_request_t request;
+    cake__group_outcome_t outcome;
+    assert_reply(site, 1, command, reply);
+    assert_true(cake__group_entry_decode(cake__raft_log_at(log, log->last), &request, &(uint64_t){0}));
+    assert_true(cake__group_outcome_decode(request.items, &outcome));
+    return *(const uint8_t *)outcome.effects.data == CAKE__EFFECT_SLOW;
+}
+
+static void work_that_the_log_does_not_show_is_marked_if_all_nodes_know_the_mark(void **state)
+{
+    site_t site = {0};
+    open_led_site(&site);
+    repeat_command(&site, 500, "'SADD', 'integers', i");
+    repeat_command(&site, 4, "'RPUSH', 'list', string.rep('x', 40000)");
+    runner_of(&site)->loop_budget = 400;
+    assert_false(is_marked_slow(&site, "SET short 1\r\n", "+OK\r\n"));
+    assert_true(is_marked_slow(&site, "DEL integers\r\n", ":1\r\n"));
+    assert_true(is_marked_slow(&site, "LTRIM list 0 1\r\n", "+OK\r\n"));
+    assert_true(is_marked_slow(&site, "SETRANGE new 50000 x\r\n", ":50001\r\n"));
+    server_on(&site, 1)->store->node->version.features &= ~(UINT64_C(1) << CAKE__FEATURE_RANGES);
+    assert_false(is_marked_slow(&site, "SETRANGE old 50000 x\r\n", ":50001\r\n"));
+    close_equal_site(&site);
+}
+
 static void a_mass_expiry_runs_in_small_units(void **state)
 {
     site_t site = {0};
@@ -148,6 +176,7 @@ int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(a_short_command_logs_little_whatever_the_size_of_its_value),
+        cmocka_unit_test(work_that_the_log_does_not_show_is_marked_if_all_nodes_know_the_mark),
         cmocka_unit_test(a_mass_expiry_runs_in_small_units),
         cmocka_unit_test(the_ttl_of_a_field_does_not_stop_eviction),
         cmocka_unit_test(lfu_keeps_a_frequently_used_key_that_lru_would_evict),

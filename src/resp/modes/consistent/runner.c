@@ -534,7 +534,7 @@ static bool run_item(cake__runner_t *runner, const cake__execution_t *execution,
         keep_reply(runner);
     if (item->settings.len > 0)
         load_settings(runner);
-    if (runner->direct.unlogged_work >= runner->loop_budget / SLOW_SHARE)
+    if (runner->direct.has_ranges && runner->direct.unlogged_work >= runner->loop_budget / SLOW_SHARE)
         cake__effects_mark_slow(&runner->direct.effects);
     *execution->effects = runner->direct.effects.bytes;
     (void)uselocale(locale);

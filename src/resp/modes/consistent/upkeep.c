@@ -4,7 +4,7 @@
 #include "resp/modes/consistent/runner.h"
 
 #define OPERATIONS_PER_KEY 4u /* A unit ends early if its keys take more operations than this on average. */
-#define EXPIRED_AT_ONCE    16u
+#define EXPIRED_PER_TURN 16u /* Each database deletes this many keys or fields before the next one does. */
 
 typedef enum policy {
     NO_EVICTION,
@@ -55,7 +55,7 @@ void cake__upkeep_expire(cake__runner_t *runner)
         for (runner->direct.db = 0; runner->direct.db < CAKE_REDIS_DBS_MAX && !is_unit_full(runner, count);
              runner->direct.db++)
             count +=
-                cake__direct_expire_due(txn, (size_t)cake__min_u64(runner->keys_per_unit - count, EXPIRED_AT_ONCE));
+                cake__direct_expire_due(txn, (size_t)cake__min_u64(runner->keys_per_unit - count, EXPIRED_PER_TURN));
     }
     runner->direct.db = 0;
 }
