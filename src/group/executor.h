@@ -96,6 +96,8 @@ struct cake__executor {
     bool (*wants_effects)(cake__executor_t *executor);
     /* Returns false if the effects only maintain the records of nodes. NULL means that no effects are of that kind. */
     bool (*is_client_write)(cake_slice_t effects);
+    /* Returns whether only a node with CAKE__FEATURE_RANGES understands the effects. NULL means that all nodes do. */
+    bool (*need_ranges)(cake_slice_t effects);
     /* The group has been deleted or rescued, so the numbers of its effects may repeat with other contents. */
     void (*on_reset)(cake__executor_t *executor);
     void (*on_idle)(cake__executor_t *executor); /* is_busy has become false. */

@@ -130,6 +130,8 @@ static void follow_replica(cake__executor_t *executor, const cake__group_replica
 static void send_effects(const cake__group_replica_t *replica, cake__group_peer_t *peer,
                          const cake__group_outcome_t *outcome)
 {
+    if (!cake__downgrade_allows_effects(replica->group, peer, outcome->effects)) /* The peer notices the gap. */
+        return;
     cake__buf_t *body = cake__group_record_begin(peer, CAKE__GROUP_EFFECTS, replica->group->id);
     if (body == NULL)
         return;

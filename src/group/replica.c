@@ -12,6 +12,8 @@
 static void send_from_core(cake__raft_t *raft, const cake__raft_message_t *message)
 {
     cake__group_replica_t *replica = CAKE_CONTAINER_OF(raft, cake__group_replica_t, raft);
+    if (!cake__downgrade_allows_message(replica, message))
+        return;
     /* A leader settles a doubt about its state only after its log is committed, which may require its snapshot. */
     if (message->kind != CAKE__RAFT_INSTALL_SNAPSHOT)
         cake__replica_send(replica, message);
@@ -428,6 +430,7 @@ void cake__replica_advance(cake__group_replica_t *replica)
             raft, (cake__raft_event_t){CAKE__RAFT_FLUSH, .reachable = without_congested(replica, reachable)});
     react_to_core(replica);
     cake__audit_advance(replica);
+    cake__downgrade_advance(replica);
     cake__replica_save_if_due(replica);
     cake__replica_apply(replica);
     if (replica->speculation != NULL && cake__replica_leads(replica))

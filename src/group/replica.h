@@ -4,7 +4,7 @@
  *   serve.c      the requests that a replica receives         snapshots.c  taking, sending and receiving snapshots
  *   placement.c  which nodes are members, and who leads       speculation.c  running requests for an executor
  *   audit.h      comparing the states of the replicas         recall.h     the part of the log that is in memory
- *   footprint.h  limiting garbage and the memory of a save */
+ *   footprint.h  limiting garbage and the memory of a save   downgrade.c  members of earlier versions */
 #ifndef CAKE_GROUP_REPLICA_H
 #define CAKE_GROUP_REPLICA_H
 
@@ -43,6 +43,7 @@ typedef struct cake__group_speculation {
     struct cake__group_slot *slots;
     uint64_t index; /* The machine includes the log up to the entry with this index and term, unless both are 0. */
     uint64_t term;
+    uint64_t withheld;    /* A member of an earlier version needs a snapshot that covers this entry, unless it is 0. */
     uint64_t announce_ns; /* The followers learn the commit index at this time, unless it is 0. */
     bool is_loaded;       /* The latest request had so many items that another entry will probably follow soon. */
     bool is_draining;     /* No request runs until that entry is applied. */
@@ -229,6 +230,12 @@ void cake__replica_occupy_machine(cake__group_replica_t *replica);
 cake__group_worker_t *cake__group_find_worker(cake_groups_t *groups);
 /* Gives free workers to the replicas that wait for one. */
 void cake__group_workers_dispatch(cake_groups_t *groups);
+
+/* downgrade.c */
+bool cake__downgrade_allows_effects(const cake_group_t *group, const cake__group_peer_t *peer, cake_slice_t effects);
+/* Returns false if the message must be dropped. Its receiver then gets a snapshot. */
+bool cake__downgrade_allows_message(cake__group_replica_t *replica, const cake__raft_message_t *message);
+void cake__downgrade_advance(cake__group_replica_t *replica);
 
 /* snapshots.c */
 uint64_t cake__group_default_threshold(const cake_groups_t *groups);

@@ -280,6 +280,28 @@ def test_rolling_upgrade_under_writes(cluster):
         assert_same(read_everything(node, marks), expected, f"the replica of node {node.id}")
 
 
+def test_downgrade_after_effects_of_the_new_version(cluster):
+    """The log of the peers has effects that the released version cannot apply."""
+    nodes = one, two, _ = start_released(cluster, 3)
+    for node in nodes:
+        node.stop()
+        node.program = DATACAKE
+        node.start()
+        wait_for_voters(nodes)
+    make_leader(one)
+    client = database(one, 0)
+    checked(client("RPUSH", "list", "a", "b", "c", "d"))
+    checked(client("LTRIM", "list", 1, 2))
+    two.stop()
+    for name in ("wal", "snapshots"):
+        shutil.rmtree(two.dir / "data" / name)
+    two.program = RELEASED
+    two.start()
+    wait_for_voters(nodes)
+    make_leader(two)
+    assert checked(database(two, 0)("LRANGE", "list", 0, -1)) == [b"b", b"c"]
+
+
 def test_each_version_receives_the_snapshot_of_the_other(cluster):
     nodes = one, _, three = start_released(cluster, 3)
     marks = []

@@ -125,3 +125,13 @@ bool cake__effect_read(cake__reader_t *reader, cake__effect_t *effect)
         effect->kind = (cake__key_kind_t)kind;
     return reader->err == 0;
 }
+
+bool cake__effects_need_ranges(cake_slice_t effects)
+{
+    cake__reader_t reader = cake__reader(effects.data, effects.len);
+    for (cake__effect_t effect = {.db = 0}; cake__effect_read(&reader, &effect);) {
+        if (effect.type >= CAKE__EFFECT_SLOW)
+            return true;
+    }
+    return false;
+}

@@ -66,5 +66,7 @@ void cake__effects_mark_slow(cake__effect_writer_t *writer);
 /* Reads the next effect. *effect must be zeroed or hold the previous effect. Returns false at the end, or with
  * reader->err set if the bytes are malformed. */
 bool cake__effect_read(cake__reader_t *reader, cake__effect_t *effect);
+/* Returns whether one of the effects requires the feature RANGES. */
+bool cake__effects_need_ranges(cake_slice_t effects);
 
 #endif

@@ -177,6 +177,7 @@ int cake__consistent_init(cake__consistent_t *consistent, cake__resp_context_t *
                                                     .on_skipped = cake__notices_skip,
                                                     .wants_effects = cake__notices_are_wanted,
                                                     .is_client_write = cake__is_client_write,
+                                                    .need_ranges = cake__effects_need_ranges,
                                                     .on_reset = cake__notices_reset,
                                                     .on_idle = on_executor_idle},
                                        .status.settings = {consistent->context->events, options->max_memory_bytes,

@@ -145,6 +145,39 @@ static void a_mixed_cluster_gets_only_the_effects_of_earlier_versions(void **sta
     test_close(&site.test);
 }
 
+static int publish_features(void *node)
+{
+    return cake__features_publish(node);
+}
+
+/* Node 3 returns without its replica and the feature RANGES. Returns how many snapshots it then receives. */
+static uint64_t downgrade_after(const char *commands)
+{
+    site_t site = {0};
+    open_led_site(&site);
+    assert_reply(&site, 1, commands, "+OK\r\n");
+    crash_node(&site.test, 3);
+    disk_lose(&site.test.nodes[3].wal);
+    disk_lose(&site.test.nodes[3].snapshots);
+    restart(&site.test.voting, 3);
+    cake_node_t *node = site.test.voting.cluster.members[3].node;
+    node->version.features &= ~(UINT64_C(1) << CAKE__FEATURE_RANGES);
+    assert_int_equal(cake__run_on_loop(node->env, publish_features, node), 0);
+    wait_ms(&site.test, 5000);
+    open_redis(&site, 3);
+    wait_ms(&site.test, 30000);
+    assert_int_equal(count_keys(&site, 3), 1);
+    const uint64_t count = stats_on(&site.test, 3).snapshots_received;
+    test_close(&site.test);
+    return count;
+}
+
+static void a_downgraded_member_gets_a_snapshot_instead_of_new_effects(void **state)
+{
+    assert_int_equal(downgrade_after("RPUSH list a b c d\r\nLTRIM list 1 2\r\n"), 1);
+    assert_int_equal(downgrade_after("SET key value\r\n"), 0);
+}
+
 static void a_split_group_serves_reads_and_rejects_writes(void **state)
 {
     site_t site = {0};
@@ -206,6 +239,7 @@ int main(void)
         cmocka_unit_test(a_pipeline_ends_when_its_effects_fill_an_entry),
         cmocka_unit_test(the_leader_frees_the_arguments_of_a_long_command),
         cmocka_unit_test(a_mixed_cluster_gets_only_the_effects_of_earlier_versions),
+        cmocka_unit_test(a_downgraded_member_gets_a_snapshot_instead_of_new_effects),
         cmocka_unit_test(a_split_group_serves_reads_and_rejects_writes),
         cmocka_unit_test(a_watch_fails_after_a_rescue),
         cmocka_unit_test(a_watch_fails_after_the_group_was_deleted),
