@@ -56,7 +56,7 @@
     X(CLIENTS, 28, "CLIENT commands across nodes")                                                                     \
     X(USERS, 29, "replicated users")                                                                                   \
     X(RANGES, 30, "effects on ranges")                                                                                 \
-    X(BOUNDS, 31, "logs without the replies of reads, and large strings")
+    X(BOUNDS, 31, "large strings")
 
 typedef enum cake__feature {
 #define CAKE__FEATURE_ENUM(name, bit, text) CAKE__FEATURE_##name = (bit),

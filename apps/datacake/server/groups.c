@@ -51,7 +51,7 @@ static int report_open_error(const groups_setup_t *setup, int err)
                 setup->dir == NULL ? "memory" : setup->dir, why,
                 err == CAKE_ECORRUPT ? "; if a majority of the nodes is healthy, move the directories " DATADIR_WAL
                                        " and " DATADIR_SNAPSHOTS
-                                       " away and restart the node, which then copies the data"
+                                       " away and restart the node, which then copies the data; otherwise restore a backup"
                                      : "");
 }
 

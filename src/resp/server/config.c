@@ -59,6 +59,8 @@ static void list_settings(const cake__resp_client_t *client, setting_t out[SETTI
         {.name = "slaveof"},
         {.name = "replica-read-only", .value = "no"},
         {.name = "hash-max-listpack-entries", .value = "0"}, /* No hash is stored as a listpack. */
+        {.name = "lfu-log-factor", .value = "10"},
+        {.name = "lfu-decay-time", .value = "1"},
         {.name = "cluster-enabled", .value = "no"},
     };
     const uint64_t string_bytes = cake__max_u64(server->store->options.max_value_bytes,

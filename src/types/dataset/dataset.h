@@ -24,7 +24,8 @@
 #define CAKE__DATASET_META     16u /* This hidden database holds scripts, functions, settings and subscriptions. */
 #define CAKE__DATASET_DBS      (CAKE__DATASET_META + 1)
 #define CAKE__DELETION_BUCKETS 4096u
-#define CAKE__STAMPED_BYTES (512u << 10) /* A commit visits the keys of a flushed or swapped database up to this size. */
+#define CAKE__STAMPED_BYTES                                                                                            \
+    (512u << 10)                    /* A commit visits the keys of a flushed or swapped database up to this size. */
 #define CAKE__STREAM_ENTRY_TAG 0xf0 /* The name of a stream's entry begins with at least this byte. */
 
 /* The entries of the orders are keys without values. */

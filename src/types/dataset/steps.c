@@ -3,10 +3,10 @@
 #include "base/map.h"
 
 #define UNDO_KEPT      1024u
-#define CHANGE_STEPS   4u           /* One change adds at most this many steps to the undo log. */
-#define CHANGE_GARBAGE 8u           /* One change discards at most this many items, including those of its steps. */
-#define COLLECT_MARGIN 4u           /* A commit frees this much more garbage than it adds. */
-#define MEMBER_BYTES 64u /* Hashing a short member takes about as long as copying this many bytes. */
+#define CHANGE_STEPS   4u  /* One change adds at most this many steps to the undo log. */
+#define CHANGE_GARBAGE 8u  /* One change discards at most this many items, including those of its steps. */
+#define COLLECT_MARGIN 4u  /* A commit frees this much more garbage than it adds. */
+#define MEMBER_BYTES   64u /* Hashing a short member takes about as long as copying this many bytes. */
 
 bool cake__steps_reserve(cake__dataset_t *dataset)
 {
@@ -136,7 +136,8 @@ int cake__steps_replace(cake__dataset_t *dataset, unsigned db, cake__object_t *o
         step = cake__steps_next(dataset, CAKE__STEP_OBJECT, db, object);
         step->item = old_object;
         step->is_new_collection = false;
-        if (old_object != NULL && cake__object_collection(old_object) == NULL && find_creation(dataset, old_object) != NULL)
+        if (old_object != NULL && cake__object_collection(old_object) == NULL &&
+            find_creation(dataset, old_object) != NULL)
             dataset->wasted_bytes += cake__object_bytes(old_object);
         dataset->undo_count++;
     }

@@ -35,7 +35,7 @@ typedef struct cake__undo {
         };
         struct {
             cake__scored_t member; /* The rollback writes or removes this member. */
-            bool is_removal;       
+            bool is_removal;
         };
         unsigned leaf_part;
         struct {

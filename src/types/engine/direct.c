@@ -64,7 +64,8 @@ static void change_in(cake__txn_t *txn, const cake__effect_t *effect)
     cake__txn_fail(txn, direct->effects.bytes.err);
     cake__direct_check_size(txn, 0, 0);
     if (effect->type == CAKE__EFFECT_FLUSH || effect->type == CAKE__EFFECT_SWAP)
-        (void)spend_unlogged(txn, count_stamps(dataset->dbs[effect->db]) + count_stamps(dataset->dbs[effect->other_db]));
+        (void)spend_unlogged(txn,
+                             count_stamps(dataset->dbs[effect->db]) + count_stamps(dataset->dbs[effect->other_db]));
     const uint64_t unlogged_bytes = dataset->unlogged_bytes;
     if (txn->err == 0)
         cake__txn_fail(txn, cake__dataset_change(dataset, effect));

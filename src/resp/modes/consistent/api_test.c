@@ -67,6 +67,22 @@ static void a_scan_has_pages_and_omits_expired_keys(void **state)
     test_close(&site.test);
 }
 
+static void a_reply_that_is_too_long_for_the_event_loop_comes_from_a_worker(void **state)
+{
+    site_t site = {0};
+    cake_consistent_operation_t gets[24];
+    const cake_consistent_request_t request = {sizeof request, .operations = gets, .operation_count = CAKE_COUNT_OF(gets)};
+    cake_consistent_result_t *result;
+    for (size_t i = 0; i < CAKE_COUNT_OF(gets); i++)
+        gets[i] = (cake_consistent_operation_t){CAKE_CONSISTENT_GET, S("large")};
+    open_led_site(&site);
+    assert_reply(&site, 1, "SETRANGE large 999999 x\r\n", ":1000000\r\n");
+    assert_int_equal(cake_consistent_call(site.redis[1], &request, &result), 0);
+    assert_int_equal(result->outcomes[CAKE_COUNT_OF(gets) - 1].entries[0].value.len, 1000000);
+    cake_consistent_result_free(result);
+    test_close(&site.test);
+}
+
 static void note_error(int err, cake_consistent_result_t *result, void *out)
 {
     *(int *)out = err;
@@ -103,6 +119,7 @@ int main(void)
         cmocka_unit_test(conditions_guard_writes_through_any_node),
         cmocka_unit_test(a_failed_operation_undoes_the_transaction),
         cmocka_unit_test(a_scan_has_pages_and_omits_expired_keys),
+        cmocka_unit_test(a_reply_that_is_too_long_for_the_event_loop_comes_from_a_worker),
         cmocka_unit_test(errors_say_whether_a_write_may_have_happened),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);

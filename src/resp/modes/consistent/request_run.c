@@ -9,7 +9,7 @@
 
 #define SCAN_KEYS   1000u
 #define SCAN_BYTES  (4u << 20)
-#define OUTCOME_MAX (128u << 20)
+#define HEADER_MAX 1024u /* A reply needs at most this much besides its outcomes. */
 
 #define NAME_OPERATIONS 3u /* Adding a key to the order by name takes as long as this many operations. */
 
@@ -62,7 +62,7 @@ static bool add_entry(request_run_t *run, versioned_key_t found, cake_consistent
 {
     const cake__object_t *object = found.object;
     cake__txn_t *txn = run->call.txn;
-    cake__buf_t dump = {.alloc = txn->alloc, .max = OUTCOME_MAX};
+    cake__buf_t dump = {.alloc = txn->alloc, .max = run->outcomes.max};
     if (object == NULL)
         return false;
     const bool is_string = object->kind == CAKE__KEY_STRING;
@@ -220,7 +220,7 @@ static void write_reply(const request_run_t *run, int err, cake__buf_t *out)
 bool cake__request_run(cake__runner_t *runner, const cake__item_t *item, cake__buf_t *reply)
 {
     request_run_t run = {.call = cake__call_of(&runner->session, NULL, 0),
-                         .outcomes = {.alloc = reply->alloc, .max = OUTCOME_MAX}};
+                         .outcomes = {.alloc = reply->alloc, .max = reply->max - HEADER_MAX}};
     cake__txn_t *txn = run.call.txn;
     const uint64_t bytes = cake__upkeep_evict(runner) ? UINT64_MAX : cake__dataset_bytes(runner->direct.dataset);
     if (cake__runner_is_entry_full(runner))
@@ -235,6 +235,8 @@ bool cake__request_run(cake__runner_t *runner, const cake__item_t *item, cake__b
         txn->problem = "the consistent databases have reached maxmemory, so nothing was written; delete keys or raise "
                        "the limit";
     }
+    if (txn->err == CAKE_ETOOBIG && !runner->is_on_worker) /* A worker may return more. */
+        txn->err = CAKE__PAUSED;
     cake__runner_check_room(runner);
     if (txn->err == 0 && runner->is_split && cake__runner_has_written(runner)) {
         txn->err = CAKE_EUNAVAILABLE;

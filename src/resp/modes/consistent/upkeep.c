@@ -3,8 +3,8 @@
  * As in Redis, LRU and LFU eviction are approximate: the least used key of a random sample is evicted. */
 #include "resp/modes/consistent/runner.h"
 
-#define OPERATIONS_PER_KEY 4u /* A unit ends early if its keys take more operations than this on average. */
-#define EXPIRED_PER_TURN 16u /* Each database deletes this many keys or fields before the next one does. */
+#define OPERATIONS_PER_KEY 4u  /* A unit ends early if its keys take more operations than this on average. */
+#define EXPIRED_PER_TURN   16u /* Each database deletes this many keys or fields before the next one does. */
 
 typedef enum policy {
     NO_EVICTION,
