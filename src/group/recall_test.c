@@ -76,14 +76,19 @@ static void a_follower_catches_up_from_the_disk_of_the_leader(void **state)
     test_close(&test);
 }
 
+static void restart_first_node_with_long_log(test_cluster_t *test)
+{
+    open_test(test);
+    add_large(test, "g", COMMANDS);
+    for (int id = 1; id <= 3; id++)
+        crash_node(test, id);
+    restart_node(test, 1);
+}
+
 static void a_restart_reads_the_log_in_parts(void **state)
 {
     test_cluster_t test = {0};
-    open_test(&test);
-    add_large(&test, "g", COMMANDS);
-    for (int id = 1; id <= 3; id++)
-        crash_node(&test, id);
-    restart_node(&test, 1);
+    restart_first_node_with_long_log(&test);
     assert_in_range(resident_bytes(&test, 1), 0, THRESHOLD / 8);
     restart_node(&test, 2);
     assert_int_equal(add(&test, 1), COMMANDS + 1);
@@ -152,11 +157,7 @@ static int fail_to_read(cake_storage_t *storage, cake_slice_t keyspace, cake_sli
 static void a_replica_that_cannot_read_its_log_does_not_lead(void **state)
 {
     test_cluster_t test = {0};
-    open_test(&test);
-    add_large(&test, "g", COMMANDS);
-    for (int id = 1; id <= 3; id++)
-        crash_node(&test, id);
-    restart_node(&test, 1);
+    restart_first_node_with_long_log(&test);
     cake_storage_ops_t *ops = &test.nodes[1].wal.refusing.ops, working = *ops;
     ops->get = fail_to_read;
     restart_node(&test, 2);
