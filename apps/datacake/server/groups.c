@@ -49,10 +49,11 @@ static int report_open_error(const groups_setup_t *setup, int err)
     log_kept(setup->log, cake_strerror(err), why);
     return fail(setup->args, EXIT_OTHER, "cannot open the consistent databases in %s: %s%s",
                 setup->dir == NULL ? "memory" : setup->dir, why,
-                err == CAKE_ECORRUPT ? "; if a majority of the nodes is healthy, move the directories " DATADIR_WAL
-                                       " and " DATADIR_SNAPSHOTS
-                                       " away and restart the node, which then copies the data; otherwise restore a backup"
-                                     : "");
+                err == CAKE_ECORRUPT
+                    ? "; if a majority of the nodes is healthy, move the directories " DATADIR_WAL
+                      " and " DATADIR_SNAPSHOTS
+                      " away and restart the node, which then copies the data; otherwise restore a backup"
+                    : "");
 }
 
 /* Version 0.3.0 used SQLite with every --storage. */

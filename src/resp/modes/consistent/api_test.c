@@ -71,7 +71,8 @@ static void a_reply_that_is_too_long_for_the_event_loop_comes_from_a_worker(void
 {
     site_t site = {0};
     cake_consistent_operation_t gets[24];
-    const cake_consistent_request_t request = {sizeof request, .operations = gets, .operation_count = CAKE_COUNT_OF(gets)};
+    const cake_consistent_request_t request = {sizeof request, .operations = gets,
+                                               .operation_count = CAKE_COUNT_OF(gets)};
     cake_consistent_result_t *result;
     for (size_t i = 0; i < CAKE_COUNT_OF(gets); i++)
         gets[i] = (cake_consistent_operation_t){CAKE_CONSISTENT_GET, S("large")};

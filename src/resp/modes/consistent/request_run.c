@@ -7,8 +7,8 @@
 #include <inttypes.h>
 #include <stdio.h>
 
-#define SCAN_KEYS   1000u
-#define SCAN_BYTES  (4u << 20)
+#define SCAN_KEYS  1000u
+#define SCAN_BYTES (4u << 20)
 #define HEADER_MAX 1024u /* A reply needs at most this much besides its outcomes. */
 
 #define NAME_OPERATIONS 3u /* Adding a key to the order by name takes as long as this many operations. */
