@@ -23,7 +23,7 @@ typedef struct setting {
     int64_t least, most;
 } setting_t;
 
-enum { SETTINGS = 29 };
+enum { SETTINGS = 31 };
 
 static void list_settings(const cake__resp_client_t *client, setting_t out[SETTINGS])
 {
