@@ -49,6 +49,9 @@ static void collect(cake__resp_call_t *call, walk_t *walk, uint64_t most)
         else
             cake__elements_stream(call->txn, walk->kind, call->argv[1], &listing->cursor, records, on_element, walk);
     }
+    /* Version 0.3.0 returned the keys of a dataset by name. Programs may rely on that within one reply. */
+    if (walk->kind == CAKE__KEY_NONE && call->db.has_dataset)
+        cake__listing_sort(listing, false);
 }
 
 /* ---- Complete iterations ----------------------------------------------------------------------------------------- */
