@@ -17,7 +17,7 @@ static inline uint64_t tag_of(cake_slice_t name)
 
 static size_t first_slot(uint64_t tag, size_t len)
 {
-    return (size_t)((tag + len) * UINT64_C(0x9e3779b97f4a7c15) >> 40) % CAKE__COMMAND_SLOTS;
+    return (size_t)((tag + len) * UINT64_C(0x9e3779b97f4a7c15) / (UINT64_MAX / CAKE__COMMAND_SLOTS + 1));
 }
 
 static void add_command(cake__command_table_t *table, const cake__command_t *command)
