@@ -13,6 +13,7 @@ from support.memory import MIB, check_growth, measure, start_node
 from support.redis_client import Client
 
 RUN = 264  # One LZF instruction repeats at most this many bytes.
+ELEMENT_BYTES = 64  # The manual allows this much more for each element.
 STRING, SET, INTSET, ZSET_ZIPLIST, STREAM, HASH_LISTPACK, QUICKLIST, SET_LISTPACK = (
     bytes([encoding]) for encoding in (0, 2, 11, 12, 15, 16, 18, 20))
 CRC_TABLE = [functools.reduce(lambda crc, _: crc >> 1 ^ 0x95AC9329AC4BC9B5 * (crc & 1), range(8), i) for i in range(256)]
@@ -111,7 +112,8 @@ def check_accepted(name, cluster):
     client, reply, growth = restore(cluster, payload)
     assert reply == b"OK", reply
     stored = client("MEMORY", "USAGE", "k")
-    check_growth(name, growth, max(len(payload), stored))
+    elements = {b"set": "SCARD", b"list": "LLEN"}.get(client("TYPE", "k"))
+    check_growth(name, growth, max(len(payload), stored), ELEMENT_BYTES * client(elements, "k") if elements else 0)
 
 
 def test_a_bulk_write_refuses_a_dump_without_expanding_it(cluster):
