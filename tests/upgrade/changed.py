@@ -2,8 +2,8 @@
 """Updates the tests of a released version for the changes that were made on purpose since. Usage: changed.py RELEASE TREE
 
 TREE is a copy of the released source, which this script edits. Behavior that programs may rely on never changes. A test
-may change only where it expects a wrong result, or a text that is meant for people. The reworded texts are listed in
-reworded.tsv, as a file name, the text in the released test, and the text that replaces it."""
+may change only where it expects a wrong result, a limit that has been raised, or a text that is meant for people.
+The reworded texts are listed in reworded.tsv, as a file name, the text in the released test, and its replacement."""
 import pathlib
 import sys
 from typing import NamedTuple
@@ -18,9 +18,12 @@ class Change(NamedTuple):
 
 ALLOW = Change("server_test.py", '"GET, HEAD, PUT, POST, DELETE"', '"GET, HEAD, PUT, POST, DELETE, PATCH"',
                "the Allow header omitted PATCH")
+MAX_VALUE = Change("server_test.py", '"--max-value-mib", "47"), 2, "46"', '"--max-value-mib", "513"), 2, "512"',
+                   "--max-value-mib accepts up to 512")
 
 CHANGED_SINCE_0_1_0: list[Change] = [
     ALLOW,
+    MAX_VALUE,
     Change(
         "storage_test.py",
         """        disk.fill()
@@ -91,6 +94,7 @@ CHANGED_SINCE_0_1_0: list[Change] = [
 
 CHANGED_SINCE_0_2_0: list[Change] = [
     ALLOW,
+    MAX_VALUE,
     Change(
         "security_test.py",
         '"/acceptors/rescue")',
@@ -126,6 +130,7 @@ CHANGED_SINCE_0_2_0: list[Change] = [
 
 
 CHANGED_SINCE_0_3_0: list[Change] = [
+    MAX_VALUE,
     Change(
         "security_test.py",
         'pattern.startswith("/groups/")',
