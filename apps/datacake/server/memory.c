@@ -17,9 +17,10 @@
 
 /* Tombstones pile up while a replica is down. The allocator of glibc then keeps spreading new records over the enlarged
  * heap, whereas jemalloc fills the lowest pages first and returns the others to the system. Each thread would cache
- * half a megabyte of larger blocks, so only blocks of up to 4 KiB are cached. */
+ * half a megabyte of larger blocks, so only blocks of up to 4 KiB are cached. All threads share one arena, because any
+ * worker may change a dataset, and an arena cannot reuse the holes in another. */
 __attribute__((visibility("default"))) const char *malloc_conf =
-    "dirty_decay_ms:2000,max_background_threads:1,lg_tcache_max:12";
+    "dirty_decay_ms:2000,max_background_threads:1,lg_tcache_max:12,narenas:1";
 
 /* Without its background thread, jemalloc would return no memory while the node is idle. */
 static void release_heap(void)
