@@ -3,9 +3,9 @@
  *      collection   u16 count and flags | entry, entry, ...
  *      entry        u8 length of the name | u8 length of the value | name | value
  *
- * A small collection of Redis fits if it has less than 64 KiB, and has the same sequence of entries, because programs rely on that.
- * A hash keeps the sequence of insertion. So does a set, unless it has only ever held integers, which it sorts. A
- * sorted set is sorted by score, and a list by name. */
+ * A small collection of Redis fits if it has less than 64 KiB, and has the same sequence of entries, because programs
+ * rely on that. A hash keeps the sequence of insertion. So does a set, unless it has only ever held integers, which it
+ * sorts. A sorted set is sorted by score, and a list by name. */
 #ifndef CAKE_TYPES_FLAT_H
 #define CAKE_TYPES_FLAT_H
 

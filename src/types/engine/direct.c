@@ -122,12 +122,24 @@ size_t cake__direct_expire_due(cake__txn_t *txn, size_t most)
     return count;
 }
 
+static bool is_overdue(const cake__txn_t *txn, const cake__object_t *object)
+{
+    const cake__collection_t *hash = cake__object_collection(object);
+    const size_t most = txn->direct->expired_fields_max;
+    return most != 0 && cake__object_expiry(object) - 1 >= txn->now_ms &&
+           cake__order_at(&hash->by_rank, most).score - 1 < txn->now_ms;
+}
+
 cake__object_t *cake__direct_peek(cake__txn_t *txn, cake_slice_t key)
 {
     cake__object_t *object = spend_budget(txn) ? find_stored(txn, key) : NULL;
     if (object == NULL || !cake__direct_is_due(txn, object))
         return object;
-    (void)expire_key(txn, key, object, SIZE_MAX);
+    txn->direct->is_overdue = is_overdue(txn, object);
+    if (txn->direct->is_overdue)
+        cake__txn_fail(txn, CAKE__PAUSED);
+    else
+        (void)expire_key(txn, key, object, SIZE_MAX);
     return find_stored(txn, key);
 }
 

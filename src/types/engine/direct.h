@@ -24,6 +24,10 @@ typedef struct cake__direct {
     /* The transaction pauses after this many more operations. The caller then rolls the command back, and repeats it
      * where it may take longer. */
     size_t budget;
+    /* Unless it is 0, a lookup deletes at most this many expired fields, because the undo log holds them all. A hash
+     * with more pauses the transaction and sets is_overdue. */
+    size_t expired_fields_max;
+    bool is_overdue;
     /* Unless it is 0, this limit for strings replaces the store's, and one such string fits into the effects. */
     uint64_t max_string_bytes;
     const char *full_disk;  /* If the disk is full, a command that may add data fails with this error. */

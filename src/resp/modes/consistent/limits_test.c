@@ -105,6 +105,20 @@ static void a_mass_expiry_runs_in_small_units(void **state)
     close_equal_site(&site);
 }
 
+static void a_command_waits_for_small_units_if_many_fields_have_expired(void **state)
+{
+    site_t site = {0};
+    open_led_site(&site);
+    runner_of(&site)->keys_per_unit = 10;
+    assert_reply(&site, 1, "HSET hash lasting 1\r\n", ":1\r\n");
+    repeat_command(&site, 2000, "'HSETEX', 'hash', 'PX', 1, 'FIELDS', 1, i, i");
+    const uint64_t version = dataset_on(&site, 1)->version;
+    assert_reply(&site, 1, "EVAL \"redis.call('INCR', 'n') return redis.pcall('HLEN', 'hash')\" 0\r\n", ":1\r\n");
+    assert_in_range(dataset_on(&site, 1)->version - version, 150, 201);
+    assert_reply(&site, 1, "INCR n\r\n", ":2\r\n");
+    close_equal_site(&site);
+}
+
 static void the_ttl_of_a_field_does_not_stop_eviction(void **state)
 {
     site_t site = {0};
@@ -178,6 +192,7 @@ int main(void)
         cmocka_unit_test(a_short_command_logs_little_whatever_the_size_of_its_value),
         cmocka_unit_test(work_that_the_log_does_not_show_is_marked_if_all_nodes_know_the_mark),
         cmocka_unit_test(a_mass_expiry_runs_in_small_units),
+        cmocka_unit_test(a_command_waits_for_small_units_if_many_fields_have_expired),
         cmocka_unit_test(the_ttl_of_a_field_does_not_stop_eviction),
         cmocka_unit_test(lfu_keeps_a_frequently_used_key_that_lru_would_evict),
         cmocka_unit_test(an_ordered_scan_sorts_the_keys_in_several_requests_and_follows_later_writes),

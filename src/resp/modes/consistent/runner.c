@@ -11,6 +11,7 @@
 #define LOOP_BUDGET    30000u     /* So many operations on the dataset take a few milliseconds. */
 #define LOOP_BYTES     (4u << 20) /* A longer item runs on a worker. */
 #define KEYS_PER_UNIT  1000u
+#define OVERDUE_UNITS  8u  /* A command itself deletes at most so many units of expired fields from a hash. */
 #define SLOW_SHARE     16u /* Followers apply an entry on a worker if this share of the budget is not visible in it. */
 #define KEPT_ARGS_MAX  4096u /* The runner frees a larger array of arguments after its item. */
 #define REPLY_MAX      (128u << 20)
@@ -181,7 +182,7 @@ static void check_reply_size(cake__runner_t *runner)
 }
 
 /* Runs a command, or the transaction of the item if `args` is NULL. Returns false if the unit is postponed. */
-static bool run_unit(cake__runner_t *runner, const cake__item_t *item, const cake_slice_t *args, size_t count)
+static bool attempt_unit(cake__runner_t *runner, const cake__item_t *item, const cake_slice_t *args, size_t count)
 {
     cake__session_t *session = &runner->session;
     cake__resp_call_t call = cake__call_of(session, args, count);
@@ -232,6 +233,18 @@ static bool run_unit(cake__runner_t *runner, const cake__item_t *item, const cak
     else
         cake__reply_failure(&call.reply, err, call.txn->problem);
     return true;
+}
+
+/* A unit that meets a hash with many expired fields waits until small units have deleted them. */
+static bool run_unit(cake__runner_t *runner, const cake__item_t *item, const cake_slice_t *args, size_t count)
+{
+    runner->direct.expired_fields_max = OVERDUE_UNITS * runner->keys_per_unit;
+    runner->direct.is_overdue = false;
+    const bool has_run = attempt_unit(runner, item, args, count);
+    runner->direct.expired_fields_max = 0;
+    return has_run || (runner->is_on_worker && runner->direct.is_overdue &&
+                       cake__upkeep_catch_up(runner, runner->entry_bytes / ENTRY_BATCHES) &&
+                       attempt_unit(runner, item, args, count));
 }
 
 static void keep_reply(cake__runner_t *runner)

@@ -115,6 +115,9 @@ bool cake__upkeep_is_due(const cake__runner_t *runner, const cake__dataset_t *da
 bool cake__upkeep_counts_uses(uint64_t policy);
 /* Deletes some of the keys and fields that have expired. */
 void cake__upkeep_expire(cake__runner_t *runner);
+/* Runs units of expiry until nothing is due, or until one fails. Returns false if the effects of the request reach
+ * `most_bytes` before that. */
+bool cake__upkeep_catch_up(cake__runner_t *runner, size_t most_bytes);
 /* Evicts some keys if the dataset is over its limit. Returns false if it stays so, and nothing can be evicted.
  * The evictions may fill the log entry. */
 bool cake__upkeep_evict(cake__runner_t *runner);

@@ -60,6 +60,18 @@ void cake__upkeep_expire(cake__runner_t *runner)
     runner->direct.db = 0;
 }
 
+bool cake__upkeep_catch_up(cake__runner_t *runner, size_t most_bytes)
+{
+    while (runner->direct.effects.bytes.len < most_bytes) {
+        const uint64_t expiries = runner->direct.expiries;
+        cake__runner_begin_unit(runner);
+        cake__upkeep_expire(runner);
+        if (cake__runner_end_unit(runner) != 0 || runner->direct.expiries == expiries)
+            return true;
+    }
+    return false;
+}
+
 /* ---- Eviction ---------------------------------------------------------------------------------------------------- */
 
 static bool is_volatile(uint64_t policy)
