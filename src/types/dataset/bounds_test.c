@@ -280,7 +280,8 @@ static void assert_sequence(fixture_t *fixture, cake__key_kind_t kind, const cha
         cake__put_bytes(&fixture->saved, name.data, name.len);
         cake__put_u8(&fixture->saved, ' ');
     }
-    assert_true(cake__slice_equal(cake__buf_slice(&fixture->saved), cake__slice_str(expected)));
+    cake__put_u8(&fixture->saved, 0);
+    assert_string_equal((const char *)fixture->saved.data, expected);
 }
 
 static void small_collections_have_the_sequence_of_redis(void **state)

@@ -309,6 +309,8 @@ static void stamp_step(cake__dataset_t *dataset, const cake__undo_t *step)
 static void discard_item(cake__dataset_t *dataset, const cake__undo_t *step)
 {
     cake__garbage_t *garbage = &dataset->garbage;
+    if (step->item == NULL)
+        return;
     if (step->kind == CAKE__STEP_OBJECT || step->kind == CAKE__STEP_HANDOVER)
         discard_object(dataset, step->item);
     else if (step->kind == CAKE__STEP_BYTES)

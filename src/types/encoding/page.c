@@ -284,7 +284,7 @@ static cake__page_t *pop_page(cake__page_t **list)
 
 void cake__page_retire(cake__page_pool_t *pool, cake__page_t *page)
 {
-    if (!cake__page_pool_shares(pool, page->epoch)) {
+    if (pool->hold == NULL || !cake__page_pool_shares(pool, page->epoch)) {
         push_page(&pool->retired, page);
         return;
     }
