@@ -119,6 +119,19 @@ static void a_command_waits_for_small_units_if_many_fields_have_expired(void **s
     close_equal_site(&site);
 }
 
+/* The timer deletes the keys in the order of their names, so it reaches this one last. */
+static void a_lookup_deletes_an_expired_key_before_the_timer_does(void **state)
+{
+    site_t site = {0};
+    open_led_site(&site);
+    runner_of(&site)->keys_per_unit = 1;
+    repeat_command(&site, 1500, "'SET', i, i, 'PX', 1");
+    assert_reply(&site, 1, "EXISTS 999\r\n", ":0\r\n");
+    assert_non_null(cake__dataset_find(dataset_on(&site, 1), 0, cake__slice_str("998")));
+    assert_null(cake__dataset_find(dataset_on(&site, 1), 0, cake__slice_str("999")));
+    test_close(&site.test);
+}
+
 static void the_ttl_of_a_field_does_not_stop_eviction(void **state)
 {
     site_t site = {0};
@@ -193,6 +206,7 @@ int main(void)
         cmocka_unit_test(work_that_the_log_does_not_show_is_marked_if_all_nodes_know_the_mark),
         cmocka_unit_test(a_mass_expiry_runs_in_small_units),
         cmocka_unit_test(a_command_waits_for_small_units_if_many_fields_have_expired),
+        cmocka_unit_test(a_lookup_deletes_an_expired_key_before_the_timer_does),
         cmocka_unit_test(the_ttl_of_a_field_does_not_stop_eviction),
         cmocka_unit_test(lfu_keeps_a_frequently_used_key_that_lru_would_evict),
         cmocka_unit_test(an_ordered_scan_sorts_the_keys_in_several_requests_and_follows_later_writes),
