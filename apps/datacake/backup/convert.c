@@ -1,6 +1,7 @@
 /* convert.c copies the rows of the groups into SQLite, as convert.h describes. */
 #include "backup/convert.h"
 
+#include "backup/keyspaces.h"
 #include "backup/manifest.h"
 #include "common/text.h"
 
@@ -52,13 +53,6 @@ static int add_meta(void *arg, cake_slice_t name, cake_slice_t value)
     return to->ops->write(to, &(cake_batch_t){.metas = &(cake_meta_write_t){name, value}, .meta_count = 1});
 }
 
-static int collect_keyspace(void *arg, const char *name)
-{
-    text_t *names = arg;
-    text_append(names, name, strlen(name) + 1);
-    return names->failed ? CAKE_ENOMEM : 0;
-}
-
 static int copy_rows(cake_storage_t *from, cake_storage_t *to)
 {
     text_t names = TEXT_INIT(0);
@@ -66,7 +60,7 @@ static int copy_rows(cake_storage_t *from, cake_storage_t *to)
     if (conversion == NULL)
         return CAKE_ENOMEM;
     conversion->to = to;
-    int err = from->ops->keyspaces(from, collect_keyspace, &names);
+    int err = keyspaces_list(from, &names);
     for (size_t at = 0; at < names.len && err == 0; at += conversion->keyspace.len + 1) {
         conversion->keyspace = cake_slice_str(names.data + at);
         err = from->ops->scan(from, conversion->keyspace, &(cake_scan_t){.limit = 0}, add_row, conversion);

@@ -2,6 +2,7 @@
 #include "backup/snapshot.h"
 
 #include "backup/convert.h"
+#include "backup/keyspaces.h"
 #include "common/text.h"
 
 #include <errno.h>
@@ -66,18 +67,10 @@ static int count_document(void *arg, const cake_row_t *row)
     return 0;
 }
 
-static int collect_name(void *arg, const char *name)
-{
-    text_t *names = arg;
-    text_append(names, name, strlen(name) + 1);
-    return names->failed ? CAKE_ENOMEM : 0;
-}
-
-/* The names are collected first, because a callback must not call the storage backend. */
 static int count_documents(database_copy_t *copy, cake_storage_t *storage)
 {
     text_t names = TEXT_INIT(0);
-    int err = storage->ops->keyspaces(storage, collect_name, &names);
+    int err = keyspaces_list(storage, &names);
     for (size_t at = 0; at < names.len && err == 0; at += strlen(names.data + at) + 1) {
         copy->keyspaces++;
         err = storage->ops->metadata(storage, cake_slice_str(names.data + at), count_document, copy);
