@@ -7,7 +7,7 @@
 #define HELD_BYTES   (4u << 20)
 #define BYTE_NS      16u  /* At first, each newly held byte delays the writers this long, which allows 60 MiB/s. */
 #define DOUBLES      8u   /* That delay doubles this many times while the held bytes grow by half. */
-#define DELAY_MAX_MS 200u /* Reads share their requests with writes, so no delay is longer than this. */
+#define DELAY_MAX_MS 200u /* Slowing the writers also delays reads, so a request waits at most this long. */
 #define QUIET_MS     3000u
 #define PURGE_MS     60000u
 

@@ -167,7 +167,7 @@ static void abridge_result(attempt_t *attempt, size_t start, size_t len)
     attempt->abridged = results->len;
 }
 
-/* Without memory for the shorter version, the log gets all results. */
+/* Returns the results without the replies of reads, or all results if an allocation fails. */
 static cake_slice_t results_for_log(attempt_t *attempt)
 {
     const cake__buf_t *results = &attempt->results;

@@ -364,7 +364,7 @@ static int suggest_four_voters(void *registers)
 }
 
 /* Scripts for version 0.3.0 run `datacake acceptors --set auto` right after a start. That request must succeed even if
- * the node has just begun to change the voters by itself. */
+ * the node has just begun to change the voters automatically. */
 static void an_automatic_change_does_not_refuse_an_order(void **state)
 {
     for (uint64_t delay_ms = 0; delay_ms < 12; delay_ms += 2) {

@@ -1,7 +1,7 @@
 #include "types/dataset/object.h"
 
 #define TABLE_BYTES 16u         /* The key table needs about this much for each key. */
-#define ENTRY_BYTES 4u          /* An entry of an order needs this much in addition to its contents. */
+#define ENTRY_BYTES 4u          /* Each entry of a B-tree has this many bytes of overhead. */
 #define BLOB_BYTES  40u         /* A blob needs this much in addition to its contents. */
 #define ROUNDED_MAX (16u << 10) /* The unused end of a larger block is not resident. */
 

@@ -11,8 +11,8 @@
 #define LOOP_BUDGET    30000u     /* So many operations on the dataset take a few milliseconds. */
 #define LOOP_BYTES     (4u << 20) /* A longer item runs on a worker. */
 #define KEYS_PER_UNIT  1000u
-#define OVERDUE_UNITS  8u  /* A command itself deletes at most so many units of expired fields from a hash. */
-#define SLOW_SHARE     16u /* Followers apply an entry on a worker if this share of the budget is not visible in it. */
+#define OVERDUE_UNITS  8u    /* A command itself deletes at most so many units of expired fields from a hash. */
+#define SLOW_SHARE     16u   /* Followers use a worker if short effects like TRIM cost 1/16 of the budget. */
 #define KEPT_ARGS_MAX  4096u /* The runner frees a larger array of arguments after its item. */
 #define REPLY_MAX      (128u << 20)
 #define LOOP_REPLY_MAX (20u << 20)  /* A command with a longer reply runs again on a worker. */
