@@ -164,7 +164,7 @@ class Valkey(System):
         self.ports = [server.port for server in self.servers]
 
     def start(self, index: int) -> None:
-        self.servers[index].start()
+        self.servers[index].start(LONG_S)
 
     def release_free_pages(self) -> None:
         self.ask("MEMORY", "PURGE")

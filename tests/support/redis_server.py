@@ -14,13 +14,13 @@ class RedisServer(Server):
         super().__init__(program, directory)
         self.program, self.flags, self.port = program, flags, free_port()
 
-    def start(self) -> Self:
+    def start(self, patience_s: float = PATIENCE_S) -> Self:
         """Waits until the server has loaded its data."""
         # Debian's redis-check-rdb is the same program as the server, and acts as a server under that name.
         self.spawn("redis-server", "--bind", "127.0.0.1", "--port", self.port, "--dir", self.dir, "--save", "",
                    "--repl-diskless-sync-delay", 0, *self.flags, executable=self.program)
         try:
-            wait_for(self.label, self.is_ready)
+            wait_for(self.label, self.is_ready, patience_s)
         except BaseException:
             self.kill()
             raise

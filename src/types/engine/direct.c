@@ -90,7 +90,7 @@ static cake__object_t *find_stored(const cake__txn_t *txn, cake_slice_t key)
 /* Deletes a key that has expired, or at most `most` of its fields that have. Returns the number of deletions. */
 static size_t expire_key(cake__txn_t *txn, cake_slice_t key, const cake__object_t *object, size_t most)
 {
-    const bool are_fields = cake__object_expiry(object) - 1 >= txn->now_ms;
+    const bool are_fields = !cake__has_expired(cake__object_expiry(object), txn->now_ms);
     const uint64_t changes = txn->direct->changes;
     if (!are_fields)
         cake__direct_change(txn, (cake__effect_t){CAKE__EFFECT_DELETE, .key = key});
@@ -112,8 +112,9 @@ size_t cake__direct_expire_due(cake__txn_t *txn, size_t most)
     size_t count = 0;
     while (count < most && txn->err == 0) {
         cake__scored_t due = cake__order_at(&database->by_expiry, 0);
-        if (due.score - 1 >= txn->now_ms &&
-            (due = cake__order_at(&database->by_field_expiry, 0)).score - 1 >= txn->now_ms)
+        if (!cake__has_expired(due.score, txn->now_ms))
+            due = cake__order_at(&database->by_field_expiry, 0);
+        if (!cake__has_expired(due.score, txn->now_ms))
             break;
         const cake__object_t *object = find_stored(txn, due.name);
         CAKE_ASSERT(object != NULL);
@@ -126,8 +127,8 @@ static bool is_overdue(const cake__txn_t *txn, const cake__object_t *object)
 {
     const cake__collection_t *hash = cake__object_collection(object);
     const size_t most = txn->direct->expired_fields_max;
-    return most != 0 && cake__object_expiry(object) - 1 >= txn->now_ms &&
-           cake__order_at(&hash->by_rank, most).score - 1 < txn->now_ms;
+    return most != 0 && !cake__has_expired(cake__object_expiry(object), txn->now_ms) &&
+           cake__has_expired(cake__order_at(&hash->by_rank, most).score, txn->now_ms);
 }
 
 cake__object_t *cake__direct_peek(cake__txn_t *txn, cake_slice_t key)
@@ -220,10 +221,17 @@ void cake__direct_set_string(cake__txn_t *txn, cake_slice_t key, cake_slice_t va
         note_use(txn, key, find_stored(txn, key));
 }
 
-/* Without the effect EXTEND, the log has to hold the zeros. */
+/* Writes after the end of a string of this length. Without the effect EXTEND, the log has to hold the zeros. */
 static void write_padded(cake__txn_t *txn, cake__effect_t write, size_t len)
 {
     const size_t padding = (size_t)write.head - len;
+    if (!spend_unlogged(txn, padding / BYTES_PER_OPERATION))
+        return;
+    if (txn->direct->has_ranges) {
+        write.type = CAKE__EFFECT_EXTEND;
+        cake__direct_change(txn, write);
+        return;
+    }
     uint8_t *bytes = cake__calloc(txn->alloc, 1, padding + write.value.len);
     if (bytes == NULL) {
         cake__txn_fail(txn, CAKE_ENOMEM);
@@ -247,11 +255,7 @@ void cake__direct_write_at(cake__txn_t *txn, cake_slice_t key, uint64_t at, cake
                             .head = at,
                             .tail = len - cake__min_u64(len, at + part.len)};
     cake__direct_check_size(txn, cake__max_u64(len, at + part.len), 0);
-    if (at > len && !spend_unlogged(txn, (size_t)(at - len) / BYTES_PER_OPERATION))
-        return;
-    if (at > len && txn->direct->has_ranges)
-        write.type = CAKE__EFFECT_EXTEND;
-    if (at > len && !txn->direct->has_ranges)
+    if (at > len)
         write_padded(txn, write, len);
     else
         cake__direct_change(txn, write);

@@ -100,11 +100,17 @@ void cake__direct_walk_members(cake__txn_t *txn, cake__key_kind_t kind, cake_sli
                                cake__range_t range, cake__element_fn fn, void *arg);
 void cake__direct_scan_records(cake__txn_t *txn, const cake__range_t *range, cake__found_fn fn, void *arg);
 
+/* The expiry time 0 means that there is no TTL. */
+static inline bool cake__has_expired(uint64_t expires_ms, uint64_t now_ms)
+{
+    return expires_ms - 1 < now_ms;
+}
+
 /* Returns whether the key or one of its fields has expired. */
 static inline bool cake__direct_is_due(const cake__txn_t *txn, const cake__object_t *object)
 {
-    return object->has_expiry &&
-           (cake__object_expiry(object) - 1 < txn->now_ms || cake__object_field_expiry(object) - 1 < txn->now_ms);
+    return object->has_expiry && (cake__has_expired(cake__object_expiry(object), txn->now_ms) ||
+                                  cake__has_expired(cake__object_field_expiry(object), txn->now_ms));
 }
 
 /* Fails the transaction, because the disk has no room for its data. */

@@ -182,7 +182,7 @@ static void check_reply_size(cake__runner_t *runner)
 }
 
 /* Runs a command, or the transaction of the item if `args` is NULL. Returns false if the unit is postponed. */
-static bool attempt_unit(cake__runner_t *runner, const cake__item_t *item, const cake_slice_t *args, size_t count)
+static bool attempt_commands(cake__runner_t *runner, const cake__item_t *item, const cake_slice_t *args, size_t count)
 {
     cake__session_t *session = &runner->session;
     cake__resp_call_t call = cake__call_of(session, args, count);
@@ -233,6 +233,12 @@ static bool attempt_unit(cake__runner_t *runner, const cake__item_t *item, const
     else
         cake__reply_failure(&call.reply, err, call.txn->problem);
     return true;
+}
+
+static bool attempt_unit(cake__runner_t *runner, const cake__item_t *item, const cake_slice_t *args, size_t count)
+{
+    return item->type == CAKE__ITEM_REQUEST ? cake__request_run(runner, item, &runner->session.out)
+                                            : attempt_commands(runner, item, args, count);
 }
 
 /* A unit that meets a hash with many expired fields waits until small units have deleted them. */
@@ -543,7 +549,7 @@ static bool run_item(cake__runner_t *runner, const cake__execution_t *execution,
         has_run = run_for_client(runner, item);
     else if (item->type != CAKE__ITEM_REQUEST)
         run_for_node(runner, item);
-    else if ((has_run = cake__request_run(runner, item, &session->out)))
+    else if ((has_run = run_unit(runner, item, NULL, 0)))
         keep_reply(runner);
     if (item->settings.len > 0)
         load_settings(runner);
@@ -589,7 +595,7 @@ static void count_lookups(const cake__resp_call_t *call)
         cake__key_table_prefetch(table, call->argv + 1, (size_t)cake__min_u64(call->argc - 1, CAKE__PREFETCHED_KEYS));
     for (size_t at = 0; (at = cake__next_key(call, at)) != 0;) {
         const cake__object_t *object = cake__dataset_find(direct->dataset, direct->db, call->argv[at]);
-        const bool is_hit = object != NULL && cake__object_expiry(object) - 1 >= call->txn->now_ms;
+        const bool is_hit = object != NULL && !cake__has_expired(cake__object_expiry(object), call->txn->now_ms);
         cake__stat_add(is_hit ? &statistics->keyspace_hits : &statistics->keyspace_misses, 1);
     }
 }

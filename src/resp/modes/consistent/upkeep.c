@@ -41,11 +41,6 @@ static bool is_unit_full(const cake__runner_t *runner, size_t count)
 
 /* ---- Expiry ------------------------------------------------------------------------------------------------------ */
 
-static bool has_expired(const cake__order_t *order, uint64_t now_ms)
-{
-    return order->count > 0 && cake__order_at(order, 0).score <= now_ms;
-}
-
 /* The databases take turns, so that a mass expiry in one of them does not delay the others. */
 void cake__upkeep_expire(cake__runner_t *runner)
 {
@@ -172,7 +167,7 @@ bool cake__upkeep_is_due(const cake__runner_t *runner, const cake__dataset_t *da
     bool is_due = is_over_limit(runner, dataset) && count_candidates(dataset, policy) > 0;
     now_ms = cake__import_clock_now(dataset, now_ms);
     for (unsigned db = 0; db < CAKE_REDIS_DBS_MAX; db++)
-        is_due |= has_expired(&dataset->dbs[db]->by_expiry, now_ms) ||
-                  has_expired(&dataset->dbs[db]->by_field_expiry, now_ms);
+        is_due |= cake__has_expired(cake__order_at(&dataset->dbs[db]->by_expiry, 0).score, now_ms) ||
+                  cake__has_expired(cake__order_at(&dataset->dbs[db]->by_field_expiry, 0).score, now_ms);
     return is_due;
 }
