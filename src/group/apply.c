@@ -7,6 +7,7 @@
 
 #define JOB_BYTES   (1u << 20)
 #define TURN_BYTES  (256u << 10) /* A turn applies about this many bytes of effects on the event loop thread. */
+#define SAVE_WEIGHT 8u           /* Applying effects takes up to this many times longer during a save. */
 #define JOB_ENTRIES 256u
 #define RELOAD_MS   1000u
 
@@ -310,6 +311,12 @@ static void finish_replay(void *arg)
     finish_job(job);
 }
 
+/* During a save, a change first has to copy the memory that it shares with the snapshot. */
+static unsigned weight_of_effects(const cake__group_replica_t *replica)
+{
+    return replica->is_saving && !cake__replica_is_speculating(replica) ? SAVE_WEIGHT : 1;
+}
+
 /* Returns whether the entry has effects that the event loop thread must not apply. If so, *request is its request. */
 static bool is_slow(const cake__group_replica_t *replica, uint64_t index, cake__group_request_t *request)
 {
@@ -321,7 +328,7 @@ static bool is_slow(const cake__group_replica_t *replica, uint64_t index, cake__
         !cake__group_entry_decode(cake__raft_log_at(&replica->raft.log, index), request, &time_ms) ||
         request->kind != CAKE__GROUP_EXECUTE)
         return false;
-    return cake__raft_log_bytes(&replica->raft.log, index - 1, index) > inline_bytes ||
+    return weight_of_effects(replica) * cake__raft_log_bytes(&replica->raft.log, index - 1, index) > inline_bytes ||
            (cake__group_outcome_decode(request->items, &outcome) && outcome.effects.len > 0 &&
             *(const uint8_t *)outcome.effects.data == CAKE__EXECUTED_SLOW);
 }
@@ -359,11 +366,13 @@ static uint64_t choose_entries(cake__group_replica_t *replica)
         cake__group_touch(replica->group);
         return replica->applied;
     }
-    const size_t count = cake__raft_log_fit(&raft->log, replica->applied, most, TURN_BYTES - groups->turn_bytes);
+    const unsigned weight = weight_of_effects(replica);
+    const size_t count =
+        cake__raft_log_fit(&raft->log, replica->applied, most, (TURN_BYTES - groups->turn_bytes) / weight);
     uint64_t until = replica->applied + (count > 0);
     for (cake__group_request_t request; until < replica->applied + count && !is_slow(replica, until + 1, &request);)
         until++;
-    groups->turn_bytes += cake__raft_log_bytes(&raft->log, replica->applied, until);
+    groups->turn_bytes += weight * cake__raft_log_bytes(&raft->log, replica->applied, until);
     return until;
 }
 

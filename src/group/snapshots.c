@@ -135,14 +135,15 @@ static uint64_t garbage_bytes(const cake__group_replica_t *replica)
     return stored - cake__min_u64(stored, cake__footprint_next_snapshot(replica));
 }
 
-/* Returns whether the log is at least `factor` times as long as a snapshot requires. */
+/* Returns whether the log is at least `factor` times as long as a snapshot requires. Waiting for garbage of 1.5 times
+ * the next snapshot limits the snapshots to two thirds of the bytes of the log. */
 static bool has_outgrown(const cake__group_replica_t *replica, unsigned factor)
 {
     const cake_groups_t *groups = replica->group->groups;
     const uint64_t threshold = cake__group_snapshot_threshold(groups), next = cake__footprint_next_snapshot(replica);
     const uint64_t bytes = releasable_bytes(replica) / factor;
     const uint64_t weight = (replica->applied - replica->raft.snapshot.index) * ENTRY_WEIGHT / factor;
-    if (garbage_bytes(replica) / factor >= cake__max_u64(threshold, next))
+    if (garbage_bytes(replica) / factor >= cake__max_u64(threshold, next + next / 2))
         return true;
     return bytes >= threshold &&
            (weight >= next || (groups->options.snapshot_after_bytes != 0 && bytes >= replica->file.bytes));

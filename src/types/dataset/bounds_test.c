@@ -186,6 +186,21 @@ static void a_snapshot_holds_only_what_it_has_not_saved(void **state)
     cake__dataset_free(loaded);
 }
 
+static void copying_a_shared_segment_counts_as_work(void **state)
+{
+    fixture_t *fixture = *state;
+    for (size_t i = 0; i < KEYS; i++)
+        set_key(fixture, i);
+    assert_int_equal(fixture->dataset->unlogged_bytes, 0);
+    cake__dataset_view_t *view = cake__dataset_freeze(fixture->dataset);
+    set_key(fixture, 0);
+    const uint64_t bytes = fixture->dataset->unlogged_bytes;
+    set_key(fixture, 0);
+    assert_true(bytes > 0);
+    assert_int_equal(fixture->dataset->unlogged_bytes, bytes);
+    cake__dataset_release(view);
+}
+
 static void a_flushed_database_is_freed_within_the_budget(void **state)
 {
     fixture_t *fixture = *state;
@@ -299,6 +314,7 @@ int main(void)
         TEST(a_key_is_one_allocation_and_the_table_follows_the_keys_in_small_blocks),
         TEST(a_walk_by_hash_misses_no_key_while_the_table_is_resized),
         TEST(a_snapshot_holds_only_what_it_has_not_saved),
+        TEST(copying_a_shared_segment_counts_as_work),
         TEST(a_flushed_database_is_freed_within_the_budget),
         TEST(many_changes_of_one_value_need_little_memory),
         TEST(a_trim_takes_whole_pages_and_can_be_rolled_back_during_a_snapshot),

@@ -1,6 +1,8 @@
 /* database.c keeps the indexes of a database in step with its key table. */
 #include "types/dataset/steps.h"
 
+#define COPIED_SLOT_BYTES 256u /* Placing a slot in fresh memory takes about as long as copying this many bytes. */
+
 cake__database_t *cake__database_new(const cake_alloc_t *alloc, unsigned db, uint64_t seed)
 {
     cake__database_t *database = cake__malloc(alloc, sizeof *database);
@@ -44,8 +46,10 @@ bool cake__database_exchange(cake__dataset_t *dataset, cake__database_t *databas
 {
     CAKE_ASSERT(old_object != NULL || object != NULL);
     database->searched_key.len = 0;
+    const uint64_t copied_count = database->objects.copied_count;
     if (!cake__key_table_exchange(&database->objects, &dataset->garbage, old_object, object))
         return false;
+    dataset->unlogged_bytes += COPIED_SLOT_BYTES * (database->objects.copied_count - copied_count);
     database->bytes +=
         (object == NULL ? 0 : cake__object_bytes(object)) - (old_object == NULL ? 0 : cake__object_bytes(old_object));
     if ((old_object == NULL || object == NULL) && database->named_until != 0)

@@ -397,8 +397,11 @@ bool cake__key_table_exchange(cake__key_table_t *table, cake__garbage_t *garbage
     if (table->directory == NULL && !create_directory(table, garbage))
         return false;
     const key_range_t *range = range_of(table, hash);
-    if (is_shared(garbage, range, hash) && !rebuild_segment(table, garbage, hash, range->segment->count * 15 / 16))
-        return false;
+    if (is_shared(garbage, range, hash)) {
+        table->copied_count += range->segment->count;
+        if (!rebuild_segment(table, garbage, hash, range->segment->count * 15 / 16))
+            return false;
+    }
     if (old_object == NULL)
         return insert_object(table, garbage, hash, object);
     key_slot_t *slot = is_recent && table->recent != NULL ? table->recent : seek_hash(range, hash);

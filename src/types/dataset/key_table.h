@@ -24,6 +24,7 @@ typedef struct cake__key_table {
     size_t count;
     uint64_t seed;
     struct cake__key_slot *recent; /* A command looks up its key several times, so the last hit is kept. */
+    uint64_t copied_count;         /* This many slots have been copied because a snapshot shared them. */
     size_t drained;                /* cake__key_table_drain has freed this many entries of the directory. */
 } cake__key_table_t;
 

@@ -3,7 +3,7 @@
 #include "store/frontend.h"
 
 #define TICK_MS          100u
-#define COLLECTED_BLOCKS 8000u   /* Freeing this many blocks takes about a millisecond. */
+#define COLLECTED_BLOCKS 4000u   /* Freeing this many blocks takes about a millisecond. */
 #define NAMES_KEPT_MS    300000u /* The sorted index of keys is freed this long after the last ordered scan. */
 
 static cake__consistent_t *consistent_of(cake__executor_t *executor)
