@@ -276,7 +276,8 @@ static cake__effect_t draw_effect(experiment_t *experiment)
         effect.head = len + draw(experiment, LONG_BYTES);
     } else if (effect.type == CAKE__EFFECT_PATCH && len < VALUE_BYTES / 2) {
         effect.head = draw(experiment, len + 2);
-        effect.tail = len - cake__min_u64(len, effect.head + effect.value.len + (draw(experiment, 4) == 0));
+        const size_t replaced[] = {effect.value.len, effect.value.len, effect.value.len + 1, 0};
+        effect.tail = len - cake__min_u64(len, effect.head + replaced[draw(experiment, CAKE_COUNT_OF(replaced))]);
     }
     return effect;
 }

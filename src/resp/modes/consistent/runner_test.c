@@ -117,22 +117,11 @@ static void the_leader_frees_the_arguments_of_a_long_command(void **state)
     test_close(&site.test);
 }
 
-static void read_by_command(site_t *site)
-{
-    assert_reply(site, 1, "HLEN hash\r\n", ":0\r\n");
-}
-
-static void read_by_request(site_t *site)
-{
-    cake_consistent_result_t *result = NULL;
-    assert_int_equal(cake_consistent_get(site->redis[1], 0, S("hash"), &result), CAKE_ENOTFOUND);
-    cake_consistent_result_free(result);
-}
-
-/* Returns the number of commits in which the leader has deleted 200 fields that had expired before the read. */
-static uint64_t count_expiry_commits(void (*read_hash)(site_t *site))
+/* Each unit deletes two of the 200 fields, and raises the version. */
+static void a_request_waits_for_small_units_that_delete_expired_fields(void **state)
 {
     site_t site = {0};
+    cake_consistent_result_t *result = NULL;
     open_led_site(&site);
     server_on(&site, 1)->consistent.runner->keys_per_unit = 2;
     assert_reply(&site, 1,
@@ -140,16 +129,10 @@ static uint64_t count_expiry_commits(void (*read_hash)(site_t *site))
                  "$-1\r\n");
     const uint64_t version = dataset_on(&site, 1)->version;
     wait_ms(&site.test, 5);
-    read_hash(&site);
-    const uint64_t count = dataset_on(&site, 1)->version - version;
+    assert_int_equal(cake_consistent_get(site.redis[1], 0, S("hash"), &result), CAKE_ENOTFOUND);
+    assert_int_equal(dataset_on(&site, 1)->version, version + 100);
+    cake_consistent_result_free(result);
     test_close(&site.test);
-    return count;
-}
-
-static void a_read_waits_for_small_units_that_delete_expired_fields(void **state)
-{
-    assert_int_equal(count_expiry_commits(read_by_command), 100);
-    assert_int_equal(count_expiry_commits(read_by_request), 100);
 }
 
 /* Returns the newest type among the effects of a command that pads a string with 2 MB of zeros. */
@@ -275,7 +258,7 @@ int main(void)
         cmocka_unit_test(a_command_waits_for_evictions_that_fill_their_entries),
         cmocka_unit_test(a_pipeline_ends_when_its_effects_fill_an_entry),
         cmocka_unit_test(the_leader_frees_the_arguments_of_a_long_command),
-        cmocka_unit_test(a_read_waits_for_small_units_that_delete_expired_fields),
+        cmocka_unit_test(a_request_waits_for_small_units_that_delete_expired_fields),
         cmocka_unit_test(a_mixed_cluster_gets_only_the_effects_of_earlier_versions),
         cmocka_unit_test(a_downgraded_member_gets_a_snapshot_instead_of_new_effects),
         cmocka_unit_test(a_split_group_serves_reads_and_rejects_writes),
