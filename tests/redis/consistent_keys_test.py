@@ -98,6 +98,12 @@ def test_only_reading_or_writing_a_value_counts_as_use(cluster: Cluster) -> None
     assert client("TOUCH", "key") == 1 and client("OBJECT", "IDLETIME", "key") < 100_000
 
 
+def test_sort_by_a_constant_stores_a_small_set_by_name(cluster: Cluster) -> None:
+    client = connect(cluster)
+    assert ask(client, "SADD set b 10 c 9 a") == 5 == ask(client, "SORT set BY nosort STORE list")
+    assert ask(client, "LRANGE list 0 -1") == [b"10", b"9", b"a", b"b", b"c"]
+
+
 def test_long_keys_and_large_collections_work(cluster: Cluster) -> None:
     # Under a sanitizer, a command on 70,000 members can exceed its timeout, so the checks set a lower count.
     client, count = connect(cluster), int(os.environ.get("CAKE_TEST_ROWS", "70000"))

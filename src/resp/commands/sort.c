@@ -202,6 +202,12 @@ static void run_sort(cake__resp_call_t *call)
     options_t options;
     if (!parse_options(call, &options) || (!cake__data_types[kind].is_sortable && !cake__wrong_type(call)))
         return;
+    /* Redis sorts a set by name for STORE and for scripts. Only a flat set is in another order. */
+    if (kind == CAKE__KEY_SET && keeps_order(&options) &&
+        cake__elements_order(call->txn, kind, call->argv[1])->flat != NULL) {
+        options.by = NULL;
+        options.is_text = true;
+    }
     cake__listing_init(&sorted, call);
     cake__listing_init(&result, call);
     if (read_sorted(call, &options, kind == CAKE__KEY_NONE ? CAKE__KEY_LIST : kind, &sorted)) {
