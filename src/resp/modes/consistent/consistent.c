@@ -3,7 +3,8 @@
 #include "store/frontend.h"
 
 #define TICK_MS          100u
-#define COLLECTED_BLOCKS 4000u   /* Freeing this many blocks takes about a millisecond. */
+#define COLLECTED_BLOCKS 256u /* The collector reads the clock after freeing this many blocks. */
+#define COLLECTED_ROUNDS 32u
 #define NAMES_KEPT_MS    300000u /* The sorted index of keys is freed this long after the last ordered scan. */
 
 static cake__consistent_t *consistent_of(cake__executor_t *executor)
@@ -90,12 +91,18 @@ static void update_status(cake__consistent_t *consistent, const cake__dataset_t 
     consistent->sampled_ns = now_ns;
 }
 
+/* The time to free a block varies widely with the state of the caches and the allocator, so a turn ends after 1 ms. */
 static void collect_garbage(void *arg)
 {
     cake__consistent_t *consistent = arg;
     cake__dataset_t *dataset = cake__executor_state(&consistent->executor);
-    if (dataset != NULL && cake__garbage_collect(&dataset->garbage, COLLECTED_BLOCKS))
-        cake__timer_arm_ms(consistent->store->env, &consistent->collector, 1);
+    const uint64_t end_ns = cake__now_ns(consistent->store->env) + CAKE_NS_PER_MS;
+    for (unsigned round = 1; dataset != NULL && cake__garbage_collect(&dataset->garbage, COLLECTED_BLOCKS); round++) {
+        if (round == COLLECTED_ROUNDS || cake__now_ns(consistent->store->env) >= end_ns) {
+            cake__timer_arm_ms(consistent->store->env, &consistent->collector, 1);
+            return;
+        }
+    }
 }
 
 static void drop_unused_names(cake__dataset_t *dataset, uint64_t now_ms)
