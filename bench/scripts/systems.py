@@ -72,6 +72,10 @@ class System:
     def release_free_pages(self) -> None:
         raise NotImplementedError
 
+    def save(self) -> None:
+        """Starts a snapshot that replaces the log."""
+        raise NotImplementedError
+
     def running(self) -> list[int]:
         return [index for index, server in enumerate(self.servers) if server.process]
 
@@ -169,6 +173,9 @@ class Valkey(System):
     def release_free_pages(self) -> None:
         self.ask("MEMORY", "PURGE")
 
+    def save(self) -> None:
+        self.ask("BGREWRITEAOF")
+
 
 class Datacake(System):
     name = "Datacake"
@@ -210,6 +217,9 @@ class Datacake(System):
 
     def release_free_pages(self) -> None:
         time.sleep(3)  # MEMORY PURGE has no effect, but the allocator returns free pages after two seconds.
+
+    def save(self) -> None:
+        self.ask("BGSAVE")
 
 
 class Lab:
