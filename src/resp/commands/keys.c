@@ -378,7 +378,7 @@ static size_t find_scan_pattern(const cake_slice_t *argv, size_t argc)
 static size_t count_live_keys(cake__txn_t *txn)
 {
     const cake__database_t *database = txn->direct->dataset->dbs[txn->direct->db];
-    (void)cake__direct_expire_due(txn, EXPIRED_MAX);
+    (void)cake__direct_expire_due(txn, EXPIRED_MAX, SIZE_MAX);
     return database->objects.count - cake__order_place(&database->by_expiry, txn->now_ms + 1, cake__slice("", 0));
 }
 

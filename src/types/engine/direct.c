@@ -106,11 +106,12 @@ static size_t expire_key(cake__txn_t *txn, cake_slice_t key, const cake__object_
     return count;
 }
 
-size_t cake__direct_expire_due(cake__txn_t *txn, size_t most)
+size_t cake__direct_expire_due(cake__txn_t *txn, size_t most, size_t most_operations)
 {
     const cake__database_t *database = txn->direct->dataset->dbs[txn->direct->db];
+    const size_t budget = txn->direct->budget;
     size_t count = 0;
-    while (count < most && txn->err == 0) {
+    while (count < most && txn->err == 0 && budget - txn->direct->budget < most_operations) {
         cake__scored_t due = cake__order_at(&database->by_expiry, 0);
         if (!cake__has_expired(due.score, txn->now_ms))
             due = cake__order_at(&database->by_field_expiry, 0);

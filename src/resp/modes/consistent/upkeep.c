@@ -50,7 +50,8 @@ void cake__upkeep_expire(cake__runner_t *runner)
         for (runner->direct.db = 0; runner->direct.db < CAKE_REDIS_DBS_MAX && !is_unit_full(runner, count);
              runner->direct.db++)
             count +=
-                cake__direct_expire_due(txn, (size_t)cake__min_u64(runner->keys_per_unit - count, EXPIRED_PER_TURN));
+                cake__direct_expire_due(txn, (size_t)cake__min_u64(runner->keys_per_unit - count, EXPIRED_PER_TURN),
+                                        OPERATIONS_PER_KEY * runner->keys_per_unit);
     }
     runner->direct.db = 0;
 }
