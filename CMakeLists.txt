@@ -80,6 +80,8 @@ if(CAKE_PROGRAMS AND CAKE_REDIS)
   cake_needs(HIREDIS programs libhiredis-dev hiredis)
   cake_needs(JANSSON programs libjansson-dev jansson)
   cake_needs(ZLIB programs zlib1g-dev zlib)
+  cake_needs(CURL programs libcurl4-openssl-dev libcurl)
+  cake_needs(EXPAT programs libexpat1-dev expat)
   if(CAKE_JEMALLOC AND NOT CAKE_SANITIZE) # Sanitizers have allocators of their own.
     cake_needs(ALLOCATOR programs libjemalloc-dev jemalloc)
   endif()
