@@ -5,6 +5,7 @@
 
 #include "group/replica.h"
 #include "types/dataset/checksum.h"
+#include "types/dataset/snapshot.h"
 
 /* Runs a command `count` times in a script. The Lua expressions in `arguments` may use the counter i. */
 static void repeat_command(site_t *site, int count, const char *arguments)
@@ -132,6 +133,27 @@ static void a_lookup_deletes_an_expired_key_before_the_timer_does(void **state)
     test_close(&site.test);
 }
 
+/* The first deletion copies the segment of the key table, which takes more operations than the unit has. */
+static void a_unit_of_expiry_ends_after_a_costly_deletion(void **state)
+{
+    site_t site = {0};
+    open_led_site(&site);
+    repeat_command(&site, 600, "'SET', i, i, 'EX', 1000");
+    cake__runner_t *runner = runner_of(&site);
+    cake__dataset_t *dataset = dataset_on(&site, 1);
+    cake__dataset_view_t *view = cake__dataset_freeze(dataset);
+    runner->keys_per_unit = 16;
+    runner->context.txn.now_ms += 2000000;
+    runner->direct.effects = (cake__effect_writer_t){.bytes.alloc = &cake__libc_alloc};
+    cake__runner_begin_unit(runner);
+    cake__upkeep_expire(runner);
+    assert_int_equal(dataset->dbs[0]->objects.count, 599);
+    cake__dataset_roll_back(dataset);
+    cake__dataset_release(view);
+    cake__buf_free(&runner->direct.effects.bytes);
+    close_equal_site(&site);
+}
+
 static void the_ttl_of_a_field_does_not_stop_eviction(void **state)
 {
     site_t site = {0};
@@ -207,6 +229,7 @@ int main(void)
         cmocka_unit_test(a_mass_expiry_runs_in_small_units),
         cmocka_unit_test(a_command_waits_for_small_units_if_many_fields_have_expired),
         cmocka_unit_test(a_lookup_deletes_an_expired_key_before_the_timer_does),
+        cmocka_unit_test(a_unit_of_expiry_ends_after_a_costly_deletion),
         cmocka_unit_test(the_ttl_of_a_field_does_not_stop_eviction),
         cmocka_unit_test(lfu_keeps_a_frequently_used_key_that_lru_would_evict),
         cmocka_unit_test(an_ordered_scan_sorts_the_keys_in_several_requests_and_follows_later_writes),
