@@ -1,4 +1,4 @@
-/* checks.h turns a survey into a diagnosis. The checks do no I/O. docs/operations/troubleshooting.md lists all checks,
+/* checks.h turns a survey into a diagnosis. The checks do no I/O. docs/operations/troubleshooting.md summarizes them,
  * and their thresholds match the alert rules in packaging/monitoring. */
 #ifndef DATACAKE_APP_CHECKS_H
 #define DATACAKE_APP_CHECKS_H
