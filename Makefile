@@ -6,7 +6,7 @@ RELEASE := build/release
 CMAKE = cmake --preset
 
 .DEFAULT_GOAL := all
-.PHONY: all demo check check-all docs bench install uninstall dist deb wheel format tidy coverage clean help
+.PHONY: all demo check check-all docs bench install uninstall dist deb wheel release format tidy coverage clean help
 
 all: ## build the libraries, the server and the examples (build/release)
 	@scripts/setup build
@@ -57,9 +57,13 @@ deb: ## build Debian packages of the server, the libraries and the development f
 	@scripts/setup deb
 	@scripts/package deb
 
-wheel: all ## build the Python package, with its libraries (build/dist)
+wheel: all ## build the Python package, with its libraries and the server (build/dist)
 	@scripts/setup wheel
 	@scripts/wheel $(RELEASE) build/dist
+
+release: all ## build the server's tarball, the OCI image, the chart, all packages and checksums (build/artifacts)
+	@scripts/setup release
+	@scripts/release all $(RELEASE) build/artifacts
 
 format: ## run clang-format on every C file
 	@scripts/setup all

@@ -1,0 +1,131 @@
+{{- $name := include "datacake.name" . }}
+{{- $seeds := min 3 .Values.replicas | int -}}
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  name: {{ $name }}
+  labels: {{ include "datacake.labels" . }}
+spec:
+  serviceName: {{ $name }}-nodes
+  replicas: {{ .Values.replicas }}
+  ordinals: {start: 1} # The pod ordinal is the node ID, and node IDs start at 1.
+  podManagementPolicy: Parallel # The first pod cannot become ready on its own.
+  updateStrategy: {type: RollingUpdate}
+  minReadySeconds: 10
+  # Otherwise, `kubectl scale` would delete the data of nodes that were never drained.
+  persistentVolumeClaimRetentionPolicy: {whenScaled: Retain, whenDeleted: Retain}
+  selector:
+    matchLabels: {{ include "datacake.labels" . }}
+  template:
+    metadata:
+      labels: {{ include "datacake.labels" . }}
+      annotations: {{ toJson .Values.podAnnotations }}
+    spec:
+      {{- include "datacake.pod" . | nindent 6 }}
+      # The period covers the delay, the 5 minutes of scripts/pre-stop.sh, and the shutdown of the node.
+      terminationGracePeriodSeconds: {{ add .Values.shutdownDelaySeconds 330 }}
+      affinity:
+        podAntiAffinity:
+          {{- if eq .Values.spread "required" }}
+          requiredDuringSchedulingIgnoredDuringExecution:
+            - topologyKey: kubernetes.io/hostname
+              labelSelector:
+                matchLabels: {{ include "datacake.labels" . }}
+          {{- else }}
+          preferredDuringSchedulingIgnoredDuringExecution:
+            - weight: 100
+              podAffinityTerm:
+                topologyKey: kubernetes.io/hostname
+                labelSelector:
+                  matchLabels: {{ include "datacake.labels" . }}
+          {{- end }}
+      topologySpreadConstraints:
+        - maxSkew: 1
+          topologyKey: topology.kubernetes.io/zone
+          whenUnsatisfiable: ScheduleAnyway
+          labelSelector:
+            matchLabels: {{ include "datacake.labels" . }}
+      containers:
+        - name: datacake
+          {{- include "datacake.container" . | nindent 10 }}
+          command:
+            - sh
+            - -c
+            - |
+              {{- .Files.Get "scripts/start.sh" | trim | nindent 14 }}
+            - start
+          args:
+            - redis
+            - --node-id=$(NODE_ID)
+            - --data-dir=/var/lib/datacake/data
+            - --bind=0.0.0.0
+            - --public=$(POD_IP):7001
+            - --http=0.0.0.0:8001
+            - --requirepass-file=/etc/datacake/password
+            - --cluster-key=/etc/datacake/cluster.key
+            - --bootstrap-expect={{ $seeds }}
+            {{- range until $seeds }}
+            - --join={{ $name }}-{{ add1 . }}.{{ $name }}-nodes
+            {{- end }}
+            {{- range .Values.extraArgs }}
+            - {{ quote . }}
+            {{- end }}
+          env:
+            - name: NODE_ID
+              valueFrom:
+                fieldRef: {fieldPath: "metadata.labels['apps.kubernetes.io/pod-index']"}
+            - name: POD_IP
+              valueFrom:
+                fieldRef: {fieldPath: status.podIP}
+            - {name: SHUTDOWN_DELAY_S, value: {{ quote .Values.shutdownDelaySeconds }}}
+            {{- include "datacake.login" . | nindent 12 }}
+          envFrom: {{ toJson .Values.envFrom }}
+          ports:
+            - {name: redis, containerPort: 6379}
+            - {name: http, containerPort: 8001}
+            - {name: rpc, containerPort: 7001, protocol: TCP}
+            - {name: gossip, containerPort: 7001, protocol: UDP}
+          startupProbe: # A node with much data can take minutes to start.
+            httpGet: {path: /healthz, port: http}
+            periodSeconds: 2
+            failureThreshold: 300
+          livenessProbe:
+            httpGet: {path: /healthz, port: http}
+            timeoutSeconds: 5
+            failureThreshold: 6
+          readinessProbe:
+            httpGet: {path: /readyz, port: http}
+            periodSeconds: 2
+            failureThreshold: 2 # A node is briefly not ready while it syncs with a node that joins.
+          lifecycle:
+            preStop:
+              exec:
+                command:
+                  - sh
+                  - -c
+                  - |
+                    {{- .Files.Get "scripts/pre-stop.sh" | trim | nindent 20 }}
+          resources: {{ toJson .Values.resources }}
+          volumeMounts:
+            - {name: data, mountPath: /var/lib/datacake}
+            - {name: secret, mountPath: /etc/datacake, readOnly: true}
+            - {name: temporary, mountPath: /tmp}
+            {{- range .Values.extraVolumeMounts }}
+            - {{ toJson . }}
+            {{- end }}
+      volumes:
+        {{- include "datacake.secret" . | nindent 8 }}
+        - {name: temporary, emptyDir: {}}
+        {{- range .Values.extraVolumes }}
+        - {{ toJson . }}
+        {{- end }}
+  volumeClaimTemplates:
+    - metadata:
+        name: data
+      spec:
+        accessModes: [ReadWriteOnce]
+        {{- with .Values.storage.className }}
+        storageClassName: {{ quote . }}
+        {{- end }}
+        resources:
+          requests: {storage: {{ quote .Values.storage.size }}}

@@ -1,0 +1,41 @@
+image:
+  # Required. The repository to which you have pushed the image of `make release`.
+  repository: ""
+  # Default: the version of the chart.
+  tag: ""
+  pullPolicy: IfNotPresent
+  pullSecrets: []
+
+# The number of nodes. Change it with `helm upgrade`, which drains the nodes that it removes.
+replicas: 3
+
+# Lets a scale-down reduce the number of voters, after which the cluster tolerates fewer failures.
+allowFewerVoters: false
+
+# The name of an existing Secret with the entries `password` and `cluster.key`. Default: the name of the release.
+secretName: ""
+
+# With `required`, each pod needs its own machine. With `preferred`, pods share a machine if there are too few.
+spread: required
+
+storage:
+  size: 10Gi
+  # Default: the default storage class of the Kubernetes cluster.
+  className: ""
+
+resources:
+  requests: {cpu: 250m, memory: 512Mi}
+
+# A pod that is stopping continues to serve for this time, while the Service stops routing to it.
+shutdownDelaySeconds: 5
+
+# Further flags of `datacake redis`, such as --maxmemory=4gb.
+extraArgs: []
+
+# The following values go into the pod unchanged.
+envFrom: []
+extraVolumes: []
+extraVolumeMounts: []
+podAnnotations: {}
+nodeSelector: {}
+tolerations: []
