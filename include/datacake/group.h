@@ -83,6 +83,9 @@ typedef struct cake_entry {
     uint64_t time_ms;
     /* These are the submitted bytes. They are not aligned, and are valid only during the callback. */
     cake_slice_t command;
+    /* apply must treat the command as this version of the state machine does. The number is between oldest_version and
+     * version of the cake_machine_t, and never decreases from one command to the next. */
+    uint64_t version;
 } cake_entry_t;
 
 /* This struct defines a kind of state machine. Initialize it with CAKE_MACHINE_INIT.
@@ -122,6 +125,13 @@ typedef struct cake_machine {
     /* If this member is true, apply and query run on the event loop thread, which is faster. They must then never
      * block. Default: false, which runs them on worker threads. */
     bool is_nonblocking;
+    /* Raise this number whenever apply or the format of snapshots changes. A group moves to the new version once all of
+     * its members have it. load must also read the snapshots of earlier versions. A replica stops with CAKE_EVERSION
+     * at a command of a version that it does not implement, and at a snapshot of a later version. Default: 1. */
+    uint64_t version;
+    /* apply also implements the versions from this one on, and follows cake_entry_t.version. A rolling upgrade requires
+     * the previous version here (docs/operations/groups.md). Default: version. */
+    uint64_t oldest_version;
 } cake_machine_t;
 
 /* This macro initializes a cake_machine_t. */
@@ -171,7 +181,7 @@ typedef struct cake_groups_options {
  *
  * The call blocks. Returns 0 or one of these errors:
  *
- * - CAKE_EINVAL: An option is invalid, or a kind lacks a required callback.
+ * - CAKE_EINVAL: An option is invalid, a kind lacks a required callback, or its oldest_version exceeds its version.
  * - CAKE_ECONFLICT: The stored data belongs to another node ID, to another cluster, or to another component.
  * - CAKE_EDUPLICATE: Groups are already open on this node.
  * - CAKE_EVERSION: A newer version of Datacake wrote the data.
@@ -306,6 +316,9 @@ typedef struct cake_group_state {
     bool is_lost;
     /* This member is true if the replica knows no leader, and cannot reach enough voters to elect one. */
     bool lacks_majority;
+    /* The replica has applied its latest command with this version of the state machine. It is 1 before the first
+     * command, and 0 if the replica's node runs Datacake 0.3.0. */
+    uint64_t version;
 } cake_group_state_t;
 
 /* A function of this type receives the state of a replica. It runs on the event loop thread and must not block. *state
@@ -435,7 +448,11 @@ typedef enum cake_groups_action {
     CAKE_GROUPS_DELETE,
     /* This action ends a split of group. It keeps the group with the ID group_id, and erases the other groups with that
      * name on all live nodes. A node that has a diverged_dir first backs up to diverged_dir/split-ID. */
-    CAKE_GROUPS_KEEP
+    CAKE_GROUPS_KEEP,
+    /* This action makes every replica of group take a snapshot, and waits up to 10 minutes for them. No replica then
+     * applies the commands that completed before the call again. If a member is down (CAKE_ENOTENOUGHNODES), has failed
+     * (CAKE_EUNAVAILABLE) or runs Datacake 0.3.0 (CAKE_EVERSION), the other members still take their snapshots. */
+    CAKE_GROUPS_SNAPSHOT
 } cake_groups_action_t;
 
 /* This struct describes an operation. Initialize it with CAKE_GROUPS_OPERATION_INIT. An action ignores the members that
@@ -469,7 +486,8 @@ typedef struct cake_groups_outcome {
     size_t size;
     /* This is the ID of the node that was asked to run the action, or 0. */
     uint16_t node_id;
-    /* After a rescue, this is the index of the last log entry that the group has kept. */
+    /* After a rescue, this is the index of the last log entry that the group has kept. After
+     * CAKE_GROUPS_SNAPSHOT, every snapshot covers the log up to this index. */
     uint64_t last_index;
     /* After an error, this string says what failed and what to do. Otherwise it is empty. */
     char message[256];

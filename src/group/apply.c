@@ -3,7 +3,7 @@
  * A blocking state machine runs on whichever worker is free, so a machine that hangs occupies only one worker. Once
  * that worker has stalled, the pool may start another one. The effects of a large executed request are applied on a
  * worker too. */
-#include "group/replica.h"
+#include "group/versions.h"
 
 #define JOB_BYTES   (1u << 20)
 #define TURN_BYTES  (256u << 10) /* A turn applies about this many bytes of effects on the event loop thread. */
@@ -63,12 +63,17 @@ void cake__replica_occupy_machine(cake__group_replica_t *replica)
 static void stop_machine(cake__group_replica_t *replica, int err)
 {
     const bool is_transient = err == CAKE_ENOMEM || err == CAKE_EIO || err == CAKE_ENOSPC || err == CAKE_EBUSY;
-    if (replica->failure != err)
+    const bool is_new = replica->failure != err;
+    char mismatch[CAKE__VERSION_MISMATCH_BYTES];
+    replica->failure = err;
+    if (cake__versions_explain(replica, mismatch))
+        cake__log(replica->group->groups->node->log, CAKE_LOG_ERROR, "group \"%s\" has stopped on this node. %s",
+                  replica->group->name, mismatch);
+    else if (is_new)
         cake__log(replica->group->groups->node->log, CAKE_LOG_ERROR,
                   "the state machine of group \"%s\" has failed: %s; %s", replica->group->name, cake_strerror(err),
                   is_transient ? "the replica will rebuild its state"
                                : "the replica is stopped until the node restarts");
-    replica->failure = err;
     replica->phase = CAKE__MACHINE_UNLOADED;
     replica->phase_ns = is_transient ? cake__group_wake_after(replica->group, RELOAD_MS) : CAKE_NEVER;
 }
@@ -96,6 +101,7 @@ static void finish_run(cake__group_replica_t *replica, uint64_t index, int err)
     }
     replica->phase = CAKE__MACHINE_IDLE;
     replica->applied = index;
+    replica->version = replica->machine.version;
     replica->failure = 0;
     cake__footprint_update(replica);
     cake__audit_compare(replica);

@@ -21,6 +21,8 @@ typedef struct test_node {
     uint64_t skew;        /* The state machine adds this number to its results. */
     size_t padding_bytes; /* Snapshots and results get this much padding. */
     uint64_t copy_count;  /* The node has this many backups of a replica that differed. */
+    uint64_t version, oldest_version;
+    uint64_t versions_sum; /* This is the sum of the versions of the commands that the node has applied. */
     bool pads_results;
     bool lacks_kind;
 } test_node_t;
@@ -72,6 +74,7 @@ static inline int tally_apply(void *state, const cake_entry_t *entry, cake_outpu
     tally_t *tally = state;
     assert_int_equal(strcmp(tally->group, "g") == 0, tally->may_fail);
     tally->count++;
+    tally->node->versions_sum += entry->version;
     assert_int_equal(entry->index, tally->count);
     if (result == NULL) /* The effects of an executor have no result. */
         return 0;
@@ -144,7 +147,9 @@ static inline int try_open_groups(test_cluster_t *test, int id, cake_storage_t *
                                     .query = tally_query,
                                     .save = tally_save,
                                     .load = tally_load,
-                                    .is_nonblocking = id % 2 == 0};
+                                    .is_nonblocking = id % 2 == 0,
+                                    .version = node->version,
+                                    .oldest_version = node->oldest_version};
     const cake_machine_t *machines[] = {&machine};
     cake_groups_options_t options = test->options;
     options.size = sizeof options;

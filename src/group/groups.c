@@ -1,7 +1,7 @@
 /* groups.c opens and closes the groups of a node, and runs the turn that group.h describes. */
 #include "group/identity.h"
 #include "group/inventory.h"
-#include "group/replica.h"
+#include "group/versions.h"
 #include "register/voters.h"
 
 #define TURN_PASSES        6u    /* After this many passes, the turn yields to the other work of the loop. */
@@ -351,20 +351,23 @@ static bool is_valid_kind(const cake_machine_t *kind)
 static int copy_kinds(cake_groups_t *groups)
 {
     cake__group_peer_t *self = groups->peers->self = cake__group_peer_add(groups, groups->node->id);
-    if (self == NULL || !cake__buf_reserve(&self->kinds, groups->options.machine_count * (CAKE_GROUP_NAME_MAX + 1) + 1))
+    const size_t kind_bytes = CAKE_GROUP_NAME_MAX + 1 + CAKE__VERSION_TAG_BYTES;
+    if (self == NULL || !cake__buf_reserve(&self->kinds, groups->options.machine_count * kind_bytes + 1))
         return CAKE_ENOMEM;
     for (size_t i = 0; i < groups->options.machine_count; i++) {
         cake_machine_t *kind = &groups->kinds[i];
         if (groups->options.machines[i] == NULL ||
             cake__options_copy(kind, sizeof *kind, groups->options.machines[i]) != 0 || !is_valid_kind(kind) ||
-            cake__group_peer_has_kind(self, kind->kind))
+            !cake__versions_complete(kind) || cake__group_peer_has_kind(self, kind->kind))
             return CAKE_EINVAL;
         const char *copy = (const char *)self->kinds.data + self->kinds.len;
         cake__put_bytes(&self->kinds, kind->kind, strlen(kind->kind) + 1);
         kind->kind = copy;
+        cake__versions_announce(kind, &self->kinds);
     }
     cake__put_u8(&self->kinds, 0);
-    return 0;
+    /* Nodes of every release read an announcement of up to this size. */
+    return self->kinds.len <= CAKE__GROUP_KINDS_MAX * (CAKE_GROUP_NAME_MAX + 1) + 1 ? 0 : CAKE_EINVAL;
 }
 
 static groups_extension_t *new_extension(cake_node_t *node, const cake_groups_options_t *options)

@@ -87,7 +87,8 @@ static size_t run_one_command(cake__group_machine_t *machine, uint64_t run, uint
 static void a_restarted_node_fences_its_previous_run(void **state)
 {
     test_node_t node = {.alloc = &cake__libc_alloc};
-    const cake_machine_t kind = {.arg = &node, .create = tally_create, .destroy = tally_destroy, .apply = tally_apply};
+    const cake_machine_t kind = {
+        .version = 1, .arg = &node, .create = tally_create, .destroy = tally_destroy, .apply = tally_apply};
     cake__group_machine_t machine = {.kind = &kind, .alloc = node.alloc};
     assert_int_equal(cake__group_machine_load(&machine, "g", NULL), 0);
     assert_int_equal(run_one_command(&machine, 'A', 1), 1);

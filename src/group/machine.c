@@ -5,6 +5,10 @@
 #define RESULT_HEADER_BYTES 8u
 #define CHECKSUM_FORMAT     1u /* A state machine that defines its checksum differently needs another number. */
 
+/* The snapshot of a state machine above version 1 has a session with this length, which Datacake 0.3.0 rejects. Its run
+ * is the version of the group, and its sequence is the version of the code that has saved the state. */
+#define VERSIONS_LEN UINT64_MAX
+
 struct cake__group_session {
     cake__group_session_t *next;
     uint64_t run;
@@ -97,7 +101,7 @@ static int run_item(cake__group_machine_t *machine, bool is_query, cake_slice_t 
         err = machine->kind->query(machine->state, item, &output);
         err = output.err != 0 ? output.err : err;
     } else {
-        const cake_entry_t entry = {++machine->command_count, machine->time_ms, item};
+        const cake_entry_t entry = {++machine->command_count, machine->time_ms, item, machine->version};
         err = machine->kind->apply(machine->state, &entry, &output);
         if (output.err == CAKE_ENOMEM || (err != 0 && err != output.err))
             return output.err == CAKE_ENOMEM ? CAKE_ENOMEM : err;
@@ -151,11 +155,23 @@ static int store_results(cake__group_machine_t *machine, const cake__group_reque
     return session == NULL ? CAKE_ENOMEM : 0;
 }
 
+static int refuse_version(cake__group_machine_t *machine, uint64_t version)
+{
+    machine->missing_version = version;
+    return CAKE_EVERSION;
+}
+
 static int run_commands(cake__group_machine_t *machine, const cake__group_request_t *request, cake__buf_t *scratch,
                         cake__group_reply_t *reply)
 {
     if (!cake__group_machine_admits(machine, request, reply))
         return 0;
+    if (request->items.len > 0) {
+        const uint64_t version = cake__max_u64(machine->version, request->version);
+        if (version > machine->kind->version || version < machine->kind->oldest_version)
+            return refuse_version(machine, version);
+        machine->version = version;
+    }
     const int err = run_items(machine, request, scratch);
     reply->generation = request->generation;
     reply->results = cake__buf_slice(scratch);
@@ -173,7 +189,7 @@ int cake__group_machine_record(cake__group_machine_t *machine, const cake__group
 int cake__group_machine_replay(cake__group_machine_t *machine, const cake__group_request_t *request,
                                const cake__group_outcome_t *outcome)
 {
-    const cake_entry_t entry = {.index = outcome->number, .command = outcome->effects};
+    const cake_entry_t entry = {.index = outcome->number, .command = outcome->effects, .version = 1};
     const uint64_t misfit_count = machine->checks->summary.misfit_count;
     int err = machine->kind->apply(machine->state, &entry, NULL);
     if (err == 0)
@@ -204,6 +220,11 @@ void cake__group_machine_encode_sessions(const cake__group_machine_t *machine, c
 {
     cake__put_u64(out, machine->command_count);
     cake__put_u64(out, machine->time_ms);
+    if (machine->kind->version > 1) {
+        const uint64_t session[] = {1, 0, machine->version, machine->kind->version, VERSIONS_LEN};
+        for (size_t i = 0; i < CAKE_COUNT_OF(session); i++)
+            cake__put_u64(out, session[i]);
+    }
     for (const cake__group_session_t *session = machine->sessions; session != NULL; session = session->next) {
         cake__put_u64(out, session->generation);
         cake__put_u64(out, session->node_id);
@@ -232,6 +253,12 @@ static int load_sessions(cake__group_machine_t *machine, cake_input_t *snapshot)
         latest.run = read_number(snapshot);
         latest.sequence = read_number(snapshot);
         const uint64_t len = read_number(snapshot);
+        if (len == VERSIONS_LEN) {
+            if (latest.sequence > machine->kind->version)
+                return refuse_version(machine, latest.sequence);
+            machine->version = latest.run;
+            continue;
+        }
         if (len > CAKE__GROUP_RECORD_MAX)
             return CAKE_EPARSE;
         cake__group_session_t *session = update_session(machine, &latest, (size_t)len);
@@ -263,6 +290,7 @@ static void seed_state(const cake__group_machine_t *machine)
 int cake__group_machine_load(cake__group_machine_t *machine, const char *group, cake_input_t *snapshot)
 {
     cake__group_machine_destroy(machine);
+    machine->version = 1;
     int err = machine->kind->create(machine->kind->arg, group, &machine->state);
     machine->is_created = err == 0;
     if (err == 0 && machine->checks != NULL)

@@ -55,6 +55,8 @@ typedef struct cake__group_machine {
     uint64_t command_count;
     uint64_t loaded_count; /* The loaded snapshot has included this many commands. */
     uint64_t time_ms;
+    uint64_t version;             /* The latest command was applied with this version (versions.h). */
+    uint64_t missing_version;     /* The machine has failed because it lacks this version, unless it is 0. */
     cake__state_checks_t *checks; /* This is NULL unless the group has an executor. */
     bool is_created;
     bool has_diverged; /* A client has received results that differ from the results of this machine. */

@@ -1,13 +1,13 @@
 /* operator.c reports the state of replicas, and drains, backs up and rescues them. */
 #include "group/remote.h"
-#include "group/replica.h"
 #include "group/stored.h"
+#include "group/versions.h"
 #include "register/serve.h"
 
 #include <stdio.h>
 
 #define BACKUP_PATH_BYTES 1024u
-#define WHY_BYTES         256u
+#define WHY_BYTES         CAKE__VERSION_MISMATCH_BYTES
 #define RESCUE_UPTIME_NS  (5000 * CAKE_NS_PER_MS) /* A node needs this long to find a leader that still exists. */
 #define RESCUE_SERIALS    (UINT64_C(1) << 24)
 
@@ -93,7 +93,7 @@ static cake_group_state_t describe_replica(const cake__group_replica_t *replica,
     const cake__raft_t *raft = &replica->raft;
     const cake__raft_set_t reachable = cake__replica_reachable(replica);
     const diagnosis_t diagnosis = diagnose(replica);
-    if (diagnosis.has_cause)
+    if (diagnosis.has_cause && !cake__versions_explain(replica, why))
         snprintf(why, WHY_BYTES, "%s: %s.", diagnosis.why, cake_strerror(diagnosis.err));
     cake_group_state_t state = {.name = replica->group->name,
                                 .kind = replica->group->kind,
@@ -114,6 +114,7 @@ static cake_group_state_t describe_replica(const cake__group_replica_t *replica,
                                 .id = replica->group->id,
                                 .stored_bytes = replica->file.bytes +
                                                 cake__raft_log_bytes(&raft->log, raft->snapshot.index, raft->log.last),
+                                .version = replica->version,
                                 .is_split = replica->group->is_split,
                                 .lacks_majority = raft->leader == 0 && !can_elect_leader(replica)};
     for (unsigned i = 0; i < raft->config.count; i++) {

@@ -74,6 +74,13 @@ int cake__groups_result_decode(cake_slice_t bytes, int *result);
 /* Reports and doubts the groups that this node knows without having a replica, unless they are known to be lost. */
 void cake__groups_list_suspects(const cake_groups_t *groups, cake_group_state_fn fn, void *arg);
 
+/* remote_snapshot.c */
+/* Makes the local replica of the group take a snapshot soon. Returns 0 or CAKE_ENOTFOUND. */
+int cake__group_start_snapshot(void *group);
+/* Runs CAKE_GROUPS_SNAPSHOT on all members, and blocks until they have finished. */
+int cake__groups_snapshot_replicas(cake_node_t *node, const cake_groups_operation_t *operation,
+                                   cake_groups_outcome_t *outcome);
+
 /* export.c */
 void cake__groups_serve_export(cake_rpc_call_t *call, void *arg);
 

@@ -285,6 +285,17 @@ static int back_up_from_any_node(operator_t *self)
                            target, err == CAKE_EUNCERTAIN ? "the node did not reply" : cake_strerror(err));
 }
 
+static int snapshot_from_any_node(operator_t *self)
+{
+    survey_t survey;
+    int err = take_survey(self, &survey);
+    if (err != 0 || (err = refuse_split(self, &survey)) != 0)
+        return err;
+    if (survey.group.latest.informed.node_id == 0)
+        return explain_missing_group(self, &survey);
+    return cake__groups_snapshot_replicas(self->node, &self->operation, &self->outcome);
+}
+
 static int run_action(operator_t *self)
 {
     switch (self->operation.action) {
@@ -296,6 +307,8 @@ static int run_action(operator_t *self)
         return delete_from_any_node(self);
     case CAKE_GROUPS_KEEP:
         return keep_from_any_node(self);
+    case CAKE_GROUPS_SNAPSHOT:
+        return snapshot_from_any_node(self);
     case CAKE_GROUPS_BACKUP:
         return back_up_from_any_node(self);
     case CAKE_GROUPS_DRAIN:

@@ -139,6 +139,8 @@ static int run_on_group(cake_groups_t *groups, const cake_groups_operation_t *op
         err = cake_group_transfer(group, operation->node_id);
     else if (operation->action == CAKE_GROUPS_RESCUE)
         err = cake_group_rescue(group);
+    else if (operation->action == CAKE_GROUPS_SNAPSHOT)
+        err = cake__groups_run(groups, cake__group_start_snapshot, group);
     else if (operation->action == CAKE_GROUPS_KEEP)
         err = keep_side(group, operation->group_id);
     else if ((err = cake__group_delete_lost(group)) == CAKE_EUNAVAILABLE)

@@ -93,6 +93,7 @@ static void encode_state(const cake_group_state_t *state, cake__buf_t *out)
     cake__put_u8(out, state->is_split);
     cake__put_u8(out, state->is_lost);
     cake__put_u8(out, state->lacks_majority);
+    cake__put_varint(out, state->version);
 }
 
 static bool decode_state(cake__reader_t record, cake_group_state_t *state)
@@ -126,6 +127,7 @@ static bool decode_state(cake__reader_t record, cake_group_state_t *state)
         state->is_split = cake__get_u8(&record) != 0;
         state->is_lost = cake__get_u8(&record) != 0;
         state->lacks_majority = cake__get_u8(&record) != 0;
+        state->version = cake__get_varint(&record);
     }
     return record.err == 0;
 }
@@ -224,6 +226,7 @@ const char *cake__groups_operation_check(const cake_groups_operation_t *operatio
     case CAKE_GROUPS_TRANSFER:
     case CAKE_GROUPS_RESCUE:
     case CAKE_GROUPS_DELETE:
+    case CAKE_GROUPS_SNAPSHOT:
     case CAKE_GROUPS_KEEP:
         if (operation->action == CAKE_GROUPS_KEEP && operation->group_id == 0)
             return "the ID of the group to keep is missing; datacake groups shows the IDs of a split group";

@@ -1,6 +1,8 @@
 /* replica.c hosts the Raft core of one replica: it carries the core's messages and supplies its timeouts. */
 #include "group/replica.h"
 
+#include "group/versions.h"
+
 #define SETTLE_MS         5000u /* Creating or deleting a replica counts as a fault only after this time. */
 #define QUORUM_MS         1000u /* A leader steps down after this long without a quorum. */
 #define FIRST_RANK_MS     10u   /* The preferred successor waits until the other voters have noticed a failure too. */
@@ -52,6 +54,7 @@ int cake__replica_create(cake_group_t *group, cake__raft_member_t member)
         .group = group,
         .origin = member.id,
         .storage = member.storage,
+        .version = 1,
         .settled_ns = groups->phase == CAKE__GROUPS_LOADING ? 0 : cake__groups_after_ms(groups, SETTLE_MS),
         .machine = {
             .kind = cake__groups_find_kind(groups, group->kind), .alloc = groups->alloc, .group_id = group->id}};
@@ -244,7 +247,7 @@ bool cake__replica_is_fit(const cake__group_replica_t *replica)
     return replica->failure == 0 && !is_stalled && !lacks_executor && !replica->has_diverged &&
            cake__audit_problem(replica) == NULL && !cake__replica_is_log_full(replica) &&
            (groups->peers->self->flags & CAKE__GROUP_UNFIT) == 0 && !cake__replica_has_skewed_clock(replica) &&
-           !cake__replica_is_crowded(replica);
+           !cake__replica_is_crowded(replica) && !cake__versions_is_ahead(replica);
 }
 
 void cake__replica_on_message(cake__group_peer_t *peer, uint64_t group_id, cake_slice_t body)
@@ -425,6 +428,7 @@ void cake__replica_advance(cake__group_replica_t *replica)
     if (!is_active || (raft->leader != 0 && (leader == NULL || !leader->is_up)))
         (void)cake__raft_step(raft, (cake__raft_event_t){.kind = CAKE__RAFT_LEADER_LOST});
     const cake__raft_set_t reachable = cake__replica_leads(replica) ? cake__replica_reachable(replica) : 0;
+    cake__versions_advance(replica);
     if (is_active)
         (void)cake__raft_step(
             raft, (cake__raft_event_t){CAKE__RAFT_FLUSH, .reachable = without_congested(replica, reachable)});

@@ -4,7 +4,8 @@
  *   serve.c      the requests that a replica receives         snapshots.c  taking, sending and receiving snapshots
  *   placement.c  which nodes are members, and who leads       speculation.c  running requests for an executor
  *   audit.h      comparing the states of the replicas         recall.h     the part of the log that is in memory
- *   footprint.h  limiting garbage and the memory of a save   downgrade.c  members of earlier versions */
+ *   footprint.h  limiting garbage and the memory of a save   downgrade.c  members of earlier versions
+ *   versions.h   the versions of the state machine */
 #ifndef CAKE_GROUP_REPLICA_H
 #define CAKE_GROUP_REPLICA_H
 
@@ -82,6 +83,7 @@ struct cake__group_replica {
     int failure;       /* This error has stopped the machine. */
     uint64_t phase_ns; /* A busy machine counts as stalled at this time. An unloaded machine is loaded at this time. */
     uint64_t applied;
+    uint64_t version; /* The machine had this version at that index. A job may be changing the machine's own member. */
     cake__residency_t residency;
     cake__group_speculation_t *speculation; /* This may be NULL. */
     cake__list_t worker_link;

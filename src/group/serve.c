@@ -2,9 +2,14 @@
  *
  * If only the link between a client's node and the leader is broken, a follower relays the request and the reply. */
 #include "group/placement.h"
+#include "group/versions.h"
 
 #define TIME_BYTES     8u  /* An entry consists of the leader's wall clock time and a request. */
 #define RECENT_ENTRIES 64u /* The search for a resent request examines this many entries. */
+
+/* Datacake 0.3.0 skips an entry of an unknown kind, but stops at an executed request in a group without an executor.
+ * Commands above version 1 are therefore logged as an executed request with this term, whose items follow the stamp. */
+#define STAMPED_TERM UINT64_MAX
 
 static void send_reply_to(cake__group_peer_t *peer, uint64_t group_id, const cake__group_reply_t *reply)
 {
@@ -38,14 +43,33 @@ void cake__group_on_reply(cake_groups_t *groups, uint64_t group_id, cake_slice_t
 void cake__group_entry_encode(const cake_groups_t *groups, const cake__group_request_t *request, cake__buf_t *out)
 {
     cake__put_le(out, cake__wall_ms(groups->env), TIME_BYTES);
-    cake__group_request_encode(request, out);
+    if (request->version <= 1) {
+        cake__group_request_encode(request, out);
+        return;
+    }
+    cake__group_request_t header = *request;
+    header.kind = CAKE__GROUP_EXECUTE;
+    header.term = STAMPED_TERM;
+    header.items = cake__slice(NULL, 0);
+    cake__group_request_encode(&header, out);
+    cake__put_varint(out, request->version);
+    cake__put_bytes(out, request->items.data, request->items.len);
 }
 
 bool cake__group_entry_decode(const cake__raft_entry_t *entry, cake__group_request_t *request, uint64_t *time_ms)
 {
     cake__reader_t reader = cake__reader(entry->data.data, cake__raft_is_evicted(entry) ? 0 : entry->data.len);
     *time_ms = cake__get_le(&reader, TIME_BYTES);
-    return entry->kind == CAKE__RAFT_COMMAND && cake__group_request_decode(cake__group_get_rest(&reader), request);
+    if (entry->kind != CAKE__RAFT_COMMAND || !cake__group_request_decode(cake__group_get_rest(&reader), request))
+        return false;
+    if (request->term != STAMPED_TERM)
+        return true;
+    reader = cake__reader(request->items.data, request->items.len);
+    request->kind = CAKE__GROUP_SUBMIT;
+    request->term = 0;
+    request->version = cake__get_varint(&reader);
+    request->items = cake__group_get_rest(&reader);
+    return reader.err == 0;
 }
 
 /* A second copy in the log would be harmless, but it would add load exactly when the group is slow. */
@@ -71,11 +95,13 @@ bool cake__replica_is_backlogged(const cake__group_replica_t *replica)
 
 /* The time of a group never decreases, so a time that is too late cannot be corrected. While the voters disagree,
  * commands therefore get the earliest of their times. */
-static void propose_request(cake__group_replica_t *replica, const cake__group_request_t *request)
+static void propose_request(cake__group_replica_t *replica, cake__group_request_t *request)
 {
     cake_groups_t *groups = replica->group->groups;
     cake__buf_t *entry = &groups->scratch;
     if (replica->failure != 0 || cake__replica_is_backlogged(replica) || is_pending(replica, request))
+        return;
+    if ((request->version = cake__versions_stamp(replica)) == 0)
         return;
     const bool distrusts_clock = !cake__replica_may_use_clock(replica);
     if (distrusts_clock && !cake__replica_has_clock_dispute(replica))

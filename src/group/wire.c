@@ -127,6 +127,7 @@ bool cake__group_request_decode(cake_slice_t bytes, cake__group_request_t *out)
     out->previous_sequence = cake__get_varint(&reader);
     out->previous_hash = cake__get_u64(&reader);
     out->term = out->kind == CAKE__GROUP_EXECUTE ? cake__get_varint(&reader) : 0;
+    out->version = 0;
     out->items = cake__group_get_rest(&reader);
     return reader.err == 0 && out->kind < CAKE__GROUP_REQUEST_KINDS &&
            (out->kind == CAKE__GROUP_EXECUTE || out->items.len <= CAKE__GROUP_ITEMS_MAX);

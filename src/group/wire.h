@@ -140,6 +140,7 @@ typedef struct cake__group_request {
     uint64_t previous_hash;
     cake_slice_t items; /* Each item is a string with a varint length. */
     uint64_t term;      /* Only the leader of this term may execute the request. Other kinds have no term. */
+    uint64_t version;   /* In the log, commands have this stamp (versions.h). The values 0 and 1 are equivalent. */
 } cake__group_request_t;
 
 /* In the log, this struct replaces the items of an executed request. */

@@ -79,6 +79,8 @@ def check_without_groups(server):
         ("--drain 2 --undrain 2", 2, "cannot be used together"),
         (f"--backup {server.dir}", 1, "no live node hosts groups"),
         ("--backup relative --node 2", 2, "absolute path"),
+        ("accounts --snapshot", 1, "no live node has a replica"),
+        ("--snapshot", 2, "name of a group"),
         ("--node 2", 2, "requires --backup"),
         ("accounts --rescue", 2, "add --confirm"),
         ("accounts --rescue", 2, "If the registers are unavailable"),
@@ -106,6 +108,12 @@ def check_listing_and_transfer(server):
     wait_for("a refusal", lambda: "not a healthy voter" in server.run("groups", "accounts", "--transfer", "1").err)
     wait_for("an unknown name", lambda: server.run("groups", "account", "--transfer", "2").status == 1)
     wait_for("balancing", lambda: b"automatically" in server.run("groups", NAMES[1], "--transfer", "auto").out)
+
+
+def check_snapshot(server):
+    wait_for("the snapshots", lambda: b"every replica" in server.run("groups", NAMES[0], "--snapshot").out)
+    replicas = get_listing(server)["groups"][0]["replicas"]
+    assert [(replica["snapshot_index"] > 0, replica["version"]) for replica in replicas] == [(True, 1)] * 3, replicas
 
 
 def check_silent_node(server, host):
@@ -148,6 +156,7 @@ def test_a_server_operates_the_groups_of_other_nodes(cluster):
     with running_hosts(server, "hosts", [2, 3, 4], NAMES) as hosts:
         check_listing_and_transfer(server)
         check_metrics(server)
+        check_snapshot(server)
         check_silent_node(server, hosts[-1])
         wait_for_members(server, [2, 3, 4])
         check_draining(server)

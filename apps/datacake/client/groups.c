@@ -20,6 +20,9 @@ static const flag_t groups_flags[] = {
      "Makes each live node that hosts groups copy its data into the new directory PATH/node-ID on its own machine. "
      "PATH must be absolute."},
     {"node", "NODE_ID", "Restricts --backup to this node."},
+    {"snapshot", NULL,
+     "Makes every replica of the group NAME take a snapshot, so that new code never has to apply the earlier "
+     "commands."},
     {"rescue", NULL,
      "Recovers the group NAME from the permanent loss of its majority by continuing with its newest replica. "
      "Acknowledged commands may be lost. Requires --confirm. Prefer datacake recover, which covers the whole cluster."},
@@ -237,6 +240,16 @@ static int back_up_nodes(const args_t *args, const char *name)
     return status;
 }
 
+static int snapshot_group(const args_t *args, const char *name)
+{
+    json_t *response;
+    const int status = post_operation(args, "/groups/snapshot", json_pack("{s:s}", "group", name), &response);
+    if (response != NULL)
+        printf("every replica of %s has taken a snapshot\n", name);
+    json_decref(response);
+    return status;
+}
+
 static int rescue_group(const args_t *args, const char *name)
 {
     json_t *response;
@@ -290,6 +303,7 @@ static const groups_mode_t modes[] = {
     {"drain", NAME_FORBIDDEN, drain_node, NULL},
     {"undrain", NAME_FORBIDDEN, drain_node, NULL},
     {"backup", NAME_FORBIDDEN, back_up_nodes, NULL},
+    {"snapshot", NAME_REQUIRED, snapshot_group, NULL},
     {"rescue", NAME_REQUIRED, rescue_group,
      "a rescue loses the acknowledged commands that the newest reachable replica lacks. If the registers are "
      "unavailable, a rescue also succeeds for a group that has been deleted, which then counts as split when the "

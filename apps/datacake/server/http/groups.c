@@ -92,6 +92,8 @@ static void write_replica(text_t *json, const replica_row_t *row)
     add_number(json, "snapshot_index", row->state.snapshot_index);
     if (row->state.id != 0)
         add_number(json, "stored_bytes", row->state.stored_bytes);
+    if (row->state.version != 0)
+        add_number(json, "version", row->state.version);
     if (row->state.err != 0) {
         add_string(json, "error", cake_err_name(row->state.err));
         add_string(json, "why", row->state.why);
@@ -399,6 +401,11 @@ httpd_next_t groups_delete(request_t *request)
 httpd_next_t groups_keep(request_t *request)
 {
     return serve_operation(request, CAKE_GROUPS_KEEP);
+}
+
+httpd_next_t groups_snapshot(request_t *request)
+{
+    return serve_operation(request, CAKE_GROUPS_SNAPSHOT);
 }
 
 void groups_end_operation(request_t *request)

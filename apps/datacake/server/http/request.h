@@ -346,6 +346,7 @@ httpd_next_t groups_backup(request_t *request);
 httpd_next_t groups_rescue(request_t *request);
 httpd_next_t groups_delete(request_t *request);
 httpd_next_t groups_keep(request_t *request);
+httpd_next_t groups_snapshot(request_t *request);
 void groups_end_operation(request_t *request);
 void bulk_begin(request_t *request);
 void bulk_body(request_t *request, const char *data, size_t *len);

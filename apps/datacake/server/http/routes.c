@@ -288,6 +288,7 @@ const route_t http_routes[] = {
     GROUP_OPERATION_ROUTE("/groups/rescue", groups_rescue),
     GROUP_OPERATION_ROUTE("/groups/delete", groups_delete),
     GROUP_OPERATION_ROUTE("/groups/keep", groups_keep),
+    GROUP_OPERATION_ROUTE("/groups/snapshot", groups_snapshot),
     {.path = "/counters/{}/{}", .method = METHOD_GET, .finish = counters_finish, .end = counters_end},
     {.path = "/counters/{}/{}",
      .method = METHOD_POST,
