@@ -71,8 +71,8 @@ cake__object_t *cake__direct_find(cake__txn_t *txn, cake_slice_t key);
 cake__object_t *cake__direct_peek(cake__txn_t *txn, cake_slice_t key);
 /* Records a use of the key, for eviction. */
 void cake__direct_touch(cake__txn_t *txn, cake__object_t *object);
-/* Deletes at most `most` keys and fields of the current database that have expired, and returns their number. No further
- * key is started once the deletions have taken `most_operations`. */
+/* Deletes at most `most` keys and fields of the current database that have expired, and returns their number. No
+ * further key is started once the deletions have taken `most_operations`. */
 size_t cake__direct_expire_due(cake__txn_t *txn, size_t most, size_t most_operations);
 
 bool cake__direct_delete(cake__txn_t *txn, cake_slice_t key);
