@@ -44,7 +44,7 @@ void end_without_reader(void)
     raise(SIGPIPE);
 }
 
-static int add_given(args_t *args, const flag_t *flag, const char *value, unsigned line)
+int args_add(args_t *args, const flag_t *flag, const char *value, unsigned line)
 {
     if (args->given_count == ARGS_VALUES_MAX)
         return fail(args, EXIT_USAGE, "too many flags; the limit is %u", ARGS_VALUES_MAX);
@@ -75,7 +75,7 @@ static bool may_be_secret(const char *name, const char *value)
 }
 
 /* A leading ~ is rejected, not expanded: an earlier version may have stored data in a directory that is named "~". */
-static int check_paths(const args_t *args)
+int args_check_paths(const args_t *args)
 {
     for (const flag_t *flag = args->command->flags; flag->name != NULL; flag++) {
         bool is_path = flag->value != NULL && (strcmp(flag->value, "FILE") == 0 || strcmp(flag->value, "DIR") == 0);
@@ -111,6 +111,11 @@ int args_parse(args_t *args, const command_t *command, int argc, char **argv)
     memset(args, 0, sizeof(*args));
     memset(options, 0, sizeof(options));
     args->command = command;
+    if (command->parses_arguments) {
+        args->operands = argv + 1;
+        args->operand_count = (size_t)argc - 1;
+        return 0;
+    }
     size_t count = 0;
     for (const flag_t *flag = command->flags; flag->name != NULL; flag++) {
         assert(count < ARGS_FLAGS_MAX);
@@ -139,13 +144,13 @@ int args_parse(args_t *args, const command_t *command, int argc, char **argv)
         if (found == '?' || index < 0)
             return fail(args, EXIT_USAGE, "unknown flag %.*s; see: datacake help %s",
                         shown_len(command, argv[optind - 1]), argv[optind - 1], command->name);
-        int err = add_given(args, &command->flags[index], optarg, 0);
+        int err = args_add(args, &command->flags[index], optarg, 0);
         if (err != 0)
             return err;
     }
     args->operands = argv + optind;
     args->operand_count = (size_t)(argc - optind);
-    return check_operands(args) != 0 ? EXIT_USAGE : check_paths(args);
+    return check_operands(args) != 0 ? EXIT_USAGE : args_check_paths(args);
 }
 
 static const flag_t *find_flag(const command_t *command, const char *name)
@@ -257,7 +262,7 @@ static int read_file_line(args_t *args, const char *path, unsigned number, char 
                     flag->value != NULL ? "%s:%u: %s requires a value"
                                         : "%s:%u: %s does not accept a value; write the name alone",
                     path, number, name);
-    return add_given(args, flag, flag->value == NULL ? NULL : value, number);
+    return args_add(args, flag, flag->value == NULL ? NULL : value, number);
 }
 
 int args_read_file(args_t *args, const char *path)
@@ -279,7 +284,7 @@ int args_read_file(args_t *args, const char *path)
         if (err != 0)
             return err;
     }
-    return check_paths(args);
+    return args_check_paths(args);
 }
 
 void args_free(args_t *args)

@@ -41,6 +41,7 @@ typedef struct command {
     const flag_t *flags;
     bool is_patient; /* the node may work for long before it answers */
     int (*run)(const struct args *args);
+    bool parses_arguments; /* The command receives all of its arguments as operands. */
 } command_t;
 
 #define ARGS_FLAGS_MAX  64u  /* flags that a command knows */
@@ -65,6 +66,10 @@ int args_parse(args_t *args, const command_t *command, int argc, char **argv);
 /* Adds the `name = value` lines of a file; the command line's own flags win over them. */
 int args_read_file(args_t *args, const char *path);
 void args_free(args_t *args);
+/* A command that parses its own arguments adds each flag, with line 0, and then checks the values that are paths. Both
+ * functions return 0, or print an error and return EXIT_USAGE. */
+int args_add(args_t *args, const flag_t *flag, const char *value, unsigned line);
+int args_check_paths(const args_t *args);
 
 bool args_has(const args_t *args, const char *name);
 const char *args_value(const args_t *args, const char *name, const char *otherwise); /* the last one given */
@@ -95,6 +100,8 @@ extern const command_t serve_command, put_command, expire_command, drop_command,
     forget_command, demo_command, bench_command, sim_command, keygen_command, backup_command, restore_command,
     count_command, user_command, register_command, lock_command, acceptors_command, groups_command, manual_command,
     migrate_command, doctor_command, wait_command, replicas_command, recover_command;
+
+extern const command_t redis_command;
 
 extern const command_t *const commands[]; /* ends with NULL */
 extern const char exit_status_help[];

@@ -40,24 +40,29 @@ def wait_for(what: str, condition: Callable[[], Any], seconds: float = PATIENCE_
     raise AssertionError(f"{what}: not within {seconds} s")
 
 
-def free_port() -> int:
-    """Returns a new port that is free for TCP and UDP, and that stays free while its server restarts.
+def reserve_port(port: int) -> bool:
+    """Returns true if the port is free for TCP and UDP. Until this process exits, an abstract Unix socket with the port
+    in its name then keeps concurrent tests from choosing the same port."""
+    reservation = socket.socket(socket.AF_UNIX)
+    with socket.socket() as tcp, socket.socket(type=socket.SOCK_DGRAM) as udp:
+        try:
+            reservation.bind(f"\0datacake-test-port-{port}")
+            tcp.bind(("127.0.0.1", port))
+            udp.bind(("127.0.0.1", port))
+        except OSError:
+            reservation.close()
+            return False
+    RESERVATIONS.append(reservation)
+    return True
 
-    The port is below the range that the system uses for outgoing connections. Until this process exits, an abstract
-    Unix socket with the port in its name keeps concurrent tests from choosing the same port."""
+
+def free_port(*offsets: int) -> int:
+    """Returns a new port that is free, as are the ports at the given offsets, and that stays free while its server
+    restarts. The ports are below the range that the system uses for outgoing connections."""
     while True:
-        port = 10000 + next(PORTS) % 22000
-        reservation = socket.socket(socket.AF_UNIX)
-        with socket.socket() as tcp, socket.socket(type=socket.SOCK_DGRAM) as udp:
-            try:
-                reservation.bind(f"\0datacake-test-port-{port}")
-                tcp.bind(("127.0.0.1", port))
-                udp.bind(("127.0.0.1", port))
-            except OSError:
-                reservation.close()
-                continue
-        RESERVATIONS.append(reservation)
-        return port
+        port = 10000 + next(PORTS) % (22000 - max((0, *offsets)))
+        if all(reserve_port(port + offset) for offset in (0, *offsets)):
+            return port
 
 
 def die_with_parent() -> None:

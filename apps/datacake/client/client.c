@@ -2,6 +2,7 @@
 #include "client/client.h"
 
 #include "client/client_tls.h"
+#include "common/address.h"
 #include "input/token.h"
 #include "input/users_file.h"
 
@@ -93,7 +94,8 @@ int client_open(const char *url, const char *authorization, const char *ca_file,
         return CAKE_ENOMEM;
     client->socket = -1;
     client->timeout_ms = CLIENT_TIMEOUT_MS;
-    int err = parse_url(client, url);
+    char expanded[SHORT_ADDRESS_MAX];
+    int err = parse_url(client, address_expand(url, expanded));
     if (err == 0 && authorization != NULL && (client->authorization = strdup(authorization)) == NULL)
         err = CAKE_ENOMEM;
     if (err == 0 && strncmp(client->url, "https", 5) == 0)

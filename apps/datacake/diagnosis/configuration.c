@@ -85,7 +85,7 @@ static json_t *describe_settings(const configuration_source_t *source)
     const args_t *args = source->args;
     json_t *settings = json_pack(
         "{s:o,s:s,s:s,s:s}", "--max-value-mib", json_sprintf("%" PRIu64, source->max_value_mib), "--acceptors",
-        source->has_manual_acceptors ? "manual" : "auto", "--users", args_has(args, "users") ? "set" : "not set",
+        source->has_manual_acceptors ? "manual" : "auto", "--users", source->redis->users != NULL ? "set" : "not set",
         "--http-token", args_has(args, "http-token") ? "set" : "not set");
     if (redis_is_enabled(redis)) {
         json_object_set_new(settings, "--redis-db", describe_databases(redis));
@@ -114,8 +114,9 @@ static void add_port(json_t *ports, const char *flag, const char *address, bool 
 static json_t *describe_ports(const configuration_source_t *source)
 {
     const args_t *args = source->args;
-    const bool has_users = args_has(args, "users");
-    const bool has_cluster_key = args_has(args, "cluster-key") || getenv(SECURITY_KEY_VARIABLE) != NULL;
+    const bool has_users = source->redis->users != NULL;
+    const bool has_cluster_key =
+        source->has_derived_key || args_has(args, "cluster-key") || getenv(SECURITY_KEY_VARIABLE) != NULL;
     json_t *ports = json_object();
     add_port(ports, "listen", source->listen_address, has_cluster_key || args_has(args, "tls-cert"), has_cluster_key);
     add_port(ports, "http", source->http_address, has_users || args_has(args, "http-token"),

@@ -21,6 +21,7 @@ typedef struct configuration_source {
     /* This open file limit would allow all configured connections. */
     uint64_t wanted_files;
     bool has_manual_acceptors;
+    bool has_derived_key; /* The cluster key comes from a password. */
 } configuration_source_t;
 
 /* Returns the description, or NULL if the process is out of memory. */

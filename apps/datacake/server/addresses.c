@@ -43,6 +43,21 @@ bool address_is_loopback(const char *text)
     return addr.family == 4 ? addr.ip[0] == 127 : memcmp(addr.ip, loopback, sizeof loopback) == 0;
 }
 
+void addresses_expand(args_t *args, char expanded[ARGS_VALUES_MAX][SHORT_ADDRESS_MAX])
+{
+    for (size_t i = 0; i < args->given_count; i++) {
+        const flag_t *flag = args->given[i].flag;
+        const char *text = args->given[i].value;
+        if (flag->value == NULL || strstr(flag->value, ":PORT") == NULL)
+            continue;
+        /* The library resolves localhost in the other addresses. */
+        const bool has_name =
+            strcmp(flag->name, "redis") == 0 && strncmp(text, "localhost:", strlen("localhost:")) == 0;
+        if (address_expand(has_name ? strchr(text, ':') : text, expanded[i]) == expanded[i])
+            args->given[i].value = expanded[i];
+    }
+}
+
 int addresses_check_syntax(const args_t *args)
 {
     static const struct {

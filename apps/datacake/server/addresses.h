@@ -3,6 +3,7 @@
 #define DATACAKE_APP_ADDRESSES_H
 
 #include "command.h"
+#include "common/address.h"
 
 #define DEFAULT_LISTEN_ADDRESS "127.0.0.1:7001"
 #define DEFAULT_HTTP_ADDRESS   "127.0.0.1:8001"
@@ -12,6 +13,9 @@ bool address_is_wildcard(const char *text);
 
 /* Returns true for a numeric IP:PORT that only this machine can reach. */
 bool address_is_loopback(const char *text);
+
+/* Replaces the short addresses in args by their full forms, which are stored in `expanded`. */
+void addresses_expand(args_t *args, char expanded[ARGS_VALUES_MAX][SHORT_ADDRESS_MAX]);
 
 /* Checks the syntax of the addresses. Returns 0, or prints an error and returns EXIT_USAGE. */
 int addresses_check_syntax(const args_t *args);

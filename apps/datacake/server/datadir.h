@@ -10,6 +10,7 @@
  *   DIR/wal/         the write-ahead log of the consistent Redis databases, with its own file "place"
  *   DIR/snapshots/   the snapshots of those databases
  *   DIR/consistent   the numbers of the Redis databases that this node has served as consistent, one per line
+ *   DIR/seeds        the addresses that `datacake redis --join` has named, one per line
  *   DIR/diverged/    up to three backups of a replica of those databases that differed from the other replicas
  *   DIR/unfinished   only in copies that are being made or were cut short (backup/draft.h): no node starts there
  *   DIR/backup-ID.tmp/
@@ -28,6 +29,7 @@
 #define DATADIR_WAL          "wal"
 #define DATADIR_SNAPSHOTS    "snapshots"
 #define DATADIR_CONSISTENT   "consistent"
+#define DATADIR_SEEDS        "seeds"
 #define DATADIR_DIVERGED     "diverged"
 #define DATADIR_STAGING      "staging"
 #define DATADIR_STAGING_MAX  (DATADIR_PATH_MAX + 32)

@@ -139,7 +139,7 @@ static int read_address(const args_t *args, redis_flags_t *out)
                    : 0;
     if (cake_addr_parse(out->address, &addr) != 0)
         return fail(args, EXIT_USAGE, "--redis must be IP:PORT, not \"%s\"", out->address);
-    if (out->users == NULL && !address_is_loopback(out->address))
+    if (out->users == NULL && !out->trusts_network && !address_is_loopback(out->address))
         return fail(args, EXIT_USAGE,
                     "--redis %s: without --users, the Redis port must use a loopback address such as 127.0.0.1:%u; "
                     "see: datacake help user",
@@ -319,6 +319,7 @@ int redis_open(const args_t *args, redis_flags_t *flags, cake_store_t *store, lo
     options.script_timeout_ms = flags->script_timeout_ms;
     options.io_threads = (uint32_t)flags->io_threads;
     options.users = flags->users;
+    options.trusts_network = flags->trusts_network;
     options.cert_file = args_value(args, "redis-cert", NULL);
     options.key_file = args_value(args, "redis-key", NULL);
     options.events = args_value(args, "redis-events", NULL);

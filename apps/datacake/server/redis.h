@@ -34,6 +34,7 @@ typedef struct redis_flags {
     cake_users_t *users;           /* borrowed; NULL: none */
     cake_redis_t *redis;           /* once it is open */
     uint64_t max_string_mib;
+    bool trusts_network; /* The port may listen on any address without users. */
 } redis_flags_t;
 
 static inline bool redis_is_enabled(const redis_flags_t *flags)

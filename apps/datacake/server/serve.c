@@ -86,6 +86,9 @@ static int open_data(server_t *server)
     if (path != NULL && datadir_open(&server->datadir, path, (uint16_t)server->node_id,
                                      args_value(args, "cluster-id", "datacake"), server->storage_name) != 0)
         return fail(args, EXIT_OTHER, "%s", server->datadir.message);
+    const text_t *seeds = &server->front->seeds;
+    if (path != NULL && seeds->len > 0 && datadir_write_file(path, DATADIR_SEEDS, seeds->data) != 0)
+        return fail(args, EXIT_OTHER, "cannot write %s/" DATADIR_SEEDS ": %s", path, strerror(errno));
     int status =
         is_in_memory(server) ? 0 : groups_check_modes(args, server->datadir.path, &server->redis, &server->log);
     if (status != 0)
@@ -149,6 +152,8 @@ static int start_node(server_t *server)
     /* Opening the data can take minutes. Until then, the inventory of the groups must not pass over this node. */
     if (err == 0 && server->redis.consistent_dbs != 0)
         err = cake_node_publish(server->node, CAKE_GROUPS_PUBLISHED, "", 1);
+    if (err != 0 && server->node != NULL && cake_node_is_duplicate(server->node))
+        return server_fail_duplicate(server);
     return err == 0 ? 0 : fail_node(server, &config, err);
 }
 
@@ -263,6 +268,7 @@ static int describe_configuration(server_t *server)
         .max_value_mib = server->max_value_mib,
         .wanted_files = server->wanted_files,
         .has_manual_acceptors = server->has_manual_acceptors,
+        .has_derived_key = server->front->has_cluster_key,
     };
     server->diagnosis.configuration = configuration_describe(&source);
     return server->diagnosis.configuration != NULL ? 0 : fail(server->args, EXIT_OTHER, "out of memory");
@@ -372,6 +378,20 @@ static void stop(server_t *server)
     datadir_close(&server->datadir);
 }
 
+static void log_lines(const log_t *log, cake_log_level_t level, const text_t *lines)
+{
+    for (size_t at = 0, len = 0; at < lines->len; at += len + 1) {
+        len = strcspn(lines->data + at, "\n");
+        log_line(log, level, "%.*s", (int)len, lines->data + at);
+    }
+}
+
+static void log_front(const server_t *server)
+{
+    log_lines(&server->log, CAKE_LOG_INFO, &server->front->notes);
+    log_lines(&server->log, CAKE_LOG_WARN, &server->front->warnings);
+}
+
 static int serve(server_t *server, const sigset_t *signals)
 {
     int status = open_http(server);
@@ -395,8 +415,13 @@ static int serve(server_t *server, const sigset_t *signals)
         status = start_http(server);
     if (status != 0)
         atomic_store(&server->log.keeps_errors, false);
+    /* The rejection of the node ID can make any step fail. */
+    const bool is_rejected = status != 0 && server->node != NULL && cake_node_is_duplicate(server->node);
+    if (is_rejected && server->front->can_change_id && !server->front->is_id_taken)
+        status = server_fail_duplicate(server);
     if (status == 0) {
         log_release_errors(&server->log);
+        log_front(server);
         log_line(&server->log, CAKE_LOG_INFO, "node %u serves %s://%s, version %s", cake_node_id(server->node),
                  server->scheme, server->http_address, cake_version());
         if (server->redis.address != NULL)
@@ -421,13 +446,17 @@ static int check_only(server_t *server)
                                  .lanes = (unsigned)server->lanes};
     security_wipe(&server->security);
     atomic_store(&server->log.keeps_errors, false);
-    return check_without_starting(&setup);
+    const int status = check_without_starting(&setup);
+    if (status == 0)
+        log_front(server);
+    return status;
 }
 
-static int run(const args_t *given)
+int server_serve(const args_t *given, server_front_t *front)
 {
     args_t args = *given;
-    server_t server = {.args = &args, .datadir = {.lock = -1}, .http_socket = -1, .log = LOG_INIT};
+    char expanded[ARGS_VALUES_MAX][SHORT_ADDRESS_MAX];
+    server_t server = {.args = &args, .front = front, .datadir = {.lock = -1}, .http_socket = -1, .log = LOG_INIT};
     sigset_t signals;
     atomic_store(&server.log.keeps_errors, true);
     /* Before any thread starts, so that all of them leave the signals to this one. */
@@ -438,10 +467,8 @@ static int run(const args_t *given)
     pthread_sigmask(SIG_BLOCK, &signals, NULL);
     output_begin();
 
-    const char *file = args_value(&args, "config", NULL);
-    int status = file == NULL ? 0 : args_read_file(&args, file);
-    if (status == 0)
-        status = server_read_flags(&server);
+    addresses_expand(&args, expanded);
+    int status = server_read_flags(&server);
     if (status == 0)
         status = share_files(&server);
     if (status == 0)
@@ -449,6 +476,17 @@ static int run(const args_t *given)
     if (status == 0)
         status = args_has(&args, "check") ? check_only(&server) : serve(&server, &signals);
     stop(&server);
+    return status;
+}
+
+static int run(const args_t *given)
+{
+    args_t args = *given;
+    server_front_t front = {0};
+    const char *file = args_value(&args, "config", NULL);
+    int status = file == NULL ? 0 : args_read_file(&args, file);
+    if (status == 0)
+        status = server_serve(&args, &front);
     if (args.file != given->file)
         args_free(&args);
     return status;

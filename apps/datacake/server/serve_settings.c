@@ -26,7 +26,10 @@ static int read_users(server_t *server)
     char message[PLAIN_MESSAGE_MAX];
     if (path != NULL && users_file_read(path, &server->users, message) != 0)
         return fail(server->args, EXIT_USAGE, "--users %s: %s; see: datacake help user", path, message);
+    if (path == NULL)
+        server->users = cake_users_retain(server->front->users);
     server->redis.users = server->users;
+    server->redis.trusts_network = server->front->trusts_network;
     return 0;
 }
 
@@ -135,6 +138,10 @@ int server_read_flags(server_t *server)
     if (err == 0 && (security_read(&server->security, args) != 0 ||
                      security_read_http(&server->security, args, &server->certificate) != 0))
         err = fail(args, EXIT_USAGE, "%s", server->security.message);
+    if (err == 0 && server->front->has_cluster_key) {
+        memcpy(server->security.keys[0], server->front->cluster_key, CAKE_CLUSTER_KEY_LEN);
+        server->security.key_count = 1;
+    }
     if (err == 0) {
         security_warn(args, &server->log);
         server->scheme = server->certificate == NULL ? "http" : "https";

@@ -19,6 +19,13 @@
 int server_fail_duplicate(server_t *server)
 {
     char why[LOG_KEPT_MAX];
+    server->front->is_id_taken = server->front->can_change_id && !atomic_load(&server->front->was_ready);
+    if (server->front->is_id_taken) {
+        log_line(&server->log, CAKE_LOG_WARN,
+                 "another node has the ID %u, so this new node starts again with another ID",
+                 cake_node_id(server->node));
+        return EXIT_USAGE;
+    }
     log_kept(&server->log, "another node of the cluster has the same node ID", why);
     return fail(server->args, EXIT_USAGE, "%s; start this node with a different --node-id and an empty --data-dir",
                 why);
@@ -27,10 +34,12 @@ int server_fail_duplicate(server_t *server)
 void server_say_ready(void *arg)
 {
     const server_t *server = arg;
-    char line[256];
-    int len =
-        snprintf(line, sizeof(line), "datacake: node %u is ready: listen %s, http %s://%s\n",
-                 cake_node_id(server->node), cake_node_address(server->node), server->scheme, server->http_address);
+    const bool names_redis = server->front->announces_redis && server->redis.address != NULL;
+    char line[320];
+    atomic_store(&server->front->was_ready, true);
+    int len = snprintf(line, sizeof(line), "datacake: node %u is ready: listen %s, http %s://%s%s%s\n",
+                       cake_node_id(server->node), cake_node_address(server->node), server->scheme,
+                       server->http_address, names_redis ? ", redis " : "", names_redis ? server->redis_address : "");
     output_line(STDOUT_FILENO, line, (size_t)len < sizeof(line) ? (size_t)len : sizeof(line) - 1);
     log_line(&server->log, CAKE_LOG_INFO, "node %u is ready: listen %s, http %s://%s, storage %s",
              cake_node_id(server->node), cake_node_address(server->node), server->scheme, server->http_address,

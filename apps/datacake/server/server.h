@@ -7,6 +7,7 @@
 #include "command.h"
 #include "input/token.h"
 #include "server/datadir.h"
+#include "server/front.h"
 #include "server/http/http.h"
 #include "server/http/diagnosis.h"
 #include "server/redis.h"
@@ -21,6 +22,7 @@
 
 typedef struct server {
     const args_t *args;
+    server_front_t *front;
     log_t log;
     cake_log_t hook;
     datadir_t datadir;

@@ -1,0 +1,155 @@
+/* identity.c chooses the data directory and the node ID of `datacake redis`.
+ *
+ * A new node derives its ID from its address, and the data directory then keeps the ID. Nodes that join at the same
+ * time therefore need no coordination, and a node that has lost its disk replaces its former self. Addresses with the
+ * same port in one /16 network get different IDs, apart from x.y.0.0 and x.y.255.255, and so do the ports of one
+ * address. Two other addresses get the same ID with a probability of 1 in 65,535. The cluster then rejects the newer
+ * node, which starts again with a random ID. */
+#include "redis_server/launch.h"
+#include "server/addresses.h"
+#include "server/datadir.h"
+
+#include <dirent.h>
+#include <stdio.h>
+#include <strings.h>
+#include <sys/random.h>
+#include <sys/stat.h>
+
+#include <xxhash.h>
+
+#define DATA_DIRECTORY  "datacake-data"
+#define FIRST_NODE_PORT 7001u
+#define PORT_STRIDE     4099u /* The stride has no common factor with the number of IDs. */
+
+static bool exists(const char *dir, const char *name)
+{
+    char path[DATADIR_PATH_MAX + 32];
+    struct stat info;
+    (void)snprintf(path, sizeof path, "%s/%s", dir, name);
+    return lstat(path, &info) == 0;
+}
+
+static bool has_contents(const char *path)
+{
+    struct stat info;
+    DIR *directory = opendir(path);
+    if (directory == NULL)
+        return stat(path, &info) == 0 && info.st_size > 0;
+    const struct dirent *entry = readdir(directory);
+    while (entry != NULL && entry->d_name[0] == '.')
+        entry = readdir(directory);
+    const bool has_entry = entry != NULL;
+    closedir(directory);
+    return has_entry;
+}
+
+/* Redis would load these files, so an empty server in their directory would look like lost data. */
+static int refuse_redis_files(launch_t *launch, const char *data_dir)
+{
+    const redis_conf_t *conf = &launch->conf;
+    const char *const names[] = {redis_conf_get(conf, SETTING_APPENDDIRNAME, "appendonlydir"),
+                                 redis_conf_get(conf, SETTING_APPENDFILENAME, "appendonly.aof"),
+                                 redis_conf_get(conf, SETTING_DBFILENAME, "dump.rdb")};
+    int status = 0;
+    for (size_t i = 0; status == 0 && i < sizeof names / sizeof names[0]; i++) {
+        text_t path = TEXT_INIT(0);
+        redis_conf_path(conf, names[i], &path);
+        if (path.failed)
+            status = fail(&launch->args, EXIT_OTHER, "out of memory");
+        else if (has_contents(path.data))
+            status = fail(&launch->args, EXIT_USAGE,
+                          "%s has data of Redis, which is not loaded automatically; start once with --data-dir %s, "
+                          "and then run: datacake import %s",
+                          path.data, data_dir, path.data);
+        text_free(&path);
+    }
+    return status;
+}
+
+/* `dir` may itself be a data directory, such as a restored backup or a directory of `datacake serve`. */
+static int choose_default_directory(launch_t *launch)
+{
+    const char *dir = redis_conf_get(&launch->conf, SETTING_DIR, NULL), *base = dir == NULL ? "." : dir;
+    datadir_owner_t owner;
+    if (*base == '~' || *base == '$')
+        return fail(&launch->args, EXIT_USAGE, "dir begins with %c, which is not expanded; write the full path", *base);
+    if (datadir_read_owner(base, &owner) == 0 || exists(base, DATADIR_UNFINISHED))
+        launch_add(launch, "data-dir", "%s", base);
+    else
+        launch_add(launch, "data-dir", "%s%s" DATA_DIRECTORY, base, base[strlen(base) - 1] == '/' ? "" : "/");
+    return launch->status;
+}
+
+int launch_choose_directory(launch_t *launch)
+{
+    const args_t *args = &launch->args;
+    const bool is_given = args_has(args, "data-dir");
+    launch->is_new = true;
+    if (!is_given && strcasecmp(args_value(args, "storage", ""), "memory") == 0)
+        return 0;
+    const int status = is_given ? 0 : choose_default_directory(launch);
+    if (status != 0)
+        return status;
+    const char *path = args_value(args, "data-dir", "");
+    launch->is_new = !exists(path, "node") && !exists(path, "store") && !exists(path, "registers") &&
+                     !exists(path, DATADIR_WAL) && !exists(path, DATADIR_SNAPSHOTS);
+    text_printf(&launch->front.notes, "the data directory is %s%s\n", path, launch->is_new ? ", which is new" : "");
+    const bool joins = redis_conf_get(&launch->conf, SETTING_JOIN, NULL) != NULL;
+    return launch->is_new && !is_given && !joins ? refuse_redis_files(launch, path) : 0;
+}
+
+static int add_random_id(launch_t *launch)
+{
+    uint32_t number;
+    if (getrandom(&number, sizeof number, 0) != (ssize_t)sizeof number)
+        return fail(&launch->args, EXIT_OTHER, "cannot choose a random node ID; set --node-id");
+    launch_add(launch, "node-id", "%u", 1 + number % UINT16_MAX);
+    return launch->status;
+}
+
+/* The nodes 127.0.0.1:7001 and 127.0.0.1:7002, and also 10.0.0.1:7001 and 10.0.0.2:7001, get the IDs 1 and 2. */
+static unsigned derive_id(const cake_addr_t *addr)
+{
+    const size_t network_len = addr->family == 4 ? 2 : 14;
+    const bool is_loopback = addr->family == 4 && addr->ip[0] == 127;
+    const bool is_plain = is_loopback || (addr->family == 4 && addr->ip[0] == 10 && addr->ip[1] == 0);
+    const uint64_t network = is_plain ? 0 : XXH64(addr->ip, network_len, 0) % UINT16_MAX;
+    const uint64_t host = addr->ip[network_len] * 256u + addr->ip[network_len + 1] + UINT16_MAX - 1u;
+    const uint64_t port = (uint64_t)addr->port + UINT16_MAX - FIRST_NODE_PORT;
+    return 1 +
+           (unsigned)((network + (is_loopback ? host * PORT_STRIDE + port : host + port * PORT_STRIDE)) % UINT16_MAX);
+}
+
+int launch_choose_id(launch_t *launch)
+{
+    const args_t *args = &launch->args;
+    const char *path = args_value(args, "data-dir", NULL);
+    datadir_owner_t owner;
+    cake_addr_t addr;
+    if (path != NULL && datadir_read_owner(path, &owner) == 0) {
+        launch_default(launch, "node-id", "%u", owner.node_id);
+        launch_default(launch, "cluster-id", "%s", owner.cluster);
+        launch_default(launch, "storage", "%s", owner.storage);
+    }
+    if (args_has(args, "node-id"))
+        return 0;
+    launch->front.can_change_id = launch->is_new;
+    if (cake_addr_parse(args_value(args, "public", args_value(args, "listen", "")), &addr) != 0 || addr.port == 0)
+        return add_random_id(launch);
+    launch_add(launch, "node-id", "%u", derive_id(&addr));
+    return 0;
+}
+
+/* This process has created the files, and the node has never been ready. The owner is removed last, so that a crash
+ * cannot leave data without its node ID. */
+int launch_change_id(launch_t *launch)
+{
+    static const char *const names[] = {DATADIR_WAL, DATADIR_SNAPSHOTS, "registers", "store", "node"};
+    const char *dir = args_value(&launch->args, "data-dir", NULL);
+    for (size_t i = 0; dir != NULL && i < sizeof names / sizeof names[0]; i++) {
+        char path[DATADIR_PATH_MAX + 32];
+        (void)snprintf(path, sizeof path, "%s/%s", dir, names[i]);
+        datadir_remove_tree(path);
+    }
+    return add_random_id(launch);
+}

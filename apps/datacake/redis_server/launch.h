@@ -1,0 +1,36 @@
+/* launch.h declares the state of `datacake redis`, which translates the settings of a Redis server into flags of
+ * `datacake serve` and then runs that server. A flag of `serve` that the user has given always wins.
+ *
+ *   command.c   reads the arguments, and runs the server     network.c   chooses the addresses
+ *   settings.c  translates the other settings                identity.c  chooses the directory and the node ID */
+#ifndef DATACAKE_APP_REDIS_LAUNCH_H
+#define DATACAKE_APP_REDIS_LAUNCH_H
+
+#include "redis_server/conf.h"
+#include "server/front.h"
+
+typedef struct launch {
+    args_t args; /* These are the flags for `serve`. */
+    redis_conf_t conf;
+    server_front_t front;
+    char *owned[ARGS_VALUES_MAX]; /* The flags that launch_add has added point to these values. */
+    size_t owned_count;
+    int status;  /* launch_add has failed with this exit status, or the status is 0. */
+    bool is_new; /* The data directory has no data yet. */
+} launch_t;
+
+/* Adds a flag of `serve`. A failure is printed, and is kept in launch->status. */
+void launch_add(launch_t *launch, const char *name, const char *format, ...) __attribute__((format(printf, 3, 4)));
+/* Adds the flag unless the user has given it. */
+void launch_default(launch_t *launch, const char *name, const char *format, ...) __attribute__((format(printf, 3, 4)));
+
+/* These steps run in this order. Each step returns 0, or prints an error and returns the exit status. */
+int launch_choose_directory(launch_t *launch);
+int launch_translate_settings(launch_t *launch);
+int launch_choose_addresses(launch_t *launch);
+int launch_choose_id(launch_t *launch);
+
+/* Discards the data directory of a new node whose ID was already in use, and chooses a random ID. */
+int launch_change_id(launch_t *launch);
+
+#endif

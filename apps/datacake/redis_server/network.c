@@ -1,0 +1,329 @@
+/* network.c chooses the seeds and the three addresses of `datacake redis`.
+ *
+ * The HTTP API stays on loopback. The Redis port follows `bind`. The port for other nodes follows `bind` or the route
+ * to a seed, but leaves loopback only if its traffic is authenticated. */
+#include "common/address.h"
+#include "input/plain.h"
+#include "redis_server/launch.h"
+#include "server/addresses.h"
+#include "server/datadir.h"
+#include "server/security.h"
+
+#include <ifaddrs.h>
+#include <net/if.h>
+#include <netdb.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <unistd.h>
+
+#define LOOPBACK         "127.0.0.1"
+#define REDIS_PORT       6379u
+#define NODE_PORT_OFFSET 622u /* The default Redis port yields 7001 and 8001, the default ports of `serve`. */
+#define HTTP_PORT_OFFSET 1622u
+#define SEEDS_FILE_MAX   (64u << 10)
+#define HOST_MAX         256u
+#define SPACES           " \t\n,"
+
+/* An IPv6 host keeps its brackets, so that "%s:%u" is an address. */
+typedef struct endpoint {
+    char host[HOST_MAX];
+    unsigned port;
+} endpoint_t;
+
+/* Parses HOST, HOST:PORT, PORT, :PORT, an IPv6 address, or [IPV6]:PORT. Without a port, out->port keeps its value. */
+static bool parse_endpoint(const char *text, endpoint_t *out)
+{
+    char expanded[SHORT_ADDRESS_MAX];
+    text = address_expand(text, expanded);
+    const char *colon = strrchr(text, ':');
+    const bool is_bare_v6 = *text != '[' && colon != strchr(text, ':');
+    const bool has_port = colon != NULL && !is_bare_v6 && strchr(colon, ']') == NULL;
+    const size_t len = has_port ? (size_t)(colon - text) : strlen(text);
+    uint64_t port = out->port;
+    if (len == 0 || len + 2 >= HOST_MAX || strpbrk(text, "/@") != NULL ||
+        (has_port && parse_number(colon + 1, 0, UINT16_MAX, &port) != 0))
+        return false;
+    (void)snprintf(out->host, sizeof out->host, is_bare_v6 ? "[%.*s]" : "%.*s", (int)len, text);
+    out->port = (unsigned)port;
+    return true;
+}
+
+static bool host_is(bool (*test)(const char *address), const char *host)
+{
+    char address[HOST_MAX + 2];
+    (void)snprintf(address, sizeof address, "%s:1", host);
+    return test(address);
+}
+
+static void format_host(const struct sockaddr *address, socklen_t len, char out[HOST_MAX])
+{
+    char host[HOST_MAX - 2] = "";
+    (void)getnameinfo(address, len, host, sizeof host, NULL, 0, NI_NUMERICHOST);
+    (void)snprintf(out, HOST_MAX, address->sa_family == AF_INET6 ? "[%s]" : "%s", host);
+}
+
+/* Finds the numeric address of a host, which is an IPv4 address if the host has one. With wants_route, the result is
+ * instead the address from which this machine reaches the host. Connecting a UDP socket sends nothing. */
+static bool resolve(const char *host, bool wants_route, char out[HOST_MAX])
+{
+    char name[HOST_MAX];
+    const struct addrinfo hints = {.ai_socktype = SOCK_DGRAM};
+    struct addrinfo *found = NULL;
+    (void)snprintf(name, sizeof name, "%.*s", (int)strcspn(host + (*host == '['), "]"), host + (*host == '['));
+    if (getaddrinfo(name, "1", &hints, &found) != 0)
+        return false;
+    const struct addrinfo *best = found;
+    for (const struct addrinfo *entry = found; entry != NULL && best->ai_family != AF_INET; entry = entry->ai_next)
+        best = entry->ai_family == AF_INET ? entry : best;
+    struct sockaddr_storage local = {0};
+    socklen_t len = sizeof local;
+    const int probe = wants_route ? socket(best->ai_family, SOCK_DGRAM | SOCK_CLOEXEC, 0) : -1;
+    const bool has_route = probe >= 0 && connect(probe, best->ai_addr, best->ai_addrlen) == 0 &&
+                           getsockname(probe, (struct sockaddr *)&local, &len) == 0;
+    if (has_route)
+        format_host((struct sockaddr *)&local, len, out);
+    else if (!wants_route)
+        format_host(best->ai_addr, best->ai_addrlen, out);
+    if (probe >= 0)
+        close(probe);
+    freeaddrinfo(found);
+    return has_route || !wants_route;
+}
+
+static void find_default_interface(char name[IF_NAMESIZE])
+{
+    char line[256], destination[16];
+    FILE *routes = fopen("/proc/net/route", "re");
+    bool is_found = false;
+    while (routes != NULL && !is_found && fgets(line, sizeof line, routes) != NULL)
+        is_found = sscanf(line, "%15s %15s", name, destination) == 2 && strcmp(destination, "00000000") == 0;
+    if (!is_found)
+        name[0] = 0;
+    if (routes != NULL)
+        (void)fclose(routes);
+}
+
+/* Finds the IPv4 address of the interface with the default route, or else of the only interface. */
+static int find_own_host(launch_t *launch, char out[HOST_MAX])
+{
+    char preferred[IF_NAMESIZE];
+    struct ifaddrs *all = NULL;
+    unsigned count = 0;
+    find_default_interface(preferred);
+    (void)snprintf(out, HOST_MAX, LOOPBACK);
+    const bool is_listed = getifaddrs(&all) == 0;
+    for (const struct ifaddrs *entry = all; entry != NULL; entry = entry->ifa_next) {
+        if (entry->ifa_addr == NULL || entry->ifa_addr->sa_family != AF_INET ||
+            (entry->ifa_flags & (IFF_UP | IFF_LOOPBACK)) != IFF_UP)
+            continue;
+        format_host(entry->ifa_addr, sizeof(struct sockaddr_in), out);
+        count++;
+        if (strcmp(entry->ifa_name, preferred) == 0) {
+            count = 1;
+            break;
+        }
+    }
+    if (is_listed)
+        freeifaddrs(all);
+    if (is_listed && count <= 1)
+        return 0;
+    return fail(&launch->args, EXIT_USAGE,
+                "cannot tell at which address other nodes reach this machine; set --bind IP or --public IP:PORT");
+}
+
+/* ---- Seeds ------------------------------------------------------------------------------------------------------- */
+
+static int list_joined_seeds(launch_t *launch, text_t *seeds)
+{
+    char *rest = NULL, *list = launch->conf.values[SETTING_JOIN];
+    const char *word = strtok_r(list, SPACES, &rest);
+    do {
+        endpoint_t node = {.port = REDIS_PORT};
+        if (word == NULL || !parse_endpoint(word, &node) || node.port == 0 || node.port + NODE_PORT_OFFSET > UINT16_MAX)
+            return fail(&launch->args, EXIT_USAGE,
+                        "--join must be the Redis address of a node, such as 10.0.0.1 or 10.0.0.1:6380; for a node "
+                        "that has its own --listen, use --seed with that address");
+        text_printf(seeds, "%s:%u\n", node.host, node.port + NODE_PORT_OFFSET);
+    } while ((word = strtok_r(NULL, SPACES, &rest)) != NULL);
+    return 0;
+}
+
+static int read_remembered_seeds(launch_t *launch, text_t *seeds)
+{
+    const char *dir = args_value(&launch->args, "data-dir", NULL);
+    char path[DATADIR_PATH_MAX + 16], why[PLAIN_MESSAGE_MAX];
+    if (dir == NULL)
+        return 0;
+    (void)snprintf(path, sizeof path, "%s/" DATADIR_SEEDS, dir);
+    if (access(path, F_OK) != 0 || plain_read_file(path, SEEDS_FILE_MAX, seeds, why) == 0)
+        return 0;
+    return fail(&launch->args, EXIT_OTHER, "cannot read %s: %s; remove the file, and start with --join", path, why);
+}
+
+/* A node that has once been started with --join never creates a cluster, even if it has not reached its seeds yet. */
+static int choose_seeds(launch_t *launch)
+{
+    text_t remembered = TEXT_INIT(0), *joined = &launch->front.seeds;
+    int status = read_remembered_seeds(launch, &remembered);
+    if (status == 0 && launch->conf.values[SETTING_JOIN] != NULL)
+        status = list_joined_seeds(launch, joined);
+    const text_t *seeds = joined->len > 0 ? joined : &remembered;
+    for (const char *at = seeds->data; status == 0 && at != NULL && *(at += strspn(at, SPACES)) != 0;
+         at += strcspn(at, SPACES))
+        launch_add(launch, "seed", "%.*s", (int)strcspn(at, SPACES), at);
+    if (seeds->len > 0)
+        launch_default(launch, "bootstrap-expect", "0");
+    if (remembered.len > 0 && joined->len > 0 && strcmp(remembered.data, joined->data) == 0)
+        text_clear(joined); /* A restart must not need room on the disk. */
+    text_free(&remembered);
+    return status;
+}
+
+/* Finds the address from which this machine reaches a seed on another machine. *is_unknown is set if a seed cannot be
+ * resolved or has no route yet. */
+static bool find_route_to_seeds(const launch_t *launch, char out[HOST_MAX], bool *is_unknown)
+{
+    const char *seeds[ARGS_VALUES_MAX];
+    const size_t count = args_values(&launch->args, "seed", seeds, ARGS_VALUES_MAX);
+    for (size_t i = 0; i < count; i++) {
+        endpoint_t seed = {0};
+        if (!parse_endpoint(seeds[i], &seed))
+            continue;
+        if (!resolve(seed.host, true, out))
+            *is_unknown = true;
+        else if (!host_is(address_is_loopback, out))
+            return true;
+    }
+    return false;
+}
+
+/* ---- Addresses --------------------------------------------------------------------------------------------------- */
+
+/* The Redis port has one address. Of several addresses, the first that other machines can reach is the most useful. */
+static int choose_bind_host(launch_t *launch, char out[HOST_MAX])
+{
+    char *rest = NULL, *list = launch->conf.values[SETTING_BIND];
+    unsigned count = 0;
+    (void)snprintf(out, HOST_MAX, LOOPBACK);
+    for (const char *word = list == NULL ? NULL : strtok_r(list, SPACES, &rest); word != NULL;
+         word = strtok_r(NULL, SPACES, &rest)) {
+        char host[HOST_MAX];
+        const bool is_optional = *word == '-';
+        word += is_optional;
+        const char *name = strcmp(word, "*") == 0 ? "0.0.0.0" : word;
+        if (!resolve(strcmp(name, "::*") == 0 ? "::" : name, false, host)) {
+            if (is_optional)
+                continue;
+            return fail(&launch->args, EXIT_USAGE, "cannot resolve bind %s; use an IP address without a port", word);
+        }
+        if (count == 0 || (host_is(address_is_loopback, out) && !host_is(address_is_loopback, host)))
+            memcpy(out, host, HOST_MAX);
+        count++;
+    }
+    if (count > 1)
+        text_printf(host_is(address_is_loopback, out) ? &launch->front.notes : &launch->front.warnings,
+                    "ignoring the addresses of bind other than %s, because the Redis port has only one address\n", out);
+    return 0;
+}
+
+/* Sets *redis to the address from which the other two addresses are derived. */
+static int choose_redis_address(launch_t *launch, endpoint_t *redis)
+{
+    const args_t *args = &launch->args;
+    const char *given = args_value(args, "redis", NULL);
+    if (given != NULL && parse_endpoint(given, redis) && resolve(redis->host, false, redis->host))
+        return 0;
+    const int status = choose_bind_host(launch, redis->host);
+    const unsigned long tls_port = strtoul(redis_conf_get(&launch->conf, SETTING_TLS_PORT, "0"), NULL, 10);
+    const unsigned long port = strtoul(redis_conf_get(&launch->conf, SETTING_PORT, "6379"), NULL, 10);
+    redis->port = (unsigned)(tls_port != 0 ? tls_port : port);
+    if (status == 0 && redis->port == 0 && !args_has(args, "redis-socket"))
+        return fail(args, EXIT_USAGE, "port 0 disables the Redis port; set another port, tls-port or unixsocket");
+    if (redis->port != 0)
+        launch_default(launch, "redis", "%s:%u", redis->host, redis->port);
+    else
+        redis->port = REDIS_PORT;
+    return status;
+}
+
+static int derive_address(launch_t *launch, const char *flag, const char *host, unsigned port, unsigned offset)
+{
+    if (port + offset > UINT16_MAX && !args_has(&launch->args, flag))
+        return fail(&launch->args, EXIT_USAGE, "port %u + %u is not a valid port for --%s; set --%s, or a lower port",
+                    port, offset, flag, flag);
+    launch_default(launch, flag, "%s:%u", host, port == 0 ? 0 : port + offset);
+    return launch->status;
+}
+
+static bool are_nodes_authenticated(const launch_t *launch)
+{
+    return launch->front.has_cluster_key || args_has(&launch->args, "cluster-key") ||
+           getenv(SECURITY_KEY_VARIABLE) != NULL;
+}
+
+static int choose_node_address(launch_t *launch, const endpoint_t *redis)
+{
+    const args_t *args = &launch->args;
+    char route[HOST_MAX];
+    bool is_unknown = false;
+    const bool is_local = host_is(address_is_loopback, redis->host), is_safe = are_nodes_authenticated(launch);
+    const bool has_route = find_route_to_seeds(launch, route, &is_unknown), is_given = args_has(args, "listen");
+    if (has_route && !is_safe && !is_given)
+        return fail(args, EXIT_USAGE,
+                    "joining another machine would open a port without authentication; start all nodes with the same "
+                    "--requirepass or --cluster-key");
+    const bool needs_host = is_local && !is_given && is_safe && (has_route || is_unknown);
+    int status = needs_host && !has_route ? find_own_host(launch, route) : 0;
+    if (!is_local && !is_safe && !is_given)
+        text_add(&launch->front.notes,
+                 "other machines can join this node only if it has a password or a cluster key\n");
+    const char *host = is_safe ? redis->host : LOOPBACK;
+    if (status == 0)
+        status = derive_address(launch, "listen", needs_host ? route : host, redis->port, NODE_PORT_OFFSET);
+    endpoint_t listen = {0};
+    if (status != 0 || args_has(args, "public") || !parse_endpoint(args_value(args, "listen", ""), &listen) ||
+        !host_is(address_is_wildcard, listen.host))
+        return status;
+    status = has_route ? 0 : find_own_host(launch, route);
+    if (status == 0)
+        launch_add(launch, "public", "%s:%u", route, listen.port);
+    return status;
+}
+
+static int check_exposure(launch_t *launch, const char *flag, bool is_authenticated, const char *remedy)
+{
+    const char *address = args_value(&launch->args, flag, NULL);
+    endpoint_t endpoint = {0};
+    if (is_authenticated || address == NULL || !parse_endpoint(address, &endpoint) ||
+        !resolve(endpoint.host, false, endpoint.host) || host_is(address_is_loopback, endpoint.host))
+        return 0;
+    if (!launch->front.trusts_network)
+        return fail(&launch->args, EXIT_USAGE,
+                    "anyone who can reach %s could read and change all data; set %s, or --protected-mode no if the "
+                    "network is trusted",
+                    address, remedy);
+    text_printf(&launch->front.warnings, "%s has no authentication, because protected-mode is no\n", address);
+    return 0;
+}
+
+int launch_choose_addresses(launch_t *launch)
+{
+    const args_t *args = &launch->args;
+    const bool has_users = launch->front.users != NULL || args_has(args, "users");
+    endpoint_t redis = {0};
+    launch->front.trusts_network = strcmp(redis_conf_get(&launch->conf, SETTING_PROTECTED_MODE, "yes"), "no") == 0;
+    int status = choose_seeds(launch);
+    if (status == 0)
+        status = choose_redis_address(launch, &redis);
+    if (status == 0)
+        status = check_exposure(launch, "redis", has_users, "--requirepass");
+    if (status == 0)
+        status = choose_node_address(launch, &redis);
+    if (status == 0)
+        status = check_exposure(launch, "listen", are_nodes_authenticated(launch), "--requirepass or --cluster-key");
+    if (status == 0)
+        status = derive_address(launch, "http", LOOPBACK, redis.port, HTTP_PORT_OFFSET);
+    if (status != 0)
+        return status;
+    return check_exposure(launch, "http", has_users || args_has(args, "http-token"), "--requirepass or --http-token");
+}
