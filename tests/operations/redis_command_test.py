@@ -171,6 +171,22 @@ def test_the_files_of_redis_are_not_passed_over(cluster: Cluster) -> None:
     assert check(cluster).status == 0
 
 
+def test_a_second_node_needs_its_own_directory_and_port(cluster: Cluster) -> None:
+    with Redis(cluster, "a") as node:
+        node.on_port()
+        again = cluster.program, "redis", f"--port={node.port}", "--dir"
+        refused(run_program(*again, node.dir), 5, "another --dir")
+        refused(run_program(*again, cluster.dir / "b"), 5, "another --port")
+        assert not (cluster.dir / "b").exists()
+
+
+def test_a_file_of_serve_keeps_its_databases(cluster: Cluster) -> None:
+    (cluster.dir / "serve.conf").write_text("redis-db = 1=data\n")
+    with Redis(cluster, "a") as node:
+        node.on_port("--config", cluster.dir / "serve.conf")
+        assert (node.data / "consistent").read_text().split()[:2] == ["0", "2"]
+
+
 def test_serve_accepts_short_addresses(cluster: Cluster) -> None:
     for host in "", ":", "localhost:":
         flags = [f"--{flag}={host}{port}" for port, flag in enumerate(("listen", "public", "http", "redis", "seed"), 1)]

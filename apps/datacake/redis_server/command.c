@@ -2,6 +2,7 @@
 #include "redis_server/launch.h"
 #include "server/serve_flags.h"
 
+#include <limits.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <strings.h>
@@ -16,6 +17,16 @@ static const flag_t *find_serve_flag(const char *name)
     return NULL;
 }
 
+/* A flag with line 0 would hide the values that --config has for the same flag. */
+static unsigned choose_line(const args_t *args, const flag_t *flag)
+{
+    unsigned line = UINT_MAX;
+    for (size_t i = 0; i < args->given_count; i++)
+        if (args->given[i].flag == flag && args->given[i].line < line)
+            line = args->given[i].line;
+    return line == UINT_MAX ? 0 : line;
+}
+
 static void add_flag(launch_t *launch, const char *name, const char *format, va_list list)
     __attribute__((format(printf, 3, 0)));
 
@@ -28,7 +39,8 @@ static void add_flag(launch_t *launch, const char *name, const char *format, va_
         launch->status = fail(&launch->args, EXIT_OTHER, "out of memory");
         return;
     }
-    launch->status = args_add(&launch->args, find_serve_flag(name), value, 0);
+    const flag_t *flag = find_serve_flag(name);
+    launch->status = args_add(&launch->args, flag, value, choose_line(&launch->args, flag));
     if (launch->status == 0)
         launch->owned[launch->owned_count++] = value;
     else

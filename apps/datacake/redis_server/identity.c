@@ -91,6 +91,8 @@ int launch_choose_directory(launch_t *launch)
     if (status != 0)
         return status;
     const char *path = args_value(args, "data-dir", "");
+    if (!args_has(args, "check") && datadir_is_in_use(path))
+        return fail(args, EXIT_OTHER, "another node is running in %s; stop it, or use another --dir and --port", path);
     launch->is_new = !exists(path, "node") && !exists(path, "store") && !exists(path, "registers") &&
                      !exists(path, DATADIR_WAL) && !exists(path, DATADIR_SNAPSHOTS);
     text_printf(&launch->front.notes, "the data directory is %s%s\n", path, launch->is_new ? ", which is new" : "");

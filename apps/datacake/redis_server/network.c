@@ -9,6 +9,7 @@
 #include "server/datadir.h"
 #include "server/security.h"
 
+#include <errno.h>
 #include <ifaddrs.h>
 #include <net/if.h>
 #include <netdb.h>
@@ -62,6 +63,12 @@ static void format_host(const struct sockaddr *address, socklen_t len, char out[
     (void)snprintf(out, HOST_MAX, address->sa_family == AF_INET6 ? "[%s]" : "%s", host);
 }
 
+static void remove_brackets(const char *host, char out[HOST_MAX])
+{
+    host += *host == '[';
+    (void)snprintf(out, HOST_MAX, "%.*s", (int)strcspn(host, "]"), host);
+}
+
 /* Finds the numeric address of a host, which is an IPv4 address if the host has one. With wants_route, the result is
  * instead the address from which this machine reaches the host. Connecting a UDP socket sends nothing. */
 static bool resolve(const char *host, bool wants_route, char out[HOST_MAX])
@@ -69,7 +76,7 @@ static bool resolve(const char *host, bool wants_route, char out[HOST_MAX])
     char name[HOST_MAX];
     const struct addrinfo hints = {.ai_socktype = SOCK_DGRAM};
     struct addrinfo *found = NULL;
-    (void)snprintf(name, sizeof name, "%.*s", (int)strcspn(host + (*host == '['), "]"), host + (*host == '['));
+    remove_brackets(host, name);
     if (getaddrinfo(name, "1", &hints, &found) != 0)
         return false;
     const struct addrinfo *best = found;
@@ -306,6 +313,30 @@ static int check_exposure(launch_t *launch, const char *flag, bool is_authentica
     return 0;
 }
 
+/* The server opens the Redis port last, when the node has already created its files and joined a cluster. */
+static int check_port_is_free(const launch_t *launch, const endpoint_t *redis)
+{
+    char host[HOST_MAX], port[8];
+    const struct addrinfo hints = {.ai_socktype = SOCK_STREAM, .ai_flags = AI_NUMERICHOST};
+    struct addrinfo *found = NULL;
+    const int on = 1;
+    remove_brackets(redis->host, host);
+    (void)snprintf(port, sizeof port, "%u", redis->port);
+    if (!args_has(&launch->args, "redis") || args_has(&launch->args, "check") ||
+        getaddrinfo(host, port, &hints, &found) != 0)
+        return 0;
+    const int probe = socket(found->ai_family, SOCK_STREAM | SOCK_CLOEXEC, 0);
+    const bool is_in_use = probe >= 0 && setsockopt(probe, SOL_SOCKET, SO_REUSEADDR, &on, sizeof on) == 0 &&
+                           bind(probe, found->ai_addr, found->ai_addrlen) != 0 && errno == EADDRINUSE;
+    if (probe >= 0)
+        close(probe);
+    freeaddrinfo(found);
+    if (!is_in_use)
+        return 0;
+    return fail(&launch->args, EXIT_OTHER, "%s:%u is in use; stop the server that listens there, or use another --port",
+                redis->host, redis->port);
+}
+
 int launch_choose_addresses(launch_t *launch)
 {
     const args_t *args = &launch->args;
@@ -323,7 +354,8 @@ int launch_choose_addresses(launch_t *launch)
         status = check_exposure(launch, "listen", are_nodes_authenticated(launch), "--requirepass or --cluster-key");
     if (status == 0)
         status = derive_address(launch, "http", LOOPBACK, redis.port, HTTP_PORT_OFFSET);
-    if (status != 0)
-        return status;
-    return check_exposure(launch, "http", has_users || args_has(args, "http-token"), "--requirepass or --http-token");
+    if (status == 0)
+        status =
+            check_exposure(launch, "http", has_users || args_has(args, "http-token"), "--requirepass or --http-token");
+    return status != 0 ? status : check_port_is_free(launch, &redis);
 }

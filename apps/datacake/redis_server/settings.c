@@ -140,19 +140,6 @@ static void translate_log_level(launch_t *launch)
             launch_default(launch, "log-level", "%s", levels[i][1]);
 }
 
-/* The databases that the user's own --redis-db flags set keep their modes. */
-static void add_databases(launch_t *launch)
-{
-    const char *given[ARGS_VALUES_MAX];
-    const size_t count = args_values(&launch->args, "redis-db", given, ARGS_VALUES_MAX);
-    const size_t before = launch->args.given_count;
-    launch_add(launch, "redis-db", "*=consistent");
-    const bool has_hidden_file =
-        args_values(&launch->args, "redis-db", NULL, 0) < count + launch->args.given_count - before;
-    for (size_t i = 0; has_hidden_file && i < count; i++)
-        launch_add(launch, "redis-db", "%s", given[i]);
-}
-
 static void list_names(text_t *lines, const char *introduction, const text_t *names)
 {
     for (size_t at = 0, len = 0; at < names->len; at += len + 2) {
@@ -165,7 +152,7 @@ static void list_names(text_t *lines, const char *introduction, const text_t *na
 
 int launch_translate_settings(launch_t *launch)
 {
-    add_databases(launch);
+    launch_add(launch, "redis-db", "*=consistent"); /* A --redis-db flag for one database overrides this flag. */
     translate_log_level(launch);
     translate_text(launch, SETTING_MAXMEMORY, "redis-maxmemory");
     translate_text(launch, SETTING_MAXMEMORY_POLICY, "redis-maxmemory-policy");
