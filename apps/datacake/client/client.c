@@ -94,8 +94,7 @@ int client_open(const char *url, const char *authorization, const char *ca_file,
         return CAKE_ENOMEM;
     client->socket = -1;
     client->timeout_ms = CLIENT_TIMEOUT_MS;
-    char expanded[SHORT_ADDRESS_MAX];
-    int err = parse_url(client, address_expand(url, expanded));
+    int err = parse_url(client, url);
     if (err == 0 && authorization != NULL && (client->authorization = strdup(authorization)) == NULL)
         err = CAKE_ENOMEM;
     if (err == 0 && strncmp(client->url, "https", 5) == 0)
@@ -541,6 +540,8 @@ int client_to(const args_t *args, const char *url, client_t **out)
     int status = read_authorization(args, &authorization);
     if (status != 0)
         return status;
+    char expanded[SHORT_ADDRESS_MAX];
+    url = address_expand(url, expanded);
     int err = authorization.failed ? CAKE_ENOMEM : client_open(url, authorization.data, ca_file, out);
     text_free(&authorization);
     if (err == CAKE_EPARSE)

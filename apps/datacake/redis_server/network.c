@@ -77,7 +77,7 @@ static bool resolve(const char *host, bool wants_route, char out[HOST_MAX])
     const struct addrinfo hints = {.ai_socktype = SOCK_DGRAM};
     struct addrinfo *found = NULL;
     remove_brackets(host, name);
-    if (getaddrinfo(name, "1", &hints, &found) != 0)
+    if (getaddrinfo(name, "1", &hints, &found) != 0 || found == NULL)
         return false;
     const struct addrinfo *best = found;
     for (const struct addrinfo *entry = found; entry != NULL && best->ai_family != AF_INET; entry = entry->ai_next)
@@ -180,7 +180,7 @@ static int choose_seeds(launch_t *launch)
         launch_add(launch, "seed", "%.*s", (int)strcspn(at, SPACES), at);
     if (seeds->len > 0)
         launch_default(launch, "bootstrap-expect", "0");
-    if (remembered.len > 0 && joined->len > 0 && strcmp(remembered.data, joined->data) == 0)
+    if (remembered.data != NULL && joined->data != NULL && strcmp(remembered.data, joined->data) == 0)
         text_clear(joined); /* A restart must not need room on the disk. */
     text_free(&remembered);
     return status;
