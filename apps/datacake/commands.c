@@ -2,13 +2,12 @@
 #include "command.h"
 
 const command_t *const commands[] = {
-    &serve_command,   &redis_command,     &put_command,       &expire_command,   &get_command,
-    &del_command,     &ls_command,        &keyspaces_command, &import_command,   &export_command,
-    &migrate_command, &members_command,   &status_command,    &doctor_command,   &watch_command,
-    &verify_command,  &wait_command,      &forget_command,    &replicas_command, &recover_command,
-    &demo_command,    &bench_command,     &sim_command,       &keygen_command,   &backup_command,
-    &restore_command, &count_command,     &drop_command,      &user_command,     &register_command,
-    &lock_command,    &acceptors_command, &groups_command,    &manual_command,   NULL,
+    &serve_command,    &redis_command,     &put_command,       &expire_command, &get_command,     &del_command,
+    &ls_command,       &keyspaces_command, &import_command,    &export_command, &migrate_command, &convert_command,
+    &members_command,  &status_command,    &doctor_command,    &watch_command,  &verify_command,  &wait_command,
+    &forget_command,   &replicas_command,  &recover_command,   &demo_command,   &bench_command,   &sim_command,
+    &keygen_command,   &backup_command,    &restore_command,   &count_command,  &drop_command,    &user_command,
+    &register_command, &lock_command,      &acceptors_command, &groups_command, &manual_command,  NULL,
 };
 
 const char exit_status_help[] =

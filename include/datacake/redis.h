@@ -141,6 +141,12 @@ typedef struct cake_redis_options {
     /* A string in a consistent database may have this many bytes, up to CAKE_REDIS_STRING_MAX. The value applies once
      * all nodes run version 0.4.0 or later. Default: max_value_bytes of the store, which is also the minimum. */
     uint64_t max_string_bytes;
+    /* If bit N is set, this node rejects the commands on database N until cake_redis_release_dbs, because its keys are
+     * still stored in another mode. Default: 0. */
+    uint32_t held_dbs;
+    /* If this member is true, the port has no listener and serves only cake_redis_run_async. A node can have one such
+     * port besides its Redis port. No database may be consistent. Default: false. */
+    bool is_private;
 } cake_redis_options_t;
 
 /* This macro initializes a cake_redis_options_t with the defaults. */
@@ -273,6 +279,12 @@ typedef struct cake_redis_batch {
     /* This function works as in cake_consistent_request_t, for the commands on consistent databases and strong keys. If
      * a command is dropped, the later commands do not run. Default: NULL. */
     bool (*is_abandoned)(void *arg);
+    /* If this member is true, the batch belongs to a change of the database's mode, and ignores this node's hold. Its
+     * commands run only while the database has the fence in the next member (see cake_redis_swap_fence). Such a
+     * batch must not use MULTI. Default: false. */
+    bool is_conversion;
+    /* This is the fence that the batch presents. */
+    uint64_t fence;
 } cake_redis_batch_t;
 
 /* This macro initializes a cake_redis_batch_t. */
@@ -303,6 +315,36 @@ typedef void (*cake_redis_batch_fn)(int err, cake_slice_t replies, void *arg);
  * - CAKE_ENOMEM or CAKE_ECLOSED: The node is out of memory or is stopping. */
 CAKE_API int cake_redis_run_async(cake_redis_t *redis, const cake_redis_batch_t *batch, cake_redis_batch_fn fn,
                                   void *arg);
+
+/* `datacake convert` builds a change of a database's mode from fences and holds.
+ *
+ * A *fence* is a number that the consistent databases store for one database. While the number is not 0, the leader
+ * runs only the batches that present the same number (see cake_redis_batch_t), and rejects all other commands on the
+ * keys of that database. A fence is durable and ordered with all commands.
+ *
+ * A *hold* makes one node reject the commands on a database. A hold needs no majority, so it can apply from the moment
+ * at which the Redis port opens (see held_dbs in cake_redis_options_t). */
+
+/* This is the largest value of a fence. */
+#define CAKE_REDIS_FENCE_MAX (UINT64_MAX >> 1)
+
+/* Replaces the fence of a consistent database with `desired` if the fence is `expected`. *current receives the value
+ * that the fence has afterward. To read a fence, pass 0 for both values. The call blocks.
+ *
+ * Returns 0 whether or not the fence was replaced, or one of these errors:
+ *
+ * - CAKE_EINVAL: The database is not consistent, or a value exceeds CAKE_REDIS_FENCE_MAX.
+ * - CAKE_ENOTENOUGHNODES or CAKE_EUNCERTAIN: No majority has confirmed the request.
+ * - CAKE_EUNAVAILABLE: The leader runs version 0.3.0, or could not store the fence.
+ * - CAKE_ENOMEM, CAKE_ECLOSED, or CAKE_EDEADLK on the event loop thread. */
+CAKE_API int cake_redis_swap_fence(cake_redis_t *redis, unsigned db, uint64_t expected, uint64_t desired,
+                                   uint64_t *current);
+
+/* Returns a mask in which bit N is set if this node holds database N. Any thread may call this function. */
+CAKE_API uint32_t cake_redis_held_dbs(const cake_redis_t *redis);
+
+/* Ends this node's hold of the databases in the mask. Any thread may call this function. */
+CAKE_API void cake_redis_release_dbs(cake_redis_t *redis, uint32_t dbs);
 
 /* Closes the Redis port, disconnects its clients and frees the handle. redis may be NULL. cake_node_stop also closes
  * the Redis port, so you do not need to call this function before you stop the node.

@@ -106,6 +106,38 @@ static void check_database_modes(const survey_t *survey, findings_t *findings)
     }
 }
 
+static const json_t *find_hidden_keys(const survey_node_t *node, unsigned db)
+{
+    const json_t *list = json_object_get(survey_section(node, "modes"), "hidden");
+    for (size_t i = 0; i < json_array_size(list); i++) {
+        if (number_of(json_array_get(list, i), "db") == db)
+            return json_array_get(list, i);
+    }
+    return NULL;
+}
+
+static void check_hidden_keys(const survey_t *survey, findings_t *findings)
+{
+    for (unsigned db = 0; db < CAKE_REDIS_DBS_MAX; db++) {
+        node_set_t nodes = {0};
+        const json_t *example = NULL;
+        SURVEY_FOR_EACH(node, survey)
+        {
+            const json_t *hidden = find_hidden_keys(node, db);
+            if (hidden == NULL)
+                continue;
+            node_set_add(&nodes, node->member.node_id);
+            example = is_so(example, "is_held") ? example : hidden;
+        }
+        const bool is_held = is_so(example, "is_held");
+        if (example != NULL)
+            findings_add(findings, "hidden_keys", is_held ? SEVERITY_CRITICAL : SEVERITY_WARNING, nodes,
+                         "Redis database %u has keys in mode %s, which the clients of %s do not see%s.\n%s.", db,
+                         text_of(example, "mode"), phrase_nodes(&nodes).text,
+                         is_held ? ", so the database rejects commands" : "", text_of(example, "advice"));
+    }
+}
+
 static void check_versions(const survey_t *survey, findings_t *findings)
 {
     text_t versions = TEXT_INIT(0);
@@ -199,6 +231,7 @@ static void check_size(const survey_t *survey, findings_t *findings)
 void check_deployment(const survey_t *survey, findings_t *findings)
 {
     check_database_modes(survey, findings);
+    check_hidden_keys(survey, findings);
     check_shared_flags(survey, findings);
     for (size_t i = 0; i < sizeof port_rules / sizeof port_rules[0]; i++)
         check_ports(survey, &port_rules[i], findings);

@@ -1,6 +1,7 @@
 /* report.c collects the facts that report.h lists. No function here contacts another node. */
 #include "diagnosis/report.h"
 
+#include "conversion/record.h"
 #include "diagnosis/findings.h"
 #include "server/http/diagnosis.h"
 #include "server/http/health.h"
@@ -196,12 +197,13 @@ json_t *report_create(http_t *http)
     json_t *findings = json_array();
     cake_health_t health;
     health_read(http, &health, add_finding, findings);
-    return json_pack("{s:o,s:o,s:o,s:o,s:o,s:o,s:o,s:o,s:o,s:o*,s:o*}", "findings", findings, "configuration",
+    return json_pack("{s:o,s:o,s:o,s:o,s:o,s:o,s:o,s:o,s:o,s:o*,s:o*,s:o}", "findings", findings, "configuration",
                      json_deep_copy(options->diagnosis->configuration), "store", report_store(options->store), "lag_ms",
                      report_lag(options->store), "resources", report_resources(http), "quotas", report_quotas(http),
                      "certificates", report_certificates(http), "registers",
                      report_registers(options->registers, health.registers), "groups", report_groups(options->groups),
-                     "group_host", report_group_host(options), "redis", report_redis(options->redis));
+                     "group_host", report_group_host(options), "redis", report_redis(options->redis), "modes",
+                     record_report(options, atomic_load(&options->diagnosis->is_converting)));
 }
 
 static void serve_report(cake_rpc_call_t *call, void *arg)
@@ -224,10 +226,27 @@ static void serve_report(cake_rpc_call_t *call, void *arg)
     json_decref(report);
 }
 
+static void serve_mode_change(cake_rpc_call_t *call, void *arg)
+{
+    http_t *http = arg;
+    const cake_slice_t body = cake_rpc_body(call);
+    const uint8_t *bytes = body.data;
+    int err = body.len < 2 || bytes[0] >= CHANGE_COUNT || bytes[1] >= CAKE_REDIS_DBS_MAX ? CAKE_EINVAL : CAKE_ECLOSED;
+    if (err != CAKE_EINVAL && http_enter(http)) {
+        err = record_change(&http->options, (mode_change_t)bytes[0], bytes[1]);
+        http_leave(http);
+    }
+    if (err != 0)
+        (void)cake_rpc_fail(call, err, NULL);
+    else
+        (void)cake_rpc_reply(call, NULL, 0);
+}
+
 int report_service_start(http_t *http)
 {
-    static const cake_rpc_method_t method = {"report", serve_report, CAKE_RPC_BLOCKING};
-    const cake_rpc_service_t service = {.name = SERVICE_NAME, .methods = &method, .count = 1, .arg = http};
+    static const cake_rpc_method_t methods[] = {{"report", serve_report, CAKE_RPC_BLOCKING},
+                                                {"record-mode", serve_mode_change, CAKE_RPC_BLOCKING}};
+    const cake_rpc_service_t service = {.name = SERVICE_NAME, .methods = methods, .count = 2, .arg = http};
     return cake_node_add_service(http->options.node, &service);
 }
 

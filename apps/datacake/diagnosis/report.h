@@ -15,7 +15,9 @@
  *                                  "is_split": false,
  *                                  "members": [{"id": 1, "is_voter": true, "is_reachable": true, "lag": 0}]}},
  *    "group_host": {"has_diverged": false},
- *    "redis": {"is_leaderless": false, "rejects_databases": false}}
+ *    "redis": {"is_leaderless": false, "rejects_databases": false},
+ *    "modes": {"other_dbs": the mask of the databases that are not consistent, "is_converting": false,
+ *              "hidden": [{"db": 0, "mode": "data", "advice": "...", "is_held": true}]}}
  *
  * Version 0.3.0 sends no findings, and derives its own from "store", "registers", "groups" and "redis". */
 #ifndef DATACAKE_APP_REPORT_H

@@ -161,11 +161,11 @@ int datadir_write_owner(const char *dir, const datadir_owner_t *owner)
     return datadir_write_file(dir, "node", text);
 }
 
-int datadir_read_consistent(const char *dir, uint32_t *dbs)
+int datadir_read_dbs(const char *dir, const char *name, uint32_t *dbs)
 {
     char text[SMALL_FILE_MAX], *rest;
     *dbs = 0;
-    int err = read_small(dir, DATADIR_CONSISTENT, text);
+    int err = read_small(dir, name, text);
     if (err != 0)
         return err == CAKE_ENOTFOUND ? 0 : err;
     for (char *word = strtok_r(text, " \r\n", &rest); word != NULL; word = strtok_r(NULL, " \r\n", &rest)) {
@@ -177,14 +177,14 @@ int datadir_read_consistent(const char *dir, uint32_t *dbs)
     return 0;
 }
 
-int datadir_write_consistent(const char *dir, uint32_t dbs)
+int datadir_write_dbs(const char *dir, const char *name, uint32_t dbs)
 {
     char text[SMALL_FILE_MAX] = "";
     size_t len = 0;
     for (unsigned number = 0; number < CAKE_REDIS_DBS_MAX; number++)
         if ((dbs >> number & 1) != 0)
             len += (size_t)snprintf(text + len, sizeof(text) - len, "%u\n", number);
-    return datadir_write_file(dir, DATADIR_CONSISTENT, text);
+    return datadir_write_file(dir, name, text);
 }
 
 bool datadir_is_in_use(const char *dir)

@@ -11,6 +11,7 @@
  *   DIR/snapshots/   the snapshots of those databases
  *   DIR/consistent   the numbers of the Redis databases that this node has served as consistent, one per line
  *   DIR/seeds        the addresses that `datacake redis --join` has named, one per line
+ *   DIR/strong       the same for the mode strong (conversion/record.h)
  *   DIR/diverged/    up to three backups of a replica of those databases that differed from the other replicas
  *   DIR/unfinished   only in copies that are being made or were cut short (backup/draft.h): no node starts there
  *   DIR/backup-ID.tmp/
@@ -30,6 +31,7 @@
 #define DATADIR_SNAPSHOTS    "snapshots"
 #define DATADIR_CONSISTENT   "consistent"
 #define DATADIR_SEEDS        "seeds"
+#define DATADIR_STRONG       "strong"
 #define DATADIR_DIVERGED     "diverged"
 #define DATADIR_STAGING      "staging"
 #define DATADIR_STAGING_MAX  (DATADIR_PATH_MAX + 32)
@@ -71,11 +73,21 @@ int datadir_write_owner(const char *dir, const datadir_owner_t *owner); /* CAKE_
 bool datadir_is_in_use(const char *dir);                                /* by a process that holds its lock */
 int datadir_sync(const char *directory); /* makes the names in it durable; -1 and errno */
 
-/* Reads the file "consistent", and sets bit N of *dbs for database N. A missing file lists no database. Returns 0,
- * CAKE_ECORRUPT or CAKE_EIO. */
-int datadir_read_consistent(const char *dir, uint32_t *dbs);
+/* Reads the file "consistent" or "strong", and sets bit N of *dbs for database N. A missing file lists no database.
+ * Returns 0, CAKE_ECORRUPT or CAKE_EIO. */
+int datadir_read_dbs(const char *dir, const char *name, uint32_t *dbs);
 /* Replaces that file durably. Returns 0, CAKE_ENOSPC or CAKE_EIO. */
-int datadir_write_consistent(const char *dir, uint32_t dbs);
+int datadir_write_dbs(const char *dir, const char *name, uint32_t dbs);
+
+static inline int datadir_read_consistent(const char *dir, uint32_t *dbs)
+{
+    return datadir_read_dbs(dir, DATADIR_CONSISTENT, dbs);
+}
+
+static inline int datadir_write_consistent(const char *dir, uint32_t dbs)
+{
+    return datadir_write_dbs(dir, DATADIR_CONSISTENT, dbs);
+}
 
 /* Replaces a file in dir atomically and durably. Returns 0, or CAKE_ENOSPC or CAKE_EIO with errno. */
 int datadir_write_file(const char *dir, const char *name, const char *text);

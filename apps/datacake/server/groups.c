@@ -28,18 +28,16 @@ int groups_check_modes(const args_t *args, const char *dir, const redis_flags_t 
         if (((recorded & ~redis->consistent_dbs) >> number & 1) != 0)
             return fail(args, EXIT_USAGE,
                         "Redis database %u was consistent at an earlier start, and its keys are not visible in another "
-                        "mode; add --redis-db %u=consistent, or change the mode on purpose by removing the line \"%u\" "
-                        "from %s/" DATADIR_CONSISTENT,
-                        number, number, number, dir);
+                        "mode; start with --redis-db %u=consistent, and run datacake convert %u --to MODE before you "
+                        "change the mode; if the other nodes have already changed it, remove the line \"%u\" from "
+                        "%s/" DATADIR_CONSISTENT,
+                        number, number, number, number, dir);
     }
     if (recorded != 0 && redis->consistent_dbs == 0)
         log_line(log, CAKE_LOG_WARN,
                  "%s contains consistent Redis databases, but no --redis-db flag selects that mode; their data is "
                  "kept, but this node's replica is down",
                  dir);
-    if (!args_has(args, "check") && (redis->consistent_dbs & ~recorded) != 0 &&
-        datadir_write_consistent(dir, recorded | redis->consistent_dbs) != 0)
-        return fail(args, EXIT_OTHER, "cannot write %s/" DATADIR_CONSISTENT ": %s", dir, strerror(errno));
     return 0;
 }
 

@@ -23,8 +23,8 @@ typedef struct groups_setup {
     const char *diverged_dir;
 } groups_setup_t;
 
-/* Compares the modes of the databases with those of earlier starts in dir, and records the consistent databases.
- * With --check, it records nothing. Returns 0, or prints an error and returns the exit status. */
+/* Compares the modes of the databases with those of earlier starts in dir (see conversion/record.h).
+ * Returns 0, or prints an error and returns the exit status. */
 int groups_check_modes(const args_t *args, const char *dir, const redis_flags_t *redis, const log_t *log);
 
 /* Opens the groups, and logs what is durable. Returns 0, or prints an error and returns the exit status. */

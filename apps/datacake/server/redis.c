@@ -329,6 +329,7 @@ int redis_open(const args_t *args, redis_flags_t *flags, cake_store_t *store, lo
     options.strong_prefix_count = flags->prefix_count;
     options.groups = flags->groups;
     options.consistent_dbs = flags->consistent_dbs;
+    options.held_dbs = flags->held_dbs;
     options.replicas = (uint32_t)flags->replicas;
     options.max_memory_bytes = flags->max_memory_mib << 20;
     options.max_memory_policy = flags->max_memory_policy;

@@ -35,6 +35,7 @@ typedef struct redis_flags {
     cake_redis_t *redis;           /* once it is open */
     uint64_t max_string_mib;
     bool trusts_network; /* The port may listen on any address without users. */
+    uint32_t held_dbs;   /* Bit N is set if database N awaits `datacake convert` (conversion/record.h). */
 } redis_flags_t;
 
 static inline bool redis_is_enabled(const redis_flags_t *flags)

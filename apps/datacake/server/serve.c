@@ -1,5 +1,6 @@
 /* serve.c: `datacake serve`: a node, its store, registers and HTTP side, from start to the end of the process. */
 #include "common/output.h"
+#include "conversion/record.h"
 #include "diagnosis/configuration.h"
 #include "diagnosis/report.h"
 #include "server/addresses.h"
@@ -405,6 +406,9 @@ static int serve(server_t *server, const sigset_t *signals)
         status = open_store(server);
     if (status == 0)
         status = open_registers(server);
+    if (status == 0)
+        status = record_start(server->args, is_in_memory(server) ? NULL : server->datadir.path, server->store,
+                              &server->redis, &server->log);
     if (status == 0 && server->redis.consistent_dbs != 0)
         status = open_groups(server);
     if (status == 0 && redis_is_enabled(&server->redis))

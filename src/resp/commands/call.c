@@ -37,15 +37,15 @@ bool cake__require_atomic(cake__resp_call_t *call)
 {
     return call->db.allows_atomic ||
            cake__reject(call, "ERR this operation must be atomic, but in database mode data two nodes could run it "
-                              "concurrently and both succeed. Use mode consistent (--redis-db N=consistent), which "
-                              "behaves like one Redis server");
+                              "concurrently and both succeed. Use mode consistent, which behaves like one Redis "
+                              "server: restart with --redis-db N=consistent, then run datacake convert N --from data");
 }
 
 bool cake__require_dataset(cake__resp_call_t *call)
 {
     if (call->db.has_dataset)
         return true;
-    cake__reply_error(&call->reply, "ERR '%s' requires a database in mode consistent (--redis-db N=consistent)",
+    cake__reply_error(&call->reply, "ERR '%s' requires a database in mode consistent (see: datacake help convert)",
                       call->command->name);
     return false;
 }

@@ -13,6 +13,7 @@ typedef struct cake__batch {
     cake__resp_client_t *client; /* The client is NULL until the event loop thread has started the batch. */
     unsigned db;
     size_t count;
+    uint64_t conversion;
     cake__buf_t commands; /* The client takes this buffer over. */
     cake__buf_t replies;
     bool has_user;
@@ -104,6 +105,7 @@ static int batch_start(cake__batch_t *batch)
     client->session.user = user;
     client->session.access.user = user == NULL ? &cake__acl_superuser : NULL;
     client->session.state.db = batch->db;
+    client->session.conversion = batch->conversion;
     client->session.in = batch->commands;
     client->session.out.max = REPLIES_MAX;
     client->connection.has_ended = true;
@@ -191,6 +193,7 @@ int cake_redis_run_async(cake_redis_t *redis, const cake_redis_batch_t *given, c
                              .server = server,
                              .db = from.db,
                              .count = from.count,
+                             .conversion = from.is_conversion ? CAKE__CONVERSION_BIT | from.fence : 0,
                              .commands = {.alloc = server->alloc, .max = CAKE__COMMAND_MAX},
                              .replies = {.alloc = server->alloc, .max = REPLIES_MAX},
                              .has_user = from.user != NULL,

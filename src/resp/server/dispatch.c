@@ -29,7 +29,7 @@ static cake__outcome_t check(const cake__resp_server_t *server, cake__resp_call_
     }
     if (!cake__command_may_run(call, db))
         return CAKE__REJECTED;
-    if ((cake__needs_data(call->command) || cake__may_write(call->command)) &&
+    if ((cake__needs_data(call->command) || cake__may_write(call->command)) && session->conversion == 0 &&
         !cake__mode_check_admit(server, &call->reply, db))
         return CAKE__REJECTED;
     const cake__mode_t *mode = cake__selected_db(session)->mode;

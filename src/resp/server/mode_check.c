@@ -147,7 +147,7 @@ static void warn_of_hidden_keys(cake__resp_server_t *server)
         if (records > 0)
             cake__log(server->store->node->log, CAKE_LOG_WARN,
                       "Redis database %u is consistent, so its clients do not see the %zu records that were written to "
-                      "keyspace %s in another mode; export that keyspace if you need its keys, and then drop it",
+                      "keyspace %s in another mode; the records are kept",
                       i, records, db->keys.keyspace);
     }
 }
@@ -193,5 +193,11 @@ bool cake__mode_check_admit(const cake__resp_server_t *server, const cake__reply
     const uint16_t other = db < CAKE_REDIS_DBS_MAX ? atomic_load(&server->modes.overruled_by[db]) : 0;
     if (other != 0)
         refuse_overruled(server, reply, db, other);
-    return other == 0;
+    if (other != 0 || db >= CAKE_REDIS_DBS_MAX || (atomic_load(&server->modes.held_dbs) >> db & 1) == 0)
+        return other == 0;
+    cake__reply_error(reply,
+                      "MISCONF database %u is now consistent, but its keys are still stored in the previous mode. The "
+                      "command has not run. To move the keys, run: datacake convert %u --from MODE",
+                      db, db);
+    return false;
 }

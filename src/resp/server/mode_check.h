@@ -24,7 +24,8 @@ typedef struct cake__mode_check {
     _Atomic uint16_t overruled_by[CAKE_REDIS_DBS_MAX];
     /* Bit N is set while a live node disagrees about database N, whichever side continues. */
     uint32_t disputed_dbs;
-    bool is_published; /* A node publishes nothing until it or a peer has a consistent database. */
+    _Atomic uint32_t held_dbs; /* Bit N is set while the keys of database N await their conversion. */
+    bool is_published;         /* A node publishes nothing until it or a peer has a consistent database. */
 } cake__mode_check_t;
 
 /* Publishes the modes, and warns about keys that a change of mode has hidden. Call cake__mode_check_stop even after an

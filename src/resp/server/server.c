@@ -6,7 +6,8 @@
 #include "resp/session/events.h"
 #include "resp/session/multi.h"
 
-#define NAME "datacake.redis"
+#define NAME         "datacake.redis"
+#define PRIVATE_NAME "datacake.redis.private"
 
 extern const cake__command_t cake__acl_commands[];
 extern const cake__command_t cake__auth_commands[], cake__client_commands[], cake__config_commands[],
@@ -64,17 +65,27 @@ static void on_listener_closed(void *arg)
     cake__server_check_closed(server);
 }
 
+static void begin_closing(cake__resp_server_t *server, cake_event_fn ended, void *ended_arg)
+{
+    server->context.is_closing = true;
+    server->ended = ended;
+    server->ended_arg = ended_arg;
+}
+
+static void close_clients(cake__resp_server_t *server)
+{
+    CAKE_LIST_FOR_EACH(link, &server->context.sessions)
+    cake__client_close(CAKE_CONTAINER_OF(link, cake__resp_client_t, session.link));
+}
+
 static void stop(cake_node_t *node, void *arg, cake_event_fn ended, void *ended_arg)
 {
     cake__resp_server_t *server = arg;
     (void)node;
-    server->context.is_closing = true;
-    server->ended = ended;
-    server->ended_arg = ended_arg;
+    begin_closing(server, ended, ended_arg);
     server->closing_listeners =
         cake__listeners_close(&server->listeners, server->store->env, on_listener_closed, server);
-    CAKE_LIST_FOR_EACH(link, &server->context.sessions)
-    cake__client_close(CAKE_CONTAINER_OF(link, cake__resp_client_t, session.link));
+    close_clients(server);
     cake__users_stop(server);
     cake__sentinel_stop(server);
     cake__mode_check_stop(server);
@@ -82,6 +93,18 @@ static void stop(cake_node_t *node, void *arg, cake_event_fn ended, void *ended_
     cake__consistent_stop(&server->consistent);
     cake__merging_stop(&server->merging);
     cake__relay_stop(server);
+}
+
+/* A private port has no listener, but counts one so that nothing frees the server before this function ends. */
+static void stop_private(cake_node_t *node, void *arg, cake_event_fn ended, void *ended_arg)
+{
+    cake__resp_server_t *server = arg;
+    (void)node;
+    begin_closing(server, ended, ended_arg);
+    server->closing_listeners = 1;
+    close_clients(server);
+    cake__merging_stop(&server->merging);
+    on_listener_closed(server);
 }
 
 /* ---- Opening ----------------------------------------------------------------------------------------------------- */
@@ -124,6 +147,20 @@ static int start(cake_node_t *node, void *arg)
     }
     cake__merging_start(&server->merging);
     cake__sentinel_start(server);
+    cake__store_lend(server->store);
+    return 0;
+}
+
+static int start_private(cake_node_t *node, void *arg)
+{
+    cake__resp_server_t *server = arg;
+    (void)node;
+    const int err = cake__merging_attach(&server->merging);
+    if (err != 0) {
+        cake__merging_detach(&server->merging);
+        return err;
+    }
+    cake__merging_start(&server->merging);
     cake__store_lend(server->store);
     return 0;
 }
@@ -174,12 +211,14 @@ static int open_tls(cake_env_t *env, const char *cert_file, const char *key_file
 static int take_options(cake__resp_server_t *server, const cake_redis_options_t *options)
 {
     server->max_clients = options->max_clients != 0 ? options->max_clients : 10000;
+    server->is_private = options->is_private;
+    atomic_store(&server->modes.held_dbs, options->held_dbs);
     server->context.users = cake_users_retain(options->users);
     server->context.usage = options->usage;
     if (options->max_string_bytes > server->store->options.max_value_bytes)
         server->context.max_string_bytes = options->max_string_bytes;
     server->context.script_timeout_ms = options->script_timeout_ms != 0 ? (int64_t)options->script_timeout_ms : 5000;
-    if (cake__protection_init(server, options) != 0 ||
+    if (cake__protection_init(server, options) != 0 || (options->is_private && options->consistent_dbs != 0) ||
         cake__listeners_init(&server->listeners, server->store->env, options) != 0 ||
         options->max_string_bytes > CAKE_REDIS_STRING_MAX ||
         options->script_timeout_ms > CAKE_REDIS_SCRIPT_TIMEOUT_MAX_MS ||
@@ -219,11 +258,17 @@ typedef struct {
     bool is_added; /* The node now frees the server, and may have done so already. */
 } opening_t;
 
+static const cake_extension_t *extension_of(const cake__resp_server_t *server)
+{
+    static const cake_extension_t public_port = {NAME, start, stop};
+    static const cake_extension_t private_port = {PRIVATE_NAME, start_private, stop_private};
+    return server->is_private ? &private_port : &public_port;
+}
+
 static int open_on_loop(void *arg)
 {
-    static const cake_extension_t extension = {NAME, start, stop};
     opening_t *opening = arg;
-    int err = cake_node_add_extension(opening->server->store->node, &extension, opening->server);
+    int err = cake_node_add_extension(opening->server->store->node, extension_of(opening->server), opening->server);
     opening->is_added = err == 0;
     return err != 0 ? err : cake__merging_start_evictor(&opening->server->merging);
 }
@@ -246,7 +291,7 @@ int cake_redis_open(cake_store_t *store, const cake_redis_options_t *given, cake
     if (err == 0)
         *redis = (cake_redis_t *)opening.server;
     else if (opening.is_added)
-        (void)cake_node_remove_extension(store->node, NAME);
+        (void)cake_node_remove_extension(store->node, options.is_private ? PRIVATE_NAME : NAME);
     else if (opening.server != NULL)
         free_server(opening.server);
     cake__store_leave(store);
@@ -311,5 +356,6 @@ void cake_redis_addr(const cake_redis_t *redis, cake_addr_t *out)
 
 int cake_redis_close(cake_redis_t *redis)
 {
-    return redis == NULL ? 0 : cake_node_remove_extension(((cake__resp_server_t *)redis)->store->node, NAME);
+    const cake__resp_server_t *server = (cake__resp_server_t *)redis;
+    return redis == NULL ? 0 : cake_node_remove_extension(server->store->node, extension_of(server)->name);
 }

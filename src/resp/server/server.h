@@ -13,7 +13,7 @@
  *      relay.h            messages between nodes           sentinel.h     SENTINEL and health
  *      mode_check.h       nodes with other modes           consistent_api.c   datacake/consistent.h
  *      listeners.h        TCP and the Unix socket          output_limits.h    client-output-buffer-limit
- *      sync.c             RDB files for redis-cli --rdb */
+ *      sync.c             RDB files for redis-cli --rdb    conversion_api.c   fences and holds */
 #ifndef CAKE_RESP_SERVER_SERVER_H
 #define CAKE_RESP_SERVER_SERVER_H
 
@@ -31,6 +31,7 @@
 typedef struct cake__resp_server {
     cake_store_t *store;
     const cake_alloc_t *alloc;
+    bool is_private; /* The port serves only batches, and other nodes do not know of it. */
     cake__resp_context_t context;
     cake__merging_t merging;
     cake__strong_t strong;

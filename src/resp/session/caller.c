@@ -39,12 +39,16 @@ static bool parse_target_db(cake__resp_call_t *call, cake_slice_t arg, cake_slic
     if (number >= 0 && number < CAKE_REDIS_DBS_MAX && !session->context->dbs[number].capabilities.has_dataset) {
         cake__reply_error(&call->reply,
                           "ERR database %u is not in mode consistent. A command can change two databases only if both "
-                          "are (--redis-db N=consistent)",
+                          "are (see: datacake help convert)",
                           (unsigned)number);
         return false;
     }
     if (!cake__arg_db(call, arg, db))
         return false;
+    if ((session->context->fenced_dbs >> *db & 1) != 0) {
+        cake__reply_error(&call->reply, "MISCONF database %u " CAKE__FENCED_PROBLEM, *db);
+        return false;
+    }
     if (cake__may_update(session, *db, key))
         return true;
     cake__reply_error(&call->reply, "NOPERM User %s has no permissions to change these keys of database %u",

@@ -105,6 +105,12 @@ typedef struct cake__blocking {
     bool is_cancelled; /* CLIENT UNBLOCK has ended the wait. */
 } cake__blocking_t;
 
+/* No client ID has this bit, so an item can carry a fence in place of its author. */
+#define CAKE__CONVERSION_BIT (UINT64_C(1) << 63)
+
+#define CAKE__FENCED_PROBLEM                                                                                           \
+    "is changing its mode, so the command has not run. Finish datacake convert, and restart the nodes if it says so"
+
 typedef struct cake__session {
     struct cake__resp_context *context;
     uint64_t id;
@@ -145,6 +151,7 @@ typedef struct cake__session {
     bool is_silent;          /* CLIENT REPLY is off. */
     bool keeps_idle_times;   /* CLIENT NO-TOUCH is on. */
     char name[CAKE__CLIENT_NAME_MAX];
+    uint64_t conversion; /* The batch of a conversion has CAKE__CONVERSION_BIT and its fence here. Others have 0. */
 
     /* Transactions, subscriptions and tracking */
     cake__buf_t queued;   /* The commands after MULTI wait here, encoded in RESP. */

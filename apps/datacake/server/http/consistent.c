@@ -33,6 +33,11 @@ void consistent_check_keyspace(request_t *request)
                        "this keyspace belongs to the consistent Redis database %u; use a Redis client, the HTTP routes "
                        "under /consistent/, or datacake get, put, del, ls, export and import",
                        request->db);
+    else if (request->is_consistent && (cake_redis_held_dbs(options->redis) >> request->db & 1) != 0)
+        request_refuse(request, 409, "conflict",
+                       "the keys of Redis database %u are still stored in its previous mode; to move them, run: "
+                       "datacake convert %u --from MODE",
+                       request->db, request->db);
 }
 
 json_t *consistent_list_keyspaces(const request_t *request)

@@ -17,6 +17,8 @@ typedef struct diagnosis {
     uint64_t reusable_until_ms;
     /* These requests wait for the diagnosis that is in progress. They are linked through their member `own`. */
     request_t *waiting;
+    /* The node's report shows whether it runs a conversion, so that no other node starts one. No lock is needed. */
+    atomic_bool is_converting;
 } diagnosis_t;
 
 httpd_next_t diagnosis_get(request_t *request);

@@ -2,6 +2,7 @@
 #include "server/http/backup.h"
 #include "server/http/cluster.h"
 #include "server/http/consistent.h"
+#include "server/http/convert.h"
 #include "server/http/diagnosis.h"
 #include "server/http/health.h"
 #include "server/http/page.h"
@@ -19,6 +20,7 @@ static const char *const item_queries[] = {"after", "limit", NULL};
 static const char *const member_queries[] = {"prefix", "after", "limit", NULL};
 static const char *const score_queries[] = {"least", "most", "skip", "limit", "descending", NULL};
 static const char *const watch_queries[] = {"after", "values", NULL};
+static const char *const convert_queries[] = {"db", "from", "to", "old_keys", NULL};
 static const char *const wait_queries[] = {"wait", NULL};
 static const char *const ttl_queries[] = {"ttl", NULL};
 static const char *const sequence_queries[] = {"add", "ttl", NULL};
@@ -119,6 +121,12 @@ const route_t http_routes[] = {
     CLUSTER_OPERATION_ROUTE("/cluster/forget", cluster_forget),
     CLUSTER_OPERATION_ROUTE("/cluster/replicas", cluster_replicas),
     CLUSTER_OPERATION_ROUTE("/cluster/recover", cluster_recover),
+    {.path = "/cluster/convert",
+     .method = METHOD_POST,
+     .queries = convert_queries,
+     .access = CAKE_ACCESS_ADMIN,
+     .finish = convert_finish,
+     .end = convert_end},
     {.path = "/status", .method = METHOD_GET, .access = CAKE_ACCESS_STATUS, .finish = info_status},
     {.path = "/verify",
      .method = METHOD_POST,

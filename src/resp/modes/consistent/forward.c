@@ -488,7 +488,7 @@ bool cake__forward_command(cake__resp_call_t *call)
                          .is_tracked = cake__will_cache(session) && !session->tracking.is_broadcast,
                          .is_monitored = session->context->interests.counts[CAKE__MONITOR] > 0,
                          .keeps_idle_times = session->keeps_idle_times,
-                         .author = session->tracking.is_noloop ? session->id : 0,
+                         .author = session->tracking.is_noloop ? session->id : session->conversion,
                          .script_timeout_ms = (uint64_t)session->context->script_timeout_ms,
                          .user = cake__user_for_leader(session)};
     if (call->command->role != ROLE_EXEC) {

@@ -38,7 +38,7 @@ void cake__item_encode(const cake__item_t *item, cake__buf_t *out)
 bool cake__item_decode(cake_slice_t bytes, cake__item_t *out)
 {
     cake__reader_t reader = cake__reader(bytes.data, bytes.len);
-    out->type = (cake__item_type_t)get_below(&reader, CAKE__ITEM_REQUEST + 1);
+    out->type = (cake__item_type_t)get_below(&reader, CAKE__ITEM_FENCE + 1);
     out->attempt = (cake__item_attempt_t)get_below(&reader, CAKE__ATTEMPT_FINAL + 1);
     out->db = get_below(&reader, CAKE_REDIS_DBS_MAX);
     out->protocol = get_below(&reader, 4);

@@ -16,6 +16,7 @@ typedef enum cake__item_type {
     CAKE__ITEM_SUBSCRIPTIONS, /* subscriptions.c describes the body. */
     CAKE__ITEM_UPKEEP,        /* The leader deletes expired keys, and evicts keys. */
     CAKE__ITEM_REQUEST,       /* request.h describes the body and the reply. */
+    CAKE__ITEM_FENCE,         /* fence.c describes the body and the reply. Version 0.3.0 returns an empty result. */
 } cake__item_type_t;
 
 typedef enum cake__item_attempt {
@@ -32,7 +33,9 @@ typedef struct cake__item {
     bool keeps_idle_times; /* The client has sent CLIENT NO-TOUCH ON. */
     bool is_tracked;       /* The client caches the keys that it reads. */
     bool is_monitored;     /* The client's node has a monitor. */
-    uint64_t author; /* Unless it is 0, this number marks the effects, because the client ignores its own changes. */
+    /* Unless it is 0, this number marks the effects, because the client ignores its own changes. With
+     * CAKE__CONVERSION_BIT, the other bits are the fence that the item presents. */
+    uint64_t author;
     /* The client's node has this busy-reply-threshold. The leader raises its own time limit to that value. */
     uint64_t script_timeout_ms;
     uint64_t count;       /* The body has this many commands. */

@@ -364,6 +364,7 @@ static bool run_for_client(cake__runner_t *runner, const cake__item_t *item)
         session->user = runner->users == NULL ? NULL : cake_users_find(runner->users, item->user);
     }
     session->tracking.is_on = item->is_tracked;
+    session->conversion = (item->author & CAKE__CONVERSION_BIT) != 0 ? item->author : 0;
     runner->is_monitored = item->is_monitored;
     session->state.blocked_until_ms = waits_until_ms[item->attempt];
     session->caller.is_overtaking = item->attempt == CAKE__ATTEMPT_FIRST && item->resume.len > 0;
@@ -425,6 +426,7 @@ static void load_settings(cake__runner_t *runner)
 {
     runner->context.txn.now_ms = cake__import_clock_now(runner->direct.dataset, runner->wall_ms);
     read_settings(runner, runner->direct.dataset, runner->status.settings);
+    cake__fences_load(runner);
     runner->direct.counts_uses = cake__upkeep_counts_uses(runner->status.settings[CAKE__SETTING_POLICY]);
     runner->context.events = (unsigned)runner->status.settings[CAKE__SETTING_EVENTS];
 }
@@ -456,6 +458,8 @@ static void run_for_node(cake__runner_t *runner, const cake__item_t *item)
         store_settings(runner, item->body);
     else if (item->type == CAKE__ITEM_SUBSCRIPTIONS)
         cake__subscriptions_store(&runner->context.txn, item->body);
+    else if (item->type == CAKE__ITEM_FENCE)
+        cake__fence_swap(runner, item);
     else
         cake__upkeep_expire(runner);
     if (cake__runner_end_unit(runner) != 0)
@@ -465,7 +469,10 @@ static void run_for_node(cake__runner_t *runner, const cake__item_t *item)
     cake__runner_describe(runner, dataset, status);
     status->keyspace_hits = runner->context.statistics.keyspace_hits;
     status->keyspace_misses = runner->context.statistics.keyspace_misses;
-    cake__dataset_status_encode(status, &runner->session.out);
+    if (item->type == CAKE__ITEM_FENCE)
+        cake__put_varint(&runner->session.out, runner->fences[item->db]);
+    else
+        cake__dataset_status_encode(status, &runner->session.out);
     keep_reply(runner);
 }
 
@@ -620,7 +627,8 @@ static bool admit_to_dataset(cake__resp_call_t *call)
 
 static bool admit(cake__resp_call_t *call, const cake__resp_db_t *db)
 {
-    return true;
+    const bool needs_check = db->context->fenced_dbs != 0 || cake__session_of(call)->conversion != 0;
+    return !needs_check || cake__fence_admit(call, cake__db_number(db));
 }
 
 static cake__db_settings_t report_settings(const cake__resp_db_t *db)

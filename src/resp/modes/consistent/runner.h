@@ -24,6 +24,7 @@ typedef struct cake__runner {
     cake__acl_user_t ticket_user; /* The user points into the current item. */
     uint64_t defaults[CAKE__SETTINGS];
     cake__dataset_status_t status;
+    uint64_t fences[CAKE_REDIS_DBS_MAX];
     size_t loop_budget; /* A unit that needs more operations moves to a worker. Tests lower this limit and the next. */
     size_t keys_per_unit; /* One unit of upkeep deletes at most this many keys. */
     /* No unit starts, and upkeep stops, once the log entry has this many bytes of effects. A unit adds at most
@@ -89,6 +90,14 @@ int cake__runner_end_unit(cake__runner_t *runner);
 void cake__runner_check_room(cake__runner_t *runner);
 /* Publishes a keyspace event for a key in the database of runner->direct. */
 void cake__runner_notify(cake__runner_t *runner, char class, const char *event, cake_slice_t key);
+
+/* fence.c */
+/* Copies the fences of the dataset into the runner and its context. */
+void cake__fences_load(cake__runner_t *runner);
+/* Runs a CAKE__ITEM_FENCE within the current unit. */
+void cake__fence_swap(cake__runner_t *runner, const cake__item_t *item);
+/* Returns false after an error reply if the command uses keys, and its item does not present the database's fence. */
+bool cake__fence_admit(cake__resp_call_t *call, unsigned db);
 
 /* history.c */
 /* Sets runner->first_version, and starts the history if it is new. Returns false if there is no memory. */

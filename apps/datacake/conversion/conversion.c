@@ -1,0 +1,385 @@
+#include "conversion/conversion.h"
+
+#include "client/ask.h"
+#include "common/clock.h"
+#include "conversion/copier.h"
+#include "conversion/fitness.h"
+#include "conversion/record.h"
+#include "diagnosis/survey.h"
+#include "server/http/request.h"
+
+/* A fence is (attempt << 4) | STRONG_BIT | stage. Each attempt has a new number, so the leader rejects the delayed
+ * commands of an earlier attempt. The numbers of the stages are stored, and must not change. */
+typedef enum stage {
+    STAGE_NONE,
+    STAGE_CLAIMED,
+    STAGE_IMPORTING,
+    STAGE_MERGING,
+    STAGE_IMPORTED,
+    STAGE_EXPORTING,
+    STAGE_EXPORTED
+} stage_t;
+
+#define STAGE_BITS UINT64_C(7)
+#define STRONG_BIT UINT64_C(8)
+
+#define CALL_TIMEOUT_MS 10000u
+
+typedef struct conversion {
+    http_t *http;
+    const http_options_t *node;
+    const conversion_request_t *request;
+    conversion_result_t *result;
+    problem_t *problem;
+    bool is_strong;
+    uint64_t attempt; /* The number is 0 until the fence has been read. */
+    port_t consistent_port, other_port;
+    key_source_t consistent, other;
+} conversion_t;
+
+/* ---- The nodes --------------------------------------------------------------------------------------------------- */
+
+/* A conversion from the wrong mode would find no keys, and would then open an empty database. */
+static bool check_held_mode(const conversion_t *conversion, const json_t *modes)
+{
+    const json_t *list = json_object_get(modes, "hidden");
+    const unsigned db = conversion->request->db;
+    for (size_t i = 0; i < json_array_size(list); i++) {
+        const json_t *hidden = json_array_get(list, i);
+        const char *mode = text_of(hidden, "mode");
+        if (number_of(hidden, "db") == db && is_so(hidden, "is_held") &&
+            (!conversion->request->is_to_consistent || (strcmp(mode, "strong") == 0) != conversion->is_strong))
+            return problem_set(conversion->problem, PROBLEM_FATAL,
+                               "the keys of database %u are in mode %s; first run: datacake convert %u --from %s", db,
+                               mode, db, mode);
+    }
+    return true;
+}
+
+static bool check_node(const conversion_t *conversion, const survey_node_t *node, bool needs_consistent)
+{
+    const json_t *modes = survey_section(node, "modes");
+    const unsigned id = node->member.node_id, db = conversion->request->db;
+    if (node->outcome == SURVEY_DOWN || node->outcome == SURVEY_FAILED)
+        return problem_set(conversion->problem, PROBLEM_FATAL,
+                           "node %u is down or does not respond, and may have writes that the other nodes lack; start "
+                           "it, or remove it with datacake forget",
+                           id);
+    if (modes == NULL)
+        return problem_set(conversion->problem, PROBLEM_FATAL,
+                           "node %u is not a datacake server of version 0.4.0 or later; upgrade or remove it", id);
+    if (!node->member.is_self && is_so(modes, "is_converting"))
+        return problem_set(conversion->problem, PROBLEM_FATAL,
+                           "node %u is running another conversion; wait until it has ended", id);
+    const bool is_beginning = conversion->attempt != 0 && conversion->consistent_port.fence == 0;
+    if (is_beginning && !check_held_mode(conversion, modes))
+        return false;
+    return !needs_consistent || (number_of(modes, "other_dbs") >> db & 1) == 0 ||
+           problem_set(conversion->problem, PROBLEM_FATAL,
+                       "database %u is not consistent on node %u; restart that node with --redis-db %u=consistent", db,
+                       id, db);
+}
+
+static bool send_change(const conversion_t *conversion, const survey_node_t *node, mode_change_t change)
+{
+    const uint8_t body[] = {(uint8_t)change, (uint8_t)conversion->request->db};
+    cake_call_options_t options = CAKE_CALL_OPTIONS_INIT;
+    cake_channel_t *channel;
+    options.timeout_ms = CALL_TIMEOUT_MS;
+    int err = node->member.is_self ? record_change(conversion->node, change, conversion->request->db)
+                                   : cake_node_channel(conversion->node->node, node->member.node_id, &channel);
+    if (err == 0 && !node->member.is_self)
+        err = cake_channel_call(channel, RECORD_PATH, body, sizeof body, &options, NULL);
+    return err == 0 || problem_set(conversion->problem, PROBLEM_FATAL, "node %u could not record the new mode: %s",
+                                   node->member.node_id, cake_strerror(err));
+}
+
+/* Checks every node, and then records the change on every node unless the change is CHANGE_COUNT. */
+static bool visit_nodes(const conversion_t *conversion, bool needs_consistent, mode_change_t change)
+{
+    survey_t survey;
+    const int err = survey_take(conversion->http, &survey);
+    bool goes_on =
+        err == 0 || problem_set(conversion->problem, PROBLEM_FATAL, "cannot query the nodes: %s", cake_strerror(err));
+    for (size_t i = 0; goes_on && i < survey.count; i++)
+        goes_on = check_node(conversion, &survey.nodes[i], needs_consistent);
+    for (size_t i = 0; goes_on && change != CHANGE_COUNT && i < survey.count; i++)
+        goes_on = send_change(conversion, &survey.nodes[i], change);
+    survey_free(&survey);
+    return goes_on;
+}
+
+static bool is_stopping(void *http)
+{
+    return atomic_load(&((http_t *)http)->is_stopping);
+}
+
+/* A sync leaves out a replica that is down, so all nodes must be up before and after it. */
+static bool catch_up(const conversion_t *conversion)
+{
+    if (!visit_nodes(conversion, true, CHANGE_COUNT))
+        return false;
+    const int err = cake_store_sync_cancelable(conversion->node->store, is_stopping, conversion->http);
+    if (err != 0)
+        return problem_set(conversion->problem, PROBLEM_FATAL, "this node could not catch up with the other nodes: %s",
+                           cake_strerror(err));
+    return visit_nodes(conversion, true, CHANGE_COUNT);
+}
+
+/* ---- The fence --------------------------------------------------------------------------------------------------- */
+
+static stage_t current_stage(const conversion_t *conversion)
+{
+    return (stage_t)(conversion->consistent_port.fence & STAGE_BITS);
+}
+
+static bool swap_fence(conversion_t *conversion, uint64_t desired)
+{
+    port_t *port = &conversion->consistent_port;
+    const int err = cake_redis_swap_fence(port->redis, port->db, port->fence, desired, &port->fence);
+    conversion->result->is_unfinished = err != 0 ? conversion->result->is_unfinished || desired != 0 : port->fence != 0;
+    return err == 0 ||
+           problem_set(conversion->problem, PROBLEM_FATAL,
+                       "the consistent databases are unavailable (%s); see datacake doctor", cake_strerror(err));
+}
+
+static bool enter_stage(conversion_t *conversion, stage_t stage)
+{
+    const uint64_t fence =
+        stage == STAGE_NONE ? 0 : conversion->attempt << 4 | (conversion->is_strong ? STRONG_BIT : 0) | stage;
+    return swap_fence(conversion, fence) &&
+           (conversion->consistent_port.fence == fence ||
+            problem_set(conversion->problem, PROBLEM_FATAL,
+                        "the leader has not accepted the next step of the conversion; see datacake doctor"));
+}
+
+/* Reads the fence of an earlier attempt, and replaces it with one of this attempt. */
+static bool take_over(conversion_t *conversion)
+{
+    const conversion_request_t *request = conversion->request;
+    if (!swap_fence(conversion, 0))
+        return false;
+    const stage_t stage = current_stage(conversion);
+    const uint64_t fence = conversion->consistent_port.fence;
+    const bool was_strong = (fence & STRONG_BIT) != 0, was_import = stage < STAGE_EXPORTING;
+    conversion->attempt = wall_ms() > fence >> 4 ? wall_ms() : (fence >> 4) + 1;
+    if (stage == STAGE_NONE)
+        return true;
+    if (was_strong == conversion->is_strong && (request->is_to_consistent || !was_import))
+        return enter_stage(conversion, stage);
+    conversion->result->is_unfinished = false;
+    return problem_set(conversion->problem, PROBLEM_FATAL,
+                       "database %u is in another conversion; first run: datacake convert %u --from %s", request->db,
+                       request->db, was_strong ? "strong" : "data");
+}
+
+/* ---- The keys ---------------------------------------------------------------------------------------------------- */
+
+typedef struct key_search {
+    port_t *port;
+    bool is_found;
+} key_search_t;
+
+static bool stop_at_key(void *arg, stored_key_t *keys, size_t count)
+{
+    key_search_t *search = arg;
+    if (!probe_keys(search->port, keys, count))
+        return false;
+    for (size_t i = 0; i < count; i++)
+        search->is_found |= keys[i].exists;
+    return !search->is_found;
+}
+
+static bool find_any_key(const key_source_t *source, bool *is_found)
+{
+    key_search_t search = {source->port, false};
+    const bool is_complete = walk_keys(source, stop_at_key, &search);
+    *is_found = search.is_found;
+    return is_complete || search.is_found;
+}
+
+static bool delete_page(void *port, stored_key_t *keys, size_t count)
+{
+    for (size_t i = 0; i < count; i++)
+        port_queue(port, WORDS(WORD("DEL"), keys[i].name));
+    return port_flush(port);
+}
+
+static bool delete_keys(const key_source_t *source)
+{
+    key_source_t registers = *source;
+    registers.can_scan = false;
+    if (source->can_scan)
+        port_queue(source->port, WORDS(WORD("FLUSHDB")));
+    return port_flush(source->port) && walk_keys(&registers, delete_page, source->port);
+}
+
+static bool copy(conversion_t *conversion)
+{
+    const bool is_import = conversion->request->is_to_consistent;
+    copy_job_t job = {.source = is_import ? &conversion->other : &conversion->consistent,
+                      .target = is_import ? &conversion->consistent_port : &conversion->other_port,
+                      .is_to_consistent = is_import,
+                      .keeps_existing = current_stage(conversion) == STAGE_MERGING};
+    const bool is_copied = copy_keys(&job);
+    conversion->result->copied = job.copied;
+    conversion->result->kept = job.kept;
+    return is_copied;
+}
+
+/* ---- Into the mode consistent ------------------------------------------------------------------------------------ */
+
+static bool count_consistent_keys(conversion_t *conversion, bool *has_keys)
+{
+    port_queue(&conversion->consistent_port, WORDS(WORD("DBSIZE")));
+    redisReply *replies = port_run(&conversion->consistent_port);
+    if (replies == NULL)
+        return false;
+    *has_keys = reply_at(replies, 0)->integer > 0;
+    freeReplyObject(replies);
+    return true;
+}
+
+/* The first count spares a database that is in use from the fence. Only the count behind the fence is reliable. */
+static bool claim(conversion_t *conversion)
+{
+    const conversion_request_t *request = conversion->request;
+    bool has_keys = false;
+    if (!count_consistent_keys(conversion, &has_keys) ||
+        (!has_keys && (!enter_stage(conversion, STAGE_CLAIMED) || !count_consistent_keys(conversion, &has_keys))))
+        return false;
+    if (!has_keys || request->old_keys == OLD_KEYS_MERGE)
+        return enter_stage(conversion, has_keys ? STAGE_MERGING : STAGE_IMPORTING);
+    return enter_stage(conversion, STAGE_NONE) &&
+           problem_set(conversion->problem, PROBLEM_FATAL,
+                       "database %u has keys both in mode consistent and in mode %s; add --merge to copy the old keys "
+                       "whose names are not in use, or --discard to delete the old keys",
+                       request->db, request->mode);
+}
+
+/* After an unfinished export, the consistent keys are complete and the other mode has only a partial copy. */
+static bool import_keys(conversion_t *conversion)
+{
+    bool has_old_keys = false;
+    if (current_stage(conversion) == STAGE_EXPORTED && !enter_stage(conversion, STAGE_IMPORTING))
+        return false;
+    if (current_stage(conversion) == STAGE_IMPORTING && !delete_keys(&conversion->consistent))
+        return false;
+    if (current_stage(conversion) == STAGE_MERGING && !delete_draft(&conversion->consistent_port))
+        return false;
+    if (current_stage(conversion) < STAGE_IMPORTED && conversion->request->old_keys != OLD_KEYS_DISCARD &&
+        !find_any_key(&conversion->other, &has_old_keys))
+        return false;
+    if (has_old_keys && ((current_stage(conversion) <= STAGE_CLAIMED && !claim(conversion)) || !copy(conversion)))
+        return false;
+    return visit_nodes(conversion, true, conversion->is_strong ? CHANGE_FROM_REGISTERS : CHANGE_FROM_STORE) &&
+           (current_stage(conversion) == STAGE_NONE || enter_stage(conversion, STAGE_IMPORTED)) &&
+           delete_keys(&conversion->other) && enter_stage(conversion, STAGE_NONE);
+}
+
+/* ---- Out of the mode consistent ---------------------------------------------------------------------------------- */
+
+/* The first check runs while clients can still change the type of a key, so it is repeated behind the fence. */
+static bool begin_export(conversion_t *conversion)
+{
+    const conversion_request_t *request = conversion->request;
+    const uint64_t value_max = conversion->node->max_value_bytes;
+    bool has_old_keys = false;
+    if (!find_any_key(&conversion->other, &has_old_keys))
+        return false;
+    if (has_old_keys)
+        return problem_set(conversion->problem, PROBLEM_FATAL,
+                           "database %u still has old keys in mode %s; first run: datacake convert %u --from %s",
+                           request->db, request->mode, request->db, request->mode);
+    conversion->consistent_port.tolerated = "WRONGTYPE";
+    const bool fits = check_fitness(&conversion->consistent, &conversion->other, value_max);
+    conversion->consistent_port.tolerated = NULL;
+    return fits && enter_stage(conversion, STAGE_EXPORTING);
+}
+
+static bool export_keys(conversion_t *conversion)
+{
+    if (current_stage(conversion) == STAGE_NONE && !begin_export(conversion))
+        return false;
+    if (current_stage(conversion) == STAGE_EXPORTING) {
+        if (!delete_keys(&conversion->other))
+            return false;
+        if (!check_fitness(&conversion->consistent, &conversion->other, conversion->node->max_value_bytes)) {
+            (void)enter_stage(conversion, STAGE_NONE);
+            return false;
+        }
+        if (!copy(conversion) || !visit_nodes(conversion, true, CHANGE_COUNT) ||
+            !enter_stage(conversion, STAGE_EXPORTED))
+            return false;
+    }
+    return delete_keys(&conversion->consistent) &&
+           visit_nodes(conversion, false, conversion->is_strong ? CHANGE_TO_REGISTERS : CHANGE_TO_STORE);
+}
+
+/* ---- Running ----------------------------------------------------------------------------------------------------- */
+
+/* The level `all` puts each write on every node before the source is deleted. */
+static bool open_other_mode(conversion_t *conversion)
+{
+    static const char *const all_keys[] = {""};
+    const http_options_t *node = conversion->node;
+    const bool is_strong = conversion->is_strong;
+    cake_redis_db_t db = {.level = is_strong ? CAKE_NONE : CAKE_ALL, .is_strong = is_strong};
+    cake_redis_options_t options = CAKE_REDIS_OPTIONS_INIT;
+    for (size_t i = 0; i < node->redis_db_count; i++) {
+        if (node->redis_dbs[i].number == conversion->request->db)
+            db.keyspace = node->redis_dbs[i].keyspace;
+    }
+    options.is_private = true;
+    options.dbs = &db;
+    options.db_count = 1;
+    options.registers = node->registers;
+    options.strong_prefixes = node->strong_prefixes;
+    options.strong_prefix_count = node->strong_prefix_count;
+    conversion->other = (key_source_t){.port = &conversion->other_port,
+                                       .can_scan = !is_strong,
+                                       .registers = node->registers,
+                                       .keyspace = db.keyspace,
+                                       .prefixes = is_strong ? all_keys : node->strong_prefixes,
+                                       .prefix_count = is_strong ? 1 : node->strong_prefix_count};
+    const int err = cake_redis_open(node->store, &options, &conversion->other_port.redis);
+    return err == 0 || problem_set(conversion->problem, PROBLEM_FATAL, "cannot open the keys of mode %s: %s",
+                                   conversion->request->mode, cake_strerror(err));
+}
+
+/* A finished export may be repeated during the rolling restart that follows it. */
+static bool run_stages(conversion_t *conversion)
+{
+    const bool is_import = conversion->request->is_to_consistent;
+    if (!visit_nodes(conversion, is_import, CHANGE_COUNT) || !take_over(conversion))
+        return false;
+    if ((is_import || current_stage(conversion) != STAGE_EXPORTED) && !catch_up(conversion))
+        return false;
+    return open_other_mode(conversion) && (is_import ? import_keys(conversion) : export_keys(conversion));
+}
+
+bool conversion_run(http_t *http, const conversion_request_t *request, conversion_result_t *result)
+{
+    const port_t port = {.is_stopping = &http->is_stopping, .problem = &result->problem};
+    conversion_t conversion = {.http = http,
+                               .node = &http->options,
+                               .request = request,
+                               .result = result,
+                               .problem = &result->problem,
+                               .is_strong = strcmp(request->mode, "strong") == 0,
+                               .consistent_port = port,
+                               .other_port = port};
+    if ((http->options.consistent_dbs >> request->db & 1) == 0)
+        return problem_set(&result->problem, PROBLEM_FATAL,
+                           "database %u is not consistent on this node; a conversion in either direction requires "
+                           "that all nodes run with --redis-db %u=consistent",
+                           request->db, request->db);
+    conversion.consistent_port.redis = http->options.redis;
+    conversion.consistent_port.db = request->db;
+    conversion.consistent = (key_source_t){.port = &conversion.consistent_port, .can_scan = true};
+    const bool has_succeeded = run_stages(&conversion);
+    cake_redis_close(conversion.other_port.redis);
+    port_free(&conversion.consistent_port);
+    port_free(&conversion.other_port);
+    return has_succeeded;
+}

@@ -1,0 +1,46 @@
+/* conversion.h moves the keys of a database into or out of the mode consistent, on a node of a running cluster.
+ *
+ * Both directions run while all nodes serve the database as consistent, so no client can change the keys of the other
+ * mode. The node reaches those keys through a private Redis port. A fence (datacake/redis.h) keeps clients
+ * away from the consistent keys, and records the stage, from which a repeated conversion continues:
+ *
+ *   into consistent:    none ─▶ CLAIMED ─▶ IMPORTING or MERGING ─▶ IMPORTED ─▶ none
+ *                               is empty?  copy and verify         delete the source
+ *
+ *   out of consistent:  none ─▶ EXPORTING ─▶ EXPORTED
+ *                               copy, verify  delete the source
+ *
+ * EXPORTED stays until the database returns, so a node with the old flags never serves an empty database. Invariant: a
+ * node records the new mode (record.h) only after the copy is verified, and refuses to start in the other modes from
+ * before IMPORTED until after EXPORTED. Therefore, no client writes to keys that a repeated conversion would delete. */
+#ifndef DATACAKE_APP_CONVERSION_H
+#define DATACAKE_APP_CONVERSION_H
+
+#include "migration/problem.h"
+#include "server/http/http.h"
+
+typedef enum old_keys {
+    OLD_KEYS_MOVE,   /* The consistent database must be empty. */
+    OLD_KEYS_MERGE,  /* The consistent database keeps its keys, and gets the old keys that it lacks. */
+    OLD_KEYS_DISCARD /* The old keys are deleted without a copy. */
+} old_keys_t;
+
+typedef struct conversion_request {
+    unsigned db;
+    bool is_to_consistent;
+    char mode[8]; /* This is the other mode: data, cache or strong. */
+    old_keys_t old_keys;
+} conversion_request_t;
+
+typedef struct conversion_result {
+    uint64_t copied;
+    uint64_t kept; /* This many old keys were not copied, because the consistent database has keys of the same names. */
+    problem_t problem;
+    bool is_unfinished; /* The database may reject commands until the conversion is repeated. */
+} conversion_result_t;
+
+/* Blocks until the conversion has ended, and returns false after a problem. The caller must be inside http_enter, and
+ * must already report is_converting. */
+bool conversion_run(http_t *http, const conversion_request_t *request, conversion_result_t *result);
+
+#endif

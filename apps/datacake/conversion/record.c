@@ -1,0 +1,130 @@
+#include "conversion/record.h"
+
+#include "server/datadir.h"
+
+#include <errno.h>
+#include <stdio.h>
+
+#define ADVICE_MAX 256u
+
+typedef struct databases {
+    const cake_redis_db_t *list;
+    size_t count;
+    uint32_t consistent;
+    uint32_t with_records; /* Bit N is set if the keyspace of database N has live records in the store. */
+    uint32_t were_strong;
+} databases_t;
+
+static void note_keyspace(void *arg, const cake_keyspace_info_t *info)
+{
+    databases_t *dbs = arg;
+    for (size_t i = 0; i < dbs->count; i++) {
+        if (info->live > 0 && strcmp(info->name, dbs->list[i].keyspace) == 0)
+            dbs->with_records |= 1u << dbs->list[i].number;
+    }
+}
+
+static int find_keys(databases_t *dbs, const char *dir, cake_store_t *store)
+{
+    const int err = dir == NULL ? 0 : datadir_read_dbs(dir, DATADIR_STRONG, &dbs->were_strong);
+    return err != 0 ? err : cake_store_keyspace_info(store, note_keyspace, dbs);
+}
+
+/* Returns the mode that has keys which the clients of the database do not see, or NULL. */
+static const char *find_hidden_mode(const databases_t *dbs, const cake_redis_db_t *db, char advice[ADVICE_MAX])
+{
+    const bool is_consistent = (dbs->consistent >> db->number & 1) != 0;
+    const char *mode = NULL;
+    if ((dbs->with_records >> db->number & 1) != 0 && (is_consistent || db->is_strong))
+        mode = "data";
+    else if ((dbs->were_strong >> db->number & 1) != 0 && !db->is_strong)
+        mode = "strong";
+    else
+        return NULL;
+    if (is_consistent)
+        snprintf(advice, ADVICE_MAX,
+                 "Run datacake convert %u --from %s to move them. To use the keys in their mode instead, restart the "
+                 "nodes with --redis-db %u=%s",
+                 db->number, mode, db->number, mode);
+    else
+        snprintf(advice, ADVICE_MAX,
+                 "Restart the nodes with --redis-db %u=%s to use them. To move them, see: datacake help convert",
+                 db->number, mode);
+    return mode;
+}
+
+static int update_file(const char *dir, const char *name, uint32_t added, uint32_t removed)
+{
+    uint32_t listed = 0;
+    const int err = dir == NULL ? 0 : datadir_read_dbs(dir, name, &listed);
+    const uint32_t wanted = (listed | added) & ~removed;
+    return err != 0 || dir == NULL || wanted == listed ? err : datadir_write_dbs(dir, name, wanted);
+}
+
+/* A database that was consistent before is not held, because a wrongly started node can replicate records to every
+ * node. A held database is not recorded, so the node can return to the previous mode. */
+int record_start(const args_t *args, const char *dir, cake_store_t *store, redis_flags_t *redis, const log_t *log)
+{
+    databases_t dbs = {redis->dbs, redis->db_count, redis->consistent_dbs};
+    uint32_t were_consistent = 0, strong = 0;
+    int err = find_keys(&dbs, dir, store);
+    if (err == 0 && dir != NULL)
+        err = datadir_read_dbs(dir, DATADIR_CONSISTENT, &were_consistent);
+    for (size_t i = 0; err == 0 && i < dbs.count; i++) {
+        char advice[ADVICE_MAX];
+        const uint32_t bit = 1u << dbs.list[i].number;
+        const char *mode = find_hidden_mode(&dbs, &dbs.list[i], advice);
+        strong |= dbs.list[i].is_strong && mode == NULL ? bit : 0;
+        if (mode == NULL)
+            continue;
+        redis->held_dbs |= bit & dbs.consistent & ~were_consistent;
+        log_line(log, CAKE_LOG_WARN, "Redis database %u %s the keys that it had in mode %s. %s", dbs.list[i].number,
+                 (redis->held_dbs & bit) != 0 ? "rejects commands, because it lacks" : "lacks", mode, advice);
+    }
+    if (err == 0)
+        err = update_file(dir, DATADIR_CONSISTENT, dbs.consistent & ~redis->held_dbs, 0);
+    if (err == 0)
+        err = update_file(dir, DATADIR_STRONG, strong, 0);
+    if (err == 0)
+        return 0;
+    return fail(args, EXIT_OTHER, "cannot update the files " DATADIR_CONSISTENT " and " DATADIR_STRONG " in %s: %s",
+                dir == NULL ? "memory" : dir, err == CAKE_EIO ? strerror(errno) : cake_strerror(err));
+}
+
+int record_change(const http_options_t *node, mode_change_t change, unsigned db)
+{
+    const uint32_t bit = 1u << db & node->consistent_dbs;
+    const bool is_consistent = change == CHANGE_FROM_STORE || change == CHANGE_FROM_REGISTERS;
+    int err = update_file(node->data_dir, DATADIR_STRONG, change == CHANGE_TO_REGISTERS ? bit : 0,
+                          change == CHANGE_FROM_REGISTERS ? 1u << db : 0);
+    if (err == 0)
+        err = update_file(node->data_dir, DATADIR_CONSISTENT, is_consistent ? bit : 0, is_consistent ? 0 : 1u << db);
+    if (err == 0)
+        cake_redis_release_dbs(node->redis, bit);
+    return err;
+}
+
+json_t *record_report(const http_options_t *node, bool is_converting)
+{
+    databases_t dbs = {node->redis_dbs, node->redis_db_count, node->consistent_dbs};
+    const uint32_t held = cake_redis_held_dbs(node->redis);
+    uint32_t served = 0;
+    json_t *hidden = json_array();
+    if (dbs.count > 0)
+        (void)find_keys(&dbs, node->data_dir, node->store);
+    for (size_t i = 0; i < dbs.count; i++) {
+        char advice[ADVICE_MAX];
+        const unsigned db = dbs.list[i].number;
+        const char *mode = find_hidden_mode(&dbs, &dbs.list[i], advice);
+        served |= 1u << db;
+        if (mode == NULL && (held >> db & 1) != 0) { /* The keys have expired since the start. */
+            mode = "data";
+            snprintf(advice, sizeof advice, "Run datacake convert %u --from data to open the database", db);
+        }
+        if (mode != NULL)
+            json_array_append_new(hidden, json_pack("{s:i,s:s,s:s,s:b}", "db", (int)db, "mode", mode, "advice", advice,
+                                                    "is_held", (held >> db & 1) != 0));
+    }
+    return json_pack("{s:i,s:b,s:o}", "other_dbs", (int)(served & ~dbs.consistent), "is_converting", is_converting,
+                     "hidden", hidden);
+}
