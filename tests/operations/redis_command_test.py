@@ -122,7 +122,7 @@ def test_the_settings_of_a_file_take_effect(cluster: Cluster) -> None:
             urllib.request.Request(url, headers=login)).status == 200
 
         second.on_port("--join", first.port)
-        wait_for("a rejected stranger", lambda: "key" in first.log_tail(3) or "key" in second.log_tail(3))
+        second.wait_log("cluster key")
         assert second.status("alive") == "1"
         second.stop()
         second.on_port("--requirepass", "two words").wait_log("is ready")
