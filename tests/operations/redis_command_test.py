@@ -122,7 +122,7 @@ def test_the_settings_of_a_file_take_effect(cluster: Cluster) -> None:
             urllib.request.Request(url, headers=login)).status == 200
 
         second.on_port("--join", first.port)
-        second.wait_log("cluster key")
+        second.wait_log("no seed has responded")
         assert second.status("alive") == "1"
         second.stop()
         second.on_port("--requirepass", "two words").wait_log("is ready")
