@@ -319,6 +319,17 @@ groups:
             has {{ $value | humanizeDuration }} left.
           runbook_url: file:///usr/share/doc/datacake/docs/operations/alerts.md#datacakecertificateexpiryimminent
 
+      - alert: DatacakeBackupTooOld
+        expr: |
+          time() - max by (job) (datacake_backup_last_success_timestamp_seconds)
+            > 2 * min by (job) (datacake_backup_interval_seconds)
+        for: 30m
+        labels:
+          severity: warning
+        annotations:
+          summary: '{{ $labels.job }} has no complete backup from the last two intervals.'
+          runbook_url: file:///usr/share/doc/datacake/docs/operations/alerts.md#datacakebackuptooold
+
   - name: datacake-clients
     interval: 5s
     rules:

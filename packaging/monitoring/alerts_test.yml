@@ -114,3 +114,20 @@ tests:
         eval_time: 8m
         exp_samples:
           - {labels: '{alertname="DatacakeStorageMemoryFull", instance="data"}', value: 1}
+
+  - name: A backup by any node counts for its cluster
+    interval: 1m
+    input_series:
+      - {series: 'datacake_backup_interval_seconds{job="fresh", instance="a"}', values: 300x45}
+      - {series: 'datacake_backup_last_success_timestamp_seconds{job="fresh", instance="a"}', values: 0x45}
+      - {series: 'datacake_backup_last_success_timestamp_seconds{job="fresh", instance="b"}', values: -400+60x45}
+      - {series: 'datacake_backup_interval_seconds{job="stale", instance="c"}', values: 300x45}
+      - {series: 'datacake_backup_last_success_timestamp_seconds{job="stale", instance="c"}', values: 60x45}
+    promql_expr_test:
+      - expr: count by (job) (ALERTS{alertname="DatacakeBackupTooOld", alertstate="firing"})
+        eval_time: 40m
+        exp_samples: []
+      - expr: count by (job) (ALERTS{alertname="DatacakeBackupTooOld", alertstate="firing"})
+        eval_time: 43m
+        exp_samples:
+          - {labels: '{job="stale"}', value: 1}

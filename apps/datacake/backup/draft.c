@@ -28,6 +28,13 @@ bool draft_is_unfinished(const char *dir)
     return lstat(path, &status) == 0;
 }
 
+static void remove_unpacked(const draft_t *draft)
+{
+    char path[BACKUP_PATH_MAX];
+    snprintf(path, sizeof path, "%s/" DRAFT_UNPACKED, draft->path);
+    datadir_remove_tree(path);
+}
+
 /* The marker is removed last, so that it still marks the draft if the process dies here. */
 static void discard_draft(const draft_t *draft)
 {
@@ -68,6 +75,7 @@ static int begin_draft(const draft_t *draft, int *marker)
     if (!lock_marker(*marker, path))
         return fail(draft->args, EXIT_OTHER, "another backup or restore is writing to %s", draft->path);
     manifest_remove_files(draft->path);
+    remove_unpacked(draft);
     if (datadir_sync(draft->path) != 0)
         return fail(draft->args, EXIT_OTHER, "cannot write %s: %s", draft->path, strerror(errno));
     return 0;
@@ -158,6 +166,7 @@ int draft_run(draft_t *draft, draft_fill_fn fill, backup_info_t *info)
     int status = begin_draft(draft, &marker);
     if (status == 0) {
         status = fill_in_child(draft, fill, info, &signals, &interruption);
+        remove_unpacked(draft);
         if (status == 0 && draft->kind != DRAFT_SCRATCH)
             status = publish_draft(draft);
         if (status != 0 || draft->kind == DRAFT_SCRATCH)

@@ -10,6 +10,9 @@
 
 #include "backup/manifest.h"
 
+/* An archive is unpacked into this subdirectory of the draft, which is removed before the draft is published. */
+#define DRAFT_UNPACKED "unpacked"
+
 typedef enum draft_kind {
     DRAFT_NEW,      /* TO does not exist yet. */
     DRAFT_IN_PLACE, /* TO is empty, or contains an unfinished copy. */
@@ -21,6 +24,8 @@ typedef struct draft {
     draft_kind_t kind;
     /* This is the directory or the URL that is copied. */
     char from[DATADIR_PATH_MAX];
+    /* If this member is true, `from` names an archive (archive.h). */
+    bool is_archive;
     char to[DATADIR_PATH_MAX];
     /* The databases in this directory are copied instead of those with the same names in `from`. It may be NULL. */
     const char *parts;

@@ -1,6 +1,7 @@
 /* manifest.c lists the files of a backup, and writes and checks their checksums. */
 #include "backup/manifest.h"
 
+#include "backup/digest.h"
 #include "common/text.h"
 
 #include <dirent.h>
@@ -11,10 +12,6 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
-#include <openssl/evp.h>
-#include <openssl/sha.h>
-
-#define DIGEST_LEN   ((size_t)2 * SHA256_DIGEST_LENGTH)
 #define COUNT(array) (sizeof(array) / sizeof((array)[0]))
 
 static const char *const plain_files[] = {MANIFEST_CHECKSUMS, MANIFEST_INFO, DATADIR_CONSISTENT, "node"};
@@ -140,24 +137,19 @@ bool manifest_exists(const char *dir)
 static int hash_file(const char *dir, const char *name, char hex[DIGEST_LEN + 1])
 {
     char path[BACKUP_PATH_MAX];
-    unsigned char buffer[64 << 10], digest[SHA256_DIGEST_LENGTH] = {0};
+    unsigned char buffer[64 << 10];
     snprintf(path, sizeof path, "%s/%s", dir, name);
     hex[0] = 0;
     const int file = open(path, O_RDONLY | O_CLOEXEC);
     if (file < 0)
         return errno;
-    EVP_MD_CTX *hash = EVP_MD_CTX_new();
-    bool is_hashed = hash != NULL && EVP_DigestInit_ex(hash, EVP_sha256(), NULL) == 1;
+    digest_t digest = digest_begin();
     ssize_t len = 0;
-    while (is_hashed && (len = read(file, buffer, sizeof buffer)) > 0)
-        is_hashed = EVP_DigestUpdate(hash, buffer, (size_t)len) == 1;
+    while ((len = read(file, buffer, sizeof buffer)) > 0)
+        digest_add(&digest, buffer, (size_t)len);
     const int read_error = len < 0 ? errno : 0;
-    is_hashed = is_hashed && EVP_DigestFinal_ex(hash, digest, NULL) == 1;
-    EVP_MD_CTX_free(hash);
     close(file);
-    for (size_t i = 0; i < sizeof digest; i++)
-        snprintf(hex + 2 * i, 3, "%02x", digest[i]);
-    return is_hashed ? read_error : ENOMEM;
+    return digest_end(&digest, hex) ? read_error : ENOMEM;
 }
 
 /* Writes a file, and frees the text. */

@@ -10,7 +10,7 @@
 
 #include <datacake/storage.h>
 
-#include "command.h"
+#include "backup/location.h"
 #include "server/datadir.h"
 
 #define MANIFEST_CHECKSUMS "SHA256SUMS"
@@ -31,6 +31,8 @@ typedef struct backup_info {
     bool has_consistent_dbs;
     /* Each line of this text names something that the backup may lack. Every line ends with a newline. */
     char warnings[BACKUP_WARNING_MAX];
+    /* After an upload, the archive has this file name. */
+    char archive[LOCATION_NAME_MAX];
 } backup_info_t;
 
 /* This struct lists the files of a backup by their relative paths. SHA256SUMS is first, so that any part of an archive

@@ -38,7 +38,8 @@ int snapshot_read_owner(const draft_t *draft, datadir_owner_t *owner)
     if (err != 0)
         return fail(draft->args, EXIT_OTHER,
                     "%s is not a Datacake data directory or a complete backup: cannot read its file \"node\" (%s)%s",
-                    draft->from, strerror(errno), errno == ENOTDIR ? "; unpack an archive with tar -xf first" : "");
+                    draft->from, strerror(errno),
+                    errno == ENOTDIR ? "; the name of an archive must end with .tar" : "");
     if (strcmp(owner->storage, "sqlite") != 0 && strcmp(owner->storage, "lmdb") != 0)
         return fail(draft->args, EXIT_OTHER,
                     "cannot copy data of the storage backend \"%s\"; only sqlite and lmdb can be copied",
@@ -226,7 +227,9 @@ int snapshot_found_cluster(const draft_t *draft, const backup_info_t *info)
     cake_cluster_outcome_t outcome = CAKE_CLUSTER_OUTCOME_INIT;
     datadir_owner_t owner;
     size_t count = 0;
-    int status = snapshot_read_owner(draft, &owner);
+    int status = 0;
+    if (datadir_read_owner(draft->path, &owner) != 0)
+        return fail(draft->args, EXIT_OTHER, "cannot read %s/node: %s", draft->path, strerror(errno));
     for (; status == 0 && count < (info->has_consistent_dbs ? 4u : 2u); count++) {
         database_copy_t *copy = &copies[count];
         *copy = (database_copy_t){.draft = draft,

@@ -4,7 +4,10 @@
  *   backup --http       downloads the result of the same command, which the node runs (backup_staging.h).
  *   restore             verifies the checksums of a backup, and takes a snapshot of the backup. With --new-cluster,
  *                       cake_restore then rewrites that snapshot.
- *   backup --verify     restores into a temporary directory, because opening a database would change its files. */
+ *   backup --verify     restores into a temporary directory, because opening a database would change its files.
+ *
+ * A backup to S3 is made in a temporary directory and is then uploaded. An archive is unpacked before its restore. */
+#include "backup/archive.h"
 #include "backup/download.h"
 #include "backup/snapshot.h"
 #include "client/client.h"
@@ -43,23 +46,44 @@ static void print_contents(const args_t *args, const backup_info_t *info)
         fail(args, 0, "warning: %.*s", (int)(end - line), line);
 }
 
+/* The default directory is not /tmp, which is often in memory. */
+static int create_scratch(draft_t *draft, const char *purpose)
+{
+    const char *variable = getenv("TMPDIR"), *parent = variable != NULL && *variable != 0 ? variable : "/var/tmp";
+    draft->kind = DRAFT_SCRATCH;
+    snprintf(draft->to, sizeof draft->to, "%s/datacake-%s-XXXXXX", parent, purpose);
+    if (mkdtemp(draft->to) != NULL)
+        return 0;
+    return fail(draft->args, EXIT_OTHER, "cannot create a directory in %s: %s; set TMPDIR to a writable directory",
+                parent, strerror(errno));
+}
+
 /* ---- Restoring and verifying ------------------------------------------------------------------------------------- */
 
 static int find_backup(draft_t *draft)
 {
     datadir_owner_t owner;
-    const int status = take_path(draft->args, draft->args->operands[0], draft->from);
+    int status = take_path(draft->args, draft->args->operands[0], draft->from);
     if (status == 0 && draft_is_unfinished(draft->from))
         return fail(draft->args, EXIT_OTHER, "%s is an unfinished backup; use another backup, or run the backup again",
                     draft->from);
-    return status != 0 ? status : snapshot_read_owner(draft, &owner);
+    if (status == 0)
+        status = archive_find(draft);
+    return status != 0 || draft->is_archive ? status : snapshot_read_owner(draft, &owner);
 }
 
 static int restore_backup(const draft_t *draft, backup_info_t *info)
 {
     static const char advice[] = "the backup is damaged or incomplete, so use another backup";
-    const int status = manifest_exists(draft->from) ? manifest_check(draft->args, draft->from, advice, info) : 0;
-    return status != 0 ? status : snapshot_copy(draft, info);
+    draft_t source = *draft;
+    int status = 0;
+    if (draft->is_archive) {
+        snprintf(source.from, sizeof source.from, "%.*s/" DRAFT_UNPACKED, DATADIR_PATH_MAX - 16, draft->path);
+        status = archive_unpack(draft, source.from);
+    }
+    if (status == 0 && (draft->is_archive || manifest_exists(source.from)))
+        status = manifest_check(draft->args, source.from, advice, info);
+    return status != 0 ? status : snapshot_copy(&source, info);
 }
 
 static int restore_new_cluster(const draft_t *draft, backup_info_t *info)
@@ -116,27 +140,22 @@ static int run_restore(const args_t *args)
     return 0;
 }
 
-/* The default directory is not /tmp, which is often in memory. */
 static int verify_backup(const args_t *args)
 {
-    draft_t draft = {.args = args, .kind = DRAFT_SCRATCH};
+    draft_t draft = {.args = args};
     backup_info_t info;
     if (args_has(args, "data-dir") || args_has(args, "http"))
         return fail(args, EXIT_USAGE, "--verify checks an existing backup; leave out --data-dir and --http");
     int status = find_backup(&draft);
-    if (status != 0)
-        return status;
-    const char *variable = getenv("TMPDIR"), *parent = variable != NULL && *variable != 0 ? variable : "/var/tmp";
-    snprintf(draft.to, sizeof draft.to, "%s/datacake-verify-XXXXXX", parent);
-    if (mkdtemp(draft.to) == NULL)
-        return fail(args, EXIT_OTHER, "cannot create a directory in %s: %s; set TMPDIR to a writable directory", parent,
-                    strerror(errno));
-    status = draft_run(&draft, restore_backup, &info);
+    if (status == 0)
+        status = create_scratch(&draft, "verify");
+    if (status == 0)
+        status = draft_run(&draft, restore_backup, &info);
     if (status != 0)
         return status;
     printf("verified %s of node %u%s%s", draft.from, info.node_id, info.created[0] != 0 ? " from " : "", info.created);
     print_contents(args, &info);
-    if (!manifest_exists(draft.from))
+    if (!draft.is_archive && !manifest_exists(draft.from))
         fail(args, 0, "warning: %s has no checksums, so only the structure of its databases was checked", draft.from);
     return 0;
 }
@@ -164,8 +183,35 @@ static int find_data_dir(draft_t *draft)
     return status != 0 ? status : snapshot_read_owner(draft, &owner);
 }
 
+static int back_up_and_upload(const draft_t *draft, backup_info_t *info)
+{
+    const int status = (args_has(draft->args, "data-dir") ? back_up_data_dir : download_backup)(draft, info);
+    return status != 0 ? status : archive_store(draft->args, draft->path, draft->args->operands[0], info);
+}
+
+static int back_up_to_url(draft_t *draft)
+{
+    char url[DATADIR_PATH_MAX];
+    backup_info_t info;
+    memcpy(url, draft->to, sizeof url);
+    int status = archive_check_location(draft->args, url);
+    if (status == 0)
+        status = create_scratch(draft, "backup");
+    if (status == 0)
+        status = draft_run(draft, back_up_and_upload, &info);
+    if (status != 0)
+        return status;
+    printf("backed up %s of node %u to %s/%s", draft->from, info.node_id, url, info.archive);
+    print_contents(draft->args, &info);
+    return 0;
+}
+
 static int run_backup(const args_t *args)
 {
+    if (args_has(args, "list") && (args_has(args, "verify") || args_has(args, "data-dir") || args_has(args, "http")))
+        return fail(args, EXIT_USAGE, "--list shows existing backups; leave out --verify, --data-dir and --http");
+    if (args_has(args, "list"))
+        return archive_list(args, args->operands[0]);
     if (args_has(args, "verify"))
         return verify_backup(args);
     /* If a node has started this process and then dies, SIGTERM removes the draft. */
@@ -182,6 +228,8 @@ static int run_backup(const args_t *args)
         status = is_local ? find_data_dir(&draft) : download_prepare(&draft);
     if (status != 0)
         return status;
+    if (location_is_url(draft.to))
+        return back_up_to_url(&draft);
     if (draft_is_unfinished(draft.to))
         draft.kind = DRAFT_IN_PLACE;
     else if (lstat(draft.to, &existing) == 0)
@@ -198,7 +246,8 @@ static int run_backup(const args_t *args)
 
 static const flag_t backup_flags[] = {
     {"data-dir", "DIR", "Reads this data directory instead of contacting a node. The node may be running."},
-    {"verify", NULL, "Verifies the existing backup in the directory TO instead of creating a backup."},
+    {"verify", NULL, "Verifies the existing backup TO instead of creating a backup."},
+    {"list", NULL, "Lists the archives in the directory or S3 location TO, from the oldest to the newest."},
     {"progress", "KIND",
      "Sets how the download shows its progress: bar, lines or none. Default: bar on a terminal, otherwise lines."},
     CLIENT_FLAGS,
@@ -216,11 +265,14 @@ const command_t backup_command = {
     .operands = "TO",
     .least = 1,
     .most = 1,
-    .summary = "back up a node, or verify a backup",
+    .summary = "back up a node, or verify or list backups",
     .details = "Downloads a backup of a running node into the new directory TO, which requires admin rights. With\n"
                "--data-dir, the command reads the node's files instead. The backup is compacted and checked, and\n"
                "has SHA-256 checksums. A download from any node has the documents, the registers and the consistent\n"
                "Redis databases. With --data-dir, the backup has the last two only if the node is a voter.\n\n"
+               "If TO is s3://BUCKET/PREFIX, the backup is made in $TMPDIR, and is uploaded as a new archive below\n"
+               "that prefix. The variables AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_REGION and AWS_ENDPOINT_URL\n"
+               "select the storage. For backups on a schedule, see --backup-to in datacake help serve.\n\n"
                "With --verify, the command checks that a backup is complete and matches its checksums, and that its\n"
                "databases pass their integrity checks. This needs room for a copy in $TMPDIR. Default: /var/tmp.",
     .flags = backup_flags,
@@ -234,11 +286,14 @@ const command_t restore_command = {
     .least = 1,
     .most = 1,
     .summary = "restore a data directory from a backup",
-    .details = "Verifies the checksums of the backup in the directory FROM, and creates a data directory from it.\n\n"
-               "With --new-cluster, the node starts as a working cluster of one node with a new UUID. Start that node\n"
-               "first, and then the other nodes with empty data directories.\n\n"
-               "Without --new-cluster, the node rejoins its original cluster, fetches the writes that it missed, and\n"
-               "then counts for quorums again. The other nodes receive any documents that only the backup has.",
+    .details =
+        "Verifies the checksums of the backup FROM, and creates a data directory from it. FROM is a backup\n"
+        "directory, or a .tar archive on disk or in S3. FROM may also be a directory or s3://BUCKET/PREFIX that\n"
+        "holds such archives, and the command then restores the latest complete backup.\n\n"
+        "With --new-cluster, the node starts as a working cluster of one node with a new UUID. Start that node\n"
+        "first, and then the other nodes with empty data directories.\n\n"
+        "Without --new-cluster, the node rejoins its original cluster, fetches the writes that it missed, and\n"
+        "then counts for quorums again. The other nodes receive any documents that only the backup has.",
     .flags = restore_flags,
     .run = run_restore,
 };

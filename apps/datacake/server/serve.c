@@ -366,6 +366,7 @@ static void stop(server_t *server)
     cake_groups_close(server->redis.groups);
     cake_registers_close(server->registers);
     cake_store_close(server->store);
+    backup_schedule_stop(server->backup_schedule);
     http_stop(server->http);
     diagnosis_free(&server->diagnosis);
     cake_node_stop(server->node);
@@ -417,6 +418,8 @@ static int serve(server_t *server, const sigset_t *signals)
         status = describe_configuration(server);
     if (status == 0)
         status = start_http(server);
+    if (status == 0)
+        status = backup_schedule_start(server->http, &server->backup_schedule);
     if (status != 0)
         atomic_store(&server->log.keeps_errors, false);
     /* The rejection of the node ID can make any step fail. */

@@ -116,6 +116,12 @@ const flag_t serve_flags[] = {
      "protect gossip as well, also set --cluster-key."},
     {"tls-key", "FILE", "The private key for --tls-cert, in PEM format."},
     {"tls-ca", "FILE", "The certificate of the CA that signed the certificates of all nodes, in PEM format."},
+    {"backup-to", "LOCATION",
+     "Makes backups on a schedule, in this directory or in s3://BUCKET/PREFIX. Give all nodes the same value, and one "
+     "of them makes each backup. S3 requires AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY in the environment, and also "
+     "uses AWS_REGION and AWS_ENDPOINT_URL. Default: no scheduled backups."},
+    {"backup-every", "DURATION", "The interval of scheduled backups, such as 30m, 6h or 7d. Default: 24h."},
+    {"backup-keep", "N", "The number of complete scheduled backups that are kept. Default: 7."},
     {"demo-faults", NULL,
      "Simulates network partitions for datacake demo. On SIGHUP, the node blocks the addresses that are listed in "
      "DATA_DIR/blocked, and shifts its clock by the number of milliseconds in DATA_DIR/clock-offset-ms."},

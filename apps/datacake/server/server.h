@@ -6,6 +6,7 @@
 
 #include "command.h"
 #include "input/token.h"
+#include "server/backup_schedule.h"
 #include "server/datadir.h"
 #include "server/front.h"
 #include "server/http/http.h"
@@ -37,6 +38,7 @@ typedef struct server {
     uint64_t replace_after_s;            /* 0: the default */
     uint64_t bootstrap_expect;           /* as in cake_node_config_t */
     http_t *http;
+    backup_schedule_t *backup_schedule;
     diagnosis_t diagnosis;
     uint64_t wanted_files; /* This open file limit would allow all configured connections. */
     int http_socket;       /* -1: none, or the HTTP side's */

@@ -10,7 +10,6 @@
 #include "server/http/backup.h"
 
 #include "server/backup_catch_up.h"
-#include "server/backup_staging.h"
 
 #include <errno.h>
 #include <pthread.h>
@@ -19,15 +18,8 @@
 
 #define ARCHIVE_TYPE "application/x-tar"
 
-typedef struct backup_job {
-    staging_t staging;
-    char warnings[BACKUP_WARNING_MAX];
-    /* This is the snapshot, or NULL if it has not been taken. */
-    tar_packer_t *archive;
-} backup_job_t;
-
 /* The socket of a suspended request stays open, but its worker does not notice a disconnect. */
-static bool is_canceled(void *arg)
+static bool is_request_canceled(void *arg)
 {
     const request_t *request = arg;
     return atomic_load(&request->http->is_stopping) || httpd_has_gone(request->connection);
@@ -42,23 +34,29 @@ static void block_file_size_signal(void)
     pthread_sigmask(SIG_BLOCK, &signals, NULL);
 }
 
+int backup_prepare(http_t *http, backup_job_t *job, bool (*is_canceled)(void *arg), void *arg)
+{
+    job->staging = (staging_t){.data_dir = http->options.data_dir,
+                               .node_id = http->node_id,
+                               .warnings = job->warnings,
+                               .is_canceled = is_canceled,
+                               .arg = arg};
+    block_file_size_signal();
+    datadir_remove_staging(job->staging.data_dir, job->staging.node_id);
+    int err = backup_catch_up(&http->options, &job->staging, job->warnings);
+    if (err == 0)
+        err = staging_take_snapshot(&job->staging, &job->archive);
+    datadir_remove_staging(job->staging.data_dir, job->staging.node_id);
+    return err;
+}
+
 static void *prepare_archive(void *arg)
 {
     request_t *request = arg;
     backup_job_t *job = request->own;
     http_t *http = request->http;
-    job->staging = (staging_t){.data_dir = http->options.data_dir,
-                               .node_id = http->node_id,
-                               .warnings = job->warnings,
-                               .is_canceled = is_canceled,
-                               .arg = request};
-    block_file_size_signal();
-    datadir_remove_staging(job->staging.data_dir, job->staging.node_id);
-    cake_result_t result = {.err = backup_catch_up(&http->options, &job->staging, job->warnings),
+    cake_result_t result = {.err = backup_prepare(http, job, is_request_canceled, request),
                             .message = job->staging.message};
-    if (result.err == 0)
-        result.err = staging_take_snapshot(&job->staging, &job->archive);
-    datadir_remove_staging(job->staging.data_dir, job->staging.node_id);
     if (result.err == CAKE_ECLOSED)
         result.message = atomic_load(&http->is_stopping)
                              ? "this node is stopping; run the backup again later, or back up another node"

@@ -2,7 +2,19 @@
 #ifndef DATACAKE_APP_HTTP_BACKUP_H
 #define DATACAKE_APP_HTTP_BACKUP_H
 
+#include "server/backup_staging.h"
 #include "server/http/request.h"
+
+typedef struct backup_job {
+    staging_t staging;
+    char warnings[BACKUP_WARNING_MAX];
+    /* This is the snapshot, or NULL if it has not been taken. */
+    tar_packer_t *archive;
+} backup_job_t;
+
+/* Lets the node catch up, and takes a snapshot. The call blocks. The caller must be inside http_enter, and must own
+ * http->is_backing_up until it has closed the archive. Returns the result of staging_take_snapshot. */
+int backup_prepare(http_t *http, backup_job_t *job, bool (*is_canceled)(void *arg), void *arg);
 
 /* These functions are the finish and end handlers of the route. */
 httpd_next_t backup_send(request_t *request);

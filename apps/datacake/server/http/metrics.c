@@ -188,6 +188,24 @@ static void write_certificates(http_t *http, text_t *text)
     }
 }
 
+static void write_backups(http_t *http, text_t *text)
+{
+    static const char interval[] = "datacake_backup_interval_seconds", failures[] = "datacake_backup_failures_total",
+                      latest[] = "datacake_backup_last_success_timestamp_seconds";
+    const uint64_t interval_s = atomic_load(&http->backups.interval_s);
+    expose_family(text, interval, "The value of --backup-every, if --backup-to is set.");
+    if (interval_s != 0)
+        expose_sample(text, interval, "", (double)interval_s);
+    expose_family(text, latest,
+                  "Start time of the cluster's latest complete and verified scheduled backup, in seconds "
+                  "since the Unix epoch, or 0.");
+    if (interval_s != 0)
+        expose_sample(text, latest, "", (double)atomic_load(&http->backups.latest_s));
+    expose_family(text, failures, "Failed attempts of this node to make, list or delete scheduled backups.");
+    if (interval_s != 0)
+        expose_sample(text, failures, "", (double)atomic_load(&http->backups.failures));
+}
+
 /* ---- HTTP -------------------------------------------------------------------------------------------------------- */
 
 static void write_http(http_t *http, text_t *text)
@@ -299,6 +317,7 @@ httpd_next_t info_metrics(request_t *request)
     write_membership(http, &text);
     write_peers(http, &text);
     write_certificates(http, &text);
+    write_backups(http, &text);
     write_http(http, &text);
     write_http_latency(http, &text);
     redis_metrics_write(http->options.redis, &text);

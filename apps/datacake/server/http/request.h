@@ -189,6 +189,10 @@ struct http {
     atomic_bool is_collecting_groups; /* Such a collection is running. */
     _Atomic int64_t certificate_expiry[CERTIFICATE_USES];
     atomic_bool is_backing_up; /* A request for /backup is running. */
+    /* The thread of backup_schedule.h sets these metrics. The interval is 0 without --backup-to. */
+    struct {
+        _Atomic uint64_t interval_s, latest_s, failures;
+    } backups;
 
     pthread_mutex_t lock; /* of all below */
     pthread_cond_t tick_wake;

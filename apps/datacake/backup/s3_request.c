@@ -1,0 +1,304 @@
+/* s3_request.c sends a request with libcurl, which signs it, and reads the XML of the response with Expat. */
+#include "backup/digest.h"
+#include "backup/s3.h"
+#include "common/text.h"
+
+#include <stdio.h>
+#include <time.h>
+
+#include <curl/curl.h>
+#include <expat.h>
+
+#define ATTEMPTS_MAX      4u
+#define FIRST_PAUSE_NS    200000000L
+#define CONNECT_TIMEOUT_S 10L
+#define CLEANUP_TIMEOUT_S 3L
+/* A transfer fails if it is slower than STALL_BYTES per second for STALL_S. Joining the parts of an upload can take
+ * minutes, during which the server sends almost nothing. */
+#define STALL_BYTES   1024L
+#define STALL_S       60L
+#define JOIN_STALL_S  600L
+#define XML_MAX_BYTES (4u << 20)
+#define CODE_LETTERS  "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789"
+/* A download that has advanced this far since its last failure gets all of its attempts again. */
+#define PROGRESS_BYTES (4u << 20)
+
+typedef struct exchange {
+    location_t *location;
+    s3_request_t *request;
+    /* The sink has received this many bytes, over all attempts. */
+    uint64_t delivered;
+    /* A successful response has this status: 206 if the attempt resumes a download, and otherwise 200. */
+    long wanted_status;
+    /* A callback has failed with this exit status, and has set the message. */
+    int failure;
+    /* The following members describe the latest attempt. */
+    CURLcode result;
+    long http_status;
+    text_t xml, element_text;
+    bool has_root, is_error_document;
+    char error_code[64];
+} exchange_t;
+
+/* ---- Responses --------------------------------------------------------------------------------------------------- */
+
+static size_t receive_body(char *data, size_t size, size_t len, void *arg)
+{
+    exchange_t *exchange = arg;
+    const s3_request_t *request = exchange->request;
+    curl_easy_getinfo(exchange->location->s3->curl, CURLINFO_RESPONSE_CODE, &exchange->http_status);
+    if (request->sink == NULL || exchange->http_status != exchange->wanted_status) {
+        text_append(&exchange->xml, data, len);
+        return exchange->xml.failed ? 0 : len;
+    }
+    exchange->delivered += len;
+    exchange->failure = request->sink(request->arg, data, len);
+    return exchange->failure == 0 ? len : 0;
+}
+
+static int check_progress(void *arg, curl_off_t to_receive, curl_off_t received, curl_off_t to_send, curl_off_t sent)
+{
+    exchange_t *exchange = arg;
+    if (exchange->failure == 0 && !exchange->request->is_cleanup)
+        exchange->failure = location_check_canceled(exchange->location);
+    return exchange->failure != 0;
+}
+
+/* A server reports a failure to join the parts of an upload with the status 200 and an error document. */
+static bool has_succeeded(const exchange_t *exchange)
+{
+    const long status = exchange->http_status;
+    return exchange->result == CURLE_OK && !exchange->is_error_document &&
+           (status == exchange->wanted_status || (status == 204 && exchange->request->sink == NULL));
+}
+
+static void begin_element(void *arg, const char *name, const char **attributes)
+{
+    exchange_t *exchange = arg;
+    exchange->is_error_document |= !exchange->has_root && strcmp(name, "Error") == 0;
+    exchange->has_root = true;
+    text_clear(&exchange->element_text);
+}
+
+static void add_characters(void *arg, const char *data, int len)
+{
+    exchange_t *exchange = arg;
+    text_append(&exchange->element_text, data, (size_t)len);
+}
+
+static void end_element(void *arg, const char *name)
+{
+    exchange_t *exchange = arg;
+    const s3_request_t *request = exchange->request;
+    const char *text = exchange->element_text.len > 0 ? exchange->element_text.data : "";
+    if (exchange->element_text.failed)
+        exchange->failure = location_fail(exchange->location, EXIT_OTHER, "out of memory");
+    else if (exchange->is_error_document && strcmp(name, "Code") == 0)
+        snprintf(exchange->error_code, sizeof exchange->error_code, "%.*s", (int)strspn(text, CODE_LETTERS), text);
+    else if (exchange->failure == 0 && request->element != NULL && has_succeeded(exchange))
+        exchange->failure = request->element(request->arg, name, text);
+}
+
+/* Servers send white space ahead of a slow response, which XML does not allow. */
+static void parse_response(exchange_t *exchange)
+{
+    const char *xml = exchange->xml.len > 0 ? exchange->xml.data + strspn(exchange->xml.data, " \r\n") : "";
+    XML_Parser parser = XML_ParserCreate(NULL);
+    if (parser == NULL) {
+        exchange->failure = location_fail(exchange->location, EXIT_OTHER, "out of memory");
+        return;
+    }
+    XML_SetUserData(parser, exchange);
+    XML_SetElementHandler(parser, begin_element, end_element);
+    XML_SetCharacterDataHandler(parser, add_characters);
+    const bool is_valid = XML_Parse(parser, xml, (int)strlen(xml), XML_TRUE) == XML_STATUS_OK;
+    XML_ParserFree(parser);
+    if (!is_valid && exchange->failure == 0 && exchange->request->element != NULL && has_succeeded(exchange))
+        exchange->failure =
+            location_fail(exchange->location, EXIT_OTHER, "%s did not send a valid S3 response; check AWS_ENDPOINT_URL",
+                          exchange->location->s3->url);
+}
+
+/* ---- Errors ------------------------------------------------------------------------------------------------------ */
+
+static const char *find_advice(const exchange_t *exchange)
+{
+    static const char full[] = "the bucket is full, so free some space or raise its quota";
+    static const char region[] = "set AWS_REGION to the region of the bucket";
+    static const char keys[] = "the credentials are wrong, so check AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY";
+    static const struct {
+        const char *code_part, *advice;
+    } known[] = {
+        {"NoSuchBucket", "create the bucket, or correct its name"},
+        {"NoSuchKey", "list the existing backups with datacake backup --list"},
+        {"InvalidAccessKeyId", keys},
+        {"SignatureDoesNotMatch", keys},
+        {"Token", "renew the credentials and AWS_SESSION_TOKEN"},
+        {"RequestTimeTooSkewed", "correct the clock of this machine"},
+        {"Redirect", region},
+        {"AuthorizationHeaderMalformed", region},
+        {"Quota", full},
+        {"StorageFull", full},
+        {"AccessDenied", "check that the credentials may list, read, write and delete objects, and that the bucket "
+                         "is within its quota"},
+    };
+    for (size_t i = 0; i < sizeof known / sizeof *known; i++)
+        if (strstr(exchange->error_code, known[i].code_part) != NULL)
+            return known[i].advice;
+    if (exchange->http_status == 507)
+        return full;
+    if (exchange->http_status >= 500 || exchange->http_status == 200)
+        return "check that the storage server is healthy and is not full";
+    return "check AWS_ENDPOINT_URL, AWS_REGION and the credentials";
+}
+
+/* The message has the error code of the server but not its text, which can quote the request and its credentials. */
+static int report_failure(const exchange_t *exchange)
+{
+    location_t *location = exchange->location;
+    const s3_request_t *request = exchange->request;
+    const char *reading = request->name == NULL ? "list" : "read",
+               *writing = request->body != NULL ? "write" : "delete";
+    if (exchange->result == CURLE_PEER_FAILED_VERIFICATION || exchange->result == CURLE_SSL_CACERT_BADFILE)
+        return location_fail(location, EXIT_UNREACHABLE,
+                             "cannot verify the certificate of %s; set AWS_CA_BUNDLE to a file with its CA",
+                             location->s3->url);
+    if (exchange->result != CURLE_OK && exchange->http_status < 300)
+        return location_fail(location, EXIT_UNREACHABLE,
+                             "cannot reach %s at %s: %s; check the network and AWS_ENDPOINT_URL", location->path,
+                             location->s3->url, curl_easy_strerror(exchange->result));
+    return location_fail(location, EXIT_OTHER, "cannot %s %s%s%s: HTTP status %ld%s%s; %s",
+                         strcmp(request->method, "GET") == 0 ? reading : writing, location->path,
+                         request->name != NULL ? "/" : "", request->name != NULL ? request->name : "",
+                         exchange->http_status, *exchange->error_code != 0 ? ", " : "", exchange->error_code,
+                         find_advice(exchange));
+}
+
+static bool is_temporary(const exchange_t *exchange)
+{
+    const long status = exchange->http_status;
+    if (status >= 300)
+        return (status >= 500 && status != 507) || status == 429 || strcmp(exchange->error_code, "RequestTimeout") == 0;
+    return exchange->result != CURLE_PEER_FAILED_VERIFICATION && exchange->result != CURLE_SSL_CACERT_BADFILE;
+}
+
+/* ---- Requests ---------------------------------------------------------------------------------------------------- */
+
+static void build_url(const s3_client_t *client, const s3_request_t *request, text_t *url)
+{
+    text_add(url, client->url);
+    if (request->name != NULL) {
+        for (const char *part = client->prefix, *end; (end = strchr(part, '/')) != NULL; part = end + 1) {
+            text_add(url, "/");
+            percent_encode(url, part, (size_t)(end - part));
+        }
+        text_add(url, "/");
+        percent_encode(url, request->name, strlen(request->name));
+    }
+    if (request->query != NULL)
+        text_printf(url, "?%s", request->query);
+}
+
+static bool add_header(struct curl_slist **headers, const char *name, const char *value)
+{
+    char line[S3_VALUE_MAX + 64];
+    snprintf(line, sizeof line, "%s: %s", name, value);
+    struct curl_slist *longer = curl_slist_append(*headers, line);
+    *headers = longer != NULL ? longer : *headers;
+    return longer != NULL;
+}
+
+/* S3 requires the header x-amz-content-sha256, which libcurl 7.88 does not add. */
+static bool build_headers(const exchange_t *exchange, struct curl_slist **headers)
+{
+    const s3_request_t *request = exchange->request;
+    const char *token = exchange->location->s3->settings[S3_SESSION_TOKEN];
+    char digest[DIGEST_LEN + 1], range[48];
+    digest_t hash = digest_begin();
+    digest_add(&hash, request->body, request->body_len);
+    snprintf(range, sizeof range, "bytes=%llu-", (unsigned long long)exchange->delivered);
+    return digest_end(&hash, digest) && add_header(headers, "x-amz-content-sha256", digest) &&
+           (*token == 0 || add_header(headers, "x-amz-security-token", token)) &&
+           (request->body == NULL || add_header(headers, "Content-Type", "application/octet-stream")) &&
+           (exchange->delivered == 0 || add_header(headers, "Range", range));
+}
+
+/* Only the options that copy a string can fail. */
+static bool set_options(exchange_t *exchange, const char *url, struct curl_slist *headers)
+{
+    const s3_client_t *client = exchange->location->s3;
+    const s3_request_t *request = exchange->request;
+    const char *ca_file = client->settings[S3_CA_FILE];
+    CURL *curl = client->curl;
+    char signing[96];
+    snprintf(signing, sizeof signing, "aws:amz:%.63s:s3", client->settings[S3_REGION]);
+    curl_easy_setopt(curl, CURLOPT_NOSIGNAL, 1L);
+    curl_easy_setopt(curl, CURLOPT_HTTPHEADER, headers);
+    curl_easy_setopt(curl, CURLOPT_WRITEFUNCTION, receive_body);
+    curl_easy_setopt(curl, CURLOPT_WRITEDATA, exchange);
+    curl_easy_setopt(curl, CURLOPT_XFERINFOFUNCTION, check_progress);
+    curl_easy_setopt(curl, CURLOPT_XFERINFODATA, exchange);
+    curl_easy_setopt(curl, CURLOPT_NOPROGRESS, 0L);
+    curl_easy_setopt(curl, CURLOPT_CONNECTTIMEOUT, CONNECT_TIMEOUT_S);
+    curl_easy_setopt(curl, CURLOPT_TIMEOUT, request->is_cleanup ? CLEANUP_TIMEOUT_S : 0L);
+    curl_easy_setopt(curl, CURLOPT_LOW_SPEED_LIMIT, STALL_BYTES);
+    curl_easy_setopt(curl, CURLOPT_LOW_SPEED_TIME, strcmp(request->method, "POST") == 0 ? JOIN_STALL_S : STALL_S);
+    if (request->body != NULL) {
+        curl_easy_setopt(curl, CURLOPT_POSTFIELDSIZE_LARGE, (curl_off_t)request->body_len);
+        curl_easy_setopt(curl, CURLOPT_POSTFIELDS, request->body);
+    }
+    return curl_easy_setopt(curl, CURLOPT_URL, url) == CURLE_OK &&
+           curl_easy_setopt(curl, CURLOPT_CUSTOMREQUEST, request->method) == CURLE_OK &&
+           curl_easy_setopt(curl, CURLOPT_AWS_SIGV4, signing) == CURLE_OK &&
+           curl_easy_setopt(curl, CURLOPT_USERNAME, client->settings[S3_KEY_ID]) == CURLE_OK &&
+           curl_easy_setopt(curl, CURLOPT_PASSWORD, client->settings[S3_SECRET]) == CURLE_OK &&
+           (*ca_file == 0 || curl_easy_setopt(curl, CURLOPT_CAINFO, ca_file) == CURLE_OK);
+}
+
+static void attempt_request(exchange_t *exchange, const char *url)
+{
+    CURL *curl = exchange->location->s3->curl;
+    struct curl_slist *headers = NULL;
+    struct curl_header *etag = NULL;
+    if (build_headers(exchange, &headers) && set_options(exchange, url, headers))
+        exchange->result = curl_easy_perform(curl);
+    else
+        exchange->failure = location_fail(exchange->location, EXIT_OTHER, "out of memory");
+    curl_easy_getinfo(curl, CURLINFO_RESPONSE_CODE, &exchange->http_status);
+    if (curl_easy_header(curl, "ETag", 0, CURLH_HEADER, -1, &etag) == CURLHE_OK)
+        snprintf(exchange->request->etag, sizeof exchange->request->etag, "%s", etag->value);
+    curl_easy_reset(curl);
+    curl_slist_free_all(headers);
+    if (exchange->failure == 0)
+        parse_response(exchange);
+    text_free(&exchange->xml);
+    text_free(&exchange->element_text);
+}
+
+int s3_send(location_t *location, s3_request_t *request)
+{
+    s3_client_t *client = location->s3;
+    exchange_t exchange = {0};
+    text_t url = TEXT_INIT(0);
+    build_url(client, request, &url);
+    if (url.failed || (client->curl == NULL && (client->curl = curl_easy_init()) == NULL))
+        exchange.failure = location_fail(location, EXIT_OTHER, "out of memory");
+    for (unsigned failures = 0; exchange.failure == 0;) {
+        const uint64_t offset = exchange.delivered;
+        exchange = (exchange_t){.location = location,
+                                .request = request,
+                                .delivered = offset,
+                                .wanted_status = offset == 0 ? 200 : 206,
+                                .xml = TEXT_INIT(XML_MAX_BYTES)};
+        attempt_request(&exchange, url.data);
+        if (exchange.failure != 0 || has_succeeded(&exchange))
+            break;
+        failures = exchange.delivered - offset > PROGRESS_BYTES ? 1 : failures + 1;
+        if (failures == ATTEMPTS_MAX || request->is_cleanup || !is_temporary(&exchange))
+            exchange.failure = report_failure(&exchange);
+        else
+            nanosleep(&(struct timespec){.tv_nsec = FIRST_PAUSE_NS << (failures - 1)}, NULL);
+    }
+    text_free(&url);
+    return exchange.failure;
+}

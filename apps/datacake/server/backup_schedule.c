@@ -1,0 +1,360 @@
+/* backup_schedule.c decides when this node makes a backup, and makes it, as backup_schedule.h describes. */
+#include "server/backup_schedule.h"
+
+#include "backup/catalog.h"
+#include "common/clock.h"
+#include "common/output.h"
+#include "server/http/backup.h"
+
+#include <inttypes.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <unistd.h>
+
+#include <xxhash.h>
+
+#define DEFAULT_INTERVAL_MS (UINT64_C(24) * 3600 * 1000)
+#define INTERVAL_MAX_MS     (366 * DEFAULT_INTERVAL_MS)
+#define DEFAULT_KEEP        7u
+#define KEEP_MAX            100000u
+#define TICK_MS             250u
+/* A node announces a backup this long before it begins, so that gossip can reveal a node with a better claim. */
+#define ANNOUNCE_MS 1000u
+/* The pause after a failure doubles between these limits, but never exceeds the interval. The pause after a partial
+ * backup grows up to the interval, because each partial backup is stored. */
+#define RETRY_MIN_S 15u
+#define RETRY_MAX_S 1800u
+/* A node that has been busy for an interval and for this long may hang, and no longer holds back the other nodes. */
+#define BUSY_MAX_S 3600u
+/* A backup that is dated further ahead comes from a wrong clock, and must not suppress the next backups. */
+#define FUTURE_MAX_S 300u
+#define STOP_WAIT_S  30
+#define STATUS_NAME  "backup"
+#define STATUS_MAX   96u
+
+typedef enum role { ROLE_UNAVAILABLE, ROLE_AVAILABLE, ROLE_BUSY } role_t;
+
+/* A status is published as its four numbers in decimal. */
+typedef struct status {
+    /* The scope is a hash of the location and the cluster's UUID. Nodes with different scopes ignore each other. */
+    uint64_t scope;
+    role_t role;
+    uint64_t busy_since_s;
+    /* The latest complete backup that the node knows began at this time, or the member is 0. */
+    uint64_t latest_s;
+} status_t;
+
+typedef struct settings {
+    const char *path;
+    uint64_t interval_s, keep;
+} settings_t;
+
+struct backup_schedule {
+    http_t *http;
+    settings_t settings;
+    pthread_t thread;
+    /* Only the thread uses the following members. */
+    char uuid[CAKE_UUID_TEXT_MAX];
+    status_t status;
+    char published[STATUS_MAX];
+    bool has_listed;
+    /* After a failure or a partial backup, the node is unavailable until retry_ms of the monotonic clock. */
+    uint64_t retry_ms, retry_pause_s;
+};
+
+/* ---- Flags ------------------------------------------------------------------------------------------------------- */
+
+static int read_settings(const args_t *args, settings_t *settings)
+{
+    uint64_t interval_ms = DEFAULT_INTERVAL_MS;
+    *settings = (settings_t){.path = args_value(args, "backup-to", NULL), .keep = DEFAULT_KEEP};
+    if (args_time(args, "backup-every", 1000, INTERVAL_MAX_MS, &interval_ms) != 0 ||
+        args_number(args, "backup-keep", 1, KEEP_MAX, &settings->keep) != 0)
+        return EXIT_USAGE;
+    settings->interval_s = interval_ms / 1000;
+    if (settings->path == NULL && (args_has(args, "backup-every") || args_has(args, "backup-keep")))
+        return fail(args, EXIT_USAGE, "--backup-every and --backup-keep require --backup-to");
+    return 0;
+}
+
+int backup_schedule_check(const args_t *args, bool is_in_memory)
+{
+    settings_t settings;
+    location_t location;
+    int status = read_settings(args, &settings);
+    if (status != 0 || settings.path == NULL)
+        return status;
+    if (is_in_memory)
+        return fail(args, EXIT_USAGE, "--backup-to requires --storage sqlite or lmdb; use datacake export instead");
+    status = location_open(&location, settings.path);
+    location_close(&location);
+    return status == 0 ? 0 : fail(args, status, "--backup-to: %s", location.message);
+}
+
+/* ---- Choosing the node ------------------------------------------------------------------------------------------- */
+
+static uint64_t now_s(void)
+{
+    return wall_ms() / 1000;
+}
+
+static bool is_stopping(void *arg)
+{
+    const backup_schedule_t *schedule = arg;
+    return atomic_load(&schedule->http->is_stopping);
+}
+
+static void pause_for(backup_schedule_t *schedule, uint64_t duration_ms)
+{
+    const uint64_t step_ms = 50;
+    for (uint64_t waited_ms = 0; waited_ms < duration_ms && !is_stopping(schedule); waited_ms += step_ms)
+        nanosleep(&(struct timespec){.tv_nsec = (long)step_ms * 1000000}, NULL);
+}
+
+static bool is_in_this_interval(const backup_schedule_t *schedule, uint64_t time_s)
+{
+    const uint64_t now = now_s();
+    return time_s >= now - now % schedule->settings.interval_s && time_s <= now + FUTURE_MAX_S;
+}
+
+static void note_backup(backup_schedule_t *schedule, uint64_t created_s)
+{
+    const uint64_t limit_s = now_s() + FUTURE_MAX_S;
+    uint64_t *latest_s = &schedule->status.latest_s;
+    if (created_s <= limit_s && (created_s > *latest_s || *latest_s > limit_s))
+        *latest_s = created_s;
+    atomic_store(&schedule->http->backups.latest_s, *latest_s);
+}
+
+static void publish_role(backup_schedule_t *schedule, role_t role)
+{
+    status_t *status = &schedule->status;
+    char text[STATUS_MAX];
+    status->role = role;
+    status->busy_since_s = role == ROLE_BUSY ? now_s() : 0;
+    snprintf(text, sizeof text, "%" PRIu64 " %u %" PRIu64 " %" PRIu64, status->scope, (unsigned)role,
+             status->busy_since_s, status->latest_s);
+    if (strcmp(text, schedule->published) != 0 &&
+        cake_node_publish(schedule->http->options.node, STATUS_NAME, text, strlen(text)) == 0)
+        memcpy(schedule->published, text, sizeof text);
+}
+
+static bool read_status(const backup_schedule_t *schedule, uint16_t node_id, status_t *status)
+{
+    char text[STATUS_MAX] = "", *rest = text;
+    size_t len = sizeof text - 1;
+    if (cake_node_published(schedule->http->options.node, node_id, STATUS_NAME, text, &len) != 0)
+        return false;
+    status->scope = strtoull(rest, &rest, 10);
+    status->role = (role_t)strtoull(rest, &rest, 10);
+    status->busy_since_s = strtoull(rest, &rest, 10);
+    status->latest_s = strtoull(rest, &rest, 10);
+    return status->scope == schedule->status.scope;
+}
+
+/* Learns the backups of the other nodes, and returns whether none of those nodes has a better claim. Of two nodes that
+ * have announced a backup concurrently, the node with the lower ID continues. */
+static bool has_turn(backup_schedule_t *schedule)
+{
+    const uint64_t interval_s = schedule->settings.interval_s;
+    const uint64_t busy_max_s = interval_s > BUSY_MAX_S ? interval_s : BUSY_MAX_S;
+    cake_member_t *members = NULL;
+    size_t count = 0;
+    bool is_first = cake_node_members(schedule->http->options.node, &members, &count) == 0;
+    for (size_t i = 0; i < count; i++) {
+        const cake_member_t *member = &members[i];
+        status_t other;
+        if (member->is_self || !read_status(schedule, member->node_id, &other))
+            continue;
+        note_backup(schedule, other.latest_s);
+        if (member->status != CAKE_ALIVE && member->status != CAKE_SUSPECT)
+            continue;
+        const bool is_busy = other.role == ROLE_BUSY && other.busy_since_s + busy_max_s > now_s();
+        if (member->node_id < schedule->http->node_id ? is_busy || other.role == ROLE_AVAILABLE
+                                                      : is_busy && schedule->status.role != ROLE_BUSY)
+            is_first = false;
+    }
+    cake_members_free(members);
+    return is_first;
+}
+
+/* A recovery changes the UUID. The earlier backups then belong to another cluster. */
+static bool read_identity(backup_schedule_t *schedule)
+{
+    char uuid[CAKE_UUID_TEXT_MAX];
+    if (cake_node_cluster_uuid(schedule->http->options.node, uuid) != 0)
+        return false;
+    if (strcmp(uuid, schedule->uuid) != 0) {
+        const char *path = schedule->settings.path;
+        memcpy(schedule->uuid, uuid, sizeof uuid);
+        schedule->status = (status_t){.scope = XXH64(path, strlen(path), XXH64(uuid, strlen(uuid), 0))};
+        schedule->has_listed = false;
+    }
+    return true;
+}
+
+/* ---- Making a backup --------------------------------------------------------------------------------------------- */
+
+static void back_off(backup_schedule_t *schedule, uint64_t limit_s)
+{
+    const uint64_t longest_s = schedule->settings.interval_s < limit_s ? schedule->settings.interval_s : limit_s;
+    const uint64_t pause_s = schedule->retry_pause_s == 0 ? RETRY_MIN_S : 2 * schedule->retry_pause_s;
+    schedule->retry_pause_s = pause_s < longest_s ? pause_s : longest_s;
+    schedule->retry_ms = monotonic_ms() + 1000 * schedule->retry_pause_s;
+}
+
+static void report_failure(backup_schedule_t *schedule, const char *message)
+{
+    if (is_stopping(schedule))
+        return;
+    back_off(schedule, RETRY_MAX_S);
+    log_line(schedule->http->options.log, CAKE_LOG_ERROR, "a scheduled backup failed: %s", message);
+    atomic_fetch_add(&schedule->http->backups.failures, 1);
+}
+
+static int read_location(backup_schedule_t *schedule, location_t *location)
+{
+    catalog_t catalog;
+    const int status = catalog_list(location, &catalog);
+    for (size_t i = 0; i < catalog.count && status == 0; i++) {
+        const catalog_entry_t *entry = &catalog.entries[i];
+        if (catalog_is_verified(entry) && !entry->is_partial && strcmp(entry->owner, schedule->uuid) == 0)
+            note_backup(schedule, entry->created_s);
+    }
+    catalog_free(&catalog);
+    schedule->has_listed |= status == 0;
+    return status;
+}
+
+static void finish_backup(backup_schedule_t *schedule, location_t *location, const catalog_entry_t *entry,
+                          const char *warnings)
+{
+    const log_t *log = schedule->http->options.log;
+    char name[LOCATION_NAME_MAX];
+    if (catalog_prune(location, entry, schedule->settings.keep) != 0 && !is_stopping(schedule)) {
+        log_line(log, CAKE_LOG_WARN, "old backups were not deleted: %s", location->message);
+        atomic_fetch_add(&schedule->http->backups.failures, 1);
+    }
+    if (entry->is_partial) {
+        back_off(schedule, UINT64_MAX);
+    } else {
+        schedule->retry_pause_s = 0;
+        note_backup(schedule, entry->created_s);
+    }
+    catalog_format_name(entry, name);
+    log_line(log, CAKE_LOG_INFO, "stored and verified the backup %s/%s", location->path, name);
+    for (const char *line = warnings, *end; (end = strchr(line, '\n')) != NULL; line = end + 1)
+        log_line(log, CAKE_LOG_WARN, "the scheduled backup is partial: %.*s", (int)(end - line), line);
+}
+
+/* A running GET /backup postpones the scheduled backup. */
+static int make_backup(backup_schedule_t *schedule, location_t *location)
+{
+    http_t *http = schedule->http;
+    backup_job_t job = {0};
+    catalog_entry_t entry = {.created_s = now_s(), .node_id = http->node_id};
+    memcpy(entry.owner, schedule->uuid, sizeof entry.owner);
+    if (atomic_exchange(&http->is_backing_up, true))
+        return 0;
+    int err = CAKE_ECLOSED;
+    if (http_enter(http)) {
+        err = backup_prepare(http, &job, is_stopping, schedule);
+        http_leave(http);
+    }
+    entry.is_partial = *job.warnings != 0;
+    const int status = err != 0 ? location_fail(location, EXIT_OTHER, "%s", job.staging.message)
+                                : catalog_add(location, &entry, job.archive);
+    tar_packer_close(job.archive);
+    atomic_store(&http->is_backing_up, false);
+    if (status == 0)
+        finish_backup(schedule, location, &entry, job.warnings);
+    return status;
+}
+
+/* The location is opened for each attempt, so that a changed credentials file needs no restart. */
+static void visit_location(backup_schedule_t *schedule, bool may_back_up)
+{
+    location_t location;
+    int status = location_open(&location, schedule->settings.path);
+    location.is_canceled = is_stopping;
+    location.arg = schedule;
+    if (status == 0)
+        status = read_location(schedule, &location);
+    if (status == 0 && may_back_up && !is_in_this_interval(schedule, schedule->status.latest_s))
+        status = make_backup(schedule, &location);
+    if (status != 0)
+        report_failure(schedule, location.message);
+    location_close(&location);
+}
+
+/* A node that has never been ready may still be empty, and its backup must not displace a good one. */
+static void run_tick(backup_schedule_t *schedule)
+{
+    if (!atomic_load(&schedule->http->was_ready))
+        return;
+    const bool is_resting = monotonic_ms() < schedule->retry_ms;
+    if (!read_identity(schedule)) {
+        if (!is_resting && monotonic_ms() - schedule->http->started_ms > RETRY_MIN_S * UINT64_C(1000))
+            report_failure(schedule,
+                           "the cluster has no UUID yet; upgrade all nodes, and check with datacake acceptors "
+                           "that the cluster has voters");
+        return;
+    }
+    const bool is_available = !is_resting && !atomic_load(&schedule->http->is_backing_up);
+    publish_role(schedule, is_available ? ROLE_AVAILABLE : ROLE_UNAVAILABLE);
+    if (has_turn(schedule) && is_available && !is_in_this_interval(schedule, schedule->status.latest_s)) {
+        publish_role(schedule, ROLE_BUSY);
+        pause_for(schedule, ANNOUNCE_MS);
+        if (has_turn(schedule))
+            visit_location(schedule, true);
+    } else if (is_available && !schedule->has_listed) {
+        visit_location(schedule, false); /* Wrong credentials then show at the start, and not when the turn comes. */
+    }
+}
+
+static void *run_schedule(void *arg)
+{
+    backup_schedule_t *schedule = arg;
+    for (; !is_stopping(schedule); pause_for(schedule, TICK_MS))
+        run_tick(schedule);
+    return NULL;
+}
+
+/* ---- Starting and stopping --------------------------------------------------------------------------------------- */
+
+int backup_schedule_start(http_t *http, backup_schedule_t **out)
+{
+    const args_t *args = http->options.args;
+    settings_t settings;
+    const int status = read_settings(args, &settings);
+    if (status != 0 || settings.path == NULL)
+        return status;
+    backup_schedule_t *schedule = malloc(sizeof *schedule);
+    if (schedule == NULL)
+        return fail(args, EXIT_OTHER, "out of memory");
+    *schedule = (backup_schedule_t){.http = http, .settings = settings};
+    atomic_store(&http->backups.interval_s, settings.interval_s);
+    const int error = pthread_create(&schedule->thread, NULL, run_schedule, schedule);
+    if (error != 0) {
+        free(schedule);
+        return fail(args, EXIT_OTHER, "cannot start the thread for backups: %s", strerror(error));
+    }
+    *out = schedule;
+    return 0;
+}
+
+/* Nothing can interrupt a call into a network file system that hangs. The data is closed by now, so the process exits
+ * without the thread. */
+void backup_schedule_stop(backup_schedule_t *schedule)
+{
+    if (schedule == NULL)
+        return;
+    const struct timespec deadline = {.tv_sec = (time_t)now_s() + STOP_WAIT_S};
+    if (pthread_timedjoin_np(schedule->thread, NULL, &deadline) != 0) {
+        log_line(schedule->http->options.log, CAKE_LOG_ERROR,
+                 "exiting although %s does not respond; check that storage", schedule->settings.path);
+        output_end();
+        _exit(EXIT_OTHER);
+    }
+    free(schedule);
+}
