@@ -1,0 +1,42 @@
+"""Checks the chart with Helm and against the schemas of Kubernetes. Usage: chart_test.py TOOLS"""
+import json
+import pathlib
+import re
+import subprocess
+import sys
+import tempfile
+
+from helm import CHART, KUBERNETES, helm, use_tools
+from sandbox import run
+
+OTHER_VALUES = {
+    "image": {"tag": "1", "pullSecrets": [{"name": "registry"}]}, "replicas": 1, "allowFewerVoters": True,
+    "secretName": "other", "spread": "preferred", "storage": {"size": "1Gi", "className": "fast"},
+    "extraArgs": ["--maxmemory=1gb"], "envFrom": [{"secretRef": {"name": "s3"}}],
+    "extraVolumes": [{"name": "tls", "secret": {"secretName": "tls"}}],
+    "extraVolumeMounts": [{"name": "tls", "mountPath": "/tls"}], "podAnnotations": {"a": "b"},
+    "nodeSelector": {"disk": "ssd"}, "tolerations": [{"key": "database", "operator": "Exists"}],
+}
+
+
+def is_refused(setting):
+    try:
+        helm("template", "cake", "--set", setting)
+    except subprocess.CalledProcessError:
+        return True
+    return False
+
+
+header = (CHART.parents[2] / "include/datacake/base.h").read_text()
+version = ".".join(re.findall(r"^#define CAKE_VERSION_[A-Z]+ (\d+)$", header, re.MULTILINE))
+assert f"version: {version}\nappVersion: {version}\n" in (CHART / "Chart.yaml").read_text(), "update Chart.yaml"
+
+use_tools(pathlib.Path(sys.argv[1]))
+helm("lint", "--strict")
+with tempfile.TemporaryDirectory() as work:
+    values, manifest = pathlib.Path(work, "values.json"), pathlib.Path(work, "manifest.yaml")
+    values.write_text(json.dumps(OTHER_VALUES))
+    manifest.write_text(helm("template", "cake") + helm("template", "other", "--values", values))
+    print(run("kubernetes-validate", "--strict", "-k", KUBERNETES, manifest))
+for mistake in ("replicas=0", "replicaCount=5", "spread=no"):
+    assert is_refused(mistake), mistake
