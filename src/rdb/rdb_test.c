@@ -291,6 +291,7 @@ static void an_error_names_its_cause_and_its_place(void **state)
         {BYTES("REDIS0012\x16\1k\0" END), CAKE_EVERSION, "key \"k\" of database 0: value type 22"},
         {BYTES("VALKEY080\x18\1k\0" END), CAKE_EVERSION, "value type 24"},
         {BYTES("REDIS0010\x39\1k" END), CAKE_EVERSION, "and if it is intact, delete the key at the source"},
+        {BYTES("REDIS0010\x39\x3f" END), CAKE_EVERSION, "value type 57 of RDB version 10 is not supported"},
         {BYTES("VALKEY080\xf3" END), CAKE_EVERSION, "opcode 243 of RDB version 80 is not supported, or the file is"},
         {BYTES("REDIS0013\x1a\1k\0\0\0\0\0\0\0\0\0\0\1\1\1" END), CAKE_EVERSION, "idempotent producers"},
         {BYTES("REDIS0014\x1b\1k\0\0\0\0\0\0\0\0\0\1\1g\0\0\0\0\0\1" END), CAKE_EVERSION, "XNACK"},

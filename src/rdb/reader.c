@@ -171,7 +171,13 @@ static cake_rdb_record_t read_key(cake_rdb_reader_t *reader, unsigned encoding, 
                        "opcode %u of RDB version %u is not supported, or the file is damaged; finish any slot "
                        "migration at the source, turn off modules and hash templates, and save the file again",
                        encoding, input->version);
+    const bool has_encoding = input->err == 0;
     reader->key = cake__rdb_get_string(input, &reader->name);
+    if (has_encoding && input->err == CAKE_EPARSE) { /* An unknown record need not begin with a key. */
+        input->err = 0;
+        (void)cake__rdb_type_of(input, encoding);
+        input->err = input->err == 0 ? CAKE_EPARSE : input->err;
+    }
     reader->encoding = encoding;
     if (input->err == 0)
         reader->position = BEFORE_VALUE;

@@ -3,11 +3,13 @@ import contextlib
 import gzip
 import os
 import pathlib
+import select
 import shutil
 import signal
 import socket
 import subprocess
 import sys
+import threading
 import time
 from collections.abc import Iterator
 from typing import Any
@@ -226,6 +228,185 @@ def test_the_base_of_an_append_only_file_is_rejected(cluster: Cluster) -> None:
     assert client("DBSIZE") == 0
 
 
+def encode(*lines: str) -> bytes:
+    return "".join(f"*{len(line.split())}\r\n" + "".join(f"${len(word)}\r\n{word}\r\n" for word in line.split())
+                   for line in lines).encode()
+
+
+def enable_append_only(source: Redis, has_preamble: bool) -> pathlib.Path:
+    write(source, f"CONFIG SET aof-use-rdb-preamble {'yes' if has_preamble else 'no'}",
+          "CONFIG SET aof-timestamp-enabled yes", "CONFIG SET appendfsync always", "CONFIG SET appendonly yes")
+    wait_for("the rewrite", lambda: b"aof_rewrite_in_progress:0\r\naof_rewrite_scheduled:0" in source("INFO"))
+    return source.dir / "appendonlydir"
+
+
+def test_an_append_only_directory_is_imported(cluster: Cluster) -> None:
+    node, client, _ = start(cluster, "consistent", "consistent")
+    for has_preamble in True, False:
+        with Redis(cluster, f"source-{has_preamble}") as source:
+            write(source, "SELECT 1", "SET flushed x")
+            fill(source, 0, has_streams=True)
+            source("FUNCTION", "LOAD", LIBRARY)
+            directory = enable_append_only(source, has_preamble)
+            write(source, "SELECT 1", "FLUSHDB", "SELECT 0", "MULTI", "SET session a PX 500", "SET gone a PX 500",
+                  "APPEND session b", "PERSIST session", "LPOP list", "MOVE names 1", "EXEC", "DEL text",
+                  "XREADGROUP GROUP team bob STREAMS stream >", "SWAPDB 0 1", "INCR count")
+            write(source, "SELECT 1")
+            wait_for("the old expiry time", lambda: source("EXISTS", "gone") == 0)
+            if not has_preamble:
+                refused(node.run("import", directory), 5, "--replace", "nothing was stored")
+            imported = node.run("import", directory if has_preamble else source.dir, "--replace")
+            assert imported.status == 0 and b"imported 13 keys" in imported.out, (imported.out, imported.err)
+            source.__exit__()  # Redis 7.0 does not log the read counters of groups, so it must load the files too.
+            source.flags = ("--appendonly", "yes")
+            source.start()
+            assert_equal(source, client, 2)
+            assert client("FCALL", "hello", 0) == b"hi"
+
+
+def test_a_single_append_only_file_is_imported(cluster: Cluster) -> None:
+    _, client, target = start(cluster, "consistent")
+    preamble = b"REDIS0009\xfa\x0caof-preamble\xc0\x01\xfe\x00\xfc"
+    preamble += (5000).to_bytes(8, "little") + b"\x00\x03old\x01a\xff"
+    later = encode("SELECT 0", "APPEND old b", "PERSIST old", "SETEX relative 5000 x", "SET gone x PXAT 5000")
+    path = cluster.dir / "data"
+    for content, old in (preamble + bytes(8) + later, b"ab"), (gzip.compress(b"#TS:1\r\n" + later), b"b"):
+        path.write_bytes(content)
+        assert b'"put":2,"commands":4,' in run("import", str(path), "--replace", "--json", target).out
+        assert client("GET", "old") == old and 4000 < client("TTL", "relative") <= 5000
+        refused(run("import", "-", target, stdin=content), 5, "name the file")
+    path.write_bytes(later)
+    refused(run("import", "keyspace", str(path)), 5, "append-only file; import it without a keyspace")
+
+
+def test_bad_append_only_data_changes_nothing(cluster: Cluster) -> None:
+    _, client, target = start(cluster, "consistent", "data")
+    directory, good = cluster.dir / "aof", encode("SET k v")
+    directory.mkdir()
+    refused(run("import", str(directory), target), 5, "no manifest")
+    (directory / "a.1.base.aof").write_bytes(good)
+    manifest, increment = directory / "a.manifest", directory / "a.1.incr.aof"
+    manifest.write_text("file a.1.base.aof seq 1 type b\nfile a.1.incr.aof seq 1 type i\n")
+    refused(run("import", str(directory), target), 5, "a.1.incr.aof, which is missing")
+    for content, advice in ((good + good[:-3], "truncated inside the command at byte 27"),
+                            (encode("MULTI", "SET k v"), "truncated inside the transaction at byte 0"),
+                            (good + bytes(9), "damaged after byte 27"),
+                            (encode("JSON.SET k . 1"), '"JSON.SET", which Datacake does not support'),
+                            (encode("MOVE k 1"), "--redis-db 1=consistent")):
+        increment.write_bytes(content)
+        refused(run("import", str(manifest), target), 5, advice, "nothing was stored")
+    refused(run("import", str(increment), target), 5, "import the directory")
+    manifest.write_text("file a.1.base.aof seq 1 type b\n")
+    refused(run("import", str(directory), target), 5, "does not list the newer file")
+    assert client("DBSIZE") == 0
+
+
+def test_a_migration_checks_limits_first(cluster: Cluster) -> None:
+    node, client, _ = start(cluster, "consistent", "data")
+    write(client, "CONFIG SET maxmemory 100kb")
+    with Redis(cluster, "source") as source:
+        write(source, "SETRANGE large 200000 x")
+        for method in "--method=replicate", "--method=scan":
+            refused(node.run("migrate", source.url, method), 5, "0.2 MiB of memory", "nothing was changed")
+        write(source, "SELECT 1", "XADD events * f v")
+        refused(node.run("migrate", source.url, "--method=scan"), 5, "is a stream", "nothing was changed")
+    assert client("DBSIZE") == 0
+
+
+def test_a_migration_scans_a_source_without_psync(cluster: Cluster) -> None:
+    _, client, target = start(cluster, "consistent", "consistent", "consistent")
+    with Redis(cluster, "source", "--rename-command", "PSYNC", "") as source:
+        fill(source, 1, has_streams=False)
+        fill(source, 0, has_streams=True)
+        refused(run("migrate", source.url, target, "--method=replicate"), 5, "--method scan")
+        with migrating(cluster, source.url, target) as migration:
+            migration.expect("verified 22 keys: no differences")
+            with migration.paused():
+                write(source, "CLIENT KILL TYPE pubsub", "SET unseen x")
+            migration.expect("lost the subscription")
+            migration.expect("verified 23 keys: no differences")
+            for line in "SWAPDB 1 2", "SELECT 2|FLUSHDB|SELECT 0":
+                write(source, *line.split("|"))
+                migration.expect("do not switch yet")
+                migration.expect("ready to switch")
+                assert_equal(source, client, 3)
+            write(source, "LPOP list", "RENAME hash renamed", "MOVE names 1", "DEL text", "PERSIST expiring",
+                  "XACK stream team 2-0")
+            source("FUNCTION", "LOAD", LIBRARY)
+            migration.finish()
+            assert "for the last time" not in migration.log.read_text()
+        assert_equal(source, client, 3)
+        assert client("FCALL", "hello", 0) == b"hi"
+        assert source("CONFIG", "GET", "notify-keyspace-events")[1] == b""
+
+
+def test_a_scan_does_not_trust_events_that_it_cannot_confirm(cluster: Cluster) -> None:
+    _, client, target = start(cluster, "consistent")
+    with Redis(cluster, "source") as source:
+        fill(source, 0, has_streams=True)
+        write(source, "ACL SETUSER mover on >secret ~* &* +@read +@transaction +ping +select +info +time +psubscribe "
+                      "+publish +config|get")
+        url = source.url.replace("//", "//mover:secret@")
+        refused(run("migrate", url, target), 5, "notify-keyspace-events to EA", "nothing was changed")
+        write(source, "ACL SETUSER mover -config")
+        with migrating(cluster, url, target) as migration:
+            migration.expect("ready to switch")
+            write(source, "SET silent x", "DEL text")
+            migration.finish()
+        assert_equal(source, client, 1)
+
+
+def test_a_stalled_node_cannot_apply_writes_after_a_failover(cluster: Cluster) -> None:
+    """A proxy holds back a transaction, as a node that stalls does, and delivers it after the migration has ended."""
+    _, client, target = start(cluster, "consistent")
+    held: list[bytes] = []
+    with (Redis(cluster, "source") as source, socket.create_server(("127.0.0.1", 0)) as listener,
+          socket.create_connection(("127.0.0.1", int(target.rpartition(":")[2])), PATIENCE_S) as node):
+        def relay() -> None:
+            with listener.accept()[0] as migration:
+                listener.close()
+                while True:
+                    for ready in select.select([migration, node], [], [])[0]:
+                        if not (data := ready.recv(1 << 20)):
+                            return
+                        if ready is migration and (held or b"INCR" in data):
+                            held.append(data)
+                        else:
+                            (node if ready is migration else migration).sendall(data)
+
+        fill(source, 0, has_streams=True)
+        proxy = threading.Thread(target=relay, daemon=True)
+        flags = f"--redis={listener.getsockname()[1]}", target, "--node-timeout=5s"
+        proxy.start()
+        with migrating(cluster, source.url, *flags) as migration:
+            migration.expect("ready to switch")
+            write(source, "INCR count")
+            migration.expect("continuing on the node")
+            migration.expect("ready to switch")
+            source("PFDEBUG", "TODENSE", "visitors")  # Datacake does not queue this command in a transaction.
+            write(source, "RPUSH list once")
+            migration.finish()
+        proxy.join()
+        node.sendall(b"".join(held) + b"ECHO delivered\r\n")
+        for line in node.makefile("rb"):
+            if b"delivered" in line:
+                break
+        assert_equal(source, client, 1)
+
+
+def test_a_sentinel_is_not_a_source(cluster: Cluster) -> None:
+    _, _, target = start(cluster, "consistent")
+    with Redis(cluster, "primary") as primary:
+        port, config = free_port(), cluster.dir / "sentinel.conf"
+        config.write_text(f"bind 127.0.0.1\nport {port}\ndir {cluster.dir}\n"
+                          f"sentinel monitor m 127.0.0.1 {primary.port} 1\n")
+        with RedisServer(SERVER, cluster.dir / "sentinel") as sentinel:
+            sentinel.port = port
+            sentinel.spawn("redis-server", config, "--sentinel", executable=SERVER)
+            wait_for("the Sentinel", sentinel.is_ready)
+            refused(run("migrate", f"redis://127.0.0.1:{port}", target), 5, "is a Sentinel", primary.url)
+
+
 def test_rows_do_not_overwrite_each_other_silently(cluster: Cluster) -> None:
     node, client, _ = start(cluster, "consistent")
     table = cluster.dir / "products.csv"
@@ -348,6 +529,8 @@ def test_a_migration_logs_in_over_tls(cluster: Cluster) -> None:
                  f"--redis-password={password}", f"--source-cert={cert}", f"--source-key={key}", "--finish-when-idle=0"]
         refused(run("migrate", f"rediss://127.0.0.1:{tls_port}", *flags), 3, "--source-ca")
         flags.append(f"--source-ca={cert}")
+        refused(run("migrate", f"redis://127.0.0.1:{tls_port}", *flags[:4]), 3, "rediss://")
+        refused(run("migrate", f"rediss://127.0.0.1:{tls_port}", *flags[:4], flags[-1]), 3, "--source-cert")
         refused(run("migrate", f"rediss://127.0.0.1:{tls_port}", *flags), 5, "--source-password")
         with migrating(cluster, f"rediss://:p%40ss%20word%20for%20a%20test@127.0.0.1:{tls_port}", *flags) as migration:
             migration.expect("migration complete")

@@ -1,10 +1,13 @@
 #!/usr/bin/env python3
 """Migrates a real Redis or Valkey server under continuous writes, and compares every key with redis-py.
 
-  tests/soak/migration.py BIN_DIR [--server PROGRAM] [--keys N] [--nodes N]
+  tests/soak/migration.py BIN_DIR [--server PROGRAM] [--keys N] [--nodes N] [--method METHOD]
 
 While the migration runs, the script breaks the replication connection. With three nodes, it also kills the node that
 the migration writes to. At the end, it exports an RDB file, loads that into a new server, and compares again.
+
+The method scan disables PSYNC in the source, and stops the node with SIGSTOP instead of killing it. The node resumes
+after the migration. The method aof imports the append-only directory that the source has written under the same load.
 """
 import argparse
 import multiprocessing
@@ -126,6 +129,8 @@ def as_dict(pairs: list[Any]) -> dict[Any, Any]:
 def normalize(kind: bytes, value: Any) -> Any:
     if isinstance(value, Exception):
         return str(value)
+    if kind == b"string" and value is not None and value.startswith(b"HYLL"):
+        return value[:8] + value[16:]  # The bytes in between only cache the count.
     if kind == b"set":
         return sorted(value)
     if kind == b"hash":
@@ -186,17 +191,40 @@ def compare(source_port: int, ports: dict[str, int], has_field_ttls: bool) -> in
     return sum(differences.values())
 
 
-def migrate(cluster: Cluster, port: int, targets: list[str], keys: int, has_field_ttls: bool) -> None:
-    stop, began = multiprocessing.Event(), time.monotonic()
+def start_writer(port: int, keys: int, has_field_ttls: bool) -> tuple[multiprocessing.Process, Any, Any]:
+    stop = multiprocessing.Event()
     written: Any = multiprocessing.Value("q")
     writer = multiprocessing.Process(target=write_until, args=(stop, written, port, keys, has_field_ttls), daemon=True)
     writer.start()
+    return writer, stop, written
+
+
+def import_directory(source: RedisServer, targets: list[str], keys: int, has_field_ttls: bool) -> None:
+    client = connect(source.port)
+    writer, stop, written = start_writer(source.port, keys, has_field_ttls)
+    client.execute_command("CONFIG", "SET", "aof-timestamp-enabled", "yes", "appendonly", "yes")
+    wait_for("the base file", lambda: b"aof_rewrite_in_progress:0" in client.execute_command("INFO"), PATIENCE_S)
+    wait_for("the writes", lambda: written.value >= keys // 20, PATIENCE_S)
+    stop.set()
+    writer.join()
+    client.execute_command("CONFIG", "SET", "appendonly", "no")  # The server flushes and closes the file.
+    print(f"(stopped after {written.value} writes)", flush=True)
+    subprocess.run([DATACAKE, "import", source.dir / "appendonlydir", "--progress=none", *targets], check=True)
+
+
+def migrate(cluster: Cluster, port: int, targets: list[str], keys: int, has_field_ttls: bool) -> None:
+    began, is_scan, stalled = time.monotonic(), False, None
+    writer, stop, written = start_writer(port, keys, has_field_ttls)
     process = subprocess.Popen([DATACAKE, "migrate", f"redis://127.0.0.1:{port}", *targets], stdout=subprocess.PIPE,
                                text=True)
     try:
         for line in process.stdout or []:
             print(f"{time.monotonic() - began:6.1f} s  {line}", end="", flush=True)
-            if line.startswith("caught up"):
+            is_scan |= line.startswith("scanning")
+            if line.startswith("caught up") and is_scan and len(cluster.nodes) >= 3:
+                stalled = cluster.nodes[0]
+                stalled.pause()
+            elif line.startswith("caught up"):
                 connect(port).execute_command("CLIENT", "KILL", "TYPE", "replica")
             elif line.startswith("resumed") and len(cluster.nodes) >= 3 and cluster.nodes[0].process:
                 cluster.nodes[0].kill()
@@ -209,6 +237,8 @@ def migrate(cluster: Cluster, port: int, targets: list[str], keys: int, has_fiel
                       f" {memory_bytes(process.pid, 'VmHWM') / 2**20:.0f} MiB)")
                 process.send_signal(signal.SIGINT)
         assert process.wait() == 0, "the migration has failed"
+        if stalled:
+            stalled.process.send_signal(signal.SIGCONT)
     finally:
         process.kill()
 
@@ -219,9 +249,11 @@ def main() -> int:
     parser.add_argument("--server", default="redis-server")
     parser.add_argument("--keys", type=int, default=1_000_000)
     parser.add_argument("--nodes", type=int, default=3)
+    parser.add_argument("--method", choices=["replicate", "scan", "aof"], default="replicate")
     options = parser.parse_args()
+    flags = ["--rename-command", "PSYNC", ""] if options.method == "scan" else []
     with (Cluster() as cluster,
-          RedisServer(options.server, cluster.dir / "source", "--repl-backlog-size", "64mb") as source,
+          RedisServer(options.server, cluster.dir / "source", "--repl-backlog-size", "64mb", *flags) as source,
           RedisServer(options.server, cluster.dir / "copy") as copy):
         port = source.start().port
         has_field_ttls = connect(port).execute_command("COMMAND", "INFO", "HEXPIRE") != [None]
@@ -233,9 +265,14 @@ def main() -> int:
             cluster.add(f"--redis=127.0.0.1:{node_port}", "--redis-db=*=consistent")
         wait_for("all replicas", lambda: has_all_replicas(ports[-1], min(options.nodes, 3)))
         targets = [f"--redis=127.0.0.1:{node_port}" for node_port in ports]
-        migrate(cluster, port, targets, options.keys, has_field_ttls)
+        if options.method == "aof":
+            import_directory(source, targets, options.keys, has_field_ttls)
+        else:
+            migrate(cluster, port, targets, options.keys, has_field_ttls)
 
         time.sleep(4)  # The short TTLs end, so the keys are the same during the whole comparison.
+        if options.method != "replicate":
+            return 1 if compare(port, {"Datacake": ports[-1]}, has_field_ttls) else 0
         is_valkey = b"valkey_version" in connect(port).execute_command("INFO", "server")
         copy.dir.mkdir()
         with (copy.dir / "dump.rdb").open("wb") as file:

@@ -76,6 +76,7 @@ static const flag_t import_flags[] = {
     {"db", "N",
      "Imports only database N of an RDB file or of the output of redis-dump. Required if the output of redis-dump "
      "contains several databases."},
+    {"replace", NULL, "Deletes the existing keys in the databases that an append-only file uses."},
     TTL_FLAG,
     IMPORT_FLAGS,
     CLIENT_FLAGS,
@@ -558,10 +559,13 @@ static int run_import(const args_t *args)
         return import_rdb_run(args, args->operands[0]);
     if (args->operand_count == 1)
         return fail(args, EXIT_USAGE, "too few arguments; usage: datacake import KEYSPACE FILE|- [flags]");
-    if (is_rdb || args_has(args, "redis"))
-        return fail(args, EXIT_USAGE,
-                    "%s applies only to an RDB file, which is imported without a keyspace: datacake import FILE",
-                    is_rdb ? "--format rdb" : "--redis");
+    if (is_rdb || args_has(args, "redis") || args_has(args, "replace"))
+        return fail(
+            args, EXIT_USAGE,
+            "%s applies only to an RDB or append-only file, which is imported without a keyspace: datacake import FILE",
+            is_rdb                    ? "--format rdb"
+            : args_has(args, "redis") ? "--redis"
+                                      : "--replace");
     return import_run(args, args->operands[0], args->operands[1], kind);
 }
 
@@ -570,7 +574,7 @@ const command_t import_command = {
     .operands = "[KEYSPACE] FILE|-",
     .least = 1,
     .most = 2,
-    .summary = "load a JSON, CSV or TSV file, a Redis RDB file, or an etcd or Consul export",
+    .summary = "load a JSON, CSV or TSV file, a Redis RDB or append-only file, or an etcd or Consul export",
     .details = "Reads FILE, or standard input if FILE is -. The file may be compressed with gzip or zstd. An invalid\n"
                "document is reported with its line number, and the import continues.\n\n"
                "A JSON file contains objects of the form {\"key\": ..., \"value\": ...}, one per line, spread over\n"
@@ -581,7 +585,8 @@ const command_t import_command = {
                "The output of \"etcdctl get -w json\", \"consul kv export\" and redis-dump is also accepted.\n\n"
                "For an RDB file of Redis or Valkey, omit KEYSPACE. The keys are written through the Redis port\n"
                "(--redis), each into the database with the same number. If the file is damaged, or if the node\n"
-               "cannot hold a key, nothing is imported.",
+               "cannot hold a key, nothing is imported.\n\n"
+               "An append-only file or directory is imported in the same way, into empty consistent databases.",
     .flags = import_flags,
     .run = run_import,
 };

@@ -52,6 +52,8 @@ static int find_kind(unpack_t *unpack)
     }
     if (!unpack->accepts_rdb && (has_mark(unpack, "REDIS0", 6) || has_mark(unpack, "VALKEY0", 7)))
         return refuse(unpack, "the input is an RDB file; import it without a keyspace: datacake import FILE");
+    if (!unpack->accepts_rdb && (has_mark(unpack, "*2\r\n$6\r\n", 8) || has_mark(unpack, "#TS:", 4)))
+        return refuse(unpack, "the input is an append-only file; import it without a keyspace: datacake import FILE");
     for (size_t i = 0; i < sizeof(others) / sizeof(others[0]); i++)
         if (has_mark(unpack, others[i].mark, others[i].len))
             return refuse(unpack, others[i].advice);

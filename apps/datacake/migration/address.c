@@ -1,13 +1,17 @@
 #include "migration/address.h"
 
-#include "client/client.h"
+#include "client/ask.h"
+#include "common/address.h"
 #include "input/users_file.h"
+#include "migration/link.h"
 
 #include <stdio.h>
 #include <stdlib.h>
 #include <strings.h>
 
 #define REDIS_ENVIRONMENT "DATACAKE_REDIS"
+#define SILENCE_MS        60000u
+#define URL_MAX           300u
 
 static bool decode_part(const char *text, size_t len, char *out, size_t size)
 {
@@ -30,6 +34,8 @@ static bool parse_credentials(const char *text, const char *end, redis_address_t
 /* Parses HOST, HOST:PORT or [IPV6]:PORT. The path /0 is allowed because many applications have it in their URL. */
 static bool parse_host(const char *text, redis_address_t *out)
 {
+    char expanded[SHORT_ADDRESS_MAX];
+    text = address_expand(text, expanded);
     const bool is_v6 = *text == '[';
     const char *host = text + is_v6;
     const size_t host_len = strcspn(host, is_v6 ? "]" : ":/");
@@ -77,6 +83,7 @@ static int address_read(const args_t *args, const char *url, redis_address_t *ou
     const char *side = out->is_source ? "source" : "redis";
     const char *user = side_flag(args, side, "user"), *password_file = side_flag(args, side, "password");
     char message[PLAIN_MESSAGE_MAX];
+    out->silence_ms = SILENCE_MS;
     if (!parse_url(url, out))
         return fail(args, EXIT_USAGE,
                     "%s is not valid; write redis://HOST:PORT, or rediss://HOST:PORT for TLS, without a database",
@@ -110,11 +117,83 @@ static const char *environment_value(const char *name)
     return value == NULL || *value == 0 ? NULL : value;
 }
 
+static bool is_loopback(const char *host)
+{
+    return strncmp(host, "127.", 4) == 0 || strncmp(host, "[::1]", 5) == 0 || strncasecmp(host, "localhost", 9) == 0;
+}
+
+/* The host of the HTTP address is known to work, and is the name in the node's certificate. It is therefore preferred
+ * if the Redis port listens on all addresses, or on the address of the HTTP port. Returns NULL, or what is wrong. */
+static const char *redis_url_of_node(const json_t *node, const char *http_url, char url[URL_MAX])
+{
+    const char *redis = text_of(node, "redis"), *port = strrchr(redis, ':'), *scheme_end = strstr(http_url, "://");
+    const char *host = scheme_end == NULL ? http_url : scheme_end + 3;
+    size_t host_len = *host == '[' ? strcspn(host, "]") + 1 : strcspn(host, ":/");
+    if (port == NULL)
+        return "the node has no Redis port, or is older than version 0.4";
+    if (is_loopback(redis) && !is_loopback(host))
+        return "the port accepts only clients on the node's own machine";
+    if (strncmp(redis, "0.0.0.0:", 8) != 0 && strncmp(redis, "[::]:", 5) != 0 &&
+        strncmp(redis, text_of(node, "http"), (size_t)(port + 1 - redis)) != 0) {
+        host = redis;
+        host_len = (size_t)(port - redis);
+    }
+    snprintf(url, URL_MAX, "%s://%.*s%s", is_so(node, "redis_tls") ? "rediss" : "redis", (int)host_len, host, port);
+    return NULL;
+}
+
+/* The default Redis port may belong to another cluster than the HTTP address, so it is no fallback if the user has set
+ * that address. */
+static int redis_url_from_http(const args_t *args, bool has_http, char url[URL_MAX])
+{
+    client_t *client = NULL;
+    response_t response;
+    char refusal[300];
+    const char *failure = refusal;
+    if (client_from_args(args, &client) != 0)
+        return EXIT_USAGE;
+    const int err = client_request(client, "GET", "/status", NULL, 0, NULL, NULL, &response);
+    if (err != 0) {
+        failure = has_http ? client_message(client) : NULL;
+    } else if (response.status != 200) {
+        (void)client_explain(&response, refusal, sizeof(refusal));
+    } else {
+        json_t *root = json_loadb(response.body.data, response.body.len, JSON_ALLOW_NUL, NULL);
+        failure = redis_url_of_node(json_object_get(root, "node"), client_url(client), url);
+        json_decref(root);
+    }
+    const int status =
+        failure == NULL
+            ? 0
+            : fail(args, EXIT_USAGE, "cannot find the Redis port of %s: %s; correct --http, or add --redis HOST:PORT",
+                   client_url(client), failure);
+    response_free(&response);
+    client_close(client);
+    return status;
+}
+
+static bool is_listening(const char *url)
+{
+    redis_address_t address = {.silence_ms = SILENCE_MS};
+    redis_link_t link = {0};
+    problem_t problem = {0};
+    const bool is_open = parse_url(url, &address) && link_open(&link, &address, &problem);
+    link_close(&link);
+    return is_open;
+}
+
 int node_addresses_read(const args_t *args, node_addresses_t *out)
 {
+    char found[URL_MAX] = "127.0.0.1:6380";
     const char *fallback = environment_value(REDIS_ENVIRONMENT);
-    const char *urls[NODE_ADDRESSES_MAX] = {fallback != NULL ? fallback : "127.0.0.1:6380"};
+    const char *urls[NODE_ADDRESSES_MAX] = {fallback != NULL ? fallback : found};
     const size_t count = args_values(args, "redis", urls, NODE_ADDRESSES_MAX);
+    /* The released migrate ignores $DATACAKE_HTTP, so that variable must not replace its default port. */
+    const bool has_http =
+        args_has(args, "http") || (environment_value(CLIENT_ENVIRONMENT) != NULL && args->command != &migrate_command);
+    if (count == 0 && fallback == NULL && (has_http || !is_listening(found)) &&
+        redis_url_from_http(args, has_http, found) != 0)
+        return EXIT_USAGE;
     if (count > NODE_ADDRESSES_MAX)
         return fail(args, EXIT_USAGE, "--redis may be given at most %u times", NODE_ADDRESSES_MAX);
     *out = (node_addresses_t){.count = count == 0 ? 1 : count};
@@ -131,12 +210,4 @@ int flags_reject(const args_t *args, const char *const *names, const char *where
             return fail(args, EXIT_USAGE, "--%s does not apply %s; see: datacake help %s", *names, where,
                         args->command->name);
     return 0;
-}
-
-int flags_require_redis(const args_t *args)
-{
-    const bool has_http = args_has(args, "http") || environment_value(CLIENT_ENVIRONMENT) != NULL;
-    if (!has_http || args_has(args, "redis") || environment_value(REDIS_ENVIRONMENT) != NULL)
-        return 0;
-    return fail(args, EXIT_USAGE, "RDB files use the node's Redis port instead of HTTP; add --redis HOST:PORT");
 }

@@ -12,8 +12,8 @@
 #define REDIS_PORT_FLAGS                                                                                               \
     {"redis", "URL",                                                                                                   \
      "Sets the address of a node's Redis port, as HOST:PORT, redis://HOST:PORT or rediss://HOST:PORT (TLS). Further "  \
-     "nodes are used if the first node is down. Repeatable. Default: $DATACAKE_REDIS if it is set, otherwise "         \
-     "127.0.0.1:6380."},                                                                                               \
+     "nodes are used if the first node is down. Repeatable. Default: $DATACAKE_REDIS, or the Redis port of the node "  \
+     "at --http. Without --http, 127.0.0.1:6380 is tried first."},                                                     \
         {"redis-ca", "FILE",                                                                                           \
          "Verifies the certificate of the Redis port with the CA certificates in this file. Default: the system's CA " \
          "certificates."},                                                                                             \
@@ -30,6 +30,7 @@ typedef struct redis_address {
     char name[272]; /* Messages show this HOST:PORT, because the URL may contain a password. */
     char user[256];
     char password[CAKE_PASSWORD_MAX + 1];
+    uint64_t silence_ms; /* The server counts as down after this long without a byte. */
     const char *ca_file; /* The three files may be NULL. */
     const char *certificate_file;
     const char *key_file;
@@ -46,8 +47,5 @@ int node_addresses_read(const args_t *args, node_addresses_t *out);
 
 /* Rejects the flags, in a list that ends with NULL, that were given although they do not apply `where`. */
 int flags_reject(const args_t *args, const char *const *names, const char *where);
-
-/* Rejects an HTTP address without a Redis address, because the default Redis port may belong to another cluster. */
-int flags_require_redis(const args_t *args);
 
 #endif

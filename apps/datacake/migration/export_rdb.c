@@ -220,8 +220,7 @@ int export_rdb_run(const args_t *args, bool is_for_valkey)
     if (args->operand_count > 0)
         return fail(args, EXIT_USAGE,
                     "an RDB file contains databases, so omit the keyspace; --db N selects a database");
-    if (flags_require_redis(args) != 0 || args_number(args, "db", 0, CAKE_REDIS_DBS_MAX - 1, &only_db) != 0 ||
-        node_addresses_read(args, &addresses) != 0)
+    if (args_number(args, "db", 0, CAKE_REDIS_DBS_MAX - 1, &only_db) != 0 || node_addresses_read(args, &addresses) != 0)
         return EXIT_USAGE;
     if (isatty(STDOUT_FILENO))
         return fail(args, EXIT_USAGE, "an RDB file is binary; redirect the output, as in: >dump.rdb");

@@ -6,6 +6,7 @@
 
 #include <stdio.h>
 #include <stdlib.h>
+#include <unistd.h>
 
 #define READ_BYTES           (16u << 10)
 #define DIRTY_BYTES_MAX      (64u << 20) /* Beyond this size of the dirty keys, all keys are checked instead. */
@@ -13,6 +14,8 @@
 #define CONSUMED_STREAMS_MAX 100000u
 #define CLOCK_STEP_MS        100u
 #define STALL_MS             60000u
+#define EVENT_PREFIX         "__keyevent@"
+#define MARK_COMMANDS        4u /* queue_counters_and_mark queues this many commands. */
 
 /* The target has no clients yet, so it needs neither transactions nor messages nor the script cache. */
 #define IGNORED_COMMANDS "PING MULTI EXEC REPLCONF PUBLISH SPUBLISH SCRIPT"
@@ -62,7 +65,7 @@ bool follower_use_db(follower_t *follower, uint64_t db)
     if (target_mode(target, db) == DB_STRONG)
         return problem_set(target->problem, PROBLEM_FATAL,
                            "database %u has the mode strong, whose keys cannot be listed or verified; start the nodes "
-                           "with --redis-db %u=consistent",
+                           "with --redis-db %u=consistent" CONVERT_ADVICE,
                            (unsigned)db, (unsigned)db);
     if ((follower->allowed_dbs >> db & 1) == 0)
         return problem_set(target->problem, PROBLEM_FATAL,
@@ -245,13 +248,24 @@ bool follower_flush_dbs(follower_t *follower)
     return true;
 }
 
-/* Beyond the limit or without memory, a stream only keeps an outdated lag in XINFO GROUPS. */
-static void note_consumed_stream(follower_t *follower, unsigned db, cake_slice_t key)
+/* Beyond the limit or without memory, a replicated stream only keeps an outdated lag in XINFO GROUPS. */
+void follower_note_stream(follower_t *follower, unsigned db, cake_slice_t key)
 {
     if (follower->consumed[db] == NULL)
         follower->consumed[db] = json_object();
-    if (json_object_size(follower->consumed[db]) < CONSUMED_STREAMS_MAX)
-        (void)json_object_setn_new_nocheck(follower->consumed[db], key.data, key.len, json_true());
+    follower->may_miss_writes |=
+        json_object_size(follower->consumed[db]) >= CONSUMED_STREAMS_MAX ||
+        json_object_setn_new_nocheck(follower->consumed[db], key.data, key.len, json_true()) != 0;
+}
+
+void follower_mark_streams_dirty(follower_t *follower)
+{
+    for (unsigned db = 0; db < CAKE_REDIS_DBS_MAX; db++) {
+        json_t *streams = follower->consumed[db];
+        for (void *entry = json_object_iter(streams); entry != NULL; entry = json_object_iter_next(streams, entry))
+            follower_mark_dirty(follower, db,
+                                (cake_slice_t){json_object_iter_key(entry), json_object_iter_key_len(entry)});
+    }
 }
 
 static bool apply_command(follower_t *follower, const redisReply *command)
@@ -277,29 +291,108 @@ static bool apply_command(follower_t *follower, const redisReply *command)
     if (!follower_use_db(follower, db))
         return false;
     if (reply_is_among(name, "XCLAIM"))
-        note_consumed_stream(follower, (unsigned)db, reply_bytes(reply_at(command, 1)));
+        follower_note_stream(follower, (unsigned)db, reply_bytes(reply_at(command, 1)));
     if (!reply_is_among(name, HYPERLOGLOG_COMMANDS))
         return forward_command(follower, (unsigned)db, command);
     mark_command_dirty(follower, (unsigned)db, command, false);
     return true;
 }
 
+/* ---- Keyspace events --------------------------------------------------------------------------------------------- */
+
+/* An event has the form: pmessage PATTERN __keyevent@DB__:EVENT KEY. Expiry needs no copy, because the target has the
+ * same expiry times. */
+static bool apply_message(follower_t *follower, const redisReply *message)
+{
+    const char *channel = reply_text(reply_at(message, 2)), *event = strchr(channel, ':');
+    if (!reply_is_among(reply_at(message, 0), "pmessage") || event == NULL)
+        return true;
+    if (strcmp(channel, follower->channel) == 0) {
+        follower->received_mark = reply_number(reply_at(message, 3));
+        return true;
+    }
+    if (strncmp(channel, EVENT_PREFIX, strlen(EVENT_PREFIX)) != 0 ||
+        word_is_among(WORD(event + 1), "expired hexpired keymiss"))
+        return true;
+    const uint64_t db = strtoull(channel + strlen(EVENT_PREFIX), NULL, 10);
+    if (!follower_use_db(follower, db))
+        return false;
+    follower->writes++;
+    follower->has_new_write |= !word_is_among(WORD(event + 1), "del evicted");
+    follower_mark_dirty(follower, (unsigned)db, reply_bytes(reply_at(message, 3)));
+    return true;
+}
+
+/* SWAPDB can move keys into a database without an event. */
+static bool use_listed_dbs(follower_t *follower, const redisReply *keyspace)
+{
+    for (const char *line = reply_text(keyspace); (line = strstr(line, "\ndb")) != NULL; line++)
+        if (line[3] >= '0' && line[3] <= '9' && !follower_use_db(follower, strtoull(line + 3, NULL, 10)))
+            return false;
+    return true;
+}
+
+static void queue_counters_and_mark(follower_t *follower)
+{
+    link_queue(follower->source, WORDS(WORD("INFO"), WORD("commandstats")));
+    link_queue(follower->source, WORDS(WORD("INFO"), WORD("persistence")));
+    link_queue(follower->source, WORDS(WORD("INFO"), WORD("keyspace")));
+    follower->sent_mark++;
+    link_queue(follower->source, WORDS(WORD("PUBLISH"), WORD(follower->channel), NUMBER(follower->sent_mark)));
+}
+
+/* The replies to queue_counters_and_mark begin at index `first`. */
+static bool compare_counters(follower_t *follower, const redisReply *replies, size_t first)
+{
+    const source_counters_t now = source_counters_read(reply_at(replies, first), reply_at(replies, first + 1));
+    follower->needs_full_check |= now.flushes != follower->counters.flushes;
+    follower->needs_libraries |= now.library_changes != follower->counters.library_changes;
+    follower->has_new_write |= now.changes != follower->counters.changes;
+    follower->may_miss_writes |= !now.are_known;
+    follower->counters = now;
+    return use_listed_dbs(follower, reply_at(replies, first + 2));
+}
+
+/* A source that is a replica can load a new snapshot without any event. */
+bool follower_subscribe(follower_t *follower)
+{
+    redis_link_t *source = follower->source;
+    snprintf(follower->channel, sizeof(follower->channel), "datacake-migrate:%llx-%x", (unsigned long long)wall_ms(),
+             (unsigned)getpid());
+    const char *run_id = info_field(source->reply, "run_id");
+    follower->may_miss_writes = *info_field(source->reply, "role") == 's';
+    if (!replica_subscribe(source->address, follower->channel, *run_id != 0 ? run_id : follower->channel,
+                           source->problem, &follower->replica))
+        return false;
+    link_queue(source, WORDS(WORD("MULTI")));
+    queue_counters_and_mark(follower);
+    return keys_execute(source, MARK_COMMANDS) && compare_counters(follower, source->reply, 0);
+}
+
 /* ---- The stream -------------------------------------------------------------------------------------------------- */
+
+/* The events after a mark are newer than the reads of its checkpoint, so they must stay for the next checkpoint. */
+static bool is_at_mark(const follower_t *follower)
+{
+    return follower->uses_events && follower->received_mark == follower->sent_mark;
+}
 
 static bool apply_decoded(follower_t *follower)
 {
-    for (;;) {
+    while (!is_at_mark(follower)) {
         void *command = NULL;
         if (redisReaderGetReply(follower->decoder, &command) != REDIS_OK)
             return problem_set(follower->target->problem, PROBLEM_FATAL, "cannot decode the replication stream: %s",
                                follower->decoder->errstr);
         if (command == NULL)
             return true;
-        const bool is_applied = apply_command(follower, command);
+        const bool is_applied =
+            follower->uses_events ? apply_message(follower, command) : apply_command(follower, command);
         freeReplyObject(command);
         if (!is_applied)
             return false;
     }
+    return true;
 }
 
 /* The stream must have arrived up to `offset`. */
@@ -311,7 +404,7 @@ static bool apply_until(follower_t *follower, uint64_t offset)
     while (apply_decoded(follower) && follower->poll(follower->arg)) {
         char block[READ_BYTES];
         const uint64_t position = replica_position(follower->replica);
-        if (position >= offset)
+        if (position >= offset || is_at_mark(follower))
             return true;
         const size_t len = offset - position < sizeof(block) ? (size_t)(offset - position) : sizeof(block);
         if (!replica_read(follower->replica, block, len, problem))
@@ -354,6 +447,27 @@ static bool apply_until_goal(follower_t *follower, const char *replication_id)
     }
 }
 
+static bool apply_until_mark(follower_t *follower)
+{
+    for (uint64_t deadline_ms = monotonic_ms() + STALL_MS; !is_at_mark(follower);) {
+        replica_status_t status;
+        const uint64_t position = replica_position(follower->replica);
+        if (!apply_until(follower, position))
+            return false;
+        replica_wait(follower->replica, is_at_mark(follower) ? 0 : position + 1, &status);
+        if (status.problem.kind != PROBLEM_NONE) {
+            *follower->target->problem = status.problem;
+            return false;
+        }
+        if (monotonic_ms() > deadline_ms)
+            return problem_set(follower->target->problem, PROBLEM_NEW_HISTORY,
+                               "the keyspace events of the source have stalled");
+        if (!apply_until(follower, status.received))
+            return false;
+    }
+    return true;
+}
+
 uint64_t reply_time_ms(const redisReply *time)
 {
     return reply_number(reply_at(time, 0)) * 1000 + reply_number(reply_at(time, 1)) / 1000;
@@ -366,7 +480,9 @@ bool follower_checkpoint(follower_t *follower, size_t count, redisReply **replie
     *replies = NULL;
     link_queue(follower->source, WORDS(WORD("TIME")));
     link_queue(follower->source, WORDS(WORD("INFO"), WORD("replication")));
-    if (!keys_execute(follower->source, count + 2))
+    if (follower->uses_events)
+        queue_counters_and_mark(follower);
+    if (!keys_execute(follower->source, count + 2 + (follower->uses_events ? MARK_COMMANDS : 0)))
         return false;
     *replies = link_take_reply(follower->source);
     const redisReply *info = reply_at(*replies, count + 1);
@@ -375,8 +491,9 @@ bool follower_checkpoint(follower_t *follower, size_t count, redisReply **replie
                            "the source %s is a replica that has lost its primary, so it may lack writes; repair its "
                            "replication, or migrate from the primary",
                            follower->source->address->name);
-    follower->goal = strtoull(info_field(info, "master_repl_offset"), NULL, 10);
-    if (!apply_until_goal(follower, info_field(info, "master_replid")))
+    follower->goal = follower->uses_events ? 0 : strtoull(info_field(info, "master_repl_offset"), NULL, 10);
+    if (follower->uses_events ? !apply_until_mark(follower) || !compare_counters(follower, *replies, count + 2)
+                              : !apply_until_goal(follower, info_field(info, "master_replid")))
         return false;
     follower->source_ms = reply_time_ms(reply_at(*replies, count));
     follower->synced_ms = asked_ms;

@@ -6,10 +6,14 @@
  *
  * A key is *dirty* if the stream cannot be trusted to have produced its value, for example because the target has
  * rejected a command. The verifier copies dirty keys again. A command that combines a dirty key with other keys makes
- * those keys dirty too. */
+ * those keys dirty too.
+ *
+ * If the source forbids replication, the stream consists of keyspace events, and each event only makes its key dirty. A
+ * checkpoint then publishes a numbered *mark*, which arrives after the events of all earlier writes. */
 #ifndef DATACAKE_APP_FOLLOWER_H
 #define DATACAKE_APP_FOLLOWER_H
 
+#include "migration/events.h"
 #include "migration/replica.h"
 #include "migration/target.h"
 
@@ -29,7 +33,7 @@ typedef struct follower {
     redisReader *decoder; /* The decoder holds the part of the stream that has been read but not applied. */
     json_t *dirty[CAKE_REDIS_DBS_MAX]; /* The names of these objects are the dirty keys. */
     size_t dirty_bytes;
-    json_t *consumed[CAKE_REDIS_DBS_MAX]; /* The names of these objects are the streams that consumers have read. */
+    json_t *consumed[CAKE_REDIS_DBS_MAX]; /* The names of these objects are the streams that consumers may read. */
     json_t *warned;         /* The names of this object are the commands whose rejection has been reported. */
     bool needs_full_check;  /* The target may differ in keys that are not known. */
     bool needs_libraries;   /* The function libraries have to be copied again. */
@@ -40,6 +44,13 @@ typedef struct follower {
     uint64_t goal;          /* This is the offset of the latest checkpoint. */
     uint64_t source_ms;     /* The target has all writes that the source made before this time of its own clock. */
     uint64_t synced_ms;     /* This is the same moment on the monotonic clock. */
+
+    bool uses_events;
+    char channel[64]; /* The marks are published on this channel. */
+    uint64_t sent_mark;
+    uint64_t received_mark;
+    source_counters_t counters; /* The source had these counters at the last checkpoint. */
+    bool may_miss_writes;       /* The events, the counters and the set of streams may not cover all writes. */
 } follower_t;
 
 /* Forgets the stream and the dirty keys. Call this function before each new snapshot, and at the end. */
@@ -47,6 +58,15 @@ void follower_reset(follower_t *follower);
 
 /* Records that the migration writes to a database. Fails if the target cannot accept that. */
 bool follower_use_db(follower_t *follower, uint64_t db);
+
+/* Subscribes to keyspace events instead of replicating. The source's link must hold a reply to INFO. */
+bool follower_subscribe(follower_t *follower);
+
+/* Records a stream whose consumer groups need attention at the end. */
+void follower_note_stream(follower_t *follower, unsigned db, cake_slice_t key);
+
+/* Makes the recorded streams dirty, because consumers change a stream without a keyspace event. */
+void follower_mark_streams_dirty(follower_t *follower);
 
 /* Queues the deletion of all keys in the databases that the migration uses. */
 bool follower_flush_dbs(follower_t *follower);

@@ -1,9 +1,9 @@
-/* import_rdb.c implements `datacake import FILE.rdb`. A file that can be read twice is checked before it is loaded. */
+/* import_rdb.c implements `datacake import FILE` for RDB files and append-only files. A file that can be read twice is
+ * checked before it is loaded. */
 #include "migration/rdb_commands.h"
 
 #include "common/clock.h"
-#include "migration/loader.h"
-#include "migration/snapshot.h"
+#include "migration/replay.h"
 
 #include <errno.h>
 #include <fcntl.h>
@@ -62,6 +62,35 @@ static int import_snapshot(const args_t *args, const node_addresses_t *addresses
     return status;
 }
 
+static int import_append_only(const args_t *args, const node_addresses_t *addresses, const snapshot_t *snapshot)
+{
+    const uint64_t started_ms = monotonic_ms();
+    problem_t problem = {0};
+    aof_files_t files = {.count = 0};
+    replay_t replay = {.files = &files, .progress = snapshot->progress, .replaces = args_has(args, "replace")};
+    bool is_ok = aof_files_open(snapshot->name, &files, &problem) && target_open(addresses, &problem, &replay.target);
+    replay.progress->total = files.bytes;
+    is_ok = is_ok && replay_run(&replay);
+    progress_clear(replay.progress);
+    const int status =
+        is_ok ? 0
+              : problem_report(args, &problem,
+                               replay.has_written ? "the copy is unfinished, so run the import again with --replace"
+                                                  : "nothing was stored");
+    const double spent_s = (double)(monotonic_ms() - started_ms) / 1000;
+    const unsigned long long keys = replay.keys, count = replay.commands;
+    if (is_ok && replay.has_libraries)
+        fprintf(stderr, "warning: %s\n", LOADER_LIBRARY_WARNING);
+    if (is_ok && args_has(args, "json"))
+        printf("{\"put\":%llu,\"commands\":%llu,\"seconds\":%.3f,\"complete\":true}\n", keys, count, spent_s);
+    else if (is_ok)
+        printf("imported %llu keys in %.1f s, after replaying %llu commands\n", keys, spent_s, count);
+    target_abandon_clock(replay.target);
+    target_close(replay.target);
+    aof_files_close(&files);
+    return status;
+}
+
 static int import_file(const args_t *args, snapshot_t *snapshot)
 {
     static const char *const other_flags[] = {"key-field", "value-field", "tsv-cells", "ttl", "consistency",
@@ -71,18 +100,24 @@ static int import_file(const args_t *args, snapshot_t *snapshot)
     if (fstat(snapshot->file, &info) != 0)
         return fail(args, EXIT_USAGE, "cannot read %s: %s", snapshot->name, strerror(errno));
     snapshot->start = S_ISREG(info.st_mode) ? lseek(snapshot->file, 0, SEEK_CUR) : -1;
-    if (S_ISDIR(info.st_mode) || !snapshot_may_be_rdb(snapshot))
+    const snapshot_format_t format = snapshot_detect(snapshot);
+    const bool is_stdin = snapshot->file == STDIN_FILENO;
+    const bool is_aof = !is_stdin && (format == SNAPSHOT_AOF || aof_is_path(snapshot->name));
+    if (!is_aof && format == SNAPSHOT_UNKNOWN)
         return fail(args, EXIT_USAGE,
-                    "%s is not an RDB file; for another format, name a keyspace: datacake import KEYSPACE FILE",
+                    "%s is not an RDB file or an append-only file; for another format, name a keyspace: datacake "
+                    "import KEYSPACE FILE",
                     snapshot->name);
-    if (flags_reject(args, other_flags, "to an RDB file") != 0 || flags_require_redis(args) != 0 ||
+    const char *where = is_aof ? "to an append-only file" : "to an RDB file";
+    if (flags_reject(args, other_flags, where) != 0 ||
+        flags_reject(args, (const char *const[]){is_aof ? "db" : "replace", NULL}, where) != 0 ||
         args_number(args, "db", 0, UINT32_MAX, &snapshot->only_db) != 0 || node_addresses_read(args, &addresses) != 0)
         return EXIT_USAGE;
     if (progress_start(snapshot->progress, args_value(args, "progress", NULL), "import",
                        snapshot->start < 0 ? 0 : (uint64_t)info.st_size) != 0)
         return fail(args, EXIT_USAGE, "--progress must be bar, lines or none");
-    snapshot->progress->unit = "keys";
-    return import_snapshot(args, &addresses, snapshot);
+    snapshot->progress->unit = is_aof ? "commands" : "keys";
+    return is_aof ? import_append_only(args, &addresses, snapshot) : import_snapshot(args, &addresses, snapshot);
 }
 
 int import_rdb_run(const args_t *args, const char *path)

@@ -58,7 +58,7 @@ bool keys_probe(redis_link_t *link, probed_key_t *keys, size_t count, bool wants
         if (!link_expect(link))
             return false;
         keys[i].type = type_of_reply(link->reply);
-        if (wants_sizes && !link_expect(link))
+        if (wants_sizes && !link_next(link)) /* A hosted service may forbid MEMORY. */
             return false;
         if (wants_sizes)
             keys[i].bytes = link->reply->type == REDIS_REPLY_INTEGER ? (uint64_t)link->reply->integer : 0;

@@ -7,8 +7,7 @@
 #include <sys/socket.h>
 #include <unistd.h>
 
-#define CONNECT_TIMEOUT_S 5
-#define SILENCE_TIMEOUT_S 60
+#define CONNECT_TIMEOUT_MS 5000u
 
 /* The decoder moves its unread bytes after every kilobyte that it has parsed, so larger reads would be slower. */
 #define READ_BYTES (16u << 10)
@@ -26,10 +25,25 @@ static problem_kind_t link_down_kind(const redis_link_t *link)
     return link->address->is_source ? PROBLEM_SOURCE_DOWN : PROBLEM_NODE_DOWN;
 }
 
+/* A TLS port closes the connection without a word if the client uses no TLS, or has no acceptable certificate. */
+static const char *link_tls_advice(const redis_link_t *link)
+{
+    const redis_address_t *address = link->address;
+    if (link->has_replied || link->has_timed_out)
+        return "";
+    if (!address->uses_tls)
+        return "; if the port uses TLS, write its address as rediss://HOST:PORT";
+    if (!address->is_source)
+        return "";
+    return address->certificate_file == NULL
+               ? "; if the source requires a client certificate, use --source-cert and --source-key"
+               : "; check that the source trusts the certificate in --source-cert";
+}
+
 bool link_lost(redis_link_t *link, const char *reason)
 {
-    return problem_set(link->problem, link_down_kind(link), "lost the connection to %s %s: %s", link_side(link),
-                       link->address->name, reason);
+    return problem_set(link->problem, link_down_kind(link), "lost the connection to %s %s: %s%s", link_side(link),
+                       link->address->name, reason, link_tls_advice(link));
 }
 
 static const char *describe_errno(void)
@@ -60,9 +74,9 @@ bool link_refused(redis_link_t *link, const redisReply *error)
 
 /* ---- Connecting -------------------------------------------------------------------------------------------------- */
 
-static void socket_set_timeout(int socket, time_t seconds)
+static void socket_set_timeout(int socket, uint64_t ms)
 {
-    const struct timeval time = {.tv_sec = seconds};
+    const struct timeval time = {.tv_sec = (time_t)(ms / 1000), .tv_usec = (suseconds_t)(ms % 1000 * 1000)};
     setsockopt(socket, SOL_SOCKET, SO_SNDTIMEO, &time, sizeof(time));
     setsockopt(socket, SOL_SOCKET, SO_RCVTIMEO, &time, sizeof(time));
 }
@@ -78,7 +92,7 @@ static const char *link_connect(redis_link_t *link)
     for (const struct addrinfo *at = found; at != NULL && !link->has_socket; at = at->ai_next) {
         link->socket = socket(at->ai_family, SOCK_STREAM | SOCK_CLOEXEC, 0);
         if (link->socket >= 0) {
-            socket_set_timeout(link->socket, CONNECT_TIMEOUT_S);
+            socket_set_timeout(link->socket, CONNECT_TIMEOUT_MS);
             link->has_socket = connect(link->socket, at->ai_addr, at->ai_addrlen) == 0;
         }
         failure = link->has_socket ? NULL : describe_errno();
@@ -135,9 +149,9 @@ bool link_open(redis_link_t *link, const redis_address_t *address, problem_t *pr
                                : "the node is running and that --redis is the address of its Redis port");
     setsockopt(link->socket, IPPROTO_TCP, TCP_NODELAY, &on, sizeof(on));
     if (address->uses_tls && (failure = client_tls_begin(link->tls, link->socket, address->host)) != NULL)
-        return problem_set(problem, link_down_kind(link), "cannot reach %s %s: %s", link_side(link), address->name,
-                           failure);
-    socket_set_timeout(link->socket, SILENCE_TIMEOUT_S);
+        return problem_set(problem, link_down_kind(link), "cannot reach %s %s: %s%s", link_side(link), address->name,
+                           failure, strstr(failure, "alert") != NULL ? link_tls_advice(link) : "");
+    socket_set_timeout(link->socket, address->silence_ms);
     return link_log_in(link);
 }
 
@@ -183,6 +197,7 @@ bool link_receive(redis_link_t *link, void *data, size_t capacity, size_t *len)
         got = link->tls != NULL ? client_tls_receive(link->tls, data, capacity) : recv(link->socket, data, capacity, 0);
     while (got < 0 && errno == EINTR);
     *len = got > 0 ? (size_t)got : 0;
+    link->has_replied |= got > 0;
     return got > 0 || (got == 0 ? link_lost(link, "the server closed the connection") : link_failed(link));
 }
 

@@ -17,6 +17,7 @@ typedef struct redis_link {
     const redis_address_t *address;
     problem_t *problem; /* Every function that returns false has filled in this problem. */
     bool has_socket;
+    bool has_replied;   /* The server has sent a byte of the Redis protocol. */
     bool has_timed_out; /* The server has been silent, but has not closed the connection. */
     int socket;
     client_tls_t *tls;

@@ -12,7 +12,7 @@
 #define DUMP_BYTES        (256u << 10)
 #define STREAM_DUMP_BYTES (32u << 20)
 
-#define USE_CONSISTENT "start the nodes with --redis-db %u=consistent"
+#define USE_CONSISTENT "start the nodes with --redis-db %u=consistent" CONVERT_ADVICE
 
 void loader_free(loader_t *loader)
 {
@@ -65,13 +65,19 @@ static bool key_check(target_t *target, const cake_rdb_record_t *key)
     return key->name.len <= MERGING_KEY_MAX || reject_for_mode(target, key, "has a name of more than 450 bytes");
 }
 
+bool loader_check_size(target_t *target, const cake_rdb_record_t *key, size_t len)
+{
+    return len <= target->value_max ||
+           problem_set(target->problem, PROBLEM_FATAL,
+                       "key %s in database %u has a value of %zu bytes, but the node accepts at most %llu; raise "
+                       "--max-value-mib on the nodes, or delete the key in Redis",
+                       QUOTED(key->name), key->db, len, (unsigned long long)target->value_max);
+}
+
 static bool element_check(target_t *target, const cake_rdb_record_t *key, const cake_rdb_element_t *element)
 {
-    if (element->value.len > target->value_max)
-        return problem_set(target->problem, PROBLEM_FATAL,
-                           "key %s in database %u has a value of %zu bytes, but the node accepts at most %llu; raise "
-                           "--max-value-mib on the nodes, or delete the key in Redis",
-                           QUOTED(key->name), key->db, element->value.len, (unsigned long long)target->value_max);
+    if (!loader_check_size(target, key, element->value.len))
+        return false;
     return element->expires_ms == 0 || target_mode(target, key->db) == DB_CONSISTENT ||
            reject_for_mode(target, key, "has a field with a TTL");
 }
@@ -79,12 +85,18 @@ static bool element_check(target_t *target, const cake_rdb_record_t *key, const 
 static int on_checked_element(void *arg, const cake_rdb_element_t *element)
 {
     const loader_t *loader = arg;
+    loader->size->elements++;
+    loader->size->bytes += element->kind == CAKE_RDB_ITEM ? element->name.len + element->value.len : 0;
+    for (size_t i = 0; i < element->field_count; i++) /* Entries can share the names of their fields. */
+        loader->size->bytes += element->fields[2 * i + 1].len;
     return as_error(element_check(loader->target, loader->key, element));
 }
 
-int loader_check(target_t *target, cake_rdb_reader_t *reader, const cake_rdb_record_t *key)
+int loader_check(target_t *target, cake_rdb_reader_t *reader, const cake_rdb_record_t *key, data_size_t *size)
 {
-    loader_t loader = {.target = target, .key = key};
+    loader_t loader = {.target = target, .key = key, .size = size};
+    size->keys++;
+    size->bytes += key->name.len;
     return key_check(target, key) ? cake_rdb_read_value(reader, on_checked_element, &loader) : CAKE_ECANCELED;
 }
 

@@ -17,6 +17,12 @@ typedef struct argument_list {
     unsigned db;
 } argument_list_t;
 
+typedef struct data_size {
+    uint64_t keys;
+    uint64_t elements;
+    uint64_t bytes; /* The names and values have this many bytes without any overhead. */
+} data_size_t;
+
 /* To initialize a loader, set `target` and leave the other members zero. */
 typedef struct loader {
     target_t *target;
@@ -27,16 +33,23 @@ typedef struct loader {
     argument_list_t strings;      /* These are the arguments of MSET for the small keys. */
     text_t group;                 /* This is the name of the current consumer group. */
     bool has_entries;             /* The current stream has received an entry. */
+    data_size_t *size;            /* loader_check adds the elements to this size. */
 } loader_t;
 
 void loader_free(loader_t *loader);
 
+/* This text follows the advice to change the mode of a database. */
+#define CONVERT_ADVICE " (if the database has keys, see: datacake help convert)"
+
 /* Returns true if the target has a database with this number. */
 bool loader_check_db(target_t *target, uint64_t db);
 
+/* Returns true if the target accepts a string or an element of this length. */
+bool loader_check_size(target_t *target, const cake_rdb_record_t *key, size_t len);
+
 /* Reads the value of the reader's current key. Returns CAKE_ECANCELED after it has set the target's problem, and
- * otherwise the result of the reader. loader_check only checks that the target can hold the key. */
-int loader_check(target_t *target, cake_rdb_reader_t *reader, const cake_rdb_record_t *key);
+ * otherwise the result of the reader. loader_check only checks that the target can hold the key, and measures it. */
+int loader_check(target_t *target, cake_rdb_reader_t *reader, const cake_rdb_record_t *key, data_size_t *size);
 int loader_read(loader_t *loader, cake_rdb_reader_t *reader, const cake_rdb_record_t *key);
 
 /* Replaces a key with the value of a DUMP payload. */

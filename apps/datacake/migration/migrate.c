@@ -7,9 +7,12 @@
  *        +-- The source cannot resume its stream.
  *
  * This file decides what to do next and tells the user. replica.h receives the data, snapshot.h loads the snapshot,
- * follower.h applies the stream, and verifier.h compares the result. All of them write through target.h. */
+ * follower.h applies the stream, and verifier.h compares the result. All of them write through target.h.
+ * If the source forbids replication, scanner.h makes the snapshot, and the stream consists of keyspace events. */
+#include "client/client.h"
 #include "common/clock.h"
-#include "migration/snapshot.h"
+#include "migration/capacity.h"
+#include "migration/scanner.h"
 #include "migration/verifier.h"
 
 #include <poll.h>
@@ -17,16 +20,17 @@
 #include <stdio.h>
 #include <stdlib.h>
 
-#define IDLE_POLL_MS   50
-#define RETRY_MS       300
-#define CAUGHT_UP_MS   1000u /* With less lag than this, the target has caught up. */
-#define QUIET_MS       1000u /* A finish requires that the source has had no writes for this long. */
-#define CLOCK_SKEW_MS  1000u /* A larger offset between the clocks of the servers causes a warning. */
-#define PASSES_MAX     5u    /* The migration fails if this many passes in a row find differences. */
-#define BAR_PERIOD_MS  200u
-#define LINE_PERIOD_MS 5000u
-#define DAY_MS         UINT64_C(86400000)
-#define MIB            (1024.0 * 1024.0)
+#define IDLE_POLL_MS    50
+#define RETRY_MS        300
+#define CAUGHT_UP_MS    1000u /* With less lag than this, the target has caught up. */
+#define QUIET_MS        1000u /* A finish requires that the source has had no writes for this long. */
+#define CLOCK_SKEW_MS   1000u /* A larger offset between the clocks of the servers causes a warning. */
+#define PASSES_MAX      5u    /* The migration fails if this many passes in a row find differences. */
+#define BAR_PERIOD_MS   200u
+#define LINE_PERIOD_MS  5000u
+#define NODE_TIMEOUT_MS 20000u /* A node that is up replies to every command within 10 seconds. */
+#define DAY_MS          UINT64_C(86400000)
+#define MIB             (1024.0 * 1024.0)
 
 typedef enum migration_phase { DOWNLOADING, LOADING, CATCHING_UP, VERIFYING, IN_SYNC, FINISHED } migration_phase_t;
 
@@ -35,6 +39,8 @@ typedef struct migration {
     redis_address_t source_address;
     node_addresses_t node_addresses;
     uint64_t timeout_ms;
+    uint64_t disk_free_bytes;
+    bool may_scan;    /* The migration scans if the source forbids replication. */
     uint64_t idle_ms; /* The migration finishes after this long without writes, or never if the value is UINT64_MAX. */
 
     problem_t problem;
@@ -52,6 +58,9 @@ typedef struct migration {
     uint64_t down_since_ms; /* A server has been down since this monotonic time, or the value is 0. */
     uint64_t resumptions;   /* The user knows of this many partial resynchronizations. */
     char history[REPLICATION_ID_BYTES + 1]; /* The data in the target has this replication ID. */
+
+    events_setting_t events;
+    uint64_t settled_ms; /* The silent changes were last collected after the write of this monotonic time. */
 
     progress_t progress;
     uint64_t status_ms;     /* The status was last shown at this monotonic time. */
@@ -104,10 +113,17 @@ static void describe_lag(const migration_t *migration, uint64_t elapsed_ms, char
     const follower_t *follower = &migration->follower;
     replica_status_t status;
     replica_wait(follower->replica, 0, &status);
+    const uint64_t rate = (follower->writes - migration->status_writes) * 1000 / elapsed_ms;
+    if (follower->uses_events) {
+        size_t dirty = 0;
+        for (unsigned db = 0; db < CAKE_REDIS_DBS_MAX; db++)
+            dirty += json_object_size(follower->dirty[db]);
+        snprintf(out, size, "%zu changed keys to copy, %llu writes/s", dirty, (unsigned long long)rate);
+        return;
+    }
     const uint64_t end = status.received > follower->goal ? status.received : follower->goal;
     snprintf(out, size, "lag %.1f s (%llu bytes), %llu writes/s", (double)(monotonic_ms() - follower->synced_ms) / 1000,
-             (unsigned long long)(end - replica_position(follower->replica)),
-             (unsigned long long)((follower->writes - migration->status_writes) * 1000 / elapsed_ms));
+             (unsigned long long)(end - replica_position(follower->replica)), (unsigned long long)rate);
 }
 
 static void show_status(migration_t *migration)
@@ -120,7 +136,7 @@ static void show_status(migration_t *migration)
         return;
     if (migration->phase != DOWNLOADING)
         describe_lag(migration, elapsed_ms, lag, sizeof(lag));
-    if (migration->phase == DOWNLOADING && migration->downloaded == 0)
+    if (migration->phase == DOWNLOADING && migration->downloaded == 0 && !migration->follower.uses_events)
         snprintf(line, sizeof(line), "waiting for the source to make a snapshot");
     else if (migration->phase == DOWNLOADING)
         snprintf(line, sizeof(line), "downloading: %.1f MiB", (double)migration->downloaded / MIB);
@@ -162,6 +178,15 @@ static bool on_download(void *arg, uint64_t bytes)
 
 /* ---- Checks before the copy -------------------------------------------------------------------------------------- */
 
+static bool reject_sentinel(migration_t *migration)
+{
+    const char *primary = strstr(info_field(migration->source.reply, "master0"), "address=");
+    primary = primary == NULL ? "HOST:PORT" : primary + strlen("address=");
+    return problem_set(&migration->problem, PROBLEM_FATAL,
+                       "the source %s is a Sentinel, which has no keys; name the primary instead, as in redis://%.*s",
+                       migration->source_address.name, (int)strcspn(primary, ",\r"), primary);
+}
+
 /* Leaves the source's INFO in the link. */
 static bool source_connect(migration_t *migration)
 {
@@ -175,6 +200,8 @@ static bool source_connect(migration_t *migration)
         return problem_set(&migration->problem, PROBLEM_FATAL,
                            "the source %s is a Datacake node; name the Redis server first, and the node with --redis",
                            name);
+    if (*info_field(source->reply, "sentinel_masters") != 0)
+        return reject_sentinel(migration);
     if (*info_field(source->reply, "cluster_enabled") == '1')
         return problem_set(&migration->problem, PROBLEM_FATAL,
                            "the source %s is part of a Redis Cluster; stop the writes, and load the RDB file of each "
@@ -183,14 +210,6 @@ static bool source_connect(migration_t *migration)
     return major >= 5 ||
            problem_set(&migration->problem, PROBLEM_FATAL,
                        "the source %s is not Redis 5 or later; upgrade it, or use \"datacake import\"", name);
-}
-
-static bool count_target_keys(target_t *target, unsigned db, uint64_t *count)
-{
-    if (!target_select(target, db) || !link_call(&target->link, WORDS(WORD("DBSIZE"))))
-        return false;
-    *count += (uint64_t)target->link.reply->integer;
-    return true;
 }
 
 /* The migration may use the databases that are empty. With --replace, it may also use those in which the source has
@@ -203,7 +222,7 @@ static bool choose_databases(migration_t *migration)
         uint64_t keys = 0;
         snprintf(text, sizeof(text), "db%u", db);
         const bool is_in_source = *info_field(migration->source.reply, text) != 0;
-        if (target_can_list(follower->target, db) && !count_target_keys(follower->target, db, &keys))
+        if (target_can_list(follower->target, db) && !target_count_keys(follower->target, db, &keys))
             return false;
         if (keys == 0 || (is_in_source && args_has(migration->args, "replace")))
             follower->allowed_dbs |= 1u << db;
@@ -248,7 +267,7 @@ static bool check_source_kept_data(migration_t *migration, const char *history)
     if (!migration->has_written || strcmp(history, migration->history) == 0)
         return true;
     for (unsigned db = 0; db < CAKE_REDIS_DBS_MAX; db++)
-        if ((follower->used_dbs >> db & 1) != 0 && !count_target_keys(follower->target, db, &keys))
+        if ((follower->used_dbs >> db & 1) != 0 && !target_count_keys(follower->target, db, &keys))
             return false;
     return migration->snapshot.keys * 2 >= keys ||
            problem_set(&migration->problem, PROBLEM_FATAL,
@@ -257,6 +276,29 @@ static bool check_source_kept_data(migration_t *migration, const char *history)
 }
 
 /* ---- Phases ------------------------------------------------------------------------------------------------------ */
+
+/* The subscription begins before the scan, so every key that changes after it has been read is copied again. */
+static bool scan(migration_t *migration)
+{
+    follower_t *follower = &migration->follower;
+    const bool was_changed = migration->events.is_changed;
+    bool is_enabled = false;
+    announce(migration, "scanning %s, and following its keyspace events", migration->source_address.name);
+    if (!events_enable(&migration->source, &migration->events, &is_enabled))
+        return false;
+    if (migration->events.is_changed && !was_changed)
+        announce(migration, "enabled notify-keyspace-events in the source until the migration exits");
+    if (!is_enabled)
+        warn(migration, "the source forbids CONFIG, so the finish has to verify all keys again; unless you have done "
+                        "so, " EVENTS_ADVICE);
+    migration->settled_ms = 0;
+    if (!link_call(&migration->source, WORDS(WORD("INFO"))) || !follower_subscribe(follower) ||
+        !scanner_run(follower, migration->verifier.is_source_old, &migration->downloaded))
+        return false;
+    follower->may_miss_writes |= !is_enabled;
+    migration->phase = LOADING;
+    return true;
+}
 
 /* The source's time is read first, so the import clock is not later than the snapshot. */
 static bool download(migration_t *migration)
@@ -270,6 +312,8 @@ static bool download(migration_t *migration)
     if (!source_connect(migration) || !link_call(&migration->source, WORDS(WORD("TIME"))))
         return false;
     follower->source_ms = reply_time_ms(migration->source.reply);
+    if (follower->uses_events)
+        return scan(migration);
     announce(migration, "requesting a snapshot from %s", migration->source_address.name);
     if (!replica_open(&migration->source_address, on_download, migration, &migration->problem, &follower->replica))
         return false;
@@ -292,13 +336,15 @@ static bool check_snapshot(migration_t *migration, const char *history)
     for (unsigned db = 0; db < CAKE_REDIS_DBS_MAX; db++)
         if ((snapshot->dbs >> db & 1) != 0 && !follower_use_db(follower, db))
             return false;
-    return check_source_kept_data(migration, history);
+    return check_source_kept_data(migration, history) &&
+           capacity_check(follower->target, snapshot,
+                          migration->has_written ? CAPACITY_UNKNOWN : migration->disk_free_bytes, warn, migration);
 }
 
 static bool hold_clock(migration_t *migration)
 {
     target_t *target = migration->follower.target;
-    if (migration->shares_clock)
+    if (migration->shares_clock || migration->follower.uses_events) /* An event brings back a key that has expired. */
         return true;
     if (!target_hold_clock(target, migration->follower.source_ms - 1))
         return false;
@@ -355,12 +401,13 @@ static bool end_pass(migration_t *migration, bool needs_another)
     const unsigned long long checked = verifier->checked, differences = verifier->differences;
     if (!target_check_evictions(migration->follower.target))
         return false;
-    migration->failed_passes = differences == 0 ? 0 : migration->failed_passes + 1;
+    const bool uses_events = migration->follower.uses_events;
+    migration->failed_passes = differences == 0 || (uses_events && needs_another) ? 0 : migration->failed_passes + 1;
     if (migration->failed_passes == PASSES_MAX)
         return problem_set(&migration->problem, PROBLEM_FATAL,
                            "%u verifications in a row found differences, the last in %s; check that no other client "
-                           "writes to Datacake, and that Datacake does not evict keys",
-                           PASSES_MAX, verifier->difference);
+                           "writes to Datacake, and that Datacake does not evict keys%s",
+                           PASSES_MAX, verifier->difference, uses_events ? "; " EVENTS_ADVICE : "");
     if (differences > 0)
         announce(migration, "checked %llu keys and copied %llu again, including %s; verifying once more", checked,
                  differences, verifier->difference);
@@ -372,10 +419,10 @@ static bool end_pass(migration_t *migration, bool needs_another)
     if (verifier->large > 0)
         announce(migration, "keys of more than 64 MiB, compared only by type, length and TTL: %llu",
                  (unsigned long long)verifier->large);
-    if (migration->idle_ms == UINT64_MAX)
-        announce(migration, "ready to switch: stop the writes to the source, and then press Ctrl-C to finish");
-    else
-        announce(migration, "ready to switch: stop the writes to the source; the migration then finishes");
+    if (migration->settled_ms != migration->follower.last_write_ms)
+        announce(migration, "ready to switch: stop the writes to the source%s",
+                 migration->idle_ms == UINT64_MAX ? ", and then press Ctrl-C to finish"
+                                                  : "; the migration then finishes");
     migration->follower.has_lost_writes = false;
     migration->is_verified = migration->was_in_sync = true;
     migration->phase = IN_SYNC;
@@ -390,11 +437,31 @@ static bool can_finish(const migration_t *migration)
            !follower->needs_libraries;
 }
 
+/* Collects the changes that cause no keyspace event, after the writes have stopped. */
+static bool settle(migration_t *migration)
+{
+    follower_t *follower = &migration->follower;
+    bool is_enabled = false;
+    if (!events_confirm(&migration->source, &is_enabled))
+        return false;
+    migration->settled_ms = follower->last_write_ms;
+    follower_mark_streams_dirty(follower);
+    if (!is_enabled || follower->may_miss_writes) {
+        announce(migration, "the writes have stopped; verifying all keys for the last time");
+        follower->needs_libraries |= !follower->counters.are_known;
+        begin_verifying(migration);
+    }
+    return true;
+}
+
 static bool finish(migration_t *migration)
 {
     target_t *target = migration->follower.target;
+    const bool uses_events = migration->follower.uses_events;
+    if (uses_events && migration->settled_ms != migration->follower.last_write_ms)
+        return settle(migration);
     migration->is_verified = target_check_evictions(target);
-    if (!migration->is_verified || !verifier_copy_group_counters(&migration->verifier) ||
+    if (!migration->is_verified || (!uses_events && !verifier_copy_group_counters(&migration->verifier)) ||
         (target->clock_ms != 0 && !target_hold_clock(target, 0)) || !target_drain(target))
         return false;
     migration->phase = FINISHED;
@@ -445,6 +512,7 @@ static bool recover_node(migration_t *migration)
     migration->failed_passes = 0;
     if (!target_reconnect(follower->target))
         return false;
+    announce(migration, "continuing on the node %s", follower->target->link.address->name);
     if (migration->phase == VERIFYING)
         begin_verifying(migration);
     return true;
@@ -471,7 +539,14 @@ static bool recover(migration_t *migration)
     problem_t *problem = &migration->problem;
     for (;;) {
         const problem_kind_t kind = problem->kind;
-        if (kind == PROBLEM_FATAL)
+        if (kind == PROBLEM_NO_REPLICATION && migration->may_scan) {
+            announce(migration,
+                     "the source does not allow replication, so the migration scans instead; the copy is then "
+                     "consistent only after the writes have stopped");
+            migration->follower.uses_events = true;
+            return true;
+        }
+        if (kind == PROBLEM_FATAL || kind == PROBLEM_NO_REPLICATION)
             return false;
         if (kind == PROBLEM_NODE_DOWN && target_has_stalled(migration->follower.target))
             return problem_set(problem, kind,
@@ -508,6 +583,7 @@ static bool migration_run(migration_t *migration)
     if (!target_open(&migration->node_addresses, &migration->problem, &follower->target) ||
         !source_connect(migration) || !choose_databases(migration) || !check_clocks(migration))
         return false;
+    follower->target->fences = migration->node_addresses.count > 1;
     while (migration->phase != FINISHED) {
         const migration_phase_t phase = migration->phase;
         if (phase == DOWNLOADING ? download(migration) : phase == LOADING ? load(migration) : follow(migration))
@@ -518,15 +594,23 @@ static bool migration_run(migration_t *migration)
     return true;
 }
 
-/* After a failure, the pipeline is in an unknown state, so a new connection releases the import clock. If that fails
- * too, the lease ends automatically. */
+static void migration_restore_events(migration_t *migration)
+{
+    char message[200];
+    snprintf(message, sizeof(message),
+             "keyspace events may still be enabled in the source; run CONFIG SET notify-keyspace-events \"%s\" there",
+             migration->events.original);
+    if (migration->events.is_changed &&
+        !(link_open(&migration->source, &migration->source_address, &migration->problem) &&
+          events_restore(&migration->source, &migration->events)))
+        warn(migration, message);
+}
+
 static int migration_report_failure(migration_t *migration)
 {
     const problem_t problem = migration->problem;
-    target_t *target = migration->follower.target;
     progress_clear(&migration->progress);
-    if (target != NULL && target->clock_ms != 0 && problem.kind != PROBLEM_NODE_DOWN)
-        (void)(target_reconnect(target) && target_hold_clock(target, 0) && target_drain(target));
+    target_abandon_clock(migration->follower.target);
     if (!migration->has_written)
         return problem_report(migration->args, &problem, "nothing was changed");
     if (migration->is_verified)
@@ -541,14 +625,24 @@ static int migration_report_failure(migration_t *migration)
 static int migration_read_flags(migration_t *migration)
 {
     const args_t *args = migration->args;
+    const char *method = args_value(args, "method", "auto");
+    uint64_t silence_ms = NODE_TIMEOUT_MS;
+    migration->may_scan = strcmp(method, "auto") == 0;
+    migration->follower.uses_events = strcmp(method, "scan") == 0;
+    if (!migration->may_scan && !migration->follower.uses_events && strcmp(method, "replicate") != 0)
+        return fail(args, EXIT_USAGE, "--method must be auto, replicate or scan");
     if (source_address_read(args, args->operands[0], &migration->source_address) != 0 ||
         node_addresses_read(args, &migration->node_addresses) != 0 ||
         args_time(args, "timeout", 1, 7 * DAY_MS, &migration->timeout_ms) != 0 ||
-        args_time(args, "finish-when-idle", 0, DAY_MS, &migration->idle_ms) != 0)
+        args_time(args, "finish-when-idle", 0, DAY_MS, &migration->idle_ms) != 0 ||
+        args_time(args, "node-timeout", 1, DAY_MS, &silence_ms) != 0)
         return EXIT_USAGE;
+    for (size_t i = 0; i < migration->node_addresses.count; i++)
+        if (migration->node_addresses.count > 1 || args_has(args, "node-timeout"))
+            migration->node_addresses.nodes[i].silence_ms = silence_ms;
     if (progress_start(&migration->progress, args_value(args, "progress", NULL), "copy", 0) != 0)
         return fail(args, EXIT_USAGE, "--progress must be bar, lines or none");
-    return 0;
+    return capacity_read_disk(args, &migration->disk_free_bytes);
 }
 
 static int run_migrate(const args_t *args)
@@ -557,10 +651,12 @@ static int run_migrate(const args_t *args)
     migration.follower =
         (follower_t){.source = &migration.source, .poll = migration_poll, .warn = warn, .arg = &migration};
     migration.verifier.follower = &migration.follower;
-    if (migration_read_flags(&migration) != 0)
-        return EXIT_USAGE;
+    const int flags_status = migration_read_flags(&migration);
+    if (flags_status != 0)
+        return flags_status;
     listen_for_signals();
     const int status = migration_run(&migration) ? 0 : migration_report_failure(&migration);
+    migration_restore_events(&migration);
     if (status == 0)
         announce(&migration, "migration complete: Datacake has all writes of the source; switch your application now");
     verifier_free(&migration.verifier);
@@ -573,6 +669,9 @@ static int run_migrate(const args_t *args)
 
 static const flag_t migrate_flags[] = {
     REDIS_PORT_FLAGS,
+    {"method", "METHOD",
+     "Selects how the source is read: auto, replicate or scan. Default: auto, which scans only if the source forbids "
+     "PSYNC."},
     {"source-user", "NAME", "Logs in to the source as this user. Default: default."},
     {"source-password", "FILE", "Reads the password for the source from this file."},
     {"source-ca", "FILE",
@@ -585,8 +684,11 @@ static const flag_t migrate_flags[] = {
      "Finishes when the copy is verified and the source has had no writes for this long, in seconds or with a unit "
      "(500ms, 30m). Default: finish on Ctrl-C or SIGTERM."},
     {"timeout", "TIME", "Gives up when the source or all nodes have been down for this long. Default: 5m."},
+    {"node-timeout", "TIME",
+     "Treats a node as stalled after this long without a reply. Default: 20s with several nodes, otherwise 60s."},
     {"progress", "KIND",
      "Selects the progress display: bar, lines or none. Default: bar on a terminal, otherwise lines."},
+    CLIENT_FLAGS,
     {NULL, NULL, NULL},
 };
 
@@ -600,6 +702,8 @@ const command_t migrate_command = {
                "same number. The command then applies new writes, compares every key, and prints \"ready to switch\".\n"
                "Stop the writes to the source, and press Ctrl-C. Switch the application when the command has\n"
                "exited with status 0.\n\n"
+               "If the source forbids PSYNC, the command scans the keys and follows keyspace events instead.\n"
+               "With --http, the command also checks the free disk space of that node before it copies.\n\n"
                "Use rediss:// for TLS. The snapshot and the writes that are not yet applied are kept in temporary\n"
                "files in $TMPDIR, or otherwise in /var/tmp.",
     .flags = migrate_flags,

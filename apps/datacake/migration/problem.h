@@ -11,10 +11,11 @@
 
 typedef enum problem_kind {
     PROBLEM_NONE,
-    PROBLEM_FATAL,       /* Trying again would not help. */
-    PROBLEM_SOURCE_DOWN, /* The Redis server is unreachable or is not ready. */
-    PROBLEM_NODE_DOWN,   /* The Datacake node is unreachable or is not ready. */
-    PROBLEM_NEW_HISTORY  /* The Redis server cannot continue its replication stream, so a full sync is required. */
+    PROBLEM_FATAL,         /* Trying again would not help. */
+    PROBLEM_SOURCE_DOWN,   /* The Redis server is unreachable or is not ready. */
+    PROBLEM_NODE_DOWN,     /* The Datacake node is unreachable or is not ready. */
+    PROBLEM_NEW_HISTORY,   /* The Redis server cannot continue its stream, so a full sync is required. */
+    PROBLEM_NO_REPLICATION /* The Redis server has rejected the first PSYNC. */
 } problem_kind_t;
 
 typedef struct problem {

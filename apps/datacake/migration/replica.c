@@ -28,6 +28,7 @@ struct replica {
     uint64_t reclaimed;        /* This many bytes at the start of the stream file have been freed. */
     _Atomic uint64_t position; /* The caller has read the stream up to this replication offset. */
     atomic_bool is_stopped;
+    bool is_subscriber;
     bool has_thread;
     pthread_t thread;
 
@@ -91,13 +92,16 @@ static void replica_publish(replica_t *replica)
     pthread_mutex_unlock(&replica->lock);
 }
 
-/* The source shows the acknowledged offset in INFO, and closes the connection if acknowledgements stop. */
+/* The source shows the acknowledged offset in INFO, and closes the connection if acknowledgements stop. A
+ * subscriber sends PING instead, so that a silent source is known to be down. */
 static bool replica_acknowledge(replica_t *replica)
 {
     if (!replica->is_streaming || monotonic_ms() - replica->acknowledged_ms < ACK_MS)
         return true;
     replica->acknowledged_ms = monotonic_ms();
-    link_queue(&replica->link, WORDS(WORD("REPLCONF"), WORD("ACK"), NUMBER(replica->position)));
+    link_queue(&replica->link, replica->is_subscriber
+                                   ? WORDS(WORD("PING"))
+                                   : WORDS(WORD("REPLCONF"), WORD("ACK"), NUMBER(replica->position)));
     return link_flush(&replica->link);
 }
 
@@ -137,10 +141,15 @@ static bool replica_unexpected_line(replica_t *replica)
     const redisReply error = {.type = REDIS_REPLY_ERROR, .str = replica->block + 1};
     if (reply_has_code(&error, "LOADING NOMASTERLINK NOAUTH"))
         return link_refused(&replica->link, &error);
-    return problem_set(&replica->own.problem, PROBLEM_FATAL,
-                       "the source %s does not allow replication: %s; grant the user +psync and +replconf, or save an "
-                       "RDB file and load it with \"datacake import\"",
-                       replica->address->name, QUOTED(WORD(replica->block)));
+    if (replica->is_subscriber)
+        return problem_set(
+            &replica->own.problem, PROBLEM_FATAL,
+            "the source %s does not allow a subscription to keyspace events: %s; grant the user +psubscribe and &*",
+            replica->address->name, QUOTED(WORD(replica->block)));
+    return problem_set(
+        &replica->own.problem, *replica->own.id == 0 ? PROBLEM_NO_REPLICATION : PROBLEM_FATAL,
+        "the source %s does not allow replication: %s; grant the user +psync and +replconf, or use --method scan",
+        replica->address->name, QUOTED(WORD(replica->block)));
 }
 
 /* Leaves the reply to PSYNC in the block. A server that does not know an option of REPLCONF may reject it. Valkey sends
@@ -252,6 +261,9 @@ static void *replica_run(void *arg)
 {
     replica_t *replica = arg;
     replica_stream(replica);
+    if (replica->is_subscriber && replica->own.problem.kind == PROBLEM_SOURCE_DOWN)
+        problem_set(&replica->own.problem, PROBLEM_NEW_HISTORY,
+                    "lost the subscription to the source %s, so keyspace events are missing", replica->address->name);
     while (replica->own.problem.kind == PROBLEM_SOURCE_DOWN && !replica->is_stopped) {
         replica_publish(replica);
         if (replica_resume(replica))
@@ -266,21 +278,23 @@ static void *replica_run(void *arg)
 
 /* ---- The caller's side ------------------------------------------------------------------------------------------- */
 
-bool replica_open(const redis_address_t *address, replica_progress_fn on_progress, void *arg, problem_t *problem,
-                  replica_t **out)
+static bool replica_create(const redis_address_t *address, problem_t *problem, replica_t **out)
 {
     replica_t *replica = *out = calloc(1, sizeof(*replica));
-    if (replica == NULL)
-        return problem_no_memory(problem);
+    if (replica == NULL) {
+        problem_no_memory(problem);
+        return false;
+    }
     replica->address = address;
     replica->snapshot_file = replica->stream_file = -1;
-    replica->on_progress = on_progress;
-    replica->progress_arg = arg;
     pthread_mutex_init(&replica->lock, NULL);
     pthread_cond_init(&replica->changed, NULL);
-    if (!spool_create(&replica->snapshot_file, problem) || !spool_create(&replica->stream_file, problem))
-        return false;
-    if (!replica_download(replica)) {
+    return spool_create(&replica->snapshot_file, problem) && spool_create(&replica->stream_file, problem);
+}
+
+static bool replica_start(replica_t *replica, bool is_connected, problem_t *problem)
+{
+    if (!is_connected) {
         if (replica->own.problem.kind != PROBLEM_NONE)
             *problem = replica->own.problem;
         return false;
@@ -289,6 +303,46 @@ bool replica_open(const redis_address_t *address, replica_progress_fn on_progres
     replica->published = replica->own;
     replica->has_thread = pthread_create(&replica->thread, NULL, replica_run, replica) == 0;
     return replica->has_thread || problem_set(problem, PROBLEM_FATAL, "cannot start a thread");
+}
+
+bool replica_open(const redis_address_t *address, replica_progress_fn on_progress, void *arg, problem_t *problem,
+                  replica_t **out)
+{
+    if (!replica_create(address, problem, out))
+        return false;
+    (*out)->on_progress = on_progress;
+    (*out)->progress_arg = arg;
+    return replica_start(*out, replica_download(*out), problem);
+}
+
+/* Only the first line of the confirmation is read here, because a decoder could consume the first events too. */
+static bool replica_request_events(replica_t *replica, const char *channel)
+{
+    static const char first_line[] = "*3\r\n";
+    if (!link_open(&replica->link, replica->address, &replica->own.problem))
+        return false;
+    link_queue(&replica->link, WORDS(WORD("PSUBSCRIBE"), WORD("__keyevent@*__:*"), WORD(channel)));
+    if (!link_flush(&replica->link) || !replica_receive_line(replica))
+        return false;
+    if (strcmp(replica->block, "*3") != 0)
+        return replica_unexpected_line(replica);
+    replica->own.received = strlen(first_line);
+    return spool_append(replica->stream_file, first_line, strlen(first_line), &replica->own.problem);
+}
+
+bool replica_subscribe(const redis_address_t *address, const char *channel, const char *id, problem_t *problem,
+                       replica_t **out)
+{
+    if (!replica_create(address, problem, out))
+        return false;
+    (*out)->is_subscriber = true;
+    snprintf((*out)->own.id, sizeof((*out)->own.id), "%.*s", (int)strcspn(id, "\r"), id);
+    return replica_start(*out, replica_request_events(*out, channel), problem);
+}
+
+bool replica_append_snapshot(replica_t *replica, const void *data, size_t len, problem_t *problem)
+{
+    return spool_append(replica->snapshot_file, data, len, problem);
 }
 
 void replica_close(replica_t *replica)

@@ -6,7 +6,10 @@
  *
  * Redis disconnects a replica that reads slowly. The snapshot and the stream therefore go into temporary files as fast
  * as they arrive, and are applied from there. A thread receives the stream. If the connection breaks, the thread
- * reconnects and asks for the rest of the stream (a partial resynchronization). */
+ * reconnects and asks for the rest of the stream (a partial resynchronization).
+ *
+ * If the source forbids replication, a replica can subscribe to keyspace events instead. Its stream then consists of
+ * the messages of that subscription and cannot be resumed, and the caller writes the snapshot. */
 #ifndef DATACAKE_APP_REPLICA_H
 #define DATACAKE_APP_REPLICA_H
 
@@ -29,6 +32,12 @@ typedef bool (*replica_progress_fn)(void *arg, uint64_t bytes);
 /* Downloads a snapshot, and starts to receive the stream. Call replica_close in any case. */
 bool replica_open(const redis_address_t *address, replica_progress_fn on_progress, void *arg, problem_t *problem,
                   replica_t **out);
+/* Starts to receive all keyspace events, and the messages of `channel`. `id` names the run of the source. Call
+ * replica_close in any case. */
+bool replica_subscribe(const redis_address_t *address, const char *channel, const char *id, problem_t *problem,
+                       replica_t **out);
+bool replica_append_snapshot(replica_t *replica, const void *data, size_t len, problem_t *problem);
+
 void replica_close(replica_t *replica);
 
 /* Returns the file of the snapshot. The file is open until replica_drop_snapshot. */

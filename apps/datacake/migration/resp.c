@@ -92,6 +92,11 @@ static bool is_among(const char *text, size_t text_len, const char *words)
     return false;
 }
 
+bool word_is_among(cake_slice_t word, const char *words)
+{
+    return is_among(word.data, word.len, words);
+}
+
 bool reply_is_among(const redisReply *reply, const char *words)
 {
     return reply->str != NULL && is_among(reply->str, reply->len, words);

@@ -54,7 +54,8 @@ const redisReply *reply_at(const redisReply *reply, size_t index);
 /* Returns the value of a field in an array of alternating names and values, or a nil reply. */
 const redisReply *reply_field(const redisReply *reply, const char *name);
 
-/* Returns whether the reply is one of these space-separated words. Case is ignored. */
+/* These functions return whether the word or reply is one of these space-separated words. Case is ignored. */
+bool word_is_among(cake_slice_t word, const char *words);
 bool reply_is_among(const redisReply *reply, const char *words);
 
 /* Returns whether the reply is an error with one of these space-separated codes. */

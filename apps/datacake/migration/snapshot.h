@@ -1,9 +1,10 @@
-/* snapshot.h reads an RDB file, which may be compressed, and checks or loads its keys. */
+/* snapshot.h reads an RDB file or an append-only file, which may be compressed, and checks or loads its keys. */
 #ifndef DATACAKE_APP_SNAPSHOT_H
 #define DATACAKE_APP_SNAPSHOT_H
 
 #include "common/progress.h"
-#include "migration/target.h"
+#include "migration/aof.h"
+#include "migration/loader.h"
 
 #include <sys/types.h>
 
@@ -19,16 +20,28 @@ typedef struct snapshot {
     bool (*poll)(void *arg); /* This optional function is called for each block, and may set a problem. */
     void *poll_arg;
 
+    /* These members are set only for an append-only file. Its RDB data is optional, and commands may follow. */
+    aof_command_fn on_command;
+    void *command_arg;
+    bool is_part;             /* A manifest lists the file. */
+    uint64_t end;             /* Only this many bytes of the file are read. */
+    uint64_t earlier_bytes;   /* The progress includes this many bytes of other files. */
+    const uint64_t *commands; /* The progress shows this count instead of the keys. */
+
     /* Each pass sets the following results. */
     uint32_t dbs; /* This mask has a bit for each database with keys. */
     uint64_t keys;
     uint64_t expired_keys;
     uint64_t libraries;
-    uint64_t stream_db; /* The replication stream after the snapshot begins in this database. */
+    data_size_t consistent_size; /* snapshot_check measures the keys of the consistent databases. */
+    data_size_t other_size;      /* snapshot_check measures the keys of the other databases. */
+    uint64_t stream_db;          /* The replication stream after the snapshot begins in this database. */
 } snapshot_t;
 
-/* Returns whether the file begins like an RDB file, without consuming it. Returns true if the file is a pipe. */
-bool snapshot_may_be_rdb(snapshot_t *snapshot);
+typedef enum snapshot_format { SNAPSHOT_RDB, SNAPSHOT_AOF, SNAPSHOT_UNKNOWN } snapshot_format_t;
+
+/* Looks at the beginning of the file, without consuming it. A pipe or an unreadable file counts as an RDB file. */
+snapshot_format_t snapshot_detect(snapshot_t *snapshot);
 
 /* Reads the whole file without writing, and checks that the file is intact and that the target can hold every key. */
 bool snapshot_check(snapshot_t *snapshot, target_t *target);

@@ -10,6 +10,9 @@
 /* Only a large command makes a batch exceed this size. The ring never holds more than one such batch. */
 #define LARGE_BATCH_BYTES (1u << 20)
 
+#define FENCE_KEY    "datacake-migrate:fence"
+#define ATTEMPTS_MAX 100u /* A transaction can fail needlessly, because deleted keys share their versions. */
+
 /* The node ends the lease of the import clock after 30 seconds. */
 #define CLOCK_RENEWAL_MS 5000u
 #define CLOCK_LAPSE_MS   20000u
@@ -86,15 +89,42 @@ static bool target_connect(target_t *target)
     return true;
 }
 
+/* The stalled node watches the fence key in one of the consistent databases. No other client ever sees the key. */
+static bool target_fence(target_t *target)
+{
+    redis_link_t *link = &target->link;
+    size_t replies = 3;
+    link_queue(link, WORDS(WORD("SELECT"), NUMBER(target_first_db(target, true))));
+    link_queue(link, WORDS(WORD("MULTI")));
+    for (unsigned db = 0; db < CAKE_REDIS_DBS_MAX; db++) {
+        if (target->modes[db] != DB_CONSISTENT)
+            continue;
+        link_queue(link, WORDS(WORD("SELECT"), NUMBER(db)));
+        link_queue(link, WORDS(WORD("SET"), WORD(FENCE_KEY), WORD("")));
+        link_queue(link, WORDS(WORD("DEL"), WORD(FENCE_KEY)));
+        replies += 3;
+    }
+    link_queue(link, WORDS(WORD("EXEC")));
+    for (; replies > 0; replies--)
+        if (!link_expect(link))
+            return false;
+    for (size_t i = 0; i < link->reply->elements; i++)
+        if (reply_at(link->reply, i)->type == REDIS_REPLY_ERROR)
+            return link_refused(link, reply_at(link->reply, i));
+    target->needs_fence = false;
+    return true;
+}
+
 bool target_reconnect(target_t *target)
 {
     for (size_t i = 0; i < TARGET_BATCHES; i++) {
         text_free(&target->batches[i].bytes);
         target->batches[i].count = 0;
+        target->batches[i].has_writes = target->batches[i].is_fenced = false;
     }
     for (size_t i = 0; i < target->addresses->count; i++) {
         target->node = (target->node + 1) % target->addresses->count;
-        if (target_connect(target))
+        if (target_connect(target) && (!target->needs_fence || target_fence(target)))
             return true;
         if (target->problem->kind != PROBLEM_NODE_DOWN)
             break;
@@ -106,7 +136,7 @@ bool target_has_stalled(const target_t *target)
 {
     bool has_commands = false;
     for (size_t i = 0; i < TARGET_BATCHES; i++)
-        has_commands |= target->batches[i].count > 0;
+        has_commands |= target->batches[i].has_writes && !target->batches[i].is_fenced;
     return has_commands && target->link.has_timed_out;
 }
 
@@ -153,37 +183,114 @@ static bool target_require_success(target_t *target, target_reply_t *answered)
                        QUOTED(reply_bytes(reply_at(command, 1))), answered->db, answered->reply->str);
 }
 
-static bool batch_read_replies(target_t *target, command_batch_t *batch)
+static cake_slice_t batch_command(const command_batch_t *batch, size_t index)
 {
-    for (size_t i = 0, start = 0; i < batch->count; start = batch->commands[i++].end) {
-        const sent_command_t *sent = &batch->commands[i];
-        if (!link_next(&target->link))
+    const size_t start = index == 0 ? 0 : batch->commands[index - 1].end;
+    return (cake_slice_t){batch->bytes.data + start, batch->commands[index].end - start};
+}
+
+static bool batch_take_reply(target_t *target, const command_batch_t *batch, size_t index, const redisReply *reply)
+{
+    const sent_command_t *sent = &batch->commands[index];
+    target_reply_t answered = {.reply = reply, .db = sent->db, .encoded_command = batch_command(batch, index)};
+    const bool is_accepted =
+        sent->on_reply == NULL ? target_require_success(target, &answered) : sent->on_reply(sent->arg, &answered);
+    freeReplyObject(answered.command);
+    return answered.is_out_of_memory ? problem_no_memory(target->problem) : is_accepted;
+}
+
+/* A WATCH that a stalled node runs only when it resumes would miss the fence, so its reply must arrive first. */
+static bool transaction_send(target_t *target, const command_batch_t *batch)
+{
+    redis_link_t *link = &target->link;
+    if (!link_call(link, WORDS(WORD("WATCH"), WORD(FENCE_KEY))))
+        return false;
+    target->needs_fence = true;
+    link_queue(link, WORDS(WORD("MULTI")));
+    for (size_t i = 0; i < batch->count; i++)
+        if (!batch->commands[i].is_rejected)
+            text_append(&link->commands, batch_command(batch, i).data, batch_command(batch, i).len);
+    link_queue(link, WORDS(WORD("EXEC")));
+    return link_flush(link);
+}
+
+/* Leaves the reply to EXEC in the link. A command that the node does not queue aborts the whole transaction. */
+static bool transaction_wait(target_t *target, command_batch_t *batch, bool *has_rejection)
+{
+    redis_link_t *link = &target->link;
+    if (!link_expect(link))
+        return false;
+    for (size_t i = 0; i < batch->count; i++) {
+        if (batch->commands[i].is_rejected)
+            continue;
+        if (!link_next(link))
             return false;
-        target_reply_t answered = {.reply = target->link.reply,
-                                   .db = sent->db,
-                                   .encoded_command = {batch->bytes.data + start, sent->end - start}};
-        const bool is_accepted =
-            sent->on_reply == NULL ? target_require_success(target, &answered) : sent->on_reply(sent->arg, &answered);
-        freeReplyObject(answered.command);
-        if (answered.is_out_of_memory)
-            return problem_no_memory(target->problem);
-        if (!is_accepted)
+        if (link->reply->type != REDIS_REPLY_ERROR)
+            continue;
+        *has_rejection = batch->commands[i].is_rejected = true;
+        if (!batch_take_reply(target, batch, i, link->reply))
             return false;
     }
+    if (!link_next(link))
+        return false;
+    target->needs_fence = false;
+    return *has_rejection || link->reply->type != REDIS_REPLY_ERROR || link_refused(link, link->reply);
+}
+
+/* An aborted transaction has had no effect, so it is sent again without the rejected commands. */
+static bool transaction_read_replies(target_t *target, command_batch_t *batch)
+{
+    for (unsigned attempt = 1;; attempt++) {
+        bool has_rejection = false;
+        if (!transaction_wait(target, batch, &has_rejection))
+            return false;
+        if (target->link.reply->type == REDIS_REPLY_ARRAY)
+            break;
+        if (attempt == ATTEMPTS_MAX)
+            return link_lost(&target->link, "other clients keep aborting the transactions of the migration");
+        if (!transaction_send(target, batch))
+            return false;
+    }
+    for (size_t i = 0, next = 0; i < batch->count; i++)
+        if (!batch->commands[i].is_rejected &&
+            !batch_take_reply(target, batch, i, reply_at(target->link.reply, next++)))
+            return false;
+    return true;
+}
+
+static bool batch_read_replies(target_t *target, command_batch_t *batch)
+{
+    if (batch->is_fenced && !transaction_read_replies(target, batch))
+        return false;
+    for (size_t i = 0; i < batch->count && !batch->is_fenced; i++)
+        if (!link_next(&target->link) || !batch_take_reply(target, batch, i, target->link.reply))
+            return false;
     batch->count = 0;
+    batch->has_writes = batch->is_fenced = false;
     if (batch->bytes.size > LARGE_BATCH_BYTES)
         text_free(&batch->bytes);
     text_clear(&batch->bytes);
     return true;
 }
 
-/* Sends the batch that is being filled, and frees the place of the oldest batch. */
+/* Sends the batch that is being filled, and frees the place of the oldest batch. With fences, only one batch is in
+ * flight, while the caller fills the next. */
 static bool target_advance(target_t *target)
 {
     const command_batch_t *full = &target->batches[target->filling];
+    command_batch_t *previous = &target->batches[(target->filling + TARGET_BATCHES - 1) % TARGET_BATCHES];
     target->filling = (target->filling + 1) % TARGET_BATCHES;
-    return link_send(&target->link, full->bytes.data, full->bytes.len) &&
+    return (!target->fences || batch_read_replies(target, previous)) &&
+           (full->is_fenced ? transaction_send(target, full)
+                            : link_send(&target->link, full->bytes.data, full->bytes.len)) &&
            batch_read_replies(target, &target->batches[target->filling]);
+}
+
+/* Begins a new batch unless the current one can hold a command that is, or is not, part of a transaction. */
+static bool target_require_batch(target_t *target, bool is_fenced)
+{
+    const command_batch_t *batch = &target->batches[target->filling];
+    return batch->count == 0 || batch->is_fenced == is_fenced || target_advance(target);
 }
 
 bool target_end(target_t *target, target_reply_fn on_reply, void *arg)
@@ -191,7 +298,7 @@ bool target_end(target_t *target, target_reply_fn on_reply, void *arg)
     command_batch_t *batch = &target->batches[target->filling];
     if (batch->bytes.failed)
         return problem_no_memory(target->problem);
-    batch->commands[batch->count++] = (sent_command_t){batch->bytes.len, target->db, on_reply, arg};
+    batch->commands[batch->count++] = (sent_command_t){batch->bytes.len, target->db, on_reply, arg, false};
     if (batch->bytes.len > LARGE_BATCH_BYTES)
         return target_drain(target);
     return (batch->count < TARGET_BATCH_COMMANDS && batch->bytes.len < BATCH_BYTES) || target_advance(target);
@@ -207,6 +314,8 @@ static bool target_queue_select(target_t *target, unsigned db)
 {
     if (target->db == db)
         return true;
+    if (target_mode(target, db) != DB_CONSISTENT && !target_require_batch(target, false))
+        return false;
     target->db = db;
     return target_queue(target, WORDS(WORD("SELECT"), NUMBER(db)), NULL);
 }
@@ -228,18 +337,33 @@ bool target_hold_clock(target_t *target, uint64_t clock_ms)
     target->has_clock_lapsed |= target->clock_ms != 0 && now_ms - target->clock_sent_ms > CLOCK_LAPSE_MS;
     target->clock_ms = clock_ms;
     target->clock_sent_ms = now_ms;
-    return target_queue_select(target, db) &&
+    return target_require_batch(target, false) && target_queue_select(target, db) &&
            target_queue(target, WORDS(WORD("CONFIG"), WORD("SET"), WORD("import-clock-ms"), NUMBER(clock_ms)),
                         on_clock_reply);
 }
 
-text_t *target_begin(target_t *target, unsigned db)
+void target_abandon_clock(target_t *target)
+{
+    if (target != NULL && target->clock_ms != 0 && target->problem->kind != PROBLEM_NODE_DOWN)
+        (void)(target_reconnect(target) && target_hold_clock(target, 0) && target_drain(target));
+}
+
+static bool target_prepare(target_t *target, unsigned db)
 {
     const bool renews = target->clock_ms != 0 && target->batches[target->filling].count == 0 &&
                         monotonic_ms() - target->clock_sent_ms > CLOCK_RENEWAL_MS;
-    if ((renews && !target_hold_clock(target, target->clock_ms)) || !target_queue_select(target, db))
+    return (!renews || target_hold_clock(target, target->clock_ms)) && target_queue_select(target, db);
+}
+
+text_t *target_begin(target_t *target, unsigned db)
+{
+    const bool is_fenced = target->fences && target_mode(target, db) == DB_CONSISTENT;
+    if (!target_prepare(target, db) || !target_require_batch(target, is_fenced))
         return NULL;
-    return &target->batches[target->filling].bytes;
+    command_batch_t *batch = &target->batches[target->filling];
+    batch->has_writes = true;
+    batch->is_fenced = is_fenced;
+    return &batch->bytes;
 }
 
 bool target_send(target_t *target, unsigned db, resp_words_t command, target_reply_fn on_reply, void *arg)
@@ -266,7 +390,15 @@ bool target_drain(target_t *target)
 
 bool target_select(target_t *target, unsigned db)
 {
-    return target_begin(target, db) != NULL && target_drain(target);
+    return target_prepare(target, db) && target_drain(target);
+}
+
+bool target_count_keys(target_t *target, unsigned db, uint64_t *count)
+{
+    if (!target_select(target, db) || !link_call(&target->link, WORDS(WORD("DBSIZE"))))
+        return false;
+    *count += (uint64_t)target->link.reply->integer;
+    return true;
 }
 
 bool target_check_evictions(target_t *target)

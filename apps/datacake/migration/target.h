@@ -1,7 +1,12 @@
 /* target.h writes to the Redis port of a Datacake node through a pipeline of bounded size.
  *
  * Commands are collected in a ring of batches. A full batch is sent, and its replies are read only when the ring needs
- * its place again. The node therefore always has work, and each reply can be matched with its command. */
+ * its place again. The node therefore always has work, and each reply can be matched with its command.
+ *
+ * A node that has stalled still holds the commands that were sent to it, and runs them when it resumes. With `fences`,
+ * another node can take over safely. Each batch of writes to consistent databases is then a transaction, and is sent
+ * only after the node has confirmed a WATCH of the *fence key*. After a failure, the next connection creates and
+ * deletes that key. The old batch has then either run before the fence, or can never run. */
 #ifndef DATACAKE_APP_TARGET_H
 #define DATACAKE_APP_TARGET_H
 
@@ -35,11 +40,14 @@ typedef struct sent_command {
     unsigned db;
     target_reply_fn on_reply; /* If this is NULL, an error reply is a fatal problem. */
     void *arg;
+    bool is_rejected; /* The node has refused to queue the command in a transaction. */
 } sent_command_t;
 
 typedef struct command_batch {
     text_t bytes;
     size_t count;
+    bool has_writes;
+    bool is_fenced; /* The batch is a transaction. Its first command is a write. */
     sent_command_t commands[TARGET_BATCH_COMMANDS];
 } command_batch_t;
 
@@ -56,6 +64,9 @@ typedef struct target {
     command_batch_t batches[TARGET_BATCHES];
     size_t filling; /* This is the index of the batch that has not been sent. */
 
+    bool fences;      /* The caller sets this before the first write. */
+    bool needs_fence; /* A transaction has been sent, and its outcome is unknown. */
+
     uint64_t clock_ms;      /* The import clock is held at this time, or is not held if this is 0. */
     uint64_t clock_sent_ms; /* The lease of the import clock was last renewed at this monotonic time. */
     bool has_clock_lapsed;  /* The lease may have ended, so keys may have expired too early. */
@@ -68,7 +79,7 @@ void target_close(target_t *target);
 /* Connects to the next node that is up. The outcome of the commands without a reply is unknown. */
 bool target_reconnect(target_t *target);
 
-/* Returns whether the node has stalled with commands that it may still run when it resumes. */
+/* Returns whether the node has stalled with writes that it may still run when it resumes, despite a fence. */
 bool target_has_stalled(const target_t *target);
 
 db_mode_t target_mode(const target_t *target, uint64_t db);
@@ -97,11 +108,18 @@ bool target_drain(target_t *target);
 /* Selects a database, and waits for the replies to all queued commands. */
 bool target_select(target_t *target, unsigned db);
 
+/* Adds the number of keys in a database to *count. */
+bool target_count_keys(target_t *target, unsigned db, uint64_t *count);
+
 /* Waits for all replies, and fails if the node has evicted keys since the last check or since the connection began. */
 bool target_check_evictions(target_t *target);
 
 /* Holds the clock of the consistent databases at clock_ms, so that no key expires after that time. The value 0 releases
  * the clock. Writes renew the lease. If the node rejects the setting, target->clock_ms is 0 afterward. */
 bool target_hold_clock(target_t *target, uint64_t clock_ms);
+
+/* After a failure, the pipeline is in an unknown state, so a new connection releases the import clock. If that fails
+ * too, the lease ends automatically. The function may overwrite the problem. NULL is allowed. */
+void target_abandon_clock(target_t *target);
 
 #endif

@@ -7,9 +7,10 @@
 #include <stdio.h>
 #include <stdlib.h>
 
-#define HORIZON_MS      3000u
-#define DIRTY_PAGE      2000u
-#define LARGE_KEY_BYTES (UINT64_C(64) << 20) /* A DUMP of a larger key would block the source for too long. */
+#define HORIZON_MS        3000u
+#define HYLL_PREFIX_BYTES 12u
+#define DIRTY_PAGE        2000u
+#define LARGE_KEY_BYTES   (UINT64_C(64) << 20) /* A DUMP of a larger key would block the source for too long. */
 
 /* This struct holds one key during a comparison. */
 typedef struct compared_key {
@@ -93,6 +94,18 @@ static bool key_undecodable(const verifier_t *verifier, const key_batch_t *batch
                        QUOTED(batch->keys[index].name), batch->db, cake_strerror(err));
 }
 
+/* Consumers change a stream, and PFCOUNT changes the cached count of a HyperLogLog, without a keyspace event. The mark
+ * of a HyperLogLog is near the start of its dump, even if the dump is compressed. */
+static bool key_changes_silently(const verifier_t *verifier, const key_batch_t *batch, size_t index)
+{
+    const cake_slice_t dump = reply_bytes(reply_at(batch->source_replies, 2 * index + 1));
+    const cake_rdb_type_t type = batch->keys[index].type;
+    return verifier->follower->uses_events &&
+           (type == CAKE_RDB_STREAM ||
+            (type == CAKE_RDB_STRING &&
+             memmem(dump.data, dump.len < HYLL_PREFIX_BYTES ? dump.len : HYLL_PREFIX_BYTES, "HYLL", 4) != NULL));
+}
+
 static bool key_compare(verifier_t *verifier, key_batch_t *batch, size_t index)
 {
     redis_link_t *link = &verifier->follower->target->link;
@@ -118,7 +131,7 @@ static bool key_compare(verifier_t *verifier, key_batch_t *batch, size_t index)
     theirs.expires_ms = source_expiry(verifier, batch, index);
     verifier->large += state->source_form == VALUE_LENGTH;
     state->needs_copy = !fingerprints_match(&ours, &theirs, horizon_ms);
-    if (state->needs_copy) {
+    if (state->needs_copy && !key_changes_silently(verifier, batch, index)) {
         verifier->differences++;
         snprintf(verifier->difference, sizeof(verifier->difference), "key %s in database %u",
                  QUOTED(batch->keys[index].name), batch->db);
@@ -142,6 +155,8 @@ static bool key_copy(verifier_t *verifier, const key_batch_t *batch, size_t inde
     if (dump->type == REDIS_REPLY_NIL)
         return loader_delete(loader->target, key.db, key.name);
     const int err = cake_rdb_dump_type(reply_bytes(dump), &key.type);
+    if (err == 0 && key.type == CAKE_RDB_STREAM && verifier->follower->uses_events)
+        follower_note_stream(verifier->follower, key.db, key.name);
     return err != 0 ? key_undecodable(verifier, batch, index, err) : loader_restore(loader, &key, reply_bytes(dump));
 }
 
@@ -219,8 +234,11 @@ static bool copy_libraries(verifier_t *verifier)
     redis_link_t *source = follower->source;
     if (verifier->libraries == NULL && (verifier->libraries = json_object()) == NULL)
         return problem_no_memory(verifier_problem(verifier));
-    if (!link_call(source, WORDS(WORD("FUNCTION"), WORD("LIST"), WORD("WITHCODE"))))
+    link_queue(source, WORDS(WORD("FUNCTION"), WORD("LIST"), WORD("WITHCODE")));
+    if (!(follower->uses_events ? link_next : link_expect)(source))
         return false;
+    if (source->reply->type == REDIS_REPLY_ERROR)
+        follower->warn(follower->arg, "the source forbids FUNCTION LIST, so function libraries are not copied");
     if (source->reply->elements > 0 && json_object_size(verifier->libraries) == 0)
         follower->warn(follower->arg, LOADER_LIBRARY_WARNING);
     for (void *entry; (entry = json_object_iter(verifier->libraries)) != NULL;) {

@@ -173,6 +173,22 @@ static json_t *events_json(http_t *http)
     return array;
 }
 
+/* Commands that need the Redis port find it here. */
+static json_t *add_redis_port(const http_options_t *options, json_t *node)
+{
+    char address[CAKE_ADDR_TEXT_MAX];
+    cake_addr_t addr = {0};
+    if (options->redis != NULL)
+        cake_redis_addr(options->redis, &addr);
+    if (addr.port == 0)
+        return node;
+    cake_addr_format(&addr, address);
+    json_object_set_new(node, "redis", json_string(address));
+    json_object_set_new(node, "redis_tls",
+                        json_boolean(options->args != NULL && args_has(options->args, "redis-cert")));
+    return node;
+}
+
 static json_t *node_json(http_t *http)
 {
     cake_node_t *node = http->options.node;
@@ -198,7 +214,7 @@ json_t *info_status_json(http_t *http)
     cake_store_keyspace_info(http->options.store, add_keyspace, &list);
     health_read(http, &health, NULL, NULL);
     json_t *status = json_object();
-    json_object_set_new(status, "node", node_json(http));
+    json_object_set_new(status, "node", add_redis_port(&http->options, node_json(http)));
     json_object_set_new(status, "ready", json_boolean(health.signals[CAKE_SIGNAL_READY].err == 0));
     json_object_set_new(status, "not_ready", json_string(health.signals[CAKE_SIGNAL_READY].why));
     json_object_set_new(status, "serving", json_boolean(health.signals[CAKE_SIGNAL_SERVING].err == 0));
