@@ -94,4 +94,5 @@ httpd_next_t convert_finish(request_t *request)
 void convert_end(request_t *request)
 {
     free(request->own);
+    request->own = NULL;
 }

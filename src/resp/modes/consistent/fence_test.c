@@ -1,0 +1,55 @@
+/* Tests of the fences of datacake/redis.h on three simulated nodes. */
+#include "resp/modes/consistent/site_test.h"
+
+#include <datacake/consistent.h>
+
+static uint64_t swap_fence(site_t *site, int id, uint64_t expected, uint64_t desired)
+{
+    uint64_t current = UINT64_MAX;
+    assert_int_equal(cake_redis_swap_fence(site->redis[id], 0, expected, desired, &current), 0);
+    return current;
+}
+
+/* Returns the first byte of the reply to a command of a conversion. */
+static char present_fence(site_t *site, uint64_t fence, const char *command)
+{
+    const cake__item_t item = {CAKE__ITEM_COMMANDS, .author = CAKE__CONVERSION_BIT | fence, .body = S(command)};
+    return send_item(site, 3, item).reply[0];
+}
+
+static void a_fence_keeps_clients_away_across_a_failover(void **state)
+{
+    site_t site = {0};
+    open_led_site(&site);
+    assert_int_equal(swap_fence(&site, 2, 0, 5), 5);
+    assert_int_equal(swap_fence(&site, 3, 0, 6), 5);
+    lead_from(&site, 2);
+    assert_non_null(strstr(send_commands(&site, 1, "SET k client\r\n").reply, "-MISCONF database 0 is changing"));
+    assert_int_not_equal(cake_consistent_put(site.redis[1], 0, S("k"), S("api"), 0, NULL, NULL), 0);
+    assert_int_equal(present_fence(&site, 5, "APPEND k copy\r\n"), ':');
+    assert_int_equal(swap_fence(&site, 1, 5, 0), 0);
+    assert_reply(&site, 1, "GET k\r\n", "$4\r\ncopy\r\n");
+    test_close(&site.test);
+}
+
+static void a_delayed_command_of_an_earlier_conversion_is_rejected(void **state)
+{
+    site_t site = {0};
+    open_led_site(&site);
+    assert_int_equal(swap_fence(&site, 1, 0, 5), 5);
+    assert_int_equal(swap_fence(&site, 2, 5, 6), 6);
+    assert_int_equal(present_fence(&site, 5, "SET k stale\r\n"), '-');
+    assert_int_equal(swap_fence(&site, 2, 6, 0), 0);
+    assert_int_equal(present_fence(&site, 6, "SET k stale\r\n"), '-');
+    assert_reply(&site, 1, "DBSIZE\r\n", ":0\r\n");
+    test_close(&site.test);
+}
+
+int main(void)
+{
+    const struct CMUnitTest tests[] = {
+        cmocka_unit_test(a_fence_keeps_clients_away_across_a_failover),
+        cmocka_unit_test(a_delayed_command_of_an_earlier_conversion_is_rejected),
+    };
+    return cmocka_run_group_tests(tests, NULL, NULL);
+}
