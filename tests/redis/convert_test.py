@@ -220,6 +220,7 @@ def test_three_nodes_convert_despite_a_rolling_restart_and_kills(cluster: Cluste
     client = Client(third)
     assert client("DEL", "doomed") == 1 and client("SET", "new", 1) == b"OK"
     expected = read_all(client)
+    wait_for("the deletion of the old records", lambda: third.status()["store"]["live"] < 100)
     kill_during_conversion(first, lambda: third.status()["store"]["live"] > 100, "--to", "data")
     assert is_rejected(client("SET", "late", 1))
     convert_when_whole(third, "--to", "data")
