@@ -45,8 +45,10 @@ bool cake__require_dataset(cake__resp_call_t *call)
 {
     if (call->db.has_dataset)
         return true;
-    cake__reply_error(&call->reply, "ERR '%s' requires a database in mode consistent (see: datacake help convert)",
-                      call->command->name);
+    cake__reply_error(
+        &call->reply,
+        "ERR '%s' requires a database in mode consistent (--redis-db N=consistent); see: datacake help convert",
+        call->command->name);
     return false;
 }
 

@@ -227,7 +227,7 @@ static bool parse_copy(cake__resp_call_t *call, transfer_t *copy)
         return call->caller->ops->parse_target_db(call, call->argv[db_at], copy->key, &copy->db);
     if (db != (int64_t)copy->db)
         return cake__reject(call, "ERR copying a key to another database requires that both databases are in "
-                                  "mode consistent (see: datacake help convert)");
+                                  "mode consistent (--redis-db N=consistent); see: datacake help convert");
     return !cake__slice_equal(call->argv[1], call->argv[2]) ||
            cake__reject(call, "ERR source and destination objects are the same");
 }

@@ -39,7 +39,7 @@ static bool parse_target_db(cake__resp_call_t *call, cake_slice_t arg, cake_slic
     if (number >= 0 && number < CAKE_REDIS_DBS_MAX && !session->context->dbs[number].capabilities.has_dataset) {
         cake__reply_error(&call->reply,
                           "ERR database %u is not in mode consistent. A command can change two databases only if both "
-                          "are (see: datacake help convert)",
+                          "are (--redis-db N=consistent); see: datacake help convert",
                           (unsigned)number);
         return false;
     }
