@@ -45,6 +45,18 @@ class Group:
         """Return the Raft state of this node's replica, or ``None`` if this node has no replica of the group."""
         return block(self._aio.state())
 
+    def snapshot(self) -> None:
+        """Make every replica take a snapshot, and wait up to 10 minutes for them.
+
+        No replica then applies the commands that completed before the call again, so the code of their version can be
+        removed from the state machine.
+
+        :raises NotFoundError: The group does not exist.
+        :raises NotEnoughNodesError: The group has no leader, or a member is down.
+        :raises UnavailableError: A replica has stopped, or cannot save its state.
+        """
+        block(self._aio.snapshot())
+
     def delete(self) -> None:
         """Delete the group and erase its replicas on all nodes.
 

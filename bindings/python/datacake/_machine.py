@@ -30,11 +30,13 @@ class LogEntry:
     """The position and time of a command, which are the same on every replica.
 
     The attribute ``index`` numbers the commands of a group from 1. The attribute ``time`` is the leader's clock in
-    seconds since the Unix epoch. It never decreases from one command to the next.
+    seconds since the Unix epoch. It never decreases from one command to the next. The attribute ``version`` is the
+    version of the state machine whose behavior ``apply`` must have for this command.
     """
 
     index: int
     time: float
+    version: int = 1
 
 
 class StateMachine(Protocol):
@@ -43,8 +45,11 @@ class StateMachine(Protocol):
     Each replica calls the class without arguments to create its empty state. The methods of one replica run one at a
     time on worker threads, and must not be coroutines.
 
-    Two class attributes are optional. ``codec`` converts commands, queries and results (default: ``datacake.BYTES``).
-    ``kind`` identifies the class on all nodes and on disk (default: the name of the class).
+    Four class attributes are optional. ``codec`` converts commands, queries and results (default: ``datacake.BYTES``).
+    ``kind`` identifies the class on all nodes and on disk (default: the name of the class). Raise ``machine_version``
+    whenever ``apply`` or the format of snapshots changes (default: 1). ``oldest_version`` is the oldest
+    ``entry.version`` that ``apply`` still implements (default: ``machine_version``). A rolling upgrade requires the
+    previous version there.
     """
 
     def apply(self, command: Any, entry: LogEntry, /) -> Any:
@@ -69,6 +74,8 @@ class Kind(NamedTuple):
     name: str
     codec: Codec[Any]
     create: type[StateMachine]
+    version: int
+    oldest_version: int
 
 
 def checked_name(name: str, of: str) -> bytes:
@@ -91,9 +98,20 @@ def kind_of(machine: type[StateMachine]) -> Kind:
             raise TypeError(f"{machine.__name__}.{name} must be declared as '{usage}'")
     if not _accepts(machine, 0):
         raise TypeError(f"the constructor of the state machine {machine.__name__} must not require arguments")
-    kind = Kind(getattr(machine, "kind", machine.__name__), _c.codec(getattr(machine, "codec", BYTES)), machine)
+    kind = Kind(getattr(machine, "kind", machine.__name__), _c.codec(getattr(machine, "codec", BYTES)), machine,
+                *_versions_of(machine))
     checked_name(kind.name, "kind")
     return kind
+
+
+def _versions_of(machine: type[StateMachine]) -> tuple[int, int]:
+    """The attribute is not called ``version``, because many classes have a ``version`` as a part of their state."""
+    version = getattr(machine, "machine_version", 1)
+    oldest = getattr(machine, "oldest_version", version)
+    if not (isinstance(version, int) and isinstance(oldest, int) and 1 <= oldest <= version < 2**64):
+        raise errors.InvalidError(f"the state machine {machine.__name__} requires integers with 1 <= oldest_version <= "
+                                  f"machine_version, but has {oldest!r} and {version!r}")
+    return version, oldest
 
 
 def _accepts(function: Any, argument_count: int) -> bool:
@@ -144,7 +162,7 @@ class _Replica:
         """Run a machine_call_t and return its output. An exception fails the callback."""
         data = _c.copied(call.input)
         if call.op == lib.MACHINE_APPLY:
-            return self._respond("apply", data, LogEntry(call.index, call.time_ms / 1000))
+            return self._respond("apply", data, LogEntry(call.index, call.time_ms / 1000, call.version))
         if call.op == lib.MACHINE_QUERY:
             return self._respond("query", data)
         if call.op == lib.MACHINE_SAVE:
@@ -211,7 +229,8 @@ class MachineHost:
             if not self._runtime.is_open:  # The node may have stopped before the route existed.
                 _c.check(lib.CAKE_ECLOSED)
             self._start_thread()
-        return [lib.machine_host_add(self._host, name) for name in self._names]
+        return [lib.machine_host_add(self._host, name, kind.version, kind.oldest_version)
+                for name, kind in zip(self._names, self._kinds, strict=True)]
 
     def _on_node_stopped(self, _: object) -> None:
         lib.machine_host_close(self._host)

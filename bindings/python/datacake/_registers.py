@@ -145,4 +145,4 @@ class Lock:
         return self
 
     def __exit__(self, *exception: object) -> None:
-        self.release()
+        block(self._aio.__aexit__(*exception))

@@ -129,6 +129,7 @@ static int machine_call(const machine_replica_t *replica, machine_op_t op, cake_
         memcpy(job->input, entry.command.data, entry.command.len);
     job->call.index = entry.index;
     job->call.time_ms = entry.time_ms;
+    job->call.version = entry.version;
     return machine_job_run(replica->kind->host, job, output);
 }
 
@@ -197,7 +198,8 @@ void machine_host_free(machine_host_t *host)
     free(host);
 }
 
-const cake_machine_t *machine_host_add(machine_host_t *host, const char *name)
+const cake_machine_t *machine_host_add(machine_host_t *host, const char *name, uint64_t version,
+                                       uint64_t oldest_version)
 {
     machine_kind_t *kind = &host->kinds[host->kind_count++];
     kind->host = host;
@@ -209,7 +211,9 @@ const cake_machine_t *machine_host_add(machine_host_t *host, const char *name)
                                      .apply = machine_apply,
                                      .query = machine_query,
                                      .save = machine_save,
-                                     .load = machine_load};
+                                     .load = machine_load,
+                                     .version = version,
+                                     .oldest_version = oldest_version};
     return &kind->machine;
 }
 
@@ -275,6 +279,36 @@ void on_group_result(int err, cake_slice_t result, void *letter)
     on_done(&(cake_result_t){.err = err, .docs = &doc, .doc_count = 1}, letter);
 }
 
+typedef struct {
+    gate_t *gate;
+    const bool *is_canceled;
+} snapshot_caller_t;
+
+static bool snapshot_is_canceled(void *arg)
+{
+    const snapshot_caller_t *caller = arg;
+    return !gate_is_open(caller->gate) || __atomic_load_n(caller->is_canceled, __ATOMIC_SEQ_CST);
+}
+
+int group_snapshot(gate_t *gate, cake_node_t *node, const char *name, const bool *is_canceled, char *message)
+{
+    snapshot_caller_t caller = {gate, is_canceled};
+    const cake_groups_operation_t operation = {.size = sizeof operation,
+                                               .action = CAKE_GROUPS_SNAPSHOT,
+                                               .group = name,
+                                               .is_canceled = snapshot_is_canceled,
+                                               .arg = &caller};
+    cake_groups_outcome_t outcome = CAKE_GROUPS_OUTCOME_INIT;
+    if (!gate_enter(gate))
+        return CAKE_ECLOSED;
+    const int err = cake_groups_operate(node, &operation, &outcome);
+    gate_count(gate, -1);
+    if (err != 0 && !gate_is_open(gate))
+        return CAKE_ECLOSED;
+    memcpy(message, outcome.message, sizeof outcome.message);
+    return err;
+}
+
 void on_replica_state(const cake_group_state_t *state, void *arg)
 {
     replica_report_t *report = arg;
@@ -287,6 +321,7 @@ void on_replica_state(const cake_group_state_t *state, void *arg)
     report->commit_index = state->commit_index;
     report->applied_index = state->applied_index;
     report->snapshot_index = state->snapshot_index;
+    report->version = state->version;
     report->member_count = state->member_count;
     memcpy(report->members, state->members, sizeof report->members);
     (void)snprintf(report->why, sizeof report->why, "%s", state->why);

@@ -119,6 +119,50 @@ def setUpModule():
         node.wait_ready(1, 2, 3)
 
 
+class Seats(Journal):
+    """Version 1 sells any number of seats, and version 2 sells at most five."""
+    kind = "seats"
+
+    def apply(self, command, entry):
+        if entry.version >= 2 and len(self.items) >= 5:
+            raise RejectedError("sold out")
+        return super().apply(command, entry)
+
+
+class Versions(unittest.TestCase):
+    def setUp(self):
+        self.data = self.enterContext(tempfile.TemporaryDirectory())
+        self.node = None
+
+    def deploy(self, **versions):
+        if self.node:
+            self.node.close()
+        machine = type("Seats", (Seats,), versions)
+        self.node = self.enterContext(Node(1, data=self.data, timeout=PATIENCE, machines=[machine]))
+        return self.node.group("seats", machine, replicas=1)
+
+    def test_new_code_does_not_rewrite_history(self):
+        seats = self.deploy()
+        self.assertEqual([seats.submit(n) for n in range(6)][-1], 6)
+        seats = self.deploy(machine_version=2)
+        self.assertIn("oldest_version 1", until(lambda: seats.state().error))
+        with self.assertRaisesRegex(datacake.UnavailableError, "node 1 has taken no snapshot"):
+            seats.snapshot()
+        seats = self.deploy(machine_version=2, oldest_version=1)
+        self.assertEqual(len(seats.query(None)), 6)
+        self.assertRaises(RejectedError, seats.submit, 6)
+        seats.snapshot()
+        seats = self.deploy(machine_version=2)
+        self.assertEqual((len(seats.query(None)), seats.state().version), (6, 2))
+        seats = self.deploy()
+        self.assertIn("with version 2", until(lambda: seats.state().error))
+
+    def test_bad_input(self):
+        for versions in {"machine_version": -1}, {"machine_version": 2, "oldest_version": 3}, {"oldest_version": "1"}:
+            self.assertRaises(datacake.InvalidError, self.deploy, **versions)
+        self.assertRaises(datacake.NotFoundError, nodes[2].group("missing").snapshot)
+
+
 class Cluster(unittest.TestCase):
     def group(self, node=0, machine=Journal):
         return nodes[node].group(self.id(), machine, replicas=2)

@@ -206,6 +206,23 @@ class OnThreeNodes(unittest.TestCase):
             self.assertGreater(other.token, token)
             nodes[2].register("datacake.locks", "report").delete()
 
+    def test_a_failed_release_does_not_hide_an_interrupt(self):
+        for interrupt in KeyboardInterrupt, SystemExit:
+            with self.assertLogs("datacake", "WARNING"), self.assertRaises(interrupt), nodes[0].lock("interrupted"):
+                nodes[2].register("datacake.locks", "interrupted").delete()
+                raise interrupt
+
+    def test_a_failed_release_does_not_hide_a_cancellation(self):
+        async def work():
+            async with aio.Node(1) as node, asyncio.timeout(None) as timeout, node.lock("canceled", timeout=PATIENCE):
+                await node.close()
+                timeout.reschedule(0)
+                await asyncio.Event().wait()
+
+        with self.assertLogs("datacake", "WARNING"), self.assertRaises(TimeoutError) as caught:
+            asyncio.run(work())
+        self.assertIsInstance(caught.exception.__cause__, asyncio.CancelledError)
+
     def test_threads_that_share_a_lock_take_turns_even_if_it_is_lost(self):
         lock = nodes[0].lock("shared")
         with concurrent.futures.ThreadPoolExecutor(1) as pool:

@@ -10,7 +10,7 @@ from .._c import ffi, lib
 from .._machine import MachineThread, StateMachine, checked_name, decode_result, kind_of
 from .._runtime import Runtime, through
 from .._values import BYTES, Codec
-from .._waiting import briefly
+from .._waiting import Deliver, briefly, delivery
 
 _EXPLANATIONS = {
     "CAKE_ENOTFOUND": "the group does not exist; to create it, pass its state machine to Node.group and send a request",
@@ -31,6 +31,7 @@ class ReplicaState:
     - ``commit_index``, ``applied_index`` and ``snapshot_index`` are the last log positions that are committed, applied
       and covered by a snapshot. One position can hold many commands.
     - ``error`` explains why the replica is unhealthy, or is ``None``.
+    - ``version`` is the version of the state machine with which the replica has applied its latest command.
     """
 
     leader: int | None
@@ -41,6 +42,7 @@ class ReplicaState:
     applied_index: int
     snapshot_index: int
     error: str | None
+    version: int = 1
 
 
 class _Handle:
@@ -69,7 +71,7 @@ class Group:
         if machine is None or isinstance(machine, str):
             kind, default_codec = machine, BYTES
         else:
-            kind, default_codec, _ = kind_of(machine)
+            kind, default_codec = kind_of(machine)[:2]
         self.name, self._runtime, self._groups = name, runtime, groups
         self._codec: Codec[Any] = default_codec if codec is None else _c.codec(codec)
         options = _c.sized("cake_group_options_t", replicas=replicas, min_replicas=min_replicas or 0)
@@ -109,6 +111,34 @@ class Group:
         self._open_handle()
         return await briefly(self._read_state)
 
+    async def snapshot(self) -> None:
+        """Make every replica take a snapshot, and wait up to 10 minutes for them.
+
+        No replica then applies the commands that completed before the call again, so the code of their version can be
+        removed from the state machine.
+
+        :raises NotFoundError: The group does not exist.
+        :raises NotEnoughNodesError: The group has no leader, or a member is down.
+        :raises UnavailableError: A replica has stopped, or cannot save its state.
+        """
+        self._check_may_ask()
+        runtime, name = self._runtime, _c.name(self.name)
+        is_canceled, message = ffi.new("bool *"), ffi.new("char[]", 256)
+        runtime.check_may_wait()
+
+        def run(deliver: Deliver) -> None:
+            deliver(lib.group_snapshot(runtime.gate, runtime.node[0], name, is_canceled, message))
+
+        try:
+            err = await delivery(lambda deliver: threading.Thread(target=run, args=[deliver], daemon=True).start())
+        finally:
+            lib.cancellation_request(is_canceled)
+        if _c.text(lib.cake_err_name(err)) == "CAKE_EUNAVAILABLE":  # The code has no exception class of its own.
+            error = errors.UnavailableError(f"group {self.name!r}: {_c.text(message)}")
+            error.code = "CAKE_EUNAVAILABLE"
+            raise error
+        _c.check(err, _c.text(message), about=f"group {self.name!r}")
+
     async def delete(self) -> None:
         """Delete the group and erase its replicas on all nodes.
 
@@ -143,10 +173,14 @@ class Group:
             raise errors.TooBigError(f"the request has {len(data)} bytes, but the limit is {lib.CAKE_GROUP_DATA_MAX}")
         return decode_result(await self._ask(function, data, len(data)), self._codec)
 
-    async def _ask(self, function: str, *arguments: Any) -> bytes:
+    def _check_may_ask(self) -> _Handle:
         handle = self._open_handle()
         if isinstance(threading.current_thread(), MachineThread):
             raise errors.InvalidError("a state machine must not send requests to a group")
+        return handle
+
+    async def _ask(self, function: str, *arguments: Any) -> bytes:
+        handle = self._check_may_ask()
         try:
             return (await self._runtime.ask(function, handle.pointer, *arguments, callback=lib.on_group_result)).value
         except errors.Error as error:
@@ -165,4 +199,4 @@ class Group:
         members = sorted((member.node_id, member.is_voter) for member in report.members[0:report.member_count])
         return ReplicaState(report.leader or None, report.term, tuple(id for id, votes in members if votes),
                             tuple(id for id, votes in members if not votes), report.commit_index, report.applied_index,
-                            report.snapshot_index, _c.text(report.why) or None)
+                            report.snapshot_index, _c.text(report.why) or None, report.version)

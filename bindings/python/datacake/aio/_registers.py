@@ -1,4 +1,5 @@
 """Registers and locks, which are linearizable."""
+import logging
 import queue
 import threading
 from collections.abc import Callable
@@ -12,6 +13,7 @@ from .._waiting import Deadline, Deliver, delivery
 
 T = TypeVar("T")
 _UPDATE_TRIES = 1000
+_log = logging.getLogger("datacake")
 
 
 class Register(Generic[V]):
@@ -124,6 +126,11 @@ class Register(Generic[V]):
             members.update(condition=lib.CAKE_REGISTER_IF_VERSION, expected=if_version)
         request = _c.sized("cake_register_request_t", verb=verb, keyspace=keyspace, key=_c.borrowed(key), **members)
         return await self._runtime.ask("register", self._runtime.registers, request, callback=lib.on_agreed)
+
+
+def _is_interrupt(raised: object) -> bool:
+    """Recognize KeyboardInterrupt, SystemExit, a cancellation and the like, also inside a group of exceptions."""
+    return isinstance(raised, BaseException) and not isinstance(raised, Exception)
 
 
 class _Hold(threading.Thread):
@@ -279,4 +286,11 @@ class Lock:
         return self
 
     async def __aexit__(self, *exception: object) -> None:
-        await self.release()
+        try:
+            await self.release()
+        except errors.Error as error:
+            raised = exception[1] if len(exception) > 1 else None
+            if not _is_interrupt(raised):
+                raise
+            # The caller would catch the error and continue. The lock becomes free when its lease expires.
+            _log.warning("cannot release lock %r while the program is interrupted: %s", self.name, error)
