@@ -154,7 +154,10 @@ def test_no_backup_is_deleted_before_a_newer_one_is_verified(cluster: Cluster) -
     with MockS3() as s3:
         environment = s3_environment(s3.server_port)
         node = add_node(cluster, environment, "--backup-to=s3://b/p", "--backup-every=1s", "--backup-keep=1")
-        wait_for("a backup", lambda: stored_by(node))
+        unfinished = "p/datacake-20000101T000000Z-node1-" + wait_for("a backup", lambda: stored_by(node))[0][-40:]
+        s3.objects[unfinished] = b"x"
+        wait_for("the retention", lambda: unfinished not in s3.objects or metric(node, "failures_total") > 0)
+        assert metric(node, "failures_total") == 0
         s3.fault = "corrupt"
         wait_for("a failure", lambda: metric(node, "failures_total") > 0)
         assert "differs from the data that was sent" in read_log(node)

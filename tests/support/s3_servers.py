@@ -1,5 +1,7 @@
 """Runs S3-compatible servers on loopback: SeaweedFS, which checks signatures, and a mock that injects faults."""
+import base64
 import fcntl
+import hashlib
 import http.server
 import json
 import os
@@ -78,7 +80,10 @@ class SeaweedFs(Server):
 
 
 class MockS3(http.server.ThreadingHTTPServer):
-    """The mock has the bucket "b", lists two objects per page, and misbehaves as `fault` says."""
+    """The mock has the bucket "b", lists two objects per page, and misbehaves as `fault` says.
+
+    An upload requires Content-MD5, as in a bucket with Object Lock. The deletion of a missing object is an error, as in
+    Google Cloud Storage."""
 
     def __init__(self) -> None:
         super().__init__(("127.0.0.1", 0), MockHandler)
@@ -142,7 +147,9 @@ class MockHandler(http.server.BaseHTTPRequestHandler):
         key, query = self.parse_target()
         data = self.rfile.read(int(self.headers["Content-Length"]))
         number = int(query.get("partNumber", 0))
-        if self.server.fault == "stall":
+        if base64.b64decode(self.headers.get("Content-MD5", "")) != hashlib.md5(data, usedforsecurity=False).digest():
+            self.reply_error(400, "InvalidRequest")
+        elif self.server.fault == "stall":
             self.server.is_stalled.set()
             self.server.is_closed.wait()
         elif self.server.fault == "full" and number != 1:
@@ -169,6 +176,7 @@ class MockHandler(http.server.BaseHTTPRequestHandler):
         key, query = self.parse_target()
         if query.get("uploadId") == "a+b/c":
             self.server.parts.clear()
-        else:
-            self.server.objects.pop(key, None)
+        elif self.server.objects.pop(key, None) is None:
+            self.reply_error(404, "NoSuchKey")
+            return
         self.reply(204)

@@ -64,10 +64,13 @@ static int check_progress(void *arg, curl_off_t to_receive, curl_off_t received,
     return exchange->failure != 0;
 }
 
-/* A server reports a failure to join the parts of an upload with the status 200 and an error document. */
+/* A server reports a failure to join the parts of an upload with the status 200 and an error document. Some servers,
+ * such as Google Cloud Storage, report the deletion of a missing object as an error. */
 static bool has_succeeded(const exchange_t *exchange)
 {
     const long status = exchange->http_status;
+    if (status == 404 && strcmp(exchange->request->method, "DELETE") == 0)
+        return strcmp(exchange->error_code, "NoSuchBucket") != 0;
     return exchange->result == CURLE_OK && !exchange->is_error_document &&
            (status == exchange->wanted_status || (status == 204 && exchange->request->sink == NULL));
 }
@@ -208,6 +211,18 @@ static bool add_header(struct curl_slist **headers, const char *name, const char
     return longer != NULL;
 }
 
+/* A bucket with Object Lock rejects uploads without Content-MD5. OpenSSL has no MD5 in FIPS mode, and the header is then
+ * left out. */
+static bool add_md5_header(struct curl_slist **headers, const s3_request_t *request)
+{
+    unsigned char digest[EVP_MAX_MD_SIZE], text[2 * EVP_MAX_MD_SIZE];
+    unsigned len = 0;
+    if (EVP_Digest(request->body, request->body_len, digest, &len, EVP_md5(), NULL) != 1)
+        return true;
+    EVP_EncodeBlock(text, digest, (int)len);
+    return add_header(headers, "Content-MD5", (const char *)text);
+}
+
 /* S3 requires the header x-amz-content-sha256, which libcurl 7.88 does not add. */
 static bool build_headers(const exchange_t *exchange, struct curl_slist **headers)
 {
@@ -220,6 +235,7 @@ static bool build_headers(const exchange_t *exchange, struct curl_slist **header
     return digest_end(&hash, digest) && add_header(headers, "x-amz-content-sha256", digest) &&
            (*token == 0 || add_header(headers, "x-amz-security-token", token)) &&
            (request->body == NULL || add_header(headers, "Content-Type", "application/octet-stream")) &&
+           (strcmp(request->method, "PUT") != 0 || add_md5_header(headers, request)) &&
            (exchange->delivered == 0 || add_header(headers, "Range", range));
 }
 
