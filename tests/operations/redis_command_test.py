@@ -1,5 +1,6 @@
 """Tests `datacake redis` with real processes. apps/datacake/redis_server/conf_test.c tests the syntax of redis.conf."""
 import base64
+import hashlib
 import pathlib
 import re
 import sys
@@ -139,6 +140,16 @@ def test_tls_port(cluster: Cluster) -> None:
         node.start("--port", 0, "--tls-port", node.port, "--tls-cert-file", tls.cert, "--tls-key-file", tls.key,
                    "--tls-auth-clients", "no")
         assert Client(node.port, tls.context)("ECHO", "hello") == b"hello"
+
+
+def test_a_file_from_config_rewrite_is_accepted(cluster: Cluster) -> None:
+    user = f"user default on #{hashlib.sha256(b'secret').hexdigest()} ~* &* +@all"
+    for conf in "user default on nopass sanitize-payload ~* &* alldbs +@all", f"{user} # comment\nrequirepass secret":
+        assert check(cluster, conf=conf).status == 0
+    for conf in user, f"requirepass other\n{user}":
+        refused(check(cluster, conf=conf), 2, "another password")
+    for conf in f"{user} -flushall", user.replace(" on", ""), user.replace("default", "app"), f"{user} nopass":
+        refused(check(cluster, conf=f"requirepass secret\n{conf}"), 2, "ACL SETUSER")
 
 
 def test_unsafe_settings_are_refused_and_change_nothing(cluster: Cluster) -> None:

@@ -2,6 +2,7 @@
  * double quotes may contain the escapes \n, \r, \t, \b, \a and \xHH, and a value in single quotes may contain \'. */
 #include "redis_server/conf.h"
 
+#include "backup/digest.h"
 #include "command.h"
 #include "input/plain.h"
 
@@ -214,6 +215,29 @@ static int apply_value(redis_conf_t *conf, const origin_t *origin, const directi
     }
 }
 
+/* CONFIG REWRITE adds a line such as `user default on nopass ~* &* +@all` to every file. Returns the password of such
+ * a line, which is "nopass" or # and a digest. Returns NULL if the rules differ from the effect of requirepass. */
+static const char *find_default_password(char *const *words, size_t count)
+{
+    static const char *const rules[] = {"on", "~*", "&*", "+@all", "sanitize-payload", "alldbs"};
+    const size_t rule_count = sizeof rules / sizeof rules[0];
+    const unsigned required = 0xf; /* The first four rules are required. */
+    const char *password = NULL;
+    unsigned found = 0;
+    for (size_t i = 1; i < count; i++) {
+        size_t rule = 0;
+        while (rule < rule_count && strcmp(words[i], rules[rule]) != 0)
+            rule++;
+        if (rule < rule_count)
+            found |= 1u << rule;
+        else if (password == NULL && (strcmp(words[i], "nopass") == 0 || *words[i] == '#'))
+            password = words[i];
+        else
+            return NULL;
+    }
+    return (found & required) == required && strcmp(words[0], "default") == 0 ? password : NULL;
+}
+
 static int apply(redis_conf_t *conf, const origin_t *origin, const char *name, char *const *words, size_t count)
 {
     const directive_t *directive = is_plausible_name(name) ? directive_find(name) : NULL;
@@ -221,6 +245,9 @@ static int apply(redis_conf_t *conf, const origin_t *origin, const char *name, c
         return refuse(conf, origin, "write a directive without =, or pass a file of datacake serve with --config");
     if (directive == NULL)
         return refuse_unknown(conf, origin, name, count);
+    const char *password = strcmp(directive->name, "user") == 0 ? find_default_password(words, count) : NULL;
+    if (password != NULL)
+        return store(conf, SETTING_PASSWORD_HASH, *password == '#' ? password : "");
     const bool is_ignored = directive->kind == DIRECTIVE_NO_EFFECT || directive->kind == DIRECTIVE_UNSUPPORTED;
     if (count == 0 && !is_ignored && directive->kind != DIRECTIVE_REFUSED)
         return refuse(conf, origin, "%s requires a value", name);
@@ -294,12 +321,20 @@ static char *skip_spaces(char *text)
     return text;
 }
 
-/* A comment may follow the values. The first value never begins a comment, because a password may begin with #. */
+/* A comment may follow the values. The first value never begins a comment, because a password may begin with #. The
+ * digest of a password in the rules of a user also begins with #. */
+static bool is_comment(const char *text, char *const *words, size_t count)
+{
+    if (*text != '#' || count == 1)
+        return false;
+    return count == 0 || strcasecmp(words[0], "user") != 0 || strspn(text + 1, "0123456789abcdef") != DIGEST_LEN;
+}
+
 static int read_line(redis_conf_t *conf, const origin_t *origin, char *line)
 {
     char *words[CONF_WORDS_MAX + 1];
     size_t count = 0;
-    for (char *at = skip_spaces(line); *at != 0 && (*at != '#' || count == 1); at = skip_spaces(at)) {
+    for (char *at = skip_spaces(line); *at != 0 && !is_comment(at, words, count); at = skip_spaces(at)) {
         if (count > CONF_WORDS_MAX)
             return refuse(conf, origin, "the line has more than %u values; remove some", CONF_WORDS_MAX);
         words[count++] = at;

@@ -20,6 +20,7 @@ typedef enum setting {
     SETTING_MAXMEMORY,
     SETTING_MAXMEMORY_POLICY,
     SETTING_OUTPUT_LIMITS,
+    SETTING_PASSWORD_HASH, /* The line `user default` has this SHA-256 digest of the password. */
     SETTING_PORT,
     SETTING_PROTECTED_MODE,
     SETTING_REQUIREPASS,

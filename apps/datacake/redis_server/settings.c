@@ -1,4 +1,5 @@
 /* settings.c translates the Redis settings that concern neither addresses nor the data directory. */
+#include "backup/digest.h"
 #include "input/users_file.h"
 #include "redis_server/launch.h"
 #include "server/security.h"
@@ -44,6 +45,24 @@ static int derive_cluster_key(launch_t *launch, const char *password)
     return front->has_cluster_key ? 0 : fail(&launch->args, EXIT_OTHER, "cannot derive the cluster key");
 }
 
+/* In Redis, the password of the line `user default` overrides requirepass. The password is NULL if none is set. */
+static int check_default_user(launch_t *launch, const char *password)
+{
+    const char *expected = redis_conf_get(&launch->conf, SETTING_PASSWORD_HASH, NULL);
+    char actual[DIGEST_LEN + 1];
+    if (expected == NULL)
+        return 0;
+    digest_t digest = digest_begin();
+    digest_add(&digest, password, password == NULL ? 0 : strlen(password));
+    if (!digest_end(&digest, actual))
+        return fail(&launch->args, EXIT_OTHER, "out of memory");
+    if (password != NULL && strcmp(expected + 1, actual) == 0)
+        return 0;
+    return fail(&launch->args, EXIT_USAGE,
+                "the line \"user default\" has another password than requirepass; remove the line, and set requirepass "
+                "to the password that your clients use");
+}
+
 static int use_password(launch_t *launch, const char *password)
 {
     if (args_has(&launch->args, "users"))
@@ -51,7 +70,9 @@ static int use_password(launch_t *launch, const char *password)
                     "requirepass and --users cannot be used together; add the user \"default\" to the users file");
     if (strlen(password) > CAKE_PASSWORD_MAX)
         return fail(&launch->args, EXIT_USAGE, "requirepass is too long; use at most %u bytes", CAKE_PASSWORD_MAX);
-    const int status = create_default_user(launch, password);
+    int status = check_default_user(launch, password);
+    if (status == 0)
+        status = create_default_user(launch, password);
     return status != 0 ? status : derive_cluster_key(launch, password);
 }
 
@@ -61,7 +82,7 @@ static int translate_password(launch_t *launch)
     const char *path = launch->conf.values[SETTING_REQUIREPASS_FILE];
     char read[CAKE_PASSWORD_MAX + 1], message[PLAIN_MESSAGE_MAX];
     if (path == NULL)
-        return password == NULL ? 0 : use_password(launch, password);
+        return password == NULL ? check_default_user(launch, NULL) : use_password(launch, password);
     if (password != NULL)
         return fail(&launch->args, EXIT_USAGE, "requirepass and requirepass-file are both set; remove one of them");
     if (password_read(path, read, message) != 0)
