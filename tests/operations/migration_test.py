@@ -1,6 +1,7 @@
 """Tests `datacake import`, `export --format rdb` and `migrate` against a real redis-server, if one is installed."""
 import contextlib
 import gzip
+import http.server
 import os
 import pathlib
 import select
@@ -301,13 +302,23 @@ def test_bad_append_only_data_changes_nothing(cluster: Cluster) -> None:
     assert client("DBSIZE") == 0
 
 
+class FullDisk(http.server.BaseHTTPRequestHandler):
+    def do_GET(self) -> None:
+        body = b'{"node": 2, "nodes": [{"id": 2, "disk_free_bytes": 100000}, {"id": 3, "disk_free_bytes": 1000000000}]}'
+        self.wfile.write(b"HTTP/1.1 200 OK\r\nContent-Length: %d\r\n\r\n%s" % (len(body), body))
+
+
 def test_a_migration_checks_limits_first(cluster: Cluster) -> None:
-    node, client, _ = start(cluster, "consistent", "data")
+    node, client, target = start(cluster, "consistent", "data")
     write(client, "CONFIG SET maxmemory 100kb")
     with Redis(cluster, "source") as source:
         write(source, "SETRANGE large 200000 x")
         for method in "--method=replicate", "--method=scan":
             refused(node.run("migrate", source.url, method), 5, "0.2 MiB of memory", "nothing was changed")
+        write(client, "CONFIG SET maxmemory 0")
+        with http.server.HTTPServer(("127.0.0.1", 0), FullDisk) as server:
+            threading.Thread(target=server.handle_request, daemon=True).start()
+            refused(run("migrate", source.url, target, f"--http=127.0.0.1:{server.server_port}"), 5, "free disk space")
         write(source, "SELECT 1", "XADD events * f v")
         refused(node.run("migrate", source.url, "--method=scan"), 5, "is a stream", "nothing was changed")
     assert client("DBSIZE") == 0

@@ -6,8 +6,8 @@
 #include <stdlib.h>
 
 #define MIB           (1024.0 * 1024.0)
-#define KEY_OVERHEAD  64u
-#define ITEM_OVERHEAD 16u
+#define KEY_OVERHEAD  24u
+#define ITEM_OVERHEAD 8u
 #define DISK_FACTOR   3u /* The disk holds a snapshot, the log, and a reserve for the next snapshot. */
 
 typedef struct capacity {
