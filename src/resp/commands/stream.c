@@ -678,7 +678,7 @@ static void deliver_new(const stream_read_t *read, const cake__stream_t *stream,
         if (read->is_noack)
             continue;
         (void)cake__stream_pending_find(stream, group->number, id, &pending);
-        pending.delivered_ms = consumer->active_ms = read->call->txn->now_ms;
+        pending.delivered_ms = consumer->active_ms = cake__stream_now_ms(read->call);
         pending.deliveries = 1;
         cake__stream_pending_assign(stream, consumer, &pending);
     }
@@ -702,7 +702,7 @@ static void deliver_history(const stream_read_t *read, const cake__stream_t *str
             cake__stream_reply_id(&call->reply, id);
             cake__reply_null_array(&call->reply);
         } else if (cake__stream_pending_find(stream, consumer->group_number, id, &pending)) {
-            pending.delivered_ms = call->txn->now_ms;
+            pending.delivered_ms = cake__stream_now_ms(call);
             pending.deliveries++;
             cake__stream_pending_assign(stream, consumer, &pending);
             cake__stream_reply_entry(call, id, fields);
@@ -990,7 +990,7 @@ static stream_claim_result_t claim_entry(stream_claim_t *claim, cake__stream_pen
     pending.deliveries = claim->deliveries >= 0 ? (uint64_t)claim->deliveries
                                                 : (is_pending ? pending.deliveries : 1) + !claim->wants_only_ids;
     cake__stream_pending_assign(stream, &claim->consumer, &pending);
-    claim->consumer.active_ms = stream->call->txn->now_ms;
+    claim->consumer.active_ms = cake__stream_now_ms(stream->call);
     if (claim->wants_only_ids)
         cake__stream_reply_id(&stream->call->reply, pending.id);
     else
@@ -1008,7 +1008,7 @@ static bool parse_claim_number(cake__resp_call_t *call, cake_slice_t arg, const 
 static bool parse_claim_option(cake__resp_call_t *call, size_t *at, stream_claim_t *claim)
 {
     const cake_slice_t option = call->argv[*at];
-    const uint64_t now_ms = call->txn->now_ms;
+    const uint64_t now_ms = cake__stream_now_ms(call);
     const bool has_value = *at + 1 < call->argc, is_idle = cake__arg_is(option, "idle");
     int64_t ms;
     if (cake__arg_is(option, "force")) {
@@ -1036,7 +1036,7 @@ static bool parse_claim_option(cake__resp_call_t *call, size_t *at, stream_claim
 static void run_xclaim(cake__resp_call_t *call)
 {
     const size_t start = call->reply.out->len;
-    stream_claim_t claim = {.delivered_ms = call->txn->now_ms, .deliveries = -1};
+    stream_claim_t claim = {.delivered_ms = cake__stream_now_ms(call), .deliveries = -1};
     cake__stream_id_t id;
     size_t ids_end = 5, claimed = 0;
     if (!open_stream_and_group(call, &claim.stream, &claim.group) ||
@@ -1085,7 +1085,7 @@ static bool parse_autoclaim(cake__resp_call_t *call, stream_claim_t *claim, cake
 /* The reply has the ID at which the next call should start, the claimed entries, and the IDs of deleted entries. */
 static void run_xautoclaim(cake__resp_call_t *call)
 {
-    stream_claim_t claim = {.delivered_ms = call->txn->now_ms, .deliveries = -1};
+    stream_claim_t claim = {.delivered_ms = cake__stream_now_ms(call), .deliveries = -1};
     cake__stream_range_t range = CAKE__STREAM_ALL;
     int64_t count = AUTOCLAIM_DEFAULT_COUNT;
     if (!parse_autoclaim(call, &claim, &range.first, &count) ||

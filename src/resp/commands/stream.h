@@ -119,10 +119,16 @@ static inline uint64_t cake__stream_entries_added(const cake__stream_t *stream)
     return stream->removed + stream->length;
 }
 
+/* Deliveries and consumers use the wall clock, even while an import holds the clock by which keys expire. */
+static inline uint64_t cake__stream_now_ms(const cake__resp_call_t *call)
+{
+    return call->txn->now_ms + call->txn->clock_lag_ms;
+}
+
 /* The clock of a new leader may lag behind the times that an earlier leader has stored. */
 static inline int64_t cake__stream_ms_since(const cake__stream_t *stream, uint64_t then_ms)
 {
-    const uint64_t now_ms = stream->call->txn->now_ms;
+    const uint64_t now_ms = cake__stream_now_ms(stream->call);
     return now_ms > then_ms ? (int64_t)(now_ms - then_ms) : 0;
 }
 

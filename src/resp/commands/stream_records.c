@@ -327,7 +327,7 @@ cake__stream_consumer_t cake__stream_consumer_visit(cake__stream_t *stream, cons
         cake__stream_consumer_register(stream, &consumer);
         cake__stream_notify(stream, "xgroup-createconsumer");
     }
-    consumer.seen_ms = stream->call->txn->now_ms;
+    consumer.seen_ms = cake__stream_now_ms(stream->call);
     return consumer;
 }
 

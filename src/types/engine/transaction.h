@@ -91,6 +91,7 @@ typedef struct cake__txn {
 
     /* These members belong to the current command. */
     uint64_t now_ms;       /* Keys expire as of this time. It is 0 in a foreign transaction, which uses the clock. */
+    uint64_t clock_lag_ms; /* An import holds now_ms this far before the wall clock. */
     size_t result_max;     /* If this is not 0, the command may collect at most so many bytes for its result. */
     bool may_pause;        /* The command has made no edit and is not nested in another command. */
     bool is_only_looking;  /* Reads do not count as use of a key (evictor.h). */

@@ -425,6 +425,7 @@ void cake__runner_describe(const cake__runner_t *runner, const cake__dataset_t *
 static void load_settings(cake__runner_t *runner)
 {
     runner->context.txn.now_ms = cake__import_clock_now(runner->direct.dataset, runner->wall_ms);
+    runner->context.txn.clock_lag_ms = runner->wall_ms - runner->context.txn.now_ms;
     read_settings(runner, runner->direct.dataset, runner->status.settings);
     cake__fences_load(runner);
     runner->direct.counts_uses = cake__upkeep_counts_uses(runner->status.settings[CAKE__SETTING_POLICY]);
