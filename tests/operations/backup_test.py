@@ -153,7 +153,8 @@ def test_ordinary_tools_unpack_and_check_the_archive(cluster: Cluster) -> None:
     backup.mkdir()
     subprocess.run(["tar", "-x"], input=answer.body, cwd=backup, check=True)
     assert verify(backup).status == 0
-    assert run("restore", "--data-dir", cluster.dir / "restored", backup).status == 0
+    assert run("restore", "--data-dir", cluster.dir / "new/parents/restored", backup).status == 0
+    refused(back_up(node, cluster.dir / "unmounted/backup"), 5, "create the parent directory")
     subprocess.run(["sha256sum", "--check", "--quiet", "--strict", "SHA256SUMS"], cwd=backup, check=True)
 
 

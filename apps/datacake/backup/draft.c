@@ -66,7 +66,9 @@ static int begin_draft(const draft_t *draft, int *marker)
         (void)rmdir(draft->path); /* An attempt may have died before it created the marker. */
         if (mkdir(draft->path, 0700) != 0)
             return fail(draft->args, EXIT_OTHER, "cannot create %s: %s%s", draft->path, strerror(errno),
-                        errno == EEXIST ? "; remove it, or use a different directory" : "");
+                        errno == EEXIST   ? "; remove it, or use a different directory"
+                        : errno == ENOENT ? "; create the parent directory first"
+                                          : "");
     }
     join_marker_path(draft->path, path);
     *marker = open(path, O_RDWR | O_CREAT | O_CLOEXEC, 0600);

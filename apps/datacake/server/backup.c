@@ -106,8 +106,10 @@ static bool has_entries(DIR *directory)
 static int find_place(draft_t *draft)
 {
     DIR *directory = opendir(draft->to);
-    if (directory == NULL && errno == ENOENT)
+    if (directory == NULL && errno == ENOENT) {
+        datadir_make_parents(draft->to);
         return 0;
+    }
     if (directory == NULL)
         return fail(draft->args, EXIT_USAGE, "cannot restore into %s: %s", draft->to, strerror(errno));
     bool is_empty = !has_entries(directory) || draft_is_unfinished(draft->to);

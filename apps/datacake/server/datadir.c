@@ -54,9 +54,8 @@ static int make_directory(const char *path, mode_t mode)
     return datadir_sync(slash == NULL ? "." : above);
 }
 
-static int make_directories(datadir_t *datadir)
+void datadir_make_parents(char *path)
 {
-    char *path = datadir->path;
     for (char *slash = strchr(path + 1, '/'); slash != NULL; slash = strchr(slash + 1, '/')) {
         *slash = 0;
         int err = make_directory(path, 0777);
@@ -64,7 +63,13 @@ static int make_directories(datadir_t *datadir)
         if (err != 0)
             break; /* the last one says why */
     }
+}
+
+static int make_directories(datadir_t *datadir)
+{
+    char *path = datadir->path;
     struct stat info;
+    datadir_make_parents(path);
     if (make_directory(path, 0700) != 0)
         return report(datadir, CAKE_EIO, "cannot create the data directory %s: %s", path, strerror(errno));
     if (stat(path, &info) != 0 || !S_ISDIR(info.st_mode))

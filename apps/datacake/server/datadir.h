@@ -73,6 +73,9 @@ int datadir_write_owner(const char *dir, const datadir_owner_t *owner); /* CAKE_
 bool datadir_is_in_use(const char *dir);                                /* by a process that holds its lock */
 int datadir_sync(const char *directory); /* makes the names in it durable; -1 and errno */
 
+/* Creates the missing parents of path, which is unchanged afterward. After a failure, the creation of path fails. */
+void datadir_make_parents(char *path);
+
 /* Reads the file "consistent" or "strong", and sets bit N of *dbs for database N. A missing file lists no database.
  * Returns 0, CAKE_ECORRUPT or CAKE_EIO. */
 int datadir_read_dbs(const char *dir, const char *name, uint32_t *dbs);
