@@ -56,8 +56,8 @@ void cake__bootstrap_explain(const cake__bootstrap_status_t *status, char out[CA
     const size_t size = CAKE__BOOTSTRAP_TEXT_MAX;
     if (status->cause == CAKE__BOOTSTRAP_FORBIDDEN)
         (void)snprintf(out, size,
-                       "a node of an existing cluster, because --bootstrap-expect is 0: start such a node, or change "
-                       "that option to create a new cluster");
+                       "a node of an existing cluster, because --bootstrap-expect is 0 (which --join implies): "
+                       "start such a node, or change that option to create a new cluster");
     else if (status->cause == CAKE__BOOTSTRAP_SEED_MISSING)
         (void)snprintf(out, size,
                        "seed %.80s, which is not a member: start it, or remove it from the seeds of all nodes if it "

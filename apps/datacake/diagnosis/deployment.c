@@ -210,12 +210,12 @@ static void check_seeds(const survey_t *survey, findings_t *findings)
         findings_add(findings, "few_seeds", SEVERITY_ADVICE, without_seeds,
                      "There is no seed, other than the node itself, on %s. Such a node starts a new cluster if it "
                      "loses its disk.\n"
-                     "Give all nodes the same two or three --seed addresses.",
+                     "Give all nodes the same two or three addresses, with --seed or --join.",
                      phrase_nodes(&without_seeds).text);
     if (with_one_seed.count > 0 && survey->count > 2)
         findings_add(findings, "few_seeds", SEVERITY_ADVICE, with_one_seed,
                      "Only one seed is set on %s. Such a node may not find the cluster while that seed is down.\n"
-                     "Give all nodes the same two or three --seed addresses.",
+                     "Give all nodes the same two or three addresses, with --seed or --join.",
                      phrase_nodes(&with_one_seed).text);
 }
 

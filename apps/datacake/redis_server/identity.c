@@ -59,7 +59,8 @@ static int refuse_redis_files(launch_t *launch, const char *data_dir)
         else if (has_contents(path.data))
             status = fail(&launch->args, EXIT_USAGE,
                           "%s has data of Redis, which is not loaded automatically; start once with --data-dir %s, "
-                          "and then run: datacake import %s",
+                          "and then run: datacake import %s (if Redis is still running, use another --dir and "
+                          "datacake migrate)",
                           path.data, data_dir, path.data);
         text_free(&path);
     }

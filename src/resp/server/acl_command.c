@@ -40,8 +40,8 @@ static void start_change(cake__resp_call_t *call, cake__acl_edit_t edit)
         if (cake__find_file_user(context, edit.words[i]) != NULL) {
             cake__reply_error(
                 &call->reply,
-                "ERR user '%.*s' is defined in the --users file: edit the file with `datacake user`, then "
-                "send SIGHUP to the server",
+                "ERR user '%.*s' is defined in the --users file or by requirepass: edit the file with "
+                "`datacake user` and send SIGHUP to the server, or restart the nodes with another requirepass",
                 CAKE__QUOTED(edit.words[i]));
             return;
         }
