@@ -86,6 +86,12 @@ typedef struct cake_restore_options {
  * - CAKE_EINVAL or CAKE_ENOMEM. */
 CAKE_API int cake_restore(const cake_restore_options_t *options, cake_cluster_outcome_t *outcome);
 
+/* Looks for a register of the keyspace whose key starts with `prefix`, in the registers' backend of a backup or of a
+ * node that has not opened its registers yet. The backend is only one acceptor's copy, which can be outdated.
+ *
+ * The call blocks. Returns 0 if there is such a register, CAKE_ENOTFOUND, CAKE_EINVAL, or an error of the backend. */
+CAKE_API int cake_registers_find_stored(cake_storage_t *storage, const char *keyspace, cake_slice_t prefix);
+
 #ifdef __cplusplus
 }
 #endif

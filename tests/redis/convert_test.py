@@ -1,6 +1,9 @@
 """Tests `datacake convert`, and what a node reports when a change of mode hides keys, on real processes."""
 import concurrent.futures
+import contextlib
+import os
 import pathlib
+import signal
 import sys
 from typing import Any
 
@@ -144,6 +147,57 @@ def test_strong_keys_move_in_both_directions(cluster: Cluster) -> None:
     restart_all([node], "strong")
     client = Client(node)
     assert client("GET", "lease") == b"ada" and client("TTL", "lease") > 0 and client("GET", "doomed") is None
+
+
+def test_strong_keys_are_found_without_a_record_of_their_mode(cluster: Cluster) -> None:
+    """Version 0.3.0 wrote no file "strong", and neither a backup nor a strong prefix has one."""
+    node = cluster.add(*flags("strong"), "--redis-db", "1=data", "--redis-db", "2=strong")
+    client = Client(node)
+    for db, key in enumerate(("lease", "lock:a", "gone")):
+        assert [client("SELECT", db), client("SET", key, "ada")] == [b"OK"] * 2
+    assert client("DEL", "gone") == 1
+    node.stop()
+    (node.dir / "data" / "strong").unlink()
+    restart_all([node], "consistent", "--redis-db", "1=consistent", "--redis-db", "2=consistent")
+    client = Client(node)
+    assert [client("SELECT", 2), client("SET", "new", 1)] == [b"OK"] * 2
+    for db, key, mode in (0, "lease", "strong"), (1, "lock:a", "data"):
+        assert client("SELECT", db) == b"OK" and is_rejected(client("SET", key, "bob", "NX"))
+        assert f"datacake convert {db} --from {mode}" in node.log_tail(100)
+        assert b"moved 1 keys" in node.run("convert", str(db), "--from", mode).out
+        assert client("GET", key) == b"ada"
+    assert not has_hidden_keys(node)
+
+
+def pause_snapshot(node: Node, backup: concurrent.futures.Future[Any]) -> int | None:
+    """Returns the ID of the paused process that takes the snapshot, or None if the backup has ended first."""
+    while not backup.done():
+        with contextlib.suppress(OSError):
+            for path in pathlib.Path(f"/proc/{node.process.pid}/task").glob("*/children"):
+                for child in map(int, path.read_text().split()):
+                    os.kill(child, signal.SIGSTOP)
+                    if "\nState:\tZ" not in pathlib.Path(f"/proc/{child}/status").read_text():
+                        return child
+    return None
+
+
+def test_a_backup_fails_if_a_conversion_overtakes_it(cluster: Cluster) -> None:
+    """The backup would have the consistent database from before the copy, and the store from after the deletion."""
+    node = cluster.add(*flags("data"))
+    assert Client(node)("SET", "key", 1) == b"OK"
+    restart_all([node], "consistent")
+    with concurrent.futures.ThreadPoolExecutor(1) as pool:
+        for attempt in range(20):
+            backup = pool.submit(node.run, "backup", str(node.dir / f"backup-{attempt}"))
+            if child := pause_snapshot(node, backup):
+                break
+        assert child, "no snapshot could be paused"
+        try:
+            convert(node, "--from", "data")
+        finally:
+            os.kill(child, signal.SIGCONT)
+        refused(backup.result(), 5, "run the backup again")
+    assert node.run("backup", str(node.dir / "later")).status == 0
 
 
 def test_old_keys_beside_a_database_in_use_are_merged_or_discarded(cluster: Cluster) -> None:

@@ -214,6 +214,12 @@ static bool delete_keys(const key_source_t *source)
     return port_flush(source->port) && walk_keys(&registers, delete_page, source->port);
 }
 
+/* The notice fails the backups that have begun before the copy was complete. */
+static bool delete_source(const conversion_t *conversion, const key_source_t *source)
+{
+    return visit_nodes(conversion, false, CHANGE_DELETING_SOURCE) && delete_keys(source);
+}
+
 static bool copy(conversion_t *conversion)
 {
     const bool is_import = conversion->request->is_to_consistent;
@@ -274,7 +280,7 @@ static bool import_keys(conversion_t *conversion)
         return false;
     return visit_nodes(conversion, true, conversion->is_strong ? CHANGE_FROM_REGISTERS : CHANGE_FROM_STORE) &&
            (current_stage(conversion) == STAGE_NONE || enter_stage(conversion, STAGE_IMPORTED)) &&
-           delete_keys(&conversion->other) && enter_stage(conversion, STAGE_NONE);
+           delete_source(conversion, &conversion->other) && enter_stage(conversion, STAGE_NONE);
 }
 
 /* ---- Out of the mode consistent ---------------------------------------------------------------------------------- */
@@ -312,7 +318,7 @@ static bool export_keys(conversion_t *conversion)
             !enter_stage(conversion, STAGE_EXPORTED))
             return false;
     }
-    return delete_keys(&conversion->consistent) &&
+    return delete_source(conversion, &conversion->consistent) &&
            visit_nodes(conversion, false, conversion->is_strong ? CHANGE_TO_REGISTERS : CHANGE_TO_STORE);
 }
 

@@ -1,9 +1,12 @@
 #include "conversion/record.h"
 
 #include "server/datadir.h"
+#include "server/http/diagnosis.h"
 
 #include <errno.h>
 #include <stdio.h>
+
+#include <datacake/backup.h>
 
 #define ADVICE_MAX 256u
 
@@ -28,6 +31,34 @@ static int find_keys(databases_t *dbs, const char *dir, cake_store_t *store)
 {
     const int err = dir == NULL ? 0 : datadir_read_dbs(dir, DATADIR_STRONG, &dbs->were_strong);
     return err != 0 ? err : cake_store_keyspace_info(store, note_keyspace, dbs);
+}
+
+static int note_registers(cake_storage_t *storage, const cake_redis_db_t *db, const char *prefix, uint32_t *dbs)
+{
+    const int err = cake_registers_find_stored(storage, db->keyspace, cake_slice_str(prefix));
+    *dbs |= (uint32_t)(err == 0) << db->number;
+    return err == CAKE_ENOTFOUND ? 0 : err;
+}
+
+int record_find_registers(mode_record_t *record, cake_storage_t *storage, const redis_flags_t *redis)
+{
+    int err = 0;
+    for (const cake_redis_db_t *db = redis->dbs; err == 0 && db < redis->dbs + redis->db_count; db++) {
+        if ((redis->consistent_dbs >> db->number & 1) == 0)
+            continue;
+        err = note_registers(storage, db, "", &record->with_registers);
+        for (size_t i = 0; err == 0 && i < redis->prefix_count; i++)
+            err = note_registers(storage, db, redis->prefixes[i], &record->with_prefixed_registers);
+    }
+    return err;
+}
+
+/* The node's copy of the registers can be outdated, so it counts only for the databases in `unconverted`. */
+static void add_registers(databases_t *dbs, const mode_record_t *record, uint32_t unconverted)
+{
+    const uint32_t unexplained = unconverted & ~dbs->with_records & ~dbs->were_strong;
+    dbs->with_records |= unexplained & record->with_prefixed_registers;
+    dbs->were_strong |= unexplained & record->with_registers & ~record->with_prefixed_registers;
 }
 
 /* Returns the mode that has keys which the clients of the database do not see, or NULL. */
@@ -63,13 +94,15 @@ static int update_file(const char *dir, const char *name, uint32_t added, uint32
 
 /* A database that was consistent before is not held, because a wrongly started node can replicate records to every
  * node. A held database is not recorded, so the node can return to the previous mode. */
-int record_start(const args_t *args, const char *dir, cake_store_t *store, redis_flags_t *redis, const log_t *log)
+int record_start(const args_t *args, const char *dir, cake_store_t *store, const mode_record_t *record,
+                 redis_flags_t *redis, const log_t *log)
 {
     databases_t dbs = {redis->dbs, redis->db_count, redis->consistent_dbs};
     uint32_t were_consistent = 0, strong = 0;
     int err = find_keys(&dbs, dir, store);
     if (err == 0 && dir != NULL)
         err = datadir_read_dbs(dir, DATADIR_CONSISTENT, &were_consistent);
+    add_registers(&dbs, record, ~were_consistent);
     for (size_t i = 0; err == 0 && i < dbs.count; i++) {
         char advice[ADVICE_MAX];
         const uint32_t bit = 1u << dbs.list[i].number;
@@ -93,6 +126,10 @@ int record_start(const args_t *args, const char *dir, cake_store_t *store, redis
 
 int record_change(const http_options_t *node, mode_change_t change, unsigned db)
 {
+    if (change == CHANGE_DELETING_SOURCE) {
+        atomic_fetch_add(&node->diagnosis->modes.deletions, 1);
+        return 0;
+    }
     const uint32_t bit = 1u << db & node->consistent_dbs;
     const bool is_consistent = change == CHANGE_FROM_STORE || change == CHANGE_FROM_REGISTERS;
     int err = update_file(node->data_dir, DATADIR_STRONG, change == CHANGE_TO_REGISTERS ? bit : 0,
@@ -112,6 +149,7 @@ json_t *record_report(const http_options_t *node, bool is_converting)
     json_t *hidden = json_array();
     if (dbs.count > 0)
         (void)find_keys(&dbs, node->data_dir, node->store);
+    add_registers(&dbs, &node->diagnosis->modes, held);
     for (size_t i = 0; i < dbs.count; i++) {
         char advice[ADVICE_MAX];
         const unsigned db = dbs.list[i].number;

@@ -200,6 +200,8 @@ static int open_registers(server_t *server)
         return 0;
     }
     int err = open_storage(server, path, 1, process_sixteenth(server));
+    if (err == 0)
+        err = record_find_registers(&server->diagnosis.modes, server->storage, &server->redis);
     if (err != 0)
         return fail_storage(server, path, err);
     if (!is_in_memory(server) && place_find(path, &place) != 0)
@@ -409,7 +411,7 @@ static int serve(server_t *server, const sigset_t *signals)
         status = open_registers(server);
     if (status == 0)
         status = record_start(server->args, is_in_memory(server) ? NULL : server->datadir.path, server->store,
-                              &server->redis, &server->log);
+                              &server->diagnosis.modes, &server->redis, &server->log);
     if (status == 0 && server->redis.consistent_dbs != 0)
         status = open_groups(server);
     if (status == 0 && redis_is_enabled(&server->redis))

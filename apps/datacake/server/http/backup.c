@@ -10,6 +10,7 @@
 #include "server/http/backup.h"
 
 #include "server/backup_catch_up.h"
+#include "server/http/diagnosis.h"
 
 #include <errno.h>
 #include <pthread.h>
@@ -43,11 +44,16 @@ int backup_prepare(http_t *http, backup_job_t *job, bool (*is_canceled)(void *ar
                                .arg = arg};
     block_file_size_signal();
     datadir_remove_staging(job->staging.data_dir, job->staging.node_id);
+    const unsigned deletions = atomic_load(&http->options.diagnosis->modes.deletions);
     int err = backup_catch_up(&http->options, &job->staging, job->warnings);
     if (err == 0)
         err = staging_take_snapshot(&job->staging, &job->archive);
     datadir_remove_staging(job->staging.data_dir, job->staging.node_id);
-    return err;
+    if (err != 0 || deletions == atomic_load(&http->options.diagnosis->modes.deletions))
+        return err;
+    snprintf(job->staging.message, sizeof job->staging.message,
+             "datacake convert has moved keys during the snapshot, which may lack them; run the backup again");
+    return CAKE_ECONFLICT;
 }
 
 static void *prepare_archive(void *arg)

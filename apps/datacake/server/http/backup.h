@@ -13,7 +13,8 @@ typedef struct backup_job {
 } backup_job_t;
 
 /* Lets the node catch up, and takes a snapshot. The call blocks. The caller must be inside http_enter, and must own
- * http->is_backing_up until it has closed the archive. Returns the result of staging_take_snapshot. */
+ * http->is_backing_up until it has closed the archive, which can also be open after an error. Returns the result of
+ * staging_take_snapshot, or CAKE_ECONFLICT with a message if a conversion has moved keys meanwhile. */
 int backup_prepare(http_t *http, backup_job_t *job, bool (*is_canceled)(void *arg), void *arg);
 
 /* These functions are the finish and end handlers of the route. */

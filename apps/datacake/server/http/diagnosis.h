@@ -5,6 +5,7 @@
 #ifndef DATACAKE_APP_HTTP_DIAGNOSIS_H
 #define DATACAKE_APP_HTTP_DIAGNOSIS_H
 
+#include "conversion/record.h"
 #include "server/http/request.h"
 
 /* A server has one such struct, which starts as zeros. The lock of the HTTP server protects the mutable members. */
@@ -19,6 +20,7 @@ typedef struct diagnosis {
     request_t *waiting;
     /* The node's report shows whether it runs a conversion, so that no other node starts one. No lock is needed. */
     atomic_bool is_converting;
+    mode_record_t modes;
 } diagnosis_t;
 
 httpd_next_t diagnosis_get(request_t *request);
