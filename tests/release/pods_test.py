@@ -137,6 +137,7 @@ def story(kubernetes):
     kubernetes.wait()
     assert pods[1].redis("INCR n", password="wrong").startswith("-NOAUTH")
     assert [pods[i].redis("INCR n") for i in (1, 2, 3)] == [":1", ":2", ":3"]
+    succeeds(pods[1].execute(["mktemp", "-d", "/var/tmp/XXXXXX"]))  # datacake backup needs that directory.
 
     print("A restarted pod stays a member, and keeps its data at a new address.")
     witness = kubernetes.work / "data-3/data/witness"
