@@ -254,7 +254,9 @@ def test_an_interrupted_snapshot_leaves_nothing(cluster: Cluster) -> None:
     assert status == 3 and "check that the node is running" in message, message
     assert_no_backup(target)
     (node.dir / "data/backup-1.tmp.new/store").mkdir(parents=True)  # A power failure would leave this behind.
+    (node.dir / "data/staging").mkdir()  # The files in the previous location must be removed as well.
     assert not staged_files(node.start())
+    (node.dir / "data/staging").rmdir()
     assert interrupt(lambda client: client.kill())[0] == -signal.SIGKILL and not target.exists()
     refused(verify(cluster.dir / "backup.new"), 5, "unfinished backup")
     wait_for("the next backup", lambda: back_up(node, target).status == 0)

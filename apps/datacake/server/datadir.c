@@ -127,22 +127,33 @@ void datadir_remove_tree(const char *path)
     (void)nftw(path, remove_entry, 8, FTW_DEPTH | FTW_PHYS);
 }
 
-void datadir_find_staging(const char *dir, unsigned node_id, char path[DATADIR_STAGING_MAX])
+static void join_staging_path(const char *dir, const char *below, unsigned node_id, char path[DATADIR_STAGING_MAX])
 {
-    snprintf(path, DATADIR_STAGING_MAX, "%s/" DATADIR_STAGING, dir);
-    const char *below = access(path, F_OK) == 0 ? "/" DATADIR_STAGING : "";
     snprintf(path, DATADIR_STAGING_MAX, "%s%s/backup-%u.tmp", dir, below, node_id);
 }
 
-void datadir_remove_staging(const char *dir, unsigned node_id)
+void datadir_find_staging(const char *dir, unsigned node_id, char path[DATADIR_STAGING_MAX])
+{
+    snprintf(path, DATADIR_STAGING_MAX, "%s/" DATADIR_STAGING, dir);
+    join_staging_path(dir, access(path, F_OK) == 0 ? "/" DATADIR_STAGING : "", node_id, path);
+}
+
+static void remove_staging_in(const char *dir, const char *below, unsigned node_id)
 {
     char path[DATADIR_STAGING_MAX], draft[DATADIR_STAGING_MAX + sizeof(DATADIR_PARTS_SUFFIX)];
-    datadir_find_staging(dir, node_id, path);
+    join_staging_path(dir, below, node_id, path);
     snprintf(draft, sizeof(draft), "%s" DATADIR_PARTS_SUFFIX, path);
     datadir_remove_tree(draft);
     snprintf(draft, sizeof(draft), "%s" DATADIR_DRAFT_SUFFIX, path);
     datadir_remove_tree(draft);
     datadir_remove_tree(path);
+}
+
+/* The link may have been created after a snapshot began, so both locations can have files. */
+void datadir_remove_staging(const char *dir, unsigned node_id)
+{
+    remove_staging_in(dir, "", node_id);
+    remove_staging_in(dir, "/" DATADIR_STAGING, node_id);
 }
 
 /* ---- whose it is ------------------------------------------------------------------------------------------------- */
