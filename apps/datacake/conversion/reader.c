@@ -9,8 +9,8 @@
 
 #define PAGE_KEYS      256u
 #define CHUNK_ELEMENTS 512u
-#define SMALL_ELEMENTS 128u /* The keys of a page up to these two sizes are read in one batch. */
-#define SMALL_BYTES    (64u << 10)
+#define SMALL_ELEMENTS 128u       /* A collection up to this length is read whole, in one batch with other keys. */
+#define BATCH_BYTES    (1u << 20) /* The node holds three copies of the replies to a batch of about this size. */
 
 /* ---- Names ------------------------------------------------------------------------------------------------------- */
 
@@ -182,11 +182,17 @@ static void queue_read(port_t *port, const stored_key_t *key, uint64_t position,
         port_extend(port, WORD("WITHSCORES"));
 }
 
-/* The sizes of the elements are unknown, so the chunks shrink until their replies fit. */
+static uint64_t chunk_length(const stored_key_t *key)
+{
+    const uint64_t element_bytes = key->bytes / (key->length + 1), length = BATCH_BYTES / (element_bytes + 1);
+    return length > CHUNK_ELEMENTS ? CHUNK_ELEMENTS : length > 0 ? length : 1;
+}
+
+/* Some elements can be far larger than the estimate, so the chunks shrink until their replies fit. */
 static bool read_in_chunks(port_t *port, stored_key_t *key, const visitor_t *visitor)
 {
     const bool has_cursor = key->type == CAKE_RDB_HASH || key->type == CAKE_RDB_SET;
-    for (uint64_t position = 0, limit = CHUNK_ELEMENTS;;) {
+    for (uint64_t position = 0, limit = chunk_length(key);;) {
         queue_read(port, key, position, limit);
         redisReply *replies = port_run(port);
         if (replies == NULL && port->was_too_big && limit > 1) {
@@ -212,12 +218,33 @@ static bool is_readable(const stored_key_t *key)
 
 static bool is_small(const stored_key_t *key)
 {
-    return is_readable(key) && key->length <= (key->type == CAKE_RDB_STRING ? SMALL_BYTES : SMALL_ELEMENTS);
+    return is_readable(key) && key->bytes <= BATCH_BYTES &&
+           (key->type == CAKE_RDB_STRING || key->length <= SMALL_ELEMENTS);
 }
 
-bool read_values(port_t *port, stored_key_t *keys, size_t count, chunk_fn visit, void *arg)
+static bool is_collection(const stored_key_t *key)
 {
-    const visitor_t visitor = {visit, arg};
+    return is_readable(key) && key->type != CAKE_RDB_STRING;
+}
+
+static bool estimate_sizes(port_t *port, stored_key_t *keys, size_t count)
+{
+    for (size_t i = 0; i < count; i++) {
+        if (is_collection(&keys[i]))
+            port_queue(port, WORDS(WORD("MEMORY"), WORD("USAGE"), keys[i].name));
+    }
+    redisReply *replies = port_run(port);
+    if (replies == NULL)
+        return false;
+    for (size_t i = 0, at = 0; i < count; i++)
+        keys[i].bytes = is_collection(&keys[i]) ? (uint64_t)reply_at(replies, at++)->integer : keys[i].length;
+    freeReplyObject(replies);
+    return true;
+}
+
+/* Reads the small keys in one batch, and the other keys in chunks. */
+static bool read_group(port_t *port, stored_key_t *keys, size_t count, const visitor_t *visitor)
+{
     for (size_t i = 0; i < count; i++) {
         if (is_small(&keys[i]))
             queue_read(port, &keys[i], 0, 0);
@@ -227,10 +254,22 @@ bool read_values(port_t *port, stored_key_t *keys, size_t count, chunk_fn visit,
     for (size_t i = 0, at = 0; goes_on && i < count; i++) {
         stored_key_t *key = &keys[i];
         if (replies != NULL && is_small(key))
-            goes_on = take_chunk(&visitor, key, reply_at(replies, at++)) && take_chunk(&visitor, key, NULL);
+            goes_on = take_chunk(visitor, key, reply_at(replies, at++)) && take_chunk(visitor, key, NULL);
         else if (is_readable(key))
-            goes_on = read_in_chunks(port, key, &visitor);
+            goes_on = read_in_chunks(port, key, visitor);
     }
     freeReplyObject(replies);
+    return goes_on;
+}
+
+bool read_values(port_t *port, stored_key_t *keys, size_t count, chunk_fn visit, void *arg)
+{
+    const visitor_t visitor = {visit, arg};
+    bool goes_on = estimate_sizes(port, keys, count);
+    for (size_t first = 0, end = 0; goes_on && first < count; first = end) {
+        for (uint64_t bytes = 0; end < count && bytes < BATCH_BYTES; end++)
+            bytes += is_small(&keys[end]) ? keys[end].bytes : 0;
+        goes_on = read_group(port, keys + first, end - first, &visitor);
+    }
     return goes_on;
 }

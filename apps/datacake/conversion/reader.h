@@ -12,6 +12,7 @@ typedef struct stored_key {
     bool exists; /* read_values skips a key for which this member is false. */
     cake_rdb_type_t type;
     uint64_t length;           /* This is the number of bytes of a string, or of elements of a collection. */
+    uint64_t bytes;            /* read_values sets this estimate of the size of the value. */
     fingerprint_t fingerprint; /* probe_keys sets the expiry time, and read_values adds the value. */
 } stored_key_t;
 
@@ -35,7 +36,7 @@ typedef bool (*chunk_fn)(void *arg, stored_key_t *key, const redisReply *chunk);
 /* Visits every key at least once. Returns false after a problem, or if `visit` has returned false. */
 bool walk_keys(const key_source_t *source, key_page_fn visit, void *arg);
 
-/* Sets all members of the keys from their names, except for the value in the fingerprint. */
+/* Sets all members of the keys from their names, except for the size and the value in the fingerprint. */
 bool probe_keys(port_t *port, stored_key_t *keys, size_t count);
 
 /* Reads the values of probed keys, except for streams. `visit` may be NULL. */
