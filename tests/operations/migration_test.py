@@ -351,6 +351,19 @@ def test_a_migration_scans_a_source_without_psync(cluster: Cluster) -> None:
         assert source("CONFIG", "GET", "notify-keyspace-events")[1] == b""
 
 
+def test_a_scan_copies_a_key_that_a_command_has_expired(cluster: Cluster) -> None:
+    """The transaction makes Redis send the only event that Valkey sends for EXPIRE with a time in the past."""
+    _, client, target = start(cluster, "consistent")
+    with Redis(cluster, "source") as source:
+        write(source, "SET session x", "SET kept x")
+        with migrating(cluster, source.url, target, "--method=scan") as migration:
+            migration.expect("ready to switch")
+            write(source, "MULTI", "CONFIG SET notify-keyspace-events Ex", "EXPIRE session 0",
+                  "PUBLISH __keyevent@0__:expired session", "CONFIG SET notify-keyspace-events EA", "EXEC")
+            migration.finish()
+        assert_equal(source, client, 1)
+
+
 def test_a_scan_does_not_trust_events_that_it_cannot_confirm(cluster: Cluster) -> None:
     _, client, target = start(cluster, "consistent")
     with Redis(cluster, "source") as source:

@@ -70,5 +70,6 @@ source_counters_t source_counters_read(const redisReply *statistics, const redis
         .library_changes =
             count_calls(statistics, "cmdstat_function|load") + count_calls(statistics, "cmdstat_function|delete") +
             count_calls(statistics, "cmdstat_function|flush") + count_calls(statistics, "cmdstat_function|restore"),
-        .changes = strtoull(changes, NULL, 10)};
+        .changes = strtoull(changes, NULL, 10),
+        .saved_s = strtoull(info_field(persistence, "rdb_last_save_time"), NULL, 10)};
 }

@@ -29,7 +29,8 @@ typedef struct source_counters {
     bool are_known;
     uint64_t flushes; /* The count includes SWAPDB. */
     uint64_t library_changes;
-    uint64_t changes;
+    uint64_t changes; /* Data that reaches its expiry time does not count. */
+    uint64_t saved_s; /* A snapshot has last reset `changes` at this time. */
 } source_counters_t;
 
 /* Reads the replies to INFO commandstats and INFO persistence. */

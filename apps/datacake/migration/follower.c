@@ -300,8 +300,9 @@ static bool apply_command(follower_t *follower, const redisReply *command)
 
 /* ---- Keyspace events --------------------------------------------------------------------------------------------- */
 
-/* An event has the form: pmessage PATTERN __keyevent@DB__:EVENT KEY. Expiry needs no copy, because the target has the
- * same expiry times. */
+/* An event has the form: pmessage PATTERN __keyevent@DB__:EVENT KEY. Valkey also reports expiry when a command sets a
+ * TTL in the past, as EXPIRE KEY 0 does, so such a key is copied. In an idle source, data can only have reached an
+ * expiry time that the target has too, and copies of those keys could delay the finish forever. */
 static bool apply_message(follower_t *follower, const redisReply *message)
 {
     const char *channel = reply_text(reply_at(message, 2)), *event = strchr(channel, ':');
@@ -311,14 +312,15 @@ static bool apply_message(follower_t *follower, const redisReply *message)
         follower->received_mark = reply_number(reply_at(message, 3));
         return true;
     }
-    if (strncmp(channel, EVENT_PREFIX, strlen(EVENT_PREFIX)) != 0 ||
-        word_is_among(WORD(event + 1), "expired hexpired keymiss"))
+    const bool is_expiry = word_is_among(WORD(event + 1), "expired hexpired");
+    if (strncmp(channel, EVENT_PREFIX, strlen(EVENT_PREFIX)) != 0 || word_is_among(WORD(event + 1), "keymiss") ||
+        (is_expiry && follower->is_source_idle))
         return true;
     const uint64_t db = strtoull(channel + strlen(EVENT_PREFIX), NULL, 10);
     if (!follower_use_db(follower, db))
         return false;
-    follower->writes++;
-    follower->has_new_write |= !word_is_among(WORD(event + 1), "del evicted");
+    follower->writes += !is_expiry;
+    follower->has_new_write |= !is_expiry && !word_is_among(WORD(event + 1), "del evicted");
     follower_mark_dirty(follower, (unsigned)db, reply_bytes(reply_at(message, 3)));
     return true;
 }
@@ -468,6 +470,16 @@ static bool apply_until_mark(follower_t *follower)
     return true;
 }
 
+/* The replies to queue_counters_and_mark begin at index `first`. */
+static bool apply_events(follower_t *follower, const redisReply *replies, size_t first)
+{
+    const source_counters_t now = source_counters_read(reply_at(replies, first), reply_at(replies, first + 1));
+    follower->is_source_idle = now.changes == follower->counters.changes && now.saved_s == follower->counters.saved_s;
+    const bool is_applied = apply_until_mark(follower);
+    follower->is_source_idle = false;
+    return is_applied && compare_counters(follower, replies, first);
+}
+
 uint64_t reply_time_ms(const redisReply *time)
 {
     return reply_number(reply_at(time, 0)) * 1000 + reply_number(reply_at(time, 1)) / 1000;
@@ -492,7 +504,7 @@ bool follower_checkpoint(follower_t *follower, size_t count, redisReply **replie
                            "replication, or migrate from the primary",
                            follower->source->address->name);
     follower->goal = follower->uses_events ? 0 : strtoull(info_field(info, "master_repl_offset"), NULL, 10);
-    if (follower->uses_events ? !apply_until_mark(follower) || !compare_counters(follower, *replies, count + 2)
+    if (follower->uses_events ? !apply_events(follower, *replies, count + 2)
                               : !apply_until_goal(follower, info_field(info, "master_replid")))
         return false;
     follower->source_ms = reply_time_ms(reply_at(*replies, count));

@@ -50,6 +50,7 @@ typedef struct follower {
     uint64_t sent_mark;
     uint64_t received_mark;
     source_counters_t counters; /* The source had these counters at the last checkpoint. */
+    bool is_source_idle;        /* The counters show no write between the last checkpoint and the current mark. */
     bool may_miss_writes;       /* The events, the counters and the set of streams may not cover all writes. */
 } follower_t;
 
