@@ -224,9 +224,21 @@ bool delete_draft(port_t *target)
     return port_flush(target);
 }
 
+/* The walk counts some keys twice if a new leader has restarted its scan. */
+static bool recount_keys(copy_job_t *job)
+{
+    port_queue(job->source->port, WORDS(WORD("DBSIZE")));
+    redisReply *replies = port_run(job->source->port);
+    if (replies == NULL)
+        return false;
+    job->copied = (uint64_t)reply_at(replies, 0)->integer;
+    freeReplyObject(replies);
+    return true;
+}
+
 bool copy_keys(copy_job_t *job)
 {
     copier_t copier = {.job = job};
     return walk_keys(job->source, copy_page, &copier) && (!job->keeps_existing || delete_draft(job->target)) &&
-           (!job->is_to_consistent || walk_keys(job->source, find_evicted, job));
+           (job->is_to_consistent ? walk_keys(job->source, find_evicted, job) : recount_keys(job));
 }

@@ -9,6 +9,7 @@
 
 #define PAGE_KEYS      256u
 #define CHUNK_ELEMENTS 512u
+#define REREADS_MAX    3u
 #define SMALL_ELEMENTS 128u       /* A collection up to this length is read whole, in one batch with other keys. */
 #define BATCH_BYTES    (1u << 20) /* The node holds three copies of the replies to a batch of about this size. */
 
@@ -188,11 +189,14 @@ static uint64_t chunk_length(const stored_key_t *key)
     return length > CHUNK_ELEMENTS ? CHUNK_ELEMENTS : length > 0 ? length : 1;
 }
 
-/* Some elements can be far larger than the estimate, so the chunks shrink until their replies fit. */
+/* Some elements can be far larger than the estimate, so the chunks shrink until their replies fit.
+ *
+ * A new leader does not know the cursor, and restarts the scan. The fingerprint then counts some elements twice, so the
+ * key is read again. */
 static bool read_in_chunks(port_t *port, stored_key_t *key, const visitor_t *visitor)
 {
     const bool has_cursor = key->type == CAKE_RDB_HASH || key->type == CAKE_RDB_SET;
-    for (uint64_t position = 0, limit = chunk_length(key);;) {
+    for (uint64_t position = 0, limit = chunk_length(key), rereads = 0;;) {
         queue_read(port, key, position, limit);
         redisReply *replies = port_run(port);
         if (replies == NULL && port->was_too_big && limit > 1) {
@@ -206,7 +210,9 @@ static bool read_in_chunks(port_t *port, stored_key_t *key, const visitor_t *vis
         const bool is_last = has_cursor ? position == 0 : chunk->elements < limit * element_width(key->type);
         const bool goes_on = take_chunk(visitor, key, chunk);
         freeReplyObject(replies);
-        if (!goes_on || is_last)
+        if (goes_on && is_last && has_cursor && key->fingerprint.elements > key->length && rereads++ < REREADS_MAX)
+            key->fingerprint = (fingerprint_t){.expires_ms = key->fingerprint.expires_ms};
+        else if (!goes_on || is_last)
             return goes_on && take_chunk(visitor, key, NULL);
     }
 }

@@ -30,7 +30,8 @@ typedef struct key_source {
 typedef bool (*key_page_fn)(void *arg, stored_key_t *keys, size_t count);
 
 /* Receives a string, or an array with the next elements in the format of LRANGE, SMEMBERS, HGETALL or ZRANGE
- * WITHSCORES. The chunk is NULL after the last elements of the key. The result false ends the read. */
+ * WITHSCORES. The elements of a hash or a set can repeat. The chunk is NULL after the last elements of the key. The
+ * result false ends the read. */
 typedef bool (*chunk_fn)(void *arg, stored_key_t *key, const redisReply *chunk);
 
 /* Visits every key at least once. Returns false after a problem, or if `visit` has returned false. */

@@ -75,7 +75,8 @@ static const char *find_hidden_mode(const databases_t *dbs, const cake_redis_db_
     if (is_consistent)
         snprintf(advice, ADVICE_MAX,
                  "Run datacake convert %u --from %s to move them. To use the keys in their mode instead, restart the "
-                 "nodes with --redis-db %u=%s",
+                 "nodes with --redis-db %u=%s. If a conversion has just finished, wait until the nodes have deleted "
+                 "the old keys",
                  db->number, mode, db->number, mode);
     else
         snprintf(advice, ADVICE_MAX,
