@@ -211,8 +211,8 @@ static bool add_header(struct curl_slist **headers, const char *name, const char
     return longer != NULL;
 }
 
-/* A bucket with Object Lock rejects uploads without Content-MD5. OpenSSL has no MD5 in FIPS mode, and the header is then
- * left out. */
+/* A bucket with Object Lock rejects uploads without Content-MD5. OpenSSL has no MD5 in FIPS mode, and the header is
+ * then left out. */
 static bool add_md5_header(struct curl_slist **headers, const s3_request_t *request)
 {
     unsigned char digest[EVP_MAX_MD_SIZE], text[2 * EVP_MAX_MD_SIZE];
