@@ -464,8 +464,10 @@ static bool apply_until_mark(follower_t *follower)
         if (monotonic_ms() > deadline_ms)
             return problem_set(follower->target->problem, PROBLEM_NEW_HISTORY,
                                "the keyspace events of the source have stalled");
+        const uint64_t started_ms = monotonic_ms();
         if (!apply_until(follower, status.received))
             return false;
+        deadline_ms += monotonic_ms() - started_ms; /* A long backlog is not a stall. */
     }
     return true;
 }
