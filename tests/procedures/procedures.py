@@ -104,14 +104,14 @@ class Operator:
         """Starts all nodes in any order and probes their readiness, as a parallel StatefulSet does."""
         self.machines = [self.new_machine(node_id, program) for node_id in range(1, count + 1)]
         for machine in self.random.sample(self.machines, count):
-            self.run(machine, block("deploy", "Set up three nodes", "systemctl"))
+            self.run(machine, block("deploy", "The systemd service", "systemctl"))
         for machine in self.machines:
             wait_for(f"node {machine.id} ready", machine.is_ready)
             self.trust(machine)
         self.load.start()
 
     def upgrade(self) -> None:
-        _, install, wait = blocks("upgrade", "Upgrade a cluster")
+        _, install, wait = block("upgrade", "Upgrade a cluster", "apt").strip().splitlines()
         self.load.audit()
         for machine in self.random.sample(self.machines, len(self.machines)):
             self.wait_for_old_safe_stop(machine)
@@ -259,11 +259,11 @@ class Operator:
             self.interruptions += 1
             outcome = wait_for("the end of the interrupted backup", repeat)
         assert backup.exists() and "warning:" not in outcome.output, outcome.output
-        self.run(source, block("backup", "Verify a backup", "--verify"))
+        self.run(source, block("backup", "List and verify backups", "--verify"))
 
     def restore_one_node(self) -> None:
         machine = self.random.choice(self.machines)
-        clear, restore, start = blocks("backup", "Restore a whole cluster")
+        clear, restore, _, start = blocks("backup", "Restore a whole cluster")
         self.back_up(machine)
         self.load.prove_service()  # The node must fetch these writes again.
         self.run_with_safe_stop(machine, "datacake wait --safe-to-stop\n" + clear)
@@ -279,7 +279,7 @@ class Operator:
         with self.load.paused():
             after = [client.attempted for client in self.load.clients]
         self.load.prove_service()  # The restore must undo these writes.
-        clear, restore, start = blocks("backup", "Restore a whole cluster")
+        clear, restore, _, start = blocks("backup", "Restore a whole cluster")
         with self.load.outage():
             for machine in self.machines:
                 self.run(machine, clear)
