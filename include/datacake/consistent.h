@@ -16,6 +16,7 @@
  * - CAKE_EINVAL: An argument is invalid, the database is not consistent, or a value exceeds the store's limit.
  * - CAKE_ETOOBIG: The request exceeds 96 MiB, or its result would exceed 128 MiB.
  * - CAKE_ENOTENOUGHNODES: No leader responded within the timeout of the groups.
+ * - CAKE_EUNAVAILABLE: The database is changing its mode, or is split.
  * - CAKE_EDRIFT: No majority of the replicas agrees on the time.
  * - CAKE_ENOSPC: The request would add data, but the databases have reached maxmemory.
  * - CAKE_ENOMEM, CAKE_EBUSY or CAKE_ECLOSED: The node is out of memory, is overloaded, or is stopping.

@@ -84,6 +84,8 @@ def test_all_types_survive_the_way_there_and_back_and_no_delete_returns(cluster:
     expected = read_all(Client(node))
     refused(node.run("convert", "0", "--from", "data"), 5, "--redis-db 0=consistent")
     refused(node.run("convert", "0"), 2, "--from MODE")
+    for query in "db=0", "db=16&from=data", "db=0&from=data&to=data", "db=0&to=data&old_keys=merge", "db=0&to=other":
+        assert node.ask("POST", f"/cluster/convert?{query}").status == 400
 
     restart_all([node], "consistent")
     assert is_rejected(Client(node)("GET", "text")) and is_rejected(Client(node)("DEL", "text"))
@@ -115,7 +117,7 @@ def test_all_types_survive_the_way_there_and_back_and_no_delete_returns(cluster:
     assert "--redis-db 0=cache" in convert(node, "--to", "cache")
     client = Client(node)
     assert is_rejected(client("SET", "late", 1)) and is_rejected(client("GET", "text"))
-    assert node.ask("PUT", "/consistent/redis-0/late", b"1").status >= 400
+    assert node.ask("PUT", "/consistent/redis-0/late", b"1").status == 503
     assert client("SELECT", 1) == b"OK" and client("SET", "other", 1) == b"OK"
     assert all(is_rejected(client(*words)) for words in (("MOVE", "other", 0), ("SWAPDB", 0, 1), ("FLUSHALL",)))
     restart_all([node], "cache", "--redis-db", "1=consistent")

@@ -25,7 +25,7 @@ static void a_fence_keeps_clients_away_across_a_failover(void **state)
     assert_int_equal(swap_fence(&site, 3, 0, 6), 5);
     lead_from(&site, 2);
     assert_non_null(strstr(send_commands(&site, 1, "SET k client\r\n").reply, "-MISCONF database 0 is changing"));
-    assert_int_not_equal(cake_consistent_put(site.redis[1], 0, S("k"), S("api"), 0, NULL, NULL), 0);
+    assert_int_equal(cake_consistent_put(site.redis[1], 0, S("k"), S("api"), 0, NULL, NULL), CAKE_EUNAVAILABLE);
     assert_int_equal(present_fence(&site, 5, "APPEND k copy\r\n"), ':');
     assert_int_equal(swap_fence(&site, 1, 5, 0), 0);
     assert_reply(&site, 1, "GET k\r\n", "$4\r\ncopy\r\n");

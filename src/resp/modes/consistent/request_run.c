@@ -226,12 +226,14 @@ bool cake__request_run(cake__runner_t *runner, const cake__item_t *item, cake__b
     if (cake__runner_is_entry_full(runner))
         return false;
     cake__runner_begin_unit(runner);
-    if (runner->fences[item->db] != 0)
-        cake__txn_refuse(txn, "the database " CAKE__FENCED_PROBLEM);
-    else if (runner->context.dbs[item->db].exists)
+    if (runner->fences[item->db] != 0) {
+        txn->err = CAKE_EUNAVAILABLE;
+        txn->problem = "the database " CAKE__FENCED_PROBLEM;
+    } else if (runner->context.dbs[item->db].exists) {
         run_body(&run, item->body);
-    else
+    } else {
         cake__txn_refuse(txn, "the database is not consistent on the leader; use the same database modes on all nodes");
+    }
     if (txn->err == 0 && cake__dataset_bytes(runner->direct.dataset) > bytes) {
         txn->err = CAKE_ENOSPC;
         txn->problem = "the consistent databases have reached maxmemory, so nothing was written; delete keys or raise "
