@@ -1,5 +1,7 @@
 #include "migration/aof.h"
 
+#include "common/escape.h"
+
 #include <ctype.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -159,21 +161,6 @@ static const char *skip_blanks(const char *at, const char *end)
     return at;
 }
 
-/* Decodes the escape whose backslash is before *at. */
-static char read_escape(const char **at, const char *end)
-{
-    static const char letters[] = "nrtab", bytes[] = "\n\r\t\a\b";
-    const char letter = *(*at)++, *known = memchr(letters, letter, sizeof(letters) - 1);
-    if (letter == 'x' && end - *at >= 2 && isxdigit((unsigned char)(*at)[0]) && isxdigit((unsigned char)(*at)[1])) {
-        const char digits[] = {(*at)[0], (*at)[1], 0};
-        *at += 2;
-        return (char)strtoul(digits, NULL, 16);
-    }
-    if (known != NULL)
-        return bytes[known - letters];
-    return letter;
-}
-
 /* Redis writes a name with spaces or other special bytes in double quotes, with escapes. */
 static bool read_token(const char **at, const char *end, char out[AOF_NAME_MAX])
 {
@@ -182,7 +169,7 @@ static bool read_token(const char **at, const char *end, char out[AOF_NAME_MAX])
     for (*at += is_quoted; *at < end && (is_quoted ? **at != '"' : !isspace((unsigned char)**at)); len++) {
         out[len] = *(*at)++;
         if (is_quoted && out[len] == '\\' && *at < end)
-            out[len] = read_escape(at, end);
+            out[len] = redis_unescape(at, end);
         if (out[len] == 0 || len == AOF_NAME_MAX - 1)
             return false;
     }

@@ -4,6 +4,7 @@
 
 #include "backup/digest.h"
 #include "command.h"
+#include "common/escape.h"
 #include "input/plain.h"
 
 #include <ctype.h>
@@ -271,21 +272,6 @@ int redis_conf_set(redis_conf_t *conf, const char *name, char *const *words, siz
 
 /* ---- Lines ------------------------------------------------------------------------------------------------------- */
 
-/* *at points after a backslash in double quotes. */
-static char read_escape(char **at)
-{
-    static const char letters[] = "nrtba", bytes[] = "\n\r\t\b\a";
-    char *text = *at;
-    if (text[0] == 'x' && isxdigit((unsigned char)text[1]) && isxdigit((unsigned char)text[2])) {
-        const char digits[] = {text[1], text[2], 0};
-        *at += 3;
-        return (char)strtoul(digits, NULL, 16);
-    }
-    const char *letter = strchr(letters, *text);
-    *at += 1;
-    return *(letter == NULL ? text : &bytes[letter - letters]);
-}
-
 /* Unquotes the word at *at in place, and advances *at past the word. Returns false if the word is malformed. */
 static bool read_word(char **at)
 {
@@ -300,10 +286,13 @@ static bool read_word(char **at)
             quote = 0;
             break;
         }
-        if (byte == '\\' && quote == '"' && *in != 0)
-            byte = read_escape(&in);
-        else if (byte == '\\' && quote == '\'' && *in == '\'')
+        if (byte == '\\' && quote == '"' && *in != 0) {
+            const char *rest = in;
+            byte = redis_unescape(&rest, in + strnlen(in, sizeof "xHH" - 1));
+            in += rest - in;
+        } else if (byte == '\\' && quote == '\'' && *in == '\'') {
             byte = *in++;
+        }
         if (byte == 0)
             return false;
         *out++ = byte;
