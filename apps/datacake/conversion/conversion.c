@@ -40,20 +40,18 @@ typedef struct conversion {
 /* ---- The nodes --------------------------------------------------------------------------------------------------- */
 
 /* A conversion from the wrong mode would find no keys, and would then open an empty database. */
-static bool check_held_mode(const conversion_t *conversion, const json_t *modes)
+static bool check_held_mode(const conversion_t *conversion, const survey_node_t *node)
 {
-    const json_t *list = json_object_get(modes, "hidden");
     const unsigned db = conversion->request->db;
-    for (size_t i = 0; i < json_array_size(list); i++) {
-        const json_t *hidden = json_array_get(list, i);
-        const char *mode = text_of(hidden, "mode");
-        if (number_of(hidden, "db") == db && is_so(hidden, "is_held") &&
-            (!conversion->request->is_to_consistent || (strcmp(mode, "strong") == 0) != conversion->is_strong))
-            return problem_set(conversion->problem, PROBLEM_FATAL,
-                               "the keys of database %u are in mode %s; first run: datacake convert %u --from %s", db,
-                               mode, db, mode);
-    }
-    return true;
+    const json_t *hidden = survey_hidden_keys(node, db);
+    if (!is_so(hidden, "is_held"))
+        return true;
+    const char *mode = text_of(hidden, "mode");
+    if (conversion->request->is_to_consistent && (strcmp(mode, "strong") == 0) == conversion->is_strong)
+        return true;
+    return problem_set(conversion->problem, PROBLEM_FATAL,
+                       "the keys of database %u are in mode %s; first run: datacake convert %u --from %s", db, mode, db,
+                       mode);
 }
 
 static bool check_node(const conversion_t *conversion, const survey_node_t *node, bool needs_consistent)
@@ -72,7 +70,7 @@ static bool check_node(const conversion_t *conversion, const survey_node_t *node
         return problem_set(conversion->problem, PROBLEM_FATAL,
                            "node %u is running another conversion; wait until it has ended", id);
     const bool is_beginning = conversion->attempt != 0 && conversion->consistent_port.fence == 0;
-    if (is_beginning && !check_held_mode(conversion, modes))
+    if (is_beginning && !check_held_mode(conversion, node))
         return false;
     return !needs_consistent || (number_of(modes, "other_dbs") >> db & 1) == 0 ||
            problem_set(conversion->problem, PROBLEM_FATAL,

@@ -106,16 +106,6 @@ static void check_database_modes(const survey_t *survey, findings_t *findings)
     }
 }
 
-static const json_t *find_hidden_keys(const survey_node_t *node, unsigned db)
-{
-    const json_t *list = json_object_get(survey_section(node, "modes"), "hidden");
-    for (size_t i = 0; i < json_array_size(list); i++) {
-        if (number_of(json_array_get(list, i), "db") == db)
-            return json_array_get(list, i);
-    }
-    return NULL;
-}
-
 static void check_hidden_keys(const survey_t *survey, findings_t *findings)
 {
     for (unsigned db = 0; db < CAKE_REDIS_DBS_MAX; db++) {
@@ -123,7 +113,7 @@ static void check_hidden_keys(const survey_t *survey, findings_t *findings)
         const json_t *example = NULL;
         SURVEY_FOR_EACH(node, survey)
         {
-            const json_t *hidden = find_hidden_keys(node, db);
+            const json_t *hidden = survey_hidden_keys(node, db);
             if (hidden == NULL)
                 continue;
             node_set_add(&nodes, node->member.node_id);

@@ -53,4 +53,7 @@ static inline json_t *survey_section(const survey_node_t *node, const char *name
     return json_object_get(node->report, name);
 }
 
+/* Returns a node's report of the keys that a database has in another mode, or NULL if there are no such keys. */
+const json_t *survey_hidden_keys(const survey_node_t *node, unsigned db);
+
 #endif
