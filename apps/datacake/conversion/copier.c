@@ -119,7 +119,8 @@ static bool write_chunk(void *arg, stored_key_t *key, const redisReply *chunk)
             queue_string(target, key, reply_bytes(chunk));
         return !port_is_full(target) || port_flush(target);
     }
-    if (!copier->is_key_begun) { /* A scan can return a key twice. */
+    /* SCAN can return a key twice, so the first chunk of a collection deletes any earlier copy. */
+    if (!copier->is_key_begun) {
         port_queue(target, WORDS(WORD("DEL"), name));
         copier->is_sketch = key->type == CAKE_RDB_SET && copier->job->is_to_consistent;
         if (copier->is_sketch)

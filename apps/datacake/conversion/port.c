@@ -54,7 +54,7 @@ static void on_replies(int err, cake_slice_t replies, void *arg)
     sem_post(&result->done);
 }
 
-/* Leaves the replies in the result as one RESP array. */
+/* Runs the queued commands, and appends their replies to result->replies as one RESP array. */
 static int run_queue(port_t *port, batch_result_t *result)
 {
     cake_redis_batch_t batch = {.size = sizeof batch, .db = port->db, .is_conversion = true, .fence = port->fence};

@@ -46,12 +46,14 @@ typedef struct follower {
     uint64_t synced_ms;     /* This is the same moment on the monotonic clock. */
 
     bool uses_events;
-    char channel[64]; /* The marks are published on this channel. */
+    /* Each checkpoint publishes its number on this pub/sub channel of the source. When that message (the mark) arrives,
+     * the keyspace events of all earlier writes have arrived too. */
+    char channel[64];
     uint64_t sent_mark;
     uint64_t received_mark;
-    source_counters_t counters; /* The source had these counters at the last checkpoint. */
-    bool is_source_idle;        /* The counters show no write between the last checkpoint and the current mark. */
-    bool may_miss_writes;       /* The events, the counters and the set of streams may not cover all writes. */
+    source_counters_t counters; /* INFO of the source had these counters at the last checkpoint. */
+    bool is_source_idle;        /* The source's count of changes has not grown since the last checkpoint. */
+    bool may_miss_writes;       /* A write may go unnoticed, so the finish must compare all keys again. */
 } follower_t;
 
 /* Forgets the stream and the dirty keys. Call this function before each new snapshot, and at the end. */

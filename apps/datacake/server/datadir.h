@@ -10,8 +10,8 @@
  *   DIR/wal/         the write-ahead log of the consistent Redis databases, with its own file "place"
  *   DIR/snapshots/   the snapshots of those databases
  *   DIR/consistent   the numbers of the Redis databases that this node has served as consistent, one per line
+ *   DIR/strong       the numbers of the Redis databases whose keys are in mode strong (conversion/record.h)
  *   DIR/seeds        the addresses that `datacake redis --join` has named, one per line
- *   DIR/strong       the same for the mode strong (conversion/record.h)
  *   DIR/diverged/    up to three backups of a replica of those databases that differed from the other replicas
  *   DIR/unfinished   only in copies that are being made or were cut short (backup/draft.h): no node starts there
  *   DIR/backup-ID.tmp/

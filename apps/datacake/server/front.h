@@ -12,7 +12,7 @@
 
 /* A zeroed struct changes nothing. The caller owns all members. */
 typedef struct server_front {
-    cake_users_t *users; /* These users take the place of --users. */
+    cake_users_t *users; /* Without --users, the server authenticates clients as these users. */
     bool has_cluster_key;
     uint8_t cluster_key[CAKE_CLUSTER_KEY_LEN];
     bool trusts_network;    /* The Redis port may listen on any address without users. */

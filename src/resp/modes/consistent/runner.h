@@ -96,7 +96,8 @@ void cake__runner_notify(cake__runner_t *runner, char class, const char *event, 
 void cake__fences_load(cake__runner_t *runner);
 /* Runs a CAKE__ITEM_FENCE within the current unit. */
 void cake__fence_swap(cake__runner_t *runner, const cake__item_t *item);
-/* Returns false after an error reply if the command uses keys, and its item does not present the database's fence. */
+/* While a database changes its mode, only the conversion may use its keys. The conversion identifies itself with a
+ * fencing token (datacake/redis.h). Returns false after an error reply if the command lacks that token. */
 bool cake__fence_admit(cake__resp_call_t *call, unsigned db);
 
 /* history.c */
