@@ -366,7 +366,7 @@ static int copy_kinds(cake_groups_t *groups)
         cake__versions_announce(kind, &self->kinds);
     }
     cake__put_u8(&self->kinds, 0);
-    /* The node sends its list of state machines and versions to its peers. Released nodes reject a longer list. */
+    /* The node sends its list of state machines and versions to its peers, whose buffer for it has a fixed size. */
     return self->kinds.len <= CAKE__GROUP_KINDS_MAX * (CAKE_GROUP_NAME_MAX + 1) + 1 ? 0 : CAKE_EINVAL;
 }
 
