@@ -147,6 +147,9 @@ typedef struct cake_redis_options {
     /* If this member is true, the port has no listener and serves only cake_redis_run_async. A node can have one such
      * port besides its Redis port. No database may be consistent. Default: false. */
     bool is_private;
+    /* If bit N is set, database N is sharded once all nodes have that bit. The database must be consistent. When no
+     * node has the bit anymore, the keys return to one group. Default: 0. */
+    uint32_t sharded_dbs;
 } cake_redis_options_t;
 
 /* This macro initializes a cake_redis_options_t with the defaults. */
@@ -157,6 +160,12 @@ typedef struct cake_redis_options {
 
 /* Returns the state machine of the consistent databases, for the machines of cake_groups_options_t. */
 CAKE_API const cake_machine_t *cake_redis_machine(void);
+
+/* This is the kind of the groups that hold the shards of sharded databases. Their names begin with the kind. */
+#define CAKE_REDIS_SHARD_KIND "datacake.shard"
+
+/* Returns the state machine of the shards. A node with sharded databases needs it besides cake_redis_machine. */
+CAKE_API const cake_machine_t *cake_redis_shard_machine(void);
 
 /* Returns NULL if the text is a valid value of output_buffer_limits, and otherwise a static string with the reason. */
 CAKE_API const char *cake_redis_check_output_limits(const char *text);

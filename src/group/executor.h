@@ -42,6 +42,7 @@ typedef struct cake__execution {
     uint64_t history;   /* This number changes with each rescue or new creation of the group. Until then, it is 0. */
     uint16_t node_id;   /* The request comes from this node. */
     size_t batch_bytes; /* No further item runs once the results and the effects have this size together. */
+    uint64_t term;      /* The leader runs the request in this term. */
     bool is_first;      /* The item is the first one of its request. */
     bool is_split;      /* The name belongs to two groups, so the item must not write. */
     bool is_on_worker;  /* The item may take long. If it is postponed nevertheless, it starts over. */

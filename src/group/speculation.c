@@ -145,6 +145,7 @@ static void prepare_execution(attempt_t *attempt)
                                              .state = replica->machine.state,
                                              .number = replica->machine.command_count,
                                              .node_id = attempt->request.node_id,
+                                             .term = attempt->request.term,
                                              .batch_bytes = replica->group->groups->peers->limits.batch_bytes,
                                              .is_first = true,
                                              .is_split = replica->group->is_split,

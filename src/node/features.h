@@ -38,7 +38,8 @@
  *   USERS             stores and enforces the users of ACL SETUSER (resp/acl/replica.h)
  *   RANGES            applies the effects that trim a collection or pad a string (types/dataset/effects.h), and repeats
  *                     an ordered scan while the leader sorts the keys
- *   BOUNDS            repeats a call whose result the log has omitted (group/wire.h), and accepts larger entries */
+ *   BOUNDS            repeats a call whose result the log has omitted (group/wire.h), and accepts larger entries
+ *   SHARDS            knows which shard owns a key (resp/modes/consistent/shard.h) */
 #define CAKE__FEATURES(X)                                                                                              \
     X(TELLS, 0, "versions")                                                                                            \
     X(SETTLES, 1, "settling")                                                                                          \
@@ -56,7 +57,8 @@
     X(CLIENTS, 28, "CLIENT commands across nodes")                                                                     \
     X(USERS, 29, "replicated users")                                                                                   \
     X(RANGES, 30, "effects on ranges")                                                                                 \
-    X(BOUNDS, 31, "large strings")
+    X(BOUNDS, 31, "large strings")                                                                                     \
+    X(SHARDS, 32, "sharded databases")
 
 typedef enum cake__feature {
 #define CAKE__FEATURE_ENUM(name, bit, text) CAKE__FEATURE_##name = (bit),

@@ -56,7 +56,7 @@ const cake__dataset_t *cake__agreed_dataset(const cake__consistent_run_t *run)
     uint32_t count = 0;
     for (uint32_t i = 0; i < run->trial->node_count; i++) {
         const cake__dataset_t *dataset =
-            run->ports[i] == NULL ? NULL : cake__executor_state(&run->ports[i]->consistent.executor);
+            run->ports[i] == NULL ? NULL : cake__executor_state(&run->ports[i]->consistent.home.executor);
         if (dataset != NULL && first != NULL && summarize_dataset(dataset).hash != summarize_dataset(first).hash)
             return NULL;
         first = first != NULL ? first : dataset;
@@ -115,14 +115,14 @@ static void note_memory_limit(const cake__consistent_run_t *run, const cake__run
 
 static void check_replica(cake__consistent_run_t *run, const cake__consistent_t *consistent)
 {
-    const cake__group_replica_t *replica = consistent->executor.group->replica;
-    const cake__dataset_t *dataset = cake__executor_state(&consistent->executor);
+    const cake__group_replica_t *replica = consistent->home.executor.group->replica;
+    const cake__dataset_t *dataset = cake__executor_state(&consistent->home.executor);
     check_entry_sizes(run, replica);
     if (dataset == NULL)
         return;
     check_state(run, replica, dataset);
     if (!cake__replica_is_speculating(replica))
-        note_memory_limit(run, consistent->runner, dataset);
+        note_memory_limit(run, consistent->home.runner, dataset);
 }
 
 /* A replica that finds its state wrong rebuilds it, possibly before this checker has seen that state. No simulated
@@ -140,8 +140,8 @@ void cake__check_datasets(cake__consistent_run_t *run)
         const cake__resp_server_t *port = run->trial->nodes[i]->state == CAKE__IS_UP ? run->ports[i] : NULL;
         if (port == NULL || run->trial->nodes[i]->is_out_of_service)
             continue;
-        if (port->consistent.executor.group->replica != NULL)
+        if (port->consistent.home.executor.group->replica != NULL)
             check_replica(run, &port->consistent);
-        check_alerts(run, port->consistent.executor.group);
+        check_alerts(run, port->consistent.home.executor.group);
     }
 }

@@ -44,7 +44,7 @@ static const cake__raft_config_t *find_latest_config(cake__trial_t *trial)
     {
         if (member->state != CAKE__IS_UP)
             return NULL;
-        const cake__group_replica_t *replica = database->ports[member->id - 1]->consistent.executor.group->replica;
+        const cake__group_replica_t *replica = database->ports[member->id - 1]->consistent.home.executor.group->replica;
         if (replica != NULL && (newest == NULL || replica->raft.config_index > newest->config_index))
             newest = &replica->raft;
     }

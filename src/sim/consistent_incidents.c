@@ -22,7 +22,7 @@ static void restart_calm(cake__trial_t *trial)
 
 static cake__executor_t *executor_of(const cake__consistent_run_t *run, const cake__trial_node_t *node)
 {
-    return &run->ports[node->id - 1]->consistent.executor;
+    return &run->ports[node->id - 1]->consistent.home.executor;
 }
 
 /* ---- An isolated node -------------------------------------------------------------------------------------------- */

@@ -334,8 +334,8 @@ static void prepare_runners(cake__consistent_run_t *run)
     for (uint32_t i = 0; i < run->trial->node_count; i++) {
         if (run->ports[i] == NULL)
             continue;
-        cake__lower_budget(run, run->ports[i]->consistent.runner);
-        run->ports[i]->consistent.runner->is_durable = true;
+        cake__lower_budget(run, run->ports[i]->consistent.home.runner);
+        run->ports[i]->consistent.home.runner->is_durable = true;
     }
 }
 

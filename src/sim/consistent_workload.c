@@ -71,7 +71,8 @@ static cake__demand_kind_t draw_kind(cake__consistent_run_t *run)
 static bool believes_it_leads(const cake__consistent_run_t *run, const cake__trial_node_t *node)
 {
     const cake__resp_server_t *port = run->ports[node->id - 1];
-    return node->state == CAKE__IS_UP && port != NULL && cake__executor_leader(&port->consistent.executor) == node->id;
+    return node->state == CAKE__IS_UP && port != NULL &&
+           cake__executor_leader(&port->consistent.home.executor) == node->id;
 }
 
 /* The limit follows the keys that cannot be evicted, because it would otherwise soon reject every write. */
@@ -325,7 +326,7 @@ static void lower_limits(const cake__consistent_run_t *run, const cake__consiste
 {
     cake__group_limits_t *limits = &consistent->groups->peers->limits;
     if (run->loop_budget != 0)
-        cake__lower_budget(run, consistent->runner);
+        cake__lower_budget(run, consistent->home.runner);
     if (run->has_small_entries) {
         const size_t record_bytes = limits->record_bytes;
         *limits = cake__group_limits(ENTRY_DIVISOR);
@@ -396,7 +397,7 @@ static int open_port(void *arg, cake_sim_t *sim, uint16_t node_id, cake_node_t *
     if (err != 0)
         return err;
     cake__consistent_t *consistent = &run->ports[node_id - 1]->consistent;
-    consistent->executor.execute = cake__execute_charged;
+    consistent->home.executor.execute = cake__execute_charged;
     lower_limits(run, consistent);
     return 0;
 }

@@ -79,6 +79,30 @@ typedef enum cake__command_role {
     ROLE_WAITAOF,   /* The command waits for disks. */
 } cake__command_role_t;
 
+/* A spread says how a sharded database runs a command on several slots (slots.h). The order of the values matters. */
+typedef enum cake__spread {
+    SPREAD_NONE, /* All keys must be in one slot. */
+
+    /* Each shard runs the command on its own keys. The first three kinds are also allowed in MULTI. */
+    SPREAD_VALUES,    /* The reply has one value for each key. */
+    SPREAD_SUM,       /* The reply is the sum of the shards' replies. */
+    SPREAD_OK,        /* The reply is OK. */
+    SPREAD_IF_ABSENT, /* Nothing is written if a shard replies 0. */
+
+    /* The shard of the first key passes a dump to the shard of the second key. */
+    SPREAD_RENAME,
+    SPREAD_RENAME_IF_ABSENT,
+    SPREAD_COPY,
+
+    /* The command has no keys, and covers the whole database. */
+    SPREAD_FLUSH,
+    SPREAD_COUNT,
+    SPREAD_KEYS,
+    SPREAD_SCAN,
+    SPREAD_RANDOM,
+    SPREAD_SWAP, /* A sharded database rejects the command. */
+} cake__spread_t;
+
 /* COMMAND DOCS and the manual list the commands in these groups. registry.c describes each group. */
 typedef enum cake__command_group {
     GROUP_CONNECTION,
@@ -193,6 +217,7 @@ typedef struct cake__command {
     /* If several commands share a function, this number selects its behavior. */
     unsigned variant;
     cake__command_role_t role;
+    cake__spread_t spread;
     /* The ACL categories here replace the category of the group. cake__command_categories adds those of the flags. */
     unsigned categories;
     /* A *container* has these rows, whose last one has no name. The container's flags and key positions decide how

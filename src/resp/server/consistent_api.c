@@ -65,7 +65,7 @@ static int send_call(api_call_t *call)
     const cake__item_t item = {CAKE__ITEM_REQUEST, .db = call->db, .body = cake__buf_slice(&call->body)};
     const int err = cake__consistent_submit(&call->server->consistent, &item, on_item_result, call);
     if (err == 0 && call->is_abandoned != NULL)
-        cake__group_client_allow_drop(call->server->consistent.executor.group, is_call_abandoned);
+        cake__group_client_allow_drop(call->server->consistent.home.executor.group, is_call_abandoned);
     return err;
 }
 

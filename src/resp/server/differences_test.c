@@ -85,7 +85,7 @@ static void a_field_obeys_the_limit_on_values(void **state)
 /* The leader runs no item meanwhile, as during a long command. */
 static void set_leader_busy(pair_t *pair, bool is_busy)
 {
-    server_on(&pair->site, 1)->consistent.executor.is_busy = is_busy;
+    server_on(&pair->site, 1)->consistent.home.executor.is_busy = is_busy;
 }
 
 /* The watcher's pipeline is still on its way when CLIENT UNBLOCK arrives from another node. */
@@ -247,7 +247,7 @@ static void a_push_wakes_a_local_client_before_it_is_acknowledged(void **state)
 static void note_write(void *arg)
 {
     cake__consistent_t *consistent = &server_on(&((pair_t *)arg)->site, 2)->consistent;
-    cake__changed_encode(&(cake__changed_t){S("key"), .is_rewrite = true, .number = consistent->noted},
+    cake__changed_encode(&(cake__changed_t){S("key"), .is_rewrite = true, .number = consistent->home.noted},
                          &consistent->changes);
     consistent->has_notices = true;
     cake__resp_context_request_step(consistent->context);

@@ -253,7 +253,8 @@ cake__outcome_t cake__dispatch_next(cake__session_t *session)
     }
     session->needs_input = err == CAKE_EBUSY;
     if (session->needs_input && left.len > CAKE__COMMAND_MAX)
-        cake__executor_expect_copies(&session->context->consistent->executor, session->context->store->env, left.len);
+        cake__executor_expect_copies(&session->context->consistent->home.executor, session->context->store->env,
+                                     left.len);
     if (session->needs_input)
         return CAKE__AGAIN;
     if (err != 0 || (request->argc > 0 && is_of_browser(request->argv[0]))) {

@@ -109,7 +109,7 @@ static void put_persistence(cake__buf_t *text, const cake__session_t *caller)
     const cake__resp_server_t *server = cake__server_of(caller->context);
     cake__info_put(text, "loading", !server->store->is_joined);
     cake__saving_put_info(&server->consistent, text);
-    cake__info_put(text, "aof_enabled", cake__executor_is_durable(&server->consistent.executor));
+    cake__info_put(text, "aof_enabled", cake__executor_is_durable(&server->consistent.home.executor));
     cake__info_put(text, "aof_rewrite_in_progress", 0);
     cake__info_put(text, "aof_rewrite_scheduled", 0);
     if (server->consistent.dbs == 0)
@@ -169,7 +169,7 @@ static void put_replication(cake__buf_t *text, const cake__session_t *caller)
         replicas += view.is_replica;
         there += view.is_replica && view.is_up;
     }
-    const uint64_t history = server->consistent.executor.history;
+    const uint64_t history = server->consistent.home.executor.history;
     put_role(text, caller);
     cake__put_text(text, "master_replid:%040llx\r\n",
                    (unsigned long long)(history != 0 ? history : server->context.run_id));
@@ -186,7 +186,7 @@ static void put_raft(cake__buf_t *text, const cake__session_t *caller)
     const local_replica_t replica = find_replica(server);
     const cake_group_state_t *state = &replica.state;
     const uint16_t self = cake_node_id(server->store->node);
-    const uint16_t leader = cake__executor_leader(&server->consistent.executor);
+    const uint16_t leader = cake__executor_leader(&server->consistent.home.executor);
     cake__put_text(text, "raft_group:" CAKE_REDIS_GROUP "\r\nraft_role:%s\r\n",
                    !replica.has_replica ? "proxy"
                    : leader == self     ? "leader"

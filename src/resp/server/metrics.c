@@ -54,7 +54,7 @@ static int copy_stats(void *arg)
     for (size_t db = 0; db < CAKE_REDIS_DBS_MAX; db++)
         request->stats.consistent_keys += status->keys[db];
     add_lookups(&request->stats, &server->context.statistics);
-    const cake__runner_t *runner = server->consistent.runner;
+    const cake__runner_t *runner = server->consistent.home.runner;
     if (runner != NULL) {
         add_lookups(&request->stats, &runner->context.statistics);
         request->stats.consistent_evicted_keys = cake__stat_read(&runner->status.evicted_keys);

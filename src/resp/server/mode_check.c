@@ -133,7 +133,7 @@ static void on_membership(void *arg, cake_membership_kind_t kind, const cake_mem
             judge_db(server, db, &sides[db][is_consistent], &sides[db][!is_consistent]);
         lacks_db |= !is_consistent && side_wins(&sides[db][1], &sides[db][0]);
     }
-    cake__executor_avoid_leading(&server->consistent.executor, lacks_db);
+    cake__executor_avoid_leading(&server->consistent.home.executor, lacks_db);
 }
 
 /* Hidden keys are no reason to refuse the start, because a wrongly started node can replicate such records to every

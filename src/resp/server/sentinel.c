@@ -78,7 +78,7 @@ static cake__port_facts_t report_facts(void *arg)
     cake__port_facts_t facts = {.misconfigured_dbs = cake__overruled_dbs(server)};
     if (server->consistent.dbs == 0)
         return facts;
-    const cake__feed_state_t feed = cake__feed_state(server->consistent.executor.group);
+    const cake__feed_state_t feed = cake__feed_state(server->consistent.home.executor.group);
     facts.is_leaderless = atomic_load(&server->sentinel.is_leaderless);
     facts.misses_notifications = !facts.is_leaderless && !feed.is_fed;
     return facts;

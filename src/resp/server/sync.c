@@ -427,7 +427,7 @@ static int start_transfer(cake__resp_client_t *client)
         return CAKE_ENOMEM;
     *sync = (sync_t){.server = server,
                      .client = client,
-                     .leader = cake__executor_leader(&server->consistent.executor),
+                     .leader = cake__executor_leader(&server->consistent.home.executor),
                      .deadline_ns = cake__deadline_ns(env, CAKE__EXPORT_WAIT_MS),
                      .timer = CAKE_TIMER_INIT(on_timer, sync),
                      .converter = {.input.alloc = server->alloc, .output.alloc = server->alloc}};

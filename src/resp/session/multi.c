@@ -391,7 +391,7 @@ const cake__command_t cake__multi_commands[] = {
     {"watch", run_watch, -2,
      CMD_WATCH | CMD_FAST | CMD_NO_SCRIPT | CMD_NO_QUEUE | CMD_ALLOW_BUSY | CMD_ATOMIC | CMD_STRONG,
      GROUP_TRANSACTIONS, {KEY_RANGE(1, -1, 1, KEY_RO)},
-     "key...", "Makes the next EXEC fail if one of the keys changes."},
+     "key...", "Makes the next EXEC fail if one of the keys changes.", .spread = SPREAD_OK},
     {NULL},
 };
 /* clang-format on */

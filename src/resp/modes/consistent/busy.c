@@ -82,9 +82,9 @@ cake__script_ops_t cake__killable_script_ops(void)
 
 static cake__script_activity_t handle_inquiry(const cake__consistent_t *consistent, cake__script_activity_t victim)
 {
-    if (consistent->runner == NULL)
+    if (consistent->home.runner == NULL)
         return CAKE__RUNS_NOTHING;
-    cake__running_script_t *script = &consistent->runner->script;
+    cake__running_script_t *script = &consistent->home.runner->script;
     cake__script_activity_t activity = victim;
     if (victim != CAKE__RUNS_NOTHING && atomic_compare_exchange_strong(&script->activity, &activity, CAKE__RUNS_KILLED))
         return victim;
@@ -97,7 +97,7 @@ static cake__script_activity_t handle_inquiry(const cake__consistent_t *consiste
 
 static cake__function_stats_t running_function(const cake__consistent_t *consistent)
 {
-    cake__running_script_t *script = consistent->runner == NULL ? NULL : &consistent->runner->script;
+    cake__running_script_t *script = consistent->home.runner == NULL ? NULL : &consistent->home.runner->script;
     if (script == NULL || atomic_load(&script->activity) != CAKE__RUNS_FUNCTION ||
         atomic_exchange(&script->is_locked, true))
         return (cake__function_stats_t){0};
@@ -151,7 +151,7 @@ static void on_poll(void *arg)
     cake__consistent_t *consistent = arg;
     cake__busy_t *busy = &consistent->busy;
     cake_env_t *env = consistent->store->env;
-    if (!consistent->executor.is_busy)
+    if (!consistent->home.executor.is_busy)
         return;
     if (cake__now_ns(env) >= busy->warning_ns && handle_inquiry(consistent, CAKE__RUNS_NOTHING) != CAKE__RUNS_NOTHING) {
         busy->warning_ns = cake__deadline_ns(env, WARNING_MS);
@@ -215,7 +215,7 @@ static void on_inquiry_response(cake_reply_t *reply, void *arg)
 static int inquire(cake__session_t *session, cake__script_activity_t victim)
 {
     cake__consistent_t *consistent = session->context->consistent;
-    const uint16_t leader = cake__executor_leader(&consistent->executor);
+    const uint16_t leader = cake__executor_leader(&consistent->home.executor);
     const uint8_t byte = (uint8_t)victim;
     const cake_slice_t body = cake__slice(&byte, sizeof byte);
     if (session->consistent->inquiry != NULL)

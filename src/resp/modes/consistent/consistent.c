@@ -9,7 +9,7 @@
 
 static cake__consistent_t *consistent_of(cake__executor_t *executor)
 {
-    return CAKE_CONTAINER_OF(executor, cake__consistent_t, executor);
+    return CAKE_CONTAINER_OF(executor, cake__consistent_t, home.executor);
 }
 
 int cake__consistent_submit(cake__consistent_t *consistent, const cake__item_t *item, cake_group_fn fn, void *arg)
@@ -19,14 +19,25 @@ int cake__consistent_submit(cake__consistent_t *consistent, const cake__item_t *
     head.body.len = 0; /* The body comes last in the encoding, so the call can copy it directly. */
     cake__item_encode(&head, bytes);
     const cake_slice_t parts[] = {cake__buf_slice(bytes), item->body};
-    const int err = bytes->err != 0 ? bytes->err : cake__executor_submit_parts(&consistent->executor, parts, fn, arg);
+    const int err =
+        bytes->err != 0 ? bytes->err : cake__executor_submit_parts(&consistent->home.executor, parts, fn, arg);
     cake__buf_reuse(bytes);
     return err;
 }
 
 bool cake__consistent_is_ready(const cake__consistent_t *consistent)
 {
-    return cake__feed_state(consistent->executor.group).hears_leader;
+    return cake__feed_state(consistent->home.executor.group).hears_leader;
+}
+
+uint16_t cake__consistent_slot_leader(const cake__consistent_t *consistent, unsigned db, unsigned slot)
+{
+    return cake__executor_leader(&consistent->home.executor);
+}
+
+bool cake__consistent_is_sharded(const cake__consistent_t *consistent, unsigned db)
+{
+    return false;
 }
 
 static void on_setting_changed(int err, cake_slice_t result, void *arg)
@@ -57,20 +68,20 @@ static void start_upkeep(cake__consistent_t *consistent);
 static void on_upkeep_done(int err, cake_slice_t result, void *arg)
 {
     cake__consistent_t *consistent = arg;
-    consistent->is_upkeep_running = false;
+    consistent->home.is_upkeep_running = false;
     if (err == 0)
         start_upkeep(consistent);
 }
 
 static void start_upkeep(cake__consistent_t *consistent)
 {
-    const cake__dataset_t *dataset = cake__executor_state(&consistent->executor);
-    if (consistent->is_upkeep_running || dataset == NULL || consistent->executor.is_busy ||
-        cake__executor_leader(&consistent->executor) != consistent->store->node->id ||
-        !cake__upkeep_is_due(consistent->runner, dataset, cake__wall_ms(consistent->store->env)))
+    const cake__dataset_t *dataset = cake__executor_state(&consistent->home.executor);
+    if (consistent->home.is_upkeep_running || dataset == NULL || consistent->home.executor.is_busy ||
+        cake__executor_leader(&consistent->home.executor) != consistent->store->node->id ||
+        !cake__upkeep_is_due(consistent->home.runner, dataset, cake__wall_ms(consistent->store->env)))
         return;
-    consistent->is_upkeep_running = cake__consistent_submit(consistent, &(cake__item_t){.type = CAKE__ITEM_UPKEEP},
-                                                            on_upkeep_done, consistent) == 0;
+    consistent->home.is_upkeep_running = cake__consistent_submit(consistent, &(cake__item_t){.type = CAKE__ITEM_UPKEEP},
+                                                                 on_upkeep_done, consistent) == 0;
 }
 
 static void update_status(cake__consistent_t *consistent, const cake__dataset_t *dataset)
@@ -78,9 +89,9 @@ static void update_status(cake__consistent_t *consistent, const cake__dataset_t 
     const uint64_t now_ns = cake__now_ns(consistent->store->env);
     const uint64_t elapsed_ms = (now_ns - consistent->sampled_ns) / CAKE_NS_PER_MS;
     if (dataset != NULL)
-        cake__runner_describe(consistent->runner, dataset, &consistent->status);
-    if (!consistent->executor.is_busy)
-        consistent->runner->status.quorum = cake__executor_quorum(&consistent->executor);
+        cake__runner_describe(consistent->home.runner, dataset, &consistent->status);
+    if (!consistent->home.executor.is_busy)
+        consistent->home.runner->status.quorum = cake__executor_quorum(&consistent->home.executor);
     consistent->peak_bytes = cake__max_u64(consistent->peak_bytes, consistent->status.bytes);
     if (elapsed_ms < 1000)
         return;
@@ -95,7 +106,7 @@ static void update_status(cake__consistent_t *consistent, const cake__dataset_t 
 static void collect_garbage(void *arg)
 {
     cake__consistent_t *consistent = arg;
-    cake__dataset_t *dataset = cake__executor_state(&consistent->executor);
+    cake__dataset_t *dataset = cake__executor_state(&consistent->home.executor);
     const uint64_t end_ns = cake__now_ns(consistent->store->env) + CAKE_NS_PER_MS;
     for (unsigned round = 1; dataset != NULL && cake__garbage_collect(&dataset->garbage, COLLECTED_BLOCKS); round++) {
         if (round == COLLECTED_ROUNDS || cake__now_ns(consistent->store->env) >= end_ns) {
@@ -116,7 +127,7 @@ static void drop_unused_names(cake__dataset_t *dataset, uint64_t now_ms)
 static void on_tick(void *arg)
 {
     cake__consistent_t *consistent = arg;
-    cake__dataset_t *dataset = cake__executor_state(&consistent->executor);
+    cake__dataset_t *dataset = cake__executor_state(&consistent->home.executor);
     if (dataset != NULL)
         drop_unused_names(dataset, cake__import_clock_now(dataset, cake__wall_ms(consistent->store->env)));
     collect_garbage(consistent);
@@ -135,11 +146,11 @@ cake__execution_outcome_t cake__consistent_execute(cake__executor_t *executor, c
 {
     cake__consistent_t *consistent = consistent_of(executor);
     if (!execution->is_on_worker && execution->is_first) {
-        cake__runner_use_users(consistent->runner, consistent->context->users);
-        consistent->runner->direct.has_ranges = cake__store_understands(consistent->store, CAKE__FEATURE_RANGES);
+        cake__runner_use_users(consistent->home.runner, consistent->context->users);
+        consistent->home.runner->direct.has_ranges = cake__store_understands(consistent->store, CAKE__FEATURE_RANGES);
     }
-    consistent->runner->number = execution->number;
-    const cake__execution_outcome_t outcome = cake__runner_execute(consistent->runner, execution);
+    consistent->home.runner->number = execution->number;
+    const cake__execution_outcome_t outcome = cake__runner_execute(consistent->home.runner, execution);
     if (outcome == CAKE__POSTPONED && !execution->is_on_worker)
         cake__busy_watch(consistent);
     return outcome;
@@ -179,14 +190,15 @@ int cake__consistent_init(cake__consistent_t *consistent, cake__resp_context_t *
                                        .groups = options->groups,
                                        .replicas = options->replicas,
                                        .script_timeout_ms = (uint64_t)consistent->context->script_timeout_ms,
-                                       .executor = {.execute = cake__consistent_execute,
-                                                    .on_committed = cake__notices_note,
-                                                    .on_skipped = cake__notices_skip,
-                                                    .wants_effects = cake__notices_are_wanted,
-                                                    .is_client_write = cake__is_client_write,
-                                                    .need_ranges = cake__effects_need_ranges,
-                                                    .on_reset = cake__notices_reset,
-                                                    .on_idle = on_executor_idle},
+                                       .home.consistent = consistent,
+                                       .home.executor = {.execute = cake__consistent_execute,
+                                                         .on_committed = cake__notices_note,
+                                                         .on_skipped = cake__notices_skip,
+                                                         .wants_effects = cake__notices_are_wanted,
+                                                         .is_client_write = cake__is_client_write,
+                                                         .need_ranges = cake__effects_need_ranges,
+                                                         .on_reset = cake__notices_reset,
+                                                         .on_idle = on_executor_idle},
                                        .status.settings = {consistent->context->events, options->max_memory_bytes,
                                                            (uint64_t)policy, CAKE__STREAM_BATCH},
                                        .timer = CAKE_TIMER_INIT(on_tick, consistent),
@@ -196,8 +208,8 @@ int cake__consistent_init(cake__consistent_t *consistent, cake__resp_context_t *
                                        .signals.alloc = consistent->alloc,
                                        .messages.alloc = consistent->alloc};
     cake__list_init(&consistent->held);
-    consistent->runner = cake__runner_new(consistent);
-    return consistent->runner == NULL ? CAKE_ENOMEM : 0;
+    consistent->home.runner = cake__runner_new(consistent);
+    return consistent->home.runner == NULL ? CAKE_ENOMEM : 0;
 }
 
 /* The first node creates the group alone, and the group grows as other nodes join. */
@@ -207,8 +219,8 @@ int cake__consistent_start(cake__consistent_t *consistent)
     if (consistent->dbs == 0)
         return 0;
     cake__outage_postpone(consistent);
-    const int err = cake__executor_attach(&consistent->executor, consistent->groups, CAKE_REDIS_GROUP, &options);
-    consistent->runner->is_durable = cake__executor_is_durable(&consistent->executor);
+    const int err = cake__executor_attach(&consistent->home.executor, consistent->groups, CAKE_REDIS_GROUP, &options);
+    consistent->home.runner->is_durable = cake__executor_is_durable(&consistent->home.executor);
     if (err == 0)
         cake__timer_arm_ms(consistent->store->env, &consistent->timer, 0);
     return err;
@@ -222,14 +234,14 @@ void cake__consistent_stop(cake__consistent_t *consistent)
     consistent->store->env->ops->timer_cancel(consistent->store->env, &consistent->timer);
     consistent->store->env->ops->timer_cancel(consistent->store->env, &consistent->collector);
     consistent->store->env->ops->timer_cancel(consistent->store->env, &consistent->busy.timer);
-    cake__executor_detach(&consistent->executor);
+    cake__executor_detach(&consistent->home.executor);
 }
 
 void cake__consistent_free(cake__consistent_t *consistent)
 {
     if (consistent->dbs == 0)
         return;
-    cake__runner_free(consistent->runner);
+    cake__runner_free(consistent->home.runner);
     cake__buf_free(&consistent->scratch);
     cake__buf_free(&consistent->changes);
     cake__buf_free(&consistent->signals);

@@ -29,6 +29,18 @@ typedef struct cake__consistent_session {
     uint64_t admitted_command;     /* The command with this number, counting from 1, can no longer fail with BUSY. */
 } cake__consistent_session_t;
 
+/* Every node has this struct for each group of the consistent databases, whether or not it has a replica. */
+typedef struct cake__shard {
+    struct cake__consistent *consistent;
+    uint16_t number; /* The home group has the number 0. */
+    cake__executor_t executor;
+    struct cake__runner *runner;
+    bool is_upkeep_running;
+    uint64_t noted;         /* The effects up to this number have arrived. */
+    uint64_t passed;        /* The effects up to this number cannot wake a client that blocks from now on. */
+    uint64_t subscribed_at; /* The messages up to this number are older than all subscriptions of this node. */
+} cake__shard_t;
+
 typedef struct cake__consistent {
     cake__resp_context_t *context;
     cake_store_t *store;
@@ -37,8 +49,7 @@ typedef struct cake__consistent {
     cake_groups_t *groups;
     uint32_t replicas;
     uint64_t script_timeout_ms; /* In Redis, CONFIG SET cannot make a script fail, so it cannot lower this limit. */
-    cake__executor_t executor;
-    struct cake__runner *runner;
+    cake__shard_t home;
     cake__busy_t busy;
     cake__dataset_status_t
         status; /* The leader has sent this status. The local replica updates its keys and settings. */
@@ -48,12 +59,8 @@ typedef struct cake__consistent {
     uint64_t sampled_ns;
     cake_timer_t timer;
     cake_timer_t collector; /* The timer runs while the dataset has more garbage to free. */
-    bool is_upkeep_running;
     cake__buf_t scratch;
 
-    uint64_t noted;         /* The effects up to this number have arrived. */
-    uint64_t passed;        /* The effects up to this number cannot wake a client that blocks from now on. */
-    uint64_t subscribed_at; /* The messages up to this number are older than all subscriptions of this node. */
     cake__list_t held;      /* These replies wait until this node has applied their writes (forward.c). */
     cake__buf_t changes;    /* The changed keys have the encoding of session/changes.h, and wait like the messages. */
     cake__buf_t signals;    /* These changes are for the blocked commands (blocking/signals.h). */
@@ -100,6 +107,10 @@ void cake__consistent_stop(cake__consistent_t *consistent);
 void cake__consistent_free(cake__consistent_t *consistent);
 /* Returns whether this node hears a leader, directly or through a follower. */
 bool cake__consistent_is_ready(const cake__consistent_t *consistent);
+/* Returns the ID of the node that leads the group with this slot, as far as this node knows, or 0. */
+uint16_t cake__consistent_slot_leader(const cake__consistent_t *consistent, unsigned db, unsigned slot);
+/* Returns whether this node knows the database to be sharded. Any thread may call this function. */
+bool cake__consistent_is_sharded(const cake__consistent_t *consistent, unsigned db);
 /* Sends an item to the leader. If the function returns 0, fn receives an encoded cake__item_result_t or an error. */
 int cake__consistent_submit(cake__consistent_t *consistent, const cake__item_t *item, cake_group_fn fn, void *arg);
 /* Starts to change a setting. Later commands of this node see the new value. */

@@ -119,7 +119,7 @@ void cake__forward_release(cake__consistent_t *consistent)
 {
     while (!cake__list_is_empty(&consistent->held)) {
         forward_t *forward = CAKE_CONTAINER_OF(consistent->held.next, forward_t, hold_link);
-        if (forward->result.number > consistent->noted)
+        if (forward->result.number > consistent->home.noted)
             break;
         release_result(forward);
     }
@@ -181,7 +181,7 @@ static void on_result(int err, cake_slice_t bytes, void *arg)
         forward->replies = cake__reader(forward->result.replies.data, forward->result.replies.len);
         forward->traces = cake__reader(forward->result.traces.data, forward->result.traces.len);
     }
-    if (forward->err == 0 && forward->hold_ms != 0 && forward->result.number > forward->consistent->noted) {
+    if (forward->err == 0 && forward->hold_ms != 0 && forward->result.number > forward->consistent->home.noted) {
         hold_result(forward);
         return;
     }
@@ -226,7 +226,7 @@ static int send_item(cake__session_t *session, const cake__item_t *item, forward
     }
     const int err = cake__consistent_submit(consistent, item, on_result, session->consistent->forward);
     if (err == 0)
-        cake__group_client_allow_drop(consistent->executor.group, is_item_abandoned);
+        cake__group_client_allow_drop(consistent->home.executor.group, is_item_abandoned);
     session->consistent->forward->blocked_ns = item->attempt == CAKE__ATTEMPT_FIRST ? CAKE_NEVER : 0;
     session->consistent->forward->stage = err == 0 ? stage : FORWARD_IDLE;
     session->consistent->forward->is_optional = false;
@@ -236,7 +236,7 @@ static int send_item(cake__session_t *session, const cake__item_t *item, forward
     session->consistent->forward->err = err;
     session->consistent->forward->count = item->count;
     session->consistent->forward->last_command = session->state.commands + item->count;
-    session->consistent->forward->history = consistent->executor.history;
+    session->consistent->forward->history = consistent->home.executor.history;
     cake__waiter_begin_attempt(&session->waiter);
     return err;
 }
@@ -417,7 +417,7 @@ static void reply_timeout(cake__resp_call_t *call, int err, bool may_have_run)
     const cake__consistent_t *consistent = cake__session_of(call)->context->consistent;
     const char *code = may_have_run ? "UNCERTAIN" : "NOREPLICAS";
     const char *outcome = may_have_run ? "it may or may not have run" : "the command has not run";
-    if (err != CAKE_ECLOSED && consistent->executor.group != NULL && cake__consistent_is_ready(consistent))
+    if (err != CAKE_ECLOSED && consistent->home.executor.group != NULL && cake__consistent_is_ready(consistent))
         cake__reply_error(
             &call->reply,
             "%s the leader is reachable, but is too busy or too new to have finished the command in time; %s", code,
@@ -431,7 +431,7 @@ static void reply_timeout(cake__resp_call_t *call, int err, bool may_have_run)
 static void reply_unavailable(cake__resp_call_t *call, int err)
 {
     const bool is_exec = call->command->role == ROLE_EXEC;
-    const cake_group_t *group = cake__session_of(call)->context->consistent->executor.group;
+    const cake_group_t *group = cake__session_of(call)->context->consistent->home.executor.group;
     char why[CAKE__GROUP_OBSTACLE_BYTES];
     cake__conflict_t conflict;
     if (err == CAKE_EUNAVAILABLE && cake__identity_conflict(cake__session_of(call)->context->store->node, &conflict) &&
@@ -535,7 +535,7 @@ bool cake__forward_command(cake__resp_call_t *call)
 /* Returns whether this node may already have reported changes that the result does not include. */
 static bool is_overtaken(const forward_t *forward)
 {
-    return forward->consistent->passed > forward->result.number;
+    return forward->consistent->home.passed > forward->result.number;
 }
 
 /* A client whose keys cannot be recorded is disconnected, because it would miss their changes.
@@ -557,7 +557,7 @@ static void add_uses(const forward_t *forward)
             interest->version = use.version;
         } else if (!use.is_watched && is_overtaken(forward)) {
             cake__invalidate(session->context, use.key, NULL, 0);
-        } else if (is_new && forward->history == forward->consistent->executor.history) {
+        } else if (is_new && forward->history == forward->consistent->home.executor.history) {
             interest->version = forward->result.number;
         }
     }
@@ -656,7 +656,7 @@ static void use_preparation(forward_t *forward, bool subscribes)
     if (subscribes && forward->err != 0)
         consistent->epoch = 0;
     else if (subscribes && !cake__has_subscribers(forward->consistent->context))
-        consistent->subscribed_at = cake__max_u64(consistent->subscribed_at, forward->result.number);
+        consistent->home.subscribed_at = cake__max_u64(consistent->home.subscribed_at, forward->result.number);
 }
 
 /* A node without a replica learns the size of the majority from the leader. */
@@ -668,7 +668,7 @@ static bool reports_status(const cake__resp_call_t *call)
              cake__info_includes(call, "stats") || cake__info_includes(call, "persistence"))) ||
            (consistent->context->dbs[cake__session_of(call)->state.db].capabilities.has_dataset &&
             (call->command->role == ROLE_WAIT || call->command->role == ROLE_WAITAOF) &&
-            cake__executor_quorum(&consistent->executor) == 0);
+            cake__executor_quorum(&consistent->home.executor) == 0);
 }
 
 static bool unsubscribes(const cake__resp_call_t *call)
@@ -690,7 +690,7 @@ static bool drain_notices(cake__session_t *session)
     if (!is_first) {
         forward->stage = FORWARD_IDLE;
         forward->drain_number = forward->err != 0 ? 0 : cake__min_u64(forward->drain_number, forward->result.number);
-        if (consistent->noted >= forward->drain_number ||
+        if (consistent->home.noted >= forward->drain_number ||
             cake__now_ns(consistent->store->env) >= forward->drain_until_ns)
             return false;
     }

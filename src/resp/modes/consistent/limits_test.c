@@ -18,7 +18,7 @@ static void repeat_command(site_t *site, int count, const char *arguments)
 
 static cake__runner_t *runner_of(const site_t *site)
 {
-    return server_on(site, 1)->consistent.runner;
+    return server_on(site, 1)->consistent.home.runner;
 }
 
 static void limit_memory(const site_t *site, const char *policy)

@@ -71,18 +71,21 @@ static void release_view(void *view)
     cake__dataset_release(view);
 }
 
+#define DATASET_MACHINE(name)                                                                                          \
+    {                                                                                                                  \
+        .size = sizeof(cake_machine_t), .kind = (name), .create = create_dataset, .destroy = destroy_dataset,          \
+        .apply = apply_effects, .query = summarize_dataset, .save = save_view, .load = load_dataset,                   \
+        .freeze = freeze_dataset, .release = release_view, .is_nonblocking = true                                      \
+    }
+
 const cake_machine_t *cake_redis_machine(void)
 {
-    static const cake_machine_t machine = {.size = sizeof machine,
-                                           .kind = CAKE_REDIS_GROUP,
-                                           .create = create_dataset,
-                                           .destroy = destroy_dataset,
-                                           .apply = apply_effects,
-                                           .query = summarize_dataset,
-                                           .save = save_view,
-                                           .load = load_dataset,
-                                           .freeze = freeze_dataset,
-                                           .release = release_view,
-                                           .is_nonblocking = true};
+    static const cake_machine_t machine = DATASET_MACHINE(CAKE_REDIS_GROUP);
+    return &machine;
+}
+
+const cake_machine_t *cake_redis_shard_machine(void)
+{
+    static const cake_machine_t machine = DATASET_MACHINE(CAKE_REDIS_SHARD_KIND);
     return &machine;
 }

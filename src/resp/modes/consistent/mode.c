@@ -68,9 +68,9 @@ static void cancel(cake__session_t *session)
 static cake__replication_t report_replication(const cake__resp_db_t *db)
 {
     const cake__consistent_t *consistent = db->context->consistent;
-    const unsigned known = cake__executor_quorum(&consistent->executor);
+    const unsigned known = cake__executor_quorum(&consistent->home.executor);
     const uint64_t quorum = known != 0 ? known : cake__max_u64(consistent->status.quorum, 1);
-    return (cake__replication_t){(int64_t)quorum - 1, cake__executor_is_durable(&consistent->executor)};
+    return (cake__replication_t){(int64_t)quorum - 1, cake__executor_is_durable(&consistent->home.executor)};
 }
 
 cake__db_settings_t cake__dataset_settings(const uint64_t settings[CAKE__SETTINGS])

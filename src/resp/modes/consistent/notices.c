@@ -40,7 +40,7 @@ static void note_key(cake__consistent_t *consistent, uint64_t db, cake_slice_t k
         return;
     /* The change counts as a rewrite, because the leader checks the watched keys. */
     cake__changed_encode(&(cake__changed_t){key, (unsigned)db, .is_rewrite = true, .is_signaled = true,
-                                            .author_id = author_id, .number = consistent->noted},
+                                            .author_id = author_id, .number = consistent->home.noted},
                          &consistent->changes);
     consistent->has_replaced_keys = consistent->changes.err != 0 || consistent->changes.len > BACKLOG_MAX;
 }
@@ -78,30 +78,31 @@ static void note_effects(cake__consistent_t *consistent, cake_slice_t effects, b
 
 void cake__notices_reset(cake__executor_t *executor)
 {
-    cake__consistent_t *consistent = CAKE_CONTAINER_OF(executor, cake__consistent_t, executor);
-    consistent->noted = consistent->passed = consistent->subscribed_at = consistent->epoch = 0;
+    cake__consistent_t *consistent = CAKE_CONTAINER_OF(executor, cake__consistent_t, home.executor);
+    consistent->home.noted = consistent->home.passed = consistent->home.subscribed_at = consistent->epoch = 0;
     consistent->has_replaced_keys = consistent->has_lost_messages = consistent->has_notices = true;
     cake__resp_context_request_step(consistent->context);
 }
 
 bool cake__notices_are_wanted(cake__executor_t *executor)
 {
-    const cake__consistent_t *consistent = CAKE_CONTAINER_OF(executor, cake__consistent_t, executor);
+    const cake__consistent_t *consistent = CAKE_CONTAINER_OF(executor, cake__consistent_t, home.executor);
     return may_await_keys(consistent) || cake__has_subscribers(consistent->context);
 }
 
 void cake__notices_skip(cake__executor_t *executor, uint64_t number)
 {
-    cake__consistent_t *consistent = CAKE_CONTAINER_OF(executor, cake__consistent_t, executor);
-    if (number <= consistent->noted)
+    cake__consistent_t *consistent = CAKE_CONTAINER_OF(executor, cake__consistent_t, home.executor);
+    if (number <= consistent->home.noted)
         return;
-    consistent->noted = number;
+    consistent->home.noted = number;
     cake__forward_release(consistent);
     if (may_await_keys(consistent))
         consistent->has_replaced_keys = true;
     else
-        consistent->passed = number;
-    consistent->has_lost_messages |= number > consistent->subscribed_at && cake__has_subscribers(consistent->context);
+        consistent->home.passed = number;
+    consistent->has_lost_messages |=
+        number > consistent->home.subscribed_at && cake__has_subscribers(consistent->context);
     if (!consistent->has_replaced_keys && !consistent->has_lost_messages)
         return;
     consistent->has_notices = true;
@@ -110,16 +111,16 @@ void cake__notices_skip(cake__executor_t *executor, uint64_t number)
 
 void cake__notices_note(cake__executor_t *executor, uint64_t number, cake_slice_t effects)
 {
-    cake__consistent_t *consistent = CAKE_CONTAINER_OF(executor, cake__consistent_t, executor);
+    cake__consistent_t *consistent = CAKE_CONTAINER_OF(executor, cake__consistent_t, home.executor);
     const bool wants_keys = may_await_keys(consistent);
-    const bool wants_messages = number > consistent->subscribed_at && cake__has_subscribers(consistent->context);
-    if (number <= consistent->noted)
+    const bool wants_messages = number > consistent->home.subscribed_at && cake__has_subscribers(consistent->context);
+    if (number <= consistent->home.noted)
         return;
     cake__notices_skip(executor, number - 1);
-    consistent->noted = number;
+    consistent->home.noted = number;
     cake__forward_release(consistent);
     if (!wants_keys)
-        consistent->passed = number;
+        consistent->home.passed = number;
     if (!wants_keys && !wants_messages)
         return;
     note_effects(consistent, effects, wants_keys, wants_messages);
@@ -170,5 +171,5 @@ void cake__notices_deliver(cake__consistent_t *consistent)
     cake__buf_reuse(&consistent->signals);
     cake__buf_reuse(&consistent->messages);
     consistent->has_replaced_keys = consistent->has_stale_caches = consistent->has_lost_messages = false;
-    consistent->passed = consistent->noted;
+    consistent->home.passed = consistent->home.noted;
 }

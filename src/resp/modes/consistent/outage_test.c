@@ -188,7 +188,7 @@ static void compact_a_push(site_t *site)
     wait_ms(&site->test, 2500);
     assert_reply(site, 1, "RPUSH jobs a\r\n", ":1\r\n");
     if (redis_group_on(site, 3)->replica != NULL) /* No source reveals the gap before the snapshot does. */
-        consistent->executor.feed.listen_ns = CAKE_NEVER;
+        consistent->home.executor.feed.listen_ns = CAKE_NEVER;
     const cake__raft_t *leader = &redis_group_on(site, 1)->replica->raft;
     const uint64_t push_index = leader->log.last;
     while (leader->log.base <= push_index || leader->snapshot.index < leader->log.last) {
@@ -276,7 +276,7 @@ static void old_replicas_serve_a_new_node_or_make_it_release_its_clients(void **
     site_t site = {0};
     waiting_t waiting;
     open_with_old_replicas(&site);
-    assert_int_equal(server_on(&site, 3)->consistent.executor.feed.source, 0);
+    assert_int_equal(server_on(&site, 3)->consistent.home.executor.feed.source, 0);
     open_waiting(&waiting, &site, 3);
     wait_ms(&site.test, 20000);
     write_news(&site, 1);

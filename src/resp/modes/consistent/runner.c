@@ -686,7 +686,7 @@ cake__runner_t *cake__runner_new(const cake__consistent_t *consistent)
     cake__session_init(&runner->session, &runner->context);
     runner->ops = cake__killable_script_ops();
     runner->session.caller.ops = &runner->ops.caller;
-    runner->executor = &consistent->executor;
+    runner->executor = &consistent->home.executor;
     runner->max_string_bytes = consistent->context->max_string_bytes;
     runner->context.phase.is_joined = true;
     runner->context.access.on_denial = cake__nested_record_denial;

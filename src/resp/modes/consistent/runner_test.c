@@ -21,7 +21,7 @@ static void open_full_site(site_t *site)
         (void)snprintf(command, sizeof command, "SET key%d x\r\n", i);
         assert_reply(site, 1, command, "+OK\r\n");
     }
-    cake__runner_t *runner = server_on(site, 1)->consistent.runner;
+    cake__runner_t *runner = server_on(site, 1)->consistent.home.runner;
     runner->loop_budget = 10;
     runner->keys_per_unit = 2;
     runner->defaults[CAKE__SETTING_MAX_MEMORY] = cake__dataset_bytes(dataset_on(site, 1)) / 2;
@@ -62,7 +62,7 @@ static void nothing_is_evicted_from_a_broken_dataset(void **state)
 {
     site_t site = {0};
     open_full_site(&site);
-    cake__runner_t *runner = server_on(&site, 1)->consistent.runner;
+    cake__runner_t *runner = server_on(&site, 1)->consistent.home.runner;
     cake__dataset_t *dataset = runner->direct.dataset;
     cake__scored_t stale = {.score = UINT64_MAX - 1, .name = S("missing")};
     runner->status.settings[CAKE__SETTING_MAX_MEMORY] = 1;
@@ -81,8 +81,8 @@ static void a_command_waits_for_evictions_that_fill_their_entries(void **state)
     site_t site = {0};
     open_full_site(&site);
     site.test.nodes[1].groups->peers->limits.batch_bytes = 1;
-    server_on(&site, 1)->consistent.runner->keys_per_unit = KEYS;
-    server_on(&site, 1)->consistent.runner->loop_budget = 1000;
+    server_on(&site, 1)->consistent.home.runner->keys_per_unit = KEYS;
+    server_on(&site, 1)->consistent.home.runner->loop_budget = 1000;
     const uint64_t index = redis_group_on(&site, 1)->replica->raft.log.last;
     assert_reply(&site, 2, "EXISTS none\r\n", ":0\r\n");
     assert_true(redis_group_on(&site, 1)->replica->raft.log.last >= index + KEYS / 4);
@@ -112,7 +112,7 @@ static void the_leader_frees_the_arguments_of_a_long_command(void **state)
         cake__put_text(&command, "$0\r\n\r\n");
     const cake__item_t item = {CAKE__ITEM_COMMANDS, .body = cake__buf_slice(&command)};
     assert_string_equal(send_item(&site, 2, item).reply, ":0\r\n");
-    assert_int_equal(server_on(&site, 1)->consistent.runner->session.request.capacity, 0);
+    assert_int_equal(server_on(&site, 1)->consistent.home.runner->session.request.capacity, 0);
     cake__buf_free(&command);
     test_close(&site.test);
 }
@@ -123,7 +123,7 @@ static void a_request_waits_for_small_units_that_delete_expired_fields(void **st
     site_t site = {0};
     cake_consistent_result_t *result = NULL;
     open_led_site(&site);
-    server_on(&site, 1)->consistent.runner->keys_per_unit = 2;
+    server_on(&site, 1)->consistent.home.runner->keys_per_unit = 2;
     assert_reply(&site, 1,
                  "EVAL \"for i = 1, 200 do redis.call('HSETEX', 'hash', 'PX', 5, 'FIELDS', 1, i, i) end\" 0\r\n",
                  "$-1\r\n");

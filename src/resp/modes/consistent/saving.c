@@ -45,11 +45,11 @@ static uint64_t read_request(const cake__dataset_t *dataset)
 /* The runner keeps the sample, because the leader sends it to the other nodes. */
 void cake__saving_tick(cake__consistent_t *consistent)
 {
-    cake__dataset_status_t *local = &consistent->runner->status;
+    cake__dataset_status_t *local = &consistent->home.runner->status;
     cake__snapshot_report_t report;
-    if (consistent->executor.is_busy || !cake__executor_report_snapshots(&consistent->executor, &report))
+    if (consistent->home.executor.is_busy || !cake__executor_report_snapshots(&consistent->home.executor, &report))
         return;
-    local->snapshot_request = read_request(cake__executor_state(&consistent->executor));
+    local->snapshot_request = read_request(cake__executor_state(&consistent->home.executor));
     local->snapshots = (cake__snapshot_status_t){
         .number = report.number,
         .stored_ms = report.stored_ms != 0 ? report.stored_ms : consistent->context->runtime.started_ms,
@@ -60,14 +60,14 @@ void cake__saving_tick(cake__consistent_t *consistent)
         .has_failed = report.has_failed};
     consistent->status.snapshot_request = local->snapshot_request;
     consistent->status.snapshots = local->snapshots;
-    cake__executor_request_snapshot(&consistent->executor, local->snapshot_request);
+    cake__executor_request_snapshot(&consistent->home.executor, local->snapshot_request);
 }
 
 /* A node without a replica reports what the leader has last sent. */
 static const cake__snapshot_status_t *reported_snapshots(const cake__consistent_t *consistent)
 {
-    const bool has_replica = cake__executor_quorum(&consistent->executor) != 0;
-    return has_replica ? &consistent->runner->status.snapshots : &consistent->status.snapshots;
+    const bool has_replica = cake__executor_quorum(&consistent->home.executor) != 0;
+    return has_replica ? &consistent->home.runner->status.snapshots : &consistent->status.snapshots;
 }
 
 uint64_t cake__saving_last_time(const cake__consistent_t *consistent)

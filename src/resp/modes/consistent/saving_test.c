@@ -34,7 +34,7 @@ static void wait_for_save(site_t *site, client_t *client)
 static void pretend_disks(const site_t *site)
 {
     for (int id = 1; id <= NODES; id++)
-        server_on(site, id)->consistent.runner->is_durable = true;
+        server_on(site, id)->consistent.home.runner->is_durable = true;
 }
 
 static uint64_t snapshot_index(const site_t *site, int id)

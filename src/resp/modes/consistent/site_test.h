@@ -61,12 +61,12 @@ static inline cake__resp_server_t *server_on(const site_t *site, int id)
 
 static inline cake_group_t *redis_group_on(const site_t *site, int id)
 {
-    return server_on(site, id)->consistent.executor.group;
+    return server_on(site, id)->consistent.home.executor.group;
 }
 
 static inline cake__dataset_t *dataset_on(const site_t *site, int id)
 {
-    cake__dataset_t *dataset = cake__executor_state(&server_on(site, id)->consistent.executor);
+    cake__dataset_t *dataset = cake__executor_state(&server_on(site, id)->consistent.home.executor);
     assert_non_null(dataset);
     return dataset;
 }

@@ -62,7 +62,7 @@ static void send_report(cake__consistent_t *consistent, const cake__topic_t *top
 
 void cake__subscriptions_report(cake__consistent_t *consistent, const cake__topic_t *topic)
 {
-    if (topic->kind <= CAKE__SHARD && consistent->executor.group != NULL)
+    if (topic->kind <= CAKE__SHARD && consistent->home.executor.group != NULL)
         send_report(consistent, topic);
 }
 
@@ -71,7 +71,7 @@ void cake__subscriptions_report(cake__consistent_t *consistent, const cake__topi
 static bool may_miss_changes(const cake__consistent_t *consistent)
 {
     const size_t *counts = consistent->context->interests.counts;
-    return cake__executor_state(&consistent->executor) == NULL && consistent->executor.feed.source == 0 &&
+    return cake__executor_state(&consistent->home.executor) == NULL && consistent->home.executor.feed.source == 0 &&
            (consistent->context->phase.is_reading || cake__waiters_exist(&consistent->context->waiters) ||
             counts[CAKE__TRACKER] + counts[CAKE__CACHED] > 0);
 }

@@ -141,7 +141,7 @@ static cake__fitness_t fitness_of(const site_t *site, int id)
 
 static int leader_seen_by(const site_t *site, int id)
 {
-    return cake__executor_leader(&server_on(site, id)->consistent.executor);
+    return cake__executor_leader(&server_on(site, id)->consistent.home.executor);
 }
 
 static void jump_clock(site_t *site, int id, int64_t by_ms)
@@ -214,7 +214,7 @@ static void a_jump_between_the_check_and_the_command_expires_nothing(void **stat
     site_t site = {0};
     open_led_site(&site);
     assert_reply(&site, 1, "SET session x EX 3600\r\n", "+OK\r\n");
-    cake__executor_t *executor = &server_on(&site, 1)->consistent.executor;
+    cake__executor_t *executor = &server_on(&site, 1)->consistent.home.executor;
     late_jump.site = &site;
     late_jump.execute = executor->execute;
     executor->execute = jump_and_execute;
@@ -463,7 +463,7 @@ static void a_full_node_replaces_a_leader_with_a_wrong_clock(void **state)
     site_t *site = open_on_disks(&fixture, NODES);
     (void)fill(site);
     for (int id = 1; id <= NODES; id++)
-        assert_false(cake__replica_is_crowded(server_on(site, id)->consistent.executor.group->replica));
+        assert_false(cake__replica_is_crowded(server_on(site, id)->consistent.home.executor.group->replica));
     jump_clock(site, 1, HOUR_MS);
     assert_reply(site, 2, "DEL k0\r\n", ":1\r\n");
     test_close(&site->test);

@@ -1,0 +1,21 @@
+/* slots.h decides whether a sharded database accepts a command. Only the command's keys matter, and never the layout of
+ * the shards, so adding a node cannot make a command fail. */
+#ifndef CAKE_RESP_COMMANDS_SLOTS_H
+#define CAKE_RESP_COMMANDS_SLOTS_H
+
+#include "resp/commands/command.h"
+#include "types/encoding/slot.h"
+
+#define CAKE__NO_SLOT    CAKE__SLOTS       /* The command has no keys. */
+#define CAKE__MANY_SLOTS (CAKE__SLOTS + 1) /* The keys are in different slots, or the command covers all slots. */
+
+typedef enum cake__nesting { CAKE__AT_TOP_LEVEL, CAKE__IN_TRANSACTION, CAKE__IN_SCRIPT } cake__nesting_t;
+
+/* Returns the slot of the command's keys, CAKE__NO_SLOT or CAKE__MANY_SLOTS. */
+unsigned cake__command_slot(const cake__command_t *command, const cake_slice_t *argv, size_t argc);
+/* Returns NULL if a sharded database accepts the command, and otherwise the error reply. A script or SORT may still
+ * fail when it runs, if it uses an undeclared key of another slot. */
+const char *cake__sharding_rejection(const cake__command_t *command, const cake_slice_t *argv, size_t argc,
+                                     cake__nesting_t nesting);
+
+#endif
