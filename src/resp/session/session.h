@@ -116,6 +116,7 @@ typedef struct cake__session {
     uint64_t id;
     cake_addr_t peer;        /* MONITOR and SLOWLOG show this address. */
     const char *socket_path; /* The path is NULL unless the client has connected to the Unix socket. */
+    bool is_cluster;         /* The client has connected to the Cluster port. */
 
     /* The next group of members always belongs to the event loop. */
     cake__session_status_t status;
