@@ -149,6 +149,7 @@ def test_only_strings_of_consistent_databases_exceed_the_size_of_a_command(clust
 def test_invalid_flags_are_refused(cluster):
     for flags, text in ((["--redis-db=*=cache"], "*=consistent"),
                         (["--redis-db=0=consistent,level=quorum"], "consistency level"),
+                        (["--redis-db=0=cache,sharded"], "only a consistent database can be sharded"),
                         (["--redis-maxmemory=1gb"], "requires a consistent database"),
                         (["--redis-db=0=consistent", "--redis-maxmemory=1073741824"], "MiB"),
                         (["--redis-db=0=consistent", "--redis-maxmemory-policy=lfu"], "allkeys-lru"),

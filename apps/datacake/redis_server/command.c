@@ -224,7 +224,8 @@ const command_t redis_command = {
                "These commands start a cluster of three nodes on one machine:\n\n"
                "  datacake redis\n"
                "  datacake redis --port 6380 --dir b --join 6379\n"
-               "  datacake redis --port 6381 --dir c --join 6379",
+               "  datacake redis --port 6381 --dir c --join 6379\n\n"
+               "To spread the keys of database 0 over the nodes, give each node --redis-db 0=consistent,sharded.",
     .flags = flags,
     .parses_arguments = true,
     .run = run,

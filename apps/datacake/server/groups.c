@@ -125,11 +125,11 @@ int groups_open(const groups_setup_t *setup, cake_groups_t **groups)
         return fail(setup->args, EXIT_OTHER,
                     "consistent databases require registers, which are disabled on this node; see the log for the "
                     "reason");
-    const cake_machine_t *const machines[] = {cake_redis_machine()};
+    const cake_machine_t *const machines[] = {cake_redis_machine(), cake_redis_shard_machine()};
     cake_groups_options_t options = CAKE_GROUPS_OPTIONS_INIT;
     options.registers = setup->registers;
     options.machines = machines;
-    options.machine_count = 1;
+    options.machine_count = sizeof machines / sizeof machines[0];
     options.diverged_dir = setup->dir == NULL ? NULL : setup->diverged_dir;
     int status = 0;
     int err = open_backends(setup, &options);

@@ -19,8 +19,9 @@
 #define EVENT_LETTERS      "KEg$lshzxetdnmA"
 #define MAX_MEMORY_MAX_MIB (1u << 22) /* A larger --redis-maxmemory is probably a number of bytes, as in Redis. */
 
-/* N=KIND, and perhaps ,keyspace=NAME and ,level=LEVEL. name: room for that of its keyspace */
-static bool parse_db(const char *text, cake_redis_db_t *db, char name[CAKE_KEYSPACE_NAME_MAX + 1], bool *is_consistent)
+/* Parses N=MODE[,sharded][,keyspace=NAME][,level=LEVEL]. The buffer `name` receives the name of the keyspace. */
+static bool parse_db(const char *text, cake_redis_db_t *db, char name[CAKE_KEYSPACE_NAME_MAX + 1], bool *is_consistent,
+                     bool *is_sharded)
 {
     char words[CAKE_KEYSPACE_NAME_MAX + 64], *end, *rest;
     unsigned long number = strtoul(text, &end, 10);
@@ -36,7 +37,9 @@ static bool parse_db(const char *text, cake_redis_db_t *db, char name[CAKE_KEYSP
     if (!db->is_cache && !db->is_strong && !*is_consistent && strcmp(word, "data") != 0)
         return false;
     while ((word = strtok_r(NULL, ",", &rest)) != NULL) {
-        if (strncmp(word, "keyspace=", 9) == 0 && word[9] != '\0' && strlen(word + 9) <= CAKE_KEYSPACE_NAME_MAX)
+        if (strcmp(word, "sharded") == 0)
+            *is_sharded = true;
+        else if (strncmp(word, "keyspace=", 9) == 0 && word[9] != '\0' && strlen(word + 9) <= CAKE_KEYSPACE_NAME_MAX)
             snprintf(name, CAKE_KEYSPACE_NAME_MAX + 1, "%s", word + 9);
         else if (strncmp(word, "level=", 6) != 0 || cake_consistency_parse(word + 6, &db->level) != 0)
             return false;
@@ -49,12 +52,17 @@ static int read_db(const args_t *args, const char *text, redis_flags_t *out)
     if (out->db_count == CAKE_REDIS_DBS_MAX)
         return fail(args, EXIT_USAGE, "too many --redis-db flags; the maximum is %u", CAKE_REDIS_DBS_MAX);
     cake_redis_db_t *db = &out->dbs[out->db_count];
-    bool is_consistent;
-    if (!parse_db(text, db, out->keyspaces[out->db_count], &is_consistent))
+    bool is_consistent, is_sharded = false;
+    if (!parse_db(text, db, out->keyspaces[out->db_count], &is_consistent, &is_sharded))
         return fail(args, EXIT_USAGE,
                     "--redis-db must be N=data, N=cache, N=strong or N=consistent with N below %u, optionally followed "
-                    "by ,keyspace=NAME and ,level=LEVEL, or it must be *=consistent; got \"%s\"",
+                    "by ,sharded ,keyspace=NAME and ,level=LEVEL, or it must be *=consistent[,sharded]; got \"%s\"",
                     CAKE_REDIS_DBS_MAX, text);
+    if (is_sharded && !is_consistent)
+        return fail(args, EXIT_USAGE,
+                    "--redis-db %s: only a consistent database can be sharded; use %u=consistent,sharded, and see "
+                    "datacake help convert if the database already has keys",
+                    text, db->number);
     if (!is_utf8_name(db->keyspace, strlen(db->keyspace)))
         return fail(args, EXIT_USAGE,
                     "--redis-db: the keyspace of database %u must be UTF-8 without control characters", db->number);
@@ -75,6 +83,7 @@ static int read_db(const args_t *args, const char *text, redis_flags_t *out)
             return fail(args, EXIT_USAGE, "--redis-db assigns keyspace %s to two databases", db->keyspace);
     }
     out->consistent_dbs |= (uint32_t)is_consistent << db->number;
+    out->sharded_dbs |= (uint32_t)is_sharded << db->number;
     out->db_count++;
     return 0;
 }
@@ -84,19 +93,21 @@ static int read_dbs(const args_t *args, redis_flags_t *out)
 {
     const char *given[ARGS_VALUES_MAX];
     const size_t count = args_values(args, "redis-db", given, ARGS_VALUES_MAX);
-    bool has_wildcard = false;
+    const char *wildcard = NULL;
     uint32_t defined = 0;
     for (size_t i = 0; i < count; i++) {
-        if (strcmp(given[i], "*=consistent") == 0)
-            has_wildcard = true;
+        if (strcmp(given[i], "*=consistent,sharded") == 0)
+            wildcard = "consistent,sharded";
+        else if (strcmp(given[i], "*=consistent") == 0)
+            wildcard = wildcard == NULL ? "consistent" : wildcard; /* `datacake redis` always adds this flag. */
         else if (read_db(args, given[i], out) == 0)
             defined |= 1u << out->dbs[out->db_count - 1].number;
         else
             return EXIT_USAGE;
     }
-    for (unsigned number = 0; number < (has_wildcard ? CAKE_REDIS_DBS_MAX : 1); number++) {
+    for (unsigned number = 0; number < (wildcard != NULL ? CAKE_REDIS_DBS_MAX : 1); number++) {
         char text[32];
-        snprintf(text, sizeof(text), "%u=%s", number, has_wildcard ? "consistent" : "data");
+        snprintf(text, sizeof(text), "%u=%s", number, wildcard != NULL ? wildcard : "data");
         if ((defined >> number & 1) == 0 && read_db(args, text, out) != 0)
             return EXIT_USAGE;
     }
@@ -329,6 +340,7 @@ int redis_open(const args_t *args, redis_flags_t *flags, cake_store_t *store, lo
     options.strong_prefix_count = flags->prefix_count;
     options.groups = flags->groups;
     options.consistent_dbs = flags->consistent_dbs;
+    options.sharded_dbs = flags->sharded_dbs;
     options.held_dbs = flags->held_dbs;
     options.replicas = (uint32_t)flags->replicas;
     options.max_memory_bytes = flags->max_memory_mib << 20;

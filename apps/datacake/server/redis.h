@@ -26,6 +26,7 @@ typedef struct redis_flags {
     const char *prefixes[REDIS_PREFIXES_MAX + 1]; /* of strong keys */
     size_t prefix_count;
     uint32_t consistent_dbs;       /* Bit N is set if database N is consistent. */
+    uint32_t sharded_dbs;          /* Bit N is set if database N has the option "sharded". */
     uint64_t replicas;             /* The value 0 selects the default. */
     uint64_t max_memory_mib;       /* The value 0 means no limit. */
     const char *max_memory_policy; /* NULL selects the default. */

@@ -22,11 +22,12 @@ const flag_t serve_flags[] = {
      "Serves Redis clients on this Unix socket, with or without --redis. Default: no Unix socket."},
     {"redis-socket-mode", "OCTAL", "The permissions of --redis-socket, such as 660. Default: the umask decides."},
     {"redis-db", "N=MODE",
-     "Sets the mode of Redis database N, from 0 to 15. The full syntax is N=MODE[,keyspace=NAME][,level=LEVEL]. Mode "
-     "consistent behaves like one Redis server and is replicated with Raft. Mode data rejects commands such as SET NX "
-     "and pops, mode cache runs them on the local node, and mode strong makes each key a linearizable register. "
-     "'*=consistent' sets all databases that no other flag sets. The keyspace is redis-N and the consistency level is "
-     "none unless you set them. Repeatable. Default: 0=data."},
+     "Sets the mode of Redis database N, from 0 to 15. The full syntax is "
+     "N=MODE[,sharded][,keyspace=NAME][,level=LEVEL]. Mode consistent behaves like one Redis server and is replicated "
+     "with Raft. With the option sharded on all nodes, its keys are spread over the nodes. Mode data rejects commands "
+     "such as SET NX and pops, mode cache runs them on the local node, and mode strong makes each key a linearizable "
+     "register. '*=consistent' or '*=consistent,sharded' sets all databases that no other flag sets. The keyspace is "
+     "redis-N and the consistency level is none unless you set them. Repeatable. Default: 0=data."},
     {"redis-replicas", "N",
      "The number of nodes that store the consistent databases, from 1 to 7. It applies when the cluster first creates "
      "them. To change it later, run datacake replicas. Default: 3."},

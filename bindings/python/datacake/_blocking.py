@@ -62,6 +62,7 @@ class Node:
     :param timeout: The time limit for a write to reach its consistency level, and for a register operation.
     :param redis: The loopback ``IP:PORT`` of a Redis port whose 16 databases are consistent, which :meth:`database`
         requires. Port 0 selects a free port. Default: no Redis port.
+    :param sharded: The numbers of the databases whose keys are spread over the nodes. All nodes need the same numbers.
     :param extensions: The extensions to start with the node, in this order. See :meth:`add_extension`.
     :param machines: The state machine classes whose Raft groups this node can replicate. :meth:`group` requires this
         list, which is empty if the node only sends requests.
@@ -82,11 +83,12 @@ class Node:
                  data_center: str = "default", keys: Iterable[bytes] = (), tls: TLS | None = None,
                  timeout: Duration = 2, redis: str | None = None, extensions: Iterable[Extension] = (),
                  machines: Iterable[type[StateMachine]] | None = None, snapshot_after_bytes: int | None = None,
-                 bootstrap_expect: int | None = None, replace_after: Duration = 300) -> None:
+                 bootstrap_expect: int | None = None, replace_after: Duration = 300,
+                 sharded: Iterable[int] = ()) -> None:
         self._aio = aio.Node(id, listen, seeds=seeds, data=data, storage=storage, advertise=advertise, cluster=cluster,
                              data_center=data_center, keys=keys, tls=tls, timeout=timeout, redis=redis,
                              machines=machines, snapshot_after_bytes=snapshot_after_bytes,
-                             bootstrap_expect=bootstrap_expect, replace_after=replace_after)
+                             bootstrap_expect=bootstrap_expect, replace_after=replace_after, sharded=sharded)
         block(self._aio.start())
         self.id, self.address, self.redis_address = id, self._aio.address, self._aio.redis_address
         try:

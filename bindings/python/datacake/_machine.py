@@ -13,7 +13,7 @@ from ._c import ffi, lib
 from ._runtime import Runtime
 from ._values import BYTES, Codec
 
-_KINDS_MAX = 63  # The C library accepts one more, which the consistent Redis databases may need.
+KINDS_MAX = 63  # The C library accepts one more, which the consistent Redis databases may need.
 _MESSAGE_MAX = 1000
 _METHODS = {"apply": ["self", "command", "entry"], "query": ["self", "query"], "save": ["self"],
             "load": ["self", "snapshot"]}
@@ -216,8 +216,8 @@ class MachineHost:
             raise TypeError("machines must be a list, even if it has only one class")
         self._runtime, self._node_id, self._kinds = runtime, node_id, [kind_of(machine) for machine in machines]
         names = [kind.name for kind in self._kinds]
-        if len(set(names)) < len(names) or len(names) > _KINDS_MAX:
-            raise errors.InvalidError(f"a node accepts up to {_KINDS_MAX} state machines with different kinds: {names}")
+        if len(set(names)) < len(names) or len(names) > KINDS_MAX:
+            raise errors.InvalidError(f"a node accepts up to {KINDS_MAX} state machines with different kinds: {names}")
         self._names = [ffi.new("char[]", _c.name(name)) for name in names]
         self._host = ffi.gc(_c.allocated(lib.machine_host_new(runtime.gate, len(names))), lib.machine_host_free)
         self._replicas: dict[int, _Replica] = {}

@@ -9,6 +9,9 @@ image:
 # The number of nodes. Change it with `helm upgrade`, which drains the nodes that it removes.
 replicas: 3
 
+# The numbers of the databases whose keys are spread over the nodes, such as [0].
+shardedDatabases: []
+
 # Lets a scale-down reduce the number of voters, after which the cluster tolerates fewer failures.
 allowFewerVoters: false
 

@@ -10,7 +10,7 @@ from .. import _c, _server, errors
 from .._backup import Backup, back_up, check_data_directory
 from .._c import ffi, lib
 from .._health import SIGNALS, Health, Signal, read_health
-from .._machine import MachineHost, StateMachine
+from .._machine import KINDS_MAX, MachineHost, StateMachine
 from .._operations import operate
 from .._progress import Progress
 from .._runtime import Runtime, through
@@ -48,6 +48,7 @@ class Node:
     :param timeout: The time limit for a write to reach its consistency level, and for a register operation.
     :param redis: The loopback ``IP:PORT`` of a Redis port whose 16 databases are consistent, which :meth:`database`
         requires. Port 0 selects a free port, and ``unix://PATH`` selects a Unix socket. Default: no Redis port.
+    :param sharded: The numbers of the databases whose keys are spread over the nodes. All nodes need the same numbers.
     :param extensions: The extensions to start with the node, in this order. See :meth:`add_extension`.
     :param machines: The state machine classes whose Raft groups this node can replicate. :meth:`group` requires this
         list, which is empty if the node only sends requests.
@@ -68,7 +69,8 @@ class Node:
                  data_center: str = "default", keys: Iterable[bytes] = (), tls: TLS | None = None,
                  timeout: Duration = 2, redis: str | None = None, extensions: Iterable[Extension] = (),
                  machines: Iterable[type[StateMachine]] | None = None, snapshot_after_bytes: int | None = None,
-                 bootstrap_expect: int | None = None, replace_after: Duration = 300) -> None:
+                 bootstrap_expect: int | None = None, replace_after: Duration = 300,
+                 sharded: Iterable[int] = ()) -> None:
         node_id(id)
         if storage not in ("sqlite", "lmdb"):
             raise errors.InvalidError(f"storage must be 'sqlite' or 'lmdb', not {storage!r}")
@@ -78,6 +80,11 @@ class Node:
             raise errors.InvalidError(f"snapshot_after_bytes must be at least 1, not {snapshot_after_bytes}")
         if bootstrap_expect is not None and not 0 <= _c.int64(bootstrap_expect) <= 65535:
             raise errors.InvalidError(f"bootstrap_expect must be from 0 to 65535, not {bootstrap_expect}")
+        self._sharded = {operator.index(number) for number in sharded}
+        if not self._sharded <= set(range(DATABASES)):
+            raise errors.InvalidError(f"sharded must list numbers from 0 to {DATABASES - 1}, not {self._sharded}")
+        if self._sharded and redis is None:
+            raise errors.InvalidError("sharded requires a Redis port; create the node with redis='127.0.0.1:0'")
         self.id, self.address = id, advertise or listen
         self.redis_address = redis
         self._listen, self._storage, self._timeout_ms = listen, storage, _c.milliseconds(timeout)
@@ -522,7 +529,10 @@ class Node:
         runtime, groups = self._runtime, ffi.new("cake_groups_t **")
         wal, snapshots = ffi.new("cake_storage_t **"), ffi.new("cake_storage_t **")
         kinds = [] if self._machines is None else self._machines.start()
-        machines = ffi.new("cake_machine_t *[]", kinds + [lib.cake_redis_machine()] if self.redis_address else kinds)
+        if self.redis_address is not None:
+            kinds = [*kinds, lib.cake_redis_machine(), lib.cake_redis_shard_machine()]
+        # A node with the maximum number of its own machines has no room for the machine of the shards.
+        machines = ffi.new("cake_machine_t *[]", kinds if self._sharded else kinds[:KINDS_MAX + 1])
         try:
             for name, storage in ("wal", wal), ("snapshots", snapshots):
                 if self._data is None:
@@ -551,7 +561,8 @@ class Node:
         keyspaces = [ffi.new("char[]", b"redis-%d" % number) for number in range(DATABASES)]
         dbs = ffi.new("cake_redis_db_t[]", [{"number": n, "keyspace": name} for n, name in enumerate(keyspaces)])
         options = _c.sized("cake_redis_options_t", dbs=dbs, db_count=DATABASES, groups=groups,
-                           consistent_dbs=2**DATABASES - 1, **{"unix_socket" if is_socket else "listen_addr": where})
+                           consistent_dbs=2**DATABASES - 1, sharded_dbs=sum(1 << number for number in self._sharded),
+                           **{"unix_socket" if is_socket else "listen_addr": where})
         runtime.call("redis_open", runtime.store, options, redis,
                      about=f"the Redis port at {listen}{'' if is_socket else ' (loopback only)'}")
         _c.check(lib.redis_address(runtime.gate, redis[0], address))

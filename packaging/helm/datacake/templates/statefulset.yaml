@@ -67,6 +67,9 @@ spec:
             {{- range until $seeds }}
             - --join={{ $name }}-{{ add1 . }}.{{ $name }}-nodes
             {{- end }}
+            {{- range .Values.shardedDatabases }}
+            - --redis-db={{ . }}=consistent,sharded
+            {{- end }}
             {{- range .Values.extraArgs }}
             - {{ quote . }}
             {{- end }}
