@@ -79,7 +79,7 @@ typedef struct cake_redis_options {
     /* CAKE_REDIS_OPTIONS_INIT sets this member to the size of the struct. */
     size_t size;
     /* The Redis port listens on this numeric address. Port 0 selects a free port. Default: "127.0.0.1:6379", or no TCP
-     * port if unix_socket is set. */
+     * port if unix_socket or cluster_addr is set. */
     const char *listen_addr;
     /* This array defines the databases. It is required and must include database 0. */
     const cake_redis_db_t *dbs;
@@ -150,6 +150,12 @@ typedef struct cake_redis_options {
     /* If bit N is set, database N is sharded once all nodes have that bit. The database must be consistent. When no
      * node has the bit anymore, the keys return to one group. Default: 0. */
     uint32_t sharded_dbs;
+    /* Clients of Redis Cluster connect to this numeric address, which serves only database 0. That database must be
+     * consistent. The rules for users and TLS are those of listen_addr. Default: no Cluster port. */
+    const char *cluster_addr;
+    /* All nodes tell their Cluster clients to reach this node at this "HOST:PORT". Port 0 stands for the port of
+     * cluster_addr. Default: cluster_addr, with the IP address of cake_node_address in place of a wildcard. */
+    const char *cluster_announce;
 } cake_redis_options_t;
 
 /* This macro initializes a cake_redis_options_t with the defaults. */
@@ -188,6 +194,12 @@ CAKE_API int cake_redis_open(cake_store_t *store, const cake_redis_options_t *op
 /* Stores the address on which the Redis port listens in *out. Without a TCP port, its family is 0. Any thread may call
  * this function. */
 CAKE_API void cake_redis_addr(const cake_redis_t *redis, cake_addr_t *out);
+
+/* Works like cake_redis_addr for the Cluster port. */
+CAKE_API void cake_redis_cluster_addr(const cake_redis_t *redis, cake_addr_t *out);
+
+/* Returns whether the text is a valid value of cluster_announce. */
+CAKE_API bool cake_redis_is_cluster_announce(const char *text);
 
 /* These are the metrics of a Redis port. Initialize the struct with CAKE_REDIS_STATS_INIT. */
 typedef struct {

@@ -302,7 +302,10 @@ static size_t measure_command(const cake__session_t *session, size_t offset, pip
         len = used;
     }
     const cake__command_t *command = len == 0 ? NULL : cake__command_find(&session->context->runtime.table, args[0]);
-    const bool fits = may_be_pipelined(session, command) && is_fair(session, command, args[1], argc, fairness);
+    const bool fits = may_be_pipelined(session, command) &&
+                      (!session->is_cluster ||
+                       session->context->host->may_bypass_port(session, command, cake__slice(left.data, len))) &&
+                      is_fair(session, command, args[1], argc, fairness);
     cake__resp_free(&request);
     return fits ? len : 0;
 }
