@@ -5,10 +5,7 @@
 
 static unsigned get_below(cake__reader_t *reader, unsigned limit)
 {
-    const uint64_t number = cake__get_varint(reader);
-    if (number >= limit)
-        reader->err = CAKE_EPARSE;
-    return reader->err == 0 ? (unsigned)number : 0;
+    return (unsigned)cake__get_at_most(reader, limit - 1);
 }
 
 static cake_slice_t get_rest(const cake__reader_t *reader)

@@ -17,6 +17,7 @@ typedef enum cake__item_type {
     CAKE__ITEM_UPKEEP,        /* The leader deletes expired keys, and evicts keys. */
     CAKE__ITEM_REQUEST,       /* request.h describes the body and the reply. */
     CAKE__ITEM_FENCE,         /* fence.c describes the body and the reply. Version 0.3.0 returns an empty result. */
+    CAKE__ITEM_ENVELOPE,      /* The rest of the item has the format of envelope.h. */
 } cake__item_type_t;
 
 typedef enum cake__item_attempt {
@@ -111,6 +112,15 @@ typedef struct cake__dataset_status {
     uint64_t snapshot_request; /* The latest BGSAVE has stored this number (saving.h). */
     cake__snapshot_status_t snapshots;
 } cake__dataset_status_t;
+
+/* Reads a varint. A number above the limit is an error of the reader, and reads as 0. */
+static inline uint64_t cake__get_at_most(cake__reader_t *reader, uint64_t limit)
+{
+    const uint64_t number = cake__get_varint(reader);
+    if (number > limit)
+        reader->err = CAKE_EPARSE;
+    return reader->err == 0 ? number : 0;
+}
 
 void cake__item_encode(const cake__item_t *item, cake__buf_t *out);
 bool cake__item_decode(cake_slice_t bytes, cake__item_t *out);

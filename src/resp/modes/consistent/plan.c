@@ -1,0 +1,202 @@
+#include "resp/modes/consistent/plan.h"
+
+#include "resp/modes/consistent/item.h"
+
+#define REPORT_NUMBERS (sizeof(cake__shard_report_t) / sizeof(uint64_t))
+
+static size_t find_position(const cake__plan_t *plan, uint16_t number)
+{
+    size_t low = 0, high = plan->count;
+    while (low < high) {
+        const size_t middle = (low + high) / 2;
+        if (plan->shards[middle].number < number)
+            low = middle + 1;
+        else
+            high = middle;
+    }
+    return low;
+}
+
+cake__planned_shard_t *cake__plan_find(const cake__plan_t *plan, uint16_t number)
+{
+    const size_t position = find_position(plan, number);
+    return position < plan->count && plan->shards[position].number == number ? &plan->shards[position] : NULL;
+}
+
+cake__planned_shard_t *cake__plan_add(cake__plan_t *plan, uint16_t number)
+{
+    const size_t position = find_position(plan, number);
+    cake__planned_shard_t *shards = plan->count == CAKE__SHARDS_MAX
+                                        ? NULL
+                                        : cake__realloc(plan->alloc, plan->shards, (plan->count + 1) * sizeof *shards);
+    if (shards == NULL)
+        return NULL;
+    memmove(shards + position + 1, shards + position, (plan->count++ - position) * sizeof *shards);
+    shards[position] = (cake__planned_shard_t){.number = number};
+    plan->shards = shards;
+    plan->last_number = (uint16_t)cake__max_u64(plan->last_number, number);
+    return &shards[position];
+}
+
+void cake__plan_remove(cake__plan_t *plan, cake__planned_shard_t *shard)
+{
+    plan->count--;
+    memmove(shard, shard + 1, (plan->count - (size_t)(shard - plan->shards)) * sizeof *shard);
+}
+
+void cake__plan_free(cake__plan_t *plan)
+{
+    cake__free(plan->alloc, plan->shards);
+    *plan = (cake__plan_t){.alloc = plan->alloc};
+}
+
+/* ---- Balancing --------------------------------------------------------------------------------------------------- */
+
+/* Returns the number of shards that share the database. If it is 0, the buckets belong in the home group. */
+static unsigned count_holders(const cake__plan_t *plan, unsigned db)
+{
+    unsigned count = 0;
+    for (size_t i = 1; i < plan->count && (plan->wanted_dbs >> db & 1) != 0; i++)
+        count += !plan->shards[i].is_leaving;
+    return count;
+}
+
+static unsigned share_among(const cake__planned_shard_t *shard, unsigned holders)
+{
+    if (shard->number == CAKE__HOME)
+        return holders == 0 ? CAKE__BUCKETS : 0;
+    return holders == 0 || shard->is_leaving ? 0 : CAKE__BUCKETS / holders;
+}
+
+unsigned cake__plan_share(const cake__plan_t *plan, const cake__planned_shard_t *shard, unsigned db)
+{
+    return share_among(shard, count_holders(plan, db));
+}
+
+/* The shard with the largest surplus sends to the shard with the largest deficit. Because the buckets do not divide
+ * evenly, a shard may keep or accept one bucket beyond its share. */
+static unsigned choose_pair(const cake__plan_t *plan, const uint16_t *counts, const bool *may_send,
+                            const bool *may_receive, cake__planned_move_t *move)
+{
+    const unsigned holders = count_holders(plan, move->db);
+    int surplus = 0, deficit = -1, kept = 0;
+    for (size_t i = 0; i < plan->count; i++) {
+        const int share = (int)share_among(&plan->shards[i], holders), excess = counts[i] - share;
+        const int spare = share != 0 && CAKE__BUCKETS % (unsigned)cake__max_u64(holders, 1) != 0;
+        if (may_send[i] && excess > 0 && (surplus == 0 || excess - spare > surplus - kept)) {
+            move->source = i;
+            surplus = excess;
+            kept = spare;
+        }
+        if (may_receive[i] && share != 0 && -excess > deficit && -excess + spare > 0) {
+            move->target = i;
+            deficit = -excess;
+        }
+    }
+    if (surplus == 0 || deficit < 0 || (surplus == kept && deficit == 0))
+        return 0;
+    return (unsigned)cake__max_u64(cake__min_u64((uint64_t)(surplus - kept), (uint64_t)deficit), 1);
+}
+
+bool cake__plan_choose_move(const cake__plan_t *plan, const cake__bucket_maps_t *maps, const bool *may_send,
+                            const bool *may_receive, unsigned most, cake__planned_move_t *out)
+{
+    for (unsigned db = 0; db < CAKE_REDIS_DBS_MAX; db++) {
+        if ((plan->sharded_dbs >> db & 1) == 0)
+            continue;
+        uint16_t counts[CAKE__SHARDS_MAX] = {0};
+        for (unsigned bucket = 0; bucket < CAKE__BUCKETS; bucket++) {
+            const cake__planned_shard_t *owner = cake__plan_find(plan, cake__bucket_owner(maps, db, bucket));
+            if (owner != NULL)
+                counts[owner - plan->shards]++;
+        }
+        *out = (cake__planned_move_t){.db = db};
+        unsigned left = (unsigned)cake__min_u64(choose_pair(plan, counts, may_send, may_receive, out), most);
+        if (left == 0)
+            continue;
+        for (unsigned bucket = CAKE__BUCKETS; left > 0 && bucket-- > 0;) {
+            if (cake__bucket_owner(maps, db, bucket) != plan->shards[out->source].number)
+                continue;
+            cake__bucket_set_add(&out->buckets, bucket);
+            left--;
+        }
+        return true;
+    }
+    return false;
+}
+
+/* ---- Encoding ---------------------------------------------------------------------------------------------------- */
+
+void cake__plan_encode(const cake__plan_t *plan, cake__buf_t *out)
+{
+    const uint64_t numbers[] = {plan->version,    plan->seed,        plan->last_number,  plan->is_paused,
+                                plan->wanted_dbs, plan->sharded_dbs, plan->memory_share, plan->count};
+    for (size_t i = 0; i < CAKE_COUNT_OF(numbers); i++)
+        cake__put_varint(out, numbers[i]);
+    for (size_t i = 0; i < plan->count; i++) {
+        const cake__planned_shard_t *shard = &plan->shards[i];
+        cake__put_varint(out, shard->number);
+        cake__put_varint(out, shard->is_leaving);
+        cake__put_varint(out, shard->member_count);
+        for (size_t k = 0; k < shard->member_count; k++)
+            cake__put_varint(out, shard->members[k]);
+    }
+}
+
+static void read_shards(cake__reader_t *reader, cake__plan_t *plan)
+{
+    for (size_t i = 0; i < plan->count; i++) {
+        cake__planned_shard_t *shard = &plan->shards[i];
+        shard->number = (uint16_t)cake__get_at_most(reader, plan->last_number);
+        shard->is_leaving = cake__get_at_most(reader, 1) != 0;
+        shard->member_count = (uint8_t)cake__get_at_most(reader, CAKE_GROUP_REPLICAS_MAX);
+        for (size_t k = 0; k < shard->member_count; k++)
+            shard->members[k] = (uint16_t)cake__get_at_most(reader, UINT16_MAX);
+        if (i == 0 ? shard->number != CAKE__HOME : shard->number <= plan->shards[i - 1].number)
+            reader->err = CAKE_EPARSE;
+    }
+}
+
+int cake__plan_decode(cake_slice_t bytes, cake__plan_t *plan)
+{
+    cake__reader_t reader = cake__reader(bytes.data, bytes.len);
+    cake__plan_t next = {.alloc = plan->alloc};
+    if (bytes.len > 0) {
+        next.version = cake__get_varint(&reader);
+        next.seed = cake__get_varint(&reader);
+        next.last_number = (uint16_t)cake__get_at_most(&reader, UINT16_MAX);
+        next.is_paused = cake__get_at_most(&reader, 1) != 0;
+        next.wanted_dbs = (uint32_t)cake__get_at_most(&reader, UINT16_MAX);
+        next.sharded_dbs = (uint32_t)cake__get_at_most(&reader, UINT16_MAX);
+        next.memory_share = (uint8_t)cake__get_at_most(&reader, UINT8_MAX);
+        next.count = (size_t)cake__get_at_most(&reader, CAKE__SHARDS_MAX);
+    }
+    if (next.count > 0 && (next.shards = cake__calloc(plan->alloc, next.count, sizeof *next.shards)) == NULL)
+        return CAKE_ENOMEM;
+    read_shards(&reader, &next);
+    cake__plan_free(reader.err != 0 ? &next : plan);
+    if (reader.err == 0)
+        *plan = next;
+    return reader.err;
+}
+
+void cake__shard_report_encode(const cake__shard_report_t *report, cake__buf_t *out)
+{
+    uint64_t numbers[REPORT_NUMBERS];
+    memcpy(numbers, report, sizeof numbers);
+    cake__put_varint(out, REPORT_NUMBERS);
+    for (size_t i = 0; i < REPORT_NUMBERS; i++)
+        cake__put_varint(out, numbers[i]);
+}
+
+/* A report begins with the count of its numbers, so a later version can add more. */
+void cake__shard_report_decode(cake__reader_t *reader, cake__shard_report_t *out)
+{
+    uint64_t numbers[REPORT_NUMBERS] = {0};
+    for (uint64_t i = 0, count = cake__get_varint(reader); i < count && reader->err == 0; i++) {
+        const uint64_t number = cake__get_varint(reader);
+        if (i < REPORT_NUMBERS)
+            numbers[i] = number;
+    }
+    memcpy(out, numbers, sizeof numbers);
+}

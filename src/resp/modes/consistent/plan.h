@@ -1,0 +1,97 @@
+/* plan.h: the list of the shards, and what each of them has last reported.
+ *
+ * The plan is a record of the home group, whose leader is the *planner* (planner.c). Commands never depend on the plan,
+ * because the logs of the shards decide who owns a bucket. Every node fetches a copy twice a second, together with the
+ * reports and the planner's bucket maps, which are not stored. The numbers are encoded as varints, in the order of
+ * their declaration. */
+#ifndef CAKE_RESP_MODES_CONSISTENT_PLAN_H
+#define CAKE_RESP_MODES_CONSISTENT_PLAN_H
+
+#include "resp/modes/consistent/bucket_map.h"
+
+#define CAKE__SHARDS_MAX (CAKE__BUCKETS + 1)
+
+/* An obstacle is the reason why the latest move of a shard has failed. */
+typedef enum cake__move_obstacle {
+    CAKE__MOVE_UNHINDERED,
+    CAKE__MOVE_TARGET_FULL,        /* The keys would exceed the target's share of maxmemory, or its disk. */
+    CAKE__MOVE_TARGET_UNREACHABLE, /* The target has no majority. */
+    CAKE__MOVE_INTERRUPTED,        /* A leader has changed, the database was flushed, or memory was short. */
+} cake__move_obstacle_t;
+
+/* The leader of a shard describes it with this struct, whose members are all of one type. */
+typedef struct cake__shard_report {
+    uint64_t leader; /* This is a node ID. It is 0, like all other members, if the shard has not responded recently. */
+    uint64_t quorum; /* So many replicas have every acknowledged write. */
+    uint64_t keys[CAKE_REDIS_DBS_MAX]; /* During a move, the keys count at both shards. */
+    uint64_t expiring[CAKE_REDIS_DBS_MAX];
+    uint64_t bytes;
+    uint64_t commands; /* The leader has run this many commands since its node started. */
+    uint64_t prepared; /* This many transactions hold locks. */
+    uint64_t oldest_lock_ms;
+    uint64_t commit_records;
+    uint64_t is_receiving;   /* The shard is the target of a move. */
+    uint64_t is_sweeping;    /* The shard is deleting keys that it does not own. */
+    uint64_t is_retired;     /* The shard is empty, and accepts no buckets anymore. */
+    uint64_t catalog_digest; /* This is the hash of the scripts, functions and settings (catalog.c). */
+    uint64_t moving_buckets; /* The shard is sending this many buckets of move_db to move_target. */
+    uint64_t move_db;
+    uint64_t move_target;
+    uint64_t obstacle; /* This cake__move_obstacle_t has ended the latest move to move_target. */
+} cake__shard_report_t;
+
+typedef struct cake__planned_shard {
+    uint16_t number;
+    bool is_leaving; /* The shard gives away all its buckets, and is then deleted. */
+    uint8_t member_count;
+    uint16_t members[CAKE_GROUP_REPLICAS_MAX]; /* The first of these preferred nodes should lead. */
+    cake__shard_report_t report;
+} cake__planned_shard_t;
+
+/* A zeroed struct with an allocator is the plan of a cluster that has never been sharded. */
+typedef struct cake__plan {
+    const cake_alloc_t *alloc;
+    uint64_t version;
+    uint64_t seed;        /* All shards sort their keys by hashes with this seed, which is part of their names. */
+    uint16_t last_number; /* A number up to this one belongs to a deleted shard, unless the plan lists it. */
+    bool is_paused;       /* An operator has stopped the moves. */
+    uint32_t wanted_dbs;  /* Bit N is set if the buckets of database N belong in the shards. */
+    uint32_t sharded_dbs; /* This mask also has the databases whose buckets are still returning to the home group. */
+    uint8_t memory_share; /* Each shard may use maxmemory divided by this number. */
+    size_t count;
+    cake__planned_shard_t *shards; /* The shards are sorted by number. The first one, if any, is the home group. */
+} cake__plan_t;
+
+/* This struct describes a move that brings a database closer to its balance. */
+typedef struct cake__planned_move {
+    size_t source, target; /* These are positions in the plan. */
+    unsigned db;
+    cake__bucket_set_t buckets;
+} cake__planned_move_t;
+
+cake__planned_shard_t *cake__plan_find(const cake__plan_t *plan, uint16_t number);
+/* Adds a shard without members. Returns NULL if there is no memory or no room. */
+cake__planned_shard_t *cake__plan_add(cake__plan_t *plan, uint16_t number);
+void cake__plan_remove(cake__plan_t *plan, cake__planned_shard_t *shard);
+void cake__plan_free(cake__plan_t *plan);
+
+static inline bool cake__plan_has_deleted(const cake__plan_t *plan, uint16_t number)
+{
+    return number != CAKE__HOME && number <= plan->last_number && cake__plan_find(plan, number) == NULL;
+}
+
+/* Returns how many buckets of the database the shard should own at least. A share may be larger by one. */
+unsigned cake__plan_share(const cake__plan_t *plan, const cake__planned_shard_t *shard, unsigned db);
+/* Chooses a move of at most `most` buckets. The arrays say for each shard of the plan whether it may take part. Returns
+ * false if no such move would improve the balance. */
+bool cake__plan_choose_move(const cake__plan_t *plan, const cake__bucket_maps_t *maps, const bool *may_send,
+                            const bool *may_receive, unsigned most, cake__planned_move_t *out);
+
+/* The encoding of a plan omits the reports. Empty bytes are the empty plan. */
+void cake__plan_encode(const cake__plan_t *plan, cake__buf_t *out);
+/* Replaces the plan. Returns 0, or CAKE_EPARSE or CAKE_ENOMEM without a change. */
+int cake__plan_decode(cake_slice_t bytes, cake__plan_t *plan);
+void cake__shard_report_encode(const cake__shard_report_t *report, cake__buf_t *out);
+void cake__shard_report_decode(cake__reader_t *reader, cake__shard_report_t *out);
+
+#endif
