@@ -112,7 +112,7 @@ static void report_missing_leader(cake__checkup_t *checkup)
 {
     static const char cause[] = "The consistent Redis databases have no leader that the node can reach.";
     const cake_groups_t *groups = checkup->parts.groups;
-    const cake_group_t *group = groups == NULL || groups->executor == NULL ? NULL : groups->executor->group;
+    const cake_group_t *group = cake__groups_database(groups);
     char remedy[EXPLANATION_BYTES] = "";
     if (group != NULL && checkup->parts.registers != NULL)
         explain_missing_leader(checkup, group, remedy);
@@ -126,8 +126,7 @@ static void report_missing_leader(cake__checkup_t *checkup)
 static void check_port_clock(cake__checkup_t *checkup)
 {
     const cake_groups_t *groups = checkup->parts.groups;
-    const cake__group_replica_t *replica =
-        groups == NULL || groups->executor == NULL ? NULL : cake__group_active(groups->executor->group);
+    const cake__group_replica_t *replica = cake__group_active(cake__groups_database(groups));
     if (replica != NULL && cake__replica_lacks_clock_majority(replica))
         cake__checkup_deny(checkup, CAKE__NOT_SERVING, CAKE_EDRIFT,
                            "The replicas of the consistent Redis databases disagree on the time. Synchronize the "

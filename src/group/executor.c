@@ -1,17 +1,53 @@
 /* executor.c connects an executor to its group. */
 #include "group/replica.h"
 
-int cake__executor_attach(cake__executor_t *executor, cake_groups_t *groups, const char *name,
+int cake__executor_attach(cake__executor_t *executor, cake_groups_t *groups, const char *name, const char *kind,
                           const cake_group_options_t *options)
 {
-    if (groups->executor != NULL || cake__groups_find_kind(groups, name) == NULL)
+    const cake_group_t *known = cake__map_get(&groups->by_name, cake__slice_str(name));
+    if ((known != NULL && known->executor != NULL) || (kind != NULL && cake__groups_find_kind(groups, kind) == NULL))
         return CAKE_EINVAL;
-    const int err = cake_group_open(groups, name, name, options, &executor->group);
+    const int err = cake_group_open(groups, name, kind, options, &executor->group);
     if (err != 0)
         return err;
-    groups->executor = executor;
+    executor->group->executor = executor;
+    cake__buf_init(&executor->feed.leases, groups->alloc);
     cake__group_touch(executor->group);
     return 0;
+}
+
+/* The options of a handle apply for as long as the group has any handle. */
+void cake__executor_create(cake__executor_t *executor, const char *kind)
+{
+    const cake_group_options_t options = {sizeof options, .replicas = executor->preferred_count, .min_replicas = 1};
+    cake_group_t *group = executor->group, *handle;
+    if (group != NULL && group->id == 0 && cake_group_open(group->groups, group->name, kind, &options, &handle) == 0)
+        cake_group_close(handle);
+}
+
+void cake__executor_prefer(cake__executor_t *executor, const uint16_t *node_ids, size_t count)
+{
+    count = cake__min_u64(count, CAKE_GROUP_REPLICAS_MAX);
+    bool has_changed = count != executor->preferred_count;
+    for (size_t i = 0; i < count; i++) {
+        has_changed |= executor->preferred[i] != node_ids[i];
+        executor->preferred[i] = node_ids[i];
+    }
+    executor->preferred_count = (uint8_t)count;
+    if (!has_changed || executor->group == NULL || executor->group->replica == NULL)
+        return;
+    executor->group->replica->review_ns = 0;
+    cake__group_touch(executor->group);
+}
+
+void cake__groups_list_names(cake_groups_t *groups, const char *prefix, void (*fn)(void *arg, const char *name),
+                             void *arg)
+{
+    CAKE__GROUPS_FOR_EACH(group, groups)
+    {
+        if (group->replica != NULL && strncmp(group->name, prefix, strlen(prefix)) == 0)
+            fn(arg, group->name);
+    }
 }
 
 void cake__executor_detach(cake__executor_t *executor)
@@ -20,7 +56,8 @@ void cake__executor_detach(cake__executor_t *executor)
     if (group == NULL)
         return;
     executor->group = NULL;
-    group->groups->executor = NULL;
+    group->executor = NULL;
+    cake__buf_free(&executor->feed.leases);
     cake__group_client_fail(group, CAKE_ECLOSED);
     if (group->replica != NULL)
         group->replica->review_ns = 0;

@@ -10,6 +10,8 @@
  * rules prevent that. A request names a term, and the leader of that term remembers the latest request of each client.
  * A client accepts a reply only from the latest term that it has asked, or from the log.
  *
+ * A *shard* is such a group with a part of the sharded Redis databases. A planner above this layer chooses its members.
+ *
  * The kinds of such groups begin with CAKE__EXECUTED_KINDS. All functions run on the event loop thread. */
 #ifndef CAKE_GROUP_EXECUTOR_H
 #define CAKE_GROUP_EXECUTOR_H
@@ -21,6 +23,7 @@
 #include "group/feed.h"
 
 #define CAKE__EXECUTED_KINDS    "datacake."
+#define CAKE__SHARD_PREFIX      "datacake.shard." /* The name of every shard begins with this text. */
 #define CAKE__EXECUTED_ITEM_MAX (96u << 20)
 /* A leader with CAKE__FEATURE_BOUNDS accepts an item of this size. */
 #define CAKE__EXECUTED_LARGE_ITEM_MAX (608u << 20)
@@ -108,12 +111,28 @@ struct cake__executor {
     uint64_t history;    /* This number identifies the history of the latest effects. It is 0 before the first ones. */
     bool avoids_leading; /* The node leads only if no other member can. */
     bool is_busy;        /* A worker is using the executor, which must not be freed. */
+    bool needs_shards;   /* The owner sets this member once only nodes with CAKE__FEATURE_SHARDS may have a replica. */
+    uint8_t preferred_count;
+    uint16_t preferred[CAKE_GROUP_REPLICAS_MAX]; /* See cake__executor_prefer. */
 };
 
-/* Opens the group. A node has at most one executor, and avoids leading the group without it. The name of the group is
- * also its kind. Returns 0, CAKE_EINVAL if the node lacks the kind, or an error of cake_group_open. */
-int cake__executor_attach(cake__executor_t *executor, cake_groups_t *groups, const char *name,
+/* Opens the group. A group has at most one executor on each node, and a node without one avoids leading. If kind
+ * is NULL, no call creates the group, and calls fail with CAKE_ENOTFOUND while the group does not exist. Returns 0,
+ * CAKE_EINVAL if the node lacks the kind or the group has an executor, or an error of cake_group_open. */
+int cake__executor_attach(cake__executor_t *executor, cake_groups_t *groups, const char *name, const char *kind,
                           const cake_group_options_t *options);
+/* Lets the next call create a missing shard on its preferred nodes, even if only one of them is up. The permission ends
+ * when this node learns that the shard exists. Without memory, the function has no effect. */
+void cake__executor_create(cake__executor_t *executor, const char *kind);
+/* Sets the nodes that should be the voters of a shard. The first node should lead. The count 0 keeps the current
+ * members. A lower count removes voters only down to cake__groups_wanted_replicas (ring.h). Beyond that, a voter leaves
+ * without a successor only if an operator has confirmed its removal. */
+void cake__executor_prefer(cake__executor_t *executor, const uint16_t *node_ids, size_t count);
+/* Asks for the group's effects immediately, including the missed ones, and for at least some seconds. */
+void cake__executor_listen_now(cake__executor_t *executor);
+/* Calls fn with the name of each group that begins with the prefix and has a local replica. fn may attach executors. */
+void cake__groups_list_names(cake_groups_t *groups, const char *prefix, void (*fn)(void *arg, const char *name),
+                             void *arg);
 /* Fails the calls in progress, and closes the group. */
 void cake__executor_detach(cake__executor_t *executor);
 /* Sends an item to the leader. The function works like cake_group_submit_async. */

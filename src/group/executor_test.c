@@ -45,7 +45,7 @@ static void on_result(int err, cake_slice_t result, void *executor)
 static void attach_executor(void *arg)
 {
     counting_executor_t *executor = arg;
-    assert_int_equal(cake__executor_attach(&executor->base, executor->groups, KIND, NULL), 0);
+    assert_int_equal(cake__executor_attach(&executor->base, executor->groups, KIND, KIND, NULL), 0);
 }
 
 static void detach_executor(void *executor)

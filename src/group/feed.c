@@ -13,6 +13,11 @@
 #define REPLAY_ENTRIES 65536u /* A listener that has missed more entries or bytes gets none of them. */
 #define REPLAY_BYTES   (8u << 20)
 
+typedef struct {
+    cake__group_peer_t *peer;
+    uint64_t asked_ns; /* The peer has last asked for effects at this time. It is 0 if the peer no longer wants them. */
+} lease_t;
+
 static bool is_recent(const cake_group_t *group, uint64_t time_ns, uint64_t age_ms)
 {
     return time_ns != 0 && cake__now_ns(group->groups->env) < time_ns + age_ms * CAKE_NS_PER_MS;
@@ -70,7 +75,8 @@ static void skip_effects(cake__executor_t *executor, uint64_t history, uint64_t 
 
 static bool wants_effects(cake__executor_t *executor)
 {
-    return executor->wants_effects == NULL || executor->wants_effects(executor);
+    return executor->wants_effects == NULL || is_recent(executor->group, executor->feed.wanted_ns, LEASE_MS) ||
+           executor->wants_effects(executor);
 }
 
 /* ---- The local replica ------------------------------------------------------------------------------------------- */
@@ -142,9 +148,34 @@ static void send_effects(const cake__group_replica_t *replica, cake__group_peer_
 }
 
 /* A lease ends with its connection, so that the listener gets the effects that the connection has lost. */
-static bool is_listening(const cake_group_t *group, const cake__group_peer_t *peer)
+static bool is_valid(const cake_group_t *group, const lease_t *lease)
 {
-    return peer->listening_ns >= peer->changed_ns && is_recent(group, peer->listening_ns, LEASE_MS);
+    return lease != NULL && lease->asked_ns >= lease->peer->changed_ns && is_recent(group, lease->asked_ns, LEASE_MS);
+}
+
+static lease_t *lease_at(const cake_group_t *group, size_t position)
+{
+    const cake__buf_t *leases = group->executor == NULL ? NULL : &group->executor->feed.leases;
+    return leases != NULL && position < leases->len / sizeof(lease_t) ? (lease_t *)(void *)leases->data + position
+                                                                      : NULL;
+}
+
+static lease_t *find_lease(const cake_group_t *group, const cake__group_peer_t *peer)
+{
+    lease_t *lease;
+    for (size_t i = 0; (lease = lease_at(group, i)) != NULL && lease->peer != peer;)
+        i++;
+    return lease;
+}
+
+/* Finds or adds the peer's lease. Returns NULL if there is no memory. */
+static lease_t *add_lease(const cake_group_t *group, cake__group_peer_t *peer)
+{
+    cake__buf_t *leases = &group->executor->feed.leases;
+    if (find_lease(group, peer) == NULL)
+        cake__put_bytes(leases, &(lease_t){.peer = peer}, sizeof(lease_t));
+    leases->err = 0;
+    return find_lease(group, peer);
 }
 
 static bool has_member_on(const cake__raft_config_t *config, uint16_t node_id)
@@ -168,11 +199,17 @@ void cake__replica_publish_effects(cake__group_replica_t *replica, const cake__g
         replica->speculation->announce_ns = cake__group_wake_after(group, ANNOUNCE_MS);
     else if (leads && !replica->speculation->is_loaded)
         (void)cake__replica_step(replica, (cake__raft_event_t){.kind = CAKE__RAFT_ANNOUNCE_COMMIT});
+    const lease_t *lease;
+    for (size_t i = 0; (lease = lease_at(group, i)) != NULL; i++) {
+        if (is_valid(group, lease))
+            send_effects(replica, lease->peer, outcome);
+    }
+    if (!leads || group->is_shard)
+        return;
     CAKE__GROUP_PEERS_FOR_EACH(peer, group->groups)
     {
-        if ((executor != NULL && is_listening(group, peer)) ||
-            (leads && !has_member_on(&replica->raft.config, peer->node_id) &&
-             cake__group_peer_has_kind(peer, group->kind)))
+        if (!has_member_on(&replica->raft.config, peer->node_id) && cake__group_peer_has_kind(peer, group->kind) &&
+            !is_valid(group, find_lease(group, peer)))
             send_effects(replica, peer, outcome);
     }
 }
@@ -230,10 +267,12 @@ void cake__feed_on_listen(cake_group_t *group, cake__group_peer_t *peer, cake_sl
     const bool includes_effects = cake__get_u8(&reader) != 0;
     if (reader.err != 0 || executor == NULL || !is_source(executor))
         return;
-    if (includes_effects && !is_listening(group, peer) && history == executor->history &&
-        !replay_effects(group->replica, peer, number))
+    lease_t *lease = includes_effects ? add_lease(group, peer) : find_lease(group, peer);
+    if (includes_effects && (lease == NULL || (!is_valid(group, lease) && history == executor->history &&
+                                               !replay_effects(group->replica, peer, number))))
         return;
-    peer->listening_ns = includes_effects ? group->groups->now_ns : 0;
+    if (lease != NULL)
+        lease->asked_ns = includes_effects ? group->groups->now_ns : 0;
     cake__buf_t *reply = cake__group_record_begin(peer, CAKE__GROUP_PROGRESS, group->id);
     if (reply == NULL)
         return;
@@ -253,7 +292,7 @@ static void send_listen(cake__executor_t *executor, cake__group_peer_t *peer)
         return;
     cake__put_u64(body, executor->history);
     cake__put_varint(body, executor->feed.number);
-    cake__put_u8(body, wants_effects(executor));
+    cake__put_u8(body, executor->feed.has_asked);
     cake__group_record_end(peer);
 }
 
@@ -264,6 +303,7 @@ static void listen_to_peers(cake__executor_t *executor)
     const bool has_heard = is_recent(group, feed->heard_ns, SOURCE_MS);
     if (!has_heard)
         feed->source = 0;
+    feed->has_asked = wants_effects(executor);
     feed->listen_ns = cake__group_wake_after(group, has_heard ? LISTEN_MS : SEARCH_MS);
     CAKE__GROUP_PEERS_FOR_EACH(peer, group->groups)
     {
@@ -275,6 +315,19 @@ static void listen_to_peers(cake__executor_t *executor)
         else
             cake__group_locate(group, peer);
     }
+}
+
+void cake__executor_listen_now(cake__executor_t *executor)
+{
+    cake__feed_t *feed = &executor->feed;
+    if (executor->group == NULL)
+        return;
+    feed->wanted_ns = executor->group->groups->now_ns;
+    if (feed->has_asked || is_current(executor))
+        return;
+    feed->has_asked = true;
+    feed->listen_ns = 0;
+    cake__group_touch(executor->group);
 }
 
 void cake__feed_on_effects(const cake_group_t *group, cake_slice_t body)
@@ -322,14 +375,19 @@ void cake__feed_advance(cake_group_t *group)
 {
     cake__executor_t *executor = cake__group_executor(group);
     const cake__group_replica_t *replica = cake__group_active(group);
-    if (executor == NULL || group->id == 0)
+    if (executor == NULL || (group->id == 0 && !group->is_shard))
         return;
     if (replica != NULL)
         follow_replica(executor, replica);
     if (!cake__group_is_due(group, executor->feed.listen_ns))
         return;
-    if (is_current(executor))
+    if (group->id == 0) { /* A node may never send a call to a shard, so the feed has to find the shard. */
+        executor->feed.listen_ns = cake__group_wake_after(group, LISTEN_MS);
+        cake__group_look_up(group);
+    } else if (is_current(executor)) {
+        executor->feed.has_asked = false;
         executor->feed.listen_ns = cake__group_wake_after(group, SEARCH_MS);
-    else
+    } else {
         listen_to_peers(executor);
+    }
 }

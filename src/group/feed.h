@@ -13,8 +13,8 @@
  * leader's heartbeat and the proof that nothing is missing. A listener asks for effects only while it has a use for
  * them, because they would compete with its snapshot for a slow link.
  *
- * Version 0.3.0 is no source. Its leader sends effects to the nodes without a replica, as every leader does, and its
- * STATUS records serve as heartbeats. All functions run on the event loop thread. */
+ * Version 0.3.0 is no source. Its leader sends effects to all nodes without a replica, and its STATUS records serve as
+ * heartbeats. Later leaders do the same, except in a shard. All functions run on the event loop thread. */
 #ifndef CAKE_GROUP_FEED_H
 #define CAKE_GROUP_FEED_H
 
@@ -32,8 +32,11 @@ typedef struct cake__feed {
     uint64_t goal;       /* The local replica knew this index to be committed at goal_ns. */
     uint64_t goal_ns;
     uint64_t listen_ns; /* The node sends its next LISTEN records at this time. */
+    uint64_t wanted_ns; /* cake__executor_listen_now was last called at this time. */
+    cake__buf_t leases; /* This array has an element for each listener that has asked this node for effects. */
     uint16_t source;    /* This member and the next one are node IDs from the latest PROGRESS record. */
     uint16_t leader;
+    bool has_asked; /* The latest LISTEN has asked for effects. */
 } cake__feed_t;
 
 typedef struct cake__feed_state {

@@ -83,8 +83,8 @@ bool cake__footprint_is_quiet(cake__group_replica_t *replica)
 
 typedef struct {
     cake_groups_t *groups;
-    uint64_t index; /* The snapshot has to cover this entry. It is 0 before the first step. */
-    uint64_t row;   /* The rows up to this one have to be erased. */
+    bool has_begun;
+    uint64_t row; /* The rows up to this one have to be erased. */
 } purge_t;
 
 static bool can_save(const cake__group_replica_t *replica)
@@ -93,25 +93,39 @@ static bool can_save(const cake__group_replica_t *replica)
            replica->group->groups->wal->failure == 0 && !cake__repair_holds_snapshot(replica);
 }
 
-/* A replica without a leader cannot learn whether its last entries are committed. Returns CAKE_EBUSY until the end. */
+/* Returns whether the snapshot covers the entries that the replica had at the first step. A replica without a leader
+ * cannot learn whether its last entries are committed. */
+static bool is_purged(cake__group_replica_t *replica, bool is_first_step)
+{
+    uint64_t *index = &replica->speculation->footprint.purge_index;
+    const uint64_t last = replica->raft.leader != 0 ? replica->raft.log.last : replica->raft.commit;
+    *index = is_first_step ? last : cake__min_u64(*index, last);
+    if (replica->raft.snapshot.index >= *index)
+        return true;
+    replica->is_snapshot_due |= replica->applied >= *index && !replica->is_saving;
+    atomic_store(&replica->is_save_urgent, true);
+    cake__group_touch(replica->group);
+    return false;
+}
+
+/* Returns CAKE_EBUSY until the end. */
 static int continue_purge(void *arg)
 {
     purge_t *purge = arg;
     cake_groups_t *groups = purge->groups;
-    cake__group_replica_t *replica = groups->executor == NULL ? NULL : cake__group_active(groups->executor->group);
-    if (!can_save(replica))
-        return 0;
-    const uint64_t last = replica->raft.leader != 0 ? replica->raft.log.last : replica->raft.commit;
-    if (purge->index == 0)
-        *purge = (purge_t){groups, last, groups->wal->position.row};
-    purge->index = cake__min_u64(purge->index, last);
-    if (replica->raft.snapshot.index < purge->index) {
-        replica->is_snapshot_due |= replica->applied >= purge->index && !replica->is_saving;
-        atomic_store(&replica->is_save_urgent, true);
-        cake__group_touch(replica->group);
-        return CAKE_EBUSY;
+    bool has_replica = false, is_saved = true;
+    CAKE__GROUPS_FOR_EACH(group, groups)
+    {
+        cake__group_replica_t *replica = group->executor == NULL ? NULL : cake__group_active(group);
+        if (!can_save(replica))
+            continue;
+        has_replica = true;
+        is_saved &= is_purged(replica, !purge->has_begun);
     }
-    return cake__wal_purge(groups, purge->row) && groups->garbage_count == 0 ? 0 : CAKE_EBUSY;
+    if (!purge->has_begun)
+        *purge = (purge_t){groups, true, groups->wal->position.row};
+    return !has_replica || (is_saved && cake__wal_purge(groups, purge->row) && groups->garbage_count == 0) ? 0
+                                                                                                           : CAKE_EBUSY;
 }
 
 int cake__groups_purge(cake_groups_t *groups)

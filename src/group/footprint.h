@@ -18,7 +18,8 @@ typedef struct cake__footprint {
     uint64_t saved_bytes; /* The state had this many live bytes at the index of the replica's snapshot. */
     uint64_t applied;     /* The replica has applied no further entry since applied_ns. */
     uint64_t applied_ns;
-    uint64_t resume_ns; /* Writers wait until about this time. */
+    uint64_t resume_ns;   /* Writers wait until about this time. */
+    uint64_t purge_index; /* A purge waits for a snapshot that covers this entry. */
 } cake__footprint_t;
 
 /* Takes the sizes from the latest summary of an idle machine, and charges the writers for newly held bytes. */
@@ -30,7 +31,7 @@ bool cake__footprint_delays_writers(cake__group_replica_t *replica);
 /* Returns whether the replica has applied nothing for some seconds. If not, the group will be touched at that time. */
 bool cake__footprint_is_quiet(cake__group_replica_t *replica);
 
-/* Takes a snapshot of the executor's group, and erases the rows and the files that it replaces. The call blocks, and
+/* Takes a snapshot of each group with an executor, and erases the rows and files that it replaces. The call blocks, and
  * gives up after a minute, or when a disk fails. Returns 0 even then, or CAKE_ECLOSED. */
 int cake__groups_purge(cake_groups_t *groups);
 

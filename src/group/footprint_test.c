@@ -113,7 +113,7 @@ static void note_result(int err, cake_slice_t result, void *heap)
 static int attach_heap(void *arg)
 {
     heap_t *heap = arg;
-    return cake__executor_attach(&heap->executor, heap->groups, KIND, NULL);
+    return cake__executor_attach(&heap->executor, heap->groups, KIND, KIND, NULL);
 }
 
 static int detach_heap(void *heap)

@@ -121,6 +121,7 @@ struct cake_group {
     cake__list_t wal_link;
     uint64_t id;                    /* This is 0 while the descriptor is unknown. */
     cake__group_replica_t *replica; /* This is NULL if the node has no replica. */
+    cake__executor_t *executor;     /* This may be NULL. */
     cake__group_client_t client;
     bool is_member_dirty;   /* The next write includes a new member record. */
     bool is_copy_due;       /* The next write includes all live entries again, so that their old rows can be erased. */
@@ -131,6 +132,7 @@ struct cake_group {
     uint8_t min_replicas;
     cake__group_lookup_t lookup;
     cake__group_naming_t naming;
+    bool is_shard;        /* The name begins with CAKE__SHARD_PREFIX. */
     bool is_split;        /* Another group has the same name, so this group rejects commands and deletions. */
     bool is_doubted;      /* A census has to find out whether the group is split, lost or deleted. */
     uint8_t empty_counts; /* This many censuses in a row have reached all members and found no replica. */
@@ -171,7 +173,6 @@ struct cake_groups {
     const cake_alloc_t *alloc;
     cake_groups_options_t options;
     cake_machine_t *kinds;
-    cake__executor_t *executor; /* This may be NULL. */
     cake__groups_phase_t phase;
     bool is_draining;
     cake__callers_t callers;
@@ -231,8 +232,12 @@ static inline uint64_t cake__groups_after_ms(const cake_groups_t *groups, uint64
 /* Returns the executor of the group, or NULL. */
 static inline cake__executor_t *cake__group_executor(const cake_group_t *group)
 {
-    cake__executor_t *executor = group->groups->executor;
-    return executor != NULL && executor->group == group ? executor : NULL;
+    return group->executor;
+}
+
+static inline bool cake__is_shard_name(const char *name)
+{
+    return strncmp(name, CAKE__SHARD_PREFIX, strlen(CAKE__SHARD_PREFIX)) == 0;
 }
 
 /* api.c. Any thread may call these functions. */
@@ -258,6 +263,8 @@ uint64_t cake__group_wake_after(cake_group_t *group, uint64_t delay_ms);
 int cake__groups_run(cake_groups_t *groups, cake__loop_fn fn, void *arg);
 
 /* handles.c */
+/* Returns the group of the consistent Redis databases if it has an executor, or NULL. groups may be NULL. */
+cake_group_t *cake__groups_database(const cake_groups_t *groups);
 /* Finds or adds the group that has this descriptor. Returns 0, CAKE_ECORRUPT or CAKE_ENOMEM. If another incarnation
  * has the name, the function stores that group in *out and returns CAKE_ECONFLICT. */
 int cake__group_learn(cake_groups_t *groups, cake_slice_t descriptor, cake_group_t **out);

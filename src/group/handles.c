@@ -1,6 +1,7 @@
 /* handles.c manages the struct that represents a group on this node. The struct is also the program's handle. */
 #include "group/inventory.h"
 #include "group/replica.h"
+#include "register/voters.h"
 
 #define DEFAULT_REPLICAS 3u
 #define LINGER_NS        (5000 * CAKE_NS_PER_MS) /* A struct remembers its latest lookup for at least this long. */
@@ -26,6 +27,7 @@ static cake_group_t *add_group(cake_groups_t *groups, cake_slice_t name)
         return NULL;
     }
     group->groups = groups;
+    group->is_shard = cake__is_shard_name(group->name);
     group->timer = CAKE_TIMER_INIT(on_timer, group);
     cake__list_init(&group->client.arrivals);
     cake__list_init(&group->touched_link);
@@ -43,6 +45,13 @@ void cake__group_free(cake_group_t *group)
     cake__free(alloc, group->client.calls);
     cake__free(alloc, group->descriptor);
     cake__free(alloc, group);
+}
+
+cake_group_t *cake__groups_database(const cake_groups_t *groups)
+{
+    cake_group_t *group =
+        groups == NULL ? NULL : cake__map_get(&groups->by_name, cake__slice_str(CAKE__DATABASE_GROUP));
+    return group != NULL && group->executor != NULL ? group : NULL;
 }
 
 static int set_kind(cake_group_t *group, cake_slice_t kind)
@@ -85,6 +94,10 @@ int cake__group_learn(cake_groups_t *groups, cake_slice_t descriptor, cake_group
     group->descriptor_len = (uint32_t)descriptor.len;
     group->replicas = decoded.replicas;
     cake__group_client_reconnect(group, 0);
+    if (group->is_shard && group->executor != NULL) {
+        group->executor->feed.listen_ns = 0;
+        cake__group_touch(group);
+    }
     if (groups->inventory->is_rescued) /* The descriptor may come from a node that does not write it back. */
         cake__inventory_check(group);
     *out = group;
@@ -121,6 +134,8 @@ static void clear_identity(cake_group_t *group)
     group->tally.is_counted = false;
     if (group->lookup == CAKE__LOOKUP_RUNNING)
         group->lookup = CAKE__LOOKUP_OUTDATED;
+    if (group->is_shard) /* A late call must not create a deleted shard again. */
+        group->min_replicas = 0;
     forget_unused_kind(group);
     cake__group_client_reset(group);
     cake__group_touch(group);

@@ -86,7 +86,9 @@ static int abandon(void *holder)
 
 static bool is_client_write(const cake_group_t *group, const cake__raft_entry_t *entry)
 {
-    const cake__executor_t *executor = cake__group_executor(group);
+    const cake_group_t *database = group->is_shard ? cake__groups_database(group->groups) : NULL;
+    const cake__executor_t *executor =
+        group->executor == NULL && database != NULL ? database->executor : group->executor;
     cake__group_request_t request;
     cake__group_outcome_t outcome;
     uint64_t time_ms;
@@ -98,10 +100,10 @@ static bool is_client_write(const cake_group_t *group, const cake__raft_entry_t 
            (executor->is_client_write == NULL || executor->is_client_write(outcome.effects));
 }
 
-/* Only the group of the Redis databases is created automatically. A snapshot may hold anything. */
+/* Only the group of the Redis databases and its shards are created automatically. A snapshot may hold anything. */
 static bool has_new_write(const cake_group_t *group)
 {
-    if (group->id != 0 && strcmp(group->name, CAKE__DATABASE_GROUP) != 0)
+    if (group->id != 0 && !group->is_shard && strcmp(group->name, CAKE__DATABASE_GROUP) != 0)
         return true;
     if (group->replica == NULL)
         return false;

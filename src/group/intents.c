@@ -1,5 +1,6 @@
 /* intents.c: see placement.h. */
 #include "group/placement.h"
+#include "group/ring.h"
 
 bool cake__group_follows_voters(const cake_group_t *group)
 {
@@ -10,9 +11,26 @@ bool cake__group_follows_voters(const cake_group_t *group)
 
 /* ---- Replica counts ---------------------------------------------------------------------------------------------- */
 
+unsigned cake__groups_wanted_replicas(const cake_groups_t *groups)
+{
+    const cake__record_t *record = cake__record(groups->options.registers);
+    const cake_group_t *database = cake__groups_database(groups);
+    if (!cake__record_is_known(groups->options.registers))
+        return 0;
+    if (record->replicas != 0)
+        return record->replicas;
+    return database != NULL && database->id != 0 ? database->replicas : record->database_replicas;
+}
+
+/* An outdated plan from the time of a smaller cluster must not cost a shard its redundancy. */
 unsigned cake__replica_chosen_voters(const cake__group_replica_t *replica)
 {
     const cake_group_t *group = replica->group;
+    if (group->is_shard) {
+        const unsigned preferred = cake__group_preferred_count(group);
+        const unsigned wanted = cake__groups_wanted_replicas(group->groups);
+        return preferred == 0 || wanted == 0 ? 0 : (unsigned)cake__max_u64(preferred, wanted);
+    }
     return cake__group_is_database(group) ? cake__record(group->groups->options.registers)->replicas
                                           : replica->raft.config.replicas;
 }
@@ -23,6 +41,9 @@ unsigned cake__replica_wanted_voters(const cake__group_replica_t *replica)
     const cake_group_t *group = replica->group;
     const cake_registers_t *registers = group->groups->options.registers;
     const unsigned chosen = cake__replica_chosen_voters(replica);
+    if (group->is_shard)
+        return cake__group_preferred_count(group) != 0 ? cake__group_preferred_count(group)
+                                                       : (unsigned)__builtin_popcount(replica->raft.config.new_voters);
     if (cake__group_is_database(group) && !cake__record_is_known(registers) && cake__has_majority(registers))
         return (unsigned)cake__min_u64(group->replicas, (unsigned)__builtin_popcount(replica->raft.config.new_voters));
     return chosen != 0 ? chosen : group->replicas;
@@ -43,7 +64,8 @@ int cake__replica_request_count(cake__group_replica_t *replica, cake__reader_t i
     const cake__raft_t *raft = &replica->raft;
     const uint8_t count = cake__get_u8(&item);
     const bool is_change = cake__get_u8(&item) != 0;
-    if (count == 0 || count > CAKE_GROUP_REPLICAS_MAX || cake__group_is_database(replica->group))
+    if (count == 0 || count > CAKE_GROUP_REPLICAS_MAX || cake__group_is_database(replica->group) ||
+        replica->group->is_shard)
         return CAKE_EINVAL;
     if (raft->config_index > raft->commit)
         return 1;
@@ -139,9 +161,8 @@ bool cake__replica_adopt_voters(cake__group_replica_t *replica)
 static void warn_of_ignored_count(cake_groups_t *groups)
 {
     const cake_registers_t *registers = groups->options.registers;
-    const cake_group_t *group = groups->executor == NULL ? NULL : groups->executor->group;
-    if (group == NULL || group->id == 0 || !group->has_count_option || !cake__group_is_database(group) ||
-        !cake__record_is_known(registers))
+    const cake_group_t *group = cake__groups_database(groups);
+    if (group == NULL || group->id == 0 || !group->has_count_option || !cake__record_is_known(registers))
         return;
     const uint8_t count = cake__record(registers)->replicas != 0 ? cake__record(registers)->replicas : group->replicas;
     if (count != group->opened_replicas && count != groups->warned_count)

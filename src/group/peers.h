@@ -33,7 +33,6 @@ struct cake__group_peer {
     cake__group_comparison_t led;
     cake__group_comparison_t followed;
     cake__group_peer_t *relay; /* This node has last forwarded a request of the peer. It may be NULL. */
-    uint64_t listening_ns;     /* The peer has last asked for effects at this time (feed.h). It may be 0. */
 
     cake_call_t *stream;
     cake__buf_t outbox;

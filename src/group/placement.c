@@ -1,19 +1,20 @@
 /* placement.c decides which nodes hold a group and which node leads it.
  *
  * Every node has a pseudorandom score for every group (rendezvous hashing). A group prefers the nodes with the highest
- * scores, so replicas and leaders spread evenly without any coordination between groups. Only the
- * database prefers the voters of the registers (placement.h). */
+ * scores, so replicas and leaders spread evenly without any coordination between groups. The database prefers the
+ * voters of the registers instead (placement.h), and a shard prefers the nodes of cake__executor_prefer. */
 #include "group/placement.h"
 
 #include <limits.h>
 
-#define STEADY_MS       5000u  /* A node that has returned gets leaderships back after this time. */
 #define TRANSFER_MS     1000u  /* A transfer is canceled after this time. */
 #define BACKOFF_MS      5000u  /* The next transfer starts this long after a canceled one. */
 #define LEARNER_MS      10000u /* A learner that is down for this long is removed. */
 #define ADOPTION_MS     500u
 #define NON_VOTER_COST  (2 * CAKE__RAFT_MEMBERS_MAX) /* This exceeds the cost of any data center. */
 #define CAUGHT_UP_BYTES (8u << 20)
+#define PLAN_MS         500u
+#define PLANNED_MIN     (UINT64_MAX - CAKE_GROUP_REPLICAS_MAX) /* A preferred node has at least this priority. */
 
 static uint64_t score_of(uint64_t group_id, uint16_t node_id)
 {
@@ -131,8 +132,34 @@ bool cake__group_peer_can_host(const cake__group_peer_t *peer, const cake_group_
            !cake__is_departing(group->groups->options.registers, peer->node_id);
 }
 
+/* Returns the node's position among the preferred nodes of a shard, or -1. */
+static int find_preferred(const cake_group_t *group, uint16_t node_id)
+{
+    for (unsigned i = 0; i < cake__group_preferred_count(group); i++) {
+        if (group->executor->preferred[i] == node_id)
+            return (int)i;
+    }
+    return -1;
+}
+
+/* The plan arrives with the effects of the database. A leader that misses them could undo the moves of its predecessor,
+ * so it only replaces failed members. */
+static bool follows_plan(cake__group_replica_t *replica)
+{
+    const cake_groups_t *groups = replica->group->groups;
+    const cake_group_t *database = cake__groups_database(groups);
+    if (cake__group_preferred_count(replica->group) == 0)
+        return false;
+    if (database == NULL || cake__feed_state(database).is_fed)
+        return true;
+    review_after(replica, groups->now_ns, PLAN_MS);
+    return false;
+}
+
 static bool is_out_of_place(const cake_group_t *group, uint16_t node_id)
 {
+    if (cake__group_preferred_count(group) != 0)
+        return find_preferred(group, node_id) < 0;
     return cake__group_is_database(group) && !cake__is_voter(group->groups->options.registers, node_id);
 }
 
@@ -206,18 +233,21 @@ static cake__raft_set_t choose_replaced(const cake__raft_config_t *config, unsig
     return choices == 0 ? 0 : cake__raft_bit((unsigned)__builtin_ctz(choices));
 }
 
-/* Returns the voters of the database that are not voters of the registers, if one of the latter could replace them. */
-static cake__raft_set_t find_misplaced(const cake__group_replica_t *replica)
+/* Returns the voters that are out of place, if a node that the group prefers could replace them. */
+static cake__raft_set_t find_misplaced(cake__group_replica_t *replica)
 {
     const cake_group_t *group = replica->group;
     const cake__raft_config_t *config = &replica->raft.config;
     cake__raft_config_t next = *config;
     cake__raft_set_t misplaced = 0;
-    if (!cake__group_follows_voters(group))
+    if (!cake__group_follows_voters(group) && !follows_plan(replica))
         return 0;
     cake__raft_config_remove(&next, (cake__raft_set_t)~config->new_voters);
     if (!add_best_node(group, group->id, &next, 0) ||
         is_out_of_place(group, cake__raft_node_of(next.members[next.count - 1].id)))
+        return 0;
+    if (group->is_shard &&
+        !has_stayed(replica, cake__replica_peer(replica, next.members[next.count - 1].id), CAKE__STEADY_MS))
         return 0;
     for (unsigned i = 0; i < config->count; i++) {
         if (is_out_of_place(group, cake__raft_node_of(config->members[i].id)))
@@ -324,7 +354,10 @@ static void review_members(cake__group_replica_t *replica)
 static uint64_t priority_of(const cake__group_replica_t *replica, cake__raft_id_t member)
 {
     const uint16_t node_id = cake__raft_node_of(member);
-    return node_id == replica->raft.config.preferred_node ? UINT64_MAX : score_of(replica->group->id, node_id);
+    const int position = find_preferred(replica->group, node_id);
+    if (node_id == replica->raft.config.preferred_node)
+        return UINT64_MAX;
+    return position >= 0 ? UINT64_MAX - 1 - (unsigned)position : score_of(replica->group->id, node_id);
 }
 
 unsigned cake__replica_rank(const cake__group_replica_t *replica)
@@ -345,12 +378,14 @@ static cake__raft_id_t choose_successor(cake__group_replica_t *replica, cake__ra
     const bool is_fit = cake__replica_is_fit(replica);
     uint64_t highest = is_fit ? priority_of(replica, raft->self) : 0;
     cake__raft_id_t successor = 0;
+    if (is_fit && replica->group->is_shard) /* Scores alone never move the leader of a shard. */
+        highest = cake__max_u64(highest, follows_plan(replica) ? PLANNED_MIN - 1 : UINT64_MAX - 1);
     for (unsigned i = 0; i < raft->config.count; i++) {
         const cake__raft_id_t member = raft->config.members[i].id;
         const uint64_t priority = priority_of(replica, member);
         if (!(eligible & cake__raft_bit(i)) || priority <= highest)
             continue;
-        const uint64_t steady_ms = is_fit && priority != UINT64_MAX ? STEADY_MS : 0;
+        const uint64_t steady_ms = is_fit && priority != UINT64_MAX ? CAKE__STEADY_MS : 0;
         if (has_stayed(replica, cake__replica_peer(replica, member), steady_ms) && has_caught_up(replica, i)) {
             highest = priority;
             successor = member;

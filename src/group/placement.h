@@ -15,10 +15,17 @@
  * 0 once the group has that many voters, CAKE_EBUSY until then, CAKE_ECONFLICT if a check finds another count, and
  * CAKE_ENOTENOUGHNODES if too few nodes could host the group. */
 #define CAKE__COUNT_REQUEST_BYTES 3u
+#define CAKE__STEADY_MS           5000u /* A node that has returned gets replicas and leaderships after this time. */
 
 static inline bool cake__group_is_database(const cake_group_t *group)
 {
     return strcmp(group->name, CAKE__DATABASE_GROUP) == 0;
+}
+
+/* Returns the number of nodes that the planner prefers for a shard, or 0. */
+static inline unsigned cake__group_preferred_count(const cake_group_t *group)
+{
+    return group->is_shard && group->executor != NULL ? group->executor->preferred_count : 0;
 }
 
 bool cake__group_follows_voters(const cake_group_t *group);

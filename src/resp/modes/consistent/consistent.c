@@ -219,7 +219,8 @@ int cake__consistent_start(cake__consistent_t *consistent)
     if (consistent->dbs == 0)
         return 0;
     cake__outage_postpone(consistent);
-    const int err = cake__executor_attach(&consistent->home.executor, consistent->groups, CAKE_REDIS_GROUP, &options);
+    const int err = cake__executor_attach(&consistent->home.executor, consistent->groups, CAKE_REDIS_GROUP,
+                                          CAKE_REDIS_GROUP, &options);
     consistent->home.runner->is_durable = cake__executor_is_durable(&consistent->home.executor);
     if (err == 0)
         cake__timer_arm_ms(consistent->store->env, &consistent->timer, 0);
