@@ -23,9 +23,9 @@ static const flag_t flags[] = {
     {"from", "S", "Sets the first seed for --seeds. Default: 1."},
     {"workload", "NAME",
      "Selects what the clients test: store (documents, data types and registers), merging (only data types), "
-     "groups (Raft groups), consistent (consistent Redis databases) or operator (operations on the cluster). With "
-     "groups and consistent, the defaults are 30 seconds, the memory backend and no "
-     "writes to the store. Default: store."},
+     "groups (Raft groups), consistent (consistent Redis databases), sharded (sharded databases) or operator "
+     "(operations on the cluster). With groups, consistent and sharded, the defaults are 30 seconds, the memory "
+     "backend and no writes to the store. Default: store."},
     {"faults", "LIST",
      "Limits the faults that a seed may inject to a comma-separated list such as loss,crash. The words all and none "
      "are also accepted. Default: all."},
@@ -33,7 +33,8 @@ static const flag_t flags[] = {
     {"seconds", "N", "Sets the length of each run in seconds of virtual time. Default: 60."},
     {"writes", "N", "Sets the number of puts and deletes in each run. Default: 500."},
     {"steps", "N",
-     "Sets the number of bursts of requests in each run of the workloads groups and consistent. Default: 200."},
+     "Sets the number of bursts of requests in each run of the workloads groups, consistent and sharded. "
+     "Default: 200."},
     {"storage", "KIND",
      "Selects the storage backend: memory or sqlite. SQLite runs on a simulated disk that can fail. Default: chosen by "
      "the seed (sqlite in one run of 16)."},
@@ -446,16 +447,17 @@ static int read_workload(const args_t *args, cake_sim_options_t *options)
         options->workload = cake_sim_merging_workload();
         return 0;
     }
-    const bool is_consistent = strcasecmp(name, "consistent") == 0;
-    const bool is_operator = strcasecmp(name, "operator") == 0;
-    if (!is_consistent && !is_operator && strcasecmp(name, "groups") != 0)
-        return fail(args, EXIT_USAGE, "--workload must be store, merging, groups, consistent or operator, not \"%s\"",
-                    name);
+    const cake_sim_workload_t *const workloads[] = {cake_sim_group_workload(), cake_sim_consistent_workload(),
+                                                    cake_sim_sharded_workload(), cake_sim_operator_workload()};
+    for (size_t i = 0; i < sizeof workloads / sizeof workloads[0]; i++) {
+        if (strcasecmp(name, workloads[i]->name) == 0)
+            options->workload = workloads[i];
+    }
+    if (options->workload == NULL)
+        return fail(args, EXIT_USAGE,
+                    "--workload must be store, merging, groups, consistent, sharded or operator, not \"%s\"", name);
     if (options->no_registers)
         return fail(args, EXIT_USAGE, "--workload %s requires registers; remove --no-registers", name);
-    options->workload = is_operator     ? cake_sim_operator_workload()
-                        : is_consistent ? cake_sim_consistent_workload()
-                                        : cake_sim_group_workload();
     if (options->seconds == 0)
         options->seconds = 30;
     if (options->storage == CAKE_SIM_STORAGE_DRAWN)

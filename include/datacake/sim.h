@@ -209,6 +209,8 @@ typedef struct cake_sim_workload {
 CAKE_API const cake_sim_workload_t *cake_sim_group_workload(void);
 /* Returns the built-in workload that tests consistent Redis databases. `datacake sim --workload consistent` runs it. */
 CAKE_API const cake_sim_workload_t *cake_sim_consistent_workload(void);
+/* Returns the built-in workload that tests sharded Redis databases. `datacake sim --workload sharded` runs it. */
+CAKE_API const cake_sim_workload_t *cake_sim_sharded_workload(void);
 /* Returns the built-in workload in which an operator adds, replaces and removes nodes, and recovers the cluster.
  * `datacake sim --workload operator` runs it. */
 CAKE_API const cake_sim_workload_t *cake_sim_operator_workload(void);

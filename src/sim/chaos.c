@@ -652,6 +652,16 @@ void cake__chaos_crash(cake__trial_node_t *node)
     come_back(node);
 }
 
+void cake__chaos_restart(cake__trial_node_t *node)
+{
+    cake__trial_t *trial = node->trial;
+    if (!trial->is_chaotic || node->waiting > 0 || cake__host_has_waiting_thread(node->host))
+        return;
+    trial->result->stops++;
+    cake__node_leave(node);
+    later(trial, below(trial, 300), on_back, (happening_t){.trial = trial, .node = node});
+}
+
 static void on_power_cut(void *arg)
 {
     const happening_t happening = take(arg);

@@ -4,7 +4,7 @@
  * log. A read follows the last append that it has seen, and precedes the first one that it has missed. The ticks are
  * vertices too: they form a chain, and each request lies between the tick of its call and the tick of its reply. That
  * chain represents the real-time order with a linear number of edges. */
-#include "sim/consistent.h"
+#include "sim/sharded.h"
 
 #include "storage/storage.h"
 
@@ -42,6 +42,14 @@ void cake__check_log_element(cake__consistent_run_t *run, uint32_t reader, unsig
     }
 }
 
+void cake__check_string_log(cake__consistent_run_t *run, cake__demand_t *reader, unsigned log, cake_slice_t value)
+{
+    reader->read_lengths[log] = (uint32_t)value.len / CAKE__NUMBER_DIGITS;
+    for (uint32_t i = 0; i < reader->read_lengths[log]; i++)
+        cake__check_log_element(run, reader->number, log, i + 1,
+                                cake__slice((const char *)value.data + i * CAKE__NUMBER_DIGITS, CAKE__NUMBER_DIGITS));
+}
+
 uint32_t cake__check_queue_element(cake__consistent_run_t *run, unsigned queue, cake_slice_t element)
 {
     cake__demand_t *push = find_demand(run, element);
@@ -55,11 +63,11 @@ uint32_t cake__check_queue_element(cake__consistent_run_t *run, unsigned queue, 
 
 /* ---- Datasets ---------------------------------------------------------------------------------------------------- */
 
-static const cake__object_t *find_key(const cake__dataset_t *dataset, unsigned db, const char *prefix, unsigned number)
+const cake__object_t *cake__find_final_key(const cake__consistent_run_t *run, const cake__dataset_t *dataset,
+                                           unsigned db, const char *key)
 {
-    char key[32];
-    snprintf(key, sizeof key, "%s%u", prefix, number);
-    return cake__dataset_find(dataset, db, cake__slice_str(key));
+    return run->sharded != NULL ? cake__find_in_shards(run, db, cake__slice_str(key))
+                                : cake__dataset_find(dataset, db, cake__slice_str(key));
 }
 
 static uint32_t count_elements(const cake__object_t *object)
@@ -82,7 +90,7 @@ static cake_slice_t element_at(const cake__object_t *object, size_t index)
 
 /* ---- Outcomes ---------------------------------------------------------------------------------------------------- */
 
-static void check_outcome(cake__consistent_run_t *run, const cake__demand_t *demand, bool has_run)
+void cake__check_outcome(cake__consistent_run_t *run, const cake__demand_t *demand, bool has_run)
 {
     (void)cake__demand_require(run, demand->number, has_run || demand->outcome != CAKE__DEMAND_SUCCEEDED,
                                "was acknowledged, but is lost");
@@ -113,8 +121,9 @@ void cake__forget_outcomes(cake__consistent_run_t *run, uint32_t first)
         if (demand->outcome == CAKE__DEMAND_REJECTED)
             continue;
         demand->outcome = CAKE__DEMAND_UNCERTAIN;
-        demand->predecessor = demand->present_tick = demand->expired_tick = 0;
+        demand->present_tick = demand->expired_tick = 0;
         demand->is_found = false;
+        memset(demand->predecessors, 0, sizeof demand->predecessors);
         memset(demand->positions, 0, sizeof demand->positions);
     }
 }
@@ -124,7 +133,7 @@ static void check_appends(cake__consistent_run_t *run, const cake__demand_t *dem
     unsigned found = 0;
     for (unsigned log = 0; log < CAKE__LOGS; log++)
         found |= (unsigned)(demand->positions[log] != 0) << log;
-    check_outcome(run, demand, found != 0);
+    cake__check_outcome(run, demand, found != 0);
     (void)cake__demand_require(run, demand->number, found == 0 || found == demand->appends, "has run only in part");
     (void)cake__demand_require(run, demand->number, found == 0 || demand->kind != CAKE__DEMAND_FAILING_SCRIPT,
                                "has failed, but was not rolled back");
@@ -137,7 +146,7 @@ static void check_appends(cake__consistent_run_t *run, const cake__demand_t *dem
 static void check_logs(cake__consistent_run_t *run, const cake__dataset_t *dataset)
 {
     for (unsigned log = 0; log < CAKE__LOGS; log++) {
-        const cake__object_t *object = find_key(dataset, run->log_dbs[log], "log", log);
+        const cake__object_t *object = cake__find_final_key(run, dataset, run->log_dbs[log], run->log_keys[log]);
         const uint32_t length = count_elements(object);
         for (uint32_t i = 0; i < length; i++)
             cake__check_log_element(run, 0, log, i + 1, element_at(object, i));
@@ -150,12 +159,15 @@ static void check_logs(cake__consistent_run_t *run, const cake__dataset_t *datas
     }
 }
 
-static void check_move(cake__consistent_run_t *run, const cake__demand_t *move, const cake__object_t *destination)
+static void check_move(cake__consistent_run_t *run, const cake__demand_t *move, const cake__dataset_t *dataset)
 {
+    char key[32];
+    snprintf(key, sizeof key, "%skey%u", run->move_tag, (unsigned)move->number);
+    const cake__object_t *destination = cake__find_final_key(run, dataset, 0, key);
     const uint32_t element = destination == NULL ? 0 : cake__check_queue_element(run, 1, element_at(destination, 0));
     (void)cake__demand_require(run, move->number, count_elements(destination) <= 1, "has run twice");
     if (element != 0)
-        check_outcome(run, move, true);
+        cake__check_outcome(run, move, true);
     (void)cake__demand_require(run, move->number, move->outcome == CAKE__DEMAND_UNCERTAIN || element == move->element,
                                "has not returned the element that it has moved");
 }
@@ -165,7 +177,7 @@ static void check_queues(cake__consistent_run_t *run, const cake__dataset_t *dat
 {
     uint32_t uncertain_pops = 0;
     for (unsigned queue = 0; queue < 2; queue++) {
-        const cake__object_t *object = find_key(dataset, 0, "queue", queue);
+        const cake__object_t *object = cake__find_final_key(run, dataset, 0, queue == 0 ? "queue0" : "queue1");
         for (uint32_t i = 0; i < count_elements(object); i++)
             (void)cake__check_queue_element(run, queue, element_at(object, i));
     }
@@ -173,7 +185,7 @@ static void check_queues(cake__consistent_run_t *run, const cake__dataset_t *dat
         const cake__demand_t *demand = run->demands[i];
         uncertain_pops += demand->kind == CAKE__DEMAND_POP && demand->outcome == CAKE__DEMAND_UNCERTAIN;
         if (demand->kind == CAKE__DEMAND_MOVE)
-            check_move(run, demand, find_key(dataset, 0, "key", i));
+            check_move(run, demand, dataset);
     }
     for (uint32_t i = 1; i < run->demand_count; i++) {
         const cake__demand_t *demand = run->demands[i];
@@ -181,7 +193,7 @@ static void check_queues(cake__consistent_run_t *run, const cake__dataset_t *dat
         if (demand->kind == CAKE__DEMAND_PUSH && is_missing && demand->target == 0 && uncertain_pops > 0)
             uncertain_pops--;
         else if (demand->kind == CAKE__DEMAND_PUSH)
-            check_outcome(run, demand, demand->is_found);
+            cake__check_outcome(run, demand, demand->is_found);
     }
 }
 
@@ -202,7 +214,7 @@ static void check_scripts_and_limits(cake__consistent_run_t *run, const cake__da
     for (uint32_t i = 1; i < run->demand_count; i++) {
         const cake__demand_t *demand = run->demands[i];
         if (demand->kind == CAKE__DEMAND_LOAD_SCRIPT || (demand->kind == CAKE__DEMAND_LIMIT_MEMORY && demand->is_found))
-            check_outcome(run, demand, demand->is_found);
+            cake__check_outcome(run, demand, demand->is_found);
     }
 }
 
@@ -245,7 +257,7 @@ static void check_subscriber(cake__consistent_run_t *run, const cake__pipeline_t
             !cake__demand_require(run, subscriber, !has_received[number], "has received a message twice"))
             return;
         has_received[number] = true;
-        check_outcome(run, sender, true);
+        cake__check_outcome(run, sender, true);
         (void)cake__demand_require(run, subscriber, follows_event == (run->has_events && sender->appends != 0),
                                    "has not received exactly the keyspace events of the writes");
         follows_event = false;
@@ -295,12 +307,12 @@ static void add_dependencies(dependency_graph_t *graph, const cake__consistent_r
 {
     const bool has_succeeded = demand->outcome == CAKE__DEMAND_SUCCEEDED;
     add_edge(graph, run->demand_count + demand->sent_tick, demand->number);
-    add_edge(graph, demand->predecessor, demand->number);
     if (has_succeeded)
         add_edge(graph, demand->number, run->demand_count + demand->reply_tick);
     for (unsigned log = 0; log < CAKE__LOGS; log++) {
         const uint16_t *numbers = run->logs[log].numbers;
         const uint32_t length = demand->read_lengths[log];
+        add_edge(graph, demand->predecessors[log], demand->number);
         if (demand->positions[log] > 1)
             add_edge(graph, numbers[demand->positions[log] - 2], demand->number);
         if (!has_succeeded || (demand->reads >> log & 1) == 0)
@@ -351,7 +363,7 @@ static void check_serializability(cake__consistent_run_t *run)
     const uint32_t count = run->demand_count + run->ticks + 1;
     dependency_graph_t graph = {
         .vertices = cake__sim_alloc(count * sizeof(vertex_t)),
-        .edges = cake__sim_alloc((count + run->demand_count * (3 + 3 * CAKE__LOGS)) * sizeof(dependency_t))};
+        .edges = cake__sim_alloc((count + run->demand_count * (2 + 4 * CAKE__LOGS)) * sizeof(dependency_t))};
     uint32_t cycle = 0;
     for (uint32_t tick = run->demand_count + 1; tick < count; tick++)
         add_edge(&graph, tick - 1, tick);

@@ -50,6 +50,12 @@ static dataset_summary_t summarize_dataset(const cake__dataset_t *dataset)
     return summary;
 }
 
+const cake__dataset_t *cake__dataset_of_group(const cake_group_t *group)
+{
+    const cake__group_replica_t *replica = cake__group_active(group);
+    return replica != NULL && replica->phase == CAKE__MACHINE_IDLE ? replica->machine.state : NULL;
+}
+
 const cake__dataset_t *cake__agreed_dataset(const cake__consistent_run_t *run)
 {
     const cake__dataset_t *first = NULL;
@@ -86,12 +92,14 @@ static void check_state(cake__consistent_run_t *run, const cake__group_replica_t
         return;
     const dataset_summary_t summary = summarize_dataset(dataset);
     const cake__known_state_t state = {
+        .group_id = run->sharded != NULL ? replica->group->id : 0,
         .index = is_speculating ? replica->speculation->index : replica->applied,
         .term = is_speculating ? replica->speculation->term : cake__raft_log_term(&replica->raft.log, replica->applied),
         .hash = summary.hash,
         .node_id = replica->group->groups->node->id};
-    cake__known_state_t *known = &run->states[state.index % CAKE__KNOWN_STATES];
-    if (known->node_id != 0 && known->index == state.index && known->term == state.term && known->hash != state.hash)
+    cake__known_state_t *known = &run->states[(state.group_id + state.index) % CAKE__KNOWN_STATES];
+    if (known->node_id != 0 && known->group_id == state.group_id && known->index == state.index &&
+        known->term == state.term && known->hash != state.hash)
         cake__violation(run->trial, "datasets",
                         "node %u has another dataset than node %u had after entry %" PRIu64 " of term %" PRIu64,
                         state.node_id, known->node_id, state.index, state.term);
@@ -113,15 +121,15 @@ static void note_memory_limit(const cake__consistent_run_t *run, const cake__run
     }
 }
 
-static void check_replica(cake__consistent_run_t *run, const cake__consistent_t *consistent)
+static void check_replica(cake__consistent_run_t *run, const cake__consistent_t *consistent, const cake_group_t *group)
 {
-    const cake__group_replica_t *replica = consistent->home.executor.group->replica;
-    const cake__dataset_t *dataset = cake__executor_state(&consistent->home.executor);
+    const cake__group_replica_t *replica = group->replica;
+    const cake__dataset_t *dataset = cake__dataset_of_group(group);
     check_entry_sizes(run, replica);
     if (dataset == NULL)
         return;
     check_state(run, replica, dataset);
-    if (!cake__replica_is_speculating(replica))
+    if (group == consistent->home.executor.group && !cake__replica_is_speculating(replica))
         note_memory_limit(run, consistent->home.runner, dataset);
 }
 
@@ -140,8 +148,11 @@ void cake__check_datasets(cake__consistent_run_t *run)
         const cake__resp_server_t *port = run->trial->nodes[i]->state == CAKE__IS_UP ? run->ports[i] : NULL;
         if (port == NULL || run->trial->nodes[i]->is_out_of_service)
             continue;
-        if (port->consistent.home.executor.group->replica != NULL)
-            check_replica(run, &port->consistent);
-        check_alerts(run, port->consistent.home.executor.group);
+        CAKE__GROUPS_FOR_EACH(group, port->consistent.groups)
+        {
+            if (group->replica != NULL)
+                check_replica(run, &port->consistent, group);
+            check_alerts(run, group);
+        }
     }
 }

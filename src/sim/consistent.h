@@ -29,7 +29,7 @@
 #define CAKE__NUMBER_DIGITS 4u
 #define CAKE__DEMANDS_MAX   10000u
 #define CAKE__FINAL_DEMANDS 2000u /* The last step and the final rounds need fewer requests than this. */
-#define CAKE__KNOWN_STATES  64u
+#define CAKE__KNOWN_STATES  256u
 #define CAKE__PATIENCE_MS   15000u /* A patient client waits longer than its node waits for the leader. */
 
 /* Spaces separate the words of a command, so scripts use tabs. The first script exceeds a lowered budget of the event
@@ -58,7 +58,8 @@ typedef enum cake__demand_kind {
     CAKE__DEMAND_LIMIT_MEMORY, /* The target is the new maxmemory, which is unique unless it is 0. */
     CAKE__DEMAND_BULK,         /* The effects of many short commands together exceed a lowered limit of a log entry. */
     CAKE__DEMAND_SUBSCRIBE,
-    CAKE__DEMAND_BATCH, /* The sender of the batch checks the replies. The workload never draws this kind. */
+    CAKE__DEMAND_BATCH,  /* The sender of the batch checks the replies. The workload never draws this kind. */
+    CAKE__DEMAND_SPREAD, /* The request spans slots, and its verb says what it does (sharded.h). */
 } cake__demand_kind_t;
 
 typedef struct cake__batch {
@@ -80,7 +81,10 @@ typedef struct cake__demand {
     cake__demand_outcome_t outcome;
     uint32_t sent_tick;
     uint32_t reply_tick;
-    uint32_t predecessor; /* This request has succeeded earlier on the same connection, unless the number is 0. */
+    cake__trial_node_t *node;
+    uint32_t starts; /* This number identifies the process of the node. */
+    /* These requests have succeeded earlier on the same connection, and must have run first. The number 0 is none. */
+    uint32_t predecessors[CAKE__LOGS];
     uint32_t target;
     uint32_t copies;
     cake__batch_t *batch;
@@ -100,6 +104,11 @@ typedef struct cake__demand {
     bool is_found;         /* A pop or a committed dataset has shown the element, script or limit. */
     uint32_t present_tick; /* A reply has shown at this tick that the key with the TTL was written. */
     uint32_t expired_tick;
+
+    unsigned verb;  /* This member and the following ones belong to the sharded workload. */
+    bool is_queued; /* The command is the only one of a transaction. */
+    uint64_t cursor;
+    uint8_t *scanned; /* Each byte has a bit for each lasting key of one request that this scan has returned. */
 } cake__demand_t;
 
 typedef struct cake__log_values {
@@ -109,6 +118,7 @@ typedef struct cake__log_values {
 
 /* A node has had a dataset with this hash after the log entry with this index and term. */
 typedef struct cake__known_state {
+    uint64_t group_id;
     uint64_t index;
     uint64_t term;
     uint64_t hash;
@@ -117,15 +127,19 @@ typedef struct cake__known_state {
 
 typedef struct cake__consistent_run {
     cake__trial_t *trial;
-    cake__host_t *host; /* All clients run on this host, which never fails. */
+    cake__host_t *host;                /* All clients run on this host, which never fails. */
+    struct cake__sharded_run *sharded; /* The pointer is NULL in the other workloads. */
     uint32_t replicas;
-    unsigned log_dbs[CAKE__LOGS]; /* All other keys are in database 0. */
-    unsigned scratch_db;          /* Only the incident with large values uses this database. */
-    bool has_events;              /* Subscribers also receive the keyspace events of log 0. */
-    uint32_t kinds;               /* This mask has a bit for each kind of request that the run uses. */
-    bool leaders_only_read;       /* A node has one request in flight, so a stuck write would hold up its reads. */
-    uint32_t isolations_left;     /* The network isolates the leader this many more times. */
-    uint32_t power_cuts_left;     /* All nodes crash together this many more times. */
+    char log_keys[CAKE__LOGS][24];
+    unsigned log_slots[CAKE__LOGS]; /* Logs with the same number are in one slot, or in unsharded databases. */
+    const char *move_tag;           /* This hash tag puts the destination of a move into the slot of its queue. */
+    unsigned log_dbs[CAKE__LOGS];   /* All other keys are in database 0. */
+    unsigned scratch_db;            /* Only the incident with large values uses this database. */
+    bool has_events;                /* Subscribers also receive the keyspace events of log 0. */
+    uint32_t kinds;                 /* This mask has a bit for each kind of request that the run uses. */
+    bool leaders_only_read;         /* A node has one request in flight, so a stuck write would hold up its reads. */
+    uint32_t isolations_left;       /* The network isolates the leader this many more times. */
+    uint32_t power_cuts_left;       /* All nodes crash together this many more times. */
     uint32_t long_scripts_left;
     uint32_t bursts_left; /* Some runs fall silent early, so that no later write makes up for a missed wakeup. */
     uint32_t latest_ttl;  /* This is the number of the latest request that sets a key with a TTL. */
@@ -152,8 +166,9 @@ typedef struct cake__pipeline {
     uint32_t starts; /* This number identifies the process of the node. */
     uint32_t first;  /* The requests have the numbers from `first` to `end`, excluding `end`. */
     uint32_t end;
-    uint32_t next; /* This request gets the next reply. */
-    uint32_t last_success;
+    uint32_t next;                       /* This request gets the next reply. */
+    uint32_t last_successes[CAKE__LOGS]; /* The index is a value of log_slots. */
+    uint64_t patience_ms;
     bool is_closed;
     size_t held_from; /* The bytes of `out` from this offset on wait for cake__pipeline_resume, unless it is 0. */
     cake_post_t dial;
@@ -175,7 +190,30 @@ static inline uint32_t cake__consistent_below(const cake__consistent_run_t *run,
     return (uint32_t)cake__below(run->trial, CAKE__TRIAL_DRAW_WORKLOAD, bound);
 }
 
+/* Returns the set of the slots of these logs, with a bit for each value of log_slots. */
+static inline unsigned cake__slots_of_logs(const cake__consistent_run_t *run, unsigned logs)
+{
+    unsigned slots = 0;
+    for (unsigned log = 0; log < CAKE__LOGS; log++)
+        slots |= (logs >> log & 1) << run->log_slots[log];
+    return slots;
+}
+
+/* Returns whether enough request numbers are left for the final round. */
+static inline bool cake__may_send_more(const cake__consistent_run_t *run)
+{
+    return run->demand_count < CAKE__DEMANDS_MAX - CAKE__FINAL_DEMANDS;
+}
+
+/* A node that joins or drains makes buckets move, but is no reason for an error. */
+static inline bool cake__may_requests_fail(const cake__consistent_run_t *run)
+{
+    return (run->trial->plan.kinds & ~(uint32_t)(run->sharded != NULL ? CAKE_SIM_JOIN : 0)) != 0;
+}
+
 /* consistent_workload.c */
+cake__pipeline_t *cake__send_alone(cake__consistent_run_t *run, cake__trial_node_t *node, cake__demand_t demand,
+                                   uint64_t patience_ms);
 /* Adds a random request, or the three requests of a watched transaction. */
 void cake__pipeline_add_any(cake__pipeline_t *pipeline);
 /* Sends a pipeline of a few random requests. */
@@ -205,6 +243,11 @@ void cake__run_incidents(cake__consistent_run_t *run);
 void cake__use_large_values(cake__consistent_run_t *run);
 
 /* consistent_clients.c */
+/* Numbers a copy of the request, which counts as sent from now on. */
+cake__demand_t *cake__demand_new(cake__consistent_run_t *run, cake__trial_node_t *node, cake__demand_t demand);
+/* Adds one command of the newest request. */
+void cake__pipeline_command(cake__pipeline_t *pipeline, const char *format, ...) CAKE_PRINTF(2, 3);
+cake__answer_t cake__next_answer(cake_slice_t *bytes);
 /* Sends the commands on a new connection, and runs the simulation until that connection is closed. */
 void cake__run_batch(cake__consistent_run_t *run, cake__trial_node_t *node, cake__batch_t *batch);
 cake__pipeline_t *cake__pipeline_new(cake__consistent_run_t *run, cake__trial_node_t *node);
@@ -225,6 +268,12 @@ bool cake__demand_require(cake__consistent_run_t *run, uint32_t number, bool hol
 /* Checks that a reader has found this request at this position of a log. */
 void cake__check_log_element(cake__consistent_run_t *run, uint32_t reader, unsigned log, uint32_t position,
                              cake_slice_t element);
+/* Checks all elements of a log that is a string, and records its length in the request. */
+void cake__check_string_log(cake__consistent_run_t *run, cake__demand_t *reader, unsigned log, cake_slice_t value);
+void cake__check_outcome(cake__consistent_run_t *run, const cake__demand_t *demand, bool has_run);
+/* Returns a key of the final state, whose home group has this dataset. */
+const cake__object_t *cake__find_final_key(const cake__consistent_run_t *run, const cake__dataset_t *dataset,
+                                           unsigned db, const char *key);
 /* Checks an element that has left a queue, or is in it at the end. Returns the number of its push, or 0. */
 uint32_t cake__check_queue_element(cake__consistent_run_t *run, unsigned queue, cake_slice_t element);
 /* Allows a rescue to take back the requests from this number on. A rejected request must still not have run. */
@@ -236,6 +285,8 @@ cake__execution_outcome_t cake__execute_charged(cake__executor_t *executor, cons
 void cake__check_stalls(cake__consistent_run_t *run);
 
 /* check_datasets.c */
+/* Returns the state of the node's replica, or NULL if there is none or if a worker is using it. */
+const cake__dataset_t *cake__dataset_of_group(const cake_group_t *group);
 /* Checks the replica of every node that is up against the replicas that have been seen before. */
 void cake__check_datasets(cake__consistent_run_t *run);
 /* Returns the dataset of the replicas, or NULL if they differ. */

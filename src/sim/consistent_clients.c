@@ -1,5 +1,5 @@
 /* consistent_clients.c sends the requests of the workload (consistent.h) over simulated TCP, and checks each reply. */
-#include "sim/consistent.h"
+#include "sim/sharded.h"
 
 #include <stdarg.h>
 #include <stdio.h>
@@ -14,11 +14,12 @@
 /* The script exceeds the real budget of the event loop. */
 #define LONG_LUA "local\tt={};for\ti=1,500\tdo\tt[i]='x'\tend;for\ti=1,62\tdo\tredis.call('MGET',unpack(t))\tend;"
 
+/* In a sharded database, a script may use only the slot of its declared key. */
+#define SLOT_LUA "for\ti=1,200\tdo\tredis.call('EXISTS',KEYS[1])\tend;"
+
 /* ---- Commands ---------------------------------------------------------------------------------------------------- */
 
-static void add_command(cake__pipeline_t *pipeline, const char *format, ...) CAKE_PRINTF(2, 3);
-
-static void add_command(cake__pipeline_t *pipeline, const char *format, ...)
+void cake__pipeline_command(cake__pipeline_t *pipeline, const char *format, ...)
 {
     char line[LINE_BYTES];
     va_list list;
@@ -34,7 +35,7 @@ typedef struct command_list {
     const char *gap; /* This text separates the words of a command. */
     unsigned db;
     size_t count;
-    char lines[4 * CAKE__LOGS + 2][48];
+    char lines[4 * CAKE__LOGS + 2][64];
 } command_list_t;
 
 /* Adds SELECT unless the database is already selected. */
@@ -53,23 +54,24 @@ static command_list_t list_commands(const cake__consistent_run_t *run, const cak
     command_list_t list = {gap};
     if (demand->kind == CAKE__DEMAND_WATCH) {
         list_select(&list, run->log_dbs[demand->target]);
-        snprintf(list.lines[list.count++], sizeof *list.lines, "WATCH log%u", (unsigned)demand->target);
+        snprintf(list.lines[list.count++], sizeof *list.lines, "WATCH %s", run->log_keys[demand->target]);
     }
     for (unsigned log = 0; log < CAKE__LOGS; log++) {
         if ((demand->reads >> log & 1) == 0)
             continue;
         list_select(&list, run->log_dbs[log]);
         if (log < CAKE__LIST_LOGS)
-            snprintf(list.lines[list.count++], sizeof *list.lines, "LRANGE%slog%u%s0%s-1", gap, log, gap, gap);
+            snprintf(list.lines[list.count++], sizeof *list.lines, "LRANGE%s%s%s0%s-1", gap, run->log_keys[log], gap,
+                     gap);
         else
-            snprintf(list.lines[list.count++], sizeof *list.lines, "GET%slog%u", gap, log);
+            snprintf(list.lines[list.count++], sizeof *list.lines, "GET%s%s", gap, run->log_keys[log]);
     }
     for (unsigned log = 0; log < CAKE__LOGS; log++) {
         if ((demand->appends >> log & 1) == 0)
             continue;
         list_select(&list, run->log_dbs[log]);
-        snprintf(list.lines[list.count++], sizeof *list.lines, "%s%slog%u%s%04u",
-                 log < CAKE__LIST_LOGS ? "RPUSH" : "APPEND", gap, log, gap, number);
+        snprintf(list.lines[list.count++], sizeof *list.lines, "%s%s%s%s%04u",
+                 log < CAKE__LIST_LOGS ? "RPUSH" : "APPEND", gap, run->log_keys[log], gap, number);
     }
     if ((demand->appends & 1) != 0)
         snprintf(list.lines[list.count++], sizeof *list.lines, "PUBLISH%snews%s%04u", gap, gap, number);
@@ -80,15 +82,18 @@ static command_list_t list_commands(const cake__consistent_run_t *run, const cak
 
 static void add_script(cake__pipeline_t *pipeline, const cake__demand_t *demand)
 {
-    const command_list_t list = list_commands(pipeline->run, demand);
-    const char *long_lua = pipeline->run->loop_budget == 0 ? LONG_LUA : CAKE__SHORT_LUA;
+    const cake__consistent_run_t *run = pipeline->run;
+    const command_list_t list = list_commands(run, demand);
+    const char *long_lua = run->sharded != NULL ? SLOT_LUA : run->loop_budget == 0 ? LONG_LUA : CAKE__SHORT_LUA;
+    const char *key = run->sharded != NULL ? run->log_keys[__builtin_ctz(demand->reads)] : "";
     char calls[LINE_BYTES] = "";
     for (size_t i = 0, len = 0; i < list.count; i++)
         len += (size_t)snprintf(calls + len, sizeof calls - len, "redis.call('%s'),", list.lines[i]);
-    add_command(pipeline, "EVAL local\tr={%s};%sreturn\tr 0", calls,
-                demand->kind == CAKE__DEMAND_LONG_SCRIPT      ? long_lua
-                : demand->kind == CAKE__DEMAND_FAILING_SCRIPT ? CAKE__FAILING_LUA
-                                                              : "");
+    cake__pipeline_command(pipeline, "EVAL local\tr={%s};%sreturn\tr %d %s", calls,
+                           demand->kind == CAKE__DEMAND_LONG_SCRIPT      ? long_lua
+                           : demand->kind == CAKE__DEMAND_FAILING_SCRIPT ? CAKE__FAILING_LUA
+                                                                         : "",
+                           run->sharded != NULL, key);
 }
 
 /* A single command in the second database stands between two SELECT commands, whose replies carry no result. */
@@ -97,11 +102,11 @@ static void add_transaction(cake__pipeline_t *pipeline, cake__demand_t *demand)
     const command_list_t list = list_commands(pipeline->run, demand);
     const bool is_multi = demand->kind == CAKE__DEMAND_MULTI;
     if (is_multi)
-        add_command(pipeline, "MULTI");
+        cake__pipeline_command(pipeline, "MULTI");
     for (size_t i = 0; i < list.count; i++)
-        add_command(pipeline, "%s", list.lines[i]);
+        cake__pipeline_command(pipeline, "%s", list.lines[i]);
     if (is_multi)
-        add_command(pipeline, "EXEC");
+        cake__pipeline_command(pipeline, "EXEC");
     demand->replies_before = (uint32_t)(is_multi ? 1 + list.count : list.count / 2);
     demand->replies_after = (uint32_t)(is_multi ? 0 : list.count / 2);
 }
@@ -112,7 +117,7 @@ static void add_cache_writes(cake__pipeline_t *pipeline, cake__demand_t *demand)
     for (uint32_t i = 0; i <= demand->replies_before; i++) {
         const unsigned key = cake__consistent_below(pipeline->run, CACHE_KEYS);
         const int len = (int)cake__consistent_below(pipeline->run, 400);
-        add_command(pipeline, "SET cache%u %0*u EX %u", key, len, (unsigned)demand->number, CACHE_TTL_S);
+        cake__pipeline_command(pipeline, "SET cache%u %0*u EX %u", key, len, (unsigned)demand->number, CACHE_TTL_S);
     }
 }
 
@@ -120,8 +125,8 @@ static void add_cache_writes(cake__pipeline_t *pipeline, cake__demand_t *demand)
 static void add_bulk_writes(cake__pipeline_t *pipeline, cake__demand_t *demand)
 {
     for (uint32_t i = 0; i < BULK_WRITES; i++) {
-        add_command(pipeline, "SETRANGE bulk %u x", BULK_BYTES);
-        add_command(pipeline, "DEL bulk");
+        cake__pipeline_command(pipeline, "SETRANGE bulk %u x", BULK_BYTES);
+        cake__pipeline_command(pipeline, "DEL bulk");
     }
     demand->replies_before = 2 * BULK_WRITES - 2;
     demand->replies_after = 1;
@@ -132,18 +137,18 @@ static void add_memory_limit(cake__pipeline_t *pipeline, cake__demand_t *demand)
 {
     const bool is_multi = cake__consistent_below(pipeline->run, 2) == 0;
     if (is_multi)
-        add_command(pipeline, "MULTI");
-    add_command(pipeline, "CONFIG SET maxmemory %u", (unsigned)demand->target);
+        cake__pipeline_command(pipeline, "MULTI");
+    cake__pipeline_command(pipeline, "CONFIG SET maxmemory %u", (unsigned)demand->target);
     if (is_multi)
-        add_command(pipeline, "EXEC");
+        cake__pipeline_command(pipeline, "EXEC");
     demand->replies_before = is_multi ? 2 : 0;
 }
 
 /* The checker finds the connection by its name. */
 static void add_wait(cake__pipeline_t *pipeline, cake__demand_t *demand)
 {
-    add_command(pipeline, "CLIENT SETNAME %u", (unsigned)demand->number);
-    add_command(pipeline, "BLPOP key%u 0", (unsigned)demand->target);
+    cake__pipeline_command(pipeline, "CLIENT SETNAME %u", (unsigned)demand->number);
+    cake__pipeline_command(pipeline, "BLPOP key%u 0", (unsigned)demand->target);
     demand->replies_before = 1;
 }
 
@@ -151,7 +156,7 @@ static void add_wait(cake__pipeline_t *pipeline, cake__demand_t *demand)
 static void add_batch(cake__pipeline_t *pipeline, cake__demand_t *demand)
 {
     cake__put_bytes(&pipeline->out, demand->batch->commands.data, demand->batch->commands.len);
-    add_command(pipeline, "PING");
+    cake__pipeline_command(pipeline, "PING");
     demand->replies_before = demand->batch->count;
 }
 
@@ -163,31 +168,32 @@ static void add_commands(cake__pipeline_t *pipeline, cake__demand_t *demand)
     else if (demand->kind < CAKE__DEMAND_WATCH)
         add_script(pipeline, demand);
     else if (demand->kind == CAKE__DEMAND_PUSH)
-        add_command(pipeline, "RPUSH queue%u %04u", target, number);
+        cake__pipeline_command(pipeline, "RPUSH queue%u %04u", target, number);
     else if (demand->kind == CAKE__DEMAND_POP && ms == 0)
-        add_command(pipeline, "LPOP queue0");
+        cake__pipeline_command(pipeline, "LPOP queue0");
     else if (demand->kind == CAKE__DEMAND_POP)
-        add_command(pipeline, "BLPOP queue0 %u.%03u", ms / 1000, ms % 1000);
+        cake__pipeline_command(pipeline, "BLPOP queue0 %u.%03u", ms / 1000, ms % 1000);
     else if (demand->kind == CAKE__DEMAND_MOVE && ms == 0)
-        add_command(pipeline, "LMOVE queue1 key%u LEFT RIGHT", number);
+        cake__pipeline_command(pipeline, "LMOVE queue1 %skey%u LEFT RIGHT", pipeline->run->move_tag, number);
     else if (demand->kind == CAKE__DEMAND_MOVE)
-        add_command(pipeline, "BLMOVE queue1 key%u LEFT RIGHT %u.%03u", number, ms / 1000, ms % 1000);
+        cake__pipeline_command(pipeline, "BLMOVE queue1 %skey%u LEFT RIGHT %u.%03u", pipeline->run->move_tag, number,
+                               ms / 1000, ms % 1000);
     else if (demand->kind == CAKE__DEMAND_WAIT)
         add_wait(pipeline, demand);
     else if (demand->kind == CAKE__DEMAND_WAKE)
-        add_command(pipeline, "RPUSH key%u%.*s", target, 2 * (int)demand->copies, " x x x x");
+        cake__pipeline_command(pipeline, "RPUSH key%u%.*s", target, 2 * (int)demand->copies, " x x x x");
     else if (demand->kind == CAKE__DEMAND_SET_TTL)
-        add_command(pipeline, "SET key%u 1 PX %u", number, ms);
+        cake__pipeline_command(pipeline, "SET key%u 1 PX %u", number, ms);
     else if (demand->kind == CAKE__DEMAND_GET_TTL)
-        add_command(pipeline, "GET key%u", target);
+        cake__pipeline_command(pipeline, "GET key%u", target);
     else if (demand->kind == CAKE__DEMAND_PUBLISH && target == 0)
-        add_command(pipeline, "PUBLISH news %04u", number);
+        cake__pipeline_command(pipeline, "PUBLISH news %04u", number);
     else if (demand->kind == CAKE__DEMAND_PUBLISH)
-        add_command(pipeline, "EVAL_RO return\tredis.call('PUBLISH','news',ARGV[1]) 0 %04u", number);
+        cake__pipeline_command(pipeline, "EVAL_RO return\tredis.call('PUBLISH','news',ARGV[1]) 0 %04u", number);
     else if (demand->kind == CAKE__DEMAND_LOAD_SCRIPT)
-        add_command(pipeline, "SCRIPT LOAD return\t%04u", number);
+        cake__pipeline_command(pipeline, "SCRIPT LOAD return\t%04u", number);
     else if (demand->kind == CAKE__DEMAND_LIST_KEYS)
-        add_command(pipeline, "KEYS log*");
+        cake__pipeline_command(pipeline, "KEYS log*");
     else if (demand->kind == CAKE__DEMAND_FILL_CACHE)
         add_cache_writes(pipeline, demand);
     else if (demand->kind == CAKE__DEMAND_LIMIT_MEMORY)
@@ -196,8 +202,10 @@ static void add_commands(cake__pipeline_t *pipeline, cake__demand_t *demand)
         add_bulk_writes(pipeline, demand);
     else if (demand->kind == CAKE__DEMAND_BATCH)
         add_batch(pipeline, demand);
+    else if (demand->kind == CAKE__DEMAND_SPREAD)
+        cake__add_spread_commands(pipeline, demand);
     else
-        add_command(pipeline, "SUBSCRIBE news __keyspace@0__:log0");
+        cake__pipeline_command(pipeline, "SUBSCRIBE news __keyspace@0__:%s", pipeline->run->log_keys[0]);
 }
 
 /* ---- Replies ----------------------------------------------------------------------------------------------------- */
@@ -212,7 +220,7 @@ static bool skip_reply(cake_slice_t *bytes)
     return left == 0;
 }
 
-static cake__answer_t next_answer(cake_slice_t *bytes)
+cake__answer_t cake__next_answer(cake_slice_t *bytes)
 {
     cake__answer_t answer = {.text = {"", 0}};
     (void)cake__answer_next(bytes, &answer);
@@ -222,8 +230,8 @@ static cake__answer_t next_answer(cake_slice_t *bytes)
 /* Skips the replies to SELECT in a transaction. */
 static cake__answer_t next_result(cake_slice_t *bytes)
 {
-    const cake__answer_t answer = next_answer(bytes);
-    return answer.kind == '+' ? next_answer(bytes) : answer;
+    const cake__answer_t answer = cake__next_answer(bytes);
+    return answer.kind == '+' ? cake__next_answer(bytes) : answer;
 }
 
 static bool is_null(cake__answer_t answer)
@@ -242,12 +250,13 @@ static void check_read(cake__consistent_run_t *run, cake__demand_t *demand, unsi
     const bool is_list = log < CAKE__LIST_LOGS;
     if (!cake__demand_require(run, demand->number, value.kind == (is_list ? '*' : '$'), "has read a wrong type"))
         return;
-    demand->read_lengths[log] = is_list ? (uint32_t)value.number : (uint32_t)value.text.len / CAKE__NUMBER_DIGITS;
+    if (!is_list) {
+        cake__check_string_log(run, demand, log, value.text);
+        return;
+    }
+    demand->read_lengths[log] = (uint32_t)value.number;
     for (uint32_t i = 0; i < demand->read_lengths[log]; i++)
-        cake__check_log_element(
-            run, demand->number, log, i + 1,
-            is_list ? next_answer(bytes).text
-                    : cake__slice((const char *)value.text.data + i * CAKE__NUMBER_DIGITS, CAKE__NUMBER_DIGITS));
+        cake__check_log_element(run, demand->number, log, i + 1, cake__next_answer(bytes).text);
 }
 
 /* If a transaction commits, the value that was read after WATCH is still current, and counts as its own read. */
@@ -266,7 +275,7 @@ static void check_transaction(cake__consistent_run_t *run, cake__demand_t *deman
 {
     (void)cake__demand_require(run, demand->number, demand->kind != CAKE__DEMAND_FAILING_SCRIPT, "should have failed");
     if (demand->kind != CAKE__DEMAND_COMMAND)
-        (void)next_answer(&bytes);
+        (void)cake__next_answer(&bytes);
     for (unsigned log = 0; log < CAKE__LOGS; log++) {
         if ((demand->reads >> log & 1) != 0)
             check_read(run, demand, log, &bytes);
@@ -297,7 +306,9 @@ static void check_success(cake__consistent_run_t *run, cake__demand_t *demand, c
         check_transaction(run, demand, bytes);
         return;
     }
-    cake__answer_t answer = next_answer(&bytes);
+    if (demand->kind == CAKE__DEMAND_SPREAD)
+        cake__check_spread_reply(run, demand, bytes);
+    cake__answer_t answer = cake__next_answer(&bytes);
     if (demand->kind == CAKE__DEMAND_SET_TTL && demand->present_tick == 0)
         demand->present_tick = demand->reply_tick;
     if (demand->kind == CAKE__DEMAND_GET_TTL)
@@ -307,7 +318,7 @@ static void check_success(cake__consistent_run_t *run, cake__demand_t *demand, c
     if ((demand->kind != CAKE__DEMAND_POP && demand->kind != CAKE__DEMAND_MOVE) || is_null(answer))
         return;
     if (answer.kind == '*' && skip_reply(&bytes))
-        answer = next_answer(&bytes);
+        answer = cake__next_answer(&bytes);
     demand->element =
         demand->kind == CAKE__DEMAND_MOVE ? (uint32_t)answer.number : cake__check_queue_element(run, 0, answer.text);
 }
@@ -322,15 +333,31 @@ static bool is_error_expected(const cake__consistent_run_t *run, const cake__dem
         return (trial->plan.has_reserve && trial->plan.full_ms != 0) ||
                (trial->plan.kinds & (CAKE_SIM_CLOCK | CAKE_SIM_DISK_ERROR)) != 0;
     if (has_prefix(error, "UNCERTAIN ") || has_prefix(error, "NOREPLICAS "))
-        return trial->plan.kinds != 0;
+        return cake__may_requests_fail(run);
+    if (demand->kind == CAKE__DEMAND_SPREAD && demand->verb == CAKE__RENAME_TOKEN &&
+        has_prefix(error, "ERR no such key"))
+        return true;
     return demand->kind == CAKE__DEMAND_FAILING_SCRIPT || (trial->plan.kinds & CAKE_SIM_ALLOC) != 0;
+}
+
+/* In a sharded database, only the commands on one slot keep their order. */
+static void note_predecessors(cake__pipeline_t *pipeline, cake__demand_t *demand)
+{
+    const unsigned logs = demand->kind == CAKE__DEMAND_WATCH ? 1u << demand->target : demand->reads | demand->appends;
+    const unsigned slots = pipeline->run->sharded != NULL ? cake__slots_of_logs(pipeline->run, logs) : 1;
+    for (unsigned slot = 0; slot < CAKE__LOGS; slot++) {
+        if ((slots >> slot & 1) == 0)
+            continue;
+        demand->predecessors[slot] = pipeline->last_successes[slot];
+        pipeline->last_successes[slot] = demand->number;
+    }
 }
 
 /* Every error except UNCERTAIN promises that the request has not run. */
 static void check_reply(cake__pipeline_t *pipeline, cake__demand_t *demand, cake_slice_t bytes)
 {
     cake__consistent_run_t *run = pipeline->run;
-    const cake__answer_t answer = next_answer(&(cake_slice_t){bytes.data, bytes.len});
+    const cake__answer_t answer = cake__next_answer(&(cake_slice_t){bytes.data, bytes.len});
     cake__note_of(pipeline->node, CAKE__MARK_NONE, "reply %u: %c%.*s", (unsigned)demand->number, answer.kind,
                   (int)cake__min_u64(answer.text.len, 100), (const char *)answer.text.data);
     demand->reply_tick = ++run->ticks;
@@ -343,8 +370,7 @@ static void check_reply(cake__pipeline_t *pipeline, cake__demand_t *demand, cake
         demand->outcome = CAKE__DEMAND_REJECTED;
     } else {
         demand->outcome = CAKE__DEMAND_SUCCEEDED;
-        demand->predecessor = pipeline->last_success;
-        pipeline->last_success = demand->number;
+        note_predecessors(pipeline, demand);
         check_success(run, demand, bytes);
     }
 }
@@ -375,11 +401,11 @@ static bool consume_reply(cake__pipeline_t *pipeline)
         check_reply(pipeline, pipeline->run->demands[pipeline->first], result);
         return true;
     }
-    (void)next_answer(&result);
-    if (!has_prefix(next_answer(&result).text, "message")) /* This reply confirms the second channel. */
+    (void)cake__next_answer(&result);
+    if (!has_prefix(cake__next_answer(&result).text, "message")) /* This reply confirms the second channel. */
         return true;
-    (void)next_answer(&result);
-    const cake__answer_t payload = next_answer(&result);
+    (void)cake__next_answer(&result);
+    const cake__answer_t payload = cake__next_answer(&result);
     cake__put_u16(&pipeline->messages, (uint16_t)payload.number);
     cake__note_of(pipeline->node, CAKE__MARK_NONE, "subscriber %u receives %u", (unsigned)pipeline->first,
                   (unsigned)payload.number);
@@ -496,16 +522,21 @@ cake__pipeline_t *cake__pipeline_new(cake__consistent_run_t *run, cake__trial_no
     return pipeline;
 }
 
-uint32_t cake__pipeline_add(cake__pipeline_t *pipeline, cake__demand_t demand)
+cake__demand_t *cake__demand_new(cake__consistent_run_t *run, cake__trial_node_t *node, cake__demand_t demand)
 {
-    cake__consistent_run_t *run = pipeline->run;
-    CAKE_ASSERT(pipeline->end == run->demand_count && run->demand_count < CAKE__DEMANDS_MAX);
+    CAKE_ASSERT(run->demand_count < CAKE__DEMANDS_MAX);
     demand.number = run->demand_count++;
     demand.sent_tick = ++run->ticks;
-    add_commands(pipeline, &demand);
-    run->demands[demand.number] = memcpy(cake__sim_alloc(sizeof demand), &demand, sizeof demand);
-    pipeline->end++;
-    return demand.number;
+    demand.node = node;
+    demand.starts = node->starts;
+    return run->demands[demand.number] = memcpy(cake__sim_alloc(sizeof demand), &demand, sizeof demand);
+}
+
+uint32_t cake__pipeline_add(cake__pipeline_t *pipeline, cake__demand_t demand)
+{
+    CAKE_ASSERT(pipeline->end == pipeline->run->demand_count);
+    add_commands(pipeline, cake__demand_new(pipeline->run, pipeline->node, demand));
+    return pipeline->end++;
 }
 
 static void hang_up_after(cake__pipeline_t *pipeline, uint64_t delay_ms)
@@ -517,6 +548,7 @@ static void hang_up_after(cake__pipeline_t *pipeline, uint64_t delay_ms)
 void cake__pipeline_send(cake__pipeline_t *pipeline, uint64_t patience_ms)
 {
     env_of(pipeline)->ops->post(env_of(pipeline), &pipeline->dial);
+    pipeline->patience_ms = patience_ms;
     if (patience_ms != 0)
         hang_up_after(pipeline, patience_ms);
 }

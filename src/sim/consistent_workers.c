@@ -46,17 +46,14 @@ static bool observe_workers(const cake__pipeline_t *first)
         if (are_colleagues(first, worker) && demand_of(worker)->blocked_tick == 0 && is_blocked(worker))
             demand_of(worker)->blocked_tick = ++run->ticks;
     }
-    return run->trial->is_chaotic && run->demand_count < CAKE__DEMANDS_MAX - CAKE__FINAL_DEMANDS;
+    return run->trial->is_chaotic && cake__may_send_more(run);
 }
 
 static cake__pipeline_t *send_request(cake__consistent_run_t *run, cake__trial_node_t *node, cake__demand_t demand,
                                       uint64_t patience_ms)
 {
-    cake__pipeline_t *pipeline =
-        cake__pipeline_new(run, node != NULL ? node : cake__draw_member(run->trial, CAKE__TRIAL_DRAW_WORKLOAD));
-    (void)cake__pipeline_add(pipeline, demand);
-    cake__pipeline_send(pipeline, patience_ms);
-    return pipeline;
+    return cake__send_alone(run, node != NULL ? node : cake__draw_member(run->trial, CAKE__TRIAL_DRAW_WORKLOAD), demand,
+                            patience_ms);
 }
 
 static void add_worker(void *arg)
@@ -115,7 +112,7 @@ void cake__check_blocked_clients(cake__consistent_run_t *run, const cake__datase
         if (!is_blocked(worker))
             continue;
         snprintf(key, sizeof key, "key%u", (unsigned)demand_of(worker)->target);
-        (void)cake__demand_require(run, worker->first, cake__dataset_find(dataset, 0, cake__slice_str(key)) == NULL,
+        (void)cake__demand_require(run, worker->first, cake__find_final_key(run, dataset, 0, key) == NULL,
                                    "is still blocked, although its list has an element");
         check_order(worker);
     }

@@ -1,8 +1,10 @@
 /* consistent_workload.c has the hooks of the workload for consistent Redis databases. See consistent.h. */
-#include "sim/consistent.h"
+#include "sim/sharded.h"
 
 #include "group/peers.h"
 #include "resp/modes/consistent/runner.h"
+
+#include <stdio.h>
 
 #define RECOVERY_NS           (15 * CAKE__SECOND_NS) /* Requests may still fail for this long after the faults. */
 #define POLL_NS               (CAKE__SECOND_NS / 2)
@@ -22,6 +24,18 @@ static uint32_t draw_below(const cake__consistent_run_t *run, uint64_t bound)
 
 /* ---- Requests ---------------------------------------------------------------------------------------------------- */
 
+/* A script in a sharded database uses only the logs of one slot. */
+static void confine_script(const cake__consistent_run_t *run, cake__demand_t *script)
+{
+    const unsigned chosen = draw_below(run, CAKE__LOGS);
+    const unsigned slot = run->log_slots[run->log_dbs[chosen] == 0 ? chosen : 0];
+    unsigned logs = 0;
+    for (unsigned log = 0; log < CAKE__LOGS; log++)
+        logs |= (unsigned)(run->log_slots[log] == slot) << log;
+    script->reads = (script->reads & logs) != 0 ? script->reads & logs : logs;
+    script->appends = (script->appends & logs) != 0 || script->appends == 0 ? script->appends & logs : logs;
+}
+
 /* A single command cannot publish, so it does not append to log 0. */
 static cake__demand_t draw_transaction(const cake__consistent_run_t *run, cake__demand_kind_t kind)
 {
@@ -34,6 +48,8 @@ static cake__demand_t draw_transaction(const cake__consistent_run_t *run, cake__
         demand.appends = kind <= CAKE__DEMAND_SCRIPT && draw_below(run, 4) == 0 ? 0 : 1 + draw_below(run, ALL_LOGS);
         demand.reads = 1 + draw_below(run, ALL_LOGS);
     }
+    if (run->sharded != NULL && kind >= CAKE__DEMAND_SCRIPT)
+        confine_script(run, &demand);
     return demand;
 }
 
@@ -96,6 +112,10 @@ void cake__pipeline_add_any(cake__pipeline_t *pipeline)
                                  (cake__demand_t){.kind = CAKE__DEMAND_MULTI, .reads = 1 + draw_below(run, ALL_LOGS)});
         return;
     }
+    if (run->sharded != NULL && draw_below(run, 5) < 2) {
+        (void)cake__pipeline_add(pipeline, cake__draw_spread(run));
+        return;
+    }
     cake__demand_t demand = {.kind = draw_kind(run)};
     if (demand.kind == CAKE__DEMAND_WATCH) {
         add_watched_transaction(pipeline);
@@ -121,8 +141,8 @@ static cake__trial_node_t *draw_node(const cake__consistent_run_t *run)
     return cake__draw_member(run->trial, CAKE__TRIAL_DRAW_WORKLOAD);
 }
 
-static cake__pipeline_t *send_alone(cake__consistent_run_t *run, cake__trial_node_t *node, cake__demand_t demand,
-                                    uint64_t patience_ms)
+cake__pipeline_t *cake__send_alone(cake__consistent_run_t *run, cake__trial_node_t *node, cake__demand_t demand,
+                                   uint64_t patience_ms)
 {
     cake__pipeline_t *pipeline = cake__pipeline_new(run, node);
     (void)cake__pipeline_add(pipeline, demand);
@@ -160,7 +180,9 @@ static void send_burst(void *arg, cake_sim_t *sim, uint16_t node_id, cake_node_t
     if (sim->result->steps % 4 == 0)
         cake__check_datasets(run);
     cake__check_stalls(run);
-    if (run->bursts_left == 0 || run->demand_count >= CAKE__DEMANDS_MAX - CAKE__FINAL_DEMANDS)
+    if (run->sharded != NULL)
+        cake__sharded_step(run, node);
+    if (run->bursts_left == 0 || !cake__may_send_more(run))
         return;
     if (--run->bursts_left == 0) {
         const uint64_t delay_ms = draw_below(run, 8000);
@@ -173,8 +195,8 @@ static void send_burst(void *arg, cake_sim_t *sim, uint16_t node_id, cake_node_t
     if ((run->kinds >> CAKE__DEMAND_WAIT & 1) != 0 && draw_below(run, 10) == 0)
         cake__start_workers(run, node, draw_below(run, 1u << draw_below(run, 12)));
     if ((run->kinds >> CAKE__DEMAND_SUBSCRIBE & 1) != 0 && draw_below(run, 25) == 0)
-        (void)send_alone(run, node, (cake__demand_t){.kind = CAKE__DEMAND_SUBSCRIBE},
-                         draw_below(run, 2) == 0 ? 0 : 1 + draw_below(run, 3000));
+        (void)cake__send_alone(run, node, (cake__demand_t){.kind = CAKE__DEMAND_SUBSCRIBE},
+                               draw_below(run, 2) == 0 ? 0 : 1 + draw_below(run, 3000));
     for (uint32_t left = 1 + draw_below(run, 2); left > 0; left--, node = draw_node(run))
         cake__send_any(run, node, draw_below(run, 40) == 0 ? 1 + draw_below(run, 300) : CAKE__PATIENCE_MS);
 }
@@ -191,7 +213,7 @@ void cake__require_success(cake__consistent_run_t *run, cake__trial_node_t *node
     cake__trial_t *trial = run->trial;
     while (!cake__has_failed(trial)) {
         const bool must_succeed = cake__has_recovered(run);
-        cake__pipeline_t *pipeline = send_alone(run, node, demand, CAKE__PATIENCE_MS);
+        cake__pipeline_t *pipeline = cake__send_alone(run, node, demand, CAKE__PATIENCE_MS);
         cake__pipeline_await(pipeline);
         cake__check_datasets(run);
         const bool has_succeeded = run->demands[pipeline->first]->outcome == CAKE__DEMAND_SUCCEEDED;
@@ -258,6 +280,8 @@ static bool repair_damage(cake__consistent_run_t *run)
     cake__check_datasets(run);
     if (!cake__is_any_group_lost(trial))
         return true;
+    if (run->sharded != NULL) /* A rescue of one shard can leave a transaction half applied. */
+        return false;
     cake__forget_outcomes(run, 1);
     if (!cake__rescue_database(run))
         return false;
@@ -268,6 +292,8 @@ static bool repair_damage(cake__consistent_run_t *run)
 /* The blocked clients are checked first, because a further write could wake them. */
 static void run_final_round(cake__consistent_run_t *run)
 {
+    if (run->sharded != NULL && !cake__sharded_settle(run))
+        return;
     const cake__dataset_t *dataset = await_agreement(run);
     if (dataset != NULL)
         cake__check_blocked_clients(run, dataset);
@@ -275,7 +301,10 @@ static void run_final_round(cake__consistent_run_t *run)
     if (run->has_small_entries)
         cake__require_success(run, draw_node(run), (cake__demand_t){.kind = CAKE__DEMAND_BULK});
     const uint32_t demand_count = run->demand_count;
-    cake__run_incidents(run);
+    if (run->sharded != NULL)
+        cake__sharded_check(run);
+    else
+        cake__run_incidents(run);
     if (run->demand_count != demand_count) {
         require_progress(run);
         cake__world_run_for(run->trial->world, GAP_NOTICED_NS);
@@ -355,6 +384,11 @@ static void *begin_run(cake_sim_t *sim, void *arg)
     }
     run->power_cuts_left = draw_below(run, 3);
     draw_limits(run);
+    for (unsigned log = 0; log < CAKE__LOGS; log++)
+        snprintf(run->log_keys[log], sizeof run->log_keys[log], "log%u", log);
+    run->move_tag = "";
+    if (cake__has_sharded_workload(sim))
+        cake__sharded_begin(run);
     cake__list_init(&run->pipelines);
     cake__observed_group(sim, CAKE_REDIS_GROUP)->replicas = run->replicas;
     cake__note(sim, "the consistent databases have %u replicas", (unsigned)run->replicas);
@@ -366,8 +400,11 @@ static void end_run(void *arg)
     cake__consistent_run_t *run = arg;
     while (!cake__list_is_empty(&run->pipelines))
         cake__pipeline_free(CAKE_CONTAINER_OF(run->pipelines.next, cake__pipeline_t, link));
-    for (uint32_t i = 1; i < run->demand_count; i++)
+    for (uint32_t i = 1; i < run->demand_count; i++) {
+        cake__free(&cake__libc_alloc, run->demands[i]->scanned);
         cake__free(&cake__libc_alloc, run->demands[i]);
+    }
+    cake__free(&cake__libc_alloc, run->sharded);
     cake__free(&cake__libc_alloc, run);
 }
 
@@ -390,6 +427,7 @@ static int open_port(void *arg, cake_sim_t *sim, uint16_t node_id, cake_node_t *
     options.events = run->has_events ? "Kl" : NULL;
     options.groups = cake_sim_groups(sim, node_id);
     options.consistent_dbs = 1u | 1u << run->scratch_db | 1u << run->log_dbs[1];
+    options.sharded_dbs = run->sharded != NULL ? cake__sharded_option(run, node_id) : 0;
     options.replicas = run->replicas;
     options.max_memory_policy = run->policy;
     const int err = cake_redis_open(store, &options, &port);
@@ -421,6 +459,20 @@ const cake_sim_workload_t *cake_sim_consistent_workload(void)
     return &workload;
 }
 
+const cake_sim_workload_t *cake_sim_sharded_workload(void)
+{
+    static const char name[] = "sharded"; /* Unlike a literal, the array has an address that no other name shares. */
+    static const cake_sim_workload_t workload = {.size = sizeof workload,
+                                                 .name = name,
+                                                 .begin = begin_run,
+                                                 .end = end_run,
+                                                 .start = open_port,
+                                                 .gone = forget_port,
+                                                 .step = send_burst,
+                                                 .check = check_run};
+    return &workload;
+}
+
 /* The operator (operator.h) uses the same Redis ports, but has its own phases. */
 const cake_sim_workload_t *cake_sim_operator_workload(void)
 {
@@ -436,6 +488,11 @@ const cake_sim_workload_t *cake_sim_operator_workload(void)
 bool cake__has_operator_workload(const cake__trial_t *trial)
 {
     return trial->workload.begin == begin_run && trial->workload.check == NULL;
+}
+
+bool cake__has_sharded_workload(const cake__trial_t *trial)
+{
+    return trial->workload.name == cake_sim_sharded_workload()->name;
 }
 
 bool cake__has_consistent_workload(const cake__trial_t *trial)

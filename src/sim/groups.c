@@ -88,7 +88,7 @@ static cake_machine_t wrap_machine(cake__hosted_kind_t *kind)
 {
     cake_machine_t machine = *kind->machine;
     machine.size = sizeof machine;
-    if (strcmp(machine.kind, CAKE_REDIS_GROUP) == 0) { /* The Redis port needs the dataset itself as the state. */
+    if (machine.apply == cake_redis_machine()->apply) { /* The Redis port needs the dataset itself as the state. */
         machine.arg = &cake__host_env(kind->node->host)->alloc;
         machine.apply = cake__apply_charged;
         return machine;
@@ -230,6 +230,14 @@ static void check_storage_id(const cake__trial_node_t *node)
 
 /* ---- Starting and stopping --------------------------------------------------------------------------------------- */
 
+/* Nodes join and drain more often, so that buckets move. A node of an older version would prevent sharding. */
+static void plan_moves(cake__trial_t *trial)
+{
+    trial->plan.has_versions = false;
+    trial->plan.join_ms /= 2;
+    trial->groups->drain_ms = trial->plan.kinds != 0 && draw_below(trial, 2) == 0 ? 1000 + draw_below(trial, 6000) : 0;
+}
+
 /* The built-in workloads spend their time on the groups, and have shorter runs with more frequent faults. */
 static void focus_plan(cake__trial_t *trial)
 {
@@ -247,7 +255,10 @@ static void focus_plan(cake__trial_t *trial)
     plan->full_len_ms /= divisor;
     trial->groups->drain_ms /= divisor;
     trial->groups->options.replace_after_ms /= divisor;
-    if (plan->kinds == 0 || (trial->options.faults & CAKE_SIM_DISK_LOSS) == 0)
+    if (cake__has_sharded_workload(trial))
+        plan_moves(trial);
+    if (plan->kinds == 0 || (cake__has_sharded_workload(trial) && plan->kinds == CAKE_SIM_JOIN) ||
+        (trial->options.faults & CAKE_SIM_DISK_LOSS) == 0)
         return;
     if (draw_below(trial, 8) == 0)
         trial->groups->tail_loss_ms = 6000;
@@ -275,6 +286,8 @@ void cake__trial_groups_plan(cake__trial_t *trial)
     all->options.machine_count = trial->workload.machine_count;
     if (is_consistent)
         all->machines[all->options.machine_count++] = *cake_redis_machine();
+    if (cake__has_sharded_workload(trial))
+        all->machines[all->options.machine_count++] = *cake_redis_shard_machine();
     all->options.timeout_ms = 4000 + draw_below(trial, 6000);
     all->options.replace_after_ms = 500 + draw_below(trial, 8000);
     all->options.snapshot_after_bytes = UINT64_C(128) << draw_below(trial, 8);

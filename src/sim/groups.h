@@ -103,7 +103,9 @@ bool cake__are_groups_recovered(cake__trial_t *trial, char *why, size_t size);
 bool cake__are_groups_idle(cake__trial_t *trial, char *why, size_t size);
 
 bool cake__has_group_workload(const cake__trial_t *trial);
+/* This function also returns true for the workloads that extend the consistent one. */
 bool cake__has_consistent_workload(const cake__trial_t *trial);
+bool cake__has_sharded_workload(const cake__trial_t *trial);
 
 typedef struct cake__deletion_run cake__deletion_run_t;
 

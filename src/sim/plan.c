@@ -42,6 +42,10 @@ static void draw_kinds(cake__trial_t *trial)
         kinds &= ~(uint32_t)(CAKE_SIM_DUPLICATE_ID | CAKE_SIM_DUPLICATE_STORE);
     if ((trial->options.faults & CAKE_SIM_ALLOC) != 0)
         kinds |= CAKE_SIM_ALLOC;
+    if (cake__has_sharded_workload(trial) && (others >> 10 & 3) == 0)
+        kinds &= ~(uint32_t)CAKE_SIM_ALLOC;
+    if (cake__has_sharded_workload(trial) && (others >> 8 & 3) == 0)
+        kinds = CAKE_SIM_JOIN; /* Moves are then the only events, and no command may fail. */
     trial->plan.kinds = (trial->options.force_faults ? ~UINT32_C(0) : kinds) & trial->options.faults;
 }
 
@@ -124,7 +128,10 @@ static void draw_nodes(cake__trial_t *trial)
 {
     static const uint8_t counts[] = {5, 5, 5, 5, 5, 5, 5, 5, 2, 3, 3, 4, 4, 6, 7, 8};
     static const uint8_t consistent_counts[CAKE_COUNT_OF(counts)] = {1, 1, 2, 2, 3, 3, 3, 3, 3, 3, 4, 4, 4, 5, 5, 5};
+    static const uint8_t sharded_counts[CAKE_COUNT_OF(counts)] = {1, 1, 2, 2, 3, 3, 3, 3, 3, 3, 4, 4, 4, 5, 5, 6};
     uint64_t which = cake__below(trial, CAKE__TRIAL_DRAW_SHAPE, CAKE_COUNT_OF(counts));
+    if (trial->options.nodes == 0 && cake__has_sharded_workload(trial))
+        trial->options.nodes = sharded_counts[which];
     if (trial->options.nodes == 0)
         trial->options.nodes = (cake__has_consistent_workload(trial) ? consistent_counts : counts)[which];
     bool has_calls = cake__below(trial, CAKE__TRIAL_DRAW_SHAPE, 3) != 0;

@@ -15,6 +15,7 @@
  *   trace.c      what happened, as lines                 picture.c    what happened, drawn
  *   load.c       sustained load, memory and TTLs         groups.h     Raft groups and their workload
  *   consistent.h the workload for consistent Redis databases
+ *   sharded.h    the workload for sharded databases
  *   operator.h   the workload in which an operator performs the documented procedures
  *   range.c      many seeds, determinism, shrinking      explore.c    every interleaving of small cases
  *
@@ -422,6 +423,8 @@ void cake__chaos_free(cake__trial_t *trial);
 /* A workload calls the next two functions to inject a fault at a critical moment, if the run has that kind of fault. */
 void cake__chaos_isolate(cake__trial_node_t *node, uint64_t duration_ms);
 void cake__chaos_crash(cake__trial_node_t *node);
+/* Stops a node that is up, and starts it again soon. */
+void cake__chaos_restart(cake__trial_node_t *node);
 /* All nodes crash together after the delay. Until then, the disks of the other nodes are full, if disks may fail. */
 void cake__chaos_cut_power(cake__trial_node_t *node, uint64_t delay_ms);
 void cake__chaos_end(cake__trial_t *trial); /* mends everything, starts whoever is down */
