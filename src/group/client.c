@@ -352,8 +352,8 @@ static void route_request(cake_group_t *group, cake__group_request_kind_t kind, 
                      client->leader_term);
     if (kind == CAKE__GROUP_EXECUTE && (client->leader == 0 || !cake__feed_state(group).hears_leader))
         sweep_if_due(group);
-    /* A replica has its own search. A relay may not have noticed yet that its leader has failed. */
-    if (replica == NULL && !is_direct)
+    /* A replica may not know that it has been removed, and a relay that its leader has failed. */
+    if (!is_direct)
         search_leader(group, called_ns);
 }
 
