@@ -6,12 +6,13 @@
 
 #include <stdio.h>
 
-#define RECOVERY_NS           (15 * CAKE__SECOND_NS) /* Requests may still fail for this long after the faults. */
-#define POLL_NS               (CAKE__SECOND_NS / 2)
-#define ENTRY_DIVISOR         2048u                 /* A log entry then has at most 223 KiB. */
-#define SMALL_ENTRY_STEPS_MAX 400u                  /* The replies of a longer run could fill such an entry. */
-#define BULK_LATENCY_NS       (20 * CAKE_NS_PER_MS) /* A bulk request needs dozens of round trips. */
-#define ALL_LOGS              ((1u << CAKE__LOGS) - 1)
+#define RECOVERY_NS             (15 * CAKE__SECOND_NS) /* Requests may still fail for this long after the faults. */
+#define POLL_NS                 (CAKE__SECOND_NS / 2)
+#define ENTRY_DIVISOR           2048u                 /* A log entry then has at most 223 KiB. */
+#define SMALL_ENTRY_STEPS_MAX   400u                  /* The replies of a longer run could fill such an entry. */
+#define BULK_LATENCY_NS         (20 * CAKE_NS_PER_MS) /* A bulk request needs dozens of round trips. */
+#define SHARDED_OPERATOR_ONE_IN 5u /* Of this many runs of the sharded workload, one has the operator's phases. */
+#define ALL_LOGS                ((1u << CAKE__LOGS) - 1)
 
 /* A node without a replica can miss the last write while its stream reconnects. The node notices that when it renews
  * its lease, which it does every five seconds (resp/modes/consistent/subscriptions.c). */
@@ -487,6 +488,8 @@ const cake_sim_workload_t *cake_sim_operator_workload(void)
 
 bool cake__has_operator_workload(const cake__trial_t *trial)
 {
+    if (cake__has_sharded_workload(trial))
+        return cake__mix64(trial->seed) % SHARDED_OPERATOR_ONE_IN == 0;
     return trial->workload.begin == begin_run && trial->workload.check == NULL;
 }
 

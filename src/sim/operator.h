@@ -10,11 +10,12 @@
  * nodes. A *storm* is a few seconds of random faults. Most procedures begin with a storm, and must finish soon after
  * it. A storm destroys no disk, so only a procedure can lose data. A *member* is a node that is not out of service.
  *
- * The clients and their checkers are those of the other workloads (clients.c, registers.h and consistent.h). */
+ * The clients and their checkers are those of the other workloads (clients.c, registers.h and consistent.h). Some
+ * runs of the sharded workload (sharded.h) also have an operator. */
 #ifndef CAKE_SIM_OPERATOR_H
 #define CAKE_SIM_OPERATOR_H
 
-#include "sim/consistent.h"
+#include "sim/sharded.h"
 
 #include <datacake/cluster.h>
 

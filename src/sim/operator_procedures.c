@@ -475,11 +475,12 @@ static void restore_cluster(cake__operator_run_t *run)
 
 /* ---- Sequences --------------------------------------------------------------------------------------------------- */
 
-/* Returns false if the drawn procedure does not suit the cluster. */
+/* Returns false if the drawn procedure does not suit the cluster. The sharded workload cannot check a history that a
+ * recovery or a restore has cut short. */
 static bool try_any_procedure(cake__operator_run_t *run)
 {
     const uint32_t members = cake__member_count(run->trial), voters = count_voters(run);
-    const uint32_t choice = draw_below(run, 13);
+    const uint32_t choice = draw_below(run, run->database->sharded != NULL ? 10 : 13);
     if (choice < 2 && members + 2 <= MEMBERS_MAX)
         add_nodes(run, 1 + draw_below(run, 2));
     else if (choice == 2)

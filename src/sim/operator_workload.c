@@ -111,6 +111,8 @@ static void on_client(void *arg)
         return;
     if (++trial->result->steps % 8 == 0)
         cake__check_datasets(run->database);
+    if (run->database->sharded != NULL)
+        cake__check_owners(run->database);
     const uint32_t choice = cake__operator_below(run, 3);
     if (choice == 0)
         cake__ask_store(node);
@@ -175,6 +177,8 @@ static void check_final_state(cake__operator_run_t *run)
     if (lost != NULL)
         cake__violation(trial, "acknowledged", "acknowledged operation %u at %s on node %u was lost", lost->number,
                         cake_consistency_name((cake_consistency_t)lost->level), lost->node_id);
+    if (run->database->sharded != NULL)
+        cake__sharded_check(run->database);
     cake__check_database(run->database);
 }
 

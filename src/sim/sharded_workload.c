@@ -37,7 +37,8 @@ void cake__sharded_begin(cake__consistent_run_t *run)
     sharded->verbs |= draw_below(run, 1u << CAKE__SPREAD_VERBS) | 1u << CAKE__ADD_LASTING;
     sharded->uses_api = draw_below(run, 2) == 0;
     sharded->wants_option = true;
-    if (cake__may_requests_fail(run) && (run->trial->options.faults & CAKE_SIM_STOP) != 0 && draw_below(run, 2) == 0) {
+    if (!cake__has_operator_workload(run->trial) && cake__may_requests_fail(run) &&
+        (run->trial->options.faults & CAKE_SIM_STOP) != 0 && draw_below(run, 2) == 0) {
         run->trial->plan.kinds |= CAKE_SIM_STOP;
         sharded->wants_option = draw_below(run, 2) == 0;
         sharded->steps_until_switch = 1 + draw_below(run, steps / 4 + 1) + (sharded->wants_option ? steps / 4 : 0);

@@ -122,11 +122,12 @@ int main(int argc, char **argv)
         options.faults = shapes[shape].faults;
         options.force_faults = shapes[shape].faults != 0;
         options.storage = shapes[shape].storage;
-        const bool is_operator = strcmp(workload, "operator") == 0;
-        if (is_operator || strcmp(workload, "consistent") == 0)
+        const bool is_operator = strcmp(workload, "operator") == 0, is_sharded = strcmp(workload, "sharded") == 0;
+        if (is_operator || is_sharded || strcmp(workload, "consistent") == 0)
             options = (cake_sim_options_t){.size = sizeof options,
-                                           .workload = is_operator ? cake_sim_operator_workload()
-                                                                   : cake_sim_consistent_workload(),
+                                           .workload = is_operator  ? cake_sim_operator_workload()
+                                                       : is_sharded ? cake_sim_sharded_workload()
+                                                                    : cake_sim_consistent_workload(),
                                            .seconds = 30,
                                            .faults = CAKE_SIM_ALL | CAKE_SIM_ALLOC,
                                            .storage = CAKE_SIM_STORAGE_MEMORY};
