@@ -7,7 +7,8 @@ const command_t *const commands[] = {
     &members_command,  &status_command,    &doctor_command,    &watch_command,  &verify_command,  &wait_command,
     &forget_command,   &replicas_command,  &recover_command,   &demo_command,   &bench_command,   &sim_command,
     &keygen_command,   &backup_command,    &restore_command,   &count_command,  &drop_command,    &user_command,
-    &register_command, &lock_command,      &acceptors_command, &groups_command, &manual_command,  NULL,
+    &register_command, &lock_command,      &acceptors_command, &groups_command, &shards_command,  &manual_command,
+    NULL,
 };
 
 const char exit_status_help[] =

@@ -367,6 +367,52 @@ CAKE_API uint32_t cake_redis_held_dbs(const cake_redis_t *redis);
 /* Ends this node's hold of the databases in the mask. Any thread may call this function. */
 CAKE_API void cake_redis_release_dbs(cake_redis_t *redis, uint32_t dbs);
 
+/* A *shard check* observes the commands of this node's clients on a consistent database, and counts those that the
+ * database would reject if it were sharded. The commands still run normally. */
+
+/* This is the longest duration of a shard check, one day. */
+#define CAKE_REDIS_SHARD_CHECK_MAX_MS 86400000u
+
+/* This struct counts the calls of one command that a sharded database would reject for one reason. */
+typedef struct cake_redis_rejection {
+    /* This is the name of the command in lowercase. */
+    const char *command;
+    /* This member is true if the calls were between MULTI and EXEC. */
+    bool is_in_multi;
+    /* This text begins with the error code, and explains the rejection. */
+    const char *reason;
+    /* This is the first call, in ASCII. It has the command's name, script and keys, but no values. */
+    const char *example;
+    /* This is the number of calls. */
+    uint64_t count;
+} cake_redis_rejection_t;
+
+/* These are the results of a shard check. */
+typedef struct cake_redis_shard_check {
+    /* This is the number of the database. */
+    unsigned db;
+    /* This member is false once the duration has passed. */
+    bool is_running;
+    /* The check has examined this many commands, including those in which clients are blocked now. */
+    uint64_t commands;
+    /* This array has the rejections. */
+    const cake_redis_rejection_t *rejections;
+    /* This is the number of entries in rejections. */
+    size_t rejection_count;
+} cake_redis_shard_check_t;
+
+/* A function of this type receives the results of a shard check. It runs on the event loop thread and must not block.
+ * *check is valid only until the function returns. */
+typedef void (*cake_redis_shard_check_fn)(const cake_redis_shard_check_t *check, void *arg);
+
+/* Starts a shard check, which replaces the node's previous check. Any thread may call this function. Returns 0,
+ * CAKE_ENOMEM, CAKE_ECLOSED, or CAKE_EINVAL if the database is not consistent or the duration is too long. */
+CAKE_API int cake_redis_start_shard_check(cake_redis_t *redis, unsigned db, uint64_t duration_ms);
+
+/* Calls fn once with the results so far. Any thread may call this function. Returns 0, CAKE_EINVAL, CAKE_ENOMEM,
+ * CAKE_ECLOSED, or CAKE_ENOTFOUND if the node has not started a check. */
+CAKE_API int cake_redis_read_shard_check(cake_redis_t *redis, cake_redis_shard_check_fn fn, void *arg);
+
 /* Closes the Redis port, disconnects its clients and frees the handle. redis may be NULL. cake_node_stop also closes
  * the Redis port, so you do not need to call this function before you stop the node.
  *

@@ -5,6 +5,7 @@
 #include "diagnosis/findings.h"
 #include "server/http/diagnosis.h"
 #include "server/http/health.h"
+#include "server/http/shard_check.h"
 #include "server/metrics/resources.h"
 
 #include <limits.h>
@@ -191,7 +192,7 @@ static void add_finding(const cake_finding_t *finding, void *findings)
                                     "action", finding->remedy, "group", finding->group, "is_local", finding->is_local));
 }
 
-json_t *report_create(http_t *http)
+json_t *report_create(http_t *http, const json_t *body)
 {
     const http_options_t *options = &http->options;
     json_t *findings = json_array();
@@ -206,15 +207,17 @@ json_t *report_create(http_t *http)
                      record_report(options, atomic_load(&options->diagnosis->is_converting)));
 }
 
-static void serve_report(cake_rpc_call_t *call, void *arg)
+static void serve_json(cake_rpc_call_t *call, http_t *http, report_fn serve)
 {
-    http_t *http = arg;
     if (!http_enter(http)) {
         (void)cake_rpc_fail(call, CAKE_ECLOSED, NULL);
         return;
     }
-    json_t *report = report_create(http);
+    const cake_slice_t bytes = cake_rpc_body(call);
+    json_t *body = bytes.len == 0 ? NULL : json_loadb(bytes.data, bytes.len, 0, NULL);
+    json_t *report = bytes.len > 0 && body == NULL ? NULL : serve(http, body);
     http_leave(http);
+    json_decref(body);
     text_t text = TEXT_INIT(0);
     if (report != NULL)
         text_json(&text, report);
@@ -224,6 +227,16 @@ static void serve_report(cake_rpc_call_t *call, void *arg)
         (void)cake_rpc_reply(call, text.data, text.len);
     text_free(&text);
     json_decref(report);
+}
+
+static void serve_report(cake_rpc_call_t *call, void *http)
+{
+    serve_json(call, http, report_create);
+}
+
+static void serve_shard_check(cake_rpc_call_t *call, void *http)
+{
+    serve_json(call, http, shard_check_serve);
 }
 
 static void serve_mode_change(cake_rpc_call_t *call, void *arg)
@@ -245,8 +258,9 @@ static void serve_mode_change(cake_rpc_call_t *call, void *arg)
 int report_service_start(http_t *http)
 {
     static const cake_rpc_method_t methods[] = {{"report", serve_report, CAKE_RPC_BLOCKING},
-                                                {"record-mode", serve_mode_change, CAKE_RPC_BLOCKING}};
-    const cake_rpc_service_t service = {.name = SERVICE_NAME, .methods = methods, .count = 2, .arg = http};
+                                                {"record-mode", serve_mode_change, CAKE_RPC_BLOCKING},
+                                                {"shard-check", serve_shard_check, CAKE_RPC_BLOCKING}};
+    const cake_rpc_service_t service = {.name = SERVICE_NAME, .methods = methods, .count = 3, .arg = http};
     return cake_node_add_service(http->options.node, &service);
 }
 

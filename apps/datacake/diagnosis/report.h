@@ -27,9 +27,15 @@
 
 /* Other nodes request a report by calling this path without a body. */
 #define REPORT_PATH "/datacake.server/report"
+/* Other nodes start and read a shard check through this path (http/shard_check.h). */
+#define SHARD_CHECK_PATH "/datacake.server/shard-check"
 
-/* Returns the report, or NULL if the process is out of memory. The caller must be inside http_enter. */
-json_t *report_create(http_t *http);
+/* A function of this type returns the response to a call, or NULL if the process is out of memory. `body` is NULL if
+ * the call has no body. The caller must be inside http_enter. */
+typedef json_t *(*report_fn)(http_t *http, const json_t *body);
+
+/* Returns the report, and ignores the body. */
+json_t *report_create(http_t *http, const json_t *body);
 
 /* Starts to serve reports to other nodes. Returns the result of cake_node_add_service. */
 int report_service_start(http_t *http);

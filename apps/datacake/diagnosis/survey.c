@@ -2,7 +2,6 @@
 #include "diagnosis/survey.h"
 
 #include "client/ask.h"
-#include "diagnosis/report.h"
 #include "server/http/request.h"
 
 #include <semaphore.h>
@@ -67,13 +66,15 @@ static void store_reply(cake_reply_t *reply, void *arg)
     sem_post(call->replies);
 }
 
-static int start_call(const http_t *http, uint16_t node_id, survey_call_t *call)
+static int start_call(const http_t *http, uint16_t node_id, const char *path, const text_t *body, survey_call_t *call)
 {
     cake_call_options_t options = CAKE_CALL_OPTIONS_INIT;
     options.timeout_ms = SURVEY_TIMEOUT_MS;
     cake_channel_t *channel;
     const int err = cake_node_channel(http->options.node, node_id, &channel);
-    return err != 0 ? err : cake_channel_call_async(channel, REPORT_PATH, NULL, 0, &options, store_reply, call, NULL);
+    const cake_slice_t part = {body->data, body->len};
+    return err != 0 ? err
+                    : cake_channel_call_async(channel, path, &part, body->len > 0, &options, store_reply, call, NULL);
 }
 
 static void read_reply(survey_node_t *node, const cake_reply_t *reply)
@@ -90,7 +91,7 @@ static void read_reply(survey_node_t *node, const cake_reply_t *reply)
         node->err = CAKE_EPARSE;
 }
 
-static int collect_reports(const http_t *http, survey_t *survey)
+static int collect_reports(const http_t *http, const char *path, const text_t *body, survey_t *survey)
 {
     survey_call_t *calls = calloc(survey->count, sizeof *calls);
     if (calls == NULL)
@@ -103,7 +104,7 @@ static int collect_reports(const http_t *http, survey_t *survey)
         if (node->member.is_self || node->outcome == SURVEY_DOWN)
             continue;
         calls[i].replies = &replies;
-        node->err = start_call(http, node->member.node_id, &calls[i]);
+        node->err = start_call(http, node->member.node_id, path, body, &calls[i]);
         pending += node->err == 0;
     }
     while (pending > 0)
@@ -118,16 +119,20 @@ static int collect_reports(const http_t *http, survey_t *survey)
     return 0;
 }
 
-int survey_take(http_t *http, survey_t *survey)
+int survey_ask(http_t *http, const char *path, const json_t *body, report_fn serve, survey_t *survey)
 {
+    text_t text = TEXT_INIT(0);
     *survey = (survey_t){0};
-    int err = list_nodes(http, survey);
+    if (body != NULL)
+        text_json(&text, body);
+    int err = text.failed ? CAKE_ENOMEM : list_nodes(http, survey);
     if (err == 0)
-        err = collect_reports(http, survey);
+        err = collect_reports(http, path, &text, survey);
+    text_free(&text);
     for (size_t i = 0; err == 0 && i < survey->count; i++) {
         survey_node_t *node = &survey->nodes[i];
         if (node->member.is_self) {
-            node->report = report_create(http);
+            node->report = serve(http, body);
             node->outcome = SURVEY_RECEIVED;
             node->has_clock = true;
             survey->local = node;
@@ -137,6 +142,11 @@ int survey_take(http_t *http, survey_t *survey)
         }
     }
     return err == 0 && (survey->local == NULL || survey->local->report == NULL) ? CAKE_ENOMEM : err;
+}
+
+int survey_take(http_t *http, survey_t *survey)
+{
+    return survey_ask(http, REPORT_PATH, NULL, report_create, survey);
 }
 
 void survey_free(survey_t *survey)

@@ -2,7 +2,7 @@
 #ifndef DATACAKE_APP_SURVEY_H
 #define DATACAKE_APP_SURVEY_H
 
-#include "server/http/http.h"
+#include "diagnosis/report.h"
 
 /* A node that has not sent its report within this time counts as unresponsive. */
 #define SURVEY_TIMEOUT_MS 1000u
@@ -45,6 +45,8 @@ typedef struct survey {
 /* Asks all nodes concurrently, and blocks for at most SURVEY_TIMEOUT_MS. The caller must be inside http_enter. Returns
  * 0, CAKE_ENOMEM or CAKE_ECLOSED. Call survey_free in any case. */
 int survey_take(http_t *http, survey_t *survey);
+/* Works like survey_take for another method. `serve` is the local node's implementation, and `body` may be NULL. */
+int survey_ask(http_t *http, const char *path, const json_t *body, report_fn serve, survey_t *survey);
 void survey_free(survey_t *survey);
 
 /* Returns a member of a node's report, or NULL if the member or the whole report is missing. */

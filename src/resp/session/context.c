@@ -61,6 +61,7 @@ void cake__resp_context_free(cake__resp_context_t *context)
     cake__buf_free(&context->changes.modified);
     cake__buf_free(&context->messages);
     cake__scripts_free(context->scripts);
+    cake__free(context->alloc, context->shard_check);
 }
 
 cake__resp_db_t *cake__resp_context_add_db(cake__resp_context_t *context, const cake_redis_db_t *from)

@@ -117,6 +117,8 @@ struct cake__resp_context {
     uint64_t errors;   /* The event loop reads this copy of statistics.errors. */
     size_t calls;      /* Closing waits for so many requests to other nodes. */
     bool is_closing;
+    bool is_checking_shards;               /* The check in the next member may still be running. */
+    struct cake__shard_check *shard_check; /* The pointer is NULL before the first check (shard_check.h). */
 
     cake__phase_t phase;
     cake_users_t *users; /* The pointer is NULL without a users file. */

@@ -8,6 +8,7 @@
 #include "server/http/page.h"
 #include "server/http/redis.h"
 #include "server/http/register_list.h"
+#include "server/http/shard_check.h"
 
 static const char *const put_queries[] = {"consistency", "ttl", NULL};
 static const char *const delete_queries[] = {"consistency", NULL};
@@ -21,6 +22,7 @@ static const char *const member_queries[] = {"prefix", "after", "limit", NULL};
 static const char *const score_queries[] = {"least", "most", "skip", "limit", "descending", NULL};
 static const char *const watch_queries[] = {"after", "values", NULL};
 static const char *const convert_queries[] = {"db", "from", "to", "old_keys", NULL};
+static const char *const check_queries[] = {"db", "seconds", NULL};
 static const char *const wait_queries[] = {"wait", NULL};
 static const char *const ttl_queries[] = {"ttl", NULL};
 static const char *const sequence_queries[] = {"add", "ttl", NULL};
@@ -127,6 +129,17 @@ const route_t http_routes[] = {
      .access = CAKE_ACCESS_ADMIN,
      .finish = convert_finish,
      .end = convert_end},
+    {.path = "/cluster/shards/check",
+     .method = METHOD_POST,
+     .queries = check_queries,
+     .access = CAKE_ACCESS_ADMIN,
+     .finish = shard_check_start,
+     .end = shard_check_end},
+    {.path = "/cluster/shards/check",
+     .method = METHOD_GET,
+     .access = CAKE_ACCESS_STATUS,
+     .finish = shard_check_get,
+     .end = shard_check_end},
     {.path = "/status", .method = METHOD_GET, .access = CAKE_ACCESS_STATUS, .finish = info_status},
     {.path = "/verify",
      .method = METHOD_POST,

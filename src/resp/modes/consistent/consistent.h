@@ -143,6 +143,20 @@ void cake__nested_record(const cake__resp_call_t *call, bool is_rejected, size_t
 /* Counts the commands of a trace, and shows them to monitors. Returns whether the last one has failed. */
 bool cake__nested_replay(const cake__resp_call_t *call, cake_slice_t trace);
 
+/* This struct is one entry of a trace. */
+typedef struct cake__traced {
+    bool is_rejected;
+    cake_slice_t error, name;
+    cake__command_slot_t *slot; /* The pointer is NULL unless the entry is a command that this node knows. */
+    cake__reader_t args;
+    size_t count;
+} cake__traced_t;
+
+/* Returns false at the end of the trace. */
+bool cake__trace_next(cake__resp_context_t *context, cake__reader_t *trace, cake__traced_t *out);
+/* Returns the entry's argv, which the caller frees, or NULL if there is no memory. */
+cake_slice_t *cake__traced_arguments(const cake_alloc_t *alloc, const cake__traced_t *traced);
+
 /* notices.c */
 void cake__notices_reset(cake__executor_t *executor);
 void cake__notices_note(cake__executor_t *executor, uint64_t number, cake_slice_t effects);

@@ -489,7 +489,8 @@ bool cake__forward_command(cake__resp_call_t *call)
                          .db = session->state.db,
                          .protocol = session->protocol,
                          .is_tracked = cake__will_cache(session) && !session->tracking.is_broadcast,
-                         .is_monitored = session->context->interests.counts[CAKE__MONITOR] > 0,
+                         .is_monitored = session->context->interests.counts[CAKE__MONITOR] > 0 ||
+                                         session->context->is_checking_shards,
                          .keeps_idle_times = session->keeps_idle_times,
                          .author = session->tracking.is_noloop ? session->id : session->conversion,
                          .script_timeout_ms = (uint64_t)session->context->script_timeout_ms,

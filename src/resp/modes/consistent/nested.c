@@ -2,12 +2,13 @@
  *
  *      trace   for each command: u8 outcome | the beginning of its reply if that is an error | varint count | argv
  *
- * Unless the node has a monitor, the only argument is the name of the command.
+ * Unless the node has a monitor or runs a check (shard_check.h), the only argument is the name of the command.
  *
  * A last entry can report how long the whole unit ran on the leader, for the slow log. Its argv is an empty name and
  * the nanoseconds as a u64. Older nodes skip that entry, like any command that they do not know.
  * A denial for ACL LOG has three arguments: an empty name, its reason and context (one byte each), and its object. */
 #include "resp/modes/consistent/runner.h"
+#include "resp/modes/consistent/shard_check.h"
 #include "resp/session/rights.h"
 
 #define TRACE_MAX   (64u << 10) /* The commands after this many bytes are not reported. */
@@ -82,17 +83,38 @@ static void add_duration(cake__resp_context_t *context, cake__reader_t args)
         context->phase.now_ns -= cake__get_u64(&args);
 }
 
-/* A monitor shows "lua" as the origin of a command whose reply does not go to the connection. */
-static void show_command(const cake__resp_call_t *outer, const cake__command_t *command, cake__reader_t args,
-                         size_t count)
+bool cake__trace_next(cake__resp_context_t *context, cake__reader_t *trace, cake__traced_t *out)
 {
-    cake_slice_t *all = cake__calloc(outer->txn->alloc, count, sizeof *all);
-    cake__resp_call_t call = *outer;
-    for (size_t i = 0; all != NULL && i < count; i++)
+    if (cake__reader_left(trace) == 0)
+        return false;
+    out->is_rejected = cake__get_u8(trace) != 0;
+    out->error = cake__get_string(trace, ERROR_BYTES);
+    out->count = (size_t)cake__get_varint(trace);
+    out->args = *trace;
+    out->name = cake__get_string(trace, SIZE_MAX);
+    out->slot = cake__command_slot_find(&context->runtime.table, out->name);
+    for (size_t i = 1; i < out->count && trace->err == 0; i++)
+        (void)cake__get_string(trace, SIZE_MAX);
+    return trace->err == 0 && out->count > 0;
+}
+
+cake_slice_t *cake__traced_arguments(const cake_alloc_t *alloc, const cake__traced_t *traced)
+{
+    cake_slice_t *all = cake__calloc(alloc, traced->count, sizeof *all);
+    cake__reader_t args = traced->args;
+    for (size_t i = 0; all != NULL && i < traced->count; i++)
         all[i] = cake__get_string(&args, SIZE_MAX);
-    call.command = command;
+    return all;
+}
+
+/* A monitor shows "lua" as the origin of a command whose reply does not go to the connection. */
+static void show_command(const cake__resp_call_t *outer, const cake__traced_t *traced)
+{
+    cake_slice_t *all = cake__traced_arguments(outer->txn->alloc, traced);
+    cake__resp_call_t call = *outer;
+    call.command = traced->slot->command;
     call.argv = all;
-    call.argc = count;
+    call.argc = traced->count;
     call.reply.out = cake__session_of(outer)->state.is_in_multi ? outer->reply.out : NULL;
     if (all != NULL)
         cake__monitor(&call);
@@ -104,26 +126,20 @@ bool cake__nested_replay(const cake__resp_call_t *call, cake_slice_t trace)
     cake__resp_context_t *context = cake__session_of(call)->context;
     cake__reader_t reader = cake__reader(trace.data, trace.len);
     bool has_failed = false;
-    while (cake__reader_left(&reader) > 0) {
-        const bool is_rejected = cake__get_u8(&reader) != 0;
-        const cake_slice_t error = cake__get_string(&reader, ERROR_BYTES);
-        const uint64_t count = cake__get_varint(&reader);
-        const cake__reader_t args = reader;
-        const cake_slice_t name = cake__get_string(&reader, SIZE_MAX);
-        cake__command_slot_t *slot = cake__command_slot_find(&context->runtime.table, name);
-        for (uint64_t i = 1; i < count && reader.err == 0; i++)
-            (void)cake__get_string(&reader, SIZE_MAX);
-        if (reader.err != 0 || count == 0)
-            break;
-        if (name.len == 0) {
-            if (count == DENIAL_ARGC)
-                replay_denial(call, args);
+    if (context->is_checking_shards)
+        cake__shard_check_note(call, trace);
+    for (cake__traced_t traced; trace.len > 0 && cake__trace_next(context, &reader, &traced);) {
+        const bool is_rejected = traced.is_rejected;
+        cake__command_slot_t *slot = traced.slot;
+        if (traced.name.len == 0) {
+            if (traced.count == DENIAL_ARGC)
+                replay_denial(call, traced.args);
             else
-                add_duration(context, args);
+                add_duration(context, traced.args);
             continue;
         }
-        has_failed =
-            cake__count_error(context, &(cake__buf_t){.data = (uint8_t *)(uintptr_t)error.data, .len = error.len}, 0);
+        const cake__buf_t error = {.data = (uint8_t *)(uintptr_t)traced.error.data, .len = traced.error.len};
+        has_failed = cake__count_error(context, &error, 0);
         if (slot == NULL)
             continue;
         cake__stat_add(is_rejected ? &slot->rejected : &slot->calls, 1);
@@ -131,7 +147,7 @@ bool cake__nested_replay(const cake__resp_call_t *call, cake_slice_t trace)
         context->statistics.commands += !is_rejected;
         cake__session_of(call)->nested_commands += !is_rejected && !cake__session_of(call)->state.is_in_multi;
         if (!is_rejected && context->interests.counts[CAKE__MONITOR] > 0)
-            show_command(call, slot->command, args, (size_t)count);
+            show_command(call, &traced);
     }
     return has_failed;
 }
