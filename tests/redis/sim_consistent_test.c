@@ -12,11 +12,11 @@
 #include <datacake/sim.h>
 
 /* Each run has the given number of nodes and all of the faults. If the number is 0, the seed chooses both. */
-static uint64_t run_seed(uint64_t seed, const char *faults, uint32_t nodes)
+static uint64_t run_workload(const cake_sim_workload_t *workload, uint64_t seed, const char *faults, uint32_t nodes)
 {
     cake_sim_result_t result;
     cake_sim_options_t options = {.size = sizeof options,
-                                  .workload = cake_sim_consistent_workload(),
+                                  .workload = workload,
                                   .nodes = nodes,
                                   .seconds = 30,
                                   .force_faults = nodes != 0,
@@ -29,6 +29,11 @@ static uint64_t run_seed(uint64_t seed, const char *faults, uint32_t nodes)
         fail();
     }
     return result.trace_hash;
+}
+
+static uint64_t run_seed(uint64_t seed, const char *faults, uint32_t nodes)
+{
+    return run_workload(cake_sim_consistent_workload(), seed, faults, nodes);
 }
 
 static void requests_are_serializable_without_faults(void **state)
@@ -54,6 +59,12 @@ static void a_run_is_deterministic(void **state)
     assert_int_equal(run_seed(5, "all,alloc", 0), run_seed(5, "all,alloc", 0));
 }
 
+static void sharded_requests_are_serializable_under_all_faults(void **state)
+{
+    for (uint64_t seed = 1; seed <= 6; seed++)
+        (void)run_workload(cake_sim_sharded_workload(), seed, "all,alloc", 0);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -61,6 +72,7 @@ int main(void)
         cmocka_unit_test(requests_are_serializable_across_failovers),
         cmocka_unit_test(requests_are_serializable_under_all_faults),
         cmocka_unit_test(a_run_is_deterministic),
+        cmocka_unit_test(sharded_requests_are_serializable_under_all_faults),
     };
     cmocka_set_test_filter(getenv("CAKE_TEST_ONLY"));
     return cmocka_run_group_tests(tests, NULL, NULL);
