@@ -149,16 +149,18 @@ void cake__trial_groups_visit(cake__trial_node_t *node)
     env->ops->post(env, &host->visit);
 }
 
-/* Each node drains for a third of the time, until the faults end. */
+/* Each node drains for a third of the time, until the faults end. The sharded workload spares one node, because a
+ * group cannot be created while all nodes drain. */
 static void on_drain_timer(void *arg)
 {
     cake__trial_t *trial = arg;
     (void)cake__next_client(trial, CAKE__TRIAL_DRAW_GROUPS, trial->groups->drain_ms, on_drain_timer);
+    const uint64_t spared = cake__has_sharded_workload(trial) ? draw_below(trial, trial->node_count) : UINT64_MAX;
     for (uint32_t i = 0; i < trial->node_count; i++) {
         cake__trial_node_t *node = trial->nodes[i];
         if (node->state != CAKE__IS_UP)
             continue;
-        node->group_host->should_drain = trial->is_chaotic && draw_below(trial, 3) == 0;
+        node->group_host->should_drain = trial->is_chaotic && i != spared && draw_below(trial, 3) == 0;
         cake__trial_groups_visit(node);
     }
 }
