@@ -154,7 +154,7 @@ def test_a_file_from_config_rewrite_is_accepted(cluster: Cluster) -> None:
 
 
 def test_unsafe_settings_are_refused_and_change_nothing(cluster: Cluster) -> None:
-    for conf, advice in {"replicaof 127.0.0.1 1": "--join", "cluster-enabled yes": "cluster mode",
+    for conf, advice in {"replicaof 127.0.0.1 1": "--join",
                          'rename-command FLUSHALL ""': "ACL", "user app on >secret": "ACL SETUSER",
                          "aclfile users.acl": "ACL SETUSER", "loadmodule json.so": "no modules",
                          "\nrequirepas secret": "redis.conf:2: unknown directive requirepas",

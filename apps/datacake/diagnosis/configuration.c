@@ -122,6 +122,7 @@ static json_t *describe_ports(const configuration_source_t *source)
     add_port(ports, "http", source->http_address, has_users || args_has(args, "http-token"),
              args_has(args, "http-cert"));
     add_port(ports, "redis", source->redis->address, has_users, args_has(args, "redis-cert"));
+    add_port(ports, "redis-cluster", source->redis->cluster_address, has_users, args_has(args, "redis-cert"));
     return ports;
 }
 

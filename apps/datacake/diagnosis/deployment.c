@@ -156,6 +156,8 @@ static const port_rule_t port_rules[] = {
      "Set --cluster-key on all nodes. To create a key, run: datacake keygen"},
     {"http", false, "The HTTP API receives passwords, tokens and data without TLS", "Set --http-cert and --http-key."},
     {"redis", false, "The Redis port receives passwords and data without TLS", "Set --redis-cert and --redis-key."},
+    {"redis-cluster", false, "The port for Redis Cluster clients receives passwords and data without TLS",
+     "Set --redis-cert and --redis-key."},
     {"listen", false, "Gossip is neither encrypted nor authenticated",
      "Set --cluster-key on all nodes, because --tls-cert protects only RPC."},
 };

@@ -209,6 +209,9 @@ static const flag_t flags[] = {
     {"requirepass-file", "FILE", "Reads that password from a file."},
     {"protected-mode", "MODE",
      "yes or no. With no, clients on other machines may connect without a password. Default: yes."},
+    {"cluster-enabled", "MODE",
+     "yes or no. With yes, database 0 is sharded, and --port serves Redis Cluster clients. To serve other clients too, "
+     "add --redis IP:PORT. Default: no."},
     {"maxmemory", "SIZE", "The maximum memory of all databases, such as 4gb. Default: no limit."},
     {"maxmemory-policy", "POLICY", "The eviction policy at that limit, such as allkeys-lru. Default: noeviction."},
     {NULL, NULL, NULL},

@@ -24,6 +24,9 @@ void launch_add(launch_t *launch, const char *name, const char *format, ...) __a
 /* Adds the flag unless the user has given it. */
 void launch_default(launch_t *launch, const char *name, const char *format, ...) __attribute__((format(printf, 3, 4)));
 
+/* Returns whether the directive cluster-enabled is yes. */
+bool launch_is_cluster_enabled(const launch_t *launch);
+
 /* These steps run in this order. Each step returns 0, or prints an error and returns the exit status. */
 int launch_choose_directory(launch_t *launch);
 int launch_translate_settings(launch_t *launch);

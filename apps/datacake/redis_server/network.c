@@ -233,11 +233,17 @@ static int choose_bind_host(launch_t *launch, char out[HOST_MAX])
     return 0;
 }
 
+/* As in Redis, cluster-enabled turns `port` into the port for Cluster clients. */
+static const char *flag_of_port(const launch_t *launch)
+{
+    return launch_is_cluster_enabled(launch) ? "redis-cluster" : "redis";
+}
+
 /* Sets *redis to the address from which the other two addresses are derived. */
 static int choose_redis_address(launch_t *launch, endpoint_t *redis)
 {
     const args_t *args = &launch->args;
-    const char *given = args_value(args, "redis", NULL);
+    const char *given = args_value(args, flag_of_port(launch), NULL);
     if (given != NULL && parse_endpoint(given, redis) && resolve(redis->host, false, redis->host))
         return 0;
     const int status = choose_bind_host(launch, redis->host);
@@ -247,9 +253,31 @@ static int choose_redis_address(launch_t *launch, endpoint_t *redis)
     if (status == 0 && redis->port == 0 && !args_has(args, "redis-socket"))
         return fail(args, EXIT_USAGE, "port 0 disables the Redis port; set another port, tls-port or unixsocket");
     if (redis->port != 0)
-        launch_default(launch, "redis", "%s:%u", redis->host, redis->port);
+        launch_default(launch, flag_of_port(launch), "%s:%u", redis->host, redis->port);
     else
         redis->port = REDIS_PORT;
+    return status;
+}
+
+/* The announced port 0 stands for the port of --redis-cluster. */
+static int choose_announced_address(launch_t *launch, const endpoint_t *redis)
+{
+    const redis_conf_t *conf = &launch->conf;
+    const bool prefers_name = strcmp(redis_conf_get(conf, SETTING_ENDPOINT_TYPE, "ip"), "hostname") == 0;
+    const char *host = redis_conf_get(conf, prefers_name ? SETTING_ANNOUNCE_HOSTNAME : SETTING_ANNOUNCE_IP, NULL);
+    const char *port = redis_conf_get(conf, SETTING_ANNOUNCE_PORT, "0");
+    endpoint_t own = *redis;
+    if (args_has(&launch->args, "redis-cert"))
+        port = redis_conf_get(conf, SETTING_ANNOUNCE_TLS_PORT, port);
+    if (!args_has(&launch->args, "redis-cluster") || args_has(&launch->args, "redis-cluster-announce"))
+        return 0;
+    (void)parse_endpoint(args_value(&launch->args, "redis-cluster", ""), &own);
+    if (host != NULL && !parse_endpoint(host, &own))
+        return fail(&launch->args, EXIT_USAGE, "cluster-announce-%s must be a host, not \"%s\"",
+                    prefers_name ? "hostname" : "ip", host);
+    const int status = host == NULL && host_is(address_is_wildcard, own.host) ? find_own_host(launch, own.host) : 0;
+    if (status == 0)
+        launch_add(launch, "redis-cluster-announce", "%s:%s", own.host, port);
     return status;
 }
 
@@ -322,7 +350,7 @@ static int check_port_is_free(const launch_t *launch, const endpoint_t *redis)
     const int on = 1;
     remove_brackets(redis->host, host);
     (void)snprintf(port, sizeof port, "%u", redis->port);
-    if (!args_has(&launch->args, "redis") || args_has(&launch->args, "check") ||
+    if (!args_has(&launch->args, flag_of_port(launch)) || args_has(&launch->args, "check") ||
         getaddrinfo(host, port, &hints, &found) != 0)
         return 0;
     const int probe = socket(found->ai_family, SOCK_STREAM | SOCK_CLOEXEC, 0);
@@ -348,6 +376,10 @@ int launch_choose_addresses(launch_t *launch)
         status = choose_redis_address(launch, &redis);
     if (status == 0)
         status = check_exposure(launch, "redis", has_users, "--requirepass");
+    if (status == 0)
+        status = check_exposure(launch, "redis-cluster", has_users, "--requirepass");
+    if (status == 0)
+        status = choose_announced_address(launch, &redis);
     if (status == 0)
         status = choose_node_address(launch, &redis);
     if (status == 0)

@@ -171,9 +171,26 @@ static void list_names(text_t *lines, const char *introduction, const text_t *na
     }
 }
 
+bool launch_is_cluster_enabled(const launch_t *launch)
+{
+    return strcmp(redis_conf_get(&launch->conf, SETTING_CLUSTER_ENABLED, "no"), "yes") == 0;
+}
+
+static bool has_flag_for_db_0(const launch_t *launch)
+{
+    const char *given[ARGS_VALUES_MAX];
+    const size_t count = args_values(&launch->args, "redis-db", given, ARGS_VALUES_MAX);
+    bool has_flag = false;
+    for (size_t i = 0; i < count; i++)
+        has_flag |= strncmp(given[i], "0=", 2) == 0;
+    return has_flag;
+}
+
 int launch_translate_settings(launch_t *launch)
 {
     launch_add(launch, "redis-db", "*=consistent"); /* A --redis-db flag for one database overrides this flag. */
+    if (launch_is_cluster_enabled(launch) && !has_flag_for_db_0(launch))
+        launch_add(launch, "redis-db", "0=consistent,sharded");
     translate_log_level(launch);
     translate_text(launch, SETTING_MAXMEMORY, "redis-maxmemory");
     translate_text(launch, SETTING_MAXMEMORY_POLICY, "redis-maxmemory-policy");

@@ -51,8 +51,8 @@ void addresses_expand(args_t *args, char expanded[ARGS_VALUES_MAX][SHORT_ADDRESS
         if (flag->value == NULL || strstr(flag->value, ":PORT") == NULL)
             continue;
         /* The library resolves localhost in the other addresses. */
-        const bool has_name =
-            strcmp(flag->name, "redis") == 0 && strncmp(text, "localhost:", strlen("localhost:")) == 0;
+        const bool has_name = (strcmp(flag->name, "redis") == 0 || strcmp(flag->name, "redis-cluster") == 0) &&
+                              strncmp(text, "localhost:", strlen("localhost:")) == 0;
         if (address_expand(has_name ? strchr(text, ':') : text, expanded[i]) == expanded[i])
             args->given[i].value = expanded[i];
     }
@@ -136,7 +136,8 @@ int addresses_check_local(const args_t *args)
 {
     listening_address_t all[] = {{.flag = "listen", .text = args_value(args, "listen", DEFAULT_LISTEN_ADDRESS)},
                                  {.flag = "http", .text = args_value(args, "http", DEFAULT_HTTP_ADDRESS)},
-                                 {.flag = "redis", .text = args_value(args, "redis", NULL)}};
+                                 {.flag = "redis", .text = args_value(args, "redis", NULL)},
+                                 {.flag = "redis-cluster", .text = args_value(args, "redis-cluster", NULL)}};
     for (size_t i = 0; i < sizeof all / sizeof all[0]; i++) {
         const int status = all[i].text == NULL ? 0 : resolve_local(args, &all[i]);
         if (status != 0)

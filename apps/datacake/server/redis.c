@@ -140,21 +140,43 @@ static int read_consistent_flags(const args_t *args, redis_flags_t *out)
     return args_number(args, "redis-replicas", 1, CAKE_GROUP_REPLICAS_MAX, &out->replicas);
 }
 
+static int check_address(const args_t *args, const char *flag, const redis_flags_t *flags)
+{
+    const char *text = args_value(args, flag, NULL);
+    cake_addr_t addr;
+    if (text == NULL)
+        return 0;
+    if (cake_addr_parse(text, &addr) != 0)
+        return fail(args, EXIT_USAGE, "--%s must be IP:PORT, not \"%s\"", flag, text);
+    if (flags->users == NULL && !flags->trusts_network && !address_is_loopback(text))
+        return fail(args, EXIT_USAGE,
+                    "--%s %s: without --users, the Redis port must use a loopback address such as 127.0.0.1:%u; "
+                    "see: datacake help user",
+                    flag, text, addr.port);
+    return 0;
+}
+
 static int read_address(const args_t *args, redis_flags_t *out)
 {
-    cake_addr_t addr;
-    if (out->address == NULL)
-        return args_has(args, "redis-cert")
-                   ? fail(args, EXIT_USAGE,
-                          "--redis-cert requires --redis IP:PORT, because a Unix socket does not use TLS")
-                   : 0;
-    if (cake_addr_parse(out->address, &addr) != 0)
-        return fail(args, EXIT_USAGE, "--redis must be IP:PORT, not \"%s\"", out->address);
-    if (out->users == NULL && !out->trusts_network && !address_is_loopback(out->address))
+    if (out->address == NULL && out->cluster_address == NULL && args_has(args, "redis-cert"))
+        return fail(args, EXIT_USAGE, "--redis-cert requires --redis IP:PORT, because a Unix socket does not use TLS");
+    return check_address(args, "redis", out) != 0 ? EXIT_USAGE : check_address(args, "redis-cluster", out);
+}
+
+static int check_cluster_port(const args_t *args, const redis_flags_t *flags)
+{
+    const char *announced = args_value(args, "redis-cluster-announce", NULL);
+    if (flags->cluster_address == NULL)
+        return announced == NULL ? 0
+                                 : fail(args, EXIT_USAGE, "--redis-cluster-announce requires --redis-cluster IP:PORT");
+    if ((flags->consistent_dbs & 1) == 0)
         return fail(args, EXIT_USAGE,
-                    "--redis %s: without --users, the Redis port must use a loopback address such as 127.0.0.1:%u; "
-                    "see: datacake help user",
-                    out->address, addr.port);
+                    "--redis-cluster requires a consistent database 0; set --redis-db 0=consistent or --redis-db "
+                    "0=consistent,sharded");
+    if (announced != NULL && !cake_redis_is_cluster_announce(announced))
+        return fail(args, EXIT_USAGE,
+                    "--redis-cluster-announce must be the HOST:PORT at which clients reach this node, not \"%s\"",
+                    announced);
     return 0;
 }
 
@@ -232,6 +254,7 @@ int redis_read(const args_t *args, redis_flags_t *out)
                                          "redis-client-memory-mib",
                                          "redis-script-timeout-ms"};
     out->address = args_value(args, "redis", NULL);
+    out->cluster_address = args_value(args, "redis-cluster", NULL);
     out->socket_path = args_value(args, "redis-socket", NULL);
     if (out->socket_path == NULL && args_has(args, "redis-socket-mode"))
         return fail(args, EXIT_USAGE, "--redis-socket-mode requires --redis-socket PATH");
@@ -241,7 +264,7 @@ int redis_read(const args_t *args, redis_flags_t *out)
     if (redis_is_enabled(out) &&
         (read_listening(args, out) != 0 || read_prefixes(args, out) != 0 || read_dbs(args, out) != 0))
         return EXIT_USAGE;
-    return read_consistent_flags(args, out);
+    return check_cluster_port(args, out) != 0 ? EXIT_USAGE : read_consistent_flags(args, out);
 }
 
 int redis_check_socket_is_free(const args_t *args, const redis_flags_t *flags)
@@ -302,9 +325,14 @@ static int fail_to_open(const args_t *args, const redis_flags_t *flags, log_t *l
     const int status = err == CAKE_EINVAL ? EXIT_USAGE : EXIT_OTHER;
     char why[LOG_KEPT_MAX];
     log_kept(log, cake_strerror(err), why);
-    if (flags->address == NULL || strstr(why, "Unix socket") != NULL)
+    if ((flags->address == NULL && flags->cluster_address == NULL) || strstr(why, "Unix socket") != NULL)
         return fail(args, status, "--redis-socket: %s", why);
-    return fail(args, status, "--redis %s: %s", flags->address, reason_of(err));
+    if (flags->cluster_address == NULL)
+        return fail(args, status, "--redis %s: %s", flags->address, reason_of(err));
+    if (flags->address == NULL)
+        return fail(args, status, "--redis-cluster %s: %s", flags->cluster_address, reason_of(err));
+    return fail(args, status, "--redis %s or --redis-cluster %s: %s", flags->address, flags->cluster_address,
+                reason_of(err));
 }
 
 int redis_open(const args_t *args, redis_flags_t *flags, cake_store_t *store, log_t *log,
@@ -319,6 +347,8 @@ int redis_open(const args_t *args, redis_flags_t *flags, cake_store_t *store, lo
         return fail(args, EXIT_OTHER,
                     "strong Redis keys require registers, which are disabled on this node; see the log for the reason");
     options.listen_addr = flags->address;
+    options.cluster_addr = flags->cluster_address;
+    options.cluster_announce = args_value(args, "redis-cluster-announce", NULL);
     options.unix_socket = flags->socket_path;
     options.unix_socket_mode = flags->socket_mode;
     options.output_buffer_limits = args_value(args, "redis-output-buffer-limit", NULL);
@@ -350,6 +380,8 @@ int redis_open(const args_t *args, redis_flags_t *flags, cake_store_t *store, lo
         return fail_to_open(args, flags, log, err);
     cake_redis_addr(flags->redis, &addr);
     cake_addr_format(&addr, address);
+    cake_redis_cluster_addr(flags->redis, &addr);
+    cake_addr_format(&addr, flags->open_cluster_address);
     return 0;
 }
 
@@ -373,15 +405,20 @@ bool redis_reload(const args_t *args, redis_flags_t *flags, const log_t *log)
 
 #define FILES_PER_IO_THREAD 8u
 
+/* The Cluster port has its own I/O threads. */
+static uint64_t count_thread_files(const redis_flags_t *flags)
+{
+    return flags->io_threads * FILES_PER_IO_THREAD * (flags->cluster_address != NULL ? 2 : 1);
+}
+
 uint64_t redis_count_files(const redis_flags_t *flags)
 {
-    return flags->max_clients + flags->io_threads * FILES_PER_IO_THREAD;
+    return flags->max_clients + count_thread_files(flags);
 }
 
 uint64_t redis_limit_clients(redis_flags_t *flags, uint64_t files, const log_t *log)
 {
-    const uint64_t of_threads =
-        flags->io_threads * FILES_PER_IO_THREAD < files ? flags->io_threads * FILES_PER_IO_THREAD : 0;
+    const uint64_t of_threads = count_thread_files(flags) < files ? count_thread_files(flags) : 0;
     files -= of_threads;
     if (flags->max_clients > files) {
         log_line(log, CAKE_LOG_WARN,

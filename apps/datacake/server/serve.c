@@ -435,6 +435,8 @@ static int serve(server_t *server, const sigset_t *signals)
                  server->scheme, server->http_address, cake_version());
         if (server->redis.address != NULL)
             log_line(&server->log, CAKE_LOG_INFO, "clients of Redis are served at %s", server->redis_address);
+        if (server->redis.cluster_address != NULL)
+            log_line(&server->log, CAKE_LOG_INFO, "the Cluster port listens on %s", server->redis.open_cluster_address);
         if (server->redis.socket_path != NULL)
             log_line(&server->log, CAKE_LOG_INFO, "the Redis port listens on the Unix socket %s",
                      server->redis.socket_path);

@@ -18,6 +18,12 @@ const flag_t serve_flags[] = {
     {"redis", "IP:PORT",
      "The address of the Redis port. Without --users, it must be a loopback address. Port 0 selects a free port. "
      "Default: no Redis port."},
+    {"redis-cluster", "IP:PORT",
+     "The address of the port for Redis Cluster clients, with or without --redis. The port serves database 0, which "
+     "must be consistent. The rules for users and TLS are those of --redis. Default: no Cluster port."},
+    {"redis-cluster-announce", "HOST:PORT",
+     "The address at which Cluster clients reach this node, for example behind NAT. Default: --redis-cluster, with the "
+     "IP address of --public in place of a wildcard."},
     {"redis-socket", "PATH",
      "Serves Redis clients on this Unix socket, with or without --redis. Default: no Unix socket."},
     {"redis-socket-mode", "OCTAL", "The permissions of --redis-socket, such as 660. Default: the umask decides."},

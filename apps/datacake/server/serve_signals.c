@@ -35,11 +35,14 @@ void server_say_ready(void *arg)
 {
     const server_t *server = arg;
     const bool names_redis = server->front->announces_redis && server->redis.address != NULL;
-    char line[320];
+    const bool names_cluster = server->front->announces_redis && server->redis.cluster_address != NULL;
+    char line[400];
     atomic_store(&server->front->was_ready, true);
-    int len = snprintf(line, sizeof(line), "datacake: node %u is ready: listen %s, http %s://%s%s%s\n",
-                       cake_node_id(server->node), cake_node_address(server->node), server->scheme,
-                       server->http_address, names_redis ? ", redis " : "", names_redis ? server->redis_address : "");
+    int len =
+        snprintf(line, sizeof(line), "datacake: node %u is ready: listen %s, http %s://%s%s%s%s%s\n",
+                 cake_node_id(server->node), cake_node_address(server->node), server->scheme, server->http_address,
+                 names_redis ? ", redis " : "", names_redis ? server->redis_address : "",
+                 names_cluster ? ", redis-cluster " : "", names_cluster ? server->redis.open_cluster_address : "");
     output_line(STDOUT_FILENO, line, (size_t)len < sizeof(line) ? (size_t)len : sizeof(line) - 1);
     log_line(&server->log, CAKE_LOG_INFO, "node %u is ready: listen %s, http %s://%s, storage %s",
              cake_node_id(server->node), cake_node_address(server->node), server->scheme, server->http_address,

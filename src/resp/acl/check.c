@@ -49,8 +49,8 @@ static bool target_matches(cake_slice_t target, const request_t *request)
     const cake_slice_t name = cake__slice_str(request->command->name);
     if (cake__slice_has_prefix(target, cake__slice_str("@")))
         return is_text(target, "@all") || has_category(request->row, target);
-    if (!cake__slice_has_prefix(target, name))
-        return false;
+    if (!cake__slice_has_prefix(target, name)) /* The name may be that of a subcommand, like "cluster|getkeysinslot". */
+        return cake__slice_has_prefix(name, target) && request->command->name[target.len] == '|';
     return target.len == name.len || (((const char *)target.data)[name.len] == '|' && request->argc > 1 &&
                                       equals_in_any_case(skip(target, name.len + 1), request->argv[1]));
 }

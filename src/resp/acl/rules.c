@@ -103,7 +103,7 @@ static cake_slice_t list_remove(cake__buf_t *list, cake_slice_t word)
 /* Rules that are written for Redis often name these commands, which this server does not have. */
 static bool is_absent_command(cake_slice_t name)
 {
-    static const char *const names[] = {"asking", "debug", "lolwut", "pfdebug", "pfselftest", "restore-asking", NULL};
+    static const char *const names[] = {"debug", "lolwut", "pfdebug", "pfselftest", "restore-asking", NULL};
     return cake__arg_index(name, names) >= 0;
 }
 
@@ -124,8 +124,8 @@ static const char *check_target(cake__command_table_t *table, cake_slice_t targe
         return BAD_SYNTAX;
     if (memchr(argument.data, '|', argument.len) != NULL)
         return "Allowing first-arg of a subcommand is not supported";
-    if (command == NULL || command->group == GROUP_UNSUPPORTED)
-        return NULL;
+    if (command == NULL || command->group == GROUP_UNSUPPORTED || command->group == GROUP_CLUSTER)
+        return NULL; /* Redis has more subcommands of CLUSTER than this server. */
     if (command->subcommands != NULL)
         return cake__command_search(command->subcommands, argument) != NULL ? NULL : BAD_NAME;
     return grants ? NULL : "A first argument can be allowed but not denied, unless it is a subcommand";

@@ -16,6 +16,8 @@ void cake__run_remove_elements(cake__resp_call_t *call); /* HDEL, SREM and ZREM 
 
 /* Replies with all entries whose names match the pattern, which may be NULL. The format 0 replies with their number. */
 void cake__reply_all(cake__resp_call_t *call, cake__key_kind_t kind, const cake_slice_t *pattern, unsigned format);
+/* Works like cake__reply_all for at most `most` keys of one hash slot. The function examines all keys. */
+void cake__reply_slot_keys(cake__resp_call_t *call, unsigned slot, uint64_t most, unsigned format);
 /* Runs a command of the SCAN family. The reply has the names, and whatever the format adds. */
 void cake__reply_page(cake__resp_call_t *call, cake__key_kind_t kind, unsigned format);
 /* Runs RANDOMKEY in the store. */

@@ -10,7 +10,8 @@
 #include "resp/commands/subcommand.h"
 #include "resp/commands/syntax.h"
 
-#define NAMES_MAX 4096u /* A description takes up to 8 KiB, and other clients wait while the reply is written. */
+#define NAMES_MAX   4096u      /* A description takes up to 8 KiB, and other clients wait while the reply is written. */
+#define KEY_CHANNEL (1u << 16) /* The argument is a shard channel. Only descriptions have this key flag. */
 
 /* The struct identifies a command or a subcommand. */
 typedef struct {
@@ -187,7 +188,10 @@ static void reply_bits(const cake__reply_t *reply, unsigned bits, const char *co
 static void reply_key_flags(const cake__reply_t *reply, unsigned flags)
 {
     static const char *const names[] = {"RO", "RW", "OW", "RM", "access", "insert", "update", "delete", NULL};
-    reply_bits(reply, flags, names);
+    if (flags == KEY_CHANNEL)
+        cake__reply_flags(reply, (const char *const[]){"not_key"}, 1);
+    else
+        reply_bits(reply, flags, names);
 }
 
 /* The caller writes the fields of the step. */
@@ -294,14 +298,67 @@ static void run_getkeysandflags(cake__resp_call_t *call)
 
 /* ---- COMMAND INFO ------------------------------------------------------------------------------------------------ */
 
+/* Cluster clients route a shard channel like a key. Everywhere else, such a command has no keys. */
+static cake__command_t with_shard_channels(const cake__command_t *row)
+{
+    static const char *const names[] = {"spublish", "ssubscribe", "sunsubscribe", NULL};
+    const int index = cake__arg_index(cake__slice_str(row->name), names);
+    cake__command_t copy = *row;
+    if (index >= 0)
+        copy.keys[0] = (cake__key_spec_t)KEY_RANGE(1, index == 0 ? 1 : -1, 1, KEY_CHANNEL);
+    return copy;
+}
+
+/* The tips tell Cluster clients where to send a command, and how to combine the replies. A command on state that all
+ * nodes share, such as SCRIPT LOAD, needs no tips, because one node is enough. */
+static void reply_tips(const cake__reply_t *reply, described_t command)
+{
+    typedef struct {
+        const char *request, *response;
+    } tips_t;
+    static const tips_t by_spread[SPREAD_SWAP + 1] = {
+        [SPREAD_VALUES] = {"request_policy:multi_shard"},
+        [SPREAD_SUM] = {"request_policy:multi_shard", "response_policy:agg_sum"},
+        [SPREAD_OK] = {"request_policy:multi_shard", "response_policy:all_succeeded"},
+        [SPREAD_FLUSH] = {"request_policy:all_shards", "response_policy:all_succeeded"},
+        [SPREAD_COUNT] = {"request_policy:all_shards", "response_policy:agg_sum"},
+        [SPREAD_KEYS] = {"request_policy:all_shards"},
+        [SPREAD_SCAN] = {"request_policy:special", "response_policy:special"},
+        [SPREAD_RANDOM] = {"request_policy:all_shards", "response_policy:special"}};
+    static const struct {
+        const char *names[6];
+        tips_t tips;
+    } by_name[] = {{{"client|setinfo", "client|setname", "config|resetstat", "config|set", "slowlog|reset"},
+                    {"request_policy:all_nodes", "response_policy:all_succeeded"}},
+                   {{"slowlog|get"}, {"request_policy:all_nodes"}},
+                   {{"slowlog|len"}, {"request_policy:all_nodes", "response_policy:agg_sum"}},
+                   {{"ping"}, {"request_policy:all_shards", "response_policy:all_succeeded"}},
+                   {{"info", "memory|stats"}, {"request_policy:all_shards", "response_policy:special"}},
+                   {{"function|kill", "script|kill"}, {"request_policy:all_shards", "response_policy:one_succeeded"}},
+                   {{"watch"}, {NULL}}};
+    const full_name_t name = full_name(command);
+    tips_t tips = by_spread[command.row->spread];
+    for (size_t i = 0; i < CAKE_COUNT_OF(by_name); i++) {
+        if (cake__arg_index(cake__slice_str(name.text), by_name[i].names) >= 0)
+            tips = by_name[i].tips;
+    }
+    cake__reply_array(reply, (size_t)(tips.request != NULL) + (tips.response != NULL));
+    if (tips.request != NULL)
+        cake__reply_text(reply, tips.request);
+    if (tips.response != NULL)
+        cake__reply_text(reply, tips.response);
+}
+
 /* A subcommand runs as its container does, so it also has the flags of its container. */
 static void reply_command_flags(const cake__reply_t *reply, described_t command)
 {
     const cake__command_t *row = command.row, *outer = command.container != NULL ? command.container : row;
     const unsigned flags = row->flags | outer->flags;
-    const char *const names[] = {(flags & CMD_WRITE) != 0 ? "write" : NULL,
-                                 (flags & CMD_READONLY) != 0 ? "readonly" : NULL,
-                                 cake__may_grow(outer) ? "denyoom" : NULL,
+    const bool may_store = cake__only_reads(row) && cake__may_write(row); /* GEORADIUS has the option STORE. */
+    const bool is_readonly_script = cake__runs_scripts(row) && cake__has_keys(row) && !cake__may_write(row);
+    const char *const names[] = {(flags & CMD_WRITE) != 0 || may_store ? "write" : NULL,
+                                 ((flags & CMD_READONLY) != 0 && !may_store) || is_readonly_script ? "readonly" : NULL,
+                                 cake__may_grow(outer) || may_store ? "denyoom" : NULL,
                                  (flags & CMD_ADMIN) != 0 ? "admin" : NULL,
                                  outer->group == GROUP_PUBSUB && outer->subcommands == NULL ? "pubsub" : NULL,
                                  (flags & (CMD_ON_LOOP | CMD_NO_SCRIPT)) != 0 ? "noscript" : NULL,
@@ -318,14 +375,15 @@ static void reply_info(const cake__reply_t *reply, described_t command)
     const cake__command_t *row = command.row;
     const full_name_t name = full_name(command);
     const size_t subcommands = count_subcommands(row);
+    const cake__command_t routed = with_shard_channels(row);
     cake__reply_array(reply, 10);
     cake__reply_text(reply, name.text);
     cake__reply_integer(reply, row->arity);
     reply_command_flags(reply, command);
-    reply_key_range(reply, row);
+    reply_key_range(reply, &routed);
     reply_bits(reply, cake__command_categories(row), cake__acl_category_names);
-    cake__reply_array(reply, 0); /* Tips are for the clients of Redis Cluster. */
-    reply_key_specs(reply, row);
+    reply_tips(reply, command);
+    reply_key_specs(reply, &routed);
     cake__reply_array(reply, subcommands);
     for (size_t i = 0; i < subcommands; i++)
         reply_info(reply, (described_t){row, &row->subcommands[i]});

@@ -4,6 +4,7 @@
 #include "resp/commands/args.h"
 #include "resp/commands/collections.h"
 #include "resp/commands/registry.h"
+#include "types/encoding/slot.h"
 
 #define KEYS_PAGE     10u  /* A page covers this many records, unless the command has COUNT. */
 #define ELEMENTS_PAGE 256u /* Programs rely on getting a small collection in one page. */
@@ -15,6 +16,8 @@ typedef struct {
     cake__key_kind_t kind;              /* The collection is in argument 1. CAKE__KEY_NONE iterates over keys. */
     const cake_slice_t *pattern, *type; /* A filter that is NULL accepts everything. */
     unsigned format;                    /* If the format is 0, the entries are only counted. */
+    const unsigned *slot;
+    uint64_t slot_keys_max; /* A walk with a slot collects at most this many keys. */
 } walk_t;
 
 static bool add_entry(walk_t *walk, const cake__entry_t *entry)
@@ -29,6 +32,8 @@ static bool on_key(void *arg, cake_slice_t key, cake__key_kind_t kind)
 {
     walk_t *walk = arg;
     bool is_other = walk->type != NULL && !cake__arg_is(*walk->type, cake__data_types[kind].name);
+    if (walk->slot != NULL)
+        is_other = cake__slot_of(key) != *walk->slot || walk->listing.total == walk->slot_keys_max;
     return is_other || add_entry(walk, &(cake__entry_t){.name = key});
 }
 
@@ -56,6 +61,17 @@ static void collect(cake__resp_call_t *call, walk_t *walk, uint64_t most)
 
 /* ---- Complete iterations ----------------------------------------------------------------------------------------- */
 
+static void reply_walk(cake__resp_call_t *call, walk_t *walk)
+{
+    (void)cake__listing_resume(&walk->listing, call);
+    collect(call, walk, ALL);
+    if (walk->format == 0)
+        cake__reply_integer(&call->reply, (int64_t)walk->listing.total);
+    else
+        cake__listing_reply(&walk->listing, &call->reply, walk->format);
+    cake__listing_leave(&walk->listing, call);
+}
+
 void cake__reply_all(cake__resp_call_t *call, cake__key_kind_t kind, const cake_slice_t *pattern, unsigned format)
 {
     walk_t walk = {.kind = kind, .pattern = pattern, .format = format};
@@ -65,13 +81,12 @@ void cake__reply_all(cake__resp_call_t *call, cake__key_kind_t kind, const cake_
         cake__reply_span(call, kind, call->argv[1], (cake__span_t){.count = SIZE_MAX}, format);
         return;
     }
-    (void)cake__listing_resume(&walk.listing, call);
-    collect(call, &walk, ALL);
-    if (format == 0)
-        cake__reply_integer(&call->reply, (int64_t)walk.listing.total);
-    else
-        cake__listing_reply(&walk.listing, &call->reply, format);
-    cake__listing_leave(&walk.listing, call);
+    reply_walk(call, &walk);
+}
+
+void cake__reply_slot_keys(cake__resp_call_t *call, unsigned slot, uint64_t most, unsigned format)
+{
+    reply_walk(call, &(walk_t){.format = format, .slot = &slot, .slot_keys_max = most});
 }
 
 /* A storage backend cannot find a key by its rank. Each call therefore picks one of the next few keys, and the position

@@ -40,15 +40,9 @@ static void refuse_shutdown(cake__resp_call_t *call)
     refuse(call, "clients cannot stop a node; send SIGTERM to its process");
 }
 
-static void refuse_cluster(cake__resp_call_t *call)
-{
-    cake__reply_error(&call->reply, "ERR This instance has cluster support disabled");
-}
-
 /* clang-format off */
 const cake__command_t cake__unsupported_commands[] = {
     {"bgrewriteaof", refuse_persistence, -1, CMD_READONLY, GROUP_UNSUPPORTED},
-    {"cluster", refuse_cluster, -2, CMD_NO_DATA | CMD_NO_SCRIPT, GROUP_UNSUPPORTED},
     {"failover", refuse_replication, -1, CMD_READONLY, GROUP_UNSUPPORTED},
     {"migrate", refuse_migration, -1, CMD_READONLY, GROUP_UNSUPPORTED},
     {"module", run_module, -1, CMD_READONLY, GROUP_UNSUPPORTED},

@@ -344,8 +344,13 @@ static bool are_functions_free(lua_State *lua, cake__resp_call_t *call, const re
     return has_some;
 }
 
+/* The Cluster port sets POLICY_IDEMPOTENT, which works like POLICY_APPEND but accepts an identical library. */
+typedef enum { POLICY_APPEND, POLICY_IDEMPOTENT, POLICY_REPLACE, POLICY_FLUSH } policy_t;
+
+static const char *const policies[] = {"append", "idempotent", "replace", "flush", NULL};
+
 /* Returns false after an error reply. */
-static bool check_library(cake__resp_call_t *call, cake_slice_t code, bool replaces)
+static bool check_library(cake__resp_call_t *call, cake_slice_t code, policy_t policy)
 {
     cake_slice_t name;
     cake__found_t found;
@@ -353,7 +358,8 @@ static bool check_library(cake__resp_call_t *call, cake_slice_t code, bool repla
     const char *problem = parse_library_name(code, &name, &library);
     if (problem != NULL)
         cake__reply_error(&call->reply, "ERR %s", problem);
-    else if (!replaces && cake__raw_get(call->txn, library.key, &found))
+    else if (policy < POLICY_REPLACE && cake__raw_get(call->txn, library.key, &found) &&
+             (policy == POLICY_APPEND || !cake__slice_equal(found.value, code)))
         cake__reply_error(&call->reply, "ERR Library '%.*s' already exists", (int)name.len, (const char *)name.data);
     else if (call->db.has_dataset && call->txn->direct->full_disk != NULL)
         cake__direct_reject_growth(call->txn, call->txn->direct->full_disk);
@@ -385,10 +391,10 @@ static int load_library(lua_State *lua)
 {
     cake__resp_call_t *call = cake__scripts_in(lua)->call;
     const cake_slice_t code = call->argv[call->argc - 1];
-    const bool replaces = call->argc == 4 && cake__arg_is(call->argv[2], "replace");
-    if (call->argc > 3 && !replaces) {
+    const int policy = call->argc == 4 ? cake__arg_index(call->argv[2], policies) : POLICY_APPEND;
+    if (call->argc > 3 && policy != POLICY_REPLACE && policy != POLICY_IDEMPOTENT) {
         cake__reply_error(&call->reply, "ERR Unknown option given");
-    } else if (check_library(call, code, replaces)) {
+    } else if (check_library(call, code, (policy_t)policy)) {
         const cake_slice_t name = store_library(lua, call, code);
         if (name.len > 0)
             cake__reply_bulk(&call->reply, name);
@@ -605,8 +611,6 @@ static cake_slice_t push_code(lua_State *lua, int list, int position)
 
 static int restore_libraries(lua_State *lua)
 {
-    enum { POLICY_APPEND, POLICY_REPLACE, POLICY_FLUSH };
-    static const char *const policies[] = {"append", "replace", "flush", NULL};
     cake__resp_call_t *call = cake__scripts_in(lua)->call;
     const int policy = call->argc == 3 ? POLICY_APPEND : cake__arg_index(call->argv[3], policies);
     if (policy < 0 || call->argc > 4) {
@@ -621,7 +625,7 @@ static int restore_libraries(lua_State *lua)
         return 0;
     }
     for (int i = 1; i <= count; i++) {
-        if (!check_library(call, push_code(lua, list, i), policy != POLICY_APPEND))
+        if (!check_library(call, push_code(lua, list, i), (policy_t)policy))
             return 0;
     }
     if (policy == POLICY_FLUSH) {

@@ -41,6 +41,8 @@ typedef struct cake__resp_client {
     bool avoids_eviction; /* CLIENT NO-EVICT is on. */
     bool wants_rdb_only;  /* REPLCONF sets this member and the next one, and SYNC requires both. */
     bool accepts_eof_mark;
+    bool reads_from_replicas;     /* A client of the Cluster port has sent READONLY. */
+    uint64_t redirected_until_ns; /* The client counts as redirected by MOVED until this time. */
 
     /* CLIENT LIST shows these members. */
     uint64_t since_ms;
@@ -81,6 +83,7 @@ cake__resp_client_t *cake__client_find(const struct cake__resp_server *server, u
 /* Returns a client without a stream, or NULL if there is no memory. */
 cake__resp_client_t *cake__client_new(struct cake__resp_server *server);
 void cake__client_accept(void *server, cake_stream_t *stream);
+void cake__client_accept_cluster(void *server, cake_stream_t *stream);
 /* Starts to close the connection. The client is freed later, between steps. */
 void cake__client_close(cake__resp_client_t *client);
 /* The stream or batch calls this function after the close. */

@@ -116,7 +116,7 @@ static void describe(cake__buf_t *text, const cake__resp_client_t *client, uint6
     size_t argv_bytes = client->session.request.capacity * sizeof(cake_slice_t);
     size_t out_bytes = client->session.out.capacity + client->connection.sent.capacity;
     cake__session_format_address(&client->session, &client->session.peer, addr);
-    cake__session_format_address(&client->session, &client->server->context.addr, own_addr);
+    cake__session_format_address(&client->session, cake__local_addr(&client->session), own_addr);
     format_flags(client, flags);
     cake__put_text(text, "id=%llu addr=%s laddr=%s fd=-1 name=%s age=%llu idle=%llu flags=%s",
                    (unsigned long long)client->session.id, addr, own_addr, client->session.name,
@@ -317,7 +317,7 @@ static bool fits_filter(const cake__resp_client_t *client, client_filter_field_t
     case FILTER_ADDR:
         return is_at(client, &client->session.peer, value);
     case FILTER_LADDR:
-        return is_at(client, &client->server->context.addr, value);
+        return is_at(client, cake__local_addr(&client->session), value);
     case FILTER_IP:
         cake__format_ip(&client->session.peer, ip);
         return cake__slice_equal(value, cake__slice_str(ip));

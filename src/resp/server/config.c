@@ -63,21 +63,24 @@ static void list_settings(const cake__resp_client_t *client, setting_t out[SETTI
         {.name = "lfu-decay-time", .value = "1"},
         {.name = "cluster-enabled", .value = "no"},
     };
+    const cake_addr_t *addr = cake__local_addr(&client->session);
     const uint64_t string_bytes = cake__max_u64(server->store->options.max_value_bytes,
                                                 db->capabilities.has_dataset ? server->context.max_string_bytes : 0);
-    const uint64_t numbers[] = {server->max_clients, server->context.addr.port, string_bytes,
-                                CAKE_REDIS_DBS_MAX,  of_db.max_memory,          server->protection.buffer_limit,
-                                CAKE__LRU_SAMPLES,   CAKE__COMMAND_MAX,         of_db.stream_batch};
+    const uint64_t numbers[] = {server->max_clients, addr->port,        string_bytes,
+                                CAKE_REDIS_DBS_MAX,  of_db.max_memory,  server->protection.buffer_limit,
+                                CAKE__LRU_SAMPLES,   CAKE__COMMAND_MAX, of_db.stream_batch};
     memcpy(out, all, sizeof all);
     cake__events_text(of_db.events, out[0].value);
     for (size_t i = 0; i < CAKE_COUNT_OF(numbers); i++)
         snprintf(out[1 + i].value, VALUE_TEXT, "%llu", (unsigned long long)numbers[i]);
     snprintf(out[1 + CAKE_COUNT_OF(numbers)].value, VALUE_TEXT, "%s", of_db.eviction_policy);
-    if (server->context.addr.family != 0)
-        cake__format_ip(&server->context.addr, out[2 + CAKE_COUNT_OF(numbers)].value);
+    if (addr->family != 0)
+        cake__format_ip(addr, out[2 + CAKE_COUNT_OF(numbers)].value);
     cake__output_limits_format(&server->protection.output_limits, out[3 + CAKE_COUNT_OF(numbers)].value);
     snprintf(out[4 + CAKE_COUNT_OF(numbers)].value, VALUE_TEXT, "%s", server->listeners.socket_path);
     snprintf(out[5 + CAKE_COUNT_OF(numbers)].value, VALUE_TEXT, "%o", server->listeners.socket_mode);
+    if (client->session.is_cluster)
+        snprintf(out[SETTINGS - 1].value, VALUE_TEXT, "yes"); /* The last setting is cluster-enabled. */
     for (size_t i = 0; i < SETTINGS; i++)
         if (out[i].number != NULL)
             snprintf(out[i].value, VALUE_TEXT, "%lld", (long long)*out[i].number);

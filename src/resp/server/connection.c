@@ -424,16 +424,15 @@ cake__resp_client_t *cake__client_new(cake__resp_server_t *server)
     return client;
 }
 
-void cake__client_accept(void *arg, cake_stream_t *stream)
+static void accept_client(cake__resp_server_t *server, cake_stream_t *stream, bool is_cluster)
 {
     static const cake_stream_handlers_t handlers = {
         .on_buffer = on_buffer, .on_read = on_read, .on_written = on_sent, .on_closed = cake__client_closed};
-    cake__resp_server_t *server = arg;
     const cake_env_ops_t *ops = server->store->env->ops;
     bool is_extra = server->context.by_id.count >= server->max_clients;
     cake_addr_t peer;
     ops->stream_peer(stream, &peer);
-    const bool is_socket = peer.family == 0 && server->listeners.socket != NULL;
+    const bool is_socket = !is_cluster && peer.family == 0 && server->listeners.socket != NULL;
     cake_tls_t *tls = is_socket ? NULL : server->tls; /* A Unix socket does not use TLS. */
     /* A TLS handshake could take any time, so surplus TLS clients get no error. */
     size_t rejections_max = tls == NULL ? REJECTIONS_MAX : 0;
@@ -447,6 +446,7 @@ void cake__client_accept(void *arg, cake_stream_t *stream)
     }
     client->connection.stream = stream;
     client->session.peer = peer;
+    client->session.is_cluster = is_cluster;
     client->session.socket_path = is_socket ? server->listeners.socket_path : NULL;
     ops->stream_start(stream, &handlers, client);
     if (is_extra) {
@@ -455,4 +455,14 @@ void cake__client_accept(void *arg, cake_stream_t *stream)
         client->session.closes_after_reply = true;
         cake__client_resume(client);
     }
+}
+
+void cake__client_accept(void *server, cake_stream_t *stream)
+{
+    accept_client(server, stream, false);
+}
+
+void cake__client_accept_cluster(void *server, cake_stream_t *stream)
+{
+    accept_client(server, stream, true);
 }

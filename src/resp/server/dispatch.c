@@ -33,7 +33,8 @@ static cake__outcome_t check(const cake__resp_server_t *server, cake__resp_call_
         !cake__mode_check_admit(server, &call->reply, db))
         return CAKE__REJECTED;
     const cake__mode_t *mode = cake__selected_db(session)->mode;
-    return mode->intercept == NULL ? CAKE__PROCEED : mode->intercept(call);
+    const cake__outcome_t outcome = mode->intercept == NULL ? CAKE__PROCEED : mode->intercept(call);
+    return session->is_cluster && outcome == CAKE__PROCEED ? cake__cluster_intercept(call) : outcome;
 }
 
 /* ---- Dispatching ------------------------------------------------------------------------------------------------- */
@@ -179,6 +180,8 @@ static void end_command(cake__resp_client_t *client, const cake__command_t *comm
 static cake__outcome_t run_command(cake__resp_client_t *client)
 {
     cake__session_t *session = &client->session;
+    if (session->is_cluster)
+        cake__cluster_rewrite(&session->request);
     cake__command_slot_t *slot = cake__command_slot_find(&session->context->runtime.table, session->request.argv[0]);
     const cake__command_t *command = slot == NULL ? NULL : slot->command;
     cake__resp_call_t call = cake__call_with(session, command, session->request.argv, session->request.argc);
@@ -202,6 +205,8 @@ static cake__outcome_t run_command(cake__resp_client_t *client)
             cake__client_unblock(client);
         return outcome;
     }
+    if (session->is_cluster)
+        cake__cluster_translate(&call, reply_start);
     if (outcome == CAKE__DONE)
         cake__count_command(&call, slot, reply_start);
     else if (outcome == CAKE__REJECTED)

@@ -12,7 +12,7 @@ static void run_quit(cake__resp_call_t *call)
 static void run_reset(cake__resp_call_t *call)
 {
     cake__session_reset(cake__session_of(call));
-    cake__client_of(call)->avoids_eviction = false;
+    cake__client_of(call)->avoids_eviction = cake__client_of(call)->reads_from_replicas = false;
     cake__reply_status(&call->reply, "RESET");
 }
 
@@ -67,7 +67,7 @@ static void run_hello(cake__resp_call_t *call)
     cake__reply_integer(reply, version);
     cake__reply_text(reply, "id");
     cake__reply_integer(reply, (int64_t)client->session.id);
-    cake__reply_pair(reply, "mode", "standalone");
+    cake__reply_pair(reply, "mode", client->session.is_cluster ? "cluster" : "standalone");
     cake__reply_pair(reply, "role", "master");
     cake__reply_text(reply, "modules");
     cake__reply_array(reply, 0);

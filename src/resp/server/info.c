@@ -25,8 +25,8 @@ static void put_server(cake__buf_t *text, const cake__session_t *caller)
              up_s = (now_ms - cake__min_u64(now_ms, context->runtime.started_ms)) / 1000;
     cake__put_text(text, "redis_version:" CAKE__REDIS_VERSION "\r\ndatacake_version:%s\r\n", cake_version());
     cake__info_put(text, "datacake_has_strong_prefixes", context->strong != NULL && context->strong->prefixes.len > 0);
-    cake__put_text(text, "redis_git_sha1:00000000\r\nredis_mode:standalone\r\nrun_id:%040llx\r\n",
-                   (unsigned long long)context->run_id);
+    cake__put_text(text, "redis_git_sha1:00000000\r\nredis_mode:%s\r\nrun_id:%040llx\r\n",
+                   caller->is_cluster ? "cluster" : "standalone", (unsigned long long)context->run_id);
     cake__info_put(text, "datacake_node_id", cake_node_id(context->store->node));
     const cake_redis_usage_t usage = read_usage(context);
     if (usage.os[0] != '\0')
@@ -34,7 +34,7 @@ static void put_server(cake__buf_t *text, const cake__session_t *caller)
     cake__info_put(text, "arch_bits", 8 * sizeof(void *));
     if (usage.process_id != 0)
         cake__info_put(text, "process_id", usage.process_id);
-    cake__info_put(text, "tcp_port", context->addr.port);
+    cake__info_put(text, "tcp_port", cake__local_addr(caller)->port);
     cake__info_put(text, "server_time_usec", now_ms * 1000);
     cake__info_put(text, "uptime_in_seconds", up_s);
     cake__info_put(text, "uptime_in_days", up_s / 86400);
@@ -245,12 +245,12 @@ static void put_errors(cake__buf_t *text, const cake__session_t *caller)
 
 static void put_cluster(cake__buf_t *text, const cake__session_t *caller)
 {
-    cake__info_put(text, "cluster_enabled", 0);
+    cake__info_put(text, "cluster_enabled", caller->is_cluster);
 }
 
 static void put_keyspace(cake__buf_t *text, const cake__session_t *caller)
 {
-    for (unsigned i = 0; i < CAKE_REDIS_DBS_MAX; i++) {
+    for (unsigned i = 0; i < (caller->is_cluster ? 1 : CAKE_REDIS_DBS_MAX); i++) {
         const cake__resp_db_t *db = &caller->context->dbs[i];
         if (db->exists && cake__may_see_db(caller, i))
             db->mode->put_keyspace(db, text);

@@ -83,10 +83,11 @@ void cake__pubsub_serve(cake_rpc_call_t *call, void *arg)
 
 /* ---- The other nodes --------------------------------------------------------------------------------------------- */
 
+/* A Cluster client asks every node, and adds up the replies itself. */
 bool cake__pubsub_collect(cake__resp_call_t *call)
 {
     cake__buf_t body;
-    if (cake__client_of(call)->query != NULL)
+    if (cake__client_of(call)->query != NULL || cake__session_of(call)->is_cluster)
         return true;
     encode_request(call, &body);
     const cake__query_request_t request = {"/" CAKE__RESP_SERVICE "/census", CAKE__FEATURE_FORMAT_2, .body = &body};

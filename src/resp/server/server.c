@@ -9,18 +9,31 @@
 #define NAME         "datacake.redis"
 #define PRIVATE_NAME "datacake.redis.private"
 
-extern const cake__command_t cake__acl_commands[];
+extern const cake__command_t cake__acl_commands[], cake__cluster_commands[];
 extern const cake__command_t cake__auth_commands[], cake__client_commands[], cake__config_commands[],
     cake__handshake_commands[], cake__info_commands[], cake__pubsub_commands[], cake__sentinel_commands[],
     cake__subscribe_commands[], cake__sync_commands[];
 
 const cake__command_t *const cake__server_commands[] = {
-    cake__pubsub_commands,    cake__channel_commands,  cake__subscribe_commands,
-    cake__client_commands,    cake__eval_commands,     cake__function_commands,
-    cake__info_commands,      cake__level_commands,    cake__multi_commands,
-    cake__auth_commands,      cake__sentinel_commands, cake__session_commands,
-    cake__handshake_commands, cake__config_commands,   cake__statistics_commands,
-    cake__acl_commands,       cake__sync_commands,     NULL,
+    cake__pubsub_commands,
+    cake__channel_commands,
+    cake__subscribe_commands,
+    cake__client_commands,
+    cake__eval_commands,
+    cake__function_commands,
+    cake__info_commands,
+    cake__level_commands,
+    cake__multi_commands,
+    cake__auth_commands,
+    cake__sentinel_commands,
+    cake__session_commands,
+    cake__handshake_commands,
+    cake__config_commands,
+    cake__statistics_commands,
+    cake__acl_commands,
+    cake__sync_commands,
+    cake__cluster_commands,
+    NULL,
 };
 
 /* ---- Closing ----------------------------------------------------------------------------------------------------- */
@@ -36,6 +49,7 @@ static void free_server(cake__resp_server_t *server)
     cake_users_release(server->next_users);
     cake__relay_free(server);
     cake__redirects_free(server);
+    cake__cluster_map_free(server);
     cake__buf_free(&server->accepted_queries);
     cake__free(server->alloc, server);
 }
@@ -87,6 +101,7 @@ static void stop(cake_node_t *node, void *arg, cake_event_fn ended, void *ended_
         cake__listeners_close(&server->listeners, server->store->env, on_listener_closed, server);
     close_clients(server);
     cake__users_stop(server);
+    cake__cluster_map_stop(server);
     cake__sentinel_stop(server);
     cake__mode_check_stop(server);
     cake__sentinel_detach(server);
@@ -119,7 +134,7 @@ static int start(cake_node_t *node, void *arg)
     cake__resp_server_t *server = arg;
     cake_env_t *env = server->store->env;
     (void)node;
-    int err = cake__listeners_open(&server->listeners, env, cake__client_accept, server);
+    int err = cake__listeners_open(&server->listeners, env, cake__client_accept, cake__client_accept_cluster, server);
     if (err != 0) {
         (void)cake__listeners_close(&server->listeners, env, do_nothing, NULL);
         return err;
@@ -135,8 +150,11 @@ static int start(cake_node_t *node, void *arg)
     if (err == 0)
         err = cake__mode_check_start(server);
     if (err == 0)
+        err = cake__cluster_map_start(server);
+    if (err == 0)
         err = cake__relay_start(server);
     if (err != 0) {
+        cake__cluster_map_stop(server);
         cake__users_stop(server);
         cake__mode_check_stop(server);
         cake__sentinel_detach(server);
@@ -227,6 +245,8 @@ static int take_options(cake__resp_server_t *server, const cake_redis_options_t 
     int err = take_dbs(server, options);
     if (err == 0)
         err = init_modes(server, options);
+    if (err == 0)
+        err = cake__cluster_map_init(server, options);
     return err != 0 ? err : open_tls(server->store->env, options->cert_file, options->key_file, &server->tls);
 }
 
@@ -352,6 +372,11 @@ int cake_redis_reload_tls(cake_redis_t *redis, const char *cert_file, const char
 void cake_redis_addr(const cake_redis_t *redis, cake_addr_t *out)
 {
     *out = ((const cake__resp_server_t *)redis)->context.addr;
+}
+
+void cake_redis_cluster_addr(const cake_redis_t *redis, cake_addr_t *out)
+{
+    *out = ((const cake__resp_server_t *)redis)->listeners.cluster_addr;
 }
 
 int cake_redis_close(cake_redis_t *redis)

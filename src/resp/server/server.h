@@ -13,12 +13,14 @@
  *      relay.h            messages between nodes           sentinel.h     SENTINEL and health
  *      mode_check.h       nodes with other modes           consistent_api.c   datacake/consistent.h
  *      listeners.h        TCP and the Unix socket          output_limits.h    client-output-buffer-limit
- *      sync.c             RDB files for redis-cli --rdb    conversion_api.c   fences and holds */
+ *      sync.c             RDB files for redis-cli --rdb    conversion_api.c   fences and holds
+ *      cluster.h          the port for Redis Cluster clients */
 #ifndef CAKE_RESP_SERVER_SERVER_H
 #define CAKE_RESP_SERVER_SERVER_H
 
 #include "resp/modes/strong/strong.h"
 #include "resp/server/client.h"
+#include "resp/server/cluster.h"
 #include "resp/server/listeners.h"
 #include "resp/server/mode_check.h"
 #include "resp/server/protection.h"
@@ -57,6 +59,7 @@ typedef struct cake__resp_server {
     struct cake__sync *sync;      /* The pointer is NULL unless a client is receiving an RDB file. */
     cake__mode_check_t modes;
     cake__sentinel_t sentinel;
+    cake__cluster_map_t cluster;
     cake_event_fn ended; /* The function is set while the port closes, and is called at the end. */
     void *ended_arg;
 } cake__resp_server_t;
@@ -65,6 +68,12 @@ static inline cake__resp_server_t *cake__server_of(const cake__resp_context_t *c
 {
     CAKE_ASSERT(context->host != NULL);
     return CAKE_CONTAINER_OF((uintptr_t)context, cake__resp_server_t, context);
+}
+
+/* Returns the address of the TCP port to which the session belongs. */
+static inline const cake_addr_t *cake__local_addr(const cake__session_t *session)
+{
+    return session->is_cluster ? &cake__server_of(session->context)->listeners.cluster_addr : &session->context->addr;
 }
 
 /* server.c */

@@ -46,6 +46,8 @@ bool cake__arg_db(cake__resp_call_t *call, cake_slice_t arg, unsigned *db)
     int64_t number;
     if (!cake__arg_integer(call, arg, &number))
         return false;
+    if (session->is_cluster && number != 0)
+        return cake__reject(call, "ERR SELECT is not allowed in cluster mode");
     if (number < 0 || number >= CAKE_REDIS_DBS_MAX || !session->context->dbs[number].exists) {
         cake__reply_error(&call->reply, "ERR DB index is out of range");
         return false;
@@ -91,9 +93,9 @@ const cake__command_t cake__session_commands[] = {
     {"ping", run_ping, -1, CMD_NO_DATA | CMD_PRIVATE | CMD_FAST | CMD_ALLOW_SUBSCRIBED, GROUP_CONNECTION, NO_KEYS,
      "[message]", "Tests the connection."},
     {"readonly", cake__run_ok, 1, CMD_NO_DATA | CMD_PRIVATE | CMD_FAST, GROUP_CLUSTER, NO_KEYS,
-     "", "Has no effect, because every node serves reads."},
+     "", "Lets the Cluster port serve all reads without MOVED."},
     {"readwrite", cake__run_ok, 1, CMD_NO_DATA | CMD_PRIVATE | CMD_FAST, GROUP_CLUSTER, NO_KEYS,
-     "", "Has no effect, because every node serves writes."},
+     "", "Cancels READONLY."},
     {"select", run_select, 2, CMD_NO_DATA | CMD_PRIVATE | CMD_FAST | CMD_NO_SCRIPT | CMD_ALLOW_BUSY, GROUP_CONNECTION,
      NO_KEYS, "db", "Selects a database.", .role = ROLE_SELECT},
     {"time", run_time, 1, CMD_NO_DATA | CMD_PRIVATE | CMD_FAST, GROUP_SERVER, NO_KEYS,

@@ -1,0 +1,128 @@
+/* cluster_routing.c decides which commands of the Cluster port this node runs, and adapts them to Cluster clients. */
+#include "resp/server/server.h"
+#include "storage/storage.h"
+
+#define REDIRECTED_MS 10000u /* The pipeline of a client that has received MOVED is checked for this long. */
+
+/* ---- Rewriting --------------------------------------------------------------------------------------------------- */
+
+/* Clients send FUNCTION LOAD and RESTORE to every primary, but all nodes share the libraries. */
+static void make_idempotent(cake__resp_request_t *request)
+{
+    const bool loads = cake__arg_is(request->argv[1], "load");
+    const bool appends = request->argc == 3 || cake__arg_is(request->argv[3], "append");
+    if (loads ? request->argc != 3 : !appends || !cake__arg_is(request->argv[1], "restore"))
+        return;
+    cake_slice_t *argv = cake__grow(request->alloc, request->argv, 3, &request->capacity, sizeof *argv);
+    if (argv == NULL)
+        return;
+    argv[3] = argv[2];
+    argv[loads ? 2 : 3] = cake__slice_str("idempotent");
+    request->argv = argv;
+    request->argc = 4;
+}
+
+/* CLUSTER runs on the event loop, so the two subcommands that read keys become commands of their own. */
+static void lift_subcommand(cake__resp_request_t *request)
+{
+    const bool counts = cake__arg_is(request->argv[1], "countkeysinslot");
+    if (!counts && !cake__arg_is(request->argv[1], "getkeysinslot"))
+        return;
+    request->argv[0] = cake__slice_str(counts ? "cluster|countkeysinslot" : "cluster|getkeysinslot");
+    request->argc--;
+    memmove(&request->argv[1], &request->argv[2], (request->argc - 1) * sizeof *request->argv);
+}
+
+/* The other databases are invisible on this port, so FLUSHALL must not empty them. */
+void cake__cluster_rewrite(cake__resp_request_t *request)
+{
+    const cake_slice_t name = request->argv[0];
+    if (name.len < strlen("cluster"))
+        return;
+    if (cake__arg_is(name, "flushall"))
+        request->argv[0] = cake__slice_str("flushdb");
+    else if (cake__arg_is(name, "cluster") && request->argc > 1)
+        lift_subcommand(request);
+    else if (cake__arg_is(name, "function") && (request->argc == 3 || request->argc == 4))
+        make_idempotent(request);
+}
+
+void cake__cluster_translate(const cake__resp_call_t *call, size_t reply_start)
+{
+    static const char no_replicas[] = "-NOREPLICAS ", cluster_down[] = "-CLUSTERDOWN ";
+    cake__buf_t *out = call->reply.out;
+    if (out->err != 0 || out->len == reply_start || out->data[reply_start] != '-')
+        return;
+    const cake_slice_t reply = cake__slice(out->data + reply_start, out->len - reply_start);
+    if (cake__slice_has_prefix(reply, cake__slice_str(no_replicas)) && cake__buf_reserve(out, 1)) {
+        memmove(out->data + reply_start + 1, out->data + reply_start, reply.len);
+        memcpy(out->data + reply_start, cluster_down, strlen(cluster_down));
+        out->len++;
+    } else if (call->command != NULL && call->command->role == ROLE_FUNCTION &&
+               cake__slice_has_prefix(reply, cake__slice_str("-ERR Library not found"))) {
+        out->len = reply_start; /* The client has already sent FUNCTION DELETE to another primary. */
+        cake__reply_ok(&call->reply);
+    }
+}
+
+/* ---- Routing ----------------------------------------------------------------------------------------------------- */
+
+bool cake__cluster_is_bucket_mapped_here(const cake__session_t *session, unsigned bucket)
+{
+    return cake__bucket_set_has(&cake__server_of(session->context)->cluster.own_buckets, bucket);
+}
+
+/* A client that moved to another node would lose its watches, or the rest of the timeout of a blocked command. After
+ * READONLY, a client reads from replicas on purpose. */
+static bool stays_on_node(const cake__resp_client_t *client, const cake__command_t *command)
+{
+    return client->session.interests.counts[CAKE__WATCHED] > 0 || client->session.state.blocked_until_ms != 0 ||
+           (client->reads_from_replicas && !cake__may_write(command));
+}
+
+static const cake__cluster_node_t *find_redirection(const cake__resp_client_t *client, const cake__command_t *command,
+                                                    unsigned slot)
+{
+    return slot >= CAKE__SLOTS || stays_on_node(client, command) ? NULL
+                                                                 : cake__cluster_redirection(client->server, slot);
+}
+
+cake__outcome_t cake__cluster_intercept(cake__resp_call_t *call)
+{
+    cake__resp_client_t *client = cake__client_of(call);
+    const cake__command_t *command = call->command;
+    if (command->group == GROUP_CLUSTER && !cake__has_flag(call, CMD_ON_LOOP))
+        client->reads_from_replicas = strcmp(command->name, "readonly") == 0; /* The other command is READWRITE. */
+    if (client->session.state.is_in_multi || !cake__needs_data(command))
+        return CAKE__PROCEED;
+    if (client->session.context->phase.is_reading)
+        return CAKE__ELSEWHERE;
+    if (command->spread >= SPREAD_COUNT)
+        cake__cluster_map_refresh(client->server); /* The client may have a newer map from another node. */
+    const unsigned slot = cake__command_slot(command, call->argv, call->argc);
+    const cake__cluster_node_t *owner = find_redirection(client, command, slot);
+    if (owner == NULL)
+        return CAKE__PROCEED;
+    client->redirected_until_ns = client->server->cluster.refreshed_ns + REDIRECTED_MS * CAKE_NS_PER_MS;
+    cake__reply_error(&call->reply, "MOVED %u %s:%u", slot, owner->host, owner->port);
+    return CAKE__REJECTED;
+}
+
+/* Forwarding a command on another node's slot is normally correct. After MOVED, however, the command could overtake the
+ * redirected command on the same key, which the client sends again only at the end of its pipeline. */
+bool cake__cluster_may_bypass_port(const cake__session_t *session, const cake__command_t *command, cake_slice_t bytes)
+{
+    static const cake__resp_limits_t limits = {CAKE__RESP_ARGS_MAX, UINT32_MAX, UINT32_MAX, false};
+    const cake__resp_client_t *client = cake__client_of_session(session);
+    if (command->spread >= SPREAD_FLUSH || command->role == ROLE_FUNCTION)
+        return false;
+    if (client->redirected_until_ns <= client->server->cluster.refreshed_ns)
+        return true;
+    cake__resp_request_t request = {.alloc = session->context->alloc};
+    size_t used;
+    const bool may_bypass =
+        cake__resp_read(&request, &limits, bytes, &used) == 0 && cake__arity_fits(command, request.argc) &&
+        find_redirection(client, command, cake__command_slot(command, request.argv, request.argc)) == NULL;
+    cake__resp_free(&request);
+    return may_bypass;
+}
