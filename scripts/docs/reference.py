@@ -154,7 +154,7 @@ def required_right(command: Command, subcommand: Command) -> str:
 def mode_columns(command: Command, subcommand: Command) -> list[str]:
     """Follows cake__strong_route (strong.c) and cake__require_atomic (call.c)."""
     flags = command.flags
-    if "DATASET" in flags:
+    if "DATASET" in flags or (command.group == "CLUSTER" and "ON_LOOP" in flags):
         return ["yes", "no", "no", "no"]
     in_data = "no" if "ATOMIC" in flags else command.options.get("doc_in_data", "yes")
     if subcommand.has_keys:

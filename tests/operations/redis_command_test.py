@@ -153,6 +153,12 @@ def test_a_file_from_config_rewrite_is_accepted(cluster: Cluster) -> None:
         refused(check(cluster, conf=f"requirepass secret\n{conf}"), 2, "ACL SETUSER")
 
 
+def test_cluster_enabled_makes_the_port_a_cluster_port(cluster: Cluster) -> None:
+    with Redis(cluster, "a") as node:
+        node.on_port("--cluster-enabled", "yes", "--cluster-announce-ip", "127.0.0.2")
+        assert Client(node.port)("CLUSTER", "SLOTS")[0][2][:2] == [b"127.0.0.2", node.port]
+
+
 def test_unsafe_settings_are_refused_and_change_nothing(cluster: Cluster) -> None:
     for conf, advice in {"replicaof 127.0.0.1 1": "--join",
                          'rename-command FLUSHALL ""': "ACL", "user app on >secret": "ACL SETUSER",

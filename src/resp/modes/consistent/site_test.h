@@ -13,6 +13,7 @@ typedef struct {
     test_cluster_t test;            /* test.options applies to the groups of all nodes. */
     cake_redis_t *redis[NODES + 1]; /* The index is the node ID. */
     bool omits_data_db;             /* Otherwise database 1 has the mode data. */
+    unsigned cluster_nodes;         /* If bit N is set, the port of node N is a Cluster port. */
 } site_t;
 
 /* A pipeline consists of commands in the inline format of RESP. */
@@ -44,11 +45,13 @@ static inline void open_redis(site_t *site, int id)
     assert_int_equal(cake_groups_open(site->test.voting.cluster.members[id].node, &groups, &node->groups), 0);
     char addr[32];
     (void)snprintf(addr, sizeof addr, "10.0.0.%d:6379", id);
+    const bool is_cluster = (site->cluster_nodes >> id & 1) != 0;
     const cake_redis_options_t options = {sizeof options,
-                                          addr,
+                                          is_cluster ? NULL : addr,
                                           dbs,
                                           CAKE_COUNT_OF(dbs) - site->omits_data_db,
                                           .trusts_network = true,
+                                          .cluster_addr = is_cluster ? addr : NULL,
                                           .groups = node->groups,
                                           .consistent_dbs = 1};
     assert_int_equal(cake_redis_open(site->test.voting.cluster.members[id].store, &options, &site->redis[id]), 0);

@@ -1,0 +1,95 @@
+"""Tests the port for Redis Cluster clients with real processes."""
+import binascii
+import pathlib
+import sys
+
+sys.path.append(str(pathlib.Path(__file__).resolve().parents[1]))
+from processes import Tls, free_port, main, refused, run, wait_for
+from support.consistent import REDIS, get_info
+from support.redis_client import Client
+
+LIBRARY = "#!lua name=lib\nredis.register_function('f', function() return %d end)"
+
+
+def add_node(cluster, *flags):
+    port = free_port()
+    node = cluster.add(*REDIS, "--redis-db", "*=consistent", "--redis-cluster", str(port), *flags)
+    node.port = port
+    return node
+
+
+def slot_of(key):
+    return binascii.crc_hqx(key.encode(), 0) % 16384
+
+
+def get_map(client):
+    """Returns the first slot, the last slot and the ports of each range."""
+    return [(first, last, [node[1] for node in nodes]) for first, last, *nodes in client("CLUSTER", "SLOTS")]
+
+
+def pipeline(client, *commands):
+    for command in commands:
+        client.send(*command)
+    client.file.flush()
+    return [str(reply) if isinstance(reply := client.read(), Exception) else reply for _ in commands]
+
+
+def wait_for_redirection(client, key, port):
+    wait_for("MOVED", lambda: str(client("GET", key)) == f"MOVED {slot_of(key)} 127.0.0.1:{port}")
+
+
+def test_an_unsharded_database_has_one_primary(cluster):
+    leader = add_node(cluster, "--redis-replicas", "1")
+    follower = add_node(cluster, "--redis-replicas", "1")
+    client, plain = Client(follower.port), Client(follower)
+    wait_for_redirection(client, "a", leader.port)
+    assert get_map(client) == [(0, 16383, [leader.port, follower.port])]
+    assert [[node[9] for node in shard[3]] for shard in client("CLUSTER", "SHARDS")] == [[b"master", b"replica"]]
+    other, own = [line.split() for line in client("CLUSTER", "NODES").splitlines()]
+    assert own[0] == client("CLUSTER", "MYID") and own[2:4] == [b"myself,slave", other[0]]
+    assert other[2] == b"master" and other[8:] == [b"0-16383"]
+
+    assert plain("SET", "a", 1) == b"OK" and "disabled" in str(plain("CLUSTER", "SLOTS"))
+    assert [get_info(each, "cluster")["cluster_enabled"] for each in (plain, client)] == ["0", "1"]
+    assert b"cluster" in client("HELLO") and "cluster mode" in str(client("SELECT", 1))
+    assert pipeline(client, ["MULTI"], ["INCR", "a"], ["EXEC"], ["MGET", "a", "b"])[2:] == [[2], [b"2", None]]
+    assert pipeline(client, ["READONLY"], ["GET", "a"], ["READWRITE"], ["ASKING"]) == [b"OK", b"2", b"OK", b"OK"]
+    moved = f"MOVED {slot_of('a')} 127.0.0.1:{leader.port}"
+    assert pipeline(client, ["SET", "a", 3], ["PUBLISH", "c", "m"], ["SET", "a", 4]) == [moved, 0, moved]
+
+    slot = client("CLUSTER", "KEYSLOT", "{a}x")
+    assert slot == slot_of("a") and plain("MSET", "{a}x", 1, "b", 1) == b"OK"
+    assert client("CLUSTER", "COUNTKEYSINSLOT", slot) == 2 and len(client("CLUSTER", "GETKEYSINSLOT", slot, 1)) == 1
+    assert "Invalid slot" in str(client("CLUSTER", "COUNTKEYSINSLOT", 16384))
+    assert "wrong number" in str(client("CLUSTER", "GETKEYSINSLOT", 1))
+    assert pipeline(client, *[["FUNCTION", "LOAD", LIBRARY % n] for n in (1, 1, 2)], *[["FUNCTION", "DELETE", "lib"]] * 2
+                    ) == [b"lib", b"lib", "ERR Library 'lib' already exists", b"OK", b"OK"]
+    assert plain("MOVE", "b", 1) == 1 and client("FLUSHALL") == b"OK"
+    assert pipeline(plain, ["DBSIZE"], ["SELECT", 1], ["DBSIZE"]) == [0, b"OK", 1]
+
+
+def test_the_port_has_the_tls_and_the_users_of_the_redis_port(cluster):
+    tls, port, users = Tls(cluster.dir), free_port(), cluster.dir / "users"
+    password = run("user", users, "default", "admin").out.strip()
+    cluster.add("--redis-db", "0=consistent", "--redis-cluster", f"127.0.0.1:{port}", "--redis-cluster-announce",
+                "db.example:0", "--redis-cert", tls.cert, "--redis-key", tls.key, "--users", users)
+    client = Client(port, tls.context)
+    assert "NOAUTH" in str(client("CLUSTER", "SLOTS")) and client("AUTH", password) == b"OK"
+    assert client("CLUSTER", "SLOTS")[0][2][:2] == [b"db.example", port]
+    assert client("CLUSTER", "SHARDS")[0][3][0][4:6] == [b"tls-port", port]
+    spublish, mget, georadius, eval_ro = client("COMMAND", "INFO", "spublish", "mget", "georadius", "eval_ro")
+    assert spublish[3:6] == [1, 1, 1] and mget[7] == [b"request_policy:multi_shard"]
+    assert b"readonly" not in georadius[2] and b"readonly" in eval_ro[2]
+
+
+def test_wrong_flags_are_refused(cluster):
+    consistent = "--redis-db", "0=consistent"
+    for advice, flags in {"consistent database 0": ["--redis-cluster", "7000"],
+                          "loopback": [*consistent, "--redis-cluster", "0.0.0.0:7000"],
+                          "requires --redis-cluster": ["--redis", "7000", "--redis-cluster-announce", "a:1"],
+                          "HOST:PORT": [*consistent, "--redis-cluster", "7000", "--redis-cluster-announce", "a b:1"]}.items():
+        refused(run("serve", "--check", "--node-id", "1", "--storage", "memory", *flags), 2, advice)
+
+
+if __name__ == "__main__":
+    sys.exit(main(globals()))
