@@ -26,7 +26,8 @@ typedef struct cake_backup_options {
     int (*open)(const char *path, cake_storage_t **storage, void *arg);
     /* This is a combination of the flags above. Default: all parts. */
     unsigned parts;
-    /* The backup contains the groups whose names start with this prefix. Default: all groups. */
+    /* The backup contains the groups whose names start with this prefix. The shards of the Redis databases count as
+     * parts of CAKE_REDIS_GROUP. Default: all groups. */
     const char *group_prefix;
     /* If this callback is set, the event loop thread calls it regularly. The result true ends the backup with
      * CAKE_ECANCELED. The callback must not block. */
@@ -42,6 +43,9 @@ typedef struct cake_backup_options {
  * change of a register or group that was acknowledged before the call, and every document of the live nodes. It omits
  * the store and the registers if the node has not opened them, and the groups that have no replica on a live node.
  *
+ * Sharded Redis databases are copied at one point in time. That requires a node that serves those databases, and pauses
+ * their commands until the leaders of all shards have begun a snapshot.
+ *
  * After an error, the directory is incomplete, and the caller removes it. outcome may be NULL.
  *
  * The call blocks. Returns 0, an error of a storage backend or of the callback, or one of these errors:
@@ -49,7 +53,7 @@ typedef struct cake_backup_options {
  * - CAKE_ENOTENOUGHNODES: The registers or a group lack a majority, or a live node has not reported its groups for 30
  *   seconds. cake_groups_backup can still copy one node.
  * - CAKE_ECONFLICT: A group is split, or the directory already contains a backup.
- * - CAKE_EUNAVAILABLE: The store's backend does not support backups.
+ * - CAKE_EUNAVAILABLE: The store's backend does not support backups, or this node does not serve the sharded databases.
  * - CAKE_EVERSION: The leader of a group runs a version before 0.4.0.
  * - CAKE_EINVAL, CAKE_ENOMEM, CAKE_ETIMEDOUT, CAKE_ECANCELED, CAKE_ECLOSED or CAKE_EDEADLK. */
 CAKE_API int cake_backup(cake_node_t *node, const cake_backup_options_t *options, cake_cluster_outcome_t *outcome);
@@ -81,7 +85,8 @@ typedef struct cake_restore_options {
  *
  * The call blocks. Returns 0, an error of a storage backend, or one of these errors, which change nothing:
  *
- * - CAKE_ENOTFOUND: The store is missing, or the cluster had consistent Redis databases that the backup lacks.
+ * - CAKE_ENOTFOUND: The store is missing, or the cluster had consistent Redis databases that the backup lacks. A copy
+ *   of a node's files never counts as a backup of sharded databases.
  * - CAKE_ECONFLICT: A backend contains the data of another part.
  * - CAKE_EINVAL or CAKE_ENOMEM. */
 CAKE_API int cake_restore(const cake_restore_options_t *options, cake_cluster_outcome_t *outcome);

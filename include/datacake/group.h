@@ -171,10 +171,19 @@ typedef struct cake_groups_options {
      * directory before it accepts their state. The string must outlive the groups. Default: NULL, with which a replica
      * on a disk only reports the difference. */
     const char *diverged_dir;
+    /* The node runs on the machine with this name. A group avoids having two replicas on one machine.
+     * Default: NULL, with which the node counts as a machine of its own. */
+    const char *machine_name;
 } cake_groups_options_t;
 
 /* This macro initializes a cake_groups_options_t with the defaults. */
 #define CAKE_GROUPS_OPTIONS_INIT CAKE_SIZED(cake_groups_options_t)
+
+/* While Redis databases are sharded, the write-ahead log has a meta with this name. Its value says whether the log
+ * belongs to one node, which has only some shards, or to a backup of all shards. */
+#define CAKE_SHARDS_META      "shards"
+#define CAKE_SHARDS_ON_NODE   "\1"
+#define CAKE_SHARDS_IN_BACKUP "\2"
 
 /* Starts the groups on a node, including all replicas that the storage backends contain. On success, the groups own
  * both storage backends and close them later. After an error, the caller still owns them.

@@ -3,6 +3,7 @@
  * name, and a backup with a store is complete. */
 #include <datacake/backup.h>
 
+#include "cluster/backup_shards.h"
 #include "cluster/group_list.h"
 #include "cluster/outcome.h"
 #include "group/export.h"
@@ -39,6 +40,8 @@ typedef struct {
     cake_member_t *members; /* During an inspection, a member that has reported its replicas gets the ID 0. */
     size_t member_count;
     uint16_t silent; /* This live node hosts groups, but was missing from the latest inspection. It may be 0. */
+    bool has_failed; /* The copy of the shards has failed, and has already waited for their leaders. */
+    cake_storage_t *wal;
     cake__snapshot_disk_t disk;
     char path[DIR_BYTES + 16];
 } backup_t;
@@ -88,7 +91,7 @@ static int back_up_registers(backup_t *backup)
 
 /* ---- Groups ------------------------------------------------------------------------------------------------------ */
 
-/* A replica with CAKE_ENOTFOUND belongs to a group that is being deleted. */
+/* A replica with CAKE_ENOTFOUND belongs to a group that is being deleted. Shards are copied with the database. */
 static void note_replica(const cake_groups_report_t *report, void *arg)
 {
     backup_t *backup = arg;
@@ -97,7 +100,7 @@ static void note_replica(const cake_groups_report_t *report, void *arg)
         if (backup->members[i].node_id == report->node_id)
             backup->members[i].node_id = 0;
     }
-    if (replica == NULL || replica->is_lost || replica->err == CAKE_ENOTFOUND)
+    if (replica == NULL || replica->is_lost || replica->err == CAKE_ENOTFOUND || cake__is_shard_name(replica->name))
         return;
     backup_group_t *group = cake__group_list_get(&backup->groups, replica->name);
     if (group == NULL) {
@@ -141,10 +144,15 @@ static int inspect_groups(backup_t *backup)
 /* A snapshot is a whole replica, so the log stays empty. */
 static int create_group_parts(backup_t *backup)
 {
-    cake_storage_t *wal;
-    const int err = create_part(backup, "wal", &wal);
-    cake_storage_close(wal);
+    const int err = create_part(backup, "wal", &backup->wal);
     return err != 0 ? err : create_part(backup, "snapshots", &backup->disk.storage);
+}
+
+static int back_up_shards(backup_t *backup)
+{
+    const cake_meta_write_t mark = {cake__slice_str(CAKE_SHARDS_META), cake__slice_str(CAKE_SHARDS_IN_BACKUP)};
+    const int err = cake__back_up_shards(backup->node, &backup->cancellation, &backup->disk, &backup->outcome);
+    return err != 0 ? err : backup->wal->ops->write(backup->wal, &(cake_batch_t){.metas = &mark, .meta_count = 1});
 }
 
 static int back_up_group(backup_t *backup, backup_group_t *group)
@@ -164,6 +172,10 @@ static int back_up_group(backup_t *backup, backup_group_t *group)
     if (err != 0)
         return err;
     err = cake__group_export(backup->node, group->leader, group->request, &backup->cancellation, &backup->disk);
+    if (err == CAKE__EXPORT_SHARDED && (err = back_up_shards(backup)) != 0) {
+        backup->has_failed = true;
+        return err;
+    }
     group->is_copied = err == 0;
     if (err == 0 || err == CAKE_ENOTENOUGHNODES || err == CAKE_ECONNECTION || err == CAKE_EUNAVAILABLE)
         return err == 0 ? 0 : CAKE_ENOTENOUGHNODES;
@@ -188,7 +200,7 @@ static int back_up_led_groups(backup_t *backup, const backup_group_t **leaderles
     {
         backup_group_t *group = CAKE_CONTAINER_OF(link, backup_group_t, link);
         const int err = group->is_seen && !group->is_copied ? back_up_group(backup, group) : 0;
-        if (err == CAKE_ENOTENOUGHNODES)
+        if (err == CAKE_ENOTENOUGHNODES && !backup->has_failed)
             *leaderless = group;
         else if (err != 0)
             return err;
@@ -261,6 +273,7 @@ static int back_up_parts(backup_t *backup)
         cake__callers_leave(&backup->parts.registers->callers);
     if (err == 0 && (backup->options.parts & CAKE_BACKUP_GROUPS))
         err = back_up_groups(backup);
+    cake_storage_close(backup->wal);
     cake_storage_close(backup->disk.storage);
     if (err == 0 && backup->parts.store != NULL)
         err = back_up_store(backup);

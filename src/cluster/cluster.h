@@ -5,6 +5,7 @@
  *   roll.c       lists the members of groups   intent.c     reads and writes the cluster record
  *   wait.c, forget.c, replicas.c, recover.c    the steps of the four actions
  *   backup.c, restore.c                        cake_backup and cake_restore
+ *   backup_shards.c                            one point in time across the shards
  *   group_list.c                               what a backup or a recovery knows about each group */
 #ifndef CAKE_CLUSTER_CLUSTER_H
 #define CAKE_CLUSTER_CLUSTER_H

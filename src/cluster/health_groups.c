@@ -141,6 +141,22 @@ static void report_lost(const cake_group_state_t *state, void *checkup)
         state->name);
 }
 
+/* The replicas of a shard report its problems, but all of them may be down. */
+static void check_remote_shards(cake__checkup_t *checkup)
+{
+    CAKE__GROUPS_FOR_EACH(group, checkup->parts.groups)
+    {
+        if (group->is_shard && group->id != 0 && group->replica == NULL && !cake__group_is_lost(group) &&
+            cake__feed_state(group).is_silent)
+            cake__checkup_report(checkup,
+                                 (cake__problem_t){"group_no_leader", CAKE_SEVERITY_CRITICAL, .group = group->name},
+                                 "Group %s has no leader that the node can reach, so the keys of that shard are "
+                                 "unavailable.\n"
+                                 "Start the nodes that are down. If they are permanently lost, run: datacake recover",
+                                 group->name);
+    }
+}
+
 static void check_wal(cake__checkup_t *checkup)
 {
     const cake__wal_t *wal = checkup->parts.groups->wal;
@@ -161,6 +177,7 @@ void cake__health_check_groups(cake__checkup_t *checkup)
         return;
     check_wal(checkup);
     cake__groups_list_lost(groups, report_lost, checkup);
+    check_remote_shards(checkup);
     const int err = cake_groups_list(groups, check_replica, checkup);
     if (err != 0)
         cake__checkup_deny(checkup, CAKE__UNREADY | CAKE__UNSAFE, err, "this node is closing its groups");

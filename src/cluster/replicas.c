@@ -69,6 +69,9 @@ static int resize_group(cake__operation_t *operation)
     const unsigned count = operation->request.count;
     if (strcmp(name, CAKE__DATABASE_GROUP) == 0)
         return cake__operation_say(operation, CAKE_EINVAL, "group %s follows the voters, so omit the group", name);
+    if (cake__is_shard_name(name))
+        return cake__operation_say(operation, CAKE_EINVAL,
+                                   "all shards have the count of the voters, so omit the group");
     if (resizing->has_result && resizing->result == 0)
         return cake__operation_say(operation, 0, "the replica count of group %s is %u", name, count);
     if (resizing->result == CAKE_ECONFLICT)
@@ -92,14 +95,14 @@ static int resize_group(cake__operation_t *operation)
 
 /* ---- The registers and the database ------------------------------------------------------------------------------ */
 
-/* The database has fewer voters than the registers if some nodes do not serve it. */
+/* The database and its shards have fewer voters than the registers if some nodes do not serve the database. */
 static void on_database(const cake_groups_report_t *report, void *arg)
 {
     const cake__operation_t *operation = arg;
     const cake_group_state_t *replica = report->replica;
     resizing_t *resizing = operation->state;
     unsigned hosts = 0, voters = 0;
-    if (strcmp(replica->name, CAKE__DATABASE_GROUP) != 0)
+    if (strcmp(replica->name, CAKE__DATABASE_GROUP) != 0 && !cake__is_shard_name(replica->name))
         return;
     for (size_t i = 0; i < operation->node->told_count; i++)
         hosts += cake__roll_can_host(operation, &operation->node->told[i].member, replica->kind);
@@ -153,7 +156,7 @@ static int resize_voters(cake__operation_t *operation)
         (void)cake__operation_wait(operation, "waiting for node %u to report its replicas", resizing->roll.silent);
     if (cake__roll_is_due(&resizing->roll, operation)) {
         resizing->is_database_due = false;
-        cake__roll_call(&resizing->roll, operation, CAKE__DATABASE_GROUP, on_database);
+        cake__roll_call(&resizing->roll, operation, CAKE__EXECUTED_KINDS, on_database);
     }
     return CAKE__OPERATION_WAITS;
 }

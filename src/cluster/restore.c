@@ -40,6 +40,10 @@ static int check_parts(const cake_restore_options_t *parts, cake_cluster_outcome
         return cake__outcome_say(outcome, err, "cannot read the backup: %s",
                                  err == CAKE_ECONFLICT ? "a storage backend contains another part"
                                                        : cake_strerror(err));
+    if (database.lacks_shards)
+        return cake__outcome_say(outcome, CAKE_ENOTFOUND,
+                                 "the cluster had sharded databases, and the files of one node do not have all shards "
+                                 "at one point in time; use a backup that a running cluster has made");
     if (database.is_known && !database.has_data)
         return cake__outcome_say(
             outcome, CAKE_ENOTFOUND,

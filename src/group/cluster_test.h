@@ -23,6 +23,7 @@ typedef struct test_node {
     uint64_t copy_count;  /* The node has this many backups of a replica that differed. */
     uint64_t version, oldest_version;
     uint64_t versions_sum; /* This is the sum of the versions of the commands that the node has applied. */
+    const char *machine_name;
     bool pads_results;
     bool lacks_kind;
 } test_node_t;
@@ -155,6 +156,7 @@ static inline int try_open_groups(test_cluster_t *test, int id, cake_storage_t *
     options.size = sizeof options;
     options.registers = test->voting.nodes[id].registers;
     options.wal = wal;
+    options.machine_name = node->machine_name;
     options.snapshots = snapshots;
     options.machines = machines;
     options.machine_count = node->lacks_kind ? 0 : 1;

@@ -11,6 +11,9 @@ int cake__executor_attach(cake__executor_t *executor, cake_groups_t *groups, con
     if (err != 0)
         return err;
     executor->group->executor = executor;
+    executor->feed.attached_ns = cake__now_ns(groups->env);
+    if (cake__group_is_database(executor->group))
+        groups->database = executor->group;
     cake__buf_init(&executor->feed.leases, groups->alloc);
     cake__group_touch(executor->group);
     return 0;
@@ -57,6 +60,8 @@ void cake__executor_detach(cake__executor_t *executor)
         return;
     executor->group = NULL;
     group->executor = NULL;
+    if (group->groups->database == group)
+        group->groups->database = NULL;
     cake__buf_free(&executor->feed.leases);
     cake__group_client_fail(group, CAKE_ECLOSED);
     if (group->replica != NULL)

@@ -21,9 +21,9 @@
 #include "base/bytes.h"
 #include "env/env.h"
 #include "group/feed.h"
+#include "register/voters.h"
 
 #define CAKE__EXECUTED_KINDS    "datacake."
-#define CAKE__SHARD_PREFIX      "datacake.shard." /* The name of every shard begins with this text. */
 #define CAKE__EXECUTED_ITEM_MAX (96u << 20)
 /* A leader with CAKE__FEATURE_BOUNDS accepts an item of this size. */
 #define CAKE__EXECUTED_LARGE_ITEM_MAX (608u << 20)
@@ -89,6 +89,17 @@ typedef struct cake__gathering {
 } cake__gathering_t;
 
 typedef struct cake__executor cake__executor_t;
+
+/* Through these functions of the database's executor, a backup stops all shards at one point in time. */
+typedef struct cake__shard_locker {
+    /* Calls fn for the database's executor and for that of each shard. */
+    void (*list)(cake__executor_t *executor, void (*fn)(void *arg, const cake__executor_t *shard), void *arg);
+    /* Locks all shards for at most patience_ms. `done` always runs, also when the executor stops. */
+    void (*lock)(cake__executor_t *executor, uint64_t patience_ms, void (*done)(int err, void *arg), void *arg);
+    /* Releases that lock. `done` always runs, and gets 0 only if the lock has held throughout. */
+    void (*unlock)(cake__executor_t *executor, void (*done)(int err, void *arg), void *arg);
+} cake__shard_locker_t;
+
 struct cake__executor {
     cake__execution_outcome_t (*execute)(cake__executor_t *executor, const cake__execution_t *execution);
     /* This callback runs on every node for the committed effects, which are numbered from 1. A node repeats numbers
@@ -105,6 +116,7 @@ struct cake__executor {
     /* The group has been deleted or rescued, so the numbers of its effects may repeat with other contents. */
     void (*on_reset)(cake__executor_t *executor);
     void (*on_idle)(cake__executor_t *executor); /* is_busy has become false. */
+    const cake__shard_locker_t *locker;          /* This may be NULL. */
     cake_group_t *group;
     cake__feed_t feed;
     cake__gathering_t gathering;

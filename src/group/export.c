@@ -5,6 +5,8 @@
 #include "group/replica.h"
 
 #define SERVING_MS   5000u
+#define HOLD_MS      15000u
+#define STEP_CALL_MS 2000u
 #define RESTARTS_MAX 4u /* A newer snapshot can replace the file during a transfer. */
 
 /* ---- The leader -------------------------------------------------------------------------------------------------- */
@@ -84,6 +86,57 @@ static int prepare_snapshot(cake__group_replica_t *replica, const cake__export_r
     return CAKE_EBUSY;
 }
 
+/* Returns 0 or an error, and stores the index for the reply in request->min_index. */
+static int freeze_snapshot(cake__group_replica_t *replica, cake__export_request_t *request)
+{
+    if (request->min_index == 0) {
+        request->term = replica->raft.hard.term;
+        request->min_index = replica->raft.log.last + 1;
+    }
+    const int err = prepare_snapshot(replica, request);
+    if (err == CAKE_EBUSY)
+        replica->speculation->hold_index = request->min_index;
+    if (err != 0 && !(err == CAKE_EBUSY && replica->is_saving && replica->save_index >= request->min_index))
+        return err;
+    request->min_index = err == 0 ? replica->raft.snapshot.index : replica->save_index;
+    return 0;
+}
+
+static int fetch_held_snapshot(cake__group_replica_t *replica, const cake__export_request_t *request,
+                               cake_rpc_call_t *call)
+{
+    if (replica->is_saving && replica->save_index == request->min_index)
+        return CAKE_EBUSY;
+    if (replica->raft.snapshot.index != request->min_index ||
+        (request->file_id != 0 && request->file_id != replica->file.id))
+        return CAKE_ECONFLICT;
+    if (request->chunk + 1 == replica->raft.snapshot.chunk_count) {
+        replica->speculation->hold_ns = 0;
+        cake__group_touch(replica->group);
+    }
+    return start_chunk(replica, *request, call);
+}
+
+static int serve_step(cake__group_replica_t *replica, cake__export_request_t request, cake_rpc_call_t *call)
+{
+    uint8_t reply[20];
+    if (replica->speculation == NULL || request.step > CAKE__EXPORT_FETCH || replica->group->is_split)
+        return CAKE_EINVAL;
+    if (request.step != CAKE__EXPORT_FETCH && !cake__replica_leads(replica))
+        return CAKE_ENOTENOUGHNODES;
+    replica->speculation->hold_ns = cake__groups_after_ms(replica->group->groups, HOLD_MS);
+    atomic_store(&replica->is_save_urgent, true);
+    if (request.step == CAKE__EXPORT_FETCH)
+        return fetch_held_snapshot(replica, &request, call);
+    const int hold_err = replica->is_saving ? CAKE_EBUSY : 0;
+    cake__store_le(reply, (uint32_t)(request.step == CAKE__EXPORT_HOLD ? hold_err : freeze_snapshot(replica, &request)),
+                   4);
+    cake__store_le(reply + 4, replica->raft.hard.term, 8);
+    cake__store_le(reply + 12, request.min_index, 8);
+    (void)cake_rpc_reply(call, reply, sizeof reply);
+    return 0;
+}
+
 static int serve_export(cake_groups_t *groups, cake_rpc_call_t *call)
 {
     cake__reader_t reader = cake__reader(cake_rpc_body(call).data, cake_rpc_body(call).len);
@@ -92,12 +145,17 @@ static int serve_export(cake_groups_t *groups, cake_rpc_call_t *call)
     request.min_index = cake__get_u64(&reader);
     request.file_id = cake__get_u64(&reader);
     request.chunk = cake__get_u32(&reader);
+    request.step = (cake__export_step_t)cake__get_u8(&reader);
     if (reader.err != 0)
         return CAKE_EPARSE;
     const cake_group_t *group = cake__map_get_u64(&groups->by_id, request.group_id);
     if (groups->phase != CAKE__GROUPS_RUNNING || group == NULL || group->replica == NULL)
         return CAKE_ENOTENOUGHNODES;
     groups->now_ns = cake__now_ns(groups->env);
+    if (request.step != CAKE__EXPORT_PLAIN)
+        return serve_step(group->replica, request, call);
+    if (request.file_id == 0 && (group->is_shard || cake__group_is_database(group)) && cake__groups_have_shards(groups))
+        return CAKE__EXPORT_SHARDED;
     int err = request.file_id == group->replica->file.id ? 0 : CAKE_ECONFLICT;
     if (request.file_id == 0)
         err = prepare_snapshot(group->replica, &request);
@@ -112,16 +170,6 @@ void cake__groups_serve_export(cake_rpc_call_t *call, void *arg)
 }
 
 /* ---- The node that takes the backup ------------------------------------------------------------------------------ */
-
-typedef struct {
-    cake_node_t *node;
-    uint16_t leader;
-    const cake_groups_operation_t *cancellation;
-    cake__snapshot_disk_t *disk;
-    cake__export_request_t request;
-    cake__snapshot_file_t file; /* The disk has this much of the snapshot. */
-    bool is_complete;
-} export_fetch_t;
 
 /* The replica never votes, so a node that is not a member can use the unused serial number 0. */
 static cake__raft_id_t find_origin(const cake__raft_config_t *config, uint16_t node_id)
@@ -141,6 +189,7 @@ void cake__export_request_encode(const cake__export_request_t *request, cake__bu
     cake__put_u64(out, request->min_index);
     cake__put_u64(out, request->file_id);
     cake__put_u32(out, request->chunk);
+    cake__put_u8(out, (uint8_t)request->step);
 }
 
 int cake__export_reply_decode(cake_slice_t body, cake__manifest_t *manifest, cake_slice_t *chunk)
@@ -171,7 +220,7 @@ bool cake__export_skip_sessions(cake_slice_t *bytes)
     return reader.err == 0;
 }
 
-static int store_chunk(export_fetch_t *fetch, cake_slice_t body)
+static int store_chunk(cake__export_fetch_t *fetch, cake_slice_t body)
 {
     cake__manifest_t manifest = {.file = fetch->file};
     cake_slice_t bytes;
@@ -189,46 +238,60 @@ static int store_chunk(export_fetch_t *fetch, cake_slice_t body)
     return err;
 }
 
-static int fetch_chunk(export_fetch_t *fetch)
+static int store_position(cake__export_request_t *request, cake_slice_t body)
 {
+    cake__reader_t reader = cake__reader(body.data, body.len);
+    const int result = (int32_t)cake__get_u32(&reader);
+    if (result < 0 && result != CAKE_EBUSY)
+        return result;
+    request->term = cake__get_u64(&reader);
+    request->min_index = cake__get_u64(&reader);
+    return reader.err != 0 || result > 0 ? CAKE_EPARSE : result;
+}
+
+int cake__export_advance(cake__export_fetch_t *fetch)
+{
+    const bool is_chunk = fetch->request.step == CAKE__EXPORT_PLAIN || fetch->request.step == CAKE__EXPORT_FETCH;
     cake__buf_t request = {.alloc = fetch->disk->alloc};
     cake_reply_t *reply = NULL;
     cake__export_request_encode(&fetch->request, &request);
-    int err = cake__groups_call(fetch->node, fetch->leader, CAKE__EXPORT_PATH, &request, CAKE__EXPORT_CALL_MS,
-                                fetch->cancellation, &reply);
+    int err = cake__groups_call(fetch->node, fetch->leader, CAKE__EXPORT_PATH, &request,
+                                is_chunk ? CAKE__EXPORT_CALL_MS : STEP_CALL_MS, fetch->cancellation, &reply);
     if (err == 0)
-        err = store_chunk(fetch, cake_reply_body(reply));
+        err = is_chunk ? store_chunk(fetch, cake_reply_body(reply))
+                       : store_position(&fetch->request, cake_reply_body(reply));
     cake_reply_free(reply);
     cake__buf_free(&request);
     return err;
 }
 
-static int start_again(export_fetch_t *fetch)
+int cake__export_undo(cake__export_fetch_t *fetch)
 {
     int err = 0;
     while (err == 0 && fetch->file.chunk_count > 0)
         err = cake__chunks_erase(fetch->disk, &fetch->file);
     fetch->file = (cake__snapshot_file_t){.id = 0};
     fetch->request.file_id = fetch->request.chunk = 0;
+    fetch->is_complete = false;
     return err;
 }
 
 int cake__group_export(cake_node_t *node, uint16_t leader, cake__export_request_t request,
                        const cake_groups_operation_t *cancellation, cake__snapshot_disk_t *disk)
 {
-    export_fetch_t fetch = {
+    cake__export_fetch_t fetch = {
         .node = node, .leader = leader, .cancellation = cancellation, .disk = disk, .request = request};
     const uint64_t deadline_ns = cake__deadline_ns(node->env, CAKE__EXPORT_WAIT_MS);
     unsigned restarts = 0;
     int err = 0;
     while (err == 0 && !fetch.is_complete) {
-        err = fetch_chunk(&fetch);
+        err = cake__export_advance(&fetch);
         if (err == CAKE_EBUSY)
             err = cake__groups_pause(node, cancellation, deadline_ns);
         else if (err == CAKE_ECONFLICT && ++restarts <= RESTARTS_MAX)
-            err = start_again(&fetch);
+            err = cake__export_undo(&fetch);
     }
     if (err != 0)
-        (void)start_again(&fetch);
+        (void)cake__export_undo(&fetch);
     return err;
 }

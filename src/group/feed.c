@@ -10,6 +10,7 @@
 #define LEASE_MS       3000u /* A source sends effects for this long after the latest request. */
 #define ANNOUNCE_MS    2u    /* Under load, the commit index waits this long for an entry that carries it. */
 #define FED_MS         3000u
+#define SILENT_MS      5000u
 #define REPLAY_ENTRIES 65536u /* A listener that has missed more entries or bytes gets none of them. */
 #define REPLAY_BYTES   (8u << 20)
 
@@ -37,9 +38,10 @@ cake__feed_state_t cake__feed_state(const cake_group_t *group)
         return (cake__feed_state_t){.hears_leader = false};
     const cake__group_replica_t *replica = cake__group_active(group);
     const cake__feed_t *feed = &executor->feed;
-    return (cake__feed_state_t){.hears_leader = (replica != NULL && replica->raft.leader != 0) ||
-                                                is_recent(group, feed->heard_ns, HEARD_MS),
-                                .is_fed = is_recent(group, feed->fed_ns, FED_MS)};
+    return (cake__feed_state_t){
+        .hears_leader = (replica != NULL && replica->raft.leader != 0) || is_recent(group, feed->heard_ns, HEARD_MS),
+        .is_fed = is_recent(group, feed->fed_ns, FED_MS),
+        .is_silent = !is_recent(group, cake__max_u64(feed->fed_ns, feed->attached_ns), SILENT_MS)};
 }
 
 /* ---- The local executor ------------------------------------------------------------------------------------------ */

@@ -33,6 +33,7 @@ typedef struct cake__feed {
     uint64_t goal_ns;
     uint64_t listen_ns; /* The node sends its next LISTEN records at this time. */
     uint64_t wanted_ns; /* cake__executor_listen_now was last called at this time. */
+    uint64_t attached_ns;
     cake__buf_t leases; /* This array has an element for each listener that has asked this node for effects. */
     uint16_t source;    /* This member and the next one are node IDs from the latest PROGRESS record. */
     uint16_t leader;
@@ -42,6 +43,7 @@ typedef struct cake__feed {
 typedef struct cake__feed_state {
     bool hears_leader; /* The group has a leader that this node can reach, directly or through a follower. */
     bool is_fed;       /* The effects have arrived without interruption, or with one that an election explains. */
+    bool is_silent;    /* The node has heard no leader for longer than an election or a search needs. */
 } cake__feed_state_t;
 
 /* group may be NULL. */

@@ -173,6 +173,9 @@ struct cake_groups {
     const cake_alloc_t *alloc;
     cake_groups_options_t options;
     cake_machine_t *kinds;
+    cake_group_t *database; /* This is the group of the consistent Redis databases if it has an executor, or NULL. */
+    bool has_shards;        /* The cluster may have sharded databases (downgrade.c). */
+    uint64_t sharded_ns;    /* This node has last had a reason for that assumption at this time. */
     cake__groups_phase_t phase;
     bool is_draining;
     cake__callers_t callers;
@@ -235,6 +238,22 @@ static inline cake__executor_t *cake__group_executor(const cake_group_t *group)
     return group->executor;
 }
 
+/* groups may be NULL. */
+static inline cake_group_t *cake__groups_database(const cake_groups_t *groups)
+{
+    return groups == NULL ? NULL : groups->database;
+}
+
+static inline bool cake__groups_have_shards(const cake_groups_t *groups)
+{
+    return groups->has_shards || (groups->database != NULL && groups->database->executor->needs_shards);
+}
+
+static inline bool cake__group_is_database(const cake_group_t *group)
+{
+    return strcmp(group->name, CAKE__DATABASE_GROUP) == 0;
+}
+
 static inline bool cake__is_shard_name(const char *name)
 {
     return strncmp(name, CAKE__SHARD_PREFIX, strlen(CAKE__SHARD_PREFIX)) == 0;
@@ -263,8 +282,6 @@ uint64_t cake__group_wake_after(cake_group_t *group, uint64_t delay_ms);
 int cake__groups_run(cake_groups_t *groups, cake__loop_fn fn, void *arg);
 
 /* handles.c */
-/* Returns the group of the consistent Redis databases if it has an executor, or NULL. groups may be NULL. */
-cake_group_t *cake__groups_database(const cake_groups_t *groups);
 /* Finds or adds the group that has this descriptor. Returns 0, CAKE_ECORRUPT or CAKE_ENOMEM. If another incarnation
  * has the name, the function stores that group in *out and returns CAKE_ECONFLICT. */
 int cake__group_learn(cake_groups_t *groups, cake_slice_t descriptor, cake_group_t **out);

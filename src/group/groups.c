@@ -352,7 +352,8 @@ static int copy_kinds(cake_groups_t *groups)
 {
     cake__group_peer_t *self = groups->peers->self = cake__group_peer_add(groups, groups->node->id);
     const size_t kind_bytes = CAKE_GROUP_NAME_MAX + 1 + CAKE__VERSION_TAG_BYTES;
-    if (self == NULL || !cake__buf_reserve(&self->kinds, groups->options.machine_count * kind_bytes + 1))
+    if (self == NULL ||
+        !cake__buf_reserve(&self->kinds, groups->options.machine_count * kind_bytes + CAKE__MACHINE_TAG_BYTES + 1))
         return CAKE_ENOMEM;
     for (size_t i = 0; i < groups->options.machine_count; i++) {
         cake_machine_t *kind = &groups->kinds[i];
@@ -365,6 +366,7 @@ static int copy_kinds(cake_groups_t *groups)
         kind->kind = copy;
         cake__versions_announce(kind, &self->kinds);
     }
+    cake__groups_announce_machine(groups->options.machine_name, &self->kinds);
     cake__put_u8(&self->kinds, 0);
     /* The node sends its list of state machines and versions to its peers, whose buffer for it has a fixed size. */
     return self->kinds.len <= CAKE__GROUP_KINDS_MAX * (CAKE_GROUP_NAME_MAX + 1) + 1 ? 0 : CAKE_EINVAL;

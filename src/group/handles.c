@@ -1,7 +1,6 @@
 /* handles.c manages the struct that represents a group on this node. The struct is also the program's handle. */
 #include "group/inventory.h"
 #include "group/replica.h"
-#include "register/voters.h"
 
 #define DEFAULT_REPLICAS 3u
 #define LINGER_NS        (5000 * CAKE_NS_PER_MS) /* A struct remembers its latest lookup for at least this long. */
@@ -45,13 +44,6 @@ void cake__group_free(cake_group_t *group)
     cake__free(alloc, group->client.calls);
     cake__free(alloc, group->descriptor);
     cake__free(alloc, group);
-}
-
-cake_group_t *cake__groups_database(const cake_groups_t *groups)
-{
-    cake_group_t *group =
-        groups == NULL ? NULL : cake__map_get(&groups->by_name, cake__slice_str(CAKE__DATABASE_GROUP));
-    return group != NULL && group->executor != NULL ? group : NULL;
 }
 
 static int set_kind(cake_group_t *group, cake_slice_t kind)

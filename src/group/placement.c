@@ -11,7 +11,7 @@
 #define BACKOFF_MS      5000u  /* The next transfer starts this long after a canceled one. */
 #define LEARNER_MS      10000u /* A learner that is down for this long is removed. */
 #define ADOPTION_MS     500u
-#define NON_VOTER_COST  (2 * CAKE__RAFT_MEMBERS_MAX) /* This exceeds the cost of any data center. */
+#define NON_VOTER_COST  (4 * CAKE__RAFT_MEMBERS_MAX) /* This exceeds the cost of any data center and machine. */
 #define CAUGHT_UP_BYTES (8u << 20)
 #define PLAN_MS         500u
 #define PLANNED_MIN     (UINT64_MAX - CAKE_GROUP_REPLICAS_MAX) /* A preferred node has at least this priority. */
@@ -66,7 +66,8 @@ cake__raft_set_t cake__replica_reachable(const cake__group_replica_t *replica)
         const cake__raft_member_t *member = &replica->raft.config.members[i];
         const cake__group_peer_t *peer = cake__replica_peer(replica, member->id);
         if (peer != NULL && peer->is_up && peer->position.storage == member->storage &&
-            !has_reported(replica, member->id, CAKE__GROUP_IS_GONE))
+            !has_reported(replica, member->id, CAKE__GROUP_IS_GONE) &&
+            !cake__downgrade_excludes(replica->group, peer, true))
             reachable |= cake__raft_bit(i);
     }
     return reachable;
@@ -102,14 +103,17 @@ static bool has_caught_up(cake__group_replica_t *replica, unsigned position)
 
 /* ---- Choosing members -------------------------------------------------------------------------------------------- */
 
-static bool share_data_center(const cake_node_t *node, uint16_t a, uint16_t b)
+/* Returns 2 if the nodes share a machine, 1 if they share only a data center, and otherwise 0. */
+static unsigned closeness_of(const cake_groups_t *groups, uint16_t a, uint16_t b)
 {
-    const cake_member_t *first = cake__node_told(node, a), *second = cake__node_told(node, b);
-    return first != NULL && second != NULL && strcmp(first->data_center, second->data_center) == 0;
+    const cake_member_t *first = cake__node_told(groups->node, a), *second = cake__node_told(groups->node, b);
+    if (first == NULL || second == NULL || strcmp(first->data_center, second->data_center) != 0)
+        return 0;
+    return cake__groups_machine_of(groups, a) == cake__groups_machine_of(groups, b) && a != b ? 2 : 1;
 }
 
 /* Returns the cost of adding the node, or UINT_MAX if it is one of the staying members. As with the acceptors of
- * registers, a node that has lost its replica is cheapest, and then a node in the least used data center. */
+ * registers, a node that has lost its replica is cheapest, and then a node that is far from the members. */
 static unsigned cost_of(const cake__group_peer_t *peer, const cake__raft_config_t *config, cake__raft_set_t leaving)
 {
     unsigned cost = 1;
@@ -121,7 +125,7 @@ static unsigned cost_of(const cake__group_peer_t *peer, const cake__raft_config_
         else if (node_id == peer->node_id)
             return UINT_MAX;
         else
-            cost += share_data_center(peer->groups->node, node_id, peer->node_id);
+            cost += closeness_of(peer->groups, node_id, peer->node_id);
     }
     return has_lost_replica ? 0 : cost;
 }
@@ -129,7 +133,8 @@ static unsigned cost_of(const cake__group_peer_t *peer, const cake__raft_config_
 bool cake__group_peer_can_host(const cake__group_peer_t *peer, const cake_group_t *group)
 {
     return peer->is_up && !(peer->flags & CAKE__GROUP_UNFIT) && cake__group_peer_has_kind(peer, group->kind) &&
-           !cake__is_departing(group->groups->options.registers, peer->node_id);
+           !cake__is_departing(group->groups->options.registers, peer->node_id) &&
+           !cake__downgrade_excludes(group, peer, false);
 }
 
 /* Returns the node's position among the preferred nodes of a shard, or -1. */
@@ -283,8 +288,7 @@ static bool remove_voter(const cake__group_replica_t *replica, cake__raft_config
                         (unsigned)is_out_of_place(replica->group, node_id) << 6 |
                         (next->members[i].id != replica->raft.self);
         for (unsigned k = 0; k < next->count; k++)
-            cost +=
-                2u * share_data_center(replica->group->groups->node, node_id, cake__raft_node_of(next->members[k].id));
+            cost += 2u * closeness_of(replica->group->groups, node_id, cake__raft_node_of(next->members[k].id));
         if ((candidates & bit) && cost >= highest) {
             highest = cost;
             removed = bit;

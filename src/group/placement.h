@@ -17,11 +17,6 @@
 #define CAKE__COUNT_REQUEST_BYTES 3u
 #define CAKE__STEADY_MS           5000u /* A node that has returned gets replicas and leaderships after this time. */
 
-static inline bool cake__group_is_database(const cake_group_t *group)
-{
-    return strcmp(group->name, CAKE__DATABASE_GROUP) == 0;
-}
-
 /* Returns the number of nodes that the planner prefers for a shard, or 0. */
 static inline unsigned cake__group_preferred_count(const cake_group_t *group)
 {

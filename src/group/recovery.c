@@ -22,7 +22,9 @@ typedef struct {
     cake__wal_record_kind_t pass; /* The current scan applies the records of this kind. */
     const char *marker;           /* The storage backend that is being checked may have this meta. */
     bool is_backup;
-    bool is_founder; /* The data comes from the restore of a new cluster. */
+    bool is_founder;   /* The data comes from the restore of a new cluster. */
+    bool has_shards;   /* The log has CAKE_SHARDS_META. */
+    bool lacks_shards; /* That meta belongs to the files of a node, instead of a backup of all shards. */
     uint64_t place;
     uint64_t intact_from; /* All rows from this one to the current one are present and valid. */
     uint64_t last_row;    /* The meta names this row as the last one. It is 0 if the meta has no valid number. */
@@ -37,6 +39,11 @@ static int check_meta(void *arg, cake_slice_t name, cake_slice_t value)
     if (cake__slice_equal(name, cake__slice_str(CAKE__WAL)) && value.len == 16 &&
         cake__load_le((const uint8_t *)value.data + 8, 8) == cake__group_checksum(cake__slice(value.data, 8), 0))
         recovery->last_row = cake__load_be(value.data, 8);
+    if (cake__slice_equal(name, cake__slice_str(CAKE_SHARDS_META))) {
+        recovery->has_shards = true;
+        recovery->lacks_shards = !cake__slice_equal(value, cake__slice_str(CAKE_SHARDS_IN_BACKUP));
+        return 0;
+    }
     if (!cake__slice_equal(name, cake__slice_str(CAKE_JOINED_META)))
         return cake__slice_equal(name, cake__slice_str(recovery->marker)) ? 0 : CAKE_ECONFLICT;
     recovery->is_founder |= cake__slice_equal(value, cake__slice_str(CAKE__JOINED_FOUNDER));
@@ -334,6 +341,7 @@ int cake__groups_recover(cake_groups_t *groups)
     int err = check_owner(&recovery, groups->wal->storage, CAKE__WAL);
     if (err == 0)
         err = check_owner(&recovery, groups->disk.storage, CAKE__SNAPSHOTS_META);
+    groups->has_shards = groups->wal->has_shards_meta = recovery.has_shards;
     if (err == 0)
         err = scan_wal(&recovery, CAKE__WAL_MEMBER);
     if (err == 0)
@@ -433,7 +441,7 @@ static int search_manifest(void *arg, const cake__manifest_t *manifest)
 {
     const group_search_t *search = arg;
     if (has_name(manifest->descriptor, search->name) && (search->id == 0 || search->origin == manifest->origin))
-        *search->found = (cake__stored_group_t){.is_known = true, .has_data = true};
+        search->found->is_known = search->found->has_data = true;
     return 0;
 }
 
@@ -454,6 +462,7 @@ int cake__groups_find_stored(cake_storage_t *wal, cake_storage_t *snapshots, con
     for (unsigned pass = 0; pass < 2 && err == 0; pass++)
         err = wal->ops->scan(wal, cake__slice_str(CAKE__WAL), &(cake_scan_t){.limit = 0}, search_row, &search);
     *out = (cake__stored_group_t){.is_known = search.id != 0, .has_data = search.id != 0 && search.has_entries};
+    out->lacks_shards = owners.lacks_shards;
     return err != 0 ? err
                     : cake__chunks_visit(&(cake__snapshot_disk_t){.storage = snapshots},
                                          (cake__chunks_visitor_t){search_manifest, skip_file, &search});

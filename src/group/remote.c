@@ -110,6 +110,7 @@ int cake__groups_call_operate(cake_node_t *node, uint16_t target, const cake_gro
 typedef struct {
     const cake_groups_operation_t *operation;
     cake_env_t *env;
+    uint64_t delay_ms;
     cake_timer_t timer;
     cake_gate_t gate;
 } pause_t;
@@ -125,16 +126,22 @@ static int start_pause(void *arg)
     pause_t *pause = arg;
     if (pause->operation->is_canceled != NULL && pause->operation->is_canceled(pause->operation->arg))
         return CAKE_ECANCELED;
-    cake__timer_arm_ms(pause->env, &pause->timer, RETRY_PAUSE_MS);
+    cake__timer_arm_ms(pause->env, &pause->timer, pause->delay_ms);
     return 0;
 }
 
 int cake__groups_pause(cake_node_t *node, const cake_groups_operation_t *operation, uint64_t deadline_ns)
 {
+    return cake__groups_pause_ms(node, operation, deadline_ns, RETRY_PAUSE_MS);
+}
+
+int cake__groups_pause_ms(cake_node_t *node, const cake_groups_operation_t *operation, uint64_t deadline_ns,
+                          uint64_t delay_ms)
+{
     cake_env_t *env = node->env;
     if (cake__now_ns(env) >= deadline_ns)
         return CAKE_ETIMEDOUT;
-    pause_t pause = {.operation = operation, .env = env, .timer = CAKE_TIMER_INIT(end_pause, &pause)};
+    pause_t pause = {operation, env, delay_ms, .timer = CAKE_TIMER_INIT(end_pause, &pause)};
     env->ops->gate_init(env, &pause.gate);
     const int err = cake__node_call(node, start_pause, &pause);
     if (err == 0)

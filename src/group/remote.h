@@ -104,6 +104,8 @@ int cake__groups_call(cake_node_t *node, uint16_t target, const char *path, cons
 /* Waits briefly before the next attempt. Returns 0, CAKE_ETIMEDOUT after the deadline, CAKE_ECANCELED or
  * CAKE_ECLOSED. */
 int cake__groups_pause(cake_node_t *node, const cake_groups_operation_t *operation, uint64_t deadline_ns);
+int cake__groups_pause_ms(cake_node_t *node, const cake_groups_operation_t *operation, uint64_t deadline_ns,
+                          uint64_t delay_ms);
 /* Runs the operation on the target. Returns 0 if the target has replied, and then stores its result in *result. */
 int cake__groups_call_operate(cake_node_t *node, uint16_t target, const cake_groups_operation_t *operation,
                               int *result);

@@ -76,6 +76,7 @@ int cake__replica_create(cake_group_t *group, cake__raft_member_t member)
     group->member = member.id;
     group->is_member_dirty = true;
     groups->stats.replicas++;
+    groups->has_shards |= group->is_shard;
     cake__group_touch(group);
     return 0;
 }
@@ -264,6 +265,8 @@ void cake__replica_on_message(cake__group_peer_t *peer, uint64_t group_id, cake_
         cake__group_send_status(peer, group_id, 0);
         return;
     }
+    if (cake__downgrade_excludes(replica->group, peer, false))
+        return;
     peer->shares_groups = true;
     if (message->entry_count > 0 && is_congested(replica))
         message->entry_count = count_control_entries(message);
@@ -425,7 +428,8 @@ void cake__replica_advance(cake__group_replica_t *replica)
     cake__raft_t *raft = &replica->raft;
     cake__group_peer_t *leader = cake__replica_peer(replica, raft->leader);
     const bool is_active = cake__replica_is_active(replica);
-    if (!is_active || (raft->leader != 0 && (leader == NULL || !leader->is_up)))
+    if (!is_active || (raft->leader != 0 && (leader == NULL || !leader->is_up)) ||
+        cake__downgrade_excludes(replica->group, leader, true))
         (void)cake__raft_step(raft, (cake__raft_event_t){.kind = CAKE__RAFT_LEADER_LOST});
     const cake__raft_set_t reachable = cake__replica_leads(replica) ? cake__replica_reachable(replica) : 0;
     cake__versions_advance(replica);

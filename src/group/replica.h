@@ -52,6 +52,8 @@ typedef struct cake__group_speculation {
     cake__state_checks_t checks; /* The machine owns this member. */
     cake__audit_t audit;
     cake__footprint_t footprint;
+    uint64_t hold_ns;    /* Until this time, a backup of the shards decides when to take a snapshot (export.h). */
+    uint64_t hold_index; /* That backup needs a snapshot that covers this entry. */
 } cake__group_speculation_t;
 
 struct cake__group_replica {
@@ -97,6 +99,7 @@ struct cake__group_replica {
     bool is_snapshot_due; /* A snapshot is needed even though the log is short. */
     bool is_saving;
     atomic_bool is_save_urgent;     /* The running save must not pause. */
+    uint64_t save_index;            /* The latest save covers the log up to this entry. */
     uint64_t save_start_ns;         /* The latest save has started at this time. */
     cake__snapshot_report_t report; /* The members that describe finished snapshots are kept here. */
 
@@ -238,6 +241,11 @@ bool cake__downgrade_allows_effects(const cake_group_t *group, const cake__group
 /* Returns false if the message must be dropped. Its receiver then gets a snapshot. */
 bool cake__downgrade_allows_message(cake__group_replica_t *replica, const cake__raft_message_t *message);
 void cake__downgrade_advance(cake__group_replica_t *replica);
+/* Returns whether the peer must not take part in the group, because it may not know that databases are sharded. If
+ * is_certain is true, a peer whose version is unknown does not count. peer may be NULL. */
+bool cake__downgrade_excludes(const cake_group_t *group, const cake__group_peer_t *peer, bool is_certain);
+/* Updates groups->has_shards. The function runs several times per second. */
+void cake__downgrade_tick(cake_groups_t *groups);
 
 /* snapshots.c */
 uint64_t cake__group_default_threshold(const cake_groups_t *groups);

@@ -39,7 +39,7 @@ static host_t *describe_hosts(const cake_groups_t *groups, const uint16_t *node_
         const char *name = member == NULL ? "" : member->data_center;
         hosts[i].node_id = node_ids[i];
         hosts[i].data_center = cake__hash_bytes(name, strlen(name));
-        hosts[i].machine = node_ids[i];
+        hosts[i].machine = cake__groups_machine_of(groups, node_ids[i]);
     }
     return hosts;
 }

@@ -1,7 +1,8 @@
-/* These tests cover shards: their preferred members, their listeners, and the ring of their nodes. */
+/* These tests cover shards: their preferred members, their listeners, their ring, and older nodes. */
 #include "group/ring.h"
 
 #include "group/cluster_test.h"
+#include "node/features.h"
 
 #define KIND  "datacake.shard"
 #define NODES 5
@@ -210,6 +211,88 @@ static void a_late_call_does_not_create_a_deleted_shard(void **state)
     close_shard(&test);
 }
 
+static int attach_database(void *arg)
+{
+    shard_t *shard = arg;
+    const cake_group_options_t options = {sizeof options, .replicas = 3};
+    return cake__executor_attach(&shard->base, shard->groups, CAKE__DATABASE_GROUP, KIND, &options);
+}
+
+static int forget_shards(void *arg)
+{
+    cake_node_t *node = ((shard_t *)arg)->groups->node;
+    node->version.features &= ~(UINT64_C(1) << CAKE__FEATURE_SHARDS);
+    return cake__features_publish(node);
+}
+
+static int count_meta(void *count, cake_slice_t name, cake_slice_t value)
+{
+    ++*(int *)count;
+    return 0;
+}
+
+static bool is_marked(const shard_test_t *test, int id)
+{
+    cake_storage_t *wal = test->cluster.nodes[id].wal.storage;
+    int count = 0;
+    assert_int_equal(wal->ops->metas(wal, 0, cake__slice_str(CAKE_SHARDS_META), count_meta, &count), 0);
+    return count > 0;
+}
+
+static void an_older_node_takes_no_part_in_a_sharded_database(void **state)
+{
+    shard_test_t test = {.cluster.kind = KIND};
+    voting_open(&test.cluster.voting, 3);
+    for (int id = 1; id <= 3; id++) {
+        open_groups(&test.cluster, id);
+        test.shards[id] = (shard_t){{.execute = execute_item, .on_committed = count_effects},
+                                    .groups = test.cluster.nodes[id].groups};
+        run_on(&test, id, attach_database);
+    }
+    wait_ms(&test.cluster, 3000);
+    assert_int_equal(cake_group_transfer(test.shards[3].base.group, 3), 0);
+    run_on(&test, 3, forget_shards);
+    assert_false(is_marked(&test, 1));
+    test.shards[1].base.needs_shards = test.shards[2].base.needs_shards = true;
+    wait_ms(&test.cluster, 10000);
+    assert_int_equal(write_on(&test, 1), 0);
+    assert_int_not_equal(cake__executor_leader(&test.shards[1].base), 3);
+    assert_int_equal(test.shards[3].base.group->replica->machine.command_count, 0);
+    assert_true(is_marked(&test, 1));
+    test.shards[1].base.needs_shards = test.shards[2].base.needs_shards = false;
+    wait_ms(&test.cluster, 20000);
+    assert_int_equal(test.shards[3].base.group->replica->machine.command_count, 1);
+    assert_false(is_marked(&test, 1));
+    close_shard(&test);
+}
+
+/* Nodes 1 and 2 share a machine, and so do nodes 3 and 4. */
+static void followers_are_on_other_machines(void **state)
+{
+    static const char *const machines[] = {"a", "a", "b", "b", "c", "c"};
+    test_cluster_t test = {0};
+    voting_open(&test.voting, NODES);
+    for (int id = 1; id <= NODES; id++) {
+        test.nodes[id].machine_name = machines[id - 1];
+        open_groups(&test, id);
+    }
+    wait_ms(&test, 3000);
+    const cake_groups_t *groups = test.nodes[2].groups;
+    uint16_t ring[] = {5, 4, 3, 2, 1}, smaller[] = {2, 4, 1, 3}, members[3];
+    assert_int_equal(cake__groups_ring(groups, ring, 5), 5);
+    assert_memory_equal(ring, ((uint16_t[]){1, 3, 5, 2, 4}), sizeof ring);
+    assert_int_equal(cake__groups_ring(groups, smaller, 4), 4);
+    assert_memory_equal(smaller, ((uint16_t[]){1, 3, 2, 4}), sizeof smaller);
+    for (size_t position = 0; position < 5; position++) {
+        assert_int_equal(cake__groups_choose_members(groups, ring, 5, position, 3, members), 3);
+        assert_int_equal(members[0], ring[position]);
+        for (size_t i = 0; i < 3; i++)
+            assert_string_not_equal(machines[members[i] - 1], machines[members[(i + 1) % 3] - 1]);
+    }
+    assert_int_equal(cake__groups_choose_members(groups, ring, 2, 1, 3, members), 2);
+    test_close(&test);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -217,6 +300,8 @@ int main(void)
         cmocka_unit_test(a_shard_replaces_a_preferred_node_that_is_gone),
         cmocka_unit_test(only_a_listener_gets_the_effects_of_a_shard),
         cmocka_unit_test(a_late_call_does_not_create_a_deleted_shard),
+        cmocka_unit_test(an_older_node_takes_no_part_in_a_sharded_database),
+        cmocka_unit_test(followers_are_on_other_machines),
     };
     cmocka_set_test_filter(getenv("CAKE_TEST_ONLY"));
     return cmocka_run_group_tests(tests, NULL, NULL);

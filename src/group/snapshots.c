@@ -163,6 +163,10 @@ static bool needs_snapshot(cake__group_replica_t *replica)
     const uint64_t bytes = releasable_bytes(replica), threshold = normal_log_bytes(replica);
     if (cake__repair_holds_snapshot(replica))
         return bytes >= REPAIR_FACTOR * cake__max_u64(threshold, THRESHOLD_MAX);
+    if (replica->speculation != NULL && !cake__group_is_due(replica->group, replica->speculation->hold_ns))
+        return (replica->raft.snapshot.index < replica->speculation->hold_index &&
+                replica->speculation->hold_index <= replica->applied) ||
+               bytes >= REPAIR_FACTOR * cake__max_u64(threshold, THRESHOLD_MAX);
     if (replica->is_snapshot_due || bytes == 0)
         return bytes > 0;
     if (!has_outgrown(replica, 1) && !has_idle_garbage(replica))
@@ -248,7 +252,7 @@ static int start_save(cake__group_replica_t *replica)
         return err;
     }
     job->manifest.file.id = cake__draw_u64(groups->env) | 1;
-    job->manifest.snapshot.index = replica->applied;
+    job->manifest.snapshot.index = replica->save_index = replica->applied;
     job->manifest.snapshot.term = cake__raft_log_term(&replica->raft.log, replica->applied);
     (void)cake__raft_config_at(&replica->raft, replica->applied, &job->manifest.snapshot.config);
     if (kind->freeze == NULL)

@@ -5,8 +5,9 @@
 #include <datacake/group.h>
 
 typedef struct cake__stored_group {
-    bool is_known; /* The storage backends have the group's descriptor. */
-    bool has_data; /* They also have a replica with a snapshot or log entries. */
+    bool is_known;     /* The storage backends have the group's descriptor. */
+    bool has_data;     /* They also have a replica with a snapshot or log entries. */
+    bool lacks_shards; /* They are the files of one node, and its cluster has sharded databases. */
 } cake__stored_group_t;
 
 /* recovery.c. Looks for a group in storage backends that no node has opened. The call blocks. Returns 0, CAKE_ECONFLICT

@@ -284,13 +284,15 @@ static void write_row(void *arg)
     memcpy(last_row, key.data, 8);
     cake__store_le(last_row + 8, cake__group_checksum(key, 0), 8);
 
-    /* A backup changes the second meta, which lets a restored node recognize its copy. */
+    /* A backup changes the last meta, which lets a restored node recognize its copy. */
+    const cake_slice_t shards = wal->has_shards_meta ? cake__slice_str(CAKE_SHARDS_ON_NODE) : cake__slice(NULL, 0);
     const cake_meta_write_t metas[] = {{cake__slice_str(CAKE__WAL), cake__slice(last_row, sizeof last_row)},
+                                       {cake__slice_str(CAKE_SHARDS_META), shards},
                                        {cake__slice_str(CAKE_JOINED_META), cake__slice_str("\1")}};
     const cake_batch_t batch = {.writes = writes,
                                 .write_count = wal->erase_count + 1,
                                 .metas = metas,
-                                .meta_count = wal->is_new_identity ? 2 : 1};
+                                .meta_count = 1u + wal->changes_metas + wal->is_new_identity};
     wal->result = wal->row.err != 0 ? wal->row.err : wal->storage->ops->write(wal->storage, &batch);
     wal->row.len = len;
     wal->row.err = 0;
@@ -388,7 +390,8 @@ void cake__wal_flush(cake_groups_t *groups)
         return;
     wal->erase_count = count_erasable_rows(wal);
     wal->is_new_identity = !cake__wal_has_identity(wal);
-    const bool is_needed = wal->erase_count > 0 || wal->is_new_identity || wal->deletions.len > 0;
+    wal->changes_metas = wal->is_new_identity || wal->has_shards_meta != cake__groups_have_shards(groups);
+    const bool is_needed = wal->erase_count > 0 || wal->changes_metas || wal->deletions.len > 0;
     if ((!is_needed && cake__list_is_empty(&wal->waiting)) || !cake__wal_reserve_row(groups))
         return;
     cake__buf_clear(&wal->row);
@@ -397,6 +400,7 @@ void cake__wal_flush(cake_groups_t *groups)
     if (wal->row.err != 0)
         return;
     cake__buf_free(&wal->deletions);
+    wal->has_shards_meta = cake__groups_have_shards(groups);
     CAKE_LIST_FOR_EACH_SAFE(link, &wal->waiting)
     {
         if (wal->row.len >= ROW_BYTES || !add_group(wal, CAKE_CONTAINER_OF(link, cake_group_t, wal_link)))

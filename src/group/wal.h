@@ -56,6 +56,8 @@ typedef struct cake__wal {
     cake__buf_t deletions;    /* The next row starts with these records, before it can erase rows of their groups. */
     bool has_deletions;       /* This node has discarded the member record of at least one deleted group. */
 
+    bool has_shards_meta; /* The current write, or else the latest one, leaves CAKE_SHARDS_META in the backend. */
+
     bool is_release_due; /* A tick has to compute pinned_row again, even if little is written. */
     bool is_recalling;   /* The lane is reading rows (recall.h). */
     uint64_t purged_row; /* The groups have to release the rows up to this one, however short the log is. */
@@ -69,6 +71,7 @@ typedef struct cake__wal {
     cake__buf_t row;
     size_t erase_count;
     bool is_new_identity; /* The row is the first one of its storage ID. */
+    bool changes_metas;   /* The row is such a first one, or the write adds or removes CAKE_SHARDS_META. */
     uint64_t started_ns;
     uint64_t stall_ns; /* The write counts as stalled at this time. */
     int result;        /* The lane owns this member while it writes. */

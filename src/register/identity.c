@@ -11,6 +11,7 @@
 #define OWN_PREFIX   "datacake."
 #define GROUP_PREFIX "datacake.groups"
 #define DATABASE     GROUP_PREFIX "\0" CAKE__DATABASE_GROUP
+#define SHARDS       GROUP_PREFIX "\0" CAKE__SHARD_PREFIX
 #define FOUND        1 /* This result ends a scan. */
 
 static bool has_prefix(cake_slice_t name, const char *prefix, size_t len)
@@ -19,11 +20,12 @@ static bool has_prefix(cake_slice_t name, const char *prefix, size_t len)
 }
 
 /* A name consists of a keyspace, a zero byte and a key. The library writes configurations, keyspaces of its own, and
- * the descriptor of the Redis databases. The descriptor of any other group is the work of a client. */
+ * the descriptors of the Redis databases and their shards. Any other descriptor is the work of a client. */
 static bool is_of_client(cake_slice_t name)
 {
     if (has_prefix(name, GROUP_PREFIX, sizeof GROUP_PREFIX))
-        return !cake__slice_equal(name, cake__slice(DATABASE, sizeof DATABASE - 1));
+        return !cake__slice_equal(name, cake__slice(DATABASE, sizeof DATABASE - 1)) &&
+               !has_prefix(name, SHARDS, sizeof SHARDS - 1);
     return !has_prefix(name, "\1", 1) && !has_prefix(name, OWN_PREFIX, strlen(OWN_PREFIX));
 }
 

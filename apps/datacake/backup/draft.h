@@ -26,6 +26,8 @@ typedef struct draft {
     char from[DATADIR_PATH_MAX];
     /* If this member is true, `from` names an archive (archive.h). */
     bool is_archive;
+    /* If this member is true, the copy is a new backup, and must not have only some shards of a database. */
+    bool needs_all_shards;
     char to[DATADIR_PATH_MAX];
     /* The databases in this directory are copied instead of those with the same names in `from`. It may be NULL. */
     const char *parts;

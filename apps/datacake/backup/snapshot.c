@@ -10,6 +10,7 @@
 #include <unistd.h>
 
 #include <datacake/backup.h>
+#include <datacake/group.h>
 #include <datacake/lmdb.h>
 #include <datacake/segments.h>
 #include <datacake/sqlite.h>
@@ -28,6 +29,7 @@ typedef struct database_copy {
     /* This is the first error that the storage backend has logged. It usually names the file and the cause. */
     char detail[DETAIL_MAX];
     uint64_t keyspaces, documents;
+    bool lacks_shards; /* The database is the write-ahead log of a node whose cluster has sharded databases. */
 } database_copy_t;
 
 int snapshot_read_owner(const draft_t *draft, datadir_owner_t *owner)
@@ -101,6 +103,14 @@ static void close_copy(const database_copy_t *copy, cake_storage_t *storage)
     remove_lock_files(copy->to, lanes);
 }
 
+static int note_shards(void *arg, cake_slice_t name, cake_slice_t value)
+{
+    database_copy_t *copy = arg;
+    copy->lacks_shards |=
+        name.len == strlen(CAKE_SHARDS_META) && value.len == 1 && memcmp(value.data, CAKE_SHARDS_ON_NODE, 1) == 0;
+    return 0;
+}
+
 static int check_copy(database_copy_t *copy)
 {
     cake_storage_t *storage = NULL;
@@ -109,6 +119,8 @@ static int check_copy(database_copy_t *copy)
         err = storage->ops->check(storage, copy->detail, sizeof copy->detail);
     if (err == 0)
         err = count_documents(copy, storage);
+    if (err == 0)
+        err = storage->ops->metas(storage, 0, cake_slice_str(CAKE_SHARDS_META), note_shards, copy);
     close_copy(copy, storage);
     return err;
 }
@@ -169,6 +181,11 @@ static int copy_database(const draft_t *draft, const char *name, bool is_sqlite,
     err = check_copy(&copy);
     if (err != 0)
         return report_failure(&copy, "verify the integrity of", err);
+    if (copy.lacks_shards && draft->needs_all_shards)
+        return fail(draft->args, EXIT_OTHER,
+                    SNAPSHOT_IS_SHARDED ", and %s does not have all shards at one point in time; back up the running "
+                                        "cluster with --http instead of --data-dir",
+                    draft->from);
     if (info != NULL) {
         info->keyspaces = copy.keyspaces;
         info->documents = copy.documents;

@@ -11,6 +11,9 @@
 
 #include "backup/draft.h"
 
+/* The error about a node that has only some shards begins with this text. */
+#define SNAPSHOT_IS_SHARDED "the cluster has sharded databases"
+
 /* Checks that draft->from is a data directory or a backup, and reads whose data it is. */
 int snapshot_read_owner(const draft_t *draft, datadir_owner_t *owner);
 

@@ -222,7 +222,8 @@ static int run_backup(const args_t *args)
         return fail(args, EXIT_OTHER, "the node that started this backup has exited");
 
     const bool is_local = args_has(args, "data-dir");
-    draft_t draft = {.args = args, .parts = node_pid != NULL ? getenv(STAGING_PARTS_VARIABLE) : NULL};
+    draft_t draft = {
+        .args = args, .needs_all_shards = true, .parts = node_pid != NULL ? getenv(STAGING_PARTS_VARIABLE) : NULL};
     backup_info_t info;
     struct stat existing;
     int status = take_path(args, args->operands[0], draft.to);
@@ -271,7 +272,8 @@ const command_t backup_command = {
     .details = "Downloads a backup of a running node into the new directory TO, which requires admin rights. With\n"
                "--data-dir, the command reads the node's files instead. The backup is compacted and checked, and\n"
                "has SHA-256 checksums. A download from any node has the documents, the registers and the consistent\n"
-               "Redis databases. With --data-dir, the backup has the last two only if the node is a voter.\n\n"
+               "Redis databases. With --data-dir, the backup has the last two only if the node is a voter.\n"
+               "--data-dir does not work with sharded databases.\n\n"
                "If TO is s3://BUCKET/PREFIX, the backup is made in $TMPDIR, and is uploaded as a new archive below\n"
                "that prefix. The variables AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_REGION and AWS_ENDPOINT_URL\n"
                "select the storage. For backups on a schedule, see --backup-to in datacake help serve.\n\n"

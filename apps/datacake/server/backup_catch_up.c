@@ -105,7 +105,7 @@ static void check_registers(const http_options_t *server, char warnings[BACKUP_W
                               "check datacake doctor");
 }
 
-int backup_catch_up(const http_options_t *server, const staging_t *staging, char warnings[BACKUP_WARNING_MAX])
+int backup_catch_up(const http_options_t *server, staging_t *staging, char warnings[BACKUP_WARNING_MAX])
 {
     warnings[0] = 0;
     (void)staging_fetch_part(staging, server->node, CAKE_BACKUP_REGISTERS, strcmp(server->storage_name, "lmdb") == 0);

@@ -11,7 +11,7 @@
  * documents of all live nodes. If a fetch fails, the snapshot takes the node's own files. Each thing that the backup
  * may then lack adds a line to the warnings. That is no error, because a backup is needed most when the cluster is in
  * trouble. The call blocks, and the store must stay open meanwhile. Returns 0, or CAKE_ECLOSED if staging->is_canceled
- * has ended the wait. */
-int backup_catch_up(const http_options_t *server, const staging_t *staging, char warnings[BACKUP_WARNING_MAX]);
+ * has ended the wait. The node's own files cannot replace sharded databases, so their snapshot then fails. */
+int backup_catch_up(const http_options_t *server, staging_t *staging, char warnings[BACKUP_WARNING_MAX]);
 
 #endif

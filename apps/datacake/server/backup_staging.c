@@ -1,6 +1,8 @@
 /* backup_staging.c runs and watches the child process that takes a snapshot, as backup_staging.h describes. */
 #include "server/backup_staging.h"
 
+#include "backup/snapshot.h"
+
 #include <errno.h>
 #include <fcntl.h>
 #include <poll.h>
@@ -90,7 +92,7 @@ static void remove_part(const staging_t *staging, const char *name)
     datadir_remove_tree(path);
 }
 
-int staging_fetch_part(const staging_t *staging, cake_node_t *node, unsigned part, bool is_lmdb)
+int staging_fetch_part(staging_t *staging, cake_node_t *node, unsigned part, bool is_lmdb)
 {
     part_fetch_t fetch = {.staging = staging, .is_lmdb = is_lmdb};
     cake_backup_options_t options = CAKE_BACKUP_OPTIONS_INIT;
@@ -101,7 +103,8 @@ int staging_fetch_part(const staging_t *staging, cake_node_t *node, unsigned par
     options.group_prefix = CAKE_REDIS_GROUP;
     options.is_canceled = is_fetch_canceled;
     options.arg = &fetch;
-    const int err = cake_backup(node, &options, NULL);
+    staging->fetch = (cake_cluster_outcome_t)CAKE_CLUSTER_OUTCOME_INIT;
+    const int err = cake_backup(node, &options, &staging->fetch);
     if (err != 0 && part == CAKE_BACKUP_REGISTERS) {
         remove_part(staging, "registers");
     } else if (err != 0) {
@@ -193,6 +196,8 @@ static int report_child_failure(staging_t *staging)
     const char *cause = staging->message;
     if (strncmp(cause, prefix, strlen(prefix)) == 0)
         cause += strlen(prefix);
+    if (strncmp(cause, SNAPSHOT_IS_SHARDED, strlen(SNAPSHOT_IS_SHARDED)) == 0 && staging->fetch.message[0] != 0)
+        cause = staging->fetch.message;
     snprintf(line, sizeof line, "the node cannot take a snapshot: %.*s", (int)strcspn(cause, "\n"), cause);
     snprintf(staging->message, sizeof staging->message, "%s",
              *cause != 0 ? line : "the node's snapshot process was killed; check for low memory, and retry");

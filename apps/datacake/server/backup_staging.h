@@ -6,7 +6,7 @@
 #ifndef DATACAKE_APP_BACKUP_STAGING_H
 #define DATACAKE_APP_BACKUP_STAGING_H
 
-#include <datacake/node.h>
+#include <datacake/cluster.h>
 
 #include "backup/tar.h"
 
@@ -29,11 +29,13 @@ typedef struct staging {
     void *arg;
     /* After CAKE_ENOSPC or CAKE_EIO, this line says what has failed and what to do. */
     char message[STAGING_MESSAGE_MAX];
+    /* This is the outcome of the latest fetch. */
+    cake_cluster_outcome_t fetch;
 } staging_t;
 
 /* Fetches the registers or the consistent databases from the cluster, so that the snapshot takes them instead of the
  * node's own files. part is a flag of cake_backup. The call blocks. Returns 0 or an error of cake_backup. */
-int staging_fetch_part(const staging_t *staging, cake_node_t *node, unsigned part, bool is_lmdb);
+int staging_fetch_part(staging_t *staging, cake_node_t *node, unsigned part, bool is_lmdb);
 /* Returns whether a fetched part has this directory. */
 bool staging_has_part(const staging_t *staging, const char *name);
 

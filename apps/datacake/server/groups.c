@@ -5,9 +5,11 @@
 #include "server/place.h"
 
 #include <errno.h>
+#include <limits.h>
 #include <stdio.h>
 #include <string.h>
 #include <sys/stat.h>
+#include <unistd.h>
 
 #include <datacake/redis.h>
 #include <datacake/segments.h>
@@ -131,6 +133,8 @@ int groups_open(const groups_setup_t *setup, cake_groups_t **groups)
     options.machines = machines;
     options.machine_count = sizeof machines / sizeof machines[0];
     options.diverged_dir = setup->dir == NULL ? NULL : setup->diverged_dir;
+    char host[HOST_NAME_MAX + 1] = "";
+    options.machine_name = args_value(setup->args, "machine", gethostname(host, HOST_NAME_MAX) == 0 ? host : NULL);
     int status = 0;
     int err = open_backends(setup, &options);
     if (err == 0 && setup->dir != NULL)

@@ -73,6 +73,9 @@ const flag_t serve_flags[] = {
      "The number of empty nodes that must be up before they create a new cluster. With 0, the node only joins an "
      "existing cluster. Default: the node waits only for its seeds."},
     {"data-center", "NAME", "The name of the data center in which this node runs. Default: \"default\"."},
+    {"machine", "NAME",
+     "The name of the machine on which this node runs. The replicas of a shard avoid sharing a machine. Default: the "
+     "host name."},
     {"cluster-id", "NAME",
      "The name of the cluster. Nodes with a different cluster ID are ignored. Default: datacake."},
     {"storage", "KIND", "sqlite, lmdb or memory. Selects the storage backend. Default: sqlite."},

@@ -130,6 +130,8 @@ int server_read_flags(server_t *server)
     if (err == 0)
         err = check_name(args, "data-center");
     if (err == 0)
+        err = check_name(args, "machine");
+    if (err == 0)
         err = read_numbers(server);
     if (err == 0)
         err = read_users(server);

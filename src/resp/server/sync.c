@@ -232,6 +232,8 @@ static const char *explain_failure(int err)
         return "a newer snapshot has replaced the one that was being sent; try again";
     case CAKE_EVERSION:
         return "the leader runs a version before 0.4.0; upgrade it, or " USE_EXPORT;
+    case CAKE__EXPORT_SHARDED:
+        return "a database is sharded, so no single snapshot has all keys; " USE_EXPORT;
     case CAKE_EINVAL:
         return "the group of the consistent databases is split; run datacake recover";
     default:
