@@ -390,7 +390,8 @@ CAKE_API int cake_groups_drain(cake_groups_t *groups, bool is_draining);
  * deleted values. The call waits at most a minute for that.
  *
  * The call blocks. Returns 0, CAKE_EINVAL, CAKE_ECLOSED, CAKE_EDEADLK, CAKE_ECONFLICT if one of the copies exists,
- * CAKE_EUNAVAILABLE if the log or the snapshots do not support backups, or an error of a storage backend. */
+ * CAKE_EUNAVAILABLE if the log or the snapshots do not support backups, CAKE_EVERSION while a database is sharded,
+ * which requires cake_backup, or an error of a storage backend. */
 CAKE_API int cake_groups_backup(cake_groups_t *groups, const char *dir);
 
 /* Continues a group from this node's replica, after a majority of the replicas is permanently lost or was restored from

@@ -273,12 +273,20 @@ int cake__groups_back_up(const cake_groups_t *groups, const char *dir, bool is_r
     return err;
 }
 
+/* The copies of several nodes are from different moments, so a bucket that moves could be missing from all of them. */
+static int refuse_shards(void *groups)
+{
+    return cake__groups_have_shards(groups) ? CAKE_EVERSION : 0;
+}
+
 int cake_groups_backup(cake_groups_t *groups, const char *dir)
 {
     int err = groups == NULL || dir == NULL || *dir == 0 ? CAKE_EINVAL : cake__callers_enter(&groups->callers);
     if (err != 0)
         return err;
-    err = groups->env->ops->on_loop(groups->env) ? CAKE_EDEADLK : cake__groups_purge(groups);
+    err = groups->env->ops->on_loop(groups->env) ? CAKE_EDEADLK : cake__groups_run(groups, refuse_shards, groups);
+    if (err == 0)
+        err = cake__groups_purge(groups);
     if (err == 0)
         err = cake__groups_back_up(groups, dir, false);
     cake__callers_leave(&groups->callers);

@@ -279,6 +279,11 @@ static int back_up_from_any_node(operator_t *self)
     if (err == CAKE_EUNAVAILABLE)
         return explain_failure(self, err,
                                "cannot back up node %u, because its storage backend does not support backups", target);
+    if (err == CAKE_EVERSION)
+        return explain_failure(self, err,
+                               "cannot back up node %u, because the copies of single nodes cannot restore sharded "
+                               "databases; use datacake backup",
+                               target);
     return explain_failure(self, err,
                            "the backup of node %u may be incomplete (%s); check that the node is up and can write to "
                            "the directory, and back up into a new directory",
