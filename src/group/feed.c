@@ -285,6 +285,17 @@ void cake__feed_on_listen(cake_group_t *group, cake__group_peer_t *peer, cake_sl
     cake__group_record_end(peer);
 }
 
+/* The replicas of shards move often, so their listeners do not have to wait for the silence of a removed source. */
+static void dismiss_listeners(const cake_group_t *group)
+{
+    const lease_t *lease;
+    for (size_t i = 0; (lease = lease_at(group, i)) != NULL; i++) {
+        if (is_valid(group, lease))
+            cake__group_send_status(lease->peer, group->id, 0);
+    }
+    cake__buf_clear(&group->executor->feed.leases);
+}
+
 /* ---- Listeners --------------------------------------------------------------------------------------------------- */
 
 static void send_listen(cake__executor_t *executor, cake__group_peer_t *peer)
@@ -363,6 +374,8 @@ void cake__feed_on_progress(cake_group_t *group, const cake__group_peer_t *peer,
 void cake__feed_on_status(const cake_group_t *group, const cake__group_peer_t *peer, const cake__group_status_t *status)
 {
     cake__executor_t *executor = cake__group_executor(group);
+    if (executor != NULL && status->standing == CAKE__GROUP_IS_GONE && executor->feed.source == peer->node_id)
+        executor->feed.listen_ns = executor->feed.source = 0;
     if (executor == NULL || status->leader == 0 || status->leader == group->groups->node->id || has_feeds(peer))
         return;
     const bool is_leader = status->leader == peer->node_id;
@@ -381,6 +394,8 @@ void cake__feed_advance(cake_group_t *group)
         return;
     if (replica != NULL)
         follow_replica(executor, replica);
+    else
+        dismiss_listeners(group);
     if (!cake__group_is_due(group, executor->feed.listen_ns))
         return;
     if (group->id == 0) { /* A node may never send a call to a shard, so the feed has to find the shard. */

@@ -22,14 +22,14 @@
 /* This struct holds the state of the copy of one database, such as the store. */
 typedef struct database_copy {
     const draft_t *draft;
-    bool is_sqlite; /* This member applies unless the directory has segment files. */
+    bool is_sqlite;    /* This member applies unless the directory has segment files. */
+    bool lacks_shards; /* The database is the write-ahead log of a node whose cluster has sharded databases. */
     char from[BACKUP_PATH_MAX];
     char to[BACKUP_PATH_MAX];
     cake_log_t log;
     /* This is the first error that the storage backend has logged. It usually names the file and the cause. */
     char detail[DETAIL_MAX];
     uint64_t keyspaces, documents;
-    bool lacks_shards; /* The database is the write-ahead log of a node whose cluster has sharded databases. */
 } database_copy_t;
 
 int snapshot_read_owner(const draft_t *draft, datadir_owner_t *owner)
