@@ -4,6 +4,7 @@
 #include "common/address.h"
 #include "input/users_file.h"
 #include "migration/link.h"
+#include "server/addresses.h"
 
 #include <stdio.h>
 #include <stdlib.h>
@@ -11,7 +12,6 @@
 
 #define REDIS_ENVIRONMENT "DATACAKE_REDIS"
 #define SILENCE_MS        60000u
-#define URL_MAX           300u
 
 static bool decode_part(const char *text, size_t len, char *out, size_t size)
 {
@@ -117,34 +117,37 @@ static const char *environment_value(const char *name)
     return value == NULL || *value == 0 ? NULL : value;
 }
 
-static bool is_loopback(const char *host)
+static bool is_loopback(const char *host, size_t len)
 {
-    return strncmp(host, "127.", 4) == 0 || strncmp(host, "[::1]", 5) == 0 || strncasecmp(host, "localhost", 9) == 0;
+    char address[REDIS_URL_MAX];
+    snprintf(address, sizeof(address), "%.*s:1", (int)len, host);
+    return strcasecmp(address, "localhost:1") == 0 || address_is_loopback(address);
 }
 
 /* The host of the HTTP address is known to work, and is the name in the node's certificate. It is therefore preferred
- * if the Redis port listens on all addresses, or on the address of the HTTP port. Returns NULL, or what is wrong. */
-static const char *redis_url_of_node(const json_t *node, const char *http_url, char url[URL_MAX])
+ * if the Redis port listens on all addresses, or on the address of the HTTP port. */
+const char *redis_url_of_node(const json_t *node, const char *http_url, char url[REDIS_URL_MAX])
 {
     const char *redis = text_of(node, "redis"), *port = strrchr(redis, ':'), *scheme_end = strstr(http_url, "://");
     const char *host = scheme_end == NULL ? http_url : scheme_end + 3;
     size_t host_len = *host == '[' ? strcspn(host, "]") + 1 : strcspn(host, ":/");
     if (port == NULL)
         return "the node has no Redis port, or is older than version 0.4";
-    if (is_loopback(redis) && !is_loopback(host))
+    if (is_loopback(redis, (size_t)(port - redis)) && !is_loopback(host, host_len))
         return "the port accepts only clients on the node's own machine";
     if (strncmp(redis, "0.0.0.0:", 8) != 0 && strncmp(redis, "[::]:", 5) != 0 &&
         strncmp(redis, text_of(node, "http"), (size_t)(port + 1 - redis)) != 0) {
         host = redis;
         host_len = (size_t)(port - redis);
     }
-    snprintf(url, URL_MAX, "%s://%.*s%s", is_so(node, "redis_tls") ? "rediss" : "redis", (int)host_len, host, port);
+    snprintf(url, REDIS_URL_MAX, "%s://%.*s%s", is_so(node, "redis_tls") ? "rediss" : "redis", (int)host_len, host,
+             port);
     return NULL;
 }
 
 /* The default Redis port may belong to another cluster than the HTTP address, so it is no fallback if the user has set
  * that address. */
-static int redis_url_from_http(const args_t *args, bool has_http, char url[URL_MAX])
+static int redis_url_from_http(const args_t *args, bool has_http, char url[REDIS_URL_MAX])
 {
     client_t *client = NULL;
     response_t response;
@@ -184,7 +187,7 @@ static bool is_listening(const char *url)
 
 int node_addresses_read(const args_t *args, node_addresses_t *out)
 {
-    char found[URL_MAX] = "127.0.0.1:6380";
+    char found[REDIS_URL_MAX] = "127.0.0.1:6380";
     const char *fallback = environment_value(REDIS_ENVIRONMENT);
     const char *urls[NODE_ADDRESSES_MAX] = {fallback != NULL ? fallback : found};
     const size_t count = args_values(args, "redis", urls, NODE_ADDRESSES_MAX);

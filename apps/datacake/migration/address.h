@@ -5,8 +5,10 @@
 #include "command.h"
 
 #include <datacake/users.h>
+#include <jansson.h>
 
 #define NODE_ADDRESSES_MAX 16u
+#define REDIS_URL_MAX      300u
 
 /* These flags tell a command how to connect to the Redis port of a node. node_addresses_read parses them. */
 #define REDIS_PORT_FLAGS                                                                                               \
@@ -44,6 +46,10 @@ typedef struct node_addresses {
 /* Both functions return 0, or print what is wrong and return EXIT_USAGE. */
 int source_address_read(const args_t *args, const char *url, redis_address_t *out);
 int node_addresses_read(const args_t *args, node_addresses_t *out);
+
+/* Derives the URL of the Redis port from the member "node" of GET /status, which was requested from http_url. Returns
+ * NULL, or what is wrong. */
+const char *redis_url_of_node(const json_t *node, const char *http_url, char url[REDIS_URL_MAX]);
 
 /* Rejects the flags, in a list that ends with NULL, that were given although they do not apply `where`. */
 int flags_reject(const args_t *args, const char *const *names, const char *where);
