@@ -42,6 +42,7 @@ static const struct {
     {2044, "disk-loss", true,
      "the checker missed that a part of a put_many was deleted and purged while a disk was lost", 2},
     {4001408, "all", false, "the checker looked just as a node wrote the end of a collection", 0},
+    {1672370374, "all", false, "the checker missed that a clock that is set back can show an expired field again", 2},
 };
 
 static void say_seed(int number)

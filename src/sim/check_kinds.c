@@ -1,6 +1,8 @@
 /* Checker "kinds" (kinds.h): a node shows what the acts give that it has to know of, and so does a read at quorum. In
  * the end all nodes show what all acts give, and the order of a sorted set is that of its members. */
+#include "crdt/extension.h"
 #include "sim/kinds.h"
+#include "store/documents/keyspace.h"
 
 static const cake__model_type_t model_types[CAKE__KIND_COUNT] = {CAKE__MODEL_STRING, CAKE__MODEL_HASH, CAKE__MODEL_SET,
                                                                  CAKE__MODEL_SORTED, CAKE__MODEL_COUNTER};
@@ -310,12 +312,34 @@ static void check_node(cake__trial_node_t *node, cake__shown_t shown[CAKE__KIND_
     }
 }
 
+/* Returns whether the node shows a value with a TTL that has already become a tombstone on this very node. The manual
+ * allows that after the node's clock has been set back. The model has checked that the clock has not reached the expiry
+ * time again. */
+static bool shows_expired_value(const cake__trial_node_t *node, uint32_t place)
+{
+    cake__shown_t shown;
+    cake__held_t *keyspace;
+    cake_orswot_cursor_t cursor = {0};
+    if ((node->trial->plan.kinds & CAKE_SIM_CLOCK) == 0 || cake__kind_of(place) == CAKE__OF_COUNTERS ||
+        read_place(node, place, &shown) != 0 || !shown.exists || shown.ends_ms == CAKE__NEVER_MS ||
+        cake__keyspace_find(node->store, cake__slice_str(cake__kind_spaces[cake__kind_space(place)]), false,
+                            &keyspace) != 0)
+        return false;
+    for (cake_record_t record; cake_orswot_next(keyspace->set, &cursor, &record, 1) == 1;)
+        if (record.is_tombstone && cake__version_hlc(&record) == shown.hlc)
+            return true;
+    return false;
+}
+
 void cake__check_kinds(cake__trial_t *trial)
 {
     cake__shown_t first[CAKE__KIND_PLACES] = {0}, shown[CAKE__KIND_PLACES] = {0};
     for (uint32_t i = 0; trial->kinds != NULL && i < trial->node_count; i++) {
         check_node(trial->nodes[i], i == 0 ? first : shown);
         for (uint32_t place = 0; i > 0 && place < CAKE__KIND_PLACES; place++) {
+            if (shown[place].exists != first[place].exists &&
+                shows_expired_value(trial->nodes[shown[place].exists ? i : 0], place))
+                continue;
             if (shown[place].hlc != first[place].hlc || shown[place].ends_ms != first[place].ends_ms ||
                 shown[place].put != first[place].put || shown[place].increments != first[place].increments)
                 cake__violation(trial, "kinds", "nodes 1 and %u disagree about %s %u", trial->nodes[i]->id,
