@@ -413,6 +413,9 @@ CAKE_API int cake_redis_start_shard_check(cake_redis_t *redis, unsigned db, uint
  * CAKE_ECLOSED, or CAKE_ENOTFOUND if the node has not started a check. */
 CAKE_API int cake_redis_read_shard_check(cake_redis_t *redis, cake_redis_shard_check_fn fn, void *arg);
 
+/* Returns the hash slot of a key, from 0 to 16383, as CLUSTER KEYSLOT does. Any thread may call this function. */
+CAKE_API unsigned cake_redis_slot(cake_slice_t key);
+
 /* Closes the Redis port, disconnects its clients and frees the handle. redis may be NULL. cake_node_stop also closes
  * the Redis port, so you do not need to call this function before you stop the node.
  *

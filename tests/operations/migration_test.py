@@ -535,6 +535,75 @@ def test_a_migration_survives_restarts(cluster: Cluster) -> None:
             assert migration.process.wait(PATIENCE_S) == 5 and client("DBSIZE") == 13
 
 
+def start_redis_cluster(cluster: Cluster, stack: contextlib.ExitStack) -> list[Redis]:
+    """Starts two primaries, and a replica of the first. The tags {b} and {a} belong to the first and the second."""
+    buses = [free_port() for _ in range(3)]
+    flags = "--cluster-enabled", "yes", "--cluster-node-timeout", "60000", "--cluster-port"
+    servers = [stack.enter_context(Redis(cluster, f"source-{bus}", *flags, str(bus))) for bus in buses]
+    write(servers[0], "CLUSTER ADDSLOTSRANGE 0 8191")
+    write(servers[1], "CLUSTER ADDSLOTSRANGE 8192 16383")
+    for number, server in enumerate(servers):
+        write(server, f"CLUSTER SET-CONFIG-EPOCH {number + 1}")
+    for first, second in (0, 1), (0, 2), (1, 2):
+        write(servers[first], f"CLUSTER MEET 127.0.0.1 {servers[second].port} {buses[second]}")
+    wait_for("the replica", lambda: servers[2]("CLUSTER", "REPLICATE", servers[0]("CLUSTER", "MYID")) == b"OK")
+    wait_for("the cluster", lambda: all(b"cluster_state:ok" in server("CLUSTER", "INFO") for server in servers))
+    return servers
+
+
+def test_a_migration_follows_every_primary_of_a_cluster(cluster: Cluster) -> None:
+    _, client, target = start(cluster, "consistent")
+
+    def assert_copied(*primaries: Redis) -> None:
+        expected = {key: read_key(primary, key) for primary in primaries for key in primary("KEYS", "*")}
+        assert expected == {key: read_key(client, key) for key in client("KEYS", "*")}
+
+    with contextlib.ExitStack() as stack:
+        first, second, replica = start_redis_cluster(cluster, stack)
+        for number in range(40):
+            for primary in first, second:
+                primary("RPUSH", f"list-{number}", number)  # Only the owner accepts the command.
+        write(first, "SET {b}moving x")
+        refused(run("migrate", replica.url, target, "--method=scan"), 5, "cannot be scanned", "nothing was changed")
+        migration = stack.enter_context(migrating(cluster, replica.url, target))
+        migration.expect("verified 41 keys: no differences")
+
+        write(second, "FLUSHALL", "PFADD {a}visitors x", "SET {a}session x PX 1000", "SET {a}canary x PX 1000",
+              "INCR {a}count")
+        wait_for("the writes", lambda: client("EXISTS", "{a}visitors", "{a}count") == 2)
+        with migration.paused():  # The first stream must not advance the clock before the second is applied.
+            write(second, "PEXPIRE {a}session 3600000", "DEL {a}count")
+            wait_for("the old expiry time", lambda: second("EXISTS", "{a}canary") == 0)
+        wait_for("the writes", lambda: client("EXISTS", "{a}count", "{a}canary") == 0)
+        assert_copied(first, second)
+
+        slot = first("CLUSTER", "KEYSLOT", "b")
+        first_id, second_id = first("CLUSTER", "MYID"), second("CLUSTER", "MYID")
+        assert second("CLUSTER", "SETSLOT", slot, "IMPORTING", first_id) == b"OK"
+        assert first("CLUSTER", "SETSLOT", slot, "MIGRATING", second_id) == b"OK"
+        migration.expect("copying all keys again")
+        write(first, f"MIGRATE 127.0.0.1 {second.port} {{b}}moving 0 60000")
+        for primary in second, first:
+            assert primary("CLUSTER", "SETSLOT", slot, "NODE", second_id) == b"OK"
+        migration.expect("ready to switch")
+        assert_copied(first, second)
+
+        wait_for("the replica", lambda: b"master_link_status:up" in replica("INFO", "replication")
+                 and replica("DBSIZE") == first("DBSIZE") and replica("CLUSTER", "SLOTS")[0][1] == slot - 1)
+        first.kill()
+        write(replica, "CLUSTER FAILOVER TAKEOVER")
+        migration.expect("a primary has failed over")
+        migration.expect("ready to switch")
+        assert_copied(replica, second)
+
+        with migration.paused():
+            keys = client("DBSIZE")
+            second.kill()
+            second.start()
+        migration.expect(f"restarted with only 0 keys, so the {keys - replica('DBSIZE')} keys in Datacake were kept")
+        assert migration.process.wait(PATIENCE_S) == 5 and client("DBSIZE") == keys
+
+
 def test_a_migration_logs_in_over_tls(cluster: Cluster) -> None:
     tls, tls_port, port = Tls(cluster.dir), free_port(), free_port()
     cert, key, password, users = str(tls.cert), str(tls.key), cluster.dir / "password", cluster.dir / "users"

@@ -31,6 +31,14 @@ static bool parse_credentials(const char *text, const char *end, redis_address_t
            decode_part(password, (size_t)(end - password), out->password, sizeof(out->password));
 }
 
+void redis_address_set(redis_address_t *address, cake_slice_t host, uint16_t port)
+{
+    snprintf(address->host, sizeof(address->host), "%.*s", (int)host.len, (const char *)host.data);
+    snprintf(address->port, sizeof(address->port), "%u", port);
+    snprintf(address->name, sizeof(address->name), strchr(address->host, ':') != NULL ? "[%s]:%s" : "%s:%s",
+             address->host, address->port);
+}
+
 /* Parses HOST, HOST:PORT or [IPV6]:PORT. The path /0 is allowed because many applications have it in their URL. */
 static bool parse_host(const char *text, redis_address_t *out)
 {
@@ -50,9 +58,7 @@ static bool parse_host(const char *text, redis_address_t *out)
     }
     if (port == 0 || port > UINT16_MAX || (*rest != 0 && strcmp(rest, "/") != 0 && strcmp(rest, "/0") != 0))
         return false;
-    snprintf(out->host, sizeof(out->host), "%.*s", (int)host_len, host);
-    snprintf(out->port, sizeof(out->port), "%lu", port);
-    snprintf(out->name, sizeof(out->name), is_v6 ? "[%s]:%s" : "%s:%s", out->host, out->port);
+    redis_address_set(out, (cake_slice_t){host, host_len}, (uint16_t)port);
     return true;
 }
 

@@ -43,6 +43,9 @@ typedef struct node_addresses {
     size_t count;
 } node_addresses_t;
 
+/* Sets the host, the port and the name of an address. An IPv6 host has no brackets. */
+void redis_address_set(redis_address_t *address, cake_slice_t host, uint16_t port);
+
 /* Both functions return 0, or print what is wrong and return EXIT_USAGE. */
 int source_address_read(const args_t *args, const char *url, redis_address_t *out);
 int node_addresses_read(const args_t *args, node_addresses_t *out);

@@ -23,6 +23,9 @@
 /* The source also sends these commands when keys or fields expire. */
 #define EXPIRY_COMMANDS "DEL UNLINK HDEL"
 
+/* A primary of a cluster sends these commands only when it receives or gives up the keys of a slot. */
+#define SLOT_COMMANDS "RESTORE-ASKING CLUSTER TRIMSLOTS SFLUSH"
+
 /* These commands extend or remove a TTL. */
 #define TTL_COMMANDS "PEXPIREAT PERSIST EXPIRE PEXPIRE EXPIREAT"
 
@@ -48,13 +51,9 @@ void follower_reset(follower_t *follower)
         json_decref(follower->consumed[db]);
         follower->dirty[db] = follower->consumed[db] = NULL;
     }
-    if (follower->decoder != NULL)
-        redisReaderFree(follower->decoder);
     json_decref(follower->warned);
-    follower->decoder = NULL;
     follower->warned = NULL;
     follower->dirty_bytes = 0;
-    follower->goal = 0;
 }
 
 bool follower_use_db(follower_t *follower, uint64_t db)
@@ -70,7 +69,7 @@ bool follower_use_db(follower_t *follower, uint64_t db)
     if ((follower->allowed_dbs >> db & 1) == 0)
         return problem_set(target->problem, PROBLEM_FATAL,
                            "the source uses database %u, which is not empty in Datacake; %s", (unsigned)db,
-                           follower->replica == NULL
+                           follower->sources->all[0].replica == NULL
                                ? "add --replace to delete the keys in Datacake first"
                                : "run FLUSHDB there, because --replace keeps databases that are empty in the source");
     follower->used_dbs |= 1u << db;
@@ -118,7 +117,7 @@ static const redisReply *command_other_db(const redisReply *command)
 static void mark_command_dirty(follower_t *follower, unsigned db, const redisReply *command, bool has_more_keys)
 {
     const redisReply *other_db = command_other_db(command);
-    follower->needs_full_check |= reply_is_among(reply_at(command, 0), "SWAPDB FLUSHDB");
+    follower->needs_full_check |= reply_is_among(reply_at(command, 0), "SWAPDB");
     for (size_t i = 1; i < command->elements && (i == 1 || has_more_keys); i++) {
         follower_mark_dirty(follower, db, reply_bytes(reply_at(command, i)));
         if (other_db != NULL)
@@ -243,7 +242,55 @@ static bool forward_command(follower_t *follower, unsigned db, const redisReply 
 bool follower_flush_dbs(follower_t *follower)
 {
     for (unsigned db = 0; db < CAKE_REDIS_DBS_MAX; db++)
-        if ((follower->used_dbs >> db & 1) != 0 && !target_write(follower->target, db, WORDS(WORD("FLUSHDB"))))
+        if ((follower->used_dbs >> db & 1) != 0 && !target_flush(follower->target, db))
+            return false;
+    return true;
+}
+
+/* Counts the keys of a database of the target that belong to the slots of a source, and optionally deletes them. */
+static bool scan_slots(follower_t *follower, const source_t *source, unsigned db, bool deletes, uint64_t *count)
+{
+    target_t *target = follower->target;
+    key_page_t page = {0};
+    uint64_t cursor = 0;
+    bool is_ok = true;
+    do {
+        is_ok = follower->poll(follower->arg) && target_select(target, db) &&
+                keys_scan(&target->link, &cursor, WORD("*"), &page);
+        for (size_t i = 0; i < page.count && is_ok; i++) {
+            if (sources_owner(follower->sources, page.keys[i].name) != source)
+                continue;
+            ++*count;
+            is_ok = !deletes || loader_delete(target, db, page.keys[i].name);
+        }
+    } while (is_ok && cursor != 0);
+    page_free(&page);
+    return is_ok;
+}
+
+bool follower_count_keys(follower_t *follower, const source_t *source, uint64_t *count)
+{
+    for (unsigned db = 0; db < CAKE_REDIS_DBS_MAX; db++)
+        if ((follower->used_dbs >> db & 1) != 0 &&
+            !(follower->sources->count == 1 ? target_count_keys(follower->target, db, count)
+                                            : scan_slots(follower, source, db, false, count)))
+            return false;
+    return true;
+}
+
+static bool flush_db(follower_t *follower, const source_t *source, unsigned db)
+{
+    if (follower->sources->count == 1)
+        return target_flush(follower->target, db);
+    return scan_slots(follower, source, db, true, &(uint64_t){0});
+}
+
+/* In a cluster, FLUSHALL and FLUSHDB delete only the keys of the primary that runs them. */
+static bool apply_flush(follower_t *follower, const source_t *source, bool covers_all_dbs)
+{
+    for (unsigned db = 0; db < CAKE_REDIS_DBS_MAX; db++)
+        if ((follower->used_dbs >> db & 1) != 0 && (covers_all_dbs || db == source->db) &&
+            !flush_db(follower, source, db))
             return false;
     return true;
 }
@@ -268,26 +315,27 @@ void follower_mark_streams_dirty(follower_t *follower)
     }
 }
 
-static bool apply_command(follower_t *follower, const redisReply *command)
+static bool apply_command(follower_t *follower, source_t *source, const redisReply *command)
 {
     const redisReply *name = reply_at(command, 0);
     if (name->type != REDIS_REPLY_STRING)
         return problem_set(follower->target->problem, PROBLEM_FATAL, "the replication stream has an invalid command");
     if (reply_is_among(name, "SELECT"))
-        follower->db = reply_number(reply_at(command, 1));
+        source->db = reply_number(reply_at(command, 1));
     if (reply_is_among(name, "SELECT " IGNORED_COMMANDS))
         return true;
+    if (follower->sources->layout != NULL && reply_is_among(name, SLOT_COMMANDS))
+        return problem_set(follower->target->problem, PROBLEM_NEW_HISTORY,
+                           "the source %s exchanges slots with another primary", source->address.name);
     follower->writes++;
     follower->has_new_write |= !reply_is_among(name, EXPIRY_COMMANDS);
     if (reply_is_among(name, "FUNCTION")) {
         follower->needs_libraries = true;
         return true;
     }
-    if (reply_is_among(name, "FLUSHALL"))
-        return follower_flush_dbs(follower);
-    const uint64_t db = reply_is_among(name, "SWAPDB") ? reply_number(reply_at(command, 1)) : follower->db;
-    if (reply_is_among(name, "FLUSHDB") && (db >= CAKE_REDIS_DBS_MAX || (follower->used_dbs >> db & 1) == 0))
-        return true;
+    if (reply_is_among(name, "FLUSHALL FLUSHDB"))
+        return apply_flush(follower, source, reply_is_among(name, "FLUSHALL"));
+    const uint64_t db = reply_is_among(name, "SWAPDB") ? reply_number(reply_at(command, 1)) : source->db;
     if (!follower_use_db(follower, db))
         return false;
     if (reply_is_among(name, "XCLAIM"))
@@ -334,13 +382,13 @@ static bool use_listed_dbs(follower_t *follower, const redisReply *keyspace)
     return true;
 }
 
-static void queue_counters_and_mark(follower_t *follower)
+static void queue_counters_and_mark(follower_t *follower, redis_link_t *link)
 {
-    link_queue(follower->source, WORDS(WORD("INFO"), WORD("commandstats")));
-    link_queue(follower->source, WORDS(WORD("INFO"), WORD("persistence")));
-    link_queue(follower->source, WORDS(WORD("INFO"), WORD("keyspace")));
+    link_queue(link, WORDS(WORD("INFO"), WORD("commandstats")));
+    link_queue(link, WORDS(WORD("INFO"), WORD("persistence")));
+    link_queue(link, WORDS(WORD("INFO"), WORD("keyspace")));
     follower->sent_mark++;
-    link_queue(follower->source, WORDS(WORD("PUBLISH"), WORD(follower->channel), NUMBER(follower->sent_mark)));
+    link_queue(link, WORDS(WORD("PUBLISH"), WORD(follower->channel), NUMBER(follower->sent_mark)));
 }
 
 /* The replies to queue_counters_and_mark begin at index `first`. */
@@ -356,19 +404,19 @@ static bool compare_counters(follower_t *follower, const redisReply *replies, si
 }
 
 /* A source that is a replica can load a new snapshot without any event. */
-bool follower_subscribe(follower_t *follower)
+bool follower_subscribe(follower_t *follower, source_t *source)
 {
-    redis_link_t *source = follower->source;
+    redis_link_t *link = &source->link;
     snprintf(follower->channel, sizeof(follower->channel), "datacake-migrate:%llx-%x", (unsigned long long)wall_ms(),
              (unsigned)getpid());
-    const char *run_id = info_field(source->reply, "run_id");
-    follower->may_miss_writes = *info_field(source->reply, "role") == 's';
-    if (!replica_subscribe(source->address, follower->channel, *run_id != 0 ? run_id : follower->channel,
-                           source->problem, &follower->replica))
+    const char *run_id = info_field(link->reply, "run_id");
+    follower->may_miss_writes = *info_field(link->reply, "role") == 's';
+    if (!replica_subscribe(link->address, follower->channel, *run_id != 0 ? run_id : follower->channel, link->problem,
+                           &source->replica))
         return false;
-    link_queue(source, WORDS(WORD("MULTI")));
-    queue_counters_and_mark(follower);
-    return keys_execute(source, MARK_COMMANDS) && compare_counters(follower, source->reply, 0);
+    link_queue(link, WORDS(WORD("MULTI")));
+    queue_counters_and_mark(follower, link);
+    return keys_execute(link, MARK_COMMANDS) && compare_counters(follower, link->reply, 0);
 }
 
 /* ---- The stream -------------------------------------------------------------------------------------------------- */
@@ -379,17 +427,17 @@ static bool is_at_mark(const follower_t *follower)
     return follower->uses_events && follower->received_mark == follower->sent_mark;
 }
 
-static bool apply_decoded(follower_t *follower)
+static bool apply_decoded(follower_t *follower, source_t *source)
 {
     while (!is_at_mark(follower)) {
         void *command = NULL;
-        if (redisReaderGetReply(follower->decoder, &command) != REDIS_OK)
+        if (redisReaderGetReply(source->decoder, &command) != REDIS_OK)
             return problem_set(follower->target->problem, PROBLEM_FATAL, "cannot decode the replication stream: %s",
-                               follower->decoder->errstr);
+                               source->decoder->errstr);
         if (command == NULL)
             return true;
         const bool is_applied =
-            follower->uses_events ? apply_message(follower, command) : apply_command(follower, command);
+            follower->uses_events ? apply_message(follower, command) : apply_command(follower, source, command);
         freeReplyObject(command);
         if (!is_applied)
             return false;
@@ -398,20 +446,20 @@ static bool apply_decoded(follower_t *follower)
 }
 
 /* The stream must have arrived up to `offset`. */
-static bool apply_until(follower_t *follower, uint64_t offset)
+static bool apply_until(follower_t *follower, source_t *source, uint64_t offset)
 {
     problem_t *problem = follower->target->problem;
-    if (follower->decoder == NULL && (follower->decoder = resp_decoder_new()) == NULL)
+    if (source->decoder == NULL && (source->decoder = resp_decoder_new()) == NULL)
         return problem_no_memory(problem);
-    while (apply_decoded(follower) && follower->poll(follower->arg)) {
+    while (apply_decoded(follower, source) && follower->poll(follower->arg)) {
         char block[READ_BYTES];
-        const uint64_t position = replica_position(follower->replica);
+        const uint64_t position = replica_position(source->replica);
         if (position >= offset || is_at_mark(follower))
             return true;
         const size_t len = offset - position < sizeof(block) ? (size_t)(offset - position) : sizeof(block);
-        if (!replica_read(follower->replica, block, len, problem))
+        if (!replica_read(source->replica, block, len, problem))
             return false;
-        if (redisReaderFeed(follower->decoder, block, len) != REDIS_OK)
+        if (redisReaderFeed(source->decoder, block, len) != REDIS_OK)
             return problem_no_memory(problem);
     }
     return false;
@@ -419,44 +467,49 @@ static bool apply_until(follower_t *follower, uint64_t offset)
 
 bool follower_apply_received(follower_t *follower)
 {
-    replica_status_t status;
-    replica_wait(follower->replica, 0, &status);
-    return apply_until(follower, status.received) && target_drain(follower->target);
+    for (size_t i = 0; i < follower->sources->count; i++) {
+        source_t *source = &follower->sources->all[i];
+        replica_status_t status;
+        replica_wait(source->replica, 0, &status);
+        if (!apply_until(follower, source, status.received))
+            return false;
+    }
+    return target_drain(follower->target);
 }
 
 /* The offset of a checkpoint is meaningful only if the replica follows the history that the checkpoint belongs to. */
-static bool apply_until_goal(follower_t *follower, const char *replication_id)
+static bool apply_until_goal(follower_t *follower, source_t *source, const char *replication_id)
 {
     uint64_t deadline_ms = monotonic_ms() + STALL_MS;
     for (;;) {
         replica_status_t status;
-        replica_wait(follower->replica, follower->goal, &status);
+        replica_wait(source->replica, source->goal, &status);
         if (status.problem.kind != PROBLEM_NONE) {
             *follower->target->problem = status.problem;
             return false;
         }
-        const uint64_t position = replica_position(follower->replica);
-        if (strncmp(status.id, replication_id, REPLICATION_ID_BYTES) != 0 || follower->goal < position)
-            return link_lost(follower->source, "the server has another replication history");
-        if (!apply_until(follower, status.received < follower->goal ? status.received : follower->goal))
+        const uint64_t position = replica_position(source->replica);
+        if (strncmp(status.id, replication_id, REPLICATION_ID_BYTES) != 0 || source->goal < position)
+            return link_lost(&source->link, "the server has another replication history");
+        if (!apply_until(follower, source, status.received < source->goal ? status.received : source->goal))
             return false;
-        if (status.received >= follower->goal)
+        if (status.received >= source->goal)
             return target_drain(follower->target);
         if (status.received > position)
             deadline_ms = monotonic_ms() + STALL_MS;
         if (monotonic_ms() > deadline_ms)
-            return link_lost(follower->source, "the replication stream has stalled");
+            return link_lost(&source->link, "the replication stream has stalled");
     }
 }
 
-static bool apply_until_mark(follower_t *follower)
+static bool apply_until_mark(follower_t *follower, source_t *source)
 {
     for (uint64_t deadline_ms = monotonic_ms() + STALL_MS; !is_at_mark(follower);) {
         replica_status_t status;
-        const uint64_t position = replica_position(follower->replica);
-        if (!apply_until(follower, position))
+        const uint64_t position = replica_position(source->replica);
+        if (!apply_until(follower, source, position))
             return false;
-        replica_wait(follower->replica, is_at_mark(follower) ? 0 : position + 1, &status);
+        replica_wait(source->replica, is_at_mark(follower) ? 0 : position + 1, &status);
         if (status.problem.kind != PROBLEM_NONE) {
             *follower->target->problem = status.problem;
             return false;
@@ -465,7 +518,7 @@ static bool apply_until_mark(follower_t *follower)
             return problem_set(follower->target->problem, PROBLEM_NEW_HISTORY,
                                "the keyspace events of the source have stalled");
         const uint64_t started_ms = monotonic_ms();
-        if (!apply_until(follower, status.received))
+        if (!apply_until(follower, source, status.received))
             return false;
         deadline_ms += monotonic_ms() - started_ms; /* A long backlog is not a stall. */
     }
@@ -473,11 +526,11 @@ static bool apply_until_mark(follower_t *follower)
 }
 
 /* The replies to queue_counters_and_mark begin at index `first`. */
-static bool apply_events(follower_t *follower, const redisReply *replies, size_t first)
+static bool apply_events(follower_t *follower, source_t *source, const redisReply *replies, size_t first)
 {
     const source_counters_t now = source_counters_read(reply_at(replies, first), reply_at(replies, first + 1));
     follower->is_source_idle = now.changes == follower->counters.changes && now.saved_s == follower->counters.saved_s;
-    const bool is_applied = apply_until_mark(follower);
+    const bool is_applied = apply_until_mark(follower, source);
     follower->is_source_idle = false;
     return is_applied && compare_counters(follower, replies, first);
 }
@@ -487,35 +540,57 @@ uint64_t reply_time_ms(const redisReply *time)
     return reply_number(reply_at(time, 0)) * 1000 + reply_number(reply_at(time, 1)) / 1000;
 }
 
-bool follower_checkpoint(follower_t *follower, size_t count, redisReply **replies)
+void follower_queue_checkpoint(follower_t *follower, source_t *source, size_t reads, checkpoint_t *out)
+{
+    *out = (checkpoint_t){.reads = reads, .asked_ms = monotonic_ms()};
+    link_queue(&source->link, WORDS(WORD("TIME")));
+    link_queue(&source->link, WORDS(WORD("INFO"), WORD("replication")));
+    if (follower->uses_events)
+        queue_counters_and_mark(follower, &source->link);
+    link_queue(&source->link, WORDS(WORD("EXEC")));
+}
+
+bool follower_receive_checkpoint(const follower_t *follower, source_t *source, checkpoint_t *checkpoint)
+{
+    if (!keys_receive(&source->link, checkpoint->reads + 2 + (follower->uses_events ? MARK_COMMANDS : 0)))
+        return false;
+    checkpoint->replies = link_take_reply(&source->link);
+    const redisReply *info = reply_at(checkpoint->replies, checkpoint->reads + 1);
+    checkpoint->time_ms = reply_time_ms(reply_at(checkpoint->replies, checkpoint->reads));
+    checkpoint->offset = follower->uses_events ? 0 : strtoull(info_field(info, "master_repl_offset"), NULL, 10);
+    return *info_field(info, "master_link_status") != 'd' ||
+           problem_set(follower->target->problem, PROBLEM_SOURCE_DOWN,
+                       "the source %s is a replica that has lost its primary, so it may lack writes; repair its "
+                       "replication, or migrate from the primary",
+                       source->address.name);
+}
+
+bool follower_reach_checkpoint(follower_t *follower, source_t *source, const checkpoint_t *checkpoint)
 {
     target_t *target = follower->target;
-    const uint64_t asked_ms = monotonic_ms();
-    *replies = NULL;
-    link_queue(follower->source, WORDS(WORD("TIME")));
-    link_queue(follower->source, WORDS(WORD("INFO"), WORD("replication")));
-    if (follower->uses_events)
-        queue_counters_and_mark(follower);
-    if (!keys_execute(follower->source, count + 2 + (follower->uses_events ? MARK_COMMANDS : 0)))
+    const redisReply *info = reply_at(checkpoint->replies, checkpoint->reads + 1);
+    source->goal = checkpoint->offset;
+    if (follower->uses_events ? !apply_events(follower, source, checkpoint->replies, checkpoint->reads + 2)
+                              : !apply_until_goal(follower, source, info_field(info, "master_replid")))
         return false;
-    *replies = link_take_reply(follower->source);
-    const redisReply *info = reply_at(*replies, count + 1);
-    if (*info_field(info, "master_link_status") == 'd')
-        return problem_set(target->problem, PROBLEM_SOURCE_DOWN,
-                           "the source %s is a replica that has lost its primary, so it may lack writes; repair its "
-                           "replication, or migrate from the primary",
-                           follower->source->address->name);
-    follower->goal = follower->uses_events ? 0 : strtoull(info_field(info, "master_repl_offset"), NULL, 10);
-    if (follower->uses_events ? !apply_events(follower, *replies, count + 2)
-                              : !apply_until_goal(follower, info_field(info, "master_replid")))
-        return false;
-    follower->source_ms = reply_time_ms(reply_at(*replies, count));
-    follower->synced_ms = asked_ms;
+    source->time_ms = checkpoint->time_ms;
+    source->synced_ms = checkpoint->asked_ms;
     if (follower->has_new_write)
-        follower->last_write_ms = asked_ms;
+        follower->last_write_ms = checkpoint->asked_ms;
     follower->has_new_write = false;
 
     /* Redis keeps a key during the millisecond of its expiry time, and Datacake does not. */
     return target->clock_ms == 0 || monotonic_ms() - target->clock_sent_ms < CLOCK_STEP_MS ||
-           (target_hold_clock(target, follower->source_ms - 1) && target_drain(target));
+           (target_hold_clock(target, sources_time_ms(follower->sources) - 1) && target_drain(target));
+}
+
+bool follower_catch_up(follower_t *follower, source_t *source)
+{
+    checkpoint_t checkpoint;
+    link_queue(&source->link, WORDS(WORD("MULTI")));
+    follower_queue_checkpoint(follower, source, 0, &checkpoint);
+    const bool is_ok = follower_receive_checkpoint(follower, source, &checkpoint) &&
+                       follower_reach_checkpoint(follower, source, &checkpoint);
+    freeReplyObject(checkpoint.replies);
+    return is_ok;
 }

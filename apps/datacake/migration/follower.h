@@ -8,29 +8,28 @@
  * rejected a command. The verifier copies dirty keys again. A command that combines a dirty key with other keys makes
  * those keys dirty too.
  *
+ * Each primary of a cluster has its own stream and its own checkpoints. The import clock follows the slowest stream.
+ *
  * If the source forbids replication, the stream consists of keyspace events, and each event only makes its key dirty. A
  * checkpoint then publishes a numbered *mark*, which arrives after the events of all earlier writes. */
 #ifndef DATACAKE_APP_FOLLOWER_H
 #define DATACAKE_APP_FOLLOWER_H
 
 #include "migration/events.h"
-#include "migration/replica.h"
+#include "migration/sources.h"
 #include "migration/target.h"
 
 /* A follower applies the replication stream of the source to Datacake. The caller fills in the members from `target` to
  * `arg`. The remaining members are internal state, and must start as zero. */
 typedef struct follower {
     target_t *target;
-    redis_link_t *source; /* This is an ordinary connection to the source. */
-    replica_t *replica;
+    sources_t *sources;
     uint32_t allowed_dbs;                         /* The migration may write to the databases in this mask. */
     bool (*poll)(void *arg);                      /* This is called during long work, and may set a problem. */
     void (*warn)(void *arg, const char *message); /* This shows a warning. */
     void *arg;
 
-    uint32_t used_dbs;    /* The migration has written to the databases in this mask. */
-    uint64_t db;          /* The stream has selected this database. */
-    redisReader *decoder; /* The decoder holds the part of the stream that has been read but not applied. */
+    uint32_t used_dbs;                 /* The migration has written to the databases in this mask. */
     json_t *dirty[CAKE_REDIS_DBS_MAX]; /* The names of these objects are the dirty keys. */
     size_t dirty_bytes;
     json_t *consumed[CAKE_REDIS_DBS_MAX]; /* The names of these objects are the streams that consumers may read. */
@@ -41,9 +40,6 @@ typedef struct follower {
     bool has_new_write;     /* A write that cannot have been an expiry has been applied since the last checkpoint. */
     uint64_t writes;        /* This many commands have been applied. */
     uint64_t last_write_ms; /* This is the monotonic time of the last checkpoint that had such a write. */
-    uint64_t goal;          /* This is the offset of the latest checkpoint. */
-    uint64_t source_ms;     /* The target has all writes that the source made before this time of its own clock. */
-    uint64_t synced_ms;     /* This is the same moment on the monotonic clock. */
 
     bool uses_events;
     /* Each checkpoint publishes its number on this pub/sub channel of the source. When that message (the mark) arrives,
@@ -56,14 +52,14 @@ typedef struct follower {
     bool may_miss_writes;       /* A write may go unnoticed, so the finish must compare all keys again. */
 } follower_t;
 
-/* Forgets the stream and the dirty keys. Call this function before each new snapshot, and at the end. */
+/* Forgets the dirty keys. Call this function before each new snapshot, and at the end. */
 void follower_reset(follower_t *follower);
 
 /* Records that the migration writes to a database. Fails if the target cannot accept that. */
 bool follower_use_db(follower_t *follower, uint64_t db);
 
 /* Subscribes to keyspace events instead of replicating. The source's link must hold a reply to INFO. */
-bool follower_subscribe(follower_t *follower);
+bool follower_subscribe(follower_t *follower, source_t *source);
 
 /* Records a stream whose consumer groups need attention at the end. */
 void follower_note_stream(follower_t *follower, unsigned db, cake_slice_t key);
@@ -74,11 +70,30 @@ void follower_mark_streams_dirty(follower_t *follower);
 /* Queues the deletion of all keys in the databases that the migration uses. */
 bool follower_flush_dbs(follower_t *follower);
 
-/* Completes a checkpoint, for which the caller has queued MULTI and `count` reads on the source, and applies the stream
- * up to that checkpoint. *replies begins with the replies to the reads. The caller frees *replies in any case. */
-bool follower_checkpoint(follower_t *follower, size_t count, redisReply **replies);
+/* Counts the keys of the target that belong to the slots of a source. */
+bool follower_count_keys(follower_t *follower, const source_t *source, uint64_t *count);
 
-/* Applies the part of the stream that has arrived, without contacting the source. */
+typedef struct checkpoint {
+    redisReply *replies; /* The array begins with the replies to the reads. The caller frees it in any case. */
+    size_t reads;
+    uint64_t asked_ms; /* The checkpoint was queued at this monotonic time. */
+    uint64_t time_ms;  /* The source ran the transaction at this time of its own clock. */
+    uint64_t offset;
+} checkpoint_t;
+
+/* Completes the transaction of a checkpoint, for which the caller has queued MULTI and `reads` commands. */
+void follower_queue_checkpoint(follower_t *follower, source_t *source, size_t reads, checkpoint_t *out);
+
+/* Reads the replies of the oldest checkpoint that has been queued. */
+bool follower_receive_checkpoint(const follower_t *follower, source_t *source, checkpoint_t *checkpoint);
+
+/* Applies the stream of the source exactly up to a checkpoint. */
+bool follower_reach_checkpoint(follower_t *follower, source_t *source, const checkpoint_t *checkpoint);
+
+/* Makes a checkpoint without reads, and applies the stream up to that checkpoint. */
+bool follower_catch_up(follower_t *follower, source_t *source);
+
+/* Applies the parts of all streams that have arrived, without contacting the sources. */
 bool follower_apply_received(follower_t *follower);
 
 /* Returns the time in a reply to TIME, in milliseconds. */

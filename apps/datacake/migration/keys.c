@@ -94,6 +94,11 @@ void key_queue_read(redis_link_t *link, const probed_key_t *key, const char *exp
 bool keys_execute(redis_link_t *link, size_t count)
 {
     link_queue(link, WORDS(WORD("EXEC")));
+    return keys_receive(link, count);
+}
+
+bool keys_receive(redis_link_t *link, size_t count)
+{
     for (size_t i = 0; i < count + 2; i++)
         if (!link_expect(link))
             return false;

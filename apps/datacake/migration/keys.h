@@ -49,6 +49,9 @@ void key_queue_read(redis_link_t *link, const probed_key_t *key, const char *exp
 /* The caller has queued MULTI and `count` commands. This function adds EXEC, and leaves its array in link->reply. */
 bool keys_execute(redis_link_t *link, size_t count);
 
+/* Works like keys_execute for a transaction whose EXEC has been queued. */
+bool keys_receive(redis_link_t *link, size_t count);
+
 /* Calls `visit` for each element in a reply of the form VALUE_ELEMENTS. Returns 0 or the error of `visit`. */
 int value_visit(const redisReply *value, cake_rdb_type_t type, cake_rdb_visit_fn visit, void *arg);
 

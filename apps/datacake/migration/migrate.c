@@ -1,13 +1,14 @@
-/* migrate.c implements `datacake migrate`, which copies a running Redis server and follows its writes.
+/* migrate.c implements `datacake migrate`, which copies a running Redis server or cluster and follows its writes.
  *
  *   DOWNLOADING -> LOADING -> CATCHING_UP -> VERIFYING -> IN_SYNC -> the user finishes
  *        ^            ^                          ^           |
  *        |            |                          +-----------+  A node has failed, so writes may be missing.
  *        |            +-- A node has failed during the load.
- *        +-- The source cannot resume its stream.
+ *        +-- The source cannot resume its stream, or the slots of a cluster have new owners.
  *
- * This file decides what to do next and tells the user. replica.h receives the data, snapshot.h loads the snapshot,
- * follower.h applies the stream, and verifier.h compares the result. All of them write through target.h.
+ * This file decides what to do next and tells the user. sources.h finds the servers, replica.h receives their data,
+ * snapshot.h loads the snapshots, follower.h applies the streams, and verifier.h compares the result. All writes go
+ * through target.h.
  * If the source forbids replication, scanner.h makes the snapshot, and the stream consists of keyspace events. */
 #include "client/client.h"
 #include "common/clock.h"
@@ -19,6 +20,7 @@
 #include <signal.h>
 #include <stdio.h>
 #include <stdlib.h>
+#include <unistd.h>
 
 #define IDLE_POLL_MS    50
 #define RETRY_MS        300
@@ -36,7 +38,6 @@ typedef enum migration_phase { DOWNLOADING, LOADING, CATCHING_UP, VERIFYING, IN_
 
 typedef struct migration {
     const args_t *args;
-    redis_address_t source_address;
     node_addresses_t node_addresses;
     uint64_t timeout_ms;
     uint64_t disk_free_bytes;
@@ -44,20 +45,19 @@ typedef struct migration {
     uint64_t idle_ms; /* The migration finishes after this long without writes, or never if the value is UINT64_MAX. */
 
     problem_t problem;
-    redis_link_t source;
+    sources_t sources;
     follower_t follower;
     verifier_t verifier;
-    snapshot_t snapshot;
+    const source_t *checked; /* The snapshot of this source is being checked. */
     migration_phase_t phase;
     bool shares_clock;      /* Another application uses a consistent database, so the clock must not be held. */
     bool has_written;       /* The target has been changed. */
     bool is_verified;       /* The last pass has found no differences, and nothing has been lost since. */
     bool was_in_sync;       /* The user has been told to switch, so an interrupt now means "finish". */
-    bool is_finishing;      /* The user has asked to finish. */
+    uint64_t finishing_ms;  /* The user has asked to finish at this monotonic time, or the value is 0. */
     unsigned failed_passes; /* This many passes in a row have found differences. */
     uint64_t down_since_ms; /* A server has been down since this monotonic time, or the value is 0. */
-    uint64_t resumptions;   /* The user knows of this many partial resynchronizations. */
-    char history[REPLICATION_ID_BYTES + 1]; /* The data in the target has this replication ID. */
+    char histories[PRIMARIES_MAX][REPLICATION_ID_BYTES + 1]; /* The data in the target has these replication IDs. */
 
     events_setting_t events;
     uint64_t settled_ms; /* The silent changes were last collected after the write of this monotonic time. */
@@ -66,6 +66,7 @@ typedef struct migration {
     uint64_t status_ms;     /* The status was last shown at this monotonic time. */
     uint64_t status_writes; /* The follower had then applied this many writes. */
     uint64_t downloaded;
+    uint64_t earlier_bytes; /* The snapshots that are complete have this size. */
 } migration_t;
 
 /* The first signal finishes a migration that is ready, and the second aborts it. SIGHUP always aborts. After an abort,
@@ -111,8 +112,6 @@ static void warn(void *arg, const char *message)
 static void describe_lag(const migration_t *migration, uint64_t elapsed_ms, char *out, size_t size)
 {
     const follower_t *follower = &migration->follower;
-    replica_status_t status;
-    replica_wait(follower->replica, 0, &status);
     const uint64_t rate = (follower->writes - migration->status_writes) * 1000 / elapsed_ms;
     if (follower->uses_events) {
         size_t dirty = 0;
@@ -121,9 +120,16 @@ static void describe_lag(const migration_t *migration, uint64_t elapsed_ms, char
         snprintf(out, size, "%zu changed keys to copy, %llu writes/s", dirty, (unsigned long long)rate);
         return;
     }
-    const uint64_t end = status.received > follower->goal ? status.received : follower->goal;
-    snprintf(out, size, "lag %.1f s (%llu bytes), %llu writes/s", (double)(monotonic_ms() - follower->synced_ms) / 1000,
-             (unsigned long long)(end - replica_position(follower->replica)), (unsigned long long)rate);
+    uint64_t bytes = 0;
+    for (size_t i = 0; i < migration->sources.count; i++) {
+        const source_t *source = &migration->sources.all[i];
+        replica_status_t status;
+        replica_wait(source->replica, 0, &status);
+        bytes += (status.received > source->goal ? status.received : source->goal) - replica_position(source->replica);
+    }
+    snprintf(out, size, "lag %.1f s (%llu bytes), %llu writes/s",
+             (double)(monotonic_ms() - sources_synced_ms(&migration->sources)) / 1000, (unsigned long long)bytes,
+             (unsigned long long)rate);
 }
 
 static void show_status(migration_t *migration)
@@ -161,8 +167,8 @@ static bool migration_poll(void *arg)
     migration_t *migration = arg;
     if (signal_count > (migration->was_in_sync ? 1 : 0))
         return problem_set(&migration->problem, PROBLEM_FATAL, "interrupted");
-    if (signal_count > 0 && !migration->is_finishing) {
-        migration->is_finishing = true;
+    if (signal_count > 0 && migration->finishing_ms == 0) {
+        migration->finishing_ms = monotonic_ms();
         announce(migration, "finishing as soon as the writes to the source have stopped; press Ctrl-C again to abort");
     }
     show_status(migration);
@@ -172,45 +178,11 @@ static bool migration_poll(void *arg)
 static bool on_download(void *arg, uint64_t bytes)
 {
     migration_t *migration = arg;
-    migration->downloaded = bytes;
+    migration->downloaded = migration->earlier_bytes + bytes;
     return migration_poll(migration);
 }
 
 /* ---- Checks before the copy -------------------------------------------------------------------------------------- */
-
-static bool reject_sentinel(migration_t *migration)
-{
-    const char *primary = strstr(info_field(migration->source.reply, "master0"), "address=");
-    primary = primary == NULL ? "HOST:PORT" : primary + strlen("address=");
-    return problem_set(&migration->problem, PROBLEM_FATAL,
-                       "the source %s is a Sentinel, which has no keys; name the primary instead, as in redis://%.*s",
-                       migration->source_address.name, (int)strcspn(primary, ",\r"), primary);
-}
-
-/* Leaves the source's INFO in the link. */
-static bool source_connect(migration_t *migration)
-{
-    redis_link_t *source = &migration->source;
-    const char *name = migration->source_address.name;
-    if (!link_open(source, &migration->source_address, &migration->problem) || !link_call(source, WORDS(WORD("INFO"))))
-        return false;
-    const unsigned long major = strtoul(info_field(source->reply, "redis_version"), NULL, 10);
-    migration->verifier.is_source_old = major < 7;
-    if (*info_field(source->reply, "datacake_version") != 0)
-        return problem_set(&migration->problem, PROBLEM_FATAL,
-                           "the source %s is a Datacake node; name the Redis server first, and the node with --redis",
-                           name);
-    if (*info_field(source->reply, "sentinel_masters") != 0)
-        return reject_sentinel(migration);
-    if (*info_field(source->reply, "cluster_enabled") == '1')
-        return problem_set(&migration->problem, PROBLEM_FATAL,
-                           "the source %s is part of a Redis Cluster; stop the writes, and load the RDB file of each "
-                           "primary with \"datacake import\"",
-                           name);
-    return major >= 5 ||
-           problem_set(&migration->problem, PROBLEM_FATAL,
-                       "the source %s is not Redis 5 or later; upgrade it, or use \"datacake import\"", name);
-}
 
 /* The migration may use the databases that are empty. With --replace, it may also use those in which the source has
  * keys. Any other database belongs to someone else, and is left alone. */
@@ -221,7 +193,9 @@ static bool choose_databases(migration_t *migration)
         char text[120];
         uint64_t keys = 0;
         snprintf(text, sizeof(text), "db%u", db);
-        const bool is_in_source = *info_field(migration->source.reply, text) != 0;
+        bool is_in_source = false;
+        for (size_t i = 0; i < migration->sources.count; i++)
+            is_in_source |= *info_field(migration->sources.all[i].link.reply, text) != 0;
         if (target_can_list(follower->target, db) && !target_count_keys(follower->target, db, &keys))
             return false;
         if (keys == 0 || (is_in_source && args_has(migration->args, "replace")))
@@ -239,10 +213,10 @@ static bool choose_databases(migration_t *migration)
 }
 
 /* Expiry times are absolute, so a clock offset shortens or extends every TTL. */
-static bool check_clocks(migration_t *migration)
+static bool check_clock(migration_t *migration, redis_link_t *source)
 {
-    redis_link_t *source = &migration->source, *node = &migration->follower.target->link;
-    char text[200];
+    redis_link_t *node = &migration->follower.target->link;
+    char text[500];
     const uint64_t started_ms = monotonic_ms();
     if (!link_call(source, WORDS(WORD("TIME"))))
         return false;
@@ -251,40 +225,59 @@ static bool check_clocks(migration_t *migration)
         return false;
     const int64_t ahead_ms = (int64_t)(reply_time_ms(node->reply) - reply_time_ms(source->reply));
     const uint64_t offset_ms = (uint64_t)llabs(ahead_ms);
-    snprintf(text, sizeof(text),
-             "the clock of Datacake is %.1f s %s the source, so keys will expire that much %s; synchronize the clocks",
-             (double)offset_ms / 1000, ahead_ms > 0 ? "ahead of" : "behind", ahead_ms > 0 ? "earlier" : "later");
+    snprintf(
+        text, sizeof(text),
+        "the clock of Datacake is %.1f s %s the source %s, so keys will expire that much %s; synchronize the clocks",
+        (double)offset_ms / 1000, ahead_ms > 0 ? "ahead of" : "behind", source->address->name,
+        ahead_ms > 0 ? "earlier" : "later");
     if (node->reply->type == REDIS_REPLY_ARRAY && offset_ms > CLOCK_SKEW_MS + monotonic_ms() - started_ms)
         warn(migration, text);
     return true;
 }
 
 /* A source without persistence restarts empty. The target then has the only copy, which must not be overwritten. */
-static bool check_source_kept_data(migration_t *migration, const char *history)
+static bool check_source_kept_data(migration_t *migration, const source_t *source, uint64_t source_keys)
 {
-    const follower_t *follower = &migration->follower;
+    replica_status_t status;
     uint64_t keys = 0;
-    if (!migration->has_written || strcmp(history, migration->history) == 0)
-        return true;
-    for (unsigned db = 0; db < CAKE_REDIS_DBS_MAX; db++)
-        if ((follower->used_dbs >> db & 1) != 0 && !target_count_keys(follower->target, db, &keys))
-            return false;
-    return migration->snapshot.keys * 2 >= keys ||
+    replica_wait(source->replica, 0, &status);
+    for (size_t i = 0; i < PRIMARIES_MAX; i++)
+        if (strcmp(status.id, migration->histories[i]) == 0)
+            return true;
+    if (migration->has_written && !follower_count_keys(&migration->follower, source, &keys))
+        return false;
+    return source_keys * 2 >= keys ||
            problem_set(&migration->problem, PROBLEM_FATAL,
-                       "the source has restarted with only %llu keys, so the %llu keys in Datacake were kept",
-                       (unsigned long long)migration->snapshot.keys, (unsigned long long)keys);
+                       "the source %s has restarted with only %llu keys, so the %llu keys in Datacake were kept",
+                       source->address.name, (unsigned long long)source_keys, (unsigned long long)keys);
+}
+
+/* The stale copy of a key that an interrupted resharding has left could overwrite or delete the real key. */
+static bool check_key_owner(void *arg, cake_slice_t name)
+{
+    migration_t *migration = arg;
+    const source_t *owner = sources_owner(&migration->sources, name);
+    return owner == migration->checked ||
+           problem_set(&migration->problem, PROBLEM_FATAL,
+                       "the source %s has the key %s, whose slot belongs to %s; wait until resharding has finished, or "
+                       "run \"redis-cli --cluster fix --cluster-search-multiple-owners\"",
+                       migration->checked->address.name, QUOTED(name), owner->address.name);
 }
 
 /* ---- Phases ------------------------------------------------------------------------------------------------------ */
 
 /* The subscription begins before the scan, so every key that changes after it has been read is copied again. */
-static bool scan(migration_t *migration)
+static bool scan(migration_t *migration, source_t *source)
 {
     follower_t *follower = &migration->follower;
     const bool was_changed = migration->events.is_changed;
     bool is_enabled = false;
-    announce(migration, "scanning %s, and following its keyspace events", migration->source_address.name);
-    if (!events_enable(&migration->source, &migration->events, &is_enabled))
+    if (migration->sources.layout != NULL)
+        return problem_set(&migration->problem, PROBLEM_FATAL,
+                           "a Redis Cluster cannot be scanned; allow PSYNC and omit --method scan, or stop the writes "
+                           "and load the RDB file of each primary with \"datacake import\"");
+    announce(migration, "scanning %s, and following its keyspace events", source->address.name);
+    if (!events_enable(&source->link, &migration->events, &is_enabled))
         return false;
     if (migration->events.is_changed && !was_changed)
         announce(migration, "enabled notify-keyspace-events in the source until the migration exits");
@@ -292,53 +285,111 @@ static bool scan(migration_t *migration)
         warn(migration, "the source forbids CONFIG, so the finish has to verify all keys again; unless you have done "
                         "so, " EVENTS_ADVICE);
     migration->settled_ms = 0;
-    if (!link_call(&migration->source, WORDS(WORD("INFO"))) || !follower_subscribe(follower) ||
-        !scanner_run(follower, migration->verifier.is_source_old, &migration->downloaded))
+    if (!link_call(&source->link, WORDS(WORD("INFO"))) || !follower_subscribe(follower, source) ||
+        !scanner_run(follower, source, &migration->downloaded))
         return false;
     follower->may_miss_writes |= !is_enabled;
-    migration->phase = LOADING;
     return true;
 }
 
 /* The source's time is read first, so the import clock is not later than the snapshot. */
+static bool download_from(migration_t *migration, source_t *source)
+{
+    source->synced_ms = migration->follower.last_write_ms = monotonic_ms();
+    if (!link_call(&source->link, WORDS(WORD("TIME"))))
+        return false;
+    source->time_ms = reply_time_ms(source->link.reply);
+    if (migration->follower.uses_events)
+        return scan(migration, source);
+    announce(migration, "requesting a snapshot from %s", source->address.name);
+    migration->earlier_bytes = migration->downloaded;
+    return replica_open(&source->address, on_download, migration, &migration->problem, &source->replica);
+}
+
 static bool download(migration_t *migration)
 {
-    follower_t *follower = &migration->follower;
-    replica_close(follower->replica);
-    follower->replica = NULL;
-    follower_reset(follower);
-    migration->resumptions = 0;
-    follower->synced_ms = follower->last_write_ms = monotonic_ms();
-    if (!source_connect(migration) || !link_call(&migration->source, WORDS(WORD("TIME"))))
+    follower_reset(&migration->follower);
+    migration->downloaded = 0;
+    if (!sources_open(&migration->sources))
         return false;
-    follower->source_ms = reply_time_ms(migration->source.reply);
-    if (follower->uses_events)
-        return scan(migration);
-    announce(migration, "requesting a snapshot from %s", migration->source_address.name);
-    if (!replica_open(&migration->source_address, on_download, migration, &migration->problem, &follower->replica))
+    for (size_t i = 0; i < migration->sources.count; i++)
+        if (!download_from(migration, &migration->sources.all[i]))
+            return false;
+    if (!sources_check_layout(&migration->sources))
         return false;
     migration->phase = LOADING;
     return true;
 }
 
-static bool check_snapshot(migration_t *migration, const char *history)
+static snapshot_t source_snapshot(migration_t *migration, const source_t *source)
+{
+    return (snapshot_t){.file = replica_snapshot(source->replica),
+                        .name = "the snapshot of the source",
+                        .only_db = SNAPSHOT_ALL_DBS,
+                        .progress = &migration->progress,
+                        .poll = migration_poll,
+                        .check_key = check_key_owner,
+                        .arg = migration};
+}
+
+static void add_size(data_size_t *sum, const data_size_t *size)
+{
+    *sum = (data_size_t){sum->keys + size->keys, sum->elements + size->elements, sum->bytes + size->bytes};
+}
+
+static bool check_snapshots(migration_t *migration, uint64_t *keys)
 {
     follower_t *follower = &migration->follower;
-    snapshot_t *snapshot = &migration->snapshot;
-    *snapshot = (snapshot_t){.file = replica_snapshot(follower->replica),
-                             .name = "the snapshot of the source",
-                             .only_db = SNAPSHOT_ALL_DBS,
-                             .progress = &migration->progress,
-                             .poll = migration_poll,
-                             .poll_arg = migration};
-    if (!snapshot_check(snapshot, follower->target))
-        return false;
-    for (unsigned db = 0; db < CAKE_REDIS_DBS_MAX; db++)
-        if ((snapshot->dbs >> db & 1) != 0 && !follower_use_db(follower, db))
+    snapshot_t total = {0};
+    for (size_t i = 0; i < migration->sources.count; i++) {
+        const source_t *source = migration->checked = &migration->sources.all[i];
+        snapshot_t snapshot = source_snapshot(migration, source);
+        if (!snapshot_check(&snapshot, follower->target))
             return false;
-    return check_source_kept_data(migration, history) &&
-           capacity_check(follower->target, snapshot,
+        for (unsigned db = 0; db < CAKE_REDIS_DBS_MAX; db++)
+            if ((snapshot.dbs >> db & 1) != 0 && !follower_use_db(follower, db))
+                return false;
+        if (!check_source_kept_data(migration, source, snapshot.keys))
+            return false;
+        *keys += snapshot.keys;
+        add_size(&total.consistent_size, &snapshot.consistent_size);
+        add_size(&total.other_size, &snapshot.other_size);
+    }
+    return capacity_check(follower->target, &total,
                           migration->has_written ? CAPACITY_UNKNOWN : migration->disk_free_bytes, warn, migration);
+}
+
+/* The files are dropped only at the end, because the load starts again if a node fails. */
+static bool load_snapshots(migration_t *migration)
+{
+    uint64_t bytes = 0, keys = 0;
+    for (size_t i = 0; i < migration->sources.count; i++) {
+        source_t *source = &migration->sources.all[i];
+        snapshot_t snapshot = source_snapshot(migration, source);
+        snapshot.earlier_bytes = bytes;
+        snapshot.earlier_keys = keys;
+        if (!snapshot_load(&snapshot, migration->follower.target))
+            return false;
+        source->db = snapshot.stream_db;
+        bytes += (uint64_t)lseek(snapshot.file, 0, SEEK_END);
+        keys += snapshot.keys;
+    }
+    for (size_t i = 0; i < migration->sources.count; i++)
+        replica_drop_snapshot(migration->sources.all[i].replica);
+    return true;
+}
+
+static void note_histories(migration_t *migration)
+{
+    for (size_t i = 0; i < migration->sources.count; i++) {
+        source_t *source = &migration->sources.all[i];
+        replica_status_t status;
+        replica_wait(source->replica, 0, &status);
+        if (status.resumptions != source->resumptions)
+            announce(migration, "resumed the replication stream without a new snapshot");
+        source->resumptions = status.resumptions;
+        memcpy(migration->histories[i], status.id, sizeof(status.id));
+    }
 }
 
 static bool hold_clock(migration_t *migration)
@@ -346,7 +397,7 @@ static bool hold_clock(migration_t *migration)
     target_t *target = migration->follower.target;
     if (migration->shares_clock || migration->follower.uses_events) /* An event brings back a key that has expired. */
         return true;
-    if (!target_hold_clock(target, migration->follower.source_ms - 1))
+    if (!target_hold_clock(target, sources_time_ms(&migration->sources) - 1))
         return false;
     const bool is_requested = target->clock_ms != 0;
     if (!target_drain(target))
@@ -361,23 +412,19 @@ static bool hold_clock(migration_t *migration)
 static bool load(migration_t *migration)
 {
     follower_t *follower = &migration->follower;
-    replica_status_t status;
-    replica_wait(follower->replica, 0, &status);
+    uint64_t keys = 0;
     progress_clear(&migration->progress);
-    if (!check_snapshot(migration, status.id) || !hold_clock(migration))
+    if (!check_snapshots(migration, &keys) || !hold_clock(migration))
         return false;
     migration->has_written = true;
     migration->is_verified = false;
-    memcpy(migration->history, status.id, sizeof(status.id));
-    announce(migration, "copying %llu keys to %s", (unsigned long long)migration->snapshot.keys,
-             follower->target->link.address->name);
+    note_histories(migration);
+    announce(migration, "copying %llu keys to %s", (unsigned long long)keys, follower->target->link.address->name);
     (void)progress_start(&migration->progress, args_value(migration->args, "progress", NULL), "copy",
                          migration->downloaded);
     migration->progress.unit = "keys";
-    if (!follower_flush_dbs(follower) || !snapshot_load(&migration->snapshot, follower->target))
+    if (!follower_flush_dbs(follower) || !load_snapshots(migration))
         return false;
-    replica_drop_snapshot(follower->replica);
-    follower->db = migration->snapshot.stream_db;
     follower->needs_libraries = true;
     follower->has_lost_writes = false;
     migration->verifier.stage = PASS_DONE;
@@ -429,12 +476,14 @@ static bool end_pass(migration_t *migration, bool needs_another)
     return true;
 }
 
+/* Only checkpoints after the request to finish are certain to cover the last writes. */
 static bool can_finish(const migration_t *migration)
 {
     const follower_t *follower = &migration->follower;
-    const uint64_t quiet_ms = migration->is_finishing ? QUIET_MS : migration->idle_ms;
-    return follower->synced_ms - follower->last_write_ms >= quiet_ms && follower->dirty_bytes == 0 &&
-           !follower->needs_libraries;
+    const uint64_t synced_ms = sources_synced_ms(&migration->sources);
+    const uint64_t quiet_ms = synced_ms > follower->last_write_ms ? synced_ms - follower->last_write_ms : 0;
+    return quiet_ms >= (migration->finishing_ms != 0 ? QUIET_MS : migration->idle_ms) &&
+           synced_ms > migration->finishing_ms && follower->dirty_bytes == 0 && !follower->needs_libraries;
 }
 
 /* Collects the changes that cause no keyspace event, after the writes have stopped. */
@@ -442,7 +491,7 @@ static bool settle(migration_t *migration)
 {
     follower_t *follower = &migration->follower;
     bool is_enabled = false;
-    if (!events_confirm(&migration->source, &is_enabled))
+    if (!events_confirm(&migration->sources.all[0].link, &is_enabled))
         return false;
     migration->settled_ms = follower->last_write_ms;
     follower_mark_streams_dirty(follower);
@@ -468,27 +517,18 @@ static bool finish(migration_t *migration)
     return true;
 }
 
-static void note_resumptions(migration_t *migration)
-{
-    replica_status_t status;
-    replica_wait(migration->follower.replica, 0, &status);
-    if (status.resumptions != migration->resumptions)
-        announce(migration, "resumed the replication stream without a new snapshot");
-    migration->resumptions = status.resumptions;
-    memcpy(migration->history, status.id, sizeof(status.id));
-}
-
 static bool follow(migration_t *migration)
 {
     follower_t *follower = &migration->follower;
     const uint64_t started_ms = monotonic_ms();
     if (!verifier_step(&migration->verifier))
         return false;
-    note_resumptions(migration);
+    note_histories(migration);
     const bool needs_pass = follower->needs_full_check || follower->target->has_clock_lapsed;
     if (migration->phase == VERIFYING)
         return migration->verifier.stage != PASS_DONE || end_pass(migration, needs_pass);
-    if (migration->phase == CATCHING_UP ? monotonic_ms() - follower->synced_ms < CAUGHT_UP_MS : needs_pass) {
+    const uint64_t lag_ms = monotonic_ms() - sources_synced_ms(&migration->sources);
+    if (migration->phase == CATCHING_UP ? lag_ms < CAUGHT_UP_MS : needs_pass) {
         announce(migration, migration->phase == IN_SYNC ? "do not switch yet: verifying all keys again"
                                                         : "caught up; verifying all keys");
         begin_verifying(migration);
@@ -530,7 +570,7 @@ static bool recover_source(migration_t *migration)
         return false;
     if (migration->phase == VERIFYING)
         begin_verifying(migration);
-    return source_connect(migration);
+    return sources_reconnect(&migration->sources);
 }
 
 /* Returns true when the current phase can be tried again. */
@@ -539,7 +579,7 @@ static bool recover(migration_t *migration)
     problem_t *problem = &migration->problem;
     for (;;) {
         const problem_kind_t kind = problem->kind;
-        if (kind == PROBLEM_NO_REPLICATION && migration->may_scan) {
+        if (kind == PROBLEM_NO_REPLICATION && migration->may_scan && migration->sources.layout == NULL) {
             announce(migration,
                      "the source does not allow replication, so the migration scans instead; the copy is then "
                      "consistent only after the writes have stopped");
@@ -557,7 +597,8 @@ static bool recover(migration_t *migration)
             announce(migration, "%s; %s", problem->message,
                      kind == PROBLEM_NEW_HISTORY ? "copying all keys again, so do not switch yet" : "retrying");
         if (kind == PROBLEM_NEW_HISTORY) {
-            migration->was_in_sync = migration->is_finishing;
+            migration->was_in_sync = migration->finishing_ms != 0;
+            migration->is_verified &= migration->sources.layout == NULL; /* A move may have deleted keys in the copy. */
             migration->phase = DOWNLOADING;
             return true;
         }
@@ -570,7 +611,7 @@ static bool recover(migration_t *migration)
             return false;
         if (kind == PROBLEM_NODE_DOWN ? recover_node(migration) : recover_source(migration))
             return true;
-        if (migration->is_finishing && kind == PROBLEM_SOURCE_DOWN && problem->kind == PROBLEM_SOURCE_DOWN)
+        if (migration->finishing_ms != 0 && kind == PROBLEM_SOURCE_DOWN && problem->kind == PROBLEM_SOURCE_DOWN)
             return false;
     }
 }
@@ -581,8 +622,11 @@ static bool migration_run(migration_t *migration)
 {
     follower_t *follower = &migration->follower;
     if (!target_open(&migration->node_addresses, &migration->problem, &follower->target) ||
-        !source_connect(migration) || !choose_databases(migration) || !check_clocks(migration))
+        !sources_open(&migration->sources) || !choose_databases(migration))
         return false;
+    for (size_t i = 0; i < migration->sources.count; i++)
+        if (!check_clock(migration, &migration->sources.all[i].link))
+            return false;
     follower->target->fences = migration->node_addresses.count > 1;
     while (migration->phase != FINISHED) {
         const migration_phase_t phase = migration->phase;
@@ -596,14 +640,15 @@ static bool migration_run(migration_t *migration)
 
 static void migration_restore_events(migration_t *migration)
 {
+    redis_link_t source = {0};
     char message[200];
     snprintf(message, sizeof(message),
              "keyspace events may still be enabled in the source; run CONFIG SET notify-keyspace-events \"%s\" there",
              migration->events.original);
-    if (migration->events.is_changed &&
-        !(link_open(&migration->source, &migration->source_address, &migration->problem) &&
-          events_restore(&migration->source, &migration->events)))
+    if (migration->events.is_changed && !(link_open(&source, &migration->sources.address, &migration->problem) &&
+                                          events_restore(&source, &migration->events)))
         warn(migration, message);
+    link_close(&source);
 }
 
 static int migration_report_failure(migration_t *migration)
@@ -631,7 +676,7 @@ static int migration_read_flags(migration_t *migration)
     migration->follower.uses_events = strcmp(method, "scan") == 0;
     if (!migration->may_scan && !migration->follower.uses_events && strcmp(method, "replicate") != 0)
         return fail(args, EXIT_USAGE, "--method must be auto, replicate or scan");
-    if (source_address_read(args, args->operands[0], &migration->source_address) != 0 ||
+    if (source_address_read(args, args->operands[0], &migration->sources.address) != 0 ||
         node_addresses_read(args, &migration->node_addresses) != 0 ||
         args_time(args, "timeout", 1, 7 * DAY_MS, &migration->timeout_ms) != 0 ||
         args_time(args, "finish-when-idle", 0, DAY_MS, &migration->idle_ms) != 0 ||
@@ -649,7 +694,8 @@ static int run_migrate(const args_t *args)
 {
     migration_t migration = {.args = args, .timeout_ms = 300000, .idle_ms = UINT64_MAX, .status_ms = monotonic_ms()};
     migration.follower =
-        (follower_t){.source = &migration.source, .poll = migration_poll, .warn = warn, .arg = &migration};
+        (follower_t){.sources = &migration.sources, .poll = migration_poll, .warn = warn, .arg = &migration};
+    migration.sources.problem = &migration.problem;
     migration.verifier.follower = &migration.follower;
     const int flags_status = migration_read_flags(&migration);
     if (flags_status != 0)
@@ -661,9 +707,8 @@ static int run_migrate(const args_t *args)
         announce(&migration, "migration complete: Datacake has all writes of the source; switch your application now");
     verifier_free(&migration.verifier);
     follower_reset(&migration.follower);
-    replica_close(migration.follower.replica);
+    sources_free(&migration.sources);
     target_close(migration.follower.target);
-    link_close(&migration.source);
     return status;
 }
 
@@ -702,7 +747,8 @@ const command_t migrate_command = {
                "same number. The command then applies new writes, compares every key, and prints \"ready to switch\".\n"
                "Stop the writes to the source, and press Ctrl-C. Switch the application when the command has\n"
                "exited with status 0.\n\n"
-               "If the source forbids PSYNC, the command scans the keys and follows keyspace events instead.\n"
+               "For a Redis Cluster, name any of its nodes. The command then follows every primary.\n"
+               "If a single server forbids PSYNC, the command scans the keys and follows keyspace events instead.\n"
                "With --http, the command also checks the free disk space of that node before it copies.\n\n"
                "Use rediss:// for TLS. The snapshot and the writes that are not yet applied are kept in temporary\n"
                "files in $TMPDIR, or otherwise in /var/tmp.",

@@ -117,7 +117,7 @@ static bool check_target_is_empty(replay_t *replay)
 static bool flush_dbs(const replay_t *replay, uint32_t dbs)
 {
     for (unsigned db = 0; db < CAKE_REDIS_DBS_MAX; db++)
-        if (((replay->dbs & dbs) >> db & 1) != 0 && !target_write(replay->target, db, WORDS(WORD("FLUSHDB"))))
+        if (((replay->dbs & dbs) >> db & 1) != 0 && !target_flush(replay->target, db))
             return false;
     return true;
 }

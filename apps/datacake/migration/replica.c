@@ -148,7 +148,8 @@ static bool replica_unexpected_line(replica_t *replica)
             replica->address->name, QUOTED(WORD(replica->block)));
     return problem_set(
         &replica->own.problem, *replica->own.id == 0 ? PROBLEM_NO_REPLICATION : PROBLEM_FATAL,
-        "the source %s does not allow replication: %s; grant the user +psync and +replconf, or use --method scan",
+        "the source %s does not allow replication: %s; grant the user +psync and +replconf, or use --method scan for "
+        "a single server",
         replica->address->name, QUOTED(WORD(replica->block)));
 }
 

@@ -7,7 +7,7 @@
 
 #include "migration/follower.h"
 
-/* Writes the snapshot of follower->replica, and keeps the size of the file in *bytes. */
-bool scanner_run(follower_t *follower, bool is_source_old, uint64_t *bytes);
+/* Writes the snapshot of source->replica, and keeps the size of the file in *bytes. */
+bool scanner_run(follower_t *follower, source_t *source, uint64_t *bytes);
 
 #endif

@@ -45,12 +45,12 @@ static bool pass_read_block(snapshot_pass_t *pass)
         return pass_cannot_read(pass, strerror(errno));
     if (pass->writes)
         progress_show(snapshot->progress, snapshot->earlier_bytes + pass->file_bytes,
-                      snapshot->commands != NULL ? *snapshot->commands : snapshot->keys);
+                      snapshot->commands != NULL ? *snapshot->commands : snapshot->earlier_keys + snapshot->keys);
     pass->unread = pass->block;
     pass->unread_len = (size_t)got;
     pass->file_bytes += (uint64_t)got;
     pass->is_at_end = got == 0;
-    return snapshot->poll == NULL || snapshot->poll(snapshot->poll_arg);
+    return snapshot->poll == NULL || snapshot->poll(snapshot->arg);
 }
 
 static int pass_input(void *arg, void *data, size_t capacity, size_t *len)
@@ -94,6 +94,8 @@ static int pass_take_key(snapshot_pass_t *pass, const cake_rdb_record_t *key)
     snapshot->dbs |= key->db < CAKE_REDIS_DBS_MAX ? 1u << key->db : 0;
     if (pass->writes)
         return loader_read(&pass->loader, pass->reader, key);
+    if (snapshot->check_key != NULL && !snapshot->check_key(snapshot->arg, key->name))
+        return CAKE_ECANCELED;
     const bool is_consistent = target_mode(pass->loader.target, key->db) == DB_CONSISTENT;
     return loader_check(pass->loader.target, pass->reader, key,
                         is_consistent ? &snapshot->consistent_size : &snapshot->other_size);

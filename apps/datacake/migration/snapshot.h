@@ -18,14 +18,16 @@ typedef struct snapshot {
     uint64_t expired_ms;     /* Keys that expire at or before this time are left out. */
     progress_t *progress;    /* The load shows its progress here. */
     bool (*poll)(void *arg); /* This optional function is called for each block, and may set a problem. */
-    void *poll_arg;
+    bool (*check_key)(void *arg, cake_slice_t name); /* This optional function may reject a key with a problem. */
+    void *arg;
+    uint64_t earlier_bytes; /* The progress includes this many bytes and keys of other files. */
+    uint64_t earlier_keys;
 
     /* These members are set only for an append-only file. Its RDB data is optional, and commands may follow. */
     aof_command_fn on_command;
     void *command_arg;
     bool is_part;             /* A manifest lists the file. */
     uint64_t end;             /* Only this many bytes of the file are read. */
-    uint64_t earlier_bytes;   /* The progress includes this many bytes of other files. */
     const uint64_t *commands; /* The progress shows this count instead of the keys. */
 
     /* Each pass sets the following results. */

@@ -355,15 +355,24 @@ static bool target_prepare(target_t *target, unsigned db)
     return (!renews || target_hold_clock(target, target->clock_ms)) && target_queue_select(target, db);
 }
 
-text_t *target_begin(target_t *target, unsigned db)
+static text_t *target_begin_write(target_t *target, unsigned db, bool is_fenced)
 {
-    const bool is_fenced = target->fences && target_mode(target, db) == DB_CONSISTENT;
     if (!target_prepare(target, db) || !target_require_batch(target, is_fenced))
         return NULL;
     command_batch_t *batch = &target->batches[target->filling];
     batch->has_writes = true;
     batch->is_fenced = is_fenced;
     return &batch->bytes;
+}
+
+text_t *target_begin(target_t *target, unsigned db)
+{
+    return target_begin_write(target, db, target->fences && target_mode(target, db) == DB_CONSISTENT);
+}
+
+bool target_flush(target_t *target, unsigned db)
+{
+    return target_begin_write(target, db, false) != NULL && target_queue(target, WORDS(WORD("FLUSHDB")), NULL);
 }
 
 bool target_send(target_t *target, unsigned db, resp_words_t command, target_reply_fn on_reply, void *arg)

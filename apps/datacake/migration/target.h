@@ -102,6 +102,9 @@ bool target_send(target_t *target, unsigned db, resp_words_t command, target_rep
 text_t *target_begin(target_t *target, unsigned db);
 bool target_end(target_t *target, target_reply_fn on_reply, void *arg);
 
+/* Queues FLUSHDB. A sharded database rejects that command in a transaction, so no fence protects it. */
+bool target_flush(target_t *target, unsigned db);
+
 /* Waits for the replies to all queued commands. */
 bool target_drain(target_t *target);
 

@@ -10,22 +10,26 @@
 #define HORIZON_MS        3000u
 #define HYLL_PREFIX_BYTES 12u
 #define DIRTY_PAGE        2000u
+#define PASS_LAG_MS       100u /* During a pass, a source gets an extra checkpoint after this long without one. */
 #define LARGE_KEY_BYTES   (UINT64_C(64) << 20) /* A DUMP of a larger key would block the source for too long. */
 
 /* This struct holds one key during a comparison. */
 typedef struct compared_key {
     value_form_t source_form;
     bool needs_copy;
+    const checkpoint_t *checkpoint;
+    size_t first_reply; /* The expiry time and the value begin at this index in the replies of the checkpoint. */
 } compared_key_t;
 
-/* These keys of one database are read at the same checkpoint. */
+/* These keys of one database and one source are read together. */
 typedef struct key_batch {
+    source_t *source;
     unsigned db;
     const probed_key_t *keys;
     size_t count;
     compared_key_t *states;
     probed_key_t *target_keys; /* These are the keys that are not dirty, with their types in the target. */
-    redisReply *source_replies;
+    checkpoint_t *checkpoints;
 } key_batch_t;
 
 void verifier_free(verifier_t *verifier)
@@ -44,21 +48,37 @@ static problem_t *verifier_problem(const verifier_t *verifier)
 static bool batch_read_source(verifier_t *verifier, key_batch_t *batch)
 {
     follower_t *follower = verifier->follower;
-    link_queue(follower->source, WORDS(WORD("MULTI")));
+    redis_link_t *link = &batch->source->link;
+    const size_t keys_per_checkpoint = follower->sources->layout != NULL ? 1 : batch->count;
     for (size_t i = 0; i < batch->count; i++) {
         const probed_key_t *key = &batch->keys[i];
         const bool is_large = key->bytes > LARGE_KEY_BYTES && !follower_is_dirty(follower, batch->db, key->name);
-        batch->states[i].source_form = is_large ? VALUE_LENGTH : VALUE_DUMP;
-        key_queue_read(follower->source, key, verifier->is_source_old ? "PTTL" : "PEXPIRETIME",
-                       batch->states[i].source_form);
+        checkpoint_t *checkpoint = &batch->checkpoints[i / keys_per_checkpoint];
+        batch->states[i] = (compared_key_t){.source_form = is_large ? VALUE_LENGTH : VALUE_DUMP,
+                                            .checkpoint = checkpoint,
+                                            .first_reply = 2 * (i % keys_per_checkpoint)};
+        if (i % keys_per_checkpoint == 0)
+            link_queue(link, WORDS(WORD("MULTI")));
+        key_queue_read(link, key, follower->sources->is_old ? "PTTL" : "PEXPIRETIME", batch->states[i].source_form);
+        if ((i + 1) % keys_per_checkpoint == 0)
+            follower_queue_checkpoint(follower, batch->source, 2 * keys_per_checkpoint, checkpoint);
     }
-    return follower_checkpoint(follower, 2 * batch->count, &batch->source_replies);
+    for (size_t i = 0; i * keys_per_checkpoint < batch->count; i++)
+        if (!follower_receive_checkpoint(follower, batch->source, &batch->checkpoints[i]))
+            return false;
+    return true;
 }
 
 static uint64_t source_expiry(const verifier_t *verifier, const key_batch_t *batch, size_t index)
 {
-    const long long number = reply_at(batch->source_replies, 2 * index)->integer;
-    return number < 0 ? 0 : (uint64_t)number + (verifier->is_source_old ? verifier->follower->source_ms : 0);
+    const compared_key_t *state = &batch->states[index];
+    const long long number = reply_at(state->checkpoint->replies, state->first_reply)->integer;
+    return number < 0 ? 0 : (uint64_t)number + (verifier->follower->sources->is_old ? state->checkpoint->time_ms : 0);
+}
+
+static const redisReply *source_value(const key_batch_t *batch, size_t index)
+{
+    return reply_at(batch->states[index].checkpoint->replies, batch->states[index].first_reply + 1);
 }
 
 static value_form_t target_form(const verifier_t *verifier, const key_batch_t *batch, size_t index)
@@ -98,7 +118,7 @@ static bool key_undecodable(const verifier_t *verifier, const key_batch_t *batch
  * of a HyperLogLog is near the start of its dump, even if the dump is compressed. */
 static bool key_changes_silently(const verifier_t *verifier, const key_batch_t *batch, size_t index)
 {
-    const cake_slice_t dump = reply_bytes(reply_at(batch->source_replies, 2 * index + 1));
+    const cake_slice_t dump = reply_bytes(source_value(batch, index));
     const cake_rdb_type_t type = batch->keys[index].type;
     return verifier->follower->uses_events &&
            (type == CAKE_RDB_STREAM ||
@@ -118,13 +138,13 @@ static bool key_compare(verifier_t *verifier, key_batch_t *batch, size_t index)
         return false;
     if (reply_has_code(link->reply, "NOPERM"))
         return link_refused(link, link->reply);
-    const uint64_t now_ms = wall_ms(), source_ms = verifier->follower->source_ms;
+    const uint64_t now_ms = wall_ms(), source_ms = state->checkpoint->time_ms;
     const uint64_t horizon_ms = (now_ms > source_ms ? now_ms : source_ms) + HORIZON_MS;
     int err = fingerprint_value(link->reply, target_form(verifier, batch, index), batch->target_keys[index].type,
                                 horizon_ms, &ours);
     if (err == 0)
-        err = fingerprint_value(reply_at(batch->source_replies, 2 * index + 1), state->source_form,
-                                batch->keys[index].type, horizon_ms, &theirs);
+        err = fingerprint_value(source_value(batch, index), state->source_form, batch->keys[index].type, horizon_ms,
+                                &theirs);
     if (err != 0)
         return key_undecodable(verifier, batch, index, err);
     ours.expires_ms = expires_ms > 0 ? (uint64_t)expires_ms : 0;
@@ -142,7 +162,7 @@ static bool key_compare(verifier_t *verifier, key_batch_t *batch, size_t index)
 /* A key of which only the length has been read becomes dirty, so a later batch reads its dump. */
 static bool key_copy(verifier_t *verifier, const key_batch_t *batch, size_t index, loader_t *loader)
 {
-    const redisReply *dump = reply_at(batch->source_replies, 2 * index + 1);
+    const redisReply *dump = source_value(batch, index);
     cake_rdb_record_t key = {.kind = CAKE_RDB_KEY,
                              .name = batch->keys[index].name,
                              .db = batch->db,
@@ -160,10 +180,13 @@ static bool key_copy(verifier_t *verifier, const key_batch_t *batch, size_t inde
     return err != 0 ? key_undecodable(verifier, batch, index, err) : loader_restore(loader, &key, reply_bytes(dump));
 }
 
+/* All keys of the batch must have been read at the same offset. */
 static bool batch_reconcile(verifier_t *verifier, key_batch_t *batch)
 {
     loader_t loader = {.target = verifier->follower->target};
-    bool is_ok = batch_read_source(verifier, batch) && batch_ask_target(verifier, batch);
+    bool is_ok =
+        follower_reach_checkpoint(verifier->follower, batch->source, batch->states[batch->count - 1].checkpoint) &&
+        batch_ask_target(verifier, batch);
     for (size_t i = 0; i < batch->count && is_ok; i++)
         is_ok = batch->states[i].needs_copy || key_compare(verifier, batch, i);
     for (size_t i = 0; i < batch->count && is_ok; i++)
@@ -173,25 +196,71 @@ static bool batch_reconcile(verifier_t *verifier, key_batch_t *batch)
     return is_ok && target_drain(loader.target);
 }
 
-/* Reconciles the next batch of a page. The source must have selected the database. */
-static bool page_reconcile_batch(verifier_t *verifier, unsigned db, key_page_t *page)
+static bool batch_reconcile_by_offset(verifier_t *verifier, const key_batch_t *batch)
 {
-    key_batch_t batch = {.db = db, .keys = page->keys + page->next, .count = page_batch_size(page)};
+    for (size_t first = 0, end = 0; first < batch->count; first = end) {
+        while (end < batch->count && batch->states[end].checkpoint->offset == batch->states[first].checkpoint->offset)
+            end++;
+        key_batch_t part = *batch;
+        part.keys += first;
+        part.states += first;
+        part.count = end - first;
+        if (!batch_reconcile(verifier, &part))
+            return false;
+    }
+    return true;
+}
+
+/* Reconciles the next batch of a page. The source must own the keys, and must have selected the database. */
+static bool page_reconcile_batch(verifier_t *verifier, source_t *source, unsigned db, key_page_t *page)
+{
+    key_batch_t batch = {.source = source, .db = db, .keys = page->keys + page->next, .count = page_batch_size(page)};
     batch.states = calloc(batch.count + 1, sizeof(*batch.states));
     batch.target_keys = calloc(batch.count + 1, sizeof(*batch.target_keys));
-    const bool is_ok = batch.states != NULL && batch.target_keys != NULL
-                           ? batch_reconcile(verifier, &batch)
+    batch.checkpoints = calloc(batch.count + 1, sizeof(*batch.checkpoints));
+    const bool is_ok = batch.states != NULL && batch.target_keys != NULL && batch.checkpoints != NULL
+                           ? batch_read_source(verifier, &batch) && batch_reconcile_by_offset(verifier, &batch)
                            : problem_no_memory(verifier_problem(verifier));
     page->next += batch.count;
-    freeReplyObject(batch.source_replies);
+    for (size_t i = 0; batch.checkpoints != NULL && i < batch.count; i++)
+        freeReplyObject(batch.checkpoints[i].replies);
+    free(batch.checkpoints);
     free(batch.target_keys);
     free(batch.states);
     return is_ok;
 }
 
-static bool source_select(const verifier_t *verifier, unsigned db)
+static bool source_select(source_t *source, unsigned db)
 {
-    return link_call(verifier->follower->source, WORDS(WORD("SELECT"), NUMBER(db)));
+    return link_call(&source->link, WORDS(WORD("SELECT"), NUMBER(db)));
+}
+
+/* Prepares keys of one source for page_reconcile_batch, and may remove keys from the page. */
+typedef bool (*page_prepare_fn)(redis_link_t *source, key_page_t *page);
+
+/* Reconciles all keys of a page, each with the source that owns the key. */
+static bool page_reconcile(verifier_t *verifier, unsigned db, const key_page_t *page, page_prepare_fn prepare)
+{
+    const sources_t *sources = verifier->follower->sources;
+    key_page_t part = {.keys = calloc(page->count + 1, sizeof(*part.keys))};
+    bool is_ok = part.keys != NULL || problem_no_memory(verifier_problem(verifier));
+    for (source_t *source = sources->all; part.keys != NULL && is_ok && source < sources->all + sources->count;
+         source++) {
+        part.count = part.next = 0;
+        for (size_t i = 0; i < page->count; i++)
+            if (sources_owner(sources, page->keys[i].name) == source)
+                part.keys[part.count++] = page->keys[i];
+        is_ok = part.count == 0 || (source_select(source, db) && prepare(&source->link, &part));
+        while (is_ok && part.next < part.count)
+            is_ok = page_reconcile_batch(verifier, source, db, &part);
+    }
+    page_free(&part);
+    return is_ok;
+}
+
+static bool page_probe(redis_link_t *source, key_page_t *page)
+{
+    return keys_probe(source, page->keys, page->count, true);
 }
 
 /* ---- Dirty keys, function libraries and consumer groups ---------------------------------------------------------- */
@@ -219,51 +288,72 @@ static bool copy_dirty_keys(verifier_t *verifier)
     while (json_object_size(follower->dirty[db]) == 0)
         db = (db + 1) % CAKE_REDIS_DBS_MAX;
     verifier->next_dirty_db = (db + 1) % CAKE_REDIS_DBS_MAX;
-    bool is_ok = page_from_dirty(&page, follower->dirty[db], verifier_problem(verifier)) &&
-                 source_select(verifier, db) && keys_probe(follower->source, page.keys, page.count, true);
-    while (is_ok && page.next < page.count)
-        is_ok = page_reconcile_batch(verifier, db, &page);
+    const bool is_ok = page_from_dirty(&page, follower->dirty[db], verifier_problem(verifier)) &&
+                       page_reconcile(verifier, db, &page, page_probe);
     page_free(&page);
     return is_ok;
 }
 
-/* Deletes the libraries that an earlier call has copied, and then loads the current libraries of the source. */
+/* Each primary of a cluster has its own libraries, so several primaries may have the same name. */
+static bool copy_library(verifier_t *verifier, const redisReply *library)
+{
+    follower_t *follower = verifier->follower;
+    const char *name = reply_text(reply_field(library, "library_name"));
+    const redisReply *code = reply_field(library, "library_code");
+    const char *copied = json_string_value(json_object_get(verifier->libraries, name));
+    if (copied == NULL)
+        return json_object_set_new_nocheck(verifier->libraries, name, json_string_nocheck(reply_text(code))) == 0
+                   ? loader_add_library(follower->target, reply_bytes(code))
+                   : problem_no_memory(verifier_problem(verifier));
+    char message[300];
+    snprintf(message, sizeof(message),
+             "the primaries have different code for the function library %s, and only one version is copied; load the "
+             "same version on all primaries",
+             QUOTED(WORD(name)));
+    if (strcmp(copied, reply_text(code)) != 0)
+        follower->warn(follower->arg, message);
+    return true;
+}
+
+/* Deletes the libraries that an earlier call has copied, and then loads the current libraries of the sources. */
 static bool copy_libraries(verifier_t *verifier)
 {
     follower_t *follower = verifier->follower;
-    redis_link_t *source = follower->source;
     if (verifier->libraries == NULL && (verifier->libraries = json_object()) == NULL)
         return problem_no_memory(verifier_problem(verifier));
-    link_queue(source, WORDS(WORD("FUNCTION"), WORD("LIST"), WORD("WITHCODE")));
-    if (!(follower->uses_events ? link_next : link_expect)(source))
-        return false;
-    if (source->reply->type == REDIS_REPLY_ERROR)
-        follower->warn(follower->arg, "the source forbids FUNCTION LIST, so function libraries are not copied");
-    if (source->reply->elements > 0 && json_object_size(verifier->libraries) == 0)
-        follower->warn(follower->arg, LOADER_LIBRARY_WARNING);
+    const bool had_libraries = json_object_size(verifier->libraries) > 0;
+    for (size_t i = 0; i < follower->sources->count; i++) {
+        redis_link_t *source = &follower->sources->all[i].link;
+        link_queue(source, WORDS(WORD("FUNCTION"), WORD("LIST"), WORD("WITHCODE")));
+        if (!(follower->uses_events ? link_next : link_expect)(source))
+            return false;
+        if (source->reply->type == REDIS_REPLY_ERROR)
+            follower->warn(follower->arg, "the source forbids FUNCTION LIST, so function libraries are not copied");
+    }
     for (void *entry; (entry = json_object_iter(verifier->libraries)) != NULL;) {
         if (!loader_delete_library(follower->target, WORD(json_object_iter_key(entry))) ||
             !target_drain(follower->target))
             return false;
         json_object_del(verifier->libraries, json_object_iter_key(entry));
     }
-    for (size_t i = 0; i < source->reply->elements; i++) {
-        const redisReply *library = reply_at(source->reply, i);
-        const char *name = reply_text(reply_field(library, "library_name"));
-        if (json_object_set_new_nocheck(verifier->libraries, name, json_true()) != 0)
-            return problem_no_memory(verifier_problem(verifier));
-        if (!loader_add_library(follower->target, reply_bytes(reply_field(library, "library_code"))))
-            return false;
+    for (size_t i = 0; i < follower->sources->count; i++) {
+        const redisReply *libraries = follower->sources->all[i].link.reply;
+        for (size_t k = 0; k < libraries->elements; k++)
+            if (!copy_library(verifier, reply_at(libraries, k)))
+                return false;
     }
+    if (!had_libraries && json_object_size(verifier->libraries) > 0)
+        follower->warn(follower->arg, LOADER_LIBRARY_WARNING);
     return target_drain(follower->target);
 }
 
 /* A stream that has been deleted since gives an error, which has no elements. */
 static bool copy_group_counters(verifier_t *verifier, unsigned db, cake_slice_t key)
 {
-    redis_link_t *source = verifier->follower->source;
+    redis_link_t *source = &sources_owner(verifier->follower->sources, key)->link;
+    link_queue(source, WORDS(WORD("SELECT"), NUMBER(db)));
     link_queue(source, WORDS(WORD("XINFO"), WORD("GROUPS"), key));
-    bool is_ok = link_next(source);
+    bool is_ok = link_expect(source) && link_next(source);
     for (size_t i = 0; is_ok && i < source->reply->elements; i++) {
         const redisReply *group = reply_at(source->reply, i), *entries_read = reply_field(group, "entries-read");
         if (entries_read->type == REDIS_REPLY_INTEGER && entries_read->integer >= 0)
@@ -279,8 +369,6 @@ bool verifier_copy_group_counters(verifier_t *verifier)
 {
     for (unsigned db = 0; db < CAKE_REDIS_DBS_MAX; db++) {
         json_t *streams = verifier->follower->consumed[db];
-        if (streams != NULL && !source_select(verifier, db))
-            return false;
         for (void *entry = json_object_iter(streams); entry != NULL; entry = json_object_iter_next(streams, entry))
             if (!copy_group_counters(verifier, db,
                                      (cake_slice_t){json_object_iter_key(entry), json_object_iter_key_len(entry)}))
@@ -298,8 +386,8 @@ static void pass_begin_db(verifier_t *verifier, unsigned db)
         db++;
     verifier->stage = db < CAKE_REDIS_DBS_MAX ? PASS_SOURCE_KEYS : PASS_DONE;
     verifier->db = db;
+    verifier->source = 0;
     verifier->cursor = 0;
-    verifier->is_scan_over = false;
     page_free(&verifier->page);
 }
 
@@ -325,36 +413,34 @@ static bool page_keep_unknown(redis_link_t *source, key_page_t *page)
     return true;
 }
 
-static bool pass_read_page(verifier_t *verifier)
+static bool pass_continue_in_source(verifier_t *verifier)
 {
-    follower_t *follower = verifier->follower;
+    const sources_t *sources = verifier->follower->sources;
+    source_t *source = &sources->all[verifier->source];
     key_page_t *page = &verifier->page;
-    bool is_ok = false;
-    if (verifier->stage == PASS_SOURCE_KEYS) {
-        is_ok = keys_scan(follower->source, &verifier->cursor, WORD("*"), page) &&
-                keys_probe(follower->source, page->keys, page->count, true);
+    if (!source_select(source, verifier->db))
+        return false;
+    if (page->next == page->count) {
+        if (!keys_scan(&source->link, &verifier->cursor, WORD("*"), page) || !page_probe(&source->link, page))
+            return false;
         verifier->checked += page->count;
-    } else {
-        is_ok = target_select(follower->target, verifier->db) &&
-                keys_scan(&follower->target->link, &verifier->cursor, WORD("*"), page);
-        verifier->searched += page->count;
-        is_ok = is_ok && page_keep_unknown(follower->source, page);
     }
-    verifier->is_scan_over = verifier->cursor == 0;
-    return is_ok;
+    if (!page_reconcile_batch(verifier, source, verifier->db, page))
+        return false;
+    if (page->next == page->count && verifier->cursor == 0 && ++verifier->source == sources->count)
+        verifier->stage = PASS_TARGET_KEYS;
+    return true;
 }
 
-static bool pass_continue(verifier_t *verifier)
+static bool pass_continue_in_target(verifier_t *verifier)
 {
-    key_page_t *page = &verifier->page;
-    if (!source_select(verifier, verifier->db) || (page->next == page->count && !pass_read_page(verifier)) ||
-        !page_reconcile_batch(verifier, verifier->db, page))
+    target_t *target = verifier->follower->target;
+    if (!target_select(target, verifier->db) ||
+        !keys_scan(&target->link, &verifier->cursor, WORD("*"), &verifier->page) ||
+        !page_reconcile(verifier, verifier->db, &verifier->page, page_keep_unknown))
         return false;
-    if (page->next < page->count || !verifier->is_scan_over)
-        return true;
-    if (verifier->stage == PASS_SOURCE_KEYS)
-        verifier->stage = PASS_TARGET_KEYS;
-    else
+    verifier->searched += verifier->page.count;
+    if (verifier->cursor == 0)
         pass_begin_db(verifier, verifier->db + 1);
     return true;
 }
@@ -362,16 +448,18 @@ static bool pass_continue(verifier_t *verifier)
 bool verifier_step(verifier_t *verifier)
 {
     follower_t *follower = verifier->follower;
-    redisReply *replies = NULL;
-    if (follower->needs_libraries && !verifier->is_source_old && !copy_libraries(verifier))
+    const sources_t *sources = follower->sources;
+    if (follower->needs_libraries && !sources->is_old && !copy_libraries(verifier))
         return false;
     follower->needs_libraries = false;
     if (follower->dirty_bytes > 0 && !copy_dirty_keys(verifier))
         return false;
-    if (verifier->stage != PASS_DONE)
-        return pass_continue(verifier);
-    link_queue(follower->source, WORDS(WORD("MULTI")));
-    const bool is_ok = follower_checkpoint(follower, 0, &replies);
-    freeReplyObject(replies);
-    return is_ok;
+    if (verifier->stage != PASS_DONE &&
+        !(verifier->stage == PASS_SOURCE_KEYS ? pass_continue_in_source : pass_continue_in_target)(verifier))
+        return false;
+    for (source_t *source = sources->all; source < sources->all + sources->count; source++)
+        if ((verifier->stage == PASS_DONE || monotonic_ms() - source->synced_ms >= PASS_LAG_MS) &&
+            !follower_catch_up(follower, source))
+            return false;
+    return verifier->stage != PASS_DONE || sources_check_layout(follower->sources);
 }

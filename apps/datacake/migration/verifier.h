@@ -2,7 +2,10 @@
  *
  * A *pass* scans each database twice. The scan of the source finds keys that are missing or different in the target,
  * and the scan of the target finds keys that the source does not have. A wrong key can spread to a key that the pass
- * has already checked, as in a RENAME, so the target is verified only after a pass without any difference. */
+ * has already checked, as in a RENAME, so the target is verified only after a pass without any difference.
+ *
+ * A cluster rejects a transaction on several slots, so each of its keys is read at a checkpoint of its own. Consecutive
+ * checkpoints usually have the same offset, and their keys are then compared together. */
 #ifndef DATACAKE_APP_VERIFIER_H
 #define DATACAKE_APP_VERIFIER_H
 
@@ -11,15 +14,14 @@
 
 typedef enum pass_stage { PASS_DONE, PASS_SOURCE_KEYS, PASS_TARGET_KEYS } pass_stage_t;
 
-/* The creator sets the first two members, and leaves the others zero. */
+/* The creator sets the first member, and leaves the others zero. */
 typedef struct verifier {
     follower_t *follower;
-    bool is_source_old; /* The source is older than Redis 7, so it has neither PEXPIRETIME nor functions. */
 
     pass_stage_t stage;
     unsigned db;
+    size_t source; /* The stage PASS_SOURCE_KEYS scans the source with this index. */
     uint64_t cursor;
-    bool is_scan_over; /* The page is the last page of the scan. */
     key_page_t page;
 
     uint64_t checked;       /* The pass has checked this many keys of the source. */
@@ -28,7 +30,7 @@ typedef struct verifier {
     uint64_t differences;   /* The pass has found this many differences. */
     char difference[140];   /* This text names the last key that differed. */
     unsigned next_dirty_db; /* The databases take turns in having their dirty keys copied. */
-    json_t *libraries;      /* The names of this object are the function libraries that have been copied. */
+    json_t *libraries;      /* This object maps the names of the copied function libraries to their code. */
 } verifier_t;
 
 void verifier_free(verifier_t *verifier);
@@ -36,7 +38,7 @@ void verifier_free(verifier_t *verifier);
 /* Begins a pass, and abandons the current pass. */
 void verifier_begin_pass(verifier_t *verifier);
 
-/* Makes at least one checkpoint. The step also copies some dirty keys, and continues the pass if there is one. */
+/* Applies the new writes of the sources, copies some dirty keys, and continues the pass if there is one. */
 bool verifier_step(verifier_t *verifier);
 
 /* Redis 7.0 does not replicate how many entries a consumer group has read, from which XINFO GROUPS computes the lag.

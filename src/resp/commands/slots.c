@@ -1,5 +1,12 @@
 #include "resp/commands/slots.h"
 
+#include <datacake/redis.h>
+
+unsigned cake_redis_slot(cake_slice_t key)
+{
+    return cake__slot_of(key);
+}
+
 unsigned cake__command_slot(const cake__command_t *command, const cake_slice_t *argv, size_t argc)
 {
     if (command->spread >= SPREAD_FLUSH)
