@@ -12,7 +12,8 @@ from sandbox import run
 OTHER_VALUES = {
     "image": {"tag": "1", "pullSecrets": [{"name": "registry"}]}, "replicas": 1, "allowFewerVoters": True,
     "secretName": "other", "spread": "preferred", "storage": {"size": "1Gi", "className": "fast"},
-    "shardedDatabases": [0, 2], "extraArgs": ["--maxmemory=1gb"], "envFrom": [{"secretRef": {"name": "s3"}}],
+    "shardedDatabases": [0, 2], "redisCluster": True,
+    "extraArgs": ["--maxmemory=1gb"], "envFrom": [{"secretRef": {"name": "s3"}}],
     "extraVolumes": [{"name": "tls", "secret": {"secretName": "tls"}}],
     "extraVolumeMounts": [{"name": "tls", "mountPath": "/tls"}], "podAnnotations": {"a": "b"},
     "nodeSelector": {"disk": "ssd"}, "tolerations": [{"key": "database", "operator": "Exists"}],

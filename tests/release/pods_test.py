@@ -31,7 +31,8 @@ class Pod(Container):
             ip -n {network} link set eth0 up; ip -n {network} link set lo up""")
         self.spec, = workload["spec"]["template"]["spec"]["containers"]
         assert self.spec["securityContext"]["readOnlyRootFilesystem"]
-        fields = {"status.podIP": self.ip, "metadata.labels['apps.kubernetes.io/pod-index']": str(ordinal)}
+        fields = {"status.podIP": self.ip, "spec.nodeName": f"machine-{ordinal}",
+                  "metadata.labels['apps.kubernetes.io/pod-index']": str(ordinal)}
         variables = {entry["name"]: entry.get("value") or fields[entry["valueFrom"]["fieldRef"]["fieldPath"]]
                      for entry in self.spec["env"]}
         self.command = [re.sub(r"\$\((\w+)\)", lambda found: variables.get(found[1], found[0]), word)

@@ -12,6 +12,9 @@ replicas: 3
 # The numbers of the databases whose keys are spread over the nodes, such as [0].
 shardedDatabases: []
 
+# Opens port 7000 for Redis Cluster clients, which must be able to reach the IP addresses of the pods.
+redisCluster: false
+
 # Lets a scale-down reduce the number of voters, after which the cluster tolerates fewer failures.
 allowFewerVoters: false
 

@@ -8,6 +8,9 @@ spec:
   selector: {{ include "datacake.labels" . }}
   ports:
     - {name: redis, port: 6379, targetPort: redis}
+    {{- if .Values.redisCluster }}
+    - {name: redis-cluster, port: 7000, targetPort: redis-cluster}
+    {{- end }}
     - {name: http, port: 8001, targetPort: http}
 ---
 # The headless Service gives each pod a DNS name.

@@ -60,6 +60,7 @@ spec:
             - --data-dir=/var/lib/datacake/data
             - --bind=0.0.0.0
             - --public=$(POD_IP):7001
+            - --machine=$(MACHINE)
             - --http=0.0.0.0:8001
             - --requirepass-file=/etc/datacake/password
             - --cluster-key=/etc/datacake/cluster.key
@@ -69,6 +70,10 @@ spec:
             {{- end }}
             {{- range .Values.shardedDatabases }}
             - --redis-db={{ . }}=consistent,sharded
+            {{- end }}
+            {{- if .Values.redisCluster }}
+            - --redis-cluster=0.0.0.0:7000
+            - --redis-cluster-announce=$(POD_IP):7000
             {{- end }}
             {{- range .Values.extraArgs }}
             - {{ quote . }}
@@ -80,11 +85,17 @@ spec:
             - name: POD_IP
               valueFrom:
                 fieldRef: {fieldPath: status.podIP}
+            - name: MACHINE # The host name of a pod does not say which pods share a machine.
+              valueFrom:
+                fieldRef: {fieldPath: spec.nodeName}
             - {name: SHUTDOWN_DELAY_S, value: {{ quote .Values.shutdownDelaySeconds }}}
             {{- include "datacake.login" . | nindent 12 }}
           envFrom: {{ toJson .Values.envFrom }}
           ports:
             - {name: redis, containerPort: 6379}
+            {{- if .Values.redisCluster }}
+            - {name: redis-cluster, containerPort: 7000}
+            {{- end }}
             - {name: http, containerPort: 8001}
             - {name: rpc, containerPort: 7001, protocol: TCP}
             - {name: gossip, containerPort: 7001, protocol: UDP}
