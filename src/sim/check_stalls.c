@@ -21,8 +21,8 @@
 
 cake__execution_outcome_t cake__execute_charged(cake__executor_t *executor, const cake__execution_t *execution)
 {
-    const cake__consistent_t *consistent = CAKE_CONTAINER_OF(executor, cake__consistent_t, home.executor);
-    const cake__runner_t *runner = consistent->home.runner;
+    const cake__consistent_t *consistent = cake__shard_of(executor)->consistent;
+    const cake__runner_t *runner = cake__shard_of(executor)->runner;
     const size_t earlier_work = execution->is_first ? 0 : runner->work;
     const cake__execution_outcome_t outcome = cake__consistent_execute(executor, execution);
     cake__env_charge(consistent->store->env, (runner->work - earlier_work) * BUDGET_NS / runner->loop_budget);

@@ -93,6 +93,7 @@ typedef enum cake__spread {
     SPREAD_RENAME,
     SPREAD_RENAME_IF_ABSENT,
     SPREAD_COPY,
+    SPREAD_MOVE,
 
     /* The command has no keys, and covers the whole database. */
     SPREAD_FLUSH,

@@ -4,6 +4,8 @@
 #define RESTARTS_MAX  20u                 /* After this many restarts, one page holds everything. */
 #define RESTART_FLAG  (RESTARTS_MASK + 1) /* Numbers up to this flag and the mask are never known. */
 #define NUMBER_MASK   ((UINT64_C(1) << 53) - 1)
+#define SHARED_SHIFT  6u
+#define SHARED_FLAG   (UINT64_C(1) << (32 + SHARED_SHIFT))
 
 typedef struct {
     cake__list_t link;
@@ -67,7 +69,7 @@ uint64_t cake__cursors_keep(cake__cursors_t *cursors, cake__txn_t *txn, const ca
     if (cursor->is_over)
         return 0;
     uint64_t number = 0;
-    while (number <= (RESTART_FLAG | RESTARTS_MASK) || cake__map_get_u64(&cursors->by_number, number) != NULL)
+    while (number < 2 * SHARED_FLAG || cake__map_get_u64(&cursors->by_number, number) != NULL)
         number = (cake__draw_u64(txn->store->env) & NUMBER_MASK & ~RESTARTS_MASK) | from->restarts;
     saved_cursor_t *saved = cake__malloc(cursors->by_number.alloc, sizeof *saved + cursor->len);
     if (saved == NULL || cake__map_put_u64(&cursors->by_number, number, saved) != 0) {
@@ -88,4 +90,24 @@ uint64_t cake__cursors_keep(cake__cursors_t *cursors, cake__txn_t *txn, const ca
 uint64_t cake__cursors_restart(const cake__scan_state_t *from)
 {
     return RESTART_FLAG | from->restarts;
+}
+
+/* ---- Shared cursors ---------------------------------------------------------------------------------------------- */
+
+uint64_t cake__shared_cursor_hash(uint64_t number)
+{
+    return number / SHARED_FLAG == 1 ? (uint32_t)(number >> SHARED_SHIFT) : 0;
+}
+
+cake__scan_state_t cake__shared_cursor_read(uint64_t number, cake__cursor_t *out)
+{
+    out->is_over = false;
+    out->len = sizeof(uint32_t);
+    cake__store_le(out->after, cake__shared_cursor_hash(number), out->len);
+    return (cake__scan_state_t){.number = 0};
+}
+
+uint64_t cake__shared_cursor_write(const cake__cursor_t *cursor)
+{
+    return cursor->is_over ? 0 : SHARED_FLAG | cake__load_le(cursor->after, sizeof(uint32_t)) << SHARED_SHIFT;
 }

@@ -37,4 +37,11 @@ uint64_t cake__cursors_keep(cake__cursors_t *cursors, cake__txn_t *txn, const ca
 /* Returns a cursor that restarts the scan. */
 uint64_t cake__cursors_restart(const cake__scan_state_t *from);
 
+/* All shards of a database sort their keys by the same hash. A *shared cursor* holds the next hash, so it needs no
+ * saved state and survives moves. Its number differs from those of saved cursors, and a cursor of the other kind
+ * restarts the scan. */
+uint64_t cake__shared_cursor_hash(uint64_t number);
+cake__scan_state_t cake__shared_cursor_read(uint64_t number, cake__cursor_t *out);
+uint64_t cake__shared_cursor_write(const cake__cursor_t *cursor);
+
 #endif

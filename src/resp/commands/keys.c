@@ -379,7 +379,14 @@ static size_t count_live_keys(cake__txn_t *txn)
 {
     const cake__database_t *database = txn->direct->dataset->dbs[txn->direct->db];
     (void)cake__direct_expire_due(txn, EXPIRED_MAX, SIZE_MAX);
-    return database->objects.count - cake__order_place(&database->by_expiry, txn->now_ms + 1, cake__slice("", 0));
+    size_t expired = cake__order_place(&database->by_expiry, txn->now_ms + 1, cake__slice("", 0));
+    if (txn->direct->guard == NULL)
+        return database->objects.count - expired;
+    size_t count = txn->direct->guard->count(txn);
+    for (cake__order_walk_t walk = cake__order_from(&database->by_expiry, 0, false);
+         expired > 0 && cake__direct_spend(txn, 1); expired--)
+        count -= cake__direct_lists(txn->direct, cake__order_next(&walk)->name);
+    return count;
 }
 
 static void run_dbsize(cake__resp_call_t *call)
@@ -388,6 +395,22 @@ static void run_dbsize(cake__resp_call_t *call)
         cake__reply_integer(&call->reply, (int64_t)count_live_keys(call->txn));
     else
         cake__reply_all(call, CAKE__KEY_NONE, NULL, 0);
+}
+
+/* Returns the next key after a random hash that the guard lists, or NULL. */
+static const cake__object_t *pick_listed_key(cake__txn_t *txn, const cake__key_table_t *keys)
+{
+    const uint64_t start = cake__draw_u64(txn->store->env) % CAKE__HASH_END;
+    cake__key_walk_t walks[] = {cake__key_table_walk(keys, start, CAKE__HASH_END),
+                                cake__key_table_walk(keys, 0, start)};
+    for (size_t i = 0; i < CAKE_COUNT_OF(walks); i++) {
+        for (const cake__object_t *object;
+             cake__direct_spend(txn, 1) && (object = cake__key_table_next(&walks[i])) != NULL;) {
+            if (cake__direct_lists(txn->direct, cake__object_key(object)))
+                return object;
+        }
+    }
+    return NULL;
 }
 
 /* A key that has expired is deleted, and another key is picked. */
@@ -400,8 +423,12 @@ static void run_randomkey(cake__resp_call_t *call)
     }
     const cake__key_table_t *keys = &txn->direct->dataset->dbs[txn->direct->db]->objects;
     const cake__object_t *object = NULL;
-    while (object == NULL && keys->count > 0 && txn->err == 0)
-        object = cake__direct_peek(txn, cake__object_key(cake__key_table_pick(keys, cake__draw_u64(txn->store->env))));
+    while (object == NULL && keys->count > 0 && txn->err == 0) {
+        const cake__object_t *picked = cake__key_table_pick(keys, cake__draw_u64(txn->store->env));
+        if (!cake__direct_lists(txn->direct, cake__object_key(picked)) && (picked = pick_listed_key(txn, keys)) == NULL)
+            break;
+        object = cake__direct_peek(txn, cake__object_key(picked));
+    }
     const cake_slice_t key = object == NULL ? cake__slice("", 0) : cake__object_key(object);
     cake__reply_value(call, object == NULL ? NULL : &key);
 }
@@ -620,7 +647,8 @@ const cake__command_t cake__keys_commands[] = {
      "pattern", "Lists all keys that match.", .categories = ACL_KEYSPACE | ACL_DANGEROUS,
      .find_pattern = find_keys_pattern, .spread = SPREAD_KEYS},
     {"move", run_move, 3, CMD_WRITE | CMD_ALLOW_OOM | CMD_FAST | CMD_DATASET, GROUP_GENERIC,
-     {KEY(1, KEY_RW | KEY_ACCESS | KEY_UPDATE)}, "key db", "Moves a key to another database."},
+     {KEY(1, KEY_RW | KEY_ACCESS | KEY_UPDATE)}, "key db", "Moves a key to another database.",
+     .spread = SPREAD_MOVE},
     {"object", run_object, -2, CMD_READONLY | CMD_OWN_DISPATCH, GROUP_GENERIC, {KEY(2, 0)},
      "", "Inspects how a key is stored.", .subcommands = object_subcommands},
     {"randomkey", run_randomkey, 1, CMD_READONLY, GROUP_GENERIC, NO_KEYS, "", "Picks a key at random.",

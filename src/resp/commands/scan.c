@@ -4,6 +4,7 @@
 #include "resp/commands/args.h"
 #include "resp/commands/collections.h"
 #include "resp/commands/registry.h"
+#include "types/engine/direct.h"
 #include "types/encoding/slot.h"
 
 #define KEYS_PAGE     10u  /* A page covers this many records, unless the command has COUNT. */
@@ -170,10 +171,13 @@ void cake__reply_page(cake__resp_call_t *call, cake__key_kind_t kind, unsigned f
     if (!parse_cursor(call, call->argv[at], &number) || !parse_options(call, at + 1, &walk, &page) ||
         (kind != CAKE__KEY_NONE && !cake__check_type(call, call->argv[1], kind)))
         return;
+    const bool is_shared = kind == CAKE__KEY_NONE && call->db.has_dataset && call->txn->direct->has_shared_cursors;
     if (!cake__listing_resume(listing, call))
-        listing->scan = cake__cursors_find(cursors, number, call->txn->now_ms, &listing->cursor);
+        listing->scan = is_shared ? cake__shared_cursor_read(number, &listing->cursor)
+                                  : cake__cursors_find(cursors, number, call->txn->now_ms, &listing->cursor);
     collect(call, &walk, __builtin_mul_overflow(page, UINT64_C(1) << 2 * listing->scan.restarts, &most) ? ALL : most);
-    number = cake__cursors_keep(cursors, call->txn, &listing->scan, &listing->cursor);
+    number = is_shared ? cake__shared_cursor_write(&listing->cursor)
+                       : cake__cursors_keep(cursors, call->txn, &listing->scan, &listing->cursor);
     if (number == 0 && kind == CAKE__KEY_NONE && listing->scan.number != 0 &&
         !cake__keys_walk_is_complete(call->txn, listing->scan.since_ms))
         number = cake__cursors_restart(&listing->scan);

@@ -26,6 +26,8 @@ const char *cake__sharding_rejection(const cake__command_t *command, const cake_
 {
     const cake__spread_t spread = command->spread;
     const cake__key_spec_t *keys = command->keys;
+    if (nesting != CAKE__AT_TOP_LEVEL && (spread == SPREAD_MOVE || (spread == SPREAD_COPY && argc > 4)))
+        return "CROSSSLOT MOVE and COPY with DB cannot run in MULTI or in a script if one of the databases is sharded";
     const bool has_one_key =
         keys[0].search == CAKE__KEYS_BY_RANGE && keys[0].first == keys[0].last && keys[1].first == 0;
     if ((has_one_key && spread < SPREAD_FLUSH) || cake__command_slot(command, argv, argc) != CAKE__MANY_SLOTS)

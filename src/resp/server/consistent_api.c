@@ -1,6 +1,7 @@
 /* consistent_api.c implements datacake/consistent.h. The caller encodes a request, and the event loop submits it. */
 #include "group/group.h"
 #include "resp/modes/consistent/request.h"
+#include "resp/modes/consistent/route.h"
 #include "resp/server/server.h"
 
 typedef struct {
@@ -9,8 +10,10 @@ typedef struct {
     const cake_alloc_t *alloc;
     unsigned db;
     bool writes;
-    bool scans; /* The body is kept, because the leader may ask for the request again. */
-    cake__buf_t body;
+    bool scans;
+    bool needs_route;
+    cake__routing_t *route; /* The route is NULL unless the database is sharded. */
+    cake__buf_t body;       /* The body is kept, because the leader may ask for the request again. */
     cake_consistent_fn fn;
     bool (*is_abandoned)(void *arg);
     void *arg;
@@ -37,14 +40,19 @@ static void on_item_result(int err, cake_slice_t bytes, void *arg)
     api_call_t *call = arg;
     cake_consistent_result_t *result = NULL;
     cake__item_result_t item;
+    bool is_refused = false;
+    cake__route_release(call->route);
+    call->route = NULL;
     if (err == 0) {
         const bool is_decoded = cake__item_result_decode(bytes, &item);
+        call->needs_route |= is_refused = is_decoded && cake__needs_route(&item);
         cake__reader_t replies = is_decoded ? cake__reader(item.replies.data, item.replies.len) : cake__reader("", 0);
         err = cake__request_decode_reply(call->alloc, cake__get_string(&replies, SIZE_MAX), &result);
         if (result == NULL && call->writes)
             err = CAKE_EUNCERTAIN;
     }
-    if (err == CAKE_EBUSY && result != NULL && call->scans) { /* The leader is still sorting the keys for a scan. */
+    /* With CAKE_EBUSY, the leader is still sorting the keys for a scan. */
+    if (is_refused || (err == CAKE_EBUSY && result != NULL && call->scans)) {
         cake_consistent_result_free(result);
         result = NULL;
         if ((err = send_call(call)) == 0)
@@ -63,6 +71,11 @@ static bool is_call_abandoned(void *arg, bool is_delayed)
 static int send_call(api_call_t *call)
 {
     const cake__item_t item = {CAKE__ITEM_REQUEST, .db = call->db, .body = cake__buf_slice(&call->body)};
+    if (call->needs_route || cake__consistent_is_sharded(&call->server->consistent, call->db)) {
+        const cake__route_caller_t caller = {on_item_result, call->is_abandoned != NULL ? is_call_abandoned : NULL,
+                                             call};
+        return cake__route_start(&call->server->consistent, &item, &caller, &call->route);
+    }
     const int err = cake__consistent_submit(&call->server->consistent, &item, on_item_result, call);
     if (err == 0 && call->is_abandoned != NULL)
         cake__group_client_allow_drop(call->server->consistent.home.executor.group, is_call_abandoned);
@@ -72,8 +85,6 @@ static int send_call(api_call_t *call)
 static int submit_call(api_call_t *call)
 {
     const int err = send_call(call);
-    if (!call->scans)
-        cake__buf_free(&call->body);
     cake__store_leave(call->server->store);
     return err;
 }

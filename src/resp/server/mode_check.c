@@ -5,15 +5,18 @@
 #include "store/frontend.h"
 
 /* The published value has the bit masks of the served and of the consistent databases (4 bytes each), and the start
- * time of the Redis port (8 bytes). Later versions may append more. */
+ * time of the Redis port (8 bytes). Version 0.4.0 appends the mask of the databases that should be sharded, and later
+ * versions may append more. */
 #define MODES_NAME      "datacake.redis.modes"
-#define MODES_BYTES     16u
+#define MODES_BYTES_MIN 16u
+#define MODES_BYTES     20u
 #define MODES_BYTES_MAX 256u
 
 typedef struct {
     uint32_t served_dbs;
     uint32_t consistent_dbs;
     uint64_t started_ms;
+    uint32_t sharded_dbs;
 } node_modes_t;
 
 /* A side consists of the live nodes that serve one database in one mode. */
@@ -21,11 +24,13 @@ typedef struct {
     unsigned node_count;
     uint16_t oldest_id;
     uint64_t oldest_ms;
+    unsigned sharded_count; /* So many of the nodes want the database to be sharded. */
 } mode_side_t;
 
 static node_modes_t own_modes(const cake__resp_server_t *server)
 {
-    node_modes_t modes = {.started_ms = server->context.runtime.started_ms};
+    node_modes_t modes = {.started_ms = server->context.runtime.started_ms,
+                          .sharded_dbs = server->consistent.sharding.option_dbs};
     for (unsigned db = 0; db < CAKE_REDIS_DBS_MAX; db++) {
         modes.served_dbs |= (uint32_t)server->context.dbs[db].exists << db;
         modes.consistent_dbs |= (uint32_t)server->context.dbs[db].capabilities.has_dataset << db;
@@ -38,10 +43,10 @@ static node_modes_t read_modes(cake_node_t *node, uint16_t node_id)
 {
     uint8_t value[MODES_BYTES_MAX];
     size_t len = sizeof value;
-    if (cake_node_published(node, node_id, MODES_NAME, value, &len) != 0 || len < MODES_BYTES)
+    if (cake_node_published(node, node_id, MODES_NAME, value, &len) != 0 || len < MODES_BYTES_MIN)
         return (node_modes_t){.served_dbs = 0};
     return (node_modes_t){(uint32_t)cake__load_le(value, 4), (uint32_t)cake__load_le(value + 4, 4),
-                          cake__load_le(value + 8, 8)};
+                          cake__load_le(value + 8, 8), len < MODES_BYTES ? 0 : (uint32_t)cake__load_le(value + 16, 4)};
 }
 
 static bool is_older(uint64_t started_ms, uint16_t node_id, const mode_side_t *side)
@@ -57,7 +62,8 @@ static void count_node(mode_side_t sides[CAKE_REDIS_DBS_MAX][2], uint16_t node_i
         if ((modes.served_dbs >> db & 1) == 0)
             continue;
         if (side->node_count++ == 0 || is_older(modes.started_ms, node_id, side))
-            *side = (mode_side_t){side->node_count, node_id, modes.started_ms};
+            *side = (mode_side_t){side->node_count, node_id, modes.started_ms, side->sharded_count};
+        side->sharded_count += modes.sharded_dbs >> db & 1;
     }
 }
 
@@ -101,6 +107,7 @@ static int publish_modes(cake__resp_server_t *server)
     cake__store_le(value, modes.served_dbs, 4);
     cake__store_le(value + 4, modes.consistent_dbs, 4);
     cake__store_le(value + 8, modes.started_ms, 8);
+    cake__store_le(value + 16, modes.sharded_dbs, 4);
     server->modes.is_published = true; /* The flag keeps on_membership from publishing again during the call. */
     const int err = cake_node_publish(server->store->node, MODES_NAME, value, sizeof value);
     server->modes.is_published = err == 0;
@@ -124,6 +131,8 @@ static void on_membership(void *arg, cake_membership_kind_t kind, const cake_mem
             count_node(sides, member->node_id, read_modes(node, member->node_id));
     }
     cake_members_free(members);
+    cake__sharding_t *sharding = &server->consistent.sharding;
+    sharding->asked_dbs = sharding->agreed_dbs = 0;
     bool lacks_db = false; /* A leader can run commands only on its own consistent databases. */
     for (unsigned db = 0; db < CAKE_REDIS_DBS_MAX; db++) {
         const bool is_consistent = server->context.dbs[db].capabilities.has_dataset;
@@ -132,6 +141,9 @@ static void on_membership(void *arg, cake_membership_kind_t kind, const cake_mem
         if (server->context.dbs[db].exists)
             judge_db(server, db, &sides[db][is_consistent], &sides[db][!is_consistent]);
         lacks_db |= !is_consistent && side_wins(&sides[db][1], &sides[db][0]);
+        sharding->asked_dbs |= (uint32_t)(sides[db][1].sharded_count > 0) << db;
+        sharding->agreed_dbs |=
+            (uint32_t)(sides[db][1].sharded_count == sides[db][1].node_count) << db & sharding->asked_dbs;
     }
     cake__executor_avoid_leading(&server->consistent.home.executor, lacks_db);
 }

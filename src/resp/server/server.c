@@ -60,7 +60,7 @@ void cake__server_check_closed(cake__resp_server_t *server)
     void *arg = server->ended_arg;
     cake_env_t *env = server->store->env;
     if (ended == NULL || server->closing_listeners > 0 || !cake__list_is_empty(&server->context.sessions) ||
-        server->context.calls > 0 || server->relay.is_serving || server->consistent.home.executor.is_busy ||
+        server->context.calls > 0 || server->relay.is_serving || cake__shards_are_busy(&server->consistent) ||
         !cake__merging_close(&server->merging))
         return;
     env->ops->defer_cancel(env, &server->relay.flush);

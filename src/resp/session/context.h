@@ -136,6 +136,7 @@ struct cake__resp_context {
     int64_t script_timeout_ms;
     uint64_t max_string_bytes; /* This limit of the consistent databases exceeds that of the store, or is 0. */
     uint32_t fenced_dbs;       /* Bit N is set if database N has a fence. Only the runner's context knows the fences. */
+    const char *event_alias;   /* Unless it is NULL, this name replaces the keyspace events "del" and "restore". */
     cake__txn_t txn;
     cake__txn_t overtaking_txn; /* Reads use this transaction while `txn` is being written. */
 };

@@ -48,6 +48,8 @@ void cake__events_publish(cake__resp_context_t *context, unsigned db, const char
 {
     char name[64];
     cake__message_t message = {.kind = CAKE__CHANNEL, .is_event = true, .db = db, .key = key};
+    if (context->event_alias != NULL && (strcmp(event, "del") == 0 || strcmp(event, "restore") == 0))
+        event = context->event_alias;
     if ((context->events & bit_of('K')) != 0) {
         cake__buf_t channel = {.alloc = context->alloc};
         cake__put_text(&channel, "__keyspace@%u__:", db);

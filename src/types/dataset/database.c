@@ -41,6 +41,12 @@ static void update_expiries(cake__dataset_t *dataset, cake__database_t *database
                           object == NULL ? 0 : cake__object_field_expiry(object));
 }
 
+static void update_census(const cake__database_t *database, cake_slice_t key, bool exists)
+{
+    if (cake__key_table_hash(&database->objects, key) < database->census->until)
+        database->census->counts[cake__bucket_of(key)] += exists ? 1 : UINT64_MAX;
+}
+
 bool cake__database_exchange(cake__dataset_t *dataset, cake__database_t *database, const cake__object_t *old_object,
                              cake__object_t *object)
 {
@@ -54,9 +60,30 @@ bool cake__database_exchange(cake__dataset_t *dataset, cake__database_t *databas
         (object == NULL ? 0 : cake__object_bytes(object)) - (old_object == NULL ? 0 : cake__object_bytes(old_object));
     if ((old_object == NULL || object == NULL) && database->named_until != 0)
         update_names(dataset, database, cake__object_key(object != NULL ? object : old_object), object != NULL);
+    if ((old_object == NULL || object == NULL) && database->census != NULL)
+        update_census(database, cake__object_key(object != NULL ? object : old_object), object != NULL);
     if ((old_object != NULL && old_object->has_expiry) || (object != NULL && object->has_expiry))
         update_expiries(dataset, database, old_object, object);
     return true;
+}
+
+int cake__dataset_count_keys(cake__dataset_t *dataset, unsigned db, size_t most)
+{
+    cake__database_t *database = dataset->dbs[db];
+    if (database->census == NULL &&
+        (database->census = cake__calloc(dataset->alloc, 1, sizeof(cake__key_census_t))) == NULL)
+        return CAKE_ENOMEM;
+    cake__key_census_t *census = database->census;
+    cake__key_walk_t walk = cake__key_table_walk(&database->objects, census->until, CAKE__HASH_END);
+    size_t count = 0;
+    for (const cake__object_t *object; (object = cake__key_table_next(&walk)) != NULL; count++) {
+        if (count >= most && walk.hash >= census->until)
+            return CAKE_EBUSY;
+        census->counts[cake__bucket_of(cake__object_key(object))]++;
+        census->until = (uint64_t)walk.hash + 1;
+    }
+    census->until = CAKE__HASH_END;
+    return 0;
 }
 
 /* ---- The order by name ------------------------------------------------------------------------------------------- */

@@ -20,6 +20,7 @@
 
 #include "types/dataset/effects.h"
 #include "types/dataset/key_table.h"
+#include "types/encoding/slot.h"
 
 #define CAKE__DATASET_META     16u /* This hidden database holds scripts, functions, settings and subscriptions. */
 #define CAKE__DATASET_DBS      (CAKE__DATASET_META + 1)
@@ -27,6 +28,12 @@
 #define CAKE__STAMPED_BYTES                                                                                            \
     (512u << 10)                    /* A commit visits the keys of a flushed or swapped database up to this size. */
 #define CAKE__STREAM_ENTRY_TAG 0xf0 /* The name of a stream's entry begins with at least this byte. */
+
+/* A census counts the keys whose hashes are less than `until`, by bucket. */
+typedef struct cake__key_census {
+    uint64_t until;
+    uint64_t counts[CAKE__BUCKETS];
+} cake__key_census_t;
 
 /* The entries of the orders are keys without values. */
 typedef struct cake__database {
@@ -37,10 +44,11 @@ typedef struct cake__database {
      * named_until. The order of the hidden database is always complete. */
     cake__order_t by_name;
     uint64_t named_until;
-    uint64_t scanned_ms; /* An ordered scan has last used the order at this time. */
-    uint64_t bytes;      /* This is an estimate of the memory of all objects. */
-    uint64_t checksum;   /* This is the sum over the keys (checksum.h). */
-    uint64_t version;    /* This version of the dataset has last swapped the database with another. */
+    uint64_t scanned_ms;        /* An ordered scan has last used the order at this time. */
+    cake__key_census_t *census; /* The census is NULL until DBSIZE has to leave out the keys of other shards. */
+    uint64_t bytes;             /* This is an estimate of the memory of all objects. */
+    uint64_t checksum;          /* This is the sum over the keys (checksum.h). */
+    uint64_t version;           /* This version of the dataset has last swapped the database with another. */
     /* This is the latest search for a long key in the pinned bytes. Any exchange of an object clears the key. */
     cake_slice_t searched_key;
     uint64_t searched_pin;
@@ -51,7 +59,9 @@ typedef struct cake__database {
 typedef struct cake__dataset {
     const cake_alloc_t *alloc;
     cake__database_t *dbs[CAKE__DATASET_DBS];
-    uint64_t version;         /* Every command with effects raises this number. */
+    /* Every command with effects raises this number. Effects from another shard lower it within one log entry, so that
+     * their keys keep their versions. */
+    uint64_t version;
     uint64_t highest_version; /* No committed object has a higher version. */
     uint64_t frozen_version;  /* No object of the latest snapshot has a higher version. */
     uint64_t unsaved_count;   /* This many commands have had effects since this node began or loaded a snapshot. */
@@ -144,6 +154,8 @@ bool cake__dataset_has_changed(const cake__dataset_t *dataset, unsigned db, cake
 /* database.c */
 /* Adds about `most` further keys to the order by name. Returns 0 or CAKE_ENOMEM. */
 int cake__dataset_name_keys(cake__dataset_t *dataset, unsigned db, size_t most);
+/* Adds about `most` further keys to the census. Returns 0, CAKE_EBUSY if it is still incomplete, or CAKE_ENOMEM. */
+int cake__dataset_count_keys(cake__dataset_t *dataset, unsigned db, size_t most);
 /* Frees the order by name. */
 void cake__dataset_drop_names(cake__dataset_t *dataset, unsigned db);
 

@@ -122,6 +122,7 @@ static size_t free_databases(cake__garbage_t *garbage, size_t budget)
         cake__object_free(object, &garbage->pages);
         if (object == NULL) {
             garbage->databases = database->next_garbage;
+            cake__free(garbage->pages.alloc, database->census);
             cake__free(garbage->pages.alloc, database);
         }
     }

@@ -11,7 +11,7 @@ struct cake__dataset_view {
 };
 
 typedef struct {
-    const cake__dataset_view_t *view;
+    uint64_t version; /* Each block ends with a commit of this version. */
     int (*write)(void *arg, const void *data, size_t len);
     void *arg;
     cake__effect_writer_t block;
@@ -54,7 +54,7 @@ static void end_block(saver_t *saver)
 {
     const cake__buf_t *bytes = &saver->block.bytes;
     uint8_t length[LENGTH_BYTES];
-    cake__effect_write(&saver->block, &(cake__effect_t){CAKE__EFFECT_COMMIT, .version = saver->view->version});
+    cake__effect_write(&saver->block, &(cake__effect_t){CAKE__EFFECT_COMMIT, .version = saver->version});
     cake__store_le(length, bytes->len, sizeof length);
     if (saver->err == 0)
         saver->err = bytes->err != 0 ? bytes->err : saver->write(saver->arg, length, sizeof length);
@@ -73,9 +73,9 @@ static void save_effect(saver_t *saver, const cake__effect_t *effect)
 
 /* Clients compare the versions of a key, so all replicas must agree on them. The commit has to be in the same block as
  * the last effect of the object, because it applies only to the changes since the previous commit. */
-static void save_version(saver_t *saver, unsigned db, const cake__object_t *object)
+static void save_version(saver_t *saver, uint64_t db_version, const cake__object_t *object)
 {
-    const uint64_t version = cake__max_u64(object->version, saver->view->db_versions[db]);
+    const uint64_t version = cake__max_u64(object->version, db_version);
     cake__effect_write(&saver->block, &(cake__effect_t){CAKE__EFFECT_COMMIT, .version = version});
 }
 
@@ -99,13 +99,13 @@ static void save_object(saver_t *saver, unsigned db, const cake__object_t *objec
 }
 
 /* Saves the keys of all databases with a range of hashes. */
-static void save_part(saver_t *saver, uint64_t from, uint64_t to)
+static void save_part(saver_t *saver, const cake__dataset_view_t *view, uint64_t from, uint64_t to)
 {
     for (unsigned db = 0; db < CAKE__DATASET_DBS; db++) {
-        cake__key_walk_t walk = cake__key_table_walk(&saver->view->objects[db], from, to);
+        cake__key_walk_t walk = cake__key_table_walk(&view->objects[db], from, to);
         for (const cake__object_t *object; saver->err == 0 && (object = cake__key_table_next(&walk)) != NULL;) {
             save_object(saver, db, object);
-            save_version(saver, db, object);
+            save_version(saver, view->db_versions[db], object);
         }
     }
 }
@@ -113,15 +113,32 @@ static void save_part(saver_t *saver, uint64_t from, uint64_t to)
 int cake__dataset_save(const cake__dataset_view_t *view, int (*write)(void *arg, const void *data, size_t len),
                        void *arg)
 {
-    saver_t saver = {view, write, arg, .block.bytes.alloc = view->dataset->alloc};
+    saver_t saver = {view->version, write, arg, .block.bytes.alloc = view->dataset->alloc};
     const uint64_t width = CAKE__HASH_END / CAKE__SNAPSHOT_PARTS;
     for (uint64_t from = 0; from < CAKE__HASH_END && saver.err == 0; from += width) {
-        save_part(&saver, from, from + width);
+        save_part(&saver, view, from, from + width);
         atomic_store(&view->dataset->garbage.hold.unsaved_parts, cake__part_of_hash((uint32_t)from));
     }
     end_block(&saver);
     cake__buf_free(&saver.block.bytes);
     return saver.err;
+}
+
+static int append_bytes(void *blocks, const void *data, size_t len)
+{
+    cake__put_bytes(blocks, data, len);
+    return ((const cake__buf_t *)blocks)->err;
+}
+
+void cake__dataset_save_key(const cake__dataset_t *dataset, unsigned db, const cake__object_t *object,
+                            cake__buf_t *scratch, cake__buf_t *blocks)
+{
+    cake__buf_clear(scratch);
+    saver_t saver = {cake__max_u64(object->version, dataset->dbs[db]->version), append_bytes, blocks, {*scratch}};
+    save_object(&saver, db, object);
+    end_block(&saver);
+    *scratch = saver.block.bytes;
+    blocks->err = blocks->err != 0 ? blocks->err : saver.err;
 }
 
 int cake__dataset_load(cake__dataset_t *dataset, uint64_t bytes, int (*read)(void *arg, void *data, size_t len),

@@ -16,6 +16,10 @@ int cake__dataset_save(const cake__dataset_view_t *view, int (*write)(void *arg,
                        void *arg);
 void cake__dataset_release(cake__dataset_view_t *view);
 
+/* Appends blocks that create one key with its version. An error is left in blocks->err. */
+void cake__dataset_save_key(const cake__dataset_t *dataset, unsigned db, const cake__object_t *object,
+                            cake__buf_t *scratch, cake__buf_t *blocks);
+
 /* Reads a snapshot of this many bytes into a new dataset. */
 int cake__dataset_load(cake__dataset_t *dataset, uint64_t bytes, int (*read)(void *arg, void *data, size_t len),
                        void *arg);

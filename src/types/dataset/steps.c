@@ -273,12 +273,12 @@ static void stamp_departure(cake__dataset_t *dataset, unsigned db, const cake__d
 {
     if (database == NULL || database->bytes > CAKE__STAMPED_BYTES) {
         for (size_t i = 0; i < CAKE__DELETION_BUCKETS; i++)
-            dataset->deleted[i] = dataset->version;
+            dataset->deleted[i] = dataset->highest_version;
         return;
     }
     cake__key_walk_t walk = cake__key_table_walk(&database->objects, 0, CAKE__HASH_END);
     for (const cake__object_t *object; (object = cake__key_table_next(&walk)) != NULL;)
-        dataset->deleted[bucket_of(db, cake__object_key(object))] = dataset->version;
+        dataset->deleted[bucket_of(db, cake__object_key(object))] = dataset->highest_version;
 }
 
 /* Later steps of the same commit may have changed the two databases since the swap. */
@@ -293,11 +293,11 @@ static void stamp_swap(cake__dataset_t *dataset, const cake__undo_t *step)
 static void stamp_step(cake__dataset_t *dataset, const cake__undo_t *step)
 {
     if (step->kind == CAKE__STEP_HANDOVER)
-        dataset->deleted[bucket_of(step->other_db, cake__object_key(step->item))] = dataset->version;
+        dataset->deleted[bucket_of(step->other_db, cake__object_key(step->item))] = dataset->highest_version;
     if (step->object != NULL)
         stamp_object(dataset, step);
     else if (step->kind == CAKE__STEP_OBJECT)
-        dataset->deleted[bucket_of(step->db, cake__object_key(step->item))] = dataset->version;
+        dataset->deleted[bucket_of(step->db, cake__object_key(step->item))] = dataset->highest_version;
     else if (step->kind == CAKE__STEP_FLUSH)
         stamp_departure(dataset, step->db, step->item);
     else if (step->kind == CAKE__STEP_SWAP)

@@ -5,6 +5,8 @@
 
 #define PATCH_MIN 128u /* A revised string is compared in pieces of this size. */
 
+#define SKIPPED_MAX 256u /* Expiry looks past this many keys that are locked or belong to other shards. */
+
 /* Copying, comparing or hashing this many bytes takes about as long as an operation. */
 #define BYTES_PER_OPERATION      1024u
 #define TRIMMED_PER_OPERATION    4u   /* Trimming this many items of a list or a stream takes about as long. */
@@ -54,7 +56,7 @@ static size_t count_stamps(const cake__database_t *database)
     return database->bytes > CAKE__STAMPED_BYTES ? CAKE__DELETION_BUCKETS / 256 : database->objects.count / 4;
 }
 
-static void change_in(cake__txn_t *txn, const cake__effect_t *effect)
+void cake__direct_apply(cake__txn_t *txn, const cake__effect_t *effect)
 {
     cake__direct_t *direct = txn->direct;
     cake__dataset_t *dataset = direct->dataset;
@@ -77,7 +79,7 @@ static void change_in(cake__txn_t *txn, const cake__effect_t *effect)
 void cake__direct_change(cake__txn_t *txn, cake__effect_t effect)
 {
     effect.db = txn->direct->db;
-    change_in(txn, &effect);
+    cake__direct_apply(txn, &effect);
 }
 
 /* ---- Keys -------------------------------------------------------------------------------------------------------- */
@@ -106,20 +108,32 @@ static size_t expire_key(cake__txn_t *txn, cake_slice_t key, const cake__object_
     return count;
 }
 
+/* Finds the first key of an order that is due and that the guard releases. *rank skips the other keys. */
+static bool find_due(cake__txn_t *txn, const cake__order_t *order, size_t *rank, cake_slice_t *key)
+{
+    for (; *rank < SKIPPED_MAX; ++*rank) {
+        const cake__scored_t due = cake__order_at(order, *rank);
+        if (!cake__has_expired(due.score, txn->now_ms))
+            return false;
+        *key = due.name;
+        if (cake__direct_may_drop(txn->direct, txn->direct->db, due.name))
+            return true;
+    }
+    return false;
+}
+
 size_t cake__direct_expire_due(cake__txn_t *txn, size_t most, size_t most_operations)
 {
     const cake__database_t *database = txn->direct->dataset->dbs[txn->direct->db];
     const size_t budget = txn->direct->budget;
-    size_t count = 0;
-    while (count < most && txn->err == 0 && budget - txn->direct->budget < most_operations) {
-        cake__scored_t due = cake__order_at(&database->by_expiry, 0);
-        if (!cake__has_expired(due.score, txn->now_ms))
-            due = cake__order_at(&database->by_field_expiry, 0);
-        if (!cake__has_expired(due.score, txn->now_ms))
-            break;
-        const cake__object_t *object = find_stored(txn, due.name);
+    size_t count = 0, key_rank = 0, field_rank = 0;
+    cake_slice_t key;
+    while (count < most && txn->err == 0 && budget - txn->direct->budget < most_operations &&
+           (find_due(txn, &database->by_expiry, &key_rank, &key) ||
+            find_due(txn, &database->by_field_expiry, &field_rank, &key))) {
+        const cake__object_t *object = find_stored(txn, key);
         CAKE_ASSERT(object != NULL);
-        count += expire_key(txn, due.name, object, most - count);
+        count += expire_key(txn, key, object, most - count);
     }
     return count;
 }
@@ -134,7 +148,9 @@ static bool is_overdue(const cake__txn_t *txn, const cake__object_t *object)
 
 cake__object_t *cake__direct_peek(cake__txn_t *txn, cake_slice_t key)
 {
-    cake__object_t *object = spend_budget(txn) ? find_stored(txn, key) : NULL;
+    const cake__guard_t *guard = txn->direct->guard;
+    cake__object_t *object =
+        spend_budget(txn) && (guard == NULL || guard->admits(txn, key)) ? find_stored(txn, key) : NULL;
     if (object == NULL || !cake__direct_is_due(txn, object))
         return object;
     txn->direct->is_overdue = is_overdue(txn, object);
@@ -415,9 +431,9 @@ static void put_record(cake__txn_t *txn, cake_slice_t key, const cake_slice_t *v
     cake__found_t found;
     const bool exists = get_record(txn, key, &found);
     if (value == NULL && exists)
-        change_in(txn, &(cake__effect_t){CAKE__EFFECT_DELETE, CAKE__DATASET_META, key});
+        cake__direct_apply(txn, &(cake__effect_t){CAKE__EFFECT_DELETE, CAKE__DATASET_META, key});
     else if (value != NULL && !(exists && cake__slice_equal(found.value, *value)))
-        change_in(txn, &(cake__effect_t){CAKE__EFFECT_SET, CAKE__DATASET_META, key, .value = *value});
+        cake__direct_apply(txn, &(cake__effect_t){CAKE__EFFECT_SET, CAKE__DATASET_META, key, .value = *value});
 }
 
 /* ---- The engine -------------------------------------------------------------------------------------------------- */

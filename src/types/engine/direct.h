@@ -16,9 +16,24 @@
 #define CAKE__STRING_SLACK     (65u << 20)  /* The effects of the largest string also have room for its key. */
 #define CAKE__FIELD_EXPIRY_MAX ((UINT64_C(1) << 48) - 1) /* Redis has the same limit for the expiry time of a field. */
 
+/* The table of a shard may contain keys of other shards, and keys that transactions have locked. Its *guard* decides
+ * which keys a command may use. */
+typedef struct cake__guard {
+    /* Returns false, and fails the transaction, if the command may not read or write the key now. */
+    bool (*admits)(cake__txn_t *txn, cake_slice_t key);
+    /* Returns whether a command on the whole database covers the key. */
+    bool (*lists)(const struct cake__direct *direct, cake_slice_t key);
+    /* Returns whether the key may expire or be evicted. */
+    bool (*may_drop)(const struct cake__direct *direct, unsigned db, cake_slice_t key);
+    /* Returns the number of the keys that `lists` accepts. The transaction may fail instead. */
+    size_t (*count)(cake__txn_t *txn);
+} cake__guard_t;
+
 typedef struct cake__direct {
     cake__dataset_t *dataset;
-    unsigned db; /* Keys refer to this database. */
+    unsigned db;                /* Keys refer to this database. */
+    const cake__guard_t *guard; /* The guard is NULL unless a database is sharded. */
+    bool has_shared_cursors;    /* SCAN uses a hash as its cursor, which all shards understand. */
     cake__effect_writer_t effects;
     size_t command_start; /* The effects of the current command start at this offset. */
     /* The transaction pauses after this many more operations. The caller then rolls the command back, and repeats it
@@ -57,13 +72,25 @@ static inline void cake__direct_begin_command(cake__direct_t *direct)
         cake__dataset_end_command(direct->dataset);
 }
 
+static inline bool cake__direct_lists(const cake__direct_t *direct, cake_slice_t key)
+{
+    return direct->guard == NULL || direct->guard->lists(direct, key);
+}
+
+static inline bool cake__direct_may_drop(const cake__direct_t *direct, unsigned db, cake_slice_t key)
+{
+    return direct->guard == NULL || direct->guard->may_drop(direct, db, key);
+}
+
 /* Charges this many operations to the budget. Returns whether the transaction may continue. */
 bool cake__direct_spend(cake__txn_t *txn, size_t operations);
 /* Returns the maximum length of a string. The transaction may be of any mode. */
 uint64_t cake__max_string_bytes(const cake__txn_t *txn);
 /* Refuses the transaction unless it may write a string of this length, and this many more bytes of effects. */
 void cake__direct_check_size(cake__txn_t *txn, uint64_t string_len, uint64_t effect_bytes);
-/* Applies and records an effect in the current database. */
+/* Applies and records an effect in the database that it names. */
+void cake__direct_apply(cake__txn_t *txn, const cake__effect_t *effect);
+/* Applies and records an effect in the current database. With a guard, the command must have looked up the key. */
 void cake__direct_change(cake__txn_t *txn, cake__effect_t effect);
 /* Returns the object of a key that has not expired, or NULL. */
 cake__object_t *cake__direct_find(cake__txn_t *txn, cake_slice_t key);

@@ -7,37 +7,31 @@
 #define COLLECTED_ROUNDS 32u
 #define NAMES_KEPT_MS    300000u /* The sorted index of keys is freed this long after the last ordered scan. */
 
-static cake__consistent_t *consistent_of(cake__executor_t *executor)
+/* The body comes last in the encoding, so the call can copy it directly. */
+int cake__shard_submit(cake__shard_t *shard, const cake__item_t *item, cake_group_fn fn, void *arg)
 {
-    return CAKE_CONTAINER_OF(executor, cake__consistent_t, home.executor);
+    cake__buf_t *bytes = &shard->consistent->scratch;
+    cake_slice_t body = {NULL, 0};
+    if (item != NULL) {
+        cake__item_t head = *item;
+        body = item->body;
+        head.body.len = 0;
+        cake__item_encode(&head, bytes);
+    }
+    const cake_slice_t parts[] = {cake__buf_slice(bytes), body};
+    const int err = bytes->err != 0 ? bytes->err : cake__executor_submit_parts(&shard->executor, parts, fn, arg);
+    cake__buf_reuse(bytes);
+    return err;
 }
 
 int cake__consistent_submit(cake__consistent_t *consistent, const cake__item_t *item, cake_group_fn fn, void *arg)
 {
-    cake__buf_t *bytes = &consistent->scratch;
-    cake__item_t head = *item;
-    head.body.len = 0; /* The body comes last in the encoding, so the call can copy it directly. */
-    cake__item_encode(&head, bytes);
-    const cake_slice_t parts[] = {cake__buf_slice(bytes), item->body};
-    const int err =
-        bytes->err != 0 ? bytes->err : cake__executor_submit_parts(&consistent->home.executor, parts, fn, arg);
-    cake__buf_reuse(bytes);
-    return err;
+    return cake__shard_submit(&consistent->home, item, fn, arg);
 }
 
 bool cake__consistent_is_ready(const cake__consistent_t *consistent)
 {
     return cake__feed_state(consistent->home.executor.group).hears_leader;
-}
-
-uint16_t cake__consistent_slot_leader(const cake__consistent_t *consistent, unsigned db, unsigned slot)
-{
-    return cake__executor_leader(&consistent->home.executor);
-}
-
-bool cake__consistent_is_sharded(const cake__consistent_t *consistent, unsigned db)
-{
-    return false;
 }
 
 static void on_setting_changed(int err, cake_slice_t result, void *arg)
@@ -63,25 +57,33 @@ void cake__consistent_set(cake__consistent_t *consistent, cake__shared_setting_t
 
 /* ---- The timer --------------------------------------------------------------------------------------------------- */
 
-static void start_upkeep(cake__consistent_t *consistent);
+static void start_upkeep(cake__shard_t *shard);
 
+/* Keys that are due may be locked, so an upkeep that has made no progress continues only at the next tick. */
 static void on_upkeep_done(int err, cake_slice_t result, void *arg)
 {
-    cake__consistent_t *consistent = arg;
-    consistent->home.is_upkeep_running = false;
-    if (err == 0)
-        start_upkeep(consistent);
+    cake__shard_t *shard = arg;
+    const cake__dataset_t *dataset = cake__executor_state(&shard->executor);
+    const cake__ledger_t *ledger = cake__shard_ledger(shard);
+    shard->is_upkeep_running = false;
+    if (err == 0 && dataset != NULL &&
+        (dataset->version != shard->upkeep_version || (ledger != NULL && ledger->sweep_cursor != 0)))
+        start_upkeep(shard);
 }
 
-static void start_upkeep(cake__consistent_t *consistent)
+static void start_upkeep(cake__shard_t *shard)
 {
-    const cake__dataset_t *dataset = cake__executor_state(&consistent->home.executor);
-    if (consistent->home.is_upkeep_running || dataset == NULL || consistent->home.executor.is_busy ||
-        cake__executor_leader(&consistent->home.executor) != consistent->store->node->id ||
-        !cake__upkeep_is_due(consistent->home.runner, dataset, cake__wall_ms(consistent->store->env)))
+    const cake_store_t *store = shard->consistent->store;
+    const cake__dataset_t *dataset = cake__executor_state(&shard->executor);
+    const cake__ledger_t *ledger = cake__shard_ledger(shard);
+    if (shard->is_upkeep_running || dataset == NULL || shard->executor.is_busy ||
+        cake__executor_leader(&shard->executor) != store->node->id ||
+        !(cake__upkeep_is_due(shard->runner, dataset, cake__wall_ms(store->env)) ||
+          (ledger != NULL && cake__sweep_is_due(ledger, cake__now_ns(store->env)))))
         return;
-    consistent->home.is_upkeep_running = cake__consistent_submit(consistent, &(cake__item_t){.type = CAKE__ITEM_UPKEEP},
-                                                                 on_upkeep_done, consistent) == 0;
+    shard->upkeep_version = dataset->version;
+    shard->is_upkeep_running =
+        cake__shard_submit(shard, &(cake__item_t){.type = CAKE__ITEM_UPKEEP}, on_upkeep_done, shard) == 0;
 }
 
 static void update_status(cake__consistent_t *consistent, const cake__dataset_t *dataset)
@@ -90,8 +92,6 @@ static void update_status(cake__consistent_t *consistent, const cake__dataset_t 
     const uint64_t elapsed_ms = (now_ns - consistent->sampled_ns) / CAKE_NS_PER_MS;
     if (dataset != NULL)
         cake__runner_describe(consistent->home.runner, dataset, &consistent->status);
-    if (!consistent->home.executor.is_busy)
-        consistent->home.runner->status.quorum = cake__executor_quorum(&consistent->home.executor);
     consistent->peak_bytes = cake__max_u64(consistent->peak_bytes, consistent->status.bytes);
     if (elapsed_ms < 1000)
         return;
@@ -106,12 +106,16 @@ static void update_status(cake__consistent_t *consistent, const cake__dataset_t 
 static void collect_garbage(void *arg)
 {
     cake__consistent_t *consistent = arg;
-    cake__dataset_t *dataset = cake__executor_state(&consistent->home.executor);
     const uint64_t end_ns = cake__now_ns(consistent->store->env) + CAKE_NS_PER_MS;
-    for (unsigned round = 1; dataset != NULL && cake__garbage_collect(&dataset->garbage, COLLECTED_BLOCKS); round++) {
-        if (round == COLLECTED_ROUNDS || cake__now_ns(consistent->store->env) >= end_ns) {
-            cake__timer_arm_ms(consistent->store->env, &consistent->collector, 1);
-            return;
+    unsigned rounds = 0;
+    CAKE__SHARDS_FOR_EACH(shard, &consistent->sharding)
+    {
+        cake__dataset_t *dataset = cake__executor_state(&shard->executor);
+        while (dataset != NULL && cake__garbage_collect(&dataset->garbage, COLLECTED_BLOCKS)) {
+            if (++rounds == COLLECTED_ROUNDS || cake__now_ns(consistent->store->env) >= end_ns) {
+                cake__timer_arm_ms(consistent->store->env, &consistent->collector, 1);
+                return;
+            }
         }
     }
 }
@@ -124,17 +128,26 @@ static void drop_unused_names(cake__dataset_t *dataset, uint64_t now_ms)
     }
 }
 
+static void tick_shard(cake__shard_t *shard)
+{
+    cake__dataset_t *dataset = cake__executor_state(&shard->executor);
+    if (dataset != NULL)
+        drop_unused_names(dataset, cake__import_clock_now(dataset, cake__wall_ms(shard->consistent->store->env)));
+    if (!shard->executor.is_busy)
+        shard->runner->status.quorum = cake__executor_quorum(&shard->executor);
+    start_upkeep(shard);
+}
+
 static void on_tick(void *arg)
 {
     cake__consistent_t *consistent = arg;
-    cake__dataset_t *dataset = cake__executor_state(&consistent->home.executor);
-    if (dataset != NULL)
-        drop_unused_names(dataset, cake__import_clock_now(dataset, cake__wall_ms(consistent->store->env)));
     collect_garbage(consistent);
     if (!consistent->context->phase.is_reading) /* INFO in a script on another database reads the status. */
-        update_status(consistent, dataset);
+        update_status(consistent, cake__executor_state(&consistent->home.executor));
     cake__saving_tick(consistent);
-    start_upkeep(consistent);
+    CAKE__SHARDS_FOR_EACH(shard, &consistent->sharding)
+    tick_shard(shard);
+    cake__shards_tick(consistent);
     cake__subscriptions_renew(consistent);
     cake__outage_check(consistent);
     cake__timer_arm_ms(consistent->store->env, &consistent->timer, TICK_MS);
@@ -144,21 +157,17 @@ static void on_tick(void *arg)
 
 cake__execution_outcome_t cake__consistent_execute(cake__executor_t *executor, const cake__execution_t *execution)
 {
-    cake__consistent_t *consistent = consistent_of(executor);
+    const cake__shard_t *shard = cake__shard_of(executor);
+    cake__consistent_t *consistent = shard->consistent;
     if (!execution->is_on_worker && execution->is_first) {
-        cake__runner_use_users(consistent->home.runner, consistent->context->users);
-        consistent->home.runner->direct.has_ranges = cake__store_understands(consistent->store, CAKE__FEATURE_RANGES);
+        cake__runner_use_users(shard->runner, consistent->context->users);
+        shard->runner->direct.has_ranges = cake__store_understands(consistent->store, CAKE__FEATURE_RANGES);
     }
-    consistent->home.runner->number = execution->number;
-    const cake__execution_outcome_t outcome = cake__runner_execute(consistent->home.runner, execution);
-    if (outcome == CAKE__POSTPONED && !execution->is_on_worker)
+    shard->runner->number = execution->number;
+    const cake__execution_outcome_t outcome = cake__runner_execute(shard->runner, execution);
+    if (outcome == CAKE__POSTPONED && !execution->is_on_worker && shard->number == CAKE__HOME)
         cake__busy_watch(consistent);
     return outcome;
-}
-
-static void on_executor_idle(cake__executor_t *executor)
-{
-    cake__resp_context_check_closed(consistent_of(executor)->context);
 }
 
 int cake__consistent_init(cake__consistent_t *consistent, cake__resp_context_t *context,
@@ -168,6 +177,8 @@ int cake__consistent_init(cake__consistent_t *consistent, cake__resp_context_t *
     const int policy = cake__arg_index(cake__slice_str(policy_name), cake__eviction_policies);
     *consistent = (cake__consistent_t){context, context->store, context->alloc};
     context->consistent = consistent;
+    if ((options->sharded_dbs & ~options->consistent_dbs) != 0)
+        return CAKE_EINVAL;
     if (options->consistent_dbs == 0)
         return 0;
     if (options->groups == NULL || options->consistent_dbs >> CAKE_REDIS_DBS_MAX != 0 || policy < 0)
@@ -190,15 +201,6 @@ int cake__consistent_init(cake__consistent_t *consistent, cake__resp_context_t *
                                        .groups = options->groups,
                                        .replicas = options->replicas,
                                        .script_timeout_ms = (uint64_t)consistent->context->script_timeout_ms,
-                                       .home.consistent = consistent,
-                                       .home.executor = {.execute = cake__consistent_execute,
-                                                         .on_committed = cake__notices_note,
-                                                         .on_skipped = cake__notices_skip,
-                                                         .wants_effects = cake__notices_are_wanted,
-                                                         .is_client_write = cake__is_client_write,
-                                                         .need_ranges = cake__effects_need_ranges,
-                                                         .on_reset = cake__notices_reset,
-                                                         .on_idle = on_executor_idle},
                                        .status.settings = {consistent->context->events, options->max_memory_bytes,
                                                            (uint64_t)policy, CAKE__STREAM_BATCH},
                                        .timer = CAKE_TIMER_INIT(on_tick, consistent),
@@ -208,8 +210,7 @@ int cake__consistent_init(cake__consistent_t *consistent, cake__resp_context_t *
                                        .signals.alloc = consistent->alloc,
                                        .messages.alloc = consistent->alloc};
     cake__list_init(&consistent->held);
-    consistent->home.runner = cake__runner_new(consistent);
-    return consistent->home.runner == NULL ? CAKE_ENOMEM : 0;
+    return cake__shards_init(consistent, options->sharded_dbs);
 }
 
 /* The first node creates the group alone, and the group grows as other nodes join. */
@@ -229,20 +230,19 @@ int cake__consistent_start(cake__consistent_t *consistent)
 
 void cake__consistent_stop(cake__consistent_t *consistent)
 {
-
     if (consistent->dbs == 0)
         return;
     consistent->store->env->ops->timer_cancel(consistent->store->env, &consistent->timer);
     consistent->store->env->ops->timer_cancel(consistent->store->env, &consistent->collector);
     consistent->store->env->ops->timer_cancel(consistent->store->env, &consistent->busy.timer);
-    cake__executor_detach(&consistent->home.executor);
+    cake__shards_stop(consistent);
 }
 
 void cake__consistent_free(cake__consistent_t *consistent)
 {
     if (consistent->dbs == 0)
         return;
-    cake__runner_free(consistent->home.runner);
+    cake__shards_free(consistent);
     cake__buf_free(&consistent->scratch);
     cake__buf_free(&consistent->changes);
     cake__buf_free(&consistent->signals);

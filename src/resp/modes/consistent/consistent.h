@@ -10,6 +10,7 @@
  *   busy.h           BUSY errors and SCRIPT KILL            history.c        the versions after a rescue
  *   outage.c         the clients of a node that is not serving
  *   mode.c           the table of the mode (session/mode.h)
+ *   shards.h         the further groups of sharded databases
  *
  * The functions here run on the event loop thread, and do nothing if no database is consistent. */
 #ifndef CAKE_RESP_MODES_CONSISTENT_CONSISTENT_H
@@ -20,7 +21,7 @@
 #include "group/executor.h"
 #include "resp/session/channels.h"
 #include "resp/modes/consistent/busy.h"
-#include "resp/modes/consistent/item.h"
+#include "resp/modes/consistent/shards.h"
 
 /* The mode keeps this state for each session. */
 typedef struct cake__consistent_session {
@@ -28,18 +29,6 @@ typedef struct cake__consistent_session {
     struct cake__inquiry *inquiry; /* The current command asks the leader about a long script (busy.h). */
     uint64_t admitted_command;     /* The command with this number, counting from 1, can no longer fail with BUSY. */
 } cake__consistent_session_t;
-
-/* Every node has this struct for each group of the consistent databases, whether or not it has a replica. */
-typedef struct cake__shard {
-    struct cake__consistent *consistent;
-    uint16_t number; /* The home group has the number 0. */
-    cake__executor_t executor;
-    struct cake__runner *runner;
-    bool is_upkeep_running;
-    uint64_t noted;         /* The effects up to this number have arrived. */
-    uint64_t passed;        /* The effects up to this number cannot wake a client that blocks from now on. */
-    uint64_t subscribed_at; /* The messages up to this number are older than all subscriptions of this node. */
-} cake__shard_t;
 
 typedef struct cake__consistent {
     cake__resp_context_t *context;
@@ -50,6 +39,7 @@ typedef struct cake__consistent {
     uint32_t replicas;
     uint64_t script_timeout_ms; /* In Redis, CONFIG SET cannot make a script fail, so it cannot lower this limit. */
     cake__shard_t home;
+    cake__sharding_t sharding;
     cake__busy_t busy;
     cake__dataset_status_t
         status; /* The leader has sent this status. The local replica updates its keys and settings. */
@@ -86,6 +76,11 @@ typedef struct cake__consistent {
 /* The names end with NULL. */
 extern const char *const cake__eviction_policies[];
 
+static inline cake__shard_t *cake__shard_of(cake__executor_t *executor)
+{
+    return CAKE_CONTAINER_OF(executor, cake__shard_t, executor);
+}
+
 /* mode.c */
 
 extern const cake__mode_t cake__consistent_mode;
@@ -102,7 +97,7 @@ int cake__consistent_init(cake__consistent_t *consistent, cake__resp_context_t *
 int cake__consistent_start(cake__consistent_t *consistent);
 /* Runs one item as the callback of the executor. The simulator wraps the function to charge time for its work. */
 cake__execution_outcome_t cake__consistent_execute(cake__executor_t *executor, const cake__execution_t *execution);
-/* The server must then wait until executor.is_busy is false. */
+/* The server must then wait until cake__shards_are_busy returns false. */
 void cake__consistent_stop(cake__consistent_t *consistent);
 void cake__consistent_free(cake__consistent_t *consistent);
 /* Returns whether this node hears a leader, directly or through a follower. */
@@ -113,6 +108,8 @@ uint16_t cake__consistent_slot_leader(const cake__consistent_t *consistent, unsi
 bool cake__consistent_is_sharded(const cake__consistent_t *consistent, unsigned db);
 /* Sends an item to the leader. If the function returns 0, fn receives an encoded cake__item_result_t or an error. */
 int cake__consistent_submit(cake__consistent_t *consistent, const cake__item_t *item, cake_group_fn fn, void *arg);
+/* Sends the bytes in consistent->scratch, followed by the item unless it is NULL. */
+int cake__shard_submit(cake__shard_t *shard, const cake__item_t *item, cake_group_fn fn, void *arg);
 /* Starts to change a setting. Later commands of this node see the new value. */
 void cake__consistent_set(cake__consistent_t *consistent, cake__shared_setting_t setting, uint64_t value);
 

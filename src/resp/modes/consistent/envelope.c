@@ -28,7 +28,7 @@ bool cake__envelope_decode(cake_slice_t bytes, cake__envelope_t *out)
 {
     cake__reader_t reader = cake__reader(bytes.data, bytes.len);
     const bool is_envelope = cake__get_varint(&reader) == CAKE__ITEM_ENVELOPE;
-    out->verb = (cake__verb_t)cake__get_at_most(&reader, CAKE__VERBS - 1);
+    out->verb = (cake__shard_verb_t)cake__get_at_most(&reader, CAKE__VERBS - 1);
     out->flags = (unsigned)cake__get_at_most(&reader, UINT16_MAX);
     out->db = (unsigned)cake__get_at_most(&reader, CAKE_REDIS_DBS_MAX - 1);
     out->peer = (uint16_t)cake__get_at_most(&reader, UINT16_MAX);
@@ -45,7 +45,7 @@ bool cake__envelope_decode(cake_slice_t bytes, cake__envelope_t *out)
            out->sets.len == (size_t)__builtin_popcount(out->dbs) * sizeof(cake__bucket_set_t);
 }
 
-void cake__verdict_encode(const cake__verdict_t *verdict, cake__buf_t *out)
+void cake__shard_verdict_encode(const cake__shard_verdict_t *verdict, cake__buf_t *out)
 {
     const uint64_t numbers[] = {verdict->refusal, verdict->is_true, verdict->sharded_dbs, verdict->number,
                                 verdict->version, verdict->fence,   verdict->position};
@@ -54,10 +54,10 @@ void cake__verdict_encode(const cake__verdict_t *verdict, cake__buf_t *out)
     cake__put_bytes(out, verdict->result.data, verdict->result.len);
 }
 
-bool cake__verdict_decode(cake_slice_t bytes, cake__verdict_t *out)
+bool cake__shard_verdict_decode(cake_slice_t bytes, cake__shard_verdict_t *out)
 {
     cake__reader_t reader = cake__reader(bytes.data, bytes.len);
-    out->refusal = (cake__refusal_t)cake__get_at_most(&reader, CAKE__REFUSED_FAILED);
+    out->refusal = (cake__shard_refusal_t)cake__get_at_most(&reader, CAKE__REFUSED_FAILED);
     out->is_true = cake__get_at_most(&reader, 1) != 0;
     out->sharded_dbs = (uint32_t)cake__get_at_most(&reader, UINT16_MAX);
     out->number = cake__get_varint(&reader);

@@ -9,7 +9,7 @@
 #include "types/encoding/slot.h"
 
 /* Each comment names the members of the envelope that the verb uses, and after the arrow those of the verdict. */
-typedef enum cake__verb {
+typedef enum cake__shard_verb {
     /* These verbs run the item (guard.c). Commands on whole databases also need dbs and sets. */
     CAKE__VERB_RUN,      /* version: A listing waits for the locks up to this version, or for all if it is 0. */
     CAKE__VERB_VALIDATE, /* version: The item is refused if one of its keys has changed since. */
@@ -33,14 +33,14 @@ typedef enum cake__verb {
     CAKE__VERB_SURVEY,       /* With sets, also peer (the target) and db: a move starts. -> data (report, maps) */
     CAKE__VERB_RECONCILE,    /* data (maps) */
     CAKE__VERB_RETIRE,       /* An empty shard stops accepting buckets. */
-    CAKE__VERB_GET_PLAN,     /* -> data (the plan as a string, then the planner's reports) */
-    CAKE__VERB_PUT_PLAN,     /* version (the current one), data (as above) -> is_true: The plan is stored. */
+    CAKE__VERB_GET_PLAN,     /* -> data (the plan and the reports as strings, then the maps) */
+    CAKE__VERB_PUT_PLAN,     /* data (the plan as a string, then the reports) -> is_true: The plan is stored. */
     CAKE__VERB_PAUSE,        /* position: The value 1 pauses the moves, and 0 resumes them. */
     CAKE__VERB_GET_CATALOG,  /* -> data */
     CAKE__VERB_PUT_CATALOG,  /* data, version */
     CAKE__VERB_CACHE_SCRIPT, /* data (the text) */
     CAKE__VERBS
-} cake__verb_t;
+} cake__shard_verb_t;
 
 typedef enum cake__envelope_flag {
     CAKE__LOCKS_ALL = 1 << 0,    /* The prepared transaction locks the whole shard. */
@@ -48,8 +48,18 @@ typedef enum cake__envelope_flag {
     CAKE__ERROR_VETOES = 1 << 2, /* An error of the first command within MULTI aborts the transaction. */
 } cake__envelope_flag_t;
 
+/* The halves of RENAME, MOVE and COPY have one of these values as their position. It replaces the keyspace events of
+ * DEL and RESTORE. */
+typedef enum cake__event_alias {
+    CAKE__AS_RENAME_FROM = 1,
+    CAKE__AS_RENAME_TO,
+    CAKE__AS_MOVE_FROM,
+    CAKE__AS_MOVE_TO,
+    CAKE__AS_COPY_TO,
+} cake__event_alias_t;
+
 typedef struct cake__envelope {
-    cake__verb_t verb;
+    cake__shard_verb_t verb;
     unsigned flags;
     unsigned db;
     uint16_t peer;
@@ -65,7 +75,7 @@ typedef struct cake__envelope {
 } cake__envelope_t;
 
 /* After a refusal, the command that has caused it and all later ones have not run. */
-typedef enum cake__refusal {
+typedef enum cake__shard_refusal {
     CAKE__ACCEPTED,
     CAKE__REFUSED_MOVED,  /* The shard does not own a bucket. `data` has its maps. */
     CAKE__REFUSED_LOCKED, /* Another transaction or a move holds a lock, or the shard has to finish other work first. */
@@ -74,30 +84,28 @@ typedef enum cake__refusal {
     CAKE__REFUSED_VETOED,  /* The result has the reply that aborts the transaction. */
     CAKE__REFUSED_FULL,    /* The shard has no room for the keys. */
     CAKE__REFUSED_FAILED,  /* The leader is out of memory, or its group is split. */
-} cake__refusal_t;
+} cake__shard_refusal_t;
 
-typedef struct cake__verdict {
-    cake__refusal_t refusal;
+typedef struct cake__shard_verdict {
+    cake__shard_refusal_t refusal;
     bool is_true;
     uint32_t sharded_dbs; /* The shard treats these databases as sharded. */
     uint64_t number;      /* The envelope has seen the effects up to this number. */
     uint64_t version;     /* The dataset has this version afterward. */
     uint64_t fence;
-    /* After a refused key, this is its bucket plus CAKE__BUCKETS times the number of commands that have run. After a
-     * listing, it is the seed of the key table. */
-    uint64_t position;
+    uint64_t position; /* After a listing, this is the seed of the key table. */
     cake_slice_t data;
     cake_slice_t result;
-} cake__verdict_t;
+} cake__shard_verdict_t;
 
 /* Returns the set of a database, or NULL. */
 const cake__bucket_set_t *cake__envelope_set(const cake__envelope_t *envelope, unsigned db);
 /* The item and the result come last, so the caller may append further bytes of them. */
 void cake__envelope_encode(const cake__envelope_t *envelope, cake__buf_t *out);
-void cake__verdict_encode(const cake__verdict_t *verdict, cake__buf_t *out);
+void cake__shard_verdict_encode(const cake__shard_verdict_t *verdict, cake__buf_t *out);
 /* The decoding functions return false if the bytes are malformed, and their results point into those bytes. */
 bool cake__envelope_decode(cake_slice_t bytes, cake__envelope_t *out);
-bool cake__verdict_decode(cake_slice_t bytes, cake__verdict_t *out);
+bool cake__shard_verdict_decode(cake_slice_t bytes, cake__shard_verdict_t *out);
 
 static inline bool cake__is_envelope(cake_slice_t item)
 {

@@ -20,7 +20,7 @@
 #include "node/identity.h"
 #include "resp/session/rights.h"
 #include "resp/session/multi.h"
-#include "resp/modes/consistent/consistent.h"
+#include "resp/modes/consistent/route.h"
 #include "resp/session/tracking.h"
 #include "store/frontend.h"
 
@@ -47,6 +47,9 @@ typedef struct cake__forward {
     bool is_optional;    /* The command can run without the result of the item. */
     bool is_overtaking;  /* The first command blocks even if there are elements, because other clients wait for them. */
     bool is_unverified;  /* The client has not logged in, and this node did not know whether the cluster has users. */
+    bool needs_route;    /* The home group has refused the current command, because it involves a sharded database. */
+    cake__routing_t *route;     /* The latest item has taken this route, or else has gone directly to the home group. */
+    forward_stage_t held_stage; /* This stage follows FORWARD_HELD. */
     int err;
     /* The command with this number, counting from 1, would take an element for which other clients wait. */
     uint64_t yielding_command;
@@ -85,6 +88,7 @@ bool cake__forward_has_result(const cake__session_t *session)
 
 static void free_forward(forward_t *forward)
 {
+    cake__route_release(forward->route);
     cake__buf_free(&forward->bytes);
     cake__free(forward->consistent->alloc, forward);
 }
@@ -94,7 +98,13 @@ static void end_hold(forward_t *forward)
     cake_env_t *env = forward->consistent->store->env;
     env->ops->timer_cancel(env, &forward->hold_timer);
     cake__list_remove(&forward->hold_link);
-    forward->stage = FORWARD_HAS_RESULT;
+    forward->stage = forward->held_stage;
+}
+
+static bool is_applied(const forward_t *forward)
+{
+    return forward->route != NULL ? cake__route_is_applied(forward->route)
+                                  : forward->result.number <= forward->consistent->home.noted;
 }
 
 static void release_result(void *arg)
@@ -106,6 +116,7 @@ static void release_result(void *arg)
 
 static void hold_result(forward_t *forward)
 {
+    forward->held_stage = forward->stage;
     forward->stage = FORWARD_HELD;
     forward->hold_timer = CAKE_TIMER_INIT(release_result, forward);
     cake__timer_arm_ms(forward->consistent->store->env, &forward->hold_timer, forward->hold_ms);
@@ -114,14 +125,16 @@ static void hold_result(forward_t *forward)
 }
 
 /* Replies arrive roughly in log order, so the search stops at the first reply whose write has not been applied. A
- * reply that arrived out of order waits for that write too, or for its own timer. */
+ * reply that arrived out of order waits for that write too, or for its own timer. The logs of shards have no common order. */
 void cake__forward_release(cake__consistent_t *consistent)
 {
-    while (!cake__list_is_empty(&consistent->held)) {
-        forward_t *forward = CAKE_CONTAINER_OF(consistent->held.next, forward_t, hold_link);
-        if (forward->result.number > consistent->home.noted)
+    CAKE_LIST_FOR_EACH_SAFE(link, &consistent->held)
+    {
+        forward_t *forward = CAKE_CONTAINER_OF(link, forward_t, hold_link);
+        if (is_applied(forward))
+            release_result(forward);
+        else if (forward->route == NULL && consistent->sharding.by_number.count == 0)
             break;
-        release_result(forward);
     }
 }
 
@@ -181,12 +194,14 @@ static void on_result(int err, cake_slice_t bytes, void *arg)
         forward->replies = cake__reader(forward->result.replies.data, forward->result.replies.len);
         forward->traces = cake__reader(forward->result.traces.data, forward->result.traces.len);
     }
-    if (forward->err == 0 && forward->hold_ms != 0 && forward->result.number > forward->consistent->home.noted) {
-        hold_result(forward);
-        return;
-    }
+    if (forward->err != 0 && forward->route != NULL) /* The error also applies to the commands of a lost result. */
+        forward->count = cake__max_u64(
+            cake__route_unanswered(forward->route) + (err == 0 ? cake__route_answered(forward->route) : 0), 1);
     forward->stage = forward->stage == FORWARD_IN_FLIGHT ? FORWARD_HAS_RESULT : FORWARD_PREPARED;
-    cake__session_resume(forward->session);
+    if (forward->err == 0 && forward->hold_ms != 0 && !is_applied(forward))
+        hold_result(forward);
+    else
+        cake__session_resume(forward->session);
 }
 
 static bool is_blocked(const forward_t *forward)
@@ -214,6 +229,40 @@ static bool is_item_abandoned(void *arg, bool is_delayed)
            (forward->session == NULL || cake__session_has_gone(forward->session));
 }
 
+static bool is_routed(const cake__session_t *session, const cake__item_t *item)
+{
+    const cake__consistent_t *consistent = session->context->consistent;
+    if (item->type != CAKE__ITEM_COMMANDS && item->type != CAKE__ITEM_TRANSACTION)
+        return atomic_load(&consistent->sharding.dbs) != 0;
+    return session->consistent->forward->needs_route || cake__consistent_is_sharded(consistent, item->db);
+}
+
+static bool is_listing(const cake__session_t *session)
+{
+    return cake__command_find(&session->context->runtime.table, session->request.argv[0])->spread > SPREAD_FLUSH;
+}
+
+static int submit_item(forward_t *forward, const cake__item_t *item)
+{
+    const cake__session_t *session = forward->session;
+    cake__route_release(forward->route);
+    forward->route = NULL;
+    if (!is_routed(session, item)) {
+        const int err = cake__consistent_submit(forward->consistent, item, on_result, forward);
+        if (err == 0)
+            cake__group_client_allow_drop(forward->consistent->home.executor.group, is_item_abandoned);
+        return err;
+    }
+    cake__route_caller_t caller = {on_result, is_item_abandoned, forward, .awaits_commit = session->tracking.is_on};
+    caller.has_scope = session->is_cluster && item->type == CAKE__ITEM_COMMANDS && is_listing(session);
+    for (unsigned bucket = 0; caller.has_scope && bucket < CAKE__BUCKETS; bucket++) {
+        if (session->context->host->is_bucket_mapped_here(session, bucket))
+            cake__bucket_set_add(&caller.scope, bucket);
+    }
+    forward->needs_route = false;
+    return cake__route_start(forward->consistent, item, &caller, &forward->route);
+}
+
 static int send_item(cake__session_t *session, const cake__item_t *item, forward_stage_t stage)
 {
     cake__consistent_t *consistent = session->context->consistent;
@@ -224,9 +273,7 @@ static int send_item(cake__session_t *session, const cake__item_t *item, forward
         *session->consistent->forward =
             (forward_t){.consistent = consistent, .session = session, .bytes.alloc = consistent->alloc};
     }
-    const int err = cake__consistent_submit(consistent, item, on_result, session->consistent->forward);
-    if (err == 0)
-        cake__group_client_allow_drop(consistent->home.executor.group, is_item_abandoned);
+    const int err = submit_item(session->consistent->forward, item);
     session->consistent->forward->blocked_ns = item->attempt == CAKE__ATTEMPT_FIRST ? CAKE_NEVER : 0;
     session->consistent->forward->stage = err == 0 ? stage : FORWARD_IDLE;
     session->consistent->forward->is_optional = false;
@@ -415,12 +462,19 @@ static bool is_without_effects(const cake__resp_call_t *call)
 }
 
 /* A leader steps down soon after it has lost its majority, so a leader that is still heard has one. */
-static void reply_timeout(cake__resp_call_t *call, int err, bool may_have_run)
+static void reply_timeout(cake__resp_call_t *call, int err, uint16_t number, bool may_have_run)
 {
     const cake__consistent_t *consistent = cake__session_of(call)->context->consistent;
     const char *code = may_have_run ? "UNCERTAIN" : "NOREPLICAS";
     const char *outcome = may_have_run ? "it may or may not have run" : "the command has not run";
-    if (err != CAKE_ECLOSED && consistent->home.executor.group != NULL && cake__consistent_is_ready(consistent))
+    const cake__shard_t *shard = cake__shards_find(consistent, number);
+    if (number != CAKE__HOME)
+        cake__reply_error(&call->reply, "%s shard %u %s; %s. See: datacake shards", code, number,
+                          shard != NULL && cake__shard_is_ready(shard)
+                              ? "is too busy, or a key has stayed locked by a transaction or move"
+                              : "has no reachable majority of its replicas",
+                          outcome);
+    else if (err != CAKE_ECLOSED && consistent->home.executor.group != NULL && cake__consistent_is_ready(consistent))
         cake__reply_error(
             &call->reply,
             "%s the leader is reachable, but is too busy or too new to have finished the command in time; %s", code,
@@ -431,7 +485,7 @@ static void reply_timeout(cake__resp_call_t *call, int err, bool may_have_run)
 }
 
 /* The group knows whether the item was sent. A command that was sent may have run, unless it cannot have effects. */
-static void reply_unavailable(cake__resp_call_t *call, int err)
+static void reply_unavailable(cake__resp_call_t *call, int err, uint16_t shard)
 {
     const bool is_exec = call->command->role == ROLE_EXEC;
     const cake_group_t *group = cake__session_of(call)->context->consistent->home.executor.group;
@@ -443,13 +497,13 @@ static void reply_unavailable(cake__resp_call_t *call, int err)
     else if (err == CAKE_EDRIFT)
         cake__reply_error(&call->reply, "MISCONF the clocks of the replicas disagree, so the command has not run; "
                                         "synchronize the clocks with NTP");
-    else if (err == CAKE_ENOTENOUGHNODES && group != NULL && cake__group_obstacle(group, why))
+    else if (err == CAKE_ENOTENOUGHNODES && shard == CAKE__HOME && group != NULL && cake__group_obstacle(group, why))
         cake__reply_error(&call->reply, "NOREPLICAS %s; the command has not run", why);
     else if (err == CAKE_EUNCERTAIN && !(is_exec ? cake__multi_all(cake__session_of(call), is_without_effects)
                                                  : cake__has_no_effects(call->command)))
-        reply_timeout(call, err, true);
+        reply_timeout(call, err, shard, true);
     else if (err == CAKE_EUNCERTAIN || err == CAKE_ENOTENOUGHNODES || err == CAKE_ECLOSED)
-        reply_timeout(call, err, false);
+        reply_timeout(call, err, shard, false);
     else
         cake__reply_failure(&call->reply, err, NULL);
     if (is_exec)
@@ -519,7 +573,7 @@ bool cake__forward_command(cake__resp_call_t *call)
     const int err = buffer.err != 0 ? buffer.err : send_item(session, &item, FORWARD_IN_FLIGHT);
     cake__buf_free(&buffer);
     if (err != 0) {
-        reply_unavailable(call, err);
+        reply_unavailable(call, err, CAKE__HOME);
         return true;
     }
     session->consistent->forward->yielding_command =
@@ -539,7 +593,8 @@ bool cake__forward_command(cake__resp_call_t *call)
 /* Returns whether this node may already have reported changes that the result does not include. */
 static bool is_overtaken(const forward_t *forward)
 {
-    return forward->consistent->home.passed > forward->result.number;
+    return forward->route != NULL ? cake__route_is_overtaken(forward->route)
+                                  : forward->consistent->home.passed > forward->result.number;
 }
 
 /* A client whose keys cannot be recorded is disconnected, because it would miss their changes.
@@ -550,6 +605,8 @@ static void add_uses(const forward_t *forward)
 {
     cake__session_t *session = forward->session;
     cake__reader_t uses = cake__reader(forward->result.uses.data, forward->result.uses.len);
+    if (forward->route != NULL && session->tracking.is_on)
+        cake__route_listen(forward->route, false);
     for (cake__key_read_t use; cake__key_read_decode(&uses, &use);) {
         const cake__interest_kind_t kind = use.is_watched ? CAKE__WATCHED : CAKE__CACHED;
         const bool is_new = cake__interest_find(session, kind, use.key, use.db) == NULL;
@@ -561,7 +618,7 @@ static void add_uses(const forward_t *forward)
             interest->version = use.version;
         } else if (!use.is_watched && is_overtaken(forward)) {
             cake__invalidate(session->context, use.key, NULL, 0);
-        } else if (is_new && forward->history == forward->consistent->home.executor.history) {
+        } else if (is_new && forward->route == NULL && forward->history == forward->consistent->home.executor.history) {
             interest->version = forward->result.number;
         }
     }
@@ -599,6 +656,8 @@ static bool block_command(const forward_t *forward, cake__resp_call_t *call)
         cake__reply_failure(&call->reply, CAKE_ENOMEM, NULL);
         return true;
     }
+    if (forward->route != NULL)
+        cake__route_listen(forward->route, false);
     cake__waiter_set_ranks(&session->waiter, forward->result.ranks);
     session->blocking.is_requested =
         call->txn->now_ms < session->state.blocked_until_ms && session->waiter.state == CAKE__WAITER_ASLEEP;
@@ -615,9 +674,35 @@ static bool take_error(forward_t *forward, cake__resp_call_t *call)
     forward->stage = is_last ? FORWARD_IDLE : FORWARD_HAS_RESULT;
     session->blocking.is_requested = has_gone && is_blocked(forward);
     if (!session->blocking.is_requested)
-        reply_unavailable(call, forward->err);
+        reply_unavailable(call, forward->err,
+                          forward->route == NULL ? CAKE__HOME : cake__route_failed_shard(forward->route));
     session->closes_after_reply |= is_last && (has_gone || cake__outage_is_stranded(session));
     return !session->blocking.is_requested;
+}
+
+static bool has_unanswered(const forward_t *forward)
+{
+    return forward->route != NULL && cake__route_unanswered(forward->route) > 0;
+}
+
+/* Later commands of the pipeline may already have run on other shards, so they must not be sent again. */
+static bool continue_route(forward_t *forward, cake__resp_call_t *call)
+{
+    forward->stage = FORWARD_IN_FLIGHT;
+    forward->count = cake__route_unanswered(forward->route);
+    if (cake__route_continue(forward->route) == 0)
+        return false;
+    forward->err = CAKE_EUNCERTAIN;
+    return take_error(forward, call);
+}
+
+static void take_failure(cake__resp_call_t *call, cake_slice_t reply)
+{
+    cake__session_t *session = cake__session_of(call);
+    cake__failed_reply_t failure;
+    memcpy(&failure, reply.data, sizeof failure);
+    reply_unavailable(call, -failure.negated_err, failure.shard);
+    session->closes_after_reply |= cake__session_has_gone(session);
 }
 
 bool cake__forward_take(cake__resp_call_t *call)
@@ -628,20 +713,32 @@ bool cake__forward_take(cake__resp_call_t *call)
     const size_t reply_start = session->out.len;
     if (forward->err != 0)
         return take_error(forward, call);
+    if (cake__needs_route(&forward->result)) {
+        forward->needs_route = true;
+        forward->stage = FORWARD_IDLE;
+        return false;
+    }
+    if (cake__reader_left(&forward->replies) == 0 && has_unanswered(forward))
+        return continue_route(forward, call);
     if (cake__reader_left(&forward->replies) == 0) {
         forward->stage = FORWARD_IDLE;
         return block_command(forward, call);
     }
     const cake_slice_t reply = cake__get_string(&forward->replies, SIZE_MAX);
-    cake__put_bytes(&session->out, reply.data, reply.len);
+    if (reply.len == sizeof(cake__failed_reply_t) && *(const uint8_t *)reply.data == 0)
+        take_failure(call, reply);
+    else
+        cake__put_bytes(&session->out, reply.data, reply.len);
     cake__waiter_set_ranks(&session->waiter, forward->result.ranks);
     if (cake__runs_scripts(call->command))
         cake__monitor(call);
     call->is_error_counted = cake__nested_replay(call, cake__get_string(&forward->traces, SIZE_MAX));
     if (is_exec)
         finish_transaction(forward, reply_start);
-    if (cake__reader_left(&forward->replies) == 0 && forward->result.wait_ms == 0) {
+    if (cake__reader_left(&forward->replies) == 0 && forward->result.wait_ms == 0 && !has_unanswered(forward)) {
         add_uses(forward);
+        cake__route_release(forward->route);
+        forward->route = NULL;
         forward->stage = FORWARD_IDLE;
         cake__buf_reuse(&forward->bytes);
     }
@@ -659,7 +756,9 @@ static void use_preparation(forward_t *forward, bool subscribes)
         forward->err = CAKE_ENOMEM;
     if (subscribes && forward->err != 0)
         consistent->epoch = 0;
-    else if (subscribes && !cake__has_subscribers(forward->consistent->context))
+    if (subscribes && forward->route != NULL)
+        cake__route_listen(forward->route, !cake__has_subscribers(consistent->context));
+    else if (subscribes && forward->err == 0 && !cake__has_subscribers(consistent->context))
         consistent->home.subscribed_at = cake__max_u64(consistent->home.subscribed_at, forward->result.number);
 }
 
@@ -693,7 +792,9 @@ static bool drain_notices(cake__session_t *session)
         return true;
     if (!is_first) {
         forward->stage = FORWARD_IDLE;
-        forward->drain_number = forward->err != 0 ? 0 : cake__min_u64(forward->drain_number, forward->result.number);
+        forward->drain_number = forward->err != 0 || forward->route != NULL
+                                    ? 0
+                                    : cake__min_u64(forward->drain_number, forward->result.number);
         if (consistent->home.noted >= forward->drain_number ||
             cake__now_ns(consistent->store->env) >= forward->drain_until_ns)
             return false;
@@ -702,6 +803,10 @@ static bool drain_notices(cake__session_t *session)
         return true;
     forward = session->consistent->forward;
     forward->is_optional = true;
+    if (forward->route != NULL) { /* The result is held until the effects of all shards have arrived. */
+        forward->hold_ms = DRAIN_MS;
+        cake__route_listen(forward->route, false);
+    }
     if (is_first) {
         forward->draining_command = session->state.commands + 1;
         forward->drain_number = UINT64_MAX;

@@ -23,8 +23,7 @@ bool cake__history_enter(cake__runner_t *runner, uint64_t history)
     }
     runner->first_version =
         cake__max_u64(dataset->version + JUMP_MIN, cake__min_u64(runner->wall_ms * 1000, CAKE__VERSION_MAX / 2));
-    cake__runner_begin_unit(runner);
-    runner->direct.budget = runner->given_budget = SIZE_MAX;
+    cake__runner_begin_upkeep(runner);
     cake__raw_put(&runner->context.txn, name, value);
     return cake__runner_end_unit(runner) == 0;
 }

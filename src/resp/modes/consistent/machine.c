@@ -2,6 +2,7 @@
 #include <datacake/redis.h>
 
 #include "group/executor.h"
+#include "resp/modes/consistent/plan.h"
 #include "types/dataset/checksum.h"
 #include "types/dataset/snapshot.h"
 
@@ -9,6 +10,10 @@
 static int create_dataset(void *alloc, const char *group, void **state)
 {
     *state = cake__dataset_new(alloc != NULL ? alloc : &cake__libc_alloc);
+    uint64_t seed;
+    uint16_t number;
+    if (*state != NULL && group != NULL && cake__shard_name_parse(group, &seed, &number))
+        cake__dataset_seed(*state, seed);
     return *state == NULL ? CAKE_ENOMEM : 0;
 }
 

@@ -1,10 +1,15 @@
 /* mode.c implements cake__mode_t for the node of the client. The leader's side is in runner.c. */
+#include "resp/commands/slots.h"
 #include "resp/modes/consistent/consistent.h"
 
-/* The leader checks each command. */
+/* The leader checks each command. A command that a sharded database rejects must also abort its transaction. */
 static bool admit(cake__resp_call_t *call, const cake__resp_db_t *db)
 {
-    return true;
+    if (!cake__session_of(call)->state.is_in_multi || cake__has_flag(call, CMD_NO_QUEUE) ||
+        !cake__consistent_is_sharded(db->context->consistent, cake__db_number(db)))
+        return true;
+    const char *rejection = cake__sharding_rejection(call->command, call->argv, call->argc, CAKE__IN_TRANSACTION);
+    return rejection == NULL || cake__reject(call, rejection);
 }
 
 static cake__outcome_t intercept(cake__resp_call_t *call)
@@ -44,7 +49,8 @@ static cake__outcome_t resume(cake__resp_call_t *call)
 {
     if (cake__forward_take(call))
         return CAKE__DONE;
-    return cake__session_of(call)->blocking.is_requested ? CAKE__AGAIN : CAKE__PROCEED;
+    const cake__session_t *session = cake__session_of(call);
+    return session->blocking.is_requested || cake__forward_is_in_flight(session) ? CAKE__AGAIN : CAKE__PROCEED;
 }
 
 static cake__outcome_t run(cake__resp_call_t *call)

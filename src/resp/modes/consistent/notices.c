@@ -34,13 +34,15 @@ static uint64_t find_author(const cake__consistent_t *consistent, cake__reader_t
     return 0;
 }
 
-static void note_key(cake__consistent_t *consistent, uint64_t db, cake_slice_t key, uint64_t author_id)
+static void note_key(const cake__shard_t *shard, uint64_t db, cake_slice_t key, uint64_t author_id)
 {
+    cake__consistent_t *consistent = shard->consistent;
     if (db == CAKE__DATASET_META || consistent->has_replaced_keys)
         return;
     /* The change counts as a rewrite, because the leader checks the watched keys. */
     cake__changed_encode(&(cake__changed_t){key, (unsigned)db, .is_rewrite = true, .is_signaled = true,
-                                            .author_id = author_id, .number = consistent->home.noted},
+                                            .author_id = author_id,
+                                            .number = shard->number == CAKE__HOME ? shard->noted : 0},
                          &consistent->changes);
     consistent->has_replaced_keys = consistent->changes.err != 0 || consistent->changes.len > BACKLOG_MAX;
 }
@@ -52,8 +54,9 @@ static void note_signals(cake__consistent_t *consistent, cake_slice_t effects)
     consistent->has_replaced_keys |= consistent->signals.err != 0 || consistent->signals.len > BACKLOG_MAX;
 }
 
-static void note_effects(cake__consistent_t *consistent, cake_slice_t effects, bool wants_keys, bool wants_messages)
+static void note_effects(const cake__shard_t *shard, cake_slice_t effects, bool wants_keys, bool wants_messages)
 {
+    cake__consistent_t *consistent = shard->consistent;
     cake__reader_t reader = cake__reader(effects.data, effects.len);
     cake__effect_t effect = {0};
     const void *last_key = NULL;
@@ -67,42 +70,48 @@ static void note_effects(cake__consistent_t *consistent, cake_slice_t effects, b
         if (!wants_keys || !cake__effect_changes_keys(&effect))
             continue;
         if (effect.type == CAKE__EFFECT_RENAME)
-            note_key(consistent, effect.other_db, effect.name, author_id);
+            note_key(shard, effect.other_db, effect.name, author_id);
         if (effect.type == CAKE__EFFECT_FLUSH || effect.type == CAKE__EFFECT_SWAP)
             consistent->has_replaced_keys = true;
         else if (effect.key.data != last_key)
-            note_key(consistent, effect.db, effect.key, author_id);
+            note_key(shard, effect.db, effect.key, author_id);
         last_key = effect.key.data;
     }
 }
 
 void cake__notices_reset(cake__executor_t *executor)
 {
-    cake__consistent_t *consistent = CAKE_CONTAINER_OF(executor, cake__consistent_t, home.executor);
-    consistent->home.noted = consistent->home.passed = consistent->home.subscribed_at = consistent->epoch = 0;
+    cake__shard_t *shard = cake__shard_of(executor);
+    cake__consistent_t *consistent = shard->consistent;
+    shard->noted = shard->passed = shard->subscribed_at = consistent->epoch = 0;
     consistent->has_replaced_keys = consistent->has_lost_messages = consistent->has_notices = true;
     cake__resp_context_request_step(consistent->context);
 }
 
 bool cake__notices_are_wanted(cake__executor_t *executor)
 {
-    const cake__consistent_t *consistent = CAKE_CONTAINER_OF(executor, cake__consistent_t, home.executor);
+    const cake__consistent_t *consistent = cake__shard_of(executor)->consistent;
     return may_await_keys(consistent) || cake__has_subscribers(consistent->context);
 }
 
 void cake__notices_skip(cake__executor_t *executor, uint64_t number)
 {
-    cake__consistent_t *consistent = CAKE_CONTAINER_OF(executor, cake__consistent_t, home.executor);
-    if (number <= consistent->home.noted)
+    cake__shard_t *shard = cake__shard_of(executor);
+    cake__consistent_t *consistent = shard->consistent;
+    if (number <= shard->noted)
         return;
-    consistent->home.noted = number;
+    /* A new shard has no keys yet, so its first effects concern no client. */
+    if (shard->noted == 0 && shard->number != CAKE__HOME && !cake__shards_own_buckets(consistent, shard->number)) {
+        shard->noted = shard->passed = number;
+        return;
+    }
+    shard->noted = number;
     cake__forward_release(consistent);
     if (may_await_keys(consistent))
         consistent->has_replaced_keys = true;
     else
-        consistent->home.passed = number;
-    consistent->has_lost_messages |=
-        number > consistent->home.subscribed_at && cake__has_subscribers(consistent->context);
+        shard->passed = number;
+    consistent->has_lost_messages |= number > shard->subscribed_at && cake__has_subscribers(consistent->context);
     if (!consistent->has_replaced_keys && !consistent->has_lost_messages)
         return;
     consistent->has_notices = true;
@@ -111,19 +120,20 @@ void cake__notices_skip(cake__executor_t *executor, uint64_t number)
 
 void cake__notices_note(cake__executor_t *executor, uint64_t number, cake_slice_t effects)
 {
-    cake__consistent_t *consistent = CAKE_CONTAINER_OF(executor, cake__consistent_t, home.executor);
+    cake__shard_t *shard = cake__shard_of(executor);
+    cake__consistent_t *consistent = shard->consistent;
     const bool wants_keys = may_await_keys(consistent);
-    const bool wants_messages = number > consistent->home.subscribed_at && cake__has_subscribers(consistent->context);
-    if (number <= consistent->home.noted)
+    const bool wants_messages = number > shard->subscribed_at && cake__has_subscribers(consistent->context);
+    if (number <= shard->noted)
         return;
     cake__notices_skip(executor, number - 1);
-    consistent->home.noted = number;
+    shard->noted = number;
     cake__forward_release(consistent);
     if (!wants_keys)
-        consistent->home.passed = number;
+        shard->passed = number;
     if (!wants_keys && !wants_messages)
         return;
-    note_effects(consistent, effects, wants_keys, wants_messages);
+    note_effects(shard, effects, wants_keys, wants_messages);
     if (wants_keys)
         note_signals(consistent, effects);
     consistent->has_notices = true;
@@ -171,5 +181,6 @@ void cake__notices_deliver(cake__consistent_t *consistent)
     cake__buf_reuse(&consistent->signals);
     cake__buf_reuse(&consistent->messages);
     consistent->has_replaced_keys = consistent->has_stale_caches = consistent->has_lost_messages = false;
-    consistent->home.passed = consistent->home.noted;
+    CAKE__SHARDS_FOR_EACH(shard, &consistent->sharding)
+    shard->passed = shard->noted;
 }

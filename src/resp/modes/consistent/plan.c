@@ -1,10 +1,30 @@
 #include "resp/modes/consistent/plan.h"
 
+#include <inttypes.h>
+#include <stdio.h>
+#include <stdlib.h>
+
 #include "resp/modes/consistent/item.h"
 
 #define REPORT_NUMBERS (sizeof(cake__shard_report_t) / sizeof(uint64_t))
 
-static size_t find_position(const cake__plan_t *plan, uint16_t number)
+void cake__shard_name_format(uint64_t seed, uint16_t number, char out[CAKE_GROUP_NAME_MAX + 1])
+{
+    (void)snprintf(out, CAKE_GROUP_NAME_MAX + 1, CAKE_REDIS_SHARD_KIND ".%016" PRIx64 ".%u", seed, number);
+}
+
+bool cake__shard_name_parse(const char *name, uint64_t *seed, uint16_t *number)
+{
+    char *end, canonical[CAKE_GROUP_NAME_MAX + 1];
+    if (strncmp(name, CAKE_REDIS_SHARD_KIND ".", sizeof CAKE_REDIS_SHARD_KIND) != 0)
+        return false;
+    *seed = strtoull(name + sizeof CAKE_REDIS_SHARD_KIND, &end, 16);
+    *number = *end == '.' ? (uint16_t)strtoul(end + 1, NULL, 10) : 0;
+    cake__shard_name_format(*seed, *number, canonical);
+    return *number != CAKE__HOME && strcmp(name, canonical) == 0;
+}
+
+static size_t find_position(const cake__shard_plan_t *plan, uint16_t number)
 {
     size_t low = 0, high = plan->count;
     while (low < high) {
@@ -17,13 +37,13 @@ static size_t find_position(const cake__plan_t *plan, uint16_t number)
     return low;
 }
 
-cake__planned_shard_t *cake__plan_find(const cake__plan_t *plan, uint16_t number)
+cake__planned_shard_t *cake__plan_find(const cake__shard_plan_t *plan, uint16_t number)
 {
     const size_t position = find_position(plan, number);
     return position < plan->count && plan->shards[position].number == number ? &plan->shards[position] : NULL;
 }
 
-cake__planned_shard_t *cake__plan_add(cake__plan_t *plan, uint16_t number)
+cake__planned_shard_t *cake__plan_add(cake__shard_plan_t *plan, uint16_t number)
 {
     const size_t position = find_position(plan, number);
     cake__planned_shard_t *shards = plan->count == CAKE__SHARDS_MAX
@@ -38,22 +58,22 @@ cake__planned_shard_t *cake__plan_add(cake__plan_t *plan, uint16_t number)
     return &shards[position];
 }
 
-void cake__plan_remove(cake__plan_t *plan, cake__planned_shard_t *shard)
+void cake__plan_remove(cake__shard_plan_t *plan, cake__planned_shard_t *shard)
 {
     plan->count--;
     memmove(shard, shard + 1, (plan->count - (size_t)(shard - plan->shards)) * sizeof *shard);
 }
 
-void cake__plan_free(cake__plan_t *plan)
+void cake__plan_free(cake__shard_plan_t *plan)
 {
     cake__free(plan->alloc, plan->shards);
-    *plan = (cake__plan_t){.alloc = plan->alloc};
+    *plan = (cake__shard_plan_t){.alloc = plan->alloc};
 }
 
 /* ---- Balancing --------------------------------------------------------------------------------------------------- */
 
 /* Returns the number of shards that share the database. If it is 0, the buckets belong in the home group. */
-static unsigned count_holders(const cake__plan_t *plan, unsigned db)
+static unsigned count_holders(const cake__shard_plan_t *plan, unsigned db)
 {
     unsigned count = 0;
     for (size_t i = 1; i < plan->count && (plan->wanted_dbs >> db & 1) != 0; i++)
@@ -68,14 +88,14 @@ static unsigned share_among(const cake__planned_shard_t *shard, unsigned holders
     return holders == 0 || shard->is_leaving ? 0 : CAKE__BUCKETS / holders;
 }
 
-unsigned cake__plan_share(const cake__plan_t *plan, const cake__planned_shard_t *shard, unsigned db)
+unsigned cake__plan_share(const cake__shard_plan_t *plan, const cake__planned_shard_t *shard, unsigned db)
 {
     return share_among(shard, count_holders(plan, db));
 }
 
 /* The shard with the largest surplus sends to the shard with the largest deficit. Because the buckets do not divide
  * evenly, a shard may keep or accept one bucket beyond its share. */
-static unsigned choose_pair(const cake__plan_t *plan, const uint16_t *counts, const bool *may_send,
+static unsigned choose_pair(const cake__shard_plan_t *plan, const uint16_t *counts, const bool *may_send,
                             const bool *may_receive, cake__planned_move_t *move)
 {
     const unsigned holders = count_holders(plan, move->db);
@@ -98,7 +118,7 @@ static unsigned choose_pair(const cake__plan_t *plan, const uint16_t *counts, co
     return (unsigned)cake__max_u64(cake__min_u64((uint64_t)(surplus - kept), (uint64_t)deficit), 1);
 }
 
-bool cake__plan_choose_move(const cake__plan_t *plan, const cake__bucket_maps_t *maps, const bool *may_send,
+bool cake__plan_choose_move(const cake__shard_plan_t *plan, const cake__bucket_maps_t *maps, const bool *may_send,
                             const bool *may_receive, unsigned most, cake__planned_move_t *out)
 {
     for (unsigned db = 0; db < CAKE_REDIS_DBS_MAX; db++) {
@@ -127,7 +147,7 @@ bool cake__plan_choose_move(const cake__plan_t *plan, const cake__bucket_maps_t 
 
 /* ---- Encoding ---------------------------------------------------------------------------------------------------- */
 
-void cake__plan_encode(const cake__plan_t *plan, cake__buf_t *out)
+void cake__plan_encode(const cake__shard_plan_t *plan, cake__buf_t *out)
 {
     const uint64_t numbers[] = {plan->version,    plan->seed,        plan->last_number,  plan->is_paused,
                                 plan->wanted_dbs, plan->sharded_dbs, plan->memory_share, plan->count};
@@ -143,7 +163,7 @@ void cake__plan_encode(const cake__plan_t *plan, cake__buf_t *out)
     }
 }
 
-static void read_shards(cake__reader_t *reader, cake__plan_t *plan)
+static void read_shards(cake__reader_t *reader, cake__shard_plan_t *plan)
 {
     for (size_t i = 0; i < plan->count; i++) {
         cake__planned_shard_t *shard = &plan->shards[i];
@@ -157,10 +177,10 @@ static void read_shards(cake__reader_t *reader, cake__plan_t *plan)
     }
 }
 
-int cake__plan_decode(cake_slice_t bytes, cake__plan_t *plan)
+int cake__plan_decode(cake_slice_t bytes, cake__shard_plan_t *plan)
 {
     cake__reader_t reader = cake__reader(bytes.data, bytes.len);
-    cake__plan_t next = {.alloc = plan->alloc};
+    cake__shard_plan_t next = {.alloc = plan->alloc};
     if (bytes.len > 0) {
         next.version = cake__get_varint(&reader);
         next.seed = cake__get_varint(&reader);

@@ -38,6 +38,7 @@ typedef struct cake__shard_report {
     uint64_t move_db;
     uint64_t move_target;
     uint64_t obstacle; /* This cake__move_obstacle_t has ended the latest move to move_target. */
+    uint64_t expired_keys, evicted_keys, keyspace_hits, keyspace_misses; /* These are counters of the leader. */
 } cake__shard_report_t;
 
 typedef struct cake__planned_shard {
@@ -49,7 +50,7 @@ typedef struct cake__planned_shard {
 } cake__planned_shard_t;
 
 /* A zeroed struct with an allocator is the plan of a cluster that has never been sharded. */
-typedef struct cake__plan {
+typedef struct cake__shard_plan {
     const cake_alloc_t *alloc;
     uint64_t version;
     uint64_t seed;        /* All shards sort their keys by hashes with this seed, which is part of their names. */
@@ -60,7 +61,7 @@ typedef struct cake__plan {
     uint8_t memory_share; /* Each shard may use maxmemory divided by this number. */
     size_t count;
     cake__planned_shard_t *shards; /* The shards are sorted by number. The first one, if any, is the home group. */
-} cake__plan_t;
+} cake__shard_plan_t;
 
 /* This struct describes a move that brings a database closer to its balance. */
 typedef struct cake__planned_move {
@@ -69,28 +70,32 @@ typedef struct cake__planned_move {
     cake__bucket_set_t buckets;
 } cake__planned_move_t;
 
-cake__planned_shard_t *cake__plan_find(const cake__plan_t *plan, uint16_t number);
-/* Adds a shard without members. Returns NULL if there is no memory or no room. */
-cake__planned_shard_t *cake__plan_add(cake__plan_t *plan, uint16_t number);
-void cake__plan_remove(cake__plan_t *plan, cake__planned_shard_t *shard);
-void cake__plan_free(cake__plan_t *plan);
+/* The group of a shard is named "datacake.shard.SEED.NUMBER", with 16 hexadecimal digits for the seed. */
+void cake__shard_name_format(uint64_t seed, uint16_t number, char out[CAKE_GROUP_NAME_MAX + 1]);
+bool cake__shard_name_parse(const char *name, uint64_t *seed, uint16_t *number);
 
-static inline bool cake__plan_has_deleted(const cake__plan_t *plan, uint16_t number)
+cake__planned_shard_t *cake__plan_find(const cake__shard_plan_t *plan, uint16_t number);
+/* Adds a shard without members. Returns NULL if there is no memory or no room. */
+cake__planned_shard_t *cake__plan_add(cake__shard_plan_t *plan, uint16_t number);
+void cake__plan_remove(cake__shard_plan_t *plan, cake__planned_shard_t *shard);
+void cake__plan_free(cake__shard_plan_t *plan);
+
+static inline bool cake__plan_has_deleted(const cake__shard_plan_t *plan, uint16_t number)
 {
     return number != CAKE__HOME && number <= plan->last_number && cake__plan_find(plan, number) == NULL;
 }
 
 /* Returns how many buckets of the database the shard should own at least. A share may be larger by one. */
-unsigned cake__plan_share(const cake__plan_t *plan, const cake__planned_shard_t *shard, unsigned db);
+unsigned cake__plan_share(const cake__shard_plan_t *plan, const cake__planned_shard_t *shard, unsigned db);
 /* Chooses a move of at most `most` buckets. The arrays say for each shard of the plan whether it may take part. Returns
  * false if no such move would improve the balance. */
-bool cake__plan_choose_move(const cake__plan_t *plan, const cake__bucket_maps_t *maps, const bool *may_send,
+bool cake__plan_choose_move(const cake__shard_plan_t *plan, const cake__bucket_maps_t *maps, const bool *may_send,
                             const bool *may_receive, unsigned most, cake__planned_move_t *out);
 
 /* The encoding of a plan omits the reports. Empty bytes are the empty plan. */
-void cake__plan_encode(const cake__plan_t *plan, cake__buf_t *out);
+void cake__plan_encode(const cake__shard_plan_t *plan, cake__buf_t *out);
 /* Replaces the plan. Returns 0, or CAKE_EPARSE or CAKE_ENOMEM without a change. */
-int cake__plan_decode(cake_slice_t bytes, cake__plan_t *plan);
+int cake__plan_decode(cake_slice_t bytes, cake__shard_plan_t *plan);
 void cake__shard_report_encode(const cake__shard_report_t *report, cake__buf_t *out);
 void cake__shard_report_decode(cake__reader_t *reader, cake__shard_report_t *out);
 

@@ -91,8 +91,7 @@ bool cake__request_read_operation(cake__reader_t *reader, cake_consistent_operat
 
 /* ---- Replies ----------------------------------------------------------------------------------------------------- */
 
-/* Returns false at the end of an outcome. */
-static bool read_entry(cake__reader_t *reader, cake_consistent_entry_t *out)
+bool cake__request_read_entry(cake__reader_t *reader, cake_consistent_entry_t *out)
 {
     const uint8_t kind = cake__get_u8(reader);
     if (kind >= CAKE__KEY_KINDS)
@@ -107,8 +106,15 @@ static bool read_entry(cake__reader_t *reader, cake_consistent_entry_t *out)
     return reader->err == 0;
 }
 
-/* Returns the error code of the reply. */
-static int read_header(cake__reader_t *reader, cake_consistent_result_t *out)
+void cake__request_write_header(int err, const cake_consistent_result_t *header, cake__buf_t *out)
+{
+    cake__put_u8(out, (uint8_t)-err);
+    cake__put_varint(out, header->failed_condition);
+    cake__put_varint(out, header->current_version);
+    cake__put_string(out, cake__slice(header->message, strlen(header->message) + 1));
+}
+
+int cake__request_read_header(cake__reader_t *reader, cake_consistent_result_t *out)
 {
     const int err = -(int)cake__get_u8(reader);
     out->failed_condition = (size_t)cake__get_varint(reader);
@@ -127,9 +133,9 @@ int cake__request_decode_reply(const cake_alloc_t *alloc, cake_slice_t reply, ca
     cake_consistent_entry_t entry;
     size_t entry_count = 0;
     *out = NULL;
-    const int err = read_header(&reader, &counted);
+    const int err = cake__request_read_header(&reader, &counted);
     for (; reader.err == 0 && cake__reader_left(&reader) > 0; counted.count++) {
-        while (read_entry(&reader, &entry))
+        while (cake__request_read_entry(&reader, &entry))
             entry_count++;
         (void)cake__get_u8(&reader);
     }
@@ -143,10 +149,10 @@ int cake__request_decode_reply(const cake_alloc_t *alloc, cake_slice_t reply, ca
     cake_consistent_entry_t *entries = (void *)(outcomes + counted.count);
     *block = (result_block_t){{.outcomes = outcomes, .count = counted.count}, *alloc};
     reader = cake__reader(memcpy(entries + entry_count, reply.data, reply.len), reply.len);
-    (void)read_header(&reader, &block->result);
+    (void)cake__request_read_header(&reader, &block->result);
     for (size_t i = 0; i < counted.count; i++) {
         outcomes[i] = (cake_consistent_outcome_t){.entries = entries};
-        for (; read_entry(&reader, &entry); outcomes[i].count++)
+        for (; cake__request_read_entry(&reader, &entry); outcomes[i].count++)
             *entries++ = entry;
         outcomes[i].has_more = cake__get_u8(&reader) != 0;
     }

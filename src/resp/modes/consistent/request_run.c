@@ -7,8 +7,6 @@
 #include <inttypes.h>
 #include <stdio.h>
 
-#define SCAN_KEYS  1000u
-#define SCAN_BYTES (4u << 20)
 #define HEADER_MAX 1024u /* A reply needs at most this much besides its outcomes. */
 
 #define NAME_OPERATIONS 3u /* Adding a key to the order by name takes as long as this many operations. */
@@ -100,20 +98,23 @@ static bool scan_keys(request_run_t *run, const cake_consistent_operation_t *sca
 {
     cake__txn_t *txn = run->call.txn;
     const cake__order_t *order = &txn->direct->dataset->dbs[txn->direct->db]->by_name;
-    const size_t end_len = run->outcomes.len + SCAN_BYTES;
-    if (!prepare_names(txn))
+    const size_t end_len = run->outcomes.len + CAKE__SCAN_BYTES;
+    if ((txn->direct->guard != NULL && !cake__guard_admit_listing(cake__runner_of(&run->call), txn->direct->db)) ||
+        !prepare_names(txn))
         return false;
     size_t rank = cake__name_rank(order, scan->key);
     if (scan->after.data != NULL && cake__slice_compare(scan->after, scan->key) >= 0)
         rank = cake__name_rank(order, scan->after) +
                (cake__dataset_find(txn->direct->dataset, txn->direct->db, scan->after) != NULL);
-    for (size_t left = scan->limit != 0 ? scan->limit : SCAN_KEYS; txn->err == 0;) {
+    for (size_t left = scan->limit != 0 ? scan->limit : CAKE__SCAN_KEYS; txn->err == 0;) {
         const cake_slice_t key = cake__order_at(order, rank).name;
         if (rank >= order->count || !cake__slice_has_prefix(key, scan->key))
             return false;
         if (left == 0 || run->outcomes.len >= end_len)
             return true;
-        if (add_entry(run, look_up_key(txn, key, false), scan->content)) {
+        if (!cake__direct_lists(txn->direct, key)) {
+            rank += cake__direct_spend(txn, 1);
+        } else if (add_entry(run, look_up_key(txn, key, false), scan->content)) {
             rank++;
             left--;
         }
@@ -209,10 +210,10 @@ static void write_reply(const request_run_t *run, int err, cake__buf_t *out)
         err = CAKE_ECONFLICT;
         message = "a condition is false, so nothing was written";
     }
-    cake__put_u8(out, (uint8_t)-err);
-    cake__put_varint(out, run->failed_condition);
-    cake__put_varint(out, run->current_version);
-    cake__put_string(out, err == 0 ? cake__slice("", 1) : cake__slice(message, strlen(message) + 1));
+    const cake_consistent_result_t header = {.failed_condition = (size_t)run->failed_condition,
+                                             .current_version = run->current_version,
+                                             .message = err == 0 ? "" : message};
+    cake__request_write_header(err, &header, out);
     if (err == 0)
         cake__put_bytes(out, run->outcomes.data, run->outcomes.len);
 }
@@ -225,7 +226,8 @@ bool cake__request_run(cake__runner_t *runner, const cake__item_t *item, cake__b
     const uint64_t bytes = cake__upkeep_evict(runner) ? UINT64_MAX : cake__dataset_bytes(runner->direct.dataset);
     if (cake__runner_is_entry_full(runner))
         return false;
-    cake__runner_begin_unit(runner);
+    cake__guard_begin_unit(runner);
+    runner->command_count++;
     if (runner->fences[item->db] != 0) {
         txn->err = CAKE_EUNAVAILABLE;
         txn->problem = "the database " CAKE__FENCED_PROBLEM;
@@ -246,8 +248,8 @@ bool cake__request_run(cake__runner_t *runner, const cake__item_t *item, cake__b
         txn->err = CAKE_EUNAVAILABLE;
         txn->problem = CAKE__SPLIT_PROBLEM;
     }
-    const int err = cake__runner_end_unit(runner);
-    if (err != CAKE__PAUSED)
+    const int err = cake__guard_end_unit(runner, run.has_conflict);
+    if (err != CAKE__PAUSED && !cake__runner_has_refused(runner))
         write_reply(&run, err, reply);
     cake__buf_free(&run.outcomes);
     return err != CAKE__PAUSED;

@@ -1,6 +1,7 @@
 #include "resp/modes/consistent/runner.h"
 
 #include "group/wire.h"
+#include "resp/modes/consistent/request.h"
 #include "resp/session/rights.h"
 #include "resp/commands/listing.h"
 #include "resp/scripts/stored.h"
@@ -19,9 +20,11 @@
 #define LARGE_UNIT_MAX (768u << 20) /* This limits the effects and the reply of one unit together. */
 #define TRACES_MAX     (16u << 20)  /* Further nested commands of an item are not reported. */
 #define SETTING_RECORD "setting/0"
-#define SMALL_GROWTH   (64u << 10)
-#define READS_SHARE    512u /* The reads before a write in one item return at most this fraction of an entry: 16 KiB. */
-#define ENTRY_BATCHES  8u   /* Effects of this many batches fill a log entry. */
+#define SHARDED_PROBLEM                                                                                                \
+    "the database is sharded, so the command has not run; upgrade this node to version 0.4.0 or later"
+#define SMALL_GROWTH  (64u << 10)
+#define READS_SHARE   512u /* The reads before a write in one item return at most this fraction of an entry: 16 KiB. */
+#define ENTRY_BATCHES 8u   /* Effects of this many batches fill a log entry. */
 
 _Static_assert(ENTRY_BATCHES *CAKE__GROUP_BATCH_BYTES + CAKE__EFFECTS_MAX + CAKE__UNREAD_MAX + REPLY_MAX + TRACES_MAX <
                    CAKE__GROUP_COMMON_OUTCOME_MAX - CAKE__GROUP_BATCH_BYTES,
@@ -36,6 +39,7 @@ void cake__runner_begin_unit(cake__runner_t *runner)
 {
     cake__txn_t *txn = &runner->context.txn;
     runner->direct.command_start = runner->direct.effects.bytes.len;
+    runner->direct.effects.key_at = 0; /* Moves and prepared transactions read the effects of one unit. */
     runner->direct.budget = runner->given_budget = runner->is_on_worker ? SIZE_MAX : runner->loop_budget;
     runner->direct.db = runner->session.state.db;
     runner->earlier_writes = runner->direct.changes - runner->direct.expiries;
@@ -44,6 +48,28 @@ void cake__runner_begin_unit(cake__runner_t *runner)
     runner->author = 0;
     txn->err = 0;
     txn->problem = NULL;
+}
+
+void cake__runner_begin_upkeep(cake__runner_t *runner)
+{
+    cake__runner_begin_unit(runner);
+    runner->direct.budget = runner->given_budget = SIZE_MAX;
+}
+
+void cake__runner_undo_unit(cake__runner_t *runner)
+{
+    cake__dataset_roll_back(runner->direct.dataset);
+    cake__effect_writer_truncate(&runner->direct.effects, runner->direct.command_start);
+    cake__buf_reuse(&runner->context.messages);
+}
+
+void cake__runner_note_commit(cake__runner_t *runner)
+{
+    const cake__direct_t *direct = &runner->direct;
+    const cake__buf_t *effects = &direct->effects.bytes;
+    if ((runner->ledger.outflow.move.id | runner->ledger.inflow.id) != 0 && effects->len > direct->command_start)
+        cake__moves_note(runner,
+                         cake__slice(effects->data + direct->command_start, effects->len - direct->command_start));
 }
 
 /* A command that may add data never starts on a full disk. Other commands, such as EXPIRE or a script that is cached,
@@ -74,10 +100,10 @@ int cake__runner_end_unit(cake__runner_t *runner)
     if (direct->effects.bytes.len > direct->command_start)
         cake__direct_change(txn, (cake__effect_t){CAKE__EFFECT_COMMIT, .version = version});
     cake__buf_reuse(messages);
-    if (txn->err != 0) {
-        cake__dataset_roll_back(direct->dataset);
-        cake__effect_writer_truncate(&direct->effects, direct->command_start);
-    }
+    if (txn->err != 0)
+        cake__runner_undo_unit(runner);
+    else
+        cake__runner_note_commit(runner);
     return txn->err;
 }
 
@@ -109,6 +135,7 @@ static void check_watches(cake__runner_t *runner, cake_slice_t watches)
         runner->session.is_watch_broken |=
             exists != watch.exists || watch.version < runner->first_version ||
             watch.version > runner->direct.dataset->version ||
+            (!exists && watch.version < runner->ledger.state.arrival_version) ||
             cake__dataset_has_changed(runner->direct.dataset, watch.db, watch.key, watch.version, watch.exists);
     }
     runner->direct.db = runner->session.state.db;
@@ -181,6 +208,19 @@ static void check_reply_size(cake__runner_t *runner)
         cake__txn_refuse(txn, "the written data and the reply would exceed 768 MiB together");
 }
 
+/* A refused command has no reply. */
+static void reply_undone(const cake__runner_t *runner, const cake__resp_call_t *call, int err)
+{
+    if (runner->ledger.passage.has_crossed)
+        cake__reply_error(&call->reply,
+                          "CROSSSLOT a script or SORT has used a key outside the slot of its declared keys, so nothing "
+                          "was written; declare a key, and give all keys the same hash tag, as in {tag}:name");
+    else if (runner->is_split && err == CAKE_EUNAVAILABLE)
+        cake__reply_error(&call->reply, "MISCONF " CAKE__SPLIT_PROBLEM);
+    else if (!cake__runner_has_refused(runner))
+        cake__reply_failure(&call->reply, err, call->txn->problem);
+}
+
 /* Runs a command, or the transaction of the item if `args` is NULL. Returns false if the unit is postponed. */
 static bool attempt_commands(cake__runner_t *runner, const cake__item_t *item, const cake_slice_t *args, size_t count)
 {
@@ -193,7 +233,8 @@ static bool attempt_commands(cake__runner_t *runner, const cake__item_t *item, c
     runner->direct.is_full = !cake__upkeep_evict(runner);
     if (cake__runner_is_entry_full(runner) || runner->direct.dataset->is_broken)
         return false;
-    cake__runner_begin_unit(runner);
+    cake__guard_begin_unit(runner);
+    runner->command_count++;
     runner->author = item->author;
     if (args == NULL)
         run_transaction(runner, item, &call);
@@ -205,7 +246,9 @@ static bool attempt_commands(cake__runner_t *runner, const cake__item_t *item, c
     cake__runner_check_room(runner);
     if (runner->is_split && cake__runner_has_written(runner))
         cake__txn_fail(call.txn, CAKE_EUNAVAILABLE);
-    const int err = cake__runner_end_unit(runner);
+    const int err = runner->direct.guard == NULL
+                        ? cake__runner_end_unit(runner)
+                        : cake__guard_end_unit(runner, cake__guard_is_veto(runner, cake__buf_slice(&session->out)));
     runner->has_unit_written = err == 0 && runner->direct.effects.bytes.len > runner->direct.command_start &&
                                (call.command == NULL || !cake__has_no_effects(call.command));
     const bool needs_worker = err == CAKE__PAUSED || cake__needs_script_thread(session);
@@ -228,10 +271,7 @@ static bool attempt_commands(cake__runner_t *runner, const cake__item_t *item, c
         return false;
     if (may_be_slow)
         cake__nested_record_duration(runner, start_ns);
-    if (runner->is_split && err == CAKE_EUNAVAILABLE)
-        cake__reply_error(&call.reply, "MISCONF " CAKE__SPLIT_PROBLEM);
-    else
-        cake__reply_failure(&call.reply, err, call.txn->problem);
+    reply_undone(runner, &call, err);
     return true;
 }
 
@@ -324,7 +364,7 @@ static bool run_pipeline(cake__runner_t *runner, const cake__item_t *item)
             break;
         if (!run_unit(runner, item, request->argv, request->argc))
             return at > 0;
-        if (session->blocking.is_requested)
+        if (session->blocking.is_requested || cake__runner_has_refused(runner))
             break;
         keep_pipelined_reply(runner);
         session->state.blocked_until_ms = 0;
@@ -376,7 +416,7 @@ static bool run_for_client(cake__runner_t *runner, const cake__item_t *item)
     else if (!context->dbs[item->db].exists)
         cake__reply_error(&reply, "MISCONF database %u is not consistent on the leader; the command has not run",
                           item->db);
-    else
+    else if (runner->direct.guard == NULL || cake__guard_admit_item(runner))
         has_run = item->type == CAKE__ITEM_COMMANDS ? run_pipeline(runner, item) : run_unit(runner, item, NULL, 0);
     if (!session->blocking.is_requested && (session->out.len > 0 || session->out.err != 0))
         keep_reply(runner);
@@ -407,6 +447,12 @@ static void read_settings(const cake__runner_t *runner, const cake__dataset_t *d
         const cake_slice_t value = record == NULL ? cake__slice(NULL, 0) : cake__object_string(record);
         settings[i] = value.len == 8 ? cake__load_le(value.data, 8) : runner->defaults[i];
     }
+    const cake_slice_t share = runner->ledger.number == CAKE__HOME
+                                   ? cake__slice(NULL, 0)
+                                   : cake__record_value(dataset, cake__slice_str(CAKE__SHARE_RECORD));
+    if (share.len == 1 && *(const uint8_t *)share.data > 1 && settings[CAKE__SETTING_MAX_MEMORY] != 0)
+        settings[CAKE__SETTING_MAX_MEMORY] =
+            cake__max_u64(settings[CAKE__SETTING_MAX_MEMORY] / *(const uint8_t *)share.data, 1);
 }
 
 void cake__runner_describe(const cake__runner_t *runner, const cake__dataset_t *dataset, cake__dataset_status_t *status)
@@ -422,7 +468,7 @@ void cake__runner_describe(const cake__runner_t *runner, const cake__dataset_t *
 }
 
 /* The context needs the settings for its clock, for keyspace events, and for INFO in a script. */
-static void load_settings(cake__runner_t *runner)
+void cake__runner_load_settings(cake__runner_t *runner)
 {
     runner->context.txn.now_ms = cake__import_clock_now(runner->direct.dataset, runner->wall_ms);
     runner->context.txn.clock_lag_ms = runner->wall_ms - runner->context.txn.now_ms;
@@ -453,8 +499,9 @@ static void run_for_node(cake__runner_t *runner, const cake__item_t *item)
 {
     const cake__dataset_t *dataset = runner->direct.dataset;
     cake__dataset_status_t *status = &runner->status;
-    cake__runner_begin_unit(runner);
-    runner->direct.budget = runner->given_budget = SIZE_MAX;
+    if (item->type == CAKE__ITEM_UPKEEP)
+        cake__sweep(runner);
+    cake__runner_begin_upkeep(runner);
     if (item->type == CAKE__ITEM_SETTINGS)
         store_settings(runner, item->body);
     else if (item->type == CAKE__ITEM_SUBSCRIPTIONS)
@@ -465,7 +512,7 @@ static void run_for_node(cake__runner_t *runner, const cake__item_t *item)
         cake__upkeep_expire(runner);
     if (cake__runner_end_unit(runner) != 0)
         return;
-    load_settings(runner);
+    cake__runner_load_settings(runner);
     (void)cake__upkeep_evict(runner);
     cake__runner_describe(runner, dataset, status);
     status->keyspace_hits = runner->context.statistics.keyspace_hits;
@@ -501,12 +548,12 @@ static void begin_request(cake__runner_t *runner, const cake__execution_t *execu
     runner->entry_bytes = ENTRY_BATCHES * execution->batch_bytes;
     context->phase.now_ns = cake__now_ns(context->store->env);
     runner->wall_ms = cake__wall_ms(context->store->env);
-    load_settings(runner);
+    cake__runner_load_settings(runner);
 }
 
 /* All effects of a request share the next number. A client that caches keys or blocks must still learn of the effects
  * of later items, so its result never has that number. */
-static void write_result(const cake__runner_t *runner, const cake__execution_t *execution, bool has_client_effects)
+static void write_result(cake__runner_t *runner, const cake__execution_t *execution, bool has_client_effects)
 {
     const cake__session_t *session = &runner->session;
     const bool includes_request = has_client_effects && runner->uses.len == 0 && !session->blocking.is_requested;
@@ -520,6 +567,8 @@ static void write_result(const cake__runner_t *runner, const cake__execution_t *
                                         .gaps = cake__buf_slice(&session->gaps),
                                         .traces = cake__buf_slice(&runner->traces),
                                         .replies = cake__buf_slice(&runner->replies)};
+    if (runner->ledger.passage.is_wrapped)
+        cake__passage_end(runner, result.number, execution->result);
     cake__item_result_encode(&result, execution->result);
     if (runner->replies.err != 0 || runner->uses.err != 0)
         execution->result->err = CAKE_ENOMEM;
@@ -529,12 +578,37 @@ static void write_result(const cake__runner_t *runner, const cake__execution_t *
  * lists keys describes the whole pipeline, and cannot be shortened. */
 static void omit_last_reads(const cake__runner_t *runner, const cake__execution_t *execution, size_t result_len)
 {
-    if (runner->session.blocking.is_requested || execution->logged_len == NULL)
+    if (runner->session.blocking.is_requested || execution->logged_len == NULL ||
+        runner->ledger.passage.envelope.verb > CAKE__VERB_VALIDATE)
         return;
     if (runner->written_len == 0)
         *execution->logged_len = 0;
     else if (runner->written_len <= runner->replies.len && runner->uses.len == 0)
         *execution->logged_len = result_len - (runner->replies.len - runner->written_len);
+}
+
+/* Only a node that has not learned of the shards yet, or that is too old to know them, sends such an item. */
+static void refuse_bare_item(cake__runner_t *runner, const cake__item_t *item)
+{
+    const cake__reply_t reply = {&runner->session.out, item->protocol};
+    cake__buf_clear(&runner->session.caller.resume);
+    cake__put_bytes(&runner->session.caller.resume, CAKE__NEEDS_ROUTE, strlen(CAKE__NEEDS_ROUTE));
+    if (item->type == CAKE__ITEM_REQUEST)
+        cake__request_write_header(CAKE_EUNAVAILABLE, &(cake_consistent_result_t){.message = SHARDED_PROBLEM},
+                                   reply.out);
+    else
+        cake__reply_error(&reply, "MISCONF " SHARDED_PROBLEM);
+    keep_reply(runner);
+}
+
+static bool run_request(cake__runner_t *runner, const cake__item_t *item)
+{
+    if (runner->direct.guard != NULL && !cake__guard_admit_item(runner))
+        return true;
+    const bool has_run = run_unit(runner, item, NULL, 0);
+    if (has_run && !cake__runner_has_refused(runner))
+        keep_reply(runner);
+    return has_run;
 }
 
 static bool run_item(cake__runner_t *runner, const cake__execution_t *execution, const cake__item_t *item)
@@ -555,17 +629,23 @@ static bool run_item(cake__runner_t *runner, const cake__execution_t *execution,
         has_run = false;
     else if (is_of_client)
         has_run = run_for_client(runner, item);
-    else if (item->type != CAKE__ITEM_REQUEST)
+    else if (item->type == CAKE__ITEM_REQUEST)
+        has_run = run_request(runner, item);
+    else if (item->type == CAKE__ITEM_ENVELOPE)
+        has_run = cake__passage_serve(runner);
+    else
         run_for_node(runner, item);
-    else if ((has_run = run_unit(runner, item, NULL, 0)))
-        keep_reply(runner);
+    if (cake__runner_has_refused(runner) && !runner->ledger.passage.is_wrapped && runner->replies.len == 0 &&
+        (is_of_client || item->type == CAKE__ITEM_REQUEST))
+        refuse_bare_item(runner, item);
     if (item->settings.len > 0)
-        load_settings(runner);
+        cake__runner_load_settings(runner);
     if (runner->direct.has_ranges && runner->direct.unlogged_work >= runner->loop_budget / SLOW_SHARE)
         cake__effects_mark_slow(&runner->direct.effects);
     *execution->effects = runner->direct.effects.bytes;
     (void)uselocale(locale);
-    write_result(runner, execution, is_of_client && execution->effects->len > effects_len);
+    write_result(runner, execution,
+                 (is_of_client || item->type == CAKE__ITEM_ENVELOPE) && execution->effects->len > effects_len);
     omit_last_reads(runner, execution, execution->result->len - result_start);
     for (size_t i = 0; i < CAKE_COUNT_OF(buffers); i++)
         cake__buf_reuse(buffers[i]);
@@ -577,13 +657,17 @@ cake__execution_outcome_t cake__runner_execute(cake__runner_t *runner, const cak
     cake__item_t item;
     if (execution->is_first)
         begin_request(runner, execution);
-    if (!cake__item_decode(execution->item, &item))
+    if (execution->is_first || !runner->ledger.is_valid)
+        cake__ledger_enter(runner, execution->term);
+    if (!cake__passage_begin(runner, execution->item, &item))
         return CAKE__EXECUTED;
     cake__dataset_pin(runner->direct.dataset, execution->item);
     const bool has_run =
         (execution->is_on_worker || (runner->work < runner->loop_budget && item.body.len < LOOP_BYTES)) &&
         run_item(runner, execution, &item);
     cake__dataset_pin(runner->direct.dataset, cake__slice(NULL, 0));
+    runner->ledger.version = runner->direct.dataset->version;
+    runner->ledger.is_valid &= !runner->direct.dataset->is_broken;
     if (!has_run && execution->is_first && !execution->is_on_worker) /* The worker may return the largest string. */
         cake__executor_expect_copies(runner->executor, runner->context.store->env, runner->direct.max_string_bytes);
     return runner->direct.dataset->is_broken ? CAKE__STATE_BROKEN : has_run ? CAKE__EXECUTED : CAKE__POSTPONED;
@@ -622,6 +706,8 @@ static bool admit_to_dataset(cake__resp_call_t *call)
         return cake__reject(call, CAKE__OVER_MAXMEMORY);
     direct->is_full &= !cake__has_flag(call, CMD_WRITE);
     direct->db = cake__session_of(call)->state.db;
+    if (direct->guard != NULL && !cake__guard_admit_command(call))
+        return false;
     count_lookups(call);
     return true;
 }
@@ -677,8 +763,9 @@ static void add_dbs(cake__runner_t *runner, const cake__consistent_t *consistent
     }
 }
 
-cake__runner_t *cake__runner_new(const cake__consistent_t *consistent)
+cake__runner_t *cake__runner_new(const cake__shard_t *shard)
 {
+    const cake__consistent_t *consistent = shard->consistent;
     cake__runner_t *runner = cake__calloc(consistent->alloc, 1, sizeof *runner);
     if (runner == NULL)
         return NULL;
@@ -686,7 +773,8 @@ cake__runner_t *cake__runner_new(const cake__consistent_t *consistent)
     cake__session_init(&runner->session, &runner->context);
     runner->ops = cake__killable_script_ops();
     runner->session.caller.ops = &runner->ops.caller;
-    runner->executor = &consistent->home.executor;
+    runner->executor = &shard->executor;
+    cake__ledger_init(&runner->ledger, consistent->alloc, shard->number);
     runner->max_string_bytes = consistent->context->max_string_bytes;
     runner->context.phase.is_joined = true;
     runner->context.access.on_denial = cake__nested_record_denial;
@@ -696,7 +784,9 @@ cake__runner_t *cake__runner_new(const cake__consistent_t *consistent)
     runner->loop_budget = LOOP_BUDGET;
     runner->keys_per_unit = KEYS_PER_UNIT;
     runner->replies.alloc = runner->trace.alloc = runner->traces.alloc = runner->uses.alloc = consistent->alloc;
-    memcpy(runner->defaults, consistent->status.settings, sizeof runner->defaults);
+    memcpy(runner->defaults,
+           shard->number == CAKE__HOME ? consistent->status.settings : consistent->home.runner->defaults,
+           sizeof runner->defaults);
     add_dbs(runner, consistent);
     cake__direct_attach(&runner->context.txn, &runner->direct);
     if (err == 0)
@@ -714,6 +804,7 @@ void cake__runner_free(cake__runner_t *runner)
     runner->context.txn.db = NULL;
     cake__resp_context_free(&runner->context);
     cake_users_release(runner->users);
+    cake__ledger_free(&runner->ledger);
     cake__rotation_free(&runner->rotation);
     cake__buf_free(&runner->replies);
     cake__buf_free(&runner->trace);

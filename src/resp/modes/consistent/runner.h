@@ -8,6 +8,7 @@
 
 #include "resp/blocking/rotation.h"
 #include "resp/modes/consistent/consistent.h"
+#include "resp/modes/consistent/ledger.h"
 #include "types/engine/direct.h"
 
 #define CAKE__SPLIT_PROBLEM                                                                                            \
@@ -51,6 +52,8 @@ typedef struct cake__runner {
     bool has_unit_written; /* The latest unit of a client had effects, and is not a read-only command. */
     size_t written_len;    /* The replies of a pipeline up to its last command that has written have this length. */
     size_t read_len;       /* The replies of its other commands have this length. */
+    uint64_t command_count;
+    cake__ledger_t ledger;
     cake__buf_t trace;
     cake__buf_t traces;
     cake__buf_t replies;
@@ -67,6 +70,11 @@ static inline bool cake__runner_is_entry_full(const cake__runner_t *runner)
     return runner->direct.effects.bytes.len >= runner->entry_bytes;
 }
 
+static inline bool cake__runner_has_refused(const cake__runner_t *runner)
+{
+    return runner->ledger.passage.verdict.refusal != CAKE__ACCEPTED;
+}
+
 /* Returns whether the current unit has changed anything other than by deleting expired keys and fields. */
 static inline bool cake__runner_has_written(const cake__runner_t *runner)
 {
@@ -75,7 +83,7 @@ static inline bool cake__runner_has_written(const cake__runner_t *runner)
 
 /* runner.c */
 /* Returns NULL if there is no memory. */
-cake__runner_t *cake__runner_new(const cake__consistent_t *consistent);
+cake__runner_t *cake__runner_new(const cake__shard_t *shard);
 void cake__runner_free(cake__runner_t *runner);
 void cake__runner_use_users(cake__runner_t *runner, cake_users_t *users);
 cake__execution_outcome_t cake__runner_execute(cake__runner_t *runner, const cake__execution_t *execution);
@@ -84,6 +92,13 @@ void cake__runner_describe(const cake__runner_t *runner, const cake__dataset_t *
                            cake__dataset_status_t *status);
 /* A *unit* is a command, a transaction or a piece of upkeep. Its changes and messages are all kept or all undone. */
 void cake__runner_begin_unit(cake__runner_t *runner);
+/* Begins a unit that never moves to a worker, because its work is bounded. */
+void cake__runner_begin_upkeep(cake__runner_t *runner);
+/* Takes back the changes and messages of the current unit, which continues. */
+void cake__runner_undo_unit(cake__runner_t *runner);
+/* Passes the effects of the current unit to the moves, after the dataset has committed them. */
+void cake__runner_note_commit(cake__runner_t *runner);
+void cake__runner_load_settings(cake__runner_t *runner);
 /* Returns 0, or the error for which the unit has been undone. */
 int cake__runner_end_unit(cake__runner_t *runner);
 /* Fails the current unit of a client if it has added more data than the disks have room for. */

@@ -7,7 +7,7 @@
  *
  * The subscribers of a node count only while it renews its lease. A new epoch deletes all of its earlier records. */
 #include "resp/modes/consistent/consistent.h"
-#include "types/dataset/dataset.h"
+#include "resp/modes/consistent/ledger.h"
 
 #define LEASE       "lease/"
 #define SUBSCRIBERS "subscribers/"
@@ -57,6 +57,13 @@ static void send_report(cake__consistent_t *consistent, const cake__topic_t *top
     consistent->renewal_ns = cake__deadline_ns(consistent->store->env, RENEWAL_MS);
     if (body.err != 0 || cake__consistent_submit(consistent, &item, on_reported, consistent) != 0)
         on_reported(CAKE_ENOMEM, cake__slice(NULL, 0), consistent);
+    /* A script or a transaction may publish on any shard. A shard that has no leader now gets a new epoch later. */
+    CAKE__SHARDS_FOR_EACH(shard, &consistent->sharding)
+    {
+        if (shard->number != CAKE__HOME && body.err == 0 && cake__shard_is_ready(shard) &&
+            cake__shard_submit(shard, &item, on_reported, consistent) != 0)
+            on_reported(CAKE_ENOMEM, cake__slice(NULL, 0), consistent);
+    }
     cake__buf_free(&body);
 }
 
@@ -108,7 +115,8 @@ bool cake__is_client_write(cake_slice_t effects)
         if (!cake__effect_changes_keys(&effect))
             continue;
         if (effect.db != CAKE__DATASET_META ||
-            !(is_record_of(effect.key, LEASE) || is_record_of(effect.key, SUBSCRIBERS)))
+            !(is_record_of(effect.key, LEASE) || is_record_of(effect.key, SUBSCRIBERS) ||
+              is_record_of(effect.key, CAKE__LEDGER_RECORDS) || is_record_of(effect.key, CAKE__SHARE_RECORD)))
             return true;
     }
     return false;

@@ -5,6 +5,7 @@
 
 #define OPERATIONS_PER_KEY 4u  /* A unit ends early if its keys take more operations than this on average. */
 #define EXPIRED_PER_TURN   16u /* Each database deletes this many keys or fields before the next one does. */
+#define RESAMPLES          64u
 
 typedef enum policy {
     NO_EVICTION,
@@ -123,8 +124,9 @@ static victim_t choose_victim(const cake__runner_t *runner, uint64_t policy, uin
         __builtin_prefetch(drawn[i].object);
     }
     for (size_t i = 0; i < samples; i++) {
-        if (best.object == NULL ||
-            rate_candidate(drawn[i].object, policy, now_ms) > rate_candidate(best.object, policy, now_ms))
+        if ((best.object == NULL ||
+             rate_candidate(drawn[i].object, policy, now_ms) > rate_candidate(best.object, policy, now_ms)) &&
+            cake__direct_may_drop(&runner->direct, drawn[i].db, cake__object_key(drawn[i].object)))
             best = drawn[i];
     }
     return best;
@@ -145,10 +147,12 @@ bool cake__upkeep_evict(cake__runner_t *runner)
     if (!is_over_limit(runner, runner->direct.dataset))
         return true;
     uint64_t random = cake__draw_u64(runner->context.store->env);
-    cake__runner_begin_unit(runner);
-    runner->direct.budget = runner->given_budget = SIZE_MAX;
+    cake__runner_begin_upkeep(runner);
     for (; !is_unit_full(runner, count) && txn->err == 0 && is_over_limit(runner, runner->direct.dataset); count++) {
-        const victim_t victim = choose_victim(runner, policy, &random);
+        victim_t victim = choose_victim(runner, policy, &random);
+        /* The sample may consist of keys that are locked or belong to other shards. */
+        for (unsigned i = 0; victim.object == NULL && runner->direct.guard != NULL && i < RESAMPLES; i++)
+            victim = choose_victim(runner, policy == VOLATILE_TTL ? VOLATILE_RANDOM : policy, &random);
         if (victim.object == NULL)
             break;
         runner->direct.db = victim.db;

@@ -1,0 +1,106 @@
+/* catalog.c copies the *catalog*, which is the scripts, functions and settings, from the home group to a shard.
+ *
+ *      catalog   for each record, in the order of the names: string name | string value
+ *
+ * A catalog carries the version of the home group's dataset, so a delayed copy cannot replace a newer one. */
+#include "resp/modes/consistent/runner.h"
+#include "resp/scripts/function_stats.h"
+#include "resp/scripts/script.h"
+#include "resp/scripts/stored.h"
+#include "storage/storage.h"
+#include "types/dataset/checksum.h"
+
+#define VERSION_RECORD CAKE__LEDGER_RECORDS "catalog"
+#define CACHED_SCRIPTS "script/cached/" /* Each group evicts these scripts by itself, so the digest omits them. */
+
+static const char *const prefixes[] = {"fences",       CAKE__FUNCTION_PREFIX, "import-clock", CAKE__LIBRARY_PREFIX,
+                                       CACHED_SCRIPTS, "script/loaded/",      "setting/"};
+
+uint64_t cake__catalog_digest(const cake__dataset_t *dataset)
+{
+    const cake__order_t *names = &dataset->dbs[CAKE__DATASET_META]->by_name;
+    uint64_t digest = 1;
+    for (size_t i = 0; i < CAKE_COUNT_OF(prefixes); i++) {
+        const cake_slice_t prefix = cake__slice_str(prefixes[i]);
+        cake__order_walk_t walk = cake__order_from(names, cake__name_rank(names, prefix), false);
+        for (const cake__scored_t *entry; strcmp(prefixes[i], CACHED_SCRIPTS) != 0 &&
+                                          (entry = cake__order_next(&walk)) != NULL &&
+                                          cake__slice_has_prefix(entry->name, prefix);) {
+            const cake__object_t *record = cake__dataset_find(dataset, CAKE__DATASET_META, entry->name);
+            digest += cake__checksum_weight(record) * cake__checksum_value(record);
+        }
+    }
+    return digest;
+}
+
+static void scan_catalog(cake__runner_t *runner, cake__found_fn fn, void *arg)
+{
+    for (size_t i = 0; i < CAKE_COUNT_OF(prefixes); i++)
+        cake__raw_scan(&runner->context.txn, &(cake__range_t){.prefix = cake__slice_str(prefixes[i])}, fn, arg);
+}
+
+static bool encode_record(void *out, const cake__found_t *record)
+{
+    cake__put_string(out, record->key);
+    cake__put_string(out, record->value);
+    return true;
+}
+
+bool cake__serve_get_catalog(cake__runner_t *runner)
+{
+    scan_catalog(runner, encode_record, &runner->ledger.passage.data);
+    return true;
+}
+
+typedef struct {
+    cake__txn_t *txn;
+    cake__reader_t catalog;
+    cake_slice_t name; /* The comparison has reached this record of the catalog. */
+} comparison_t;
+
+static bool delete_if_missing(void *arg, const cake__found_t *record)
+{
+    comparison_t *comparison = arg;
+    while (cake__slice_compare(comparison->name, record->key) < 0 && cake__reader_left(&comparison->catalog) > 0) {
+        comparison->name = cake__get_string(&comparison->catalog, SIZE_MAX);
+        (void)cake__get_string(&comparison->catalog, SIZE_MAX);
+    }
+    if (!cake__slice_equal(comparison->name, record->key))
+        cake__raw_delete(comparison->txn, record->key);
+    return true;
+}
+
+bool cake__serve_put_catalog(cake__runner_t *runner)
+{
+    cake__txn_t *txn = &runner->context.txn;
+    const cake__envelope_t *envelope = &runner->ledger.passage.envelope;
+    const cake_slice_t stored = cake__record_value(runner->direct.dataset, cake__slice_str(VERSION_RECORD));
+    cake__reader_t reader = cake__reader(envelope->data.data, envelope->data.len);
+    uint8_t version[sizeof(uint64_t)];
+    if (stored.len == sizeof version && cake__load_le(stored.data, sizeof version) > envelope->version)
+        return true;
+    cake__runner_begin_unit(runner);
+    scan_catalog(runner, delete_if_missing, &(comparison_t){txn, reader, {"", 0}});
+    while (cake__reader_left(&reader) > 0) {
+        const cake_slice_t name = cake__get_string(&reader, SIZE_MAX), value = cake__get_string(&reader, SIZE_MAX);
+        cake__txn_fail(txn, reader.err);
+        cake__raw_put(txn, name, value);
+    }
+    cake__store_le(version, envelope->version, sizeof version);
+    cake__raw_put(txn, cake__slice_str(VERSION_RECORD), cake__slice(version, sizeof version));
+    const int err = cake__runner_end_unit(runner);
+    if (err != 0)
+        (void)cake__refuse(runner, CAKE__REFUSED_FAILED);
+    cake__runner_load_settings(runner);
+    return err != CAKE__PAUSED;
+}
+
+bool cake__serve_cache_script(cake__runner_t *runner)
+{
+    char sha[CAKE__SHA_TEXT];
+    cake__script_digest(runner->ledger.passage.envelope.data, sha);
+    runner->direct.is_full = !cake__upkeep_evict(runner);
+    cake__runner_begin_unit(runner);
+    cake__stored_script_cache(&runner->context.txn, sha, runner->ledger.passage.envelope.data);
+    return cake__runner_end_unit(runner) != CAKE__PAUSED;
+}

@@ -1,0 +1,372 @@
+#include "group/group.h"
+#include "register/registers.h"
+#include "resp/modes/consistent/route_parts.h"
+#include "store/frontend.h"
+
+#define WAIT_DOUBLES 4u /* The delay of a retry grows from 1 ms to about 16 ms. */
+
+/* ---- Parts ------------------------------------------------------------------------------------------------------- */
+
+static void init_part(cake__route_part_t *part, cake__routing_t *route, uint16_t shard)
+{
+    *part = (cake__route_part_t){.route = route, .shard = shard, .item = route->item};
+    part->sets.alloc = part->watches.alloc = part->body.alloc = part->bytes.alloc = route->consistent->alloc;
+}
+
+static void free_buffers(cake__route_part_t *part)
+{
+    cake__buf_free(&part->sets);
+    cake__buf_free(&part->watches);
+    cake__buf_free(&part->body);
+    cake__buf_free(&part->bytes);
+}
+
+cake__route_part_t *cake__route_part(cake__routing_t *route, uint16_t shard)
+{
+    const cake_alloc_t *alloc = route->consistent->alloc;
+    size_t at = 0;
+    while (at < route->count && route->parts[at]->shard < shard)
+        at++;
+    if (at < route->count && route->parts[at]->shard == shard)
+        return route->parts[at];
+    cake__route_part_t **parts =
+        (cake__route_part_t **)cake__grow(alloc, (void *)route->parts, route->count, &route->capacity, sizeof *parts);
+    cake__route_part_t *part = parts == NULL ? NULL : cake__malloc(alloc, sizeof *part);
+    route->parts = parts != NULL ? parts : route->parts;
+    if (part == NULL) {
+        route->err = CAKE_ENOMEM;
+        return &route->spare;
+    }
+    init_part(part, route, shard);
+    memmove((void *)(parts + at + 1), (void *)(parts + at), (route->count++ - at) * sizeof *parts);
+    return parts[at] = part;
+}
+
+void cake__route_clear_parts(cake__routing_t *route)
+{
+    while (route->count > 0) {
+        free_buffers(route->parts[--route->count]);
+        cake__free(route->consistent->alloc, route->parts[route->count]);
+    }
+    free_buffers(&route->spare);
+    route->decider = NULL;
+}
+
+uint16_t cake__route_owner(const cake__routing_t *route, unsigned db, cake_slice_t key)
+{
+    const cake__bucket_map_t *map = route->consistent->sharding.maps.dbs[db];
+    return map == NULL ? CAKE__HOME : map->owners[cake__bucket_of(key)];
+}
+
+bool cake__route_read(cake__routing_t *route, size_t *at, const cake__command_t **command)
+{
+    static const cake__resp_limits_t limits = {CAKE__RESP_ARGS_MAX, UINT32_MAX, UINT32_MAX, false};
+    const cake_slice_t body = route->item.body;
+    cake__resp_request_t *request = &route->request;
+    size_t used;
+    if (*at >= body.len || route->err != 0)
+        return false;
+    const int err =
+        cake__resp_read(request, &limits, cake__slice((const uint8_t *)body.data + *at, body.len - *at), &used);
+    if (err != 0 || request->argc == 0) {
+        route->err = err == CAKE_ENOMEM ? err : CAKE_EPARSE;
+        return false;
+    }
+    *at += used;
+    *command = cake__command_find(&route->consistent->context->runtime.table, request->argv[0]);
+    if (*command != NULL && !cake__arity_fits(*command, request->argc))
+        *command = NULL;
+    return true;
+}
+
+cake_slice_t cake__part_reply(const cake__route_part_t *part)
+{
+    cake__reader_t replies = cake__reader(part->result.replies.data, part->result.replies.len);
+    return cake__get_string(&replies, SIZE_MAX);
+}
+
+/* ---- Rounds ------------------------------------------------------------------------------------------------------ */
+
+static void free_route(cake__routing_t *route)
+{
+    const cake_alloc_t *alloc = route->consistent->alloc;
+    cake__buf_t *const buffers[] = {&route->bytes, &route->outcome, &route->reply,
+                                    &route->trace, &route->gaps,    &route->trail};
+    route->consistent->store->env->ops->timer_cancel(route->consistent->store->env, &route->timer);
+    cake__list_remove(&route->link);
+    cake__route_clear_parts(route);
+    for (size_t i = 0; i < CAKE_COUNT_OF(buffers); i++)
+        cake__buf_free(buffers[i]);
+    cake__resp_free(&route->request);
+    cake__free(alloc, (void *)route->parts);
+    cake__free(alloc, route->commands);
+    cake__free(alloc, route);
+}
+
+/* A step whose envelopes could not be sent, or that has answered during the start, continues from the timer. */
+static void settle_route(cake__routing_t *route)
+{
+    const bool has_work = route->step != NULL || route->has_outcome;
+    if (route->pending == 0 && route->is_released && !has_work)
+        free_route(route);
+    else if (route->pending == 0 && has_work && !route->timer.is_armed)
+        cake__timer_arm_ms(route->consistent->store->env, &route->timer, 0);
+}
+
+static void deliver_outcome(cake__routing_t *route)
+{
+    if (!route->has_outcome)
+        return;
+    route->has_outcome = false;
+    route->pending++; /* The caller may release the route. */
+    route->caller.fn(route->outcome_err, cake__buf_slice(&route->outcome), route->caller.arg);
+    route->pending--;
+    cake__buf_reuse(&route->outcome);
+}
+
+static void advance_route(void *arg)
+{
+    cake__routing_t *route = arg;
+    if (route->step != NULL && !route->has_outcome)
+        route->step(route);
+    deliver_outcome(route);
+    settle_route(route);
+}
+
+void cake__route_resume(void *arg)
+{
+    cake__routing_t *route = arg;
+    if (--route->pending == 0)
+        advance_route(route);
+}
+
+void cake__route_answer(cake__routing_t *route, int err)
+{
+    route->step = NULL;
+    route->has_outcome = route->is_answered = true;
+    route->outcome_err = err != 0 || route->outcome.err == 0 ? err : CAKE_EUNCERTAIN;
+}
+
+/* Transactions that conflict retry at random times, so that one of them wins. */
+bool cake__route_wait(cake__routing_t *route, bool is_urgent)
+{
+    cake_env_t *env = route->consistent->store->env;
+    const uint64_t waited_ms = (cake__now_ns(env) - route->start_ns) / CAKE_NS_PER_MS;
+    if (route->consistent->sharding.is_stopped || waited_ms >= route->consistent->groups->options.timeout_ms ||
+        (route->caller.is_abandoned != NULL &&
+         route->caller.is_abandoned(route->caller.arg, waited_ms >= CAKE__DELAYED_MS)))
+        return false;
+    const uint64_t most_ms = UINT64_C(1) << cake__min_u64(route->waits / 2, WAIT_DOUBLES);
+    cake__timer_arm_ms(env, &route->timer, is_urgent && route->waits < 2 ? 0 : 1 + cake__draw_u64(env) % most_ms);
+    route->waits++;
+    return true;
+}
+
+/* ---- Sending ----------------------------------------------------------------------------------------------------- */
+
+/* A shard that does not exist has given its buckets away, which the next plan will show. */
+static void note_error(cake__route_part_t *part, int err)
+{
+    part->err = err == CAKE_ENOTFOUND ? 0 : err;
+    part->refusal = err == CAKE_ENOTFOUND ? CAKE__REFUSED_MOVED : CAKE__ACCEPTED;
+    if (err == CAKE_ENOTFOUND)
+        cake__shards_refresh(part->route->consistent);
+}
+
+static void note_verdict(cake__route_part_t *part, int err, const cake__shard_verdict_t *verdict)
+{
+    note_error(part, err);
+    if (err != 0)
+        return;
+    part->refusal = verdict->refusal;
+    part->last_number = verdict->number;
+    part->verdict.is_true = verdict->is_true;
+}
+
+static void on_signal_verdict(int err, const cake__shard_verdict_t *verdict, void *arg)
+{
+    cake__route_part_t *part = arg;
+    note_verdict(part, err, verdict);
+    cake__route_resume(part->route);
+}
+
+static void on_item_verdict(int err, const cake__shard_verdict_t *verdict, void *arg)
+{
+    cake__route_part_t *part = arg;
+    note_verdict(part, err, verdict);
+    if (err == 0) {
+        cake__buf_clear(&part->bytes);
+        cake__put_bytes(&part->bytes, verdict->result.data, verdict->result.len);
+        part->verdict = *verdict;
+        part->verdict.data = cake__slice(NULL, 0);
+        part->verdict.result = cake__buf_slice(&part->bytes);
+        part->first_number = verdict->number;
+        if (part->bytes.err != 0 || !cake__item_result_decode(part->verdict.result, &part->result))
+            part->err = CAKE_EUNCERTAIN;
+    }
+    cake__route_resume(part->route);
+}
+
+static bool is_part_abandoned(void *arg, bool is_delayed)
+{
+    const cake__route_part_t *part = arg;
+    const cake__route_caller_t *caller = &part->route->caller;
+    return (is_delayed && part->route->isolation == CAKE__BEST_EFFORT && part->shard != CAKE__HOME) ||
+           (caller->is_abandoned != NULL && caller->is_abandoned(caller->arg, is_delayed));
+}
+
+static void send_envelope(cake__route_part_t *part, const cake__envelope_t *envelope, const cake__item_t *item,
+                          cake__verdict_fn fn)
+{
+    cake__routing_t *route = part->route;
+    const int err = cake__shard_send(cake__shards_open(route->consistent, part->shard), envelope, item, fn,
+                                     item != NULL ? is_part_abandoned : NULL, part);
+    part->stage = CAKE__PART_SENT;
+    route->pending += err == 0;
+    note_error(part, err);
+}
+
+void cake__part_send(cake__route_part_t *part)
+{
+    part->result = (cake__item_result_t){.db = part->item.db};
+    if (part->sets.len > 0)
+        part->envelope.sets = cake__buf_slice(&part->sets);
+    if (part->watches.len > 0)
+        part->item.watches = cake__buf_slice(&part->watches);
+    if (part->body.len > 0)
+        part->item.body = cake__buf_slice(&part->body);
+    if (part->sets.err == 0 && part->watches.err == 0 && part->body.err == 0) {
+        send_envelope(part, &part->envelope, &part->item, on_item_verdict);
+    } else {
+        part->stage = CAKE__PART_SENT;
+        note_error(part, CAKE_ENOMEM);
+    }
+}
+
+void cake__part_signal(cake__route_part_t *part, const cake__envelope_t *envelope, const cake__item_t *item)
+{
+    send_envelope(part, envelope, item, on_signal_verdict);
+}
+
+/* ---- The caller -------------------------------------------------------------------------------------------------- */
+
+cake__routing_t *cake__route_new(cake__consistent_t *consistent, const cake__item_t *item)
+{
+    const cake_alloc_t *alloc = consistent->alloc;
+    cake__routing_t *route = consistent->sharding.is_stopped ? NULL : cake__calloc(alloc, 1, sizeof *route);
+    if (route == NULL)
+        return NULL;
+    route->consistent = consistent;
+    route->timer = CAKE_TIMER_INIT(advance_route, route);
+    route->start_ns = cake__now_ns(consistent->store->env);
+    route->bytes.alloc = route->outcome.alloc = route->reply.alloc = route->trace.alloc = route->gaps.alloc = alloc;
+    route->trail.alloc = route->request.alloc = alloc;
+    init_part(&route->spare, route, CAKE__HOME);
+    cake__list_init(&route->link);
+    cake__list_push_back(&consistent->sharding.routes, &route->link);
+    cake__item_encode(item, &route->bytes);
+    if (route->bytes.err == 0 && cake__item_decode(cake__buf_slice(&route->bytes), &route->item))
+        return route;
+    free_route(route);
+    return NULL;
+}
+
+void cake__route_launch(cake__routing_t *route, void (*step)(cake__routing_t *route))
+{
+    route->step = step;
+    step(route);
+    settle_route(route);
+}
+
+int cake__route_start(cake__consistent_t *consistent, const cake__item_t *item, const cake__route_caller_t *caller,
+                      cake__routing_t **out)
+{
+    cake__routing_t *route = *out = cake__route_new(consistent, item);
+    if (route == NULL)
+        return consistent->sharding.is_stopped ? CAKE_ECLOSED : CAKE_ENOMEM;
+    route->caller = *caller;
+    cake__route_launch(route, cake__pipeline_start(route) ? cake__pipeline_step : cake__coordinator_start);
+    return 0;
+}
+
+size_t cake__route_unanswered(const cake__routing_t *route)
+{
+    return route->command_count - route->answered;
+}
+
+size_t cake__route_answered(const cake__routing_t *route)
+{
+    return route->latest_count;
+}
+
+int cake__route_continue(cake__routing_t *route)
+{
+    if (route->consistent->sharding.is_stopped)
+        return CAKE_ECLOSED;
+    route->is_answered = false;
+    route->waits = 0;
+    route->start_ns = cake__now_ns(route->consistent->store->env);
+    cake__route_launch(route, cake__pipeline_step);
+    return 0;
+}
+
+void cake__route_release(cake__routing_t *route)
+{
+    if (route == NULL)
+        return;
+    route->is_released = true;
+    settle_route(route);
+}
+
+uint16_t cake__route_failed_shard(const cake__routing_t *route)
+{
+    return route->failed_shard;
+}
+
+void cake__routes_stop(cake__consistent_t *consistent)
+{
+    for (cake__list_t *link; (link = cake__list_pop_front(&consistent->sharding.routes)) != NULL;) {
+        cake__routing_t *route = CAKE_CONTAINER_OF(link, cake__routing_t, link);
+        consistent->store->env->ops->timer_cancel(consistent->store->env, &route->timer);
+        if (!route->is_answered)
+            cake__route_answer(route, CAKE_EUNCERTAIN);
+        route->step = NULL;
+        advance_route(route);
+    }
+}
+
+/* ---- The effects of the shards ----------------------------------------------------------------------------------- */
+
+bool cake__route_is_applied(const cake__routing_t *route)
+{
+    CAKE__PARTS_FOR_EACH(part, route)
+    {
+        const cake__shard_t *shard = cake__shards_find(route->consistent, part->shard);
+        if (shard != NULL && shard->noted < part->last_number)
+            return false;
+    }
+    return true;
+}
+
+bool cake__route_is_overtaken(const cake__routing_t *route)
+{
+    CAKE__PARTS_FOR_EACH(part, route)
+    {
+        const cake__shard_t *shard = cake__shards_find(route->consistent, part->shard);
+        if (shard == NULL || shard->passed > part->first_number)
+            return true;
+    }
+    return false;
+}
+
+void cake__route_listen(const cake__routing_t *route, bool is_first_subscription)
+{
+    CAKE__PARTS_FOR_EACH(part, route)
+    {
+        cake__shard_t *shard = cake__shards_find(route->consistent, part->shard);
+        if (shard != NULL && is_first_subscription)
+            shard->subscribed_at = cake__max_u64(shard->subscribed_at, part->first_number);
+        if (shard != NULL && shard->number != CAKE__HOME)
+            cake__executor_listen_now(&shard->executor);
+    }
+}

@@ -1,0 +1,393 @@
+#include "group/group.h"
+#include "resp/modes/consistent/route.h"
+#include "resp/modes/consistent/runner.h"
+#include "store/frontend.h"
+
+#define POLL_MS 500u
+
+static uint64_t now_ns_of(const cake__consistent_t *consistent)
+{
+    return cake__now_ns(consistent->store->env);
+}
+
+/* ---- The structs of the shards ----------------------------------------------------------------------------------- */
+
+static void on_executor_idle(cake__executor_t *executor)
+{
+    cake__resp_context_check_closed(cake__shard_of(executor)->consistent->context);
+}
+
+static int init_shard(cake__shard_t *shard, cake__consistent_t *consistent, uint16_t number)
+{
+    *shard = (cake__shard_t){.consistent = consistent,
+                             .number = number,
+                             .executor = {.execute = cake__consistent_execute,
+                                          .on_committed = cake__notices_note,
+                                          .on_skipped = cake__notices_skip,
+                                          .wants_effects = cake__notices_are_wanted,
+                                          .is_client_write = cake__is_client_write,
+                                          .need_ranges = cake__effects_need_ranges,
+                                          .on_reset = cake__notices_reset,
+                                          .on_idle = on_executor_idle}};
+    cake__list_init(&shard->link);
+    shard->runner = cake__runner_new(shard);
+    return shard->runner == NULL ? CAKE_ENOMEM : 0;
+}
+
+cake__shard_t *cake__shards_find(const cake__consistent_t *consistent, uint16_t number)
+{
+    if (number == CAKE__HOME)
+        return cake__shards_next(&consistent->sharding, &consistent->sharding.shards);
+    return cake__map_get_u64(&consistent->sharding.by_number, number);
+}
+
+cake__shard_t *cake__shards_open(cake__consistent_t *consistent, uint16_t number)
+{
+    cake__sharding_t *sharding = &consistent->sharding;
+    cake__shard_t *shard = cake__shards_find(consistent, number);
+    char name[CAKE_GROUP_NAME_MAX + 1];
+    if (shard != NULL || sharding->seed == 0 || sharding->is_stopped ||
+        (shard = cake__malloc(consistent->alloc, sizeof *shard)) == NULL)
+        return shard;
+    cake__shard_name_format(sharding->seed, number, name);
+    if (init_shard(shard, consistent, number) != 0 || cake__map_put_u64(&sharding->by_number, number, shard) != 0 ||
+        cake__executor_attach(&shard->executor, consistent->groups, name, NULL, NULL) != 0) {
+        (void)cake__map_remove_u64(&sharding->by_number, number);
+        cake__runner_free(shard->runner);
+        cake__free(consistent->alloc, shard);
+        return NULL;
+    }
+    shard->attached_ns = now_ns_of(consistent);
+    shard->runner->is_durable = cake__executor_is_durable(&shard->executor);
+    shard->runner->loop_budget = consistent->home.runner->loop_budget;
+    shard->runner->keys_per_unit = consistent->home.runner->keys_per_unit;
+    shard->executor.execute = consistent->home.executor.execute;
+    cake__list_push_back(&sharding->shards, &shard->link);
+    return shard;
+}
+
+static void release_shard(cake__shard_t *shard)
+{
+    cake__sharding_t *sharding = &shard->consistent->sharding;
+    (void)cake__map_remove_u64(&sharding->by_number, shard->number);
+    cake__list_remove(&shard->link);
+    cake__list_push_back(&sharding->released, &shard->link);
+    cake__executor_detach(&shard->executor);
+    shard->consistent->store->env->ops->timer_cancel(shard->consistent->store->env, &shard->mover.timer);
+}
+
+static void release_all_shards(cake__consistent_t *consistent)
+{
+    while (consistent->sharding.shards.prev != &consistent->home.link)
+        release_shard(CAKE_CONTAINER_OF(consistent->sharding.shards.prev, cake__shard_t, link));
+}
+
+static void free_released_shards(cake__consistent_t *consistent)
+{
+    CAKE_LIST_FOR_EACH_SAFE(link, &consistent->sharding.released)
+    {
+        cake__shard_t *shard = CAKE_CONTAINER_OF(link, cake__shard_t, link);
+        if (shard->executor.is_busy || shard->calls > 0)
+            continue;
+        cake__list_remove(link);
+        cake__runner_free(shard->runner);
+        cake__free(consistent->alloc, shard);
+    }
+}
+
+bool cake__shards_are_busy(const cake__consistent_t *consistent)
+{
+    const cake__list_t *lists[] = {&consistent->sharding.shards, &consistent->sharding.released};
+    for (size_t i = 0; i < CAKE_COUNT_OF(lists) && consistent->dbs != 0; i++) {
+        CAKE_LIST_FOR_EACH(link, lists[i])
+        {
+            if (CAKE_CONTAINER_OF(link, cake__shard_t, link)->executor.is_busy)
+                return true;
+        }
+    }
+    return false;
+}
+
+cake__ledger_t *cake__shard_ledger(const cake__shard_t *shard)
+{
+    const cake__dataset_t *dataset = cake__executor_state(&shard->executor);
+    return dataset != NULL && !shard->executor.is_busy &&
+                   cake__executor_leader(&shard->executor) == shard->consistent->store->node->id &&
+                   cake__ledger_is_current(&shard->runner->ledger, dataset)
+               ? &shard->runner->ledger
+               : NULL;
+}
+
+/* ---- What this node knows ---------------------------------------------------------------------------------------- */
+
+static void update_routed_dbs(cake__consistent_t *consistent)
+{
+    cake__sharding_t *sharding = &consistent->sharding;
+    atomic_store(&sharding->dbs, sharding->home_dbs | sharding->scattered_dbs);
+    consistent->home.executor.needs_shards |= atomic_load(&sharding->dbs) != 0;
+}
+
+void cake__shards_learn_maps(cake__consistent_t *consistent, cake_slice_t maps)
+{
+    cake__sharding_t *sharding = &consistent->sharding;
+    (void)cake__bucket_maps_merge(&sharding->maps, maps);
+    sharding->scattered_dbs = 0;
+    for (unsigned db = 0; db < CAKE_REDIS_DBS_MAX; db++) {
+        for (unsigned bucket = 0; sharding->maps.dbs[db] != NULL && bucket < CAKE__BUCKETS; bucket++)
+            sharding->scattered_dbs |= (uint32_t)(sharding->maps.dbs[db]->owners[bucket] != CAKE__HOME) << db;
+    }
+    update_routed_dbs(consistent);
+}
+
+bool cake__shards_own_buckets(const cake__consistent_t *consistent, uint16_t number)
+{
+    const cake__sharding_t *sharding = &consistent->sharding;
+    for (unsigned db = 0; db < CAKE_REDIS_DBS_MAX; db++) {
+        for (unsigned bucket = 0; sharding->maps.dbs[db] != NULL && bucket < CAKE__BUCKETS; bucket++) {
+            if (sharding->maps.dbs[db]->owners[bucket] == number)
+                return true;
+        }
+    }
+    return false;
+}
+
+bool cake__consistent_is_sharded(const cake__consistent_t *consistent, unsigned db)
+{
+    return (atomic_load_explicit(&consistent->sharding.dbs, memory_order_relaxed) >> db & 1) != 0;
+}
+
+uint16_t cake__consistent_slot_leader(const cake__consistent_t *consistent, unsigned db, unsigned slot)
+{
+    if (consistent->dbs == 0)
+        return 0;
+    const cake__shard_t *shard = cake__shards_find(
+        consistent, cake__bucket_owner(&consistent->sharding.maps, db, slot / CAKE__SLOTS_PER_BUCKET));
+    return shard == NULL ? 0 : cake__executor_leader(&shard->executor);
+}
+
+/* ---- Envelopes --------------------------------------------------------------------------------------------------- */
+
+typedef struct {
+    cake__shard_t *shard; /* Detaching the shard ends the call. */
+    cake__verdict_fn fn;
+    bool (*is_abandoned)(void *arg, bool is_delayed);
+    void *arg;
+} shard_call_t;
+
+static void on_verdict(int err, cake_slice_t bytes, void *arg)
+{
+    const shard_call_t call = *(const shard_call_t *)arg;
+    cake__consistent_t *consistent = call.shard->consistent;
+    cake__shard_verdict_t verdict;
+    cake__free(consistent->alloc, arg);
+    if (err == 0 && !cake__shard_verdict_decode(bytes, &verdict))
+        err = CAKE_EUNCERTAIN;
+    if (err == 0)
+        call.shard->fence = verdict.fence;
+    if (err == 0 && verdict.refusal == CAKE__REFUSED_MOVED)
+        cake__shards_learn_maps(consistent, verdict.data);
+    if (err == 0 && call.shard->number == CAKE__HOME) {
+        consistent->sharding.home_dbs = verdict.sharded_dbs;
+        update_routed_dbs(consistent);
+    }
+    if (call.fn != NULL)
+        call.fn(err, err == 0 ? &verdict : NULL, call.arg);
+}
+
+static bool is_call_abandoned(void *arg, bool is_delayed)
+{
+    const shard_call_t *call = arg;
+    return call->is_abandoned(call->arg, is_delayed);
+}
+
+/* The largest member comes last in the encoding, so the group can copy it directly. */
+int cake__shard_send(cake__shard_t *shard, const cake__envelope_t *envelope, const cake__item_t *item,
+                     cake__verdict_fn fn, bool (*is_abandoned)(void *arg, bool is_delayed), void *arg)
+{
+    if (shard == NULL)
+        return CAKE_ENOTFOUND;
+    cake__buf_t *head = &shard->consistent->scratch;
+    shard_call_t *call = cake__malloc(shard->consistent->alloc, sizeof *call);
+    if (call == NULL)
+        return CAKE_ENOMEM;
+    *call = (shard_call_t){shard, fn, is_abandoned, arg};
+    cake__envelope_encode(envelope, head);
+    const int err = cake__shard_submit(shard, item, on_verdict, call);
+    if (err != 0)
+        cake__free(shard->consistent->alloc, call);
+    else if (is_abandoned != NULL)
+        cake__group_client_allow_drop(shard->executor.group, is_call_abandoned);
+    return err;
+}
+
+int cake__shard_call(cake__shard_t *shard, const cake__envelope_t *envelope, cake__verdict_fn fn, void *arg)
+{
+    return cake__shard_send(shard, envelope, NULL, fn, NULL, arg);
+}
+
+/* ---- Following the plan ------------------------------------------------------------------------------------------ */
+
+/* A restarted node finds its shards by their names, even if the home group is down or has been lost. */
+static void open_local_shard(void *arg, const char *name)
+{
+    cake__consistent_t *consistent = arg;
+    uint64_t seed;
+    uint16_t number;
+    if (!cake__shard_name_parse(name, &seed, &number))
+        return;
+    if (consistent->sharding.seed == 0)
+        consistent->sharding.seed = seed;
+    if (consistent->sharding.seed == seed)
+        (void)cake__shards_open(consistent, number);
+}
+
+static bool has_local_shard(const cake__sharding_t *sharding)
+{
+    CAKE__SHARDS_FOR_EACH(shard, sharding)
+    {
+        if (shard->number != CAKE__HOME && cake__executor_quorum(&shard->executor) != 0)
+            return true;
+    }
+    return false;
+}
+
+/* A plan with another seed belongs to another cluster, which this node has joined. */
+static void follow_plan(cake__consistent_t *consistent)
+{
+    cake__sharding_t *sharding = &consistent->sharding;
+    const cake__shard_plan_t *plan = &sharding->plan;
+    if (plan->seed != sharding->seed && (plan->seed != 0 || !has_local_shard(sharding))) {
+        const uint64_t old_seed = sharding->seed;
+        sharding->seed = 0;
+        release_all_shards(consistent);
+        sharding->seed = plan->seed;
+        if (old_seed != 0)
+            cake__bucket_maps_free(&sharding->maps);
+    }
+    for (size_t i = 1; i < plan->count; i++) {
+        cake__shard_t *shard = cake__shards_open(consistent, plan->shards[i].number);
+        if (shard != NULL)
+            cake__executor_prefer(&shard->executor, plan->shards[i].members, plan->shards[i].member_count);
+    }
+}
+
+static void on_plan(int err, const cake__shard_verdict_t *verdict, void *arg)
+{
+    cake__consistent_t *consistent = arg;
+    cake__sharding_t *sharding = &consistent->sharding;
+    const uint64_t started_ns = sharding->poll_ns;
+    sharding->is_polling = false;
+    sharding->poll_ns = started_ns + POLL_MS * CAKE_NS_PER_MS;
+    if (err != 0 || verdict->refusal != CAKE__ACCEPTED)
+        return;
+    cake__reader_t reader = cake__reader(verdict->data.data, verdict->data.len);
+    if (cake__plan_decode(cake__get_string(&reader, SIZE_MAX), &sharding->plan) != 0)
+        return;
+    const cake_slice_t encoded = cake__get_string(&reader, SIZE_MAX);
+    for (cake__reader_t reports = cake__reader(encoded.data, encoded.len); cake__reader_left(&reports) > 0;) {
+        cake__planned_shard_t unlisted, *shard = cake__plan_find(&sharding->plan, cake__get_u16(&reports));
+        cake__shard_report_decode(&reports, &(shard != NULL ? shard : &unlisted)->report);
+    }
+    sharding->polled_ns = started_ns;
+    follow_plan(consistent);
+    cake__shards_learn_maps(consistent, cake__slice(reader.at, cake__reader_left(&reader)));
+}
+
+void cake__shards_refresh(cake__consistent_t *consistent)
+{
+    cake__sharding_t *sharding = &consistent->sharding;
+    if (sharding->is_polling)
+        return;
+    sharding->poll_ns = now_ns_of(consistent);
+    sharding->is_polling =
+        cake__shard_call(&consistent->home, &(cake__envelope_t){CAKE__VERB_GET_PLAN}, on_plan, consistent) == 0;
+}
+
+/* The local replica may have a newer plan than this node has fetched. */
+static bool may_have_shards(const cake__consistent_t *consistent)
+{
+    const cake__sharding_t *sharding = &consistent->sharding;
+    const cake__dataset_t *dataset = cake__executor_state(&consistent->home.executor);
+    const cake_slice_t stored =
+        dataset == NULL ? cake__slice(NULL, 0) : cake__record_value(dataset, cake__slice_str(CAKE__PLAN_RECORD));
+    cake__reader_t reader = cake__reader(stored.data, stored.len);
+    return atomic_load(&sharding->dbs) != 0 || sharding->by_number.count > 0 || sharding->plan.count > 1 ||
+           sharding->plan.wanted_dbs != 0 || sharding->planner.is_storing ||
+           cake__get_varint(&reader) > sharding->plan.version;
+}
+
+/* A shard that has had no leader may have missed subscriptions. Without the home group, the shards tell their maps. */
+static void watch_shard(cake__shard_t *shard)
+{
+    cake__consistent_t *consistent = shard->consistent;
+    const bool is_ready = cake__shard_is_ready(shard);
+    if (is_ready && !shard->was_ready && cake__has_subscribers(consistent->context))
+        consistent->epoch = consistent->renewal_ns = 0;
+    shard->was_ready = is_ready;
+    if (is_ready && !cake__shard_is_ready(&consistent->home) &&
+        now_ns_of(consistent) >= shard->surveyed_ns + 4 * POLL_MS * CAKE_NS_PER_MS)
+        cake__shard_survey(shard, NULL);
+    if (cake__plan_has_deleted(&consistent->sharding.plan, shard->number) &&
+        cake__executor_quorum(&shard->executor) == 0 && !cake__shards_own_buckets(consistent, shard->number))
+        release_shard(shard);
+}
+
+void cake__shards_tick(cake__consistent_t *consistent)
+{
+    cake__sharding_t *sharding = &consistent->sharding;
+    free_released_shards(consistent);
+    if (now_ns_of(consistent) >= sharding->listing_ns) {
+        sharding->listing_ns = cake__deadline_ns(consistent->store->env, POLL_MS);
+        cake__groups_list_names(consistent->groups, CAKE__SHARD_PREFIX, open_local_shard, consistent);
+    }
+    consistent->home.executor.needs_shards = may_have_shards(consistent);
+    if (!consistent->home.executor.needs_shards && sharding->asked_dbs == 0) /* Other clusters send no polls. */
+        return;
+    if (now_ns_of(consistent) >= sharding->poll_ns)
+        cake__shards_refresh(consistent);
+    cake__planner_tick(consistent);
+    CAKE_LIST_FOR_EACH_SAFE(link, &sharding->shards)
+    {
+        cake__shard_t *shard = CAKE_CONTAINER_OF(link, cake__shard_t, link);
+        cake__mover_tick(shard);
+        cake__resolver_tick(shard);
+        if (shard->number != CAKE__HOME)
+            watch_shard(shard);
+    }
+}
+
+/* ---- Lifetime ---------------------------------------------------------------------------------------------------- */
+
+int cake__shards_init(cake__consistent_t *consistent, uint32_t option_dbs)
+{
+    cake__sharding_t *sharding = &consistent->sharding;
+    sharding->option_dbs = option_dbs;
+    sharding->plan.alloc = sharding->maps.alloc = consistent->alloc;
+    cake__list_init(&sharding->shards);
+    cake__list_init(&sharding->released);
+    cake__list_init(&sharding->routes);
+    cake__map_init(&sharding->by_number, consistent->alloc);
+    const int err = init_shard(&consistent->home, consistent, CAKE__HOME);
+    cake__list_push_back(&sharding->shards, &consistent->home.link);
+    return err;
+}
+
+void cake__shards_stop(cake__consistent_t *consistent)
+{
+    cake_env_t *env = consistent->store->env;
+    consistent->sharding.is_stopped = true;
+    release_all_shards(consistent);
+    cake__executor_detach(&consistent->home.executor);
+    env->ops->timer_cancel(env, &consistent->home.mover.timer);
+    cake__routes_stop(consistent);
+}
+
+void cake__shards_free(cake__consistent_t *consistent)
+{
+    cake__sharding_t *sharding = &consistent->sharding;
+    free_released_shards(consistent);
+    cake__runner_free(consistent->home.runner);
+    cake__map_free(&sharding->by_number);
+    cake__plan_free(&sharding->plan);
+    cake__bucket_maps_free(&sharding->maps);
+}

@@ -1,0 +1,74 @@
+/* spreading.c sends the catalog (catalog.c) and the scripts of EVAL to the shards. */
+#include "resp/modes/consistent/consistent.h"
+#include "store/frontend.h"
+
+#define SEEN_MS          1000u /* A script is sent again after this time, because SCRIPT FLUSH may have removed it. */
+#define SCRIPT_BYTES_MAX (1u << 20)
+
+typedef struct {
+    cake__consistent_t *consistent;
+    uint16_t number;
+    size_t pending;
+    cake_event_fn fn;
+    void *arg;
+} catalog_copy_t;
+
+static void on_catalog_stored(int err, const cake__shard_verdict_t *verdict, void *arg)
+{
+    catalog_copy_t *copy = arg;
+    if (--copy->pending > 0)
+        return;
+    const catalog_copy_t ended = *copy;
+    cake__free(copy->consistent->alloc, copy);
+    ended.fn(ended.arg);
+}
+
+/* The planner updates a shard that misses the copy. */
+static bool is_copy_abandoned(void *arg, bool is_delayed)
+{
+    return is_delayed && ((const catalog_copy_t *)arg)->number == CAKE__HOME;
+}
+
+static void on_catalog(int err, const cake__shard_verdict_t *verdict, void *arg)
+{
+    catalog_copy_t *copy = arg;
+    CAKE__SHARDS_FOR_EACH(shard, &copy->consistent->sharding)
+    {
+        if (err != 0 || verdict->refusal != CAKE__ACCEPTED || shard->number == CAKE__HOME ||
+            (copy->number == CAKE__HOME ? !cake__shard_is_ready(shard) : shard->number != copy->number))
+            continue;
+        const cake__envelope_t envelope = {CAKE__VERB_PUT_CATALOG, .version = verdict->version, .data = verdict->data};
+        copy->pending += cake__shard_send(shard, &envelope, NULL, on_catalog_stored, is_copy_abandoned, copy) == 0;
+    }
+    on_catalog_stored(err, verdict, copy);
+}
+
+int cake__catalog_spread(cake__consistent_t *consistent, uint16_t number, cake_event_fn fn, void *arg)
+{
+    catalog_copy_t *copy = cake__malloc(consistent->alloc, sizeof *copy);
+    if (copy == NULL)
+        return CAKE_ENOMEM;
+    *copy = (catalog_copy_t){consistent, number, 1, fn, arg};
+    const int err = cake__shard_call(&consistent->home, &(cake__envelope_t){CAKE__VERB_GET_CATALOG}, on_catalog, copy);
+    if (err != 0)
+        cake__free(consistent->alloc, copy);
+    return err;
+}
+
+/* A group runs the envelopes of one node in order, so nobody has to wait for the verdicts. */
+void cake__script_spread(cake__consistent_t *consistent, cake_slice_t text)
+{
+    cake__sharding_t *sharding = &consistent->sharding;
+    const uint64_t now_ns = cake__now_ns(consistent->store->env);
+    const uint64_t hash = text.len > SCRIPT_BYTES_MAX ? 0 : cake__hash_bytes(text.data, text.len);
+    const size_t place = hash % CAKE__SEEN_SCRIPTS;
+    if (hash == 0 || (sharding->seen_scripts[place].hash == hash && now_ns < sharding->seen_scripts[place].until_ns))
+        return;
+    sharding->seen_scripts[place].hash = hash;
+    sharding->seen_scripts[place].until_ns = now_ns + SEEN_MS * CAKE_NS_PER_MS;
+    CAKE__SHARDS_FOR_EACH(shard, sharding)
+    {
+        if (cake__shard_is_ready(shard))
+            (void)cake__shard_call(shard, &(cake__envelope_t){CAKE__VERB_CACHE_SCRIPT, .data = text}, NULL, NULL);
+    }
+}
