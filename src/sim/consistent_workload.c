@@ -357,6 +357,8 @@ static void lower_limits(const cake__consistent_run_t *run, const cake__consiste
     cake__group_limits_t *limits = &consistent->groups->peers->limits;
     if (run->loop_budget != 0)
         cake__lower_budget(run, consistent->home.runner);
+    if (run->sharded != NULL)
+        cake__lower_move_limits(run, consistent->home.runner);
     if (run->has_small_entries) {
         const size_t record_bytes = limits->record_bytes;
         *limits = cake__group_limits(ENTRY_DIVISOR);

@@ -107,6 +107,9 @@ bool cake__has_group_workload(const cake__trial_t *trial);
 bool cake__has_consistent_workload(const cake__trial_t *trial);
 bool cake__has_sharded_workload(const cake__trial_t *trial);
 
+/* sharded_workload.c. Time passes in this function. */
+void cake__sharded_warm_up(cake__trial_t *trial);
+
 typedef struct cake__deletion_run cake__deletion_run_t;
 
 /* The workload must register this kind of state machine. */

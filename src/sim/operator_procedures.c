@@ -110,6 +110,8 @@ static void start_cluster(cake__operator_run_t *run)
     if (!cake__await_signal_of_all(run, CAKE_SIGNAL_READY))
         return;
     trial->first_count = trial->node_count;
+    if (run->database->sharded != NULL && !trial->is_chaotic)
+        cake__sharded_warm_up(trial);
     cake__check_available(run, draw_member(run));
 }
 

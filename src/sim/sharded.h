@@ -4,6 +4,7 @@
  *   sharded_workload.c  draws the plan, turns the option on and off, and runs the final round
  *   sharded_clients.c   sends the Redis commands that span slots, and checks each reply
  *   sharded_api.c       sends transactions and scans through cake_consistent_async
+ *   sharded_moves.c     orders further moves, and aims requests and faults at them
  *   check_shards.c      checks the owners of the buckets, and the final state of the shards
  *
  * The requests of the kind CAKE__DEMAND_SPREAD use four further families of keys, each of which spans several slots:
@@ -17,6 +18,7 @@
 
 #include "sim/consistent.h"
 
+#define CAKE__LEADERS_MAX 64u
 #define CAKE__ACCOUNTS     6u
 #define CAKE__CELLS        3u
 #define CAKE__TOKEN_NAMES  3u
@@ -45,6 +47,12 @@ typedef struct cake__sharded_run {
     unsigned cell_db; /* If this database is not 0, it has no other keys, and FLUSHDB deletes the cells. */
     uint32_t token;   /* This request creates the token, unless the number is 0. */
     bool uses_api;
+    uint32_t move_one_in; /* Of this many steps, one orders a move. The value 0 leaves all moves to the planner. */
+    uint32_t probes_left; /* So many further probes follow the latest order. */
+    uint32_t aimed_faults_left;
+    size_t piece_bytes; /* This member and the next one replace the limits of the ledger, unless they are 0. */
+    size_t walked_keys;
+    bool has_had_option;
     bool wants_option; /* A node gets the option at its next start. */
     bool has_option[CAKE__TRIAL_NODES_MAX];
     uint32_t steps_until_switch; /* The operator reverses wants_option after this many steps, or never if it is 0. */
@@ -55,6 +63,7 @@ typedef struct cake__sharded_run {
 void cake__sharded_begin(cake__consistent_run_t *run);
 /* Returns the value of the option sharded_dbs for a node that is starting. */
 uint32_t cake__sharded_option(cake__consistent_run_t *run, uint16_t node_id);
+void cake__lower_move_limits(const cake__consistent_run_t *run, struct cake__runner *runner);
 void cake__sharded_step(cake__consistent_run_t *run, cake__trial_node_t *node);
 /* Completes a rolling restart, and waits until no bucket moves. Returns false after a violation. */
 bool cake__sharded_settle(cake__consistent_run_t *run);
@@ -74,7 +83,12 @@ void cake__check_cell_history(cake__consistent_run_t *run);
 /* sharded_api.c. Call this function on the node's event loop. */
 void cake__send_api_request(cake__consistent_run_t *run, cake__trial_node_t *node);
 
+/* sharded_moves.c. Call this function on the node's event loop. */
+void cake__order_random_move(cake__consistent_run_t *run, cake__trial_node_t *node);
+
 /* check_shards.c */
+/* Lists the shards whose leaders have a current ledger, and returns their number. */
+size_t cake__list_leaders(const cake__consistent_run_t *run, const cake__shard_t *out[CAKE__LEADERS_MAX]);
 void cake__check_owners(cake__consistent_run_t *run);
 bool cake__are_shards_settled(cake__trial_t *trial, char *why, size_t size);
 /* Returns the key from the first shard that has it, or NULL. */

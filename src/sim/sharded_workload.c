@@ -1,6 +1,8 @@
 /* sharded_workload.c has the parts of a run that only the sharded workload has. See sharded.h. */
 #include "sim/sharded.h"
 
+#include "resp/modes/consistent/runner.h"
+
 #include <stdio.h>
 
 #define SETTLING_NS (120 * CAKE__SECOND_NS)
@@ -43,6 +45,10 @@ void cake__sharded_begin(cake__consistent_run_t *run)
         sharded->wants_option = draw_below(run, 2) == 0;
         sharded->steps_until_switch = 1 + draw_below(run, steps / 4 + 1) + (sharded->wants_option ? steps / 4 : 0);
     }
+    sharded->move_one_in = draw_below(run, 4) == 0 ? 0 : 2u << draw_below(run, 4);
+    sharded->aimed_faults_left = draw_below(run, 8);
+    sharded->piece_bytes = draw_below(run, 4) == 0 ? 0 : 128u << draw_below(run, 6);
+    sharded->walked_keys = 8u << draw_below(run, 4);
     name_keys(run);
     run->kinds &= ~(1u << CAKE__DEMAND_FILL_CACHE | 1u << CAKE__DEMAND_LIMIT_MEMORY);
     run->policy = NULL;
@@ -51,12 +57,30 @@ void cake__sharded_begin(cake__consistent_run_t *run)
                (unsigned)sharded->dbs, sharded->wants_option ? "set" : "not yet set", sharded->cell_db);
 }
 
+/* With the real limits, every move would consist of one piece. */
+void cake__lower_move_limits(const cake__consistent_run_t *run, cake__runner_t *runner)
+{
+    if (run->sharded->piece_bytes == 0)
+        return;
+    runner->ledger.piece_bytes = run->sharded->piece_bytes;
+    runner->ledger.walked_keys = run->sharded->walked_keys;
+}
+
+/* Frequent faults can keep the planner from starting, so most runs wait for the shards first. */
+void cake__sharded_warm_up(cake__trial_t *trial)
+{
+    const cake__consistent_run_t *run = trial->run;
+    if (run->sharded->wants_option && draw_below(run, 4) != 0)
+        (void)cake__await(trial, "shards", cake__are_shards_settled, SETTLING_NS);
+}
+
 /* ---- Rolling restarts -------------------------------------------------------------------------------------------- */
 
 uint32_t cake__sharded_option(cake__consistent_run_t *run, uint16_t node_id)
 {
     cake__sharded_run_t *sharded = run->sharded;
     sharded->has_option[node_id - 1] = sharded->wants_option;
+    sharded->has_had_option |= sharded->wants_option;
     return sharded->wants_option ? sharded->dbs : 0;
 }
 
@@ -94,6 +118,8 @@ void cake__sharded_step(cake__consistent_run_t *run, cake__trial_node_t *node)
     cake__check_owners(run);
     if (run->sharded->uses_api && run->bursts_left > 0 && cake__may_send_more(run) && draw_below(run, 3) == 0)
         cake__send_api_request(run, node);
+    if (run->sharded->move_one_in != 0 && draw_below(run, run->sharded->move_one_in) == 0)
+        cake__order_random_move(run, node);
     continue_rolling_restart(run, node);
 }
 

@@ -99,6 +99,8 @@ static void run_phases(cake__trial_t *trial)
         return;
     cake__note(trial, "the cluster has formed");
     cake__registers_start(trial);
+    if (cake__has_sharded_workload(trial))
+        cake__sharded_warm_up(trial);
     trial->disks_hold = false;
     uint64_t chaos_ns = trial->options.seconds * CAKE__SECOND_NS * 2 / 3;
     trial->chaos_ends_ns = cake__world_now_ns(world) + chaos_ns;
