@@ -77,7 +77,9 @@ static void choose_destinations(cake__routing_t *route)
         cake__key_read_encode(&watch, &cake__route_part(route, cake__route_owner(route, watch.db, watch.key))->watches);
     if (route->item.settings.len > 0)
         route->isolation = CAKE__WRITES;
-    if (route->count == 0 || route->item.settings.len > 0)
+    if (route->changes_catalog) /* A shard that only prepares discards its changes of the catalog. */
+        route->decider = cake__route_part(route, CAKE__HOME);
+    else if (route->count == 0)
         (void)cake__route_part(route, CAKE__HOME);
 }
 
