@@ -4,6 +4,7 @@ import gzip
 import http.server
 import os
 import pathlib
+import re
 import select
 import shutil
 import signal
@@ -602,6 +603,52 @@ def test_a_migration_follows_every_primary_of_a_cluster(cluster: Cluster) -> Non
             second.start()
         migration.expect(f"restarted with only 0 keys, so the {keys - replica('DBSIZE')} keys in Datacake were kept")
         assert migration.process.wait(PATIENCE_S) == 5 and client("DBSIZE") == keys
+
+
+def test_a_sharded_database_is_migrated_exported_and_imported(cluster: Cluster) -> None:
+    ports = [(free_port(), free_port()) for _ in range(2)]
+    for port, cluster_port in ports:
+        node = cluster.add("--storage=memory", f"--redis={port}", f"--redis-cluster=127.0.0.1:{cluster_port}",
+                           "--redis-db=0=consistent,sharded", "--redis-db=1=consistent")
+    client, slots, targets = Client(node), Client(ports[1][1]), [f"--redis={port}" for port, _ in ports]
+
+    def has_equal_shards() -> bool:
+        ranges = slots("CLUSTER", "SLOTS")
+        return isinstance(ranges, list) and 8192 == sum(last + 1 - first for first, last, owner, *_ in ranges
+                                                        if owner[1] == ports[0][1])
+
+    with Redis(cluster, "source") as source:
+        fill(source, 1, has_streams=False)
+        fill(source, 0, has_streams=True)
+        source("FUNCTION", "LOAD", LIBRARY)
+        wait_for("two shards", has_equal_shards)
+        with migrating(cluster, source.url, *targets) as migration:
+            migration.expect("verified 22 keys: no differences")
+            with migration.paused():  # The keys a and b are in different shards.
+                write(client, *(f"SET {key} x PXAT {time.time_ns() // 1_000_000 + 1}" for key in "ab"))
+                write(source, "SET canary x PX 5")
+                wait_for("the expiry time", lambda: source("EXISTS", "canary") == 0)
+                assert client("DEL", "a", "b") == 2
+            write(source, "SELECT 1", "FLUSHDB", "SELECT 0", "MSET a 1 b 2", "RENAME list renamed", "MOVE text 1",
+                  "SUNIONSTORE union names numbers", "SELECT 1", "INCR count", "SELECT 0", "INCR count")
+            migration.finish()
+            assert re.findall(r"rejected the source's (\w+)", migration.log.read_text()) == ["SUNIONSTORE"]
+        assert_equal(source, client, 2)
+        assert [client("FCALL", "hello", 1, key) for key in "ab"] == [b"hi", b"hi"]
+
+        lines, rdb = node.run("export", "redis-0"), run("export", "--format=rdb", targets[0])
+        for command, data in (["import", "redis-0", "-"], lines.out), (["import", "-"], rdb.out):
+            write(client, "FLUSHDB")
+            imported = node.run(*command, stdin=data)
+            assert imported.status == 0, imported.err
+            assert_equal(source, client, 2)
+
+        directory = enable_append_only(source, has_preamble=True)
+        write(source, "MSET a 3 b 4", "RENAME renamed list")
+        assert node.run("import", directory, "--replace").status == 0
+        assert_equal(source, client, 2)
+        write(source, "SMOVE names numbers x")
+        refused(node.run("import", directory, "--replace", "--progress=none"), 5, "SMOVE", "import dump.rdb")
 
 
 def test_a_migration_logs_in_over_tls(cluster: Cluster) -> None:

@@ -41,6 +41,9 @@
     "RENAME RENAMENX COPY MOVE SWAPDB LMOVE RPOPLPUSH SMOVE BITOP SUNIONSTORE SINTERSTORE SDIFFSTORE ZDIFFSTORE "      \
     "ZRANGESTORE " INEXACT_COMMANDS
 
+/* A sharded database accepts these commands on several slots, but not in the transactions that fences require. */
+#define TOP_LEVEL_COMMANDS "RENAME RENAMENX COPY MOVE MSETNX"
+
 /* These commands have a key after their first argument. */
 #define MULTI_KEY_COMMANDS "MSET MSETNX DEL UNLINK XGROUP " COMBINING_COMMANDS
 
@@ -173,7 +176,9 @@ static bool on_command_reply(void *arg, target_reply_t *answered)
     if (reply_has_code(reply, "OOM NOPERM MISCONF READONLY"))
         return link_refused(&follower->target->link, reply);
     const redisReply *command = target_reply_command(answered), *name = reply_at(command, 0);
-    if (!follower->has_lost_writes && !command_uses_dirty_key(follower, answered->db, command))
+    const bool is_due_to_fence =
+        follower->target->fences && reply_has_code(reply, "CROSSSLOT") && reply_is_among(name, TOP_LEVEL_COMMANDS);
+    if (!is_due_to_fence && !follower->has_lost_writes && !command_uses_dirty_key(follower, answered->db, command))
         warn_of_rejection(follower, answered->db, reply_text(name), reply);
     mark_command_dirty(follower, answered->db, command,
                        reply_is_among(name, MULTI_KEY_COMMANDS) || strstr(reply->str, "unknown command") != NULL);

@@ -75,7 +75,7 @@ static int import_append_only(const args_t *args, const node_addresses_t *addres
     const int status =
         is_ok ? 0
               : problem_report(args, &problem,
-                               replay.has_written ? "the copy is unfinished, so run the import again with --replace"
+                               replay.has_written ? "the copy is unfinished, and --replace or FLUSHALL deletes it"
                                                   : "nothing was stored");
     const double spent_s = (double)(monotonic_ms() - started_ms) / 1000;
     const unsigned long long keys = replay.keys, count = replay.commands;

@@ -142,6 +142,27 @@ static size_t find_relative_ttl(resp_words_t command, int64_t *unit_ms)
     return word_is_among(name, "RESTORE") && !word_is_among(command.words[2], "0") ? 2 : 0;
 }
 
+/* Redis has accepted the command, so another attempt would meet the same difference, such as that of a sharded
+ * database. */
+static bool on_replayed(void *arg, target_reply_t *answered)
+{
+    target_t *target = arg;
+    if (answered->reply->type != REDIS_REPLY_ERROR)
+        return true;
+    if (reply_has_code(answered->reply, "OOM NOPERM"))
+        return link_refused(&target->link, answered->reply);
+    const redisReply *command = target_reply_command(answered);
+    return problem_set(target->problem, PROBLEM_FATAL,
+                       "the node %s rejected %s %s in database %u (%.200s); to avoid the command, " USE_RDB,
+                       target->link.address->name, reply_text(reply_at(command, 0)),
+                       QUOTED(reply_bytes(reply_at(command, 1))), answered->db, answered->reply->str);
+}
+
+static bool write_replayed(const replay_t *replay, resp_words_t command)
+{
+    return target_send(replay->target, replay->db, command, on_replayed, replay->target);
+}
+
 /* A relative TTL would count from the import clock, so it is extended by the distance to the real time. */
 static bool write_with_real_ttl(const replay_t *replay, resp_words_t command)
 {
@@ -150,10 +171,10 @@ static bool write_with_real_ttl(const replay_t *replay, resp_words_t command)
     const size_t index = find_relative_ttl(command, &unit_ms);
     const cake_slice_t word = word_at(command, index);
     if (index == 0 || !read_integer(word.data, word.len, &ttl) || ttl <= 0 || ttl > TTL_SECONDS_MAX)
-        return target_write(replay->target, replay->db, command);
+        return write_replayed(replay, command);
     memcpy(words, command.words, command.count * sizeof(*words));
     words[index] = NUMBER((uint64_t)ttl + (replay->now_ms - EARLIEST_MS) / (uint64_t)unit_ms);
-    return target_write(replay->target, replay->db, (resp_words_t){words, command.count});
+    return write_replayed(replay, (resp_words_t){words, command.count});
 }
 
 /* The target may have the libraries already, for example from an import that has failed. */
