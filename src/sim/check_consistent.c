@@ -236,41 +236,80 @@ static bool is_surely_connected(const cake__pipeline_t *pipeline)
            (pipeline->run->trial->plan.kinds & (CAKE_SIM_HALF_OPEN | CAKE_SIM_BLACK_HOLE)) == 0;
 }
 
+/* A sharded database orders only the messages of one slot. */
+static bool is_ordered_message(const cake__consistent_run_t *run, const cake__demand_t *sender)
+{
+    const cake__demand_t *watch = sender->number > 2 ? run->demands[sender->number - 2] : NULL;
+    const unsigned watched = watch != NULL && watch->kind == CAKE__DEMAND_WATCH ? 1u << watch->target : 0;
+    return run->sharded == NULL || cake__slots_of_logs(run, sender->reads | sender->appends | watched) == 1;
+}
+
+typedef struct reception {
+    uint32_t subscriber;
+    uint32_t position; /* The latest ordered message belongs to this position of log 0, unless it is 0. */
+    uint32_t events;   /* So many keyspace events have followed that message. */
+    bool has_received[CAKE__DEMANDS_MAX];
+} reception_t;
+
 /* The keyspace event of an append to log 0 directly precedes the message of the same transaction. */
+static void check_message_order(cake__consistent_run_t *run, reception_t *reception, const cake__demand_t *sender)
+{
+    const uint32_t position = sender->positions[0];
+    const bool is_first = reception->position == 0;
+    const uint32_t appends = position == 0                                   ? 0
+                             : !is_first                                     ? position - reception->position
+                             : run->sharded != NULL && reception->events > 1 ? reception->events
+                                                                             : 1;
+    (void)cake__demand_require(run, reception->subscriber, position == 0 || position > reception->position,
+                               "has received messages out of order");
+    (void)cake__demand_require(run, reception->subscriber, reception->events == (run->has_events ? appends : 0),
+                               "has not received exactly the keyspace events of the writes");
+    reception->events = 0;
+    reception->position = position != 0 ? position : reception->position;
+}
+
+/* A subscriber that has lost its connection may lack the last messages, and any unordered ones. */
+static void check_gaps(cake__consistent_run_t *run, const cake__pipeline_t *pipeline, const reception_t *reception)
+{
+    const bool is_connected = is_surely_connected(pipeline);
+    const uint32_t first = first_position_after(run, run->demands[pipeline->first]->reply_tick);
+    bool is_due = false;
+    for (uint32_t position = 1; position <= (is_connected ? run->logs[0].length : reception->position); position++) {
+        const cake__demand_t *sender = run->demands[run->logs[0].numbers[position - 1]];
+        const bool is_ordered = is_ordered_message(run, sender), is_received = reception->has_received[sender->number];
+        is_due |= position >= first || (is_ordered && is_received);
+        (void)cake__demand_require(run, pipeline->first,
+                                   is_received || !(is_ordered ? is_due : is_connected && position >= first),
+                                   "has missed a message");
+    }
+    const uint32_t last_appends = run->has_events ? run->logs[0].length - reception->position : 0;
+    (void)cake__demand_require(run, pipeline->first,
+                               reception->position == 0 || (is_connected ? reception->events == last_appends
+                                                                         : reception->events <= last_appends),
+                               "has not received exactly the keyspace events of the last writes");
+}
+
 static void check_subscriber(cake__consistent_run_t *run, const cake__pipeline_t *pipeline)
 {
     const uint32_t subscriber = pipeline->first;
-    uint32_t next = first_position_after(run, run->demands[subscriber]->reply_tick);
-    bool has_received[CAKE__DEMANDS_MAX] = {false}, is_first = true, follows_event = false;
+    reception_t reception = {.subscriber = subscriber};
     cake__reader_t messages = cake__reader(pipeline->messages.data, pipeline->messages.len);
     while (cake__reader_left(&messages) > 0) {
         const uint32_t number = cake__get_u16(&messages);
-        if (number == 0) {
-            (void)cake__demand_require(run, subscriber, !follows_event,
-                                       "has received a keyspace event without a write");
-            follows_event = true;
+        reception.events += number == 0;
+        if (number == 0)
             continue;
-        }
         const cake__demand_t *sender = number < run->demand_count ? run->demands[number] : NULL;
         const bool is_committed = sender != NULL && (sender->kind == CAKE__DEMAND_PUBLISH || sender->positions[0] != 0);
         if (!cake__demand_require(run, subscriber, is_committed, "has received a message that was not committed") ||
-            !cake__demand_require(run, subscriber, !has_received[number], "has received a message twice"))
+            !cake__demand_require(run, subscriber, !reception.has_received[number], "has received a message twice"))
             return;
-        has_received[number] = true;
+        reception.has_received[number] = true;
         cake__check_outcome(run, sender, true);
-        (void)cake__demand_require(run, subscriber, follows_event == (run->has_events && sender->appends != 0),
-                                   "has not received exactly the keyspace events of the writes");
-        follows_event = false;
-        if (sender->kind == CAKE__DEMAND_PUBLISH)
-            continue;
-        (void)cake__demand_require(run, subscriber, sender->positions[0] <= next, "has missed a message");
-        (void)cake__demand_require(run, subscriber, is_first || sender->positions[0] >= next,
-                                   "has received messages out of order");
-        next = sender->positions[0] + 1;
-        is_first = false;
+        if (is_ordered_message(run, sender))
+            check_message_order(run, &reception, sender);
     }
-    (void)cake__demand_require(run, subscriber, next > run->logs[0].length || !is_surely_connected(pipeline),
-                               "is still subscribed, but has not received the last message");
+    check_gaps(run, pipeline, &reception);
 }
 
 /* ---- The dependency graph ---------------------------------------------------------------------------------------- */
