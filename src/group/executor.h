@@ -113,6 +113,8 @@ struct cake__executor {
     bool (*is_client_write)(cake_slice_t effects);
     /* Returns whether only a node with CAKE__FEATURE_RANGES understands the effects. NULL means that all nodes do. */
     bool (*need_ranges)(cake_slice_t effects);
+    /* Appends the version of the effects that listeners receive (feed.h). NULL means that they receive everything. */
+    void (*abridge)(cake_slice_t effects, cake__buf_t *out);
     /* The group has been deleted or rescued, so the numbers of its effects may repeat with other contents. */
     void (*on_reset)(cake__executor_t *executor);
     void (*on_idle)(cake__executor_t *executor); /* is_busy has become false. */

@@ -145,7 +145,11 @@ static void send_effects(const cake__group_replica_t *replica, cake__group_peer_
         return;
     cake__put_u64(body, cake__replica_history(replica));
     cake__put_varint(body, outcome->number);
-    cake__put_bytes(body, outcome->effects.data, outcome->effects.len);
+    const cake__executor_t *executor = cake__group_executor(replica->group);
+    if (executor != NULL && executor->abridge != NULL)
+        executor->abridge(outcome->effects, body);
+    else
+        cake__put_bytes(body, outcome->effects.data, outcome->effects.len);
     cake__group_record_end(peer);
 }
 

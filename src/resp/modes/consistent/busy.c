@@ -17,7 +17,8 @@
 typedef struct cake__inquiry {
     cake__consistent_t *consistent;
     cake__session_t *session; /* The session is NULL once the client has disconnected. */
-    bool is_in_flight;
+    size_t in_flight; /* So many nodes have yet to respond. */
+    cake__script_activity_t victim;
     int response; /* The response is a cake__script_activity_t, or an error. */
     cake__function_stats_t function;
 } inquiry_t;
@@ -80,15 +81,26 @@ cake__script_ops_t cake__killable_script_ops(void)
 
 /* ---- The leader -------------------------------------------------------------------------------------------------- */
 
+static bool kill_scripts(const cake__consistent_t *consistent, cake__script_activity_t victim)
+{
+    bool has_killed = false;
+    CAKE__SHARDS_FOR_EACH(shard, &consistent->sharding)
+    {
+        cake__script_activity_t activity = victim;
+        has_killed |= atomic_compare_exchange_strong(&shard->runner->script.activity, &activity, CAKE__RUNS_KILLED);
+    }
+    return has_killed;
+}
+
+/* A long script on a shard delays only that shard, so it causes no BUSY errors. */
 static cake__script_activity_t handle_inquiry(const cake__consistent_t *consistent, cake__script_activity_t victim)
 {
     if (consistent->home.runner == NULL)
         return CAKE__RUNS_NOTHING;
-    cake__running_script_t *script = &consistent->home.runner->script;
-    cake__script_activity_t activity = victim;
-    if (victim != CAKE__RUNS_NOTHING && atomic_compare_exchange_strong(&script->activity, &activity, CAKE__RUNS_KILLED))
+    if (victim != CAKE__RUNS_NOTHING && kill_scripts(consistent, victim))
         return victim;
-    activity = atomic_load(&script->activity);
+    cake__running_script_t *script = &consistent->home.runner->script;
+    const cake__script_activity_t activity = atomic_load(&script->activity);
     if (activity == CAKE__RUNS_KILLED || activity == victim ||
         cake__now_ns(consistent->store->env) < atomic_load(&script->threshold_ns))
         return CAKE__RUNS_NOTHING;
@@ -180,7 +192,7 @@ void cake__busy_serve_warning(cake_rpc_call_t *call, cake__consistent_t *consist
 
 bool cake__busy_is_inquiring(const cake__session_t *session)
 {
-    return session->consistent->inquiry != NULL && session->consistent->inquiry->is_in_flight;
+    return session->consistent->inquiry != NULL && session->consistent->inquiry->in_flight > 0;
 }
 
 void cake__busy_cancel(cake__session_t *session)
@@ -192,46 +204,66 @@ void cake__busy_cancel(cake__session_t *session)
     session->consistent->inquiry = NULL;
 }
 
+/* A kill outweighs another running script, which outweighs an error, which outweighs an idle node. */
+static void add_response(inquiry_t *inquiry, int response)
+{
+    const bool has_killed = inquiry->victim != CAKE__RUNS_NOTHING && inquiry->response == (int)inquiry->victim;
+    if (!has_killed && (response > CAKE__RUNS_NOTHING || inquiry->response == CAKE__RUNS_NOTHING))
+        inquiry->response = response;
+}
+
 static void on_inquiry_response(cake_reply_t *reply, void *arg)
 {
     inquiry_t *inquiry = arg;
     cake__consistent_t *consistent = inquiry->consistent;
     cake__reader_t body = cake__reader(cake_reply_body(reply).data, cake_reply_body(reply).len);
-    inquiry->response =
-        cake_reply_err(reply) == 0 && cake__reader_left(&body) > 0 ? cake__get_u8(&body) : CAKE_EUNCERTAIN;
-    if (inquiry->response >= 0)
+    const bool has_response = cake_reply_err(reply) == 0 && cake__reader_left(&body) > 0;
+    add_response(inquiry, has_response ? cake__get_u8(&body) : CAKE_EUNCERTAIN);
+    if (has_response)
         cake__function_stats_decode(&body, &inquiry->function);
-    inquiry->is_in_flight = false;
     cake_reply_free(reply);
     consistent->context->calls--;
-    if (inquiry->session != NULL)
+    if (--inquiry->in_flight == 0 && inquiry->session != NULL)
         cake__session_resume(inquiry->session);
-    else
+    else if (inquiry->in_flight == 0)
         cake__free(consistent->alloc, inquiry);
     cake__resp_context_check_closed(consistent->context);
 }
 
-/* Returns the response or an error. The result has no meaning while the client is inquiring. */
+static void ask_leader(inquiry_t *inquiry, uint16_t leader)
+{
+    cake__consistent_t *consistent = inquiry->consistent;
+    const uint8_t byte = (uint8_t)inquiry->victim;
+    const cake_slice_t body = cake__slice(&byte, sizeof byte);
+    if (leader == consistent->store->node->id) {
+        inquiry->function = running_function(consistent);
+        add_response(inquiry, (int)handle_inquiry(consistent, inquiry->victim));
+    } else if (leader == 0 || cake__store_call_path(consistent->store, leader, "/" CAKE__RESP_SERVICE "/inquire", &body, 1,
+                                                    CALL_MS, on_inquiry_response, inquiry, NULL) != 0) {
+        add_response(inquiry, CAKE_EUNAVAILABLE);
+    } else {
+        inquiry->in_flight++;
+        consistent->context->calls++;
+    }
+}
+
+/* Returns the response or an error. The result has no meaning while the client is inquiring. A kill goes to the leaders
+ * of all shards. */
 static int inquire(cake__session_t *session, cake__script_activity_t victim)
 {
     cake__consistent_t *consistent = session->context->consistent;
-    const uint16_t leader = cake__executor_leader(&consistent->home.executor);
-    const uint8_t byte = (uint8_t)victim;
-    const cake_slice_t body = cake__slice(&byte, sizeof byte);
     if (session->consistent->inquiry != NULL)
         return session->consistent->inquiry->response;
-    if (leader == consistent->store->node->id)
-        return (int)handle_inquiry(consistent, victim);
-    if (leader == 0)
-        return CAKE_EUNAVAILABLE;
-    if ((session->consistent->inquiry = cake__malloc(consistent->alloc, sizeof *session->consistent->inquiry)) == NULL)
+    inquiry_t *inquiry = session->consistent->inquiry = cake__malloc(consistent->alloc, sizeof *inquiry);
+    if (inquiry == NULL)
         return CAKE_ENOMEM;
-    *session->consistent->inquiry = (inquiry_t){consistent, session, .response = CAKE_EUNAVAILABLE};
-    session->consistent->inquiry->is_in_flight =
-        cake__store_call_path(consistent->store, leader, "/" CAKE__RESP_SERVICE "/inquire", &body, 1, CALL_MS,
-                              on_inquiry_response, session->consistent->inquiry, NULL) == 0;
-    consistent->context->calls += session->consistent->inquiry->is_in_flight;
-    return session->consistent->inquiry->response;
+    *inquiry = (inquiry_t){consistent, session, .victim = victim, .response = CAKE__RUNS_NOTHING};
+    CAKE__SHARDS_FOR_EACH(shard, &consistent->sharding)
+    {
+        if (shard->number == CAKE__HOME || victim != CAKE__RUNS_NOTHING)
+            ask_leader(inquiry, cake__executor_leader(&shard->executor));
+    }
+    return inquiry->response;
 }
 
 /* Returns the kind of script that the command kills, or CAKE__RUNS_NOTHING. */
@@ -262,10 +294,8 @@ static bool is_function_stats(const cake__resp_call_t *call)
 /* Returns false if no function runs. The leader can then run the command. */
 static bool reply_running_function(const cake__resp_call_t *call)
 {
-    const cake__session_t *session = cake__session_of(call);
-    const inquiry_t *inquiry = session->consistent->inquiry;
-    const cake__function_stats_t function =
-        inquiry != NULL ? inquiry->function : running_function(session->context->consistent);
+    const inquiry_t *inquiry = cake__session_of(call)->consistent->inquiry;
+    const cake__function_stats_t function = inquiry != NULL ? inquiry->function : (cake__function_stats_t){0};
     if (function.running[0] != '\0')
         cake__function_stats_reply(&call->reply, &function);
     return function.running[0] != '\0';

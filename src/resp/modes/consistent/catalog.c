@@ -4,6 +4,7 @@
  *
  * A catalog carries the version of the home group's dataset, so a delayed copy cannot replace a newer one. */
 #include "resp/modes/consistent/runner.h"
+#include "resp/modes/consistent/saving.h"
 #include "resp/scripts/function_stats.h"
 #include "resp/scripts/script.h"
 #include "resp/scripts/stored.h"
@@ -14,7 +15,7 @@
 #define CACHED_SCRIPTS "script/cached/" /* Each group evicts these scripts by itself, so the digest omits them. */
 
 static const char *const prefixes[] = {"fences",       CAKE__FUNCTION_PREFIX, "import-clock", CAKE__LIBRARY_PREFIX,
-                                       CACHED_SCRIPTS, "script/loaded/",      "setting/"};
+                                       CACHED_SCRIPTS, "script/loaded/",      "setting/", CAKE__SNAPSHOT_RECORD};
 
 uint64_t cake__catalog_digest(const cake__dataset_t *dataset)
 {

@@ -67,7 +67,7 @@ static void on_upkeep_done(int err, cake_slice_t result, void *arg)
     const cake__ledger_t *ledger = cake__shard_ledger(shard);
     shard->is_upkeep_running = false;
     if (err == 0 && dataset != NULL &&
-        (dataset->version != shard->upkeep_version || (ledger != NULL && ledger->sweep_cursor != 0)))
+        (dataset->version != shard->upkeep_version || (ledger != NULL && (ledger->sweep_cursor != 0 || ledger->weighing.bucket_bytes != NULL))))
         start_upkeep(shard);
 }
 
@@ -76,10 +76,11 @@ static void start_upkeep(cake__shard_t *shard)
     const cake_store_t *store = shard->consistent->store;
     const cake__dataset_t *dataset = cake__executor_state(&shard->executor);
     const cake__ledger_t *ledger = cake__shard_ledger(shard);
+    const uint64_t now_ns = cake__now_ns(store->env);
     if (shard->is_upkeep_running || dataset == NULL || shard->executor.is_busy ||
         cake__executor_leader(&shard->executor) != store->node->id ||
         !(cake__upkeep_is_due(shard->runner, dataset, cake__wall_ms(store->env)) ||
-          (ledger != NULL && cake__sweep_is_due(ledger, cake__now_ns(store->env)))))
+          (ledger != NULL && (cake__sweep_is_due(ledger, now_ns) || cake__weighing_is_due(ledger, now_ns)))))
         return;
     shard->upkeep_version = dataset->version;
     shard->is_upkeep_running =
@@ -135,6 +136,8 @@ static void tick_shard(cake__shard_t *shard)
         drop_unused_names(dataset, cake__import_clock_now(dataset, cake__wall_ms(shard->consistent->store->env)));
     if (!shard->executor.is_busy)
         shard->runner->status.quorum = cake__executor_quorum(&shard->executor);
+    if (dataset != NULL && shard->number != CAKE__HOME)
+        cake__saving_follow(shard, dataset);
     start_upkeep(shard);
 }
 
@@ -148,6 +151,7 @@ static void on_tick(void *arg)
     CAKE__SHARDS_FOR_EACH(shard, &consistent->sharding)
     tick_shard(shard);
     cake__shards_tick(consistent);
+    cake__messages_release(consistent);
     cake__subscriptions_renew(consistent);
     cake__outage_check(consistent);
     cake__timer_arm_ms(consistent->store->env, &consistent->timer, TICK_MS);

@@ -58,6 +58,7 @@ typedef struct cake__consistent {
     bool has_replaced_keys; /* All keys count as changed. */
     bool has_stale_caches;  /* All caching clients have to flush their caches. */
     bool has_lost_messages;
+    bool has_delayed_messages; /* The messages of a shard wait for those of another one (messages.c). */
     bool has_notices; /* A step has to call cake__notices_deliver. */
 
     uint64_t epoch;      /* A new epoch replaces all subscriptions of this node. The value 0 requests a new one. */
@@ -154,7 +155,15 @@ bool cake__trace_next(cake__resp_context_t *context, cake__reader_t *trace, cake
 /* Returns the entry's argv, which the caller frees, or NULL if there is no memory. */
 cake_slice_t *cake__traced_arguments(const cake_alloc_t *alloc, const cake__traced_t *traced);
 
+/* messages.c */
+void cake__messages_note(cake__shard_t *shard, cake_slice_t messages);
+void cake__messages_note_arrival(cake__shard_t *shard, cake_slice_t record);
+/* Queues the delayed messages whose turn has come. */
+void cake__messages_release(cake__consistent_t *consistent);
+
 /* notices.c */
+/* Appends the effects without the values that no client of another node needs. */
+void cake__notices_abridge(cake_slice_t effects, cake__buf_t *out);
 void cake__notices_reset(cake__executor_t *executor);
 void cake__notices_note(cake__executor_t *executor, uint64_t number, cake_slice_t effects);
 void cake__notices_skip(cake__executor_t *executor, uint64_t number);

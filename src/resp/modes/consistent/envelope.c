@@ -17,7 +17,7 @@ void cake__envelope_encode(const cake__envelope_t *envelope, cake__buf_t *out)
 {
     const uint64_t numbers[] = {CAKE__ITEM_ENVELOPE, envelope->verb,        envelope->flags, envelope->db,
                                 envelope->peer,      envelope->id,          envelope->fence, envelope->version,
-                                envelope->position,  envelope->patience_ms, envelope->dbs};
+                                envelope->position, envelope->number, envelope->waited_ms, envelope->patience_ms, envelope->dbs};
     put_numbers(numbers, CAKE_COUNT_OF(numbers), out);
     cake__put_string(out, envelope->sets);
     cake__put_string(out, envelope->data);
@@ -36,6 +36,8 @@ bool cake__envelope_decode(cake_slice_t bytes, cake__envelope_t *out)
     out->fence = cake__get_varint(&reader);
     out->version = cake__get_varint(&reader);
     out->position = cake__get_varint(&reader);
+    out->number = cake__get_varint(&reader);
+    out->waited_ms = cake__get_at_most(&reader, UINT32_MAX);
     out->patience_ms = cake__get_at_most(&reader, UINT32_MAX);
     out->dbs = (uint32_t)cake__get_at_most(&reader, UINT16_MAX);
     out->sets = cake__get_string(&reader, SIZE_MAX);

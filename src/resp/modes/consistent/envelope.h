@@ -23,14 +23,14 @@ typedef enum cake__shard_verb {
     CAKE__VERB_FORGET,
 
     /* These verbs move buckets (move_source.c, move_target.c). They use id, db, dbs and sets. */
-    CAKE__VERB_OPEN,  /* The target starts to stage keys. */
+    CAKE__VERB_OPEN,  /* position (the least size of the buckets): The target starts to stage keys. */
     CAKE__VERB_PULL,  /* position -> data (blocks), is_true: The piece reaches the end of the copy. */
     CAKE__VERB_STAGE, /* data, version */
     CAKE__VERB_SEAL,  /* position, peer (the target), fence, patience_ms -> data, position (the new epoch) */
-    CAKE__VERB_TAKE,  /* data, version, fence, peer (the source), position (the new epoch) */
+    CAKE__VERB_TAKE,  /* data, version, fence, peer (the source), position (the new epoch), number */
 
     /* These verbs maintain the shards (oversight.c, catalog.c). */
-    CAKE__VERB_SURVEY,       /* With sets, also peer (the target) and db: a move starts. -> data (report, maps) */
+    CAKE__VERB_SURVEY,       /* With sets, a move to peer starts. -> data (report, weights as a string, maps) */
     CAKE__VERB_RECONCILE,    /* data (maps) */
     CAKE__VERB_RETIRE,       /* An empty shard stops accepting buckets. */
     CAKE__VERB_GET_PLAN,     /* -> data (the plan and the reports as strings, then the maps) */
@@ -41,6 +41,10 @@ typedef enum cake__shard_verb {
     CAKE__VERB_CACHE_SCRIPT, /* data (the text) */
     CAKE__VERBS
 } cake__shard_verb_t;
+
+/* TAKE stores its u16 peer and its u64 number in this record, from which the nodes learn of the move. */
+#define CAKE__ARRIVAL_RECORD "shard/arrival"
+#define CAKE__ARRIVAL_BYTES (sizeof(uint16_t) + sizeof(uint64_t))
 
 typedef enum cake__envelope_flag {
     CAKE__LOCKS_ALL = 1 << 0,    /* The prepared transaction locks the whole shard. */
@@ -67,6 +71,8 @@ typedef struct cake__envelope {
     uint64_t fence;
     uint64_t version;
     uint64_t position;
+    uint64_t number; /* For an item, this number identifies its route. */
+    uint64_t waited_ms; /* The route has been waiting for this long. */
     uint64_t patience_ms; /* The shard asks the decider about a lock of this age. */
     uint32_t dbs;         /* `sets` has one cake__bucket_set_t for each database in this mask. */
     cake_slice_t sets;

@@ -8,6 +8,8 @@
 #include "resp/protocol/reply_reader.h"
 
 #define CLOSED_MS      50u
+#define STARVING_MS 20u /* A route that has waited this long reserves its key. */
+#define RESERVED_MS 50u
 #define BACKLOG_PIECES 64u /* Commands on moving buckets wait while the target is this many pieces behind. */
 
 static cake__runner_t *runner_of(const cake__direct_t *direct)
@@ -77,6 +79,35 @@ static void record_lock(cake__runner_t *runner, cake_slice_t key)
     cake__txn_fail(&runner->context.txn, keys->err);
 }
 
+/* Returns whether a route that has waited longer has reserved the key. Otherwise, a taken key may be reserved. */
+static bool yields_key(cake__runner_t *runner, cake_slice_t key, bool is_taken)
+{
+    cake__ledger_t *ledger = &runner->ledger;
+    const cake__envelope_t *envelope = &ledger->passage.envelope;
+    const uint64_t now_ns = runner->context.phase.now_ns;
+    const bool reserves = is_taken && envelope->waited_ms >= STARVING_MS;
+    if (!reserves && (now_ns >= ledger->reserved_until_ns || envelope->verb != CAKE__VERB_PREPARE))
+        return false;
+    const uint64_t hash = cake__hash_bytes(key.data, key.len);
+    const uint64_t since_ns = now_ns - cake__min_u64(now_ns, envelope->waited_ms * CAKE_NS_PER_MS);
+    cake__reservation_t *held = &ledger->reservations[hash % CAKE__RESERVATIONS];
+    if (now_ns < held->expires_ns && held->route != envelope->number && held->waiting_since_ns < since_ns)
+        return held->key_hash == hash;
+    if (reserves) {
+        ledger->reserved_until_ns = now_ns + RESERVED_MS * CAKE_NS_PER_MS;
+        *held = (cake__reservation_t){hash, envelope->number, since_ns, ledger->reserved_until_ns};
+    }
+    return false;
+}
+
+static void end_reservations(cake__ledger_t *ledger)
+{
+    for (size_t i = 0; ledger->passage.envelope.waited_ms >= STARVING_MS && i < CAKE__RESERVATIONS; i++) {
+        if (ledger->reservations[i].route == ledger->passage.envelope.number)
+            ledger->reservations[i].expires_ns = 0;
+    }
+}
+
 static bool fail_crossing(cake__runner_t *runner)
 {
     runner->ledger.passage.has_crossed = true;
@@ -95,7 +126,8 @@ static bool check_key(cake__runner_t *runner, cake_slice_t key)
         return fail_crossing(runner);
     if (!cake__ledger_owns(ledger, db, bucket))
         return cake__refuse(runner, CAKE__REFUSED_MOVED);
-    if (is_locked(ledger, db, key, bucket) || is_throttled(runner, db, bucket))
+    const bool is_taken = is_locked(ledger, db, key, bucket);
+    if (yields_key(runner, key, is_taken) || is_taken || is_throttled(runner, db, bucket))
         return cake__refuse(runner, CAKE__REFUSED_LOCKED);
     if (passage->envelope.verb == CAKE__VERB_VALIDATE && has_changed(runner, key, passage->envelope.version))
         return cake__refuse(runner, CAKE__REFUSED_CHANGED);
@@ -316,6 +348,8 @@ int cake__guard_end_unit(cake__runner_t *runner, bool is_vetoed)
     const cake__shard_verb_t verb = passage->envelope.verb;
     passage->is_open = runner->direct.has_shared_cursors = false;
     runner->context.event_alias = NULL;
+    if (runner->context.txn.err == 0)
+        end_reservations(&runner->ledger);
     if ((verb != CAKE__VERB_PREPARE && verb != CAKE__VERB_DECIDE) || runner->context.txn.err != 0)
         return cake__runner_end_unit(runner);
     if (is_vetoed && cake__runner_has_written(runner))

@@ -217,6 +217,7 @@ static void clear_ledger(cake__ledger_t *ledger)
         cake__map_free(&ledger->locks[db]);
     cake__bucket_maps_free(&ledger->maps);
     cake__outflow_end(ledger);
+    cake__weighing_reset(ledger);
     cake__buf_free(&ledger->reports);
     ledger->inflow.id = ledger->order.id = 0;
 }

@@ -4,6 +4,7 @@
  *   guard.c         which keys a command may use       move_target.c   staging and taking buckets, and sweeping
  *   participant.c   the two-phase commit               oversight.c     the plan and the surveys
  *   verbs.c         running an envelope                catalog.c       the copies of scripts, functions and settings
+ *   weighing.c      the sizes of the buckets
  *
  * These records of the hidden database are the durable state:
  *
@@ -22,7 +23,7 @@
 #include "base/map.h"
 #include "resp/commands/call.h"
 #include "resp/modes/consistent/envelope.h"
-#include "resp/modes/consistent/plan.h"
+#include "resp/modes/consistent/balance.h"
 #include "types/engine/direct.h"
 
 #define CAKE__LEDGER_RECORDS   "shard/"
@@ -81,6 +82,27 @@ typedef struct cake__outflow {
     cake__buf_t scratch;
 } cake__outflow_t;
 
+typedef struct cake__weighing {
+    cake__bucket_weights_t *weights[CAKE_REDIS_DBS_MAX];
+    uint64_t db_bytes[CAKE_REDIS_DBS_MAX]; /* Each database had this size when its latest walk began. */
+    uint64_t weighed_ns[CAKE_REDIS_DBS_MAX];
+    uint64_t next_ns;       /* No walk starts before this time. */
+    uint64_t *bucket_bytes; /* The array is NULL unless a walk of the database `db` is under way. */
+    unsigned db;
+    uint64_t cursor;
+    cake__bucket_set_t owned;
+} cake__weighing_t;
+
+/* A route that has waited long for a key reserves it, so that younger transactions cannot starve the route. */
+typedef struct cake__reservation {
+    uint64_t key_hash;
+    uint64_t route;
+    uint64_t waiting_since_ns;
+    uint64_t expires_ns;
+} cake__reservation_t;
+
+#define CAKE__RESERVATIONS 64u
+
 /* This struct holds the state of the item that is running. */
 typedef struct cake__passage {
     cake__envelope_t envelope; /* A bare item has the verb CAKE__VERB_RUN. */
@@ -116,6 +138,8 @@ typedef struct cake__ledger {
     const cake__prepared_t *shard_lock; /* Each of these two locks has at most one holder. */
     const cake__prepared_t *bucket_lock;
     uint64_t closed_until_ns; /* No transaction locks keys until this time, so that a wider lock gets its turn. */
+    cake__reservation_t reservations[CAKE__RESERVATIONS];
+    uint64_t reserved_until_ns; /* All reservations expire by this time. */
 
     cake__outflow_t outflow;
     cake__move_t inflow;
@@ -123,6 +147,8 @@ typedef struct cake__ledger {
     uint64_t sweep_cursor; /* The lowest of those databases is clean below this hash. */
 
     cake__move_t order; /* The planner has asked for this move to last_target, which mover.c carries out. */
+    uint64_t order_bytes;
+    cake__weighing_t weighing;
     cake__move_obstacle_t obstacle;
     uint16_t last_target;
     cake__buf_t reports; /* The home group keeps the planner's latest reports here. */
@@ -228,6 +254,15 @@ void cake__sweep_restart(cake__ledger_t *ledger, uint32_t dbs);
 bool cake__sweep_is_due(const cake__ledger_t *ledger, uint64_t now_ns);
 /* Runs one unit that deletes left-over keys. */
 void cake__sweep(struct cake__runner *runner);
+
+/* weighing.c. Each array of weights has an element for each database. */
+bool cake__weighing_is_due(const cake__ledger_t *ledger, uint64_t now_ns);
+/* Takes one step of a walk. */
+void cake__weigh(struct cake__runner *runner);
+void cake__weighing_reset(cake__ledger_t *ledger);
+void cake__weights_encode(const cake__ledger_t *ledger, cake__buf_t *out);
+void cake__weights_merge(cake__bucket_weights_t **weights, const cake_alloc_t *alloc, cake_slice_t encoded);
+void cake__weights_free(cake__bucket_weights_t **weights, const cake_alloc_t *alloc);
 
 /* oversight.c */
 bool cake__serve_survey(struct cake__runner *runner);

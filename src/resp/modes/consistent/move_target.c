@@ -37,6 +37,17 @@ static bool owns_any(const cake__ledger_t *ledger, unsigned db, const cake__buck
     return false;
 }
 
+/* With an eviction policy, the shard makes room after the move. */
+static bool has_room(const cake__runner_t *runner, uint64_t bytes)
+{
+    const uint64_t limit = runner->status.settings[CAKE__SETTING_MAX_MEMORY];
+    const bool evicts = runner->status.settings[CAKE__SETTING_POLICY] != 0;
+    if (runner->full_disk != NULL && runner->direct.effects.bytes.len + bytes > runner->room_bytes)
+        return false;
+    return limit == 0 || bytes == 0 ||
+           cake__dataset_bytes(runner->direct.dataset) + bytes <= (evicts ? 2 * limit : limit);
+}
+
 /* A prepared FLUSHDB may already have committed, and would later delete the keys of a younger move. */
 bool cake__serve_open(cake__runner_t *runner)
 {
@@ -50,6 +61,8 @@ bool cake__serve_open(cake__runner_t *runner)
         return true;
     if (ledger->inflow.id != 0 || (ledger->dirty_dbs >> envelope->db & 1) != 0 || ledger->shard_lock != NULL)
         return cake__decline(runner, CAKE__REFUSED_LOCKED);
+    if (!has_room(runner, envelope->position))
+        return cake__decline(runner, CAKE__REFUSED_FULL);
     state.foreign_dbs |= 1u << envelope->db;
     cake__runner_begin_upkeep(runner);
     cake__ledger_store_state(runner, &state);
@@ -58,16 +71,6 @@ bool cake__serve_open(cake__runner_t *runner)
     ledger->inflow = (cake__move_t){envelope->id, envelope->db, *buckets};
     extend_inflow(runner);
     return true;
-}
-
-static bool has_room(const cake__runner_t *runner, size_t bytes)
-{
-    const uint64_t limit = runner->status.settings[CAKE__SETTING_MAX_MEMORY];
-    const bool evicts = runner->status.settings[CAKE__SETTING_POLICY] != 0;
-    if (runner->full_disk != NULL && runner->direct.effects.bytes.len + bytes > runner->room_bytes)
-        return false;
-    return limit == 0 || bytes == 0 ||
-           cake__dataset_bytes(runner->direct.dataset) + bytes <= (evicts ? 2 * limit : limit);
 }
 
 /* The source sends DELETE for a key without knowing whether the target has it. */
@@ -93,13 +96,15 @@ static void take_buckets(cake__runner_t *runner)
     const cake__ledger_t *ledger = &runner->ledger;
     const cake__envelope_t *envelope = &ledger->passage.envelope;
     cake__ledger_state_t state = ledger->state;
-    uint8_t source[sizeof(uint16_t)];
+    uint8_t arrival[CAKE__ARRIVAL_BYTES];
     state.arrival_version = runner->direct.dataset->version + 1;
-    cake__store_le(source, envelope->peer, sizeof source);
+    cake__store_le(arrival, envelope->peer, sizeof(uint16_t));
+    cake__store_le(arrival + sizeof(uint16_t), envelope->number, sizeof(uint64_t));
+    cake__raw_put(&runner->context.txn, cake__slice_str(CAKE__ARRIVAL_RECORD), cake__slice(arrival, sizeof arrival));
     cake__ledger_store_state(runner, &state);
     cake__ledger_store_owner(runner, ledger->inflow.db, &ledger->inflow.buckets, ledger->number,
                              (uint32_t)envelope->position);
-    cake__participant_decide(runner, cake__slice(source, sizeof source));
+    cake__participant_decide(runner, cake__slice(arrival, sizeof(uint16_t)));
 }
 
 /* The target's version overtakes the source's, so every later change of a moved key breaks the watches on it. */

@@ -2,6 +2,7 @@
 #include "resp/session/tracking.h"
 #include "resp/modes/consistent/consistent.h"
 #include "types/dataset/dataset.h"
+#include "resp/commands/stream.h"
 #include "resp/session/changes.h"
 #include "resp/blocking/signals.h"
 
@@ -15,12 +16,31 @@ static bool may_await_keys(const cake__consistent_t *consistent)
            counts[CAKE__TRACKER] + counts[CAKE__CACHED] > 0;
 }
 
-static void note_messages(cake__consistent_t *consistent, cake_slice_t messages)
+static bool is_arrival(const cake__effect_t *effect)
 {
-    const bool is_full = consistent->messages.len > BACKLOG_MAX;
-    if (!is_full)
-        cake__put_bytes(&consistent->messages, messages.data, messages.len);
-    consistent->has_lost_messages |= is_full || consistent->messages.err != 0;
+    return effect->db == CAKE__DATASET_META && effect->type == CAKE__EFFECT_SET &&
+           cake__slice_equal(effect->key, cake__slice_str(CAKE__ARRIVAL_RECORD));
+}
+
+/* Blocked consumers need the names of a stream's records, and the value of a group's record. */
+void cake__notices_abridge(cake_slice_t effects, cake__buf_t *out)
+{
+    cake__effect_writer_t writer = {.bytes = *out};
+    cake__reader_t reader = cake__reader(effects.data, effects.len);
+    for (cake__effect_t effect = {0}; cake__effect_read(&reader, &effect);) {
+        cake__effect_t notice = effect;
+        cake_slice_t group;
+        const bool is_group = cake__stream_is_group_record(effect.name, &group);
+        if (effect.db == CAKE__DATASET_META && cake__effect_changes_keys(&effect) && !is_arrival(&effect))
+            continue;
+        if (effect.type != CAKE__EFFECT_MESSAGE && effect.db != CAKE__DATASET_META && effect.kind != CAKE__KEY_SORTED &&
+            !(is_group && effect.kind == CAKE__KEY_STREAM))
+            notice.value.len = 0;
+        if (effect.type != CAKE__EFFECT_RENAME && effect.kind != CAKE__KEY_STREAM && !is_group)
+            notice.name.len = 0;
+        cake__effect_write(&writer, &notice);
+    }
+    *out = writer.bytes;
 }
 
 /* Returns the ID of the local client that has marked the effects up to the next commit, or 0. */
@@ -54,7 +74,7 @@ static void note_signals(cake__consistent_t *consistent, cake_slice_t effects)
     consistent->has_replaced_keys |= consistent->signals.err != 0 || consistent->signals.len > BACKLOG_MAX;
 }
 
-static void note_effects(const cake__shard_t *shard, cake_slice_t effects, bool wants_keys, bool wants_messages)
+static void note_effects(cake__shard_t *shard, cake_slice_t effects, bool wants_keys, bool wants_messages)
 {
     cake__consistent_t *consistent = shard->consistent;
     cake__reader_t reader = cake__reader(effects.data, effects.len);
@@ -62,7 +82,9 @@ static void note_effects(const cake__shard_t *shard, cake_slice_t effects, bool 
     const void *last_key = NULL;
     for (uint64_t author_id = find_author(consistent, reader, effect); cake__effect_read(&reader, &effect);) {
         if (effect.type == CAKE__EFFECT_MESSAGE && wants_messages)
-            note_messages(consistent, effect.value);
+            cake__messages_note(shard, effect.value);
+        if (wants_messages && is_arrival(&effect))
+            cake__messages_note_arrival(shard, effect.value);
         if (effect.type == CAKE__EFFECT_COMMIT) {
             author_id = find_author(consistent, reader, effect);
             last_key = NULL;
@@ -136,6 +158,7 @@ void cake__notices_note(cake__executor_t *executor, uint64_t number, cake_slice_
     note_effects(shard, effects, wants_keys, wants_messages);
     if (wants_keys)
         note_signals(consistent, effects);
+    cake__messages_release(consistent);
     consistent->has_notices = true;
     cake__resp_context_request_step(consistent->context);
 }

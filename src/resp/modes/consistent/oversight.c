@@ -44,10 +44,15 @@ bool cake__serve_survey(cake__runner_t *runner)
     const cake__bucket_set_t *buckets = cake__envelope_set(envelope, envelope->db);
     if (buckets != NULL && ledger->order.id == 0 && cake__ledger_owns_all(ledger, envelope->db, buckets)) {
         ledger->order = (cake__move_t){cake__draw_u64(runner->context.store->env) | 1, envelope->db, *buckets};
+        ledger->order_bytes = envelope->position;
         ledger->last_target = envelope->peer;
     }
     const cake__shard_report_t report = describe_shard(runner);
+    cake__buf_t weights = {.alloc = runner->context.alloc};
+    cake__weights_encode(ledger, &weights);
     cake__shard_report_encode(&report, &ledger->passage.data);
+    cake__put_string(&ledger->passage.data, weights.err == 0 ? cake__buf_slice(&weights) : cake__slice(NULL, 0));
+    cake__buf_free(&weights);
     cake__bucket_maps_encode(&ledger->maps, &ledger->passage.data);
     return true;
 }

@@ -63,13 +63,6 @@ typedef struct cake__shard_plan {
     cake__planned_shard_t *shards; /* The shards are sorted by number. The first one, if any, is the home group. */
 } cake__shard_plan_t;
 
-/* This struct describes a move that brings a database closer to its balance. */
-typedef struct cake__planned_move {
-    size_t source, target; /* These are positions in the plan. */
-    unsigned db;
-    cake__bucket_set_t buckets;
-} cake__planned_move_t;
-
 /* The group of a shard is named "datacake.shard.SEED.NUMBER", with 16 hexadecimal digits for the seed. */
 void cake__shard_name_format(uint64_t seed, uint16_t number, char out[CAKE_GROUP_NAME_MAX + 1]);
 bool cake__shard_name_parse(const char *name, uint64_t *seed, uint16_t *number);
@@ -84,13 +77,6 @@ static inline bool cake__plan_has_deleted(const cake__shard_plan_t *plan, uint16
 {
     return number != CAKE__HOME && number <= plan->last_number && cake__plan_find(plan, number) == NULL;
 }
-
-/* Returns how many buckets of the database the shard should own at least. A share may be larger by one. */
-unsigned cake__plan_share(const cake__shard_plan_t *plan, const cake__planned_shard_t *shard, unsigned db);
-/* Chooses a move of at most `most` buckets. The arrays say for each shard of the plan whether it may take part. Returns
- * false if no such move would improve the balance. */
-bool cake__plan_choose_move(const cake__shard_plan_t *plan, const cake__bucket_maps_t *maps, const bool *may_send,
-                            const bool *may_receive, unsigned most, cake__planned_move_t *out);
 
 /* The encoding of a plan omits the reports. Empty bytes are the empty plan. */
 void cake__plan_encode(const cake__shard_plan_t *plan, cake__buf_t *out);

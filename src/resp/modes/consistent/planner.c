@@ -11,7 +11,6 @@
 #define ANNOUNCE_MS  1500u  /* All nodes know a new shard, and listen to it, before it receives buckets. */
 #define REST_MS      1000u  /* A target rests this long after a failed move, or ten times as long if it is full. */
 #define RETIRE_MS    15000u /* The requests that were on their way to an emptied shard have ended after this time. */
-#define MOVE_BUCKETS 256u
 
 static bool has_passed(const cake__consistent_t *consistent, uint64_t since_ns, uint64_t delay_ms)
 {
@@ -73,6 +72,7 @@ static void on_survey(int err, const cake__shard_verdict_t *verdict, void *arg)
         return;
     cake__reader_t reader = cake__reader(verdict->data.data, verdict->data.len);
     cake__shard_report_decode(&reader, &shard->report);
+    cake__weights_merge(consistent->sharding.planner.weights, consistent->alloc, cake__get_string(&reader, SIZE_MAX));
     const cake_slice_t maps = cake__slice(reader.at, cake__reader_left(&reader));
     shard->reported_ns = cake__now_ns(consistent->store->env);
     cake__shards_learn_maps(consistent, maps);
@@ -92,6 +92,7 @@ void cake__shard_survey(cake__shard_t *shard, const cake__planned_move_t *move)
         return;
     if (move != NULL) {
         envelope.db = move->db;
+        envelope.position = move->bytes;
         envelope.dbs = 1u << move->db;
         envelope.sets = cake__slice(&move->buckets, sizeof move->buckets);
         envelope.peer = shard->consistent->sharding.plan.shards[move->target].number;
@@ -318,11 +319,12 @@ static bool may_receive(const cake__shard_t *shard, const cake__planned_shard_t 
                                             has_passed(consistent, shard->attached_ns, ANNOUNCE_MS)));
 }
 
-/* A shard takes part in one move at a time, so the bucket counts of the others are exact. */
+/* A shard takes part in one move at a time, so the buckets of the others are known. */
 static void order_moves(cake__consistent_t *consistent)
 {
     const cake__shard_plan_t *plan = &consistent->sharding.plan;
-    bool senders[CAKE__SHARDS_MAX], receivers[CAKE__SHARDS_MAX];
+    cake__balance_t balance = {plan, &consistent->sharding.maps, consistent->sharding.planner.weights};
+    bool *senders = balance.may_send, *receivers = balance.may_receive;
     cake__planned_move_t move;
     for (size_t i = 0; i < plan->count; i++) {
         const cake__shard_t *shard = cake__shards_find(consistent, plan->shards[i].number);
@@ -336,7 +338,7 @@ static void order_moves(cake__consistent_t *consistent)
         if (has_reported(shard) && shard->report.moving_buckets != 0 && target != NULL)
             senders[target - plan->shards] = receivers[target - plan->shards] = false;
     }
-    while (cake__plan_choose_move(plan, &consistent->sharding.maps, senders, receivers, MOVE_BUCKETS, &move)) {
+    while (cake__balance_choose(&balance, &move)) {
         senders[move.source] = receivers[move.source] = senders[move.target] = receivers[move.target] = false;
         cake__shard_survey(cake__shards_find(consistent, plan->shards[move.source].number), &move);
     }

@@ -3,7 +3,8 @@
 #include "resp/modes/consistent/route_parts.h"
 #include "store/frontend.h"
 
-#define WAIT_DOUBLES 4u /* The delay of a retry grows from 1 ms to about 16 ms. */
+#define DELAY_SHARE 32u /* A retry is delayed by at most 2 ms plus this fraction of the time waited so far. */
+#define DELAY_MAX_MS 30u
 
 /* ---- Parts ------------------------------------------------------------------------------------------------------- */
 
@@ -156,7 +157,7 @@ bool cake__route_wait(cake__routing_t *route, bool is_urgent)
         (route->caller.is_abandoned != NULL &&
          route->caller.is_abandoned(route->caller.arg, waited_ms >= CAKE__DELAYED_MS)))
         return false;
-    const uint64_t most_ms = UINT64_C(1) << cake__min_u64(route->waits / 2, WAIT_DOUBLES);
+    const uint64_t most_ms = cake__min_u64(2 + waited_ms / DELAY_SHARE, DELAY_MAX_MS);
     cake__timer_arm_ms(env, &route->timer, is_urgent && route->waits < 2 ? 0 : 1 + cake__draw_u64(env) % most_ms);
     route->waits++;
     return true;
@@ -228,7 +229,14 @@ static void send_envelope(cake__route_part_t *part, const cake__envelope_t *enve
 
 void cake__part_send(cake__route_part_t *part)
 {
+    cake__routing_t *route = part->route;
+    cake_env_t *env = route->consistent->store->env;
     part->result = (cake__item_result_t){.db = part->item.db};
+    if (route->waits > 0) {
+        route->ticket = route->ticket != 0 ? route->ticket : cake__draw_u64(env) | 1;
+        part->envelope.number = route->ticket;
+        part->envelope.waited_ms = (cake__now_ns(env) - route->start_ns) / CAKE_NS_PER_MS;
+    }
     if (part->sets.len > 0)
         part->envelope.sets = cake__buf_slice(&part->sets);
     if (part->watches.len > 0)

@@ -61,6 +61,7 @@ struct cake__routing {
     cake_timer_t timer;
     unsigned waits;
     uint64_t start_ns;
+    uint64_t ticket; /* A route that has had to wait reserves keys under this random number. */
     bool is_released;
 
     cake__route_part_t **parts; /* The parts are sorted by shard. */

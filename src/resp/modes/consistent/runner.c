@@ -499,8 +499,10 @@ static void run_for_node(cake__runner_t *runner, const cake__item_t *item)
 {
     const cake__dataset_t *dataset = runner->direct.dataset;
     cake__dataset_status_t *status = &runner->status;
-    if (item->type == CAKE__ITEM_UPKEEP)
+    if (item->type == CAKE__ITEM_UPKEEP) {
         cake__sweep(runner);
+        cake__weigh(runner);
+    }
     cake__runner_begin_upkeep(runner);
     if (item->type == CAKE__ITEM_SETTINGS)
         store_settings(runner, item->body);

@@ -2,8 +2,6 @@
 
 #include "resp/modes/consistent/runner.h"
 
-#define REQUEST_RECORD "snapshot-request"
-
 /* ---- The leader -------------------------------------------------------------------------------------------------- */
 
 static void store_request(cake__resp_call_t *call)
@@ -17,7 +15,7 @@ static void store_request(cake__resp_call_t *call)
     }
     runner->status.snapshot_request = runner->number + 1;
     cake__store_le(value, runner->status.snapshot_request, sizeof value);
-    cake__raw_put(call->txn, cake__slice_str(REQUEST_RECORD), cake__slice(value, sizeof value));
+    cake__raw_put(call->txn, cake__slice_str(CAKE__SNAPSHOT_RECORD), cake__slice(value, sizeof value));
     cake__reply_status(&call->reply,
                        runner->session.state.is_in_multi ? "Background saving scheduled" : "Background saving started");
 }
@@ -37,7 +35,7 @@ void cake__run_bgsave(cake__resp_call_t *call)
 
 static uint64_t read_request(const cake__dataset_t *dataset)
 {
-    const cake__object_t *record = cake__dataset_find(dataset, CAKE__DATASET_META, cake__slice_str(REQUEST_RECORD));
+    const cake__object_t *record = cake__dataset_find(dataset, CAKE__DATASET_META, cake__slice_str(CAKE__SNAPSHOT_RECORD));
     const cake_slice_t value = record == NULL ? cake__slice(NULL, 0) : cake__object_string(record);
     return value.len == 8 ? cake__load_le(value.data, 8) : 0;
 }
@@ -61,6 +59,16 @@ void cake__saving_tick(cake__consistent_t *consistent)
     consistent->status.snapshot_request = local->snapshot_request;
     consistent->status.snapshots = local->snapshots;
     cake__executor_request_snapshot(&consistent->home.executor, local->snapshot_request);
+}
+
+/* A shard receives the request with the catalog. */
+void cake__saving_follow(cake__shard_t *shard, const cake__dataset_t *dataset)
+{
+    const uint64_t request = read_request(dataset);
+    if (request != shard->snapshot_request)
+        shard->snapshot_number = shard->noted;
+    shard->snapshot_request = request;
+    cake__executor_request_snapshot(&shard->executor, shard->snapshot_number);
 }
 
 /* A node without a replica reports what the leader has last sent. */

@@ -7,6 +7,9 @@
 #define CAKE_RESP_MODES_CONSISTENT_SAVING_H
 
 #include "resp/modes/consistent/consistent.h"
+#include "types/dataset/dataset.h"
+
+#define CAKE__SNAPSHOT_RECORD "snapshot-request"
 
 void cake__run_bgsave(cake__resp_call_t *call);
 
@@ -19,5 +22,6 @@ uint64_t cake__saving_last_time(const cake__consistent_t *consistent);
 /* Appends the rdb_ fields of INFO persistence, except for rdb_last_bgsave_status. */
 void cake__saving_put_info(const cake__consistent_t *consistent, cake__buf_t *text);
 bool cake__saving_has_failed(const cake__consistent_t *consistent);
+void cake__saving_follow(cake__shard_t *shard, const cake__dataset_t *dataset);
 
 #endif

@@ -27,7 +27,8 @@ static int init_shard(cake__shard_t *shard, cake__consistent_t *consistent, uint
                                           .wants_effects = cake__notices_are_wanted,
                                           .is_client_write = cake__is_client_write,
                                           .need_ranges = cake__effects_need_ranges,
-                                          .on_reset = cake__notices_reset,
+                                          .abridge = number == CAKE__HOME ? NULL : cake__notices_abridge,
+.on_reset = cake__notices_reset,
                                           .on_idle = on_executor_idle}};
     cake__list_init(&shard->link);
     shard->runner = cake__runner_new(shard);
@@ -90,6 +91,7 @@ static void free_released_shards(cake__consistent_t *consistent)
         if (shard->executor.is_busy || shard->calls > 0)
             continue;
         cake__list_remove(link);
+        cake__buf_free(&shard->delayed);
         cake__runner_free(shard->runner);
         cake__free(consistent->alloc, shard);
     }
@@ -387,6 +389,8 @@ void cake__shards_free(cake__consistent_t *consistent)
     cake__sharding_t *sharding = &consistent->sharding;
     free_released_shards(consistent);
     cake__runner_free(consistent->home.runner);
+    cake__buf_free(&consistent->home.delayed);
+    cake__weights_free(sharding->planner.weights, consistent->alloc);
     cake__map_free(&sharding->by_number);
     cake__plan_free(&sharding->plan);
     cake__bucket_maps_free(&sharding->maps);

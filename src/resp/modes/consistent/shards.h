@@ -15,7 +15,7 @@
 #include "base/map.h"
 #include "group/executor.h"
 #include "resp/modes/consistent/envelope.h"
-#include "resp/modes/consistent/plan.h"
+#include "resp/modes/consistent/balance.h"
 
 #define CAKE__LOCK_PATIENCE_MS                                                                                         \
     1000u /* A shard asks the decider about a lock of this age, or a greater one after a retry. */
@@ -32,6 +32,7 @@ typedef struct cake__mover {
     unsigned db;
     uint16_t target;
     cake__bucket_set_t buckets;
+    uint64_t bytes; /* The buckets have at least this size. */
     cake__shard_verb_t verb; /* This envelope is in flight, or the timer will send it. */
     uint64_t position;       /* The target has staged the stream up to this position. */
     uint64_t piece_len;      /* The piece after that position has this length. */
@@ -57,6 +58,10 @@ typedef struct cake__shard {
     uint64_t noted;         /* The effects up to this number have arrived. */
     uint64_t passed;        /* The effects up to this number cannot wake a client that blocks from now on. */
     uint64_t subscribed_at; /* The messages up to this number are older than all subscriptions of this node. */
+    cake__buf_t delayed; /* These messages follow the effects with the number delayed_from, and wait (messages.c). */
+    uint64_t delayed_from;
+    uint64_t snapshot_request; /* The home group's latest BGSAVE has stored this value (saving.c). */
+    uint64_t snapshot_number; /* The local replica owes a snapshot with the effects up to this number. */
 
     cake__mover_t mover;
     uint64_t review_ns;    /* The resolver looks at the commit records again at this time. */
@@ -77,6 +82,7 @@ typedef struct cake__planner {
     bool is_storing;
     uint64_t report_ns;  /* The planner publishes the reports again at this time. */
     uint64_t ring_stamp; /* The members in the plan are right for the nodes that have this hash. */
+    cake__bucket_weights_t *weights[CAKE_REDIS_DBS_MAX];
 } cake__planner_t;
 
 typedef struct cake__sharding {

@@ -1,0 +1,36 @@
+/* balance.h chooses the moves that give all shards the same amount of a database.
+ *
+ * The *weight* of a bucket is 1 plus its size in units of CAKE__WEIGHT_BYTES, so a small database is balanced by the
+ * number of buckets. The *load* of a shard is the sum of its weights, and its *share* is the load that it should have. */
+#ifndef CAKE_RESP_MODES_CONSISTENT_BALANCE_H
+#define CAKE_RESP_MODES_CONSISTENT_BALANCE_H
+
+#include "resp/modes/consistent/plan.h"
+
+#define CAKE__WEIGHT_BYTES (16u << 10)
+
+/* The weight 0 is unknown, and counts as the mean of the others. */
+typedef struct cake__bucket_weights {
+    uint32_t of[CAKE__BUCKETS];
+} cake__bucket_weights_t;
+
+/* The arrays say for each shard of the plan whether it may take part in a move. */
+typedef struct cake__balance {
+    const cake__shard_plan_t *plan;
+    const cake__bucket_maps_t *maps;
+    cake__bucket_weights_t *const *weights; /* Each database has an element, which may be NULL. */
+    bool may_send[CAKE__SHARDS_MAX];
+    bool may_receive[CAKE__SHARDS_MAX];
+} cake__balance_t;
+
+typedef struct cake__planned_move {
+    size_t source, target; /* These are positions in the plan. */
+    unsigned db;
+    cake__bucket_set_t buckets;
+    uint64_t bytes; /* The buckets have at least this size. */
+} cake__planned_move_t;
+
+/* Returns false if no move would improve the balance, or if every load is within 4% of its share. */
+bool cake__balance_choose(const cake__balance_t *balance, cake__planned_move_t *out);
+
+#endif
