@@ -1,6 +1,7 @@
 #include "types/encoding/slot.h"
 
-/* Redis Cluster uses CRC-16/XMODEM. Its polynomial x^16 + x^12 + x^5 + 1 has so few terms that a byte needs no table. */
+/* Redis Cluster uses CRC-16/XMODEM. Its polynomial x^16 + x^12 + x^5 + 1 has so few terms that a byte needs no
+ * table. */
 static unsigned crc16(const uint8_t *bytes, size_t len)
 {
     unsigned crc = 0;

@@ -13,7 +13,8 @@ typedef struct cake__bucket_set {
     uint8_t bits[CAKE__BUCKETS / 8];
 } cake__bucket_set_t;
 
-/* Returns the CRC16 of the key modulo CAKE__SLOTS. If the key has a hash tag, as in "{tag}:name", only the tag counts. */
+/* Returns the CRC16 of the key modulo CAKE__SLOTS. If the key has a hash tag, as in "{tag}:name", only the tag
+ * counts. */
 unsigned cake__slot_of(cake_slice_t key);
 
 static inline unsigned cake__bucket_of(cake_slice_t key)

@@ -135,7 +135,8 @@ static bool choose_move(const scales_t *scales, cake__planned_move_t *move)
             return false;
         is_tried[source] = true;
         *move = (cake__planned_move_t){source, target, scales->db};
-        if ((!is_holder(scales, source) || excess_of(scales, source) > tolerance || -excess_of(scales, target) > tolerance) &&
+        if ((!is_holder(scales, source) || excess_of(scales, source) > tolerance ||
+             -excess_of(scales, target) > tolerance) &&
             choose_buckets(scales, move))
             return true;
     }

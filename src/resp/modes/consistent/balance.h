@@ -1,7 +1,8 @@
 /* balance.h chooses the moves that give all shards the same amount of a database.
  *
  * The *weight* of a bucket is 1 plus its size in units of CAKE__WEIGHT_BYTES, so a small database is balanced by the
- * number of buckets. The *load* of a shard is the sum of its weights, and its *share* is the load that it should have. */
+ * number of buckets. The *load* of a shard is the sum of its weights, and its *share* is the load that it should
+ * have. */
 #ifndef CAKE_RESP_MODES_CONSISTENT_BALANCE_H
 #define CAKE_RESP_MODES_CONSISTENT_BALANCE_H
 

@@ -17,7 +17,7 @@
 typedef struct cake__inquiry {
     cake__consistent_t *consistent;
     cake__session_t *session; /* The session is NULL once the client has disconnected. */
-    size_t in_flight; /* So many nodes have yet to respond. */
+    size_t in_flight;         /* So many nodes have yet to respond. */
     cake__script_activity_t victim;
     int response; /* The response is a cake__script_activity_t, or an error. */
     cake__function_stats_t function;
@@ -238,8 +238,8 @@ static void ask_leader(inquiry_t *inquiry, uint16_t leader)
     if (leader == consistent->store->node->id) {
         inquiry->function = running_function(consistent);
         add_response(inquiry, (int)handle_inquiry(consistent, inquiry->victim));
-    } else if (leader == 0 || cake__store_call_path(consistent->store, leader, "/" CAKE__RESP_SERVICE "/inquire", &body, 1,
-                                                    CALL_MS, on_inquiry_response, inquiry, NULL) != 0) {
+    } else if (leader == 0 || cake__store_call_path(consistent->store, leader, "/" CAKE__RESP_SERVICE "/inquire", &body,
+                                                    1, CALL_MS, on_inquiry_response, inquiry, NULL) != 0) {
         add_response(inquiry, CAKE_EUNAVAILABLE);
     } else {
         inquiry->in_flight++;

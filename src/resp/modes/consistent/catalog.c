@@ -15,7 +15,7 @@
 #define CACHED_SCRIPTS "script/cached/" /* Each group evicts these scripts by itself, so the digest omits them. */
 
 static const char *const prefixes[] = {"fences",       CAKE__FUNCTION_PREFIX, "import-clock", CAKE__LIBRARY_PREFIX,
-                                       CACHED_SCRIPTS, "script/loaded/",      "setting/", CAKE__SNAPSHOT_RECORD};
+                                       CACHED_SCRIPTS, "script/loaded/",      "setting/",     CAKE__SNAPSHOT_RECORD};
 
 uint64_t cake__catalog_digest(const cake__dataset_t *dataset)
 {

@@ -67,7 +67,8 @@ static void on_upkeep_done(int err, cake_slice_t result, void *arg)
     const cake__ledger_t *ledger = cake__shard_ledger(shard);
     shard->is_upkeep_running = false;
     if (err == 0 && dataset != NULL &&
-        (dataset->version != shard->upkeep_version || (ledger != NULL && (ledger->sweep_cursor != 0 || ledger->weighing.bucket_bytes != NULL))))
+        (dataset->version != shard->upkeep_version ||
+         (ledger != NULL && (ledger->sweep_cursor != 0 || ledger->weighing.bucket_bytes != NULL))))
         start_upkeep(shard);
 }
 

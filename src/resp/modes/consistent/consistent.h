@@ -10,7 +10,8 @@
  *   busy.h           BUSY errors and SCRIPT KILL            history.c        the versions after a rescue
  *   outage.c         the clients of a node that is not serving
  *   mode.c           the table of the mode (session/mode.h)
- *   shards.h         the further groups of sharded databases
+ *   prepare.c        round trips before INFO or SUBSCRIBE   settings.c       the shared settings
+ *   shards.h         the groups of sharded databases        messages.c       ordering messages across moves
  *
  * The functions here run on the event loop thread, and do nothing if no database is consistent. */
 #ifndef CAKE_RESP_MODES_CONSISTENT_CONSISTENT_H
@@ -59,7 +60,7 @@ typedef struct cake__consistent {
     bool has_stale_caches;  /* All caching clients have to flush their caches. */
     bool has_lost_messages;
     bool has_delayed_messages; /* The messages of a shard wait for those of another one (messages.c). */
-    bool has_notices; /* A step has to call cake__notices_deliver. */
+    bool has_notices;          /* A step has to call cake__notices_deliver. */
 
     uint64_t epoch;      /* A new epoch replaces all subscriptions of this node. The value 0 requests a new one. */
     uint64_t renewal_ns; /* The node renews the lease of its subscriptions at this time. */
@@ -125,15 +126,17 @@ bool cake__forward_command(cake__resp_call_t *call);
 bool cake__forward_take(cake__resp_call_t *call);
 /* Returns the number, counting from 1, of the last command that is on its way to the leader and may block, or 0. */
 uint64_t cake__forward_last_blocking(const cake__session_t *session);
+/* Resumes the clients whose replies have waited for writes that this node has now applied. */
+void cake__forward_release(cake__consistent_t *consistent);
+void cake__forward_cancel(cake__session_t *session);
+
+/* prepare.c */
 /* Some commands run on this node, but after a round trip to the leader. Returns false until that has ended. */
 bool cake__forward_prepare(const cake__resp_call_t *call);
 /* Delays a command that has to follow the invalidations of all acknowledged writes. */
 cake__outcome_t cake__forward_await_invalidations(const cake__resp_call_t *call);
 /* Returns the error of the round trip of cake__forward_prepare. */
 int cake__forward_error(const cake__session_t *session);
-/* Resumes the clients whose replies have waited for writes that this node has now applied. */
-void cake__forward_release(cake__consistent_t *consistent);
-void cake__forward_cancel(cake__session_t *session);
 
 /* nested.c */
 /* The runner calls this function after each command of a script or transaction. */

@@ -15,9 +15,10 @@ static void put_numbers(const uint64_t *numbers, size_t count, cake__buf_t *out)
 
 void cake__envelope_encode(const cake__envelope_t *envelope, cake__buf_t *out)
 {
-    const uint64_t numbers[] = {CAKE__ITEM_ENVELOPE, envelope->verb,        envelope->flags, envelope->db,
-                                envelope->peer,      envelope->id,          envelope->fence, envelope->version,
-                                envelope->position, envelope->number, envelope->waited_ms, envelope->patience_ms, envelope->dbs};
+    const uint64_t numbers[] = {CAKE__ITEM_ENVELOPE, envelope->verb,   envelope->flags,     envelope->db,
+                                envelope->peer,      envelope->id,     envelope->fence,     envelope->version,
+                                envelope->position,  envelope->number, envelope->waited_ms, envelope->patience_ms,
+                                envelope->dbs};
     put_numbers(numbers, CAKE_COUNT_OF(numbers), out);
     cake__put_string(out, envelope->sets);
     cake__put_string(out, envelope->data);

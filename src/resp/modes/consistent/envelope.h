@@ -1,7 +1,7 @@
 /* envelope.h: what a node sends to the leader of a shard, and what it gets back.
  *
- * An *envelope* is an item (item.h) of the type CAKE__ITEM_ENVELOPE, and may contain an ordinary item. Its response is a
- * *verdict*, which contains the result of that item. The members are encoded in the order of their declaration. */
+ * An *envelope* is an item (item.h) of the type CAKE__ITEM_ENVELOPE, and may contain an ordinary item. Its response is
+ * a *verdict*, which contains the result of that item. The members are encoded in the order of their declaration. */
 #ifndef CAKE_RESP_MODES_CONSISTENT_ENVELOPE_H
 #define CAKE_RESP_MODES_CONSISTENT_ENVELOPE_H
 
@@ -44,7 +44,7 @@ typedef enum cake__shard_verb {
 
 /* TAKE stores its u16 peer and its u64 number in this record, from which the nodes learn of the move. */
 #define CAKE__ARRIVAL_RECORD "shard/arrival"
-#define CAKE__ARRIVAL_BYTES (sizeof(uint16_t) + sizeof(uint64_t))
+#define CAKE__ARRIVAL_BYTES  (sizeof(uint16_t) + sizeof(uint64_t))
 
 typedef enum cake__envelope_flag {
     CAKE__LOCKS_ALL = 1 << 0,    /* The prepared transaction locks the whole shard. */
@@ -71,8 +71,8 @@ typedef struct cake__envelope {
     uint64_t fence;
     uint64_t version;
     uint64_t position;
-    uint64_t number; /* For an item, this number identifies its route. */
-    uint64_t waited_ms; /* The route has been waiting for this long. */
+    uint64_t number;      /* For an item, this number identifies its route. */
+    uint64_t waited_ms;   /* The route has been waiting for this long. */
     uint64_t patience_ms; /* The shard asks the decider about a lock of this age. */
     uint32_t dbs;         /* `sets` has one cake__bucket_set_t for each database in this mask. */
     cake_slice_t sets;

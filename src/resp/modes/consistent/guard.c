@@ -8,8 +8,8 @@
 #include "resp/protocol/reply_reader.h"
 
 #define CLOSED_MS      50u
-#define STARVING_MS 20u /* A route that has waited this long reserves its key. */
-#define RESERVED_MS 50u
+#define STARVING_MS    20u /* A route that has waited this long reserves its key. */
+#define RESERVED_MS    50u
 #define BACKLOG_PIECES 64u /* Commands on moving buckets wait while the target is this many pieces behind. */
 
 static cake__runner_t *runner_of(const cake__direct_t *direct)

@@ -1,4 +1,5 @@
-/* ledger.h: what the leader of a shard knows about its buckets, its locks and its moves. See docs/internals/sharding.md.
+/* ledger.h: what the leader of a shard knows about its buckets, its locks and its moves. See
+ * docs/internals/sharding.md.
  *
  *   ledger.c        loading and storing the records    move_source.c   copying buckets, and sealing them
  *   guard.c         which keys a command may use       move_target.c   staging and taking buckets, and sweeping
@@ -231,7 +232,8 @@ static inline bool cake__decline(struct cake__runner *runner, cake__shard_refusa
 /* The next two functions end the unit of a client with a vote. */
 void cake__participant_prepare(struct cake__runner *runner);
 void cake__participant_decide(struct cake__runner *runner, cake_slice_t others);
-/* Commits the changes so far with a version of another time or shard. Call cake__resume_versions before the unit ends. */
+/* Commits the changes so far with a version of another time or shard. Call cake__resume_versions before the unit
+ * ends. */
 void cake__commit_as_of(struct cake__runner *runner, uint64_t version);
 void cake__resume_versions(struct cake__runner *runner, uint64_t version);
 bool cake__serve_finish(struct cake__runner *runner);

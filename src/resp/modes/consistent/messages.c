@@ -3,7 +3,8 @@
  * The effects of two shards reach a node independently. The entry in which a shard takes buckets therefore names the
  * source's last effects on those buckets. The shard's later messages wait until the source has delivered those.
  *
- *      delayed   u8 0 | string messages        or   u8 1 | u16 source | u64 its number | u64 own number | u64 deadline */
+ *      delayed   u8 0 | string messages
+ *          or    u8 1 | u16 source | u64 its number | u64 own number | u64 deadline */
 #include "resp/modes/consistent/consistent.h"
 #include "store/frontend.h"
 

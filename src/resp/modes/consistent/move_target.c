@@ -1,8 +1,8 @@
 /* move_target.c is the side of the shard that receives buckets, and deletes the keys that a move has left over.
  *
  * The target *stages* the keys in its ordinary table, where the guard hides them. Taking the buckets therefore changes
- * only the bucket map. The keys of an abandoned move, and those that a source has given away, are *swept* by the upkeep.
- * A target accepts a move only when it has no such keys. */
+ * only the bucket map. The keys of an abandoned move, and those that a source has given away, are *swept* by the
+ * upkeep. A target accepts a move only when it has no such keys. */
 #include "resp/modes/consistent/runner.h"
 #include "types/dataset/snapshot.h"
 

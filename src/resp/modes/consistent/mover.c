@@ -46,7 +46,9 @@ static void send_verb(cake__shard_t *shard, cake__shard_verb_t verb, const cake_
                                  .peer = is_for_target(verb) ? shard->number : mover->target,
                                  .id = mover->id,
                                  .fence = mover->fence,
-                                 .position = verb == CAKE__VERB_TAKE ? piece->position : verb == CAKE__VERB_OPEN ? mover->bytes : mover->position,
+                                 .position = verb == CAKE__VERB_TAKE   ? piece->position
+                                             : verb == CAKE__VERB_OPEN ? mover->bytes
+                                                                       : mover->position,
                                  .patience_ms = (uint64_t)CAKE__LOCK_PATIENCE_MS
                                                 << cake__min_u64(mover->failures, PATIENCE_MAX)};
     if (verb == CAKE__VERB_OPEN || (verb == CAKE__VERB_PULL && mover->verb == CAKE__VERB_OPEN)) {
@@ -131,7 +133,8 @@ void cake__mover_tick(cake__shard_t *shard)
                              .failures = mover->failures,
                              .db = ledger->order.db,
                              .target = ledger->last_target,
-                             .buckets = ledger->order.buckets, .bytes = ledger->order_bytes,
+                             .buckets = ledger->order.buckets,
+                             .bytes = ledger->order_bytes,
                              .give_up_ns = cake__deadline_ns(shard->consistent->store->env, STALL_MS),
                              .timer = CAKE_TIMER_INIT(on_retry, shard)};
     send_verb(shard, CAKE__VERB_OPEN, NULL);

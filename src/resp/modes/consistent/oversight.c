@@ -149,7 +149,8 @@ static void store_plan(cake__runner_t *runner, cake__shard_plan_t *plan)
     cake__buf_free(&value);
 }
 
-/* A database with a fence is being converted. A database stops being sharded only when the guard has nothing to hide. */
+/* A database with a fence is being converted. A database stops being sharded only when the guard has nothing to
+ * hide. */
 static uint32_t settle_sharded_dbs(cake__runner_t *runner, uint32_t wanted_dbs)
 {
     cake__ledger_t *ledger = &runner->ledger;

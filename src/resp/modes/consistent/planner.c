@@ -5,12 +5,12 @@
 #include "resp/modes/consistent/runner.h"
 #include "store/frontend.h"
 
-#define SURVEY_MS    1000u /* A shard that takes part in a move is surveyed at every tick instead. */
-#define FRESH_MS     3000u
-#define SETTLE_MS    6000u  /* No move starts this long after a node has appeared, because its shard is yet to come. */
-#define ANNOUNCE_MS  1500u  /* All nodes know a new shard, and listen to it, before it receives buckets. */
-#define REST_MS      1000u  /* A target rests this long after a failed move, or ten times as long if it is full. */
-#define RETIRE_MS    15000u /* The requests that were on their way to an emptied shard have ended after this time. */
+#define SURVEY_MS   1000u /* A shard that takes part in a move is surveyed at every tick instead. */
+#define FRESH_MS    3000u
+#define SETTLE_MS   6000u  /* No move starts this long after a node has appeared, because its shard is yet to come. */
+#define ANNOUNCE_MS 1500u  /* All nodes know a new shard, and listen to it, before it receives buckets. */
+#define REST_MS     1000u  /* A target rests this long after a failed move, or ten times as long if it is full. */
+#define RETIRE_MS   15000u /* The requests that were on their way to an emptied shard have ended after this time. */
 
 static bool has_passed(const cake__consistent_t *consistent, uint64_t since_ns, uint64_t delay_ms)
 {

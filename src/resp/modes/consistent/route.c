@@ -3,7 +3,7 @@
 #include "resp/modes/consistent/route_parts.h"
 #include "store/frontend.h"
 
-#define DELAY_SHARE 32u /* A retry is delayed by at most 2 ms plus this fraction of the time waited so far. */
+#define DELAY_SHARE  32u /* A retry is delayed by at most 2 ms plus this fraction of the time waited so far. */
 #define DELAY_MAX_MS 30u
 
 /* ---- Parts ------------------------------------------------------------------------------------------------------- */

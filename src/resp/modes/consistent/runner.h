@@ -87,9 +87,6 @@ cake__runner_t *cake__runner_new(const cake__shard_t *shard);
 void cake__runner_free(cake__runner_t *runner);
 void cake__runner_use_users(cake__runner_t *runner, cake_users_t *users);
 cake__execution_outcome_t cake__runner_execute(cake__runner_t *runner, const cake__execution_t *execution);
-/* Copies the settings, the numbers of keys and the size of a dataset into a status. The runner may be busy. */
-void cake__runner_describe(const cake__runner_t *runner, const cake__dataset_t *dataset,
-                           cake__dataset_status_t *status);
 /* A *unit* is a command, a transaction or a piece of upkeep. Its changes and messages are all kept or all undone. */
 void cake__runner_begin_unit(cake__runner_t *runner);
 /* Begins a unit that never moves to a worker, because its work is bounded. */
@@ -98,13 +95,20 @@ void cake__runner_begin_upkeep(cake__runner_t *runner);
 void cake__runner_undo_unit(cake__runner_t *runner);
 /* Passes the effects of the current unit to the moves, after the dataset has committed them. */
 void cake__runner_note_commit(cake__runner_t *runner);
-void cake__runner_load_settings(cake__runner_t *runner);
 /* Returns 0, or the error for which the unit has been undone. */
 int cake__runner_end_unit(cake__runner_t *runner);
 /* Fails the current unit of a client if it has added more data than the disks have room for. */
 void cake__runner_check_room(cake__runner_t *runner);
 /* Publishes a keyspace event for a key in the database of runner->direct. */
 void cake__runner_notify(cake__runner_t *runner, char class, const char *event, cake_slice_t key);
+
+/* settings.c */
+/* Copies the settings, the numbers of keys and the size of a dataset into a status. The runner may be busy. */
+void cake__runner_describe(const cake__runner_t *runner, const cake__dataset_t *dataset,
+                           cake__dataset_status_t *status);
+void cake__runner_load_settings(cake__runner_t *runner);
+/* Stores the body of a CAKE__ITEM_SETTINGS within the current unit. */
+void cake__runner_store_settings(cake__runner_t *runner, cake_slice_t body);
 
 /* fence.c */
 /* Copies the fences of the dataset into the runner and its context. */

@@ -35,7 +35,8 @@ void cake__run_bgsave(cake__resp_call_t *call)
 
 static uint64_t read_request(const cake__dataset_t *dataset)
 {
-    const cake__object_t *record = cake__dataset_find(dataset, CAKE__DATASET_META, cake__slice_str(CAKE__SNAPSHOT_RECORD));
+    const cake__object_t *record =
+        cake__dataset_find(dataset, CAKE__DATASET_META, cake__slice_str(CAKE__SNAPSHOT_RECORD));
     const cake_slice_t value = record == NULL ? cake__slice(NULL, 0) : cake__object_string(record);
     return value.len == 8 ? cake__load_le(value.data, 8) : 0;
 }

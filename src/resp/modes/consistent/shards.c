@@ -28,7 +28,7 @@ static int init_shard(cake__shard_t *shard, cake__consistent_t *consistent, uint
                                           .is_client_write = cake__is_client_write,
                                           .need_ranges = cake__effects_need_ranges,
                                           .abridge = number == CAKE__HOME ? NULL : cake__notices_abridge,
-.on_reset = cake__notices_reset,
+                                          .on_reset = cake__notices_reset,
                                           .on_idle = on_executor_idle}};
     cake__list_init(&shard->link);
     shard->runner = cake__runner_new(shard);

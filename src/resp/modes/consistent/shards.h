@@ -5,7 +5,8 @@
  *   mover.c       driving a move                               resolver.c  finishing interrupted transactions
  *
  * The home group is the shard with the number 0, and the only one unless a database is sharded. Other code refers to a
- * shard by its number, because the struct is freed when the shard is deleted. Everything runs on the event loop thread. */
+ * shard by its number, because the struct is freed when the shard is deleted. Everything runs on the event loop
+ * thread. */
 #ifndef CAKE_RESP_MODES_CONSISTENT_SHARDS_H
 #define CAKE_RESP_MODES_CONSISTENT_SHARDS_H
 
@@ -32,7 +33,7 @@ typedef struct cake__mover {
     unsigned db;
     uint16_t target;
     cake__bucket_set_t buckets;
-    uint64_t bytes; /* The buckets have at least this size. */
+    uint64_t bytes;          /* The buckets have at least this size. */
     cake__shard_verb_t verb; /* This envelope is in flight, or the timer will send it. */
     uint64_t position;       /* The target has staged the stream up to this position. */
     uint64_t piece_len;      /* The piece after that position has this length. */
@@ -58,10 +59,10 @@ typedef struct cake__shard {
     uint64_t noted;         /* The effects up to this number have arrived. */
     uint64_t passed;        /* The effects up to this number cannot wake a client that blocks from now on. */
     uint64_t subscribed_at; /* The messages up to this number are older than all subscriptions of this node. */
-    cake__buf_t delayed; /* These messages follow the effects with the number delayed_from, and wait (messages.c). */
+    cake__buf_t delayed;    /* These messages follow the effects with the number delayed_from, and wait (messages.c). */
     uint64_t delayed_from;
     uint64_t snapshot_request; /* The home group's latest BGSAVE has stored this value (saving.c). */
-    uint64_t snapshot_number; /* The local replica owes a snapshot with the effects up to this number. */
+    uint64_t snapshot_number;  /* The local replica owes a snapshot with the effects up to this number. */
 
     cake__mover_t mover;
     uint64_t review_ns;    /* The resolver looks at the commit records again at this time. */
@@ -153,7 +154,8 @@ struct cake__ledger *cake__shard_ledger(const cake__shard_t *shard);
 /* Sends an envelope. If the function returns 0, fn receives the verdict later. A shard that is NULL counts as missing,
  * and causes CAKE_ENOTFOUND. fn may be NULL. */
 int cake__shard_call(cake__shard_t *shard, const cake__envelope_t *envelope, cake__verdict_fn fn, void *arg);
-/* Works like cake__shard_call for an envelope with an item, which is dropped if is_abandoned says so (group/group.h). */
+/* Works like cake__shard_call for an envelope with an item, which is dropped if is_abandoned says so
+ * (group/group.h). */
 int cake__shard_send(cake__shard_t *shard, const cake__envelope_t *envelope, const cake__item_t *item,
                      cake__verdict_fn fn, bool (*is_abandoned)(void *arg, bool is_delayed), void *arg);
 

@@ -1,5 +1,6 @@
-/* split_request.c divides a request of the C API (request.h) by the owners of its keys. A scan goes to all shards, whose
- * entries are merged by name. The trail has the shard of each condition, and then of each operation except the scans. */
+/* split_request.c divides a request of the C API (request.h) by the owners of its keys. A scan goes to all shards,
+ * whose entries are merged by name. The trail has the shard of each condition, and then of each operation except the
+ * scans. */
 #include "resp/modes/consistent/request.h"
 #include "resp/modes/consistent/route_parts.h"
 

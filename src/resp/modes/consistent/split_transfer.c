@@ -1,5 +1,5 @@
-/* split_transfer.c runs RENAME, RENAMENX, COPY and MOVE between two shards. The source prepares a transaction that dumps
- * and perhaps deletes the key, and the target decides by restoring the dump. */
+/* split_transfer.c runs RENAME, RENAMENX, COPY and MOVE between two shards. The source prepares a transaction that
+ * dumps and perhaps deletes the key, and the target decides by restoring the dump. */
 #include <inttypes.h>
 #include <stdio.h>
 

@@ -4,10 +4,10 @@
  *      weights   for each bucket that has one: varint database * CAKE__BUCKETS + bucket | varint weight */
 #include "resp/modes/consistent/runner.h"
 
-#define CHANGE_PARTS   32u /* A database is weighed again when its size has changed by this fraction. */
-#define PAUSE_MS       1000u
-#define PAUSE_KEYS     250u    /* The pause after a walk grows by 1 ms for this many keys. */
-#define ROUTINE_MS     300000u /* Keys can move between buckets without changing the size. */
+#define CHANGE_PARTS 32u /* A database is weighed again when its size has changed by this fraction. */
+#define PAUSE_MS     1000u
+#define PAUSE_KEYS   250u    /* The pause after a walk grows by 1 ms for this many keys. */
+#define ROUTINE_MS   300000u /* Keys can move between buckets without changing the size. */
 
 /* Returns the next database to weigh, or CAKE_REDIS_DBS_MAX. */
 static unsigned find_due_db(const cake__ledger_t *ledger, uint64_t now_ns)
@@ -40,9 +40,10 @@ static void finish_walk(cake__ledger_t *ledger, uint64_t now_ns)
     if (weighing->weights[db] == NULL)
         weighing->weights[db] = cake__malloc(ledger->maps.alloc, sizeof(cake__bucket_weights_t));
     for (unsigned bucket = 0; weighing->weights[db] != NULL && bucket < CAKE__BUCKETS; bucket++)
-        weighing->weights[db]->of[bucket] = cake__bucket_set_has(&weighing->owned, bucket)
-                                                ? (uint32_t)cake__min_u64(1 + weighing->bucket_bytes[bucket] / CAKE__WEIGHT_BYTES, UINT32_MAX)
-                                                : 0;
+        weighing->weights[db]->of[bucket] =
+            cake__bucket_set_has(&weighing->owned, bucket)
+                ? (uint32_t)cake__min_u64(1 + weighing->bucket_bytes[bucket] / CAKE__WEIGHT_BYTES, UINT32_MAX)
+                : 0;
     weighing->weighed_ns[db] = now_ns;
     weighing->next_ns = now_ns + (PAUSE_MS + database->objects.count / PAUSE_KEYS) * CAKE_NS_PER_MS;
     cake__free(ledger->maps.alloc, weighing->bucket_bytes);
@@ -64,7 +65,8 @@ void cake__weigh(cake__runner_t *runner)
         weighing->owned = cake__buckets_of(&ledger->maps, weighing->db, ledger->number);
         weighing->db_bytes[weighing->db] = ledger->dataset->dbs[weighing->db]->bytes;
     }
-    cake__key_walk_t walk = cake__key_table_walk(&ledger->dataset->dbs[weighing->db]->objects, weighing->cursor, CAKE__HASH_END);
+    cake__key_walk_t walk =
+        cake__key_table_walk(&ledger->dataset->dbs[weighing->db]->objects, weighing->cursor, CAKE__HASH_END);
     size_t cost = 0;
     for (const cake__object_t *object; (object = cake__key_table_next(&walk)) != NULL;) {
         if (cost >= ledger->walked_keys && walk.hash >= weighing->cursor)
