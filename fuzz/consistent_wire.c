@@ -1,6 +1,8 @@
-/* This target passes arbitrary bytes to the decoders of the consistent databases: effects, snapshots and items. A
- * dataset that has accepted the bytes must survive saving and loading, and a decoded item must survive encoding. */
-#include "resp/modes/consistent/item.h"
+/* This target passes arbitrary bytes to the decoders of the consistent databases: effects, snapshots, items, and the
+ * messages of shards. A dataset that has accepted the bytes must survive saving and loading, and a decoded message must
+ * survive encoding. */
+#include "resp/modes/consistent/ledger.h"
+#include "resp/protocol/reply_reader.h"
 #include "types/dataset/checksum.h"
 #include "types/dataset/snapshot.h"
 
@@ -85,11 +87,53 @@ static void check_items(cake_slice_t bytes)
         CAKE_ASSERT(use.db < CAKE_REDIS_DBS_MAX);
 }
 
+static void check_envelopes(cake_slice_t bytes)
+{
+    cake__buf_t first = {.alloc = &cake__libc_alloc}, second = first;
+    cake__envelope_t envelope;
+    cake__shard_verdict_t verdict;
+    if (cake__envelope_decode(bytes, &envelope)) {
+        cake__envelope_encode(&envelope, &first);
+        cake__put_bytes(&second, bytes.data, bytes.len);
+        assert_equal_and_free(&first, &second);
+    }
+    if (cake__shard_verdict_decode(bytes, &verdict)) {
+        cake__shard_verdict_encode(&verdict, &first);
+        cake__put_bytes(&second, bytes.data, bytes.len);
+        assert_equal_and_free(&first, &second);
+    }
+    for (cake__reader_t replies = cake__reader(bytes.data, bytes.len); cake__reader_left(&replies) > 0;)
+        CAKE_ASSERT(cake__reply_take(&replies).len > 0 || replies.err != 0);
+}
+
+static void check_plan(cake_slice_t bytes)
+{
+    cake__buf_t first = {.alloc = &cake__libc_alloc}, second = first;
+    cake__shard_plan_t plan = {.alloc = &cake__libc_alloc};
+    cake__bucket_maps_t maps = {.alloc = &cake__libc_alloc};
+    cake__bucket_weights_t *weights[CAKE_REDIS_DBS_MAX] = {NULL};
+    cake__reader_t reader = cake__reader(bytes.data, bytes.len);
+    cake__shard_report_decode(&reader, &(cake__shard_report_t){0});
+    cake__weights_merge(weights, &cake__libc_alloc, bytes);
+    (void)cake__bucket_maps_merge(&maps, bytes);
+    if (cake__plan_decode(bytes, &plan) == 0) {
+        cake__plan_encode(&plan, &first);
+        CAKE_ASSERT(cake__plan_decode(cake__buf_slice(&first), &plan) == 0);
+        cake__plan_encode(&plan, &second);
+        assert_equal_and_free(&first, &second);
+    }
+    cake__weights_free(weights, &cake__libc_alloc);
+    cake__bucket_maps_free(&maps);
+    cake__plan_free(&plan);
+}
+
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
 {
     const cake_slice_t bytes = cake__slice(data, (size_t)cake__min_u64(size, INPUT_MAX));
     check_dataset(cake__dataset_apply, bytes);
     check_dataset(load_snapshot, bytes);
     check_items(bytes);
+    check_envelopes(bytes);
+    check_plan(bytes);
     return 0;
 }
