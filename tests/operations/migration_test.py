@@ -636,6 +636,7 @@ def test_a_sharded_database_is_migrated_exported_and_imported(cluster: Cluster) 
         assert_equal(source, client, 2)
         assert [client("FCALL", "hello", 1, key) for key in "ab"] == [b"hi", b"hi"]
 
+        refused(run("export", "--format=rdb", f"--redis={ports[0][1]}"), 5, "is a Cluster port")
         lines, rdb = node.run("export", "redis-0"), run("export", "--format=rdb", targets[0])
         for command, data in (["import", "redis-0", "-"], lines.out), (["import", "-"], rdb.out):
             write(client, "FLUSHDB")

@@ -69,9 +69,6 @@ bool link_refused(redis_link_t *link, const redisReply *error)
     if (reply_has_code(error, "MOVED ASK") && link->address->is_source)
         return problem_set(link->problem, PROBLEM_NEW_HISTORY, "the source %s has given a slot to another node (%s)",
                            name, error->str);
-    if (reply_has_code(error, "MOVED"))
-        return problem_set(link->problem, PROBLEM_FATAL,
-                           "%s is the Redis Cluster port of a node; set --redis to the node's normal Redis port", name);
     if (reply_has_code(error, TEMPORARY_CODES))
         return problem_set(link->problem, link_down_kind(link), "%s %s is not ready: %s", link_side(link), name,
                            error->str);

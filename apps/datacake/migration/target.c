@@ -73,6 +73,11 @@ static bool target_connect(target_t *target)
     if (*info_field(link->reply, "datacake_version") == 0)
         return problem_set(target->problem, PROBLEM_FATAL,
                            "%s is not a Datacake node; set --redis to the Redis port of a node", address->name);
+    if (*info_field(link->reply, "cluster_enabled") == '1')
+        return problem_set(target->problem, PROBLEM_FATAL,
+                           "%s is a Cluster port, which serves only a part of the keys; start the node with --redis "
+                           "IP:PORT too, and use that address",
+                           address->name);
     if (*info_field(link->reply, "loading") == '1')
         return problem_set(target->problem, PROBLEM_NODE_DOWN, "the node %s is still starting; wait until it is ready",
                            address->name);
