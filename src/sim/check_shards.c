@@ -3,6 +3,7 @@
 
 #include "group/replica.h"
 #include "resp/modes/consistent/runner.h"
+#include "store/frontend.h"
 
 #include <stdio.h>
 
@@ -19,6 +20,24 @@ const cake__object_t *cake__find_in_shards(const cake__consistent_run_t *run, un
         }
     }
     return NULL;
+}
+
+void cake__trace_envelope(const cake__shard_t *shard, const cake__execution_t *execution,
+                          cake__execution_outcome_t outcome)
+{
+    static const char *const verbs[] = {"run",    "validate", "prepare", "decide", "commit", "abort", "resolve",
+                                        "forget", "open",     "pull",    "stage",  "seal",   "take"};
+    static const char *const refusals[] = {"accepted", "moved",  "locked", "changed",
+                                           "fenced",   "vetoed", "full",   "failed"};
+    const cake__passage_t *passage = &shard->runner->ledger.passage;
+    const size_t verb = passage->envelope.verb, refusal = passage->verdict.refusal;
+    if (passage->is_wrapped && verb < CAKE_COUNT_OF(verbs))
+        cake__log(shard->consistent->store->node->log, CAKE_LOG_DEBUG, "shard %u: %s %04x of node %u: %s%s",
+                  shard->number, verbs[verb], (unsigned)(passage->envelope.id >> 48), execution->node_id,
+                  outcome != CAKE__EXECUTED           ? "postponed"
+                  : refusal < CAKE_COUNT_OF(refusals) ? refusals[refusal]
+                                                      : "refused",
+                  passage->verdict.is_true ? ", true" : "");
 }
 
 /* ---- Owners ------------------------------------------------------------------------------------------------------ */
@@ -148,5 +167,6 @@ bool cake__are_shards_settled(cake__trial_t *trial, char *why, size_t size)
     snprintf(why, size, "%zu groups with %zu leaders own %u buckets, but %zu groups are expected", groups, count, total,
              expected);
     /* A home group that has never been sharded need not have loaded its ledger. */
-    return groups == expected && (count == expected ? total == CAKE_REDIS_DBS_MAX * CAKE__BUCKETS : expected == 1 && !run->sharded->has_had_option);
+    return groups == expected && (count == expected ? total == CAKE_REDIS_DBS_MAX * CAKE__BUCKETS
+                                                    : expected == 1 && !run->sharded->has_had_option);
 }

@@ -6,7 +6,7 @@
  *
  * The leader's work is the runner's own count of operations, and a follower's work is the size of the effects. The
  * checker cannot see work that neither number includes; bench/scripts/bench-growth measures real stalls. */
-#include "sim/consistent.h"
+#include "sim/sharded.h"
 
 #include "resp/modes/consistent/runner.h"
 
@@ -26,6 +26,7 @@ cake__execution_outcome_t cake__execute_charged(cake__executor_t *executor, cons
     const size_t earlier_work = execution->is_first ? 0 : runner->work;
     const cake__execution_outcome_t outcome = cake__consistent_execute(executor, execution);
     cake__env_charge(consistent->store->env, (runner->work - earlier_work) * BUDGET_NS / runner->loop_budget);
+    cake__trace_envelope(cake__shard_of(executor), execution, outcome);
     return outcome;
 }
 

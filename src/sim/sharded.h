@@ -18,7 +18,7 @@
 
 #include "sim/consistent.h"
 
-#define CAKE__LEADERS_MAX 64u
+#define CAKE__LEADERS_MAX  64u
 #define CAKE__ACCOUNTS     6u
 #define CAKE__CELLS        3u
 #define CAKE__TOKEN_NAMES  3u
@@ -87,6 +87,9 @@ void cake__send_api_request(cake__consistent_run_t *run, cake__trial_node_t *nod
 void cake__order_random_move(cake__consistent_run_t *run, cake__trial_node_t *node);
 
 /* check_shards.c */
+/* Logs the envelope that the leader has just run, at the level debug. */
+void cake__trace_envelope(const cake__shard_t *shard, const cake__execution_t *execution,
+                          cake__execution_outcome_t outcome);
 /* Lists the shards whose leaders have a current ledger, and returns their number. */
 size_t cake__list_leaders(const cake__consistent_run_t *run, const cake__shard_t *out[CAKE__LEADERS_MAX]);
 void cake__check_owners(cake__consistent_run_t *run);
