@@ -5,6 +5,7 @@
 
 #include <stdio.h>
 
+#define CALM_BUDGET 256u /* A lower budget slows the nodes so much that requests can time out without any fault. */
 #define SETTLING_NS (120 * CAKE__SECOND_NS)
 
 static uint32_t draw_below(const cake__consistent_run_t *run, uint64_t bound)
@@ -53,6 +54,8 @@ void cake__sharded_begin(cake__consistent_run_t *run)
     run->kinds &= ~(1u << CAKE__DEMAND_FILL_CACHE | 1u << CAKE__DEMAND_LIMIT_MEMORY);
     run->policy = NULL;
     run->leaders_only_read = false;
+    if (!cake__may_requests_fail(run) && run->loop_budget != 0)
+        run->loop_budget = CALM_BUDGET;
     cake__note(run->trial, "the option for the databases %x is %s, and the cells are in database %u",
                (unsigned)sharded->dbs, sharded->wants_option ? "set" : "not yet set", sharded->cell_db);
 }
