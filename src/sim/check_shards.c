@@ -101,6 +101,11 @@ void cake__check_owners(cake__consistent_run_t *run)
 
 /* ---- The final state --------------------------------------------------------------------------------------------- */
 
+static uint32_t wanted_dbs(const cake__consistent_run_t *run)
+{
+    return run->sharded->wants_option ? run->sharded->dbs : 0;
+}
+
 static bool has_foreign_key(const cake__ledger_t *ledger, unsigned db)
 {
     cake__key_walk_t keys = cake__key_table_walk(&ledger->dataset->dbs[db]->objects, 0, CAKE__HASH_END);
@@ -114,7 +119,7 @@ static bool has_foreign_key(const cake__ledger_t *ledger, unsigned db)
 /* Returns what the shard still has to do, or NULL. The function adds the shard's buckets to *total. */
 static const char *find_problem(const cake__consistent_run_t *run, const cake__ledger_t *ledger, unsigned *total)
 {
-    const uint32_t dbs = run->sharded->wants_option ? run->sharded->dbs : 0;
+    const uint32_t dbs = wanted_dbs(run);
     const unsigned nodes = cake__member_count(run->trial);
     if (cake__records_count(ledger->dataset, CAKE__PREPARED_RECORDS) > 0)
         return "holds a lock";
@@ -166,7 +171,14 @@ bool cake__are_shards_settled(cake__trial_t *trial, char *why, size_t size)
     }
     snprintf(why, size, "%zu groups with %zu leaders own %u buckets, but %zu groups are expected", groups, count, total,
              expected);
-    /* A home group that has never been sharded need not have loaded its ledger. */
-    return groups == expected && (count == expected ? total == CAKE_REDIS_DBS_MAX * CAKE__BUCKETS
-                                                    : expected == 1 && !run->sharded->has_had_option);
+    /* The leader of an unsharded home group need not have loaded its ledger. */
+    if (groups != expected || (count == expected ? total != CAKE_REDIS_DBS_MAX * CAKE__BUCKETS : expected > 1))
+        return false;
+    CAKE__MEMBERS_FOR_EACH(node, trial)
+    {
+        snprintf(why, size, "node %u does not know which databases are sharded", node->id);
+        if (atomic_load(&run->ports[node->id - 1]->consistent.sharding.dbs) != wanted_dbs(run))
+            return false;
+    }
+    return true;
 }

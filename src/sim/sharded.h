@@ -52,7 +52,6 @@ typedef struct cake__sharded_run {
     uint32_t aimed_faults_left;
     size_t piece_bytes; /* This member and the next one replace the limits of the ledger, unless they are 0. */
     size_t walked_keys;
-    bool has_had_option;
     bool wants_option; /* A node gets the option at its next start. */
     bool has_option[CAKE__TRIAL_NODES_MAX];
     uint32_t steps_until_switch; /* The operator reverses wants_option after this many steps, or never if it is 0. */

@@ -83,7 +83,6 @@ uint32_t cake__sharded_option(cake__consistent_run_t *run, uint16_t node_id)
 {
     cake__sharded_run_t *sharded = run->sharded;
     sharded->has_option[node_id - 1] = sharded->wants_option;
-    sharded->has_had_option |= sharded->wants_option;
     return sharded->wants_option ? sharded->dbs : 0;
 }
 
