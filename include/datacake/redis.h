@@ -355,6 +355,7 @@ CAKE_API int cake_redis_run_async(cake_redis_t *redis, const cake_redis_batch_t 
  * Returns 0 whether or not the fence was replaced, or one of these errors:
  *
  * - CAKE_EINVAL: The database is not consistent, or a value exceeds CAKE_REDIS_FENCE_MAX.
+ * - CAKE_ECONFLICT: The database is sharded, and `desired` is not 0.
  * - CAKE_ENOTENOUGHNODES or CAKE_EUNCERTAIN: No majority has confirmed the request.
  * - CAKE_EUNAVAILABLE: The leader runs version 0.3.0, or could not store the fence.
  * - CAKE_ENOMEM, CAKE_ECLOSED, or CAKE_EDEADLK on the event loop thread. */

@@ -96,7 +96,7 @@ typedef struct cake__shard_locker {
     void (*list)(cake__executor_t *executor, void (*fn)(void *arg, const cake__executor_t *shard), void *arg);
     /* Locks all shards for at most patience_ms. `done` always runs, also when the executor stops. */
     void (*lock)(cake__executor_t *executor, uint64_t patience_ms, void (*done)(int err, void *arg), void *arg);
-    /* Releases that lock. `done` always runs, and gets 0 only if the lock has held throughout. */
+    /* Releases that lock. `done`, which may be NULL, gets 0 only if the lock has held throughout. */
     void (*unlock)(cake__executor_t *executor, void (*done)(int err, void *arg), void *arg);
 } cake__shard_locker_t;
 

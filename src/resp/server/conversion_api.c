@@ -54,6 +54,8 @@ int cake_redis_swap_fence(cake_redis_t *redis, unsigned db, uint64_t expected, u
         !server->context.dbs[db].capabilities.has_dataset || (expected | desired) > CAKE_REDIS_FENCE_MAX)
         return CAKE_EINVAL;
     cake_env_t *env = server->store->env;
+    if (desired != 0 && cake__consistent_is_sharded(&server->consistent, db))
+        return CAKE_ECONFLICT;
     fence_call_t call = {.server = server, .env = env, .db = db, .expected = expected, .desired = desired};
     call.post = (cake_post_t){.fn = on_fence_posted, .arg = &call};
     const int err = env->ops->on_loop(env) ? CAKE_EDEADLK : cake__store_enter(server->store);

@@ -370,6 +370,7 @@ int cake__shards_init(cake__consistent_t *consistent, uint32_t option_dbs)
     cake__list_init(&sharding->routes);
     cake__map_init(&sharding->by_number, consistent->alloc);
     const int err = init_shard(&consistent->home, consistent, CAKE__HOME);
+    consistent->home.executor.locker = &cake__shard_locker;
     cake__list_push_back(&sharding->shards, &consistent->home.link);
     return err;
 }
@@ -382,6 +383,7 @@ void cake__shards_stop(cake__consistent_t *consistent)
     cake__executor_detach(&consistent->home.executor);
     env->ops->timer_cancel(env, &consistent->home.mover.timer);
     cake__routes_stop(consistent);
+    cake__shard_locker.unlock(&consistent->home.executor, NULL, NULL);
 }
 
 void cake__shards_free(cake__consistent_t *consistent)

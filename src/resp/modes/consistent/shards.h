@@ -86,6 +86,13 @@ typedef struct cake__planner {
     cake__bucket_weights_t *weights[CAKE_REDIS_DBS_MAX];
 } cake__planner_t;
 
+/* A backup through this node holds the lock in `route`, or waits for `done` (locker.c). */
+typedef struct cake__backup_lock {
+    struct cake__routing *route;
+    void (*done)(int err, void *arg);
+    void *arg;
+} cake__backup_lock_t;
+
 typedef struct cake__sharding {
     uint32_t option_dbs;    /* Each mask has a bit for each database. This node wants these databases to be sharded. */
     uint32_t agreed_dbs;    /* All live nodes that serve these databases want that. */
@@ -108,6 +115,7 @@ typedef struct cake__sharding {
     uint64_t polled_ns;  /* The plan is from a poll that began at this time. */
     uint64_t listing_ns; /* The node looks for local replicas of shards again at this time. */
     cake__planner_t planner;
+    cake__backup_lock_t backup_lock;
 
     /* This node has recently sent the scripts with these hashes to all shards. */
     struct {
@@ -165,6 +173,10 @@ int cake__shard_send(cake__shard_t *shard, const cake__envelope_t *envelope, con
 int cake__catalog_spread(struct cake__consistent *consistent, uint16_t number, cake_event_fn fn, void *arg);
 /* Lets all shards cache the script of an EVAL, so that a later EVALSHA finds it on any key. */
 void cake__script_spread(struct cake__consistent *consistent, cake_slice_t text);
+
+/* locker.c */
+
+extern const cake__shard_locker_t cake__shard_locker;
 
 /* planner.c */
 void cake__planner_tick(struct cake__consistent *consistent);
