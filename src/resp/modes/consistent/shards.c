@@ -343,8 +343,12 @@ void cake__shards_tick(cake__consistent_t *consistent)
         cake__groups_list_names(consistent->groups, CAKE__SHARD_PREFIX, open_local_shard, consistent);
     }
     consistent->home.executor.needs_shards = may_have_shards(consistent);
-    if (!consistent->home.executor.needs_shards && sharding->asked_dbs == 0) /* Other clusters send no polls. */
+    if (!consistent->home.executor.needs_shards && sharding->asked_dbs == 0) { /* Other clusters send no polls. */
+        const cake__ledger_t *ledger = cake__shard_ledger(&consistent->home);
+        if (ledger != NULL && ledger->shard_lock != NULL) /* The lock of a backup can outlast the last shard. */
+            cake__resolver_tick(&consistent->home);
         return;
+    }
     if (now_ns_of(consistent) >= sharding->poll_ns)
         cake__shards_refresh(consistent);
     cake__planner_tick(consistent);
