@@ -36,6 +36,17 @@ def open_source(browser, source):
     browser.wait("all('.list-footer').some(footer => !footer.innerText.includes('Searching'))")
 
 
+def test_the_map_of_the_shards_and_pausing(cluster):
+    node = cluster.add(*redis_flags("consistent,sharded"))
+    with Tab(chromium) as browser:
+        browser.open(node.http)
+        browser.click("Shards")
+        browser.wait("all('.buckets title').some(title => title.textContent === 'Shard 1: slots 0 to 16383')")
+        browser.click("Pause moves")
+        browser.see("Paused", ".badge")
+        assert node.ask("GET", "/cluster/shards").json()["paused"]
+
+
 def test_the_health_follows_the_cluster(cluster):
     one, two, three = (cluster.add(*redis_flags("consistent")) for _ in range(3))
     cluster.wait_whole()
@@ -229,7 +240,8 @@ def test_keyspaces_and_locks_on_a_phone_and_by_keyboard(cluster):
         browser.click("k" * 511)
         browser.see(MARKUP, ".value")
         assert_fits()
-        for view, text in (("Overview", "1 of 1"), ("Nodes", "This node"), ("Groups", "No groups"), ("Locks", MARKUP)):
+        for view, text in (("Overview", "1 of 1"), ("Nodes", "This node"), ("Groups", "No groups"),
+                           ("Shards", "No sharded databases"), ("Locks", MARKUP)):
             browser.click(view)
             browser.see(text, "#view")
             assert_fits()

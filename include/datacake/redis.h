@@ -368,6 +368,77 @@ CAKE_API uint32_t cake_redis_held_dbs(const cake_redis_t *redis);
 /* Ends this node's hold of the databases in the mask. Any thread may call this function. */
 CAKE_API void cake_redis_release_dbs(cake_redis_t *redis, uint32_t dbs);
 
+/* The keys of a sharded database belong to this many *buckets*. Bucket N has the 16 hash slots from 16 * N on. */
+#define CAKE_REDIS_BUCKETS 1024u
+
+/* This struct describes a shard, which is a Raft group that owns some buckets. The members from keys on come from
+ * the shard's latest report, and are 0 if the shard has not reported recently. */
+typedef struct cake_redis_shard {
+    /* This is the number of the shard. The *home group*, CAKE_REDIS_GROUP, has the number 0. */
+    unsigned number;
+    /* This is the ID of the leader's node. It is 0 if this node hears from no leader. */
+    uint16_t leader;
+    /* These are the IDs of the nodes that the plan has chosen for the replicas. The home group has none, because its
+     * replicas are on the voters. */
+    const uint16_t *members;
+    /* This is the number of entries in members. */
+    size_t member_count;
+    /* This member is true if the shard gives away its buckets, and is then deleted. */
+    bool is_leaving;
+    /* The shard owns this many buckets of all sharded databases together. */
+    uint32_t buckets;
+    /* The shard has this many keys of sharded databases. During a move, the keys count at both shards. */
+    uint64_t keys;
+    /* This is the size of the shard's data. The size of the home group includes the unsharded databases. */
+    uint64_t bytes;
+    /* The leader has run this many commands of the shard since its node started. */
+    uint64_t commands;
+    /* This many transactions hold locks in the shard, and the oldest of them has held its locks for this long. */
+    uint64_t locks, oldest_lock_ms;
+    /* The shard is sending this many buckets of the database move_db to the shard move_target. */
+    uint32_t moving_buckets;
+    /* These members describe the current move, or the move that the obstacle has ended. */
+    unsigned move_db, move_target;
+    /* This clause says why the shard cannot move buckets, such as "the target has no majority". It is usually NULL. */
+    const char *obstacle;
+} cake_redis_shard_t;
+
+/* This struct describes all shards. A cluster without sharded databases has no shards. */
+typedef struct cake_redis_layout {
+    /* This array has the shards, ordered by their numbers. */
+    const cake_redis_shard_t *const *shards;
+    /* This is the number of entries in shards. */
+    size_t shard_count;
+    /* owners[N][B] is the number of the shard that owns bucket B of database N. owners[N] is NULL unless the
+     * database is sharded. */
+    const uint16_t *owners[CAKE_REDIS_DBS_MAX];
+    /* Bit N is set if the buckets of database N are returning to the home group. */
+    uint32_t returning_dbs;
+    /* About this many buckets have to move until the shards are balanced. */
+    uint32_t misplaced_buckets;
+    /* This many buckets belong to shards without a leader. */
+    uint32_t unserved_buckets;
+    /* This member is true if cake_redis_pause_moves_async has stopped the moves. */
+    bool is_paused;
+} cake_redis_layout_t;
+
+/* A function of this type receives the layout. It runs on the event loop thread and must not block. *layout is valid
+ * only until the function returns. */
+typedef void (*cake_redis_layout_fn)(const cake_redis_layout_t *layout, void *arg);
+
+/* Calls fn once with this node's copy of the layout, which is about a second old while the home group has a leader. Any
+ * thread may call this function. Returns 0, CAKE_EINVAL, CAKE_ENOMEM or CAKE_ECLOSED. */
+CAKE_API int cake_redis_layout(cake_redis_t *redis, cake_redis_layout_fn fn, void *arg);
+
+/* A function of this type runs on the event loop thread, and must not block. err is 0 if the home group has stored the
+ * change. After an error, such as CAKE_ENOTENOUGHNODES or CAKE_EUNCERTAIN, the call can be repeated. */
+typedef void (*cake_redis_pause_fn)(int err, void *arg);
+
+/* Stops or restarts the moves of buckets in the whole cluster. Moves that have started still finish. Any thread may
+ * call this function. If it returns 0, fn is called exactly once. The errors are CAKE_ENOMEM, CAKE_ECLOSED, and
+ * CAKE_EINVAL if no database is consistent. */
+CAKE_API int cake_redis_pause_moves_async(cake_redis_t *redis, bool is_paused, cake_redis_pause_fn fn, void *arg);
+
 /* A *shard check* observes the commands of this node's clients on a consistent database, and counts those that the
  * database would reject if it were sharded. The commands still run normally. */
 

@@ -214,6 +214,50 @@ groups:
           summary: 'Group {{ $labels.group }} keeps electing new leaders.'
           runbook_url: file:///usr/share/doc/datacake/docs/operations/alerts.md#datacakefrequentleaderchanges
 
+  - name: datacake-shards
+    rules:
+      - alert: DatacakeShardUnavailable
+        expr: max by (job) (datacake_shards_unserved_buckets) > 0
+        for: 90s
+        labels:
+          severity: critical
+        annotations:
+          summary: '{{ $value }} buckets of {{ $labels.job }} belong to shards without a leader.'
+          runbook_url: file:///usr/share/doc/datacake/docs/operations/alerts.md#datacakeshardunavailable
+
+      - alert: DatacakeShardMovesStuck
+        expr: |
+          max by (job) (datacake_shards_blocked_moves) > 0
+          or max by (job) (datacake_shards_misplaced_buckets > 0 unless datacake_shards_moving_buckets > 0)
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: 'The buckets of {{ $labels.job }} have to move, but the moves are blocked or paused.'
+          runbook_url: file:///usr/share/doc/datacake/docs/operations/alerts.md#datacakeshardmovesstuck
+
+      - alert: DatacakeShardLockOld
+        expr: max by (job) (datacake_shards_oldest_lock_seconds) > 10
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: 'A transaction in {{ $labels.job }} has held its locks for {{ $value | humanizeDuration }}.'
+          runbook_url: file:///usr/share/doc/datacake/docs/operations/alerts.md#datacakeshardlockold
+
+      - alert: DatacakeShardsImbalanced
+        expr: |
+          max by (job) (
+            (datacake_shards_largest_bytes > 64 * 1024 * 1024) / datacake_shards_mean_bytes
+            unless datacake_shards_misplaced_buckets > 0
+          ) > 2
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: 'The largest shard of {{ $labels.job }} has {{ $value | humanize }} times the mean size.'
+          runbook_url: file:///usr/share/doc/datacake/docs/operations/alerts.md#datacakeshardsimbalanced
+
   - name: datacake-resources
     interval: 5s
     rules:

@@ -131,3 +131,24 @@ tests:
         eval_time: 43m
         exp_samples:
           - {labels: '{job="stale"}', value: 1}
+
+  - name: Shards are imbalanced only if they are large, and no buckets are left to move
+    interval: 1m
+    input_series:
+      - {series: 'datacake_shards_largest_bytes{job="skewed", instance="a"}', values: 3e8x20}
+      - {series: 'datacake_shards_mean_bytes{job="skewed", instance="a"}', values: 1e8x20}
+      - {series: 'datacake_shards_misplaced_buckets{job="skewed", instance="a"}', values: 0x20}
+      - {series: 'datacake_shards_largest_bytes{job="small", instance="b"}', values: 3e6x20}
+      - {series: 'datacake_shards_mean_bytes{job="small", instance="b"}', values: 1e6x20}
+      - {series: 'datacake_shards_largest_bytes{job="paused", instance="c"}', values: 3e8x20}
+      - {series: 'datacake_shards_mean_bytes{job="paused", instance="c"}', values: 1e8x20}
+      - {series: 'datacake_shards_misplaced_buckets{job="paused", instance="c"}', values: 256x20}
+      - {series: 'datacake_shards_moving_buckets{job="paused", instance="c"}', values: 0x20}
+      - {series: 'datacake_shards_misplaced_buckets{job="moving", instance="d"}', values: 256x20}
+      - {series: 'datacake_shards_moving_buckets{job="moving", instance="d"}', values: 85x20}
+    promql_expr_test:
+      - expr: count by (alertname, job) (ALERTS{alertstate="firing"})
+        eval_time: 16m
+        exp_samples:
+          - {labels: '{alertname="DatacakeShardsImbalanced", job="skewed"}', value: 1}
+          - {labels: '{alertname="DatacakeShardMovesStuck", job="paused"}', value: 1}

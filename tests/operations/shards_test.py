@@ -1,10 +1,12 @@
 """Tests `datacake shards`, its HTTP routes and its metrics on real processes."""
+import json
 import pathlib
 import sys
 
 sys.path.append(str(pathlib.Path(__file__).resolve().parents[1]))
 from processes import main, refused, wait_for
-from support.consistent import CONSISTENT, get_info, start_together
+from support.consistent import CONSISTENT, REDIS, get_info, start_together
+from support.diagnosis import wait_finding
 from support.redis_client import Client
 
 GET_ARGUMENT = "return redis.call('GET', ARGV[1])"
@@ -53,6 +55,58 @@ def test_check_counts_the_rejected_commands_of_all_nodes(cluster):
     first("SUNION", "x", "y")
     result = nodes[0].ask("GET", "/cluster/shards/check").json()
     assert not result["running"] and result["commands"] == 1, result
+
+
+def get_metric(node, name):
+    lines = node.ask("GET", "/metrics").body.decode().splitlines()
+    return next(float(line.split()[1]) for line in lines if line.startswith(f"datacake_{name} "))
+
+
+def assert_check_predicts_rejections(node):
+    """Runs each case on the unsharded database 1 during a check, and on the sharded database 0."""
+    call = "return redis.call(unpack(ARGV))"
+    commands = [("MGET", "a", "b"), ("MSETNX", "a", 1, "b", 2), ("RENAME", "a", "b"), ("COPY", "a", "b"),
+                ("MOVE", "a", 2), ("COPY", "a", "a", "DB", 2), ("SUNION", "x", "y"), ("SUNION", "{x}1", "{x}2"),
+                ("DBSIZE",), ("KEYS", "a"), ("GET", "a"), ("GET", "b"), ("SORT", "list", "BY", "weight:*"),
+                ("SORT", "list", "GET", "{list}*"), ("PUBLISH", "channel", "text"), ("SPUBLISH", "b", "text")]
+    runs = {"alone": lambda client, command: client(*command), "in MULTI": transact,
+            "in a script": lambda client, command: client("EVAL", call, 1, "a", *command),
+            "in a script without keys": lambda client, command: client("EVAL", call, 0, *command)}
+    sharded, unsharded, wrong = Client(node), Client(node), []
+    unsharded("SELECT", 1)
+    for command in commands:
+        for name, run in runs.items():
+            for client in sharded, unsharded:
+                transact(client, ("SET", "a", 1), ("RPUSH", "list", 1))
+            assert node.ask("POST", "/cluster/shards/check?db=1").status == 200
+            run(unsharded, command)
+            predicted = node.ask("GET", "/cluster/shards/check").json()["rejections"]
+            reply = str(run(sharded, command))
+            if bool(predicted) != ("CROSSSLOT" in reply or "EXECABORT" in reply):
+                wrong.append((command, name, predicted, reply))
+    assert not wrong, "\n".join(map(str, wrong))
+
+
+def test_the_layout_follows_a_pause_and_the_moves(cluster):
+    node = cluster.add(*REDIS, "--storage=memory", "--redis-db=0=consistent,sharded", "--redis-db=*=consistent")
+    assert node.run("shards", "--pause").status == 0
+    Client(node)("MSET", "a", 1, "b", 2)
+    wait_finding(node, "shard_moves_paused", "warning", [], "1024 buckets")
+    assert get_metric(node, "shards_misplaced_buckets") == 1024 and get_metric(node, "shards_paused") == 1
+    assert b"The moves are paused" in node.run("shards").out
+
+    assert json.loads(node.run("shards", "--resume", "--json").out) == {"paused": False}
+
+    def is_moved():
+        shards = node.ask("GET", "/cluster/shards").json()["shards"]
+        return [(shard["leader"], shard["buckets"], shard["keys"]) for shard in shards] == [(1, 0, 0), (1, 1024, 2)]
+    wait_for("all keys in shard 1", is_moved)
+    layout = json.loads(node.run("shards", "--json").out)
+    assert layout["databases"] == [{"number": 0, "returning": False, "ranges": [[0, 1023, 1]]}], layout
+    wait_for("the balance", lambda: b"The shards are balanced" in node.run("shards").out)
+    assert get_metric(node, "shards") == 1 and get_metric(node, "shards_unserved_buckets") == 0
+    refused(node.run("shards", "--pause", "--resume"), 2, "exclude each other")
+    assert_check_predicts_rejections(node)
 
 
 if __name__ == "__main__":

@@ -31,7 +31,7 @@ class Pod(Container):
             ip -n {network} link set eth0 up; ip -n {network} link set lo up""")
         self.spec, = workload["spec"]["template"]["spec"]["containers"]
         assert self.spec["securityContext"]["readOnlyRootFilesystem"]
-        fields = {"status.podIP": self.ip, "spec.nodeName": f"machine-{ordinal}",
+        fields = {"status.podIP": self.ip, "status.hostIP": self.ip,
                   "metadata.labels['apps.kubernetes.io/pod-index']": str(ordinal)}
         variables = {entry["name"]: entry.get("value") or fields[entry["valueFrom"]["fieldRef"]["fieldPath"]]
                      for entry in self.spec["env"]}

@@ -1,5 +1,6 @@
 /* shards.c implements `datacake shards`, which shows and controls the sharded databases. */
 #include "client/ask.h"
+#include "diagnosis/findings.h"
 
 #include <stdio.h>
 #include <unistd.h>
@@ -7,12 +8,119 @@
 #include <datacake/redis.h>
 
 #define CHECK_DEFAULT_S 60u
+#define SHOWN_LOCK_MS   1000 /* A lock usually lasts for a few commits. */
 
 static void append_ids(text_t *text, const json_t *ids)
 {
     for (size_t i = 0; i < json_array_size(ids); i++)
         text_printf(text, "%s%lld", i == 0 ? "" : ",", (long long)json_integer_value(json_array_get(ids, i)));
     text_add(text, json_array_size(ids) == 0 ? "-" : "");
+}
+
+/* ---- Listing ----------------------------------------------------------------------------------------------------- */
+
+static void print_activity(const json_t *shard)
+{
+    const json_t *move = json_object_get(shard, "move");
+    const char *state = is_so(shard, "leaving") ? "leaving" : "serving";
+    printf("%s", number_of(shard, "leader") == 0 ? "no leader" : state);
+    if (json_object_get(move, "blocked_by") != NULL)
+        printf("; cannot move buckets to shard %lld, because %s", number_of(move, "target"),
+               text_of(move, "blocked_by"));
+    else if (move != NULL)
+        printf("; moving %s to shard %lld", phrase_count(number_of(move, "buckets"), "bucket").text,
+               number_of(move, "target"));
+    if (number_of(shard, "oldest_lock_ms") >= SHOWN_LOCK_MS)
+        printf("; a transaction has held a lock for %lld s", number_of(shard, "oldest_lock_ms") / 1000);
+    printf("\n");
+}
+
+static void print_shard(const json_t *shard)
+{
+    char leader[24] = "-", keys[24] = "-";
+    const bool has_leader = number_of(shard, "leader") != 0;
+    text_t replicas = TEXT_INIT(0);
+    if (number_of(shard, "number") == 0)
+        text_add(&replicas, "the voters");
+    else
+        append_ids(&replicas, json_object_get(shard, "replicas"));
+    if (has_leader) {
+        snprintf(leader, sizeof leader, "%lld", number_of(shard, "leader"));
+        snprintf(keys, sizeof keys, "%lld", number_of(shard, "keys"));
+    }
+    printf("%5lld %7s  %-12s %7lld %11s %11s  ", number_of(shard, "number"), leader,
+           replicas.failed ? "?" : replicas.data, number_of(shard, "buckets"), keys,
+           has_leader ? phrase_bytes(number_of(shard, "bytes")).text : "-");
+    text_free(&replicas);
+    print_activity(shard);
+}
+
+static bool has_replica(const json_t *shard, long long node_id)
+{
+    const json_t *replicas = json_object_get(shard, "replicas");
+    for (size_t i = 0; i < json_array_size(replicas); i++) {
+        if (json_integer_value(json_array_get(replicas, i)) == node_id)
+            return true;
+    }
+    return false;
+}
+
+/* Returns the lowest node ID above `after` that has a replica, or 0. */
+static long long next_node(const json_t *shards, long long after)
+{
+    long long next = 0;
+    for (size_t i = 0; i < json_array_size(shards); i++) {
+        const json_t *replicas = json_object_get(json_array_get(shards, i), "replicas");
+        for (size_t k = 0; k < json_array_size(replicas); k++) {
+            const long long id = json_integer_value(json_array_get(replicas, k));
+            next = id > after && (next == 0 || id < next) ? id : next;
+        }
+    }
+    return next;
+}
+
+/* The table leaves out the home group, whose replicas the plan does not choose. */
+static void print_nodes(const json_t *shards)
+{
+    printf("\n%5s %7s  %8s %11s\n", "node", "leads", "replicas", "size");
+    for (long long id = 0; (id = next_node(shards, id)) != 0;) {
+        long long leads = 0, replicas = 0, bytes = 0;
+        for (size_t i = 1; i < json_array_size(shards); i++) {
+            const json_t *shard = json_array_get(shards, i);
+            leads += number_of(shard, "leader") == id;
+            replicas += has_replica(shard, id);
+            bytes += has_replica(shard, id) ? number_of(shard, "bytes") : 0;
+        }
+        printf("%5lld %7lld  %8lld %11s\n", id, leads, replicas, phrase_bytes(bytes).text);
+    }
+    printf("\n");
+}
+
+static void print_layout(const json_t *layout)
+{
+    const json_t *shards = json_object_get(layout, "shards"), *databases = json_object_get(layout, "databases"), *item;
+    size_t i;
+    if (json_array_size(shards) > 0) {
+        printf("%5s %7s  %-12s %7s %11s %11s  %s\n", "shard", "leader", "replicas", "buckets", "keys", "size", "state");
+        json_array_foreach(shards, i, item) print_shard(item);
+        print_nodes(shards);
+    }
+    json_array_foreach(databases, i, item)
+    {
+        printf("Database %lld is %s.\n", number_of(item, "number"),
+               is_so(item, "returning") ? "returning to the home group, which is shard 0" : "sharded");
+    }
+    if (json_array_size(databases) == 0)
+        printf("No database is sharded. To shard database 0, start every node with --redis-db 0=consistent,sharded.\n");
+    else if (number_of(layout, "misplaced_buckets") == 0)
+        printf("The shards are balanced.\n");
+    else
+        printf("Buckets left to move: %lld.\n", number_of(layout, "misplaced_buckets"));
+    if (number_of(layout, "unserved_buckets") > 0)
+        printf("Buckets whose shard has no leader: %lld. Run: datacake doctor\n",
+               number_of(layout, "unserved_buckets"));
+    if (is_so(layout, "paused"))
+        printf("The moves are paused. To continue, run: datacake shards --resume\n");
 }
 
 /* ---- --check ----------------------------------------------------------------------------------------------------- */
@@ -97,15 +205,32 @@ static int run_check(const args_t *args)
 
 static int run_shards(const args_t *args)
 {
-    if (!args_has(args, "check"))
-        return fail(args, EXIT_USAGE, "use --check DATABASE");
-    return run_check(args);
+    const bool checks = args_has(args, "check"), pauses = args_has(args, "pause"), resumes = args_has(args, "resume");
+    if (checks + pauses + resumes > 1)
+        return fail(args, EXIT_USAGE, "--check, --pause and --resume exclude each other");
+    if (checks)
+        return run_check(args);
+    if (args_has(args, "seconds"))
+        return fail(args, EXIT_USAGE, "--seconds requires --check DATABASE");
+    json_t *result;
+    const int status = pauses || resumes
+                           ? ask(args, "POST", pauses ? "/cluster/shards/pause" : "/cluster/shards/resume", &result)
+                           : ask(args, "GET", "/cluster/shards", &result);
+    const bool prints = status == 0 && !args_has(args, "json");
+    if (prints && (pauses || resumes))
+        printf("%s the moves between shards\n", pauses ? "paused" : "resumed");
+    else if (prints)
+        print_layout(result);
+    json_decref(result);
+    return status;
 }
 
 static const flag_t shards_flags[] = {
     {"check", "DATABASE",
      "Observes the commands on this consistent database on all nodes, and lists those that sharding would reject."},
     {"seconds", "N", "The duration of --check. Default: 60."},
+    {"pause", NULL, "Stops the moves of buckets in the whole cluster. Moves that have started still finish."},
+    {"resume", NULL, "Restarts the moves of buckets."},
     {"json", NULL, "Prints the node's JSON response."},
     CLIENT_FLAGS,
     {NULL, NULL, NULL},
@@ -115,7 +240,9 @@ const command_t shards_command = {
     .name = "shards",
     .operands = "",
     .summary = "show the shards, or check whether a database can be sharded",
-    .details = "Before you shard database 0, run this command while the application is busy:\n\n"
+    .details = "Without flags, lists the shards of the sharded databases with their sizes and moves. Shard 0 is the\n"
+               "home group, which also has the unsharded databases.\n\n"
+               "Before you shard database 0, run this command while the application is busy:\n\n"
                "  datacake shards --check 0\n\n"
                "The check exits with 9 if sharding would reject a command, if no command has arrived, or if a node\n"
                "was not observed.",

@@ -21,6 +21,7 @@ json_t *checks_run(const survey_t *survey)
 {
     findings_t findings = {0};
     check_availability(survey, &findings);
+    check_shards(survey, &findings);
     check_machines(survey, &findings);
     check_deployment(survey, &findings);
     const bool is_healthy =

@@ -16,6 +16,9 @@ void check_availability(const survey_t *survey, findings_t *findings);
 /* Checks the clock, the disk, the memory, the open files and the certificates of each node. */
 void check_machines(const survey_t *survey, findings_t *findings);
 
+/* Checks that the shards can move their buckets, hold no old locks, and have similar sizes. */
+void check_shards(const survey_t *survey, findings_t *findings);
+
 /* Checks the flags and the versions of the nodes. */
 void check_deployment(const survey_t *survey, findings_t *findings);
 

@@ -163,6 +163,32 @@ static void nodes_are_named_in_the_order_of_their_ids(void **state)
     assert_string_equal(phrase_nodes(&nodes).text, "nodes 1, 2 and 3");
 }
 
+/* Only the local node's description of the shards counts. The first shard has these further members. */
+static test_cluster_t cluster_with_shard(int misplaced_buckets, const char *members)
+{
+    char text[512];
+    snprintf(text, sizeof text,
+             "{'shards':{'misplaced_buckets':%d,'shards':[{'number':0,'leader':1,'bytes':9000000000},"
+             "{'number':1,'leader':1,%s},{'number':2,'leader':2,'bytes':1048576},"
+             "{'number':3,'leader':3,'bytes':1048576}]}}",
+             misplaced_buckets, members);
+    test_cluster_t cluster = cluster_with(text);
+    json_object_update(cluster.nodes[0].report, cluster.nodes[1].report);
+    return cluster;
+}
+
+static void blocked_moves_old_locks_and_large_shards_are_reported(void **state)
+{
+    expect(cluster_with_shard(0, "'bytes':67108864,'oldest_lock_ms':10000,'move':{'target':2}"), "ok", NULL);
+    expect(cluster_with_shard(0, "'bytes':104857600"), "warning",
+           "Shard 1 has 100.0 MiB, but the shards have 34.0 MiB on average.");
+    expect(cluster_with_shard(256, "'bytes':104857600"), "ok", NULL);
+    expect(cluster_with_shard(0, "'oldest_lock_ms':12000"), "warning",
+           "A transaction has locked keys of shard 1 for 12 seconds, and commands on those keys wait.");
+    expect(cluster_with_shard(256, "'move':{'target':2,'blocked_by':'the target has no majority'}"), "warning",
+           "Shard 1 cannot move buckets to shard 2, because the target has no majority.");
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -176,6 +202,7 @@ int main(void)
         cmocka_unit_test(the_errors_of_version_0_3_0_are_reported),
         cmocka_unit_test(a_diverged_replica_is_reported),
         cmocka_unit_test(an_open_port_needs_authentication_first_and_then_encryption),
+        cmocka_unit_test(blocked_moves_old_locks_and_large_shards_are_reported),
         cmocka_unit_test(a_long_list_of_nodes_is_shortened),
         cmocka_unit_test(nodes_are_named_in_the_order_of_their_ids),
     };

@@ -51,6 +51,16 @@ static json_t *describe_databases(const redis_flags_t *redis)
     return setting_from_text(&text);
 }
 
+static json_t *describe_sharded_databases(const redis_flags_t *redis)
+{
+    text_t text = TEXT_INIT(0);
+    for (unsigned number = 0; number < CAKE_REDIS_DBS_MAX; number++) {
+        if ((redis->sharded_dbs >> number & 1) != 0)
+            text_printf(&text, "%s%u", text.len == 0 ? "N=" : " N=", number);
+    }
+    return setting_from_text(&text);
+}
+
 static int compare_strings(const void *left, const void *right)
 {
     return strcmp(*(const char *const *)left, *(const char *const *)right);
@@ -92,6 +102,7 @@ static json_t *describe_settings(const configuration_source_t *source)
         json_object_set_new(settings, "--redis-strong", describe_prefixes(args));
     }
     if (redis->consistent_dbs != 0) {
+        json_object_set_new(settings, "--redis-db N=consistent,sharded", describe_sharded_databases(redis));
         json_object_set_new(settings, "--redis-replicas",
                             json_sprintf("%" PRIu64, redis->replicas == 0 ? DEFAULT_REDIS_REPLICAS : redis->replicas));
         json_object_set_new(settings, "--redis-maxmemory",

@@ -66,6 +66,7 @@ typedef struct shared_flag {
 
 static const shared_flag_t shared_flags[] = {
     {"--redis-db", SEVERITY_WARNING, "a database behaves differently on each node"},
+    {"--redis-db N=consistent,sharded", SEVERITY_WARNING, "the sharding of that database neither starts nor ends"},
     {"--redis-strong", SEVERITY_WARNING, "a key can be linearizable on one node and not on another"},
     {"--redis-maxmemory", SEVERITY_WARNING, "the memory limit depends on which node is the leader"},
     {"--redis-maxmemory-policy", SEVERITY_WARNING, "the eviction policy depends on which node is the leader"},

@@ -2,7 +2,7 @@
 #include "diagnosis/survey.h"
 
 #include "client/ask.h"
-#include "server/http/request.h"
+#include "server/http/shards.h"
 
 #include <semaphore.h>
 #include <stdlib.h>
@@ -146,7 +146,10 @@ int survey_ask(http_t *http, const char *path, const json_t *body, report_fn ser
 
 int survey_take(http_t *http, survey_t *survey)
 {
-    return survey_ask(http, REPORT_PATH, NULL, report_create, survey);
+    const int err = survey_ask(http, REPORT_PATH, NULL, report_create, survey);
+    if (err != 0 || json_object_set_new(survey->local->report, "shards", shards_describe(http->options.redis)) == 0)
+        return err;
+    return CAKE_ENOMEM;
 }
 
 void survey_free(survey_t *survey)

@@ -35,7 +35,8 @@ typedef struct survey {
     /* The nodes are ordered by ID. A node that is down and is not a replica, such as a removed node, is omitted. */
     survey_node_t *nodes;
     size_t count;
-    /* This is the entry of the node that took the survey. It always has a report. */
+    /* This is the entry of the node that took the survey. It always has a report, to which survey_take adds the
+     * member "shards" (server/http/shards.h). */
     const survey_node_t *local;
 } survey_t;
 

@@ -14,7 +14,7 @@
  *      mode_check.h       nodes with other modes           consistent_api.c   datacake/consistent.h
  *      listeners.h        TCP and the Unix socket          output_limits.h    client-output-buffer-limit
  *      sync.c             RDB files for redis-cli --rdb    conversion_api.c   fences and holds
- *      cluster.h          the port for Redis Cluster clients */
+ *      cluster.h          the Redis Cluster port           shards_api.c       the layout, pauses and checks */
 #ifndef CAKE_RESP_SERVER_SERVER_H
 #define CAKE_RESP_SERVER_SERVER_H
 

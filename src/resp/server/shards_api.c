@@ -2,6 +2,144 @@
 #include "resp/modes/consistent/shard_check.h"
 #include "resp/server/server.h"
 
+/* ---- The layout -------------------------------------------------------------------------------------------------- */
+
+typedef struct layout_request {
+    const cake__resp_server_t *server;
+    cake_redis_layout_fn fn;
+    void *arg;
+} layout_request_t;
+
+/* An interrupted move is simply tried again, so it has no obstacle. */
+static const char *describe_obstacle(uint64_t obstacle)
+{
+    if (obstacle == CAKE__MOVE_TARGET_FULL)
+        return "the keys exceed the target's share of maxmemory, or its disk";
+    return obstacle == CAKE__MOVE_TARGET_UNREACHABLE ? "the target has no majority" : NULL;
+}
+
+/* The reports come through the home group. The leader is known from heartbeats, also while the home group is down. */
+static cake_redis_shard_t describe_shard(const cake__consistent_t *consistent, const cake__planned_shard_t *planned)
+{
+    const cake__shard_plan_t *plan = &consistent->sharding.plan;
+    const cake__shard_t *local = cake__shards_find(consistent, planned->number);
+    const bool has_leader = local != NULL && cake__shard_is_ready(local);
+    const cake__shard_report_t *report = &planned->report;
+    cake_redis_shard_t shard = {.number = planned->number,
+                                .leader = has_leader ? cake__executor_leader(&local->executor) : 0,
+                                .members = planned->members,
+                                .member_count = planned->member_count,
+                                .is_leaving = planned->is_leaving,
+                                .bytes = report->bytes,
+                                .commands = report->commands,
+                                .locks = report->prepared,
+                                .oldest_lock_ms = report->oldest_lock_ms,
+                                .moving_buckets = (uint32_t)report->moving_buckets,
+                                .move_db = (unsigned)report->move_db,
+                                .move_target = (unsigned)report->move_target,
+                                .obstacle = describe_obstacle(report->obstacle)};
+    for (unsigned db = 0; db < CAKE_REDIS_DBS_MAX; db++)
+        shard.keys += (plan->sharded_dbs >> db & 1) != 0 ? report->keys[db] : 0;
+    return shard;
+}
+
+static void count_buckets(const cake__shard_plan_t *plan, const uint16_t *owners, cake_redis_shard_t *shards,
+                          cake_redis_layout_t *layout)
+{
+    for (unsigned bucket = 0; bucket < CAKE__BUCKETS; bucket++) {
+        const cake__planned_shard_t *planned = cake__plan_find(plan, owners[bucket]);
+        cake_redis_shard_t *shard = planned == NULL ? NULL : &shards[planned - plan->shards];
+        if (shard != NULL)
+            shard->buckets++;
+        layout->unserved_buckets += shard == NULL || shard->leader == 0;
+    }
+}
+
+static int report_layout(void *arg)
+{
+    static const uint16_t all_at_home[CAKE__BUCKETS];
+    const layout_request_t *request = arg;
+    const cake_alloc_t *alloc = request->server->alloc;
+    const cake__shard_plan_t *plan = &request->server->consistent.sharding.plan;
+    const cake__bucket_maps_t *maps = &request->server->consistent.sharding.maps;
+    cake_redis_shard_t *shards = cake__calloc(alloc, plan->count + 1, sizeof *shards);
+    const cake_redis_shard_t **pointers =
+        (const cake_redis_shard_t **)cake__calloc(alloc, plan->count + 1, sizeof(void *));
+    const int err = shards == NULL || pointers == NULL ? CAKE_ENOMEM : 0;
+    cake_redis_layout_t layout = {.shards = pointers,
+                                  .shard_count = plan->sharded_dbs != 0 || plan->count > 1 ? plan->count : 0,
+                                  .returning_dbs = plan->sharded_dbs & ~plan->wanted_dbs,
+                                  .misplaced_buckets = request->server->consistent.sharding.misplaced_buckets,
+                                  .is_paused = plan->is_paused};
+    for (size_t i = 0; err == 0 && i < plan->count; i++) {
+        shards[i] = describe_shard(&request->server->consistent, &plan->shards[i]);
+        pointers[i] = &shards[i];
+    }
+    for (unsigned db = 0; err == 0 && db < CAKE_REDIS_DBS_MAX; db++) {
+        if ((plan->sharded_dbs >> db & 1) == 0)
+            continue;
+        layout.owners[db] = maps->dbs[db] == NULL ? all_at_home : maps->dbs[db]->owners;
+        count_buckets(plan, layout.owners[db], shards, &layout);
+    }
+    /* A shard reports its obstacle until its next move, even if no move is needed anymore. */
+    for (size_t i = 0; err == 0 && i < plan->count; i++) {
+        if (layout.misplaced_buckets == 0 || cake__plan_find(plan, (uint16_t)shards[i].move_target) == NULL)
+            shards[i].obstacle = NULL;
+    }
+    if (err == 0)
+        request->fn(&layout, request->arg);
+    cake__free(alloc, shards);
+    cake__free(alloc, (void *)pointers);
+    return err;
+}
+
+int cake_redis_layout(cake_redis_t *redis, cake_redis_layout_fn fn, void *arg)
+{
+    _Static_assert(CAKE_REDIS_BUCKETS == CAKE__BUCKETS, "the public header repeats the number of buckets");
+    if (redis == NULL || fn == NULL)
+        return CAKE_EINVAL;
+    layout_request_t request = {(cake__resp_server_t *)redis, fn, arg};
+    return cake__store_run(request.server->store, report_layout, &request);
+}
+
+/* ---- Pausing ----------------------------------------------------------------------------------------------------- */
+
+typedef struct pause_call {
+    cake__resp_server_t *server;
+    bool is_paused;
+    cake_redis_pause_fn fn;
+    void *arg;
+} pause_call_t;
+
+static void on_paused(int err, const cake__shard_verdict_t *verdict, void *arg)
+{
+    const pause_call_t call = *(pause_call_t *)arg;
+    cake__free(call.server->alloc, arg);
+    call.fn(err == 0 && verdict->refusal != CAKE__ACCEPTED ? CAKE_EUNAVAILABLE : err, call.arg);
+}
+
+static int send_pause(void *arg)
+{
+    const pause_call_t *wanted = arg;
+    cake__resp_server_t *server = wanted->server;
+    const cake__envelope_t envelope = {CAKE__VERB_PAUSE, .position = wanted->is_paused};
+    pause_call_t *call = cake__memdup(server->alloc, wanted, sizeof *call);
+    const int err = call == NULL ? CAKE_ENOMEM : cake__shard_call(&server->consistent.home, &envelope, on_paused, call);
+    if (err != 0)
+        cake__free(server->alloc, call);
+    return err;
+}
+
+int cake_redis_pause_moves_async(cake_redis_t *redis, bool is_paused, cake_redis_pause_fn fn, void *arg)
+{
+    pause_call_t call = {(cake__resp_server_t *)redis, is_paused, fn, arg};
+    if (redis == NULL || fn == NULL || call.server->consistent.dbs == 0)
+        return CAKE_EINVAL;
+    return cake__store_run(call.server->store, send_pause, &call);
+}
+
+/* ---- The shard check --------------------------------------------------------------------------------------------- */
+
 typedef struct check_request {
     cake__resp_context_t *context;
     unsigned db;

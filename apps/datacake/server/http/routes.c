@@ -9,6 +9,7 @@
 #include "server/http/redis.h"
 #include "server/http/register_list.h"
 #include "server/http/shard_check.h"
+#include "server/http/shards.h"
 
 static const char *const put_queries[] = {"consistency", "ttl", NULL};
 static const char *const delete_queries[] = {"consistency", NULL};
@@ -129,6 +130,9 @@ const route_t http_routes[] = {
      .access = CAKE_ACCESS_ADMIN,
      .finish = convert_finish,
      .end = convert_end},
+    {.path = "/cluster/shards", .method = METHOD_GET, .access = CAKE_ACCESS_STATUS, .finish = shards_get},
+    {.path = "/cluster/shards/pause", .method = METHOD_POST, .access = CAKE_ACCESS_ADMIN, .finish = shards_pause},
+    {.path = "/cluster/shards/resume", .method = METHOD_POST, .access = CAKE_ACCESS_ADMIN, .finish = shards_resume},
     {.path = "/cluster/shards/check",
      .method = METHOD_POST,
      .queries = check_queries,

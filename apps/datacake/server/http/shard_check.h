@@ -1,5 +1,4 @@
-/* http/shard_check.h serves /cluster/shards/check, which runs cake_redis_start_shard_check on all nodes and adds up their
- * results. */
+/* http/shard_check.h serves /cluster/shards/check, which runs a shard check on all nodes and adds up their results. */
 #ifndef DATACAKE_APP_HTTP_SHARD_CHECK_H
 #define DATACAKE_APP_HTTP_SHARD_CHECK_H
 

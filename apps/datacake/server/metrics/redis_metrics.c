@@ -85,6 +85,40 @@ static void write_commands(text_t *text, cake_redis_t *redis)
     expose_collected(text, &samples.seconds);
 }
 
+/* Every node has the whole layout, so the metrics are totals. Labels would give a series for each node and shard. */
+static void write_shards(const cake_redis_layout_t *layout, void *text)
+{
+    uint64_t moving = 0, blocked = 0, oldest_lock_ms = 0, largest = 0, total = 0, responding = 0;
+    for (size_t i = 0; i < layout->shard_count; i++) {
+        const cake_redis_shard_t *shard = layout->shards[i];
+        moving += shard->moving_buckets;
+        blocked += shard->obstacle != NULL;
+        oldest_lock_ms = shard->oldest_lock_ms > oldest_lock_ms ? shard->oldest_lock_ms : oldest_lock_ms;
+        if (shard->number == 0 || shard->leader == 0)
+            continue;
+        largest = shard->bytes > largest ? shard->bytes : largest;
+        total += shard->bytes;
+        responding++;
+    }
+    expose_metric(text, "datacake_shards", "Number of shards, not counting the home group.",
+                  layout->shard_count == 0 ? 0 : (double)layout->shard_count - 1);
+    expose_metric(text, "datacake_shards_paused", "1 if the moves between shards are paused, otherwise 0.",
+                  layout->is_paused);
+    expose_metric(text, "datacake_shards_misplaced_buckets",
+                  "Estimated number of buckets that have to move until the shards are balanced.",
+                  layout->misplaced_buckets);
+    expose_metric(text, "datacake_shards_moving_buckets", "Number of buckets that are moving now.", (double)moving);
+    expose_metric(text, "datacake_shards_blocked_moves", "Number of shards whose latest move was blocked.",
+                  (double)blocked);
+    expose_metric(text, "datacake_shards_unserved_buckets", "Number of buckets whose shard has no leader.",
+                  layout->unserved_buckets);
+    expose_metric(text, "datacake_shards_oldest_lock_seconds", "Age of the oldest lock of a cross-shard transaction.",
+                  (double)oldest_lock_ms / 1000);
+    expose_metric(text, "datacake_shards_largest_bytes", "Size of the largest shard, in bytes.", (double)largest);
+    expose_metric(text, "datacake_shards_mean_bytes", "Mean size of the shards, in bytes.",
+                  responding == 0 ? 0 : (double)total / (double)responding);
+}
+
 void redis_metrics_write(cake_redis_t *redis, text_t *text)
 {
     static const char latency[] = "datacake_redis_command_duration_seconds";
@@ -93,6 +127,7 @@ void redis_metrics_write(cake_redis_t *redis, text_t *text)
         return;
     write_totals(text, &stats);
     write_commands(text, redis);
+    (void)cake_redis_layout(redis, write_shards, text); /* A closing port reports no shards. */
     expose_histogram_family(text, latency, "Latency of Redis commands, including commits and replication.");
     expose_histogram(text, latency, "", &stats.command_duration);
 }

@@ -1,6 +1,6 @@
 // Builds and updates DOM nodes. Strings always become text nodes, so stored data is never parsed as HTML.
 
-const SVG_TAGS = new Set(["svg", "path"]);
+const SVG_TAGS = new Set(["svg", "path", "title"]);
 
 const toNodes = children => children.flat(Infinity)
   .filter(child => child !== null && child !== undefined && child !== false)

@@ -1,6 +1,6 @@
 // The web UI starts here. This module draws the frame, and shows the view that the URL fragment names.
 //
-//   Views        overview.js, nodes.js, groups.js, keys.js (with key-*.js), locks.js, slowlog.js
+//   Views        overview.js, nodes.js, groups.js, shards.js, keys.js (with key-*.js), locks.js, slowlog.js
 //   Cluster      monitor.js polls the node, metrics.js parses its metrics, session.js signs in
 //   Stored data  source.js defines what redis-source.js and keyspace-source.js provide; redis.js runs commands
 //   Shared       api.js, bytes.js, bytes-field.js, chart.js, dialog.js, dom.js, format.js, widgets.js
@@ -15,6 +15,7 @@ import { cluster, runMonitor, watchCluster } from "./monitor.js";
 import { showNodes } from "./nodes.js";
 import { showOverview } from "./overview.js";
 import { maySeeStatus, mayUseKeyspace, session, signOut, startSession } from "./session.js";
+import { showShards } from "./shards.js";
 import { showSlowLog } from "./slowlog.js";
 import { button, failure, icon } from "./widgets.js";
 
@@ -22,6 +23,7 @@ const VIEWS = [
   { id: "overview", title: "Overview", show: showOverview, isAllowed: maySeeStatus },
   { id: "nodes", title: "Nodes", show: showNodes, isAllowed: maySeeStatus },
   { id: "groups", title: "Groups", show: showGroups, isAllowed: maySeeStatus },
+  { id: "shards", title: "Shards", show: showShards, isAllowed: maySeeStatus },
   { id: "keys", title: "Keys", show: showKeys, isAllowed: () => true },
   { id: "locks", title: "Locks", show: showLocks, isAllowed: () => mayUseKeyspace(LOCKS_KEYSPACE) },
   { id: "slowlog", title: "Slow log", show: showSlowLog, isAllowed: () => session.admin },

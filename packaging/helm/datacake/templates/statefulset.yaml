@@ -87,7 +87,7 @@ spec:
                 fieldRef: {fieldPath: status.podIP}
             - name: MACHINE # The host name of a pod does not say which pods share a machine.
               valueFrom:
-                fieldRef: {fieldPath: spec.nodeName}
+                fieldRef: {fieldPath: status.hostIP}
             - {name: SHUTDOWN_DELAY_S, value: {{ quote .Values.shutdownDelaySeconds }}}
             {{- include "datacake.login" . | nindent 12 }}
           envFrom: {{ toJson .Values.envFrom }}

@@ -160,3 +160,32 @@ bool cake__balance_choose(const cake__balance_t *balance, cake__planned_move_t *
     }
     return false;
 }
+
+/* Each shard gives away the fraction of its buckets that its excess is of its load. */
+uint32_t cake__balance_count_misplaced(const cake__shard_plan_t *plan, const cake__bucket_maps_t *maps,
+                                       cake__bucket_weights_t *const *weights)
+{
+    cake__balance_t balance = {plan, maps, weights};
+    uint32_t count = 0;
+    for (size_t i = 0; i < plan->count; i++)
+        balance.may_send[i] = balance.may_receive[i] = true;
+    for (unsigned db = 0; db < CAKE_REDIS_DBS_MAX; db++) {
+        if (((plan->sharded_dbs | plan->wanted_dbs) >> db & 1) == 0)
+            continue;
+        scales_t scales = {&balance, db};
+        cake__planned_move_t move;
+        weigh_shards(&scales);
+        const bool lacks_shards = scales.holders == 0 && (plan->wanted_dbs >> db & 1) != 0;
+        count += lacks_shards ? CAKE__BUCKETS : 0;
+        if (lacks_shards || !choose_move(&scales, &move))
+            continue;
+        uint64_t leaving = 0;
+        for (size_t i = 0; i < plan->count; i++) {
+            const cake__bucket_set_t owned = cake__buckets_of(maps, db, plan->shards[i].number);
+            if (excess_of(&scales, i) > 0)
+                leaving += (uint64_t)(excess_of(&scales, i) * cake__bucket_set_count(&owned) / scales.loads[i]);
+        }
+        count += (uint32_t)cake__max_u64(leaving, 1);
+    }
+    return count;
+}

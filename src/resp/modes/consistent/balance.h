@@ -33,5 +33,9 @@ typedef struct cake__planned_move {
 
 /* Returns false if no move would improve the balance, or if every load is within 4% of its share. */
 bool cake__balance_choose(const cake__balance_t *balance, cake__planned_move_t *out);
+/* Estimates how many buckets have to move. The result is 0 if no move would be chosen among all shards, unless a
+ * database still waits for its first shard. */
+uint32_t cake__balance_count_misplaced(const cake__shard_plan_t *plan, const cake__bucket_maps_t *maps,
+                                       cake__bucket_weights_t *const *weights);
 
 #endif

@@ -217,11 +217,13 @@ static void on_stored(int err, const cake__shard_verdict_t *verdict, void *arg)
         cake__shards_refresh(consistent);
 }
 
-static void store_plan(cake__consistent_t *consistent, cake_slice_t plan)
+/* `plan` is the encoding of `next`, or empty if the plan is unchanged. */
+static void store_plan(cake__consistent_t *consistent, const cake__shard_plan_t *next, cake_slice_t plan)
 {
     cake__planner_t *planner = &consistent->sharding.planner;
     cake__buf_t data = {.alloc = consistent->alloc};
     cake__put_string(&data, plan);
+    cake__put_varint(&data, cake__balance_count_misplaced(next, &consistent->sharding.maps, planner->weights));
     CAKE__SHARDS_FOR_EACH(shard, &consistent->sharding)
     {
         if (!has_reported(shard))
@@ -259,9 +261,9 @@ static bool update_plan(cake__consistent_t *consistent, unsigned replicas)
     if (is_same)
         sharding->planner.ring_stamp = stamp;
     if (is_valid && (!is_same || may_change_sharded_dbs(consistent)))
-        store_plan(consistent, cake__buf_slice(&after));
+        store_plan(consistent, &next, cake__buf_slice(&after));
     else if (sharding->plan.count > 0 && has_passed(consistent, sharding->planner.report_ns, 0))
-        store_plan(consistent, cake__slice(NULL, 0));
+        store_plan(consistent, &sharding->plan, cake__slice(NULL, 0));
     cake__plan_free(&next);
     cake__buf_free(&before);
     cake__buf_free(&after);

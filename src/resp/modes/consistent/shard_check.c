@@ -106,8 +106,8 @@ static const char *find_rejection(const words_t *words, cake__nesting_t nesting)
     return reason == NULL && has_foreign_pattern(words) ? SORT_PATTERN : reason;
 }
 
-/* Examines one command of a script whose keys so far are in *slot. */
-static const char *examine_nested(cake__resp_context_t *context, const cake__traced_t *traced, unsigned *slot,
+/* Examines one command of a script whose declared keys are in `slot`. */
+static const char *examine_nested(cake__resp_context_t *context, const cake__traced_t *traced, unsigned slot,
                                   char culprit[EXAMPLE_BYTES])
 {
     cake_slice_t *argv = cake__traced_arguments(context->alloc, traced);
@@ -116,7 +116,7 @@ static const char *examine_nested(cake__resp_context_t *context, const cake__tra
     if (argv != NULL && cake__arity_fits(words.command, words.argc)) {
         const unsigned used = cake__command_slot(words.command, argv, words.argc);
         reason = find_rejection(&words, CAKE__IN_SCRIPT);
-        if (reason == NULL && used != CAKE__NO_SLOT && used != *slot)
+        if (reason == NULL && used != CAKE__NO_SLOT && used != slot)
             reason = UNDECLARED_KEY;
     }
     if (reason != NULL)
@@ -131,7 +131,7 @@ static void examine(cake__resp_context_t *context, const words_t *words, bool is
 {
     const bool is_script = cake__runs_scripts(words->command);
     const char *reason = find_rejection(words, is_in_multi ? CAKE__IN_TRANSACTION : CAKE__AT_TOP_LEVEL);
-    unsigned slot = cake__command_slot(words->command, words->argv, words->argc);
+    const unsigned slot = cake__command_slot(words->command, words->argv, words->argc);
     char culprit[EXAMPLE_BYTES] = "";
     cake__traced_t traced;
     for (cake__reader_t rest = *trace; cake__trace_next(context, &rest, &traced);) {
@@ -143,7 +143,7 @@ static void examine(cake__resp_context_t *context, const words_t *words, bool is
         if (is_own_entry || !is_script)
             break;
         if (reason == NULL && !traced.is_rejected)
-            reason = examine_nested(context, &traced, &slot, culprit);
+            reason = examine_nested(context, &traced, slot, culprit);
     }
     context->shard_check->commands += is_counted;
     if (reason != NULL && is_counted)

@@ -286,7 +286,10 @@ static void on_plan(int err, const cake__shard_verdict_t *verdict, void *arg)
     if (cake__plan_decode(cake__get_string(&reader, SIZE_MAX), &sharding->plan) != 0)
         return;
     const cake_slice_t encoded = cake__get_string(&reader, SIZE_MAX);
-    for (cake__reader_t reports = cake__reader(encoded.data, encoded.len); cake__reader_left(&reports) > 0;) {
+    cake__reader_t reports = cake__reader(encoded.data, encoded.len);
+    if (encoded.len > 0) /* A new planner has not published anything yet. */
+        sharding->misplaced_buckets = (uint32_t)cake__get_varint(&reports);
+    while (cake__reader_left(&reports) > 0) {
         cake__planned_shard_t unlisted, *shard = cake__plan_find(&sharding->plan, cake__get_u16(&reports));
         cake__shard_report_decode(&reports, &(shard != NULL ? shard : &unlisted)->report);
     }

@@ -104,6 +104,7 @@ typedef struct cake__sharding {
 
     uint64_t seed; /* The names of the shards have this seed, which is 0 until it is known. */
     cake__shard_plan_t plan;
+    uint32_t misplaced_buckets; /* The planner publishes this estimate in front of the reports (balance.h). */
     cake__bucket_maps_t maps;
     cake__list_t shards; /* The home group comes first. */
     cake__map_t by_number;

@@ -1,0 +1,89 @@
+// This view shows which shard owns each bucket of the sharded databases, and lists the shards with their moves.
+import { getJson, request } from "./api.js";
+import { fill, h, patch } from "./dom.js";
+import { count, duration, plural, sentence, size } from "./format.js";
+import { cluster, watchCluster } from "./monitor.js";
+import { session } from "./session.js";
+import { badge, button, card, empty, failure, table, toast } from "./widgets.js";
+
+const BUCKETS = 1024, SLOTS_PER_BUCKET = 16, ROW_BUCKETS = 128, OLD_LOCK_MS = 10_000;
+
+// A shard keeps its color when others come and go. The hues leave out red, which means a failure.
+const colorOf = number => number === 0 ? "#8b93a5" : `hsl(${35 + (number * 178 + 8) % 288} 58% 56%)`;
+const nameOf = number => number === 0 ? "Home group" : `Shard ${number}`;
+
+// Returns the outline of a range of buckets, which may continue over several rows.
+function outline(first, last) {
+  let path = "";
+  for (let at = first, end; at <= last; at = end) {
+    end = Math.min(last + 1, at - at % ROW_BUCKETS + ROW_BUCKETS);
+    path += `M${at % ROW_BUCKETS} ${Math.floor(at / ROW_BUCKETS)}h${end - at}v.88h${at - end}z`;
+  }
+  return path;
+}
+
+function databaseMap({ number, returning, ranges }, shards) {
+  const isServed = owner => shards.some(shard => shard.number === owner && shard.leader !== 0);
+  return card(`Database ${number}`, returning && badge("Returning to the home group", "info"),
+    h("svg.buckets", {
+      viewBox: `0 0 ${ROW_BUCKETS} ${BUCKETS / ROW_BUCKETS}`, preserveAspectRatio: "none", role: "img",
+      "aria-label": `The owners of the ${count(BUCKETS)} buckets of database ${number}`,
+    }, ranges.map(([first, last, owner]) =>
+      h("path", { d: outline(first, last), fill: colorOf(owner), opacity: isServed(owner) ? 1 : .2 },
+        h("title", `${nameOf(owner)}: slots ${first * SLOTS_PER_BUCKET} to ${(last + 1) * SLOTS_PER_BUCKET - 1}`)))));
+}
+
+function statusOf({ leader, leaving, move, oldest_lock_ms }) {
+  return [
+    leader === 0 ? badge("No leader", "critical") : move?.blocked_by ? badge("Blocked", "warning")
+      : leaving ? badge("Leaving", "info") : move ? badge("Moving", "info") : badge("Serving", "ok"),
+    move && h("p.muted", move.blocked_by ? sentence(`cannot move to shard ${move.target}, because ${move.blocked_by}`)
+      : `${plural(move.buckets, "bucket")} to ${nameOf(move.target).toLowerCase()}`),
+    oldest_lock_ms > OLD_LOCK_MS && h("p.problem", `A transaction has held a lock for ${duration(oldest_lock_ms)}.`),
+  ];
+}
+
+const COLUMNS = [
+  ["Shard", ({ number }) => h("div.chips.unbroken",
+    h("svg.swatch", { viewBox: "0 0 1 1", "aria-hidden": "true" },
+      h("path", { d: "M0 0h1v1H0z", fill: colorOf(number) })),
+    h("strong", nameOf(number)))],
+  ["Status", statusOf],
+  ["Leader", shard => shard.leader === 0 ? "–" : `Node ${shard.leader}`],
+  ["Replicas", shard => shard.number === 0 ? "The voters"
+    : h("div.chips", shard.replicas.map(id => badge(`Node ${id}`)))],
+  ["Buckets", shard => count(shard.buckets)],
+  ["Keys", shard => shard.leader === 0 ? "–" : count(shard.keys)],
+  ["Size", shard => shard.leader === 0 ? "–" : size(shard.bytes)],
+];
+
+const togglePause = paused => request("POST", `cluster/shards/${paused ? "resume" : "pause"}`)
+  .then(() => toast(paused ? "The moves were resumed." : "The moves were paused."), error => toast(error.message));
+
+function layout({ paused, misplaced_buckets, databases, shards }) {
+  if (databases.length === 0) {
+    return card("Shards", null,
+      empty("No sharded databases", "To shard database 0, start every node with --redis-db 0=consistent,sharded."));
+  }
+  const balance = misplaced_buckets > 0 ? badge(`${plural(misplaced_buckets, "bucket")} to move`, "info")
+    : badge("Balanced", "ok");
+  return [
+    databases.map(database => databaseMap(database, shards)),
+    card("Shards", [balance, paused && badge("Paused", "warning"),
+      session.admin && button(paused ? "Resume moves" : "Pause moves", () => togglePause(paused))],
+    table(COLUMNS, shards)),
+  ];
+}
+
+export function showShards(root, { signal }) {
+  const content = h("div.stack");
+  let isLoading = false;
+  root.classList.add("live");
+  fill(root, content);
+  watchCluster(async () => {
+    if (isLoading || cluster.isStale) return;
+    isLoading = true;
+    patch(content, await getJson("cluster/shards", { timeoutMs: 10_000 }).then(layout, failure));
+    isLoading = false;
+  }, signal);
+}
