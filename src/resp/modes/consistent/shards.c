@@ -337,6 +337,23 @@ static void watch_shard(cake__shard_t *shard)
         release_shard(shard);
 }
 
+/* A move reaches the other nodes through the planner, which takes about a second. Meanwhile, the Cluster ports of the
+ * source and the target would redirect clients to each other. The ledger may be ahead of the commit, so the node asks
+ * the shard for its maps. */
+static void follow_own_moves(cake__shard_t *shard)
+{
+    const cake__ledger_t *ledger = cake__shard_ledger(shard);
+    for (unsigned db = 0; ledger != NULL && db < CAKE_REDIS_DBS_MAX; db++) {
+        const cake__bucket_map_t *own = ledger->maps.dbs[db], *known = shard->consistent->sharding.maps.dbs[db];
+        for (unsigned bucket = 0; own != NULL && bucket < CAKE__BUCKETS; bucket++) {
+            if (own->epochs[bucket] > (known == NULL ? 0 : known->epochs[bucket])) {
+                cake__shard_survey(shard, NULL);
+                return;
+            }
+        }
+    }
+}
+
 void cake__shards_tick(cake__consistent_t *consistent)
 {
     cake__sharding_t *sharding = &consistent->sharding;
@@ -359,6 +376,7 @@ void cake__shards_tick(cake__consistent_t *consistent)
     {
         cake__shard_t *shard = CAKE_CONTAINER_OF(link, cake__shard_t, link);
         cake__mover_tick(shard);
+        follow_own_moves(shard);
         cake__resolver_tick(shard);
         if (shard->number != CAKE__HOME)
             watch_shard(shard);
