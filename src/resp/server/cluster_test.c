@@ -4,6 +4,7 @@
 #include "resp/modes/consistent/site_test.h"
 
 #define NULL_REPLY "$-1\r\n"
+#define KEYS       100
 
 /* Nodes 1 and 2 have a Cluster port, node 1 leads, and the client is on node 2. */
 static void open_with_client(site_t *site, client_t *client)
@@ -64,12 +65,50 @@ static void a_node_without_a_majority_replies_clusterdown(void **state)
     close_with_client(&site, &client);
 }
 
+static int count_keys(client_t *client)
+{
+    cake__buf_clear(&client->in);
+    say(client, "DBSIZE\r\n");
+    client->awaits = 1;
+    assert_true(client_wait(client, client_is_answered) && client->in.data[0] == ':');
+    return (int)strtol((const char *)client->in.data + 1, NULL, 10);
+}
+
+/* Node 3 has no Cluster port, so node 1 reports the keys of its shard too. */
+static void the_primaries_cover_each_key_once_while_buckets_move(void **state)
+{
+    site_t site = {.cluster_nodes = 1 << 1 | 1 << 2, .is_sharded = true};
+    client_t first, second;
+    voting_open(&site.test.voting, NODES);
+    for (int id = 1; id <= NODES; id++)
+        open_redis(&site, id);
+    wait_ms(&site.test, 3000);
+    for (int i = 0; i < KEYS; i++) {
+        char command[32];
+        (void)snprintf(command, sizeof command, "SET key:%d v\r\n", i);
+        assert_reply(&site, 1, command, OK);
+    }
+    client_open(&first, &site.test.voting.cluster, 1);
+    client_open(&second, &site.test.voting.cluster, 2);
+    unsigned misses = 0;
+    for (int round = 0; round < 150; round++) {
+        misses = count_keys(&first) + count_keys(&second) < KEYS ? misses + 1 : 0;
+        assert_true(misses <= 3);
+        wait_ms(&site.test, 100);
+    }
+    assert_int_equal(count_keys(&first) + count_keys(&second), KEYS);
+    assert_in_range(count_keys(&second), KEYS / 5, KEYS / 2);
+    client_close(&second);
+    close_with_client(&site, &first);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(a_new_leader_gets_clients_after_a_second),
         cmocka_unit_test(a_leader_without_the_port_gets_forwarded_commands),
         cmocka_unit_test(a_node_without_a_majority_replies_clusterdown),
+        cmocka_unit_test(the_primaries_cover_each_key_once_while_buckets_move),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

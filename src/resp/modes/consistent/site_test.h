@@ -14,6 +14,7 @@ typedef struct {
     cake_redis_t *redis[NODES + 1]; /* The index is the node ID. */
     bool omits_data_db;             /* Otherwise database 1 has the mode data. */
     unsigned cluster_nodes;         /* If bit N is set, the port of node N is a Cluster port. */
+    bool is_sharded;
 } site_t;
 
 /* A pipeline consists of commands in the inline format of RESP. */
@@ -31,9 +32,10 @@ typedef struct {
 static inline void open_redis(site_t *site, int id)
 {
     static const cake_redis_db_t dbs[] = {{.number = 0, .keyspace = "zero"}, {.number = 1, .keyspace = "one"}};
-    cake_machine_t machine = *cake_redis_machine();
-    const cake_machine_t *machines[] = {&machine};
+    cake_machine_t machine = *cake_redis_machine(), shard_machine = *cake_redis_shard_machine();
+    const cake_machine_t *machines[] = {&machine, &shard_machine};
     machine.arg = &site->test.voting.cluster.members[id].node->env->alloc; /* A crash frees the heap of the host. */
+    shard_machine.arg = machine.arg;
     test_node_t *node = &site->test.nodes[id];
     cake_groups_options_t groups = site->test.options;
     groups.size = sizeof groups;
@@ -41,7 +43,7 @@ static inline void open_redis(site_t *site, int id)
     groups.wal = disk_open(&node->wal);
     groups.snapshots = disk_open(&node->snapshots);
     groups.machines = machines;
-    groups.machine_count = 1;
+    groups.machine_count = site->is_sharded ? 2 : 1;
     assert_int_equal(cake_groups_open(site->test.voting.cluster.members[id].node, &groups, &node->groups), 0);
     char addr[32];
     (void)snprintf(addr, sizeof addr, "10.0.0.%d:6379", id);
@@ -53,7 +55,8 @@ static inline void open_redis(site_t *site, int id)
                                           .trusts_network = true,
                                           .cluster_addr = is_cluster ? addr : NULL,
                                           .groups = node->groups,
-                                          .consistent_dbs = 1};
+                                          .consistent_dbs = 1,
+                                          .sharded_dbs = site->is_sharded};
     assert_int_equal(cake_redis_open(site->test.voting.cluster.members[id].store, &options, &site->redis[id]), 0);
 }
 
