@@ -155,6 +155,26 @@ static void give_shard(cake__consistent_t *consistent, cake__shard_plan_t *plan,
         *shard = (cake__planned_shard_t){.number = shard->number, .member_count = 1, .members = {node_id}};
 }
 
+/* Returns whether every shard holds its share of the keys, and no copies that a move has left over. */
+static bool is_balanced(const cake__consistent_t *consistent, const cake__shard_plan_t *plan)
+{
+    const cake__sharding_t *sharding = &consistent->sharding;
+    CAKE__SHARDS_FOR_EACH(shard, sharding)
+    {
+        if (!has_reported(shard) || shard->report.moving_buckets != 0 || shard->report.is_sweeping)
+            return false;
+    }
+    return cake__balance_count_misplaced(plan, &sharding->maps, sharding->planner.weights) == 0;
+}
+
+/* The limit of a shard falls only after the moves. Otherwise a new node would make the old shards evict keys. */
+static void share_memory(const cake__consistent_t *consistent, cake__shard_plan_t *plan, size_t share)
+{
+    if (share < plan->memory_share || plan->memory_share == 0 ||
+        (share > plan->memory_share && is_balanced(consistent, plan)))
+        plan->memory_share = (uint8_t)share;
+}
+
 /* Returns a hash of the inputs. Choosing takes cubic time, so it is skipped while that hash is unchanged. */
 static uint64_t choose_members(const cake__consistent_t *consistent, cake__shard_plan_t *plan, unsigned replicas)
 {
@@ -165,7 +185,7 @@ static uint64_t choose_members(const cake__consistent_t *consistent, cake__shard
         if (!plan->shards[i].is_leaving)
             stamp = cake__mix64(stamp) + (ring[count++] = plan->shards[i].members[0]);
     }
-    plan->memory_share = (uint8_t)cake__min_u64(replicas, cake__max_u64(count, 1));
+    share_memory(consistent, plan, cake__min_u64(replicas, cake__max_u64(count, 1)));
     if (stamp == consistent->sharding.planner.ring_stamp || cake__groups_ring(consistent->groups, ring, count) != count)
         return stamp;
     for (cake__planned_shard_t *shard = plan->shards + 1; shard < plan->shards + plan->count; shard++) {
