@@ -19,7 +19,7 @@ typedef enum cake__shard_verb {
     /* These verbs end a transaction or a move (participant.c). They use id. */
     CAKE__VERB_COMMIT,
     CAKE__VERB_ABORT,   /* -> is_true: The transaction still held its locks. */
-    CAKE__VERB_RESOLVE, /* fence -> is_true: The transaction has committed. */
+    CAKE__VERB_RESOLVE, /* fence -> data (the other shards), is_true: The transaction has committed. */
     CAKE__VERB_FORGET,
 
     /* These verbs move buckets (move_source.c, move_target.c). They use id, db, dbs and sets. */

@@ -143,9 +143,10 @@ bool cake__serve_resolve(cake__runner_t *runner)
     cake__passage_t *passage = &runner->ledger.passage;
     cake__ledger_state_t state = runner->ledger.state;
     cake__record_name_t name;
-    passage->verdict.is_true =
-        cake__dataset_find(runner->direct.dataset, CAKE__DATASET_META,
-                           cake__record_name(CAKE__COMMIT_RECORDS, passage->envelope.id, &name)) != NULL;
+    const cake_slice_t others = cake__record_value(
+        runner->direct.dataset, cake__record_name(CAKE__COMMIT_RECORDS, passage->envelope.id, &name));
+    passage->verdict.is_true = others.data != NULL;
+    cake__put_bytes(&passage->data, others.data, others.len);
     if (passage->verdict.is_true || state.fence > passage->envelope.fence)
         return true;
     state.fence = passage->envelope.fence + 1;

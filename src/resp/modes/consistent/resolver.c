@@ -13,6 +13,26 @@ typedef struct {
     uint64_t id;
 } resolution_t;
 
+/* fn receives a resolution_t, and has to call end_question. */
+static void ask_decider(cake__shard_t *shard, uint16_t decider, uint64_t id, uint64_t fence, cake__verdict_fn fn)
+{
+    cake__consistent_t *consistent = shard->consistent;
+    resolution_t *resolution = cake__memdup(consistent->alloc, &(resolution_t){shard, id}, sizeof *resolution);
+    const cake__envelope_t envelope = {CAKE__VERB_RESOLVE, .id = id, .fence = fence};
+    if (resolution != NULL && cake__shard_call(cake__shards_open(consistent, decider), &envelope, fn, resolution) == 0)
+        shard->calls++;
+    else
+        cake__free(consistent->alloc, resolution);
+}
+
+static resolution_t end_question(void *arg)
+{
+    const resolution_t resolution = *(const resolution_t *)arg;
+    cake__free(resolution.shard->consistent->alloc, arg);
+    resolution.shard->calls--;
+    return resolution;
+}
+
 /* ---- Old locks --------------------------------------------------------------------------------------------------- */
 
 static void finish_locally(cake__shard_t *shard, uint64_t id, bool has_committed)
@@ -23,9 +43,7 @@ static void finish_locally(cake__shard_t *shard, uint64_t id, bool has_committed
 
 static void on_outcome(int err, const cake__shard_verdict_t *verdict, void *arg)
 {
-    const resolution_t resolution = *(const resolution_t *)arg;
-    cake__free(resolution.shard->consistent->alloc, arg);
-    resolution.shard->calls--;
+    const resolution_t resolution = end_question(arg);
     if (err == 0 && verdict->refusal == CAKE__ACCEPTED)
         finish_locally(resolution.shard, resolution.id, verdict->is_true);
 }
@@ -33,19 +51,10 @@ static void on_outcome(int err, const cake__shard_verdict_t *verdict, void *arg)
 /* A shard is deleted only after it has retired, which requires that it has no commit record. */
 static void resolve_lock(cake__shard_t *shard, const cake__prepared_t *prepared)
 {
-    cake__consistent_t *consistent = shard->consistent;
-    if (cake__plan_has_deleted(&consistent->sharding.plan, prepared->decider)) {
+    if (cake__plan_has_deleted(&shard->consistent->sharding.plan, prepared->decider))
         finish_locally(shard, prepared->id, false);
-        return;
-    }
-    resolution_t *resolution =
-        cake__memdup(consistent->alloc, &(resolution_t){shard, prepared->id}, sizeof *resolution);
-    const cake__envelope_t envelope = {CAKE__VERB_RESOLVE, .id = prepared->id, .fence = prepared->fence};
-    if (resolution != NULL &&
-        cake__shard_call(cake__shards_open(consistent, prepared->decider), &envelope, on_outcome, resolution) == 0)
-        shard->calls++;
     else
-        cake__free(consistent->alloc, resolution);
+        ask_decider(shard, prepared->decider, prepared->id, prepared->fence, on_outcome);
 }
 
 static void resolve_old_locks(cake__shard_t *shard, const cake__ledger_t *ledger, uint64_t now_ns)
@@ -65,6 +74,15 @@ static void resolve_old_locks(cake__shard_t *shard, const cake__ledger_t *ledger
 
 /* ---- Old commit records ------------------------------------------------------------------------------------------ */
 
+static void on_commit_confirmed(int err, const cake__shard_verdict_t *verdict, void *arg)
+{
+    const resolution_t resolution = end_question(arg);
+    if (err == 0 && verdict->refusal == CAKE__ACCEPTED && verdict->is_true)
+        cake__route_complete(resolution.shard->consistent, resolution.id, resolution.shard->number, verdict->data);
+}
+
+/* The leader's dataset is ahead of the commit index, so even an old record may still be lost. Only a verdict proves
+ * that the record is committed. */
 static void complete_old_commits(cake__shard_t *shard, const cake__dataset_t *dataset)
 {
     const cake__order_t *names = &dataset->dbs[CAKE__DATASET_META]->by_name;
@@ -77,9 +95,8 @@ static void complete_old_commits(cake__shard_t *shard, const cake__dataset_t *da
         if (record->version > shard->seen_version)
             continue;
         count++;
-        cake__route_complete(shard->consistent,
-                             cake__load_le((const uint8_t *)entry->name.data + prefix.len, sizeof(uint64_t)),
-                             shard->number, cake__object_string(record));
+        const uint64_t id = cake__load_le((const uint8_t *)entry->name.data + prefix.len, sizeof id);
+        ask_decider(shard, shard->number, id, 0, on_commit_confirmed);
     }
     shard->seen_version = dataset->version;
 }
