@@ -34,7 +34,15 @@ bool cake__refuse(cake__runner_t *runner, cake__shard_refusal_t refusal)
 bool cake__guard_close(cake__runner_t *runner)
 {
     runner->ledger.closed_until_ns = runner->context.phase.now_ns + CLOSED_MS * CAKE_NS_PER_MS;
+    runner->ledger.closing_route = runner->ledger.passage.envelope.number;
     return cake__refuse(runner, CAKE__REFUSED_LOCKED);
+}
+
+/* Makes the current item the only one with locks. A command without keys needs the lock of the whole shard. */
+static bool lock_shard(cake__runner_t *runner)
+{
+    runner->ledger.passage.envelope.flags |= CAKE__LOCKS_ALL;
+    return cake__list_is_empty(&runner->ledger.prepared) || cake__guard_close(runner);
 }
 
 /* ---- Keys -------------------------------------------------------------------------------------------------------- */
@@ -208,9 +216,14 @@ static bool has_earlier_writes(const cake__ledger_t *ledger, uint64_t version)
 bool cake__guard_admit_listing(cake__runner_t *runner, unsigned db)
 {
     cake__ledger_t *ledger = &runner->ledger;
-    if (is_sharded(ledger, db) && cake__envelope_set(&ledger->passage.envelope, db) == NULL)
+    const cake__envelope_t *envelope = &ledger->passage.envelope;
+    if (is_sharded(ledger, db) && cake__envelope_set(envelope, db) == NULL)
         return cake__refuse(runner, CAKE__REFUSED_MOVED);
-    if (has_earlier_writes(ledger, ledger->passage.envelope.version))
+    if (envelope->verb == CAKE__VERB_PREPARE && !lock_shard(runner))
+        return false;
+    if (envelope->verb == CAKE__VERB_VALIDATE && envelope->version != runner->direct.dataset->version)
+        return cake__refuse(runner, CAKE__REFUSED_CHANGED);
+    if (has_earlier_writes(ledger, envelope->version))
         return cake__refuse(runner, CAKE__REFUSED_LOCKED);
     ledger->passage.verdict.position = runner->direct.dataset->dbs[db]->objects.seed;
     runner->direct.has_shared_cursors = is_sharded(ledger, db);
@@ -250,7 +263,7 @@ static bool admit_flush(cake__runner_t *runner, const cake__command_t *command, 
                                                                                                 : 1u << db;
     if ((flushed_dbs & ledger->sharded_dbs & ~ledger->passage.envelope.dbs) != 0)
         return cake__refuse(runner, CAKE__REFUSED_MOVED);
-    return cake__list_is_empty(&ledger->prepared) || cake__guard_close(runner);
+    return lock_shard(runner);
 }
 
 bool cake__guard_admit_command(cake__resp_call_t *call)
@@ -304,9 +317,10 @@ bool cake__guard_admit_item(cake__runner_t *runner)
     if (envelope->verb == CAKE__VERB_DECIDE && (envelope->fence != ledger->state.fence || ledger->state.is_retired))
         return cake__refuse(runner, CAKE__REFUSED_FENCED);
     if ((envelope->flags & CAKE__LOCKS_ALL) != 0)
-        return cake__list_is_empty(&ledger->prepared) || cake__guard_close(runner);
-    if (envelope->verb == CAKE__VERB_PREPARE &&
-        (ledger->shard_lock != NULL || runner->context.phase.now_ns < ledger->closed_until_ns))
+        return lock_shard(runner);
+    const bool is_closed = runner->context.phase.now_ns < ledger->closed_until_ns &&
+                           (envelope->number == 0 || envelope->number != ledger->closing_route);
+    if (envelope->verb == CAKE__VERB_PREPARE && (ledger->shard_lock != NULL || is_closed))
         return cake__refuse(runner, CAKE__REFUSED_LOCKED);
     return true;
 }
@@ -339,7 +353,7 @@ bool cake__guard_is_veto(const cake__runner_t *runner, cake_slice_t reply)
         return true;
     if ((flags & CAKE__ERROR_VETOES) != 0 && reply.len > 4 && bytes[0] == '*' && bytes[3] == '\n' && bytes[4] == '-')
         return true;
-    return (flags & CAKE__ZERO_VETOES) != 0 && bytes[0] == ':' && bytes[1] == '0';
+    return (flags & CAKE__ZERO_VETOES) != 0 && reply.len > 1 && bytes[0] == ':' && bytes[1] == '0';
 }
 
 int cake__guard_end_unit(cake__runner_t *runner, bool is_vetoed)

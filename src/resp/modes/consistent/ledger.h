@@ -139,6 +139,7 @@ typedef struct cake__ledger {
     const cake__prepared_t *shard_lock; /* Each of these two locks has at most one holder. */
     const cake__prepared_t *bucket_lock;
     uint64_t closed_until_ns; /* No transaction locks keys until this time, so that a wider lock gets its turn. */
+    uint64_t closing_route;   /* This route wants that lock. */
     cake__reservation_t reservations[CAKE__RESERVATIONS];
     uint64_t reserved_until_ns; /* All reservations expire by this time. */
 

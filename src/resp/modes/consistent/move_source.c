@@ -88,9 +88,12 @@ void cake__moves_note(cake__runner_t *runner, cake_slice_t effects)
 {
     cake__ledger_t *ledger = &runner->ledger;
     cake__reader_t reader = cake__reader(effects.data, effects.len);
+    const unsigned db = ledger->outflow.move.db;
     bool renames = false;
     for (cake__effect_t effect = {.db = 0}; cake__effect_read(&reader, &effect);) {
-        if (effect.type == CAKE__EFFECT_FLUSH && effect.db == ledger->outflow.move.db)
+        /* A swap may have been prepared before its database became sharded. */
+        if ((effect.type == CAKE__EFFECT_FLUSH && effect.db == db) ||
+            (effect.type == CAKE__EFFECT_SWAP && (effect.db == db || effect.other_db == db)))
             cake__outflow_end(ledger);
         if (effect.type == CAKE__EFFECT_FLUSH && effect.db == ledger->inflow.db)
             cake__inflow_abandon(ledger);

@@ -1,0 +1,145 @@
+/* These tests play the coordinator of a two-phase commit. Database 1 is not sharded, so the home group owns it. */
+#include "resp/modes/consistent/site_test.h"
+
+#define ID        7u
+#define LOCKED_MS 60000u
+#define DBSIZE    "*1\r\n$6\r\nDBSIZE\r\n"
+#define FLUSHDB   "*1\r\n$7\r\nFLUSHDB\r\n"
+#define SET       "*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$1\r\nv\r\n"
+
+typedef struct {
+    cake__shard_t *shard;
+    cake__envelope_t envelope;
+    cake__item_t item;
+    cake_post_t post;
+    bool is_done;
+    cake__shard_verdict_t verdict;
+} call_t;
+
+static void keep_verdict(int err, const cake__shard_verdict_t *verdict, void *arg)
+{
+    call_t *call = arg;
+    call->is_done = true;
+    call->verdict = err == 0 ? *verdict : (cake__shard_verdict_t){CAKE__REFUSED_FAILED};
+}
+
+static void submit_call(void *arg)
+{
+    call_t *call = arg;
+    assert_int_equal(cake__shard_send(call->shard, &call->envelope, &call->item, keep_verdict, NULL, call), 0);
+}
+
+/* The item is a transaction with one command, or with none if the command is empty. */
+static void start_call(call_t *call, cake__shard_t *shard, cake__envelope_t envelope, const char *command)
+{
+    cake_env_t *env = shard->consistent->store->env;
+    *call = (call_t){shard,
+                     envelope,
+                     {CAKE__ITEM_TRANSACTION, .db = 1, .protocol = 2, .count = *command != 0, .body = S(command)},
+                     {.fn = submit_call, .arg = call}};
+    env->ops->post(env, &call->post);
+}
+
+static cake__shard_verdict_t call_home(site_t *site, cake__envelope_t envelope, const char *command)
+{
+    call_t call;
+    start_call(&call, &server_on(site, 1)->consistent.home, envelope, command);
+    while (!call.is_done)
+        wait_ms(&site->test, 1);
+    return call.verdict;
+}
+
+static cake__envelope_t prepare(uint64_t id, uint16_t decider)
+{
+    return (cake__envelope_t){CAKE__VERB_PREPARE, .peer = decider, .id = id, .patience_ms = LOCKED_MS};
+}
+
+/* Returns the shard that node 1 leads. That node also leads the home group. */
+static cake__shard_t *open_sharded_site(site_t *site)
+{
+    *site = (site_t){.is_sharded = true, .has_second_db = true};
+    open_site(site);
+    wait_ms(&site->test, 10000);
+    lead_from(site, 1);
+    wait_ms(&site->test, 3000);
+    CAKE__SHARDS_FOR_EACH(shard, &server_on(site, 1)->consistent.sharding)
+    {
+        if (shard->number != CAKE__HOME && cake__executor_leader(&shard->executor) == 1)
+            return shard;
+    }
+    fail();
+    return NULL;
+}
+
+static void stall_followers(site_t *site, bool is_stalled)
+{
+    site->test.nodes[2].wal.refusing.err = site->test.nodes[3].wal.refusing.err = is_stalled ? CAKE_EIO : 0;
+}
+
+static void an_uncommitted_decision_does_not_reach_the_other_shards(void **state)
+{
+    site_t site;
+    call_t decision;
+    cake__shard_t *decider = open_sharded_site(&site);
+    const cake__ledger_t *home = &server_on(&site, 1)->consistent.home.runner->ledger;
+    assert_int_equal(call_home(&site, prepare(ID, decider->number), SET).refusal, CAKE__ACCEPTED);
+    stall_followers(&site, true);
+    start_call(&decision, decider,
+               (cake__envelope_t){CAKE__VERB_DECIDE, .id = ID, .fence = decider->fence, .data = {"\0\0", 2}}, "");
+    wait_ms(&site.test, 4500);
+    assert_int_equal(cake__records_count(decider->runner->ledger.dataset, CAKE__COMMIT_RECORDS), 1);
+    assert_int_equal(home->prepared_by_id.count, 1);
+
+    stall_followers(&site, false);
+    wait_ms(&site.test, 15000);
+    assert_int_equal(dataset_on(&site, 1)->dbs[1]->objects.count, 1);
+    test_close(&site.test);
+}
+
+/* The commit would otherwise delete a key that another client has written since. DBSIZE deletes expired keys. */
+static void a_prepared_command_on_a_whole_database_locks_the_shard(void **state)
+{
+    static const char *const commands[] = {FLUSHDB, DBSIZE};
+    const cake__envelope_t run = {CAKE__VERB_RUN}, abort = {CAKE__VERB_ABORT, .id = ID};
+    site_t site;
+    (void)open_sharded_site(&site);
+    for (size_t i = 0; i < CAKE_COUNT_OF(commands); i++) {
+        assert_int_equal(call_home(&site, prepare(ID, CAKE__HOME), commands[i]).refusal, CAKE__ACCEPTED);
+        assert_int_equal(call_home(&site, run, SET).refusal, CAKE__REFUSED_LOCKED);
+        assert_true(call_home(&site, abort, "").is_true);
+        assert_int_equal(call_home(&site, run, SET).refusal, CAKE__ACCEPTED);
+    }
+
+    /* The route that waits for the lock of the shard comes before the transactions that lock keys. */
+    cake__envelope_t waiting = prepare(ID + 2, CAKE__HOME);
+    waiting.number = 1;
+    assert_int_equal(call_home(&site, prepare(ID, CAKE__HOME), SET).refusal, CAKE__ACCEPTED);
+    assert_int_equal(call_home(&site, waiting, FLUSHDB).refusal, CAKE__REFUSED_LOCKED);
+    assert_true(call_home(&site, abort, "").is_true);
+    assert_int_equal(call_home(&site, prepare(ID, CAKE__HOME), SET).refusal, CAKE__REFUSED_LOCKED);
+    assert_int_equal(call_home(&site, waiting, FLUSHDB).refusal, CAKE__ACCEPTED);
+    test_close(&site.test);
+}
+
+static void a_new_key_fails_the_validation_of_a_listing(void **state)
+{
+    const cake__envelope_t run = {CAKE__VERB_RUN};
+    site_t site;
+    (void)open_sharded_site(&site);
+    const cake__envelope_t validate = {CAKE__VERB_VALIDATE, .version = call_home(&site, run, DBSIZE).version};
+    assert_int_equal(call_home(&site, validate, DBSIZE).refusal, CAKE__ACCEPTED);
+    assert_int_equal(call_home(&site, run, SET).refusal, CAKE__ACCEPTED);
+    assert_int_equal(call_home(&site, validate, DBSIZE).refusal, CAKE__REFUSED_CHANGED);
+    test_close(&site.test);
+}
+
+int main(void)
+{
+    const struct CMUnitTest tests[] = {
+        cmocka_unit_test(an_uncommitted_decision_does_not_reach_the_other_shards),
+        cmocka_unit_test(a_prepared_command_on_a_whole_database_locks_the_shard),
+        cmocka_unit_test(a_new_key_fails_the_validation_of_a_listing),
+    };
+    cmocka_set_test_filter(getenv("CAKE_TEST_ONLY"));
+    return cmocka_run_group_tests(tests, NULL, NULL);
+}
