@@ -3,6 +3,7 @@
  * Each round sends every shard its commands in their order. A shard runs a prefix of them, and the rest joins the next
  * round. The commands of one slot are always in one part, so they keep their order even while the slot moves. The
  * pipeline ends before a command that blocks or needs several shards, which thereby waits for the earlier ones. */
+#include "resp/acl/check.h"
 #include "resp/modes/consistent/route_parts.h"
 
 #define KEYLESS  CAKE__BUCKETS
@@ -18,10 +19,16 @@ typedef struct cake__routed_command {
     size_t kept_at; /* The trace and the reply of a command that is done are two strings in route->trail. */
 } command_t;
 
+/* The client's node has checked only the first command of a pipeline. A user without EVAL must not add scripts. */
 void cake__route_spread_script(cake__routing_t *route, const cake__command_t *command)
 {
-    if (cake__runs_scripts(command) && (strcmp(command->name, "eval") == 0 || strcmp(command->name, "eval_ro") == 0))
-        cake__script_spread(route->consistent, route->request.argv[1]);
+    const cake__resp_request_t *request = &route->request;
+    cake__acl_user_t user;
+    if (!cake__runs_scripts(command) || (strcmp(command->name, "eval") != 0 && strcmp(command->name, "eval_ro") != 0))
+        return;
+    if (!cake__acl_read_ticket(route->item.user, &user) ||
+        cake__acl_check(user.permissions, command, request->argv, request->argc).reason == CAKE__ACL_ALLOWED)
+        cake__script_spread(route->consistent, request->argv[1]);
 }
 
 /* Returns the bucket of the command in route->request, KEYLESS, or a greater number if it needs the coordinator. */

@@ -52,12 +52,14 @@ static void add_command(cake__route_part_t *part, const cake_slice_t *args, size
         cake__reply_bulk(&to, args[i]);
 }
 
-/* The client's node has checked the rights for the command, except in another database. */
+/* The client's node has checked the rights for the command, except in another database. Only the users file has rights
+ * by database, and the rules of an ACL user would apply to RESTORE instead of the client's command. */
 static void begin_part(cake__route_part_t *part, unsigned db, cake__event_alias_t alias)
 {
     const cake__item_t *item = &part->route->item;
     part->item = (cake__item_t){CAKE__ITEM_TRANSACTION, .db = db, .protocol = 2, .author = item->author};
-    part->item.user = db != item->db ? item->user : cake__slice(NULL, 0);
+    if (db != item->db && !cake__acl_read_ticket(item->user, &(cake__acl_user_t){0}))
+        part->item.user = item->user;
     part->envelope.flags = CAKE__ERROR_VETOES;
     part->envelope.position = alias;
 }
