@@ -4,6 +4,7 @@
  * trail has a destination_t for each command. A shard follows TO_SHARD, and TO_OWNERS is followed by a shard for each
  * key. A command on the connection stays with the client's node, as a gap in the reply (session/multi.c). */
 #include "resp/modes/consistent/route_parts.h"
+#include "resp/modes/consistent/saving.h"
 #include "resp/protocol/reply_reader.h"
 
 typedef enum { TO_SHARD, TO_FIRST, TO_ALL, TO_NODE, TO_OWNERS } destination_t;
@@ -66,7 +67,8 @@ static void choose_destinations(cake__routing_t *route)
         if (command == NULL || (command->flags & CMD_ON_LOOP) != 0)
             continue;
         cake__route_spread_script(route, command);
-        route->changes_catalog |= cake__runs_scripts(command) && command->subcommands != NULL;
+        route->changes_catalog |=
+            (cake__runs_scripts(command) && command->subcommands != NULL) || command->run == cake__run_bgsave;
         if (!cake__has_no_effects(command))
             route->isolation = CAKE__WRITES;
         else if ((command->flags & CMD_WATCH) != 0)
