@@ -8,6 +8,8 @@
 
 #define LARGE_KEY_PIECES 4u /* Copying a larger key needs a worker thread. */
 #define LAST_PIECES      4u /* The source seals the buckets only if the rest of the stream is this short. */
+/* A transaction can rename one key many times. The move starts again if a unit would queue more copies than this. */
+#define RENAMED_MAX (8u << 20)
 
 void cake__outflow_end(cake__ledger_t *ledger)
 {
@@ -78,6 +80,8 @@ static void queue_effects(cake__runner_t *runner, cake_slice_t effects, bool ren
             cake__effect_write(&block, &effect);
         else if (is_wanted && is_new_key)
             queue_again(runner, &block, effect.key);
+        if (renames && outflow->blocks.len - queued > RENAMED_MAX)
+            outflow->blocks.err = CAKE_ETOOBIG;
     }
     queue_block(runner, &block);
     cake__buf_free(&block.bytes);

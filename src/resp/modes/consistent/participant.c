@@ -6,6 +6,8 @@
  * need no records. */
 #include "resp/modes/consistent/runner.h"
 
+#define UNLOCKED_BYTES_PER_OPERATION 16u /* Unlocking keys of this size takes about as long as an operation. */
+
 /* Changes of the hidden database only cache scripts, and no lock protects them. */
 static void copy_effects(cake__runner_t *runner, cake__effect_writer_t *to)
 {
@@ -118,6 +120,7 @@ bool cake__serve_finish(cake__runner_t *runner)
     const bool moves = envelope->verb == CAKE__VERB_COMMIT && prepared->kind == CAKE__LOCKS_BUCKETS;
     const bool writes = envelope->verb == CAKE__VERB_COMMIT && prepared->has_effects;
     cake__runner_begin_unit(runner);
+    (void)cake__direct_spend(&runner->context.txn, prepared->keys.len / UNLOCKED_BYTES_PER_OPERATION);
     if (moves)
         give_away(runner, prepared);
     else if (writes)
