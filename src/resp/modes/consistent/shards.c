@@ -329,6 +329,7 @@ static void watch_shard(cake__shard_t *shard)
     if (is_ready && !shard->was_ready && cake__has_subscribers(consistent->context))
         consistent->epoch = consistent->renewal_ns = 0;
     shard->was_ready = is_ready;
+    cake__executor_avoid_leading(&shard->executor, consistent->home.executor.avoids_leading);
     if (is_ready && !cake__shard_is_ready(&consistent->home) &&
         now_ns_of(consistent) >= shard->surveyed_ns + 4 * POLL_MS * CAKE_NS_PER_MS)
         cake__shard_survey(shard, NULL);
