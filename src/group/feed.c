@@ -38,8 +38,11 @@ cake__feed_state_t cake__feed_state(const cake_group_t *group)
         return (cake__feed_state_t){.hears_leader = false};
     const cake__group_replica_t *replica = cake__group_active(group);
     const cake__feed_t *feed = &executor->feed;
+    const cake__group_peer_t *source = cake__group_peer_find(group->groups, feed->source);
+    const bool follows_leader = replica != NULL && replica->raft.leader != 0;
     return (cake__feed_state_t){
-        .hears_leader = (replica != NULL && replica->raft.leader != 0) || is_recent(group, feed->heard_ns, HEARD_MS),
+        .hears_leader = follows_leader || is_recent(group, feed->heard_ns, HEARD_MS),
+        .has_path = follows_leader || (source != NULL && source->is_up && is_recent(group, feed->heard_ns, SOURCE_MS)),
         .is_fed = is_recent(group, feed->fed_ns, FED_MS),
         .is_silent = !is_recent(group, cake__max_u64(feed->fed_ns, feed->attached_ns), SILENT_MS)};
 }

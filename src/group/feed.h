@@ -42,6 +42,7 @@ typedef struct cake__feed {
 
 typedef struct cake__feed_state {
     bool hears_leader; /* The group has a leader that this node can reach, directly or through a follower. */
+    bool has_path;     /* In addition, the connection to that leader or follower is still up. */
     bool is_fed;       /* The effects have arrived without interruption, or with one that an election explains. */
     bool is_silent;    /* The node has heard no leader for longer than an election or a search needs. */
 } cake__feed_state_t;

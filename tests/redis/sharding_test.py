@@ -136,21 +136,21 @@ def test_a_database_spreads_over_new_nodes_and_serves_all_commands(cluster):
 def test_other_shards_keep_serving_when_a_shard_has_no_majority(cluster):
     nodes = cluster.of(2, *FLAGS, "--redis-replicas", 1)
     wait_for_buckets(nodes, [0, 512, 512])
-    client = Client(nodes[0])
+    client, writer = Client(nodes[0]), Client(nodes[0])
     assert client("MSET", *(word for key in SPREAD for word in (key, "old"))) == b"OK"
     assert client("MGET", *SPREAD) == [b"old"] * len(SPREAD)
     lost = next(shard["number"] for shard in list_shards(nodes[0]) if shard["leader"] == 2)
     nodes[1].kill()
-    writer = Client(nodes[0])
+    wait_for("the failure", lambda: not all(shard["leader"] for shard in list_shards(nodes[0])))
     writer.send("MSET", *(word for key in SPREAD for word in (key, "new")))
     writer.file.flush()
     replies = pipeline(client, [("GET", key) for key in SPREAD])
-    errors = {str(reply) for reply in replies if reply != b"old"}
-    assert b"old" in replies and len(errors) == 1 and f"NOREPLICAS shard {lost} has no reachable" in errors.pop()
-    assert f"shard {lost}" in str(writer.read())
+    errors = [str(reply) for reply in replies if reply != b"old"]
+    assert 0 < len(errors) < len(SPREAD) and all(f"NOREPLICAS shard {lost} has no" in error for error in errors), replies
+    assert f"NOREPLICAS shard {lost}" in str(writer.read())
     nodes[1].start()
     assert wait_for("the shard", lambda: isinstance(client("MGET", *SPREAD), list))
-    assert len(set(client("MGET", *SPREAD))) == 1
+    assert client("MGET", *SPREAD) == [b"old"] * len(SPREAD)
 
 
 def test_a_key_that_does_not_fit_into_a_shard_stays_where_it_is(cluster):

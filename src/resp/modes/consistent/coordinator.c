@@ -302,21 +302,39 @@ static void end_voting(cake__routing_t *route)
         if (!cake__route_wait(route, false))
             fail_route(route, obstacle, CAKE_ENOTENOUGHNODES);
     } else {
+        route->fenced_attempts += obstacle->refusal == CAKE__REFUSED_FENCED;
         route->is_ordered |= obstacle->refusal == CAKE__REFUSED_LOCKED;
         retry_attempt(route, obstacle);
     }
 }
 
+/* A transaction that cannot finish would keep its keys on the healthy shards locked, so it waits without locks. */
+static bool awaits_leaders(cake__routing_t *route)
+{
+    CAKE__PARTS_FOR_EACH(part, route)
+    {
+        const cake__shard_t *shard = cake__shards_open(route->consistent, part->shard);
+        if (shard != NULL && cake__feed_state(shard->executor.group).has_path)
+            continue;
+        retry_attempt(route, part);
+        return true;
+    }
+    return false;
+}
+
 static void begin_commit(cake__routing_t *route)
 {
     const bool is_lock = route->splitter == &cake__lock_splitter;
+    if (awaits_leaders(route))
+        return;
     if (route->decider == NULL && !is_lock)
         route->decider = route->parts[route->count - 1];
     const cake__shard_t *decider = cake__shards_open(route->consistent, is_lock ? CAKE__HOME : route->decider->shard);
     route->id = cake__draw_u64(route->consistent->store->env) | 1;
     route->fence = decider == NULL ? 0 : decider->fence;
     if (!is_lock)
-        route->patience_ms = (uint64_t)CAKE__LOCK_PATIENCE_MS << cake__min_u64(route->attempts / 2, PATIENCE_DOUBLES);
+        route->patience_ms = (uint64_t)CAKE__LOCK_PATIENCE_MS
+                             << cake__min_u64(route->fenced_attempts / 2, PATIENCE_DOUBLES);
     collect_votes(route);
 }
 
