@@ -221,7 +221,7 @@ static void send_vote(cake__route_part_t *part, cake__shard_verb_t verb, cake_sl
     part->envelope.id = route->id;
     part->envelope.peer = route->decider == NULL ? CAKE__HOME : route->decider->shard;
     part->envelope.fence = route->fence;
-    part->envelope.patience_ms = route->patience_ms;
+    part->envelope.patience_ms = route->patience_ms + route->item.body.len / CAKE__LOCKED_BYTES_PER_MS;
     part->envelope.data = data;
     part->may_hold_locks = verb == CAKE__VERB_PREPARE;
     cake__part_send(part);

@@ -30,12 +30,13 @@ void cake__participant_prepare(cake__runner_t *runner)
     cake__passage_t *passage = &runner->ledger.passage;
     const cake__envelope_t *envelope = &passage->envelope;
     const bool locks_all = (envelope->flags & CAKE__LOCKS_ALL) != 0;
+    const uint64_t reply_ms = runner->session.out.len / CAKE__LOCKED_BYTES_PER_MS;
     const cake__prepared_t prepared = {.id = envelope->id,
                                        .kind = locks_all ? CAKE__LOCKS_SHARD : CAKE__LOCKS_KEYS,
                                        .decider = envelope->peer,
                                        .fence = envelope->fence,
                                        .version = runner->direct.dataset->version + 1,
-                                       .patience_ms = envelope->patience_ms,
+                                       .patience_ms = envelope->patience_ms + reply_ms,
                                        .keys = cake__buf_slice(&passage->keys)};
     cake__effect_writer_t effects = {.bytes.alloc = runner->context.alloc};
     copy_effects(runner, &effects);

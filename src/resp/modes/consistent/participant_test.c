@@ -133,12 +133,30 @@ static void a_new_key_fails_the_validation_of_a_listing(void **state)
     test_close(&site.test);
 }
 
+/* RENAME sends the reply on to the decider, which may take longer than the usual patience. */
+static void a_lock_lasts_longer_if_the_reply_is_large(void **state)
+{
+    site_t site;
+    cake__envelope_t envelope = prepare(ID, open_sharded_site(&site)->number);
+    const cake__ledger_t *home = &server_on(&site, 1)->consistent.home.runner->ledger;
+    envelope.patience_ms = 1;
+    (void)call_home(&site, (cake__envelope_t){CAKE__VERB_RUN},
+                    "*4\r\n$8\r\nSETRANGE\r\n$1\r\nk\r\n$7\r\n4000000\r\n$1\r\nv\r\n");
+    assert_int_equal(call_home(&site, envelope, "*2\r\n$3\r\nGET\r\n$1\r\nk\r\n").refusal, CAKE__ACCEPTED);
+    wait_ms(&site.test, 700);
+    assert_int_equal(home->prepared_by_id.count, 1);
+    wait_ms(&site.test, 2000);
+    assert_int_equal(home->prepared_by_id.count, 0);
+    test_close(&site.test);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(an_uncommitted_decision_does_not_reach_the_other_shards),
         cmocka_unit_test(a_prepared_command_on_a_whole_database_locks_the_shard),
         cmocka_unit_test(a_new_key_fails_the_validation_of_a_listing),
+        cmocka_unit_test(a_lock_lasts_longer_if_the_reply_is_large),
     };
     cmocka_set_test_filter(getenv("CAKE_TEST_ONLY"));
     return cmocka_run_group_tests(tests, NULL, NULL);

@@ -20,7 +20,9 @@
 
 #define CAKE__LOCK_PATIENCE_MS                                                                                         \
     1000u /* A shard asks the decider about a lock of this age, or a greater one after a retry. */
-#define CAKE__SEEN_SCRIPTS 128u
+/* A lock lasts a millisecond longer for each such amount of data, which has to travel before the decision. */
+#define CAKE__LOCKED_BYTES_PER_MS 4096u
+#define CAKE__SEEN_SCRIPTS        128u
 
 struct cake__consistent;
 
