@@ -6,6 +6,7 @@
 #include "resp/commands/args.h"
 #include "resp/modes/consistent/route_parts.h"
 #include "resp/protocol/reply_reader.h"
+#include "storage/storage.h"
 
 typedef struct {
     cake__spread_t spread;
@@ -113,6 +114,16 @@ static void add_restore(cake__routing_t *route)
     add_command(route->decider, args, CAKE_COUNT_OF(args) - !transfer.replaces);
 }
 
+/* The client has sent no transaction, so its error does not mention one. */
+static void copy_error(cake__routing_t *route, cake_slice_t error)
+{
+    const cake_slice_t aborted = cake__slice_str("-EXECABORT Transaction discarded because of: ");
+    const size_t skipped = cake__slice_has_prefix(error, aborted) ? aborted.len : 0;
+    if (skipped > 0)
+        cake__put_u8(&route->reply, '-');
+    cake__put_bytes(&route->reply, (const uint8_t *)error.data + skipped, error.len - skipped);
+}
+
 static void merge_transfer(cake__routing_t *route, const cake__route_part_t *veto)
 {
     const cake__reply_t to = {&route->reply, route->item.protocol};
@@ -124,8 +135,8 @@ static void merge_transfer(cake__routing_t *route, const cake__route_part_t *vet
         (void)cake__reply_take_number(&reader);
         error = cake__reply_take(&reader);
     }
-    if (veto != NULL && (error.len < strlen("-BUSYKEY") || memcmp(error.data, "-BUSYKEY", strlen("-BUSYKEY")) != 0))
-        cake__put_bytes(&route->reply, error.data, error.len);
+    if (veto != NULL && !cake__slice_has_prefix(error, cake__slice_str("-BUSYKEY")))
+        copy_error(route, error);
     else if (veto == NULL && route->decider->item.count == 0 && transfer.spread < SPREAD_COPY)
         cake__reply_error(&to, "ERR no such key");
     else if (transfer.spread == SPREAD_RENAME)
