@@ -2,7 +2,7 @@
 #include "resp/modes/consistent/consistent.h"
 #include "store/frontend.h"
 
-#define SEEN_MS          1000u /* A script is sent again after this time, because SCRIPT FLUSH may have removed it. */
+#define SEEN_MS          1000u /* A script is sent again after this time, because another node may have flushed it. */
 #define SCRIPT_BYTES_MAX (1u << 20)
 
 typedef struct {
@@ -49,6 +49,7 @@ int cake__catalog_spread(cake__consistent_t *consistent, uint16_t number, cake_e
     if (copy == NULL)
         return CAKE_ENOMEM;
     *copy = (catalog_copy_t){consistent, number, 1, fn, arg};
+    memset(consistent->sharding.seen_scripts, 0, sizeof consistent->sharding.seen_scripts);
     const int err = cake__shard_call(&consistent->home, &(cake__envelope_t){CAKE__VERB_GET_CATALOG}, on_catalog, copy);
     if (err != 0)
         cake__free(consistent->alloc, copy);

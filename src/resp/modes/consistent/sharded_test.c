@@ -1,0 +1,141 @@
+/* These tests send commands to a sharded database through the routes of node 1. */
+#include "resp/modes/consistent/route.h"
+#include "resp/modes/consistent/site_test.h"
+
+#define KEYS "abcdefgh" /* Each of three shards owns at least one of these keys. */
+
+typedef struct {
+    pipeline_t pipeline;
+    cake__routing_t *route;
+} routed_t;
+
+static void keep_routed_result(int err, cake_slice_t bytes, void *arg)
+{
+    routed_t *routed = arg;
+    keep_result(err, bytes, &routed->pipeline);
+    cake__route_release(routed->route);
+}
+
+static void start_route(void *arg)
+{
+    routed_t *routed = arg;
+    const cake__route_caller_t caller = {.fn = keep_routed_result, .arg = routed};
+    pipeline_t *pipeline = &routed->pipeline;
+    assert_int_equal(cake__route_start(&pipeline->server->consistent, &pipeline->item, &caller, &routed->route), 0);
+}
+
+static pipeline_t route_item(site_t *site, cake__item_t item)
+{
+    routed_t routed = {{.server = server_on(site, 1), .item = item}};
+    cake_post_t post = {.fn = start_route, .arg = &routed};
+    routed.pipeline.item.protocol = 2;
+    server_on(site, 1)->store->env->ops->post(server_on(site, 1)->store->env, &post);
+    while (!routed.pipeline.is_done)
+        wait_ms(&site->test, 1);
+    assert_int_equal(routed.pipeline.err, 0);
+    return routed.pipeline;
+}
+
+/* The words of the command are separated by single spaces. */
+static pipeline_t route_command(site_t *site, const char *command)
+{
+    cake__buf_t body = {.alloc = server_on(site, 1)->alloc};
+    const cake__reply_t to = {&body, 2};
+    size_t count = 1;
+    for (const char *at = command; *at != 0; at++)
+        count += *at == ' ';
+    cake__reply_array(&to, count);
+    for (size_t at = 0; count-- > 0; at += strcspn(command + at, " ") + 1)
+        cake__reply_bulk(&to, cake__slice(command + at, strcspn(command + at, " ")));
+    const pipeline_t pipeline =
+        route_item(site, (cake__item_t){CAKE__ITEM_COMMANDS, .count = 1, .body = cake__buf_slice(&body)});
+    cake__buf_free(&body);
+    return pipeline;
+}
+
+static void assert_routed(site_t *site, const char *command, const char *reply)
+{
+    assert_string_equal(route_command(site, command).reply, reply);
+}
+
+static void store_setting(site_t *site, unsigned setting, uint64_t value)
+{
+    cake__buf_t body = {.alloc = server_on(site, 1)->alloc};
+    cake__put_varint(&body, setting);
+    cake__put_varint(&body, value);
+    (void)route_item(site, (cake__item_t){CAKE__ITEM_SETTINGS, .body = cake__buf_slice(&body)});
+    cake__buf_free(&body);
+}
+
+static void open_three_shards(site_t *site)
+{
+    *site = (site_t){.is_sharded = true};
+    open_site(site);
+    wait_ms(&site->test, 15000);
+}
+
+static void drain_others(site_t *site, bool is_drained)
+{
+    for (int id = 2; id <= NODES; id++)
+        assert_int_equal(cake_groups_drain(site->test.nodes[id].groups, is_drained), 0);
+    wait_ms(&site->test, 30000);
+}
+
+static void new_nodes_cause_no_evictions(void **state)
+{
+    site_t site;
+    char command[64];
+    open_three_shards(&site);
+    drain_others(&site, true);
+    assert_int_equal(server_on(&site, 1)->consistent.sharding.plan.memory_share, 1);
+    store_setting(&site, CAKE__SETTING_POLICY, (uint64_t)cake__arg_index(S("allkeys-lru"), cake__eviction_policies));
+    store_setting(&site, CAKE__SETTING_MAX_MEMORY, 2000000);
+    for (int i = 0; i < 100; i++) {
+        (void)snprintf(command, sizeof command, "SETRANGE key:%d 9999 x", i);
+        assert_routed(&site, command, ":10000\r\n");
+    }
+    drain_others(&site, false);
+    assert_int_equal(server_on(&site, 1)->consistent.sharding.plan.memory_share, 3);
+    assert_routed(&site, "DBSIZE", ":100\r\n");
+    test_close(&site.test);
+}
+
+static void a_script_returns_to_all_shards_after_a_flush(void **state)
+{
+    site_t site;
+    char command[64];
+    open_three_shards(&site);
+    assert_routed(&site, "EVAL return(1) 1 a", ":1\r\n");
+    assert_routed(&site, "SCRIPT FLUSH", "+OK\r\n");
+    assert_routed(&site, "EVAL return(1) 1 a", ":1\r\n");
+    for (const char *key = KEYS; *key != 0; key++) {
+        (void)snprintf(command, sizeof command, "EVALSHA 930269f31393d0be681588b6ab08dccee7d6bb67 1 %c", *key);
+        assert_routed(&site, command, ":1\r\n");
+    }
+    test_close(&site.test);
+}
+
+static void a_copy_into_a_full_shard_fails_with_oom(void **state)
+{
+    site_t site;
+    char command[64];
+    open_three_shards(&site);
+    assert_routed(&site, "SET source 1", "+OK\r\n");
+    store_setting(&site, CAKE__SETTING_MAX_MEMORY, 1);
+    for (const char *key = KEYS; *key != 0; key++) {
+        (void)snprintf(command, sizeof command, "COPY source %c", *key);
+        assert_routed(&site, command, "-" CAKE__OVER_MAXMEMORY "\r\n");
+    }
+    test_close(&site.test);
+}
+
+int main(void)
+{
+    const struct CMUnitTest tests[] = {
+        cmocka_unit_test(new_nodes_cause_no_evictions),
+        cmocka_unit_test(a_script_returns_to_all_shards_after_a_flush),
+        cmocka_unit_test(a_copy_into_a_full_shard_fails_with_oom),
+    };
+    cmocka_set_test_filter(getenv("CAKE_TEST_ONLY"));
+    return cmocka_run_group_tests(tests, NULL, NULL);
+}
