@@ -9,8 +9,8 @@
 #include "resp/modes/consistent/route_parts.h"
 #include "store/frontend.h"
 
-#define READ_ATTEMPTS    3u /* A read uses locks after this many attempts. */
-#define PATIENCE_DOUBLES 3u
+#define READ_ATTEMPTS   3u /* A read uses locks after this many attempts. */
+#define PATIENCE_MAX_MS 8000u
 
 static void begin_attempt(cake__routing_t *route);
 
@@ -302,7 +302,8 @@ static void end_voting(cake__routing_t *route)
         if (!cake__route_wait(route, false))
             fail_route(route, obstacle, CAKE_ENOTENOUGHNODES);
     } else {
-        route->fenced_attempts += obstacle->refusal == CAKE__REFUSED_FENCED;
+        if (obstacle->refusal == CAKE__REFUSED_FENCED)
+            route->fenced_ms = (cake__now_ns(route->consistent->store->env) - route->attempt_ns) / CAKE_NS_PER_MS;
         route->is_ordered |= obstacle->refusal == CAKE__REFUSED_LOCKED;
         retry_attempt(route, obstacle);
     }
@@ -333,8 +334,8 @@ static void begin_commit(cake__routing_t *route)
     route->id = cake__draw_u64(route->consistent->store->env) | 1;
     route->fence = decider == NULL ? 0 : decider->fence;
     if (!is_lock)
-        route->patience_ms = (uint64_t)CAKE__LOCK_PATIENCE_MS
-                             << cake__min_u64(route->fenced_attempts / 2, PATIENCE_DOUBLES);
+        route->patience_ms = cake__min_u64(CAKE__LOCK_PATIENCE_MS + 2 * route->fenced_ms, PATIENCE_MAX_MS);
+    route->attempt_ns = cake__now_ns(route->consistent->store->env);
     collect_votes(route);
 }
 

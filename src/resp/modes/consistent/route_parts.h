@@ -89,7 +89,8 @@ struct cake__routing {
     bool is_ordered; /* The parts prepare one after the other. */
     bool changes_catalog;
     unsigned attempts;
-    unsigned fenced_attempts; /* A transaction that is too slow for its locks gets more patience. */
+    uint64_t attempt_ns;
+    uint64_t fenced_ms; /* The latest attempt that was fenced has run this long, so the next one gets more patience. */
     uint64_t id;
     uint64_t patience_ms;
     uint64_t fence;
