@@ -1,4 +1,5 @@
 """Tests the commands of a sharded database on real processes. The simulator covers the faults."""
+import hashlib
 import json
 import pathlib
 import sys
@@ -88,6 +89,15 @@ def check_scripts_and_blocking(client, other):
         assert client("RPUSH", key, "job") == 1 and other.read() == [key.encode(), b"job"]
 
 
+def check_rights(admin, client):
+    assert admin("ACL", "SETUSER", "app", "on", ">secret", "~*", "+@all", "-restore", "-eval") == b"OK"
+    wait_for("the user", lambda: client("AUTH", "app", "secret") == b"OK")
+    assert client("SET", "moved", 1) == b"OK" and client("COPY", "moved", "moved", "DB", 1) == 1
+    assert admin("SELECT", 1) and admin("DEL", "moved") and admin("SELECT", 0)
+    assert "NOPERM" in str(pipeline(client, [("GET", "moved"), ("EVAL", "return 1", 1, "moved")])[1])
+    assert "NOSCRIPT" in str(client("EVALSHA", hashlib.sha1(b"return 1").hexdigest(), 1, "moved"))
+
+
 def check_script_kill(client, other):
     assert client("CONFIG", "SET", "busy-reply-threshold", 60000) == b"OK"
     other.send("EVAL", "while true do end", 1, "k0")
@@ -126,6 +136,7 @@ def test_a_database_spreads_over_new_nodes_and_serves_all_commands(cluster):
     check_commands_across_shards(client, other)
     check_transfers(client, Client(nodes[1]))
     check_scripts_and_blocking(client, other)
+    check_rights(client, Client(first))
     check_script_kill(client, other)
     check_http(nodes[1])
     assert client("FLUSHDB") == b"OK" and other("DBSIZE") == 0
