@@ -5,6 +5,7 @@ import contextlib
 import json
 import socket
 import tempfile
+import time
 import unittest
 
 import datacake
@@ -79,6 +80,16 @@ class Databases(unittest.TestCase):
         self.assertEqual(list(db.keys()), keys)
         self.assertEqual(list(db.keys(after="")), keys[1:])
         self.assertEqual([entry.key for entry in db.scan("k1", after="k1997")], ["k1998", "k1999"])
+
+    def test_a_database_can_be_sharded(self) -> None:
+        self.assertRaises(datacake.InvalidError, Node, 9, redis=REDIS, sharded=[16])
+        self.assertRaises(datacake.InvalidError, Node, 9, sharded=[0])
+        with Node(9, timeout=PATIENCE, redis=REDIS, sharded=[0]) as node:
+            deadline = time.monotonic() + PATIENCE
+            while not ask_redis(node, "SUNION a b").startswith(b"-CROSSSLOT"):
+                self.assertLess(time.monotonic(), deadline)
+            node.database(0).put("key", b"value")
+            self.assertEqual(ask_redis(node, "STRLEN key"), b":5")
 
     def test_invalid_arguments(self) -> None:
         self.assertRaises(datacake.InvalidError, nodes[0].database, 16)
