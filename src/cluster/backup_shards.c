@@ -6,6 +6,7 @@
  *      unlock    The attempt fails unless the lock has held throughout.
  *      FETCH     one chunk from each leader in turn, which also renews the holds
  *
+ * A backup holds the groups in order, and the group of the databases first, so concurrent backups take turns.
  * The snapshots contain the lock, which a restored cluster releases when the lock's patience has passed. */
 #include "cluster/backup_shards.h"
 
@@ -62,6 +63,7 @@ static void add_shard(void *arg, const cake__executor_t *executor)
     shard_copy_t *shard = &shards[backup->count++];
     *shard = (shard_copy_t){.fetch = backup->common};
     shard->fetch.leader = cake__executor_leader(executor);
+    shard->fetch.request.holder = backup->common.node->id;
     shard->fetch.request.group_id = executor->group->id;
     (void)snprintf(shard->name, sizeof shard->name, "%s", executor->group->name);
 }
@@ -141,7 +143,7 @@ static int ask_leaders(shard_backup_t *backup, cake__export_step_t step, bool *h
         if (err == 0)
             continue;
         backup->culprit = shard->name;
-        if ((result = err) != CAKE_EBUSY)
+        if ((result = err) != CAKE_EBUSY || step == CAKE__EXPORT_HOLD)
             break;
     }
     return result;

@@ -124,6 +124,10 @@ static int serve_step(cake__group_replica_t *replica, cake__export_request_t req
         return CAKE_EINVAL;
     if (request.step != CAKE__EXPORT_FETCH && !cake__replica_leads(replica))
         return CAKE_ENOTENOUGHNODES;
+    if (replica->speculation->holder != request.holder &&
+        replica->speculation->hold_ns > replica->group->groups->now_ns)
+        return request.step == CAKE__EXPORT_FETCH ? CAKE_ECONFLICT : CAKE_EBUSY;
+    replica->speculation->holder = request.holder;
     replica->speculation->hold_ns = cake__groups_after_ms(replica->group->groups, HOLD_MS);
     atomic_store(&replica->is_save_urgent, true);
     if (request.step == CAKE__EXPORT_FETCH)
@@ -146,6 +150,7 @@ static int serve_export(cake_groups_t *groups, cake_rpc_call_t *call)
     request.file_id = cake__get_u64(&reader);
     request.chunk = cake__get_u32(&reader);
     request.step = (cake__export_step_t)cake__get_u8(&reader);
+    request.holder = cake__get_u16(&reader);
     if (reader.err != 0)
         return CAKE_EPARSE;
     const cake_group_t *group = cake__map_get_u64(&groups->by_id, request.group_id);
@@ -190,6 +195,7 @@ void cake__export_request_encode(const cake__export_request_t *request, cake__bu
     cake__put_u64(out, request->file_id);
     cake__put_u32(out, request->chunk);
     cake__put_u8(out, (uint8_t)request->step);
+    cake__put_u16(out, request->holder);
 }
 
 int cake__export_reply_decode(cake_slice_t body, cake__manifest_t *manifest, cake_slice_t *chunk)
@@ -242,7 +248,7 @@ static int store_position(cake__export_request_t *request, cake_slice_t body)
 {
     cake__reader_t reader = cake__reader(body.data, body.len);
     const int result = (int32_t)cake__get_u32(&reader);
-    if (result < 0 && result != CAKE_EBUSY)
+    if (result < 0 && cake__reader_left(&reader) == 0)
         return result;
     request->term = cake__get_u64(&reader);
     request->min_index = cake__get_u64(&reader);

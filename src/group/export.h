@@ -1,6 +1,6 @@
 /* export.h declares how a backup or SYNC fetches a fresh snapshot from a group's leader, by the RPC method "export".
  *
- *   request   group ID, term, least index, file ID, chunk number, step
+ *   request   group ID, term, least index, file ID, chunk number, step, holder
  *   reply     the error code, and after a success the descriptor, the snapshot, the file ID and the bytes of the chunk
  *
  * A first request has the file ID 0. The least index lies after the end of the leader's log, so a snapshot that covers
@@ -9,7 +9,8 @@
  *
  * While databases are sharded, their groups refuse such a request, because snapshots of different moments would lose or
  * duplicate keys. A backup uses three *steps* instead. Each step makes the leader *hold* its snapshot for some seconds,
- * which means that it takes no other one. The first two steps reply with the error code, the term and an index. */
+ * which means that it takes no other one, and that the steps of other nodes get CAKE_EBUSY. The first two steps reply
+ * with the error code, the term and an index. */
 #ifndef CAKE_GROUP_EXPORT_H
 #define CAKE_GROUP_EXPORT_H
 
@@ -36,6 +37,7 @@ typedef struct cake__export_request {
     uint64_t file_id;
     uint32_t chunk;
     cake__export_step_t step;
+    uint16_t holder; /* The backup runs on this node. */
 } cake__export_request_t;
 
 void cake__export_request_encode(const cake__export_request_t *request, cake__buf_t *out);

@@ -54,6 +54,7 @@ typedef struct cake__group_speculation {
     cake__footprint_t footprint;
     uint64_t hold_ns;    /* Until this time, a backup of the shards decides when to take a snapshot (export.h). */
     uint64_t hold_index; /* That backup needs a snapshot that covers this entry. */
+    uint16_t holder;     /* That backup runs on this node. */
 } cake__group_speculation_t;
 
 struct cake__group_replica {
