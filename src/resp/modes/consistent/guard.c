@@ -364,6 +364,7 @@ int cake__guard_end_unit(cake__runner_t *runner, bool is_vetoed)
     runner->context.event_alias = NULL;
     if (runner->context.txn.err == 0)
         end_reservations(&runner->ledger);
+    passage->has_voted = verb == CAKE__VERB_VALIDATE && runner->context.txn.err == 0;
     if ((verb != CAKE__VERB_PREPARE && verb != CAKE__VERB_DECIDE) || runner->context.txn.err != 0)
         return cake__runner_end_unit(runner);
     if (is_vetoed && cake__runner_has_written(runner))

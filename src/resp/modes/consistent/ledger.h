@@ -111,7 +111,7 @@ typedef struct cake__passage {
     cake__shard_verdict_t verdict;
     cake__buf_t data; /* These bytes become verdict.data. */
     bool is_open;     /* A unit of a client is running. */
-    bool has_voted;   /* The item has been prepared or decided. */
+    bool has_voted;   /* The item has been validated, prepared or decided. */
     bool has_crossed; /* A script has used a key of another slot. */
     /* A script is confined to this slot of slot_db. With CAKE__NO_SLOT, it may use only unsharded databases. Other
      * commands have CAKE__MANY_SLOTS. */

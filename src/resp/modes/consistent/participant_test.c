@@ -88,7 +88,7 @@ static void an_uncommitted_decision_does_not_reach_the_other_shards(void **state
                (cake__envelope_t){CAKE__VERB_DECIDE, .id = ID, .fence = decider->fence, .data = {"\0\0", 2}}, "");
     wait_ms(&site.test, 4500);
     assert_int_equal(cake__records_count(decider->runner->ledger.dataset, CAKE__COMMIT_RECORDS), 1);
-    assert_int_equal(home->prepared_by_id.count, 1);
+    assert_true(home->prepared_by_id.count == 1 && cake__list_is_empty(&decider->consistent->sharding.routes));
 
     stall_followers(&site, false);
     wait_ms(&site.test, 15000);
@@ -133,6 +133,17 @@ static void a_new_key_fails_the_validation_of_a_listing(void **state)
     test_close(&site.test);
 }
 
+/* A unit that fails, for example without memory, may not have reached the key that has changed. */
+static void a_failed_second_round_validates_nothing(void **state)
+{
+    static const char failing[] = "*3\r\n$4\r\nEVAL\r\n$24\r\nredis.call('MOVE','k',0)\r\n$1\r\n0\r\n";
+    const cake__envelope_t validate = {CAKE__VERB_VALIDATE, .version = UINT64_MAX};
+    site_t site;
+    (void)open_sharded_site(&site);
+    assert_int_equal(call_home(&site, validate, failing).refusal, CAKE__REFUSED_CHANGED);
+    test_close(&site.test);
+}
+
 /* RENAME sends the reply on to the decider, which may take longer than the usual patience. */
 static void a_lock_lasts_longer_if_the_reply_is_large(void **state)
 {
@@ -156,6 +167,7 @@ int main(void)
         cmocka_unit_test(an_uncommitted_decision_does_not_reach_the_other_shards),
         cmocka_unit_test(a_prepared_command_on_a_whole_database_locks_the_shard),
         cmocka_unit_test(a_new_key_fails_the_validation_of_a_listing),
+        cmocka_unit_test(a_failed_second_round_validates_nothing),
         cmocka_unit_test(a_lock_lasts_longer_if_the_reply_is_large),
     };
     cmocka_set_test_filter(getenv("CAKE_TEST_ONLY"));

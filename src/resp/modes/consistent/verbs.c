@@ -62,6 +62,9 @@ void cake__passage_end(cake__runner_t *runner, uint64_t number, cake__buf_t *out
     if ((verb == CAKE__VERB_PREPARE || verb == CAKE__VERB_DECIDE) && !passage->has_voted &&
         verdict->refusal == CAKE__ACCEPTED)
         verdict->refusal = CAKE__REFUSED_VETOED;
+    /* An item that has failed may not have looked at all of its keys. */
+    if (verb == CAKE__VERB_VALIDATE && !passage->has_voted && verdict->refusal == CAKE__ACCEPTED)
+        verdict->refusal = CAKE__REFUSED_CHANGED;
     if (verdict->refusal == CAKE__REFUSED_MOVED)
         cake__bucket_maps_encode(&ledger->maps, &passage->data);
     if (passage->data.err != 0 && verdict->refusal == CAKE__ACCEPTED)
