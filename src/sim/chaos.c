@@ -652,6 +652,16 @@ void cake__chaos_crash(cake__trial_node_t *node)
     come_back(node);
 }
 
+void cake__chaos_pause(cake__trial_node_t *node, uint64_t duration_ms)
+{
+    cake__trial_t *trial = node->trial;
+    if (!trial->is_chaotic || trial->plan.pause_ms == 0 || node->state != CAKE__IS_UP || node->is_paused ||
+        node->waiting > 0 || cake__host_has_waiting_thread(node->host))
+        return;
+    stand_still(node);
+    later(trial, duration_ms, on_resumed, (happening_t){.trial = trial, .node = node, .starts = node->starts});
+}
+
 void cake__chaos_restart(cake__trial_node_t *node)
 {
     cake__trial_t *trial = node->trial;

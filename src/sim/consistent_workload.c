@@ -96,6 +96,8 @@ static bool believes_it_leads(const cake__consistent_run_t *run, const cake__tri
 static uint32_t draw_memory_limit(const cake__consistent_run_t *run)
 {
     uint32_t bytes = (uint32_t)run->permanent_bytes + 1000 + draw_below(run, 12000);
+    if (run->sharded != NULL) /* The replicas of one node share the limit. */
+        bytes *= (uint32_t)cake__min_u64(run->replicas, run->trial->node_count);
     for (uint32_t i = 1; i < run->demand_count; i++) {
         if (run->demands[i]->kind == CAKE__DEMAND_LIMIT_MEMORY && run->demands[i]->target == bytes) {
             bytes++;
@@ -226,12 +228,17 @@ void cake__require_success(cake__consistent_run_t *run, cake__trial_node_t *node
     }
 }
 
-static void require_progress(cake__consistent_run_t *run)
+static void remove_memory_limit(cake__consistent_run_t *run)
 {
-    const cake__demand_t transaction = {.kind = CAKE__DEMAND_MULTI, .reads = ALL_LOGS, .appends = ALL_LOGS};
     if (run->policy != NULL)
         cake__require_success(run, draw_node(run), (cake__demand_t){.kind = CAKE__DEMAND_LIMIT_MEMORY});
     run->kinds &= ~(1u << CAKE__DEMAND_LIMIT_MEMORY);
+}
+
+static void require_progress(cake__consistent_run_t *run)
+{
+    const cake__demand_t transaction = {.kind = CAKE__DEMAND_MULTI, .reads = ALL_LOGS, .appends = ALL_LOGS};
+    remove_memory_limit(run);
     for (uint32_t i = 0; i < run->trial->node_count; i++)
         cake__require_success(run, run->trial->nodes[i], transaction);
 }
@@ -281,8 +288,10 @@ static bool repair_damage(cake__consistent_run_t *run)
     cake__check_datasets(run);
     if (!cake__is_any_group_lost(trial))
         return true;
-    if (run->sharded != NULL) /* A rescue of one shard can leave a transaction half applied. */
+    if (run->sharded != NULL) { /* A rescue of one shard can leave a transaction half applied. */
+        cake__note(trial, "a group has lost its majority, so the final state is not checked");
         return false;
+    }
     cake__forget_outcomes(run, 1);
     if (!cake__rescue_database(run))
         return false;
@@ -293,6 +302,8 @@ static bool repair_damage(cake__consistent_run_t *run)
 /* The blocked clients are checked first, because a further write could wake them. */
 static void run_final_round(cake__consistent_run_t *run)
 {
+    if (run->sharded != NULL)
+        remove_memory_limit(run);
     if (run->sharded != NULL && !cake__sharded_settle(run))
         return;
     const cake__dataset_t *dataset = await_agreement(run);

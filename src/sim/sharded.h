@@ -47,6 +47,8 @@ typedef struct cake__sharded_run {
     unsigned cell_db; /* If this database is not 0, it has no other keys, and FLUSHDB deletes the cells. */
     uint32_t token;   /* This request creates the token, unless the number is 0. */
     bool uses_api;
+    uint32_t known_lengths[CAKE__LOGS]; /* The latest read through the API has found these lengths and versions. */
+    uint64_t known_versions[CAKE__LOGS];
     uint32_t move_one_in; /* Of this many steps, one orders a move. The value 0 leaves all moves to the planner. */
     uint32_t probes_left; /* So many further probes follow the latest order. */
     uint32_t aimed_faults_left;

@@ -93,6 +93,21 @@ static void append_to_logs(const cake__demand_t *read, const cake_consistent_res
         cake__buf_free(&values[i]);
 }
 
+/* A version grows with every change of its key, and a move is not a change. */
+static void check_entry(cake__demand_t *read, unsigned log, const cake_consistent_entry_t *entry)
+{
+    cake__consistent_run_t *run = run_of(read);
+    cake__check_string_log(run, read, log, entry->value);
+    const uint32_t length = read->read_lengths[log], known_length = run->sharded->known_lengths[log];
+    const uint64_t known_version = run->sharded->known_versions[log];
+    (void)cake__demand_require(run, read->number,
+                               (length > known_length) == (entry->version > known_version) &&
+                                   (length == known_length) == (entry->version == known_version),
+                               "has read a version that does not follow the changes of its key");
+    run->sharded->known_lengths[log] = length;
+    run->sharded->known_versions[log] = entry->version;
+}
+
 static void on_logs_read(int err, cake_consistent_result_t *result, void *arg)
 {
     cake__demand_t *read = arg;
@@ -100,7 +115,7 @@ static void on_logs_read(int err, cake_consistent_result_t *result, void *arg)
     for (unsigned log = CAKE__LIST_LOGS, index = 0; log < CAKE__LOGS && has_succeeded; log++) {
         const cake_consistent_outcome_t *outcome = (read->reads >> log & 1) != 0 ? &result->outcomes[index++] : NULL;
         if (outcome != NULL && outcome->count > 0)
-            cake__check_string_log(run_of(read), read, log, outcome->entries->value);
+            check_entry(read, log, outcome->entries);
     }
     if (has_succeeded && may_continue(read))
         append_to_logs(read, result);

@@ -60,7 +60,7 @@ static void add_transfer(cake__pipeline_t *pipeline, cake__demand_t *demand)
     const cake__consistent_run_t *run = pipeline->run;
     const unsigned salt = run->sharded->salt, number = demand->number;
     const unsigned payees = 1 + draw_below(run, 2);
-    const bool may_script_fail = (run->trial->plan.kinds & CAKE_SIM_ALLOC) != 0;
+    const bool may_script_fail = run->policy != NULL || (run->trial->plan.kinds & CAKE_SIM_ALLOC) != 0;
     cake__pipeline_command(pipeline, "MULTI");
     cake__pipeline_command(pipeline, "DECRBY account%u.%u %u", salt, draw_below(run, CAKE__ACCOUNTS), payees * number);
     for (unsigned i = 0; i < payees; i++) {

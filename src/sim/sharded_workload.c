@@ -51,8 +51,6 @@ void cake__sharded_begin(cake__consistent_run_t *run)
     sharded->piece_bytes = draw_below(run, 4) == 0 ? 0 : 128u << draw_below(run, 6);
     sharded->walked_keys = 8u << draw_below(run, 4);
     name_keys(run);
-    run->kinds &= ~(1u << CAKE__DEMAND_FILL_CACHE | 1u << CAKE__DEMAND_LIMIT_MEMORY);
-    run->policy = NULL;
     run->leaders_only_read = false;
     if (!cake__may_requests_fail(run) && run->loop_budget != 0)
         run->loop_budget = CALM_BUDGET;
