@@ -164,8 +164,8 @@ class Caller(threading.Thread):
         return [Append(self.choose_key(), self.soak.new_value()) if self.random.random() < 0.5
                 else Read(self.choose_key()) for _ in range(count)]
 
-    def execute(self, operations: list[Operation]) -> list[Any]:
-        *queued, replies = self.exchange(("MULTI",), *map(encode, operations), ("EXEC",))
+    def execute(self, operations: list[Operation], *further: Command) -> list[Any]:
+        *queued, replies = self.exchange(("MULTI",), *map(encode, operations), *further, ("EXEC",))
         if any(isinstance(reply, RuntimeError) for reply in queued):
             self.disconnect()
             self.soak.fail(f"node {self.node.id} did not queue a transaction: {queued}")
@@ -243,16 +243,20 @@ class Caller(threading.Thread):
         if keys and self.call("EXISTS", key := self.random.choice(keys)) == 0:
             self.soak.expired.add(key)
 
-    def run(self) -> None:
+    def act(self) -> None:
         actions = [self.run_command, self.run_multi, self.run_script, self.run_watch] * 3 + [
             self.run_pipeline, self.run_mget, self.push_job, self.pop_job, self.set_lease, self.check_leases]
+        if self.node.is_heard:
+            self.random.choice(actions)()
+
+    def run(self) -> None:
         while not self.is_over:
             self.is_idle = False
             try:
                 if self.life != self.node.life:
                     self.disconnect()
-                if self.soak.is_open and self.node.is_heard:
-                    self.random.choice(actions)()
+                if self.soak.is_open:
+                    self.act()
             except NoResultError:
                 pass
             except (TypeError, ValueError, LookupError) as error:

@@ -1,0 +1,325 @@
+#!/usr/bin/env python3
+"""Tests a sharded database on real processes, while nodes join, drain and fail.
+
+Clients transfer money between accounts on different shards with MULTI and WATCH, and read all accounts of a bank with
+MGET. An account is a string to which each transfer appends an entry, so serializable.py can check the history. The sum
+of a bank's accounts must always be 0. Each transfer also increments a counter of its client.
+
+In every round, one node joins or drains. Rounds with one fault at a time alternate with rounds of overlapping faults.
+Node 1 is never restarted, so that a leak shows in its memory.
+
+The exit status is 1 if a check fails. The logs, the data and the history of a failed round are then kept."""
+import argparse
+import collections
+import contextlib
+import heapq
+import http.client
+import json
+import os
+import pathlib
+import subprocess
+import sys
+import time
+from typing import Any
+
+sys.path.append(str(pathlib.Path(__file__).resolve().parents[1]))
+
+from consistent import USER, Caller, Consistent, NoResultError
+from nodes import Node
+from serializable import Append, Operation, Outcome, Read, Transaction, find_anomalies
+from soak import HEAL_S, Soak
+from support.servers import memory_bytes
+from trend import compare
+
+MIN_NODES = 3
+ACCOUNTS, TRANSFERS_PER_BANK = 8, 60
+RESIDENTS = [f"resident:{number}" for number in range(5000)]  # These keys never change, and give the moves some work.
+BATCH = 500
+
+
+def accounts_of(bank: int) -> list[str]:
+    return [f"string:{bank}:{account}" for account in range(ACCOUNTS)]
+
+
+def amount_of(entry: int) -> int:
+    """Transfer N appends the entry 2N to the paying account, and the entry 2N + 1 to the receiving account."""
+    return (entry // 2 % 100 + 1) * (1 if entry % 2 else -1)
+
+
+def value_of(resident: str) -> bytes:
+    return resident.encode().ljust(100, b".")
+
+
+class Teller(Caller):
+    """A teller changes its node at random, and leaves a node that drains."""
+
+    soak: "Sharding"
+
+    def __init__(self, soak: "Sharding", number: int) -> None:
+        super().__init__(soak, number)
+        self.counter = f"counter:{number}"
+        self.count = 0  # The counter has at least this value.
+        self.uncertain = 0  # This many transfers with an unknown outcome may add to the count.
+
+    def check_count(self, count: int) -> None:
+        if not self.count <= count <= self.count + self.uncertain:
+            self.soak.fail(f"{self.counter} is {count} after {self.count} known and {self.uncertain} uncertain writes")
+        self.uncertain = max(0, self.uncertain - (count - self.count))
+        self.count = count
+
+    def commit(self, entries: list[Operation]) -> list[Any]:
+        try:
+            *replies, count = self.execute(entries, ("INCR", self.counter))
+        except NoResultError as error:
+            self.uncertain += error.outcome is Outcome.UNCERTAIN
+            raise
+        self.count += 1
+        self.check_count(count)
+        return replies
+
+    def choose_entries(self) -> list[Operation]:
+        accounts, transfer = self.random.sample(accounts_of(self.soak.bank()), 2), self.soak.new_value()
+        return [Append(account, 2 * transfer + side) for side, account in enumerate(accounts)]
+
+    def read(self, keys: list[str]) -> Transaction:
+        return self.record("MGET", [Read(key) for key in keys], lambda: self.call("MGET", *keys))
+
+    def transfer(self) -> None:
+        entries = self.choose_entries()
+        self.record("MULTI", entries, lambda: self.commit(entries))
+
+    def transfer_watched(self) -> None:
+        """If EXEC succeeds, the earlier read of the watched accounts counts as a part of the transaction."""
+        entries = self.choose_entries()
+        keys = [entries[0].key, self.random.choice(accounts_of(self.soak.bank()))]
+        try:
+            self.call("WATCH", *keys)
+        except NoResultError:
+            self.disconnect()
+            raise
+        if (read := self.read(keys)).outcome is Outcome.DONE:
+            self.record("WATCH", entries, lambda: self.commit(entries)).operations[:0] = read.operations
+        else:
+            self.disconnect()
+
+    def audit(self, bank: int) -> bool:
+        """Returns whether the read has succeeded."""
+        txn = self.read(accounts_of(bank))
+        total = sum(amount_of(entry) for read in txn.operations if isinstance(read, Read) for entry in read.values)
+        if total != 0:
+            self.soak.fail(f"the accounts of bank {bank} have the sum {total}: {txn}")
+        return txn.outcome is Outcome.DONE
+
+    def move_to(self, node: Node) -> None:
+        self.disconnect()
+        self.node = node
+
+    def act(self) -> None:
+        serving = [node for node in self.soak.nodes if node.is_heard and node is not self.soak.draining]
+        if serving and (self.node not in serving or self.random.random() < 0.02):
+            self.move_to(self.random.choice(serving))
+        if serving:
+            self.random.choice([self.transfer, self.transfer_watched, lambda: self.audit(self.soak.bank())])()
+
+
+class Sharding(Consistent):
+    """The list `nodes` has the current members. A spare node has no process and no data."""
+
+    def __init__(self, options: argparse.Namespace) -> None:
+        super().__init__(options)
+        self.nodes, self.spares = self.nodes[:MIN_NODES], self.nodes[MIN_NODES:]
+        self.tellers = [Teller(self, number) for number in range(options.clients)]
+        self.clients[:] = self.tellers  # type: ignore[assignment]
+        (self.dir / "password").write_bytes(self.password)
+        self.is_growing = True
+        self.draining: Node | None = None
+        self.drain: subprocess.Popen[bytes] | None = None
+        self.first_bank = 0  # The earlier banks have been checked and deleted.
+        self.tally: collections.Counter[tuple[str, Outcome]] = collections.Counter()
+        self.memory_mib: list[float] = []  # Node 1 has had these sizes after the rounds.
+
+    def bank(self) -> int:
+        return self.last_value // TRANSFERS_PER_BANK
+
+    def count_fault(self, name: str) -> None:
+        self.faults[name] = self.faults.get(name, 0) + 1
+
+    def form(self) -> bool:
+        if not Soak.form(self):
+            return False
+        for start in range(0, len(RESIDENTS), BATCH):
+            pairs = [word for key in RESIDENTS[start:start + BATCH] for word in (key, value_of(key))]
+            self.tellers[0].call("MSET", *pairs)
+        return True
+
+    # ---- Membership and faults ---------------------------------------------------------------------------------------
+
+    def resize(self) -> None:
+        """The cluster grows to its full size, shrinks to three nodes, and grows again."""
+        self.is_growing = len(self.nodes) == MIN_NODES or (self.is_growing and bool(self.spares))
+        if self.is_growing:
+            node = self.spares.pop(0)
+            self.last_without_majority[node] = time.monotonic()
+            self.nodes = [*self.nodes, node]
+            self.start(node)
+        else:
+            node = self.draining = self.random.choice(self.nodes[1:])
+        self.count_fault("join" if self.is_growing else "drain")
+        self.say(f"node {node.id} {'joins' if self.is_growing else 'drains'}")
+
+    def tend_drain(self, node: Node) -> None:
+        """A fault can interrupt the command, which is then repeated."""
+        if self.drain is None:
+            with open(self.dir / "drains", "ab") as log:
+                self.drain = subprocess.Popen(
+                    [self.programs[0], "forget", str(node.id), "--drain", f"--http=http://{self.nodes[0].address}:8001",
+                     f"--http-user={USER}", f"--http-password={self.dir / 'password'}"], stdout=log, stderr=log)
+        elif self.drain.poll() == 0:
+            self.say(f"node {node.id} has drained")
+            node.lose_disk()
+            node.blocked = set()
+            self.nodes = [other for other in self.nodes if other is not node]
+            self.spares.append(node)
+            self.drain = self.draining = None
+        elif self.drain.returncode is not None and self.random.random() < 0.03:
+            self.drain = None
+
+    def start(self, node: Node) -> None:
+        if node in self.nodes:
+            super().start(node)
+
+    def tend(self) -> None:
+        super().tend()
+        if self.draining:
+            self.tend_drain(self.draining)
+
+    def chaos(self, seconds: float) -> None:
+        self.later(0, seconds / 3, self.resize)
+        super().chaos(seconds)
+
+    def choose_fault(self) -> str | None:
+        working = [node for node in self.nodes if node.is_heard and not node.is_paused]
+        is_cut = any(node.blocked for node in self.nodes)
+        is_overlapping = self.rounds % 2 == 1
+        if len(self.nodes) - len(working) + is_cut > is_overlapping or self.random.random() < 0.5:
+            return None
+        node = self.random.choice(working)
+        kinds = [self.pause] + ([] if node is self.nodes[0] else [self.kill, self.kill, self.restart])
+        if not is_cut:
+            kinds += [self.isolate, self.cut] if is_overlapping else [self.isolate]
+        kind = self.random.choice(kinds)
+        self.count_fault(kind.__name__)
+        return kind(node) or f"{kind.__name__} {node.id}"
+
+    # ---- Checks ------------------------------------------------------------------------------------------------------
+
+    def layout(self, node: Node) -> dict[str, Any]:
+        with contextlib.suppress(OSError, ValueError, http.client.HTTPException):
+            return dict(json.loads(node.ask("GET", "/cluster/shards", timeout=10)[1]))
+        return {}
+
+    def is_whole(self) -> bool:
+        """Each node must lead a shard with its share of the buckets."""
+        self.tend()
+        if self.draining or not all(node.answers("/readyz") for node in self.nodes):
+            return False
+        layout = self.layout(self.nodes[0])
+        shards = layout.get("shards", [])
+        return (sorted(shard["leader"] for shard in shards if shard["buckets"]) == sorted(n.id for n in self.nodes)
+                and layout["misplaced_buckets"] == 0)
+
+    def has_no_locks(self) -> bool:
+        return {shard["locks"] for shard in self.layout(self.nodes[0]).get("shards", [])} == {0}
+
+    def show_states(self) -> None:
+        for node in self.nodes:
+            self.say(f"node {node.id}: {json.dumps(self.layout(node))}\n{node.log_tail()}")
+
+    def check_data(self) -> None:
+        """Reads all keys, checks the history of the round, and deletes the banks of the round."""
+        reader = self.tellers[0]
+        reader.move_to(self.random.choice(self.nodes))
+        banks = range(self.first_bank, self.bank() + 1)
+        if not all(reader.audit(bank) for bank in banks):
+            raise NoResultError(Outcome.FAILED)
+        if anomalies := find_anomalies(self.transactions):
+            (self.dir / f"history-{self.rounds}").write_text("".join(f"{txn}\n" for txn in self.transactions))
+        for anomaly in anomalies:
+            self.fail(anomaly)
+        counts = reader.call("MGET", *(teller.counter for teller in self.tellers))
+        for teller, count in zip(self.tellers, counts, strict=True):
+            teller.check_count(int(count or 0))
+        for start in range(0, len(RESIDENTS), BATCH):
+            keys = RESIDENTS[start:start + BATCH]
+            if reader.call("MGET", *keys) != list(map(value_of, keys)):
+                self.fail(f"a key from {keys[0]} to {keys[-1]} is lost or has changed")
+        reader.call("DEL", *(account for bank in banks for account in accounts_of(bank)))
+        if (size := reader.call("DBSIZE")) != (expected := len(RESIDENTS) + len(counts) - counts.count(None)):
+            self.fail(f"the database has {size} keys instead of {expected}")
+        self.first_bank, self.last_value = banks.stop, banks.stop * TRANSFERS_PER_BANK
+
+    def heal(self) -> bool:
+        """The run continues after a failed check, unless the cluster is unusable."""
+        self.join()
+        while self.undo:
+            heapq.heappop(self.undo)[2]()
+        if (seconds := self.wait("balanced", self.is_whole, HEAL_S)) is None:
+            return False
+        self.rest()
+        self.wait("without locks", self.has_no_locks, HEAL_S)
+        try:
+            self.check_data()
+        except NoResultError:
+            self.fail("a command has failed after all faults had ended")
+            return False
+        sizes = [memory_bytes(node.process.pid, "RssAnon") / 2**20 for node in self.nodes]
+        self.memory_mib.append(sizes[0])
+        self.say(f"balanced after {seconds:.1f} s, {len(self.transactions)} transactions checked, memory in MiB: "
+                 + ", ".join(f"{size:.1f}" for size in sizes))
+        self.tally.update((txn.label.split()[0], txn.outcome) for txn in self.transactions)
+        self.transactions = []
+        self.rounds += 1
+        return True
+
+    def report_figures(self) -> None:
+        for label in sorted({label for label, _ in self.tally}):
+            self.say(f"{label}: " + ", ".join(f"{self.tally[label, outcome]} {outcome.value}" for outcome in Outcome))
+        self.say(f"{self.rounds} rounds; error replies: {dict(self.errors)}")
+        self.say("faults: " + ", ".join(f"{count} {name}" for name, count in sorted(self.faults.items())))
+        trends = compare("the memory of node 1", self.memory_mib[len(self.memory_mib) // 3:])
+        for trend in trends:
+            report, verdict = (self.fail, "grows") if trend.is_growing else (self.say, "levels off")
+            report(f"{trend.name} {verdict}: {trend.early:.1f} MiB after the warm-up, {trend.late:.1f} MiB at the end")
+        if not trends:
+            self.say("the run is too short to show whether memory levels off")
+
+    def close(self) -> None:
+        if self.drain:
+            self.drain.kill()
+            self.drain.wait()
+        super().close()
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("bin_dir", help="The directory that contains datacake.")
+    parser.add_argument("--duration-s", type=float, default=120, help="Default: 120.")
+    parser.add_argument("--round-s", type=float, default=30, help="The time between two heals. Default: 30.")
+    parser.add_argument("--seed", type=int, default=int.from_bytes(os.urandom(4), "big"), help="Default: random.")
+    parser.add_argument("--nodes", type=int, default=6, choices=range(MIN_NODES + 1, 10),
+                        help="The largest size of the cluster. Default: 6.")
+    parser.add_argument("--clients", type=int, default=12, help="Default: 12.")
+    parser.add_argument("--rate", type=float, default=60, help="The maximum transactions per second. Default: 60.")
+    parser.add_argument("--keep", action="store_true", help="Keeps the logs and data after a successful run.")
+    parser.set_defaults(also=[], keys=0, flag=[], storage="sqlite", netns=False, skew_ms=0, mode="consistent,sharded")
+    soak = Sharding(parser.parse_args())
+    try:
+        soak.run()
+    finally:
+        soak.close()
+    soak.say(f"FOUND {len(soak.problems)} problems" if soak.problems else "nothing found")
+    return 1 if soak.problems else 0
+
+
+if __name__ == "__main__":
+    sys.exit(main())
