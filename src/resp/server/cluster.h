@@ -63,6 +63,8 @@ void cake__cluster_map_free(struct cake__resp_server *server);
 void cake__cluster_map_refresh(struct cake__resp_server *server);
 /* Returns the node to which a client has to send its commands on this slot, or NULL if this node forwards them. */
 const cake__cluster_node_t *cake__cluster_redirection(const struct cake__resp_server *server, unsigned slot);
+/* Implements the member of cake__host_t that has this name. */
+bool cake__cluster_is_mapped_elsewhere(cake__resp_context_t *context, uint16_t leader);
 
 /* ---- cluster_routing.c. The dispatcher calls the first three functions in this order. ---------------------------- */
 

@@ -102,6 +102,40 @@ static void the_primaries_cover_each_key_once_while_buckets_move(void **state)
     close_with_client(&site, &first);
 }
 
+static size_t count_messages(const client_t *client)
+{
+    size_t count = 0;
+    for (size_t i = 0; i < client->in.len; i++)
+        count += client->in.data[i] == '*';
+    return count;
+}
+
+/* The client of node 3 uses the Redis port, and therefore receives all events. */
+static void one_primary_delivers_each_keyspace_event(void **state)
+{
+    site_t site = {.cluster_nodes = 1 << 1 | 1 << 2, .is_sharded = true};
+    client_t writer, listeners[NODES];
+    open_site(&site);
+    wait_ms(&site.test, 10000);
+    client_open(&writer, &site.test.voting.cluster, 3);
+    assert_answer(&writer, "CONFIG SET notify-keyspace-events E$", OK);
+    for (int i = 0; i < NODES; i++) {
+        client_open(&listeners[i], &site.test.voting.cluster, i + 1);
+        assert_contains(&listeners[i], "SUBSCRIBE __keyevent@0__:set news", "subscribe");
+        wait_ms(&site.test, 100);
+        cake__buf_clear(&listeners[i].in);
+    }
+    assert_answer(&writer, "MSET a 1 b 1 c 1 d 1 e 1 f 1 g 1 h 1", OK);
+    assert_answer(&writer, "PUBLISH news 1", ":3\r\n");
+    wait_ms(&site.test, 1000);
+    assert_in_range(count_messages(&listeners[1]), 2, 8);
+    assert_int_equal(count_messages(&listeners[0]) + count_messages(&listeners[1]), 8 + 2);
+    assert_int_equal(count_messages(&listeners[2]), 8 + 1);
+    for (int i = 0; i < NODES; i++)
+        client_close(&listeners[i]);
+    close_with_client(&site, &writer);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -109,6 +143,7 @@ int main(void)
         cmocka_unit_test(a_leader_without_the_port_gets_forwarded_commands),
         cmocka_unit_test(a_node_without_a_majority_replies_clusterdown),
         cmocka_unit_test(the_primaries_cover_each_key_once_while_buckets_move),
+        cmocka_unit_test(one_primary_delivers_each_keyspace_event),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

@@ -81,6 +81,7 @@ const cake__host_t cake__server_host = {
     .list_shared_settings = cake__config_list_shared,
     .may_bypass_port = cake__cluster_may_bypass_port,
     .is_bucket_mapped_here = cake__cluster_is_bucket_mapped_here,
+    .is_mapped_elsewhere = cake__cluster_is_mapped_elsewhere,
     .relay = relay,
     .on_subscription = on_subscription,
     .open_route = cake__redirect_open,

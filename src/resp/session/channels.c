@@ -4,6 +4,7 @@
 #include "resp/session/tracking.h"
 
 #define MESSAGES_KEPT (1u << 20) /* An empty buffer of messages keeps at most this capacity. */
+#define FOREIGN_EVENT 2u         /* This value of the encoded is_event never leaves the node. */
 
 bool cake__has_subscribers(const cake__resp_context_t *context)
 {
@@ -15,6 +16,8 @@ bool cake__has_subscribers(const cake__resp_context_t *context)
 
 static bool may_receive(const cake__session_t *session, const cake__message_t *message)
 {
+    if (message->is_foreign && session->is_cluster)
+        return false;
     return message->is_event ? cake__may_read(session, message->db, message->key)
                              : message->db == CAKE__NO_DB || cake__may_see_db(session, message->db);
 }
@@ -76,10 +79,34 @@ void cake__message_encode(const cake__message_t *message, cake__buf_t *messages)
 {
     cake__put_u8(messages, (uint8_t)message->kind);
     cake__put_u8(messages, (uint8_t)message->db);
-    cake__put_u8(messages, message->is_event);
+    cake__put_u8(messages, message->is_foreign ? FOREIGN_EVENT : message->is_event);
     cake__put_string(messages, message->key);
     cake__put_string(messages, message->channel);
     cake__put_string(messages, message->text);
+}
+
+static bool read_message(cake__reader_t *reader, cake__message_t *message)
+{
+    if (cake__reader_left(reader) == 0)
+        return false;
+    message->kind = (cake__interest_kind_t)cake__get_u8(reader);
+    message->db = cake__get_u8(reader);
+    const uint8_t event = cake__get_u8(reader);
+    message->is_event = event != 0;
+    message->is_foreign = event == FOREIGN_EVENT;
+    message->key = cake__get_string(reader, SIZE_MAX);
+    message->channel = cake__get_string(reader, SIZE_MAX);
+    message->text = cake__get_string(reader, SIZE_MAX);
+    return reader->err == 0 && message->kind < CAKE__INTEREST_KINDS && message->db <= CAKE__NO_DB;
+}
+
+void cake__messages_copy_foreign(cake_slice_t messages, cake__buf_t *out)
+{
+    cake__reader_t reader = cake__reader(messages.data, messages.len);
+    for (cake__message_t message; read_message(&reader, &message);) {
+        message.is_foreign = message.is_event;
+        cake__message_encode(&message, out);
+    }
 }
 
 bool cake__message_add(cake__resp_context_t *context, const cake__message_t *message)
@@ -99,15 +126,7 @@ bool cake__message_add(cake__resp_context_t *context, const cake__message_t *mes
 void cake__messages_deliver(cake__resp_context_t *context, cake_slice_t messages, bool relays)
 {
     cake__reader_t reader = cake__reader(messages.data, messages.len);
-    while (cake__reader_left(&reader) > 0) {
-        cake__message_t message = {.kind = (cake__interest_kind_t)cake__get_u8(&reader)};
-        message.db = cake__get_u8(&reader);
-        message.is_event = cake__get_u8(&reader) != 0;
-        message.key = cake__get_string(&reader, SIZE_MAX);
-        message.channel = cake__get_string(&reader, SIZE_MAX);
-        message.text = cake__get_string(&reader, SIZE_MAX);
-        if (reader.err != 0 || message.kind >= CAKE__INTEREST_KINDS || message.db > CAKE__NO_DB)
-            return;
+    for (cake__message_t message; read_message(&reader, &message);) {
         cake__message_deliver(context, &message);
         if (relays && !message.is_event && message.kind != CAKE__MONITOR)
             context->host->relay(context, &message);

@@ -39,11 +39,13 @@ typedef struct cake__host {
     bool (*has_gone)(const cake__session_t *session);
     /* Appends the settings that a valid CONFIG SET changes in the dataset, as pairs of varints. */
     void (*list_shared_settings)(const cake__resp_call_t *call, cake__buf_t *settings);
-    /* The next two functions are for sessions of the Cluster port. The first returns whether the command with these
+    /* The next three functions are for sessions of the Cluster port. The first returns whether the command with these
      * bytes may reach the leader as it is, without passing the dispatcher. */
     bool (*may_bypass_port)(const cake__session_t *session, const cake__command_t *command, cake_slice_t bytes);
     /* Returns whether CLUSTER SLOTS assigns the bucket to this node. */
     bool (*is_bucket_mapped_here)(const cake__session_t *session, unsigned bucket);
+    /* Returns whether CLUSTER SLOTS assigns the buckets of this leader to another primary. */
+    bool (*is_mapped_elsewhere)(cake__resp_context_t *context, uint16_t leader);
 
     /* Sends a published message to the other nodes. */
     void (*relay)(cake__resp_context_t *context, const struct cake__message *message);
