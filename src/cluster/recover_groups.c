@@ -36,15 +36,26 @@ cake__group_need_t cake__recovery_need(const cake__recovered_group_t *group)
  * false, the function only returns that result. */
 typedef bool (*describe_fn)(cake__operation_t *operation, const cake__recovered_group_t *group, bool is_shown);
 
+static bool loses_all_data(const cake__recovered_group_t *group)
+{
+    const cake__group_need_t need = cake__recovery_need(group);
+    return need == CAKE__NEEDS_VERDICT || need == CAKE__NEEDS_DELETION || group->done == CAKE_GROUPS_DELETE;
+}
+
+/* The groups that lose all their data come first, so that smaller losses cannot hide them. */
 static void describe_groups(cake__operation_t *operation, describe_fn describe)
 {
     const cake__recovery_t *recovery = operation->state;
     size_t count = 0;
     CAKE__RECOVERED_GROUPS_FOR_EACH(group, recovery)
-    count += describe(operation, group, count < LISTED_MAX);
+    count += loses_all_data(group) && describe(operation, group, count < LISTED_MAX);
+    const size_t lost = count;
+    CAKE__RECOVERED_GROUPS_FOR_EACH(group, recovery)
+    count += !loses_all_data(group) && describe(operation, group, count < LISTED_MAX);
     if (count > LISTED_MAX)
-        cake__operation_say(operation, 0, "%zu further groups are affected; datacake groups lists them.",
-                            count - LISTED_MAX);
+        cake__operation_say(operation, 0,
+                            "Further affected groups: %zu, of which %zu lose all their data. See: datacake groups",
+                            count - LISTED_MAX, lost > LISTED_MAX ? lost - LISTED_MAX : 0);
 }
 
 static void describe_sides(cake__operation_t *operation, const cake__recovered_group_t *group)

@@ -394,6 +394,26 @@ static void a_group_without_replicas_starts_again_empty(void **state)
     test_close(&test);
 }
 
+static void the_groups_that_lose_all_their_data_are_listed_first(void **state)
+{
+    const cake_group_options_t single = {sizeof single, .replicas = 1};
+    test_cluster_t test = {0};
+    cake_group_t *group;
+    cake_doc_t *result;
+    test_open(&test, 3);
+    for (char name[] = "a"; name[0] <= 'c'; name[0]++)
+        assert_int_equal(add_to(&test, 2, name), 1);
+    assert_int_equal(cake_group_open(test.nodes[2].groups, "lost", "tally", &single, &group), 0);
+    assert_int_equal(number_of(cake_group_submit(group, "add", 3, &result), &result), 1);
+    const int survivor = cake__group_active(group_on(&test, 1, "lost")) == NULL ? 1 : 3;
+    assert_int_equal(add_to(&test, survivor, "lost"), 2);
+    crash_node(&test, 2);
+    crash_node(&test, 4 - survivor);
+    const recovery_run_t plan = recover(&test, survivor, false, 0, CAKE_ECONFLICT, "\"lost\" has no replica");
+    assert_non_null(strstr(plan.outcome.message, "Further affected groups: 1, of which 0 lose all"));
+    test_close(&test);
+}
+
 /* ---- Splits ------------------------------------------------------------------------------------------------------ */
 
 static void announce_kinds(test_cluster_t *test, const char *kinds, size_t len)
@@ -521,6 +541,7 @@ int main(void)
         cmocka_unit_test(a_copy_of_a_single_node_comes_back),
         cmocka_unit_test(a_survivor_without_registers_gets_new_voters),
         cmocka_unit_test(a_group_without_replicas_starts_again_empty),
+        cmocka_unit_test(the_groups_that_lose_all_their_data_are_listed_first),
         cmocka_unit_test(a_split_ends_after_the_other_side_has_been_saved),
         cmocka_unit_test(a_partition_while_a_split_ends_causes_no_rescue),
     };
