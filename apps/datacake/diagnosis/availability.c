@@ -5,6 +5,8 @@
 
 #include <stdio.h>
 
+#include <datacake/redis.h>
+
 #define MAX_LAG_MS 15000
 
 /* ---- The findings of the nodes ----------------------------------------------------------------------------------- */
@@ -32,12 +34,29 @@ static const survey_node_t *find_best_informed(const survey_t *survey, const cha
     return best;
 }
 
+/* A node without a replica of a shard only notices the missing leader, whereas a replica also reports the cause. */
+static bool is_explained_by_replica(const survey_t *survey, const json_t *finding, const char *group)
+{
+    if (group == NULL || strncmp(group, CAKE_REDIS_SHARD_KIND ".", strlen(CAKE_REDIS_SHARD_KIND ".")) != 0 ||
+        strcmp(text_of(finding, "check"), "group_no_leader") != 0)
+        return false;
+    const survey_node_t *best = find_best_informed(survey, group);
+    const json_t *reported = best == NULL ? NULL : survey_section(best, "findings");
+    for (size_t i = 0; i < json_array_size(reported); i++) {
+        const json_t *other = json_array_get(reported, i);
+        if (!is_so(other, "is_local") && strcmp(text_of(other, "check"), "group_no_leader") == 0 &&
+            strcmp(text_of(other, "group"), group) == 0)
+            return true;
+    }
+    return false;
+}
+
 /* Every node has a view of a shared problem, and the diagnosis shows only one of these views. */
 static bool is_shown(const survey_t *survey, const survey_node_t *node, const json_t *finding)
 {
     const char *group = json_string_value(json_object_get(finding, "group"));
     if (is_so(finding, "is_local"))
-        return true;
+        return !is_explained_by_replica(survey, finding, group);
     if (group == NULL)
         return node == survey->local;
     const survey_node_t *best = find_best_informed(survey, group);

@@ -123,6 +123,20 @@ static void the_replica_with_the_highest_term_speaks_for_its_group(void **state)
     }
 }
 
+#define LEADERLESS                                                                                                     \
+    "{'findings':[{'check':'group_no_leader','severity':'critical','action':'a','group':'datacake.shard.1',"
+
+static void a_shard_without_a_leader_is_reported_once(void **state)
+{
+    static const char remote[] = LEADERLESS "'message':'remote','is_local':true}]}";
+    test_cluster_t cluster = repeated_on(cluster_with(remote), 0);
+    test_cluster_t replica = cluster_with(LEADERLESS "'message':'cause'}],'groups':{'datacake.shard.1':{'term':2}}}");
+    json_object_update(cluster.nodes[2].report, replica.nodes[1].report);
+    expect(cluster, "critical", "cause");
+    expect(replica, "critical", "cause");
+    expect(cluster_with(remote), "critical", "remote");
+}
+
 static void the_errors_of_version_0_3_0_are_reported(void **state)
 {
     expect(cluster_with("{'store':{'error':-1,'why':'the disk is full'}}"), "warning",
@@ -199,6 +213,7 @@ int main(void)
         cmocka_unit_test(a_shared_problem_is_shown_as_the_local_node_sees_it),
         cmocka_unit_test(equal_problems_of_several_nodes_become_one_finding),
         cmocka_unit_test(the_replica_with_the_highest_term_speaks_for_its_group),
+        cmocka_unit_test(a_shard_without_a_leader_is_reported_once),
         cmocka_unit_test(the_errors_of_version_0_3_0_are_reported),
         cmocka_unit_test(a_diverged_replica_is_reported),
         cmocka_unit_test(an_open_port_needs_authentication_first_and_then_encryption),
