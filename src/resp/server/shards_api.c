@@ -83,7 +83,9 @@ static int report_layout(void *arg)
     }
     /* A shard reports its obstacle until its next move, even if no move is needed anymore. */
     for (size_t i = 0; err == 0 && i < plan->count; i++) {
-        if (layout.misplaced_buckets == 0 || cake__plan_find(plan, (uint16_t)shards[i].move_target) == NULL)
+        const cake__planned_shard_t *target = cake__plan_find(plan, (uint16_t)shards[i].move_target);
+        if (layout.misplaced_buckets == 0 || target == NULL || target->is_leaving ||
+            (target->number == CAKE__HOME && layout.returning_dbs == 0))
             shards[i].obstacle = NULL;
     }
     if (err == 0)
