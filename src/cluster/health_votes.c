@@ -4,6 +4,7 @@
  * the other members once after its start, and is ready only when none of their replicas waits for it. */
 #include "cluster/health.h"
 #include "group/placement.h"
+#include "group/ring.h"
 
 #include <stdio.h>
 
@@ -186,6 +187,15 @@ static bool is_confirmed(const cake__raft_t *raft, const cake__probe_group_t *gr
     return false;
 }
 
+/* The plan gives a new shard only the nodes that have been up for some seconds, and adds the other nodes later. */
+static bool may_get_enough_voters(const cake__group_replica_t *replica)
+{
+    if (!replica->group->is_shard)
+        return cake__replica_wanted_voters(replica) >= CAKE__REDUNDANT_VOTERS;
+    const unsigned wanted = cake__groups_wanted_replicas(replica->group->groups);
+    return wanted == 0 || wanted >= CAKE__REDUNDANT_VOTERS;
+}
+
 static void check_survival(cake__checkup_t *checkup, const cake__group_replica_t *replica)
 {
     const cake__raft_t *raft = &replica->raft;
@@ -200,7 +210,7 @@ static void check_survival(cake__checkup_t *checkup, const cake__group_replica_t
                                  .voters = (unsigned)__builtin_popcount(config->new_voters),
                                  .is_expected = cake__raft_config_is_quorum(config, expected),
                                  .is_confirmed = is_confirmed(raft, asked, expected)};
-    if (cake__replica_wanted_voters(replica) < CAKE__REDUNDANT_VOTERS && config->count == survival.voters)
+    if (!may_get_enough_voters(replica) && config->count == survival.voters)
         survival.remedy = "To add voters, see: datacake help replicas";
     const cake__raft_set_t silent = asked == NULL ? 0 : expected & ~asked->confirmed;
     const cake__raft_set_t absent = !survival.is_expected ? others & ~expected : silent != 0 ? silent : expected;

@@ -130,6 +130,23 @@ static void a_database_without_a_majority_still_expects_a_replaced_node(void **s
     test_close(&site.test);
 }
 
+/* The first plan has only the nodes that have been up for some seconds, so it excludes node 3. */
+static void a_wait_for_a_safe_stop_outlasts_the_growth_of_a_new_shard(void **state)
+{
+    site_t site = {.is_sharded = true};
+    voting_open(&site.test.voting, NODES);
+    open_redis(&site, 1);
+    open_redis(&site, 2);
+    wait_ms(&site.test, 10000);
+    open_redis(&site, 3);
+    for (unsigned waited_ms = 0; waited_ms < 10000; waited_ms += 20) {
+        assert_int_not_equal(signal_of(&site.test, 1, CAKE_SIGNAL_SAFE_TO_STOP).err, CAKE_ECONFLICT);
+        wait_ms(&site.test, 20);
+    }
+    assert_int_equal(await_signal(&site.test, 1, CAKE_SIGNAL_SAFE_TO_STOP, 10000), 0);
+    test_close(&site.test);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -139,6 +156,7 @@ int main(void)
         cmocka_unit_test(a_healthy_start_suggests_no_recovery),
         cmocka_unit_test(a_node_suggests_a_recovery_only_after_it_has_looked_for_the_others),
         cmocka_unit_test(the_nodes_of_a_new_cluster_are_ready_once_they_all_vote),
+        cmocka_unit_test(a_wait_for_a_safe_stop_outlasts_the_growth_of_a_new_shard),
     };
     cmocka_set_test_filter(getenv("CAKE_TEST_ONLY"));
     return cmocka_run_group_tests(tests, NULL, NULL);
