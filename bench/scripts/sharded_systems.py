@@ -181,10 +181,9 @@ class ShardedDatacake(ShardedSystem):
     def layout(self) -> Any:
         return self.nodes[0].ask("GET", "/cluster/shards").json()
 
-    def is_balanced(self, keys: int) -> bool:
+    def is_balanced(self, layout: Any, keys: int) -> bool:
         """Each node must lead a shard with its share, the old owners must have deleted the keys that have moved, and
         each shard must have its planned replicas."""
-        layout = self.layout()
         shards = [shard for shard in layout["shards"] if shard["buckets"]]
         if (sorted(shard["leader"] for shard in shards) != [node.id for node in self.nodes]
                 or layout["misplaced_buckets"] or sum(shard["keys"] for shard in layout["shards"]) != keys):
@@ -194,12 +193,12 @@ class ShardedDatacake(ShardedSystem):
         return all(voters.get(str(shard["number"])) == sorted(shard["replicas"]) and len(shard["replicas"]) == 3
                    for shard in shards)
 
-    def wait_for_balance(self, keys: int = 0) -> None:
-        assert poll(lambda: self.is_balanced(keys), PATIENCE_S), f"the shards are not balanced: {self.layout()}"
-
-    def bytes_per_node(self) -> list[int]:
-        shards = self.layout()["shards"]
-        return [sum(shard["bytes"] for shard in shards if node.id in shard["replicas"]) for node in self.nodes]
+    def wait_for_balance(self, keys: int = 0) -> list[int]:
+        """Returns the bytes of data on each node."""
+        layout = poll(lambda: self.is_balanced(latest := self.layout(), keys) and latest, PATIENCE_S)
+        assert layout, f"the shards are not balanced: {self.layout()}"
+        return [sum(shard["bytes"] for shard in layout["shards"] if node.id in shard["replicas"])
+                for node in self.nodes]
 
     def spread(self, commands: Iterable[Command]) -> dict[int, list[bytes]]:
         """Assigns the commands to the normal ports in turn, as a load balancer would."""
