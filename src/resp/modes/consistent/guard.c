@@ -365,8 +365,11 @@ int cake__guard_end_unit(cake__runner_t *runner, bool is_vetoed)
     if (runner->context.txn.err == 0)
         end_reservations(&runner->ledger);
     passage->has_voted = verb == CAKE__VERB_VALIDATE && runner->context.txn.err == 0;
-    if ((verb != CAKE__VERB_PREPARE && verb != CAKE__VERB_DECIDE) || runner->context.txn.err != 0)
-        return cake__runner_end_unit(runner);
+    if ((verb != CAKE__VERB_PREPARE && verb != CAKE__VERB_DECIDE) || runner->context.txn.err != 0) {
+        const int err = cake__runner_end_unit(runner);
+        passage->verdict.version = runner->direct.dataset->version; /* An eviction may follow, and change the keys. */
+        return err;
+    }
     if (is_vetoed && cake__runner_has_written(runner))
         cake__runner_undo_unit(runner);
     else if (!is_vetoed && verb == CAKE__VERB_PREPARE)

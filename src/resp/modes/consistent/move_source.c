@@ -155,7 +155,7 @@ static bool find_rest(cake__runner_t *runner, cake_slice_t *rest)
         blocks->len = left;
         outflow->base = envelope->position;
     }
-    outflow->move.expires_ns = runner->context.phase.now_ns + CAKE__MOVE_SILENCE_MS * CAKE_NS_PER_MS;
+    outflow->move.expires_ns = cake__deadline_ns(runner->context.store->env, CAKE__MOVE_SILENCE_MS);
     outflow->backlog = cake__min_u64(outflow->backlog, left);
     *rest = left == 0 ? cake__slice(NULL, 0) : cake__slice(blocks->data + blocks->len - left, left);
     return true;

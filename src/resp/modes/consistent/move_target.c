@@ -25,7 +25,7 @@ void cake__inflow_abandon(cake__ledger_t *ledger)
 
 static void extend_inflow(cake__runner_t *runner)
 {
-    runner->ledger.inflow.expires_ns = runner->context.phase.now_ns + CAKE__MOVE_SILENCE_MS * CAKE_NS_PER_MS;
+    runner->ledger.inflow.expires_ns = cake__deadline_ns(runner->context.store->env, CAKE__MOVE_SILENCE_MS);
 }
 
 static bool owns_any(const cake__ledger_t *ledger, unsigned db, const cake__bucket_set_t *buckets)

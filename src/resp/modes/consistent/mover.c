@@ -120,6 +120,10 @@ void cake__mover_tick(cake__shard_t *shard)
 {
     cake__mover_t *mover = &shard->mover;
     cake__ledger_t *ledger = cake__shard_ledger(shard);
+    /* While a worker copies a large key, an empty piece keeps the target from abandoning the move. */
+    if (mover->id != 0 && !mover->has_ended && mover->verb == CAKE__VERB_PULL && shard->executor.is_busy)
+        (void)cake__shard_call(cake__shards_find(shard->consistent, mover->target),
+                               &(cake__envelope_t){CAKE__VERB_STAGE, .db = mover->db, .id = mover->id}, NULL, NULL);
     if (ledger == NULL || (mover->id != 0 && !mover->has_ended))
         return;
     if (mover->id != 0 && mover->id == ledger->order.id) {

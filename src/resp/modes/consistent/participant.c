@@ -150,7 +150,8 @@ bool cake__serve_resolve(cake__runner_t *runner)
     const cake_slice_t others = cake__record_value(
         runner->direct.dataset, cake__record_name(CAKE__COMMIT_RECORDS, passage->envelope.id, &name));
     passage->verdict.is_true = others.data != NULL;
-    cake__put_bytes(&passage->data, others.data, others.len);
+    if (passage->verdict.is_true)
+        cake__put_bytes(&passage->data, others.data, others.len);
     if (passage->verdict.is_true || state.fence > passage->envelope.fence)
         return true;
     state.fence = passage->envelope.fence + 1;

@@ -56,6 +56,13 @@ static void choose_destination(cake__routing_t *route, const cake__command_t *co
     }
 }
 
+static bool changes_catalog(const cake__routing_t *route, const cake__command_t *command)
+{
+    static const char *const writers[] = {"delete", "flush", "load", "restore", NULL};
+    return command->run == cake__run_bgsave || (cake__runs_scripts(command) && command->subcommands != NULL &&
+                                                cake__arg_index(route->request.argv[1], writers) >= 0);
+}
+
 static void choose_destinations(cake__routing_t *route)
 {
     const cake__command_t *command;
@@ -67,8 +74,7 @@ static void choose_destinations(cake__routing_t *route)
         if (command == NULL || (command->flags & CMD_ON_LOOP) != 0)
             continue;
         cake__route_spread_script(route, command);
-        route->changes_catalog |=
-            (cake__runs_scripts(command) && command->subcommands != NULL) || command->run == cake__run_bgsave;
+        route->changes_catalog |= changes_catalog(route, command);
         if (!cake__has_no_effects(command))
             route->isolation = CAKE__WRITES;
         else if ((command->flags & CMD_WATCH) != 0)

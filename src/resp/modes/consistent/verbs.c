@@ -71,7 +71,8 @@ void cake__passage_end(cake__runner_t *runner, uint64_t number, cake__buf_t *out
         verdict->refusal = CAKE__REFUSED_FAILED;
     verdict->sharded_dbs = ledger->sharded_dbs;
     verdict->number = number;
-    verdict->version = runner->direct.dataset->version;
+    if (verdict->version == 0)
+        verdict->version = runner->direct.dataset->version;
     verdict->fence = ledger->state.fence;
     verdict->data = passage->data.err == 0 ? cake__buf_slice(&passage->data) : cake__slice(NULL, 0);
     cake__shard_verdict_encode(verdict, out);
