@@ -535,6 +535,8 @@ static void refuse_bare_item(cake__runner_t *runner, const cake__item_t *item)
     else
         cake__reply_error(&reply, "MISCONF " SHARDED_PROBLEM);
     keep_reply(runner);
+    if (runner->session.caller.resume.err != 0) /* Without the mark, the node would pass the error to its client. */
+        runner->replies.err = CAKE_ENOMEM;
 }
 
 static bool run_request(cake__runner_t *runner, const cake__item_t *item)
