@@ -24,6 +24,11 @@ static uint32_t count_voters(const cake__operator_run_t *run)
     return (uint32_t)cake__min_u64(run->database->replicas, cake__member_count(run->trial));
 }
 
+static bool is_sharded(const cake__operator_run_t *run)
+{
+    return run->database->sharded != NULL;
+}
+
 /* ---- Processes and disks ----------------------------------------------------------------------------------------- */
 
 /* The checkers tolerate failed requests and suspected nodes for some time after this call. */
@@ -110,7 +115,7 @@ static void start_cluster(cake__operator_run_t *run)
     if (!cake__await_signal_of_all(run, CAKE_SIGNAL_READY))
         return;
     trial->first_count = trial->node_count;
-    if (run->database->sharded != NULL && !trial->is_chaotic)
+    if (is_sharded(run) && !trial->is_chaotic)
         cake__sharded_warm_up(trial);
     cake__check_available(run, draw_member(run));
 }
@@ -344,13 +349,19 @@ static uint64_t lose_majority(cake__operator_run_t *run)
     return lost;
 }
 
-/* The database continues with another log, which may reuse terms and indexes. */
+/* The database continues with other logs, which may reuse terms and indexes. A lost shard may be created again. */
 static void forget_log(cake__operator_run_t *run)
 {
-    cake__observed_group_t *group = cake__observed_group(run->trial, CAKE_REDIS_GROUP);
     memset(run->database->states, 0, sizeof run->database->states);
-    cake__map_free(&group->leaders);
-    group->commit_index = 0;
+    CAKE_LIST_FOR_EACH(link, &run->trial->groups->observed)
+    {
+        cake__observed_group_t *group = CAKE_CONTAINER_OF(link, cake__observed_group_t, link);
+        cake__map_free(&group->leaders);
+        memset(group->states, 0, sizeof group->states);
+        group->commit_index = 0;
+        if (strcmp(group->name, CAKE_REDIS_GROUP) != 0)
+            group->id = group->incarnation = 0;
+    }
 }
 
 /* A recovery or a restore may lose the writes that no survivor has. */
@@ -397,16 +408,17 @@ static void accept_earlier_count(cake__operator_run_t *run)
     }
 }
 
-/* `recover` removes every node that it cannot reach, so several survivors must stay connected. */
+/* `recover` removes every node that it cannot reach, so several survivors must stay connected. The rescue of a shard
+ * can leave a transaction half applied, so the shards lose their majority while they are idle. */
 static void recover_cluster(cake__operator_run_t *run)
 {
     cake__trial_t *trial = run->trial;
     cake__note(trial, "procedure: recover from a lost majority");
     cake__operator_pause_clients(run);
-    if (!cake__await_recovery(trial))
+    if (!(is_sharded(run) ? cake__sharded_settle(run->database) : cake__await_recovery(trial)))
         return;
     const uint32_t first_demand = run->database->demand_count;
-    run->are_clients_paused = false;
+    run->are_clients_paused = is_sharded(run);
     cake__operator_pass(run, draw_below(run, 1000));
     const uint64_t lost = lose_majority(run);
     if (draw_below(run, 4) == 0) {
@@ -477,12 +489,11 @@ static void restore_cluster(cake__operator_run_t *run)
 
 /* ---- Sequences --------------------------------------------------------------------------------------------------- */
 
-/* Returns false if the drawn procedure does not suit the cluster. The sharded workload cannot check a history that a
- * recovery or a restore has cut short. */
+/* Returns false if the drawn procedure does not suit the cluster. A recovery needs a replica of every shard. */
 static bool try_any_procedure(cake__operator_run_t *run)
 {
     const uint32_t members = cake__member_count(run->trial), voters = count_voters(run);
-    const uint32_t choice = draw_below(run, run->database->sharded != NULL ? 10 : 13);
+    const uint32_t choice = draw_below(run, 13);
     if (choice < 2 && members + 2 <= MEMBERS_MAX)
         add_nodes(run, 1 + draw_below(run, 2));
     else if (choice == 2)
@@ -497,9 +508,9 @@ static bool try_any_procedure(cake__operator_run_t *run)
         set_replicas(run, draw_replicas(run));
     else if (choice == 9 && members >= 3)
         dispute_replicas(run);
-    else if ((choice == 10 || choice == 11) && voters >= 2)
+    else if ((choice == 10 || choice == 11) && voters >= 2 && (!is_sharded(run) || voters == members))
         recover_cluster(run);
-    else if (choice == 12)
+    else if (choice == 12 || (choice == 11 && is_sharded(run)))
         restore_cluster(run);
     else
         return false;

@@ -26,8 +26,8 @@ static bool note_result(cake__demand_t *demand, int err)
                       : err == CAKE_EUNCERTAIN ? CAKE__DEMAND_UNCERTAIN
                                                : CAKE__DEMAND_REJECTED;
     const bool is_invalid = err == CAKE_EINVAL || err == CAKE_ECORRUPT;
-    (void)cake__demand_require(run, demand->number,
-                               err == 0 || err == CAKE_ECONFLICT || (!is_invalid && cake__may_requests_fail(run)),
+    const bool is_regular = err == 0 || err == CAKE_ECONFLICT || (err == CAKE_ENOSPC && run->policy != NULL);
+    (void)cake__demand_require(run, demand->number, is_regular || (!is_invalid && cake__may_requests_fail(run)),
                                "has failed unexpectedly");
     return err == 0;
 }

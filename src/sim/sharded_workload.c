@@ -5,8 +5,9 @@
 
 #include <stdio.h>
 
-#define CALM_BUDGET 256u /* A lower budget slows the nodes so much that requests can time out without any fault. */
-#define SETTLING_NS (120 * CAKE__SECOND_NS)
+#define CALM_BUDGET      256u /* A lower budget slows the nodes so much that requests can time out without any fault. */
+#define REPLACE_AFTER_NS (300 * CAKE__SECOND_NS) /* By default, the shard of a lost node stays for this long. */
+#define SETTLING_NS      (120 * CAKE__SECOND_NS)
 
 static uint32_t draw_below(const cake__consistent_run_t *run, uint64_t bound)
 {
@@ -136,7 +137,8 @@ bool cake__sharded_settle(cake__consistent_run_t *run)
         cake__node_crash(node, CAKE__CRASH_RESET);
         cake__node_up(node, true);
     }
-    return cake__await(trial, "shards", cake__are_shards_settled, SETTLING_NS) && cake__await_recovery(trial);
+    const uint64_t within_ns = SETTLING_NS + (trial->groups->options.replace_after_ms == 0 ? REPLACE_AFTER_NS : 0);
+    return cake__await(trial, "shards", cake__are_shards_settled, within_ns) && cake__await_recovery(trial);
 }
 
 /* An error fails the run when it arrives, but a request can also stay without a reply. */
