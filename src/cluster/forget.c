@@ -5,6 +5,8 @@
  * and says what to do next. A running node is drained only if its votes can move, or if they may end. */
 #include "cluster/intent.h"
 #include "cluster/roll.h"
+#include "group/group.h"
+#include "group/ring.h"
 #include "register/view.h"
 #include "store/replicas/peers.h"
 
@@ -45,6 +47,14 @@ static bool is_listed(const cake_group_state_t *replica, uint16_t node_id, bool 
     return false;
 }
 
+/* Every removal makes several shards exchange members, and such a shard has extra voters for a while. */
+static unsigned count_needed_voters(const cake__operation_t *operation, const char *group, unsigned voters)
+{
+    const cake_groups_t *groups = operation->parts.groups;
+    const unsigned wanted = groups != NULL && cake__is_shard_name(group) ? cake__groups_wanted_replicas(groups) : 0;
+    return wanted != 0 && wanted < voters ? wanted : voters;
+}
+
 static outlook_t judge_group(const cake__operation_t *operation, const cake_group_state_t *replica)
 {
     const uint16_t node_id = operation->request.node_id;
@@ -67,7 +77,7 @@ static outlook_t judge_group(const cake__operation_t *operation, const cake_grou
     }
     if (2 * reachable <= voters && replica->leader == 0)
         return HAS_NO_MAJORITY;
-    if (staying + spare >= voters)
+    if (staying + spare >= count_needed_voters(operation, replica->name, voters))
         return CAN_MOVE;
     return 2 * (alive + spare) > staying + spare ? CAN_SHRINK : NEEDS_NODE;
 }
