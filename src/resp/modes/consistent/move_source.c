@@ -181,7 +181,7 @@ bool cake__serve_pull(cake__runner_t *runner)
     cake__ledger_t *ledger = &runner->ledger;
     cake__outflow_t *outflow = &ledger->outflow;
     cake__passage_t *passage = &ledger->passage;
-    cake_slice_t rest, block;
+    cake_slice_t rest = {NULL, 0}, block;
     if ((passage->envelope.dbs != 0 && outflow->move.id != passage->envelope.id && !start_outflow(runner)) ||
         !find_rest(runner, &rest))
         return true;
@@ -233,7 +233,7 @@ bool cake__serve_seal(cake__runner_t *runner)
     cake__ledger_t *ledger = &runner->ledger;
     cake__passage_t *passage = &ledger->passage;
     const cake__move_t *move = &ledger->outflow.move;
-    cake_slice_t rest;
+    cake_slice_t rest = {NULL, 0};
     if (!find_rest(runner, &rest))
         return true;
     if (ledger->outflow.cursor < CAKE__HASH_END || rest.len > LAST_PIECES * ledger->piece_bytes)

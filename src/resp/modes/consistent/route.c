@@ -30,8 +30,8 @@ cake__route_part_t *cake__route_part(cake__routing_t *route, uint16_t shard)
         at++;
     if (at < route->count && route->parts[at]->shard == shard)
         return route->parts[at];
-    cake__route_part_t **parts =
-        (cake__route_part_t **)cake__grow(alloc, (void *)route->parts, route->count, &route->capacity, sizeof *parts);
+    cake__route_part_t **parts = (cake__route_part_t **)cake__grow(alloc, (void *)route->parts, route->count,
+                                                                   &route->capacity, sizeof(cake__route_part_t *));
     cake__route_part_t *part = parts == NULL ? NULL : cake__malloc(alloc, sizeof *part);
     route->parts = parts != NULL ? parts : route->parts;
     if (part == NULL) {
@@ -39,7 +39,7 @@ cake__route_part_t *cake__route_part(cake__routing_t *route, uint16_t shard)
         return &route->spare;
     }
     init_part(part, route, shard);
-    memmove((void *)(parts + at + 1), (void *)(parts + at), (route->count++ - at) * sizeof *parts);
+    memmove((void *)(parts + at + 1), (void *)(parts + at), (route->count++ - at) * sizeof(cake__route_part_t *));
     return parts[at] = part;
 }
 
