@@ -31,11 +31,10 @@ void cake__direct_walk_keys(cake__txn_t *txn, cake__cursor_t *cursor, size_t mos
         hash = walk.hash;
         if (is_new_hash && most != 0 && count >= most)
             break;
-        if (!cake__direct_lists(direct, cake__object_key(object)))
-            reported++;
-        else if (cake__direct_is_due(txn, object))
+        const bool is_listed = cake__direct_lists(direct, cake__object_key(object));
+        if (is_listed && cake__direct_is_due(txn, object))
             (void)cake__direct_peek(txn, cake__object_key(object));
-        else if (fn(arg, cake__object_key(object), object->kind))
+        else if (!is_listed || fn(arg, cake__object_key(object), object->kind))
             reported++;
         else
             break;
