@@ -23,11 +23,12 @@ cake__host_state_t cake__groups_host_state(const cake_groups_t *groups, uint16_t
         return CAKE__HOST_GONE;
     if (peer == NULL || !peer->is_up)
         return stayed_ms >= groups->options.replace_after_ms ? CAKE__HOST_GONE : CAKE__HOST_AWAY;
-    if (stayed_ms < CAKE__STEADY_MS && peer != groups->peers->self)
-        return CAKE__HOST_AWAY;
+    const bool is_new = stayed_ms < CAKE__STEADY_MS && peer != groups->peers->self;
     if (!cake__group_peer_has_kind(peer, kind))
-        return CAKE__HOST_GONE;
-    return (peer->flags & CAKE__GROUP_UNFIT) || peer->room_bytes == 0 ? CAKE__HOST_AWAY : CAKE__HOST_READY;
+        return is_new ? CAKE__HOST_AWAY : CAKE__HOST_GONE;
+    if ((peer->flags & CAKE__GROUP_UNFIT) || peer->room_bytes == 0)
+        return CAKE__HOST_AWAY;
+    return is_new ? CAKE__HOST_NEW : CAKE__HOST_READY;
 }
 
 /* Returns NULL if there is no memory or no node. */

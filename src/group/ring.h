@@ -7,7 +7,8 @@
 
 typedef enum cake__host_state {
     CAKE__HOST_READY, /* The node can host a replica, and has been up for 5 seconds or is the local node. */
-    CAKE__HOST_AWAY,  /* The node is unfit, has just started, or has been down for less than replace_after_ms. */
+    CAKE__HOST_NEW,   /* The node can host a replica, but has just started. */
+    CAKE__HOST_AWAY,  /* The node is unfit, is starting, or has been down for less than replace_after_ms. */
     CAKE__HOST_GONE,  /* The node has been down for longer, is draining or removed, or lacks the kind. */
 } cake__host_state_t;
 

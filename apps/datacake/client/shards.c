@@ -112,10 +112,10 @@ static void print_layout(const json_t *layout)
     }
     if (json_array_size(databases) == 0)
         printf("No database is sharded. To shard database 0, start every node with --redis-db 0=consistent,sharded.\n");
-    else if (number_of(layout, "misplaced_buckets") == 0)
-        printf("The shards are balanced.\n");
-    else
+    else if (number_of(layout, "misplaced_buckets") > 0)
         printf("Buckets left to move: %lld.\n", number_of(layout, "misplaced_buckets"));
+    else if (number_of(layout, "unserved_buckets") == 0)
+        printf("The shards are balanced.\n");
     if (number_of(layout, "unserved_buckets") > 0)
         printf("Buckets whose shard has no leader: %lld. Run: datacake doctor\n",
                number_of(layout, "unserved_buckets"));

@@ -60,13 +60,13 @@ const COLUMNS = [
 const togglePause = paused => request("POST", `cluster/shards/${paused ? "resume" : "pause"}`)
   .then(() => toast(paused ? "The moves were resumed." : "The moves were paused."), error => toast(error.message));
 
-function layout({ paused, misplaced_buckets, databases, shards }) {
+function layout({ paused, misplaced_buckets, unserved_buckets, databases, shards }) {
   if (databases.length === 0) {
     return card("Shards", null,
       empty("No sharded databases", "To shard database 0, start every node with --redis-db 0=consistent,sharded."));
   }
   const balance = misplaced_buckets > 0 ? badge(`${plural(misplaced_buckets, "bucket")} to move`, "info")
-    : badge("Balanced", "ok");
+    : unserved_buckets === 0 && badge("Balanced", "ok");
   return [
     databases.map(database => databaseMap(database, shards)),
     card("Shards", [balance, paused && badge("Paused", "warning"),

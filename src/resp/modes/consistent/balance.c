@@ -32,7 +32,7 @@ static void fill_weights(scales_t *scales)
     }
 }
 
-/* A bucket that is larger than a share fills a shard by itself, and the other shards divide the rest. Such a bucket
+/* A bucket that is larger than a share fills a whole shard, and the other shards divide the rest. Such a bucket
  * counts as exactly one share, because no move could divide its excess. */
 static void find_share(scales_t *scales)
 {

@@ -12,7 +12,7 @@
 #include "types/dataset/checksum.h"
 
 #define VERSION_RECORD CAKE__LEDGER_RECORDS "catalog"
-#define CACHED_SCRIPTS "script/cached/" /* Each group evicts these scripts by itself, so the digest omits them. */
+#define CACHED_SCRIPTS "script/cached/" /* The groups evict these scripts separately, so the digest omits them. */
 
 static const char *const prefixes[] = {"fences",       CAKE__FUNCTION_PREFIX, "import-clock", CAKE__LIBRARY_PREFIX,
                                        CACHED_SCRIPTS, "script/loaded/",      "setting/",     CAKE__SNAPSHOT_RECORD};

@@ -78,7 +78,7 @@ static void append_reply(cake__routing_t *route, cake_slice_t trace, cake_slice_
     route->answered++;
 }
 
-/* A reply goes into the result if all earlier ones are there, and otherwise waits in route->trail. */
+/* A reply goes into the result if all earlier ones have arrived, and otherwise waits in route->trail. */
 static void take_reply(cake__routing_t *route, command_t *command, cake_slice_t trace, cake_slice_t reply)
 {
     if (command == &route->commands[route->answered])

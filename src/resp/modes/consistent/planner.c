@@ -237,13 +237,30 @@ static void on_stored(int err, const cake__shard_verdict_t *verdict, void *arg)
         cake__shards_refresh(consistent);
 }
 
+/* The count includes the shares of the new nodes that still wait for their shards. */
+static uint32_t count_misplaced(const cake__consistent_t *consistent, const cake__shard_plan_t *plan)
+{
+    const cake__sharding_t *sharding = &consistent->sharding;
+    const size_t buckets = CAKE__BUCKETS * (size_t)__builtin_popcount(plan->wanted_dbs);
+    size_t nodes = 0, waiting = 0;
+    CAKE__GROUP_PEERS_FOR_EACH(peer, consistent->groups)
+    {
+        const bool is_served = has_shard(plan, peer->node_id);
+        const bool is_waiting = !is_served && state_of(consistent, peer->node_id) == CAKE__HOST_NEW;
+        nodes += is_served || is_waiting;
+        waiting += is_waiting;
+    }
+    const size_t misplaced = cake__balance_count_misplaced(plan, &sharding->maps, sharding->planner.weights);
+    return (uint32_t)cake__max_u64(misplaced, waiting == 0 ? 0 : buckets * waiting / nodes);
+}
+
 /* `plan` is the encoding of `next`, or empty if the plan is unchanged. */
 static void store_plan(cake__consistent_t *consistent, const cake__shard_plan_t *next, cake_slice_t plan)
 {
     cake__planner_t *planner = &consistent->sharding.planner;
     cake__buf_t data = {.alloc = consistent->alloc};
     cake__put_string(&data, plan);
-    cake__put_varint(&data, cake__balance_count_misplaced(next, &consistent->sharding.maps, planner->weights));
+    cake__put_varint(&data, count_misplaced(consistent, next));
     CAKE__SHARDS_FOR_EACH(shard, &consistent->sharding)
     {
         if (!has_reported(shard))

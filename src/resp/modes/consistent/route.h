@@ -64,7 +64,7 @@ static inline bool cake__may_have_decided(int err)
 }
 
 /* A backup locks the home group and all shards with buckets, so that their snapshots show one point in time. The lock
- * ends by itself after patience_ms. If the function returns 0, fn later receives the lock, or an error and NULL. */
+ * expires after patience_ms. If the function returns 0, fn later receives the lock, or an error and NULL. */
 typedef void (*cake__lock_fn)(int err, cake__routing_t *lock, void *arg);
 int cake__shards_lock(cake__consistent_t *consistent, uint64_t patience_ms, cake__lock_fn fn, void *arg);
 /* Frees the lock. fn receives 0 if the lock has held without interruption, and may be called immediately. */

@@ -32,7 +32,7 @@ typedef struct cake__route_part {
 
 /* The isolation says how the parts run if there are several. */
 typedef enum cake__route_isolation {
-    CAKE__INDEPENDENT, /* Each part runs by itself. */
+    CAKE__INDEPENDENT, /* Each part runs separately. */
     CAKE__BEST_EFFORT, /* The same, but only the home group has to respond. */
     CAKE__READS,       /* The parts only read, and must see one point in time. */
     CAKE__WRITES,      /* The parts commit together. */

@@ -100,6 +100,32 @@ static void new_nodes_cause_no_evictions(void **state)
     test_close(&site.test);
 }
 
+static void cut_off_last_node(site_t *site, bool is_cut)
+{
+    for (uint32_t id = 1; id < NODES; id++) {
+        cake__world_cut(site->test.voting.cluster.world, id, NODES, is_cut);
+        cake__world_cut(site->test.voting.cluster.world, NODES, id, is_cut);
+    }
+}
+
+static void the_share_of_a_node_without_a_shard_is_misplaced(void **state)
+{
+    site_t site;
+    open_three_shards(&site);
+    const cake__sharding_t *sharding = &server_on(&site, 1)->consistent.sharding;
+    drain_others(&site, true);
+    cut_off_last_node(&site, true);
+    drain_others(&site, false);
+    const size_t shard_count = sharding->plan.count;
+    assert_int_equal(sharding->misplaced_buckets, 0);
+    cut_off_last_node(&site, false);
+    while (sharding->misplaced_buckets == 0)
+        wait_ms(&site.test, 10);
+    assert_int_equal(sharding->plan.count, shard_count);
+    assert_int_equal(sharding->misplaced_buckets, CAKE__BUCKETS / NODES);
+    test_close(&site.test);
+}
+
 static void a_script_returns_to_all_shards_after_a_flush(void **state)
 {
     site_t site;
@@ -133,6 +159,7 @@ int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(new_nodes_cause_no_evictions),
+        cmocka_unit_test(the_share_of_a_node_without_a_shard_is_misplaced),
         cmocka_unit_test(a_script_returns_to_all_shards_after_a_flush),
         cmocka_unit_test(a_copy_into_a_full_shard_fails_with_oom),
     };
