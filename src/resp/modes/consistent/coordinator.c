@@ -5,7 +5,8 @@
  * because the shards finish its transactions if it fails (resolver.c).
  *
  * A transaction waits for a lock only while it holds none on a shard with a higher number, so no deadlock can form. The
- * first attempt prepares all parts concurrently. After a conflict, the parts prepare in the order of their shards. */
+ * first attempt prepares all parts concurrently. After a conflict, the parts prepare in the order of their shards.
+ * Of a node's transactions that wait for the same key, only the oldest keeps its locks and retries. */
 #include "resp/modes/consistent/route_parts.h"
 #include "store/frontend.h"
 
@@ -38,6 +39,8 @@ static void retry_attempt(cake__routing_t *route, const cake__route_part_t *part
 {
     abort_parts(route);
     route->step = begin_attempt;
+    if (part->refusal != CAKE__REFUSED_LOCKED)
+        (void)cake__route_queue(route, 0);
     if (!cake__route_wait(route, part->refusal != CAKE__REFUSED_LOCKED))
         fail_route(route, part, CAKE_ENOTENOUGHNODES);
 }
@@ -296,7 +299,8 @@ static void end_voting(cake__routing_t *route)
         abort_parts(route);
         merge_results(route, obstacle);
         answer_now(route);
-    } else if (obstacle->refusal == CAKE__REFUSED_LOCKED && may_wait_for(route, obstacle)) {
+    } else if (obstacle->refusal == CAKE__REFUSED_LOCKED && !cake__route_queue(route, obstacle->verdict.position) &&
+               may_wait_for(route, obstacle)) {
         route->is_ordered = true;
         route->step = collect_votes;
         if (!cake__route_wait(route, false))

@@ -99,7 +99,7 @@ typedef struct cake__shard_verdict {
     uint64_t number;      /* The envelope has seen the effects up to this number. */
     uint64_t version;     /* The dataset has this version afterward. */
     uint64_t fence;
-    uint64_t position; /* After a listing, this is the seed of the key table. */
+    uint64_t position; /* After a listing, this is the seed of the key table. A locked key reports its hash here. */
     cake_slice_t data;
     cake_slice_t result;
 } cake__shard_verdict_t;

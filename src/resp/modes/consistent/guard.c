@@ -135,8 +135,10 @@ static bool check_key(cake__runner_t *runner, cake_slice_t key)
     if (!cake__ledger_owns(ledger, db, bucket))
         return cake__refuse(runner, CAKE__REFUSED_MOVED);
     const bool is_taken = is_locked(ledger, db, key, bucket);
-    if (yields_key(runner, key, is_taken) || is_taken || is_throttled(runner, db, bucket))
+    if (yields_key(runner, key, is_taken) || is_taken || is_throttled(runner, db, bucket)) {
+        passage->verdict.position = cake__hash_bytes(key.data, key.len) + db;
         return cake__refuse(runner, CAKE__REFUSED_LOCKED);
+    }
     if (passage->envelope.verb == CAKE__VERB_VALIDATE && has_changed(runner, key, passage->envelope.version))
         return cake__refuse(runner, CAKE__REFUSED_CHANGED);
     if (passage->envelope.verb == CAKE__VERB_PREPARE)

@@ -5,6 +5,7 @@
 
 #define DELAY_SHARE  32u /* A retry is delayed by at most 2 ms plus this fraction of the time waited so far. */
 #define DELAY_MAX_MS 30u
+#define QUEUED_MS    1000u /* A queued route retries within this time, because the first one may be stuck elsewhere. */
 
 /* ---- Parts ------------------------------------------------------------------------------------------------------- */
 
@@ -86,6 +87,41 @@ cake_slice_t cake__part_reply(const cake__route_part_t *part)
     return cake__get_string(&replies, SIZE_MAX);
 }
 
+/* ---- Queues ------------------------------------------------------------------------------------------------------ */
+
+/* The list of routes is sorted by age. */
+static cake__routing_t *first_in_queue(cake__consistent_t *consistent, uint64_t key_hash)
+{
+    if (key_hash == 0)
+        return NULL;
+    CAKE_LIST_FOR_EACH(link, &consistent->sharding.routes)
+    {
+        cake__routing_t *route = CAKE_CONTAINER_OF(link, cake__routing_t, link);
+        if (route->awaited_key == key_hash)
+            return route;
+    }
+    return NULL;
+}
+
+static bool is_queued(const cake__routing_t *route)
+{
+    return route->awaited_key != 0 && first_in_queue(route->consistent, route->awaited_key) != route;
+}
+
+bool cake__route_queue(cake__routing_t *route, uint64_t key_hash)
+{
+    cake_env_t *env = route->consistent->store->env;
+    const uint64_t left_key = route->awaited_key == key_hash || is_queued(route) ? 0 : route->awaited_key;
+    route->awaited_key = key_hash;
+    cake__routing_t *next = first_in_queue(route->consistent, left_key);
+    if (next != NULL) {
+        next->turn_ns = cake__now_ns(env);
+        if (next->timer.is_armed)
+            cake__timer_arm_ms(env, &next->timer, 0);
+    }
+    return is_queued(route);
+}
+
 /* ---- Rounds ------------------------------------------------------------------------------------------------------ */
 
 static void free_route(cake__routing_t *route)
@@ -143,6 +179,7 @@ void cake__route_resume(void *arg)
 
 void cake__route_answer(cake__routing_t *route, int err)
 {
+    (void)cake__route_queue(route, 0);
     route->step = NULL;
     route->has_outcome = route->is_answered = true;
     route->outcome_err = err != 0 || route->outcome.err == 0 ? err : CAKE_EUNCERTAIN;
@@ -157,7 +194,8 @@ bool cake__route_wait(cake__routing_t *route, bool is_urgent)
         (route->caller.is_abandoned != NULL &&
          route->caller.is_abandoned(route->caller.arg, waited_ms >= CAKE__DELAYED_MS)))
         return false;
-    const uint64_t most_ms = cake__min_u64(2 + waited_ms / DELAY_SHARE, DELAY_MAX_MS);
+    const uint64_t polled_ms = cake__min_u64(waited_ms, (cake__now_ns(env) - route->turn_ns) / CAKE_NS_PER_MS);
+    const uint64_t most_ms = is_queued(route) ? QUEUED_MS : cake__min_u64(2 + polled_ms / DELAY_SHARE, DELAY_MAX_MS);
     cake__timer_arm_ms(env, &route->timer, is_urgent && route->waits < 2 ? 0 : 1 + cake__draw_u64(env) % most_ms);
     route->waits++;
     return true;
@@ -232,7 +270,7 @@ void cake__part_send(cake__route_part_t *part)
     cake__routing_t *route = part->route;
     cake_env_t *env = route->consistent->store->env;
     part->result = (cake__item_result_t){.db = part->item.db};
-    if (route->waits > 0) {
+    if (route->waits > 0 && !is_queued(route)) { /* A reservation would keep the key idle until the route's turn. */
         route->ticket = route->ticket != 0 ? route->ticket : cake__draw_u64(env) | 1;
         part->envelope.number = route->ticket;
         part->envelope.waited_ms = (cake__now_ns(env) - route->start_ns) / CAKE_NS_PER_MS;

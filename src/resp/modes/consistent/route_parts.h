@@ -61,7 +61,9 @@ struct cake__routing {
     cake_timer_t timer;
     unsigned waits;
     uint64_t start_ns;
-    uint64_t ticket; /* A route that has had to wait reserves keys under this random number. */
+    uint64_t ticket;      /* A route that has had to wait reserves keys under this random number. */
+    uint64_t awaited_key; /* The route is in the queue of the key with this hash, unless the hash is 0. */
+    uint64_t turn_ns;     /* The route has last become the first of a queue at this time. */
     bool is_released;
 
     cake__route_part_t **parts; /* The parts are sorted by shard. */
@@ -126,6 +128,9 @@ void cake__part_signal(cake__route_part_t *part, const cake__envelope_t *envelop
 cake_slice_t cake__part_reply(const cake__route_part_t *part);
 /* Ends a callback that the route has counted in `pending`. */
 void cake__route_resume(void *route);
+/* Moves the route to the queue of a locked key, or out of all queues if the hash is 0. Returns whether an older route
+ * of this node waits for that key. cake__route_wait then delays the route until its turn. */
+bool cake__route_queue(cake__routing_t *route, uint64_t key_hash);
 /* Delays the next step, except for the first retry if is_urgent is true. Returns false if the route has to give up. */
 bool cake__route_wait(cake__routing_t *route, bool is_urgent);
 /* Gives the caller an error, or else route->outcome. The route takes no further step unless it sets one again. */

@@ -1,5 +1,5 @@
 /* These tests send commands to a sharded database through the routes of node 1. */
-#include "resp/modes/consistent/route.h"
+#include "resp/modes/consistent/route_parts.h"
 #include "resp/modes/consistent/site_test.h"
 
 #define KEYS "abcdefgh" /* Each of three shards owns at least one of these keys. */
@@ -7,12 +7,14 @@
 typedef struct {
     pipeline_t pipeline;
     cake__routing_t *route;
+    unsigned waits;
 } routed_t;
 
 static void keep_routed_result(int err, cake_slice_t bytes, void *arg)
 {
     routed_t *routed = arg;
     keep_result(err, bytes, &routed->pipeline);
+    routed->waits = routed->route->waits;
     cake__route_release(routed->route);
 }
 
@@ -155,6 +157,33 @@ static void a_copy_into_a_full_shard_fails_with_oom(void **state)
     test_close(&site.test);
 }
 
+static void transactions_on_a_hot_key_take_turns(void **state)
+{
+    enum { CLIENTS = 200 };
+    static const char mset[] = "*9\r\n$4\r\nMSET\r\n$1\r\na\r\n$1\r\n1\r\n$1\r\nb\r\n$1\r\n1\r\n"
+                               "$1\r\nc\r\n$1\r\n1\r\n$1\r\nd\r\n$1\r\n1\r\n";
+    static routed_t routed[CLIENTS];
+    static cake_post_t posts[CLIENTS];
+    const cake__item_t item = {CAKE__ITEM_COMMANDS, .protocol = 2, .count = 1, .body = cake__slice_str(mset)};
+    site_t site;
+    unsigned waits = 0;
+    open_three_shards(&site);
+    for (int i = 0; i < CLIENTS; i++) {
+        routed[i] = (routed_t){{.server = server_on(&site, 1 + i % NODES), .item = item}};
+        posts[i] = (cake_post_t){.fn = start_route, .arg = &routed[i]};
+        cake_env_t *env = routed[i].pipeline.server->store->env;
+        env->ops->post(env, &posts[i]);
+    }
+    for (int i = 0; i < CLIENTS; i++) {
+        while (!routed[i].pipeline.is_done)
+            wait_ms(&site.test, 1);
+        assert_string_equal(routed[i].pipeline.reply, "+OK\r\n");
+        waits += routed[i].waits;
+    }
+    assert_in_range(waits, 1, 20 * CLIENTS); /* Without queues, a transaction retries about 100 times. */
+    test_close(&site.test);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -162,6 +191,7 @@ int main(void)
         cmocka_unit_test(the_share_of_a_node_without_a_shard_is_misplaced),
         cmocka_unit_test(a_script_returns_to_all_shards_after_a_flush),
         cmocka_unit_test(a_copy_into_a_full_shard_fails_with_oom),
+        cmocka_unit_test(transactions_on_a_hot_key_take_turns),
     };
     cmocka_set_test_filter(getenv("CAKE_TEST_ONLY"));
     return cmocka_run_group_tests(tests, NULL, NULL);
