@@ -55,10 +55,11 @@ static bool is_locked(const cake__ledger_t *ledger, unsigned db, cake_slice_t ke
            (ledger->locks[db].count > 0 && cake__map_get(&ledger->locks[db], key) != NULL);
 }
 
+/* A large key that is renamed during each of its copies would keep the move from ending. */
 static bool is_throttled(const cake__runner_t *runner, unsigned db, unsigned bucket)
 {
     const cake__outflow_t *outflow = &runner->ledger.outflow;
-    return outflow->backlog > BACKLOG_PIECES * runner->ledger.piece_bytes &&
+    return (outflow->backlog > BACKLOG_PIECES * runner->ledger.piece_bytes || outflow->recopies > 1) &&
            cake__move_covers(&outflow->move, db, bucket) && runner->context.phase.now_ns < outflow->move.expires_ns;
 }
 

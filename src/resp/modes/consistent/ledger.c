@@ -268,7 +268,7 @@ void cake__ledger_init(cake__ledger_t *ledger, const cake_alloc_t *alloc, uint16
 {
     *ledger = (cake__ledger_t){.number = number};
     ledger->maps.alloc = ledger->reports.alloc = ledger->passage.data.alloc = ledger->passage.keys.alloc = alloc;
-    ledger->outflow.blocks.alloc = ledger->outflow.scratch.alloc = alloc;
+    ledger->outflow.deferred.alloc = ledger->outflow.blocks.alloc = ledger->outflow.scratch.alloc = alloc;
     cake__list_init(&ledger->prepared);
     cake__map_init(&ledger->prepared_by_id, alloc);
     for (unsigned db = 0; db < CAKE_REDIS_DBS_MAX; db++)

@@ -76,7 +76,9 @@ typedef struct cake__move {
  * queued, the effects on that key follow it. */
 typedef struct cake__outflow {
     cake__move_t move;
-    uint64_t cursor; /* The keys with lower hashes have been queued. */
+    uint64_t cursor;      /* The keys with lower hashes have been queued. */
+    cake__buf_t deferred; /* These strings name renamed keys below the cursor, which are queued again after the walk. */
+    unsigned recopies;    /* The deferred keys have been queued this often. */
     cake__buf_t blocks;
     uint64_t base;    /* The buffer starts at this position of the stream. */
     uint64_t backlog; /* So many bytes of effects have been queued since the target last caught up. */

@@ -6,31 +6,42 @@
 #include "resp/modes/consistent/runner.h"
 #include "types/dataset/snapshot.h"
 
-#define LARGE_KEY_PIECES 4u /* Copying a larger key needs a worker thread. */
-#define LAST_PIECES      4u /* The source seals the buckets only if the rest of the stream is this short. */
-/* A transaction can rename one key many times. The move starts again if a unit would queue more copies than this. */
-#define RENAMED_MAX (8u << 20)
+#define LARGE_KEY_PIECES 4u     /* Copying a larger key needs a worker thread. */
+#define LAST_PIECES      4u     /* The source seals the buckets only if the rest of the stream is this short. */
+#define DEFERRED_MAX     16384u /* The move starts again if the names of the deferred keys have more bytes. */
 
 void cake__outflow_end(cake__ledger_t *ledger)
 {
     ledger->outflow.move.id = 0;
-    ledger->outflow.backlog = 0;
+    ledger->outflow.backlog = ledger->outflow.recopies = 0;
+    cake__buf_free(&ledger->outflow.deferred);
     cake__buf_free(&ledger->outflow.blocks);
     cake__buf_free(&ledger->outflow.scratch);
 }
 
-static bool is_large(const cake__ledger_t *ledger, const cake__object_t *object)
+static bool is_large(const cake__ledger_t *ledger, size_t bytes)
 {
-    return cake__object_bytes(object) > LARGE_KEY_PIECES * ledger->piece_bytes;
+    return bytes > LARGE_KEY_PIECES * ledger->piece_bytes;
 }
 
 /* ---- Later effects ----------------------------------------------------------------------------------------------- */
+
+static bool is_deferred(const cake__outflow_t *outflow, cake_slice_t key)
+{
+    cake__reader_t names = cake__reader(outflow->deferred.data, outflow->deferred.len);
+    while (cake__reader_left(&names) > 0) {
+        if (cake__slice_equal(cake__get_string(&names, SIZE_MAX), key))
+            return true;
+    }
+    return false;
+}
 
 static bool is_queued(const cake__runner_t *runner, uint64_t db, cake_slice_t key)
 {
     const cake__outflow_t *outflow = &runner->ledger.outflow;
     return db == outflow->move.db && cake__bucket_set_has(&outflow->move.buckets, cake__bucket_of(key)) &&
-           cake__key_table_hash(&runner->direct.dataset->dbs[db]->objects, key) < outflow->cursor;
+           cake__key_table_hash(&runner->direct.dataset->dbs[db]->objects, key) < outflow->cursor &&
+           !is_deferred(outflow, key);
 }
 
 static void queue_block(cake__runner_t *runner, cake__effect_writer_t *block)
@@ -45,17 +56,22 @@ static void queue_block(cake__runner_t *runner, cake__effect_writer_t *block)
     cake__effect_writer_truncate(block, 0);
 }
 
-/* Replaces the target's copy of a key. */
-static void queue_again(cake__runner_t *runner, cake__effect_writer_t *block, cake_slice_t key)
+/* Replaces the target's copy of a key. If that would make the unit's part of the stream large, which begins at `start`,
+ * the new copy is deferred. */
+static void queue_again(cake__runner_t *runner, cake__effect_writer_t *block, cake_slice_t key, size_t start)
 {
     cake__outflow_t *outflow = &runner->ledger.outflow;
     const cake__object_t *object = cake__dataset_find(runner->direct.dataset, outflow->move.db, key);
     cake__effect_write(block, &(cake__effect_t){CAKE__EFFECT_DELETE, outflow->move.db, key});
     queue_block(runner, block);
-    if (object != NULL && cake__object_bytes(object) > CAKE__UNREAD_MAX && !runner->is_on_worker)
-        outflow->blocks.err = CAKE_ETOOBIG; /* The move starts again, and then copies the key on a worker. */
-    else if (object != NULL)
+    if (object == NULL)
+        return;
+    if (is_large(&runner->ledger, outflow->blocks.len - start + cake__object_bytes(object)))
+        cake__put_string(&outflow->deferred, key);
+    else
         cake__dataset_save_key(runner->direct.dataset, outflow->move.db, object, &outflow->scratch, &outflow->blocks);
+    if (outflow->deferred.err != 0 || outflow->deferred.len > DEFERRED_MAX)
+        outflow->blocks.err = CAKE_ETOOBIG;
 }
 
 /* The target may lack the old name of a renamed key. A unit that renames therefore sends its keys as they are now. */
@@ -75,13 +91,11 @@ static void queue_effects(cake__runner_t *runner, cake_slice_t effects, bool ren
         last_key = effect.key.data;
         is_wanted = is_new_key ? is_queued(runner, effect.db, effect.key) : is_wanted;
         if (effect.type == CAKE__EFFECT_RENAME && is_queued(runner, effect.other_db, effect.name))
-            queue_again(runner, &block, effect.name);
+            queue_again(runner, &block, effect.name, queued);
         if (is_wanted && !renames)
             cake__effect_write(&block, &effect);
         else if (is_wanted && is_new_key)
-            queue_again(runner, &block, effect.key);
-        if (renames && outflow->blocks.len - queued > RENAMED_MAX)
-            outflow->blocks.err = CAKE_ETOOBIG;
+            queue_again(runner, &block, effect.key, queued);
     }
     queue_block(runner, &block);
     cake__buf_free(&block.bytes);
@@ -112,6 +126,26 @@ void cake__moves_note(cake__runner_t *runner, cake_slice_t effects)
 
 /* ---- Pulling ----------------------------------------------------------------------------------------------------- */
 
+static bool has_queued_all(const cake__outflow_t *outflow)
+{
+    return outflow->cursor == CAKE__HASH_END && outflow->deferred.len == 0;
+}
+
+static void queue_deferred(cake__runner_t *runner)
+{
+    cake__outflow_t *outflow = &runner->ledger.outflow;
+    const cake__dataset_t *dataset = runner->direct.dataset;
+    cake__reader_t names = cake__reader(outflow->deferred.data, outflow->deferred.len);
+    while (cake__reader_left(&names) > 0) {
+        const cake__object_t *object =
+            cake__dataset_find(dataset, outflow->move.db, cake__get_string(&names, SIZE_MAX));
+        if (object != NULL)
+            cake__dataset_save_key(dataset, outflow->move.db, object, &outflow->scratch, &outflow->blocks);
+    }
+    cake__buf_clear(&outflow->deferred);
+    outflow->recopies++;
+}
+
 /* The cursor moves only between two hashes. Returns false if the next key needs a worker. */
 static bool queue_keys(cake__runner_t *runner, size_t wanted_len)
 {
@@ -131,7 +165,7 @@ static bool queue_keys(cake__runner_t *runner, size_t wanted_len)
         }
         if (!cake__bucket_set_has(&outflow->move.buckets, cake__bucket_of(cake__object_key(object))))
             continue;
-        if (is_large(ledger, object) && !runner->is_on_worker) {
+        if (is_large(ledger, cake__object_bytes(object)) && !runner->is_on_worker) {
             outflow->blocks.len = complete_len;
             return false;
         }
@@ -185,16 +219,21 @@ bool cake__serve_pull(cake__runner_t *runner)
     if ((passage->envelope.dbs != 0 && outflow->move.id != passage->envelope.id && !start_outflow(runner)) ||
         !find_rest(runner, &rest))
         return true;
-    if (rest.len < ledger->piece_bytes && outflow->cursor < CAKE__HASH_END &&
-        !queue_keys(runner, outflow->blocks.len - rest.len + ledger->piece_bytes))
-        return false;
+    if (rest.len < ledger->piece_bytes && outflow->cursor < CAKE__HASH_END) {
+        if (!queue_keys(runner, outflow->blocks.len - rest.len + ledger->piece_bytes))
+            return false;
+    } else if (rest.len < ledger->piece_bytes && outflow->deferred.len > 0) {
+        if (!runner->is_on_worker)
+            return false;
+        queue_deferred(runner);
+    }
     if (!find_rest(runner, &rest))
         return true;
     const cake_slice_t piece = rest;
     while (piece.len - rest.len < ledger->piece_bytes && cake__dataset_take_block(&rest, &block)) {
     }
     cake__put_bytes(&passage->data, piece.data, piece.len - rest.len);
-    passage->verdict.is_true = outflow->cursor == CAKE__HASH_END && rest.len == 0;
+    passage->verdict.is_true = has_queued_all(outflow) && rest.len == 0;
     return true;
 }
 
@@ -236,7 +275,7 @@ bool cake__serve_seal(cake__runner_t *runner)
     cake_slice_t rest = {NULL, 0};
     if (!find_rest(runner, &rest))
         return true;
-    if (ledger->outflow.cursor < CAKE__HASH_END || rest.len > LAST_PIECES * ledger->piece_bytes)
+    if (!has_queued_all(&ledger->outflow) || rest.len > LAST_PIECES * ledger->piece_bytes)
         return cake__decline(runner, CAKE__REFUSED_LOCKED);
     if (has_locks_in(ledger, move)) {
         (void)cake__guard_close(runner);

@@ -102,6 +102,39 @@ static void new_nodes_cause_no_evictions(void **state)
     test_close(&site.test);
 }
 
+static uint16_t leader_of(const cake__sharding_t *sharding, char tag)
+{
+    const uint16_t owner = sharding->maps.dbs[0]->owners[cake__bucket_of(cake__slice(&tag, 1))];
+    return cake__plan_find(&sharding->plan, owner)->members[0];
+}
+
+static void a_bucket_moves_while_its_large_key_is_renamed(void **state)
+{
+    site_t site;
+    char command[64], reply[32];
+    open_three_shards(&site);
+    const cake__sharding_t *sharding = &server_on(&site, 1)->consistent.sharding;
+    const char *tag = KEYS;
+    while (leader_of(sharding, *tag) != NODES)
+        tag++;
+    (void)snprintf(command, sizeof command, "SETRANGE {%c}0 3000000 x", *tag);
+    assert_routed(&site, command, ":3000001\r\n");
+    assert_int_equal(cake_groups_drain(site.test.nodes[NODES].groups, true), 0);
+    int round = 0;
+    for (; leader_of(sharding, *tag) == NODES; round++) {
+        assert_in_range(round, 0, 10000);
+        (void)snprintf(command, sizeof command, "RENAME {%c}%d {%c}%d", *tag, round, *tag, round + 1);
+        assert_routed(&site, command, "+OK\r\n");
+        (void)snprintf(command, sizeof command, "APPEND {%c}%d x", *tag, round + 1);
+        (void)snprintf(reply, sizeof reply, ":%d\r\n", 3000002 + round);
+        assert_routed(&site, command, reply);
+    }
+    (void)snprintf(command, sizeof command, "STRLEN {%c}%d", *tag, round);
+    assert_routed(&site, command, reply);
+    assert_routed(&site, "DBSIZE", ":1\r\n");
+    test_close(&site.test);
+}
+
 static void cut_off_last_node(site_t *site, bool is_cut)
 {
     for (uint32_t id = 1; id < NODES; id++) {
@@ -188,6 +221,7 @@ int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(new_nodes_cause_no_evictions),
+        cmocka_unit_test(a_bucket_moves_while_its_large_key_is_renamed),
         cmocka_unit_test(the_share_of_a_node_without_a_shard_is_misplaced),
         cmocka_unit_test(a_script_returns_to_all_shards_after_a_flush),
         cmocka_unit_test(a_copy_into_a_full_shard_fails_with_oom),
