@@ -4,6 +4,7 @@
 
 #define LISTEN_MS      500u
 #define SEARCH_MS      200u  /* A listener without a source asks all peers this often. */
+#define SEARCH_ROUNDS  10u   /* If the group has preferred nodes, only one search of this many asks the other peers. */
 #define SOURCE_MS      1000u /* A listener looks for another source after this much silence. */
 #define LAG_MS         1000u /* A replica that is further behind than this time is not current. */
 #define HEARD_MS       1500u
@@ -316,6 +317,17 @@ static void send_listen(cake__executor_t *executor, cake__group_peer_t *peer)
     cake__group_record_end(peer);
 }
 
+/* If N nodes asked all their peers about N new shards, each round would cost N * N * N records. */
+static bool is_searched(const cake__executor_t *executor, uint16_t node_id)
+{
+    for (unsigned i = 0; i < executor->preferred_count; i++) {
+        if (executor->preferred[i] == node_id)
+            return true;
+    }
+    return executor->preferred_count == 0 || executor->feed.searches % SEARCH_ROUNDS == SEARCH_ROUNDS - 1 ||
+           node_id == executor->feed.leader;
+}
+
 static void listen_to_peers(cake__executor_t *executor)
 {
     cake_group_t *group = executor->group;
@@ -323,12 +335,14 @@ static void listen_to_peers(cake__executor_t *executor)
     const bool has_heard = is_recent(group, feed->heard_ns, SOURCE_MS);
     if (!has_heard)
         feed->source = 0;
+    feed->searches = feed->source == 0 ? feed->searches + 1 : 0;
     feed->has_asked = wants_effects(executor);
     feed->listen_ns = cake__group_wake_after(group, has_heard ? LISTEN_MS : SEARCH_MS);
     CAKE__GROUP_PEERS_FOR_EACH(peer, group->groups)
     {
         if (peer == group->groups->peers->self ||
-            (feed->source != 0 && peer->node_id != feed->source && peer->node_id != feed->leader))
+            (feed->source != 0 ? peer->node_id != feed->source && peer->node_id != feed->leader
+                               : !is_searched(executor, peer->node_id)))
             continue;
         if (has_feeds(peer))
             send_listen(executor, peer);

@@ -37,7 +37,8 @@ typedef struct cake__feed {
     cake__buf_t leases; /* This array has an element for each listener that has asked this node for effects. */
     uint16_t source;    /* This member and the next one are node IDs from the latest PROGRESS record. */
     uint16_t leader;
-    bool has_asked; /* The latest LISTEN has asked for effects. */
+    unsigned searches; /* So many rounds of LISTEN records have had no source. */
+    bool has_asked;    /* The latest LISTEN has asked for effects. */
 } cake__feed_t;
 
 typedef struct cake__feed_state {
