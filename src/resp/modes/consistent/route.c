@@ -5,7 +5,7 @@
 
 #define DELAY_SHARE  32u /* A retry is delayed by at most 2 ms plus this fraction of the time waited so far. */
 #define DELAY_MAX_MS 30u
-#define QUEUED_MS    1000u /* A queued route retries within this time, because the first one may be stuck elsewhere. */
+#define QUEUED_MS    1000u /* The first route of a queue counts as stuck after this time. */
 
 /* ---- Parts ------------------------------------------------------------------------------------------------------- */
 
@@ -112,6 +112,8 @@ bool cake__route_queue(cake__routing_t *route, uint64_t key_hash)
 {
     cake_env_t *env = route->consistent->store->env;
     const uint64_t left_key = route->awaited_key == key_hash || is_queued(route) ? 0 : route->awaited_key;
+    if (route->awaited_key != key_hash)
+        route->turn_ns = cake__now_ns(env);
     route->awaited_key = key_hash;
     cake__routing_t *next = first_in_queue(route->consistent, left_key);
     if (next != NULL) {
@@ -168,6 +170,17 @@ static void advance_route(void *arg)
         route->step(route);
     deliver_outcome(route);
     settle_route(route);
+}
+
+/* A queued route retries only if the first one is stuck, for example on a shard that the others do not need. */
+static void on_timer(void *arg)
+{
+    cake__routing_t *route = arg;
+    const cake__routing_t *first = first_in_queue(route->consistent, route->awaited_key);
+    if (first == NULL || first == route ||
+        cake__now_ns(route->consistent->store->env) - first->turn_ns >= QUEUED_MS * CAKE_NS_PER_MS ||
+        !cake__route_wait(route, false))
+        advance_route(route);
 }
 
 void cake__route_resume(void *arg)
@@ -303,7 +316,7 @@ cake__routing_t *cake__route_new(cake__consistent_t *consistent, const cake__ite
     if (route == NULL)
         return NULL;
     route->consistent = consistent;
-    route->timer = CAKE_TIMER_INIT(advance_route, route);
+    route->timer = CAKE_TIMER_INIT(on_timer, route);
     route->start_ns = cake__now_ns(consistent->store->env);
     route->bytes.alloc = route->outcome.alloc = route->reply.alloc = route->trace.alloc = route->gaps.alloc = alloc;
     route->trail.alloc = route->request.alloc = alloc;

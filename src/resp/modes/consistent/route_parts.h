@@ -63,7 +63,7 @@ struct cake__routing {
     uint64_t start_ns;
     uint64_t ticket;      /* A route that has had to wait reserves keys under this random number. */
     uint64_t awaited_key; /* The route is in the queue of the key with this hash, unless the hash is 0. */
-    uint64_t turn_ns;     /* The route has last become the first of a queue at this time. */
+    uint64_t turn_ns;     /* The route has entered its queue, or become the first, at this time. */
     bool is_released;
 
     cake__route_part_t **parts; /* The parts are sorted by shard. */
