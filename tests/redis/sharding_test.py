@@ -140,6 +140,8 @@ def test_a_database_spreads_over_new_nodes_and_serves_all_commands(cluster):
     check_script_kill(client, other)
     check_http(nodes[1])
     assert client("FLUSHDB") == b"OK" and other("DBSIZE") == 0
+    assert client("SET", "large", b"x" * 1_000_000) == b"OK"
+    wait_for("three times the fullest shard", lambda: int(get_info(other, "memory")["used_memory"]) > 3_000_000)
     assert pipeline(other, [("SET", "a", 1), ("SELECT", 1), ("DBSIZE",), ("FLUSHALL",), ("DBSIZE",)])[2::2] == [1, 0]
     assert client("DBSIZE") == 0
 

@@ -174,6 +174,7 @@ static void divide_broadcast(cake__routing_t *route)
     route->is_whole = route->count == 1;
 }
 
+/* The fullest shard determines the bytes, so they reach maxmemory when the first shard reaches its limit. */
 static void merge_statuses(cake__routing_t *route, const cake__route_part_t *veto)
 {
     cake__dataset_status_t sum, status;
@@ -188,7 +189,7 @@ static void merge_statuses(cake__routing_t *route, const cake__route_part_t *vet
             sum.keys[db] += status.keys[db];
             sum.expiring[db] += status.expiring[db];
         }
-        sum.bytes += status.bytes;
+        sum.bytes = cake__max_u64(sum.bytes, status.bytes * route->consistent->sharding.plan.memory_share);
         sum.expired_keys += status.expired_keys;
         sum.evicted_keys += status.evicted_keys;
         sum.keyspace_hits += status.keyspace_hits;
