@@ -42,7 +42,7 @@ void cake__trace_envelope(const cake__shard_t *shard, const cake__execution_t *e
 
 /* ---- Owners ------------------------------------------------------------------------------------------------------ */
 
-/* The state of a leader has all committed entries once it has reached the end of its log, unless a later term exists. */
+/* A leader's state has all committed entries once it has reached the end of its log, unless a later term exists. */
 static const cake__ledger_t *current_ledger(cake__trial_t *trial, const cake__shard_t *shard)
 {
     const cake__ledger_t *ledger = cake__shard_ledger(shard);

@@ -58,13 +58,13 @@ static void on_appended(int err, cake_consistent_result_t *result, void *demand)
 }
 
 /* Some logs only have a condition. */
-static void append_to_logs(const cake__demand_t *read, const cake_consistent_result_t *result)
+static void append_to_logs(const cake__demand_t *read, const cake_consistent_entry_t entries[CAKE__LOGS])
 {
     cake__consistent_run_t *run = run_of(read);
     cake__demand_t *write =
         cake__demand_new(run, read->node, (cake__demand_t){.kind = CAKE__DEMAND_MULTI, .reads = read->reads});
     cake_consistent_condition_t conditions[STRING_LOGS];
-    cake_consistent_operation_t puts[STRING_LOGS];
+    cake_consistent_operation_t puts[STRING_LOGS] = {{0}};
     cake__buf_t values[STRING_LOGS] = {{0}};
     cake_consistent_request_t request = {sizeof request, .conditions = conditions, .operations = puts};
     char digits[16];
@@ -73,8 +73,7 @@ static void append_to_logs(const cake__demand_t *read, const cake_consistent_res
     for (unsigned log = CAKE__LIST_LOGS; log < CAKE__LOGS; log++) {
         if ((read->reads >> log & 1) == 0)
             continue;
-        const cake_consistent_outcome_t *outcome = &result->outcomes[request.condition_count];
-        const cake_consistent_entry_t entry = outcome->count > 0 ? *outcome->entries : (cake_consistent_entry_t){0};
+        const cake_consistent_entry_t entry = entries[log];
         const cake_slice_t key = cake__slice_str(run->log_keys[log]);
         conditions[request.condition_count++] = (cake_consistent_condition_t){.key = key, .version = entry.version};
         if (request.operation_count > 0 && cake__consistent_below(run, 3) == 0)
@@ -111,21 +110,23 @@ static void check_entry(cake__demand_t *read, unsigned log, const cake_consisten
 static void on_logs_read(int err, cake_consistent_result_t *result, void *arg)
 {
     cake__demand_t *read = arg;
+    cake_consistent_entry_t entries[CAKE__LOGS] = {{.version = 0}};
     const bool has_succeeded = note_result(read, err);
     for (unsigned log = CAKE__LIST_LOGS, index = 0; log < CAKE__LOGS && has_succeeded; log++) {
-        const cake_consistent_outcome_t *outcome = (read->reads >> log & 1) != 0 ? &result->outcomes[index++] : NULL;
-        if (outcome != NULL && outcome->count > 0)
-            check_entry(read, log, outcome->entries);
+        if ((read->reads >> log & 1) == 0 || result->outcomes[index++].count == 0)
+            continue;
+        entries[log] = result->outcomes[index - 1].entries[0];
+        check_entry(read, log, &entries[log]);
     }
     if (has_succeeded && may_continue(read))
-        append_to_logs(read, result);
+        append_to_logs(read, entries);
     cake_consistent_result_free(result);
 }
 
 static void read_logs(cake__consistent_run_t *run, cake__trial_node_t *node)
 {
     cake__demand_t *read = cake__demand_new(run, node, (cake__demand_t){.kind = CAKE__DEMAND_MULTI});
-    cake_consistent_operation_t gets[STRING_LOGS];
+    cake_consistent_operation_t gets[STRING_LOGS] = {{0}};
     cake_consistent_request_t request = {sizeof request, .operations = gets};
     for (unsigned log = CAKE__LIST_LOGS; log < CAKE__LOGS; log++) {
         if (run->log_dbs[log] != 0)

@@ -171,9 +171,8 @@ bool cake__note_scanned(cake__consistent_run_t *run, cake__demand_t *first, cake
     snprintf(text, sizeof text, "%.*s", (int)key.len, (const char *)key.data);
     const unsigned long number = strtoul(text + strcspn(text, "0123456789"), &dot, 10);
     cake__demand_t *writer = number < run->demand_count ? run->demands[number] : NULL;
-    if (!cake__demand_require(run, first->number, writer != NULL && has_verb(writer, CAKE__ADD_LASTING),
-                              "has scanned a key that no client has written"))
-        return false;
+    if (writer == NULL || !has_verb(writer, CAKE__ADD_LASTING))
+        return cake__demand_require(run, first->number, false, "has scanned a key that no client has written");
     if (first->scanned == NULL)
         first->scanned = cake__sim_alloc(CAKE__DEMANDS_MAX);
     const unsigned bit = 1u << (dot[1] - '0');

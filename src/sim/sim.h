@@ -420,7 +420,7 @@ void cake__votes_free(struct cake__votes *votes);
 
 void cake__chaos_start(cake__trial_t *trial);
 void cake__chaos_free(cake__trial_t *trial);
-/* A workload calls the next three functions to inject a fault at a critical moment, if the run has that kind of fault. */
+/* The next three functions inject a fault at a critical moment of a workload, if the run has that kind of fault. */
 void cake__chaos_isolate(cake__trial_node_t *node, uint64_t duration_ms);
 void cake__chaos_crash(cake__trial_node_t *node);
 void cake__chaos_pause(cake__trial_node_t *node, uint64_t duration_ms);

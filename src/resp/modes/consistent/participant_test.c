@@ -161,6 +161,31 @@ static void a_lock_lasts_longer_if_the_reply_is_large(void **state)
     test_close(&site.test);
 }
 
+/* The client may already have the reply of the transaction. */
+static void a_listing_waits_for_prepared_writes(void **state)
+{
+    site_t site;
+    (void)open_sharded_site(&site);
+    assert_int_equal(call_home(&site, prepare(ID, CAKE__HOME), SET).refusal, CAKE__ACCEPTED);
+    assert_int_equal(call_home(&site, (cake__envelope_t){CAKE__VERB_RUN}, DBSIZE).refusal, CAKE__REFUSED_LOCKED);
+    test_close(&site.test);
+}
+
+/* The source has unlocked the bucket after the verdict of RESOLVE, and serves it again. */
+static void a_move_cannot_commit_after_it_was_reported_as_aborted(void **state)
+{
+    const cake__bucket_set_t buckets = {{1}};
+    const cake__envelope_t open = {CAKE__VERB_OPEN, .id = ID, .dbs = 1, .sets = {&buckets, sizeof buckets}};
+    site_t site;
+    (void)open_sharded_site(&site);
+    const cake__shard_verdict_t opened = call_home(&site, open, "");
+    const cake__envelope_t take = {CAKE__VERB_TAKE, .id = ID, .fence = opened.fence, .position = 9};
+    assert_int_equal(opened.refusal, CAKE__ACCEPTED);
+    assert_false(call_home(&site, (cake__envelope_t){CAKE__VERB_RESOLVE, .id = ID, .fence = opened.fence}, "").is_true);
+    assert_int_equal(call_home(&site, take, "").refusal, CAKE__REFUSED_FENCED);
+    test_close(&site.test);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -169,6 +194,8 @@ int main(void)
         cmocka_unit_test(a_new_key_fails_the_validation_of_a_listing),
         cmocka_unit_test(a_failed_second_round_validates_nothing),
         cmocka_unit_test(a_lock_lasts_longer_if_the_reply_is_large),
+        cmocka_unit_test(a_listing_waits_for_prepared_writes),
+        cmocka_unit_test(a_move_cannot_commit_after_it_was_reported_as_aborted),
     };
     cmocka_set_test_filter(getenv("CAKE_TEST_ONLY"));
     return cmocka_run_group_tests(tests, NULL, NULL);
