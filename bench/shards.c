@@ -1,7 +1,7 @@
 /* This benchmark measures the plan, the idle traffic and the notifications of a large sharded cluster. The nodes run on
  * simulated hosts in virtual time, so the byte counts do not depend on the machine. They exclude packet headers.
  *
- *   bench-shards [nodes (100)] [sharded (1)]
+ *   bench-shards [nodes (10)] [sharded (1)]
  *
  * With `sharded` 0, the database is consistent but not sharded. */
 #include <stdio.h>
@@ -106,7 +106,7 @@ static bool is_balanced(const cluster_t *cluster)
     const cake__sharding_t *sharding = sharding_of(cluster);
     for (size_t i = 1; i < sharding->plan.count; i++) {
         const cake__bucket_set_t owned = cake__buckets_of(&sharding->maps, 0, sharding->plan.shards[i].number);
-        if (cake__bucket_set_count(&owned) < CAKE__BUCKETS / cluster->count)
+        if ((cake__bucket_set_count(&owned) + 1) * cluster->count <= CAKE__BUCKETS)
             return false;
     }
     const cake__bucket_set_t left = cake__buckets_of(&sharding->maps, 0, CAKE__HOME);
@@ -186,12 +186,14 @@ static void measure(cluster_t *cluster, const char *name, unsigned writes)
     const uint64_t start_ns = cake__world_now_ns(cluster->world);
     uint64_t sum = 0, most = 0;
     char key[32], value[VALUE_BYTES] = "";
+    const unsigned count = cluster->count;
+    CAKE_ASSERT(count > 0);
     for (unsigned i = 0; i < cluster->count; i++)
         cluster->members[i].sent_bytes = 0;
     for (unsigned i = 0; i < writes; i++) {
         const cake_slice_t slice = {key, (size_t)sprintf(key, "key:%06u", i)};
-        check(cake_consistent_put(cluster->members[i % cluster->count].redis, 0, slice,
-                                  cake__slice(value, sizeof value), 0, NULL, NULL),
+        check(cake_consistent_put(cluster->members[i % count].redis, 0, slice, cake__slice(value, sizeof value), 0,
+                                  NULL, NULL),
               "put");
     }
     const uint64_t end_ns = cake__max_u64(start_ns + MEASURED_S * SECOND_NS, cake__world_now_ns(cluster->world));
@@ -209,7 +211,7 @@ int main(int argc, char **argv)
 {
     static cluster_t cluster;
     const cake__world_options_t options = {.seed = 1, .flight = count_flight, .flight_arg = &cluster};
-    cluster.count = argc > 1 ? (unsigned)strtoul(argv[1], NULL, 10) : 100;
+    cluster.count = argc > 1 ? (unsigned)strtoul(argv[1], NULL, 10) : 10;
     cluster.is_sharded = argc <= 2 || strtoul(argv[2], NULL, 10) != 0;
     check(cluster.count >= 1 && cluster.count <= NODES_MAX ? 0 : CAKE_EINVAL, "the number of nodes");
     check(cake__world_new(&options, &cluster.world), "world");
