@@ -186,6 +186,37 @@ static void a_move_cannot_commit_after_it_was_reported_as_aborted(void **state)
     test_close(&site.test);
 }
 
+static bool is_taking(void *shard)
+{
+    return ((const cake__shard_t *)shard)->mover.verb == CAKE__VERB_TAKE;
+}
+
+static bool is_unlocked(void *shard)
+{
+    return ((const cake__shard_t *)shard)->runner->ledger.bucket_lock == NULL;
+}
+
+/* The target may still commit the move, and both shards would then own the buckets. */
+static void the_source_stays_locked_if_the_outcome_of_a_move_is_unknown(void **state)
+{
+    site_t site;
+    call_t order;
+    cake__shard_t *source = open_sharded_site(&site);
+    const cake__bucket_set_t buckets = cake__buckets_of(&source->runner->ledger.maps, 0, source->number);
+    source->mover.verb = CAKE__VERB_RUN;
+    start_call(&order, source, (cake__envelope_t){CAKE__VERB_SURVEY, .dbs = 1, .sets = {&buckets, sizeof buckets}}, "");
+    assert_true(cake__world_run_until(site.test.voting.cluster.world, is_taking, source, CAKE_NEVER));
+    stall_followers(&site, true);
+    wait_ms(&site.test, source->consistent->groups->options.timeout_ms + 500);
+    assert_true(source->mover.has_ended);
+
+    stall_followers(&site, false);
+    assert_true(cake__world_run_until(site.test.voting.cluster.world, is_unlocked, source, CAKE_NEVER));
+    assert_true(cake__ledger_owns_all(&source->consistent->home.runner->ledger, 0, &buckets));
+    assert_false(cake__ledger_owns_all(&source->runner->ledger, 0, &buckets));
+    test_close(&site.test);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -196,6 +227,7 @@ int main(void)
         cmocka_unit_test(a_lock_lasts_longer_if_the_reply_is_large),
         cmocka_unit_test(a_listing_waits_for_prepared_writes),
         cmocka_unit_test(a_move_cannot_commit_after_it_was_reported_as_aborted),
+        cmocka_unit_test(the_source_stays_locked_if_the_outcome_of_a_move_is_unknown),
     };
     cmocka_set_test_filter(getenv("CAKE_TEST_ONLY"));
     return cmocka_run_group_tests(tests, NULL, NULL);
