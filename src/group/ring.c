@@ -1,8 +1,7 @@
 /* ring.c implements ring.h. */
 #include "group/ring.h"
 
-#include <stdlib.h>
-
+#include "base/sort.h"
 #include "group/placement.h"
 
 typedef struct {
@@ -81,10 +80,10 @@ size_t cake__groups_ring(const cake_groups_t *groups, uint16_t *node_ids, size_t
     host_t *hosts = describe_hosts(groups, node_ids, count);
     if (hosts == NULL)
         return 0;
-    qsort(hosts, count, sizeof *hosts, compare_hosts);
+    cake__sort(hosts, count, sizeof *hosts, compare_hosts);
     for (size_t i = 0; i < count; i++)
         rank_host(hosts, i);
-    qsort(hosts, count, sizeof *hosts, compare_hosts);
+    cake__sort(hosts, count, sizeof *hosts, compare_hosts);
     for (size_t i = 0; i < count; i++)
         node_ids[i] = hosts[i].node_id;
     cake__free(groups->alloc, hosts);
