@@ -33,7 +33,7 @@ typedef enum cake__shard_verb {
     CAKE__VERB_SURVEY,       /* With sets, a move to peer starts. -> data (report, weights as a string, maps) */
     CAKE__VERB_RECONCILE,    /* data (maps) */
     CAKE__VERB_RETIRE,       /* An empty shard stops accepting buckets. */
-    CAKE__VERB_GET_PLAN,     /* -> data (the plan and the reports as strings, then the maps) */
+    CAKE__VERB_GET_PLAN,     /* id (hash of the known data) -> is_true (unchanged) or data (plan, reports, maps) */
     CAKE__VERB_PUT_PLAN,     /* data (the plan as a string, then the reports) -> is_true: The plan is stored. */
     CAKE__VERB_PAUSE,        /* position: The value 1 pauses the moves, and 0 resumes them. */
     CAKE__VERB_GET_CATALOG,  /* -> data */

@@ -130,9 +130,14 @@ static cake_slice_t find_plan(const cake__runner_t *runner)
 bool cake__serve_get_plan(cake__runner_t *runner)
 {
     cake__ledger_t *ledger = &runner->ledger;
-    cake__put_string(&ledger->passage.data, find_plan(runner));
-    cake__put_string(&ledger->passage.data, cake__buf_slice(&ledger->reports));
-    cake__bucket_maps_encode(&ledger->maps, &ledger->passage.data);
+    cake__buf_t *data = &ledger->passage.data;
+    cake__put_string(data, find_plan(runner));
+    cake__put_string(data, cake__buf_slice(&ledger->reports));
+    cake__bucket_maps_encode(&ledger->maps, data);
+    ledger->passage.verdict.is_true =
+        data->err == 0 && cake__hash_bytes(data->data, data->len) == ledger->passage.envelope.id;
+    if (ledger->passage.verdict.is_true)
+        cake__buf_clear(data);
     return true;
 }
 

@@ -282,8 +282,12 @@ static void on_plan(int err, const cake__shard_verdict_t *verdict, void *arg)
     sharding->poll_ns = started_ns + POLL_MS * CAKE_NS_PER_MS;
     if (err != 0 || verdict->refusal != CAKE__ACCEPTED)
         return;
-    cake__reader_t reader = cake__reader(verdict->data.data, verdict->data.len);
-    if (cake__plan_decode(cake__get_string(&reader, SIZE_MAX), &sharding->plan) != 0)
+    if (!verdict->is_true) {
+        cake__buf_clear(&sharding->polled);
+        cake__put_bytes(&sharding->polled, verdict->data.data, verdict->data.len);
+    }
+    cake__reader_t reader = cake__reader(sharding->polled.data, sharding->polled.len);
+    if (sharding->polled.err != 0 || cake__plan_decode(cake__get_string(&reader, SIZE_MAX), &sharding->plan) != 0)
         return;
     const cake_slice_t encoded = cake__get_string(&reader, SIZE_MAX);
     cake__reader_t reports = cake__reader(encoded.data, encoded.len);
@@ -304,8 +308,9 @@ void cake__shards_refresh(cake__consistent_t *consistent)
     if (sharding->is_polling)
         return;
     sharding->poll_ns = now_ns_of(consistent);
-    sharding->is_polling =
-        cake__shard_call(&consistent->home, &(cake__envelope_t){CAKE__VERB_GET_PLAN}, on_plan, consistent) == 0;
+    const cake__envelope_t envelope = {CAKE__VERB_GET_PLAN,
+                                       .id = cake__hash_bytes(sharding->polled.data, sharding->polled.len)};
+    sharding->is_polling = cake__shard_call(&consistent->home, &envelope, on_plan, consistent) == 0;
 }
 
 /* The local replica may have a newer plan than this node has fetched. */
@@ -390,7 +395,7 @@ int cake__shards_init(cake__consistent_t *consistent, uint32_t option_dbs)
 {
     cake__sharding_t *sharding = &consistent->sharding;
     sharding->option_dbs = option_dbs;
-    sharding->plan.alloc = sharding->maps.alloc = consistent->alloc;
+    sharding->polled.alloc = sharding->plan.alloc = sharding->maps.alloc = consistent->alloc;
     cake__list_init(&sharding->shards);
     cake__list_init(&sharding->released);
     cake__list_init(&sharding->routes);
@@ -420,6 +425,7 @@ void cake__shards_free(cake__consistent_t *consistent)
     cake__buf_free(&consistent->home.delayed);
     cake__weights_free(sharding->planner.weights, consistent->alloc);
     cake__map_free(&sharding->by_number);
+    cake__buf_free(&sharding->polled);
     cake__plan_free(&sharding->plan);
     cake__bucket_maps_free(&sharding->maps);
 }

@@ -114,6 +114,7 @@ typedef struct cake__sharding {
     cake__list_t routes;
 
     bool is_polling;
+    cake__buf_t polled;  /* This is the latest reply to a poll. The home group does not send the same reply again. */
     uint64_t poll_ns;    /* The next poll of the plan is due at this time. */
     uint64_t polled_ns;  /* The plan is from a poll that began at this time. */
     uint64_t listing_ns; /* The node looks for local replicas of shards again at this time. */
