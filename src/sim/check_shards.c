@@ -142,12 +142,13 @@ static const char *find_problem(const cake__consistent_run_t *run, const cake__l
     return NULL;
 }
 
-static size_t count_groups(const cake__trial_t *trial)
+static size_t count_groups(const cake__trial_t *trial, uint64_t min_replicas)
 {
     size_t count = 0;
     CAKE_LIST_FOR_EACH(link, &trial->groups->observed)
     {
-        count += CAKE_CONTAINER_OF(link, cake__observed_group_t, link)->holders != 0;
+        const uint64_t holders = CAKE_CONTAINER_OF(link, cake__observed_group_t, link)->holders;
+        count += (uint64_t)__builtin_popcountll(holders) >= min_replicas;
     }
     return count;
 }
@@ -161,7 +162,10 @@ bool cake__are_shards_settled(cake__trial_t *trial, char *why, size_t size)
     cake__check_owners(run);
     if (!cake__are_groups_recovered(trial, why, size))
         return false;
-    const size_t count = cake__list_leaders(run, leaders), groups = count_groups(trial);
+    const size_t count = cake__list_leaders(run, leaders), groups = count_groups(trial, 1);
+    snprintf(why, size, "a shard has too few replicas");
+    if (count_groups(trial, cake__min_u64(run->replicas, cake__member_count(trial))) < groups)
+        return false;
     for (size_t i = 0; i < count; i++) {
         const char *problem = find_problem(run, &leaders[i]->runner->ledger, &total);
         if (problem != NULL) {
