@@ -428,7 +428,7 @@ typedef void (*cake_redis_layout_fn)(const cake_redis_layout_t *layout, void *ar
 
 /* Calls fn once with this node's copy of the layout, which is about a second old while the home group has a leader. Any
  * thread may call this function. Returns 0, CAKE_EINVAL, CAKE_ENOMEM or CAKE_ECLOSED. */
-CAKE_API int cake_redis_layout(cake_redis_t *redis, cake_redis_layout_fn fn, void *arg);
+CAKE_API int cake_redis_get_layout(cake_redis_t *redis, cake_redis_layout_fn fn, void *arg);
 
 /* A function of this type runs on the event loop thread, and must not block. err is 0 if the home group has stored the
  * change. After an error, such as CAKE_ENOTENOUGHNODES or CAKE_EUNCERTAIN, the call can be repeated. */

@@ -95,7 +95,7 @@ static int report_layout(void *arg)
     return err;
 }
 
-int cake_redis_layout(cake_redis_t *redis, cake_redis_layout_fn fn, void *arg)
+int cake_redis_get_layout(cake_redis_t *redis, cake_redis_layout_fn fn, void *arg)
 {
     _Static_assert(CAKE_REDIS_BUCKETS == CAKE__BUCKETS, "the public header repeats the number of buckets");
     if (redis == NULL || fn == NULL)

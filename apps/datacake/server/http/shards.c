@@ -57,7 +57,7 @@ json_t *shards_describe(cake_redis_t *redis)
     if (redis == NULL)
         describe_layout(&(cake_redis_layout_t){0}, (void *)&result);
     else
-        (void)cake_redis_layout(redis, describe_layout, (void *)&result);
+        (void)cake_redis_get_layout(redis, describe_layout, (void *)&result);
     return result;
 }
 

@@ -127,7 +127,7 @@ void redis_metrics_write(cake_redis_t *redis, text_t *text)
         return;
     write_totals(text, &stats);
     write_commands(text, redis);
-    (void)cake_redis_layout(redis, write_shards, text); /* A closing port reports no shards. */
+    (void)cake_redis_get_layout(redis, write_shards, text); /* A closing port reports no shards. */
     expose_histogram_family(text, latency, "Latency of Redis commands, including commits and replication.");
     expose_histogram(text, latency, "", &stats.command_duration);
 }
