@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from typing import Any
 
 sys.path.append(str(pathlib.Path(__file__).resolve().parents[1]))
-from processes import Cluster, free_port, main, wait_for
+from processes import Cluster, main, wait_for
 from support.redis_client import Client
 from support.redis_grammar import COMMANDS, STREAM_COMMANDS, generate
 
@@ -59,9 +59,7 @@ def find_keys(specs: list[Any], words: list[bytes]) -> Iterator[bytes]:
 
 
 def test_the_documentation_agrees_with_the_commands(cluster: Cluster) -> None:
-    port = free_port()
-    node = cluster.add("--storage=memory", "--redis=127.0.0.1:0", f"--redis-cluster={port}", "--redis-db=*=consistent")
-    plain = client = Client(node)
+    client = connect(cluster)
     docs = as_map(client("COMMAND", "DOCS"))
     assert len(docs) == client("COMMAND", "COUNT")
     for name, arity, *_, subcommands in client("COMMAND"):
@@ -69,7 +67,6 @@ def test_the_documentation_agrees_with_the_commands(cluster: Cluster) -> None:
         if not subcommands:
             assert 1 + len(list(required_words(own.get("arguments", [])))) == abs(arity), name
             continue
-        client = Client(port) if name == b"cluster" else plain
         in_help = {line.split()[0].lower() for line in client(name, "HELP")[1:]} | {b"help"}
         assert name == b"object" or {row[0].split(b"|")[1] for row in subcommands} == in_help, name
         for full_name, arity, *_ in subcommands:

@@ -202,9 +202,13 @@ static void run_keys_in_slot(cake__resp_call_t *call)
 
 /* ---- Commands ---------------------------------------------------------------------------------------------------- */
 
+/* All ports reply to HELP and to a wrong number of arguments, because COMMAND lists the subcommands on all ports. */
 static void run_cluster(cake__resp_call_t *call)
 {
-    if (cake__session_of(call)->is_cluster || cake__reject(call, DISABLED))
+    const cake__command_t *subcommand = cake__command_search(call->command->subcommands, call->argv[1]);
+    const bool is_about_syntax =
+        subcommand != NULL && (subcommand->run == cake__run_help || !cake__arity_fits(subcommand, call->argc));
+    if (cake__session_of(call)->is_cluster || is_about_syntax || cake__reject(call, DISABLED))
         cake__run_subcommand(call);
 }
 
