@@ -34,7 +34,8 @@ def wait_for_buckets(nodes, counts):
 
 def check_keys_of_all_slots(client):
     assert pipeline(client, [("GET", key) for key in KEYS]) == [key.encode() for key in KEYS]
-    assert client("DBSIZE") == len(KEYS) and "keys=3000," in get_info(client, "keyspace")["db0"]
+    assert client("DBSIZE") == len(KEYS)
+    wait_for("the deletion of the moved keys", lambda: "keys=3000," in get_info(client, "keyspace")["db0"])
     assert sorted(client("KEYS", "key:*")) == sorted(key.encode() for key in KEYS)
     cursor, scanned = 0, []
     while cursor != b"0":
