@@ -118,10 +118,10 @@ static void leave_group(cake__raft_t *raft)
 }
 
 /* Section 6: the new configuration follows once the joint configuration is committed. A leader that is not part of the
- * new configuration steps down once that configuration is committed too. */
+ * new configuration steps down once that configuration is committed too. The log must not grow during a transfer. */
 void cake__raft_continue_reconfiguration(cake__raft_t *raft)
 {
-    if (!is_config_settled(raft))
+    if (!is_config_settled(raft) || raft->leading->transferee != 0)
         return;
     if (cake__raft_config_is_joint(&raft->config)) {
         cake__raft_config_t next = raft->config;
