@@ -71,6 +71,7 @@ static int count_keys(client_t *client)
     say(client, "DBSIZE\r\n");
     client->awaits = 1;
     assert_true(client_wait(client, client_is_answered) && client->in.data[0] == ':');
+    cake__put_u8(&client->in, 0);
     return (int)strtol((const char *)client->in.data + 1, NULL, 10);
 }
 
