@@ -7,7 +7,7 @@
 
 /* The name of the consistent Redis databases, which follow the voters. */
 #define CAKE__DATABASE_GROUP   "datacake.redis"
-#define CAKE__SHARD_PREFIX     "datacake.shard." /* The name of every shard of those databases begins with this text. */
+#define CAKE__SHARD_PREFIX     "datacake.shard." /* The group name of every shard begins with this text. */
 #define CAKE__REPLACE_AFTER_MS 300000u
 
 /* Returns how long a voter may be down, or 0 if the timers of version 0.3.0 apply. */

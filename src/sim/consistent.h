@@ -199,7 +199,7 @@ static inline unsigned cake__slots_of_logs(const cake__consistent_run_t *run, un
     return slots;
 }
 
-/* Returns whether enough request numbers are left for the final round. */
+/* Returns whether a client may send another request. A run has a limit of requests, and saves some for its end. */
 static inline bool cake__may_send_more(const cake__consistent_run_t *run)
 {
     return run->demand_count < CAKE__DEMANDS_MAX - CAKE__FINAL_DEMANDS;

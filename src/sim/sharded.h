@@ -44,7 +44,7 @@ typedef struct cake__sharded_run {
     uint32_t dbs;     /* The option names these databases. */
     uint32_t verbs;   /* This mask has a bit for each verb that the run uses. */
     unsigned salt;    /* The names of the keys contain this number, so each run uses other slots. */
-    unsigned cell_db; /* If this database is not 0, it has no other keys, and FLUSHDB deletes the cells. */
+    unsigned cell_db; /* This database has the cell keys. Unless it is 0, clients also clear it with FLUSHDB. */
     uint32_t token;   /* This request creates the token, unless the number is 0. */
     bool uses_api;
     uint32_t known_lengths[CAKE__LOGS]; /* The latest read through the API has found these lengths and versions. */

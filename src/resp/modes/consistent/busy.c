@@ -17,7 +17,7 @@
 typedef struct cake__inquiry {
     cake__consistent_t *consistent;
     cake__session_t *session; /* The session is NULL once the client has disconnected. */
-    size_t in_flight;         /* So many nodes have yet to respond. */
+    size_t in_flight;         /* This is the number of nodes that have not responded yet. */
     cake__script_activity_t victim;
     int response; /* The response is a cake__script_activity_t, or an error. */
     cake__function_stats_t function;

@@ -54,7 +54,8 @@ bool cake__route_is_overtaken(const cake__routing_t *route);
 /* Asks the route's shards for their effects. With is_first_subscription, earlier messages are of no interest. */
 void cake__route_listen(const cake__routing_t *route, bool is_first_subscription);
 
-/* Commits a decided transaction on the other shards, whose numbers are u16, and then deletes its commit record. */
+/* Commits a transaction on the shards in `others`, and then deletes its commit record on the shard `decider`. The
+ * decider has already committed. `others` is a sequence of 16-bit shard numbers. */
 void cake__route_complete(cake__consistent_t *consistent, uint64_t id, uint16_t decider, cake_slice_t others);
 
 /* Returns whether the decider may have committed, although its envelope has ended with this error. */

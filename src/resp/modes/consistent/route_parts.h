@@ -114,7 +114,8 @@ cake__routing_t *cake__route_new(cake__consistent_t *consistent, const cake__ite
 void cake__route_launch(cake__routing_t *route, void (*step)(cake__routing_t *route));
 /* Returns the shard that owns a key, according to this node. */
 uint16_t cake__route_owner(const cake__routing_t *route, unsigned db, cake_slice_t key);
-/* Finds or adds a part, whose item starts as a copy of the route's. Without memory, route->err is set. */
+/* Returns the part of the request that goes to this shard, and adds that part if it is missing. A new part starts with
+ * a copy of route->item. If an allocation fails, the function sets route->err. */
 cake__route_part_t *cake__route_part(cake__routing_t *route, uint16_t shard);
 void cake__route_clear_parts(cake__routing_t *route);
 /* Reads the command at *at into route->request, and advances *at. Returns false at the end or after an error. The

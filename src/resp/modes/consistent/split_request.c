@@ -67,7 +67,7 @@ static void divide_request(cake__routing_t *route)
 
 /* ---- Merging ----------------------------------------------------------------------------------------------------- */
 
-/* Returns the position in the whole request of the part's condition with this index. */
+/* Converts the index of a condition within one shard's part to its index within the client's request. */
 static size_t find_condition(const cake__routing_t *route, const cake__route_part_t *part, size_t index)
 {
     cake__reader_t trail = cake__reader(route->trail.data, route->trail.len);
