@@ -58,9 +58,11 @@ static void weigh_shards(scales_t *scales)
         scales->holders += !plan->shards[i].is_leaving;
     fill_weights(scales);
     find_share(scales);
+    const cake__planned_shard_t *owner = NULL;
     for (unsigned bucket = 0; bucket < CAKE__BUCKETS; bucket++) {
-        const cake__planned_shard_t *owner =
-            cake__plan_find(plan, cake__bucket_owner(scales->balance->maps, scales->db, bucket));
+        const uint16_t number = cake__bucket_owner(scales->balance->maps, scales->db, bucket);
+        if (owner == NULL || owner->number != number)
+            owner = cake__plan_find(plan, number);
         if (owner != NULL)
             scales->loads[owner - plan->shards] += scales->weights[bucket];
     }
@@ -77,8 +79,18 @@ static int64_t excess_of(const scales_t *scales, size_t position)
     return scales->loads[position] - (is_holder(scales, position) ? scales->share : 0);
 }
 
+static bool is_lightest_holder(const scales_t *scales, size_t position)
+{
+    for (size_t i = 0; i < scales->balance->plan->count; i++) {
+        if (is_holder(scales, i) && scales->loads[i] < scales->loads[position])
+            return false;
+    }
+    return true;
+}
+
 /* Takes buckets up to the smaller of the excess and the deficit. If none is that light, the lightest bucket moves,
- * provided that the two loads come closer together. Moves between holders therefore never undo each other. */
+ * provided that the two loads come closer together. Moves between holders therefore never undo each other. Such a
+ * bucket must not exceed the target's share while a lighter shard is merely busy, because it would have to move again. */
 static bool choose_buckets(const scales_t *scales, cake__planned_move_t *move)
 {
     const uint16_t source = scales->balance->plan->shards[move->source].number;
@@ -99,6 +111,8 @@ static bool choose_buckets(const scales_t *scales, cake__planned_move_t *move)
     if (count > 0)
         return true;
     if (lightest == CAKE__BUCKETS || (is_holder(scales, move->source) && scales->weights[lightest] >= excess + deficit))
+        return false;
+    if (scales->weights[lightest] > deficit && !is_lightest_holder(scales, move->target))
         return false;
     cake__bucket_set_add(&move->buckets, lightest);
     return true;

@@ -13,7 +13,8 @@ typedef struct {
     cake__shard_plan_t plan;
     cake__bucket_map_t map;
     cake__bucket_weights_t weights;
-    unsigned moved; /* The latest call of settle has moved this many buckets. */
+    unsigned busy_shard; /* This shard takes part in no move, unless the number is 0. */
+    unsigned moved;      /* The latest call of settle has moved this many buckets. */
 } layout_t;
 
 static void add_shards(layout_t *layout, unsigned count)
@@ -31,7 +32,7 @@ static void settle(layout_t *layout)
     cake__balance_t balance = {&layout->plan, &maps, weights};
     cake__planned_move_t move;
     for (size_t i = 0; i < layout->plan.count; i++)
-        balance.may_send[i] = balance.may_receive[i] = true;
+        balance.may_send[i] = balance.may_receive[i] = i == 0 || i != layout->busy_shard;
     layout->moved = 0;
     for (unsigned moves = 0; cake__balance_choose(&balance, &move); moves++) {
         assert_true(moves < MOVES_MAX);
@@ -118,6 +119,21 @@ static void a_huge_bucket_gets_a_shard_of_its_own(void **state)
     cake__plan_free(&layout.plan);
 }
 
+static void full_shards_receive_nothing_while_a_lighter_shard_is_busy(void **state)
+{
+    layout_t layout = {0};
+    add_shards(&layout, 4);
+    for (unsigned bucket = 0; bucket < CAKE__BUCKETS * 3 / 4; bucket++)
+        layout.map.owners[bucket] = (uint16_t)(1 + bucket % 3);
+    layout.busy_shard = 4;
+    settle(&layout);
+    assert_int_equal(layout.moved, 0);
+    layout.busy_shard = 0;
+    settle(&layout);
+    assert_int_equal(layout.moved, CAKE__BUCKETS / 4);
+    cake__plan_free(&layout.plan);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -125,6 +141,7 @@ int main(void)
         cmocka_unit_test(leaving_shards_are_emptied_and_the_home_group_gets_all_back),
         cmocka_unit_test(uneven_buckets_are_balanced_by_size),
         cmocka_unit_test(a_huge_bucket_gets_a_shard_of_its_own),
+        cmocka_unit_test(full_shards_receive_nothing_while_a_lighter_shard_is_busy),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }
