@@ -220,7 +220,8 @@ bool cake__guard_admit_listing(cake__runner_t *runner, unsigned db)
 {
     cake__ledger_t *ledger = &runner->ledger;
     const cake__envelope_t *envelope = &ledger->passage.envelope;
-    if (is_sharded(ledger, db) && cake__envelope_set(envelope, db) == NULL)
+    const bool names_buckets = cake__envelope_set(envelope, db) != NULL;
+    if (is_sharded(ledger, db) && !names_buckets)
         return cake__refuse(runner, CAKE__REFUSED_MOVED);
     if (envelope->verb == CAKE__VERB_PREPARE && !lock_shard(runner))
         return false;
@@ -229,7 +230,7 @@ bool cake__guard_admit_listing(cake__runner_t *runner, unsigned db)
     if (has_earlier_writes(ledger, envelope->version))
         return cake__refuse(runner, CAKE__REFUSED_LOCKED);
     ledger->passage.verdict.position = runner->direct.dataset->dbs[db]->objects.seed;
-    runner->direct.has_shared_cursors = is_sharded(ledger, db);
+    runner->direct.has_shared_cursors = names_buckets; /* The database may have just stopped being sharded. */
     return true;
 }
 

@@ -1,4 +1,5 @@
 /* These tests play the coordinator of a two-phase commit. Database 1 is not sharded, so the home group owns it. */
+#include "resp/commands/cursors.h"
 #include "resp/modes/consistent/site_test.h"
 
 #define ID        7u
@@ -14,6 +15,7 @@ typedef struct {
     cake_post_t post;
     bool is_done;
     cake__shard_verdict_t verdict;
+    pipeline_t result;
 } call_t;
 
 static void keep_verdict(int err, const cake__shard_verdict_t *verdict, void *arg)
@@ -21,6 +23,8 @@ static void keep_verdict(int err, const cake__shard_verdict_t *verdict, void *ar
     call_t *call = arg;
     call->is_done = true;
     call->verdict = err == 0 ? *verdict : (cake__shard_verdict_t){CAKE__REFUSED_FAILED};
+    if (err == 0 && verdict->result.len > 0)
+        keep_result(0, verdict->result, &call->result);
 }
 
 static void submit_call(void *arg)
@@ -171,6 +175,26 @@ static void a_listing_waits_for_prepared_writes(void **state)
     test_close(&site.test);
 }
 
+/* The route compares the cursors of all its parts, and the other parts may have run while the database was sharded. */
+static void a_part_of_a_scan_has_a_shared_cursor_even_if_the_database_is_unsharded(void **state)
+{
+    cake__bucket_set_t all;
+    site_t site;
+    call_t scan;
+    memset(&all, UINT8_MAX, sizeof all);
+    (void)open_sharded_site(&site);
+    const cake__envelope_t run = {CAKE__VERB_RUN, .dbs = 2, .sets = {&all, sizeof all}};
+    (void)call_home(&site, run, SET);
+    (void)call_home(&site, run, "*3\r\n$3\r\nSET\r\n$1\r\nl\r\n$1\r\nv\r\n");
+    start_call(&scan, &server_on(&site, 1)->consistent.home, run,
+               "*4\r\n$4\r\nSCAN\r\n$1\r\n0\r\n$5\r\nCOUNT\r\n$1\r\n1\r\n");
+    while (!scan.is_done)
+        wait_ms(&site.test, 1);
+    const char *cursor = strchr(strchr(scan.result.reply, '$'), '\n');
+    assert_int_not_equal(cake__shared_cursor_hash(strtoull(cursor, NULL, 10)), 0);
+    test_close(&site.test);
+}
+
 /* The source has unlocked the bucket after the verdict of RESOLVE, and serves it again. */
 static void a_move_cannot_commit_after_it_was_reported_as_aborted(void **state)
 {
@@ -226,6 +250,7 @@ int main(void)
         cmocka_unit_test(a_failed_second_round_validates_nothing),
         cmocka_unit_test(a_lock_lasts_longer_if_the_reply_is_large),
         cmocka_unit_test(a_listing_waits_for_prepared_writes),
+        cmocka_unit_test(a_part_of_a_scan_has_a_shared_cursor_even_if_the_database_is_unsharded),
         cmocka_unit_test(a_move_cannot_commit_after_it_was_reported_as_aborted),
         cmocka_unit_test(the_source_stays_locked_if_the_outcome_of_a_move_is_unknown),
     };
