@@ -8,6 +8,7 @@
 #define CALM_BUDGET      256u /* A lower budget slows the nodes so much that requests can time out without any fault. */
 #define REPLACE_AFTER_NS (300 * CAKE__SECOND_NS) /* By default, the shard of a lost node stays for this long. */
 #define SETTLING_NS      (120 * CAKE__SECOND_NS)
+#define MOVING_MESSAGES  2000u /* The moves of a shard send at most this many messages, one after the other. */
 
 static uint32_t draw_below(const cake__consistent_run_t *run, uint64_t bound)
 {
@@ -68,12 +69,17 @@ void cake__lower_move_limits(const cake__consistent_run_t *run, cake__runner_t *
     runner->ledger.walked_keys = run->sharded->walked_keys;
 }
 
+static uint64_t settling_ns(const cake__trial_t *trial)
+{
+    return SETTLING_NS + MOVING_MESSAGES * trial->plan.latency_max_ns;
+}
+
 /* Frequent faults can keep the planner from starting, so most runs wait for the shards first. */
 void cake__sharded_warm_up(cake__trial_t *trial)
 {
     const cake__consistent_run_t *run = trial->run;
     if (run->sharded->wants_option && draw_below(run, 4) != 0)
-        (void)cake__await(trial, "shards", cake__are_shards_settled, SETTLING_NS);
+        (void)cake__await(trial, "shards", cake__are_shards_settled, settling_ns(trial));
 }
 
 /* ---- Rolling restarts -------------------------------------------------------------------------------------------- */
@@ -137,7 +143,8 @@ bool cake__sharded_settle(cake__consistent_run_t *run)
         cake__node_crash(node, CAKE__CRASH_RESET);
         cake__node_up(node, true);
     }
-    const uint64_t within_ns = SETTLING_NS + (trial->groups->options.replace_after_ms == 0 ? REPLACE_AFTER_NS : 0);
+    const uint64_t within_ns =
+        settling_ns(trial) + (trial->groups->options.replace_after_ms == 0 ? REPLACE_AFTER_NS : 0);
     return cake__await(trial, "shards", cake__are_shards_settled, within_ns) && cake__await_recovery(trial);
 }
 
