@@ -3,8 +3,10 @@
 cake__bucket_set_t cake__buckets_of(const cake__bucket_maps_t *maps, unsigned db, uint16_t shard)
 {
     cake__bucket_set_t set = {{0}};
-    for (unsigned bucket = 0; bucket < CAKE__BUCKETS; bucket++) {
-        if (cake__bucket_owner(maps, db, bucket) == shard)
+    if (maps->dbs[db] == NULL && shard == CAKE__HOME)
+        memset(&set, UINT8_MAX, sizeof set);
+    for (unsigned bucket = 0; maps->dbs[db] != NULL && bucket < CAKE__BUCKETS; bucket++) {
+        if (maps->dbs[db]->owners[bucket] == shard)
             cake__bucket_set_add(&set, bucket);
     }
     return set;
