@@ -1,5 +1,6 @@
 /* These tests play the coordinator of a two-phase commit. Database 1 is not sharded, so the home group owns it. */
 #include "resp/commands/cursors.h"
+#include "resp/modes/consistent/route.h"
 #include "resp/modes/consistent/site_test.h"
 
 #define ID        7u
@@ -195,6 +196,36 @@ static void a_part_of_a_scan_has_a_shared_cursor_even_if_the_database_is_unshard
     test_close(&site.test);
 }
 
+static void unlock_shards(int err, cake__routing_t *lock, void *arg)
+{
+    ((call_t *)arg)->is_done = true;
+    if (lock != NULL)
+        cake__shards_unlock(lock, unlock_shards, arg);
+}
+
+static void lock_shards(void *arg)
+{
+    const call_t *call = arg;
+    assert_int_equal(cake__shards_lock(call->shard->consistent, LOCKED_MS, unlock_shards, arg), 0);
+}
+
+/* The holder of the lock in the home group may need the other shard next. */
+static void a_transaction_gives_up_its_higher_shards_while_it_waits(void **state)
+{
+    site_t site;
+    cake__shard_t *higher = open_sharded_site(&site);
+    cake_env_t *env = higher->consistent->store->env;
+    call_t lock = {higher, .post = {.fn = lock_shards, .arg = &lock}};
+    assert_int_equal(call_home(&site, prepare(ID, CAKE__HOME), SET).refusal, CAKE__ACCEPTED);
+    env->ops->post(env, &lock.post);
+    wait_ms(&site.test, 500);
+    assert_true(!lock.is_done && higher->runner->ledger.shard_lock == NULL);
+    assert_true(call_home(&site, (cake__envelope_t){CAKE__VERB_ABORT, .id = ID}, "").is_true);
+    wait_ms(&site.test, 1000);
+    assert_true(lock.is_done);
+    test_close(&site.test);
+}
+
 /* The source has unlocked the bucket after the verdict of RESOLVE, and serves it again. */
 static void a_move_cannot_commit_after_it_was_reported_as_aborted(void **state)
 {
@@ -241,6 +272,26 @@ static void the_source_stays_locked_if_the_outcome_of_a_move_is_unknown(void **s
     test_close(&site.test);
 }
 
+/* The test plays a mover that fails after it has sealed the buckets. */
+static void a_move_without_its_mover_unlocks_after_the_usual_patience(void **state)
+{
+    site_t site;
+    call_t call;
+    cake__shard_t *source = open_sharded_site(&site);
+    const cake__bucket_set_t buckets = cake__buckets_of(&source->runner->ledger.maps, 0, source->number);
+    const cake__envelope_t steps[] = {{CAKE__VERB_PULL, .id = ID, .dbs = 1, .sets = {&buckets, sizeof buckets}},
+                                      {CAKE__VERB_SEAL, .id = ID, .patience_ms = LOCKED_MS}};
+    for (size_t i = 0; i < CAKE_COUNT_OF(steps); i++) {
+        start_call(&call, source, steps[i], "");
+        while (!call.is_done)
+            wait_ms(&site.test, 1);
+    }
+    assert_false(is_unlocked(source));
+    wait_ms(&site.test, 2 * CAKE__LOCK_PATIENCE_MS);
+    assert_true(is_unlocked(source));
+    test_close(&site.test);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -251,8 +302,10 @@ int main(void)
         cmocka_unit_test(a_lock_lasts_longer_if_the_reply_is_large),
         cmocka_unit_test(a_listing_waits_for_prepared_writes),
         cmocka_unit_test(a_part_of_a_scan_has_a_shared_cursor_even_if_the_database_is_unsharded),
+        cmocka_unit_test(a_transaction_gives_up_its_higher_shards_while_it_waits),
         cmocka_unit_test(a_move_cannot_commit_after_it_was_reported_as_aborted),
         cmocka_unit_test(the_source_stays_locked_if_the_outcome_of_a_move_is_unknown),
+        cmocka_unit_test(a_move_without_its_mover_unlocks_after_the_usual_patience),
     };
     cmocka_set_test_filter(getenv("CAKE_TEST_ONLY"));
     return cmocka_run_group_tests(tests, NULL, NULL);

@@ -57,13 +57,22 @@ static void resolve_lock(cake__shard_t *shard, const cake__prepared_t *prepared)
         ask_decider(shard, prepared->decider, prepared->id, prepared->fence, on_outcome);
 }
 
+/* A lock may have more patience than usual. That patience does not apply to a repeated question, or to a move that
+ * an earlier leader has driven. */
+static uint64_t next_question_ns(const cake__shard_t *shard, const cake__prepared_t *prepared)
+{
+    const bool is_orphan = prepared->kind == CAKE__LOCKS_BUCKETS && prepared->id != shard->mover.id;
+    const uint64_t patience_ms = prepared->asked_ns != 0 || is_orphan ? CAKE__LOCK_PATIENCE_MS : prepared->patience_ms;
+    return cake__max_u64(prepared->since_ns, prepared->asked_ns) + patience_ms * CAKE_NS_PER_MS;
+}
+
 static void resolve_old_locks(cake__shard_t *shard, const cake__ledger_t *ledger, uint64_t now_ns)
 {
     size_t count = 0;
     CAKE_LIST_FOR_EACH(link, &ledger->prepared)
     {
         cake__prepared_t *prepared = CAKE_CONTAINER_OF(link, cake__prepared_t, link);
-        if (now_ns < cake__max_u64(prepared->since_ns, prepared->asked_ns) + prepared->patience_ms * CAKE_NS_PER_MS)
+        if (now_ns < next_question_ns(shard, prepared))
             continue;
         if (count++ == RESOLUTIONS_MAX)
             break;
