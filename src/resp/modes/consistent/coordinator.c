@@ -71,6 +71,11 @@ static void merge_results(cake__routing_t *route, const cake__route_part_t *veto
     cake__buf_free(&strings);
 }
 
+static void merge_all_results(cake__routing_t *route)
+{
+    merge_results(route, NULL);
+}
+
 static void answer_now(cake__routing_t *route)
 {
     cake__route_answer(route, 0);
@@ -86,17 +91,22 @@ static bool spread_catalog(cake__routing_t *route)
     return false;
 }
 
+static void answer_after_catalog(cake__routing_t *route)
+{
+    if (spread_catalog(route))
+        answer_now(route);
+}
+
 static void answer_with_results(cake__routing_t *route)
 {
     if (route->is_whole) {
         cake__buf_free(&route->outcome);
         route->outcome = route->parts[0]->bytes;
         route->parts[0]->bytes = (cake__buf_t){.alloc = route->outcome.alloc};
+        answer_after_catalog(route);
     } else {
-        merge_results(route, NULL);
+        cake__route_compute(route, merge_all_results, answer_after_catalog);
     }
-    if (spread_catalog(route))
-        answer_now(route);
 }
 
 /* Returns the part that ends the attempt, or else a locked one, or NULL. The other parts become accepted. */
@@ -183,8 +193,8 @@ static void end_committing(cake__routing_t *route)
         (void)cake__shard_call(cake__shards_find(route->consistent, route->decider->shard),
                                &(cake__envelope_t){CAKE__VERB_FORGET, .id = route->id}, NULL, NULL);
     route->step = NULL;
-    if (!route->is_answered && spread_catalog(route))
-        answer_now(route);
+    if (!route->is_answered)
+        answer_after_catalog(route);
 }
 
 /* A deleted shard had no prepared transaction. */
@@ -239,8 +249,7 @@ static void send_decision(cake__routing_t *route)
         if (part != route->decider)
             cake__put_u16(&others, part->shard);
     }
-    if (route->splitter->complete_decider != NULL)
-        route->splitter->complete_decider(route);
+    route->step = end_voting;
     if (others.err != 0 || route->decider->body.err != 0)
         fail_route(route, route->decider, CAKE_ENOMEM);
     else
@@ -261,6 +270,8 @@ static void collect_votes(cake__routing_t *route)
     }
     if (!has_sent && route->decider == NULL)
         answer_now(route);
+    else if (!has_sent && route->splitter->complete_decider != NULL)
+        cake__route_compute(route, route->splitter->complete_decider, send_decision);
     else if (!has_sent)
         send_decision(route);
 }
@@ -278,7 +289,6 @@ static bool may_wait_for(const cake__routing_t *route, const cake__route_part_t 
 /* The envelopes that commit precede the client's next command in the queues of the shards. */
 static void announce_commit(cake__routing_t *route)
 {
-    merge_results(route, NULL);
     if (!route->caller.awaits_commit && !route->changes_catalog)
         answer_now(route);
     commit_parts(route);
@@ -288,7 +298,7 @@ static void end_voting(cake__routing_t *route)
 {
     const cake__route_part_t *obstacle = review_parts(route);
     if (obstacle == NULL && route->decider != NULL && route->decider->stage == CAKE__PART_ACCEPTED) {
-        announce_commit(route);
+        cake__route_compute(route, merge_all_results, announce_commit);
     } else if (obstacle == NULL) {
         collect_votes(route);
     } else if (obstacle == route->decider && cake__may_have_decided(obstacle->err)) {
@@ -346,23 +356,6 @@ static void begin_commit(cake__routing_t *route)
 
 /* ---- Starting ---------------------------------------------------------------------------------------------------- */
 
-static void begin_attempt(cake__routing_t *route)
-{
-    cake__route_clear_parts(route);
-    cake__buf_clear(&route->trail);
-    route->is_whole = false;
-    route->splitter->divide(route);
-    const bool uses_locks =
-        route->isolation == CAKE__WRITES || (route->isolation == CAKE__READS && route->attempts >= READ_ATTEMPTS);
-    if (route->err != 0 || route->trail.err != 0)
-        fail_route(route, NULL, route->err != 0 ? route->err : route->trail.err);
-    else if ((uses_locks && route->count > 1) || route->splitter == &cake__lock_splitter)
-        begin_commit(route);
-    else
-        run_parts(route);
-    route->attempts++;
-}
-
 /* The route takes only the first command of a pipeline. */
 static const cake__splitter_t *choose_for_command(cake__routing_t *route)
 {
@@ -376,13 +369,55 @@ static const cake__splitter_t *choose_for_command(cake__routing_t *route)
     return command->spread < SPREAD_FLUSH ? &cake__transfer_splitter : &cake__database_splitter;
 }
 
-void cake__coordinator_start(cake__routing_t *route)
+static const cake__splitter_t *choose_splitter(cake__routing_t *route)
 {
     const cake__item_type_t type = route->item.type;
-    route->splitter = type == CAKE__ITEM_COMMANDS      ? choose_for_command(route)
-                      : type == CAKE__ITEM_TRANSACTION ? &cake__commands_splitter
-                      : type == CAKE__ITEM_REQUEST     ? &cake__request_splitter
-                                                       : &cake__broadcast_splitter;
+    return type == CAKE__ITEM_COMMANDS      ? choose_for_command(route)
+           : type == CAKE__ITEM_TRANSACTION ? &cake__commands_splitter
+           : type == CAKE__ITEM_REQUEST     ? &cake__request_splitter
+                                            : &cake__broadcast_splitter;
+}
+
+static void divide_item(cake__routing_t *route)
+{
+    if (route->splitter == NULL)
+        route->splitter = choose_splitter(route);
+    route->splitter->divide(route);
+}
+
+static void spread_scripts(cake__routing_t *route)
+{
+    const cake__command_t *command;
+    cake__reader_t offsets = cake__reader(route->scripts.data, route->scripts.len);
+    while (cake__reader_left(&offsets) > 0 && cake__route_read(route, &(size_t){cake__get_u64(&offsets)}, &command))
+        cake__route_spread_script(route, command);
+    cake__buf_clear(&route->scripts);
+}
+
+static void send_parts(cake__routing_t *route)
+{
+    const bool uses_locks =
+        route->isolation == CAKE__WRITES || (route->isolation == CAKE__READS && route->attempts >= READ_ATTEMPTS);
+    spread_scripts(route);
+    if (route->err != 0 || route->trail.err != 0)
+        fail_route(route, NULL, route->err != 0 ? route->err : route->trail.err);
+    else if ((uses_locks && route->count > 1) || route->splitter == &cake__lock_splitter)
+        begin_commit(route);
+    else
+        run_parts(route);
+    route->attempts++;
+}
+
+static void begin_attempt(cake__routing_t *route)
+{
+    cake__route_clear_parts(route);
+    cake__buf_clear(&route->trail);
+    route->is_whole = false;
+    cake__route_compute(route, divide_item, send_parts);
+}
+
+void cake__coordinator_start(cake__routing_t *route)
+{
     begin_attempt(route);
 }
 

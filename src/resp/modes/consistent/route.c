@@ -1,11 +1,13 @@
 #include "group/group.h"
 #include "register/registers.h"
 #include "resp/modes/consistent/route_parts.h"
+#include "resp/modes/consistent/runner.h"
 #include "store/frontend.h"
 
-#define DELAY_SHARE  32u /* A retry is delayed by at most 2 ms plus this fraction of the time waited so far. */
-#define DELAY_MAX_MS 30u
-#define QUEUED_MS    1000u /* The first route of a queue counts as stuck after this time. */
+#define DELAY_SHARE     32u /* A retry is delayed by at most 2 ms plus this fraction of the time waited so far. */
+#define DELAY_MAX_MS    30u
+#define QUEUED_MS       1000u /* The first route of a queue counts as stuck after this time. */
+#define OPERATION_BYTES 8u    /* Dividing or merging this many bytes counts as one operation of the loop's budget. */
 
 /* ---- Parts ------------------------------------------------------------------------------------------------------- */
 
@@ -54,9 +56,14 @@ void cake__route_clear_parts(cake__routing_t *route)
     route->decider = NULL;
 }
 
+const cake__bucket_maps_t *cake__route_maps(const cake__routing_t *route)
+{
+    return route->compute != NULL ? &route->maps : &route->consistent->sharding.maps;
+}
+
 uint16_t cake__route_owner(const cake__routing_t *route, unsigned db, cake_slice_t key)
 {
-    const cake__bucket_map_t *map = route->consistent->sharding.maps.dbs[db];
+    const cake__bucket_map_t *map = cake__route_maps(route)->dbs[db];
     return map == NULL ? CAKE__HOME : map->owners[cake__bucket_of(key)];
 }
 
@@ -129,8 +136,8 @@ bool cake__route_queue(cake__routing_t *route, uint64_t key_hash)
 static void free_route(cake__routing_t *route)
 {
     const cake_alloc_t *alloc = route->consistent->alloc;
-    cake__buf_t *const buffers[] = {&route->bytes, &route->outcome, &route->reply,
-                                    &route->trace, &route->gaps,    &route->trail};
+    cake__buf_t *const buffers[] = {&route->bytes, &route->outcome, &route->reply,  &route->trace,
+                                    &route->gaps,  &route->trail,   &route->scripts};
     route->consistent->store->env->ops->timer_cancel(route->consistent->store->env, &route->timer);
     cake__list_remove(&route->link);
     cake__route_clear_parts(route);
@@ -212,6 +219,105 @@ bool cake__route_wait(cake__routing_t *route, bool is_urgent)
     cake__timer_arm_ms(env, &route->timer, is_urgent && route->waits < 2 ? 0 : 1 + cake__draw_u64(env) % most_ms);
     route->waits++;
     return true;
+}
+
+static void stop_route(cake__routing_t *route)
+{
+    route->consistent->store->env->ops->timer_cancel(route->consistent->store->env, &route->timer);
+    if (!route->is_answered)
+        cake__route_answer(route, CAKE_EUNCERTAIN);
+    route->step = NULL;
+    advance_route(route);
+}
+
+/* ---- The worker -------------------------------------------------------------------------------------------------- */
+
+static void on_lane_closed(void *arg)
+{
+    cake__resp_context_t *context = arg;
+    context->calls--;
+    cake__resp_context_check_closed(context);
+}
+
+/* All routes of a node share one worker, which exists only while it has work. Returns NULL if it cannot start. */
+static cake_lane_t *take_lane(cake__consistent_t *consistent)
+{
+    cake_lane_t *lane = NULL;
+    CAKE_LIST_FOR_EACH(link, &consistent->sharding.routes)
+    {
+        cake__routing_t *holder = CAKE_CONTAINER_OF(link, cake__routing_t, link);
+        if ((lane = holder->lane) != NULL) {
+            holder->lane = NULL;
+            return lane;
+        }
+    }
+    if (consistent->store->env->ops->lane_open(consistent->store->env, "cake-route", &lane) != 0)
+        return NULL;
+    consistent->context->calls++;
+    return lane;
+}
+
+static bool copy_maps(cake__routing_t *route)
+{
+    for (unsigned db = 0; db < CAKE_REDIS_DBS_MAX; db++) {
+        const cake__bucket_map_t *map = route->consistent->sharding.maps.dbs[db];
+        if (map == NULL)
+            continue;
+        if ((route->maps.dbs[db] = cake__malloc(route->maps.alloc, sizeof *map)) == NULL)
+            return false;
+        *route->maps.dbs[db] = *map;
+    }
+    return true;
+}
+
+static bool needs_worker(const cake__routing_t *route)
+{
+    const cake__item_type_t type = route->item.type;
+    size_t bytes = route->bytes.len;
+    CAKE__PARTS_FOR_EACH(part, route)
+    bytes += part->bytes.len;
+    return bytes / OPERATION_BYTES > route->consistent->home.runner->loop_budget &&
+           (type == CAKE__ITEM_COMMANDS || type == CAKE__ITEM_TRANSACTION || type == CAKE__ITEM_REQUEST);
+}
+
+static void run_computation(void *arg)
+{
+    cake__routing_t *route = arg;
+    route->compute(route);
+}
+
+static void end_computation(void *arg)
+{
+    cake__routing_t *route = arg;
+    if (route->lane != NULL)
+        route->consistent->store->env->ops->lane_close(route->lane, on_lane_closed, route->consistent->context);
+    route->lane = NULL;
+    route->compute = NULL;
+    route->pending--;
+    cake__bucket_maps_free(&route->maps);
+    if (route->consistent->sharding.is_stopped)
+        stop_route(route);
+    else
+        advance_route(route);
+}
+
+/* A transaction that has committed needs its reply, so the event loop thread does the work if no worker can start. */
+void cake__route_compute(cake__routing_t *route, void (*compute)(cake__routing_t *route),
+                         void (*step)(cake__routing_t *route))
+{
+    route->step = step;
+    if (needs_worker(route) && !route->consistent->sharding.is_stopped) {
+        if (copy_maps(route) && (route->lane = take_lane(route->consistent)) != NULL) {
+            route->compute = compute;
+            route->work = (cake_work_t){.run = run_computation, .done = end_computation, .arg = route};
+            route->pending++;
+            route->consistent->store->env->ops->lane_submit(route->lane, &route->work);
+            return;
+        }
+        cake__bucket_maps_free(&route->maps);
+    }
+    compute(route);
+    step(route);
 }
 
 /* ---- Sending ----------------------------------------------------------------------------------------------------- */
@@ -319,7 +425,7 @@ cake__routing_t *cake__route_new(cake__consistent_t *consistent, const cake__ite
     route->timer = CAKE_TIMER_INIT(on_timer, route);
     route->start_ns = cake__now_ns(consistent->store->env);
     route->bytes.alloc = route->outcome.alloc = route->reply.alloc = route->trace.alloc = route->gaps.alloc = alloc;
-    route->trail.alloc = route->request.alloc = alloc;
+    route->trail.alloc = route->scripts.alloc = route->request.alloc = route->maps.alloc = alloc;
     init_part(&route->spare, route, CAKE__HOME);
     cake__list_init(&route->link);
     cake__list_push_back(&consistent->sharding.routes, &route->link);
@@ -386,11 +492,8 @@ void cake__routes_stop(cake__consistent_t *consistent)
 {
     for (cake__list_t *link; (link = cake__list_pop_front(&consistent->sharding.routes)) != NULL;) {
         cake__routing_t *route = CAKE_CONTAINER_OF(link, cake__routing_t, link);
-        consistent->store->env->ops->timer_cancel(consistent->store->env, &route->timer);
-        if (!route->is_answered)
-            cake__route_answer(route, CAKE_EUNCERTAIN);
-        route->step = NULL;
-        advance_route(route);
+        if (route->compute == NULL) /* Any other route stops when it returns from the worker. */
+            stop_route(route);
     }
 }
 

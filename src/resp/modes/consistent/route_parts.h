@@ -38,7 +38,8 @@ typedef enum cake__route_isolation {
     CAKE__WRITES,      /* The parts commit together. */
 } cake__route_isolation_t;
 
-/* A splitter turns one item into parts, and their replies into one. Errors are left in the buffers of the route. */
+/* A splitter turns one item into parts, and their replies into one. Errors are left in the buffers of the route. The
+ * functions may run on a worker (cake__route_compute). */
 typedef struct cake__splitter {
     /* Adds the parts according to the current bucket maps, and sets the isolation. */
     void (*divide)(cake__routing_t *route);
@@ -65,6 +66,11 @@ struct cake__routing {
     uint64_t awaited_key; /* The route is in the queue of the key with this hash, unless the hash is 0. */
     uint64_t turn_ns;     /* The route has entered its queue, or become the first, at this time. */
     bool is_released;
+
+    cake_work_t work;
+    void (*compute)(cake__routing_t *route); /* Unless this function is NULL, the route belongs to the worker. */
+    cake_lane_t *lane;                       /* The last route in the queue of the worker holds the worker's lane. */
+    cake__bucket_maps_t maps;                /* The worker uses this copy of the node's maps. */
 
     cake__route_part_t **parts; /* The parts are sorted by shard. */
     size_t count, capacity;
@@ -97,7 +103,8 @@ struct cake__routing {
     uint64_t patience_ms;
     uint64_t fence;
     cake__route_part_t *decider;
-    cake__buf_t trail; /* The splitter records the shards that it has chosen here, because the maps may change. */
+    cake__buf_t trail;   /* The splitter records the shards that it has chosen here, because the maps may change. */
+    cake__buf_t scripts; /* The commands at these offsets of the body run scripts. Each offset is a u64. */
     cake__lock_fn lock_fn;
     void *lock_arg;
 };
@@ -112,6 +119,11 @@ struct cake__routing {
 cake__routing_t *cake__route_new(cake__consistent_t *consistent, const cake__item_t *item);
 /* Takes the route's first step. */
 void cake__route_launch(cake__routing_t *route, void (*step)(cake__routing_t *route));
+/* Calls `compute`, and then takes the step. If a client's item and its results are large, `compute` runs on a worker.
+ * The function may therefore use only the route, the command table and cake__route_maps. */
+void cake__route_compute(cake__routing_t *route, void (*compute)(cake__routing_t *route),
+                         void (*step)(cake__routing_t *route));
+const cake__bucket_maps_t *cake__route_maps(const cake__routing_t *route);
 /* Returns the shard that owns a key, according to this node. */
 uint16_t cake__route_owner(const cake__routing_t *route, unsigned db, cake_slice_t key);
 /* Returns the part of the request that goes to this shard, and adds that part if it is missing. A new part starts with

@@ -217,6 +217,53 @@ static void transactions_on_a_hot_key_take_turns(void **state)
     test_close(&site.test);
 }
 
+/* With this budget, every command counts as large. */
+static void send_routes_to_the_worker(site_t *site)
+{
+    server_on(site, 1)->consistent.home.runner->loop_budget = 1;
+}
+
+static void a_worker_divides_and_merges_large_commands(void **state)
+{
+    site_t site;
+    open_three_shards(&site);
+    send_routes_to_the_worker(&site);
+    assert_routed(&site, "MSET a 1 b 2 c 3", "+OK\r\n");
+    assert_routed(&site, "MGET c b a", "*3\r\n$1\r\n3\r\n$1\r\n2\r\n$1\r\n1\r\n");
+    assert_routed(&site, "RENAME a b", "+OK\r\n");
+    assert_routed(&site, "DEL a c d", ":1\r\n");
+    assert_routed(&site, "KEYS *", "*1\r\n$1\r\nb\r\n");
+    test_close(&site.test);
+}
+
+static void start_routes_and_stop(void *arg)
+{
+    routed_t *routed = arg;
+    for (int i = 0; i < 2; i++) {
+        start_route(&routed[i]);
+        assert_non_null(routed[i].route->compute);
+    }
+    cake__consistent_stop(&routed->pipeline.server->consistent);
+    assert_false(routed->pipeline.is_done);
+}
+
+static void a_stopping_node_waits_for_the_worker(void **state)
+{
+    site_t site;
+    open_three_shards(&site);
+    send_routes_to_the_worker(&site);
+    const pipeline_t pipeline = {server_on(&site, 1),
+                                 {CAKE__ITEM_COMMANDS, .protocol = 2, .count = 1, .body = S("DEL a b c\r\n")}};
+    routed_t routed[] = {{pipeline}, {pipeline}};
+    cake_post_t post = {.fn = start_routes_and_stop, .arg = routed};
+    pipeline.server->store->env->ops->post(pipeline.server->store->env, &post);
+    wait_ms(&site.test, 100);
+    assert_int_equal(routed[0].pipeline.err, CAKE_EUNCERTAIN);
+    assert_int_equal(routed[1].pipeline.err, CAKE_EUNCERTAIN);
+    assert_int_equal(pipeline.server->context.calls, 0);
+    test_close(&site.test);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -226,6 +273,8 @@ int main(void)
         cmocka_unit_test(a_script_returns_to_all_shards_after_a_flush),
         cmocka_unit_test(a_copy_into_a_full_shard_fails_with_oom),
         cmocka_unit_test(transactions_on_a_hot_key_take_turns),
+        cmocka_unit_test(a_worker_divides_and_merges_large_commands),
+        cmocka_unit_test(a_stopping_node_waits_for_the_worker),
     };
     cmocka_set_test_filter(getenv("CAKE_TEST_ONLY"));
     return cmocka_run_group_tests(tests, NULL, NULL);

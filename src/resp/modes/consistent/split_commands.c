@@ -69,11 +69,12 @@ static void choose_destinations(cake__routing_t *route)
     unsigned db = route->item.db;
     route->isolation = CAKE__READS;
     route->changes_catalog = route->item.settings.len > 0;
-    for (size_t at = 0; cake__route_read(route, &at, &command);) {
+    for (size_t at = 0, end = 0; cake__route_read(route, &end, &command); at = end) {
         choose_destination(route, command, &db);
         if (command == NULL || (command->flags & CMD_ON_LOOP) != 0)
             continue;
-        cake__route_spread_script(route, command);
+        if (cake__runs_scripts(command))
+            cake__put_u64(&route->scripts, at);
         route->changes_catalog |= changes_catalog(route, command);
         if (!cake__has_no_effects(command))
             route->isolation = CAKE__WRITES;

@@ -12,7 +12,7 @@
 
 void cake__route_cover(cake__routing_t *route, uint32_t dbs)
 {
-    const cake__bucket_maps_t *maps = &route->consistent->sharding.maps;
+    const cake__bucket_maps_t *maps = cake__route_maps(route);
     const bool has_scope = route->caller.has_scope && route->isolation == CAKE__INDEPENDENT;
     for (unsigned db = 0; dbs >> db != 0; db++) {
         for (unsigned bucket = 0; (dbs >> db & 1) != 0 && bucket < CAKE__BUCKETS; bucket++) {
