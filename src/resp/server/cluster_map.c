@@ -152,8 +152,9 @@ void cake__cluster_map_refresh(cake__resp_server_t *server)
 bool cake__cluster_is_mapped_elsewhere(cake__resp_context_t *context, uint16_t leader)
 {
     const cake__cluster_map_t *map = &cake__server_of(context)->cluster;
-    return map->node_count > 0 && map->sole_owner == NULL && leader != 0 &&
-           map->nodes[find_owner(map, leader)].id != map->self.id;
+    if (map->are_nodes_stale)
+        cake__cluster_map_refresh(cake__server_of(context));
+    return map->nodes[find_owner(map, leader)].id != map->self.id;
 }
 
 /* The leader may have changed since the latest refresh, so the function asks again before it redirects. */

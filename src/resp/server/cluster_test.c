@@ -5,6 +5,7 @@
 
 #define NULL_REPLY "$-1\r\n"
 #define KEYS       100
+#define ROUNDS     150 /* The first moves end within this many pauses of 100 ms. */
 
 /* Nodes 1 and 2 have a Cluster port, node 1 leads, and the client is on node 2. */
 static void open_with_client(site_t *site, client_t *client)
@@ -65,6 +66,14 @@ static void a_node_without_a_majority_replies_clusterdown(void **state)
     close_with_client(&site, &client);
 }
 
+static void open_before_moves(site_t *site)
+{
+    voting_open(&site->test.voting, NODES);
+    for (int id = 1; id <= NODES; id++)
+        open_redis(site, id);
+    wait_ms(&site->test, 3000);
+}
+
 static int count_keys(client_t *client)
 {
     cake__buf_clear(&client->in);
@@ -80,10 +89,7 @@ static void the_primaries_cover_each_key_once_while_buckets_move(void **state)
 {
     site_t site = {.cluster_nodes = 1 << 1 | 1 << 2, .is_sharded = true};
     client_t first, second;
-    voting_open(&site.test.voting, NODES);
-    for (int id = 1; id <= NODES; id++)
-        open_redis(&site, id);
-    wait_ms(&site.test, 3000);
+    open_before_moves(&site);
     for (int i = 0; i < KEYS; i++) {
         char command[32];
         (void)snprintf(command, sizeof command, "SET key:%d v\r\n", i);
@@ -92,7 +98,7 @@ static void the_primaries_cover_each_key_once_while_buckets_move(void **state)
     client_open(&first, &site.test.voting.cluster, 1);
     client_open(&second, &site.test.voting.cluster, 2);
     unsigned misses = 0;
-    for (int round = 0; round < 150; round++) {
+    for (int round = 0; round < ROUNDS; round++) {
         misses = count_keys(&first) + count_keys(&second) < KEYS ? misses + 1 : 0;
         assert_true(misses <= 3);
         wait_ms(&site.test, 100);
@@ -111,13 +117,13 @@ static size_t count_messages(const client_t *client)
     return count;
 }
 
-/* The client of node 3 uses the Redis port, and therefore receives all events. */
+/* The home group has all slots at first, and changes its leader. The slots then move to the new shards. The client of
+ * node 3 uses the Redis port, and therefore receives all events. */
 static void one_primary_delivers_each_keyspace_event(void **state)
 {
     site_t site = {.cluster_nodes = 1 << 1 | 1 << 2, .is_sharded = true};
     client_t writer, listeners[NODES];
-    open_site(&site);
-    wait_ms(&site.test, 10000);
+    open_before_moves(&site);
     client_open(&writer, &site.test.voting.cluster, 3);
     assert_answer(&writer, "CONFIG SET notify-keyspace-events E$", OK);
     for (int i = 0; i < NODES; i++) {
@@ -126,12 +132,17 @@ static void one_primary_delivers_each_keyspace_event(void **state)
         wait_ms(&site.test, 100);
         cake__buf_clear(&listeners[i].in);
     }
-    assert_answer(&writer, "MSET a 1 b 1 c 1 d 1 e 1 f 1 g 1 h 1", OK);
+    for (int round = 0; round < ROUNDS; round++) {
+        if (round < NODES)
+            lead_from(&site, round + 1);
+        assert_answer(&writer, "MSET a 1 b 1 c 1 d 1 e 1 f 1 g 1 h 1", OK);
+        wait_ms(&site.test, 100);
+    }
     assert_answer(&writer, "PUBLISH news 1", ":3\r\n");
     wait_ms(&site.test, 1000);
-    assert_in_range(count_messages(&listeners[1]), 2, 8);
-    assert_int_equal(count_messages(&listeners[0]) + count_messages(&listeners[1]), 8 + 2);
-    assert_int_equal(count_messages(&listeners[2]), 8 + 1);
+    assert_in_range(count_messages(&listeners[1]), ROUNDS, 7 * ROUNDS);
+    assert_int_equal(count_messages(&listeners[0]) + count_messages(&listeners[1]), 8 * ROUNDS + 2);
+    assert_int_equal(count_messages(&listeners[2]), 8 * ROUNDS + 1);
     for (int i = 0; i < NODES; i++)
         client_close(&listeners[i]);
     close_with_client(&site, &writer);

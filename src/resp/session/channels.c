@@ -4,7 +4,7 @@
 #include "resp/session/tracking.h"
 
 #define MESSAGES_KEPT (1u << 20) /* An empty buffer of messages keeps at most this capacity. */
-#define FOREIGN_EVENT 2u         /* This value of the encoded is_event never leaves the node. */
+#define HAS_ORIGIN    2u         /* A u16 origin follows this value of the encoded is_event. */
 
 bool cake__has_subscribers(const cake__resp_context_t *context)
 {
@@ -14,9 +14,12 @@ bool cake__has_subscribers(const cake__resp_context_t *context)
 
 /* ---- Messages ---------------------------------------------------------------------------------------------------- */
 
+/* Cluster clients subscribe to the keyspace events of every primary. The nodes learn of moves and of new leaders at
+ * different times, so only the origin in the log lets all nodes choose the same primary for an event. */
 static bool may_receive(const cake__session_t *session, const cake__message_t *message)
 {
-    if (message->is_foreign && session->is_cluster)
+    if (message->origin != 0 && session->is_cluster &&
+        session->context->host->is_mapped_elsewhere(session->context, message->origin))
         return false;
     return message->is_event ? cake__may_read(session, message->db, message->key)
                              : message->db == CAKE__NO_DB || cake__may_see_db(session, message->db);
@@ -79,7 +82,9 @@ void cake__message_encode(const cake__message_t *message, cake__buf_t *messages)
 {
     cake__put_u8(messages, (uint8_t)message->kind);
     cake__put_u8(messages, (uint8_t)message->db);
-    cake__put_u8(messages, message->is_foreign ? FOREIGN_EVENT : message->is_event);
+    cake__put_u8(messages, message->origin != 0 ? HAS_ORIGIN : message->is_event);
+    if (message->origin != 0)
+        cake__put_u16(messages, message->origin);
     cake__put_string(messages, message->key);
     cake__put_string(messages, message->channel);
     cake__put_string(messages, message->text);
@@ -93,20 +98,11 @@ static bool read_message(cake__reader_t *reader, cake__message_t *message)
     message->db = cake__get_u8(reader);
     const uint8_t event = cake__get_u8(reader);
     message->is_event = event != 0;
-    message->is_foreign = event == FOREIGN_EVENT;
+    message->origin = event == HAS_ORIGIN ? cake__get_u16(reader) : 0;
     message->key = cake__get_string(reader, SIZE_MAX);
     message->channel = cake__get_string(reader, SIZE_MAX);
     message->text = cake__get_string(reader, SIZE_MAX);
     return reader->err == 0 && message->kind < CAKE__INTEREST_KINDS && message->db <= CAKE__NO_DB;
-}
-
-void cake__messages_copy_foreign(cake_slice_t messages, cake__buf_t *out)
-{
-    cake__reader_t reader = cake__reader(messages.data, messages.len);
-    for (cake__message_t message; read_message(&reader, &message);) {
-        message.is_foreign = message.is_event;
-        cake__message_encode(&message, out);
-    }
 }
 
 bool cake__message_add(cake__resp_context_t *context, const cake__message_t *message)

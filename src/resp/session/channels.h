@@ -12,13 +12,11 @@ typedef struct cake__message {
     bool is_event; /* A keyspace notification stays on this node, and goes to the users who may read `key`. */
     unsigned db;   /* Only users with access to this database receive the message. CAKE__NO_DB means unknown. */
     cake_slice_t key;
-    bool is_foreign; /* Another primary delivers this keyspace notification to the clients of the Cluster ports. */
+    uint16_t origin; /* Unless the ID is 0, only the Cluster port for this leader delivers the keyspace notification. */
 } cake__message_t;
 
 /* Appends the message in the encoding of context->messages. */
 void cake__message_encode(const cake__message_t *message, cake__buf_t *messages);
-/* Appends encoded messages, and marks their keyspace notifications as foreign. */
-void cake__messages_copy_foreign(cake_slice_t messages, cake__buf_t *out);
 
 /* Subscriptions change only on the event loop, so a step may call this function. */
 bool cake__has_subscribers(const struct cake__resp_context *context);

@@ -44,7 +44,7 @@ typedef struct cake__host {
     bool (*may_bypass_port)(const cake__session_t *session, const cake__command_t *command, cake_slice_t bytes);
     /* Returns whether CLUSTER SLOTS assigns the bucket to this node. */
     bool (*is_bucket_mapped_here)(const cake__session_t *session, unsigned bucket);
-    /* Returns whether CLUSTER SLOTS assigns the buckets of this leader to another primary. */
+    /* Returns whether CLUSTER SLOTS assigns the buckets of this leader to another node. */
     bool (*is_mapped_elsewhere)(cake__resp_context_t *context, uint16_t leader);
 
     /* Sends a published message to the other nodes. */
@@ -139,6 +139,7 @@ struct cake__resp_context {
     uint64_t max_string_bytes; /* This limit of the consistent databases exceeds that of the store, or is 0. */
     uint32_t fenced_dbs;       /* Bit N is set if database N has a fence. Only the runner's context knows the fences. */
     const char *event_alias;   /* Unless it is NULL, this name replaces the keyspace events "del" and "restore". */
+    uint16_t event_origin;     /* The origin of keyspace events is 0 unless database 0 is sharded. */
     cake__txn_t txn;
     cake__txn_t overtaking_txn; /* Reads use this transaction while `txn` is being written. */
 };

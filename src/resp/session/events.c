@@ -47,7 +47,8 @@ bool cake__events_are_wanted(const cake__resp_context_t *context, char class)
 void cake__events_publish(cake__resp_context_t *context, unsigned db, const char *event, cake_slice_t key)
 {
     char name[64];
-    cake__message_t message = {.kind = CAKE__CHANNEL, .is_event = true, .db = db, .key = key};
+    cake__message_t message = {
+        .kind = CAKE__CHANNEL, .is_event = true, .db = db, .key = key, .origin = context->event_origin};
     if (context->event_alias != NULL && (strcmp(event, "del") == 0 || strcmp(event, "restore") == 0))
         event = context->event_alias;
     if ((context->events & bit_of('K')) != 0) {

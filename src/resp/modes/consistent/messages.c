@@ -11,16 +11,10 @@
 #define BACKLOG_MAX (64u << 20)
 #define DELAY_MS    5000u /* If the source stays silent this long, its messages count as lost. */
 
-/* Cluster clients subscribe to the keyspace events of every primary. The shard, and not the slot, determines which
- * primary delivers an event, because the maps of the nodes differ during a move. */
-static void queue_messages(cake__shard_t *shard, cake_slice_t messages)
+static void queue_messages(cake__consistent_t *consistent, cake_slice_t messages)
 {
-    cake__consistent_t *consistent = shard->consistent;
-    cake__resp_context_t *context = consistent->context;
     const bool is_full = consistent->messages.len > BACKLOG_MAX;
-    if (!is_full && context->host->is_mapped_elsewhere(context, cake__executor_leader(&shard->executor)))
-        cake__messages_copy_foreign(messages, &consistent->messages);
-    else if (!is_full)
+    if (!is_full)
         cake__put_bytes(&consistent->messages, messages.data, messages.len);
     consistent->has_lost_messages |= is_full || consistent->messages.err != 0;
 }
@@ -28,7 +22,7 @@ static void queue_messages(cake__shard_t *shard, cake_slice_t messages)
 void cake__messages_note(cake__shard_t *shard, cake_slice_t messages)
 {
     if (shard->delayed.len == 0) {
-        queue_messages(shard, messages);
+        queue_messages(shard->consistent, messages);
         return;
     }
     cake__put_u8(&shard->delayed, 0);
@@ -67,7 +61,7 @@ static bool release_delayed(cake__shard_t *shard)
     consistent->has_lost_messages |= shard->delayed.err != 0;
     for (; left > 0; left = cake__reader_left(&reader)) {
         if (cake__get_u8(&reader) == 0) {
-            queue_messages(shard, cake__get_string(&reader, SIZE_MAX));
+            queue_messages(consistent, cake__get_string(&reader, SIZE_MAX));
             continue;
         }
         const cake__shard_t *source = cake__shards_find(consistent, cake__get_u16(&reader));

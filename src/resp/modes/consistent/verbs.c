@@ -34,6 +34,7 @@ bool cake__passage_begin(cake__runner_t *runner, cake_slice_t bytes, cake__item_
         passage->verdict = (cake__shard_verdict_t){CAKE__ACCEPTED};
         passage->has_voted = passage->has_crossed = false;
         cake__buf_reuse(&passage->data);
+        runner->context.event_origin = (ledger->sharded_dbs & 1) != 0 ? runner->context.store->node->id : 0;
     }
     runner->direct.guard = needs_guard ? &cake__shard_guard : NULL;
     if (!passage->is_wrapped)
