@@ -109,6 +109,37 @@ static void the_primaries_cover_each_key_once_while_buckets_move(void **state)
     close_with_client(&site, &first);
 }
 
+static void get_slots(client_t *client)
+{
+    cake__buf_clear(&client->in);
+    say(client, "CLUSTER SLOTS\r\n");
+    assert_true(client_wait(client, has_line));
+}
+
+static void all_nodes_show_a_move_at_the_same_time(void **state)
+{
+    site_t site = {.cluster_nodes = 1 << 1 | 1 << 2 | 1 << 3, .is_sharded = true};
+    client_t clients[NODES];
+    open_before_moves(&site);
+    for (int i = 0; i < NODES; i++)
+        client_open(&clients[i], &site.test.voting.cluster, i + 1);
+    for (int round = 0, disagreements = 0; round < 5 * ROUNDS; round++) {
+        bool agrees = true;
+        for (int i = 0; i < NODES; i++) {
+            get_slots(&clients[i]);
+            agrees &= cake__slice_equal(cake__buf_slice(&clients[i].in), cake__buf_slice(&clients[0].in));
+        }
+        disagreements = agrees ? 0 : disagreements + 1;
+        assert_in_range(disagreements, 0, 1);
+        wait_ms(&site.test, 20);
+    }
+    cake__buf_clear(&clients[0].in);
+    assert_contains(&clients[0], "CLUSTER INFO", "cluster_size:3");
+    for (int i = 1; i < NODES; i++)
+        client_close(&clients[i]);
+    close_with_client(&site, &clients[0]);
+}
+
 static size_t count_messages(const client_t *client)
 {
     size_t count = 0;
@@ -155,6 +186,7 @@ int main(void)
         cmocka_unit_test(a_leader_without_the_port_gets_forwarded_commands),
         cmocka_unit_test(a_node_without_a_majority_replies_clusterdown),
         cmocka_unit_test(the_primaries_cover_each_key_once_while_buckets_move),
+        cmocka_unit_test(all_nodes_show_a_move_at_the_same_time),
         cmocka_unit_test(one_primary_delivers_each_keyspace_event),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);

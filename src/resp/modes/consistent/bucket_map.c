@@ -24,6 +24,19 @@ void cake__bucket_map_encode(const cake__bucket_map_t *map, unsigned db, cake__b
     }
 }
 
+void cake__bucket_owner_encode(unsigned db, const cake__bucket_set_t *buckets, uint16_t owner, uint32_t epoch,
+                               cake__buf_t *out)
+{
+    cake__bucket_map_t change = {{0}};
+    for (unsigned bucket = 0; bucket < CAKE__BUCKETS; bucket++) {
+        if (!cake__bucket_set_has(buckets, bucket))
+            continue;
+        change.owners[bucket] = owner;
+        change.epochs[bucket] = epoch;
+    }
+    cake__bucket_map_encode(&change, db, out);
+}
+
 void cake__bucket_maps_encode(const cake__bucket_maps_t *maps, cake__buf_t *out)
 {
     for (unsigned db = 0; db < CAKE_REDIS_DBS_MAX; db++) {

@@ -63,15 +63,8 @@ void cake__ledger_store_maps(cake__runner_t *runner, cake_slice_t maps)
 void cake__ledger_store_owner(cake__runner_t *runner, unsigned db, const cake__bucket_set_t *buckets, uint16_t owner,
                               uint32_t epoch)
 {
-    cake__bucket_map_t change = {{0}};
     cake__buf_t encoded = {.alloc = runner->context.alloc};
-    for (unsigned bucket = 0; bucket < CAKE__BUCKETS; bucket++) {
-        if (!cake__bucket_set_has(buckets, bucket))
-            continue;
-        change.owners[bucket] = owner;
-        change.epochs[bucket] = epoch;
-    }
-    cake__bucket_map_encode(&change, db, &encoded);
+    cake__bucket_owner_encode(db, buckets, owner, epoch, &encoded);
     cake__txn_fail(&runner->context.txn, encoded.err);
     cake__ledger_store_maps(runner, cake__buf_slice(&encoded));
     cake__buf_free(&encoded);

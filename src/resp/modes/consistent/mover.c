@@ -5,6 +5,7 @@
  *
  * A move is a transaction in which the source prepares with SEAL, and the target decides with TAKE. Commands on the
  * buckets wait only from SEAL to COMMIT. Any error ends the move, and the planner then orders another one. */
+#include "resp/modes/consistent/announce.h"
 #include "resp/modes/consistent/route.h"
 #include "resp/modes/consistent/runner.h"
 #include "store/frontend.h"
@@ -85,10 +86,12 @@ static void continue_move(cake__shard_t *shard, const cake__shard_verdict_t *ver
         mover->is_last_piece = verdict->is_true;
         send_verb(shard, CAKE__VERB_STAGE, verdict);
     } else if (mover->verb == CAKE__VERB_SEAL) {
+        mover->epoch = (uint32_t)verdict->position;
         send_verb(shard, CAKE__VERB_TAKE, verdict);
     } else if (mover->verb == CAKE__VERB_TAKE) {
         cake__store_le(source, shard->number, sizeof source);
         cake__route_complete(shard->consistent, mover->id, mover->target, cake__slice(source, sizeof source));
+        cake__announce_move(shard->consistent, mover);
         end_move(shard, CAKE__MOVE_UNHINDERED);
     } else {
         mover->position += mover->piece_len;

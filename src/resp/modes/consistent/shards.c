@@ -343,9 +343,8 @@ static void watch_shard(cake__shard_t *shard)
         release_shard(shard);
 }
 
-/* A move reaches the other nodes through the planner, which takes about a second. Meanwhile, the Cluster ports of the
- * source and the target would redirect clients to each other. The ledger may be ahead of the commit, so the node asks
- * the shard for its maps. */
+/* If the announcement of a move is lost, the Cluster ports of the source and the target could redirect clients to each
+ * other. The ledger may be ahead of the commit, so the node asks the shard for its maps. */
 static void follow_own_moves(cake__shard_t *shard)
 {
     const cake__ledger_t *ledger = cake__shard_ledger(shard);

@@ -3,6 +3,7 @@
  *   shards.c      finding the shards, and sending envelopes    route.h     a client's item on its way to the shards
  *   planner.c     deciding which shards exist, and the moves   ledger.h    the leader's side of all envelopes
  *   mover.c       driving a move                               resolver.c  finishing interrupted transactions
+ *   announce.h    telling all nodes of a move
  *
  * The home group is the shard with the number 0, and the only one unless a database is sharded. Other code refers to a
  * shard by its number, because the struct is freed when the shard is deleted. Everything runs on the event loop
@@ -41,6 +42,7 @@ typedef struct cake__mover {
     uint64_t piece_len;      /* The piece after that position has this length. */
     bool is_last_piece;
     uint64_t fence;
+    uint32_t epoch;      /* The source has chosen this epoch when it sealed the buckets. */
     uint64_t give_up_ns; /* The move fails unless it makes progress before this time. */
     cake_timer_t timer;
 } cake__mover_t;
