@@ -99,6 +99,16 @@ def check_rights(admin, client):
     assert "NOSCRIPT" in str(client("EVALSHA", hashlib.sha1(b"return 1").hexdigest(), 1, "moved"))
 
 
+def check_rights_lost_after_queueing(admin, client):
+    assert admin("MSET", *(word for key in SPREAD for word in (key, "old"))) == b"OK"
+    assert admin("ACL", "SETUSER", "demoted", "on", ">secret", "~*", "+@all") == client("AUTH", "demoted", "secret")
+    pipeline(client, [("MULTI",), ("MSET", *(word for key in SPREAD for word in (key, "new"))), ("DEL", *SPREAD),
+                      ("MGET", *SPREAD[1:])])
+    assert admin("ACL", "SETUSER", "demoted", "resetkeys", *(f"~{key}" for key in SPREAD[1:])) == b"OK"
+    *denied, values = client("EXEC")
+    assert all("NOPERM" in str(reply) for reply in denied) and values == [b"old"] * (len(SPREAD) - 1), values
+
+
 def check_script_kill(client, other):
     assert client("CONFIG", "SET", "busy-reply-threshold", 60000) == b"OK"
     other.send("EVAL", "while true do end", 1, "k0")
@@ -138,6 +148,7 @@ def test_a_database_spreads_over_new_nodes_and_serves_all_commands(cluster):
     check_transfers(client, Client(nodes[1]))
     check_scripts_and_blocking(client, other)
     check_rights(client, Client(first))
+    check_rights_lost_after_queueing(client, Client(first))
     check_script_kill(client, other)
     check_http(nodes[1])
     assert client("FLUSHDB") == b"OK" and other("DBSIZE") == 0

@@ -35,10 +35,22 @@ void cake__nested_record(const cake__resp_call_t *call, bool is_rejected, size_t
                          cake__slice(call->argv[i].data, (size_t)cake__min_u64(call->argv[i].len, TRACE_MAX)));
 }
 
+/* Each leader reads its own users file, so another shard may allow its piece of the same MSET or DEL. */
+static bool may_be_divided_write(const cake__resp_call_t *call)
+{
+    const cake__runner_t *runner = cake__runner_of(call);
+    const cake__shard_verb_t verb = runner->ledger.passage.envelope.verb;
+    return runner->session.user != NULL && (verb == CAKE__VERB_PREPARE || verb == CAKE__VERB_DECIDE) &&
+           (call->command->spread == SPREAD_OK || call->command->spread == SPREAD_SUM) &&
+           cake__has_flag(call, CMD_WRITE);
+}
+
 void cake__nested_record_denial(const cake__resp_call_t *call, cake__acl_denial_t denial)
 {
     cake__buf_t *trace = &cake__runner_of(call)->trace;
     const uint8_t kind[] = {(uint8_t)denial.reason, (uint8_t)denial.context};
+    if (denial.context == CAKE__ACL_IN_MULTI && may_be_divided_write(call))
+        cake__txn_refuse(call->txn, "the users file no longer allows a write of the transaction; nothing was written");
     if (trace->len >= TRACE_MAX)
         return;
     cake__put_u8(trace, true);

@@ -217,6 +217,29 @@ static void transactions_on_a_hot_key_take_turns(void **state)
     test_close(&site.test);
 }
 
+static void a_shard_that_denies_its_piece_aborts_the_transaction(void **state)
+{
+    const cake__item_t item = {CAKE__ITEM_TRANSACTION, .count = 2, .user = S("app"),
+                               .body = S("GET a\r\nMSET a 1 b 1 c 1 d 1 e 1 f 1 g 1 h 1\r\n")};
+    site_t site;
+    char hash[CAKE_PASSWORD_HASH_MAX], text[256], message[CAKE_USERS_MESSAGE_MAX];
+    assert_int_equal(cake_password_hash(S("secret"), (const uint8_t *)"0123456789abcdef", hash), 0);
+    open_three_shards(&site);
+    for (int strict_id = 1; strict_id <= NODES; strict_id++) {
+        for (int id = 1; id <= NODES; id++) {
+            cake_users_t *users;
+            (void)snprintf(text, sizeof text, "app %s read write %s", hash, id == strict_id ? "prefix=z" : "");
+            assert_int_equal(cake_users_parse(S(text), NULL, &users, message), 0);
+            assert_int_equal(cake_redis_set_users(site.redis[id], users), 0);
+            cake_users_release(users);
+        }
+        assert_string_equal(route_item(&site, item).reply,
+                            "-ERR the users file no longer allows a write of the transaction; nothing was written\r\n");
+        assert_routed(&site, "DBSIZE", ":0\r\n");
+    }
+    test_close(&site.test);
+}
+
 /* With this budget, every command counts as large. */
 static void send_routes_to_the_worker(site_t *site)
 {
@@ -273,6 +296,7 @@ int main(void)
         cmocka_unit_test(a_script_returns_to_all_shards_after_a_flush),
         cmocka_unit_test(a_copy_into_a_full_shard_fails_with_oom),
         cmocka_unit_test(transactions_on_a_hot_key_take_turns),
+        cmocka_unit_test(a_shard_that_denies_its_piece_aborts_the_transaction),
         cmocka_unit_test(a_worker_divides_and_merges_large_commands),
         cmocka_unit_test(a_stopping_node_waits_for_the_worker),
     };

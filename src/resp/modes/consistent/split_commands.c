@@ -3,6 +3,7 @@
  * Each part gets its own commands in their order, every SELECT, and its share of the keys of a command like MSET. The
  * trail has a destination_t for each command. A shard follows TO_SHARD, and TO_OWNERS is followed by a shard for each
  * key. A command on the connection stays with the client's node, as a gap in the reply (session/multi.c). */
+#include "resp/acl/check.h"
 #include "resp/modes/consistent/route_parts.h"
 #include "resp/modes/consistent/saving.h"
 #include "resp/protocol/reply_reader.h"
@@ -19,12 +20,21 @@ static size_t step_of(const cake__command_t *command)
     return (size_t)command->keys[0].step;
 }
 
+/* An ACL user may have lost rights since the command was queued. Only the leaders check the users file (nested.c). */
+static bool is_denied(const cake__routing_t *route, const cake__command_t *command)
+{
+    cake__acl_user_t user;
+    return is_transaction(route) && cake__acl_read_ticket(route->item.user, &user) &&
+           cake__acl_check(user.permissions, command, route->request.argv, route->request.argc).reason !=
+               CAKE__ACL_ALLOWED;
+}
+
 /* A command that the leader will reject goes to one shard unchanged. */
 static bool is_splittable(const cake__routing_t *route, const cake__command_t *command)
 {
     const cake__spread_t last = is_transaction(route) ? SPREAD_OK : SPREAD_IF_ABSENT;
     return command->spread != SPREAD_NONE && command->spread <= last && route->request.argc > 1 + step_of(command) &&
-           (route->request.argc - 1) % step_of(command) == 0;
+           (route->request.argc - 1) % step_of(command) == 0 && !is_denied(route, command);
 }
 
 /* ---- Choosing the shards ----------------------------------------------------------------------------------------- */
