@@ -193,6 +193,17 @@ static void run_eval(cake__resp_call_t *call)
     cake__script_enter(call, CAKE__SCRIPT_EVAL, evaluate, NULL);
 }
 
+static int cache_script(lua_State *lua)
+{
+    (void)compile_and_store(lua, cake__scripts_in(lua)->call->argv[1]);
+    return 0;
+}
+
+void cake__script_cache_only(cake__resp_call_t *call)
+{
+    cake__script_enter(call, CAKE__SCRIPT_EVAL, cache_script, NULL);
+}
+
 /* ---- SCRIPT ------------------------------------------------------------------------------------------------------ */
 
 bool cake__script_check_flush(cake__resp_call_t *call, const char *command)

@@ -60,6 +60,8 @@ struct cake__scripts {
 /* Calls fn, which replies, in the caller's Lua state and within the limits of a script. */
 void cake__script_enter(cake__resp_call_t *call, cake__script_kind_t kind, cake__lua_fn fn, const void *arg);
 void cake__scripts_free(cake__scripts_t *scripts);
+/* Compiles and caches the script of an EVAL without running it. The function replies only with an error. */
+void cake__script_cache_only(cake__resp_call_t *call);
 
 void cake__script_digest(cake_slice_t text, char sha[CAKE__SHA_TEXT]);
 /* Truncates a number. Returns INT64_MIN if the number is out of range. */

@@ -36,8 +36,8 @@ typedef enum cake__shard_verb {
     CAKE__VERB_GET_PLAN,     /* id (hash of the known data) -> is_true (unchanged) or data (plan, reports, maps) */
     CAKE__VERB_PUT_PLAN,     /* data (the plan as a string, then the reports) -> is_true: The plan is stored. */
     CAKE__VERB_PAUSE,        /* position: The value 1 pauses the moves, and 0 resumes them. */
-    CAKE__VERB_GET_CATALOG,  /* -> data */
-    CAKE__VERB_PUT_CATALOG,  /* data, version */
+    CAKE__VERB_GET_CATALOG,  /* position (the base version) -> data */
+    CAKE__VERB_PUT_CATALOG,  /* data, version, position (the base version) */
     CAKE__VERB_CACHE_SCRIPT, /* data (the text) */
     CAKE__VERBS
 } cake__shard_verb_t;

@@ -126,6 +126,16 @@ static void a_prepared_command_on_a_whole_database_locks_the_shard(void **state)
     test_close(&site.test);
 }
 
+static void a_catalog_omits_the_values_that_have_not_changed(void **state)
+{
+    site_t site;
+    (void)open_sharded_site(&site);
+    const cake__shard_verdict_t whole = call_home(&site, (cake__envelope_t){CAKE__VERB_GET_CATALOG}, "");
+    const cake__envelope_t changes = {CAKE__VERB_GET_CATALOG, .position = whole.version};
+    assert_in_range(call_home(&site, changes, "").data.len, 1, whole.data.len - 1);
+    test_close(&site.test);
+}
+
 static void a_new_key_fails_the_validation_of_a_listing(void **state)
 {
     const cake__envelope_t run = {CAKE__VERB_RUN};
@@ -297,6 +307,7 @@ int main(void)
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(an_uncommitted_decision_does_not_reach_the_other_shards),
         cmocka_unit_test(a_prepared_command_on_a_whole_database_locks_the_shard),
+        cmocka_unit_test(a_catalog_omits_the_values_that_have_not_changed),
         cmocka_unit_test(a_new_key_fails_the_validation_of_a_listing),
         cmocka_unit_test(a_failed_second_round_validates_nothing),
         cmocka_unit_test(a_lock_lasts_longer_if_the_reply_is_large),

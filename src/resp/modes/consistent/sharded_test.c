@@ -176,6 +176,33 @@ static void a_script_returns_to_all_shards_after_a_flush(void **state)
     test_close(&site.test);
 }
 
+static void a_script_that_does_not_compile_is_not_cached(void **state)
+{
+    site_t site;
+    open_three_shards(&site);
+    assert_routed(&site, "EVAL ( 1 a",
+                  "-ERR Error compiling script (new function): user_script:1: unexpected symbol near '<eof>'\r\n");
+    assert_routed(&site, "SCRIPT EXISTS 28ed3a797da3c48c309a4ef792147f3c56cfec40", "*1\r\n:0\r\n");
+    test_close(&site.test);
+}
+
+static void a_shard_that_has_missed_a_script_receives_the_whole_catalog(void **state)
+{
+    site_t site;
+    char command[64];
+    open_three_shards(&site);
+    server_on(&site, 1)->consistent.sharding.catalog_version = UINT32_MAX;
+    assert_routed(&site, "SCRIPT LOAD return(1)", "$40\r\n930269f31393d0be681588b6ab08dccee7d6bb67\r\n");
+    assert_routed(&site, "SCRIPT LOAD return(2)", "$40\r\n572625a1039fb30b308c236ab7091a2bd7724d22\r\n");
+    for (const char *key = KEYS; *key != 0; key++) {
+        (void)snprintf(command, sizeof command, "EVALSHA 930269f31393d0be681588b6ab08dccee7d6bb67 1 %c", *key);
+        assert_routed(&site, command, ":1\r\n");
+        (void)snprintf(command, sizeof command, "EVALSHA 572625a1039fb30b308c236ab7091a2bd7724d22 1 %c", *key);
+        assert_routed(&site, command, ":2\r\n");
+    }
+    test_close(&site.test);
+}
+
 static void a_copy_into_a_full_shard_fails_with_oom(void **state)
 {
     site_t site;
@@ -294,6 +321,8 @@ int main(void)
         cmocka_unit_test(a_bucket_moves_while_its_large_key_is_renamed),
         cmocka_unit_test(the_share_of_a_node_without_a_shard_is_misplaced),
         cmocka_unit_test(a_script_returns_to_all_shards_after_a_flush),
+        cmocka_unit_test(a_script_that_does_not_compile_is_not_cached),
+        cmocka_unit_test(a_shard_that_has_missed_a_script_receives_the_whole_catalog),
         cmocka_unit_test(a_copy_into_a_full_shard_fails_with_oom),
         cmocka_unit_test(transactions_on_a_hot_key_take_turns),
         cmocka_unit_test(a_shard_that_denies_its_piece_aborts_the_transaction),

@@ -123,6 +123,7 @@ typedef struct cake__sharding {
     cake__planner_t planner;
     cake__backup_lock_t backup_lock;
 
+    uint64_t catalog_version; /* This node has last sent this version of the catalog to all shards. */
     /* This node has recently sent the scripts with these hashes to all shards. */
     struct {
         uint64_t hash, until_ns;
@@ -181,7 +182,6 @@ int cake__catalog_spread(struct cake__consistent *consistent, uint16_t number, c
 void cake__script_spread(struct cake__consistent *consistent, cake_slice_t text);
 
 /* locker.c */
-
 extern const cake__shard_locker_t cake__shard_locker;
 
 /* planner.c */

@@ -8,15 +8,20 @@
 typedef struct {
     cake__consistent_t *consistent;
     uint16_t number;
+    uint64_t base;   /* The copy omits the values that have not changed since this version (catalog.c). */
+    bool lacks_base; /* A shard has refused the copy, and needs all values. */
     size_t pending;
     cake_event_fn fn;
     void *arg;
 } catalog_copy_t;
 
+static int fetch_catalog(catalog_copy_t *copy, uint64_t base);
+
 static void on_catalog_stored(int err, const cake__shard_verdict_t *verdict, void *arg)
 {
     catalog_copy_t *copy = arg;
-    if (--copy->pending > 0)
+    copy->lacks_base |= err == 0 && verdict->refusal == CAKE__REFUSED_CHANGED;
+    if (--copy->pending > 0 || (copy->lacks_base && copy->base != 0 && fetch_catalog(copy, 0) == 0))
         return;
     const catalog_copy_t ended = *copy;
     cake__free(copy->consistent->alloc, copy);
@@ -32,15 +37,27 @@ static bool is_copy_abandoned(void *arg, bool is_delayed)
 static void on_catalog(int err, const cake__shard_verdict_t *verdict, void *arg)
 {
     catalog_copy_t *copy = arg;
+    const bool has_catalog = err == 0 && verdict->refusal == CAKE__ACCEPTED;
+    if (has_catalog && copy->number == CAKE__HOME)
+        copy->consistent->sharding.catalog_version = verdict->version;
     CAKE__SHARDS_FOR_EACH(shard, &copy->consistent->sharding)
     {
-        if (err != 0 || verdict->refusal != CAKE__ACCEPTED || shard->number == CAKE__HOME ||
+        if (!has_catalog || shard->number == CAKE__HOME ||
             (copy->number == CAKE__HOME ? !cake__shard_is_ready(shard) : shard->number != copy->number))
             continue;
-        const cake__envelope_t envelope = {CAKE__VERB_PUT_CATALOG, .version = verdict->version, .data = verdict->data};
+        const cake__envelope_t envelope = {CAKE__VERB_PUT_CATALOG, .version = verdict->version, .position = copy->base,
+                                           .data = verdict->data};
         copy->pending += cake__shard_send(shard, &envelope, NULL, on_catalog_stored, is_copy_abandoned, copy) == 0;
     }
     on_catalog_stored(err, verdict, copy);
+}
+
+static int fetch_catalog(catalog_copy_t *copy, uint64_t base)
+{
+    const cake__envelope_t envelope = {CAKE__VERB_GET_CATALOG, .position = base};
+    copy->base = base;
+    copy->pending = 1;
+    return cake__shard_call(&copy->consistent->home, &envelope, on_catalog, copy);
 }
 
 int cake__catalog_spread(cake__consistent_t *consistent, uint16_t number, cake_event_fn fn, void *arg)
@@ -48,9 +65,9 @@ int cake__catalog_spread(cake__consistent_t *consistent, uint16_t number, cake_e
     catalog_copy_t *copy = cake__malloc(consistent->alloc, sizeof *copy);
     if (copy == NULL)
         return CAKE_ENOMEM;
-    *copy = (catalog_copy_t){consistent, number, 1, fn, arg};
+    *copy = (catalog_copy_t){consistent, number, .fn = fn, .arg = arg};
     memset(consistent->sharding.seen_scripts, 0, sizeof consistent->sharding.seen_scripts);
-    const int err = cake__shard_call(&consistent->home, &(cake__envelope_t){CAKE__VERB_GET_CATALOG}, on_catalog, copy);
+    const int err = fetch_catalog(copy, number == CAKE__HOME ? consistent->sharding.catalog_version : 0);
     if (err != 0)
         cake__free(consistent->alloc, copy);
     return err;
