@@ -143,6 +143,8 @@ def test_a_database_spreads_over_new_nodes_and_serves_all_commands(cluster):
     nodes = cluster.of(2, *FLAGS)
     wait_for_buckets(nodes, [0, 341, 341, 342])
     other = Client(nodes[2])
+    wait_for("the keys of all shards",
+             lambda: f"_consistent_keys {len(KEYS)}\n".encode() in first.ask("GET", "/metrics").body)
     check_keys_of_all_slots(other)
     check_commands_across_shards(client, other)
     check_transfers(client, Client(nodes[1]))

@@ -26,6 +26,28 @@ static void add_lookups(cake_redis_stats_t *stats, const cake__statistics_t *sta
     stats->keyspace_misses += cake__stat_read(&statistics->keyspace_misses);
 }
 
+/* A node has replicas of only some shards, so it uses the reports in the plan. As in INFO, the size is that of the
+ * fullest shard, scaled to the whole of maxmemory. */
+static void add_consistent_dbs(cake_redis_stats_t *stats, const cake__consistent_t *consistent)
+{
+    const cake__shard_plan_t *plan = &consistent->sharding.plan;
+    const bool is_sharded = plan->count > 1;
+    for (size_t i = 0; i < (is_sharded ? plan->count : 1); i++) {
+        const uint64_t *keys = is_sharded ? plan->shards[i].report.keys : consistent->status.keys;
+        const uint64_t bytes = is_sharded ? plan->shards[i].report.bytes : consistent->status.bytes;
+        stats->consistent_bytes = cake__max_u64(stats->consistent_bytes, i == 0 ? bytes : bytes * plan->memory_share);
+        for (size_t db = 0; db < CAKE_REDIS_DBS_MAX; db++)
+            stats->consistent_keys += keys[db];
+    }
+    if (consistent->home.runner == NULL)
+        return;
+    CAKE__SHARDS_FOR_EACH(shard, &consistent->sharding)
+    {
+        add_lookups(stats, &shard->runner->context.statistics);
+        stats->consistent_evicted_keys += cake__stat_read(&shard->runner->status.evicted_keys);
+    }
+}
+
 static int copy_stats(void *arg)
 {
     stats_request_t *request = arg;
@@ -43,7 +65,6 @@ static int copy_stats(void *arg)
                                           .evicted_keys = cake__evictor_count(server->merging.evictor),
                                           .lost_messages = server->relay.lost,
                                           .is_leaderless = atomic_load(&server->sentinel.is_leaderless),
-                                          .consistent_bytes = status->bytes,
                                           .consistent_max_bytes = status->settings[CAKE__SETTING_MAX_MEMORY],
                                           .misconfigured_dbs = cake__overruled_dbs(server),
                                           .max_clients = server->max_clients,
@@ -51,14 +72,8 @@ static int copy_stats(void *arg)
                                           .received_bytes = server->bytes_in,
                                           .sent_bytes = server->bytes_out,
                                           .command_duration = server->command_duration};
-    for (size_t db = 0; db < CAKE_REDIS_DBS_MAX; db++)
-        request->stats.consistent_keys += status->keys[db];
     add_lookups(&request->stats, &server->context.statistics);
-    const cake__runner_t *runner = server->consistent.home.runner;
-    if (runner != NULL) {
-        add_lookups(&request->stats, &runner->context.statistics);
-        request->stats.consistent_evicted_keys = cake__stat_read(&runner->status.evicted_keys);
-    }
+    add_consistent_dbs(&request->stats, &server->consistent);
     return 0;
 }
 
