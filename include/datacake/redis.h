@@ -229,7 +229,8 @@ typedef struct {
      * start. Otherwise it is 0. */
     uint64_t is_leaderless;
     /* These are the number of keys and the size of the consistent databases, according to this node's replica. A node
-     * without a replica repeats what the leader has last reported to it. */
+     * without a replica repeats what the leader has last reported to it. With shards, the keys are a total, and the
+     * size is used_memory of INFO. */
     uint64_t consistent_keys, consistent_bytes;
     /* This is the current value of maxmemory for the consistent databases, or 0 if there is no limit. */
     uint64_t consistent_max_bytes;
@@ -435,8 +436,8 @@ CAKE_API int cake_redis_get_layout(cake_redis_t *redis, cake_redis_layout_fn fn,
 typedef void (*cake_redis_pause_fn)(int err, void *arg);
 
 /* Stops or restarts the moves of buckets in the whole cluster. Moves that have started still finish. Any thread may
- * call this function. If it returns 0, fn is called exactly once. The errors are CAKE_ENOMEM, CAKE_ECLOSED, and
- * CAKE_EINVAL if no database is consistent. */
+ * call this function. If it returns 0, fn is called exactly once. The errors are CAKE_ENOMEM, CAKE_ECLOSED,
+ * CAKE_EINVAL if no database is consistent, and CAKE_EVERSION if the version of a node has no shards. */
 CAKE_API int cake_redis_pause_moves_async(cake_redis_t *redis, bool is_paused, cake_redis_pause_fn fn, void *arg);
 
 /* A *shard check* observes the commands of this node's clients on a consistent database, and counts those that the

@@ -1,6 +1,7 @@
 /* shards_api.c has the functions of datacake/redis.h that inspect and control sharding. */
 #include "resp/modes/consistent/shard_check.h"
 #include "resp/server/server.h"
+#include "store/frontend.h"
 
 /* ---- The layout -------------------------------------------------------------------------------------------------- */
 
@@ -124,6 +125,8 @@ static int send_pause(void *arg)
 {
     const pause_call_t *wanted = arg;
     cake__resp_server_t *server = wanted->server;
+    if (!cake__store_understands(server->store, CAKE__FEATURE_SHARDS))
+        return CAKE_EVERSION; /* A stored plan would exclude the older replicas from the home group. */
     const cake__envelope_t envelope = {CAKE__VERB_PAUSE, .position = wanted->is_paused};
     pause_call_t *call = cake__memdup(server->alloc, wanted, sizeof *call);
     const int err = call == NULL ? CAKE_ENOMEM : cake__shard_call(&server->consistent.home, &envelope, on_paused, call);

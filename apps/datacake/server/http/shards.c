@@ -79,6 +79,8 @@ static httpd_next_t set_paused(request_t *request, bool is_paused)
     const http_options_t *options = &request->http->options;
     if (request->is_started && request->answer.err == 0)
         return request_json(request, 200, json_pack("{s:b}", "paused", is_paused), 0);
+    if (request->is_started && request->answer.err == CAKE_EVERSION)
+        return request_error(request, CAKE_EVERSION, "a node's version has no shards; finish the upgrade first");
     if (request->is_started)
         return request_error(request, request->answer.err,
                              "the home group has not confirmed the change; run datacake doctor, and try again");
