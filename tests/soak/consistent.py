@@ -424,13 +424,7 @@ def main() -> int:
                         help="The mode of the database. With cache, the checks must fail. Default: consistent.")
     parser.add_argument("--keep", action="store_true", help="Keeps the logs and data after a successful run.")
     parser.set_defaults(also=[], keys=0, flag=["--acceptors-patience-s=1"], lose_disks=True)
-    soak = Consistent(parser.parse_args())
-    try:
-        soak.run()
-    finally:
-        soak.close()
-    soak.say(f"FOUND {len(soak.problems)} problems" if soak.problems else "nothing found")
-    return 1 if soak.problems else 0
+    return Consistent(parser.parse_args()).run_to_end()
 
 
 if __name__ == "__main__":

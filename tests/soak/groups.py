@@ -312,13 +312,7 @@ def main() -> int:
         parser.error(f"{options.bin_dir} does not contain soak-group-node. Build that target first.")
     if os.geteuid() != 0:
         parser.error("the test creates network namespaces, so it must run as root")
-    soak = Groups(options)
-    try:
-        soak.run()
-    finally:
-        soak.close()
-    soak.say(f"FOUND {len(soak.problems)} problems" if soak.problems else "nothing found")
-    return 1 if soak.problems else 0
+    return Groups(options).run_to_end()
 
 
 if __name__ == "__main__":

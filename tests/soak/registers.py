@@ -206,13 +206,7 @@ def main() -> int:
     parser.add_argument("--no-lose-disks", dest="lose_disks", action="store_false")
     parser.add_argument("--keep", action="store_true", help="logs and data also when nothing was found")
     parser.set_defaults(also=[], netns=False, keys=KEYS, flag=["--acceptors-patience-s=1"])
-    soak = Registers(parser.parse_args())
-    try:
-        soak.run()
-    finally:
-        soak.close()
-    soak.say(f"FOUND {len(soak.problems)} problems" if soak.problems else "nothing found")
-    return 1 if soak.problems else 0
+    return Registers(parser.parse_args()).run_to_end()
 
 
 if __name__ == "__main__":

@@ -312,13 +312,7 @@ def main() -> int:
     parser.add_argument("--rate", type=float, default=60, help="The maximum transactions per second. Default: 60.")
     parser.add_argument("--keep", action="store_true", help="Keeps the logs and data after a successful run.")
     parser.set_defaults(also=[], keys=0, flag=[], storage="sqlite", netns=False, skew_ms=0, mode="consistent,sharded")
-    soak = Sharding(parser.parse_args())
-    try:
-        soak.run()
-    finally:
-        soak.close()
-    soak.say(f"FOUND {len(soak.problems)} problems" if soak.problems else "nothing found")
-    return 1 if soak.problems else 0
+    return Sharding(parser.parse_args()).run_to_end()
 
 
 if __name__ == "__main__":

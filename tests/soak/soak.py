@@ -346,6 +346,16 @@ class Soak:
         else:
             shutil.rmtree(self.dir, ignore_errors=True)
 
+    def run_to_end(self) -> int:
+        """Runs the test, cleans up, and returns the exit status."""
+        try:
+            self.run()
+        finally:
+            self.close()
+        self.say(f"FOUND {len(self.problems)} problems; again with --seed {self.options.seed}" if self.problems
+                 else "nothing found")
+        return 1 if self.problems else 0
+
 
 def parse_options():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
@@ -372,15 +382,7 @@ def main():
     for number in (signal.SIGTERM, signal.SIGHUP, signal.SIGINT):
         if signal.getsignal(number) != signal.SIG_IGN:  # nohup
             signal.signal(number, lambda received, _: sys.exit(f"soak.py: ended by signal {received}"))
-    soak = Soak(options)
-    try:
-        soak.run()
-    finally:
-        soak.close()
-    if soak.problems:
-        soak.say(f"FOUND {len(soak.problems)} problems; again with --seed {options.seed}")
-        sys.exit(1)
-    soak.say("nothing found")
+    sys.exit(Soak(options).run_to_end())
 
 
 if __name__ == "__main__":
