@@ -39,7 +39,7 @@
  *   RANGES            applies the effects that trim a collection or pad a string (types/dataset/effects.h), and repeats
  *                     an ordered scan while the leader sorts the keys
  *   BOUNDS            repeats a call whose result the log has omitted (group/wire.h), and accepts larger entries
- *   SHARDS            knows which shard owns a key (resp/modes/consistent/shard.h) */
+ *   SHARDS            knows which shard owns a key (resp/modes/consistent/shards.h) */
 #define CAKE__FEATURES(X)                                                                                              \
     X(TELLS, 0, "versions")                                                                                            \
     X(SETTLES, 1, "settling")                                                                                          \

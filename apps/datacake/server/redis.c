@@ -55,8 +55,9 @@ static int read_db(const args_t *args, const char *text, redis_flags_t *out)
     bool is_consistent, is_sharded = false;
     if (!parse_db(text, db, out->keyspaces[out->db_count], &is_consistent, &is_sharded))
         return fail(args, EXIT_USAGE,
-                    "--redis-db must be N=data, N=cache, N=strong or N=consistent with N below %u, optionally followed "
-                    "by ,sharded ,keyspace=NAME and ,level=LEVEL, or it must be *=consistent[,sharded]; got \"%s\"",
+                    "--redis-db must be N=data, N=cache, N=strong or N=consistent[,sharded] with N below %u, "
+                    "optionally followed by ,keyspace=NAME and ,level=LEVEL, or it must be *=consistent[,sharded]; "
+                    "got \"%s\"",
                     CAKE_REDIS_DBS_MAX, text);
     if (is_sharded && !is_consistent)
         return fail(args, EXIT_USAGE,

@@ -36,7 +36,7 @@ void cake__bucket_map_encode(const cake__bucket_map_t *map, unsigned db, cake__b
 void cake__bucket_owner_encode(unsigned db, const cake__bucket_set_t *buckets, uint16_t owner, uint32_t epoch,
                                cake__buf_t *out);
 void cake__bucket_maps_encode(const cake__bucket_maps_t *maps, cake__buf_t *out);
-/* Takes over the encoded entries that have a higher epoch. Returns 0, CAKE_EPARSE or CAKE_ENOMEM. */
+/* Copies the encoded entries that have a higher epoch. Returns 0, CAKE_EPARSE or CAKE_ENOMEM. */
 int cake__bucket_maps_merge(cake__bucket_maps_t *maps, cake_slice_t encoded);
 void cake__bucket_maps_free(cake__bucket_maps_t *maps);
 

@@ -38,9 +38,9 @@ void cake__fence_swap(cake__runner_t *runner, const cake__item_t *item)
     cake__reader_t reader = cake__reader(item->body.data, item->body.len);
     const uint64_t expected = cake__get_varint(&reader);
     const uint64_t desired = cake__get_varint(&reader);
-    const bool is_sharded =
-        desired != 0 && (runner->ledger.sharded_dbs >> item->db & 1) != 0; /* Shards have no fence. */
-    if (reader.err == 0 && !runner->is_split && !is_sharded && runner->fences[item->db] == expected &&
+    /* A fence in the home group would not stop the writes in the shards. */
+    const bool is_allowed = desired == 0 || (runner->ledger.sharded_dbs >> item->db & 1) == 0;
+    if (reader.err == 0 && !runner->is_split && is_allowed && runner->fences[item->db] == expected &&
         desired != expected)
         store_fence(runner, item->db, desired);
 }

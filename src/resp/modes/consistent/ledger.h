@@ -157,8 +157,8 @@ typedef struct cake__ledger {
     uint16_t last_target;
     cake__buf_t reports; /* The home group keeps the planner's latest reports here. */
 
-    size_t
-        piece_bytes; /* A move sends about this much at a time. This limit and the next follow the runner's budget. */
+    /* These two limits follow the runner's budget. */
+    size_t piece_bytes; /* A move sends about this much at a time. */
     size_t walked_keys; /* One step of a move, a sweep or a census visits at most this many keys. */
     cake__passage_t passage;
 } cake__ledger_t;

@@ -22,6 +22,7 @@ uint64_t cake__saving_last_time(const cake__consistent_t *consistent);
 /* Appends the rdb_ fields of INFO persistence, except for rdb_last_bgsave_status. */
 void cake__saving_put_info(const cake__consistent_t *consistent, cake__buf_t *text);
 bool cake__saving_has_failed(const cake__consistent_t *consistent);
+/* Starts a snapshot of a shard's local replica once a request has arrived with the catalog (catalog.c). */
 void cake__saving_follow(cake__shard_t *shard, const cake__dataset_t *dataset);
 
 #endif
