@@ -37,6 +37,10 @@
  * anything. All replicas can derive the same hash seed from that ID. The result is ignored. */
 #define CAKE__EXECUTED_SEED "seed"
 
+/* Returns whether the caller has gone, and wants its call to be dropped. is_delayed is true if the call has waited
+ * for a long time, or if the node has lost contact with the group. The function must not change anything. */
+typedef bool (*cake__group_abandoned_fn)(void *arg, bool is_delayed);
+
 /* This struct describes one item of a request. */
 typedef struct cake__execution {
     void *state;

@@ -40,10 +40,6 @@
 typedef struct cake__group_peer cake__group_peer_t;
 typedef struct cake__group_replica cake__group_replica_t;
 
-/* Returns whether the caller has gone, and wants its call to be dropped. is_delayed is true if the call has waited
- * for a long time, or if the node has lost contact with the group. The function must not change anything. */
-typedef bool (*cake__group_abandoned_fn)(void *arg, bool is_delayed);
-
 /* A call is one command, query, transfer or deletion of the program. */
 typedef struct cake__group_call {
     union {

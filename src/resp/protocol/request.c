@@ -7,6 +7,8 @@
 #define USUAL_ARGS_MAX 16u
 #define ARG_BYTES_MIN  (sizeof "$0\r\n\r\n" - 1)
 
+const cake__resp_limits_t cake__resp_widest_limits = {CAKE__RESP_ARGS_MAX, UINT32_MAX, UINT32_MAX, false};
+
 static int refuse(cake__resp_request_t *request, const char *problem)
 {
     snprintf(request->problem, sizeof request->problem, "Protocol error: %s", problem);

@@ -22,6 +22,9 @@ typedef struct cake__resp_limits {
     bool is_before_auth;
 } cake__resp_limits_t;
 
+/* These limits suit input that is checked elsewhere, such as the commands that MULTI has queued. */
+extern const cake__resp_limits_t cake__resp_widest_limits;
+
 /* Initialize the struct with zeros, except for `alloc`. */
 typedef struct cake__resp_request {
     const cake_alloc_t *alloc;

@@ -112,7 +112,6 @@ cake__outcome_t cake__cluster_intercept(cake__resp_call_t *call)
  * redirected command on the same key, which the client sends again only at the end of its pipeline. */
 bool cake__cluster_may_bypass_port(const cake__session_t *session, const cake__command_t *command, cake_slice_t bytes)
 {
-    static const cake__resp_limits_t limits = {CAKE__RESP_ARGS_MAX, UINT32_MAX, UINT32_MAX, false};
     const cake__resp_client_t *client = cake__client_of_session(session);
     if (command->spread >= SPREAD_FLUSH || command->role == ROLE_FUNCTION)
         return false;
@@ -121,7 +120,8 @@ bool cake__cluster_may_bypass_port(const cake__session_t *session, const cake__c
     cake__resp_request_t request = {.alloc = session->context->alloc};
     size_t used;
     const bool may_bypass =
-        cake__resp_read(&request, &limits, bytes, &used) == 0 && cake__arity_fits(command, request.argc) &&
+        cake__resp_read(&request, &cake__resp_widest_limits, bytes, &used) == 0 &&
+        cake__arity_fits(command, request.argc) &&
         find_redirection(client, command, cake__command_slot(command, request.argv, request.argc)) == NULL;
     cake__resp_free(&request);
     return may_bypass;

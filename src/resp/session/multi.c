@@ -9,10 +9,9 @@
 
 bool cake__multi_read(cake__session_t *session, cake__resp_request_t *request, size_t *at)
 {
-    static const cake__resp_limits_t limits = {CAKE__RESP_ARGS_MAX, UINT32_MAX, UINT32_MAX, false};
     size_t used = 0;
-    int err =
-        cake__resp_read(request, &limits, cake__slice(session->queued.data + *at, session->queued.len - *at), &used);
+    int err = cake__resp_read(request, &cake__resp_widest_limits,
+                              cake__slice(session->queued.data + *at, session->queued.len - *at), &used);
     *at += used;
     return err == 0;
 }

@@ -31,7 +31,7 @@ int cake__consistent_submit(cake__consistent_t *consistent, const cake__item_t *
 
 bool cake__consistent_is_ready(const cake__consistent_t *consistent)
 {
-    return cake__feed_state(consistent->home.executor.group).hears_leader;
+    return cake__shard_is_ready(&consistent->home);
 }
 
 static void on_setting_changed(int err, cake_slice_t result, void *arg)

@@ -390,7 +390,6 @@ static void describe_transaction(cake__session_t *session, cake__item_t *item, c
 
 uint64_t cake__forward_last_blocking(const cake__session_t *session)
 {
-    static const cake__resp_limits_t limits = {CAKE__RESP_ARGS_MAX, UINT32_MAX, UINT32_MAX, false};
     if (session->state.is_in_multi || !(is_in_stage(session, FORWARD_IN_FLIGHT) || is_in_stage(session, FORWARD_HELD) ||
                                         cake__forward_has_result(session)))
         return 0;
@@ -399,7 +398,8 @@ uint64_t cake__forward_last_blocking(const cake__session_t *session)
     uint64_t last = 0;
     for (uint64_t number = session->state.commands + 1; number <= session->consistent->forward->last_command;
          number++) {
-        if (cake__resp_read(&request, &limits, cake__slice(session->in.data + at, session->in.len - at), &used) != 0 ||
+        if (cake__resp_read(&request, &cake__resp_widest_limits,
+                            cake__slice(session->in.data + at, session->in.len - at), &used) != 0 ||
             request.argc == 0)
             break;
         const cake__command_t *command = cake__command_find(&session->context->runtime.table, request.argv[0]);

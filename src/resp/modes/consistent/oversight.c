@@ -7,12 +7,10 @@ static cake__shard_report_t describe_shard(const cake__runner_t *runner)
 {
     const cake__ledger_t *ledger = &runner->ledger;
     const cake__dataset_t *dataset = runner->direct.dataset;
-    cake__shard_report_t report = {.leader = runner->context.store->node->id,
-                                   .quorum = runner->status.quorum,
+    cake__shard_report_t report = {.quorum = runner->status.quorum,
                                    .bytes = cake__dataset_bytes(dataset),
                                    .commands = runner->command_count,
                                    .prepared = ledger->prepared_by_id.count,
-                                   .commit_records = cake__records_count(dataset, CAKE__COMMIT_RECORDS),
                                    .is_receiving = ledger->inflow.id != 0,
                                    .is_sweeping = ledger->dirty_dbs != 0,
                                    .is_retired = ledger->state.is_retired,
@@ -21,15 +19,9 @@ static cake__shard_report_t describe_shard(const cake__runner_t *runner)
                                        ledger->order.id == 0 ? 0 : cake__bucket_set_count(&ledger->order.buckets),
                                    .move_db = ledger->order.db,
                                    .move_target = ledger->last_target,
-                                   .obstacle = ledger->obstacle,
-                                   .expired_keys = runner->status.expired_keys,
-                                   .evicted_keys = runner->status.evicted_keys,
-                                   .keyspace_hits = runner->context.statistics.keyspace_hits,
-                                   .keyspace_misses = runner->context.statistics.keyspace_misses};
-    for (unsigned db = 0; db < CAKE_REDIS_DBS_MAX; db++) {
+                                   .obstacle = ledger->obstacle};
+    for (unsigned db = 0; db < CAKE_REDIS_DBS_MAX; db++)
         report.keys[db] = dataset->dbs[db]->objects.count;
-        report.expiring[db] = dataset->dbs[db]->by_expiry.count;
-    }
     if (!cake__list_is_empty(&ledger->prepared))
         report.oldest_lock_ms = (runner->context.phase.now_ns -
                                  CAKE_CONTAINER_OF(ledger->prepared.next, cake__prepared_t, link)->since_ns) /

@@ -19,17 +19,15 @@ typedef enum cake__move_obstacle {
     CAKE__MOVE_INTERRUPTED,        /* A leader has changed, the database was flushed, or memory was short. */
 } cake__move_obstacle_t;
 
-/* The leader of a shard describes it with this struct, whose members are all of one type. */
+/* The leader of a shard describes it with this struct, whose members are all of one type. They are all 0 if the
+ * shard has not responded recently. */
 typedef struct cake__shard_report {
-    uint64_t leader; /* This is a node ID. It is 0, like all other members, if the shard has not responded recently. */
-    uint64_t quorum; /* So many replicas have every acknowledged write. */
+    uint64_t quorum;                   /* So many replicas have every acknowledged write. */
     uint64_t keys[CAKE_REDIS_DBS_MAX]; /* During a move, the keys count at both shards. */
-    uint64_t expiring[CAKE_REDIS_DBS_MAX];
     uint64_t bytes;
     uint64_t commands; /* The leader has run this many commands since its node started. */
     uint64_t prepared; /* This many transactions hold locks. */
     uint64_t oldest_lock_ms;
-    uint64_t commit_records;
     uint64_t is_receiving;   /* The shard is the target of a move. */
     uint64_t is_sweeping;    /* The shard is deleting keys that it does not own. */
     uint64_t is_retired;     /* The shard is empty, and accepts no buckets anymore. */
@@ -38,7 +36,6 @@ typedef struct cake__shard_report {
     uint64_t move_db;
     uint64_t move_target;
     uint64_t obstacle; /* This cake__move_obstacle_t has ended the latest move to move_target. */
-    uint64_t expired_keys, evicted_keys, keyspace_hits, keyspace_misses; /* These are counters of the leader. */
 } cake__shard_report_t;
 
 typedef struct cake__planned_shard {

@@ -69,14 +69,13 @@ uint16_t cake__route_owner(const cake__routing_t *route, unsigned db, cake_slice
 
 bool cake__route_read(cake__routing_t *route, size_t *at, const cake__command_t **command)
 {
-    static const cake__resp_limits_t limits = {CAKE__RESP_ARGS_MAX, UINT32_MAX, UINT32_MAX, false};
     const cake_slice_t body = route->item.body;
     cake__resp_request_t *request = &route->request;
     size_t used;
     if (*at >= body.len || route->err != 0)
         return false;
-    const int err =
-        cake__resp_read(request, &limits, cake__slice((const uint8_t *)body.data + *at, body.len - *at), &used);
+    const int err = cake__resp_read(request, &cake__resp_widest_limits,
+                                    cake__slice((const uint8_t *)body.data + *at, body.len - *at), &used);
     if (err != 0 || request->argc == 0) {
         route->err = err == CAKE_ENOMEM ? err : CAKE_EPARSE;
         return false;

@@ -17,7 +17,7 @@ typedef struct cake__routing cake__routing_t;
 
 typedef struct cake__route_caller {
     cake_group_fn fn; /* The function receives an encoded cake__item_result_t or an error, never during the start. */
-    bool (*is_abandoned)(void *arg, bool is_delayed); /* The function may be NULL. See group/group.h. */
+    cake__group_abandoned_fn is_abandoned; /* The function may be NULL. */
     void *arg;
     bool awaits_commit; /* The result waits until every shard has applied the transaction. */
     bool has_scope;     /* Listings cover only the buckets in `scope`. */

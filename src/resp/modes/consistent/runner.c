@@ -334,7 +334,6 @@ static void keep_pipelined_reply(cake__runner_t *runner)
 /* Returns false if the first command is postponed. A worker runs only one command. */
 static bool run_pipeline(cake__runner_t *runner, const cake__item_t *item)
 {
-    static const cake__resp_limits_t limits = {CAKE__RESP_ARGS_MAX, UINT32_MAX, UINT32_MAX, false};
     cake__session_t *session = &runner->session;
     cake__resp_request_t *request = &session->request;
     const uint8_t *body = item->body.data;
@@ -344,7 +343,7 @@ static bool run_pipeline(cake__runner_t *runner, const cake__item_t *item)
         const cake_slice_t left = cake__slice(body + at, item->body.len - at);
         if (at >= prefetched && item->count > 1 && cake__key_table_is_large(table))
             prefetched = at + prefetch_keys(table, left);
-        const int err = cake__resp_read(request, &limits, left, &used);
+        const int err = cake__resp_read(request, &cake__resp_widest_limits, left, &used);
         if (err != 0 || request->argc == 0) {
             const cake__reply_t reply = cake__reply_to(session);
             cake__resp_free(request);

@@ -35,9 +35,7 @@ void cake__run_bgsave(cake__resp_call_t *call)
 
 static uint64_t read_request(const cake__dataset_t *dataset)
 {
-    const cake__object_t *record =
-        cake__dataset_find(dataset, CAKE__DATASET_META, cake__slice_str(CAKE__SNAPSHOT_RECORD));
-    const cake_slice_t value = record == NULL ? cake__slice(NULL, 0) : cake__object_string(record);
+    const cake_slice_t value = cake__record_value(dataset, cake__slice_str(CAKE__SNAPSHOT_RECORD));
     return value.len == 8 ? cake__load_le(value.data, 8) : 0;
 }
 
@@ -62,7 +60,6 @@ void cake__saving_tick(cake__consistent_t *consistent)
     cake__executor_request_snapshot(&consistent->home.executor, local->snapshot_request);
 }
 
-/* A shard receives the request with the catalog. */
 void cake__saving_follow(cake__shard_t *shard, const cake__dataset_t *dataset)
 {
     const uint64_t request = read_request(dataset);

@@ -15,8 +15,7 @@ static void read_settings(const cake__runner_t *runner, const cake__dataset_t *d
 {
     char name[sizeof SETTING_RECORD];
     for (size_t i = 0; i < CAKE__SETTINGS; i++) {
-        const cake__object_t *record = cake__dataset_find(dataset, CAKE__DATASET_META, setting_record(i, name));
-        const cake_slice_t value = record == NULL ? cake__slice(NULL, 0) : cake__object_string(record);
+        const cake_slice_t value = cake__record_value(dataset, setting_record(i, name));
         settings[i] = value.len == 8 ? cake__load_le(value.data, 8) : runner->defaults[i];
     }
     const cake_slice_t share = runner->ledger.number == CAKE__HOME

@@ -211,7 +211,6 @@ int cake__shard_check_start(cake__resp_context_t *context, unsigned db, uint64_t
 /* The worker of a job queue can wait in one BLPOP for longer than a check runs. */
 static void examine_blocked_clients(cake__resp_context_t *context, check_t *check)
 {
-    static const cake__resp_limits_t limits = {CAKE__RESP_ARGS_MAX, UINT32_MAX, UINT32_MAX, false};
     CAKE_LIST_FOR_EACH(link, &context->sessions)
     {
         const cake__session_t *session = CAKE_CONTAINER_OF(link, cake__session_t, link);
@@ -223,7 +222,8 @@ static void examine_blocked_clients(cake__resp_context_t *context, check_t *chec
         cake__resp_request_t request = {.alloc = context->alloc};
         size_t used;
         words_t words;
-        if (cake__resp_read(&request, &limits, input, &used) == 0 && parse_words(context, &request, &words)) {
+        if (cake__resp_read(&request, &cake__resp_widest_limits, input, &used) == 0 &&
+            parse_words(context, &request, &words)) {
             const char *reason = find_rejection(&words, CAKE__AT_TOP_LEVEL);
             check->commands++;
             if (reason != NULL)

@@ -172,7 +172,7 @@ uint16_t cake__consistent_slot_leader(const cake__consistent_t *consistent, unsi
 typedef struct {
     cake__shard_t *shard; /* Detaching the shard ends the call. */
     cake__verdict_fn fn;
-    bool (*is_abandoned)(void *arg, bool is_delayed);
+    cake__group_abandoned_fn is_abandoned;
     void *arg;
 } shard_call_t;
 
@@ -204,7 +204,7 @@ static bool is_call_abandoned(void *arg, bool is_delayed)
 
 /* The largest member comes last in the encoding, so the group can copy it directly. */
 int cake__shard_send(cake__shard_t *shard, const cake__envelope_t *envelope, const cake__item_t *item,
-                     cake__verdict_fn fn, bool (*is_abandoned)(void *arg, bool is_delayed), void *arg)
+                     cake__verdict_fn fn, cake__group_abandoned_fn is_abandoned, void *arg)
 {
     if (shard == NULL)
         return CAKE_ENOTFOUND;
@@ -326,7 +326,7 @@ static bool may_have_shards(const cake__consistent_t *consistent)
            cake__get_varint(&reader) > sharding->plan.version;
 }
 
-/* A shard that has had no leader may have missed subscriptions. Without the home group, the shards tell their maps. */
+/* A shard that has had no leader may have missed subscriptions. Without the home group, the shards report the maps. */
 static void watch_shard(cake__shard_t *shard)
 {
     cake__consistent_t *consistent = shard->consistent;

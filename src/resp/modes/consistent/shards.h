@@ -19,8 +19,8 @@
 #include "resp/modes/consistent/envelope.h"
 #include "resp/modes/consistent/balance.h"
 
-#define CAKE__LOCK_PATIENCE_MS                                                                                         \
-    1000u /* A shard asks the decider about a lock of this age, or a greater one after a retry. */
+/* A shard asks the decider about a lock of this age, or a greater one after a retry. */
+#define CAKE__LOCK_PATIENCE_MS 1000u
 /* A lock lasts a millisecond longer for each such amount of data, which has to travel before the decision. */
 #define CAKE__LOCKED_BYTES_PER_MS 4096u
 #define CAKE__SEEN_SCRIPTS        128u
@@ -169,10 +169,9 @@ struct cake__ledger *cake__shard_ledger(const cake__shard_t *shard);
 /* Sends an envelope. If the function returns 0, fn receives the verdict later. A shard that is NULL counts as missing,
  * and causes CAKE_ENOTFOUND. fn may be NULL. */
 int cake__shard_call(cake__shard_t *shard, const cake__envelope_t *envelope, cake__verdict_fn fn, void *arg);
-/* Works like cake__shard_call for an envelope with an item, which is dropped if is_abandoned says so
- * (group/group.h). */
+/* Works like cake__shard_call for an envelope with an item, which is dropped if is_abandoned says so. */
 int cake__shard_send(cake__shard_t *shard, const cake__envelope_t *envelope, const cake__item_t *item,
-                     cake__verdict_fn fn, bool (*is_abandoned)(void *arg, bool is_delayed), void *arg);
+                     cake__verdict_fn fn, cake__group_abandoned_fn is_abandoned, void *arg);
 
 /* spreading.c */
 /* Copies the catalog to one shard, or for CAKE__HOME to all shards that have a leader. If the function returns 0, it
