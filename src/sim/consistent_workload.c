@@ -333,7 +333,8 @@ static void check_run(void *run, cake_sim_t *sim)
 
 /* ---- Starting and stopping --------------------------------------------------------------------------------------- */
 
-/* With the real limits, only megabytes of data would move a command to a worker, or fill a log entry. */
+/* With the real limits, only megabytes of data would move a command to a worker, fill a log entry, or give a
+ * move several pieces. */
 static void draw_limits(cake__consistent_run_t *run)
 {
     static const char *const policies[] = {"volatile-lru", "volatile-random", "volatile-ttl", "volatile-lfu"};
@@ -368,8 +369,6 @@ static void lower_limits(const cake__consistent_run_t *run, const cake__consiste
     cake__group_limits_t *limits = &consistent->groups->peers->limits;
     if (run->loop_budget != 0)
         cake__lower_budget(run, consistent->home.runner);
-    if (run->sharded != NULL)
-        cake__lower_move_limits(run, consistent->home.runner);
     if (run->has_small_entries) {
         const size_t record_bytes = limits->record_bytes;
         *limits = cake__group_limits(ENTRY_DIVISOR);

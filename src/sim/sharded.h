@@ -52,8 +52,6 @@ typedef struct cake__sharded_run {
     uint32_t move_one_in; /* Of this many steps, one orders a move. The value 0 leaves all moves to the planner. */
     uint32_t probes_left; /* So many further probes follow the latest order. */
     uint32_t aimed_faults_left;
-    size_t piece_bytes; /* This member and the next one replace the limits of the ledger, unless they are 0. */
-    size_t walked_keys;
     bool wants_option; /* A node gets the option at its next start. */
     bool has_option[CAKE__TRIAL_NODES_MAX];
     uint32_t steps_until_switch; /* The operator reverses wants_option after this many steps, or never if it is 0. */
@@ -64,7 +62,6 @@ typedef struct cake__sharded_run {
 void cake__sharded_begin(cake__consistent_run_t *run);
 /* Returns the value of the option sharded_dbs for a node that is starting. */
 uint32_t cake__sharded_option(cake__consistent_run_t *run, uint16_t node_id);
-void cake__lower_move_limits(const cake__consistent_run_t *run, struct cake__runner *runner);
 void cake__sharded_step(cake__consistent_run_t *run, cake__trial_node_t *node);
 /* Completes a rolling restart, and waits until no bucket moves. Returns false after a violation. */
 bool cake__sharded_settle(cake__consistent_run_t *run);

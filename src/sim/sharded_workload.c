@@ -50,23 +50,12 @@ void cake__sharded_begin(cake__consistent_run_t *run)
     }
     sharded->move_one_in = draw_below(run, 4) == 0 ? 0 : 2u << draw_below(run, 4);
     sharded->aimed_faults_left = draw_below(run, 8);
-    sharded->piece_bytes = draw_below(run, 4) == 0 ? 0 : 128u << draw_below(run, 6);
-    sharded->walked_keys = 8u << draw_below(run, 4);
     name_keys(run);
     run->leaders_only_read = false;
     if (!cake__may_requests_fail(run) && run->loop_budget != 0)
         run->loop_budget = CALM_BUDGET;
     cake__note(run->trial, "the option for the databases %x is %s, and the cells are in database %u",
                (unsigned)sharded->dbs, sharded->wants_option ? "set" : "not yet set", sharded->cell_db);
-}
-
-/* With the real limits, every move would consist of one piece. */
-void cake__lower_move_limits(const cake__consistent_run_t *run, cake__runner_t *runner)
-{
-    if (run->sharded->piece_bytes == 0)
-        return;
-    runner->ledger.piece_bytes = run->sharded->piece_bytes;
-    runner->ledger.walked_keys = run->sharded->walked_keys;
 }
 
 static uint64_t settling_ns(const cake__trial_t *trial)

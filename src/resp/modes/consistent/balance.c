@@ -89,8 +89,8 @@ static bool is_lightest_holder(const scales_t *scales, size_t position)
 }
 
 /* Takes buckets up to the smaller of the excess and the deficit. If none is that light, the lightest bucket moves,
- * provided that the two loads come closer together. Moves between holders therefore never undo each other. Such a
- * bucket must not exceed the target's share while a lighter shard is merely busy, because it would have to move again. */
+ * provided that the two loads come closer together. Moves between holders therefore never undo each other. While a
+ * lighter shard is merely busy, the target must stay within its share, or else the bucket would move again. */
 static bool choose_buckets(const scales_t *scales, cake__planned_move_t *move)
 {
     const uint16_t source = scales->balance->plan->shards[move->source].number;
