@@ -210,8 +210,10 @@ static uint64_t revise_plan(cake__consistent_t *consistent, cake__shard_plan_t *
         plan->wanted_dbs &= sharding->asked_dbs;
     if ((plan->wanted_dbs | atomic_load(&sharding->dbs)) == 0 && plan->count == 0)
         return 0;
-    if (plan->count == 0 && cake__plan_add(plan, CAKE__HOME) == NULL)
+    if (plan->count == 0 && cake__plan_add(plan, CAKE__HOME) == NULL) {
+        plan->wanted_dbs = 0; /* A plan that wants shards must list the home group. */
         return 0;
+    }
     if (plan->seed == 0)
         plan->seed = sharding->seed != 0 ? sharding->seed : consistent->home.executor.group->id;
     adopt_unlisted_shards(consistent, plan);
