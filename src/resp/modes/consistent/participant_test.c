@@ -136,6 +136,21 @@ static void a_catalog_omits_the_values_that_have_not_changed(void **state)
     test_close(&site.test);
 }
 
+static void fail_on_pause(int err, void *arg)
+{
+    fail();
+}
+
+static void the_moves_cannot_be_paused_before_all_nodes_know_shards(void **state)
+{
+    site_t site = {0};
+    open_site(&site);
+    cake__resp_server_t *server = server_on(&site, 1);
+    server->store->node->version.features &= ~(UINT64_C(1) << CAKE__FEATURE_SHARDS);
+    assert_int_equal(cake_redis_pause_moves_async((cake_redis_t *)server, true, fail_on_pause, NULL), CAKE_EVERSION);
+    test_close(&site.test);
+}
+
 static void a_new_key_fails_the_validation_of_a_listing(void **state)
 {
     const cake__envelope_t run = {CAKE__VERB_RUN};
@@ -308,6 +323,7 @@ int main(void)
         cmocka_unit_test(an_uncommitted_decision_does_not_reach_the_other_shards),
         cmocka_unit_test(a_prepared_command_on_a_whole_database_locks_the_shard),
         cmocka_unit_test(a_catalog_omits_the_values_that_have_not_changed),
+        cmocka_unit_test(the_moves_cannot_be_paused_before_all_nodes_know_shards),
         cmocka_unit_test(a_new_key_fails_the_validation_of_a_listing),
         cmocka_unit_test(a_failed_second_round_validates_nothing),
         cmocka_unit_test(a_lock_lasts_longer_if_the_reply_is_large),
