@@ -68,7 +68,8 @@ static void on_upkeep_done(int err, cake_slice_t result, void *arg)
     shard->is_upkeep_running = false;
     if (err == 0 && dataset != NULL &&
         (dataset->version != shard->upkeep_version ||
-         (ledger != NULL && (ledger->sweep_cursor != 0 || ledger->weighing.bucket_bytes != NULL))))
+         (ledger != NULL && !shard->runner->is_split &&
+          (ledger->sweep_cursor != 0 || ledger->weighing.bucket_bytes != NULL))))
         start_upkeep(shard);
 }
 
