@@ -38,6 +38,12 @@ def wait_for_redirection(client, key, port):
     wait_for("MOVED", lambda: str(client("GET", key)) == f"MOVED {slot_of(key)} 127.0.0.1:{port}")
 
 
+def check_other_databases_are_refused(client, key):
+    for command in ["MOVE", key, 1], ["COPY", key, key, "DB", 1], ["SWAPDB", 0, 1]:
+        assert "only database 0" in str(pipeline(client, ["MULTI"], command, ["EXEC"])[2]), command
+    assert "out of range" in str(client("EVAL", "return redis.call('select', 1)", 0))
+
+
 def test_an_unsharded_database_has_one_primary(cluster):
     leader = add_node(cluster, "--redis-replicas", "1")
     follower = add_node(cluster, "--redis-replicas", "1")
@@ -64,7 +70,9 @@ def test_an_unsharded_database_has_one_primary(cluster):
     assert "wrong number" in str(client("CLUSTER", "GETKEYSINSLOT", 1))
     assert pipeline(client, *[["FUNCTION", "LOAD", LIBRARY % n] for n in (1, 1, 2)], *[["FUNCTION", "DELETE", "lib"]] * 2
                     ) == [b"lib", b"lib", "ERR Library 'lib' already exists", b"OK", b"OK"]
+    check_other_databases_are_refused(client, "b")
     assert plain("MOVE", "b", 1) == 1 and client("FLUSHALL") == b"OK"
+    assert pipeline(client, ["MULTI"], ["EVAL", "return redis.call('flushall')", 0], ["EXEC"])[2] == [b"OK"]
     assert pipeline(plain, ["DBSIZE"], ["SELECT", 1], ["DBSIZE"]) == [0, b"OK", 1]
 
 

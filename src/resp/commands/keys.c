@@ -470,7 +470,7 @@ static void flush_dataset(cake__txn_t *txn, bool is_all)
 static void run_flush(cake__resp_call_t *call)
 {
     static const char *const options[] = {"async", "sync", NULL};
-    const bool is_all = call->command->role == ROLE_FLUSHALL;
+    const bool is_all = call->command->role == ROLE_FLUSHALL && !call->caller->has_one_db;
     if (call->argc > 2 || (call->argc == 2 && cake__arg_index(call->argv[1], options) < 0)) {
         (void)cake__syntax_error(call);
         return;

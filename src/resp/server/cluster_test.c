@@ -109,6 +109,21 @@ static void the_primaries_cover_each_key_once_while_buckets_move(void **state)
     close_with_client(&site, &first);
 }
 
+/* Database 1 stays in the home group, so these commands would be transfers between two shards. */
+static void a_key_cannot_leave_database_0(void **state)
+{
+    site_t site = {.cluster_nodes = 1 << 1, .is_sharded = true, .has_second_db = true};
+    client_t client;
+    open_site(&site);
+    wait_ms(&site.test, 10000);
+    client_open(&client, &site.test.voting.cluster, 1);
+    assert_answer(&client, "SET a 1", OK);
+    assert_contains(&client, "MOVE a 1", "only database 0");
+    assert_contains(&client, "COPY a b DB 1", "only database 0");
+    assert_answer(&client, "COPY a b DB 0", ":1\r\n");
+    close_with_client(&site, &client);
+}
+
 static void get_slots(client_t *client)
 {
     cake__buf_clear(&client->in);
@@ -186,6 +201,7 @@ int main(void)
         cmocka_unit_test(a_leader_without_the_port_gets_forwarded_commands),
         cmocka_unit_test(a_node_without_a_majority_replies_clusterdown),
         cmocka_unit_test(the_primaries_cover_each_key_once_while_buckets_move),
+        cmocka_unit_test(a_key_cannot_leave_database_0),
         cmocka_unit_test(all_nodes_show_a_move_at_the_same_time),
         cmocka_unit_test(one_primary_delivers_each_keyspace_event),
     };

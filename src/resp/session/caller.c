@@ -36,6 +36,8 @@ static bool parse_target_db(cake__resp_call_t *call, cake_slice_t arg, cake_slic
     int64_t number;
     if (!cake__arg_integer(call, arg, &number))
         return false;
+    if (call->caller->has_one_db && number != 0)
+        return cake__reject(call, "ERR the Cluster port has only database 0; send this command to the Redis port");
     if (number >= 0 && number < CAKE_REDIS_DBS_MAX && !session->context->dbs[number].capabilities.has_dataset) {
         cake__reply_error(&call->reply,
                           "ERR database %u is not in mode consistent. A command can change two databases only if both "
@@ -142,7 +144,8 @@ static void record_nested(const cake__resp_call_t *call, bool is_rejected)
 
 static bool has_db(const cake__resp_call_t *call, int64_t number)
 {
-    return number >= 0 && number < CAKE_REDIS_DBS_MAX && cake__session_of(call)->context->dbs[number].exists;
+    const int64_t count = call->caller->has_one_db ? 1 : CAKE_REDIS_DBS_MAX;
+    return number >= 0 && number < count && cake__session_of(call)->context->dbs[number].exists;
 }
 
 const cake__script_ops_t cake__session_ops = {

@@ -492,18 +492,19 @@ bool cake__forward_command(cake__resp_call_t *call)
     }
     pipeline_fairness_t fairness = {0, false};
     cake__buf_t buffer = {.alloc = session->context->alloc};
-    cake__item_t item = {.attempt = session->state.blocked_until_ms == 0                  ? CAKE__ATTEMPT_FIRST
-                                    : call->txn->now_ms < session->state.blocked_until_ms ? CAKE__ATTEMPT_RESUMED
-                                                                                          : CAKE__ATTEMPT_FINAL,
-                         .db = session->state.db,
-                         .protocol = session->protocol,
-                         .is_tracked = cake__will_cache(session) && !session->tracking.is_broadcast,
-                         .is_monitored = session->context->interests.counts[CAKE__MONITOR] > 0 ||
-                                         session->context->is_checking_shards,
-                         .keeps_idle_times = session->keeps_idle_times,
-                         .author = session->tracking.is_noloop ? session->id : session->conversion,
-                         .script_timeout_ms = (uint64_t)session->context->script_timeout_ms,
-                         .user = cake__user_for_leader(session)};
+    cake__item_t item = {
+        .attempt = session->state.blocked_until_ms == 0                  ? CAKE__ATTEMPT_FIRST
+                   : call->txn->now_ms < session->state.blocked_until_ms ? CAKE__ATTEMPT_RESUMED
+                                                                         : CAKE__ATTEMPT_FINAL,
+        .db = session->state.db,
+        .protocol = session->protocol,
+        .is_tracked = cake__will_cache(session) && !session->tracking.is_broadcast,
+        .is_monitored = session->context->interests.counts[CAKE__MONITOR] > 0 || session->context->is_checking_shards,
+        .has_one_db = session->is_cluster && cake__store_understands(session->context->store, CAKE__FEATURE_SHARDS),
+        .keeps_idle_times = session->keeps_idle_times,
+        .author = session->tracking.is_noloop ? session->id : session->conversion,
+        .script_timeout_ms = (uint64_t)session->context->script_timeout_ms,
+        .user = cake__user_for_leader(session)};
     if (call->command->role != ROLE_EXEC) {
         describe_pipeline(call, &item, &buffer, &fairness);
     } else if (is_transaction_consistent(session) &&

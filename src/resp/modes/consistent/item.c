@@ -21,7 +21,7 @@ void cake__item_encode(const cake__item_t *item, cake__buf_t *out)
     cake__put_varint(out, item->protocol);
     cake__put_varint(out, item->keeps_idle_times);
     cake__put_varint(out, item->is_tracked);
-    cake__put_varint(out, item->is_monitored);
+    cake__put_varint(out, (unsigned)item->is_monitored | (unsigned)item->has_one_db << 1);
     cake__put_varint(out, item->author);
     cake__put_varint(out, item->script_timeout_ms);
     cake__put_varint(out, item->count);
@@ -41,7 +41,9 @@ bool cake__item_decode(cake_slice_t bytes, cake__item_t *out)
     out->protocol = get_below(&reader, 4);
     out->keeps_idle_times = get_below(&reader, 2) != 0;
     out->is_tracked = get_below(&reader, 2) != 0;
-    out->is_monitored = get_below(&reader, 2) != 0;
+    const unsigned flags = get_below(&reader, 4);
+    out->is_monitored = (flags & 1) != 0;
+    out->has_one_db = (flags & 2) != 0;
     out->author = cake__get_varint(&reader);
     out->script_timeout_ms = get_below(&reader, CAKE_REDIS_SCRIPT_TIMEOUT_MAX_MS + 1);
     out->count = cake__get_varint(&reader);

@@ -34,6 +34,7 @@ typedef struct cake__item {
     bool keeps_idle_times; /* The client has sent CLIENT NO-TOUCH ON. */
     bool is_tracked;       /* The client caches the keys that it reads. */
     bool is_monitored;     /* The client's node has a monitor. */
+    bool has_one_db; /* See cake__caller_t. The flag is encoded as bit 1 of is_monitored. Version 0.3.0 rejects it. */
     /* Unless it is 0, this number marks the effects, because the client ignores its own changes. With
      * CAKE__CONVERSION_BIT, the other bits are the fence that the item presents. */
     uint64_t author;

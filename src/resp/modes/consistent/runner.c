@@ -401,6 +401,7 @@ static bool run_for_client(cake__runner_t *runner, const cake__item_t *item)
     session->tracking.is_on = item->is_tracked;
     session->conversion = (item->author & CAKE__CONVERSION_BIT) != 0 ? item->author : 0;
     runner->is_monitored = item->is_monitored;
+    session->caller.has_one_db = item->has_one_db;
     session->state.blocked_until_ms = waits_until_ms[item->attempt];
     session->caller.is_overtaking = item->attempt == CAKE__ATTEMPT_FIRST && item->resume.len > 0;
     if (item->attempt != CAKE__ATTEMPT_FIRST)

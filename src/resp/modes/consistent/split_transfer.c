@@ -21,7 +21,7 @@ static bool parse_db(const cake__routing_t *route, cake_slice_t text, unsigned *
     if (!cake__resp_integer(text, &number) || number < 0 || number >= CAKE_REDIS_DBS_MAX)
         return false;
     *db = (unsigned)number;
-    return (route->consistent->dbs >> number & 1) != 0;
+    return (route->consistent->dbs >> number & 1) != 0 && (number == 0 || !route->item.has_one_db);
 }
 
 /* Returns false if the command is invalid, which the shard of the source then reports. */
