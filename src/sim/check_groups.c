@@ -78,10 +78,11 @@ static void check_leader(cake__trial_t *trial, cake__observed_group_t *group, co
     }
 }
 
+/* A group without any leader has acknowledged nothing, and may have reached no disk before its register was lost. */
 static void check_identity(const cake__trial_node_t *node, cake__observed_group_t *group,
                            const cake_group_state_t *state)
 {
-    if (group->id == 0)
+    if (group->id == 0 || (group->leaders.count == 0 && node->trial->groups->has_lost_registers))
         group->id = state->id;
     if (state->id != group->id && !cake__may_groups_form_twice(node->trial))
         cake__violation(node->trial, "groups", "node %u has a replica of a second group %s", node->id, group->name);
