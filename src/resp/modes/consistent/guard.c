@@ -286,6 +286,9 @@ bool cake__guard_admit_command(cake__resp_call_t *call)
         (void)fail_crossing(runner);
     if (rejection != NULL)
         return cake__reject(call, rejection);
+    if (runner->context.event_alias != NULL && passage->envelope.verb == CAKE__VERB_PREPARE &&
+        !cake__transfer_admit_source(call))
+        return false;
     if (command->spread == SPREAD_FLUSH || command->spread == SPREAD_SWAP)
         return admit_flush(runner, command, db);
     if (command->spread > SPREAD_FLUSH)

@@ -217,6 +217,26 @@ static void a_copy_into_a_full_shard_fails_with_oom(void **state)
     test_close(&site.test);
 }
 
+static void a_key_that_is_too_large_stays_in_its_shard(void **state)
+{
+    site_t site;
+    char command[64];
+    open_three_shards(&site);
+    const cake__sharding_t *sharding = &server_on(&site, 1)->consistent.sharding;
+    const char *target = KEYS;
+    while (leader_of(sharding, *target) == leader_of(sharding, 'a'))
+        target++;
+    CAKE__SHARDS_FOR_EACH(shard, &server_on(&site, leader_of(sharding, 'a'))->consistent.sharding)
+    shard->runner->max_string_bytes = CAKE_REDIS_STRING_MAX;
+    assert_routed(&site, "SETRANGE a 134217728 x", ":134217729\r\n");
+    (void)snprintf(command, sizeof command, "RENAME a %c", *target);
+    const pipeline_t renamed = route_command(&site, command);
+    assert_non_null(strstr(renamed.reply, "bytes, but the limit between shards is 134217728;"));
+    assert_routed(&site, "KEYS *", "*1\r\n$1\r\na\r\n");
+    assert_routed(&site, "STRLEN a", ":134217729\r\n");
+    test_close(&site.test);
+}
+
 static void transactions_on_a_hot_key_take_turns(void **state)
 {
     enum { CLIENTS = 200 };
@@ -324,6 +344,7 @@ int main(void)
         cmocka_unit_test(a_script_that_does_not_compile_is_not_cached),
         cmocka_unit_test(a_shard_that_has_missed_a_script_receives_the_whole_catalog),
         cmocka_unit_test(a_copy_into_a_full_shard_fails_with_oom),
+        cmocka_unit_test(a_key_that_is_too_large_stays_in_its_shard),
         cmocka_unit_test(transactions_on_a_hot_key_take_turns),
         cmocka_unit_test(a_shard_that_denies_its_piece_aborts_the_transaction),
         cmocka_unit_test(a_worker_divides_and_merges_large_commands),

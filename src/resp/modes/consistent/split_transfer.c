@@ -5,8 +5,13 @@
 
 #include "resp/commands/args.h"
 #include "resp/modes/consistent/route_parts.h"
+#include "resp/modes/consistent/runner.h"
 #include "resp/protocol/reply_reader.h"
 #include "storage/storage.h"
+
+/* The target runs no other command while it restores the key. No single command can write more elements. */
+#define BYTES_MAX    (128u << 20)
+#define ELEMENTS_MAX CAKE__RESP_ARGS_MAX
 
 typedef struct {
     cake__spread_t spread;
@@ -84,6 +89,23 @@ static void divide_transfer(cake__routing_t *route)
     add_command(source, (cake_slice_t[]){cake__slice_str("pexpiretime"), transfer.source}, 2);
     if (!copies)
         add_command(source, (cake_slice_t[]){cake__slice_str("del"), transfer.source}, 2);
+}
+
+/* The leader of the source calls this function before each command, so a key that is too large is never dumped. */
+bool cake__transfer_admit_source(cake__resp_call_t *call)
+{
+    const cake__object_t *object = cake__direct_peek(call->txn, call->argv[1]);
+    const uint64_t bytes = object == NULL ? 0 : cake__object_bytes(object);
+    const uint64_t count = object == NULL || object->kind == CAKE__KEY_STRING ? 0 : cake__object_members(object).count;
+    if (bytes <= BYTES_MAX && count <= ELEMENTS_MAX)
+        return true;
+    const bool has_too_many = count > ELEMENTS_MAX;
+    cake__reply_error(
+        &call->reply,
+        "ERR the key has %" PRIu64 " %s, but the limit between shards is %u; nothing was written. Give both "
+        "keys the same hash tag in the same database, as in {tag}:name, or copy the value in parts",
+        has_too_many ? count : bytes, has_too_many ? "elements" : "bytes", has_too_many ? ELEMENTS_MAX : BYTES_MAX);
+    return false;
 }
 
 /* Returns the dump, whose data is NULL if the key is missing. */
