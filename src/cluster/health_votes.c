@@ -187,13 +187,11 @@ static bool is_confirmed(const cake__raft_t *raft, const cake__probe_group_t *gr
     return false;
 }
 
-/* The plan gives a new shard only the nodes that have been up for some seconds, and adds the other nodes later. */
+/* A shard may still grow while this node does not know the replica count. */
 static bool may_get_enough_voters(const cake__group_replica_t *replica)
 {
-    if (!replica->group->is_shard)
-        return cake__replica_wanted_voters(replica) >= CAKE__REDUNDANT_VOTERS;
-    const unsigned wanted = cake__groups_wanted_replicas(replica->group->groups);
-    return wanted == 0 || wanted >= CAKE__REDUNDANT_VOTERS;
+    return cake__replica_wanted_voters(replica) >= CAKE__REDUNDANT_VOTERS ||
+           (replica->group->is_shard && cake__groups_wanted_replicas(replica->group->groups) == 0);
 }
 
 static void check_survival(cake__checkup_t *checkup, const cake__group_replica_t *replica)

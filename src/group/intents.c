@@ -35,6 +35,15 @@ unsigned cake__replica_chosen_voters(const cake__group_replica_t *replica)
                                           : replica->raft.config.replicas;
 }
 
+/* The plan includes a new node only after some seconds. A shard does not wait for that, because the node counts as
+ * ready once no group lacks voters. */
+static unsigned count_wanted_shard_voters(const cake__group_replica_t *replica)
+{
+    const unsigned preferred = cake__group_preferred_count(replica->group);
+    const unsigned planned = preferred != 0 ? preferred : (unsigned)__builtin_popcount(replica->raft.config.new_voters);
+    return (unsigned)cake__max_u64(planned, cake__groups_wanted_replicas(replica->group->groups));
+}
+
 /* After a restart, the database must not grow to its first count before it knows whether the record lowers that. */
 unsigned cake__replica_wanted_voters(const cake__group_replica_t *replica)
 {
@@ -42,8 +51,7 @@ unsigned cake__replica_wanted_voters(const cake__group_replica_t *replica)
     const cake_registers_t *registers = group->groups->options.registers;
     const unsigned chosen = cake__replica_chosen_voters(replica);
     if (group->is_shard)
-        return cake__group_preferred_count(group) != 0 ? cake__group_preferred_count(group)
-                                                       : (unsigned)__builtin_popcount(replica->raft.config.new_voters);
+        return count_wanted_shard_voters(replica);
     if (cake__group_is_database(group) && !cake__record_is_known(registers) && cake__has_majority(registers))
         return (unsigned)cake__min_u64(group->replicas, (unsigned)__builtin_popcount(replica->raft.config.new_voters));
     return chosen != 0 ? chosen : group->replicas;

@@ -147,6 +147,34 @@ static void a_wait_for_a_safe_stop_outlasts_the_growth_of_a_new_shard(void **sta
     test_close(&site.test);
 }
 
+static void assert_votes_in_all_shards(site_t *site, int id)
+{
+    const cake__sharding_t *sharding = &server_on(site, 1)->consistent.sharding;
+    assert_true(sharding->by_number.count > 0);
+    CAKE__SHARDS_FOR_EACH(shard, sharding)
+    {
+        const cake_group_t *group = cake__map_get_u64(&site->test.nodes[id].groups->by_id, shard->executor.group->id);
+        const cake__group_replica_t *replica = cake__group_active(group);
+        if (replica == NULL || !cake__raft_config_is_voter(&replica->raft.config, replica->raft.self))
+            fail_msg("node %d is ready, but has no vote in shard %u", id, shard->number);
+    }
+}
+
+/* The plan includes a node only after some seconds, in which an operator could stop the next node. */
+static void a_new_node_is_ready_once_it_votes_in_the_shards_that_lack_voters(void **state)
+{
+    site_t site = {.is_sharded = true};
+    voting_open(&site.test.voting, NODES);
+    open_redis(&site, 1);
+    for (int id = 2; id <= NODES; id++) {
+        wait_ms(&site.test, 20000);
+        open_redis(&site, id);
+        await_ready(&site.test, id);
+        assert_votes_in_all_shards(&site, id);
+    }
+    test_close(&site.test);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -157,6 +185,7 @@ int main(void)
         cmocka_unit_test(a_node_suggests_a_recovery_only_after_it_has_looked_for_the_others),
         cmocka_unit_test(the_nodes_of_a_new_cluster_are_ready_once_they_all_vote),
         cmocka_unit_test(a_wait_for_a_safe_stop_outlasts_the_growth_of_a_new_shard),
+        cmocka_unit_test(a_new_node_is_ready_once_it_votes_in_the_shards_that_lack_voters),
     };
     cmocka_set_test_filter(getenv("CAKE_TEST_ONLY"));
     return cmocka_run_group_tests(tests, NULL, NULL);
