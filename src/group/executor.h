@@ -143,8 +143,8 @@ int cake__executor_attach(cake__executor_t *executor, cake_groups_t *groups, con
  * when this node learns that the shard exists. Without memory, the function has no effect. */
 void cake__executor_create(cake__executor_t *executor, const char *kind);
 /* Sets the nodes that should be the voters of a shard. The first node should lead. The count 0 keeps the current
- * members. A lower count removes voters only down to cake__groups_wanted_replicas (ring.h). Beyond that, a voter leaves
- * without a successor only if an operator has confirmed its removal. */
+ * members. The number of voters follows cake__groups_wanted_replicas (ring.h) as soon as that is known. Below that
+ * number, a voter leaves without a successor only if an operator has confirmed its removal. */
 void cake__executor_prefer(cake__executor_t *executor, const uint16_t *node_ids, size_t count);
 /* Asks for the group's effects immediately, including the missed ones, and for at least some seconds. */
 void cake__executor_listen_now(cake__executor_t *executor);

@@ -22,15 +22,21 @@ unsigned cake__groups_wanted_replicas(const cake_groups_t *groups)
     return database != NULL && database->id != 0 ? database->replicas : record->database_replicas;
 }
 
+/* The plan of a leaving shard is never revised, and may list more nodes than the current replica count. */
+unsigned cake__group_preferred_count(const cake_group_t *group)
+{
+    if (!group->is_shard || group->executor == NULL)
+        return 0;
+    const unsigned wanted = cake__groups_wanted_replicas(group->groups);
+    return wanted != 0 && wanted < group->executor->preferred_count ? wanted : group->executor->preferred_count;
+}
+
 /* An outdated plan from the time of a smaller cluster must not cost a shard its redundancy. */
 unsigned cake__replica_chosen_voters(const cake__group_replica_t *replica)
 {
     const cake_group_t *group = replica->group;
-    if (group->is_shard) {
-        const unsigned preferred = cake__group_preferred_count(group);
-        const unsigned wanted = cake__groups_wanted_replicas(group->groups);
-        return preferred == 0 || wanted == 0 ? 0 : (unsigned)cake__max_u64(preferred, wanted);
-    }
+    if (group->is_shard)
+        return cake__group_preferred_count(group) == 0 ? 0 : cake__groups_wanted_replicas(group->groups);
     return cake__group_is_database(group) ? cake__record(group->groups->options.registers)->replicas
                                           : replica->raft.config.replicas;
 }

@@ -18,11 +18,7 @@
 #define CAKE__STEADY_MS           5000u /* A node that has returned gets replicas and leaderships after this time. */
 
 /* Returns the number of nodes that the planner prefers for a shard, or 0. */
-static inline unsigned cake__group_preferred_count(const cake_group_t *group)
-{
-    return group->is_shard && group->executor != NULL ? group->executor->preferred_count : 0;
-}
-
+unsigned cake__group_preferred_count(const cake_group_t *group);
 bool cake__group_follows_voters(const cake_group_t *group);
 /* Returns the count that an operator has chosen, or 0. Only such a count can lower the number of voters. */
 unsigned cake__replica_chosen_voters(const cake__group_replica_t *replica);
