@@ -3,6 +3,8 @@
 #include "diagnosis/findings.h"
 
 #include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
 #include <unistd.h>
 
 #include <datacake/redis.h>
@@ -18,6 +20,43 @@ static void append_ids(text_t *text, const json_t *ids)
 }
 
 /* ---- Listing ----------------------------------------------------------------------------------------------------- */
+
+static bool is_group_of(const json_t *group, long long number)
+{
+    const char *name = text_of(group, "name"), *dot = strrchr(name, '.');
+    if (number == 0)
+        return strcmp(name, CAKE_REDIS_GROUP) == 0;
+    return strcmp(text_of(group, "kind"), CAKE_REDIS_SHARD_KIND) == 0 && dot != NULL &&
+           strtoll(dot + 1, NULL, 10) == number;
+}
+
+/* Replaces the planned replicas of a shard with its current members. The plan remains if no replica has reported. */
+static void set_current_replicas(json_t *shard, const json_t *groups)
+{
+    const json_t *group, *member;
+    size_t i, k;
+    json_array_foreach(groups, i, group)
+    {
+        if (!is_group_of(group, number_of(shard, "number")))
+            continue;
+        json_t *replicas = json_object_get(shard, "replicas");
+        json_array_clear(replicas);
+        json_array_foreach(json_object_get(group, "members"), k, member)
+        {
+            json_array_append(replicas, json_object_get(member, "id"));
+        }
+    }
+}
+
+static int fetch_current_replicas(const args_t *args, const json_t *shards)
+{
+    json_t *listing = NULL, *shard;
+    size_t i;
+    const int status = json_array_size(shards) == 0 ? 0 : ask(args, "GET", "/groups?prefix=datacake.", &listing);
+    json_array_foreach(shards, i, shard) set_current_replicas(shard, json_object_get(listing, "groups"));
+    json_decref(listing);
+    return status;
+}
 
 static void print_activity(const json_t *shard)
 {
@@ -40,10 +79,7 @@ static void print_shard(const json_t *shard)
     char leader[24] = "-", keys[24] = "-";
     const bool has_leader = number_of(shard, "leader") != 0;
     text_t replicas = TEXT_INIT(0);
-    if (number_of(shard, "number") == 0)
-        text_add(&replicas, "the voters");
-    else
-        append_ids(&replicas, json_object_get(shard, "replicas"));
+    append_ids(&replicas, json_object_get(shard, "replicas"));
     if (has_leader) {
         snprintf(leader, sizeof leader, "%lld", number_of(shard, "leader"));
         snprintf(keys, sizeof keys, "%lld", number_of(shard, "keys"));
@@ -79,13 +115,12 @@ static long long next_node(const json_t *shards, long long after)
     return next;
 }
 
-/* The table leaves out the home group, whose replicas the plan does not choose. */
 static void print_nodes(const json_t *shards)
 {
     printf("\n%5s %7s  %8s %11s\n", "node", "leads", "replicas", "size");
     for (long long id = 0; (id = next_node(shards, id)) != 0;) {
         long long leads = 0, replicas = 0, bytes = 0;
-        for (size_t i = 1; i < json_array_size(shards); i++) {
+        for (size_t i = 0; i < json_array_size(shards); i++) {
             const json_t *shard = json_array_get(shards, i);
             leads += number_of(shard, "leader") == id;
             replicas += has_replica(shard, id);
@@ -213,13 +248,13 @@ static int run_shards(const args_t *args)
     if (args_has(args, "seconds"))
         return fail(args, EXIT_USAGE, "--seconds requires --check DATABASE");
     json_t *result;
-    const int status = pauses || resumes
-                           ? ask(args, "POST", pauses ? "/cluster/shards/pause" : "/cluster/shards/resume", &result)
-                           : ask(args, "GET", "/cluster/shards", &result);
+    int status = pauses || resumes
+                     ? ask(args, "POST", pauses ? "/cluster/shards/pause" : "/cluster/shards/resume", &result)
+                     : ask(args, "GET", "/cluster/shards", &result);
     const bool prints = status == 0 && !args_has(args, "json");
     if (prints && (pauses || resumes))
         printf("%s the moves between shards\n", pauses ? "paused" : "resumed");
-    else if (prints)
+    else if (prints && (status = fetch_current_replicas(args, json_object_get(result, "shards"))) == 0)
         print_layout(result);
     json_decref(result);
     return status;
