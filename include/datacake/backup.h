@@ -78,7 +78,8 @@ typedef struct cake_restore_options {
 
 /* Turns a copy of a backup into the data of a new cluster with one node. The node must have the node ID and the cluster
  * ID of the node that was backed up. It serves as soon as it has opened the backends, and empty nodes can then join it.
- * The new cluster has its own UUID, and exchanges nothing with the original.
+ * The new cluster has its own UUID, and exchanges nothing with the original. For sharded Redis databases, first call
+ * cake_redis_check_backup.
  *
  * No node may use the backends during the call, and the caller keeps owning them. After an error or a crash, repeat the
  * call before a node opens the backends. outcome may be NULL.
@@ -90,6 +91,14 @@ typedef struct cake_restore_options {
  * - CAKE_ECONFLICT: A backend contains the data of another part.
  * - CAKE_EINVAL or CAKE_ENOMEM. */
 CAKE_API int cake_restore(const cake_restore_options_t *options, cake_cluster_outcome_t *outcome);
+
+/* Checks that a backup of sharded Redis databases has the owner of every bucket. The backend is open on the directory
+ * `snapshots` that cake_backup has made, and is only read. *data_bytes receives the size of the data in all shards, as
+ * maxmemory counts it. data_bytes and outcome may be NULL. A library without the Redis port lacks this function.
+ *
+ * The call blocks. Returns 0, CAKE_ENOTFOUND if a shard is missing, CAKE_ECORRUPT or CAKE_EPARSE if a snapshot is
+ * damaged, CAKE_EVERSION, CAKE_EINVAL, CAKE_ENOMEM, or an error of the backend. */
+CAKE_API int cake_redis_check_backup(cake_storage_t *snapshots, uint64_t *data_bytes, cake_cluster_outcome_t *outcome);
 
 /* Looks for a register of the keyspace whose key starts with `prefix`, in the registers' backend of a backup or of a
  * node that has not opened its registers yet. The backend is only one acceptor's copy, which can be outdated.

@@ -1,8 +1,12 @@
 """Tests that a backup, a restore and a drain keep every key of a sharded database."""
 import concurrent.futures
+import contextlib
+import hashlib
 import itertools
 import pathlib
+import re
 import shutil
+import sqlite3
 import sys
 import threading
 
@@ -10,15 +14,14 @@ sys.path.append(str(pathlib.Path(__file__).resolve().parents[1]))
 from processes import Node, main, refused, run, wait_for
 from support.consistent import REDIS
 from support.redis_client import Client
-from support.servers import free_port
 
 SHARDED = (*REDIS, "--redis-db", "0=consistent,sharded", "--redis-db", "*=consistent")
 KEYS = [f"key:{number}" for number in range(200)]
 
 
-def is_spread(port):
-    """Returns whether three nodes lead the slots, and thus at least two shards have keys."""
-    return len({served[2][1] for served in Client(port)("CLUSTER", "SLOTS")}) == 3
+def is_spread(node):
+    """Returns whether all four shards own buckets."""
+    return sum(shard["buckets"] > 0 for shard in node.ask("GET", "/cluster/shards").json()["shards"][1:]) == 4
 
 
 def write_rounds(node, is_done):
@@ -39,15 +42,59 @@ def succeed(result):
     assert result.status == 0 and "warning" not in result.err, result.err
 
 
+def delete_snapshot(backup, group):
+    """The backup keeps valid checksums, as if the node had left the group out."""
+    path, sums = backup / "snapshots" / "lane-000.sqlite", backup / "SHA256SUMS"
+    old_sum = hashlib.sha256(path.read_bytes()).hexdigest()
+    with contextlib.closing(sqlite3.connect(path)) as database, database:
+        rows = database.execute("SELECT documents.rowid, value FROM documents JOIN keyspaces ON keyspace = number "
+                                "WHERE name = 'manifests'").fetchall()
+        (row,) = (row for row, manifest in rows if re.search(group, manifest))
+        database.execute("DELETE FROM documents WHERE rowid = ?", (row,))
+    sums.write_text(sums.read_text().replace(old_sum, hashlib.sha256(path.read_bytes()).hexdigest()))
+
+
+def check_missing_shards(cluster, backup):
+    copy, target = shutil.copytree(backup, cluster.dir / "incomplete"), cluster.dir / "target"
+    for group, error in (rb"shard\.\w{16}\.2", "lacks shard 2, which owns"), (rb"datacake\.redis", "lacks shard 0"):
+        delete_snapshot(copy, group)
+        refused(run("backup", "--verify", copy), 5, error)
+        refused(run("restore", "--new-cluster", "--data-dir", target, copy), 5, error)
+        assert not target.exists()
+
+
+def check_schedule(cluster, node):
+    location, target = cluster.dir / "scheduled", cluster.dir / "small"
+    location.mkdir()
+    node.stop()
+    node.flags += ("--backup-to", location, "--backup-every", "366d")
+    node.start()
+    wait_for("the scheduled backup", lambda: "stored and verified" in (node.dir / "log").read_text())
+    succeed(run("backup", "--verify", location))
+    refused(run("restore", "--memory-mib", "63", "--data-dir", target, location), 5, "needs about 64 MiB")
+    assert not target.exists()
+
+
+def check_drains(first, third, fourth):
+    """During the pause, the shards of the drained nodes keep their buckets and their outdated plans."""
+    succeed(first.run("shards", "--pause"))
+    succeed(first.run("forget", "4", "--drain"))
+    fourth.kill()
+    listing = first.run("shards").out.decode()
+    assert re.findall(r"(?m)^ +(\d) +\d +(\d) +\S+ MiB$", listing) == [("1", "5"), ("2", "5"), ("3", "5")], listing
+    refused(first.run("forget", "3", "--drain"), 2, "fewer voters")
+    succeed(first.run("forget", "3", "--drain", "--confirm"))
+    third.kill()
+    succeed(first.run("replicas", "1"))
+
+
 def test_a_sharded_database_survives_a_drain_and_a_restore(cluster):
-    cluster.nodes = first, second, third = [Node(cluster, node_id, *SHARDED) for node_id in (1, 2, 3)]
-    ports = [free_port() for _ in cluster.nodes]
-    for node, port in zip(cluster.nodes, ports):
-        node.flags += ("--redis-cluster", port)
+    cluster.nodes = first, second, third, fourth = [Node(cluster, node_id, *SHARDED) for node_id in (1, 2, 3, 4)]
+    for node in cluster.nodes:
         node.start(wait=False)
     wait_for("the nodes", lambda: all(node.is_ready() for node in cluster.nodes))
     assert Client(first)("MSET", *(word for key in KEYS for word in (key, 0))) == b"OK"
-    wait_for("shards with keys", lambda: is_spread(ports[0]))
+    wait_for("shards with keys", lambda: is_spread(first))
 
     backup, is_done = cluster.dir / "backup", threading.Event()
     with concurrent.futures.ThreadPoolExecutor() as pool:
@@ -64,8 +111,9 @@ def test_a_sharded_database_survives_a_drain_and_a_restore(cluster):
     assert replica("REPLCONF", "capa", "eof", "rdb-only", 1) == b"OK" and "is sharded" in str(replica("SYNC"))
 
     latest = read_rounds(first)
-    succeed(first.run("forget", "3", "--drain", "--confirm"))
-    third.kill()
+    check_missing_shards(cluster, backup)
+    check_schedule(cluster, fourth)
+    check_drains(first, third, fourth)
     assert read_rounds(second) == latest
 
     first.kill()

@@ -28,6 +28,8 @@ typedef struct draft {
     bool is_archive;
     /* If this member is true, the copy is a new backup, and must not have only some shards of a database. */
     bool needs_all_shards;
+    /* A restored node can use this much memory. The value 0 means that there is no limit. */
+    uint64_t memory_mib;
     char to[DATADIR_PATH_MAX];
     /* The databases in this directory are copied instead of those with the same names in `from`. It may be NULL. */
     const char *parts;

@@ -29,6 +29,8 @@ typedef struct backup_info {
     /* These members count the keyspaces and the live documents of the store. */
     uint64_t keyspaces, documents;
     bool has_consistent_dbs;
+    /* The data of all shards has this size in memory. The member is 0 without shards, and backup.json omits it. */
+    uint64_t shard_bytes;
     /* Each line of this text names something that the backup may lack. Every line ends with a newline. */
     char warnings[BACKUP_WARNING_MAX];
     /* After an upload, the archive has this file name. */

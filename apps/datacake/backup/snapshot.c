@@ -22,8 +22,9 @@
 /* This struct holds the state of the copy of one database, such as the store. */
 typedef struct database_copy {
     const draft_t *draft;
-    bool is_sqlite;    /* This member applies unless the directory has segment files. */
-    bool lacks_shards; /* The database is the write-ahead log of a node whose cluster has sharded databases. */
+    bool is_sqlite;   /* This member applies unless the directory has segment files. */
+    bool is_optional; /* A missing database is no error. */
+    char shards_mark; /* A write-ahead log has this value of CAKE_SHARDS_META. Without that meta, the member is 0. */
     char from[BACKUP_PATH_MAX];
     char to[BACKUP_PATH_MAX];
     cake_log_t log;
@@ -106,8 +107,8 @@ static void close_copy(const database_copy_t *copy, cake_storage_t *storage)
 static int note_shards(void *arg, cake_slice_t name, cake_slice_t value)
 {
     database_copy_t *copy = arg;
-    copy->lacks_shards |=
-        name.len == strlen(CAKE_SHARDS_META) && value.len == 1 && memcmp(value.data, CAKE_SHARDS_ON_NODE, 1) == 0;
+    if (name.len == strlen(CAKE_SHARDS_META) && value.len == 1)
+        copy->shards_mark = *(const char *)value.data;
     return 0;
 }
 
@@ -165,32 +166,37 @@ static int copy_files(const database_copy_t *copy)
     return (copy->is_sqlite ? cake_sqlite_copy : cake_lmdb_copy)(copy->from, copy->to, &copy->log);
 }
 
-/* Copies and checks the database in the subdirectory `name`. info may be NULL, and receives the counts otherwise. */
-static int copy_database(const draft_t *draft, const char *name, bool is_sqlite, bool is_optional, backup_info_t *info)
+/* Copies and checks the database in the subdirectory `name`. The caller sets the first three members of *copy. */
+static int copy_database(database_copy_t *copy, const char *name)
 {
-    database_copy_t copy = {.draft = draft, .is_sqlite = is_sqlite, .log = {keep_first_error, &copy, CAKE_LOG_ERROR}};
-    (void)find_database(draft, name, copy.from);
-    snprintf(copy.to, sizeof copy.to, "%s/%s", draft->path, name);
+    copy->log = (cake_log_t){keep_first_error, copy, CAKE_LOG_ERROR};
+    (void)find_database(copy->draft, name, copy->from);
+    snprintf(copy->to, sizeof copy->to, "%s/%s", copy->draft->path, name);
     int err = CAKE_EBUSY;
     for (unsigned attempt = 0; attempt < ATTEMPTS_MAX && err == CAKE_EBUSY; attempt++) {
-        copy.detail[0] = 0;
-        err = copy_files(&copy);
+        copy->detail[0] = 0;
+        err = copy_files(copy);
     }
     if (err != 0)
-        return err == CAKE_ENOTFOUND && is_optional ? 0 : report_failure(&copy, "copy", err);
-    err = check_copy(&copy);
+        return err == CAKE_ENOTFOUND && copy->is_optional ? 0 : report_failure(copy, "copy", err);
+    err = check_copy(copy);
+    return err == 0 ? 0 : report_failure(copy, "verify the integrity of", err);
+}
+
+static int check_shards(database_copy_t *snapshots, backup_info_t *info)
+{
+    const draft_t *draft = snapshots->draft;
+    cake_cluster_outcome_t outcome = CAKE_CLUSTER_OUTCOME_INIT;
+    cake_storage_t *storage = NULL;
+    int err = open_copy(snapshots, &storage);
     if (err != 0)
-        return report_failure(&copy, "verify the integrity of", err);
-    if (copy.lacks_shards && draft->needs_all_shards)
-        return fail(draft->args, EXIT_OTHER,
-                    SNAPSHOT_IS_SHARDED ", and %s does not have all shards at one point in time; back up the running "
-                                        "cluster with --http instead of --data-dir",
-                    draft->from);
-    if (info != NULL) {
-        info->keyspaces = copy.keyspaces;
-        info->documents = copy.documents;
-    }
-    return 0;
+        return report_failure(snapshots, "open the copy of", err);
+    err = cake_redis_check_backup(storage, &info->shard_bytes, &outcome);
+    close_copy(snapshots, storage);
+    if (err == 0)
+        return 0;
+    return fail(draft->args, EXIT_OTHER, "the sharded databases cannot be restored: %s; %s", outcome.message,
+                draft->needs_all_shards ? "run the backup again" : "use another backup");
 }
 
 /* The log is copied first. A newer snapshot fits an older log, but a newer log may not fit an older snapshot. The
@@ -209,8 +215,16 @@ static int copy_consistent_dbs(const draft_t *draft, backup_info_t *info)
     info->has_consistent_dbs = find_database(draft, DATADIR_WAL, path);
     if (!info->has_consistent_dbs)
         return 0;
-    const int status = copy_database(draft, DATADIR_WAL, true, false, NULL);
-    return status != 0 ? status : copy_database(draft, DATADIR_SNAPSHOTS, true, false, NULL);
+    database_copy_t wal = {.draft = draft, .is_sqlite = true}, snapshots = wal;
+    int status = copy_database(&wal, DATADIR_WAL);
+    if (status == 0 && wal.shards_mark == CAKE_SHARDS_ON_NODE[0] && draft->needs_all_shards)
+        return fail(draft->args, EXIT_OTHER,
+                    SNAPSHOT_IS_SHARDED ", and %s does not have all shards at one point in time; back up the running "
+                                        "cluster with --http instead of --data-dir",
+                    draft->from);
+    if (status == 0)
+        status = copy_database(&snapshots, DATADIR_SNAPSHOTS);
+    return status == 0 && wal.shards_mark == CAKE_SHARDS_IN_BACKUP[0] ? check_shards(&snapshots, info) : status;
 }
 
 /* The order keeps references intact. The registers follow the log, so they have the name of the group in the log. The
@@ -221,13 +235,16 @@ int snapshot_copy(const draft_t *draft, backup_info_t *info)
     int status = snapshot_read_owner(draft, &owner);
     if (status != 0)
         return status;
-    const bool is_sqlite = strcmp(owner.storage, "sqlite") == 0;
+    database_copy_t store = {.draft = draft, .is_sqlite = strcmp(owner.storage, "sqlite") == 0};
+    database_copy_t registers = {.draft = draft, .is_sqlite = store.is_sqlite, .is_optional = true};
     info->node_id = owner.node_id;
     status = copy_consistent_dbs(draft, info);
     if (status == 0)
-        status = copy_database(draft, "registers", is_sqlite, true, NULL);
+        status = copy_database(&registers, "registers");
     if (status == 0)
-        status = copy_database(draft, "store", is_sqlite, false, info);
+        status = copy_database(&store, "store");
+    info->keyspaces = store.keyspaces;
+    info->documents = store.documents;
     if (status == 0 && datadir_write_owner(draft->path, &owner) != 0)
         status = fail(draft->args, EXIT_OTHER, "cannot write %s/node: %s", draft->path, strerror(errno));
     return status;

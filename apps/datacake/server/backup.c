@@ -12,6 +12,7 @@
 #include "backup/snapshot.h"
 #include "client/client.h"
 #include "server/backup_staging.h"
+#include "server/metrics/resources.h"
 
 #include <dirent.h>
 #include <errno.h>
@@ -72,6 +73,18 @@ static int find_backup(draft_t *draft)
     return status != 0 || draft->is_archive ? status : snapshot_read_owner(draft, &owner);
 }
 
+/* A node that runs out of memory is killed without an explanation. The formula is that of docs/operations/sizing.md. */
+static int check_memory(const draft_t *draft, const backup_info_t *info)
+{
+    const unsigned long long needed_mib = (info->shard_bytes / 10 * 13 >> 20) + 64;
+    if (info->shard_bytes == 0 || draft->memory_mib == 0 || needed_mib <= draft->memory_mib)
+        return 0;
+    return fail(draft->args, EXIT_OTHER,
+                "the restored node loads all shards, and needs about %llu MiB of memory, but has only %llu MiB; "
+                "restore on a larger machine, or pass --memory-mib %llu if the node will have that much memory or swap",
+                needed_mib, (unsigned long long)draft->memory_mib, needed_mib);
+}
+
 static int restore_backup(const draft_t *draft, backup_info_t *info)
 {
     static const char advice[] = "the backup is damaged or incomplete, so use another backup";
@@ -83,7 +96,9 @@ static int restore_backup(const draft_t *draft, backup_info_t *info)
     }
     if (status == 0 && (draft->is_archive || manifest_exists(source.from)))
         status = manifest_check(draft->args, source.from, advice, info);
-    return status != 0 ? status : snapshot_copy(&source, info);
+    if (status == 0)
+        status = snapshot_copy(&source, info);
+    return status != 0 ? status : check_memory(draft, info);
 }
 
 static int restore_new_cluster(const draft_t *draft, backup_info_t *info)
@@ -120,11 +135,13 @@ static int find_place(draft_t *draft)
 
 static int run_restore(const args_t *args)
 {
-    draft_t draft = {.args = args};
+    draft_t draft = {.args = args, .memory_mib = resources_machine_memory() >> 20};
     backup_info_t info;
     const bool is_new_cluster = args_has(args, "new-cluster");
     if (!args_has(args, "data-dir"))
         return fail(args, EXIT_USAGE, "--data-dir is required");
+    if (args_number(args, "memory-mib", 1, UINT32_MAX, &draft.memory_mib) != 0)
+        return EXIT_USAGE;
     int status = take_path(args, args_value(args, "data-dir", NULL), draft.to);
     if (status == 0)
         status = find_backup(&draft);
@@ -260,6 +277,9 @@ static const flag_t backup_flags[] = {
 static const flag_t restore_flags[] = {
     {"data-dir", "DIR", "The data directory to restore into. It must be empty or not exist. Required."},
     {"new-cluster", NULL, "Restores the whole cluster, as a new cluster with one node that empty nodes can join."},
+    {"memory-mib", "N",
+     "The restored node will have this much memory. A backup whose shards need more is rejected. Default: the RAM of "
+     "this machine, or a lower cgroup limit."},
     {NULL, NULL, NULL},
 };
 

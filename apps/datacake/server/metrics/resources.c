@@ -71,13 +71,17 @@ static uint64_t cgroup_memory_limit(void)
     return limit;
 }
 
+uint64_t resources_machine_memory(void)
+{
+    const long pages = sysconf(_SC_PHYS_PAGES);
+    return lower_limit(cgroup_memory_limit(), pages > 0 ? (uint64_t)pages * (uint64_t)sysconf(_SC_PAGESIZE) : 0);
+}
+
 static uint64_t memory_limit(const args_t *args)
 {
     uint64_t flag_mib = 0;
-    const long pages = sysconf(_SC_PHYS_PAGES);
-    const uint64_t ram_bytes = pages > 0 ? (uint64_t)pages * (uint64_t)sysconf(_SC_PAGESIZE) : 0;
     (void)args_number(args, "max-process-memory-mib", 0, UINT32_MAX, &flag_mib); /* The start has validated it. */
-    return lower_limit(flag_mib << 20, lower_limit(cgroup_memory_limit(), ram_bytes));
+    return lower_limit(flag_mib << 20, resources_machine_memory());
 }
 
 /* A process that has reached its limit cannot open the directory. */

@@ -22,6 +22,9 @@ void resources_read(const http_options_t *options, resources_t *out);
 /* Returns the disk space that the files in a directory and its subdirectories occupy, or 0 if it does not exist. */
 uint64_t directory_size(const char *path);
 
+/* Returns the least of the cgroup limits and the RAM, or 0 if both are unknown. */
+uint64_t resources_machine_memory(void);
+
 /* Returns the resident memory of the process, or 0 if it is unknown. */
 uint64_t resources_resident_bytes(void);
 

@@ -2,7 +2,6 @@
 #include "storage/storage.h"
 
 #define STATE_RECORD CAKE__LEDGER_RECORDS "state"
-#define MAPS_RECORD  CAKE__LEDGER_RECORDS "maps"
 
 /* ---- Records ----------------------------------------------------------------------------------------------------- */
 
@@ -51,13 +50,13 @@ void cake__ledger_store_maps(cake__runner_t *runner, cake_slice_t maps)
 {
     cake__bucket_maps_t merged = {.alloc = runner->context.alloc};
     cake__buf_t value = {.alloc = runner->context.alloc};
-    value.err =
-        cake__bucket_maps_merge(&merged, cake__record_value(runner->direct.dataset, cake__slice_str(MAPS_RECORD)));
+    value.err = cake__bucket_maps_merge(&merged,
+                                        cake__record_value(runner->direct.dataset, cake__slice_str(CAKE__MAPS_RECORD)));
     if (value.err == 0)
         value.err = cake__bucket_maps_merge(&merged, maps);
     cake__bucket_maps_encode(&merged, &value);
     cake__bucket_maps_free(&merged);
-    store_buffer(runner, cake__slice_str(MAPS_RECORD), &value);
+    store_buffer(runner, cake__slice_str(CAKE__MAPS_RECORD), &value);
 }
 
 void cake__ledger_store_owner(cake__runner_t *runner, unsigned db, const cake__bucket_set_t *buckets, uint16_t owner,
@@ -182,7 +181,7 @@ static void read_records(cake__runner_t *runner)
     ledger->state.foreign_dbs = (uint32_t)cake__get_varint(&reader);
     ledger->state.is_retired = cake__get_varint(&reader) != 0;
     ledger->is_valid &=
-        cake__bucket_maps_merge(&ledger->maps, cake__record_value(dataset, cake__slice_str(MAPS_RECORD))) == 0 &&
+        cake__bucket_maps_merge(&ledger->maps, cake__record_value(dataset, cake__slice_str(CAKE__MAPS_RECORD))) == 0 &&
         cake__plan_decode(cake__record_value(dataset, cake__slice_str(CAKE__PLAN_RECORD)), &plan) == 0;
     ledger->sharded_dbs = ledger->number == CAKE__HOME ? plan.sharded_dbs : UINT16_MAX;
     cake__plan_free(&plan);

@@ -30,6 +30,7 @@
 #define CAKE__LEDGER_RECORDS   "shard/"
 #define CAKE__PREPARED_RECORDS CAKE__LEDGER_RECORDS "prepared/"
 #define CAKE__COMMIT_RECORDS   CAKE__LEDGER_RECORDS "commit/"
+#define CAKE__MAPS_RECORD      CAKE__LEDGER_RECORDS "maps"
 #define CAKE__PLAN_RECORD      CAKE__LEDGER_RECORDS "plan"
 #define CAKE__SHARE_RECORD     "setting/share" /* The catalog carries the plan's memory_share in this record. */
 
