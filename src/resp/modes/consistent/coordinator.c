@@ -10,9 +10,8 @@
 #include "resp/modes/consistent/route_parts.h"
 #include "store/frontend.h"
 
-#define READ_ATTEMPTS 3u /* A read uses locks after this many attempts. */
-#define PATIENCE_MAX_MS                                                                                                \
-    4000u /* If this node fails, other commands wait this long for the keys, and must not time out. */
+#define READ_ATTEMPTS   3u    /* A read uses locks after this many attempts. */
+#define PATIENCE_MAX_MS 4000u /* If this node fails, other commands wait this long for its locks. */
 
 static void begin_attempt(cake__routing_t *route);
 
