@@ -42,19 +42,43 @@ static void on_successor(const cake_register_result_t *result, void *arg)
     cake__reader_t reader = cake__reader(value.data, value.len);
     cake__configuration_t chosen;
     cake__get_configuration(&reader, &chosen);
+    registers->keeper->may_have_proposal = result->err != 0 && result->err != CAKE_ENOTFOUND;
     cake__configuration_learn(registers, &chosen);
     cake_doc_free(result->doc);
     cake__keeper_go_on(registers, chosen.set != 0);
+}
+
+static void read_successor(cake_registers_t *registers, cake__call_kind_t kind, uint64_t epoch)
+{
+    char name[CAKE__SUCCESSOR_NAME_LEN];
+    if (cake__register_own(registers, kind, cake__successor_name(epoch, name),
+                           &(cake__paxos_change_t){.verb = CAKE__PAXOS_READ}, on_successor, registers) != 0)
+        cake__keeper_go_on(registers, false);
 }
 
 /* Whatever became of it: the register says what holds. */
 static void on_proposed(const cake_register_result_t *result, void *arg)
 {
     cake_registers_t *registers = arg;
-    char name[CAKE__SUCCESSOR_NAME_LEN];
-    if (cake__register_own(registers, CAKE__CALL_PLAIN, cake__successor_name(registers->keeper->proposed_epoch, name),
-                           &(cake__paxos_change_t){.verb = CAKE__PAXOS_READ}, on_successor, registers) != 0)
-        cake__keeper_go_on(registers, false);
+    const bool is_decided = result->err == 0 || result->err == CAKE_ECONFLICT;
+    read_successor(registers, is_decided ? CAKE__CALL_PLAIN : CAKE__CALL_REWRITE, registers->keeper->proposed_epoch);
+}
+
+/* An interrupted proposal would stay in its register until the next change of the voters, and then win although its
+ * nodes may have lost their disks since. The coordinator therefore runs a round, which completes any proposal that its
+ * quorum has accepted. Returns whether that round has started. */
+static bool settle_proposal(cake_registers_t *registers)
+{
+    cake__keeper_t *keeper = registers->keeper;
+    if (!cake__is_coordinator(registers)) {
+        keeper->may_have_proposal |= cake__configuration(registers)->set != 0;
+        return false;
+    }
+    if (!keeper->may_have_proposal || keeper->order != NULL || !cake__has_majority(registers))
+        return false;
+    keeper->is_busy = true;
+    read_successor(registers, CAKE__CALL_REWRITE, cake__configuration(registers)->epoch);
+    return true;
 }
 
 static void propose(cake_registers_t *registers, cake__configuration_t next)
@@ -66,6 +90,7 @@ static void propose(cake_registers_t *registers, cake__configuration_t next)
     const cake__paxos_change_t put = {
         .verb = CAKE__PAXOS_PUT, .condition = CAKE__PAXOS_IF_VERSION, .value = cake__buf_slice(&value)};
     registers->keeper->proposed_epoch = next.epoch - 1;
+    registers->keeper->may_have_proposal = true;
     if (value.err != 0 || cake__register_own(registers, CAKE__CALL_PLAIN, cake__successor_name(next.epoch - 1, name),
                                              &put, on_proposed, registers) != 0)
         cake__keeper_go_on(registers, false);
@@ -158,6 +183,8 @@ static void step(void *arg)
             cake__moving_page(registers);
         return;
     }
+    if (settle_proposal(registers))
+        return;
     const cake__wanted_t wanted = keeper->order != NULL ? keeper->order->wanted : own_wish(registers);
     keeper->is_busy = wanted.count > 0 && !is_as_wanted(configuration, &wanted);
     if (keeper->is_busy && configuration->set == 0)
@@ -228,6 +255,7 @@ int cake__keeper_start(cake_registers_t *registers)
     keeper->leaving.timer = CAKE_TIMER_INIT(cake__departures_advance, registers);
     keeper->tick = CAKE_TIMER_INIT(tick, registers);
     keeper->step = CAKE_TIMER_INIT(step, registers);
+    keeper->may_have_proposal = cake__configuration(registers)->set != 0;
     cake__repair_reset(registers);
     cake__timer_arm_ms(registers->env, &keeper->tick, 0);
     return cake_node_watch(registers->node, on_member, registers, &keeper->membership);

@@ -92,7 +92,8 @@ typedef struct cake__keeper {
     cake__order_t *order;
     cake__order_t suggestion; /* The node gives this order itself, and an operator's order replaces it. */
     uint64_t proposed_epoch;
-    unsigned rivals_met; /* tries to form a set that were refused */
+    bool may_have_proposal; /* This node or an earlier coordinator may have left a proposal undecided. */
+    unsigned rivals_met;    /* tries to form a set that were refused */
     cake__repair_t repair;
     cake__forming_t forming;
     cake__moving_t moving;

@@ -1,6 +1,9 @@
 /* There is one set of acceptors, which mends itself, and in which no copy of a disk votes. ctest: no-tsan: one
  * thread */
+#include "register/calls.h"
 #include "register/cluster_test.h"
+#include "register/keeper.h"
+#include "register/view.h"
 #include "register/voters.h"
 
 static void assert_acceptors(voting_t *voting, int id, const char *digits)
@@ -378,6 +381,44 @@ static void an_automatic_change_does_not_refuse_an_order(void **state)
     }
 }
 
+static void ignore_result(const cake_register_result_t *result, void *arg)
+{
+}
+
+/* The function stores the proposal as a coordinator would, but never reads the result. */
+static int propose_fourth_voter(void *arg)
+{
+    voting_t *voting = arg;
+    cake_registers_t *registers = voting->nodes[1].registers;
+    const cake__configuration_t *now = cake__configuration(registers);
+    const cake__seat_t seats[] = {
+        now->voters[0], now->voters[1], now->voters[2], {4, voting->nodes[4].registers->stance.storage}};
+    const cake__configuration_t joint = cake__configuration_joint(now, seats, CAKE_COUNT_OF(seats));
+    char name[CAKE__SUCCESSOR_NAME_LEN];
+    cake__buf_t value = {.alloc = registers->alloc};
+    cake__put_configuration(&value, &joint);
+    const int err = cake__register_own(registers, CAKE__CALL_PLAIN, cake__successor_name(now->epoch, name),
+                                       &(cake__paxos_change_t){CAKE__PAXOS_PUT, .value = cake__buf_slice(&value)},
+                                       ignore_result, NULL);
+    cake__buf_free(&value);
+    return err;
+}
+
+/* The proposal would otherwise take effect at the next change, when node 4 may have lost its disk. */
+static void a_restarted_coordinator_completes_its_interrupted_proposal(void **state)
+{
+    voting_t voting = {0};
+    voting_open(&voting, 4);
+    assert_int_equal(cake__registers_run(voting.nodes[1].registers, propose_fourth_voter, &voting), 0);
+    pass_ms(&voting, 1000);
+    assert_acceptors(&voting, 1, "123");
+    crash(&voting, 1);
+    restart(&voting, 1);
+    pass_ms(&voting, 5000);
+    assert_acceptors(&voting, 1, "1234");
+    voting_close(&voting);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -395,6 +436,7 @@ int main(void)
         cmocka_unit_test(copies_of_all_disks_go_on_only_by_a_rescue),
         cmocka_unit_test(a_storage_is_of_one_node_and_of_registers_alone),
         cmocka_unit_test(an_automatic_change_does_not_refuse_an_order),
+        cmocka_unit_test(a_restarted_coordinator_completes_its_interrupted_proposal),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }
