@@ -1,5 +1,6 @@
 /* executor.c connects an executor to its group. */
 #include "group/replica.h"
+#include "group/ring.h"
 
 int cake__executor_attach(cake__executor_t *executor, cake_groups_t *groups, const char *name, const char *kind,
                           const cake_group_options_t *options)
@@ -22,9 +23,13 @@ int cake__executor_attach(cake__executor_t *executor, cake_groups_t *groups, con
 /* The options of a handle apply for as long as the group has any handle. */
 void cake__executor_create(cake__executor_t *executor, const char *kind)
 {
-    const cake_group_options_t options = {sizeof options, .replicas = executor->preferred_count, .min_replicas = 1};
     cake_group_t *group = executor->group, *handle;
-    if (group != NULL && group->id == 0 && cake_group_open(group->groups, group->name, kind, &options, &handle) == 0)
+    if (group == NULL || group->id != 0)
+        return;
+    /* The plan may predate some nodes. With only its two nodes as voters, a shard would not survive the loss of one. */
+    const uint64_t replicas = cake__max_u64(executor->preferred_count, cake__groups_wanted_replicas(group->groups));
+    const cake_group_options_t options = {sizeof options, .replicas = (uint32_t)replicas, .min_replicas = 1};
+    if (cake_group_open(group->groups, group->name, kind, &options, &handle) == 0)
         cake_group_close(handle);
 }
 

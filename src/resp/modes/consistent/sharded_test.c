@@ -334,6 +334,22 @@ static void a_stopping_node_waits_for_the_worker(void **state)
     test_close(&site.test);
 }
 
+/* The first plan lists only the planner's node, because the other nodes have not been up for long enough. */
+static void a_new_shard_has_all_its_voters_from_the_start(void **state)
+{
+    site_t site = {.is_sharded = true};
+    const cake__shard_t *shard = NULL;
+    voting_open(&site.test.voting, NODES);
+    for (int id = 1; id <= NODES; id++)
+        open_redis(&site, id);
+    while (shard == NULL || shard->executor.group->id == 0) {
+        wait_ms(&site.test, 1);
+        shard = cake__shards_find(&server_on(&site, 1)->consistent, 1);
+    }
+    assert_int_equal(cake__group_describe(shard->executor.group).config.count, NODES);
+    test_close(&site.test);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -346,6 +362,7 @@ int main(void)
         cmocka_unit_test(a_copy_into_a_full_shard_fails_with_oom),
         cmocka_unit_test(a_key_that_is_too_large_stays_in_its_shard),
         cmocka_unit_test(transactions_on_a_hot_key_take_turns),
+        cmocka_unit_test(a_new_shard_has_all_its_voters_from_the_start),
         cmocka_unit_test(a_shard_that_denies_its_piece_aborts_the_transaction),
         cmocka_unit_test(a_worker_divides_and_merges_large_commands),
         cmocka_unit_test(a_stopping_node_waits_for_the_worker),
