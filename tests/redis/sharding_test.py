@@ -27,9 +27,12 @@ def list_shards(node):
 
 
 def wait_for_buckets(nodes, counts):
-    """The counts are those of the home group and of the shards, in ascending order."""
-    wait_for("the moves", lambda: all(sorted(shard["buckets"] for shard in list_shards(node)) == counts and
-                                      all(shard["leader"] for shard in list_shards(node)) for node in nodes))
+    """The counts are that of the home group, and then those of the shards in ascending order."""
+    def has_counts(node):
+        shards = list_shards(node)
+        buckets = [shard["buckets"] for shard in shards]
+        return buckets[:1] + sorted(buckets[1:]) == counts and all(shard["leader"] for shard in shards)
+    wait_for("the moves", lambda: all(map(has_counts, nodes)))
 
 
 def check_keys_of_all_slots(client):
