@@ -51,7 +51,8 @@ static const cake__ledger_t *current_ledger(cake__trial_t *trial, const cake__sh
     const cake__group_replica_t *replica = shard->executor.group->replica;
     const cake__observed_group_t *observed = cake__observed_group(trial, shard->executor.group->name);
     for (uint32_t i = 0; i < trial->node_count; i++) {
-        if (observed->states[i].term > replica->raft.hard.term)
+        const bool has_left = (observed->holders >> i & 1) == 0 && trial->nodes[i]->state == CAKE__IS_UP;
+        if (!has_left && observed->states[i].term > replica->raft.hard.term)
             return NULL;
     }
     return cake__replica_is_speculating(replica) || replica->applied == replica->raft.log.last ? ledger : NULL;
