@@ -40,7 +40,7 @@ static void retry_attempt(cake__routing_t *route, const cake__route_part_t *part
     abort_parts(route);
     route->step = begin_attempt;
     if (part->refusal != CAKE__REFUSED_LOCKED)
-        (void)cake__route_queue(route, 0);
+        (void)cake__route_queue(route, route->woken_slot);
     if (!cake__route_wait(route, part->refusal != CAKE__REFUSED_LOCKED))
         fail_route(route, part, CAKE_ENOTENOUGHNODES);
 }
@@ -166,6 +166,8 @@ static void end_running(cake__routing_t *route)
         fail_route(route, obstacle, obstacle->err);
     } else if (obstacle != NULL && obstacle->refusal == CAKE__REFUSED_LOCKED) {
         route->step = run_parts;
+        if (route->woken_slot != 0)
+            (void)cake__route_queue(route, route->woken_slot);
         if (!cake__route_wait(route, false))
             fail_route(route, obstacle, CAKE_ENOTENOUGHNODES);
     } else if (obstacle != NULL) {
@@ -363,6 +365,9 @@ static const cake__splitter_t *choose_for_command(cake__routing_t *route)
     if (cake__route_read(route, &len, &command))
         route->item.body.len = len;
     route->item.count = 1;
+    if (command != NULL && route->item.attempt == CAKE__ATTEMPT_RESUMED && (command->flags & CMD_WRITE) != 0)
+        route->woken_slot = (uint64_t)(route->item.db + 1) << 32 |
+                            cake__command_slot(command, route->request.argv, route->request.argc);
     if (command == NULL || command->spread < SPREAD_RENAME || command->spread == SPREAD_SWAP)
         return &cake__commands_splitter;
     return command->spread < SPREAD_FLUSH ? &cake__transfer_splitter : &cake__database_splitter;
@@ -393,6 +398,17 @@ static void spread_scripts(cake__routing_t *route)
     cake__buf_clear(&route->scripts);
 }
 
+/* Blocked clients are served in their order, so a woken client waits for the earlier ones that a shard has refused. */
+static bool awaits_woken_clients(cake__routing_t *route)
+{
+    if (route->woken_slot == 0 || route->waits > 0)
+        return false;
+    if (cake__route_queue(route, route->woken_slot))
+        return true;
+    (void)cake__route_queue(route, 0);
+    return false;
+}
+
 static void send_parts(cake__routing_t *route)
 {
     const bool uses_locks =
@@ -400,6 +416,8 @@ static void send_parts(cake__routing_t *route)
     spread_scripts(route);
     if (route->err != 0 || route->trail.err != 0)
         fail_route(route, NULL, route->err != 0 ? route->err : route->trail.err);
+    else if (awaits_woken_clients(route))
+        retry_attempt(route, route->parts[0]);
     else if ((uses_locks && route->count > 1) || route->splitter == &cake__lock_splitter)
         begin_commit(route);
     else

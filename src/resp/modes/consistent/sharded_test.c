@@ -350,6 +350,51 @@ static void a_new_shard_has_all_its_voters_from_the_start(void **state)
     test_close(&site.test);
 }
 
+static void start_pop(routed_t *routed, cake_post_t *post, site_t *site)
+{
+    static const char pop[] = "*3\r\n$5\r\nBLPOP\r\n$1\r\na\r\n$1\r\n0\r\n";
+    const cake__item_t item = {CAKE__ITEM_COMMANDS, .attempt = CAKE__ATTEMPT_RESUMED, .protocol = 2, .count = 1,
+                               .body = cake__slice_str(pop)};
+    *routed = (routed_t){{.server = server_on(site, 1), .item = item}};
+    *post = (cake_post_t){.fn = start_route, .arg = routed};
+    server_on(site, 1)->store->env->ops->post(server_on(site, 1)->store->env, post);
+}
+
+/* The shards keep the lock until it expires. */
+static void abandon_lock(int err, cake__routing_t *lock, void *arg)
+{
+    assert_int_equal(err, 0);
+    cake__route_release(lock);
+}
+
+static void lock_briefly(void *site)
+{
+    assert_int_equal(cake__shards_lock(&server_on(site, 1)->consistent, 500, abandon_lock, NULL), 0);
+}
+
+/* The shard refuses all pops until the lock expires, and each pop retries after a random delay. */
+static void woken_clients_keep_their_order_while_their_shard_is_locked(void **state)
+{
+    enum { CLIENTS = 5 };
+    site_t site;
+    routed_t routed[CLIENTS];
+    cake_post_t posts[CLIENTS], lock = {.fn = lock_briefly, .arg = &site};
+    char reply[32];
+    open_three_shards(&site);
+    assert_routed(&site, "RPUSH a 0 1 2 3 4", ":5\r\n");
+    server_on(&site, 1)->store->env->ops->post(server_on(&site, 1)->store->env, &lock);
+    for (int i = 0; i < CLIENTS; i++) {
+        wait_ms(&site.test, 50);
+        start_pop(&routed[i], &posts[i], &site);
+    }
+    wait_ms(&site.test, 2000);
+    for (int i = 0; i < CLIENTS; i++) {
+        (void)snprintf(reply, sizeof reply, "*2\r\n$1\r\na\r\n$1\r\n%d\r\n", i);
+        assert_string_equal(routed[i].pipeline.reply, reply);
+    }
+    test_close(&site.test);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -363,6 +408,7 @@ int main(void)
         cmocka_unit_test(a_key_that_is_too_large_stays_in_its_shard),
         cmocka_unit_test(transactions_on_a_hot_key_take_turns),
         cmocka_unit_test(a_new_shard_has_all_its_voters_from_the_start),
+        cmocka_unit_test(woken_clients_keep_their_order_while_their_shard_is_locked),
         cmocka_unit_test(a_shard_that_denies_its_piece_aborts_the_transaction),
         cmocka_unit_test(a_worker_divides_and_merges_large_commands),
         cmocka_unit_test(a_stopping_node_waits_for_the_worker),
