@@ -14,6 +14,7 @@
 #define NON_VOTER_COST  (4 * CAKE__RAFT_MEMBERS_MAX) /* This exceeds the cost of any data center and machine. */
 #define CAUGHT_UP_BYTES (8u << 20)
 #define PLAN_MS         500u
+#define REPLAN_MS       2000u /* The plan normally reflects a drain within this time. */
 #define PLANNED_MIN     (UINT64_MAX - CAKE_GROUP_REPLICAS_MAX) /* A preferred node has at least this priority. */
 
 static uint64_t score_of(uint64_t group_id, uint16_t node_id)
@@ -274,6 +275,23 @@ static bool awaits_coordinator(cake__group_replica_t *replica)
     return true;
 }
 
+/* A shard waits briefly for a plan without its draining voters. A successor of its own choice would receive a copy of
+ * the shard, and then be replaced again. */
+static bool awaits_plan(cake__group_replica_t *replica, cake__raft_set_t leaving)
+{
+    const cake__raft_config_t *config = &replica->raft.config;
+    bool is_outdated = leaving != 0 && (leaving & ~cake__replica_reachable(replica)) == 0;
+    for (unsigned i = 0; is_outdated && i < config->count; i++)
+        is_outdated = (leaving & cake__raft_bit(i)) == 0 ||
+                      find_preferred(replica->group, cake__raft_node_of(config->members[i].id)) >= 0;
+    if (!is_outdated || replica->replan_ns == 0)
+        replica->replan_ns = is_outdated ? cake__groups_after_ms(replica->group->groups, REPLAN_MS) : 0;
+    if (replica->replan_ns <= replica->group->groups->now_ns)
+        return false;
+    review_after(replica, replica->replan_ns, 0);
+    return true;
+}
+
 /* Removes the least useful of the candidates, unless the remaining voters would have no reachable majority. */
 static bool remove_voter(const cake__group_replica_t *replica, cake__raft_config_t *next, cake__raft_set_t candidates,
                          cake__raft_set_t leaving)
@@ -305,6 +323,8 @@ static bool plan_change(cake__group_replica_t *replica, cake__raft_config_t *nex
     const unsigned chosen = cake__replica_chosen_voters(replica);
     if (chosen != 0 && next->count > chosen)
         return !awaits_coordinator(replica) && remove_voter(replica, next, next->new_voters, leaving);
+    if (awaits_plan(replica, leaving))
+        return false;
     const bool needs_node =
         next->count < cake__replica_wanted_voters(replica) || leaving != 0 || find_misplaced(replica) != 0;
     if (needs_node && add_best_node(group, group->id, next, leaving))

@@ -76,6 +76,7 @@ struct cake__group_replica {
     /* A leader uses these members. A replica without a leader also collects the reports. */
     uint64_t retry_ns;
     uint64_t review_ns;   /* The leader reviews the placement at this time. */
+    uint64_t replan_ns;   /* Until this time, a shard waits for a plan without its draining voters. */
     uint64_t quorum_ns;   /* The leader steps down at this time, unless it is 0. */
     uint64_t transfer_ns; /* A running transfer is canceled at this time. Otherwise, no transfer starts before it. */
     cake__map_t reports;  /* This map holds the standing of the members that have reported a problem. */

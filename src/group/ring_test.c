@@ -185,6 +185,22 @@ static void a_shard_replaces_a_preferred_node_that_is_gone(void **state)
     close_shard(&test);
 }
 
+static void a_shard_waits_for_the_plan_before_it_replaces_a_draining_voter(void **state)
+{
+    shard_test_t test = {0};
+    open_shard(&test, "123");
+    const cake__raft_t *raft = &test.shards[1].base.group->replica->raft;
+    const uint64_t last = raft->log.last;
+    assert_int_equal(cake_groups_drain(test.shards[3].groups, true), 0);
+    wait_ms(&test.cluster, 1500);
+    assert_int_equal(raft->log.last, last);
+    prefer(&test, "125");
+    assert_settles_on(&test, "125");
+    assert_int_equal(cake_groups_drain(test.shards[5].groups, true), 0); /* The plan of a leaving shard stays. */
+    assert_settles_on(&test, "124");
+    close_shard(&test);
+}
+
 static void only_a_listener_gets_the_effects_of_a_shard(void **state)
 {
     shard_test_t test = {0};
@@ -298,6 +314,7 @@ int main(void)
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(a_shard_moves_to_its_preferred_nodes),
         cmocka_unit_test(a_shard_replaces_a_preferred_node_that_is_gone),
+        cmocka_unit_test(a_shard_waits_for_the_plan_before_it_replaces_a_draining_voter),
         cmocka_unit_test(only_a_listener_gets_the_effects_of_a_shard),
         cmocka_unit_test(a_late_call_does_not_create_a_deleted_shard),
         cmocka_unit_test(an_older_node_takes_no_part_in_a_sharded_database),
