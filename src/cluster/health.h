@@ -13,10 +13,9 @@
 
 #include "cluster/health_port.h"
 #include "cluster/probe.h"
+#include "group/ring.h"
 
-/* A majority of this many voters survives the failure of one voter. */
-#define CAKE__REDUNDANT_VOTERS 3u
-#define CAKE__NODE_SET_MAX     64u
+#define CAKE__NODE_SET_MAX 64u
 
 #define CAKE__WAIT_REMEDY "Keep the other nodes running until datacake wait returns."
 #define CAKE__CONTACTING  "this node has just started and is still contacting the other nodes"

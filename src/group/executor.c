@@ -20,15 +20,26 @@ int cake__executor_attach(cake__executor_t *executor, cake_groups_t *groups, con
     return 0;
 }
 
+/* A shard with fewer voters would not survive the loss of one node, although the cluster has enough nodes. */
+static uint32_t count_first_voters(const cake_group_t *group, const char *kind, uint32_t replicas)
+{
+    uint32_t hosts = 0;
+    CAKE__GROUP_PEERS_FOR_EACH(peer, group->groups)
+    {
+        hosts += cake__groups_host_state(group->groups, peer->node_id, kind) != CAKE__HOST_GONE;
+    }
+    return (uint32_t)cake__max_u64(cake__min_u64(cake__min_u64(hosts, replicas), CAKE__REDUNDANT_VOTERS), 1);
+}
+
 /* The options of a handle apply for as long as the group has any handle. */
 void cake__executor_create(cake__executor_t *executor, const char *kind)
 {
     cake_group_t *group = executor->group, *handle;
     if (group == NULL || group->id != 0)
         return;
-    /* The plan may predate some nodes. With only its two nodes as voters, a shard would not survive the loss of one. */
     const uint64_t replicas = cake__max_u64(executor->preferred_count, cake__groups_wanted_replicas(group->groups));
-    const cake_group_options_t options = {sizeof options, .replicas = (uint32_t)replicas, .min_replicas = 1};
+    const cake_group_options_t options = {sizeof options, .replicas = (uint32_t)replicas,
+                                          .min_replicas = count_first_voters(group, kind, (uint32_t)replicas)};
     if (cake_group_open(group->groups, group->name, kind, &options, &handle) == 0)
         cake_group_close(handle);
 }

@@ -139,8 +139,9 @@ struct cake__executor {
  * CAKE_EINVAL if the node lacks the kind or the group has an executor, or an error of cake_group_open. */
 int cake__executor_attach(cake__executor_t *executor, cake_groups_t *groups, const char *name, const char *kind,
                           const cake_group_options_t *options);
-/* Lets the next call create a missing shard on its preferred nodes, even if only one of them is up. The permission ends
- * when this node learns that the shard exists. Without memory, the function has no effect. */
+/* Lets the next call create a missing shard with the full replica count, and if possible on its preferred nodes. The
+ * call waits for three voters, unless the count or the cluster is smaller. The permission ends when this node learns
+ * that the shard exists. Without memory, the function has no effect. */
 void cake__executor_create(cake__executor_t *executor, const char *kind);
 /* Sets the nodes that should be the voters of a shard. The first node should lead. The count 0 keeps the current
  * members. The number of voters follows cake__groups_wanted_replicas (ring.h) as soon as that is known. Below that

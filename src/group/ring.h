@@ -5,6 +5,9 @@
 
 #include <datacake/group.h>
 
+/* A majority of this many voters survives the failure of one voter. */
+#define CAKE__REDUNDANT_VOTERS 3u
+
 typedef enum cake__host_state {
     CAKE__HOST_READY, /* The node can host a replica, and has been up for 5 seconds or is the local node. */
     CAKE__HOST_NEW,   /* The node can host a replica, but has just started. */

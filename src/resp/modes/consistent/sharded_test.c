@@ -350,6 +350,25 @@ static void a_new_shard_has_all_its_voters_from_the_start(void **state)
     test_close(&site.test);
 }
 
+static void a_new_shard_waits_for_its_third_voter(void **state)
+{
+    site_t site;
+    open_three_shards(&site);
+    const cake__consistent_t *consistent = &server_on(&site, 1)->consistent;
+    assert_int_equal(cake_groups_drain(site.test.nodes[2].groups, true), 0);
+    wait_ms(&site.test, 30000);
+    cut_off_last_node(&site, true);
+    wait_ms(&site.test, 10000);
+    assert_int_equal(cake_groups_drain(site.test.nodes[2].groups, false), 0);
+    wait_ms(&site.test, 10000);
+    const cake_group_t *group = cake__shards_find(consistent, NODES + 1)->executor.group;
+    assert_int_equal(group->id, 0);
+    cut_off_last_node(&site, false);
+    wait_ms(&site.test, 15000);
+    assert_int_equal(cake__group_describe(group).config.count, NODES);
+    test_close(&site.test);
+}
+
 static void start_pop(routed_t *routed, cake_post_t *post, site_t *site)
 {
     static const char pop[] = "*3\r\n$5\r\nBLPOP\r\n$1\r\na\r\n$1\r\n0\r\n";
@@ -408,6 +427,7 @@ int main(void)
         cmocka_unit_test(a_key_that_is_too_large_stays_in_its_shard),
         cmocka_unit_test(transactions_on_a_hot_key_take_turns),
         cmocka_unit_test(a_new_shard_has_all_its_voters_from_the_start),
+        cmocka_unit_test(a_new_shard_waits_for_its_third_voter),
         cmocka_unit_test(woken_clients_keep_their_order_while_their_shard_is_locked),
         cmocka_unit_test(a_shard_that_denies_its_piece_aborts_the_transaction),
         cmocka_unit_test(a_worker_divides_and_merges_large_commands),
