@@ -223,7 +223,7 @@ static bool load_prepared(void *runner, const cake__found_t *record)
 
 bool cake__ledger_is_current(const cake__ledger_t *ledger, const cake__dataset_t *dataset)
 {
-    return ledger->is_valid && ledger->dataset == dataset && ledger->version == dataset->version;
+    return ledger->is_valid && ledger->dataset == dataset && dataset->has_ledger && ledger->version == dataset->version;
 }
 
 /* Within one term, only this runner adds effects, and a rebuild can only remove the latest ones. */
@@ -237,6 +237,7 @@ void cake__ledger_enter(cake__runner_t *runner, uint64_t term)
     clear_ledger(ledger);
     ledger->is_valid = true;
     ledger->dataset = runner->direct.dataset;
+    runner->direct.dataset->has_ledger = true;
     ledger->term = term;
     ledger->version = ledger->dataset->version;
     read_records(runner);

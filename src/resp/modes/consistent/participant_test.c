@@ -317,6 +317,15 @@ static void a_move_without_its_mover_unlocks_after_the_usual_patience(void **sta
     test_close(&site.test);
 }
 
+/* The allocator may give a rebuilt dataset the address of its predecessor. */
+static void a_ledger_does_not_describe_a_new_dataset_at_the_same_address(void **state)
+{
+    cake__dataset_t *dataset = cake__dataset_new(&cake__libc_alloc);
+    const cake__ledger_t ledger = {.is_valid = true, .dataset = dataset, .version = dataset->version};
+    assert_false(cake__ledger_is_current(&ledger, dataset));
+    cake__dataset_free(dataset);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -333,6 +342,7 @@ int main(void)
         cmocka_unit_test(a_move_cannot_commit_after_it_was_reported_as_aborted),
         cmocka_unit_test(the_source_stays_locked_if_the_outcome_of_a_move_is_unknown),
         cmocka_unit_test(a_move_without_its_mover_unlocks_after_the_usual_patience),
+        cmocka_unit_test(a_ledger_does_not_describe_a_new_dataset_at_the_same_address),
     };
     cmocka_set_test_filter(getenv("CAKE_TEST_ONLY"));
     return cmocka_run_group_tests(tests, NULL, NULL);
