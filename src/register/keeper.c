@@ -56,7 +56,7 @@ static void read_successor(cake_registers_t *registers, cake__call_kind_t kind, 
         cake__keeper_go_on(registers, false);
 }
 
-/* Whatever became of it: the register says what holds. */
+/* Another node's proposal may have won, so the next configuration is always read from the register. */
 static void on_proposed(const cake_register_result_t *result, void *arg)
 {
     cake_registers_t *registers = arg;

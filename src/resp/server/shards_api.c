@@ -125,8 +125,9 @@ static int send_pause(void *arg)
 {
     const pause_call_t *wanted = arg;
     cake__resp_server_t *server = wanted->server;
+    /* Pausing stores the list of shards, after which replicas of version 0.3.0 would receive no more log entries. */
     if (!cake__store_understands(server->store, CAKE__FEATURE_SHARDS))
-        return CAKE_EVERSION; /* A stored plan would exclude the older replicas from the home group. */
+        return CAKE_EVERSION;
     const cake__envelope_t envelope = {CAKE__VERB_PAUSE, .position = wanted->is_paused};
     pause_call_t *call = cake__memdup(server->alloc, wanted, sizeof *call);
     const int err = call == NULL ? CAKE_ENOMEM : cake__shard_call(&server->consistent.home, &envelope, on_paused, call);

@@ -398,7 +398,8 @@ static void spread_scripts(cake__routing_t *route)
     cake__buf_clear(&route->scripts);
 }
 
-/* Blocked clients are served in their order, so a woken client waits for the earlier ones that a shard has refused. */
+/* Clients of BLPOP and similar commands are served in the order in which they blocked. Returns whether this pop must
+ * wait, because an earlier client's pop on the same slot has met a lock or a move and is still being retried. */
 static bool awaits_woken_clients(cake__routing_t *route)
 {
     if (route->woken_slot == 0 || route->waits > 0)

@@ -214,7 +214,7 @@ bool cake__refuse(struct cake__runner *runner, cake__shard_refusal_t refusal);
 bool cake__guard_admit_item(struct cake__runner *runner);
 /* Returns false after a refusal or an error reply if a command may not start. */
 bool cake__guard_admit_command(cake__resp_call_t *call);
-/* Returns false after an error reply if the source of a transfer is too large (split_transfer.c). */
+/* Replies with an error and returns false if a key is too large for RENAME, COPY or MOVE between shards. */
 bool cake__transfer_admit_source(cake__resp_call_t *call);
 /* Returns false after a refusal unless the envelope says which buckets of the database a listing covers. */
 bool cake__guard_admit_listing(struct cake__runner *runner, unsigned db);

@@ -160,7 +160,8 @@ static void assert_votes_in_all_shards(site_t *site, int id)
     }
 }
 
-/* The plan includes a node only after some seconds, in which an operator could stop the next node. */
+/* The planner assigns replicas to a new node only after 5 seconds. If the node were ready before it votes, an operator
+ * could stop another node, and a shard would lose its majority. */
 static void a_new_node_is_ready_once_it_votes_in_the_shards_that_lack_voters(void **state)
 {
     site_t site = {.is_sharded = true};

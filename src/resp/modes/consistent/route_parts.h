@@ -68,7 +68,7 @@ struct cake__routing {
     bool is_released;
 
     cake_work_t work;
-    void (*compute)(cake__routing_t *route); /* Unless this function is NULL, the route belongs to the worker. */
+    void (*compute)(cake__routing_t *route); /* A worker thread owns the route while this function is set. */
     cake_lane_t *lane;                       /* The last route in the queue of the worker holds the worker's lane. */
     cake__bucket_maps_t maps;                /* The worker uses this copy of the node's maps. */
 

@@ -22,7 +22,8 @@ uint64_t cake__saving_last_time(const cake__consistent_t *consistent);
 /* Appends the rdb_ fields of INFO persistence, except for rdb_last_bgsave_status. */
 void cake__saving_put_info(const cake__consistent_t *consistent, cake__buf_t *text);
 bool cake__saving_has_failed(const cake__consistent_t *consistent);
-/* Starts a snapshot of a shard's local replica once a request has arrived with the catalog (catalog.c). */
+/* Starts a snapshot of a shard's local replica after SAVE or BGSAVE. The request reaches the shard with the copy of the
+ * scripts and settings (catalog.c). */
 void cake__saving_follow(cake__shard_t *shard, const cake__dataset_t *dataset);
 
 #endif

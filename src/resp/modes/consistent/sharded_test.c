@@ -334,7 +334,7 @@ static void a_stopping_node_waits_for_the_worker(void **state)
     test_close(&site.test);
 }
 
-/* The first plan lists only the planner's node, because the other nodes have not been up for long enough. */
+/* The planner ignores other nodes during their first 5 seconds, so it assigns only its own node to the first shard. */
 static void a_new_shard_has_all_its_voters_from_the_start(void **state)
 {
     site_t site = {.is_sharded = true};

@@ -8,7 +8,7 @@
 typedef struct {
     cake__consistent_t *consistent;
     uint16_t number;
-    uint64_t base;   /* The copy omits the values that have not changed since this version (catalog.c). */
+    uint64_t base;   /* Only the scripts and settings that have changed after this version are sent. */
     bool lacks_base; /* A shard has refused the copy, and needs all values. */
     size_t pending;
     cake_event_fn fn;
