@@ -112,20 +112,21 @@ cake_layer(sqlite USES base storage disk LINKS cake::SQLITE)
 cake_layer(lmdb USES base storage disk LINKS cake::LMDB)
 cake_layer(segments USES base storage disk LINKS cake::XXHASH TESTS_USE sqlite lmdb)
 cake_layer(node HEADERS node tasks USES base env hlc gossip rpc LINKS cake::OPENSSL TESTS_USE simenv uv)
-cake_layer(store ROOMS documents wire writing sending reading replicas catching_up watching verifying
+cake_layer(store ROOMS documents wire writing sending reading replicas catching_up watching verifying sharding
            USES base env hlc gossip rpc node crdt storage LINKS cake::ZSTD cake::OPENSSL
            TESTS_USE simenv uv)
 
 # Each line lists the other modules whose headers a module may include. ".." stands for the layer's own folder.
-cake_room(store/documents SEES .. wire writing reading sending replicas catching_up watching)
-cake_room(store/wire SEES .. documents replicas)
-cake_room(store/writing SEES .. documents wire sending replicas)
-cake_room(store/sending SEES .. documents wire writing replicas catching_up)
-cake_room(store/reading SEES .. documents wire sending replicas)
-cake_room(store/replicas SEES .. documents wire writing sending reading catching_up)
-cake_room(store/catching_up SEES .. documents wire writing sending reading replicas)
-cake_room(store/watching SEES .. documents reading replicas)
-cake_room(store/verifying SEES .. documents wire sending reading replicas catching_up)
+cake_room(store/documents SEES .. wire writing reading sending replicas catching_up watching sharding)
+cake_room(store/wire SEES .. documents replicas sharding)
+cake_room(store/writing SEES .. documents wire sending replicas sharding)
+cake_room(store/sending SEES .. documents wire writing replicas catching_up sharding)
+cake_room(store/reading SEES .. documents wire sending replicas sharding)
+cake_room(store/replicas SEES .. documents wire writing sending reading catching_up sharding)
+cake_room(store/catching_up SEES .. documents wire writing sending reading replicas sharding)
+cake_room(store/watching SEES .. documents reading replicas sharding)
+cake_room(store/sharding SEES .. documents wire writing sending reading replicas catching_up)
+cake_room(store/verifying SEES .. documents wire sending reading replicas catching_up sharding)
 
 cake_layer(types ROOMS encoding dataset engine api USES base env hlc crdt rpc node storage store
            LINKS cake::OPENSSL cake::XXHASH TESTS_USE simenv)

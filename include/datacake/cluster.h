@@ -24,7 +24,11 @@ typedef enum cake_cluster_action {
     CAKE_CLUSTER_REPLICAS,
     /* This action continues the cluster on its live nodes after a majority has been lost. It can lose acknowledged
      * writes, and therefore requires confirm. If a group is split, keep_id selects the side that survives. */
-    CAKE_CLUSTER_RECOVER
+    CAKE_CLUSTER_RECOVER,
+    /* This action creates the sharded keyspace `keyspace`, in which each of the `shards` shards has `count` replicas.
+     * The name must not have documents yet. All nodes must be up, and must have opened the registers with their store.
+     * The action succeeds if the keyspace already exists with the same numbers. */
+    CAKE_CLUSTER_CREATE_KEYSPACE
 } cake_cluster_action_t;
 
 /* This struct describes an operation. Initialize it with CAKE_CLUSTER_OPERATION_INIT. An action ignores the members
@@ -42,7 +46,7 @@ typedef struct cake_cluster_operation {
     bool drain;
     /* This member permits a step that can lose data or fault tolerance. */
     bool confirm;
-    /* This is a number of voters. */
+    /* This is a number of voters or replicas. A new keyspace has 1 to 7 replicas. Default for a keyspace: 3. */
     uint32_t count;
     /* This is the name of a group, or NULL. */
     const char *group;
@@ -58,6 +62,10 @@ typedef struct cake_cluster_operation {
     bool (*is_canceled)(void *arg);
     /* This pointer is passed to on_progress and is_canceled. */
     void *arg;
+    /* This is the name of a keyspace, with at most 119 bytes. */
+    const char *keyspace;
+    /* This is a number of shards, from 1 to 1,024. Default: 64. */
+    uint32_t shards;
 } cake_cluster_operation_t;
 
 /* This macro initializes a cake_cluster_operation_t. */

@@ -67,6 +67,12 @@ typedef struct cake_store_options {
     /* (4,000,000) of one keyspace. While there are more, a replica that is away is forgotten after one part in 1,440 of
      * forget_after_ms, a minute: they wait for it. */
     uint64_t max_tombstones;
+    /* The node's share of each sharded keyspace is proportional to this number. Default: the size of the disk, or the
+     * limit of the in-memory backend. */
+    uint64_t capacity_bytes;
+    /* The node runs on the machine with this name. A shard avoids having two replicas on one machine. Default: NULL,
+     * with which the node counts as a machine of its own. */
+    const char *machine_name;
 } cake_store_options_t;
 
 #define CAKE_STORE_OPTIONS_INIT CAKE_SIZED(cake_store_options_t)
@@ -175,6 +181,10 @@ typedef struct cake_write_options {
     size_t size;
     cake_consistency_t level; /* (CAKE_NONE) */
     uint64_t timeout_ms;      /* (that of the store) to reach the level */
+    /* In a sharded keyspace, the keys of a write must be in one hash slot. If this member is true, edits without
+     * conditions may be in any slots, but are atomic only within each slot. After an error, some of them may have been
+     * written. Other keyspaces ignore the member. */
+    bool may_split;
 } cake_write_options_t;
 
 #define CAKE_WRITE_OPTIONS_INIT CAKE_SIZED(cake_write_options_t)

@@ -3,7 +3,8 @@
  *
  *   parts.c      finds the open parts          operation.c  runs an operation step by step
  *   roll.c       lists the members of groups   intent.c     reads and writes the cluster record
- *   wait.c, forget.c, replicas.c, recover.c    the steps of the four actions
+ *   wait.c, forget.c, replicas.c, recover.c,   the steps of the actions
+ *   create_keyspace.c
  *   backup.c, restore.c                        cake_backup and cake_restore
  *   backup_shards.c                            one point in time across the shards
  *   group_list.c                               what a backup or a recovery knows about each group */

@@ -199,6 +199,8 @@ static const cake__cluster_action_t *find_action(cake_cluster_action_t action)
         return &cake__cluster_replicas;
     case CAKE_CLUSTER_RECOVER:
         return &cake__cluster_recover;
+    case CAKE_CLUSTER_CREATE_KEYSPACE:
+        return &cake__cluster_create_keyspace;
     }
     return NULL;
 }
@@ -248,6 +250,9 @@ static int start_operation(void *arg)
         .arg = start->arg};
     if (request.group != NULL)
         operation->request.group = memcpy(operation->group, request.group, strlen(request.group) + 1);
+    if (request.keyspace != NULL) /* A name that is cut here is still too long for a sharded keyspace. */
+        (void)snprintf(operation->keyspace, sizeof operation->keyspace, "%s", request.keyspace);
+    operation->request.keyspace = operation->keyspace;
     all->count++;
     cake__timer_arm_ms(node->env, &operation->tick, 0);
     return 0;

@@ -25,7 +25,7 @@ typedef struct cake__cluster_action {
 } cake__cluster_action_t;
 
 extern const cake__cluster_action_t cake__cluster_wait, cake__cluster_forget, cake__cluster_replicas,
-    cake__cluster_recover;
+    cake__cluster_recover, cake__cluster_create_keyspace;
 
 struct cake__operation {
     cake_node_t *node;
@@ -45,6 +45,7 @@ struct cake__operation {
     cake_cluster_outcome_t outcome;
     char progress[CAKE_CLUSTER_MESSAGE_MAX / 2];
     char group[CAKE_GROUP_NAME_MAX + 1];
+    char keyspace[CAKE_KEYSPACE_NAME_MAX + 1];
     cake_cluster_outcome_fn fn;
     void *arg;
 };

@@ -39,7 +39,8 @@
  *   RANGES            applies the effects that trim a collection or pad a string (types/dataset/effects.h), and repeats
  *                     an ordered scan while the leader sorts the keys
  *   BOUNDS            repeats a call whose result the log has omitted (group/wire.h), and accepts larger entries
- *   SHARDS            knows which shard owns a key (resp/modes/consistent/shards.h) */
+ *   SHARDS            knows which shard owns a key (resp/modes/consistent/shards.h)
+ *   STORE_SHARDS      follows the plan of the sharded keyspaces (store/sharding/shards.h) */
 #define CAKE__FEATURES(X)                                                                                              \
     X(TELLS, 0, "versions")                                                                                            \
     X(SETTLES, 1, "settling")                                                                                          \
@@ -58,7 +59,8 @@
     X(USERS, 29, "replicated users")                                                                                   \
     X(RANGES, 30, "effects on ranges")                                                                                 \
     X(BOUNDS, 31, "large strings")                                                                                     \
-    X(SHARDS, 32, "sharded databases")
+    X(SHARDS, 32, "sharded databases")                                                                                 \
+    X(STORE_SHARDS, 33, "sharded keyspaces")
 
 typedef enum cake__feature {
 #define CAKE__FEATURE_ENUM(name, bit, text) CAKE__FEATURE_##name = (bit),

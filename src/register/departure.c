@@ -1,6 +1,7 @@
 /* departure.c carries out the departures in the cluster record. A drain has these steps, and resumes after any crash:
  *
- *   1. The coordinator and the leaders of the groups move the node's votes (choice.c and group/placement.c).
+ *   1. The coordinator and the leaders of the groups move the node's votes (choice.c and group/placement.c), and
+ *      the planner moves its shards (shard_planner.c).
  *   2. The node rejects writes, and waits until the other replicas have its documents (store/replicas/retire.h).
  *   3. The node changes its departure from "draining" to "removed".
  *   4. The node marks its disk, and leaves the membership.
@@ -13,6 +14,7 @@
 #include "register/view.h"
 #include "store/replicas/peers.h"
 #include "store/replicas/retire.h"
+#include "store/sharding/shards.h"
 
 #define RETRY_MS 100u
 
@@ -91,7 +93,8 @@ static void advance_own_departure(cake_registers_t *registers, cake__departure_t
 {
     cake_store_t *store = registers->options.store;
     const bool is_retired = store != NULL && store->is_retired;
-    if (!is_retired && (holds_votes(registers) || (store != NULL && !cake__store_deliver(store))))
+    if (!is_retired &&
+        (holds_votes(registers) || (store != NULL && (cake__shards_held(store) > 0 || !cake__store_deliver(store)))))
         return;
     if (departure.stage == CAKE__IS_DRAINING) {
         cake__record_t next = *cake__record(registers);

@@ -4,6 +4,7 @@
 #include "register/calls.h"
 #include "register/chores.h"
 #include "register/view.h"
+#include "register/shard_planner.h"
 
 #include <stdio.h>
 
@@ -221,6 +222,7 @@ static void renew(void *arg)
     cake__keeper_t *keeper = registers->keeper;
     cake__view_renew(registers);
     cake__record_hear(registers);
+    cake__shard_planner_wake(registers);
     if (!keeper->leaving.timer.is_armed)
         cake__timer_arm_ms(registers->env, &keeper->leaving.timer, 0);
     if (!keeper->step.is_armed && cake__configuration(registers)->set != 0)
@@ -238,6 +240,7 @@ static void tick(void *arg)
         cake__departures_advance(registers);
     cake__keys_tick(registers);
     cake__chores_tick(registers);
+    cake__shard_planner_wake(registers);
     if (!registers->keeper->step.is_armed)
         step(registers);
 }

@@ -3,6 +3,7 @@
 #include "register/calls.h"
 #include "register/chores.h"
 #include "register/keeper.h"
+#include "register/shard_planner.h"
 
 #define LOOK_AGAIN_MS 1u /* while they stop: whether all has ended */
 
@@ -14,6 +15,7 @@ typedef struct house {
     cake__serving_t serving;
     cake__chores_t chores;
     cake__keeper_t keeper;
+    cake__shard_planner_t shard_planner;
 
     bool has_begun; /* something of it is on the loop, and has to end there */
     bool owns_storage, is_closed;
@@ -87,6 +89,7 @@ static void stop(cake_node_t *node, void *arg, cake_event_fn stopped, void *stop
     registers->is_stopping = true;
     (void)cake__callers_shut(&registers->callers);
     cake__keeper_stop(registers);
+    cake__shard_planner_stop(registers);
     cake__chores_reset(registers);
     cake__register_calls_stop(registers);
     cake__links_reset(registers);
@@ -163,7 +166,8 @@ static house_t *make_house(cake_node_t *node, const cake_registers_options_t *op
                                     .links = &house->links,
                                     .serving = &house->serving,
                                     .chores = &house->chores,
-                                    .keeper = &house->keeper};
+                                    .keeper = &house->keeper,
+                                    .shard_planner = &house->shard_planner};
     registers->options.timeout_ms =
         cake__min_u64(options->timeout_ms != 0 ? options->timeout_ms : 2000, CAKE__TIME_MAX_MS);
     registers->has_patience = options->patience_ms != 0;

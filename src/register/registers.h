@@ -8,7 +8,7 @@
  *   an acceptor   serve.c (takes requests) ──lane──> disk.c (rules, rows, one sync for all); chores.c (leases, deletes)
  *   the set       view.c (who is there, which configuration holds), forming.c, moving.c, keeper.c, choice.c,
  *                 orders.c (of operators), repair.c (catching up), record.c and departure.c (operators' intents)
- *   on top        lock.c, list.c (the keys of a keyspace)
+ *   on top        lock.c, list.c (the keys of a keyspace), shard_planner.c (the shards of the store)
  *
  * All of it runs on the loop, but for disk.c. */
 #ifndef CAKE_REGISTER_REGISTERS_H
@@ -50,6 +50,7 @@ struct cake_registers {
     struct cake__serving *serving;
     struct cake__chores *chores;
     struct cake__keeper *keeper;
+    struct cake__shard_planner *shard_planner;
     cake__list_t locks;
     cake_registers_state_t counts;
 

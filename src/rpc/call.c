@@ -394,6 +394,7 @@ void cake__call_submit(cake_call_t *call, cake__conn_t *conn, uint64_t now_ns)
         call->channel->waiting_count--;
     }
     call->state = CAKE__CALL_ACTIVE;
+    call->was_sent = true;
     if (call->request != NULL)
         cake__body_append(&call->stream.out, cake__chunk_list(call->request));
     call->stream.out.is_ended = call->request != NULL || call->is_finished;
@@ -739,3 +740,8 @@ const cake__h2_events_t cake__channel_events = {.on_header = on_header,
                                                 .on_closed = on_closed,
                                                 .on_settings = on_settings,
                                                 .on_goaway = on_goaway};
+
+bool cake__reply_was_sent(const cake_reply_t *reply)
+{
+    return reply->call.was_sent;
+}

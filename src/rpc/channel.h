@@ -126,6 +126,7 @@ struct cake_call {
 
     int err; /* from here on: the reply */
     bool has_head;
+    bool was_sent; /* The request has been given to a connection. */
     int status;
     int remote_err;
     cake__headers_t reply_headers;

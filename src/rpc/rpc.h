@@ -68,6 +68,9 @@ void cake__rpc_server_set_fence(cake_rpc_server_t *server, const cake__rpc_fence
 /* Closes all connections, and so ends the streams that were admitted under an earlier UUID. */
 void cake__rpc_server_disconnect(cake_rpc_server_t *server);
 
+/* Returns false if a call has failed before any connection took its request, so that no server can have seen it. */
+bool cake__reply_was_sent(const cake_reply_t *reply);
+
 /* An environment of the real machine, for owners that are given none. Close it with env->ops->close(env). Any thread.
  * CAKE_ENOMEM, CAKE_EINTERNAL. */
 int cake__default_env(cake_env_t **env);

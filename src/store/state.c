@@ -6,6 +6,7 @@
 #include "store/replicas/peers.h"
 #include "store/sending/distributor.h"
 #include "store/store.h"
+#include "store/sharding/shards.h"
 
 typedef struct {
     cake_store_t *store;
@@ -36,12 +37,15 @@ static int read_stats(void *arg)
     request->stats->replicas = 1;
     CAKE_LIST_FOR_EACH(link, &store->peers->all)
     request->stats->replicas += cake__peer_has_vote(CAKE_CONTAINER_OF(link, cake__peer_t, link));
+    for (const cake__sharded_t *sharded = store->sharded; sharded != NULL; sharded = sharded->next)
+        request->stats->keyspaces++;
     for (size_t cursor = 0; (keyspace = cake__map_next(&store->documents->keyspaces, &cursor)) != NULL;) {
         uint64_t fingerprint = cake_orswot_fingerprint(keyspace->set);
         request->stats->keyspaces += is_used(keyspace);
         request->stats->live += cake_orswot_live(keyspace->set);
         request->stats->tombstones += cake_orswot_tombstones(keyspace->set);
-        request->stats->fingerprint += fingerprint == 0 ? 0 : cake__mix64(keyspace->name_hash ^ fingerprint);
+        request->stats->fingerprint +=
+            fingerprint == 0 || keyspace->is_unlisted ? 0 : cake__mix64(keyspace->name_hash ^ fingerprint);
     }
     return 0;
 }
@@ -99,6 +103,17 @@ static int by_name(const void *a, const void *b)
     return strcmp(left->name, right->name);
 }
 
+/* The name of a sharded keyspace is shorter than those of its shards, so the arrays have room for it. */
+static cake_keyspace_info_t describe_sharded(const cake__sharded_t *sharded, char *name)
+{
+    cake_keyspace_info_t info = {.name = memcpy(name, sharded->definition.name, strlen(sharded->definition.name) + 1)};
+    for (unsigned i = 0; i < sharded->definition.shard_count; i++) {
+        info.live += cake_orswot_live(sharded->shards[i].held->set);
+        info.tombstones += cake_orswot_tombstones(sharded->shards[i].held->set);
+    }
+    return info;
+}
+
 static int read_keyspaces(void *arg)
 {
     state_request_t *request = arg;
@@ -124,6 +139,10 @@ static int read_keyspaces(void *arg)
                                    .tombstones = cake_orswot_tombstones(keyspace->set),
                                    .fingerprint = cake_orswot_fingerprint(keyspace->set)};
         at += len;
+    }
+    for (const cake__sharded_t *sharded = store->sharded; sharded != NULL; sharded = sharded->next) {
+        request->infos[request->count++] = describe_sharded(sharded, at);
+        at += strlen(at) + 1;
     }
     if (request->count > 1)
         cake__sort(request->infos, request->count, sizeof *request->infos, by_name);

@@ -35,6 +35,9 @@
 #include "store/watching/watch.h"
 #include "store/wire/pack.h"
 #include "store/writing/write.h"
+#include "store/sharding/forward.h"
+#include "store/sharding/poll.h"
+#include "store/sharding/survey.h"
 
 #define CALLERS_TICK_MS   1u
 #define HAND_OVER_TICK_MS 1u
@@ -186,6 +189,7 @@ static void free_store(cake_store_t *store)
     cake__watches_free(store);
     cake__leases_free(store);
     cake__retirement_free(store);
+    cake__sharding_free(store);
     for (size_t cursor = 0; (keyspace = cake__map_next(&store->documents->keyspaces, &cursor)) != NULL;)
         cake__keyspace_free(keyspace);
     cake__map_free(&store->documents->keyspaces);
@@ -297,6 +301,7 @@ static void stop(cake_store_t *store)
     for (size_t cursor = 0; (agent = cake__map_next(&store->agents, &cursor)) != NULL;)
         agent->stop(agent);
     cake__room_stop(store);
+    cake__sharding_stop(store);
     cake_watch_stop(store->peers->membership);
     CAKE_LIST_FOR_EACH(link, &store->outcalls)
     cake_call_cancel(CAKE_CONTAINER_OF(link, cake__outcall_t, link)->call);
@@ -314,7 +319,7 @@ static void stop(cake_store_t *store)
 static void hand_over(void *arg)
 {
     cake_store_t *store = arg;
-    bool is_over = !cake__writes_are_staged(store);
+    bool is_over = !cake__writes_are_staged(store) && cake__forwarding_is_idle(store);
     CAKE_LIST_FOR_EACH(link, &store->peers->all)
     {
         cake__peer_t *peer = CAKE_CONTAINER_OF(link, cake__peer_t, link);
@@ -348,7 +353,9 @@ static int start_store(cake_node_t *node, void *arg)
         {"list", cake__handle_list, 0},         {"open", cake__handle_open, 0},
         {"next", cake__handle_next, 0},         {"read", cake__handle_read, 0},
         {"registry", cake__handle_registry, 0}, {"progress", cake__handle_progress, 0},
-        {"compare", cake__handle_compare, 0},   {"contacts", cake__handle_contacts, 0}};
+        {"compare", cake__handle_compare, 0},   {"contacts", cake__handle_contacts, 0},
+        {"plan", cake__handle_plan, 0},         {"poll", cake__handle_poll, 0},
+        {"survey", cake__handle_survey, 0},     {"forward", cake__handle_forward, 0}};
     cake_store_t *store = arg;
     const cake_rpc_service_t service = {CAKE__STORE_SERVICE, methods, CAKE_COUNT_OF(methods), store,
                                         on_service_removed};
@@ -376,6 +383,7 @@ static int start_store(cake_node_t *node, void *arg)
     cake__clearings_start(store);
     cake__wipes_start(store);
     cake__leases_start(store);
+    cake__sharding_start(store);
     return 0;
 }
 
@@ -500,6 +508,8 @@ static int load_store(cake_store_t *store)
     if (err == 0)
         err = cake__keyspaces_load(store);
     if (err == 0)
+        err = cake__sharding_load(store);
+    if (err == 0)
         cake_clock_advance(cake_node_clock(store->node), store->lanes->clock_bound);
     return err;
 }
@@ -570,7 +580,7 @@ static cake_store_t *make_store(cake_node_t *node, cake_storage_t *storage, cons
         cake__list_init(lists[i]);
     unsigned lane_count = storage->ops->lanes(storage);
     store->lanes->all = cake__calloc(store->alloc, lane_count, sizeof *store->lanes->all);
-    if (store->lanes->all == NULL) {
+    if (store->lanes->all == NULL || cake__sharding_init(store) != 0) {
         free_store(store);
         return NULL;
     }

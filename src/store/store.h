@@ -18,6 +18,7 @@
  *   catching_up   comparing contexts, and sessions that bring what is missing
  *   watching      changes from now on, or since a position
  *   verifying     looking for damage
+ *   sharding      keyspaces whose shards are on only some of the nodes
  *
  * Here: opening and closing, statistics, handles of one keyspace, and the interface for the Redis port (frontend.h).
  * Everything runs on the loop thread unless it says otherwise. */
@@ -127,6 +128,8 @@ struct cake_store {
     struct cake__wants *wants;
     struct cake__servings *servings;
     struct cake__watching *watching;
+    struct cake__store_sharding *sharding;
+    struct cake__sharded *sharded;       /* This list of sharded keyspaces only grows. Access is atomic. */
     struct cake__retirement *retirement; /* This is NULL unless the node is leaving (replicas/retire.h). */
     struct cake__ending *ending;         /* store.c */
 };
@@ -155,10 +158,10 @@ static inline int cake__store_enter(cake_store_t *store)
 }
 
 /* This metadata entry holds the format of the stored data, the node ID and the cluster ID. A store starts in format 1,
- * and changes to format 2 with its first lease or collection tombstone of that format (documents/lease.h). Older
- * versions would misread those records, and refuse to open format 2. */
+ * and changes to format 2 with its first lease or collection tombstone of that format (documents/lease.h). It
+ * changes to format 3 with its first sharded keyspace. Older versions would misread that data, and refuse to open it. */
 #define CAKE__IDENTITY_META "identity"
-#define CAKE__STORE_FORMAT  2u
+#define CAKE__STORE_FORMAT  3u
 void cake__put_identity(const cake_store_t *store, uint8_t format, cake__buf_t *out);
 
 /* Runs fn on the loop, between enter and leave. */

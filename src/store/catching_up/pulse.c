@@ -32,10 +32,12 @@
 #include "store/store.h"
 #include "store/wire/wire.h"
 #include "store/writing/write.h"
+#include "store/sharding/shards.h"
 
 #define PULSE_STALL_MS      5000u
 #define LIST_BYTES          (1u << 20)
 #define ENTRY_BYTES_MIN     24u /* of a keyspace in a list */
+#define LIST_ENDS_WITH_PLAN 2u  /* The last answer has this has_more if there are sharded keyspaces. */
 #define UNEXPLAINED_MAX     3u
 #define ACKED_RUNS_MAX      CAKE__CONTEXT_TOLD_RUNS /* of a keyspace */
 #define ABSENT_PULSE_FACTOR 10u                     /* members without a store are asked so much less often */
@@ -118,6 +120,24 @@ static int share_table(cake__context_t *context, const cake__held_t *keyspace, c
     return err;
 }
 
+int cake__take_context(cake__held_t *keyspace, uint16_t node_id, cake__context_t *context)
+{
+    cake__acked_t *acked = cake__keyspace_acked(keyspace, node_id, true);
+    int err = acked == NULL ? CAKE_ENOMEM : share_table(context, keyspace, acked);
+    if (err == 0)
+        err = cake__context_join(&acked->context, context);
+    if (err != 0)
+        return err;
+    /* A peer that catches up has millions of holes, and would cost that with each pulse. What is behind the first
+     * ones serves nobody here. */
+    if (cake__context_runs(&acked->context) > ACKED_RUNS_MAX)
+        cake__context_cut(&acked->context, UINT32_MAX, ACKED_RUNS_MAX);
+    cake__purge_again(keyspace);
+    cake__writes_check_context(keyspace, node_id, context);
+    cake__settled_told(keyspace, acked, context);
+    return 0;
+}
+
 /* Takes one entry of a peer: notes what it has acknowledged, and wants what we lack. *lacks_room: this node has as many
  * keyspaces as it takes, and not this one. That holds up no other. */
 static int take_entry(cake_store_t *store, cake__peer_t *peer, cake__reader_t *reader, cake__want_kind_t kind,
@@ -131,32 +151,22 @@ static int take_entry(cake_store_t *store, cake__peer_t *peer, cake__reader_t *r
     cake__context_init(&context, store->alloc);
     int err = cake__context_decode(&context, reader);
     if (err == 0) {
-        err = cake__keyspace_find(store, name, true, &keyspace);
-        if (err == CAKE_ETOOBIG) {
+        err = cake__keyspace_for_peer(store, name, &keyspace);
+        *lacks_room |= err == CAKE_ETOOBIG;
+        if (err == CAKE_ETOOBIG || err == CAKE_ENOTJOINED || (err == 0 && keyspace->is_unlisted)) {
             cake__context_free(&context);
-            *lacks_room = true;
             return 0;
         }
     }
-    cake__acked_t *acked = err != 0 ? NULL : cake__keyspace_acked(keyspace, peer->node_id, true);
     if (err == 0)
-        err = acked == NULL ? CAKE_ENOMEM : share_table(&context, keyspace, acked);
+        err = cake__take_context(keyspace, peer->node_id, &context);
     if (err == CAKE_ECONFLICT) { /* an unknown table: one of us has restarted, and the other will hear of it */
         cake__context_free(&context);
         return 0;
     }
-    if (err == 0)
-        err = cake__context_join(&acked->context, &context);
     if (err == 0) {
-        /* A peer that catches up has millions of holes, and would cost that with each pulse. What is behind the first
-         * ones serves nobody here. */
-        if (cake__context_runs(&acked->context) > ACKED_RUNS_MAX)
-            cake__context_cut(&acked->context, UINT32_MAX, ACKED_RUNS_MAX);
-        cake__purge_again(keyspace);
-        cake__writes_check_context(keyspace, peer->node_id, &context);
         uint64_t delay_ms = kind == CAKE__WANT_TOLD ? CAKE__WANT_DELAY_MS : 0;
         bool has_all = cake__context_covers(cake__keyspace_context(keyspace), &context);
-        cake__settled_told(keyspace, acked, &context);
         if (kind == CAKE__WANT_FORCED || !has_all)
             err = cake__want(keyspace, peer->node_id, &context, delay_ms, kind);
     }
@@ -485,7 +495,8 @@ void cake__handle_list(cake_rpc_call_t *call, void *arg)
     for (; sent < differing.count && entries.len < LIST_BYTES; sent++)
         put_listed(&entries, differing.found[sent], hail.tells_version);
     cake__put_hail(store, &out);
-    cake__put_u8(&out, sent < differing.count || differing.has_more);
+    const uint8_t end = store->sharded != NULL ? LIST_ENDS_WITH_PLAN : 0;
+    cake__put_u8(&out, sent < differing.count || differing.has_more ? 1 : end);
     if (hail.tells_version)
         cake__put_newest(store, &out, &entries);
     if (differing.found == NULL || entries.err != 0 || out.err != 0) {
@@ -508,13 +519,17 @@ static int take_list(asking_t *asking, cake__peer_t *peer, cake_slice_t body, bo
     cake__reader_t reader = cake__reader(body.data, body.len);
     cake__hail_t hail;
     int err = cake__get_hail(store, &reader, &hail);
-    *has_more = cake__get_u8(&reader) == 1;
+    const uint8_t more = cake__get_u8(&reader);
+    *has_more = more == 1;
     if (err == 0 && reader.err != 0)
         err = CAKE_EPARSE;
     if (err == 0 && (hail.node_id != asking->node_id || hail.actor != asking->actor))
         err = CAKE_ECONFLICT; /* a store that was opened since has not what the one before it had */
     if (err == 0)
         (void)cake__peer_heard(store, &hail); /* whether it counts may have changed since it was asked */
+    if (err == 0 && more == LIST_ENDS_WITH_PLAN &&
+        cake__node_understands(store->node, store->node->id, CAKE__FEATURE_STORE_SHARDS))
+        cake__plan_heard(peer, 1);
     cake__want_kind_t kind = store->is_joined ? CAKE__WANT_LISTED : CAKE__WANT_FORCED;
     while (err == 0 && cake__reader_left(&reader) > 0) {
         cake__reader_t peek = reader;

@@ -569,7 +569,9 @@ void cake__handle_open(cake_rpc_call_t *call, void *arg)
     if (err == 0 && !store->is_joined)
         err = CAKE_ENOTJOINED;
     if (err == 0)
-        err = cake__keyspace_find(store, name, true, &keyspace);
+        err = cake__keyspace_for_peer(store, name, &keyspace);
+    if (err == 0 && !cake__orswot_is_joined(keyspace->set))
+        err = CAKE_ENOTJOINED;
     if (err == 0)
         end_earlier(keyspace, hail.node_id);
     bool may_be_long = err == 0 && cake__node_understands(store->node, hail.node_id, CAKE__FEATURE_LONG_PARTS);

@@ -3,6 +3,7 @@
 #include "store/documents/keyspace.h"
 #include "store/replicas/peers.h"
 #include "store/store.h"
+#include "store/sharding/shards.h"
 
 #define BACKOFF_MIN_MS  100u
 #define BACKOFF_MAX_MS  5000u
@@ -135,7 +136,7 @@ static void free_want(cake__want_t *want)
 static void give_up(cake__want_t *want)
 {
     cake__peer_t *peer = cake__peer_find(want->keyspace->store, want->source->node_id);
-    if (peer != NULL) {
+    if (peer != NULL && !want->keyspace->is_unlisted) {
         peer->is_compared = false;
         peer->listed_registry = 0;
     }
@@ -177,6 +178,8 @@ static bool is_bringing(cake__want_t *want, const cake__peer_t *writer)
     const cake__want_t *its = writer == NULL ? NULL : find_want(want->keyspace, writer->node_id);
     if (writer == NULL || !cake__peer_is_there(writer) || writer->node_id == want->source->node_id)
         return false;
+    if (want->keyspace->shard != NULL && its == NULL)
+        return false; /* The writer may no longer have the shard. */
     bool is_silent = cake__now_ns(writer->store->env) - writer->heard_ns > SILENT_NS;
     want->waits = its == NULL ? want->waits + 1 : 0;
     return !is_silent && (its == NULL ? want->waits < WAITS_MAX : its->failures == 0);
@@ -232,10 +235,11 @@ int cake__want(cake__held_t *keyspace, uint16_t node_id, const cake__context_t *
         want = make_want(keyspace, node_id, delay_ms);
     if (want == NULL)
         return CAKE_ENOMEM;
-    want->is_forced |= kind == CAKE__WANT_FORCED;
-    want->source->listed_count += kind != CAKE__WANT_TOLD && !want->is_listed;
-    want->is_listed |= kind != CAKE__WANT_TOLD;
-    int err = kind == CAKE__WANT_TOLD ? 0 : cake__context_join(&want->listed, context);
+    const bool is_listed = kind == CAKE__WANT_LISTED || kind == CAKE__WANT_FORCED;
+    want->is_forced |= kind == CAKE__WANT_FORCED || kind == CAKE__WANT_COPY;
+    want->source->listed_count += is_listed && !want->is_listed;
+    want->is_listed |= is_listed;
+    int err = is_listed ? cake__context_join(&want->listed, context) : 0;
     return err != 0 ? err : cake__context_join(&want->context, context);
 }
 

@@ -82,6 +82,7 @@ static void publish(cake__held_t *keyspace)
 {
     cake__clearings_t *clearings = keyspace->store->clearings;
     cake__held_t **list = &clearings->lists[keyspace->name_hash % CAKE__CLEARED_LISTS];
+    keyspace->is_listed_cleared = true;
     keyspace->next_cleared = *list;
     __atomic_store_n(list, keyspace, __ATOMIC_RELEASE);
     __atomic_store_n(&clearings->has_any, true, __ATOMIC_RELEASE);
@@ -94,7 +95,7 @@ void cake__clearing_look(cake__held_t *keyspace)
     if (below == before)
         return;
     __atomic_store_n(&keyspace->cleared_below, below, __ATOMIC_RELEASE);
-    if (before == 0)
+    if (!keyspace->is_listed_cleared)
         publish(keyspace);
     if (keyspace->store->state != CAKE__STORE_RUNNING) /* loading buries all */
         return;

@@ -10,14 +10,15 @@ typedef struct cake__gaps {
 } cake__gaps_t;
 
 /* A replica that is down may have the missing write. So may a replica that was removed recently, which may return. */
-static bool are_all_replicas_up(const cake_store_t *store)
+static bool are_all_replicas_up(const cake__held_t *keyspace)
 {
+    const cake_store_t *store = keyspace->store;
     CAKE_LIST_FOR_EACH(link, &store->peers->all)
     {
         const cake__peer_t *peer = CAKE_CONTAINER_OF(link, cake__peer_t, link);
         const bool may_return =
             cake__peer_is_forgotten(peer) && cake__peer_silent_ms(peer) < store->options.hole_age_ms;
-        if (may_return || ((cake__peer_has_vote(peer) || cake__purges_wait_for(peer)) && !cake__peer_is_there(peer)))
+        if (may_return || (cake__is_replica_of(keyspace, peer) && !cake__peer_is_there(peer)))
             return false;
     }
     return true;
@@ -49,7 +50,7 @@ static void advance_barrier(cake__held_t *keyspace)
     if (!is_waiting(keyspace) || !cake__barrier_poll(&gaps->barrier, keyspace))
         return;
     gaps->is_waiting = false;
-    if (gaps->barrier.is_complete && are_all_replicas_up(keyspace->store))
+    if (gaps->barrier.is_complete && are_all_replicas_up(keyspace))
         cake__context_swap(&gaps->final, &gaps->barrier.context);
 }
 
@@ -61,7 +62,7 @@ void cake__gaps_poll(cake__held_t *keyspace)
     }
     advance_barrier(keyspace);
     if (!is_waiting(keyspace) && cake__orswot_has_open_gaps(keyspace->set, cake__gaps_final(keyspace)) &&
-        are_all_replicas_up(keyspace->store)) {
+        are_all_replicas_up(keyspace)) {
         start_barrier(keyspace);
         advance_barrier(keyspace);
     }

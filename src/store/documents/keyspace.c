@@ -18,11 +18,7 @@
 #include "store/replicas/peers.h"
 #include "store/store.h"
 #include "store/watching/watch_from.h"
-
-#define KEYSPACE_META "ks/"
-#define LATER_META    "later/"
-#define RETIRED_META  "retired/"
-#define SUMS_META     "sums/"
+#include "store/sharding/shards.h"
 
 enum { IS_JOINED = 1, IS_PART = 2, HAS_DEADLINES = 4 }; /* first byte of the first meta */
 
@@ -88,18 +84,6 @@ int cake__stored_key_id(const cake_store_t *store, cake__key_hasher_t *hasher, c
 
 /* ---- making and freeing -------------------------------------------------------------------------------------------*/
 
-static int make_set(cake__held_t *keyspace)
-{
-    cake_store_t *store = keyspace->store;
-    cake_orswot_config_t config = CAKE_ORSWOT_CONFIG_INIT;
-    config.alloc = store->alloc;
-    config.clock = cake_node_clock(store->node);
-    config.actor = store->actor;
-    config.seed = store->documents->seed;
-    config.is_joined = store->is_joined;
-    return cake_orswot_new(&config, &keyspace->set);
-}
-
 static bool takes_others(const void *tag)
 {
     return cake__is_wipe(tag);
@@ -128,10 +112,25 @@ static bool has_expired(const void *keyspace, const void *tag)
            (cake__is_over(store, expires_ms) && cake__majority_has_reached(store, expires_ms));
 }
 
-static int make_keyspace(cake_store_t *store, cake_slice_t name, cake__held_t **out)
+int cake__keyspace_make_set(cake__held_t *keyspace, uint64_t actor, bool is_joined, cake_orswot_t **out)
 {
     static const cake__set_owner_t owner = {cake__expiry_cleared,   takes_others, may_be_taken, is_taken,
                                             cake__wipes_are_taking, has_expired};
+    cake_store_t *store = keyspace->store;
+    cake_orswot_config_t config = CAKE_ORSWOT_CONFIG_INIT;
+    config.alloc = store->alloc;
+    config.clock = cake_node_clock(store->node);
+    config.actor = actor;
+    config.seed = store->documents->seed;
+    config.is_joined = is_joined;
+    int err = cake_orswot_new(&config, out);
+    if (err == 0)
+        cake__orswot_set_owner(*out, &owner, keyspace);
+    return err;
+}
+
+static int make_keyspace(cake_store_t *store, cake_slice_t name, cake__held_t **out)
+{
     if (store->documents->keyspaces.count >= CAKE__KEYSPACES_MAX)
         return CAKE_ETOOBIG;
     cake__held_t *keyspace = cake__calloc(store->alloc, 1, sizeof *keyspace + name.len + 1);
@@ -149,9 +148,10 @@ static int make_keyspace(cake_store_t *store, cake_slice_t name, cake__held_t **
     cake__list_init(&keyspace->key_reads);
     cake__list_init(&keyspace->writes);
     cake__list_init(&keyspace->watches);
-    int err = make_set(keyspace);
-    if (err == 0)
-        cake__orswot_set_owner(keyspace->set, &owner, keyspace);
+    if (cake__is_shard_keyspace(name) || cake__sharded_find(store, name) != NULL)
+        cake__keyspace_unlist(keyspace);
+    int err =
+        cake__keyspace_make_set(keyspace, store->actor, store->is_joined && !keyspace->is_unlisted, &keyspace->set);
     if (err == 0)
         err = cake__map_put(&store->documents->keyspaces, cake__slice(keyspace->name, name.len), keyspace);
     if (err != 0) {
@@ -178,6 +178,15 @@ int cake__keyspace_find(cake_store_t *store, cake_slice_t name, bool may_create,
     return err;
 }
 
+int cake__keyspace_for_peer(cake_store_t *store, cake_slice_t name, cake__held_t **out)
+{
+    *out = cake__map_get(&store->documents->keyspaces, name);
+    if (*out != NULL)
+        return (*out)->is_unlisted && (*out)->shard == NULL ? CAKE_ENOTJOINED : 0;
+    const bool is_sharded = cake__is_shard_keyspace(name) || cake__sharded_find(store, name) != NULL;
+    return is_sharded ? CAKE_ENOTJOINED : cake__keyspace_find(store, name, true, out);
+}
+
 static void init_acked(cake__acked_t *acked, const cake_alloc_t *alloc)
 {
     cake__context_init(&acked->context, alloc);
@@ -195,8 +204,7 @@ void cake__keyspace_free(cake__held_t *keyspace)
     cake_store_t *store = keyspace->store;
     CAKE_ASSERT(keyspace->change == NULL && keyspace->pull == NULL);
     cake__keyspace_watches_free(keyspace);
-    for (uint32_t i = 0; i < keyspace->acked_count; i++)
-        free_acked(&keyspace->acked[i]);
+    cake__keyspace_forget_all_acked(keyspace);
     cake__settled_free(keyspace);
     cake__gaps_free(keyspace);
     cake__wants_free(keyspace);
@@ -214,6 +222,15 @@ static uint64_t digest_part(const cake__held_t *keyspace)
     return hash == 0 ? 0 : cake__mix64(keyspace->name_hash ^ hash);
 }
 
+void cake__keyspace_unlist(cake__held_t *keyspace)
+{
+    keyspace->store->documents->digest -= keyspace->digest_part;
+    keyspace->digest_part = 0;
+    keyspace->changed_version = UINT64_MAX;
+    keyspace->is_unlisted = true;
+    cake__list_remove(&keyspace->changed_link);
+}
+
 void cake__keyspace_buried(cake__held_t *keyspace)
 {
     bool has_tombstones = cake_orswot_tombstones(keyspace->set) > 0;
@@ -226,7 +243,7 @@ void cake__keyspace_buried(cake__held_t *keyspace)
 void cake__keyspace_committed(cake__held_t *keyspace)
 {
     cake_store_t *store = keyspace->store;
-    uint64_t part = digest_part(keyspace);
+    uint64_t part = keyspace->is_unlisted ? 0 : digest_part(keyspace);
     if (part != keyspace->digest_part) {
         store->documents->digest += part - keyspace->digest_part;
         keyspace->digest_part = part;
@@ -275,6 +292,18 @@ bool cake__acked_lacks_missed(const cake__acked_t *acked)
     for (size_t i = 0; i < CAKE_COUNT_OF(acked->missed); i++)
         lacks |= cake__context_base(&acked->context, acked->missed[i].actor) < acked->missed[i].seq;
     return acked->missed_ns != 0 && lacks;
+}
+
+bool cake__keyspace_awaits(const cake__held_t *keyspace, const cake__peer_t *peer)
+{
+    return keyspace->shard != NULL ? cake__layout_find(&keyspace->shard->layout, peer->node_id) != 0
+                                   : cake__purges_wait_for(peer);
+}
+
+void cake__keyspace_forget_all_acked(cake__held_t *keyspace)
+{
+    while (keyspace->acked_count > 0)
+        free_acked(&keyspace->acked[--keyspace->acked_count]);
 }
 
 /* Forgets what the peer has acknowledged, but not what it still has to get. */
@@ -332,7 +361,7 @@ void cake__keyspace_meta(cake__held_t *keyspace, cake__buf_t *out, size_t *name_
         out->err = err;
     if (err != 0 || part == CAKE__STORED_NOTHING)
         return;
-    put_name(keyspace, part == CAKE__STORED_LATER ? LATER_META : KEYSPACE_META, out, name_len);
+    put_name(keyspace, part == CAKE__STORED_LATER ? CAKE__LATER_META : CAKE__KEYSPACE_META, out, name_len);
     if (part != CAKE__STORED_LATER)
         cake__put_u8(out, (uint8_t)((is_joined ? IS_JOINED : 0) | (is_part ? IS_PART : 0) |
                                     (keyspace->has_deadlines ? HAS_DEADLINES : 0)));
@@ -344,11 +373,11 @@ void cake__keyspace_retired_meta(cake__held_t *keyspace, cake__buf_t *out, size_
     const cake__retired_t *table = next_table(keyspace);
     const cake__stored_t *stored = *cake__orswot_stored(keyspace->set);
     if (table != NULL && table->hash != keyspace->stored_table) {
-        put_name(keyspace, RETIRED_META, out, name_len);
+        put_name(keyspace, CAKE__RETIRED_ACTORS_META, out, name_len);
         cake__retired_encode(table, out);
     } else if (stored != NULL && (stored->part == CAKE__STORED_ALL || stored->part == CAKE__STORED_BASE) &&
                !cake__context_is_empty(&stored->later)) {
-        put_name(keyspace, LATER_META, out, name_len); /* and no value */
+        put_name(keyspace, CAKE__LATER_META, out, name_len); /* and no value */
     }
 }
 
@@ -358,7 +387,7 @@ void cake__keyspace_sums_meta(cake__held_t *keyspace, cake__buf_t *out, size_t *
     if (!keyspace->writes_sums)
         return;
     keyspace->writes_sums = false;
-    put_name(keyspace, SUMS_META, out, name_len);
+    put_name(keyspace, CAKE__SUMS_META, out, name_len);
     cake__put_u8(out, 1);
 }
 
@@ -396,7 +425,16 @@ static cake_slice_t meta_keyspace(cake_slice_t name, const char *of)
 static int on_meta_name(void *arg, cake_slice_t name, cake_slice_t value)
 {
     (void)value;
-    return found_name(arg, meta_keyspace(name, KEYSPACE_META));
+    return found_name(arg, meta_keyspace(name, CAKE__KEYSPACE_META));
+}
+
+static int on_erasing(void *arg, cake_slice_t name, cake_slice_t value)
+{
+    loading_t *loading = arg;
+    const cake_slice_t keyspace = meta_keyspace(name, CAKE__ERASING_META);
+    if (found_name(loading, keyspace) == 0)
+        cake__keyspace_get(loading->store, keyspace)->is_erasing = true;
+    return loading->err;
 }
 
 static int on_row(void *arg, const cake_row_t *row)
@@ -431,7 +469,8 @@ static int load_deadlines(loading_t *loading)
 static int on_retired(void *arg, cake_slice_t name, cake_slice_t value)
 {
     loading_t *loading = arg;
-    cake__held_t *keyspace = cake__map_get(&loading->store->documents->keyspaces, meta_keyspace(name, RETIRED_META));
+    cake__held_t *keyspace =
+        cake__map_get(&loading->store->documents->keyspaces, meta_keyspace(name, CAKE__RETIRED_ACTORS_META));
     cake__reader_t reader = cake__reader(value.data, value.len);
     int err = keyspace == NULL || keyspace->loaded_table != NULL
                   ? CAKE_ECORRUPT
@@ -457,7 +496,8 @@ static int load_summary(cake__held_t *keyspace, cake__reader_t *reader, cake__su
 static int on_meta(void *arg, cake_slice_t name, cake_slice_t value)
 {
     loading_t *loading = arg;
-    cake__held_t *keyspace = cake__map_get(&loading->store->documents->keyspaces, meta_keyspace(name, KEYSPACE_META));
+    cake__held_t *keyspace =
+        cake__map_get(&loading->store->documents->keyspaces, meta_keyspace(name, CAKE__KEYSPACE_META));
     cake__reader_t reader = cake__reader(value.data, value.len);
     cake__summary_t summary;
     cake__context_t later;
@@ -467,7 +507,8 @@ static int on_meta(void *arg, cake_slice_t name, cake_slice_t value)
     bool is_known = flags <= (IS_JOINED | IS_PART | HAS_DEADLINES) && keyspace != NULL;
     int err = is_known ? load_summary(keyspace, &reader, &summary) : CAKE_ECORRUPT;
     if (err == 0)
-        cake__orswot_set_joined(keyspace->set, (flags & IS_JOINED) != 0 || loading->store->is_joined);
+        cake__orswot_set_joined(keyspace->set,
+                                (flags & IS_JOINED) != 0 || (loading->store->is_joined && !keyspace->is_unlisted));
     if (is_known)
         keyspace->has_deadlines |= (flags & HAS_DEADLINES) != 0;
     if (err == 0 && (flags & IS_PART) != 0)
@@ -480,7 +521,8 @@ static int on_meta(void *arg, cake_slice_t name, cake_slice_t value)
 static int on_later(void *arg, cake_slice_t name, cake_slice_t value)
 {
     loading_t *loading = arg;
-    cake__held_t *keyspace = cake__map_get(&loading->store->documents->keyspaces, meta_keyspace(name, LATER_META));
+    cake__held_t *keyspace =
+        cake__map_get(&loading->store->documents->keyspaces, meta_keyspace(name, CAKE__LATER_META));
     cake__reader_t reader = cake__reader(value.data, value.len);
     cake__summary_t summary;
     if (value.len == 0)
@@ -501,7 +543,7 @@ static int on_later(void *arg, cake_slice_t name, cake_slice_t value)
 static int on_sums(void *arg, cake_slice_t name, cake_slice_t value)
 {
     const loading_t *loading = arg;
-    cake__held_t *keyspace = cake__map_get(&loading->store->documents->keyspaces, meta_keyspace(name, SUMS_META));
+    cake__held_t *keyspace = cake__map_get(&loading->store->documents->keyspaces, meta_keyspace(name, CAKE__SUMS_META));
     (void)value;
     if (keyspace != NULL)
         keyspace->has_sums = true;
@@ -514,23 +556,25 @@ int cake__keyspaces_load(cake_store_t *store)
     loading_t loading = {.store = store};
     int err = storage->ops->keyspaces(storage, on_name, &loading);
     for (unsigned lane = 0; err == 0 && lane < store->lanes->count; lane++)
-        err = storage->ops->metas(storage, lane, cake__slice_str(KEYSPACE_META), on_meta_name, &loading);
+        err = storage->ops->metas(storage, lane, cake__slice_str(CAKE__KEYSPACE_META), on_meta_name, &loading);
+    for (unsigned lane = 0; err == 0 && lane < store->lanes->count; lane++)
+        err = storage->ops->metas(storage, lane, cake__slice_str(CAKE__ERASING_META), on_erasing, &loading);
     size_t cursor = 0;
     while (err == 0 && (loading.keyspace = cake__map_next(&store->documents->keyspaces, &cursor)) != NULL) {
         cake_slice_t name = cake__slice_str(loading.keyspace->name);
         loading.keyspace->lane = &store->lanes->all[storage->ops->lane_of(storage, name)];
-        err = storage->ops->metadata(storage, name, on_row, &loading);
+        err = loading.keyspace->is_erasing ? 0 : storage->ops->metadata(storage, name, on_row, &loading);
         if (err == 0)
             err = load_deadlines(&loading);
     }
     for (unsigned lane = 0; err == 0 && lane < store->lanes->count; lane++)
-        err = storage->ops->metas(storage, lane, cake__slice_str(RETIRED_META), on_retired, &loading);
+        err = storage->ops->metas(storage, lane, cake__slice_str(CAKE__RETIRED_ACTORS_META), on_retired, &loading);
     for (unsigned lane = 0; err == 0 && lane < store->lanes->count; lane++)
-        err = storage->ops->metas(storage, lane, cake__slice_str(KEYSPACE_META), on_meta, &loading);
+        err = storage->ops->metas(storage, lane, cake__slice_str(CAKE__KEYSPACE_META), on_meta, &loading);
     for (unsigned lane = 0; err == 0 && lane < store->lanes->count; lane++)
-        err = storage->ops->metas(storage, lane, cake__slice_str(LATER_META), on_later, &loading);
+        err = storage->ops->metas(storage, lane, cake__slice_str(CAKE__LATER_META), on_later, &loading);
     for (unsigned lane = 0; err == 0 && lane < store->lanes->count; lane++)
-        err = storage->ops->metas(storage, lane, cake__slice_str(SUMS_META), on_sums, &loading);
+        err = storage->ops->metas(storage, lane, cake__slice_str(CAKE__SUMS_META), on_sums, &loading);
     const cake__summary_t nothing = {.horizon = 0}; /* more than that is known, unless the meta is lost */
     cursor = 0;
     while (err == 0 && (loading.keyspace = cake__map_next(&store->documents->keyspaces, &cursor)) != NULL) {

@@ -61,6 +61,12 @@ struct cake__held {
     uint32_t serving_count;        /* sessions with this node as sender */
     struct cake__store_pull *pull; /* the session with this node as receiver, or NULL */
     cake__purging_t purging;
+    struct cake__store_shard *shard; /* This is set if the keyspace is a shard of the plan (sharding/shards.h). */
+    /* A shard, or a keyspace that a sharded keyspace hides, is no part of the digest, the pulses and the lists. Its
+     * changed_version is UINT64_MAX, so that equal digests prove nothing about it. */
+    bool is_unlisted;
+    bool is_erasing;        /* The set has been discarded, and the rows are being erased (sharding/erase.h). */
+    bool is_listed_cleared; /* The keyspace is in a list of store->clearings. */
 };
 
 /* Of a store: all its keyspaces. */
@@ -82,6 +88,10 @@ static inline cake__held_t *cake__keyspace_get(cake_store_t *store, cake_slice_t
     cake__held_t *keyspace;
     return cake__keyspace_find(store, name, false, &keyspace) == 0 ? keyspace : NULL;
 }
+/* Works like cake__keyspace_find with may_create, for data that is exchanged with a peer. Returns CAKE_ENOTJOINED for the
+ * name of a sharded keyspace, and for a shard that the plan does not list. */
+int cake__keyspace_for_peer(cake_store_t *store, cake_slice_t name, cake__held_t **out);
+void cake__keyspace_unlist(cake__held_t *keyspace);
 void cake__keyspace_free(cake__held_t *keyspace);
 int cake__keyspaces_load(cake_store_t *store); /* before the loop knows the store; on any thread, but only one */
 void cake__keyspace_committed(cake__held_t *keyspace); /* after a commit, which may have changed C */
@@ -91,6 +101,34 @@ void cake__keyspace_buried(cake__held_t *keyspace);    /* it has one more tombst
 void cake__keyspace_meta(cake__held_t *keyspace, cake__buf_t *out, size_t *name_len);
 void cake__keyspace_retired_meta(cake__held_t *keyspace, cake__buf_t *out, size_t *name_len);
 void cake__keyspace_sums_meta(cake__held_t *keyspace, cake__buf_t *out, size_t *name_len); /* if it writes_sums */
+/* ---- discarding a copy (discard.c) ---- */
+
+#define CAKE__KEYSPACE_META       "ks/"
+#define CAKE__LATER_META          "later/"
+#define CAKE__RETIRED_ACTORS_META "retired/"
+#define CAKE__SUMS_META           "sums/"
+#define CAKE__ERASING_META        "erasing/"
+
+/* The first write sets the marker of an erasure, and the others remove the metas of the keyspace. */
+typedef struct cake__keyspace_metas {
+    cake_meta_write_t writes[5];
+    char names[5][sizeof CAKE__ERASING_META + CAKE_KEYSPACE_NAME_MAX];
+} cake__keyspace_metas_t;
+
+void cake__keyspace_erasing_metas(const cake__held_t *keyspace, cake__keyspace_metas_t *out);
+
+/* Returns whether no task, session or write refers to the records of the keyspace. */
+bool cake__keyspace_is_idle(const cake__held_t *keyspace);
+
+/* Replaces the set of an idle keyspace with an empty one, and sets is_erasing. Returns 0 or CAKE_ENOMEM. */
+int cake__keyspace_discard(cake__held_t *keyspace);
+int cake__keyspace_make_set(cake__held_t *keyspace, uint64_t actor, bool is_joined, cake_orswot_t **out);
+
+/* ---- what peers have ---- */
+
+/* Returns whether the peer has a copy for which tombstones wait. */
+bool cake__keyspace_awaits(const cake__held_t *keyspace, const cake__peer_t *peer);
+void cake__keyspace_forget_all_acked(cake__held_t *keyspace);
 cake__acked_t *cake__keyspace_acked(cake__held_t *keyspace, uint16_t node_id, bool may_create);
 bool cake__acked_lacks_missed(const cake__acked_t *acked);
 void cake__keyspace_forget_acked(cake__held_t *keyspace, uint16_t node_id);

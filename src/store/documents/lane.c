@@ -195,7 +195,7 @@ static int add_identity(cake__commit_lane_t *lane)
     cake__meta_piece_t piece = {.name_at = lane->scratch.len, .name_len = strlen(CAKE__IDENTITY_META)};
     cake__put_bytes(&lane->scratch, CAKE__IDENTITY_META, piece.name_len);
     piece.value_at = lane->scratch.len;
-    cake__put_identity(lane->store, CAKE__STORE_FORMAT, &lane->scratch);
+    cake__put_identity(lane->store, lane->store->sharded != NULL ? CAKE__STORE_FORMAT : 2, &lane->scratch);
     piece.value_len = lane->scratch.len - piece.value_at;
     return lane->scratch.err != 0 ? lane->scratch.err : add_piece(lane, piece);
 }
@@ -380,6 +380,8 @@ static void commit_keyspace(cake__held_t *keyspace)
     cake__change_commit(keyspace->change);
     keyspace->change = NULL;
     cake__keyspace_committed(keyspace);
+    if (keyspace->is_unlisted && count > 0) /* purge.c finds the other keyspaces in documents->changed. */
+        cake__purge_again(keyspace);
 }
 
 /* Whether the batch may be sent to peers before it is on disk here. Not with a new bound for the clock, which has to be

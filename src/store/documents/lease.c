@@ -500,6 +500,15 @@ static void on_timer(void *arg)
         look_after(store);
 }
 
+void cake__leases_forget_copies(const cake__held_t *keyspace)
+{
+    CAKE_LIST_FOR_EACH(link, &keyspace->store->leases->over)
+    {
+        ending_t *ending = CAKE_CONTAINER_OF(link, ending_t, link);
+        ending->copies = ending->keyspace == keyspace ? 0 : ending->copies;
+    }
+}
+
 void cake__leases_start(cake_store_t *store)
 {
     store->leases->timer = CAKE_TIMER_INIT(on_timer, store);

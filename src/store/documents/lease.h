@@ -83,6 +83,8 @@ bool cake__lease_overtakes_wipe(const cake__held_t *keyspace, const cake__set_ch
                                 const cake_record_t *records, const cake__value_t *values, size_t count);
 /* A session brings this document of a collection, or writes it anew. */
 void cake__lease_note_copy(cake__held_t *keyspace, const cake__staged_t *staged);
+/* Forgets the copies that a repair has made, because the set of the keyspace is being discarded. */
+void cake__leases_forget_copies(const cake__held_t *keyspace);
 void cake__leases_start(cake_store_t *store);
 void cake__leases_free(cake_store_t *store);
 

@@ -19,6 +19,7 @@
 #include "store/replicas/settle.h"
 #include "store/store.h"
 #include "store/watching/watch_from.h"
+#include "store/sharding/shards.h"
 
 #define CROWDED_PER_TICK 64u     /* keyspaces looked at */
 #define CROWDED_AGAIN_MS 10000u  /* until the same one again: perhaps all is acknowledged then */
@@ -59,7 +60,7 @@ static int gather_acked(cake__held_t *keyspace, const cake__context_t ***out, si
     {
         cake__peer_t *peer = CAKE_CONTAINER_OF(link, cake__peer_t, link);
         const cake__acked_t *row = cake__keyspace_acked(keyspace, peer->node_id, false);
-        if (!cake__purges_wait_for(peer))
+        if (!cake__keyspace_awaits(keyspace, peer))
             continue;
         if (peer->equal_version != 0 && keyspace->changed_version <= peer->equal_version)
             acked[(*count)++] = cake__keyspace_context(keyspace);
@@ -70,9 +71,12 @@ static int gather_acked(cake__held_t *keyspace, const cake__context_t ***out, si
     return 0;
 }
 
-/* A drop would end a session, or a watch would miss it. */
+/* A drop would end a session, or a watch would miss it. A copy of a shard that takes no writes is never told who has
+ * seen its tombstones. */
 static bool is_held(const cake__held_t *keyspace)
 {
+    if (keyspace->is_unlisted && (keyspace->shard == NULL || !cake__shard_receives(keyspace->shard)))
+        return true;
     return keyspace->pull != NULL || keyspace->serving_count > 0 || cake__watches_hold(keyspace);
 }
 
@@ -308,7 +312,7 @@ static int stage_retire(cake__task_t *task, cake__set_change_t *change)
     cake__held_t *keyspace = task->keyspace;
     replicas_t replicas;
     size_t folded;
-    if (keyspace->pull != NULL || keyspace->serving_count > 0)
+    if (keyspace->pull != NULL || keyspace->serving_count > 0 || (keyspace->is_unlisted && is_held(keyspace)))
         return 0; /* the session has told the peer what was dropped here */
     int err = gather_replicas(keyspace, &replicas);
     if (err == 0)

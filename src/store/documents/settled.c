@@ -6,6 +6,7 @@
 #include "store/documents/purge.h"
 #include "store/replicas/peers.h"
 #include "store/store.h"
+#include "store/sharding/poll.h"
 
 /* A replica reads for a transaction before it writes. A transaction that has read before a write arrived is concurrent
  * with that write, so a barrier gives such transactions this long to commit. */
@@ -72,6 +73,11 @@ static bool is_replica(const cake__peer_t *peer)
     return cake__peer_has_vote(peer) || cake__purges_wait_for(peer);
 }
 
+bool cake__is_replica_of(const cake__held_t *keyspace, const cake__peer_t *peer)
+{
+    return keyspace->shard != NULL ? cake__keyspace_awaits(keyspace, peer) : is_replica(peer);
+}
+
 static void tally_add(tally_t *tally, const cake__peer_t *peer, bool is_ready)
 {
     tally->replicas++;
@@ -105,27 +111,30 @@ void cake__settled_review_peers(cake_store_t *store)
     }
 }
 
-static tally_t tally_caught_up(cake_store_t *store, uint64_t ns)
+static tally_t tally_caught_up(cake__held_t *keyspace, uint64_t ns)
 {
+    cake_store_t *store = keyspace->store;
     tally_t tally = {.replicas = 1, .ready = 1};
     CAKE_LIST_FOR_EACH(link, &store->peers->all)
     {
         cake__peer_t *peer = CAKE_CONTAINER_OF(link, cake__peer_t, link);
-        if (is_replica(peer))
-            tally_add(&tally, peer, cake__peer_catch_up(peer, ns));
+        if (cake__is_replica_of(keyspace, peer))
+            tally_add(&tally, peer,
+                      keyspace->shard != NULL ? cake__shard_has_caught_up(keyspace->shard, peer->node_id, ns)
+                                              : cake__peer_catch_up(peer, ns));
     }
     return tally;
 }
 
 bool cake__settled_since(cake__held_t *keyspace, uint64_t ns)
 {
-    const tally_t tally = tally_caught_up(keyspace->store, ns);
+    const tally_t tally = tally_caught_up(keyspace, ns);
     return tally_suffices(&tally);
 }
 
 int cake__barrier_start(cake__barrier_t *barrier, const cake__held_t *keyspace)
 {
-    barrier->version = keyspace->store->documents->version;
+    barrier->version = keyspace->is_unlisted ? UINT64_MAX : keyspace->store->documents->version;
     barrier->acked_ns = CAKE_NEVER;
     return cake__context_copy(&barrier->context, cake__keyspace_context(keyspace));
 }
@@ -138,7 +147,7 @@ static tally_t tally_acked(const cake__barrier_t *barrier, cake__held_t *keyspac
         const cake__peer_t *peer = CAKE_CONTAINER_OF(link, cake__peer_t, link);
         const cake__acked_t *acked = cake__keyspace_acked(keyspace, peer->node_id, false);
         bool was_equal = peer->equal_version != 0 && peer->equal_version >= barrier->version;
-        if (is_replica(peer))
+        if (cake__is_replica_of(keyspace, peer))
             tally_add(&tally, peer,
                       was_equal || (acked != NULL && cake__context_covers(&acked->context, &barrier->context)));
     }
@@ -160,7 +169,7 @@ bool cake__barrier_poll(cake__barrier_t *barrier, cake__held_t *keyspace)
     }
     if (now_ns < barrier->acked_ns)
         return false;
-    const tally_t caught_up = tally_caught_up(store, barrier->acked_ns);
+    const tally_t caught_up = tally_caught_up(keyspace, barrier->acked_ns);
     if (!tally_suffices(&caught_up))
         return false;
     barrier->is_complete &= caught_up.ready == caught_up.replicas;
@@ -181,7 +190,7 @@ static bool has_ended(cake__held_t *keyspace)
     CAKE_LIST_FOR_EACH(link, &keyspace->store->peers->all)
     {
         const cake__peer_t *peer = CAKE_CONTAINER_OF(link, cake__peer_t, link);
-        if (cake__purges_wait_for(peer) && !has_told(keyspace, peer))
+        if (cake__keyspace_awaits(keyspace, peer) && !has_told(keyspace, peer))
             return false;
     }
     settled->sweeps = cake__min_u64(settled->sweeps, keyspace->sweeps_begun);

@@ -22,6 +22,9 @@ typedef struct cake__settled {
     uint64_t sweeps;           /* how many had begun when all had told (wipe.c); UINT64_MAX until then */
 } cake__settled_t;
 
+/* Returns whether the peer may have writes of the keyspace that this node has to wait for. */
+bool cake__is_replica_of(const cake__held_t *keyspace, const cake__peer_t *peer);
+
 /* Notes that the peer has reported this context. */
 void cake__settled_told(const cake__held_t *keyspace, cake__acked_t *peer, const cake__context_t *context);
 /* Returns whether this node has every write that the replicas had at the time `ns`, and asks them if it does not. An

@@ -9,6 +9,7 @@
 #include "store/documents/lease.h"
 #include "store/documents/wipe.h"
 #include "store/store.h"
+#include "store/sharding/route.h"
 
 typedef struct {
     cake_work_t work;
@@ -247,8 +248,11 @@ static int read_many_async(cake_store_t *store, const char *keyspace, const cake
         err = cake__store_enter(store);
     if (err != 0)
         return err;
-    err = post_read(store, keyspace, keys, count, tells_wipes, fn, arg);
-    if (err != 0)
+    cake__sharded_t *sharded = cake__sharded_find(store, cake__slice_str(keyspace));
+    const cake__keyed_call_t call = {.kind = CAKE__FORWARD_GET, .keys = keys, .count = count, .done = fn, .arg = arg};
+    err = sharded != NULL ? cake__route_keys(sharded, &call)
+                          : post_read(store, keyspace, keys, count, tells_wipes, fn, arg);
+    if (err != 0 || sharded != NULL)
         cake__store_leave(store); /* else on_read_posted does */
     return err;
 }
@@ -303,6 +307,24 @@ static int read_elsewhere(cake_store_t *store, const char *keyspace, const cake_
     return err != 0 ? err : waiting.err;
 }
 
+/* The event loop thread gets CAKE_EDEADLK for every key, so that a program does not work only by luck of placement. */
+static int get_sharded(cake__sharded_t *sharded, cake_key_t key, cake_doc_t **doc)
+{
+    const cake_slice_t slice = cake_key_slice(&key);
+    cake__store_shard_t *shard = cake__shard_of_record(sharded, slice);
+    if (!may_read_here(shard->store) || shard->store->env->ops->on_loop(shard->store->env) || !cake__shard_pin(shard))
+        return read_elsewhere(shard->store, sharded->definition.name, &key, 1, false, doc);
+    count_reads(shard->store, 1);
+    const int err = read_doc(shard->store, cake__slice_str(shard->name), slice, 0, doc);
+    cake__shard_unpin(shard);
+    return err;
+}
+
+static cake__sharded_t *find_sharded(const cake_store_t *store, const char *keyspace)
+{
+    return cake__sharded_first(store) == NULL ? NULL : cake__sharded_find(store, cake__slice_str(keyspace));
+}
+
 int cake_store_get(cake_store_t *store, const char *keyspace, cake_key_t key, cake_doc_t **doc)
 {
     if (doc == NULL)
@@ -313,7 +335,10 @@ int cake_store_get(cake_store_t *store, const char *keyspace, cake_key_t key, ca
         err = cake__store_enter(store);
     if (err != 0)
         return err;
-    if (may_read_here(store)) {
+    cake__sharded_t *sharded = find_sharded(store, keyspace);
+    if (sharded != NULL) {
+        err = get_sharded(sharded, key, doc);
+    } else if (may_read_here(store)) {
         const cake_slice_t slice = cake_key_slice(&key);
         count_reads(store, 1);
         err = read_docs(store, cake__slice_str(keyspace), &slice, 1, false, doc);
@@ -350,8 +375,9 @@ static int read_many(cake_store_t *store, const char *keyspace, const cake_key_t
         err = cake__store_enter(store);
     if (err != 0 || count == 0)
         return err;
-    err = may_read_here(store) ? read_many_here(store, keyspace, keys, count, tells_wipes, docs)
-                               : read_elsewhere(store, keyspace, keys, count, tells_wipes, docs);
+    err = may_read_here(store) && find_sharded(store, keyspace) == NULL
+              ? read_many_here(store, keyspace, keys, count, tells_wipes, docs)
+              : read_elsewhere(store, keyspace, keys, count, tells_wipes, docs);
     cake__store_leave(store);
     return err == CAKE_ENOTFOUND ? 0 : err;
 }

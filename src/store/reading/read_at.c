@@ -18,7 +18,10 @@
  * If the keyspace was dropped (clearing.h), the drop answers for all that is older. So it also reaches the replicas
  * that have not heard of it, as the newest answer does.
  *
- *   read    hail, keyspace string, key string        answer  hail, is_known u8, (actor u64, operation)? */
+ * A read of a shard asks its members instead (sharding/levels.h), and starts again if the layout changes.
+ *
+ *   read    hail, keyspace string, key string        answer  hail, is_known u8, (actor u64, operation)?
+ *           For a shard, both end with the version of the sender's plan as a varint. */
 #include <limits.h>
 
 #include "crdt/clearing.h"
@@ -39,6 +42,8 @@
 #include "store/sending/receive.h"
 #include "store/store.h"
 #include "store/wire/wire.h"
+#include "store/sharding/levels.h"
+#include "store/sharding/route.h"
 
 #define AGAIN_MS   20u
 #define SLOW_PARTS 4u /* in the time-out: who has not answered after one of them may never do so */
@@ -56,12 +61,16 @@ typedef struct {
     cake__task_t repair; /* of this node's own copy */
     cake_timer_t timer, again_timer, slow_timer;
     cake_store_t *store;
+    cake__store_shard_t
+        *shard; /* If this is set, the place of an asked node is its position in the layout of `epoch`. */
+    uint64_t epoch;
     cake_consistency_t level;
     cake_done_fn done;
     void *arg;
     int err;
     bool is_over; /* atomic: the thread that reads looks, too */
     bool is_late, has_doubted;
+    bool is_early;   /* A member has not yet learned that its responses count. */
     bool is_drifted; /* a replica has answered with a stamp that is too far ahead */
     bool is_current; /* this node could count (settle.h) when it read its own copy */
     bool lacks_data; /* it had not caught up with its cluster: only at level none */
@@ -213,6 +222,16 @@ static void repair_stale(read_at_t *read)
 
 /* ---- the end ------------------------------------------------------------------------------------------------------*/
 
+static void report(const read_at_t *read, cake_result_t *result)
+{
+    char text[CAKE__SHARD_TEXT_MAX];
+    if (read->shard != NULL && result->err != 0 && result->err != CAKE_ENOTFOUND) {
+        result->required = cake__shard_required(read->shard, read->level);
+        result->message = cake__shard_explain(read->shard, read->level, result, text);
+    }
+    read->done(result, read->arg);
+}
+
 static void finish(read_at_t *read, int err)
 {
     cake_store_t *store = read->store;
@@ -232,16 +251,16 @@ static void finish(read_at_t *read, int err)
         doc = cake__value_doc(store->alloc, &read->best.record, &read->best.value);
         err = doc == NULL ? CAKE_ENOMEM : 0;
     }
-    const cake_result_t result = {.err = err,
-                                  .timestamp = is_known ? cake__version_hlc(&read->best.record) : 0,
-                                  .responses = responses,
-                                  .required = read->required,
-                                  .live = responses,
-                                  .timeout_ms = store->options.timeout_ms,
-                                  .docs = &doc,
-                                  .doc_count = 1,
-                                  .message = cake_strerror(err)};
-    read->done(&result, read->arg);
+    cake_result_t result = {.err = err,
+                            .timestamp = is_known ? cake__version_hlc(&read->best.record) : 0,
+                            .responses = responses,
+                            .required = read->required,
+                            .live = responses,
+                            .timeout_ms = store->options.timeout_ms,
+                            .docs = &doc,
+                            .doc_count = 1,
+                            .message = cake_strerror(err)};
+    report(read, &result);
     if (is_known && !cake__store_is_stopping(store))
         repair_stale(read);
 }
@@ -258,6 +277,34 @@ static bool is_short(const read_at_t *read, size_t place, bool may_come)
         coming += asked->place == place && !asked->has_answered && !asked->has_failed;
     }
     return place < read->tally.missing_count && read->tally.missing[place].count > coming;
+}
+
+/* Returns this node and the members of the shard that have answered, or those that have not failed. */
+static cake__members_t asked_members(const read_at_t *read, bool has_answered)
+{
+    cake__members_t members = read->shard->own;
+    for (size_t i = 1; i < read->asked_count; i++) {
+        if (has_answered ? read->asked[i].has_answered : !read->asked[i].has_failed)
+            members |= 1u << read->asked[i].place;
+    }
+    return members;
+}
+
+static bool has_enough(const read_at_t *read)
+{
+    if (read->shard == NULL)
+        return cake__tally_is_full(&read->tally);
+    return read->epoch != read->shard->layout.epoch ||
+           cake__shard_suffices(read->shard, read->level, asked_members(read, true));
+}
+
+static bool do_members_agree(const read_at_t *read)
+{
+    bool all = read->epoch == read->shard->layout.epoch;
+    for (size_t i = 1; i < read->asked_count; i++)
+        all &= !read->asked[i].has_answered ||
+               cake__shard_counts_peer(cake__peer_find(read->store, read->asked[i].node_id));
+    return all;
 }
 
 /* Whether the newest answer is a document of which another replica knows nothing. That one has not got it yet, or has
@@ -308,19 +355,23 @@ static bool is_doubtful(const read_at_t *read)
            CAKE_VERDICT_NEWER;
 }
 
+static void ask_again(read_at_t *read)
+{
+    read->running++;
+    cake__timer_arm_ms(read->store->env, &read->again_timer, AGAIN_MS);
+}
+
 static void check_over(read_at_t *read)
 {
-    if (read->is_over || read->again_timer.is_armed || !cake__tally_is_full(&read->tally))
+    if (read->is_over || read->again_timer.is_armed || !has_enough(read))
         return;
     bool is_sure =
         read->has_doubted || !is_doubtful(read); /* once is enough: what is still there then is no leftover */
     read->has_doubted |= !is_sure;
-    if (is_sure && do_all_agree(read)) {
+    if (is_sure && (read->shard != NULL ? do_members_agree(read) : do_all_agree(read)))
         finish(read, read->err);
-        return;
-    }
-    read->running++;
-    cake__timer_arm_ms(read->store->env, &read->again_timer, AGAIN_MS);
+    else
+        ask_again(read);
 }
 
 static void on_timeout(void *arg)
@@ -346,6 +397,8 @@ static int parse_answer(read_at_t *read, size_t index, const cake_reply_t *reply
     uint64_t actor = is_known ? cake__get_u64(&reader) : 0;
     if (is_known)
         cake__get_operation(&reader, actor, &record, &value);
+    if (err == 0 && read->shard != NULL)
+        cake__plan_heard(cake__peer_find(read->store, hail.node_id), cake__get_varint(&reader));
     if (err == 0 && !cake__reader_done(&reader))
         err = CAKE_EPARSE;
     if (err == 0 && is_known && !cake__stamps_take(read->store, hail.leads, record.hlc)) {
@@ -362,6 +415,7 @@ static void on_answered(cake_reply_t *reply, void *arg)
     ask_t *ask = arg;
     read_at_t *read = ask->read;
     if (!read->is_over && read->round == ask->round) {
+        read->is_early |= cake_reply_err(reply) == CAKE_ENOTJOINED;
         if (parse_answer(read, ask->index, reply) != 0)
             lose(read, ask->index);
         else
@@ -384,6 +438,8 @@ static int ask_peer(read_at_t *read, size_t index)
     cake__put_hail(store, &out);
     cake__put_string(&out, keyspace_of(read));
     cake__put_string(&out, key_of(read));
+    if (read->shard != NULL)
+        cake__put_varint(&out, store->sharding->version);
     cake_slice_t body = cake__buf_slice(&out);
     int err = out.err;
     if (err == 0)
@@ -448,12 +504,43 @@ static bool ask_another(read_at_t *read, size_t place)
     return false;
 }
 
+/* Adds members of the shard to the asked nodes, unless they are among them. */
+static void add_members(read_at_t *read, cake__members_t members)
+{
+    const cake__layout_t *layout = &read->shard->layout;
+    for (unsigned i = 0; i < layout->count; i++) {
+        if (cake__members_have(members & ~read->shard->own, i) && !find_asked(read, layout->members[i].node_id))
+            read->asked[read->asked_count++] = (struct asked){.node_id = layout->members[i].node_id, .place = i};
+    }
+}
+
+/* Asks all remaining members of the shard, after one has failed or is slow. */
+static void ask_all_members(read_at_t *read)
+{
+    const cake__store_shard_t *shard = read->shard;
+    const bool is_current = read->epoch == shard->layout.epoch;
+    const size_t first = read->asked_count;
+    if (is_current)
+        add_members(read, cake__layout_counted(&shard->layout) & cake__shard_live_members(shard));
+    for (size_t i = first; i < read->asked_count; i++)
+        read->asked[i].has_failed = ask_peer(read, i) != 0;
+    if (read->again_timer.is_armed ||
+        (is_current && cake__shard_suffices(shard, read->level, asked_members(read, false))))
+        return;
+    if (!is_current || read->is_early)
+        ask_again(read);
+    else
+        finish(read, read->is_drifted ? CAKE_EDRIFT : CAKE_ECONSISTENCY);
+}
+
 /* This node will not answer, so another one has to. That may be one that was asked already. */
 static void lose(read_at_t *read, size_t index)
 {
     size_t place = read->asked[index].place;
     read->asked[index].has_failed = true;
-    if (is_short(read, place, true) && !ask_another(read, place))
+    if (read->shard != NULL)
+        ask_all_members(read);
+    else if (is_short(read, place, true) && !ask_another(read, place))
         finish(read, read->is_drifted ? CAKE_EDRIFT : CAKE_ECONSISTENCY);
 }
 
@@ -467,6 +554,12 @@ static void watch_slow(read_at_t *read)
 static void on_slow(void *arg)
 {
     read_at_t *read = arg;
+    if (read->shard != NULL) {
+        read->running++;
+        ask_all_members(read);
+        release(read);
+        return;
+    }
     for (size_t i = 1; i < read->required; i++) {
         size_t place = read->asked[i].place;
         bool is_more = !read->asked[i].has_answered && is_short(read, place, false) && ask_another(read, place);
@@ -550,10 +643,30 @@ static bool choose_all(read_at_t *read, const cake_selection_t *selection)
     return are_enough;
 }
 
+static int choose_members(read_at_t *read, cake_result_t *result)
+{
+    cake__members_t chosen = read->shard->own;
+    int err = cake__shard_is_local(read->shard) ? cake__shard_choose(read->shard, read->level, &chosen, result)
+                                                : CAKE_ENOTJOINED;
+    if (err == 0 && read->asked == NULL)
+        read->asked = cake__calloc(read->store->alloc, CAKE__MEMBERS_MAX + 1, sizeof *read->asked);
+    if (err != 0 || read->asked == NULL)
+        return err != 0 ? err : CAKE_ENOMEM;
+    read->epoch = read->shard->layout.epoch;
+    read->is_early = false;
+    read->asked_count = 1;
+    read->round++;
+    add_members(read, chosen);
+    read->required = (uint32_t)read->asked_count;
+    return 0;
+}
+
 /* Keeps the answer of this node itself. */
 static int choose_peers(read_at_t *read, cake_result_t *result)
 {
     cake_store_t *store = read->store;
+    if (read->shard != NULL)
+        return choose_members(read, result);
     cake_selection_t selection = {.level = read->level};
     const cake_candidate_t *candidates = NULL;
     int err = cake__level_candidates(store, read->level, &candidates, &selection.count, result);
@@ -628,13 +741,16 @@ static void on_posted(void *arg)
     int err = cake__store_is_stopping(store) ? CAKE_ECLOSED : 0;
     if (err == 0 && !store->is_joined && read->level != CAKE_NONE)
         err = CAKE_ENOTJOINED;
+    read->shard = cake__shard_named(store, keyspace_of(read));
+    if (err == 0 && cake__sharded_find(store, keyspace_of(read)) != NULL)
+        err = CAKE_ENOTJOINED; /* The node has learned the plan since the call began. */
     if (err == 0)
         err = choose_peers(read, &result);
     if (err != 0) {
         result.err = err;
         result.message = cake_strerror(err);
         read->is_over = true;
-        read->done(&result, read->arg);
+        report(read, &result);
         release(read);
         return;
     }
@@ -653,6 +769,13 @@ int cake_store_get_at_async(cake_store_t *store, const char *keyspace, cake_key_
     int err = cake__store_enter(store); /* on_posted leaves */
     if (err != 0)
         return err;
+    cake__sharded_t *sharded = cake__sharded_find(store, name);
+    if (sharded != NULL) {
+        err = cake__route_keys(sharded,
+                               &(cake__keyed_call_t){CAKE__FORWARD_GET_AT, &key, 1, level, .done = fn, .arg = arg});
+        cake__store_leave(store);
+        return err;
+    }
     size_t size = sizeof(read_at_t) + name.len + slice.len;
     read_at_t *read = cake__call_new(store, &store->reading->bytes, size, &err);
     if (read == NULL) {
@@ -677,99 +800,4 @@ int cake_store_get_at_async(cake_store_t *store, const char *keyspace, cake_key_
     __atomic_fetch_add(&store->reading->count, 1, __ATOMIC_RELAXED);
     store->env->ops->post(store->env, &read->post);
     return 0;
-}
-
-/* ---- answering ----------------------------------------------------------------------------------------------------*/
-
-typedef struct {
-    cake_work_t work;
-    cake_store_t *store;
-    cake_rpc_call_t *call;
-    cake_slice_t keyspace;
-    cake_id_t id;
-    uint32_t told; /* by what this node counted when it began to read (settle.h) */
-    bool was_outside, is_known;
-    int err;
-    cake__buf_t out;
-} answering_t;
-
-static int on_asked_row(void *arg, const cake_row_t *row)
-{
-    answering_t *answering = arg;
-    answering->is_known = true;
-    return cake__put_row(&answering->out, row);
-}
-
-static void run_answering(void *arg)
-{
-    answering_t *answering = arg;
-    answering->err =
-        cake_rpc_is_canceled(answering->call)
-            ? CAKE_ECANCELED
-            : cake__fetch_newest(answering->store, answering->keyspace, &answering->id, on_asked_row, answering);
-}
-
-static void end_answering(void *arg);
-
-static void begin_answering(answering_t *answering)
-{
-    answering->told = cake__settle_told(answering->store);
-    answering->was_outside = cake__settle_is_outside(answering->store);
-    answering->is_known = false;
-    cake__buf_clear(&answering->out);
-    answering->work = (cake_work_t){.run = run_answering, .done = end_answering, .arg = answering};
-    cake__store_read(answering->store, answering->keyspace, &answering->work);
-}
-
-/* The hail says what the answer stands for. A row that was read before this node had caught up stands for less. */
-static void end_answering(void *arg)
-{
-    answering_t *answering = arg;
-    cake_store_t *store = answering->store;
-    bool is_same =
-        answering->told == cake__settle_told(store) && answering->was_outside == cake__settle_is_outside(store);
-    if (answering->err == 0 && !is_same) {
-        begin_answering(answering);
-        return;
-    }
-    cake__buf_t head;
-    cake__buf_init(&head, store->alloc);
-    cake__put_hail(store, &head);
-    cake__put_u8(&head, answering->is_known);
-    int err = answering->err != 0 ? answering->err : head.err;
-    const cake_slice_t parts[] = {cake__buf_slice(&head), cake__buf_slice(&answering->out)};
-    if (err == 0)
-        (void)cake_rpc_replyv(answering->call, parts, CAKE_COUNT_OF(parts));
-    else
-        (void)cake_rpc_fail(answering->call, err, NULL);
-    cake__buf_free(&head);
-    cake__buf_free(&answering->out);
-    cake__free(store->alloc, answering);
-}
-
-void cake__handle_read(cake_rpc_call_t *call, void *arg)
-{
-    cake_store_t *store = arg;
-    cake__reader_t reader;
-    cake__hail_t hail;
-    answering_t *answering = cake__calloc(store->alloc, 1, sizeof *answering);
-    int err = answering == NULL ? CAKE_ENOMEM : cake__open_request(store, call, &reader, &hail);
-    if (err == 0 && !store->is_joined)
-        err = CAKE_ENOTJOINED;
-    if (err == 0) {
-        answering->keyspace = cake__get_string(&reader, CAKE_KEYSPACE_NAME_MAX);
-        cake_slice_t key = cake__get_string(&reader, CAKE_KEY_MAX);
-        bool is_valid = cake__reader_done(&reader) && cake__is_name(answering->keyspace, CAKE_KEYSPACE_NAME_MAX) &&
-                        cake__key_id(key, &answering->id) == 0;
-        err = is_valid ? 0 : CAKE_EPARSE;
-    }
-    if (err != 0) {
-        cake__free(store->alloc, answering);
-        cake_rpc_fail(call, err, NULL);
-        return;
-    }
-    answering->store = store;
-    answering->call = call;
-    cake__buf_init(&answering->out, store->alloc);
-    begin_answering(answering);
 }

@@ -39,6 +39,7 @@
 #include "store/replicas/settle.h"
 #include "store/store.h"
 #include "store/writing/write.h"
+#include "store/sharding/shards.h"
 
 #define JOIN_TICK_MS        200u
 #define JOIN_PATIENCE_PARTS 4u /* of join_timeout: so long for one that is settled */
@@ -58,8 +59,11 @@ static void on_joined(cake__task_t *task, int err)
     __atomic_store_n(&store->lacks_data, false, __ATOMIC_RELAXED);
     store->joining->sees_new = false;
     cake__held_t *keyspace;
-    for (size_t cursor = 0; (keyspace = cake__map_next(&store->documents->keyspaces, &cursor)) != NULL;)
-        cake__orswot_set_joined(keyspace->set, true);
+    for (size_t cursor = 0; (keyspace = cake__map_next(&store->documents->keyspaces, &cursor)) != NULL;) {
+        if (!keyspace->is_unlisted)
+            cake__orswot_set_joined(keyspace->set, true);
+    }
+    cake__sharding_refresh(store);
     cake__registry_join(store);
     if (!store->is_alone && !store->settling->has_base)
         cake__settle_found(store);
@@ -257,7 +261,8 @@ static void list(cake_store_t *store)
 static void pull(cake_store_t *store)
 {
     cake__peer_t *peer = find_source(store);
-    if (peer != NULL && !cake__has_wants(store, peer->node_id))
+    bool has_plan = peer != NULL && (peer->sharding.plan_version == 0 || store->sharding->version != 0);
+    if (has_plan && !cake__has_wants(store, peer->node_id))
         become_part(store, peer);
     else if (peer != NULL && cake__wants_fail(store, peer->node_id))
         leave_failing(store, peer);

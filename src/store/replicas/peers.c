@@ -17,6 +17,7 @@
 #include "store/store.h"
 #include "store/wire/wire.h"
 #include "store/writing/write.h"
+#include "store/sharding/forward.h"
 
 /* ---- finding and making -------------------------------------------------------------------------------------------*/
 
@@ -59,6 +60,8 @@ cake__peer_t *cake__peer_learn(cake_store_t *store, uint16_t node_id)
     cake__list_init(&peer->link);
     cake__list_init(&peer->queue);
     cake__list_init(&peer->flights);
+    cake__list_init(&peer->sharding.requests);
+    cake__list_init(&peer->sharding.replies);
     peer->flush_timer = CAKE_TIMER_INIT(cake__peer_flush_later, peer);
     cake__list_t *place = store->peers->all.next;
     while (place != &store->peers->all && CAKE_CONTAINER_OF(place, cake__peer_t, link)->node_id < node_id)
@@ -259,6 +262,7 @@ static void begin_run(cake__peer_t *peer, uint64_t actor)
     peer->is_compared = false;
     cake__servings_end(peer->store, peer->node_id);
     if (!is_first) {
+        cake__sharding_forget_run(peer);
         cake__peer_forget_acked(peer);
         cake__writes_drop_answers(peer->store, peer->node_id);
         cake__drop_wants(peer->store, peer->node_id);
@@ -351,6 +355,7 @@ static void on_membership(void *arg, cake_membership_kind_t kind, const cake_mem
     if (kind == CAKE_MEMBER_LEFT) {
         peer->has_store = false;
         cake__peer_drop_queue(peer);
+        cake__forwards_forget(peer);
     }
     if (kind == CAKE_MEMBER_JOINED) {
         peer->joined_ns = cake__now_ns(store->env);

@@ -6,6 +6,7 @@
 #include "store/sending/line.h"
 #include "store/store.h"
 #include "store/wire/wire.h"
+#include "store/sharding/peer.h"
 
 #define CAKE__BORN_MAX  256u
 #define CAKE__ENDED_MAX 8u
@@ -31,6 +32,7 @@ struct cake__peer {
     uint32_t registry;        /* hash of the replicas that it counts by, as it said last (settle.h) */
     uint32_t listed_registry; /* 0: what it had when it was last asked for that is not all here or wanted (settle.c) */
     cake__peer_settling_t settling;
+    cake__peer_sharding_t sharding;
     bool is_exchanging; /* a registry call to it is under way */
     uint64_t exchanged_ns;
     uint64_t actor;                         /* of its present run; 0: not heard from since this store was opened */
@@ -42,6 +44,7 @@ struct cake__peer {
     cake__list_t queue, flights; /* cake__queued_t waiting; batches under way */
     size_t queue_bytes, queue_count;
     uint32_t flight_count;
+    uint64_t glue; /* This is the glue of the latest unit for the peer (distributor.h). */
     cake__line_t line;
     bool is_urgent, is_flush_due;
     cake_timer_t flush_timer;

@@ -43,6 +43,8 @@ static void copy_contexts(cake_store_t *store)
     retirement->version = store->documents->version;
     cake__held_t *keyspace;
     for (size_t cursor = 0; (keyspace = cake__map_next(keyspaces, &cursor)) != NULL;) {
+        if (keyspace->is_unlisted)
+            continue;
         undelivered_t *undelivered = &retirement->undelivered[retirement->count++];
         undelivered->keyspace = keyspace;
         cake__context_init(&undelivered->context, store->alloc);

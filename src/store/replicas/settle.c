@@ -11,6 +11,7 @@
 #include "store/replicas/registry.h"
 #include "store/store.h"
 #include "store/writing/write.h"
+#include "store/sharding/shards.h"
 
 #define BASE_META    "base"
 #define BASE_VERSION 2u
@@ -424,6 +425,7 @@ void cake__settle_found(cake_store_t *store)
 
 void cake__settle_changed(cake_store_t *store)
 {
+    cake__sharding_refresh(store);
     store->settling->is_settled[CAKE__EVERYWHERE] = store->settling->is_settled[CAKE__HERE] = false;
     CAKE_LIST_FOR_EACH(link, &store->peers->all)
     {

@@ -8,6 +8,7 @@
 #include "store/replicas/peers.h"
 #include "store/replicas/ready.h"
 #include "store/store.h"
+#include "store/sharding/poll.h"
 
 #define TICK_MS         20u
 #define SYNC_TIMEOUT_MS 60000u
@@ -17,7 +18,7 @@ typedef struct waiting {
     cake_store_t *store;
     cake_timer_t timer;
     cake_gate_t gate;
-    uint64_t timeout_ms, deadline_ns;
+    uint64_t timeout_ms, began_ns, deadline_ns;
     const uint16_t *ids;
     size_t count;
     uint64_t sync;                            /* its number, if it is one */
@@ -53,6 +54,7 @@ static int begin(waiting_t *waiting)
     cake_store_t *store = waiting->store;
     store->reading->running++; /* stopping waits for it */
     waiting->timer = CAKE_TIMER_INIT(look, waiting);
+    waiting->began_ns = cake__now_ns(store->env);
     waiting->deadline_ns = cake__deadline_ns(store->env, waiting->timeout_ms);
     cake__timer_arm_ms(store->env, &waiting->timer, 0);
     return 0;
@@ -99,6 +101,7 @@ static bool is_compared(waiting_t *waiting)
             peer->unsynced_ns = 0;
         }
         is_over &= !is_owed && !peer->is_listing && !cake__lacks_listed(store, peer->node_id);
+        is_over &= !is_there || !waiting->insists || cake__shards_have_caught_up(peer, waiting->began_ns);
     }
     return is_over;
 }
@@ -109,6 +112,7 @@ static int begin_sync(void *arg)
     if (waiting->store->state != CAKE__STORE_RUNNING)
         return CAKE_ECLOSED;
     waiting->sync = ++waiting->store->peers->sync_count;
+    cake__polls_hasten(waiting->store);
     return begin(waiting);
 }
 

@@ -19,6 +19,7 @@
 #include "store/wire/pack.h"
 #include "store/wire/wire.h"
 #include "store/writing/write.h"
+#include "store/sharding/levels.h"
 
 #define BATCH_UNITS_MAX   8192u
 #define BATCH_STALL_MS    10000u
@@ -168,7 +169,9 @@ void cake__peer_enqueue(cake__peer_t *peer, cake__unit_t *unit, bool is_urgent)
     cake_store_t *store = peer->store;
     if (store->state != CAKE__STORE_RUNNING)
         return;
-    if (unit->is_glued && peer->queue_count == 0) { /* the queue has been dropped */
+    const bool is_glued = unit->glue != 0 && unit->glue == peer->glue;
+    peer->glue = unit->glue;
+    if (is_glued && peer->queue_count == 0) { /* the queue has been dropped */
         note_missed(peer, unit);
         return;
     }
@@ -186,6 +189,7 @@ void cake__peer_enqueue(cake__peer_t *peer, cake__unit_t *unit, bool is_urgent)
         return;
     }
     queued->unit = unit;
+    queued->is_glued = is_glued;
     unit->refs++;
     cake__list_init(&queued->link);
     cake__list_push_back(&peer->queue, &queued->link);
@@ -200,9 +204,12 @@ void cake__peer_enqueue(cake__peer_t *peer, cake__unit_t *unit, bool is_urgent)
 
 void cake__distribute(cake_store_t *store, cake__unit_t *unit)
 {
+    const cake__store_shard_t *shard = unit->keyspace == NULL ? NULL : unit->keyspace->shard;
     CAKE_LIST_FOR_EACH(link, &store->peers->all)
     {
         cake__peer_t *peer = CAKE_CONTAINER_OF(link, cake__peer_t, link);
+        if (shard != NULL && !cake__shard_sends_to(shard, peer->node_id))
+            continue;
         if (cake__peer_is_there(peer) && peer->has_store)
             cake__peer_enqueue(peer, unit, unit->write != NULL && cake__write_wants(unit->write, peer->node_id));
         else if (peer->is_replica)
@@ -273,13 +280,17 @@ static void on_batch_answered(cake_reply_t *reply, void *arg)
     cake__reader_t reader;
     cake__hail_t hail;
     const uint8_t *bitmap = NULL;
+    uint64_t plan_version = 0;
     int err = cake__open_answer(store, flight->node_id, reply, &reader, &hail);
     if (err == 0) {
         bitmap = cake__get_bytes(&reader, (flight->count + 7) / 8);
+        plan_version = cake__reader_left(&reader) > 0 ? cake__get_varint(&reader) : 0;
         err = cake__reader_done(&reader) ? 0 : CAKE_EPARSE;
     }
     if (err == 0)
         cake__peer_heard(store, &hail);
+    if (err == 0 && plan_version != 0 && peer != NULL)
+        cake__plan_heard(peer, plan_version);
     store->stats.batches_failed += err != 0;
     settle(flight, err == 0 ? bitmap : NULL, err != CAKE_ECONNECTION);
     if (peer != NULL) {
@@ -301,9 +312,10 @@ static flight_t *make_flight(cake__peer_t *peer, size_t *bytes)
     *bytes = 0;
     CAKE_LIST_FOR_EACH(link, &peer->queue)
     {
-        const cake__unit_t *unit = CAKE_CONTAINER_OF(link, cake__queued_t, link)->unit;
+        const cake__queued_t *queued = CAKE_CONTAINER_OF(link, cake__queued_t, link);
+        const cake__unit_t *unit = queued->unit;
         bool is_full = count >= BATCH_UNITS_MAX || *bytes + unit->len > peer->store->options.batch_bytes;
-        if (count > 0 && is_full && !unit->is_glued)
+        if (count > 0 && is_full && !queued->is_glued)
             break;
         *bytes += unit->len;
         count++;

@@ -11,7 +11,7 @@
 typedef struct cake__unit {
     uint32_t refs;
     uint32_t count; /* operations */
-    bool is_glued;  /* has to go in the same message as the unit before it in the queue, or not at all */
+    uint64_t glue;  /* Units with the same number other than 0 go to a peer in one message, or not at all. */
     uint64_t made_ns;
     cake__held_t *keyspace; /* of a write of this node, whose last dot is `last`; NULL: another node's write */
     cake_dot_t last;
@@ -23,6 +23,7 @@ typedef struct cake__unit {
 typedef struct cake__queued {
     cake__list_t link;
     cake__unit_t *unit;
+    bool is_glued; /* The unit goes in the same message as the unit before it. */
 } cake__queued_t;
 
 /* Of a store. */
@@ -31,6 +32,7 @@ typedef struct cake__sending {
     cake__buf_t packed;          /* the last payload packed in this turn, for peers that get the same units */
     cake__list_t *packed_flight; /* the batch that it was packed for; NULL: none */
     uint64_t next_flight_id;
+    uint64_t last_glue;
 } cake__sending_t;
 
 /* The caller fills in `bytes`. */

@@ -3,7 +3,8 @@
  *   request  hail, flight u64 (its number there), payload (pack.h): count varint,
  *            units: keyspace string, actor u64, count varint, operations
  *   answer   hail, one bit per unit: every operation of it is durable here (model, rule 2: what was ignored is not).
- *            So a unit that this node cannot take holds up no other. Then its last stamp (wire.h) */
+ *            So a unit that this node cannot take holds up no other. Then the version of the plan as a varint, if a
+ *            unit belongs to a shard, and its last stamp (wire.h) */
 #include "store/sending/receive.h"
 
 #include "crdt/set.h"
@@ -19,6 +20,7 @@
 #include "store/store.h"
 #include "store/wire/pack.h"
 #include "store/wire/wire.h"
+#include "store/sharding/shards.h"
 
 #define RECORDS_AHEAD ((size_t)6)
 
@@ -41,6 +43,7 @@ struct incoming {
     cake__buf_t unpacked; /* if the units came packed: what the values borrow from */
     size_t unit_count, running, taken;
     int err;           /* of a unit that was not taken */
+    bool has_shards;   /* The answer then includes the version of the plan. */
     bool takes_newest; /* the sender is later than 0.1.0 */
     uint8_t *bitmap;
     cake_record_t *records;
@@ -65,6 +68,8 @@ static void answer(incoming_t *incoming)
     cake__buf_init(&out, store->alloc);
     cake__put_hail(store, &out);
     cake__put_bytes(&out, incoming->bitmap, (incoming->unit_count + 7) / 8);
+    if (incoming->has_shards)
+        cake__put_varint(&out, store->sharding->version);
     if (incoming->takes_newest)
         cake__put_newest(store, &out, &out);
     cake__end_request(incoming->call, incoming->taken > 0 ? 0 : incoming->err, &out);
@@ -196,7 +201,12 @@ static void submit_units(incoming_t *incoming, size_t bytes)
                                     .stage = stage_unit,
                                     .finish = finish_unit,
                                     .origin = &incoming->origin};
-        int err = cake__keyspace_find(store, unit->keyspace_name, true, &unit->task.keyspace);
+        int err = cake__keyspace_for_peer(store, unit->keyspace_name, &unit->task.keyspace);
+        if (err == 0 && unit->task.keyspace->shard != NULL) {
+            incoming->has_shards = true;
+            if (!cake__shard_receives(unit->task.keyspace->shard))
+                continue;
+        }
         if (err != 0) {
             incoming->err = err;
             continue;

@@ -124,6 +124,7 @@ typedef struct {
     uint64_t timeout_ms; /* 0: that of the store */
     cake_hlc_t stamp_limit;
     cake_event_fn committed;
+    bool may_split;
 } terms_t;
 
 static int post_write(cake_store_t *store, const char *keyspace, const documents_t *documents, const terms_t *terms,
@@ -155,6 +156,8 @@ static int post_write(cake_store_t *store, const char *keyspace, const documents
     write->arg = arg;
     write->task.bytes = bytes;
     write->clears |= documents->is_drop;
+    write->is_drop = documents->is_drop;
+    write->may_split = terms->may_split;
     cake__write_post(write);
     return 0;
 }
@@ -180,7 +183,7 @@ int cake_store_write_async(cake_store_t *store, const char *keyspace, const cake
     cake_write_options_t chosen = CAKE_WRITE_OPTIONS_INIT;
     int err = options == NULL ? 0 : cake__options_copy(&chosen, sizeof chosen, options);
     const documents_t documents = {.edits = edits, .count = count};
-    const terms_t terms = {.level = chosen.level, .timeout_ms = chosen.timeout_ms};
+    const terms_t terms = {.level = chosen.level, .timeout_ms = chosen.timeout_ms, .may_split = chosen.may_split};
     return err != 0 ? err : write_documents(store, keyspace, &documents, &terms, fn, arg);
 }
 
@@ -202,12 +205,15 @@ int cake__extend_async(cake_store_t *store, const char *keyspace, const cake_doc
 int cake__transaction_write(cake_store_t *store, const char *keyspace, const cake__transaction_t *transaction,
                             cake_done_fn fn, void *arg)
 {
-    const documents_t documents = {
-        .edits = transaction->edits, .count = transaction->count, .terms = transaction->terms};
+    const documents_t documents = {.edits = transaction->edits,
+                                   .count = transaction->count,
+                                   .terms = transaction->terms,
+                                   .is_drop = transaction->is_drop};
     const terms_t terms = {.level = transaction->options.level,
                            .timeout_ms = transaction->options.timeout_ms,
                            .stamp_limit = transaction->stamp_limit,
-                           .committed = transaction->committed};
+                           .committed = transaction->committed,
+                           .may_split = transaction->options.may_split};
     return write_documents(store, keyspace, &documents, &terms, fn, arg);
 }
 

@@ -4,6 +4,7 @@
 #include "store/documents/keyspace.h"
 #include "store/store.h"
 #include "store/writing/write.h"
+#include "store/sharding/route.h"
 
 typedef struct {
     cake_store_t *store;
@@ -110,7 +111,9 @@ int cake_store_expire_async(cake_store_t *store, const char *keyspace, cake_key_
     err = cake__store_enter(store);
     if (err != 0)
         return err;
-    err = begin(store, keyspace, key, ttl_ms, &chosen, fn, arg);
+    cake__sharded_t *sharded = cake__sharded_find(store, cake__slice_str(keyspace));
+    const cake__keyed_call_t call = {CAKE__FORWARD_EXPIRE, &key, 1, chosen.level, chosen.timeout_ms, ttl_ms, fn, arg};
+    err = sharded != NULL ? cake__route_keys(sharded, &call) : begin(store, keyspace, key, ttl_ms, &chosen, fn, arg);
     cake__store_leave(store);
     return err;
 }

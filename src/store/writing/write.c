@@ -19,10 +19,12 @@
 #include "store/sending/distributor.h"
 #include "store/store.h"
 #include "store/wire/wire.h"
+#include "store/sharding/levels.h"
+#include "store/sharding/route.h"
 
 #define ITEMS_AHEAD ((size_t)4)
 
-static void complete(cake__write_call_t *write, const cake_result_t *result)
+void cake__write_complete(cake__write_call_t *write, const cake_result_t *result)
 {
     cake_store_t *store = write->store;
     CAKE_ASSERT(write->phase != CAKE__WRITE_DONE);
@@ -37,7 +39,10 @@ static void complete(cake__write_call_t *write, const cake_result_t *result)
     }
     store->stats.writes += result->err == 0 || result->err == CAKE_ECONSISTENCY;
     store->stats.writes_failed += result->err != 0;
-    write->done(result, write->arg);
+    if (write->shard != NULL && result->err != 0)
+        cake__shard_write_failed(write, result);
+    else
+        write->done(result, write->arg);
     if (write->selected != write->selected_here)
         cake__free(store->alloc, write->selected);
     if (write->answered != write->answered_here)
@@ -54,22 +59,27 @@ static void fail(cake__write_call_t *write, int err)
         result.timestamp = write->found;
         result.conflict = write->conflict;
     }
-    complete(write, &result);
+    cake__write_complete(write, &result);
 }
 
 cake_result_t cake__write_result(const cake__write_call_t *write, int err)
 {
+    const cake__store_shard_t *shard = write->shard;
+    const uint32_t members = shard == NULL || write->level == CAKE_NONE
+                                 ? 0
+                                 : cake__members_count(write->responded) + (write->level > CAKE_THREE);
     return (cake_result_t){.err = err,
                            .timestamp = cake__version_hlc(&write->items[write->count - 1].record),
-                           .responses = (uint32_t)write->answered_count + write->tally.counted_local,
-                           .required = write->tally.required,
+                           .responses = (uint32_t)write->answered_count + write->tally.counted_local + members,
+                           .required =
+                               shard != NULL ? cake__shard_required(shard, write->level) : write->tally.required,
                            .message = cake_strerror(err)};
 }
 
 static void succeed(cake__write_call_t *write)
 {
     cake_result_t result = cake__write_result(write, 0);
-    complete(write, &result);
+    cake__write_complete(write, &result);
 }
 
 /* ---- levels -------------------------------------------------------------------------------------------------------*/
@@ -79,6 +89,8 @@ static int select_nodes(cake__write_call_t *write, cake_result_t *result)
 {
     cake_store_t *store = write->store;
     cake_selection_t selection = {.level = write->level};
+    if (write->shard != NULL)
+        return cake__shard_write_choose(write, result);
     if (write->level == CAKE_NONE)
         return 0;
     const cake_candidate_t *candidates;
@@ -113,16 +125,20 @@ static bool is_outrun(const cake__write_call_t *write, cake_hlc_t newest)
 
 /* A node that is behind may lack what others have acknowledged: it waits until it is settled (settle.h). Then it has
  * that, and only its own last stamp is sure to show it: others may have answered before they had caught up. */
-static bool is_reached(const cake__write_call_t *write)
+static bool is_reached(cake__write_call_t *write)
 {
     if (write->selected_count > 0 && is_outrun(write, cake_clock_last(cake_node_clock(write->store->node))))
         return false;
+    if (write->shard != NULL)
+        return cake__shard_write_is_reached(write);
     return cake__level_takes_answer(write->store, write->level, write->store->settling->registry, false) &&
            cake__tally_is_full(&write->tally);
 }
 
 bool cake__write_wants(const cake__write_call_t *write, uint16_t node_id)
 {
+    if (write->shard != NULL)
+        return cake__shard_write_wants(write, node_id);
     for (size_t i = 0; i < write->selected_count; i++) {
         if (write->selected[i] == node_id)
             return true;
@@ -200,6 +216,12 @@ static void recount(cake__write_call_t *write)
 
 void cake__write_acked(cake__write_call_t *write, uint16_t node_id)
 {
+    if (write->shard != NULL) {
+        write->responded |= cake__layout_find(&write->shard->layout, node_id);
+        if (write->phase == CAKE__WRITE_WAITING && is_reached(write))
+            succeed(write);
+        return;
+    }
     if (write->answered_count == write->answered_capacity)
         return;
     for (size_t i = 0; i < write->answered_count; i++) {
@@ -223,7 +245,8 @@ void cake__writes_recount(cake_store_t *store)
         bool is_counted = write->phase == CAKE__WRITE_STAGED || write->phase == CAKE__WRITE_WAITING;
         if (!is_counted || write->level == CAKE_NONE)
             continue;
-        recount(write);
+        if (write->shard == NULL)
+            recount(write);
         if (write->phase == CAKE__WRITE_WAITING && is_reached(write))
             succeed(write);
     }
@@ -240,6 +263,7 @@ void cake__writes_forget_answers(cake_store_t *store, uint16_t node_id)
                 write->answered[kept++] = write->answered[i];
         }
         write->answered_count = kept;
+        write->responded &= write->shard == NULL ? 0 : ~cake__layout_find(&write->shard->layout, node_id);
     }
 }
 
@@ -307,7 +331,7 @@ static void on_deadline(void *arg)
     CAKE_ASSERT(write->phase == CAKE__WRITE_WAITING);
     cake_result_t result = cake__write_result(write, CAKE_ECONSISTENCY);
     result.timeout_ms = write->timeout_ms;
-    complete(write, &result);
+    cake__write_complete(write, &result);
 }
 
 /* The document as it is now, with what was staged before in this batch. False: there is none. */
@@ -512,9 +536,8 @@ static bool drop_units(cake__list_t *batch)
 }
 
 /* False: there was too little memory, and no write has a unit. */
-static bool make_units(cake__list_t *batch)
+static bool make_units(cake__list_t *batch, uint64_t glue)
 {
-    bool is_first = true;
     CAKE_LIST_FOR_EACH(link, batch)
     {
         cake__write_call_t *write = staged_write(link);
@@ -523,8 +546,7 @@ static bool make_units(cake__list_t *batch)
         write->unit = make_unit(write);
         if (write->unit == NULL)
             return drop_units(batch);
-        write->unit->is_glued = !is_first;
-        is_first = false;
+        write->unit->glue = glue;
     }
     return true;
 }
@@ -545,7 +567,8 @@ void cake__writes_send_ahead(cake_store_t *store, cake__list_t *batch)
         count++;
         is_waited_for |= write->selected_count > 0;
     }
-    if (!is_waited_for || (count > 1 && bytes > store->options.batch_bytes) || !make_units(batch))
+    if (!is_waited_for || (count > 1 && bytes > store->options.batch_bytes) ||
+        !make_units(batch, ++store->sending->last_glue))
         return;
     CAKE_LIST_FOR_EACH(link, batch)
     {
@@ -556,7 +579,7 @@ void cake__writes_send_ahead(cake_store_t *store, cake__list_t *batch)
 }
 
 /* A node without peers does not encode its writes. A node that comes later gets them by a session. */
-static bool is_for_nobody(const cake__write_call_t *write)
+static bool is_for_nobody(cake__write_call_t *write)
 {
     return cake__list_is_empty(&write->store->peers->all) && is_reached(write);
 }
@@ -572,12 +595,12 @@ static void finish_write(cake__task_t *task, int err)
         return;
     }
     write->phase = CAKE__WRITE_WAITING;
+    if (write->unit != NULL)
+        write->unit->glue = 0; /* all is on disk here now: a peer may get one write without the others */
     if (!cake__list_is_linked(&write->keyspace_link) && !is_for_nobody(write))
         publish(write);
     else if (write->unit != NULL && write->has_new_peer)
         cake__distribute(store, write->unit);
-    if (write->unit != NULL)
-        write->unit->is_glued = false; /* all is on disk here now: a peer may get one write without the others */
     if (is_reached(write)) {
         succeed(write);
         return;
@@ -617,16 +640,18 @@ static void begin(cake__write_call_t *write)
     char lacking[CAKE__LACKING_TEXT];
     if (is_beyond_others(write, lacking)) {
         result = (cake_result_t){.err = CAKE_EVERSION, .message = lacking};
-        complete(write, &result);
+        cake__write_complete(write, &result);
         return;
     }
+    if ((store->sharded != NULL || cake__is_shard_keyspace(write->keyspace_name)) && cake__route_write(write))
+        return;
     int err = cake__keyspace_find(store, write->keyspace_name, true, &write->task.keyspace);
     if (err == 0)
         err = select_nodes(write, &result);
     if (err != 0) {
         result.err = err;
         result.message = cake_strerror(err);
-        complete(write, &result);
+        cake__write_complete(write, &result);
         return;
     }
     write->phase = CAKE__WRITE_STAGED;
@@ -659,6 +684,8 @@ static void on_posted(void *arg)
 
 void cake__write_send_again(cake__write_call_t *write, cake__peer_t *peer)
 {
+    if (write->shard != NULL && !cake__shard_sends_to(write->shard, peer->node_id))
+        return;
     if (write->phase == CAKE__WRITE_WAITING && write->unit != NULL && cake__peer_is_there(peer))
         cake__peer_enqueue(peer, write->unit, true);
     write->has_new_peer |= write->phase == CAKE__WRITE_STAGED;

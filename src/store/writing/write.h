@@ -29,6 +29,7 @@ typedef struct cake__write_item {
 typedef enum cake__write_phase {
     CAKE__WRITE_POSTED,
     CAKE__WRITE_HELD,
+    CAKE__WRITE_FORWARDED, /* The write runs on the voters of its shards (sharding/route.h). */
     CAKE__WRITE_STAGED,
     CAKE__WRITE_WAITING,
     CAKE__WRITE_DONE
@@ -66,6 +67,10 @@ struct cake__write_call {
     cake__unit_t *unit;
 
     bool has_deadlines, has_sums, clears; /* the keyspace, or a collection */
+    bool is_drop, may_split;
+    /* A write to a shard uses these sets of members instead of `selected`, `answered` and `tally`. */
+    struct cake__store_shard *shard;
+    uint32_t chosen, responded;
     cake_slice_t keyspace_name;
     size_t size; /* of the block */
     size_t count;
@@ -98,6 +103,7 @@ typedef struct cake__transaction {
     cake_write_options_t options;
     cake_hlc_t stamp_limit;  /* All timestamps of the write must be below this one. UINT64_MAX sets no limit. */
     cake_event_fn committed; /* If set, this runs when the write is on this node and has to wait for its level. */
+    bool is_drop;            /* The only edit is that of documents/clearing.h. */
 } cake__transaction_t;
 
 /* result->conflict has this value if the write was prepared from reads that are out of date by now. */
@@ -115,6 +121,8 @@ int cake__wipe_as_of_async(cake_store_t *store, const char *keyspace, const cake
 /* For writes that are on this node's disk, or will be: when, and by how many replicas. */
 cake_result_t cake__write_result(const cake__write_call_t *write, int err);
 
+/* Calls the callback of the write, and frees the write. */
+void cake__write_complete(cake__write_call_t *write, const cake_result_t *result);
 /* NULL: another task, or nothing was staged. */
 cake__write_call_t *cake__staged_write(cake__task_t *task);
 

@@ -1,10 +1,10 @@
-/* slot.h: the hash slots of Redis Cluster, and the *buckets* of 16 slots in which keys move between shards. */
+/* slot.h: the *buckets* of 16 hash slots, in which keys move between the shards of a consistent database. */
 #ifndef CAKE_TYPES_SLOT_H
 #define CAKE_TYPES_SLOT_H
 
 #include "base/bytes.h"
+#include "base/slot.h"
 
-#define CAKE__SLOTS            16384u
 #define CAKE__SLOTS_PER_BUCKET 16u
 #define CAKE__BUCKETS          (CAKE__SLOTS / CAKE__SLOTS_PER_BUCKET)
 
@@ -12,10 +12,6 @@
 typedef struct cake__bucket_set {
     uint8_t bits[CAKE__BUCKETS / 8];
 } cake__bucket_set_t;
-
-/* Returns the CRC16 of the key modulo CAKE__SLOTS. If the key has a hash tag, as in "{tag}:name", only the tag
- * counts. */
-unsigned cake__slot_of(cake_slice_t key);
 
 static inline unsigned cake__bucket_of(cake_slice_t key)
 {

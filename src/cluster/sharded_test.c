@@ -1,0 +1,294 @@
+/* Tests of the store's sharded keyspaces: placement, forwarding, moves, purges and errors. */
+#include "cluster/sharded_test.h"
+
+#include <stdlib.h>
+
+#define KEYS 200
+
+typedef struct {
+    char text[16];
+} name_t;
+
+static name_t name_of(int number)
+{
+    name_t name;
+    snprintf(name.text, sizeof name.text, "key-%d", number);
+    return name;
+}
+
+static cake__store_shard_t *shard_at(voting_t *voting, int id, const char *key)
+{
+    return cake__shard_of_record(sharded_at(voting, id), cake__slice_str(key));
+}
+
+/* Returns the first running node that is, or is not, a voter of the key's shard. */
+static int find_node(voting_t *voting, const char *key, bool is_voter)
+{
+    for (int id = 1; id <= voting->cluster.count; id++) {
+        if (store_at(voting, id) != NULL && cake__shard_is_local(shard_at(voting, id, key)) == is_voter)
+            return id;
+    }
+    fail_msg("there is no such node");
+    return 0;
+}
+
+static unsigned shards_on(voting_t *voting, int id)
+{
+    return (unsigned)cake__shards_held(store_at(voting, id));
+}
+
+static cake_store_stats_t stats_at(voting_t *voting, int id)
+{
+    cake_store_stats_t stats;
+    assert_int_equal(cake_store_stats(store_at(voting, id), &stats), 0);
+    return stats;
+}
+
+static void assert_quorum(voting_t *voting, int id, const char *key, const char *value)
+{
+    cake_doc_t *doc;
+    const int err = cake_store_get_at(store_at(voting, id), "ks", cake_key_str(key), CAKE_QUORUM, &doc);
+    assert_int_equal(err, value == NULL ? CAKE_ENOTFOUND : 0);
+    if (value != NULL)
+        assert_string_equal(cake_doc_value(doc).data, value);
+    cake_doc_free(doc);
+}
+
+/* Writes every key, and deletes every third one again. */
+static void fill(voting_t *voting, int node_count)
+{
+    for (int i = 0; i < KEYS; i++) {
+        const int id = 1 + i % node_count;
+        assert_int_equal(put_text(&voting->cluster, id, name_of(i).text, name_of(i).text, CAKE_QUORUM), 0);
+        if (i % 3 == 0)
+            assert_int_equal(cake_store_del(store_at(voting, id), "ks", cake_key_str(name_of(i).text), CAKE_QUORUM), 0);
+        assert_quorum(voting, 1 + (i + 1) % node_count, name_of(i).text, i % 3 == 0 ? NULL : name_of(i).text);
+        pass_ms(voting, 20);
+    }
+}
+
+static void assert_filled(voting_t *voting, int id)
+{
+    for (int i = 0; i < KEYS; i++)
+        assert_quorum(voting, id, name_of(i).text, i % 3 == 0 ? NULL : name_of(i).text);
+}
+
+static int forget(voting_t *voting, int through, int id, bool drain)
+{
+    cake_cluster_operation_t operation = CAKE_CLUSTER_OPERATION_INIT;
+    operation.action = CAKE_CLUSTER_FORGET;
+    operation.node_id = (uint16_t)id;
+    operation.drain = drain;
+    operation.confirm = true;
+    return cake_cluster_operate(voting->cluster.members[through].node, &operation, NULL);
+}
+
+typedef struct {
+    bool is_done;
+    int err;
+    char message[CAKE__SHARD_TEXT_MAX];
+} outcome_t;
+
+static void note_outcome(const cake_result_t *result, void *arg)
+{
+    outcome_t *outcome = arg;
+    outcome->is_done = true;
+    outcome->err = result->err;
+    snprintf(outcome->message, sizeof outcome->message, "%s", result->message);
+}
+
+static outcome_t write_edits(voting_t *voting, int id, const cake_edit_t *edits, size_t count)
+{
+    const cake_write_options_t options = {.size = sizeof options, .level = CAKE_QUORUM};
+    outcome_t outcome = {0};
+    assert_int_equal(cake_store_write_async(store_at(voting, id), "ks", edits, count, &options, note_outcome, &outcome),
+                     0);
+    pass_ms(voting, 3000);
+    assert_true(outcome.is_done);
+    return outcome;
+}
+
+static void any_node_serves_any_key_and_tombstones_are_purged(void **state)
+{
+    voting_t voting = {0};
+    sharded_open(&voting, 6, 16, 3, NULL);
+    fill(&voting, 6);
+    pass_ms(&voting, 15000);
+    uint64_t live = 0;
+    for (int id = 1; id <= 6; id++) {
+        assert_int_equal(shards_on(&voting, id), 8);
+        assert_int_equal(stats_at(&voting, id).tombstones, 0);
+        assert_text(&voting.cluster, id, "key-1", "key-1");
+        live += stats_at(&voting, id).live;
+    }
+    assert_int_equal(live, 3 * (KEYS - (KEYS + 2) / 3));
+
+    const int outsider = find_node(&voting, "key-1", false);
+    const cake_key_t keys[] = {cake_key_str("key-2"), cake_key_str("key-3"), cake_key_str("key-1")};
+    cake_doc_t *docs[3];
+    assert_int_equal(cake_store_expire(store_at(&voting, outsider), "ks", keys[2], 5000, NULL, NULL), 0);
+    assert_int_equal(cake_store_get_many(store_at(&voting, outsider), "ks", keys, 3, docs), 0);
+    assert_string_equal(cake_doc_value(docs[0]).data, "key-2");
+    assert_null(docs[1]);
+    assert_string_equal(cake_doc_value(docs[2]).data, "key-1");
+    assert_int_not_equal(cake_doc_expires(docs[2]), 0);
+    const cake_hlc_t stamp = cake_doc_timestamp(docs[2]);
+    assert_int_equal(cake_store_put_if(store_at(&voting, outsider), "ks", keys[2], "x", 1, stamp + 1, CAKE_ALL),
+                     CAKE_ECONFLICT);
+    assert_int_equal(cake_store_put_if(store_at(&voting, outsider), "ks", keys[2], "x", 1, stamp, CAKE_ALL), 0);
+    cake_doc_free(docs[0]);
+    cake_doc_free(docs[2]);
+
+    const cake_write_options_t quorum = {.size = sizeof quorum, .level = CAKE_QUORUM};
+    assert_int_equal(cake_store_drop(store_at(&voting, 2), "ks", &quorum, NULL), 0);
+    for (int i = 0; i < KEYS; i++)
+        assert_quorum(&voting, 3, name_of(i).text, NULL);
+    voting_close(&voting);
+}
+
+static void no_request_fails_while_the_cluster_grows_and_shrinks(void **state)
+{
+    for (unsigned replicas = 1; replicas <= 3; replicas++) {
+        voting_t voting = {0};
+        sharded_open(&voting, 3, 12, replicas, NULL);
+        fill(&voting, 3);
+        for (int i = 0; i < 3; i++)
+            (void)add_node(&voting);
+        fill(&voting, 3);
+        await_placement(&voting);
+        for (int id = 1; id <= 6; id++)
+            assert_int_equal(shards_on(&voting, id), 2 * replicas);
+        assert_filled(&voting, 6);
+        for (int id = 1; id <= 3; id++) {
+            assert_int_equal(forget(&voting, 4, id, true), 0);
+            assert_int_equal(stats_at(&voting, id).live, 0);
+            cluster_stop(&voting.cluster, id);
+        }
+        await_placement(&voting);
+        assert_filled(&voting, 5);
+        voting_close(&voting);
+    }
+}
+
+static void a_node_that_has_lost_its_disk_copies_its_shards_again(void **state)
+{
+    voting_t voting = {0};
+    sharded_open(&voting, 3, 8, 3, NULL);
+    fill(&voting, 3);
+    cluster_stop(&voting.cluster, 3);
+    lose_disk(&voting, 3);
+    restart(&voting, 3);
+    assert_filled(&voting, 3);
+    await_placement(&voting);
+    assert_int_equal(stats_at(&voting, 3).live, stats_at(&voting, 1).live);
+    crash(&voting, 1);
+    pass_ms(&voting, 10000);
+    assert_filled(&voting, 3);
+    voting_close(&voting);
+}
+
+static void a_removed_node_hands_over_its_writes_and_revives_no_document(void **state)
+{
+    voting_t voting = {0};
+    sharded_open(&voting, 5, 1, 3, NULL);
+    assert_int_equal(put_text(&voting.cluster, 1, "deleted", "old", CAKE_ALL), 0);
+    const int away = find_node(&voting, "deleted", true), other = away % 5 + 1;
+    cluster_cut_off(&voting.cluster, away, true);
+    assert_int_equal(put_text(&voting.cluster, away, "lonely", "new", CAKE_NONE), 0);
+    pass_ms(&voting, 20000);
+    assert_int_equal(cake_store_del(store_at(&voting, other), "ks", cake_key_str("deleted"), CAKE_QUORUM), 0);
+    pass_ms(&voting, 20000);
+    assert_int_equal(stats_at(&voting, other).tombstones, 1);
+    assert_int_equal(forget(&voting, other, away, false), 0);
+    pass_ms(&voting, 20000);
+    assert_int_equal(stats_at(&voting, other).tombstones, 0);
+
+    cluster_cut_off(&voting.cluster, away, false);
+    pass_ms(&voting, 20000);
+    await_placement(&voting);
+    assert_int_equal(shards_on(&voting, away), 0);
+    assert_quorum(&voting, away, "deleted", NULL);
+    assert_quorum(&voting, away, "lonely", "new");
+    voting_close(&voting);
+}
+
+static void a_full_disk_cancels_a_move_until_it_has_room(void **state)
+{
+    voting_t voting = {0};
+    refusing_t refusing;
+    sharded_open(&voting, 3, 8, 1, NULL);
+    fill(&voting, 3);
+    const int id = add_node(&voting);
+    refuse_documents(voting.cluster.members[id].storage, &refusing, CAKE_ENOSPC);
+    fill(&voting, 3);
+    pass_ms(&voting, 20000);
+    assert_int_equal(stats_at(&voting, id).live, 0);
+    assert_filled(&voting, id);
+    refusing.err = 0;
+    pass_ms(&voting, 60000);
+    await_placement(&voting);
+    assert_int_equal(shards_on(&voting, id), 2);
+    assert_filled(&voting, id);
+    voting_close(&voting);
+}
+
+static void errors_name_the_shard_and_the_cause(void **state)
+{
+    voting_t voting = {0};
+    cake_cluster_outcome_t outcome = CAKE_CLUSTER_OUTCOME_INIT;
+    sharded_open(&voting, 4, 4, 1, NULL);
+    assert_int_equal(create_keyspace(&voting, "large", 4, 5, &outcome), CAKE_ENOTENOUGHNODES);
+    assert_non_null(strstr(outcome.message, "the cluster has only 4 nodes"));
+    assert_int_equal(create_keyspace(&voting, "ks", 4, 1, NULL), 0);
+    assert_int_equal(create_keyspace(&voting, "ks", 8, 1, NULL), CAKE_ECONFLICT);
+
+    const cake_edit_t apart[] = {{.key = cake_key_str("a")}, {.key = cake_key_str("b")}};
+    const cake_edit_t tagged[] = {{.key = cake_key_str("{a}1")}, {.key = cake_key_str("{a}2")}};
+    outcome_t result = write_edits(&voting, 1, apart, 2);
+    assert_int_equal(result.err, CAKE_EINVAL);
+    assert_non_null(strstr(result.message, "slot 15495 (shard 3) and slot 3300 (shard 0)"));
+    assert_quorum(&voting, 1, "a", NULL);
+    assert_int_equal(write_edits(&voting, 1, tagged, 2).err, 0);
+    const cake_write_options_t split = {.size = sizeof split, .may_split = true};
+    assert_int_equal(cake_store_write(store_at(&voting, 2), "ks", apart, 2, &split, NULL), 0);
+
+    crash(&voting, find_node(&voting, "a", true));
+    pass_ms(&voting, 100);
+    result = write_edits(&voting, find_node(&voting, "a", false), apart, 1);
+    assert_int_equal(result.err, CAKE_ENOTENOUGHNODES);
+    assert_string_equal(result.message, "shard 3 of keyspace ks: all its replicas (node 4) are down or unreachable");
+    assert_quorum(&voting, 2, "b", "");
+    voting_close(&voting);
+}
+
+static void replicas_are_spread_over_data_centers(void **state)
+{
+    static const char *const data_centers[] = {"east", "east", "east", "west", "west", "west"};
+    voting_t voting = {0};
+    sharded_open(&voting, 6, 6, 4, data_centers);
+    for (int east = 1; east <= 3; east++) {
+        for (uint32_t west = 4; west <= 6; west++)
+            cake__world_cut_both(voting.cluster.world, (uint32_t)east, west, true);
+    }
+    pass_ms(&voting, 20000);
+    for (int i = 0; i < 24; i++) {
+        assert_int_equal(put_text(&voting.cluster, 1 + i % 6, name_of(i).text, "v", CAKE_LOCAL_QUORUM), 0);
+        assert_int_equal(put_text(&voting.cluster, 1 + i % 6, name_of(i).text, "v", CAKE_QUORUM), CAKE_ENOTENOUGHNODES);
+    }
+    voting_close(&voting);
+}
+
+int main(void)
+{
+    const struct CMUnitTest tests[] = {
+        cmocka_unit_test(any_node_serves_any_key_and_tombstones_are_purged),
+        cmocka_unit_test(no_request_fails_while_the_cluster_grows_and_shrinks),
+        cmocka_unit_test(a_node_that_has_lost_its_disk_copies_its_shards_again),
+        cmocka_unit_test(a_removed_node_hands_over_its_writes_and_revives_no_document),
+        cmocka_unit_test(a_full_disk_cancels_a_move_until_it_has_room),
+        cmocka_unit_test(errors_name_the_shard_and_the_cause),
+        cmocka_unit_test(replicas_are_spread_over_data_centers),
+    };
+    cmocka_set_test_filter(getenv("CAKE_TEST_ONLY"));
+    return cmocka_run_group_tests(tests, NULL, NULL);
+}

@@ -1,0 +1,208 @@
+/* shard_planner.c implements shard_planner.h. */
+#include "register/shard_planner.h"
+
+#include "register/calls.h"
+#include "register/keeper.h"
+#include "store/replicas/peers.h"
+#include "store/sharding/placement.h"
+#include "store/replicas/features.h"
+
+#define IDLE_MS   1000u
+#define URGENT_MS 50u
+#define WISH_MS   1000u
+
+static bool has_wish(const cake_registers_t *registers)
+{
+    return cake__now_ns(registers->env) < registers->shard_planner->wish_end_ns;
+}
+
+static void run_round(void *arg);
+
+static void schedule(cake_registers_t *registers, uint64_t delay_ms)
+{
+    cake__shard_planner_t *planner = registers->shard_planner;
+    const cake_store_t *store = registers->options.store;
+    if (planner->is_running || planner->timer.is_armed || registers->is_stopping || store == NULL ||
+        !(has_wish(registers) || (store->sharded != NULL && cake__is_coordinator(registers))))
+        return;
+    planner->timer = CAKE_TIMER_INIT(run_round, registers);
+    cake__timer_arm_ms(registers->env, &planner->timer, delay_ms);
+}
+
+static void end_round(cake_registers_t *registers)
+{
+    cake__shard_planner_t *planner = registers->shard_planner;
+    cake__buf_free(&planner->next);
+    planner->is_running = false;
+    registers->pending--;
+    schedule(registers, planner->is_urgent || has_wish(registers) ? URGENT_MS : IDLE_MS);
+}
+
+/* ---- The register ------------------------------------------------------------------------------------------------ */
+
+static int call_register(cake_registers_t *registers, const cake__paxos_change_t *change, cake_register_fn done)
+{
+    const cake_slice_t name = cake__slice(CAKE__PLAN_REGISTER, sizeof CAKE__PLAN_REGISTER - 1);
+    return registers->is_stopping ? CAKE_ECLOSED
+                                  : cake__register_own(registers, CAKE__CALL_PLAIN, name, change, done, registers);
+}
+
+static void on_written(const cake_register_result_t *result, void *arg)
+{
+    cake_registers_t *registers = arg;
+    if (result->err == 0 && !registers->is_stopping)
+        (void)cake__plan_adopt(registers->options.store, cake__buf_slice(&registers->shard_planner->next));
+    registers->shard_planner->is_urgent = result->err == 0;
+    cake_doc_free(result->doc);
+    end_round(registers);
+}
+
+/* After a rescue, the register may be older than the plan of any node. The planner then continues only when every
+ * replica of the store has reported its version. */
+static void on_read(const cake_register_result_t *result, void *arg)
+{
+    cake_registers_t *registers = arg;
+    const cake__shard_planner_t *planner = registers->shard_planner;
+    const cake_slice_t stored = cake_doc_value(result->doc);
+    const uint64_t version = cake__store_plan_version(stored);
+    const bool is_read = (result->err == 0 || result->err == CAKE_ENOTFOUND) && !registers->is_stopping;
+    const cake__paxos_change_t put = {.verb = CAKE__PAXOS_PUT,
+                                      .condition = CAKE__PAXOS_IF_VERSION,
+                                      .expected = result->err == 0 ? result->version : 0,
+                                      .value = cake__buf_slice(&planner->next)};
+    if (is_read)
+        (void)cake__plan_adopt(registers->options.store, stored);
+    const bool may_write = is_read && registers->options.store->sharding->version == planner->base &&
+                           (version == planner->base || (version < planner->base && planner->has_all));
+    cake_doc_free(result->doc);
+    if (!may_write || call_register(registers, &put, on_written) != 0)
+        end_round(registers);
+}
+
+/* ---- The decision ------------------------------------------------------------------------------------------------ */
+
+static cake__host_intent_t intent_of(const cake_registers_t *registers, uint16_t node_id, const cake__peer_t *peer)
+{
+    const cake__departure_t *departure = cake__departure_of(registers, node_id);
+    const uint64_t replace_ms = cake__replace_after_ms(registers);
+    if (departure != NULL && departure->stage != CAKE__IS_DRAINING)
+        return CAKE__HOST_REMOVED;
+    if (peer != NULL && !peer->is_replica && !cake__peer_is_there(peer))
+        return CAKE__HOST_FORGOTTEN;
+    if (departure != NULL)
+        return departure->may_shrink ? CAKE__HOST_MAY_END : CAKE__HOST_LEAVES;
+    if (peer == NULL)
+        return CAKE__HOST_STAYS;
+    const bool is_too_old = peer->version.text[0] != '\0' && !cake__peer_understands(peer, CAKE__FEATURE_STORE_SHARDS);
+    const bool is_overdue = cake__peer_missing_ms(peer) > (replace_ms != 0 ? replace_ms : CAKE__REPLACE_AFTER_MS);
+    return is_too_old || is_overdue ? CAKE__HOST_LEAVES : CAKE__HOST_STAYS;
+}
+
+/* `peer` is NULL for this node. */
+static cake__shard_host_t describe_host(const cake_registers_t *registers, const cake__store_survey_t *survey,
+                                        const cake__peer_t *peer)
+{
+    const uint16_t node_id = peer != NULL ? peer->node_id : registers->node->id;
+    const cake__node_report_t *report = cake__survey_node(survey, node_id);
+    return (cake__shard_host_t){
+        .node_id = node_id,
+        .zone = cake__zone_of(peer != NULL ? peer->data_center : cake_node_data_center(registers->node)),
+        .intent = intent_of(registers, node_id, peer),
+        .report = report != NULL && report->disk != 0 ? report : NULL,
+        .silent_ms = peer != NULL ? cake__peer_missing_ms(peer) : 0};
+}
+
+static bool has_unfinished_move(const cake__store_plan_t *plan)
+{
+    bool has = false;
+    for (const cake__layout_t *layout = plan->layouts; layout < plan->layouts + plan->layout_count; layout++)
+        has |= layout->phase != CAKE__SHARD_STABLE;
+    return has;
+}
+
+static bool change_plan(cake_registers_t *registers, const cake__placement_t *placement)
+{
+    cake__shard_planner_t *planner = registers->shard_planner;
+    cake__store_plan_t *plan = placement->plan;
+    /* The plans after a rescue are newer than any that a lost node may bring back. */
+    plan->version = cake__max_u64(plan->version + 1, cake__rescue_of(cake__configuration(registers)->epoch) << 32);
+    planner->wish.created = plan->version;
+    planner->is_urgent = has_unfinished_move(plan);
+    if (has_wish(registers) && cake__store_plan_add(plan, registers->alloc, &planner->wish) == 0)
+        return cake__place_keyspace(placement);
+    return cake__is_coordinator(registers) && cake__record_is_known(registers) && cake__place_shards(placement);
+}
+
+/* Returns whether planner->next holds a new plan. */
+static bool decide(cake_registers_t *registers, const cake__store_survey_t *survey)
+{
+    cake__shard_planner_t *planner = registers->shard_planner;
+    cake_store_t *store = registers->options.store;
+    cake__store_plan_t plan;
+    if (cake__store_plan_decode(cake__buf_slice(&store->sharding->plan), registers->alloc, &plan) != 0)
+        return false;
+    cake__placement_t placement = {&plan,
+                                   cake__calloc(registers->alloc, store->peers->count + 1, sizeof(cake__shard_host_t))};
+    bool has_changed = placement.hosts != NULL;
+    planner->base = plan.version;
+    planner->has_all = true;
+    if (has_changed)
+        placement.hosts[placement.host_count++] = describe_host(registers, survey, NULL);
+    CAKE_LIST_FOR_EACH(link, &store->peers->all)
+    {
+        const cake__peer_t *peer = CAKE_CONTAINER_OF(link, cake__peer_t, link);
+        const bool is_too_old = !cake__peer_understands(peer, CAKE__FEATURE_STORE_SHARDS) && cake__peer_is_there(peer);
+        planner->has_all &= !peer->is_replica || is_too_old || cake__survey_node(survey, peer->node_id) != NULL;
+        has_changed &= peer->sharding.plan_version <= plan.version || !cake__peer_is_there(peer);
+        if (placement.hosts != NULL)
+            placement.hosts[placement.host_count++] = describe_host(registers, survey, peer);
+    }
+    has_changed = has_changed && change_plan(registers, &placement);
+    if (has_changed)
+        cake__store_plan_encode(&plan, &planner->next);
+    cake__free(registers->alloc, placement.hosts);
+    cake__store_plan_free(&plan, registers->alloc);
+    return has_changed && planner->next.err == 0;
+}
+
+static void on_surveyed(const cake__store_survey_t *survey, void *arg)
+{
+    cake_registers_t *registers = arg;
+    const bool may_plan = survey->count > 0 && !registers->is_stopping && cake__has_majority(registers) &&
+                          cake__own_disk(registers->options.store) != 0;
+    if (!may_plan || !decide(registers, survey) ||
+        call_register(registers, &(cake__paxos_change_t){.verb = CAKE__PAXOS_READ}, on_read) != 0)
+        end_round(registers);
+}
+
+static void run_round(void *arg)
+{
+    cake_registers_t *registers = arg;
+    cake__shard_planner_t *planner = registers->shard_planner;
+    planner->is_running = true;
+    planner->is_urgent = false;
+    planner->next = (cake__buf_t){.alloc = registers->alloc};
+    registers->pending++;
+    if (cake__store_survey(registers->options.store, on_surveyed, registers) != 0)
+        end_round(registers);
+}
+
+void cake__shard_planner_wake(cake_registers_t *registers)
+{
+    schedule(registers, 0);
+}
+
+void cake__shard_planner_stop(cake_registers_t *registers)
+{
+    registers->env->ops->timer_cancel(registers->env, &registers->shard_planner->timer);
+}
+
+void cake__shard_planner_create(cake_registers_t *registers, const cake__planned_keyspace_t *keyspace)
+{
+    cake__shard_planner_t *planner = registers->shard_planner;
+    if (!has_wish(registers))
+        cake__shard_planner_stop(registers);
+    planner->wish = *keyspace;
+    planner->wish_end_ns = cake__deadline_ns(registers->env, WISH_MS);
+    schedule(registers, 0);
+}

@@ -1,0 +1,33 @@
+/* shard_planner.h declares the planner of the store's sharded keyspaces, which runs on the coordinator of the voters.
+ *
+ * A round surveys all nodes, decides on the next plan (store/sharding/placement.h), and writes that plan to a register
+ * by compare-and-set. The planner keeps no state between rounds, so a second planner can only waste work. All functions
+ * run on the event loop thread. */
+#ifndef CAKE_REGISTER_SHARD_PLANNER_H
+#define CAKE_REGISTER_SHARD_PLANNER_H
+
+#include "register/registers.h"
+#include "store/sharding/plan.h"
+
+#define CAKE__PLAN_REGISTER "\1plan\0p" /* No keyspace has such a name. */
+
+typedef struct cake__shard_planner {
+    cake_timer_t timer;
+    bool is_running;
+    cake__planned_keyspace_t wish; /* An operation on this node wants to create this keyspace until wish_end_ns. */
+    uint64_t wish_end_ns;
+    cake__buf_t next; /* The running round proposes this plan. */
+    uint64_t base;    /* The proposal is derived from this version. */
+    bool has_all;     /* Every replica of the store has taken part in the survey. */
+    bool is_urgent;   /* A move is running, so the next round follows soon. */
+} cake__shard_planner_t;
+
+/* Schedules a round if this node is the planner. The caller repeats the call regularly. */
+void cake__shard_planner_wake(cake_registers_t *registers);
+void cake__shard_planner_stop(cake_registers_t *registers);
+
+/* Makes this node try for a moment to add the keyspace to the plan. The caller repeats the call until the store knows
+ * the keyspace, and all nodes have stored it. */
+void cake__shard_planner_create(cake_registers_t *registers, const cake__planned_keyspace_t *keyspace);
+
+#endif

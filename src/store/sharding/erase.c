@@ -1,0 +1,183 @@
+/* erase.c implements erase.h. */
+#include "store/sharding/erase.h"
+
+#include "store/documents/keyspace.h"
+#include "store/documents/lane.h"
+#include "store/frontend.h"
+#include "store/reading/read.h"
+#include "store/sharding/poll.h"
+
+#define STEP_ROWS 512u /* Other writes wait for a batch of this many erasures. */
+#define PAUSE_MS  1u
+
+/* An erasure is in the lane, is reading, or waits for its timer. */
+typedef struct erasure {
+    cake__task_t task;
+    cake_work_t work;
+    cake_timer_t timer;
+    cake__held_t *held;
+    cake__keyspace_metas_t metas;
+    int err;
+    size_t count;
+    cake_write_t rows[STEP_ROWS];
+} erasure_t;
+
+static void end_erasure(erasure_t *erasure)
+{
+    cake_store_t *store = erasure->held->store;
+    store->env->ops->timer_cancel(store->env, &erasure->timer);
+    store->sharding->eraser->running = NULL;
+    cake__free(store->alloc, erasure);
+}
+
+/* After an error, the next tick starts again with the marker. */
+static void on_written(cake__task_t *task, int err)
+{
+    erasure_t *erasure = CAKE_CONTAINER_OF(task, erasure_t, task);
+    cake__held_t *held = erasure->held;
+    const bool is_last = task->row_count == 0 && task->meta_count == 1;
+    if (err == 0 && !is_last && held->store->state == CAKE__STORE_RUNNING) {
+        cake__timer_arm_ms(held->store->env, &erasure->timer, PAUSE_MS);
+        return;
+    }
+    end_erasure(erasure);
+    if (err != 0 || !is_last)
+        return;
+    held->is_erasing = false;
+    if (held->shard != NULL)
+        cake__shard_take_role(held->shard);
+    cake__erase_next(held->store);
+}
+
+static void submit(erasure_t *erasure, size_t meta_count)
+{
+    erasure->task = (cake__task_t){.finish = on_written,
+                                   .metas = erasure->metas.writes,
+                                   .meta_count = meta_count,
+                                   .rows = erasure->rows,
+                                   .row_count = erasure->count,
+                                   .is_apart = true,
+                                   .may_overdraw = true};
+    cake__lane_submit(erasure->held->lane, &erasure->task);
+}
+
+static int on_row(void *arg, const cake_row_t *row)
+{
+    erasure_t *erasure = arg;
+    erasure->rows[erasure->count++] =
+        (cake_write_t){.kind = CAKE_WRITE_ERASE, .keyspace = cake__slice_str(erasure->held->name), .id = row->id};
+    return erasure->count == STEP_ROWS ? CAKE_ETOOBIG : 0;
+}
+
+static void find_rows(void *arg)
+{
+    erasure_t *erasure = arg;
+    cake_storage_t *storage = erasure->held->store->storage;
+    erasure->count = 0;
+    erasure->err = storage->ops->metadata(storage, cake__slice_str(erasure->held->name), on_row, erasure);
+}
+
+static void on_rows(void *arg)
+{
+    erasure_t *erasure = arg;
+    cake_store_t *store = erasure->held->store;
+    store->reading->running--;
+    erasure->metas.writes[0].value = cake__slice(NULL, 0);
+    if ((erasure->err != 0 && erasure->count < STEP_ROWS) || store->state != CAKE__STORE_RUNNING)
+        end_erasure(erasure);
+    else
+        submit(erasure, erasure->count == 0 ? 1 : 0);
+    cake__store_check_stopped(store);
+}
+
+static void read_rows(void *arg)
+{
+    erasure_t *erasure = arg;
+    cake_store_t *store = erasure->held->store;
+    store->reading->running++;
+    erasure->work = (cake_work_t){.run = find_rows, .done = on_rows, .arg = erasure};
+    cake__store_read(store, cake__slice_str(erasure->held->name), &erasure->work);
+}
+
+static void start_erasure(cake__held_t *held)
+{
+    cake_store_t *store = held->store;
+    erasure_t *erasure = cake__calloc(store->alloc, 1, sizeof *erasure);
+    if (erasure == NULL || (!held->is_erasing && cake__keyspace_discard(held) != 0)) {
+        cake__free(store->alloc, erasure);
+        return;
+    }
+    erasure->held = held;
+    erasure->timer = CAKE_TIMER_INIT(read_rows, erasure);
+    store->sharding->eraser->running = erasure;
+    cake__keyspace_erasing_metas(held, &erasure->metas);
+    submit(erasure, CAKE_COUNT_OF(erasure->metas.writes));
+    if (held->shard != NULL) {
+        held->shard->generation++;
+        cake__member_progress_reset(held->shard);
+        cake__shard_take_role(held->shard);
+    }
+}
+
+/* ---- Which copies are erased ------------------------------------------------------------------------------------- */
+
+/* A copy that has not joined has only writes of other members. Any other copy may have the last instance of a write
+ * that no quorum has acknowledged, so it stays until every voter has reported all its writes. */
+static bool is_handed_over(const cake__store_shard_t *shard)
+{
+    const cake__members_t voters = cake__layout_voters(&shard->layout);
+    if (!cake__orswot_is_joined(shard->held->set))
+        return true;
+    bool is_covered = shard->own != 0 && shard->layout.phase == CAKE__SHARD_STABLE &&
+                      voters == cake__layout_with(&shard->layout, CAKE__MEMBER_CURRENT);
+    for (unsigned i = 0; is_covered && i < shard->layout.count; i++) {
+        const cake__acked_t *acked = cake__keyspace_acked(shard->held, shard->layout.members[i].node_id, false);
+        is_covered = !cake__members_have(voters, i) ||
+                     (acked != NULL && cake__context_covers(&acked->context, cake__keyspace_context(shard->held)));
+    }
+    return is_covered;
+}
+
+static bool is_obsolete(const cake__store_shard_t *shard)
+{
+    const cake__store_sharding_t *sharding = shard->store->sharding;
+    return sharding->disk != 0 && sharding->stored_version >= shard->layout.epoch && !cake__shard_receives(shard) &&
+           cake__shard_has_copy(shard) && atomic_load(&shard->pins) == CAKE__SHARD_CLOSED &&
+           cake__keyspace_is_idle(shard->held) && is_handed_over(shard);
+}
+
+/* An unsharded keyspace with the name of a sharded one is hidden. It is erased when it has no documents. */
+static bool is_leftover(const cake__held_t *held)
+{
+    return held != NULL && (held->is_erasing || (!cake__context_is_empty(cake__keyspace_context(held)) &&
+                                                 cake_orswot_live(held->set) == 0 && cake__keyspace_is_idle(held)));
+}
+
+static cake__held_t *find_obsolete(cake_store_t *store)
+{
+    for (cake__sharded_t *keyspace = store->sharded; keyspace != NULL; keyspace = keyspace->next) {
+        cake__held_t *hidden = cake__keyspace_get(store, cake__slice_str(keyspace->definition.name));
+        if (is_leftover(hidden))
+            return hidden;
+        for (unsigned i = 0; i < keyspace->definition.shard_count; i++) {
+            if (keyspace->shards[i].held->is_erasing || is_obsolete(&keyspace->shards[i]))
+                return keyspace->shards[i].held;
+        }
+    }
+    return NULL;
+}
+
+void cake__erase_next(cake_store_t *store)
+{
+    const bool may_start = store->sharding->eraser->running == NULL && store->state == CAKE__STORE_RUNNING;
+    cake__held_t *held = may_start ? find_obsolete(store) : NULL;
+    if (held != NULL)
+        start_erasure(held);
+}
+
+void cake__erase_stop(cake_store_t *store)
+{
+    erasure_t *erasure = store->sharding->eraser->running;
+    if (erasure != NULL && erasure->timer.is_armed)
+        end_erasure(erasure);
+}

@@ -1,0 +1,20 @@
+/* erase.h declares how a node deletes its copy of a shard that has moved away.
+ *
+ * One batch removes the copy's causal context and stores a marker. Further batches erase the rows, and the last one
+ * removes the marker. A keyspace with a marker is not loaded after a restart, so a partly erased copy never serves. */
+#ifndef CAKE_STORE_ERASE_H
+#define CAKE_STORE_ERASE_H
+
+#include "store/documents/task.h"
+#include "store/sharding/shards.h"
+
+/* A store erases one keyspace at a time. */
+typedef struct cake__eraser {
+    struct erasure *running;
+} cake__eraser_t;
+
+/* Starts to erase a copy that is no longer needed, or resumes after an error. */
+void cake__erase_next(cake_store_t *store);
+void cake__erase_stop(cake_store_t *store);
+
+#endif

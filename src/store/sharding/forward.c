@@ -1,0 +1,601 @@
+/* forward.c implements forward.h.
+ *
+ *     message   hail, version varint, requests and replies          response   is_accepted u8
+ *     request   kind u8, ID u64, shard string, timeout varint, stamp limit u64, body string
+ *     reply     0 u8, ID u64, refusal u8 (the negated error, or 0), body string
+ */
+#include "store/sharding/forward.h"
+
+#include "base/random.h"
+#include "store/documents/keyspace.h"
+#include "store/reading/read.h"
+#include "store/replicas/peers.h"
+#include "store/sharding/route.h"
+#include "store/wire/wire.h"
+#include "rpc/rpc.h"
+
+#define REPLY_KIND    0u
+#define MESSAGE_BYTES (1u << 20) /* A message of this size takes no further request or reply. */
+#define STALL_MS      2000u
+#define RETURN_MS     250u   /* A reply may take this long after the voter's timeout. */
+#define BYTES_PER_MS  10000u /* A large request gets additional time for a network of this speed. */
+#define PAUSE_MAX_MS  32u
+#define PATIENCE_PART 4u
+
+/* A request is in forwarding->due, in the queue of a peer, sent, or pausing. Its timer is armed unless it is due. */
+typedef struct {
+    cake__list_t link;
+    cake__list_t queue_link;
+    cake__store_shard_t *shard;
+    cake__forward_request_t spec;
+    cake__forward_fn done;
+    void *arg;
+    cake_timer_t timer;
+    uint64_t deadline_ns;
+    cake__peer_t *peer; /* This is the chosen voter, or NULL for this node. */
+    uint64_t id;        /* The ID is 0 unless the request has been sent. */
+    uint64_t message;   /* The request has left in this message to the peer. */
+    cake_hlc_t stamp_limit;
+    uint64_t epoch;          /* The next two sets refer to the layout of this epoch. */
+    cake__members_t tried;   /* These voters have refused the request, or have been too slow. */
+    cake__members_t refused; /* These voters have refused the connection. */
+    unsigned pauses;
+    int refusal;
+    uint16_t refuser;
+    uint8_t bytes[];
+} request_t;
+
+typedef struct {
+    cake__forwarded_t request;
+    cake__peer_t *peer; /* The origin is NULL if it is this node. */
+    uint64_t id;
+    uint8_t bytes[];
+} served_t;
+
+typedef struct {
+    cake__list_t link;
+    size_t len;
+    uint8_t bytes[];
+} reply_t;
+
+static cake__forwarding_t *forwarding_of(const cake_store_t *store)
+{
+    return store->sharding->forwarding;
+}
+
+static void flush_later(cake_store_t *store)
+{
+    if (store->state == CAKE__STORE_RUNNING)
+        store->env->ops->defer(store->env, &forwarding_of(store)->flush);
+}
+
+static cake_hlc_t clock_now(const cake_store_t *store)
+{
+    return cake__max_u64(cake_hlc_from_parts(cake__wall_ms(store->env), 0), cake_clock_last(&store->node->clock));
+}
+
+/* ---- The origin -------------------------------------------------------------------------------------------------- */
+
+static void withdraw(request_t *request)
+{
+    if (request->id != 0)
+        (void)cake__map_remove_u64(&forwarding_of(request->shard->store)->by_id, request->id);
+    request->id = 0;
+    cake__list_remove(&request->queue_link);
+    request->shard->store->env->ops->timer_cancel(request->shard->store->env, &request->timer);
+}
+
+static void finish(request_t *request, const cake__forward_outcome_t *result)
+{
+    cake_store_t *store = request->shard->store;
+    withdraw(request);
+    cake__list_remove(&request->link);
+    forwarding_of(store)->origin_bytes -= sizeof *request + request->spec.body.len;
+    request->done(result, request->arg);
+    cake__free(store->alloc, request);
+}
+
+static void fail(request_t *request, int err, const char *message)
+{
+    finish(request, &(cake__forward_outcome_t){.err = err, .message = message});
+}
+
+static void fail_without_voter(request_t *request)
+{
+    const cake__layout_t *layout = &request->shard->layout;
+    const cake__members_t voters = cake__layout_voters(layout);
+    char text[CAKE__SHARD_TEXT_MAX], nodes[CAKE__MEMBERS_TEXT_MAX];
+    if (voters != 0)
+        cake__shard_say(request->shard, text, "all its replicas (%s) are down or unreachable",
+                        cake__members_text(layout, voters, nodes));
+    else
+        cake__shard_say(request->shard, text, "all its replicas (%s) are lost, and no other node has taken it over yet",
+                        cake__members_text(layout, cake__layout_with(layout, CAKE__MEMBER_LOST), nodes));
+    fail(request, CAKE_ENOTENOUGHNODES, text);
+}
+
+static uint16_t voter_of(const request_t *request)
+{
+    return request->peer != NULL ? request->peer->node_id : request->shard->store->node->id;
+}
+
+static void time_out(request_t *request)
+{
+    char text[CAKE__SHARD_TEXT_MAX];
+    const cake__store_shard_t *shard = request->shard;
+    if (request->id != 0 && !request->spec.is_repeatable) {
+        (void)cake_node_observe(shard->store->node, request->stamp_limit);
+        fail(request, CAKE_EUNCERTAIN,
+             cake__shard_say(shard, text, "node %u did not reply in time, so the outcome of the request is unknown",
+                             voter_of(request)));
+    } else if (request->id == 0 && request->refusal != 0) {
+        fail(request, request->refusal,
+             cake__shard_say(shard, text, "%s (on node %u)", cake_strerror(request->refusal), request->refuser));
+    } else if (request->spec.is_repeatable) {
+        fail(request, CAKE_ECONSISTENCY, cake__shard_say(shard, text, "no replica replied in time"));
+    } else {
+        fail_without_voter(request);
+    }
+}
+
+static void arm_timer(request_t *request, uint64_t delay_ms)
+{
+    cake_env_t *env = request->shard->store->env;
+    const uint64_t end_ns = request->deadline_ns + (request->id != 0 ? RETURN_MS * CAKE_NS_PER_MS : 0);
+    env->ops->timer_arm(env, &request->timer, cake__min_u64(cake__deadline_ns(env, delay_ms), end_ns));
+}
+
+static void make_due(request_t *request)
+{
+    withdraw(request);
+    cake__list_push_back(&forwarding_of(request->shard->store)->due, &request->queue_link);
+    flush_later(request->shard->store);
+}
+
+static cake__members_t chosen_member(const request_t *request)
+{
+    const cake__layout_t *layout = &request->shard->layout;
+    return layout->epoch == request->epoch ? cake__layout_find(layout, voter_of(request)) : 0;
+}
+
+static void try_another(request_t *request)
+{
+    request->tried |= chosen_member(request);
+    make_due(request);
+}
+
+static void on_timer(void *arg)
+{
+    request_t *request = arg;
+    const uint64_t now_ns = cake__now_ns(request->shard->store->env);
+    if (now_ns >= request->deadline_ns + (request->id != 0 ? RETURN_MS * CAKE_NS_PER_MS : 0)) {
+        time_out(request);
+        return;
+    }
+    if (request->id == 0 && !cake__list_is_linked(&request->queue_link)) {
+        make_due(request); /* A pause has ended. */
+        return;
+    }
+    const cake__store_shard_t *shard = request->shard;
+    const cake__members_t others = cake__layout_voters(&shard->layout) & cake__shard_live_members(shard) &
+                                   ~request->tried & ~chosen_member(request);
+    const bool may_leave = request->id == 0 || request->spec.is_repeatable;
+    if (may_leave && others != 0 && now_ns < request->deadline_ns)
+        try_another(request);
+    else
+        arm_timer(request, request->spec.patience_ms);
+}
+
+/* All nodes of a data center choose the same voter, so that a read follows the writes of its client. */
+static unsigned choose_voter(const request_t *request, cake__members_t voters)
+{
+    const cake__store_shard_t *shard = request->shard;
+    unsigned best = 0;
+    uint64_t least = UINT64_MAX;
+    for (unsigned i = 0; i < shard->layout.count; i++) {
+        const cake__shard_member_t *member = &shard->layout.members[i];
+        const cake__peer_t *peer = cake__members_have(voters, i) ? cake__shard_peer(shard, i) : NULL;
+        uint64_t cost = member->node_id == request->spec.preferred ? 0 : 1;
+        if (peer != NULL) {
+            const bool is_unwell = peer->sharding.failed_ns > peer->heard_ns || peer->status == CAKE_SUSPECT ||
+                                   !peer->has_store || (peer->refuses && !request->spec.is_repeatable);
+            const uint64_t rank = cake__mix64((uint64_t)shard->index << 16 | member->node_id) >> 32;
+            cost *= 2 + rank + ((uint64_t)(member->zone != shard->store->sharding->zone) << 33);
+            cost += (uint64_t)is_unwell << 34;
+        }
+        if (cake__members_have(voters, i) && cost < least) {
+            least = cost;
+            best = i;
+        }
+    }
+    return best;
+}
+
+/* Gives the request an ID, and returns the time that is left for it, or 0 if there is no memory. */
+static uint64_t mark_as_sent(request_t *request)
+{
+    cake_store_t *store = request->shard->store;
+    cake__forwarding_t *forwarding = forwarding_of(store);
+    const uint64_t now_ns = cake__min_u64(cake__now_ns(store->env), request->deadline_ns);
+    const uint64_t left_ms = (request->deadline_ns - now_ns) / CAKE_NS_PER_MS + 1;
+    if (forwarding->next_id == 0)
+        forwarding->next_id = store->actor >> 1 | 1; /* A reply to an earlier process must not match. */
+    if (cake__map_put_u64(&forwarding->by_id, forwarding->next_id, request) != 0)
+        return 0;
+    request->id = forwarding->next_id++;
+    request->stamp_limit = clock_now(store) + cake_hlc_from_parts(left_ms, 0);
+    return left_ms;
+}
+
+static void pause_request(request_t *request)
+{
+    withdraw(request);
+    request->tried = request->refused;
+    arm_timer(request, cake__min_u64(UINT64_C(1) << cake__min_u64(request->pauses++, 8), PAUSE_MAX_MS));
+}
+
+static void serve(cake_store_t *store, cake__peer_t *origin, uint64_t id, unsigned kind, cake__forwarded_t request);
+
+static void route(request_t *request)
+{
+    cake__store_shard_t *shard = request->shard;
+    if (request->epoch != shard->layout.epoch)
+        request->tried = request->refused = 0;
+    request->epoch = shard->layout.epoch;
+    const cake__members_t voters = cake__layout_voters(&shard->layout);
+    const cake__members_t own = cake__layout_find(&shard->layout, shard->store->node->id);
+    const cake__members_t live = voters & (cake__shard_live_members(shard) | own) & ~request->refused;
+    if (live == 0) {
+        fail_without_voter(request);
+        return;
+    }
+    if ((live & ~request->tried) == 0) {
+        pause_request(request);
+        return;
+    }
+    request->peer = cake__shard_peer(shard, choose_voter(request, live & ~request->tried));
+    if (request->peer != NULL) {
+        cake__list_push_back(&request->peer->sharding.requests, &request->queue_link);
+        arm_timer(request, request->spec.patience_ms);
+        return;
+    }
+    const uint64_t left_ms = mark_as_sent(request);
+    if (left_ms == 0) {
+        pause_request(request);
+        return;
+    }
+    arm_timer(request, request->spec.patience_ms);
+    serve(shard->store, NULL, request->id, request->spec.kind,
+          (cake__forwarded_t){shard, request->spec.body, shard->store->node->id, left_ms, request->stamp_limit});
+}
+
+static void take_reply(cake_store_t *store, uint64_t id, int refusal, cake_slice_t body)
+{
+    request_t *request = cake__map_get_u64(&forwarding_of(store)->by_id, id);
+    if (request == NULL)
+        return;
+    if (refusal == 0) {
+        finish(request, &(cake__forward_outcome_t){.message = "", .body = body, .node_id = voter_of(request)});
+        return;
+    }
+    request->refusal = refusal;
+    request->refuser = voter_of(request);
+    if (cake__now_ns(store->env) >= request->deadline_ns) {
+        withdraw(request);
+        time_out(request);
+    } else if (refusal == CAKE_EBUSY && request->pauses < 2) { /* The refusal has probably corrected our clock. */
+        request->pauses++;
+        make_due(request);
+    } else {
+        try_another(request);
+    }
+}
+
+int cake__shard_forward(cake__store_shard_t *shard, const cake__forward_request_t *spec, cake__forward_fn done,
+                        void *arg)
+{
+    cake_store_t *store = shard->store;
+    cake__forwarding_t *forwarding = forwarding_of(store);
+    const size_t size = sizeof(request_t) + spec->body.len;
+    if (store->state != CAKE__STORE_RUNNING)
+        return CAKE_ECLOSED;
+    if (spec->body.len > CAKE__FORWARD_BYTES_MAX)
+        return CAKE_ETOOBIG;
+    if (forwarding->origin_bytes > 0 && forwarding->origin_bytes + size > store->options.pending_bytes)
+        return CAKE_EBUSY;
+    request_t *request = cake__malloc(store->alloc, size);
+    if (request == NULL)
+        return CAKE_ENOMEM;
+    *request = (request_t){.shard = shard, .spec = *spec, .done = done, .arg = arg};
+    if (spec->body.len > 0)
+        memcpy(request->bytes, spec->body.data, spec->body.len);
+    request->spec.body.data = request->bytes;
+    const uint64_t timeout_ms =
+        cake__min_u64(spec->timeout_ms != 0 ? spec->timeout_ms : store->options.timeout_ms, CAKE__TIME_MAX_MS);
+    request->spec.patience_ms = spec->patience_ms != 0 ? spec->patience_ms : timeout_ms / PATIENCE_PART + 1;
+    request->deadline_ns = cake__deadline_ns(store->env, timeout_ms + spec->body.len / BYTES_PER_MS);
+    request->timer = CAKE_TIMER_INIT(on_timer, request);
+    cake__list_init(&request->link);
+    cake__list_init(&request->queue_link);
+    cake__list_push_back(&forwarding->all, &request->link);
+    forwarding->origin_bytes += size;
+    make_due(request);
+    return 0;
+}
+
+void cake__forwards_forget(cake__peer_t *peer)
+{
+    CAKE_LIST_FOR_EACH(link, &forwarding_of(peer->store)->all)
+    {
+        request_t *request = CAKE_CONTAINER_OF(link, request_t, link);
+        if (request->peer == peer && request->id != 0 && request->spec.is_repeatable)
+            make_due(request);
+    }
+}
+
+/* ---- The voter --------------------------------------------------------------------------------------------------- */
+
+void cake__forward_handle(cake_store_t *store, cake__forward_kind_t kind, cake__forwarded_fn handler, void *arg)
+{
+    forwarding_of(store)->handlers[kind] = (struct cake__forward_handler){handler, arg};
+}
+
+static void free_reply(cake_store_t *store, cake__list_t *link)
+{
+    reply_t *reply = CAKE_CONTAINER_OF(link, reply_t, link);
+    forwarding_of(store)->voter_bytes -= sizeof *reply + reply->len;
+    cake__list_remove(link);
+    cake__free(store->alloc, reply);
+}
+
+/* Without memory, the origin gets no reply. */
+static void send_reply(cake_store_t *store, cake__peer_t *origin, uint64_t id, int refusal, cake_slice_t body)
+{
+    if (origin == NULL) {
+        take_reply(store, id, refusal, body);
+        return;
+    }
+    const size_t most = body.len + 2 + sizeof id + CAKE__VARINT_MAX;
+    reply_t *reply = store->state == CAKE__STORE_RUNNING ? cake__malloc(store->alloc, sizeof *reply + most) : NULL;
+    if (reply == NULL)
+        return;
+    cake__buf_t out = {.data = reply->bytes, .capacity = most, .max = most};
+    cake__put_u8(&out, REPLY_KIND);
+    cake__put_u64(&out, id);
+    cake__put_u8(&out, (uint8_t)-refusal);
+    cake__put_string(&out, body);
+    reply->len = out.len;
+    cake__list_init(&reply->link);
+    cake__list_push_back(&origin->sharding.replies, &reply->link);
+    forwarding_of(store)->voter_bytes += sizeof *reply + reply->len;
+    flush_later(store);
+}
+
+static void end_serving(served_t *served)
+{
+    cake_store_t *store = served->request.shard->store;
+    cake__shard_unpin(served->request.shard);
+    forwarding_of(store)->voter_bytes -= sizeof *served + served->request.body.len;
+    cake__free(store->alloc, served);
+    store->reading->running--;
+    cake__store_check_stopped(store);
+}
+
+void cake__forwarded_reply(cake__forwarded_t *request, const cake__buf_t *reply)
+{
+    served_t *served = CAKE_CONTAINER_OF(request, served_t, request);
+    if (reply->err == 0 && reply->len <= CAKE__FORWARD_BYTES_MAX)
+        send_reply(request->shard->store, served->peer, served->id, 0, cake__buf_slice(reply));
+    end_serving(served);
+}
+
+void cake__forwarded_refuse(cake__forwarded_t *request, int err)
+{
+    served_t *served = CAKE_CONTAINER_OF(request, served_t, request);
+    send_reply(request->shard->store, served->peer, served->id, err, cake__slice(NULL, 0));
+    end_serving(served);
+}
+
+static int check_request(cake_store_t *store, unsigned kind, const cake__forwarded_t *request)
+{
+    const cake__forwarding_t *forwarding = forwarding_of(store);
+    if (kind >= CAKE__FORWARD_KINDS || forwarding->handlers[kind].fn == NULL)
+        return CAKE_EUNAVAILABLE;
+    if (request->shard == NULL || !cake__shard_is_local(request->shard))
+        return CAKE_ENOTJOINED;
+    const bool is_full =
+        forwarding->voter_bytes > 0 && forwarding->voter_bytes + request->body.len > store->options.pending_bytes;
+    return is_full || clock_now(store) >= request->stamp_limit ? CAKE_EBUSY : 0;
+}
+
+static void serve(cake_store_t *store, cake__peer_t *origin, uint64_t id, unsigned kind, cake__forwarded_t request)
+{
+    cake__forwarding_t *forwarding = forwarding_of(store);
+    const int err = check_request(store, kind, &request);
+    served_t *served = err == 0 ? cake__malloc(store->alloc, sizeof *served + request.body.len) : NULL;
+    if (served == NULL) {
+        send_reply(store, origin, id, err != 0 ? err : CAKE_ENOMEM, cake__slice(NULL, 0));
+        return;
+    }
+    *served = (served_t){.request = request, .peer = origin, .id = id};
+    if (request.body.len > 0)
+        memcpy(served->bytes, request.body.data, request.body.len);
+    served->request.body.data = served->bytes;
+    forwarding->voter_bytes += sizeof *served + request.body.len;
+    store->reading->running++;
+    cake__shard_retain(request.shard);
+    forwarding->handlers[kind].fn(&served->request, forwarding->handlers[kind].arg);
+}
+
+/* ---- Messages ---------------------------------------------------------------------------------------------------- */
+
+static void take_item(cake__peer_t *peer, cake__reader_t *reader)
+{
+    cake_store_t *store = peer->store;
+    const unsigned kind = cake__get_u8(reader);
+    const uint64_t id = cake__get_u64(reader);
+    if (kind == REPLY_KIND) {
+        const int refusal = -(int)cake__get_u8(reader);
+        const cake_slice_t body = cake__get_string(reader, CAKE__FORWARD_BYTES_MAX);
+        if (reader->err == 0)
+            take_reply(store, id, refusal, body);
+        return;
+    }
+    cake__forwarded_t request = {.origin = peer->node_id};
+    request.shard = cake__shard_named(store, cake__get_string(reader, CAKE_KEYSPACE_NAME_MAX));
+    request.timeout_ms = cake__min_u64(cake__get_varint(reader), CAKE__TIME_MAX_MS);
+    request.stamp_limit = cake__get_u64(reader);
+    request.body = cake__get_string(reader, CAKE__FORWARD_BYTES_MAX);
+    if (reader->err == 0)
+        serve(store, peer, id, kind, request);
+}
+
+/* The response says whether the message was accepted, so that the origin knows when none of its requests has run. */
+void cake__handle_forward(cake_rpc_call_t *call, void *arg)
+{
+    cake_store_t *store = arg;
+    cake__reader_t reader;
+    cake__hail_t hail;
+    cake__peer_t *peer = cake__open_request(store, call, &reader, &hail) == 0 ? cake__peer_heard(store, &hail) : NULL;
+    const uint8_t is_accepted = peer != NULL;
+    if (is_accepted)
+        cake__plan_heard(peer, cake__get_varint(&reader));
+    while (is_accepted && cake__reader_left(&reader) > 0 && reader.err == 0)
+        take_item(peer, &reader);
+    (void)cake_rpc_reply(call, &is_accepted, sizeof is_accepted);
+}
+
+/* The requests in the peer's queue leave as well, because they would probably share the fate of the message. */
+static void recall_requests(cake__peer_t *peer, bool is_undelivered, bool is_refused)
+{
+    peer->sharding.failed_ns = cake__now_ns(peer->store->env);
+    CAKE_LIST_FOR_EACH(link, &forwarding_of(peer->store)->all)
+    {
+        request_t *request = CAKE_CONTAINER_OF(link, request_t, link);
+        const bool is_queued =
+            request->id == 0 && request->timer.is_armed && cake__list_is_linked(&request->queue_link);
+        const bool was_in_message = request->id != 0 && request->message == peer->sharding.message_count;
+        if (request->peer != peer ||
+            !(is_queued || (was_in_message && (is_undelivered || request->spec.is_repeatable))))
+            continue;
+        request->refused |= is_refused ? chosen_member(request) : 0;
+        try_another(request);
+    }
+}
+
+static void on_response(cake_reply_t *reply, void *arg)
+{
+    cake__peer_t *peer = arg;
+    const int err = cake_reply_err(reply);
+    const cake_slice_t body = cake_reply_body(reply);
+    const bool is_unsent = err != 0 && !cake__reply_was_sent(reply);
+    const bool is_rejected =
+        err == CAKE_EUNAVAILABLE || (err == 0 && body.len == 1 && *(const uint8_t *)body.data == 0);
+    peer->sharding.is_sending = false;
+    if (err != 0 || is_rejected)
+        recall_requests(peer, is_unsent || is_rejected, is_unsent && err == CAKE_ECONNECTION);
+    flush_later(peer->store);
+    cake_reply_free(reply);
+}
+
+static void put_requests(cake__peer_t *peer, cake__buf_t *out)
+{
+    while (out->len < MESSAGE_BYTES && !cake__list_is_empty(&peer->sharding.requests)) {
+        request_t *request = CAKE_CONTAINER_OF(cake__list_pop_front(&peer->sharding.requests), request_t, queue_link);
+        const uint64_t left_ms = mark_as_sent(request);
+        if (left_ms == 0) {
+            pause_request(request);
+            continue;
+        }
+        request->message = peer->sharding.message_count;
+        cake__put_u8(out, (uint8_t)request->spec.kind);
+        cake__put_u64(out, request->id);
+        cake__put_string(out, cake__slice_str(request->shard->name));
+        cake__put_varint(out, left_ms);
+        cake__put_u64(out, request->stamp_limit);
+        cake__put_string(out, request->spec.body);
+    }
+}
+
+static void send_message(cake__peer_t *peer)
+{
+    cake_store_t *store = peer->store;
+    cake__peer_sharding_t *queues = &peer->sharding;
+    cake__buf_t out = {.alloc = store->alloc};
+    queues->message_count++;
+    cake__put_hail(store, &out);
+    cake__put_varint(&out, store->sharding->version);
+    while (out.len < MESSAGE_BYTES && !cake__list_is_empty(&queues->replies)) {
+        const reply_t *reply = CAKE_CONTAINER_OF(queues->replies.next, reply_t, link);
+        cake__put_bytes(&out, reply->bytes, reply->len);
+        free_reply(store, queues->replies.next);
+    }
+    put_requests(peer, &out);
+    const cake_slice_t body = cake__buf_slice(&out);
+    queues->is_sending = out.err == 0 && cake__store_call_moving(store, peer->node_id, "forward", &body, 1, STALL_MS,
+                                                                 on_response, peer, NULL) == 0;
+    cake__buf_free(&out);
+    if (queues->is_sending)
+        return;
+    recall_requests(peer, true, false);
+    flush_later(store);
+}
+
+static void flush(void *arg)
+{
+    cake_store_t *store = arg;
+    cake__list_t *due = &forwarding_of(store)->due;
+    while (!cake__list_is_empty(due))
+        route(CAKE_CONTAINER_OF(cake__list_pop_front(due), request_t, queue_link));
+    CAKE_LIST_FOR_EACH(link, &store->peers->all)
+    {
+        cake__peer_t *peer = CAKE_CONTAINER_OF(link, cake__peer_t, link);
+        const cake__peer_sharding_t *queues = &peer->sharding;
+        if (!queues->is_sending && !(cake__list_is_empty(&queues->requests) && cake__list_is_empty(&queues->replies)))
+            send_message(peer);
+    }
+}
+
+/* ---- Lifetime ---------------------------------------------------------------------------------------------------- */
+
+void cake__forwarding_init(cake_store_t *store)
+{
+    cake__forwarding_t *forwarding = forwarding_of(store);
+    cake__map_init(&forwarding->by_id, store->alloc);
+    cake__list_init(&forwarding->all);
+    cake__list_init(&forwarding->due);
+    forwarding->flush = CAKE_DEFERRED_INIT(flush, store);
+    cake__route_add_handlers(store);
+}
+
+bool cake__forwarding_is_idle(const cake_store_t *store)
+{
+    bool is_idle = cake__list_is_empty(&forwarding_of(store)->all) && forwarding_of(store)->voter_bytes == 0;
+    CAKE_LIST_FOR_EACH(link, &store->peers->all)
+    {
+        is_idle &= !CAKE_CONTAINER_OF(link, cake__peer_t, link)->sharding.is_sending;
+    }
+    return is_idle;
+}
+
+void cake__forwarding_stop(cake_store_t *store)
+{
+    cake__forwarding_t *forwarding = forwarding_of(store);
+    store->env->ops->defer_cancel(store->env, &forwarding->flush);
+    while (!cake__list_is_empty(&forwarding->all)) {
+        request_t *request = CAKE_CONTAINER_OF(forwarding->all.next, request_t, link);
+        const int err = request->id != 0 && !request->spec.is_repeatable ? CAKE_EUNCERTAIN : CAKE_ECLOSED;
+        fail(request, err, cake_strerror(err));
+    }
+    CAKE_LIST_FOR_EACH(link, &store->peers->all)
+    {
+        cake__list_t *replies = &CAKE_CONTAINER_OF(link, cake__peer_t, link)->sharding.replies;
+        while (!cake__list_is_empty(replies))
+            free_reply(store, replies->next);
+    }
+}
+
+void cake__forwarding_free(cake_store_t *store)
+{
+    cake__map_free(&forwarding_of(store)->by_id);
+}

@@ -1,0 +1,23 @@
+/* peer.h declares the part of a peer (replicas/peers.h) that concerns shards. */
+#ifndef CAKE_STORE_SHARDING_PEER_H
+#define CAKE_STORE_SHARDING_PEER_H
+
+#include "base/list.h"
+
+typedef struct cake__peer_sharding {
+    uint64_t plan_version;   /* This is the latest version of the plan that the peer's process has reported. */
+    uint64_t stored_version; /* The peer had this version on its disk at the latest survey. */
+
+    /* The members of this group belong to poll.c. */
+    bool is_polling;
+    uint64_t poll_all_ns; /* A poll covers all shards at this time, and otherwise only those that are moving. */
+
+    /* The members of this group belong to forward.c. */
+    cake__list_t requests; /* These requests wait for the next message to the peer. */
+    cake__list_t replies;
+    uint64_t message_count; /* This many messages have been sent. */
+    bool is_sending;
+    uint64_t failed_ns; /* Requests avoid the peer until it has been heard after this time. */
+} cake__peer_sharding_t;
+
+#endif

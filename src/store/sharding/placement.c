@@ -1,0 +1,426 @@
+/* placement.c implements placement.h.
+ *
+ * The replicas of a shard are spread over machines first, and over data centers second. Among equally good nodes, each
+ * node gets a share of every keyspace that is proportional to its capacity. */
+#include "store/sharding/placement.h"
+
+#define CANCEL_AFTER_MS    15000u /* A copy survives a restart of its target that takes less than this time. */
+#define MOVES_PER_ROUND    16u
+#define SAME_MACHINE_COST  64u
+#define BALANCE_HYSTERESIS 0.98 /* Disks that differ by less than 2% cause no moves. */
+
+typedef cake__shard_host_t host_t;
+
+static host_t *find_host(const cake__placement_t *placement, uint16_t node_id)
+{
+    host_t *host = placement->hosts;
+    while (host->node_id != node_id)
+        host++;
+    return host;
+}
+
+static host_t *host_at(const cake__placement_t *placement, const cake__layout_t *layout, unsigned position)
+{
+    return find_host(placement, layout->members[position].node_id);
+}
+
+static bool accepts_shards(const host_t *host)
+{
+    return host->intent == CAKE__HOST_STAYS && host->report != NULL && !host->report->is_full;
+}
+
+/* Returns the members that will hold the shard after the running move. */
+static cake__members_t intended(const cake__layout_t *layout)
+{
+    return layout->phase == CAKE__SHARD_STABLE ? cake__layout_voters(layout)
+                                               : cake__layout_with(layout, CAKE__MEMBER_NEXT);
+}
+
+static cake__members_t newcomers(const cake__layout_t *layout)
+{
+    return cake__layout_with(layout, CAKE__MEMBER_NEXT) & ~cake__layout_voters(layout);
+}
+
+static cake__members_t responsive(const cake__placement_t *placement, const cake__layout_t *layout)
+{
+    cake__members_t members = 0;
+    for (unsigned i = 0; i < layout->count; i++)
+        members |= host_at(placement, layout, i)->report != NULL ? 1u << i : 0;
+    return members;
+}
+
+/* Returns the position of the host, which is added as a former replica if necessary. The layout must have room. */
+static unsigned add_member(cake__layout_t *layout, const host_t *host)
+{
+    const cake__members_t found = cake__layout_find(layout, host->node_id);
+    const unsigned position = found != 0 ? (unsigned)__builtin_ctz(found) : layout->count++;
+    layout->members[position] = (cake__shard_member_t){.disk = host->report->disk,
+                                                       .zone = host->zone,
+                                                       .node_id = host->node_id,
+                                                       .flags = found != 0 ? layout->members[position].flags : 0};
+    return position;
+}
+
+static bool has_room_for(const cake__layout_t *layout, const host_t *host)
+{
+    return layout->count < CAKE__MEMBERS_MAX || cake__layout_find(layout, host->node_id) != 0;
+}
+
+/* ---- The phases of a move ---------------------------------------------------------------------------------------- */
+
+static void end_move(cake__layout_t *layout, bool is_canceled)
+{
+    for (unsigned i = 0; i < layout->count; i++) {
+        uint8_t *flags = &layout->members[i].flags;
+        if (is_canceled)
+            *flags &= (uint8_t)~CAKE__MEMBER_NEXT;
+        else
+            *flags = (*flags & CAKE__MEMBER_NEXT) != 0 ? CAKE__MEMBER_CURRENT : 0;
+    }
+    layout->phase = CAKE__SHARD_STABLE;
+}
+
+/* A node with another disk stays a member, because that disk may be a restored copy with the only surviving writes. */
+static bool note_losses(const cake__placement_t *placement, cake__layout_t *layout)
+{
+    bool has_changed = false;
+    for (unsigned i = 0; i < layout->count; i++) {
+        cake__shard_member_t *member = &layout->members[i];
+        const host_t *host = host_at(placement, layout, i);
+        const bool has_new_disk = host->report != NULL && host->report->disk != member->disk;
+        const bool is_removed =
+            host->intent == CAKE__HOST_REMOVED && cake__members_have(cake__layout_receivers(layout), i);
+        if (!has_new_disk && !is_removed)
+            continue;
+        if ((member->flags & CAKE__MEMBER_NEXT) != 0)
+            end_move(layout, true);
+        member->flags |= (member->flags & CAKE__MEMBER_CURRENT) != 0 ? CAKE__MEMBER_LOST : 0;
+        member->disk = has_new_disk ? host->report->disk : member->disk;
+        has_changed = true;
+    }
+    return has_changed;
+}
+
+/* Returns the report of a member about the current epoch, or NULL. */
+static const cake__copy_report_t *copy_at(const cake__placement_t *placement, const cake__layout_t *layout,
+                                          unsigned position)
+{
+    const size_t number = (size_t)(layout - placement->plan->layouts);
+    const cake__copy_report_t *copy = cake__survey_copy(host_at(placement, layout, position)->report, number);
+    return copy != NULL && copy->epoch == layout->epoch ? copy : NULL;
+}
+
+/* In the joint phase, every quorum may depend on a newcomer, so the move does not wait for one that is down. */
+static bool is_unfit(const cake__layout_t *layout, const host_t *newcomer)
+{
+    if (newcomer->intent != CAKE__HOST_STAYS)
+        return true;
+    if (newcomer->report != NULL)
+        return newcomer->report->is_full;
+    return newcomer->silent_ms > (layout->phase == CAKE__SHARD_JOINT ? 0 : CANCEL_AFTER_MS);
+}
+
+static bool advance_move(const cake__placement_t *placement, cake__layout_t *layout)
+{
+    cake__members_t caught_up = 0;
+    for (unsigned i = 0; i < layout->count; i++) {
+        const cake__copy_report_t *copy = copy_at(placement, layout, i);
+        caught_up |= copy != NULL && copy->is_caught_up ? 1u << i : 0;
+        if (cake__members_have(newcomers(layout), i) && is_unfit(layout, host_at(placement, layout, i))) {
+            end_move(layout, true);
+            return true;
+        }
+    }
+    if ((newcomers(layout) & ~caught_up) == 0 && cake__layout_has_next_majority(layout, caught_up)) {
+        if (layout->phase == CAKE__SHARD_COPYING)
+            layout->phase = CAKE__SHARD_JOINT;
+        else
+            end_move(layout, false);
+        return true;
+    }
+    for (unsigned i = 0; i < layout->count; i++) { /* A replica that was to stay is leaving, and may block the move. */
+        const host_t *host = host_at(placement, layout, i);
+        if (cake__members_have(intended(layout), i) && host->intent >= CAKE__HOST_FORGOTTEN) {
+            end_move(layout, true);
+            return true;
+        }
+    }
+    return false;
+}
+
+/* Removes the former replicas that are empty or gone. */
+static bool remove_former_members(const cake__placement_t *placement, cake__layout_t *layout)
+{
+    cake__layout_t kept = {.epoch = layout->epoch};
+    for (unsigned i = 0; i < layout->count; i++) {
+        const cake__copy_report_t *copy = copy_at(placement, layout, i);
+        const bool is_gone = host_at(placement, layout, i)->intent >= CAKE__HOST_FORGOTTEN;
+        if (layout->members[i].flags != 0 || !(is_gone || (copy != NULL && !copy->has_copy)))
+            kept.members[kept.count++] = layout->members[i];
+    }
+    const bool has_changed = kept.count != layout->count;
+    *layout = kept;
+    return has_changed;
+}
+
+/* A node that returns after its removal becomes a former replica, so that it can hand over its writes. */
+static bool add_stray_copies(const cake__placement_t *placement, cake__layout_t *layout)
+{
+    const size_t number = (size_t)(layout - placement->plan->layouts);
+    const unsigned count = layout->count;
+    for (const host_t *host = placement->hosts; host < placement->hosts + placement->host_count; host++) {
+        const cake__copy_report_t *copy = cake__survey_copy(host->report, number);
+        if (copy != NULL && copy->has_copy && host->report->stored_version >= layout->epoch &&
+            cake__layout_find(layout, host->node_id) == 0 && has_room_for(layout, host))
+            (void)add_member(layout, host);
+    }
+    return layout->count != count;
+}
+
+static bool follow_reports(const cake__placement_t *placement, cake__layout_t *layout)
+{
+    if (note_losses(placement, layout))
+        return true;
+    if (layout->phase != CAKE__SHARD_STABLE)
+        return advance_move(placement, layout);
+    return remove_former_members(placement, layout) || add_stray_copies(placement, layout);
+}
+
+/* ---- Loads ------------------------------------------------------------------------------------------------------- */
+
+/* A node whose capacity is unknown counts as an average node. */
+static void weigh_hosts(const cake__placement_t *placement)
+{
+    host_t *hosts = placement->hosts, *end = hosts + placement->host_count;
+    double sum = 0, known = 0;
+    for (host_t *host = hosts; host < end; host++) {
+        host->weight = host->report == NULL ? 0 : (double)host->report->capacity_bytes;
+        host->total_load = host->incoming = 0;
+        sum += host->weight;
+        known += host->weight > 0;
+    }
+    for (host_t *host = hosts; host < end; host++)
+        host->weight = host->weight > 0 ? host->weight : known > 0 ? sum / known : 1;
+    for (size_t number = 0; number < placement->plan->layout_count; number++) {
+        const cake__layout_t *layout = &placement->plan->layouts[number];
+        for (unsigned i = 0; i < layout->count; i++) {
+            host_t *host = host_at(placement, layout, i);
+            host->total_load += cake__members_have(intended(layout), i);
+            host->incoming += layout->phase == CAKE__SHARD_COPYING && cake__members_have(newcomers(layout), i);
+        }
+    }
+}
+
+static void count_loads(const cake__placement_t *placement, const cake__planned_keyspace_t *keyspace)
+{
+    for (size_t i = 0; i < placement->host_count; i++)
+        placement->hosts[i].load = 0;
+    for (unsigned shard = 0; shard < keyspace->shard_count; shard++) {
+        const cake__layout_t *layout = &placement->plan->layouts[keyspace->first + shard];
+        for (unsigned i = 0; i < layout->count; i++)
+            host_at(placement, layout, i)->load += cake__members_have(intended(layout), i);
+    }
+}
+
+/* These nodes are chosen for a shard. */
+typedef struct {
+    host_t *hosts[CAKE__MEMBERS_MAX];
+    unsigned count;
+} choice_t;
+
+static bool is_chosen(const choice_t *choice, const host_t *host)
+{
+    bool is = false;
+    for (unsigned i = 0; i < choice->count; i++)
+        is |= choice->hosts[i] == host;
+    return is;
+}
+
+/* Returns how many failures the host has in common with the other chosen nodes. */
+static unsigned overlap_of(const choice_t *choice, const host_t *host)
+{
+    const uint64_t machine = host->report == NULL ? 0 : host->report->machine;
+    unsigned cost = 0;
+    for (unsigned i = 0; i < choice->count; i++) {
+        const host_t *other = choice->hosts[i];
+        if (other != host && other->zone == host->zone)
+            cost += machine != 0 && other->report != NULL && other->report->machine == machine ? SAME_MACHINE_COST : 1;
+    }
+    return cost;
+}
+
+static bool is_emptier(const host_t *host, const host_t *other)
+{
+    const double own = (host->load + 1) / host->weight, others = (other->load + 1) / other->weight;
+    if (own < others * BALANCE_HYSTERESIS || others < own * BALANCE_HYSTERESIS)
+        return own < others;
+    return host->load != other->load ? host->load < other->load
+                                     : host->total_load / host->weight < other->total_load / other->weight;
+}
+
+/* Returns the best further node for the shard, or NULL. */
+static host_t *find_target(const cake__placement_t *placement, const cake__layout_t *layout, const choice_t *choice)
+{
+    host_t *best = NULL;
+    unsigned least = 0;
+    for (host_t *host = placement->hosts; host < placement->hosts + placement->host_count; host++) {
+        if (!accepts_shards(host) || is_chosen(choice, host) || !has_room_for(layout, host))
+            continue;
+        const unsigned overlap = overlap_of(choice, host);
+        if (best == NULL || overlap < least || (overlap == least && is_emptier(host, best))) {
+            best = host;
+            least = overlap;
+        }
+    }
+    return best;
+}
+
+bool cake__place_keyspace(const cake__placement_t *placement)
+{
+    const cake__planned_keyspace_t *keyspace = &placement->plan->keyspaces[placement->plan->keyspace_count - 1];
+    weigh_hosts(placement);
+    count_loads(placement, keyspace);
+    for (unsigned shard = 0; shard < keyspace->shard_count; shard++) {
+        cake__layout_t *layout = &placement->plan->layouts[keyspace->first + shard];
+        layout->epoch = placement->plan->version;
+        for (choice_t choice = {0}; choice.count < keyspace->replicas;) {
+            host_t *host = find_target(placement, layout, &choice);
+            if (host == NULL)
+                return false;
+            choice.hosts[choice.count++] = host;
+            host->load++;
+            host->total_load++;
+            layout->members[add_member(layout, host)].flags = CAKE__MEMBER_CURRENT;
+        }
+    }
+    return true;
+}
+
+/* ---- Starting moves ---------------------------------------------------------------------------------------------- */
+
+/* Starts a move to the chosen nodes, unless it would change nothing, could not finish, or must wait for other copies. */
+static bool start_move(const cake__placement_t *placement, cake__layout_t *layout, const choice_t *choice)
+{
+    cake__layout_t next = *layout;
+    next.phase = CAKE__SHARD_COPYING;
+    for (unsigned i = 0; i < choice->count; i++) {
+        const host_t *host = choice->hosts[i];
+        const cake__members_t voter = cake__layout_find(layout, host->node_id) & cake__layout_voters(layout);
+        if (voter == 0 && (host->incoming >= CAKE__COPIES_PER_NODE || !has_room_for(&next, host)))
+            return false;
+        next.members[voter != 0 ? (unsigned)__builtin_ctz(voter) : add_member(&next, host)].flags |= CAKE__MEMBER_NEXT;
+    }
+    const cake__members_t up = responsive(placement, &next);
+    const bool is_same = newcomers(&next) == 0 && intended(&next) == cake__layout_with(&next, CAKE__MEMBER_CURRENT);
+    if (choice->count == 0 || is_same || !cake__layout_intersects(&next, up) ||
+        !cake__layout_has_next_majority(&next, up))
+        return false;
+    for (unsigned i = 0; i < next.count; i++) {
+        host_t *host = host_at(placement, &next, i);
+        const unsigned before = cake__members_have(intended(layout), i), after = cake__members_have(intended(&next), i);
+        host->load += after - before;
+        host->total_load += after - before;
+        host->incoming += after > before;
+    }
+    next.epoch = placement->plan->version;
+    *layout = next;
+    return true;
+}
+
+/* Replaces the lost and leaving replicas, and adds the missing ones. A lost replica without a successor is dropped only
+ * if its node is gone for good, because a smaller set would acknowledge writes with fewer copies. */
+static bool repair_shard(const cake__placement_t *placement, cake__layout_t *layout, unsigned replicas)
+{
+    choice_t choice = {0};
+    const cake__members_t voters = cake__layout_voters(layout);
+    for (unsigned i = 0; i < layout->count; i++) {
+        if (cake__members_have(voters, i) && host_at(placement, layout, i)->intent == CAKE__HOST_STAYS)
+            choice.hosts[choice.count++] = host_at(placement, layout, i);
+    }
+    if (choice.count >= replicas)
+        return false;
+    for (host_t *host; choice.count < replicas && (host = find_target(placement, layout, &choice)) != NULL;)
+        choice.hosts[choice.count++] = host;
+    for (unsigned i = 0; i < layout->count && choice.count < replicas; i++) {
+        host_t *host = host_at(placement, layout, i);
+        if (cake__members_have(voters, i) && host->intent == CAKE__HOST_LEAVES)
+            choice.hosts[choice.count++] = host;
+    }
+    unsigned required = 0;
+    for (unsigned i = 0; i < layout->count; i++)
+        required += (layout->members[i].flags & CAKE__MEMBER_CURRENT) != 0 &&
+                    host_at(placement, layout, i)->intent < CAKE__HOST_MAY_END;
+    return choice.count >= required && start_move(placement, layout, &choice);
+}
+
+/* This move would replace one replica of a shard. */
+typedef struct {
+    cake__layout_t *layout;
+    choice_t choice;
+    unsigned gain; /* The overlap of the replicas would fall by this much. */
+    double relief; /* This is the relative load of the source, minus that of the target after the move. */
+} exchange_t;
+
+static void consider_exchanges(const cake__placement_t *placement, cake__layout_t *layout, exchange_t *best)
+{
+    choice_t all = {0};
+    for (unsigned i = 0; i < layout->count; i++) {
+        host_t *host = host_at(placement, layout, i);
+        if (layout->members[i].flags != CAKE__MEMBER_CURRENT || host->report == NULL ||
+            host->intent != CAKE__HOST_STAYS)
+            return;
+        all.hosts[all.count++] = host;
+    }
+    for (unsigned i = 0; i < all.count; i++) {
+        const host_t *source = all.hosts[i];
+        choice_t others = all;
+        others.hosts[i] = others.hosts[--others.count];
+        host_t *target = find_target(placement, layout, &others);
+        if (target == NULL || target == source || target->incoming >= CAKE__COPIES_PER_NODE ||
+            overlap_of(&others, target) > overlap_of(&others, source))
+            continue;
+        const unsigned gain = overlap_of(&others, source) - overlap_of(&others, target);
+        const double relief = source->load / source->weight * BALANCE_HYSTERESIS - (target->load + 1) / target->weight;
+        if (gain > best->gain || (gain == best->gain && relief > best->relief)) {
+            others.hosts[others.count++] = target;
+            *best = (exchange_t){layout, others, gain, relief};
+        }
+    }
+}
+
+/* Only a shard whose replicas are all up is moved for balance. */
+static bool balance_keyspace(const cake__placement_t *placement, const cake__planned_keyspace_t *keyspace)
+{
+    exchange_t best = {0};
+    for (unsigned shard = 0; shard < keyspace->shard_count; shard++)
+        consider_exchanges(placement, &placement->plan->layouts[keyspace->first + shard], &best);
+    return best.layout != NULL && start_move(placement, best.layout, &best.choice);
+}
+
+bool cake__place_shards(const cake__placement_t *placement)
+{
+    cake__store_plan_t *plan = placement->plan;
+    const cake__planned_keyspace_t *end = plan->keyspaces + plan->keyspace_count;
+    bool has_changed = false;
+    for (size_t number = 0; number < plan->layout_count; number++) {
+        if (follow_reports(placement, &plan->layouts[number])) {
+            plan->layouts[number].epoch = plan->version;
+            has_changed = true;
+        }
+    }
+    weigh_hosts(placement);
+    for (const cake__planned_keyspace_t *keyspace = plan->keyspaces; keyspace < end; keyspace++) {
+        count_loads(placement, keyspace);
+        for (unsigned shard = 0; shard < keyspace->shard_count; shard++) {
+            cake__layout_t *layout = &plan->layouts[keyspace->first + shard];
+            has_changed |= layout->phase == CAKE__SHARD_STABLE && repair_shard(placement, layout, keyspace->replicas);
+        }
+    }
+    unsigned moves = 0;
+    for (const cake__planned_keyspace_t *keyspace = plan->keyspaces; keyspace < end; keyspace++) {
+        count_loads(placement, keyspace);
+        while (moves < MOVES_PER_ROUND && balance_keyspace(placement, keyspace))
+            moves++;
+    }
+    return has_changed || moves > 0;
+}

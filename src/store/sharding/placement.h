@@ -1,0 +1,46 @@
+/* placement.h declares the decisions of the planner: which nodes hold each shard, and when a move enters its next
+ * phase. The functions are pure, and register/shard_planner.c supplies their input. */
+#ifndef CAKE_STORE_PLACEMENT_H
+#define CAKE_STORE_PLACEMENT_H
+
+#include "store/sharding/survey.h"
+
+/* A node copies at most this many shards at once, which leaves sessions for its other keyspaces. */
+#define CAKE__COPIES_PER_NODE 4u
+
+/* The later intents are stronger. */
+typedef enum cake__host_intent {
+    CAKE__HOST_STAYS,
+    CAKE__HOST_LEAVES,    /* The node drains or has been down for long, and its replicas move if other nodes exist. */
+    CAKE__HOST_MAY_END,   /* The node leaves even if its shards then have fewer replicas. */
+    CAKE__HOST_FORGOTTEN, /* The node is down and no longer a replica of the store, so nothing waits for its copies. */
+    CAKE__HOST_REMOVED,   /* An operator has removed the node while it was down, so its copies are lost. */
+} cake__host_intent_t;
+
+typedef struct cake__shard_host {
+    uint16_t node_id;
+    uint32_t zone;
+    cake__host_intent_t intent;
+    const cake__node_report_t *report; /* The report is NULL if the node has not responded, or has not joined. */
+    uint64_t silent_ms;                /* The node has been down for this long. */
+
+    /* The remaining members belong to placement.c. */
+    double weight;
+    unsigned load;       /* The node will hold this many shards of the keyspace that is being placed. */
+    unsigned total_load; /* The node will hold this many shards of all keyspaces. */
+    unsigned incoming;
+} cake__shard_host_t;
+
+typedef struct cake__placement {
+    cake__store_plan_t *plan;  /* The caller has raised its version, which becomes the epoch of each changed layout. */
+    cake__shard_host_t *hosts; /* Every member of a layout is among the hosts. */
+    size_t host_count;
+} cake__placement_t;
+
+/* Gives the shards of the plan's last keyspace their first replicas. Returns false if too few nodes accept shards. */
+bool cake__place_keyspace(const cake__placement_t *placement);
+
+/* Advances the running moves, and starts new ones. Returns whether a layout has changed. */
+bool cake__place_shards(const cake__placement_t *placement);
+
+#endif

@@ -1,0 +1,143 @@
+/* plan.c implements plan.h. */
+#include "store/sharding/plan.h"
+
+#define PLAN_FORMAT 1u
+#define ALL_FLAGS   (CAKE__MEMBER_CURRENT | CAKE__MEMBER_NEXT | CAKE__MEMBER_LOST)
+
+void cake__store_plan_free(cake__store_plan_t *plan, const cake_alloc_t *alloc)
+{
+    cake__free(alloc, plan->keyspaces);
+    cake__free(alloc, plan->layouts);
+    *plan = (cake__store_plan_t){0};
+}
+
+static int check_keyspace(const cake__store_plan_t *plan, const cake__planned_keyspace_t *keyspace)
+{
+    if (!cake__is_name(cake__slice_str(keyspace->name), CAKE__SHARDED_NAME_MAX) || keyspace->replicas == 0 ||
+        keyspace->replicas > CAKE__SHARD_REPLICAS_MAX || keyspace->shard_count == 0 ||
+        keyspace->shard_count > CAKE__KEYSPACE_SHARDS_MAX)
+        return CAKE_EINVAL;
+    for (size_t i = 0; i < plan->keyspace_count; i++) {
+        if (strcmp(plan->keyspaces[i].name, keyspace->name) == 0)
+            return CAKE_EDUPLICATE;
+    }
+    const bool fits = plan->keyspace_count < CAKE__PLAN_KEYSPACES_MAX &&
+                      plan->layout_count + keyspace->shard_count <= CAKE__PLAN_SHARDS_MAX;
+    return fits ? 0 : CAKE_ETOOBIG;
+}
+
+int cake__store_plan_add(cake__store_plan_t *plan, const cake_alloc_t *alloc, const cake__planned_keyspace_t *keyspace)
+{
+    const int err = check_keyspace(plan, keyspace);
+    if (err != 0)
+        return err;
+    cake__planned_keyspace_t *keyspaces =
+        cake__realloc(alloc, plan->keyspaces, (plan->keyspace_count + 1) * sizeof *keyspaces);
+    if (keyspaces == NULL)
+        return CAKE_ENOMEM;
+    plan->keyspaces = keyspaces;
+    cake__layout_t *layouts =
+        cake__realloc(alloc, plan->layouts, (plan->layout_count + keyspace->shard_count) * sizeof *layouts);
+    if (layouts == NULL)
+        return CAKE_ENOMEM;
+    plan->layouts = layouts;
+    memset(layouts + plan->layout_count, 0, keyspace->shard_count * sizeof *layouts);
+    keyspaces[plan->keyspace_count] = *keyspace;
+    keyspaces[plan->keyspace_count++].first = (unsigned)plan->layout_count;
+    plan->layout_count += keyspace->shard_count;
+    return 0;
+}
+
+static void put_layout(cake__buf_t *out, const cake__layout_t *layout)
+{
+    cake__put_varint(out, layout->epoch);
+    cake__put_u8(out, (uint8_t)layout->phase);
+    cake__put_u8(out, (uint8_t)layout->count);
+    for (unsigned i = 0; i < layout->count; i++) {
+        cake__put_u16(out, layout->members[i].node_id);
+        cake__put_u8(out, layout->members[i].flags);
+        cake__put_u32(out, layout->members[i].disk);
+        cake__put_u32(out, layout->members[i].zone);
+    }
+}
+
+void cake__store_plan_encode(const cake__store_plan_t *plan, cake__buf_t *out)
+{
+    cake__put_u8(out, PLAN_FORMAT);
+    cake__put_varint(out, plan->version);
+    cake__put_varint(out, plan->keyspace_count);
+    for (size_t i = 0; i < plan->keyspace_count; i++) {
+        const cake__planned_keyspace_t *keyspace = &plan->keyspaces[i];
+        cake__put_string(out, cake__slice_str(keyspace->name));
+        cake__put_varint(out, keyspace->created);
+        cake__put_u8(out, (uint8_t)keyspace->replicas);
+        cake__put_varint(out, keyspace->shard_count);
+        for (unsigned shard = 0; shard < keyspace->shard_count; shard++)
+            put_layout(out, &plan->layouts[keyspace->first + shard]);
+    }
+}
+
+static bool get_layout(cake__reader_t *reader, uint64_t version, cake__layout_t *layout)
+{
+    layout->epoch = cake__get_varint(reader);
+    const uint8_t phase = cake__get_u8(reader), count = cake__get_u8(reader);
+    if (layout->epoch == 0 || layout->epoch > version || phase > CAKE__SHARD_JOINT || count > CAKE__MEMBERS_MAX)
+        return false;
+    layout->phase = (cake__move_phase_t)phase;
+    while (layout->count < count) {
+        cake__shard_member_t member = {.node_id = cake__get_u16(reader)};
+        member.flags = cake__get_u8(reader);
+        member.disk = cake__get_u32(reader);
+        member.zone = cake__get_u32(reader);
+        if (member.node_id == 0 || member.flags > ALL_FLAGS || cake__layout_find(layout, member.node_id) != 0)
+            return false;
+        layout->members[layout->count++] = member;
+    }
+    const bool has_next = cake__layout_with(layout, CAKE__MEMBER_NEXT) != 0;
+    return cake__layout_with(layout, CAKE__MEMBER_CURRENT) != 0 && has_next == (phase != CAKE__SHARD_STABLE);
+}
+
+static int get_keyspace(cake__reader_t *reader, const cake_alloc_t *alloc, cake__store_plan_t *plan)
+{
+    const cake_slice_t name = cake__get_string(reader, CAKE__SHARDED_NAME_MAX);
+    cake__planned_keyspace_t keyspace = {.created = cake__get_varint(reader)};
+    keyspace.replicas = cake__get_u8(reader);
+    keyspace.shard_count = (unsigned)cake__min_u64(cake__get_varint(reader), CAKE__KEYSPACE_SHARDS_MAX + 1);
+    if (reader->err != 0 || !cake__is_name(name, CAKE__SHARDED_NAME_MAX))
+        return CAKE_EPARSE;
+    memcpy(keyspace.name, name.data, name.len);
+    const int err = cake__store_plan_add(plan, alloc, &keyspace);
+    if (err != 0)
+        return err == CAKE_ENOMEM ? err : CAKE_EPARSE;
+    for (size_t number = plan->layout_count - keyspace.shard_count; number < plan->layout_count; number++) {
+        if (!get_layout(reader, plan->version, &plan->layouts[number]))
+            return CAKE_EPARSE;
+    }
+    return 0;
+}
+
+int cake__store_plan_decode(cake_slice_t bytes, const cake_alloc_t *alloc, cake__store_plan_t *out)
+{
+    cake__reader_t reader = cake__reader(bytes.data, bytes.len);
+    *out = (cake__store_plan_t){0};
+    if (bytes.len == 0)
+        return 0;
+    if (cake__get_u8(&reader) != PLAN_FORMAT)
+        return CAKE_EVERSION;
+    out->version = cake__get_varint(&reader);
+    int err = 0;
+    for (uint64_t left = cake__get_varint(&reader); err == 0 && left > 0; left--)
+        err = get_keyspace(&reader, alloc, out);
+    if (err == 0 && !cake__reader_done(&reader))
+        err = CAKE_EPARSE;
+    if (err != 0)
+        cake__store_plan_free(out, alloc);
+    return err;
+}
+
+uint64_t cake__store_plan_version(cake_slice_t bytes)
+{
+    cake__reader_t reader = cake__reader(bytes.data, bytes.len);
+    (void)cake__get_u8(&reader);
+    return cake__get_varint(&reader);
+}

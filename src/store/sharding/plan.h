@@ -1,0 +1,54 @@
+/* plan.h declares the *plan*, which lists the sharded keyspaces and the layouts of their shards. A register decides
+ * each version of the plan, and every node stores the latest version that it knows.
+ *
+ *     plan       format u8, version varint, count varint, keyspaces
+ *     keyspace   name string, created varint, replicas u8, count varint, layouts
+ *     layout     epoch varint, phase u8, count u8, members
+ *     member     node ID u16, flags u8, disk u32, zone u32
+ */
+#ifndef CAKE_STORE_PLAN_H
+#define CAKE_STORE_PLAN_H
+
+#include <datacake/key.h>
+
+#include "base/bytes.h"
+#include "store/sharding/layout.h"
+
+#define CAKE__KEYSPACE_SHARDS_MAX 1024u
+#define CAKE__PLAN_SHARDS_MAX     4096u /* With this many shards, the largest plan still fits in a register. */
+#define CAKE__PLAN_KEYSPACES_MAX  256u
+#define CAKE__SHARDED_NAME_MAX    (CAKE_KEYSPACE_NAME_MAX - 8u) /* The name of a shard is up to 8 bytes longer. */
+
+typedef struct cake__planned_keyspace {
+    char name[CAKE_KEYSPACE_NAME_MAX + 1];
+    uint64_t created; /* The keyspace has appeared in this version of the plan. */
+    unsigned replicas;
+    unsigned shard_count;
+    unsigned first; /* This is the position of its first shard in the layouts of the plan. */
+} cake__planned_keyspace_t;
+
+/* A zeroed plan has version 0 and no keyspaces. The position of a layout is the *number* of its shard. */
+typedef struct cake__store_plan {
+    uint64_t version;
+    cake__planned_keyspace_t *keyspaces;
+    size_t keyspace_count;
+    cake__layout_t *layouts;
+    size_t layout_count;
+} cake__store_plan_t;
+
+void cake__store_plan_free(cake__store_plan_t *plan, const cake_alloc_t *alloc);
+
+/* Appends a keyspace whose layouts have no members, and ignores keyspace->first. Returns 0, CAKE_EINVAL,
+ * CAKE_EDUPLICATE, CAKE_ETOOBIG or CAKE_ENOMEM. */
+int cake__store_plan_add(cake__store_plan_t *plan, const cake_alloc_t *alloc, const cake__planned_keyspace_t *keyspace);
+
+void cake__store_plan_encode(const cake__store_plan_t *plan, cake__buf_t *out);
+
+/* Empty bytes are the plan of version 0. Returns 0, CAKE_EPARSE, CAKE_EVERSION or CAKE_ENOMEM. After an error, *out is
+ * empty. */
+int cake__store_plan_decode(cake_slice_t bytes, const cake_alloc_t *alloc, cake__store_plan_t *out);
+
+/* Returns the version of an encoded plan, or 0. */
+uint64_t cake__store_plan_version(cake_slice_t bytes);
+
+#endif

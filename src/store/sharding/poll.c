@@ -1,0 +1,330 @@
+/* poll.c asks the other members of each shard for their causal contexts.
+ *
+ *     poll    hail, version varint, entries: number varint, epoch varint, context hash u64, table hash u64, whole u8
+ *     reply   hail, version varint, for each entry: flags u8, context?; the last stamp
+ *
+ * A member reports a context only if it has the epoch of the entry on its disk. A write that the member has
+ * acknowledged under an earlier plan is therefore in that context. */
+#include "store/sharding/poll.h"
+
+#include "store/catching_up/pulse.h"
+#include "store/documents/keyspace.h"
+#include "store/replicas/peers.h"
+#include "store/wire/wire.h"
+
+#define POLL_ALL_MS    1000u
+#define STALL_MS       5000u
+#define WHOLE_PAUSE_MS 10000u
+#define REPLY_BYTES    (1u << 20) /* A reply of this size omits the remaining entries. */
+#define MOVE_DELAY_MS  50u        /* A session starts this late during a move, when all writes are sent immediately. */
+#define REMOTE_MS      200u       /* A first copy from another data center starts this late, so a nearer source wins. */
+
+enum {
+    IS_REPORTED = 1,
+    IS_EQUAL = 2,   /* The context has the hash of the entry, and is omitted. */
+    IS_PARTIAL = 4, /* The context has too many gaps, so only a subset follows. */
+    IS_JOINED = 8,
+};
+
+typedef struct {
+    cake__store_shard_t *shard;
+    uint64_t epoch;
+    uint64_t generation;
+    uint64_t hash;
+} entry_t;
+
+typedef struct {
+    cake__peer_t *peer;
+    uint64_t sent_ns;
+    size_t count;
+    entry_t entries[];
+} poll_t;
+
+/* ---- Progress ---------------------------------------------------------------------------------------------------- */
+
+static void reset_member(cake__member_progress_t *progress)
+{
+    cake__context_free(&progress->awaited);
+    *progress = (cake__member_progress_t){.awaited = progress->awaited};
+}
+
+void cake__member_progress_reset(cake__store_shard_t *shard)
+{
+    for (unsigned i = 0; i < CAKE__MEMBERS_MAX; i++)
+        reset_member(&shard->progress[i]);
+}
+
+/* The next process of the peer may have another disk, and never deliver what is awaited. */
+void cake__polls_forget(cake__peer_t *peer)
+{
+    const cake__store_sharding_t *sharding = peer->store->sharding;
+    for (size_t number = 0; number < sharding->shard_count; number++) {
+        cake__store_shard_t *shard = sharding->shards[number];
+        const cake__members_t member = cake__layout_find(&shard->layout, peer->node_id);
+        if (member != 0)
+            reset_member(&shard->progress[__builtin_ctz(member)]);
+    }
+    peer->sharding.poll_all_ns = 0;
+}
+
+/* A member that writes steadily is always ahead, so this node awaits one context at a time. */
+static uint64_t caught_up_ns(cake__store_shard_t *shard, unsigned position)
+{
+    cake__member_progress_t *progress = &shard->progress[position];
+    if (progress->awaited_ns != 0 && cake__context_covers(cake__keyspace_context(shard->held), &progress->awaited)) {
+        progress->caught_up_ns = cake__max_u64(progress->caught_up_ns, progress->awaited_ns);
+        progress->awaited_ns = 0;
+        cake__context_free(&progress->awaited);
+    }
+    return progress->caught_up_ns;
+}
+
+bool cake__shard_has_caught_up(cake__store_shard_t *shard, uint16_t node_id, uint64_t since_ns)
+{
+    const cake__members_t member = cake__layout_find(&shard->layout, node_id);
+    return member != 0 && caught_up_ns(shard, (unsigned)__builtin_ctz(member)) >= cake__max_u64(since_ns, 1);
+}
+
+bool cake__shards_have_caught_up(cake__peer_t *peer, uint64_t since_ns)
+{
+    const cake__store_sharding_t *sharding = peer->store->sharding;
+    for (size_t number = 0; number < sharding->shard_count; number++) {
+        cake__store_shard_t *shard = sharding->shards[number];
+        const bool is_shared = cake__shard_is_local(shard) && (cake__layout_find(&shard->layout, peer->node_id) &
+                                                               cake__layout_voters(&shard->layout)) != 0;
+        if (is_shared && !cake__shard_has_caught_up(shard, peer->node_id, since_ns))
+            return false;
+    }
+    return peer->sharding.plan_version <= sharding->version;
+}
+
+/* If most replicas are lost, any other member may have the only copy of a write, so all live members must be heard. */
+bool cake__shard_has_earlier_writes(cake__store_shard_t *shard)
+{
+    const cake__layout_t *layout = &shard->layout;
+    cake__members_t heard = shard->own;
+    bool has_source = false;
+    for (unsigned i = 0; i < layout->count; i++) {
+        heard |= caught_up_ns(shard, i) != 0 ? 1u << i : 0;
+        has_source |= shard->progress[i].has_writes;
+    }
+    const unsigned current = cake__members_count(cake__layout_with(layout, CAKE__MEMBER_CURRENT));
+    const bool has_half = 2 * cake__members_count(heard & cake__layout_voters(layout)) >= current;
+    const bool is_whole = cake__orswot_is_joined(shard->held->set) || (!has_source && shard->held->pull == NULL);
+    return cake__shard_receives(shard) && is_whole && cake__layout_intersects(layout, heard) &&
+           (has_half || (cake__shard_live_members(shard) & ~heard) == 0);
+}
+
+/* ---- Replies ----------------------------------------------------------------------------------------------------- */
+
+/* A first copy comes from a voter if one is up, because a former replica may be far behind. */
+static int want_context(cake__store_shard_t *shard, unsigned position, const cake__context_t *context)
+{
+    const cake__shard_member_t *member = &shard->layout.members[position];
+    const cake__members_t voters = cake__layout_voters(&shard->layout) & cake__shard_live_members(shard);
+    if (!cake__shard_receives(shard) || !shard->progress[position].has_writes)
+        return 0;
+    if (!cake__orswot_is_joined(shard->held->set)) {
+        const uint64_t delay_ms = member->zone == shard->store->sharding->zone ? 0 : REMOTE_MS;
+        const bool is_source = voters == 0 || cake__members_have(voters, position);
+        return is_source ? cake__want(shard->held, member->node_id, context, delay_ms, CAKE__WANT_COPY) : 0;
+    }
+    if (cake__context_covers(cake__keyspace_context(shard->held), context))
+        return 0;
+    const uint64_t delay_ms = shard->layout.phase == CAKE__SHARD_STABLE ? CAKE__WANT_DELAY_MS : MOVE_DELAY_MS;
+    return cake__want(shard->held, member->node_id, context, delay_ms, CAKE__WANT_TOLD);
+}
+
+/* Takes the context of a member, and may leave *context empty. */
+static int take_report(cake__store_shard_t *shard, const poll_t *poll, unsigned flags, cake__context_t *context)
+{
+    const unsigned position = (unsigned)__builtin_ctz(cake__layout_find(&shard->layout, poll->peer->node_id));
+    cake__member_progress_t *progress = &shard->progress[position];
+    int err = cake__take_context(shard->held, poll->peer->node_id, context);
+    if (err != 0)
+        return err == CAKE_ECONFLICT ? 0 : err;
+    progress->has_reported = true;
+    progress->is_joined = (flags & IS_JOINED) != 0;
+    progress->has_writes = progress->is_joined && !cake__context_is_empty(context);
+    err = want_context(shard, position, context);
+
+    (void)caught_up_ns(shard, position);
+    if (!progress->is_joined) { /* Such a member has only writes that it has copied from the other members. */
+        progress->caught_up_ns = poll->sent_ns;
+    } else if ((flags & IS_PARTIAL) == 0 && progress->awaited_ns == 0) {
+        cake__context_swap(&progress->awaited, context);
+        progress->awaited_ns = poll->sent_ns;
+    }
+    return err;
+}
+
+static int take_entry(const poll_t *poll, const entry_t *entry, cake__reader_t *reader)
+{
+    cake__store_shard_t *shard = entry->shard;
+    const cake__context_t *own = cake__keyspace_context(shard->held);
+    const unsigned flags = cake__get_u8(reader);
+    if ((flags & IS_REPORTED) == 0)
+        return reader->err;
+    cake__context_t context;
+    cake__context_init(&context, shard->store->alloc);
+    const bool is_equal = (flags & IS_EQUAL) != 0;
+    const bool is_current = shard->layout.epoch == entry->epoch && shard->generation == entry->generation;
+    int err = is_equal ? 0 : cake__context_decode(&context, reader);
+    if (is_current && is_equal && cake__context_hash(own) != entry->hash) {
+        const cake__members_t member = cake__layout_find(&shard->layout, poll->peer->node_id);
+        shard->progress[__builtin_ctz(member)].caught_up_ns = poll->sent_ns;
+    } else if (is_current && err == 0) {
+        err = is_equal ? cake__context_copy(&context, own) : 0;
+        err = err != 0 ? err : take_report(shard, poll, flags, &context);
+    }
+    cake__context_free(&context);
+    return err;
+}
+
+static void on_reply(cake_reply_t *reply, void *arg)
+{
+    poll_t *poll = arg;
+    cake__peer_t *peer = poll->peer;
+    cake_store_t *store = peer->store;
+    cake__reader_t reader;
+    cake__hail_t hail;
+    peer->sharding.is_polling = false;
+    store->stats.pulse_bytes += cake_reply_body(reply).len;
+    int err =
+        cake__store_is_stopping(store) ? CAKE_ECLOSED : cake__open_answer(store, peer->node_id, reply, &reader, &hail);
+    if (err == 0) {
+        (void)cake__peer_heard(store, &hail);
+        cake__plan_heard(peer, cake__get_varint(&reader));
+    }
+    for (size_t i = 0; err == 0 && i < poll->count; i++)
+        err = take_entry(poll, &poll->entries[i], &reader);
+    cake__free(store->alloc, poll);
+    cake_reply_free(reply);
+}
+
+/* ---- Requests ---------------------------------------------------------------------------------------------------- */
+
+/* The first report of an epoch and the progress of a move are urgent. */
+static bool is_due(const cake__store_shard_t *shard, const cake__peer_t *peer, bool polls_all)
+{
+    const cake__members_t member = shard->own == 0 ? 0 : cake__layout_find(&shard->layout, peer->node_id);
+    if (member == 0)
+        return false;
+    const bool is_leaving = !cake__shard_receives(shard) && cake__shard_has_copy(shard);
+    const bool is_new = !shard->progress[__builtin_ctz(member)].has_reported;
+    return polls_all || shard->layout.phase != CAKE__SHARD_STABLE || is_leaving || is_new;
+}
+
+static void put_entry(cake__buf_t *out, poll_t *poll, size_t number)
+{
+    cake__store_shard_t *shard = poll->peer->store->sharding->shards[number];
+    const cake__context_t *own = cake__keyspace_context(shard->held);
+    cake__member_progress_t *progress =
+        &shard->progress[__builtin_ctz(cake__layout_find(&shard->layout, poll->peer->node_id))];
+    const entry_t entry = {shard, shard->layout.epoch, shard->generation, cake__context_hash(own)};
+    const bool wants_whole = progress->awaited_ns == 0 && poll->sent_ns >= progress->whole_due_ns;
+    if (wants_whole)
+        progress->whole_due_ns = poll->sent_ns + WHOLE_PAUSE_MS * CAKE_NS_PER_MS;
+    poll->entries[poll->count++] = entry;
+    cake__put_varint(out, number);
+    cake__put_varint(out, entry.epoch);
+    cake__put_u64(out, entry.hash);
+    cake__put_u64(out, own->retired == NULL ? 0 : own->retired->hash);
+    cake__put_u8(out, wants_whole);
+}
+
+/* The entries begin at a random shard, so that a full reply does not always omit the same ones. */
+static void start_poll(cake__peer_t *peer)
+{
+    cake_store_t *store = peer->store;
+    const cake__store_sharding_t *sharding = store->sharding;
+    const uint64_t now_ns = cake__now_ns(store->env);
+    const bool polls_all = now_ns >= peer->sharding.poll_all_ns;
+    size_t count = 0;
+    for (size_t number = 0; number < sharding->shard_count; number++)
+        count += is_due(sharding->shards[number], peer, polls_all);
+    poll_t *poll = count == 0 ? NULL : cake__malloc(store->alloc, sizeof *poll + count * sizeof(entry_t));
+    if (poll == NULL)
+        return;
+    *poll = (poll_t){.peer = peer, .sent_ns = now_ns};
+    cake__buf_t out = {.alloc = store->alloc};
+    cake__put_hail(store, &out);
+    cake__put_varint(&out, sharding->version);
+    const size_t first = cake__draw_u64(store->env) % sharding->shard_count;
+    for (size_t step = 0; step < sharding->shard_count; step++) {
+        const size_t number = (first + step) % sharding->shard_count;
+        if (is_due(sharding->shards[number], peer, polls_all))
+            put_entry(&out, poll, number);
+    }
+    const cake_slice_t body = cake__buf_slice(&out);
+    peer->sharding.is_polling = out.err == 0 && cake__store_call_moving(store, peer->node_id, "poll", &body, 1,
+                                                                        STALL_MS, on_reply, poll, NULL) == 0;
+    if (polls_all)
+        peer->sharding.poll_all_ns = cake__deadline_ns(store->env, POLL_ALL_MS);
+    store->stats.pulses += peer->sharding.is_polling;
+    store->stats.pulse_bytes += body.len;
+    if (!peer->sharding.is_polling)
+        cake__free(store->alloc, poll);
+    cake__buf_free(&out);
+}
+
+void cake__polls_start(cake_store_t *store)
+{
+    CAKE_LIST_FOR_EACH(link, &store->peers->all)
+    {
+        cake__peer_t *peer = CAKE_CONTAINER_OF(link, cake__peer_t, link);
+        if (!peer->sharding.is_polling && peer->has_store && cake__peer_is_there(peer))
+            start_poll(peer);
+    }
+}
+
+void cake__polls_hasten(cake_store_t *store)
+{
+    CAKE_LIST_FOR_EACH(link, &store->peers->all)
+    {
+        CAKE_CONTAINER_OF(link, cake__peer_t, link)->sharding.poll_all_ns = 0;
+    }
+}
+
+static void answer_entry(cake_store_t *store, cake__reader_t *reader, cake__buf_t *out)
+{
+    const cake__store_sharding_t *sharding = store->sharding;
+    const uint64_t number = cake__get_varint(reader), epoch = cake__get_varint(reader);
+    const uint64_t hash = cake__get_u64(reader), table = cake__get_u64(reader);
+    const bool wants_whole = cake__get_u8(reader) != 0;
+    const cake__store_shard_t *shard = number < sharding->shard_count ? sharding->shards[number] : NULL;
+    if (shard == NULL || shard->own == 0 || shard->layout.epoch != epoch || sharding->stored_version < epoch ||
+        out->len > REPLY_BYTES) {
+        cake__put_u8(out, 0);
+        return;
+    }
+    const cake__context_t *context = cake__keyspace_context(shard->held);
+    const bool is_joined = cake__orswot_is_joined(shard->held->set), is_equal = cake__context_hash(context) == hash;
+    const bool is_long = !is_equal && cake__context_runs(context) > CAKE__CONTEXT_TOLD_RUNS;
+    const bool sends_whole = is_long && wants_whole && is_joined;
+    cake__put_u8(out, IS_REPORTED | (is_equal ? IS_EQUAL : 0) | (is_long && !sends_whole ? IS_PARTIAL : 0) |
+                          (is_joined ? IS_JOINED : 0));
+    if (sends_whole)
+        cake__context_encode(context, out);
+    else if (!is_equal)
+        cake__context_encode_known(context, table, out);
+}
+
+void cake__handle_poll(cake_rpc_call_t *call, void *arg)
+{
+    cake_store_t *store = arg;
+    cake__reader_t reader;
+    cake__hail_t hail;
+    cake__buf_t out = {.alloc = store->alloc};
+    int err = cake__open_request(store, call, &reader, &hail);
+    cake__peer_t *peer = err == 0 ? cake__peer_heard(store, &hail) : NULL;
+    const uint64_t version = cake__get_varint(&reader);
+    if (peer != NULL)
+        cake__plan_heard(peer, version);
+    cake__put_hail(store, &out);
+    cake__put_varint(&out, store->sharding->version);
+    while (err == 0 && cake__reader_left(&reader) > 0 && reader.err == 0)
+        answer_entry(store, &reader, &out);
+    cake__put_newest(store, &out, &out);
+    cake__end_request(call, err != 0 ? err : reader.err, &out);
+}

@@ -1,0 +1,25 @@
+/* poll.h declares anti-entropy among the members of a shard. It replaces the pulses (catching_up/pulse.h), whose digest
+ * assumes that all nodes have all keyspaces. Sessions are the same as in other keyspaces. */
+#ifndef CAKE_STORE_POLL_H
+#define CAKE_STORE_POLL_H
+
+#include "store/sharding/shards.h"
+
+/* Starts the polls that are due. */
+void cake__polls_start(cake_store_t *store);
+void cake__polls_hasten(cake_store_t *store); /* The next polls cover all shards. */
+void cake__polls_forget(cake__peer_t *peer);
+void cake__member_progress_reset(cake__store_shard_t *shard);
+
+/* Returns whether this node has every write that the member had at this time, and in the current epoch. */
+bool cake__shard_has_caught_up(cake__store_shard_t *shard, uint16_t node_id, uint64_t since_ns);
+
+/* Returns whether this node has caught up in the same way with the peer in all shards of which both are voters. */
+bool cake__shards_have_caught_up(cake__peer_t *peer, uint64_t since_ns);
+
+/* Returns whether this node has every write that a quorum has acknowledged before the current epoch. */
+bool cake__shard_has_earlier_writes(cake__store_shard_t *shard);
+
+void cake__handle_poll(cake_rpc_call_t *call, void *store);
+
+#endif

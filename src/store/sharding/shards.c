@@ -1,0 +1,144 @@
+/* shards.c maps keys and names to shards, and derives this node's role in each shard. */
+#include "store/sharding/shards.h"
+
+#include <stdarg.h>
+#include <stdio.h>
+
+#include "base/slot.h"
+#include "crdt/replica.h"
+#include "store/documents/keyspace.h"
+#include "store/documents/lease.h"
+#include "store/replicas/majority.h"
+#include "store/replicas/peers.h"
+
+#define STRING_KIND 'k' /* Like a lease or a collection tombstone, this record has a letter before its key. */
+
+/* A record is FF, its kind, its key with FF after each zero byte, and two zero bytes (types/encoding/record.h). */
+unsigned cake__record_slot(cake_slice_t key)
+{
+    const uint8_t *bytes = key.data;
+    uint8_t owner[CAKE_KEY_MAX];
+    size_t len = 0;
+    if (!cake__may_be_collected(key) || key.len > CAKE_KEY_MAX)
+        return cake__slot_of(key);
+    const bool has_letter = bytes[1] == CAKE__WIPE_KIND || bytes[1] == CAKE__LEASE_KIND || bytes[1] == STRING_KIND;
+    for (size_t at = has_letter ? 3 : 2; at + 1 < key.len; at += bytes[at] == 0 ? 2 : 1) {
+        if (bytes[at] == 0 && bytes[at + 1] == 0)
+            return cake__slot_of(cake__slice(owner, len));
+        owner[len++] = bytes[at];
+    }
+    return cake__slot_of(key);
+}
+
+cake__store_shard_t *cake__shard_of_slot(cake__sharded_t *keyspace, unsigned slot)
+{
+    return &keyspace->shards[slot * keyspace->definition.shard_count / CAKE__SLOTS];
+}
+
+cake__store_shard_t *cake__shard_named(cake_store_t *store, cake_slice_t name)
+{
+    const cake__held_t *held = cake__is_shard_keyspace(name) ? cake__keyspace_get(store, name) : NULL;
+    return held == NULL ? NULL : held->shard;
+}
+
+const char *cake__shard_say(const cake__store_shard_t *shard, char out[CAKE__SHARD_TEXT_MAX], const char *format, ...)
+{
+    const int len = snprintf(out, CAKE__SHARD_TEXT_MAX, "shard %u of keyspace %s: ", shard->index,
+                             shard->keyspace->definition.name);
+    va_list args;
+    va_start(args, format);
+    (void)vsnprintf(out + len, CAKE__SHARD_TEXT_MAX - (size_t)len, format, args);
+    va_end(args);
+    return out;
+}
+
+const char *cake__members_text(const cake__layout_t *layout, cake__members_t members, char out[CAKE__MEMBERS_TEXT_MAX])
+{
+    const char *separator = " ";
+    size_t len = (size_t)snprintf(out, CAKE__MEMBERS_TEXT_MAX, cake__members_count(members) == 1 ? "node" : "nodes");
+    for (unsigned i = 0; i < layout->count; i++) {
+        if (!cake__members_have(members, i))
+            continue;
+        len += (size_t)snprintf(out + len, CAKE__MEMBERS_TEXT_MAX - len, "%s%u", separator, layout->members[i].node_id);
+        separator = ", ";
+    }
+    return out;
+}
+
+/* ---- Roles ------------------------------------------------------------------------------------------------------- */
+
+/* The causal length changes by less than a step while the node keeps its disk (majority.h). */
+uint32_t cake__own_disk(const cake_store_t *store)
+{
+    const uint32_t disk = store->settling->own_length / CAKE__DISK_STEP;
+    const bool is_stored = store->settling->own_stored / CAKE__DISK_STEP == disk;
+    return store->is_joined && !store->is_alone && store->settling->is_claimed && is_stored ? disk + 1 : 0;
+}
+
+cake__peer_t *cake__shard_peer(const cake__store_shard_t *shard, unsigned position)
+{
+    return cake__peer_find(shard->store, shard->layout.members[position].node_id);
+}
+
+cake__members_t cake__shard_live_members(const cake__store_shard_t *shard)
+{
+    cake__members_t live = shard->own;
+    for (unsigned i = 0; i < shard->layout.count; i++) {
+        const cake__peer_t *peer = cake__shard_peer(shard, i);
+        live |= peer != NULL && (peer->status == CAKE_ALIVE || peer->status == CAKE_SUSPECT) ? 1u << i : 0;
+    }
+    return live;
+}
+
+bool cake__shard_receives(const cake__store_shard_t *shard)
+{
+    return (shard->own & cake__layout_receivers(&shard->layout)) != 0 && !shard->held->is_erasing;
+}
+
+bool cake__shard_has_copy(const cake__store_shard_t *shard)
+{
+    const cake__held_t *held = shard->held;
+    return held->is_erasing || held->pull != NULL || cake__orswot_is_joined(held->set) ||
+           !cake__context_is_empty(cake__keyspace_context(held));
+}
+
+size_t cake__shards_held(const cake_store_t *store)
+{
+    size_t count = 0;
+    for (size_t number = 0; number < store->sharding->shard_count; number++) {
+        const cake__store_shard_t *shard = store->sharding->shards[number];
+        count += cake__layout_find(&shard->layout, store->node->id) != 0 || cake__shard_has_copy(shard);
+    }
+    return count;
+}
+
+void cake__shards_listen(cake_store_t *store, cake__shard_listener_t *listener)
+{
+    cake__list_init(&listener->link);
+    cake__list_push_back(&store->sharding->listeners, &listener->link);
+}
+
+/* A member counts only after it has caught up, so its copy is joined even if no session was necessary. */
+void cake__shard_take_role(cake__store_shard_t *shard)
+{
+    const cake__store_sharding_t *sharding = shard->store->sharding;
+    const cake__layout_t *layout = &shard->layout;
+    const cake__members_t listed = cake__layout_find(layout, shard->store->node->id);
+    shard->own = listed != 0 && layout->members[__builtin_ctz(listed)].disk == sharding->disk ? listed : 0;
+
+    const bool receives = cake__shard_receives(shard);
+    if (!receives)
+        cake__wants_free(shard->held);
+    else if ((shard->own & cake__layout_counted(layout)) != 0)
+        cake__orswot_set_joined(shard->held->set, true);
+    if (receives && (shard->own & cake__layout_voters(layout)) != 0)
+        atomic_fetch_and(&shard->pins, ~CAKE__SHARD_CLOSED);
+    else
+        atomic_fetch_or(&shard->pins, CAKE__SHARD_CLOSED);
+
+    CAKE_LIST_FOR_EACH_SAFE(link, &shard->store->sharding->listeners)
+    {
+        cake__shard_listener_t *listener = CAKE_CONTAINER_OF(link, cake__shard_listener_t, link);
+        listener->changed(listener, shard);
+    }
+}

@@ -1,0 +1,206 @@
+/* shards.h declares the sharded keyspaces of a store. docs/internals/store-sharding.md has the rules.
+ *
+ * A sharded keyspace consists of a fixed number of *shards*. Each shard is an ordinary keyspace with a reserved name
+ * and its own replicas. A call with that name works only on a voter of the shard, and is never forwarded.
+ *
+ *     layout.h      the replicas of one shard, and its quorums       plan.h       the layouts of all shards
+ *     placement.h   the decisions of the planner                     survey.h     what the nodes report to the planner
+ *     adoption.c    how a node learns, stores and follows the plan   shards.c     names, lookups and this node's roles
+ *     levels.h      the responses that a write or a read requires    poll.h       anti-entropy among the members
+ *     forward.h     requests that run on a voter                     route.h      the store's calls on top of them
+ *     erase.h       how a former replica deletes its copy
+ *
+ * All functions run on the event loop thread, unless a comment says otherwise. */
+#ifndef CAKE_STORE_SHARDS_H
+#define CAKE_STORE_SHARDS_H
+
+#include <stdatomic.h>
+
+#include "crdt/context.h"
+#include "store/sharding/plan.h"
+#include "store/store.h"
+
+/* The name of shard 17 of "orders" is this noncharacter, U+FDD0, followed by "orders/17". */
+#define CAKE__SHARD_MARK       "\xef\xb7\x90"
+#define CAKE__SHARD_MARK_BYTES 3u
+#define CAKE__SHARD_TEXT_MAX   384u
+#define CAKE__SHARD_CLOSED     (UINT32_C(1) << 31)
+
+/* This struct holds what the polls of the current epoch have shown about another member. */
+typedef struct cake__member_progress {
+    cake__context_t awaited; /* The member had this context after awaited_ns, and some of it is missing here. */
+    uint64_t awaited_ns;     /* The time is 0 if no context is awaited. */
+    uint64_t caught_up_ns;   /* This node has all writes that the member had at this time, unless it is 0. */
+    uint64_t whole_due_ns;   /* From this time on, a poll may ask for a context with many gaps as a whole. */
+    bool has_reported;
+    bool has_writes; /* The member can be the source of a session, and its context is not empty. */
+    bool is_joined;  /* The member accepts single writes (rule 7). */
+} cake__member_progress_t;
+
+/* A shard lives as long as its store. Any thread may read the members of the first group. */
+typedef struct cake__store_shard {
+    cake_store_t *store;
+    struct cake__sharded *keyspace;
+    unsigned index;
+    char name[CAKE_KEYSPACE_NAME_MAX + 1];
+    atomic_uint pins; /* This is the number of pins, plus CAKE__SHARD_CLOSED unless this node is a voter. */
+
+    cake__held_t *held; /* This is the local copy, which is empty on most nodes. */
+    cake__layout_t layout;
+    cake__members_t own; /* This node is this member. The set is empty if the layout lists another disk. */
+    uint64_t generation; /* The number increases whenever the local copy is discarded. */
+    cake__member_progress_t progress[CAKE__MEMBERS_MAX];
+} cake__store_shard_t;
+
+/* A sharded keyspace lives as long as its store, and never changes. Any thread may read it. */
+typedef struct cake__sharded {
+    struct cake__sharded *next;
+    cake__planned_keyspace_t definition;
+    cake__store_shard_t shards[];
+} cake__sharded_t;
+
+/* `changed` runs when a shard is new, when its layout or this node's role has changed, and when its copy is discarded.
+ * The callback may remove its own listener. */
+typedef struct cake__shard_listener {
+    cake__list_t link;
+    void (*changed)(struct cake__shard_listener *listener, cake__store_shard_t *shard);
+} cake__shard_listener_t;
+
+/* This struct is the state of sharding in one store. */
+typedef struct cake__store_sharding {
+    cake__buf_t plan; /* This is the latest known plan, encoded. */
+    uint64_t version;
+    uint64_t stored_version;
+    bool is_storing;
+    bool is_fetching;
+    cake__store_shard_t **shards; /* These are all shards of the plan, by their numbers. */
+    size_t shard_count;
+    uint32_t disk; /* The roles of this node were computed for this disk. */
+    uint32_t zone;
+    cake__list_t listeners;
+    cake_timer_t timer;
+    cake_deferred_t refresh;
+    struct cake__forwarding *forwarding;
+    struct cake__eraser *eraser;
+    struct cake__capacity *capacity;
+} cake__store_sharding_t;
+
+/* ---- Any thread -------------------------------------------------------------------------------------------------- */
+
+/* Returns the first element of the list of sharded keyspaces, or NULL. */
+static inline cake__sharded_t *cake__sharded_first(const cake_store_t *store)
+{
+    return __atomic_load_n(&store->sharded, __ATOMIC_ACQUIRE);
+}
+
+/* Returns NULL if the keyspace is not sharded. */
+static inline cake__sharded_t *cake__sharded_find(const cake_store_t *store, cake_slice_t name)
+{
+    cake__sharded_t *keyspace = cake__sharded_first(store);
+    while (keyspace != NULL && !cake__slice_equal(cake__slice_str(keyspace->definition.name), name))
+        keyspace = keyspace->next;
+    return keyspace;
+}
+
+static inline bool cake__is_shard_keyspace(cake_slice_t name)
+{
+    return name.len > CAKE__SHARD_MARK_BYTES && memcmp(name.data, CAKE__SHARD_MARK, CAKE__SHARD_MARK_BYTES) == 0;
+}
+
+/* Returns the hash slot of a document. The records of a counter or collection have the slot of its key. */
+unsigned cake__record_slot(cake_slice_t key);
+
+/* Each shard has a contiguous range of slots. */
+cake__store_shard_t *cake__shard_of_slot(cake__sharded_t *keyspace, unsigned slot);
+
+static inline cake__store_shard_t *cake__shard_of_record(cake__sharded_t *keyspace, cake_slice_t key)
+{
+    return cake__shard_of_slot(keyspace, cake__record_slot(key));
+}
+
+/* A pin keeps the local copy from being erased. This function takes a pin regardless of the role of this node. */
+static inline void cake__shard_retain(cake__store_shard_t *shard)
+{
+    atomic_fetch_add(&shard->pins, 1);
+}
+
+static inline void cake__shard_unpin(cake__store_shard_t *shard)
+{
+    atomic_fetch_sub(&shard->pins, 1);
+}
+
+/* Takes a pin if this node is a voter, and returns whether it is. */
+static inline bool cake__shard_pin(cake__store_shard_t *shard)
+{
+    if (atomic_fetch_add(&shard->pins, 1) < CAKE__SHARD_CLOSED)
+        return true;
+    cake__shard_unpin(shard);
+    return false;
+}
+
+/* Returns whether this node is a voter, so that requests can run on the local copy. */
+static inline bool cake__shard_is_local(const cake__store_shard_t *shard)
+{
+    return atomic_load(&shard->pins) < CAKE__SHARD_CLOSED;
+}
+
+/* Writes "shard 17 of keyspace orders: ", followed by the formatted text, and returns `out`. */
+const char *cake__shard_say(const cake__store_shard_t *shard, char out[CAKE__SHARD_TEXT_MAX], const char *format, ...)
+    CAKE_PRINTF(3, 4);
+
+/* ---- shards.c ---------------------------------------------------------------------------------------------------- */
+
+/* Returns the shard with this reserved name, or NULL. */
+cake__store_shard_t *cake__shard_named(cake_store_t *store, cake_slice_t name);
+
+/* Returns a number that identifies this node's disk, or 0 while the node is no part of a cluster. */
+uint32_t cake__own_disk(const cake_store_t *store);
+
+/* Returns the peer of a member, or NULL for this node. */
+cake__peer_t *cake__shard_peer(const cake__store_shard_t *shard, unsigned position);
+
+/* Returns the members that are not known to be down. */
+cake__members_t cake__shard_live_members(const cake__store_shard_t *shard);
+
+/* Returns whether this node accepts the writes of other nodes. */
+bool cake__shard_receives(const cake__store_shard_t *shard);
+
+/* Returns whether anything of the shard is on this node. */
+bool cake__shard_has_copy(const cake__store_shard_t *shard);
+
+/* Returns the number of shards that list this node or have a copy here. A drain waits until it is 0. */
+size_t cake__shards_held(const cake_store_t *store);
+
+/* Writes node IDs as in "node 2" or "nodes 2, 4, 5", and returns `out`. */
+#define CAKE__MEMBERS_TEXT_MAX (8u + 7u * CAKE__MEMBERS_MAX)
+const char *cake__members_text(const cake__layout_t *layout, cake__members_t members, char out[CAKE__MEMBERS_TEXT_MAX]);
+
+void cake__shards_listen(cake_store_t *store, cake__shard_listener_t *listener); /* cake__list_remove ends it. */
+
+/* Computes this node's role from the layout and the state of the copy, and notifies the listeners. */
+void cake__shard_take_role(cake__store_shard_t *shard);
+
+/* ---- adoption.c -------------------------------------------------------------------------------------------------- */
+
+/* The first function returns 0 or CAKE_ENOMEM. The second one blocks, and runs after the keyspaces have been loaded. */
+int cake__sharding_init(cake_store_t *store);
+int cake__sharding_load(cake_store_t *store);
+void cake__sharding_start(cake_store_t *store);
+void cake__sharding_stop(cake_store_t *store);
+void cake__sharding_free(cake_store_t *store);
+
+/* Follows an encoded plan, unless this node knows a later one. Returns 0 or an error of cake__store_plan_decode. */
+int cake__plan_adopt(cake_store_t *store, cake_slice_t plan);
+
+/* Notes that the peer knows this version of the plan, and fetches the plan if it is newer. */
+void cake__plan_heard(cake__peer_t *peer, uint64_t version);
+
+/* Computes the roles again at the end of this turn, because this node's disk may have another number. */
+void cake__sharding_refresh(cake_store_t *store);
+
+/* Discards what depends on a process of the peer that has ended. */
+void cake__sharding_forget_run(cake__peer_t *peer);
+
+void cake__handle_plan(cake_rpc_call_t *call, void *store);
+
+#endif

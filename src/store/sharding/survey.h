@@ -1,0 +1,66 @@
+/* survey.h asks all live nodes for the state of their shards. The planner and the status commands use the result. */
+#ifndef CAKE_STORE_SURVEY_H
+#define CAKE_STORE_SURVEY_H
+
+#include "store/sharding/shards.h"
+
+/* A node reports every shard that lists it or has a copy on it. */
+typedef struct cake__copy_report {
+    uint32_t number;
+    bool has_copy;
+    bool is_caught_up; /* The shard is moving, and the node has the writes of earlier epochs. */
+    uint64_t epoch;    /* The node is a member in this epoch, and has it on disk. The epoch is 0 otherwise. */
+    uint64_t live;
+    uint64_t tombstones;
+} cake__copy_report_t;
+
+typedef struct cake__node_report {
+    uint16_t node_id;
+    bool is_full; /* The node cannot accept more shards at present. */
+    uint32_t disk;
+    uint64_t stored_version;
+    uint64_t capacity_bytes;     /* The capacity is 0 if it is unknown. */
+    uint64_t machine;            /* This is the hash of the machine's name, or 0. */
+    cake__copy_report_t *copies; /* The array is sorted by the numbers of the shards. */
+    size_t copy_count;
+} cake__node_report_t;
+
+/* A survey has the reports of this node and of the peers that have responded, in no particular order. */
+typedef struct cake__store_survey {
+    cake__node_report_t *nodes;
+    size_t count;
+} cake__store_survey_t;
+
+/* The survey is valid until the callback returns. It is empty if the store is stopping. */
+typedef void (*cake__store_survey_fn)(const cake__store_survey_t *survey, void *arg);
+
+/* Returns 0, CAKE_ENOMEM or CAKE_ECLOSED. After 0, the callback runs once, later. */
+int cake__store_survey(cake_store_t *store, cake__store_survey_fn done, void *arg);
+
+/* These functions return NULL if there is no such report. `node` may be NULL. */
+const cake__node_report_t *cake__survey_node(const cake__store_survey_t *survey, uint16_t node_id);
+const cake__copy_report_t *cake__survey_copy(const cake__node_report_t *node, size_t number);
+
+void cake__handle_survey(cake_rpc_call_t *call, void *store);
+
+/* ---- capacity.c -------------------------------------------------------------------------------------------------- */
+
+/* This struct holds what this node knows about the room in its storage backend. */
+typedef struct cake__capacity {
+    uint64_t machine;
+    uint64_t total_bytes;
+    bool is_nearly_full;
+    uint64_t full_until_ns; /* A copy has filled the backend, so the node declines shards until this time. */
+    unsigned failed_copies;
+    uint64_t due_ns; /* The next measurement starts at this time, which is CAKE_NEVER while one is running. */
+    cake_work_t work;
+    uint64_t found_total_bytes, found_free_bytes; /* These two belong to the running measurement. */
+} cake__capacity_t;
+
+void cake__capacity_init(cake_store_t *store);
+void cake__capacity_update(cake_store_t *store);
+
+/* Fills in capacity_bytes, machine and is_full. */
+void cake__capacity_report(cake_store_t *store, cake__node_report_t *report);
+
+#endif
