@@ -141,7 +141,7 @@ cake_layer(raft USES base)
 cake_layer(group USES base env hlc gossip rpc node crdt storage store paxos register raft LINKS cake::XXHASH
            TESTS_USE simenv)
 
-cake_layer(cluster HEADERS cluster health backup
+cake_layer(cluster HEADERS cluster health backup shards
            USES base env hlc gossip rpc node crdt storage store paxos register raft group
            TESTS_USE simenv)
 

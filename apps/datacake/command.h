@@ -102,7 +102,7 @@ extern const command_t serve_command, put_command, expire_command, drop_command,
     migrate_command, doctor_command, wait_command, replicas_command, recover_command;
 
 extern const command_t redis_command;
-extern const command_t convert_command, shards_command;
+extern const command_t convert_command, shards_command, keyspace_command;
 
 extern const command_t *const commands[]; /* ends with NULL */
 extern const char exit_status_help[];

@@ -85,6 +85,10 @@ typedef struct cake_health {
     cake_signal_state_t signals[CAKE_SIGNAL_COUNT];
     /* These are the quorums of the store and of the registers. They are zero if the part is not open. */
     cake_quorum_t store, registers;
+    /* These members count the shards of all sharded keyspaces, and the shards of which this node is a replica. */
+    uint32_t shards, local_shards;
+    /* These members count the shards that this node sees in a state or a move (shards.h). */
+    uint32_t unavailable_shards, under_replicated_shards, moving_shards;
 } cake_health_t;
 
 /* This macro initializes a cake_health_t. */

@@ -7,6 +7,7 @@
  *   create_keyspace.c
  *   backup.c, restore.c                        cake_backup and cake_restore
  *   backup_shards.c                            one point in time across the shards
+ *   shard_status.c, shard_removal.c            the state of the store's shards, and what a removal does to them
  *   group_list.c                               what a backup or a recovery knows about each group */
 #ifndef CAKE_CLUSTER_CLUSTER_H
 #define CAKE_CLUSTER_CLUSTER_H

@@ -98,9 +98,8 @@ static cake__host_intent_t intent_of(const cake_registers_t *registers, uint16_t
     return is_too_old || is_overdue ? CAKE__HOST_LEAVES : CAKE__HOST_STAYS;
 }
 
-/* `peer` is NULL for this node. */
-static cake__shard_host_t describe_host(const cake_registers_t *registers, const cake__store_survey_t *survey,
-                                        const cake__peer_t *peer)
+cake__shard_host_t cake__shard_planner_host(const cake_registers_t *registers, const cake__store_survey_t *survey,
+                                            const cake__peer_t *peer)
 {
     const uint16_t node_id = peer != NULL ? peer->node_id : registers->node->id;
     const cake__node_report_t *report = cake__survey_node(survey, node_id);
@@ -110,6 +109,39 @@ static cake__shard_host_t describe_host(const cake_registers_t *registers, const
         .intent = intent_of(registers, node_id, peer),
         .report = report != NULL && report->disk != 0 ? report : NULL,
         .silent_ms = peer != NULL ? cake__peer_missing_ms(peer) : 0};
+}
+
+/* Returns false if memory is short. The caller frees placement->hosts. */
+static bool list_hosts(const cake_registers_t *registers, const cake__store_survey_t *survey,
+                       cake__placement_t *placement)
+{
+    const cake_store_t *store = registers->options.store;
+    placement->hosts = cake__calloc(registers->alloc, store->peers->count + 1, sizeof *placement->hosts);
+    if (placement->hosts == NULL)
+        return false;
+    placement->hosts[placement->host_count++] = cake__shard_planner_host(registers, survey, NULL);
+    CAKE_LIST_FOR_EACH(link, &store->peers->all)
+    {
+        placement->hosts[placement->host_count++] =
+            cake__shard_planner_host(registers, survey, CAKE_CONTAINER_OF(link, cake__peer_t, link));
+    }
+    return true;
+}
+
+int cake__shard_planner_predict(const cake_registers_t *registers, const cake__store_survey_t *survey,
+                                bool *would_change)
+{
+    cake__store_plan_t plan;
+    cake__placement_t placement = {.plan = &plan};
+    int err =
+        cake__store_plan_decode(cake__buf_slice(&registers->options.store->sharding->plan), registers->alloc, &plan);
+    if (err == 0 && !list_hosts(registers, survey, &placement))
+        err = CAKE_ENOMEM;
+    plan.version++;
+    *would_change = err == 0 && cake__place_shards(&placement);
+    cake__free(registers->alloc, placement.hosts);
+    cake__store_plan_free(&plan, registers->alloc);
+    return err;
 }
 
 static bool has_unfinished_move(const cake__store_plan_t *plan)
@@ -141,21 +173,16 @@ static bool decide(cake_registers_t *registers, const cake__store_survey_t *surv
     cake__store_plan_t plan;
     if (cake__store_plan_decode(cake__buf_slice(&store->sharding->plan), registers->alloc, &plan) != 0)
         return false;
-    cake__placement_t placement = {&plan,
-                                   cake__calloc(registers->alloc, store->peers->count + 1, sizeof(cake__shard_host_t))};
-    bool has_changed = placement.hosts != NULL;
+    cake__placement_t placement = {.plan = &plan};
+    bool has_changed = list_hosts(registers, survey, &placement);
     planner->base = plan.version;
     planner->has_all = true;
-    if (has_changed)
-        placement.hosts[placement.host_count++] = describe_host(registers, survey, NULL);
     CAKE_LIST_FOR_EACH(link, &store->peers->all)
     {
         const cake__peer_t *peer = CAKE_CONTAINER_OF(link, cake__peer_t, link);
         const bool is_too_old = !cake__peer_understands(peer, CAKE__FEATURE_STORE_SHARDS) && cake__peer_is_there(peer);
         planner->has_all &= !peer->is_replica || is_too_old || cake__survey_node(survey, peer->node_id) != NULL;
         has_changed &= peer->sharding.plan_version <= plan.version || !cake__peer_is_there(peer);
-        if (placement.hosts != NULL)
-            placement.hosts[placement.host_count++] = describe_host(registers, survey, peer);
     }
     has_changed = has_changed && change_plan(registers, &placement);
     if (has_changed)

@@ -7,7 +7,7 @@
 #define CAKE_REGISTER_SHARD_PLANNER_H
 
 #include "register/registers.h"
-#include "store/sharding/plan.h"
+#include "store/sharding/placement.h"
 
 #define CAKE__PLAN_REGISTER "\1plan\0p" /* No keyspace has such a name. */
 
@@ -29,5 +29,13 @@ void cake__shard_planner_stop(cake_registers_t *registers);
 /* Makes this node try for a moment to add the keyspace to the plan. The caller repeats the call until the store knows
  * the keyspace, and all nodes have stored it. */
 void cake__shard_planner_create(cake_registers_t *registers, const cake__planned_keyspace_t *keyspace);
+
+/* Describes a node as the planner sees it. `peer` is NULL for this node. */
+cake__shard_host_t cake__shard_planner_host(const cake_registers_t *registers, const cake__store_survey_t *survey,
+                                            const cake__peer_t *peer);
+
+/* Finds out whether a round with this survey would change the plan. Returns 0 or CAKE_ENOMEM. */
+int cake__shard_planner_predict(const cake_registers_t *registers, const cake__store_survey_t *survey,
+                                bool *would_change);
 
 #endif

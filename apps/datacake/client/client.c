@@ -606,6 +606,8 @@ int client_explain(const response_t *response, char *message, size_t size)
         status = EXIT_USAGE;
     else if (code != NULL && (strcmp(code, "not_enough_nodes") == 0 || strcmp(code, "consistency_failed") == 0))
         status = EXIT_CONSISTENCY;
+    else if (code != NULL && strcmp(code, "uncertain") == 0)
+        status = EXIT_UNCERTAIN;
     json_decref(body);
     return status;
 }

@@ -1,5 +1,5 @@
 /* documents.c: put, get, del, ls, keyspaces, watch, count: one document or counter, or what a keyspace holds. */
-#include "client/client.h"
+#include "client/ask.h"
 #include "client/consistent.h"
 #include "client/import.h"
 #include "common/lines.h"
@@ -424,15 +424,24 @@ static int run_ls(const args_t *args)
     return status;
 }
 
+static void print_keyspace(const json_t *entry)
+{
+    printf("%-32s %12lld documents %10lld tombstones  ", text_of(entry, "name"), number_of(entry, "live"),
+           number_of(entry, "tombstones"));
+    if (number_of(entry, "shards") == 0)
+        printf("%s\n", text_of(entry, "fingerprint"));
+    else if (number_of(entry, "uncounted_shards") == 0)
+        printf("sharded\n");
+    else
+        printf("sharded; the counts omit %lld of %lld shards, which are down\n", number_of(entry, "uncounted_shards"),
+               number_of(entry, "shards"));
+}
+
 static void print_keyspaces(const response_t *response)
 {
     json_t *root = json_loadb(response->body.data, response->body.len, 0, NULL), *entry;
     size_t i;
-    json_array_foreach(json_object_get(root, "keyspaces"), i, entry)
-        printf("%-32s %12lld documents %10lld tombstones  %s\n", json_string_value(json_object_get(entry, "name")),
-               (long long)json_integer_value(json_object_get(entry, "live")),
-               (long long)json_integer_value(json_object_get(entry, "tombstones")),
-               json_string_value(json_object_get(entry, "fingerprint")));
+    json_array_foreach(json_object_get(root, "keyspaces"), i, entry) print_keyspace(entry);
     json_array_foreach(json_object_get(root, "consistent"), i, entry)
         printf("%-32s consistent Redis database %lld\n", json_string_value(json_object_get(entry, "name")),
                (long long)json_integer_value(json_object_get(entry, "database")));

@@ -1,4 +1,5 @@
-/* operations.c implements the commands that operate the whole cluster: wait, forget, replicas and recover. */
+/* operations.c implements the commands that operate the whole cluster: wait, forget, replicas, recover and
+ * keyspace. */
 #include "client/ask.h"
 #include "common/clock.h"
 
@@ -241,6 +242,26 @@ static int run_recover(const args_t *args)
                          json_pack("{s:s*,s:b}", "keep", keep, "confirm", args_has(args, "confirm")), NULL);
 }
 
+static int create_keyspace(const args_t *args)
+{
+    const char *name = args->operands[1];
+    uint64_t shards = 64, replicas = 3;
+    if (args_number(args, "shards", 1, 1024, &shards) != 0 || args_number(args, "replicas", 1, 7, &replicas) != 0)
+        return EXIT_USAGE;
+    if (!is_utf8_name(name, strlen(name)))
+        return fail(args, EXIT_USAGE, "a keyspace name must be UTF-8 without control characters");
+    return run_operation(args, "/cluster/keyspaces?progress=1",
+                         json_pack("{s:s,s:i,s:i}", "name", name, "shards", (int)shards, "replicas", (int)replicas),
+                         NULL);
+}
+
+static int run_keyspace(const args_t *args)
+{
+    if (strcmp(args->operands[0], "create") == 0 && args->operand_count == 2)
+        return create_keyspace(args);
+    return fail(args, EXIT_USAGE, "the operands must be %s; see: datacake help keyspace", args->command->operands);
+}
+
 /* ---- Commands ---------------------------------------------------------------------------------------------------- */
 
 static const flag_t wait_flags[] = {
@@ -252,8 +273,10 @@ static const flag_t wait_flags[] = {
 };
 
 static const flag_t forget_flags[] = {
-    {"drain", NULL, "Removes a running node, after it has handed over its votes and delivered its queued writes."},
-    {"confirm", NULL, "Shrinks the quorums if no other node can take over the votes."},
+    {"drain", NULL, "Removes a running node, after it has handed over its votes, its shards and its queued writes."},
+    {"confirm", NULL,
+     "Shrinks the quorums if no other node can take over the votes or shards, and accepts the loss of a shard's last "
+     "copy or majority."},
     OPERATION_FLAGS,
     {NULL, NULL, NULL},
 };
@@ -267,6 +290,13 @@ static const flag_t replicas_flags[] = {
 static const flag_t recover_flags[] = {
     {"confirm", NULL, "Accepts the listed losses, and recovers the cluster."},
     {"keep", "ID", "Ends a split of a group by keeping the side with this ID."},
+    OPERATION_FLAGS,
+    {NULL, NULL, NULL},
+};
+
+static const flag_t keyspace_flags[] = {
+    {"shards", "N", "The number of shards of the new keyspace, from 1 to 1024. It cannot change later. Default: 64."},
+    {"replicas", "N", "The number of nodes that store each shard, from 1 to 7. It cannot change later. Default: 3."},
     OPERATION_FLAGS,
     {NULL, NULL, NULL},
 };
@@ -286,7 +316,7 @@ const command_t forget_command = {
     .operands = "NODE_ID",
     .least = 1,
     .most = 1,
-    .summary = "remove (decommission) a node, and move its votes to other nodes",
+    .summary = "remove (decommission) a node, and move its votes and shards to other nodes",
     .details = "The node must be stopped, unless you add --drain. If the command is interrupted, repeat it.",
     .flags = forget_flags,
     .run = run_forget,
@@ -311,4 +341,15 @@ const command_t recover_command = {
                "the command is interrupted, repeat it.",
     .flags = recover_flags,
     .run = run_recover,
+};
+
+const command_t keyspace_command = {
+    .name = "keyspace",
+    .operands = "create NAME",
+    .least = 2,
+    .most = 3,
+    .summary = "create a sharded keyspace, of which each node stores only a part",
+    .details = "The keyspace must not have documents yet, and all nodes must be up. Other keyspaces need no creation.",
+    .flags = keyspace_flags,
+    .run = run_keyspace,
 };

@@ -1,4 +1,5 @@
-/* shards.c implements `datacake shards`, which shows and controls the sharded databases. */
+/* shards.c implements `datacake shards`, which shows the sharded keyspaces, and shows and controls the sharded
+ * databases. */
 #include "client/ask.h"
 #include "diagnosis/findings.h"
 
@@ -19,7 +20,64 @@ static void append_ids(text_t *text, const json_t *ids)
     text_add(text, json_array_size(ids) == 0 ? "-" : "");
 }
 
-/* ---- Listing ----------------------------------------------------------------------------------------------------- */
+/* ---- Sharded keyspaces ------------------------------------------------------------------------------------------- */
+
+static void append_nodes(text_t *text, const char *label, const json_t *ids)
+{
+    if (json_array_size(ids) == 0)
+        return;
+    text_add(text, label);
+    append_ids(text, ids);
+}
+
+static void print_store_shard(const json_t *shard)
+{
+    const json_t *slots = json_object_get(shard, "slots");
+    const char *state = text_of(shard, "state");
+    text_t replicas = TEXT_INIT(0), notes = TEXT_INIT(0);
+    append_ids(&replicas, json_object_get(shard, "replicas"));
+    text_add(&notes, strcmp(state, "under_replicated") == 0 ? "under-replicated" : state);
+    append_nodes(&notes, "; missing ", json_object_get(shard, "missing"));
+    append_nodes(&notes, "; copying to ", json_object_get(shard, "incoming"));
+    append_nodes(&notes, "; erasing on ", json_object_get(shard, "former"));
+    printf("%5lld %5lld-%-5lld  %-12s %11lld  %s\n", number_of(shard, "number"),
+           (long long)json_integer_value(json_array_get(slots, 0)),
+           (long long)json_integer_value(json_array_get(slots, 1)), replicas.failed ? "?" : replicas.data,
+           number_of(shard, "documents"), notes.failed ? "?" : notes.data);
+    text_free(&replicas);
+    text_free(&notes);
+}
+
+static void print_store_node(const json_t *node)
+{
+    const long long capacity = number_of(node, "capacity_bytes");
+    const char *state = !is_so(node, "responded") ? "no response" : is_so(node, "full") ? "full" : "up";
+    printf("%5lld %7lld %11lld %11s  %s%s\n", number_of(node, "id"), number_of(node, "shards"),
+           number_of(node, "documents"), capacity == 0 ? "-" : phrase_bytes(capacity).text, state,
+           is_so(node, "leaving") ? "; leaving" : "");
+}
+
+static void print_store(const json_t *store)
+{
+    const json_t *keyspace, *item;
+    size_t i, k;
+    json_array_foreach(json_object_get(store, "keyspaces"), i, keyspace)
+    {
+        const json_t *shards = json_object_get(keyspace, "shards");
+        printf("Keyspace %s has %s in %s with %s each.\n", text_of(keyspace, "name"),
+               phrase_count(number_of(keyspace, "documents"), "document").text,
+               phrase_count((long long)json_array_size(shards), "shard").text,
+               phrase_count(number_of(keyspace, "replicas"), "replica").text);
+        printf("%5s %-11s  %-12s %11s  %s\n", "shard", "   slots", "replicas", "documents", "state");
+        json_array_foreach(shards, k, item) print_store_shard(item);
+        printf("\n");
+    }
+    printf("%5s %7s %11s %11s  %s\n", "node", "shards", "documents", "capacity", "state");
+    json_array_foreach(json_object_get(store, "nodes"), i, item) print_store_node(item);
+    printf("\n%s\n", is_so(store, "moves_pending") ? "Moves are pending." : "No move is pending.");
+}
+
+/* ---- Sharded databases ------------------------------------------------------------------------------------------- */
 
 static bool is_group_of(const json_t *group, long long number)
 {
@@ -134,7 +192,14 @@ static void print_nodes(const json_t *shards)
 static void print_layout(const json_t *layout)
 {
     const json_t *shards = json_object_get(layout, "shards"), *databases = json_object_get(layout, "databases"), *item;
+    const json_t *store = json_object_get(layout, "store");
     size_t i;
+    if (json_array_size(json_object_get(store, "keyspaces")) > 0) {
+        print_store(store);
+        if (json_array_size(databases) == 0 && !is_so(layout, "paused"))
+            return;
+        printf("\n");
+    }
     if (json_array_size(shards) > 0) {
         printf("%5s %7s  %-12s %7s %11s %11s  %s\n", "shard", "leader", "replicas", "buckets", "keys", "size", "state");
         json_array_foreach(shards, i, item) print_shard(item);
@@ -275,12 +340,13 @@ const command_t shards_command = {
     .name = "shards",
     .operands = "",
     .summary = "show the shards, or check whether a database can be sharded",
-    .details = "Without flags, lists the shards of the sharded databases with their sizes and moves. Shard 0 is the\n"
-               "home group, which also has the unsharded databases.\n\n"
-               "Before you shard database 0, run this command while the application is busy:\n\n"
-               "  datacake shards --check 0\n\n"
-               "The check exits with 9 if sharding would reject a command, if no command has arrived, or if a node\n"
-               "was not observed.",
+    .details =
+        "Without flags, lists the shards of the sharded keyspaces and databases with their sizes and moves. Shard\n"
+        "0 of the databases is the home group, which also has the unsharded databases.\n\n"
+        "Before you shard database 0, run this command while the application is busy:\n\n"
+        "  datacake shards --check 0\n\n"
+        "The check exits with 9 if sharding would reject a command, if no command has arrived, or if a node\n"
+        "was not observed.",
     .flags = shards_flags,
     .run = run_shards,
 };

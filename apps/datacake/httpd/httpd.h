@@ -19,7 +19,7 @@
 #define HTTPD_WORKERS_MAX        4u
 #define HTTPD_PIECE_BYTES        (64u << 10) /* of a body, that a connection may hold */
 #define HTTPD_ANSWER_HEADERS_MAX 10u
-#define HTTPD_MESSAGE_MAX        256
+#define HTTPD_MESSAGE_MAX        384
 #define HTTPD_ADDRESS_MAX        128
 
 typedef struct httpd httpd_t;

@@ -133,8 +133,7 @@ int groups_open(const groups_setup_t *setup, cake_groups_t **groups)
     options.machines = machines;
     options.machine_count = sizeof machines / sizeof machines[0];
     options.diverged_dir = setup->dir == NULL ? NULL : setup->diverged_dir;
-    char host[HOST_NAME_MAX + 1] = "";
-    options.machine_name = args_value(setup->args, "machine", gethostname(host, HOST_NAME_MAX) == 0 ? host : NULL);
+    options.machine_name = setup->machine_name;
     int status = 0;
     int err = open_backends(setup, &options);
     if (err == 0 && setup->dir != NULL)

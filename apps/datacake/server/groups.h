@@ -15,6 +15,7 @@ typedef struct groups_setup {
     /* The storage backends log through this hook, which must outlive them. */
     const cake_log_t *hook;
     cake_node_t *node;
+    const char *machine_name;
     /* This is NULL if the node has no registers. */
     cake_registers_t *registers;
     /* This is the data directory, or NULL to keep the log and the snapshots in memory. */

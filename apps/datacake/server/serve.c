@@ -180,6 +180,8 @@ static int open_store(server_t *server)
     options.timeout_ms = server->timeout_ms;
     options.max_value_bytes = server->max_document_mib << 20;
     options.max_tombstones = server->max_tombstones;
+    options.capacity_bytes = server->capacity_mib << 20;
+    options.machine_name = server->machine_name;
     options.tombstone_min_age_ms = server->max_process_mib != 0 ? 1000 : 0; /* Tombstones use a part of the limit. */
     options.queue_bytes =
         process_sixteenth(server) / 2; /* Each peer has a queue, and most clusters have three nodes. */
@@ -228,6 +230,7 @@ static int open_registers(server_t *server)
 static int open_groups(server_t *server)
 {
     const groups_setup_t setup = {.args = server->args,
+                                  .machine_name = server->machine_name,
                                   .log = &server->log,
                                   .hook = &server->hook,
                                   .node = server->node,

@@ -76,6 +76,9 @@ const flag_t serve_flags[] = {
     {"machine", "NAME",
      "The name of the machine on which this node runs. The replicas of a shard avoid sharing a machine. Default: the "
      "host name."},
+    {"capacity-mib", "N",
+     "The capacity of this node, in MiB or with a unit such as 500gb. The node's share of each sharded keyspace is "
+     "proportional to it. It is not a limit. Default: the size of the disk, or the memory limit."},
     {"cluster-id", "NAME",
      "The name of the cluster. Nodes with a different cluster ID are ignored. Default: datacake."},
     {"storage", "KIND", "sqlite, lmdb or memory. Selects the storage backend. Default: sqlite."},

@@ -6,6 +6,7 @@
 #include "server/server.h"
 
 #include <strings.h>
+#include <unistd.h>
 
 #define NAME_MAX_BYTES  63u
 #define VALUE_MAX_MIB   46u /* of the 48 that the store takes at once, as with a bulk's other lines */
@@ -51,6 +52,7 @@ static int read_numbers(server_t *server)
         args_number(args, "timeout-ms", 1, 3600000, &server->timeout_ms) != 0 ||
         args_number(args, "max-memory-mib", 1, 1u << 30, &server->max_memory_mib) != 0 ||
         args_number(args, "max-process-memory-mib", PROCESS_MIN_MIB, 1u << 30, &server->max_process_mib) != 0 ||
+        args_number(args, "capacity-mib", 1, UINT64_C(1) << 40, &server->capacity_mib) != 0 ||
         args_number(args, "max-value-mib", 1, CAKE_REDIS_STRING_MAX >> 20, &server->max_value_mib) != 0 ||
         args_number(args, "max-body-mib", 4, 1u << 20, &server->max_body_mib) != 0 ||
         args_number(args, "max-connections", 1, 1u << 20, &server->max_connections) != 0 ||
@@ -123,6 +125,8 @@ int server_read_flags(server_t *server)
     if (args_values(args, "http-name", server->http_names + 1, HTTP_NAMES_MAX) > HTTP_NAMES_MAX)
         return fail(args, EXIT_USAGE, "too many --http-name flags; the maximum is %u", HTTP_NAMES_MAX);
     server->http_names[0] = args_value(args, "http", DEFAULT_HTTP_ADDRESS);
+    const bool has_host_name = gethostname(server->host_name, sizeof server->host_name - 1) == 0;
+    server->machine_name = args_value(args, "machine", has_host_name ? server->host_name : NULL);
     server->hook = log_hook(&server->log);
     int err = addresses_check_syntax(args);
     if (err == 0)

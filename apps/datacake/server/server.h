@@ -45,6 +45,9 @@ typedef struct server {
     char http_address[HTTPD_ADDRESS_MAX];
     const char *http_names[HTTP_NAMES_MAX + 2]; /* the host of --http first, NULL at the end */
     const char *storage_name;
+    const char *machine_name; /* This is --machine, or host_name, or NULL. */
+    char host_name[256];
+    uint64_t capacity_mib; /* 0: the default */
     tokens_t tokens;
     cake_users_t *users;  /* NULL: none */
     security_t security;  /* of the start */

@@ -32,6 +32,7 @@ from ._machine import LogEntry, StateMachine
 from ._registers import Lock, Register
 from ._server import Call, current_call
 from ._service import Service
+from ._shards import Shard, ShardedKeyspace, ShardHost, Shards
 from ._store import Counter, Keyspace, Map, RedisList, Set, SortedSet
 from ._values import BYTES, TEXT, TLS, Change, Changed, Codec, Delete, Entry, Level, Member, MemberEvent, Put, Reset
 from ._watch import MemberWatch, Watch
@@ -115,6 +116,10 @@ __all__ = [
     "Reset",
     "Service",
     "Set",
+    "Shard",
+    "ShardHost",
+    "ShardedKeyspace",
+    "Shards",
     "SortedSet",
     "StateMachine",
     "StateMachineError",

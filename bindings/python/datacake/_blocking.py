@@ -13,6 +13,7 @@ from ._machine import StateMachine
 from ._progress import Progress
 from ._registers import Lock, Register
 from ._service import Service
+from ._shards import Shards
 from ._store import Keyspace
 from ._values import BYTES, TLS, Codec, Duration, Level, Member, Path, V
 from ._waiting import block
@@ -70,6 +71,8 @@ class Node:
     :param bootstrap_expect: The number of empty nodes that must be up before they create a new cluster. With 0, the
         node only joins an existing cluster. Default: the node waits only for its seeds.
     :param replace_after: How long a voter or a replica of a group can be unreachable before another node replaces it.
+    :param capacity_bytes: The node's share of each sharded keyspace is proportional to this number. Default: the size
+        of the disk.
     :raises InvalidError: A setting is invalid.
     :raises ConflictError: The address is in use, or the data directory belongs to another node.
     :raises BusyError: Another running node is using the data directory.
@@ -84,11 +87,12 @@ class Node:
                  timeout: Duration = 2, redis: str | None = None, extensions: Iterable[Extension] = (),
                  machines: Iterable[type[StateMachine]] | None = None, snapshot_after_bytes: int | None = None,
                  bootstrap_expect: int | None = None, replace_after: Duration = 300,
-                 sharded: Iterable[int] = ()) -> None:
+                 sharded: Iterable[int] = (), capacity_bytes: int | None = None) -> None:
         self._aio = aio.Node(id, listen, seeds=seeds, data=data, storage=storage, advertise=advertise, cluster=cluster,
                              data_center=data_center, keys=keys, tls=tls, timeout=timeout, redis=redis,
                              machines=machines, snapshot_after_bytes=snapshot_after_bytes,
-                             bootstrap_expect=bootstrap_expect, replace_after=replace_after, sharded=sharded)
+                             bootstrap_expect=bootstrap_expect, replace_after=replace_after, sharded=sharded,
+                             capacity_bytes=capacity_bytes)
         block(self._aio.start())
         self.id, self.address, self.redis_address = id, self._aio.address, self._aio.redis_address
         try:
@@ -219,6 +223,26 @@ class Node:
         :param timeout: The default time limit for calls, or ``None`` for no limit. It does not apply to streams.
         """
         return Client(self._aio.client(service, codec, timeout=timeout))
+
+    def create_keyspace(self, name: str, *, shards: int = 64, replicas: int = 3,
+                        timeout: Duration | None = 300, progress: Progress | None = None) -> None:
+        """Create a sharded keyspace, of which each node stores only a part. Other keyspaces need no creation.
+
+        The call succeeds if the keyspace already exists with the same numbers. The numbers cannot change later.
+
+        :param shards: The number of shards, from 1 to 1,024.
+        :param replicas: The number of nodes that store each shard, from 1 to 7.
+        :param timeout: The maximum time to wait, or ``None`` for no limit.
+        :param progress: A function that is called with a description of each step, and then of the outcome.
+        :raises ConflictError: The keyspace has documents, or exists with other numbers.
+        :raises NotEnoughNodesError: A node is down, or the cluster has fewer nodes than ``replicas``.
+        :raises VersionError: A node is too old for sharded keyspaces.
+        """
+        block(self._aio.create_keyspace(name, shards=shards, replicas=replicas, timeout=timeout, progress=progress))
+
+    def shards(self) -> Shards:
+        """Ask all live nodes for the status of the sharded keyspaces. The call takes at most two seconds."""
+        return block(self._aio.shards())
 
     def keyspaces(self) -> list[str]:
         """Return the names of the keyspaces in this node's copy of the store."""

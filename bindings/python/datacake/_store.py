@@ -141,15 +141,17 @@ class _Mapping(MutableMapping[str, V]):
         block(self._aio.update(dict(values, **more)))
 
     @contextlib.contextmanager
-    def batch(self, *, level: Level | None = None) -> Iterator[Batch[V]]:
+    def batch(self, *, level: Level | None = None, may_split: bool = False) -> Iterator[Batch[V]]:
         """Return a context manager that collects changes in a :class:`~datacake.Batch`.
 
         The changes are written atomically when the block exits. If the block raises an exception, nothing is written.
 
         :param level: The consistency level. Default: the level of the keyspace.
+        :param may_split: In a sharded keyspace, the keys of a batch must be in one hash slot. With ``may_split``, a
+            batch without conditions may have any keys, but is atomic only within each slot.
         """
         yield (batch := self._aio._batch())
-        block(self._aio._write(batch, level))
+        block(self._aio._write(batch, level, may_split))
 
     def expire(self, key: str, ttl: Duration | None, *, level: Level | None = None) -> None:
         """Set or remove the TTL of ``key``, without changing its value or version.
@@ -361,7 +363,7 @@ class Counter:
 
 
 class Keyspace(_Mapping[V]):
-    """A named set of documents, of which every node has a copy.
+    """A named set of documents, of which every node has a copy unless the keyspace is sharded.
 
     Get a keyspace from :meth:`Node.keyspace`. If two nodes write the same key, the write with the later timestamp wins
     on all nodes. Reads use this node's copy, unless you pass a consistency level to :meth:`entry`.

@@ -4,6 +4,10 @@
  *      caller      put ──post──┐                    ┌──gate──> writes the batch, returns    alone, level none
  *      loop                    └──> stages a batch ─┤                            └──post──> commits it
  *      lane                                         └──work──> writes it, ...──> gate       otherwise */
+#include <stdio.h>
+
+#include <datacake/shards.h>
+
 #include "store/documents/lane.h"
 #include "store/documents/task.h"
 #include "store/store.h"
@@ -17,9 +21,24 @@ typedef struct {
     cake_doc_t *doc;
 } waiting_t;
 
+void cake__store_note_failure(cake_store_t *store, const cake_result_t *result)
+{
+    cake__writing_t *writing = store->writing;
+    if (result->err == 0 || result->err == CAKE_ENOTFOUND)
+        return;
+    cake__lock_take(&writing->failure_lock);
+    writing->last_failure = *result;
+    writing->last_failure.docs = NULL;
+    writing->last_failure.message = NULL;
+    (void)snprintf(writing->last_message, sizeof writing->last_message, "%s",
+                   result->message != NULL ? result->message : cake_strerror(result->err));
+    cake__lock_give(&writing->failure_lock);
+}
+
 static void on_done(const cake_result_t *result, void *arg)
 {
     waiting_t *waiting = arg;
+    cake__store_note_failure(waiting->store, result);
     waiting->result = *result;
     waiting->doc = result->doc_count > 0 ? result->docs[0] : NULL;
     waiting->result.docs = NULL;
@@ -70,12 +89,9 @@ static int end(waiting_t *waiting, int err)
     if (waiting->lane != NULL)
         store->env->ops->lane_run(waiting->lane->worker, &waiting->lane->work);
     store->env->ops->gate_destroy(store->env, &waiting->gate);
-    if (err != 0 || (waiting->lane != NULL && waiting->result.err != 0))
+    if (err != 0 || (waiting->lane != NULL && waiting->result.err != 0)) {
         waiting->result = (cake_result_t){.err = err != 0 ? err : waiting->result.err};
-    if (waiting->result.err != 0 && waiting->result.err != CAKE_ENOTFOUND) {
-        cake__lock_take(&store->writing->failure_lock);
-        store->writing->last_failure = waiting->result;
-        cake__lock_give(&store->writing->failure_lock);
+        cake__store_note_failure(store, &waiting->result);
     }
     cake__store_leave(store);
     return waiting->result.err;
@@ -88,6 +104,17 @@ void cake_store_last_failure(cake_store_t *store, cake_result_t *out)
         return;
     cake__lock_take(&store->writing->failure_lock);
     *out = store->writing->last_failure;
+    cake__lock_give(&store->writing->failure_lock);
+}
+
+void cake_store_last_message(cake_store_t *store, char out[CAKE_STORE_MESSAGE_MAX])
+{
+    _Static_assert(sizeof store->writing->last_message == CAKE_STORE_MESSAGE_MAX, "the whole message is copied");
+    out[0] = '\0';
+    if (store == NULL)
+        return;
+    cake__lock_take(&store->writing->failure_lock);
+    memcpy(out, store->writing->last_message, CAKE_STORE_MESSAGE_MAX);
     cake__lock_give(&store->writing->failure_lock);
 }
 

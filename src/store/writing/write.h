@@ -132,7 +132,11 @@ typedef struct cake__writing {
     size_t bytes;       /* atomic: memory of calls that are not done */
     cake__lock_t failure_lock;
     cake_result_t last_failure;
+    char last_message[384]; /* The size is CAKE_STORE_MESSAGE_MAX. */
 } cake__writing_t;
+
+/* Keeps the result of a blocking call for cake_store_last_failure, if the call has failed. */
+void cake__store_note_failure(cake_store_t *store, const cake_result_t *result);
 
 void cake__write_acked(cake__write_call_t *write, uint16_t node_id);
 void cake__writes_check_context(cake__held_t *keyspace, uint16_t node_id, const cake__context_t *context);

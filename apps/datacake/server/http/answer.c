@@ -182,7 +182,8 @@ json_t *request_error_body(const request_t *request, unsigned *status)
     snprintf(message, sizeof(message), "%s", is_told ? answer->message : text_of(answer->err));
     if (request->is_consistent)
         return json_pack("{s:{s:s,s:s}}", "error", "code", row.code, "message", message);
-    describe_level(request, message);
+    if (strstr(message, " of keyspace ") == NULL) /* The message about a shard already names the level and the nodes. */
+        describe_level(request, message);
     if (answer->err == CAKE_ECONFLICT && !is_told)
         snprintf(message, sizeof(message),
                  "the document does not match the If-Match or If-None-Match condition; nothing was written");

@@ -389,6 +389,7 @@ static int write_batch(request_t *request, bulk_t *bulk)
         bulk->unknown_count += is_delete && !is_there(request, edits[i].key);
     }
     options.level = request->level;
+    options.may_split = true;
     if (err == 0)
         err = counters_write_documents(request, edits, bulk->count, &options);
     free(edits);

@@ -164,6 +164,15 @@ static const char *read_operation(json_t *body, cake_cluster_operation_t *operat
                         &timeout_ms) == 0 &&
             (operation->group == NULL || (operation->group[0] != 0 && strlen(operation->group) <= CAKE_GROUP_NAME_MAX));
         operation->count = (uint32_t)number;
+    } else if (operation->action == CAKE_CLUSTER_CREATE_KEYSPACE) {
+        json_int_t shards = 64;
+        number = 3;
+        example = "{\"name\":\"orders\",\"shards\":64,\"replicas\":3}, with 1 to 1024 shards and 1 to 7 replicas";
+        is_valid = json_unpack(body, "{s:s,s?I,s?I,s?I!}", "name", &operation->keyspace, "shards", &shards, "replicas",
+                               &number, "timeout_ms", &timeout_ms) == 0 &&
+                   shards >= 1 && shards <= UINT16_MAX;
+        operation->shards = (uint32_t)shards;
+        operation->count = (uint32_t)number;
     } else {
         example = "{\"confirm\":true} or {\"confirm\":true,\"keep\":\"5f3a9c0e12d47b61\"}, with the 16 hexadecimal "
                   "digits of a group's ID";
@@ -230,6 +239,11 @@ httpd_next_t cluster_replicas(request_t *request)
 httpd_next_t cluster_recover(request_t *request)
 {
     return serve_operation(request, CAKE_CLUSTER_RECOVER);
+}
+
+httpd_next_t cluster_create_keyspace(request_t *request)
+{
+    return serve_operation(request, CAKE_CLUSTER_CREATE_KEYSPACE);
 }
 
 void cluster_end_operation(request_t *request)

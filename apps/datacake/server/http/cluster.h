@@ -7,6 +7,7 @@
 httpd_next_t cluster_forget(request_t *request);
 httpd_next_t cluster_replicas(request_t *request);
 httpd_next_t cluster_recover(request_t *request);
+httpd_next_t cluster_create_keyspace(request_t *request);
 void cluster_end_operation(request_t *request);
 
 #endif

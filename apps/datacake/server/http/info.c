@@ -2,6 +2,7 @@
 #include "server/metrics/figures.h"
 #include "server/http/consistent.h"
 #include "server/http/health.h"
+#include "server/http/store_shards.h"
 
 #include <stdio.h>
 #include <stdlib.h>
@@ -27,7 +28,20 @@ typedef struct keyspace_list {
     json_t *array;
     uint64_t total, max;
     const cake_user_t *user; /* NULL: anybody */
+    const cake_store_t *store;
+    const cake_shards_t *shards; /* If this is NULL, a sharded keyspace has the counts of this node's shards. */
 } keyspace_list_t;
+
+static void set_cluster_counts(json_t *entry, const cake_sharded_keyspace_t *keyspace)
+{
+    uint64_t uncounted = 0;
+    for (size_t i = 0; i < keyspace->shard_count; i++)
+        uncounted += keyspace->shards[i]->missing.count == keyspace->shards[i]->replicas.count;
+    json_object_set_new(entry, "live", number(keyspace->documents));
+    json_object_set_new(entry, "tombstones", number(keyspace->tombstones));
+    json_object_set_new(entry, "replicas", number(keyspace->replicas));
+    json_object_set_new(entry, "uncounted_shards", number(uncounted));
+}
 
 static void add_keyspace(void *arg, const cake_keyspace_info_t *info)
 {
@@ -36,9 +50,16 @@ static void add_keyspace(void *arg, const cake_keyspace_info_t *info)
                      cake_user_check(list->user, CAKE_ACCESS_SELECT, info->name, cake_slice_str("")) != CAKE_PERMITTED;
     if (is_hidden || list->total++ >= list->max)
         return;
-    json_array_append_new(list->array,
-                          json_pack("{s:s,s:o,s:o,s:o}", "name", info->name, "live", number(info->live), "tombstones",
-                                    number(info->tombstones), "fingerprint", hex(info->fingerprint)));
+    json_t *entry = json_pack("{s:s,s:o,s:o,s:o}", "name", info->name, "live", number(info->live), "tombstones",
+                              number(info->tombstones), "fingerprint", hex(info->fingerprint));
+    const uint32_t shard_count = cake_store_shard_count(list->store, info->name);
+    if (shard_count > 0)
+        json_object_set_new(entry, "shards", number(shard_count));
+    for (size_t i = 0; shard_count > 0 && list->shards != NULL && i < list->shards->keyspace_count; i++) {
+        if (strcmp(list->shards->keyspaces[i]->name, info->name) == 0)
+            set_cluster_counts(entry, list->shards->keyspaces[i]);
+    }
+    json_array_append_new(list->array, entry);
 }
 
 static int pass_over(void *arg, const char *name)
@@ -49,7 +70,12 @@ static int pass_over(void *arg, const char *name)
 httpd_next_t info_keyspaces(request_t *request)
 {
     cake_store_t *store = request->http->options.store;
-    keyspace_list_t list = {.array = json_array(), .max = UINT64_MAX, .user = request->user};
+    if (store_shards_await(request))
+        return HTTPD_GO_ON;
+    if (request->answer.err != 0)
+        return request_answer_error(request);
+    keyspace_list_t list = {
+        .array = json_array(), .max = UINT64_MAX, .user = request->user, .store = store, .shards = request->own};
     int err = cake_store_keyspaces(store, pass_over, NULL); /* says whether these are all */
     if (err == 0)
         err = cake_store_keyspace_info(store, add_keyspace, &list);
@@ -205,7 +231,7 @@ json_t *info_status_json(http_t *http)
     cake_store_stats_t store = {0};
     cake_node_stats_t node = {0};
     cake_health_t health;
-    keyspace_list_t list = {.array = NULL, .max = STATUS_KEYSPACES_MAX};
+    keyspace_list_t list = {.array = NULL, .max = STATUS_KEYSPACES_MAX, .store = http->options.store};
     if (!http_enter(http))
         return NULL;
     list.array = json_array();

@@ -8,6 +8,8 @@
 #include <stdlib.h>
 #include <string.h>
 
+#include <datacake/shards.h>
+
 #define STAMP_OF_NONE 1u /* no document has it */
 #define TAG_MAX       64u
 #define TTL_MAX       24u
@@ -308,10 +310,14 @@ httpd_next_t kv_get(request_t *request)
     cake_store_t *store = request->http->options.store;
     if (!request_take_room(request, 0))
         return request_wait_or_refuse(request);
-    if (!request->is_started && request->has_level && request->level != CAKE_NONE) {
+    const bool has_level = request->has_level && request->level != CAKE_NONE;
+    const bool may_forward =
+        request->route->collection == COLLECTION_NONE && cake_store_shard_count(store, request->keyspace) > 0;
+    if (!request->is_started && (has_level || may_forward)) {
         request_suspend(request);
-        int err =
-            cake_store_get_at_async(store, request->keyspace, key_of(request), request->level, request_done, request);
+        int err = has_level ? cake_store_get_at_async(store, request->keyspace, key_of(request), request->level,
+                                                      request_done, request)
+                            : cake_store_get_async(store, request->keyspace, key_of(request), request_done, request);
         if (err != 0)
             request_not_started(request, err);
         return HTTPD_GO_ON;

@@ -11,6 +11,8 @@
 #include <string.h>
 #include <strings.h>
 
+#include <datacake/shards.h>
+
 #define PARTS 3u /* {} in a route */
 
 /* ---- what the request line and the headers say ------------------------------------------------------------------- */
@@ -184,6 +186,10 @@ static void take_names(request_t *request, const cake_slice_t parts[PARTS])
         if (err != 0 || len == 0 || !is_utf8_name(request->keyspace, len))
             request_refuse(request, 400, "invalid_argument",
                            "a keyspace name must be 1 to 127 bytes of UTF-8 without control characters");
+        else if (len >= strlen(CAKE_SHARD_PREFIX) &&
+                 memcmp(request->keyspace, CAKE_SHARD_PREFIX, strlen(CAKE_SHARD_PREFIX)) == 0)
+            request_refuse(request, 400, "invalid_argument",
+                           "keyspace names that begin with U+FDD0 are reserved for shards");
         else
             request->keyspace[len] = 0;
     }

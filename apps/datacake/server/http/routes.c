@@ -10,6 +10,7 @@
 #include "server/http/register_list.h"
 #include "server/http/shard_check.h"
 #include "server/http/shards.h"
+#include "server/http/store_shards.h"
 
 static const char *const put_queries[] = {"consistency", "ttl", NULL};
 static const char *const delete_queries[] = {"consistency", NULL};
@@ -124,13 +125,18 @@ const route_t http_routes[] = {
     CLUSTER_OPERATION_ROUTE("/cluster/forget", cluster_forget),
     CLUSTER_OPERATION_ROUTE("/cluster/replicas", cluster_replicas),
     CLUSTER_OPERATION_ROUTE("/cluster/recover", cluster_recover),
+    CLUSTER_OPERATION_ROUTE("/cluster/keyspaces", cluster_create_keyspace),
     {.path = "/cluster/convert",
      .method = METHOD_POST,
      .queries = convert_queries,
      .access = CAKE_ACCESS_ADMIN,
      .finish = convert_finish,
      .end = convert_end},
-    {.path = "/cluster/shards", .method = METHOD_GET, .access = CAKE_ACCESS_STATUS, .finish = shards_get},
+    {.path = "/cluster/shards",
+     .method = METHOD_GET,
+     .access = CAKE_ACCESS_STATUS,
+     .finish = shards_get,
+     .end = store_shards_end},
     {.path = "/cluster/shards/pause", .method = METHOD_POST, .access = CAKE_ACCESS_ADMIN, .finish = shards_pause},
     {.path = "/cluster/shards/resume", .method = METHOD_POST, .access = CAKE_ACCESS_ADMIN, .finish = shards_resume},
     {.path = "/cluster/shards/check",
@@ -159,7 +165,11 @@ const route_t http_routes[] = {
      .body = kv_take_body,
      .finish = redis_run_commands},
     {.path = "/events", .method = METHOD_GET, .access = CAKE_ACCESS_STATUS, .finish = watch_cluster},
-    {.path = "/kv", .method = METHOD_GET, .access = CAKE_ACCESS_LIST_KEYSPACES, .finish = info_keyspaces},
+    {.path = "/kv",
+     .method = METHOD_GET,
+     .access = CAKE_ACCESS_LIST_KEYSPACES,
+     .finish = info_keyspaces,
+     .end = store_shards_end},
     {.path = "/kv/{}", .method = METHOD_GET, .queries = list_queries, .finish = list_documents},
     {.path = "/kv/{}",
      .method = METHOD_POST,

@@ -1,5 +1,7 @@
 #include "server/http/shards.h"
 
+#include "server/http/store_shards.h"
+
 /* ---- Describing -------------------------------------------------------------------------------------------------- */
 
 static json_t *describe_move(const cake_redis_shard_t *shard)
@@ -63,8 +65,15 @@ json_t *shards_describe(cake_redis_t *redis)
 
 httpd_next_t shards_get(request_t *request)
 {
+    if (store_shards_await(request))
+        return HTTPD_GO_ON;
+    if (request->answer.err != 0)
+        return request_answer_error(request);
     json_t *result = shards_describe(request->http->options.redis);
-    return result == NULL ? request_error(request, CAKE_ENOMEM, NULL) : request_json(request, 200, result, 0);
+    if (json_object_set_new(result, "store", store_shards_describe(request->own)) == 0)
+        return request_json(request, 200, result, 0);
+    json_decref(result);
+    return request_error(request, CAKE_ENOMEM, NULL);
 }
 
 /* ---- Pausing ----------------------------------------------------------------------------------------------------- */

@@ -2,6 +2,7 @@
 import operator
 import os
 import pathlib
+import socket
 import time
 from collections.abc import Iterable
 from typing import Any, Literal, Self, overload
@@ -15,6 +16,7 @@ from .._operations import operate
 from .._progress import Progress
 from .._runtime import Runtime, through
 from .._service import Service
+from .._shards import Shards, read_shards
 from .._values import BYTES, TLS, Codec, Duration, Level, Member, Path, V
 from .._waiting import Deadline, briefly
 from ._client import Client
@@ -56,6 +58,8 @@ class Node:
     :param bootstrap_expect: The number of empty nodes that must be up before they create a new cluster. With 0, the
         node only joins an existing cluster. Default: the node waits only for its seeds.
     :param replace_after: How long a voter or a replica of a group can be unreachable before another node replaces it.
+    :param capacity_bytes: The node's share of each sharded keyspace is proportional to this number. Default: the size
+        of the disk.
     :raises InvalidError: A setting is invalid.
     :raises ConflictError: The address is in use, or the data directory belongs to another node.
     :raises BusyError: Another running node is using the data directory.
@@ -70,7 +74,7 @@ class Node:
                  timeout: Duration = 2, redis: str | None = None, extensions: Iterable[Extension] = (),
                  machines: Iterable[type[StateMachine]] | None = None, snapshot_after_bytes: int | None = None,
                  bootstrap_expect: int | None = None, replace_after: Duration = 300,
-                 sharded: Iterable[int] = ()) -> None:
+                 sharded: Iterable[int] = (), capacity_bytes: int | None = None) -> None:
         node_id(id)
         if storage not in ("sqlite", "lmdb"):
             raise errors.InvalidError(f"storage must be 'sqlite' or 'lmdb', not {storage!r}")
@@ -80,6 +84,9 @@ class Node:
             raise errors.InvalidError(f"snapshot_after_bytes must be at least 1, not {snapshot_after_bytes}")
         if bootstrap_expect is not None and not 0 <= _c.int64(bootstrap_expect) <= 65535:
             raise errors.InvalidError(f"bootstrap_expect must be from 0 to 65535, not {bootstrap_expect}")
+        if capacity_bytes is not None and _c.int64(capacity_bytes) < 1:
+            raise errors.InvalidError(f"capacity_bytes must be at least 1, not {capacity_bytes}")
+        self._capacity_bytes = capacity_bytes or 0
         self._sharded = {operator.index(number) for number in sharded}
         if not self._sharded <= set(range(DATABASES)):
             raise errors.InvalidError(f"sharded must list numbers from 0 to {DATABASES - 1}, not {self._sharded}")
@@ -256,6 +263,31 @@ class Node:
         :param timeout: The default time limit for calls, or ``None`` for no limit. It does not apply to streams.
         """
         return Client(self._runtime, self.select, service, codec, timeout)
+
+    async def create_keyspace(self, name: str, *, shards: int = 64, replicas: int = 3,
+                              timeout: Duration | None = 300, progress: Progress | None = None) -> None:
+        """Create a sharded keyspace, of which each node stores only a part. Other keyspaces need no creation.
+
+        The call succeeds if the keyspace already exists with the same numbers. The numbers cannot change later.
+
+        :param shards: The number of shards, from 1 to 1,024.
+        :param replicas: The number of nodes that store each shard, from 1 to 7.
+        :param timeout: The maximum time to wait, or ``None`` for no limit.
+        :param progress: A function that is called with a description of each step, and then of the outcome.
+        :raises ConflictError: The keyspace has documents, or exists with other numbers.
+        :raises NotEnoughNodesError: A node is down, or the cluster has fewer nodes than ``replicas``.
+        :raises VersionError: A node is too old for sharded keyspaces.
+        """
+        if not 1 <= operator.index(shards) <= 1024:
+            raise errors.InvalidError(f"shards must be from 1 to 1024, not {shards}")
+        if not 1 <= operator.index(replicas) <= 7:
+            raise errors.InvalidError(f"replicas must be from 1 to 7, not {replicas}")
+        await operate(self._runtime, timeout, progress, action=lib.CAKE_CLUSTER_CREATE_KEYSPACE,
+                      keyspace=ffi.new("char[]", _c.name(name)), shards=shards, count=replicas)
+
+    async def shards(self) -> Shards:
+        """Ask all live nodes for the status of the sharded keyspaces. The call takes at most two seconds."""
+        return await briefly(lambda: read_shards(self._runtime))
 
     async def keyspaces(self) -> list[str]:
         """Return the names of the keyspaces in this node's copy of the store."""
@@ -515,7 +547,9 @@ class Node:
         runtime.call("node_start", self._config, runtime.node, about=f"node {self.id} at {self._listen}")
         _c.check(lib.node_address(runtime.gate, runtime.node[0], address, len(address)))
         self.address = _c.text(address)
-        runtime.store = self._open("store", _c.sized("cake_store_options_t", timeout_ms=self._timeout_ms))
+        machine = ffi.new("char[]", os.fsencode(socket.gethostname()))
+        runtime.store = self._open("store", _c.sized("cake_store_options_t", timeout_ms=self._timeout_ms,
+                                                     capacity_bytes=self._capacity_bytes, machine_name=machine))
         runtime.registers = self._open("registers", _c.sized("cake_registers_options_t", timeout_ms=self._timeout_ms,
                                                              store=runtime.store,
                                                              replace_after_ms=self._replace_after_ms))

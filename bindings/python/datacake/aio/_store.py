@@ -163,15 +163,17 @@ class Collection(abc.ABC, Generic[V]):
         await self._write(batch, None)
 
     @contextlib.asynccontextmanager
-    async def batch(self, *, level: Level | None = None) -> AsyncIterator[Batch[V]]:
+    async def batch(self, *, level: Level | None = None, may_split: bool = False) -> AsyncIterator[Batch[V]]:
         """Return a context manager that collects changes in a :class:`~datacake.Batch`.
 
         The changes are written atomically when the block exits. If the block raises an exception, nothing is written.
 
         :param level: The consistency level. Default: the level of the keyspace.
+        :param may_split: In a sharded keyspace, the keys of a batch must be in one hash slot. With ``may_split``, a
+            batch without conditions may have any keys, but is atomic only within each slot.
         """
         yield (batch := self._batch())
-        await self._write(batch, level)
+        await self._write(batch, level, may_split)
 
     async def expire(self, key: str, ttl: Duration | None, *, level: Level | None = None) -> None:
         """Set or remove the TTL of ``key``, without changing its value or version.
@@ -209,12 +211,13 @@ class Collection(abc.ABC, Generic[V]):
     def _options(self, level: Level | None) -> Any:
         return _c.sized("cake_write_options_t", level=Level(self.level if level is None else level).value)
 
-    async def _write(self, batch: Batch[V], level: Level | None) -> int:
+    async def _write(self, batch: Batch[V], level: Level | None, may_split: bool = False) -> int:
         batch._is_over = True
         if not batch._edits:
             return 0
         edits = ffi.new("cake_edit_t[]", [edit.to_c() for edit in batch._edits])
         target, options = await self._target(), self._options(level)
+        options.may_split = may_split
         return (await self._runtime.ask(f"{self._family}_write", *target, edits, len(edits), options)).version
 
     async def _first(self, keys_only: bool) -> Letter | None:
@@ -230,7 +233,7 @@ class Collection(abc.ABC, Generic[V]):
 
 
 class Keyspace(Collection[V]):
-    """A named set of documents, of which every node has a copy.
+    """A named set of documents, of which every node has a copy unless the keyspace is sharded.
 
     Get a keyspace from :meth:`Node.keyspace`. If two nodes write the same key, the write with the later timestamp wins
     on all nodes. Reads use this node's copy, unless you pass a consistency level to :meth:`entry`.
