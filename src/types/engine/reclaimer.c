@@ -9,6 +9,7 @@
 #include "store/reading/read.h"
 #include "store/replicas/features.h"
 #include "store/replicas/peers.h"
+#include "store/sharding/shards.h"
 #include "types/encoding/element.h"
 #include "types/engine/counter.h"
 
@@ -48,6 +49,8 @@ struct cake__reclaimer {
     bool has_ended_writers;    /* A database has been detached. */
     cake_hlc_t added_since;    /* A local share that began later is the first of its counter. Access is atomic. */
     cake_timer_t timer;
+    cake__store_shard_t *pinned; /* A batch or a step of the scan holds this pin, if the keyspace is a shard. */
+    bool has_moved;              /* The replicas of the shard have changed since the last step. */
 
     cake__map_t jobs; /* This maps names to jobs. Each job is also in one of the following lists. */
     size_t compactions;
@@ -340,6 +343,14 @@ static void read_batch(void *arg)
     cake__list_splice(&reclaimer->batch, &failed);
 }
 
+static void end_step(cake__reclaimer_t *reclaimer, uint64_t pause_ms)
+{
+    if (reclaimer->pinned != NULL)
+        cake__shard_unpin(reclaimer->pinned);
+    reclaimer->is_busy = false;
+    wake_after(reclaimer, pause_ms);
+}
+
 static void end_batch(cake__reclaimer_t *reclaimer, int err)
 {
     cake__txn_end(&reclaimer->txn, err == 0);
@@ -360,8 +371,7 @@ static void end_batch(cake__reclaimer_t *reclaimer, int err)
     }
     if (reclaimer->jobs.count == 0)
         cake__map_clear(&reclaimer->jobs);
-    reclaimer->is_busy = false;
-    wake_after(reclaimer, err == 0 || err == CAKE_ECONFLICT ? 1 : RETRY_MS);
+    end_step(reclaimer, err == 0 || err == CAKE_ECONFLICT ? 1 : RETRY_MS);
 }
 
 static void on_batch_written(const cake_result_t *result, void *arg)
@@ -386,6 +396,9 @@ static void on_batch_read(void *arg)
 static void start_reading(cake__reclaimer_t *reclaimer, cake_event_fn read, cake_event_fn done)
 {
     reclaimer->is_busy = true;
+    reclaimer->pinned = cake__shard_named(reclaimer->db.store, reclaimer->db.name);
+    if (reclaimer->pinned != NULL)
+        cake__shard_retain(reclaimer->pinned);
     reclaimer->db.store->reading->running++;
     reclaimer->work = (cake_work_t){.run = read, .done = done, .arg = reclaimer};
     cake__txn_begin(&reclaimer->txn);
@@ -473,8 +486,7 @@ static void on_scan_step_read(void *arg)
     }
     if (*reclaimer->scan_kinds == '\0')
         reclaimer->scan_kinds = NULL;
-    reclaimer->is_busy = false;
-    wake_after(reclaimer, err == 0 ? 1 : RETRY_MS);
+    end_step(reclaimer, err == 0 ? 1 : RETRY_MS);
     store->reading->running--;
     cake__store_check_stopped(store);
 }
@@ -518,9 +530,52 @@ static void advance_barrier(cake__reclaimer_t *reclaimer, cake__held_t *keyspace
     }
 }
 
+/* A barrier says nothing about the replicas of another layout. The scan finds the jobs of a replica that has left. */
+static void start_over(cake__reclaimer_t *reclaimer)
+{
+    cake__list_splice(&reclaimer->unstable, &reclaimer->settling);
+    cake__list_splice(&reclaimer->unstable, &reclaimer->stable);
+    reclaimer->is_settling = reclaimer->has_moved = false;
+    reclaimer->scan_kinds = NULL;
+    reclaimer->scan_cursor = (cake__cursor_t){0};
+    reclaimer->scan_ns = 0;
+}
+
+/* Only the voters of a shard may write to it, and a sharded keyspace has no records under its own name. */
+static bool may_work(const cake__reclaimer_t *reclaimer)
+{
+    const cake__store_shard_t *shard = cake__shard_named(reclaimer->db.store, reclaimer->db.name);
+    return shard != NULL ? cake__shard_is_local(shard)
+                         : cake__sharded_find(reclaimer->db.store, reclaimer->db.name) == NULL;
+}
+
+static void drop_jobs(cake__reclaimer_t *reclaimer)
+{
+    start_over(reclaimer);
+    cake__list_splice(&reclaimer->unstable, &reclaimer->urgent);
+    CAKE_LIST_FOR_EACH_SAFE(link, &reclaimer->unstable)
+    free_job(reclaimer, job_of(link));
+    cake__map_clear(&reclaimer->jobs);
+}
+
+void cake__reclaimer_note_move(cake_store_t *store, const char *shard)
+{
+    cake__reclaimer_t *reclaimer = (cake__reclaimer_t *)cake__agent_find(store, shard);
+    if (reclaimer == NULL)
+        return;
+    reclaimer->has_moved = true;
+    wake_after(reclaimer, 0);
+}
+
 static void run_next(void *arg)
 {
     cake__reclaimer_t *reclaimer = arg;
+    if (!may_work(reclaimer)) {
+        drop_jobs(reclaimer);
+        return;
+    }
+    if (reclaimer->has_moved)
+        start_over(reclaimer);
     cake_store_t *store = reclaimer->db.store;
     cake__held_t *keyspace = cake__keyspace_get(store, reclaimer->db.name);
     const uint64_t now_ns = cake__now_ns(store->env);

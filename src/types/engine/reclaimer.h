@@ -8,7 +8,7 @@
  *
  * Changes queue the jobs. A compaction waits behind a barrier until the records are causally stable. A scan of all
  * counters and TTLs, at the start and then every few hours, finds garbage whose writer is gone or ran an older
- * version. */
+ * version. The reclaimer of a shard works only while this node is a voter, and pins the shard while it reads. */
 #ifndef CAKE_TYPES_RECLAIMER_H
 #define CAKE_TYPES_RECLAIMER_H
 
@@ -34,6 +34,8 @@ typedef struct cake__key_change {
 int cake__reclaimer_attach(struct cake__db *db, bool has_one_type_per_key);
 /* The writer of the database has finished its last write, so its shares may be folded. */
 void cake__reclaimer_detach(struct cake__db *db);
+/* The layout or this node's role in the shard with this name has changed, so its reclaimer starts a new scan. */
+void cake__reclaimer_note_move(cake_store_t *store, const char *shard);
 /* Returns whether the keyspace is being served as a Redis database. Any thread may call this function. */
 bool cake__reclaimer_has_one_type_per_key(const cake__reclaimer_t *reclaimer);
 
