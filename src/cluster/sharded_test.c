@@ -3,6 +3,8 @@
 
 #include <stdlib.h>
 
+#include "store/documents/keyspace.h"
+
 #define KEYS 200
 
 typedef struct {
@@ -278,6 +280,63 @@ static void replicas_are_spread_over_data_centers(void **state)
     voting_close(&voting);
 }
 
+static void a_forwarded_local_quorum_is_that_of_the_client(void **state)
+{
+    static const char *const data_centers[] = {"east", "east", "west", "west"};
+    voting_t voting = {0};
+    sharded_open(&voting, 4, 1, 2, data_centers);
+    const int voter = find_node(&voting, "key", true), outsider = 3 - voter;
+    crash(&voting, voter);
+    pass_ms(&voting, 20000);
+    assert_int_equal(put_text(&voting.cluster, outsider, "key", "v", CAKE_LOCAL_QUORUM), CAKE_ENOTENOUGHNODES);
+    assert_int_equal(put_text(&voting.cluster, 4, "key", "v", CAKE_LOCAL_QUORUM), 0);
+    voting_close(&voting);
+}
+
+static void a_node_with_a_wrong_clock_forwards_reads_but_no_writes(void **state)
+{
+    for (int64_t error_ms = -86400000; error_ms <= 86400000; error_ms += 2 * 86400000) {
+        voting_t voting = {0};
+        sharded_open(&voting, 3, 1, 1, NULL);
+        const int outsider = find_node(&voting, "key", false);
+        assert_int_equal(put_text(&voting.cluster, outsider, "key", "old", CAKE_NONE), 0);
+        cake__host_jump_clock(cake__world_host(voting.cluster.world, (uint32_t)outsider), error_ms);
+        pass_ms(&voting, 200000);
+        (void)cake_node_now(voting.cluster.members[outsider].node);
+        assert_int_equal(put_text(&voting.cluster, outsider, "key", "new", CAKE_NONE), CAKE_EDRIFT);
+        assert_quorum(&voting, outsider, "key", "old");
+        voting_close(&voting);
+    }
+}
+
+static bool wants_copy_of_node_1(void *voting)
+{
+    const cake__want_t *want = sharded_at(voting, 4) == NULL ? NULL : shard_at(voting, 4, "key")->held->wants;
+    while (want != NULL && want->source->node_id != 1)
+        want = want->next;
+    return want != NULL;
+}
+
+static void a_new_replica_gives_up_a_source_that_has_erased_its_copy(void **state)
+{
+    voting_t voting = {0};
+    sharded_open(&voting, 3, 1, 3, NULL);
+    assert_int_equal(put_text(&voting.cluster, 1, "key", "v", CAKE_ALL), 0);
+    (void)add_node(&voting);
+    pass_ms(&voting, 5000);
+    store_at(&voting, 1)->options.capacity_bytes = 1;
+    store_at(&voting, 4)->options.capacity_bytes = 1000;
+    assert_true(cake__world_run_until(voting.cluster.world, wants_copy_of_node_1, &voting,
+                                      (now_ms(&voting) + 10000) * CAKE_NS_PER_MS));
+    cake__world_cut_both(voting.cluster.world, 1, 4, true);
+    pass_ms(&voting, 15000);
+    cake__world_heal(voting.cluster.world);
+    await_placement(&voting);
+    assert_int_equal(shards_on(&voting, 1), 0);
+    assert_false(wants_copy_of_node_1(&voting));
+    voting_close(&voting);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -288,6 +347,9 @@ int main(void)
         cmocka_unit_test(a_full_disk_cancels_a_move_until_it_has_room),
         cmocka_unit_test(errors_name_the_shard_and_the_cause),
         cmocka_unit_test(replicas_are_spread_over_data_centers),
+        cmocka_unit_test(a_forwarded_local_quorum_is_that_of_the_client),
+        cmocka_unit_test(a_node_with_a_wrong_clock_forwards_reads_but_no_writes),
+        cmocka_unit_test(a_new_replica_gives_up_a_source_that_has_erased_its_copy),
     };
     cmocka_set_test_filter(getenv("CAKE_TEST_ONLY"));
     return cmocka_run_group_tests(tests, NULL, NULL);

@@ -147,12 +147,14 @@ static int learn_members(cake_store_t *store, const cake__store_plan_t *plan)
     return 0;
 }
 
-/* Contexts and responses count only in the epoch in which they were reported. */
+/* Contexts and responses count only in the epoch in which they were reported. A session that was planned with a former
+ * replica might never succeed, so the next polls plan all sessions again. */
 static void change_layout(cake__store_shard_t *shard, const cake__layout_t *layout)
 {
     shard->held->shard = shard;
     shard->layout = *layout;
     cake__member_progress_reset(shard);
+    cake__wants_free(shard->held);
     cake__keyspace_forget_all_acked(shard->held);
     cake__shard_writes_restart(shard);
     cake__shard_take_role(shard);

@@ -1,6 +1,6 @@
 /* forward.c implements forward.h.
  *
- *     message   hail, version varint, requests and replies          response   is_accepted u8
+ *     message   hail, version varint, requests and replies, the last stamp      response   is_accepted u8
  *     request   kind u8, ID u64, shard string, timeout varint, stamp limit u64, body string
  *     reply     0 u8, ID u64, refusal u8 (the negated error, or 0), body string
  */
@@ -8,6 +8,7 @@
 
 #include "base/random.h"
 #include "store/documents/keyspace.h"
+#include "store/documents/stamps.h"
 #include "store/reading/read.h"
 #include "store/replicas/peers.h"
 #include "store/sharding/route.h"
@@ -223,7 +224,8 @@ static uint64_t mark_as_sent(request_t *request)
     if (cake__map_put_u64(&forwarding->by_id, forwarding->next_id, request) != 0)
         return 0;
     request->id = forwarding->next_id++;
-    request->stamp_limit = clock_now(store) + cake_hlc_from_parts(left_ms, 0);
+    request->stamp_limit =
+        request->spec.is_repeatable ? UINT64_MAX : clock_now(store) + cake_hlc_from_parts(left_ms, 0);
     return left_ms;
 }
 
@@ -340,6 +342,19 @@ void cake__forward_handle(cake_store_t *store, cake__forward_kind_t kind, cake__
     forwarding_of(store)->handlers[kind] = (struct cake__forward_handler){handler, arg};
 }
 
+cake_consistency_t cake__forwarded_level(const cake__forwarded_t *request, cake_consistency_t level)
+{
+    const cake__layout_t *layout = &request->shard->layout;
+    const cake__peer_t *origin = cake__peer_find(request->shard->store, request->origin);
+    if (level != CAKE_LOCAL_QUORUM || origin == NULL)
+        return level;
+    const uint32_t zone = cake__zone_of(origin->data_center);
+    bool has_replica = false;
+    for (unsigned i = 0; i < layout->count; i++)
+        has_replica |= layout->members[i].flags != 0 && layout->members[i].zone == zone;
+    return zone == request->shard->store->sharding->zone ? level : has_replica ? CAKE_EACH_QUORUM : CAKE_QUORUM;
+}
+
 static void free_reply(cake_store_t *store, cake__list_t *link)
 {
     reply_t *reply = CAKE_CONTAINER_OF(link, reply_t, link);
@@ -429,7 +444,7 @@ static void serve(cake_store_t *store, cake__peer_t *origin, uint64_t id, unsign
 
 /* ---- Messages ---------------------------------------------------------------------------------------------------- */
 
-static void take_item(cake__peer_t *peer, cake__reader_t *reader)
+static void take_item(cake__peer_t *peer, bool is_ahead, cake__reader_t *reader)
 {
     cake_store_t *store = peer->store;
     const unsigned kind = cake__get_u8(reader);
@@ -446,7 +461,13 @@ static void take_item(cake__peer_t *peer, cake__reader_t *reader)
     request.timeout_ms = cake__min_u64(cake__get_varint(reader), CAKE__TIME_MAX_MS);
     request.stamp_limit = cake__get_u64(reader);
     request.body = cake__get_string(reader, CAKE__FORWARD_BYTES_MAX);
-    if (reader->err == 0)
+    if (reader->err != 0)
+        return;
+    const bool is_behind =
+        cake_clock_is_too_far_ahead(&store->node->clock, cake_hlc_unix_ms(request.stamp_limit), clock_now(store));
+    if (request.stamp_limit != UINT64_MAX && (is_ahead || is_behind))
+        send_reply(store, peer, id, CAKE_EDRIFT, cake__slice(NULL, 0));
+    else
         serve(store, peer, id, kind, request);
 }
 
@@ -458,10 +479,11 @@ void cake__handle_forward(cake_rpc_call_t *call, void *arg)
     cake__hail_t hail;
     cake__peer_t *peer = cake__open_request(store, call, &reader, &hail) == 0 ? cake__peer_heard(store, &hail) : NULL;
     const uint8_t is_accepted = peer != NULL;
+    const bool is_ahead = is_accepted && !cake__stamps_take(store, hail.leads, hail.newest);
     if (is_accepted)
         cake__plan_heard(peer, cake__get_varint(&reader));
     while (is_accepted && cake__reader_left(&reader) > 0 && reader.err == 0)
-        take_item(peer, &reader);
+        take_item(peer, is_ahead, &reader);
     (void)cake_rpc_reply(call, &is_accepted, sizeof is_accepted);
 }
 
@@ -531,6 +553,7 @@ static void send_message(cake__peer_t *peer)
         free_reply(store, queues->replies.next);
     }
     put_requests(peer, &out);
+    cake__put_newest(store, &out, &out);
     const cake_slice_t body = cake__buf_slice(&out);
     queues->is_sending = out.err == 0 && cake__store_call_moving(store, peer->node_id, "forward", &body, 1, STALL_MS,
                                                                  on_response, peer, NULL) == 0;

@@ -9,7 +9,8 @@
  *
  * A request that changes data is sent again only if it has certainly not run. It also carries a limit for its
  * timestamps. If its outcome stays unknown, the origin waits until the timeout and advances its clock to that limit. A
- * delayed request therefore never overrides a later write of the same origin. */
+ * delayed request therefore never overrides a later write of the same origin. For the same reason, a voter refuses such
+ * a request if the origin's timestamps are too far ahead of its clock. */
 #ifndef CAKE_STORE_FORWARD_H
 #define CAKE_STORE_FORWARD_H
 
@@ -73,6 +74,10 @@ typedef void (*cake__forwarded_fn)(cake__forwarded_t *request, void *arg);
 
 /* Sets the handler of a kind. Requests are refused while it is NULL. */
 void cake__forward_handle(cake_store_t *store, cake__forward_kind_t kind, cake__forwarded_fn handler, void *arg);
+
+/* Returns the level at which this node must run the request. A voter in another data center than the origin cannot use
+ * its own local quorum, and so uses a level that includes the local quorum of the origin. */
+cake_consistency_t cake__forwarded_level(const cake__forwarded_t *request, cake_consistency_t level);
 
 /* Sends a copy of the reply. If the buffer has an error, the origin gets no reply. */
 void cake__forwarded_reply(cake__forwarded_t *request, const cake__buf_t *reply);

@@ -193,7 +193,7 @@ void cake__serve_keys(cake__forwarded_t *request, void *arg)
     const cake_alloc_t *alloc = request->shard->store->alloc;
     cake__reader_t reader = cake__reader(request->body.data, request->body.len);
     cake__keyed_call_t call = {.kind = (cake__forward_kind_t)(cake__get_u8(&reader) % CAKE__FORWARD_KINDS)};
-    call.level = (cake_consistency_t)(cake__get_u8(&reader) % (CAKE_ALL + 1));
+    call.level = cake__forwarded_level(request, (cake_consistency_t)(cake__get_u8(&reader) % (CAKE_ALL + 1)));
     call.ttl_ms = cake__get_varint(&reader);
     call.count = (size_t)cake__min_u64(cake__get_varint(&reader), CAKE__MANY_MAX);
     cake_key_t *keys = cake__calloc(alloc, call.count + 1, sizeof *keys);

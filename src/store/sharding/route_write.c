@@ -211,7 +211,8 @@ static int start_write(cake__forwarded_t *request)
     cake_store_t *store = request->shard->store;
     cake__reader_t reader = cake__reader(request->body.data, request->body.len);
     cake__transaction_t transaction = {.options.timeout_ms = request->timeout_ms, .stamp_limit = request->stamp_limit};
-    transaction.options.level = (cake_consistency_t)(cake__get_u8(&reader) % (CAKE_ALL + 1));
+    transaction.options.level =
+        cake__forwarded_level(request, (cake_consistency_t)(cake__get_u8(&reader) % (CAKE_ALL + 1)));
     transaction.is_drop = cake__get_u8(&reader) != 0;
     const uint64_t count = cake__get_varint(&reader);
     if (count == 0 || count > CAKE__MANY_MAX || count > cake__reader_left(&reader) / EDIT_BYTES_MIN)
