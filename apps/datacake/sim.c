@@ -23,9 +23,10 @@ static const flag_t flags[] = {
     {"from", "S", "Sets the first seed for --seeds. Default: 1."},
     {"workload", "NAME",
      "Selects what the clients test: store (documents, data types and registers), merging (only data types), "
-     "groups (Raft groups), consistent (consistent Redis databases), sharded (sharded databases) or operator "
-     "(operations on the cluster). With groups, consistent and sharded, the defaults are 30 seconds, the memory "
-     "backend and no writes to the store. Default: store."},
+     "groups (Raft groups), consistent (consistent Redis databases), sharded (sharded databases), sharded-store "
+     "(sharded keyspaces) or operator (operations on the cluster). With groups, consistent and sharded, the defaults "
+     "are 30 seconds, the memory backend and no writes to the store. With sharded-store, they are 30 seconds and 200 "
+     "writes. Default: store."},
     {"faults", "LIST",
      "Limits the faults that a seed may inject to a comma-separated list such as loss,crash. The words all and none "
      "are also accepted. Default: all."},
@@ -448,19 +449,22 @@ static int read_workload(const args_t *args, cake_sim_options_t *options)
         return 0;
     }
     const cake_sim_workload_t *const workloads[] = {cake_sim_group_workload(), cake_sim_consistent_workload(),
-                                                    cake_sim_sharded_workload(), cake_sim_operator_workload()};
+                                                    cake_sim_sharded_workload(), cake_sim_operator_workload(),
+                                                    cake_sim_sharded_store_workload()};
     for (size_t i = 0; i < sizeof workloads / sizeof workloads[0]; i++) {
         if (strcasecmp(name, workloads[i]->name) == 0)
             options->workload = workloads[i];
     }
     if (options->workload == NULL)
-        return fail(args, EXIT_USAGE,
-                    "--workload must be store, merging, groups, consistent, sharded or operator, not \"%s\"", name);
+        return fail(
+            args, EXIT_USAGE,
+            "--workload must be store, merging, groups, consistent, sharded, sharded-store or operator, not \"%s\"",
+            name);
     if (options->no_registers)
         return fail(args, EXIT_USAGE, "--workload %s requires registers; remove --no-registers", name);
     if (options->seconds == 0)
         options->seconds = 30;
-    if (options->storage == CAKE_SIM_STORAGE_DRAWN)
+    if (options->storage == CAKE_SIM_STORAGE_DRAWN && options->workload != cake_sim_sharded_store_workload())
         options->storage = CAKE_SIM_STORAGE_MEMORY;
     return 0;
 }

@@ -217,6 +217,9 @@ CAKE_API const cake_sim_workload_t *cake_sim_operator_workload(void);
 /* Returns the built-in workload that tests only counters, collections and TTLs, through C and the Redis port.
  * `datacake sim --workload merging` runs it. */
 CAKE_API const cake_sim_workload_t *cake_sim_merging_workload(void);
+/* Returns the built-in workload that tests the sharded keyspaces of the store. `datacake sim --workload sharded-store`
+ * runs it. */
+CAKE_API const cake_sim_workload_t *cake_sim_sharded_store_workload(void);
 
 /* Says that your rule is broken. The run ends as failed, with the first violation. */
 CAKE_API void cake_sim_fail(cake_sim_t *sim, const char *rule, const char *format, ...) CAKE_SIM_PRINTF(3, 4);

@@ -22,7 +22,7 @@ void cake__backup_lane(cake__disk_t *disk, unsigned lane)
     int err = cake__memory_copy(disk->lanes[lane], &disk->backup->lanes[lane]);
     CAKE_ASSERT(err == 0);
     for (uint32_t i = 0; i < trial->plan.keyspaces * trial->plan.keys; i++) {
-        if (cake__disk_lane(disk, i / trial->plan.keys) == lane)
+        if (cake__disk_lane(disk, i / trial->plan.keys, i % trial->plan.keys) == lane)
             disk->backup->seen[i] = disk->seen[i];
     }
 }

@@ -2,6 +2,7 @@
  * Each kind is a chain of events: one fault, then after a drawn time the next one. */
 #include "sim/groups.h"
 #include "sim/registers.h"
+#include "sim/store_shards.h"
 #include "store/replicas/peers.h"
 
 #include <datacake/redis.h>
@@ -574,7 +575,8 @@ static void fill_disk(cake__trial_t *trial)
 
 static bool has_room(const cake__trial_t *trial)
 {
-    return trial->node_count < trial->first_count + 3 && trial->node_count < CAKE__TRIAL_NODES_MAX;
+    const uint32_t most = trial->shards != NULL ? CAKE__SHARDED_NODES_MAX : CAKE__TRIAL_NODES_MAX;
+    return trial->node_count < trial->first_count + 3 && trial->node_count < most;
 }
 
 /* A new node has joined, and begins to count. This is the worst moment for another one to die, so it does. */
@@ -717,6 +719,7 @@ void cake__chaos_start(cake__trial_t *trial)
     start_chain(trial, plan->absence_ms, be_absent);
     start_chain(trial, plan->double_ms, double_one);
     start_chain(trial, plan->full_ms, fill_disk);
+    cake__store_shards_start(trial);
     if (trial->groups == NULL)
         return;
     start_chain(trial, trial->groups->tail_loss_ms, lose_log_tail);
@@ -759,6 +762,7 @@ void cake__chaos_end(cake__trial_t *trial)
         cake__host_mend_clock(trial->replaced->host);
         mend(trial->replaced);
     }
+    cake__store_shards_heal(trial);
     cake__picture_look(trial, 0, CAKE__LOOKS_UP);
     cake__keep_up(trial);
 }

@@ -1,6 +1,7 @@
 /* Checker "acknowledged": at the moment when a write is acknowledged, as many disks as its level promises have it, or a
  * greater one. A refused write is on no disk. What was on two disks outlives the loss of one. */
 #include "sim/scenes.h"
+#include "sim/store_shards.h"
 #include "store/documents/keyspace.h"
 #include "store/replicas/peers.h"
 
@@ -13,18 +14,22 @@ bool cake__has_lost_disks(const cake__trial_t *trial)
 }
 
 /* Whether copies can be counted. A lost disk takes copies along, and a forgotten node no longer counts: after these the
- * numbers of the levels say nothing until all replicas are equal. */
+ * numbers of the levels say nothing until all replicas are equal. A shard counts a forgotten node until it has moved. */
 bool cake__do_levels_hold(const cake__trial_t *trial)
 {
+    if (trial->shards != NULL)
+        return trial->is_last_round || !cake__has_lost_disks(trial);
     return trial->is_last_round ||
            (!cake__has_lost_disks(trial) && trial->result->forgotten == 0 && trial->plan.forget_after_ms == 0);
 }
 
 /* The same for quorums, which also hold after a lost disk. What a quorum of two or more has acknowledged survives the
  * loss of any one disk, and a run loses no more. The node that comes back with an empty disk or an old copy does not
- * count before it has caught up. */
-bool cake__do_quorums_hold(const cake__trial_t *trial)
+ * count before it has caught up. A shard with one replica is lost with that replica's disk. */
+bool cake__do_quorums_hold(const cake__trial_t *trial, uint32_t keyspace)
 {
+    if (trial->shards != NULL && !cake__has_operator_workload(trial))
+        return cake__do_levels_hold(trial) || (trial->shards->spaces[keyspace].replicas > 1 && !trial->was_taken_over);
     return cake__do_levels_hold(trial) || trial->scenes != NULL || cake__has_operator_workload(trial) ||
            (trial->first_count > 1 && !trial->was_taken_over && trial->result->forgotten == 0 &&
             trial->plan.forget_after_ms == 0);
@@ -44,7 +49,7 @@ static bool knows_delete(const cake__trial_node_t *node, const cake__op_t *op, u
     cake_record_t record;
     if (!cake__op_deletes(op, item) || node->state != CAKE__IS_UP)
         return false;
-    cake__keyspace_name(op->keyspace, name);
+    cake__stored_keyspace(node->trial, op->keyspace, op->keys[item], name);
     return cake__keyspace_find(node->store, cake__slice_str(name), false, &keyspace) == 0 &&
            cake__orswot_summary(keyspace->set)->horizon >= cake__stamp_of(op, item) &&
            !cake_orswot_get(keyspace->set, &node->trial->key_ids[op->keys[item]], &record);
@@ -53,7 +58,9 @@ static bool knows_delete(const cake__trial_node_t *node, const cake__op_t *op, u
 bool cake__disk_has(const cake__trial_node_t *node, const cake__op_t *op)
 {
     for (uint32_t i = 0; i < op->count; i++) {
-        if (node->disk.seen[cake__place(op, i)].hlc < cake__stamp_of(op, i) && !knows_delete(node, op, i))
+        const size_t place = cake__place(op, i);
+        const cake_hlc_t greatest = cake__max_u64(node->disk.seen[place].hlc, node->disk.erased[place].hlc);
+        if (greatest < cake__stamp_of(op, i) && !knows_delete(node, op, i))
             return false;
     }
     return true;
@@ -71,6 +78,8 @@ static uint32_t count_holders(const cake__trial_t *trial, const cake__op_t *op, 
         *of += i < replicas(trial);
         count += cake__disk_has(node, op);
     }
+    if (trial->shards != NULL)
+        *of = trial->shards->spaces[op->keyspace].fewest_replicas;
     return count;
 }
 
@@ -100,11 +109,13 @@ static uint32_t required(const cake__op_t *op, uint32_t of)
     }
 }
 
-/* In scenes nodes move. The others hear of it one by one, and count in the data centres that they know. */
+/* In scenes nodes move. The others hear of it one by one, and count in the data centres that they know. The
+ * replicas that a shard has in a data center change, so cake__check_majorities counts them. */
 static bool can_be_counted(const cake__trial_t *trial, const cake__op_t *op)
 {
     bool is_by_center = op->level == CAKE_LOCAL_QUORUM || op->level == CAKE_EACH_QUORUM;
-    return cake__do_levels_hold(trial) && (!is_by_center || trial->scenes == NULL || trial->is_last_round);
+    return cake__do_levels_hold(trial) &&
+           (!is_by_center || (trial->shards == NULL && (trial->scenes == NULL || trial->is_last_round)));
 }
 
 /* A node can send a write to a duplicate before its membership watch has reported the new address. */
@@ -118,10 +129,11 @@ static bool talks_to_duplicate(const cake__trial_t *trial, const cake__trial_nod
 
 void cake__check_acked(cake__trial_t *trial, const cake__op_t *op)
 {
-    const cake__trial_node_t *node = op->node;
+    const cake__trial_node_t *node = cake__writer_of(op);
+    const bool is_on_writer = cake__disk_has(node, op) || (node != op->node && node->has_lost_disk);
     trial->was_taken_over |= talks_to_duplicate(trial, node);
     if (op->state == CAKE__OP_UNKNOWN) {
-        if (op->err == CAKE_ECONSISTENCY && !cake__disk_has(node, op))
+        if (op->err == CAKE_ECONSISTENCY && !is_on_writer)
             cake__violation(
                 trial, "acknowledged",
                 "operation %u returned CAKE_ECONSISTENCY and must be kept, but is not on the disk of its node",
@@ -129,11 +141,11 @@ void cake__check_acked(cake__trial_t *trial, const cake__op_t *op)
         return;
     }
     uint32_t of, holders = count_holders(trial, op, op->level == CAKE_LOCAL_QUORUM ? op->center : EVERYWHERE, &of);
-    if (op->is_of_refused)
+    if (op->is_of_refused && node == op->node)
         cake__violation(trial, "acknowledged",
                         "operation %u was acknowledged by node %u, which had been rejected as a duplicate", op->number,
                         node->id);
-    else if (!cake__disk_has(node, op))
+    else if (!is_on_writer)
         cake__violation(trial, "acknowledged", "operation %u is not on the disk of node %u, which acknowledged it",
                         op->number, node->id);
     else if (can_be_counted(trial, op) && holders < required(op, of))
@@ -145,6 +157,8 @@ void cake__check_acked(cake__trial_t *trial, const cake__op_t *op)
     if (trial->scenes != NULL)
         cake__scenes_check_acked(trial, op);
     cake__raise_floors(trial, op);
+    if (trial->shards != NULL)
+        cake__check_majorities(trial, cake__shard_of_key(trial, op->keyspace, op->keys[0]));
 }
 
 /* Whether all of it was deleted later. The tombstones may be gone, and all disks that have seen them lost since. */
@@ -160,11 +174,11 @@ static bool is_deleted(const cake__trial_t *trial, const cake__op_t *op)
 /* Once all are equal: a write that was on more than one disk is there, or a later one, whichever disk was lost. */
 void cake__check_kept(cake__trial_t *trial)
 {
-    for (uint32_t i = 0; i < trial->op_count && cake__do_quorums_hold(trial); i++) {
+    for (uint32_t i = 0; i < trial->op_count; i++) {
         const cake__op_t *op = trial->ops[i];
         uint32_t of;
         bool was_on_two = op->kind <= CAKE__OP_DEL && op->state == CAKE__OP_ACKED && op->level != CAKE_NONE &&
-                          op->level != CAKE_LOCAL_QUORUM;
+                          op->level != CAKE_LOCAL_QUORUM && cake__do_quorums_hold(trial, op->keyspace);
         if (was_on_two && count_holders(trial, op, EVERYWHERE, &of) == 0 && !is_deleted(trial, op))
             cake__violation(trial, "acknowledged", "acknowledged operation %u at %s on node %u was lost", op->number,
                             cake_consistency_name((cake_consistency_t)op->level), op->node_id);

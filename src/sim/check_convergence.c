@@ -5,6 +5,7 @@
  * An exception: others may have heard of a delete whose only disk was lost then. What a repair has killed because of it
  * stays away. */
 #include "sim/sim.h"
+#include "sim/store_shards.h"
 #include "store/catching_up/want.h"
 #include "store/documents/clearing.h"
 #include "store/documents/expiry.h"
@@ -56,7 +57,7 @@ bool cake__is_converged(cake__trial_t *trial, char *why, size_t size)
             return false;
         }
     }
-    return true;
+    return cake__are_shards_placed(trial, why, size);
 }
 
 bool cake__are_tombstones_gone(cake__trial_t *trial, char *why, size_t size)
@@ -76,6 +77,16 @@ bool cake__are_tombstones_gone(cake__trial_t *trial, char *why, size_t size)
     return true;
 }
 
+/* An erased copy of a shard has been handed over. Its writes can then be lost with another disk, unless a quorum has
+ * acknowledged them or a later write. */
+static bool must_survive(const cake__trial_t *trial, size_t at, const cake__stamp_t *erased)
+{
+    const bool has_losses =
+        cake__has_lost_disks(trial) || (cake__has_operator_workload(trial) && trial->result->forgotten > 0);
+    return !has_losses || (erased->hlc <= *cake__floor_of(trial, 0, at) &&
+                           trial->shards->spaces[at / trial->plan.keys].fewest_replicas > 1 && !trial->was_taken_over);
+}
+
 static cake__stamp_t greatest(const cake__trial_t *trial, size_t at)
 {
     cake__stamp_t most = {0};
@@ -84,6 +95,9 @@ static cake__stamp_t greatest(const cake__trial_t *trial, size_t at)
         const cake__stamp_t *seen = &node->disk.seen[at];
         if (cake__stamp_is_above(seen, &most))
             most = *seen;
+        const cake__stamp_t *erased = &node->disk.erased[at];
+        if (cake__stamp_is_above(erased, &most) && must_survive(trial, at, erased))
+            most = *erased;
     }
     return most;
 }
@@ -101,7 +115,7 @@ static void check_key(cake__trial_t *trial, cake__trial_node_t *node, uint32_t k
     cake__stamp_t most = greatest(trial, place), row;
     bool has_row = cake__disk_row(&node->disk, keyspace, key, &row);
     char text[64];
-    cake__key_text(key, text);
+    cake__key_text(trial, key, text);
     counted->live += has_row && !row.is_tombstone;
     counted->tombstones += has_row && row.is_tombstone;
     bool is_dead = most.hlc == 0 || most.is_tombstone || trial->deleted[place] > most.hlc;
@@ -151,11 +165,14 @@ static void check_node(cake__trial_t *trial, cake__trial_node_t *node, shown_t *
     cake__ask_keyspaces(node, shown->infos);
     for (uint32_t keyspace = 0; keyspace < trial->plan.keyspaces; keyspace++) {
         cake__counted_t counted = {0};
-        for (uint32_t key = 0; key < trial->plan.keys; key++)
-            check_key(trial, node, keyspace, key, &counted);
+        for (uint32_t key = 0; key < trial->plan.keys; key++) {
+            if (cake__is_replica_of_key(node, keyspace, key))
+                check_key(trial, node, keyspace, key, &counted);
+        }
         cake__check_keyspace(node, keyspace, &shown->infos[keyspace], &counted);
         live += counted.live;
     }
+    cake__check_no_foreign_shard(node);
     check_stats(trial, node, live, &shown->fingerprint);
 }
 
@@ -194,6 +211,7 @@ void cake__check_final(cake__trial_t *trial)
     shown_t first = {0};
     const cake__trial_node_t *first_node = cake__first_member(trial);
     const uint64_t digest = first_node->store->documents->digest;
+    cake__check_forwarded_order(trial);
     CAKE__MEMBERS_FOR_EACH(node, trial)
     {
         shown_t shown = {0};
@@ -236,11 +254,12 @@ bool cake__may_lose_writes(const cake__trial_t *trial)
 }
 
 /* Deltas are enough, and no repair is needed (the model's strict runs), unless a disk is lost or taken for lost, a node
- * is forgotten or new, or a day has passed at once. In those runs holes stop delaying purges after hole_age_ms. */
+ * is forgotten or new, a shard moves, or a day has passed at once. In those runs holes stop delaying purges after hole_age_ms. */
 void cake__check_strict(cake__trial_t *trial)
 {
     uint32_t losses = CAKE_SIM_DISK_LOSS | CAKE_SIM_FORGET | CAKE_SIM_JOIN | CAKE_SIM_LINE | CAKE_SIM_DUPLICATE_STORE;
-    bool is_strict = (trial->plan.kinds & losses) == 0 && !cake__has_lost_disks(trial) && !trial->was_tomorrow;
+    bool is_strict = (trial->plan.kinds & losses) == 0 && !cake__has_lost_disks(trial) && !trial->was_tomorrow &&
+                     trial->shards == NULL;
     for (uint32_t i = 0; is_strict && i < trial->node_count; i++) {
         uint64_t repairs = trial->nodes[i]->store->stats.repairs_finished;
         if (repairs > 0)

@@ -5,6 +5,7 @@
  * Checker "conditions": a write with a condition reads, too. Of two on one node that expect the same document, only one
  * is done. */
 #include "sim/scenes.h"
+#include "sim/store_shards.h"
 
 /* ---- what majorities have acknowledged ----------------------------------------------------------------------------*/
 
@@ -26,7 +27,7 @@ static uint32_t majorities(const cake__op_t *op)
     }
 }
 
-static cake_hlc_t *floor_of(const cake__trial_t *trial, uint32_t majority, size_t place)
+cake_hlc_t *cake__floor_of(const cake__trial_t *trial, uint32_t majority, size_t place)
 {
     return &trial->floors[majority * trial->plan.keyspaces * trial->plan.keys + place];
 }
@@ -36,7 +37,7 @@ void cake__raise_floors(cake__trial_t *trial, const cake__op_t *op)
     uint32_t bits = majorities(op);
     for (uint32_t majority = 0; bits >> majority != 0; majority++) {
         for (uint32_t i = 0; (bits >> majority & 1) != 0 && i < op->count; i++) {
-            cake_hlc_t *floor = floor_of(trial, majority, cake__place(op, i));
+            cake_hlc_t *floor = cake__floor_of(trial, majority, cake__place(op, i));
             *floor = cake__max_u64(*floor, cake__stamp_of(op, i));
         }
     }
@@ -48,7 +49,7 @@ cake_hlc_t cake__floor_of_read(const cake__trial_t *trial, const cake__op_t *op)
     cake_hlc_t floor = 0;
     for (uint32_t majority = 0; bits >> majority != 0; majority++) {
         if ((bits >> majority & 1) != 0)
-            floor = cake__max_u64(floor, *floor_of(trial, majority, cake__place(op, 0)));
+            floor = cake__max_u64(floor, *cake__floor_of(trial, majority, cake__place(op, 0)));
     }
     return floor;
 }
@@ -59,7 +60,7 @@ static void check_document(cake__trial_t *trial, const cake__op_t *op, const cak
 {
     uint32_t number, item;
     char text[64];
-    size_t len = cake__key_text(op->keys[0], text);
+    size_t len = cake__key_text(op->trial, op->keys[0], text);
     if (!cake__slice_equal(cake_doc_key(doc), cake__slice(text, len)))
         cake__violation(trial, "reads", "operation %u read the wrong key", op->number);
     else if (!cake__value_parse(cake_doc_value(doc), &number, &item) || number >= trial->op_count)
@@ -71,15 +72,46 @@ static void check_document(cake__trial_t *trial, const cake__op_t *op, const cak
 
 /* A read has found what was on the disk when it was asked, or a later write that came meanwhile. It may also find
  * nothing, if a repair has erased the document. */
-static void check_local(cake__trial_t *trial, const cake__op_t *op, const cake__stamp_t *before,
-                        const cake__stamp_t *now, cake_hlc_t found)
+static bool is_lawful(const cake__stamp_t *before, const cake__stamp_t *now, cake_hlc_t found)
 {
     bool has_changed = cake__stamp_is_above(now, before);
     bool was_live = before->hlc != 0 && !before->is_tombstone;
     bool was_killed = before->was_killed || now->was_killed; /* whether rightly, check_convergence.c says in the end */
-    bool is_lawful = found != 0 ? found >= before->hlc && (has_changed || found == before->hlc)
-                                : !was_live || has_changed || was_killed;
-    if (!is_lawful)
+    return found != 0 ? found >= before->hlc && (has_changed || found == before->hlc)
+                      : !was_live || has_changed || was_killed;
+}
+
+static cake__stamp_t seen_before(const cake__op_t *op, const cake__trial_node_t *node)
+{
+    return node == op->node ? op->seen : node->id <= op->disk_count ? op->seen_by[node->id - 1] : (cake__stamp_t){0};
+}
+
+/* A voter may have lost or erased its copy before its reply has arrived. A new node that has not met its cluster
+ * finds nothing, as in other keyspaces. */
+static bool may_voter_show(const cake__op_t *op, cake_hlc_t found)
+{
+    if (op->lacked_plan && found == 0)
+        return true;
+    for (uint32_t i = 0; i < op->trial->node_count; i++) {
+        const cake__trial_node_t *node = op->trial->nodes[i];
+        const cake__stamp_t before = seen_before(op, node);
+        const size_t place = cake__place(op, 0);
+        if (cake__may_have_run(node, op) &&
+            (node->has_lost_disk || is_lawful(&before, &node->disk.seen[place], found) ||
+             is_lawful(&before, &node->disk.erased[place], found)))
+            return true;
+    }
+    return false;
+}
+
+static void check_local(cake__trial_t *trial, const cake__op_t *op, const cake__stamp_t *before,
+                        const cake__stamp_t *now, cake_hlc_t found)
+{
+    bool was_live = before->hlc != 0 && !before->is_tombstone;
+    if (!cake__has_run_locally(op) && !may_voter_show(op, found))
+        cake__violation(trial, "reads", "operation %u read timestamp %llx, which no voter of its shard had", op->number,
+                        (unsigned long long)found);
+    else if (cake__has_run_locally(op) && !is_lawful(before, now, found))
         cake__violation(trial, "reads", "operation %u read timestamp %llx, but its node had %llx (%s)", op->number,
                         (unsigned long long)found, (unsigned long long)before->hlc, was_live ? "live" : "dead");
 }
@@ -114,7 +146,8 @@ void cake__check_read(cake__trial_t *trial, const cake__op_t *op, const cake_res
         cake__scenes_check_missing(trial, op);
     if (op->kind == CAKE__OP_GET)
         check_local(trial, op, &op->seen, &op->node->disk.seen[cake__place(op, 0)], found);
-    bool does_hold = op->level == CAKE_QUORUM ? cake__do_quorums_hold(trial) : cake__do_levels_hold(trial);
+    bool does_hold =
+        op->level == CAKE_QUORUM ? cake__do_quorums_hold(trial, op->keyspace) : cake__do_levels_hold(trial);
     if (op->kind == CAKE__OP_GET_AT && does_hold)
         check_majority(trial, op, is_found, is_found ? found : result->timestamp);
 }
@@ -144,7 +177,8 @@ static void check_once(cake__trial_t *trial, const cake__op_t *op)
     for (uint32_t i = 0; i < trial->op_count; i++) {
         const cake__op_t *other = trial->ops[i];
         if (other != op && other->has_condition && other->expected == op->expected && other->timestamp != 0 &&
-            other->node == op->node && other->keyspace == op->keyspace && other->keys[0] == op->keys[0])
+            cake__writer_of(other) == cake__writer_of(op) && other->keyspace == op->keyspace &&
+            other->keys[0] == op->keys[0])
             cake__violation(trial, "conditions",
                             "conditional operations %u and %u on node %u both replaced timestamp %llx", other->number,
                             op->number, op->node_id, (unsigned long long)op->expected);
@@ -153,8 +187,8 @@ static void check_once(cake__trial_t *trial, const cake__op_t *op)
 
 void cake__check_condition(cake__trial_t *trial, const cake__op_t *op, cake_hlc_t found)
 {
-    const cake__trial_node_t *node = op->node;
-    const cake__stamp_t *before = &op->seen, *now = &node->disk.seen[cake__place(op, 0)];
+    const cake__trial_node_t *node = cake__writer_of(op);
+    const cake__stamp_t seen = seen_before(op, node), *before = &seen, *now = &node->disk.seen[cake__place(op, 0)];
     bool is_done = op->state == CAKE__OP_ACKED || op->err == CAKE_ECONSISTENCY;
     if (!op->has_condition || (!is_done && op->err != CAKE_ECONFLICT))
         return;

@@ -27,6 +27,10 @@ static void check_value(cake__disk_t *disk, const cake_write_t *write, uint32_t 
     op->was_seen = true;
     if (op->first_stamp == 0)
         op->first_stamp = write->hlc - item * CAKE__STAMP_CLASSES;
+    if (trial->shards != NULL && op->first_stamp != write->hlc - item * CAKE__STAMP_CLASSES &&
+        !cake__is_reissuer(write->dot.actor))
+        cake__violation(trial, "forwarding", "node %u stored operation %u with a second timestamp, so it ran twice",
+                        disk->node->id, *number);
 }
 
 void cake__check_row(cake__disk_t *disk, const cake_write_t *write)
@@ -34,11 +38,15 @@ void cake__check_row(cake__disk_t *disk, const cake_write_t *write)
     cake__trial_t *trial = disk->trial;
     cake__stamp_t stamp = {write->hlc, write->dot, CAKE__OP_NONE, write->kind == CAKE_WRITE_TOMBSTONE, false};
     uint32_t keyspace, key;
-    if (!cake__keyspace_parse(trial, write->keyspace, &keyspace) || !cake__key_parse(write->key, &key) ||
+    if (!cake__keyspace_parse(trial, write->keyspace, &keyspace) || !cake__key_parse(trial, write->key, &key) ||
         key >= trial->plan.keys) {
         cake__violation(trial, "rows", "node %u stored a key that was never written", disk->node->id);
         return;
     }
+    char name[32];
+    cake__stored_keyspace(trial, keyspace, key, name);
+    if (!cake__slice_equal(write->keyspace, cake__slice_str(name)))
+        cake__violation(trial, "rows", "node %u stored key %u outside its shard", disk->node->id, (unsigned)key);
     if (!stamp.is_tombstone)
         check_value(disk, write, keyspace, key, &stamp.op);
     cake__check_followed(disk->node, write->hlc);
@@ -69,12 +77,14 @@ bool cake__is_as_sent(const cake_write_t *write)
     return write->context == NULL || (origin != NULL && origin->flight_id != 0);
 }
 
-/* Whether a read at a level may have sent this document, alone, to a replica that lacked it. */
+/* Whether a read at a level may have sent this document, alone, to a replica that lacked it. A forwarded read
+ * may run after its client has had a reply. */
 static bool was_read(const cake__trial_t *trial, const cake__op_t *op, uint32_t item)
 {
     for (uint32_t i = 0; i < trial->op_count; i++) {
         const cake__op_t *other = trial->ops[i];
-        if (other->kind == CAKE__OP_GET_AT && other->done_ns >= op->issued_ns && other->keyspace == op->keyspace &&
+        const bool may_be_later = other->done_ns >= op->issued_ns || trial->shards != NULL;
+        if (other->kind == CAKE__OP_GET_AT && may_be_later && other->keyspace == op->keyspace &&
             other->keys[0] == op->keys[item])
             return true;
     }

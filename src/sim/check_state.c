@@ -2,6 +2,7 @@
  * happens any more. While things happen, only the lag of the others is, on the node's loop: a node that lacks a write
  * of this run of the asked node is behind by at least the age of that write. */
 #include "sim/sim.h"
+#include "sim/store_shards.h"
 
 #include <stdio.h>
 
@@ -24,7 +25,8 @@ static void on_keyspace(void *arg, const cake_keyspace_info_t *info)
         cake__violation(telling->node->trial, "state", "node %u listed keyspace %s after %s", telling->node->id,
                         info->name, telling->last);
     snprintf(telling->last, sizeof telling->last, "%s", info->name);
-    if (cake__keyspace_parse(telling->node->trial, cake__slice_str(info->name), &at))
+    const cake_slice_t name = cake__slice_str(info->name);
+    if (!cake__is_shard_keyspace(name) && cake__keyspace_parse(telling->node->trial, name, &at))
         telling->infos[at] = *info;
 }
 
@@ -118,7 +120,7 @@ void cake__check_lag(cake__trial_node_t *node)
     cake_peer_info_t *peers;
     size_t count;
     bool is_excused = node->id > trial->first_count || trial->plan.has_fetches || (trial->plan.kinds & excuses) != 0;
-    if (is_excused || trial->is_last_round || !cake__do_levels_hold(trial) ||
+    if (is_excused || trial->shards != NULL || trial->is_last_round || !cake__do_levels_hold(trial) ||
         cake_store_peers(node->store, &peers, &count) != 0)
         return;
     for (size_t i = 0; i < count; i++) {

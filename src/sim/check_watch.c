@@ -10,7 +10,7 @@ void cake__check_change(cake__trial_node_t *node, const cake_change_t *change)
     if (cake__is_foreign(trial, cake__slice_str(change->keyspace)))
         return;
     if (!cake__keyspace_parse(trial, cake__slice_str(change->keyspace), &keyspace) ||
-        !cake__key_parse(change->key, &key) || key >= trial->plan.keys) {
+        !cake__key_parse(trial, change->key, &key) || key >= trial->plan.keys) {
         cake__violation(trial, "watch", "the watch on node %u reported a key that was never written", node->id);
         return;
     }

@@ -2,6 +2,7 @@
  * answers. Each value has the number of its operation in it, so every row that is found later tells who wrote it. */
 #include "base/number.h"
 #include "sim/sim.h"
+#include "sim/store_shards.h"
 #include "storage/storage.h"
 
 #include <stdio.h>
@@ -11,25 +12,28 @@
 
 /* ---- keys and values ----------------------------------------------------------------------------------------------*/
 
-/* Every fifth key is too long to be held by its id. Another fifth are UUIDs, which ids hold in another form. */
-size_t cake__key_text(uint32_t key, char out[64])
+/* Every fifth key is too long to be held by its id. Another fifth are UUIDs, which ids hold in another form.
+ * In a sharded keyspace, the other four keys of each five have a common hash tag, so that one write can have them all. */
+size_t cake__key_text(const cake__trial_t *trial, uint32_t key, char out[64])
 {
     static const char *const formats[] = {"k%05u", "k%05u", "k%05u", "k%05u-longer-than-an-id-can-hold",
                                           "000%05u-7dec-41d0-a765-00a0c91e6bf6"};
     int len = snprintf(out, 64, formats[key % 5], (unsigned)key);
+    if (trial->shards != NULL && key % 5 != 4)
+        len += snprintf(out + len, 64 - (size_t)len, "{%u}", (unsigned)key / 5);
     return (size_t)len;
 }
 
-bool cake__key_parse(cake_slice_t text, uint32_t *key)
+bool cake__key_parse(const cake__trial_t *trial, cake_slice_t text, uint32_t *key)
 {
     const char *at = text.data;
     char expected[64];
     if (text.len < 6)
         return false;
     *key = 0;
-    for (size_t i = text.len == 36 ? 3 : 1, end = i + 5; i < end; i++)
+    for (size_t i = at[0] == '0' ? 3 : 1, end = i + 5; i < end; i++)
         *key = *key * 10 + (uint32_t)(at[i] - '0');
-    return *key < CAKE__TRIAL_KEYS_MAX && cake__key_text(*key, expected) == text.len &&
+    return *key < CAKE__TRIAL_KEYS_MAX && cake__key_text(trial, *key, expected) == text.len &&
            memcmp(expected, at, text.len) == 0;
 }
 
@@ -41,12 +45,23 @@ void cake__keyspace_name(uint32_t keyspace, char out[32])
     out[head + cake__number_text(keyspace, out + head)] = '\0';
 }
 
+void cake__stored_keyspace(const cake__trial_t *trial, uint32_t keyspace, uint32_t key, char out[32])
+{
+    if (trial->shards != NULL)
+        memcpy(out, cake__shard_of_key(trial, keyspace, key)->name, 32);
+    else
+        cake__keyspace_name(keyspace, out);
+}
+
 bool cake__keyspace_parse(const cake__trial_t *trial, cake_slice_t name, uint32_t *keyspace)
 {
     static const size_t head = sizeof "space-" - 1;
     const char *at = name.data;
     char text[32];
-    *keyspace = 0;
+    const cake__observed_shard_t *shard = cake__observed_shard(trial, name);
+    *keyspace = shard != NULL ? shard->space->number : 0;
+    if (shard != NULL)
+        return *keyspace < trial->plan.keyspaces;
     for (size_t i = head; i < name.len && i < head + 4; i++)
         *keyspace = *keyspace * 10 + (uint32_t)(at[i] - '0');
     if (*keyspace >= trial->plan.keyspaces)
@@ -104,9 +119,9 @@ static bool may_be_elsewhere(const cake__op_t *op, int err)
 {
     uint64_t batches;
     cake__disk_t *disk = &op->node->disk;
-    bool is_refusing = cake__disk_is_refusing(disk, op->keyspace, &batches);
+    bool is_refusing = cake__disk_is_refusing(disk, op->keyspace, op->keys[0], &batches);
     bool was_whole = err != CAKE_ENOMEM && op->was_refusing && is_refusing && batches == op->lane_batches;
-    return !op->trial->plan.has_fetches && !was_whole;
+    return !cake__has_run_locally(op) || (!op->trial->plan.has_fetches && !was_whole);
 }
 
 static cake__op_state_t state_after(const cake__op_t *op, int err)
@@ -116,6 +131,7 @@ static cake__op_state_t state_after(const cake__op_t *op, int err)
         return CAKE__OP_ACKED;
     case CAKE_ECONSISTENCY: /* it stays and goes on replicating */
     case CAKE_ECLOSED:
+    case CAKE_EUNCERTAIN:
         return CAKE__OP_UNKNOWN;
     case CAKE_EIO:
     case CAKE_ENOSPC:
@@ -150,7 +166,9 @@ static bool is_expected(const cake__op_t *op, int err)
     case CAKE_ENOMEM:
         return (trial->plan.kinds & CAKE_SIM_ALLOC) != 0;
     case CAKE_EBUSY:
-        return trial->plan.pending_bytes != 0;
+        return trial->plan.pending_bytes != 0 || !cake__has_run_locally(op); /* The request may have come too late. */
+    case CAKE_EUNCERTAIN:
+        return is_write(op) && !cake__has_run_locally(op);
     default:
         return false;
     }
@@ -240,7 +258,9 @@ cake__op_t *cake__op_new(cake__trial_t *trial, cake__trial_node_t *node)
         trial->ops = cake__realloc(&cake__libc_alloc, trial->ops, trial->op_capacity * sizeof(cake__op_t *));
         CAKE_ASSERT(trial->ops != NULL);
     }
-    cake__op_t *op = cake__sim_alloc(sizeof *op);
+    const uint32_t disk_count = trial->shards != NULL ? trial->node_count : 0;
+    cake__op_t *op = cake__sim_alloc(sizeof *op + disk_count * sizeof *op->seen_by);
+    op->disk_count = disk_count;
     op->trial = trial;
     op->number = trial->op_count;
     op->node = node;
@@ -266,7 +286,9 @@ static void draw_keys(cake__trial_t *trial, cake__op_t *op, uint32_t items)
 {
     while (op->count < items) {
         uint16_t key = (uint16_t)cake__below(trial, CAKE__TRIAL_DRAW_CLIENTS, trial->plan.keys);
-        bool is_new = true;
+        if (trial->shards != NULL && op->count > 0) /* An atomic write stays in one slot. */
+            key = op->keys[0] % 5 == 4 ? op->keys[0] : (uint16_t)(op->keys[0] / 5 * 5 + key % 4);
+        bool is_new = key < trial->plan.keys;
         for (unsigned i = 0; i < op->count; i++)
             is_new &= op->keys[i] != key;
         if (is_new)
@@ -317,7 +339,7 @@ static int ask_put(cake_store_t *store, const char *keyspace, cake__op_t *op)
     uint32_t most = op->trial->plan.max_value_bytes + VALUE_HEAD;
     uint8_t *values = cake__sim_alloc((size_t)most * op->count);
     for (uint32_t i = 0; i < op->count; i++) {
-        items[i].key = cake_key_bytes(texts[i], cake__key_text(op->keys[i], texts[i]));
+        items[i].key = cake_key_bytes(texts[i], cake__key_text(op->trial, op->keys[i], texts[i]));
         items[i].value = values + (size_t)i * most;
         items[i].len = make_value(op, i, values + (size_t)i * most);
     }
@@ -353,12 +375,12 @@ static void choose_range(scanning_t *scanning)
 {
     const cake__op_t *op = scanning->op;
     uint64_t chance = cake__mix64(op->number + 1);
-    size_t len = cake__key_text(op->keys[0], scanning->after);
+    size_t len = cake__key_text(op->trial, op->keys[0], scanning->after);
     if ((chance & 1) != 0)
         return;
     if ((chance & 2) != 0)
         scanning->range.after = cake__slice(scanning->after, len);
-    len = cake__key_text((uint32_t)((chance >> 8) % op->trial->plan.keys), scanning->prefix);
+    len = cake__key_text(op->trial, (uint32_t)((chance >> 8) % op->trial->plan.keys), scanning->prefix);
     if ((chance & 4) != 0)
         scanning->range.prefix = cake__slice(scanning->prefix, 1 + (chance >> 24) % len);
     scanning->range.limit = (chance & 8) != 0 ? 1 + (chance >> 32) % 8 : 0;
@@ -378,7 +400,7 @@ static int on_scanned(void *arg, const cake_doc_t *doc)
     cake_slice_t key = cake_doc_key(doc), value = cake_doc_value(doc);
     uint32_t number, item, at = 0;
     bool has_value = !scanning->range.keys_only || value.len > 0;
-    if (!cake__key_parse(key, &at) || at >= trial->plan.keys ||
+    if (!cake__key_parse(trial, key, &at) || at >= trial->plan.keys ||
         (has_value && !cake__value_parse(value, &number, &item)))
         cake__violation(trial, "reads", "scan %u returned a document that was never written", scanning->op->number);
     else if (cake__slice_compare(scanning->last, key) >= 0)
@@ -401,7 +423,7 @@ static void check_scanned(const scanning_t *scanning, const cake__stamp_t *befor
     bool is_cut = scanning->range.limit > 0 && scanning->count == scanning->range.limit;
     for (uint32_t at = 0; at < trial->plan.keys; at++) {
         char text[64];
-        cake_slice_t key = cake__slice(text, cake__key_text(at, text));
+        cake_slice_t key = cake__slice(text, cake__key_text(trial, at, text));
         if (is_asked_for(scanning, key) && (!is_cut || cake__slice_compare(key, scanning->last) <= 0))
             cake__check_scanned(trial, scanning->op, at, &before[at], scanning->found[at]);
     }
@@ -438,7 +460,7 @@ static int ask(cake_store_t *store, cake__op_t *op)
     cake_consistency_t level = (cake_consistency_t)op->level;
     cake__keyspace_name(op->keyspace, keyspace);
     for (uint32_t i = 0; i < op->count; i++)
-        keys[i] = cake_key_bytes(texts[i], cake__key_text(op->keys[i], texts[i]));
+        keys[i] = cake_key_bytes(texts[i], cake__key_text(op->trial, op->keys[i], texts[i]));
     switch ((cake__op_kind_t)op->kind) {
     case CAKE__OP_PUT:
         return ask_put(store, keyspace, op);
@@ -461,8 +483,11 @@ static void note_state(cake__op_t *op)
 {
     cake__disk_t *disk = &op->node->disk;
     op->seen = disk->seen[cake__place(op, 0)];
+    for (uint32_t i = 0; i < op->disk_count; i++)
+        op->seen_by[i] = op->trial->nodes[i]->disk.seen[cake__place(op, 0)];
     op->key_floor = cake__floor_of_read(op->trial, op);
-    op->was_refusing = cake__disk_is_refusing(disk, op->keyspace, &op->lane_batches);
+    op->was_refusing = cake__disk_is_refusing(disk, op->keyspace, op->keys[0], &op->lane_batches);
+    op->lacked_plan = op->trial->shards != NULL && op->node->store->sharded == NULL;
     op->is_of_refused = cake_node_is_duplicate(op->node->node);
 }
 
@@ -475,7 +500,7 @@ void cake__op_ask(cake__op_t *op)
     trial->result->writes_asked += writes ? op->count : 0;
     trial->result->reads += !writes;
     char key[64];
-    cake__key_text(op->keys[0], key);
+    cake__key_text(op->trial, op->keys[0], key);
     cake__note_of(node, CAKE__MARK_NONE, "%s #%u %u/%s%s at %s%s", kind_names[op->kind], op->number,
                   (unsigned)op->keyspace, key, op->count > 1 ? " and more" : "",
                   cake_consistency_name((cake_consistency_t)op->level), op->has_condition ? ", with a condition" : "");
@@ -504,6 +529,8 @@ static void draw_condition(cake__trial_t *trial, cake__op_t *op)
     bool is_of_other = cake__below(trial, CAKE__TRIAL_DRAW_ADDED, 8) == 0;
     uint64_t other = cake__below(trial, CAKE__TRIAL_DRAW_ADDED, trial->node_count);
     const cake__disk_t *disk = is_of_other ? &trial->nodes[other]->disk : &op->node->disk;
+    for (uint32_t i = 0; i < trial->node_count && !cake__is_replica_of_key(disk->node, op->keyspace, op->keys[0]); i++)
+        disk = &trial->nodes[(other + i) % trial->node_count]->disk;
     const cake__stamp_t *seen = &disk->seen[cake__place(op, 0)];
     op->has_condition = true;
     if (!seen->is_tombstone && !seen->was_killed && cake__below(trial, CAKE__TRIAL_DRAW_ADDED, 16) != 0)

@@ -9,6 +9,7 @@
 #include "node/node.h"
 #include "sim/groups.h"
 #include "sim/registers.h"
+#include "sim/store_shards.h"
 #include "store/replicas/peers.h"
 #include "store/documents/release.h"
 
@@ -113,6 +114,7 @@ static int start_node(cake__trial_node_t *node, bool with_seeds)
         /* Half of the seeds free expired values as a backend with a size limit does. Simulated disks never block. */
         node->store->releases->is_enabled |= trial->seed % 2 == 0;
         cake__check_counted(node);
+        cake__store_shards_open(node);
     }
     if (err == 0)
         err = cake_store_watch(node->store, NULL, on_change, node, &node->changes);

@@ -10,6 +10,7 @@
  * SQLite (files.c) or a user's storage may take the place of those in memory. It is opened at each start, and must then
  * have every row that it had said was written. */
 #include "sim/groups.h"
+#include "sim/store_shards.h"
 #include "storage/storage.h"
 #include "store/documents/keyspace.h"
 
@@ -25,10 +26,10 @@ static unsigned lane_of(cake__disk_t *disk, cake_slice_t keyspace)
     return cake__lane_of(keyspace, disk->lane_count);
 }
 
-unsigned cake__disk_lane(cake__disk_t *disk, uint32_t keyspace)
+unsigned cake__disk_lane(cake__disk_t *disk, uint32_t keyspace, uint32_t key)
 {
     char name[32];
-    cake__keyspace_name(keyspace, name);
+    cake__stored_keyspace(disk->trial, keyspace, key, name);
     return lane_of(disk, cake__slice_str(name));
 }
 
@@ -151,6 +152,28 @@ static void note_row(cake__disk_t *disk, const cake_write_t *write)
         disk->rows[place] = now;
 }
 
+/* The copy of a shard ends with the batch that stores the marker of its erasure, although the rows go later. */
+static void note_erasure(cake__disk_t *disk, const cake_meta_write_t *meta)
+{
+    const cake__trial_t *trial = disk->trial;
+    const size_t head = strlen(CAKE__ERASING_META);
+    if (meta->value.len == 0 || !cake__slice_has_prefix(meta->name, cake__slice_str(CAKE__ERASING_META)))
+        return;
+    const cake__observed_shard_t *shard =
+        cake__observed_shard(trial, cake__slice((const char *)meta->name.data + head, meta->name.len - head));
+    if (shard == NULL)
+        return;
+    cake__note_of(disk->node, CAKE__MARK_EVENT, "erases its copy of shard %u of %s", shard->index, shard->space->name);
+    for (uint32_t place = 0; place < trial->plan.keyspaces * trial->plan.keys; place++) {
+        if (cake__shard_of_key(trial, place / trial->plan.keys, place % trial->plan.keys) != shard)
+            continue;
+        if (cake__stamp_is_above(&disk->seen[place], &disk->erased[place]))
+            disk->erased[place] = disk->seen[place];
+        disk->seen[place] = (cake__stamp_t){0};
+        disk->node->told[place] = disk->node->written[place] = 0;
+    }
+}
+
 /* The store only asks whether there is room (store/documents/room.c). */
 static bool changes_nothing(const cake_batch_t *batch)
 {
@@ -182,6 +205,8 @@ static int apply(cake__disk_t *disk, unsigned lane, const cake_batch_t *batch)
         if (batch->writes[i].kind == CAKE_WRITE_ERASE || disk->rows != NULL)
             note_row(disk, &batch->writes[i]);
     }
+    for (size_t i = 0; err == 0 && i < batch->meta_count; i++)
+        note_erasure(disk, &batch->metas[i]);
     for (size_t i = 0; err == 0 && i < batch->write_count; i++) {
         if (!cake__is_foreign(disk->trial, batch->writes[i].keyspace))
             cake__check_together(disk, &batch->writes[i]);
@@ -227,9 +252,9 @@ static int disk_write(cake_storage_t *storage, const cake_batch_t *batch)
     return err;
 }
 
-bool cake__disk_is_refusing(cake__disk_t *disk, uint32_t keyspace, uint64_t *batches)
+bool cake__disk_is_refusing(cake__disk_t *disk, uint32_t keyspace, uint32_t key, uint64_t *batches)
 {
-    unsigned lane = cake__disk_lane(disk, keyspace);
+    unsigned lane = cake__disk_lane(disk, keyspace, key);
     *batches = disk->batches[lane];
     return disk->is_refusing[lane];
 }
@@ -359,8 +384,8 @@ bool cake__disk_row(cake__disk_t *disk, uint32_t keyspace, uint32_t key, cake__s
 {
     char name[32], text[64];
     cake_id_t id;
-    cake__keyspace_name(keyspace, name);
-    size_t len = cake__key_text(key, text);
+    cake__stored_keyspace(disk->trial, keyspace, key, name);
+    size_t len = cake__key_text(disk->trial, key, text);
     int err = cake__key_id(cake__slice(text, len), &id);
     CAKE_ASSERT(err == 0 && (disk->rows == NULL || disk->is_open));
     cake_storage_t *inner = storage_of(disk, cake__slice_str(name));
@@ -378,7 +403,7 @@ bool cake__disk_row(cake__disk_t *disk, uint32_t keyspace, uint32_t key, cake__s
 void cake__disk_damage(cake__disk_t *disk, uint32_t keyspace, uint32_t key)
 {
     char name[32];
-    cake__keyspace_name(keyspace, name);
+    cake__stored_keyspace(disk->trial, keyspace, key, name);
     unsigned lane = lane_of(disk, cake__slice_str(name));
     const cake_write_t write = {
         .kind = CAKE_WRITE_ERASE, .keyspace = cake__slice_str(name), .id = disk->trial->key_ids[key]};
@@ -425,6 +450,7 @@ void cake__disk_new(cake__trial_t *trial, cake__trial_node_t *node)
     disk->ops.flags |= trial->plan.has_fetches ? CAKE_STORAGE_FETCHES : 0;
     disk->is_empty = true;
     disk->seen = cake__sim_alloc(cake__seen_bytes(trial));
+    disk->erased = cake__sim_alloc(cake__seen_bytes(trial));
     bool is_of_user = workload != NULL && workload->open_storage != NULL;
     if (is_of_user || trial->options.storage == CAKE_SIM_STORAGE_SQLITE) {
         disk->rows = cake__sim_alloc(cake__seen_bytes(trial));
@@ -446,6 +472,7 @@ void cake__disk_free(cake__disk_t *disk)
     cake__votes_free(disk->snapshots);
     drop_lanes(disk);
     cake__free(&cake__libc_alloc, disk->seen);
+    cake__free(&cake__libc_alloc, disk->erased);
     cake__free(&cake__libc_alloc, disk->rows);
 }
 
@@ -467,6 +494,7 @@ void cake__disk_lose(cake__disk_t *disk)
     drop_lanes(disk);
     make_lanes(disk);
     memset(disk->seen, 0, cake__seen_bytes(disk->trial));
+    memset(disk->erased, 0, cake__seen_bytes(disk->trial));
     if (disk->rows != NULL)
         memset(disk->rows, 0, cake__seen_bytes(disk->trial));
     disk->is_empty = true;
@@ -521,7 +549,7 @@ static void compare_rows(cake__disk_t *disk)
     for (uint32_t i = 0; i < trial->plan.keyspaces * trial->plan.keys; i++) {
         cake__stamp_t found, *row = &disk->rows[i];
         char name[32];
-        cake__keyspace_name(i / trial->plan.keys, name);
+        cake__stored_keyspace(trial, i / trial->plan.keys, i % trial->plan.keys, name);
         (void)cake__disk_row(disk, i / trial->plan.keys, i % trial->plan.keys, &found);
         if (!disk->is_unsure[lane_of(disk, cake__slice_str(name))] &&
             (found.hlc != row->hlc || found.is_tombstone != row->is_tombstone || found.op != row->op))

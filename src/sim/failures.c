@@ -242,7 +242,7 @@ static bool is_for_this_run(cake__trial_t *trial)
     bool is_drawn = below(trial, ONE_IN) == 0;
     bool has_time = plan->timeout_ms * CAKE_NS_PER_MS > WAYS_MOST * plan->latency_max_ns;
     return is_drawn && has_time && plan->queue_bytes == 0 && plan->forget_after_ms == 0 && !plan->has_fetches &&
-           trial->node_count > 2 && trial->options.writes > 0;
+           trial->node_count > 2 && trial->options.writes > 0 && trial->shards == NULL;
 }
 
 bool cake__fail_once(cake__trial_t *trial)

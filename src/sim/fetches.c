@@ -72,7 +72,7 @@ int cake__fetch_batch(cake__disk_t *disk, const cake_batch_t *batch)
         const cake_write_t *write = &batch->writes[i];
         uint32_t keyspace, key, op, item;
         if (write->context == NULL || write->kind != CAKE_WRITE_PUT ||
-            !cake__keyspace_parse(trial, write->keyspace, &keyspace) || !cake__key_parse(write->key, &key) ||
+            !cake__keyspace_parse(trial, write->keyspace, &keyspace) || !cake__key_parse(trial, write->key, &key) ||
             !cake__value_parse(write->value, &op, &item) || op % 4 != 0)
             continue;
         trial->result->fetches++;

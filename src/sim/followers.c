@@ -54,7 +54,7 @@ static void on_change(void *arg, const cake_change_t *change)
     if (change->is_reset) {
         cake__note_of(follower->node, CAKE__MARK_EVENT, "its watch is reset");
         forget_all(follower);
-    } else if (!cake__key_parse(change->key, &key) || key >= trial->plan.keys ||
+    } else if (!cake__key_parse(trial, change->key, &key) || key >= trial->plan.keys ||
                (!change->is_delete && !cake__value_parse(change->value, &op, &item))) {
         cake__violation(trial, "watch", "the watch on node %u reported a change that was never written",
                         follower->node->id);

@@ -3,6 +3,7 @@
  * call. The other checkers go on, without their excuses for faults. This finds registries that differ for ever, and
  * replicas that are counted but no longer exist. */
 #include "sim/sim.h"
+#include "sim/store_shards.h"
 
 #include <stdio.h>
 
@@ -12,11 +13,13 @@
 
 void cake__last_begin(cake__trial_t *trial)
 {
-    size_t places = (size_t)trial->plan.keyspaces * trial->plan.keys;
-    size_t first = cake__do_quorums_hold(trial) ? 1 : 0; /* floors of all replicas are in row 0 */
-    if (!cake__do_levels_hold(trial))                    /* what was acknowledged may be lost with a disk */
-        memset(trial->floors + first * places, 0,
-               (1 + trial->plan.data_centers - first) * places * sizeof *trial->floors);
+    /* What was acknowledged may be lost with a disk. The floors of all replicas are those of majority 0. */
+    for (uint32_t keyspace = 0; keyspace < trial->plan.keyspaces && !cake__do_levels_hold(trial); keyspace++) {
+        for (uint32_t majority = cake__do_quorums_hold(trial, keyspace); majority <= trial->plan.data_centers;
+             majority++)
+            memset(cake__floor_of(trial, majority, (size_t)keyspace * trial->plan.keys), 0,
+                   trial->plan.keys * sizeof *trial->floors);
+    }
     trial->is_last_round = true;
 }
 
@@ -40,20 +43,24 @@ void cake__last_step(cake__trial_t *trial, int step)
 
 static bool is_late(const cake__op_t *op)
 {
-    return op->err == CAKE_ECONSISTENCY || op->err == CAKE_ETIMEDOUT;
+    const bool is_late_forward =
+        op->err == CAKE_EUNCERTAIN || op->err == CAKE_EBUSY ||
+        (op->err == CAKE_ENOTENOUGHNODES && op->done_ns - op->issued_ns >= op->trial->plan.timeout_ms * CAKE_NS_PER_MS);
+    return op->err == CAKE_ECONSISTENCY || op->err == CAKE_ETIMEDOUT || (is_late_forward && !cake__has_run_locally(op));
 }
 
 static bool is_as_it_should(const cake__op_t *op)
 {
     const cake__trial_t *trial = op->trial;
-    bool has_others = op->level > CAKE_THREE || op->level < trial->node_count;
-    uint64_t ways = trial->plan.has_fetches ? WAYS_MOST * LEVELS : WAYS_MOST;
+    uint32_t replicas = trial->shards != NULL ? trial->shards->spaces[op->keyspace].replicas : trial->node_count;
+    bool has_others = op->level > CAKE_THREE || op->level < replicas;
+    uint64_t ways = trial->plan.has_fetches ? WAYS_MOST * LEVELS : trial->shards != NULL ? 2 * WAYS_MOST : WAYS_MOST;
     bool has_room = trial->plan.queue_bytes == 0; /* else some writes wait for a session */
     bool has_time = has_room && trial->plan.timeout_ms * CAKE_NS_PER_MS > ways * trial->plan.latency_max_ns;
-    if (op->err == CAKE_EBUSY)
-        return trial->plan.pending_bytes != 0; /* all come at once, which may be too many */
+    if (op->err == CAKE_EBUSY && trial->plan.pending_bytes != 0)
+        return true; /* all come at once, which may be too many */
     if (!has_others)
-        return op->err == CAKE_ENOTENOUGHNODES;
+        return op->err == CAKE_ENOTENOUGHNODES || (trial->shards != NULL && is_late(op) && !has_time);
     return op->err == 0 || (op->err == CAKE_ENOTFOUND && op->kind == CAKE__OP_GET_AT) || (is_late(op) && !has_time);
 }
 

@@ -20,6 +20,8 @@ static void describe(const cake_cluster_operation_t *operation, char *text, size
         snprintf(text, size, "forget %u%s%s", operation->node_id, operation->drain ? " --drain" : "", confirm);
     else if (operation->action == CAKE_CLUSTER_REPLICAS)
         snprintf(text, size, "replicas %u%s", (unsigned)operation->count, confirm);
+    else if (operation->action == CAKE_CLUSTER_CREATE_KEYSPACE)
+        snprintf(text, size, "keyspace create %s", operation->keyspace);
     else
         snprintf(text, size, "recover%s", confirm);
 }

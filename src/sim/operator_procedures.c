@@ -1,6 +1,7 @@
 /* operator_procedures.c has the procedures of the simulated operator (operator.h), as the manual describes them. Each
  * procedure begins and ends with a cluster whose members have all reported that they are ready. */
 #include "sim/operator.h"
+#include "sim/store_shards.h"
 
 #include "register/record.h"
 
@@ -22,6 +23,12 @@ static cake__trial_node_t *draw_member(const cake__operator_run_t *run)
 static uint32_t count_voters(const cake__operator_run_t *run)
 {
     return (uint32_t)cake__min_u64(run->database->replicas, cake__member_count(run->trial));
+}
+
+/* Returns whether every quorum, including those of the sharded keyspaces, survives the loss of a node. */
+static bool is_redundant(const cake__operator_run_t *run)
+{
+    return count_voters(run) >= 3 && cake__fewest_shard_replicas(run->trial) >= 3;
 }
 
 static bool is_sharded(const cake__operator_run_t *run)
@@ -73,7 +80,7 @@ static void forfeit_local_writes(const cake__trial_node_t *node)
 {
     for (uint32_t i = 0; i < node->trial->op_count; i++) {
         cake__op_t *op = node->trial->ops[i];
-        op->is_forfeited |= op->node == node && op->level == CAKE_NONE;
+        op->is_forfeited |= cake__writer_of(op) == node && op->level == CAKE_NONE;
     }
 }
 
@@ -115,6 +122,9 @@ static void start_cluster(cake__operator_run_t *run)
     if (!cake__await_signal_of_all(run, CAKE_SIGNAL_READY))
         return;
     trial->first_count = trial->node_count;
+    for (uint32_t i = 0; trial->shards != NULL && i < trial->shards->space_count; i++)
+        trial->shards->is_created =
+            cake__operate(run, (cake__instruction_t){.operation = cake__creation_of(&trial->shards->spaces[i])});
     if (is_sharded(run) && !trial->is_chaotic)
         cake__sharded_warm_up(trial);
     cake__check_available(run, draw_member(run));
@@ -134,15 +144,15 @@ static void add_nodes(cake__operator_run_t *run, uint32_t count)
 /* With fewer than three voters, a voter is never safe to stop, and the operator accepts the outage. */
 static void restart_nodes(cake__operator_run_t *run)
 {
-    const bool is_redundant = count_voters(run) >= 3;
+    const bool awaits_safety = is_redundant(run);
     const bool awaits_readiness = draw_below(run, 2) == 0;
     cake__note(run->trial, "procedure: rolling restart");
     CAKE__MEMBERS_FOR_EACH(node, run->trial)
     {
-        if (is_redundant && !cake__await_signal(run, node, CAKE_SIGNAL_SAFE_TO_STOP))
+        if (awaits_safety && !cake__await_signal(run, node, CAKE_SIGNAL_SAFE_TO_STOP))
             return;
         stop_node(run, node);
-        if (is_redundant)
+        if (awaits_safety)
             check_availability_sometimes(run);
         start_node(node);
         if (awaits_readiness && !cake__await_signal(run, node, CAKE_SIGNAL_READY))
@@ -242,9 +252,11 @@ static void return_fenced_node(cake__operator_run_t *run, cake__trial_node_t *no
 static cake__instruction_t removal_of(cake__operator_run_t *run, const cake__trial_node_t *node, uint32_t remaining)
 {
     run->trial->result->forgotten++;
-    return (cake__instruction_t){
-        .operation = {.action = CAKE_CLUSTER_FORGET, .node_id = node->id, .drain = !node->is_out_of_service},
-        .may_confirm = remaining < run->database->replicas};
+    return (cake__instruction_t){.operation = {.action = CAKE_CLUSTER_FORGET,
+                                               .node_id = node->id,
+                                               .drain = !node->is_out_of_service,
+                                               .confirm = remaining < cake__most_shard_replicas(run->trial)},
+                                 .may_confirm = remaining < run->database->replicas};
 }
 
 /* A node that was removed without --drain rejoins if it returns. */
@@ -368,6 +380,7 @@ static void forget_log(cake__operator_run_t *run)
 static void forgive_losses(cake__operator_run_t *run, uint32_t first_demand)
 {
     cake__trial_t *trial = run->trial;
+    cake__store_shards_forget(trial);
     for (uint32_t i = 0; i < trial->op_count; i++) {
         bool survives = false;
         CAKE__MEMBERS_FOR_EACH(node, trial)
@@ -494,13 +507,13 @@ static bool try_any_procedure(cake__operator_run_t *run)
 {
     const uint32_t members = cake__member_count(run->trial), voters = count_voters(run);
     const uint32_t choice = draw_below(run, 13);
-    if (choice < 2 && members + 2 <= MEMBERS_MAX)
+    if (choice < 2 && members + 2 <= (run->trial->shards != NULL ? CAKE__SHARDED_NODES_MAX : MEMBERS_MAX))
         add_nodes(run, 1 + draw_below(run, 2));
     else if (choice == 2)
         restart_nodes(run);
-    else if ((choice == 3 || choice == 4) && voters >= 3)
+    else if ((choice == 3 || choice == 4) && is_redundant(run))
         replace_nodes(run);
-    else if (choice == 5 && voters >= 3)
+    else if (choice == 5 && is_redundant(run))
         remove_dead_node(run);
     else if ((choice == 6 || choice == 7) && members >= 2)
         drain_nodes(run, choice - 5);
@@ -510,7 +523,7 @@ static bool try_any_procedure(cake__operator_run_t *run)
         dispute_replicas(run);
     else if ((choice == 10 || choice == 11) && voters >= 2 && (!is_sharded(run) || voters == members))
         recover_cluster(run);
-    else if (choice == 12 || (choice == 11 && is_sharded(run)))
+    else if ((choice == 12 && run->trial->shards == NULL) || (choice == 11 && is_sharded(run)))
         restore_cluster(run);
     else
         return false;

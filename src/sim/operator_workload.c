@@ -1,5 +1,6 @@
 /* operator_workload.c runs the phases of the operator's workload. See operator.h. */
 #include "sim/operator.h"
+#include "sim/store_shards.h"
 
 #include <stdio.h>
 
@@ -114,7 +115,7 @@ static void on_client(void *arg)
     if (run->database->sharded != NULL)
         cake__check_owners(run->database);
     const uint32_t choice = cake__operator_below(run, 3);
-    if (choice == 0)
+    if (choice == 0 && (trial->shards == NULL || trial->shards->is_created))
         cake__ask_store(node);
     else if (choice == 1)
         cake__ask_registers(node);
@@ -173,10 +174,13 @@ static void check_final_state(cake__operator_run_t *run)
         return;
     cake__check_registers(trial);
     cake__check_final(trial);
-    const cake__op_t *lost = cake__find_missing_write(cake__first_member(trial), CAKE_NONE, CAKE_NEVER);
-    if (lost != NULL)
-        cake__violation(trial, "acknowledged", "acknowledged operation %u at %s on node %u was lost", lost->number,
-                        cake_consistency_name((cake_consistency_t)lost->level), lost->node_id);
+    CAKE__MEMBERS_FOR_EACH(node, trial)
+    {
+        const cake__op_t *lost = cake__find_missing_write(node, CAKE_NONE, CAKE_NEVER);
+        if (lost != NULL)
+            cake__violation(trial, "acknowledged", "acknowledged operation %u at %s on node %u was lost", lost->number,
+                            cake_consistency_name((cake_consistency_t)lost->level), lost->node_id);
+    }
     if (run->database->sharded != NULL)
         cake__sharded_check(run->database);
     cake__check_database(run->database);

@@ -100,7 +100,7 @@ static void on_damage(void *arg, const cake_damage_t *damage)
     cake__trial_t *trial = verifying->node->trial;
     char name[32], key[64];
     cake__keyspace_name(verifying->keyspace, name);
-    size_t len = cake__key_text(verifying->key, key);
+    size_t len = cake__key_text(trial, verifying->key, key);
     bool is_it = verifying->has_damage && damage->kind == CAKE_DAMAGE_MISSING && damage->is_healed &&
                  strcmp(damage->keyspace, name) == 0 &&
                  memcmp(&damage->id, &trial->key_ids[verifying->key], sizeof damage->id) == 0 &&
@@ -137,7 +137,7 @@ static cake__trial_node_t *draw_node(cake__trial_t *trial)
     cake__trial_node_t *node = trial->nodes[below(trial, trial->node_count)];
     bool is_drawn = below(trial, VERIFY_ONE_IN) == 0;
     bool is_ready = node->state == CAKE__IS_UP && node->waiting == 0 && node->store->is_joined;
-    return is_drawn && is_ready ? node : NULL;
+    return is_drawn && is_ready && trial->shards == NULL ? node : NULL;
 }
 
 void cake__verify_some(cake__trial_t *trial)

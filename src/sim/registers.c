@@ -4,6 +4,7 @@
 
 #include "register/chores.h"
 #include "sim/groups.h"
+#include "sim/store_shards.h"
 
 #include <inttypes.h>
 #include <stdio.h>
@@ -349,17 +350,18 @@ void cake__histories_end(cake__trial_t *trial)
 void cake__registers_new(cake__trial_t *trial)
 {
     static const uint8_t shares[] = {0, 10, 30, 60};
-    if (trial->groups == NULL && (trial->options.workload != NULL || trial->options.no_registers))
+    if (trial->groups == NULL && trial->shards == NULL &&
+        (trial->options.workload != NULL || trial->options.no_registers))
         return;
     struct cake__trial_registers *all = trial->registers = cake__sim_alloc(sizeof *all);
-    all->is_first_use_forming = below(trial, 6) == 0 && trial->groups == NULL;
+    all->is_first_use_forming = below(trial, 6) == 0 && trial->groups == NULL && trial->shards == NULL;
     bool does_it_matter =
         all->is_first_use_forming || (trial->plan.kinds & (CAKE_SIM_DISK_LOSS | CAKE_SIM_FORGET)) != 0;
     all->patience_ms = !does_it_matter ? 60000 : trial->scenes != NULL ? 30000 : 9000;
     if (trial->scenes == NULL && !all->is_first_use_forming && below(trial, 64) == 0)
         all->patience_ms = 1200; /* less than gossip may take: forming would miss nodes */
     all->timeout_ms = 300 + below(trial, 4000);
-    if (trial->groups != NULL) /* Groups must be created after the faults, and their calls use this timeout. */
+    if (trial->groups != NULL || trial->shards != NULL) /* Their work after the faults uses this timeout. */
         all->timeout_ms = cake__max_u64(all->timeout_ms, CALL_FLIGHTS * trial->plan.latency_max_ns / CAKE_NS_PER_MS);
     all->keys = 1 + (uint32_t)below(trial, CAKE__KEYS_IN_USE);
     all->mean_ms = below(trial, 24) == 0 ? 100 : 1600;
@@ -374,6 +376,8 @@ void cake__registers_new(cake__trial_t *trial)
     all->round_from = UINT32_MAX;
     if (cake__has_operator_workload(trial)) /* The timers keep their defaults, and no TTL hides a lost register. */
         all->patience_ms = all->ttl_share = 0;
+    if (trial->shards != NULL) /* The coordinator chooses the acceptors. */
+        all->patience_ms = all->order_ms = 0;
     if (trial->scenes != NULL) {
         all->mean_ms *= 2;
         all->order_ms *= 4;
@@ -385,7 +389,7 @@ void cake__registers_start(cake__trial_t *trial)
     if (trial->registers == NULL)
         return;
     cake__acceptors_start(trial);
-    if (trial->groups != NULL) /* The groups are the only clients. */
+    if (trial->groups != NULL || trial->shards != NULL) /* The groups or the planner are the only clients. */
         return;
     cake__locks_start(trial);
     cake__world_at(trial->world, cake__world_now_ns(trial->world) + 1, on_client, trial);
@@ -396,13 +400,14 @@ int cake__registers_open(cake__trial_node_t *node)
     const struct cake__trial_registers *all = node->trial->registers;
     if (all == NULL)
         return 0;
-    const cake_registers_options_t options = {.size = sizeof options,
-                                              .store = node->store,
-                                              .timeout_ms = all->timeout_ms,
-                                              .patience_ms = all->patience_ms,
-                                              .replace_after_ms = cake__has_operator_workload(node->trial)
-                                                                      ? node->trial->groups->options.replace_after_ms
-                                                                      : 0};
+    const cake_registers_options_t options = {
+        .size = sizeof options,
+        .store = node->store,
+        .timeout_ms = all->timeout_ms,
+        .patience_ms = all->patience_ms,
+        .replace_after_ms = cake__has_operator_workload(node->trial) ? node->trial->groups->options.replace_after_ms
+                            : node->trial->shards != NULL            ? node->trial->shards->replace_after_ms
+                                                                     : 0};
     cake__votes_open(node->disk.votes);
     int err = cake_registers_open(node->node, &node->disk.votes->base, &options, &node->registers);
     node->disk.votes->is_open = err == 0;

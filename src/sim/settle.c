@@ -2,6 +2,7 @@
  * tombstones must go, and the nodes must stop and leave nothing. */
 #include "sim/groups.h"
 #include "sim/kinds.h"
+#include "sim/store_shards.h"
 #include "store/documents/agent.h"
 #include "store/documents/lease.h"
 
@@ -68,6 +69,17 @@ static bool is_whole(cake__trial_t *trial, char *why, size_t size)
 {
     return cake__is_converged(trial, why, size) && cake__is_membership_exact(trial, why, size) &&
            cake__has_given_way(trial, why, size);
+}
+
+static bool are_shards_placed(cake__trial_t *trial, char *why, size_t size)
+{
+    CAKE__MEMBERS_FOR_EACH(node, trial)
+    {
+        snprintf(why, size, "node %u is not up", (unsigned)node->id);
+        if (node->state != CAKE__IS_UP)
+            return false;
+    }
+    return cake__are_shards_placed(trial, why, size);
 }
 
 /* The end of a collection is a write that no client asks for, and checks take some milliseconds. */
@@ -254,6 +266,9 @@ void cake__settle(cake__trial_t *trial)
 {
     uint64_t began_ns = cake__world_now_ns(trial->world);
     cake__verify_some(trial);
+    if (trial->shards != NULL && !(await(trial, "acceptors", cake__are_acceptors_whole, 2 * CONVERGENCE_NS) &&
+                                   await(trial, "placement", are_shards_placed, 2 * CONVERGENCE_NS)))
+        return;
     if (!await(trial, "redis", cake__are_talks_over, CONVERGENCE_NS) ||
         !await(trial, "convergence", is_whole, convergence_ns(trial)) ||
         !await(trial, "kinds", cake__are_kinds_over, DEADLINES_NS))

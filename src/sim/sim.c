@@ -1,6 +1,8 @@
 /* One seed from beginning to end: the cluster forms, faults and clients run, all is mended, and the checks follow. */
+#include "base/slot.h"
 #include "sim/groups.h"
 #include "sim/scenes.h"
+#include "sim/store_shards.h"
 #include "store/documents/keyspace.h"
 
 #include <stdio.h>
@@ -101,6 +103,7 @@ static void run_phases(cake__trial_t *trial)
     cake__registers_start(trial);
     if (cake__has_sharded_workload(trial))
         cake__sharded_warm_up(trial);
+    cake__store_shards_create(trial);
     trial->disks_hold = false;
     uint64_t chaos_ns = trial->options.seconds * CAKE__SECOND_NS * 2 / 3;
     trial->chaos_ends_ns = cake__world_now_ns(world) + chaos_ns;
@@ -149,10 +152,13 @@ static int make_world(cake__trial_t *trial)
 static void make_key_ids(cake__trial_t *trial)
 {
     trial->key_ids = cake__sim_alloc(trial->plan.keys * sizeof *trial->key_ids);
+    trial->key_slots = cake__sim_alloc(trial->plan.keys * sizeof *trial->key_slots);
     for (uint32_t key = 0; key < trial->plan.keys; key++) {
         char text[64];
-        int err = cake__key_id(cake__slice(text, cake__key_text(key, text)), &trial->key_ids[key]);
+        const cake_slice_t slice = cake__slice(text, cake__key_text(trial, key, text));
+        int err = cake__key_id(slice, &trial->key_ids[key]);
         CAKE_ASSERT(err == 0);
+        trial->key_slots[key] = (uint16_t)cake__slot_of(slice);
     }
 }
 
@@ -177,6 +183,8 @@ static void free_trial(cake__trial_t *trial)
     cake__free(&cake__libc_alloc, trial->floors);
     cake__free(&cake__libc_alloc, trial->deleted);
     cake__free(&cake__libc_alloc, trial->key_ids);
+    cake__free(&cake__libc_alloc, trial->key_slots);
+    cake__free(&cake__libc_alloc, trial->shards);
     cake__free(&cake__libc_alloc, trial);
 }
 
@@ -213,9 +221,11 @@ int cake__sim_run(uint64_t seed, const cake_sim_options_t *options, cake_sim_res
     }
     for (unsigned i = 0; i < CAKE__TRIAL_DRAW_COUNT; i++)
         cake__random_init(&trial->draws[i], cake__mix64(seed + 1) ^ cake__mix64(i + 1000));
+    cake__store_shards_new(trial);
     cake__plan_draw(trial);
     cake__scenes_draw(trial);
     cake__trial_groups_plan(trial);
+    cake__store_shards_plan(trial);
     result->nodes = trial->options.nodes;
     result->storage = trial->options.storage;
     cake__plan_print(trial, result->faults, sizeof result->faults);
@@ -229,6 +239,7 @@ int cake__sim_run(uint64_t seed, const cake_sim_options_t *options, cake_sim_res
     run_phases(trial);
     cake__workload_gone_all(trial);
     result->ok = !cake__has_failed(trial);
+    cake__store_shards_report(trial);
     cake__picture_end(trial);
     result->virtual_ms = cake__world_now_ns(trial->world) / CAKE_NS_PER_MS;
     result->events = cake__world_event_count(trial->world);

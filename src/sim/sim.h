@@ -16,6 +16,7 @@
  *   load.c       sustained load, memory and TTLs         groups.h     Raft groups and their workload
  *   consistent.h the workload for consistent Redis databases
  *   sharded.h    the workload for sharded databases
+ *   store_shards.h  the workload for sharded keyspaces
  *   operator.h   the workload in which an operator performs the documented procedures
  *   range.c      many seeds, determinism, shrinking      explore.c    every interleaving of small cases
  *
@@ -126,6 +127,8 @@ typedef struct cake__disk {
     bool is_unsure[CAKE__TRIAL_LANES_MAX];        /* the last write failed */
     cake__pending_t pending[CAKE__TRIAL_LANES_MAX];
     cake__stamp_t *seen; /* keyspace * plan.keys + key */
+    /* These are the greatest writes in the copies of shards that the node has erased. `seen` covers only its present copies. */
+    cake__stamp_t *erased;
     uint32_t generation; /* counts losses */
     bool may_fail;
     bool is_full;    /* for a while: refuses all batches */
@@ -140,7 +143,7 @@ typedef struct cake__disk {
 
 void cake__pending_keep(cake__pending_t *pending, const cake_batch_t *batch);
 void cake__pending_drop(cake__pending_t *pending);
-unsigned cake__disk_lane(cake__disk_t *disk, uint32_t keyspace);
+unsigned cake__disk_lane(cake__disk_t *disk, uint32_t keyspace, uint32_t key);
 void cake__disk_new(cake__trial_t *trial, cake__trial_node_t *node);
 void cake__disk_free(cake__disk_t *disk);
 void cake__disk_age(cake__disk_t *disk); /* while it is open: leaves only what version 0.1.0 writes */
@@ -150,8 +153,8 @@ void cake__disk_crash(cake__disk_t *disk, bool with_power); /* the process is go
 bool cake__stamp_is_above(const cake__stamp_t *a, const cake__stamp_t *b);
 void cake__disk_hang(cake__disk_t *disk, uint64_t duration_ns); /* calls wait; its node may not die meanwhile */
 void cake__disk_damage(cake__disk_t *disk, uint32_t keyspace, uint32_t key); /* erases the row behind the store */
-/* Whether the last batch of the keyspace's lane failed, and how many were written there. */
-bool cake__disk_is_refusing(cake__disk_t *disk, uint32_t keyspace, uint64_t *batches);
+/* Whether the last batch of the key's lane failed, and how many were written there. */
+bool cake__disk_is_refusing(cake__disk_t *disk, uint32_t keyspace, uint32_t key, uint64_t *batches);
 /* The row of a key as the disk has it now; false: none. */
 bool cake__disk_row(cake__disk_t *disk, uint32_t keyspace, uint32_t key, cake__stamp_t *out);
 
@@ -277,6 +280,7 @@ typedef struct cake__op {
     bool was_seen;      /* on some disk */
     bool may_turn_up;   /* refused by a disk that cannot tell */
     bool is_of_refused; /* its node had been refused for its id before */
+    bool lacked_plan;   /* Its node was new, and did not know that the keyspace is sharded. */
     bool is_forfeited;  /* An operator has given up every disk that was promised to have the write. */
     uint16_t keys[CAKE__OP_ITEMS_MAX];
     uint32_t starts; /* of the node */
@@ -290,6 +294,9 @@ typedef struct cake__op {
     cake_hlc_t node_floor;  /* the greatest stamp that the node's clients had got when it was asked */
     cake_hlc_t key_floor;   /* of reads at a level: the greatest stamp that its majority had acknowledged */
     cake__stamp_t seen;     /* what the disk of its node had when it was asked */
+    /* Any voter may run an operation on a shard, so the operation also notes what each of these disks had. */
+    uint32_t disk_count;
+    cake__stamp_t seen_by[];
 } cake__op_t;
 
 static inline bool cake__op_deletes(const cake__op_t *op, uint32_t item)
@@ -313,11 +320,13 @@ void cake__ask_store(cake__trial_node_t *node); /* Sends a random request. */
 void cake__clients_free(cake__trial_t *trial);
 void cake__clients_node_gone(cake__trial_node_t *node); /* its callbacks will not come */
 /* Keys, values and names of keyspaces: made, and read back. */
-size_t cake__key_text(uint32_t key, char out[64]);
-bool cake__key_parse(cake_slice_t text, uint32_t *key);
-bool cake__keyspace_parse(const cake__trial_t *trial, cake_slice_t name, uint32_t *keyspace);
+size_t cake__key_text(const cake__trial_t *trial, uint32_t key, char out[64]);
+bool cake__key_parse(const cake__trial_t *trial, cake_slice_t text, uint32_t *key);
+bool cake__keyspace_parse(const cake__trial_t *trial, cake_slice_t name, uint32_t *keyspace); /* or of a shard */
 bool cake__value_parse(cake_slice_t value, uint32_t *op, uint32_t *item);
 void cake__keyspace_name(uint32_t keyspace, char out[32]);
+/* Writes the name under which the storage has the key, which is that of a shard if the keyspace is sharded. */
+void cake__stored_keyspace(const cake__trial_t *trial, uint32_t keyspace, uint32_t key, char out[32]);
 
 /* ---- workload.c: code of users ------------------------------------------------------------------------------------*/
 
@@ -478,9 +487,10 @@ void cake__check_acked(cake__trial_t *trial, const cake__op_t *op); /* check_ack
 void cake__check_refused(cake__trial_t *trial, const cake__op_t *op);
 void cake__check_kept(cake__trial_t *trial);
 bool cake__do_levels_hold(const cake__trial_t *trial);
-bool cake__do_quorums_hold(const cake__trial_t *trial);                    /* of all replicas; also after a lost disk */
+bool cake__do_quorums_hold(const cake__trial_t *trial, uint32_t keyspace); /* of all replicas; also after a lost disk */
 bool cake__disk_has(const cake__trial_node_t *node, const cake__op_t *op); /* or what came later */
 void cake__raise_floors(cake__trial_t *trial, const cake__op_t *op);       /* check_reads.c */
+cake_hlc_t *cake__floor_of(const cake__trial_t *trial, uint32_t majority, size_t place);
 cake_hlc_t cake__floor_of_read(const cake__trial_t *trial, const cake__op_t *op);
 void cake__check_read(cake__trial_t *trial, const cake__op_t *op, const cake_result_t *result);
 void cake__check_scanned(cake__trial_t *trial, const cake__op_t *op, uint32_t key, const cake__stamp_t *before,
@@ -545,6 +555,7 @@ typedef enum cake__trial_draw {
     CAKE__TRIAL_DRAW_WIPES,
     CAKE__TRIAL_DRAW_LOAD,
     CAKE__TRIAL_DRAW_GROUPS,
+    CAKE__TRIAL_DRAW_SHARDS,
     CAKE__TRIAL_DRAW_COUNT
 } cake__trial_draw_t;
 
@@ -594,11 +605,13 @@ struct cake_sim {
     struct cake__load *load;                 /* NULL: none */
     struct cake__trial_registers *registers; /* NULL: none */
     struct cake__trial_groups *groups;       /* NULL: none */
+    struct cake__trial_shards *shards;       /* NULL: no keyspace is sharded */
     cake_hlc_t told;                         /* the stamp in the last answer to any client */
     uint32_t writes_left;
     void *run; /* of the workload */
     uint32_t steps_left;
     cake_id_t *key_ids;
+    uint16_t *key_slots;
     cake_hlc_t *floors;  /* per majority (check_reads.c) and place: the greatest stamp that it has acknowledged */
     cake_hlc_t *deleted; /* per place: the greatest tombstone that ever was durable, on lost disks too */
 
