@@ -5,6 +5,7 @@
  * and says what to do next. A running node is drained only if its votes can move, or if they may end. */
 #include "cluster/intent.h"
 #include "cluster/roll.h"
+#include "cluster/shard_removal.h"
 #include "group/group.h"
 #include "group/ring.h"
 #include "register/view.h"
@@ -34,6 +35,7 @@ typedef struct {
     bool is_removed;                                /* The drain has finished, or the node was stopped. */
     uint64_t storage;                               /* The drain concerns this disk. */
     uint64_t confirm_ns; /* A drain that has lost its successor asks for confirm at this time, unless it is 0. */
+    cake__shard_drain_t shards;
 } removal_t;
 
 /* ---- The node's votes -------------------------------------------------------------------------------------------- */
@@ -194,6 +196,7 @@ static int finish_removal(cake__operation_t *operation)
     cake_registers_t *registers = operation->parts.registers;
     const verdict_t verdict = judge_votes(operation, HAS_NO_MAJORITY);
     (void)say_removed(operation);
+    cake__shards_say_shortage(operation);
     if (verdict.outlook == HAS_NO_MAJORITY)
         return cake__operation_say(operation, 0, "%s has no majority: start its other nodes, or run datacake recover",
                                    verdict.quorum);
@@ -233,6 +236,8 @@ static int move_votes(cake__operation_t *operation)
     const verdict_t verdict = judge_votes(operation, departure->may_shrink ? CAN_SHRINK : CAN_MOVE);
     if (verdict.outlook != HAS_MOVED)
         return wait_for_vote(operation, &verdict);
+    if (cake__shards_await_replacement(operation, operation->request.node_id))
+        return CAKE__OPERATION_WAITS;
     return has_roll(removal) ? finish_removal(operation) : call_roll(operation);
 }
 
@@ -253,6 +258,13 @@ static int remove_stopped(cake__operation_t *operation)
     const cake__peer_t *peer = store == NULL ? NULL : cake__peer_find(store, node_id);
     if (!removal->is_removed && !is_known(operation, peer))
         return cake__operation_say(operation, CAKE_ENOTFOUND, "there is no such replica");
+    if (!removal->is_removed && !operation->request.confirm && cake__shards_say_losses(operation, node_id)) {
+        (void)cake__operation_say(
+            operation, 0,
+            "shards depend on node %u; start the node and add --drain, or repeat with --confirm to accept the loss",
+            node_id);
+        return cake__operation_ask_to_confirm(operation);
+    }
     removal->is_removed = true;
     if (peer != NULL && (peer->is_replica || peer->settling.stored != peer->length)) {
         if (peer->is_replica)
@@ -284,11 +296,15 @@ static int begin_drain(cake__operation_t *operation)
                                    node_id);
     if (!has_roll(removal))
         return call_roll(operation);
+    if (!cake__shard_drain_survey(&removal->shards, operation))
+        return CAKE__OPERATION_WAITS;
     const verdict_t verdict = judge_votes(operation, HAS_NO_MAJORITY);
     if (verdict.outlook >= NEEDS_NODE)
         return cake__operation_say(operation, CAKE_ENOTENOUGHNODES,
                                    "%s would have no majority without node %u: first start or add another node",
                                    verdict.quorum, node_id);
+    if (cake__shard_drain_is_blocked(&removal->shards, operation->request.confirm))
+        return cake__shard_drain_refuse(&removal->shards);
     if (verdict.outlook == CAN_SHRINK && !operation->request.confirm)
         return ask_to_shrink(operation, &verdict);
     return store_departure(operation, CAKE__IS_DRAINING);
@@ -301,13 +317,16 @@ static int watch_drain(cake__operation_t *operation, const cake__departure_t *de
     const uint16_t node_id = operation->request.node_id;
     if (has_new_confirmation(operation, departure))
         return store_departure(operation, departure->stage);
+    if (!cake__shard_drain_survey(&removal->shards, operation))
+        return CAKE__OPERATION_WAITS;
     const verdict_t verdict = judge_votes(operation, HAS_NO_MAJORITY);
-    if (verdict.outlook != CAN_SHRINK || departure->may_shrink)
+    const bool is_blocked = cake__shard_drain_is_blocked(&removal->shards, departure->may_shrink);
+    if (!is_blocked && (verdict.outlook != CAN_SHRINK || departure->may_shrink))
         removal->confirm_ns = 0;
     else if (removal->confirm_ns == 0)
         removal->confirm_ns = cake__deadline_ns(operation->node->env, SUCCESSOR_MS);
     else if (cake__now_ns(operation->node->env) >= removal->confirm_ns)
-        return ask_to_shrink(operation, &verdict);
+        return is_blocked ? cake__shard_drain_refuse(&removal->shards) : ask_to_shrink(operation, &verdict);
     if (verdict.outlook > CAN_SHRINK && has_roll(operation->state))
         (void)cake__operation_wait(operation, "waiting for a node that can take the vote of node %u in %s", node_id,
                                    verdict.quorum);
@@ -315,7 +334,7 @@ static int watch_drain(cake__operation_t *operation, const cake__departure_t *de
         return wait_for_vote(operation, &verdict);
     else if (departure->stage == CAKE__IS_REMOVED)
         (void)cake__operation_wait(operation, "waiting for node %u to leave", node_id);
-    else if (has_roll(operation->state))
+    else if (!cake__shard_drain_wait(&removal->shards) && has_roll(operation->state))
         (void)cake__operation_wait(operation, "waiting for node %u to deliver its writes", node_id);
     return call_roll(operation);
 }

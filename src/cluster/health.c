@@ -271,10 +271,12 @@ int cake__checkup_run(cake_node_t *node, const cake__health_probe_t *probe, cake
     cake__health_check_fitness(&checkup);
     cake__health_check_store_reads(&checkup);
     cake__health_check_store(&checkup);
+    cake__health_check_shards(&checkup);
     cake__health_check_groups(&checkup);
     cake__health_check_port(&checkup);
     cake__health_check_registers(&checkup);
     cake__health_check_group_votes(&checkup);
+    cake__health_check_shard_survival(&checkup);
     cake__health_check_bootstrap_risk(&checkup);
     /* No quorum depends on a drained node, and no voter would confirm that to a node that has left. */
     if (checkup.parts.registers != NULL && cake__voter_facts(checkup.parts.registers).is_removed)

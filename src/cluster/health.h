@@ -5,7 +5,7 @@
  *   health.c            the checkup and the public calls      health_node.c    the node itself and its Redis port
  *   health_store.c      the store                             health_groups.c  the findings about groups
  *   health_registers.c  the registers                         health_votes.c   this node's votes in groups
- *   probe.h             asks the other nodes
+ *   health_shards.c     the sharded keyspaces                 probe.h          asks the other nodes
  *
  * All functions run on the event loop thread. */
 #ifndef CAKE_CLUSTER_HEALTH_H
@@ -121,6 +121,14 @@ void cake__health_check_port(cake__checkup_t *checkup);
 /* health_store.c. The first function denies only the signal "serving", and reports no finding. */
 void cake__health_check_store_reads(cake__checkup_t *checkup);
 void cake__health_check_store(cake__checkup_t *checkup);
+/* These two functions say whether the peer acknowledges quorum writes, and whether it has responded to the probe. */
+struct cake__peer;
+bool cake__health_peer_is_fit(const struct cake__peer *peer);
+bool cake__health_peer_has_responded(const cake__checkup_t *checkup, const struct cake__peer *peer);
+
+/* health_shards.c */
+void cake__health_check_shards(cake__checkup_t *checkup);
+void cake__health_check_shard_survival(cake__checkup_t *checkup);
 
 /* health_registers.c */
 void cake__health_check_registers(cake__checkup_t *checkup);

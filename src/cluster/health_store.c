@@ -134,10 +134,16 @@ static void check_start(cake__checkup_t *checkup)
         check_missed_writes(checkup);
 }
 
-static bool acknowledges_writes(const cake__peer_t *peer)
+bool cake__health_peer_is_fit(const cake__peer_t *peer)
 {
     return cake__peer_has_vote(peer) && cake__peer_is_there(peer) && peer->actor != 0 && !peer->refuses &&
            cake__level_takes_answer(peer->store, CAKE_QUORUM, peer->registry, cake__peer_is_outside(peer));
+}
+
+bool cake__health_peer_has_responded(const cake__checkup_t *checkup, const cake__peer_t *peer)
+{
+    const cake__probe_peer_t *asked = cake__health_probe_find(checkup->probe, peer->node_id);
+    return asked != NULL && asked->is_pulsed && peer->answered_serial > asked->pulse_serial;
 }
 
 static void check_survival(cake__checkup_t *checkup)
@@ -149,9 +155,8 @@ static void check_survival(cake__checkup_t *checkup)
     cake__node_set_t unfit = {0}, silent = {0};
     STORE_FOR_EACH_PEER(peer, store)
     {
-        const cake__probe_peer_t *asked = cake__health_probe_find(checkup->probe, peer->node_id);
-        const bool is_fit = acknowledges_writes(peer);
-        const bool has_responded = asked != NULL && asked->is_pulsed && peer->answered_serial > asked->pulse_serial;
+        const bool is_fit = cake__health_peer_is_fit(peer);
+        const bool has_responded = cake__health_peer_has_responded(checkup, peer);
         expected += is_fit;
         confirmed += is_fit && has_responded;
         if (cake__peer_has_vote(peer) && !(is_fit && has_responded))

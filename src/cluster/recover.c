@@ -1,6 +1,7 @@
 /* recover.c runs the steps of a recovery in the order that recover.h describes. */
 #include "cluster/recover.h"
 
+#include "cluster/shard_removal.h"
 #include "node/identity.h"
 #include "register/keeper.h"
 #include "register/view.h"
@@ -199,6 +200,7 @@ static void describe_losses(cake__operation_t *operation, const damage_t *damage
                             "These nodes are down and would be removed: %s. They could only rejoin with an empty data "
                             "directory. Documents that only they have received would be lost.",
                             damage->lost);
+    (void)cake__shards_say_losses(operation, 0);
     if (damage->are_registers_stuck || damage->has_no_voters)
         cake__operation_say(
             operation, 0, "%s",
@@ -360,6 +362,8 @@ static int repair(cake__operation_t *operation)
         return choose_first_voters(operation);
     if (parts->registers != NULL && cake__configuration(parts->registers)->set != 0 && !recovery->intent.has_written)
         return write_record(operation);
+    if (cake__shards_await_replacement(operation, 0))
+        return CAKE__OPERATION_WAITS;
     return cake__recovery_repair_groups(operation);
 }
 

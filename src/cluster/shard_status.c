@@ -1,6 +1,8 @@
 /* shard_status.c implements <datacake/shards.h>. It combines this node's plan with a survey of all nodes. */
 #include "cluster/shard_status.h"
 
+#include <stdio.h>
+
 #include "base/slot.h"
 #include "base/sort.h"
 #include "cluster/cluster.h"
@@ -41,6 +43,30 @@ cake_shard_phase_t cake__shard_phase(const cake__layout_t *layout)
     if (layout->phase != CAKE__SHARD_STABLE)
         return layout->phase == CAKE__SHARD_COPYING ? CAKE_SHARD_COPYING : CAKE_SHARD_JOINT;
     return former_members(layout) != 0 ? CAKE_SHARD_ERASING : CAKE_SHARD_STABLE;
+}
+
+void cake__shard_tally_add(cake__shard_tally_t *tally, const cake__store_shard_t *shard)
+{
+    const cake__planned_keyspace_t *keyspace = &shard->keyspace->definition;
+    if (tally->count++ == 0) {
+        memcpy(tally->keyspace, keyspace->name, sizeof tally->keyspace);
+        tally->replicas = keyspace->replicas;
+    }
+    if (tally->named < CAKE__NAMED_SHARDS_MAX && strcmp(tally->keyspace, keyspace->name) == 0)
+        tally->indexes[tally->named++] = (uint16_t)shard->index;
+}
+
+cake__shard_phrase_t cake__phrase_shards(const cake__shard_tally_t *tally)
+{
+    cake__shard_phrase_t phrase;
+    size_t len = (size_t)snprintf(phrase.text, sizeof phrase.text, tally->named == 1 ? "shard" : "shards");
+    for (unsigned i = 0; i < tally->named; i++)
+        len += (size_t)snprintf(phrase.text + len, sizeof phrase.text - len, "%s %u", i == 0 ? "" : ",",
+                                tally->indexes[i]);
+    len += (size_t)snprintf(phrase.text + len, sizeof phrase.text - len, " of keyspace %s", tally->keyspace);
+    if (tally->named < tally->count)
+        (void)snprintf(phrase.text + len, sizeof phrase.text - len, " and %u more", tally->count - tally->named);
+    return phrase;
 }
 
 uint32_t cake_store_shard_count(const cake_store_t *store, const char *keyspace)

@@ -15,4 +15,23 @@ cake_shard_state_t cake__shard_state(const cake__store_shard_t *shard, cake__mem
 
 cake_shard_phase_t cake__shard_phase(const cake__layout_t *layout);
 
+/* A tally counts shards, and keeps the first of them for a message. A zeroed tally is empty. */
+#define CAKE__NAMED_SHARDS_MAX 8u
+typedef struct cake__shard_tally {
+    unsigned count;
+    unsigned named;                           /* This many indexes are set. */
+    uint16_t indexes[CAKE__NAMED_SHARDS_MAX]; /* These shards are in `keyspace`. */
+    unsigned replicas;
+    char keyspace[CAKE_KEYSPACE_NAME_MAX + 1];
+} cake__shard_tally_t;
+
+typedef struct cake__shard_phrase {
+    char text[CAKE_KEYSPACE_NAME_MAX + 128];
+} cake__shard_phrase_t;
+
+void cake__shard_tally_add(cake__shard_tally_t *tally, const cake__store_shard_t *shard);
+
+/* Returns "shard 3 of keyspace orders", or "shards 3, 7 of keyspace orders and 12 more". */
+cake__shard_phrase_t cake__phrase_shards(const cake__shard_tally_t *tally);
+
 #endif

@@ -22,6 +22,8 @@
 #include <string.h>
 #include <strings.h>
 
+#include <datacake/shards.h>
+
 #define BATCH_ITEMS      1000u
 #define BATCH_BYTES      (1u << 20)
 #define BATCH_ROOM       (3 * BATCH_BYTES) /* for one, as it grows, and its line */
@@ -377,6 +379,8 @@ static int write_batch(request_t *request, bulk_t *bulk)
     if (bulk->holds == BATCH_ELEMENTS || bulk->holds == BATCH_ENDS)
         return write_elements(request, bulk);
     const bool is_delete = bulk->holds == BATCH_DELETES;
+    /* In a sharded keyspace, looking for each deleted key would block this thread for a round trip. */
+    const bool is_sharded = cake_store_shard_count(request->http->options.store, request->keyspace) > 0;
     cake_write_options_t options = CAKE_WRITE_OPTIONS_INIT;
     cake_edit_t *edits = calloc(bulk->count, sizeof(*edits));
     int err = edits == NULL || bulk->arena.failed ? CAKE_ENOMEM : 0;
@@ -386,7 +390,7 @@ static int write_batch(request_t *request, bulk_t *bulk)
         edits[i].len = bulk->items[i].value_len;
         edits[i].is_delete = is_delete;
         edits[i].ttl_ms = is_delete ? 0 : ttl_ms_of(request, bulk->items[i].expires_ms);
-        bulk->unknown_count += is_delete && !is_there(request, edits[i].key);
+        bulk->unknown_count += is_delete && !is_sharded && !is_there(request, edits[i].key);
     }
     options.level = request->level;
     options.may_split = true;

@@ -130,6 +130,20 @@ static void count_finding(const cake_finding_t *finding, void *counts)
     json_object_set_new(counts, labels, json_integer(json_integer_value(json_object_get(counts, labels)) + 1));
 }
 
+static void write_shard_metrics(text_t *text, const cake_health_t *health)
+{
+    static const char name[] = "datacake_store_shards";
+    expose_family(text, name, "Number of shards of all sharded keyspaces, by their state as this node sees it.");
+    expose_sample(text, name, "state=\"healthy\"",
+                  health->shards - health->under_replicated_shards - health->unavailable_shards);
+    expose_sample(text, name, "state=\"under_replicated\"", health->under_replicated_shards);
+    expose_sample(text, name, "state=\"unavailable\"", health->unavailable_shards);
+    expose_metric(text, "datacake_store_shards_moving", "Number of shards of sharded keyspaces that are moving.",
+                  health->moving_shards);
+    expose_metric(text, "datacake_store_shards_local",
+                  "Number of shards of sharded keyspaces of which this node is a replica.", health->local_shards);
+}
+
 void health_write_metrics(http_t *http, text_t *text, cake_health_t *health)
 {
     static const char findings[] = "datacake_findings";
@@ -142,6 +156,7 @@ void health_write_metrics(http_t *http, text_t *text, cake_health_t *health)
                   "1 if this node can read its store and its Redis databases, and receives their notifications, "
                   "otherwise 0.",
                   health->signals[CAKE_SIGNAL_SERVING].err == 0);
+    write_shard_metrics(text, health);
     expose_family(text, findings, "Number of problems that this node reports, by check and severity.");
     const char *labels;
     const json_t *count;

@@ -1,0 +1,189 @@
+/* shard_removal.c implements shard_removal.h. */
+#include "cluster/shard_removal.h"
+
+#include <stdio.h>
+
+#include "register/shard_planner.h"
+#include "store/replicas/peers.h"
+
+#define SURVEY_MS 1000u
+
+/* Returns the number of shards. Only registers that were opened with the store can move them. */
+static size_t count_shards(const cake__cluster_parts_t *parts)
+{
+    const bool has_planner =
+        parts->store != NULL && parts->registers != NULL && parts->registers->options.store == parts->store;
+    return has_planner ? parts->store->sharding->shard_count : 0;
+}
+
+static cake__host_intent_t intent_at(const cake__cluster_parts_t *parts, const cake__store_shard_t *shard,
+                                     unsigned position)
+{
+    return cake__shard_planner_host(parts->registers, &(cake__store_survey_t){0}, cake__shard_peer(shard, position))
+        .intent;
+}
+
+/* ---- A running node ---------------------------------------------------------------------------------------------- */
+
+/* Returns the number of other nodes that keep the shard or could take it. */
+static unsigned count_hosts(cake__shard_drain_t *drain, const cake__cluster_parts_t *parts,
+                            const cake__store_survey_t *survey, const cake__store_shard_t *shard)
+{
+    const cake__members_t voters = cake__layout_voters(&shard->layout);
+    const uint16_t node_id = drain->operation->request.node_id;
+    unsigned count = 0;
+    for (unsigned i = 0; i < shard->layout.count; i++)
+        count += cake__members_have(voters, i) && shard->layout.members[i].node_id != node_id &&
+                 intent_at(parts, shard, i) == CAKE__HOST_STAYS;
+    for (size_t i = 0; i < survey->count && count < shard->keyspace->definition.replicas; i++) {
+        const uint16_t id = survey->nodes[i].node_id;
+        if (id == node_id || (cake__layout_find(&shard->layout, id) & voters) != 0)
+            continue;
+        const cake__shard_host_t host =
+            cake__shard_planner_host(parts->registers, survey, cake__peer_find(parts->store, id));
+        if (host.intent == CAKE__HOST_STAYS && host.report != NULL && host.report->is_full)
+            drain->full_node = id;
+        else
+            count += host.intent == CAKE__HOST_STAYS && host.report != NULL;
+    }
+    return count;
+}
+
+static void on_surveyed(const cake__store_survey_t *survey, void *arg)
+{
+    cake__shard_drain_t *drain = arg;
+    cake__operation_t *operation = drain->operation;
+    const cake__cluster_parts_t parts = cake__cluster_parts(operation->node);
+    cake__operation_end_call(operation);
+    if (survey->count == 0)
+        return;
+    *drain = (cake__shard_drain_t){operation, cake__deadline_ns(operation->node->env, SURVEY_MS)};
+    for (size_t number = 0; number < count_shards(&parts); number++) {
+        const cake__store_shard_t *shard = parts.store->sharding->shards[number];
+        if ((cake__layout_find(&shard->layout, operation->request.node_id) & cake__layout_voters(&shard->layout)) == 0)
+            continue;
+        const unsigned hosts = count_hosts(drain, &parts, survey, shard);
+        if (hosts < shard->keyspace->definition.replicas)
+            cake__shard_tally_add(hosts == 0 ? &drain->orphaned : &drain->stranded, shard);
+    }
+}
+
+bool cake__shard_drain_survey(cake__shard_drain_t *drain, cake__operation_t *operation)
+{
+    drain->operation = operation;
+    if (count_shards(&operation->parts) == 0)
+        *drain = (cake__shard_drain_t){operation};
+    if (count_shards(&operation->parts) == 0 || cake__now_ns(operation->node->env) < drain->due_ns)
+        return true;
+    if (cake__store_survey(operation->parts.store, on_surveyed, drain) == 0)
+        cake__operation_begin_call(operation);
+    return false;
+}
+
+int cake__shard_drain_refuse(const cake__shard_drain_t *drain)
+{
+    cake__operation_t *operation = drain->operation;
+    const bool is_last = drain->orphaned.count > 0;
+    char remedy[64] = "start or add a node";
+    if (drain->full_node != 0)
+        (void)snprintf(remedy, sizeof remedy, "free disk space on node %u, or add a node", drain->full_node);
+    (void)cake__operation_say(operation, 0, "no other node can take %s from node %u; first %s%s",
+                              cake__phrase_shards(is_last ? &drain->orphaned : &drain->stranded).text,
+                              operation->request.node_id, remedy,
+                              is_last ? "" : ", or repeat with --confirm to continue with fewer replicas");
+    return is_last ? CAKE_ENOTENOUGHNODES : cake__operation_ask_to_confirm(operation);
+}
+
+bool cake__shard_drain_wait(const cake__shard_drain_t *drain)
+{
+    cake__operation_t *operation = drain->operation;
+    const uint16_t node_id = operation->request.node_id;
+    cake__shard_tally_t held = {0}, waiting = {0};
+    char nodes[CAKE__MEMBERS_TEXT_MAX] = "";
+    for (size_t number = 0; number < count_shards(&operation->parts); number++) {
+        const cake__store_shard_t *shard = operation->parts.store->sharding->shards[number];
+        const cake__members_t down = cake__layout_receivers(&shard->layout) & ~cake__shard_live_members(shard);
+        if (cake__layout_find(&shard->layout, node_id) == 0)
+            continue;
+        cake__shard_tally_add(&held, shard);
+        if (down != 0 && waiting.count == 0)
+            (void)cake__members_text(&shard->layout, down, nodes);
+        if (down != 0)
+            cake__shard_tally_add(&waiting, shard);
+    }
+    if (held.count > 0 && waiting.count == held.count)
+        (void)cake__operation_wait(operation, "waiting for %s to start, so that node %u can hand over %s", nodes,
+                                   node_id, cake__phrase_shards(&held).text);
+    else if (held.count > 0)
+        (void)cake__operation_wait(operation, "waiting for node %u to hand over %s", node_id,
+                                   cake__phrase_shards(&held).text);
+    return held.count > 0;
+}
+
+/* ---- Stopped nodes ----------------------------------------------------------------------------------------------- */
+
+bool cake__shards_say_losses(cake__operation_t *operation, uint16_t node_id)
+{
+    const cake__cluster_parts_t *parts = &operation->parts;
+    cake__shard_tally_t emptied = {0}, weakened = {0};
+    for (size_t number = 0; number < count_shards(parts); number++) {
+        const cake__store_shard_t *shard = parts->store->sharding->shards[number];
+        const cake__layout_t *layout = &shard->layout;
+        const cake__members_t live = cake__shard_live_members(shard);
+        cake__members_t voters = cake__layout_voters(layout),
+                        gone = node_id == 0 ? ~live : cake__layout_find(layout, node_id);
+        for (unsigned i = 0; i < layout->count; i++) {
+            const cake__host_intent_t intent = intent_at(parts, shard, i);
+            voters &= intent == CAKE__HOST_REMOVED ? ~(1u << i) : ~0u;
+            gone |= intent == CAKE__HOST_FORGOTTEN ? 1u << i : 0; /* A confirmation also covers earlier removals. */
+        }
+        const cake__members_t removed = node_id == 0 ? gone : cake__layout_find(layout, node_id);
+        const unsigned left = cake__members_count(voters & ~gone & (cake__shard_members_up(shard) | ~live));
+        if ((voters & removed) != 0 && 2 * left <= cake__members_count(cake__layout_with(layout, CAKE__MEMBER_CURRENT)))
+            cake__shard_tally_add(left == 0 ? &emptied : &weakened, shard);
+    }
+    if (emptied.count > 0)
+        (void)cake__operation_say(operation, 0, "The last copy of %s would be lost, with all its documents.",
+                                  cake__phrase_shards(&emptied).text);
+    if (weakened.count > 0)
+        (void)cake__operation_say(operation, 0,
+                                  "The majority of %s would be lost, with the writes that the remaining replicas lack.",
+                                  cake__phrase_shards(&weakened).text);
+    return emptied.count + weakened.count > 0;
+}
+
+/* A move needs a majority of the remaining voters, so the operation does not wait for a shard that has none. */
+bool cake__shards_await_replacement(cake__operation_t *operation, uint16_t node_id)
+{
+    cake__shard_tally_t replacing = {0};
+    for (size_t number = 0; number < count_shards(&operation->parts); number++) {
+        const cake__store_shard_t *shard = operation->parts.store->sharding->shards[number];
+        const cake__layout_t *layout = &shard->layout;
+        cake__members_t removed = 0;
+        for (unsigned i = 0; i < layout->count; i++)
+            removed |= intent_at(&operation->parts, shard, i) == CAKE__HOST_REMOVED ? 1u << i : 0;
+        const cake__members_t awaited = node_id == 0 ? removed : cake__layout_find(layout, node_id);
+        const cake__members_t others = cake__layout_voters(layout) & ~removed;
+        const unsigned live = cake__members_count(others & cake__shard_live_members(shard));
+        if ((awaited & cake__layout_with(layout, CAKE__MEMBER_CURRENT)) != 0 &&
+            (others == 0 || 2 * live > cake__members_count(others)))
+            cake__shard_tally_add(&replacing, shard);
+    }
+    if (replacing.count > 0)
+        (void)cake__operation_wait(operation, "replacing the lost replicas of %s",
+                                   cake__phrase_shards(&replacing).text);
+    return replacing.count > 0;
+}
+
+void cake__shards_say_shortage(cake__operation_t *operation)
+{
+    cake__shard_tally_t lacking = {0};
+    for (size_t number = 0; number < count_shards(&operation->parts); number++) {
+        const cake__store_shard_t *shard = operation->parts.store->sharding->shards[number];
+        if (cake__members_count(cake__layout_voters(&shard->layout)) < shard->keyspace->definition.replicas)
+            cake__shard_tally_add(&lacking, shard);
+    }
+    if (lacking.count > 0)
+        (void)cake__operation_say(operation, 0, "there are too few replicas of %s until you start or add a node",
+                                  cake__phrase_shards(&lacking).text);
+}

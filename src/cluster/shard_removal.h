@@ -1,0 +1,44 @@
+/* shard_removal.h says what the removal of nodes does to the sharded keyspaces. The planner moves the shards, so
+ * forget.c and recover.c only warn, refuse and wait. All functions do nothing if no keyspace is sharded. */
+#ifndef CAKE_CLUSTER_SHARD_REMOVAL_H
+#define CAKE_CLUSTER_SHARD_REMOVAL_H
+
+#include "cluster/operation.h"
+#include "cluster/shard_status.h"
+
+/* This struct holds the result of the latest survey for the drain of the operation's node. */
+typedef struct cake__shard_drain {
+    cake__operation_t *operation;
+    uint64_t due_ns;              /* The next survey starts at this time. It is 0 before the first survey has ended. */
+    cake__shard_tally_t stranded; /* No node can take the place of the draining node in these shards. */
+    cake__shard_tally_t orphaned; /* These shards would have no replica at all. */
+    uint16_t full_node;           /* This node would take shards if it were not full. It may be 0. */
+} cake__shard_drain_t;
+
+/* Returns whether *drain is recent. Otherwise, the function starts a survey, and the step must wait. */
+bool cake__shard_drain_survey(cake__shard_drain_t *drain, cake__operation_t *operation);
+
+/* Returns whether the drain cannot finish as it was requested. */
+static inline bool cake__shard_drain_is_blocked(const cake__shard_drain_t *drain, bool may_shrink)
+{
+    return drain->orphaned.count > 0 || (drain->stranded.count > 0 && !may_shrink);
+}
+
+/* Says why the drain is blocked, and returns the result of the operation. */
+int cake__shard_drain_refuse(const cake__shard_drain_t *drain);
+
+/* Reports the shards that the draining node still has, and returns false if there are none. */
+bool cake__shard_drain_wait(const cake__shard_drain_t *drain);
+
+/* Adds a line to the outcome for the shards that would lose their last copies, and one for those that would lose their
+ * majorities, if this node were removed. The ID 0 stands for all nodes that are down. Returns whether there are any. */
+bool cake__shards_say_losses(cake__operation_t *operation, uint16_t node_id);
+
+/* Reports the shards that are replacing a stopped node, and returns false if there are none. The ID 0 stands for all
+ * removed nodes. */
+bool cake__shards_await_replacement(cake__operation_t *operation, uint16_t node_id);
+
+/* Adds a line to the outcome if a shard still lacks a replica after the removal. */
+void cake__shards_say_shortage(cake__operation_t *operation);
+
+#endif

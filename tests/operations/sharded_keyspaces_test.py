@@ -1,0 +1,92 @@
+"""Tests the commands, the HTTP routes and the findings of sharded keyspaces on real processes."""
+import json
+import pathlib
+import sys
+
+sys.path.append(str(pathlib.Path(__file__).resolve().parents[1]))
+from processes import main, refused, wait_for
+from support.diagnosis import MEMORY, wait_finding
+from support.rescue import succeed
+
+DOCUMENTS = 300
+
+
+def get_status(node):
+    return node.ask("GET", "/cluster/shards").json()["store"]
+
+
+def wait_for_moves(node, shards_by_node):
+    def is_placed():
+        status = get_status(node)
+        return not status["moves_pending"] and {n["id"]: n["shards"] for n in status["nodes"]} == shards_by_node
+    wait_for("the end of the moves", is_placed)
+
+
+def fill(node, keyspace):
+    lines = "".join(json.dumps({"key": f"key-{i}", "value": f"value-{i}"}) + "\n" for i in range(DOCUMENTS))
+    result = node.run("import", keyspace, "-", "--consistency", "quorum", stdin=lines.encode())
+    assert result.status == 0, result.err
+
+
+def assert_filled(node, keyspace):
+    for i in range(0, DOCUMENTS, 10):
+        assert node.get(keyspace, f"key-{i}").body == b"value-%d" % i
+
+
+def test_a_keyspace_follows_the_nodes(cluster):
+    nodes = cluster.of(2, *MEMORY, "--capacity-mib", "1gb")
+    first = nodes[0]
+    assert get_status(first) == {"moves_pending": False, "keyspaces": [], "nodes": []}
+    refused(first.run("keyspace", "create", "orders"), 4, "3 replicas", "only 2 nodes")
+    succeed(first, "keyspace", "create", "orders", "--shards", "8", "--replicas", "2")
+    fill(first, "orders")
+    cluster.add(*MEMORY, "--capacity-mib", "2gb")
+    wait_for_moves(first, {1: 4, 2: 4, 3: 8})
+
+    status = json.loads(first.run("shards", "--json").out)["store"]
+    assert sum(node["documents"] for node in status["nodes"]) == 2 * DOCUMENTS, status
+    assert status["keyspaces"][0]["shards"][7]["slots"] == [14336, 16383], status
+    assert f"Keyspace orders has {DOCUMENTS} documents in 8 shards" in first.run("shards").out.decode()
+    assert first.run("keyspaces").out.split()[:2] == [b"orders", b"%d" % DOCUMENTS]
+    assert len({node.status()["store"]["fingerprint"] for node in nodes}) == 1
+
+    succeed(first, "forget", "3", "--drain", "--confirm")
+    wait_for_moves(first, {1: 8, 2: 8})
+    assert_filled(nodes[1], "orders")
+
+
+def test_bad_input_names_the_cause(cluster):
+    nodes = cluster.of(3, *MEMORY)
+    first = nodes[0]
+    wait_for("three voters", lambda: len(first.ask("GET", "/acceptors").json()["acceptors"]) == 3
+             and not any(voter["joining"] for voter in first.ask("GET", "/acceptors").json()["acceptors"]))
+    assert first.put("old", "a", b"1").status == 200
+    refused(first.run("keyspace", "create", "old"), 5, "already has documents")
+    refused(first.run("keyspace", "create", "x" * 120), 2, "1 to 119 bytes")
+    refused(first.run("keyspace", "create", "x", "--shards", "0"), 2, "--shards must be a number from 1 to 1024")
+    refused(first.run("keyspace", "remove", "x"), 2, "create NAME")
+    for body in {}, {"name": 1}, {"name": "x", "shards": 0}, {"name": "x", "shards": 1025}, {"name": "x", "replicas": 8}:
+        assert first.ask("POST", "/cluster/keyspaces", json.dumps(body)).status == 400, body
+    assert first.ask("POST", "/cluster/keyspaces", '{"name":"solo","shards":6,"replicas":1}').status == 200
+    refused(first.run("keyspace", "create", "solo"), 5, "already exists")
+    assert "reserved for shards" in first.get("\ufdd0solo/0", "a").json()["error"]["message"]
+    fill(first, "solo")
+
+    (owner,) = get_status(first)["keyspaces"][0]["shards"][5]["replicas"]  # The key "a" is in shard 5, and "b" in 1.
+    stopped, other = nodes[owner - 1], nodes[owner % 3]
+    stopped.stop()
+    wait_finding(other, "shard_unavailable", "critical", [owner], "keyspace solo")
+    for words in ("put", "solo", "a", "1"), ("get", "solo", "a"), ("get", "solo", "a", "--consistency", "quorum"):
+        refused(other.run(*words), 4, "shard 5 of keyspace solo", f"node {owner}")
+    assert other.put("solo", "b", b"1").status == 200
+    assert "the counts omit 2 of 6 shards" in other.run("keyspaces").out.decode()
+    assert b'datacake_store_shards{state="unavailable"} 2' in other.ask("GET", "/metrics").body
+    result = other.run("forget", str(owner))
+    refused(result, 2, f"shards depend on node {owner}", "--confirm")
+    assert b"last copy of shards" in result.out and b"5 of keyspace solo" in result.out, result.out
+    succeed(other, "forget", str(owner), "--confirm")
+    assert other.put("solo", "a", b"1").status == 200
+
+
+if __name__ == "__main__":
+    sys.exit(main(globals()))
