@@ -152,6 +152,29 @@ static bool has_unfinished_move(const cake__store_plan_t *plan)
     return has;
 }
 
+/* Returns whether the plan has changed. A node that is down may have an earlier copy, so placing waits for all nodes. */
+static bool take_load_step(const cake__shard_planner_t *planner, const cake__placement_t *placement)
+{
+    const cake__store_plan_t *plan = placement->plan;
+    const cake__planned_keyspace_t *keyspace = plan->keyspaces, *end = keyspace + plan->keyspace_count;
+    while (keyspace < end && strcmp(keyspace->name, planner->wish.name) != 0)
+        keyspace++;
+    cake__layout_t *first = keyspace < end ? &plan->layouts[keyspace->first] : NULL;
+    if (first == NULL || (first->load == planner->load) == (planner->step == CAKE__LOAD_CLOSE))
+        return false;
+    if (planner->step == CAKE__LOAD_PLACE)
+        return first->count == 0 && planner->has_all && cake__place_again(placement, keyspace);
+    if (planner->step != CAKE__LOAD_CLOSE && first->count == 0)
+        return false;
+    for (cake__layout_t *layout = first; layout < first + keyspace->shard_count; layout++) {
+        if (planner->step == CAKE__LOAD_EMPTY)
+            *layout = (cake__layout_t){0};
+        layout->epoch = plan->version;
+        layout->load = planner->step == CAKE__LOAD_OPEN ? 0 : planner->load;
+    }
+    return true;
+}
+
 static bool change_plan(cake_registers_t *registers, const cake__placement_t *placement)
 {
     cake__shard_planner_t *planner = registers->shard_planner;
@@ -160,7 +183,10 @@ static bool change_plan(cake_registers_t *registers, const cake__placement_t *pl
     plan->version = cake__max_u64(plan->version + 1, cake__rescue_of(cake__configuration(registers)->epoch) << 32);
     planner->wish.created = plan->version;
     planner->is_urgent = has_unfinished_move(plan);
-    if (has_wish(registers) && cake__store_plan_add(plan, registers->alloc, &planner->wish) == 0)
+    if (has_wish(registers) && planner->step != CAKE__LOAD_NONE && take_load_step(planner, placement))
+        return true;
+    if (has_wish(registers) && planner->step == CAKE__LOAD_NONE &&
+        cake__store_plan_add(plan, registers->alloc, &planner->wish) == 0)
         return cake__place_keyspace(placement);
     return cake__is_coordinator(registers) && cake__record_is_known(registers) && cake__place_shards(placement);
 }
@@ -230,6 +256,18 @@ void cake__shard_planner_create(cake_registers_t *registers, const cake__planned
     if (!has_wish(registers))
         cake__shard_planner_stop(registers);
     planner->wish = *keyspace;
+    planner->step = CAKE__LOAD_NONE;
     planner->wish_end_ns = cake__deadline_ns(registers->env, WISH_MS);
     schedule(registers, 0);
+}
+
+void cake__shard_planner_load(cake_registers_t *registers, const cake__planned_keyspace_t *keyspace,
+                              cake__load_step_t step, uint64_t load)
+{
+    cake__shard_planner_t *planner = registers->shard_planner;
+    cake__shard_planner_create(registers, keyspace);
+    planner->step = step;
+    planner->load = load;
+    if (step == CAKE__LOAD_NONE)
+        planner->wish_end_ns = 0;
 }

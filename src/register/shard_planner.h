@@ -11,11 +11,23 @@
 
 #define CAKE__PLAN_REGISTER "\1plan\0p" /* No keyspace has such a name. */
 
+/* These are the steps of a load (store/sharding/layout.h). Only the first step applies to a keyspace in any state. The
+ * other steps require that the keyspace still has the given load. */
+typedef enum cake__load_step {
+    CAKE__LOAD_NONE,
+    CAKE__LOAD_CLOSE, /* The shards get the load, and stop serving. */
+    CAKE__LOAD_EMPTY, /* The shards lose their members, which then erase their copies. */
+    CAKE__LOAD_PLACE, /* The shards get new members. */
+    CAKE__LOAD_OPEN,  /* The load ends, and the shards serve again. */
+} cake__load_step_t;
+
 typedef struct cake__shard_planner {
     cake_timer_t timer;
     bool is_running;
     cake__planned_keyspace_t wish; /* An operation on this node wants to create this keyspace until wish_end_ns. */
     uint64_t wish_end_ns;
+    cake__load_step_t step; /* If this is set, the wish is for this step of `load` in an existing keyspace. */
+    uint64_t load;
     cake__buf_t next; /* The running round proposes this plan. */
     uint64_t base;    /* The proposal is derived from this version. */
     bool has_all;     /* Every replica of the store has taken part in the survey. */
@@ -37,5 +49,9 @@ cake__shard_host_t cake__shard_planner_host(const cake_registers_t *registers, c
 /* Finds out whether a round with this survey would change the plan. Returns 0 or CAKE_ENOMEM. */
 int cake__shard_planner_predict(const cake_registers_t *registers, const cake__store_survey_t *survey,
                                 bool *would_change);
+
+/* Works like cake__shard_planner_create, for a step of a load. CAKE__LOAD_NONE withdraws the wish. */
+void cake__shard_planner_load(cake_registers_t *registers, const cake__planned_keyspace_t *keyspace,
+                              cake__load_step_t step, uint64_t load);
 
 #endif

@@ -75,7 +75,8 @@ static int gather_acked(cake__held_t *keyspace, const cake__context_t ***out, si
  * seen its tombstones. */
 static bool is_held(const cake__held_t *keyspace)
 {
-    if (keyspace->is_unlisted && (keyspace->shard == NULL || !cake__shard_receives(keyspace->shard)))
+    const cake__store_shard_t *shard = keyspace->shard; /* A load writes old versions, which a purge would hold off. */
+    if (keyspace->is_unlisted && (shard == NULL || !cake__shard_receives(shard) || shard->layout.load != 0))
         return true;
     return keyspace->pull != NULL || keyspace->serving_count > 0 || cake__watches_hold(keyspace);
 }

@@ -56,7 +56,7 @@ static void note_failed_copies(cake_store_t *store)
     cake__capacity_t *capacity = sharding->capacity;
     for (size_t number = 0; number < sharding->shard_count; number++) {
         const cake__store_shard_t *shard = sharding->shards[number];
-        if (!cake__shard_receives(shard) || cake__shard_is_local(shard))
+        if (!cake__shard_receives(shard) || cake__shard_is_voter(shard))
             continue;
         if (shard->layout.phase == CAKE__SHARD_JOINT)
             capacity->failed_copies = 0;

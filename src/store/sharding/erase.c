@@ -126,7 +126,7 @@ static void start_erasure(cake__held_t *held)
 static bool is_handed_over(const cake__store_shard_t *shard)
 {
     const cake__members_t voters = cake__layout_voters(&shard->layout);
-    if (!cake__orswot_is_joined(shard->held->set))
+    if (!cake__orswot_is_joined(shard->held->set) || shard->layout.count == 0)
         return true;
     bool is_covered = shard->own != 0 && shard->layout.phase == CAKE__SHARD_STABLE &&
                       voters == cake__layout_with(&shard->layout, CAKE__MEMBER_CURRENT);

@@ -247,6 +247,11 @@ static void route(request_t *request)
     const cake__members_t voters = cake__layout_voters(&shard->layout);
     const cake__members_t own = cake__layout_find(&shard->layout, shard->store->node->id);
     const cake__members_t live = voters & (cake__shard_live_members(shard) | own) & ~request->refused;
+    if (shard->layout.load != 0 && request->spec.kind != CAKE__FORWARD_EXPORT) {
+        char text[CAKE__SHARD_TEXT_MAX];
+        fail(request, CAKE_EUNAVAILABLE, cake__shard_say(shard, text, CAKE__SHARD_IS_LOADING));
+        return;
+    }
     if (live == 0) {
         fail_without_voter(request);
         return;
@@ -416,7 +421,8 @@ static int check_request(cake_store_t *store, unsigned kind, const cake__forward
     const cake__forwarding_t *forwarding = forwarding_of(store);
     if (kind >= CAKE__FORWARD_KINDS || forwarding->handlers[kind].fn == NULL)
         return CAKE_EUNAVAILABLE;
-    if (request->shard == NULL || !cake__shard_is_local(request->shard))
+    if (request->shard == NULL ||
+        !(kind == CAKE__FORWARD_EXPORT ? cake__shard_is_voter(request->shard) : cake__shard_is_local(request->shard)))
         return CAKE_ENOTJOINED;
     const bool is_full =
         forwarding->voter_bytes > 0 && forwarding->voter_bytes + request->body.len > store->options.pending_bytes;

@@ -38,6 +38,9 @@ typedef struct cake__shard_member {
 
 typedef struct cake__layout {
     uint64_t epoch; /* The layout has last changed in this version of the plan. */
+    /* Unless this number is 0, a restore or a copy is filling the shard, which serves nothing else (records.h). The
+     * number identifies that *load*. The layout has no members until all nodes have erased their earlier copies. */
+    uint64_t load;
     cake__move_phase_t phase;
     unsigned count;
     cake__shard_member_t members[CAKE__MEMBERS_MAX];

@@ -151,7 +151,7 @@ static bool advance_move(const cake__placement_t *placement, cake__layout_t *lay
 /* Removes the former replicas that are empty or gone. */
 static bool remove_former_members(const cake__placement_t *placement, cake__layout_t *layout)
 {
-    cake__layout_t kept = {.epoch = layout->epoch};
+    cake__layout_t kept = {.epoch = layout->epoch, .load = layout->load};
     for (unsigned i = 0; i < layout->count; i++) {
         const cake__copy_report_t *copy = copy_at(placement, layout, i);
         const bool is_gone = host_at(placement, layout, i)->intent >= CAKE__HOST_FORGOTTEN;
@@ -179,6 +179,8 @@ static bool add_stray_copies(const cake__placement_t *placement, cake__layout_t 
 
 static bool follow_reports(const cake__placement_t *placement, cake__layout_t *layout)
 {
+    if (layout->count == 0)
+        return false;
     if (note_losses(placement, layout))
         return true;
     if (layout->phase != CAKE__SHARD_STABLE)
@@ -275,15 +277,15 @@ static host_t *find_target(const cake__placement_t *placement, const cake__layou
     return best;
 }
 
-bool cake__place_keyspace(const cake__placement_t *placement)
+static bool place_replicas(const cake__placement_t *placement, const cake__planned_keyspace_t *keyspace,
+                           unsigned replicas)
 {
-    const cake__planned_keyspace_t *keyspace = &placement->plan->keyspaces[placement->plan->keyspace_count - 1];
     weigh_hosts(placement);
     count_loads(placement, keyspace);
     for (unsigned shard = 0; shard < keyspace->shard_count; shard++) {
         cake__layout_t *layout = &placement->plan->layouts[keyspace->first + shard];
         layout->epoch = placement->plan->version;
-        for (choice_t choice = {0}; choice.count < keyspace->replicas;) {
+        for (choice_t choice = {0}; choice.count < replicas;) {
             host_t *host = find_target(placement, layout, &choice);
             if (host == NULL)
                 return false;
@@ -294,6 +296,26 @@ bool cake__place_keyspace(const cake__placement_t *placement)
         }
     }
     return true;
+}
+
+bool cake__place_keyspace(const cake__placement_t *placement)
+{
+    const cake__planned_keyspace_t *keyspace = &placement->plan->keyspaces[placement->plan->keyspace_count - 1];
+    return place_replicas(placement, keyspace, keyspace->replicas);
+}
+
+bool cake__place_again(const cake__placement_t *placement, const cake__planned_keyspace_t *keyspace)
+{
+    unsigned accepting = 0;
+    for (const host_t *host = placement->hosts; host < placement->hosts + placement->host_count; host++) {
+        accepting += accepts_shards(host);
+        for (size_t number = keyspace->first; number < keyspace->first + keyspace->shard_count; number++) {
+            if (host->report != NULL && (host->report->stored_version < placement->plan->layouts[number].epoch ||
+                                         cake__survey_copy(host->report, number) != NULL))
+                return false;
+        }
+    }
+    return accepting > 0 && place_replicas(placement, keyspace, (unsigned)cake__min_u64(accepting, keyspace->replicas));
 }
 
 /* ---- Starting moves ---------------------------------------------------------------------------------------------- */
@@ -337,7 +359,7 @@ static bool repair_shard(const cake__placement_t *placement, cake__layout_t *lay
         if (cake__members_have(voters, i) && host_at(placement, layout, i)->intent == CAKE__HOST_STAYS)
             choice.hosts[choice.count++] = host_at(placement, layout, i);
     }
-    if (choice.count >= replicas)
+    if (choice.count >= replicas || layout->count == 0)
         return false;
     for (host_t *host; choice.count < replicas && (host = find_target(placement, layout, &choice)) != NULL;)
         choice.hosts[choice.count++] = host;

@@ -40,6 +40,10 @@ typedef struct cake__placement {
 /* Gives the shards of the plan's last keyspace their first replicas. Returns false if too few nodes accept shards. */
 bool cake__place_keyspace(const cake__placement_t *placement);
 
+/* Gives replicas to the shards of a keyspace that have no members, even if there are fewer nodes than replicas. Returns
+ * false while a node has an earlier copy, or no node accepts shards. */
+bool cake__place_again(const cake__placement_t *placement, const cake__planned_keyspace_t *keyspace);
+
 /* Advances the running moves, and starts new ones. Returns whether a layout has changed. */
 bool cake__place_shards(const cake__placement_t *placement);
 

@@ -2,6 +2,7 @@
 #include "store/sharding/plan.h"
 
 #define PLAN_FORMAT 1u
+#define HAS_LOAD    0x80u
 #define ALL_FLAGS   (CAKE__MEMBER_CURRENT | CAKE__MEMBER_NEXT | CAKE__MEMBER_LOST)
 
 void cake__store_plan_free(cake__store_plan_t *plan, const cake_alloc_t *alloc)
@@ -51,7 +52,9 @@ int cake__store_plan_add(cake__store_plan_t *plan, const cake_alloc_t *alloc, co
 static void put_layout(cake__buf_t *out, const cake__layout_t *layout)
 {
     cake__put_varint(out, layout->epoch);
-    cake__put_u8(out, (uint8_t)layout->phase);
+    cake__put_u8(out, (uint8_t)(layout->phase | (layout->load != 0 ? HAS_LOAD : 0)));
+    if (layout->load != 0)
+        cake__put_varint(out, layout->load);
     cake__put_u8(out, (uint8_t)layout->count);
     for (unsigned i = 0; i < layout->count; i++) {
         cake__put_u16(out, layout->members[i].node_id);
@@ -80,7 +83,9 @@ void cake__store_plan_encode(const cake__store_plan_t *plan, cake__buf_t *out)
 static bool get_layout(cake__reader_t *reader, uint64_t version, cake__layout_t *layout)
 {
     layout->epoch = cake__get_varint(reader);
-    const uint8_t phase = cake__get_u8(reader), count = cake__get_u8(reader);
+    const unsigned state = cake__get_u8(reader), phase = state & ~HAS_LOAD;
+    layout->load = state != phase ? cake__get_varint(reader) : 0;
+    const uint8_t count = cake__get_u8(reader);
     if (layout->epoch == 0 || layout->epoch > version || phase > CAKE__SHARD_JOINT || count > CAKE__MEMBERS_MAX)
         return false;
     layout->phase = (cake__move_phase_t)phase;
@@ -94,7 +99,8 @@ static bool get_layout(cake__reader_t *reader, uint64_t version, cake__layout_t 
         layout->members[layout->count++] = member;
     }
     const bool has_next = cake__layout_with(layout, CAKE__MEMBER_NEXT) != 0;
-    return cake__layout_with(layout, CAKE__MEMBER_CURRENT) != 0 && has_next == (phase != CAKE__SHARD_STABLE);
+    const bool has_replicas = cake__layout_with(layout, CAKE__MEMBER_CURRENT) != 0;
+    return (has_replicas || (count == 0 && layout->load != 0)) && has_next == (phase != CAKE__SHARD_STABLE);
 }
 
 static int get_keyspace(cake__reader_t *reader, const cake_alloc_t *alloc, cake__store_plan_t *plan)

@@ -3,7 +3,7 @@
  *
  *     plan       format u8, version varint, count varint, keyspaces
  *     keyspace   name string, created varint, replicas u8, count varint, layouts
- *     layout     epoch varint, phase u8, count u8, members
+ *     layout     epoch varint, phase u8 (plus 128 if a load follows), load varint, count u8, members
  *     member     node ID u16, flags u8, disk u32, zone u32
  */
 #ifndef CAKE_STORE_PLAN_H

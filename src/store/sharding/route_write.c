@@ -181,7 +181,8 @@ bool cake__route_write(cake__write_call_t *write)
     if (keyspace == NULL && !cake__is_shard_keyspace(write->keyspace_name))
         return false;
     cake__store_shard_t *shard = cake__shard_named(write->store, write->keyspace_name);
-    if (shard != NULL && cake__shard_is_local(shard)) {
+    const bool is_load = write->items[0].as_of != 0 && write->stamp_limit == 0 && !write->clears;
+    if (shard != NULL && (is_load ? cake__shard_is_voter(shard) : cake__shard_is_local(shard))) {
         write->shard = shard;
         return false;
     }

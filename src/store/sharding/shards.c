@@ -95,6 +95,11 @@ bool cake__shard_receives(const cake__store_shard_t *shard)
     return (shard->own & cake__layout_receivers(&shard->layout)) != 0 && !shard->held->is_erasing;
 }
 
+bool cake__shard_is_voter(const cake__store_shard_t *shard)
+{
+    return cake__shard_receives(shard) && (shard->own & cake__layout_voters(&shard->layout)) != 0;
+}
+
 bool cake__shard_has_copy(const cake__store_shard_t *shard)
 {
     const cake__held_t *held = shard->held;
@@ -131,7 +136,7 @@ void cake__shard_take_role(cake__store_shard_t *shard)
         cake__wants_free(shard->held);
     else if ((shard->own & cake__layout_counted(layout)) != 0)
         cake__orswot_set_joined(shard->held->set, true);
-    if (receives && (shard->own & cake__layout_voters(layout)) != 0)
+    if (cake__shard_is_voter(shard) && layout->load == 0)
         atomic_fetch_and(&shard->pins, ~CAKE__SHARD_CLOSED);
     else
         atomic_fetch_or(&shard->pins, CAKE__SHARD_CLOSED);

@@ -165,6 +165,9 @@ cake__members_t cake__shard_live_members(const cake__store_shard_t *shard);
 /* Returns whether this node accepts the writes of other nodes. */
 bool cake__shard_receives(const cake__store_shard_t *shard);
 
+/* Returns whether this node is a voter. Unlike cake__shard_is_local, the result is also true during a load. */
+bool cake__shard_is_voter(const cake__store_shard_t *shard);
+
 /* Returns whether anything of the shard is on this node. */
 bool cake__shard_has_copy(const cake__store_shard_t *shard);
 
