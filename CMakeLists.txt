@@ -135,7 +135,8 @@ cake_room(types/engine SEES encoding dataset)
 cake_room(types/api SEES encoding dataset engine)
 
 cake_layer(paxos USES base)
-cake_layer(register HEADERS registers lock USES base env hlc gossip rpc node crdt storage store paxos TESTS_USE simenv uv)
+cake_layer(register HEADERS registers lock USES base env hlc gossip rpc node crdt storage store types paxos
+           TESTS_USE simenv uv)
 
 cake_layer(raft USES base)
 cake_layer(group USES base env hlc gossip rpc node crdt storage store paxos register raft LINKS cake::XXHASH
@@ -143,7 +144,7 @@ cake_layer(group USES base env hlc gossip rpc node crdt storage store paxos regi
 
 cake_layer(cluster HEADERS cluster health backup shards
            USES base env hlc gossip rpc node crdt storage store paxos register raft group
-           TESTS_USE simenv)
+           TESTS_USE simenv types)
 
 cake_layer(users USES base LINKS cake::OPENSSL)
 

@@ -29,6 +29,10 @@
  * - cake_store_drop also deletes the keyspace's counters and collections. It may delete increments that other nodes
  *   make before they learn of the drop.
  *
+ * In a sharded keyspace, each call runs on a replica of its key's shard, and "this node" below means that replica. A
+ * write whose reply is lost fails with CAKE_EUNCERTAIN, and has been applied at most once. On the event loop thread,
+ * only the asynchronous functions work.
+ *
  * Threads and callbacks follow the rules of <datacake/store.h>:
  *
  * - Any thread may call these functions. On the event loop thread, a function that would block returns CAKE_EDEADLK.
@@ -124,8 +128,8 @@ CAKE_API int cake_types_ends(cake_types_t *types, cake_kind_t kind, cake_key_t k
  * NULL, *now receives the new value as this node sees it. Two nodes can return the same value, so use
  * cake_register_add for unique IDs.
  *
- * Retrying a failed call can count the increment twice. After CAKE_ECONSISTENCY the increment counts, and after an
- * error of the storage backend it may count. After all other errors, nothing was added.
+ * Retrying a failed call can count the increment twice. After CAKE_ECONSISTENCY the increment counts, and after
+ * CAKE_EUNCERTAIN or an error of the storage backend it may count. After all other errors, nothing was added.
  *
  * The call blocks. Returns 0, a store error, or one of these errors:
  *

@@ -4,6 +4,7 @@
 #include "register/chores.h"
 #include "register/keeper.h"
 #include "register/shard_planner.h"
+#include "types/api/service.h"
 
 #define LOOK_AGAIN_MS 1u /* while they stop: whether all has ended */
 
@@ -119,6 +120,8 @@ static int start(cake_node_t *node, void *arg)
     cake_registers_t *registers = &house->registers;
     house->has_begun = true;
     int err = cake__keeper_start(registers);
+    if (err == 0 && registers->options.store != NULL) /* The store cannot start this service of a higher layer. */
+        err = cake__types_serve(registers->options.store);
     if (err == 0)
         err = cake__serving_start(registers);
     if (err == 0)

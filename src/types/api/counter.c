@@ -1,7 +1,11 @@
 /* The public functions for counters. */
 #include "types/engine/counter.h"
 
-#include "types/api/handle.h"
+#include "base/number.h"
+#include "store/sharding/route.h"
+#include "types/api/forwarding.h"
+#include "types/api/query.h"
+#include "types/encoding/element.h"
 
 /* In a Redis database, the counter is part of a string, and the string's document determines the TTL. */
 static bool open_shares(cake__txn_t *txn, cake_slice_t key, cake__string_t *string, cake__parts_t *shares)
@@ -24,7 +28,7 @@ static int read_counter(cake__txn_t *txn, cake_slice_t key, int64_t *value)
     return counter.has_value ? 0 : CAKE_ENOTFOUND;
 }
 
-static void run_get(cake__call_t *call, cake__txn_t *txn)
+void cake__run_get(cake__call_t *call, cake__txn_t *txn)
 {
     call->result.err = read_counter(txn, call->key, &call->value);
 }
@@ -47,7 +51,7 @@ static bool read_base(cake__call_t *call, const cake__string_t *string, int64_t 
     return false;
 }
 
-static void run_add(cake__call_t *call, cake__txn_t *txn)
+void cake__run_add(cake__call_t *call, cake__txn_t *txn)
 {
     cake__string_t string;
     cake__parts_t shares;
@@ -80,7 +84,7 @@ static bool may_set(cake__call_t *call, const cake__string_t *string, int64_t va
     return call->result.err == 0;
 }
 
-static void run_set(cake__call_t *call, cake__txn_t *txn)
+void cake__run_set(cake__call_t *call, cake__txn_t *txn)
 {
     cake__string_t string;
     cake__parts_t shares;
@@ -96,7 +100,7 @@ static void run_set(cake__call_t *call, cake__txn_t *txn)
     cake__counter_free(&counter);
 }
 
-static void run_del(cake__call_t *call, cake__txn_t *txn)
+void cake__run_del(cake__call_t *call, cake__txn_t *txn)
 {
     cake__string_t string;
     cake__parts_t shares;
@@ -115,7 +119,7 @@ static void run_del(cake__call_t *call, cake__txn_t *txn)
 /* ---- making calls -------------------------------------------------------------------------------------------------*/
 
 typedef struct {
-    void (*run)(cake__call_t *call, cake__txn_t *txn);
+    cake__run_fn run;
     cake_key_t key;
     int64_t number;
     cake_consistency_t level;
@@ -128,9 +132,9 @@ static int create_call(cake_types_t *types, const request_t *request, cake__call
         return err;
     (*out)->run = request->run;
     (*out)->number = request->number;
-    (*out)->access = request->run == run_add   ? (cake__access_t)request->level
-                     : request->run == run_get ? CAKE__ACCESS_READ
-                                               : CAKE__ACCESS_EXCLUSIVE;
+    (*out)->access = request->run == cake__run_add   ? (cake__access_t)request->level
+                     : request->run == cake__run_get ? CAKE__ACCESS_READ
+                                                     : CAKE__ACCESS_EXCLUSIVE;
     return 0;
 }
 
@@ -158,38 +162,38 @@ static int wait_for_request(cake_types_t *types, const request_t *request, int64
 int cake_counter_add_async(cake_types_t *types, cake_key_t key, int64_t by, cake_consistency_t level,
                            cake_counter_fn fn, void *arg)
 {
-    return post_request(types, &(request_t){run_add, key, by, level}, fn, arg);
+    return post_request(types, &(request_t){cake__run_add, key, by, level}, fn, arg);
 }
 
 int cake_counter_get_async(cake_types_t *types, cake_key_t key, cake_counter_fn fn, void *arg)
 {
-    return post_request(types, &(request_t){run_get, key, 0, CAKE_NONE}, fn, arg);
+    return post_request(types, &(request_t){cake__run_get, key, 0, CAKE_NONE}, fn, arg);
 }
 
 int cake_counter_set_async(cake_types_t *types, cake_key_t key, int64_t value, cake_consistency_t level,
                            cake_counter_fn fn, void *arg)
 {
-    return post_request(types, &(request_t){run_set, key, value, level}, fn, arg);
+    return post_request(types, &(request_t){cake__run_set, key, value, level}, fn, arg);
 }
 
 int cake_counter_del_async(cake_types_t *types, cake_key_t key, cake_consistency_t level, cake_counter_fn fn, void *arg)
 {
-    return post_request(types, &(request_t){run_del, key, 0, level}, fn, arg);
+    return post_request(types, &(request_t){cake__run_del, key, 0, level}, fn, arg);
 }
 
 int cake_counter_add(cake_types_t *types, cake_key_t key, int64_t by, cake_consistency_t level, int64_t *now)
 {
-    return wait_for_request(types, &(request_t){run_add, key, by, level}, now);
+    return wait_for_request(types, &(request_t){cake__run_add, key, by, level}, now);
 }
 
 int cake_counter_set(cake_types_t *types, cake_key_t key, int64_t value, cake_consistency_t level)
 {
-    return wait_for_request(types, &(request_t){run_set, key, value, level}, NULL);
+    return wait_for_request(types, &(request_t){cake__run_set, key, value, level}, NULL);
 }
 
 int cake_counter_del(cake_types_t *types, cake_key_t key, cake_consistency_t level)
 {
-    return wait_for_request(types, &(request_t){run_del, key, 0, level}, NULL);
+    return wait_for_request(types, &(request_t){cake__run_del, key, 0, level}, NULL);
 }
 
 /* ---- reading on the caller's thread -------------------------------------------------------------------------------*/
@@ -203,6 +207,8 @@ int cake_counter_get(cake_types_t *types, cake_key_t key, int64_t *value)
     *value = 0;
     if (types->store->env->ops->on_loop(types->store->env))
         return CAKE_EDEADLK;
+    if (cake__types_sharded(types) != NULL)
+        return wait_for_request(types, &(request_t){cake__run_get, key, 0, CAKE_NONE}, value);
     int err = cake__prefix_of(CAKE__KEY_STRING, cake_key_slice(&key), &prefix) ? cake__types_begin_read(types, &txn)
                                                                                : CAKE_EINVAL;
     if (err != 0)
@@ -211,32 +217,71 @@ int cake_counter_get(cake_types_t *types, cake_key_t key, int64_t *value)
     return cake__types_end_read(types, &txn, read_counter(&txn, cake_key_slice(&key), value));
 }
 
+/* Sets *sum to NULL if the counter adds nothing to the document, which may be NULL. */
+static int read_sum(cake__txn_t *txn, cake_slice_t key, const cake_doc_t *doc, cake_doc_t **sum)
+{
+    cake__string_t string = {.has_document = doc != NULL};
+    *sum = NULL;
+    if (doc != NULL)
+        string.document = cake__found_stored(doc);
+    cake__string_add_counter(txn, key, &string);
+    if (string.counted == 0 || txn->err != 0)
+        return 0;
+    *sum = cake__doc_make(txn->alloc, key, string.text, cake__max_u64(string.counted, cake_doc_timestamp(doc)),
+                          cake_doc_dot(doc), doc != NULL ? cake_doc_expires(doc) : string.expires_ms);
+    return *sum == NULL ? CAKE_ENOMEM : 0;
+}
+
+/* The input is the document, and the output is the sum. */
+void cake__run_sum(cake__call_t *call, cake__txn_t *txn)
+{
+    cake__reader_t input = cake__call_input(call);
+    cake_doc_t *doc, *sum = NULL;
+    call->result.err = cake__get_doc(&input, &doc);
+    if (call->result.err == 0)
+        call->result.err = read_sum(txn, call->key, doc, &sum);
+    cake__put_doc(call->output, sum);
+    cake_doc_free(doc);
+    cake_doc_free(sum);
+}
+
+static int query_sum(cake_types_t *types, cake_key_t key, const cake_doc_t *doc, cake_doc_t **sum)
+{
+    cake__query_t query;
+    if (doc != NULL && !cake__number_of(cake_doc_value(doc), &(int64_t){0}))
+        return 0;
+    int err = cake__query_open(&query, types, cake__run_sum, CAKE__KEY_STRING, key);
+    if (err != 0)
+        return err;
+    cake__put_doc(&query.input, doc);
+    err = cake__queries_run(&query, 1);
+    cake__reader_t output = cake__query_output(&query);
+    if (err == 0)
+        err = cake__get_doc(&output, sum);
+    cake__query_close(&query);
+    return err;
+}
+
 int cake_counter_sum(cake_types_t *types, cake_key_t key, cake_doc_t **doc)
 {
     const cake_slice_t name = cake_key_slice(&key);
     cake__record_key_t prefix;
     cake__txn_t txn;
+    cake_doc_t *sum = NULL;
+    int err;
     if (types == NULL || doc == NULL)
         return CAKE_EINVAL;
     if (!cake__prefix_of(CAKE__KEY_STRING, name, &prefix))
         return 0; /* No counter has such a key. */
-    int err = cake__types_begin_read(types, &txn);
-    if (err != 0)
-        return err;
-    cake__string_t string = {.has_document = *doc != NULL};
-    if (*doc != NULL)
-        string.document = cake__found_stored(*doc);
-    cake__txn_fail(&txn, cake__types_check(types));
-    cake__string_add_counter(&txn, name, &string);
-    if (string.counted != 0 && txn.err == 0) {
-        cake_doc_t *sum =
-            cake__doc_make(types->alloc, name, string.text, cake__max_u64(string.counted, cake_doc_timestamp(*doc)),
-                           cake_doc_dot(*doc), *doc != NULL ? cake_doc_expires(*doc) : string.expires_ms);
-        err = sum == NULL ? CAKE_ENOMEM : 0;
-        if (sum != NULL) {
-            cake_doc_free(*doc);
-            *doc = sum;
-        }
+    if (cake__types_sharded(types) != NULL) {
+        err = query_sum(types, key, *doc, &sum);
+    } else if ((err = cake__types_begin_read(types, &txn)) == 0) {
+        cake__txn_fail(&txn, cake__types_check(types));
+        err = cake__types_end_read(types, &txn, read_sum(&txn, name, *doc, &sum));
     }
-    return cake__types_end_read(types, &txn, err);
+    if (sum != NULL) {
+        cake_doc_free(*doc);
+        *doc = sum;
+    }
+    return err;
 }

@@ -6,6 +6,7 @@
 
 #include "store/documents/keyspace.h"
 #include "store/reading/read.h"
+#include "types/api/service.h"
 #include "types/engine/elements.h"
 #include "types/engine/reclaimer.h"
 
@@ -112,10 +113,11 @@ static void ignore_result(const cake_result_t *result, int64_t value, void *arg)
 {
 }
 
-/* The event loop thread may not read from a disk, so it lets a queued call do the check for the next attempt. */
+/* The event loop thread may not read from a disk, so it lets a queued call do the check for the next attempt.
+ * In a sharded keyspace, each voter checks its shard. */
 int cake__types_check(cake_types_t *types)
 {
-    int err = check_once(types, cake_store_scan);
+    int err = cake__types_sharded(types) != NULL ? 0 : check_once(types, cake_store_scan);
     if (err != CAKE_EDEADLK)
         return err;
     (void)cake_counter_get_async(types, cake_key_str("?"), ignore_result, NULL);
@@ -130,10 +132,15 @@ static void assume(cake_types_t *types, unsigned has)
         __atomic_fetch_or(&types->db.assumed, has, __ATOMIC_RELAXED);
 }
 
+/* Once the keyspace is sharded, a watch would bring the changes of all shards to this node. */
 static void on_change(void *arg, const cake_change_t *change)
 {
     cake_types_t *types = arg;
-    if (!cake__may_be_collected(change->key))
+    if (cake__types_sharded(types) != NULL) {
+        cake_watch_stop(types->watch);
+        types->watch = NULL;
+    }
+    if (types->watch == NULL || !cake__may_be_collected(change->key))
         return;
     if (cake__is_wipe_or_lease(change->key))
         assume(types, CAKE__HAS_ANY_LIFE);
@@ -144,28 +151,37 @@ static void on_change(void *arg, const cake_change_t *change)
     cake__db_changed(&types->db, change, types->queue.is_reading ? CAKE__CHANGED_DURING_READ : 0);
 }
 
-static void free_types(cake_types_t *types)
+void cake__types_free(cake_types_t *types)
 {
+    cake_watch_stop(types->watch);
     cake__queue_free(&types->queue);
     cake__db_free(&types->db);
     cake__free(types->alloc, types);
 }
 
-static int start_types(cake_node_t *node, void *arg)
+static int attach(cake_types_t *types)
 {
-    cake_types_t *types = arg;
     const cake__held_t *keyspace = cake__keyspace_get(types->store, types->db.name);
     if (keyspace != NULL) {
         types->has_leases = keyspace->has_deadlines;
         assume(types, (keyspace->has_sums ? CAKE__HAS_SUMS : 0) | (keyspace->has_deadlines ? CAKE__HAS_ANY_LIFE : 0));
     }
     int err = cake__reclaimer_attach(&types->db, false);
-    if (err == 0)
+    if (err == 0 && cake__types_sharded(types) == NULL)
         err = cake_store_watch(types->store, types->db.keyspace, on_change, types, &types->watch);
+    if (err != 0 && types->db.reclaimer != NULL)
+        cake__reclaimer_detach(&types->db);
+    return err;
+}
+
+static int start_types(cake_node_t *node, void *arg)
+{
+    cake_types_t *types = arg;
+    int err = cake__types_serve(types->store);
+    if (err == 0)
+        err = attach(types);
     if (err == 0)
         cake__store_lend(types->store);
-    else if (types->db.reclaimer != NULL)
-        cake__reclaimer_detach(&types->db);
     return err;
 }
 
@@ -179,9 +195,8 @@ static void finish_closing(void *arg)
         cake__timer_arm_ms(types->store->env, &types->timer, CALLERS_MS);
         return;
     }
-    cake_watch_stop(types->watch);
     cake__store_take_back(types->store);
-    free_types(types);
+    cake__types_free(types);
     closed(closed_arg);
 }
 
@@ -194,11 +209,11 @@ static void stop_types(cake_node_t *node, void *arg, cake_event_fn closed, void 
     finish_closing(types);
 }
 
-static int open_types(cake_store_t *store, const char *keyspace, cake_types_t **out)
+static cake_types_t *new_types(cake_store_t *store, const char *keyspace)
 {
     cake_types_t *types = cake__calloc(store->alloc, 1, sizeof *types);
     if (types == NULL)
-        return CAKE_ENOMEM;
+        return NULL;
     types->store = store;
     types->alloc = store->alloc;
     types->callers.is_here = store->callers.is_here;
@@ -206,13 +221,34 @@ static int open_types(cake_store_t *store, const char *keyspace, cake_types_t **
     cake__db_init(&types->db, store, keyspace, types->queue.run);
     types->db.directory.is_partial = true;
     types->db.assumed = CAKE__HAS_ANY_PARTS;
+    return types;
+}
+
+int cake__types_open_shard(cake__store_shard_t *shard, cake_types_t **out)
+{
+    *out = new_types(shard->store, shard->name);
+    if (*out == NULL)
+        return CAKE_ENOMEM;
+    (*out)->is_shard = true;
+    (*out)->generation = shard->generation;
+    const int err = attach(*out);
+    if (err != 0)
+        cake__types_free(*out);
+    return err;
+}
+
+static int open_types(cake_store_t *store, const char *keyspace, cake_types_t **out)
+{
+    cake_types_t *types = new_types(store, keyspace);
+    if (types == NULL)
+        return CAKE_ENOMEM;
     snprintf(types->name, sizeof types->name, "datacake.types.%016" PRIx64, cake__draw_u64(store->env));
     const cake_extension_t extension = {types->name, start_types, stop_types};
     int err = cake_node_add_extension(store->node, &extension, types);
     if (err == 0)
         *out = types;
     else
-        free_types(types);
+        cake__types_free(types);
     return err;
 }
 

@@ -8,11 +8,14 @@
  *
  *      a read                     runs in a read-only transaction on the caller's thread (elements.c, listing.c)
  *      a write that has to read   waits in the handle's queue for a transaction (queue.h)
- *      any other write            goes to the store directly (collection.c) */
+ *      any other write            goes to the store directly (collection.c)
+ *
+ * In a sharded keyspace, all three run in the queue of a voter (forwarding.h). */
 #ifndef CAKE_TYPES_HANDLE_H
 #define CAKE_TYPES_HANDLE_H
 
 #include "base/callers.h"
+#include "store/sharding/shards.h"
 #include "types/api/queue.h"
 #include "types/engine/parts.h"
 
@@ -31,8 +34,20 @@ struct cake_types {
     cake_timer_t timer;      /* While the handle closes, this timer checks for remaining calls. */
     cake_event_fn closed;    /* This is NULL while the handle is open. */
     void *closed_arg;
-    char name[32]; /* This is the name of the node extension. */
+    char name[32];       /* This is the name of the node extension. */
+    bool is_shard;       /* The handle is no node extension, but belongs to the service of a voter (service.h). */
+    uint64_t generation; /* The handle was opened for this copy of its shard. */
 };
+
+/* Returns NULL unless the keyspace is sharded, which it may become while the handle is open. */
+static inline cake__sharded_t *cake__types_sharded(const cake_types_t *types)
+{
+    return cake__sharded_find(types->store, types->db.name);
+}
+
+/* Opens the handle of a shard. Its owner frees it when its queue is idle. */
+int cake__types_open_shard(cake__store_shard_t *shard, cake_types_t **out);
+void cake__types_free(cake_types_t *types);
 
 /* Returns CAKE__KEY_NONE for an invalid type. */
 cake__key_kind_t cake__key_kind_of(cake_kind_t kind);
@@ -60,6 +75,8 @@ int cake__record_of_name(cake__record_key_t *prefix, cake_slice_t name);
 int cake__collection_get(cake_types_t *types, cake__key_kind_t kind, cake_key_t key, cake_key_t name, cake_doc_t **out);
 int cake__collection_scan(cake_types_t *types, cake__key_kind_t kind, cake_key_t key, const cake_scan_t *names,
                           cake_doc_fn fn, void *arg);
+/* Returns whether the collection has an element that a scan reports. */
+bool cake__collection_exists(cake__parts_t *parts);
 /* Creates a document for the application. expires_ms may be 0. Returns NULL if there is no memory. */
 cake_doc_t *cake__doc_make(const cake_alloc_t *alloc, cake_slice_t key, cake_slice_t value, cake_hlc_t timestamp,
                            cake_dot_t dot, uint64_t expires_ms);

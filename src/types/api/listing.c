@@ -1,14 +1,18 @@
 /* Lists the counters and collections of a keyspace. The records of one key are adjacent (encoding/record.h), so a
  * listing reads the first record of each key and skips the rest. */
 #include "storage/storage.h"
-#include "types/api/handle.h"
+#include "store/reading/read.h"
+#include "types/api/forwarding.h"
+#include "types/api/query.h"
 #include "types/encoding/element.h"
 #include "types/engine/counter.h"
 
-#define UNLISTED_LOOKS 512u /* One call examines this many keys. */
+#define UNLISTED_LOOKS 512u  /* One call examines this many keys. */
+#define MERGED_LOOKS   4096u /* The first pages of all shards together examine about twice this many keys at most. */
+#define REFILL_LOOKS   64u   /* A later page examines at least this many keys. */
 
 typedef struct listing {
-    cake_types_t *types;
+    cake__txn_t *txn;
     uint8_t kind; /* The listing reads records of this kind. */
     cake__record_key_t prefix, after;
     uint8_t key[CAKE_KEY_MAX]; /* This key was found, unless len is 0. */
@@ -17,6 +21,13 @@ typedef struct listing {
     uint64_t looks_left;         /* So many more keys may be examined, whether they are reported or not. */
     int (*look_at)(const struct listing *listing, cake_listed_t *listed); /* CAKE_ENOTFOUND skips the key. */
 } listing_t;
+
+static int scan_records(const listing_t *listing, const cake_scan_t *range, cake_doc_fn fn, void *arg)
+{
+    const cake__txn_t *txn = listing->txn;
+    return txn->is_foreign ? cake_store_scan(txn->store, txn->db->keyspace, range, fn, arg)
+                           : cake__store_scan(txn->store, txn->db->keyspace, range, txn->now_ms, fn, arg);
+}
 
 static int take_key(void *arg, const cake_doc_t *doc)
 {
@@ -51,13 +62,6 @@ static int begin(listing_t *listing, const cake_scan_t *range)
 
 /* ---- one key ------------------------------------------------------------------------------------------------------*/
 
-static int note_one(void *arg, const cake_doc_t *doc)
-{
-    (void)doc;
-    *(bool *)arg = true;
-    return 0;
-}
-
 static cake__key_kind_t key_kind_of_record(uint8_t record)
 {
     cake_kind_t kind = CAKE_COUNTER;
@@ -66,9 +70,8 @@ static cake__key_kind_t key_kind_of_record(uint8_t record)
     return cake__key_kind_of(kind);
 }
 
-static int examine_parts(cake_types_t *types, cake__parts_t *parts, cake_listed_t *listed)
+static int examine_parts(cake__parts_t *parts, cake_listed_t *listed)
 {
-    static const cake_scan_t first = {.limit = 1, .keys_only = true};
     cake__counter_t counter;
     bool exists = parts->current.written == 0 && !cake__parts_have_shares(parts);
     listed->ends_ms = parts->expires_ms;
@@ -78,9 +81,7 @@ static int examine_parts(cake_types_t *types, cake__parts_t *parts, cake_listed_
         exists = counter.has_value;
         cake__counter_free(&counter);
     } else if (!exists) {
-        cake__txn_fail(parts->txn,
-                       cake__collection_scan(types, parts->kind, cake_key_bytes(listed->key.data, listed->key.len),
-                                             &first, note_one, &exists));
+        exists = cake__collection_exists(parts);
     }
     return exists ? 0 : CAKE_ENOTFOUND;
 }
@@ -89,18 +90,15 @@ static int examine_parts(cake_types_t *types, cake__parts_t *parts, cake_listed_
 static int look_at(const listing_t *listing, cake_listed_t *listed)
 {
     cake__parts_t parts;
-    cake__txn_t txn;
     *listed = (cake_listed_t){.key = cake__slice(listing->key, listing->len)};
-    cake__txn_open_foreign(&txn, &listing->types->db);
-    int err = cake__parts_find(&txn, key_kind_of_record(listing->kind), listed->key, &parts)
-                  ? examine_parts(listing->types, &parts, listed)
-                  : CAKE_ENOTFOUND;
-    return cake__txn_close(&txn) != 0 ? txn.err : err;
+    return cake__parts_find(listing->txn, key_kind_of_record(listing->kind), listed->key, &parts)
+               ? examine_parts(&parts, listed)
+               : CAKE_ENOTFOUND;
 }
 
 static int list(listing_t *listing, uint64_t limit, cake_listed_fn fn, void *arg)
 {
-    const cake_types_t *types = listing->types;
+    cake__txn_t *txn = listing->txn;
     for (uint64_t reported = 0; (limit == 0 || reported < limit) && listing->looks_left > 0; listing->looks_left--) {
         const cake_scan_t range = {.prefix = cake__slice(listing->prefix.data, listing->prefix.len),
                                    .after = cake__slice(listing->after.data, listing->after.len),
@@ -108,14 +106,17 @@ static int list(listing_t *listing, uint64_t limit, cake_listed_fn fn, void *arg
                                    .keys_only = true};
         cake_listed_t listed;
         listing->len = listing->stranger.len = 0;
-        int err = cake_store_scan(types->store, types->db.keyspace, &range, take_key, listing);
+        int err = scan_records(listing, &range, take_key, listing);
         if (err == 0 && listing->stranger.len > 0) {
             listing->after = listing->stranger;
             continue;
         }
         if (err != 0 || listing->len == 0)
             return err;
+        cake__db_open_unindexed(txn->db, txn); /* The keyspace may have been dropped meanwhile. */
         err = listing->look_at(listing, &listed);
+        cake__txn_release_to(txn, 0);
+        err = txn->err != 0 ? txn->err : err;
         if (err != 0 && err != CAKE_ENOTFOUND)
             return err;
         bool exists = err == 0;
@@ -128,23 +129,154 @@ static int list(listing_t *listing, uint64_t limit, cake_listed_fn fn, void *arg
     return 0;
 }
 
+/* ---- the pages of shards ------------------------------------------------------------------------------------------*/
+
+/* A page consists of entries, each with key string, value u64 and ends_ms varint, after a byte 1. A byte 0 and the
+ * cursor string follow. The cursor is empty after the last page. */
+static int put_entry(void *page, const cake_listed_t *listed)
+{
+    cake__put_u8(page, 1);
+    cake__put_string(page, listed->key);
+    cake__put_u64(page, (uint64_t)listed->value);
+    cake__put_varint(page, listed->ends_ms);
+    return 0;
+}
+
+static void end_page(cake__buf_t *page, cake_slice_t cursor)
+{
+    cake__put_u8(page, 0);
+    cake__put_string(page, cursor);
+}
+
+/* Returns false if the cursor follows. */
+static bool get_entry(cake__reader_t *page, cake_listed_t *out)
+{
+    if (cake__get_u8(page) == 0)
+        return false;
+    out->key = cake__get_string(page, CAKE_KEY_MAX);
+    out->value = (int64_t)cake__get_u64(page);
+    out->ends_ms = cake__get_varint(page);
+    return page->err == 0;
+}
+
+static void get_record_key(cake__reader_t *reader, cake__record_key_t *out)
+{
+    const cake_slice_t key = cake__get_string(reader, CAKE_KEY_MAX);
+    out->len = key.len;
+    if (key.len > 0)
+        memcpy(out->data, key.data, key.len);
+}
+
+/* The input is kind u8, the prefix and the cursor as strings, and the number of keys to examine. */
+void cake__run_list(cake__call_t *call, cake__txn_t *txn)
+{
+    cake__reader_t input = cake__call_input(call);
+    listing_t listing = {.txn = txn, .kind = cake__get_u8(&input), .look_at = look_at};
+    get_record_key(&input, &listing.prefix);
+    get_record_key(&input, &listing.after);
+    listing.looks_left = cake__min_u64(cake__get_varint(&input), UNLISTED_LOOKS);
+    if (!cake__call_input_is_valid(call, &input))
+        return;
+    call->result.err =
+        key_kind_of_record(listing.kind) == CAKE__KEY_NONE ? CAKE_EPARSE : list(&listing, 0, put_entry, call->output);
+    end_page(call->output, cake__slice(listing.after.data, listing.looks_left == 0 ? listing.after.len : 0));
+}
+
+static void ask_for_page(cake__query_t *query, const listing_t *listing, cake_slice_t cursor, uint64_t looks)
+{
+    cake__put_u8(&query->input, listing->kind);
+    cake__put_string(&query->input, cake__record_bytes(&listing->prefix));
+    cake__put_string(&query->input, cursor);
+    cake__put_varint(&query->input, looks);
+}
+
+/* This is the position in the keys of one shard. */
+typedef struct head {
+    cake__reader_t page;
+    cake_listed_t next;
+    bool is_over;
+} head_t;
+
+static int advance(head_t *head, cake__query_t *query, const listing_t *listing)
+{
+    while (!get_entry(&head->page, &head->next)) {
+        const cake_slice_t cursor = cake__get_string(&head->page, CAKE_KEY_MAX);
+        head->is_over = cursor.len == 0;
+        if (head->is_over)
+            return head->page.err;
+        ask_for_page(query, listing, cursor, cake__max_u64(listing->looks_left, REFILL_LOOKS));
+        const int err = cake__queries_run(query, 1);
+        if (err != 0)
+            return err;
+        head->page = cake__query_output(query);
+    }
+    return 0;
+}
+
+static head_t *find_least(head_t *heads, size_t count)
+{
+    head_t *least = NULL;
+    for (head_t *head = heads; head < heads + count; head++) {
+        if (!head->is_over && (least == NULL || cake__slice_compare(head->next.key, least->next.key) < 0))
+            least = head;
+    }
+    return least;
+}
+
+/* Reads a page of every shard concurrently, and merges the pages in the order of their keys. */
+static int list_shards(cake_types_t *types, listing_t *listing, uint64_t limit, cake_listed_fn fn, void *arg)
+{
+    cake__sharded_t *keyspace = cake__types_sharded(types);
+    const size_t count = keyspace->definition.shard_count;
+    cake__query_t *queries = cake__calloc(types->alloc, count, sizeof *queries + sizeof(head_t));
+    if (queries == NULL)
+        return CAKE_ENOMEM;
+    head_t *heads = (head_t *)(queries + count), *least;
+    size_t opened = 0;
+    int err = 0;
+    limit = limit == 0 ? UINT64_MAX : limit;
+    listing->looks_left = 2 + 2 * cake__min_u64(limit, MERGED_LOOKS) / count;
+    for (; opened < count &&
+           (err = cake__query_open(&queries[opened], types, cake__run_list, CAKE__KEY_STRING, cake_key_str("*"))) == 0;
+         opened++) {
+        queries[opened].shard = &keyspace->shards[opened];
+        ask_for_page(&queries[opened], listing, cake__record_bytes(&listing->after), listing->looks_left);
+    }
+    if (err == 0)
+        err = cake__queries_run(queries, count);
+    for (size_t i = 0; i < count && err == 0; i++) {
+        heads[i].page = cake__query_output(&queries[i]);
+        err = advance(&heads[i], &queries[i], listing);
+    }
+    while (err == 0 && limit-- > 0 && (least = find_least(heads, count)) != NULL) {
+        err = fn(arg, &least->next);
+        if (err == 0 && limit > 0)
+            err = advance(least, &queries[least - heads], listing);
+    }
+    while (opened > 0)
+        cake__query_close(&queries[--opened]);
+    cake__free(types->alloc, queries);
+    return err;
+}
+
 int cake_types_list(cake_types_t *types, cake_kind_t kind, const cake_scan_t *range, cake_listed_fn fn, void *arg)
 {
     static const cake_scan_t everything = {0};
     if (types == NULL || fn == NULL || cake__record_of(kind) == 0)
         return CAKE_EINVAL;
-    listing_t listing = {.types = types, .kind = cake__record_of(kind), .looks_left = UINT64_MAX, .look_at = look_at};
+    cake__txn_t txn;
+    listing_t listing = {.txn = &txn, .kind = cake__record_of(kind), .looks_left = UINT64_MAX, .look_at = look_at};
     const cake_scan_t *given = range == NULL ? &everything : range;
     int err = begin(&listing, given);
     if (err == 0)
-        err = cake__callers_enter(&types->callers);
+        err = cake__types_begin_read(types, &txn);
     if (err != 0)
         return err;
-    err = cake__types_check(types);
-    if (err == 0)
+    if (cake__types_sharded(types) != NULL)
+        err = list_shards(types, &listing, given->limit, fn, arg);
+    else if ((err = cake__types_check(types)) == 0)
         err = list(&listing, given->limit, fn, arg);
-    cake__callers_leave(&types->callers);
-    return err;
+    return cake__types_end_read(types, &txn, err);
 }
 
 /* ---- what only Redis shows ----------------------------------------------------------------------------------------*/
@@ -166,25 +298,21 @@ static int stop_at_no_name(void *len, const cake_doc_t *doc)
 static int has_current(const listing_t *listing, const cake_scan_t *range)
 {
     cake__parts_t parts;
-    cake__txn_t txn;
-    cake__txn_open_foreign(&txn, &listing->types->db);
-    int found =
-        cake__parts_find(&txn, key_kind_of_record(listing->kind), cake__slice(listing->key, listing->len), &parts)
-            ? cake_store_scan(txn.store, txn.db->keyspace, range, stop_at_current, &parts.current.written)
-            : 0;
-    return cake__txn_close(&txn) != 0 ? txn.err : found;
+    return cake__parts_find(listing->txn, key_kind_of_record(listing->kind), cake__slice(listing->key, listing->len),
+                            &parts)
+               ? scan_records(listing, range, stop_at_current, &parts.current.written)
+               : 0;
 }
 
 /* The record of an empty name is the first record of its collection, and its shares are the first shares. */
 static int has_empty_name(const listing_t *listing, const cake__record_key_t *prefix)
 {
-    const cake_types_t *types = listing->types;
     cake__record_key_t starts[2] = {*prefix, *prefix};
     size_t count = cake__element_shares(&starts[1], prefix->len) ? 2 : 1, len = prefix->len;
     int found = 0;
     for (size_t i = 0; i < count && found == 0; i++) {
         const cake_scan_t first = {.prefix = cake__slice(starts[i].data, starts[i].len), .limit = 1, .keys_only = true};
-        found = cake_store_scan(types->store, types->db.keyspace, &first, stop_at_no_name, &len);
+        found = scan_records(listing, &first, stop_at_no_name, &len);
         found = found == 1 ? has_current(listing, &first) : found == CAKE_ENOTFOUND ? 0 : found;
     }
     return found;
@@ -225,31 +353,98 @@ static int list_unlisted(listing_t *listing, cake_slice_t prefix, cake__record_k
 static const uint8_t unlisted_kinds[] = {CAKE__RECORD_ITEM, CAKE__RECORD_STRING, CAKE__RECORD_FIELD,
                                          CAKE__RECORD_MEMBER, CAKE__RECORD_SCORED};
 
+static bool is_cursor(const cake__record_key_t *at, bool has_lists)
+{
+    return at->len == 0 || (at->len >= 2 && memchr(unlisted_kinds + !has_lists, at->data[1],
+                                                   sizeof unlisted_kinds - !has_lists) != NULL);
+}
+
+static int walk_hidden(cake__txn_t *txn, bool has_lists, cake_slice_t prefix, cake__record_key_t *at, cake_listed_fn fn,
+                       void *arg)
+{
+    listing_t listing = {.txn = txn, .looks_left = UNLISTED_LOOKS, .look_at = look_at_unlisted};
+    int err = is_cursor(at, has_lists) ? 0 : CAKE_EINVAL;
+    for (size_t i = !has_lists; i < sizeof unlisted_kinds && err == 0 && listing.looks_left > 0; i++) {
+        listing.kind = unlisted_kinds[i];
+        err = list_unlisted(&listing, prefix, at, fn, arg);
+    }
+    return err;
+}
+
+/* The input is has_lists u8, and the prefix and the cursor as strings. */
+void cake__run_list_hidden(cake__call_t *call, cake__txn_t *txn)
+{
+    cake__reader_t input = cake__call_input(call);
+    const bool has_lists = cake__get_u8(&input) != 0;
+    const cake_slice_t prefix = cake__get_string(&input, CAKE_KEY_MAX);
+    cake__record_key_t at;
+    get_record_key(&input, &at);
+    if (!cake__call_input_is_valid(call, &input))
+        return;
+    call->result.err = walk_hidden(txn, has_lists, prefix, &at, put_entry, call->output);
+    end_page(call->output, cake__record_bytes(&at));
+}
+
+/* The listing goes through the shards one after another. A cursor may be as long as a key, so the index of the shard
+ * and the position of the kind in unlisted_kinds replace the first two bytes of the record key. */
+#define KIND_POSITIONS 8u
+
+static int query_hidden(cake_types_t *types, bool has_lists, cake_slice_t prefix, cake__record_key_t *at,
+                        cake_listed_fn fn, void *arg)
+{
+    cake__sharded_t *keyspace = cake__types_sharded(types);
+    const uint64_t head = at->len < 2 ? 0 : cake__load_be(at->data, 2);
+    uint64_t index = head / KIND_POSITIONS;
+    cake__query_t query;
+    cake_listed_t listed;
+    if (at->len == 1 || index >= keyspace->definition.shard_count || head % KIND_POSITIONS >= sizeof unlisted_kinds)
+        return CAKE_EINVAL;
+    int err = cake__query_open(&query, types, cake__run_list_hidden, CAKE__KEY_STRING, cake_key_str("*"));
+    if (err != 0)
+        return err;
+    cake__record_key_t cursor = *at;
+    cursor.data[0] = CAKE__RECORD_MARK;
+    cursor.data[1] = unlisted_kinds[head % KIND_POSITIONS];
+    query.shard = &keyspace->shards[index];
+    cake__put_u8(&query.input, has_lists);
+    cake__put_string(&query.input, prefix);
+    cake__put_string(&query.input, cake__slice(cursor.data, cursor.len > 2 ? cursor.len : 0));
+    err = cake__queries_run(&query, 1);
+    cake__reader_t page = cake__query_output(&query);
+    while (err == 0 && get_entry(&page, &listed))
+        err = fn(arg, &listed);
+    get_record_key(&page, &cursor);
+    cake__query_close(&query);
+    if (err != 0 || page.err != 0 || !is_cursor(&cursor, has_lists))
+        return err != 0 ? err : CAKE_EPARSE;
+    *at = cursor;
+    if (cursor.len == 0 && ++index < keyspace->definition.shard_count)
+        at->len = 2;
+    const uint8_t *kind =
+        cursor.len == 0 ? unlisted_kinds : memchr(unlisted_kinds, cursor.data[1], sizeof unlisted_kinds);
+    cake__store_be(at->data, index * KIND_POSITIONS + (uint64_t)(kind - unlisted_kinds), 2);
+    return 0;
+}
+
 static int list_hidden(cake_types_t *types, bool has_lists, cake_slice_t prefix, uint8_t place[CAKE_KEY_MAX],
                        size_t *place_len, cake_listed_fn fn, void *arg)
 {
-    const uint8_t *kinds = unlisted_kinds + !has_lists;
-    const size_t kind_count = sizeof unlisted_kinds - !has_lists;
+    cake__txn_t txn;
     if (types == NULL || fn == NULL || prefix.len > CAKE_KEY_MAX || (prefix.len > 0 && prefix.data == NULL) ||
         place == NULL || place_len == NULL || *place_len > CAKE_KEY_MAX)
         return CAKE_EINVAL;
-    if (*place_len > 0 && (*place_len < 2 || memchr(kinds, place[1], kind_count) == NULL))
-        return CAKE_EINVAL;
-    int err = cake__callers_enter(&types->callers);
+    int err = cake__types_begin_read(types, &txn);
     if (err != 0)
         return err;
     cake__record_key_t at = {.len = *place_len};
-    listing_t listing = {.types = types, .looks_left = UNLISTED_LOOKS, .look_at = look_at_unlisted};
     memcpy(at.data, place, at.len);
-    err = cake__types_check(types);
-    for (size_t i = 0; i < kind_count && err == 0 && listing.looks_left > 0; i++) {
-        listing.kind = kinds[i];
-        err = list_unlisted(&listing, prefix, &at, fn, arg);
-    }
+    if (cake__types_sharded(types) != NULL)
+        err = query_hidden(types, has_lists, prefix, &at, fn, arg);
+    else if ((err = cake__types_check(types)) == 0)
+        err = walk_hidden(&txn, has_lists, prefix, &at, fn, arg);
     memcpy(place, at.data, at.len);
     *place_len = at.len;
-    cake__callers_leave(&types->callers);
-    return err;
+    return cake__types_end_read(types, &txn, err);
 }
 
 int cake_types_redis_only(cake_types_t *types, cake_slice_t prefix, uint8_t place[CAKE_KEY_MAX], size_t *place_len,

@@ -1,7 +1,7 @@
 #include "store/documents/lane.h"
 #include "store/reading/read.h"
 #include "store/writing/write.h"
-#include "types/api/handle.h"
+#include "types/api/forwarding.h"
 
 #define BATCH_CALLS 1024u
 #define TRIES       10u /* A call whose reads keep becoming stale is repeated this often. */
@@ -68,7 +68,17 @@ static void want_batch(cake__queue_t *queue)
     if (queue->is_wanted || queue->is_reading || cake__list_is_empty(&queue->ready))
         return;
     queue->is_wanted = true;
+    queue->types->store->reading->running += queue->types->is_shard;
     env->ops->post(env, &queue->post);
+}
+
+/* The store frees the handle of a shard, so it has to wait for the end of each batch. */
+static void end_batch(const cake__queue_t *queue)
+{
+    if (!queue->types->is_shard)
+        return;
+    queue->types->store->reading->running--;
+    cake__store_check_stopped(queue->types->store);
 }
 
 static void mark_ready(cake__queue_t *queue, key_queue_t *key)
@@ -193,6 +203,13 @@ static void on_written(const cake_result_t *written, void *arg)
 
 /* ---- running a batch ----------------------------------------------------------------------------------------------*/
 
+static void limit_stamps(cake__txn_t *txn, const cake__call_t *call)
+{
+    txn->stamp_limit = cake__min_u64(txn->stamp_limit, call->stamp_limit);
+    for (cake__list_t *link = call->merged.next; link != &call->merged; link = link->next)
+        txn->stamp_limit = cake__min_u64(txn->stamp_limit, call_of(link)->stamp_limit);
+}
+
 static void run_calls(cake__queue_t *queue, cake__list_t *calls)
 {
     cake__txn_t *txn = &queue->txn;
@@ -209,8 +226,14 @@ static void run_calls(cake__queue_t *queue, cake__list_t *calls)
         call->result = (cake_result_t){0};
         call->edit_count = 0;
         txn->may_pause = call->uses_directory;
+        if (call->stamp_limit != 0)
+            limit_stamps(txn, call);
+        if (call->output != NULL)
+            cake__buf_clear(call->output);
         if (txn->err == 0)
             call->run(call, txn);
+        if (call->output != NULL)
+            cake__txn_fail(txn, call->output->err);
         cake__txn_release(txn);
     }
 }
@@ -245,6 +268,8 @@ static bool run_transaction(cake__queue_t *queue, cake__list_t *calls)
     bool must_split = err != 0 && calls->next != calls->prev;
     if (err == 0 && txn->count + call_of(calls->next)->edit_count > 0)
         err = start_write(queue, calls);
+    if (err == CAKE_ECLOSED && queue->types->is_shard)
+        err = CAKE_ENOTJOINED; /* The write has not started, so another voter may run it. */
     cake__txn_clear(txn);
     CAKE_LIST_FOR_EACH(link, calls)
     {
@@ -284,12 +309,17 @@ static void on_join_polled(void *arg)
     repeat_call(&call->types->queue, call);
 }
 
+static uint64_t timeout_of(const cake__call_t *call)
+{
+    return call->options.timeout_ms != 0 ? call->options.timeout_ms : call->types->store->options.timeout_ms;
+}
+
 /* Returns false if the call has to fail instead. */
 static bool wait_for_join(cake__call_t *call)
 {
     const cake_store_t *store = call->types->store;
-    const uint64_t timeout_ms = call->options.timeout_ms != 0 ? call->options.timeout_ms : store->options.timeout_ms;
-    if (!call->writes_documents || call->waited_ms >= timeout_ms || call->types->closed != NULL)
+    if (!call->writes_documents || call->waited_ms >= timeout_of(call) || call->types->closed != NULL ||
+        call->types->is_shard)
         return false;
     call->waited_ms += JOIN_POLL_MS;
     call->timer = CAKE_TIMER_INIT(on_join_polled, call);
@@ -313,6 +343,22 @@ static void on_batch_read(void *arg)
         }
     }
     want_batch(queue);
+    end_batch(queue);
+}
+
+/* A forwarded call that has passed its limit would make the write of the other increments fail. */
+static bool take_overdue(cake__queue_t *queue, cake__call_t *call)
+{
+    const cake_store_t *store = queue->types->store;
+    if (call->stamp_limit == 0 || cake__max_u64(cake_hlc_from_parts(cake__wall_ms(store->env), 0),
+                                                cake_clock_last(cake_node_clock(store->node))) < call->stamp_limit)
+        return false;
+    call->result = (cake_result_t){0};
+    call->txn_err = CAKE_EBUSY;
+    call->queue->active[call->access]++;
+    cake__list_remove(&call->link);
+    cake__list_push_back(&queue->unwritten, &call->link);
+    return true;
 }
 
 /* Calls start in their order. Only an increment may overtake increments that are waiting. Returns how many calls have
@@ -334,6 +380,8 @@ static size_t take_calls(cake__queue_t *queue, key_queue_t *key, size_t most)
         if (must_wait)
             continue;
         count++;
+        if (take_overdue(queue, call))
+            continue;
         cake__list_remove(link);
         cake__list_push_back(is_merged        ? &(*leader)->merged
                              : leader != NULL ? &queue->increments[call->access]
@@ -347,16 +395,55 @@ static size_t take_calls(cake__queue_t *queue, key_queue_t *key, size_t most)
     return count;
 }
 
+static void set_deadline(cake__call_t *call)
+{
+    call->deadline_ns = cake__deadline_ns(call->types->store->env, cake__min_u64(timeout_of(call), CAKE__TIME_MAX_MS));
+}
+
+void cake__call_end_forwarding(cake__call_t *call, const cake_result_t *result)
+{
+    cake_result_t told = *result;
+    told.timeout_ms = told.err == CAKE_ECONSISTENCY ? timeout_of(call) : 0;
+    call->result.err = 0;
+    deactivate(&call->types->queue, call);
+    finish_call(call, &told);
+}
+
+/* A request that a voter refuses is overtaken by later requests, so a write waits here for the earlier writes that
+ * conflict with it. Only the voter orders increments among each other, and reads. */
+static void forward_calls(key_queue_t *key, cake__sharded_t *keyspace)
+{
+    cake__list_t started, *link;
+    cake__list_init(&started);
+    while (!cake__list_is_empty(&key->waiting)) {
+        cake__call_t *call = call_of(key->waiting.next);
+        const unsigned ignored = call->access <= (unsigned)CAKE_ALL ? BIT(call->access) : 0;
+        if (call->access != CAKE__ACCESS_READ && (conflicts_of(call->access) & ~ignored & active_of(key)) != 0)
+            break;
+        if (call->deadline_ns == 0)
+            set_deadline(call); /* The keyspace was not sharded yet when the call was queued. */
+        key->active[call->access]++;
+        cake__list_push_back(&started, cake__list_pop_front(&key->waiting));
+    }
+    while ((link = cake__list_pop_front(&started)) != NULL)
+        cake__call_forward(call_of(link), keyspace);
+}
+
 static void start_batch(void *arg)
 {
     cake__queue_t *queue = arg;
     cake__list_t *link;
     size_t count = 0;
     queue->is_wanted = false;
+    cake__sharded_t *keyspace = cake__types_sharded(queue->types);
+    while (keyspace != NULL && (link = cake__list_pop_front(&queue->ready)) != NULL)
+        forward_calls(CAKE_CONTAINER_OF(link, key_queue_t, ready_link), keyspace);
     while (count < BATCH_CALLS && (link = cake__list_pop_front(&queue->ready)) != NULL)
         count += take_calls(queue, CAKE_CONTAINER_OF(link, key_queue_t, ready_link), BATCH_CALLS - count);
-    if (count == 0)
+    if (count == 0) {
+        end_batch(queue);
         return;
+    }
     queue->is_reading = true;
     queue->batch_run = queue->run;
     queue->was_joined = queue->types->store->is_joined;
@@ -420,18 +507,25 @@ int cake__call_create(cake_types_t *types, cake__key_kind_t kind, const cake_key
     return 0;
 }
 
-static void on_posted(void *arg)
+void cake__call_enqueue(cake__call_t *call)
 {
-    cake__call_t *call = arg;
     cake__queue_t *queue = &call->types->queue;
+    const bool is_sharded = cake__types_sharded(call->types) != NULL;
+    if (is_sharded)
+        set_deadline(call);
     call->queue = find_key(queue, call);
     if (call->queue == NULL) {
         finish_call(call, &(cake_result_t){.err = CAKE_ENOMEM});
         return;
     }
     cake__list_push_back(&call->queue->waiting, &call->link);
-    if ((conflicts_of(call->access) & active_of(call->queue)) == 0)
+    if (is_sharded || (conflicts_of(call->access) & active_of(call->queue)) == 0)
         mark_ready(queue, call->queue);
+}
+
+static void on_posted(void *arg)
+{
+    cake__call_enqueue(arg);
 }
 
 void cake__call_post(cake__call_t *call)
@@ -442,6 +536,7 @@ void cake__call_post(cake__call_t *call)
 }
 
 typedef struct {
+    const cake_types_t *types;
     cake_env_t *env;
     cake_gate_t gate;
     cake_result_t result;
@@ -453,7 +548,10 @@ static void wake_caller(const cake_result_t *result, int64_t value, void *arg)
     waiting_t *waiting = arg;
     waiting->result = *result;
     waiting->value = value;
-    if (result->err == CAKE_EVERSION) /* This message is on the stack of the event loop thread. */
+    const bool is_sharded = cake__types_sharded(waiting->types) != NULL;
+    if (is_sharded)
+        cake__store_note_failure(waiting->types->store, result);
+    if (is_sharded || result->err == CAKE_EVERSION) /* These messages do not outlive the callback. */
         waiting->result.message = cake_strerror(result->err);
     waiting->env->ops->gate_open(waiting->env, &waiting->gate);
 }
@@ -462,7 +560,7 @@ static void wake_caller(const cake_result_t *result, int64_t value, void *arg)
 int cake__call_wait(cake__call_t *call, cake_result_t *result, int64_t *value)
 {
     cake_types_t *types = call->types;
-    waiting_t waiting = {.env = types->store->env};
+    waiting_t waiting = {.types = types, .env = types->store->env};
     if (waiting.env->ops->on_loop(waiting.env)) {
         waiting.result.err = CAKE_EDEADLK;
         free_call(call);

@@ -29,11 +29,14 @@ typedef enum cake__access {
  * treat the increments of this handle like those of any other writer, and the call need not wait for them. */
 #define CAKE__RUN_OF_DOCUMENTS (CAKE_ALL + 1u)
 
+struct cake__call;
+typedef void (*cake__run_fn)(struct cake__call *call, cake__txn_t *txn);
+
 typedef struct cake__call {
     /* The public function that creates the call sets the members of this first group. */
 
     /* This function performs the operation. If it rejects the call, it sets result.err and adds no edit. */
-    void (*run)(struct cake__call *call, cake__txn_t *txn);
+    cake__run_fn run;
     cake__access_t access;
     bool uses_directory;
     /* The call stands in for a write of the store. It works in any keyspace, and waits until the node has joined. */
@@ -42,12 +45,15 @@ typedef struct cake__call {
     cake_done_fn on_done; /* One of the two callbacks is set. */
     cake_counter_fn on_value;
     void *arg;
-    int64_t number; /* This is an amount, a value, a TTL or a number of edits, depending on `run`. */
-    void *context;  /* This points to the edits of a write, or to the query of a sorted set. */
+    int64_t number; /* This is an amount, a value, a TTL or the length of `context`, depending on `run`. */
+    void *context;  /* This points to the edits of a write, or to the input of a query (query.h). */
+    struct cake__store_shard *shard; /* If this is set, the call goes to this shard regardless of its key. */
+    cake_hlc_t stamp_limit; /* A call that a voter serves must write below this timestamp. Other calls have 0. */
 
     /* The function `run` stores its results in these members. */
     cake_result_t result;
     int64_t value;
+    cake__buf_t *output;      /* A query appends to this buffer, which its caller owns. */
     const cake_edit_t *edits; /* These edits are appended to the transaction. */
     size_t edit_count;
 
@@ -60,7 +66,8 @@ typedef struct cake__call {
     struct cake__key_queue *queue;
     int txn_err; /* The transaction has failed with this error. */
     unsigned tries;
-    uint64_t waited_ms; /* The call has waited this long for the node to join. */
+    uint64_t waited_ms;   /* The call has waited this long for the node to join. */
+    uint64_t deadline_ns; /* A call on a sharded keyspace fails at this time. */
     cake_timer_t timer;
     size_t size;
 } cake__call_t;
@@ -86,6 +93,11 @@ typedef struct cake__queue {
 void cake__queue_init(cake__queue_t *queue, cake_types_t *types);
 bool cake__queue_is_idle(const cake__queue_t *queue);
 void cake__queue_free(cake__queue_t *queue);
+
+/* Works like cake__call_post, on the event loop thread. */
+void cake__call_enqueue(cake__call_t *call);
+/* Calls the callback of a call that has been forwarded, and frees the call. */
+void cake__call_end_forwarding(cake__call_t *call, const cake_result_t *result);
 
 /* Creates a call, with `extra` bytes at call->context. Returns 0, CAKE_EINVAL for an invalid key or level, CAKE_EBUSY,
  * CAKE_ENOMEM or CAKE_ECLOSED. Any thread may call this function and the following ones. */

@@ -1,5 +1,5 @@
 /* The public functions for the TTL of a whole counter or collection. */
-#include "types/api/handle.h"
+#include "types/api/forwarding.h"
 #include "types/engine/counter.h"
 #include "types/engine/elements.h"
 #include "types/engine/reclaimer.h"
@@ -22,7 +22,7 @@ static bool open_existing(cake__call_t *call, cake__txn_t *txn, cake__parts_t *p
 
 /* As for a document, the TTL counts from the timestamp of the write. In a Redis database, a counter and the document
  * with its key are one string, and have one TTL. */
-static void run_expire(cake__call_t *call, cake__txn_t *txn)
+void cake__run_expire(cake__call_t *call, cake__txn_t *txn)
 {
     const uint64_t expires_ms = call->number == 0 ? 0 : cake_hlc_unix_ms(cake__txn_now(txn)) + (uint64_t)call->number;
     cake__string_t string = {0};
@@ -36,7 +36,7 @@ static void run_expire(cake__call_t *call, cake__txn_t *txn)
     cake__parts_write_expiry(&parts, expires_ms);
 }
 
-static void run_ends(cake__call_t *call, cake__txn_t *txn)
+void cake__run_ends(cake__call_t *call, cake__txn_t *txn)
 {
     cake__parts_t parts;
     if (open_existing(call, txn, &parts))
@@ -51,7 +51,7 @@ static int create_expire(cake_types_t *types, cake_kind_t kind, const cake_key_t
     if (err != 0)
         return err;
     __atomic_store_n(&types->has_leases, true, __ATOMIC_RELAXED); /* Later writes must queue up behind this call. */
-    (*out)->run = run_expire;
+    (*out)->run = cake__run_expire;
     (*out)->access = CAKE__ACCESS_EXCLUSIVE;
     (*out)->number = (int64_t)ttl_ms;
     return 0;
@@ -62,7 +62,7 @@ static int create_ends(cake_types_t *types, cake_kind_t kind, const cake_key_t *
     int err = cake__call_create(types, cake__key_kind_of(kind), key, CAKE_NONE, 0, out);
     if (err != 0)
         return err;
-    (*out)->run = run_ends;
+    (*out)->run = cake__run_ends;
     (*out)->access = CAKE__ACCESS_UNORDERED;
     return 0;
 }

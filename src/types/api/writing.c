@@ -1,6 +1,7 @@
 /* Writes that carry edits of the caller: elements of collections, and documents that replace counters. */
 #include "types/api/collection.h"
 
+#include "types/api/forwarding.h"
 #include "types/encoding/element.h"
 #include "types/engine/elements.h"
 #include "types/engine/reclaimer.h"
@@ -87,13 +88,14 @@ static int make_edits(const cake_types_t *types, const cake__element_edits_t *el
 
 /* ---- writes that have to read -------------------------------------------------------------------------------------*/
 
-/* A write is a plain write of records unless it may have to deal with a TTL, with increments or with another type. */
+/* A write is a plain write of records unless it may have to deal with a TTL, with increments or with another type.
+ * Only the voters of a shard know that. */
 static bool needs_transaction(const cake_types_t *types, cake__key_kind_t kind)
 {
     return __atomic_load_n(&types->has_leases, __ATOMIC_RELAXED) ||
            ((kind == CAKE__KEY_HASH || kind == CAKE__KEY_SORTED) &&
             (__atomic_load_n(&types->db.assumed, __ATOMIC_RELAXED) & CAKE__HAS_SUMS) != 0) ||
-           cake__reclaimer_has_one_type_per_key(types->db.reclaimer);
+           cake__reclaimer_has_one_type_per_key(types->db.reclaimer) || cake__types_sharded(types) != NULL;
 }
 
 /* A condition names the timestamp that a read returns, which is that of the last increment if there is a later one. The
@@ -133,7 +135,7 @@ static bool check_conditions(cake__call_t *call, cake__parts_t *parts, cake_edit
 }
 
 /* call->context holds the edits twice, because a repeated call needs the original conditions. */
-static void run_write(cake__call_t *call, cake__txn_t *txn)
+void cake__run_write(cake__call_t *call, cake__txn_t *txn)
 {
     const size_t count = (size_t)call->number;
     cake_edit_t *edits = memcpy((cake_edit_t *)call->context + count, call->context, count * sizeof *edits);
@@ -158,7 +160,7 @@ static void run_write(cake__call_t *call, cake__txn_t *txn)
     call->edit_count = count;
 }
 
-static void run_clear(cake__call_t *call, cake__txn_t *txn)
+void cake__run_clear(cake__call_t *call, cake__txn_t *txn)
 {
     cake__parts_t parts;
     if (cake__parts_open(txn, call->kind, call->key, &parts))
@@ -216,22 +218,25 @@ static void copy_edits(const records_t *records, cake_edit_t *edits)
     }
 }
 
-/* Creates a call that has a copy of the edits in call->context, and their count in call->number. */
-static int create_write(cake_types_t *types, cake__key_kind_t kind, const cake_key_t *key, const records_t *records,
-                        const cake_write_options_t *given, cake__call_t **out)
+int cake__call_create_write(cake_types_t *types, cake__key_kind_t kind, const cake_key_t *key, const cake_edit_t *edits,
+                            size_t count, const cake_write_options_t *given, cake__call_t **out)
 {
+    const records_t records = {.edits = (cake_edit_t *)(uintptr_t)edits, .count = count};
     cake_write_options_t options = CAKE_WRITE_OPTIONS_INIT;
     size_t bytes;
     int err = given == NULL ? 0 : cake__options_copy(&options, sizeof options, given);
     if (err == 0)
-        err = measure_edits(types, records, &bytes);
+        err = measure_edits(types, &records, &bytes);
     if (err == 0)
-        err = cake__call_create(types, kind, key, options.level, 2 * records->count * sizeof(cake_edit_t) + bytes, out);
+        err = cake__call_create(types, kind, key, options.level, 2 * count * sizeof(cake_edit_t) + bytes, out);
     if (err != 0)
         return err;
-    copy_edits(records, (*out)->context);
+    copy_edits(&records, (*out)->context);
     (*out)->options = options;
-    (*out)->number = (int64_t)records->count;
+    (*out)->number = (int64_t)count;
+    (*out)->writes_documents = kind == CAKE__KEY_STRING;
+    (*out)->run = (*out)->writes_documents ? cake__run_overwrite : cake__run_write;
+    (*out)->access = (*out)->writes_documents ? CAKE__ACCESS_UNORDERED : access_of(&records);
     return 0;
 }
 
@@ -239,12 +244,9 @@ static int queue_write(cake_types_t *types, const cake__element_edits_t *element
                        const cake_write_options_t *given, const cake__completion_t *completion)
 {
     cake__call_t *call;
-    int err = create_write(types, elements->kind, &elements->key, records, given, &call);
-    if (err != 0)
-        return err;
-    call->run = run_write;
-    call->access = access_of(records);
-    return start_call(call, completion);
+    int err =
+        cake__call_create_write(types, elements->kind, &elements->key, records->edits, records->count, given, &call);
+    return err != 0 ? err : start_call(call, completion);
 }
 
 /* ---- documents that replace counters ------------------------------------------------------------------------------*/
@@ -259,7 +261,7 @@ static bool may_have_counters(const cake__call_t *call, cake__txn_t *txn)
     return err == 0 && (call->number == 1 || cake__txn_has_any(txn, &range));
 }
 
-static void run_overwrite(cake__call_t *call, cake__txn_t *txn)
+void cake__run_overwrite(cake__call_t *call, cake__txn_t *txn)
 {
     call->edits = call->context;
     call->edit_count = (size_t)call->number;
@@ -276,7 +278,6 @@ int cake_counter_overwrite_async(cake_types_t *types, const cake_edit_t *edits, 
                                  const cake_write_options_t *options, cake_done_fn fn, void *arg)
 {
     const cake_key_t any_key = cake_key_str("*"); /* An unordered call is not queued behind the calls for its key. */
-    const records_t records = {.edits = (cake_edit_t *)(uintptr_t)edits, .count = count};
     cake__call_t *call;
     if (types == NULL || edits == NULL || count == 0 || fn == NULL)
         return CAKE_EINVAL;
@@ -286,13 +287,8 @@ int cake_counter_overwrite_async(cake_types_t *types, const cake_edit_t *edits, 
         if (edits[i].key.len == 0 || edits[i].key.len > CAKE_KEY_MAX)
             return CAKE_EINVAL;
     }
-    int err = create_write(types, CAKE__KEY_STRING, &any_key, &records, options, &call);
-    if (err != 0)
-        return err;
-    call->run = run_overwrite;
-    call->access = CAKE__ACCESS_UNORDERED;
-    call->writes_documents = true;
-    return start_call(call, &(cake__completion_t){.fn = fn, .arg = arg});
+    int err = cake__call_create_write(types, CAKE__KEY_STRING, &any_key, edits, count, options, &call);
+    return err != 0 ? err : start_call(call, &(cake__completion_t){.fn = fn, .arg = arg});
 }
 
 /* ---- choosing the path --------------------------------------------------------------------------------------------*/
@@ -365,7 +361,7 @@ int cake__collection_clear(cake_types_t *types, cake__key_kind_t kind, cake_key_
     if (err == 0 && !needs_transaction(types, kind)) {
         err = write_directly(types, &edit, 1, &options, completion);
     } else if (err == 0 && (err = cake__call_create(types, kind, &key, level, 0, &call)) == 0) {
-        call->run = run_clear;
+        call->run = cake__run_clear;
         call->access = CAKE__ACCESS_EXCLUSIVE;
         err = start_call(call, completion);
     }
