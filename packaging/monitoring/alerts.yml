@@ -54,7 +54,10 @@ groups:
 
       # The excluded checks have their own alerts.
       - alert: DatacakeCriticalFinding
-        expr: datacake_findings{severity="critical", check!~"no_quorum|registers_unavailable|group_no_leader"} > 0
+        expr: |
+          datacake_findings{
+            severity="critical", check!~"no_quorum|registers_unavailable|group_no_leader|shard_unavailable|shard_loading"
+          } > 0
         for: 30s
         labels:
           severity: critical
@@ -257,6 +260,33 @@ groups:
         annotations:
           summary: 'The largest shard of {{ $labels.job }} has {{ $value | humanize }} times the mean size.'
           runbook_url: file:///usr/share/doc/datacake/docs/operations/alerts.md#datacakeshardsimbalanced
+
+      - alert: DatacakeKeyspaceUnavailable
+        expr: max by (job) (datacake_store_shards{state="unavailable"}) > 0
+        for: 90s
+        labels:
+          severity: critical
+        annotations:
+          summary: '{{ $value }} shards of keyspaces in {{ $labels.job }} reject quorum requests.'
+          runbook_url: file:///usr/share/doc/datacake/docs/operations/alerts.md#datacakekeyspaceunavailable
+
+      - alert: DatacakeKeyspaceUnderReplicated
+        expr: max by (job) (datacake_store_shards{state="under_replicated"}) > 0
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: '{{ $value }} shards of keyspaces in {{ $labels.job }} have too few replicas.'
+          runbook_url: file:///usr/share/doc/datacake/docs/operations/alerts.md#datacakekeyspaceunderreplicated
+
+      - alert: DatacakeKeyspaceNeedsAttention
+        expr: max by (job, check) (datacake_findings{check=~"shard_(node_full|moves_stopped|hidden_documents)"}) > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: '{{ $labels.job }} reports {{ $labels.check }}.'
+          runbook_url: file:///usr/share/doc/datacake/docs/operations/alerts.md#datacakekeyspaceneedsattention
 
   - name: datacake-resources
     interval: 5s

@@ -152,3 +152,19 @@ tests:
         exp_samples:
           - {labels: '{alertname="DatacakeShardsImbalanced", job="skewed"}', value: 1}
           - {labels: '{alertname="DatacakeShardMovesStuck", job="paused"}', value: 1}
+
+  - name: Each problem of a sharded keyspace has one alert, and a restart has none
+    interval: 1m
+    input_series:
+      - {series: 'datacake_store_shards{job="down", instance="a", state="unavailable"}', values: 2x20}
+      - {series: 'datacake_findings{job="down", check="shard_unavailable", severity="critical"}', values: 1x20}
+      - {series: 'datacake_store_shards{job="full", instance="b", state="under_replicated"}', values: 8x20}
+      - {series: 'datacake_findings{job="full", check="shard_node_full", severity="warning"}', values: 1x20}
+      - {series: 'datacake_store_shards{job="restart", instance="c", state="under_replicated"}', values: 0x10 8x9}
+    promql_expr_test:
+      - expr: count by (alertname, job) (ALERTS{alertstate="firing"})
+        eval_time: 16m
+        exp_samples:
+          - {labels: '{alertname="DatacakeKeyspaceUnavailable", job="down"}', value: 1}
+          - {labels: '{alertname="DatacakeKeyspaceUnderReplicated", job="full"}', value: 1}
+          - {labels: '{alertname="DatacakeKeyspaceNeedsAttention", job="full"}', value: 1}

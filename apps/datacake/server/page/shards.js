@@ -1,4 +1,5 @@
-// This view shows which shard owns each bucket of the sharded databases, and lists the shards with their moves.
+// This view shows which shard owns each bucket of the sharded databases, and lists the shards of the databases and
+// keyspaces with their moves.
 import { getJson, request } from "./api.js";
 import { fill, h, patch } from "./dom.js";
 import { count, duration, plural, sentence, size } from "./format.js";
@@ -57,10 +58,29 @@ const COLUMNS = [
   ["Size", shard => shard.leader === 0 ? "–" : size(shard.bytes)],
 ];
 
+const STATES = {
+  healthy: ["Healthy", "ok"], under_replicated: ["Under-replicated", "warning"],
+  unavailable: ["Unavailable", "critical"], loading: ["Loading", "critical"],
+};
+
+const KEYSPACE_COLUMNS = [
+  ["Shard", ({ number }) => h("strong", `Shard ${number}`)],
+  ["Status", ({ state, incoming }) =>
+    [badge(...STATES[state]), incoming.length > 0 && h("p.muted", `Copying to node ${incoming.join(", ")}`)]],
+  ["Replicas", ({ replicas, missing }) =>
+    h("div.chips", replicas.map(id => badge(`Node ${id}`, missing.includes(id) ? "critical" : undefined)))],
+  ["Documents", ({ documents, replicas, missing }) => missing.length === replicas.length ? "–" : count(documents)],
+];
+
+const keyspaceCard = ({ name, documents, shards }) =>
+  card(`Keyspace ${name}`, badge(plural(documents, "document")), table(KEYSPACE_COLUMNS, shards));
+
 const togglePause = paused => request("POST", `cluster/shards/${paused ? "resume" : "pause"}`)
   .then(() => toast(paused ? "The moves were resumed." : "The moves were paused."), error => toast(error.message));
 
-function layout({ paused, misplaced_buckets, unserved_buckets, databases, shards }) {
+function layout({ paused, misplaced_buckets, unserved_buckets, databases, shards, store }) {
+  const keyspaces = store.keyspaces.map(keyspaceCard);
+  if (databases.length === 0 && keyspaces.length > 0) return keyspaces;
   if (databases.length === 0) {
     return card("Shards", null,
       empty("No sharded databases", "To shard database 0, start every node with --redis-db 0=consistent,sharded."));
@@ -72,6 +92,7 @@ function layout({ paused, misplaced_buckets, unserved_buckets, databases, shards
     card("Shards", [balance, paused && badge("Paused", "warning"),
       session.admin && button(paused ? "Resume moves" : "Pause moves", () => togglePause(paused))],
     table(COLUMNS, shards)),
+    keyspaces,
   ];
 }
 

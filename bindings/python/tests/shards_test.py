@@ -1,0 +1,45 @@
+"""Sharded keyspaces."""
+import contextlib
+import unittest
+
+import datacake
+from datacake import Node
+
+PATIENCE = 120
+
+
+class ShardsTest(unittest.TestCase):
+    def test_a_sharded_keyspace(self):
+        with contextlib.ExitStack() as stack:
+            first = stack.enter_context(Node(1, capacity_bytes=1 << 30))
+            second, third = (stack.enter_context(Node(id, seeds=[first.address], capacity_bytes=1 << 30))
+                             for id in (2, 3))
+            first.wait_ready(2, 3, timeout=PATIENCE)
+            self.assertEqual(first.shards(), datacake.Shards(False, {}, {}))
+            with self.assertRaisesRegex(datacake.NotEnoughNodesError, "only 3 nodes"):
+                first.create_keyspace("orders", replicas=4)
+            with self.assertRaisesRegex(datacake.InvalidError, "shards must be from 1 to 1024"):
+                first.create_keyspace("orders", shards=0)
+            first.create_keyspace("orders", shards=3, replicas=1)
+
+            orders = second.keyspace("orders")
+            with self.assertRaisesRegex(datacake.InvalidError, "one hash slot"):
+                orders.update(a=b"1", b=b"2")
+            with orders.batch(may_split=True) as batch:
+                batch["a"], batch["b"] = b"1", b"2"
+            status = third.shards()
+            self.assertEqual(status.keyspaces["orders"].documents, 2)
+            self.assertEqual([(node.shards, node.capacity_bytes) for node in status.nodes.values()], [(1, 1 << 30)] * 3)
+
+            shard = status.keyspaces["orders"].shards[2]
+            self.assertEqual((shard.slots, shard.state, shard.documents), (range(10923, 16384), "healthy", 1))
+            nodes = [first, second, third]
+            nodes.pop(shard.replicas[0] - 1).close()
+            orders = nodes[0].keyspace("orders")
+            with self.assertRaisesRegex(datacake.Error, "shard 2 of keyspace orders"):
+                orders.get("a")
+            self.assertEqual(orders["b"], b"2")
+
+
+if __name__ == "__main__":
+    unittest.main()
