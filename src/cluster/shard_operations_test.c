@@ -146,10 +146,14 @@ static void a_stop_is_safe_only_if_every_shard_keeps_its_majority(void **state)
     assert_done(await_signal(&voting, neighbor, CAKE_SIGNAL_SAFE_TO_STOP), CAKE_ETIMEDOUT,
                 "of keyspace ks would have no majority");
     assert_finding(&voting, 1, "shard_under_replicated: There are fewer than 3 working replicas of shards ");
-    fill(&voting, 1);
+    for (char key[] = "a"; key[0] <= 'z'; key[0]++)
+        assert_int_equal(put_text(&voting.cluster, 1, key, "missed", CAKE_QUORUM), 0);
     cluster_start(&voting.cluster, 7);
     open_registers(&voting, 7);
     assert_int_equal(await_signal(&voting, 7, CAKE_SIGNAL_READY).err, 0);
+    const uint64_t documents = documents_on(&voting, 7);
+    pass_ms(&voting, 5000);
+    assert_int_equal(documents_on(&voting, 7), documents);
     assert_int_equal(await_signal(&voting, neighbor, CAKE_SIGNAL_SAFE_TO_STOP).err, 0);
     assert_int_equal(create_keyspace(&voting, "solo", 7, 1, NULL), 0);
     assert_done(await_signal(&voting, 7, CAKE_SIGNAL_SAFE_TO_STOP), CAKE_ECONFLICT, "of keyspace solo");

@@ -180,7 +180,7 @@ void cake__shards_say_shortage(cake__operation_t *operation)
     cake__shard_tally_t lacking = {0};
     for (size_t number = 0; number < count_shards(&operation->parts); number++) {
         const cake__store_shard_t *shard = operation->parts.store->sharding->shards[number];
-        if (cake__members_count(cake__layout_voters(&shard->layout)) < shard->keyspace->definition.replicas)
+        if (cake__shard_state(shard, ~(cake__members_t)0) != CAKE_SHARD_HEALTHY && shard->layout.load == 0)
             cake__shard_tally_add(&lacking, shard);
     }
     if (lacking.count > 0)

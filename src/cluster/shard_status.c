@@ -27,6 +27,8 @@ cake__members_t cake__shard_members_up(const cake__store_shard_t *shard)
 
 cake_shard_state_t cake__shard_state(const cake__store_shard_t *shard, cake__members_t up)
 {
+    if (shard->layout.load != 0)
+        return CAKE_SHARD_LOADING;
     if (!cake__shard_suffices(shard, CAKE_QUORUM, up))
         return CAKE_SHARD_UNAVAILABLE;
     const unsigned count = cake__members_count(cake__layout_voters(&shard->layout) & up);
