@@ -121,7 +121,7 @@ cake_room(store/documents SEES .. wire writing reading sending replicas catching
 cake_room(store/wire SEES .. documents replicas sharding)
 cake_room(store/writing SEES .. documents wire sending replicas sharding)
 cake_room(store/sending SEES .. documents wire writing replicas catching_up sharding)
-cake_room(store/reading SEES .. documents wire sending replicas sharding)
+cake_room(store/reading SEES .. documents wire writing sending replicas sharding)
 cake_room(store/replicas SEES .. documents wire writing sending reading catching_up sharding)
 cake_room(store/catching_up SEES .. documents wire writing sending reading replicas sharding)
 cake_room(store/watching SEES .. documents reading replicas sharding)

@@ -1,5 +1,6 @@
 /* datacake/store.h: the replicated store. It keeps documents by key, in named keyspaces. Every node has a copy of all
- * documents and takes writes. Of two writes to one key the later one wins, on every node.
+ * documents, unless their keyspace is sharded, and takes writes. Of two writes to one key the later one wins, on every
+ * node.
  *
  *   cake_storage_t *storage;
  *   cake_store_t *store;
@@ -19,6 +20,17 @@
  *   - An _async call that returns 0 runs its callback exactly once, on the loop thread, and never from inside the call.
  *     If it returns an error, the callback never runs.
  *
+ * Sharded keyspaces (docs/concepts/sharded-keyspaces.md)
+ *   - Every call works on every node. A node that is no replica of a key's shard forwards the call to a replica. Where
+ *     this header says "this node's copy" or "here", it then means that replica.
+ *   - Any read may therefore wait for other nodes. Blocking reads and scans return CAKE_EDEADLK on the loop thread, with
+ *     every storage backend.
+ *   - A consistency level counts the replicas of the shard. The node's selector is not consulted.
+ *   - A call fails with CAKE_ENOTENOUGHNODES if all replicas of one of its shards are down, and a read fails with
+ *     CAKE_ECONSISTENCY if no replica replies in time. The message of the result names the shard.
+ *   - The keys of an atomic write must be in one hash slot. Otherwise, the write fails with CAKE_EINVAL. This applies to
+ *     the _many calls too. See cake_write_options_t.may_split.
+ *
  * Errors
  *   Any call: CAKE_EINVAL (keyspace name, key, level), CAKE_ETOOBIG (value), CAKE_ENOMEM, CAKE_ECLOSED.
  *   Writes, and nothing was written:
@@ -32,6 +44,7 @@
  *     CAKE_ECONSISTENCY     written here, but the level was not reached in time; the write stays, and goes on
  *                           replicating
  *     CAKE_ECLOSED          the same, if the store was closed while the write waited for its level
+ *     CAKE_EUNCERTAIN       the write was forwarded to a replica of its shard, and no reply has arrived
  *     errors of the storage (CAKE_ENOSPC, CAKE_EIO...)
  *                           Nothing was written here. But a write at a level above NONE, and others that the storage
  *                           takes in the same batch, are sent to other nodes meanwhile, and may come back from them. */
@@ -112,8 +125,8 @@ typedef struct cake_result {
 /* On the loop thread. *result is valid for the call. */
 typedef void (*cake_done_fn)(const cake_result_t *result, void *arg);
 
-/* The details of the last write, or read with a level, that failed on this store: of the blocking calls only, from
- * whichever thread. docs and message are NULL. cake_store_write gives each call its own. */
+/* The details of the last write, read with a level, or read of a sharded keyspace that failed on this store: of the
+ * blocking calls only, from whichever thread. docs and message are NULL. cake_store_write gives each call its own. */
 CAKE_API void cake_store_last_failure(cake_store_t *store, cake_result_t *out)
     CAKE_SYMBOL("cake_store_last_failure_0_2");
 
@@ -139,7 +152,8 @@ CAKE_API int cake_store_del_many(cake_store_t *store, const char *keyspace, cons
  * CAKE_ECONFLICT, and the result has the timestamp that was found.
  *
  * Only this node's copy is checked, in the same step as the write. So this is atomic among calls on one node. Two calls
- * on different nodes may both succeed, and then the later write wins. To change a document:
+ * on different nodes may both succeed, and then the later write wins. In a sharded keyspace, so may two calls on one
+ * node while the shard moves or a replica fails. To change a document:
  *
  *   do {
  *       err = cake_store_get(store, keyspace, key, &doc);
@@ -205,7 +219,8 @@ CAKE_API int cake_store_expire(cake_store_t *store, const char *keyspace, cake_k
 /* Deletes all documents of the keyspace that are older than this call, also those that only other nodes have, or that
  * have not arrived yet. What is written later stays. It takes as long as the delete of one document, however many there
  * are; their space is free some time later. A keyspace that is unknown here may be dropped, too: it may exist
- * elsewhere. options and result as above.
+ * elsewhere. A sharded keyspace is dropped shard by shard, so repeat the call after an error. options and result as
+ * above.
  *   CAKE_EVERSION   a replica is of a version that does not know this: nothing was done (docs/operations/upgrade.md) */
 CAKE_API int cake_store_drop(cake_store_t *store, const char *keyspace, const cake_write_options_t *options,
                              cake_result_t *result);
@@ -232,16 +247,17 @@ CAKE_API int cake_store_del_if_async(cake_store_t *store, const char *keyspace, 
                                      cake_consistency_t level, cake_done_fn fn, void *arg);
 
 /* ---- reading --------------------------------------------------------------------------------------------------------
- * These read this node's own storage and do not wait for other nodes; only cake_store_get_at does. Until a new node has
- * caught up with its cluster, CAKE_ENOTJOINED stands for what it cannot know: that a document does not exist, and what
- * a scan or a list of the keyspaces would leave out.
+ * These read this node's own storage and do not wait for other nodes, except for cake_store_get_at and in sharded
+ * keyspaces. Until a new node has caught up with its cluster, CAKE_ENOTJOINED stands for what it cannot know: that a
+ * document does not exist, and what a scan or a list of the keyspaces would leave out.
  *
  * On the loop thread, where handlers of services and callbacks of watches run, they work with the storage in memory
  * only (CAKE_STORAGE_INLINE). With others they return CAKE_EDEADLK there: use the _async versions. */
 CAKE_API int cake_store_get(cake_store_t *store, const char *keyspace, cake_key_t key,
                             cake_doc_t **doc); /* CAKE_ENOTFOUND */
 /* docs has room for count. docs[i] is NULL where there is no document, and everywhere after an error. Returns 0 also if
- * some are missing. All are of one moment: of documents that were put by one call, all or none are there. */
+ * some are missing. All are of one moment: of documents that were put by one call, all or none are there. In a
+ * sharded keyspace, that holds for each shard, and more than about 48 MiB from one shard is CAKE_ETOOBIG. */
 CAKE_API int cake_store_get_many(cake_store_t *store, const char *keyspace, const cake_key_t *keys, size_t count,
                                  cake_doc_t **docs);
 /* Asks as many replicas as the level takes, and returns the newest answer. CAKE_ENOTFOUND: there is no document, or the
@@ -264,9 +280,17 @@ typedef int (*cake_doc_fn)(void *arg, const cake_doc_t *doc);
  *
  * fn may be slow. With the storage in memory nobody waits for it, but documents that are replaced or deleted meanwhile
  * keep their memory until the scan ends. With SQLite and LMDB the files grow meanwhile, and a write may have to wait
- * for the scan. On the loop thread a slow fn holds up the whole node. */
+ * for the scan. On the loop thread a slow fn holds up the whole node.
+ *
+ * The scan of a sharded keyspace is no snapshot. It reads pages from one replica of each shard, and reports every
+ * document that does not change meanwhile exactly once. If a shard is unavailable, the scan fails, perhaps after some
+ * documents. */
 CAKE_API int cake_store_scan(cake_store_t *store, const char *keyspace, const cake_scan_t *range, cake_doc_fn fn,
                              void *arg);
+/* Works like cake_store_scan. If a shard has failed, `why` receives a message with the shard and the cause, cut to
+ * why_size bytes. Otherwise, it receives the empty string. `why` may be NULL. */
+CAKE_API int cake_store_scan_explained(cake_store_t *store, const char *keyspace, const cake_scan_t *range,
+                                       cake_doc_fn fn, void *arg, char *why, size_t why_size);
 CAKE_API int cake_store_keyspaces(cake_store_t *store, cake_name_fn fn, void *arg); /* ordered by name */
 
 /* ---- a handle bound to a keyspace -----------------------------------------------------------------------------------
@@ -296,7 +320,7 @@ typedef struct cake_keyspace_info {
 } cake_keyspace_info_t;
 
 typedef void (*cake_keyspace_fn)(void *arg, const cake_keyspace_info_t *info);
-/* Ordered by name. fn runs on the caller's thread. */
+/* Ordered by name. fn runs on the caller's thread. The numbers of a sharded keyspace cover only this node's shards. */
 CAKE_API int cake_store_keyspace_info(cake_store_t *store, cake_keyspace_fn fn, void *arg);
 
 typedef struct cake_peer_info {
@@ -379,6 +403,8 @@ CAKE_API int cake_store_sync_cancelable(cake_store_t *store, bool (*is_canceled)
  *   this node with each live replica               Documents may differ although both nodes have seen the same writes,
  *                                                  as after damage before a restart. The newest copy is written again.
  *
+ * Of a sharded keyspace, it checks the shards of which this node is a replica, against their other replicas.
+ *
  * It does not compare values: only the storage's own check can find changed bytes. If that finds damage, start the node
  * again without its files; it gets its data from the others.
  *
@@ -403,6 +429,8 @@ typedef struct cake_damage {
     uint16_t node_id; /* DIFFERENT only */
     bool is_healed;
     const char *why; /* STORAGE only, with keyspace "" and id zero: what the check says; else NULL */
+    bool is_sharded; /* The keyspace is sharded, and the document is in `shard`. */
+    uint32_t shard;
 } cake_damage_t;
 
 /* A member that is zero has the default. */
@@ -476,7 +504,11 @@ typedef void (*cake_change_fn)(void *arg, const cake_change_t *change);
  *     together, or overtake each other on their way from another node.
  *   - One thing is not told: a repair session may remove a document that was deleted elsewhere so long ago that its
  *     tombstone is gone. cake_store_watch_from tells that by is_reset.
- *   - *watch is set before the first callback. */
+ *   - *watch is set before the first callback.
+ *   - The changes of a sharded keyspace come from one replica of each shard, shortly after they take effect there. They
+ *     are ordered only within a shard, and is_local is false. The watch continues on another replica after a move or a
+ *     failure, and may then miss or repeat the changes of a few seconds. Unless it runs on the loop thread, the call
+ *     waits up to timeout_ms for the shards. */
 CAKE_API int cake_store_watch(cake_store_t *store, const char *keyspace, cake_change_fn fn, void *arg,
                               cake_watch_t **watch);
 
@@ -490,7 +522,10 @@ CAKE_API int cake_store_watch(cake_store_t *store, const char *keyspace, cake_ch
  *   - *watch is set before the first callback, which may need it for cake_watch_grant.
  *   - Nothing marks the end of what was there at the beginning. A reader that has to know it begins with only_new, and
  *     then calls cake_store_scan: when that returns, it has everything. If both tell of a key, the later timestamp
- *     counts, that of a delete too; of equal ones, what the watch told. After is_reset, scan again. */
+ *     counts, that of a delete too; of equal ones, what the watch told. After is_reset, scan again.
+ *   - In a sharded keyspace, the order holds only within each shard, and is_local is false. While a shard is
+ *     unavailable, its changes wait and the other shards continue. is_reset applies to the whole keyspace. With
+ *     only_new, the call waits for the shards as cake_store_watch does. */
 typedef struct cake_watch_options {
     size_t size;
     const char *keyspace;
@@ -511,7 +546,7 @@ CAKE_API int cake_watch_grant(cake_watch_t *watch, uint64_t changes);
 /* The place after the last change that was told; in a callback, after the change that it is told. Store it together
  * with what you make of the changes, and a later watch can go on from there. Any thread. With five nodes it takes some
  * 100 bytes, however often these have restarted. One that was taken while its node was catching up may lead to
- * is_reset. Free it with cake_position_free. */
+ * is_reset. The position of a sharded keyspace takes about 40 bytes per shard. Free it with cake_position_free. */
 typedef struct cake_position {
     void *data;
     size_t len;

@@ -21,6 +21,11 @@ size_t cake__store_live_records(cake_store_t *store, cake_slice_t keyspace);
  * The result is false while a replica is down, because slower writes would not help then. */
 bool cake__store_needs_slower_writes(cake_store_t *store);
 
+/* Works like cake_store_watch, but reports no values of a sharded keyspace. on_gap runs when the watch has connected to
+ * a shard, and whenever it may have missed changes of that shard. */
+int cake__store_watch_keys(cake_store_t *store, const char *keyspace, cake_change_fn fn,
+                           void (*on_gap)(void *arg, unsigned shard), void *arg, cake_watch_t **out);
+
 /* ---- isolation ----------------------------------------------------------------------------------------------------*/
 
 /* Calls fn with the key of each record of the keyspace that is staged but not committed. Other threads may already read

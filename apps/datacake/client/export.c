@@ -59,6 +59,22 @@ static void add_path(text_t *path, const args_t *args, const char *root, const c
     }
 }
 
+/* A stream that breaks cannot say why. If a shard has failed, a short listing fails too, and names the shard. */
+static int explain_break(const args_t *args, client_t *client)
+{
+    text_t path = TEXT_INIT(0);
+    response_t response = {0};
+    add_path(&path, args, "/kv/", "?limit=1");
+    const int err =
+        path.failed ? CAKE_ENOMEM : client_request(client, "GET", path.data, NULL, 0, NULL, NULL, &response);
+    const int status = err != 0 || response.status != 200
+                           ? client_fail(args, client, err, &response)
+                           : fail(args, EXIT_UNREACHABLE, "the export was interrupted; run the command again");
+    response_free(&response);
+    text_free(&path);
+    return status;
+}
+
 /* A node of an older version may lack the path. *has_path then becomes false. */
 static int print_all(const args_t *args, client_t *client, const char *root, uint64_t *bytes, bool *has_path)
 {
@@ -69,7 +85,8 @@ static int print_all(const args_t *args, client_t *client, const char *root, uin
                           : client_request(client, "GET", path.data, NULL, 0, count_and_print, bytes, &response);
     bool is_done = err == 0 && (response.status == 200 || (response.status == 404 && strcmp(root, "/kv/") != 0));
     *has_path = is_done && response.status == 200;
-    int status = is_done ? 0 : client_fail(args, client, err, &response);
+    const bool is_broken = err == CAKE_ECONNECTION && response.status == 200;
+    int status = is_done ? 0 : is_broken ? explain_break(args, client) : client_fail(args, client, err, &response);
     if (!path.failed)
         response_free(&response);
     text_free(&path);

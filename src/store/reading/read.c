@@ -1,6 +1,8 @@
 /* Reading: from this node's own storage, on the caller's thread where the storage allows it. */
 #include "store/reading/read.h"
 
+#include <stdio.h>
+
 #include "storage/storage.h"
 #include "store/documents/clearing.h"
 #include "store/documents/expiry.h"
@@ -8,8 +10,10 @@
 #include "store/documents/lane.h"
 #include "store/documents/lease.h"
 #include "store/documents/wipe.h"
-#include "store/store.h"
 #include "store/sharding/route.h"
+#include "store/sharding/scan.h"
+#include "store/store.h"
+#include "store/writing/write.h"
 
 typedef struct {
     cake_work_t work;
@@ -277,7 +281,7 @@ int cake_store_get_async(cake_store_t *store, const char *keyspace, cake_key_t k
 /* ---- blocking -----------------------------------------------------------------------------------------------------*/
 
 typedef struct {
-    cake_env_t *env;
+    cake_store_t *store;
     cake_gate_t gate;
     int err;
     cake_doc_t **docs;
@@ -289,14 +293,16 @@ static void on_waited(const cake_result_t *result, void *arg)
     waiting->err = result->err;
     for (size_t i = 0; i < result->doc_count; i++)
         waiting->docs[i] = result->docs[i];
-    waiting->env->ops->gate_open(waiting->env, &waiting->gate);
+    if (cake__sharded_first(waiting->store) != NULL)
+        cake__store_note_failure(waiting->store, result);
+    waiting->store->env->ops->gate_open(waiting->store->env, &waiting->gate);
 }
 
 static int read_elsewhere(cake_store_t *store, const char *keyspace, const cake_key_t *keys, size_t count,
                           bool tells_wipes, cake_doc_t **docs)
 {
     cake_env_t *env = store->env;
-    waiting_t waiting = {.env = env, .docs = docs};
+    waiting_t waiting = {.store = store, .docs = docs};
     if (env->ops->on_loop(env))
         return CAKE_EDEADLK;
     env->ops->gate_init(env, &waiting.gate);
@@ -634,29 +640,54 @@ int cake__store_scan_rows(cake_store_t *store, cake_slice_t keyspace, const cake
     return scan.err;
 }
 
+int cake__store_scan_visible(cake_store_t *store, cake_slice_t keyspace, const cake_scan_t *range, cake_row_fn fn,
+                             void *arg)
+{
+    scan_t scan = {.store = store, .keyspace = keyspace, .range = *range, .row_fn = fn, .arg = arg};
+    run_scan(&scan);
+    return scan.err;
+}
+
 static bool is_there(cake_slice_t slice)
 {
     return slice.data != NULL || slice.len == 0;
 }
 
-int cake_store_scan(cake_store_t *store, const char *keyspace, const cake_scan_t *range, cake_doc_fn fn, void *arg)
+static int scan_unsharded(cake_store_t *store, const char *keyspace, const cake_scan_t *range, cake_doc_fn fn,
+                          void *arg)
+{
+    scan_t scan = {.store = store, .keyspace = cake__slice_str(keyspace), .range = *range, .fn = fn, .arg = arg};
+    if (!may_read_here(store))
+        return scan_elsewhere(&scan);
+    run_scan(&scan);
+    return scan.err;
+}
+
+int cake_store_scan_explained(cake_store_t *store, const char *keyspace, const cake_scan_t *range, cake_doc_fn fn,
+                              void *arg, char *why, size_t why_size)
 {
     static const cake_scan_t everything = {0};
-    bool is_whole = fn != NULL && (range == NULL || (is_there(range->prefix) && is_there(range->after)));
+    char text[CAKE__SHARD_TEXT_MAX];
+    text[0] = '\0';
+    range = range == NULL ? &everything : range;
+    bool is_whole = fn != NULL && is_there(range->prefix) && is_there(range->after);
     int err = is_whole ? check(store, keyspace, NULL, 0) : CAKE_EINVAL;
     if (err == 0)
         err = cake__store_enter(store);
-    if (err != 0)
-        return err;
-    scan_t scan = {.store = store,
-                   .keyspace = cake__slice_str(keyspace),
-                   .range = range == NULL ? everything : *range,
-                   .fn = fn,
-                   .arg = arg};
-    if (may_read_here(store))
-        run_scan(&scan);
-    else
-        scan.err = scan_elsewhere(&scan);
-    cake__store_leave(store);
-    return scan.err;
+    if (err == 0) {
+        cake__sharded_t *sharded = find_sharded(store, keyspace);
+        err = sharded != NULL ? cake__scan_sharded(sharded, range, fn, arg, text)
+                              : scan_unsharded(store, keyspace, range, fn, arg);
+        if (text[0] != '\0')
+            cake__store_note_failure(store, &(cake_result_t){.err = err, .message = text});
+        cake__store_leave(store);
+    }
+    if (why != NULL && why_size > 0)
+        (void)snprintf(why, why_size, "%s", text);
+    return err;
+}
+
+int cake_store_scan(cake_store_t *store, const char *keyspace, const cake_scan_t *range, cake_doc_fn fn, void *arg)
+{
+    return cake_store_scan_explained(store, keyspace, range, fn, arg, NULL, 0);
 }

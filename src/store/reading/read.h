@@ -33,6 +33,9 @@ int cake__store_scan(cake_store_t *store, const char *keyspace, const cake_scan_
 /* Works like cake__store_scan, but passes the rows of the backend instead of copies. */
 int cake__store_scan_rows(cake_store_t *store, cake_slice_t keyspace, const cake_scan_t *range, uint64_t as_of_ms,
                           cake_row_fn fn, void *arg);
+/* Passes the rows of the documents that cake_store_scan would report. */
+int cake__store_scan_visible(cake_store_t *store, cake_slice_t keyspace, const cake_scan_t *range, cake_row_fn fn,
+                             void *arg);
 /* Works like cake__store_get_one, under the rules of cake__memory_peek. Returns CAKE_ENOTFOUND if there is no row. */
 int cake__store_peek(cake_store_t *store, cake_slice_t keyspace, cake_slice_t key, uint64_t as_of_ms, cake_row_t *out);
 

@@ -11,6 +11,7 @@
 #include "command.h"
 #include "common/lines.h"
 
+#include <datacake/shards.h>
 #include <stdlib.h>
 #include <string.h>
 
@@ -45,9 +46,10 @@ typedef struct listing {
     uint64_t unlisted;                /* keys, so far */
     place_t at;
     bool has_values, has_paused;
-    bool omits_lists;     /* The client does not read lists, so they count as unlisted. */
-    bool has_met_records; /* of types */
-    bool shows_records;   /* they are the program's own */
+    bool omits_lists;                 /* The client does not read lists, so they count as unlisted. */
+    bool has_met_records;             /* of types */
+    bool shows_records;               /* they are the program's own */
+    char why[CAKE_STORE_MESSAGE_MAX]; /* This text names the shard that has failed, or is empty. */
 } listing_t;
 
 static const struct {
@@ -102,6 +104,21 @@ static int end_line_of(listing_t *listing, cake_slice_t name)
     return listing->long_name->failed ? CAKE_ENOMEM : end_line(listing);
 }
 
+static int scan_keyspace(listing_t *listing, const cake_scan_t *range, cake_doc_fn fn, void *arg)
+{
+    const request_t *request = listing->request;
+    return cake_store_scan_explained(request->http->options.store, request->keyspace, range, fn, arg, listing->why,
+                                     sizeof(listing->why));
+}
+
+/* Frees the listing. */
+static httpd_next_t fail_listing(listing_t *listing, int err)
+{
+    const httpd_next_t next = request_error(listing->request, err, listing->why[0] != 0 ? listing->why : NULL);
+    listing_free(listing);
+    return next;
+}
+
 /* ---- documents --------------------------------------------------------------------------------------------------- */
 
 static int list_document(void *arg, const cake_doc_t *doc)
@@ -127,9 +144,8 @@ static int list_more_documents(listing_t *listing)
                                .after = slice_of(&after),
                                .limit = at->left < listing->room ? at->left : listing->room,
                                .keys_only = !listing->has_values};
-    int err = request->route->collection != COLLECTION_NONE
-                  ? collection_scan(request, &range, list_document, listing)
-                  : cake_store_scan(request->http->options.store, request->keyspace, &range, list_document, listing);
+    int err = request->route->collection != COLLECTION_NONE ? collection_scan(request, &range, list_document, listing)
+                                                            : scan_keyspace(listing, &range, list_document, listing);
     at->is_last = err == 0 || at->left == 0;
     if (err > 0 && listing->has_met_records) {
         err = cake_types_allowed(request->http->options.store, request->keyspace);
@@ -196,10 +212,7 @@ static int note_record(void *arg, const cake_doc_t *doc)
 static int look_for_records(listing_t *listing)
 {
     static const cake_scan_t first = {.prefix = {"\xff", 1}, .limit = 1, .keys_only = true};
-    const request_t *request = listing->request;
-    int err = listing->has_met_records ? 0
-                                       : cake_store_scan(request->http->options.store, request->keyspace, &first,
-                                                         note_record, &listing->has_met_records);
+    int err = listing->has_met_records ? 0 : scan_keyspace(listing, &first, note_record, &listing->has_met_records);
     listing->at.is_last = err == 0 && !listing->has_met_records;
     return err;
 }
@@ -306,14 +319,15 @@ static httpd_next_t list(request_t *request, line_kind_t kind)
     listing->at.left = UINT64_MAX / 2;
     take_range(request, listing);
     int err = request->refusal != 0 ? CAKE_EINVAL : make_page(listing);
-    if (err != 0) {
+    if (err == WAITS) {
         listing_free(listing);
-        if (err == CAKE_EINVAL && kind != LINE_DOCUMENT)
-            request_refuse(
-                request, 400, "invalid_argument",
-                "prefix or after is too long; the key of a counter or collection has at most about 490 bytes");
-        return err == WAITS ? HTTPD_GO_ON : request_error(request, err, NULL);
+        return HTTPD_GO_ON;
     }
+    if (err == CAKE_EINVAL && kind != LINE_DOCUMENT)
+        request_refuse(request, 400, "invalid_argument",
+                       "prefix or after is too long; the key of a counter or collection has at most about 490 bytes");
+    if (err != 0)
+        return fail_listing(listing, err);
     return request_stream(request, "application/x-ndjson", read_listing, listing, listing_free);
 }
 
@@ -381,9 +395,7 @@ httpd_next_t list_unlisted(request_t *request)
     int err = request->refusal != 0 ? CAKE_EINVAL : request_query_bytes(request, "prefix", &listing->prefix);
     if (err == 0)
         err = count_more(listing);
-    if (err != 0) {
-        listing_free(listing);
-        return request_error(request, err, NULL);
-    }
+    if (err != 0)
+        return fail_listing(listing, err);
     return request_stream(request, "application/json", read_listing, listing, listing_free);
 }

@@ -1,0 +1,14 @@
+/* scan.h scans a sharded keyspace by merging pages from all its shards. */
+#ifndef CAKE_STORE_SHARDING_SCAN_H
+#define CAKE_STORE_SHARDING_SCAN_H
+
+#include "store/sharding/forward.h"
+
+/* Works like cake_store_scan on a thread that has entered the store. If a shard fails, `why` names it and the cause.
+ * Otherwise, `why` does not change. */
+int cake__scan_sharded(cake__sharded_t *keyspace, const cake_scan_t *range, cake_doc_fn fn, void *arg,
+                       char why[CAKE__SHARD_TEXT_MAX]);
+
+void cake__serve_scan(cake__forwarded_t *request, void *arg);
+
+#endif
