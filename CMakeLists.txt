@@ -124,7 +124,7 @@ cake_room(store/sending SEES .. documents wire writing replicas catching_up shar
 cake_room(store/reading SEES .. documents wire writing sending replicas sharding)
 cake_room(store/replicas SEES .. documents wire writing sending reading catching_up sharding)
 cake_room(store/catching_up SEES .. documents wire writing sending reading replicas sharding)
-cake_room(store/watching SEES .. documents reading replicas sharding)
+cake_room(store/watching SEES .. documents wire reading replicas sharding)
 cake_room(store/sharding SEES .. documents wire writing sending reading replicas catching_up)
 cake_room(store/verifying SEES .. documents wire sending reading replicas catching_up sharding)
 

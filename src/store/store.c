@@ -301,6 +301,7 @@ static void stop(cake_store_t *store)
     for (size_t cursor = 0; (agent = cake__map_next(&store->agents, &cursor)) != NULL;)
         agent->stop(agent);
     cake__room_stop(store);
+    cake__watching_stop(store);
     cake__sharding_stop(store);
     cake_watch_stop(store->peers->membership);
     CAKE_LIST_FOR_EACH(link, &store->outcalls)
@@ -355,7 +356,8 @@ static int start_store(cake_node_t *node, void *arg)
         {"registry", cake__handle_registry, 0}, {"progress", cake__handle_progress, 0},
         {"compare", cake__handle_compare, 0},   {"contacts", cake__handle_contacts, 0},
         {"plan", cake__handle_plan, 0},         {"poll", cake__handle_poll, 0},
-        {"survey", cake__handle_survey, 0},     {"forward", cake__handle_forward, 0}};
+        {"survey", cake__handle_survey, 0},     {"forward", cake__handle_forward, 0},
+        {"signal", cake__handle_signal, 0}};
     cake_store_t *store = arg;
     const cake_rpc_service_t service = {CAKE__STORE_SERVICE, methods, CAKE_COUNT_OF(methods), store,
                                         on_service_removed};
@@ -584,6 +586,7 @@ static cake_store_t *make_store(cake_node_t *node, cake_storage_t *storage, cons
         free_store(store);
         return NULL;
     }
+    cake__watching_init(store);
     store->lanes->count = lane_count;
     for (unsigned i = 0; i < lane_count; i++) {
         cake__commit_lane_t *lane = &store->lanes->all[i];

@@ -194,6 +194,14 @@ static void name_living(const cake__held_t *keyspace, uint64_t last, actors_t *a
         name_actor(store->alloc, actors, store->peers->ended[i]);
 }
 
+/* Any actor of a shard may still write, because a node gets a new actor whenever it copies the shard again. So the
+ * position of a shard names all actors that are not retired. */
+static void name_listed(const cake_alloc_t *alloc, actors_t *actors, const cake__context_t *context)
+{
+    for (uint32_t i = 0; i < context->count && actors->count <= NAMED_MAX; i++)
+        name_actor(alloc, actors, context->actors[i].actor);
+}
+
 static void put_dots(const cake__context_t *context, uint64_t actor, cake__buf_t *out)
 {
     cake__actor_dots_t spare;
@@ -217,9 +225,14 @@ static void put_short(const cake__held_t *keyspace, const cake__read_position_t 
     bool has_seen = !cake__context_is_empty(&position->seen), has_target = position->has_target;
     actors_t actors = {0};
     if (!is_anew(position)) {
-        name_living(keyspace, last, &actors);
-        name_torn(alloc, &actors, &position->seen);
-        name_torn(alloc, &actors, &position->target.context);
+        if (keyspace->shard != NULL) {
+            name_listed(alloc, &actors, &position->seen);
+            name_listed(alloc, &actors, &position->target.context);
+        } else {
+            name_living(keyspace, last, &actors);
+            name_torn(alloc, &actors, &position->seen);
+            name_torn(alloc, &actors, &position->target.context);
+        }
         if (has_seen && has_target)
             name_new(alloc, &actors, position);
     }
@@ -325,6 +338,8 @@ static bool is_newer(const reading_t *reading, uint64_t actor)
 {
     const cake_store_t *store = reading->keyspace->store;
     bool is = actor == store->actor || actor == reading->keyspace->actor;
+    if (reading->keyspace->shard != NULL)
+        is |= cake__retired_seq(cake__keyspace_context(reading->keyspace)->retired, actor) == 0;
     CAKE_LIST_FOR_EACH(link, &store->peers->all)
     {
         const cake__peer_t *peer = CAKE_CONTAINER_OF(link, cake__peer_t, link);
@@ -442,10 +457,16 @@ static int take_short(const cake__held_t *keyspace, cake__reader_t *reader, cake
 void cake__position_put(const cake__held_t *keyspace, const cake__read_position_t *position, uint64_t last,
                         cake__buf_t *out)
 {
-    if (cake__replicas_understand(keyspace->store, CAKE__FEATURE_SHORT_POSITIONS))
+    if (keyspace->shard != NULL || cake__replicas_understand(keyspace->store, CAKE__FEATURE_SHORT_POSITIONS))
         put_short(keyspace, position, last, out);
     else
         put_first(keyspace, position, out);
+}
+
+static int check_sharded(const cake__held_t *keyspace, cake__reader_t *reader)
+{
+    const uint32_t name = cake__get_u32(reader);
+    return reader->err != 0 ? CAKE_EPARSE : name != (uint32_t)keyspace->name_hash ? CAKE_EINVAL : CAKE_EBUSY;
 }
 
 int cake__position_take(const cake__held_t *keyspace, cake_slice_t bytes, cake__read_position_t *out)
@@ -454,9 +475,10 @@ int cake__position_take(const cake__held_t *keyspace, cake_slice_t bytes, cake__
     uint8_t version = cake__get_u8(&reader);
     if (reader.err != 0)
         return CAKE_EPARSE;
-    int err = version == VERSION_FIRST   ? take_first(keyspace, &reader, out)
-              : version == VERSION_SHORT ? take_short(keyspace, &reader, out)
-                                         : CAKE_EVERSION;
+    int err = version == VERSION_FIRST            ? take_first(keyspace, &reader, out)
+              : version == VERSION_SHORT          ? take_short(keyspace, &reader, out)
+              : version == CAKE__POSITION_SHARDED ? check_sharded(keyspace, &reader)
+                                                  : CAKE_EVERSION;
     if (err != 0)
         cake__position_free(out);
     return err;

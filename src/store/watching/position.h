@@ -11,6 +11,10 @@
 
 #include "store/store.h"
 
+/* A position with this version lists the positions of all shards (feed.c). cake__position_take checks its keyspace, and
+ * then returns CAKE_EBUSY. */
+#define CAKE__POSITION_SHARDED 3u
+
 typedef struct cake__read_position {
     cake__context_t seen;
     bool has_target; /* a round has begun: its target, and what was told last of it */

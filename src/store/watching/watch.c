@@ -1,23 +1,30 @@
-/* Subscriptions to changes, told in the order in which they take effect. */
+/* Subscriptions to changes, told in the order in which they take effect. A watch has a feed (feed.h) for each sharded
+ * keyspace that it covers. */
 #include "store/watching/watch.h"
 
 #include "store/documents/expiry.h"
 #include "store/documents/keyspace.h"
 #include "store/documents/task.h"
+#include "store/frontend.h"
 #include "store/store.h"
+#include "store/watching/feed.h"
 
 typedef struct {
     cake_watch_t base; /* first */
     cake__list_t link;
     cake_store_t *store;
     cake_change_fn fn;
+    void (*on_gap)(void *arg, unsigned shard); /* If this is set, feeds omit the values. */
     void *arg;
+    cake_hlc_t since;             /* The watch was opened at this time. */
+    const cake__sharded_t *known; /* The watch has its feeds for this list of sharded keyspaces. */
     bool is_stopped, takes_all;
     char keyspace[CAKE_KEYSPACE_NAME_MAX + 1];
 } change_watch_t;
 
 static void free_watch(change_watch_t *watch)
 {
+    cake__feeds_stop(watch->store, watch);
     cake__list_remove(&watch->link);
     cake__free(watch->store->alloc, watch);
 }
@@ -62,6 +69,8 @@ void cake__tell_all(cake__held_t *keyspace, const cake_change_t *change)
     {
         change_watch_t *watch = CAKE_CONTAINER_OF(link, change_watch_t, link);
         bool is_for_it = watch->takes_all || strcmp(watch->keyspace, keyspace->name) == 0;
+        if (keyspace->is_unlisted) /* Only a watch with the name of a shard follows the local copy. */
+            is_for_it &= keyspace->shard != NULL && !watch->takes_all;
         if (is_for_it && !watch->is_stopped)
             watch->fn(watch->arg, change);
     }
@@ -82,25 +91,61 @@ static void stop_watch(cake_watch_t *base)
         free_watch(watch);
 }
 
+/* New keyspaces are at the front of the list, so this function starts with the oldest one that the watch lacks. */
+static int add_feeds(change_watch_t *watch)
+{
+    const cake__feed_options_t options = {.owner = watch,
+                                          .fn = watch->fn,
+                                          .on_gap = watch->on_gap,
+                                          .arg = watch->arg,
+                                          .credit = UINT64_MAX,
+                                          .flags = CAKE__FETCH_NEVER_REPLAYS |
+                                                   (watch->on_gap != NULL ? CAKE__FETCH_OMITS_VALUES : 0),
+                                          .since = watch->since};
+    while (watch->known != watch->store->sharded) {
+        cake__sharded_t *keyspace = watch->store->sharded;
+        cake__feed_t *feed;
+        while (keyspace->next != watch->known)
+            keyspace = keyspace->next;
+        const bool is_covered = watch->takes_all || strcmp(watch->keyspace, keyspace->definition.name) == 0;
+        const int err = is_covered ? cake__feed_open(keyspace, &options, &feed) : 0;
+        if (err != 0)
+            return err;
+        watch->known = keyspace;
+    }
+    return 0;
+}
+
+int cake__watches_add_feeds(cake_store_t *store)
+{
+    int err = 0;
+    for (cake__list_t *link = store->watching->all.next; err == 0 && link != &store->watching->all; link = link->next)
+        err = add_feeds(CAKE_CONTAINER_OF(link, change_watch_t, link));
+    return err;
+}
+
 static int add_watch(void *arg)
 {
     change_watch_t *watch = arg;
     if (cake__store_is_stopping(watch->store))
         return CAKE_ECLOSED;
-    cake__list_push_back(&watch->store->watching->all, &watch->link);
-    return 0;
+    watch->since = cake__feed_now(watch->store);
+    const int err = add_feeds(watch);
+    if (err != 0)
+        cake__feeds_stop(watch->store, watch);
+    else
+        cake__list_push_back(&watch->store->watching->all, &watch->link);
+    return err;
 }
 
 /* Between enter and leave. */
-static int open_watch(cake_store_t *store, const char *keyspace, cake_change_fn fn, void *arg, cake_watch_t **out)
+static int open_watch(const change_watch_t *model, const char *keyspace, cake_watch_t **out)
 {
-    change_watch_t *watch = cake__calloc(store->alloc, 1, sizeof *watch);
+    cake_store_t *store = model->store;
+    change_watch_t *watch = cake__memdup(store->alloc, model, sizeof *model);
     if (watch == NULL)
         return CAKE_ENOMEM;
     watch->base = (cake_watch_t){store->env, stop_watch};
-    watch->store = store;
-    watch->fn = fn;
-    watch->arg = arg;
     watch->takes_all = keyspace == NULL;
     if (keyspace != NULL)
         memcpy(watch->keyspace, keyspace, strlen(keyspace));
@@ -110,11 +155,14 @@ static int open_watch(cake_store_t *store, const char *keyspace, cake_change_fn 
     if (err != 0) {
         *out = NULL;
         cake__free(store->alloc, watch);
+        return err;
     }
-    return err;
+    cake__feeds_await(store, watch);
+    return 0;
 }
 
-int cake_store_watch(cake_store_t *store, const char *keyspace, cake_change_fn fn, void *arg, cake_watch_t **out)
+int cake__store_watch_keys(cake_store_t *store, const char *keyspace, cake_change_fn fn,
+                           void (*on_gap)(void *arg, unsigned shard), void *arg, cake_watch_t **out)
 {
     if (out == NULL)
         return CAKE_EINVAL;
@@ -124,9 +172,14 @@ int cake_store_watch(cake_store_t *store, const char *keyspace, cake_change_fn f
     int err = cake__store_enter(store);
     if (err != 0)
         return err;
-    err = open_watch(store, keyspace, fn, arg, out);
+    err = open_watch(&(change_watch_t){.store = store, .fn = fn, .on_gap = on_gap, .arg = arg}, keyspace, out);
     cake__store_leave(store);
     return err;
+}
+
+int cake_store_watch(cake_store_t *store, const char *keyspace, cake_change_fn fn, void *arg, cake_watch_t **out)
+{
+    return cake__store_watch_keys(store, keyspace, fn, NULL, arg, out);
 }
 
 void cake__watches_free(cake_store_t *store)

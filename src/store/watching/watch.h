@@ -4,13 +4,29 @@
 
 #include "crdt/clearing.h"
 #include "store/documents/task.h"
+#include "store/sharding/shards.h"
 #include "store/store.h"
 
 /* Of a store: watches that begin now. Those from a position are in their keyspace (watch_from.h). */
 typedef struct cake__watching {
     cake__list_t all;
     bool is_telling;
+
+    /* The remaining members serve the watches of sharded keyspaces (feed.h). */
+    cake__list_t feeds, relays, waiters;
+    cake__map_t relays_by_key;
+    const cake__sharded_t *known; /* All watches have their feeds for this list of sharded keyspaces. */
+    cake__shard_listener_t listener;
+    cake_deferred_t sweep;
+    cake_timer_t timer;
 } cake__watching_t;
+
+void cake__watching_init(cake_store_t *store);
+void cake__watching_stop(cake_store_t *store);
+void cake__handle_signal(cake_rpc_call_t *call, void *store);
+
+/* Opens the feeds that these watches lack. Returns 0 or CAKE_ENOMEM. */
+int cake__watches_add_feeds(cake_store_t *store);
 
 void cake__tell_change(cake__held_t *keyspace, const cake__staged_t *staged);
 /* Not one of our records under a new dot: the document is unchanged. Nor the drop of a keyspace: documents are told. */

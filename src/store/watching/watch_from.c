@@ -27,82 +27,33 @@
 #include "store/documents/wipe.h"
 #include "store/reading/read.h"
 #include "store/store.h"
+#include "store/watching/feed.h"
+#include "store/watching/from_watch.h"
 #include "store/watching/position.h"
-#include "store/watching/round.h"
 #include "store/watching/watch.h"
 
-#define FETCH_RECORDS   256u
 #define FETCH_BYTES     (4u << 20)
 #define HOLD_MS         60000u   /* purges wait for so long after a watch has told something */
 #define HOLD_TOMBSTONES 1000000u /* and no longer once the keyspace has so many */
 #define RETRY_MS        1000u
 #define UNREAD_MS       5000u /* after that a position is given up that this node can't understand */
-#define CREDIT_DEFAULT  1024u
 #define REST_MS         1000u /* without credit for so long, a watch keeps no documents at hand */
 #define EXPIRED_BYTES   (4u << 20)
 
-typedef struct {
-    size_t index; /* in the round */
-    cake_dot_t dot;
-    size_t key_at, key_len, value_at, value_len;
-    cake_hlc_t hlc;
-    bool is_tombstone, expires;
-} fetched_t;
-
-/* In this order, but a watch that was live falls behind again. The first two: it goes on from a position. */
-typedef enum {
-    IS_UNREAD,  /* which is not understood yet: perhaps this node does not have all that it knows */
-    IS_RESUMED, /* which was not held against G yet */
-    IS_BEHIND,
-    IS_LIVE
-} state_t;
-
-/* Invariant: while IS_LIVE, everything in the set's context was told, and `seen` is not kept. */
-typedef struct from_watch {
-    cake_watch_t base; /* first */
-    cake__list_t link; /* in keyspace->watches */
-    cake__held_t *keyspace;
-    cake_change_fn fn;
-    void *arg;
-    uint64_t credit;
-    uint64_t behind_since_ns, moved_ns; /* moved: when it began, fell behind, or told something last */
-    state_t state;
-    bool is_lost, is_fetching, is_telling, is_stopped;
-    bool tells_commit;     /* live: its round is the change under way */
-    bool is_next;          /* others are being told of the end of a document, and this one is not yet */
-    cake__buf_t given;     /* that position */
-    uint64_t tag;          /* the same, of that position */
-    bool has_deadlines;    /* the same */
-    uint64_t dropped_hash; /* the same, until the round ends */
-    uint64_t last;         /* the actor of what was told last */
-    cake__buf_t expired;   /* documents, to be told: whether by a deadline, stamp, key. Live: there are none */
-    size_t expired_at;
-    cake__round_t round; /* live: of the commit that is being told */
-
-    fetched_t rows[FETCH_RECORDS];
-    size_t row_count, row_at, fetch_from, fetch_count; /* fetch_count 0: nothing is fetched */
-    bool is_fetch_cut;
-    cake_id_t ids[FETCH_RECORDS];
-    cake__buf_t bytes;
-    int result;
-    cake_work_t work;
-    cake_deferred_t pump;
-    cake_timer_t timer; /* when a position that is ahead is given up, what failed is tried again, or it rests */
-} from_watch_t;
-
-static void pump(void *arg);
-
-static void pump_later(from_watch_t *watch)
+void cake__from_watch_wake(cake__from_watch_t *watch)
 {
     watch->keyspace->store->env->ops->defer(watch->keyspace->store->env, &watch->pump);
 }
 
-static void free_watch(from_watch_t *watch)
+void cake__from_watch_free(cake__from_watch_t *watch)
 {
     cake_store_t *store = watch->keyspace->store;
     store->env->ops->defer_cancel(store->env, &watch->pump);
     store->env->ops->timer_cancel(store->env, &watch->timer);
+    if (watch->feed != NULL)
+        cake__feeds_stop(store, watch);
     cake__list_remove(&watch->link);
+    cake__free(store->alloc, watch->rows);
     cake__round_free(&watch->round, store->alloc);
     cake__buf_free(&watch->bytes);
     cake__buf_free(&watch->given);
@@ -120,7 +71,7 @@ static uint64_t losses_tag(const cake__held_t *keyspace)
 
 /* For a resumed watch, once all that its position knows is here: whether a delete may have gone that it was not told.
  * An odd tag says that G of the target can't tell what has been dropped since. */
-static bool has_missed(const from_watch_t *watch)
+static bool has_missed(const cake__from_watch_t *watch)
 {
     const cake__summary_t *now = cake__orswot_summary(watch->keyspace->set);
     if (cake__round_knows_nothing(&watch->round) || (watch->tag & ~UINT64_C(1)) == losses_tag(watch->keyspace))
@@ -134,14 +85,14 @@ static bool has_missed(const from_watch_t *watch)
     return may_have && !cake__dropped_is_covered(&now->context, &now->dropped, &watch->round.seen);
 }
 
-static void end_round(from_watch_t *watch)
+static void end_round(cake__from_watch_t *watch)
 {
     cake__round_end(&watch->round);
     watch->dropped_hash = 0;
     watch->fetch_count = 0;
 }
 
-static void tell(from_watch_t *watch, const cake_change_t *change)
+static void tell(cake__from_watch_t *watch, const cake_change_t *change)
 {
     watch->moved_ns = cake__now_ns(watch->keyspace->store->env);
     watch->last = watch->round.told.dot.actor != 0 ? watch->round.told.dot.actor : watch->last;
@@ -151,23 +102,28 @@ static void tell(from_watch_t *watch, const cake_change_t *change)
 }
 
 /* What was fetched is fetched again when it is wanted. */
-static void drop_fetched(from_watch_t *watch)
+static void drop_fetched(cake__from_watch_t *watch)
 {
     watch->fetch_count = 0;
     cake__buf_free(&watch->bytes);
+    cake__free(watch->keyspace->store->alloc, watch->rows);
+    watch->rows = NULL;
 }
 
-static void reset(from_watch_t *watch)
+static void reset(cake__from_watch_t *watch)
 {
     const cake_change_t change = {.keyspace = watch->keyspace->name, .is_reset = true};
-    cake__context_free(&watch->round.seen);
-    cake__context_init(&watch->round.seen, watch->keyspace->store->alloc);
-    end_round(watch);
+    if (!watch->relay.never_replays || cake__round_knows_nothing(&watch->round)) {
+        cake__context_free(&watch->round.seen);
+        cake__context_init(&watch->round.seen, watch->keyspace->store->alloc);
+        end_round(watch);
+        watch->round.told.hlc = watch->relay.never_replays ? watch->relay.since : 0;
+    }
     cake__buf_free(&watch->given);
     cake__buf_clear(&watch->expired);
     watch->expired_at = 0;
     watch->is_lost = false;
-    watch->state = IS_BEHIND;
+    watch->state = CAKE__WATCH_BEHIND;
     tell(watch, &change);
 }
 
@@ -175,9 +131,9 @@ static void reset(from_watch_t *watch)
 
 static int on_row(void *arg, const cake_row_t *row)
 {
-    from_watch_t *watch = arg;
-    fetched_t *fetched = &watch->rows[watch->row_count];
-    if (watch->row_count > 0 && watch->bytes.len > FETCH_BYTES) {
+    cake__from_watch_t *watch = arg;
+    cake__fetched_t *fetched = &watch->rows[watch->row_count];
+    if (watch->row_count > 0 && watch->bytes.len > (watch->relay.step != NULL ? watch->relay.bytes : FETCH_BYTES)) {
         watch->is_fetch_cut = true;
         return CAKE_EBUSY;
     }
@@ -186,7 +142,7 @@ static int on_row(void *arg, const cake_row_t *row)
         index++;
     if (index == watch->fetch_count)
         return CAKE_ECORRUPT; /* not in the order of ids */
-    *fetched = (fetched_t){.index = watch->fetch_from + index, .dot = cake__row_record(row).dot, .hlc = row->hlc};
+    *fetched = (cake__fetched_t){.index = watch->fetch_from + index, .dot = cake__row_record(row).dot, .hlc = row->hlc};
     fetched->is_tombstone = row->is_tombstone;
     fetched->expires = cake__row_value(row).expires;
     fetched->key_at = watch->bytes.len;
@@ -201,7 +157,7 @@ static int on_row(void *arg, const cake_row_t *row)
 
 static void run_fetch(void *arg)
 {
-    from_watch_t *watch = arg;
+    cake__from_watch_t *watch = arg;
     cake_storage_t *storage = watch->keyspace->store->storage;
     watch->result = storage->ops->fetch(storage, cake__slice_str(watch->keyspace->name), watch->ids, watch->fetch_count,
                                         on_row, watch);
@@ -211,7 +167,7 @@ static void run_fetch(void *arg)
 
 /* After an error of the disk, or without memory. Perhaps nothing else will happen here that would make this watch go
  * on. */
-static void try_again_later(from_watch_t *watch)
+static void try_again_later(cake__from_watch_t *watch)
 {
     watch->fetch_count = 0;
     cake__timer_arm_ms(watch->keyspace->store->env, &watch->timer, RETRY_MS);
@@ -219,24 +175,31 @@ static void try_again_later(from_watch_t *watch)
 
 static void on_fetched(void *arg)
 {
-    from_watch_t *watch = arg;
+    cake__from_watch_t *watch = arg;
     cake_store_t *store = watch->keyspace->store;
     watch->is_fetching = false;
     store->reading->running--;
     if (watch->is_stopped)
-        free_watch(watch);
+        cake__from_watch_free(watch);
     else if (watch->result == 0)
-        pump(watch);
+        cake__from_watch_pump(watch);
     else
         try_again_later(watch);
     cake__store_check_stopped(store);
 }
 
-static void fetch(from_watch_t *watch)
+static void fetch(cake__from_watch_t *watch)
 {
     cake_store_t *store = watch->keyspace->store;
+    if (watch->rows == NULL)
+        watch->rows = cake__malloc(store->alloc, CAKE__FETCH_RECORDS * (sizeof *watch->rows + sizeof *watch->ids));
+    if (watch->rows == NULL) {
+        try_again_later(watch);
+        return;
+    }
+    watch->ids = (cake_id_t *)(watch->rows + CAKE__FETCH_RECORDS);
     watch->fetch_from = watch->round.at;
-    watch->fetch_count = cake__min_u64(watch->round.count - watch->round.at, FETCH_RECORDS);
+    watch->fetch_count = cake__min_u64(watch->round.count - watch->round.at, CAKE__FETCH_RECORDS);
     watch->row_count = watch->row_at = 0;
     watch->is_fetch_cut = false;
     cake__buf_clear(&watch->bytes);
@@ -262,10 +225,10 @@ static void fetch(from_watch_t *watch)
 /* A row that is newer than its record belongs to a later round, or to the commit that is under way: it is passed over.
  * A row that has gone was either dropped, which g shows at the end of the round, or erased by a repair (is_lost). If a
  * wipe has taken its value since, that is told between rounds. */
-static void tell_rows(from_watch_t *watch)
+static void tell_rows(cake__from_watch_t *watch)
 {
     while (watch->row_at < watch->row_count && watch->credit > 0 && !watch->is_stopped) {
-        const fetched_t *row = &watch->rows[watch->row_at++];
+        const cake__fetched_t *row = &watch->rows[watch->row_at++];
         const cake_record_t *record = &watch->round.records[row->index];
         watch->round.at = row->index + 1;
         watch->round.told = *record;
@@ -293,7 +256,7 @@ static void tell_rows(from_watch_t *watch)
 }
 
 /* Between rounds: they may have told these documents. */
-static void tell_expired(from_watch_t *watch)
+static void tell_expired(cake__from_watch_t *watch)
 {
     while (watch->expired_at < watch->expired.len && watch->credit > 0 && !watch->is_stopped) {
         cake__reader_t reader =
@@ -316,33 +279,34 @@ static void tell_expired(from_watch_t *watch)
 
 /* A position of another replica may know of changes that have not come here yet. Until they have, nothing is told:
  * it could be older than what the reader knows. What the watch has seen itself is here. */
-static bool is_ahead(const from_watch_t *watch)
+static bool is_ahead(const cake__from_watch_t *watch)
 {
     const cake__context_t *now = cake__keyspace_context(watch->keyspace);
-    return watch->state <= IS_RESUMED &&
+    return watch->state <= CAKE__WATCH_RESUMED &&
            (!cake__context_covers(now, &watch->round.seen) ||
             (watch->round.has_target && !cake__context_covers(now, &watch->round.target.context)));
 }
 
 /* True: the position has been ahead for HOLD_MS. What it knows of was lost with a disk, and will never come. Or it is
  * not understood, and will hardly ever be. */
-static bool is_ahead_for_good(from_watch_t *watch)
+static bool is_ahead_for_good(cake__from_watch_t *watch)
 {
     cake_env_t *env = watch->keyspace->store->env;
     bool catches_up = watch->keyspace->wants != NULL || watch->keyspace->pull != NULL;
-    uint64_t hold_ms = watch->state == IS_UNREAD && !catches_up ? UNREAD_MS : HOLD_MS;
+    uint64_t hold_ms =
+        (watch->state == CAKE__WATCH_UNREAD && !catches_up) || watch->relay.never_replays ? UNREAD_MS : HOLD_MS;
     uint64_t until_ns = watch->behind_since_ns + hold_ms * CAKE_NS_PER_MS;
-    if (watch->state != IS_UNREAD && !is_ahead(watch))
+    if (watch->state != CAKE__WATCH_UNREAD && !is_ahead(watch))
         return false;
     if (cake__now_ns(env) >= until_ns)
         return true;
-    if (watch->state == IS_UNREAD) /* until this node has caught up, which nothing tells */
+    if (watch->state == CAKE__WATCH_UNREAD) /* until this node has caught up, which nothing tells */
         until_ns = cake__min_u64(until_ns, cake__now_ns(env) + RETRY_MS * CAKE_NS_PER_MS);
     env->ops->timer_arm(env, &watch->timer, until_ns);
     return false;
 }
 
-static void take_over(from_watch_t *watch, cake__read_position_t *position)
+static void take_over(cake__from_watch_t *watch, cake__read_position_t *position)
 {
     cake__context_swap(&watch->round.seen, &position->seen);
     cake__summary_free(&watch->round.target);
@@ -357,19 +321,19 @@ static void take_over(from_watch_t *watch, cake__read_position_t *position)
 }
 
 /* Reads the position that the watch was given. */
-static int read_given(from_watch_t *watch)
+int cake__from_watch_read_given(cake__from_watch_t *watch)
 {
     cake__read_position_t position;
     cake__position_init(&position, watch->keyspace->store->alloc);
     int err = cake__position_take(watch->keyspace, cake__buf_slice(&watch->given), &position);
-    watch->state = err == 0 ? IS_RESUMED : IS_UNREAD;
+    watch->state = err == 0 ? CAKE__WATCH_RESUMED : CAKE__WATCH_UNREAD;
     if (err == 0)
         take_over(watch, &position);
     return err == CAKE_EBUSY ? 0 : err;
 }
 
 /* What the position knows is here, and no delete was missed: from now on the watch is like any other. */
-static int end_resuming(from_watch_t *watch)
+static int end_resuming(cake__from_watch_t *watch)
 {
     const cake__summary_t *now = cake__orswot_summary(watch->keyspace->set);
     int err = watch->dropped_hash == 0 ? 0 : cake__summary_copy_dropped(&watch->round.target, now);
@@ -378,24 +342,24 @@ static int end_resuming(from_watch_t *watch)
     cake__buf_free(&watch->given);
     watch->round.has_old_tombstones = watch->round.has_target && cake__orswot_has_old_tombstones(watch->keyspace->set);
     watch->dropped_hash = watch->dropped_hash == 0 ? 0 : cake__dropped_hash(now);
-    watch->state = IS_BEHIND;
+    watch->state = CAKE__WATCH_BEHIND;
     return 0;
 }
 
 /* Begins the next round, once the last one is told. CAKE_ENOMEM: try again later. */
-static int begin_round(from_watch_t *watch)
+static int begin_round(cake__from_watch_t *watch)
 {
     const cake__context_t *now = cake__keyspace_context(watch->keyspace);
-    int err = watch->state == IS_UNREAD ? read_given(watch) : 0;
+    int err = watch->state == CAKE__WATCH_UNREAD ? cake__from_watch_read_given(watch) : 0;
     if (err == CAKE_ENOMEM)
         return err;
     watch->is_lost |= err != 0;
     if (watch->is_lost || is_ahead_for_good(watch) ||
-        (watch->state == IS_RESUMED && !is_ahead(watch) && has_missed(watch)))
+        (watch->state == CAKE__WATCH_RESUMED && !is_ahead(watch) && has_missed(watch)))
         reset(watch);
-    if (watch->is_stopped || watch->state == IS_UNREAD || is_ahead(watch))
+    if (watch->is_stopped || watch->state == CAKE__WATCH_UNREAD || is_ahead(watch))
         return 0;
-    if (watch->state == IS_RESUMED && (err = end_resuming(watch)) != 0)
+    if (watch->state == CAKE__WATCH_RESUMED && (err = end_resuming(watch)) != 0)
         return err;
     if (watch->round.is_gathered && !watch->round.is_cut) {
         err = cake__context_join(&watch->round.seen, &watch->round.target.context);
@@ -405,38 +369,54 @@ static int begin_round(from_watch_t *watch)
     }
     if (watch->round.has_target || !cake__context_covers(&watch->round.seen, now))
         return cake__round_gather(&watch->round, watch->keyspace->set, watch->keyspace->store->alloc);
-    watch->state = IS_LIVE;
+    watch->state = CAKE__WATCH_LIVE;
     cake__context_free(&watch->round.seen);
     cake__round_rest(&watch->round, watch->keyspace->store->alloc);
     drop_fetched(watch);
     return 0;
 }
 
-static void rest(from_watch_t *watch)
+static void rest(cake__from_watch_t *watch)
 {
     cake_env_t *env = watch->keyspace->store->env;
     uint64_t rests_ns = watch->moved_ns + REST_MS * CAKE_NS_PER_MS;
-    if (watch->bytes.capacity > 0 && cake__now_ns(env) >= rests_ns)
-        drop_fetched(watch);
-    else if (watch->bytes.capacity > 0)
+    if (watch->bytes.capacity == 0)
+        return;
+    if (cake__now_ns(env) < rests_ns) {
         env->ops->timer_arm(env, &watch->timer, rests_ns);
+        return;
+    }
+    drop_fetched(watch);
+    if (watch->relay.step != NULL && watch->round.at < watch->round.count) { /* All shards may be lagging together. */
+        watch->round.is_gathered = false;
+        watch->round.count = watch->round.at = 0;
+        cake__round_rest(&watch->round, watch->keyspace->store->alloc);
+    }
 }
 
-static void pump(void *arg)
+void cake__from_watch_pump(void *arg)
 {
-    from_watch_t *watch = arg;
+    cake__from_watch_t *watch = arg;
     cake_store_t *store = watch->keyspace->store;
     if (watch->is_fetching || watch->is_telling)
         return;
     if (watch->is_stopped) {
-        free_watch(watch);
+        cake__from_watch_free(watch);
         return;
     }
-    if (watch->state == IS_LIVE || store->state != CAKE__STORE_RUNNING)
+    if (store->state != CAKE__STORE_RUNNING)
         return;
+    if (watch->keyspace->is_unlisted && cake__from_watch_follow_shards(watch) != 0) {
+        try_again_later(watch);
+        return;
+    }
+    if (watch->state == CAKE__WATCH_LIVE || watch->feed != NULL)
+        return;
+    if (watch->relay.step != NULL)
+        store->env->ops->defer(store->env, watch->relay.step);
     if (watch->fetch_count > 0)
         tell_rows(watch);
-    for (int turn = 0; turn < 2 && !watch->is_stopped && watch->state != IS_LIVE; turn++) {
+    for (int turn = 0; turn < 2 && !watch->is_stopped && watch->state != CAKE__WATCH_LIVE; turn++) {
         bool is_told = watch->fetch_count == 0 && watch->round.at == watch->round.count;
         if (is_told && !watch->is_lost)
             tell_expired(watch);
@@ -446,8 +426,8 @@ static void pump(void *arg)
         }
     }
     if (watch->is_stopped)
-        free_watch(watch);
-    else if (watch->state != IS_LIVE && watch->fetch_count == 0 && watch->credit > 0 &&
+        cake__from_watch_free(watch);
+    else if (watch->state != CAKE__WATCH_LIVE && watch->fetch_count == 0 && watch->credit > 0 &&
              watch->round.at < watch->round.count)
         fetch(watch);
     else if (watch->credit == 0)
@@ -455,16 +435,18 @@ static void pump(void *arg)
 }
 
 /* Called before the commit that the watch is not told. So what it has seen is the set's context as it still is. */
-static void fall_behind(from_watch_t *watch)
+static void fall_behind(cake__from_watch_t *watch)
 {
     cake_store_t *store = watch->keyspace->store;
-    watch->state = IS_BEHIND;
+    watch->state = CAKE__WATCH_BEHIND;
+    if (watch->relay.step != NULL)
+        watch->credit = 0;
     watch->behind_since_ns = watch->moved_ns = cake__now_ns(store->env);
     cake__context_init(&watch->round.seen, store->alloc);
     if (cake__context_copy(&watch->round.seen, cake__keyspace_context(watch->keyspace)) != 0)
         watch->is_lost = true;
     end_round(watch);
-    pump_later(watch);
+    cake__from_watch_wake(watch);
 }
 
 static int staged_by_stamp(const void *a, const void *b)
@@ -474,7 +456,7 @@ static int staged_by_stamp(const void *a, const void *b)
 }
 
 /* In the order of stamps, so that a position in the middle has a meaning. */
-static void tell_commit(from_watch_t *watch, const cake__staged_t *const *puts, size_t count)
+static void tell_commit(cake__from_watch_t *watch, const cake__staged_t *const *puts, size_t count)
 {
     const cake__summary_t *summary = cake__change_summary(watch->keyspace->change);
     watch->round.count = count;
@@ -508,12 +490,22 @@ static bool note_losses(cake__held_t *keyspace)
         is_killing |= !record.is_tombstone;
         CAKE_LIST_FOR_EACH(link, &keyspace->watches)
         {
-            from_watch_t *watch = CAKE_CONTAINER_OF(link, from_watch_t, link);
+            cake__from_watch_t *watch = CAKE_CONTAINER_OF(link, cake__from_watch_t, link);
             watch->is_lost |=
-                watch->state != IS_LIVE && record.is_tombstone && cake__round_needs(&watch->round, &record);
+                watch->state != CAKE__WATCH_LIVE && record.is_tombstone && cake__round_needs(&watch->round, &record);
         }
     }
     return is_killing;
+}
+
+static bool takes_commit(const cake__from_watch_t *watch, const cake__staged_t *const *puts, size_t count)
+{
+    size_t bytes = 0;
+    for (size_t i = 0; watch->relay.step != NULL && i < count; i++) {
+        const cake__value_t *value = puts[i]->tag;
+        bytes += value->key.len + value->value.len;
+    }
+    return count <= watch->credit && bytes <= watch->relay.bytes;
 }
 
 void cake__watches_commit(cake__held_t *keyspace)
@@ -533,22 +525,22 @@ void cake__watches_commit(cake__held_t *keyspace)
         cake__sort(told, count, sizeof(const cake__staged_t *), staged_by_stamp);
     CAKE_LIST_FOR_EACH_SAFE(link, &keyspace->watches)
     {
-        from_watch_t *watch = CAKE_CONTAINER_OF(link, from_watch_t, link);
-        if (watch->state == IS_LIVE && (told == NULL || count > watch->credit || is_killing))
+        cake__from_watch_t *watch = CAKE_CONTAINER_OF(link, cake__from_watch_t, link);
+        if (watch->state == CAKE__WATCH_LIVE && (told == NULL || !takes_commit(watch, told, count) || is_killing))
             fall_behind(watch);
-        else if (watch->state == IS_LIVE)
+        else if (watch->state == CAKE__WATCH_LIVE)
             tell_commit(watch, told, count);
         else
-            pump_later(watch);
+            cake__from_watch_wake(watch);
         watch->is_lost |= is_killing;
         if (watch->is_stopped && !watch->is_fetching)
-            free_watch(watch);
+            cake__from_watch_free(watch);
     }
     cake__free(alloc, told);
 }
 
 /* Whether a later round tells the tombstone: the document itself was not told. */
-static bool is_told_later(const from_watch_t *watch, const cake_change_t *change)
+static bool is_told_later(const cake__from_watch_t *watch, const cake_change_t *change)
 {
     cake_id_t id;
     cake_record_t record;
@@ -558,9 +550,9 @@ static bool is_told_later(const from_watch_t *watch, const cake_change_t *change
 }
 
 /* A resumed watch finds out by its tag. */
-static void keep_expired(from_watch_t *watch, const cake_change_t *change)
+static void keep_expired(cake__from_watch_t *watch, const cake_change_t *change)
 {
-    if (watch->is_lost || watch->state <= IS_RESUMED || is_told_later(watch, change))
+    if (watch->is_lost || watch->state <= CAKE__WATCH_RESUMED || is_told_later(watch, change))
         return;
     cake__put_u8(&watch->expired, change->is_expired);
     cake__put_u64(&watch->expired, change->timestamp);
@@ -572,22 +564,22 @@ void cake__watches_expire(cake__held_t *keyspace, const cake_change_t *change)
 {
     keyspace->losses++; /* a position from before this call does not know of it */
     CAKE_LIST_FOR_EACH(link, &keyspace->watches)
-    CAKE_CONTAINER_OF(link, from_watch_t, link)->is_next = true;
+    CAKE_CONTAINER_OF(link, cake__from_watch_t, link)->is_next = true;
     CAKE_LIST_FOR_EACH_SAFE(link, &keyspace->watches)
     {
-        from_watch_t *watch = CAKE_CONTAINER_OF(link, from_watch_t, link);
+        cake__from_watch_t *watch = CAKE_CONTAINER_OF(link, cake__from_watch_t, link);
         watch->is_next = false;
-        if (watch->state == IS_LIVE && watch->credit > 0 && !watch->is_stopped) {
+        if (watch->state == CAKE__WATCH_LIVE && watch->credit > 0 && !watch->is_stopped) {
             watch->credit--;
             tell(watch, change);
         } else if (!watch->is_stopped) {
-            if (watch->state == IS_LIVE)
+            if (watch->state == CAKE__WATCH_LIVE)
                 fall_behind(watch);
             keep_expired(watch, change);
-            pump_later(watch);
+            cake__from_watch_wake(watch);
         }
         if (watch->is_stopped && !watch->is_fetching)
-            free_watch(watch);
+            cake__from_watch_free(watch);
     }
 }
 
@@ -596,12 +588,18 @@ void cake__watches_lose(cake__held_t *keyspace)
     keyspace->losses++;
     CAKE_LIST_FOR_EACH(link, &keyspace->watches)
     {
-        from_watch_t *watch = CAKE_CONTAINER_OF(link, from_watch_t, link);
-        if (watch->state == IS_LIVE)
+        cake__from_watch_t *watch = CAKE_CONTAINER_OF(link, cake__from_watch_t, link);
+        if (watch->state == CAKE__WATCH_LIVE)
             fall_behind(watch);
         watch->is_lost = true;
-        pump_later(watch);
+        cake__from_watch_wake(watch);
     }
+}
+
+void cake__watches_wake(cake__held_t *keyspace)
+{
+    CAKE_LIST_FOR_EACH(link, &keyspace->watches)
+    cake__from_watch_wake(CAKE_CONTAINER_OF(link, cake__from_watch_t, link));
 }
 
 bool cake__watches_hold(const cake__held_t *keyspace)
@@ -609,8 +607,8 @@ bool cake__watches_hold(const cake__held_t *keyspace)
     uint64_t now_ns = cake__now_ns(keyspace->store->env);
     CAKE_LIST_FOR_EACH(link, &keyspace->watches)
     {
-        const from_watch_t *watch = CAKE_CONTAINER_OF(link, from_watch_t, link);
-        if (watch->state != IS_LIVE && now_ns - watch->moved_ns < HOLD_MS * CAKE_NS_PER_MS)
+        const cake__from_watch_t *watch = CAKE_CONTAINER_OF(link, cake__from_watch_t, link);
+        if (watch->state != CAKE__WATCH_LIVE && now_ns - watch->moved_ns < HOLD_MS * CAKE_NS_PER_MS)
             return cake_orswot_tombstones(keyspace->set) < HOLD_TOMBSTONES;
     }
     return false;
@@ -619,38 +617,34 @@ bool cake__watches_hold(const cake__held_t *keyspace)
 void cake__keyspace_watches_free(cake__held_t *keyspace)
 {
     CAKE_LIST_FOR_EACH_SAFE(link, &keyspace->watches)
-    free_watch(CAKE_CONTAINER_OF(link, from_watch_t, link));
+    cake__from_watch_free(CAKE_CONTAINER_OF(link, cake__from_watch_t, link));
 }
 
 /* ---- positions ----------------------------------------------------------------------------------------------------*/
 
-typedef struct {
-    from_watch_t *watch;
-    cake__buf_t out;
-} position_request_t;
-
 /* Whether the commit that is being told, or the round, has been told completely. */
-static bool is_told(const from_watch_t *watch)
+static bool is_told(const cake__from_watch_t *watch)
 {
-    bool is_whole = watch->state == IS_LIVE || (watch->round.is_gathered && !watch->round.is_cut && !watch->is_lost);
+    bool is_whole =
+        watch->state == CAKE__WATCH_LIVE || (watch->round.is_gathered && !watch->round.is_cut && !watch->is_lost);
     return is_whole && watch->round.at == watch->round.count;
 }
 
 /* A round that was told completely counts as seen. So a reader that comes back misses nothing, even if tombstones of
  * that round have been dropped. */
-static int put_position(void *arg)
+void cake__from_watch_position(const cake__from_watch_t *watch, cake__buf_t *out)
 {
-    position_request_t *request = arg;
-    const from_watch_t *watch = request->watch;
     const cake__held_t *keyspace = watch->keyspace;
     const cake__summary_t *round = watch->round.has_target ? &watch->round.target : NULL;
-    cake__read_position_t position = {.seen = watch->state == IS_LIVE ? *cake__keyspace_context(keyspace)
-                                                                      : watch->round.seen}; /* borrowed */
+    cake__read_position_t position = {.seen = watch->state == CAKE__WATCH_LIVE ? *cake__keyspace_context(keyspace)
+                                                                               : watch->round.seen}; /* borrowed */
     position.is_anew = watch->is_lost; /* the reader leaves before it hears of that */
-    if (watch->state <= IS_RESUMED && !watch->is_lost) {
-        cake__put_bytes(&request->out, watch->given.data, watch->given.len);
-        return request->out.err;
+    if (watch->state <= CAKE__WATCH_RESUMED && !watch->is_lost) {
+        cake__put_bytes(out, watch->given.data, watch->given.len);
+        return;
     }
+    if (watch->state == CAKE__WATCH_BEHIND && round == NULL && watch->round.told.hlc != 0)
+        return;
     if (watch->tells_commit)
         round = cake__change_summary(keyspace->change);
     bool has_untold = watch->expired.len > 0 || watch->is_next;
@@ -664,131 +658,5 @@ static int put_position(void *arg)
         position.dropped_hash = watch->dropped_hash;
         position.tag |= watch->round.has_old_tombstones;
     }
-    cake__position_put(keyspace, &position, watch->last, &request->out);
-    return request->out.err;
-}
-
-/* ---- the calls ----------------------------------------------------------------------------------------------------*/
-
-/* Freed at the end of the turn: this may be called in the callback of another watch, while the list of watches is being
- * walked through. */
-static void stop_watch(cake_watch_t *base)
-{
-    from_watch_t *watch = CAKE_CONTAINER_OF(base, from_watch_t, base);
-    watch->is_stopped = true;
-    pump_later(watch);
-}
-
-static from_watch_t *watch_of(cake_watch_t *base)
-{
-    return base != NULL && base->stop == stop_watch ? CAKE_CONTAINER_OF(base, from_watch_t, base) : NULL;
-}
-
-typedef struct {
-    cake_store_t *store;
-    const cake_watch_options_t *options;
-    from_watch_t *watch;
-    cake_watch_t **out;
-    uint64_t credit;
-} watch_request_t;
-
-static int add_watch(void *arg)
-{
-    watch_request_t *request = arg;
-    cake_store_t *store = request->store;
-    from_watch_t *watch = request->watch;
-    if (cake__store_is_stopping(store))
-        return CAKE_ECLOSED;
-    cake_slice_t position = request->options->position;
-    int err = cake__keyspace_find(store, cake__slice_str(request->options->keyspace), true, &watch->keyspace);
-    if (err == 0 && position.len > 0) {
-        cake__put_bytes(&watch->given, position.data, position.len);
-        err = watch->given.err != 0 ? watch->given.err : read_given(watch);
-    } else if (err == 0 && request->options->only_new) {
-        err = cake__context_copy(&watch->round.seen, cake__keyspace_context(watch->keyspace));
-    }
-    if (err != 0) {
-        cake__round_free(&watch->round, store->alloc);
-        cake__buf_free(&watch->given);
-        return err;
-    }
-    watch->pump = CAKE_DEFERRED_INIT(pump, watch);
-    watch->timer = CAKE_TIMER_INIT(pump, watch);
-    watch->behind_since_ns = watch->moved_ns = cake__now_ns(store->env);
-    cake__list_push_back(&watch->keyspace->watches, &watch->link);
-    pump_later(watch);
-    *request->out = &watch->base; /* before the first callback */
-    return 0;
-}
-
-/* Between enter and leave. */
-static int open_watch(cake_store_t *store, const cake_watch_options_t *options, cake_change_fn fn, void *arg,
-                      cake_watch_t **out)
-{
-    from_watch_t *watch = cake__calloc(store->alloc, 1, sizeof *watch);
-    if (watch == NULL)
-        return CAKE_ENOMEM;
-    watch->base = (cake_watch_t){store->env, stop_watch};
-    watch->state = IS_BEHIND;
-    watch->fn = fn;
-    watch->arg = arg;
-    watch->credit = options->credit != 0 ? options->credit : CREDIT_DEFAULT;
-    cake__list_init(&watch->link);
-    cake__round_init(&watch->round, store->alloc);
-    cake__buf_init(&watch->bytes, store->alloc);
-    cake__buf_init(&watch->given, store->alloc);
-    cake__buf_init(&watch->expired, store->alloc);
-    watch_request_t request = {.store = store, .options = options, .watch = watch, .out = out};
-    int err = cake__store_run(store, add_watch, &request);
-    if (err != 0)
-        cake__free(store->alloc, watch);
-    return err;
-}
-
-int cake_store_watch_from(cake_store_t *store, const cake_watch_options_t *given, cake_change_fn fn, void *arg,
-                          cake_watch_t **out)
-{
-    if (out == NULL)
-        return CAKE_EINVAL;
-    *out = NULL;
-    cake_watch_options_t options;
-    if (fn == NULL || given == NULL || cake__options_copy(&options, sizeof options, given) != 0 ||
-        options.keyspace == NULL || !cake__is_name(cake__slice_str(options.keyspace), CAKE_KEYSPACE_NAME_MAX))
-        return CAKE_EINVAL;
-    int err = cake__store_enter(store);
-    if (err != 0)
-        return err;
-    err = open_watch(store, &options, fn, arg, out);
-    cake__store_leave(store);
-    return err;
-}
-
-static int grant(void *arg)
-{
-    watch_request_t *request = arg;
-    from_watch_t *watch = request->watch;
-    watch->credit += cake__min_u64(request->credit, UINT64_MAX - watch->credit);
-    pump_later(watch);
-    return 0;
-}
-
-int cake_watch_grant(cake_watch_t *base, uint64_t changes)
-{
-    watch_request_t request = {.watch = watch_of(base), .credit = changes};
-    return request.watch == NULL ? CAKE_EINVAL : cake__run_on_loop(base->env, grant, &request);
-}
-
-int cake_watch_position(cake_watch_t *base, cake_position_t *out)
-{
-    position_request_t request = {.watch = watch_of(base)};
-    *out = (cake_position_t){0};
-    if (request.watch == NULL)
-        return CAKE_EINVAL;
-    cake__buf_init(&request.out, &cake__libc_alloc);
-    int err = cake__run_on_loop(base->env, put_position, &request);
-    if (err != 0)
-        cake__buf_free(&request.out);
-    else
-        *out = (cake_position_t){request.out.data, request.out.len};
-    return err;
+    cake__position_put(keyspace, &position, watch->last, out);
 }

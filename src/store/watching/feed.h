@@ -1,0 +1,86 @@
+/* feed.h follows a sharded keyspace from any node.
+ *
+ *     the watcher's node                                a voter of each shard
+ *     feed (feed.c)  ── fetch: token, position ──▶      relay (relay.c), which has an ordinary watch of the shard
+ *                    ◀── changes and their positions ──
+ *                    ◀── ring: there are changes ──
+ *
+ * A fetch is a forwarded request, so it finds another voter after a move or a failure. A voter that does not know the
+ * token opens a new relay at the position. No request waits for changes. Instead, an idle relay rings once, and an idle
+ * feed renews its relays every few seconds in case a ring was lost.
+ *
+ *     fetch     feed ID u64, token u64, flags u8, since u64, position string
+ *     batch     changes, 0 u8, token u64, has_more u8, position string
+ *     change    flags u8, timestamp u64, expiry time varint, key string, value string, position string
+ *     signal    hail, kind u8, feed ID u64, shard index varint */
+#ifndef CAKE_STORE_FEED_H
+#define CAKE_STORE_FEED_H
+
+#include "store/sharding/forward.h"
+
+#define CAKE__RELAY_WAIT_MS 100u /* A relay replies after this time, even if it is still reading. */
+
+enum {
+    CAKE__FETCH_ONLY_NEW = 1,      /* Without a position, the relay starts now and ignores `since`. */
+    CAKE__FETCH_NEVER_REPLAYS = 2, /* A reset only marks a gap, and the documents are not reported again. */
+    CAKE__FETCH_OMITS_VALUES = 4,
+};
+
+enum { CAKE__FED_CHANGE = 1, CAKE__FED_DELETE = 2, CAKE__FED_EXPIRED = 4, CAKE__FED_RESET = 8 };
+
+typedef enum cake__signal_kind { CAKE__SIGNAL_RING, CAKE__SIGNAL_CLOSE } cake__signal_kind_t;
+
+/* ---- feed.c ------------------------------------------------------------------------------------------------------ */
+
+typedef struct cake__feed cake__feed_t;
+
+typedef struct cake__feed_options {
+    const void *owner; /* This is the watch to which the feed belongs. */
+    cake_change_fn fn;
+    void (*on_gap)(void *arg, unsigned shard); /* This optional callback requires CAKE__FETCH_NEVER_REPLAYS. */
+    void *arg;
+    uint64_t credit;
+    unsigned flags;        /* CAKE__FETCH_ONLY_NEW promises that the caller continues with cake__feeds_await. */
+    cake_slice_t position; /* This is a result of cake__feed_position, or empty. */
+    cake_hlc_t since; /* Without a position, the feed starts at this timestamp, or with all documents if it is 0. */
+    bool starts_with_reset;
+} cake__feed_options_t;
+
+/* Returns 0, CAKE_ENOMEM, or an error of cake__position_take. Callbacks run later. */
+int cake__feed_open(cake__sharded_t *keyspace, const cake__feed_options_t *options, cake__feed_t **out);
+void cake__feed_grant(cake__feed_t *feed, uint64_t changes);
+void cake__feed_position(const cake__feed_t *feed, cake__buf_t *out);
+
+/* Ends all feeds of the owner. Their callbacks may call this function. */
+void cake__feeds_stop(cake_store_t *store, const void *owner);
+
+/* Waits until the owner's feeds have tried all shards, for about the store's timeout at most. On the event loop thread,
+ * it returns immediately. */
+void cake__feeds_await(cake_store_t *store, const void *owner);
+
+/* Returns a value for `since` that is later than all timestamps that this node knows. */
+cake_hlc_t cake__feed_now(const cake_store_t *store);
+
+void cake__feeds_tick(cake_store_t *store);
+void cake__feeds_ring(cake_store_t *store, uint64_t feed_id, uint64_t shard);
+
+/* ---- relay.c ----------------------------------------------------------------------------------------------------- */
+
+void cake__serve_fetch(cake__forwarded_t *request, void *arg);
+
+/* Closes the relays that have expired or whose node is no voter any more, and all relays of a stopping store. */
+void cake__relays_sweep(cake_store_t *store);
+
+/* Lets the relays of a feed expire. */
+void cake__relays_expire(cake_store_t *store, uint64_t feed_id);
+
+/* ---- upkeep.c ---------------------------------------------------------------------------------------------------- */
+
+/* Sends a signal to a node, which may be this one. A signal may be lost. */
+void cake__watch_signal(cake_store_t *store, uint16_t node_id, cake__signal_kind_t kind, uint64_t feed_id,
+                        unsigned shard);
+
+/* Starts the timer that runs once a second while there are feeds or relays. */
+void cake__watching_keep_up(cake_store_t *store);
+
+#endif
