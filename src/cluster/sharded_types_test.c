@@ -6,7 +6,7 @@
 #include "base/slot.h"
 #include "cluster/sharded_test.h"
 #include "store/documents/lease.h"
-#include "types/api/handle.h"
+#include "types/api/forwarding.h"
 
 #define COUNTERS 24
 #define KEY      cake_key_str
@@ -377,15 +377,38 @@ static void an_increment_without_a_reply_counts_at_most_once(void **state)
     voting_close(&voting);
 }
 
-/* Node 1 has written all resets and TTLs, and leaves before it can reclaim any. */
+/* The first limit has passed when the call starts, and the second one is too close for the timestamp of its write. */
+static void a_call_writes_nothing_beyond_its_stamp_limit(void **state)
+{
+    cluster_t cluster = {0};
+    cake_types_t *types;
+    const cake_key_t key = KEY("k");
+    cluster_open(&cluster, 1, 1, NULL);
+    assert_int_equal(cake_types_open(cluster.members[1].store, "ks", NULL, &types), 0);
+    const cake_hlc_t ahead = cake_hlc_from_parts(cake__wall_ms(types->store->env) + 100, 0);
+    assert_int_equal(cake_node_observe(cluster.members[1].node, ahead), 0);
+    for (cake_hlc_t margin = 0; margin <= 1; margin++) {
+        cake__call_t *call;
+        assert_int_equal(cake__call_create(types, CAKE__KEY_STRING, &key, CAKE_NONE, 0, &call), 0);
+        call->run = cake__run_add;
+        call->stamp_limit = cake_clock_last(cake_node_clock(cluster.members[1].node)) + margin;
+        assert_int_equal(cake__call_wait(call, NULL, NULL), CAKE_EBUSY);
+    }
+    assert_int_equal(cake_counter_get(types, key, &(int64_t){0}), CAKE_ENOTFOUND);
+    cluster_close(&cluster);
+}
+
+/* Node 4 writes resets and TTLs, and leaves before it can reclaim them. Its shards return to their earlier replicas. */
 static void garbage_is_reclaimed_after_its_writer_has_left(void **state)
 {
     voting_t voting = {0};
     cake_store_stats_t stats;
     int count = 0;
-    sharded_open(&voting, 4, 4, 2, NULL);
-    cake_types_t *types = open_at(&voting, 1);
+    sharded_open(&voting, 3, 4, 3, NULL);
     pass_ms(&voting, 8000);
+    cake_types_t *types = open_at(&voting, add_node(&voting));
+    await_placement(&voting);
+    pass_ms(&voting, 15000);
     for (int i = 0; i < COUNTERS; i++) {
         const name_t name = name_of(i);
         assert_int_equal(cake_counter_add(types, KEY(name.text), 1, CAKE_ALL, NULL), 0);
@@ -396,13 +419,13 @@ static void garbage_is_reclaimed_after_its_writer_has_left(void **state)
                              : cake_types_expire(types, CAKE_COUNTER, KEY(name.text), 500 * (uint64_t)i, CAKE_ALL),
                          0);
     }
-    drain(&voting, 2, 1);
-    pass_ms(&voting, 70000);
+    drain(&voting, 2, 4);
+    pass_ms(&voting, 130000); /* The other replicas wait for their turns to finish an expiry (lease.c). */
     types = open_at(&voting, 2);
     assert_int_equal(cake_types_list(types, CAKE_COUNTER, NULL, count_listed, &count), 0);
     assert_int_equal(cake_types_list(types, CAKE_SET, NULL, count_listed, &count), 0);
     assert_int_equal(count, 0);
-    for (int id = 2; id <= 4; id++) {
+    for (int id = 1; id <= 3; id++) {
         assert_int_equal(cake_store_stats(store_at(&voting, id), &stats), 0);
         assert_int_equal(stats.live, 0);
         assert_int_equal(stats.tombstones, 0);
@@ -419,6 +442,7 @@ int main(void)
         cmocka_unit_test(documents_of_several_slots_need_may_split),
         cmocka_unit_test(counters_and_ranks_are_exact_while_shards_move),
         cmocka_unit_test(an_increment_without_a_reply_counts_at_most_once),
+        cmocka_unit_test(a_call_writes_nothing_beyond_its_stamp_limit),
         cmocka_unit_test(garbage_is_reclaimed_after_its_writer_has_left),
     };
     cmocka_set_test_filter(getenv("CAKE_TEST_ONLY"));
