@@ -35,6 +35,7 @@ def test_every_node_serves_every_type(cluster):
         assert [line["key"] for line in lines(node, "/sets/site")] == keys[1:]
         assert [line["score"] for line in lines(node, "/sorted/site/key-2")] == [-3, -2, -1]
         assert len(lines(node, "/maps/site/key-3")) == 3
+        assert len(lines(node, "/maps/site?values=1")) == 3 * len(keys)
         assert lines(node, "/unlisted/site") == [{"count": 0}]
 
 

@@ -239,7 +239,7 @@ static int list_more_elements(listing_t *listing)
         return err;
     }
     range.prefix = (cake_slice_t){listing->prefix.data, listing->prefix.len};
-    range.limit = at->left;
+    range.limit = listing->has_values && listing->kind != LINE_COUNTER ? 1 : at->left; /* list_key stops there. */
     err = cake_types_list(types, types_of[listing->kind].kind, &range, list_key, listing);
     err = err == CAKE_ECONFLICT ? 0 : err; /* a keyspace that takes no types has none */
     at->is_last = err == 0 || (at->left == 0 && !at->is_within);
