@@ -20,6 +20,10 @@ OK = b"+OK\r\n"
 Command = Sequence[bytes]
 
 
+def key_of(number: int) -> bytes:
+    return b"user:%08d:profile" % number
+
+
 def slot_of(key: bytes) -> int:
     """The keys of the benchmark have no hash tags."""
     return binascii.crc_hqx(key, 0) % SLOTS

@@ -252,6 +252,12 @@ def new_parser(description: str | None) -> argparse.ArgumentParser:
     return parser
 
 
+def positive(text: str) -> int:
+    if int(text) < 1:
+        raise argparse.ArgumentTypeError(f"{text} is not a positive number")
+    return int(text)
+
+
 def list_of(names: Sequence[str]) -> Callable[[str], list[str]]:
     """Returns the type of an option whose value is a list with commas."""
     def parse(text: str) -> list[str]:

@@ -9,7 +9,7 @@ from history import ACKNOWLEDGED, OPEN, REFUSED
 
 LEVELS = ["none"] * 6 + ["one"] * 2 + ["two", "local_quorum", "each_quorum"] + ["quorum"] * 7 + ["all"] * 2
 NOT_WRITTEN = {"not_enough_nodes", "not_joined", "busy", "clock_drift", "out_of_memory", "storage_full"}
-MAY_BE_WRITTEN = {"consistency_failed", "closing", "storage_failed", "internal"}
+MAY_BE_WRITTEN = {"consistency_failed", "closing", "storage_failed", "internal", "uncertain"}
 PATIENCE_S = 4
 EPOCH = datetime(1970, 1, 1, tzinfo=timezone.utc)
 
@@ -85,8 +85,14 @@ class Client(threading.Thread):
         self.connections[node.id] = connection
         return answer
 
+    def choose_node(self):
+        return self.random.choice(self.soak.nodes)
+
+    def choose_level(self):
+        return self.random.choice(LEVELS)
+
     def write(self, place, is_delete):
-        node, level = self.random.choice(self.soak.nodes), self.random.choice(LEVELS)
+        node, level = self.choose_node(), self.choose_level()
         write = self.soak.history.begin(place, is_delete, level, node.id, node.life)
         path = f"/kv/{place[0]}/{place[1]}?consistency={level}"
         try:
@@ -114,7 +120,7 @@ class Client(threading.Thread):
     def read(self, place):
         """Reads at quorum. The result may not be older than what a quorum acknowledged before the read. This is not checked between
         the loss of a disk and the next heal."""
-        node = self.random.choice(self.soak.nodes)
+        node = self.choose_node()
         floor = self.soak.history.quorum_floor(place)
         try:
             answer = self.ask(node, "GET", f"/kv/{place[0]}/{place[1]}?consistency=quorum")

@@ -17,7 +17,6 @@ import http.client
 import json
 import os
 import pathlib
-import subprocess
 import sys
 import time
 from typing import Any
@@ -26,12 +25,12 @@ sys.path.append(str(pathlib.Path(__file__).resolve().parents[1]))
 
 from consistent import USER, Caller, Consistent, NoResultError
 from nodes import Node
+from resizing import MIN_NODES, Resizing
 from serializable import Append, Operation, Outcome, Read, Transaction, find_anomalies
 from soak import HEAL_S, Soak
 from support.servers import memory_bytes
 from trend import compare
 
-MIN_NODES = 3
 ACCOUNTS, TRANSFERS_PER_BANK = 8, 60
 RESIDENTS = [f"resident:{number}" for number in range(5000)]  # These keys never change, and give the moves some work.
 BATCH = 500
@@ -122,27 +121,19 @@ class Teller(Caller):
             self.random.choice([self.transfer, self.transfer_watched, lambda: self.audit(self.soak.bank())])()
 
 
-class Sharding(Consistent):
-    """The list `nodes` has the current members. A spare node has no process and no data."""
-
+class Sharding(Resizing, Consistent):
     def __init__(self, options: argparse.Namespace) -> None:
         super().__init__(options)
-        self.nodes, self.spares = self.nodes[:MIN_NODES], self.nodes[MIN_NODES:]
         self.tellers = [Teller(self, number) for number in range(options.clients)]
         self.clients[:] = self.tellers  # type: ignore[assignment]
         (self.dir / "password").write_bytes(self.password)
-        self.is_growing = True
-        self.draining: Node | None = None
-        self.drain: subprocess.Popen[bytes] | None = None
+        self.command_flags = [f"--http-user={USER}", f"--http-password={self.dir / 'password'}"]
         self.first_bank = 0  # The earlier banks have been checked and deleted.
         self.tally: collections.Counter[tuple[str, Outcome]] = collections.Counter()
         self.memory_mib: list[float] = []  # Node 1 has had these sizes after the rounds.
 
     def bank(self) -> int:
         return self.last_value // TRANSFERS_PER_BANK
-
-    def count_fault(self, name: str) -> None:
-        self.faults[name] = self.faults.get(name, 0) + 1
 
     def form(self) -> bool:
         if not Soak.form(self):
@@ -154,44 +145,11 @@ class Sharding(Consistent):
 
     # ---- Membership and faults ---------------------------------------------------------------------------------------
 
-    def resize(self) -> None:
-        """The cluster grows to its full size, shrinks to three nodes, and grows again."""
-        self.is_growing = len(self.nodes) == MIN_NODES or (self.is_growing and bool(self.spares))
+    def resize(self) -> Node:
+        node = super().resize()
         if self.is_growing:
-            node = self.spares.pop(0)
             self.last_without_majority[node] = time.monotonic()
-            self.nodes = [*self.nodes, node]
-            self.start(node)
-        else:
-            node = self.draining = self.random.choice(self.nodes[1:])
-        self.count_fault("join" if self.is_growing else "drain")
-        self.say(f"node {node.id} {'joins' if self.is_growing else 'drains'}")
-
-    def tend_drain(self, node: Node) -> None:
-        """A fault can interrupt the command, which is then repeated."""
-        if self.drain is None:
-            with open(self.dir / "drains", "ab") as log:
-                self.drain = subprocess.Popen(
-                    [self.programs[0], "forget", str(node.id), "--drain", f"--http=http://{self.nodes[0].address}:8001",
-                     f"--http-user={USER}", f"--http-password={self.dir / 'password'}"], stdout=log, stderr=log)
-        elif self.drain.poll() == 0:
-            self.say(f"node {node.id} has drained")
-            node.lose_disk()
-            node.blocked = set()
-            self.nodes = [other for other in self.nodes if other is not node]
-            self.spares.append(node)
-            self.drain = self.draining = None
-        elif self.drain.returncode is not None and self.random.random() < 0.03:
-            self.drain = None
-
-    def start(self, node: Node) -> None:
-        if node in self.nodes:
-            super().start(node)
-
-    def tend(self) -> None:
-        super().tend()
-        if self.draining:
-            self.tend_drain(self.draining)
+        return node
 
     def chaos(self, seconds: float) -> None:
         self.later(0, seconds / 3, self.resize)
@@ -292,12 +250,6 @@ class Sharding(Consistent):
             report(f"{trend.name} {verdict}: {trend.early:.1f} MiB after the warm-up, {trend.late:.1f} MiB at the end")
         if not trends:
             self.say("the run is too short to show whether memory levels off")
-
-    def close(self) -> None:
-        if self.drain:
-            self.drain.kill()
-            self.drain.wait()
-        super().close()
 
 
 def main() -> int:
