@@ -1,5 +1,5 @@
 /* Reading with a level. As many replicas as the level takes are asked, this node among them, and the newest answer is
- * returned. Those that answered with an older one are then sent the newest (read repair).
+ * returned. Those that answered with an older one are then sent the newest (read_repair.c).
  *
  * A node that has not joined neither makes such reads nor answers them: it may have little, or what others have deleted
  * and purged since it was here.
@@ -29,17 +29,13 @@
 #include "store/documents/clearing.h"
 #include "store/documents/expiry.h"
 #include "store/documents/keyspace.h"
-#include "store/documents/lane.h"
 #include "store/documents/stamps.h"
 #include "store/documents/task.h"
-#include "store/documents/wipe.h"
 #include "store/reading/read.h"
+#include "store/reading/read_at.h"
 #include "store/replicas/join.h"
 #include "store/replicas/peers.h"
 #include "store/replicas/settle.h"
-#include "store/sending/distributor.h"
-#include "store/sending/origin.h"
-#include "store/sending/receive.h"
 #include "store/store.h"
 #include "store/wire/wire.h"
 #include "store/sharding/levels.h"
@@ -49,80 +45,24 @@
 #define SLOW_PARTS 4u /* in the time-out: who has not answered after one of them may never do so */
 
 typedef struct {
-    cake_record_t record;
-    cake__value_t value; /* the value itself is allocated */
-    uint16_t node_id;    /* who answered so */
-    bool is_known;
-} answer_t;
-
-typedef struct {
-    cake_post_t post;
-    cake_work_t work;
-    cake__task_t repair; /* of this node's own copy */
-    cake_timer_t timer, again_timer, slow_timer;
-    cake_store_t *store;
-    cake__store_shard_t
-        *shard; /* If this is set, the place of an asked node is its position in the layout of `epoch`. */
-    uint64_t epoch;
-    cake_consistency_t level;
-    cake_done_fn done;
-    void *arg;
-    int err;
-    bool is_over; /* atomic: the thread that reads looks, too */
-    bool is_late, has_doubted;
-    bool is_early;   /* A member has not yet learned that its responses count. */
-    bool is_drifted; /* a replica has answered with a stamp that is too far ahead */
-    bool is_current; /* this node could count (settle.h) when it read its own copy */
-    bool lacks_data; /* it had not caught up with its cluster: only at level none */
-    bool is_reading; /* from this node's storage: meanwhile what follows belongs to the thread that reads */
-    bool is_here;    /* best is on this node now; false if it was refused, as before joining */
-    uint32_t running, responses, required;
-    uint32_t registry; /* hash of the replicas that the nodes were chosen from */
-    uint32_t round;    /* how many times nodes were chosen */
-    cake_id_t id;
-    answer_t best;
-    cake__origin_t origin; /* of best, when this node's own copy is repaired */
-    struct asked {
-        uint16_t node_id;
-        bool has_answered, has_failed;
-        bool has_nothing;  /* of the document, not even a tombstone */
-        size_t place;      /* in the tally: others with the same one may answer in its place */
-        bool is_outside;   /* as it said with its answer */
-        uint32_t registry; /* hash of the replicas that it knew when it answered */
-        cake_dot_t dot;
-    } * asked;          /* [0] is this node */
-    size_t asked_count; /* first as many as the level takes, then those asked in the place of others */
-    size_t asked_capacity;
-    cake__tally_t tally; /* of the answers of others */
-    size_t size;         /* of the block */
-    size_t keyspace_len, key_len;
-    char names[]; /* keyspace, then key */
-} read_at_t;
-
-typedef struct {
-    read_at_t *read;
+    cake__read_at_t *read;
     size_t index;
     uint32_t round;
 } ask_t;
 
-static cake_slice_t keyspace_of(const read_at_t *read)
-{
-    return cake__slice(read->names, read->keyspace_len);
-}
-
-static cake_slice_t key_of(const read_at_t *read)
+static cake_slice_t key_of(const cake__read_at_t *read)
 {
     return cake__slice(read->names + read->keyspace_len, read->key_len);
 }
 
-static void free_best(const read_at_t *read)
+static void free_best(const cake__read_at_t *read)
 {
     cake__free(read->store->alloc, (void *)(uintptr_t)read->best.value.value.data);
 }
 
 /* ---- the newest answer --------------------------------------------------------------------------------------------*/
 
-static int take_answer(read_at_t *read, size_t index, const cake_record_t *record, const cake__value_t *value)
+static int take_answer(cake__read_at_t *read, size_t index, const cake_record_t *record, const cake__value_t *value)
 {
     struct asked *asked = &read->asked[index];
     if (record != NULL && (!read->best.is_known || cake__beats(record, &read->best.record))) {
@@ -133,7 +73,7 @@ static int take_answer(read_at_t *read, size_t index, const cake_record_t *recor
         const cake__value_t best = {.key = cake__id_clears(&record->id) ? cake__clearing_key() : key_of(read),
                                     .value = cake__slice(copy, value->value.len),
                                     .expires = value->expires};
-        read->best = (answer_t){*record, best, asked->node_id, true};
+        read->best = (cake__newest_t){*record, best, asked->node_id, true};
     }
     asked->has_answered = true;
     asked->has_nothing = record == NULL || cake__id_clears(&record->id);
@@ -144,22 +84,9 @@ static int take_answer(read_at_t *read, size_t index, const cake_record_t *recor
     return 0;
 }
 
-static bool is_stale(const read_at_t *read, size_t index)
-{
-    const struct asked *asked = &read->asked[index];
-    const cake_record_t *best = &read->best.record;
-    return asked->has_answered && !cake__dot_equal(asked->dot, best->dot);
-}
+/* ---- the end ------------------------------------------------------------------------------------------------------*/
 
-/* ---- repair -------------------------------------------------------------------------------------------------------*/
-
-static int stage_repair(cake__task_t *task, cake__set_change_t *change)
-{
-    read_at_t *read = CAKE_CONTAINER_OF(task, read_at_t, repair);
-    return cake__stage_received(change, &read->best.record, &read->best.value, 1, &read->is_here);
-}
-
-static void release(read_at_t *read)
+void cake__read_at_release(cake__read_at_t *read)
 {
     cake_store_t *store = read->store;
     if (--read->running > 0)
@@ -173,56 +100,7 @@ static void release(read_at_t *read)
     cake__store_check_stopped(store);
 }
 
-static void send_to_stale(read_at_t *read)
-{
-    cake_store_t *store = read->store;
-    cake__unit_t *unit = cake__unit_of(store, keyspace_of(read), &read->best.record, &read->best.value);
-    for (size_t i = 1; unit != NULL && i < read->asked_count; i++) {
-        cake__peer_t *peer = cake__peer_find(store, read->asked[i].node_id);
-        if (is_stale(read, i) && peer != NULL && cake__peer_is_there(peer))
-            cake__peer_enqueue(peer, unit, false);
-    }
-    if (unit != NULL)
-        cake__unit_release(store, unit);
-}
-
-static void finish_repair(cake__task_t *task, int err)
-{
-    read_at_t *read = CAKE_CONTAINER_OF(task, read_at_t, repair);
-    if (err == 0 && read->is_here && !cake__store_is_stopping(read->store))
-        send_to_stale(read);
-    release(read);
-}
-
-/* This node writes the newest answer first, and only then sends it to others. A node that sends a write must have it on
- * disk, since storages may fetch the rest of the value from there. */
-static void repair_stale(read_at_t *read)
-{
-    cake_store_t *store = read->store;
-    cake__wipe_key_t wipe;
-    if (cake__may_be_swept(&read->best.record, &read->best.value, &wipe))
-        return; /* A sync session delivers the record together with its collection tombstone. */
-    if (read->asked[0].has_answered && !is_stale(read, 0)) {
-        send_to_stale(read);
-        return;
-    }
-    cake__held_t *keyspace; /* created only for a document: reading names that nobody has leaves nothing here */
-    if (cake__keyspace_find(store, keyspace_of(read), true, &keyspace) != 0)
-        return;
-    read->running++;
-    cake__origin_init(&read->origin, store, read->best.node_id);
-    read->best.value.origin = &read->origin;
-    read->repair = (cake__task_t){.keyspace = keyspace,
-                                  .bytes = read->best.value.value.len,
-                                  .stage = stage_repair,
-                                  .finish = finish_repair,
-                                  .origin = &read->origin};
-    cake__lane_submit(keyspace->lane, &read->repair);
-}
-
-/* ---- the end ------------------------------------------------------------------------------------------------------*/
-
-static void report(const read_at_t *read, cake_result_t *result)
+static void report(const cake__read_at_t *read, cake_result_t *result)
 {
     char text[CAKE__SHARD_TEXT_MAX];
     if (read->shard != NULL && result->err != 0 && result->err != CAKE_ENOTFOUND) {
@@ -232,7 +110,7 @@ static void report(const read_at_t *read, cake_result_t *result)
     read->done(result, read->arg);
 }
 
-static void finish(read_at_t *read, int err)
+static void finish(cake__read_at_t *read, int err)
 {
     cake_store_t *store = read->store;
     cake_doc_t *doc = NULL;
@@ -262,14 +140,14 @@ static void finish(read_at_t *read, int err)
                             .message = cake_strerror(err)};
     report(read, &result);
     if (is_known && !cake__store_is_stopping(store))
-        repair_stale(read);
+        cake__read_repair(read);
 }
 
 /* ---- who has answered ---------------------------------------------------------------------------------------------*/
 
 /* Whether too few have answered that have this place in the tally; with may_come, those that may still answer are
  * counted, too. */
-static bool is_short(const read_at_t *read, size_t place, bool may_come)
+static bool is_short(const cake__read_at_t *read, size_t place, bool may_come)
 {
     uint32_t coming = 0;
     for (size_t i = 1; may_come && i < read->asked_count; i++) {
@@ -280,7 +158,7 @@ static bool is_short(const read_at_t *read, size_t place, bool may_come)
 }
 
 /* Returns this node and the members of the shard that have answered, or those that have not failed. */
-static cake__members_t asked_members(const read_at_t *read, bool has_answered)
+static cake__members_t asked_members(const cake__read_at_t *read, bool has_answered)
 {
     cake__members_t members = read->shard->own;
     for (size_t i = 1; i < read->asked_count; i++) {
@@ -290,7 +168,7 @@ static cake__members_t asked_members(const read_at_t *read, bool has_answered)
     return members;
 }
 
-static bool has_enough(const read_at_t *read)
+static bool has_enough(const cake__read_at_t *read)
 {
     if (read->shard == NULL)
         return cake__tally_is_full(&read->tally);
@@ -298,7 +176,7 @@ static bool has_enough(const read_at_t *read)
            cake__shard_suffices(read->shard, read->level, asked_members(read, true));
 }
 
-static bool do_members_agree(const read_at_t *read)
+static bool do_members_agree(const cake__read_at_t *read)
 {
     bool all = read->epoch == read->shard->layout.epoch;
     for (size_t i = 1; i < read->asked_count; i++)
@@ -309,7 +187,7 @@ static bool do_members_agree(const read_at_t *read)
 
 /* Whether the newest answer is a document of which another replica knows nothing. That one has not got it yet, or has
  * dropped its tombstone. */
-static bool is_contested(const read_at_t *read)
+static bool is_contested(const cake__read_at_t *read)
 {
     bool is_unknown_somewhere = false;
     for (size_t i = 0; i < read->asked_count; i++)
@@ -319,7 +197,7 @@ static bool is_contested(const read_at_t *read)
 
 /* Whether an answer counts for the level. A node outside the cluster may still have what was deleted while it was away:
  * it counts for none. */
-static bool takes_answer(const read_at_t *read, uint32_t registry, bool is_outside)
+static bool takes_answer(const cake__read_at_t *read, uint32_t registry, bool is_outside)
 {
     return read->level == CAKE_NONE ||
            (!is_outside && cake__level_takes_answer(read->store, read->level, registry, false));
@@ -327,7 +205,7 @@ static bool takes_answer(const read_at_t *read, uint32_t registry, bool is_outsi
 
 /* Whether all answers count: all nodes know the same replicas. At one, two and three that matters only if a node
  * may have been forgotten without knowing it yet, and has what was deleted since. */
-static bool do_all_agree(const read_at_t *read)
+static bool do_all_agree(const cake__read_at_t *read)
 {
     const cake_store_t *store = read->store;
     bool all = read->is_current && takes_answer(read, read->registry, cake__settle_is_outside(store));
@@ -341,13 +219,13 @@ static bool do_all_agree(const read_at_t *read)
 }
 
 /* Whether the newest answer may have been deleted since it was given. */
-static bool is_doubtful(const read_at_t *read)
+static bool is_doubtful(const cake__read_at_t *read)
 {
     const cake_store_t *store = read->store;
     const cake_record_t *best = &read->best.record;
     cake__held_t *keyspace;
     cake_record_t now;
-    if (!is_contested(read) || cake__keyspace_find(read->store, keyspace_of(read), false, &keyspace) != 0)
+    if (!is_contested(read) || cake__keyspace_find(read->store, cake__read_at_keyspace(read), false, &keyspace) != 0)
         return false;
     if (cake_orswot_get(keyspace->set, &read->id, &now) && cake__dot_equal(now.dot, best->dot))
         return false;
@@ -355,13 +233,13 @@ static bool is_doubtful(const read_at_t *read)
            CAKE_VERDICT_NEWER;
 }
 
-static void ask_again(read_at_t *read)
+static void ask_again(cake__read_at_t *read)
 {
     read->running++;
     cake__timer_arm_ms(read->store->env, &read->again_timer, AGAIN_MS);
 }
 
-static void check_over(read_at_t *read)
+static void check_over(cake__read_at_t *read)
 {
     if (read->is_over || read->again_timer.is_armed || !has_enough(read))
         return;
@@ -381,7 +259,7 @@ static void on_timeout(void *arg)
 
 /* ---- asking -------------------------------------------------------------------------------------------------------*/
 
-static int parse_answer(read_at_t *read, size_t index, const cake_reply_t *reply)
+static int parse_answer(cake__read_at_t *read, size_t index, const cake_reply_t *reply)
 {
     cake__reader_t reader;
     cake__hail_t hail;
@@ -408,12 +286,12 @@ static int parse_answer(read_at_t *read, size_t index, const cake_reply_t *reply
     return err != 0 ? err : take_answer(read, index, is_known ? &record : NULL, &value);
 }
 
-static void lose(read_at_t *read, size_t index);
+static void lose(cake__read_at_t *read, size_t index);
 
 static void on_answered(cake_reply_t *reply, void *arg)
 {
     ask_t *ask = arg;
-    read_at_t *read = ask->read;
+    cake__read_at_t *read = ask->read;
     if (!read->is_over && read->round == ask->round) {
         read->is_early |= cake_reply_err(reply) == CAKE_ENOTJOINED;
         if (parse_answer(read, ask->index, reply) != 0)
@@ -423,10 +301,10 @@ static void on_answered(cake_reply_t *reply, void *arg)
     }
     cake_reply_free(reply);
     cake__free(read->store->alloc, ask);
-    release(read);
+    cake__read_at_release(read);
 }
 
-static int ask_peer(read_at_t *read, size_t index)
+static int ask_peer(cake__read_at_t *read, size_t index)
 {
     cake_store_t *store = read->store;
     ask_t *ask = cake__calloc(store->alloc, 1, sizeof *ask);
@@ -436,7 +314,7 @@ static int ask_peer(read_at_t *read, size_t index)
     cake__buf_t out;
     cake__buf_init(&out, store->alloc);
     cake__put_hail(store, &out);
-    cake__put_string(&out, keyspace_of(read));
+    cake__put_string(&out, cake__read_at_keyspace(read));
     cake__put_string(&out, key_of(read));
     if (read->shard != NULL)
         cake__put_varint(&out, store->sharding->version);
@@ -453,7 +331,7 @@ static int ask_peer(read_at_t *read, size_t index)
     return err;
 }
 
-static struct asked *find_asked(const read_at_t *read, uint16_t node_id)
+static struct asked *find_asked(const cake__read_at_t *read, uint16_t node_id)
 {
     for (size_t i = 1; i < read->asked_count; i++) {
         if (read->asked[i].node_id == node_id)
@@ -463,7 +341,7 @@ static struct asked *find_asked(const read_at_t *read, uint16_t node_id)
 }
 
 /* When the read asks again: by what that node said last, its answer would not count. With a full disk that lasts. */
-static bool is_useless(const read_at_t *read, uint16_t node_id)
+static bool is_useless(const cake__read_at_t *read, uint16_t node_id)
 {
     const cake__peer_t *peer = read->round > 1 ? cake__peer_find(read->store, node_id) : NULL;
     return peer != NULL && (!takes_answer(read, peer->registry, cake__peer_is_outside(peer)) ||
@@ -471,7 +349,7 @@ static bool is_useless(const read_at_t *read, uint16_t node_id)
 }
 
 /* A node with this place that is there and was not asked yet, healthy ones first; NULL: none. */
-static const cake_candidate_t *find_another(const read_at_t *read, size_t place)
+static const cake_candidate_t *find_another(const cake__read_at_t *read, size_t place)
 {
     const cake_candidate_t *candidates, *best = NULL;
     size_t count;
@@ -491,7 +369,7 @@ static const cake_candidate_t *find_another(const read_at_t *read, size_t place)
     return best;
 }
 
-static bool ask_another(read_at_t *read, size_t place)
+static bool ask_another(cake__read_at_t *read, size_t place)
 {
     const cake_candidate_t *other;
     while ((other = find_another(read, place)) != NULL) {
@@ -505,7 +383,7 @@ static bool ask_another(read_at_t *read, size_t place)
 }
 
 /* Adds members of the shard to the asked nodes, unless they are among them. */
-static void add_members(read_at_t *read, cake__members_t members)
+static void add_members(cake__read_at_t *read, cake__members_t members)
 {
     const cake__layout_t *layout = &read->shard->layout;
     for (unsigned i = 0; i < layout->count; i++) {
@@ -515,7 +393,7 @@ static void add_members(read_at_t *read, cake__members_t members)
 }
 
 /* Asks all remaining members of the shard, after one has failed or is slow. */
-static void ask_all_members(read_at_t *read)
+static void ask_all_members(cake__read_at_t *read)
 {
     const cake__store_shard_t *shard = read->shard;
     const bool is_current = read->epoch == shard->layout.epoch;
@@ -534,7 +412,7 @@ static void ask_all_members(read_at_t *read)
 }
 
 /* This node will not answer, so another one has to. That may be one that was asked already. */
-static void lose(read_at_t *read, size_t index)
+static void lose(cake__read_at_t *read, size_t index)
 {
     size_t place = read->asked[index].place;
     read->asked[index].has_failed = true;
@@ -544,7 +422,7 @@ static void lose(read_at_t *read, size_t index)
         finish(read, read->is_drifted ? CAKE_EDRIFT : CAKE_ECONSISTENCY);
 }
 
-static void watch_slow(read_at_t *read)
+static void watch_slow(cake__read_at_t *read)
 {
     uint64_t part_ms = cake__max_u64(read->store->options.timeout_ms / SLOW_PARTS, 1);
     cake__timer_arm_ms(read->store->env, &read->slow_timer, part_ms);
@@ -553,11 +431,11 @@ static void watch_slow(read_at_t *read)
 /* The first time, asks one more node for each slow one; after that, all that are left. */
 static void on_slow(void *arg)
 {
-    read_at_t *read = arg;
+    cake__read_at_t *read = arg;
     if (read->shard != NULL) {
         read->running++;
         ask_all_members(read);
-        release(read);
+        cake__read_at_release(read);
         return;
     }
     for (size_t i = 1; i < read->required; i++) {
@@ -572,7 +450,7 @@ static void on_slow(void *arg)
 
 static int on_local_row(void *arg, const cake_row_t *row)
 {
-    read_at_t *read = arg;
+    cake__read_at_t *read = arg;
     const cake_record_t record = cake__row_record(row);
     const cake__value_t value = cake__row_value(row);
     return read->err = take_answer(read, 0, &record, &value);
@@ -580,16 +458,16 @@ static int on_local_row(void *arg, const cake_row_t *row)
 
 static void run_local(void *arg)
 {
-    read_at_t *read = arg;
+    cake__read_at_t *read = arg;
     uint32_t before = read->responses;
     if (__atomic_load_n(&read->is_over, __ATOMIC_RELAXED))
         return;
-    read->err = cake__fetch_newest(read->store, keyspace_of(read), &read->id, on_local_row, read);
+    read->err = cake__fetch_newest(read->store, cake__read_at_keyspace(read), &read->id, on_local_row, read);
     if (read->err == 0 && read->responses == before)
         read->err = take_answer(read, 0, NULL, NULL);
 }
 
-static void ask_peers(read_at_t *read)
+static void ask_peers(cake__read_at_t *read)
 {
     int err = read->err;
     for (size_t i = 1; err == 0 && !read->is_over && i < read->required; i++) {
@@ -609,14 +487,14 @@ static void ask_peers(read_at_t *read)
 
 static void on_local_read(void *arg)
 {
-    read_at_t *read = arg;
+    cake__read_at_t *read = arg;
     read->is_reading = false;
     if (!read->is_over)
         ask_peers(read);
-    release(read);
+    cake__read_at_release(read);
 }
 
-static void choose(read_at_t *read, const cake_candidate_t *candidate)
+static void choose(cake__read_at_t *read, const cake_candidate_t *candidate)
 {
     size_t place = cake__tally_place(&read->tally, candidate->data_center);
     if (!find_asked(read, candidate->node_id))
@@ -625,7 +503,7 @@ static void choose(read_at_t *read, const cake_candidate_t *candidate)
 
 /* A program's selector may have chosen fewer nodes than the level takes, one of them twice, or others. False: there are
  * too few. */
-static bool choose_all(read_at_t *read, const cake_selection_t *selection)
+static bool choose_all(cake__read_at_t *read, const cake_selection_t *selection)
 {
     bool are_enough = true;
     for (size_t i = 0; i < selection->node_count; i++) {
@@ -643,7 +521,7 @@ static bool choose_all(read_at_t *read, const cake_selection_t *selection)
     return are_enough;
 }
 
-static int choose_members(read_at_t *read, cake_result_t *result)
+static int choose_members(cake__read_at_t *read, cake_result_t *result)
 {
     cake__members_t chosen = read->shard->own;
     int err = cake__shard_is_local(read->shard) ? cake__shard_choose(read->shard, read->level, &chosen, result)
@@ -662,7 +540,7 @@ static int choose_members(read_at_t *read, cake_result_t *result)
 }
 
 /* Keeps the answer of this node itself. */
-static int choose_peers(read_at_t *read, cake_result_t *result)
+static int choose_peers(cake__read_at_t *read, cake_result_t *result)
 {
     cake_store_t *store = read->store;
     if (read->shard != NULL)
@@ -700,7 +578,7 @@ static int choose_peers(read_at_t *read, cake_result_t *result)
     return err;
 }
 
-static void read_own_copy(read_at_t *read)
+static void read_own_copy(cake__read_at_t *read)
 {
     cake_store_t *store = read->store;
     read->lacks_data = store->lacks_data;
@@ -709,30 +587,30 @@ static void read_own_copy(read_at_t *read)
     store->env->ops->timer_cancel(store->env, &read->slow_timer); /* belongs to the loop */
     read->is_reading = true;
     read->work = (cake_work_t){.run = run_local, .done = on_local_read, .arg = read};
-    cake__store_read(store, keyspace_of(read), &read->work);
+    cake__store_read(store, cake__read_at_keyspace(read), &read->work);
 }
 
 static void on_again(void *arg)
 {
-    read_at_t *read = arg;
+    cake__read_at_t *read = arg;
     cake_result_t unused;
     if (!read->is_over) {
         int err = cake__store_is_stopping(read->store) ? CAKE_ECLOSED : choose_peers(read, &unused);
         if (err == 0) {
             free_best(read);
-            read->best = (answer_t){0}; /* it may be what others have deleted and purged */
+            read->best = (cake__newest_t){0}; /* it may be what others have deleted and purged */
             read->responses = 0;
             read_own_copy(read);
             return;
         }
         finish(read, err);
     }
-    release(read);
+    cake__read_at_release(read);
 }
 
 static void on_posted(void *arg)
 {
-    read_at_t *read = arg;
+    cake__read_at_t *read = arg;
     cake_store_t *store = read->store;
     cake_result_t result = {0};
     store->reading->running++;
@@ -741,8 +619,8 @@ static void on_posted(void *arg)
     int err = cake__store_is_stopping(store) ? CAKE_ECLOSED : 0;
     if (err == 0 && !store->is_joined && read->level != CAKE_NONE)
         err = CAKE_ENOTJOINED;
-    read->shard = cake__shard_named(store, keyspace_of(read));
-    if (err == 0 && cake__sharded_find(store, keyspace_of(read)) != NULL)
+    read->shard = cake__shard_named(store, cake__read_at_keyspace(read));
+    if (err == 0 && cake__sharded_find(store, cake__read_at_keyspace(read)) != NULL)
         err = CAKE_ENOTJOINED; /* The node has learned the plan since the call began. */
     if (err == 0)
         err = choose_peers(read, &result);
@@ -751,7 +629,7 @@ static void on_posted(void *arg)
         result.message = cake_strerror(err);
         read->is_over = true;
         report(read, &result);
-        release(read);
+        cake__read_at_release(read);
         return;
     }
     cake__timer_arm_ms(store->env, &read->timer, store->options.timeout_ms);
@@ -776,8 +654,8 @@ int cake_store_get_at_async(cake_store_t *store, const char *keyspace, cake_key_
         cake__store_leave(store);
         return err;
     }
-    size_t size = sizeof(read_at_t) + name.len + slice.len;
-    read_at_t *read = cake__call_new(store, &store->reading->bytes, size, &err);
+    size_t size = sizeof(cake__read_at_t) + name.len + slice.len;
+    cake__read_at_t *read = cake__call_new(store, &store->reading->bytes, size, &err);
     if (read == NULL) {
         cake__store_leave(store);
         return err;

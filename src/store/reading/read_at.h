@@ -1,0 +1,72 @@
+/* read_at.h declares the state of a read with a consistency level, which read_at.c and read_repair.c share. */
+#ifndef CAKE_STORE_READ_AT_H
+#define CAKE_STORE_READ_AT_H
+
+#include "node/level.h"
+#include "store/documents/task.h"
+#include "store/sending/origin.h"
+#include "store/sharding/shards.h"
+
+typedef struct {
+    cake_record_t record;
+    cake__value_t value; /* the value itself is allocated */
+    uint16_t node_id;    /* who answered so */
+    bool is_known;
+} cake__newest_t;
+
+typedef struct {
+    cake_post_t post;
+    cake_work_t work;
+    cake__task_t repair; /* of this node's own copy */
+    cake_timer_t timer, again_timer, slow_timer;
+    cake_store_t *store;
+    /* If this is set, the place of an asked node is its position in the layout of `epoch`. */
+    cake__store_shard_t *shard;
+    uint64_t epoch;
+    cake_consistency_t level;
+    cake_done_fn done;
+    void *arg;
+    int err;
+    bool is_over; /* atomic: the thread that reads looks, too */
+    bool is_late, has_doubted;
+    bool is_early;   /* A member has not yet learned that its responses count. */
+    bool is_drifted; /* a replica has answered with a stamp that is too far ahead */
+    bool is_current; /* this node could count (settle.h) when it read its own copy */
+    bool lacks_data; /* it had not caught up with its cluster: only at level none */
+    bool is_reading; /* from this node's storage: meanwhile what follows belongs to the thread that reads */
+    bool is_here;    /* best is on this node now; false if it was refused, as before joining */
+    uint32_t running, responses, required;
+    uint32_t registry; /* hash of the replicas that the nodes were chosen from */
+    uint32_t round;    /* how many times nodes were chosen */
+    cake_id_t id;
+    cake__newest_t best;
+    cake__origin_t origin; /* of best, when this node's own copy is repaired */
+    struct asked {
+        uint16_t node_id;
+        bool has_answered, has_failed;
+        bool has_nothing;  /* of the document, not even a tombstone */
+        size_t place;      /* in the tally: others with the same one may answer in its place */
+        bool is_outside;   /* as it said with its answer */
+        uint32_t registry; /* hash of the replicas that it knew when it answered */
+        cake_dot_t dot;
+    } * asked;          /* [0] is this node */
+    size_t asked_count; /* first as many as the level takes, then those asked in the place of others */
+    size_t asked_capacity;
+    cake__tally_t tally; /* of the answers of others */
+    size_t size;         /* of the block */
+    size_t keyspace_len, key_len;
+    char names[]; /* keyspace, then key */
+} cake__read_at_t;
+
+static inline cake_slice_t cake__read_at_keyspace(const cake__read_at_t *read)
+{
+    return cake__slice(read->names, read->keyspace_len);
+}
+
+/* Drops one of the references that `running` counts, and frees the read with the last one. */
+void cake__read_at_release(cake__read_at_t *read);
+
+/* Writes the newest response to the replicas that have responded with an older version. */
+void cake__read_repair(cake__read_at_t *read);
+
+#endif
