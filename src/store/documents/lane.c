@@ -371,7 +371,7 @@ static void commit_keyspace(cake__held_t *keyspace)
     cake_store_t *store = keyspace->store;
     size_t count;
     const cake__staged_t *puts = cake__change_puts(keyspace->change, &count);
-    if (!cake__list_is_empty(&store->watching->all)) {
+    if (!cake__list_is_empty(&store->watching->all) || keyspace->shard != NULL) {
         for (size_t i = 0; i < count; i++)
             cake__tell_change(keyspace, &puts[i]);
     }

@@ -109,6 +109,8 @@ static void on_shard_changed(cake__shard_listener_t *listener, cake__store_shard
 void cake__watching_init(cake_store_t *store)
 {
     cake__watching_t *watching = store->watching;
+    for (size_t i = 0; i < CAKE__SHARD_WATCH_LISTS; i++)
+        cake__list_init(&watching->of_shards[i]);
     cake__list_init(&watching->feeds);
     cake__list_init(&watching->relays);
     cake__list_init(&watching->waiters);

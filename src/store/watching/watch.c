@@ -12,6 +12,7 @@
 typedef struct {
     cake_watch_t base; /* first */
     cake__list_t link;
+    cake__list_t *list; /* The watch is in this list. */
     cake_store_t *store;
     cake_change_fn fn;
     void (*on_gap)(void *arg, unsigned shard); /* If this is set, feeds omit the values. */
@@ -48,14 +49,21 @@ cake_change_t cake__change_of_staged(const cake__held_t *keyspace, const cake__s
     return cake__change_of(keyspace, &record, staged->tag);
 }
 
+/* Only a watch with the name of a shard follows the local copy of that shard. */
+static cake__list_t *watches_of(const cake__held_t *keyspace)
+{
+    cake__watching_t *watching = keyspace->store->watching;
+    return keyspace->is_unlisted ? &watching->of_shards[keyspace->name_hash % CAKE__SHARD_WATCH_LISTS] : &watching->all;
+}
+
 bool cake__has_watches(const cake__held_t *keyspace)
 {
-    return !cake__list_is_empty(&keyspace->store->watching->all) || !cake__list_is_empty(&keyspace->watches);
+    return !cake__list_is_empty(watches_of(keyspace)) || !cake__list_is_empty(&keyspace->watches);
 }
 
 void cake__tell_change(cake__held_t *keyspace, const cake__staged_t *staged)
 {
-    if (!cake__is_to_tell(staged))
+    if (cake__list_is_empty(watches_of(keyspace)) || !cake__is_to_tell(staged))
         return;
     const cake_change_t change = cake__change_of_staged(keyspace, staged);
     cake__tell_all(keyspace, &change);
@@ -64,18 +72,17 @@ void cake__tell_change(cake__held_t *keyspace, const cake__staged_t *staged)
 void cake__tell_all(cake__held_t *keyspace, const cake_change_t *change)
 {
     cake_store_t *store = keyspace->store;
-    store->watching->is_telling = true;
-    CAKE_LIST_FOR_EACH(link, &store->watching->all)
+    cake__list_t *watches = watches_of(keyspace);
+    store->watching->telling = watches;
+    CAKE_LIST_FOR_EACH(link, watches)
     {
         change_watch_t *watch = CAKE_CONTAINER_OF(link, change_watch_t, link);
         bool is_for_it = watch->takes_all || strcmp(watch->keyspace, keyspace->name) == 0;
-        if (keyspace->is_unlisted) /* Only a watch with the name of a shard follows the local copy. */
-            is_for_it &= keyspace->shard != NULL && !watch->takes_all;
         if (is_for_it && !watch->is_stopped)
             watch->fn(watch->arg, change);
     }
-    store->watching->is_telling = false;
-    CAKE_LIST_FOR_EACH_SAFE(link, &store->watching->all)
+    store->watching->telling = NULL;
+    CAKE_LIST_FOR_EACH_SAFE(link, watches)
     {
         change_watch_t *watch = CAKE_CONTAINER_OF(link, change_watch_t, link);
         if (watch->is_stopped)
@@ -87,7 +94,7 @@ static void stop_watch(cake_watch_t *base)
 {
     change_watch_t *watch = CAKE_CONTAINER_OF(base, change_watch_t, base);
     watch->is_stopped = true;
-    if (!watch->store->watching->is_telling)
+    if (watch->store->watching->telling != watch->list)
         free_watch(watch);
 }
 
@@ -129,12 +136,17 @@ static int add_watch(void *arg)
     change_watch_t *watch = arg;
     if (cake__store_is_stopping(watch->store))
         return CAKE_ECLOSED;
+    cake__watching_t *watching = watch->store->watching;
+    const cake_slice_t name = cake__slice_str(watch->keyspace);
+    watch->list = cake__is_shard_keyspace(name)
+                      ? &watching->of_shards[cake__hash_bytes(name.data, name.len) % CAKE__SHARD_WATCH_LISTS]
+                      : &watching->all;
     watch->since = cake__feed_now(watch->store);
     const int err = add_feeds(watch);
     if (err != 0)
         cake__feeds_stop(watch->store, watch);
     else
-        cake__list_push_back(&watch->store->watching->all, &watch->link);
+        cake__list_push_back(watch->list, &watch->link);
     return err;
 }
 
@@ -182,8 +194,17 @@ int cake_store_watch(cake_store_t *store, const char *keyspace, cake_change_fn f
     return cake__store_watch_keys(store, keyspace, fn, NULL, arg, out);
 }
 
+static void free_watches(cake__list_t *watches)
+{
+    if (watches->next == NULL) /* The store has failed to open before it initialized the list. */
+        return;
+    CAKE_LIST_FOR_EACH_SAFE(link, watches)
+    free_watch(CAKE_CONTAINER_OF(link, change_watch_t, link));
+}
+
 void cake__watches_free(cake_store_t *store)
 {
-    CAKE_LIST_FOR_EACH_SAFE(link, &store->watching->all)
-    free_watch(CAKE_CONTAINER_OF(link, change_watch_t, link));
+    free_watches(&store->watching->all);
+    for (size_t i = 0; i < CAKE__SHARD_WATCH_LISTS; i++)
+        free_watches(&store->watching->of_shards[i]);
 }

@@ -7,10 +7,13 @@
 #include "store/sharding/shards.h"
 #include "store/store.h"
 
+#define CAKE__SHARD_WATCH_LISTS 256u
+
 /* Of a store: watches that begin now. Those from a position are in their keyspace (watch_from.h). */
 typedef struct cake__watching {
     cake__list_t all;
-    bool is_telling;
+    cake__list_t of_shards[CAKE__SHARD_WATCH_LISTS]; /* A watch with the name of a shard is here, by the name's hash. */
+    const cake__list_t *telling;                     /* The watches in this list are being called. */
 
     /* The remaining members serve the watches of sharded keyspaces (feed.h). */
     cake__list_t feeds, relays, waiters;
