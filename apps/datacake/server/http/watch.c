@@ -5,18 +5,21 @@
  *
  * Who watches from now on hears of each change: a client that reads too slowly fills its text up to WATCHER_BYTES, is
  * told that events were lost, and is cut. The id of each event is its position: who comes back with one is told what it
- * missed, and no faster than it reads. */
+ * missed, and no faster than it reads. The position of a keyspace with many shards is long, so such a stream has an ID
+ * only with a reset, and once a second. */
 #include "server/http/request.h"
 
 #include "common/lines.h"
 
 #include <assert.h>
+#include <datacake/shards.h>
 #include <math.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 
 #define WATCHER_BYTES (2u << 20) /* of what waits when an event comes, and of one event */
+#define FEW_SHARDS    16u        /* Up to this many shards, every event has an ID. */
 #define GREETING      ": datacake\n\n"
 #define KEEP_ALIVE_TICKS                                                                                               \
     5u /* seconds without a byte until a comment is sent, which finds out whether the client lives */
@@ -30,12 +33,16 @@ typedef struct watcher {
     bool is_of_cluster, has_values, is_paced;  /* constant. Paced: each change is asked for, while there is room */
     char keyspace[CAKE_KEYSPACE_NAME_MAX + 1]; /* empty: of the cluster */
     bool has_types;                            /* documents whose keys begin with FF belong to them */
+    bool has_long_positions;                   /* This member is constant. */
 
     pthread_mutex_t lock;    /* of all below */
     const cake_user_t *user; /* of http->users; NULL: anybody, or it is ending */
     text_t text;
     size_t text_at; /* sent so far */
     unsigned quiet_ticks;
+    uint64_t events;
+    bool owes_id;   /* The last event had no ID. */
+    bool is_id_due; /* The worker sends the owed ID without an event. */
     bool is_suspended, is_ending;
     bool is_full; /* paced: the next change is asked for when some of the text is read */
 } watcher_t;
@@ -72,7 +79,10 @@ static bool append_event(watcher_t *watcher, const char *name, const text_t *id,
         text_append(&watcher->text, data->data, data->len);
         text_add(&watcher->text, "\n\n");
         watcher->is_ending = watcher->text.failed;
+        watcher->owes_id = id != NULL && id->len == 0;
+        watcher->is_id_due &= watcher->owes_id;
     }
+    watcher->events++;
     watcher->quiet_ticks = 0;
     bool is_full = is_half_full(watcher);
     watcher->is_full = is_full;
@@ -97,10 +107,40 @@ static bool is_last(const watcher_t *watcher)
     return watcher->is_ending || atomic_load(&http->is_draining) || atomic_load(&http->is_stopping);
 }
 
+static void put_id(const watcher_t *watcher, text_t *id)
+{
+    cake_position_t position = {0};
+    if (cake_watch_position(watcher->source, &position) == 0)
+        base64_encode(id, position.data, position.len);
+    cake_position_free(&position);
+}
+
+/* This function runs on the worker. If an event has overtaken it, the next event carries the ID instead. */
+static void send_owed_id(watcher_t *watcher)
+{
+    text_t id = TEXT_INIT(0);
+    pthread_mutex_lock(&watcher->lock);
+    const uint64_t events = watcher->events;
+    const bool is_due = watcher->is_id_due && !watcher->is_ending;
+    pthread_mutex_unlock(&watcher->lock);
+    if (!is_due || !http_enter(watcher->http))
+        return;
+    put_id(watcher, &id);
+    http_leave(watcher->http);
+    pthread_mutex_lock(&watcher->lock);
+    if (watcher->events == events && !watcher->is_ending && id.len > 0 && !id.failed) {
+        text_printf(&watcher->text, "id: %s\n\n", id.data);
+        watcher->owes_id = watcher->is_id_due = false;
+    }
+    pthread_mutex_unlock(&watcher->lock);
+    text_free(&id);
+}
+
 static ssize_t read_watcher(void *arg, char *out, size_t max)
 {
     watcher_t *watcher = arg;
     ssize_t taken = 0;
+    send_owed_id(watcher);
     pthread_mutex_lock(&watcher->lock);
     size_t waiting = watcher->text.len - watcher->text_at;
     if (waiting > 0) {
@@ -274,13 +314,20 @@ static bool may_see(watcher_t *watcher, cake_slice_t key)
     return may;
 }
 
+static bool is_id_due(watcher_t *watcher)
+{
+    pthread_mutex_lock(&watcher->lock);
+    const bool is_due = watcher->is_id_due;
+    pthread_mutex_unlock(&watcher->lock);
+    return is_due;
+}
+
 /* On the node's loop. */
 static void document_changed(void *arg, const cake_change_t *change)
 {
     watcher_t *watcher = arg;
     if (is_ending(watcher))
         return; /* its client may stay for long; values take time to write */
-    cake_position_t position = {0};
     text_t data = TEXT_INIT(WATCHER_BYTES), id = TEXT_INIT(0);
     cake_typed_change_t room;
     const cake_typed_change_t *typed = watcher->has_types && cake_types_change(change, &room) ? &room : NULL;
@@ -297,12 +344,11 @@ static void document_changed(void *arg, const cake_change_t *change)
     write_change(&data, change, typed, has_value);
     if (data.failed && has_value) /* too long with it: it is there to be read */
         write_change(&data, change, typed, false);
-    if (cake_watch_position(watcher->source, &position) == 0)
-        base64_encode(&id, position.data, position.len);
+    if (!watcher->has_long_positions || change->is_reset || is_id_due(watcher))
+        put_id(watcher, &id);
     const char *name = is_put ? "put" : change->is_reset ? "reset" : "delete";
     if (append_event(watcher, name, &id, &data) && watcher->is_paced)
         cake_watch_grant(watcher->source, 1);
-    cake_position_free(&position);
     text_free(&data);
     text_free(&id);
 }
@@ -311,15 +357,12 @@ static void document_changed(void *arg, const cake_change_t *change)
  * have later ones. */
 static void tell_where_it_begins(watcher_t *watcher)
 {
-    cake_position_t position = {0};
     text_t id = TEXT_INIT(0);
-    if (cake_watch_position(watcher->source, &position) == 0)
-        base64_encode(&id, position.data, position.len);
+    put_id(watcher, &id);
     pthread_mutex_lock(&watcher->lock);
     if (watcher->text.len == strlen(GREETING) && id.len > 0)
         text_printf(&watcher->text, "id: %s\n\n", id.data);
     pthread_mutex_unlock(&watcher->lock);
-    cake_position_free(&position);
     text_free(&id);
 }
 
@@ -352,6 +395,7 @@ httpd_next_t watch_keyspace(request_t *request)
     text_t position = TEXT_INIT(0);
     int err = id == NULL ? 0 : take_position(id, &position);
     watcher->is_paced = id != NULL;
+    watcher->has_long_positions = cake_store_shard_count(request->http->options.store, request->keyspace) > FEW_SHARDS;
     cake_watch_options_t options = CAKE_WATCH_OPTIONS_INIT;
     options.keyspace = request->keyspace;
     options.position = (cake_slice_t){position.data, position.len};
@@ -421,6 +465,8 @@ void watch_tick(http_t *http)
             text_add(&watcher->text, ": alive\n\n");
             watcher->quiet_ticks = 0;
         }
+        watcher->is_id_due = watcher->owes_id;
+        is_due |= watcher->owes_id;
         pthread_mutex_unlock(&watcher->lock);
         if (is_due)
             wake(watcher);
