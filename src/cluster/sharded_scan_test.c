@@ -1,4 +1,4 @@
-/* Tests of scans of sharded keyspaces. */
+/* Tests of scans and of the verification of sharded keyspaces. */
 #include "cluster/sharded_test.h"
 
 #include <stdlib.h>
@@ -109,12 +109,70 @@ static void a_shard_without_a_replica_fails_the_scan(void **state)
     voting_close(&voting);
 }
 
+static void note_damage(void *arg, const cake_damage_t *damage)
+{
+    assert_string_equal(damage->keyspace, "ks");
+    assert_true(damage->is_sharded && damage->is_healed);
+    *(uint32_t *)arg = damage->shard;
+}
+
+static cake_verify_report_t verify_at(voting_t *voting, int id, uint32_t *shard)
+{
+    cake_verify_options_t options = {.size = sizeof options, .found = note_damage};
+    cake_verify_report_t report;
+    options.arg = shard;
+    assert_int_equal(cake_store_verify(store_at(voting, id), &options, &report), 0);
+    assert_int_equal(report.not_compared, 0);
+    return report;
+}
+
+/* Erases the row of a document on one replica behind the store's back, and returns that node. */
+static int lose_row(voting_t *voting, cake_slice_t key)
+{
+    int id = 2;
+    while (!cake__shard_is_local(cake__shard_of_record(sharded_at(voting, id), key)))
+        id++;
+    cake_storage_t *storage = store_at(voting, id)->storage;
+    cake_write_t erase = {.kind = CAKE_WRITE_ERASE,
+                          .keyspace = cake__slice_str(cake__shard_of_record(sharded_at(voting, id), key)->name)};
+    assert_int_equal(cake__key_id(key, &erase.id), 0);
+    assert_int_equal(storage->ops->write(storage, &(cake_batch_t){.writes = &erase, .write_count = 1}), 0);
+    return id;
+}
+
+static void verify_repairs_a_shard_from_its_other_voter(void **state)
+{
+    const cake_slice_t key = cake__slice_str("key-001");
+    voting_t voting = {0};
+    uint32_t shard = UINT32_MAX;
+    uint64_t documents = 0;
+    sharded_open(&voting, 3, 8, 2, NULL);
+    fill(&voting);
+    add_node(&voting);
+    await_placement(&voting);
+    for (int id = 1; id <= 4; id++)
+        documents += verify_at(&voting, id, &shard).documents;
+    assert_int_equal(documents, 2 * 200);
+    assert_int_equal(shard, UINT32_MAX);
+
+    assert_int_equal(verify_at(&voting, lose_row(&voting, key), &shard).missing, 1);
+    assert_int_equal(shard, cake__shard_of_record(sharded_at(&voting, 1), key)->index);
+    const int id = lose_row(&voting, key);
+    crash(&voting, id);
+    restart(&voting, id);
+    assert_int_equal(verify_at(&voting, id, &shard).different, 1);
+    assert_int_equal(verify_at(&voting, id, &shard).different, 0);
+    assert_int_equal(count_scanned(&voting, id, (cake_scan_t){0}, 0), 200);
+    voting_close(&voting);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(any_node_scans_any_range_in_key_order),
         cmocka_unit_test(a_scan_survives_moves_and_a_crash),
         cmocka_unit_test(a_shard_without_a_replica_fails_the_scan),
+        cmocka_unit_test(verify_repairs_a_shard_from_its_other_voter),
     };
     cmocka_set_test_filter(getenv("CAKE_TEST_ONLY"));
     return cmocka_run_group_tests(tests, NULL, NULL);

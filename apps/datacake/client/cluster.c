@@ -145,6 +145,8 @@ static void name_damage(const json_t *verified)
         escape_key(&key, damage);
         printf("%s/%s: %s", text_of(damage, "keyspace"), key.len == 0 ? "-" : key.data, text_of(damage, "kind"));
         text_free(&key);
+        if (json_object_get(damage, "shard") != NULL)
+            printf(" in shard %lld", number_of(damage, "shard"));
         if (node != 0)
             printf(" on this node and node %lld", node);
         printf("%s\n", json_is_true(json_object_get(damage, "healed")) ? ", repaired" : "");
@@ -219,6 +221,62 @@ static void compare_member(const json_t *member, const json_t *peers, tally_t *t
     client_close(client);
 }
 
+/* Prints the result of another node, and returns 0 if nothing is left to be done there. */
+static int verify_member(const args_t *args, const json_t *member)
+{
+    const char *http = json_string_value(json_object_get(member, "http"));
+    client_t *client = NULL;
+    response_t response = {0};
+    if (http == NULL || client_to(args, http, &client) != 0)
+        return fail(args, EXIT_OTHER,
+                    "the shards of node %lld were not verified, because it has no usable HTTP address",
+                    number_of(member, "id"));
+    const int err = client_request(client, "POST", "/verify", "", 0, NULL, NULL, &response);
+    json_t *verified = err != 0 || response.status != 200
+                           ? NULL
+                           : json_loadb(response.body.data, response.body.len, JSON_ALLOW_NUL, NULL);
+    if (verified != NULL && args_has(args, "json")) {
+        fwrite(response.body.data, 1, response.body.len, stdout);
+    } else if (json_array_size(json_object_get(verified, "damage")) > 0) {
+        printf("damage on node %lld:\n", number_of(member, "id"));
+        name_damage(verified);
+    }
+    const int status = verified != NULL ? judge_damage(args, verified) : client_fail(args, client, err, &response);
+    if (status != 0)
+        (void)fail(args, status, "the verification of node %lld has failed", number_of(member, "id"));
+    json_decref(verified);
+    response_free(&response);
+    client_close(client);
+    return status;
+}
+
+/* No node has all shards, so a cluster with sharded keyspaces is verified on every node. */
+static int verify_other_members(const args_t *args)
+{
+    text_t path = TEXT_INIT(0);
+    response_t response;
+    json_t *entry;
+    size_t i;
+    bool has_shards = false;
+    text_add(&path, "/status");
+    int status = client_ask(args, "GET", &path, NULL, NULL, NULL, &response);
+    json_t *known = status != 0 ? NULL : json_loadb(response.body.data, response.body.len, JSON_ALLOW_NUL, NULL);
+    json_array_foreach(json_object_get(known, "keyspaces"), i, entry) has_shards |=
+        json_object_get(entry, "shards") != NULL;
+    json_array_foreach(has_shards ? json_object_get(known, "members") : NULL, i, entry)
+    {
+        if (json_is_true(json_object_get(entry, "self")) ||
+            !is_replica(json_object_get(known, "peers"), number_of(entry, "id")))
+            continue;
+        const int failed = verify_member(args, entry);
+        status = status != 0 ? status : failed;
+    }
+    json_decref(known);
+    response_free(&response);
+    text_free(&path);
+    return status;
+}
+
 static int run_verify(const args_t *args)
 {
     json_t *verified = NULL, *known = NULL, *member;
@@ -226,13 +284,15 @@ static int run_verify(const args_t *args)
     int status = ask(args, "POST", "/verify", &verified);
     if (status != 0)
         return status;
-    if (args_has(args, "json")) {
-        status = judge_damage(args, verified);
-        json_decref(verified);
-        return status;
-    }
-    name_damage(verified);
+    if (!args_has(args, "json"))
+        name_damage(verified);
     int damage = judge_damage(args, verified);
+    const int others = verify_other_members(args);
+    damage = damage != 0 ? damage : others;
+    if (args_has(args, "json")) {
+        json_decref(verified);
+        return damage;
+    }
     status = ask(args, "GET", "/status", &known);
     tally_t tally = {.args = args, .fingerprint = text_of(verified, "fingerprint")};
     const json_t *peers = json_object_get(known, "peers");

@@ -12,6 +12,7 @@
 #include "store/documents/keyspace.h"
 #include "store/documents/wipe.h"
 #include "store/reading/read.h"
+#include "store/sharding/shards.h"
 #include "store/store.h"
 #include "store/verifying/verify.h"
 #include "store/wire/wire.h"
@@ -171,6 +172,7 @@ typedef struct {
     cake_store_t *store;
     cake_rpc_call_t *call;
     cake__held_t *keyspace;
+    cake__store_shard_t *shard; /* The shard is pinned, unless it is NULL. */
     cake__compare_kind_t kind;
     uint32_t bits;
     cake__range_list_t list;
@@ -195,6 +197,8 @@ static void end_answering(void *arg)
     else
         cake_rpc_fail(answering->call, answering->err, NULL);
     cake__range_list_free(&answering->list);
+    if (answering->shard != NULL)
+        cake__shard_unpin(answering->shard);
     cake__buf_free(&answering->out);
     cake__free(store->alloc, answering);
 }
@@ -274,6 +278,16 @@ static void on_fetched(void *arg)
     end_answering(answering);
 }
 
+/* Only a voter has a complete copy of a shard. */
+static int pin_copy(answering_t *answering)
+{
+    cake__store_shard_t *shard = answering->keyspace->shard;
+    if (shard == NULL || !cake__shard_pin(shard))
+        return CAKE_EUNAVAILABLE;
+    answering->shard = shard;
+    return 0;
+}
+
 static int read_request(answering_t *answering, cake__reader_t *reader)
 {
     cake_slice_t name = cake__get_string(reader, CAKE_KEYSPACE_NAME_MAX);
@@ -291,6 +305,8 @@ static int read_request(answering_t *answering, cake__reader_t *reader)
         memcpy(&answering->id, id, sizeof answering->id);
     if (err == 0)
         err = cake__keyspace_find(answering->store, name, false, &answering->keyspace);
+    if (err == 0 && answering->keyspace->is_unlisted)
+        err = pin_copy(answering);
     if (err == 0 && kind != CAKE__COMPARE_ROW)
         err = cake__range_list_init(&answering->list, answering->keyspace, answering->bits, index);
     return err == CAKE_EINVAL ? CAKE_EPARSE : err;

@@ -3,6 +3,8 @@
  * the set. */
 #include "store/verifying/verify.h"
 
+#include <stdio.h>
+
 #include "store/documents/expiry.h"
 #include "store/documents/keyspace.h"
 #include "store/documents/lane.h"
@@ -10,6 +12,7 @@
 #include "store/documents/wipe.h"
 #include "store/replicas/peers.h"
 #include "store/replicas/wait.h"
+#include "store/sharding/shards.h"
 #include "store/store.h"
 
 #define SUSPECTS_MAX    65536u /* of one keyspace; more are found by the next call */
@@ -32,9 +35,15 @@ void cake__verify_tell(cake__verifying_t *verifying, cake_damage_kind_t kind, ui
         key = cake_id_key(id, room);
     *counts[kind] += 1;
     report->healed += is_healed;
-    cake__log(verifying->store->log, CAKE_LOG_WARN, "verify: found a damaged document in keyspace %s (%s)%s",
-              verifying->keyspace->name, cake_damage_name(kind), is_healed ? " and repaired it" : "");
-    const cake_damage_t damage = {kind, verifying->keyspace->name, key, *id, node_id, is_healed, NULL};
+    const cake__store_shard_t *shard = verifying->shard;
+    const char *name = shard != NULL ? shard->keyspace->definition.name : verifying->keyspace->name;
+    const cake_damage_t damage = {
+        kind, name, key, *id, node_id, is_healed, NULL, shard != NULL, shard != NULL ? shard->index : 0};
+    char place[32] = "";
+    if (shard != NULL)
+        (void)snprintf(place, sizeof place, "shard %u of ", shard->index);
+    cake__log(verifying->store->log, CAKE_LOG_WARN, "verify: found a damaged document in %skeyspace %s (%s)%s", place,
+              name, cake_damage_name(kind), is_healed ? " and repaired it" : "");
     if (verifying->options.found != NULL)
         verifying->options.found(verifying->options.arg, &damage);
 }
@@ -42,13 +51,17 @@ void cake__verify_tell(cake__verifying_t *verifying, cake_damage_kind_t kind, ui
 int cake__verify_note_absent(void *arg)
 {
     cake__verifying_t *verifying = arg;
+    const cake__store_shard_t *shard = verifying->shard;
+    verifying->has_all &= shard == NULL || shard->layout.epoch == verifying->epoch;
     CAKE_LIST_FOR_EACH(link, &verifying->store->peers->all)
     {
         const cake__peer_t *peer = CAKE_CONTAINER_OF(link, cake__peer_t, link);
         bool is_asked = false;
         for (size_t i = 0; i < verifying->peer_count; i++)
             is_asked |= verifying->peers[i] == peer->node_id;
-        verifying->has_all &= is_asked || !cake__peer_has_vote(peer);
+        const bool has_copy =
+            shard != NULL ? cake__layout_find(&shard->layout, peer->node_id) != 0 : cake__peer_has_vote(peer);
+        verifying->has_all &= is_asked || !has_copy;
         verifying->has_forgotten |= cake__peer_is_forgotten(peer);
     }
     return 0;
@@ -594,6 +607,26 @@ typedef struct {
     size_t count;
 } beginning_t;
 
+static int choose_peers(cake__verifying_t *verifying)
+{
+    const cake__store_shard_t *shard = verifying->shard;
+    verifying->peer_count = 0;
+    verifying->has_all = true;
+    CAKE_LIST_FOR_EACH(link, &verifying->store->peers->all)
+    {
+        const cake__peer_t *peer = CAKE_CONTAINER_OF(link, cake__peer_t, link);
+        const bool is_replica =
+            shard != NULL
+                ? (cake__layout_voters(&shard->layout) & cake__layout_find(&shard->layout, peer->node_id)) != 0
+                : peer->is_replica;
+        bool is_asked = is_replica && peer->has_store && cake__peer_is_there(peer) &&
+                        verifying->peer_count < CAKE__VERIFY_PEERS_MAX;
+        if (is_asked)
+            verifying->peers[verifying->peer_count++] = peer->node_id;
+    }
+    return cake__verify_note_absent(verifying);
+}
+
 static int begin(void *arg)
 {
     beginning_t *beginning = arg;
@@ -605,22 +638,45 @@ static int begin(void *arg)
     beginning->keyspaces = cake__malloc(store->alloc, store->documents->keyspaces.count * sizeof(cake__held_t *));
     if (beginning->keyspaces == NULL)
         return CAKE_ENOMEM;
-    for (size_t cursor = 0; (keyspace = cake__map_next(&store->documents->keyspaces, &cursor)) != NULL;)
-        beginning->keyspaces[beginning->count++] = keyspace;
-    CAKE_LIST_FOR_EACH(link, &store->peers->all)
-    {
-        const cake__peer_t *peer = CAKE_CONTAINER_OF(link, cake__peer_t, link);
-        bool is_asked = peer->is_replica && peer->has_store && cake__peer_is_there(peer) &&
-                        verifying->peer_count < CAKE__VERIFY_PEERS_MAX;
-        if (is_asked)
-            verifying->peers[verifying->peer_count++] = peer->node_id;
+    for (size_t cursor = 0; (keyspace = cake__map_next(&store->documents->keyspaces, &cursor)) != NULL;) {
+        if (!keyspace->is_unlisted)
+            beginning->keyspaces[beginning->count++] = keyspace;
     }
-    return cake__verify_note_absent(verifying);
+    return choose_peers(verifying);
+}
+
+static int verify_keyspace(cake__verifying_t *verifying)
+{
+    const int err = verify_storage(verifying);
+    return err != 0 ? err : cake__verify_peers(verifying);
+}
+
+static int begin_shard(void *arg)
+{
+    cake__verifying_t *verifying = arg;
+    verifying->keyspace = verifying->shard->held;
+    verifying->epoch = verifying->shard->layout.epoch;
+    return choose_peers(verifying);
+}
+
+/* Only a voter can pin its copy, so a copy that is incomplete or obsolete is skipped. */
+static int verify_sharded(cake__verifying_t *verifying, cake__sharded_t *keyspace)
+{
+    int err = 0;
+    for (unsigned i = 0; err == 0 && i < keyspace->definition.shard_count; i++) {
+        verifying->shard = &keyspace->shards[i];
+        if (!cake__shard_pin(verifying->shard))
+            continue;
+        err = cake__run_on_loop(verifying->store->env, begin_shard, verifying);
+        err = err != 0 ? err : verify_keyspace(verifying);
+        cake__shard_unpin(verifying->shard);
+    }
+    return err;
 }
 
 static int verify(cake_store_t *store, const cake_verify_options_t *options, cake_verify_report_t *report)
 {
-    cake__verifying_t verifying = {.store = store, .report = report, .has_all = true};
+    cake__verifying_t verifying = {.store = store, .report = report};
     beginning_t beginning = {.verifying = &verifying};
     cake__buf_init(&verifying.own, store->alloc);
     if (report == NULL ||
@@ -639,9 +695,12 @@ static int verify(cake_store_t *store, const cake_verify_options_t *options, cak
     for (size_t i = 0; err == 0 && i < beginning.count; i++) {
         verifying.keyspace = beginning.keyspaces[i];
         report->keyspaces++;
-        err = verify_storage(&verifying);
-        if (err == 0)
-            err = cake__verify_peers(&verifying);
+        err = verify_keyspace(&verifying);
+    }
+    for (cake__sharded_t *keyspace = cake__sharded_first(store); err == 0 && keyspace != NULL;
+         keyspace = keyspace->next) {
+        report->keyspaces++;
+        err = verify_sharded(&verifying, keyspace);
     }
     if (err == 0 && report->healed > 0)
         err = cake__wait_sent(store, SENT_TIMEOUT_MS) == CAKE_ECLOSED ? CAKE_ECLOSED : 0; /* the others see it, too */

@@ -25,11 +25,13 @@ typedef struct cake__verifying {
     cake_verify_options_t options;
     cake_verify_report_t *report;
     cake__held_t *keyspace;                 /* the one that is looked at; keyspaces live as long as the store */
-    uint16_t peers[CAKE__VERIFY_PEERS_MAX]; /* live replicas */
+    uint16_t peers[CAKE__VERIFY_PEERS_MAX]; /* live replicas of the keyspace */
     size_t peer_count;
-    bool has_all;       /* no replica was left out so far (cake__verify_note_absent) */
-    bool has_forgotten; /* a former one is, and may come back */
-    cake__buf_t own;    /* key and value of a row of this node */
+    struct cake__store_shard *shard; /* The keyspace is this pinned shard, unless it is NULL. */
+    uint64_t epoch;                  /* The peers of a shard were chosen in this epoch. */
+    bool has_all;                    /* no replica was left out so far (cake__verify_note_absent) */
+    bool has_forgotten;              /* a former one is, and may come back */
+    cake__buf_t own;                 /* key and value of a row of this node */
     /* The last copy that was written again in this keyspace, and what it had to be above. They have old stamps, and the
      * stamps of an actor rise with its seqs: so they get actors of their own. 0: none yet. */
     cake_dot_t renewed;

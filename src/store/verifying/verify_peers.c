@@ -599,6 +599,12 @@ static bool is_worth_a_try(int err)
     return err == CAKE_EBUSY || err == CAKE_ENOTFOUND; /* it has not got the keyspace yet */
 }
 
+/* cake__sync_once does not wait for shards. */
+static int catch_up(const cake__verifying_t *verifying)
+{
+    return verifying->shard != NULL ? cake_store_sync(verifying->store) : cake__sync_once(verifying->store);
+}
+
 int cake__verify_peers(cake__verifying_t *verifying)
 {
     verifying->renewed = (cake_dot_t){0};
@@ -610,7 +616,7 @@ int cake__verify_peers(cake__verifying_t *verifying)
             bool waits = tries > 0 || verifying->renewed.actor != 0;
             int sent = waits ? cake__wait_sent(verifying->store, SENT_TIMEOUT_MS) : 0;
             if (sent != CAKE_ECLOSED && tries > 0)
-                sent = cake__sync_once(verifying->store);
+                sent = catch_up(verifying);
             if (sent == CAKE_ECLOSED)
                 return sent;
             err = compare_with(verifying, verifying->peers[i]);

@@ -53,9 +53,10 @@ static void on_damage(void *arg, const cake_damage_t *damage)
     if (json_array_size(found) >= DAMAGE_TOLD_MAX)
         return;
     json_t *key = bytes_to_json(damage->key.data, damage->key.len);
-    json_array_append_new(found, json_pack("{s:s,s:s,s:o,s:i,s:b,s:s*}", "kind", cake_damage_name(damage->kind),
+    json_t *shard = damage->is_sharded ? json_integer(damage->shard) : NULL;
+    json_array_append_new(found, json_pack("{s:s,s:s,s:o,s:i,s:b,s:s*,s:o*}", "kind", cake_damage_name(damage->kind),
                                            "keyspace", damage->keyspace, "key", key, "node", (int)damage->node_id,
-                                           "healed", (int)damage->is_healed, "why", damage->why));
+                                           "healed", (int)damage->is_healed, "why", damage->why, "shard", shard));
 }
 
 static json_t *report_of(const cake_verify_report_t *report, json_t *found)
