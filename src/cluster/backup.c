@@ -5,7 +5,7 @@
 
 #include "cluster/backup_shards.h"
 #include "cluster/group_list.h"
-#include "cluster/outcome.h"
+#include "cluster/transfer.h"
 #include "group/export.h"
 #include "group/remote.h"
 #include "register/archive.h"
@@ -232,16 +232,59 @@ static int back_up_groups(backup_t *backup)
 
 /* ---- The store --------------------------------------------------------------------------------------------------- */
 
+static int store_chunk(backup_t *backup, cake_storage_t *storage, uint64_t number, cake_slice_t chunk)
+{
+    uint8_t key[sizeof number];
+    cake__store_be(key, number, sizeof key);
+    cake_write_t row = {.kind = CAKE_WRITE_PUT,
+                        .keyspace = cake__slice_str(CAKE__CHUNK_ROWS),
+                        .key = cake__slice(key, sizeof key),
+                        .value = chunk,
+                        .hlc = 1,
+                        .dot = {1, number + 1}};
+    int err = cake_id_of_key(row.key, &row.id);
+    err = err != 0 ? err : storage->ops->write(storage, &(cake_batch_t){.writes = &row, .write_count = 1});
+    return err == 0 ? 0
+                    : cake__outcome_say(&backup->outcome, err, "cannot write %s: %s", backup->path, cake_strerror(err));
+}
+
+static int back_up_sharded_keyspaces(backup_t *backup)
+{
+    cake_shard_export_t *export = NULL;
+    cake_storage_t *storage = NULL;
+    cake_slice_t chunk;
+    backup->outcome.size = sizeof backup->outcome;
+    if (backup->options.open == NULL)
+        return cake__outcome_say(&backup->outcome, CAKE_EINVAL,
+                                 "the cluster has sharded keyspaces, so the backup requires the callback open");
+    int err = cake_shard_export_open(backup->node, backup->options.is_canceled, backup->options.arg, &export,
+                                     &backup->outcome);
+    err = err != 0 ? err : create_part(backup, "shards", &storage);
+    for (uint64_t number = 0;
+         err == 0 && (err = cake_shard_export_next(export, &chunk, &backup->outcome)) == 0 && chunk.len > 0; number++)
+        err = store_chunk(backup, storage, number, chunk);
+    cake_storage_close(storage);
+    cake_shard_export_close(export);
+    return err;
+}
+
 static int back_up_store(backup_t *backup)
 {
     cake_store_t *store = backup->parts.store;
-    int err = cake_store_sync_cancelable(store, backup->options.is_canceled, backup->options.arg);
+    const cake__sharded_t *sharded = cake__sharded_first(store);
+    int err = sharded != NULL ? back_up_sharded_keyspaces(backup) : 0;
+    if (err != 0)
+        return err;
+    err = cake_store_sync_cancelable(store, backup->options.is_canceled, backup->options.arg);
     if (err != 0)
         return cake__outcome_say(&backup->outcome, err, "cannot fetch the documents of the other nodes: %s",
                                  cake_strerror(err));
     if ((err = store->storage->ops->backup(store->storage, part_path(backup, "store"))) != 0)
         return cake__outcome_say(&backup->outcome, err, "cannot copy the store to %s: %s", backup->path,
                                  cake_strerror(err));
+    if (cake__sharded_first(store) != sharded)
+        return cake__outcome_say(&backup->outcome, CAKE_ECONFLICT,
+                                 "a sharded keyspace was created during the backup; run the backup again");
     return 0;
 }
 

@@ -95,5 +95,13 @@ int cake_restore(const cake_restore_options_t *options, cake_cluster_outcome_t *
                   : CAKE_EINVAL;
     if (err == 0)
         err = restore_parts(&parts, &result);
+    if (err == 0 && parts.store != NULL && cake__store_find_plan(parts.store) == 0)
+        cake__outcome_say(&result, 0,
+                          "the sharded keyspaces are unavailable until cake_restore_shards has loaded them");
     return cake__outcome_deliver(&result, err, outcome);
+}
+
+int cake_store_find_shards(cake_storage_t *storage)
+{
+    return storage == NULL ? CAKE_EINVAL : cake__store_find_plan(storage);
 }

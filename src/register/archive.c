@@ -1,6 +1,7 @@
 /* archive.c copies the registers into a backup, and continues them after a restore (archive.h). */
 #include "register/archive.h"
 
+#include "register/shard_planner.h"
 #include "register/identity.h"
 #include "register/keeper.h"
 #include "register/record.h"
@@ -243,18 +244,22 @@ int cake__registers_read_stored(cake_storage_t *storage, const char *keyspace, c
     return row.is_deleted ? CAKE_ENOTFOUND : 0;
 }
 
-/* The cluster record names nodes of the original cluster, so the new cluster starts without it. */
+/* The cluster record and the plan name nodes of the original cluster, so the new cluster starts without them. */
 int cake__registers_mark_founder(cake_storage_t *storage)
 {
     const cake_meta_write_t mark = {cake__slice_str(CAKE_JOINED_META), cake__slice_str(CAKE__JOINED_FOUNDER)};
     char rows[CAKE__ROWS_NAME_BYTES] = "";
     const int err = find_stored_rows(storage, rows);
-    cake_write_t erase = {.kind = CAKE_WRITE_ERASE, .keyspace = cake__slice_str(rows)};
+    const cake_write_t erase = {.kind = CAKE_WRITE_ERASE, .keyspace = cake__slice_str(rows)};
+    cake_write_t erases[] = {erase, erase};
     if (err != 0 && err != CAKE_ENOTFOUND && err != CAKE_EUNAVAILABLE)
         return err;
-    (void)cake_id_of_key(cake__slice(CAKE__RECORD_NAME, sizeof CAKE__RECORD_NAME - 1), &erase.id);
-    return storage->ops->write(
-        storage, &(cake_batch_t){.writes = &erase, .write_count = err == 0, .metas = &mark, .meta_count = 1});
+    (void)cake_id_of_key(cake__slice(CAKE__RECORD_NAME, sizeof CAKE__RECORD_NAME - 1), &erases[0].id);
+    (void)cake_id_of_key(cake__slice(CAKE__PLAN_REGISTER, sizeof CAKE__PLAN_REGISTER - 1), &erases[1].id);
+    return storage->ops->write(storage, &(cake_batch_t){.writes = erases,
+                                                        .write_count = err == 0 ? CAKE_COUNT_OF(erases) : 0,
+                                                        .metas = &mark,
+                                                        .meta_count = 1});
 }
 
 /* The set and `since` name the rows, so both stay. The new epoch makes the groups take an inventory. */

@@ -152,7 +152,8 @@ static bool has_unfinished_move(const cake__store_plan_t *plan)
     return has;
 }
 
-/* Returns whether the plan has changed. A node that is down may have an earlier copy, so placing waits for all nodes. */
+/* Returns whether the plan has changed. A node that is down may have an earlier copy, so placing waits for all
+ * nodes. */
 static bool take_load_step(const cake__shard_planner_t *planner, const cake__placement_t *placement)
 {
     const cake__store_plan_t *plan = placement->plan;

@@ -122,12 +122,13 @@ typedef struct unpacking {
     const draft_t *draft;
     location_t location;
     tar_unpacker_t unpacker;
+    int sink_status; /* The sink has failed with this status, and has printed the error. */
 } unpacking_t;
 
 static int report_unpacking(unpacking_t *unpacking, int err)
 {
     const draft_t *draft = unpacking->draft;
-    if (err == CAKE_ECORRUPT)
+    if (err == CAKE_ECORRUPT || err == CAKE_ECANCELED)
         return location_fail(&unpacking->location, EXIT_OTHER, "%s is damaged or incomplete; use another backup",
                              draft->from);
     return location_fail(&unpacking->location, EXIT_OTHER,
@@ -139,26 +140,28 @@ static int unpack_piece(void *arg, const char *data, size_t len)
 {
     unpacking_t *unpacking = arg;
     const int err = tar_unpacker_write(&unpacking->unpacker, data, len);
-    return err == 0 ? 0 : report_unpacking(unpacking, err);
+    unpacking->sink_status = err > 0 ? err : 0;
+    return err >= 0 ? err : report_unpacking(unpacking, err);
 }
 
-int archive_unpack(const draft_t *draft, const char *dir)
+int archive_unpack(const draft_t *draft, const char *dir, chunk_sink_t *chunks)
 {
-    unpacking_t unpacking = {.draft = draft, .unpacker = TAR_UNPACKER_INIT(dir)};
+    unpacking_t unpacking = {.draft = draft, .unpacker = TAR_UNPACKER_INIT(dir, chunks)};
     location_t *location = &unpacking.location;
     const char *slash = strrchr(draft->from, '/'), *name = slash != NULL ? slash + 1 : draft->from;
     char parent[DATADIR_PATH_MAX] = ".";
     if (slash != NULL)
         snprintf(parent, sizeof parent, "%.*s", (int)(name - draft->from), draft->from);
     int status = location_open(location, parent);
-    if (status == 0 && mkdir(dir, 0700) != 0)
+    if (status == 0 && dir != NULL && mkdir(dir, 0700) != 0)
         status = report_unpacking(&unpacking, CAKE_EIO);
     if (status == 0)
         status = location->ops->get(location, name, unpack_piece, &unpacking);
     if (status == 0 && !unpacking.unpacker.is_complete)
         status = report_unpacking(&unpacking, CAKE_ECORRUPT);
     tar_unpacker_close(&unpacking.unpacker);
-    return close_location(draft->args, location, status);
+    status = close_location(draft->args, location, unpacking.sink_status != 0 ? 0 : status);
+    return status != 0 ? status : unpacking.sink_status;
 }
 
 /* ---- Writing ----------------------------------------------------------------------------------------------------- */
@@ -174,6 +177,22 @@ static int choose_time(location_t *location, catalog_entry_t *entry)
     return status;
 }
 
+typedef struct stored_chunks {
+    const char *dir;
+    text_t chunk;
+    char failure[LOCATION_MESSAGE_MAX];
+} stored_chunks_t;
+
+static const char *read_chunk(void *arg, uint64_t number, cake_slice_t *chunk)
+{
+    stored_chunks_t *chunks = arg;
+    const bool is_read = chunks_read_file(chunks->dir, number, &chunks->chunk);
+    *chunk = (cake_slice_t){chunks->chunk.data, chunks->chunk.len};
+    if (!is_read)
+        snprintf(chunks->failure, sizeof chunks->failure, "cannot read the downloaded shards: %s", strerror(errno));
+    return is_read ? NULL : chunks->failure;
+}
+
 int archive_store(const args_t *args, const char *dir, const char *path, backup_info_t *info)
 {
     struct tm parts = {0};
@@ -186,12 +205,15 @@ int archive_store(const args_t *args, const char *dir, const char *path, backup_
     tar_packer_t *archive = tar_packer_open(dir);
     if (archive == NULL)
         return fail(args, EXIT_OTHER, "cannot read %s: %s", dir, strerror(errno));
+    stored_chunks_t chunks = {.dir = dir};
+    tar_packer_add_chunks(archive, read_chunk, &chunks);
     int status = location_open(&location, path);
     if (status == 0)
         status = choose_time(&location, &entry);
     if (status == 0)
         status = catalog_add(&location, &entry, archive);
     tar_packer_close(archive);
+    text_free(&chunks.chunk);
     catalog_format_name(&entry, info->archive);
     return close_location(args, &location, status);
 }

@@ -3,6 +3,7 @@
 #ifndef DATACAKE_APP_BACKUP_ARCHIVE_H
 #define DATACAKE_APP_BACKUP_ARCHIVE_H
 
+#include "backup/chunks.h"
 #include "backup/draft.h"
 
 /* Prints the backups in a location. */
@@ -12,8 +13,8 @@ int archive_list(const args_t *args, const char *path);
  * its latest backup. */
 int archive_find(draft_t *draft);
 
-/* Unpacks the archive draft->from into the new directory dir. */
-int archive_unpack(const draft_t *draft, const char *dir);
+/* Unpacks the archive draft->from into the new directory dir, unless that is NULL. The chunks go only to the sink. */
+int archive_unpack(const draft_t *draft, const char *dir, chunk_sink_t *chunks);
 
 /* Checks that a location can be listed, so that a mistake shows before the snapshot is taken. */
 int archive_check_location(const args_t *args, const char *path);

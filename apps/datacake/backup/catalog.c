@@ -161,17 +161,20 @@ typedef struct transfer {
     digest_t sent, stored;
 } transfer_t;
 
-static int read_archive(void *arg, char *out, size_t len)
+static int read_archive(void *arg, char *out, size_t *len)
 {
     transfer_t *transfer = arg;
-    for (size_t done = 0; done < len;) {
-        const ssize_t piece = tar_packer_read(transfer->archive, out + done, len - done);
-        if (piece <= 0)
+    size_t done = 0;
+    for (ssize_t piece = 1; done < *len && piece > 0; done += (size_t)piece) {
+        piece = tar_packer_read(transfer->archive, out + done, *len - done);
+        if (tar_packer_failure(transfer->archive) != NULL)
+            return location_fail(transfer->location, EXIT_OTHER, "%s", tar_packer_failure(transfer->archive));
+        if (piece < 0)
             return location_fail(transfer->location, EXIT_OTHER, "cannot read the snapshot: %s; check the local disk",
                                  strerror(errno));
-        done += (size_t)piece;
     }
-    digest_add(&transfer->sent, out, len);
+    *len = done;
+    digest_add(&transfer->sent, out, done);
     return 0;
 }
 
@@ -182,9 +185,10 @@ static int hash_stored(void *arg, const char *data, size_t len)
     return 0;
 }
 
-static int read_line(void *arg, char *out, size_t len)
+static int read_line(void *arg, char *out, size_t *len)
 {
-    memcpy(out, arg, len); /* The line is shorter than any piece, so one call reads all of it. */
+    *len = strlen(arg);
+    memcpy(out, arg, *len); /* The line is shorter than any piece, so one call reads all of it. */
     return 0;
 }
 

@@ -57,7 +57,7 @@ static int receive_piece(void *arg, const char *data, size_t len)
     const int err = tar_unpacker_write(&download->unpacker, data, len);
     if (err == CAKE_EIO)
         download->write_error = errno;
-    if (err == 0 && download->response.length >> MIB_SHIFT >= PROGRESS_MIN_MIB)
+    if (err == 0 && (download->response.length | download->received) >> MIB_SHIFT >= PROGRESS_MIN_MIB)
         progress_show(&download->progress, download->received, download->received >> MIB_SHIFT);
     return err;
 }
@@ -67,18 +67,27 @@ static int report_failure(const download_t *download, int err)
     const draft_t *draft = download->draft;
     const args_t *args = draft->args;
     const int status = download->response.status;
+    if (err > 0) /* The sink of the chunks has printed the error. */
+        return err;
+    if (err == CAKE_ECANCELED)
+        return fail(args, EXIT_OTHER, "%s; nothing was kept", download->unpacker.held.data);
+    if (download->write_error != 0 && download->response.length == 0)
+        return fail(args, EXIT_OTHER, "cannot write %s: %s; free some space, or use another disk", draft->to,
+                    strerror(download->write_error));
     if (download->write_error != 0)
         return fail(args, EXIT_OTHER,
                     "cannot write %s: %s; the backup needs %llu MiB, so free some space or use "
                     "another disk",
                     draft->to, strerror(download->write_error),
                     (unsigned long long)(download->response.length >> MIB_SHIFT) + 1);
+    char total[32] = "";
+    if (download->response.length != 0)
+        snprintf(total, sizeof total, " of %llu", (unsigned long long)download->response.length);
     if (status == 200 && (err == CAKE_ECONNECTION || err == CAKE_ETIMEDOUT))
         return fail(args, EXIT_UNREACHABLE,
-                    "the download from %s stopped after %llu of %llu bytes: %s; nothing was kept, so check the node "
+                    "the download from %s stopped after %llu%s bytes: %s; nothing was kept, so check the node "
                     "and run the backup again",
-                    draft->from, (unsigned long long)download->received, (unsigned long long)download->response.length,
-                    client_message(download->client));
+                    draft->from, (unsigned long long)download->received, total, client_message(download->client));
     if (status == 200)
         return fail(args, EXIT_OTHER,
                     "%s did not send a valid backup; check that --http is the address of a node, and that this "
@@ -93,7 +102,11 @@ static int report_failure(const download_t *download, int err)
 
 int download_backup(const draft_t *draft, backup_info_t *info)
 {
-    download_t download = {.draft = draft, .unpacker = TAR_UNPACKER_INIT(draft->path)};
+    char dir[sizeof draft->path];
+    chunk_sink_t chunks = CHUNK_SINK_INIT(draft->args, draft->from);
+    chunks.take = chunks_write_file;
+    chunks.arg = memcpy(dir, draft->path, sizeof dir);
+    download_t download = {.draft = draft, .unpacker = TAR_UNPACKER_INIT(draft->path, &chunks)};
     int status = client_from_args(draft->args, &download.client);
     if (status != 0)
         return status;
@@ -110,8 +123,8 @@ int download_backup(const draft_t *draft, backup_info_t *info)
     tar_unpacker_close(&download.unpacker);
     response_free(&download.response);
     client_close(download.client);
-    if (status != 0)
-        return status;
-    return manifest_check(draft->args, draft->path, "the download is damaged and was removed, so run the backup again",
-                          info);
+    if (status == 0)
+        status = manifest_check(draft->args, draft->path,
+                                "the download is damaged and was removed, so run the backup again", info);
+    return status != 0 || chunks.checked.chunks == 0 ? status : chunks_finish(&chunks, info);
 }

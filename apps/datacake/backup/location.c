@@ -83,10 +83,12 @@ static int put_file(location_t *location, const char *name, uint64_t size, locat
     const int file = open(path, O_WRONLY | O_CREAT | O_TRUNC | O_NOFOLLOW | O_CLOEXEC, 0600);
     if (file < 0)
         return report_errno(location, "create", path);
-    while (size > 0 && status == 0 && (status = location_check_canceled(location)) == 0) {
-        const size_t len = size < sizeof piece ? (size_t)size : sizeof piece;
-        size -= len;
-        status = source(arg, piece, len);
+    size_t len = sizeof piece;
+    for (uint64_t done = 0; len == sizeof piece && status == 0 && (status = location_check_canceled(location)) == 0;
+         done += len) {
+        status = source(arg, piece, &len);
+        if (status == 0 && done > size) /* The first check of the free space did not cover this piece. */
+            status = prepare_directory(location, len);
         if (status == 0 && !write_all(file, piece, len))
             status = report_errno(location, "write", path);
     }

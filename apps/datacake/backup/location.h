@@ -13,13 +13,13 @@
 
 typedef struct location location_t;
 
-/* A source provides exactly the next len bytes of a file, and a sink consumes the next bytes. */
-typedef int (*location_source_fn)(void *arg, char *out, size_t len);
+/* A source provides the next *len bytes of a file, and reduces *len only at the end. A sink consumes the next bytes. */
+typedef int (*location_source_fn)(void *arg, char *out, size_t *len);
 typedef int (*location_sink_fn)(void *arg, const char *data, size_t len);
 typedef int (*location_found_fn)(void *arg, const char *name, uint64_t size);
 
 typedef struct location_ops {
-    /* Creates a durable file. A failure can leave a part of the file. */
+    /* Creates a durable file of at least this size. A failure can leave a part of the file. */
     int (*put)(location_t *location, const char *name, uint64_t size, location_source_fn source, void *arg);
     int (*get)(location_t *location, const char *name, location_sink_fn sink, void *arg);
     /* Reports the files whose names have the prefix, without those in subdirectories. */

@@ -1,6 +1,7 @@
 /* manifest.c lists the files of a backup, and writes and checks their checksums. */
 #include "backup/manifest.h"
 
+#include "backup/chunks.h"
 #include "backup/digest.h"
 #include "common/text.h"
 
@@ -117,6 +118,7 @@ void manifest_remove_files(const char *dir)
         remove_with_draft(dir, plain_files[i], ".new");
     for (size_t i = 0; i < COUNT(databases); i++)
         remove_with_draft(dir, databases[i], ".unfinished");
+    remove_with_draft(dir, CHUNKS_DIR, ".new");
 }
 
 static bool has_file(const char *dir, const char *name)

@@ -1,6 +1,6 @@
 /* manifest.h describes the files of a backup. A backup is a copy of a data directory (datadir.h) with two more files:
  *
- *   SHA256SUMS    has the checksum of every other file, in the format of sha256sum(1).
+ *   SHA256SUMS    has the checksum of every other file but the chunks (chunks.h), in the format of sha256sum(1).
  *   backup.json   says when the backup began, how much it contains, and what it may lack.
  *
  * Backups of earlier versions have neither file. Each function that returns an int returns 0, or prints an error and
@@ -29,6 +29,9 @@ typedef struct backup_info {
     /* These members count the keyspaces and the live documents of the store. */
     uint64_t keyspaces, documents;
     bool has_consistent_dbs;
+    /* The cluster has sharded keyspaces. The two counts come from the chunks (chunks.h), and not from backup.json. */
+    bool is_sharded;
+    uint64_t sharded_keyspaces, sharded_records;
     /* The data of all shards has this size in memory. The member is 0 without shards, and backup.json omits it. */
     uint64_t shard_bytes;
     /* Each line of this text names something that the backup may lack. Every line ends with a newline. */

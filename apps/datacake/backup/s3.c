@@ -6,9 +6,10 @@
 #include <stdio.h>
 #include <stdlib.h>
 
-/* S3 allows 10,000 parts, so the parts of a file above 78 GiB are larger than PART_MIN_BYTES. */
+/* S3 allows 10,000 parts, and the size of a file is not always known. The parts therefore double after each
+ * thousand. */
+#define PARTS_PER_SIZE 1000u
 #define PART_MIN_BYTES (UINT64_C(8) << 20)
-#define PARTS_MAX      10000u
 #define PAGES_MAX      1000u
 
 static int send_with_query(location_t *location, s3_request_t *request, text_t *query)
@@ -87,23 +88,34 @@ static void abort_upload(const upload_t *upload)
     (void)send_with_query(&copy, &request, &query);
 }
 
+/* Reads the next part into a buffer of *len bytes. */
+static int read_part(location_t *location, char **part, size_t *len, location_source_fn source, void *arg)
+{
+    char *buffer = realloc(*part, *len);
+    if (buffer == NULL)
+        return location_fail(location, EXIT_OTHER, "out of memory");
+    *part = buffer;
+    return source(arg, buffer, len);
+}
+
 static int put_object(location_t *location, const char *name, uint64_t size, location_source_fn source, void *arg)
 {
-    const uint64_t part_bytes = size / PARTS_MAX < PART_MIN_BYTES ? PART_MIN_BYTES : size / PARTS_MAX + 1;
-    const bool is_multipart = size > part_bytes;
+    size_t part_bytes = PART_MIN_BYTES, len = part_bytes;
     upload_t upload = {.location = location, .name = name};
-    char *part = malloc(is_multipart ? part_bytes : size + 1);
-    if (part == NULL)
-        return location_fail(location, EXIT_OTHER, "out of memory");
-    int status = is_multipart ? begin_upload(&upload) : source(arg, part, size);
-    if (status == 0 && !is_multipart)
-        status = s3_send(location, &(s3_request_t){.method = "PUT", .name = name, .body = part, .body_len = size});
-    for (unsigned number = 1; is_multipart && size > 0 && status == 0; number++) {
-        const size_t len = size < part_bytes ? size : part_bytes;
-        size -= len;
-        status = source(arg, part, len);
+    char *part = NULL;
+    (void)size;
+    int status = read_part(location, &part, &len, source, arg);
+    const bool is_multipart = len == part_bytes;
+    if (status == 0 && is_multipart)
+        status = begin_upload(&upload);
+    else if (status == 0)
+        status = s3_send(location, &(s3_request_t){.method = "PUT", .name = name, .body = part, .body_len = len});
+    for (unsigned number = 1; is_multipart && len > 0 && status == 0; number++) {
+        status = send_part(&upload, number, part, len);
+        part_bytes *= number % PARTS_PER_SIZE == 0 ? 2 : 1;
+        len = part_bytes;
         if (status == 0)
-            status = send_part(&upload, number, part, len);
+            status = read_part(location, &part, &len, source, arg);
     }
     free(part);
     if (status == 0 && is_multipart)

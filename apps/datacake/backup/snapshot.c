@@ -13,6 +13,7 @@
 #include <datacake/group.h>
 #include <datacake/lmdb.h>
 #include <datacake/segments.h>
+#include <datacake/shards.h>
 #include <datacake/sqlite.h>
 
 #define DETAIL_MAX 512u
@@ -24,6 +25,7 @@ typedef struct database_copy {
     const draft_t *draft;
     bool is_sqlite;   /* This member applies unless the directory has segment files. */
     bool is_optional; /* A missing database is no error. */
+    bool is_sharded;  /* The store belongs to a cluster with sharded keyspaces. */
     char shards_mark; /* A write-ahead log has this value of CAKE_SHARDS_META. Without that meta, the member is 0. */
     char from[BACKUP_PATH_MAX];
     char to[BACKUP_PATH_MAX];
@@ -76,6 +78,8 @@ static int count_documents(database_copy_t *copy, cake_storage_t *storage)
     text_t names = TEXT_INIT(0);
     int err = keyspaces_list(storage, &names);
     for (size_t at = 0; at < names.len && err == 0; at += strlen(names.data + at) + 1) {
+        if (strncmp(names.data + at, CAKE_SHARD_PREFIX, strlen(CAKE_SHARD_PREFIX)) == 0)
+            continue;
         copy->keyspaces++;
         err = storage->ops->metadata(storage, cake_slice_str(names.data + at), count_document, copy);
     }
@@ -122,6 +126,11 @@ static int check_copy(database_copy_t *copy)
         err = count_documents(copy, storage);
     if (err == 0)
         err = storage->ops->metas(storage, 0, cake_slice_str(CAKE_SHARDS_META), note_shards, copy);
+    if (err == 0) {
+        err = cake_store_find_shards(storage);
+        copy->is_sharded = err == 0;
+        err = err == CAKE_ENOTFOUND ? 0 : err;
+    }
     close_copy(copy, storage);
     return err;
 }
@@ -243,6 +252,13 @@ int snapshot_copy(const draft_t *draft, backup_info_t *info)
         status = copy_database(&registers, "registers");
     if (status == 0)
         status = copy_database(&store, "store");
+    /* Only the staging copy of a network backup has parts, and its node adds the sharded keyspaces. */
+    if (status == 0 && store.is_sharded && draft->needs_all_shards && draft->parts == NULL)
+        return fail(draft->args, EXIT_OTHER,
+                    "the cluster has sharded keyspaces, and %s has only some of their replicas; back up the running "
+                    "cluster with --http instead of --data-dir",
+                    draft->from);
+    info->is_sharded = store.is_sharded;
     info->keyspaces = store.keyspaces;
     info->documents = store.documents;
     if (status == 0 && datadir_write_owner(draft->path, &owner) != 0)

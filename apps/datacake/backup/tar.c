@@ -93,7 +93,7 @@ bool tar_parse_header(const char block[TAR_BLOCK_BYTES], char name[BACKUP_NAME_M
     name[BACKUP_NAME_MAX - 1] = 0;
     *size = parse_field(header.size, sizeof header.size);
     return parse_field(header.checksum, sizeof header.checksum) == sum_header(header) && header.type == '0' &&
-           manifest_is_valid_name(name);
+           (manifest_is_valid_name(name) || chunks_is_name(name) || strcmp(name, TAR_ERROR_NAME) == 0);
 }
 
 /* ---- Packing ----------------------------------------------------------------------------------------------------- */
@@ -108,6 +108,11 @@ struct tar_packer {
     uint64_t offset;
     uint64_t left;
     uint64_t created_s;
+    tar_chunk_fn next_chunk; /* This is NULL after the last chunk. */
+    void *arg;
+    uint64_t chunk_count;
+    cake_slice_t chunk; /* This chunk is the current file, unless it is empty. */
+    const char *failure;
 };
 
 static bool open_next_file(tar_packer_t *packer, const char *dir)
@@ -156,38 +161,73 @@ static ssize_t read_zeros(char *out, size_t len)
     return (ssize_t)len;
 }
 
+void tar_packer_add_chunks(tar_packer_t *packer, tar_chunk_fn next, void *arg)
+{
+    packer->next_chunk = next;
+    packer->arg = arg;
+}
+
+bool tar_packer_needs_chunk(const tar_packer_t *packer)
+{
+    return packer->current == packer->opened && packer->chunk.len == 0 && packer->next_chunk != NULL;
+}
+
+void tar_packer_fetch_chunk(tar_packer_t *packer)
+{
+    packer->failure = packer->next_chunk(packer->arg, packer->chunk_count, &packer->chunk);
+    if (packer->failure != NULL || packer->chunk.len == 0)
+        packer->next_chunk = NULL;
+    else
+        packer->left += TAR_BLOCK_BYTES + packer->chunk.len + padding_of(packer->chunk.len);
+}
+
+const char *tar_packer_failure(const tar_packer_t *packer)
+{
+    return packer->failure;
+}
+
 static ssize_t read_current_file(tar_packer_t *packer, char *out, size_t max)
 {
-    const int file = packer->descriptors[packer->current];
-    const uint64_t size = packer->sizes[packer->current];
+    const bool is_chunk = packer->current == packer->opened;
+    const uint64_t size = is_chunk ? packer->chunk.len : packer->sizes[packer->current];
     const uint64_t data_end = TAR_BLOCK_BYTES + size, end = data_end + padding_of(size);
     ssize_t len;
     if (packer->offset < TAR_BLOCK_BYTES) {
-        char header[TAR_BLOCK_BYTES];
-        tar_format_header(header, packer->files.names[packer->current], size, packer->created_s);
+        char header[TAR_BLOCK_BYTES], name[BACKUP_NAME_MAX];
+        chunks_format_name(packer->chunk_count, name);
+        tar_format_header(header, is_chunk ? name : packer->files.names[packer->current], size, packer->created_s);
         len = (ssize_t)at_most(max, TAR_BLOCK_BYTES - packer->offset);
         memcpy(out, header + packer->offset, (size_t)len);
-    } else if (packer->offset < data_end) {
-        errno = EIO; /* This error applies if the file has become shorter. */
-        len = read(file, out, at_most(max, data_end - packer->offset));
-    } else {
+    } else if (packer->offset >= data_end) {
         len = read_zeros(out, at_most(max, end - packer->offset));
+    } else if (is_chunk) {
+        len = (ssize_t)at_most(max, data_end - packer->offset);
+        memcpy(out, (const char *)packer->chunk.data + (packer->offset - TAR_BLOCK_BYTES), (size_t)len);
+    } else {
+        errno = EIO; /* This error applies if the file has become shorter. */
+        len = read(packer->descriptors[packer->current], out, at_most(max, data_end - packer->offset));
     }
     if (len <= 0)
         return -1;
-    packer->offset += (uint64_t)len;
-    if (packer->offset == end) {
-        close(file);
-        packer->current++;
-        packer->offset = 0;
+    packer->offset = (packer->offset + (uint64_t)len) % end;
+    if (packer->offset == 0 && is_chunk) {
+        packer->chunk.len = 0;
+        packer->chunk_count++;
+    } else if (packer->offset == 0) {
+        close(packer->descriptors[packer->current++]);
     }
     return len;
 }
 
 ssize_t tar_packer_read(tar_packer_t *packer, char *out, size_t max)
 {
-    const ssize_t len = packer->current < packer->opened ? read_current_file(packer, out, max)
-                                                         : read_zeros(out, at_most(max, packer->left));
+    if (tar_packer_needs_chunk(packer))
+        tar_packer_fetch_chunk(packer);
+    if (packer->failure != NULL)
+        return -1;
+    const ssize_t len = packer->current < packer->opened || packer->chunk.len > 0
+                            ? read_current_file(packer, out, max)
+                            : read_zeros(out, at_most(max, packer->left));
     if (len > 0)
         packer->left -= (uint64_t)len;
     return len;
@@ -219,10 +259,21 @@ static int finish_file(tar_unpacker_t *unpacker)
     return 0;
 }
 
+static int finish_held(tar_unpacker_t *unpacker)
+{
+    unpacker->is_holding = false;
+    errno = ENOMEM;
+    if (unpacker->held.failed)
+        return CAKE_EIO;
+    if (!chunks_is_name(unpacker->name))
+        return CAKE_ECANCELED;
+    return chunks_add(unpacker->chunks, (cake_slice_t){unpacker->held.data, unpacker->held.len});
+}
+
 static int begin_file(tar_unpacker_t *unpacker)
 {
     static const char zeros[TAR_BLOCK_BYTES];
-    char name[BACKUP_NAME_MAX], parent[BACKUP_PATH_MAX];
+    char *name = unpacker->name, parent[BACKUP_PATH_MAX];
     unpacker->header_len = 0;
     unpacker->is_complete = memcmp(unpacker->header, zeros, sizeof zeros) == 0;
     if (unpacker->is_complete)
@@ -230,6 +281,12 @@ static int begin_file(tar_unpacker_t *unpacker)
     if (!tar_parse_header(unpacker->header, name, &unpacker->data_left))
         return CAKE_ECORRUPT;
     unpacker->padding_left = padding_of(unpacker->data_left);
+    unpacker->is_holding = !manifest_is_valid_name(name);
+    text_clear(&unpacker->held);
+    if (unpacker->is_holding)
+        return unpacker->data_left > 0 && unpacker->data_left <= CAKE_SHARD_CHUNK_MAX ? 0 : CAKE_ECORRUPT;
+    if (unpacker->dir == NULL)
+        return 0;
     snprintf(unpacker->path, sizeof unpacker->path, "%s/%s", unpacker->dir, name);
     find_parent(unpacker, parent);
     if (mkdir(parent, 0700) != 0 && errno != EEXIST)
@@ -241,6 +298,13 @@ static int begin_file(tar_unpacker_t *unpacker)
 /* Consumes bytes of one header, file or padding, and reduces *len to their number. */
 static int unpack_piece(tar_unpacker_t *unpacker, const char *data, size_t *len)
 {
+    if (unpacker->data_left > 0 && unpacker->file < 0) {
+        *len = at_most(*len, unpacker->data_left);
+        unpacker->data_left -= *len;
+        if (unpacker->is_holding)
+            text_append(&unpacker->held, data, *len);
+        return unpacker->is_holding && unpacker->data_left == 0 ? finish_held(unpacker) : 0;
+    }
     if (unpacker->data_left > 0) {
         const ssize_t written = write(unpacker->file, data, at_most(*len, unpacker->data_left));
         if (written < 0)
@@ -278,4 +342,5 @@ void tar_unpacker_close(tar_unpacker_t *unpacker)
     if (unpacker->file >= 0)
         close(unpacker->file);
     unpacker->file = -1;
+    text_free(&unpacker->held);
 }

@@ -1,5 +1,6 @@
 /* operations.c implements the commands that operate the whole cluster: wait, forget, replicas, recover and
  * keyspace. */
+#include "backup/copy.h"
 #include "client/ask.h"
 #include "common/clock.h"
 
@@ -257,6 +258,8 @@ static int create_keyspace(const args_t *args)
 
 static int run_keyspace(const args_t *args)
 {
+    if (strcmp(args->operands[0], "copy") == 0)
+        return keyspace_copy(args);
     if (strcmp(args->operands[0], "create") == 0 && args->operand_count == 2)
         return create_keyspace(args);
     return fail(args, EXIT_USAGE, "the operands must be %s; see: datacake help keyspace", args->command->operands);
@@ -297,6 +300,7 @@ static const flag_t recover_flags[] = {
 static const flag_t keyspace_flags[] = {
     {"shards", "N", "The number of shards of the new keyspace, from 1 to 1024. It cannot change later. Default: 64."},
     {"replicas", "N", "The number of nodes that store each shard, from 1 to 7. It cannot change later. Default: 3."},
+    {"confirm", NULL, "Accepts a copy even if its source has changed meanwhile."},
     OPERATION_FLAGS,
     {NULL, NULL, NULL},
 };
@@ -345,11 +349,15 @@ const command_t recover_command = {
 
 const command_t keyspace_command = {
     .name = "keyspace",
-    .operands = "create NAME",
+    .operands = "create NAME | copy FROM TO",
     .least = 2,
     .most = 3,
-    .summary = "create a sharded keyspace, of which each node stores only a part",
-    .details = "The keyspace must not have documents yet, and all nodes must be up. Other keyspaces need no creation.",
+    .summary = "create a sharded keyspace, of which each node stores only a part, or copy into one",
+    .details =
+        "The keyspace must not have documents yet, and all nodes must be up. Other keyspaces need no creation.\n\n"
+        "copy creates TO if necessary, and fills it with the documents, counters, collections and TTLs of\n"
+        "FROM. Pause the writes to FROM first. TO rejects all requests until the copy is verified. If FROM and\n"
+        "TO are equal, the node moves the documents that it stored before it knew that TO is sharded.",
     .flags = keyspace_flags,
     .run = run_keyspace,
 };

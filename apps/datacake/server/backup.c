@@ -4,10 +4,12 @@
  *   backup --http       downloads the result of the same command, which the node runs (backup_staging.h).
  *   restore             verifies the checksums of a backup, and takes a snapshot of the backup. With --new-cluster,
  *                       cake_restore then rewrites that snapshot.
+ *   restore --shards    sends the sharded keyspaces to the running new cluster (copy.h), and needs no draft.
  *   backup --verify     restores into a temporary directory, because opening a database would change its files.
  *
  * A backup to S3 is made in a temporary directory and is then uploaded. An archive is unpacked before its restore. */
 #include "backup/archive.h"
+#include "backup/copy.h"
 #include "backup/download.h"
 #include "backup/snapshot.h"
 #include "client/client.h"
@@ -40,8 +42,12 @@ static int take_path(const args_t *args, const char *text, char out[DATADIR_PATH
 /* Prints the rest of the line that reports a success, and then the warnings. */
 static void print_contents(const args_t *args, const backup_info_t *info)
 {
-    printf(": %llu keyspaces, %llu documents%s, checked\n", (unsigned long long)info->keyspaces,
-           (unsigned long long)info->documents, info->has_consistent_dbs ? ", the consistent Redis databases" : "");
+    printf(": %llu keyspaces, %llu documents", (unsigned long long)info->keyspaces,
+           (unsigned long long)info->documents);
+    if (info->sharded_keyspaces > 0)
+        printf(", %llu sharded keyspaces with %llu records", (unsigned long long)info->sharded_keyspaces,
+               (unsigned long long)info->sharded_records);
+    printf("%s, checked\n", info->has_consistent_dbs ? ", the consistent Redis databases" : "");
     fflush(stdout);
     for (const char *line = info->warnings, *end; (end = strchr(line, '\n')) != NULL; line = end + 1)
         fail(args, 0, "warning: %.*s", (int)(end - line), line);
@@ -85,19 +91,26 @@ static int check_memory(const draft_t *draft, const backup_info_t *info)
                 needed_mib, (unsigned long long)draft->memory_mib, needed_mib);
 }
 
+/* A node that rejoins its cluster needs only its own shards, which are in its store. */
 static int restore_backup(const draft_t *draft, backup_info_t *info)
 {
     static const char advice[] = "the backup is damaged or incomplete, so use another backup";
+    const bool is_whole = draft->kind == DRAFT_SCRATCH || args_has(draft->args, "new-cluster");
+    chunk_sink_t chunks = CHUNK_SINK_INIT(draft->args, draft->from);
     draft_t source = *draft;
     int status = 0;
     if (draft->is_archive) {
         snprintf(source.from, sizeof source.from, "%.*s/" DRAFT_UNPACKED, DATADIR_PATH_MAX - 16, draft->path);
-        status = archive_unpack(draft, source.from);
+        status = archive_unpack(draft, source.from, &chunks);
     }
     if (status == 0 && (draft->is_archive || manifest_exists(source.from)))
         status = manifest_check(draft->args, source.from, advice, info);
     if (status == 0)
         status = snapshot_copy(&source, info);
+    if (status == 0 && is_whole && info->is_sharded && !draft->is_archive)
+        status = chunks_add_directory(&chunks);
+    if (status == 0 && is_whole && info->is_sharded)
+        status = chunks_finish(&chunks, info);
     return status != 0 ? status : check_memory(draft, info);
 }
 
@@ -133,8 +146,19 @@ static int find_place(draft_t *draft)
     return is_empty ? 0 : fail(draft->args, EXIT_USAGE, "%s is not empty; restore into a new directory", draft->to);
 }
 
+static int run_restore_shards(const args_t *args)
+{
+    draft_t draft = {.args = args};
+    if (args_has(args, "data-dir") || args_has(args, "new-cluster"))
+        return fail(args, EXIT_USAGE, "--shards loads a running cluster; leave out --data-dir and --new-cluster");
+    const int status = find_backup(&draft);
+    return status != 0 ? status : restore_shards(&draft);
+}
+
 static int run_restore(const args_t *args)
 {
+    if (args_has(args, "shards"))
+        return run_restore_shards(args);
     draft_t draft = {.args = args, .memory_mib = resources_machine_memory() >> 20};
     backup_info_t info;
     const bool is_new_cluster = args_has(args, "new-cluster");
@@ -156,6 +180,10 @@ static int run_restore(const args_t *args)
     printf("restored node %u%s from %s into %s", info.node_id, is_new_cluster ? " as a new cluster" : "", draft.from,
            draft.to);
     print_contents(args, &info);
+    if (is_new_cluster && info.sharded_keyspaces > 0)
+        printf(
+            "the sharded keyspaces are not loaded yet; start all nodes, and then run: datacake restore --shards %s\n",
+            draft.from);
     return 0;
 }
 
@@ -275,11 +303,14 @@ static const flag_t backup_flags[] = {
 };
 
 static const flag_t restore_flags[] = {
-    {"data-dir", "DIR", "The data directory to restore into. It must be empty or not exist. Required."},
+    {"data-dir", "DIR",
+     "The data directory to restore into. It must be empty or not exist. Required without --shards."},
     {"new-cluster", NULL, "Restores the whole cluster, as a new cluster with one node that empty nodes can join."},
     {"memory-mib", "N",
      "The restored node will have this much memory. A backup whose shards need more is rejected. Default: the RAM of "
      "this machine, or a lower cgroup limit."},
+    {"shards", NULL, "Loads the sharded keyspaces into the running cluster that --new-cluster has begun."},
+    CLIENT_FLAGS,
     {NULL, NULL, NULL},
 };
 
@@ -291,9 +322,9 @@ const command_t backup_command = {
     .summary = "back up a node, or verify or list backups",
     .details = "Downloads a backup of a running node into the new directory TO, which requires admin rights. With\n"
                "--data-dir, the command reads the node's files instead. The backup is compacted and checked, and\n"
-               "has SHA-256 checksums. A download from any node has the documents, the registers and the consistent\n"
-               "Redis databases. With --data-dir, the backup has the last two only if the node is a voter.\n"
-               "--data-dir does not work with sharded databases.\n\n"
+               "has SHA-256 checksums. A download from any node has the documents, all shards, the registers and\n"
+               "the consistent Redis databases. With --data-dir, the backup has the last two only if the node is a\n"
+               "voter. --data-dir does not work with sharded keyspaces or sharded databases.\n\n"
                "If TO is s3://BUCKET/PREFIX, the backup is made in $TMPDIR, and is uploaded as a new archive below\n"
                "that prefix. The variables AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_REGION and AWS_ENDPOINT_URL\n"
                "select the storage. For backups on a schedule, see --backup-to in datacake help serve.\n\n"
@@ -315,7 +346,8 @@ const command_t restore_command = {
         "directory, or a .tar archive on disk or in S3. FROM may also be a directory or s3://BUCKET/PREFIX that\n"
         "holds such archives, and the command then restores the latest complete backup.\n\n"
         "With --new-cluster, the node starts as a working cluster of one node with a new UUID. Start that node\n"
-        "first, and then the other nodes with empty data directories.\n\n"
+        "first, and then the other nodes with empty data directories. If the backup has sharded keyspaces, then\n"
+        "run the command again with --shards. Those keyspaces reject all requests until they are loaded.\n\n"
         "Without --new-cluster, the node rejoins its original cluster, fetches the writes that it missed, and\n"
         "then counts for quorums again. The other nodes receive any documents that only the backup has.",
     .flags = restore_flags,

@@ -264,7 +264,7 @@ static int make_backup(backup_schedule_t *schedule, location_t *location)
     entry.is_partial = *job.warnings != 0;
     const int status = err != 0 ? location_fail(location, EXIT_OTHER, "%s", job.staging.message)
                                 : catalog_add(location, &entry, job.archive);
-    tar_packer_close(job.archive);
+    backup_close(&job);
     atomic_store(&http->is_backing_up, false);
     if (status == 0)
         finish_backup(schedule, location, &entry, job.warnings);

@@ -2,6 +2,7 @@
 #include "store/replicas/found.h"
 
 #include "store/replicas/retire.h"
+#include "store/sharding/records.h"
 #include "store/store.h"
 
 #include <stdio.h>
@@ -61,6 +62,56 @@ static int erase_and_join(cake_storage_t *storage, const peer_metas_t *metas)
     return err;
 }
 
+static int copy_plan(void *arg, cake_slice_t name, cake_slice_t value)
+{
+    cake__buf_t *bytes = arg;
+    if (cake__slice_equal(name, cake__slice_str(CAKE__PLAN_META)))
+        cake__put_bytes(bytes, value.data, value.len);
+    return bytes->err;
+}
+
+static int read_plan(cake_storage_t *storage, cake__store_plan_t *plan)
+{
+    cake__buf_t bytes = {.alloc = &cake__libc_alloc};
+    *plan = (cake__store_plan_t){0};
+    int err = storage->ops->metas(storage, 0, cake__slice_str(CAKE__PLAN_META), copy_plan, &bytes);
+    if (err == 0)
+        err = cake__store_plan_decode(cake__buf_slice(&bytes), bytes.alloc, plan);
+    cake__buf_free(&bytes);
+    return err == CAKE_EPARSE ? CAKE_ECORRUPT : err;
+}
+
+int cake__store_find_plan(cake_storage_t *storage)
+{
+    cake__store_plan_t plan;
+    const int err = read_plan(storage, &plan);
+    const bool is_sharded = plan.keyspace_count > 0;
+    cake__store_plan_free(&plan, &cake__libc_alloc);
+    return err == 0 && !is_sharded ? CAKE_ENOTFOUND : err;
+}
+
+/* The keyspaces stay in the plan, so their names stay reserved. A shard without members serves nothing, and the node
+ * erases its own copy of that shard. The target of an unfinished copy keeps its load. */
+static int unplace_shards(cake_storage_t *storage)
+{
+    cake__store_plan_t plan;
+    cake__buf_t bytes = {.alloc = &cake__libc_alloc};
+    int err = read_plan(storage, &plan);
+    if (err == 0 && plan.version != 0) {
+        plan.version++;
+        for (cake__layout_t *layout = plan.layouts; layout < plan.layouts + plan.layout_count; layout++)
+            *layout =
+                (cake__layout_t){.epoch = plan.version, .load = layout->load != 0 ? layout->load : CAKE__LOAD_RESTORES};
+        cake__store_plan_encode(&plan, &bytes);
+        const cake_meta_write_t meta = {cake__slice_str(CAKE__PLAN_META), cake__buf_slice(&bytes)};
+        err =
+            bytes.err != 0 ? bytes.err : storage->ops->write(storage, &(cake_batch_t){.metas = &meta, .meta_count = 1});
+    }
+    cake__store_plan_free(&plan, bytes.alloc);
+    cake__buf_free(&bytes);
+    return err;
+}
+
 /* The prefixes are those of registry.c, contacts.c, features.c and settle.c. A store without a base counts by its
  * registry. */
 int cake__store_found(cake_storage_t *storage)
@@ -72,6 +123,8 @@ int cake__store_found(cake_storage_t *storage)
     snprintf(metas.own_entry, sizeof metas.own_entry, "replica/%u", node_id);
     for (size_t i = 0; err == 0 && i < CAKE_COUNT_OF(prefixes); i++)
         err = storage->ops->metas(storage, 0, cake__slice_str(prefixes[i]), note_meta, &metas);
+    if (err == 0)
+        err = unplace_shards(storage);
     if (err == 0)
         err = erase_and_join(storage, &metas);
     cake__buf_free(&metas.names);

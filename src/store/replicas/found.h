@@ -8,9 +8,15 @@
 /* A restore gives CAKE_JOINED_META this value in the storage backends of the registers and of the groups' log. */
 #define CAKE__JOINED_FOUNDER "\3"
 
+/* The store keeps its plan (sharding/plan.h) in this meta. */
+#define CAKE__PLAN_META "plan"
+
+/* Returns 0 if the stored cluster has sharded keyspaces, CAKE_ENOTFOUND if it has none, or an error. */
+int cake__store_find_plan(cake_storage_t *storage);
 /* Returns 0 if the backend contains a store, CAKE_ENOTFOUND if it does not, or the backend's error. */
 int cake__store_check_stored(cake_storage_t *storage);
-/* Erases all knowledge of the old cluster, and marks the store as joined. Returns 0 or the backend's error. */
+/* Erases all knowledge of the old cluster, and marks the store as joined. Sharded keyspaces then wait for a load.
+ * Returns 0, CAKE_ECORRUPT, CAKE_EVERSION or the backend's error. */
 int cake__store_found(cake_storage_t *storage);
 
 #endif

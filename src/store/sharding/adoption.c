@@ -9,6 +9,7 @@
 
 #include "store/documents/keyspace.h"
 #include "store/documents/lane.h"
+#include "store/replicas/found.h"
 #include "store/replicas/join.h"
 #include "store/replicas/peers.h"
 #include "store/sharding/erase.h"
@@ -19,7 +20,6 @@
 #include "store/wire/wire.h"
 #include "store/writing/write.h"
 
-#define PLAN_META      "plan"
 #define FETCH_STALL_MS 2000u
 #define TICK_MS        100u
 
@@ -76,7 +76,7 @@ static void store_plan(cake_store_t *store)
         cake__free(store->alloc, write);
         return;
     }
-    write->metas[0] = (cake_meta_write_t){cake__slice_str(PLAN_META), cake__slice(write->bytes.data, len)};
+    write->metas[0] = (cake_meta_write_t){cake__slice_str(CAKE__PLAN_META), cake__slice(write->bytes.data, len)};
     write->metas[1] = (cake_meta_write_t){cake__slice_str(CAKE__IDENTITY_META),
                                           cake__slice(write->bytes.data + len, write->bytes.len - len)};
     write->task = (cake__task_t){
@@ -363,7 +363,7 @@ int cake__sharding_init(cake_store_t *store)
 
 static int on_meta(void *bytes, cake_slice_t name, cake_slice_t value)
 {
-    if (cake__slice_equal(name, cake__slice_str(PLAN_META)))
+    if (cake__slice_equal(name, cake__slice_str(CAKE__PLAN_META)))
         cake__put_bytes(bytes, value.data, value.len);
     return 0;
 }
@@ -371,7 +371,7 @@ static int on_meta(void *bytes, cake_slice_t name, cake_slice_t value)
 int cake__sharding_load(cake_store_t *store)
 {
     cake__buf_t bytes = {.alloc = store->alloc};
-    int err = store->storage->ops->metas(store->storage, 0, cake__slice_str(PLAN_META), on_meta, &bytes);
+    int err = store->storage->ops->metas(store->storage, 0, cake__slice_str(CAKE__PLAN_META), on_meta, &bytes);
     err = err != 0 ? err : bytes.err;
     store->sharding->disk = cake__own_disk(store);
     if (err == 0 && bytes.len > 0)

@@ -8,6 +8,7 @@
 #include "base/deadline.h"
 #include "store/documents/task.h"
 #include "store/sharding/scan.h"
+#include "store/sharding/records.h"
 #include "store/writing/write.h"
 
 void cake__put_doc(cake__buf_t *out, const cake_doc_t *doc)
@@ -126,4 +127,5 @@ void cake__route_add_handlers(cake_store_t *store)
     cake__forward_handle(store, CAKE__FORWARD_GET, cake__serve_keys, NULL);
     cake__forward_handle(store, CAKE__FORWARD_GET_AT, cake__serve_keys, NULL);
     cake__forward_handle(store, CAKE__FORWARD_SCAN, cake__serve_scan, NULL);
+    cake__forward_handle(store, CAKE__FORWARD_EXPORT, cake__serve_page, NULL);
 }

@@ -4,6 +4,7 @@
  *    (backup_staging.h). A failure in this step becomes an ordinary error response.
  * 2. The HTTP worker sends the snapshot as fast as the client reads it. The snapshot is a copy, so a slow client holds
  *    no transaction open, and the idle timeout disconnects a client that stops reading.
+ * 3. The sharded keyspaces follow, and are never on the disk of this node. A thread fetches each chunk.
  *
  * A node runs one backup at a time, so its disk holds at most one snapshot. While request->own is set, the request
  * owns http->is_backing_up. */
@@ -16,6 +17,8 @@
 #include <pthread.h>
 #include <signal.h>
 #include <stdlib.h>
+
+#include <datacake/shards.h>
 
 #define ARCHIVE_TYPE "application/x-tar"
 
@@ -35,6 +38,42 @@ static void block_file_size_signal(void)
     pthread_sigmask(SIG_BLOCK, &signals, NULL);
 }
 
+static const char *explain_export(backup_job_t *job)
+{
+    snprintf(job->staging.message, sizeof job->staging.message, "cannot back up the sharded keyspaces: %.1000s",
+             job->outcome.message);
+    return job->staging.message;
+}
+
+static const char *next_chunk(void *arg, uint64_t number, cake_slice_t *chunk)
+{
+    backup_job_t *job = arg;
+    (void)number;
+    if (!http_enter(job->http))
+        return "the node is stopping; run the backup again later, or back up another node";
+    const int err = cake_shard_export_next(job->shards, chunk, &job->outcome);
+    http_leave(job->http);
+    return err == 0 ? NULL : explain_export(job);
+}
+
+/* The snapshot must not name a sharded keyspace that the export lacks. An export checks that itself. */
+static int add_shards(backup_job_t *job)
+{
+    if (job->shards != NULL)
+        tar_packer_add_chunks(job->archive, next_chunk, job);
+    if (job->shards != NULL || cake_store_shard_count(job->http->options.store, NULL) == 0)
+        return 0;
+    snprintf(job->staging.message, sizeof job->staging.message,
+             "a sharded keyspace was created during the backup; run the backup again");
+    return CAKE_ECONFLICT;
+}
+
+void backup_close(backup_job_t *job)
+{
+    tar_packer_close(job->archive);
+    cake_shard_export_close(job->shards);
+}
+
 int backup_prepare(http_t *http, backup_job_t *job, bool (*is_canceled)(void *arg), void *arg)
 {
     job->staging = (staging_t){.data_dir = http->options.data_dir,
@@ -45,9 +84,17 @@ int backup_prepare(http_t *http, backup_job_t *job, bool (*is_canceled)(void *ar
     block_file_size_signal();
     datadir_remove_staging(job->staging.data_dir, job->staging.node_id);
     const unsigned deletions = atomic_load(&http->options.diagnosis->modes.deletions);
-    int err = backup_catch_up(&http->options, &job->staging, job->warnings);
+    job->http = http;
+    job->outcome = (cake_cluster_outcome_t)CAKE_CLUSTER_OUTCOME_INIT;
+    int err = cake_shard_export_open(http->options.node, is_canceled, arg, &job->shards, &job->outcome);
+    if (err != 0)
+        (void)explain_export(job);
+    if (err == 0)
+        err = backup_catch_up(&http->options, &job->staging, job->warnings);
     if (err == 0)
         err = staging_take_snapshot(&job->staging, &job->archive);
+    if (err == 0)
+        err = add_shards(job);
     datadir_remove_staging(job->staging.data_dir, job->staging.node_id);
     if (err != 0 || deletions == atomic_load(&http->options.diagnosis->modes.deletions))
         return err;
@@ -77,10 +124,35 @@ static void *prepare_archive(void *arg)
 static void release_job(request_t *request)
 {
     backup_job_t *job = request->own;
-    tar_packer_close(job->archive);
+    backup_close(job);
     free(job);
     request->own = NULL;
     atomic_store(&request->http->is_backing_up, false);
+}
+
+static void *fetch_chunk(void *arg)
+{
+    request_t *request = arg;
+    const backup_job_t *job = request->own;
+    tar_packer_fetch_chunk(job->archive);
+    http_leave(request->http);
+    request_resume(request);
+    return NULL;
+}
+
+/* The status has been sent, so the reason becomes the last file of the broken archive. */
+static ssize_t send_failure(request_t *request, char *out, size_t max)
+{
+    backup_job_t *job = request->own;
+    const char *failure = tar_packer_failure(job->archive);
+    const size_t len = strlen(failure);
+    if (job->has_sent_failure || TAR_BLOCK_BYTES + len >= max)
+        return HTTPD_STREAM_BREAKS;
+    job->has_sent_failure = true;
+    log_line(request->http->options.log, CAKE_LOG_WARN, "a backup failed: %s", failure);
+    tar_format_header(out, TAR_ERROR_NAME, len, 0);
+    memcpy(out + TAR_BLOCK_BYTES, failure, len + 1);
+    return (ssize_t)(TAR_BLOCK_BYTES + len);
 }
 
 /* The job is released before its last bytes are sent, so the client can start the next backup immediately. */
@@ -91,6 +163,12 @@ static ssize_t read_archive(void *arg, char *out, size_t max)
     const log_t *log = request->http->options.log;
     if (job == NULL)
         return HTTPD_STREAM_ENDS;
+    if (tar_packer_needs_chunk(job->archive)) {
+        job_start(request, fetch_chunk);
+        return 0;
+    }
+    if (tar_packer_failure(job->archive) != NULL)
+        return send_failure(request, out, max);
     const ssize_t len = tar_packer_read(job->archive, out, max);
     if (len < 0) {
         log_line(log, CAKE_LOG_ERROR, "cannot read the snapshot of a backup: %s", strerror(errno));
@@ -105,7 +183,7 @@ static ssize_t read_archive(void *arg, char *out, size_t max)
     return len;
 }
 
-/* A response to HEAD has no snapshot, and thus no length. */
+/* A response to HEAD has no snapshot, and thus no length. The length of the shards is not known in advance. */
 static httpd_next_t send_archive(request_t *request, uint64_t len)
 {
     httpd_answer_t response = {.status = 200, .stream = read_archive, .stream_len = len, .arg = request};
@@ -119,7 +197,7 @@ httpd_next_t backup_send(request_t *request)
     http_t *http = request->http;
     const backup_job_t *job = request->own;
     if (request->is_started && request->answer.err == 0)
-        return send_archive(request, tar_packer_left(job->archive));
+        return send_archive(request, job->shards != NULL ? 0 : tar_packer_left(job->archive));
     if (request->is_started) {
         release_job(request);
         return request_answer_error(request);
@@ -146,7 +224,7 @@ void backup_end(request_t *request)
     const backup_job_t *job = request->own;
     if (job == NULL)
         return;
-    if (job->archive != NULL)
+    if (job->archive != NULL && !job->has_sent_failure)
         log_line(request->http->options.log, CAKE_LOG_WARN, "a backup was interrupted with %llu bytes left to send",
                  (unsigned long long)tar_packer_left(job->archive));
     release_job(request);

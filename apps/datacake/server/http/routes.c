@@ -5,6 +5,7 @@
 #include "server/http/convert.h"
 #include "server/http/diagnosis.h"
 #include "server/http/health.h"
+#include "server/http/load.h"
 #include "server/http/page.h"
 #include "server/http/redis.h"
 #include "server/http/register_list.h"
@@ -24,6 +25,8 @@ static const char *const member_queries[] = {"prefix", "after", "limit", NULL};
 static const char *const score_queries[] = {"least", "most", "skip", "limit", "descending", NULL};
 static const char *const watch_queries[] = {"after", "values", NULL};
 static const char *const convert_queries[] = {"db", "from", "to", "old_keys", NULL};
+static const char *const load_queries[] = {"chunk", "load", NULL};
+static const char *const copy_queries[] = {"from", "to", "shards", "replicas", "confirm", NULL};
 static const char *const check_queries[] = {"db", "seconds", NULL};
 static const char *const wait_queries[] = {"wait", NULL};
 static const char *const ttl_queries[] = {"ttl", NULL};
@@ -126,6 +129,21 @@ const route_t http_routes[] = {
     CLUSTER_OPERATION_ROUTE("/cluster/replicas", cluster_replicas),
     CLUSTER_OPERATION_ROUTE("/cluster/recover", cluster_recover),
     CLUSTER_OPERATION_ROUTE("/cluster/keyspaces", cluster_create_keyspace),
+    {.path = "/cluster/load",
+     .method = METHOD_POST,
+     .queries = load_queries,
+     .access = CAKE_ACCESS_ADMIN,
+     .max_body_bytes = CAKE_SHARD_CHUNK_MAX,
+     .begin = kv_expect_body,
+     .body = kv_take_body,
+     .finish = load_chunk,
+     .end = load_end},
+    {.path = "/cluster/copy",
+     .method = METHOD_POST,
+     .queries = copy_queries,
+     .access = CAKE_ACCESS_ADMIN,
+     .finish = load_copy,
+     .end = load_end},
     {.path = "/cluster/convert",
      .method = METHOD_POST,
      .queries = convert_queries,

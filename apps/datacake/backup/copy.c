@@ -1,0 +1,108 @@
+/* copy.c implements copy.h on top of the routes in server/http/load.h. */
+#include "backup/copy.h"
+
+#include "backup/archive.h"
+#include "client/ask.h"
+#include "common/progress.h"
+
+#include <stdio.h>
+
+#define LOAD_TIMEOUT_MS (UINT64_C(7) * 24 * 3600 * 1000) /* The node limits each of its waits. */
+
+int keyspace_copy(const args_t *args)
+{
+    uint64_t shards = 0, replicas = 0;
+    if (args->operand_count != 3)
+        return fail(args, EXIT_USAGE, "copy requires two names: datacake keyspace copy FROM TO");
+    if (args_has(args, "timeout"))
+        return fail(args, EXIT_USAGE, "a copy has no time limit; leave out --timeout");
+    if (args_number(args, "shards", 1, 1024, &shards) != 0 || args_number(args, "replicas", 1, 7, &replicas) != 0)
+        return EXIT_USAGE;
+    text_t path = TEXT_INIT(0);
+    response_t response;
+    client_t *client = NULL;
+    text_printf(&path, "/cluster/copy?shards=%u&replicas=%u&confirm=%d&from=", (unsigned)shards, (unsigned)replicas,
+                args_has(args, "confirm"));
+    percent_encode(&path, args->operands[1], strlen(args->operands[1]));
+    text_add(&path, "&to=");
+    percent_encode(&path, args->operands[2], strlen(args->operands[2]));
+    int status = path.failed ? fail(args, EXIT_OTHER, "out of memory") : client_from_args(args, &client);
+    if (status == 0) {
+        client_set_timeout(client, LOAD_TIMEOUT_MS);
+        const int err = client_request(client, "POST", path.data, "", 0, NULL, NULL, &response);
+        json_t *answer =
+            err == 0 && response.status == 200 ? json_loadb(response.body.data, response.body.len, 0, NULL) : NULL;
+        if (answer == NULL)
+            status = client_fail(args, client, err, &response);
+        else if (args_has(args, "json"))
+            fwrite(response.body.data, 1, response.body.len, stdout);
+        else
+            puts(text_of(answer, "message"));
+        json_decref(answer);
+        response_free(&response);
+    }
+    client_close(client);
+    text_free(&path);
+    return status;
+}
+
+typedef struct loading {
+    client_t *client;
+    progress_t progress;
+    json_int_t load, keyspaces, records;
+} loading_t;
+
+static int send_chunk(chunk_sink_t *sink, uint64_t number, cake_slice_t chunk)
+{
+    loading_t *loading = sink->arg;
+    char path[96];
+    response_t response;
+    json_int_t keyspaces = 0, records = 0;
+    snprintf(path, sizeof path, "/cluster/load?chunk=%llu&load=%lld", (unsigned long long)number,
+             (long long)loading->load);
+    const int err = client_request(loading->client, "POST", path, chunk.data, chunk.len, NULL, NULL, &response);
+    json_t *answer =
+        err == 0 && response.status == 200 ? json_loadb(response.body.data, response.body.len, 0, NULL) : NULL;
+    const bool is_loaded =
+        json_unpack(answer, "{s:I,s:I,s:I}", "load", &loading->load, "keyspaces", &keyspaces, "records", &records) == 0;
+    loading->keyspaces += keyspaces;
+    loading->records += records;
+    if (!is_loaded || sink->checked.is_complete)
+        progress_clear(&loading->progress);
+    else
+        progress_show(&loading->progress, 0, sink->checked.records);
+    const int status = is_loaded ? 0 : client_fail(sink->args, loading->client, err, &response);
+    json_decref(answer);
+    response_free(&response);
+    return status;
+}
+
+int restore_shards(const draft_t *draft)
+{
+    loading_t loading = {0};
+    backup_info_t info;
+    chunk_sink_t sink = CHUNK_SINK_INIT(draft->args, draft->from);
+    sink.take = send_chunk;
+    sink.arg = &loading;
+    (void)progress_start(&loading.progress, NULL, "restore", 0);
+    loading.progress.unit = "records";
+    int status = client_from_args(draft->args, &loading.client);
+    if (status != 0)
+        return status;
+    client_set_timeout(loading.client, LOAD_TIMEOUT_MS);
+    status = draft->is_archive ? archive_unpack(draft, NULL, &sink) : chunks_add_directory(&sink);
+    client_close(loading.client);
+    if (status == 0 && sink.checked.chunks == 0)
+        return fail(draft->args, EXIT_NOT_FOUND, "%s has no sharded keyspaces", draft->from);
+    if (status == 0)
+        status = chunks_finish(&sink, &info);
+    if (status != 0)
+        return status;
+    printf("loaded %lld sharded keyspaces with %lld records from %s", (long long)loading.keyspaces,
+           (long long)loading.records, draft->from);
+    if ((uint64_t)loading.keyspaces < info.sharded_keyspaces)
+        printf(", and skipped %llu that the cluster already serves",
+               (unsigned long long)info.sharded_keyspaces - (unsigned long long)loading.keyspaces);
+    putchar('\n');
+    return 0;
+}

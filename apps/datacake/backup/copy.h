@@ -1,0 +1,13 @@
+/* copy.h has the commands that fill sharded keyspaces. Both return the exit status. */
+#ifndef DATACAKE_APP_BACKUP_COPY_H
+#define DATACAKE_APP_BACKUP_COPY_H
+
+#include "backup/draft.h"
+
+/* Runs datacake keyspace copy. */
+int keyspace_copy(const args_t *args);
+
+/* Sends the chunks of the backup draft->from to a node of the restored cluster. */
+int restore_shards(const draft_t *draft);
+
+#endif

@@ -1,0 +1,192 @@
+/* copy_keyspace.c implements cake_keyspace_copy. The target serves nothing until it equals the source, so a failed copy
+ * leaves no partial keyspace, and the next attempt starts from an empty target. */
+#include <datacake/backup.h>
+
+#include "cluster/transfer.h"
+#include "store/documents/keyspace.h"
+
+#define EXPIRY_MARGIN_MS 10000u
+#define IDLE_TRIES       500u
+
+typedef struct {
+    cake__transfer_t transfer;
+    cake_copy_options_t options;
+    cake__sharded_t *source; /* This is NULL for an unsharded keyspace. */
+    cake__sharded_t *target;
+    uint64_t load;
+} copy_t;
+
+/* Reads the target or the source as of now, and adds to *tally. CAKE__PAGE_READ also writes each page to the target. */
+static int walk(copy_t *copy, bool is_target, cake__page_verb_t verb, uint64_t lasting_ms, cake__page_tally_t *tally)
+{
+    cake__transfer_t *transfer = &copy->transfer;
+    cake__sharded_t *keyspace = is_target ? copy->target : copy->source;
+    cake__pager_t pager = {.lasting_ms = lasting_ms, .records.alloc = transfer->store->alloc};
+    int err = 0;
+    transfer->started_ns = cake__now_ns(transfer->node->env);
+    for (unsigned i = 0; err == 0 && i < (keyspace != NULL ? keyspace->definition.shard_count : 1);) {
+        err = cake__transfer_read(transfer, keyspace != NULL ? &keyspace->shards[i] : NULL, copy->options.from,
+                                  is_target ? copy->load : 0, verb, &pager);
+        if (err == 0 && verb == CAKE__PAGE_READ)
+            err = cake__transfer_write(transfer, copy->target, copy->load, cake__buf_slice(&pager.records));
+        i += pager.is_at_end;
+        pager.after_len = pager.is_at_end ? 0 : pager.after_len;
+    }
+    *tally = pager.tally;
+    cake__buf_free(&pager.records);
+    return err;
+}
+
+static int catch_up(copy_t *copy)
+{
+    cake__transfer_t *transfer = &copy->transfer;
+    const int err =
+        copy->source != NULL ? 0 : cake_store_sync_cancelable(transfer->store, transfer->is_canceled, transfer->arg);
+    return err == 0 ? 0
+                    : cake__outcome_say(&transfer->outcome, err, "cannot fetch the documents of the other nodes: %s",
+                                        cake_strerror(err));
+}
+
+static int find_source(void *arg)
+{
+    const copy_t *copy = arg;
+    const cake__held_t *held = cake__keyspace_get(copy->transfer.store, cake__slice_str(copy->options.from));
+    return held != NULL && !held->is_erasing && cake_orswot_live(held->set) > 0 ? 0 : CAKE_ENOTFOUND;
+}
+
+/* ---- The hidden keyspace ----------------------------------------------------------------------------------------- */
+
+/* The eraser removes the rows afterward (store/sharding/erase.h). */
+static int discard_hidden(void *arg)
+{
+    const copy_t *copy = arg;
+    cake__held_t *held = cake__keyspace_get(copy->transfer.store, cake__slice_str(copy->options.from));
+    return held->is_erasing ? 0 : cake__keyspace_is_idle(held) ? cake__keyspace_discard(held) : CAKE_EBUSY;
+}
+
+/* Nothing writes to a hidden keyspace. The shards keep serving, and their newer documents win. */
+static int move_hidden(copy_t *copy)
+{
+    cake__transfer_t *transfer = &copy->transfer;
+    const char *name = copy->options.from;
+    cake__page_tally_t tally;
+    if (copy->target == NULL)
+        return cake__outcome_say(&transfer->outcome, CAKE_EINVAL,
+                                 "keyspace %s cannot become sharded under its own name; copy it to another name", name);
+    if (cake__run_on_loop(transfer->node->env, find_source, copy) != 0)
+        return cake__outcome_say(&transfer->outcome, 0, "node %u has no hidden documents of keyspace %s",
+                                 transfer->node->id, name);
+    int err = walk(copy, false, CAKE__PAGE_READ, 0, &tally);
+    for (unsigned tries = 0; err == 0 && (err = cake__run_on_loop(transfer->node->env, discard_hidden, copy)) != 0;)
+        if (err == CAKE_EBUSY && tries++ < IDLE_TRIES)
+            err = cake__transfer_pause(transfer);
+    return err != 0 ? err
+                    : cake__outcome_say(&transfer->outcome, 0,
+                                        "moved %llu hidden records of node %u into the shards of keyspace %s",
+                                        (unsigned long long)tally.records, transfer->node->id, name);
+}
+
+/* ---- Another keyspace -------------------------------------------------------------------------------------------- */
+
+static int create_target(copy_t *copy)
+{
+    const cake__planned_keyspace_t existing =
+        copy->target != NULL ? copy->target->definition : (cake__planned_keyspace_t){0};
+    cake_cluster_operation_t create = CAKE_CLUSTER_OPERATION_INIT;
+    create.action = CAKE_CLUSTER_CREATE_KEYSPACE;
+    create.keyspace = copy->options.to;
+    create.shards = copy->options.shards != 0 ? copy->options.shards : existing.shard_count;
+    create.count = copy->options.replicas != 0 ? copy->options.replicas : existing.replicas;
+    create.is_canceled = copy->options.is_canceled;
+    create.arg = copy->options.arg;
+    const int err = cake_cluster_operate(copy->transfer.node, &create, &copy->transfer.outcome);
+    copy->target = cake__sharded_find(copy->transfer.store, cake__slice_str(copy->options.to));
+    return err;
+}
+
+/* A target that serves requests is checked again after it is closed, so that a racing write is not erased. */
+static int empty_target(copy_t *copy)
+{
+    cake__transfer_t *transfer = &copy->transfer;
+    const bool is_open = cake__transfer_load_of(transfer, copy->target) == 0;
+    cake__page_tally_t tally = {0};
+    int err = is_open ? walk(copy, true, CAKE__PAGE_TALLY, 0, &tally) : 0;
+    if (err == 0 && tally.records == 0)
+        err = cake__transfer_close(transfer, copy->target, 0, &copy->load);
+    if (err == 0 && is_open && copy->load != 0) {
+        err = walk(copy, true, CAKE__PAGE_TALLY, 0, &tally);
+        err = err == 0 && tally.records > 0 ? cake__transfer_open(transfer, copy->target, copy->load) : err;
+    }
+    if (err == 0 && tally.records > 0)
+        return cake__outcome_say(&transfer->outcome, CAKE_ECONFLICT,
+                                 "keyspace %s already has documents; copy into a new or empty keyspace",
+                                 copy->options.to);
+    return err != 0 ? err : cake__transfer_empty(transfer, copy->target, copy->load);
+}
+
+/* Records that may expire during the comparison are left out of it. Only their timestamps can reveal a write. */
+static int compare(copy_t *copy, uint64_t started_ms, cake_hlc_t started, const cake__page_tally_t *copied)
+{
+    cake__transfer_t *transfer = &copy->transfer;
+    const uint64_t now_ms = cake__max_u64(cake__wall_ms(transfer->node->env), started_ms);
+    const uint64_t lasting_ms = now_ms + 3 * (now_ms - started_ms) + EXPIRY_MARGIN_MS;
+    cake__page_tally_t source, target;
+    int err = walk(copy, true, CAKE__PAGE_TALLY, lasting_ms, &target);
+    err = err != 0 ? err : catch_up(copy);
+    err = err != 0 ? err : walk(copy, false, CAKE__PAGE_TALLY, lasting_ms, &source);
+    if (err != 0)
+        return err;
+    const bool has_changed =
+        source.newest > started || source.lasting != target.lasting || source.digest != target.digest;
+    if (has_changed && !copy->options.confirm) {
+        transfer->outcome.needs_confirm = true;
+        return cake__outcome_say(
+            &transfer->outcome, CAKE_ECONFLICT,
+            "keyspace %s has changed during the copy (it has %llu records, and the copy has %llu), "
+            "so keyspace %s stays unavailable; pause all writes and copy again, or pass --confirm "
+            "to accept that the copy may lack such changes",
+            copy->options.from, (unsigned long long)source.records, (unsigned long long)target.records,
+            copy->options.to);
+    }
+    err = cake__transfer_open(transfer, copy->target, copy->load);
+    return err != 0 ? err
+                    : cake__outcome_say(&transfer->outcome, 0, "copied %llu records from keyspace %s to keyspace %s%s",
+                                        (unsigned long long)copied->records, copy->options.from, copy->options.to,
+                                        has_changed ? ", but the source has changed meanwhile, so the copy may differ"
+                                                    : ", and verified them");
+}
+
+static int run_copy(cake__transfer_t *transfer)
+{
+    copy_t *copy = CAKE_CONTAINER_OF(transfer, copy_t, transfer);
+    cake_env_t *env = transfer->node->env;
+    cake__page_tally_t copied;
+    copy->target = cake__sharded_find(transfer->store, cake__slice_str(copy->options.to));
+    if (strcmp(copy->options.from, copy->options.to) == 0)
+        return move_hidden(copy);
+    copy->source = cake__sharded_find(transfer->store, cake__slice_str(copy->options.from));
+    int err = catch_up(copy);
+    if (err == 0 && copy->source == NULL &&
+        (cake__is_shard_keyspace(cake__slice_str(copy->options.from)) ||
+         cake__run_on_loop(env, find_source, copy) != 0))
+        return cake__outcome_say(&transfer->outcome, CAKE_ENOTFOUND, "keyspace %s does not exist, or is empty",
+                                 copy->options.from);
+    const uint64_t started_ms = cake__wall_ms(env);
+    const cake_hlc_t started =
+        cake__max_u64(cake_hlc_from_parts(started_ms + 1, 0), cake_clock_last(cake_node_clock(transfer->node)));
+    err = err != 0 ? err : create_target(copy);
+    err = err != 0 ? err : empty_target(copy);
+    err = err != 0 ? err : walk(copy, false, CAKE__PAGE_READ, 0, &copied);
+    return err != 0 ? err : compare(copy, started_ms, started, &copied);
+}
+
+int cake_keyspace_copy(cake_node_t *node, const cake_copy_options_t *options, cake_cluster_outcome_t *outcome)
+{
+    copy_t copy = {.transfer.node = node};
+    if (node == NULL || options == NULL || cake__options_copy(&copy.options, sizeof copy.options, options) != 0 ||
+        copy.options.from == NULL || copy.options.to == NULL)
+        return CAKE_EINVAL;
+    copy.transfer.is_canceled = copy.options.is_canceled;
+    copy.transfer.arg = copy.options.arg;
+    return cake__transfer_run(&copy.transfer, run_copy, outcome);
+}
