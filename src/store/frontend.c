@@ -8,6 +8,8 @@
 #include "store/replicas/features.h"
 #include "store/replicas/peers.h"
 #include "store/sending/distributor.h"
+#include "store/shard_frontend.h"
+#include "store/sharding/levels.h"
 
 size_t cake__store_live_records(cake_store_t *store, cake_slice_t keyspace)
 {
@@ -265,9 +267,31 @@ bool cake__receipts_cover(cake__receipts_t *receipts, const cake__peer_t *peer, 
                                 (former.seq == 0 || base_of(receipts, keyspace, peer, former.actor) >= former.seq));
 }
 
+cake__store_shard_t *cake__shard_of_unit(const cake__unit_t *unit)
+{
+    return unit->keyspace == NULL ? NULL : unit->keyspace->shard;
+}
+
+cake__members_t cake__receipts_holders(cake__receipts_t *receipts, const cake__store_shard_t *shard, cake_dot_t last)
+{
+    const bool is_here = cake__context_base(cake__keyspace_context(shard->held), last.actor) >= last.seq;
+    cake__members_t holders = is_here ? shard->own : 0;
+    for (unsigned i = 0; i < shard->layout.count; i++) {
+        cake__peer_t *peer = cake__shard_peer(shard, i);
+        if (cake__shard_counts_peer(peer) && cake__receipts_cover(receipts, peer, last))
+            holders |= 1u << i;
+        else if (peer != NULL && cake__peer_is_there(peer))
+            cake__peer_flush_urgent(peer);
+    }
+    return holders;
+}
+
 bool cake__receipts_reach(cake__receipts_t *receipts, cake_consistency_t level, cake_dot_t last)
 {
     cake_store_t *store = receipts->store;
+    const cake__store_shard_t *shard = cake__shard_named(store, receipts->keyspace);
+    if (shard != NULL)
+        return cake__shard_suffices(shard, level, cake__receipts_holders(receipts, shard, last));
     cake_selection_t selection = {
         .level = level, .local_id = cake_node_id(store->node), .local_data_center = store->node->data_center};
     cake__tally_t tally = {0};

@@ -8,6 +8,8 @@
 #include "diagnosis/survey.h"
 #include "server/http/request.h"
 
+#include <datacake/shards.h>
+
 /* A fence is (attempt << 4) | STRONG_BIT | stage. Each attempt has a new number, so the leader rejects the delayed
  * commands of an earlier attempt. The numbers of the stages are stored, and must not change. */
 typedef enum stage {
@@ -327,6 +329,16 @@ static bool export_keys(conversion_t *conversion)
 
 /* ---- Running ----------------------------------------------------------------------------------------------------- */
 
+static const char *keyspace_of(const conversion_t *conversion)
+{
+    const http_options_t *node = conversion->node;
+    for (size_t i = 0; i < node->redis_db_count; i++) {
+        if (node->redis_dbs[i].number == conversion->request->db)
+            return node->redis_dbs[i].keyspace;
+    }
+    return NULL;
+}
+
 /* The level `all` puts each write on every node before the source is deleted. */
 static bool open_other_mode(conversion_t *conversion)
 {
@@ -335,10 +347,7 @@ static bool open_other_mode(conversion_t *conversion)
     const bool is_strong = conversion->is_strong;
     cake_redis_db_t db = {.level = is_strong ? CAKE_NONE : CAKE_ALL, .is_strong = is_strong};
     cake_redis_options_t options = CAKE_REDIS_OPTIONS_INIT;
-    for (size_t i = 0; i < node->redis_db_count; i++) {
-        if (node->redis_dbs[i].number == conversion->request->db)
-            db.keyspace = node->redis_dbs[i].keyspace;
-    }
+    db.keyspace = keyspace_of(conversion);
     options.is_private = true;
     options.dbs = &db;
     options.db_count = 1;
@@ -383,6 +392,11 @@ bool conversion_run(http_t *http, const conversion_request_t *request, conversio
                            "database %u is not consistent on this node; a conversion in either direction requires "
                            "that all nodes run with --redis-db %u=consistent",
                            request->db, request->db);
+    if (!conversion.is_strong && cake_store_shard_count(http->options.store, keyspace_of(&conversion)) > 0)
+        return problem_set(&result->problem, PROBLEM_FATAL,
+                           "database %u uses the sharded keyspace %s, which datacake convert does not support; export "
+                           "the database to an RDB file in its old mode, and import that file in the new mode",
+                           request->db, keyspace_of(&conversion));
     conversion.consistent_port.redis = http->options.redis;
     conversion.consistent_port.db = request->db;
     conversion.consistent = (key_source_t){.port = &conversion.consistent_port, .can_scan = true};

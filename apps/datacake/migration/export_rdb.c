@@ -110,6 +110,8 @@ static bool export_page(rdb_export_t *export)
         return false;
     for (size_t count; (count = page_batch_size(page)) > 0; page->next += count) {
         probed_key_t *keys = page->keys + page->next;
+        if (export->target->has_sharded_keyspace[export->db])
+            count = 1; /* A transaction must stay in one hash slot. */
         if (!export_read(export, keys, count))
             return false;
         for (size_t i = 0; i < count; i++)
@@ -119,7 +121,8 @@ static bool export_page(rdb_export_t *export)
     return true;
 }
 
-/* Redis rejects a file that has a key twice, so a scan that restarts cannot continue. */
+/* Redis rejects a file that has a key twice, so a scan that restarts cannot continue. The scan of a shard restarts
+ * whenever the shard moves, and relies on export->seen. */
 static bool export_db(rdb_export_t *export, unsigned db)
 {
     const cake_slice_t pattern = {export->pattern.data, export->pattern.len};
@@ -133,7 +136,7 @@ static bool export_db(rdb_export_t *export, unsigned db)
     do {
         if (!keys_scan(&export->target->link, &cursor, pattern, &export->page))
             return false;
-        if ((cursor & CURSOR_RESTARTS) != 0)
+        if ((cursor & CURSOR_RESTARTS) != 0 && !export->target->has_sharded_keyspace[db])
             return problem_set(&export->problem, PROBLEM_FATAL,
                                "the node lost the scan of database %u because of many other scans; run the export "
                                "again, or use another node",

@@ -4,6 +4,7 @@
 
 #include <stdio.h>
 #include <stdlib.h>
+#include <string.h>
 
 #define BATCH_BYTES (256u << 10)
 
@@ -53,11 +54,21 @@ bool target_holds_functions(const target_t *target, unsigned db)
 
 /* ---- Connecting -------------------------------------------------------------------------------------------------- */
 
-static db_mode_t read_db_mode(const redisReply *info, unsigned db)
+static const char *db_field(const redisReply *info, unsigned db)
 {
     char name[32];
     snprintf(name, sizeof(name), "datacake_db%u", db);
-    const char *field = info_field(info, name);
+    return info_field(info, name);
+}
+
+static bool reports_shards(const char *field)
+{
+    return memmem(field, strcspn(field, "\r\n"), ",counted_shards=", strlen(",counted_shards=")) != NULL;
+}
+
+static db_mode_t read_db_mode(const char *field)
+{
+    char name[32];
     for (db_mode_t mode = DB_CONSISTENT; mode <= DB_STRONG; mode++)
         if (strncmp(field, name, (size_t)snprintf(name, sizeof(name), "kind=%s,", db_mode_name(mode))) == 0)
             return mode;
@@ -81,8 +92,10 @@ static bool target_connect(target_t *target)
     if (*info_field(link->reply, "loading") == '1')
         return problem_set(target->problem, PROBLEM_NODE_DOWN, "the node %s is still starting; wait until it is ready",
                            address->name);
-    for (unsigned db = 0; db < CAKE_REDIS_DBS_MAX; db++)
-        target->modes[db] = read_db_mode(link->reply, db);
+    for (unsigned db = 0; db < CAKE_REDIS_DBS_MAX; db++) {
+        target->modes[db] = read_db_mode(db_field(link->reply, db));
+        target->has_sharded_keyspace[db] = reports_shards(db_field(link->reply, db));
+    }
     target->has_strong_prefixes = *info_field(link->reply, "datacake_has_strong_prefixes") == '1';
     target->evicted_keys = strtoull(info_field(link->reply, "evicted_keys"), NULL, 10);
     link_queue(link, WORDS(WORD("CONFIG"), WORD("GET"), WORD("proto-max-bulk-len")));

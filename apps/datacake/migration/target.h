@@ -57,6 +57,7 @@ typedef struct target {
     problem_t *problem;
     redis_link_t link; /* Other modules may use the link directly after target_select. */
     db_mode_t modes[CAKE_REDIS_DBS_MAX];
+    bool has_sharded_keyspace[CAKE_REDIS_DBS_MAX];
     bool has_strong_prefixes;
     uint64_t value_max;    /* A string or the value of a field may have this many bytes. */
     uint64_t evicted_keys; /* The node had evicted this many keys at the last check. */

@@ -10,6 +10,7 @@ bool cake__arg_is(cake_slice_t arg, const char *option);
 /* Returns the index of an argument in a list of options that ends with NULL, or -1. */
 int cake__arg_index(cake_slice_t arg, const char *const *options);
 
+bool cake__arg_cursor(cake__resp_call_t *call, cake_slice_t arg, uint64_t *out);
 bool cake__arg_integer(cake__resp_call_t *call, cake_slice_t arg, int64_t *out);
 bool cake__arg_at_least(cake__resp_call_t *call, cake_slice_t arg, int64_t minimum, const char *error, int64_t *out);
 /* The next two functions reject NaN. */

@@ -1,5 +1,8 @@
 #include "resp/commands/cursors.h"
 
+#include "store/shard_frontend.h"
+#include "types/engine/db.h"
+
 #define RESTARTS_MASK UINT64_C(31)
 #define RESTARTS_MAX  20u                 /* After this many restarts, one page holds everything. */
 #define RESTART_FLAG  (RESTARTS_MASK + 1) /* Numbers up to this flag and the mask are never known. */
@@ -68,9 +71,11 @@ uint64_t cake__cursors_keep(cake__cursors_t *cursors, cake__txn_t *txn, const ca
         remove_cursor(cursors, last->before);
     if (cursor->is_over)
         return 0;
+    const bool is_shard = txn->db != NULL && cake__is_shard_keyspace(txn->db->name);
+    const uint64_t mask = is_shard ? (UINT64_C(1) << CAKE__SHARD_CURSOR_BITS) - 1 : NUMBER_MASK;
     uint64_t number = 0;
     while (number < 2 * SHARED_FLAG || cake__map_get_u64(&cursors->by_number, number) != NULL)
-        number = (cake__draw_u64(txn->store->env) & NUMBER_MASK & ~RESTARTS_MASK) | from->restarts;
+        number = (cake__draw_u64(txn->store->env) & mask & ~RESTARTS_MASK) | from->restarts;
     saved_cursor_t *saved = cake__malloc(cursors->by_number.alloc, sizeof *saved + cursor->len);
     if (saved == NULL || cake__map_put_u64(&cursors->by_number, number, saved) != 0) {
         cake__free(cursors->by_number.alloc, saved);

@@ -14,6 +14,9 @@
 /* A scan keeps its last two cursors. Beyond this limit, the oldest cursor is evicted. */
 #define CAKE__CURSORS_MAX 16384u
 
+/* The cursors of a shard have only this many bits, so that the client's node can add the index of the shard. */
+#define CAKE__SHARD_CURSOR_BITS 43u
+
 typedef struct cake__cursors {
     cake__map_t by_number;
     cake__list_t all;          /* The oldest cursor comes first. */

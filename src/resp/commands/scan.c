@@ -115,7 +115,7 @@ void cake__reply_random_stored_key(cake__resp_call_t *call)
 
 /* ---- Pages ------------------------------------------------------------------------------------------------------- */
 
-static bool parse_cursor(cake__resp_call_t *call, cake_slice_t arg, uint64_t *out)
+bool cake__arg_cursor(cake__resp_call_t *call, cake_slice_t arg, uint64_t *out)
 {
     bool is_number = arg.len > 0;
     *out = 0;
@@ -168,7 +168,7 @@ void cake__reply_page(cake__resp_call_t *call, cake__key_kind_t kind, unsigned f
     int64_t page = kind == CAKE__KEY_NONE ? KEYS_PAGE : ELEMENTS_PAGE;
     uint64_t number, most;
     char text[CAKE__NUMBER_TEXT];
-    if (!parse_cursor(call, call->argv[at], &number) || !parse_options(call, at + 1, &walk, &page) ||
+    if (!cake__arg_cursor(call, call->argv[at], &number) || !parse_options(call, at + 1, &walk, &page) ||
         (kind != CAKE__KEY_NONE && !cake__check_type(call, call->argv[1], kind)))
         return;
     const bool is_shared = kind == CAKE__KEY_NONE && call->db.has_dataset && call->txn->direct->has_shared_cursors;

@@ -204,6 +204,34 @@ void cake__script_cache_only(cake__resp_call_t *call)
     cake__script_enter(call, CAKE__SCRIPT_EVAL, cache_script, NULL);
 }
 
+bool cake__is_eval(const cake__command_t *command)
+{
+    return command->run == run_eval;
+}
+
+static int copy_text(lua_State *lua)
+{
+    const cake__scripts_t *scripts = cake__scripts_in(lua);
+    const cake_slice_t script = scripts->call->argv[1];
+    size_t len;
+    if (scripts->call->command->variant == BY_DIGEST ? expect_digest(lua, script) : compile_script(lua, script)) {
+        lua_rawgeti(lua, -1, TEXT);
+        const char *text = lua_tolstring(lua, -1, &len);
+        cake__put_bytes(*(cake__buf_t *const *)scripts->arg, text, len);
+    }
+    return 0;
+}
+
+/* The command is not part of a transaction here, so a failure must not stay in call->txn. */
+bool cake__script_find_text(cake__resp_call_t *call, cake__buf_t *text)
+{
+    const size_t reply_start = call->reply.out->len;
+    cake__script_enter(call, CAKE__SCRIPT_EVAL, copy_text, &text);
+    const bool has_failed = call->txn->err != 0 || call->reply.out->err != 0 || call->reply.out->len > reply_start;
+    cake__txn_clear(call->txn);
+    return !has_failed;
+}
+
 /* ---- SCRIPT ------------------------------------------------------------------------------------------------------ */
 
 bool cake__script_check_flush(cake__resp_call_t *call, const char *command)

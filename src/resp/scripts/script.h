@@ -62,6 +62,11 @@ void cake__script_enter(cake__resp_call_t *call, cake__script_kind_t kind, cake_
 void cake__scripts_free(cake__scripts_t *scripts);
 /* Compiles and caches the script of an EVAL without running it. The function replies only with an error. */
 void cake__script_cache_only(cake__resp_call_t *call);
+/* Returns whether the command is EVAL, EVALSHA or one of their read-only forms. */
+bool cake__is_eval(const cake__command_t *command);
+/* Appends the text of the script that such a command would run, and caches the script of EVAL. Returns false after an
+ * error reply. */
+bool cake__script_find_text(cake__resp_call_t *call, cake__buf_t *text);
 
 void cake__script_digest(cake_slice_t text, char sha[CAKE__SHA_TEXT]);
 /* Truncates a number. Returns INT64_MIN if the number is out of range. */

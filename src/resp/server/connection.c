@@ -312,6 +312,10 @@ static void stall_waiter(cake__resp_client_t *client)
 
 void cake__client_resume(cake__resp_client_t *client)
 {
+    if (cake__is_proxy(&client->session)) {
+        cake__proxy_resume(client);
+        return;
+    }
     if (client->session.status == CAKE__SESSION_HELD)
         stall_waiter(client);
     if (client->session.status == CAKE__SESSION_RUNNING || client->session.status == CAKE__SESSION_HELD ||
@@ -361,6 +365,10 @@ void cake__client_resume(cake__resp_client_t *client)
 void cake__client_free(cake__resp_client_t *client)
 {
     cake__resp_server_t *server = client->server;
+    if (cake__is_proxy(&client->session)) {
+        cake__proxy_free(client);
+        return;
+    }
     if (client->connection.batch != NULL)
         cake__batch_finish(client->connection.batch);
     cake__session_free(&client->session);

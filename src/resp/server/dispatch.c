@@ -27,6 +27,8 @@ static cake__outcome_t check(const cake__resp_server_t *server, cake__resp_call_
         refuse_unknown(call);
         return CAKE__REJECTED;
     }
+    if (cake__is_proxy(session) && cake__arity_fits(call->command, call->argc))
+        return CAKE__PROCEED; /* The client's node has checked the command. */
     if (!cake__command_may_run(call, db))
         return CAKE__REJECTED;
     if ((cake__needs_data(call->command) || cake__may_write(call->command)) && session->conversion == 0 &&
@@ -107,7 +109,7 @@ static cake__outcome_t dispatch(cake__resp_call_t *call, const cake__mode_t *own
         return CAKE__DONE;
     if (cake__has_flag(call, CMD_ON_LOOP) || call->command->role == ROLE_PUBSUB)
         return run_on_loop(call);
-    if (!is_paused(call))
+    if (!is_paused(call) || cake__is_proxy(session))
         return mode->run(call);
     if (session->waiter.state != CAKE__WAITER_IDLE && session->state.blocked_until_ms <= call->txn->now_ms) {
         cake__reply_null_array(&call->reply); /* A timeout writes nothing, so it needs no last attempt. */
@@ -136,7 +138,7 @@ static void suspend_command(cake__resp_call_t *call, size_t reply_start, bool ha
 {
     cake__session_t *session = cake__session_of(call);
     session->out.len = reply_start;
-    if (session->blocking.is_requested && !has_blocked_before)
+    if (session->blocking.is_requested && !has_blocked_before && !cake__is_proxy(session))
         cake__monitor(call);
     session->blocking.is_blocked = session->blocking.is_requested;
     session->blocking.is_requested = false;
@@ -207,7 +209,9 @@ static cake__outcome_t run_command(cake__resp_client_t *client)
     }
     if (session->is_cluster)
         cake__cluster_translate(&call, reply_start);
-    if (outcome == CAKE__DONE)
+    if (outcome == CAKE__DONE && cake__is_proxy(session)) /* The client's node counts the command. */
+        session->context->phase.now_ns = cake__now_ns(session->context->store->env);
+    else if (outcome == CAKE__DONE)
         cake__count_command(&call, slot, reply_start);
     else if (outcome == CAKE__REJECTED)
         count_rejection(&call, slot, reply_start);
@@ -271,6 +275,7 @@ cake__outcome_t cake__dispatch_next(cake__session_t *session)
         session->closes_after_reply = true;
         return CAKE__AGAIN;
     }
+    session->command_len = used;
     const cake__outcome_t outcome = request->argc == 0 ? CAKE__DONE : run_command(cake__client_of_session(session));
     session->state.offset += outcome == CAKE__DONE ? used : 0;
     return outcome;

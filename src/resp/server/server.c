@@ -100,6 +100,7 @@ static void stop(cake_node_t *node, void *arg, cake_event_fn ended, void *ended_
     server->closing_listeners =
         cake__listeners_close(&server->listeners, server->store->env, on_listener_closed, server);
     close_clients(server);
+    cake__proxies_stop(server);
     cake__users_stop(server);
     cake__cluster_map_stop(server);
     cake__sentinel_stop(server);
@@ -164,6 +165,7 @@ static int start(cake_node_t *node, void *arg)
         return err;
     }
     cake__merging_start(&server->merging);
+    cake__proxies_start(server);
     cake__sentinel_start(server);
     cake__store_lend(server->store);
     return 0;
@@ -262,6 +264,7 @@ static cake__resp_server_t *new_server(cake_store_t *store)
     server->alloc = store->alloc;
     server->pause_timer = CAKE_TIMER_INIT(cake__pause_end, server);
     cake__merging_init(&server->merging, &server->context);
+    cake__list_init(&server->waiting_proxies);
     cake__relay_init(server);
     cake__redirects_init(server);
     cake__buf_init(&server->accepted_queries, server->alloc);

@@ -14,7 +14,8 @@
  *      mode_check.h       nodes with other modes           consistent_api.c   datacake/consistent.h
  *      listeners.h        TCP and the Unix socket          output_limits.h    client-output-buffer-limit
  *      sync.c             RDB files for redis-cli --rdb    conversion_api.c   fences and holds
- *      cluster.h          the Redis Cluster port           shards_api.c       the layout, pauses and checks */
+ *      cluster.h          the Redis Cluster port           shards_api.c       the layout, pauses and checks
+ *      proxy.h            commands on the local shards of a sharded keyspace */
 #ifndef CAKE_RESP_SERVER_SERVER_H
 #define CAKE_RESP_SERVER_SERVER_H
 
@@ -24,6 +25,7 @@
 #include "resp/server/listeners.h"
 #include "resp/server/mode_check.h"
 #include "resp/server/protection.h"
+#include "resp/server/proxy.h"
 #include "resp/server/pubsub.h"
 #include "resp/server/query.h"
 #include "resp/server/redirect.h"
@@ -56,7 +58,9 @@ typedef struct cake__resp_server {
     cake__relay_t relay;
     cake__redirects_t redirects;
     cake__buf_t accepted_queries; /* These calls of other nodes wait for the end of a step (query.c). */
-    struct cake__sync *sync;      /* The pointer is NULL unless a client is receiving an RDB file. */
+    cake__list_t waiting_proxies; /* These batches for local shards wait for the start of a step (proxy.h). */
+    bool has_new_proxies;
+    struct cake__sync *sync; /* The pointer is NULL unless a client is receiving an RDB file. */
     cake__mode_check_t modes;
     cake__sentinel_t sentinel;
     cake__cluster_map_t cluster;

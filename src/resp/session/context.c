@@ -70,6 +70,7 @@ cake__resp_db_t *cake__resp_context_add_db(cake__resp_context_t *context, const 
     cake__db_init(&db->keys, context->store, from->keyspace, context->txn.run);
     db->context = context;
     db->exists = true;
+    db->number = from->number;
     db->level = from->level;
     return db;
 }

@@ -14,7 +14,7 @@
 #include "resp/session/statistics.h"
 
 #define CAKE__RESP_SERVICE "datacake.redis" /* The Redis ports of a cluster call each other through this service. */
-#define CAKE__MODES_MAX    3u
+#define CAKE__MODES_MAX    4u
 
 typedef struct cake__resp_context cake__resp_context_t;
 
@@ -97,8 +97,7 @@ struct cake__resp_context {
     const cake__host_t *host; /* The runner has no host. */
     cake_store_t *store;
     const cake_alloc_t *alloc;
-    const cake__command_t *const *command_lists;    /* The table has these rows besides cake__data_commands. */
-    const cake__mode_t *modes[CAKE__MODES_MAX + 1]; /* The list has the modes that are in use, and ends with NULL. */
+    const cake__command_t *const *command_lists; /* The table has these rows besides cake__data_commands. */
     struct cake__merging *merging;
     struct cake__strong *strong;
     struct cake__consistent *consistent;
@@ -122,6 +121,7 @@ struct cake__resp_context {
     bool is_checking_shards;               /* The check in the next member may still be running. */
     struct cake__shard_check *shard_check; /* The pointer is NULL before the first check (shard_check.h). */
 
+    const cake__mode_t *modes[CAKE__MODES_MAX + 1]; /* The list has the modes that are in use, and ends with NULL. */
     cake__phase_t phase;
     cake_users_t *users; /* The pointer is NULL without a users file. */
     cake__context_access_t access;
@@ -162,7 +162,7 @@ static inline uint16_t cake__node_of_client(uint64_t id)
 
 static inline unsigned cake__db_number(const cake__resp_db_t *db)
 {
-    return (unsigned)(db - db->context->dbs);
+    return db->number;
 }
 
 static inline const cake__resp_db_t *cake__selected_db(const cake__session_t *session)

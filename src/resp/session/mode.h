@@ -26,6 +26,7 @@ typedef struct cake__resp_db {
     const struct cake__mode *prefix_mode; /* Unless it is NULL, this mode takes over the keys with some prefixes. */
     cake__capabilities_t capabilities;    /* A mode's `admit` may give a single call more. */
     bool exists;
+    unsigned number;
     cake_consistency_t level;
     cake__db_t keys;
     struct cake__merging_db *merging; /* Only the mode that writes to the store knows this state. */

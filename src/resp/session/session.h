@@ -78,6 +78,7 @@ typedef struct cake__tracking {
     uint64_t redirect; /* The session with this ID receives the invalidations. The value 0 means this session. */
     uint64_t route;    /* Unless it is 0, this route leads to a target on another node (server/redirect.h). */
     uint64_t routed;   /* This many invalidations were sent on the route. */
+    uint64_t sent;     /* This many invalidations were sent in all. */
 } cake__tracking_t;
 
 /* Commands that run in a step may change only this part of their session, so a rollback copies one struct. */
@@ -136,6 +137,7 @@ typedef struct cake__session {
 
     /* The current command */
     cake__session_state_t state;
+    size_t command_len; /* The command has this many bytes in `in`. */
     cake__obstacle_t obstacle;
     cake__blocking_t blocking;
     cake__waiter_t waiter;

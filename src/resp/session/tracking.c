@@ -83,6 +83,7 @@ static void send_invalidation(cake__session_t *session, const cake__buf_t *array
     const cake_slice_t keys = cake__slice(array->data, array->err == 0 ? array->len : 0);
     const uint64_t id = session->tracking.redirect;
     cake__session_t *target = id == 0 ? session : cake__map_get_u64(&session->context->by_id, id);
+    session->tracking.sent++;
     if (session->tracking.route != 0)
         session->context->host->send_on_route(session, keys);
     else if (id != 0 && (target == NULL || target->is_closing))
@@ -91,12 +92,25 @@ static void send_invalidation(cake__session_t *session, const cake__buf_t *array
         cake__tracking_push(target, keys);
 }
 
-static void invalidate_topic(cake__topic_t *topic, const cake__session_t *author, uint64_t number)
+static cake__buf_t encode_key(const cake__session_t *session, cake_slice_t key)
 {
-    cake__buf_t keys = {.alloc = cake__interest_of_topic(topic->interests.next)->session->context->alloc};
+    cake__buf_t keys = {.alloc = session->context->alloc};
     const cake__reply_t encoder = {.out = &keys, .version = 2};
     cake__reply_array(&encoder, 1);
-    cake__reply_bulk(&encoder, topic->name);
+    cake__reply_bulk(&encoder, key);
+    return keys;
+}
+
+void cake__tracking_invalidate(cake__session_t *session, cake_slice_t key)
+{
+    cake__buf_t keys = encode_key(session, key);
+    send_invalidation(session, &keys);
+    cake__buf_free(&keys);
+}
+
+static void invalidate_topic(cake__topic_t *topic, const cake__session_t *author, uint64_t number)
+{
+    cake__buf_t keys = encode_key(cake__interest_of_topic(topic->interests.next)->session, topic->name);
     for (size_t left = topic->count; left > 0; left--) {
         cake__interest_t *interest = cake__interest_of_topic(topic->interests.next);
         cake__session_t *session = interest->session;

@@ -7,6 +7,7 @@
 #include "store/documents/agent.h"
 #include "store/documents/keyspace.h"
 #include "store/frontend.h"
+#include "store/sharding/shards.h"
 
 #define SERVICE     "datacake.redis.cache"
 #define ROUND_KEYS  1000u
@@ -35,13 +36,15 @@ struct cake__evictor {
     void *ended_arg;
 
     /* These members describe the current round. */
-    cake__db_t *db; /* This is NULL between rounds. */
+    cake__db_t *db;             /* This is NULL between rounds. */
+    cake__store_shard_t *shard; /* If the database is a shard, the round pins it. */
     cake__txn_t txn;
     uint8_t hashes[8 * ROUND_KEYS];   /* The other nodes are asked about these hashes. */
     uint8_t are_used[ROUND_KEYS / 8]; /* Their replies are combined in this bitmap. */
     size_t key_count, calls;
-    size_t turn, cache_count;
-    cake__db_t *caches[];
+    size_t turn, cache_count, cache_capacity;
+    size_t barren_shards; /* The hands of so many shards have gone round since a round last found a key. */
+    cake__db_t **caches;
 };
 
 /* ---- recent use ---------------------------------------------------------------------------------------------------*/
@@ -73,6 +76,7 @@ static void end_period(cake__evictor_t *evictor)
     evictor->periods[1] = evictor->periods[0];
     evictor->periods[0] = memset(next, 0, evictor->bits / 8);
     evictor->written = 0;
+    evictor->barren_shards = 0;
 }
 
 void cake__evictor_used(const cake__db_t *db, cake_slice_t key)
@@ -162,6 +166,25 @@ static void on_question(cake_rpc_call_t *call, void *arg)
 
 /* ---- the hand -----------------------------------------------------------------------------------------------------*/
 
+/* Returns whether the cache has keys that this node may evict. A cache that is being swept or synchronized is skipped,
+ * because it may soon free memory. */
+static bool may_evict_from(const cake__db_t *db)
+{
+    cake__held_t *keyspace = cake__keyspace_get(db->store, db->name);
+    return keyspace != NULL && cake_orswot_live(keyspace->set) > 0 && keyspace->pull == NULL &&
+           !cake__wipes_are_taking(keyspace, UINT64_MAX) &&
+           (keyspace->shard == NULL || cake__shard_is_local(keyspace->shard));
+}
+
+/* A shard may have only keys in use while other shards have many unused ones. */
+static bool is_last_barren_shard(cake__evictor_t *evictor)
+{
+    size_t count = 0;
+    for (size_t i = 0; i < evictor->cache_count; i++)
+        count += may_evict_from(evictor->caches[i]);
+    return ++evictor->barren_shards >= count;
+}
+
 static void move_hand(cake__txn_t *txn, size_t most, cake__key_fn fn, void *arg)
 {
     cake__db_t *db = txn->db;
@@ -171,7 +194,9 @@ static void move_hand(cake__txn_t *txn, size_t most, cake__key_fn fn, void *arg)
         return;
     bool has_keys = db->hand.len > 0;
     db->hand = (cake__cursor_t){0};
-    if (has_keys && !db->has_evicted && db->candidates.len == candidate_bytes)
+    const bool is_round_on_shard = txn == &db->evictor->txn && db->evictor->shard != NULL;
+    if (has_keys && !db->has_evicted && db->candidates.len == candidate_bytes &&
+        (!is_round_on_shard || is_last_barren_shard(db->evictor)))
         end_period(db->evictor);
     db->has_evicted = false;
 }
@@ -332,6 +357,9 @@ static uint64_t excess_bytes(const cake__evictor_t *evictor)
 
 static void end_round(cake__evictor_t *evictor, bool goes_on)
 {
+    if (evictor->shard != NULL)
+        cake__shard_unpin(evictor->shard);
+    evictor->shard = NULL;
     evictor->db = NULL;
     look_after(evictor, goes_on || evictor->ended != NULL ? 0 : TICK_MS);
 }
@@ -410,6 +438,8 @@ static void ask_others(cake__evictor_t *evictor)
     const cake_slice_t question = cake__slice(evictor->hashes, 8 * evictor->key_count);
     memset(evictor->are_used, 0, sizeof evictor->are_used);
     for (cake__peer_view_t view = {0}; cake__store_next_peer(evictor->store, &view);) {
+        if (evictor->shard != NULL && cake__layout_find(&evictor->shard->layout, view.node_id) == 0)
+            continue;
         evictor->calls += view.is_up && cake__store_call_path(evictor->store, view.node_id, "/" SERVICE "/used",
                                                               &question, 1, ASK_MS, on_answer, evictor, NULL) == 0;
     }
@@ -426,15 +456,11 @@ static bool on_candidate(void *arg, cake_slice_t key, cake__key_kind_t kind)
     return ++evictor->key_count < ROUND_KEYS;
 }
 
-/* Returns the next cache that has keys. A cache that is being swept or synchronized is skipped, because it may
- * soon free memory. */
 static cake__db_t *next_cache(cake__evictor_t *evictor)
 {
     for (size_t i = 0; i < evictor->cache_count; i++) {
         cake__db_t *db = evictor->caches[evictor->turn++ % evictor->cache_count];
-        cake__held_t *keyspace = cake__keyspace_get(evictor->store, db->name);
-        if (keyspace != NULL && cake_orswot_live(keyspace->set) > 0 && keyspace->pull == NULL &&
-            !cake__wipes_are_taking(keyspace, UINT64_MAX))
+        if (may_evict_from(db))
             return db;
     }
     return NULL;
@@ -447,6 +473,9 @@ static void begin_round(cake__evictor_t *evictor)
         look_after(evictor, TICK_MS);
         return;
     }
+    evictor->shard = cake__shard_named(evictor->store, evictor->db->name);
+    if (evictor->shard != NULL)
+        cake__shard_retain(evictor->shard);
     cake__buf_t *candidates = &evictor->db->candidates;
     evictor->key_count = 0;
     if (begin_transaction(evictor) && candidates->len == 0)
@@ -455,10 +484,13 @@ static void begin_round(cake__evictor_t *evictor)
     cake__txn_end(&evictor->txn, false);
     if (err != 0)
         cake__buf_clear(candidates);
-    if (candidates->len > 0)
+    if (candidates->len > 0) {
+        evictor->barren_shards = 0;
         ask_others(evictor);
-    else
-        end_round(evictor, err == CAKE__PAUSED || (err == 0 && evictor->db->hand.len > 0));
+    } else {
+        end_round(evictor,
+                  err == CAKE__PAUSED || (err == 0 && (evictor->db->hand.len > 0 || evictor->barren_shards > 0)));
+    }
 }
 
 /* ---- beginning and end --------------------------------------------------------------------------------------------*/
@@ -468,6 +500,7 @@ static void free_evictor(cake__evictor_t *evictor)
     const cake_alloc_t *alloc = evictor->store->alloc;
     cake__txn_free(&evictor->txn);
     cake__free(alloc, evictor->periods[evictor->periods[1] < evictor->periods[0]]);
+    cake__free(alloc, evictor->caches);
     cake__free(alloc, evictor);
 }
 
@@ -502,20 +535,22 @@ int cake__evictor_start(cake_store_t *store, cake__db_t *const *caches, size_t c
     *out = NULL;
     if (limit == 0 || count == 0)
         return 0;
-    cake__evictor_t *evictor = cake__calloc(store->alloc, 1, sizeof *evictor + count * sizeof(void *));
+    cake__evictor_t *evictor = cake__calloc(store->alloc, 1, sizeof *evictor);
     if (evictor == NULL)
         return CAKE_ENOMEM;
     evictor->store = store;
     evictor->limit = limit;
     evictor->counts_overhead = cake__memory_counts_overhead(store->storage);
     evictor->timer = CAKE_TIMER_INIT(on_timer, evictor);
-    evictor->cache_count = count;
+    evictor->cache_count = evictor->cache_capacity = count;
+    evictor->caches = cake__calloc(store->alloc, count, sizeof(cake__db_t *));
     cake__txn_init(&evictor->txn, store);
     evictor->txn.ignores_ranks = true;
     evictor->bits = cake__min_u64(cake__max_u64(limit / 128 * 8, BITS_LEAST), BITS_MAX);
     evictor->periods[0] = evictor->periods[1] = cake__calloc(store->alloc, 2, evictor->bits / 8);
     const cake_rpc_service_t service = {SERVICE, methods, CAKE_COUNT_OF(methods), evictor, on_removed};
-    int err = evictor->periods[0] == NULL ? CAKE_ENOMEM : cake_node_add_service(store->node, &service);
+    int err = evictor->periods[0] == NULL || evictor->caches == NULL ? CAKE_ENOMEM
+                                                                     : cake_node_add_service(store->node, &service);
     if (err != 0) {
         free_evictor(evictor);
         return err;
@@ -528,6 +563,18 @@ int cake__evictor_start(cake_store_t *store, cake__db_t *const *caches, size_t c
     }
     look_after(evictor, TICK_MS);
     *out = evictor;
+    return 0;
+}
+
+int cake__evictor_add(cake__evictor_t *evictor, cake__db_t *cache)
+{
+    cake__db_t **caches = cake__grow(evictor->store->alloc, evictor->caches, evictor->cache_count,
+                                     &evictor->cache_capacity, sizeof(cake__db_t *));
+    if (caches == NULL)
+        return CAKE_ENOMEM;
+    evictor->caches = caches;
+    caches[evictor->cache_count++] = cache;
+    cache->evictor = evictor;
     return 0;
 }
 

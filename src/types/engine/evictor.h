@@ -9,6 +9,9 @@
  * key. A period ends when an eighth of the limit has been written, or when the hand has gone round without finding a
  * key to evict.
  *
+ * Each local shard of a sharded cache has its own hand, and only its replicas are asked. The rounds end a period only
+ * when the hands of all shards have found nothing.
+ *
  * An evicted key is deleted. A concurrent write on another node may be deleted with it, as any key of a cache may be.
  *
  * All functions run on the event loop thread, as all transactions do with the in-memory backend. */
@@ -22,6 +25,8 @@ typedef struct cake__evictor cake__evictor_t;
 /* Sets `evictor` in each cache. The caches must outlive the evictor. *out is NULL if the backend has no limit or there
  * is no cache. Returns 0 or CAKE_ENOMEM. */
 int cake__evictor_start(cake_store_t *store, cake__db_t *const *caches, size_t count, cake__evictor_t **out);
+/* Adds a shard of a cache. Returns 0 or CAKE_ENOMEM. */
+int cake__evictor_add(cake__evictor_t *evictor, cake__db_t *cache);
 /* Frees the evictor, and calls `ended` later. */
 void cake__evictor_stop(cake__evictor_t *evictor, cake_event_fn ended, void *arg);
 /* Returns the number of evicted keys. The evictor may be NULL. */

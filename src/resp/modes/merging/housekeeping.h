@@ -25,11 +25,14 @@ typedef struct cake__key_counter {
     uint64_t next_ns;       /* The next count does not start before this time. */
 } cake__key_counter_t;
 
+#define CAKE__HOUSEKEEPING_DBS (2u * CAKE_REDIS_DBS_MAX)
+
 typedef struct cake__housekeeping {
     cake_timer_t timer;
     bool is_due;
     bool has_failed; /* The last step could not read a database. */
-    uint32_t dbs;    /* The mask has a bit for each database that the step works on. */
+    size_t count;
+    cake__resp_db_t *dbs[CAKE__HOUSEKEEPING_DBS]; /* The step works on these databases. */
 } cake__housekeeping_t;
 
 void cake__housekeeping_start(struct cake__merging *merging);
@@ -38,5 +41,7 @@ bool cake__housekeeping_prepare(struct cake__merging *merging);
 void cake__housekeeping_read(void *arg);
 /* Starts to count the keys of the databases whose count is outdated, and returns whether there is such a database. */
 bool cake__housekeeping_count_keys(struct cake__merging *merging);
+/* Works like that function for one database. */
+bool cake__housekeeping_count_db(cake__resp_db_t *db);
 
 #endif

@@ -34,8 +34,11 @@ static cake__read_set_t *current_set(cake__merging_t *merging)
 }
 
 /* Overtaking reads cannot rely on the locks of the step, which are released as soon as its write is staged. */
-static uint32_t current_locks(const cake__merging_t *merging)
+static uint32_t current_locks(const cake__session_t *session)
 {
+    const cake__merging_t *merging = session->context->merging;
+    if (cake__is_proxy(session) && merging->isolation.locked_shards[session->state.db] != session->merging->proxy.db)
+        return 0;
     return merging->context->phase.is_writing ? 0 : merging->isolation.locked_dbs;
 }
 
@@ -56,7 +59,9 @@ static void add_use(const cake__resp_call_t *call, unsigned db, uint64_t hash)
 {
     cake__merging_t *merging = cake__session_of(call)->context->merging;
     cake__read_set_t *set = current_set(merging);
-    if (call->txn->copy != NULL || (current_locks(merging) >> db & 1) != 0)
+    if (merging->dbs[db].sharded != NULL && !cake__is_proxy(cake__session_of(call)))
+        return;
+    if (call->txn->copy != NULL || (current_locks(cake__session_of(call)) >> db & 1) != 0)
         return;
     const key_use_t use = {cake__session_of(call), set->count < KEYS_MAX ? hash : ANY_KEY, db};
     const key_use_t *last = set->count == 0 ? NULL : &set->uses[set->count - 1];
@@ -114,17 +119,27 @@ void cake__isolation_note_change(cake__merging_t *merging, unsigned db, cake_sli
     add_change(&(change_target_t){&merging->isolation.of_overtakers, db}, record);
 }
 
+static void add_unreported_of(cake__read_set_t *set, const cake__resp_db_t *db, cake_hlc_t cleared_below)
+{
+    change_target_t target = {set, db->number};
+    cake__store_list_staged(db->context->store, db->keys.name, add_change, &target);
+    if (cake__cleared_below(db->context->store, db->keys.name) != cleared_below)
+        add_change(&target, cake__slice(NULL, 0));
+}
+
 /* Watches report a record only after its commit, and do not report a drop. */
 static void add_unreported_changes(cake__merging_t *merging, cake__read_set_t *set)
 {
+    const cake__resp_db_t *last = NULL;
+    for (size_t i = 0; i < set->count && (set->used_dbs & merging->shard_dbs.sharded_dbs) != 0; i++) {
+        const cake__proxy_state_t *proxy = &set->uses[i].session->merging->proxy;
+        if (proxy->db != NULL && proxy->db != last)
+            add_unreported_of(set, proxy->db, proxy->cleared_below);
+        last = proxy->db;
+    }
     for (unsigned db = 0; set->used_dbs >> db != 0; db++) {
-        if ((set->used_dbs >> db & 1) == 0)
-            continue;
-        const cake_slice_t keyspace = merging->context->dbs[db].keys.name;
-        change_target_t target = {set, db};
-        cake__store_list_staged(merging->store, keyspace, add_change, &target);
-        if (cake__cleared_below(merging->store, keyspace) != set->cleared_below[db])
-            add_change(&target, cake__slice(NULL, 0));
+        if ((set->used_dbs >> db & 1) != 0)
+            add_unreported_of(set, &merging->context->dbs[db], set->cleared_below[db]);
     }
 }
 
@@ -183,6 +198,14 @@ void cake__isolation_begin_reading(cake__merging_t *merging)
         if (merging->context->dbs[db].exists)
             set->cleared_below[db] = cake__cleared_below(merging->store, merging->context->dbs[db].keys.name);
     }
+    if (merging->shard_dbs.sharded_dbs == 0)
+        return;
+    CAKE_LIST_FOR_EACH(link, &merging->step.sessions)
+    {
+        cake__proxy_state_t *proxy = &CAKE_CONTAINER_OF(link, cake__session_t, queue_link)->merging->proxy;
+        if (proxy->db != NULL)
+            proxy->cleared_below = cake__cleared_below(merging->store, proxy->db->keys.name);
+    }
 }
 
 bool cake__isolation_end_reading(cake__merging_t *merging)
@@ -222,7 +245,7 @@ bool cake__isolation_may_stage(void *arg)
 bool cake__isolation_lacks_lock(const cake__session_t *session)
 {
     return session->state.commands < session->merging->locked_until &&
-           (session->merging->needed_locks & ~current_locks(session->context->merging)) != 0;
+           (session->merging->needed_locks & ~current_locks(session)) != 0;
 }
 
 static void on_granted(void *arg)
@@ -239,8 +262,10 @@ static void request_locks(cake__merging_t *merging)
     for (unsigned db = 0; isolation->wanted_dbs >> db != 0; db++) {
         if ((isolation->wanted_dbs >> db & 1) == 0 || isolation->locks[db] != NULL)
             continue;
-        isolation->locks[db] =
-            cake__keyspace_lock(merging->store, merging->context->dbs[db].keys.name, on_granted, merging);
+        const cake__resp_db_t *shard = isolation->locked_shards[db] = isolation->wanted_shards[db];
+        const cake__resp_db_t *target = shard != NULL ? shard : &merging->context->dbs[db];
+        isolation->wanted_shards[db] = NULL;
+        isolation->locks[db] = cake__keyspace_lock(merging->store, target->keys.name, on_granted, merging);
         isolation->pending_locks += isolation->locks[db] != NULL;
     }
 }
@@ -250,6 +275,8 @@ void cake__isolation_await_lock(cake__session_t *session)
     cake__isolation_t *isolation = &session->context->merging->isolation;
     cake__session_move(session, CAKE__SESSION_LOCKING, &isolation->waiting);
     isolation->wanted_dbs |= session->merging->needed_locks;
+    if (cake__is_proxy(session) && isolation->wanted_shards[session->state.db] == NULL)
+        isolation->wanted_shards[session->state.db] = session->merging->proxy.db;
     request_locks(session->context->merging);
 }
 
@@ -260,8 +287,10 @@ bool cake__isolation_has_granted_locks(const cake__isolation_t *isolation)
 
 void cake__isolation_claim_locks(cake__isolation_t *isolation)
 {
-    for (unsigned db = 0; db < CAKE_REDIS_DBS_MAX; db++)
+    for (unsigned db = 0; db < CAKE_REDIS_DBS_MAX; db++) {
         isolation->locked_dbs |= isolation->locks[db] != NULL ? 1u << db : 0;
+        isolation->wanted_shards[db] = NULL;
+    }
     isolation->wanted_dbs = 0;
 }
 

@@ -39,6 +39,8 @@ typedef struct cake__isolation {
     uint32_t wanted_dbs;
     uint32_t locked_dbs; /* The current step has these locks. */
     cake__keyspace_lock_t *locks[CAKE_REDIS_DBS_MAX];
+    /* The lock of a sharded database covers one shard database, and the next lock may cover another one. */
+    const cake__resp_db_t *locked_shards[CAKE_REDIS_DBS_MAX], *wanted_shards[CAKE_REDIS_DBS_MAX];
     unsigned pending_locks; /* So many locks have not been granted yet. */
 } cake__isolation_t;
 

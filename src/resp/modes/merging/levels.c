@@ -11,6 +11,7 @@
 typedef struct {
     struct cake__hold *hold;
     bool is_committed;
+    bool is_sharded_drop; /* Some shards may have been dropped even if the drop fails. */
 } held_write_t;
 
 /* A hold has the sessions that wait for the writes of one step. A step has one write, except that FLUSHALL has one for
@@ -23,6 +24,8 @@ typedef struct cake__hold {
     int level_err;    /* The first write that is on this node has missed its level with this error. */
     bool has_written; /* At least one of the writes is on this node. */
     cake__resp_db_t *db;
+    cake_consistency_t level;
+    char problem[CAKE__SHARD_TEXT_MAX]; /* Unless the text is empty, it explains level_err and names the shard. */
     cake_timer_t timer; /* While this timer runs, the clients also wait for the writes up to `earlier`. */
     cake_dot_t earlier;
     uint64_t until_ns;
@@ -35,7 +38,10 @@ typedef struct cake__hold {
 static void on_delivered(void *arg, const cake__peer_t *peer, const struct cake__unit *unit)
 {
     cake__merging_t *merging = arg;
-    for (size_t i = 0; i <= CAKE__FUNCTIONS_DB; i++) {
+    const cake__resp_db_t *shard_db = cake__shard_db_find(merging, cake__shard_of_unit(unit));
+    if (shard_db != NULL)
+        (void)cake__receipts_delivered(&shard_db->merging->receipts, peer, unit);
+    for (size_t i = 0; i <= CAKE__FUNCTIONS_DB && shard_db == NULL; i++) {
         cake__resp_db_t *db = &merging->context->dbs[i];
         if (!db->exists || !cake__receipts_delivered(&db->merging->receipts, peer, unit))
             continue;
@@ -49,9 +55,11 @@ void cake__level_note(cake__session_t *session)
 {
     cake__merging_t *merging = session->context->merging;
     for (size_t i = 0; i <= CAKE__FUNCTIONS_DB; i++) {
-        cake__resp_db_t *db = &merging->context->dbs[i];
+        cake__resp_db_t *db = i == session->state.db ? cake__local_db(session) : &merging->context->dbs[i];
         bool is_written = db == merging->step.db || (db->exists && merging->context->phase.drops == CAKE__DROPS_ALL);
-        if (!is_written || !cake__receipts_after_write(&db->merging->receipts))
+        if (is_written && db->merging->sharded != NULL && merging->context->phase.drops != CAKE__DROPS_NONE)
+            cake__probes_note_flush(session, db->merging->sharded);
+        if (!is_written || db->merging->sharded != NULL || !cake__receipts_after_write(&db->merging->receipts))
             continue;
         session->merging->written[i] = db->merging->receipts.last;
         session->merging->written_dbs |= 1u << i;
@@ -80,7 +88,8 @@ static int64_t count_replicas(const cake__session_t *session, bool hurries)
         else if (hurries)
             cake__store_flush_to(&view);
     }
-    return count;
+    const int64_t most = cake__probes_replicas(session);
+    return count < most ? count : most;
 }
 
 void cake__waits_check(cake__merging_t *merging)
@@ -167,7 +176,7 @@ void cake__level_extend_reply(cake__session_t *session, size_t was_len)
         cake__store_le(end, session->out.len, 8);
 }
 
-static void replace_provisional_replies(cake__session_t *session, int err)
+static void replace_provisional_replies(cake__session_t *session, const char *problem)
 {
     cake__reader_t spans = cake__reader(session->merging->provisional.data, session->merging->provisional.len);
     cake__buf_t replies = session->out;
@@ -179,7 +188,7 @@ static void replace_provisional_replies(cake__session_t *session, int err)
         if (from == to || replies.data[from] == '-')
             continue;
         cake__put_bytes(&session->out, replies.data + copied, from - copied);
-        cake__reply_failure(&reply, CAKE_ECONSISTENCY, cake_strerror(err));
+        cake__reply_failure(&reply, CAKE_ECONSISTENCY, problem);
         copied = to;
     }
     cake__multi_move_gaps(session, copied + 1, session->out.len + 1); /* A gap can be at the very end of a reply. */
@@ -201,7 +210,8 @@ bool cake__level_holds(cake__session_t *session)
 static void on_written(const cake_result_t *result, void *arg)
 {
     cake__merging_t *merging = arg;
-    if (result->err == CAKE_EVERSION && result->message != NULL) { /* The message names the node. */
+    const bool names_shard = result->err == CAKE_ENOTENOUGHNODES && merging->step.db->merging->shard != NULL;
+    if ((result->err == CAKE_EVERSION || names_shard) && result->message != NULL) { /* The message names the nodes. */
         snprintf(merging->step.problem, sizeof merging->step.problem, "%s", result->message);
         merging->context->txn.problem = merging->step.problem;
     }
@@ -242,7 +252,8 @@ static void count_reached(hold_t *hold)
     while (!cake__list_is_empty(&hold->sessions)) {
         cake__session_t *session = CAKE_CONTAINER_OF(hold->sessions.next, cake__session_t, queue_link);
         if (hold->level_err != 0)
-            replace_provisional_replies(session, hold->level_err);
+            replace_provisional_replies(session,
+                                        hold->problem[0] != '\0' ? hold->problem : cake_strerror(hold->level_err));
         session->merging->provisional.len = 0;
         cake__session_move(session, CAKE__SESSION_IDLE, NULL);
         cake__session_resume(session);
@@ -257,7 +268,10 @@ static void on_reached(const cake_result_t *result, void *arg)
     const held_write_t *write = arg;
     hold_t *hold = write->hold;
     /* A write that has been applied on this node must not run again. */
-    const bool is_here = write->is_committed || result->err == CAKE_ECONSISTENCY;
+    const bool is_here = write->is_committed || result->err == CAKE_ECONSISTENCY || write->is_sharded_drop;
+    if (is_here && result->err != 0 && hold->level_err == 0 && result->message != NULL &&
+        (write->is_sharded_drop || hold->db->merging->shard != NULL))
+        (void)snprintf(hold->problem, sizeof hold->problem, "%s", result->message);
     hold->has_written |= is_here || result->err == 0;
     if (is_here)
         hold->level_err = hold->level_err != 0 ? hold->level_err : result->err;
@@ -276,6 +290,7 @@ static hold_t *begin_hold(cake__merging_t *merging)
     }
     hold->merging = merging;
     hold->db = merging->step.db;
+    hold->level = merging->step.level;
     hold->uncommitted = hold->unreached = 1;
     cake__list_init(&hold->sessions);
     for (size_t i = 0; i < CAKE_COUNT_OF(hold->writes); i++)
@@ -311,7 +326,7 @@ static void poll_earlier_writes(void *arg)
 {
     hold_t *hold = arg;
     cake_env_t *env = hold->merging->store->env;
-    if (cake__receipts_reach(&hold->db->merging->receipts, hold->db->level, hold->earlier)) {
+    if (cake__receipts_reach(&hold->db->merging->receipts, hold->level, hold->earlier)) {
         hold->db->merging->has_missed_level &= !cake__dot_equal(hold->earlier, hold->db->merging->receipts.last);
     } else if (!hold->merging->context->is_closing && cake__now_ns(env) < hold->until_ns) {
         cake__timer_arm_ms(env, &hold->timer, POLL_MS);
@@ -338,7 +353,7 @@ void cake__level_write(cake__merging_t *merging)
 {
     cake__resp_db_t *db = merging->step.db;
     cake__receipts_before_write(&db->merging->receipts);
-    if (db->level == CAKE_NONE) {
+    if (merging->step.level == CAKE_NONE) {
         int err = cake__txn_write(&merging->context->txn, CAKE_NONE, on_written, merging);
         if (err != 0)
             cake__step_written(merging, err);
@@ -350,7 +365,7 @@ void cake__level_write(cake__merging_t *merging)
     if (merging->step.has_empty_write && (db->merging->has_missed_level || merging->levels.holds > 1))
         await_earlier_writes(hold);
     if (merging->context->txn.count > 0)
-        add_to_hold(hold, cake__txn_write(&merging->context->txn, db->level, on_reached, &hold->writes[0]));
+        add_to_hold(hold, cake__txn_write(&merging->context->txn, hold->level, on_reached, &hold->writes[0]));
     close_hold(hold);
 }
 
@@ -365,6 +380,7 @@ void cake__level_drop(cake__merging_t *merging)
         if (!db->exists || (db != merging->step.db && merging->context->phase.drops != CAKE__DROPS_ALL))
             continue;
         options.level = db->level;
+        hold->writes[hold->count].is_sharded_drop = db->merging->sharded != NULL;
         merging->watcher.dropped |= 1u << i;
         add_to_hold(hold, cake_store_drop_async(merging->store, db->keys.keyspace, &options, on_reached,
                                                 &hold->writes[hold->count]));

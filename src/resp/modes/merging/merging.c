@@ -6,6 +6,8 @@
 
 static bool admit_nested(cake__resp_call_t *call)
 {
+    if (cake__selected_db(cake__session_of(call))->merging->sharded != NULL && !cake__fits_slot(call))
+        return false;
     cake__read_set_add_command(call);
     return true;
 }
@@ -50,17 +52,30 @@ static cake__db_settings_t report_settings(const cake__resp_db_t *db)
 }
 
 /* The count of a large database may be outdated. If there are only strings, the number of records is exact. */
-static void put_keyspace(const cake__resp_db_t *db, cake__buf_t *text)
+cake__key_count_t cake__merging_count(const cake__resp_db_t *db)
 {
     const size_t records = cake__store_live_records(db->context->store, db->keys.name);
-    const cake__key_count_t *count = &db->merging->counter.last;
+    cake__key_count_t count = db->merging->counter.last;
     const bool has_only_strings = db->keys.directory.read.is_over && db->keys.directory.keys.count == 0;
-    const size_t keys = has_only_strings ? records : (size_t)cake__min_u64(count->keys, records);
-    if (keys > 0)
-        cake__put_text(text, "db%u:keys=%zu,expires=%zu,avg_ttl=%.0f\r\n", cake__db_number(db), keys,
-                       (size_t)cake__min_u64(count->expiring, keys),
-                       count->ttl_sum_ms / (double)cake__max_u64(count->expiring, 1));
-    cake__keyspace_put_summary(db, db->merging->is_cache ? "cache" : "data", text);
+    count.keys = has_only_strings ? records : cake__min_u64(count.keys, records);
+    return count;
+}
+
+static void put_keyspace(const cake__resp_db_t *db, cake__buf_t *text)
+{
+    const cake__merging_db_t *state = db->merging;
+    const char *kind = state->is_cache ? "cache" : "data";
+    const cake__key_count_t count = state->sharded != NULL ? state->total.count : cake__merging_count(db);
+    if (count.keys > 0)
+        cake__put_text(text, "db%u:keys=%zu,expires=%zu,avg_ttl=%.0f\r\n", cake__db_number(db), (size_t)count.keys,
+                       (size_t)cake__min_u64(count.expiring, count.keys),
+                       count.ttl_sum_ms / (double)cake__max_u64(count.expiring, 1));
+    if (state->sharded == NULL)
+        cake__keyspace_put_summary(db, kind, text);
+    else
+        cake__put_text(text, "datacake_db%u:kind=%s,keyspace=%s,level=%s,records=%zu,shards=%u,counted_shards=%u\r\n",
+                       cake__db_number(db), kind, db->keys.keyspace, cake_consistency_name(db->level),
+                       (size_t)state->total.records, state->sharded->definition.shard_count, state->total.shards);
 }
 
 const cake__mode_t cake__merging_mode = {
@@ -89,6 +104,7 @@ void cake__merging_init(cake__merging_t *merging, cake__resp_context_t *context)
         context->dbs[i].merging = &merging->dbs[i];
     cake__watcher_init(&merging->watcher, merging->alloc);
     cake__step_init(merging);
+    cake__list_init(&merging->shard_dbs.all);
     cake__isolation_init(&merging->isolation, merging->alloc);
 }
 
@@ -96,6 +112,9 @@ void cake__merging_add_session(cake__session_t *session, cake__merging_session_t
 {
     session->merging = state;
     cake__buf_init(&state->provisional, session->context->alloc);
+    cake__map_init_unordered(&state->routing.writes, session->context->alloc);
+    cake__list_init(&state->routing.by_age);
+    state->routing.replicas = INT64_MAX;
 }
 
 void cake__merging_adopt(cake__resp_db_t *db, bool is_cache)
@@ -112,7 +131,8 @@ int cake__merging_attach(cake__merging_t *merging)
         cake__resp_db_t *db = &merging->context->dbs[i];
         if (db->mode == &cake__merging_mode)
             err = cake__reclaimer_attach(&db->keys, true);
-        if (db->exists && !db->capabilities.has_dataset && err == 0)
+        if (db->exists && !db->capabilities.has_dataset && err == 0 &&
+            cake__sharded_find(merging->store, db->keys.name) == NULL)
             err = cake_store_watch(merging->store, db->keys.keyspace, cake__watcher_on_change, db, &db->merging->watch);
     }
     return err;
@@ -132,6 +152,7 @@ void cake__merging_start(cake__merging_t *merging)
 {
     cake__levels_start(merging);
     cake__housekeeping_start(merging);
+    cake__shard_dbs_start(merging);
 }
 
 int cake__merging_start_evictor(cake__merging_t *merging)
@@ -181,12 +202,14 @@ bool cake__merging_close(cake__merging_t *merging)
     env->ops->timer_cancel(env, &merging->housekeeping.timer);
     for (size_t i = 0; i < CAKE_REDIS_DBS_MAX; i++)
         cake_watch_stop(merging->dbs[i].watch);
+    cake__shard_dbs_stop(merging);
     return true;
 }
 
 void cake__merging_free(cake__merging_t *merging)
 {
     cake__levels_free(merging);
+    cake__shard_dbs_free(merging);
     cake__map_free(&merging->step.written_keys);
     cake__isolation_free(&merging->isolation, merging->alloc);
     cake__buf_free(&merging->watcher.changes);

@@ -4,7 +4,8 @@
  *      turn.c           one session's commands in a step       run.c         one command in a step
  *      overtaking.c     reads during a write                   isolation.h   conflicts with other writers
  *      levels.h         consistency levels and WAIT            watcher.h     changes that the store reports
- *      housekeeping.h   steps without sessions
+ *      housekeeping.h   steps without sessions                 routing.h     commands on a sharded keyspace
+ *      shard_dbs.h      the local shards of such a keyspace
  *
  * The mode is always in use, because its steps also give the sessions their turns on the event loop. */
 #ifndef CAKE_RESP_MODES_MERGING_MERGING_H
@@ -13,6 +14,8 @@
 #include "resp/modes/merging/housekeeping.h"
 #include "resp/modes/merging/isolation.h"
 #include "resp/modes/merging/levels.h"
+#include "resp/modes/merging/routing.h"
+#include "resp/modes/merging/shard_dbs.h"
 #include "resp/modes/merging/step.h"
 #include "resp/modes/merging/watcher.h"
 #include "types/engine/evictor.h"
@@ -44,7 +47,17 @@ typedef struct cake__merging_session {
     int64_t wanted_replicas;                    /* WAIT waits for this many replicas. */
     cake_dot_t written[CAKE__FUNCTIONS_DB + 1]; /* No write of the session has a later dot. */
     uint32_t written_dbs;                       /* The mask has a bit for each valid element of `written`. */
+
+    cake__routing_session_t routing;
+    cake__proxy_state_t proxy;
 } cake__merging_session_t;
+
+/* INFO shows the sum of the latest counts of so many shards. */
+typedef struct cake__sharded_count {
+    unsigned shards;
+    uint64_t records;
+    cake__key_count_t count;
+} cake__sharded_count_t;
 
 /* The mode keeps this state for each database. */
 typedef struct cake__merging_db {
@@ -54,6 +67,17 @@ typedef struct cake__merging_db {
     bool has_missed_level; /* A write has been applied here without reaching the level in time. */
     cake__key_counter_t counter;
     cake_hlc_t flushed_below; /* The sessions already know that a flush by this node has removed all older keys. */
+
+    /* The next group of members belongs to a sharded database, whose `watch` is the feed. */
+    cake__sharded_t *sharded; /* The pointer is NULL in other databases, and changes only between steps. */
+    cake__resp_db_t **shards; /* The array has NULL for each shard that this node has never received. */
+    cake__sharded_count_t total;
+
+    /* The last group belongs to a shard database. */
+    cake__store_shard_t *shard; /* The pointer is NULL in other databases. */
+    cake__list_t link;
+    uint64_t generation; /* The other members describe this copy of the shard. */
+    bool was_local;
 } cake__merging_db_t;
 
 typedef struct cake__merging {
@@ -66,11 +90,26 @@ typedef struct cake__merging {
     cake__levels_t levels;
     cake__watcher_t watcher;
     cake__housekeeping_t housekeeping;
+    cake__shard_dbs_t shard_dbs;
     cake__evictor_t *evictor; /* The evictor is NULL if the storage has no limit, or if there is no cache. */
 } cake__merging_t;
 
 extern const cake__mode_t cake__merging_mode;
 extern const cake__command_t cake__level_commands[];
+
+static inline bool cake__is_proxy(const cake__session_t *session)
+{
+    return session->merging->proxy.db != NULL;
+}
+
+/* Returns the database that has the keys of the selected database for this session. */
+static inline cake__resp_db_t *cake__local_db(const cake__session_t *session)
+{
+    return cake__is_proxy(session) ? session->merging->proxy.db : &session->context->dbs[session->state.db];
+}
+
+/* Returns the latest count of the keys on this node. */
+cake__key_count_t cake__merging_count(const cake__resp_db_t *db);
 
 void cake__merging_init(cake__merging_t *merging, cake__resp_context_t *context);
 /* Gives a new session its state in this mode, which must be zeroed. */

@@ -43,7 +43,7 @@ static bool has_unrelated_keys(const cake__resp_call_t *call)
     const cake__step_t *step = &merging->step;
     if (merging->context->phase.drops == CAKE__DROPS_ALL)
         return false;
-    return step->db != &merging->context->dbs[cake__session_of(call)->state.db] ||
+    return step->db != cake__local_db(cake__session_of(call)) ||
            (merging->context->phase.drops == CAKE__DROPS_NONE && !may_read_written_key(call));
 }
 

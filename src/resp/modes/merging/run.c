@@ -1,5 +1,6 @@
 /* run.c runs one command in a step, or in a round of overtaking reads. */
 #include "resp/commands/listing.h"
+#include "resp/commands/slots.h"
 #include "resp/modes/merging/merging.h"
 #include "resp/session/multi.h"
 #include "resp/session/tracking.h"
@@ -14,6 +15,19 @@ static bool has_paused(cake__txn_t *txn)
 static bool is_isolated(const cake__session_t *session)
 {
     return session->state.commands < session->merging->isolated_until;
+}
+
+static cake_consistency_t level_of(const cake__session_t *session, const cake__resp_db_t *db)
+{
+    return cake__is_proxy(session) ? session->merging->proxy.level : db->level;
+}
+
+/* A step that has only read from shards can continue with another shard. */
+static bool may_change_shard(const cake__merging_t *merging, const cake__resp_db_t *db)
+{
+    const cake__step_t *step = &merging->step;
+    return db->merging->shard != NULL && step->db->merging->shard != NULL && merging->context->txn.count == 0 &&
+           step->writers == 0 && !step->has_attempts;
 }
 
 /* WATCH learns of changes only once they are written, so it must begin and end in a step that has made none so far. */
@@ -31,7 +45,8 @@ static bool fits_step(const cake__session_t *session, const cake__command_t *com
     if ((cake__needs_script_thread(session) && !merging->context->phase.is_on_script_thread) ||
         cake__should_overtake(session, command))
         return false;
-    return db == NULL || merging->step.db == NULL || merging->step.db == db;
+    return db == NULL || merging->step.db == NULL ||
+           (merging->step.db == db && merging->step.level == level_of(session, db)) || may_change_shard(merging, db);
 }
 
 static bool is_awaited(const cake__resp_call_t *call)
@@ -51,7 +66,9 @@ static void run_on_data(cake__resp_call_t *call)
     const bool is_resumed = cake__session_of(call)->caller.listing != NULL;
     if (cake__session_of(call)->tracking.is_on)
         cake__track(call);
-    if (cake__runs_scripts(call->command))
+    if (cake__runs_scripts(call->command) && cake__is_proxy(cake__session_of(call)))
+        cake__session_of(call)->merging->proxy.slot = cake__command_slot(call->command, call->argv, call->argc);
+    else if (cake__runs_scripts(call->command))
         cake__monitor(call);
     call->txn->may_pause = !cake__has_flag(call, CMD_NO_SCRIPT);
     call->command->run(call);
@@ -83,7 +100,10 @@ static cake__outcome_t run_in_step(cake__resp_call_t *call, cake__resp_db_t *db)
     session->has_run_write = cake__has_flag(call, CMD_WRITE);
     step->is_isolated = is_isolated(session);
     if (db != NULL) {
+        if (step->db != db && step->db != NULL)
+            cake__txn_clear(call->txn);
         step->db = db;
+        step->level = level_of(session, db);
         cake__db_open(&db->keys, call->txn);
         if (has_paused(call->txn))
             return CAKE__AGAIN;
@@ -107,13 +127,15 @@ static cake__outcome_t run_in_step(cake__resp_call_t *call, cake__resp_db_t *db)
     step->has_reply = !session->is_silent && session->state.skips == 0;
     const bool is_empty = call->txn->edits_made == edits_before && merging->context->phase.drops == CAKE__DROPS_NONE;
     if (does_write && db != NULL && (!is_empty || session->has_run_write)) {
-        step->has_empty_write |= is_empty && db->level != CAKE_NONE;
+        step->has_empty_write |= is_empty && step->level != CAKE_NONE;
         step->writers += !session->merging->has_written;
         step->writer = session;
+        if (cake__is_proxy(session))
+            call->txn->stamp_limit = cake__min_u64(call->txn->stamp_limit, session->merging->proxy.stamp_limit);
         step->wakes |= !is_empty && is_awaited(call);
         session->merging->has_written = true;
         session->merging->last_write = session->state.commands;
-        if ((db->level != CAKE_NONE || merging->context->phase.drops != CAKE__DROPS_NONE) && step->has_reply)
+        if ((step->level != CAKE_NONE || merging->context->phase.drops != CAKE__DROPS_NONE) && step->has_reply)
             cake__level_add_reply(session, reply_start);
     }
     return CAKE__DONE;
@@ -128,7 +150,7 @@ static cake__outcome_t run_overtaking(cake__resp_call_t *call)
     if (cake__has_flag(call, CMD_WATCH) && session->unwatches)
         return CAKE__ELSEWHERE;
     session->has_run_write = false;
-    cake__db_open(&session->context->dbs[session->state.db].keys, txn);
+    cake__db_open(&cake__local_db(session)->keys, txn);
     if (txn->err != CAKE__PAUSED)
         run_on_data(call);
     if (cake__runs_scripts(call->command) &&
@@ -152,6 +174,8 @@ static cake__outcome_t run_overtaking(cake__resp_call_t *call)
 static cake__resp_db_t *find_db(const cake__resp_call_t *call)
 {
     const cake__session_t *session = cake__session_of(call);
+    if (cake__is_proxy(session))
+        return session->merging->proxy.db;
     if (!cake__is_exec(call->command))
         return &session->context->dbs[cake__db_of(call->command, session->state.db)];
     const unsigned number = session->state.is_in_multi ? session->state.multi.db : CAKE__NO_DB;

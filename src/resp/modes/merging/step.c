@@ -116,12 +116,14 @@ static bool has_due_wakeups(const cake__merging_t *merging)
 static void finish_step(cake__merging_t *merging)
 {
     cake__isolation_end_step(merging);
+    cake__shard_dbs_update_feeds(merging);
     merging->step.is_running = false;
     merging->context->commands = merging->context->statistics.commands;
     merging->context->errors = merging->context->statistics.errors;
     if (!cake__list_is_empty(&merging->context->ready) || !cake__list_is_empty(&merging->context->woken) ||
         !cake__list_is_empty(&merging->context->gone) || merging->context->host->has_work(merging->context) ||
-        has_due_wakeups(merging) || cake__isolation_has_granted_locks(&merging->isolation) ||
+        has_due_wakeups(merging) || merging->watcher.has_missed_changes ||
+        cake__isolation_has_granted_locks(&merging->isolation) ||
         (merging->housekeeping.is_due && !merging->context->is_closing))
         cake__step_request(merging);
     cake__resp_context_check_closed(merging->context);
@@ -217,6 +219,8 @@ static void conclude_step(cake__merging_t *merging, int err)
     cake__step_t *step = &merging->step;
     /* The TTL change of a document fails in these ways if the document has changed meanwhile. */
     bool may_change = err == CAKE_ECONFLICT || err == CAKE_ENOTFOUND;
+    /* The shard has moved away. After the rollback, its proxies stop, and their commands run on another voter. */
+    may_change |= err == CAKE_ENOTJOINED && step->db != NULL && step->db->merging->shard != NULL;
     bool is_alone = !moves_to_script_thread(merging) && step->is_isolated && step->ran > 0;
     bool may_be_sent =
         (err == CAKE_EIO || err == CAKE_ENOSPC) && merging->context->txn.err == 0 && !merging->store->is_inline;
@@ -270,6 +274,13 @@ static void append_late_input(cake__session_t *session)
     cake__buf_free(&session->late_input);
 }
 
+static void return_to_loop(cake__db_t *db)
+{
+    db->is_off_loop = false;
+    if (db->late.len > 0 || db->late.err != 0)
+        cake__db_catch_up(db);
+}
+
 static void end_reading(cake__merging_t *merging)
 {
     merging->context->phase.is_reading = false;
@@ -277,13 +288,12 @@ static void end_reading(cake__merging_t *merging)
     append_late_input(session_at(link));
     CAKE_LIST_FOR_EACH(link, &merging->step.writing)
     append_late_input(session_at(link));
-    for (size_t i = 0;
-         i <= CAKE__FUNCTIONS_DB && (!merging->store->is_inline || merging->context->phase.is_on_script_thread); i++) {
-        cake__db_t *db = &merging->context->dbs[i].keys;
-        db->is_off_loop = false;
-        if (db->late.len > 0 || db->late.err != 0)
-            cake__db_catch_up(db);
-    }
+    if (merging->store->is_inline && !merging->context->phase.is_on_script_thread)
+        return;
+    for (size_t i = 0; i <= CAKE__FUNCTIONS_DB; i++)
+        return_to_loop(&merging->context->dbs[i].keys);
+    CAKE_LIST_FOR_EACH(link, &merging->shard_dbs.all)
+    return_to_loop(&cake__shard_db_at(link)->keys);
 }
 
 /* Clients whose replies do not depend on the write leave the step before the write starts. */
@@ -361,7 +371,7 @@ static void look_ahead(cake__merging_t *merging)
             all[count++] = (cake__prefetch_t){.key = request->argv[1],
                                               .name = request->argc > 2 ? request->argv[2] : cake__slice(NULL, 0)};
     }
-    cake__db_prefetch(&merging->context->dbs[session_at(sessions->next)->state.db].keys, all, count);
+    cake__db_prefetch(&cake__local_db(session_at(sessions->next))->keys, all, count);
 }
 
 static void read_step(void *arg)
@@ -388,11 +398,21 @@ static void wake_waiters(cake__merging_t *merging)
 
 static void prepare_step(cake__merging_t *merging)
 {
+    cake__shard_dbs_update(merging);
     notify_host(merging, CAKE__STEP_BEGINS);
     cake__watcher_deliver(merging);
     notify_host(merging, CAKE__STEP_DELIVERS);
     wake_waiters(merging);
     serve_first(merging, &merging->context->woken);
+}
+
+/* A step writes to one shard, so the proxies that write to other shards would take their turns in vain. */
+static bool has_other_shard(const cake__session_t *session, const cake__resp_db_t **chosen)
+{
+    const cake__proxy_state_t *proxy = &session->merging->proxy;
+    if (proxy->may_write && *chosen == NULL)
+        *chosen = proxy->db;
+    return proxy->may_write && *chosen != proxy->db;
 }
 
 /* The clients that need data stay in the step. */
@@ -403,10 +423,15 @@ static void take_sessions(cake__merging_t *merging)
     step->until_ns = merging->context->phase.now_ns + STEP_NS;
     cake__current_txn(merging->context)->now_ms = cake__wall_ms(merging->store->env);
     const locale_t locale = uselocale(merging->context->c_locale);
+    const cake__resp_db_t *shard = NULL;
     for (size_t i = 0; i < CLIENTS_MAX && !cake__list_is_empty(&merging->context->ready) &&
-                       merging->context->phase.now_ns < step->until_ns;
-         i++) {
+                       merging->context->phase.now_ns < step->until_ns;) {
         cake__session_t *session = session_at(merging->context->ready.next);
+        if (has_other_shard(session, &shard)) {
+            cake__list_push_back(&step->deferred, cake__list_pop_front(&merging->context->ready));
+            continue;
+        }
+        i++;
         cake__session_move(session, CAKE__SESSION_RUNNING, &step->sessions);
         cake__list_remove(&session->waiter.stall_link); /* The thread of the step must not unlink the waiter. */
         session->obstacle = CAKE__OBSTACLE_NONE;
@@ -445,6 +470,8 @@ static void begin_reading(cake__merging_t *merging, cake_event_fn read, cake_eve
     }
     for (size_t i = 0; i <= CAKE__FUNCTIONS_DB; i++)
         merging->context->dbs[i].keys.is_off_loop = true;
+    CAKE_LIST_FOR_EACH(link, &merging->shard_dbs.all)
+    cake__shard_db_at(link)->keys.is_off_loop = true;
     merging->store->env->ops->lane_submit(step->script_thread, &step->work);
 }
 
@@ -478,12 +505,18 @@ static void begin_step(cake__merging_t *merging)
     }
     take_sessions(merging);
     if (cake__list_is_empty(&step->sessions)) {
+        serve_first(merging, &step->deferred);
         finish_step(merging);
         return;
     }
     for (size_t i = 0; i < CAKE_REDIS_DBS_MAX; i++)
         if (merging->context->dbs[i].exists)
             cake__db_copy_context(&merging->context->dbs[i].keys);
+    CAKE_LIST_FOR_EACH(link, &step->sessions)
+    {
+        if (cake__is_proxy(session_at(link)))
+            cake__db_copy_context(&cake__local_db(session_at(link))->keys);
+    }
     merging->context->phase.is_on_script_thread = cake__needs_script_thread(session_at(step->sessions.next));
     begin_reading(merging, read_step, on_read);
 }

@@ -30,21 +30,22 @@ typedef struct cake__step {
     int result;
     char problem[256];     /* The write has failed with this message. */
     cake__list_t writing;  /* The sessions in this list wait for the write. */
-    cake__list_t deferred; /* The sessions in this list could not overtake the write, and wait for the next step. */
+    cake__list_t deferred; /* The sessions in this list could not overtake the write or join it, and come next. */
 
     cake__map_t written_keys; /* The map has the hashes of the keys of the write, once a read has needed them. */
     cake__list_t sessions;
-    uint64_t until_ns;       /* No turn begins after this time. */
-    cake__resp_db_t *db;     /* The database is NULL until a command needs one. */
-    size_t ran;              /* So many commands have run. */
-    bool is_isolated;        /* No further command may join the step. */
-    bool has_empty_write;    /* A write command has found nothing to change. */
-    cake__session_t *last;   /* The last command came from this session. */
-    size_t last_reply_start; /* The reply of that command starts at this offset. */
-    bool has_reply;          /* CLIENT REPLY does not suppress that reply. */
-    size_t writers;          /* So many sessions have written. */
-    cake__session_t *writer; /* The last write came from this session. */
-    bool wakes;              /* The step writes a key for which a session waits, whose turn must be next. */
+    uint64_t until_ns;        /* No turn begins after this time. */
+    cake__resp_db_t *db;      /* The database is NULL until a command needs one. */
+    cake_consistency_t level; /* The write has to reach this level. */
+    size_t ran;               /* So many commands have run. */
+    bool is_isolated;         /* No further command may join the step. */
+    bool has_empty_write;     /* A write command has found nothing to change. */
+    cake__session_t *last;    /* The last command came from this session. */
+    size_t last_reply_start;  /* The reply of that command starts at this offset. */
+    bool has_reply;           /* CLIENT REPLY does not suppress that reply. */
+    size_t writers;           /* So many sessions have written. */
+    cake__session_t *writer;  /* The last write came from this session. */
+    bool wakes;               /* The step writes a key for which a session waits, whose turn must be next. */
 } cake__step_t;
 
 /* ---- step.c ------------------------------------------------------------------------------------------------------ */

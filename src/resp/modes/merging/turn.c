@@ -8,10 +8,11 @@
 #define EDITS_MAX     4096u      /* A step with this many edits is written. */
 #define BYTES_MAX     (8u << 20) /* So is a step with this many bytes of edits and messages. */
 
-static bool has_more(const cake__session_t *session)
+static bool has_more(cake__session_t *session)
 {
     return session->state.offset < session->in.len && !session->closes_after_reply &&
-           session->out.len < CAKE__UNREAD_MAX && session->gaps.len == 0;
+           session->out.len < CAKE__UNREAD_MAX && session->gaps.len == 0 &&
+           (!cake__is_proxy(session) || cake__proxy_may_continue(session));
 }
 
 void cake__turn_on_loop(cake__session_t *session)
@@ -48,7 +49,7 @@ static size_t look_ahead(const cake__session_t *session)
         all[count] = (cake__prefetch_t){.key = args[1], .name = args[2]};
         count += len > 0 && args[1].len > 0;
     }
-    cake__db_prefetch(&session->context->dbs[session->state.db].keys, all, count);
+    cake__db_prefetch(&cake__local_db(session)->keys, all, count);
     return at;
 }
 

@@ -39,6 +39,8 @@ static void note(cake__resp_db_t *db, const cake_change_t *change)
     cake__owner_t owner;
     if (!change->is_expired) /* The time stands still for a command, so an expiry is not a conflict. */
         cake__isolation_note_change(merging, cake__db_number(db), change->key);
+    if (db->merging->shard != NULL && !cake__shard_is_local(db->merging->shard))
+        return;
     if (!may_matter(merging) || !cake__owner_of(change->key, &owner))
         return;
     const bool is_own = change->is_local && merging->context->phase.is_writing && step->writers == 1 &&
@@ -80,25 +82,49 @@ void cake__watcher_on_change(void *arg, const cake_change_t *change)
     cake__db_changed(&db->keys, change,
                      (merging->context->phase.is_reading ? CAKE__CHANGED_DURING_READ : 0u) |
                          (is_from_own_step(db, change) ? CAKE__CHANGED_BY_OWNER : 0u));
+    if (db->merging->shard != NULL)
+        cake__versions_note(merging, change->key);
     bool is_dropped = change->timestamp < cake__cleared_below(merging->store, db->keys.name);
     if (is_dropped ? change->timestamp >= db->merging->flushed_below : !merging->watcher.is_sweeping)
         note(db, change);
     merging->watcher.is_sweeping = false;
 }
 
+static void on_fed(void *arg, const cake_change_t *change)
+{
+    cake__resp_db_t *db = arg;
+    cake_change_t remote = *change;
+    remote.is_local = false;
+    if (!cake__shard_is_local(cake__shard_of_record(db->merging->sharded, change->key)))
+        note(db, &remote);
+}
+
+void cake__watcher_open_feed(cake__resp_db_t *db)
+{
+    (void)cake_store_watch(db->context->store, db->keys.keyspace, on_fed, db, &db->merging->watch);
+}
+
+static void note_removal(cake__resp_db_t *db, const cake_change_t *change)
+{
+    cake__owner_t owner;
+    db->context->merging->watcher.is_sweeping = !change->is_expired;
+    if (!change->is_expired || !cake__owner_of(change->key, &owner))
+        return;
+    db->context->statistics.expired_keys += event_of(db, change, &owner) == CAKE__EVENT_EXPIRED;
+    if (owner.role == CAKE__ROLE_LEASE)
+        note(db, change);
+}
+
 void cake__watcher_on_removed(void *arg, const cake_change_t *change)
 {
     cake__merging_t *merging = arg;
-    cake__owner_t owner;
+    cake__resp_db_t *shard_db =
+        cake__shard_db_find(merging, cake__shard_named(merging->store, cake__slice_str(change->keyspace)));
+    if (shard_db != NULL)
+        note_removal(shard_db, change);
     for (cake__resp_db_t *db = merging->context->dbs; db < merging->context->dbs + CAKE_REDIS_DBS_MAX; db++) {
-        if (!db->exists || strcmp(db->keys.keyspace, change->keyspace) != 0)
-            continue;
-        merging->watcher.is_sweeping = !change->is_expired;
-        if (!change->is_expired || !cake__owner_of(change->key, &owner))
-            continue;
-        merging->context->statistics.expired_keys += event_of(db, change, &owner) == CAKE__EVENT_EXPIRED;
-        if (owner.role == CAKE__ROLE_LEASE)
-            note(db, change);
+        if (db->exists && db->merging->sharded == NULL && strcmp(db->keys.keyspace, change->keyspace) == 0)
+            note_removal(db, change);
     }
 }
 
@@ -121,6 +147,10 @@ void cake__watcher_deliver(cake__merging_t *merging)
         cake__changes_touch_all(merging->context, watcher->dropped, true);
     if (watcher->changes.err != 0)
         cake__changes_touch_all(merging->context, UINT32_MAX, false);
+    if (watcher->has_missed_changes) {
+        cake__waiters_doubt_all(&merging->context->waiters, merging->shard_dbs.sharded_dbs);
+        cake__invalidate_all(merging->context);
+    }
     if (watcher->changes.len > 0)
         cake__changes_deliver(merging->context, cake__buf_slice(&watcher->changes));
     if (watcher->has_receipts)
@@ -133,5 +163,5 @@ void cake__watcher_deliver(cake__merging_t *merging)
     cake__buf_clear(&watcher->changes);
     merging->context->changes.delivered = watcher->noted;
     watcher->dropped = 0;
-    watcher->has_receipts = false;
+    watcher->has_receipts = watcher->has_missed_changes = false;
 }

@@ -1,0 +1,31 @@
+"""Tests the tools that move Redis data, on a database whose keyspace is sharded."""
+import pathlib
+import sys
+
+sys.path.append(str(pathlib.Path(__file__).resolve().parents[1]))
+from processes import main, refused, run
+from support.redis_client import Client
+
+
+def test_an_rdb_file_has_the_keys_of_all_shards(cluster):
+    nodes = cluster.of(2, "--redis", "127.0.0.1:0", "--redis-db", "0=cache,keyspace=spread")
+    assert nodes[0].run("keyspace", "create", "spread", "--shards", "8", "--replicas", "1").status == 0
+    first, second = (Client(node) for node in nodes)
+    for i in range(40):
+        assert first("SET", f"string{i}", i, "EX", 1000) == b"OK" and second("RPUSH", f"list{i}", "a", i) == 2
+    exported = run("export", "--format", "rdb", "--redis", f"127.0.0.1:{first.port}")
+    assert exported.status == 0, exported.err
+    assert first("FLUSHDB") == b"OK" and second("DBSIZE") == 0
+    imported = run("import", "-", "--redis", f"127.0.0.1:{second.port}", stdin=exported.out)
+    assert imported.status == 0, imported.err
+    assert first("DBSIZE") == 80 and first("TTL", "string7") > 0 and first("LRANGE", "list9", 0, -1) == [b"a", b"9"]
+
+
+def test_convert_rejects_a_sharded_keyspace(cluster):
+    node = cluster.add("--redis", "127.0.0.1:0", "--redis-db", "0=consistent,keyspace=spread")
+    assert node.run("keyspace", "create", "spread", "--shards", "2", "--replicas", "1").status == 0
+    refused(node.run("convert", "0", "--from", "data"), 5, "sharded keyspace spread")
+    assert Client(node)("SET", "key", "value") == b"OK"
+
+
+sys.exit(main(globals()))
