@@ -244,6 +244,10 @@ static void clients_learn_of_changes_in_other_nodes_shards(void **state)
     assert_has(ask(far, "HELLO 3\nCLIENT TRACKING ON\nGET q"), "_\r\n");
     assert_string_equal(ask(near, "SET q 1"), "+OK\r\n");
     assert_string_equal(receive(far, 1), ">2\r\n$10\r\ninvalidate\r\n*1\r\n$1\r\nq\r\n");
+    assert_string_equal(ask(far, "GET q"), "$1\r\n1\r\n");
+    assert_string_equal(ask(near, "FLUSHDB"), "+OK\r\n");
+    assert_has(receive(far, 1), "invalidate");
+    pass_ms(&site.voting, 1000);
     assert_has(ask(far, "CLIENT TRACKING OFF\nCONFIG SET notify-keyspace-events KA\nSUBSCRIBE __keyspace@0__:q"), ":1");
     assert_string_equal(ask(near, "SET q 2 PX 500"), "+OK\r\n");
     assert_has(receive(far, 1), "$3\r\nset\r\n");
@@ -259,6 +263,7 @@ static void failures_name_the_shard_and_wait_counts_its_replicas(void **state)
     client_t *client = &site.clients[id];
     assert_string_equal(ask(client, "MSET a 1 b 1 c 1\nWAIT 3 200\nWAIT 1 0"), "+OK\r\n:1\r\n:1\r\n");
     crash(&site.voting, first);
+    pass_ms(&site.voting, 200);
     assert_string_equal(ask(client, "INCR a\nWAIT 1 200"), ":2\r\n:0\r\n");
     assert_has(ask(client, "SELECT 1\nMSET a 1 b 1 c 1 d 1 e 1 f 1 g 1 h 1\nSELECT 0"), "of keyspace safe");
     const int second = find_node(&site, "a", true);

@@ -99,9 +99,18 @@ static void on_fed(void *arg, const cake_change_t *change)
         note(db, &remote);
 }
 
+static void on_gap(void *arg, unsigned shard)
+{
+    cake__resp_db_t *db = arg;
+    if (cake__shard_is_local(&db->merging->sharded->shards[shard]))
+        return;
+    db->context->merging->watcher.has_missed_changes = true;
+    cake__step_request(db->context->merging);
+}
+
 void cake__watcher_open_feed(cake__resp_db_t *db)
 {
-    (void)cake_store_watch(db->context->store, db->keys.keyspace, on_fed, db, &db->merging->watch);
+    (void)cake__store_watch_keys(db->context->store, db->keys.keyspace, on_fed, on_gap, db, &db->merging->watch);
 }
 
 static void note_removal(cake__resp_db_t *db, const cake_change_t *change)
