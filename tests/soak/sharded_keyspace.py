@@ -88,8 +88,6 @@ class ShardedKeyspace(Resizing):
             self.errors.update(failure[:1] if failure else ())
         if not self.options.faults and failure:
             self.fail(f"{request} has failed: {failure[1]}")
-        elif not self.options.faults and wait_ms > self.options.max_wait_ms:
-            self.fail(f"{request} has waited {wait_ms:.0f} ms")
 
     def form(self) -> bool:
         """The residents never change, and give the moves some work."""
@@ -199,6 +197,8 @@ class ShardedKeyspace(Resizing):
                  f"{self.reads_checked} reads checked; errors: {dict(self.errors)}")
         self.say(f"waits of {len(self.waits_ms)} requests: p99.9 {waits_ms[len(waits_ms) * 999 // 1000]:.0f} ms, "
                  f"longest {waits_ms[-1]:.0f} ms")
+        if not self.options.faults and (slow := sum(wait_ms > self.options.max_wait_ms for wait_ms in waits_ms)):
+            self.fail(f"{slow} requests have waited longer than {self.options.max_wait_ms:g} ms")
         self.say("events: " + ", ".join(f"{count} {name}" for name, count in sorted(self.faults.items())))
 
 
