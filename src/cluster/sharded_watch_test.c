@@ -217,6 +217,22 @@ static void other_shards_continue_while_one_is_down(void **state)
     voting_close(&voting);
 }
 
+static void the_relays_of_a_restarted_node_delay_no_purge(void **state)
+{
+    voting_t voting = {0};
+    follower_t follower = {0};
+    sharded_open(&voting, 3, 3, 2, NULL);
+    write_all(&voting, 1);
+    follow(&voting, 3, &follower, 1, false);
+    write_all(&voting, 2);
+    crash(&voting, 3);
+    restart(&voting, 3);
+    write_all(&voting, 0);
+    pass_ms(&voting, 7000);
+    assert_int_equal(relay_count(&voting), 0);
+    voting_close(&voting);
+}
+
 static void a_damaged_or_foreign_position_is_rejected(void **state)
 {
     voting_t voting = {0};
@@ -243,6 +259,7 @@ int main(void)
         cmocka_unit_test(a_missed_delete_in_one_shard_resets_the_whole_keyspace),
         cmocka_unit_test(a_watch_continues_when_its_keyspace_becomes_sharded),
         cmocka_unit_test(other_shards_continue_while_one_is_down),
+        cmocka_unit_test(the_relays_of_a_restarted_node_delay_no_purge),
         cmocka_unit_test(a_damaged_or_foreign_position_is_rejected),
     };
     cmocka_set_test_filter(getenv("CAKE_TEST_ONLY"));

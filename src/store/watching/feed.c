@@ -142,7 +142,7 @@ static void close_relays_at(const cake__feed_t *feed, uint16_t node_id)
     while (i < feed->count && feed->parts[i].voter != node_id)
         i++;
     if (i < feed->count)
-        cake__watch_signal(feed->store, node_id, CAKE__SIGNAL_CLOSE, feed->id, 0);
+        cake__watch_signal(feed->store, node_id, CAKE__SIGNAL_CLOSE, feed->id, CAKE__ALL_SHARDS);
 }
 
 static void free_if_unused(cake__feed_t *feed)
@@ -433,14 +433,17 @@ void cake__feed_grant(cake__feed_t *feed, uint64_t changes)
 
 /* ---- Rings and renewals ------------------------------------------------------------------------------------------ */
 
-void cake__feeds_ring(cake_store_t *store, uint64_t feed_id, uint64_t shard)
+bool cake__feeds_ring(cake_store_t *store, uint16_t voter, uint64_t feed_id, unsigned shard)
 {
     CAKE_LIST_FOR_EACH(link, &store->watching->feeds)
     {
         cake__feed_t *feed = CAKE_CONTAINER_OF(link, cake__feed_t, link);
-        if (feed->id == feed_id && shard < feed->started)
-            make_due(&feed->parts[shard]);
+        if (feed->id != feed_id || shard >= feed->started)
+            continue;
+        make_due(&feed->parts[shard]);
+        return feed->parts[shard].voter == voter || feed->parts[shard].state == IS_FETCHING;
     }
+    return false;
 }
 
 static bool may_have_lost_relay(const part_t *part)

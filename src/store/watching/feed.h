@@ -7,7 +7,8 @@
  *
  * A fetch is a forwarded request, so it finds another voter after a move or a failure. A voter that does not know the
  * token opens a new relay at the position. No request waits for changes. Instead, an idle relay rings once, and an idle
- * feed renews its relays every few seconds in case a ring was lost.
+ * feed renews its relays every few seconds. A relay that is not fetched rings again, and is closed if its feed has ended
+ * or uses another voter, because it would delay purges.
  *
  *     fetch     feed ID u64, token u64, flags u8, since u64, position string
  *     batch     changes, 0 u8, token u64, has_more u8, position string
@@ -62,17 +63,20 @@ void cake__feeds_await(cake_store_t *store, const void *owner);
 cake_hlc_t cake__feed_now(const cake_store_t *store);
 
 void cake__feeds_tick(cake_store_t *store);
-void cake__feeds_ring(cake_store_t *store, uint64_t feed_id, uint64_t shard);
+
+/* Returns false if the voter's relay is no longer needed. */
+bool cake__feeds_ring(cake_store_t *store, uint16_t voter, uint64_t feed_id, unsigned shard);
 
 /* ---- relay.c ----------------------------------------------------------------------------------------------------- */
 
 void cake__serve_fetch(cake__forwarded_t *request, void *arg);
 
-/* Closes the relays that have expired or whose node is no voter any more, and all relays of a stopping store. */
+/* Closes the relays that have expired, whose shard has left or whose origin is down, or all if the store stops. */
 void cake__relays_sweep(cake_store_t *store);
 
-/* Lets the relays of a feed expire. */
-void cake__relays_expire(cake_store_t *store, uint64_t feed_id);
+/* Lets a relay of a feed expire, or all of them with CAKE__ALL_SHARDS. */
+#define CAKE__ALL_SHARDS CAKE__KEYSPACE_SHARDS_MAX
+void cake__relays_expire(cake_store_t *store, uint64_t feed_id, unsigned shard);
 
 /* ---- upkeep.c ---------------------------------------------------------------------------------------------------- */
 

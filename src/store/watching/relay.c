@@ -3,6 +3,7 @@
  * The watch of a relay stays open between fetches, so that it also sees expiries and delays purges. While it is live, it
  * collects commits until the batch is full. Once it has fallen behind, it reads only while a fetch is waiting. */
 #include "store/documents/keyspace.h"
+#include "store/replicas/peers.h"
 #include "store/watching/feed.h"
 #include "store/watching/from_watch.h"
 #include "store/watching/watch.h"
@@ -10,6 +11,7 @@
 #define ALL_BYTES       (32u << 20) /* The full batches of all shards have this size together. */
 #define BATCH_BYTES_MAX (256u << 10)
 #define LEASE_MS        60000u
+#define RING_AGAIN_MS   5000u
 #define RELAYS_MAX      262144u
 #define CREDIT          UINT32_MAX /* A batch is limited by its bytes. */
 
@@ -22,8 +24,8 @@ typedef struct {
     uint64_t feed_id;
     uint64_t token; /* Only a feed that has received all earlier batches knows this number. */
     uint64_t expires_ns;
+    uint64_t ring_ns; /* The relay may ring from this time on. The time is 0 unless the feed knows of changes. */
     uint16_t origin;
-    bool has_rung;
     bool omits_values;
     cake__buf_t batch;
     cake__buf_t position; /* This is scratch space. */
@@ -46,9 +48,11 @@ static uint64_t key_of(uint64_t feed_id, unsigned shard)
 
 static void ring(relay_t *relay)
 {
-    if (!relay->has_rung)
-        cake__watch_signal(relay->shard->store, relay->origin, CAKE__SIGNAL_RING, relay->feed_id, relay->shard->index);
-    relay->has_rung = true;
+    cake_store_t *store = relay->shard->store;
+    if (cake__now_ns(store->env) < relay->ring_ns)
+        return;
+    relay->ring_ns = cake__deadline_ns(store->env, RING_AGAIN_MS);
+    cake__watch_signal(store, relay->origin, CAKE__SIGNAL_RING, relay->feed_id, relay->shard->index);
 }
 
 static void close_relay(relay_t *relay, int refusal)
@@ -117,7 +121,7 @@ static void send_batch(void *arg)
     }
     env->ops->timer_cancel(env, &relay->timer);
     relay->request = NULL;
-    relay->has_rung = has_more;
+    relay->ring_ns = has_more ? cake__deadline_ns(env, RING_AGAIN_MS) : 0;
     relay->watch->credit = has_more ? 0 : CREDIT;
     if (has_more)
         cake__from_watch_wake(relay->watch); /* The watch frees its buffers if no fetch follows soon. */
@@ -231,10 +235,11 @@ void cake__serve_fetch(cake__forwarded_t *request, void *arg)
 
 /* ---- Expiry ------------------------------------------------------------------------------------------------------ */
 
-void cake__relays_expire(cake_store_t *store, uint64_t feed_id)
+void cake__relays_expire(cake_store_t *store, uint64_t feed_id, unsigned shard)
 {
-    for (unsigned shard = 0; shard < CAKE__KEYSPACE_SHARDS_MAX; shard++) {
-        relay_t *relay = cake__map_get_u64(&store->watching->relays_by_key, key_of(feed_id, shard));
+    const bool is_all = shard == CAKE__ALL_SHARDS;
+    for (unsigned i = is_all ? 0 : shard; i < (is_all ? CAKE__KEYSPACE_SHARDS_MAX : shard + 1); i++) {
+        relay_t *relay = cake__map_get_u64(&store->watching->relays_by_key, key_of(feed_id, i));
         if (relay != NULL)
             relay->expires_ns = 0;
     }
@@ -246,10 +251,12 @@ void cake__relays_sweep(cake_store_t *store)
     CAKE_LIST_FOR_EACH_SAFE(link, &store->watching->relays)
     {
         relay_t *relay = CAKE_CONTAINER_OF(link, relay_t, link);
+        const cake__peer_t *origin = cake__peer_find(store, relay->origin);
+        const bool is_orphan = origin != NULL && !cake__peer_is_there(origin);
         const bool has_moved = !cake__shard_is_local(relay->shard);
-        if (has_moved)
+        if (!is_orphan && (has_moved || relay->ring_ns != 0))
             ring(relay);
-        if (has_moved || now_ns >= relay->expires_ns || cake__store_is_stopping(store))
+        if (has_moved || is_orphan || now_ns >= relay->expires_ns || cake__store_is_stopping(store))
             close_relay(relay, CAKE_ENOTJOINED);
     }
 }

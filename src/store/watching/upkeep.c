@@ -15,14 +15,16 @@ static void sweep_later(cake_store_t *store)
 
 /* ---- Signals ----------------------------------------------------------------------------------------------------- */
 
-static void take_signal(cake_store_t *store, unsigned kind, uint64_t feed_id, uint64_t shard)
+/* Returns whether the sender must be told to close its relay. */
+static bool take_signal(cake_store_t *store, uint16_t sender, unsigned kind, uint64_t feed_id, unsigned shard)
 {
-    if (kind == CAKE__SIGNAL_RING) {
-        cake__feeds_ring(store, feed_id, shard);
-    } else if (kind == CAKE__SIGNAL_CLOSE) {
-        cake__relays_expire(store, feed_id);
-        sweep_later(store);
-    }
+    if (kind == CAKE__SIGNAL_RING && cake__feeds_ring(store, sender, feed_id, shard))
+        return false;
+    if (kind == CAKE__SIGNAL_RING && sender != store->node->id)
+        return true;
+    cake__relays_expire(store, feed_id, shard);
+    sweep_later(store);
+    return false;
 }
 
 static void on_signaled(cake_reply_t *reply, void *arg)
@@ -36,7 +38,7 @@ void cake__watch_signal(cake_store_t *store, uint16_t node_id, cake__signal_kind
     if (store->state != CAKE__STORE_RUNNING)
         return;
     if (node_id == store->node->id) {
-        take_signal(store, kind, feed_id, shard);
+        (void)take_signal(store, node_id, kind, feed_id, shard);
         return;
     }
     cake__buf_t out = {.alloc = store->alloc};
@@ -58,11 +60,11 @@ void cake__handle_signal(cake_rpc_call_t *call, void *arg)
     int err = cake__open_request(store, call, &reader, &hail);
     const unsigned kind = cake__get_u8(&reader);
     const uint64_t feed_id = cake__get_u64(&reader);
-    const uint64_t shard = cake__get_varint(&reader);
-    if (err == 0 && !cake__reader_done(&reader))
+    const unsigned shard = (unsigned)cake__min_u64(cake__get_varint(&reader), CAKE__ALL_SHARDS);
+    if (err == 0 && (!cake__reader_done(&reader) || kind > CAKE__SIGNAL_CLOSE))
         err = CAKE_EPARSE;
-    if (err == 0)
-        take_signal(store, kind, feed_id, shard);
+    if (err == 0 && take_signal(store, hail.node_id, kind, feed_id, shard))
+        cake__watch_signal(store, hail.node_id, CAKE__SIGNAL_CLOSE, feed_id, shard);
     cake__end_request(call, err, &(cake__buf_t){.alloc = store->alloc});
 }
 
