@@ -226,6 +226,39 @@ static void transactions_and_scripts_stay_in_one_slot(void **state)
     close_site(&site);
 }
 
+static void on_put(const cake_result_t *result, void *arg)
+{
+    assert_int_equal(result->err, 0);
+}
+
+/* Every script appends to its key while the application overwrites that key. Conflicts lock the shards in turn. */
+static void scripts_are_isolated_from_other_writers_of_their_shards(void **state)
+{
+    static const char *const keys[] = {"a", "b", "c"};
+    site_t site = {.reads_off_loop = true};
+    cake__buf_t scripts = {.alloc = &cake__libc_alloc};
+    bool has_locked = false;
+    open_site(&site, 1, 1);
+    for (int i = 0; i < 3; i++)
+        cake__put_text(&scripts, "EVAL \"redis.call('append', KEYS[1], '+') return 1\" 1 %s\n", keys[i]);
+    for (int round = 0; round < 20; round++) {
+        client_send(&site.clients[1], cake__buf_slice(&scripts));
+        for (site.clients[1].awaits = 3; !has_replies(&site.clients[1]);) {
+            for (int i = 0; i < 3; i++)
+                assert_int_equal(cake_store_put_async(store_at(&site.voting, 1), "ks", cake_key_str(keys[i]), "x", 1,
+                                                      CAKE_NONE, on_put, NULL),
+                                 0);
+            cake__world_run_for(site.voting.cluster.world, CAKE_NS_PER_MS / 10);
+            has_locked |= site.servers[1]->merging.isolation.locked_shards[0] != NULL;
+        }
+        assert_string_equal(receive(&site.clients[1], 3), ":1\r\n:1\r\n:1\r\n");
+    }
+    assert_true(has_locked);
+    cake__buf_free(&scripts);
+    pass_ms(&site.voting, 1000);
+    close_site(&site);
+}
+
 static void clients_learn_of_changes_in_other_nodes_shards(void **state)
 {
     site_t site = {0};
@@ -294,8 +327,11 @@ static void no_command_fails_while_shards_move_away_and_back(void **state)
     open_site(&site, 1, 1);
     fill(&site.clients[1]);
     assert_increments(&site, 1, ++value);
-    for (int i = 0; i < 8; i++)
+    for (int i = 0; i < 8; i++) { /* The rank indexes must not outlive their copies. */
+        assert_string_equal(
+            ask(&site.clients[1], "EVAL \"for i=1,300 do redis.call('zadd',KEYS[1],1e6,i) end\" 1 z%d", i), "$-1\r\n");
         assert_string_equal(ask(&site.clients[1], "ZRANK z%d m1", i), ":0\r\n");
+    }
     int64_t cursor = scan_page(&site.clients[1], 0, seen);
     start_node(&site, ++site.voting.cluster.count);
     while (cake__shards_held(store_at(&site.voting, 1)) > SHARDS) {
@@ -305,6 +341,7 @@ static void no_command_fails_while_shards_move_away_and_back(void **state)
     await_placement(&site.voting);
     for (int i = 0; i < 8; i++)
         assert_string_equal(ask(&site.clients[2], "ZREM z%d m1", i), ":1\r\n");
+    pass_ms(&site.voting, 10000); /* The tombstones are purged. */
     while (cursor >> CAKE__SHARD_CURSOR_BITS < SHARDS - 1 || cursor % (INT64_C(1) << CAKE__SHARD_CURSOR_BITS) == 0)
         cursor = scan_page(&site.clients[2], cursor, seen);
     cake_cluster_operation_t drain = CAKE_CLUSTER_OPERATION_INIT;
@@ -343,6 +380,7 @@ int main(void)
         cmocka_unit_test(a_pipeline_shares_round_trips_and_survives_large_replies),
         cmocka_unit_test(transactions_and_scripts_stay_in_one_slot),
         cmocka_unit_test_prestate(transactions_and_scripts_stay_in_one_slot, &off_loop),
+        cmocka_unit_test(scripts_are_isolated_from_other_writers_of_their_shards),
         cmocka_unit_test(clients_learn_of_changes_in_other_nodes_shards),
         cmocka_unit_test(failures_name_the_shard_and_wait_counts_its_replicas),
         cmocka_unit_test(no_command_fails_while_shards_move_away_and_back),

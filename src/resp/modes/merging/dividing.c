@@ -352,7 +352,7 @@ bool cake__divide_transaction(cake__trip_t *trip, cake__resp_call_t *exec)
     const bool runs = fits && !session->is_watch_broken;
     cake__trip_part_t *part =
         runs && trip->err == 0 ? cake__trip_part(trip, cake__shard_of_slot(scope.keyspace, scope.slot)) : NULL;
-    if (!cake__trip_add_piece(trip, part)) {
+    if (part == NULL || !cake__trip_add_piece(trip, part)) {
         cake__buf_free(&commands);
         return runs;
     }

@@ -163,19 +163,20 @@ bool cake__probes_prepare(const cake__resp_call_t *call)
     if (is_wait ? routing->writes.count == 0
                 : call->command->role != ROLE_INFO || !cake__info_includes(call, "keyspace"))
         return true;
-    if (routing->trip == NULL) {
-        if (cake__trip_begin(session) == NULL)
+    cake__trip_t *trip = routing->trip;
+    if (trip == NULL) {
+        if ((trip = cake__trip_begin(session)) == NULL)
             return true;
-        routing->trip->is_probe = true;
-        (is_wait ? ask_for_holders : ask_for_counts)(routing->trip);
-        if (cake__trip_send(routing->trip) != 0) {
+        trip->is_probe = true;
+        (is_wait ? ask_for_holders : ask_for_counts)(trip);
+        if (cake__trip_send(trip) != 0) {
             cake__trip_end(session);
             return true;
         }
     }
-    if (routing->trip->in_flight > 0)
+    if (trip->in_flight > 0)
         return false;
-    (is_wait ? take_holders : take_counts)(routing->trip);
+    (is_wait ? take_holders : take_counts)(trip);
     if (is_wait)
         cake__trip_end(session);
     return true;
