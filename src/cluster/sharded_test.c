@@ -4,6 +4,7 @@
 #include <stdlib.h>
 
 #include "store/documents/keyspace.h"
+#include "store/sharding/survey.h"
 
 #define KEYS 200
 
@@ -337,6 +338,22 @@ static void a_new_replica_gives_up_a_source_that_has_erased_its_copy(void **stat
     voting_close(&voting);
 }
 
+static void old_failures_of_a_disk_cancel_no_move(void **state)
+{
+    voting_t voting = {0};
+    sharded_open(&voting, 3, 4, 1, NULL);
+    fill(&voting, 3);
+    const int id = add_node(&voting);
+    await_placement(&voting);
+    store_at(&voting, id)->wants->refusals = 2;
+    store_at(&voting, id)->options.capacity_bytes = 1000;
+    store_at(&voting, 1)->options.capacity_bytes = 1;
+    await_placement(&voting);
+    assert_int_equal(store_at(&voting, id)->sharding->capacity->full_until_ns, 0);
+    assert_int_equal(shards_on(&voting, 1), 0);
+    voting_close(&voting);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -349,6 +366,7 @@ int main(void)
         cmocka_unit_test(replicas_are_spread_over_data_centers),
         cmocka_unit_test(a_forwarded_local_quorum_is_that_of_the_client),
         cmocka_unit_test(a_node_with_a_wrong_clock_forwards_reads_but_no_writes),
+        cmocka_unit_test(old_failures_of_a_disk_cancel_no_move),
         cmocka_unit_test(a_new_replica_gives_up_a_source_that_has_erased_its_copy),
     };
     cmocka_set_test_filter(getenv("CAKE_TEST_ONLY"));

@@ -42,10 +42,11 @@ static void on_measured(void *arg)
     cake__store_check_stopped(store);
 }
 
+/* Only a session resets the count of refusals, so that count means nothing after its pause has ended. */
 static bool is_short_of_room(const cake_store_t *store)
 {
     return store->sharding->capacity->is_nearly_full || cake__lanes_refuse(store) ||
-           store->wants->refusals >= FAILED_BATCHES;
+           (store->wants->refusals >= FAILED_BATCHES && cake__now_ns(store->env) < store->wants->refused_until_ns);
 }
 
 /* The planner cancels the copies of a full node, which then erases them and has room again. Without a growing pause,
