@@ -181,10 +181,13 @@ static void on_timer(void *arg)
     const cake__members_t others = cake__layout_voters(&shard->layout) & cake__shard_live_members(shard) &
                                    ~request->tried & ~chosen_member(request);
     const bool may_leave = request->id == 0 || request->spec.is_repeatable;
-    if (may_leave && others != 0 && now_ns < request->deadline_ns)
+    if (may_leave && others != 0 && now_ns < request->deadline_ns) {
+        /* The next voter may need as long as this wait to find out that the same node is slow. */
+        request->spec.patience_ms = cake__min_u64(2 * request->spec.patience_ms, CAKE__TIME_MAX_MS);
         try_another(request);
-    else
+    } else {
         arm_timer(request, request->spec.patience_ms);
+    }
 }
 
 /* All nodes of a data center choose the same voter, so that a read follows the writes of its client. */
