@@ -1,6 +1,6 @@
 /* Checker "clock": the stamps that a client gets from one node grow, across restarts too. A write is above all stamps
  * that this run of the node had told its client before. The clock of a node is never behind what is on its disk. */
-#include "sim/sim.h"
+#include "sim/store_shards.h"
 #include "store/documents/lane.h"
 
 void cake__check_clock(cake__trial_t *trial, const cake__op_t *op)
@@ -16,7 +16,8 @@ void cake__check_clock(cake__trial_t *trial, const cake__op_t *op)
     cake_env_t *env = cake__host_env(node->host);
     if (!is_write && (env == NULL || cake_hlc_unix_ms(op->timestamp) > cake__wall_ms(env) + CAKE_CLOCK_MAX_DRIFT_MS))
         return;
-    cake_hlc_t *floor = is_write ? &node->write_floor : &node->read_floor;
+    /* The stamp of a forwarded write is not on the disk of this node, which may forget it in a restart. */
+    cake_hlc_t *floor = is_write && cake__writer_of(op) == node ? &node->write_floor : &node->read_floor;
     *floor = cake__max_u64(*floor, op->timestamp);
 }
 

@@ -67,7 +67,7 @@ bool cake__are_tombstones_gone(cake__trial_t *trial, char *why, size_t size)
         cake__held_t *keyspace;
         for (size_t cursor = 0; (keyspace = cake__map_next(&node->store->documents->keyspaces, &cursor)) != NULL;) {
             uint64_t count = cake_orswot_tombstones(keyspace->set);
-            if (count == 0)
+            if (count == 0 || (keyspace->is_unlisted && keyspace->shard == NULL))
                 continue;
             snprintf(why, size, "node %u still has %llu tombstones in %s", (unsigned)node->id,
                      (unsigned long long)count, keyspace->name);

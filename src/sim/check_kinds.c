@@ -321,9 +321,11 @@ static bool shows_expired_value(const cake__trial_node_t *node, uint32_t place)
     cake__held_t *keyspace;
     cake_orswot_cursor_t cursor = {0};
     if ((node->trial->plan.kinds & CAKE_SIM_CLOCK) == 0 || cake__kind_of(place) == CAKE__OF_COUNTERS ||
-        read_place(node, place, &shown) != 0 || !shown.exists || shown.ends_ms == CAKE__NEVER_MS ||
-        cake__keyspace_find(node->store, cake__slice_str(cake__kind_spaces[cake__kind_space(place)]), false,
-                            &keyspace) != 0)
+        read_place(node, place, &shown) != 0 || !shown.exists || shown.ends_ms == CAKE__NEVER_MS)
+        return false;
+    if (node->trial->shards != NULL)
+        return true; /* The tombstone is on an unknown voter. */
+    if (cake__keyspace_find(node->store, cake__slice_str(cake__kind_keyspace(place)), false, &keyspace) != 0)
         return false;
     for (cake_record_t record; cake_orswot_next(keyspace->set, &cursor, &record, 1) == 1;)
         if (record.is_tombstone && cake__version_hlc(&record) == shown.hlc)

@@ -87,10 +87,10 @@ static cake__stamp_t seen_before(const cake__op_t *op, const cake__trial_node_t 
 }
 
 /* A voter may have lost or erased its copy before its reply has arrived. A new node that has not met its cluster
- * finds nothing, as in other keyspaces. */
+ * reads its own disk, as in other keyspaces. */
 static bool may_voter_show(const cake__op_t *op, cake_hlc_t found)
 {
-    if (op->lacked_plan && found == 0)
+    if (op->lacked_plan)
         return true;
     for (uint32_t i = 0; i < op->trial->node_count; i++) {
         const cake__trial_node_t *node = op->trial->nodes[i];
@@ -116,11 +116,9 @@ static void check_local(cake__trial_t *trial, const cake__op_t *op, const cake__
                         (unsigned long long)found, (unsigned long long)before->hlc, was_live ? "live" : "dead");
 }
 
-void cake__check_scanned(cake__trial_t *trial, const cake__op_t *op, uint32_t key, const cake__stamp_t *before,
-                         cake_hlc_t found)
+void cake__check_scanned(cake__trial_t *trial, const cake__op_t *read, cake_hlc_t found)
 {
-    const cake__trial_node_t *node = op->node;
-    check_local(trial, op, before, &node->disk.seen[(size_t)op->keyspace * trial->plan.keys + key], found);
+    check_local(trial, read, &read->seen, &read->node->disk.seen[cake__place(read, 0)], found);
 }
 
 /* If neither a document nor a tombstone is found, there was a tombstone that all had, and that was purged. */

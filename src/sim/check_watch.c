@@ -1,5 +1,6 @@
 /* Checker "watch": a watch that begins with its store hears of every change once, in the order in which changes were
- * applied. So the stamps of each key grow, and the last one told is the last one written. */
+ * applied. So the stamps of each key grow, and the last one told is the last one written. In a
+ * sharded keyspace, such a watch may miss or repeat changes, so only followers.c checks the order there. */
 #include "sim/sim.h"
 
 void cake__check_change(cake__trial_node_t *node, const cake_change_t *change)
@@ -7,7 +8,8 @@ void cake__check_change(cake__trial_node_t *node, const cake_change_t *change)
     cake__trial_t *trial = node->trial;
     uint32_t keyspace, key, number, item;
     trial->result->changes_told++;
-    if (cake__is_foreign(trial, cake__slice_str(change->keyspace)))
+    if (trial->shards != NULL ? cake__is_of_kinds(cake__slice_str(change->keyspace))
+                              : cake__is_foreign(trial, cake__slice_str(change->keyspace)))
         return;
     if (!cake__keyspace_parse(trial, cake__slice_str(change->keyspace), &keyspace) ||
         !cake__key_parse(trial, change->key, &key) || key >= trial->plan.keys) {
@@ -15,7 +17,7 @@ void cake__check_change(cake__trial_node_t *node, const cake_change_t *change)
         return;
     }
     cake_hlc_t *told = &node->told[(size_t)keyspace * trial->plan.keys + key];
-    if (change->timestamp < *told)
+    if (change->timestamp < *told && trial->shards == NULL)
         cake__violation(trial, "watch", "the watch on node %u reported timestamp %llx after %llx", node->id,
                         (unsigned long long)change->timestamp, (unsigned long long)*told);
     if (!change->is_delete && !cake__value_parse(change->value, &number, &item))
@@ -25,7 +27,7 @@ void cake__check_change(cake__trial_node_t *node, const cake_change_t *change)
 
 void cake__check_told(cake__trial_t *trial)
 {
-    for (uint32_t i = 0; i < trial->node_count; i++) {
+    for (uint32_t i = 0; i < trial->node_count && trial->shards == NULL; i++) {
         const cake__trial_node_t *node = trial->nodes[i];
         for (size_t at = 0; at < (size_t)trial->plan.keyspaces * trial->plan.keys; at++) {
             if (node->told[at] < node->written[at])

@@ -166,7 +166,7 @@ static bool is_expected(const cake__op_t *op, int err)
     case CAKE_ENOMEM:
         return (trial->plan.kinds & CAKE_SIM_ALLOC) != 0;
     case CAKE_EBUSY:
-        return trial->plan.pending_bytes != 0 || !cake__has_run_locally(op); /* The request may have come too late. */
+        return trial->plan.pending_bytes != 0 || trial->shards != NULL; /* The request may have come too late. */
     case CAKE_EUNCERTAIN:
         return is_write(op) && !cake__has_run_locally(op);
     default:
@@ -204,7 +204,10 @@ static void on_done(const cake_result_t *result, void *arg)
     if (!is_expected(op, result->err))
         cake__violation(trial, "answers", "operation %u (%s) failed unexpectedly with %s", op->number,
                         kind_names[op->kind], cake_err_name(result->err));
-    if (!is_write(op)) {
+    if (op->lacked_plan && node->store->is_alone) {
+        op->state = CAKE__OP_UNKNOWN; /* The node has used an unsharded keyspace, which the plan will hide. */
+        op->timestamp = 0;
+    } else if (!is_write(op)) {
         cake__check_read(trial, op, result);
     } else {
         count(trial, op);
@@ -417,7 +420,7 @@ static int on_scanned(void *arg, const cake_doc_t *doc)
 }
 
 /* Checks the keys up to the one at which the limit has ended the scan. */
-static void check_scanned(const scanning_t *scanning, const cake__stamp_t *before)
+static void check_scanned(const scanning_t *scanning, cake__op_t *const *reads)
 {
     cake__trial_t *trial = scanning->op->trial;
     bool is_cut = scanning->range.limit > 0 && scanning->count == scanning->range.limit;
@@ -425,19 +428,36 @@ static void check_scanned(const scanning_t *scanning, const cake__stamp_t *befor
         char text[64];
         cake_slice_t key = cake__slice(text, cake__key_text(trial, at, text));
         if (is_asked_for(scanning, key) && (!is_cut || cake__slice_compare(key, scanning->last) <= 0))
-            cake__check_scanned(trial, scanning->op, at, &before[at], scanning->found[at]);
+            cake__check_scanned(trial, reads[at], scanning->found[at]);
     }
 }
 
+static size_t size_of(const cake__op_t *op)
+{
+    return sizeof *op + op->disk_count * sizeof *op->seen_by;
+}
+
+static void note_seen(cake__op_t *op)
+{
+    op->seen = op->node->disk.seen[cake__place(op, 0)];
+    for (uint32_t i = 0; i < op->disk_count; i++)
+        op->seen_by[i] = op->trial->nodes[i]->disk.seen[cake__place(op, 0)];
+}
+
+/* A scan is checked like one read of each key. */
 static void scan(cake__trial_t *trial, cake__trial_node_t *node, cake__op_t *op)
 {
     uint32_t keys = trial->plan.keys;
-    cake__stamp_t *before = cake__sim_alloc(keys * sizeof *before);
+    cake__op_t **reads = cake__sim_alloc(keys * sizeof(cake__op_t *));
     scanning_t scanning = {.op = op, .found = cake__sim_alloc(keys * sizeof(cake_hlc_t))};
     char keyspace[32];
     choose_range(&scanning);
     cake__keyspace_name(op->keyspace, keyspace);
-    memcpy(before, &node->disk.seen[(size_t)op->keyspace * keys], keys * sizeof *before);
+    for (uint32_t key = 0; key < keys; key++) {
+        reads[key] = memcpy(cake__sim_alloc(size_of(op)), op, size_of(op));
+        reads[key]->keys[0] = (uint16_t)key;
+        note_seen(reads[key]);
+    }
     trial->result->scans++;
     node->waiting++;
     op->err = cake_store_scan(node->store, keyspace, &scanning.range, on_scanned, &scanning);
@@ -446,10 +466,12 @@ static void scan(cake__trial_t *trial, cake__trial_node_t *node, cake__op_t *op)
     cake__note_of(node, CAKE__MARK_NONE, "scan #%u completes: %s", op->number,
                   op->err == 0 ? "ok" : cake_err_name(op->err));
     if (op->err == 0)
-        check_scanned(&scanning, before);
+        check_scanned(&scanning, reads);
     else if (!is_expected(op, op->err))
         cake__violation(trial, "answers", "scan %u failed unexpectedly with %s", op->number, cake_err_name(op->err));
-    cake__free(&cake__libc_alloc, before);
+    for (uint32_t key = 0; key < keys; key++)
+        cake__free(&cake__libc_alloc, reads[key]);
+    cake__free(&cake__libc_alloc, reads);
     cake__free(&cake__libc_alloc, scanning.found);
 }
 
@@ -482,9 +504,7 @@ static int ask(cake_store_t *store, cake__op_t *op)
 static void note_state(cake__op_t *op)
 {
     cake__disk_t *disk = &op->node->disk;
-    op->seen = disk->seen[cake__place(op, 0)];
-    for (uint32_t i = 0; i < op->disk_count; i++)
-        op->seen_by[i] = op->trial->nodes[i]->disk.seen[cake__place(op, 0)];
+    note_seen(op);
     op->key_floor = cake__floor_of_read(op->trial, op);
     op->was_refusing = cake__disk_is_refusing(disk, op->keyspace, op->keys[0], &op->lane_batches);
     op->lacked_plan = op->trial->shards != NULL && op->node->store->sharded == NULL;

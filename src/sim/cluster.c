@@ -116,7 +116,7 @@ static int start_node(cake__trial_node_t *node, bool with_seeds)
         cake__check_counted(node);
         cake__store_shards_open(node);
     }
-    if (err == 0)
+    if (err == 0 && (trial->shards == NULL || trial->shards->has_watches))
         err = cake_store_watch(node->store, NULL, on_change, node, &node->changes);
     memset(node->written, 0, key_count(trial) * sizeof *node->written); /* watches tell only of later writes */
     if (err == 0)

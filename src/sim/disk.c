@@ -170,7 +170,6 @@ static void note_erasure(cake__disk_t *disk, const cake_meta_write_t *meta)
         if (cake__stamp_is_above(&disk->seen[place], &disk->erased[place]))
             disk->erased[place] = disk->seen[place];
         disk->seen[place] = (cake__stamp_t){0};
-        disk->node->told[place] = disk->node->written[place] = 0;
     }
 }
 

@@ -3,6 +3,7 @@
  * can do without what has failed is reached in the time of one call; any other call says that it was not. Then the
  * failure is mended, and a last round follows. */
 #include "sim/sim.h"
+#include "sim/store_shards.h"
 
 #include <stdio.h>
 
@@ -56,13 +57,18 @@ static bool answers(const failure_t *failure, const cake__op_t *op, uint32_t nod
     return !is_of_other_side || (still_reads && !is_write(op));
 }
 
+static bool is_replica(const cake__op_t *op, uint32_t node)
+{
+    return cake__is_replica_of_key(op->trial->nodes[node], op->keyspace, op->keys[0]);
+}
+
 /* Whether more than half of the replicas in a data centre would answer. of: how many data centres there are; 1: all
  * replicas count as one. */
 static bool has_majority(const failure_t *failure, const cake__op_t *op, uint32_t data_center, uint32_t of)
 {
     uint32_t known = 0, there = 0;
     for (uint32_t i = 0; i < failure->trial->node_count; i++) {
-        if (of > 1 && failure->trial->nodes[i]->center != data_center)
+        if ((of > 1 && failure->trial->nodes[i]->center != data_center) || !is_replica(op, i))
             continue;
         known++;
         there += answers(failure, op, i);
@@ -73,10 +79,12 @@ static bool has_majority(const failure_t *failure, const cake__op_t *op, uint32_
 static bool is_reachable(const failure_t *failure, const cake__op_t *op)
 {
     const cake__trial_t *trial = failure->trial;
-    uint32_t centers = trial->plan.data_centers, others = 0;
+    uint32_t centers = trial->plan.data_centers, replicas = 0, there = 0;
     bool has_each = true;
-    for (uint32_t i = 0; i < trial->node_count; i++)
-        others += i + 1u != op->node_id && answers(failure, op, i);
+    for (uint32_t i = 0; i < trial->node_count; i++) {
+        replicas += is_replica(op, i);
+        there += is_replica(op, i) && answers(failure, op, i);
+    }
     for (uint32_t i = 0; i < centers && i < trial->node_count; i++)
         has_each &= has_majority(failure, op, i, centers);
     switch ((cake_consistency_t)op->level) {
@@ -87,9 +95,9 @@ static bool is_reachable(const failure_t *failure, const cake__op_t *op)
     case CAKE_EACH_QUORUM:
         return has_each;
     case CAKE_ALL:
-        return others == trial->node_count - 1;
+        return there == replicas;
     default:
-        return others >= op->level;
+        return there > op->level;
     }
 }
 
@@ -108,8 +116,20 @@ static bool is_as_said_at_home(const failure_t *failure, const cake__op_t *op)
     return op->err == CAKE_ENOSPC || op->err == CAKE_ENOTENOUGHNODES;
 }
 
+/* A forwarded write may go to a voter that has failed, and is not sent again. A read then goes to another voter. */
+static bool may_fail_to_forward(const failure_t *failure, const cake__op_t *op)
+{
+    bool is_affected = failure->has_failed[op->node_id - 1];
+    for (uint32_t i = 0; i < op->trial->node_count; i++)
+        is_affected |= failure->has_failed[i] && is_replica(op, i) &&
+                       (is_write(op) || op->level == CAKE_LOCAL_QUORUM || failure->kind >= DISK_HANGS);
+    return is_affected && !cake__has_run_locally(op);
+}
+
 static bool is_as_said(const failure_t *failure, const cake__op_t *op)
 {
+    if (may_fail_to_forward(failure, op))
+        return true;
     bool is_at_home = failure->has_failed[op->node_id - 1] && failure->kind >= DISK_HANGS;
     bool is_reached = op->err == 0 || (!is_write(op) && op->err == CAKE_ENOTFOUND);
     if (is_at_home && (is_write(op) || failure->kind == DISK_HANGS))
@@ -240,9 +260,11 @@ static bool is_for_this_run(cake__trial_t *trial)
 {
     const cake__plan_t *plan = &trial->plan;
     bool is_drawn = below(trial, ONE_IN) == 0;
-    bool has_time = plan->timeout_ms * CAKE_NS_PER_MS > WAYS_MOST * plan->latency_max_ns;
+    bool has_time =
+        plan->timeout_ms * CAKE_NS_PER_MS > (trial->shards != NULL ? 4 : 1) * WAYS_MOST * plan->latency_max_ns;
     return is_drawn && has_time && plan->queue_bytes == 0 && plan->forget_after_ms == 0 && !plan->has_fetches &&
-           trial->node_count > 2 && trial->options.writes > 0 && trial->shards == NULL;
+           trial->node_count > 2 && trial->options.writes > 0 &&
+           (trial->shards == NULL || trial->shards->replace_after_ms == 0);
 }
 
 bool cake__fail_once(cake__trial_t *trial)

@@ -3,6 +3,7 @@
  * on with those of another node's, like an application that has moved. Checker "watch": a follower is told nothing
  * older than what it knows, nothing twice, and in the end it knows just what the disk has. */
 #include "sim/sim.h"
+#include "sim/store_shards.h"
 
 #include <stdio.h>
 
@@ -178,8 +179,11 @@ bool cake__are_followers_told(cake__trial_t *trial, char *why, size_t size)
         cake__trial_node_t *node = trial->nodes[i];
         for (uint32_t key = 0; key < trial->plan.keys; key++) {
             cake__stamp_t row;
-            bool is_live =
-                node->state == CAKE__IS_UP && cake__disk_row(&node->disk, KEYSPACE, key, &row) && !row.is_tombstone;
+            cake__trial_node_t *replica = node;
+            for (uint32_t k = 0; k < trial->node_count && !cake__is_replica_of_key(replica, KEYSPACE, key); k++)
+                replica = trial->nodes[k];
+            bool is_live = replica->state == CAKE__IS_UP && cake__disk_row(&replica->disk, KEYSPACE, key, &row) &&
+                           !row.is_tombstone;
             uint32_t known = node->follower->known[key].op;
             if (known == (is_live ? row.op : CAKE__OP_NONE))
                 continue;

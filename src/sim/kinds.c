@@ -66,12 +66,18 @@ static void end_act(cake__ask_t *ask, int err, cake_hlc_t timestamp)
     cake__span_end(&ask->span, ask->node, ++kinds->events);
     act->fate = fate_after(err);
     act->has_quorum = act->has_quorum && err == 0;
+    const bool has_parts = ask->span.is_forwarded && ask->kind == CAKE__ACT_DROP; /* Each shard gives a timestamp. */
+    if (has_parts && err != 0)
+        act->fate = CAKE__MAY_BE;
     if (ask->node->node != NULL)
         ask->span.most = cake_clock_last(cake_node_clock(ask->node->node));
-    if (ask->kind == CAKE__ACT_EXTEND) {
+    if (ask->span.is_forwarded && act->fate == CAKE__MAY_BE) { /* A voter may still run the act. */
+        ask->span.ended = 0;
+        ask->span.most = UINT64_MAX;
+    } else if (ask->kind == CAKE__ACT_EXTEND) {
         act->has_target = timestamp != 0;
         act->target = (cake__shown_t){.put = CAKE__ANY_PUT, .hlc = timestamp};
-    } else if (act->fate == CAKE__IS_DONE && ask->kind <= CAKE__ACT_DROP) {
+    } else if (act->fate == CAKE__IS_DONE && ask->kind <= CAKE__ACT_DROP && !has_parts) {
         /* A call reports the timestamp of its last record. A clear may write the TTL after its tombstone. */
         ask->span.least = timestamp - (ask->kind == CAKE__ACT_CLEAR ? CAKE__STAMP_CLASSES : 0);
         ask->span.most = timestamp;
@@ -97,7 +103,7 @@ static cake_hlc_t share_began_after(const cake__ask_t *addition, int64_t value)
     cake_hlc_t since = addition->span.least;
     for (uint32_t i = 0; i < history->count; i++) {
         const cake__act_t *act = history->acts[i];
-        if (act->verb == CAKE__VERB_PUT || act->verb == CAKE__VERB_DEL)
+        if (act->verb == CAKE__VERB_PUT || act->verb == CAKE__VERB_DEL || act->span->is_forwarded)
             return 0;
         if (act->verb == CAKE__VERB_ADD && act->span->node_id == addition->span.node_id &&
             ((value & act->value) != 0 || act->fate != CAKE__IS_DONE))

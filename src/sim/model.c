@@ -41,10 +41,15 @@ static bool may_precede_read(const view_t *view, const act_t *act)
     return act->fate != CAKE__IS_REFUSED && act != view->read && act != view->ignored && !is_earlier(view->read, act);
 }
 
+static bool is_on_same_node(const act_t *one, const act_t *other)
+{
+    return !one->span->is_forwarded && one->span->node_id == other->span->node_id;
+}
+
 /* Returns whether `by` had all records of the act, or records that have replaced them. */
 static bool has_records(const view_t *view, const act_t *by, const act_t *act)
 {
-    const bool is_covered = by->span->reads_quorum ? act->has_quorum : by->span->node_id == act->span->node_id;
+    const bool is_covered = by->span->reads_quorum ? act->has_quorum : is_on_same_node(by, act);
     return !view->now->may_lose_writes && act->fate == CAKE__IS_DONE &&
            (by->span->is_final || (is_covered && is_earlier(act, by)));
 }
@@ -65,7 +70,7 @@ static void note_shown(const view_t *view, act_t *act)
 {
     const cake__span_t *span = view->read->span;
     const size_t at = span->node_id - 1u;
-    if (at >= CAKE_COUNT_OF(act->shown) || span->reads_quorum || span->has_restarted ||
+    if (at >= CAKE_COUNT_OF(act->shown) || span->reads_quorum || span->is_forwarded || span->has_restarted ||
         (act->span->node_id == span->node_id && act->span->ended == 0) ||
         (act->shown[at].since != 0 && act->shown[at].starts == span->starts))
         return;
@@ -353,7 +358,7 @@ static bool may_be_half_replaced(const view_t *view, const act_t *act, const act
 {
     return put->type == CAKE__MODEL_COUNTER && put->verb == CAKE__VERB_PUT && act != put &&
            overwrites_place(act, put) && !is_older(act, put) && !view->read->span->is_final &&
-           act->span->node_id != view->read->span->node_id;
+           !is_on_same_node(act, view->read);
 }
 
 /* A read may lack a put if it may find no put at all in that place. */
@@ -573,7 +578,7 @@ static bool may_outlive_expiry(const view_t *view, const act_t *write, const act
         return false;
     FOR_EACH_ACT(act, view)
     {
-        if (act->verb == CAKE__VERB_ADD && act->span->node_id == write->span->node_id &&
+        if (act->verb == CAKE__VERB_ADD && (act->span->is_forwarded || is_on_same_node(act, write)) &&
             cake_hlc_unix_ms(act->span->most) >= earliest_ms(change))
             return true;
     }
@@ -743,8 +748,7 @@ const act_t *cake__model_stayed(const cake__history_t *history, const act_t *fir
         bool stays = is_write(write) && knows(&view, first, write);
         FOR_EACH_ACT(act, &view)
         {
-            const bool is_own_set =
-                is_document(act) && act->span->node_id == last->span->node_id && act->fate == CAKE__IS_DONE;
+            const bool is_own_set = is_document(act) && is_on_same_node(act, last) && act->fate == CAKE__IS_DONE;
             stays = stays && (is_own_set || !may_remove(&view, act, write)) && earliest_ms(act) > last->span->to_ms;
         }
         if (stays)

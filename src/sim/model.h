@@ -65,6 +65,7 @@ typedef struct cake__span {
     cake_hlc_t dropped_below; /* The node had received the keyspace drops below this timestamp. */
     bool has_restarted;       /* The node has restarted during the span. */
     bool is_final;            /* All replicas are equal. */
+    bool is_forwarded;        /* The keyspace is sharded, so the request may have run on any other node. */
     bool reads_quorum;        /* The span is a read at consistency level quorum. */
     bool has_format_2;        /* The node knew that all replicas support CAKE__FEATURE_FORMAT_2. */
     bool has_only_format_2;   /* No node of the run can have doubted that so far. */

@@ -48,12 +48,14 @@ static void on_progress(const char *message, void *arg)
     cake__note_of(command->node, CAKE__MARK_NONE, "progress: %s", message);
 }
 
-/* `forget` succeeds even if the votes of a stopped node cannot move yet. A second line then says what to do. */
+/* `forget` succeeds even if the votes of a stopped node cannot move yet. A second line then says what to do.
+ * Such a line remains after --confirm if a sharded keyspace has more replicas than there are nodes. */
 static void on_outcome(int err, const cake_cluster_outcome_t *outcome, void *arg)
 {
     cake__instruction_t *command = arg;
     const bool has_advice = err == 0 && command->operation.action == CAKE_CLUSTER_FORGET && !command->operation.drain &&
-                            strchr(outcome->message, '\n') != NULL;
+                            strchr(outcome->message, '\n') != NULL &&
+                            !(command->operation.confirm && command->node->trial->shards != NULL);
     end_attempt(command, has_advice ? CAKE_ECONFLICT : err, outcome->message);
     command->operation.confirm |= (outcome->needs_confirm || has_advice) && command->may_confirm;
     if (err == 0 && command->operation.action == CAKE_CLUSTER_WAIT && command->operation.signal == CAKE_SIGNAL_READY)

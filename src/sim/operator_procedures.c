@@ -252,11 +252,9 @@ static void return_fenced_node(cake__operator_run_t *run, cake__trial_node_t *no
 static cake__instruction_t removal_of(cake__operator_run_t *run, const cake__trial_node_t *node, uint32_t remaining)
 {
     run->trial->result->forgotten++;
-    return (cake__instruction_t){.operation = {.action = CAKE_CLUSTER_FORGET,
-                                               .node_id = node->id,
-                                               .drain = !node->is_out_of_service,
-                                               .confirm = remaining < cake__most_shard_replicas(run->trial)},
-                                 .may_confirm = remaining < run->database->replicas};
+    return (cake__instruction_t){
+        .operation = {.action = CAKE_CLUSTER_FORGET, .node_id = node->id, .drain = !node->is_out_of_service},
+        .may_confirm = remaining < run->database->replicas || remaining < cake__most_shard_replicas(run->trial)};
 }
 
 /* A node that was removed without --drain rejoins if it returns. */

@@ -189,8 +189,10 @@ static void draw_replaced(cake__trial_t *trial)
 {
     bool is_drawn = cake__below(trial, CAKE__TRIAL_DRAW_REPLACED, 2) != 0;
     uint32_t replace_ms = 1000 + (uint32_t)cake__below(trial, CAKE__TRIAL_DRAW_REPLACED, 10000);
-    bool is_for_it = trial->options.storage == CAKE_SIM_STORAGE_MEMORY && trial->options.workload == NULL &&
-                     !trial->plan.has_fetches && !is_on(trial, CAKE_SIM_DUPLICATE_ID);
+    bool is_built_in =
+        trial->options.workload == NULL || (trial->shards != NULL && !cake__has_operator_workload(trial));
+    bool is_for_it = trial->options.storage == CAKE_SIM_STORAGE_MEMORY && is_built_in && !trial->plan.has_fetches &&
+                     !is_on(trial, CAKE_SIM_DUPLICATE_ID);
     bool is_on_both = is_on(trial, CAKE_SIM_DISK_LOSS) && is_on(trial, CAKE_SIM_PAUSE);
     trial->plan.replace_ms = is_drawn && is_for_it && is_on_both ? replace_ms : 0;
 }

@@ -17,6 +17,7 @@
 #define QUEUE_NS       (15 * CAKE__SECOND_NS)
 #define CALL_NS        (10 * CAKE__SECOND_NS)
 #define STOP_NS        (30 * CAKE__SECOND_NS)
+#define WATCH_HOLD_MS  60000u /* A voter keeps tombstones this long for a watch on another node that has ended. */
 #define RESTART_ONE_IN 8
 #define COLLECT_ONE_IN 4
 #define CALM_NS        (15 * CAKE__SECOND_NS) /* by then all calls have ended or timed out */
@@ -291,6 +292,8 @@ void cake__settle(cake__trial_t *trial)
     uint64_t age_ms = trial->plan.tombstone_min_age_ms + trial->plan.clock_offset_ms * 2;
     if (trial->plan.hole_age_ms < 60000)
         age_ms += trial->plan.hole_age_ms;
+    if (trial->shards != NULL && (trial->shards->has_watches || trial->plan.follower_credit > 0))
+        age_ms += WATCH_HOLD_MS;
     if (!await(trial, "tombstones", cake__are_tombstones_gone, age_ms * CAKE_NS_PER_MS + PURGE_GRACE_NS) ||
         !await(trial, "watch", cake__are_followers_told, FOLLOWER_NS) ||
         !await(trial, "resources", cake__are_queues_empty, QUEUE_NS) ||

@@ -493,8 +493,7 @@ void cake__raise_floors(cake__trial_t *trial, const cake__op_t *op);       /* ch
 cake_hlc_t *cake__floor_of(const cake__trial_t *trial, uint32_t majority, size_t place);
 cake_hlc_t cake__floor_of_read(const cake__trial_t *trial, const cake__op_t *op);
 void cake__check_read(cake__trial_t *trial, const cake__op_t *op, const cake_result_t *result);
-void cake__check_scanned(cake__trial_t *trial, const cake__op_t *op, uint32_t key, const cake__stamp_t *before,
-                         cake_hlc_t found);
+void cake__check_scanned(cake__trial_t *trial, const cake__op_t *read, cake_hlc_t found);
 void cake__check_condition(cake__trial_t *trial, const cake__op_t *op, cake_hlc_t found);
 void cake__check_row(cake__disk_t *disk, const cake_write_t *write); /* check_rows.c: every row written */
 void cake__check_together(cake__disk_t *disk, const cake_write_t *write);

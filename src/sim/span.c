@@ -8,7 +8,7 @@ static uint64_t count_jumps(const cake__trial_t *trial)
     return trial->result->jumps + ((trial->plan.kinds & CAKE_SIM_CLOCK) != 0 && trial->calm_since_ns != 0);
 }
 
-static void observe_wall_clocks(cake__span_t *span, const cake__trial_node_t *node)
+static void observe_wall_clock(cake__span_t *span, const cake__trial_node_t *node)
 {
     const cake__trial_t *trial = node->trial;
     cake_env_t *env = cake__host_env(node->host);
@@ -21,6 +21,13 @@ static void observe_wall_clocks(cake__span_t *span, const cake__trial_node_t *no
         span->to_ms = CAKE__NEVER_MS - 1;
 }
 
+static void observe_wall_clocks(cake__span_t *span, const cake__trial_node_t *node)
+{
+    observe_wall_clock(span, node);
+    for (uint32_t i = 0; span->is_forwarded && i < node->trial->node_count; i++)
+        observe_wall_clock(span, node->trial->nodes[i]);
+}
+
 void cake__span_begin(cake__span_t *span, const cake__trial_node_t *node, uint64_t event)
 {
     *span = (cake__span_t){.node_id = node->id,
@@ -30,6 +37,7 @@ void cake__span_begin(cake__span_t *span, const cake__trial_node_t *node, uint64
                            .most = UINT64_MAX,
                            .from_ms = UINT64_MAX,
                            .jumps = count_jumps(node->trial),
+                           .is_forwarded = node->trial->shards != NULL,
                            .has_format_2 = cake__replicas_understand(node->store, CAKE__FEATURE_FORMAT_2)};
     observe_wall_clocks(span, node);
 }

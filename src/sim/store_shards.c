@@ -84,8 +84,9 @@ void cake__store_shards_plan(cake__trial_t *trial)
         plan->keyspaces = trial->options.keyspaces != 0 ? trial->options.keyspaces : 1 + below(trial, 2);
         plan->keyspaces = (uint32_t)cake__min_u64(plan->keyspaces, CAKE__SHARDED_SPACES_MAX);
     }
-    plan->calls = plan->streams = plan->follower_credit = plan->wait_share = plan->scan_share = 0;
-    plan->has_names = plan->has_versions = plan->has_kinds = false;
+    plan->calls = plan->streams = plan->wait_share = 0;
+    plan->has_names = plan->has_versions = false;
+    all->has_watches = below(trial, 8) == 0;
     all->resize_ms = below(trial, 8) == 0 ? 0 : 500 + below(trial, 4000);
     all->aim_share = below(trial, 3) * 15;
     all->replace_after_ms = below(trial, 2) == 0 ? 0 : 500 + below(trial, 8000);
@@ -184,11 +185,18 @@ bool cake__is_replica_of_key(const cake__trial_node_t *node, uint32_t keyspace, 
     return (cake__layout_find(layout, node->id) & cake__layout_voters(layout)) != 0;
 }
 
+/* A paused process may have been replaced by another process with its ID. */
+static bool has_two_processes(const cake__trial_node_t *node)
+{
+    return node->trial->replaced != NULL && node->trial->replaced->id == node->id;
+}
+
 bool cake__may_have_run(const cake__trial_node_t *node, const cake__op_t *op)
 {
     if (cake__has_run_locally(op))
         return node == op->node;
-    return cake__shard_of_key(op->trial, op->keyspace, op->keys[0])->voter_until_ns[node->id - 1] >= op->issued_ns;
+    return has_two_processes(node) ||
+           cake__shard_of_key(op->trial, op->keyspace, op->keys[0])->voter_until_ns[node->id - 1] >= op->issued_ns;
 }
 
 /* A voter passes a read on to another voter if it cannot start that read, or if the read is slow. */
@@ -201,14 +209,15 @@ bool cake__has_run_locally(const cake__op_t *op)
     const bool may_pass_on =
         trial->plan.pending_bytes != 0 || (trial->plan.kinds & CAKE_SIM_ALLOC) != 0 ||
         cake__world_now_ns(trial->world) - op->issued_ns >= trial->plan.timeout_ms / 4 * CAKE_NS_PER_MS;
-    return shard->voter_from_ns[op->node_id - 1] < op->issued_ns &&
+    return !has_two_processes(op->node) && shard->voter_from_ns[op->node_id - 1] < op->issued_ns &&
            shard->voter_until_ns[op->node_id - 1] == CAKE_NEVER && (op->kind <= CAKE__OP_DEL || !may_pass_on);
 }
 
 cake__trial_node_t *cake__writer_of(const cake__op_t *op)
 {
     const bool is_known = op->trial->shards != NULL && op->kind <= CAKE__OP_DEL && op->timestamp != 0;
-    return is_known ? op->trial->nodes[op->timestamp % CAKE__STAMP_CLASSES - 1] : op->node;
+    const uint64_t id = is_known ? op->timestamp % CAKE__STAMP_CLASSES : op->node_id;
+    return id == op->node_id ? op->node : op->trial->nodes[id - 1];
 }
 
 /* ---- Moves ------------------------------------------------------------------------------------------------------- */
@@ -344,7 +353,7 @@ void cake__store_shards_open(cake__trial_node_t *node)
         uint64_t *until_ns = &shard->voter_until_ns[node->id - 1];
         *until_ns = cake__min_u64(*until_ns, node->started_ns);
     }
-    struct cake__shards_observer *observer = &node->trial->shards->observers[node->id - 1];
+    struct cake__shards_observer *observer = &node->trial->shards->observers[has_two_processes(node) ? 0 : node->id];
     *observer = (struct cake__shards_observer){.listener.changed = on_changed, .node = node};
     node->store->options.capacity_bytes = CAPACITY_BYTES;
     cake__shards_listen(node->store, &observer->listener);

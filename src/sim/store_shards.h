@@ -36,6 +36,7 @@ typedef struct cake__observed_space {
 
 struct cake__trial_shards {
     bool is_created;
+    bool has_watches; /* Every node watches all keyspaces, which is too costly for most runs. */
     uint32_t space_count;
     cake__observed_space_t spaces[CAKE__SHARDED_SPACES_MAX + CAKE__KIND_SPACES];
     uint32_t resize_ms;        /* This is the mean time between two changes of a node's capacity, or 0. */
@@ -46,7 +47,7 @@ struct cake__trial_shards {
     struct cake__shards_observer {
         cake__shard_listener_t listener;
         cake__trial_node_t *node;
-    } observers[CAKE__TRIAL_NODES_MAX];
+    } observers[CAKE__TRIAL_NODES_MAX + 1]; /* The first one belongs to a process that has replaced another. */
 };
 
 #define CAKE__OBSERVED_SHARDS_FOR_EACH(shard, trial)                                                                   \

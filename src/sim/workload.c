@@ -1,6 +1,7 @@
 /* Runs the hooks of a user's workload: as nodes start and end, for the steps of clients, and for the rule at the
  * end. */
 #include "sim/groups.h"
+#include "sim/store_shards.h"
 
 #include <stdio.h>
 
@@ -112,6 +113,8 @@ void cake__workload_gone_all(cake__trial_t *trial)
 bool cake__is_foreign(const cake__trial_t *trial, cake_slice_t keyspace)
 {
     uint32_t number;
+    if (trial->shards != NULL) /* A sharded keyspace hides the rows that a node has written without knowing the plan. */
+        return !cake__is_shard_keyspace(keyspace) || !cake__keyspace_parse(trial, keyspace, &number);
     bool has_others = trial->options.workload != NULL && !cake__keyspace_parse(trial, keyspace, &number);
     return has_others || cake__is_of_kinds(keyspace) || (trial->redis != NULL && cake__is_of_redis(keyspace));
 }
