@@ -3,8 +3,12 @@
 
 #include <stdlib.h>
 
+#include "base/random.h"
 #include "store/documents/keyspace.h"
+#include "store/sharding/forward.h"
+#include "store/sharding/poll.h"
 #include "store/sharding/survey.h"
+#include "store/wire/wire.h"
 
 #define KEYS 200
 
@@ -354,6 +358,202 @@ static void old_failures_of_a_disk_cancel_no_move(void **state)
     voting_close(&voting);
 }
 
+static void a_quorum_read_survives_any_replica_that_hangs(void **state)
+{
+    voting_t voting = {0};
+    sharded_open(&voting, 6, 1, 5, NULL);
+    const int outsider = find_node(&voting, "key", false);
+    assert_int_equal(put_text(&voting.cluster, outsider, "key", "v", CAKE_ALL), 0);
+    for (int round = 0; round < 30; round++) {
+        cake__host_t *host = cake__world_host(voting.cluster.world, (uint32_t)(1 + (outsider + round % 5) % 6));
+        cake__host_pause(host);
+        assert_quorum(&voting, outsider, "key", "v");
+        cake__host_resume(host);
+        pass_ms(&voting, 5000);
+    }
+    voting_close(&voting);
+}
+
+/* ---- The rules of moves, with a test in place of the planner ---- */
+
+static void open_without_planner(voting_t *voting)
+{
+    sharded_open(voting, 4, 1, 3, NULL);
+    for (int id = 1; id <= 4; id++)
+        assert_int_equal(cake_registers_close(voting->nodes[id].registers), 0);
+}
+
+typedef struct {
+    cake_store_t *store;
+    cake_slice_t bytes;
+    const char *method;
+} message_t;
+
+static int adopt_plan(void *arg)
+{
+    const message_t *message = arg;
+    return cake__plan_adopt(message->store, message->bytes);
+}
+
+/* Tells the nodes a new layout of the only shard. All strings consist of node IDs. */
+static void impose(voting_t *voting, const char *nodes, cake__move_phase_t phase, const char *current, const char *next,
+                   const char *former)
+{
+    cake__layout_t layout = {.phase = phase};
+    for (int id = 1; id <= 4; id++) {
+        const cake__store_sharding_t *sharding = store_at(voting, id)->sharding;
+        const uint8_t flags = (strchr(current, '0' + id) != NULL ? CAKE__MEMBER_CURRENT : 0) |
+                              (strchr(next, '0' + id) != NULL ? CAKE__MEMBER_NEXT : 0);
+        if (flags != 0 || strchr(former, '0' + id) != NULL)
+            layout.members[layout.count++] =
+                (cake__shard_member_t){sharding->disk, sharding->zone, (uint16_t)id, flags};
+        layout.epoch = cake__max_u64(layout.epoch, sharding->version + 1);
+    }
+    const cake__store_plan_t plan = {layout.epoch, &sharded_at(voting, 1)->definition, 1, &layout, 1};
+    cake__buf_t bytes = {.alloc = &cake__libc_alloc};
+    cake__store_plan_encode(&plan, &bytes);
+    for (; *nodes != '\0'; nodes++) {
+        message_t message = {.store = store_at(voting, *nodes - '0'), .bytes = cake__buf_slice(&bytes)};
+        assert_int_equal(cake__store_run(message.store, adopt_plan, &message), 0);
+    }
+    cake__buf_free(&bytes);
+}
+
+/* Separates these nodes from the other nodes, and mends all other links. */
+static void split_off(voting_t *voting, const char *nodes)
+{
+    for (int a = 1; a <= 4; a++) {
+        for (int b = 1; b < a; b++)
+            cake__world_cut_both(voting->cluster.world, (uint32_t)a, (uint32_t)b,
+                                 (strchr(nodes, '0' + a) == NULL) != (strchr(nodes, '0' + b) == NULL));
+    }
+}
+
+static void the_joint_phase_requires_both_majorities(void **state)
+{
+    for (int id = 1; id <= 3; id += 2) {
+        voting_t voting = {0};
+        cake_doc_t *doc;
+        open_without_planner(&voting);
+        impose(&voting, "1234", CAKE__SHARD_JOINT, "123", "234", "");
+        assert_int_equal(put_text(&voting.cluster, id, "key", "old", CAKE_ALL), 0);
+        split_off(&voting, "12");
+        assert_int_equal(put_text(&voting.cluster, id, "key", "new", CAKE_QUORUM), CAKE_ECONSISTENCY);
+        split_off(&voting, "");
+        pass_ms(&voting, 10000);
+        split_off(&voting, "12");
+        assert_int_not_equal(cake_store_get_at(store_at(&voting, id), "ks", cake_key_str("key"), CAKE_QUORUM, &doc), 0);
+        voting_close(&voting);
+    }
+}
+
+static void a_response_under_a_newer_plan_does_not_count(void **state)
+{
+    voting_t voting = {0};
+    open_without_planner(&voting);
+    impose(&voting, "1234", CAKE__SHARD_STABLE, "123", "", "");
+    assert_int_equal(put_text(&voting.cluster, 1, "key", "old", CAKE_ALL), 0);
+    split_off(&voting, "12");
+    store_at(&voting, 1)->sharding->is_fetching = true; /* The plan is slow to arrive. */
+    impose(&voting, "234", CAKE__SHARD_STABLE, "234", "", "1");
+    assert_int_equal(put_text(&voting.cluster, 1, "key", "new", CAKE_QUORUM), CAKE_ECONSISTENCY);
+    voting_close(&voting);
+}
+
+static void a_new_replica_hears_half_of_the_replicas_that_have_stored_the_epoch(void **state)
+{
+    voting_t voting = {0};
+    open_without_planner(&voting);
+    impose(&voting, "1234", CAKE__SHARD_STABLE, "123", "", "");
+    pass_ms(&voting, 1000);
+    split_off(&voting, "1");
+    store_at(&voting, 2)->sharding->is_storing = true; /* Its disk is slow. */
+    impose(&voting, "1234", CAKE__SHARD_COPYING, "123", "234", "");
+    pass_ms(&voting, 1000);
+    assert_false(cake__shard_has_earlier_writes(shard_at(&voting, 4, "key")));
+    store_at(&voting, 2)->sharding->is_storing = false;
+    pass_ms(&voting, 1000);
+    assert_true(cake__shard_has_earlier_writes(shard_at(&voting, 4, "key")));
+    voting_close(&voting);
+}
+
+/* Node 3 has the document and misses the delete. Node 1 cannot fetch the plan that lists node 3. */
+static void purges_wait_for_new_and_former_replicas_of_the_newest_epoch(void **state)
+{
+    for (int is_former = 0; is_former <= 1; is_former++) {
+        voting_t voting = {0};
+        open_without_planner(&voting);
+        impose(&voting, "1234", CAKE__SHARD_STABLE, "12", "", "");
+        assert_int_equal(put_text(&voting.cluster, 1, "key", "v", CAKE_ALL), 0);
+        store_at(&voting, 1)->sharding->is_fetching = true;
+        impose(&voting, "234", CAKE__SHARD_COPYING, "12", "23", "");
+        pass_ms(&voting, 1000);
+        assert_int_equal(stats_at(&voting, 3).live, 1);
+        split_off(&voting, "3");
+        if (is_former)
+            impose(&voting, "24", CAKE__SHARD_STABLE, "12", "", "3");
+        assert_int_equal(cake_store_del(store_at(&voting, 2), "ks", cake_key_str("key"), CAKE_ALL), 0);
+        pass_ms(&voting, 20000);
+        assert_int_equal(stats_at(&voting, 1).tombstones, 1);
+        store_at(&voting, 1)->sharding->is_fetching = false;
+        pass_ms(&voting, 20000);
+        assert_int_equal(stats_at(&voting, 1).tombstones + stats_at(&voting, 2).tombstones, 2);
+        voting_close(&voting);
+    }
+}
+
+/* ---- Malformed messages ---- */
+
+static void ignore_reply(cake_reply_t *reply, void *arg)
+{
+    cake_reply_free(reply);
+}
+
+static int call_node_2(void *arg)
+{
+    const message_t *message = arg;
+    return cake__store_call(message->store, 2, message->method, &message->bytes, 1, 1000, ignore_reply, NULL);
+}
+
+/* Small bytes are likely to be valid counts, kinds and lengths. */
+static void put_noise(cake__buf_t *out, cake__random_t *random)
+{
+    for (uint64_t left = cake__random_below(random, 40); left > 0; left--)
+        cake__put_u8(out, (uint8_t)cake__random_below(random, cake__random_below(random, 8) == 0 ? 256 : 3));
+}
+
+static void malformed_messages_do_no_harm(void **state)
+{
+    static const char *const methods[] = {"plan", "poll", "survey", "forward", "forward", "forward"};
+    voting_t voting = {0};
+    cake__random_t random;
+    cake__random_init(&random, 1);
+    sharded_open(&voting, 3, 1, 3, NULL);
+    cake_store_t *store = store_at(&voting, 1);
+    for (size_t round = 0; round < 6000; round++) {
+        cake__buf_t out = {.alloc = &cake__libc_alloc}, request = {.alloc = &cake__libc_alloc};
+        const size_t method = round % CAKE_COUNT_OF(methods);
+        cake__put_hail(store, &out);
+        cake__put_varint(&out, store->sharding->version);
+        put_noise(method <= 3 ? &out : &request, &random);
+        if (method > 3) { /* The envelope is valid, so the noise reaches a handler. */
+            cake__put_u8(&out, (uint8_t)(1 + cake__random_below(&random, CAKE__FORWARD_KINDS)));
+            cake__put_u64(&out, round);
+            cake__put_string(&out, cake__slice_str(shard_at(&voting, 1, "key")->name));
+            cake__put_varint(&out, 10);
+            cake__put_u64(&out, UINT64_MAX);
+            cake__put_string(&out, cake__buf_slice(&request));
+        }
+        assert_int_equal(
+            cake__store_run(store, call_node_2, &(message_t){store, cake__buf_slice(&out), methods[method]}), 0);
+        cake__buf_free(&out);
+        cake__buf_free(&request);
+        pass_ms(&voting, 1);
+    }
+    fill(&voting, 3);
+    voting_close(&voting);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -368,6 +568,12 @@ int main(void)
         cmocka_unit_test(a_node_with_a_wrong_clock_forwards_reads_but_no_writes),
         cmocka_unit_test(old_failures_of_a_disk_cancel_no_move),
         cmocka_unit_test(a_new_replica_gives_up_a_source_that_has_erased_its_copy),
+        cmocka_unit_test(a_quorum_read_survives_any_replica_that_hangs),
+        cmocka_unit_test(the_joint_phase_requires_both_majorities),
+        cmocka_unit_test(a_response_under_a_newer_plan_does_not_count),
+        cmocka_unit_test(a_new_replica_hears_half_of_the_replicas_that_have_stored_the_epoch),
+        cmocka_unit_test(purges_wait_for_new_and_former_replicas_of_the_newest_epoch),
+        cmocka_unit_test(malformed_messages_do_no_harm),
     };
     cmocka_set_test_filter(getenv("CAKE_TEST_ONLY"));
     return cmocka_run_group_tests(tests, NULL, NULL);

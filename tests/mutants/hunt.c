@@ -6,7 +6,8 @@
  * failed.
  *
  * hunt FROM COUNT consistent: runs the seeds of `datacake sim --workload consistent --faults all,alloc` instead.
- * hunt FROM COUNT merging: runs the seeds of `datacake sim --workload merging` instead. */
+ * hunt FROM COUNT merging: runs the seeds of `datacake sim --workload merging` instead.
+ * hunt FROM COUNT sharded-store: runs those of `datacake sim --workload sharded-store --faults all,alloc`. */
 #include <signal.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -133,6 +134,11 @@ int main(int argc, char **argv)
                                            .storage = CAKE_SIM_STORAGE_MEMORY};
         if (strcmp(workload, "merging") == 0)
             options = (cake_sim_options_t){.size = sizeof options, .workload = cake_sim_merging_workload()};
+        if (strcmp(workload, "sharded-store") == 0)
+            options = (cake_sim_options_t){.size = sizeof options,
+                                           .workload = cake_sim_sharded_store_workload(),
+                                           .seconds = 30,
+                                           .faults = CAKE_SIM_ALL | CAKE_SIM_ALLOC};
         const struct itimerval limit = {.it_value.tv_sec = SEED_SECONDS_MAX};
         setitimer(ITIMER_PROF, &limit, NULL);
         seeds++;
