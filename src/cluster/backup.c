@@ -242,8 +242,8 @@ static int store_chunk(backup_t *backup, cake_storage_t *storage, uint64_t numbe
                         .value = chunk,
                         .hlc = 1,
                         .dot = {1, number + 1}};
-    int err = cake_id_of_key(row.key, &row.id);
-    err = err != 0 ? err : storage->ops->write(storage, &(cake_batch_t){.writes = &row, .write_count = 1});
+    (void)cake_id_of_key(row.key, &row.id);
+    const int err = storage->ops->write(storage, &(cake_batch_t){.writes = &row, .write_count = 1});
     return err == 0 ? 0
                     : cake__outcome_say(&backup->outcome, err, "cannot write %s: %s", backup->path, cake_strerror(err));
 }

@@ -66,7 +66,7 @@ static void restore_first_node(voting_t *voting)
 static void a_backup_has_the_writes_that_its_node_has_missed(void **state)
 {
     voting_t voting = {0};
-    cake__buf_t chunks[2];
+    cake__buf_t chunks[2] = {0};
     cake_cluster_outcome_t outcome = CAKE_CLUSTER_OUTCOME_INIT;
     cake_shard_progress_t interrupted = CAKE_SHARD_PROGRESS_INIT, whole = interrupted, again = interrupted;
     sharded_open(&voting, 3, 4, 3, NULL);
@@ -107,6 +107,46 @@ static void a_backup_has_the_writes_that_its_node_has_missed(void **state)
     voting_close(&voting);
 }
 
+static int skip_store(cake_storage_t *storage, const char *dir)
+{
+    return 0;
+}
+
+static int open_shards(const char *path, cake_storage_t **storage, void *arg)
+{
+    assert_string_equal(path, "b/shards");
+    *storage = arg;
+    return 0;
+}
+
+/* Node 4 joins after the load, and receives the missing replicas. */
+static void cake_backup_includes_the_shards(void **state)
+{
+    voting_t voting = {0};
+    sharded_open(&voting, 3, 4, 2, NULL);
+    assert_int_equal(put(&voting, 1, "ks", "key", 1), 0);
+    make_disk(&voting, 4);
+    cake_storage_t *shards = voting.nodes[4].storage, *store = voting.cluster.members[1].storage;
+    const cake_storage_ops_t *own = store->ops;
+    cake_storage_ops_t ops = *own;
+    ops.backup = skip_store;
+    store->ops = &ops;
+    const cake_backup_options_t options = {
+        .size = sizeof options, .dir = "b", .open = open_shards, .parts = CAKE_BACKUP_STORE, .arg = shards};
+    assert_int_equal(cake_backup(node_at(&voting, 1), &options, NULL), 0);
+    store->ops = own;
+
+    restore_first_node(&voting);
+    assert_int_equal(cake_restore_shards(node_at(&voting, 1), shards, NULL), 0);
+    lose_disk(&voting, 4);
+    add_node(&voting);
+    pass_ms(&voting, 10000);
+    await_placement(&voting);
+    assert_int_equal(cake__shards_held(store_at(&voting, 4)), 4);
+    assert_true(stamp_of(&voting, 4, "ks", "key") > 0);
+    voting_close(&voting);
+}
+
 static void ignore(const cake_result_t *result, void *arg)
 {
 }
@@ -125,7 +165,7 @@ static bool delete_during_copy(void *arg)
 static void a_copy_reports_a_delete_and_starts_again(void **state)
 {
     voting_t voting = {0};
-    cake__buf_t chunks[2];
+    cake__buf_t chunks[2] = {0};
     sharded_open(&voting, 3, 1, 3, NULL);
     cake_copy_options_t options = {.size = sizeof options, .from = "old", .to = "new", .shards = 1};
     assert_int_equal(cake_keyspace_copy(node_at(&voting, 2), &options, NULL), CAKE_ENOTFOUND);
@@ -179,6 +219,7 @@ int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(a_backup_has_the_writes_that_its_node_has_missed),
+        cmocka_unit_test(cake_backup_includes_the_shards),
         cmocka_unit_test(a_copy_reports_a_delete_and_starts_again),
         cmocka_unit_test(a_copy_to_the_same_name_moves_hidden_documents),
     };
