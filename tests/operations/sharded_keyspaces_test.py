@@ -2,6 +2,7 @@
 import json
 import pathlib
 import sys
+import urllib.parse
 
 sys.path.append(str(pathlib.Path(__file__).resolve().parents[1]))
 from processes import main, refused, wait_for
@@ -86,6 +87,48 @@ def test_bad_input_names_the_cause(cluster):
     assert b"last copy of shards" in result.out and b"5 of keyspace solo" in result.out, result.out
     succeed(other, "forget", str(owner), "--confirm")
     assert other.put("solo", "a", b"1").status == 200
+
+
+def read_events(node, path, count):
+    """Returns the keys of this many events, and the first ID that covers them all."""
+    connection = node.client()
+    connection.request("GET", path)
+    response = connection.getresponse()
+    assert response.status == 200, response.read()
+    keys, position = [], None
+    for line in response:
+        if line.startswith(b"data: "):
+            keys.append(json.loads(line[6:])["key"])
+        elif line.startswith(b"id: "):
+            position = line[4:].strip().decode()
+        elif line == b"\n" and position is not None and len(keys) >= count:
+            break
+        elif line == b"\n":
+            position = None
+    connection.close()
+    return keys, position
+
+
+def test_listings_watches_and_verify_cover_all_shards(cluster):
+    first, second, third = cluster.of(3, *MEMORY)
+    succeed(first, "keyspace", "create", "orders", "--shards", "1024", "--replicas", "1")
+    fill(first, "orders")
+    expected = sorted(f"key-{i}" for i in range(DOCUMENTS))
+    assert [json.loads(line)["key"] for line in second.run("export", "orders").out.splitlines()] == expected
+
+    keys, position = read_events(second, "/watch/orders?after=", DOCUMENTS)
+    assert sorted(keys) == expected
+    assert first.put("orders", "late", b"1").status == 200
+    assert read_events(third, "/watch/orders?after=" + urllib.parse.quote(position, safe=""), 1)[0] == ["late"]
+
+    result = first.run("verify", "--json")
+    assert result.status == 0, result.err
+    assert sum(json.loads(line)["documents"] for line in result.out.splitlines()) == DOCUMENTS + 1
+
+    third.kill()
+    result = first.run("export", "orders")
+    assert result.status != 0 and "of keyspace orders: all its replicas (node 3) are down" in result.err, result.err
+    assert first.run("verify").status != 0
 
 
 if __name__ == "__main__":

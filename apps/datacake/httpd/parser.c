@@ -23,9 +23,19 @@ static int refuse(parser_t *parser, unsigned status, const char *why)
     return -1;
 }
 
+static bool is_watch(const parser_t *parser, const char *data, size_t len)
+{
+    static const char start[] = "GET\0/watch/";
+    const size_t kept = parser->head.len < sizeof(start) - 1 ? parser->head.len : sizeof(start) - 1;
+    const size_t rest = sizeof(start) - 1 - kept;
+    return kept > 0 && memcmp(parser->head.data, start, kept) == 0 && len >= rest &&
+           memcmp(data, start + kept, rest) == 0;
+}
+
 static int keep(parser_t *parser, const char *data, size_t len)
 {
-    if (len > PARSER_HEAD_MAX - parser->head.len)
+    const size_t total = parser->head.len + len;
+    if (total > PARSER_HEAD_MAX && (total > PARSER_WATCH_HEAD_MAX || !is_watch(parser, data, len)))
         return parser->stage == PARSER_LINE ? refuse(parser, 414, "the request line is too long")
                                             : refuse(parser, 431, "the headers are too long");
     text_append(&parser->head, data, len);

@@ -10,8 +10,9 @@
 #include "common/text.h"
 #include "httpd/framing.h"
 
-#define PARSER_HEAD_MAX    (32u << 10) /* bytes of the first line and the headers */
-#define PARSER_HEADERS_MAX 256u
+#define PARSER_HEAD_MAX       (32u << 10)  /* bytes of the first line and the headers */
+#define PARSER_WATCH_HEAD_MAX (256u << 10) /* A request that resumes a watch has a position for each shard. */
+#define PARSER_HEADERS_MAX    256u
 
 typedef enum parser_stage { PARSER_LINE, PARSER_HEADERS, PARSER_BODY, PARSER_WHOLE, PARSER_REFUSED } parser_stage_t;
 
