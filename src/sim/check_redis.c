@@ -88,6 +88,9 @@ static bool is_explained(const cake__act_t *act, const cake__answer_t *error)
     bool has_level = trial->redis->level != CAKE_NONE;
     if (act->span->is_final)
         return false;
+    if (act->span->is_forwarded &&
+        (is_error(error, "UNCERTAIN") || is_error(error, "NOREPLICAS") || is_error(error, "TRYAGAIN")))
+        return true;
     if (is_error(error, "WRONGTYPE"))
         return act->verb <= CAKE__VERB_REMOVE && may_be_other_type(act);
     if (is_error(error, "EXECABORT")) /* there was no memory for its commands */
@@ -120,6 +123,7 @@ static void fail(cake__act_t *act, const cake__answer_t *error)
 {
     cake__trial_node_t *node = cake__talk_of(act)->node;
     bool is_unsure = is_error(error, "UNCERTAIN") || (node->trial->plan.kinds & CAKE_SIM_DISK_ERROR) != 0;
+    is_unsure |= act->span->is_forwarded && act->verb == CAKE__VERB_FLUSH; /* Other shards may have been flushed. */
     act->fate = is_unsure ? CAKE__MAY_BE : CAKE__IS_REFUSED;
     cake__note_of(node, CAKE__MARK_NONE, "redis %u fails: %.*s", (unsigned)act->number, (int)error->text.len,
                   (const char *)error->text.data);
@@ -135,7 +139,8 @@ void cake__check_unanswered(const cake__talk_t *talk)
     const cake__faults_t *net = &trial->plan.net;
     double rates = net->stall_rate + net->reset_rate + net->half_open_rate + net->black_hole_rate +
                    net->connect_refuse_rate + net->connect_timeout_rate + net->lane_stall_rate + net->alloc_fail_rate;
-    bool may_wait = trial->plan.pause_ms != 0 || trial->plan.slow_ms != 0 || trial->plan.replace_ms != 0;
+    bool may_wait =
+        trial->plan.pause_ms != 0 || trial->plan.slow_ms != 0 || trial->plan.replace_ms != 0 || talk->span.is_forwarded;
     cake__act_t *const *acts = &trial->redis->acts[talk->first];
     cake__note_of(talk->node, CAKE__MARK_NONE, "redis %u is not %s", (unsigned)talk->first,
                   talk->is_sent ? "answered" : "sent");
@@ -243,6 +248,10 @@ static const char *compare_order(const whole_t *range, const cake__sight_t *sigh
 static const char *compare_keys(const whole_t *parts, const cake__act_t *look, const cake__sight_t *sight)
 {
     uint32_t keys = read_keys(&parts[CAKE__LOOK_KEYS], 0), count = parts[CAKE__LOOK_KEYS].count;
+    if (look->span->is_forwarded)
+        return parts[CAKE__LOOK_KEYS].head.number != (sight->type != CAKE__MODEL_NONE)
+                   ? "gave inconsistent replies to TYPE and EXISTS"
+                   : NULL;
     if (keys >> CAKE__REDIS_KEYS != 0 || (uint32_t)__builtin_popcount(keys) != count)
         return "returned a key twice, or a key that was never written";
     if ((keys >> look->key & 1) != (sight->type != CAKE__MODEL_NONE))
@@ -333,7 +342,7 @@ static void read_unchanged_ttl(cake__act_t *change)
     change->fate = CAKE__IS_REFUSED;
     for (uint32_t i = 0; i < history->count && change->ends_ms != 0; i++) {
         const cake__act_t *act = history->acts[i];
-        if (act->verb != CAKE__VERB_ADD || act->span->node_id != change->span->node_id)
+        if (act->verb != CAKE__VERB_ADD || (act->span->node_id != change->span->node_id && !act->span->is_forwarded))
             continue;
         change->type = change->fate == CAKE__IS_REFUSED || change->type == act->type ? act->type : CAKE__MODEL_NONE;
         change->fate = CAKE__MAY_BE;

@@ -46,7 +46,7 @@ static void check_majority(cake__trial_t *trial, const cake__observed_shard_t *s
 void cake__check_majorities(cake__trial_t *trial, const cake__observed_shard_t *shard)
 {
     const uint32_t keyspace = shard->space->number;
-    if (keyspace >= trial->plan.keyspaces || !cake__do_quorums_hold(trial, keyspace))
+    if (keyspace >= trial->plan.keyspaces || shard->layout.load != 0 || !cake__do_quorums_hold(trial, keyspace))
         return;
     const uint32_t centers = cake__has_lost_disks(trial) ? 0 : trial->plan.data_centers;
     for (uint32_t key = 0; key < trial->plan.keys; key++) {

@@ -8,11 +8,11 @@ void cake__check_change(cake__trial_node_t *node, const cake_change_t *change)
     cake__trial_t *trial = node->trial;
     uint32_t keyspace, key, number, item;
     trial->result->changes_told++;
-    if (trial->shards != NULL ? cake__is_of_kinds(cake__slice_str(change->keyspace))
-                              : cake__is_foreign(trial, cake__slice_str(change->keyspace)))
+    const cake_slice_t name = cake__slice_str(change->keyspace);
+    if (trial->shards != NULL ? cake__is_of_kinds(name) || cake__is_of_redis(name) : cake__is_foreign(trial, name))
         return;
-    if (!cake__keyspace_parse(trial, cake__slice_str(change->keyspace), &keyspace) ||
-        !cake__key_parse(trial, change->key, &key) || key >= trial->plan.keys) {
+    if (!cake__keyspace_parse(trial, name, &keyspace) || !cake__key_parse(trial, change->key, &key) ||
+        key >= trial->plan.keys) {
         cake__violation(trial, "watch", "the watch on node %u reported a key that was never written", node->id);
         return;
     }

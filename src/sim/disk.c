@@ -182,6 +182,18 @@ static bool changes_nothing(const cake_batch_t *batch)
            memcmp(&writes[0].id, &writes[1].id, sizeof writes[0].id) == 0;
 }
 
+/* A restore stores a document of a shard with a header, which has the original timestamp. */
+static cake_write_t without_header(const cake_write_t *write)
+{
+    cake_write_t plain = *write;
+    if (write->kind == CAKE_WRITE_PUT) {
+        const cake__row_contents_t contents = cake__row_contents(write->value, write->hlc, write->dot);
+        plain.value = contents.value;
+        plain.hlc = contents.hlc;
+    }
+    return plain;
+}
+
 static int apply(cake__disk_t *disk, unsigned lane, const cake_batch_t *batch)
 {
     cake_batch_t inner = *batch;
@@ -199,10 +211,11 @@ static int apply(cake__disk_t *disk, unsigned lane, const cake_batch_t *batch)
             cake__check_may_turn_up(disk->trial, &batch->writes[i]);
             continue;
         }
-        if (batch->writes[i].kind != CAKE_WRITE_ERASE)
-            cake__check_row(disk, &batch->writes[i]);
-        if (batch->writes[i].kind == CAKE_WRITE_ERASE || disk->rows != NULL)
-            note_row(disk, &batch->writes[i]);
+        const cake_write_t write = without_header(&batch->writes[i]);
+        if (write.kind != CAKE_WRITE_ERASE)
+            cake__check_row(disk, &write);
+        if (write.kind == CAKE_WRITE_ERASE || disk->rows != NULL)
+            note_row(disk, &write);
     }
     for (size_t i = 0; err == 0 && i < batch->meta_count; i++)
         note_erasure(disk, &batch->metas[i]);
@@ -374,8 +387,11 @@ static int on_row(void *arg, const cake_row_t *row)
     cake__stamp_t *out = arg;
     uint32_t item;
     *out = (cake__stamp_t){row->hlc, row->dot, CAKE__OP_NONE, row->is_tombstone, false};
-    if (!row->is_tombstone)
-        (void)cake__value_parse(row->value, &out->op, &item);
+    if (row->is_tombstone)
+        return 0;
+    const cake__row_contents_t contents = cake__row_contents(row->value, row->hlc, row->dot);
+    out->hlc = contents.hlc;
+    (void)cake__value_parse(contents.value, &out->op, &item);
     return 0;
 }
 
@@ -448,6 +464,7 @@ void cake__disk_new(cake__trial_t *trial, cake__trial_node_t *node)
     disk->base.ops = &disk->ops;
     disk->ops.flags |= trial->plan.has_fetches ? CAKE_STORAGE_FETCHES : 0;
     disk->is_empty = true;
+    cake__buf_init(&disk->shard_backup, &cake__libc_alloc);
     disk->seen = cake__sim_alloc(cake__seen_bytes(trial));
     disk->erased = cake__sim_alloc(cake__seen_bytes(trial));
     bool is_of_user = workload != NULL && workload->open_storage != NULL;
@@ -466,6 +483,7 @@ void cake__disk_free(cake__disk_t *disk)
     cake__disk_crash(disk, false);
     cake__files_free(disk->files);
     cake__backup_free(disk);
+    cake__buf_free(&disk->shard_backup);
     cake__votes_free(disk->votes);
     cake__votes_free(disk->wal);
     cake__votes_free(disk->snapshots);

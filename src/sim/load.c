@@ -318,7 +318,8 @@ static bool is_for_this_run(cake__trial_t *trial)
 {
     const cake__plan_t *plan = &trial->plan;
     return trial->redis != NULL && below(trial, plan->load_one_in) == 0 && trial->node_count > 1 &&
-           !plan->has_versions && !plan->has_fetches && plan->queue_bytes == 0 && plan->latency_max_ns <= TICK_NS / 2;
+           trial->shards == NULL && !plan->has_versions && !plan->has_fetches && plan->queue_bytes == 0 &&
+           plan->latency_max_ns <= TICK_NS / 2;
 }
 
 static bool has_rejected_dots(const cake__trial_node_t *node)

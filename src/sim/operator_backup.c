@@ -16,6 +16,35 @@ static int open_part(const char *path, cake_storage_t **storage, void *arg)
     return 0;
 }
 
+static void export_shards(cake__trial_node_t *node)
+{
+    cake_cluster_outcome_t outcome = CAKE_CLUSTER_OUTCOME_INIT;
+    cake_shard_export_t *exporter = NULL;
+    cake_slice_t chunk;
+    cake__buf_clear(&node->disk.shard_backup);
+    int err = cake_shard_export_open(node->node, NULL, NULL, &exporter, &outcome);
+    while (err == 0 && (err = cake_shard_export_next(exporter, &chunk, &outcome)) == 0 && chunk.len > 0)
+        cake__put_string(&node->disk.shard_backup, chunk);
+    cake_shard_export_close(exporter);
+    if (err != 0)
+        cake__violation(node->trial, "progress", "node %u has not exported the shards: %.200s", node->id,
+                        outcome.message);
+}
+
+void cake__restore_shards(cake__trial_node_t *node)
+{
+    cake_cluster_outcome_t outcome = CAKE_CLUSTER_OUTCOME_INIT;
+    cake_shard_progress_t progress = CAKE_SHARD_PROGRESS_INIT;
+    cake__reader_t reader = cake__reader(node->disk.shard_backup.data, node->disk.shard_backup.len);
+    int err = 0;
+    cake__note_of(node, CAKE__MARK_EVENT, "loads the sharded keyspaces");
+    while (err == 0 && !progress.is_complete)
+        err = cake_shard_load(node->node, cake__get_string(&reader, CAKE_SHARD_CHUNK_MAX), &progress, &outcome);
+    if (err != 0)
+        cake__violation(node->trial, "progress", "node %u has not loaded the shards: %.200s", node->id,
+                        outcome.message);
+}
+
 void cake__back_up_cluster(cake__trial_node_t *node)
 {
     cake__disk_t *disk = &node->disk;
@@ -23,6 +52,8 @@ void cake__back_up_cluster(cake__trial_node_t *node)
     cake__votes_t *parts[PARTS];
     for (unsigned lane = 0; lane < disk->lane_count; lane++)
         cake__backup_lane(disk, lane);
+    if (node->trial->shards != NULL)
+        export_shards(node);
     for (size_t i = 0; i < PARTS; i++)
         parts[i] = cake__votes_create(disk, "backup rows");
     const cake_backup_options_t options = {.size = sizeof options,

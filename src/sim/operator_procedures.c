@@ -485,9 +485,10 @@ static void restore_cluster(cake__operator_run_t *run)
     forget_log(run);
     cake__expect_replicas(run, CAKE__DEFAULT_VOTERS); /* A new cluster does not inherit the replica count. */
     source->is_out_of_service = false;
+    cake__store_shards_forget(trial);
     if (has_later_writes)
         forgive_losses(run, first_demand);
-    run->are_clients_paused = false;
+    run->are_clients_paused = trial->shards != NULL;
     cake__storm_begin(run);
     start_node(source);
     if (!cake__await_signal(run, source, CAKE_SIGNAL_READY))
@@ -496,6 +497,13 @@ static void restore_cluster(cake__operator_run_t *run)
         return_fenced_node(run, other);
     if (draw_below(run, 2) == 0)
         add_nodes(run, 2);
+    if (trial->shards != NULL && !cake__has_failed(trial)) {
+        cake__storm_end(run);
+        if (cake__await_signal_of_all(run, CAKE_SIGNAL_READY))
+            cake__restore_shards(source);
+        cake__store_shards_forget(trial);
+        run->are_clients_paused = false;
+    }
 }
 
 /* ---- Sequences --------------------------------------------------------------------------------------------------- */
@@ -521,7 +529,7 @@ static bool try_any_procedure(cake__operator_run_t *run)
         dispute_replicas(run);
     else if ((choice == 10 || choice == 11) && voters >= 2 && (!is_sharded(run) || voters == members))
         recover_cluster(run);
-    else if ((choice == 12 && run->trial->shards == NULL) || (choice == 11 && is_sharded(run)))
+    else if (choice == 12 || (choice == 11 && is_sharded(run)))
         restore_cluster(run);
     else
         return false;

@@ -6,6 +6,7 @@
  *   cake_store_verify     as healing begins, while nodes catch up: nothing is damaged, so nothing may be found. And in
  *                         the end, after a row of the storage was erased: that row has to be found and mended. */
 #include "sim/sim.h"
+#include "sim/store_shards.h"
 
 #include <stdio.h>
 
@@ -137,7 +138,7 @@ static cake__trial_node_t *draw_node(cake__trial_t *trial)
     cake__trial_node_t *node = trial->nodes[below(trial, trial->node_count)];
     bool is_drawn = below(trial, VERIFY_ONE_IN) == 0;
     bool is_ready = node->state == CAKE__IS_UP && node->waiting == 0 && node->store->is_joined;
-    return is_drawn && is_ready && trial->shards == NULL ? node : NULL;
+    return is_drawn && is_ready ? node : NULL;
 }
 
 void cake__verify_some(cake__trial_t *trial)
@@ -161,7 +162,7 @@ void cake__verify_damaged(cake__trial_t *trial)
         cake__stamp_t row;
         verifying.keyspace = (uint32_t)((first + i) % places / trial->plan.keys);
         verifying.key = (uint32_t)((first + i) % places % trial->plan.keys);
-        verifying.has_damage = trial->node_count > 1 &&
+        verifying.has_damage = trial->node_count > 1 && cake__fewest_shard_replicas(trial) > 1 &&
                                cake__disk_row(&verifying.node->disk, verifying.keyspace, verifying.key, &row) &&
                                !row.is_tombstone;
     }

@@ -37,8 +37,12 @@ static void add_look(cake__talk_t *talk, const char *key)
         {"SMEMBERS", ""}, {"ZSCAN", " 0"},     {"LRANGE", " 0 -1"}, {"HLEN", ""},
         {"SCARD", ""},    {"ZCARD", ""},       {"LLEN", ""},        {"ZRANGE", " 0 -1 WITHSCORES"},
         {"KEYS", "*"},    {"DBSIZE", ""}};
-    for (size_t i = 0; i < CAKE__LOOK_PARTS; i++)
-        cake__talk_add(talk, "%s %s%s", parts[i][0], i < CAKE__LOOK_KEYS ? key : "", parts[i][1]);
+    for (size_t i = 0; i < CAKE__LOOK_PARTS; i++) {
+        if (i >= CAKE__LOOK_KEYS && talk->span.is_forwarded) /* A transaction cannot list the keys of all shards. */
+            cake__talk_add(talk, "EXISTS %s", key);
+        else
+            cake__talk_add(talk, "%s %s%s", parts[i][0], i < CAKE__LOOK_KEYS ? key : "", parts[i][1]);
+    }
 }
 
 static void write_change(const cake__act_t *act, char *out, size_t size)
@@ -157,13 +161,15 @@ static bool assign_bit(struct cake__redis *redis, cake__act_t *act)
     return true;
 }
 
-static void draw_act(cake__talk_t *talk)
+/* `first` is the first act of the transaction, or NULL. In a sharded keyspace, a transaction has only one key. */
+static void draw_act(cake__talk_t *talk, const cake__act_t *first)
 {
     cake__trial_t *trial = talk->node->trial;
     struct cake__redis *redis = trial->redis;
     if (below(trial, BUSY_FOR) == 0)
         redis->busy = (uint32_t)below(trial, CAKE__REDIS_KEYS);
     cake__act_t act = {.key = (uint8_t)(below(trial, 3) != 0 ? redis->busy : below(trial, CAKE__REDIS_KEYS))};
+    act.key = first != NULL && talk->span.is_forwarded ? first->key : act.key;
     bool is_other = redis->is_mixed && below(trial, 3) == 0;
     act.type = (cake__model_type_t)(is_other ? below(trial, CAKE__MODEL_NONE) : act.key % CAKE__MODEL_NONE);
     act.verb = draw_verb(trial, act.type);
@@ -193,7 +199,7 @@ static void draw_group(cake__talk_t *talk)
     }
     uint32_t first = redis->count;
     for (uint64_t left = below(trial, 4) == 0 ? 2 + below(trial, 3) : 1; left > 0; left--)
-        draw_act(talk);
+        draw_act(talk, redis->count > first ? redis->acts[first] : NULL);
     if (redis->count - first > 1 || redis->acts[first]->verb == CAKE__VERB_LOOK)
         redis->acts[first]->together = (uint8_t)(redis->count - first);
 }

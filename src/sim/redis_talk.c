@@ -99,7 +99,8 @@ static bool has_all(const cake__talk_t *talk)
 static bool is_idle(const cake__talk_t *talk)
 {
     const cake__trial_node_t *node = talk->node;
-    return node->state == CAKE__IS_UP && node->starts == talk->span.starts && node->store->lanes->pending_bytes == 0 &&
+    return !talk->span.is_forwarded && node->state == CAKE__IS_UP && node->starts == talk->span.starts &&
+           node->store->lanes->pending_bytes == 0 &&
            node->trial->redis->changes[node->id] + node->store->documents->untold == talk->changes;
 }
 

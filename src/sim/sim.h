@@ -137,6 +137,7 @@ typedef struct cake__disk {
     bool is_refusing[CAKE__TRIAL_LANES_MAX]; /* the last batch of this run failed */
     uint64_t batches[CAKE__TRIAL_LANES_MAX]; /* that were written */
     struct cake__backup *backup;             /* or NULL */
+    cake__buf_t shard_backup;                /* This buffer has the chunks of the sharded keyspaces of a backup. */
     struct cake__votes *votes;               /* the storage of registers; or NULL */
     struct cake__votes *wal, *snapshots;     /* These are the storages of groups, or NULL. */
 } cake__disk_t;
@@ -459,6 +460,8 @@ bool cake__has_operator_workload(const cake__trial_t *trial);
 void cake__back_up_cluster(cake__trial_node_t *node);
 /* Turns the disk, which holds such a backup, into a new cluster. The node must be down. */
 void cake__restore_cluster(cake__trial_node_t *node);
+/* Loads the sharded keyspaces of that backup into the new cluster, which is running. */
+void cake__restore_shards(cake__trial_node_t *node);
 void cake__operator_plan(cake__trial_t *trial);
 void cake__operator_run(cake__trial_t *trial); /* Runs all phases, from the first start to the shutdown. */
 

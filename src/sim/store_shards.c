@@ -7,6 +7,7 @@
 #include "base/slot.h"
 #include "sim/groups.h"
 #include "sim/kinds.h"
+#include "sim/redis.h"
 
 #define OPERATOR_ONE_IN 5u
 #define DEFAULT_WRITES  200u
@@ -97,6 +98,9 @@ void cake__store_shards_plan(cake__trial_t *trial)
     }
     for (uint32_t i = 0; plan->has_kinds && i < CAKE__KIND_SPACES; i++)
         add_space(trial, cake__kind_spaces[i]);
+    plan->has_redis = plan->has_kinds && below(trial, 2) == 0;
+    if (plan->has_redis)
+        add_space(trial, CAKE__REDIS_KEYSPACE);
 }
 
 cake_cluster_operation_t cake__creation_of(const cake__observed_space_t *space)
@@ -314,6 +318,8 @@ static void take_layout(cake__trial_node_t *node, cake__observed_shard_t *shard,
     all->moves_in_faults += has_moved && trial->is_chaotic;
     all->canceled_moves += has_ended && !has_moved;
     shard->layout = *layout;
+    if (layout->load != 0)
+        return;
     shard->space->fewest_replicas =
         (unsigned)cake__min_u64(shard->space->fewest_replicas, (uint64_t)__builtin_popcountll(current_nodes(layout)));
     cake__note_of(node, CAKE__MARK_EVENT, "shard %u of %s has epoch %" PRIu64 ": %s", shard->index, shard->space->name,

@@ -3,7 +3,7 @@
  *   store_shards.c        draws and creates the keyspaces, follows their layouts, and causes moves
  *   check_store_shards.c  checks the copies of acknowledged writes, and the placement after the faults
  *
- * The clients and their checkers are those of the default workload (clients.c and kinds.h), or those of the operator
+ * The clients and their checkers are those of the default workload (clients.c, kinds.h and redis.h), or those of the operator
  * (operator.h). This file tells the checkers which nodes are the replicas of a key. */
 #ifndef CAKE_SIM_STORE_SHARDS_H
 #define CAKE_SIM_STORE_SHARDS_H
@@ -28,7 +28,7 @@ typedef struct cake__observed_shard {
 
 typedef struct cake__observed_space {
     char name[32];
-    uint32_t number; /* The keyspaces of clients.c come first, and those of kinds.h follow. */
+    uint32_t number; /* The keyspaces of clients.c come first, and those of kinds.h and redis.h follow. */
     unsigned shard_count, replicas;
     unsigned fewest_replicas; /* A drain with --confirm can leave fewer replicas than the keyspace asks for. */
     cake__observed_shard_t shards[CAKE__SPACE_SHARDS_MAX];
@@ -38,7 +38,7 @@ struct cake__trial_shards {
     bool is_created;
     bool has_watches; /* Every node watches all keyspaces, which is too costly for most runs. */
     uint32_t space_count;
-    cake__observed_space_t spaces[CAKE__SHARDED_SPACES_MAX + CAKE__KIND_SPACES];
+    cake__observed_space_t spaces[CAKE__SHARDED_SPACES_MAX + CAKE__KIND_SPACES + 1];
     uint32_t resize_ms;        /* This is the mean time between two changes of a node's capacity, or 0. */
     uint32_t aim_share;        /* This percentage of the new layouts attracts a fault. */
     uint32_t replace_after_ms; /* The shards leave a node that has been down for this long. */
