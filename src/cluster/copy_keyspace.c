@@ -108,11 +108,19 @@ static int create_target(copy_t *copy)
 static int empty_target(copy_t *copy)
 {
     cake__transfer_t *transfer = &copy->transfer;
-    const bool is_open = cake__transfer_load_of(transfer, copy->target) == 0;
+    const uint64_t previous = cake__transfer_load_of(transfer, copy->target);
+    const bool is_open = previous == 0;
     cake__page_tally_t tally = {0};
+    if ((previous & CAKE__LOAD_RESTORES) != 0 && !copy->options.confirm) {
+        transfer->outcome.needs_confirm = true;
+        return cake__outcome_say(&transfer->outcome, CAKE_ECONFLICT,
+                                 "keyspace %s is waiting for its data from a backup; run datacake restore --shards, or "
+                                 "pass --confirm to fill it with the copy instead",
+                                 copy->options.to);
+    }
     int err = is_open ? walk(copy, true, CAKE__PAGE_TALLY, 0, &tally) : 0;
     if (err == 0 && tally.records == 0)
-        err = cake__transfer_close(transfer, copy->target, 0, &copy->load);
+        err = cake__transfer_close(transfer, copy->target, previous, 0, &copy->load);
     if (err == 0 && is_open && copy->load != 0) {
         err = walk(copy, true, CAKE__PAGE_TALLY, 0, &tally);
         err = err == 0 && tally.records > 0 ? cake__transfer_open(transfer, copy->target, copy->load) : err;

@@ -190,10 +190,11 @@ static int load_section(reading_t *reading, const section_t *section)
                                  "begin with datacake restore --new-cluster",
                                  (int)section->keyspace.len, (const char *)section->keyspace.data);
     if (section->kind == BEGIN) {
+        const uint64_t previous = cake__transfer_load_of(transfer, keyspace);
         progress->load = 0;
-        if (cake__transfer_load_of(transfer, keyspace) == 0)
+        if (previous == 0)
             return 0;
-        const int err = cake__transfer_close(transfer, keyspace, CAKE__LOAD_RESTORES, &progress->load);
+        const int err = cake__transfer_close(transfer, keyspace, previous, CAKE__LOAD_RESTORES, &progress->load);
         return err != 0 ? err : cake__transfer_empty(transfer, keyspace, progress->load);
     }
     if (progress->load == 0)

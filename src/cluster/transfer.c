@@ -24,6 +24,7 @@ typedef struct {
     uint64_t started_ns;
     cake__sharded_t *keyspace;
     uint64_t load;
+    uint64_t expected_load; /* A step of a load starts from this load. */
     cake__load_step_t step;
     const char *name;
     cake__pager_t *pager;
@@ -278,9 +279,9 @@ static int find_obstacle(call_t *call, const cake_registers_t *registers)
     cake__transfer_t *transfer = call->transfer;
     const char *name = call->keyspace->definition.name;
     const uint64_t load = call->keyspace->shards[0].layout.load, waited_ms = ms_since(transfer, call->started_ns);
-    if (call->step != CAKE__LOAD_CLOSE && load != call->load && (load != 0 || call->step != CAKE__LOAD_OPEN))
-        return cake__outcome_say(&transfer->outcome, CAKE_ECONFLICT,
-                                 "another restore or copy has taken over keyspace %s", name);
+    if (load != call->expected_load && load != (call->step == CAKE__LOAD_OPEN ? 0 : call->load))
+        return cake__outcome_say(&transfer->outcome, CAKE_ECONFLICT, "another restore or copy has %s keyspace %s",
+                                 load == 0 ? "already loaded" : "taken over", name);
     if (waited_ms > ABSENCE_MS && !cake__has_majority(registers))
         return cake__outcome_say(&transfer->outcome, CAKE_ENOTENOUGHNODES,
                                  "loading keyspace %s requires a majority of the voters; check datacake doctor", name);
@@ -312,15 +313,21 @@ static int push_step(void *arg)
     const bool is_done = is_step_done(call);
     const int err = is_done ? 0 : find_obstacle(call, registers);
     const bool waits = !is_done && err == 0;
-    cake__shard_planner_load(registers, &call->keyspace->definition, waits ? call->step : CAKE__LOAD_NONE, call->load);
+    cake__shard_planner_load(registers, &call->keyspace->definition, waits ? call->step : CAKE__LOAD_NONE,
+                             call->expected_load, call->load);
     return waits ? CAKE_EBUSY : err;
 }
 
-static int take_step(cake__transfer_t *transfer, cake__sharded_t *keyspace, cake__load_step_t step, uint64_t load)
+static int take_step(cake__transfer_t *transfer, cake__sharded_t *keyspace, cake__load_step_t step,
+                     uint64_t expected_load, uint64_t load)
 {
     cake_env_t *env = transfer->node->env;
-    call_t call = {
-        .transfer = transfer, .keyspace = keyspace, .load = load, .step = step, .started_ns = cake__now_ns(env)};
+    call_t call = {.transfer = transfer,
+                   .keyspace = keyspace,
+                   .load = load,
+                   .expected_load = expected_load,
+                   .step = step,
+                   .started_ns = cake__now_ns(env)};
     int err;
     while ((err = cake__run_on_loop(env, push_step, &call)) == CAKE_EBUSY)
         (void)cake__transfer_pause(transfer);
@@ -334,21 +341,22 @@ static int draw_load(void *arg)
     return 0;
 }
 
-int cake__transfer_close(cake__transfer_t *transfer, cake__sharded_t *keyspace, unsigned bits, uint64_t *load)
+int cake__transfer_close(cake__transfer_t *transfer, cake__sharded_t *keyspace, uint64_t previous, unsigned bits,
+                         uint64_t *load)
 {
     call_t call = {.transfer = transfer};
     const int err = cake__run_on_loop(transfer->node->env, draw_load, &call);
     *load = call.load | bits;
-    return err != 0 ? err : take_step(transfer, keyspace, CAKE__LOAD_CLOSE, *load);
+    return err != 0 ? err : take_step(transfer, keyspace, CAKE__LOAD_CLOSE, previous, *load);
 }
 
 int cake__transfer_empty(cake__transfer_t *transfer, cake__sharded_t *keyspace, uint64_t load)
 {
-    const int err = take_step(transfer, keyspace, CAKE__LOAD_EMPTY, load);
-    return err != 0 ? err : take_step(transfer, keyspace, CAKE__LOAD_PLACE, load);
+    const int err = take_step(transfer, keyspace, CAKE__LOAD_EMPTY, load, load);
+    return err != 0 ? err : take_step(transfer, keyspace, CAKE__LOAD_PLACE, load, load);
 }
 
 int cake__transfer_open(cake__transfer_t *transfer, cake__sharded_t *keyspace, uint64_t load)
 {
-    return take_step(transfer, keyspace, CAKE__LOAD_OPEN, load);
+    return take_step(transfer, keyspace, CAKE__LOAD_OPEN, load, load);
 }

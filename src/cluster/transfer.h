@@ -36,8 +36,10 @@ int cake__transfer_write(cake__transfer_t *transfer, cake__sharded_t *keyspace, 
 /* Returns the load of the keyspace, or 0 if the keyspace serves requests. */
 uint64_t cake__transfer_load_of(const cake__transfer_t *transfer, cake__sharded_t *keyspace);
 
-/* Closes the keyspace for a new load, whose number *load receives. `bits` is CAKE__LOAD_RESTORES or 0. */
-int cake__transfer_close(cake__transfer_t *transfer, cake__sharded_t *keyspace, unsigned bits, uint64_t *load);
+/* Closes the keyspace for a new load, whose number *load receives. `bits` is CAKE__LOAD_RESTORES or 0. Returns
+ * CAKE_ECONFLICT if the keyspace no longer has the load `previous`. */
+int cake__transfer_close(cake__transfer_t *transfer, cake__sharded_t *keyspace, uint64_t previous, unsigned bits,
+                         uint64_t *load);
 /* Erases the closed keyspace on all nodes, and places its empty shards on the present nodes. */
 int cake__transfer_empty(cake__transfer_t *transfer, cake__sharded_t *keyspace, uint64_t load);
 /* Ends the load, and waits until the live nodes know that. */

@@ -87,6 +87,10 @@ static void a_backup_has_the_writes_that_its_node_has_missed(void **state)
     assert_int_equal(stamp_of(&voting, 1, "ks", "0"), CAKE_EUNAVAILABLE);
     assert_int_equal(put(&voting, 1, "ks", "0", 1), CAKE_EUNAVAILABLE);
     assert_int_equal(export_all(&voting, 1, chunks, &outcome), CAKE_ECONFLICT);
+    const cake_copy_options_t copy = {.size = sizeof copy, .from = "old", .to = "ks"};
+    assert_int_equal(put(&voting, 1, "old", "key", 1), 0);
+    assert_int_equal(cake_keyspace_copy(node_at(&voting, 1), &copy, &outcome), CAKE_ECONFLICT);
+    assert_true(outcome.needs_confirm);
     assert_int_equal(load(&voting, &chunks[1], &interrupted), CAKE_ECORRUPT);
     assert_int_equal(load(&voting, &chunks[0], &interrupted), 0);
     assert_int_equal(stamp_of(&voting, 1, "ks", "0"), CAKE_EUNAVAILABLE);
@@ -187,6 +191,37 @@ static void a_copy_reports_a_delete_and_starts_again(void **state)
     voting_close(&voting);
 }
 
+/* Node 3 loses contact as soon as the target has a record. */
+static bool cut_off_during_copy(void *arg)
+{
+    voting_t *voting = arg;
+    if (cake_orswot_live(sharded_at(voting, 2)->shards[0].held->set) > 0)
+        cluster_cut_off(&voting->cluster, 3, true);
+    return false;
+}
+
+static void a_node_with_an_outdated_plan_erases_no_keyspace(void **state)
+{
+    voting_t voting = {0};
+    cake__buf_t chunks[2] = {0};
+    cake_shard_progress_t progress = CAKE_SHARD_PROGRESS_INIT;
+    const cake_copy_options_t options = {
+        .size = sizeof options, .from = "old", .to = "ks", .is_canceled = cut_off_during_copy, .arg = &voting};
+    sharded_open(&voting, 3, 1, 3, NULL);
+    assert_int_equal(export_all(&voting, 1, chunks, NULL), 0);
+    assert_int_equal(put(&voting, 1, "old", "key", 1), 0);
+    assert_int_equal(cake_keyspace_copy(node_at(&voting, 2), &options, NULL), 0);
+    assert_int_not_equal(sharded_at(&voting, 3)->shards[0].layout.load, 0);
+
+    cluster_cut_off(&voting.cluster, 3, false);
+    assert_int_equal(cake_shard_load(node_at(&voting, 3), cake__buf_slice(&chunks[0]), &progress, NULL),
+                     CAKE_ECONFLICT);
+    pass_ms(&voting, 3000);
+    assert_true(stamp_of(&voting, 1, "ks", "key") > 0);
+    cake__buf_free(&chunks[0]);
+    voting_close(&voting);
+}
+
 /* Node 4 writes before it has met the cluster. A later delete then raises the purge horizon of the shard. */
 static void a_copy_to_the_same_name_moves_hidden_documents(void **state)
 {
@@ -221,6 +256,7 @@ int main(void)
         cmocka_unit_test(a_backup_has_the_writes_that_its_node_has_missed),
         cmocka_unit_test(cake_backup_includes_the_shards),
         cmocka_unit_test(a_copy_reports_a_delete_and_starts_again),
+        cmocka_unit_test(a_node_with_an_outdated_plan_erases_no_keyspace),
         cmocka_unit_test(a_copy_to_the_same_name_moves_hidden_documents),
     };
     cmocka_set_test_filter(getenv("CAKE_TEST_ONLY"));

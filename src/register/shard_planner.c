@@ -161,7 +161,7 @@ static bool take_load_step(const cake__shard_planner_t *planner, const cake__pla
     while (keyspace < end && strcmp(keyspace->name, planner->wish.name) != 0)
         keyspace++;
     cake__layout_t *first = keyspace < end ? &plan->layouts[keyspace->first] : NULL;
-    if (first == NULL || (first->load == planner->load) == (planner->step == CAKE__LOAD_CLOSE))
+    if (first == NULL || first->load != planner->expected_load)
         return false;
     if (planner->step == CAKE__LOAD_PLACE)
         return first->count == 0 && planner->has_all && cake__place_again(placement, keyspace);
@@ -263,11 +263,12 @@ void cake__shard_planner_create(cake_registers_t *registers, const cake__planned
 }
 
 void cake__shard_planner_load(cake_registers_t *registers, const cake__planned_keyspace_t *keyspace,
-                              cake__load_step_t step, uint64_t load)
+                              cake__load_step_t step, uint64_t expected_load, uint64_t load)
 {
     cake__shard_planner_t *planner = registers->shard_planner;
     cake__shard_planner_create(registers, keyspace);
     planner->step = step;
+    planner->expected_load = expected_load;
     planner->load = load;
     if (step == CAKE__LOAD_NONE)
         planner->wish_end_ns = 0;

@@ -11,8 +11,8 @@
 
 #define CAKE__PLAN_REGISTER "\1plan\0p" /* No keyspace has such a name. */
 
-/* These are the steps of a load (store/sharding/layout.h). Only the first step applies to a keyspace in any state. The
- * other steps require that the keyspace still has the given load. */
+/* These are the steps of a load (store/sharding/layout.h). Each step requires that the keyspace still has the
+ * expected load, because the node that has chosen the step may have had an outdated plan. */
 typedef enum cake__load_step {
     CAKE__LOAD_NONE,
     CAKE__LOAD_CLOSE, /* The shards get the load, and stop serving. */
@@ -27,7 +27,7 @@ typedef struct cake__shard_planner {
     cake__planned_keyspace_t wish; /* An operation on this node wants to create this keyspace until wish_end_ns. */
     uint64_t wish_end_ns;
     cake__load_step_t step; /* If this is set, the wish is for this step of `load` in an existing keyspace. */
-    uint64_t load;
+    uint64_t expected_load, load;
     cake__buf_t next; /* The running round proposes this plan. */
     uint64_t base;    /* The proposal is derived from this version. */
     bool has_all;     /* Every replica of the store has taken part in the survey. */
@@ -52,6 +52,6 @@ int cake__shard_planner_predict(const cake_registers_t *registers, const cake__s
 
 /* Works like cake__shard_planner_create, for a step of a load. CAKE__LOAD_NONE withdraws the wish. */
 void cake__shard_planner_load(cake_registers_t *registers, const cake__planned_keyspace_t *keyspace,
-                              cake__load_step_t step, uint64_t load);
+                              cake__load_step_t step, uint64_t expected_load, uint64_t load);
 
 #endif
