@@ -18,8 +18,9 @@ typedef enum cake_cluster_action {
     /* This action removes node_id from the cluster, and moves its votes to other nodes. The node must be stopped unless
      * drain is set. With confirm, the quorums shrink if no node can take over the votes. Otherwise, such a drain is
      * refused, and a stopped node keeps its votes until another node joins. The store of a drained node rejects writes,
-     * and cannot be opened again (CAKE_ENOTJOINED). The shards of sharded keyspaces move too. The action requires confirm
-     * if no node can take the shards of a running node, or if a stopped node has a shard's last copy or majority. */
+     * and cannot be opened again (CAKE_ENOTJOINED). The shards of sharded keyspaces move too. The action requires
+     * confirm if no node can take the shards of a running node, or if a stopped node has a shard's last copy or
+     * majority. */
     CAKE_CLUSTER_FORGET,
     /* This action changes the number of voters to count. If group is set, it changes only that group. */
     CAKE_CLUSTER_REPLICAS,

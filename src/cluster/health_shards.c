@@ -88,7 +88,7 @@ static void check_keyspace(cake__checkup_t *checkup, const cake__sharded_t *keys
         cake__checkup_report(
             checkup, (cake__problem_t){"shard_hidden_documents", CAKE_SEVERITY_WARNING},
             "Documents were written to keyspace %s by a node that did not know that it is sharded, so "
-            "clients cannot read them.\nTo move them into the shards, run: datacake keyspace copy %s %s",
+            "clients cannot read them.\nTo move them into the shards, run on that node: datacake keyspace copy %s %s",
             name, name, name);
 }
 

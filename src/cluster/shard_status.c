@@ -11,6 +11,7 @@
 #include "store/replicas/peers.h"
 #include "store/sharding/levels.h"
 #include "store/sharding/survey.h"
+#include "store/writing/write.h"
 
 _Static_assert(sizeof((cake_shard_nodes_t){0}).ids / sizeof(uint16_t) == CAKE__MEMBERS_MAX, "a list has all members");
 
@@ -79,6 +80,17 @@ uint32_t cake_store_shard_count(const cake_store_t *store, const char *keyspace)
         count +=
             keyspace == NULL || strcmp(sharded->definition.name, keyspace) == 0 ? sharded->definition.shard_count : 0;
     return count;
+}
+
+void cake_store_last_message(cake_store_t *store, char out[CAKE_STORE_MESSAGE_MAX])
+{
+    _Static_assert(sizeof store->writing->last_message == CAKE_STORE_MESSAGE_MAX, "the whole message is copied");
+    out[0] = '\0';
+    if (store == NULL)
+        return;
+    cake__lock_take(&store->writing->failure_lock);
+    memcpy(out, store->writing->last_message, CAKE_STORE_MESSAGE_MAX);
+    cake__lock_give(&store->writing->failure_lock);
 }
 
 /* ---- The result -------------------------------------------------------------------------------------------------- */

@@ -66,8 +66,8 @@ def test_bad_input_names_the_cause(cluster):
     refused(first.run("keyspace", "create", "x" * 120), 2, "1 to 119 bytes")
     refused(first.run("keyspace", "create", "x", "--shards", "0"), 2, "--shards must be a number from 1 to 1024")
     refused(first.run("keyspace", "remove", "x"), 2, "create NAME")
-    for body in {}, {"name": 1}, {"name": "x", "shards": 0}, {"name": "x", "shards": 1025}, {"name": "x", "replicas": 8}:
-        assert first.ask("POST", "/cluster/keyspaces", json.dumps(body)).status == 400, body
+    for bad in {"name": 1}, {"name": ""}, {"shards": 0}, {"shards": 1025}, {"replicas": 8}, {"other": 1}:
+        assert first.ask("POST", "/cluster/keyspaces", json.dumps({"name": "x"} | bad)).status == 400, bad
     assert first.ask("POST", "/cluster/keyspaces", '{"name":"solo","shards":6,"replicas":1}').status == 200
     refused(first.run("keyspace", "create", "solo"), 5, "already exists")
     assert "reserved for shards" in first.get("\ufdd0solo/0", "a").json()["error"]["message"]

@@ -16,6 +16,9 @@ from ._waiting import Deliver, briefly, delivery
 _LOG_LEVELS = (logging.DEBUG, logging.INFO, logging.WARNING, logging.ERROR)
 _LOG_LINES = 1024  # that wait for handlers; more are dropped
 _LOG_PATIENCE = 5  # seconds that closing waits for them: its caller may be inside one
+# These blocking reads fail with these errors only if a shard has failed, and the store keeps the message that names it.
+_READS = ("store_get", "store_scan", "map_", "set_", "sorted_", "list_")
+_SHARD_ERRORS = (lib.CAKE_ENOTENOUGHNODES, lib.CAKE_ECONSISTENCY, lib.CAKE_EUNAVAILABLE)
 _log = logging.getLogger("datacake")
 _running: set["Runtime"] = set()
 
@@ -67,7 +70,12 @@ class Runtime:
         return ffi.new("gate_t *", {"outer": self.gate, "process": self.gate.process})
 
     def call(self, function: str, *arguments: Any, about: str = "") -> int:
-        return _c.check(through(self.gate, function, *arguments), about=about)
+        result = through(self.gate, function, *arguments)
+        if result in _SHARD_ERRORS and function.startswith(_READS):
+            message = ffi.new("char[]", lib.CAKE_STORE_MESSAGE_MAX)
+            through(self.gate, "store_last_message", self.store, message)
+            return _c.check(result, _c.text(message), about)
+        return _c.check(result, about=about)
 
     def check_may_wait(self) -> None:
         if not self.is_open:

@@ -36,8 +36,8 @@ class ShardsTest(unittest.TestCase):
             nodes = [first, second, third]
             nodes.pop(shard.replicas[0] - 1).close()
             orders = nodes[0].keyspace("orders")
-            with self.assertRaisesRegex(datacake.Error, "shard 2 of keyspace orders"):
-                orders.get("a")
+            for read in lambda: orders.get("a"), lambda: orders.map("a").get("field"), lambda: list(orders):
+                self.assertRaisesRegex(datacake.Error, "shard 2 of keyspace orders", read)
             self.assertEqual(orders["b"], b"2")
 
 

@@ -6,8 +6,6 @@
  *      lane                                         └──work──> writes it, ...──> gate       otherwise */
 #include <stdio.h>
 
-#include <datacake/shards.h>
-
 #include "store/documents/lane.h"
 #include "store/documents/task.h"
 #include "store/store.h"
@@ -104,17 +102,6 @@ void cake_store_last_failure(cake_store_t *store, cake_result_t *out)
         return;
     cake__lock_take(&store->writing->failure_lock);
     *out = store->writing->last_failure;
-    cake__lock_give(&store->writing->failure_lock);
-}
-
-void cake_store_last_message(cake_store_t *store, char out[CAKE_STORE_MESSAGE_MAX])
-{
-    _Static_assert(sizeof store->writing->last_message == CAKE_STORE_MESSAGE_MAX, "the whole message is copied");
-    out[0] = '\0';
-    if (store == NULL)
-        return;
-    cake__lock_take(&store->writing->failure_lock);
-    memcpy(out, store->writing->last_message, CAKE_STORE_MESSAGE_MAX);
     cake__lock_give(&store->writing->failure_lock);
 }
 

@@ -243,7 +243,6 @@ class Keyspace(Collection[V]):
     """
 
     _family = "store"
-    _is_sharded = False  # A failed read sets this attribute, because only asynchronous reads name the failed shard.
 
     async def entry(self, key: str, *, level: Level | None = None) -> Entry[V] | None:
         """Return the value of ``key`` with its version and expiry time, or ``None`` if the key does not exist.
@@ -317,13 +316,8 @@ class Keyspace(Collection[V]):
         return await self._runtime.types(_c.name(self.name))
 
     async def _read(self, key: _c.Key) -> Letter:
-        if is_blocking.get() and not self._is_sharded:  # saves the way through two other threads
-            try:
-                return self._runtime.document("store_get", *await self._target(), key)
-            except (errors.UnavailableError, errors.UncertainError, errors.StorageError):
-                self._is_sharded = self._runtime.call("store_shard_count", *await self._target()) > 0
-                if not self._is_sharded:
-                    raise
+        if is_blocking.get():  # saves the way through two other threads
+            return self._runtime.document("store_get", *await self._target(), key)
         return await self._runtime.ask("store_get", *await self._target(), key)
 
     async def _first(self, keys_only: bool) -> Letter | None:
