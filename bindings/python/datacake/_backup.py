@@ -24,6 +24,7 @@ _MANIFEST = "python-backup.json"
 _FORMAT = 1
 _CHUNK_BYTES = 1 << 20
 _PARTS = ("store", "registers", "wal", "snapshots")
+_SHARDS = "shards"  # This part is loaded into the running cluster, instead of being copied.
 
 
 @dataclasses.dataclass(frozen=True)
@@ -87,7 +88,7 @@ class _Job:
 
 
 def _files(directory: pathlib.Path) -> list[str]:
-    return sorted(f"{part}/{path.name}" for part in _PARTS for path in (directory / part).glob("*"))
+    return sorted(f"{part}/{path.name}" for part in (*_PARTS, _SHARDS) for path in (directory / part).glob("*"))
 
 
 def _target(path: Path, source: pathlib.Path) -> pathlib.Path:
@@ -173,14 +174,44 @@ def _create_cluster(data: pathlib.Path, storage: str) -> None:
         _c.check(lib.cake_restore(_c.sized("cake_restore_options_t", **parts), outcome), _c.text(outcome.message))
 
 
+def _verify_shards(backup: pathlib.Path, checksums: dict[str, str], job: _Job) -> bool:
+    """Return whether the backup has sharded keyspaces."""
+    names = [name for name in _files(backup) if name in checksums and name.startswith(_SHARDS)]
+    for name in names:
+        job.begin_step(f"checking {name}")
+        if job.checksum(backup / name) != checksums[name]:
+            raise _damaged(backup, f"{name} does not match its checksum")
+    return bool(names)
+
+
+async def load_shards(runtime: Runtime, backup: Path, progress: Progress | None) -> None:
+    source, job = pathlib.Path(backup).absolute(), _Job(progress)
+
+    def work() -> Backup:
+        settings, checksums = _read_manifest(source)
+        if _verify_shards(source, checksums, job):
+            job.begin_step("loading the sharded keyspaces")
+            outcome = _c.sized("cake_cluster_outcome_t")
+            with _opened(source / _SHARDS, settings.storage) as shards:
+                _c.check(through(runtime.gate, "restore_shards", runtime.node[0], shards, outcome),
+                         _c.text(outcome.message))
+        return settings
+
+    runtime.check_may_wait()
+    await job.run(work)
+
+
 async def restore_copy(backup: Path, data: Path, progress: Progress | None) -> Backup:
     source = pathlib.Path(backup).absolute()
     target, job = _target(data, source), _Job(progress)
 
     def work() -> Backup:
         settings, checksums = _read_manifest(source)
+        _verify_shards(source, checksums, job)
         with draft(target):
             for name in filter(checksums.__contains__, _files(source)):
+                if name.startswith(_SHARDS):
+                    continue
                 job.begin_step(f"copying {name}")
                 (target / name).parent.mkdir(mode=0o700, exist_ok=True)
                 (target / name).touch(mode=0o600)
@@ -200,6 +231,8 @@ def restore(backup: Path, data: Path, *, progress: Progress | None = None) -> Ba
 
     Start a :class:`Node` on ``data`` with the settings that this function returns. Empty nodes can then join it. The
     new cluster has its own UUID, and exchanges no data with the original cluster. The backup is not changed.
+
+    Sharded keyspaces reject all requests until :meth:`Node.restore_shards` has loaded them.
 
     After an exception or a crash, repeat the call. A node refuses to start from an unfinished restore.
 

@@ -435,6 +435,18 @@ class Node:
         """
         return block(self._aio.backup(directory, progress=progress))
 
+    def restore_shards(self, backup: Path, *, progress: Progress | None = None) -> None:
+        """Load the sharded keyspaces of a backup into the cluster that :func:`restore` has made of that backup.
+
+        Start all nodes first, because the shards are placed on the present nodes. After an exception, repeat the call.
+
+        :param progress: A function that is called with a description of each step.
+        :raises NotFoundError: ``backup`` is not a finished backup, or the cluster was not restored from it.
+        :raises NotEnoughNodesError: A node is down.
+        :raises StorageError: The backup is damaged, or a disk is full or has failed.
+        """
+        block(self._aio.restore_shards(backup, progress=progress))
+
     def choose_acceptors(self, *ids: int) -> None:
         """Make the nodes with these IDs the acceptors, which store registers and locks.
 

@@ -1,5 +1,7 @@
 """Sharded keyspaces."""
 import contextlib
+import pathlib
+import tempfile
 import unittest
 
 import datacake
@@ -39,6 +41,24 @@ class ShardsTest(unittest.TestCase):
             for read in lambda: orders.get("a"), lambda: orders.map("a").get("field"), lambda: list(orders):
                 self.assertRaisesRegex(datacake.Error, "shard 2 of keyspace orders", read)
             self.assertEqual(orders["b"], b"2")
+
+    def test_a_backup_has_the_shards(self):
+        for storage in "sqlite", "lmdb":
+            with self.subTest(storage), tempfile.TemporaryDirectory() as name:
+                root = pathlib.Path(name)
+                with Node(1, data=root / "original", storage=storage) as node:
+                    node.wait(timeout=PATIENCE)
+                    node.create_keyspace("orders", shards=2, replicas=1)
+                    node.keyspace("orders")["a"] = b"1"
+                    node.backup(root / "backup")
+                datacake.restore(root / "backup", root / "restored")
+                with Node(1, data=root / "restored", storage=storage) as node:
+                    node.wait(timeout=PATIENCE)
+                    self.assertEqual(node.shards().keyspaces["orders"].shards[0].state, "loading")
+                    self.assertIn("shard_loading", [finding.code for finding in node.health().findings])
+                    for _ in range(2):  # The first call leaves the backup intact.
+                        node.restore_shards(root / "backup")
+                    self.assertEqual(dict(node.keyspace("orders")), {"a": b"1"})
 
 
 if __name__ == "__main__":

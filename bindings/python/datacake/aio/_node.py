@@ -8,7 +8,7 @@ from collections.abc import Iterable
 from typing import Any, Literal, Self, overload
 
 from .. import _c, _server, errors
-from .._backup import Backup, back_up, check_data_directory
+from .._backup import Backup, back_up, check_data_directory, load_shards
 from .._c import ffi, lib
 from .._health import SIGNALS, Health, Signal, read_health
 from .._machine import KINDS_MAX, MachineHost, StateMachine
@@ -513,6 +513,18 @@ class Node:
         if self._data is None:
             raise errors.InvalidError("this node keeps its data in memory; back up through a node with data=...")
         return await back_up(self._runtime, self._data, self._settings, directory, progress)
+
+    async def restore_shards(self, backup: Path, *, progress: Progress | None = None) -> None:
+        """Load the sharded keyspaces of a backup into the cluster that :func:`restore` has made of that backup.
+
+        Start all nodes first, because the shards are placed on the present nodes. After an exception, repeat the call.
+
+        :param progress: A function that is called with a description of each step.
+        :raises NotFoundError: ``backup`` is not a finished backup, or the cluster was not restored from it.
+        :raises NotEnoughNodesError: A node is down.
+        :raises StorageError: The backup is damaged, or a disk is full or has failed.
+        """
+        await load_shards(self._runtime, backup, progress)
 
     async def choose_acceptors(self, *ids: int) -> None:
         """Make the nodes with these IDs the acceptors, which store registers and locks.
