@@ -249,6 +249,7 @@ static void a_write_that_only_the_source_has_survives_the_move(void **state)
 {
     for (stage_t stage = COPYING; stage <= JOINT; stage++) {
         voting_t voting = {0};
+        refusing_t disks[5];
         open_one_shard(&voting, 3);
         const int source = find_node(&voting, true), target = find_node(&voting, false);
         fill(&voting, source, 0, KEYS, CAKE_ALL);
@@ -260,7 +261,12 @@ static void a_write_that_only_the_source_has_survives_the_move(void **state)
         assert_true(cake__shard_is_local(shard_at(&voting, target)));
         crash(&voting, source);
         cake__world_heal(voting.cluster.world);
+        for (int id = 1; id <= 4; id++) /* The source must keep its copy while no replica can store the writes. */
+            refuse_documents(voting.cluster.members[id].storage, &disks[id], id == source ? 0 : CAKE_ENOSPC);
         restart(&voting, source);
+        pass_ms(&voting, 10000);
+        for (int id = 1; id <= 4; id++)
+            disks[id].err = 0;
         assert_keys(&voting, 1, KEYS + 1);
         voting_close(&voting);
     }
