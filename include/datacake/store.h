@@ -23,13 +23,13 @@
  * Sharded keyspaces (docs/concepts/sharded-keyspaces.md)
  *   - Every call works on every node. A node that is no replica of a key's shard forwards the call to a replica. Where
  *     this header says "this node's copy" or "here", it then means that replica.
- *   - Any read may therefore wait for other nodes. Blocking reads and scans return CAKE_EDEADLK on the loop thread, with
- *     every storage backend.
+ *   - Any read may therefore wait for other nodes. Blocking reads and scans return CAKE_EDEADLK on the loop thread,
+ *     with every storage backend.
  *   - A consistency level counts the replicas of the shard. The node's selector is not consulted.
  *   - A call fails with CAKE_ENOTENOUGHNODES if all replicas of one of its shards are down, and a read fails with
  *     CAKE_ECONSISTENCY if no replica replies in time. The message of the result names the shard.
- *   - The keys of an atomic write must be in one hash slot. Otherwise, the write fails with CAKE_EINVAL. This applies to
- *     the _many calls too. See cake_write_options_t.may_split.
+ *   - The keys of an atomic write must be in one hash slot. Otherwise, the write fails with CAKE_EINVAL. This applies
+ *     to the _many calls too. See cake_write_options_t.may_split.
  *
  * Errors
  *   Any call: CAKE_EINVAL (keyspace name, key, level), CAKE_ETOOBIG (value), CAKE_ENOMEM, CAKE_ECLOSED.

@@ -45,7 +45,7 @@ typedef struct {
         uint16_t node_id;
         bool has_answered, has_failed;
         bool has_nothing;  /* of the document, not even a tombstone */
-        size_t place;      /* in the tally: others with the same one may answer in its place */
+        size_t place;      /* in the tally: others with the same one may answer instead */
         bool is_outside;   /* as it said with its answer */
         uint32_t registry; /* hash of the replicas that it knew when it answered */
         cake_dot_t dot;

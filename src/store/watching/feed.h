@@ -7,8 +7,8 @@
  *
  * A fetch is a forwarded request, so it finds another voter after a move or a failure. A voter that does not know the
  * token opens a new relay at the position. No request waits for changes. Instead, an idle relay rings once, and an idle
- * feed renews its relays every few seconds. A relay that is not fetched rings again, and is closed if its feed has ended
- * or uses another voter, because it would delay purges.
+ * feed renews its relays every few seconds. A relay that is not fetched rings again, and is closed if its feed has
+ * ended or uses another voter, because it would delay purges.
  *
  *     fetch     feed ID u64, token u64, flags u8, since u64, position string
  *     batch     changes, 0 u8, token u64, has_more u8, position string

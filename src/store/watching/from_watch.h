@@ -16,7 +16,7 @@ typedef struct {
     bool is_tombstone, expires;
 } cake__fetched_t;
 
-/* In this order, but a watch that was live falls behind again. The first two: it goes on from a position. */
+/* In this order, but a watch that was live falls behind again. The first two: it resumes from a position. */
 typedef enum {
     CAKE__WATCH_UNREAD,  /* which is not understood yet: perhaps this node does not have all that it knows */
     CAKE__WATCH_RESUMED, /* which was not held against G yet */
@@ -24,7 +24,7 @@ typedef enum {
     CAKE__WATCH_LIVE
 } cake__watch_state_t;
 
-/* Invariant: while CAKE__WATCH_LIVE, everything in the set's context was told, and `seen` is not kept. */
+/* Invariant: while CAKE__WATCH_LIVE, everything in the set's context has been reported, and `seen` is not kept. */
 typedef struct cake__from_watch {
     cake_watch_t base; /* first */
     cake__list_t link; /* in keyspace->watches */
@@ -41,7 +41,7 @@ typedef struct cake__from_watch {
     uint64_t tag;          /* the same, of that position */
     bool has_deadlines;    /* the same */
     uint64_t dropped_hash; /* the same, until the round ends */
-    uint64_t last;         /* the actor of what was told last */
+    uint64_t last;         /* the actor of the last reported change */
     cake__buf_t expired;   /* documents, to be told: whether by a deadline, stamp, key. Live: there are none */
     size_t expired_at;
     cake__round_t round; /* live: of the commit that is being told */

@@ -1,7 +1,7 @@
 /* relay.c is the voter's side of a feed (feed.h).
  *
- * The watch of a relay stays open between fetches, so that it also sees expiries and delays purges. While it is live, it
- * collects commits until the batch is full. Once it has fallen behind, it reads only while a fetch is waiting. */
+ * The watch of a relay stays open between fetches, so that it also sees expiries and delays purges. While it is live,
+ * it collects commits until the batch is full. Once it has fallen behind, it reads only while a fetch is waiting. */
 #include "store/documents/keyspace.h"
 #include "store/replicas/peers.h"
 #include "store/watching/feed.h"
