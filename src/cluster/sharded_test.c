@@ -554,6 +554,88 @@ static void malformed_messages_do_no_harm(void **state)
     voting_close(&voting);
 }
 
+static void a_dead_replica_is_replaced_in_its_data_center(void **state)
+{
+    static const char *const data_centers[] = {"a", "a", "b", "b", "c", "c"};
+    voting_t voting = {.options.replace_after_ms = 20000};
+    sharded_open(&voting, 6, 2, 3, data_centers);
+    assert_int_equal(shards_on(&voting, 5), 1);
+    crash(&voting, 6);
+    pass_ms(&voting, 40000);
+    for (unsigned i = 0; i < 2; i++)
+        assert_true(cake__shard_is_local(&sharded_at(&voting, 5)->shards[i]));
+    voting_close(&voting);
+}
+
+static bool is_copying_to_node_4(void *voting)
+{
+    return sharded_at(voting, 4) != NULL && shards_on(voting, 4) > 0;
+}
+
+static void a_move_ends_when_one_of_its_replicas_dies(void **state)
+{
+    for (unsigned replicas = 1; replicas <= 2; replicas++) {
+        voting_t voting = {0};
+        sharded_open(&voting, 3, 12, replicas, NULL);
+        fill(&voting, 3);
+        (void)add_node(&voting);
+        assert_true(cake__world_run_until(voting.cluster.world, is_copying_to_node_4, &voting,
+                                          (now_ms(&voting) + 10000) * CAKE_NS_PER_MS));
+        crash(&voting, 3);
+        pass_ms(&voting, 40000);
+        for (unsigned i = 0; i < 12; i++)
+            assert_int_equal(sharded_at(&voting, 1)->shards[i].layout.phase, CAKE__SHARD_STABLE);
+        voting_close(&voting);
+    }
+}
+
+static void a_split_write_keeps_its_order_and_reports_a_partial_result(void **state)
+{
+    const cake_write_options_t split = {.size = sizeof split, .may_split = true};
+    const cake_edit_t puts[] = {{.key = cake_key_str("a")}, {.key = cake_key_str("b")}};
+    voting_t voting = {0};
+    outcome_t outcome = {0};
+    sharded_open(&voting, 4, 4, 1, NULL);
+    const int voter = find_node(&voting, "a", true);
+    assert_int_equal(cake_store_write_async(store_at(&voting, voter), "ks", puts, 2, &split, note_outcome, &outcome),
+                     0);
+    assert_int_equal(cake_store_del(store_at(&voting, voter), "ks", puts[0].key, CAKE_NONE), 0);
+    pass_ms(&voting, 1000);
+    assert_quorum(&voting, 1, "a", NULL);
+
+    crash(&voting, voter);
+    pass_ms(&voting, 20000);
+    assert_int_equal(cake_store_drop(store_at(&voting, 1), "ks", NULL, NULL), CAKE_EUNCERTAIN);
+    voting_close(&voting);
+}
+
+static void free_documents(const cake_result_t *result, void *arg)
+{
+    for (size_t i = 0; i < result->doc_count; i++)
+        cake_doc_free(result->docs[i]);
+}
+
+static bool exceeds_its_memory(void *store)
+{
+    const cake_store_t *voter = store;
+    return voter->sharding->forwarding->voter_bytes > voter->options.pending_bytes;
+}
+
+static void replies_to_forwarded_reads_have_a_memory_limit(void **state)
+{
+    static const char value[256 << 10];
+    voting_t voting = {.cluster.options.pending_bytes = 1 << 20};
+    sharded_open(&voting, 3, 1, 1, NULL);
+    cake_store_t *outsider = store_at(&voting, find_node(&voting, "key", false));
+    assert_int_equal(cake_store_put(outsider, "ks", cake_key_str("key"), value, sizeof value, CAKE_NONE), 0);
+    for (int i = 0; i < 40; i++)
+        assert_int_equal(cake_store_get_async(outsider, "ks", cake_key_str("key"), free_documents, NULL), 0);
+    assert_false(cake__world_run_until(voting.cluster.world, exceeds_its_memory,
+                                       store_at(&voting, find_node(&voting, "key", true)),
+                                       (now_ms(&voting) + 5000) * CAKE_NS_PER_MS));
+    voting_close(&voting);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -574,6 +656,10 @@ int main(void)
         cmocka_unit_test(a_new_replica_hears_half_of_the_replicas_that_have_stored_the_epoch),
         cmocka_unit_test(purges_wait_for_new_and_former_replicas_of_the_newest_epoch),
         cmocka_unit_test(malformed_messages_do_no_harm),
+        cmocka_unit_test(a_dead_replica_is_replaced_in_its_data_center),
+        cmocka_unit_test(a_move_ends_when_one_of_its_replicas_dies),
+        cmocka_unit_test(a_split_write_keeps_its_order_and_reports_a_partial_result),
+        cmocka_unit_test(replies_to_forwarded_reads_have_a_memory_limit),
     };
     cmocka_set_test_filter(getenv("CAKE_TEST_ONLY"));
     return cmocka_run_group_tests(tests, NULL, NULL);

@@ -6,6 +6,7 @@
 #include "store/replicas/peers.h"
 #include "store/sharding/placement.h"
 #include "store/replicas/features.h"
+#include "base/random.h"
 
 #define IDLE_MS   1000u
 #define URGENT_MS 50u
@@ -81,10 +82,15 @@ static void on_read(const cake_register_result_t *result, void *arg)
 
 /* ---- The decision ------------------------------------------------------------------------------------------------ */
 
+static bool is_overdue(const cake_registers_t *registers, const cake__peer_t *peer)
+{
+    const uint64_t replace_ms = cake__replace_after_ms(registers);
+    return peer != NULL && cake__peer_missing_ms(peer) > (replace_ms != 0 ? replace_ms : CAKE__REPLACE_AFTER_MS);
+}
+
 static cake__host_intent_t intent_of(const cake_registers_t *registers, uint16_t node_id, const cake__peer_t *peer)
 {
     const cake__departure_t *departure = cake__departure_of(registers, node_id);
-    const uint64_t replace_ms = cake__replace_after_ms(registers);
     if (departure != NULL && departure->stage != CAKE__IS_DRAINING)
         return CAKE__HOST_REMOVED;
     if (peer != NULL && !peer->is_replica && !cake__peer_is_there(peer))
@@ -94,8 +100,7 @@ static cake__host_intent_t intent_of(const cake_registers_t *registers, uint16_t
     if (peer == NULL)
         return CAKE__HOST_STAYS;
     const bool is_too_old = peer->version.text[0] != '\0' && !cake__peer_understands(peer, CAKE__FEATURE_STORE_SHARDS);
-    const bool is_overdue = cake__peer_missing_ms(peer) > (replace_ms != 0 ? replace_ms : CAKE__REPLACE_AFTER_MS);
-    return is_too_old || is_overdue ? CAKE__HOST_LEAVES : CAKE__HOST_STAYS;
+    return is_too_old || is_overdue(registers, peer) ? CAKE__HOST_LEAVES : CAKE__HOST_STAYS;
 }
 
 cake__shard_host_t cake__shard_planner_host(const cake_registers_t *registers, const cake__store_survey_t *survey,
@@ -108,7 +113,8 @@ cake__shard_host_t cake__shard_planner_host(const cake_registers_t *registers, c
         .zone = cake__zone_of(peer != NULL ? peer->data_center : cake_node_data_center(registers->node)),
         .intent = intent_of(registers, node_id, peer),
         .report = report != NULL && report->disk != 0 ? report : NULL,
-        .silent_ms = peer != NULL ? cake__peer_missing_ms(peer) : 0};
+        .silent_ms = peer != NULL ? cake__peer_missing_ms(peer) : 0,
+        .is_overdue = is_overdue(registers, peer)};
 }
 
 /* Returns false if memory is short. The caller frees placement->hosts. */
@@ -176,7 +182,21 @@ static bool take_load_step(const cake__shard_planner_t *planner, const cake__pla
     return true;
 }
 
-static bool change_plan(cake_registers_t *registers, const cake__placement_t *placement)
+/* The search for a better balance takes time in proportion to the shards times the nodes, and depends only on these
+ * inputs. */
+static uint64_t hash_inputs(const cake__placement_t *placement)
+{
+    uint64_t hash = placement->plan->version;
+    for (const cake__shard_host_t *host = placement->hosts; host < placement->hosts + placement->host_count; host++) {
+        hash = cake__mix64(hash ^ ((uint64_t)host->zone << 32 | (uint64_t)host->node_id << 8 | host->intent));
+        if (host->report != NULL)
+            hash = cake__mix64(cake__mix64(hash ^ host->report->machine) ^
+                               (host->report->capacity_bytes << 1 | host->report->is_full));
+    }
+    return hash;
+}
+
+static bool change_plan(cake_registers_t *registers, cake__placement_t *placement)
 {
     cake__shard_planner_t *planner = registers->shard_planner;
     cake__store_plan_t *plan = placement->plan;
@@ -189,7 +209,13 @@ static bool change_plan(cake_registers_t *registers, const cake__placement_t *pl
     if (has_wish(registers) && planner->step == CAKE__LOAD_NONE &&
         cake__store_plan_add(plan, registers->alloc, &planner->wish) == 0)
         return cake__place_keyspace(placement);
-    return cake__is_coordinator(registers) && cake__record_is_known(registers) && cake__place_shards(placement);
+    if (!cake__is_coordinator(registers) || !cake__record_is_known(registers))
+        return false;
+    const uint64_t inputs = hash_inputs(placement);
+    placement->is_balanced = inputs == planner->balanced_inputs;
+    const bool has_changed = cake__place_shards(placement);
+    planner->balanced_inputs = has_changed ? 0 : inputs;
+    return has_changed;
 }
 
 /* Returns whether planner->next holds a new plan. */

@@ -1,7 +1,7 @@
 /* shard_planner.h declares the planner of the store's sharded keyspaces, which runs on the coordinator of the voters.
  *
  * A round surveys all nodes, decides on the next plan (store/sharding/placement.h), and writes that plan to a register
- * by compare-and-set. The planner keeps no state between rounds, so a second planner can only waste work. All functions
+ * by compare-and-set. The planner needs no state between rounds, so a second planner can only waste work. All functions
  * run on the event loop thread. */
 #ifndef CAKE_REGISTER_SHARD_PLANNER_H
 #define CAKE_REGISTER_SHARD_PLANNER_H
@@ -28,10 +28,11 @@ typedef struct cake__shard_planner {
     uint64_t wish_end_ns;
     cake__load_step_t step; /* If this is set, the wish is for this step of `load` in an existing keyspace. */
     uint64_t expected_load, load;
-    cake__buf_t next; /* The running round proposes this plan. */
-    uint64_t base;    /* The proposal is derived from this version. */
-    bool has_all;     /* Every replica of the store has taken part in the survey. */
-    bool is_urgent;   /* A move is running, so the next round follows soon. */
+    cake__buf_t next;         /* The running round proposes this plan. */
+    uint64_t base;            /* The proposal is derived from this version. */
+    bool has_all;             /* Every replica of the store has taken part in the survey. */
+    bool is_urgent;           /* A move is running, so the next round follows soon. */
+    uint64_t balanced_inputs; /* The latest round that has changed nothing had inputs with this hash. */
 } cake__shard_planner_t;
 
 /* Schedules a round if this node is the planner. The caller repeats the call regularly. */

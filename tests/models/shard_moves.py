@@ -69,11 +69,8 @@ class Model:
                for former in layout.members - following.members):
             return False
         caught_up = {member for member in layout.next if self.is_caught_up(state, member)}
-        if following.is_joint:
-            return layout.next - layout.current <= caught_up
-        if layout.is_joint and following.current == layout.next:
-            return layout.next - layout.current <= caught_up and 2 * len(caught_up) > len(layout.next)
-        return True
+        is_canceled = not following.is_joint and following.current != layout.next
+        return is_canceled or layout.next - layout.current <= caught_up
 
     def pull(self, own, source):
         """Runs a sync or repair session."""
@@ -83,9 +80,10 @@ class Model:
         return receive(own, writes_of(source))._replace(has_purged=own.has_purged or source.has_purged)
 
     def may_erase(self, state, own, layout):
+        """One replica suffices, because the store does not wait for replicas whose disks are full."""
         replicas = [state.nodes[index] for index in layout.current]
         covers = [all(self.has_reported(replica, w, own.epoch) for w in writes_of(own)) for replica in replicas]
-        return self.mutant == "erase-immediately" or all(covers)
+        return self.mutant == "erase-immediately" or any(covers)
 
     def check_expiry(self, state, own, layout):
         """An expiry is final once the node has caught up with all members, and has not found the extension."""

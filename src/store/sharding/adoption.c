@@ -151,6 +151,8 @@ static int learn_members(cake_store_t *store, const cake__store_plan_t *plan)
  * replica might never succeed, so the next polls plan all sessions again. */
 static void change_layout(cake__store_shard_t *shard, const cake__layout_t *layout)
 {
+    if (shard->layout.epoch != 0)
+        cake__shard_log_change(shard, layout);
     shard->held->shard = shard;
     shard->layout = *layout;
     cake__member_progress_reset(shard);
@@ -219,6 +221,10 @@ int cake__plan_adopt(cake_store_t *store, cake_slice_t plan)
     if (cake__store_plan_version(plan) <= store->sharding->version || store->state != CAKE__STORE_RUNNING)
         return 0;
     const int err = take_plan(store, plan);
+    if (err != 0 && err != store->sharding->plan_err)
+        cake__log(store->log, CAKE_LOG_ERROR, "cannot follow the new plan of the sharded keyspaces: %s; retrying",
+                  cake_strerror(err));
+    store->sharding->plan_err = err;
     if (err != 0)
         return err;
     store_plan(store);

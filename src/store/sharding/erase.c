@@ -6,6 +6,7 @@
 #include "store/frontend.h"
 #include "store/reading/read.h"
 #include "store/sharding/poll.h"
+#include "store/replicas/peers.h"
 
 #define STEP_ROWS 512u /* Other writes wait for a batch of this many erasures. */
 #define PAUSE_MS  1u
@@ -30,7 +31,16 @@ static void end_erasure(erasure_t *erasure)
     cake__free(store->alloc, erasure);
 }
 
-/* After an error, the next tick starts again with the marker. */
+/* The keyspace waits until no other one needs to be erased, and then starts again with the marker. */
+static void note_failure(cake__held_t *held, int err)
+{
+    cake__eraser_t *eraser = held->store->sharding->eraser;
+    if (eraser->failed != held)
+        cake__log(held->store->log, CAKE_LOG_WARN, "cannot erase the obsolete copy of keyspace %s: %s; retrying",
+                  held->name + (held->shard != NULL ? CAKE__SHARD_MARK_BYTES : 0), cake_strerror(err));
+    eraser->failed = held;
+}
+
 static void on_written(cake__task_t *task, int err)
 {
     erasure_t *erasure = CAKE_CONTAINER_OF(task, erasure_t, task);
@@ -41,11 +51,17 @@ static void on_written(cake__task_t *task, int err)
         return;
     }
     end_erasure(erasure);
+    if (err != 0)
+        note_failure(held, err);
     if (err != 0 || !is_last)
         return;
     held->is_erasing = false;
-    if (held->shard != NULL)
+    if (held->shard != NULL) {
+        char text[CAKE__SHARD_TEXT_MAX];
+        cake__log(held->store->log, CAKE_LOG_INFO, "%s",
+                  cake__shard_say(held->shard, text, "this node has erased its copy"));
         cake__shard_take_role(held->shard);
+    }
     cake__erase_next(held->store);
 }
 
@@ -83,7 +99,10 @@ static void on_rows(void *arg)
     cake_store_t *store = erasure->held->store;
     store->reading->running--;
     erasure->metas.writes[0].value = cake__slice(NULL, 0);
-    if ((erasure->err != 0 && erasure->count < STEP_ROWS) || store->state != CAKE__STORE_RUNNING)
+    const bool has_failed = erasure->err != 0 && erasure->count < STEP_ROWS;
+    if (has_failed)
+        note_failure(erasure->held, erasure->err);
+    if (has_failed || store->state != CAKE__STORE_RUNNING)
         end_erasure(erasure);
     else
         submit(erasure, erasure->count == 0 ? 1 : 0);
@@ -122,20 +141,25 @@ static void start_erasure(cake__held_t *held)
 /* ---- Which copies are erased ------------------------------------------------------------------------------------- */
 
 /* A copy that has not joined has only writes of other members. Any other copy may have the last instance of a write
- * that no quorum has acknowledged, so it stays until every voter has reported all its writes. */
+ * that no quorum has acknowledged, so it stays until every voter has reported all its writes. A full voter is
+ * skipped if another voter has the writes, because only erasures can relieve a cluster whose disks are all full. */
 static bool is_handed_over(const cake__store_shard_t *shard)
 {
     const cake__members_t voters = cake__layout_voters(&shard->layout);
     if (!cake__orswot_is_joined(shard->held->set) || shard->layout.count == 0)
         return true;
-    bool is_covered = shard->own != 0 && shard->layout.phase == CAKE__SHARD_STABLE &&
-                      voters == cake__layout_with(&shard->layout, CAKE__MEMBER_CURRENT);
-    for (unsigned i = 0; is_covered && i < shard->layout.count; i++) {
+    if (shard->own == 0 || shard->layout.phase != CAKE__SHARD_STABLE ||
+        voters != cake__layout_with(&shard->layout, CAKE__MEMBER_CURRENT))
+        return false;
+    cake__members_t covering = 0, full = 0;
+    for (unsigned i = 0; i < shard->layout.count; i++) {
         const cake__acked_t *acked = cake__keyspace_acked(shard->held, shard->layout.members[i].node_id, false);
-        is_covered = !cake__members_have(voters, i) ||
-                     (acked != NULL && cake__context_covers(&acked->context, cake__keyspace_context(shard->held)));
+        const cake__peer_t *peer = cake__shard_peer(shard, i);
+        covering |=
+            acked != NULL && cake__context_covers(&acked->context, cake__keyspace_context(shard->held)) ? 1u << i : 0;
+        full |= peer != NULL && peer->refuses ? 1u << i : 0;
     }
-    return is_covered;
+    return (voters & covering) != 0 && (voters & ~covering & ~full) == 0;
 }
 
 static bool is_obsolete(const cake__store_shard_t *shard)
@@ -155,16 +179,18 @@ static bool is_leftover(const cake__held_t *held)
 
 static cake__held_t *find_obsolete(cake_store_t *store)
 {
+    cake__held_t *failed = store->sharding->eraser->failed;
     for (cake__sharded_t *keyspace = store->sharded; keyspace != NULL; keyspace = keyspace->next) {
         cake__held_t *hidden = cake__keyspace_get(store, cake__slice_str(keyspace->definition.name));
-        if (is_leftover(hidden))
+        if (hidden != failed && is_leftover(hidden))
             return hidden;
         for (unsigned i = 0; i < keyspace->definition.shard_count; i++) {
-            if (keyspace->shards[i].held->is_erasing || is_obsolete(&keyspace->shards[i]))
-                return keyspace->shards[i].held;
+            cake__held_t *held = keyspace->shards[i].held;
+            if (held->is_erasing ? held != failed : is_obsolete(&keyspace->shards[i]))
+                return held;
         }
     }
-    return NULL;
+    return failed != NULL && (failed->is_erasing || (failed->shard == NULL && is_leftover(failed))) ? failed : NULL;
 }
 
 void cake__erase_next(cake_store_t *store)

@@ -11,6 +11,7 @@
 /* A store erases one keyspace at a time. */
 typedef struct cake__eraser {
     struct erasure *running;
+    cake__held_t *failed; /* The latest failure concerned this keyspace. */
 } cake__eraser_t;
 
 /* Starts to erase a copy that is no longer needed, or resumes after an error. */

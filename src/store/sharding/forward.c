@@ -266,6 +266,7 @@ static void route(request_t *request)
     request->peer = cake__shard_peer(shard, choose_voter(request, live & ~request->tried));
     if (request->peer != NULL) {
         cake__list_push_back(&request->peer->sharding.requests, &request->queue_link);
+        flush_later(shard->store);
         arm_timer(request, request->spec.patience_ms);
         return;
     }
@@ -329,7 +330,10 @@ int cake__shard_forward(cake__store_shard_t *shard, const cake__forward_request_
     cake__list_init(&request->queue_link);
     cake__list_push_back(&forwarding->all, &request->link);
     forwarding->origin_bytes += size;
-    make_due(request);
+    if (spec->is_immediate)
+        route(request);
+    else
+        make_due(request);
     return 0;
 }
 
@@ -407,7 +411,13 @@ static void end_serving(served_t *served)
 void cake__forwarded_reply(cake__forwarded_t *request, const cake__buf_t *reply)
 {
     served_t *served = CAKE_CONTAINER_OF(request, served_t, request);
-    if (reply->err == 0 && reply->len <= CAKE__FORWARD_BYTES_MAX)
+    const cake_store_t *store = request->shard->store;
+    /* Reads leave half of the memory to the writes, whose replies cannot be refused. */
+    if (served->peer != NULL && request->stamp_limit == UINT64_MAX &&
+        !cake__list_is_empty(&served->peer->sharding.replies) &&
+        forwarding_of(store)->voter_bytes + reply->len > store->options.pending_bytes / 2)
+        send_reply(request->shard->store, served->peer, served->id, CAKE_EBUSY, cake__slice(NULL, 0));
+    else if (reply->err == 0 && reply->len <= CAKE__FORWARD_BYTES_MAX)
         send_reply(request->shard->store, served->peer, served->id, 0, cake__buf_slice(reply));
     end_serving(served);
 }
@@ -548,6 +558,16 @@ static void put_requests(cake__peer_t *peer, cake__buf_t *out)
     }
 }
 
+static void put_replies(cake__peer_t *peer, cake__buf_t *out)
+{
+    cake__list_t *replies = &peer->sharding.replies;
+    while (out->len < MESSAGE_BYTES && !cake__list_is_empty(replies)) {
+        const reply_t *reply = CAKE_CONTAINER_OF(replies->next, reply_t, link);
+        cake__put_bytes(out, reply->bytes, reply->len);
+        free_reply(peer->store, replies->next);
+    }
+}
+
 static void send_message(cake__peer_t *peer)
 {
     cake_store_t *store = peer->store;
@@ -556,11 +576,9 @@ static void send_message(cake__peer_t *peer)
     queues->message_count++;
     cake__put_hail(store, &out);
     cake__put_varint(&out, store->sharding->version);
-    while (out.len < MESSAGE_BYTES && !cake__list_is_empty(&queues->replies)) {
-        const reply_t *reply = CAKE_CONTAINER_OF(queues->replies.next, reply_t, link);
-        cake__put_bytes(&out, reply->bytes, reply->len);
-        free_reply(store, queues->replies.next);
-    }
+    if (queues->message_count % 2 == 0) /* Requests and replies go first in turn, so that neither starve. */
+        put_requests(peer, &out);
+    put_replies(peer, &out);
     put_requests(peer, &out);
     cake__put_newest(store, &out, &out);
     const cake_slice_t body = cake__buf_slice(&out);

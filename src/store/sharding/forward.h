@@ -56,9 +56,11 @@ typedef struct cake__forward_request {
     bool is_repeatable;   /* The request changes nothing, so several voters may run it. */
     uint64_t patience_ms; /* A repeatable request then also goes to another voter. Default: a quarter of the timeout. */
     uint16_t preferred;   /* This voter is asked first. Default: this node, or always the same nearest voter. */
+    bool is_immediate;    /* The voter is chosen inside the call, so the handler and `done` may run there. */
 } cake__forward_request_t;
 
-/* Returns 0, CAKE_ETOOBIG, CAKE_EBUSY, CAKE_ENOMEM or CAKE_ECLOSED. After 0, `done` runs once, later. */
+/* Returns 0, CAKE_ETOOBIG, CAKE_EBUSY, CAKE_ENOMEM or CAKE_ECLOSED. After 0, `done` runs once, and
+ * later unless the request is immediate. */
 int cake__shard_forward(cake__store_shard_t *shard, const cake__forward_request_t *request, cake__forward_fn done,
                         void *arg);
 
@@ -82,7 +84,8 @@ void cake__forward_handle(cake_store_t *store, cake__forward_kind_t kind, cake__
  * its own local quorum, and so uses a level that includes the local quorum of the origin. */
 cake_consistency_t cake__forwarded_level(const cake__forwarded_t *request, cake_consistency_t level);
 
-/* Sends a copy of the reply. If the buffer has an error, the origin gets no reply. */
+/* Sends a copy of the reply. If the buffer has an error, the origin gets no reply. A repeatable request is
+ * refused instead if too many bytes are waiting to be sent. */
 void cake__forwarded_reply(cake__forwarded_t *request, const cake__buf_t *reply);
 
 /* Declares that the request has not run. The origin tries other voters, and reports `err` at its timeout. */

@@ -99,6 +99,8 @@ unsigned cake__layout_missing(const cake__layout_t *layout, const cake__shard_le
 
 /* ---- Moves ------------------------------------------------------------------------------------------------------- */
 
+#define EVERYWHERE (~(cake__members_t)0)
+
 typedef bool (*rule_fn)(const cake__layout_t *layout, cake__members_t scope, cake__members_t members);
 
 /* A data center whose replicas stay the same keeps its local quorums, so a move need not wait for it. */
@@ -107,7 +109,7 @@ static bool holds_in_all_scopes(const cake__layout_t *layout, rule_fn rule, cake
     const cake__members_t next = cake__layout_with(layout, CAKE__MEMBER_NEXT);
     const cake__members_t changing =
         (cake__layout_voters(layout) ^ next) | cake__layout_with(layout, CAKE__MEMBER_LOST);
-    bool holds = rule(layout, ~(cake__members_t)0, members);
+    bool holds = rule(layout, EVERYWHERE, members);
     for (unsigned i = 0; holds && i < layout->count; i++)
         holds = !cake__members_have(changing, i) || rule(layout, in_zone(layout, layout->members[i].zone), members);
     return holds;
@@ -116,7 +118,8 @@ static bool holds_in_all_scopes(const cake__layout_t *layout, rule_fn rule, cake
 static bool intersects(const cake__layout_t *layout, cake__members_t scope, cake__members_t members)
 {
     const cake__members_t current = cake__layout_with(layout, CAKE__MEMBER_CURRENT) & scope;
-    const cake__members_t voters = cake__layout_voters(layout) & scope;
+    const cake__members_t ignored = scope == EVERYWHERE ? 0 : cake__layout_with(layout, CAKE__MEMBER_OVERDUE);
+    const cake__members_t voters = cake__layout_voters(layout) & scope & ~ignored;
     return (voters & ~members) == 0 || 2 * cake__members_count(voters & members) >= cake__members_count(current);
 }
 
@@ -125,10 +128,15 @@ bool cake__layout_intersects(const cake__layout_t *layout, cake__members_t membe
     return holds_in_all_scopes(layout, intersects, members);
 }
 
+/* A replica that stays has the writes that it has acknowledged, even if it cannot catch up. For example, a write is on
+ * two of A, B and C, and therefore on B or C. If D replaces A and has caught up, two of B, C and D have the write. */
 static bool has_next_majority(const cake__layout_t *layout, cake__members_t scope, cake__members_t members)
 {
     const cake__members_t next = cake__layout_with(layout, CAKE__MEMBER_NEXT) & scope;
-    return next == 0 || missing_majority(next, members) == 0;
+    const cake__members_t current = cake__layout_with(layout, CAKE__MEMBER_CURRENT) & scope;
+    const cake__members_t lagging = next & cake__layout_voters(layout) & ~members;
+    const unsigned lagging_holders = current == 0 ? 0 : missing_majority(current, ~lagging);
+    return next == 0 || missing_majority(next, members) <= lagging_holders;
 }
 
 bool cake__layout_has_next_majority(const cake__layout_t *layout, cake__members_t members)

@@ -26,7 +26,8 @@ typedef enum cake__move_phase {
 enum {
     CAKE__MEMBER_CURRENT = 1,
     CAKE__MEMBER_NEXT = 2,
-    CAKE__MEMBER_LOST = 4, /* The current replica has lost its disk or was removed, so it never responds again. */
+    CAKE__MEMBER_LOST = 4,    /* The current replica has lost its disk or was removed, so it never responds again. */
+    CAKE__MEMBER_OVERDUE = 8, /* The replica has been down for long, so its move ignores it within its data center. */
 };
 
 typedef struct cake__shard_member {
@@ -87,7 +88,8 @@ unsigned cake__layout_missing(const cake__layout_t *layout, const cake__shard_le
  * lost. The same must hold within each data center whose replicas change. */
 bool cake__layout_intersects(const cake__layout_t *layout, cake__members_t members);
 
-/* Returns whether these members are a majority of the next replicas, also in each data center whose replicas change. */
+/* Returns whether every acknowledged write is on a majority of the next replicas, if these members have all such
+ * writes. The same must hold within each data center whose replicas change. */
 bool cake__layout_has_next_majority(const cake__layout_t *layout, cake__members_t members);
 
 #endif

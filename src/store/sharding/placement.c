@@ -41,12 +41,21 @@ static cake__members_t newcomers(const cake__layout_t *layout)
     return cake__layout_with(layout, CAKE__MEMBER_NEXT) & ~cake__layout_voters(layout);
 }
 
-static cake__members_t responsive(const cake__placement_t *placement, const cake__layout_t *layout)
+/* Returns the members that have reported, and those that have been silent for less than patience_ms. */
+static cake__members_t responsive(const cake__placement_t *placement, const cake__layout_t *layout,
+                                  uint64_t patience_ms)
 {
     cake__members_t members = 0;
-    for (unsigned i = 0; i < layout->count; i++)
-        members |= host_at(placement, layout, i)->report != NULL ? 1u << i : 0;
+    for (unsigned i = 0; i < layout->count; i++) {
+        const host_t *host = host_at(placement, layout, i);
+        members |= host->report != NULL || host->silent_ms < patience_ms ? 1u << i : 0;
+    }
     return members;
+}
+
+static bool can_finish(const cake__layout_t *layout, cake__members_t live)
+{
+    return cake__layout_intersects(layout, live) && cake__layout_has_next_majority(layout, live);
 }
 
 /* Returns the position of the host, which is added as a former replica if necessary. The layout must have room. */
@@ -73,7 +82,7 @@ static void end_move(cake__layout_t *layout, bool is_canceled)
     for (unsigned i = 0; i < layout->count; i++) {
         uint8_t *flags = &layout->members[i].flags;
         if (is_canceled)
-            *flags &= (uint8_t)~CAKE__MEMBER_NEXT;
+            *flags &= (uint8_t) ~(CAKE__MEMBER_NEXT | CAKE__MEMBER_OVERDUE);
         else
             *flags = (*flags & CAKE__MEMBER_NEXT) != 0 ? CAKE__MEMBER_CURRENT : 0;
     }
@@ -138,14 +147,10 @@ static bool advance_move(const cake__placement_t *placement, cake__layout_t *lay
             end_move(layout, false);
         return true;
     }
-    for (unsigned i = 0; i < layout->count; i++) { /* A replica that was to stay is leaving, and may block the move. */
-        const host_t *host = host_at(placement, layout, i);
-        if (cake__members_have(intended(layout), i) && host->intent >= CAKE__HOST_FORGOTTEN) {
-            end_move(layout, true);
-            return true;
-        }
-    }
-    return false;
+    const bool is_stuck = !can_finish(layout, responsive(placement, layout, CANCEL_AFTER_MS));
+    if (is_stuck)
+        end_move(layout, true);
+    return is_stuck;
 }
 
 /* Removes the former replicas that are empty or gone. */
@@ -320,6 +325,22 @@ bool cake__place_again(const cake__placement_t *placement, const cake__planned_k
 
 /* ---- Starting moves ---------------------------------------------------------------------------------------------- */
 
+/* The only replica in a data center would block its own replacement. A successor in the same data center shows that
+ * the node is down, and that its data center is not just cut off and still using its local quorums. */
+static void mark_overdue_members(const cake__placement_t *placement, cake__layout_t *layout)
+{
+    const cake__members_t leaving = cake__layout_voters(layout) & ~intended(layout);
+    for (unsigned i = 0; i < layout->count; i++) {
+        const host_t *host = host_at(placement, layout, i);
+        bool has_successor = false;
+        for (unsigned k = 0; k < layout->count; k++)
+            has_successor |= cake__members_have(newcomers(layout), k) && layout->members[k].zone == host->zone;
+        if (cake__members_have(leaving, i) &&
+            (host->intent >= CAKE__HOST_FORGOTTEN || (host->is_overdue && has_successor)))
+            layout->members[i].flags |= CAKE__MEMBER_OVERDUE;
+    }
+}
+
 /* Starts a move to the chosen nodes, unless it would change nothing, could not finish, or must wait for other copies. */
 static bool start_move(const cake__placement_t *placement, cake__layout_t *layout, const choice_t *choice)
 {
@@ -332,10 +353,9 @@ static bool start_move(const cake__placement_t *placement, cake__layout_t *layou
             return false;
         next.members[voter != 0 ? (unsigned)__builtin_ctz(voter) : add_member(&next, host)].flags |= CAKE__MEMBER_NEXT;
     }
-    const cake__members_t up = responsive(placement, &next);
+    mark_overdue_members(placement, &next);
     const bool is_same = newcomers(&next) == 0 && intended(&next) == cake__layout_with(&next, CAKE__MEMBER_CURRENT);
-    if (choice->count == 0 || is_same || !cake__layout_intersects(&next, up) ||
-        !cake__layout_has_next_majority(&next, up))
+    if (choice->count == 0 || is_same || !can_finish(&next, responsive(placement, &next, 0)))
         return false;
     for (unsigned i = 0; i < next.count; i++) {
         host_t *host = host_at(placement, &next, i);
@@ -438,6 +458,8 @@ bool cake__place_shards(const cake__placement_t *placement)
             has_changed |= layout->phase == CAKE__SHARD_STABLE && repair_shard(placement, layout, keyspace->replicas);
         }
     }
+    if (placement->is_balanced && !has_changed)
+        return false;
     unsigned moves = 0;
     for (const cake__planned_keyspace_t *keyspace = plan->keyspaces; keyspace < end; keyspace++) {
         count_loads(placement, keyspace);

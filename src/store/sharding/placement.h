@@ -23,6 +23,7 @@ typedef struct cake__shard_host {
     cake__host_intent_t intent;
     const cake__node_report_t *report; /* The report is NULL if the node has not responded, or has not joined. */
     uint64_t silent_ms;                /* The node has been down for this long. */
+    bool is_overdue;                   /* The node has been down for so long that its replicas are replaced. */
 
     /* The remaining members belong to placement.c. */
     double weight;
@@ -35,6 +36,7 @@ typedef struct cake__placement {
     cake__store_plan_t *plan;  /* The caller has raised its version, which becomes the epoch of each changed layout. */
     cake__shard_host_t *hosts; /* Every member of a layout is among the hosts. */
     size_t host_count;
+    bool is_balanced; /* An earlier round has found no move for balance with the same plan and hosts. */
 } cake__placement_t;
 
 /* Gives the shards of the plan's last keyspace their first replicas. Returns false if too few nodes accept shards. */

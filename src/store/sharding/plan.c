@@ -3,7 +3,7 @@
 
 #define PLAN_FORMAT 1u
 #define HAS_LOAD    0x80u
-#define ALL_FLAGS   (CAKE__MEMBER_CURRENT | CAKE__MEMBER_NEXT | CAKE__MEMBER_LOST)
+#define ALL_FLAGS   (CAKE__MEMBER_CURRENT | CAKE__MEMBER_NEXT | CAKE__MEMBER_LOST | CAKE__MEMBER_OVERDUE)
 
 void cake__store_plan_free(cake__store_plan_t *plan, const cake_alloc_t *alloc)
 {

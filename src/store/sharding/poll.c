@@ -207,7 +207,7 @@ static void on_reply(cake_reply_t *reply, void *arg)
 /* The first report of an epoch and the progress of a move are urgent. */
 static bool is_due(const cake__store_shard_t *shard, const cake__peer_t *peer, bool polls_all)
 {
-    const cake__members_t member = shard->own == 0 ? 0 : cake__layout_find(&shard->layout, peer->node_id);
+    const cake__members_t member = cake__layout_find(&shard->layout, peer->node_id);
     if (member == 0)
         return false;
     const bool is_leaving = !cake__shard_receives(shard) && cake__shard_has_copy(shard);
@@ -234,15 +234,15 @@ static void put_entry(cake__buf_t *out, poll_t *poll, size_t number)
 }
 
 /* The entries begin at a random shard, so that a full reply does not always omit the same ones. */
-static void start_poll(cake__peer_t *peer)
+static void start_poll(cake__peer_t *peer, const uint32_t *numbers, size_t number_count)
 {
     cake_store_t *store = peer->store;
     const cake__store_sharding_t *sharding = store->sharding;
     const uint64_t now_ns = cake__now_ns(store->env);
     const bool polls_all = now_ns >= peer->sharding.poll_all_ns;
     size_t count = 0;
-    for (size_t number = 0; number < sharding->shard_count; number++)
-        count += is_due(sharding->shards[number], peer, polls_all);
+    for (size_t i = 0; i < number_count; i++)
+        count += is_due(sharding->shards[numbers[i]], peer, polls_all);
     poll_t *poll = count == 0 ? NULL : cake__malloc(store->alloc, sizeof *poll + count * sizeof(entry_t));
     if (poll == NULL)
         return;
@@ -250,9 +250,9 @@ static void start_poll(cake__peer_t *peer)
     cake__buf_t out = {.alloc = store->alloc};
     cake__put_hail(store, &out);
     cake__put_varint(&out, sharding->version);
-    const size_t first = cake__draw_u64(store->env) % sharding->shard_count;
-    for (size_t step = 0; step < sharding->shard_count; step++) {
-        const size_t number = (first + step) % sharding->shard_count;
+    const size_t first = cake__draw_u64(store->env) % number_count;
+    for (size_t step = 0; step < number_count; step++) {
+        const size_t number = numbers[(first + step) % number_count];
         if (is_due(sharding->shards[number], peer, polls_all))
             put_entry(&out, poll, number);
     }
@@ -270,11 +270,17 @@ static void start_poll(cake__peer_t *peer)
 
 void cake__polls_start(cake_store_t *store)
 {
+    uint32_t numbers[CAKE__PLAN_SHARDS_MAX]; /* This node is a member of these shards. */
+    size_t count = 0;
+    for (uint32_t number = 0; number < store->sharding->shard_count; number++) {
+        if (store->sharding->shards[number]->own != 0)
+            numbers[count++] = number;
+    }
     CAKE_LIST_FOR_EACH(link, &store->peers->all)
     {
         cake__peer_t *peer = CAKE_CONTAINER_OF(link, cake__peer_t, link);
-        if (!peer->sharding.is_polling && peer->has_store && cake__peer_is_there(peer))
-            start_poll(peer);
+        if (count > 0 && !peer->sharding.is_polling && peer->has_store && cake__peer_is_there(peer))
+            start_poll(peer, numbers, count);
     }
 }
 

@@ -7,6 +7,7 @@
 #include "base/sort.h"
 #include "store/reading/read.h"
 #include "store/sharding/route.h"
+#include "store/writing/write.h"
 
 typedef struct keyed keyed_t;
 
@@ -181,8 +182,8 @@ static int start_call(cake__forwarded_t *request, const cake__keyed_call_t *call
     const cake_write_options_t options = {
         .size = sizeof options, .level = call->level, .timeout_ms = request->timeout_ms};
     if (call->kind == CAKE__FORWARD_EXPIRE)
-        return cake_store_expire_async(store, name, call->keys[0], call->ttl_ms, &options, cake__reply_with_result,
-                                       request);
+        return cake__expire_async(store, name, call->keys[0], call->ttl_ms, &options, request->stamp_limit,
+                                  cake__reply_with_result, request);
     if (call->kind == CAKE__FORWARD_GET_AT)
         return cake_store_get_at_async(store, name, call->keys[0], call->level, on_read, request);
     return cake_store_get_many_async(store, name, call->keys, call->count, on_read, request);

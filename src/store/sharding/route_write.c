@@ -13,10 +13,14 @@
 
 #define EDIT_BYTES_MIN 9u
 
-/* The parts of a write share this struct. The result is that of the first part that fails, or else of the last one. */
+/* The parts of a write share this struct. The result is that of the first part that fails, or else of the last one.
+ * A write that has been applied only in part is uncertain. */
 typedef struct {
     cake__write_call_t *write;
     size_t pending;
+    unsigned done;   /* This many parts have a result. */
+    bool differ;     /* The parts have different errors. */
+    bool has_effect; /* Some part has been written, or may have been. */
     cake_result_t result;
     char text[CAKE__SHARD_TEXT_MAX];
 } parts_t;
@@ -26,12 +30,16 @@ static void release(parts_t *parts)
     if (--parts->pending > 0)
         return;
     const cake_alloc_t *alloc = parts->write->store->alloc;
+    if (parts->differ && parts->has_effect)
+        parts->result.err = CAKE_EUNCERTAIN;
     cake__write_complete(parts->write, &parts->result);
     cake__free(alloc, parts);
 }
 
 static void note_result(parts_t *parts, const cake_result_t *result)
 {
+    parts->differ |= parts->done++ > 0 && result->err != parts->result.err;
+    parts->has_effect |= result->err == 0 || result->err == CAKE_ECONSISTENCY || result->err == CAKE_EUNCERTAIN;
     if (parts->result.err != 0)
         return;
     const cake_hlc_t latest = cake__max_u64(parts->result.timestamp, result->timestamp);
@@ -79,12 +87,13 @@ static void send_part(parts_t *parts, cake__store_shard_t *shard, const uint64_t
     const uint64_t now_ns = cake__min_u64(cake__now_ns(write->store->env), write->deadline_ns);
     const cake__forward_request_t request = {.kind = CAKE__FORWARD_WRITE,
                                              .body = cake__buf_slice(&out),
-                                             .timeout_ms = (write->deadline_ns - now_ns) / CAKE_NS_PER_MS + 1};
+                                             .timeout_ms = (write->deadline_ns - now_ns) / CAKE_NS_PER_MS + 1,
+                                             .is_immediate = true};
+    parts->pending++;
     const int err = out.err != 0 ? out.err : cake__shard_forward(shard, &request, on_part_done, parts);
-    parts->pending += err == 0;
-    if (err != 0) { /* An earlier part may still be written. */
-        const int reported = parts->pending > 1 ? CAKE_EUNCERTAIN : err;
-        note_result(parts, &(cake_result_t){.err = reported, .message = cake_strerror(reported)});
+    if (err != 0) {
+        parts->pending--;
+        note_result(parts, &(cake_result_t){.err = err, .message = cake_strerror(err)});
     }
     cake__buf_free(&out);
 }
@@ -106,7 +115,7 @@ static void send_split(parts_t *parts, cake__sharded_t *keyspace)
     for (size_t i = 0; i < write->count; i++)
         entries[i] = (uint64_t)cake__shard_of_record(keyspace, write->items[i].value.key)->index << 32 | i;
     cake__sort(entries, write->count, sizeof *entries, compare_entries);
-    for (size_t first = 0, end = 0; first < write->count && parts->result.err == 0; first = end) {
+    for (size_t first = 0, end = 0; first < write->count; first = end) {
         while (end < write->count && entries[end] >> 32 == entries[first] >> 32)
             end++;
         send_part(parts, &keyspace->shards[entries[first] >> 32], entries + first, end - first);
@@ -127,15 +136,13 @@ static void forward_write(cake__write_call_t *write, cake__sharded_t *keyspace, 
         reject(write, CAKE_ENOMEM, cake_strerror(CAKE_ENOMEM));
         return;
     }
-    parts->write = write;
-    parts->pending = 1;
-    parts->result = (cake_result_t){0};
+    *parts = (parts_t){.write = write, .pending = 1};
     write->phase = CAKE__WRITE_FORWARDED;
     if (shard != NULL)
         send_part(parts, shard, NULL, write->count);
     else if (!write->is_drop)
         send_split(parts, keyspace);
-    for (unsigned i = 0; write->is_drop && i < keyspace->definition.shard_count && parts->result.err == 0; i++)
+    for (unsigned i = 0; write->is_drop && i < keyspace->definition.shard_count; i++)
         send_part(parts, &keyspace->shards[i], NULL, 1);
     release(parts);
 }
@@ -207,11 +214,13 @@ static void get_edit(cake__reader_t *reader, cake_edit_t *edit, cake__edit_terms
     edit->len = value.len;
 }
 
+/* The write begins immediately, so that a later local write cannot overtake it. */
 static int start_write(cake__forwarded_t *request)
 {
     cake_store_t *store = request->shard->store;
     cake__reader_t reader = cake__reader(request->body.data, request->body.len);
-    cake__transaction_t transaction = {.options.timeout_ms = request->timeout_ms, .stamp_limit = request->stamp_limit};
+    cake__transaction_t transaction = {
+        .options.timeout_ms = request->timeout_ms, .stamp_limit = request->stamp_limit, .is_immediate = true};
     transaction.options.level =
         cake__forwarded_level(request, (cake_consistency_t)(cake__get_u8(&reader) % (CAKE_ALL + 1)));
     transaction.is_drop = cake__get_u8(&reader) != 0;

@@ -65,6 +65,52 @@ const char *cake__members_text(const cake__layout_t *layout, cake__members_t mem
     return out;
 }
 
+/* ---- The log ----------------------------------------------------------------------------------------------------- */
+
+/* Returns the voters of one layout that are not among these members of the other layout. */
+static cake__members_t voters_outside(const cake__layout_t *layout, const cake__layout_t *other,
+                                      cake__members_t members)
+{
+    cake__members_t outside = 0;
+    for (unsigned i = 0; i < layout->count; i++)
+        outside |= (cake__layout_find(other, layout->members[i].node_id) & members) == 0 ? 1u << i : 0;
+    return outside & cake__layout_voters(layout);
+}
+
+static void log_shard(const cake__store_shard_t *shard, cake_log_level_t level, const char *event, const char *nodes,
+                      const char *effect)
+{
+    char text[CAKE__SHARD_TEXT_MAX];
+    cake__log(shard->store->log, level, "%s", cake__shard_say(shard, text, "%s %s%s", event, nodes, effect));
+}
+
+/* Only the members log the ordinary changes, so that a log does not grow with the whole cluster. */
+void cake__shard_log_change(const cake__store_shard_t *shard, const cake__layout_t *next)
+{
+    const cake__layout_t *layout = &shard->layout;
+    const cake__members_t lost = cake__layout_with(next, CAKE__MEMBER_LOST), voters = cake__layout_voters(next);
+    const bool has_new_loss = lost != 0 && voters_outside(layout, next, ~lost) != 0;
+    char nodes[CAKE__MEMBERS_TEXT_MAX];
+    if (has_new_loss && voters == 0)
+        log_shard(
+            shard, CAKE_LOG_ERROR, "all replicas are lost, on", cake__members_text(next, lost, nodes),
+            "; the shard will be empty unless one of these nodes has a copy; restore its documents from a backup");
+    else if (cake__layout_find(next, shard->store->node->id) == 0)
+        return;
+    else if (has_new_loss)
+        log_shard(shard, CAKE_LOG_WARN, "the replica on", cake__members_text(next, lost, nodes),
+                  " no longer counts, because the node has another disk or data center, or was removed");
+    else if (layout->phase == CAKE__SHARD_STABLE && next->phase != CAKE__SHARD_STABLE)
+        log_shard(shard, CAKE_LOG_INFO, "moving to",
+                  cake__members_text(next, cake__layout_with(next, CAKE__MEMBER_NEXT), nodes), "");
+    else if (voters_outside(next, layout, cake__layout_voters(layout)) != 0 ||
+             voters_outside(layout, next, voters) != 0)
+        log_shard(shard, CAKE_LOG_INFO, "the replicas are now on", cake__members_text(next, voters, nodes), "");
+    else if (layout->phase != CAKE__SHARD_STABLE && next->phase == CAKE__SHARD_STABLE)
+        log_shard(shard, CAKE_LOG_INFO, "the move has ended, and the replicas stay on",
+                  cake__members_text(next, voters, nodes), "");
+}
+
 /* ---- Roles ------------------------------------------------------------------------------------------------------- */
 
 /* The causal length changes by less than a step while the node keeps its disk (majority.h). */

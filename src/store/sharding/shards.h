@@ -73,6 +73,7 @@ typedef struct cake__store_sharding {
     uint64_t stored_version;
     bool is_storing;
     bool is_fetching;
+    int plan_err;                 /* The latest plan could not be followed because of this error. */
     cake__store_shard_t **shards; /* These are all shards of the plan, by their numbers. */
     size_t shard_count;
     uint32_t disk; /* The roles of this node were computed for this disk. */
@@ -179,6 +180,9 @@ size_t cake__shards_held(const cake_store_t *store);
 const char *cake__members_text(const cake__layout_t *layout, cake__members_t members, char out[CAKE__MEMBERS_TEXT_MAX]);
 
 void cake__shards_listen(cake_store_t *store, cake__shard_listener_t *listener); /* cake__list_remove ends it. */
+
+/* Logs what the operator should know about the next layout of the shard. */
+void cake__shard_log_change(const cake__store_shard_t *shard, const cake__layout_t *next);
 
 /* Computes this node's role from the layout and the state of the copy, and notifies the listeners. */
 void cake__shard_take_role(cake__store_shard_t *shard);

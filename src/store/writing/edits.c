@@ -124,7 +124,7 @@ typedef struct {
     uint64_t timeout_ms; /* 0: that of the store */
     cake_hlc_t stamp_limit;
     cake_event_fn committed;
-    bool may_split;
+    bool may_split, is_immediate;
 } terms_t;
 
 static int post_write(cake_store_t *store, const char *keyspace, const documents_t *documents, const terms_t *terms,
@@ -158,7 +158,7 @@ static int post_write(cake_store_t *store, const char *keyspace, const documents
     write->clears |= documents->is_drop;
     write->is_drop = documents->is_drop;
     write->may_split = terms->may_split;
-    cake__write_post(write);
+    cake__write_post(write, terms->is_immediate);
     return 0;
 }
 
@@ -213,7 +213,8 @@ int cake__transaction_write(cake_store_t *store, const char *keyspace, const cak
                            .timeout_ms = transaction->options.timeout_ms,
                            .stamp_limit = transaction->stamp_limit,
                            .committed = transaction->committed,
-                           .may_split = transaction->options.may_split};
+                           .may_split = transaction->options.may_split,
+                           .is_immediate = transaction->is_immediate};
     return write_documents(store, keyspace, &documents, &terms, fn, arg);
 }
 

@@ -10,6 +10,7 @@ typedef struct {
     cake_store_t *store;
     uint64_t ttl_ms, deadline_ns;
     cake_write_options_t options;
+    cake_hlc_t stamp_limit;
     cake_done_fn done;
     void *arg;
     size_t size;
@@ -60,6 +61,11 @@ static void on_read(const cake_result_t *result, void *arg)
         return;
     }
     cake_doc_t *doc = result->docs[0];
+    if (cake_clock_last(&expire->store->node->clock) >= expire->stamp_limit) {
+        cake_doc_free(doc);
+        end(expire, &(cake_result_t){.err = CAKE_ECONFLICT, .conflict = CAKE__STALE_READS, .message = ""});
+        return;
+    }
     bool has_changed = !cake__dot_equal(cake_doc_dot(doc), expire->found);
     expire->found = cake_doc_dot(doc);
     int err = !has_changed ? CAKE_ECORRUPT
@@ -71,7 +77,7 @@ static void on_read(const cake_result_t *result, void *arg)
 }
 
 static int begin(cake_store_t *store, const char *keyspace, cake_key_t key, uint64_t ttl_ms,
-                 const cake_write_options_t *options, cake_done_fn fn, void *arg)
+                 const cake_write_options_t *options, cake_hlc_t stamp_limit, cake_done_fn fn, void *arg)
 {
     const cake_slice_t bytes = cake_key_slice(&key);
     size_t name_size = strlen(keyspace) + 1, size = sizeof(expire_t) + key.len + name_size;
@@ -83,6 +89,7 @@ static int begin(cake_store_t *store, const char *keyspace, cake_key_t key, uint
     *expire = (expire_t){.store = store,
                          .ttl_ms = ttl_ms,
                          .options = *options,
+                         .stamp_limit = stamp_limit,
                          .done = fn,
                          .arg = arg,
                          .size = size,
@@ -98,8 +105,8 @@ static int begin(cake_store_t *store, const char *keyspace, cake_key_t key, uint
     return err;
 }
 
-int cake_store_expire_async(cake_store_t *store, const char *keyspace, cake_key_t key, uint64_t ttl_ms,
-                            const cake_write_options_t *options, cake_done_fn fn, void *arg)
+int cake__expire_async(cake_store_t *store, const char *keyspace, cake_key_t key, uint64_t ttl_ms,
+                       const cake_write_options_t *options, cake_hlc_t stamp_limit, cake_done_fn fn, void *arg)
 {
     cake_write_options_t chosen = CAKE_WRITE_OPTIONS_INIT;
     int err = options == NULL ? 0 : cake__options_copy(&chosen, sizeof chosen, options);
@@ -113,7 +120,14 @@ int cake_store_expire_async(cake_store_t *store, const char *keyspace, cake_key_
         return err;
     cake__sharded_t *sharded = cake__sharded_find(store, cake__slice_str(keyspace));
     const cake__keyed_call_t call = {CAKE__FORWARD_EXPIRE, &key, 1, chosen.level, chosen.timeout_ms, ttl_ms, fn, arg};
-    err = sharded != NULL ? cake__route_keys(sharded, &call) : begin(store, keyspace, key, ttl_ms, &chosen, fn, arg);
+    err = sharded != NULL ? cake__route_keys(sharded, &call)
+                          : begin(store, keyspace, key, ttl_ms, &chosen, stamp_limit, fn, arg);
     cake__store_leave(store);
     return err;
+}
+
+int cake_store_expire_async(cake_store_t *store, const char *keyspace, cake_key_t key, uint64_t ttl_ms,
+                            const cake_write_options_t *options, cake_done_fn fn, void *arg)
+{
+    return cake__expire_async(store, keyspace, key, ttl_ms, options, UINT64_MAX, fn, arg);
 }

@@ -730,7 +730,7 @@ bool cake__writes_are_staged(const cake_store_t *store)
     return false;
 }
 
-void cake__write_post(cake__write_call_t *write)
+void cake__write_post(cake__write_call_t *write, bool is_immediate)
 {
     cake_store_t *store = write->store;
     write->task.stage = stage_write;
@@ -739,5 +739,8 @@ void cake__write_post(cake__write_call_t *write)
     cake__list_init(&write->keyspace_link);
     write->timer = CAKE_TIMER_INIT(on_deadline, write);
     write->post = (cake_post_t){.fn = on_posted, .arg = write};
-    store->env->ops->post(store->env, &write->post);
+    if (is_immediate)
+        on_posted(write);
+    else
+        store->env->ops->post(store->env, &write->post);
 }

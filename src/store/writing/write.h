@@ -78,13 +78,16 @@ struct cake__write_call {
 };
 
 /* Begins a write whose documents, store, level, time-out and `done` are filled in. Any thread. */
-void cake__write_post(cake__write_call_t *write);
+void cake__write_post(cake__write_call_t *write, bool is_immediate);
 
 /* Extends a document that was read: CAKE_ENOTFOUND, and CAKE_ECONFLICT if it is another one by now. Else as
  * cake_store_write_async (edits.c). */
 int cake__extend_async(cake_store_t *store, const char *keyspace, const cake_doc_t *doc, uint64_t ttl_ms,
                        const cake_write_options_t *options, cake_done_fn fn, void *arg);
 
+/* Works like cake_store_expire_async, but fails with CAKE__STALE_READS once the clock has reached stamp_limit. */
+int cake__expire_async(cake_store_t *store, const char *keyspace, cake_key_t key, uint64_t ttl_ms,
+                       const cake_write_options_t *options, cake_hlc_t stamp_limit, cake_done_fn fn, void *arg);
 /* What an edit may say beyond cake_edit_t. Zeroes: nothing. */
 typedef struct cake__edit_terms {
     cake_dot_t extended;     /* the document as it was read, which it extends, as above */
@@ -104,6 +107,7 @@ typedef struct cake__transaction {
     cake_hlc_t stamp_limit;  /* All timestamps of the write must be below this one. UINT64_MAX sets no limit. */
     cake_event_fn committed; /* If set, this runs when the write is on this node and has to wait for its level. */
     bool is_drop;            /* The only edit is that of documents/clearing.h. */
+    bool is_immediate;       /* The caller is the loop thread. The write begins, and may end, inside the call. */
 } cake__transaction_t;
 
 /* result->conflict has this value if the write was prepared from reads that are out of date by now. */
