@@ -388,6 +388,75 @@ static void a_drain_into_full_disks_loses_nothing(void **state)
     voting_close(&voting);
 }
 
+static void ignore_result(const cake_result_t *result, void *arg)
+{
+}
+
+/* Concurrent writes fill the disks, so each replica has writes that the other replicas have no room for. */
+static void a_new_node_relieves_full_replicas_that_differ(void **state)
+{
+    const cake_write_options_t quorum = {.size = sizeof quorum, .level = CAKE_QUORUM};
+    voting_t voting = {0};
+    small_disk_t disks[4];
+    sharded_open(&voting, 3, 12, 3, NULL);
+    fill(&voting, 1, 0, 600, CAKE_ALL);
+    for (int id = 1; id <= 3; id++)
+        limit_disk(&voting, id, &disks[id], 30);
+    for (int i = 600; i < 800; i++) {
+        const name_t name = name_of(i);
+        const cake_edit_t edit = {.key = cake_key_str(name.text)};
+        (void)cake_store_write_async(store_at(&voting, 1 + i % 3), "ks", &edit, 1, &quorum, ignore_result, NULL);
+        pass_ms(&voting, i % 50 == 49 ? 100 : 0);
+    }
+    pass_ms(&voting, 10000);
+    (void)add_node(&voting);
+    await_placement(&voting);
+    fill(&voting, 4, 800, 820, CAKE_QUORUM);
+    voting_close(&voting);
+}
+
+static void a_full_replica_does_not_block_the_drain_of_another_node(void **state)
+{
+    voting_t voting = {0};
+    small_disk_t disk;
+    sharded_open(&voting, 6, 4, 3, NULL);
+    fill(&voting, 1, 0, KEYS, CAKE_ALL);
+    limit_disk(&voting, 5, &disk, 0);
+    fill(&voting, 4, KEYS, 2 * KEYS, CAKE_QUORUM);
+    assert_int_equal(drain(&voting, 1, 4), 0);
+    voting_close(&voting);
+}
+
+static int write_if_small(cake_storage_t *storage, const cake_batch_t *batch)
+{
+    for (size_t i = 0; i < batch->write_count; i++) {
+        if (batch->writes[i].value.len > 50000)
+            return CAKE_ENOSPC;
+    }
+    return ((const refusing_t *)(uintptr_t)storage->ops)->inner->write(storage, batch);
+}
+
+/* The first write may fail, because it reveals that the disk is full. */
+static void a_forwarded_write_avoids_a_voter_that_has_no_room_for_it(void **state)
+{
+    static const char value[100000];
+    for (int full = 1; full <= 3; full++) {
+        voting_t voting = {0};
+        refusing_t disk;
+        int failures = 0;
+        open_one_shard(&voting, 3);
+        refuse_documents(voting.cluster.members[full].storage, &disk, 0);
+        disk.ops.write = write_if_small;
+        for (int i = 0; i < 10; i++) {
+            failures +=
+                cake_store_put(store_at(&voting, 4), "ks", cake_key_str("key"), value, sizeof value, CAKE_QUORUM) != 0;
+            pass_ms(&voting, 1000);
+        }
+        assert_in_range(failures, 0, 1);
+        voting_close(&voting);
+    }
+}
+
 /* ---- Data centers ---- */
 
 static void assert_data_centers(voting_t *voting, int count)
@@ -448,6 +517,9 @@ int main(void)
         cmocka_unit_test(a_replica_that_cannot_read_its_disk_does_not_block_a_move),
         cmocka_unit_test(a_new_node_relieves_a_full_cluster),
         cmocka_unit_test(a_drain_into_full_disks_loses_nothing),
+        cmocka_unit_test(a_new_node_relieves_full_replicas_that_differ),
+        cmocka_unit_test(a_full_replica_does_not_block_the_drain_of_another_node),
+        cmocka_unit_test(a_forwarded_write_avoids_a_voter_that_has_no_room_for_it),
         cmocka_unit_test(shards_stay_spread_over_uneven_data_centers),
         cmocka_unit_test(a_replica_counts_in_the_data_center_that_it_has_restarted_in),
     };

@@ -39,7 +39,7 @@ typedef struct {
     cake_hlc_t stamp_limit;
     uint64_t epoch;          /* The next two sets refer to the layout of this epoch. */
     cake__members_t tried;   /* These voters have refused the request, or have been too slow. */
-    cake__members_t refused; /* These voters have refused the connection. */
+    cake__members_t refused; /* These voters have refused the connection, or are full. */
     unsigned pauses;
     int refusal;
     uint16_t refuser;
@@ -115,6 +115,13 @@ static void fail_without_voter(request_t *request)
     fail(request, CAKE_ENOTENOUGHNODES, text);
 }
 
+static void fail_with_refusal(request_t *request)
+{
+    char text[CAKE__SHARD_TEXT_MAX];
+    fail(request, request->refusal,
+         cake__shard_say(request->shard, text, "%s (on node %u)", cake_strerror(request->refusal), request->refuser));
+}
+
 static uint16_t voter_of(const request_t *request)
 {
     return request->peer != NULL ? request->peer->node_id : request->shard->store->node->id;
@@ -130,8 +137,7 @@ static void time_out(request_t *request)
              cake__shard_say(shard, text, "node %u did not reply in time, so the outcome of the request is unknown",
                              voter_of(request)));
     } else if (request->id == 0 && request->refusal != 0) {
-        fail(request, request->refusal,
-             cake__shard_say(shard, text, "%s (on node %u)", cake_strerror(request->refusal), request->refuser));
+        fail_with_refusal(request);
     } else if (request->spec.is_repeatable) {
         fail(request, CAKE_ECONSISTENCY, cake__shard_say(shard, text, "no replica replied in time"));
     } else {
@@ -256,7 +262,10 @@ static void route(request_t *request)
         return;
     }
     if (live == 0) {
-        fail_without_voter(request);
+        if (request->refusal == CAKE_ENOSPC)
+            fail_with_refusal(request);
+        else
+            fail_without_voter(request);
         return;
     }
     if ((live & ~request->tried) == 0) {
@@ -291,6 +300,7 @@ static void take_reply(cake_store_t *store, uint64_t id, int refusal, cake_slice
     }
     request->refusal = refusal;
     request->refuser = voter_of(request);
+    request->refused |= refusal == CAKE_ENOSPC ? chosen_member(request) : 0;
     if (cake__now_ns(store->env) >= request->deadline_ns) {
         withdraw(request);
         time_out(request);

@@ -214,6 +214,16 @@ static void get_edit(cake__reader_t *reader, cake_edit_t *edit, cake__edit_terms
     edit->len = value.len;
 }
 
+/* A write that this node's disk has refused may still have reached other replicas. Without a condition, it can be
+ * repeated all the same, because it has ended and the repetition gets later timestamps. */
+static void on_plain_write(const cake_result_t *result, void *arg)
+{
+    if (result->err == CAKE_ENOSPC)
+        cake__forwarded_refuse(arg, result->err);
+    else
+        cake__reply_with_result(result, arg);
+}
+
 /* The write begins immediately, so that a later local write cannot overtake it. */
 static int start_write(cake__forwarded_t *request)
 {
@@ -231,14 +241,17 @@ static int start_write(cake__forwarded_t *request)
     if (edits == NULL)
         return CAKE_ENOMEM;
     cake__edit_terms_t *terms = (cake__edit_terms_t *)(edits + count);
-    for (size_t i = 0; i < count; i++)
+    cake_done_fn done = on_plain_write;
+    for (size_t i = 0; i < count; i++) {
         get_edit(&reader, &edits[i], &terms[i]);
+        done = edits[i].has_condition ? cake__reply_with_result : done;
+    }
     transaction.edits = edits;
     transaction.terms = terms;
     transaction.count = count;
-    const int err = cake__reader_done(&reader) ? cake__transaction_write(store, request->shard->name, &transaction,
-                                                                         cake__reply_with_result, request)
-                                               : CAKE_EPARSE;
+    const int err = cake__reader_done(&reader)
+                        ? cake__transaction_write(store, request->shard->name, &transaction, done, request)
+                        : CAKE_EPARSE;
     cake__free(store->alloc, edits);
     return err;
 }
