@@ -210,9 +210,10 @@ uint64_t cake__shard_copy_id(const cake__resp_db_t *db)
 bool cake__proxy_may_continue(cake__session_t *session)
 {
     cake__proxy_state_t *proxy = &session->merging->proxy;
+    /* The timestamps of a write must all fit below the limit, so the last millisecond is not used. */
+    const cake_hlc_t soon = cake__txn_now(cake__current_txn(session->context)) + cake_hlc_from_parts(1, 0);
     proxy->is_stopped = session->state.commands >= session->merging->lost.until &&
-                        (!cake__shard_is_local(proxy->db->merging->shard) ||
-                         cake__txn_now(cake__current_txn(session->context)) >= proxy->stamp_limit);
+                        (!cake__shard_is_local(proxy->db->merging->shard) || soon >= proxy->stamp_limit);
     return !proxy->is_stopped;
 }
 
