@@ -100,8 +100,10 @@ static bool is_explained(const cake__act_t *act, const cake__answer_t *error)
     if (is_error(error, "TRYAGAIN")) /* too much is under way, or a repair decides whether the key stays */
         return plan->pending_bytes != 0 || cake__may_lose_writes(trial) || trial->result->joins > 0 ||
                (plan->kinds & CAKE_SIM_ALLOC) != 0;
-    if (is_error(error, "MISCONF"))
-        return (plan->kinds & (CAKE_SIM_CLOCK | CAKE_SIM_DISK_ERROR)) != 0;
+    if (is_error(error, "MISCONF")) /* A voter that starts opens its store before its Redis port. */
+        return (plan->kinds & (CAKE_SIM_CLOCK | CAKE_SIM_DISK_ERROR)) != 0 ||
+               (act->span->is_forwarded &&
+                trial->result->crashes + trial->result->stops + trial->result->disk_losses > 0);
     if (is_error(error, "READONLY"))
         return trial->replaced != NULL || (plan->kinds & CAKE_SIM_DUPLICATE_ID) != 0;
     if (is_error(error, "UNCERTAIN"))

@@ -204,7 +204,10 @@ static void on_done(const cake_result_t *result, void *arg)
     if (!is_expected(op, result->err))
         cake__violation(trial, "answers", "operation %u (%s) failed unexpectedly with %s", op->number,
                         kind_names[op->kind], cake_err_name(result->err));
-    if (op->lacked_plan && node->store->is_alone) {
+    if (op->lacked_plan && (node->store->is_alone || (node->store->is_joined && node->store->sharded == NULL) ||
+                            node->disk.has_hidden_rows)) {
+        if (is_write(op) && op->state == CAKE__OP_ACKED && op->level != CAKE_NONE && cake__writer_of(op) == node)
+            cake__check_acked(trial, op);
         op->state = CAKE__OP_UNKNOWN; /* The node has used an unsharded keyspace, which the plan will hide. */
         op->timestamp = 0;
     } else if (!is_write(op)) {

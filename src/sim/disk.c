@@ -205,8 +205,10 @@ static int apply(cake__disk_t *disk, unsigned lane, const cake_batch_t *batch)
     for (size_t i = 0; i < batch->write_count; i++) {
         if (err == 0)
             cake__trace_row(disk->node, &batch->writes[i]);
-        if (cake__is_foreign(disk->trial, batch->writes[i].keyspace))
+        if (cake__is_foreign(disk->trial, batch->writes[i].keyspace)) {
+            disk->has_hidden_rows |= !cake__is_shard_keyspace(batch->writes[i].keyspace);
             continue;
+        }
         if (err != 0) {
             cake__check_may_turn_up(disk->trial, &batch->writes[i]);
             continue;

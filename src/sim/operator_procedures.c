@@ -299,7 +299,7 @@ static void drain_nodes(cake__operator_run_t *run, size_t operators)
 
 static uint32_t draw_replicas(const cake__operator_run_t *run)
 {
-    return 1 + 2 * draw_below(run, (cake__member_count(run->trial) + 1) / 2);
+    return 1 + 2 * draw_below(run, (cake__min_u64(cake__member_count(run->trial), CAKE_ACCEPTORS_MAX) + 1) / 2);
 }
 
 static cake__instruction_t replicas_command(cake__operator_run_t *run, uint32_t count)

@@ -119,6 +119,7 @@ typedef struct cake__disk {
     cake__trial_node_t *node;
     cake_storage_ops_t ops; /* with the flags of the storage behind it */
     bool is_open, is_empty;
+    bool has_hidden_rows; /* The node has written to a sharded keyspace before it knew the plan. */
     uint32_t lane_count;
     cake_storage_t *lanes[CAKE__TRIAL_LANES_MAX]; /* a storage in memory for each lane; or, if rows is not NULL, all
                                                      the same one while it is open: SQLite's or a user's */
