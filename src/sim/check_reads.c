@@ -146,6 +146,8 @@ void cake__check_read(cake__trial_t *trial, const cake__op_t *op, const cake_res
         check_local(trial, op, &op->seen, &op->node->disk.seen[cake__place(op, 0)], found);
     bool does_hold =
         op->level == CAKE_QUORUM ? cake__do_quorums_hold(trial, op->keyspace) : cake__do_levels_hold(trial);
+    if (op->level != CAKE_QUORUM && trial->shards != NULL)
+        does_hold = cake__do_local_quorums_hold(trial, cake__shard_of_key(trial, op->keyspace, op->keys[0]));
     if (op->kind == CAKE__OP_GET_AT && does_hold)
         check_majority(trial, op, is_found, is_found ? found : result->timestamp);
 }

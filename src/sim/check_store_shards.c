@@ -43,12 +43,17 @@ static void check_majority(cake__trial_t *trial, const cake__observed_shard_t *s
                         majority == 0 ? "" : " in one data center", shard->layout.epoch);
 }
 
+bool cake__do_local_quorums_hold(const cake__trial_t *trial, const cake__observed_shard_t *shard)
+{
+    return cake__do_levels_hold(trial) && (!shard->had_overdue_member || trial->is_last_round);
+}
+
 void cake__check_majorities(cake__trial_t *trial, const cake__observed_shard_t *shard)
 {
     const uint32_t keyspace = shard->space->number;
     if (keyspace >= trial->plan.keyspaces || shard->layout.load != 0 || !cake__do_quorums_hold(trial, keyspace))
         return;
-    const uint32_t centers = cake__has_lost_disks(trial) ? 0 : trial->plan.data_centers;
+    const uint32_t centers = cake__do_local_quorums_hold(trial, shard) ? trial->plan.data_centers : 0;
     for (uint32_t key = 0; key < trial->plan.keys; key++) {
         for (uint32_t majority = 0; majority <= centers && cake__shard_of_key(trial, keyspace, key) == shard;
              majority++)

@@ -293,8 +293,10 @@ static void describe(const cake__layout_t *layout, char *out, size_t size)
     static const char *const roles[] = {" former", " current", " next", "", "", " lost", "", " lost and next"};
     size_t len = (size_t)snprintf(out, size, "%s", phases[layout->phase]);
     for (unsigned i = 0; i < layout->count && len < size; i++)
-        len += (size_t)snprintf(out + len, size - len, ", %u%s (disk %u)", layout->members[i].node_id,
-                                roles[layout->members[i].flags], (unsigned)layout->members[i].disk);
+        len += (size_t)snprintf(out + len, size - len, ", %u%s%s (disk %u)", layout->members[i].node_id,
+                                roles[layout->members[i].flags % CAKE_COUNT_OF(roles)],
+                                (layout->members[i].flags & CAKE__MEMBER_OVERDUE) != 0 ? " and overdue" : "",
+                                (unsigned)layout->members[i].disk);
 }
 
 static void take_layout(cake__trial_node_t *node, cake__observed_shard_t *shard, const cake__layout_t *layout)
@@ -318,6 +320,7 @@ static void take_layout(cake__trial_node_t *node, cake__observed_shard_t *shard,
     all->moves_in_faults += has_moved && trial->is_chaotic;
     all->canceled_moves += has_ended && !has_moved;
     shard->layout = *layout;
+    shard->had_overdue_member |= cake__layout_with(layout, CAKE__MEMBER_OVERDUE) != 0;
     if (layout->load != 0)
         return;
     shard->space->fewest_replicas =

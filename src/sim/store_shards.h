@@ -21,7 +21,8 @@ typedef struct cake__observed_shard {
     struct cake__observed_space *space;
     unsigned index;
     char name[32];
-    cake__layout_t layout; /* This is the newest layout that any member has known. */
+    cake__layout_t layout;   /* This is the newest layout that any member has known. */
+    bool had_overdue_member; /* A move has ignored a replica in its data center, so local quorums may miss writes. */
     /* Each node has last been a voter in this period, according to its own plan. */
     uint64_t voter_from_ns[CAKE__TRIAL_NODES_MAX], voter_until_ns[CAKE__TRIAL_NODES_MAX];
 } cake__observed_shard_t;
@@ -85,6 +86,7 @@ cake__trial_node_t *cake__writer_of(const cake__op_t *op);
 
 /* ---- check_store_shards.c ---- */
 
+bool cake__do_local_quorums_hold(const cake__trial_t *trial, const cake__observed_shard_t *shard);
 /* Checks that the majorities of the shard's newest layout have the writes that majorities have acknowledged. */
 void cake__check_majorities(cake__trial_t *trial, const cake__observed_shard_t *shard);
 bool cake__are_shards_placed(cake__trial_t *trial, char *why, size_t size);
