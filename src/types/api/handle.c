@@ -54,6 +54,7 @@ bool cake__call_fits_key(cake__call_t *call, cake__txn_t *txn)
 
 /* ---- application keys that begin with 0xFF ------------------------------------------------------------------------*/
 
+/* Stores the kind of the record in *arg. */
 static int stop_at_application_key(void *arg, const cake_doc_t *doc)
 {
     const cake_slice_t record = cake_doc_key(doc);
@@ -64,24 +65,27 @@ static int stop_at_application_key(void *arg, const cake_doc_t *doc)
     bool is_ours = kind != 0 && strchr(CAKE__RECORD_KINDS, kind) != NULL &&
                    cake__record_parse((uint8_t)kind, record, key, &len, &rest) &&
                    (kind != CAKE__RECORD_SHARE || rest.len == sizeof(uint64_t));
+    *(uint8_t *)arg = (uint8_t)kind;
     return is_ours ? 0 : CAKE_ECONFLICT;
 }
 
 typedef int (*scan_fn)(cake_store_t *store, const char *keyspace, const cake_scan_t *range, cake_doc_fn fn, void *arg);
 
-/* The function examines the first key that begins with 0xFF, and the first key after each kind of our records. */
+/* The function examines the first key that begins with 0xFF, and the first key after each kind of our records that
+ * the keyspace has. A keyspace without such keys therefore needs only one scan. */
 static int find_application_keys(cake_store_t *store, const char *keyspace, scan_fn scan)
 {
     uint8_t behind[CAKE_KEY_MAX];
     memset(behind, CAKE__RECORD_MARK, sizeof behind);
     cake_scan_t range = {.prefix = cake__slice(behind, 1), .limit = 1, .keys_only = true};
-    int err = scan(store, keyspace, &range, stop_at_application_key, NULL);
-    for (const char *kind = CAKE__RECORD_KINDS; *kind != '\0' && err == 0; kind++) {
-        behind[1] = (uint8_t)*kind;
+    for (;;) {
+        uint8_t kind = 0;
+        const int err = scan(store, keyspace, &range, stop_at_application_key, &kind);
+        if (err != 0 || kind == 0)
+            return err;
+        behind[1] = kind;
         range.after = cake__slice(behind, sizeof behind);
-        err = scan(store, keyspace, &range, stop_at_application_key, NULL);
     }
-    return err;
 }
 
 int cake_types_allowed(cake_store_t *store, const char *keyspace)

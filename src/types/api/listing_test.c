@@ -121,6 +121,9 @@ static void documents_of_a_program_are_told_from_records(void **state)
     assert_int_equal(cake_set_add(types, cake_key_str("a"), cake_key_str("x"), CAKE_NONE), 0);
     assert_int_equal(cake_types_allowed(STORE(&cluster), "ks"), 0);
     assert_int_equal(cake_types_allowed(STORE(&cluster), "none"), 0);
+    assert_int_equal(cake_counter_add(types, cake_key_str("c"), 1, CAKE_NONE, NULL), 0);
+    assert_int_equal(cake_store_put(STORE(&cluster), "ks", cake_key_str("\xffz"), "", 0, CAKE_NONE), 0);
+    assert_int_equal(cake_types_allowed(STORE(&cluster), "ks"), CAKE_ECONFLICT);
     assert_int_equal(cake_store_put(STORE(&cluster), "own", own, "", 0, CAKE_NONE), 0);
     assert_int_equal(cake_types_allowed(STORE(&cluster), "own"), CAKE_ECONFLICT);
     assert_int_equal(cake_types_open(STORE(&cluster), "own", NULL, &types), 0);
