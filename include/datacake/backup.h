@@ -186,7 +186,7 @@ typedef struct cake_copy_options {
     const char *from, *to;
     /* A new target gets these numbers. Default: as for CAKE_CLUSTER_CREATE_KEYSPACE. */
     uint32_t shards, replicas;
-    /* If this member is true, the copy succeeds even if the source changes meanwhile. */
+    /* If this member is true, the source may change meanwhile, and the target may be waiting for a restore. */
     bool confirm;
     /* These members work as in cake_backup_options_t. */
     bool (*is_canceled)(void *arg);

@@ -271,8 +271,8 @@ static int back_up_sharded_keyspaces(backup_t *backup)
 static int back_up_store(backup_t *backup)
 {
     cake_store_t *store = backup->parts.store;
-    const cake__sharded_t *sharded = cake__sharded_first(store);
-    int err = sharded != NULL ? back_up_sharded_keyspaces(backup) : 0;
+    const uint64_t census = cake__sharded_census(store);
+    int err = cake__sharded_first(store) != NULL ? back_up_sharded_keyspaces(backup) : 0;
     if (err != 0)
         return err;
     err = cake_store_sync_cancelable(store, backup->options.is_canceled, backup->options.arg);
@@ -282,9 +282,8 @@ static int back_up_store(backup_t *backup)
     if ((err = store->storage->ops->backup(store->storage, part_path(backup, "store"))) != 0)
         return cake__outcome_say(&backup->outcome, err, "cannot copy the store to %s: %s", backup->path,
                                  cake_strerror(err));
-    if (cake__sharded_first(store) != sharded)
-        return cake__outcome_say(&backup->outcome, CAKE_ECONFLICT,
-                                 "a sharded keyspace was created during the backup; run the backup again");
+    if (cake__sharded_census(store) != census)
+        return cake__outcome_say(&backup->outcome, CAKE_ECONFLICT, CAKE__CENSUS_HAS_CHANGED);
     return 0;
 }
 

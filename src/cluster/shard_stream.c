@@ -25,7 +25,8 @@ typedef struct {
 struct cake_shard_export {
     cake__transfer_t transfer;
     uint64_t stream, number;
-    size_t keyspace_count;
+    uint64_t census;
+    bool has_keyspaces;
     size_t position; /* The export has reached this keyspace of the store's list. */
     unsigned shard;
     bool has_begun, has_ended;
@@ -33,14 +34,6 @@ struct cake_shard_export {
     cake__pager_t pager;
     cake__buf_t chunk;
 };
-
-static size_t count_keyspaces(const cake__sharded_t *keyspace)
-{
-    size_t count = 0;
-    for (; keyspace != NULL; keyspace = keyspace->next)
-        count++;
-    return count;
-}
 
 /* The target of an unfinished copy stays unfinished in a backup. A later definition of a name hides an earlier one. */
 static bool is_omitted(const cake__transfer_t *transfer, cake__sharded_t *keyspace)
@@ -54,11 +47,12 @@ static bool is_omitted(const cake__transfer_t *transfer, cake__sharded_t *keyspa
 static int check_shards(cake__transfer_t *transfer)
 {
     cake_shard_export_t *exporter = CAKE_CONTAINER_OF(transfer, cake_shard_export_t, transfer);
+    exporter->census = cake__sharded_census(transfer->store);
     cake__sharded_t *keyspace = cake__sharded_first(transfer->store);
     int err = 0;
     transfer->started_ns = cake__now_ns(transfer->node->env);
     exporter->stream = cake__wall_ms(transfer->node->env) << 16 | transfer->node->id;
-    exporter->keyspace_count = count_keyspaces(keyspace);
+    exporter->has_keyspaces = keyspace != NULL;
     for (; keyspace != NULL; keyspace = keyspace->next) {
         const unsigned count = is_omitted(transfer, keyspace) ? 0 : keyspace->definition.shard_count;
         for (unsigned i = 0; err == 0 && i < count; i++)
@@ -78,7 +72,7 @@ int cake_shard_export_open(cake_node_t *node, bool (*is_canceled)(void *arg), vo
     exporter->transfer = (cake__transfer_t){.node = node, .is_canceled = is_canceled, .arg = arg};
     exporter->chunk.alloc = exporter->pager.records.alloc = node->alloc;
     const int err = cake__transfer_run(&exporter->transfer, check_shards, outcome);
-    if (err != 0 || exporter->keyspace_count == 0) {
+    if (err != 0 || !exporter->has_keyspaces) {
         cake_shard_export_close(exporter);
         *out = NULL;
     }
@@ -120,9 +114,8 @@ static int add_page(cake_shard_export_t *exporter, cake__sharded_t *keyspace)
 static int add_sections(cake_shard_export_t *exporter)
 {
     cake__sharded_t *keyspace = cake__sharded_first(exporter->transfer.store);
-    if (count_keyspaces(keyspace) != exporter->keyspace_count)
-        return cake__outcome_say(&exporter->transfer.outcome, CAKE_ECONFLICT,
-                                 "a sharded keyspace was created during the backup; run the backup again");
+    if (cake__sharded_census(exporter->transfer.store) != exporter->census)
+        return cake__outcome_say(&exporter->transfer.outcome, CAKE_ECONFLICT, CAKE__CENSUS_HAS_CHANGED);
     for (size_t i = 0; i < exporter->position && keyspace != NULL; i++)
         keyspace = keyspace->next;
     exporter->has_ended = keyspace == NULL;

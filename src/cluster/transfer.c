@@ -1,6 +1,7 @@
 /* transfer.c implements transfer.h. Each step starts its work on the event loop thread, and waits at a gate. */
 #include "cluster/transfer.h"
 
+#include "base/random.h"
 #include "register/voters.h"
 #include "store/reading/read.h"
 #include "store/replicas/features.h"
@@ -8,7 +9,7 @@
 #include "store/sharding/route.h"
 
 #define REQUEST_MS 15000u
-#define RETRY_MS   60000u /* A write is repeated for this long, so a load survives the restart of a node. */
+#define RETRY_MS   60000u /* A request is repeated for this long, so a load survives the restart of a node. */
 #define PAUSE_MS   20u
 #define STEP_MS    600000u /* Erasing large shards takes time. */
 #define ABSENCE_MS 10000u  /* Nodes that are starting get this long to appear. */
@@ -163,6 +164,27 @@ static int send_parts(void *arg)
     return 0;
 }
 
+static bool is_busy(int err)
+{
+    return err == CAKE_EBUSY;
+}
+
+static bool is_transient(int err)
+{
+    return err == CAKE_ECONSISTENCY || err == CAKE_EUNCERTAIN || err == CAKE_EBUSY || err == CAKE_ENOTJOINED ||
+           err == CAKE_ENOTENOUGHNODES;
+}
+
+static int send_patiently(call_t *call, bool (*may_repeat)(int err))
+{
+    const uint64_t started_ns = cake__now_ns(call->transfer->node->env);
+    int err = run_call(call, send_parts);
+    while (may_repeat(err) && ms_since(call->transfer, started_ns) < RETRY_MS &&
+           (err = cake__transfer_pause(call->transfer)) == 0)
+        err = run_call(call, send_parts);
+    return err;
+}
+
 static void begin_part(part_t *part, call_t *call, cake__store_shard_t *shard, cake__page_verb_t verb)
 {
     *part = (part_t){call, shard, {.alloc = shard->store->alloc}};
@@ -206,21 +228,14 @@ int cake__transfer_read(cake__transfer_t *transfer, cake__store_shard_t *shard, 
         return run_call(&call, start_local_read);
     begin_part(&part, &call, shard, verb);
     cake__put_page_request(&part.body, pager, ms_since(transfer, transfer->started_ns) + REQUEST_MS);
-    const int err = run_call(&call, send_parts);
+    const int err = send_patiently(&call, is_busy);
     cake__buf_free(&part.body);
     return err;
-}
-
-static bool is_transient(int err)
-{
-    return err == CAKE_ECONSISTENCY || err == CAKE_EUNCERTAIN || err == CAKE_EBUSY || err == CAKE_ENOTJOINED ||
-           err == CAKE_ENOTENOUGHNODES;
 }
 
 int cake__transfer_write(cake__transfer_t *transfer, cake__sharded_t *keyspace, uint64_t load, cake_slice_t records)
 {
     const cake_alloc_t *alloc = transfer->store->alloc;
-    const uint64_t started_ns = cake__now_ns(transfer->node->env);
     cake__reader_t reader = cake__reader(records.data, records.len);
     call_t call = {.transfer = transfer, .load = load, .part_count = keyspace->definition.shard_count};
     if ((call.parts = cake__calloc(alloc, call.part_count, sizeof *call.parts)) == NULL)
@@ -231,10 +246,7 @@ int cake__transfer_write(cake__transfer_t *transfer, cake__sharded_t *keyspace, 
             begin_part(&call.parts[shard->index], &call, shard, CAKE__PAGE_LOAD);
         cake__put_page_record(&call.parts[shard->index].body, &record);
     }
-    int err = reader.err != 0 ? reader.err : run_call(&call, send_parts);
-    while (is_transient(err) && ms_since(transfer, started_ns) < RETRY_MS &&
-           (err = cake__transfer_pause(transfer)) == 0)
-        err = run_call(&call, send_parts);
+    const int err = reader.err != 0 ? reader.err : send_patiently(&call, is_transient);
     for (size_t i = 0; i < call.part_count; i++)
         cake__buf_free(&call.parts[i].body);
     cake__free(alloc, call.parts);
@@ -255,6 +267,26 @@ uint64_t cake__transfer_load_of(const cake__transfer_t *transfer, cake__sharded_
     call_t call = {.keyspace = keyspace};
     (void)cake__run_on_loop(transfer->node->env, read_load, &call);
     return call.load;
+}
+
+typedef struct {
+    const cake_store_t *store;
+    uint64_t hash;
+} census_t;
+
+static int take_census(void *arg)
+{
+    census_t *census = arg;
+    for (const cake__sharded_t *keyspace = census->store->sharded; keyspace != NULL; keyspace = keyspace->next)
+        census->hash = cake__mix64(census->hash + 1 + (keyspace->shards[0].layout.load != 0));
+    return 0;
+}
+
+uint64_t cake__sharded_census(const cake_store_t *store)
+{
+    census_t census = {.store = store};
+    (void)cake__run_on_loop(store->env, take_census, &census);
+    return census.hash;
 }
 
 /* The surveys of the planner tell the nodes about the plan, and tell this node who has stored it. */
@@ -302,6 +334,12 @@ static int find_obstacle(call_t *call, const cake_registers_t *registers)
     return check_canceled(transfer);
 }
 
+static const char *const step_reports[] = {
+    [CAKE__LOAD_CLOSE] = "rejects all requests until a restore or a copy has loaded it",
+    [CAKE__LOAD_PLACE] = "has been emptied and placed on the present nodes",
+    [CAKE__LOAD_OPEN] = "serves requests again",
+};
+
 /* Returns CAKE_EBUSY while the step is unfinished. */
 static int push_step(void *arg)
 {
@@ -313,6 +351,9 @@ static int push_step(void *arg)
     const bool is_done = is_step_done(call);
     const int err = is_done ? 0 : find_obstacle(call, registers);
     const bool waits = !is_done && err == 0;
+    if (is_done && step_reports[call->step] != NULL)
+        cake__log(call->transfer->store->log, CAKE_LOG_INFO, "keyspace %s %s", call->keyspace->definition.name,
+                  step_reports[call->step]);
     cake__shard_planner_load(registers, &call->keyspace->definition, waits ? call->step : CAKE__LOAD_NONE,
                              call->expected_load, call->load);
     return waits ? CAKE_EBUSY : err;

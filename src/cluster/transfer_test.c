@@ -182,8 +182,13 @@ static void a_copy_reports_a_delete_and_starts_again(void **state)
     assert_int_equal(export_all(&voting, 1, chunks, NULL), 0); /* An unfinished copy does not prevent backups. */
     cake__buf_free(&chunks[0]);
 
+    cake_shard_export_t *exporter;
+    cake_slice_t chunk;
     options.is_canceled = NULL;
+    assert_int_equal(cake_shard_export_open(node_at(&voting, 1), NULL, NULL, &exporter, NULL), 0);
     assert_int_equal(cake_keyspace_copy(node_at(&voting, 2), &options, NULL), 0);
+    assert_int_equal(cake_shard_export_next(exporter, &chunk, NULL), CAKE_ECONFLICT);
+    cake_shard_export_close(exporter);
     assert_int_equal(stamp_of(&voting, 3, "new", "kept"), stamp_of(&voting, 3, "old", "kept"));
     assert_int_equal(stamp_of(&voting, 3, "new", "gone"), CAKE_ENOTFOUND);
     assert_int_equal(cake_keyspace_copy(node_at(&voting, 2), &options, NULL), CAKE_ECONFLICT);

@@ -66,11 +66,14 @@ static int collect_row(void *arg, const cake_row_t *row)
 {
     page_t *page = arg;
     const cake__value_t value = cake__row_value(row);
-    if (cake__is_wipe(&value) || cake__lease_of(&value) != 0)
-        return 0;
     page->is_full = (page->rows.len >= PAGE_BYTES || page->count >= PAGE_RECORDS) && !continues_counter(page, row->key);
     if (page->is_full)
         return CAKE_ETOOBIG;
+    page->count++; /* Skipped rows count too, so that a page takes a limited time. */
+    memcpy(page->pager->after, row->key.data, row->key.len);
+    page->pager->after_len = row->key.len;
+    if (cake__is_wipe(&value) || cake__lease_of(&value) != 0)
+        return 0;
     const cake__row_contents_t contents = cake__row_contents(row->value, row->hlc, row->dot);
     const cake_hlc_t original = contents.lineage.original.version;
     const cake_record_t record = cake__row_record(row);
@@ -79,9 +82,6 @@ static int collect_row(void *arg, const cake_row_t *row)
         &(cake__page_record_t){row->key, contents.value, original != 0 ? original : contents.hlc, contents.expires_ms});
     cake__put_u64(&page->rows, cake__may_be_collected(row->key) ? cake__wipe_age(&value, &record) : row->hlc);
     cake__put_u64(&page->rows, row->hlc);
-    page->count++;
-    memcpy(page->pager->after, row->key.data, row->key.len);
-    page->pager->after_len = row->key.len;
     return page->rows.err;
 }
 
