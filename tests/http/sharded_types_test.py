@@ -38,6 +38,14 @@ def test_every_node_serves_every_type(cluster):
         assert len(lines(node, "/maps/site?values=1")) == 3 * len(keys)
         assert lines(node, "/unlisted/site") == [{"count": 0}]
 
+    nodes[1].stop()
+    nodes[2].stop()
+    for path in "/maps/site/{}/1", "/sorted/site/{}":
+        failed = [response for key in keys if (response := nodes[0].ask("GET", path.format(key))).status != 200]
+        assert failed and all(b" of keyspace site: " in response.body for response in failed), failed
+    response = nodes[0].ask("POST", "/kv/site", '{"key":{"base64":"/3g="},"value":""}')
+    assert b"could not be checked" in response.body, response.body
+
 
 if __name__ == "__main__":
     sys.exit(main(globals()))

@@ -7,6 +7,8 @@
 #include <stdlib.h>
 #include <string.h>
 
+#include <datacake/shards.h>
+
 typedef struct error_row {
     int err;
     unsigned status;
@@ -203,6 +205,20 @@ json_t *request_error_body(const request_t *request, unsigned *status)
     if (answer->err == CAKE_ECONSISTENCY)
         json_object_set_new(error, "timeout_ms", json_integer((json_int_t)answer->timeout_ms));
     return json_pack("{s:o}", "error", error);
+}
+
+/* The last failure of the store may be that of another request, so it counts only if it names this keyspace. */
+const char *request_explain_shard(request_t *request, int err)
+{
+    char message[CAKE_STORE_MESSAGE_MAX], subject[CAKE_KEYSPACE_NAME_MAX + sizeof(" of keyspace : ")];
+    if (err != CAKE_ENOTENOUGHNODES && err != CAKE_ECONSISTENCY && err != CAKE_EUNAVAILABLE)
+        return NULL;
+    cake_store_last_message(request->http->options.store, message);
+    snprintf(subject, sizeof(subject), " of keyspace %s: ", request->keyspace);
+    if (strstr(message, subject) == NULL)
+        return NULL;
+    snprintf(request->answer.message, sizeof(request->answer.message), "%s", message);
+    return request->answer.message;
 }
 
 httpd_next_t request_answer_error(request_t *request)

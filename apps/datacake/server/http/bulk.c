@@ -71,8 +71,10 @@ typedef struct bulk {
     bool is_flushing;    /* a batch is with the store */
     bool is_over;        /* the store refused one */
     batch_kind_t holds;
-    bool is_held;      /* the line is whole, and of another kind */
-    bool is_converted; /* the line is in `converted` */
+    bool is_held;               /* the line is whole, and of another kind */
+    bool is_converted;          /* the line is in `converted` */
+    bool has_typed_records;     /* The keyspace is known to have counters or collections. */
+    bool has_own_reserved_keys; /* The keyspace is known to have documents whose keys begin with FF. */
     const char *text_at;
     size_t text_left;
     char text[16u << 10];
@@ -189,18 +191,28 @@ static int note_key(void *arg, const cake_doc_t *doc)
     return 1;
 }
 
-/* Returns true if the keyspace has records of counters or collections. */
-static bool has_typed_records(const request_t *request)
+/* Returns NULL if the keyspace accepts keys that begin with FF. The check reads every shard, so it is not repeated once
+ * the keyspace has such keys. */
+static const char *check_reserved_key(const request_t *request, bulk_t *bulk)
 {
     static const cake_scan_t first = {.prefix = {"\xff", 1}, .limit = 1, .keys_only = true};
     cake_store_t *store = request->http->options.store;
-    size_t len = 0;
-    if (!http_enter(request->http))
-        return false;
-    bool has_records = cake_store_scan(store, request->keyspace, &first, note_key, &len) > 0 &&
-                       cake_types_allowed(store, request->keyspace) == 0;
-    http_leave(request->http);
-    return has_records;
+    int found = CAKE_ECLOSED, err = CAKE_ECLOSED;
+    if (bulk->has_own_reserved_keys)
+        return NULL;
+    if (!bulk->has_typed_records && http_enter(request->http)) {
+        found = cake_store_scan(store, request->keyspace, &first, note_key, &(size_t){0});
+        err = found > 0 ? cake_types_allowed(store, request->keyspace) : found;
+        http_leave(request->http);
+    }
+    bulk->has_typed_records |= found > 0 && err == 0;
+    bulk->has_own_reserved_keys = err == CAKE_ECONFLICT;
+    if (bulk->has_typed_records)
+        return "the key begins with byte FF, which is reserved in a keyspace that has counters or collections";
+    return err == 0 || bulk->has_own_reserved_keys
+               ? NULL
+               : "the key begins with byte FF, and the keyspace could not be checked for counters and collections; run "
+                 "datacake doctor";
 }
 
 static bool has_strong_prefix(const http_options_t *options, cake_slice_t key)
@@ -214,18 +226,16 @@ static bool has_strong_prefix(const http_options_t *options, cake_slice_t key)
 }
 
 /* Rejects a line that the store would accept, but that clients could not read or that would hide other data. */
-static int check_readable(const request_t *request, const bulk_t *bulk, const line_t *line, const char **message)
+static int check_readable(const request_t *request, bulk_t *bulk, const line_t *line, const char **message)
 {
     bool is_reserved = line->kind == LINE_DOCUMENT && *(const unsigned char *)line->key.data == 0xff;
     if (bulk->db != NULL && (bulk->db->is_strong || has_strong_prefix(&request->http->options, line->key)))
         *message = "the key is a strong Redis key, which cannot be imported; write it through the Redis port";
     else if (is_reserved && bulk->db != NULL)
         *message = "a Redis string whose key begins with byte FF cannot be imported; write it through the Redis port";
-    else if (is_reserved && has_typed_records(request))
-        *message = "the key begins with byte FF, which is reserved in a keyspace that has counters or collections";
     else
-        return 0;
-    return CAKE_EINVAL;
+        *message = is_reserved ? check_reserved_key(request, bulk) : NULL;
+    return *message != NULL ? CAKE_EINVAL : 0;
 }
 
 /* Sets is_held, and leaves the line as it is, when the batch has to go first. */

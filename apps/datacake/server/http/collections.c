@@ -186,5 +186,5 @@ httpd_next_t sorted_list(request_t *request)
     if (err == 0)
         return request_text(request, 200, "application/x-ndjson", &lines);
     text_free(&lines);
-    return request_error(request, err, NULL);
+    return request_error(request, err, request_explain_shard(request, err));
 }

@@ -10,6 +10,7 @@
 #include <datacake/types.h>
 
 #define NUMBER_BYTES 24u /* "-9223372036854775808", and a line's end */
+#define SUM_TRIES    8u
 #define KEEP_MS      (60u * 60u * 1000u)
 
 /* The types of a keyspace, opened when they are first asked for. The one that was asked for last comes first. */
@@ -162,7 +163,7 @@ static void on_end(const cake_result_t *result, int64_t ends_ms, void *arg)
 {
     request_t *request = arg;
     request->answer.expires_ms = result->err == 0 ? (uint64_t)ends_ms : 0;
-    on_counter(&(cake_result_t){.message = ""}, request->number, request);
+    on_counter(result->err == CAKE_ENOTFOUND ? &(cake_result_t){.message = ""} : result, request->number, request);
 }
 
 static void on_value(const cake_result_t *result, int64_t value, void *arg)
@@ -170,9 +171,13 @@ static void on_value(const cake_result_t *result, int64_t value, void *arg)
     request_t *request = arg;
     cake_key_t key = cake_key_bytes(request->key, request->key_len);
     request->number = value;
-    if (result->err != 0 ||
-        cake_types_ends_async(((counted_t *)request->counted)->types, CAKE_COUNTER, key, on_end, request) != 0)
+    if (result->err != 0) {
         on_counter(result, value, arg);
+        return;
+    }
+    const int err = cake_types_ends_async(((counted_t *)request->counted)->types, CAKE_COUNTER, key, on_end, request);
+    if (err != 0)
+        on_counter(&(cake_result_t){.err = err, .message = cake_strerror(err)}, 0, arg);
 }
 
 static int ask(request_t *request, cake_types_t *types)
@@ -266,19 +271,21 @@ static bool reread_document(request_t *request, cake_hlc_t read)
     return has_changed;
 }
 
-/* A write that commits between the two reads would leave the old document without its increments. */
+/* A write that commits between the two reads would leave the old document without its increments. If that happens in
+ * every try, the last document was written during this request, and is a current value even without increments. */
 int counters_add_to_document(request_t *request)
 {
     cake_types_t *types;
     if (!counters_extend_documents(request))
         return 0;
     int err = counters_hold(request, &types);
-    while (err == 0) {
+    for (unsigned tries = 1; err == 0; tries++) {
         const cake_hlc_t read = cake_doc_timestamp(request->answer.doc);
         err = cake_counter_sum(types, cake_key_bytes(request->key, request->key_len), &request->answer.doc);
-        if (err == 0 && !reread_document(request, read))
+        if (err == 0 && (tries == SUM_TRIES || !reread_document(request, read)))
             break;
     }
+    (void)request_explain_shard(request, err);
     return err == CAKE_ECONFLICT ? 0 : err; /* a keyspace that takes no types has no counters */
 }
 

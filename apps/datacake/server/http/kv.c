@@ -322,10 +322,12 @@ httpd_next_t kv_get(request_t *request)
             request_not_started(request, err);
         return HTTPD_GO_ON;
     }
-    if (!request->is_started && request->route->collection != COLLECTION_NONE)
+    if (!request->is_started && request->route->collection != COLLECTION_NONE) {
         request->answer.err = collection_get(request);
-    else if (!request->is_started)
+        (void)request_explain_shard(request, request->answer.err);
+    } else if (!request->is_started) {
         request->answer.err = cake_store_get(store, request->keyspace, key_of(request), &request->answer.doc);
+    }
     if (request->route->collection == COLLECTION_NONE &&
         (request->answer.err == 0 || request->answer.err == CAKE_ENOTFOUND))
         request->answer.err = counters_add_to_document(request);

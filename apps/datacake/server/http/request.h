@@ -257,6 +257,9 @@ httpd_next_t request_stamped(request_t *request, text_t *json, cake_hlc_t stamp)
 httpd_next_t request_stream(request_t *request, const char *type, httpd_stream_fn read, void *arg,
                             void (*free_arg)(void *arg));
 httpd_next_t request_error(request_t *request, int err, const char *message);
+/* If a blocking read has just failed in a shard, stores the cause in request->answer and returns it. Otherwise,
+ * returns NULL. */
+const char *request_explain_shard(request_t *request, int err);
 const char *request_error_code(int err);
 unsigned request_error_status(int err);
 httpd_next_t request_answer_error(request_t *request); /* of request->answer */
