@@ -80,6 +80,7 @@ def test_a_sharded_keyspace_moves_from_four_nodes_to_two(cluster):
     assert expected[:2] == (10, True) and b"".join(expected[3]).count(b'"expires"') >= 2, expected
     assert "verified" in succeed(second.run("keyspace", "copy", "old", "new", "--shards", "8"))
     refused(second.run("keyspace", "copy", "old", "new"), 5, "already has documents")
+    assert succeed(second.run("keyspace", "copy", "new", "new")).count("has no hidden documents") == 4
     write(first, "DELETE", "/kv/old")
     wait_for("the copy", lambda: read(third, "new") == expected)
 

@@ -39,6 +39,8 @@ def test_an_older_node_is_named(cluster):
     upgrade(third)
     wait_for("the plan", lambda: third.get("orders", "sharded").body == b"1")
     wait_for("the finding", lambda: b"datacake keyspace copy orders orders" in first.run("doctor").out)
+    result = first.run("keyspace", "copy", "orders", "orders")
+    assert result.status == 0 and first.get("orders", "hidden").body == b"2", result.err
     result = third.run("keyspace", "copy", "orders", "orders")
     assert result.status == 0, result.err
     assert first.get("orders", "hidden", "?consistency=quorum").body == b"2"

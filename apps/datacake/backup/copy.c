@@ -9,6 +9,40 @@
 
 #define LOAD_TIMEOUT_MS (UINT64_C(7) * 24 * 3600 * 1000) /* The node limits each of its waits. */
 
+/* Closes the client. */
+static int request_copy(const args_t *args, client_t *client, const char *path)
+{
+    response_t response;
+    int status = 0;
+    client_set_timeout(client, LOAD_TIMEOUT_MS);
+    const int err = client_request(client, "POST", path, "", 0, NULL, NULL, &response);
+    json_t *answer =
+        err == 0 && response.status == 200 ? json_loadb(response.body.data, response.body.len, 0, NULL) : NULL;
+    if (answer == NULL)
+        status = client_fail(args, client, err, &response);
+    else if (args_has(args, "json"))
+        fwrite(response.body.data, 1, response.body.len, stdout);
+    else
+        puts(text_of(answer, "message"));
+    json_decref(answer);
+    response_free(&response);
+    client_close(client);
+    return status;
+}
+
+/* Each node has its own hidden documents. */
+static int request_copy_at(const args_t *args, const json_t *member, void *path)
+{
+    const char *http = json_string_value(json_object_get(member, "http"));
+    client_t *client = NULL;
+    int status = http == NULL ? EXIT_UNREACHABLE : client_to(args, http, &client);
+    if (status == 0)
+        status = request_copy(args, client, path);
+    return status == 0 ? 0
+                       : fail(args, status, "the hidden documents of node %lld were not moved%s",
+                              number_of(member, "id"), http == NULL ? ", because it has no HTTP address" : "");
+}
+
 int keyspace_copy(const args_t *args)
 {
     uint64_t shards = 0, replicas = 0;
@@ -19,7 +53,6 @@ int keyspace_copy(const args_t *args)
     if (args_number(args, "shards", 1, 1024, &shards) != 0 || args_number(args, "replicas", 1, 7, &replicas) != 0)
         return EXIT_USAGE;
     text_t path = TEXT_INIT(0);
-    response_t response;
     client_t *client = NULL;
     text_printf(&path, "/cluster/copy?shards=%u&replicas=%u&confirm=%d&from=", (unsigned)shards, (unsigned)replicas,
                 args_has(args, "confirm"));
@@ -27,21 +60,10 @@ int keyspace_copy(const args_t *args)
     text_add(&path, "&to=");
     percent_encode(&path, args->operands[2], strlen(args->operands[2]));
     int status = path.failed ? fail(args, EXIT_OTHER, "out of memory") : client_from_args(args, &client);
-    if (status == 0) {
-        client_set_timeout(client, LOAD_TIMEOUT_MS);
-        const int err = client_request(client, "POST", path.data, "", 0, NULL, NULL, &response);
-        json_t *answer =
-            err == 0 && response.status == 200 ? json_loadb(response.body.data, response.body.len, 0, NULL) : NULL;
-        if (answer == NULL)
-            status = client_fail(args, client, err, &response);
-        else if (args_has(args, "json"))
-            fwrite(response.body.data, 1, response.body.len, stdout);
-        else
-            puts(text_of(answer, "message"));
-        json_decref(answer);
-        response_free(&response);
-    }
-    client_close(client);
+    if (status == 0)
+        status = request_copy(args, client, path.data);
+    if (status == 0 && strcmp(args->operands[1], args->operands[2]) == 0)
+        status = ask_other_replicas(args, request_copy_at, path.data);
     text_free(&path);
     return status;
 }

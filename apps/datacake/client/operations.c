@@ -300,7 +300,7 @@ static const flag_t recover_flags[] = {
 static const flag_t keyspace_flags[] = {
     {"shards", "N", "The number of shards of the new keyspace, from 1 to 1024. It cannot change later. Default: 64."},
     {"replicas", "N", "The number of nodes that store each shard, from 1 to 7. It cannot change later. Default: 3."},
-    {"confirm", NULL, "Accepts a copy even if its source has changed meanwhile."},
+    {"confirm", NULL, "Accepts a copy even if its source has changed meanwhile, or its target awaits a restore."},
     OPERATION_FLAGS,
     {NULL, NULL, NULL},
 };
@@ -357,7 +357,7 @@ const command_t keyspace_command = {
         "The keyspace must not have documents yet, and all nodes must be up. Other keyspaces need no creation.\n\n"
         "copy creates TO if necessary, and fills it with the documents, counters, collections and TTLs of\n"
         "FROM. Pause the writes to FROM first. TO rejects all requests until the copy is verified. If FROM and\n"
-        "TO are equal, the node moves the documents that it stored before it knew that TO is sharded.",
+        "TO are equal, each node moves the documents that it stored before it knew that TO is sharded.",
     .flags = keyspace_flags,
     .run = run_keyspace,
 };
