@@ -1,5 +1,6 @@
 """Tests that a copy, a backup and a restore keep all types of data in a sharded keyspace."""
 import pathlib
+import re
 import shutil
 import sys
 
@@ -12,6 +13,7 @@ FLAGS = (*REDIS, "--redis-db", "0=data,keyspace=old,level=all")
 LARGE = bytes(range(256)) * 4096  # Nine such values need several chunks.
 LISTINGS = ("/maps/{}/map?values=1", "/maps/{}/cleared?values=1", "/sets/{}/set", "/sorted/{}/sorted", "/lists/{}/list",
             "/counters/{}?values=1", "/sets/{}?values=1")
+SUM_STAMP = re.compile(rb'(?<="key":"visits","value":"4"),"timestamp":"[^"]*"')  # It changes when shares are compacted.
 WITH_TTL = ("/kv/{}/doc-1", "/counters/{}/expiring", "/sets/{}/set")
 
 
@@ -60,7 +62,7 @@ def read(node, keyspace):
     return (node.ask("GET", f"/counters/{keyspace}/sum").json().get("value"),
             3000 < int(documents[1].headers.get("X-Datacake-TTL", 0)) <= 3600,
             [answer.stamp if answer.body == LARGE else answer.status for answer in documents],
-            [node.ask("GET", path.format(keyspace)).body for path in LISTINGS])
+            [SUM_STAMP.sub(b"", node.ask("GET", path.format(keyspace)).body) for path in LISTINGS])
 
 
 def check_damage(cluster, backup):
