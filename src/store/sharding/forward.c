@@ -41,6 +41,7 @@ typedef struct {
     cake__members_t tried;   /* These voters have refused the request, or have been too slow. */
     cake__members_t refused; /* These voters have refused the connection, or are full. */
     unsigned pauses;
+    bool has_met_full_disk;
     int refusal;
     uint16_t refuser;
     uint8_t bytes[];
@@ -92,7 +93,9 @@ static void finish(request_t *request, const cake__forward_outcome_t *result)
     withdraw(request);
     cake__list_remove(&request->link);
     forwarding_of(store)->origin_bytes -= sizeof *request + request->spec.body.len;
-    request->done(result, request->arg);
+    cake__forward_outcome_t outcome = *result;
+    outcome.has_met_full_disk = request->has_met_full_disk;
+    request->done(&outcome, request->arg);
     cake__free(store->alloc, request);
 }
 
@@ -300,6 +303,7 @@ static void take_reply(cake_store_t *store, uint64_t id, int refusal, cake_slice
     }
     request->refusal = refusal;
     request->refuser = voter_of(request);
+    request->has_met_full_disk |= refusal == CAKE_ENOSPC;
     request->refused |= refusal == CAKE_ENOSPC ? chosen_member(request) : 0;
     if (cake__now_ns(store->env) >= request->deadline_ns) {
         withdraw(request);

@@ -45,6 +45,8 @@ typedef struct cake__forward_outcome {
     const char *message; /* The message names the shard and the cause. */
     cake_slice_t body;
     uint16_t node_id; /* This voter has replied. */
+    bool
+        has_met_full_disk; /* A voter has refused the request with CAKE_ENOSPC, after which a write may be elsewhere. */
 } cake__forward_outcome_t;
 
 typedef void (*cake__forward_fn)(const cake__forward_outcome_t *result, void *arg);

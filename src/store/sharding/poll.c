@@ -135,6 +135,15 @@ static int want_context(cake__store_shard_t *shard, unsigned position, const cak
     return cake__want(shard->held, member->node_id, context, delay_ms, CAKE__WANT_TOLD);
 }
 
+/* A write that this node's disk has refused may exist nowhere, so a member that has all of this copy does not lag. */
+static void forget_missed_writes(cake__held_t *held, uint16_t node_id)
+{
+    cake__acked_t *acked = cake__keyspace_acked(held, node_id, false);
+    if (acked->missed_ns != 0 && held->change == NULL &&
+        cake__context_covers(&acked->context, cake__keyspace_context(held)))
+        acked->missed_ns = 0;
+}
+
 /* Takes the context of a member, and may leave *context empty. */
 static int take_report(cake__store_shard_t *shard, const poll_t *poll, unsigned flags, cake__context_t *context)
 {
@@ -143,6 +152,7 @@ static int take_report(cake__store_shard_t *shard, const poll_t *poll, unsigned 
     int err = cake__take_context(shard->held, poll->peer->node_id, context);
     if (err != 0)
         return err == CAKE_ECONFLICT ? 0 : err;
+    forget_missed_writes(shard->held, poll->peer->node_id);
     progress->has_reported = true;
     progress->is_joined = (flags & IS_JOINED) != 0;
     progress->has_writes = progress->is_joined && !cake__context_is_empty(context);

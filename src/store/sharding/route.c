@@ -118,6 +118,9 @@ void cake__open_result(const cake__forward_outcome_t *forwarded, cake__reader_t 
         cake__get_result(reader, out, text);
     else
         *out = (cake_result_t){.err = forwarded->err, .required = 1, .message = forwarded->message};
+    /* The other errors would promise that nothing was written. */
+    if (forwarded->has_met_full_disk && out->err != 0 && out->err != CAKE_ECONSISTENCY && out->err != CAKE_ENOSPC)
+        out->err = CAKE_EUNCERTAIN;
 }
 
 void cake__route_add_handlers(cake_store_t *store)
