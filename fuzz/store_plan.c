@@ -1,5 +1,5 @@
-/* This target reads any bytes as a plan of the sharded keyspaces, as the reply to a forwarded call, and as a key. A plan
- * that parses must survive a round trip, and must still parse after the planner has changed it. */
+/* This target reads any bytes as a plan of the sharded keyspaces, as the reply to a forwarded call, and as a key.
+ * A plan that parses must survive a round trip, and must still parse after the planner has changed it. */
 #include "base/random.h"
 #include "base/slot.h"
 #include "store/sharding/placement.h"

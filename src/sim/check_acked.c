@@ -14,7 +14,8 @@ bool cake__has_lost_disks(const cake__trial_t *trial)
 }
 
 /* Whether copies can be counted. A lost disk takes copies along, and a forgotten node no longer counts: after these the
- * numbers of the levels say nothing until all replicas are equal. A shard counts a forgotten node until it has moved. */
+ * numbers of the levels say nothing until all replicas are equal. A shard counts a forgotten node until it has
+ * moved away. */
 bool cake__do_levels_hold(const cake__trial_t *trial)
 {
     if (trial->shards != NULL)

@@ -254,7 +254,8 @@ bool cake__may_lose_writes(const cake__trial_t *trial)
 }
 
 /* Deltas are enough, and no repair is needed (the model's strict runs), unless a disk is lost or taken for lost, a node
- * is forgotten or new, a shard moves, or a day has passed at once. In those runs holes stop delaying purges after hole_age_ms. */
+ * is forgotten or new, a shard moves, or a day has passed at once. In those runs holes stop delaying purges after
+ * hole_age_ms. */
 void cake__check_strict(cake__trial_t *trial)
 {
     uint32_t losses = CAKE_SIM_DISK_LOSS | CAKE_SIM_FORGET | CAKE_SIM_JOIN | CAKE_SIM_LINE | CAKE_SIM_DUPLICATE_STORE;

@@ -25,9 +25,10 @@ static void check_value(cake__disk_t *disk, const cake_write_t *write, uint32_t 
         cake__violation(trial, "rows", "node %u stored operation %u, which was rejected with %s", disk->node->id,
                         *number, cake_err_name(op->err));
     op->was_seen = true;
-    if (op->first_stamp == 0)
-        op->first_stamp = write->hlc - item * CAKE__STAMP_CLASSES;
-    if (trial->shards != NULL && op->first_stamp != write->hlc - item * CAKE__STAMP_CLASSES &&
+    const bool may_be_repeated = op->met_full_disk && !op->has_condition;
+    if (op->first_stamp == 0 || (may_be_repeated && !cake__is_reissuer(write->dot.actor)))
+        op->first_stamp = cake__max_u64(op->first_stamp, write->hlc - item * CAKE__STAMP_CLASSES);
+    if (trial->shards != NULL && !may_be_repeated && op->first_stamp != write->hlc - item * CAKE__STAMP_CLASSES &&
         !cake__is_reissuer(write->dot.actor))
         cake__violation(trial, "forwarding", "node %u stored operation %u with a second timestamp, so it ran twice",
                         disk->node->id, *number);
@@ -59,6 +60,13 @@ void cake__check_row(cake__disk_t *disk, const cake_write_t *write)
         disk->node->written[place] = write->hlc;
     if (cake__stamp_is_above(&stamp, seen))
         *seen = stamp;
+}
+
+void cake__note_full_disk(cake__trial_t *trial, const cake_write_t *write)
+{
+    uint32_t number, item;
+    if (trial->shards != NULL && cake__value_parse(write->value, &number, &item) && number < trial->op_count)
+        trial->ops[number]->met_full_disk = true;
 }
 
 void cake__check_may_turn_up(cake__trial_t *trial, const cake_write_t *write)

@@ -13,7 +13,7 @@
 /* ---- keys and values ----------------------------------------------------------------------------------------------*/
 
 /* Every fifth key is too long to be held by its id. Another fifth are UUIDs, which ids hold in another form.
- * In a sharded keyspace, the other four keys of each five have a common hash tag, so that one write can have them all. */
+ * In a sharded keyspace, the other four keys of each five have a common hash tag, for atomic writes. */
 size_t cake__key_text(const cake__trial_t *trial, uint32_t key, char out[64])
 {
     static const char *const formats[] = {"k%05u", "k%05u", "k%05u", "k%05u-longer-than-an-id-can-hold",

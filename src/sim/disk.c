@@ -261,6 +261,8 @@ static int disk_write(cake_storage_t *storage, const cake_batch_t *batch)
     CAKE_ASSERT(disk->is_open && batch->lane < disk->lane_count);
     wait_for(disk);
     int err = write_or_refuse(disk, batch);
+    for (size_t i = 0; err == CAKE_ENOSPC && i < batch->write_count; i++)
+        cake__note_full_disk(disk->trial, &batch->writes[i]);
     disk->is_refusing[batch->lane] = err != 0;
     disk->batches[batch->lane] += err == 0;
     return err;

@@ -17,7 +17,6 @@
 #define QUEUE_NS       (15 * CAKE__SECOND_NS)
 #define CALL_NS        (10 * CAKE__SECOND_NS)
 #define STOP_NS        (30 * CAKE__SECOND_NS)
-#define WATCH_HOLD_MS  60000u /* A voter keeps tombstones this long for a watch on another node that has ended. */
 #define RESTART_ONE_IN 8
 #define COLLECT_ONE_IN 4
 #define CALM_NS        (15 * CAKE__SECOND_NS) /* by then all calls have ended or timed out */
@@ -263,14 +262,26 @@ static bool has_checked_workload(cake__trial_t *trial)
     return true;
 }
 
+/* The planner needs the registers, which may need a rescue first. */
+static bool have_shards_moved(cake__trial_t *trial)
+{
+    return trial->shards == NULL || (await(trial, "acceptors", cake__are_acceptors_whole, 2 * CONVERGENCE_NS) &&
+                                     await(trial, "placement", are_shards_placed, 2 * CONVERGENCE_NS));
+}
+
+static uint64_t purge_ns(const cake__trial_t *trial)
+{
+    uint64_t age_ms = trial->plan.tombstone_min_age_ms + trial->plan.clock_offset_ms * 2;
+    if (trial->plan.hole_age_ms < 60000)
+        age_ms += trial->plan.hole_age_ms;
+    return age_ms * CAKE_NS_PER_MS + PURGE_GRACE_NS;
+}
+
 void cake__settle(cake__trial_t *trial)
 {
     uint64_t began_ns = cake__world_now_ns(trial->world);
     cake__verify_some(trial);
-    if (trial->shards != NULL && !(await(trial, "acceptors", cake__are_acceptors_whole, 2 * CONVERGENCE_NS) &&
-                                   await(trial, "placement", are_shards_placed, 2 * CONVERGENCE_NS)))
-        return;
-    if (!await(trial, "redis", cake__are_talks_over, CONVERGENCE_NS) ||
+    if (!have_shards_moved(trial) || !await(trial, "redis", cake__are_talks_over, CONVERGENCE_NS) ||
         !await(trial, "convergence", is_whole, convergence_ns(trial)) ||
         !await(trial, "kinds", cake__are_kinds_over, DEADLINES_NS))
         return;
@@ -289,12 +300,7 @@ void cake__settle(cake__trial_t *trial)
     cake__run_fold_incident(trial);
     if (!has_checked_workload(trial))
         return;
-    uint64_t age_ms = trial->plan.tombstone_min_age_ms + trial->plan.clock_offset_ms * 2;
-    if (trial->plan.hole_age_ms < 60000)
-        age_ms += trial->plan.hole_age_ms;
-    if (trial->shards != NULL && (trial->shards->has_watches || trial->plan.follower_credit > 0))
-        age_ms += WATCH_HOLD_MS;
-    if (!await(trial, "tombstones", cake__are_tombstones_gone, age_ms * CAKE_NS_PER_MS + PURGE_GRACE_NS) ||
+    if (!await(trial, "tombstones", cake__are_tombstones_gone, purge_ns(trial)) ||
         !await(trial, "watch", cake__are_followers_told, FOLLOWER_NS) ||
         !await(trial, "resources", cake__are_queues_empty, QUEUE_NS) ||
         !await(trial, "calls", cake__are_calls_over, QUEUE_NS) ||

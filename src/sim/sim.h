@@ -128,7 +128,7 @@ typedef struct cake__disk {
     bool is_unsure[CAKE__TRIAL_LANES_MAX];        /* the last write failed */
     cake__pending_t pending[CAKE__TRIAL_LANES_MAX];
     cake__stamp_t *seen; /* keyspace * plan.keys + key */
-    /* These are the greatest writes in the copies of shards that the node has erased. `seen` covers only its present copies. */
+    /* These are the greatest writes in the erased copies of shards. `seen` covers only the present copies. */
     cake__stamp_t *erased;
     uint32_t generation; /* counts losses */
     bool may_fail;
@@ -282,6 +282,7 @@ typedef struct cake__op {
     bool was_seen;      /* on some disk */
     bool may_turn_up;   /* refused by a disk that cannot tell */
     bool is_of_refused; /* its node had been refused for its id before */
+    bool met_full_disk; /* A disk has refused the write with CAKE_ENOSPC, so another voter may repeat it. */
     bool lacked_plan;   /* Its node was new, and did not know that the keyspace is sharded. */
     bool is_forfeited;  /* An operator has given up every disk that was promised to have the write. */
     uint16_t keys[CAKE__OP_ITEMS_MAX];
@@ -502,6 +503,7 @@ void cake__check_condition(cake__trial_t *trial, const cake__op_t *op, cake_hlc_
 void cake__check_row(cake__disk_t *disk, const cake_write_t *write); /* check_rows.c: every row written */
 void cake__check_together(cake__disk_t *disk, const cake_write_t *write);
 bool cake__is_as_sent(const cake_write_t *write);
+void cake__note_full_disk(cake__trial_t *trial, const cake_write_t *write);
 void cake__check_may_turn_up(cake__trial_t *trial, const cake_write_t *write);
 void cake__note_counted(cake__trial_node_t *node);                  /* check_counting.c: before it crashes */
 void cake__check_counted(cake__trial_node_t *node);                 /* as it has started */

@@ -3,8 +3,8 @@
  *   store_shards.c        draws and creates the keyspaces, follows their layouts, and causes moves
  *   check_store_shards.c  checks the copies of acknowledged writes, and the placement after the faults
  *
- * The clients and their checkers are those of the default workload (clients.c, kinds.h and redis.h), or those of the operator
- * (operator.h). This file tells the checkers which nodes are the replicas of a key. */
+ * The clients and their checkers are those of the default workload (clients.c, kinds.h and redis.h), or those of
+ * the operator (operator.h). This file tells the checkers which nodes are the replicas of a key. */
 #ifndef CAKE_SIM_STORE_SHARDS_H
 #define CAKE_SIM_STORE_SHARDS_H
 
