@@ -36,6 +36,7 @@ def test_every_node_serves_every_type(cluster):
         assert [line["score"] for line in lines(node, "/sorted/site/key-2")] == [-3, -2, -1]
         assert len(lines(node, "/maps/site/key-3")) == 3
         assert len(lines(node, "/maps/site?values=1")) == 3 * len(keys)
+        assert len(lines(node, "/maps/site?values=1&after=key-1&limit=2")) == 6
         assert lines(node, "/unlisted/site") == [{"count": 0}]
 
     nodes[1].stop()
@@ -43,6 +44,7 @@ def test_every_node_serves_every_type(cluster):
     for path in "/maps/site/{}/1", "/sorted/site/{}":
         failed = [response for key in keys if (response := nodes[0].ask("GET", path.format(key))).status != 200]
         assert failed and all(b" of keyspace site: " in response.body for response in failed), failed
+    assert b" of keyspace site: " in nodes[0].ask("GET", "/maps/site?values=1").body
     response = nodes[0].ask("POST", "/kv/site", '{"key":{"base64":"/3g="},"value":""}')
     assert b"could not be checked" in response.body, response.body
 

@@ -41,9 +41,11 @@ typedef struct listing {
     line_kind_t kind;
     text_t prefix, page;
     text_t long_names[2], *long_name; /* one for the place before this page, one for those in it */
-    size_t page_at;                   /* sent so far */
-    uint64_t room;                    /* lines that the page may still have */
-    uint64_t unlisted;                /* keys, so far */
+    text_t coming;                    /* These collections follow at.key. Each is a cake_listed_t and then its key. */
+    size_t coming_at;
+    size_t page_at;    /* sent so far */
+    uint64_t room;     /* lines that the page may still have */
+    uint64_t unlisted; /* keys, so far */
     place_t at;
     bool has_values, has_paused;
     bool omits_lists;                 /* The client does not read lists, so they count as unlisted. */
@@ -66,6 +68,7 @@ static void listing_free(void *arg)
     listing_t *listing = arg;
     text_free(&listing->prefix);
     text_free(&listing->page);
+    text_free(&listing->coming);
     text_free(&listing->long_names[0]);
     text_free(&listing->long_names[1]);
     free(listing);
@@ -111,10 +114,16 @@ static int scan_keyspace(listing_t *listing, const cake_scan_t *range, cake_doc_
                                      sizeof(listing->why));
 }
 
+static const char *explain_failure(listing_t *listing, int err, const char *otherwise)
+{
+    const char *why = listing->why[0] != 0 ? listing->why : request_explain_shard(listing->request, err);
+    return why != NULL ? why : otherwise;
+}
+
 /* Frees the listing. */
 static httpd_next_t fail_listing(listing_t *listing, int err)
 {
-    const httpd_next_t next = request_error(listing->request, err, listing->why[0] != 0 ? listing->why : NULL);
+    const httpd_next_t next = request_error(listing->request, err, explain_failure(listing, err, NULL));
     listing_free(listing);
     return next;
 }
@@ -201,6 +210,36 @@ static int list_key(void *arg, const cake_listed_t *listed)
     return end_line(listing);
 }
 
+static int add_coming(void *arg, const cake_listed_t *listed)
+{
+    text_t *coming = arg;
+    text_append(coming, listed, sizeof(*listed));
+    text_append(coming, listed->key.data, listed->key.len);
+    return coming->failed ? CAKE_ENOMEM : 0;
+}
+
+/* Enters the next collection, and returns 0 if there is none. A listing of a sharded keyspace asks all shards, so it
+ * fetches many keys at a time. */
+static int enter_next_collection(listing_t *listing, cake_types_t *types, cake_scan_t *range)
+{
+    const request_t *request = listing->request;
+    cake_listed_t listed;
+    if (listing->coming_at == listing->coming.len) {
+        const uint64_t most =
+            cake_store_shard_count(request->http->options.store, request->keyspace) > 0 ? PAGE_LINES : 1;
+        text_clear(&listing->coming);
+        listing->coming_at = 0;
+        range->limit = listing->at.left < most ? listing->at.left : most;
+        const int err = cake_types_list(types, types_of[listing->kind].kind, range, add_coming, &listing->coming);
+        if (err != 0 || listing->coming.len == 0)
+            return err;
+    }
+    memcpy(&listed, listing->coming.data + listing->coming_at, sizeof(listed));
+    listed.key.data = listing->coming.data + listing->coming_at + sizeof(listed);
+    listing->coming_at += sizeof(listed) + listed.key.len;
+    return list_key(listing, &listed);
+}
+
 static int note_record(void *arg, const cake_doc_t *doc)
 {
     (void)doc;
@@ -239,8 +278,10 @@ static int list_more_elements(listing_t *listing)
         return err;
     }
     range.prefix = (cake_slice_t){listing->prefix.data, listing->prefix.len};
-    range.limit = listing->has_values && listing->kind != LINE_COUNTER ? 1 : at->left; /* list_key stops there. */
-    err = cake_types_list(types, types_of[listing->kind].kind, &range, list_key, listing);
+    range.limit = at->left < listing->room ? at->left : listing->room;
+    err = listing->has_values && listing->kind != LINE_COUNTER
+              ? enter_next_collection(listing, types, &range)
+              : cake_types_list(types, types_of[listing->kind].kind, &range, list_key, listing);
     err = err == CAKE_ECONFLICT ? 0 : err; /* a keyspace that takes no types has none */
     at->is_last = err == 0 || (at->left == 0 && !at->is_within);
     return err;
@@ -268,6 +309,7 @@ static int make_page(listing_t *listing)
         return 0;
     text_free(&listing->page); /* it is made again when there is room for it */
     listing->at = before;
+    listing->coming_at = listing->coming.len;
     return request->refusal == 0 ? WAITS : CAKE_EBUSY;
 }
 
@@ -281,6 +323,9 @@ static ssize_t read_listing(void *arg, char *out, size_t max)
         if (!http_enter(http))
             return HTTPD_STREAM_BREAKS;
         int err = listing->make_page(listing);
+        if (err < 0) /* The status has been sent, so only the log can give the reason. */
+            log_line(http->options.log, CAKE_LOG_WARN, "a listing of keyspace %s was cut off: %s",
+                     listing->request->keyspace, explain_failure(listing, err, cake_strerror(err)));
         http_leave(http);
         if (err != 0)
             return err == WAITS ? 0 : HTTPD_STREAM_BREAKS;
