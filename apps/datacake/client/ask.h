@@ -54,28 +54,19 @@ static inline bool is_peer_replica(const json_t *peers, long long id)
     return is;
 }
 
-/* Works like ask with GET, but --json does not print the response. */
-static inline int ask_quietly(const args_t *args, const char *path, json_t **root)
-{
-    text_t path_text = TEXT_INIT(0);
-    response_t response;
-    text_add(&path_text, path);
-    int status = client_ask(args, "GET", &path_text, NULL, NULL, NULL, &response);
-    *root = status != 0 ? NULL : json_loadb(response.body.data, response.body.len, JSON_ALLOW_NUL, NULL);
-    if (status == 0 && *root == NULL)
-        status = fail(args, EXIT_OTHER, "the node's response is not valid JSON");
-    response_free(&response);
-    text_free(&path_text);
-    return status;
-}
-
 /* Calls fn for every replica except the node of --http, and returns the first exit status that is not 0. */
 static inline int ask_other_replicas(const args_t *args, int (*fn)(const args_t *args, const json_t *member, void *arg),
                                      void *arg)
 {
-    json_t *known, *member;
+    text_t path = TEXT_INIT(0);
+    response_t response;
+    json_t *member;
     size_t i;
-    int status = ask_quietly(args, "/status", &known);
+    text_add(&path, "/status");
+    int status = client_ask(args, "GET", &path, NULL, NULL, NULL, &response);
+    json_t *known = status != 0 ? NULL : json_loadb(response.body.data, response.body.len, JSON_ALLOW_NUL, NULL);
+    if (status == 0 && known == NULL)
+        status = fail(args, EXIT_OTHER, "the node's response is not valid JSON");
     json_array_foreach(json_object_get(known, "members"), i, member)
     {
         if (is_so(member, "self") || !is_peer_replica(json_object_get(known, "peers"), number_of(member, "id")))
@@ -84,6 +75,8 @@ static inline int ask_other_replicas(const args_t *args, int (*fn)(const args_t 
         status = status != 0 ? status : failed;
     }
     json_decref(known);
+    response_free(&response);
+    text_free(&path);
     return status;
 }
 

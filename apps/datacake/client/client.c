@@ -573,14 +573,19 @@ int client_ttl(const args_t *args, uint64_t *seconds)
     return args_number(args, "ttl", 1, CAKE_TTL_MAX_MS / 1000, seconds);
 }
 
+int client_for_command(const args_t *args, const char *url, client_t **out)
+{
+    const int status = client_to(args, url, out);
+    if (status == 0)
+        (*out)->is_patient = args->command->is_patient;
+    return status;
+}
+
 int client_from_args(const args_t *args, client_t **out)
 {
     const char *environment = getenv(CLIENT_ENVIRONMENT);
     const char *otherwise = environment != NULL && *environment != 0 ? environment : "http://127.0.0.1:8001";
-    int status = client_to(args, args_value(args, "http", otherwise), out);
-    if (status == 0)
-        (*out)->is_patient = args->command->is_patient;
-    return status;
+    return client_for_command(args, args_value(args, "http", otherwise), out);
 }
 
 int client_explain(const response_t *response, char *message, size_t size)

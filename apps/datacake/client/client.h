@@ -74,6 +74,8 @@ int client_ttl(const args_t *args, uint64_t *seconds); /* 0: it was not given. A
 int client_from_args(const args_t *args, client_t **out);
 /* The same, but for the node at url. */
 int client_to(const args_t *args, const char *url, client_t **out);
+/* Works like client_to, but the client of a patient command waits for its responses without a time limit. */
+int client_for_command(const args_t *args, const char *url, client_t **out);
 /* For commands that make one request: does it with such a client. Returns 0 if the answer has status 200; otherwise
  * prints what is wrong and returns the exit status. take may be client_print. Call response_free in any case. */
 int client_ask(const args_t *args, const char *method, const text_t *path, const text_t *body, client_body_fn take,

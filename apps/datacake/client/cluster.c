@@ -178,16 +178,6 @@ typedef struct tally {
     unsigned equal, different, silent;
 } tally_t;
 
-static bool is_replica(const json_t *peers, long long id)
-{
-    bool is = false;
-    for (size_t i = 0; i < json_array_size(peers) && !is; i++) {
-        const json_t *peer = json_array_get(peers, i);
-        is = number_of(peer, "id") == id && json_is_true(json_object_get(peer, "replica"));
-    }
-    return is;
-}
-
 static void compare_member(const json_t *member, const json_t *peers, tally_t *tally)
 {
     client_t *client = NULL;
@@ -195,7 +185,7 @@ static void compare_member(const json_t *member, const json_t *peers, tally_t *t
     json_t *root = NULL;
     const char *http = json_string_value(json_object_get(member, "http")), *state = text_of(member, "status");
     bool may_answer = strcmp(state, "alive") == 0 || strcmp(state, "suspect") == 0;
-    if (!may_answer && !is_replica(peers, number_of(member, "id")))
+    if (!may_answer && !is_peer_replica(peers, number_of(member, "id")))
         return; /* it was forgotten */
     bool is_there = may_answer && http != NULL && client_to(tally->args, http, &client) == 0 &&
                     client_request(client, "GET", "/status", NULL, 0, NULL, NULL, &response) == 0 &&
@@ -222,12 +212,13 @@ static void compare_member(const json_t *member, const json_t *peers, tally_t *t
 }
 
 /* Prints the result of another node, and returns 0 if nothing is left to be done there. */
-static int verify_member(const args_t *args, const json_t *member)
+static int verify_member(const args_t *args, const json_t *member, void *arg)
 {
+    (void)arg;
     const char *http = json_string_value(json_object_get(member, "http"));
     client_t *client = NULL;
     response_t response = {0};
-    if (http == NULL || client_to(args, http, &client) != 0)
+    if (http == NULL || client_for_command(args, http, &client) != 0)
         return fail(args, EXIT_OTHER,
                     "the shards of node %lld were not verified, because it has no usable HTTP address",
                     number_of(member, "id"));
@@ -250,33 +241,6 @@ static int verify_member(const args_t *args, const json_t *member)
     return status;
 }
 
-/* No node has all shards, so a cluster with sharded keyspaces is verified on every node. */
-static int verify_other_members(const args_t *args)
-{
-    text_t path = TEXT_INIT(0);
-    response_t response;
-    json_t *entry;
-    size_t i;
-    bool has_shards = false;
-    text_add(&path, "/status");
-    int status = client_ask(args, "GET", &path, NULL, NULL, NULL, &response);
-    json_t *known = status != 0 ? NULL : json_loadb(response.body.data, response.body.len, JSON_ALLOW_NUL, NULL);
-    json_array_foreach(json_object_get(known, "keyspaces"), i, entry) has_shards |=
-        json_object_get(entry, "shards") != NULL;
-    json_array_foreach(has_shards ? json_object_get(known, "members") : NULL, i, entry)
-    {
-        if (json_is_true(json_object_get(entry, "self")) ||
-            !is_replica(json_object_get(known, "peers"), number_of(entry, "id")))
-            continue;
-        const int failed = verify_member(args, entry);
-        status = status != 0 ? status : failed;
-    }
-    json_decref(known);
-    response_free(&response);
-    text_free(&path);
-    return status;
-}
-
 static int run_verify(const args_t *args)
 {
     json_t *verified = NULL, *known = NULL, *member;
@@ -287,7 +251,8 @@ static int run_verify(const args_t *args)
     if (!args_has(args, "json"))
         name_damage(verified);
     int damage = judge_damage(args, verified);
-    const int others = verify_other_members(args);
+    /* No node has all shards, so a cluster with sharded keyspaces is verified on every node. */
+    const int others = number_of(verified, "shards") > 0 ? ask_other_replicas(args, verify_member, NULL) : 0;
     damage = damage != 0 ? damage : others;
     if (args_has(args, "json")) {
         json_decref(verified);

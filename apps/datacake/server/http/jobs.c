@@ -6,6 +6,8 @@
 #include <stdio.h>
 #include <string.h>
 
+#include <datacake/shards.h>
+
 bool job_start(request_t *request, void *(*run)(void *request))
 {
     http_t *http = request->http;
@@ -106,6 +108,7 @@ static httpd_next_t answer_verify(request_t *request)
     cake_store_stats_t stats = {0};
     bool is_inside = http_enter(request->http);
     int err = is_inside ? cake_store_stats(request->http->options.store, &stats) : CAKE_ECLOSED;
+    const uint32_t shards = is_inside ? cake_store_shard_count(request->http->options.store, NULL) : 0;
     if (is_inside)
         http_leave(request->http);
     if (err != 0 || answer == NULL) {
@@ -116,6 +119,8 @@ static httpd_next_t answer_verify(request_t *request)
     snprintf(fingerprint, sizeof(fingerprint), "%016llx", (unsigned long long)stats.fingerprint);
     json_object_set_new(answer, "live", json_integer((json_int_t)stats.live));
     json_object_set_new(answer, "fingerprint", json_string(fingerprint));
+    if (shards > 0)
+        json_object_set_new(answer, "shards", json_integer(shards));
     return request_json(request, 200, answer, 0);
 }
 
