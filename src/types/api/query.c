@@ -4,6 +4,9 @@
 #include "store/writing/write.h"
 #include "types/api/forwarding.h"
 
+/* The first query of a sorted set builds its rank index, and may take this multiple of the store's timeout. */
+#define RANK_TIMEOUTS 4u
+
 typedef struct cake__query_group {
     cake_env_t *env;
     cake_gate_t gate;
@@ -23,6 +26,8 @@ int cake__call_create_query(cake_types_t *types, cake__run_fn run, cake__key_kin
     (*out)->access = CAKE__ACCESS_UNORDERED;
     (*out)->uses_directory = run == cake__run_ranks;
     (*out)->number = (int64_t)input.len;
+    if ((*out)->uses_directory)
+        (*out)->options.timeout_ms = RANK_TIMEOUTS * types->store->options.timeout_ms;
     return 0;
 }
 
