@@ -115,6 +115,27 @@ static void a_watch_obeys_its_credit_and_resumes_on_any_node(void **state)
     voting_close(&voting);
 }
 
+static void a_slow_reader_misses_no_large_value(void **state)
+{
+    static uint8_t value[9u << 20];
+    voting_t voting = {0};
+    follower_t follower = {0};
+    value[0] = 1;
+    sharded_open(&voting, 3, 8, 1, NULL);
+    for (uint8_t key = 0; key < 4; key++)
+        assert_int_equal(
+            cake_store_put(store_at(&voting, 1), "ks", cake_key_bytes(&key, 1), value, sizeof value, CAKE_NONE), 0);
+    follow(&voting, 2, &follower, 1, false);
+    for (int changes = 1; changes <= 4; changes++) {
+        pass_ms(&voting, 2000);
+        assert_int_equal(follower.changes, changes);
+        assert_int_equal(cake_watch_grant(follower.watch, 1), 0);
+    }
+    assert_int_equal(follower.resets, 0);
+    cake_watch_stop(follower.watch);
+    voting_close(&voting);
+}
+
 static void moves_and_crashes_neither_lose_nor_repeat_changes(void **state)
 {
     voting_t voting = {0};
@@ -255,6 +276,7 @@ int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(a_watch_obeys_its_credit_and_resumes_on_any_node),
+        cmocka_unit_test(a_slow_reader_misses_no_large_value),
         cmocka_unit_test(moves_and_crashes_neither_lose_nor_repeat_changes),
         cmocka_unit_test(a_missed_delete_in_one_shard_resets_the_whole_keyspace),
         cmocka_unit_test(a_watch_continues_when_its_keyspace_becomes_sharded),

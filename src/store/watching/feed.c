@@ -2,8 +2,8 @@
  *
  *     idle ──▶ queued ──▶ fetching ──▶ ready, while its batch is being reported ──▶ idle, or queued if there is more
  *
- * Only a few parts are fetching or ready at a time, which bounds the memory. Even fewer are catching up for the first
- * time, so that the parts that have caught up do not fall far behind again.
+ * Only a few parts are fetching or ready at a time, and a slow reader's large batches are discarded, which bounds the
+ * memory. Even fewer parts are catching up for the first time, so that the others do not fall far behind again.
  *
  * A reset of one shard restarts all shards, because the watcher discards its whole copy of the keyspace.
  *
@@ -19,6 +19,7 @@
 
 #define BUSY_MAX     16u
 #define STARTING_MAX 8u
+#define READY_BYTES  (8u << 20) /* A feed without credit keeps no further batch above this size. */
 #define RENEW_MS     5000u
 #define WARN_MS      60000u
 #define TIMEOUTS     4u /* A fetch may take this multiple of the store's timeout, to leave time for other voters. */
@@ -261,6 +262,14 @@ static void take_trailer(part_t *part)
     end_batch(part);
 }
 
+static bool is_saturated(const cake__feed_t *feed)
+{
+    size_t bytes = 0;
+    CAKE_LIST_FOR_EACH(link, &feed->ready)
+    bytes += CAKE_CONTAINER_OF(link, part_t, link)->batch.len;
+    return feed->options.credit == 0 && bytes > READY_BYTES;
+}
+
 /* A batch without changes needs no credit. If it has more, its relay is waiting, and other parts may start. */
 static void take_batch(part_t *part, const cake__forward_outcome_t *outcome)
 {
@@ -274,6 +283,9 @@ static void take_batch(part_t *part, const cake__forward_outcome_t *outcome)
         (void)cake__get_u8(&part->reader);
         end_start(part);
         take_trailer(part);
+    } else if (is_saturated(part->feed)) {
+        part->is_due = true; /* The next fetch has an outdated token, so a new relay starts at the position. */
+        end_batch(part);
     } else {
         part->state = IS_READY;
         cake__list_push_back(&part->feed->ready, &part->link);
@@ -406,6 +418,12 @@ static void report(cake__feed_t *feed)
     }
 }
 
+/* Without credit, concurrent fetches could bring batches that have to be discarded. */
+static bool wants_batches(const cake__feed_t *feed)
+{
+    return feed->options.credit > 0 || (feed->in_flight == 0 && !is_saturated(feed));
+}
+
 static void pump(void *arg)
 {
     cake__feed_t *feed = arg;
@@ -419,7 +437,7 @@ static void pump(void *arg)
         feed->starting++;
         make_due(part);
     }
-    while (!feed->is_stopped && feed->busy < BUSY_MAX && !cake__list_is_empty(&feed->queue))
+    while (!feed->is_stopped && feed->busy < BUSY_MAX && !cake__list_is_empty(&feed->queue) && wants_batches(feed))
         fetch(CAKE_CONTAINER_OF(cake__list_pop_front(&feed->queue), part_t, link));
     feed->is_pumping = false;
     free_if_unused(feed);
