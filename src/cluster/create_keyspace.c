@@ -120,8 +120,8 @@ static int step(cake__operation_t *operation)
         return await_nodes(operation, &existing->definition);
     if (existing != NULL)
         return cake__operation_say(operation, CAKE_ECONFLICT,
-                                   "keyspace %s already exists, with %u shards and %u replicas", wanted.name,
-                                   existing->definition.shard_count, existing->definition.replicas);
+                                   "keyspace %s already exists with other numbers (shards: %u, replicas: %u)",
+                                   wanted.name, existing->definition.shard_count, existing->definition.replicas);
     result = check_room(operation, &wanted);
     if (result == 0)
         result = check_nodes(operation, &wanted);

@@ -205,14 +205,17 @@ static void check_survival(cake__checkup_t *checkup, const cake__store_shard_t *
     cake__survival_t survival = {.voters = voters,
                                  .is_expected = cake__shard_suffices(shard, CAKE_QUORUM, expected),
                                  .is_confirmed = cake__shard_suffices(shard, CAKE_QUORUM, confirmed)};
-    if (survival.is_confirmed)
+    /* A sharded keyspace cannot be deleted, so one that was dropped must not prevent rolling restarts forever. */
+    const bool is_fragile = shard->keyspace->definition.replicas < CAKE__REDUNDANT_VOTERS;
+    const bool is_dropped = shard->held->cleared_below != 0 && cake_orswot_live(shard->held->set) == 0;
+    if (survival.is_confirmed || (is_fragile && is_dropped))
         return;
     cake__shard_tally_t tally = {0};
     cake__shard_tally_add(&tally, shard);
     const cake__shard_phrase_t subject = cake__phrase_shards(&tally);
     survival.subject = subject.text;
-    if (shard->keyspace->definition.replicas < CAKE__REDUNDANT_VOTERS)
-        survival.remedy = "A keyspace needs three replicas to survive a stop.";
+    if (is_fragile)
+        survival.remedy = "A keyspace needs three replicas to survive a stop. Copy it to such a keyspace, and drop it.";
     add_members(&survival.absent, layout,
                 survival.is_expected ? expected & ~confirmed
                                      : (others & ~expected) | cake__layout_with(layout, CAKE__MEMBER_LOST));

@@ -157,6 +157,8 @@ static void a_stop_is_safe_only_if_every_shard_keeps_its_majority(void **state)
     assert_int_equal(await_signal(&voting, neighbor, CAKE_SIGNAL_SAFE_TO_STOP).err, 0);
     assert_int_equal(create_keyspace(&voting, "solo", 7, 1, NULL), 0);
     assert_done(await_signal(&voting, 7, CAKE_SIGNAL_SAFE_TO_STOP), CAKE_ECONFLICT, "of keyspace solo");
+    assert_int_equal(cake_store_drop(store_at(&voting, 7), "solo", NULL, NULL), 0);
+    assert_int_equal(await_signal(&voting, 7, CAKE_SIGNAL_SAFE_TO_STOP).err, 0);
     voting_close(&voting);
 }
 

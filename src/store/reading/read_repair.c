@@ -23,10 +23,14 @@ static int stage_repair(cake__task_t *task, cake__set_change_t *change)
 static void send_to_stale(cake__read_at_t *read)
 {
     cake_store_t *store = read->store;
-    cake__unit_t *unit = cake__unit_of(store, cake__read_at_keyspace(read), &read->best.record, &read->best.value);
-    for (size_t i = 1; unit != NULL && i < read->asked_count; i++) {
+    cake__unit_t *unit = NULL;
+    for (size_t i = 1; i < read->asked_count; i++) {
         cake__peer_t *peer = cake__peer_find(store, read->asked[i].node_id);
-        if (is_stale(read, i) && peer != NULL && cake__peer_is_there(peer))
+        if (!is_stale(read, i) || peer == NULL || !cake__peer_is_there(peer))
+            continue;
+        if (unit == NULL)
+            unit = cake__unit_of(store, cake__read_at_keyspace(read), &read->best.record, &read->best.value);
+        if (unit != NULL)
             cake__peer_enqueue(peer, unit, false);
     }
     if (unit != NULL)

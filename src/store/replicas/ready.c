@@ -122,7 +122,8 @@ static void count_replicas(const cake_store_t *store, cake_readiness_t *out)
             "back (datacake forget)",
             (unsigned)(replicas - away), (unsigned)replicas, (unsigned)required, name_peers(store, is_away).text);
     else if (!store->settling->is_settled[CAKE__EVERYWHERE])
-        say(out, CAKE_ENOTJOINED, "this node is catching up with %s", name_peers(store, is_source).text);
+        say(out, CAKE_ENOTJOINED, "this node is catching up with %s",
+            count_peers(store, is_source) > 0 ? name_peers(store, is_source).text : "the other nodes");
     else if (counting < required && refusing > 0)
         say(out, CAKE_EDRIFT, "this machine's clock is too far ahead of the clock of %s: synchronize the clocks (NTP)",
             name_peers(store, is_refusing).text);

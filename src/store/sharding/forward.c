@@ -118,6 +118,12 @@ static void fail_without_voter(request_t *request)
     fail(request, CAKE_ENOTENOUGHNODES, text);
 }
 
+/* A voter is not asked again after such a refusal, because the next attempt would cost as much and fail as well. */
+static bool is_final(int refusal)
+{
+    return refusal == CAKE_ENOSPC || refusal == CAKE_ETOOBIG;
+}
+
 static void fail_with_refusal(request_t *request)
 {
     char text[CAKE__SHARD_TEXT_MAX];
@@ -265,7 +271,7 @@ static void route(request_t *request)
         return;
     }
     if (live == 0) {
-        if (request->refusal == CAKE_ENOSPC)
+        if (is_final(request->refusal))
             fail_with_refusal(request);
         else
             fail_without_voter(request);
@@ -304,7 +310,7 @@ static void take_reply(cake_store_t *store, uint64_t id, int refusal, cake_slice
     request->refusal = refusal;
     request->refuser = voter_of(request);
     request->has_met_full_disk |= refusal == CAKE_ENOSPC;
-    request->refused |= refusal == CAKE_ENOSPC ? chosen_member(request) : 0;
+    request->refused |= is_final(refusal) ? chosen_member(request) : 0;
     if (cake__now_ns(store->env) >= request->deadline_ns) {
         withdraw(request);
         time_out(request);
@@ -389,17 +395,17 @@ static void free_reply(cake_store_t *store, cake__list_t *link)
     cake__free(store->alloc, reply);
 }
 
-/* Without memory, the origin gets no reply. */
-static void send_reply(cake_store_t *store, cake__peer_t *origin, uint64_t id, int refusal, cake_slice_t body)
+/* Returns false if there is no memory for the reply. */
+static bool send_reply(cake_store_t *store, cake__peer_t *origin, uint64_t id, int refusal, cake_slice_t body)
 {
     if (origin == NULL) {
         take_reply(store, id, refusal, body);
-        return;
+        return true;
     }
     const size_t most = body.len + 2 + sizeof id + CAKE__VARINT_MAX;
     reply_t *reply = store->state == CAKE__STORE_RUNNING ? cake__malloc(store->alloc, sizeof *reply + most) : NULL;
     if (reply == NULL)
-        return;
+        return false;
     cake__buf_t out = {.data = reply->bytes, .capacity = most, .max = most};
     cake__put_u8(&out, REPLY_KIND);
     cake__put_u64(&out, id);
@@ -410,6 +416,7 @@ static void send_reply(cake_store_t *store, cake__peer_t *origin, uint64_t id, i
     cake__list_push_back(&origin->sharding.replies, &reply->link);
     forwarding_of(store)->voter_bytes += sizeof *reply + reply->len;
     flush_later(store);
+    return true;
 }
 
 static void end_serving(served_t *served)
@@ -422,24 +429,28 @@ static void end_serving(served_t *served)
     cake__store_check_stopped(store);
 }
 
+/* Reads leave half of the memory to the writes, whose replies cannot be refused. */
 void cake__forwarded_reply(cake__forwarded_t *request, const cake__buf_t *reply)
 {
     served_t *served = CAKE_CONTAINER_OF(request, served_t, request);
-    const cake_store_t *store = request->shard->store;
-    /* Reads leave half of the memory to the writes, whose replies cannot be refused. */
-    if (served->peer != NULL && request->stamp_limit == UINT64_MAX &&
-        !cake__list_is_empty(&served->peer->sharding.replies) &&
+    cake_store_t *store = request->shard->store;
+    const bool is_repeatable = request->stamp_limit == UINT64_MAX;
+    int err = reply->len > CAKE__FORWARD_BYTES_MAX ? CAKE_ETOOBIG : reply->err;
+    if (is_repeatable && served->peer != NULL && !cake__list_is_empty(&served->peer->sharding.replies) &&
         forwarding_of(store)->voter_bytes + reply->len > store->options.pending_bytes / 2)
-        send_reply(request->shard->store, served->peer, served->id, CAKE_EBUSY, cake__slice(NULL, 0));
-    else if (reply->err == 0 && reply->len <= CAKE__FORWARD_BYTES_MAX)
-        send_reply(request->shard->store, served->peer, served->id, 0, cake__buf_slice(reply));
-    end_serving(served);
+        err = CAKE_EBUSY;
+    if (err == 0 && !send_reply(store, served->peer, served->id, 0, cake__buf_slice(reply)))
+        err = CAKE_ENOMEM;
+    if (err != 0 && is_repeatable)
+        cake__forwarded_refuse(request, err);
+    else
+        end_serving(served);
 }
 
 void cake__forwarded_refuse(cake__forwarded_t *request, int err)
 {
     served_t *served = CAKE_CONTAINER_OF(request, served_t, request);
-    send_reply(request->shard->store, served->peer, served->id, err, cake__slice(NULL, 0));
+    (void)send_reply(request->shard->store, served->peer, served->id, err, cake__slice(NULL, 0));
     end_serving(served);
 }
 
@@ -462,7 +473,7 @@ static void serve(cake_store_t *store, cake__peer_t *origin, uint64_t id, unsign
     const int err = check_request(store, kind, &request);
     served_t *served = err == 0 ? cake__malloc(store->alloc, sizeof *served + request.body.len) : NULL;
     if (served == NULL) {
-        send_reply(store, origin, id, err != 0 ? err : CAKE_ENOMEM, cake__slice(NULL, 0));
+        (void)send_reply(store, origin, id, err != 0 ? err : CAKE_ENOMEM, cake__slice(NULL, 0));
         return;
     }
     *served = (served_t){.request = request, .peer = origin, .id = id};
@@ -499,7 +510,7 @@ static void take_item(cake__peer_t *peer, bool is_ahead, cake__reader_t *reader)
     const bool is_behind =
         cake_clock_is_too_far_ahead(&store->node->clock, cake_hlc_unix_ms(request.stamp_limit), clock_now(store));
     if (request.stamp_limit != UINT64_MAX && (is_ahead || is_behind))
-        send_reply(store, peer, id, CAKE_EDRIFT, cake__slice(NULL, 0));
+        (void)send_reply(store, peer, id, CAKE_EDRIFT, cake__slice(NULL, 0));
     else
         serve(store, peer, id, kind, request);
 }

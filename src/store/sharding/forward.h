@@ -45,8 +45,8 @@ typedef struct cake__forward_outcome {
     const char *message; /* The message names the shard and the cause. */
     cake_slice_t body;
     uint16_t node_id; /* This voter has replied. */
-    bool
-        has_met_full_disk; /* A voter has refused the request with CAKE_ENOSPC, after which a write may be elsewhere. */
+    /* A voter has refused the request with CAKE_ENOSPC, but may have sent the write to other replicas. */
+    bool has_met_full_disk;
 } cake__forward_outcome_t;
 
 typedef void (*cake__forward_fn)(const cake__forward_outcome_t *result, void *arg);
@@ -86,8 +86,8 @@ void cake__forward_handle(cake_store_t *store, cake__forward_kind_t kind, cake__
  * its own local quorum, and so uses a level that includes the local quorum of the origin. */
 cake_consistency_t cake__forwarded_level(const cake__forwarded_t *request, cake_consistency_t level);
 
-/* Sends a copy of the reply. If the buffer has an error, the origin gets no reply. A repeatable request is
- * refused instead if too many bytes are waiting to be sent. */
+/* Sends a copy of the reply. If the buffer has an error or memory is short, a repeatable request is refused, and the
+ * origin of any other request gets no reply. */
 void cake__forwarded_reply(cake__forwarded_t *request, const cake__buf_t *reply);
 
 /* Declares that the request has not run. The origin tries other voters, and reports `err` at its timeout. */

@@ -78,6 +78,8 @@ const char *cake__shard_explain(const cake__store_shard_t *shard, cake_consisten
     if (result->err == CAKE_ECONSISTENCY)
         return cake__shard_say(shard, out, "consistency level %s requires %u replicas, but only %u responded in time",
                                name, result->required, result->responses);
+    if (result->err == CAKE_ECONFLICT)
+        return cake__shard_say(shard, out, "the document has another timestamp than the condition expects");
     if (result->err != CAKE_ENOTENOUGHNODES)
         return cake__shard_say(shard, out, "%s (on node %u)", cake_strerror(result->err), shard->store->node->id);
     if (down != 0)

@@ -8,6 +8,7 @@
 #include "store/reading/read.h"
 #include "store/sharding/route.h"
 #include "store/writing/write.h"
+#include "store/sharding/levels.h"
 
 typedef struct keyed keyed_t;
 
@@ -58,7 +59,12 @@ static void note_result(keyed_t *keyed, const cake_result_t *result)
 {
     if (keyed->result.err != 0 || (result->err == CAKE_ENOTFOUND && keyed->call.count > 1))
         return;
+    const cake__store_shard_t *shard = &keyed->keyspace->shards[keyed->entries[0].shard];
     keyed->result = *result;
+    if (result->err == CAKE_ECONSISTENCY && result->timeout_ms == 0) /* No voter has replied. */
+        keyed->result.timeout_ms = shard->store->options.timeout_ms;
+    if (result->required != 0 && keyed->call.level != CAKE_NONE)
+        keyed->result.required = cake__shard_required(shard, keyed->call.level);
     if (result->err != 0)
         (void)snprintf(keyed->text, sizeof keyed->text, "%s", result->message);
 }

@@ -30,8 +30,12 @@ static void release(parts_t *parts)
     if (--parts->pending > 0)
         return;
     const cake_alloc_t *alloc = parts->write->store->alloc;
-    if (parts->differ && parts->has_effect)
+    char text[CAKE__SHARD_TEXT_MAX];
+    if (parts->differ && parts->has_effect) {
+        (void)snprintf(text, sizeof text, "the write was applied in only some shards; %.320s", parts->text);
         parts->result.err = CAKE_EUNCERTAIN;
+        parts->result.message = text;
+    }
     cake__write_complete(parts->write, &parts->result);
     cake__free(alloc, parts);
 }

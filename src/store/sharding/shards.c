@@ -92,9 +92,11 @@ void cake__shard_log_change(const cake__store_shard_t *shard, const cake__layout
     const bool has_new_loss = lost != 0 && voters_outside(layout, next, ~lost) != 0;
     char nodes[CAKE__MEMBERS_TEXT_MAX];
     if (has_new_loss && voters == 0)
-        log_shard(
-            shard, CAKE_LOG_ERROR, "all replicas are lost, on", cake__members_text(next, lost, nodes),
-            "; the shard will be empty unless one of these nodes has a copy; restore its documents from a backup");
+        log_shard(shard, CAKE_LOG_ERROR,
+                  "no replica counts anymore, because of a new disk, a new data center or a removal of",
+                  cake__members_text(next, lost, nodes),
+                  "; the shard continues with any copy that these nodes still have, and is otherwise empty until you "
+                  "restore a backup");
     else if (cake__layout_find(next, shard->store->node->id) == 0)
         return;
     else if (has_new_loss)
