@@ -5,6 +5,7 @@
 #include <stdlib.h>
 
 #include "resp/clients_test.h"
+#include "resp/modes/merging/stall_test.h"
 #include "resp/protocol/reply_reader.h"
 #include "storage/storage.h"
 #include "types/encoding/slot.h"
@@ -259,6 +260,28 @@ static void scripts_are_isolated_from_other_writers_of_their_shards(void **state
     close_site(&site);
 }
 
+/* The application's write of "b" is staged between the writes of two shards of one step. */
+static void a_conflict_repeats_only_the_script_of_its_shard(void **state)
+{
+    site_t site = {.reads_off_loop = true};
+    open_site(&site, 1, 1);
+    cake_store_t *store = store_at(&site.voting, 1);
+    cake__buf_t scripts = {.alloc = &cake__libc_alloc};
+    assert_string_equal(ask(&site.clients[1], "MSET a 1 b 1 c 1"), "+OK\r\n");
+    pass_ms(&site.voting, 100);
+    store->lanes->all[0].is_busy = true;
+    assert_int_equal(cake_store_put_async(store, "ks", cake_key_str("b"), "xyz", 3, CAKE_NONE, on_put, NULL), 0);
+    for (const char *key = "abc"; *key != '\0'; key++)
+        cake__put_text(&scripts, "EVAL \"return redis.call('append', KEYS[1], '+')\" 1 %c\n", *key);
+    client_send(&site.clients[1], cake__buf_slice(&scripts));
+    pass_ms(&site.voting, 100);
+    assert_int_equal(site.servers[1]->merging.step.writes, 3);
+    assert_int_equal(cake__run_on_loop(store->env, release_lane, store), 0);
+    assert_string_equal(receive(&site.clients[1], 3), ":2\r\n:4\r\n:2\r\n");
+    cake__buf_free(&scripts);
+    close_site(&site);
+}
+
 static void clients_learn_of_changes_in_other_nodes_shards(void **state)
 {
     site_t site = {0};
@@ -307,6 +330,84 @@ static void failures_name_the_shard_and_wait_counts_its_replicas(void **state)
     const char *counted = strstr(ask(client, "INFO keyspace"), "counted_shards=");
     assert_in_range(strtol(counted + strlen("counted_shards="), NULL, 10), 1, SHARDS - 1);
     assert_has(ask(client, "FLUSHDB"), "-UNCERTAIN shard");
+    close_site(&site);
+}
+
+/* The script in the shard of "a" fails after it has published a message, and takes the INCR before it along. */
+static void shards_share_a_commit_but_not_a_failure(void **state)
+{
+    site_t site = {.reads_off_loop = *state != NULL};
+    client_t *client = &site.clients[1], subscriber;
+    open_site(&site, 1, 1);
+    const cake_store_t *store = store_at(&site.voting, 1);
+    assert_string_equal(ask(client, "MSET a 1 b 1 c 1 d 1"), "+OK\r\n");
+    const uint64_t commits = store->stats.commits;
+    assert_string_equal(ask(client, "INCR a\nINCR b\nINCR c\nINCR d"), ":2\r\n:2\r\n:2\r\n:2\r\n");
+    if (site.reads_off_loop) /* The simulator starts a batch as soon as the first write has arrived. */
+        assert_in_range(store->stats.commits - commits, 1, 2);
+
+    client_open(&subscriber, &site.voting.cluster, 1);
+    assert_has(ask(&subscriber, "SUBSCRIBE news"), ":1");
+    const char *replies = ask(client, "INCR b\nINCR a\nEVAL \"redis.call('publish', 'news', 'lost') "
+                                      "redis.call('set', KEYS[1], string.rep('x', 2^24 + 2^20))\" 1 a\n"
+                                      "EVAL \"redis.call('publish', 'news', 'kept') return redis.call('incr', "
+                                      "KEYS[1])\" 1 c\nINCR a");
+    assert_has(replies, ":3\r\n:3\r\n-ERR");
+    assert_has(replies, ":3\r\n:4\r\n");
+    assert_string_equal(ask(&subscriber, "PING"), "*3\r\n$7\r\nmessage\r\n$4\r\nnews\r\n$4\r\nkept\r\n");
+    assert_string_equal(ask(client, "MGET a b c"), "*3\r\n$1\r\n4\r\n$1\r\n3\r\n$1\r\n3\r\n");
+    client_close(&subscriber);
+    close_site(&site);
+}
+
+/* The memory limit rejects the whole batch that has the large value. */
+static void a_write_that_does_not_fit_fails_alone(void **state)
+{
+    site_t site = {.max_bytes = 300000};
+    open_site(&site, 1, 1);
+    const char *replies = ask(&site.clients[1], "SELECT 1\nINCR a\nSETRANGE b 400000 x\nINCR c\nINCR a");
+    assert_has(replies, "+OK\r\n:1\r\n-OOM");
+    assert_has(replies, "\r\n:1\r\n:2\r\n");
+    close_site(&site);
+}
+
+/* Finds a key of "safe" whose shard is on node 1, and is or is not on node 2. */
+static const char *find_safe_key(site_t *site, bool is_on_second, char key[16])
+{
+    cake__sharded_t *first = cake__sharded_find(store_at(&site->voting, 1), cake__slice_str("safe"));
+    for (int i = 0; i < 1000; i++) {
+        snprintf(key, 16, "k%d", i);
+        const cake__store_shard_t *shard = cake__shard_of_record(first, cake__slice_str(key));
+        if (cake__shard_is_local(shard) && (cake__layout_find(&shard->layout, 2) != 0) == is_on_second)
+            return key;
+    }
+    fail_msg("there is no such key");
+    return NULL;
+}
+
+static void an_unreachable_replica_delays_only_its_shards(void **state)
+{
+    site_t site = {.reads_off_loop = true};
+    client_t *healthy = &site.clients[1], stuck, flusher;
+    char good[16], bad[16], text[64];
+    open_site(&site, 3, 2);
+    client_open(&stuck, &site.voting.cluster, 1);
+    client_open(&flusher, &site.voting.cluster, 1);
+    assert_string_equal(ask(healthy, "SELECT 1\nINCR %s", find_safe_key(&site, false, good)), "+OK\r\n:1\r\n");
+    assert_string_equal(ask(&stuck, "SELECT 1\nINCR %s", find_safe_key(&site, true, bad)), "+OK\r\n:1\r\n");
+    cluster_cut_off(&site.voting.cluster, 2, true);
+    snprintf(text, sizeof text, "INCR %s\n", bad);
+    client_send(&stuck, cake__slice_str(text));
+    assert_string_equal(ask(healthy, "INCR %s", good), ":2\r\n");
+    client_send(&flusher, cake__slice_str("CLIENT REPLY SKIP\nFLUSHDB\nPING\n"));
+    pass_ms(&site.voting, 20);
+    assert_string_equal(ask(healthy, "INCR %s", good), ":3\r\n");
+    pass_ms(&site.voting, 20);
+    assert_int_equal(stuck.in.len + flusher.in.len, 0);
+    assert_has(receive(&stuck, 1), "-UNCERTAIN shard");
+    assert_string_equal(receive(&flusher, 1), "+PONG\r\n");
+    client_close(&stuck);
+    client_close(&flusher);
     close_site(&site);
 }
 
@@ -381,8 +482,13 @@ int main(void)
         cmocka_unit_test(transactions_and_scripts_stay_in_one_slot),
         cmocka_unit_test_prestate(transactions_and_scripts_stay_in_one_slot, &off_loop),
         cmocka_unit_test(scripts_are_isolated_from_other_writers_of_their_shards),
+        cmocka_unit_test(a_conflict_repeats_only_the_script_of_its_shard),
         cmocka_unit_test(clients_learn_of_changes_in_other_nodes_shards),
         cmocka_unit_test(failures_name_the_shard_and_wait_counts_its_replicas),
+        cmocka_unit_test(shards_share_a_commit_but_not_a_failure),
+        cmocka_unit_test_prestate(shards_share_a_commit_but_not_a_failure, &off_loop),
+        cmocka_unit_test(a_write_that_does_not_fit_fails_alone),
+        cmocka_unit_test(an_unreachable_replica_delays_only_its_shards),
         cmocka_unit_test(no_command_fails_while_shards_move_away_and_back),
         cmocka_unit_test_prestate(no_command_fails_while_shards_move_away_and_back, &off_loop),
         cmocka_unit_test(a_full_cache_evicts_unused_keys_of_all_shards),

@@ -78,7 +78,7 @@ typedef struct cake__witness {
     void (*on_ended)(void *arg, const cake_change_t *change);
     /* Returns whether the witness has made this write. Such a write does not wait for a keyspace lock (frontend.h). */
     bool (*owns_write)(void *arg, void *write_arg);
-    /* This runs just before a write of the witness is staged. If it returns false, the write gets CAKE_ECONFLICT. */
+    /* This runs with write_arg before such a write is staged. If it returns false, the write gets CAKE_ECONFLICT. */
     bool (*may_stage)(void *arg);
     void *arg;
 } cake__witness_t;

@@ -5,7 +5,8 @@
 #include "resp/server/server.h"
 #include "resp/session/rights.h"
 
-#define COUNT_MS    250u /* INFO waits this long for the first page of a count. */
+#define COUNT_MS    250u   /* INFO waits this long for the first page of a count. */
+#define PROXIES_MAX 32768u /* The store limits only the bytes of the batches, and a proxy is much larger than most. */
 #define REPLIES_MAX (CAKE__FORWARD_BYTES_MAX - (1u << 20))
 
 typedef struct {
@@ -15,6 +16,7 @@ typedef struct {
     cake__shard_batch_t batch;
     cake__shard_result_t result;
     uint64_t version;        /* The node had counted this many changes when WATCH started. */
+    uint64_t until_ns;       /* The origin expects no reply after this time. */
     uint64_t count_until_ns; /* The time is 0 until the count of keys has been requested. */
     cake_users_t *users;     /* The user of the session belongs to these users, which a reload may replace. */
     cake__acl_user_t ticket_user;
@@ -34,6 +36,7 @@ void cake__proxy_free(cake__resp_client_t *client)
     cake__list_remove(&proxy->link);
     cake_users_release(proxy->users);
     server->context.calls--;
+    server->merging.shard_dbs.proxies--;
     cake__free(server->alloc, proxy);
 }
 
@@ -173,7 +176,7 @@ static void start_session(proxy_t *proxy, cake__resp_db_t *db)
     client->merging.proxy = (cake__proxy_state_t){.db = db,
                                                   .level = cake__forwarded_level(proxy->request, batch->level),
                                                   .stamp_limit = proxy->request->stamp_limit,
-                                                  .may_write = batch->task == CAKE__TASK_WRITE,
+                                                  .until_ns = proxy->until_ns,
                                                   .slot = batch->slot};
     log_in(proxy);
     cake__put_bytes(&session->in, batch->commands.data, batch->commands.len);
@@ -257,15 +260,18 @@ void cake__proxies_admit(cake__resp_server_t *server)
 static void serve(cake__forwarded_t *request, void *arg)
 {
     cake__resp_server_t *server = arg;
-    proxy_t *proxy = cake__calloc(server->alloc, 1, sizeof *proxy);
+    const bool is_busy = server->merging.shard_dbs.proxies >= PROXIES_MAX;
+    proxy_t *proxy = is_busy ? NULL : cake__calloc(server->alloc, 1, sizeof *proxy);
     if (proxy == NULL) {
-        cake__forwarded_refuse(request, CAKE_ENOMEM);
+        cake__forwarded_refuse(request, is_busy ? CAKE_EBUSY : CAKE_ENOMEM);
         return;
     }
     proxy->client.server = server;
     proxy->request = request;
     cake__list_init(&proxy->link);
+    proxy->until_ns = cake__deadline_ns(server->store->env, request->timeout_ms);
     server->context.calls++;
+    server->merging.shard_dbs.proxies++;
     if (!cake__shard_batch_decode(request->body, &proxy->batch)) {
         refuse(proxy, CAKE_EPARSE);
     } else if (server->merging.shard_dbs.is_outdated || proxy->batch.task == CAKE__TASK_COUNT ||

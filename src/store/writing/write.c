@@ -389,7 +389,7 @@ static int check_items(cake__write_call_t *write, const cake__set_change_t *chan
     int err = 0;
     for (size_t i = 0; i < write->count; i++)
         reads |= write->items[i].has_condition || write->items[i].extended.seq != 0;
-    if (write->task.is_from_witness && !write->store->witness->may_stage(write->store->witness->arg))
+    if (write->task.is_from_witness && !write->store->witness->may_stage(write->arg))
         return CAKE_ECONFLICT;
     if (write->stamp_limit != 0 && has_stale_reads(write, change)) {
         write->conflict = CAKE__STALE_READS;

@@ -127,13 +127,19 @@ static void add_unreported_of(cake__read_set_t *set, const cake__resp_db_t *db, 
         add_change(&target, cake__slice(NULL, 0));
 }
 
+/* If `part` is NULL, the use may belong to any part. */
+static bool belongs_to(const key_use_t *use, const cake__step_part_t *part)
+{
+    return part == NULL || use->session->merging->part == part;
+}
+
 /* Watches report a record only after its commit, and do not report a drop. */
-static void add_unreported_changes(cake__merging_t *merging, cake__read_set_t *set)
+static void add_unreported_changes(cake__merging_t *merging, cake__read_set_t *set, const cake__step_part_t *part)
 {
     const cake__resp_db_t *last = NULL;
     for (size_t i = 0; i < set->count && (set->used_dbs & merging->shard_dbs.sharded_dbs) != 0; i++) {
         const cake__proxy_state_t *proxy = &set->uses[i].session->merging->proxy;
-        if (proxy->db != NULL && proxy->db != last)
+        if (proxy->db != NULL && proxy->db != last && belongs_to(&set->uses[i], part))
             add_unreported_of(set, proxy->db, proxy->cleared_below);
         last = proxy->db;
     }
@@ -163,18 +169,19 @@ static void note_conflict(cake__session_t *session, unsigned db)
     session->merging->has_conflict = true;
 }
 
-static bool validate_set(cake__merging_t *merging, cake__read_set_t *set)
+/* A part whose reads have failed is repeated or refused anyway. */
+static void validate_set(cake__merging_t *merging, cake__read_set_t *set, const cake__step_part_t *only)
 {
-    bool is_valid = true;
-    add_unreported_changes(merging, set);
+    add_unreported_changes(merging, set, only);
     for (size_t i = 0; i < set->count && set->changed_dbs != 0; i++) {
         const key_use_t *use = &set->uses[i];
-        if (has_key_changed(set, use)) {
-            note_conflict(use->session, use->db);
-            is_valid = false;
-        }
+        cake__step_part_t *part = set == &merging->isolation.of_step ? use->session->merging->part : NULL;
+        if (!belongs_to(use, only) || (part != NULL && part->txn->err != 0) || !has_key_changed(set, use))
+            continue;
+        note_conflict(use->session, use->db);
+        if (part != NULL)
+            part->is_stale = true;
     }
-    return is_valid;
 }
 
 static void close_set(const cake__merging_t *merging, cake__read_set_t *set)
@@ -208,13 +215,12 @@ void cake__isolation_begin_reading(cake__merging_t *merging)
     }
 }
 
-bool cake__isolation_end_reading(cake__merging_t *merging)
+void cake__isolation_end_reading(cake__merging_t *merging)
 {
     cake__read_set_t *set = current_set(merging);
-    const bool is_valid = validate_set(merging, set);
+    validate_set(merging, set, NULL);
     if (merging->context->phase.is_writing)
         close_set(merging, set);
-    return is_valid;
 }
 
 /* FLUSHALL consists of several writes, so it cannot be rolled back once it has started. */
@@ -227,17 +233,18 @@ void cake__isolation_begin_writing(cake__merging_t *merging)
             set->uses[kept++] = set->uses[i];
     }
     set->count = kept;
+    merging->isolation.unstaged = merging->step.writes;
     if (kept == 0 || merging->context->phase.drops != CAKE__DROPS_NONE)
         close_set(merging, set);
 }
 
-bool cake__isolation_may_stage(void *arg)
+bool cake__isolation_may_stage(cake__step_part_t *part)
 {
-    cake__merging_t *merging = arg;
-    const bool is_valid = validate_set(merging, &merging->isolation.of_step);
-    cake__isolation_end_step(merging);
-    merging->isolation.is_write_stale = !is_valid;
-    return is_valid;
+    cake__isolation_t *isolation = &part->merging->isolation;
+    validate_set(part->merging, &isolation->of_step, part);
+    if (isolation->unstaged > 0 && --isolation->unstaged == 0)
+        cake__isolation_end_step(part->merging);
+    return !part->is_stale;
 }
 
 /* ---- Locks ------------------------------------------------------------------------------------------------------- */
@@ -306,6 +313,5 @@ void cake__isolation_end_step(cake__merging_t *merging)
         }
     }
     isolation->locked_dbs = 0;
-    isolation->is_write_stale = false;
     request_locks(merging);
 }

@@ -3,7 +3,8 @@
  * The Redis clients of a node never run concurrently, but peers, HTTP clients and the application can write while a
  * step reads or while its write is queued. Scripts, transactions and commands with CMD_VALIDATED use
  * optimistic concurrency control. Their keys form the step's *read set*, which is validated after the reads
- * and again when the write is staged. If one of the keys has changed, the step is rolled back.
+ * and again when the write is staged. If one of the keys has changed, the part of the step that has
+ * used the key is rolled back.
  *
  * The client that had the conflict repeats its commands while the keyspace is locked against other writers, so a stream
  * of writes cannot starve it. Other clients are served until the lock is granted. A lock lasts for one step.
@@ -13,7 +14,7 @@
 #ifndef CAKE_RESP_MODES_MERGING_ISOLATION_H
 #define CAKE_RESP_MODES_MERGING_ISOLATION_H
 
-#include "resp/session/context.h"
+#include "resp/modes/merging/parts.h"
 #include "store/frontend.h"
 
 /* Each member whose name ends in _dbs has one bit per database. */
@@ -34,7 +35,7 @@ typedef struct cake__read_set {
 typedef struct cake__isolation {
     cake__read_set_t of_step;
     cake__read_set_t of_overtakers;
-    bool is_write_stale;  /* The second validation has rejected the write of the step. */
+    size_t unstaged;      /* So many writes of the step have not had the second validation. */
     cake__list_t waiting; /* The sessions in this list wait for the locks of wanted_dbs. */
     uint32_t wanted_dbs;
     uint32_t locked_dbs; /* The current step has these locks. */
@@ -61,12 +62,12 @@ bool cake__isolation_lacks_lock(const cake__session_t *session);
 /* Starts the read set of a step, or of a round of overtaking reads. */
 void cake__isolation_begin_reading(struct cake__merging *merging);
 void cake__isolation_note_change(struct cake__merging *merging, unsigned db, cake_slice_t record);
-/* Validates that read set. Returns false, and sets has_conflict in the affected clients, if a key has changed. */
-bool cake__isolation_end_reading(struct cake__merging *merging);
+/* Validates that read set. If a key has changed, sets has_conflict in its sessions and is_stale in their parts. */
+void cake__isolation_end_reading(struct cake__merging *merging);
 /* Keeps the keys of the clients that are still in the step, for the second validation. */
 void cake__isolation_begin_writing(struct cake__merging *merging);
-/* Validates the read set for the second time, as cake__witness_t.may_stage. */
-bool cake__isolation_may_stage(void *arg);
+/* Validates the keys of a part for the second time, just before its write is staged. */
+bool cake__isolation_may_stage(cake__step_part_t *part);
 /* Stops recording changes and releases the locks of the step. */
 void cake__isolation_end_step(struct cake__merging *merging);
 

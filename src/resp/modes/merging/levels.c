@@ -8,16 +8,11 @@
 #define POLL_MS    2u
 #define SPAN_BYTES 16u /* A provisional reply is recorded as the offsets of its start and its end. */
 
-typedef struct {
-    struct cake__hold *hold;
-    bool is_committed;
-    bool is_sharded_drop; /* Some shards may have been dropped even if the drop fails. */
-} held_write_t;
-
-/* A hold has the sessions that wait for the writes of one step. A step has one write, except that FLUSHALL has one for
+/* A hold has the sessions that wait for the writes of one part. A part has one write, except that FLUSHALL has one for
  * each database. `uncommitted` is one higher until all writes have begun, and `unreached` until the step has ended. */
 typedef struct cake__hold {
     cake__merging_t *merging;
+    cake__step_part_t *part; /* The pointer is valid until the step ends. */
     cake__list_t sessions;
     size_t uncommitted, unreached;
     int err;          /* The first write that is not on this node has failed with this error. */
@@ -30,7 +25,7 @@ typedef struct cake__hold {
     cake_dot_t earlier;
     uint64_t until_ns;
     size_t count;
-    held_write_t writes[CAKE_REDIS_DBS_MAX];
+    cake__step_write_t writes[CAKE_REDIS_DBS_MAX];
 } hold_t;
 
 /* ---- Receipts ---------------------------------------------------------------------------------------------------- */
@@ -56,7 +51,8 @@ void cake__level_note(cake__session_t *session)
     cake__merging_t *merging = session->context->merging;
     for (size_t i = 0; i <= CAKE__FUNCTIONS_DB; i++) {
         cake__resp_db_t *db = i == session->state.db ? cake__local_db(session) : &merging->context->dbs[i];
-        bool is_written = db == merging->step.db || (db->exists && merging->context->phase.drops == CAKE__DROPS_ALL);
+        bool is_written =
+            db == session->merging->part->db || (db->exists && merging->context->phase.drops == CAKE__DROPS_ALL);
         if (is_written && db->merging->sharded != NULL && merging->context->phase.drops != CAKE__DROPS_NONE)
             cake__probes_note_flush(session, db->merging->sharded);
         if (!is_written || db->merging->sharded != NULL || !cake__receipts_after_write(&db->merging->receipts))
@@ -158,12 +154,11 @@ static void run_wait(cake__resp_call_t *call)
 
 /* ---- Levels ------------------------------------------------------------------------------------------------------ */
 
-void cake__level_add_reply(cake__session_t *session, size_t reply_start)
+void cake__level_add_reply(cake__session_t *session, size_t reply_start, size_t reply_end)
 {
-
     cake__put_u64(&session->merging->provisional, reply_start);
-    cake__put_u64(&session->merging->provisional, session->out.len);
-    cake__txn_fail(&session->context->txn, session->merging->provisional.err);
+    cake__put_u64(&session->merging->provisional, reply_end);
+    cake__txn_fail(session->merging->part->txn, session->merging->provisional.err);
     session->merging->provisional.err = 0;
 }
 
@@ -198,8 +193,8 @@ static void replace_provisional_replies(cake__session_t *session, const char *pr
 
 bool cake__level_holds(cake__session_t *session)
 {
-    hold_t *hold = session->context->merging->levels.of_step;
-    if (hold == NULL || session->merging->provisional.len == 0) {
+    hold_t *hold = session->merging->provisional.len == 0 ? NULL : session->merging->part->hold;
+    if (hold == NULL) {
         session->merging->provisional.len = 0;
         return false;
     }
@@ -207,18 +202,23 @@ bool cake__level_holds(cake__session_t *session)
     return true;
 }
 
-static void on_written(const cake_result_t *result, void *arg)
+static void end_write(cake__step_part_t *part, const cake_result_t *result)
 {
-    cake__merging_t *merging = arg;
-    const bool names_shard = result->err == CAKE_ENOTENOUGHNODES && merging->step.db->merging->shard != NULL;
+    cake__merging_db_t *state = part->db->merging;
+    const bool names_shard = result->err == CAKE_ENOTENOUGHNODES && state->shard != NULL;
     if ((result->err == CAKE_EVERSION || names_shard) && result->message != NULL) { /* The message names the nodes. */
-        snprintf(merging->step.problem, sizeof merging->step.problem, "%s", result->message);
-        merging->context->txn.problem = merging->step.problem;
+        snprintf(state->problem, sizeof state->problem, "%s", result->message);
+        part->txn->problem = state->problem;
     }
-    cake__step_written(merging, result->err);
+    cake__step_written(part, result->err);
 }
 
-/* Counts a write that has been committed on this node, or has failed. The last such write ends the step. */
+static void on_written(const cake_result_t *result, void *write)
+{
+    end_write(((cake__step_write_t *)write)->part, result);
+}
+
+/* Counts a write that has been committed on this node, or has failed. The step waits for the last such write. */
 static void count_committed(hold_t *hold, const cake_result_t *result)
 {
     hold->err = hold->err != 0 ? hold->err : result->err;
@@ -228,19 +228,28 @@ static void count_committed(hold_t *hold, const cake_result_t *result)
         hold->level_err = CAKE_EUNCERTAIN;
         hold->err = 0;
     }
-    on_written(hold->err == result->err ? result : &(cake_result_t){.err = hold->err}, hold->merging);
+    end_write(hold->part, hold->err == result->err ? result : &(cake_result_t){.err = hold->err});
+}
+
+/* Returns NULL unless the argument belongs to a write of the current step. */
+static cake__step_write_t *find_write(const cake__merging_t *merging, void *write_arg)
+{
+    for (size_t i = 0; i < merging->step.parts.count; i++) {
+        const cake__step_part_t *part = merging->step.parts.all[i];
+        if (write_arg == &part->write ||
+            (part->hold != NULL && (uintptr_t)write_arg - (uintptr_t)part->hold->writes < sizeof part->hold->writes))
+            return write_arg;
+    }
+    return NULL;
 }
 
 static void on_committed(void *arg, void *write_arg)
 {
-    hold_t *hold = ((cake__merging_t *)arg)->levels.of_step;
-    for (size_t i = 0; hold != NULL && i < hold->count; i++) {
-        if (write_arg != &hold->writes[i])
-            continue;
-        hold->writes[i].is_committed = hold->has_written = true;
-        count_committed(hold, &(cake_result_t){.err = 0});
+    cake__step_write_t *write = find_write(arg, write_arg);
+    if (write == NULL || write->hold == NULL)
         return;
-    }
+    write->is_committed = write->hold->has_written = true;
+    count_committed(write->hold, &(cake_result_t){.err = 0});
 }
 
 static void count_reached(hold_t *hold)
@@ -258,6 +267,7 @@ static void count_reached(hold_t *hold)
         cake__session_move(session, CAKE__SESSION_IDLE, NULL);
         cake__session_resume(session);
     }
+    hold->db->merging->holds--;
     cake__free(merging->alloc, hold);
     merging->levels.holds--;
     cake__resp_context_check_closed(merging->context);
@@ -265,47 +275,58 @@ static void count_reached(hold_t *hold)
 
 static void on_reached(const cake_result_t *result, void *arg)
 {
-    const held_write_t *write = arg;
+    const cake__step_write_t *write = arg;
     hold_t *hold = write->hold;
     /* A write that has been applied on this node must not run again. */
-    const bool is_here = write->is_committed || result->err == CAKE_ECONSISTENCY || write->is_sharded_drop;
+    const bool is_here = write->is_committed || result->err == CAKE_ECONSISTENCY;
     if (is_here && result->err != 0 && hold->level_err == 0 && result->message != NULL &&
-        (write->is_sharded_drop || hold->db->merging->shard != NULL))
+        (write->sharded_dbs != 0 || hold->db->merging->shard != NULL))
         (void)snprintf(hold->problem, sizeof hold->problem, "%s", result->message);
     hold->has_written |= is_here || result->err == 0;
     if (is_here)
         hold->level_err = hold->level_err != 0 ? hold->level_err : result->err;
+    if (write->sharded_dbs != 0) { /* Some shards may have been dropped even if the drop has failed. */
+        hold->merging->watcher.dropped |= write->sharded_dbs;
+        cake__step_request(hold->merging);
+    }
     if (!write->is_committed)
         count_committed(hold, is_here ? &(cake_result_t){.err = 0} : result);
     count_reached(hold);
 }
 
-/* Returns NULL if there is no memory, in which case the step has ended. */
-static hold_t *begin_hold(cake__merging_t *merging)
+/* Returns NULL if there is no memory, in which case the write of the part has failed. */
+static hold_t *begin_hold(cake__step_part_t *part)
 {
-    hold_t *hold = cake__calloc(merging->alloc, 1, sizeof *hold);
+    hold_t *hold = cake__calloc(part->merging->alloc, 1, sizeof *hold);
     if (hold == NULL) {
-        cake__step_written(merging, CAKE_ENOMEM);
+        cake__step_written(part, CAKE_ENOMEM);
         return NULL;
     }
-    hold->merging = merging;
-    hold->db = merging->step.db;
-    hold->level = merging->step.level;
+    hold->merging = part->merging;
+    hold->part = part;
+    hold->db = part->db;
+    hold->level = part->level;
     hold->uncommitted = hold->unreached = 1;
     cake__list_init(&hold->sessions);
-    for (size_t i = 0; i < CAKE_COUNT_OF(hold->writes); i++)
-        hold->writes[i].hold = hold;
-    merging->levels.of_step = hold;
-    merging->levels.holds++;
+    part->hold = hold;
+    part->merging->levels.holds++;
+    part->db->merging->holds++;
     return hold;
+}
+
+static cake__step_write_t *next_write(hold_t *hold)
+{
+    hold->writes[hold->count] = (cake__step_write_t){.part = hold->part, .hold = hold};
+    return &hold->writes[hold->count];
 }
 
 /* Counts the next write, which has begun unless there is an error. */
 static void add_to_hold(hold_t *hold, int err)
 {
     hold->err = hold->err != 0 ? hold->err : err;
-    hold->count++;
-    hold->uncommitted += err == 0;
+    const bool is_committed = hold->writes[hold->count++].is_committed;
+    hold->has_written |= err == 0 && is_committed;
+    hold->uncommitted += err == 0 && !is_committed;
     hold->unreached += err == 0;
 }
 
@@ -314,10 +335,10 @@ static void close_hold(hold_t *hold)
     count_committed(hold, &(cake_result_t){.err = 0});
 }
 
-void cake__level_end_step(cake__merging_t *merging)
+void cake__level_end_step(cake__step_part_t *part)
 {
-    hold_t *hold = merging->levels.of_step;
-    merging->levels.of_step = NULL;
+    hold_t *hold = part->hold;
+    part->hold = NULL;
     if (hold != NULL)
         count_reached(hold);
 }
@@ -349,52 +370,62 @@ static void await_earlier_writes(hold_t *hold)
     cake__timer_arm_ms(store->env, &hold->timer, 0);
 }
 
-void cake__level_write(cake__merging_t *merging)
+/* A write to another shard does not count, because that shard may have no quorum. */
+static bool may_have_earlier_writes(const cake__resp_db_t *db)
 {
-    cake__resp_db_t *db = merging->step.db;
-    cake__receipts_before_write(&db->merging->receipts);
-    if (merging->step.level == CAKE_NONE) {
-        int err = cake__txn_write(&merging->context->txn, CAKE_NONE, on_written, merging);
+    const size_t holds = db->merging->shard != NULL ? db->merging->holds : db->context->merging->levels.holds;
+    return db->merging->has_missed_level || holds > 1;
+}
+
+void cake__level_write(cake__step_part_t *part)
+{
+    cake__receipts_before_write(&part->db->merging->receipts);
+    if (part->level == CAKE_NONE) {
+        part->write.part = part;
+        int err = cake__txn_write(part->txn, CAKE_NONE, on_written, &part->write);
         if (err != 0)
-            cake__step_written(merging, err);
+            cake__step_written(part, err);
         return;
     }
-    hold_t *hold = begin_hold(merging);
+    hold_t *hold = begin_hold(part);
     if (hold == NULL)
         return;
-    if (merging->step.has_empty_write && (db->merging->has_missed_level || merging->levels.holds > 1))
+    if (part->has_empty_write && may_have_earlier_writes(part->db))
         await_earlier_writes(hold);
-    if (merging->context->txn.count > 0)
-        add_to_hold(hold, cake__txn_write(&merging->context->txn, hold->level, on_reached, &hold->writes[0]));
+    if (part->txn->count > 0)
+        add_to_hold(hold, cake__txn_write(part->txn, hold->level, on_reached, next_write(hold)));
     close_hold(hold);
 }
 
-void cake__level_drop(cake__merging_t *merging)
+/* The drop of a sharded keyspace waits for other nodes, so the step ends without it. */
+void cake__level_drop(cake__step_part_t *part)
 {
-    hold_t *hold = begin_hold(merging);
+    cake__merging_t *merging = part->merging;
+    hold_t *hold = begin_hold(part);
     if (hold == NULL)
         return;
     for (unsigned i = 0; i < CAKE_REDIS_DBS_MAX; i++) {
         const cake__resp_db_t *db = &merging->context->dbs[i];
         cake_write_options_t options = CAKE_WRITE_OPTIONS_INIT;
-        if (!db->exists || (db != merging->step.db && merging->context->phase.drops != CAKE__DROPS_ALL))
+        if (!db->exists || (db != part->db && merging->context->phase.drops != CAKE__DROPS_ALL))
             continue;
         options.level = db->level;
-        hold->writes[hold->count].is_sharded_drop = db->merging->sharded != NULL;
-        merging->watcher.dropped |= 1u << i;
-        add_to_hold(hold, cake_store_drop_async(merging->store, db->keys.keyspace, &options, on_reached,
-                                                &hold->writes[hold->count]));
+        cake__step_write_t *write = next_write(hold);
+        write->is_committed = db->merging->sharded != NULL;
+        *(write->is_committed ? &write->sharded_dbs : &merging->watcher.dropped) |= 1u << i;
+        add_to_hold(hold, cake_store_drop_async(merging->store, db->keys.keyspace, &options, on_reached, write));
     }
     close_hold(hold);
 }
 
 static bool owns_write(void *arg, void *write_arg)
 {
-    const hold_t *hold = ((cake__merging_t *)arg)->levels.of_step;
-    bool owns = write_arg == arg;
-    for (size_t i = 0; hold != NULL && i < hold->count; i++)
-        owns |= write_arg == &hold->writes[i];
-    return owns;
+    return find_write(arg, write_arg) != NULL;
+}
+
+static bool may_stage(void *write)
+{
+    return cake__isolation_may_stage(((cake__step_write_t *)write)->part);
 }
 
 void cake__levels_start(cake__merging_t *merging)
@@ -402,8 +433,8 @@ void cake__levels_start(cake__merging_t *merging)
     for (size_t i = 0; i <= CAKE__FUNCTIONS_DB; i++)
         merging->context->dbs[i].merging->receipts =
             (cake__receipts_t){.store = merging->store, .keyspace = merging->context->dbs[i].keys.name};
-    merging->levels.witness = (cake__witness_t){
-        on_committed, on_delivered, cake__watcher_on_removed, owns_write, cake__isolation_may_stage, merging};
+    merging->levels.witness =
+        (cake__witness_t){on_committed, on_delivered, cake__watcher_on_removed, owns_write, may_stage, merging};
     merging->store->witness = &merging->levels.witness;
 }
 

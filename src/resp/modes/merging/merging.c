@@ -105,6 +105,7 @@ void cake__merging_init(cake__merging_t *merging, cake__resp_context_t *context)
     cake__watcher_init(&merging->watcher, merging->alloc);
     cake__step_init(merging);
     cake__list_init(&merging->shard_dbs.all);
+    cake__list_init(&merging->shard_dbs.late);
     cake__isolation_init(&merging->isolation, merging->alloc);
 }
 

@@ -5,7 +5,7 @@
  *      overtaking.c     reads during a write                   isolation.h   conflicts with other writers
  *      levels.h         consistency levels and WAIT            watcher.h     changes that the store reports
  *      housekeeping.h   steps without sessions                 routing.h     commands on a sharded keyspace
- *      shard_dbs.h      the local shards of such a keyspace
+ *      shard_dbs.h      the local shards of such a keyspace    parts.h       the transactions of a step
  *
  * The mode is always in use, because its steps also give the sessions their turns on the event loop. */
 #ifndef CAKE_RESP_MODES_MERGING_MERGING_H
@@ -31,13 +31,14 @@ typedef struct cake__lost_write {
 typedef struct cake__merging_session {
     /* The first group of members describes the current step. */
     cake__checkpoint_t checkpoint;
+    cake__step_part_t *part; /* The part is NULL if the session gets no turn. */
     bool has_had_turn;
     bool has_written;
     bool is_independent;     /* The replies do not depend on the write of the step. */
     bool has_conflict;       /* A key that the session has used has changed meanwhile (isolation.h). */
     cake__buf_t provisional; /* The buffer lists the replies that depend on the consistency level (levels.c). */
 
-    uint64_t isolated_until; /* Each command before this one gets a step of its own. */
+    uint64_t isolated_until; /* Each command before this one gets a part of its own. */
     uint64_t locked_until;   /* The commands before this one need the locks of needed_locks. */
     uint32_t needed_locks;   /* The mask has a bit for each database in which the session has had a conflict. */
     uint64_t last_write;     /* The session had run this many commands before its last write. */
@@ -64,7 +65,11 @@ typedef struct cake__merging_db {
     bool is_cache;
     cake_watch_t *watch;
     cake__receipts_t receipts;
-    bool has_missed_level; /* A write has been applied here without reaching the level in time. */
+    cake__step_part_t *part; /* The part is NULL unless the current step uses the database. */
+    unsigned tries;          /* So many parts in a row have been repeated because a document had changed. */
+    size_t holds;            /* So many writes wait for their level. */
+    char problem[256];       /* The last write has failed with this message. */
+    bool has_missed_level;   /* A write has been applied here without reaching the level in time. */
     cake__key_counter_t counter;
     cake_hlc_t flushed_below; /* The sessions already know that a flush by this node has removed all older keys. */
 
@@ -75,7 +80,7 @@ typedef struct cake__merging_db {
 
     /* The last group belongs to a shard database. */
     cake__store_shard_t *shard; /* The pointer is NULL in other databases. */
-    cake__list_t link;
+    cake__list_t link, late_link;
     uint64_t generation; /* The other members describe this copy of the shard. */
     bool was_local;
 } cake__merging_db_t;
@@ -106,6 +111,12 @@ static inline bool cake__is_proxy(const cake__session_t *session)
 static inline cake__resp_db_t *cake__local_db(const cake__session_t *session)
 {
     return cake__is_proxy(session) ? session->merging->proxy.db : &session->context->dbs[session->state.db];
+}
+
+/* Returns the part that uses the database, if the step is being written. Otherwise, the result is NULL. */
+static inline const cake__step_part_t *cake__writing_part(const cake__resp_db_t *db)
+{
+    return db->context->phase.is_writing ? db->merging->part : NULL;
 }
 
 /* Returns the latest count of the keys on this node. */

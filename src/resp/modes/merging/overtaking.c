@@ -20,13 +20,21 @@ static bool is_private(const cake__resp_call_t *call)
            (cake__command_resolve(call->command, call->argv, call->argc)->flags & CMD_PRIVATE) != 0;
 }
 
+static int list_written_keys(cake__step_t *step)
+{
+    int err = 0;
+    for (size_t i = 0; i < step->parts.count && err == 0; i++)
+        err = cake__txn_list_keys(step->parts.all[i]->txn, &step->written_keys);
+    return err;
+}
+
 static bool may_read_written_key(const cake__resp_call_t *call)
 {
     cake__merging_t *merging = cake__session_of(call)->context->merging;
     cake__map_t *written = &merging->step.written_keys;
     if (cake__may_use_any_key(call->command))
         return true;
-    if (written->count == 0 && cake__txn_list_keys(&merging->context->txn, written) != 0) {
+    if (written->count == 0 && list_written_keys(&merging->step) != 0) {
         cake__map_clear(written);
         return true;
     }
@@ -40,10 +48,9 @@ static bool may_read_written_key(const cake__resp_call_t *call)
 static bool has_unrelated_keys(const cake__resp_call_t *call)
 {
     const cake__merging_t *merging = cake__session_of(call)->context->merging;
-    const cake__step_t *step = &merging->step;
     if (merging->context->phase.drops == CAKE__DROPS_ALL)
         return false;
-    return step->db != cake__local_db(cake__session_of(call)) ||
+    return cake__local_db(cake__session_of(call))->merging->part == NULL ||
            (merging->context->phase.drops == CAKE__DROPS_NONE && !may_read_written_key(call));
 }
 
@@ -62,7 +69,7 @@ static bool may_try_script(const cake__resp_call_t *call)
 {
     const cake__session_t *session = cake__session_of(call);
     return is_script(call->command) && !session->was_deferred && !cake__needs_script_thread(session) &&
-           session->context->merging->step.db != &session->context->dbs[CAKE__FUNCTIONS_DB] && has_unrelated_keys(call);
+           session->context->dbs[CAKE__FUNCTIONS_DB].merging->part == NULL && has_unrelated_keys(call);
 }
 
 static bool is_plain_exec(const cake__session_t *session, const cake__command_t *command)
@@ -83,7 +90,7 @@ bool cake__may_overtake(const cake__resp_call_t *call)
  * A script joins the step if the previous command of its client has written, so that such scripts share a commit. */
 bool cake__should_overtake(const cake__session_t *session, const cake__command_t *command)
 {
-    return cake__overtaking_is_possible(session->context->merging) && session->context->txn.count > 0 &&
+    return cake__overtaking_is_possible(session->context->merging) && session->merging->part->txn->count > 0 &&
            (cake__only_reads(command) || is_plain_exec(session, command) ||
             (is_script(command) && !session->has_run_write)) &&
            !session->merging->has_had_turn && !session->was_deferred;

@@ -22,31 +22,21 @@ static cake_consistency_t level_of(const cake__session_t *session, const cake__r
     return cake__is_proxy(session) ? session->merging->proxy.level : db->level;
 }
 
-/* A step that has only read from shards can continue with another shard. */
-static bool may_change_shard(const cake__merging_t *merging, const cake__resp_db_t *db)
-{
-    const cake__step_t *step = &merging->step;
-    return db->merging->shard != NULL && step->db->merging->shard != NULL && merging->context->txn.count == 0 &&
-           step->writers == 0 && !step->has_attempts;
-}
-
 /* WATCH learns of changes only once they are written, so it must begin and end in a step that has made none so far. */
 static bool fits_step(const cake__session_t *session, const cake__command_t *command, const cake__resp_db_t *db)
 {
     const cake__merging_t *merging = session->context->merging;
+    const cake__step_part_t *part = session->merging->part;
     bool is_about_watches =
         (command->flags & CMD_WATCH) != 0 || (cake__is_exec(command) && session->interests.counts[CAKE__WATCHED] > 0);
-    if (is_about_watches &&
-        (merging->context->txn.count + merging->context->changes.modified.len > 0 || session->unwatches))
+    if (is_about_watches && (part->txn->count + merging->context->changes.modified.len > 0 || session->unwatches))
         return false;
-    if (((command->flags & CMD_FLUSH) != 0 || session->state.multi.drops || is_isolated(session)) &&
-        merging->step.ran > 0)
+    if (((command->flags & CMD_FLUSH) != 0 || session->state.multi.drops || is_isolated(session)) && part->ran > 0)
         return false;
     if ((cake__needs_script_thread(session) && !merging->context->phase.is_on_script_thread) ||
         cake__should_overtake(session, command))
         return false;
-    return db == NULL || merging->step.db == NULL ||
-           (merging->step.db == db && merging->step.level == level_of(session, db)) || may_change_shard(merging, db);
+    return db == NULL || part->db == NULL || (part->db == db && part->level == level_of(session, db));
 }
 
 static bool is_awaited(const cake__resp_call_t *call)
@@ -86,7 +76,7 @@ static cake__outcome_t run_in_step(cake__resp_call_t *call, cake__resp_db_t *db)
 {
     cake__session_t *session = cake__session_of(call);
     cake__merging_t *merging = session->context->merging;
-    cake__step_t *step = &merging->step;
+    cake__step_part_t *part = session->merging->part;
     size_t reply_start = session->out.len, published = merging->context->messages.len;
     const uint64_t edits_before = call->txn->edits_made;
     bool does_write = cake__call_may_write(call);
@@ -98,17 +88,16 @@ static cake__outcome_t run_in_step(cake__resp_call_t *call, cake__resp_db_t *db)
         return CAKE__DONE;
     }
     session->has_run_write = cake__has_flag(call, CMD_WRITE);
-    step->is_isolated = is_isolated(session);
+    part->is_isolated = is_isolated(session);
     if (db != NULL) {
-        if (step->db != db && step->db != NULL)
-            cake__txn_clear(call->txn);
-        step->db = db;
-        step->level = level_of(session, db);
+        db->merging->part = part;
+        part->db = db;
+        part->level = level_of(session, db);
         cake__db_open(&db->keys, call->txn);
         if (has_paused(call->txn))
             return CAKE__AGAIN;
     }
-    step->has_attempts |= session->waiter.state != CAKE__WAITER_IDLE;
+    part->has_attempts |= session->waiter.state != CAKE__WAITER_IDLE;
     cake__waiter_begin_attempt(&session->waiter);
     run_on_data(call);
     cake__txn_release(call->txn);
@@ -121,22 +110,24 @@ static cake__outcome_t run_in_step(cake__resp_call_t *call, cake__resp_db_t *db)
         merging->context->messages.len = published;
         return CAKE__AGAIN;
     }
-    step->ran++;
-    step->last = session;
-    step->last_reply_start = reply_start;
-    step->has_reply = !session->is_silent && session->state.skips == 0;
+    part->ran++;
+    part->last = session;
+    part->last_reply_start = reply_start;
+    part->has_reply = !session->is_silent && session->state.skips == 0;
     const bool is_empty = call->txn->edits_made == edits_before && merging->context->phase.drops == CAKE__DROPS_NONE;
     if (does_write && db != NULL && (!is_empty || session->has_run_write)) {
-        step->has_empty_write |= is_empty && step->level != CAKE_NONE;
-        step->writers += !session->merging->has_written;
-        step->writer = session;
+        part->has_empty_write |= is_empty && part->level != CAKE_NONE;
+        part->writers += !session->merging->has_written;
+        part->writer = session;
         if (cake__is_proxy(session))
             call->txn->stamp_limit = cake__min_u64(call->txn->stamp_limit, session->merging->proxy.stamp_limit);
-        step->wakes |= !is_empty && is_awaited(call);
+        part->wakes |= !is_empty && is_awaited(call);
         session->merging->has_written = true;
         session->merging->last_write = session->state.commands;
-        if ((step->level != CAKE_NONE || merging->context->phase.drops != CAKE__DROPS_NONE) && step->has_reply)
-            cake__level_add_reply(session, reply_start);
+        if ((part->level != CAKE_NONE || merging->context->phase.drops != CAKE__DROPS_NONE) && part->has_reply)
+            cake__level_add_reply(session, reply_start, session->out.len);
+        else if (merging->context->phase.drops != CAKE__DROPS_NONE && merging->shard_dbs.sharded_dbs != 0)
+            cake__level_add_reply(session, reply_start, reply_start); /* The next command must follow the drop. */
     }
     return CAKE__DONE;
 }

@@ -18,6 +18,14 @@ cake__resp_db_t *cake__shard_db_at(cake__list_t *link)
     return &CAKE_CONTAINER_OF(link, shard_db_t, state.link)->db;
 }
 
+void cake__shard_dbs_catch_up(cake__merging_t *merging)
+{
+    while (!cake__list_is_empty(&merging->shard_dbs.late)) {
+        cake__list_t *link = cake__list_pop_front(&merging->shard_dbs.late);
+        cake__db_catch_up(&CAKE_CONTAINER_OF(link, shard_db_t, state.late_link)->db.keys);
+    }
+}
+
 cake__resp_db_t *cake__shard_db_find(const cake__merging_t *merging, const cake__store_shard_t *shard)
 {
     for (unsigned i = 0; shard != NULL && merging->shard_dbs.sharded_dbs >> i != 0; i++) {
@@ -50,6 +58,7 @@ static cake__resp_db_t *new_shard_db(cake__merging_t *merging, const cake__resp_
     created->state.generation = shard->generation;
     created->state.receipts = (cake__receipts_t){.store = merging->store, .keyspace = db->keys.name};
     cake__list_init(&created->state.link);
+    cake__list_init(&created->state.late_link);
     cake__list_push_back(&merging->shard_dbs.all, &created->state.link);
     int err = cake__reclaimer_attach(&db->keys, true);
     if (err == 0)
@@ -213,7 +222,8 @@ bool cake__proxy_may_continue(cake__session_t *session)
     /* The timestamps of a write must all fit below the limit, so the last millisecond is not used. */
     const cake_hlc_t soon = cake__txn_now(cake__current_txn(session->context)) + cake_hlc_from_parts(1, 0);
     proxy->is_stopped = session->state.commands >= session->merging->lost.until &&
-                        (!cake__shard_is_local(proxy->db->merging->shard) || soon >= proxy->stamp_limit);
+                        (!cake__shard_is_local(proxy->db->merging->shard) || soon >= proxy->stamp_limit ||
+                         session->context->phase.now_ns >= proxy->until_ns);
     return !proxy->is_stopped;
 }
 

@@ -21,8 +21,10 @@ typedef struct cake__shard_dbs {
     bool is_outdated;     /* The plan or a role of this node has changed. */
     uint32_t sharded_dbs; /* The mask has a bit for each database whose keyspace is sharded. */
     cake__list_t all;     /* The shard databases live until the port closes. */
+    cake__list_t late;    /* These shard databases have changed during the current reads. */
     uint64_t feed_until_ns;
     uint64_t retry_ns; /* Blocked commands make another attempt at this time. */
+    size_t proxies;    /* So many batches are waiting or running. */
     uint64_t changes;
     uint64_t *versions; /* The table is NULL before the first WATCH. */
 } cake__shard_dbs_t;
@@ -32,7 +34,8 @@ typedef struct cake__proxy_state {
     cake__resp_db_t *db; /* The shard database is NULL in the session of a client. */
     cake_consistency_t level;
     cake_hlc_t stamp_limit;
-    bool may_write;
+    uint64_t until_ns;        /* The client's node expects no reply after this time. */
+    uint64_t alone_until;     /* Each command before this one needs a step without other shards. */
     bool is_stopped;          /* The remaining commands must run elsewhere. */
     unsigned slot;            /* The nested commands of the current script or transaction must stay in this slot. */
     cake_hlc_t cleared_below; /* The shard had been dropped below this timestamp when the reads began. */
@@ -48,6 +51,8 @@ void cake__shard_dbs_free(struct cake__merging *merging);
 void cake__shard_dbs_update(struct cake__merging *merging);
 /* Starts or stops the feeds. Call this function between steps. */
 void cake__shard_dbs_update_feeds(struct cake__merging *merging);
+/* Applies the changes that have arrived during the reads of a step. */
+void cake__shard_dbs_catch_up(struct cake__merging *merging);
 /* Returns the shard database, or NULL if there is none. The shard may be NULL. */
 cake__resp_db_t *cake__shard_db_find(const struct cake__merging *merging, const cake__store_shard_t *shard);
 cake__resp_db_t *cake__shard_db_at(cake__list_t *link);

@@ -8,8 +8,9 @@
 #include "resp/session/channels.h"
 
 #define CLIENTS_MAX 256u                 /* A step serves at most this many sessions. */
+#define PROXIES_MAX 2048u                /* A proxy has only the commands of one shard, so a step serves more. */
 #define STEP_NS     (2 * CAKE_NS_PER_MS) /* No turn begins once a step has run for this long. */
-#define TRIES       10u                  /* A step is repeated this often if one of its documents keeps changing. */
+#define TRIES       10u                  /* A part is repeated this often if one of its documents keeps changing. */
 #define THROTTLE_MS 5u
 
 static cake__session_t *session_at(cake__list_t *link)
@@ -129,63 +130,97 @@ static void finish_step(cake__merging_t *merging)
     cake__resp_context_check_closed(merging->context);
 }
 
-static void end_step(cake__merging_t *merging, bool keeps_replies, bool is_written)
+/* The store sends a batch to its peers while the disk is still writing it. Repeating the commands could therefore
+ * increment or push twice. */
+static void lose_writes(cake__session_t *session, const cake__step_part_t *part)
+{
+    const bool was_sent = part->txn->has_peers && cake__txn_was_sent_ahead(part->txn);
+    if (was_sent && session->merging->has_written)
+        session->merging->lost.reads_until = session->merging->last_write;
+    session->merging->lost.until = cake__max_u64(session->merging->lost.until, session->state.commands);
+    session->merging->lost.err = part->err;
+}
+
+/* Returns whether the write may have failed only because it has shared its batch with the writes of other parts. */
+static bool may_blame_others(const cake__step_part_t *part)
+{
+    return part->merging->step.writes > 1 && part->txn->err == 0 &&
+           (part->err == CAKE_ENOSPC || part->err == CAKE_ENOMEM || part->err == CAKE_EIO);
+}
+
+static void undo_commands(cake__session_t *session, const cake__step_part_t *part)
+{
+    cake__proxy_state_t *proxy = &session->merging->proxy;
+    if (part->outcome == CAKE__PART_LOST)
+        lose_writes(session, part);
+    if (part->outcome == CAKE__PART_SPLIT)
+        isolate(session, session->state.commands);
+    if (part->outcome == CAKE__PART_SPLIT && may_blame_others(part))
+        proxy->alone_until = cake__max_u64(proxy->alone_until, session->state.commands);
+    roll_back(session);
+}
+
+static void end_part(cake__merging_t *merging, cake__step_part_t *part)
+{
+    const bool is_written = part->outcome == CAKE__PART_WRITTEN;
+    cake__part_enter(part);
+    cake__txn_end(part->txn, is_written);
+    cake__changes_end_step(merging->context, is_written);
+    cake__part_leave(part);
+    if (!is_written && part->has_attempts) /* Pops that have used their wake-ups are undone. */
+        cake__waiters_doubt_all(&merging->context->waiters, 1u << cake__db_number(part->db));
+}
+
+static void publish_messages(cake__merging_t *merging, cake__step_part_t *part)
+{
+    cake__part_enter(part);
+    if (part->outcome != CAKE__PART_WRITTEN)
+        cake__buf_clear(&merging->context->messages);
+    cake__messages_flush(merging->context);
+    cake__part_leave(part);
+}
+
+static void end_step(cake__merging_t *merging)
 {
     cake__step_t *step = &merging->step;
-    cake__txn_end(&merging->context->txn, is_written);
-    cake__changes_end_step(merging->context, is_written);
+    CAKE_LIST_FOR_EACH(link, &step->sessions)
+    {
+        const cake__step_part_t *part = session_at(link)->merging->part;
+        if (part != NULL && part->outcome != CAKE__PART_WRITTEN && part->outcome != CAKE__PART_REFUSED)
+            undo_commands(session_at(link), part);
+    }
+    for (size_t i = 0; i < step->parts.count; i++)
+        end_part(merging, step->parts.all[i]);
     CAKE_LIST_FOR_EACH(link, &step->sessions)
     {
         cake__session_t *session = session_at(link);
-        if (!keeps_replies)
-            roll_back(session);
-        if (is_written && session->merging->has_written)
+        if (session->merging->has_written && session->merging->part->outcome == CAKE__PART_WRITTEN)
             cake__level_note(session);
         finish_transaction(session);
     }
-    if (!is_written)
-        cake__buf_clear(&merging->context->messages);
-    if (!is_written && step->has_attempts) /* Pops that have used their wake-ups are undone. */
-        cake__waiters_doubt_all(&merging->context->waiters, 1u << cake__db_number(step->db));
-    cake__messages_flush(merging->context);
+    for (size_t i = 0; i < step->parts.count; i++)
+        publish_messages(merging, step->parts.all[i]);
     cake__watcher_deliver(merging);
     notify_host(merging, CAKE__STEP_DELIVERS);
-    step->db = NULL;
-    step->writers = 0;
     serve_first(merging, &step->deferred);
     release_all(merging);
-    cake__level_end_step(merging);
+    for (size_t i = 0; i < step->parts.count; i++)
+        cake__level_end_step(step->parts.all[i]);
+    cake__parts_end(merging);
     finish_step(merging);
 }
 
-/* Replaces the reply of the step's only command with the error. */
-static void refuse(cake__merging_t *merging, int err)
+/* Replaces the reply of the part's only command with the error. */
+static void refuse(cake__merging_t *merging, const cake__step_part_t *part)
 {
-    cake__session_t *session = merging->step.last;
+    cake__session_t *session = part->last;
     const cake__reply_t reply = cake__reply_to(session);
-    bool is_full = err == CAKE_ENOSPC && merging->store->is_inline;
-    session->out.len = merging->step.last_reply_start;
+    bool is_full = part->err == CAKE_ENOSPC && merging->store->is_inline;
+    session->out.len = part->last_reply_start;
     session->gaps.len = session->merging->provisional.len = 0;
-    if (merging->step.has_reply)
-        cake__reply_node_failure(merging->context, &reply, is_full ? CAKE_ENOMEM : err, merging->context->txn.problem);
-    cake__count_error(merging->context, &session->out, merging->step.last_reply_start);
-    end_step(merging, true, false);
-}
-
-/* The store sends a batch to its peers while the disk is still writing it. Repeating the commands could therefore
- * increment or push twice. */
-static void lose_writes(cake__merging_t *merging, int err)
-{
-    const bool was_sent = merging->context->txn.has_peers && cake__txn_was_sent_ahead(&merging->context->txn);
-    CAKE_LIST_FOR_EACH(link, &merging->step.sessions)
-    {
-        cake__session_t *session = session_at(link);
-        if (was_sent && session->merging->has_written)
-            session->merging->lost.reads_until = session->merging->last_write;
-        session->merging->lost.until = cake__max_u64(session->merging->lost.until, session->state.commands);
-        session->merging->lost.err = err;
-    }
-    end_step(merging, false, false);
+    if (part->has_reply)
+        cake__reply_node_failure(merging->context, &reply, is_full ? CAKE_ENOMEM : part->err, part->txn->problem);
+    cake__count_error(merging->context, &session->out, part->last_reply_start);
 }
 
 bool cake__step_open_script_thread(cake__session_t *session)
@@ -199,67 +234,79 @@ bool cake__step_open_script_thread(cake__session_t *session)
 
 bool cake__step_claim_script_thread(cake__resp_context_t *context)
 {
-    cake__step_t *step = &context->merging->step;
-    if (!context->phase.is_on_script_thread || step->db != NULL || step->ran > 0)
+    cake__step_part_t *part = &context->merging->step.parts.first;
+    if (!context->phase.is_on_script_thread || part->db != NULL || part->ran > 0)
         return false;
-    step->is_isolated = true;
+    part->is_isolated = true;
     return true;
 }
 
-/* Returns whether the last command of the step was a script that has to be repeated on the script thread. */
-static bool moves_to_script_thread(cake__merging_t *merging)
+/* Returns whether the last command of the part was a script that has to be repeated on the script thread. */
+static bool moves_to_script_thread(const cake__step_part_t *part)
 {
-    cake__step_t *step = &merging->step;
-    return merging->context->txn.err != 0 && step->ran > 0 && !merging->context->phase.is_on_script_thread &&
-           step->last->slow_command == step->last->state.commands && cake__step_open_script_thread(step->last);
+    return part->txn->err != 0 && part->ran > 0 && !part->merging->context->phase.is_on_script_thread &&
+           part->last->slow_command == part->last->state.commands && cake__step_open_script_thread(part->last);
 }
 
-static void conclude_step(cake__merging_t *merging, int err)
+static void conclude_failure(cake__merging_t *merging, cake__step_part_t *part)
 {
-    cake__step_t *step = &merging->step;
+    const int err = part->err;
     /* The TTL change of a document fails in these ways if the document has changed meanwhile. */
     bool may_change = err == CAKE_ECONFLICT || err == CAKE_ENOTFOUND;
     /* The shard has moved away. After the rollback, its proxies stop, and their commands run on another voter. */
-    may_change |= err == CAKE_ENOTJOINED && step->db != NULL && step->db->merging->shard != NULL;
-    bool is_alone = !moves_to_script_thread(merging) && step->is_isolated && step->ran > 0;
-    bool may_be_sent =
-        (err == CAKE_EIO || err == CAKE_ENOSPC) && merging->context->txn.err == 0 && !merging->store->is_inline;
+    may_change |= err == CAKE_ENOTJOINED && part->db != NULL && part->db->merging->shard != NULL;
+    bool is_alone = !moves_to_script_thread(part) && part->is_isolated && part->ran > 0 && !may_blame_others(part);
+    bool may_be_sent = (err == CAKE_EIO || err == CAKE_ENOSPC) && part->txn->err == 0 && !merging->store->is_inline;
     if (may_be_sent && !is_alone) {
-        lose_writes(merging, err);
-        return;
+        part->outcome = CAKE__PART_LOST;
+    } else if (may_change && part->db != NULL && part->db->merging->tries++ < TRIES) {
+        part->outcome = CAKE__PART_REPEATED; /* Running the commands one by one would cost a commit for each. */
+    } else if (is_alone) {
+        part->outcome = CAKE__PART_REFUSED;
+        refuse(merging, part);
+    } else {
+        part->outcome = CAKE__PART_SPLIT;
     }
-    if (may_change && step->tries++ < TRIES) { /* Running the commands one by one would cost a commit for each. */
-        end_step(merging, false, false);
-        return;
-    }
-    step->tries = 0;
-    if (err != 0 && !is_alone) {
-        CAKE_LIST_FOR_EACH(link, &step->sessions)
-        isolate(session_at(link), session_at(link)->state.commands);
-        end_step(merging, false, false);
-        return;
-    }
-    step->is_throttled = step->writers > 0 && cake__store_needs_slower_writes(merging->store);
-    if (err == 0)
-        end_step(merging, true, true);
-    else
-        refuse(merging, err);
 }
 
-void cake__step_written(cake__merging_t *merging, int err)
+static void conclude_step(cake__merging_t *merging)
 {
     cake__step_t *step = &merging->step;
-    step->has_result = merging->context->phase.is_reading;
-    step->result = err;
-    if (merging->context->phase.is_reading)
-        return;
+    bool has_writers = false;
+    for (size_t i = 0; i < step->parts.count; i++) {
+        cake__step_part_t *part = step->parts.all[i];
+        part->outcome = part->is_stale ? CAKE__PART_REPEATED : CAKE__PART_WRITTEN;
+        if (!part->is_stale && part->err != 0)
+            conclude_failure(merging, part);
+        if (part->db != NULL && part->outcome != CAKE__PART_REPEATED)
+            part->db->merging->tries = 0;
+        has_writers |=
+            part->writers > 0 && (part->outcome == CAKE__PART_WRITTEN || part->outcome == CAKE__PART_REFUSED);
+    }
+    step->is_throttled = has_writers && cake__store_needs_slower_writes(merging->store);
+    end_step(merging);
+}
+
+static void end_writing(cake__merging_t *merging)
+{
+    cake__step_t *step = &merging->step;
     merging->context->phase.is_writing = false;
     cake__map_clear(&step->written_keys);
     cake__list_splice(&step->sessions, &step->writing);
-    if (merging->isolation.is_write_stale)
-        end_step(merging, false, false);
-    else
-        conclude_step(merging, err);
+    conclude_step(merging);
+}
+
+/* If overtaking reads are running, the step ends after them. */
+static void count_finished_write(cake__merging_t *merging)
+{
+    if (--merging->step.unfinished == 0 && !merging->context->phase.is_reading)
+        end_writing(merging);
+}
+
+void cake__step_written(cake__step_part_t *part, int err)
+{
+    part->err = err;
+    count_finished_write(part->merging);
 }
 
 /* ---- Writing ----------------------------------------------------------------------------------------------------- */
@@ -292,8 +339,23 @@ static void end_reading(cake__merging_t *merging)
         return;
     for (size_t i = 0; i <= CAKE__FUNCTIONS_DB; i++)
         return_to_loop(&merging->context->dbs[i].keys);
-    CAKE_LIST_FOR_EACH(link, &merging->shard_dbs.all)
-    return_to_loop(&cake__shard_db_at(link)->keys);
+    if (merging->context->phase.is_on_script_thread) {
+        CAKE_LIST_FOR_EACH(link, &merging->shard_dbs.all)
+        cake__shard_db_at(link)->keys.is_off_loop = false;
+    }
+    cake__shard_dbs_catch_up(merging);
+}
+
+static bool needs_write(const cake__step_part_t *part)
+{
+    return !cake__part_has_failed(part) &&
+           (part->txn->count > 0 || part->merging->context->phase.drops != CAKE__DROPS_NONE || part->has_empty_write);
+}
+
+static bool depends_on_write(const cake__session_t *session)
+{
+    return session->merging->has_had_turn &&
+           (!session->merging->is_independent || cake__part_has_failed(session->merging->part));
 }
 
 /* Clients whose replies do not depend on the write leave the step before the write starts. */
@@ -305,8 +367,7 @@ static void begin_writing(cake__merging_t *merging)
     CAKE_LIST_FOR_EACH_SAFE(link, &step->sessions)
     {
         cake__session_t *session = session_at(link);
-        if (cake__overtaking_is_possible(merging) &&
-            (!session->merging->has_had_turn || session->merging->is_independent)) {
+        if (cake__overtaking_is_possible(merging) && !depends_on_write(session)) {
             finish_transaction(session);
         } else {
             cake__list_remove(link);
@@ -316,34 +377,49 @@ static void begin_writing(cake__merging_t *merging)
     release_all(merging);
     cake__isolation_begin_writing(merging);
     cake__step_request(merging);
-    (merging->context->phase.drops != CAKE__DROPS_NONE ? cake__level_drop : cake__level_write)(merging);
+    step->unfinished = step->writes + 1; /* The step must not end before all writes have begun. */
+    for (size_t i = 0; i < step->parts.count; i++) {
+        cake__step_part_t *part = step->parts.all[i];
+        if (needs_write(part))
+            (merging->context->phase.drops != CAKE__DROPS_NONE ? cake__level_drop : cake__level_write)(part);
+    }
+    count_finished_write(merging);
 }
 
-/* A drop must not be repeated, and the only command of a step is to blame if the transaction has failed. */
+/* A drop must not be repeated, and the only command of a part is to blame if the transaction has failed. */
+static void prepare_write(cake__step_part_t *part)
+{
+    part->is_isolated |=
+        part->merging->context->phase.drops != CAKE__DROPS_NONE || (part->ran == 1 && part->txn->err != 0);
+    cake__part_enter(part);
+    cake__evictor_make_room(part->txn);
+    cake__part_leave(part);
+    part->err = part->txn->err;
+}
+
 static void on_read(void *arg)
 {
     cake__merging_t *merging = arg;
     cake__step_t *step = &merging->step;
     end_reading(merging);
-    if (merging->context->txn.err == 0 && !cake__isolation_end_reading(merging)) {
-        end_step(merging, false, false);
-        return;
+    cake__isolation_end_reading(merging);
+    step->writes = 0;
+    for (size_t i = 0; i < step->parts.count; i++) {
+        if (!step->parts.all[i]->is_stale)
+            prepare_write(step->parts.all[i]);
+        step->writes += needs_write(step->parts.all[i]);
     }
-    step->is_isolated |=
-        merging->context->phase.drops != CAKE__DROPS_NONE || (step->ran == 1 && merging->context->txn.err != 0);
-    cake__evictor_make_room(&merging->context->txn);
-    if (merging->context->txn.err == 0 &&
-        (merging->context->txn.count > 0 || merging->context->phase.drops != CAKE__DROPS_NONE || step->has_empty_write))
+    if (step->writes > 0)
         begin_writing(merging);
     else
-        conclude_step(merging, merging->context->txn.err);
+        conclude_step(merging);
 }
 
 static void on_overtaken(void *arg)
 {
     cake__merging_t *merging = arg;
     end_reading(merging);
-    (void)cake__isolation_end_reading(merging);
+    cake__isolation_end_reading(merging);
     CAKE_LIST_FOR_EACH(link, &merging->step.sessions)
     {
         if (session_at(link)->merging->has_conflict)
@@ -351,8 +427,8 @@ static void on_overtaken(void *arg)
         finish_transaction(session_at(link));
     }
     release_all(merging);
-    if (merging->step.has_result)
-        cake__step_written(merging, merging->step.result);
+    if (merging->step.unfinished == 0)
+        end_writing(merging);
     else
         cake__step_request(merging);
 }
@@ -406,15 +482,6 @@ static void prepare_step(cake__merging_t *merging)
     serve_first(merging, &merging->context->woken);
 }
 
-/* A step writes to one shard, so the proxies that write to other shards would take their turns in vain. */
-static bool has_other_shard(const cake__session_t *session, const cake__resp_db_t **chosen)
-{
-    const cake__proxy_state_t *proxy = &session->merging->proxy;
-    if (proxy->may_write && *chosen == NULL)
-        *chosen = proxy->db;
-    return proxy->may_write && *chosen != proxy->db;
-}
-
 /* The clients that need data stay in the step. */
 static void take_sessions(cake__merging_t *merging)
 {
@@ -423,15 +490,11 @@ static void take_sessions(cake__merging_t *merging)
     step->until_ns = merging->context->phase.now_ns + STEP_NS;
     cake__current_txn(merging->context)->now_ms = cake__wall_ms(merging->store->env);
     const locale_t locale = uselocale(merging->context->c_locale);
-    const cake__resp_db_t *shard = NULL;
-    for (size_t i = 0; i < CLIENTS_MAX && !cake__list_is_empty(&merging->context->ready) &&
-                       merging->context->phase.now_ns < step->until_ns;) {
+    for (size_t load = 0; load < PROXIES_MAX && !cake__list_is_empty(&merging->context->ready) &&
+                          merging->context->phase.now_ns < step->until_ns;) {
         cake__session_t *session = session_at(merging->context->ready.next);
-        if (has_other_shard(session, &shard)) {
-            cake__list_push_back(&step->deferred, cake__list_pop_front(&merging->context->ready));
-            continue;
-        }
-        i++;
+        load += cake__is_proxy(session) ? 1 : PROXIES_MAX / CLIENTS_MAX;
+        session->merging->part = &step->parts.first;
         cake__session_move(session, CAKE__SESSION_RUNNING, &step->sessions);
         cake__list_remove(&session->waiter.stall_link); /* The thread of the step must not unlink the waiter. */
         session->obstacle = CAKE__OBSTACLE_NONE;
@@ -489,10 +552,9 @@ static void begin_step(cake__merging_t *merging)
     cake__step_t *step = &merging->step;
     step->is_running = true;
     merging->context->phase.is_joined = merging->store->is_joined;
-    step->ran = 0;
-    step->has_attempts = false;
-    step->is_throttled = step->wakes = step->is_isolated = merging->context->phase.is_on_script_thread =
-        step->has_empty_write = false;
+    step->edits = step->bytes = 0;
+    step->is_throttled = merging->context->phase.is_on_script_thread = false;
+    cake__parts_begin(merging);
     merging->context->phase.drops = CAKE__DROPS_NONE;
     prepare_step(merging);
     if (cake__housekeeping_prepare(merging)) {
@@ -512,11 +574,8 @@ static void begin_step(cake__merging_t *merging)
     for (size_t i = 0; i < CAKE_REDIS_DBS_MAX; i++)
         if (merging->context->dbs[i].exists)
             cake__db_copy_context(&merging->context->dbs[i].keys);
-    CAKE_LIST_FOR_EACH(link, &step->sessions)
-    {
-        if (cake__is_proxy(session_at(link)))
-            cake__db_copy_context(&cake__local_db(session_at(link))->keys);
-    }
+    if (merging->shard_dbs.sharded_dbs != 0)
+        cake__parts_assign(merging);
     merging->context->phase.is_on_script_thread = cake__needs_script_thread(session_at(step->sessions.next));
     begin_reading(merging, read_step, on_read);
 }

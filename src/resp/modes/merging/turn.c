@@ -30,12 +30,15 @@ void cake__turn_on_loop(cake__session_t *session)
     session->merging->has_had_turn = outcome != CAKE__ELSEWHERE;
 }
 
-static bool is_full(const cake__merging_t *merging)
+static size_t bytes_of(const cake__step_part_t *part)
 {
-    const cake__step_t *step = &merging->step;
-    return merging->context->txn.err != 0 || step->wakes || merging->context->phase.drops != CAKE__DROPS_NONE ||
-           merging->context->txn.count >= EDITS_MAX ||
-           merging->context->txn.bytes + merging->context->messages.len >= BYTES_MAX || step->is_isolated;
+    return part->txn->bytes + part->merging->context->messages.len;
+}
+
+static bool is_full(const cake__resp_context_t *context, const cake__step_part_t *part)
+{
+    return part->txn->err != 0 || part->wakes || context->phase.drops != CAKE__DROPS_NONE ||
+           part->txn->count >= EDITS_MAX || part->txn->bytes + context->messages.len >= BYTES_MAX || part->is_isolated;
 }
 
 /* Prefetches the keys of the next commands. Returns the offset after the last of them. */
@@ -53,27 +56,42 @@ static size_t look_ahead(const cake__session_t *session)
     return at;
 }
 
-void cake__turn_in_step(cake__session_t *session)
+static void take_turn(cake__session_t *session, const cake__step_part_t *part)
 {
     cake__merging_t *merging = session->context->merging;
-    cake__step_t *step = &merging->step;
     uint64_t until_ns = merging->context->phase.now_ns + TURN_NS;
     cake__outcome_t outcome = CAKE__DONE;
-    if (merging->context->phase.now_ns >= step->until_ns)
-        return;
     cake__txn_read_clock(cake__current_txn(merging->context));
     for (size_t i = 0, seen = 0;
          outcome == CAKE__DONE && i < TURN_COMMANDS && merging->context->phase.now_ns < until_ns; i++) {
         if (session->state.offset >= seen)
             seen = look_ahead(session);
-        outcome = has_more(session) && (merging->context->phase.is_writing || !is_full(merging))
+        outcome = has_more(session) && (merging->context->phase.is_writing || !is_full(merging->context, part))
                       ? session->context->host->run_next(session)
                       : CAKE__ELSEWHERE;
         session->merging->has_had_turn |= outcome != CAKE__ELSEWHERE;
     }
     session->merging->is_independent =
-        !session->merging->has_written &&
-        merging->context->txn.count + merging->context->messages.len + session->gaps.len == 0;
+        !session->merging->has_written && part->txn->count + merging->context->messages.len + session->gaps.len == 0;
     if (outcome == CAKE__AGAIN && !session->needs_input)
         merging->context->phase.now_ns = cake__now_ns(merging->store->env);
+}
+
+void cake__turn_in_step(cake__session_t *session)
+{
+    cake__step_t *step = &session->context->merging->step;
+    cake__step_part_t *part = session->merging->part;
+    if (part == NULL || session->context->phase.now_ns >= step->until_ns)
+        return;
+    if (step->parts.count == 1 || session->context->phase.is_writing) {
+        take_turn(session, part);
+    } else if (step->edits < EDITS_MAX && step->bytes < BYTES_MAX) {
+        cake__part_enter(part);
+        step->edits -= part->txn->count;
+        step->bytes -= bytes_of(part);
+        take_turn(session, part);
+        step->edits += part->txn->count;
+        step->bytes += bytes_of(part);
+        cake__part_leave(part);
+    }
 }

@@ -34,8 +34,6 @@ static bool may_matter(const cake__merging_t *merging)
 static void note(cake__resp_db_t *db, const cake_change_t *change)
 {
     cake__merging_t *merging = db->context->merging;
-    const cake__step_t *step = &merging->step;
-
     cake__owner_t owner;
     if (!change->is_expired) /* The time stands still for a command, so an expiry is not a conflict. */
         cake__isolation_note_change(merging, cake__db_number(db), change->key);
@@ -43,13 +41,12 @@ static void note(cake__resp_db_t *db, const cake_change_t *change)
         return;
     if (!may_matter(merging) || !cake__owner_of(change->key, &owner))
         return;
-    const bool is_own = change->is_local && merging->context->phase.is_writing && step->writers == 1 &&
-                        step->db == db && step->writer->tracking.is_noloop &&
-                        cake__map_get(&merging->context->txn.by_key, change->key) != NULL;
+    const cake__step_part_t *part = change->is_local ? cake__writing_part(db) : NULL;
+    const bool is_own = part != NULL && part->writers == 1 && part->writer->tracking.is_noloop &&
+                        cake__map_get(&part->txn->by_key, change->key) != NULL;
     const bool is_rewrite =
-        (owner.role == CAKE__ROLE_PART || (owner.role == CAKE__ROLE_DOCUMENT && !change->is_delete)) &&
-        change->is_local && merging->context->phase.is_writing && step->db == db &&
-        cake__txn_writes(&merging->context->txn, change);
+        (owner.role == CAKE__ROLE_PART || (owner.role == CAKE__ROLE_DOCUMENT && !change->is_delete)) && part != NULL &&
+        cake__txn_writes(part->txn, change);
     const cake__changed_t changed = {
         .key = owner.key,
         .db = cake__db_number(db),
@@ -57,7 +54,7 @@ static void note(cake__resp_db_t *db, const cake_change_t *change)
         .is_delete = change->is_delete || change->expires_ms == CAKE__GONE_MS || owner.role == CAKE__ROLE_WIPE,
         .is_rewrite = is_rewrite,
         .is_element = owner.role == CAKE__ROLE_PART,
-        .author_id = is_own ? step->writer->id : 0};
+        .author_id = is_own ? part->writer->id : 0};
     cake__changed_encode(&changed, &merging->watcher.changes);
     merging->watcher.noted++;
     cake__step_request(merging);
@@ -66,11 +63,10 @@ static void note(cake__resp_db_t *db, const cake_change_t *change)
 /* The lookup is skipped if no key has parts, because then a document cannot conflict with anything. */
 static bool is_from_own_step(const cake__resp_db_t *db, const cake_change_t *change)
 {
-    const cake__txn_t *txn = &db->context->txn;
-    return change->is_local && db->context->phase.is_writing && txn->db == &db->keys &&
-           ((!db->context->phase.is_reading && db->keys.directory.keys.count == 0 &&
-             !cake__may_be_collected(change->key)) ||
-            cake__map_get(&txn->by_key, change->key) != NULL);
+    const cake__step_part_t *part = change->is_local ? cake__writing_part(db) : NULL;
+    return part != NULL && ((!db->context->phase.is_reading && db->keys.directory.keys.count == 0 &&
+                             !cake__may_be_collected(change->key)) ||
+                            cake__map_get(&part->txn->by_key, change->key) != NULL);
 }
 
 /* A collection tombstone and a drop by this node have already been reported, so the records that they remove are
@@ -82,8 +78,11 @@ void cake__watcher_on_change(void *arg, const cake_change_t *change)
     cake__db_changed(&db->keys, change,
                      (merging->context->phase.is_reading ? CAKE__CHANGED_DURING_READ : 0u) |
                          (is_from_own_step(db, change) ? CAKE__CHANGED_BY_OWNER : 0u));
-    if (db->merging->shard != NULL)
+    if (db->merging->shard != NULL) {
         cake__versions_note(merging, change->key);
+        if (merging->context->phase.is_reading && !cake__list_is_linked(&db->merging->late_link))
+            cake__list_push_back(&merging->shard_dbs.late, &db->merging->late_link);
+    }
     bool is_dropped = change->timestamp < cake__cleared_below(merging->store, db->keys.name);
     if (is_dropped ? change->timestamp >= db->merging->flushed_below : !merging->watcher.is_sweeping)
         note(db, change);
