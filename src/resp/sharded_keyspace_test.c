@@ -411,6 +411,24 @@ static void an_unreachable_replica_delays_only_its_shards(void **state)
     close_site(&site);
 }
 
+/* The voter gets to the read only after the timeout, as it does while it loads a large collection. */
+static void a_slow_read_gets_more_time(void **state)
+{
+    site_t site = {0};
+    open_site(&site, 2, 1);
+    const int voter = find_node(&site, "a", true);
+    client_t *far = &site.clients[find_node(&site, "a", false)];
+    assert_string_equal(ask(far, "HSET a f v"), ":1\r\n");
+    pass_ms(&site.voting, 100);
+    site.servers[voter]->merging.step.is_running = true;
+    client_send(far, cake__slice_str("HLEN a\n"));
+    pass_ms(&site.voting, store_at(&site.voting, voter)->options.timeout_ms + 50);
+    site.servers[voter]->merging.step.is_running = false;
+    assert_string_equal(ask(&site.clients[voter], "PING"), "+PONG\r\n");
+    assert_string_equal(receive(far, 1), ":1\r\n");
+    close_site(&site);
+}
+
 static void assert_increments(site_t *site, int id, int value)
 {
     char expected[32];
@@ -489,6 +507,7 @@ int main(void)
         cmocka_unit_test_prestate(shards_share_a_commit_but_not_a_failure, &off_loop),
         cmocka_unit_test(a_write_that_does_not_fit_fails_alone),
         cmocka_unit_test(an_unreachable_replica_delays_only_its_shards),
+        cmocka_unit_test(a_slow_read_gets_more_time),
         cmocka_unit_test(no_command_fails_while_shards_move_away_and_back),
         cmocka_unit_test_prestate(no_command_fails_while_shards_move_away_and_back, &off_loop),
         cmocka_unit_test(a_full_cache_evicts_unused_keys_of_all_shards),

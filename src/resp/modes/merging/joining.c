@@ -17,6 +17,8 @@ static void reply_failure(const cake__resp_call_t *call, const cake__trip_part_t
     const bool is_unknown = part->err == CAKE_EUNCERTAIN && !cake__has_no_effects(call->command);
     if (is_unknown)
         cake__reply_error(reply, "UNCERTAIN %s", problem);
+    else if (part->err == CAKE_EUNAVAILABLE && part->shard->layout.load != 0)
+        cake__reply_error(reply, "LOADING %s", problem);
     else if (part->err == CAKE_EUNAVAILABLE)
         cake__reply_error(reply, "MISCONF %s; every replica must serve the keyspace in mode data or cache", problem);
     else if (part->err == CAKE_EUNCERTAIN || part->err == CAKE_ECONSISTENCY || part->err == CAKE_ECLOSED)

@@ -90,9 +90,11 @@ static cake__outcome_t run_in_step(cake__resp_call_t *call, cake__resp_db_t *db)
     session->has_run_write = cake__has_flag(call, CMD_WRITE);
     part->is_isolated = is_isolated(session);
     if (db != NULL) {
-        db->merging->part = part;
-        part->db = db;
-        part->level = level_of(session, db);
+        if (part->db == NULL) {
+            db->merging->part = part;
+            part->db = db;
+            part->level = db->level;
+        }
         cake__db_open(&db->keys, call->txn);
         if (has_paused(call->txn))
             return CAKE__AGAIN;

@@ -5,8 +5,9 @@
 #include "resp/protocol/reply_reader.h"
 #include "resp/session/rights.h"
 
-#define PROBE_MS  1000u
-#define EARLY_MAX (64u << 20) /* Above this size of replies, reads that are not needed yet are repeated later. */
+#define PROBE_MS   1000u
+#define EXTENSIONS 2u          /* Each extension makes the timeout of a read four times as long. */
+#define EARLY_MAX  (64u << 20) /* Above this size of replies, reads that are not needed yet are repeated later. */
 
 static cake__trip_part_t *part_at(cake__list_t *link)
 {
@@ -141,7 +142,9 @@ static void take_outcome(cake__trip_part_t *part, const cake__forward_outcome_t 
     char text[CAKE__SHARD_TEXT_MAX];
     if (outcome->err == 0 && trip->reply_bytes > EARLY_MAX && part->task == CAKE__TASK_READ && !part->is_awaited)
         return;
-    if (outcome->err != 0)
+    if (outcome->err == CAKE_EBUSY && part->task == CAKE__TASK_READ && part->extensions < EXTENSIONS)
+        part->extensions++;
+    else if (outcome->err != 0)
         fail_part(part, outcome->err, outcome->message);
     else if (trip->reply_bytes > CAKE__REPLY_MAX)
         fail_part(part, part->task == CAKE__TASK_WRITE ? CAKE_EUNCERTAIN : CAKE_ETOOBIG, CAKE__REPLY_TOO_LONG);
@@ -182,12 +185,12 @@ static void send_part(cake__trip_part_t *part, size_t from)
         batch.commands = cake__slice(part->commands.data + from, part->commands.len - from);
     cake__shard_batch_encode(&batch, &body);
     const uint64_t script_ms = part->has_nested ? (uint64_t)context->script_timeout_ms : 0;
-    const cake__forward_request_t request = {
-        .kind = CAKE__FORWARD_REDIS,
-        .body = cake__buf_slice(&body),
-        .timeout_ms = trip->is_probe ? PROBE_MS : context->store->options.timeout_ms + script_ms,
-        .is_repeatable = part->task != CAKE__TASK_WRITE,
-        .preferred = part->voter};
+    const uint64_t timeout_ms = cake__min_u64(context->store->options.timeout_ms, UINT32_MAX) << 2 * part->extensions;
+    const cake__forward_request_t request = {.kind = CAKE__FORWARD_REDIS,
+                                             .body = cake__buf_slice(&body),
+                                             .timeout_ms = trip->is_probe ? PROBE_MS : timeout_ms + script_ms,
+                                             .is_repeatable = part->task != CAKE__TASK_WRITE,
+                                             .preferred = part->voter};
     const int err = body.err != 0 ? body.err : cake__shard_forward(part->shard, &request, on_outcome, part);
     char text[CAKE__SHARD_TEXT_MAX];
     cake__buf_free(&body);

@@ -4,7 +4,8 @@
  *      part    ──▶ piece, piece, ...     A part has the pieces of one shard in their order, and is sent as a batch.
  *
  * A voter may run only the first pieces of a batch, because their replies are large or the shard has moved. The rest is
- * sent when its replies are needed, which also bounds the memory of a trip. */
+ * sent when its replies are needed, which also bounds the memory of a trip. A voter that is still working on a read at
+ * its timeout reports that it is busy, and the read is then sent again with a longer timeout. */
 #ifndef CAKE_RESP_MODES_MERGING_TRIP_H
 #define CAKE_RESP_MODES_MERGING_TRIP_H
 
@@ -19,7 +20,8 @@ typedef struct cake__trip_part {
     cake__shard_task_t task;
     bool has_nested; /* The part has a script or a transaction. */
     bool is_in_flight;
-    bool is_awaited; /* The current command needs a reply that is in flight. */
+    bool is_awaited;     /* The current command needs a reply that is in flight. */
+    unsigned extensions; /* The timeout has been extended this often. */
     cake_dot_t dot;
     uint16_t voter; /* This node has replied last, and is asked first. */
     cake__buf_t commands;
