@@ -33,7 +33,7 @@ int cake__resp_context_init(cake__resp_context_t *context, cake_store_t *store,
     cake__waiters_init(&context->waiters, store->alloc, wake_waiter);
     cake__statistics_init(&context->statistics);
     cake__txn_init(&context->txn, store);
-    context->step_txn = &context->txn;
+    context->current_txn = &context->txn;
     cake__random_init(&context->runtime.list_tags, context->txn.run);
     cake__txn_init_reader(&context->overtaking_txn, store);
     context->run_id = cake__draw_u64(store->env);

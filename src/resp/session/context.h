@@ -141,7 +141,7 @@ struct cake__resp_context {
     const char *event_alias;   /* Unless it is NULL, this name replaces the keyspace events "del" and "restore". */
     uint16_t event_origin;     /* The origin of keyspace events is 0 unless database 0 is sharded. */
     cake__txn_t txn;
-    cake__txn_t *step_txn;      /* Commands use this transaction, which is `txn` unless a step has several. */
+    cake__txn_t *current_txn;   /* Commands use this transaction. Only a step makes it differ from `txn`. */
     cake__txn_t overtaking_txn; /* Reads use this transaction while a step is being written. */
 };
 
@@ -173,7 +173,7 @@ static inline const cake__resp_db_t *cake__selected_db(const cake__session_t *se
 
 static inline cake__txn_t *cake__current_txn(cake__resp_context_t *context)
 {
-    return context->phase.is_writing ? &context->overtaking_txn : context->step_txn;
+    return context->current_txn;
 }
 
 static inline cake__resp_call_t cake__call_with(cake__session_t *session, const cake__command_t *command,

@@ -103,9 +103,9 @@ static void swap(cake__buf_t *a, cake__buf_t *b)
 static void switch_txn(further_part_t *further, cake__txn_t *to)
 {
     cake__resp_context_t *context = further->part.merging->context;
-    to->run = context->step_txn->run;
-    to->changes = context->step_txn->changes;
-    context->step_txn = to;
+    to->run = context->current_txn->run;
+    to->changes = context->current_txn->changes;
+    context->current_txn = to;
     swap(&context->messages, &further->messages);
     swap(&context->changes.modified, &further->modified);
 }

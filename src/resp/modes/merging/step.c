@@ -291,6 +291,7 @@ static void end_writing(cake__merging_t *merging)
 {
     cake__step_t *step = &merging->step;
     merging->context->phase.is_writing = false;
+    merging->context->current_txn = &merging->context->txn;
     cake__map_clear(&step->written_keys);
     cake__list_splice(&step->sessions, &step->writing);
     conclude_step(merging);
@@ -363,6 +364,7 @@ static void begin_writing(cake__merging_t *merging)
 {
     cake__step_t *step = &merging->step;
     merging->context->phase.is_writing = true;
+    merging->context->current_txn = &merging->context->overtaking_txn;
     merging->context->phase.is_on_script_thread = false;
     CAKE_LIST_FOR_EACH_SAFE(link, &step->sessions)
     {
