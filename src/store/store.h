@@ -158,8 +158,8 @@ static inline int cake__store_enter(cake_store_t *store)
 }
 
 /* This metadata entry holds the format of the stored data, the node ID and the cluster ID. A store starts in format 1,
- * and changes to format 2 with its first lease or collection tombstone of that format (documents/lease.h). It
- * changes to format 3 with its first sharded keyspace. Older versions would misread that data, and refuse to open it. */
+ * and changes to format 2 with its first lease or collection tombstone of that format (documents/lease.h). It changes
+ * to format 3 with its first sharded keyspace. Older versions would misread that data, and refuse to open it. */
 #define CAKE__IDENTITY_META "identity"
 #define CAKE__STORE_FORMAT  3u
 void cake__put_identity(const cake_store_t *store, uint8_t format, cake__buf_t *out);

@@ -14,8 +14,8 @@ void cake__pulse_all(cake_store_t *store);
  * once; it may be NULL. After an error it never runs. */
 int cake__list_peer(cake__peer_t *peer, void (*listed)(cake_store_t *store, uint16_t node_id, int err));
 
-/* Notes a context that a peer has reported. Returns 0, CAKE_ENOMEM, CAKE_EPARSE, or CAKE_ECONFLICT if the context refers
- * to an unknown table of retired actors. */
+/* Notes a context that a peer has reported. Returns 0, CAKE_ENOMEM, CAKE_EPARSE, or CAKE_ECONFLICT if the context
+ * refers to an unknown table of retired actors. */
 int cake__take_context(cake__held_t *keyspace, uint16_t node_id, cake__context_t *context);
 
 void cake__handle_pulse(cake_rpc_call_t *call, void *store);

@@ -88,8 +88,8 @@ static inline cake__held_t *cake__keyspace_get(cake_store_t *store, cake_slice_t
     cake__held_t *keyspace;
     return cake__keyspace_find(store, name, false, &keyspace) == 0 ? keyspace : NULL;
 }
-/* Works like cake__keyspace_find with may_create, for data that is exchanged with a peer. Returns CAKE_ENOTJOINED for the
- * name of a sharded keyspace, and for a shard that the plan does not list. */
+/* Works like cake__keyspace_find with may_create, for data that is exchanged with a peer. Returns CAKE_ENOTJOINED for
+ * the name of a sharded keyspace, and for a shard that the plan does not list. */
 int cake__keyspace_for_peer(cake_store_t *store, cake_slice_t name, cake__held_t **out);
 void cake__keyspace_unlist(cake__held_t *keyspace);
 void cake__keyspace_free(cake__held_t *keyspace);

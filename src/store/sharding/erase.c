@@ -142,7 +142,8 @@ static void start_erasure(cake__held_t *held)
 
 /* A copy that has not joined has only writes of other members. Any other copy may have the last instance of a write
  * that no quorum has acknowledged, so it stays until every voter has reported all its writes. A full voter is
- * skipped if another voter has the writes, because only erasures can relieve a cluster whose disks are all full. */
+ * skipped if another voter has the writes, because only erasures can relieve a cluster whose disks are all full.
+ * A voter that is down is skipped if a majority has the writes, so that it delays no drain. */
 static bool is_handed_over(const cake__store_shard_t *shard)
 {
     const cake__members_t voters = cake__layout_voters(&shard->layout);
@@ -159,7 +160,9 @@ static bool is_handed_over(const cake__store_shard_t *shard)
             acked != NULL && cake__context_covers(&acked->context, cake__keyspace_context(shard->held)) ? 1u << i : 0;
         full |= peer != NULL && peer->refuses ? 1u << i : 0;
     }
-    return (voters & covering) != 0 && (voters & ~covering & ~full) == 0;
+    const bool has_majority = 2 * cake__members_count(voters & covering) > cake__members_count(voters);
+    const cake__members_t skipped = full | (has_majority ? ~cake__shard_live_members(shard) : 0);
+    return (voters & covering) != 0 && (voters & ~covering & ~skipped) == 0;
 }
 
 static bool is_obsolete(const cake__store_shard_t *shard)

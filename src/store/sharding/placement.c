@@ -341,7 +341,8 @@ static void mark_overdue_members(const cake__placement_t *placement, cake__layou
     }
 }
 
-/* Starts a move to the chosen nodes, unless it would change nothing, could not finish, or must wait for other copies. */
+/* Starts a move to the chosen nodes, unless it would change nothing, could not finish, or must wait for other
+ * copies. */
 static bool start_move(const cake__placement_t *placement, cake__layout_t *layout, const choice_t *choice)
 {
     cake__layout_t next = *layout;
