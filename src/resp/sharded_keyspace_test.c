@@ -329,7 +329,7 @@ static void failures_name_the_shard_and_wait_counts_its_replicas(void **state)
     assert_has(ask(client, "DBSIZE"), "-NOREPLICAS shard");
     const char *counted = strstr(ask(client, "INFO keyspace"), "counted_shards=");
     assert_in_range(strtol(counted + strlen("counted_shards="), NULL, 10), 1, SHARDS - 1);
-    assert_has(ask(client, "FLUSHDB"), "-UNCERTAIN shard");
+    assert_has(ask(client, "FLUSHDB"), "-UNCERTAIN the write was applied in only some shards; shard");
     close_site(&site);
 }
 
@@ -360,12 +360,29 @@ static void shards_share_a_commit_but_not_a_failure(void **state)
     close_site(&site);
 }
 
+/* The lane is busy afterward, and so collects all writes of the next step in one batch. */
+static int write_one_batch(void *arg)
+{
+    cake_store_t *store = arg;
+    (void)release_lane(store);
+    cake__drain_lanes(store);
+    store->lanes->all[0].is_busy = true;
+    return 0;
+}
+
 /* The memory limit rejects the whole batch that has the large value. */
 static void a_write_that_does_not_fit_fails_alone(void **state)
 {
     site_t site = {.max_bytes = 300000};
     open_site(&site, 1, 1);
-    const char *replies = ask(&site.clients[1], "SELECT 1\nINCR a\nSETRANGE b 400000 x\nINCR c\nINCR a");
+    cake_store_t *store = store_at(&site.voting, 1);
+    pass_ms(&site.voting, 100);
+    client_send(&site.clients[1], cake__slice_str("SELECT 1\nINCR a\nSETRANGE b 400000 x\nINCR c\nINCR a\n"));
+    store->lanes->all[0].is_busy = true;
+    for (site.clients[1].awaits = 5; !has_replies(&site.clients[1]); pass_ms(&site.voting, 10))
+        assert_int_equal(cake__run_on_loop(store->env, write_one_batch, store), 0);
+    assert_int_equal(cake__run_on_loop(store->env, release_lane, store), 0);
+    const char *replies = receive(&site.clients[1], 5);
     assert_has(replies, "+OK\r\n:1\r\n-OOM");
     assert_has(replies, "\r\n:1\r\n:2\r\n");
     close_site(&site);

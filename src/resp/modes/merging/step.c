@@ -194,7 +194,8 @@ static void end_step(cake__merging_t *merging)
     CAKE_LIST_FOR_EACH(link, &step->sessions)
     {
         cake__session_t *session = session_at(link);
-        if (session->merging->has_written && session->merging->part->outcome == CAKE__PART_WRITTEN)
+        const cake__step_part_t *part = session->merging->part;
+        if (part != NULL && session->merging->has_written && part->outcome == CAKE__PART_WRITTEN)
             cake__level_note(session);
         finish_transaction(session);
     }
