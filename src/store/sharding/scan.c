@@ -18,13 +18,14 @@
 #include "store/documents/task.h"
 #include "store/reading/read.h"
 
-#define FIRST_BYTES    (512u << 10) /* The first pages of all shards have this size together. */
-#define ALL_BYTES      (16u << 20)  /* Later pages grow until they have this size together. */
-#define PAGE_BYTES_MAX (1u << 20)
-#define PAGE_ROWS_MAX  4096u
-#define ROW_BYTES      24u /* A row needs about this much besides its key and value. */
-#define IN_FLIGHT_MAX  64u
-#define TIMEOUTS       4u /* A page may take this multiple of the store's timeout, to leave time for other voters. */
+#define FIRST_BYTES     (512u << 10) /* The first pages of all shards have this size together. */
+#define FIRST_ROW_BYTES 192u         /* With a limit above PAGE_ROWS_MAX, they have this size for each row instead. */
+#define ALL_BYTES       (16u << 20)  /* Later pages grow until they have this size together. */
+#define PAGE_BYTES_MAX  (1u << 20)
+#define PAGE_ROWS_MAX   4096u
+#define ROW_BYTES       24u /* A row needs about this much besides its key and value. */
+#define IN_FLIGHT_MAX   64u
+#define TIMEOUTS        4u /* A page may take this multiple of the store's timeout, to leave time for other voters. */
 
 typedef struct merge merge_t;
 
@@ -239,12 +240,15 @@ int cake__scan_sharded(cake__sharded_t *keyspace, const cake_scan_t *range, cake
     merge->range.prefix.len = (size_t)cake__min_u64(range->prefix.len, CAKE_KEY_MAX + 1);
     merge->range.after.len = (size_t)cake__min_u64(range->after.len, CAKE_KEY_MAX);
     cake__heap_init(&merge->heap, is_before);
-    const uint64_t wanted = range->limit == 0 ? PAGE_ROWS_MAX : cake__min_u64(range->limit, PAGE_ROWS_MAX);
+    const uint64_t wanted = range->limit == 0
+                                ? PAGE_ROWS_MAX
+                                : cake__min_u64(range->limit, cake__max_u64(PAGE_ROWS_MAX, UINT64_C(32) * count));
+    const uint64_t rows = 3 * wanted / (UINT64_C(2) * count) + 1;
+    /* Later pages are fetched one at a time, so the first pages should cover a high limit. */
+    const uint64_t bytes = (wanted > PAGE_ROWS_MAX ? wanted * FIRST_ROW_BYTES : FIRST_BYTES) / count;
     for (unsigned i = 0; i < count; i++)
-        merge->cursors[i] = (cursor_t){.merge = merge,
-                                       .page.alloc = store->alloc,
-                                       .rows = (uint32_t)(3 * wanted / (UINT64_C(2) * count) + 1),
-                                       .bytes = FIRST_BYTES / count};
+        merge->cursors[i] =
+            (cursor_t){.merge = merge, .page.alloc = store->alloc, .rows = (uint32_t)rows, .bytes = (uint32_t)bytes};
     const int err = run_merge(merge, fn, arg);
     for (unsigned i = 0; i < count; i++)
         cake__buf_free(&merge->cursors[i].page);

@@ -170,11 +170,12 @@ static void take_number(request_t *request, const char *name, uint64_t least, ui
                        (unsigned long long)least);
 }
 
-httpd_next_t sorted_list(request_t *request)
+/* The request has no body, so the lines of the response take its place. */
+static int read_range(request_t *request)
 {
     cake_types_t *types;
     cake_score_range_t range = {.size = sizeof(range)};
-    text_t lines = TEXT_INIT(0);
+    request->body = TEXT_INIT(0);
     take_bound(request, "least", &range.has_least, &range.least);
     take_bound(request, "most", &range.has_most, &range.most);
     take_number(request, "skip", 0, &range.skip);
@@ -182,9 +183,19 @@ httpd_next_t sorted_list(request_t *request)
     range.is_descending = request_query_flag(request, "descending");
     int err = request->refusal != 0 ? CAKE_EINVAL : counters_hold(request, &types);
     if (err == 0)
-        err = cake_sorted_range(types, collection_of(request), &range, add_line, &lines);
-    if (err == 0)
-        return request_text(request, 200, "application/x-ndjson", &lines);
-    text_free(&lines);
-    return request_error(request, err, request_explain_shard(request, err));
+        err = cake_sorted_range(types, collection_of(request), &range, add_line, &request->body);
+    (void)request_explain_shard(request, err);
+    return err;
+}
+
+httpd_next_t sorted_list(request_t *request)
+{
+    const int err = request_call(request, BLOCKING_READ, read_range);
+    if (err == REQUEST_WAITS)
+        return HTTPD_GO_ON;
+    if (err != 0)
+        return request_error(request, err, request->answer.message[0] != 0 ? request->answer.message : NULL);
+    text_t lines = request->body;
+    request->body = TEXT_INIT(0);
+    return request_text(request, 200, "application/x-ndjson", &lines);
 }

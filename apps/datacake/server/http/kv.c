@@ -305,6 +305,20 @@ static httpd_next_t answer_document(request_t *request)
     return kv_answer_value(request, is_known, tag, expires_ms, cake_doc_timestamp(doc));
 }
 
+/* Makes the blocking reads that the response still needs. */
+static int complete_read(request_t *request)
+{
+    int err = request->answer.err;
+    if (request->route->collection != COLLECTION_NONE) {
+        err = request->is_started ? err : collection_get(request);
+        (void)request_explain_shard(request, request->is_started ? 0 : err);
+        return err;
+    }
+    if (!request->is_started)
+        err = cake_store_get(request->http->options.store, request->keyspace, key_of(request), &request->answer.doc);
+    return err == 0 || err == CAKE_ENOTFOUND ? counters_add_to_document(request) : err;
+}
+
 httpd_next_t kv_get(request_t *request)
 {
     cake_store_t *store = request->http->options.store;
@@ -322,15 +336,12 @@ httpd_next_t kv_get(request_t *request)
             request_not_started(request, err);
         return HTTPD_GO_ON;
     }
-    if (!request->is_started && request->route->collection != COLLECTION_NONE) {
-        request->answer.err = collection_get(request);
-        (void)request_explain_shard(request, request->answer.err);
-    } else if (!request->is_started) {
-        request->answer.err = cake_store_get(store, request->keyspace, key_of(request), &request->answer.doc);
-    }
-    if (request->route->collection == COLLECTION_NONE &&
-        (request->answer.err == 0 || request->answer.err == CAKE_ENOTFOUND))
-        request->answer.err = counters_add_to_document(request);
+    const bool may_block =
+        request->route->collection != COLLECTION_NONE || (may_forward && counters_extend_documents(request));
+    const int err = may_block ? request_call(request, BLOCKING_READ, complete_read) : complete_read(request);
+    if (err == REQUEST_WAITS)
+        return HTTPD_GO_ON;
+    request->answer.err = err;
     if (request->answer.err == 0 && request->answer.doc == NULL)
         request->answer.err = CAKE_ENOTFOUND;
     if (request->answer.err == CAKE_ENOTFOUND)

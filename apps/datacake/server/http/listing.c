@@ -12,12 +12,16 @@
 #include "common/lines.h"
 
 #include <datacake/shards.h>
+#include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 
 #define PAGE_BYTES (256u << 10)
 #define PAGE_LINES 512u
-#define WAITS      1
+/* Each page of a sharded keyspace asks all shards, so it grows with their number. */
+#define SHARD_BYTES (4u << 10)
+#define SHARD_LINES 32u
+#define WAITS       REQUEST_WAITS
 
 typedef struct name {
     unsigned char bytes[CAKE_KEY_MAX];
@@ -43,11 +47,13 @@ typedef struct listing {
     text_t long_names[2], *long_name; /* one for the place before this page, one for those in it */
     text_t coming;                    /* These collections follow at.key. Each is a cake_listed_t and then its key. */
     size_t coming_at;
-    size_t page_at;    /* sent so far */
-    uint64_t room;     /* lines that the page may still have */
-    uint64_t unlisted; /* keys, so far */
-    place_t at;
+    size_t page_at;                  /* sent so far */
+    uint64_t room;                   /* lines that the page may still have */
+    uint64_t unlisted;               /* keys, so far */
+    uint64_t page_lines, page_bytes; /* A page ends at one of these limits. */
+    place_t at, before;              /* The page begins at `before`. */
     bool has_values, has_paused;
+    bool is_waiting;                  /* make_page has not finished. */
     bool omits_lists;                 /* The client does not read lists, so they count as unlisted. */
     bool has_met_records;             /* of types */
     bool shows_records;               /* they are the program's own */
@@ -89,7 +95,7 @@ static void set_name(name_t *name, cake_slice_t bytes)
 static int end_line(listing_t *listing)
 {
     listing->room--;
-    return listing->room == 0 || listing->page.len >= PAGE_BYTES ? 1 : 0;
+    return listing->room == 0 || listing->page.len >= listing->page_bytes ? 1 : 0;
 }
 
 /* The same for the line of a document, field or member, behind which the listing goes on. */
@@ -114,18 +120,18 @@ static int scan_keyspace(listing_t *listing, const cake_scan_t *range, cake_doc_
                                      sizeof(listing->why));
 }
 
-static const char *explain_failure(listing_t *listing, int err, const char *otherwise)
+/* The store keeps only its last message, so the thread of the failed call copies that message. Returns err. */
+static int note_failure(listing_t *listing, int err)
 {
-    const char *why = listing->why[0] != 0 ? listing->why : request_explain_shard(listing->request, err);
-    return why != NULL ? why : otherwise;
+    const char *why = listing->why[0] != 0 ? NULL : request_explain_shard(listing->request, err);
+    if (why != NULL)
+        snprintf(listing->why, sizeof(listing->why), "%s", why);
+    return err;
 }
 
-/* Frees the listing. */
-static httpd_next_t fail_listing(listing_t *listing, int err)
+static const char *explain_failure(const listing_t *listing, const char *otherwise)
 {
-    const httpd_next_t next = request_error(listing->request, err, explain_failure(listing, err, NULL));
-    listing_free(listing);
-    return next;
+    return listing->why[0] != 0 ? listing->why : otherwise;
 }
 
 /* ---- documents --------------------------------------------------------------------------------------------------- */
@@ -289,26 +295,39 @@ static int list_more_elements(listing_t *listing)
 
 /* ---- pages ------------------------------------------------------------------------------------------------------- */
 
-/* WAITS: for room; to be called again. */
+static bool is_of_one_collection(const listing_t *listing)
+{
+    return listing->kind == LINE_DOCUMENT && listing->request->route->collection != COLLECTION_NONE;
+}
+
+static int fill_page(request_t *request)
+{
+    listing_t *listing = request->own;
+    int err = 0;
+    listing->before = listing->at;
+    text_clear(&listing->page);
+    listing->page_at = 0;
+    listing->room = listing->page_lines;
+    listing->long_name = &listing->long_names[listing->at.name.longer == listing->long_names];
+    while (err >= 0 && !listing->at.is_last && listing->room > 0 && listing->page.len < listing->page_bytes)
+        err = listing->kind == LINE_DOCUMENT ? list_more_documents(listing) : list_more_elements(listing);
+    return err < 0 ? note_failure(listing, err) : listing->page.failed ? CAKE_ENOMEM : 0;
+}
+
+/* WAITS: for room or for the shards; to be called again. */
 static int make_page(listing_t *listing)
 {
     request_t *request = listing->request;
-    const place_t before = listing->at;
-    int err = 0;
     if (!request_take_room(request, 0))
         return request->refusal == 0 ? WAITS : CAKE_EBUSY;
-    text_clear(&listing->page);
-    listing->page_at = 0;
-    listing->room = PAGE_LINES;
-    listing->long_name = &listing->long_names[before.name.longer == listing->long_names];
-    while (err >= 0 && !listing->at.is_last && listing->room > 0 && listing->page.len < PAGE_BYTES)
-        err = listing->kind == LINE_DOCUMENT ? list_more_documents(listing) : list_more_elements(listing);
-    if (err < 0 || listing->page.failed)
-        return err < 0 ? err : CAKE_ENOMEM;
+    const int err = request_call(request, is_of_one_collection(listing) ? BLOCKING_READ : BLOCKING_SCAN, fill_page);
+    if (err != 0)
+        return err;
     if (request_take_room(request, listing->page.size))
         return 0;
     text_free(&listing->page); /* it is made again when there is room for it */
-    listing->at = before;
+    listing->page_at = 0;
+    listing->at = listing->before;
     listing->coming_at = listing->coming.len;
     return request->refusal == 0 ? WAITS : CAKE_EBUSY;
 }
@@ -317,15 +336,16 @@ static ssize_t read_listing(void *arg, char *out, size_t max)
 {
     listing_t *listing = arg;
     http_t *http = listing->request->http;
-    while (listing->page_at == listing->page.len) {
-        if (listing->at.is_last)
+    while (listing->is_waiting || listing->page_at == listing->page.len) {
+        if (!listing->is_waiting && listing->at.is_last)
             return HTTPD_STREAM_ENDS;
         if (!http_enter(http))
             return HTTPD_STREAM_BREAKS;
         int err = listing->make_page(listing);
+        listing->is_waiting = err == WAITS;
         if (err < 0) /* The status has been sent, so only the log can give the reason. */
             log_line(http->options.log, CAKE_LOG_WARN, "a listing of keyspace %s was cut off: %s",
-                     listing->request->keyspace, explain_failure(listing, err, cake_strerror(err)));
+                     listing->request->keyspace, explain_failure(listing, cake_strerror(err)));
         http_leave(http);
         if (err != 0)
             return err == WAITS ? 0 : HTTPD_STREAM_BREAKS;
@@ -353,27 +373,56 @@ static void take_range(request_t *request, listing_t *listing)
                           (listing->kind == LINE_DOCUMENT && request->route->collection == COLLECTION_LIST);
 }
 
+/* A page that reads one collection after another stays small, because each collection takes a round trip. */
+static void size_pages(listing_t *listing)
+{
+    const request_t *request = listing->request;
+    const bool reads_collections =
+        is_of_one_collection(listing) || (listing->has_values && request->route->collection != COLLECTION_NONE);
+    const uint64_t shards =
+        reads_collections ? 0 : cake_store_shard_count(request->http->options.store, request->keyspace);
+    listing->page_lines = shards * SHARD_LINES > PAGE_LINES ? shards * SHARD_LINES : PAGE_LINES;
+    listing->page_bytes = shards * SHARD_BYTES > PAGE_BYTES ? shards * SHARD_BYTES : PAGE_BYTES;
+}
+
+/* The request owns the listing until the stream begins. Returns NULL if there is no memory. */
+static listing_t *listing_new(request_t *request, int (*make)(listing_t *listing))
+{
+    listing_t *listing = request->own = calloc(1, sizeof(*listing));
+    if (listing == NULL)
+        return NULL;
+    listing->request = request;
+    listing->make_page = make;
+    request->free_own = listing_free;
+    return listing;
+}
+
+/* err is the result of the first page. */
+static httpd_next_t begin_stream(listing_t *listing, int err, const char *type)
+{
+    request_t *request = listing->request;
+    if (err != 0)
+        return err == WAITS ? HTTPD_GO_ON : request_error(request, err, explain_failure(listing, NULL));
+    request->free_own = NULL;
+    return request_stream(request, type, read_listing, listing, listing_free);
+}
+
 static httpd_next_t list(request_t *request, line_kind_t kind)
 {
-    listing_t *listing = calloc(1, sizeof(*listing));
-    if (listing == NULL)
-        return request_error(request, CAKE_ENOMEM, NULL);
-    listing->request = request;
-    listing->make_page = make_page;
-    listing->kind = kind;
-    listing->at.left = UINT64_MAX / 2;
-    take_range(request, listing);
-    int err = request->refusal != 0 ? CAKE_EINVAL : make_page(listing);
-    if (err == WAITS) {
-        listing_free(listing);
-        return HTTPD_GO_ON;
+    listing_t *listing = request->own;
+    if (listing == NULL) {
+        if ((listing = listing_new(request, make_page)) == NULL)
+            return request_error(request, CAKE_ENOMEM, NULL);
+        listing->kind = kind;
+        listing->at.left = UINT64_MAX / 2;
+        take_range(request, listing);
+        size_pages(listing);
     }
+    const int err = request->refusal != 0 ? CAKE_EINVAL : make_page(listing);
     if (err == CAKE_EINVAL && kind != LINE_DOCUMENT)
         request_refuse(request, 400, "invalid_argument",
                        "prefix or after is too long; the key of a counter or collection has at most about 490 bytes");
-    if (err != 0)
-        return fail_listing(listing, err);
-    return request_stream(request, "application/x-ndjson", read_listing, listing, listing_free);
+    return begin_stream(listing, err, "application/x-ndjson");
 }
 
 httpd_next_t list_documents(request_t *request)
@@ -397,8 +446,9 @@ static int count_key(void *arg, const cake_listed_t *listed)
 }
 
 /* The page is a space, which shows that the answer is being made, or the answer. */
-static int count_more(listing_t *listing)
+static int count_more(request_t *request)
 {
+    listing_t *listing = request->own;
     const cake_slice_t prefix = {listing->prefix.data, listing->prefix.len};
     name_t *place = &listing->at.key;
     cake_types_t *types;
@@ -407,7 +457,7 @@ static int count_more(listing_t *listing)
         err = (listing->omits_lists ? cake_types_unlisted : cake_types_redis_only)(types, prefix, place->bytes,
                                                                                    &place->len, count_key, listing);
     if (err != 0 && err != CAKE_ECONFLICT) /* a keyspace that takes no types lists all */
-        return err;
+        return note_failure(listing, err);
     listing->at.is_last = err != 0 || place->len == 0;
     text_clear(&listing->page);
     listing->page_at = 0;
@@ -421,9 +471,12 @@ static int count_more(listing_t *listing)
 /* After each page the other connections of this worker have their turn. */
 static int make_count_page(listing_t *listing)
 {
-    listing->has_paused = !listing->has_paused;
-    if (!listing->has_paused)
-        return count_more(listing);
+    if (listing->has_paused) {
+        const int err = request_call(listing->request, BLOCKING_SCAN, count_more);
+        listing->has_paused = err == WAITS;
+        return err;
+    }
+    listing->has_paused = true;
     request_pause(listing->request);
     request_resume(listing->request);
     return WAITS;
@@ -431,16 +484,13 @@ static int make_count_page(listing_t *listing)
 
 httpd_next_t list_unlisted(request_t *request)
 {
-    listing_t *listing = calloc(1, sizeof(*listing));
-    if (listing == NULL)
-        return request_error(request, CAKE_ENOMEM, NULL);
-    listing->request = request;
-    listing->make_page = make_count_page;
-    listing->omits_lists = !request_query_flag(request, "without_lists");
-    int err = request->refusal != 0 ? CAKE_EINVAL : request_query_bytes(request, "prefix", &listing->prefix);
-    if (err == 0)
-        err = count_more(listing);
-    if (err != 0)
-        return fail_listing(listing, err);
-    return request_stream(request, "application/json", read_listing, listing, listing_free);
+    listing_t *listing = request->own;
+    int err = 0;
+    if (listing == NULL) {
+        if ((listing = listing_new(request, make_count_page)) == NULL)
+            return request_error(request, CAKE_ENOMEM, NULL);
+        listing->omits_lists = !request_query_flag(request, "without_lists");
+        err = request->refusal != 0 ? CAKE_EINVAL : request_query_bytes(request, "prefix", &listing->prefix);
+    }
+    return begin_stream(listing, err != 0 ? err : request_call(request, BLOCKING_SCAN, count_more), "application/json");
 }

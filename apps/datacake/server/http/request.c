@@ -423,6 +423,8 @@ static httpd_next_t request_finish(void *own)
 static void request_end(void *own)
 {
     request_t *request = own;
+    if (request->free_own != NULL)
+        request->free_own(request->own);
     if (request->route != NULL && request->route->end != NULL)
         request->route->end(request);
     cake_doc_free(request->answer.doc);

@@ -100,6 +100,14 @@ typedef struct register_call {
     uint64_t version;            /* by the last call */
 } register_call_t;
 
+/* Reads of one shard and scans of all shards have separate threads, so that reads never queue behind scans. */
+typedef enum blocking_kind { BLOCKING_READ, BLOCKING_SCAN, BLOCKING_KINDS } blocking_kind_t;
+
+typedef struct blocking_pool {
+    unsigned threads;
+    struct request *first, *last; /* These requests wait for a thread. */
+} blocking_pool_t;
+
 typedef struct request {
     http_t *http;
     httpd_connection_t *connection;
@@ -150,8 +158,15 @@ typedef struct request {
     int64_t number;          /* of counters and sequences */
     struct counted *counted; /* the types of its keyspace, once it has asked for them */
     bool changes_counters;
-    void *own;  /* belongs to the route */
-    char uri[]; /* as it came, cut into parts at ? and & */
+    struct {
+        int (*call)(struct request *request); /* This member is set until the handler has fetched the result. */
+        int result;
+        blocking_pool_t *pool;
+        struct request *next;
+    } blocking;
+    void (*free_own)(void *own); /* If this function is set, it runs when the request ends. */
+    void *own;                   /* belongs to the route */
+    char uri[];                  /* as it came, cut into parts at ? and & */
 } request_t;
 
 /* A histogram: how many answers took at most each bound, and more than the one before. The last: more than all. */
@@ -202,6 +217,7 @@ struct http {
     uint64_t wrong_tokens, wrong_tokens_next_ms; /* since the log told of any, and when it may do so again */
     char wrong_token_from[HTTPD_ADDRESS_MAX];
     request_t *wants_room; /* suspended until others give some back */
+    blocking_pool_t pools[BLOCKING_KINDS];
     struct watcher *watchers;
     struct watcher *ending; /* its watch is being stopped by watch_end_all; NULL: none */
     pthread_cond_t has_ended;
@@ -281,6 +297,12 @@ void request_note(request_t *request, const cake_result_t *result); /* the same,
 void request_not_started(request_t *request, int err); /* the call itself failed: finish runs again, with its error */
 /* Returns whether the client of a suspended request has gone. The library calls this function for delayed requests. */
 bool request_is_abandoned(void *request);
+
+#define REQUEST_WAITS 1
+/* Returns the result of a blocking call on the request's keyspace, which must be 0 or an error. In a sharded keyspace,
+ * the call runs on another thread, and the function first suspends the request and returns REQUEST_WAITS. The handler
+ * then runs again, and must repeat request_call to get the result. */
+int request_call(request_t *request, blocking_kind_t kind, int (*call)(request_t *request));
 
 /* Has the loop call start. False: this request is not gathered, so call it yourself. */
 bool gather_add(request_t *request, void (*start)(request_t *request));

@@ -360,7 +360,7 @@ static void tell_where_it_begins(watcher_t *watcher)
     text_t id = TEXT_INIT(0);
     put_id(watcher, &id);
     pthread_mutex_lock(&watcher->lock);
-    if (watcher->text.len == strlen(GREETING) && id.len > 0)
+    if (watcher->events == 0 && id.len > 0)
         text_printf(&watcher->text, "id: %s\n\n", id.data);
     pthread_mutex_unlock(&watcher->lock);
     text_free(&id);
@@ -385,12 +385,9 @@ static int take_position(const char *id, text_t *position)
     return err;
 }
 
-httpd_next_t watch_keyspace(request_t *request)
+static int open_watch(request_t *request)
 {
-    bool has_values = request_query_flag(request, "values");
-    watcher_t *watcher = request->refusal == 0 ? watcher_new(request, false, has_values) : NULL;
-    if (watcher == NULL)
-        return request_error(request, 0, NULL);
+    watcher_t *watcher = request->own;
     const char *id = last_event(request);
     text_t position = TEXT_INIT(0);
     int err = id == NULL ? 0 : take_position(id, &position);
@@ -411,6 +408,21 @@ httpd_next_t watch_keyspace(request_t *request)
     pthread_mutex_unlock(&request->http->lock);
     if (err == 0 && options.only_new)
         tell_where_it_begins(watcher);
+    return err;
+}
+
+httpd_next_t watch_keyspace(request_t *request)
+{
+    const bool has_values = request_query_flag(request, "values");
+    if (request->own == NULL && request->refusal == 0)
+        request->own = watcher_new(request, false, has_values);
+    watcher_t *watcher = request->own;
+    if (watcher == NULL)
+        return request_error(request, 0, NULL);
+    const int err = request_call(request, BLOCKING_SCAN, open_watch);
+    request->free_own = err == REQUEST_WAITS ? watcher_free : NULL;
+    if (err == REQUEST_WAITS)
+        return HTTPD_GO_ON;
     if (err == 0)
         return request_stream(request, "text/event-stream", read_watcher, watcher, watcher_free);
     watcher_free(watcher);
