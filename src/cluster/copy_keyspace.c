@@ -104,11 +104,12 @@ static int create_target(copy_t *copy)
     return err;
 }
 
-/* A target that serves requests is checked again after it is closed, so that a racing write is not erased. */
+/* A target that serves requests is checked again after it is closed, so that a racing write is not erased. The load
+ * records that this check is pending, in case the copy is interrupted. */
 static int empty_target(copy_t *copy)
 {
     cake__transfer_t *transfer = &copy->transfer;
-    const uint64_t previous = cake__transfer_load_of(transfer, copy->target);
+    uint64_t previous = cake__transfer_load_of(transfer, copy->target);
     const bool is_open = previous == 0;
     cake__page_tally_t tally = {0};
     if ((previous & CAKE__LOAD_RESTORES) != 0 && !copy->options.confirm) {
@@ -119,16 +120,17 @@ static int empty_target(copy_t *copy)
                                  copy->options.to);
     }
     int err = is_open ? walk(copy, true, CAKE__PAGE_TALLY, 0, &tally) : 0;
-    if (err == 0 && tally.records == 0)
-        err = cake__transfer_close(transfer, copy->target, previous, 0, &copy->load);
-    if (err == 0 && is_open && copy->load != 0) {
-        err = walk(copy, true, CAKE__PAGE_TALLY, 0, &tally);
+    if (err == 0 && tally.records == 0 && (is_open || (previous & CAKE__LOAD_UNCHECKED) != 0)) {
+        err = cake__transfer_close(transfer, copy->target, previous, CAKE__LOAD_UNCHECKED, &copy->load);
+        previous = copy->load;
+        err = err != 0 ? err : walk(copy, true, CAKE__PAGE_TALLY, 0, &tally);
         err = err == 0 && tally.records > 0 ? cake__transfer_open(transfer, copy->target, copy->load) : err;
     }
     if (err == 0 && tally.records > 0)
         return cake__outcome_say(&transfer->outcome, CAKE_ECONFLICT,
                                  "keyspace %s already has documents; copy into a new or empty keyspace",
                                  copy->options.to);
+    err = err != 0 ? err : cake__transfer_close(transfer, copy->target, previous, 0, &copy->load);
     return err != 0 ? err : cake__transfer_empty(transfer, copy->target, copy->load);
 }
 

@@ -378,7 +378,7 @@ static int take_step(cake__transfer_t *transfer, cake__sharded_t *keyspace, cake
 static int draw_load(void *arg)
 {
     call_t *call = arg;
-    call->load = ((uint32_t)cake__draw_u64(call->transfer->node->env) | 2) << 1;
+    call->load = ((uint32_t)cake__draw_u64(call->transfer->node->env) | 1) << 2;
     return 0;
 }
 

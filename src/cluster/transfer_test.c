@@ -1,6 +1,7 @@
 /* These tests cover the backup, the restore and the copy of sharded keyspaces.
  * ctest: no-tsan: the simulated cluster has no threads */
 #include "cluster/sharded_test.h"
+#include "cluster/transfer.h"
 #include "store/documents/keyspace.h"
 
 #include <stdlib.h>
@@ -196,6 +197,39 @@ static void a_copy_reports_a_delete_and_starts_again(void **state)
     voting_close(&voting);
 }
 
+static bool is_closed(void *voting)
+{
+    return sharded_at(voting, 1)->shards[0].layout.load != 0;
+}
+
+static int close_unchecked(cake__transfer_t *transfer)
+{
+    uint64_t load;
+    return cake__transfer_close(transfer, cake__sharded_find(transfer->store, cake__slice_str("ks")), 0,
+                                CAKE__LOAD_UNCHECKED, &load);
+}
+
+/* The first part builds the state that an interrupted copy leaves if a write has raced the closing of its target. */
+static void a_repeated_copy_keeps_a_write_that_has_raced_the_first_copy(void **state)
+{
+    voting_t voting = {0};
+    cake_copy_options_t options = {.size = sizeof options, .from = "old", .to = "ks", .arg = &voting};
+    sharded_open(&voting, 3, 1, 3, NULL);
+    assert_int_equal(put(&voting, 1, "old", "key", 1), 0);
+    assert_int_equal(put(&voting, 1, "ks", "raced", 1), 0);
+    assert_int_equal(cake__transfer_run(&(cake__transfer_t){.node = node_at(&voting, 1)}, close_unchecked, NULL), 0);
+    assert_int_equal(cake_keyspace_copy(node_at(&voting, 1), &options, NULL), CAKE_ECONFLICT);
+    assert_true(stamp_of(&voting, 2, "ks", "raced") > 0);
+
+    assert_int_equal(cake_store_del(store_at(&voting, 1), "ks", cake_key_str("raced"), CAKE_ALL), 0);
+    options.is_canceled = is_closed;
+    assert_int_equal(cake_keyspace_copy(node_at(&voting, 1), &options, NULL), CAKE_ECANCELED);
+    assert_int_not_equal(sharded_at(&voting, 1)->shards[0].layout.load & CAKE__LOAD_UNCHECKED, 0);
+    options.is_canceled = NULL;
+    assert_int_equal(cake_keyspace_copy(node_at(&voting, 1), &options, NULL), 0);
+    voting_close(&voting);
+}
+
 /* Node 3 loses contact as soon as the target has a record. */
 static bool cut_off_during_copy(void *arg)
 {
@@ -261,6 +295,7 @@ int main(void)
         cmocka_unit_test(a_backup_has_the_writes_that_its_node_has_missed),
         cmocka_unit_test(cake_backup_includes_the_shards),
         cmocka_unit_test(a_copy_reports_a_delete_and_starts_again),
+        cmocka_unit_test(a_repeated_copy_keeps_a_write_that_has_raced_the_first_copy),
         cmocka_unit_test(a_node_with_an_outdated_plan_erases_no_keyspace),
         cmocka_unit_test(a_copy_to_the_same_name_moves_hidden_documents),
     };

@@ -13,6 +13,8 @@
 /* The load of a layout has this bit during a restore. Without the bit, the keyspace is the target of a copy, and has no
  * data of its own yet. */
 #define CAKE__LOAD_RESTORES 1u
+/* This bit of a load says that the shards may have writes of clients, so a copy must not erase them unchecked. */
+#define CAKE__LOAD_UNCHECKED 2u
 
 typedef struct cake__page_record {
     cake_slice_t key, value;
