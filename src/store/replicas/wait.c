@@ -21,6 +21,7 @@ typedef struct waiting {
     uint64_t timeout_ms, began_ns, deadline_ns;
     const uint16_t *ids;
     size_t count;
+    cake__store_shard_t *shard;
     uint64_t sync;                            /* its number, if it is one */
     bool insists;                             /* on an answer of each peer that stays there */
     bool (*is_over)(struct waiting *waiting); /* may set err */
@@ -136,6 +137,37 @@ int cake__sync_once(cake_store_t *store)
 {
     waiting_t waiting = {.store = store, .timeout_ms = SYNC_TIMEOUT_MS, .is_over = is_compared};
     return wait_on_loop(&waiting, begin_sync);
+}
+
+static bool has_shard(waiting_t *waiting)
+{
+    cake__store_shard_t *shard = waiting->shard;
+    const uint16_t node_id = waiting->ids[0];
+    const cake__peer_t *peer = cake__peer_find(waiting->store, node_id);
+    if (waiting->store->state != CAKE__STORE_RUNNING)
+        return false;
+    const bool is_shared = cake__shard_is_local(shard) &&
+                           (cake__layout_find(&shard->layout, node_id) & cake__layout_voters(&shard->layout)) != 0;
+    return !is_shared || peer == NULL || !cake__peer_is_there(peer) || !peer->has_store ||
+           cake__shard_has_caught_up(shard, node_id, waiting->began_ns);
+}
+
+static int begin_shard_sync(void *arg)
+{
+    waiting_t *waiting = arg;
+    if (waiting->store->state != CAKE__STORE_RUNNING)
+        return CAKE_ECLOSED;
+    cake__peer_t *peer = cake__peer_find(waiting->store, waiting->ids[0]);
+    if (peer != NULL)
+        peer->sharding.poll_all_ns = 0;
+    return begin(waiting);
+}
+
+int cake__sync_shard(cake__store_shard_t *shard, uint16_t node_id)
+{
+    waiting_t waiting = {
+        .store = shard->store, .timeout_ms = SYNC_TIMEOUT_MS, .ids = &node_id, .shard = shard, .is_over = has_shard};
+    return wait_on_loop(&waiting, begin_shard_sync);
 }
 
 /* ---- having met others --------------------------------------------------------------------------------------------*/

@@ -7,5 +7,8 @@
 int cake__wait_sent(cake_store_t *store, uint64_t timeout_ms); /* until no write is queued for or under way to a peer */
 /* As cake_store_sync, but a replica that is there and does not answer is left out, too. */
 int cake__sync_once(cake_store_t *store);
+/* Waits until this node has the writes that a peer has in one shard, or until they no longer share that shard. */
+struct cake__store_shard;
+int cake__sync_shard(struct cake__store_shard *shard, uint16_t node_id);
 
 #endif

@@ -600,9 +600,9 @@ static bool is_worth_a_try(int err)
 }
 
 /* cake__sync_once does not wait for shards. */
-static int catch_up(const cake__verifying_t *verifying)
+static int catch_up(const cake__verifying_t *verifying, uint16_t node_id)
 {
-    return verifying->shard != NULL ? cake_store_sync(verifying->store) : cake__sync_once(verifying->store);
+    return verifying->shard != NULL ? cake__sync_shard(verifying->shard, node_id) : cake__sync_once(verifying->store);
 }
 
 int cake__verify_peers(cake__verifying_t *verifying)
@@ -616,7 +616,7 @@ int cake__verify_peers(cake__verifying_t *verifying)
             bool waits = tries > 0 || verifying->renewed.actor != 0;
             int sent = waits ? cake__wait_sent(verifying->store, SENT_TIMEOUT_MS) : 0;
             if (sent != CAKE_ECLOSED && tries > 0)
-                sent = catch_up(verifying);
+                sent = catch_up(verifying, verifying->peers[i]);
             if (sent == CAKE_ECLOSED)
                 return sent;
             err = compare_with(verifying, verifying->peers[i]);
