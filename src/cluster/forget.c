@@ -258,7 +258,7 @@ static int remove_stopped(cake__operation_t *operation)
     const cake__peer_t *peer = store == NULL ? NULL : cake__peer_find(store, node_id);
     if (!removal->is_removed && !is_known(operation, peer))
         return cake__operation_say(operation, CAKE_ENOTFOUND, "there is no such replica");
-    if (!removal->is_removed && !operation->request.confirm && cake__shards_say_losses(operation, node_id)) {
+    if (!removal->is_removed && cake__shards_say_losses(operation, node_id) && !operation->request.confirm) {
         (void)cake__operation_say(
             operation, 0,
             "shards depend on node %u; start the node and add --drain, or repeat with --confirm to accept the loss",

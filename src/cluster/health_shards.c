@@ -25,8 +25,31 @@ static void add_members(cake__node_set_t *nodes, const cake__layout_t *layout, c
 /* These shards of a keyspace have the same state. */
 typedef struct {
     cake__shard_tally_t tally;
-    cake__node_set_t missing; /* These replicas are down or lost. */
+    cake__node_set_t missing;       /* These replicas are down or lost. */
+    cake__node_set_t irreplaceable; /* These missing replicas have no live node in their data centers. */
 } affected_t;
+
+static bool has_live_node(const cake_store_t *store, uint32_t zone)
+{
+    CAKE_LIST_FOR_EACH(link, &store->peers->all)
+    {
+        const cake__peer_t *peer = CAKE_CONTAINER_OF(link, cake__peer_t, link);
+        if (cake__peer_is_there(peer) && peer->has_store && cake__zone_of(peer->data_center) == zone)
+            return true;
+    }
+    return store->sharding->zone == zone;
+}
+
+/* The planner replaces a voter that is down only within its data center. */
+static cake__members_t irreplaceable_members(const cake__store_shard_t *shard, cake__members_t up)
+{
+    cake__members_t members = cake__layout_voters(&shard->layout) & ~up;
+    for (unsigned i = 0; i < shard->layout.count; i++) {
+        if (cake__members_have(members, i) && has_live_node(shard->store, shard->layout.members[i].zone))
+            members &= ~(1u << i);
+    }
+    return members;
+}
 
 static void report_states(cake__checkup_t *checkup, const affected_t *unavailable, const affected_t *degraded)
 {
@@ -46,6 +69,14 @@ static void report_states(cake__checkup_t *checkup, const affected_t *unavailabl
                              "There are fewer than %u replicas of %s.\nAdd a node that has free space. To follow the "
                              "copying, run: datacake shards",
                              replicas, cake__phrase_shards(&degraded->tally).text);
+    else if (degraded->irreplaceable.count > 0)
+        cake__checkup_report(checkup, problem,
+                             "There are fewer than %u working replicas of %s, and no live node shares a data center "
+                             "with %s.\n%s, or add a node in the same data center. If a node is permanently lost, "
+                             "remove it with datacake forget.",
+                             replicas, cake__phrase_shards(&degraded->tally).text,
+                             cake__phrase_nodes(&degraded->irreplaceable).text,
+                             cake__phrase_revival(checkup->node, &degraded->missing).text);
     else
         cake__checkup_report(checkup, problem,
                              "There are fewer than %u working replicas of %s, because the replicas on %s are down or "
@@ -69,6 +100,7 @@ static void check_keyspace(cake__checkup_t *checkup, const cake__sharded_t *keys
         cake__shard_tally_add(&affected->tally, shard);
         add_members(&affected->missing, layout,
                     (cake__layout_counted(layout) & ~up) | cake__layout_with(layout, CAKE__MEMBER_LOST));
+        add_members(&affected->irreplaceable, layout, irreplaceable_members(shard, up));
         result->local_shards += cake__shard_is_local(shard);
         result->moving_shards += cake__shard_phase(layout) != CAKE_SHARD_STABLE;
     }

@@ -307,6 +307,7 @@ static int finish_fencing(cake__operation_t *operation)
     if (unfenced != 0)
         return cake__operation_wait(operation, "node %u has not stored the new UUID yet", unfenced);
     cake__operation_say(operation, 0, "The cluster continues with a new UUID.");
+    (void)cake__shards_say_losses(operation, 0);
     if (operation->parts.store != NULL)
         remove_lost_replicas(operation, operation->parts.store);
     if (assess(operation).are_registers_stuck) {

@@ -225,8 +225,8 @@ static void a_recovery_names_the_lost_shards_and_repairs_them(void **state)
     assert_finding(&voting, 1, "shard_moves_stopped: ");
     assert_done(operate(&voting, 1, (cake_cluster_operation_t){.action = CAKE_CLUSTER_RECOVER}), CAKE_ECONFLICT,
                 "The last copy of shard");
-    assert_int_equal(
-        operate(&voting, 1, (cake_cluster_operation_t){.action = CAKE_CLUSTER_RECOVER, .confirm = true}).err, 0);
+    assert_done(operate(&voting, 1, (cake_cluster_operation_t){.action = CAKE_CLUSTER_RECOVER, .confirm = true}), 0,
+                "Such a shard continues empty.");
     fill(&voting, 5);
     voting_close(&voting);
 }

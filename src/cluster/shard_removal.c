@@ -6,7 +6,8 @@
 #include "register/shard_planner.h"
 #include "store/replicas/peers.h"
 
-#define SURVEY_MS 1000u
+#define SURVEY_MS    1000u
+#define LOSSES_BYTES (CAKE_CLUSTER_MESSAGE_MAX / 2) /* A message of this length gets no further keyspace. */
 
 /* Returns the number of shards. Only registers that were opened with the store can move them. */
 static size_t count_shards(const cake__cluster_parts_t *parts)
@@ -122,34 +123,73 @@ bool cake__shard_drain_wait(const cake__shard_drain_t *drain)
 
 /* ---- Stopped nodes ----------------------------------------------------------------------------------------------- */
 
-bool cake__shards_say_losses(cake__operation_t *operation, uint16_t node_id)
+typedef enum { LOSES_NOTHING, LOSES_MAJORITY, LOSES_LAST_COPY } loss_t;
+
+static loss_t loss_of(const cake__cluster_parts_t *parts, const cake__store_shard_t *shard, uint16_t node_id)
+{
+    const cake__layout_t *layout = &shard->layout;
+    const cake__members_t live = cake__shard_live_members(shard);
+    cake__members_t voters = cake__layout_voters(layout),
+                    gone = node_id == 0 ? ~live : cake__layout_find(layout, node_id);
+    for (unsigned i = 0; i < layout->count; i++) {
+        const cake__host_intent_t intent = intent_at(parts, shard, i);
+        voters &= intent == CAKE__HOST_REMOVED ? ~(1u << i) : ~0u;
+        gone |= intent == CAKE__HOST_FORGOTTEN ? 1u << i : 0; /* A confirmation also covers earlier removals. */
+    }
+    const cake__members_t removed = node_id == 0 ? gone : cake__layout_find(layout, node_id);
+    const unsigned left = cake__members_count(voters & ~gone & (cake__shard_members_up(shard) | ~live));
+    if ((voters & removed) == 0 || 2 * left > cake__members_count(cake__layout_with(layout, CAKE__MEMBER_CURRENT)))
+        return LOSES_NOTHING;
+    return left == 0 ? LOSES_LAST_COPY : LOSES_MAJORITY;
+}
+
+static void say_loss(cake__operation_t *operation, loss_t loss, const char *shards)
+{
+    const bool is_confirmed = operation->request.confirm;
+    if (loss == LOSES_LAST_COPY)
+        (void)cake__operation_say(operation, 0, "The last copy of %s %s", shards,
+                                  is_confirmed ? "is lost. Such a shard continues empty."
+                                               : "would be lost, with all its documents.");
+    else
+        (void)cake__operation_say(operation, 0,
+                                  "The majority of %s %s lost, with the writes that the remaining replicas lack.",
+                                  shards, is_confirmed ? "is" : "would be");
+}
+
+/* The keyspaces for which the message has no room share a last line. */
+static bool say_losses(cake__operation_t *operation, uint16_t node_id, loss_t loss)
 {
     const cake__cluster_parts_t *parts = &operation->parts;
-    cake__shard_tally_t emptied = {0}, weakened = {0};
+    cake__shard_tally_t tally = {0};
+    unsigned total = 0, other_shards = 0, other_keyspaces = 0;
     for (size_t number = 0; number < count_shards(parts); number++) {
         const cake__store_shard_t *shard = parts->store->sharding->shards[number];
-        const cake__layout_t *layout = &shard->layout;
-        const cake__members_t live = cake__shard_live_members(shard);
-        cake__members_t voters = cake__layout_voters(layout),
-                        gone = node_id == 0 ? ~live : cake__layout_find(layout, node_id);
-        for (unsigned i = 0; i < layout->count; i++) {
-            const cake__host_intent_t intent = intent_at(parts, shard, i);
-            voters &= intent == CAKE__HOST_REMOVED ? ~(1u << i) : ~0u;
-            gone |= intent == CAKE__HOST_FORGOTTEN ? 1u << i : 0; /* A confirmation also covers earlier removals. */
+        if (loss_of(parts, shard, node_id) == loss)
+            cake__shard_tally_add(&tally, shard);
+        if (shard->index + 1 < shard->keyspace->definition.shard_count || tally.count == 0)
+            continue;
+        if (strlen(operation->outcome.message) < LOSSES_BYTES) {
+            say_loss(operation, loss, cake__phrase_shards(&tally).text);
+        } else {
+            other_shards += tally.count;
+            other_keyspaces++;
         }
-        const cake__members_t removed = node_id == 0 ? gone : cake__layout_find(layout, node_id);
-        const unsigned left = cake__members_count(voters & ~gone & (cake__shard_members_up(shard) | ~live));
-        if ((voters & removed) != 0 && 2 * left <= cake__members_count(cake__layout_with(layout, CAKE__MEMBER_CURRENT)))
-            cake__shard_tally_add(left == 0 ? &emptied : &weakened, shard);
+        total += tally.count;
+        tally = (cake__shard_tally_t){0};
     }
-    if (emptied.count > 0)
-        (void)cake__operation_say(operation, 0, "The last copy of %s would be lost, with all its documents.",
-                                  cake__phrase_shards(&emptied).text);
-    if (weakened.count > 0)
-        (void)cake__operation_say(operation, 0,
-                                  "The majority of %s would be lost, with the writes that the remaining replicas lack.",
-                                  cake__phrase_shards(&weakened).text);
-    return emptied.count + weakened.count > 0;
+    if (other_keyspaces > 0) {
+        char others[80];
+        (void)snprintf(others, sizeof others, "%u shard%s in %u further keyspace%s", other_shards,
+                       other_shards == 1 ? "" : "s", other_keyspaces, other_keyspaces == 1 ? "" : "s");
+        say_loss(operation, loss, others);
+    }
+    return total > 0;
+}
+
+bool cake__shards_say_losses(cake__operation_t *operation, uint16_t node_id)
+{
+    const bool loses_copies = say_losses(operation, node_id, LOSES_LAST_COPY);
+    return say_losses(operation, node_id, LOSES_MAJORITY) || loses_copies;
 }
 
 /* A move needs a majority of the remaining voters, so the operation does not wait for a shard that has none. */

@@ -30,8 +30,9 @@ int cake__shard_drain_refuse(const cake__shard_drain_t *drain);
 /* Reports the shards that the draining node still has, and returns false if there are none. */
 bool cake__shard_drain_wait(const cake__shard_drain_t *drain);
 
-/* Adds a line to the outcome for the shards that would lose their last copies, and one for those that would lose their
- * majorities, if this node were removed. The ID 0 stands for all nodes that are down. Returns whether there are any. */
+/* Adds lines to the outcome for the shards of each keyspace that lose their last copies or their majorities if this
+ * node is removed. The ID 0 stands for all nodes that are down. The lines are a warning unless the request is
+ * confirmed. Returns whether there are such shards. */
 bool cake__shards_say_losses(cake__operation_t *operation, uint16_t node_id);
 
 /* Reports the shards that are replacing a stopped node, and returns false if there are none. The ID 0 stands for all

@@ -1,6 +1,7 @@
 """Tests the commands, the HTTP routes and the findings of sharded keyspaces on real processes."""
 import json
 import pathlib
+import select
 import sys
 import urllib.parse
 
@@ -129,6 +130,38 @@ def test_listings_watches_and_verify_cover_all_shards(cluster):
     result = first.run("export", "orders")
     assert result.status != 0 and "of keyspace orders: all its replicas (node 3) are down" in result.err, result.err
     assert first.run("verify").status != 0
+
+
+def test_a_silent_replica_delays_only_its_own_requests(cluster):
+    first, _, third = cluster.of(3, *MEMORY)
+    succeed(first, "keyspace", "create", "orders", "--shards", "3", "--replicas", "1")
+    assert first.ask("PUT", "/maps/plain/key/field", "value").status == 200
+    third.pause()
+    waiting = []
+    for path in 4 * ["/kv/orders", "/maps/orders", "/unlisted/orders", "/watch/orders"]:
+        waiting.append(first.connect())
+        waiting[-1].sendall(f"GET {path} HTTP/1.1\r\nHost: localhost\r\n\r\n".encode())
+    assert first.ask("GET", "/healthz").status == 200
+    assert first.ask("GET", "/maps/plain/key/field").body == b"value"
+    assert select.select(waiting, [], [], 0)[0] == []
+    third.kill()
+    first.stop()  # The stop must cope with the running and the queued calls.
+    for connection in waiting:
+        connection.close()
+
+
+def test_the_reports_explain_a_lost_data_center(cluster):
+    first, _ = cluster.of(2, *MEMORY, "--replace-after", "1")
+    remote = cluster.add(*MEMORY, "--replace-after", "1", "--data-center", "b")
+    cluster.wait_whole()
+    for name, replicas in ("orders", "3"), ("carts", "1"), ("visits", "1"):
+        succeed(first, "keyspace", "create", name, "--shards", "30", "--replicas", replicas)
+    remote.kill()
+    wait_for("the advice of shards", lambda: b"add a node in its data center" in first.run("shards").out)
+    assert first.run("shards").out.count(b"The counts omit") == 2
+    assert b"add a node in the same data center" in first.run("doctor").out
+    refusal = first.run("forget", "3")
+    assert (refusal.out.decode() + refusal.err).count("The last copy of") == 2, refusal.err
 
 
 if __name__ == "__main__":

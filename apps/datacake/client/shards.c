@@ -57,6 +57,27 @@ static void print_store_node(const json_t *node)
            is_so(node, "leaving") ? "; leaving" : "");
 }
 
+static void print_uncounted(const json_t *shards)
+{
+    size_t count = 0;
+    for (size_t i = 0; i < json_array_size(shards); i++) {
+        const json_t *shard = json_array_get(shards, i);
+        count +=
+            json_array_size(json_object_get(shard, "missing")) == json_array_size(json_object_get(shard, "replicas"));
+    }
+    if (count > 0)
+        printf("The counts omit %zu of %zu shards, which are down.\n", count, json_array_size(shards));
+}
+
+static void advise_on_node(const json_t *node)
+{
+    const long long id = number_of(node, "id");
+    if (!is_so(node, "responded") && is_so(node, "leaving") && number_of(node, "shards") > 0)
+        printf("Node %lld is down, and its shards are not moving. Start the node, add a node in its data center, or "
+               "run: datacake forget %lld\n",
+               id, id);
+}
+
 static void print_store(const json_t *store)
 {
     const json_t *keyspace, *item;
@@ -68,6 +89,7 @@ static void print_store(const json_t *store)
                phrase_count(number_of(keyspace, "documents"), "document").text,
                phrase_count((long long)json_array_size(shards), "shard").text,
                phrase_count(number_of(keyspace, "replicas"), "replica").text);
+        print_uncounted(shards);
         printf("%5s %-11s  %-12s %11s  %s\n", "shard", "   slots", "replicas", "documents", "state");
         json_array_foreach(shards, k, item) print_store_shard(item);
         printf("\n");
@@ -75,6 +97,8 @@ static void print_store(const json_t *store)
     printf("%5s %7s %11s %11s  %s\n", "node", "shards", "documents", "capacity", "state");
     json_array_foreach(json_object_get(store, "nodes"), i, item) print_store_node(item);
     printf("\n%s\n", is_so(store, "moves_pending") ? "Moves are pending." : "No move is pending.");
+    if (!is_so(store, "moves_pending"))
+        json_array_foreach(json_object_get(store, "nodes"), i, item) advise_on_node(item);
 }
 
 /* ---- Sharded databases ------------------------------------------------------------------------------------------- */
