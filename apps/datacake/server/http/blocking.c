@@ -1,5 +1,5 @@
-/* http/blocking.c runs the blocking calls on sharded keyspaces. Such a call can wait seconds for a silent replica, so it
- * must not run on a worker, which many connections share. A thread exits when the queue of its pool is empty. */
+/* http/blocking.c runs the blocking calls on sharded keyspaces. Such a call can wait seconds for a silent replica, so
+ * it must not run on a worker, which many connections share. A thread exits when the queue of its pool is empty. */
 #include "server/http/request.h"
 
 #include <datacake/shards.h>
