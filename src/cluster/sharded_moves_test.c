@@ -427,6 +427,19 @@ static void a_full_replica_does_not_block_the_drain_of_another_node(void **state
     voting_close(&voting);
 }
 
+static void a_replica_that_is_down_does_not_block_the_drain_of_another_node(void **state)
+{
+    voting_t voting = {0};
+    sharded_open(&voting, 6, 8, 3, NULL);
+    fill(&voting, 1, 0, KEYS, CAKE_ALL);
+    crash(&voting, 5);
+    fill(&voting, 4, KEYS, 2 * KEYS, CAKE_QUORUM);
+    assert_int_equal(drain(&voting, 1, 4), 0);
+    restart(&voting, 5);
+    assert_keys(&voting, 0, 2 * KEYS);
+    voting_close(&voting);
+}
+
 static int write_if_small(cake_storage_t *storage, const cake_batch_t *batch)
 {
     for (size_t i = 0; i < batch->write_count; i++) {
@@ -519,6 +532,7 @@ int main(void)
         cmocka_unit_test(a_drain_into_full_disks_loses_nothing),
         cmocka_unit_test(a_new_node_relieves_full_replicas_that_differ),
         cmocka_unit_test(a_full_replica_does_not_block_the_drain_of_another_node),
+        cmocka_unit_test(a_replica_that_is_down_does_not_block_the_drain_of_another_node),
         cmocka_unit_test(a_forwarded_write_avoids_a_voter_that_has_no_room_for_it),
         cmocka_unit_test(shards_stay_spread_over_uneven_data_centers),
         cmocka_unit_test(a_replica_counts_in_the_data_center_that_it_has_restarted_in),
