@@ -21,7 +21,10 @@ bool job_start(request_t *request, void *(*run)(void *request))
     pthread_attr_destroy(&detached);
     if (failed != 0) {
         http_leave(http);
-        request_not_started(request, CAKE_EBUSY);
+        request->answer.err = CAKE_EBUSY;
+        snprintf(request->answer.message, sizeof request->answer.message,
+                 "this node lacks the memory or a thread for the request; try again later");
+        request_resume(request);
     }
     return failed == 0;
 }
