@@ -419,7 +419,7 @@ static void impose(voting_t *voting, const char *nodes, cake__move_phase_t phase
     cake__buf_free(&bytes);
 }
 
-/* Separates these nodes from the other nodes, and mends all other links. */
+/* Separates these nodes from the other nodes, and repairs all other links. */
 static void split_off(voting_t *voting, const char *nodes)
 {
     for (int a = 1; a <= 4; a++) {
