@@ -7,6 +7,7 @@
 #include "store/replicas/features.h"
 #include "store/replicas/peers.h"
 #include "store/sharding/route.h"
+#include "store/writing/write.h"
 
 #define REQUEST_MS 15000u
 #define RETRY_MS   60000u /* A request is repeated for this long, so a load survives the restart of a node. */
@@ -233,23 +234,36 @@ int cake__transfer_read(cake__transfer_t *transfer, cake__store_shard_t *shard, 
     return err;
 }
 
+/* A round takes records for about half of the memory that the store grants its pending writes. */
+static int write_round(call_t *call, cake__sharded_t *keyspace, cake__reader_t *reader)
+{
+    const size_t limit = call->transfer->store->options.pending_bytes / 2;
+    cake__page_record_t record;
+    for (size_t bytes = 0; bytes <= limit && cake__get_page_record(reader, &record);) {
+        cake__store_shard_t *shard = cake__shard_of_record(keyspace, record.key);
+        if (call->parts[shard->index].shard == NULL)
+            begin_part(&call->parts[shard->index], call, shard, CAKE__PAGE_LOAD);
+        cake__put_page_record(&call->parts[shard->index].body, &record);
+        bytes += sizeof(cake__write_item_t) + record.key.len + record.value.len;
+    }
+    const int err = reader->err != 0 ? reader->err : send_patiently(call, is_transient);
+    for (size_t i = 0; i < call->part_count; i++) {
+        cake__buf_free(&call->parts[i].body);
+        call->parts[i].shard = NULL;
+    }
+    return err;
+}
+
 int cake__transfer_write(cake__transfer_t *transfer, cake__sharded_t *keyspace, uint64_t load, cake_slice_t records)
 {
-    const cake_alloc_t *alloc = transfer->store->alloc;
     cake__reader_t reader = cake__reader(records.data, records.len);
     call_t call = {.transfer = transfer, .load = load, .part_count = keyspace->definition.shard_count};
-    if ((call.parts = cake__calloc(alloc, call.part_count, sizeof *call.parts)) == NULL)
+    if ((call.parts = cake__calloc(transfer->store->alloc, call.part_count, sizeof *call.parts)) == NULL)
         return CAKE_ENOMEM;
-    for (cake__page_record_t record; cake__get_page_record(&reader, &record);) {
-        cake__store_shard_t *shard = cake__shard_of_record(keyspace, record.key);
-        if (call.parts[shard->index].shard == NULL)
-            begin_part(&call.parts[shard->index], &call, shard, CAKE__PAGE_LOAD);
-        cake__put_page_record(&call.parts[shard->index].body, &record);
-    }
-    const int err = reader.err != 0 ? reader.err : send_patiently(&call, is_transient);
-    for (size_t i = 0; i < call.part_count; i++)
-        cake__buf_free(&call.parts[i].body);
-    cake__free(alloc, call.parts);
+    int err = 0;
+    while (err == 0 && !cake__reader_done(&reader))
+        err = write_round(&call, keyspace, &reader);
+    cake__free(transfer->store->alloc, call.parts);
     return err;
 }
 

@@ -289,6 +289,18 @@ static void a_copy_to_the_same_name_moves_hidden_documents(void **state)
     voting_close(&voting);
 }
 
+static void a_copy_fits_into_a_small_limit_for_pending_writes(void **state)
+{
+    voting_t voting = {.cluster.options.pending_bytes = 8192};
+    const cake_copy_options_t options = {.size = sizeof options, .from = "plain", .to = "ks"};
+    sharded_open(&voting, 3, 1, 3, NULL);
+    for (char key[2] = "0"; key[0] <= 'z'; key[0]++)
+        assert_int_equal(put(&voting, 1, "plain", key, 100), 0);
+    assert_int_equal(cake_keyspace_copy(node_at(&voting, 1), &options, NULL), 0);
+    assert_int_equal(stamp_of(&voting, 2, "ks", "z"), stamp_of(&voting, 2, "plain", "z"));
+    voting_close(&voting);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -298,6 +310,7 @@ int main(void)
         cmocka_unit_test(a_repeated_copy_keeps_a_write_that_has_raced_the_first_copy),
         cmocka_unit_test(a_node_with_an_outdated_plan_erases_no_keyspace),
         cmocka_unit_test(a_copy_to_the_same_name_moves_hidden_documents),
+        cmocka_unit_test(a_copy_fits_into_a_small_limit_for_pending_writes),
     };
     cmocka_set_test_filter(getenv("CAKE_TEST_ONLY"));
     return cmocka_run_group_tests(tests, NULL, NULL);

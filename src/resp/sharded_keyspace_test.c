@@ -232,7 +232,26 @@ static void on_put(const cake_result_t *result, void *arg)
     assert_int_equal(result->err, 0);
 }
 
-/* Every script appends to its key while the application overwrites that key. Conflicts lock the shards in turn. */
+typedef struct {
+    const cake_alloc_t *real;
+    const cake__isolation_t *isolation;
+    bool has_failed;
+} lock_failure_t;
+
+static void *fail_one_lock(void *arg, void *block, size_t size)
+{
+    lock_failure_t *failure = arg;
+    const cake__isolation_t *isolation = failure->isolation;
+    const bool is_lock = block == NULL && isolation->wanted_dbs != 0 && isolation->locks[0] == NULL;
+    assert_true(!is_lock || isolation->locked_shards[0] != NULL);
+    if (!is_lock || failure->has_failed)
+        return failure->real->resize(failure->real->ctx, block, size);
+    failure->has_failed = true;
+    return NULL;
+}
+
+/* Every script appends to its key while the application overwrites that key. Conflicts lock the shards in turn, and
+ * the first lock of each round gets no memory. */
 static void scripts_are_isolated_from_other_writers_of_their_shards(void **state)
 {
     static const char *const keys[] = {"a", "b", "c"};
@@ -240,21 +259,26 @@ static void scripts_are_isolated_from_other_writers_of_their_shards(void **state
     cake__buf_t scripts = {.alloc = &cake__libc_alloc};
     bool has_locked = false;
     open_site(&site, 1, 1);
+    cake_store_t *store = store_at(&site.voting, 1);
+    lock_failure_t failure = {.real = store->alloc, .isolation = &site.servers[1]->merging.isolation};
+    const cake_alloc_t failing = {fail_one_lock, &failure};
+    store->alloc = &failing;
     for (int i = 0; i < 3; i++)
         cake__put_text(&scripts, "EVAL \"redis.call('append', KEYS[1], '+') return 1\" 1 %s\n", keys[i]);
     for (int round = 0; round < 20; round++) {
+        failure.has_failed = false;
         client_send(&site.clients[1], cake__buf_slice(&scripts));
         for (site.clients[1].awaits = 3; !has_replies(&site.clients[1]);) {
             for (int i = 0; i < 3; i++)
-                assert_int_equal(cake_store_put_async(store_at(&site.voting, 1), "ks", cake_key_str(keys[i]), "x", 1,
-                                                      CAKE_NONE, on_put, NULL),
-                                 0);
+                assert_int_equal(
+                    cake_store_put_async(store, "ks", cake_key_str(keys[i]), "x", 1, CAKE_NONE, on_put, NULL), 0);
             cake__world_run_for(site.voting.cluster.world, CAKE_NS_PER_MS / 10);
             has_locked |= site.servers[1]->merging.isolation.locked_shards[0] != NULL;
         }
         assert_string_equal(receive(&site.clients[1], 3), ":1\r\n:1\r\n:1\r\n");
     }
     assert_true(has_locked);
+    store->alloc = failure.real;
     cake__buf_free(&scripts);
     pass_ms(&site.voting, 1000);
     close_site(&site);

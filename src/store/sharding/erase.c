@@ -67,6 +67,7 @@ static void on_written(cake__task_t *task, int err)
 
 static void submit(erasure_t *erasure, size_t meta_count)
 {
+    cake__held_t *held = erasure->held;
     erasure->task = (cake__task_t){.finish = on_written,
                                    .metas = erasure->metas.writes,
                                    .meta_count = meta_count,
@@ -74,7 +75,7 @@ static void submit(erasure_t *erasure, size_t meta_count)
                                    .row_count = erasure->count,
                                    .is_apart = true,
                                    .may_overdraw = true};
-    cake__lane_submit(erasure->held->lane, &erasure->task);
+    cake__lane_submit(held->lane, &erasure->task);
 }
 
 static int on_row(void *arg, const cake_row_t *row)

@@ -271,9 +271,11 @@ static void request_locks(cake__merging_t *merging)
             continue;
         const cake__resp_db_t *shard = isolation->locked_shards[db] = isolation->wanted_shards[db];
         const cake__resp_db_t *target = shard != NULL ? shard : &merging->context->dbs[db];
-        isolation->wanted_shards[db] = NULL;
         isolation->locks[db] = cake__keyspace_lock(merging->store, target->keys.name, on_granted, merging);
-        isolation->pending_locks += isolation->locks[db] != NULL;
+        if (isolation->locks[db] != NULL) {
+            isolation->wanted_shards[db] = NULL;
+            isolation->pending_locks++;
+        }
     }
 }
 

@@ -64,11 +64,10 @@ void cake__parts_assign(cake__merging_t *merging)
         const cake__session_t *session = CAKE_CONTAINER_OF(link, cake__session_t, queue_link);
         const cake__proxy_state_t *proxy = &session->merging->proxy;
         cake__step_part_t **part = &session->merging->part;
-        if (cake__is_proxy(session) != cake__is_proxy(first))
-            *part = NULL;
-        else if (!cake__is_proxy(session) || session == first)
+        const bool is_like_first = cake__is_proxy(session) == cake__is_proxy(first);
+        if (session == first || (is_like_first && !cake__is_proxy(session)))
             *part = &step->parts.first;
-        else if (has_one_part || needs_whole_step(session))
+        else if (!is_like_first || has_one_part || needs_whole_step(session))
             *part = NULL;
         else
             *part = proxy->db->merging->part != NULL ? proxy->db->merging->part : give_shard(add_part(merging), proxy);
