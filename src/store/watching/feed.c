@@ -275,6 +275,7 @@ static void take_batch(part_t *part, const cake__forward_outcome_t *outcome)
 {
     const cake__peer_t *peer = cake__peer_find(part->feed->store, outcome->node_id);
     part->run = peer != NULL ? peer->actor : 0;
+    part->token = 0; /* If the batch is abandoned halfway, the position is ahead of the previous relay. */
     cake__put_bytes(&part->batch, outcome->body.data, outcome->body.len);
     part->reader = cake__reader(part->batch.data, part->batch.len);
     if (part->batch.len == 0) {
