@@ -77,8 +77,11 @@ bool cake__is_step_over(cake__trial_t *trial, char *why, size_t size)
         }
         if (is_as_it_should(op))
             continue;
-        trial->is_step_late |= may_be_late && is_late(op);
-        if (!may_be_late || !is_late(op))
+        /* A forwarded request can share a connection attempt that has started during the faults. */
+        const bool is_unreachable = op->err == CAKE_ENOTENOUGHNODES && !cake__has_run_locally(op);
+        const bool is_excused = may_be_late && (is_late(op) || is_unreachable);
+        trial->is_step_late |= is_excused;
+        if (!is_excused)
             cake__violation(trial, "levels", "operation %u at %s on node %u returned %s although there was no fault", i,
                             level, op->node_id, op->err == 0 ? "ok" : cake_err_name(op->err));
     }
