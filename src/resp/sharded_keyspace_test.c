@@ -235,23 +235,25 @@ static void on_put(const cake_result_t *result, void *arg)
 typedef struct {
     const cake_alloc_t *real;
     const cake__isolation_t *isolation;
-    bool has_failed;
+    size_t lock_size;
+    int failures;
 } lock_failure_t;
 
-static void *fail_one_lock(void *arg, void *block, size_t size)
+static void *fail_locks(void *arg, void *block, size_t size)
 {
     lock_failure_t *failure = arg;
     const cake__isolation_t *isolation = failure->isolation;
     const bool is_lock = block == NULL && isolation->wanted_dbs != 0 && isolation->locks[0] == NULL;
     assert_true(!is_lock || isolation->locked_shards[0] != NULL);
-    if (!is_lock || failure->has_failed)
+    failure->lock_size = is_lock && failure->lock_size == 0 ? size : failure->lock_size;
+    if (!is_lock || size != failure->lock_size || failure->failures == 4)
         return failure->real->resize(failure->real->ctx, block, size);
-    failure->has_failed = true;
+    failure->failures++;
     return NULL;
 }
 
 /* Every script appends to its key while the application overwrites that key. Conflicts lock the shards in turn, and
- * the first lock of each round gets no memory. */
+ * the first four requests for a lock get no memory. */
 static void scripts_are_isolated_from_other_writers_of_their_shards(void **state)
 {
     static const char *const keys[] = {"a", "b", "c"};
@@ -261,12 +263,11 @@ static void scripts_are_isolated_from_other_writers_of_their_shards(void **state
     open_site(&site, 1, 1);
     cake_store_t *store = store_at(&site.voting, 1);
     lock_failure_t failure = {.real = store->alloc, .isolation = &site.servers[1]->merging.isolation};
-    const cake_alloc_t failing = {fail_one_lock, &failure};
+    const cake_alloc_t failing = {fail_locks, &failure};
     store->alloc = &failing;
     for (int i = 0; i < 3; i++)
         cake__put_text(&scripts, "EVAL \"redis.call('append', KEYS[1], '+') return 1\" 1 %s\n", keys[i]);
     for (int round = 0; round < 20; round++) {
-        failure.has_failed = false;
         client_send(&site.clients[1], cake__buf_slice(&scripts));
         for (site.clients[1].awaits = 3; !has_replies(&site.clients[1]);) {
             for (int i = 0; i < 3; i++)
