@@ -4,6 +4,7 @@
 #include <datacake/types.h>
 
 #include "cluster/sharded_test.h"
+#include "store/catching_up/want.h"
 
 #define KEYS 60
 
@@ -517,6 +518,24 @@ static void a_replica_counts_in_the_data_center_that_it_has_restarted_in(void **
     voting_close(&voting);
 }
 
+static int want_later(void *store)
+{
+    cake__held_t *keyspace;
+    assert_int_equal(cake__keyspace_find(store, cake__slice_str("later"), true, &keyspace), 0);
+    return cake__want(keyspace, 2, cake__keyspace_context(keyspace), 60000, CAKE__WANT_FORCED);
+}
+
+static void a_keyspace_that_becomes_sharded_starts_no_session(void **state)
+{
+    voting_t voting = {0};
+    sharded_open(&voting, 3, 1, 3, NULL);
+    cake_store_t *store = store_at(&voting, 1);
+    assert_int_equal(cake__run_on_loop(store->env, want_later, store), 0);
+    assert_int_equal(create_keyspace(&voting, "later", 1, 3, NULL), 0);
+    assert_null(cake__keyspace_get(store, cake__slice_str("later"))->wants);
+    voting_close(&voting);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -536,6 +555,7 @@ int main(void)
         cmocka_unit_test(a_forwarded_write_avoids_a_voter_that_has_no_room_for_it),
         cmocka_unit_test(shards_stay_spread_over_uneven_data_centers),
         cmocka_unit_test(a_replica_counts_in_the_data_center_that_it_has_restarted_in),
+        cmocka_unit_test(a_keyspace_that_becomes_sharded_starts_no_session),
     };
     cmocka_set_test_filter(getenv("CAKE_TEST_ONLY"));
     return cmocka_run_group_tests(tests, NULL, NULL);

@@ -174,8 +174,10 @@ static void follow(cake_store_t *store, const cake__store_plan_t *plan, cake__sh
     __atomic_store_n(&store->sharded, keyspaces, __ATOMIC_RELEASE);
     for (size_t i = 0; i < plan->keyspace_count; i++) {
         cake__held_t *hidden = cake__keyspace_get(store, cake__slice_str(plan->keyspaces[i].name));
-        if (hidden != NULL)
-            cake__keyspace_unlist(hidden);
+        if (hidden == NULL)
+            continue;
+        cake__keyspace_unlist(hidden);
+        cake__wants_free(hidden); /* No peer serves it anymore. */
     }
     for (size_t number = 0; number < plan->layout_count; number++) {
         if (shards[number]->layout.epoch != plan->layouts[number].epoch)
