@@ -394,6 +394,16 @@ static void rest(cake__from_watch_t *watch)
     }
 }
 
+/* A purge that started before the watch may have erased rows of the fetch. Its commit notes such a loss only if the
+ * round has not passed those records. */
+static bool awaits_purge(const cake__from_watch_t *watch)
+{
+    size_t erases = 0;
+    if (watch->row_count < watch->fetch_count && watch->keyspace->change != NULL)
+        (void)cake__change_erases(watch->keyspace->change, &erases);
+    return erases > 0;
+}
+
 void cake__from_watch_pump(void *arg)
 {
     cake__from_watch_t *watch = arg;
@@ -412,6 +422,10 @@ void cake__from_watch_pump(void *arg)
     }
     if (watch->state == CAKE__WATCH_LIVE || watch->feed != NULL)
         return;
+    if (awaits_purge(watch)) { /* The commit wakes the watch, but a failed batch does not. */
+        cake__timer_arm_ms(store->env, &watch->timer, RETRY_MS);
+        return;
+    }
     if (watch->relay.step != NULL)
         store->env->ops->defer(store->env, watch->relay.step);
     if (watch->fetch_count > 0)
