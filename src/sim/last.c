@@ -49,6 +49,18 @@ static bool is_late(const cake__op_t *op)
     return op->err == CAKE_ECONSISTENCY || op->err == CAKE_ETIMEDOUT || (is_late_forward && !cake__has_run_locally(op));
 }
 
+/* During a move, the current and the next replicas count together for the levels one to three. */
+static bool has_met_move(const cake__op_t *op)
+{
+    if (op->trial->shards == NULL)
+        return false;
+    const cake__observed_shard_t *shard = cake__shard_of_key(op->trial, op->keyspace, op->keys[0]);
+    unsigned voters = 0;
+    for (size_t i = 0; i < CAKE__TRIAL_NODES_MAX; i++)
+        voters += shard->voter_until_ns[i] >= op->issued_ns;
+    return voters > shard->space->replicas || shard->layout.count > shard->space->replicas;
+}
+
 static bool is_as_it_should(const cake__op_t *op)
 {
     const cake__trial_t *trial = op->trial;
@@ -59,9 +71,11 @@ static bool is_as_it_should(const cake__op_t *op)
     bool has_time = has_room && trial->plan.timeout_ms * CAKE_NS_PER_MS > ways * trial->plan.latency_max_ns;
     if (op->err == CAKE_EBUSY && trial->plan.pending_bytes != 0)
         return true; /* all come at once, which may be too many */
+    const bool is_ok = op->err == 0 || (op->err == CAKE_ENOTFOUND && op->kind == CAKE__OP_GET_AT);
     if (!has_others)
-        return op->err == CAKE_ENOTENOUGHNODES || (trial->shards != NULL && is_late(op) && !has_time);
-    return op->err == 0 || (op->err == CAKE_ENOTFOUND && op->kind == CAKE__OP_GET_AT) || (is_late(op) && !has_time);
+        return op->err == CAKE_ENOTENOUGHNODES || (is_ok && has_met_move(op)) ||
+               (trial->shards != NULL && is_late(op) && !has_time);
+    return is_ok || (is_late(op) && !has_time);
 }
 
 bool cake__is_step_over(cake__trial_t *trial, char *why, size_t size)
