@@ -10,6 +10,7 @@
 #include "store/documents/clearing.h"
 #include "store/documents/expiry.h"
 #include "store/documents/keyspace.h"
+#include "store/replicas/peers.h"
 #include "store/writing/write.h"
 
 #include <stdio.h>
@@ -20,6 +21,18 @@ static bool is_quiet(const cake_store_t *store)
     bool is_ending = expiry->count > 0 && expiry->deadlines[0].at / 2 <= cake__wall_ms(store->env);
     return !is_ending && cake__list_is_empty(&store->writing->calls) && store->wants->pulls_running == 0 &&
            cake__list_is_empty(&store->wants->sources) && cake__list_is_empty(&store->clearings->burying);
+}
+
+/* A node that was stopped and removed still counts until the failure detector declares it dead. */
+static bool counts_removed_node(const cake_store_t *store)
+{
+    CAKE_LIST_FOR_EACH(link, &store->peers->all)
+    {
+        const cake__peer_t *peer = CAKE_CONTAINER_OF(link, cake__peer_t, link);
+        if (!peer->is_replica && peer->has_store && cake__peer_has_vote(peer))
+            return true;
+    }
+    return false;
 }
 
 bool cake__is_converged(cake__trial_t *trial, char *why, size_t size)
@@ -41,6 +54,10 @@ bool cake__is_converged(cake__trial_t *trial, char *why, size_t size)
         if (!cake__node_is_ready(node)) {
             snprintf(why, size, "node %u %s", (unsigned)node->id,
                      node->store->is_joined ? "does not know all replicas" : "has not joined");
+            return false;
+        }
+        if (counts_removed_node(node->store)) {
+            snprintf(why, size, "node %u counts a node that is no replica", (unsigned)node->id);
             return false;
         }
         if (node->store->is_alone) {
