@@ -4,6 +4,7 @@
 #include <stdlib.h>
 
 #include "store/frontend.h"
+#include "store/watching/feed.h"
 #include "store/watching/watch.h"
 
 #define KEYS 60
@@ -272,6 +273,76 @@ static void a_damaged_or_foreign_position_is_rejected(void **state)
     voting_close(&voting);
 }
 
+typedef struct {
+    follower_t follower;
+    const cake_alloc_t *real;
+    bool has_failed;
+} starved_t;
+
+/* The first allocation after the second change is for the position of the third change. */
+static void *fail_after_two_changes(void *arg, void *block, size_t size)
+{
+    starved_t *starved = arg;
+    if (block != NULL || starved->follower.changes < 2 || starved->has_failed)
+        return starved->real->resize(starved->real->ctx, block, size);
+    starved->has_failed = true;
+    return NULL;
+}
+
+static bool has_starved(void *arg)
+{
+    return ((starved_t *)arg)->has_failed;
+}
+
+static void put_version(voting_t *voting, int id, uint8_t key, uint8_t version, cake_consistency_t level)
+{
+    assert_int_equal(cake_store_put(store_at(voting, id), "ks", cake_key_bytes(&key, 1), &version, 1, level), 0);
+}
+
+static void refuse_fetches(voting_t *voting, int id, bool refuses)
+{
+    store_at(voting, id)->sharding->forwarding->handlers[CAKE__FORWARD_WATCH].fn = refuses ? NULL : cake__serve_fetch;
+}
+
+/* The first voter's relay keeps version 2 while the follower receives version 3 from the second voter. */
+static void a_batch_that_is_abandoned_halfway_invalidates_the_previous_relay(void **state)
+{
+    voting_t voting = {0};
+    starved_t starved = {0};
+    const cake_alloc_t failing = {fail_after_two_changes, &starved};
+    sharded_open(&voting, 3, 1, 2, NULL);
+    const cake__layout_t *layout = &sharded_at(&voting, 1)->shards[0].layout;
+    const int reader = 6 - layout->members[0].node_id - layout->members[1].node_id;
+    starved.real = store_at(&voting, reader)->alloc;
+    store_at(&voting, reader)->alloc = &failing;
+    write_key(&voting, 0, 1, 0);
+    follow(&voting, reader, &starved.follower, 1000, false);
+    pass_ms(&voting, 300);
+    int first = 1;
+    while (store_at(&voting, first)->watching->relays_by_key.count == 0)
+        first++;
+    const int second = 6 - reader - first;
+
+    refuse_fetches(&voting, first, true);
+    refuse_fetches(&voting, second, true);
+    put_version(&voting, second, 0, 2, CAKE_ALL);
+    cake__world_cut_both(voting.cluster.world, (uint32_t)first, (uint32_t)second, true);
+    put_version(&voting, second, 0, 3, CAKE_NONE);
+    put_version(&voting, second, 1, 1, CAKE_NONE);
+    refuse_fetches(&voting, second, false);
+    assert_true(cake__world_run_until(voting.cluster.world, has_starved, &starved,
+                                      cake__world_now_ns(voting.cluster.world) + 20 * SECOND_NS));
+    refuse_fetches(&voting, first, false);
+    refuse_fetches(&voting, second, true);
+    pass_ms(&voting, 3000);
+    cake__world_cut_both(voting.cluster.world, (uint32_t)first, (uint32_t)second, false);
+    pass_ms(&voting, 20000);
+    assert_int_equal(starved.follower.versions[0], 3);
+    assert_int_equal(starved.follower.versions[1], 1);
+    cake_watch_stop(starved.follower.watch);
+    voting_close(&voting);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -283,6 +354,7 @@ int main(void)
         cmocka_unit_test(other_shards_continue_while_one_is_down),
         cmocka_unit_test(the_relays_of_a_restarted_node_delay_no_purge),
         cmocka_unit_test(a_damaged_or_foreign_position_is_rejected),
+        cmocka_unit_test(a_batch_that_is_abandoned_halfway_invalidates_the_previous_relay),
     };
     cmocka_set_test_filter(getenv("CAKE_TEST_ONLY"));
     return cmocka_run_group_tests(tests, NULL, NULL);

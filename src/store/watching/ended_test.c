@@ -1,5 +1,6 @@
 /* Promises to several readers of a keyspace when the time of a document comes. */
 #include "store/cluster_test.h"
+#include "store/documents/keyspace.h"
 #include "store/documents/wipe.h"
 
 typedef struct reader {
@@ -100,11 +101,79 @@ static void what_a_wipe_has_taken_is_not_told_as_empty(void **state)
     cluster_close(&cluster);
 }
 
+/* These operations of an environment run the first batch that erases a row, but withhold its result. */
+typedef struct {
+    cake_env_ops_t ops;
+    const cake_env_ops_t *real;
+    cake__held_t *keyspace;
+    cake_work_t *purge;
+} delay_t;
+
+static delay_t delay;
+
+static void withhold_purge(cake_lane_t *lane, cake_work_t *work)
+{
+    size_t erases = 0;
+    if (delay.purge == NULL && delay.keyspace->change != NULL)
+        (void)cake__change_erases(delay.keyspace->change, &erases);
+    if (erases == 0) {
+        delay.real->lane_submit(lane, work);
+        return;
+    }
+    delay.purge = work;
+    work->run(work->arg);
+}
+
+static bool is_purging(void *arg)
+{
+    return delay.purge != NULL;
+}
+
+static int finish_purge(void *arg)
+{
+    delay.purge->done(delay.purge->arg);
+    return 0;
+}
+
+static void a_watch_that_resumes_during_a_purge_is_reset(void **state)
+{
+    cluster_t cluster = {0};
+    reader_t reader = {0};
+    cluster_make_new(&cluster, 1, 653);
+    cake_storage_ops_t storage_ops = *cluster.members[1].storage->ops;
+    storage_ops.flags &= ~CAKE_STORAGE_INLINE;
+    cluster.members[1].storage->ops = &storage_ops;
+    cluster.members[1].has_no_seeds = true;
+    cluster_start(&cluster, 1);
+    cluster_wait(&cluster, cluster_has_joined, 20000);
+    cake_store_t *store = cluster.members[1].store;
+    assert_int_equal(put_text(&cluster, 1, "a", "value", CAKE_NONE), 0);
+    watch(&cluster, &reader);
+    assert_int_equal(cake_watch_position(reader.watch, &reader.position), 0);
+    cake_watch_stop(reader.watch);
+    assert_int_equal(cake_store_del(store, "ks", cake_key_str("a"), CAKE_NONE), 0);
+
+    delay = (delay_t){*store->env->ops, store->env->ops, cake__keyspace_get(store, cake__slice_str("ks")), NULL};
+    delay.ops.lane_submit = withhold_purge;
+    store->env->ops = &delay.ops;
+    assert_true(
+        cake__world_run_until(cluster.world, is_purging, NULL, cake__world_now_ns(cluster.world) + 60 * SECOND_NS));
+    store->env->ops = delay.real;
+    watch(&cluster, &reader);
+    assert_int_equal(cake__run_on_loop(store->env, finish_purge, NULL), 0);
+    cake__world_run_for(cluster.world, SECOND_NS);
+    assert_int_equal(reader.ends, 1);
+    cake_watch_stop(reader.watch);
+    cake_position_free(&reader.position);
+    cluster_close(&cluster);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(who_was_ended_is_told_nothing_until_it_comes_back),
         cmocka_unit_test(what_a_wipe_has_taken_is_not_told_as_empty),
+        cmocka_unit_test(a_watch_that_resumes_during_a_purge_is_reset),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }
