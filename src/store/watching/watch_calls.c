@@ -66,13 +66,11 @@ int cake__from_watch_follow_shards(cake__from_watch_t *watch)
 
 /* ---- Opening ----------------------------------------------------------------------------------------------------- */
 
-int cake__from_watch_open(cake__held_t *keyspace, const cake_watch_options_t *options, cake_change_fn fn, void *arg,
-                          cake__from_watch_t **out)
+/* Takes ownership of a zeroed watch, and frees it after an error. */
+static int start_watch(cake__from_watch_t *watch, cake__held_t *keyspace, const cake_watch_options_t *options,
+                       cake_change_fn fn, void *arg)
 {
     cake_store_t *store = keyspace->store;
-    cake__from_watch_t *watch = cake__calloc(store->alloc, 1, sizeof *watch);
-    if (watch == NULL)
-        return CAKE_ENOMEM;
     watch->base = (cake_watch_t){store->env, stop_watch};
     watch->keyspace = keyspace;
     watch->state = CAKE__WATCH_BEHIND;
@@ -98,8 +96,17 @@ int cake__from_watch_open(cake__held_t *keyspace, const cake_watch_options_t *op
     }
     cake__list_push_back(&keyspace->watches, &watch->link);
     cake__from_watch_wake(watch);
-    *out = watch;
     return 0;
+}
+
+int cake__from_watch_open(cake__held_t *keyspace, const cake_watch_options_t *options, cake_change_fn fn, void *arg,
+                          cake__from_watch_t **out)
+{
+    cake__from_watch_t *watch = cake__calloc(keyspace->store->alloc, 1, sizeof *watch);
+    const int err = watch == NULL ? CAKE_ENOMEM : start_watch(watch, keyspace, options, fn, arg);
+    if (err == 0)
+        *out = watch;
+    return err;
 }
 
 typedef struct {
@@ -107,7 +114,7 @@ typedef struct {
     cake_watch_options_t options;
     cake_change_fn fn;
     void *arg;
-    bool may_wait;
+    bool may_wait, is_started;
     cake__from_watch_t *watch;
     cake_watch_t **out;
 } opening_t;
@@ -120,8 +127,9 @@ static int add_watch(void *arg)
     if (cake__store_is_stopping(store))
         return CAKE_ECLOSED;
     int err = cake__keyspace_find(store, cake__slice_str(opening->options.keyspace), true, &keyspace);
+    opening->is_started = err == 0;
     if (err == 0)
-        err = cake__from_watch_open(keyspace, &opening->options, opening->fn, opening->arg, &opening->watch);
+        err = start_watch(opening->watch, keyspace, &opening->options, opening->fn, opening->arg);
     if (err != 0)
         return err;
     cake__feed_options_t options = resume_feed(opening->watch);
@@ -152,8 +160,11 @@ int cake_store_watch_from(cake_store_t *store, const cake_watch_options_t *given
         return err;
     options->only_new &= options->position.len == 0;
     opening.may_wait = !store->env->ops->on_loop(store->env);
-    err = cake__store_run(store, add_watch, &opening);
-    if (err == 0 && options->only_new)
+    opening.watch = cake__calloc(store->alloc, 1, sizeof *opening.watch);
+    err = opening.watch == NULL ? CAKE_ENOMEM : cake__store_run(store, add_watch, &opening);
+    if (!opening.is_started)
+        cake__free(store->alloc, opening.watch);
+    else if (err == 0 && options->only_new)
         cake__feeds_await(store, opening.watch);
     cake__store_leave(store);
     return err;
