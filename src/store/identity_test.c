@@ -53,7 +53,7 @@ static void names_both_formats(void **state)
     const cake_meta_write_t newer = {cake__slice_str("identity"), cake__slice("\7\1\0\0", 4)};
     assert_int_equal(open_elsewhere(&newer), CAKE_EVERSION);
     assert_non_null(strstr(said, "format 7"));
-    assert_non_null(strstr(said, "format 2"));
+    assert_non_null(strstr(said, "format 3"));
 }
 
 int main(void)
