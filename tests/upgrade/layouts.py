@@ -13,6 +13,7 @@ import sys
 GROWN: dict[str, str] = {
     "cake_sim_result": "cake_sim_run, cake_sim_shrink and cake_sim_draw_svg have new names; callbacks get a pointer",
     "cake_change": "callbacks get a pointer to one",
+    "cake_damage": "the callback found gets a pointer to one",
     "cake_entry": "the callback apply gets a pointer to one",
     "cake_group_state": "callbacks and reports get a pointer to one",
     "cake_member": "cake_node_members; watchers get a pointer to one",
