@@ -31,6 +31,8 @@ def test_a_released_node_is_an_acceptor_but_holds_no_replica(cluster):
     wait_for_voters([two, three], 1)
     four = GroupNode(cluster).start()
     wait_for_voters([two, three, four], 1)
+    for _ in range(2):  # The first write commits the joint configuration, and the second one commits its end.
+        two.write(0, b"first")
 
     # Without node 3, a new group can be created only with the vote of the released acceptor.
     three.kill()
