@@ -46,7 +46,7 @@ def deliver(node: Node, lock: datacake.Lock, stopping: threading.Event) -> None:
             return
         # The loop reads only the local copy. The quorum read notices if an earlier sender has deleted the message.
         if message := messages.entry(key, level=Level.QUORUM):
-            print(f"node {node.id} delivered: {message.value}", flush=True)
+            print(f"node {node.id} delivered: {message.value}\n", end="", flush=True)
             messages.delete(key)
 
 
@@ -80,7 +80,7 @@ def main(node_id: int) -> None:
     with Node(node_id, ADDRESSES[node_id - 1], seeds=ADDRESSES, data=f"node{node_id}") as node:
         node.wait_ready()
         node.add_extension(Outbox())
-        print(f"node {node_id} is ready", flush=True)
+        print(f"node {node_id} is ready\n", end="", flush=True)  # One write keeps the line whole in a shared log.
         signal.pause()
 
 
