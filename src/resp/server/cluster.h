@@ -68,8 +68,9 @@ bool cake__cluster_is_mapped_elsewhere(cake__resp_context_t *context, uint16_t l
 
 /* ---- cluster_routing.c. The dispatcher calls the first three functions in this order. ---------------------------- */
 
-/* Replaces the parsed command if the Cluster port gives it another meaning. */
-void cake__cluster_rewrite(cake__resp_request_t *request);
+/* Replaces the parsed command if the Cluster port gives it another meaning. A command that the user may not run stays
+ * as the client sent it, so that the checks deny it. has_started says that the command has already passed them. */
+void cake__cluster_rewrite(cake__session_t *session, bool has_started);
 /* Sees a command that has passed all checks, like `intercept` of cake__mode_t. */
 cake__outcome_t cake__cluster_intercept(cake__resp_call_t *call);
 /* Replaces an error reply that Cluster clients would misunderstand. */

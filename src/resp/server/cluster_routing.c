@@ -1,5 +1,6 @@
 /* cluster_routing.c decides which commands of the Cluster port this node runs, and adapts them to Cluster clients. */
 #include "resp/server/server.h"
+#include "resp/session/rights.h"
 #include "storage/storage.h"
 
 #define REDIRECTED_MS 10000u /* The pipeline of a client that has received MOVED is checked for this long. */
@@ -33,17 +34,32 @@ static void lift_subcommand(cake__resp_request_t *request)
     memmove(&request->argv[1], &request->argv[2], (request->argc - 1) * sizeof *request->argv);
 }
 
-/* The other databases are invisible on this port, so FLUSHALL must not empty them. */
-void cake__cluster_rewrite(cake__resp_request_t *request)
+/* The other databases are invisible on this port, and FLUSHDB does not involve their shards. The leader would deny
+ * FLUSHDB to a user who may run only FLUSHALL, so that user's command stays, and has_one_db limits it to database 0. */
+static void narrow_flush(cake__session_t *session)
 {
+    const cake_slice_t name = cake__slice_str("flushdb");
+    if (cake__would_have_rights(session, &name, 1))
+        session->request.argv[0] = name;
+}
+
+void cake__cluster_rewrite(cake__session_t *session, bool has_started)
+{
+    cake__resp_request_t *request = &session->request;
     const cake_slice_t name = request->argv[0];
     if (name.len < strlen("cluster"))
         return;
-    if (cake__arg_is(name, "flushall"))
-        request->argv[0] = cake__slice_str("flushdb");
-    else if (cake__arg_is(name, "cluster") && request->argc > 1)
+    const bool flushes = cake__arg_is(name, "flushall");
+    const bool lifts = cake__arg_is(name, "cluster") && request->argc > 1;
+    const bool loads = cake__arg_is(name, "function") && (request->argc == 3 || request->argc == 4);
+    if (!(flushes || lifts || loads) ||
+        !(has_started || cake__would_have_rights(session, request->argv, request->argc)))
+        return;
+    if (flushes)
+        narrow_flush(session);
+    else if (lifts)
         lift_subcommand(request);
-    else if (cake__arg_is(name, "function") && (request->argc == 3 || request->argc == 4))
+    else
         make_idempotent(request);
 }
 

@@ -124,6 +124,27 @@ static void a_key_cannot_leave_database_0(void **state)
     close_with_client(&site, &client);
 }
 
+static void flushall_is_authorized_under_its_own_name(void **state)
+{
+    site_t site = {.cluster_nodes = 1 << 1, .is_sharded = true, .has_second_db = true};
+    client_t client, plain;
+    open_site(&site);
+    wait_ms(&site.test, 10000);
+    client_open(&client, &site.test.voting.cluster, 1);
+    client_open(&plain, &site.test.voting.cluster, 2);
+    assert_answer(&plain, "MSET a 1 b 1 c 1\r\nSELECT 1\r\nSET a 1", OK OK OK);
+    assert_answer(&plain, "ACL SETUSER app on >word ~* +@all -flushall", OK);
+    assert_answer(&client, "AUTH app word", OK);
+    assert_contains(&client, "FLUSHALL", "no permissions to run the 'flushall' command");
+    assert_answer(&client, "EXISTS a b c", ":3\r\n");
+    assert_answer(&plain, "ACL SETUSER app +flushall -flushdb", OK);
+    assert_answer(&client, "FLUSHALL", OK);
+    assert_answer(&client, "EXISTS a b c", ":0\r\n");
+    assert_answer(&plain, "DBSIZE", ":1\r\n");
+    client_close(&plain);
+    close_with_client(&site, &client);
+}
+
 static void get_slots(client_t *client)
 {
     cake__buf_clear(&client->in);
@@ -202,6 +223,7 @@ int main(void)
         cmocka_unit_test(a_node_without_a_majority_replies_clusterdown),
         cmocka_unit_test(the_primaries_cover_each_key_once_while_buckets_move),
         cmocka_unit_test(a_key_cannot_leave_database_0),
+        cmocka_unit_test(flushall_is_authorized_under_its_own_name),
         cmocka_unit_test(all_nodes_show_a_move_at_the_same_time),
         cmocka_unit_test(one_primary_delivers_each_keyspace_event),
     };

@@ -183,7 +183,7 @@ static cake__outcome_t run_command(cake__resp_client_t *client)
 {
     cake__session_t *session = &client->session;
     if (session->is_cluster)
-        cake__cluster_rewrite(&session->request);
+        cake__cluster_rewrite(session, find_owner(session) != NULL);
     cake__command_slot_t *slot = cake__command_slot_find(&session->context->runtime.table, session->request.argv[0]);
     const cake__command_t *command = slot == NULL ? NULL : slot->command;
     cake__resp_call_t call = cake__call_with(session, command, session->request.argv, session->request.argc);

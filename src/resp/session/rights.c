@@ -188,6 +188,13 @@ static bool changes_for_all(const cake__resp_call_t *call)
     return subcommand == NULL || (subcommand->flags & CMD_ADMIN) != 0;
 }
 
+/* CLUSTER itself needs no data, but two of its subcommands read keys. */
+static bool reads_slot(const cake__resp_call_t *call)
+{
+    return call->command->group == GROUP_CLUSTER &&
+           (cake__command_resolve(call->command, call->argv, call->argc)->flags & CMD_READONLY) != 0;
+}
+
 bool cake__has_rights(cake__resp_call_t *call, unsigned db)
 {
     const cake__session_t *session = cake__session_of(call);
@@ -201,7 +208,22 @@ bool cake__has_rights(cake__resp_call_t *call, unsigned db)
         return check_rules(call, session->access.user);
     if (changes_for_all(call))
         return cake__is_admin(call);
+    if (reads_slot(call))
+        return may(session, CAKE_ACCESS_READ, db, NO_KEY) || refuse_command(call);
     return !cake__needs_data(call->command) || cake__has_flag(call, CMD_INDIRECT) || may_use_keys(call, db);
+}
+
+bool cake__would_have_rights(cake__session_t *session, const cake_slice_t *argv, size_t argc)
+{
+    if (cake__has_all_rights(session))
+        return true;
+    cake__buf_t discarded = {.err = CAKE_ETOOBIG}; /* A buffer that has failed accepts no bytes. */
+    cake__resp_call_t call = cake__call_of(session, argv, argc);
+    call.reply.out = &discarded;
+    session->access.is_probing = true;
+    const bool has_rights = cake__has_rights(&call, session->state.db);
+    session->access.is_probing = false;
+    return has_rights;
 }
 
 static bool may_keep_channel(const cake__session_t *session, cake_slice_t name, bool is_pattern)

@@ -57,6 +57,8 @@ bool cake__may_see_db(const cake__session_t *session, unsigned db);
 bool cake__has_rights(cake__resp_call_t *call, unsigned db);
 bool cake__is_admin(cake__resp_call_t *call);
 bool cake__may_use_channel(cake__resp_call_t *call, unsigned rights, cake_slice_t name, bool is_pattern);
+/* Returns the verdict of cake__has_rights on a known command with a valid arity, without a reply or a log entry. */
+bool cake__would_have_rights(cake__session_t *session, const cake_slice_t *argv, size_t argc);
 /* Returns whether the user may still receive everything to which the session has subscribed. */
 bool cake__may_keep_subscriptions(const cake__session_t *session);
 
