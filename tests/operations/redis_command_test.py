@@ -177,6 +177,19 @@ def test_unsafe_settings_are_refused_and_change_nothing(cluster: Cluster) -> Non
     assert [path.name for path in cluster.dir.iterdir()] == ["redis.conf"]
 
 
+def test_a_private_socket_opens_no_port_without_authentication(cluster: Cluster) -> None:
+    conf, secret = "port 0\nunixsocket r.sock\nunixsocketperm 700\n", cluster.dir / "secret"
+    secret.touch(0o600)
+    secret.write_bytes(run_program(cluster.program, "keygen").out)
+    token, key = ("--http-token", secret), ("--cluster-key", secret)
+    refused(check(cluster, conf=conf), 2, "HTTP port", "--http-token and --cluster-key")
+    refused(check(cluster, conf=conf + "protected-mode no"), 2, "HTTP port")
+    refused(check(cluster, *key, conf=conf), 2, "HTTP port", "or --http-token (")
+    refused(check(cluster, *token, conf=conf), 2, "port for other nodes", "or --cluster-key (")
+    for flags in token + key, ("--requirepass", "secret"), ("--http", "1", "--listen", "2"), ("--redis", "1"):
+        assert check(cluster, *flags, conf=conf).status == 0, flags
+
+
 def test_the_files_of_redis_are_not_passed_over(cluster: Cluster) -> None:
     (cluster.dir / "appendonlydir").mkdir()
     (cluster.dir / "old.rdb").write_text("REDIS")

@@ -341,6 +341,24 @@ static int check_exposure(launch_t *launch, const char *flag, bool is_authentica
     return 0;
 }
 
+/* With port 0, the permissions of the Unix socket decide who may use the data. Every local user can reach a loopback
+ * port, so the HTTP port and the port for other nodes then need authentication, unless a flag asks for them. */
+static int check_socket_only(const launch_t *launch, bool is_http_authenticated)
+{
+    const args_t *args = &launch->args;
+    const bool is_http_open = !is_http_authenticated && !args_has(args, "http");
+    const bool is_listen_open = !are_nodes_authenticated(launch) && !args_has(args, "listen");
+    if (args_has(args, "redis") || args_has(args, "redis-cluster") || (!is_http_open && !is_listen_open))
+        return 0;
+    return fail(args, EXIT_USAGE,
+                "port 0 allows only the Unix socket, but every local user could read and change all data through the "
+                "%s; set requirepass, or %s (see: datacake help keygen)",
+                is_http_open ? "HTTP port" : "port for other nodes",
+                !is_listen_open ? "--http-token"
+                : is_http_open  ? "--http-token and --cluster-key"
+                                : "--cluster-key");
+}
+
 /* The server opens the Redis port last, when the node has already created its files and joined a cluster. */
 static int check_port_is_free(const launch_t *launch, const endpoint_t *redis)
 {
@@ -369,11 +387,14 @@ int launch_choose_addresses(launch_t *launch)
 {
     const args_t *args = &launch->args;
     const bool has_users = launch->front.users != NULL || args_has(args, "users");
+    const bool is_http_authenticated = has_users || args_has(args, "http-token");
     endpoint_t redis = {0};
     launch->front.trusts_network = strcmp(redis_conf_get(&launch->conf, SETTING_PROTECTED_MODE, "yes"), "no") == 0;
     int status = choose_seeds(launch);
     if (status == 0)
         status = choose_redis_address(launch, &redis);
+    if (status == 0)
+        status = check_socket_only(launch, is_http_authenticated);
     if (status == 0)
         status = check_exposure(launch, "redis", has_users, "--requirepass");
     if (status == 0)
@@ -387,7 +408,6 @@ int launch_choose_addresses(launch_t *launch)
     if (status == 0)
         status = derive_address(launch, "http", LOOPBACK, redis.port, HTTP_PORT_OFFSET);
     if (status == 0)
-        status =
-            check_exposure(launch, "http", has_users || args_has(args, "http-token"), "--requirepass or --http-token");
+        status = check_exposure(launch, "http", is_http_authenticated, "--requirepass or --http-token");
     return status != 0 ? status : check_port_is_free(launch, &redis);
 }
