@@ -2,6 +2,9 @@
  * access, and the table in this file says what that kind requires of a user. */
 #include "users/users.h"
 
+#define LIBRARY_PREFIX "datacake."
+#define LOCKS_KEYSPACE "datacake.locks" /* This is CAKE_LOCKS, which belongs to a higher layer. */
+
 /* A scope says which of a user's restrictions apply. */
 typedef enum access_scope {
     SCOPE_NONE,     /* No restriction applies. */
@@ -45,10 +48,17 @@ static bool user_has_key(const cake_user_t *user, cake_slice_t key)
     return user->prefix_count == 0;
 }
 
+/* A function runs with the rights of its caller, so a user who could replace it would gain those rights. The keyspaces
+ * of the library describe the cluster itself, such as its groups. Only the locks among them belong to clients. */
+static bool is_written_by_admins(const char *keyspace)
+{
+    return strcmp(keyspace, CAKE_FUNCTIONS_KEYSPACE) == 0 ||
+           (strncmp(keyspace, LIBRARY_PREFIX, strlen(LIBRARY_PREFIX)) == 0 && strcmp(keyspace, LOCKS_KEYSPACE) != 0);
+}
+
 static cake_permission_t rule_check(access_rule_t rule, const cake_user_t *user, const char *keyspace, cake_slice_t key)
 {
-    /* A function runs with the rights of its caller, so a user who could replace it would gain those rights. */
-    if ((rule.rights & CAKE_MAY_WRITE) != 0 && keyspace != NULL && strcmp(keyspace, CAKE_FUNCTIONS_KEYSPACE) == 0)
+    if ((rule.rights & CAKE_MAY_WRITE) != 0 && keyspace != NULL && is_written_by_admins(keyspace))
         rule.rights |= CAKE_MAY_ADMIN;
     const unsigned missing = rule.rights & ~user->rights;
     if (missing >= CAKE_MAY_ADMIN)

@@ -191,10 +191,25 @@ static void users_may_what_their_lines_say_whichever_allocation_fails(void **sta
     }
 }
 
+static void only_an_admin_writes_the_keyspaces_of_the_library(void **state)
+{
+    cake_users_t *users = parse("app " SECRET " read write\nanna " SECRET " admin\n");
+    const cake_user_t *app = cake_users_find(users, S("app")), *anna = cake_users_find(users, S("anna"));
+    const cake_slice_t key = S("datacake.redis");
+    assert_int_equal(cake_user_check(app, CAKE_ACCESS_WRITE, "datacake.groups", key), CAKE_DENIED_ADMIN);
+    assert_int_equal(cake_user_check(app, CAKE_ACCESS_UPDATE, "datacake.groups", key), CAKE_DENIED_ADMIN);
+    assert_int_equal(cake_user_check(app, CAKE_ACCESS_READ, "datacake.groups", key), CAKE_PERMITTED);
+    assert_int_equal(cake_user_check(app, CAKE_ACCESS_WRITE, "datacake.locks", key), CAKE_PERMITTED);
+    assert_int_equal(cake_user_check(app, CAKE_ACCESS_WRITE, "datacake", key), CAKE_PERMITTED);
+    assert_int_equal(cake_user_check(anna, CAKE_ACCESS_WRITE, "datacake.groups", key), CAKE_PERMITTED);
+    cake_users_release(users);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(only_its_password_logs_a_user_in),
+        cmocka_unit_test(only_an_admin_writes_the_keyspaces_of_the_library),
         cmocka_unit_test(a_user_goes_on_in_the_next_set_while_its_password_stays),
         cmocka_unit_test(errors_name_line_and_cause_and_no_password),
         cmocka_unit_test(users_may_what_their_lines_say_whichever_allocation_fails),
