@@ -44,7 +44,7 @@ static void refuse_shutdown(cake__resp_call_t *call)
 const cake__command_t cake__unsupported_commands[] = {
     {"bgrewriteaof", refuse_persistence, -1, CMD_READONLY, GROUP_UNSUPPORTED},
     {"failover", refuse_replication, -1, CMD_READONLY, GROUP_UNSUPPORTED},
-    {"migrate", refuse_migration, -1, CMD_READONLY, GROUP_UNSUPPORTED},
+    {"migrate", refuse_migration, -1, CMD_READONLY | CMD_SENSITIVE, GROUP_UNSUPPORTED},
     {"module", run_module, -1, CMD_READONLY, GROUP_UNSUPPORTED},
     {"psync", refuse_replication, -1, CMD_READONLY | CMD_NO_MULTI, GROUP_UNSUPPORTED},
     {"replicaof", refuse_replication, -1, CMD_READONLY, GROUP_UNSUPPORTED},
