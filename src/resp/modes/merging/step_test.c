@@ -305,6 +305,8 @@ static void tools_are_told_what_has_happened(void **state)
     assert_answer(client, "SENTINEL get-master-addr-by-name any", "*2\r\n$8\r\n10.0.0.1\r\n$4\r\n6379\r\n");
     assert_contains(client, "CONFIG SET requirepass x", "-ERR changing users requires registers");
     assert_contains(client, "SLOWLOG GET 1", "requirepass\r\n$10\r\n(redacted)");
+    assert_contains(client, "MIGRATE host 1 key 0 1 AUTH secret", "not supported");
+    assert_contains(client, "SLOWLOG GET 1", "(redacted)\r\n$10\r\n(redacted)\r\n$10\r\n(redacted)");
     assert_answer(client, "CLIENT KILL TYPE normal", ":1\r\n");
     assert_true(client_wait(monitor, client_is_closed));
 }
