@@ -111,10 +111,13 @@ class Operator:
         self.load.start()
 
     def upgrade(self) -> None:
-        _, install, wait = block("upgrade", "Upgrade a cluster", "apt").strip().splitlines()
+        safe_stop, install, wait = block("upgrade", "Upgrade a cluster", "apt").strip().splitlines()
         self.load.audit()
         for machine in self.random.sample(self.machines, len(self.machines)):
-            self.wait_for_old_safe_stop(machine)
+            if machine.status()["node"]["version"] == "0.3.0":
+                self.wait_for_old_safe_stop(machine)
+            else:
+                self.run(machine, safe_stop)
             self.run_with_safe_stop(machine, install)
             self.run(machine, wait)
             self.trust(machine)

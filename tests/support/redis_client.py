@@ -25,10 +25,13 @@ def connect(node: Node | int) -> socket.socket | None:
 
 
 class Client:
-    """One connection to a node, a port or a Unix socket. The constructor waits until the server has loaded its data."""
+    """One connection to a node, a port or a Unix socket, or on an open socket. The constructor waits until the server has
+    loaded its data."""
 
-    def __init__(self, node: Node | int | pathlib.Path, tls: ssl.SSLContext | None = None) -> None:
-        if isinstance(node, pathlib.Path):
+    def __init__(self, node: Node | int | pathlib.Path | socket.socket, tls: ssl.SSLContext | None = None) -> None:
+        if isinstance(node, socket.socket):
+            plain = node
+        elif isinstance(node, pathlib.Path):
             plain = socket.socket(socket.AF_UNIX)
             plain.settimeout(PATIENCE_S)
             plain.connect(str(node))

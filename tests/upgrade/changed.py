@@ -164,7 +164,10 @@ CHANGED_SINCE_0_3_0: list[Change] = [
     Change("access_test.py", "if listed != documented:", "if not listed >= documented:", "there are new commands"),
 ]
 
-CHANGES = {"0.1.0": CHANGED_SINCE_0_1_0, "0.2.0": CHANGED_SINCE_0_2_0, "0.3.0": CHANGED_SINCE_0_3_0}
+CHANGED_SINCE_0_4_0: list[Change] = []
+
+CHANGES = {"0.1.0": CHANGED_SINCE_0_1_0, "0.2.0": CHANGED_SINCE_0_2_0, "0.3.0": CHANGED_SINCE_0_3_0,
+           "0.4.0": CHANGED_SINCE_0_4_0}
 
 
 def apply_changes(tests: pathlib.Path, changes: list[Change]) -> None:

@@ -1,5 +1,6 @@
 #!/usr/bin/env python3
 """Upgrade tests for the consistent Redis databases that 0.3.0 added: their log, their snapshots and their backups.
+Version 0.3.0 stores the log and the snapshots in SQLite or LMDB, and later versions in segment files.
 
     DATACAKE_RELEASED=RELEASED_BIN_DIR consistent_test.py BIN_DIR [test...]"""
 import hashlib
@@ -128,6 +129,7 @@ def write_snapshot_and_log(node):
 
 def open_stored_data(cluster, storage):
     node, = start_released(cluster, 1, "--storage", storage)
+    has_segment_files = node.status()["node"]["version"] != "0.3.0"
     marks = write_snapshot_and_log(node)
     expected = read_everything(node, marks)
     assert expected[0, b"counter:shared"][0] == b"10" and min(expected[0, b"hash:shared", "fields"]) > 0
@@ -149,7 +151,11 @@ def open_stored_data(cluster, storage):
     node.stop()
     assert [path.name for path in (node.dir / "data/wal").glob("lane-*")] == ["lane-000.sqlite"]
     node.program = RELEASED
-    assert node.start(wait=False).process.wait(PATIENCE_S) != 0, "the released version opened the migrated files"
+    if has_segment_files:
+        assert_same(read_everything(node.start(), marks), expected, "after the downgrade")
+        node.stop()
+    else:
+        assert node.start(wait=False).process.wait(PATIENCE_S) != 0, "the released version opened the migrated files"
     node.program = DATACAKE
     assert_same(read_everything(node.start(), marks), expected, "after an attempt to downgrade")
 

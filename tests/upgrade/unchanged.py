@@ -1,4 +1,6 @@
-"""Exits with 0 if today's tree has a test with the same code as a released test. Usage: unchanged.py RELEASED_FILE
+"""Exits with 0 if today's tree has a test with the same code as a released test. Usage: unchanged.py RELEASED_TESTS FILE
+
+RELEASED_TESTS is the folder `tests` of the released version, and FILE is a test in that folder or below it.
 
 The code of a Python test includes the test modules that it imports. The comparison ignores in which file or folder the
 code is, and the modules that only start clusters and connect to them."""
@@ -32,14 +34,14 @@ def code_of(file: pathlib.Path, tests: pathlib.Path) -> set[str]:
     return code
 
 
-def is_unchanged(released: pathlib.Path) -> bool:
+def is_unchanged(released_tests: pathlib.Path, released: pathlib.Path) -> bool:
     todays = next((path for folder in FOLDERS if (path := TESTS / folder / released.name).exists()), None)
     if todays is None:
         return False
     if released.suffix != ".py":
         return released.read_bytes() == todays.read_bytes()
-    return code_of(released, released.parent) == code_of(todays, TESTS)
+    return code_of(released, released_tests) == code_of(todays, TESTS)
 
 
 if __name__ == "__main__":
-    sys.exit(0 if is_unchanged(pathlib.Path(sys.argv[1])) else 1)
+    sys.exit(0 if is_unchanged(pathlib.Path(sys.argv[1]), pathlib.Path(sys.argv[2])) else 1)
