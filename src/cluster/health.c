@@ -91,10 +91,15 @@ static bool is_any_node_missing(const cake__checkup_t *checkup)
     return cake__count_live_members(node) < node->told_count;
 }
 
+bool cake__has_had_first_contact(const cake__checkup_t *checkup)
+{
+    return cake__now_ns(checkup->node->env) - checkup->parts.groups->start_ns >= FIRST_CONTACT_NS;
+}
+
 /* A recovery can lose data, so a start or an election must not suggest one. */
 const char *cake__advise_on_majority(const cake__checkup_t *checkup)
 {
-    if (cake__now_ns(checkup->node->env) - checkup->parts.groups->start_ns < FIRST_CONTACT_NS)
+    if (!cake__has_had_first_contact(checkup))
         return "The node has just started, and is still contacting the other nodes.";
     if (!is_any_node_missing(checkup))
         return "An election takes a few seconds. If the state persists, run: datacake doctor";

@@ -47,7 +47,8 @@ typedef struct cake__checkup {
     cake__cluster_parts_t parts;
     cake__health_t *health;
     const cake__health_probe_t
-        *probe; /* This probe says which voters have confirmed that they are up. It may be NULL. */
+        *probe;              /* This probe says which voters have confirmed that they are up. It may be NULL. */
+    cake__port_facts_t port; /* cake__health_check_port sets this member. */
     cake_health_t *result;
     cake_finding_fn on_finding; /* This may be NULL. */
     void *arg;
@@ -109,6 +110,8 @@ cake__phrase_t cake__phrase_tolerance(cake_quorum_t quorum);
 /* Says how to get missing voters back. Their nodes may be running, for example on a new disk. */
 cake__phrase_t cake__phrase_revival(const cake_node_t *node, const cake__node_set_t *missing);
 unsigned cake__count_live_members(const cake_node_t *node);
+/* Returns whether the node has had time to find the leaders since its groups were opened. */
+bool cake__has_had_first_contact(const cake__checkup_t *checkup);
 /* Says what to do about a group whose majority the node cannot see. The groups must be open. */
 const char *cake__advise_on_majority(const cake__checkup_t *checkup);
 

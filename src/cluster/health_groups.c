@@ -1,5 +1,5 @@
-/* health_groups.c reports the problems of the groups, as the replicas of this node see them. Among the groups without a
- * majority, only that of the consistent databases denies a signal, and it does so through the Redis port. */
+/* health_groups.c reports the problems of the groups, as the replicas of this node see them. A group without a majority
+ * denies a signal only through the Redis port, and only if the port has no other group with keys. */
 #include "cluster/health.h"
 #include "group/inventory.h"
 #include "group/replica.h"

@@ -111,16 +111,19 @@ static void explain_missing_leader(const cake__checkup_t *checkup, const cake_gr
 static void report_missing_leader(cake__checkup_t *checkup)
 {
     static const char cause[] = "The consistent Redis databases have no leader that the node can reach.";
+    static const char home_cause[] = "The home group has no leader that the node can reach, so the unsharded "
+                                     "consistent databases and PUBLISH are unavailable, and no bucket can move.";
     const cake_groups_t *groups = checkup->parts.groups;
     const cake_group_t *group = cake__groups_database(groups);
     char remedy[EXPLANATION_BYTES] = "";
     if (group != NULL && checkup->parts.registers != NULL)
         explain_missing_leader(checkup, group, remedy);
-    cake__checkup_deny(checkup, CAKE__NOT_SERVING, CAKE_ENOTENOUGHNODES, "%s %s", cause, remedy);
-    if (group != NULL && group->replica == NULL && !cake__group_is_lost(group))
+    if (checkup->port.is_leaderless)
+        cake__checkup_deny(checkup, CAKE__NOT_SERVING, CAKE_ENOTENOUGHNODES, "%s %s", cause, remedy);
+    if (checkup->port.lacks_home && group != NULL && group->replica == NULL && !cake__group_is_lost(group))
         cake__checkup_report(checkup,
                              (cake__problem_t){"group_no_leader", CAKE_SEVERITY_CRITICAL, .group = group->name},
-                             "%s\n%s", cause, remedy);
+                             "%s\n%s", checkup->port.is_leaderless ? cause : home_cause, remedy);
 }
 
 static void check_port_clock(cake__checkup_t *checkup)
@@ -138,16 +141,16 @@ void cake__health_check_port(cake__checkup_t *checkup)
     const cake__health_t *health = checkup->health;
     if (health->port_facts == NULL)
         return;
-    const cake__port_facts_t facts = health->port_facts(health->port);
+    const cake__port_facts_t facts = checkup->port = health->port_facts(health->port);
     if (facts.misconfigured_dbs != 0)
         cake__checkup_deny(checkup, CAKE__NOT_SERVING, CAKE_ECONFLICT,
                            "Redis database %d has another mode on other nodes; start all nodes with the same "
                            "--redis-db flags",
                            __builtin_ctzll(facts.misconfigured_dbs));
     check_port_clock(checkup);
-    if (facts.is_leaderless)
+    if (facts.is_leaderless || (facts.lacks_home && facts.has_shards))
         report_missing_leader(checkup);
-    else if (facts.misses_notifications && cake__now_ns(checkup->node->env) - health->started_ns < STARTING_NS)
+    if (facts.misses_notifications && cake__now_ns(checkup->node->env) - health->started_ns < STARTING_NS)
         cake__checkup_deny(checkup, CAKE__NOT_SERVING, CAKE_ENOTJOINED, CAKE__CONTACTING);
     else if (facts.misses_notifications)
         cake__checkup_report(

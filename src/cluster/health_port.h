@@ -5,11 +5,14 @@
 
 #include <datacake/health.h>
 
-/* The facts of a port that serves are all zero. */
+/* A *unit* is the home group or a shard of the consistent databases. The port serves while it hears any unit that has
+ * keys. */
 typedef struct cake__port_facts {
     uint64_t misconfigured_dbs; /* Bit N is set if database N has another mode on other nodes. */
-    bool is_leaderless; /* The node has heard no leader of the consistent databases for longer than an election. */
-    bool misses_notifications; /* The node hears the leader, but the leader's notifications do not arrive. */
+    bool is_leaderless;         /* The node has heard no leader of a unit with keys for longer than an election. */
+    bool misses_notifications;  /* The node hears such a leader, but the notifications of no such unit arrive. */
+    bool lacks_home;            /* The node hears no leader of the home group. */
+    bool has_shards;            /* A unit other than the home group has keys. */
 } cake__port_facts_t;
 
 typedef cake__port_facts_t (*cake__port_facts_fn)(void *port);
@@ -20,7 +23,7 @@ int cake__health_attach_port(cake_node_t *node, cake__port_facts_fn fn, void *po
 void cake__health_detach_port(cake_node_t *node);
 
 /* Computes only the signal "serving", which calls the port's callback. The cost does not depend on the number of
- * groups. */
+ * the application's groups. */
 cake_signal_state_t cake__health_serving(cake_node_t *node);
 
 #endif

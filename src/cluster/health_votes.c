@@ -32,10 +32,13 @@ static bool has_majority(const cake__group_replica_t *replica)
            cake__raft_config_is_quorum(&replica->raft.config, cake__replica_reachable(replica));
 }
 
-/* An application's group without a majority cannot make progress, and must not keep the node from serving the rest. */
-static bool affects_readiness(const cake__group_replica_t *replica)
+/* A group without a majority cannot make progress, and must not keep the node from serving the other groups. Without
+ * shards, the Redis port has no other group. */
+static bool affects_readiness(const cake__checkup_t *checkup, const cake__group_replica_t *replica)
 {
-    return !replica->raft.config.is_deleted && (cake__group_executor(replica->group) != NULL || has_majority(replica));
+    const bool is_essential = cake__group_executor(replica->group) != NULL &&
+                              !(checkup->port.has_shards && cake__has_had_first_contact(checkup));
+    return !replica->raft.config.is_deleted && (is_essential || has_majority(replica));
 }
 
 static bool counts_previous_disk(const cake__group_replica_t *replica)
@@ -235,7 +238,7 @@ void cake__health_check_group_votes(cake__checkup_t *checkup)
     CAKE__GROUPS_FOR_EACH(group, groups)
     {
         const cake__group_replica_t *replica = group->replica;
-        if (replica != NULL && affects_readiness(replica))
+        if (replica != NULL && affects_readiness(checkup, replica))
             check_replica(checkup, replica);
         else if (!health->has_group_votes && cake__group_executor(group) != NULL && cake__group_awaits_vote(group))
             report_expectation(checkup, group->name);

@@ -472,6 +472,12 @@ void cake__waiter_stall(cake__waiters_t *waiters, cake__waiter_t *waiter)
         cake__list_push_back(&waiters->stalling, &waiter->stall_link);
 }
 
+cake_slice_t cake__waiter_key(const cake__waiter_t *waiter, size_t index)
+{
+    CAKE_ASSERT(waiter->state != CAKE__WAITER_IDLE && index < waiter->place_count);
+    return waiter->places[index].queue->key->name;
+}
+
 void cake__waiter_set_ranks(const cake__waiter_t *waiter, cake_slice_t ranks)
 {
     for (size_t i = 0; i < waiter->place_count; i++)

@@ -126,6 +126,8 @@ void cake__waiter_sleep(cake__waiters_t *waiters, cake__waiter_t *waiter);
 void cake__waiter_leave(cake__waiters_t *waiters, cake__waiter_t *waiter, cake_slice_t reply);
 /* The waiter cannot make its attempt for now. The event loop thread may call this function while other clients run. */
 void cake__waiter_stall(cake__waiters_t *waiters, cake__waiter_t *waiter);
+/* Returns the key of a place. The waiter must not be idle, and the index must be below place_count. */
+cake_slice_t cake__waiter_key(const cake__waiter_t *waiter, size_t index);
 /* Stores the ranks that the leader has reported, which are one byte for each of the first keys. */
 void cake__waiter_set_ranks(const cake__waiter_t *waiter, cake_slice_t ranks);
 

@@ -157,16 +157,18 @@ static void run_nodes(cake__resp_call_t *call)
 static void run_info(cake__resp_call_t *call)
 {
     const cake__cluster_map_t *map = current_map(call);
-    const bool is_down = atomic_load(&cake__client_of(call)->server->sentinel.is_leaderless);
+    const cake__resp_server_t *server = cake__client_of(call)->server;
+    const unsigned failed =
+        atomic_load(&server->sentinel.is_leaderless) ? CAKE__SLOTS : atomic_load(&server->consistent.failed_slots);
     cake__buf_t text = {.alloc = call->txn->alloc};
     size_t primaries = 0;
     for (size_t i = 0; i < map->node_count; i++)
         primaries += next_range(map, &map->nodes[i], &(slot_range_t){0});
-    cake__put_text(&text, "cluster_state:%s\r\n", is_down ? "fail" : "ok");
+    cake__put_text(&text, "cluster_state:%s\r\n", failed == CAKE__SLOTS ? "fail" : "ok");
     cake__info_put(&text, "cluster_slots_assigned", CAKE__SLOTS);
-    cake__info_put(&text, "cluster_slots_ok", is_down ? 0 : CAKE__SLOTS);
+    cake__info_put(&text, "cluster_slots_ok", CAKE__SLOTS - failed);
     cake__info_put(&text, "cluster_slots_pfail", 0);
-    cake__info_put(&text, "cluster_slots_fail", is_down ? CAKE__SLOTS : 0);
+    cake__info_put(&text, "cluster_slots_fail", failed);
     cake__info_put(&text, "cluster_known_nodes", map->node_count);
     cake__info_put(&text, "cluster_size", primaries);
     cake__info_put(&text, "cluster_current_epoch", map->epoch);

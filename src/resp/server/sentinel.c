@@ -32,7 +32,7 @@ static void announce_switch(int err, cake_slice_t result, void *arg)
     const char *failed_port = cake__split_address(failed), *own_port = cake__split_address(own);
     snprintf(text, sizeof text, SERVICE " %s %s %s %s", failed, failed_port, own, own_port);
     failed[0] = '\0';
-    cake__notices_publish(&server->consistent, cake__slice_str("+switch-master"), cake__slice_str(text));
+    cake__notices_publish(&server->consistent, cake__slice_str(CAKE__SWITCH_CHANNEL), cake__slice_str(text));
 }
 
 /* A node that is cut off also sees the others fail, but must not attract their clients. The node therefore first reads
@@ -42,8 +42,9 @@ static void confirm_switch(cake__resp_server_t *server)
     cake__sentinel_t *sentinel = &server->sentinel;
     if (sentinel->failed_address[0] == '\0' || sentinel->is_confirming || cake__overruled_dbs(server) != 0)
         return;
-    sentinel->is_confirming = cake__consistent_submit(&server->consistent, &(cake__item_t){.type = CAKE__ITEM_SETTINGS},
-                                                      announce_switch, server) == 0;
+    cake__shard_t *unit = cake__units_find_led(&server->consistent);
+    sentinel->is_confirming = unit != NULL && cake__shard_submit(unit, &(cake__item_t){.type = CAKE__ITEM_SETTINGS},
+                                                                 announce_switch, server) == 0;
 }
 
 /* ---- Availability ------------------------------------------------------------------------------------------------ */
@@ -78,9 +79,8 @@ static cake__port_facts_t report_facts(void *arg)
     cake__port_facts_t facts = {.misconfigured_dbs = cake__overruled_dbs(server)};
     if (server->consistent.dbs == 0)
         return facts;
-    const cake__feed_state_t feed = cake__feed_state(server->consistent.home.executor.group);
     facts.is_leaderless = atomic_load(&server->sentinel.is_leaderless);
-    facts.misses_notifications = !facts.is_leaderless && !feed.is_fed;
+    cake__units_describe(&server->consistent, &facts);
     return facts;
 }
 

@@ -2,8 +2,8 @@
  *
  * Every available node names itself as the master, and an unavailable node names no master. A client that has all nodes
  * as its sentinels therefore connects to an available node. A node with consistent databases is unavailable while it
- * knows no leader, except during the first seconds, in which a normal election ends. A node is also unavailable while
- * other nodes overrule the mode of one of its databases (mode_check.h).
+ * knows no leader of any key, except during the first seconds, in which a normal election ends. A node is also
+ * unavailable while other nodes overrule the mode of one of its databases (mode_check.h).
  *
  * Clients ask the sentinels again only when they reconnect. A node that has named itself therefore closes its
  * connections when it becomes unavailable, as a Redis Sentinel does on a master that it demotes.

@@ -29,11 +29,6 @@ int cake__consistent_submit(cake__consistent_t *consistent, const cake__item_t *
     return cake__shard_submit(&consistent->home, item, fn, arg);
 }
 
-bool cake__consistent_is_ready(const cake__consistent_t *consistent)
-{
-    return cake__shard_is_ready(&consistent->home);
-}
-
 static void on_setting_changed(int err, cake_slice_t result, void *arg)
 {
     const cake__consistent_t *consistent = arg;
@@ -226,6 +221,7 @@ int cake__consistent_start(cake__consistent_t *consistent)
     if (consistent->dbs == 0)
         return 0;
     cake__outage_postpone(consistent);
+    consistent->home.unit.has_buckets = true;
     const int err = cake__executor_attach(&consistent->home.executor, consistent->groups, CAKE_REDIS_GROUP,
                                           CAKE_REDIS_GROUP, &options);
     consistent->home.runner->is_durable = cake__executor_is_durable(&consistent->home.executor);

@@ -8,7 +8,7 @@
  *   subscriptions.c  the subscriptions of all nodes         machine.c        the state machine
  *   nested.c         the statistics of nested commands      request.h        the requests of the C API
  *   busy.h           BUSY errors and SCRIPT KILL            history.c        the versions after a rescue
- *   outage.c         the clients of a node that is not serving
+ *   units.c          the health of the groups               outage.c         the clients of a silent group
  *   mode.c           the table of the mode (session/mode.h)
  *   prepare.c        round trips before INFO or SUBSCRIBE   settings.c       the shared settings
  *   shards.h         the groups of sharded databases        messages.c       ordering messages across moves
@@ -19,6 +19,7 @@
 
 #include <stdatomic.h>
 
+#include "cluster/health_port.h"
 #include "group/executor.h"
 #include "resp/session/channels.h"
 #include "resp/modes/consistent/busy.h"
@@ -65,15 +66,22 @@ typedef struct cake__consistent {
     uint64_t epoch;      /* A new epoch replaces all subscriptions of this node. The value 0 requests a new one. */
     uint64_t renewal_ns; /* The node renews the lease of its subscriptions at this time. */
 
-    uint64_t outage_ns; /* An outage begins at this time, unless the node serves before it. */
-    atomic_bool has_outage;
+    uint64_t outage_ns;          /* An outage begins at this time, unless the node serves before it. */
+    _Atomic uint32_t outage_dbs; /* The mask has a bit for each database of which no key has been served for long. */
+    cake__bucket_set_t silent_buckets[CAKE_REDIS_DBS_MAX]; /* The owners of these buckets are silent. */
+    atomic_uint failed_slots;                              /* The owners of this many slots of database 0 are down. */
+    uint64_t flush_ns; /* An outage flushes the caches of the clients again at this time, if it has to. */
+    /* The sessions up to this ID were open when a shard fell silent. The value is 0 while no shard is silent. */
+    uint64_t last_uninformed_id;
     /* The sessions up to this ID were open when the node lost its leader. The value is 0 while it has a leader. */
     uint64_t last_stranded_id;
 } cake__consistent_t;
 
 #define CAKE__DATASET_CAPABILITIES                                                                                     \
     ((cake__capabilities_t){.allows_atomic = true, .orders_writes = true, .has_dataset = true})
-#define CAKE__LRU_SAMPLES 10u /* Eviction chooses the least used of this many random keys. */
+#define CAKE__LRU_SAMPLES    10u              /* Eviction chooses the least used of this many random keys. */
+#define CAKE__OUTAGE_MS      10000u           /* Waiting clients are notified of a silence that has lasted this long. */
+#define CAKE__SWITCH_CHANNEL "+switch-master" /* Sentinel clients subscribe to this channel. */
 
 /* The names end with NULL. */
 extern const char *const cake__eviction_policies[];
@@ -102,8 +110,6 @@ cake__execution_outcome_t cake__consistent_execute(cake__executor_t *executor, c
 /* The server must then wait until cake__shards_are_busy returns false. */
 void cake__consistent_stop(cake__consistent_t *consistent);
 void cake__consistent_free(cake__consistent_t *consistent);
-/* Returns whether this node hears a leader, directly or through a follower. */
-bool cake__consistent_is_ready(const cake__consistent_t *consistent);
 /* Returns the ID of the node that leads the group with this slot, as far as this node knows, or 0. */
 uint16_t cake__consistent_slot_leader(const cake__consistent_t *consistent, unsigned db, unsigned slot);
 /* Returns whether this node knows the database to be sharded. Any thread may call this function. */
@@ -175,6 +181,24 @@ bool cake__notices_are_wanted(cake__executor_t *executor);
 void cake__notices_publish(cake__consistent_t *consistent, cake_slice_t channel, cake_slice_t text);
 /* Call this function while no step reads or writes, and after the clients have taken their replies. */
 void cake__notices_deliver(cake__consistent_t *consistent);
+
+/* units.c */
+/* This struct summarizes the units that own buckets. */
+typedef struct cake__unit_review {
+    uint32_t silent_dbs;   /* The mask has a bit for each database whose owners are all silent. */
+    bool has_silence;      /* The owner of a bucket is silent. */
+    bool has_new_silence;  /* The previous review did not find such a bucket silent. */
+    bool has_unfed_leader; /* A silent owner has a leader that this node can reach. */
+} cake__unit_review_t;
+
+/* Updates the state of each unit, and the members silent_buckets and failed_slots. */
+cake__unit_review_t cake__units_review(cake__consistent_t *consistent);
+/* Returns a unit that owns buckets and whose leader this node hears, directly or through a follower, or else NULL. */
+cake__shard_t *cake__units_find_led(const cake__consistent_t *consistent);
+/* Returns whether such a unit exists. */
+bool cake__consistent_is_ready(const cake__consistent_t *consistent);
+/* Adds the facts about the units. The caller has set is_leaderless. */
+void cake__units_describe(const cake__consistent_t *consistent, cake__port_facts_t *facts);
 
 /* outage.c */
 /* Returns whether the node has lost its leader, and closes this session as soon as no command is in flight. */

@@ -6,8 +6,10 @@
 #include "resp/modes/consistent/runner.h"
 #include "resp/server/server.h"
 
+#ifndef NODES
 #define NODES 3
-#define S     cake_slice_str
+#endif
+#define S cake_slice_str
 
 typedef struct {
     test_cluster_t test;            /* test.options applies to the groups of all nodes. */

@@ -83,11 +83,17 @@ static bool may_miss_changes(const cake__consistent_t *consistent)
             counts[CAKE__TRACKER] + counts[CAKE__CACHED] > 0);
 }
 
-/* The first report of a node also makes it find or create the group. */
+/* The first report of a node also makes it find or create the group. Clients of shards can subscribe while the home
+ * group has no leader, so that group then needs a new epoch. */
 void cake__subscriptions_renew(cake__consistent_t *consistent)
 {
+    const bool is_ready = cake__shard_is_ready(&consistent->home);
+    if (is_ready && !consistent->home.was_ready && atomic_load(&consistent->sharding.dbs) != 0 &&
+        cake__has_subscribers(consistent->context))
+        consistent->epoch = consistent->renewal_ns = 0;
+    consistent->home.was_ready = is_ready;
     if ((consistent->epoch == 0 || cake__has_subscribers(consistent->context) || may_miss_changes(consistent) ||
-         !cake__consistent_is_ready(consistent)) &&
+         !is_ready) &&
         cake__now_ns(consistent->store->env) >= consistent->renewal_ns)
         send_report(consistent, NULL);
 }
