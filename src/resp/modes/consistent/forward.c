@@ -429,7 +429,7 @@ static void reply_timeout(cake__resp_call_t *call, int err, uint16_t number, boo
                               ? "is too busy, or a key has stayed locked by a transaction or move"
                               : "has no reachable majority of its replicas",
                           outcome);
-    else if (err != CAKE_ECLOSED && consistent->home.executor.group != NULL && cake__consistent_is_ready(consistent))
+    else if (err != CAKE_ECLOSED && cake__shard_is_ready(&consistent->home))
         cake__reply_error(
             &call->reply,
             "%s the leader is reachable, but is too busy or too new to have finished the command in time; %s", code,

@@ -47,6 +47,14 @@ typedef struct cake__mover {
     cake_timer_t timer;
 } cake__mover_t;
 
+/* This struct is the health of a shard as of the latest review (units.c). */
+typedef struct cake__unit {
+    bool has_buckets;   /* The shard owns buckets of some database. */
+    bool is_down;       /* The node has heard no leader for longer than an election. */
+    bool is_silent;     /* The time outage_ns has passed. */
+    uint64_t outage_ns; /* Arriving effects postpone this time. It is 0 before the first review. */
+} cake__unit_t;
+
 /* Every node has this struct for each shard, whether or not it has a replica. */
 typedef struct cake__shard {
     struct cake__consistent *consistent;
@@ -58,6 +66,7 @@ typedef struct cake__shard {
     bool is_upkeep_running;
     uint64_t upkeep_version; /* The dataset had this version when the latest upkeep began. */
     bool was_ready;
+    cake__unit_t unit;
     uint64_t fence; /* The shard has last reported this fence. */
 
     uint64_t noted;         /* The effects up to this number have arrived. */

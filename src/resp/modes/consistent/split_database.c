@@ -161,17 +161,21 @@ const cake__splitter_t cake__database_splitter = {.divide = divide_database, .me
 
 /* ---- The items of a node ----------------------------------------------------------------------------------------- */
 
-/* New settings go to the home group, and reach the shards with its catalog. */
+/* New settings go to the home group, and reach the shards with its catalog. Any other item waits for a home group
+ * that is down only if no shard has a leader either. */
 static void divide_broadcast(cake__routing_t *route)
 {
     route->isolation = CAKE__BEST_EFFORT;
     route->changes_catalog = route->item.type == CAKE__ITEM_SETTINGS && route->item.body.len > 0;
     CAKE__SHARDS_FOR_EACH(shard, &route->consistent->sharding)
     {
-        if (shard->number == CAKE__HOME || (!route->changes_catalog && cake__shard_is_ready(shard)))
+        const bool may_respond = shard->number == CAKE__HOME ? !shard->unit.is_down : cake__shard_is_ready(shard);
+        if (!route->changes_catalog && may_respond)
             (void)cake__route_part(route, shard->number);
     }
-    route->is_whole = route->count == 1;
+    if (route->count == 0)
+        (void)cake__route_part(route, CAKE__HOME);
+    route->is_whole = route->count == 1 && route->parts[0]->shard == CAKE__HOME;
 }
 
 /* The fullest shard determines the bytes, so they reach maxmemory when the first shard reaches its limit. */
