@@ -33,12 +33,15 @@ void cake__health_probe_release(cake__health_probe_t *probe)
 {
     if (probe == NULL)
         return;
+    CAKE_ASSERT(!probe->is_released);
     probe->is_released = true;
     free_if_unused(probe);
 }
 
-static void end_call(cake__health_probe_t *probe)
+static void end_call(void *arg)
 {
+    cake__health_probe_t *probe = arg;
+    CAKE_ASSERT(probe->call_count > 0);
     probe->call_count--;
     free_if_unused(probe);
 }
@@ -126,32 +129,31 @@ static void note_voter(const cake_groups_report_t *report, void *arg)
         group->reached[position] |= state->members[i].is_reachable ? cake__raft_bit(i) : 0;
 }
 
-static void on_inspected(cake_reply_t *reply, void *arg)
+static void on_inspected(void *arg, const cake__fanout_answer_t *answer)
 {
-    cake__probe_peer_t *peer = arg;
-    cake__health_probe_t *probe = peer->probe;
+    cake__health_probe_t *probe = arg;
+    size_t position = 0;
+    while (position < probe->peer_count && probe->peers[position].node_id != answer->node_id)
+        position++;
+    CAKE_ASSERT(position < probe->peer_count); /* The probe and its fan-out have seen the same members. */
+    cake__probe_peer_t *peer = &probe->peers[position];
+    CAKE_ASSERT(peer->inspection == CAKE__INSPECTION_MISSING);
     inspection_t inspection = {probe, probe->is_released ? NULL : cake__cluster_parts(probe->node).groups};
     const cake_groups_report_fn note = probe->purpose == CAKE__PROBE_VOTERS ? note_voter : note_expectation;
-    if (cake_reply_err(reply) == CAKE_EUNAVAILABLE)
+    if (answer->err == CAKE_EUNAVAILABLE)
         peer->inspection = CAKE__INSPECTION_NO_GROUPS;
-    else if (cake_reply_err(reply) == 0 && inspection.groups != NULL &&
-             cake__groups_reports_decode(peer->node_id, cake_reply_body(reply), note, &inspection) == 0)
+    else if (answer->err == 0 && inspection.groups != NULL &&
+             cake__groups_reports_decode(peer->node_id, answer->body, note, &inspection) == 0)
         peer->inspection = CAKE__INSPECTION_RECEIVED;
-    cake_reply_free(reply);
-    end_call(probe);
 }
 
-static void inspect(cake__probe_peer_t *peer, const char *prefix)
+static void inspect(cake__health_probe_t *probe, const char *prefix)
 {
-    cake_node_t *node = peer->probe->node;
-    const cake_call_options_t options = {.size = sizeof options, .timeout_ms = TIMEOUT_MS};
-    cake__buf_t request = {.alloc = node->alloc};
-    cake_channel_t *channel;
+    static const cake__fanout_question_t question = {
+        .path = CAKE__GROUPS_INSPECT_PATH, .timeout_ms = TIMEOUT_MS, .on_answer = on_inspected, .on_done = end_call};
+    cake__buf_t request = {.alloc = probe->node->alloc};
     cake__groups_inspection_encode(prefix, &request);
-    const cake_slice_t body = cake__buf_slice(&request);
-    if (request.err == 0 && cake_node_channel(node, peer->node_id, &channel) == 0 &&
-        cake_channel_call_async(channel, CAKE__GROUPS_INSPECT_PATH, &body, 1, &options, on_inspected, peer, NULL) == 0)
-        peer->probe->call_count++;
+    probe->call_count += cake__fanout_start(probe->node, &question, &request, probe, NULL) == 0;
     cake__buf_free(&request);
 }
 
@@ -249,13 +251,13 @@ static void ask_peers(cake__health_probe_t *probe, cake__cluster_parts_t parts)
             continue;
         cake__probe_peer_t *peer = &probe->peers[probe->peer_count++];
         *peer = (cake__probe_peer_t){.probe = probe, .node_id = member->node_id};
-        if (probe->purpose == CAKE__PROBE_EXPECTATIONS || probe->groups.count > 0)
-            inspect(peer, prefix);
         if (probe->purpose == CAKE__PROBE_VOTERS && parts.registers != NULL)
             read_register(peer, parts.registers);
         if (probe->purpose == CAKE__PROBE_VOTERS && parts.store != NULL)
             pulse(peer, parts.store);
     }
+    if (probe->peer_count > 0 && (probe->purpose == CAKE__PROBE_EXPECTATIONS || probe->groups.count > 0))
+        inspect(probe, prefix);
 }
 
 cake__health_probe_t *cake__health_probe_start(cake_node_t *node, cake__probe_purpose_t purpose,

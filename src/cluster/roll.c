@@ -69,17 +69,13 @@ static void on_reply(cake_reply_t *reply, void *arg)
 int cake__roll_send(cake__roll_t *roll, uint16_t node_id, const char *path, uint64_t timeout_ms,
                     const cake__buf_t *request, cake__roll_reply_fn fn, void *arg)
 {
-    const cake_call_options_t options = {.size = sizeof options, .timeout_ms = timeout_ms};
-    const cake_slice_t body = cake__buf_slice(request);
     cake_node_t *node = roll->operation->node;
-    cake_channel_t *channel;
     roll_call_t *call = request->err == 0 ? cake__malloc(node->alloc, sizeof *call) : NULL;
     if (call == NULL)
         return CAKE_ENOMEM;
     *call = (roll_call_t){.roll = roll, .node_id = node_id, .fn = fn, .arg = arg};
-    int err = cake_node_channel(node, node_id, &channel);
-    if (err == 0)
-        err = cake_channel_call_async(channel, path, &body, 1, &options, on_reply, call, &call->handle);
+    const int err =
+        cake__node_ask(node, node_id, path, cake__buf_slice(request), timeout_ms, on_reply, call, &call->handle);
     if (err != 0) {
         cake__free(node->alloc, call);
         return err;
@@ -92,6 +88,7 @@ int cake__roll_send(cake__roll_t *roll, uint16_t node_id, const char *path, uint
 
 void cake__roll_cancel(cake__roll_t *roll)
 {
+    cake__fanout_cancel(roll->fanout);
     CAKE_LIST_FOR_EACH(link, &roll->calls)
     {
         cake_call_cancel(CAKE_CONTAINER_OF(link, roll_call_t, link)->handle);
@@ -122,61 +119,68 @@ static void on_report(const cake_groups_report_t *report, void *arg)
         roll->fn(report, roll->operation);
 }
 
-static void on_inspected(cake__roll_t *roll, uint16_t node_id, cake_reply_t *reply, void *arg)
+static bool is_asked(void *arg, uint16_t node_id)
 {
-    int err = cake_reply_err(reply);
-    if (err == 0)
-        err = cake__groups_reports_decode(node_id, cake_reply_body(reply), on_report, roll);
-    if (err != 0 && (err != CAKE_EUNAVAILABLE || hosts_groups(roll, node_id)))
-        note_silence(roll, node_id);
+    const cake__roll_t *roll = arg;
+    return roll->is_for_recovery || hosts_groups(roll, node_id);
 }
 
-/* A node behind a port mapping may be unable to reach its own public address, so the node does not call itself. */
-static void inspect_own_groups(cake__roll_t *roll, const cake__buf_t *request)
+static int answer_locally(void *arg, cake_slice_t request, cake__buf_t *reply)
 {
-    const cake_node_t *node = roll->operation->node;
-    cake_groups_t *groups = roll->operation->parts.groups;
-    cake__buf_t reply = {.alloc = node->alloc};
-    roll->err = request->err;
-    if (roll->err == 0 && groups != NULL)
-        roll->err = cake__groups_answer_inspection(groups, cake__buf_slice(request), &reply);
-    if (roll->err == 0 && groups != NULL)
-        roll->err = cake__groups_reports_decode(node->id, cake__buf_slice(&reply), on_report, roll);
-    if (roll->err != 0 || (groups == NULL && hosts_groups(roll, node->id)))
-        note_silence(roll, node->id);
-    cake__buf_free(&reply);
+    const cake__roll_t *roll = arg;
+    return cake__groups_answer_inspection(cake__cluster_parts(roll->operation->node).groups, request, reply);
 }
 
-static void start_roll(cake__roll_t *roll, const char *prefix)
+static void on_answer(void *arg, const cake__fanout_answer_t *answer)
 {
-    const cake_node_t *node = roll->operation->node;
+    cake__roll_t *roll = arg;
+    const int err =
+        answer->err != 0 ? answer->err : cake__groups_reports_decode(answer->node_id, answer->body, on_report, roll);
+    if (err != 0 && (err != CAKE_EUNAVAILABLE || hosts_groups(roll, answer->node_id)))
+        note_silence(roll, answer->node_id);
+    if (err != CAKE_EUNAVAILABLE && answer->node_id == roll->operation->node->id)
+        roll->err = err;
+}
+
+static void on_done(void *arg)
+{
+    cake__roll_t *roll = arg;
+    roll->fanout = NULL;
+    cake__operation_end_call(roll->operation);
+}
+
+static void start_roll(cake__roll_t *roll, cake__roll_t next, const char *prefix)
+{
+    static const cake__fanout_question_t question = {.path = CAKE__GROUPS_INSPECT_PATH,
+                                                     .timeout_ms = CAKE__GROUPS_INSPECT_TIMEOUT_MS,
+                                                     .is_asked = is_asked,
+                                                     .answer_locally = answer_locally,
+                                                     .on_answer = on_answer,
+                                                     .on_done = on_done};
+    cake_node_t *node = next.operation->node;
     cake__buf_t request = {.alloc = node->alloc};
+    /* The running calls point into the roll, so no step may begin another roll call before they have ended. */
+    CAKE_ASSERT(roll->fanout == NULL && (roll->operation == NULL || cake__list_is_empty(&roll->calls)));
+    *roll = next;
     roll->started_ns = cake__now_ns(node->env);
     cake__list_init(&roll->calls);
     cake__groups_inspection_encode(prefix, &request);
     if (roll->is_for_recovery)
         cake__put_u8(&request, CAKE__INSPECTION_RECOVERY);
-    inspect_own_groups(roll, &request);
-    for (size_t i = 0; i < node->told_count; i++) {
-        const uint16_t node_id = node->told[i].member.node_id;
-        if (node_id == node->id || !cake__member_is_live(&node->told[i].member) ||
-            (!roll->is_for_recovery && !hosts_groups(roll, node_id)))
-            continue;
-        if (cake__roll_send(roll, node_id, CAKE__GROUPS_INSPECT_PATH, CAKE__GROUPS_INSPECT_TIMEOUT_MS, &request,
-                            on_inspected, NULL) != 0)
-            note_silence(roll, node_id);
-    }
+    roll->err = cake__fanout_start(node, &question, &request, roll, &roll->fanout);
+    if (roll->err == 0)
+        cake__operation_begin_call(roll->operation);
+    else
+        note_silence(roll, node->id);
     cake__buf_free(&request);
 }
 
 void cake__roll_call(cake__roll_t *roll, cake__operation_t *operation, const char *prefix, cake_groups_report_fn fn)
 {
-    *roll = (cake__roll_t){.operation = operation, .fn = fn};
-    start_roll(roll, prefix);
+    start_roll(roll, (cake__roll_t){.operation = operation, .fn = fn}, prefix);
 }
 
 void cake__roll_call_for_recovery(cake__roll_t *roll, cake__operation_t *operation, cake_groups_report_fn fn)
 {
-    *roll = (cake__roll_t){.operation = operation, .fn = fn, .is_for_recovery = true};
-    start_roll(roll, "");
+    start_roll(roll, (cake__roll_t){.operation = operation, .fn = fn, .is_for_recovery = true}, "");
 }

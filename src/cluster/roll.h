@@ -11,7 +11,8 @@ typedef struct cake__roll {
     uint16_t silent;     /* This node has not reported its replicas, unless it is 0. */
     int err;             /* The local node is silent because of this error, unless it is 0. */
     bool is_for_recovery;
-    cake__list_t calls; /* These calls to other nodes are running. */
+    struct cake__fanout *fanout; /* This is NULL unless the roll call is running. */
+    cake__list_t calls;          /* These calls of cake__roll_send are running. */
 } cake__roll_t;
 
 /* The reply belongs to the roll. */
@@ -26,7 +27,7 @@ void cake__roll_call_for_recovery(cake__roll_t *roll, cake__operation_t *operati
 /* Starts a call after a roll call. Returns 0 if fn will run before the operation's next step. */
 int cake__roll_send(cake__roll_t *roll, uint16_t node_id, const char *path, uint64_t timeout_ms,
                     const cake__buf_t *request, cake__roll_reply_fn fn, void *arg);
-/* Cancels the running calls after a roll call. */
+/* Cancels the latest roll call, and the calls that have followed it. */
 void cake__roll_cancel(cake__roll_t *roll);
 /* Returns whether the previous roll call is old enough for another one. */
 bool cake__roll_is_due(const cake__roll_t *roll, const cake__operation_t *operation);

@@ -6,16 +6,7 @@
 #include "register/view.h"
 #include "store/store.h"
 
-#define CALL_TIMEOUT_MS 2000u
-#define STARTING_MS     10000u /* A member that has run for this long without opening its groups has none. */
-
-typedef struct cake__census_call {
-    cake_groups_t *groups;
-    cake_call_t *handle; /* This is NULL after the reply. */
-    uint64_t generation;
-    uint16_t node_id;
-    bool has_reported;
-} census_call_t;
+#define STARTING_MS 10000u /* A member that has run for this long without opening its groups has none. */
 
 static void note_delay(cake__delay_t *delay, cake__delay_cause_t cause, uint16_t node_id)
 {
@@ -102,9 +93,9 @@ cake__delay_t cake__census_find_starting(const cake_groups_t *groups)
 bool cake__census_has_heard(const cake_groups_t *groups, uint16_t node_id)
 {
     const cake__census_t *census = &groups->inventory->census;
-    for (size_t i = 0; i < census->call_count; i++) {
-        if (census->calls[i].node_id == node_id)
-            return census->calls[i].has_reported;
+    for (size_t i = 0; i < census->heard_count; i++) {
+        if (census->heard[i] == node_id)
+            return true;
     }
     return false;
 }
@@ -134,30 +125,63 @@ static void on_report(const cake_groups_report_t *report, void *arg)
 }
 
 /* A node that has just joined may not know all members yet, so it also relies on the knowledge of the other nodes. */
-static void note_progress(const census_call_t *call, cake__inventory_progress_t progress)
+static void note_progress(cake_groups_t *groups, uint16_t node_id, cake__inventory_progress_t progress)
 {
-    cake__inventory_t *inventory = call->groups->inventory;
+    cake__inventory_t *inventory = groups->inventory;
     cake__census_t *census = &inventory->census;
     if (progress.missing != 0)
         note_delay(&census->absent, CAKE__DELAY_DOWN, progress.missing);
-    if (progress.live_count > census->call_count)
-        note_delay(&census->absent, CAKE__DELAY_CHECKING, call->groups->node->id);
+    if (progress.live_count > census->asked_count)
+        note_delay(&census->absent, CAKE__DELAY_CHECKING, groups->node->id);
     if (progress.has_groups && progress.history != inventory->history)
-        note_delay(&census->unfinished, CAKE__DELAY_CHECKING, call->node_id);
+        note_delay(&census->unfinished, CAKE__DELAY_CHECKING, node_id);
 }
 
-static void note_hostless(const census_call_t *call)
-{
-    cake__census_t *census = &call->groups->inventory->census;
-    if (has_announced(call->groups, call->node_id))
-        note_delay(&census->absent, CAKE__DELAY_STARTING, call->node_id);
-    census->hostless = call->node_id;
-    census->hostless_hash += hash_run(call->node_id, call->generation);
-}
-
-static void finish_census(cake_groups_t *groups)
+static void note_hostless(cake_groups_t *groups, const cake__fanout_answer_t *answer)
 {
     cake__census_t *census = &groups->inventory->census;
+    if (has_announced(groups, answer->node_id))
+        note_delay(&census->absent, CAKE__DELAY_STARTING, answer->node_id);
+    census->hostless = answer->node_id;
+    census->hostless_hash += hash_run(answer->node_id, answer->generation);
+}
+
+static void on_answer(void *arg, const cake__fanout_answer_t *answer)
+{
+    cake_groups_t *groups = arg;
+    cake__census_t *census = &groups->inventory->census;
+    const int err = groups->phase == CAKE__GROUPS_RUNNING ? answer->err : CAKE_ECLOSED;
+    groups->now_ns = cake__now_ns(groups->env);
+    if (err == 0 && cake__groups_reports_decode(answer->node_id, answer->body, on_report, groups) == 0) {
+        CAKE_ASSERT(census->heard_count < census->asked_count);
+        census->heard[census->heard_count++] = answer->node_id;
+        note_progress(groups, answer->node_id, cake__groups_progress_decode(answer->body));
+    } else if (err == CAKE_EUNAVAILABLE) {
+        note_hostless(groups, answer);
+    } else {
+        note_delay(&census->absent, CAKE__DELAY_SILENT, answer->node_id);
+    }
+}
+
+/* The last byte of the request is its cause, which would make this node run yet another census. */
+static int answer_locally(void *groups, cake_slice_t request, cake__buf_t *reply)
+{
+    return cake__groups_answer_inspection(groups, cake__slice(request.data, request.len - 1), reply);
+}
+
+static void forget_heard(cake_groups_t *groups)
+{
+    cake__census_t *census = &groups->inventory->census;
+    cake__free(groups->alloc, census->heard);
+    census->heard = NULL;
+    census->heard_count = 0;
+}
+
+static void finish_census(void *arg)
+{
+    cake_groups_t *groups = arg;
+    cake__census_t *census = &groups->inventory->census;
+    census->fanout = NULL;
     census->ended_ns = groups->now_ns;
     if (census->hostless_hash != census->steady_hash) {
         census->steady_hash = census->hostless_hash;
@@ -169,105 +193,44 @@ static void finish_census(cake_groups_t *groups)
                                           cake__census_find_starting(groups).cause == CAKE__DELAY_NONE);
     }
     cake__map_clear(&census->old_names);
-    cake__free(groups->alloc, census->calls);
-    census->calls = NULL;
-    census->call_count = 0;
-}
-
-static void on_reply(cake_reply_t *reply, void *arg)
-{
-    census_call_t *call = arg;
-    cake_groups_t *groups = call->groups;
-    cake__census_t *census = &groups->inventory->census;
-    const int err = groups->phase == CAKE__GROUPS_RUNNING ? cake_reply_err(reply) : CAKE_ECLOSED;
-    groups->now_ns = cake__now_ns(groups->env);
-    call->has_reported =
-        err == 0 && cake__groups_reports_decode(call->node_id, cake_reply_body(reply), on_report, groups) == 0;
-    if (call->has_reported)
-        note_progress(call, cake__groups_progress_decode(cake_reply_body(reply)));
-    else if (err == CAKE_EUNAVAILABLE)
-        note_hostless(call);
-    else
-        note_delay(&census->absent, CAKE__DELAY_SILENT, call->node_id);
-    cake_reply_free(reply);
-    cake_call_free(call->handle);
-    call->handle = NULL;
+    forget_heard(groups);
     groups->pending--;
-    if (--census->open_count == 0)
-        finish_census(groups);
 }
 
 /* ---- Calls ------------------------------------------------------------------------------------------------------- */
 
-static void call_member(cake_groups_t *groups, uint16_t node_id, uint64_t generation, const cake__buf_t *request)
-{
-    const cake_call_options_t options = {.size = sizeof options, .timeout_ms = CALL_TIMEOUT_MS};
-    const cake_slice_t body = cake__buf_slice(request);
-    cake__census_t *census = &groups->inventory->census;
-    census_call_t *call = &census->calls[census->call_count++];
-    cake_channel_t *channel;
-    *call = (census_call_t){.groups = groups, .generation = generation, .node_id = node_id};
-    if (request->err != 0 || cake_node_channel(groups->node, node_id, &channel) != 0 ||
-        cake_channel_call_async(channel, CAKE__GROUPS_INSPECT_PATH, &body, 1, &options, on_reply, call,
-                                &call->handle) != 0) {
-        note_delay(&census->absent, CAKE__DELAY_SILENT, node_id);
-        return;
-    }
-    census->open_count++;
-    groups->pending++;
-}
-
-static void on_own_replica(const cake_group_state_t *replica, void *arg)
-{
-    const cake_groups_t *groups = arg;
-    on_report(&(cake_groups_report_t){.node_id = groups->node->id, .replica = replica}, arg);
-}
-
-/* A node behind a port mapping may be unable to reach its own public address, so the node does not call itself. */
-static void count_own_replicas(cake_groups_t *groups)
-{
-    cake__census_t *census = &groups->inventory->census;
-    census_call_t *call = &census->calls[census->call_count++];
-    *call = (census_call_t){.groups = groups, .node_id = groups->node->id};
-    call->has_reported = cake_groups_list(groups, on_own_replica, groups) == 0;
-    if (call->has_reported)
-        note_progress(call, cake__inventory_progress(groups));
-    else
-        note_delay(&census->absent, CAKE__DELAY_SILENT, call->node_id);
-}
-
 void cake__census_start(cake_groups_t *groups)
 {
-    const cake_node_t *node = groups->node;
+    static const cake__fanout_question_t question = {.path = CAKE__GROUPS_INSPECT_PATH,
+                                                     .timeout_ms = CAKE__GROUPS_INSPECT_TIMEOUT_MS,
+                                                     .answer_locally = answer_locally,
+                                                     .on_answer = on_answer,
+                                                     .on_done = finish_census};
     cake__census_t *census = &groups->inventory->census;
     cake__buf_t request = {.alloc = groups->alloc};
-    census->calls = cake__calloc(groups->alloc, node->told_count + 1, sizeof *census->calls);
-    if (census->calls == NULL)
+    CAKE_ASSERT(census->fanout == NULL && census->heard == NULL);
+    census->asked_count = (size_t)cake__census_count_live(groups);
+    census->heard = cake__calloc(groups->alloc, census->asked_count, sizeof *census->heard);
+    if (census->heard == NULL)
         return;
+    cake__groups_inspection_encode("", &request);
+    cake__put_u8(&request, cake__splits_begin(groups));
+    const int err = cake__fanout_start(groups->node, &question, &request, groups, &census->fanout);
+    cake__buf_free(&request);
+    if (err != 0) {
+        forget_heard(groups);
+        return;
+    }
+    groups->pending++;
     groups->inventory->is_census_wanted = false;
     census->started_ns = groups->now_ns;
     census->replica_count = census->hostless_hash = 0;
     census->hostless = 0;
     census->absent = cake__census_find_missing(groups);
     census->unfinished = find_missing_voter(groups);
-    cake__groups_inspection_encode("", &request);
-    cake__put_u8(&request, cake__splits_begin(groups));
-    for (size_t i = 0; i < node->told_count; i++) {
-        const cake_member_t *member = &node->told[i].member;
-        if (is_live_peer(node, member))
-            call_member(groups, member->node_id, member->generation, &request);
-    }
-    cake__buf_free(&request);
-    count_own_replicas(groups);
-    if (census->open_count == 0)
-        finish_census(groups);
 }
 
 void cake__census_cancel(cake_groups_t *groups)
 {
-    const cake__census_t *census = &groups->inventory->census;
-    for (size_t i = 0; i < census->call_count; i++) {
-        if (census->calls[i].handle != NULL)
-            cake_call_cancel(census->calls[i].handle);
-    }
+    cake__fanout_cancel(groups->inventory->census.fanout);
 }

@@ -210,7 +210,7 @@ static void start_census_if_due(cake_groups_t *groups)
 {
     const cake__inventory_t *inventory = groups->inventory;
     const uint64_t pause_ms = inventory->returned_ns > inventory->census.started_ns ? 0 : PAUSE_MS;
-    if (inventory->census.calls == NULL &&
+    if (inventory->census.fanout == NULL &&
         (should_take_inventory(groups) || (inventory->is_census_wanted && has_paused(groups, pause_ms))))
         cake__census_start(groups);
 }

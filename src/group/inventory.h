@@ -39,9 +39,10 @@ typedef struct cake__delay {
 } cake__delay_t;
 
 typedef struct cake__census {
-    struct cake__census_call *calls; /* This is NULL unless a census is running. */
-    size_t call_count;
-    size_t open_count;
+    struct cake__fanout *fanout; /* This is NULL unless a census is running. */
+    size_t asked_count;          /* This count includes the local node. */
+    uint16_t *heard;             /* These nodes have reported their replicas. */
+    size_t heard_count;
     uint64_t started_ns;
     uint64_t ended_ns;
     uint64_t replica_count;

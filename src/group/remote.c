@@ -1,6 +1,8 @@
 /* remote.c calls the methods of remote.h on other nodes. The calling node does not need open groups. */
 #include "group/remote.h"
 
+#include "base/sort.h"
+
 #define CANCEL_POLL_MS 100u
 #define RETRY_PAUSE_MS 100u
 
@@ -10,12 +12,11 @@ typedef struct {
     const char *path;
     cake_slice_t request;
     uint64_t timeout_ms;
-    const cake_groups_operation_t *operation; /* This is NULL for an inspection. */
+    const cake_groups_operation_t *operation; /* This may be NULL. */
     cake_timer_t cancel_poll;
     cake_call_t *handle;
     cake_gate_t gate;
     cake_reply_t *reply;
-    int err; /* If this is not 0, the call has not started. */
 } remote_call_t;
 
 static void on_replied(cake_reply_t *reply, void *arg)
@@ -35,42 +36,25 @@ static void poll_for_cancellation(void *arg)
         cake__timer_arm_ms(call->node->env, &call->cancel_poll, CANCEL_POLL_MS);
 }
 
+static bool hosts_groups(cake_node_t *node, uint16_t node_id)
+{
+    size_t len = 0;
+    return cake_node_published(node, node_id, CAKE_GROUPS_PUBLISHED, NULL, &len) != CAKE_ENOTFOUND;
+}
+
 /* This function runs on the event loop thread, where a stopping node cannot close the channel concurrently. It returns
  * CAKE_EUNAVAILABLE if the target has not opened its groups. */
 static int send_call(void *arg)
 {
     remote_call_t *call = arg;
-    const cake_call_options_t options = {.size = sizeof options, .timeout_ms = call->timeout_ms};
-    cake_channel_t *channel;
-    char kinds[1];
-    size_t len = sizeof kinds;
-    if (cake_node_published(call->node, call->target, CAKE_GROUPS_PUBLISHED, kinds, &len) == CAKE_ENOTFOUND)
+    if (!hosts_groups(call->node, call->target))
         return CAKE_EUNAVAILABLE;
-    int err = cake_node_channel(call->node, call->target, &channel);
-    if (err != 0)
-        return err;
     call->cancel_poll = CAKE_TIMER_INIT(poll_for_cancellation, call);
-    err = cake_channel_call_async(channel, call->path, &call->request, 1, &options, on_replied, call, &call->handle);
+    const int err = cake__node_ask(call->node, call->target, call->path, call->request, call->timeout_ms, on_replied,
+                                   call, &call->handle);
     if (err == 0 && call->operation != NULL && call->operation->is_canceled != NULL)
         cake__timer_arm_ms(call->node->env, &call->cancel_poll, CANCEL_POLL_MS);
     return err;
-}
-
-static void start_call(remote_call_t *call)
-{
-    call->node->env->ops->gate_init(call->node->env, &call->gate);
-    call->err = cake__node_call(call->node, send_call, call);
-}
-
-/* The caller frees call->reply. */
-static int await_call(remote_call_t *call)
-{
-    cake_env_t *env = call->node->env;
-    if (call->err == 0)
-        env->ops->gate_wait(env, &call->gate);
-    env->ops->gate_destroy(env, &call->gate);
-    cake_call_free(call->handle);
-    return call->err != 0 ? call->err : cake_reply_err(call->reply);
 }
 
 int cake__groups_call(cake_node_t *node, uint16_t target, const char *path, const cake__buf_t *request,
@@ -82,13 +66,15 @@ int cake__groups_call(cake_node_t *node, uint16_t target, const char *path, cons
                           .request = cake__buf_slice(request),
                           .timeout_ms = timeout_ms,
                           .operation = operation};
-    int err = request->err;
-    if (err == 0) {
-        start_call(&call);
-        err = await_call(&call);
-    }
+    cake_env_t *env = node->env;
+    env->ops->gate_init(env, &call.gate);
+    const int err = request->err != 0 ? request->err : cake__node_call(node, send_call, &call);
+    if (err == 0)
+        env->ops->gate_wait(env, &call.gate);
+    env->ops->gate_destroy(env, &call.gate);
+    cake_call_free(call.handle);
     *reply = call.reply;
-    return err;
+    return err != 0 ? err : cake_reply_err(call.reply);
 }
 
 int cake__groups_call_operate(cake_node_t *node, uint16_t target, const cake_groups_operation_t *operation, int *result)
@@ -152,43 +138,94 @@ int cake__groups_pause_ms(cake_node_t *node, const cake_groups_operation_t *oper
 
 /* ---- Inspecting -------------------------------------------------------------------------------------------------- */
 
-static void finish_inspection(remote_call_t *call, cake_groups_report_fn fn, void *arg)
+/* The event loop thread collects copies of the answers, because the reports must run on the calling thread. */
+typedef struct {
+    cake_node_t *node;
+    cake__buf_t request;
+    cake__fanout_answer_t *answers;
+    size_t count;
+    cake_gate_t gate;
+} inspection_t;
+
+static bool is_inspected(void *arg, uint16_t node_id)
 {
-    int err = await_call(call);
-    if (err == 0)
-        err = cake__groups_reports_decode(call->target, cake_reply_body(call->reply), fn, arg);
-    if (err != 0 && err != CAKE_EUNAVAILABLE)
-        fn(&(cake_groups_report_t){.node_id = call->target, .err = err}, arg);
-    cake_reply_free(call->reply);
+    return hosts_groups(((inspection_t *)arg)->node, node_id);
 }
 
-/* All calls start before the first wait, so the timeouts of silent nodes run concurrently. */
+static int inspect_locally(void *arg, cake_slice_t request, cake__buf_t *reply)
+{
+    const inspection_t *inspection = arg;
+    return cake__groups_answer_inspection(cake__node_extension_arg(inspection->node, CAKE__GROUPS), request, reply);
+}
+
+static void keep_answer(void *arg, const cake__fanout_answer_t *answer)
+{
+    inspection_t *inspection = arg;
+    cake__fanout_answer_t *kept = &inspection->answers[inspection->count++];
+    *kept = (cake__fanout_answer_t){.node_id = answer->node_id, .err = answer->err};
+    if (answer->body.len == 0)
+        return;
+    kept->body =
+        cake__slice(cake__memdup(&inspection->node->env->alloc, answer->body.data, answer->body.len), answer->body.len);
+    kept->err = kept->body.data == NULL ? CAKE_ENOMEM : 0;
+}
+
+static void end_inspection(void *arg)
+{
+    inspection_t *inspection = arg;
+    inspection->node->env->ops->gate_open(inspection->node->env, &inspection->gate);
+}
+
+static int start_inspection(void *arg)
+{
+    static const cake__fanout_question_t question = {.path = CAKE__GROUPS_INSPECT_PATH,
+                                                     .timeout_ms = CAKE__GROUPS_INSPECT_TIMEOUT_MS,
+                                                     .is_asked = is_inspected,
+                                                     .answer_locally = inspect_locally,
+                                                     .on_answer = keep_answer,
+                                                     .on_done = end_inspection};
+    inspection_t *inspection = arg;
+    cake_node_t *node = inspection->node;
+    if (node->state >= CAKE__NODE_CLOSING)
+        return CAKE_ECLOSED;
+    inspection->answers = cake__calloc(&node->env->alloc, node->told_count + 1, sizeof *inspection->answers);
+    return inspection->answers == NULL ? CAKE_ENOMEM
+                                       : cake__fanout_start(node, &question, &inspection->request, inspection, NULL);
+}
+
+static int compare_answers(const void *a, const void *b)
+{
+    return ((const cake__fanout_answer_t *)a)->node_id - ((const cake__fanout_answer_t *)b)->node_id;
+}
+
+static void report_answer(const cake__fanout_answer_t *answer, cake_groups_report_fn fn, void *arg)
+{
+    const int err =
+        answer->err != 0 ? answer->err : cake__groups_reports_decode(answer->node_id, answer->body, fn, arg);
+    if (err != 0 && err != CAKE_EUNAVAILABLE)
+        fn(&(cake_groups_report_t){.node_id = answer->node_id, .err = err}, arg);
+}
+
 int cake__groups_inspect_members(cake_node_t *node, const char *prefix, cake_groups_report_fn fn, void *arg)
 {
-    cake__buf_t request = {.alloc = &node->env->alloc};
-    cake_member_t *members;
-    size_t count, started = 0;
-    int err = node->env->ops->on_loop(node->env) ? CAKE_EDEADLK : cake_node_members(node, &members, &count);
-    if (err != 0)
-        return err;
-    remote_call_t *calls = cake__calloc(&node->env->alloc, count, sizeof *calls);
-    cake__groups_inspection_encode(prefix, &request);
-    err = calls == NULL ? CAKE_ENOMEM : request.err;
-    for (size_t i = 0; err == 0 && i < count; i++) {
-        if (members[i].status == CAKE_DEAD || members[i].status == CAKE_LEFT)
-            continue;
-        calls[started] = (remote_call_t){.node = node,
-                                         .target = members[i].node_id,
-                                         .path = CAKE__GROUPS_INSPECT_PATH,
-                                         .request = cake__buf_slice(&request),
-                                         .timeout_ms = CAKE__GROUPS_INSPECT_TIMEOUT_MS};
-        start_call(&calls[started++]);
+    cake_env_t *env = node->env;
+    inspection_t inspection = {.node = node, .request.alloc = &env->alloc};
+    if (env->ops->on_loop(env))
+        return CAKE_EDEADLK;
+    cake__groups_inspection_encode(prefix, &inspection.request);
+    env->ops->gate_init(env, &inspection.gate);
+    const int err = cake__node_call(node, start_inspection, &inspection);
+    if (err == 0) {
+        env->ops->gate_wait(env, &inspection.gate);
+        cake__sort(inspection.answers, inspection.count, sizeof *inspection.answers, compare_answers);
     }
-    for (size_t i = 0; i < started; i++)
-        finish_inspection(&calls[i], fn, arg);
-    cake__free(&node->env->alloc, calls);
-    cake__buf_free(&request);
-    cake_members_free(members);
+    env->ops->gate_destroy(env, &inspection.gate);
+    for (size_t i = 0; i < inspection.count; i++) {
+        report_answer(&inspection.answers[i], fn, arg);
+        cake__free(&env->alloc, (void *)(uintptr_t)inspection.answers[i].body.data);
+    }
+    cake__free(&env->alloc, inspection.answers);
+    cake__buf_free(&inspection.request);
     return err;
 }
 

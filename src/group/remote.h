@@ -16,6 +16,7 @@
 #define CAKE_GROUP_REMOTE_H
 
 #include "group/inventory.h"
+#include "node/fanout.h"
 
 #define CAKE__GROUPS_INSPECT_PATH       "/" CAKE__GROUPS "/inspect"
 #define CAKE__GROUPS_OPERATE_PATH       "/" CAKE__GROUPS "/operate"
@@ -85,7 +86,7 @@ int cake__groups_snapshot_replicas(cake_node_t *node, const cake_groups_operatio
 void cake__groups_serve_export(cake_rpc_call_t *call, void *arg);
 
 /* remote_serve.c */
-/* Appends this node's reply to an inspection. Returns 0 or an error. */
+/* Appends this node's reply to an inspection. Returns 0, CAKE_EUNAVAILABLE if groups is NULL, or another error. */
 int cake__groups_answer_inspection(cake_groups_t *groups, cake_slice_t request, cake__buf_t *reply);
 void cake__groups_serve_inspect(cake_rpc_call_t *call, void *arg);
 /* Asks the group's leader to set its replica count, or to check the count. fn runs unless the function fails. */

@@ -39,6 +39,8 @@ static int write_reports(cake_groups_t *groups, report_writer_t *writer)
 
 int cake__groups_answer_inspection(cake_groups_t *groups, cake_slice_t request, cake__buf_t *reply)
 {
+    if (groups == NULL)
+        return CAKE_EUNAVAILABLE;
     report_writer_t writer = {
         .cause = cake__groups_inspection_cause(request), .scratch.alloc = groups->alloc, .reply = reply};
     groups->inventory->is_census_wanted |= writer.cause != CAKE__INSPECTION_PLAIN;

@@ -122,6 +122,18 @@ typedef struct {
     cake_channel_t *channel;
 } channel_request_t;
 
+/* A node behind a port mapping may be unable to reach its public address, so it calls itself where it listens. */
+static cake_addr_t own_address(const cake_node_t *node)
+{
+    static const uint8_t any[16] = {0};
+    const uint16_t port = node->listen_addr.port;
+    if (memcmp(node->listen_addr.ip, any, sizeof any) != 0)
+        return node->listen_addr;
+    if (node->listen_addr.family == 6 && node->public_addr.family == 6)
+        return (cake_addr_t){.family = 6, .port = port, .ip = {[15] = 1}};
+    return (cake_addr_t){.family = 4, .port = port, .ip = {127, 0, 0, 1}};
+}
+
 static int find_channel(void *arg)
 {
     channel_request_t *request = arg;
@@ -130,7 +142,8 @@ static int find_channel(void *arg)
         return CAKE_ECLOSED;
     if (!cake__gossip_find_member(request->node->gossip, request->id, &member))
         return CAKE_ENOTFOUND;
-    request->channel = cake__channel_to(request->node, request->id, &member.addr);
+    const cake_addr_t addr = request->id == request->node->id ? own_address(request->node) : member.addr;
+    request->channel = cake__channel_to(request->node, request->id, &addr);
     if (request->channel == NULL)
         return CAKE_ENOMEM;
     cake__node_channel_t *entry = cake__map_get_u64(&request->node->channels, request->id);

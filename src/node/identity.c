@@ -1,5 +1,6 @@
 /* identity.c keeps the node's identity, gossips it, and has each open storage backend record it. */
 #include "node/identity_state.h"
+#include "rpc/addressee.h"
 
 #define RETRY_MS   200u   /* A failed write of the identity is repeated after this time. */
 #define VISIT_MS   2000u  /* A stopped node asks the other cluster for its state this often. */
@@ -494,6 +495,7 @@ void cake__identity_start(cake_node_t *node)
         return;
     cake__gossip_set_cluster(node->gossip, &(cake__gossip_cluster_t){.is_enabled = true});
     cake__rpc_server_set_fence(node->server, &node->identity->fence);
+    cake__rpc_server_set_node(node->server, node->id);
 }
 
 void cake__identity_close(cake_node_t *node)

@@ -1,4 +1,5 @@
 /* answer.c: the calls that a server is answering, from the first header to the last byte of the reply. */
+#include "rpc/addressee.h"
 #include "rpc/server.h"
 
 #include <stdio.h>
@@ -374,6 +375,11 @@ static void on_header(void *arg, cake__h2_stream_t *stream, cake_slice_t name, c
         if (call->head_err == 0 && fence != NULL && !cake__slice_equal(value, fence->uuid) &&
             !fence->admits(fence->arg, cake__slice(call->path, call->path_len), value))
             err = CAKE_ECONFLICT;
+    } else if (server->node_id != 0 && cake__slice_equal(name, CAKE__LITERAL(CAKE__ADDRESSEE_HEADER))) {
+        if (call->head_err == 0 && (!cake__decimal_read(value, &number) || number != server->node_id)) {
+            err = CAKE_ECONFLICT;
+            call->head_why = "this server belongs to another node";
+        }
     } else if (cake__slice_equal(name, CAKE__NAME_LENGTH)) {
         if (cake__decimal_read(value, &number))
             call->in.length = number;
@@ -398,7 +404,7 @@ static void on_headers(void *arg, cake__h2_stream_t *stream)
     if (stream->header_bytes > limits->max_header_bytes) {
         call->head_err = CAKE_ETOOBIG;
         call->head_why = "the request headers exceed the size limit";
-    } else if (call->head_err == CAKE_ECONFLICT) {
+    } else if (call->head_err == CAKE_ECONFLICT && call->head_why == NULL) {
         call->head_why = "this server belongs to another cluster";
     } else if (call->head_err == 0 && method == NULL) {
         call->head_err = CAKE_EUNAVAILABLE;

@@ -1,4 +1,5 @@
-/* fence.c attaches a cluster's UUID to channels and servers (rpc.h). */
+/* fence.c attaches a cluster's UUID to channels and servers (rpc.h), and a node's ID to its server. */
+#include "rpc/addressee.h"
 #include "rpc/channel.h"
 #include "rpc/server.h"
 
@@ -21,6 +22,11 @@ void cake__channel_set_fence(cake_channel_t *channel, const cake__rpc_fence_t *f
 void cake__rpc_server_set_fence(cake_rpc_server_t *server, const cake__rpc_fence_t *fence)
 {
     server->fence = fence;
+}
+
+void cake__rpc_server_set_node(cake_rpc_server_t *server, uint16_t node_id)
+{
+    server->node_id = node_id;
 }
 
 void cake__rpc_server_disconnect(cake_rpc_server_t *server)

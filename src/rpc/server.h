@@ -62,6 +62,7 @@ struct cake_rpc_server {
     cake_rpc_hooks_t hooks;
     char *cluster_id;
     const cake__rpc_fence_t *fence; /* This may be NULL. */
+    uint16_t node_id;               /* This is 0 unless the server checks addressees (addressee.h). */
     uint32_t worker_lanes, max_blocking, blocking;
     uint64_t drain_ms;
     char address[CAKE_ADDR_TEXT_MAX];

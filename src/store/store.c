@@ -303,6 +303,7 @@ static void stop(cake_store_t *store)
     cake__room_stop(store);
     cake__watching_stop(store);
     cake__sharding_stop(store);
+    cake__store_surveys_cancel(store);
     cake_watch_stop(store->peers->membership);
     CAKE_LIST_FOR_EACH(link, &store->outcalls)
     cake_call_cancel(CAKE_CONTAINER_OF(link, cake__outcall_t, link)->call);

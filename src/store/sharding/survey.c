@@ -7,6 +7,7 @@
  */
 #include "store/sharding/survey.h"
 
+#include "node/fanout.h"
 #include "store/documents/keyspace.h"
 #include "store/reading/read.h"
 #include "store/replicas/peers.h"
@@ -17,11 +18,11 @@
 #define TIMEOUT_MS     2000u
 #define COPY_BYTES_MIN 6u
 
-typedef struct {
+typedef struct cake__surveying {
+    struct cake__surveying *next;
     cake_store_t *store;
+    cake__fanout_t *fanout;
     cake__store_survey_t survey;
-    size_t pending;
-    cake_post_t post;
     cake__store_survey_fn done;
     void *arg;
     cake__node_report_t nodes[];
@@ -103,19 +104,56 @@ static const cake__node_report_t *take_report(surveying_t *surveying, uint16_t n
     return &surveying->nodes[surveying->survey.count++];
 }
 
-/* The local report is made last, so that it is not older than the others. */
-static void release(void *arg)
+static bool is_asked(void *arg, uint16_t node_id)
+{
+    cake_store_t *store = ((surveying_t *)arg)->store;
+    const cake__peer_t *peer = cake__peer_find(store, node_id);
+    return !store->is_retired && !cake_node_is_duplicate(store->node) && peer != NULL && cake__peer_is_there(peer) &&
+           cake__peer_understands(peer, CAKE__FEATURE_STORE_SHARDS);
+}
+
+/* The local answer is only a report. It is made last, so that it is not older than the others. */
+static int answer_locally(void *arg, cake_slice_t request, cake__buf_t *reply)
+{
+    cake_store_t *store = ((surveying_t *)arg)->store;
+    if (store->state != CAKE__STORE_RUNNING)
+        return CAKE_ECLOSED;
+    put_report(store, reply);
+    return 0;
+}
+
+/* The hail names the author of a reply, even if that node has version 0.4.0 and accepts calls for other nodes. */
+static void on_answer(void *arg, const cake__fanout_answer_t *answer)
 {
     surveying_t *surveying = arg;
     cake_store_t *store = surveying->store;
-    if (--surveying->pending > 0)
+    cake__reader_t reader = cake__reader(answer->body.data, answer->body.len);
+    cake__hail_t hail;
+    if (answer->err != 0 || cake__store_is_stopping(store))
         return;
-    cake__buf_t own = {.alloc = store->alloc};
-    if (store->state == CAKE__STORE_RUNNING)
-        put_report(store, &own);
-    cake__reader_t reader = cake__reader(own.data, own.err == 0 ? own.len : 0);
-    const bool has_own = take_report(surveying, store->node->id, &reader) != NULL;
-    cake__buf_free(&own);
+    if (answer->node_id == store->node->id) {
+        (void)take_report(surveying, answer->node_id, &reader);
+        return;
+    }
+    const bool is_valid = cake__get_hail(store, &reader, &hail) == 0 && hail.node_id == answer->node_id;
+    cake__peer_t *peer = is_valid ? cake__peer_heard(store, &hail) : NULL;
+    if (peer == NULL)
+        return;
+    cake__plan_heard(peer, cake__get_varint(&reader));
+    const cake__node_report_t *report = take_report(surveying, peer->node_id, &reader);
+    if (report != NULL)
+        peer->sharding.stored_version = report->stored_version;
+}
+
+static void finish_survey(void *arg)
+{
+    surveying_t *surveying = arg;
+    cake_store_t *store = surveying->store;
+    surveying_t **link = &store->sharding->surveys;
+    while (*link != surveying)
+        link = &(*link)->next;
+    *link = surveying->next;
+    const bool has_own = cake__survey_node(&surveying->survey, store->node->id) != NULL;
     surveying->done(has_own ? &surveying->survey : &(cake__store_survey_t){0}, surveying->arg);
     for (size_t i = 0; i < surveying->survey.count; i++)
         cake__free(store->alloc, surveying->nodes[i].copies);
@@ -124,53 +162,41 @@ static void release(void *arg)
     cake__store_check_stopped(store);
 }
 
-static void on_reply(cake_reply_t *reply, void *arg)
-{
-    surveying_t *surveying = arg;
-    cake_store_t *store = surveying->store;
-    const cake_slice_t body = cake_reply_body(reply);
-    cake__reader_t reader = cake__reader(body.data, body.len);
-    cake__hail_t hail;
-    const bool is_valid = cake_reply_err(reply) == 0 && !cake__store_is_stopping(store) &&
-                          cake__get_hail(store, &reader, &hail) == 0 &&
-                          cake__survey_node(&surveying->survey, hail.node_id) == NULL;
-    cake__peer_t *peer = is_valid ? cake__peer_heard(store, &hail) : NULL;
-    if (peer != NULL) {
-        cake__plan_heard(peer, cake__get_varint(&reader));
-        const cake__node_report_t *report = take_report(surveying, peer->node_id, &reader);
-        if (report != NULL)
-            peer->sharding.stored_version = report->stored_version;
-    }
-    cake_reply_free(reply);
-    release(surveying);
-}
-
 int cake__store_survey(cake_store_t *store, cake__store_survey_fn done, void *arg)
 {
+    static const cake__fanout_question_t question = {.path = "/" CAKE__STORE_SERVICE "/survey",
+                                                     .timeout_ms = TIMEOUT_MS,
+                                                     .is_asked = is_asked,
+                                                     .answer_locally = answer_locally,
+                                                     .on_answer = on_answer,
+                                                     .on_done = finish_survey,
+                                                     .is_local_last = true};
     if (store->state != CAKE__STORE_RUNNING)
         return CAKE_ECLOSED;
     surveying_t *surveying =
         cake__calloc(store->alloc, 1, sizeof *surveying + (store->peers->count + 1) * sizeof(cake__node_report_t));
     if (surveying == NULL)
         return CAKE_ENOMEM;
-    *surveying =
-        (surveying_t){.store = store, .survey.nodes = surveying->nodes, .pending = 1, .done = done, .arg = arg};
-    cake__buf_t out = {.alloc = store->alloc};
-    cake__put_hail(store, &out);
-    cake__put_varint(&out, store->sharding->version);
-    const cake_slice_t body = cake__buf_slice(&out);
-    CAKE_LIST_FOR_EACH(link, &store->peers->all)
-    {
-        const cake__peer_t *peer = CAKE_CONTAINER_OF(link, cake__peer_t, link);
-        if (out.err == 0 && cake__peer_is_there(peer) && cake__peer_understands(peer, CAKE__FEATURE_STORE_SHARDS))
-            surveying->pending +=
-                cake__store_call(store, peer->node_id, "survey", &body, 1, TIMEOUT_MS, on_reply, surveying) == 0;
+    *surveying = (surveying_t){
+        .next = store->sharding->surveys, .store = store, .survey.nodes = surveying->nodes, .done = done, .arg = arg};
+    cake__buf_t request = {.alloc = store->alloc};
+    cake__put_hail(store, &request);
+    cake__put_varint(&request, store->sharding->version);
+    const int err = cake__fanout_start(store->node, &question, &request, surveying, &surveying->fanout);
+    cake__buf_free(&request);
+    if (err != 0) {
+        cake__free(store->alloc, surveying);
+        return err;
     }
-    cake__buf_free(&out);
+    store->sharding->surveys = surveying;
     store->reading->running++;
-    surveying->post = (cake_post_t){.fn = release, .arg = surveying};
-    store->env->ops->post(store->env, &surveying->post);
     return 0;
+}
+
+void cake__store_surveys_cancel(cake_store_t *store)
+{
+    for (const surveying_t *surveying = store->sharding->surveys; surveying != NULL; surveying = surveying->next)
+        cake__fanout_cancel(surveying->fanout);
 }
 
 void cake__handle_survey(cake_rpc_call_t *call, void *arg)

@@ -36,6 +36,8 @@ typedef void (*cake__store_survey_fn)(const cake__store_survey_t *survey, void *
 
 /* Returns 0, CAKE_ENOMEM or CAKE_ECLOSED. After 0, the callback runs once, later. */
 int cake__store_survey(cake_store_t *store, cake__store_survey_fn done, void *arg);
+/* Ends the running surveys early, because the store is stopping. */
+void cake__store_surveys_cancel(cake_store_t *store);
 
 /* These functions return NULL if there is no such report. `node` may be NULL. */
 const cake__node_report_t *cake__survey_node(const cake__store_survey_t *survey, uint16_t node_id);
