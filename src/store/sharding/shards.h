@@ -84,6 +84,7 @@ typedef struct cake__store_sharding {
     struct cake__forwarding *forwarding;
     struct cake__eraser *eraser;
     struct cake__capacity *capacity;
+    struct cake__surveying *surveys; /* These surveys are running (survey.c). */
 } cake__store_sharding_t;
 
 /* ---- Any thread -------------------------------------------------------------------------------------------------- */
