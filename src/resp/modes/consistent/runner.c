@@ -36,6 +36,7 @@ _Static_assert(ENTRY_BATCHES *CAKE__GROUP_BATCH_BYTES + LARGE_UNIT_MAX + CAKE__U
 void cake__runner_begin_unit(cake__runner_t *runner)
 {
     cake__txn_t *txn = &runner->context.txn;
+    CAKE_ASSERT(!runner->ledger.passage.is_open); /* No unit begins inside the unit of a client. */
     runner->direct.command_start = runner->direct.effects.bytes.len;
     runner->direct.effects.key_at = 0; /* Moves and prepared transactions read the effects of one unit. */
     runner->direct.budget = runner->given_budget = runner->is_on_worker ? SIZE_MAX : runner->loop_budget;
@@ -604,6 +605,7 @@ cake__execution_outcome_t cake__runner_execute(cake__runner_t *runner, const cak
         (execution->is_on_worker || (runner->work < runner->loop_budget && item.body.len < LOOP_BYTES)) &&
         run_item(runner, execution, &item);
     cake__dataset_pin(runner->direct.dataset, cake__slice(NULL, 0));
+    CAKE_ASSERT(!runner->ledger.passage.is_open);
     runner->ledger.version = runner->direct.dataset->version;
     runner->ledger.is_valid &= !runner->direct.dataset->is_broken;
     if (!has_run && execution->is_first && !execution->is_on_worker) /* The worker may return the largest string. */
@@ -718,7 +720,7 @@ cake__runner_t *cake__runner_new(const cake__shard_t *shard)
     runner->context.access.on_denial = cake__nested_record_denial;
     runner->direct.on_expired = on_expired;
     runner->script_timeout_ms = consistent->script_timeout_ms;
-    runner->rotation.alloc = consistent->alloc;
+    runner->rotation.alloc = runner->sightings.alloc = consistent->alloc;
     runner->loop_budget = LOOP_BUDGET;
     runner->keys_per_unit = KEYS_PER_UNIT;
     runner->replies.alloc = runner->trace.alloc = runner->traces.alloc = runner->uses.alloc = consistent->alloc;
@@ -743,6 +745,7 @@ void cake__runner_free(cake__runner_t *runner)
     cake__resp_context_free(&runner->context);
     cake_users_release(runner->users);
     cake__ledger_free(&runner->ledger);
+    cake__buf_free(&runner->sightings);
     cake__rotation_free(&runner->rotation);
     cake__buf_free(&runner->replies);
     cake__buf_free(&runner->trace);

@@ -54,6 +54,7 @@ typedef struct cake__runner {
     size_t read_len;       /* The replies of its other commands have this length. */
     uint64_t command_count;
     cake__ledger_t ledger;
+    cake__buf_t sightings; /* Only resolver.c uses this buffer, in which every replica tracks the ages of the locks. */
     cake__buf_t trace;
     cake__buf_t traces;
     cake__buf_t replies;
@@ -73,6 +74,12 @@ static inline bool cake__runner_is_entry_full(const cake__runner_t *runner)
 static inline bool cake__runner_has_refused(const cake__runner_t *runner)
 {
     return runner->ledger.passage.verdict.refusal != CAKE__ACCEPTED;
+}
+
+/* Returns whether the move is running, and the envelope belongs to it. */
+static inline bool cake__names_move(const cake__envelope_t *envelope, const cake__move_t *move)
+{
+    return move->id != 0 && move->id == envelope->id;
 }
 
 /* Returns whether the current unit has changed anything other than by deleting expired keys and fields. */
