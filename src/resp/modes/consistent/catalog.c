@@ -61,6 +61,8 @@ static bool decode_record(cake__reader_t *reader, cake_slice_t *name, cake_slice
     *name = cake__get_string(reader, SIZE_MAX);
     const bool has_value = cake__get_at_most(reader, 1) != 0;
     *value = has_value ? cake__get_string(reader, SIZE_MAX) : cake__slice(NULL, 0);
+    if (cake__slice_has_prefix(*name, cake__slice_str(CAKE__LEDGER_RECORDS))) /* Only the ledger writes its records. */
+        reader->err = CAKE_EPARSE;
     return has_value;
 }
 

@@ -17,13 +17,21 @@ static void begin_attempt(cake__routing_t *route);
 
 /* ---- Outcomes ---------------------------------------------------------------------------------------------------- */
 
+static bool may_have_committed(const cake__routing_t *route)
+{
+    const cake__route_part_t *decider = route->decider;
+    return decider != NULL && (decider->stage != CAKE__PART_DUE || cake__may_have_decided(decider->err));
+}
+
 static void abort_parts(cake__routing_t *route)
 {
     CAKE__PARTS_FOR_EACH(part, route)
     {
-        if (part->may_hold_locks)
-            (void)cake__shard_call(cake__shards_find(route->consistent, part->shard),
-                                   &(cake__envelope_t){CAKE__VERB_ABORT, .id = route->id}, NULL, NULL);
+        if (!part->may_hold_locks)
+            continue;
+        CAKE_ASSERT(!may_have_committed(route));
+        (void)cake__shard_call(cake__shards_find(route->consistent, part->shard),
+                               &(cake__envelope_t){CAKE__VERB_ABORT, .id = route->id}, NULL, NULL);
         part->may_hold_locks = false;
     }
 }
@@ -112,6 +120,7 @@ static void answer_with_results(cake__routing_t *route)
 static cake__route_part_t *review_parts(cake__routing_t *route)
 {
     cake__route_part_t *locked = NULL, *refused = NULL, *failed = NULL;
+    CAKE_ASSERT(route->pending == 0);
     CAKE__PARTS_FOR_EACH(part, route)
     {
         if (part->stage != CAKE__PART_SENT)
@@ -140,6 +149,7 @@ static void run_parts(cake__routing_t *route)
     route->step = end_running;
     CAKE__PARTS_FOR_EACH(part, route)
     {
+        CAKE_ASSERT(part->stage != CAKE__PART_SENT && !part->may_hold_locks);
         if (part->stage != CAKE__PART_DUE)
             continue;
         if (part->envelope.version == 0) /* A listing does not wait for locks that are younger than its first try. */
@@ -232,6 +242,8 @@ static void end_voting(cake__routing_t *route);
 static void send_vote(cake__route_part_t *part, cake__shard_verb_t verb, cake_slice_t data)
 {
     const cake__routing_t *route = part->route;
+    CAKE_ASSERT(route->id != 0 && part->stage == CAKE__PART_DUE && !part->may_hold_locks);
+    CAKE_ASSERT((verb == CAKE__VERB_DECIDE) == (part == route->decider));
     part->envelope.verb = verb;
     part->envelope.id = route->id;
     part->envelope.peer = route->decider == NULL ? CAKE__HOME : route->decider->shard;
@@ -247,8 +259,10 @@ static void send_decision(cake__routing_t *route)
     cake__buf_t others = {.alloc = route->consistent->alloc};
     CAKE__PARTS_FOR_EACH(part, route)
     {
-        if (part != route->decider)
-            cake__put_u16(&others, part->shard);
+        if (part == route->decider)
+            continue;
+        CAKE_ASSERT(part->stage == CAKE__PART_ACCEPTED && part->may_hold_locks);
+        cake__put_u16(&others, part->shard);
     }
     route->step = end_voting;
     if (others.err != 0 || route->decider->body.err != 0)
@@ -290,6 +304,7 @@ static bool may_wait_for(const cake__routing_t *route, const cake__route_part_t 
 /* The envelopes that commit precede the client's next command in the queues of the shards. */
 static void announce_commit(cake__routing_t *route)
 {
+    CAKE_ASSERT(route->decider->stage == CAKE__PART_ACCEPTED && route->decider->envelope.verb == CAKE__VERB_DECIDE);
     if (!route->caller.awaits_commit && !route->changes_catalog)
         answer_now(route);
     commit_parts(route);
@@ -342,6 +357,8 @@ static bool awaits_leaders(cake__routing_t *route)
 static void begin_commit(cake__routing_t *route)
 {
     const bool is_lock = route->splitter == &cake__lock_splitter;
+    for (size_t i = 1; i < route->count; i++) /* This order prevents deadlocks. */
+        CAKE_ASSERT(route->parts[i - 1]->shard < route->parts[i]->shard);
     if (awaits_leaders(route))
         return;
     if (route->decider == NULL && !is_lock)
@@ -428,6 +445,9 @@ static void send_parts(cake__routing_t *route)
 
 static void begin_attempt(cake__routing_t *route)
 {
+    CAKE_ASSERT(route->pending == 0 && !route->is_answered);
+    CAKE__PARTS_FOR_EACH(part, route)
+    CAKE_ASSERT(!part->may_hold_locks);
     cake__route_clear_parts(route);
     cake__buf_clear(&route->trail);
     route->is_whole = false;
@@ -485,6 +505,7 @@ static void unlock_parts(cake__routing_t *route)
 
 void cake__shards_unlock(cake__routing_t *lock, cake__lock_fn fn, void *arg)
 {
+    CAKE_ASSERT(lock->splitter == &cake__lock_splitter && lock->id != 0 && lock->is_answered);
     lock->lock_fn = fn;
     lock->lock_arg = arg;
     lock->is_answered = false;

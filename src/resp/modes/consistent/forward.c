@@ -50,6 +50,7 @@ static void free_forward(forward_t *forward)
 static void end_hold(forward_t *forward)
 {
     cake_env_t *env = forward->consistent->store->env;
+    CAKE_ASSERT(forward->stage == FORWARD_HELD);
     env->ops->timer_cancel(env, &forward->hold_timer);
     cake__list_remove(&forward->hold_link);
     forward->stage = forward->held_stage;
@@ -134,6 +135,7 @@ bool cake__is_forwarded(const cake__session_t *session, const cake__command_t *c
 static void on_result(int err, cake_slice_t bytes, void *arg)
 {
     forward_t *forward = arg;
+    CAKE_ASSERT(forward->stage == FORWARD_IN_FLIGHT || forward->stage == FORWARD_PREPARING);
     if (forward->session == NULL) {
         if (forward->stage == FORWARD_PREPARING)
             forward->consistent->epoch = 0;
@@ -221,6 +223,7 @@ static int submit_item(forward_t *forward, const cake__item_t *item)
 int cake__forward_item(cake__session_t *session, const cake__item_t *item, forward_stage_t stage)
 {
     cake__consistent_t *consistent = session->context->consistent;
+    CAKE_ASSERT(!cake__forward_is_in_flight(session));
     if (session->consistent->forward == NULL) {
         if ((session->consistent->forward = cake__malloc(consistent->alloc, sizeof *session->consistent->forward)) ==
             NULL)

@@ -18,6 +18,7 @@ static void on_lock_changed(int err, cake__routing_t *route, void *arg)
 {
     cake__backup_lock_t *lock = arg;
     const cake__backup_lock_t call = *lock;
+    CAKE_ASSERT(call.route == NULL && (route == NULL || err == 0));
     *lock = (cake__backup_lock_t){.route = route};
     if (call.done != NULL)
         call.done(err, call.arg);

@@ -136,6 +136,7 @@ static void queue_deferred(cake__runner_t *runner)
     cake__outflow_t *outflow = &runner->ledger.outflow;
     const cake__dataset_t *dataset = runner->direct.dataset;
     cake__reader_t names = cake__reader(outflow->deferred.data, outflow->deferred.len);
+    CAKE_ASSERT(runner->is_on_worker && outflow->cursor == CAKE__HASH_END);
     while (cake__reader_left(&names) > 0) {
         const cake__object_t *object =
             cake__dataset_find(dataset, outflow->move.db, cake__get_string(&names, SIZE_MAX));
@@ -156,6 +157,7 @@ static bool queue_keys(cake__runner_t *runner, size_t wanted_len)
         cake__key_table_walk(&dataset->dbs[outflow->move.db]->objects, outflow->cursor, CAKE__HASH_END);
     size_t count = 0, complete_len = outflow->blocks.len;
     for (const cake__object_t *object; (object = cake__key_table_next(&walk)) != NULL; count++) {
+        CAKE_ASSERT(walk.hash >= outflow->cursor); /* A key below the cursor would be in the stream twice. */
         runner->work++;
         if (walk.hash > outflow->cursor) {
             outflow->cursor = walk.hash;
@@ -181,7 +183,8 @@ static bool find_rest(cake__runner_t *runner, cake_slice_t *rest)
     cake__outflow_t *outflow = &runner->ledger.outflow;
     const cake__envelope_t *envelope = &runner->ledger.passage.envelope;
     cake__buf_t *blocks = &outflow->blocks;
-    if (outflow->move.id != envelope->id || blocks->err != 0 || envelope->position - outflow->base > blocks->len)
+    if (!cake__names_move(envelope, &outflow->move) || blocks->err != 0 ||
+        envelope->position - outflow->base > blocks->len)
         return cake__refuse(runner, CAKE__REFUSED_CHANGED);
     const size_t confirmed = (size_t)(envelope->position - outflow->base), left = blocks->len - confirmed;
     if (confirmed > 0 && confirmed >= left) {
@@ -277,10 +280,14 @@ bool cake__serve_seal(cake__runner_t *runner)
         return true;
     if (!has_queued_all(&ledger->outflow) || rest.len > LAST_PIECES * ledger->piece_bytes)
         return cake__decline(runner, CAKE__REFUSED_LOCKED);
+    if (cake__map_get_u64(&ledger->prepared_by_id, move->id) != NULL ||
+        !cake__ledger_owns_all(ledger, move->db, &move->buckets))
+        return cake__decline(runner, CAKE__REFUSED_CHANGED);
     if (has_locks_in(ledger, move)) {
         (void)cake__guard_close(runner);
         return true;
     }
+    CAKE_ASSERT(ledger->shard_lock == NULL && ledger->bucket_lock == NULL);
     const cake__prepared_t prepared = {.id = move->id,
                                        .kind = CAKE__LOCKS_BUCKETS,
                                        .decider = passage->envelope.peer,
@@ -298,5 +305,8 @@ bool cake__serve_seal(cake__runner_t *runner)
     cake__ledger_store_prepared(runner, &prepared, cake__slice(NULL, 0));
     if (cake__ledger_end_unit(runner))
         cake__ledger_update_locks(runner, prepared.id);
+    /* The target may take the buckets as soon as it has this verdict, so no command may reach them anymore. */
+    CAKE_ASSERT(cake__runner_has_refused(runner) || !ledger->is_valid ||
+                (ledger->bucket_lock != NULL && ledger->bucket_lock->epoch == passage->verdict.position));
     return true;
 }

@@ -114,8 +114,10 @@ bool cake__serve_stage(cake__runner_t *runner)
     const cake__envelope_t *envelope = &ledger->passage.envelope;
     const uint64_t version = cake__max_u64(runner->direct.dataset->version, envelope->version) + 1;
     const bool takes = envelope->verb == CAKE__VERB_TAKE;
-    if (ledger->inflow.id != envelope->id)
+    if (!cake__names_move(envelope, &ledger->inflow))
         return cake__decline(runner, CAKE__REFUSED_CHANGED);
+    /* Without this stored bit, the next leader would not sweep the staged keys. */
+    CAKE_ASSERT((ledger->state.foreign_dbs >> ledger->inflow.db & 1) != 0 && !ledger->state.is_retired);
     extend_inflow(runner);
     if (ledger->shard_lock != NULL)
         return cake__decline(runner, CAKE__REFUSED_LOCKED);
@@ -169,6 +171,7 @@ static uint64_t delete_left_over_keys(cake__runner_t *runner, unsigned db)
         const cake_slice_t key = cake__object_key(object);
         const unsigned bucket = cake__bucket_of(key);
         const bool is_new_hash = walk.hash > cursor;
+        CAKE_ASSERT(walk.hash >= cursor);
         cursor = walk.hash;
         if (is_new_hash && cost >= ledger->walked_keys)
             break;

@@ -16,8 +16,31 @@
 
 static void on_verdict(int err, const cake__shard_verdict_t *verdict, void *arg);
 
+static bool is_moving(const cake__mover_t *mover)
+{
+    return mover->id != 0 && !mover->has_ended;
+}
+
+/* The transitions are those of the picture above. A refused envelope is followed by OPEN or PULL. */
+static bool may_follow(cake__shard_verb_t verb, cake__shard_verb_t last)
+{
+    switch (verb) {
+    case CAKE__VERB_OPEN:
+        return last == CAKE__VERB_RUN || last == CAKE__VERB_OPEN;
+    case CAKE__VERB_PULL:
+        return last != CAKE__VERB_RUN && last != CAKE__VERB_TAKE;
+    case CAKE__VERB_STAGE:
+        return last == CAKE__VERB_PULL;
+    case CAKE__VERB_SEAL:
+        return last == CAKE__VERB_STAGE;
+    default:
+        return verb == CAKE__VERB_TAKE && last == CAKE__VERB_SEAL;
+    }
+}
+
 static void end_move(cake__shard_t *shard, cake__move_obstacle_t obstacle)
 {
+    CAKE_ASSERT(is_moving(&shard->mover) && !shard->mover.timer.is_armed);
     shard->mover.has_ended = true;
     shard->mover.obstacle = obstacle;
     shard->mover.failures = obstacle == CAKE__MOVE_UNHINDERED ? 0 : shard->mover.failures + 1;
@@ -42,6 +65,8 @@ static void fail_move(cake__shard_t *shard, int err, cake__shard_refusal_t refus
 static void send_verb(cake__shard_t *shard, cake__shard_verb_t verb, const cake__shard_verdict_t *piece)
 {
     cake__mover_t *mover = &shard->mover;
+    CAKE_ASSERT(is_moving(mover) && may_follow(verb, mover->verb));
+    CAKE_ASSERT((piece != NULL) == (verb == CAKE__VERB_STAGE || verb == CAKE__VERB_TAKE));
     cake__envelope_t envelope = {.verb = verb,
                                  .db = mover->db,
                                  .peer = is_for_target(verb) ? shard->number : mover->target,
@@ -107,6 +132,7 @@ static void on_verdict(int err, const cake__shard_verdict_t *verdict, void *arg)
     cake__shard_t *shard = arg;
     cake__mover_t *mover = &shard->mover;
     cake_env_t *env = shard->consistent->store->env;
+    CAKE_ASSERT(shard->calls > 0 && is_moving(mover) && !mover->timer.is_armed);
     shard->calls--;
     if (shard->executor.group == NULL || shard->consistent->sharding.is_stopped)
         return;
@@ -124,10 +150,10 @@ void cake__mover_tick(cake__shard_t *shard)
     cake__mover_t *mover = &shard->mover;
     cake__ledger_t *ledger = cake__shard_ledger(shard);
     /* While a worker copies a large key, an empty piece keeps the target from abandoning the move. */
-    if (mover->id != 0 && !mover->has_ended && mover->verb == CAKE__VERB_PULL && shard->executor.is_busy)
+    if (is_moving(mover) && mover->verb == CAKE__VERB_PULL && shard->executor.is_busy)
         (void)cake__shard_call(cake__shards_find(shard->consistent, mover->target),
                                &(cake__envelope_t){CAKE__VERB_STAGE, .db = mover->db, .id = mover->id}, NULL, NULL);
-    if (ledger == NULL || (mover->id != 0 && !mover->has_ended))
+    if (ledger == NULL || is_moving(mover))
         return;
     if (mover->id != 0 && mover->id == ledger->order.id) {
         ledger->order.id = 0;

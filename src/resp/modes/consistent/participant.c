@@ -25,11 +25,33 @@ static void copy_effects(cake__runner_t *runner, cake__effect_writer_t *to)
         cake__effect_write(to, &(cake__effect_t){CAKE__EFFECT_AUTHOR, .version = runner->author});
 }
 
+/* Each lock has one holder, and the lock of the shard excludes all others. The guard has refused every other unit. */
+static void assert_no_conflict(const cake__ledger_t *ledger, bool locks_all)
+{
+    const cake__buf_t *keys = &ledger->passage.keys;
+    CAKE_ASSERT(ledger->shard_lock == NULL);
+    CAKE_ASSERT(!locks_all || cake__list_is_empty(&ledger->prepared));
+    for (cake__reader_t reader = cake__reader(keys->data, keys->len); cake__reader_left(&reader) > 0;) {
+        const unsigned db = cake__get_u8(&reader);
+        const cake_slice_t key = cake__get_string(&reader, SIZE_MAX);
+        CAKE_ASSERT(reader.err == 0 && db < CAKE_REDIS_DBS_MAX);
+        CAKE_ASSERT(ledger->locks[db].count == 0 || cake__map_get(&ledger->locks[db], key) == NULL);
+    }
+}
+
 void cake__participant_prepare(cake__runner_t *runner)
 {
     cake__passage_t *passage = &runner->ledger.passage;
     const cake__envelope_t *envelope = &passage->envelope;
     const bool locks_all = (envelope->flags & CAKE__LOCKS_ALL) != 0;
+    /* A second record with the same ID would replace the effects of the first, and its keys would not be locked. */
+    if (!runner->ledger.is_valid || cake__runner_has_refused(runner) ||
+        cake__map_get_u64(&runner->ledger.prepared_by_id, envelope->id) != NULL) {
+        (void)cake__refuse(runner, runner->ledger.is_valid ? CAKE__REFUSED_CHANGED : CAKE__REFUSED_FAILED);
+        return;
+    }
+    CAKE_ASSERT(envelope->verb == CAKE__VERB_PREPARE);
+    assert_no_conflict(&runner->ledger, locks_all);
     const uint64_t reply_ms = runner->session.out.len / CAKE__LOCKED_BYTES_PER_MS;
     const cake__prepared_t prepared = {.id = envelope->id,
                                        .kind = locks_all ? CAKE__LOCKS_SHARD : CAKE__LOCKS_KEYS,
@@ -48,11 +70,14 @@ void cake__participant_prepare(cake__runner_t *runner)
         runner->ledger.closed_until_ns = 0;
 }
 
+/* A shard that has reported a transaction as aborted has raised its fence, and must never commit that transaction. */
 void cake__participant_decide(cake__runner_t *runner, cake_slice_t others)
 {
+    const cake__envelope_t *envelope = &runner->ledger.passage.envelope;
     cake__record_name_t name;
-    cake__raw_put(&runner->context.txn,
-                  cake__record_name(CAKE__COMMIT_RECORDS, runner->ledger.passage.envelope.id, &name), others);
+    CAKE_ASSERT(envelope->verb == CAKE__VERB_DECIDE || envelope->verb == CAKE__VERB_TAKE);
+    CAKE_ASSERT(runner->context.txn.err != 0 || envelope->fence == runner->ledger.state.fence);
+    cake__raw_put(&runner->context.txn, cake__record_name(CAKE__COMMIT_RECORDS, envelope->id, &name), others);
 }
 
 /* ---- Versions ---------------------------------------------------------------------------------------------------- */
@@ -81,6 +106,7 @@ void cake__resume_versions(cake__runner_t *runner, uint64_t version)
     if (runner->direct.dataset->version < version)
         cake__commit_as_of(runner, version);
     runner->direct.dataset->is_broken |= txn->err != 0;
+    CAKE_ASSERT(runner->direct.dataset->is_broken || runner->direct.dataset->version >= version);
     cake__txn_fail(txn, err);
 }
 
@@ -139,6 +165,7 @@ bool cake__serve_finish(cake__runner_t *runner)
         (void)cake__refuse(runner, CAKE__REFUSED_FAILED);
     }
     cake__ledger_update_locks(runner, envelope->id);
+    CAKE_ASSERT(cake__runner_has_refused(runner) || cake__map_get_u64(&ledger->prepared_by_id, envelope->id) == NULL);
     return !needs_worker;
 }
 
@@ -154,10 +181,13 @@ bool cake__serve_resolve(cake__runner_t *runner)
         cake__put_bytes(&passage->data, others.data, others.len);
     if (passage->verdict.is_true || state.fence > passage->envelope.fence)
         return true;
+    if (passage->envelope.fence == UINT64_MAX) /* No decider has had this fence, and the next one would be 0. */
+        return cake__decline(runner, CAKE__REFUSED_FENCED);
     state.fence = passage->envelope.fence + 1;
     cake__runner_begin_upkeep(runner);
     cake__ledger_store_state(runner, &state);
     (void)cake__ledger_end_unit(runner);
+    CAKE_ASSERT(cake__runner_has_refused(runner) || runner->ledger.state.fence > passage->envelope.fence);
     return true;
 }
 

@@ -317,6 +317,60 @@ static void a_move_without_its_mover_unlocks_after_the_usual_patience(void **sta
     test_close(&site.test);
 }
 
+static size_t count_locks(const site_t *site, int id)
+{
+    return cake__records_count(dataset_on(site, id), CAKE__PREPARED_RECORDS);
+}
+
+/* Node 1 is the leader and the coordinator. The pause of node 2 keeps the others from electing a leader until the locks
+ * are overdue. A command waits for 10 seconds, so it would fail if the new leader began its own 4 seconds. */
+static void overlapping_pauses_do_not_restart_the_patience_of_a_lock(void **state)
+{
+    enum { LONGEST_MS = 4000 };
+    static const uint64_t ids[] = {0x0301, 0x0203, 0x0102};
+    site_t site;
+    const uint16_t decider = open_sharded_site(&site)->number;
+    cake__world_t *world = site.test.voting.cluster.world;
+    for (size_t i = 0; i < CAKE_COUNT_OF(ids); i++) {
+        char set[64];
+        cake__envelope_t envelope = prepare(ids[i], decider);
+        envelope.patience_ms = LONGEST_MS;
+        (void)snprintf(set, sizeof set, "*3\r\n$3\r\nSET\r\n$1\r\n%zu\r\n$1\r\nv\r\n", i);
+        assert_int_equal(call_home(&site, envelope, set).refusal, CAKE__ACCEPTED);
+    }
+    assert_int_equal(call_home(&site, prepare(ID, decider), SET).refusal, CAKE__ACCEPTED);
+    wait_ms(&site.test, 500);
+    cake__host_pause(cake__world_host(world, 1));
+    cake__host_pause(cake__world_host(world, 2));
+    wait_ms(&site.test, LONGEST_MS);
+    assert_int_equal(count_locks(&site, 3), CAKE_COUNT_OF(ids) + 1);
+
+    cake__host_resume(cake__world_host(world, 2));
+    wait_ms(&site.test, LONGEST_MS - 500);
+    assert_int_equal(count_locks(&site, 3), 1); /* The last lock is not overdue. */
+    cake__host_resume(cake__world_host(world, 1));
+    test_close(&site.test);
+}
+
+/* No coordinator or mover sends these envelopes. */
+static void envelopes_that_would_break_an_invariant_are_refused(void **state)
+{
+    static const char catalog[] = "\013shard/state\001\001\000";
+    const cake__envelope_t envelopes[] = {
+        prepare(ID, CAKE__HOME),
+        {CAKE__VERB_RESOLVE, .id = ID, .fence = UINT64_MAX},
+        {CAKE__VERB_PULL},
+        {CAKE__VERB_STAGE},
+        {CAKE__VERB_TAKE},
+        {CAKE__VERB_PUT_CATALOG, .version = UINT64_MAX, .data = {catalog, sizeof catalog - 1}}};
+    site_t site;
+    (void)open_sharded_site(&site);
+    assert_int_equal(call_home(&site, prepare(ID, CAKE__HOME), SET).refusal, CAKE__ACCEPTED);
+    for (size_t i = 0; i < CAKE_COUNT_OF(envelopes); i++)
+        assert_int_not_equal(call_home(&site, envelopes[i], "").refusal, CAKE__ACCEPTED);
+    test_close(&site.test);
+}
+
 /* The allocator may give a rebuilt dataset the address of its predecessor. */
 static void a_ledger_does_not_describe_a_new_dataset_at_the_same_address(void **state)
 {
@@ -342,6 +396,8 @@ int main(void)
         cmocka_unit_test(a_move_cannot_commit_after_it_was_reported_as_aborted),
         cmocka_unit_test(the_source_stays_locked_if_the_outcome_of_a_move_is_unknown),
         cmocka_unit_test(a_move_without_its_mover_unlocks_after_the_usual_patience),
+        cmocka_unit_test(overlapping_pauses_do_not_restart_the_patience_of_a_lock),
+        cmocka_unit_test(envelopes_that_would_break_an_invariant_are_refused),
         cmocka_unit_test(a_ledger_does_not_describe_a_new_dataset_at_the_same_address),
     };
     cmocka_set_test_filter(getenv("CAKE_TEST_ONLY"));

@@ -73,6 +73,7 @@ static void keep_reply(cake__routing_t *route, command_t *command, cake_slice_t 
 
 static void append_reply(cake__routing_t *route, cake_slice_t trace, cake_slice_t reply)
 {
+    CAKE_ASSERT(route->answered < route->command_count);
     cake__put_string(&route->trace, trace);
     cake__put_string(&route->reply, reply);
     route->answered++;
@@ -162,6 +163,7 @@ static void fail_due_commands(cake__routing_t *route, int err)
 static void end_round(cake__routing_t *route)
 {
     const size_t earlier_count = route->answered;
+    CAKE_ASSERT(route->pending == 0 && route->commands[route->answered].stage == COMMAND_SENT);
     const bool has_moved = route->commands[route->answered].part->refusal == CAKE__REFUSED_MOVED;
     collect_replies(route);
     route->step = cake__pipeline_step;
@@ -176,6 +178,7 @@ static void end_round(cake__routing_t *route)
 void cake__pipeline_step(cake__routing_t *route)
 {
     const uint8_t *body = route->item.body.data;
+    CAKE_ASSERT(route->answered < route->command_count);
     const uint16_t first_shard = find_shard(route, &route->commands[route->answered]);
     cake__route_clear_parts(route);
     for (size_t i = route->answered; i < route->command_count; i++) {

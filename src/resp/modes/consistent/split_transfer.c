@@ -111,7 +111,10 @@ bool cake__transfer_admit_source(cake__resp_call_t *call)
 /* Returns the dump, whose data is NULL if the key is missing. */
 static cake_slice_t read_source(const cake__routing_t *route, int64_t *expires_ms)
 {
-    const cake_slice_t reply = cake__part_reply(route->parts[route->parts[0] == route->decider]);
+    CAKE_ASSERT(route->count == 2);
+    const cake__route_part_t *source = route->parts[route->parts[0] == route->decider];
+    CAKE_ASSERT(source->stage == CAKE__PART_ACCEPTED && source->may_hold_locks);
+    const cake_slice_t reply = cake__part_reply(source);
     cake__reader_t reader = cake__reader(reply.data, reply.len);
     (void)cake__reply_take_number(&reader);
     const cake_slice_t dump = cake__reply_take_bulk(&reader);
