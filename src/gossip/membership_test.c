@@ -282,6 +282,25 @@ static void a_partition_heals_to_one_view(void **state)
                   (double)worst_ns / 1e9);
 }
 
+/* A node also finds the other side through its seeds, so the nodes of this test have none. */
+static void a_partition_heals_without_seeds(void **state)
+{
+    for (uint64_t seed = 1; seed <= 10; seed++) {
+        virtual_t cluster;
+        settle(&cluster, 4, seed);
+        for (uint32_t i = 0; i < cluster.count; i++) {
+            (void)virtual_step(&cluster, i, &(cake__gossip_event_t){.kind = CAKE__GOSSIP_SEEDS});
+            cluster.nodes[i].group = (int)(i % 2);
+        }
+        virtual_run(&cluster, 120 * VIRTUAL_SECOND);
+        CHECK(&cluster, virtual_status(&cluster, 0, 1) == CAKE__GOSSIP_DEAD);
+        for (uint32_t i = 0; i < cluster.count; i++)
+            cluster.nodes[i].group = 0;
+        CHECK(&cluster, virtual_until(&cluster, is_healed, 10 * VIRTUAL_SECOND));
+        virtual_free(&cluster);
+    }
+}
+
 static uint64_t suspicions_seen, departures_seen, deaths_seen, joins_seen;
 
 static void count_changes(virtual_t *cluster, uint32_t node, cake__gossip_change_t change,
@@ -683,6 +702,7 @@ int main(void)
         cmocka_unit_test(a_deaf_node_accuses_nobody),
         cmocka_unit_test(who_answers_over_rpc_is_not_declared_dead),
         cmocka_unit_test(a_partition_heals_to_one_view),
+        cmocka_unit_test(a_partition_heals_without_seeds),
         cmocka_unit_test(a_goodbye_is_never_a_suspicion),
         cmocka_unit_test(a_goodbye_reaches_the_seeds_that_never_answered),
         cmocka_unit_test(a_restart_replaces_the_old_run_at_once),
