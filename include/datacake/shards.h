@@ -22,7 +22,9 @@ typedef enum cake_shard_state {
     /* Quorum requests fail. */
     CAKE_SHARD_UNAVAILABLE,
     /* All requests fail until a restore or a copy has filled the shard. */
-    CAKE_SHARD_LOADING
+    CAKE_SHARD_LOADING,
+    /* No replica has survived. All requests fail until an operator confirms the loss with CAKE_CLUSTER_RECOVER. */
+    CAKE_SHARD_LOST
 } cake_shard_state_t;
 
 /* These are the phases of a shard's move. */

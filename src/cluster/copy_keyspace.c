@@ -4,6 +4,7 @@
 
 #include "cluster/transfer.h"
 #include "store/documents/keyspace.h"
+#include "store/sharding/lineage.h"
 
 #define EXPIRY_MARGIN_MS 10000u
 #define IDLE_TRIES       500u
@@ -14,6 +15,7 @@ typedef struct {
     cake__sharded_t *source; /* This is NULL for an unsharded keyspace. */
     cake__sharded_t *target;
     uint64_t load;
+    const char *local; /* If `source` is NULL, the copy reads the local keyspace with this name. */
 } copy_t;
 
 /* Reads the target or the source as of now, and adds to *tally. CAKE__PAGE_READ also writes each page to the target. */
@@ -25,7 +27,7 @@ static int walk(copy_t *copy, bool is_target, cake__page_verb_t verb, uint64_t l
     int err = 0;
     transfer->started_ns = cake__now_ns(transfer->node->env);
     for (unsigned i = 0; err == 0 && i < (keyspace != NULL ? keyspace->definition.shard_count : 1);) {
-        err = cake__transfer_read(transfer, keyspace != NULL ? &keyspace->shards[i] : NULL, copy->options.from,
+        err = cake__transfer_read(transfer, keyspace != NULL ? &keyspace->shards[i] : NULL, copy->local,
                                   is_target ? copy->load : 0, verb, &pager);
         if (err == 0 && verb == CAKE__PAGE_READ)
             err = cake__transfer_write(transfer, copy->target, copy->load, cake__buf_slice(&pager.records));
@@ -50,40 +52,62 @@ static int catch_up(copy_t *copy)
 static int find_source(void *arg)
 {
     const copy_t *copy = arg;
-    const cake__held_t *held = cake__keyspace_get(copy->transfer.store, cake__slice_str(copy->options.from));
+    const cake__held_t *held = cake__keyspace_get(copy->transfer.store, cake__slice_str(copy->local));
+    if (held != NULL && held->shard != NULL)
+        return cake__shard_is_set_aside(held->shard) ? 0 : CAKE_ENOTFOUND;
     return held != NULL && !held->is_erasing && cake_orswot_live(held->set) > 0 ? 0 : CAKE_ENOTFOUND;
 }
 
-/* ---- The hidden keyspace ----------------------------------------------------------------------------------------- */
+/* ---- Hidden documents -------------------------------------------------------------------------------------------- */
 
 /* The eraser removes the rows afterward (store/sharding/erase.h). */
 static int discard_hidden(void *arg)
 {
     const copy_t *copy = arg;
-    cake__held_t *held = cake__keyspace_get(copy->transfer.store, cake__slice_str(copy->options.from));
+    cake__held_t *held = cake__keyspace_get(copy->transfer.store, cake__slice_str(copy->local));
+    if (held->shard != NULL && !cake__shard_is_set_aside(held->shard))
+        return 0;
     return held->is_erasing ? 0 : cake__keyspace_is_idle(held) ? cake__keyspace_discard(held) : CAKE_EBUSY;
 }
 
-/* Nothing writes to a hidden keyspace. The shards keep serving, and their newer documents win. */
-static int move_hidden(copy_t *copy)
+static int move_local(copy_t *copy, uint64_t *records)
 {
     cake__transfer_t *transfer = &copy->transfer;
-    const char *name = copy->options.from;
     cake__page_tally_t tally;
-    if (copy->target == NULL)
-        return cake__outcome_say(&transfer->outcome, CAKE_EINVAL,
-                                 "keyspace %s cannot become sharded under its own name; copy it to another name", name);
-    if (cake__run_on_loop(transfer->node->env, find_source, copy) != 0)
-        return cake__outcome_say(&transfer->outcome, 0, "node %u has no hidden documents of keyspace %s",
-                                 transfer->node->id, name);
     int err = walk(copy, false, CAKE__PAGE_READ, 0, &tally);
     for (unsigned tries = 0; err == 0 && (err = cake__run_on_loop(transfer->node->env, discard_hidden, copy)) != 0;)
         if (err == CAKE_EBUSY && tries++ < IDLE_TRIES)
             err = cake__transfer_pause(transfer);
+    *records += tally.records;
+    return err;
+}
+
+/* Nothing writes to a hidden keyspace, or to a copy that is set aside. The shards keep serving, and their newer
+ * documents win. */
+static int move_hidden(copy_t *copy)
+{
+    cake__transfer_t *transfer = &copy->transfer;
+    const char *name = copy->options.from;
+    uint64_t records = 0;
+    bool has_source = false;
+    int err = 0;
+    if (copy->target == NULL)
+        return cake__outcome_say(&transfer->outcome, CAKE_EINVAL,
+                                 "keyspace %s cannot become sharded under its own name; copy it to another name", name);
+    for (unsigned i = 0; err == 0 && i <= copy->target->definition.shard_count; i++) {
+        copy->local = i == 0 ? name : copy->target->shards[i - 1].name;
+        if (cake__run_on_loop(transfer->node->env, find_source, copy) != 0)
+            continue;
+        has_source = true;
+        err = move_local(copy, &records);
+    }
+    if (!has_source)
+        return cake__outcome_say(&transfer->outcome, 0, "node %u has no hidden documents of keyspace %s",
+                                 transfer->node->id, name);
     return err != 0 ? err
                     : cake__outcome_say(&transfer->outcome, 0,
                                         "moved %llu hidden records of node %u into the shards of keyspace %s",
-                                        (unsigned long long)tally.records, transfer->node->id, name);
+                                        (unsigned long long)records, transfer->node->id, name);
 }
 
 /* ---- Another keyspace -------------------------------------------------------------------------------------------- */
@@ -196,6 +220,7 @@ int cake_keyspace_copy(cake_node_t *node, const cake_copy_options_t *options, ca
     if (node == NULL || options == NULL || cake__options_copy(&copy.options, sizeof copy.options, options) != 0 ||
         copy.options.from == NULL || copy.options.to == NULL)
         return CAKE_EINVAL;
+    copy.local = copy.options.from;
     copy.transfer.is_canceled = copy.options.is_canceled;
     copy.transfer.arg = copy.options.arg;
     return cake__transfer_run(&copy.transfer, run_copy, outcome);

@@ -7,8 +7,11 @@
 #include "store/replicas/features.h"
 #include "store/replicas/peers.h"
 #include "store/sharding/levels.h"
+#include "store/sharding/lineage.h"
 #include "store/sharding/poll.h"
 #include "store/sharding/survey.h"
+
+#define LOSS_SHOWN_MS (UINT64_C(24) * 3600 * 1000)
 
 static const cake__node_set_t no_nodes = {.count = 0};
 
@@ -87,11 +90,44 @@ static void report_states(cake__checkup_t *checkup, const affected_t *unavailabl
                              cake__phrase_revival(checkup->node, &degraded->missing).text);
 }
 
+static void check_losses(cake__checkup_t *checkup, const cake__sharded_t *keyspace, const affected_t *lost)
+{
+    const uint64_t now_ms = cake__wall_ms(checkup->node->env);
+    const char *name = keyspace->definition.name;
+    cake__shard_tally_t continued = {0}, set_aside = {0};
+    for (unsigned i = 0; i < keyspace->definition.shard_count; i++) {
+        const cake__store_shard_t *shard = &keyspace->shards[i];
+        const uint64_t loss_ms = shard->layout.loss_ms;
+        if (loss_ms != 0 && now_ms - cake__min_u64(now_ms, loss_ms) < LOSS_SHOWN_MS && !cake__shard_is_lost(shard))
+            cake__shard_tally_add(&continued, shard);
+        if (cake__shard_is_set_aside(shard))
+            cake__shard_tally_add(&set_aside, shard);
+    }
+    if (lost->tally.count > 0)
+        cake__checkup_report(
+            checkup, (cake__problem_t){"shard_lost", CAKE_SEVERITY_CRITICAL, .nodes = &lost->missing},
+            "All requests fail in %s, because all replicas are lost.\nIf the data directories of %s "
+            "still exist, start the nodes with them. To accept the loss instead, run: datacake recover",
+            cake__phrase_shards(&lost->tally).text, cake__phrase_nodes(&lost->missing).text);
+    if (continued.count > 0)
+        cake__checkup_report(
+            checkup, (cake__problem_t){"shard_data_lost", CAKE_SEVERITY_WARNING, .nodes = &no_nodes},
+            "Documents may be missing in %s, because all replicas were lost within the last 24 hours.\n"
+            "Write the missing documents again, or restore a backup.",
+            cake__phrase_shards(&continued).text);
+    if (set_aside.count > 0)
+        cake__checkup_report(
+            checkup, (cake__problem_t){"shard_copy_set_aside", CAKE_SEVERITY_WARNING},
+            "Node %u has a copy of %s from before a confirmed loss, which clients cannot read.\nTo merge "
+            "that copy, run on that node: datacake keyspace copy %s %s",
+            checkup->node->id, cake__phrase_shards(&set_aside).text, name, name);
+}
+
 static void check_keyspace(cake__checkup_t *checkup, const cake__sharded_t *keyspace)
 {
     cake_health_t *result = checkup->result;
     const char *name = keyspace->definition.name;
-    affected_t by_state[CAKE_SHARD_LOADING + 1] = {0};
+    affected_t by_state[CAKE_SHARD_LOST + 1] = {0};
     for (unsigned i = 0; i < keyspace->definition.shard_count; i++) {
         const cake__store_shard_t *shard = &keyspace->shards[i];
         const cake__layout_t *layout = &shard->layout;
@@ -105,9 +141,10 @@ static void check_keyspace(cake__checkup_t *checkup, const cake__sharded_t *keys
         result->moving_shards += cake__shard_phase(layout) != CAKE_SHARD_STABLE;
     }
     result->shards += keyspace->definition.shard_count;
-    result->unavailable_shards +=
-        by_state[CAKE_SHARD_UNAVAILABLE].tally.count + by_state[CAKE_SHARD_LOADING].tally.count;
+    result->unavailable_shards += by_state[CAKE_SHARD_UNAVAILABLE].tally.count +
+                                  by_state[CAKE_SHARD_LOADING].tally.count + by_state[CAKE_SHARD_LOST].tally.count;
     result->under_replicated_shards += by_state[CAKE_SHARD_UNDER_REPLICATED].tally.count;
+    check_losses(checkup, keyspace, &by_state[CAKE_SHARD_LOST]);
     if (by_state[CAKE_SHARD_LOADING].tally.count > 0)
         cake__checkup_report(
             checkup, (cake__problem_t){"shard_loading", CAKE_SEVERITY_CRITICAL, .nodes = &no_nodes},
@@ -158,9 +195,12 @@ static void check_obstacles(cake__checkup_t *checkup)
 
 /* ---- Readiness --------------------------------------------------------------------------------------------------- */
 
+/* A lost shard waits for an operator, and must not keep its nodes from serving the other shards. */
 static bool counts_previous_disk(const cake__store_shard_t *shard)
 {
     const cake__layout_t *layout = &shard->layout;
+    if (cake__shard_is_lost(shard))
+        return false;
     const cake__members_t listed = cake__layout_find(layout, shard->store->node->id);
     return (listed & cake__layout_with(layout, CAKE__MEMBER_CURRENT) & ~(shard->own & cake__layout_voters(layout))) !=
            0;

@@ -125,19 +125,41 @@ bool cake__shard_drain_wait(const cake__shard_drain_t *drain)
 
 typedef enum { LOSES_NOTHING, LOSES_MAJORITY, LOSES_LAST_COPY } loss_t;
 
-static loss_t loss_of(const cake__cluster_parts_t *parts, const cake__store_shard_t *shard, uint16_t node_id)
+/* In the place of a node ID, this value says that no node is removed. */
+#define NO_REMOVAL (-1)
+
+/* Returns the voters that still have their disks and are not removed. The plan may not show these losses yet. */
+static cake__members_t surviving_voters(const cake__cluster_parts_t *parts, const cake__store_shard_t *shard)
 {
     const cake__layout_t *layout = &shard->layout;
-    const cake__members_t live = cake__shard_live_members(shard);
-    cake__members_t voters = cake__layout_voters(layout),
-                    gone = node_id == 0 ? ~live : cake__layout_find(layout, node_id);
-    for (unsigned i = 0; i < layout->count; i++) {
-        const cake__host_intent_t intent = intent_at(parts, shard, i);
-        voters &= intent == CAKE__HOST_REMOVED ? ~(1u << i) : ~0u;
-        gone |= intent == CAKE__HOST_FORGOTTEN ? 1u << i : 0; /* A confirmation also covers earlier removals. */
-    }
-    const cake__members_t removed = node_id == 0 ? gone : cake__layout_find(layout, node_id);
-    const unsigned left = cake__members_count(voters & ~gone & (cake__shard_members_up(shard) | ~live));
+    const cake__members_t live = cake__shard_live_members(shard) | cake__layout_find(layout, shard->store->node->id);
+    cake__members_t voters = cake__layout_voters(layout) & (cake__shard_members_up(shard) | ~live);
+    for (unsigned i = 0; i < layout->count; i++)
+        voters &= intent_at(parts, shard, i) == CAKE__HOST_REMOVED ? ~(1u << i) : ~0u;
+    return voters;
+}
+
+/* A shard with one replica continues automatically, and so does a shard whose move is already replacing all replicas. */
+static bool needs_confirmation(const cake__cluster_parts_t *parts, const cake__store_shard_t *shard)
+{
+    const cake__layout_t *layout = &shard->layout;
+    return shard->keyspace->definition.replicas > 1 && layout->count > 0 && surviving_voters(parts, shard) == 0 &&
+           (layout->phase == CAKE__SHARD_STABLE || cake__layout_voters(layout) != 0);
+}
+
+static loss_t loss_of(const cake__cluster_parts_t *parts, const cake__store_shard_t *shard, int node_id)
+{
+    const cake__layout_t *layout = &shard->layout;
+    const cake__members_t named = node_id > 0 ? cake__layout_find(layout, (uint16_t)node_id) : 0;
+    if (needs_confirmation(parts, shard))
+        return node_id <= 0 || (named & cake__layout_with(layout, CAKE__MEMBER_CURRENT)) != 0 ? LOSES_LAST_COPY
+                                                                                              : LOSES_NOTHING;
+    const cake__members_t voters = surviving_voters(parts, shard);
+    cake__members_t gone = node_id == 0 ? ~cake__shard_live_members(shard) : named;
+    for (unsigned i = 0; i < layout->count; i++) /* A confirmation also covers earlier removals. */
+        gone |= intent_at(parts, shard, i) == CAKE__HOST_FORGOTTEN ? 1u << i : 0;
+    const cake__members_t removed = node_id == 0 ? gone : named;
+    const unsigned left = cake__members_count(voters & ~gone);
     if ((voters & removed) == 0 || 2 * left > cake__members_count(cake__layout_with(layout, CAKE__MEMBER_CURRENT)))
         return LOSES_NOTHING;
     return left == 0 ? LOSES_LAST_COPY : LOSES_MAJORITY;
@@ -156,20 +178,37 @@ static void say_loss(cake__operation_t *operation, loss_t loss, const char *shar
                                   shards, is_confirmed ? "is" : "would be");
 }
 
+static void say_slots(cake__operation_t *operation, const cake__shard_tally_t *tally, unsigned shard_count)
+{
+    char slots[CAKE__NAMED_SHARDS_MAX * sizeof ", 16383-16383"];
+    size_t len = 0;
+    for (unsigned i = 0; i < tally->named; i++)
+        len += (size_t)snprintf(slots + len, sizeof slots - len, "%s%u-%u", i == 0 ? "" : ", ",
+                                cake__first_slot(tally->indexes[i], shard_count),
+                                cake__first_slot(tally->indexes[i] + 1u, shard_count) - 1);
+    (void)cake__operation_say(operation, 0, "The lost hash slots are %s%s.", slots,
+                              tally->named < tally->count ? ", and more that datacake shards lists" : "");
+}
+
 /* The keyspaces for which the message has no room share a last line. */
-static bool say_losses(cake__operation_t *operation, uint16_t node_id, loss_t loss)
+static bool say_losses(cake__operation_t *operation, int node_id, loss_t loss)
 {
     const cake__cluster_parts_t *parts = &operation->parts;
     cake__shard_tally_t tally = {0};
     unsigned total = 0, other_shards = 0, other_keyspaces = 0;
     for (size_t number = 0; number < count_shards(parts); number++) {
         const cake__store_shard_t *shard = parts->store->sharding->shards[number];
-        if (loss_of(parts, shard, node_id) == loss)
+        const bool has_loss = loss_of(parts, shard, node_id) == loss;
+        if (loss == LOSES_LAST_COPY && operation->request.confirm)
+            cake__shard_planner_accept(parts->registers, number, has_loss);
+        if (has_loss)
             cake__shard_tally_add(&tally, shard);
         if (shard->index + 1 < shard->keyspace->definition.shard_count || tally.count == 0)
             continue;
         if (strlen(operation->outcome.message) < LOSSES_BYTES) {
             say_loss(operation, loss, cake__phrase_shards(&tally).text);
+            if (loss == LOSES_LAST_COPY)
+                say_slots(operation, &tally, shard->keyspace->definition.shard_count);
         } else {
             other_shards += tally.count;
             other_keyspaces++;
@@ -192,6 +231,19 @@ bool cake__shards_say_losses(cake__operation_t *operation, uint16_t node_id)
     return say_losses(operation, node_id, LOSES_MAJORITY) || loses_copies;
 }
 
+bool cake__shards_are_lost(const cake__cluster_parts_t *parts)
+{
+    bool are_lost = false;
+    for (size_t number = 0; number < count_shards(parts); number++)
+        are_lost |= needs_confirmation(parts, parts->store->sharding->shards[number]);
+    return are_lost;
+}
+
+void cake__shards_say_lost(cake__operation_t *operation)
+{
+    (void)say_losses(operation, NO_REMOVAL, LOSES_LAST_COPY);
+}
+
 /* A move needs a majority of the remaining voters, so the operation does not wait for a shard that has none. */
 bool cake__shards_await_replacement(cake__operation_t *operation, uint16_t node_id)
 {
@@ -199,14 +251,22 @@ bool cake__shards_await_replacement(cake__operation_t *operation, uint16_t node_
     for (size_t number = 0; number < count_shards(&operation->parts); number++) {
         const cake__store_shard_t *shard = operation->parts.store->sharding->shards[number];
         const cake__layout_t *layout = &shard->layout;
+        if (needs_confirmation(&operation->parts, shard)) {
+            if (!operation->request.confirm || !cake__shard_planner_has_accepted(operation->parts.registers, number))
+                continue;
+            cake__shard_planner_open_accepted(operation->parts.registers);
+            cake__shard_tally_add(&replacing, shard);
+            continue;
+        }
         cake__members_t removed = 0;
         for (unsigned i = 0; i < layout->count; i++)
             removed |= intent_at(&operation->parts, shard, i) == CAKE__HOST_REMOVED ? 1u << i : 0;
         const cake__members_t awaited = node_id == 0 ? removed : cake__layout_find(layout, node_id);
         const cake__members_t others = cake__layout_voters(layout) & ~removed;
         const unsigned live = cake__members_count(others & cake__shard_live_members(shard));
-        if ((awaited & cake__layout_with(layout, CAKE__MEMBER_CURRENT)) != 0 &&
-            (others == 0 || 2 * live > cake__members_count(others)))
+        const bool is_opening = cake__layout_voters(layout) == 0 && layout->phase != CAKE__SHARD_STABLE;
+        if (is_opening || ((awaited & cake__layout_with(layout, CAKE__MEMBER_CURRENT)) != 0 &&
+                           (others == 0 || 2 * live > cake__members_count(others))))
             cake__shard_tally_add(&replacing, shard);
     }
     if (replacing.count > 0)
@@ -217,12 +277,16 @@ bool cake__shards_await_replacement(cake__operation_t *operation, uint16_t node_
 
 void cake__shards_say_shortage(cake__operation_t *operation)
 {
-    cake__shard_tally_t lacking = {0};
+    cake__shard_tally_t lacking = {0}, lost = {0};
     for (size_t number = 0; number < count_shards(&operation->parts); number++) {
         const cake__store_shard_t *shard = operation->parts.store->sharding->shards[number];
         if (cake__shard_state(shard, ~(cake__members_t)0) != CAKE_SHARD_HEALTHY && shard->layout.load == 0)
-            cake__shard_tally_add(&lacking, shard);
+            cake__shard_tally_add(cake__shard_is_lost(shard) ? &lost : &lacking, shard);
     }
+    if (lost.count > 0)
+        (void)cake__operation_say(operation, 0,
+                                  "all replicas of %s are lost; to accept that loss, run datacake recover",
+                                  cake__phrase_shards(&lost).text);
     if (lacking.count > 0)
         (void)cake__operation_say(operation, 0, "there are too few replicas of %s until you start or add a node",
                                   cake__phrase_shards(&lacking).text);

@@ -32,11 +32,16 @@ bool cake__shard_drain_wait(const cake__shard_drain_t *drain);
 
 /* Adds lines to the outcome for the shards of each keyspace that lose their last copies or their majorities if this
  * node is removed. The ID 0 stands for all nodes that are down. The lines are a warning unless the request is
- * confirmed. Returns whether there are such shards. */
+ * confirmed, and a confirmation covers only the shards of these lines. Returns whether there are such shards. */
 bool cake__shards_say_losses(cake__operation_t *operation, uint16_t node_id);
 
+/* These two functions concern the shards that have lost their last copies although no further node is removed. The
+ * second one works like cake__shards_say_losses. */
+bool cake__shards_are_lost(const cake__cluster_parts_t *parts);
+void cake__shards_say_lost(cake__operation_t *operation);
+
 /* Reports the shards that are replacing a stopped node, and returns false if there are none. The ID 0 stands for all
- * removed nodes. */
+ * removed nodes. If the request is confirmed, the function also opens the lost shards that the operation has listed. */
 bool cake__shards_await_replacement(cake__operation_t *operation, uint16_t node_id);
 
 /* Adds a line to the outcome if a shard still lacks a replica after the removal. */

@@ -30,10 +30,17 @@ cake_shard_state_t cake__shard_state(const cake__store_shard_t *shard, cake__mem
 {
     if (shard->layout.load != 0)
         return CAKE_SHARD_LOADING;
+    if (cake__shard_is_lost(shard))
+        return CAKE_SHARD_LOST;
     if (!cake__shard_suffices(shard, CAKE_QUORUM, up))
         return CAKE_SHARD_UNAVAILABLE;
     const unsigned count = cake__members_count(cake__layout_voters(&shard->layout) & up);
     return count < shard->keyspace->definition.replicas ? CAKE_SHARD_UNDER_REPLICATED : CAKE_SHARD_HEALTHY;
+}
+
+unsigned cake__first_slot(unsigned index, unsigned shard_count)
+{
+    return (index * CAKE__SLOTS + shard_count - 1) / shard_count;
 }
 
 static cake__members_t former_members(const cake__layout_t *layout)
@@ -168,8 +175,8 @@ static cake_shard_status_t describe_shard(const cake__store_shard_t *shard, cons
     const unsigned count = keyspace->shard_count;
     const cake__members_t voters = cake__layout_voters(layout),
                           current = cake__layout_with(layout, CAKE__MEMBER_CURRENT);
-    cake_shard_status_t status = {.first_slot = (shard->index * CAKE__SLOTS + count - 1) / count,
-                                  .last_slot = ((shard->index + 1) * CAKE__SLOTS + count - 1) / count - 1,
+    cake_shard_status_t status = {.first_slot = cake__first_slot(shard->index, count),
+                                  .last_slot = cake__first_slot(shard->index + 1, count) - 1,
                                   .phase = cake__shard_phase(layout),
                                   .replicas = list_nodes(layout, current),
                                   .incoming = list_nodes(layout, cake__layout_receivers(layout) & ~voters),

@@ -15,6 +15,7 @@
 #include "store/replicas/peers.h"
 #include "store/replicas/retire.h"
 #include "store/sharding/shards.h"
+#include "store/replicas/removal.h"
 
 #define RETRY_MS 100u
 
@@ -127,7 +128,7 @@ static bool advance_departure(cake_registers_t *registers, const cake__departure
         return true;
     }
     if (departure->stage == CAKE__IS_REMOVED && peer != NULL && peer->is_replica)
-        (void)cake_store_forget(store, departure->node_id); /* The store refuses while the node is up. */
+        (void)cake__store_remove(store, departure->node_id); /* The store refuses while the node is up. */
     return false;
 }
 

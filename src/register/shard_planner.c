@@ -17,6 +17,11 @@ static bool has_wish(const cake_registers_t *registers)
     return cake__now_ns(registers->env) < registers->shard_planner->wish_end_ns;
 }
 
+static bool has_acceptance(const cake_registers_t *registers)
+{
+    return cake__now_ns(registers->env) < registers->shard_planner->acceptance_end_ns;
+}
+
 static void run_round(void *arg);
 
 static void schedule(cake_registers_t *registers, uint64_t delay_ms)
@@ -24,7 +29,8 @@ static void schedule(cake_registers_t *registers, uint64_t delay_ms)
     cake__shard_planner_t *planner = registers->shard_planner;
     const cake_store_t *store = registers->options.store;
     if (planner->is_running || planner->timer.is_armed || registers->is_stopping || store == NULL ||
-        !(has_wish(registers) || (store->sharded != NULL && cake__is_coordinator(registers))))
+        !(has_wish(registers) || has_acceptance(registers) ||
+          (store->sharded != NULL && cake__is_coordinator(registers))))
         return;
     planner->timer = CAKE_TIMER_INIT(run_round, registers);
     cake__timer_arm_ms(registers->env, &planner->timer, delay_ms);
@@ -36,7 +42,7 @@ static void end_round(cake_registers_t *registers)
     cake__buf_free(&planner->next);
     planner->is_running = false;
     registers->pending--;
-    schedule(registers, planner->is_urgent || has_wish(registers) ? URGENT_MS : IDLE_MS);
+    schedule(registers, planner->is_urgent || has_wish(registers) || has_acceptance(registers) ? URGENT_MS : IDLE_MS);
 }
 
 /* ---- The register ------------------------------------------------------------------------------------------------ */
@@ -175,11 +181,26 @@ static bool take_load_step(const cake__shard_planner_t *planner, const cake__pla
         return false;
     for (cake__layout_t *layout = first; layout < first + keyspace->shard_count; layout++) {
         if (planner->step == CAKE__LOAD_EMPTY)
-            *layout = (cake__layout_t){0};
+            *layout = (cake__layout_t){.lineage = placement->now_ms != 0 || layout->lineage != 0 ? plan->version : 0};
         layout->epoch = plan->version;
         layout->load = planner->step == CAKE__LOAD_OPEN ? 0 : planner->load;
     }
     return true;
+}
+
+static bool open_accepted_shards(const cake_registers_t *registers, const cake__placement_t *placement)
+{
+    const cake__store_plan_t *plan = placement->plan;
+    bool has_changed = false;
+    for (size_t i = 0; i < plan->keyspace_count; i++) {
+        const cake__planned_keyspace_t *keyspace = &plan->keyspaces[i];
+        for (unsigned index = 0; index < keyspace->shard_count && keyspace->replicas > 1; index++) {
+            const size_t number = keyspace->first + index;
+            if (cake__shard_planner_has_accepted(registers, number) && cake__layout_is_lost(&plan->layouts[number]))
+                has_changed |= cake__place_lost_shard(placement, keyspace, index);
+        }
+    }
+    return has_changed;
 }
 
 /* The search for a better balance takes time in proportion to the shards times the nodes, and depends only on these
@@ -189,9 +210,13 @@ static uint64_t hash_inputs(const cake__placement_t *placement)
     uint64_t hash = placement->plan->version;
     for (const cake__shard_host_t *host = placement->hosts; host < placement->hosts + placement->host_count; host++) {
         hash = cake__mix64(hash ^ ((uint64_t)host->zone << 32 | (uint64_t)host->node_id << 8 | host->intent));
-        if (host->report != NULL)
-            hash = cake__mix64(cake__mix64(hash ^ host->report->machine) ^
-                               (host->report->capacity_bytes << 1 | host->report->is_full));
+        if (host->report == NULL)
+            continue;
+        hash = cake__mix64(cake__mix64(hash ^ host->report->machine) ^
+                           (host->report->capacity_bytes << 1 | host->report->is_full));
+        hash = cake__mix64(hash ^ host->report->stored_version);
+        for (size_t i = 0; i < host->report->copy_count; i++)
+            hash += host->report->copies[i].is_outdated;
     }
     return hash;
 }
@@ -209,6 +234,8 @@ static bool change_plan(cake_registers_t *registers, cake__placement_t *placemen
     if (has_wish(registers) && planner->step == CAKE__LOAD_NONE &&
         cake__store_plan_add(plan, registers->alloc, &planner->wish) == 0)
         return cake__place_keyspace(placement);
+    if (has_acceptance(registers) && planner->has_all_live && open_accepted_shards(registers, placement))
+        return true;
     if (!cake__is_coordinator(registers) || !cake__record_is_known(registers))
         return false;
     const uint64_t inputs = hash_inputs(placement);
@@ -226,15 +253,18 @@ static bool decide(cake_registers_t *registers, const cake__store_survey_t *surv
     cake__store_plan_t plan;
     if (cake__store_plan_decode(cake__buf_slice(&store->sharding->plan), registers->alloc, &plan) != 0)
         return false;
-    cake__placement_t placement = {.plan = &plan};
+    const bool has_lineages = cake__replicas_understand(store, CAKE__FEATURE_LINEAGES);
+    cake__placement_t placement = {.plan = &plan, .now_ms = has_lineages ? cake__wall_ms(registers->env) : 0};
     bool has_changed = list_hosts(registers, survey, &placement);
     planner->base = plan.version;
-    planner->has_all = true;
+    planner->has_all = planner->has_all_live = true;
     CAKE_LIST_FOR_EACH(link, &store->peers->all)
     {
         const cake__peer_t *peer = CAKE_CONTAINER_OF(link, cake__peer_t, link);
         const bool is_too_old = !cake__peer_understands(peer, CAKE__FEATURE_STORE_SHARDS) && cake__peer_is_there(peer);
-        planner->has_all &= !peer->is_replica || is_too_old || cake__survey_node(survey, peer->node_id) != NULL;
+        const bool is_missing = peer->is_replica && !is_too_old && cake__survey_node(survey, peer->node_id) == NULL;
+        planner->has_all &= !is_missing;
+        planner->has_all_live &= !is_missing || !cake__peer_is_there(peer);
         has_changed &= peer->sharding.plan_version <= plan.version || !cake__peer_is_there(peer);
     }
     has_changed = has_changed && change_plan(registers, &placement);
@@ -285,6 +315,27 @@ void cake__shard_planner_create(cake_registers_t *registers, const cake__planned
     planner->wish = *keyspace;
     planner->step = CAKE__LOAD_NONE;
     planner->wish_end_ns = cake__deadline_ns(registers->env, WISH_MS);
+    schedule(registers, 0);
+}
+
+void cake__shard_planner_accept(cake_registers_t *registers, size_t number, bool is_accepted)
+{
+    CAKE_ASSERT(number < CAKE__PLAN_SHARDS_MAX);
+    uint64_t *word = &registers->shard_planner->accepted[number / 64];
+    *word = (*word & ~(UINT64_C(1) << number % 64)) | (uint64_t)is_accepted << number % 64;
+}
+
+bool cake__shard_planner_has_accepted(const cake_registers_t *registers, size_t number)
+{
+    CAKE_ASSERT(number < CAKE__PLAN_SHARDS_MAX);
+    return (registers->shard_planner->accepted[number / 64] >> number % 64 & 1) != 0;
+}
+
+void cake__shard_planner_open_accepted(cake_registers_t *registers)
+{
+    if (!has_acceptance(registers))
+        cake__shard_planner_stop(registers);
+    registers->shard_planner->acceptance_end_ns = cake__deadline_ns(registers->env, WISH_MS);
     schedule(registers, 0);
 }
 

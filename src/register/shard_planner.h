@@ -28,9 +28,13 @@ typedef struct cake__shard_planner {
     uint64_t wish_end_ns;
     cake__load_step_t step; /* If this is set, the wish is for this step of `load` in an existing keyspace. */
     uint64_t expected_load, load;
+    /* An operator has accepted the loss of the shards with these numbers. The bits count until acceptance_end_ns. */
+    uint64_t accepted[CAKE__PLAN_SHARDS_MAX / 64];
+    uint64_t acceptance_end_ns;
     cake__buf_t next;         /* The running round proposes this plan. */
     uint64_t base;            /* The proposal is derived from this version. */
     bool has_all;             /* Every replica of the store has taken part in the survey. */
+    bool has_all_live;        /* Every live replica has taken part, so the survey has found all available copies. */
     bool is_urgent;           /* A move is running, so the next round follows soon. */
     uint64_t balanced_inputs; /* The latest round that has changed nothing had inputs with this hash. */
 } cake__shard_planner_t;
@@ -42,6 +46,14 @@ void cake__shard_planner_stop(cake_registers_t *registers);
 /* Makes this node try for a moment to add the keyspace to the plan. The caller repeats the call until the store knows
  * the keyspace, and all nodes have stored it. */
 void cake__shard_planner_create(cake_registers_t *registers, const cake__planned_keyspace_t *keyspace);
+
+/* These two functions set and read whether an operator has accepted the loss of the shard with this number. */
+void cake__shard_planner_accept(cake_registers_t *registers, size_t number, bool is_accepted);
+bool cake__shard_planner_has_accepted(const cake_registers_t *registers, size_t number);
+
+/* Makes this node try for a moment to open the lost shards that are accepted. The caller repeats the call until they
+ * are open, so a confirmation ends with its operation and covers no later loss. */
+void cake__shard_planner_open_accepted(cake_registers_t *registers);
 
 /* Describes a node as the planner sees it. `peer` is NULL for this node. */
 cake__shard_host_t cake__shard_planner_host(const cake_registers_t *registers, const cake__store_survey_t *survey,

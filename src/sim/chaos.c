@@ -4,6 +4,7 @@
 #include "sim/registers.h"
 #include "sim/store_shards.h"
 #include "store/replicas/peers.h"
+#include "store/replicas/removal.h"
 
 #include <datacake/redis.h>
 
@@ -492,7 +493,7 @@ static void forget(void *arg)
     cake__trial_t *trial = node->trial;
     /* Counted before the call: writes that wait for that node are acknowledged before it returns. */
     trial->result->forgotten++;
-    int err = node->state == CAKE__IS_UP ? cake_store_forget(node->store, node->forget_id) : CAKE_ECLOSED;
+    int err = node->state == CAKE__IS_UP ? cake__store_remove(node->store, node->forget_id) : CAKE_ECLOSED;
     node->is_forgetting = false;
     trial->result->forgotten -= err != 0;
     cake__note_of(node, CAKE__MARK_EVENT, "removes node %u: %s", node->forget_id, err == 0 ? "ok" : cake_err_name(err));

@@ -1,6 +1,7 @@
 /* What happens in scenes. Each function is one event, or a few that have to follow each other closely. */
 #include "sim/scenes.h"
 #include "store/replicas/peers.h"
+#include "store/replicas/removal.h"
 
 #include <stdio.h>
 
@@ -441,7 +442,7 @@ static void restart_all(cake__trial_t *trial)
 static int ask_to_forget(cake__trial_node_t *by, const cake__trial_node_t *node)
 {
     by->waiting++;
-    int err = cake_store_forget(by->store, node->id);
+    int err = cake__store_remove(by->store, node->id);
     by->waiting--;
     cake__note_of(by, CAKE__MARK_EVENT, "removes node %u: %s", node->id, err == 0 ? "ok" : cake_err_name(err));
     return err;

@@ -2,6 +2,7 @@
  * tombstones must go, and the nodes must stop and leave nothing. */
 #include "sim/groups.h"
 #include "sim/kinds.h"
+#include "sim/store_losses.h"
 #include "sim/store_shards.h"
 #include "store/documents/agent.h"
 #include "store/documents/lease.h"
@@ -50,6 +51,7 @@ static bool await(cake__trial_t *trial, const char *checker,
         }
         cake__world_run_for(trial->world, POLL_NS);
         cake__keep_up(trial);
+        cake__store_losses_resolve(trial);
     }
     return false;
 }

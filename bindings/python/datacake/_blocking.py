@@ -380,11 +380,13 @@ class Node:
         after an interruption. Otherwise, the call returns as soon as this node has stored the removal.
 
         :param drain: Allow the node to be running. It hands over its votes and delivers its queued writes first.
-        :param confirm: Continue with fewer voters if no other node can take over the votes.
+        :param confirm: Continue with fewer voters if no other node can take over the votes, and accept the loss of the
+            shards that depend on the node.
         :param timeout: The maximum time to wait, or ``None`` for no limit.
         :param progress: A function that is called with a description of each step, and then of the outcome.
         :raises NotFoundError: No replica has this ID.
         :raises BusyError: The node is still up. A call that waits raises ``ConflictError`` instead.
+        :raises ConflictError: The node has the last copy of a shard, and ``confirm`` is not set.
         :raises ConfirmationRequiredError: No other node can take over the votes of the running node.
         :raises NotEnoughNodesError: The remaining nodes would have no majority.
         :raises TimedOutError: The removal is unfinished. Repeat the call to continue.

@@ -6,9 +6,9 @@ from . import _c
 from ._c import ffi, lib
 from ._runtime import Runtime
 
-_STATES: dict[int, Literal["healthy", "under_replicated", "unavailable", "loading"]] = {
+_STATES: dict[int, Literal["healthy", "under_replicated", "unavailable", "loading", "lost"]] = {
     lib.CAKE_SHARD_HEALTHY: "healthy", lib.CAKE_SHARD_UNDER_REPLICATED: "under_replicated",
-    lib.CAKE_SHARD_UNAVAILABLE: "unavailable", lib.CAKE_SHARD_LOADING: "loading"}
+    lib.CAKE_SHARD_UNAVAILABLE: "unavailable", lib.CAKE_SHARD_LOADING: "loading", lib.CAKE_SHARD_LOST: "lost"}
 _PHASES: dict[int, Literal["stable", "copying", "joint", "erasing"]] = {
     lib.CAKE_SHARD_STABLE: "stable", lib.CAKE_SHARD_COPYING: "copying", lib.CAKE_SHARD_JOINT: "joint",
     lib.CAKE_SHARD_ERASING: "erasing"}
@@ -20,7 +20,8 @@ class Shard:
 
     :param slots: The hash slots of the shard.
     :param state: ``"unavailable"`` if quorum requests fail, and ``"under_replicated"`` if they succeed with too few
-        replicas. A ``"loading"`` shard serves no requests until a restore or a copy has filled it.
+        replicas. A ``"loading"`` shard serves no requests until a restore or a copy has filled it. A ``"lost"`` shard
+        has no surviving replica, and serves no requests until a recovery confirms the loss.
     :param phase: The phase of the shard's move, or ``"stable"``.
     :param replicas: The IDs of the current replicas.
     :param missing: The IDs of the current replicas that are down or have lost their copies.
@@ -30,7 +31,7 @@ class Shard:
     """
 
     slots: range
-    state: Literal["healthy", "under_replicated", "unavailable", "loading"]
+    state: Literal["healthy", "under_replicated", "unavailable", "loading", "lost"]
     phase: Literal["stable", "copying", "joint", "erasing"]
     replicas: tuple[int, ...]
     missing: tuple[int, ...]

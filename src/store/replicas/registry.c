@@ -35,6 +35,8 @@
 #include "store/replicas/join.h"
 #include "store/replicas/majority.h"
 #include "store/replicas/peers.h"
+#include "store/replicas/removal.h"
+#include "store/sharding/shards.h"
 #include "store/replicas/settle.h"
 #include "store/sending/distributor.h"
 #include "store/store.h"
@@ -155,6 +157,7 @@ typedef struct {
     cake_store_t *store;
     uint16_t node_id;
     bool waits; /* false: it is made on the loop */
+    bool may_lose_shards;
     registration_t *registration;
     cake_timer_t timer;
     cake_gate_t gate;
@@ -571,6 +574,8 @@ static int forget(void *arg)
         return CAKE_ENOTFOUND;
     if (is_there)
         return CAKE_EBUSY;
+    if (peer->is_replica && !request->may_lose_shards && cake__peer_has_last_copy(peer))
+        return CAKE_ECONFLICT;
     request->registration =
         peer->is_replica ? set_length(peer, peer->length + 1) : store_entry(store, peer->node_id, peer);
     store->env->ops->defer(store->env,
@@ -623,9 +628,9 @@ void cake__registry_drop_silent(cake_store_t *store)
         cake__registry_changed(store);
 }
 
-int cake_store_forget(cake_store_t *store, uint16_t node_id)
+static int run_forget(cake_store_t *store, uint16_t node_id, bool may_lose_shards)
 {
-    forget_request_t request = {.store = store, .node_id = node_id};
+    forget_request_t request = {.store = store, .node_id = node_id, .may_lose_shards = may_lose_shards};
     int err = cake__store_enter(store);
     if (err != 0)
         return err;
@@ -633,4 +638,14 @@ int cake_store_forget(cake_store_t *store, uint16_t node_id)
     err = request.waits ? cake__run_and_wait(store->env, forget, &request, &request.gate) : forget(&request);
     cake__store_leave(store);
     return err != 0 ? err : request.err;
+}
+
+int cake_store_forget(cake_store_t *store, uint16_t node_id)
+{
+    return run_forget(store, node_id, false);
+}
+
+int cake__store_remove(cake_store_t *store, uint16_t node_id)
+{
+    return run_forget(store, node_id, true);
 }

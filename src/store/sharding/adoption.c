@@ -15,6 +15,7 @@
 #include "store/sharding/erase.h"
 #include "store/sharding/forward.h"
 #include "store/sharding/levels.h"
+#include "store/sharding/lineage.h"
 #include "store/sharding/poll.h"
 #include "store/sharding/survey.h"
 #include "store/wire/wire.h"
@@ -36,7 +37,7 @@ typedef struct {
 typedef struct {
     cake__task_t task;
     cake_store_t *store;
-    cake_meta_write_t metas[2];
+    cake_meta_write_t metas[3];
     cake__buf_t bytes;
     uint64_t version;
 } plan_write_t;
@@ -52,6 +53,8 @@ static void on_stored(cake__task_t *task, int err)
         store->sharding->stored_version = write->version;
     cake__buf_free(&write->bytes);
     cake__free(store->alloc, write);
+    CAKE_ASSERT(store->sharding->stored_version <= store->sharding->version);
+    cake__lineages_stored(store, err);
     if (err != 0)
         return;
     store_plan(store);
@@ -62,7 +65,8 @@ static void on_stored(cake__task_t *task, int err)
 static void store_plan(cake_store_t *store)
 {
     cake__store_sharding_t *sharding = store->sharding;
-    if (sharding->is_storing || sharding->stored_version == sharding->version || store->state != CAKE__STORE_RUNNING)
+    if (sharding->is_storing || store->state != CAKE__STORE_RUNNING ||
+        (!cake__lineages_need_storing(store) && sharding->stored_version == sharding->version))
         return;
     plan_write_t *write = cake__calloc(store->alloc, 1, sizeof *write);
     if (write == NULL)
@@ -71,16 +75,20 @@ static void store_plan(cake_store_t *store)
     const size_t len = sharding->plan.len;
     cake__put_bytes(&write->bytes, sharding->plan.data, len);
     cake__put_identity(store, CAKE__STORE_FORMAT, &write->bytes);
+    const size_t marks = write->bytes.len;
+    cake__lineages_encode(store, &write->bytes);
     if (write->bytes.err != 0) {
         cake__buf_free(&write->bytes);
         cake__free(store->alloc, write);
         return;
     }
     write->metas[0] = (cake_meta_write_t){cake__slice_str(CAKE__PLAN_META), cake__slice(write->bytes.data, len)};
-    write->metas[1] = (cake_meta_write_t){cake__slice_str(CAKE__IDENTITY_META),
-                                          cake__slice(write->bytes.data + len, write->bytes.len - len)};
+    write->metas[1] =
+        (cake_meta_write_t){cake__slice_str(CAKE__IDENTITY_META), cake__slice(write->bytes.data + len, marks - len)};
+    write->metas[2] = (cake_meta_write_t){cake__slice_str(CAKE__OUTDATED_META),
+                                          cake__slice(write->bytes.data + marks, write->bytes.len - marks)};
     write->task = (cake__task_t){
-        .finish = on_stored, .metas = write->metas, .meta_count = 2, .is_apart = true, .may_overdraw = true};
+        .finish = on_stored, .metas = write->metas, .meta_count = 3, .is_apart = true, .may_overdraw = true};
     sharding->is_storing = true;
     cake__lane_submit(&store->lanes->all[0], &write->task);
 }
@@ -153,6 +161,7 @@ static void change_layout(cake__store_shard_t *shard, const cake__layout_t *layo
 {
     if (shard->layout.epoch != 0)
         cake__shard_log_change(shard, layout);
+    cake__lineage_follow(shard, layout);
     shard->held->shard = shard;
     shard->layout = *layout;
     cake__member_progress_reset(shard);
@@ -385,6 +394,8 @@ int cake__sharding_load(cake_store_t *store)
     if (err == 0 && bytes.len > 0)
         err = take_plan(store, cake__buf_slice(&bytes));
     store->sharding->stored_version = store->sharding->version;
+    if (err == 0 && bytes.len > 0)
+        err = cake__lineages_load(store);
     cake__buf_free(&bytes);
     return err == CAKE_EPARSE ? CAKE_ECORRUPT : err;
 }

@@ -5,6 +5,7 @@
 #include "store/documents/lane.h"
 #include "store/frontend.h"
 #include "store/reading/read.h"
+#include "store/sharding/lineage.h"
 #include "store/sharding/poll.h"
 #include "store/replicas/peers.h"
 
@@ -122,6 +123,8 @@ static void read_rows(void *arg)
 static void start_erasure(cake__held_t *held)
 {
     cake_store_t *store = held->store;
+    CAKE_ASSERT(store->sharding->eraser->running == NULL);
+    CAKE_ASSERT(held->shard == NULL || !cake__shard_receives(held->shard));
     erasure_t *erasure = cake__calloc(store->alloc, 1, sizeof *erasure);
     if (erasure == NULL || (!held->is_erasing && cake__keyspace_discard(held) != 0)) {
         cake__free(store->alloc, erasure);
@@ -148,6 +151,8 @@ static void start_erasure(cake__held_t *held)
 static bool is_handed_over(const cake__store_shard_t *shard)
 {
     const cake__members_t voters = cake__layout_voters(&shard->layout);
+    if (shard->copy_state == CAKE__COPY_OUTDATED)
+        return !cake__shard_is_set_aside(shard);
     if (!cake__orswot_is_joined(shard->held->set) || shard->layout.count == 0)
         return true;
     if (shard->own == 0 || shard->layout.phase != CAKE__SHARD_STABLE ||

@@ -29,6 +29,28 @@ static bool accepts_shards(const host_t *host)
     return host->intent == CAKE__HOST_STAYS && host->report != NULL && !host->report->is_full;
 }
 
+/* Returns what the host has reported about its copy of the shard, or NULL. */
+static const cake__copy_report_t *copy_on(const cake__placement_t *placement, const cake__layout_t *layout,
+                                          const host_t *host)
+{
+    const cake__layout_t *layouts = placement->plan->layouts;
+    CAKE_ASSERT(layout >= layouts && layout < layouts + placement->plan->layout_count);
+    return cake__survey_copy(host->report, (size_t)(layout - layouts));
+}
+
+/* A node that does not know the lineage yet cannot say whether its copy is outdated. */
+static bool may_be_outdated(const cake__placement_t *placement, const cake__layout_t *layout, const host_t *host)
+{
+    const cake__copy_report_t *copy = layout->lineage == 0 ? NULL : copy_on(placement, layout, host);
+    return copy != NULL && copy->has_copy && (copy->is_outdated || host->report->stored_version < layout->lineage);
+}
+
+static bool has_usable_copy(const cake__placement_t *placement, const cake__layout_t *layout, const host_t *host)
+{
+    const cake__copy_report_t *copy = copy_on(placement, layout, host);
+    return copy != NULL && copy->has_copy && !may_be_outdated(placement, layout, host);
+}
+
 /* Returns the members that will hold the shard after the running move. */
 static cake__members_t intended(const cake__layout_t *layout)
 {
@@ -63,6 +85,7 @@ static unsigned add_member(cake__layout_t *layout, const host_t *host)
 {
     const cake__members_t found = cake__layout_find(layout, host->node_id);
     const unsigned position = found != 0 ? (unsigned)__builtin_ctz(found) : layout->count++;
+    CAKE_ASSERT(position < CAKE__MEMBERS_MAX && host->report != NULL);
     layout->members[position] = (cake__shard_member_t){.disk = host->report->disk,
                                                        .zone = host->zone,
                                                        .node_id = host->node_id,
@@ -79,6 +102,7 @@ static bool has_room_for(const cake__layout_t *layout, const host_t *host)
 
 static void end_move(cake__layout_t *layout, bool is_canceled)
 {
+    CAKE_ASSERT(layout->phase == CAKE__SHARD_JOINT || (is_canceled && layout->phase == CAKE__SHARD_COPYING));
     for (unsigned i = 0; i < layout->count; i++) {
         uint8_t *flags = &layout->members[i].flags;
         if (is_canceled)
@@ -92,6 +116,7 @@ static void end_move(cake__layout_t *layout, bool is_canceled)
 /* A node with another disk stays a member, because that disk may be a restored copy with the only surviving writes. */
 static bool note_losses(const cake__placement_t *placement, cake__layout_t *layout)
 {
+    const bool had_voters = cake__layout_voters(layout) != 0;
     bool has_changed = false;
     for (unsigned i = 0; i < layout->count; i++) {
         cake__shard_member_t *member = &layout->members[i];
@@ -107,6 +132,25 @@ static bool note_losses(const cake__placement_t *placement, cake__layout_t *layo
         member->disk = has_new_disk ? host->report->disk : member->disk;
         has_changed = true;
     }
+    /* Before the joint phase, the newcomers may lack writes, so the move would hide the loss of the last voter. */
+    if (had_voters && cake__layout_voters(layout) == 0 && layout->phase == CAKE__SHARD_COPYING)
+        end_move(layout, true);
+    return has_changed;
+}
+
+/* A node with an outdated copy answers no poll, so a move or a purge would wait for that member forever. */
+static bool note_outdated_copies(const cake__placement_t *placement, cake__layout_t *layout)
+{
+    bool has_changed = false;
+    for (unsigned i = 0; i < layout->count && layout->lineage != 0; i++) {
+        uint8_t *flags = &layout->members[i].flags;
+        const host_t *host = host_at(placement, layout, i);
+        const bool is_outdated = (*flags & CAKE__MEMBER_LOST) != 0 && may_be_outdated(placement, layout, host);
+        if (host->report != NULL && is_outdated != ((*flags & CAKE__MEMBER_SET_ASIDE) != 0)) {
+            *flags ^= CAKE__MEMBER_SET_ASIDE;
+            has_changed = true;
+        }
+    }
     return has_changed;
 }
 
@@ -114,8 +158,7 @@ static bool note_losses(const cake__placement_t *placement, cake__layout_t *layo
 static const cake__copy_report_t *copy_at(const cake__placement_t *placement, const cake__layout_t *layout,
                                           unsigned position)
 {
-    const size_t number = (size_t)(layout - placement->plan->layouts);
-    const cake__copy_report_t *copy = cake__survey_copy(host_at(placement, layout, position)->report, number);
+    const cake__copy_report_t *copy = copy_on(placement, layout, host_at(placement, layout, position));
     return copy != NULL && copy->epoch == layout->epoch ? copy : NULL;
 }
 
@@ -153,13 +196,15 @@ static bool advance_move(const cake__placement_t *placement, cake__layout_t *lay
     return is_stuck;
 }
 
-/* Removes the former replicas that are empty or gone. */
+/* Removes the former replicas that are empty, outdated or gone. */
 static bool remove_former_members(const cake__placement_t *placement, cake__layout_t *layout)
 {
-    cake__layout_t kept = {.epoch = layout->epoch, .load = layout->load};
+    cake__layout_t kept = *layout;
+    kept.count = 0;
     for (unsigned i = 0; i < layout->count; i++) {
         const cake__copy_report_t *copy = copy_at(placement, layout, i);
-        const bool is_gone = host_at(placement, layout, i)->intent >= CAKE__HOST_FORGOTTEN;
+        const host_t *host = host_at(placement, layout, i);
+        const bool is_gone = host->intent >= CAKE__HOST_FORGOTTEN || may_be_outdated(placement, layout, host);
         if (layout->members[i].flags != 0 || !(is_gone || (copy != NULL && !copy->has_copy)))
             kept.members[kept.count++] = layout->members[i];
     }
@@ -171,11 +216,9 @@ static bool remove_former_members(const cake__placement_t *placement, cake__layo
 /* A node that returns after its removal becomes a former replica, so that it can hand over its writes. */
 static bool add_stray_copies(const cake__placement_t *placement, cake__layout_t *layout)
 {
-    const size_t number = (size_t)(layout - placement->plan->layouts);
     const unsigned count = layout->count;
     for (const host_t *host = placement->hosts; host < placement->hosts + placement->host_count; host++) {
-        const cake__copy_report_t *copy = cake__survey_copy(host->report, number);
-        if (copy != NULL && copy->has_copy && host->report->stored_version >= layout->epoch &&
+        if (has_usable_copy(placement, layout, host) && host->report->stored_version >= layout->epoch &&
             cake__layout_find(layout, host->node_id) == 0 && has_room_for(layout, host))
             (void)add_member(layout, host);
     }
@@ -186,7 +229,8 @@ static bool follow_reports(const cake__placement_t *placement, cake__layout_t *l
 {
     if (layout->count == 0)
         return false;
-    if (note_losses(placement, layout))
+    const bool has_losses = note_losses(placement, layout);
+    if (note_outdated_copies(placement, layout) || has_losses)
         return true;
     if (layout->phase != CAKE__SHARD_STABLE)
         return advance_move(placement, layout);
@@ -271,7 +315,8 @@ static host_t *find_target(const cake__placement_t *placement, const cake__layou
     host_t *best = NULL;
     unsigned least = 0;
     for (host_t *host = placement->hosts; host < placement->hosts + placement->host_count; host++) {
-        if (!accepts_shards(host) || is_chosen(choice, host) || !has_room_for(layout, host))
+        if (!accepts_shards(host) || is_chosen(choice, host) || !has_room_for(layout, host) ||
+            may_be_outdated(placement, layout, host))
             continue;
         const unsigned overlap = overlap_of(choice, host);
         if (best == NULL || overlap < least || (overlap == least && is_emptier(host, best))) {
@@ -282,6 +327,20 @@ static host_t *find_target(const cake__placement_t *placement, const cake__layou
     return best;
 }
 
+/* Gives a layout without members up to this many replicas. */
+static void choose_replicas(const cake__placement_t *placement, cake__layout_t *layout, unsigned replicas)
+{
+    choice_t choice = {0};
+    CAKE_ASSERT(layout->count == 0 && layout->phase == CAKE__SHARD_STABLE);
+    layout->epoch = placement->plan->version;
+    for (host_t *host; choice.count < replicas && (host = find_target(placement, layout, &choice)) != NULL;) {
+        choice.hosts[choice.count++] = host;
+        host->load++;
+        host->total_load++;
+        layout->members[add_member(layout, host)].flags = CAKE__MEMBER_CURRENT;
+    }
+}
+
 static bool place_replicas(const cake__placement_t *placement, const cake__planned_keyspace_t *keyspace,
                            unsigned replicas)
 {
@@ -289,16 +348,9 @@ static bool place_replicas(const cake__placement_t *placement, const cake__plann
     count_loads(placement, keyspace);
     for (unsigned shard = 0; shard < keyspace->shard_count; shard++) {
         cake__layout_t *layout = &placement->plan->layouts[keyspace->first + shard];
-        layout->epoch = placement->plan->version;
-        for (choice_t choice = {0}; choice.count < replicas;) {
-            host_t *host = find_target(placement, layout, &choice);
-            if (host == NULL)
-                return false;
-            choice.hosts[choice.count++] = host;
-            host->load++;
-            host->total_load++;
-            layout->members[add_member(layout, host)].flags = CAKE__MEMBER_CURRENT;
-        }
+        choose_replicas(placement, layout, replicas);
+        if (layout->count < replicas)
+            return false;
     }
     return true;
 }
@@ -345,6 +397,7 @@ static void mark_overdue_members(const cake__placement_t *placement, cake__layou
  * copies. */
 static bool start_move(const cake__placement_t *placement, cake__layout_t *layout, const choice_t *choice)
 {
+    CAKE_ASSERT(layout->phase == CAKE__SHARD_STABLE);
     cake__layout_t next = *layout;
     next.phase = CAKE__SHARD_COPYING;
     for (unsigned i = 0; i < choice->count; i++) {
@@ -371,7 +424,7 @@ static bool start_move(const cake__placement_t *placement, cake__layout_t *layou
 }
 
 /* Replaces the lost and leaving replicas, and adds the missing ones. A lost replica without a successor is dropped only
- * if its node is gone for good, because a smaller set would acknowledge writes with fewer copies. */
+ * if its node is gone for good or cannot take the shard, because a smaller set would acknowledge writes with fewer copies. */
 static bool repair_shard(const cake__placement_t *placement, cake__layout_t *layout, unsigned replicas)
 {
     choice_t choice = {0};
@@ -391,10 +444,66 @@ static bool repair_shard(const cake__placement_t *placement, cake__layout_t *lay
     }
     unsigned required = 0;
     for (unsigned i = 0; i < layout->count; i++)
-        required += (layout->members[i].flags & CAKE__MEMBER_CURRENT) != 0 &&
-                    host_at(placement, layout, i)->intent < CAKE__HOST_MAY_END;
+        required +=
+            (layout->members[i].flags & (CAKE__MEMBER_CURRENT | CAKE__MEMBER_SET_ASIDE)) == CAKE__MEMBER_CURRENT &&
+            host_at(placement, layout, i)->intent < CAKE__HOST_MAY_END;
     return choice.count >= required && start_move(placement, layout, &choice);
 }
+
+/* ---- Lost shards ------------------------------------------------------------------------------------------------- */
+
+/* A lost shard continues automatically if it has only one replica, or if most of its replicas have their copies again. Such
+ * a copy may come from a snapshot of the disk, and is known to be complete only if its node has merely changed its data
+ * center. */
+static bool resume_shard(const cake__placement_t *placement, cake__layout_t *layout, unsigned replicas)
+{
+    const cake__members_t current = cake__layout_with(layout, CAKE__MEMBER_CURRENT);
+    unsigned copies = 0, complete = 0;
+    for (unsigned i = 0; i < layout->count; i++) {
+        const host_t *host = host_at(placement, layout, i);
+        const bool has_copy = cake__members_have(current, i) && has_usable_copy(placement, layout, host);
+        copies += has_copy;
+        complete += has_copy && host->zone != layout->members[i].zone;
+    }
+    if ((replicas > 1 && 2 * copies <= cake__members_count(current)) || !repair_shard(placement, layout, replicas))
+        return false;
+    if (2 * complete <= cake__members_count(current) && placement->now_ms != 0)
+        layout->loss_ms = placement->now_ms;
+    return true;
+}
+
+/* A copy on a node that the layout does not list yet counts too, and the shard then waits for that node to be added. */
+bool cake__place_lost_shard(const cake__placement_t *placement, const cake__planned_keyspace_t *keyspace,
+                            unsigned index)
+{
+    cake__layout_t *layout = &placement->plan->layouts[keyspace->first + index];
+    const cake__layout_t lost = *layout;
+    bool has_copy = false, has_stray_copy = false;
+    CAKE_ASSERT(index < keyspace->shard_count && cake__layout_is_lost(layout));
+    for (const host_t *host = placement->hosts; host < placement->hosts + placement->host_count; host++) {
+        const bool is_usable = has_usable_copy(placement, layout, host);
+        has_copy |= is_usable;
+        has_stray_copy |= is_usable && cake__layout_find(layout, host->node_id) == 0 && has_room_for(layout, host);
+    }
+    weigh_hosts(placement);
+    count_loads(placement, keyspace);
+    if (has_copy && (has_stray_copy || !repair_shard(placement, layout, keyspace->replicas)))
+        return false;
+    if (!has_copy) {
+        layout->count = 0;
+        choose_replicas(placement, layout, keyspace->replicas);
+        if (layout->count == 0) {
+            *layout = lost;
+            return false;
+        }
+        if (placement->now_ms != 0 || layout->lineage != 0)
+            layout->lineage = placement->plan->version;
+    }
+    layout->loss_ms = cake__max_u64(layout->loss_ms, placement->now_ms);
+    return true;
+}
+
+/* ---- Balance ----------------------------------------------------------------------------------------------------- */
 
 /* This move would replace one replica of a shard. */
 typedef struct {
@@ -456,7 +565,10 @@ bool cake__place_shards(const cake__placement_t *placement)
         count_loads(placement, keyspace);
         for (unsigned shard = 0; shard < keyspace->shard_count; shard++) {
             cake__layout_t *layout = &plan->layouts[keyspace->first + shard];
-            has_changed |= layout->phase == CAKE__SHARD_STABLE && repair_shard(placement, layout, keyspace->replicas);
+            if (cake__layout_is_lost(layout))
+                has_changed |= resume_shard(placement, layout, keyspace->replicas);
+            else if (layout->phase == CAKE__SHARD_STABLE)
+                has_changed |= repair_shard(placement, layout, keyspace->replicas);
         }
     }
     if (placement->is_balanced && !has_changed)

@@ -37,6 +37,8 @@ typedef struct cake__placement {
     cake__shard_host_t *hosts; /* Every member of a layout is among the hosts. */
     size_t host_count;
     bool is_balanced; /* An earlier round has found no move for balance with the same plan and hosts. */
+    /* This is the Unix time if the plan may record losses and lineages, and 0 while a node cannot read them. */
+    uint64_t now_ms;
 } cake__placement_t;
 
 /* Gives the shards of the plan's last keyspace their first replicas. Returns false if too few nodes accept shards. */
@@ -45,6 +47,11 @@ bool cake__place_keyspace(const cake__placement_t *placement);
 /* Gives replicas to the shards of a keyspace that have no members, even if there are fewer nodes than replicas. Returns
  * false while a node has an earlier copy, or no node accepts shards. */
 bool cake__place_again(const cake__placement_t *placement, const cake__planned_keyspace_t *keyspace);
+
+/* Lets a lost shard continue, after an operator has accepted its loss. The shard continues from the copies that live
+ * nodes have, and otherwise starts a new lineage. Returns whether the layout has changed. */
+bool cake__place_lost_shard(const cake__placement_t *placement, const cake__planned_keyspace_t *keyspace,
+                            unsigned index);
 
 /* Advances the running moves, and starts new ones. Returns whether a layout has changed. */
 bool cake__place_shards(const cake__placement_t *placement);

@@ -1,9 +1,11 @@
 /* plan.c implements plan.h. */
 #include "store/sharding/plan.h"
 
-#define PLAN_FORMAT 1u
-#define HAS_LOAD    0x80u
-#define ALL_FLAGS   (CAKE__MEMBER_CURRENT | CAKE__MEMBER_NEXT | CAKE__MEMBER_LOST | CAKE__MEMBER_OVERDUE)
+#define FIRST_FORMAT 1u
+#define PLAN_FORMAT  2u
+#define HAS_LOAD     0x80u
+#define ALL_FLAGS                                                                                                      \
+    (CAKE__MEMBER_CURRENT | CAKE__MEMBER_NEXT | CAKE__MEMBER_LOST | CAKE__MEMBER_OVERDUE | CAKE__MEMBER_SET_ASIDE)
 
 void cake__store_plan_free(cake__store_plan_t *plan, const cake_alloc_t *alloc)
 {
@@ -64,9 +66,29 @@ static void put_layout(cake__buf_t *out, const cake__layout_t *layout)
     }
 }
 
+static bool fits_first_format(const cake__store_plan_t *plan)
+{
+    bool fits = plan->closure.epoch == 0;
+    for (size_t number = 0; number < plan->layout_count; number++)
+        fits &= plan->layouts[number].lineage == 0 && plan->layouts[number].loss_ms == 0;
+    return fits;
+}
+
+static void put_histories(cake__buf_t *out, const cake__store_plan_t *plan)
+{
+    cake__put_varint(out, plan->closure.epoch);
+    if (plan->closure.epoch != 0)
+        cake__put_string(out, cake__slice_str(plan->closure.name));
+    for (size_t number = 0; number < plan->layout_count; number++) {
+        cake__put_varint(out, plan->layouts[number].lineage);
+        cake__put_varint(out, plan->layouts[number].loss_ms);
+    }
+}
+
 void cake__store_plan_encode(const cake__store_plan_t *plan, cake__buf_t *out)
 {
-    cake__put_u8(out, PLAN_FORMAT);
+    const uint8_t format = fits_first_format(plan) ? FIRST_FORMAT : PLAN_FORMAT;
+    cake__put_u8(out, format);
     cake__put_varint(out, plan->version);
     cake__put_varint(out, plan->keyspace_count);
     for (size_t i = 0; i < plan->keyspace_count; i++) {
@@ -78,6 +100,8 @@ void cake__store_plan_encode(const cake__store_plan_t *plan, cake__buf_t *out)
         for (unsigned shard = 0; shard < keyspace->shard_count; shard++)
             put_layout(out, &plan->layouts[keyspace->first + shard]);
     }
+    if (format != FIRST_FORMAT)
+        put_histories(out, plan);
 }
 
 static bool get_layout(cake__reader_t *reader, uint64_t version, cake__layout_t *layout)
@@ -122,19 +146,39 @@ static int get_keyspace(cake__reader_t *reader, const cake_alloc_t *alloc, cake_
     return 0;
 }
 
+static bool get_histories(cake__reader_t *reader, cake__store_plan_t *plan)
+{
+    plan->closure.epoch = cake__get_varint(reader);
+    if (plan->closure.epoch != 0) {
+        const cake_slice_t name = cake__get_string(reader, CAKE__SHARDED_NAME_MAX);
+        if (reader->err != 0 || !cake__is_name(name, CAKE__SHARDED_NAME_MAX) || plan->closure.epoch > plan->version)
+            return false;
+        memcpy(plan->closure.name, name.data, name.len);
+    }
+    for (size_t number = 0; number < plan->layout_count; number++) {
+        cake__layout_t *layout = &plan->layouts[number];
+        layout->lineage = cake__get_varint(reader);
+        layout->loss_ms = cake__get_varint(reader);
+        if (layout->lineage > layout->epoch)
+            return false;
+    }
+    return true;
+}
+
 int cake__store_plan_decode(cake_slice_t bytes, const cake_alloc_t *alloc, cake__store_plan_t *out)
 {
     cake__reader_t reader = cake__reader(bytes.data, bytes.len);
     *out = (cake__store_plan_t){0};
     if (bytes.len == 0)
         return 0;
-    if (cake__get_u8(&reader) != PLAN_FORMAT)
+    const uint8_t format = cake__get_u8(&reader);
+    if (format != FIRST_FORMAT && format != PLAN_FORMAT)
         return CAKE_EVERSION;
     out->version = cake__get_varint(&reader);
     int err = 0;
     for (uint64_t left = cake__get_varint(&reader); err == 0 && left > 0; left--)
         err = get_keyspace(&reader, alloc, out);
-    if (err == 0 && !cake__reader_done(&reader))
+    if (err == 0 && ((format != FIRST_FORMAT && !get_histories(&reader, out)) || !cake__reader_done(&reader)))
         err = CAKE_EPARSE;
     if (err != 0)
         cake__store_plan_free(out, alloc);

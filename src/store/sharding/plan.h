@@ -1,11 +1,14 @@
 /* plan.h declares the *plan*, which lists the sharded keyspaces and the layouts of their shards. A register decides
  * each version of the plan, and every node stores the latest version that it knows.
  *
- *     plan       format u8, version varint, count varint, keyspaces
+ *     plan       format u8, version varint, count varint, keyspaces, and in format 2: closure, histories
  *     keyspace   name string, created varint, replicas u8, count varint, layouts
  *     layout     epoch varint, phase u8 (plus 128 if a load follows), load varint, count u8, members
  *     member     node ID u16, flags u8, disk u32, zone u32
- */
+ *     closure    epoch varint, and unless that is 0: name string
+ *     history    lineage varint, time of the loss varint (one history for each layout)
+ *
+ * Version 0.4.0 reads only format 1. A plan has format 2 only if it has a closure, a lineage or a loss. */
 #ifndef CAKE_STORE_PLAN_H
 #define CAKE_STORE_PLAN_H
 
@@ -27,6 +30,13 @@ typedef struct cake__planned_keyspace {
     unsigned first; /* This is the position of its first shard in the layouts of the plan. */
 } cake__planned_keyspace_t;
 
+/* No node writes to an ordinary keyspace while its name is closed. The planner can therefore check that the keyspace
+ * is empty on all nodes, and then make it sharded. */
+typedef struct cake__closure {
+    uint64_t epoch; /* The name was closed in this version of the plan. The epoch is 0 if no name is closed. */
+    char name[CAKE_KEYSPACE_NAME_MAX + 1];
+} cake__closure_t;
+
 /* A zeroed plan has version 0 and no keyspaces. The position of a layout is the *number* of its shard. */
 typedef struct cake__store_plan {
     uint64_t version;
@@ -34,7 +44,14 @@ typedef struct cake__store_plan {
     size_t keyspace_count;
     cake__layout_t *layouts;
     size_t layout_count;
+    cake__closure_t closure;
 } cake__store_plan_t;
+
+/* Returns whether no replica of the shard counts anymore, and no move is replacing them. */
+static inline bool cake__layout_is_lost(const cake__layout_t *layout)
+{
+    return layout->count > 0 && layout->phase == CAKE__SHARD_STABLE && cake__layout_voters(layout) == 0;
+}
 
 void cake__store_plan_free(cake__store_plan_t *plan, const cake_alloc_t *alloc);
 

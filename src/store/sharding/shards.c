@@ -10,6 +10,7 @@
 #include "store/documents/lease.h"
 #include "store/replicas/majority.h"
 #include "store/replicas/peers.h"
+#include "store/sharding/lineage.h"
 
 #define STRING_KIND 'k' /* Like a lease or a collection tombstone, this record has a letter before its key. */
 
@@ -95,8 +96,13 @@ void cake__shard_log_change(const cake__store_shard_t *shard, const cake__layout
         log_shard(shard, CAKE_LOG_ERROR,
                   "no replica counts anymore, because of a new disk, a new data center or a removal of",
                   cake__members_text(next, lost, nodes),
-                  "; the shard continues with any copy that these nodes still have, and is otherwise empty until you "
-                  "restore a backup");
+                  next->phase == CAKE__SHARD_STABLE && shard->keyspace->definition.replicas > 1
+                      ? "; the shard is lost until these nodes have their data again, or you run datacake recover"
+                      : "; the shard continues with any copy that these nodes still have, and is otherwise empty until "
+                        "you restore a backup");
+    else if (next->lineage != layout->lineage && next->loss_ms != 0)
+        log_shard(shard, CAKE_LOG_WARN, "the loss was confirmed, and the shard continues empty on",
+                  cake__members_text(next, voters, nodes), "");
     else if (cake__layout_find(next, shard->store->node->id) == 0)
         return;
     else if (has_new_loss)
@@ -135,7 +141,7 @@ cake__members_t cake__shard_live_members(const cake__store_shard_t *shard)
         const cake__peer_t *peer = cake__shard_peer(shard, i);
         live |= peer != NULL && (peer->status == CAKE_ALIVE || peer->status == CAKE_SUSPECT) ? 1u << i : 0;
     }
-    return live;
+    return live & ~cake__layout_with(&shard->layout, CAKE__MEMBER_SET_ASIDE);
 }
 
 bool cake__shard_receives(const cake__store_shard_t *shard)
@@ -146,6 +152,34 @@ bool cake__shard_receives(const cake__store_shard_t *shard)
 bool cake__shard_is_voter(const cake__store_shard_t *shard)
 {
     return cake__shard_receives(shard) && (shard->own & cake__layout_voters(&shard->layout)) != 0;
+}
+
+bool cake__shard_is_lost(const cake__store_shard_t *shard)
+{
+    return shard->keyspace->definition.replicas > 1 && cake__layout_is_lost(&shard->layout);
+}
+
+static bool has_other_copy(const cake__store_shard_t *shard, cake__members_t voters)
+{
+    for (unsigned i = 0; i < shard->layout.count; i++) {
+        const cake__peer_t *peer = cake__members_have(voters, i) ? cake__shard_peer(shard, i) : NULL;
+        if (peer != NULL && peer->is_replica && peer->length / CAKE__DISK_STEP + 1 <= shard->layout.members[i].disk)
+            return true;
+    }
+    return (voters & shard->own) != 0;
+}
+
+bool cake__peer_has_last_copy(const cake__peer_t *peer)
+{
+    const cake__store_sharding_t *sharding = peer->store->sharding;
+    for (size_t number = 0; number < sharding->shard_count; number++) {
+        const cake__store_shard_t *shard = sharding->shards[number];
+        const cake__members_t voters = cake__layout_voters(&shard->layout);
+        const cake__members_t member = cake__layout_find(&shard->layout, peer->node_id);
+        if ((voters & member) != 0 && !has_other_copy(shard, voters & ~member))
+            return true;
+    }
+    return false;
 }
 
 bool cake__shard_has_copy(const cake__store_shard_t *shard)
@@ -160,7 +194,8 @@ size_t cake__shards_held(const cake_store_t *store)
     size_t count = 0;
     for (size_t number = 0; number < store->sharding->shard_count; number++) {
         const cake__store_shard_t *shard = store->sharding->shards[number];
-        count += cake__layout_find(&shard->layout, store->node->id) != 0 || cake__shard_has_copy(shard);
+        count += cake__layout_find(&shard->layout, store->node->id) != 0 ||
+                 (cake__shard_has_copy(shard) && shard->copy_state == CAKE__COPY_CURRENT);
     }
     return count;
 }
@@ -177,7 +212,8 @@ void cake__shard_take_role(cake__store_shard_t *shard)
     const cake__store_sharding_t *sharding = shard->store->sharding;
     const cake__layout_t *layout = &shard->layout;
     const cake__members_t listed = cake__layout_find(layout, shard->store->node->id);
-    shard->own = listed != 0 && layout->members[__builtin_ctz(listed)].disk == sharding->disk ? listed : 0;
+    const bool has_disk = listed != 0 && layout->members[__builtin_ctz(listed)].disk == sharding->disk;
+    shard->own = has_disk && cake__shard_has_lineage(shard) ? listed : 0;
 
     const bool receives = cake__shard_receives(shard);
     if (!receives)

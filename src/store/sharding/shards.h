@@ -8,7 +8,8 @@
  *     adoption.c    how a node learns, stores and follows the plan   shards.c     names, lookups and this node's roles
  *     levels.h      the responses that a write or a read requires    poll.h       anti-entropy among the members
  *     forward.h     requests that run on a voter                     route.h      the store's calls on top of them
- *     erase.h       how a former replica deletes its copy
+ *     erase.h       how a former replica deletes its copy            lineage.h    copies that must not be merged
+ *     closure.h     names that are about to become sharded
  *
  * All functions run on the event loop thread, unless a comment says otherwise. */
 #ifndef CAKE_STORE_SHARDS_H
@@ -37,6 +38,14 @@ typedef struct cake__member_progress {
     bool is_joined;  /* The member accepts single writes (rule 7). */
 } cake__member_progress_t;
 
+/* These are the states of the local copy, in the order in which they follow each other (lineage.h). */
+typedef enum cake__copy_state {
+    CAKE__COPY_CURRENT,   /* The copy is empty, or belongs to the lineage of the layout. */
+    CAKE__COPY_OUTDATED,  /* The copy belongs to an older lineage. */
+    CAKE__COPY_ERASED,    /* The outdated copy is gone, but the disk still has its mark. */
+    CAKE__COPY_UNMARKING, /* The running write of the plan removes that mark. */
+} cake__copy_state_t;
+
 /* A shard lives as long as its store. Any thread may read the members of the first group. */
 typedef struct cake__store_shard {
     cake_store_t *store;
@@ -49,6 +58,7 @@ typedef struct cake__store_shard {
     cake__layout_t layout;
     cake__members_t own; /* This node is this member. The set is empty if the layout lists another disk. */
     uint64_t generation; /* The number increases whenever the local copy is discarded. */
+    cake__copy_state_t copy_state;
     cake__member_progress_t progress[CAKE__MEMBERS_MAX];
 } cake__store_shard_t;
 
@@ -76,7 +86,9 @@ typedef struct cake__store_sharding {
     int plan_err;                 /* The latest plan could not be followed because of this error. */
     cake__store_shard_t **shards; /* These are all shards of the plan, by their numbers. */
     size_t shard_count;
-    uint32_t disk; /* The roles of this node were computed for this disk. */
+    cake__closure_t closure;
+    uint64_t closed_ns; /* This node has learned of the closure at this time. */
+    uint32_t disk;      /* The roles of this node were computed for this disk. */
     uint32_t zone;
     cake__list_t listeners;
     cake_timer_t timer;
@@ -161,7 +173,7 @@ uint32_t cake__own_disk(const cake_store_t *store);
 /* Returns the peer of a member, or NULL for this node. */
 cake__peer_t *cake__shard_peer(const cake__store_shard_t *shard, unsigned position);
 
-/* Returns the members that are not known to be down. */
+/* Returns the members that are not known to be down, and have not set their copies aside. */
 cake__members_t cake__shard_live_members(const cake__store_shard_t *shard);
 
 /* Returns whether this node accepts the writes of other nodes. */
@@ -170,10 +182,16 @@ bool cake__shard_receives(const cake__store_shard_t *shard);
 /* Returns whether this node is a voter. Unlike cake__shard_is_local, the result is also true during a load. */
 bool cake__shard_is_voter(const cake__store_shard_t *shard);
 
+/* Returns whether the shard has lost all its replicas, and serves nothing until an operator accepts that loss. */
+bool cake__shard_is_lost(const cake__store_shard_t *shard);
+
+/* Returns whether this peer is a voter of a shard whose other voters have all been removed or have lost their disks. */
+bool cake__peer_has_last_copy(const cake__peer_t *peer);
+
 /* Returns whether anything of the shard is on this node. */
 bool cake__shard_has_copy(const cake__store_shard_t *shard);
 
-/* Returns the number of shards that list this node or have a copy here. A drain waits until it is 0. */
+/* Returns the number of shards that list this node or have a current copy here. A drain waits until it is 0. */
 size_t cake__shards_held(const cake_store_t *store);
 
 /* Writes node IDs as in "node 2" or "nodes 2, 4, 5", and returns `out`. */

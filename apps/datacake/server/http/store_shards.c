@@ -37,7 +37,8 @@ static json_t *describe_shard(const cake_shard_status_t *shard, size_t number)
     static const char *const states[] = {[CAKE_SHARD_HEALTHY] = "healthy",
                                          [CAKE_SHARD_UNDER_REPLICATED] = "under_replicated",
                                          [CAKE_SHARD_UNAVAILABLE] = "unavailable",
-                                         [CAKE_SHARD_LOADING] = "loading"};
+                                         [CAKE_SHARD_LOADING] = "loading",
+                                         [CAKE_SHARD_LOST] = "lost"};
     static const char *const phases[] = {[CAKE_SHARD_STABLE] = "stable",
                                          [CAKE_SHARD_COPYING] = "copying",
                                          [CAKE_SHARD_JOINT] = "joint",

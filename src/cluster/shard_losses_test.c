@@ -1,0 +1,262 @@
+/* Tests of shards that lose all their replicas, and of copies that return from an older lineage. */
+#include "cluster/sharded_test.h"
+
+#include <stdlib.h>
+
+#include <datacake/backup.h>
+#include <datacake/shards.h>
+
+#define KEYS 20
+
+static cake_node_t *node_at(voting_t *voting, int id)
+{
+    return voting->cluster.members[id].node;
+}
+
+static void fill(voting_t *voting, const char *keyspace, const char *prefix)
+{
+    char key[16];
+    for (int i = 0; i < KEYS; i++) {
+        snprintf(key, sizeof key, "%s-%d", prefix, i);
+        assert_int_equal(cake_store_put(store_at(voting, 1), keyspace, cake_key_str(key), "v", 1, CAKE_QUORUM), 0);
+    }
+    pass_ms(voting, 3000);
+}
+
+static int count_document(void *count, const cake_doc_t *doc)
+{
+    ++*(int *)count;
+    return 0;
+}
+
+/* Returns the number of documents in "ks", or an error. */
+static int count_documents(voting_t *voting)
+{
+    int count = 0;
+    const int err = cake_store_scan(store_at(voting, 1), "ks", NULL, count_document, &count);
+    return err != 0 ? err : count;
+}
+
+static void assert_says(const char *text, const char *part)
+{
+    if (strstr(text, part) == NULL)
+        fail_msg("\"%s\" is missing in: %s", part, text);
+}
+
+static void assert_outcome(voting_t *voting, cake_cluster_operation_t operation, int err, const char *part)
+{
+    cake_cluster_outcome_t outcome = CAKE_CLUSTER_OUTCOME_INIT;
+    operation.size = sizeof operation;
+    const int result = cake_cluster_operate(node_at(voting, 1), &operation, &outcome);
+    assert_says(outcome.message, part);
+    assert_int_equal(result, err);
+}
+
+static cake_cluster_operation_t recovery(bool confirm)
+{
+    return (cake_cluster_operation_t){.action = CAKE_CLUSTER_RECOVER, .confirm = confirm};
+}
+
+static cake_cluster_operation_t removal(int id, bool confirm)
+{
+    return (cake_cluster_operation_t){.action = CAKE_CLUSTER_FORGET, .node_id = (uint16_t)id, .confirm = confirm};
+}
+
+static int copy_keyspace(voting_t *voting, int id, const char *from)
+{
+    const cake_copy_options_t options = {.size = sizeof options, .from = from, .to = "ks"};
+    return cake_keyspace_copy(node_at(voting, id), &options, NULL);
+}
+
+typedef struct {
+    const char *code;
+    bool is_found;
+} search_t;
+
+static void match_finding(const cake_finding_t *finding, void *arg)
+{
+    search_t *search = arg;
+    search->is_found |= strcmp(finding->code, search->code) == 0;
+}
+
+static bool has_finding(voting_t *voting, int id, const char *code)
+{
+    cake_health_t health = CAKE_HEALTH_INIT;
+    search_t search = {code, false};
+    assert_int_equal(cake_cluster_health(node_at(voting, id), &health, match_finding, &search), 0);
+    return search.is_found;
+}
+
+/* The only shard of "ks" is on the last nodes, and has documents. The voters are nodes 1 to 3. */
+static void open_shard(voting_t *voting, int replicas)
+{
+    voting_open(voting, 3 + replicas);
+    for (int id = 1; id <= 3 + replicas; id++)
+        store_at(voting, id)->options.capacity_bytes = id <= 3 ? 1 : 1000;
+    voting->cluster.options.capacity_bytes = 1000;
+    assert_int_equal(create_keyspace(voting, "ks", 1, (unsigned)replicas, NULL), 0);
+    await_placement(voting);
+    for (int id = 4; id <= 3 + replicas; id++)
+        assert_true(cake__shard_is_local(&sharded_at(voting, id)->shards[0]));
+    fill(voting, "ks", "old");
+}
+
+/* Restarts nodes 4 and 5 together on other disks, and returns their previous disks in their place. */
+static void swap_disks(voting_t *voting, cake_storage_t *disks[2])
+{
+    for (int id = 4; id <= 5; id++) {
+        cake_storage_t *previous = voting->cluster.members[id].storage;
+        crash(voting, id);
+        if (disks[id - 4] == NULL)
+            assert_int_equal(cake_memory_open(&disks[id - 4]), 0);
+        voting->cluster.members[id].storage = disks[id - 4];
+        disks[id - 4] = previous;
+        lose_disk(voting, id);
+    }
+    restart(voting, 4);
+    restart(voting, 5);
+    pass_ms(voting, 30000);
+}
+
+static void close_all(voting_t *voting, cake_storage_t *disks[2])
+{
+    voting_close(voting);
+    cake_storage_close(disks[0]);
+    cake_storage_close(disks[1]);
+}
+
+static void a_lost_shard_serves_nothing_until_its_loss_is_confirmed(void **state)
+{
+    voting_t voting = {0};
+    cake_storage_t *disks[2] = {0};
+    cake_cluster_outcome_t outcome = CAKE_CLUSTER_OUTCOME_INIT;
+    cake_shard_export_t *backup;
+    char message[CAKE_STORE_MESSAGE_MAX];
+    open_shard(&voting, 2);
+    swap_disks(&voting, disks);
+    assert_int_equal(put_text(&voting.cluster, 1, "key", "v", CAKE_NONE), CAKE_ENOTENOUGHNODES);
+    cake_store_last_message(store_at(&voting, 1), message);
+    assert_says(message, "shard 0 of keyspace ks: all its replicas (nodes 4, 5) are lost");
+    assert_int_equal(count_documents(&voting), CAKE_ENOTENOUGHNODES);
+    assert_int_equal(cake_shard_export_open(node_at(&voting, 1), NULL, NULL, &backup, &outcome), CAKE_ENOTENOUGHNODES);
+    assert_true(has_finding(&voting, 2, "shard_lost"));
+    assert_false(has_finding(&voting, 4, "node_catching_up"));
+
+    assert_outcome(&voting, recovery(false), CAKE_ECONFLICT, "The lost hash slots are 0-16383.");
+    pass_ms(&voting, 5000);
+    assert_int_equal(count_documents(&voting), CAKE_ENOTENOUGHNODES);
+    assert_outcome(&voting, recovery(true), 0, "The last copy of shard 0 of keyspace ks is lost.");
+    fill(&voting, "ks", "new");
+    assert_int_equal(count_documents(&voting), KEYS);
+    assert_outcome(&voting, recovery(false), 0, "needs no recovery");
+    crash(&voting, 2);
+    restart(&voting, 2);
+    assert_true(has_finding(&voting, 2, "shard_data_lost") && !has_finding(&voting, 2, "shard_lost"));
+    sharded_at(&voting, 2)->shards[0].layout.loss_ms -= UINT64_C(24) * 3600 * 1000;
+    assert_false(has_finding(&voting, 2, "shard_data_lost"));
+    close_all(&voting, disks);
+}
+
+static void a_lost_shard_continues_when_its_disks_return(void **state)
+{
+    voting_t voting = {0};
+    cake_storage_t *disks[2] = {0};
+    open_shard(&voting, 2);
+    swap_disks(&voting, disks);
+    swap_disks(&voting, disks);
+    assert_int_equal(count_documents(&voting), KEYS);
+    close_all(&voting, disks);
+}
+
+static void a_shard_with_one_replica_continues_but_reports_its_loss(void **state)
+{
+    voting_t voting = {0};
+    open_shard(&voting, 1);
+    crash(&voting, 4);
+    cake_storage_close(voting.cluster.members[4].storage);
+    assert_int_equal(cake_memory_open(&voting.cluster.members[4].storage), 0);
+    lose_disk(&voting, 4);
+    restart(&voting, 4);
+    pass_ms(&voting, 10000);
+    assert_int_equal(count_documents(&voting), 0);
+    assert_true(has_finding(&voting, 1, "shard_data_lost"));
+    voting_close(&voting);
+}
+
+static void only_a_confirmation_removes_the_last_copy(void **state)
+{
+    voting_t voting = {0};
+    open_shard(&voting, 2);
+    crash(&voting, 4);
+    crash(&voting, 5);
+    pass_ms(&voting, 20000);
+    assert_int_equal(cake_store_forget(store_at(&voting, 1), 4), 0);
+    assert_int_equal(cake_store_forget(store_at(&voting, 1), 5), CAKE_ECONFLICT);
+    assert_outcome(&voting, removal(5, false), CAKE_ECONFLICT, "The last copy of shard 0 of keyspace ks would be");
+    assert_outcome(&voting, removal(5, true), 0, "node 5 was removed");
+    assert_int_equal(count_documents(&voting), 0);
+    assert_true(has_finding(&voting, 1, "shard_data_lost"));
+    voting_close(&voting);
+}
+
+/* The returning disks replace the two new replicas, so the shard is lost a second time. */
+static void a_copy_from_before_a_confirmed_loss_is_set_aside(void **state)
+{
+    voting_t voting = {0};
+    cake_storage_t *disks[2] = {0};
+    open_shard(&voting, 2);
+    swap_disks(&voting, disks);
+    assert_outcome(&voting, recovery(true), 0, "is lost");
+    await_placement(&voting);
+    swap_disks(&voting, disks);
+    assert_outcome(&voting, recovery(true), 0, "is lost");
+    fill(&voting, "ks", "new");
+    crash(&voting, 4);
+    restart(&voting, 4);
+    pass_ms(&voting, 30000);
+    assert_int_equal(count_documents(&voting), KEYS);
+    for (int id = 4; id <= 5; id++) {
+        assert_true(has_finding(&voting, id, "shard_copy_set_aside"));
+        assert_int_equal(copy_keyspace(&voting, id, "ks"), 0);
+    }
+    await_placement(&voting);
+    assert_true(cake__shard_is_local(&sharded_at(&voting, 4)->shards[0]));
+    crash(&voting, 4);
+    restart(&voting, 4);
+    assert_true(cake__shard_is_local(&sharded_at(&voting, 4)->shards[0]));
+    assert_int_equal(count_documents(&voting), 2 * KEYS);
+    close_all(&voting, disks);
+}
+
+static void a_copy_from_before_a_load_revives_no_document(void **state)
+{
+    const cake_write_options_t quorum = {.size = sizeof quorum, .level = CAKE_QUORUM};
+    voting_t voting = {0};
+    open_shard(&voting, 3);
+    fill(&voting, "fresh", "new");
+    crash(&voting, 6);
+    pass_ms(&voting, 20000);
+    assert_int_equal(cake_store_drop(store_at(&voting, 1), "ks", &quorum, NULL), 0);
+    assert_outcome(&voting, removal(6, false), 0, "node 6 was removed");
+    assert_int_equal(copy_keyspace(&voting, 1, "fresh"), 0);
+    restart(&voting, 6);
+    pass_ms(&voting, 30000);
+    await_placement(&voting);
+    assert_int_equal(count_documents(&voting), KEYS);
+    assert_true(cake__shard_is_local(&sharded_at(&voting, 6)->shards[0]));
+    voting_close(&voting);
+}
+
+int main(void)
+{
+    const struct CMUnitTest tests[] = {
+        cmocka_unit_test(a_lost_shard_serves_nothing_until_its_loss_is_confirmed),
+        cmocka_unit_test(a_lost_shard_continues_when_its_disks_return),
+        cmocka_unit_test(a_shard_with_one_replica_continues_but_reports_its_loss),
+        cmocka_unit_test(only_a_confirmation_removes_the_last_copy),
+        cmocka_unit_test(a_copy_from_before_a_confirmed_loss_is_set_aside),
+        cmocka_unit_test(a_copy_from_before_a_load_revives_no_document),
+    };
+    cmocka_set_test_filter(getenv("CAKE_TEST_ONLY"));
+    return cmocka_run_group_tests(tests, NULL, NULL);
+}
