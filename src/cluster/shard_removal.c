@@ -139,7 +139,7 @@ static cake__members_t surviving_voters(const cake__cluster_parts_t *parts, cons
     return voters;
 }
 
-/* A shard with one replica continues automatically, and so does a shard whose move is already replacing all replicas. */
+/* A shard with one replica continues automatically, and so does a shard whose move is replacing all replicas. */
 static bool needs_confirmation(const cake__cluster_parts_t *parts, const cake__store_shard_t *shard)
 {
     const cake__layout_t *layout = &shard->layout;

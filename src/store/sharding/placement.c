@@ -424,7 +424,8 @@ static bool start_move(const cake__placement_t *placement, cake__layout_t *layou
 }
 
 /* Replaces the lost and leaving replicas, and adds the missing ones. A lost replica without a successor is dropped only
- * if its node is gone for good or cannot take the shard, because a smaller set would acknowledge writes with fewer copies. */
+ * if its node is gone for good or cannot take the shard, because a smaller set would acknowledge writes with fewer
+ * copies. */
 static bool repair_shard(const cake__placement_t *placement, cake__layout_t *layout, unsigned replicas)
 {
     choice_t choice = {0};
@@ -452,9 +453,9 @@ static bool repair_shard(const cake__placement_t *placement, cake__layout_t *lay
 
 /* ---- Lost shards ------------------------------------------------------------------------------------------------- */
 
-/* A lost shard continues automatically if it has only one replica, or if most of its replicas have their copies again. Such
- * a copy may come from a snapshot of the disk, and is known to be complete only if its node has merely changed its data
- * center. */
+/* A lost shard continues automatically if it has only one replica, or if most of its replicas have their copies again.
+ * Such a copy may come from a snapshot of the disk, and is known to be complete only if its node has merely changed its
+ * data center. */
 static bool resume_shard(const cake__placement_t *placement, cake__layout_t *layout, unsigned replicas)
 {
     const cake__members_t current = cake__layout_with(layout, CAKE__MEMBER_CURRENT);
