@@ -10,6 +10,7 @@
 #include "group/ring.h"
 #include "register/view.h"
 #include "store/replicas/peers.h"
+#include "store/replicas/removal.h"
 
 #include <stdio.h>
 
@@ -268,7 +269,7 @@ static int remove_stopped(cake__operation_t *operation)
     removal->is_removed = true;
     if (peer != NULL && (peer->is_replica || peer->settling.stored != peer->length)) {
         if (peer->is_replica)
-            (void)cake_store_forget(store, node_id);
+            (void)cake__store_remove(store, node_id);
         return cake__operation_wait(operation, "removing node %u from the store", node_id);
     }
     return move_votes(operation);

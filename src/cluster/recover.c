@@ -7,6 +7,7 @@
 #include "register/view.h"
 #include "store/replicas/join.h"
 #include "store/replicas/peers.h"
+#include "store/replicas/removal.h"
 #include "store/store.h"
 
 #include <inttypes.h>
@@ -263,7 +264,10 @@ static int plan(cake__operation_t *operation)
                                    "no live node has a replica with the ID %016" PRIx64
                                    "; datacake recover lists the sides of a split",
                                    operation->request.keep_id);
-    if (!needs_fence && count_missing_groups(&damage) + damage.needs[CAKE__NEEDS_KEEP] == 0) {
+    if (!needs_fence)
+        cake__shards_say_lost(operation);
+    if (!needs_fence && count_missing_groups(&damage) + damage.needs[CAKE__NEEDS_KEEP] == 0 &&
+        !cake__shards_are_lost(&operation->parts)) {
         if (damage.needs[CAKE__NEEDS_CHOICE] == 0)
             return finish_without_change(operation, &damage);
         cake__recovery_describe_plan(operation);
@@ -290,7 +294,7 @@ static void remove_lost_replicas(cake__operation_t *operation, cake_store_t *sto
     CAKE_LIST_FOR_EACH(link, &store->peers->all)
     {
         const cake__peer_t *peer = CAKE_CONTAINER_OF(link, cake__peer_t, link);
-        if (peer->is_replica && !is_live(store->node, peer->node_id) && cake_store_forget(store, peer->node_id) == 0)
+        if (peer->is_replica && !is_live(store->node, peer->node_id) && cake__store_remove(store, peer->node_id) == 0)
             cake__node_list_add(removed, peer->node_id);
     }
     cake__join_continue(store);

@@ -113,8 +113,10 @@ static void fail_without_voter(request_t *request)
         cake__shard_say(request->shard, text, "all its replicas (%s) are down or unreachable",
                         cake__members_text(layout, voters, nodes));
     else
-        cake__shard_say(request->shard, text, "all its replicas (%s) are lost, and no other node has taken it over yet",
-                        cake__members_text(layout, cake__layout_with(layout, CAKE__MEMBER_LOST), nodes));
+        cake__shard_say(request->shard, text, "all its replicas (%s) are lost, and %s",
+                        cake__members_text(layout, cake__layout_with(layout, CAKE__MEMBER_LOST), nodes),
+                        cake__shard_is_lost(request->shard) ? "nobody has confirmed the loss; run datacake recover"
+                                                            : "no other node has taken it over yet");
     fail(request, CAKE_ENOTENOUGHNODES, text);
 }
 

@@ -4,6 +4,8 @@
  *     reply    hail, version varint, report
  *     report   stored version varint, disk u32, is_full u8, capacity u64, machine u64, copies
  *     copy     number varint, epoch varint, has_copy u8, is_caught_up u8, live varint, tombstones varint
+ *
+ * The byte has_copy is 2 if the copy is outdated.
  */
 #include "store/sharding/survey.h"
 
@@ -69,7 +71,7 @@ static void put_report(cake_store_t *store, cake__buf_t *out)
         const bool is_stored = shard->own != 0 && sharding->stored_version >= shard->layout.epoch;
         cake__put_varint(out, number);
         cake__put_varint(out, is_stored ? shard->layout.epoch : 0);
-        cake__put_u8(out, cake__shard_has_copy(shard));
+        cake__put_u8(out, cake__shard_has_copy(shard) ? 1 + (shard->copy_state == CAKE__COPY_OUTDATED) : 0);
         cake__put_u8(out, shard->layout.phase != CAKE__SHARD_STABLE && cake__shard_has_earlier_writes(shard));
         cake__put_varint(out, cake_orswot_live(shard->held->set));
         cake__put_varint(out, cake_orswot_tombstones(shard->held->set));
@@ -91,7 +93,9 @@ static const cake__node_report_t *take_report(surveying_t *surveying, uint16_t n
         cake__copy_report_t *copy = &report.copies[report.copy_count++];
         copy->number = (uint32_t)cake__get_varint(reader);
         copy->epoch = cake__get_varint(reader);
-        copy->has_copy = cake__get_u8(reader) != 0;
+        const uint8_t copy_kind = cake__get_u8(reader);
+        copy->has_copy = copy_kind != 0;
+        copy->is_outdated = copy_kind == 2;
         copy->is_caught_up = cake__get_u8(reader) != 0;
         copy->live = cake__get_varint(reader);
         copy->tombstones = cake__get_varint(reader);

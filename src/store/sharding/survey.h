@@ -8,6 +8,7 @@
 typedef struct cake__copy_report {
     uint32_t number;
     bool has_copy;
+    bool is_outdated;  /* The copy belongs to an older lineage (lineage.h). */
     bool is_caught_up; /* The shard is moving, and the node has the writes of earlier epochs. */
     uint64_t epoch;    /* The node is a member in this epoch, and has it on disk. The epoch is 0 otherwise. */
     uint64_t live;

@@ -161,6 +161,11 @@ httpd_next_t job_forget(request_t *request)
         return request_error(request, err, "there is no such replica");
     if (err == CAKE_EBUSY)
         return request_error(request, CAKE_ECONFLICT, "cannot remove a node that is alive; stop it first");
+    if (err == CAKE_ECONFLICT)
+        return request_error(
+            request, err,
+            "the node has the last copy of a shard; run datacake forget, which lists the loss and asks "
+            "for confirmation");
     if (err != 0)
         return request_error(request, err, NULL);
     return request_json(request, 200, json_pack("{s:I}", "forgotten", (json_int_t)id), 0);
