@@ -43,7 +43,7 @@ typedef struct cake_backup_options {
  * change of a register or group that was acknowledged before the call, and every document of the live nodes. It omits
  * the store and the registers if the node has not opened them, and the groups that have no replica on a live node.
  *
- * The backup has every write to a sharded keyspace that a quorum had acknowledged before the call. To send those
+ * The backup has every write to a keyspace that a quorum had acknowledged before the call. To send the sharded
  * keyspaces elsewhere than to a storage backend, use cake_shard_export_open.
  *
  * Sharded Redis databases are copied at one point in time. That requires a node that serves those databases, and pauses
@@ -53,8 +53,8 @@ typedef struct cake_backup_options {
  *
  * The call blocks. Returns 0, an error of a storage backend or of the callback, or one of these errors:
  *
- * - CAKE_ENOTENOUGHNODES: The registers, a group or a shard lack a majority, or a live node has not reported its groups
- *   for 30 seconds. cake_groups_backup can still copy one node.
+ * - CAKE_ENOTENOUGHNODES: The store, the registers, a group or a shard lack a majority, or a live node has not reported
+ *   its groups for 30 seconds. cake_groups_backup can still copy one node.
  * - CAKE_ECONFLICT: A group is split, a restore is unfinished, or the directory already contains a backup.
  * - CAKE_EUNAVAILABLE: The store's backend does not support backups, or this node does not serve the sharded databases.
  * - CAKE_EVERSION: The leader of a group runs a version before 0.4.0.

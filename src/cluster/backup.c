@@ -10,7 +10,7 @@
 #include "group/remote.h"
 #include "register/archive.h"
 #include "register/voters.h"
-#include "store/store.h"
+#include "store/replicas/wait.h"
 
 #include <stdio.h>
 
@@ -279,6 +279,9 @@ static int back_up_store(backup_t *backup)
     if (err != 0)
         return cake__outcome_say(&backup->outcome, err, "cannot fetch the documents of the other nodes: %s",
                                  cake_strerror(err));
+    if ((err = cake__sync_quorum(store, backup->options.is_canceled, backup->options.arg)) != 0)
+        return cake__outcome_say(&backup->outcome, err, "cannot back up the documents: %s",
+                                 cake__sync_quorum_failure(err));
     if ((err = store->storage->ops->backup(store->storage, part_path(backup, "store"))) != 0)
         return cake__outcome_say(&backup->outcome, err, "cannot copy the store to %s: %s", backup->path,
                                  cake_strerror(err));

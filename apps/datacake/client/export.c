@@ -13,14 +13,24 @@ static const flag_t export_flags[] = {
      "Sets the output format: ndjson, rdb or valkey. Redis 7.0 or later and Valkey load the format rdb. If hash fields "
      "have TTLs, use rdb for Redis 7.4 or later, and valkey for Valkey 9 or later. Default: ndjson."},
     {"db", "N", "Exports only database N to the RDB file. Default: all databases."},
+    {"consistency", "LEVEL",
+     "With quorum, an export of a keyspace fails unless it has every write that a quorum has acknowledged. With none, "
+     "it reads any reachable copy. Default: quorum."},
     CLIENT_FLAGS,
     REDIS_PORT_FLAGS,
     {NULL, NULL, NULL},
 };
 
+typedef struct lines_export {
+    const args_t *args;
+    client_t *client;
+    const char *level; /* The level is NULL once the node has turned out to be older than version 0.5.0. */
+    uint64_t bytes;
+} lines_export_t;
+
 static int count_and_print(void *arg, const char *data, size_t len)
 {
-    *(uint64_t *)arg += len;
+    ((lines_export_t *)arg)->bytes += len;
     return client_print(NULL, data, len);
 }
 
@@ -75,31 +85,57 @@ static int explain_break(const args_t *args, client_t *client)
     return status;
 }
 
-/* A node of an older version may lack the path. *has_path then becomes false. */
-static int print_all(const args_t *args, client_t *client, const char *root, uint64_t *bytes, bool *has_path)
+static int request_listing(lines_export_t *export, const char *root, const char *query, client_body_fn take,
+                           response_t *response)
 {
     text_t path = TEXT_INIT(0);
+    add_path(&path, export->args, root, query);
+    if (export->level != NULL && strcmp(root, CONSISTENT_ROOT) != 0)
+        text_printf(&path, "%cconsistency=%s", *query == 0 && !args_has(export->args, "prefix") ? '?' : '&',
+                    export->level);
+    *response = (response_t){0};
+    const int err =
+        path.failed ? CAKE_ENOMEM : client_request(export->client, "GET", path.data, NULL, 0, take, export, response);
+    text_free(&path);
+    return err;
+}
+
+static bool rejects_parameter(const response_t *response)
+{
+    return response->status == 400 && response->body.data != NULL &&
+           strstr(response->body.data, "unknown query parameter") != NULL;
+}
+
+/* A node of an older version may lack the path. *has_path then becomes false. */
+static int print_all(lines_export_t *export, const char *root, bool *has_path)
+{
+    const args_t *args = export->args;
+    client_t *client = export->client;
+    const char *query = strcmp(root, CONSISTENT_ROOT) == 0 ? "?export=1" : "?values=1";
     response_t response;
-    add_path(&path, args, root, strcmp(root, CONSISTENT_ROOT) == 0 ? "?export=1" : "?values=1");
-    int err = path.failed ? CAKE_ENOMEM
-                          : client_request(client, "GET", path.data, NULL, 0, count_and_print, bytes, &response);
+    int err = request_listing(export, root, query, count_and_print, &response);
+    if (err == 0 && export->level != NULL && rejects_parameter(&response)) {
+        if (strcmp(export->level, "quorum") == 0)
+            fail(args, 0, "warning: the node runs a version before 0.5.0, so the export may lack recent writes");
+        export->level = NULL;
+        response_free(&response);
+        err = request_listing(export, root, query, count_and_print, &response);
+    }
     bool is_done = err == 0 && (response.status == 200 || (response.status == 404 && strcmp(root, "/kv/") != 0));
     *has_path = is_done && response.status == 200;
     const bool is_broken = err == CAKE_ECONNECTION && response.status == 200;
     int status = is_done ? 0 : is_broken ? explain_break(args, client) : client_fail(args, client, err, &response);
-    if (!path.failed)
-        response_free(&response);
-    text_free(&path);
+    response_free(&response);
     return status;
 }
 
 /* Who takes the export for a copy has to hear that it is none. */
-static int check_whole(const args_t *args, client_t *client, bool has_lists)
+static int check_whole(lines_export_t *export, bool has_lists)
 {
-    text_t path = TEXT_INIT(0);
-    response_t response = {0};
-    add_path(&path, args, "/unlisted/", has_lists ? "?without_lists=1" : "");
-    int err = path.failed ? CAKE_ENOMEM : client_request(client, "GET", path.data, NULL, 0, NULL, NULL, &response);
+    const args_t *args = export->args;
+    client_t *client = export->client;
+    response_t response;
+    int err = request_listing(export, "/unlisted/", has_lists ? "?without_lists=1" : "", NULL, &response);
     bool is_told = err == 0 && response.status == 200;
     int status = is_told || (err == 0 && response.status == 404) ? 0 : client_fail(args, client, err, &response);
     json_t *root = is_told ? json_loadb(response.body.data, response.body.len, 0, NULL) : NULL;
@@ -114,7 +150,6 @@ static int check_whole(const args_t *args, client_t *client, bool has_lists)
                  (long long)json_integer_value(count), has_lists ? "" : "lists, ");
     json_decref(root);
     response_free(&response);
-    text_free(&path);
     return status;
 }
 
@@ -122,31 +157,35 @@ static int export_lines(const args_t *args)
 {
     static const char *const roots[] = {"/kv/", "/maps/", "/sets/", "/sorted/", "/counters/"};
     bool has_path = false;
-    client_t *client = NULL;
-    uint64_t bytes = 0;
-    int status = client_from_args(args, &client);
+    lines_export_t export = {.args = args, .level = args_value(args, "consistency", "quorum")};
+    if (strcmp(export.level, "quorum") != 0 && strcmp(export.level, "none") != 0)
+        return fail(args, EXIT_USAGE, "--consistency must be quorum or none, not \"%s\"", export.level);
+    int status = client_from_args(args, &export.client);
     if (status == 0)
-        status = print_all(args, client, CONSISTENT_ROOT, &bytes, &has_path);
+        status = print_all(&export, CONSISTENT_ROOT, &has_path);
     if (has_path) { /* The keyspace is that of a consistent database, whose listing has all types. */
-        client_close(client);
+        client_close(export.client);
         return status;
     }
     for (size_t i = 0; i < sizeof(roots) / sizeof(roots[0]) && status == 0; i++)
-        status = print_all(args, client, roots[i], &bytes, &has_path);
+        status = print_all(&export, roots[i], &has_path);
     if (status == 0)
-        status = print_all(args, client, "/lists/", &bytes, &has_path);
+        status = print_all(&export, "/lists/", &has_path);
     if (status == 0)
-        status = check_whole(args, client, has_path);
-    client_close(client);
-    return status == 0 && bytes == 0 ? check_name(args) : status;
+        status = check_whole(&export, has_path);
+    client_close(export.client);
+    return status == 0 && export.bytes == 0 ? check_name(args) : status;
 }
 
 static int run_export(const args_t *args)
 {
     static const char *const rdb_flags[] = {"db", "redis", "redis-ca", "redis-user", "redis-password", NULL};
+    static const char *const line_flags[] = {"consistency", NULL};
     const char *format = args_value(args, "format", "ndjson");
     if (strcmp(format, "rdb") == 0 || strcmp(format, "valkey") == 0)
-        return export_rdb_run(args, strcmp(format, "valkey") == 0);
+        return flags_reject(args, line_flags, "for an RDB file") != 0
+                   ? EXIT_USAGE
+                   : export_rdb_run(args, strcmp(format, "valkey") == 0);
     if (strcmp(format, "ndjson") != 0)
         return fail(args, EXIT_USAGE, "--format must be ndjson, rdb or valkey, not \"%s\"", format);
     if (args->operand_count == 0)

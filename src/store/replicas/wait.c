@@ -3,6 +3,7 @@
 
 #include "store/catching_up/pulse.h"
 #include "store/catching_up/want.h"
+#include "store/documents/lane.h"
 #include "store/documents/stamps.h"
 #include "store/reading/read.h"
 #include "store/replicas/peers.h"
@@ -12,6 +13,8 @@
 
 #define TICK_MS         20u
 #define SYNC_TIMEOUT_MS 60000u
+#define QUORUM_MS       30000u
+#define FULL_NS         (3000u * CAKE_NS_PER_MS) /* A full node gets this long to show that it lacks nothing. */
 #define ASK_AGAIN_NS    (200u * CAKE_NS_PER_MS)
 
 typedef struct waiting {
@@ -59,6 +62,14 @@ static int begin(waiting_t *waiting)
     waiting->deadline_ns = cake__deadline_ns(store->env, waiting->timeout_ms);
     cake__timer_arm_ms(store->env, &waiting->timer, 0);
     return 0;
+}
+
+static int begin_meeting(void *arg)
+{
+    waiting_t *waiting = arg;
+    if (waiting->store->state != CAKE__STORE_RUNNING)
+        return CAKE_ECLOSED;
+    return begin(waiting);
 }
 
 static int wait_on_loop(waiting_t *waiting, int (*start)(void *arg))
@@ -139,6 +150,57 @@ int cake__sync_once(cake_store_t *store)
     return wait_on_loop(&waiting, begin_sync);
 }
 
+/* A peer is asked without the usual pause, unless it has been asked since the start of the wait. */
+static bool has_writes_of(const waiting_t *waiting, cake__peer_t *peer)
+{
+    if (!peer->is_listing && peer->asked_ns < waiting->began_ns)
+        peer->asked_ns = 0;
+    return cake__peer_catch_up(peer, waiting->began_ns) && !cake__peer_is_outside(peer);
+}
+
+/* A node that is not settled may not know all replicas, and so cannot tell what a majority is. */
+static bool has_quorum_writes(waiting_t *waiting)
+{
+    cake_store_t *store = waiting->store;
+    uint32_t replicas = 1, up = 1, heard = 1;
+    if (store->state != CAKE__STORE_RUNNING)
+        return false;
+    CAKE_LIST_FOR_EACH(link, &store->peers->all)
+    {
+        cake__peer_t *peer = CAKE_CONTAINER_OF(link, cake__peer_t, link);
+        if (!cake__peer_has_vote(peer))
+            continue;
+        replicas++;
+        up += peer->status == CAKE_ALIVE || peer->status == CAKE_SUSPECT;
+        heard += has_writes_of(waiting, peer);
+    }
+    if (store->is_joined && !store->is_alone && store->settling->is_settled[CAKE__EVERYWHERE] && 2 * heard > replicas)
+        return true;
+    if (2 * up <= replicas)
+        waiting->err = CAKE_ENOTENOUGHNODES;
+    else if (cake__lanes_refuse(store) && cake__now_ns(store->env) - waiting->began_ns > FULL_NS)
+        waiting->err = CAKE_ENOSPC;
+    return waiting->err != 0;
+}
+
+int cake__sync_quorum(cake_store_t *store, bool (*is_canceled)(void *arg), void *arg)
+{
+    waiting_t waiting = {
+        .store = store, .timeout_ms = QUORUM_MS, .is_over = has_quorum_writes, .is_canceled = is_canceled, .arg = arg};
+    return wait_on_loop(&waiting, begin_meeting);
+}
+
+const char *cake__sync_quorum_failure(int err)
+{
+    if (err == CAKE_ENOTENOUGHNODES)
+        return "a majority of the replicas is down, so this node may lack acknowledged writes; start those nodes";
+    if (err == CAKE_ENOSPC)
+        return "this node lacks acknowledged writes, and its storage rejects them; use another node";
+    if (err == CAKE_ETIMEDOUT)
+        return "this node has not caught up with a majority of the replicas in time; use another node, or try later";
+    return cake_strerror(err);
+}
+
 static bool has_shard(waiting_t *waiting)
 {
     cake__store_shard_t *shard = waiting->shard;
@@ -208,14 +270,6 @@ static bool has_met(waiting_t *waiting)
             return false;
     }
     return true;
-}
-
-static int begin_meeting(void *arg)
-{
-    waiting_t *waiting = arg;
-    if (waiting->store->state != CAKE__STORE_RUNNING)
-        return CAKE_ECLOSED;
-    return begin(waiting);
 }
 
 int cake_store_wait_for(cake_store_t *store, const uint16_t *ids, size_t count, uint64_t timeout_ms)

@@ -1,8 +1,10 @@
 /* forward.c implements forward.h.
  *
  *     message   hail, version varint, requests and replies, the last stamp      response   is_accepted u8
- *     request   kind u8, ID u64, shard string, timeout varint, stamp limit u64, body string
- *     reply     0 u8, ID u64, refusal u8 (the negated error, or 0), body string
+ *     request   kind and flags u8, ID u64, shard string, timeout varint, stamp limit u64, body string, age varint?
+ *     reply     0 u8, ID u64, refusal u8 (the negated error or IS_BEHIND, or 0), body string
+ *
+ * Only a voter with the feature LINEAGES gets flags.
  */
 #include "store/sharding/forward.h"
 
@@ -10,7 +12,9 @@
 #include "store/documents/keyspace.h"
 #include "store/documents/stamps.h"
 #include "store/reading/read.h"
+#include "store/replicas/features.h"
 #include "store/replicas/peers.h"
+#include "store/sharding/poll.h"
 #include "store/sharding/route.h"
 #include "store/wire/wire.h"
 #include "rpc/rpc.h"
@@ -22,6 +26,18 @@
 #define BYTES_PER_MS  10000u /* A large request gets additional time for a network of this speed. */
 #define PAUSE_MAX_MS  32u
 #define PATIENCE_PART 4u
+#define AVOID_MS      250u /* After this time, a voter that was behind is asked again. */
+#define SILENCE_MS    (CAKE__BEHIND_MS / 2)
+
+#define NEEDS_CURRENT 0x80u  /* This flag lets a voter that is behind refuse the request with IS_BEHIND. */
+#define HAS_AGE       0x40u  /* The request has this flag if it ends with the age of a demand_t. */
+#define IS_BEHIND     (-255) /* No error has this code. */
+
+/* A request demands this much of the voter's copy. */
+typedef struct {
+    bool needs_current;
+    uint64_t age_ms; /* Unless the age is 0, the copy must have the writes that a quorum had acknowledged by then. */
+} demand_t;
 
 /* A request is in forwarding->due, in the queue of a peer, sent, or pausing. Its timer is armed unless it is due. */
 typedef struct {
@@ -37,9 +53,11 @@ typedef struct {
     uint64_t id;        /* The ID is 0 unless the request has been sent. */
     uint64_t message;   /* The request has left in this message to the peer. */
     cake_hlc_t stamp_limit;
-    uint64_t epoch;          /* The next two sets refer to the layout of this epoch. */
+    uint64_t epoch;          /* The next three sets refer to the layout of this epoch. */
     cake__members_t tried;   /* These voters have refused the request, or have been too slow. */
     cake__members_t refused; /* These voters have refused the connection, or are full. */
+    cake__members_t behind;  /* These voters have said that they are behind. */
+    bool needs_current;      /* The chosen voter may refuse the request if it is behind. */
     unsigned pauses;
     bool has_met_full_disk;
     int refusal;
@@ -207,6 +225,11 @@ static void on_timer(void *arg)
     }
 }
 
+static bool is_unwell(const cake__peer_t *peer)
+{
+    return peer->sharding.failed_ns > peer->heard_ns || peer->status == CAKE_SUSPECT || !peer->has_store;
+}
+
 /* All nodes of a data center choose the same voter, so that a read follows the writes of its client. */
 static unsigned choose_voter(const request_t *request, cake__members_t voters)
 {
@@ -218,11 +241,10 @@ static unsigned choose_voter(const request_t *request, cake__members_t voters)
         const cake__peer_t *peer = cake__members_have(voters, i) ? cake__shard_peer(shard, i) : NULL;
         uint64_t cost = member->node_id == request->spec.preferred ? 0 : 1;
         if (peer != NULL) {
-            const bool is_unwell = peer->sharding.failed_ns > peer->heard_ns || peer->status == CAKE_SUSPECT ||
-                                   !peer->has_store || (peer->refuses && !request->spec.is_repeatable);
+            const bool may_fail = is_unwell(peer) || (peer->refuses && !request->spec.is_repeatable);
             const uint64_t rank = cake__mix64((uint64_t)shard->index << 16 | member->node_id) >> 32;
             cost *= 2 + rank + ((uint64_t)(member->zone != shard->store->sharding->zone) << 33);
-            cost += (uint64_t)is_unwell << 34;
+            cost += may_fail ? UINT64_C(1) << 35 : (uint64_t)peer->refuses << 34;
         }
         if (cake__members_have(voters, i) && cost < least) {
             least = cost;
@@ -230,6 +252,74 @@ static unsigned choose_voter(const request_t *request, cake__members_t voters)
         }
     }
     return best;
+}
+
+static cake__members_t voters_behind(const request_t *request)
+{
+    const cake__store_shard_t *shard = request->shard;
+    const uint64_t now_ns = cake__now_ns(shard->store->env);
+    cake__members_t behind = request->behind;
+    for (unsigned i = 0; i < shard->layout.count; i++)
+        behind |= shard->progress[i].behind_ns > now_ns ? 1u << i : 0;
+    return behind;
+}
+
+/* Returns the voters that may replace the usual one if that is behind. In a partition between data centers, the local
+ * voter falls behind, and must keep serving. The other data centers have been silent for longer by then. */
+static cake__members_t find_substitutes(const request_t *request, cake__members_t voters, unsigned usual)
+{
+    const cake__store_shard_t *shard = request->shard;
+    const uint32_t zone = shard->store->sharding->zone;
+    const uint64_t now_ns = cake__now_ns(shard->store->env);
+    cake__members_t substitutes = 0;
+    for (unsigned i = 0; i < shard->layout.count; i++) {
+        const cake__peer_t *peer = cake__members_have(voters, i) && i != usual ? cake__shard_peer(shard, i) : NULL;
+        if (peer == NULL || is_unwell(peer) || peer->refuses)
+            continue;
+        const bool leaves_zone = shard->layout.members[usual].zone == zone && shard->layout.members[i].zone != zone;
+        const bool may_leave = !request->spec.is_local_quorum && now_ns - peer->heard_ns < SILENCE_MS * CAKE_NS_PER_MS;
+        substitutes |= !leaves_zone || may_leave ? 1u << i : 0;
+    }
+    return substitutes;
+}
+
+/* Sets the peer of the request to a voter that has not been tried. Returns false if the request has to wait instead,
+ * because the current voters are only busy. An export checks the copy itself, and a watch gets missed writes later. */
+static bool assign_voter(request_t *request, cake__members_t live)
+{
+    const cake__store_shard_t *shard = request->shard;
+    const unsigned usual = choose_voter(request, live & ~request->tried);
+    request->peer = cake__shard_peer(shard, usual);
+    request->needs_current = false;
+    if (request->peer == NULL || request->spec.kind == CAKE__FORWARD_EXPORT ||
+        request->spec.kind == CAKE__FORWARD_WATCH)
+        return true;
+    const cake__members_t behind = voters_behind(request);
+    const cake__members_t substitutes = find_substitutes(request, live & ~behind, usual);
+    if (!cake__members_have(behind, usual)) {
+        request->needs_current = substitutes != 0;
+        return true;
+    }
+    if ((substitutes & ~request->tried) == 0)
+        return substitutes == 0 || request->refusal != CAKE_EBUSY;
+    request->peer = cake__shard_peer(shard, choose_voter(request, substitutes & ~request->tried));
+    request->needs_current = true;
+    return true;
+}
+
+/* The voter subtracts the age from a later time than this one, so a delay only makes the demand stricter. */
+static demand_t demand_of(const request_t *request)
+{
+    const cake__store_shard_t *shard = request->shard;
+    const bool may_list = request->spec.kind == CAKE__FORWARD_SCAN ||
+                          (request->spec.kind == CAKE__FORWARD_TYPES && request->spec.is_repeatable);
+    demand_t demand = {0};
+    if (request->peer != NULL && !cake__peer_understands(request->peer, CAKE__FEATURE_LINEAGES))
+        return demand;
+    demand.needs_current = request->needs_current;
+    if (may_list && shard->scan_ns != 0 && atomic_load(&forwarding_of(shard->store)->quorum_scans) > 0)
+        demand.age_ms = (cake__now_ns(shard->store->env) - shard->scan_ns) / CAKE_NS_PER_MS + 1;
+    return demand;
 }
 
 /* Gives the request an ID, and returns the time that is left for it, or 0 if there is no memory. */
@@ -256,13 +346,14 @@ static void pause_request(request_t *request)
     arm_timer(request, cake__min_u64(UINT64_C(1) << cake__min_u64(request->pauses++, 8), PAUSE_MAX_MS));
 }
 
-static void serve(cake_store_t *store, cake__peer_t *origin, uint64_t id, unsigned kind, cake__forwarded_t request);
+static void serve(cake_store_t *store, cake__peer_t *origin, uint64_t id, unsigned kind, demand_t demand,
+                  cake__forwarded_t request);
 
 static void route(request_t *request)
 {
     cake__store_shard_t *shard = request->shard;
     if (request->epoch != shard->layout.epoch)
-        request->tried = request->refused = 0;
+        request->tried = request->refused = request->behind = 0;
     request->epoch = shard->layout.epoch;
     const cake__members_t voters = cake__layout_voters(&shard->layout);
     const cake__members_t own = cake__layout_find(&shard->layout, shard->store->node->id);
@@ -279,11 +370,10 @@ static void route(request_t *request)
             fail_without_voter(request);
         return;
     }
-    if ((live & ~request->tried) == 0) {
+    if ((live & ~request->tried) == 0 || !assign_voter(request, live)) {
         pause_request(request);
         return;
     }
-    request->peer = cake__shard_peer(shard, choose_voter(request, live & ~request->tried));
     if (request->peer != NULL) {
         cake__list_push_back(&request->peer->sharding.requests, &request->queue_link);
         flush_later(shard->store);
@@ -296,8 +386,19 @@ static void route(request_t *request)
         return;
     }
     arm_timer(request, request->spec.patience_ms);
-    serve(shard->store, NULL, request->id, request->spec.kind,
+    serve(shard->store, NULL, request->id, request->spec.kind, demand_of(request),
           (cake__forwarded_t){shard, request->spec.body, shard->store->node->id, left_ms, request->stamp_limit});
+}
+
+/* The voter does not count as tried, because it serves the request if no current voter does. */
+static void avoid_voter(request_t *request)
+{
+    cake__store_shard_t *shard = request->shard;
+    const cake__members_t member = chosen_member(request);
+    request->behind |= member;
+    if (member != 0)
+        shard->progress[__builtin_ctz(member)].behind_ns = cake__deadline_ns(shard->store->env, AVOID_MS);
+    make_due(request);
 }
 
 static void take_reply(cake_store_t *store, uint64_t id, int refusal, cake_slice_t body)
@@ -307,6 +408,10 @@ static void take_reply(cake_store_t *store, uint64_t id, int refusal, cake_slice
         return;
     if (refusal == 0) {
         finish(request, &(cake__forward_outcome_t){.message = "", .body = body, .node_id = voter_of(request)});
+        return;
+    }
+    if (refusal == IS_BEHIND) {
+        avoid_voter(request);
         return;
     }
     request->refusal = refusal;
@@ -469,10 +574,21 @@ static int check_request(cake_store_t *store, unsigned kind, const cake__forward
     return is_full || clock_now(store) >= request->stamp_limit ? CAKE_EBUSY : 0;
 }
 
-static void serve(cake_store_t *store, cake__peer_t *origin, uint64_t id, unsigned kind, cake__forwarded_t request)
+static int check_copy(cake__store_shard_t *shard, demand_t demand)
+{
+    if (demand.age_ms != 0 && !cake__shard_has_quorum_writes(shard, demand.age_ms)) {
+        cake__polls_hasten(shard->store);
+        return CAKE_ECONSISTENCY;
+    }
+    return demand.needs_current && cake__shard_is_behind(shard) ? IS_BEHIND : 0;
+}
+
+static void serve(cake_store_t *store, cake__peer_t *origin, uint64_t id, unsigned kind, demand_t demand,
+                  cake__forwarded_t request)
 {
     cake__forwarding_t *forwarding = forwarding_of(store);
-    const int err = check_request(store, kind, &request);
+    int err = check_request(store, kind, &request);
+    err = err != 0 ? err : check_copy(request.shard, demand);
     served_t *served = err == 0 ? cake__malloc(store->alloc, sizeof *served + request.body.len) : NULL;
     if (served == NULL) {
         (void)send_reply(store, origin, id, err != 0 ? err : CAKE_ENOMEM, cake__slice(NULL, 0));
@@ -507,14 +623,15 @@ static void take_item(cake__peer_t *peer, bool is_ahead, cake__reader_t *reader)
     request.timeout_ms = cake__min_u64(cake__get_varint(reader), CAKE__TIME_MAX_MS);
     request.stamp_limit = cake__get_u64(reader);
     request.body = cake__get_string(reader, CAKE__FORWARD_BYTES_MAX);
+    const demand_t demand = {(kind & NEEDS_CURRENT) != 0, (kind & HAS_AGE) != 0 ? cake__get_varint(reader) : 0};
     if (reader->err != 0)
         return;
-    const bool is_behind =
+    const bool is_slow =
         cake_clock_is_too_far_ahead(&store->node->clock, cake_hlc_unix_ms(request.stamp_limit), clock_now(store));
-    if (request.stamp_limit != UINT64_MAX && (is_ahead || is_behind))
+    if (request.stamp_limit != UINT64_MAX && (is_ahead || is_slow))
         (void)send_reply(store, peer, id, CAKE_EDRIFT, cake__slice(NULL, 0));
     else
-        serve(store, peer, id, kind, request);
+        serve(store, peer, id, kind & ~(NEEDS_CURRENT | HAS_AGE), demand, request);
 }
 
 /* The response says whether the message was accepted, so that the origin knows when none of its requests has run. */
@@ -576,12 +693,16 @@ static void put_requests(cake__peer_t *peer, cake__buf_t *out)
             continue;
         }
         request->message = peer->sharding.message_count;
-        cake__put_u8(out, (uint8_t)request->spec.kind);
+        const demand_t demand = demand_of(request);
+        const unsigned flags = (demand.needs_current ? NEEDS_CURRENT : 0) | (demand.age_ms != 0 ? HAS_AGE : 0);
+        cake__put_u8(out, (uint8_t)(request->spec.kind | flags));
         cake__put_u64(out, request->id);
         cake__put_string(out, cake__slice_str(request->shard->name));
         cake__put_varint(out, left_ms);
         cake__put_u64(out, request->stamp_limit);
         cake__put_string(out, request->spec.body);
+        if (demand.age_ms != 0)
+            cake__put_varint(out, demand.age_ms);
     }
 }
 

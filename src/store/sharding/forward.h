@@ -7,6 +7,10 @@
  * Only one message to a peer is in flight, so requests arrive in order and share messages under load. A slow request
  * delays no other reply.
  *
+ * A voter that is behind (poll.h) refuses the requests of other nodes, as long as the origin can try a current voter.
+ * Writes follow the same rule, because many of them read, and because a read should find the writes of its client.
+ * During a *quorum scan* of the origin, no voter lists records unless it has the writes up to the start of that scan.
+ *
  * A request that changes data is sent again only if it has certainly not run. It also carries a limit for its
  * timestamps. If its outcome stays unknown, the origin waits until the timeout and advances its clock to that limit. A
  * delayed request therefore never overrides a later write of the same origin. For the same reason, a voter refuses such
@@ -59,6 +63,7 @@ typedef struct cake__forward_request {
     uint64_t patience_ms; /* A repeatable request then also goes to another voter. Default: a quarter of the timeout. */
     uint16_t preferred;   /* This voter is asked first. Default: this node, or always the same nearest voter. */
     bool is_immediate;    /* The voter is chosen inside the call, so the handler and `done` may run there. */
+    bool is_local_quorum; /* The request rather uses a voter that is behind than depend on another data center. */
 } cake__forward_request_t;
 
 /* Returns 0, CAKE_ETOOBIG, CAKE_EBUSY, CAKE_ENOMEM or CAKE_ECLOSED. After 0, `done` runs once, and
@@ -100,8 +105,9 @@ typedef struct cake__forwarding {
     cake__list_t all;  /* These requests of this node are unfinished. */
     cake__list_t due;  /* These requests need a voter. */
     uint64_t next_id;
-    size_t origin_bytes; /* The requests of this node occupy this much memory. */
-    size_t voter_bytes;  /* The requests that run here and their replies occupy this much memory. */
+    size_t origin_bytes;      /* The requests of this node occupy this much memory. */
+    size_t voter_bytes;       /* The requests that run here and their replies occupy this much memory. */
+    atomic_uint quorum_scans; /* This many quorum scans are in progress on this node. */
     cake_deferred_t flush;
     struct cake__forward_handler {
         cake__forwarded_fn fn;

@@ -9,7 +9,9 @@
 
 #include "store/catching_up/pulse.h"
 #include "store/documents/keyspace.h"
+#include "store/documents/lane.h"
 #include "store/replicas/peers.h"
+#include "store/sharding/levels.h"
 #include "store/wire/wire.h"
 
 #define POLL_ALL_MS    1000u
@@ -98,6 +100,52 @@ bool cake__shards_have_caught_up(cake__peer_t *peer, uint64_t since_ns)
     return peer->sharding.plan_version <= sharding->version;
 }
 
+/* Every quorum that has acknowledged a write includes a member of the quorum with which this node has caught up. Unlike
+ * the progress of the members, the result stays true in later epochs. */
+static void update_quorum_ns(cake__store_shard_t *shard)
+{
+    const uint64_t now_ns = cake__now_ns(shard->store->env);
+    uint64_t times[CAKE__MEMBERS_MAX];
+    for (unsigned i = 0; i < shard->layout.count; i++)
+        times[i] = cake__members_have(shard->own, i) ? now_ns : caught_up_ns(shard, i);
+    for (unsigned i = 0; i < shard->layout.count; i++) {
+        cake__members_t heard = 0;
+        for (unsigned j = 0; j < shard->layout.count; j++)
+            heard |= times[j] >= times[i] ? 1u << j : 0;
+        if (times[i] > shard->quorum_ns && cake__shard_suffices(shard, CAKE_QUORUM, heard))
+            shard->quorum_ns = times[i];
+    }
+}
+
+static bool is_recent(const cake__store_shard_t *shard, uint64_t time_ns, uint64_t age_ms)
+{
+    return time_ns != 0 && (cake__now_ns(shard->store->env) - time_ns) / CAKE_NS_PER_MS < age_ms;
+}
+
+bool cake__shard_has_quorum_writes(cake__store_shard_t *shard, uint64_t age_ms)
+{
+    if (!is_recent(shard, shard->quorum_ns, age_ms))
+        update_quorum_ns(shard);
+    return is_recent(shard, shard->quorum_ns, age_ms);
+}
+
+/* A member that is catching up reports only a part of its context. That part must count, or the source of the member
+ * would appear to be behind as well. A voter that hears nobody may be the one that is cut off. */
+bool cake__shard_is_behind(cake__store_shard_t *shard)
+{
+    if (cake__lanes_refuse(shard->store))
+        return true;
+    if (cake__shard_has_quorum_writes(shard, CAKE__BEHIND_MS))
+        return false;
+    const cake__members_t others = cake__layout_voters(&shard->layout) & cake__shard_live_members(shard) & ~shard->own;
+    cake__members_t heard = 0;
+    for (unsigned i = 0; i < shard->layout.count; i++) {
+        const uint64_t time_ns = cake__max_u64(caught_up_ns(shard, i), shard->progress[i].subset_ns);
+        heard |= is_recent(shard, time_ns, CAKE__BEHIND_MS) ? 1u << i : 0;
+    }
+    return (others == 0 || (others & ~heard) != 0) && !cake__shard_suffices(shard, CAKE_QUORUM, heard | shard->own);
+}
+
 /* If most replicas are lost, any other member may have the only copy of a write, so all live members must be heard. */
 bool cake__shard_has_earlier_writes(cake__store_shard_t *shard)
 {
@@ -164,6 +212,8 @@ static int take_report(cake__store_shard_t *shard, const poll_t *poll, unsigned 
     } else if ((flags & IS_PARTIAL) == 0 && progress->awaited_ns == 0) {
         cake__context_swap(&progress->awaited, context);
         progress->awaited_ns = poll->sent_ns;
+    } else if ((flags & IS_PARTIAL) != 0 && cake__context_covers(cake__keyspace_context(shard->held), context)) {
+        progress->subset_ns = poll->sent_ns;
     }
     return err;
 }
@@ -188,6 +238,7 @@ static int take_entry(const poll_t *poll, const entry_t *entry, cake__reader_t *
         err = err != 0 ? err : take_report(shard, poll, flags, &context);
     }
     cake__context_free(&context);
+    update_quorum_ns(shard);
     return err;
 }
 

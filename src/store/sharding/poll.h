@@ -17,6 +17,14 @@ bool cake__shard_has_caught_up(cake__store_shard_t *shard, uint16_t node_id, uin
 /* Returns whether this node has caught up in the same way with the peer in all shards of which both are voters. */
 bool cake__shards_have_caught_up(cake__peer_t *peer, uint64_t since_ns);
 
+/* Returns whether this node has every write that a quorum had acknowledged age_ms ago. */
+bool cake__shard_has_quorum_writes(cake__store_shard_t *shard, uint64_t age_ms);
+
+/* Returns whether the local copy is *behind*: its disk rejects writes, or it may lack writes that a quorum acknowledged
+ * more than CAKE__BEHIND_MS ago. Without a quorum, a copy is current if it keeps up with the other live voters. */
+#define CAKE__BEHIND_MS 5000u
+bool cake__shard_is_behind(cake__store_shard_t *shard);
+
 /* Returns whether this node has every write that a quorum has acknowledged before the current epoch. */
 bool cake__shard_has_earlier_writes(cake__store_shard_t *shard);
 

@@ -113,7 +113,8 @@ static void send_part(entry_t *first, const entry_t *end)
     const cake__forward_request_t request = {.kind = keyed->call.kind,
                                              .body = cake__buf_slice(&out),
                                              .timeout_ms = keyed->call.timeout_ms,
-                                             .is_repeatable = keyed->call.kind != CAKE__FORWARD_EXPIRE};
+                                             .is_repeatable = keyed->call.kind != CAKE__FORWARD_EXPIRE,
+                                             .is_local_quorum = keyed->call.level == CAKE_LOCAL_QUORUM};
     const int err = out.err != 0 ? out.err : cake__shard_forward(shard, &request, on_part_done, first);
     keyed->pending += err == 0;
     if (err != 0)

@@ -92,7 +92,8 @@ static void send_part(parts_t *parts, cake__store_shard_t *shard, const uint64_t
     const cake__forward_request_t request = {.kind = CAKE__FORWARD_WRITE,
                                              .body = cake__buf_slice(&out),
                                              .timeout_ms = (write->deadline_ns - now_ns) / CAKE_NS_PER_MS + 1,
-                                             .is_immediate = true};
+                                             .is_immediate = true,
+                                             .is_local_quorum = write->level == CAKE_LOCAL_QUORUM};
     parts->pending++;
     const int err = out.err != 0 ? out.err : cake__shard_forward(shard, &request, on_part_done, parts);
     if (err != 0) {

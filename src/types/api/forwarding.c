@@ -125,7 +125,8 @@ static void send_part(parts_t *parts, cake__store_shard_t *shard, const uint64_t
         .body = cake__buf_slice(&out),
         .timeout_ms = parts->timeout_ms,
         .is_repeatable = !parts->operation->writes,
-        .patience_ms = call->uses_directory ? call->types->store->options.timeout_ms / 2 + 1 : 0};
+        .patience_ms = call->uses_directory ? call->types->store->options.timeout_ms / 2 + 1 : 0,
+        .is_local_quorum = call->options.level == CAKE_LOCAL_QUORUM};
     const int err = out.err != 0 ? out.err : cake__shard_forward(shard, &request, on_part_done, parts);
     if (err != 0) /* An earlier part may still be written. */
         note_result(parts, &(cake_result_t){.err = parts->pending > 1 ? CAKE_EUNCERTAIN : err});

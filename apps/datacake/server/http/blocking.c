@@ -67,13 +67,18 @@ static bool submit(request_t *request, blocking_kind_t kind)
 
 int request_call(request_t *request, blocking_kind_t kind, int (*call)(request_t *request))
 {
+    if (request->blocking.call == NULL && cake_store_shard_count(request->http->options.store, request->keyspace) == 0)
+        return call(request);
+    return request_call_apart(request, kind, call);
+}
+
+int request_call_apart(request_t *request, blocking_kind_t kind, int (*call)(request_t *request))
+{
     http_t *http = request->http;
     if (request->blocking.call != NULL) {
         request->blocking.call = NULL;
         return request->blocking.result;
     }
-    if (cake_store_shard_count(http->options.store, request->keyspace) == 0)
-        return call(request);
     if (!http_enter(http))
         return CAKE_ECLOSED;
     request->blocking.call = call;

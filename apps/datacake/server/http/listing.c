@@ -54,6 +54,8 @@ typedef struct listing {
     place_t at, before;              /* The page begins at `before`. */
     bool has_values, has_paused;
     bool is_waiting;                  /* make_page has not finished. */
+    bool is_prepared;                 /* The first page may be made. */
+    http_t *scanning;                 /* The server is set while the listing has a quorum scan. */
     bool omits_lists;                 /* The client does not read lists, so they count as unlisted. */
     bool has_met_records;             /* of types */
     bool shows_records;               /* they are the program's own */
@@ -72,6 +74,10 @@ static const struct {
 static void listing_free(void *arg)
 {
     listing_t *listing = arg;
+    if (listing->scanning != NULL && http_enter(listing->scanning)) {
+        cake_store_quorum_scan_end(listing->scanning->options.store);
+        http_leave(listing->scanning);
+    }
     text_free(&listing->prefix);
     text_free(&listing->page);
     text_free(&listing->coming);
@@ -397,6 +403,36 @@ static listing_t *listing_new(request_t *request, int (*make)(listing_t *listing
     return listing;
 }
 
+static bool is_stopping(void *http)
+{
+    return atomic_load(&((http_t *)http)->is_stopping);
+}
+
+static int begin_quorum_scan(request_t *request)
+{
+    listing_t *listing = request->own;
+    http_t *http = request->http;
+    const int err =
+        cake_store_quorum_scan_begin(http->options.store, request->keyspace, is_stopping, http, listing->why);
+    listing->scanning = err == 0 ? http : NULL;
+    return err == CAKE_ECANCELED ? CAKE_ECLOSED : err;
+}
+
+/* Returns 0 when the first page may be made, WAITS or an error. */
+static int prepare(listing_t *listing)
+{
+    request_t *request = listing->request;
+    if (request->has_level && request->level != CAKE_NONE && request->level != CAKE_QUORUM)
+        request_refuse(request, 400, "invalid_argument", "the consistency of a listing must be none or quorum");
+    if (request->refusal != 0)
+        return CAKE_EINVAL;
+    if (listing->is_prepared || !request->has_level || request->level == CAKE_NONE)
+        return 0;
+    const int err = request_call_apart(request, BLOCKING_READ, begin_quorum_scan);
+    listing->is_prepared = err == 0;
+    return err;
+}
+
 /* err is the result of the first page. */
 static httpd_next_t begin_stream(listing_t *listing, int err, const char *type)
 {
@@ -418,7 +454,8 @@ static httpd_next_t list(request_t *request, line_kind_t kind)
         take_range(request, listing);
         size_pages(listing);
     }
-    const int err = request->refusal != 0 ? CAKE_EINVAL : make_page(listing);
+    int err = prepare(listing);
+    err = err != 0 ? err : make_page(listing);
     if (err == CAKE_EINVAL && kind != LINE_DOCUMENT)
         request_refuse(request, 400, "invalid_argument",
                        "prefix or after is too long; the key of a counter or collection has at most about 490 bytes");
@@ -492,5 +529,6 @@ httpd_next_t list_unlisted(request_t *request)
         listing->omits_lists = !request_query_flag(request, "without_lists");
         err = request->refusal != 0 ? CAKE_EINVAL : request_query_bytes(request, "prefix", &listing->prefix);
     }
+    err = err != 0 ? err : prepare(listing);
     return begin_stream(listing, err != 0 ? err : request_call(request, BLOCKING_SCAN, count_more), "application/json");
 }

@@ -303,6 +303,8 @@ bool request_is_abandoned(void *request);
  * the call runs on another thread, and the function first suspends the request and returns REQUEST_WAITS. The handler
  * then runs again, and must repeat request_call to get the result. */
 int request_call(request_t *request, blocking_kind_t kind, int (*call)(request_t *request));
+/* Works like request_call, but uses another thread in any keyspace. */
+int request_call_apart(request_t *request, blocking_kind_t kind, int (*call)(request_t *request));
 
 /* Has the loop call start. False: this request is not gathered, so call it yourself. */
 bool gather_add(request_t *request, void (*start)(request_t *request));
