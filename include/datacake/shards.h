@@ -134,6 +134,23 @@ CAKE_API uint32_t cake_store_shard_count(const cake_store_t *store, const char *
  * the cause. All threads share this message, so use the asynchronous calls to get the message of a particular call. */
 CAKE_API void cake_store_last_message(cake_store_t *store, char out[CAKE_STORE_MESSAGE_MAX]);
 
+/* Begins a quorum scan of a sharded or unsharded keyspace. Until cake_store_quorum_scan_end, the scans of that keyspace
+ * and the reads of its counters and collections on this node either fail, or include every write that a quorum had
+ * acknowledged before this call. is_canceled works as in cake_store_sync_cancelable, and may be NULL.
+ *
+ * The call blocks for up to 30 seconds. Returns 0, or one of these errors with a message in `why`, which may be empty:
+ *
+ * - CAKE_ENOTENOUGHNODES: A majority of the replicas is down.
+ * - CAKE_ETIMEDOUT or CAKE_ECONSISTENCY: No copy has caught up with a majority in time.
+ * - CAKE_ENOSPC: This node cannot store the writes that it lacks.
+ * - CAKE_EUNAVAILABLE: A restore or a copy has not filled the keyspace yet.
+ * - CAKE_EINVAL, CAKE_ENOMEM, CAKE_EBUSY, CAKE_ECANCELED, CAKE_ECLOSED or CAKE_EDEADLK. */
+CAKE_API int cake_store_quorum_scan_begin(cake_store_t *store, const char *keyspace, bool (*is_canceled)(void *arg),
+                                          void *arg, char why[CAKE_STORE_MESSAGE_MAX]);
+
+/* Ends a quorum scan whose beginning has returned 0. Any thread may call this function, and it never waits. */
+CAKE_API void cake_store_quorum_scan_end(cake_store_t *store);
+
 #ifdef __cplusplus
 }
 #endif

@@ -101,6 +101,7 @@ static int init_shard(cake_store_t *store, cake__sharded_t *keyspace, unsigned i
     shard->store = store;
     shard->keyspace = keyspace;
     shard->index = index;
+    shard->quorum_ns = store->state == CAKE__STORE_RUNNING ? cake__now_ns(store->env) : 0; /* The shard is new. */
     atomic_init(&shard->pins, CAKE__SHARD_CLOSED);
     for (unsigned i = 0; i < CAKE__MEMBERS_MAX; i++)
         cake__context_init(&shard->progress[i].awaited, store->alloc);

@@ -33,6 +33,8 @@ typedef struct cake__member_progress {
     uint64_t awaited_ns;     /* The time is 0 if no context is awaited. */
     uint64_t caught_up_ns;   /* This node has all writes that the member had at this time, unless it is 0. */
     uint64_t whole_due_ns;   /* From this time on, a poll may ask for a context with many gaps as a whole. */
+    uint64_t subset_ns;      /* At this time, the member reported a part of its context, all of which is here. */
+    uint64_t behind_ns;      /* Until this time, requests avoid the member, because it has said that it is behind. */
     bool has_reported;
     bool has_writes; /* The member can be the source of a session, and its context is not empty. */
     bool is_joined;  /* The member accepts single writes (rule 7). */
@@ -60,6 +62,8 @@ typedef struct cake__store_shard {
     uint64_t generation; /* The number increases whenever the local copy is discarded. */
     cake__copy_state_t copy_state;
     cake__member_progress_t progress[CAKE__MEMBERS_MAX];
+    uint64_t quorum_ns; /* The copy has every write that a quorum had acknowledged at this time, unless it is 0. */
+    uint64_t scan_ns;   /* The latest quorum scan of this node began at this time (forward.h). */
 } cake__store_shard_t;
 
 /* A sharded keyspace lives as long as its store, and never changes. Any thread may read it. */
