@@ -75,6 +75,10 @@ typedef enum cake_sim_storage {
 #define CAKE_SIM_ALL     (0x7fffffff & ~CAKE_SIM_ALLOC)
 #define CAKE_SIM_NOTHING (1u << 31) /* no fault at all: 0 means the default */
 
+/* The workloads "operator", "sharded" and "sharded-store" end with the loss of many disks and a recovery. This fault is
+ * not part of CAKE_SIM_ALL. All other bits are taken, so it uses the highest bit together with CAKE_SIM_DISK_LOSS. */
+#define CAKE_SIM_CATASTROPHE (CAKE_SIM_NOTHING | CAKE_SIM_DISK_LOSS)
+
 /* A member that is zero has the default, in parentheses. */
 typedef struct cake_sim_options {
     size_t size;

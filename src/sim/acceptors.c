@@ -8,6 +8,7 @@
 #include "register/view.h"
 #include "sim/groups.h"
 #include "sim/registers.h"
+#include "sim/signals.h"
 
 #include <inttypes.h>
 #include <stdio.h>
@@ -81,6 +82,15 @@ void cake__acceptors_see(const cake__trial_node_t *node)
 void cake__acceptors_forget(cake__trial_t *trial)
 {
     trial->registers->acceptors.count = 0;
+}
+
+uint64_t cake__register_voters(const cake__trial_node_t *node)
+{
+    const cake__configuration_t *known = node->registers == NULL ? NULL : cake__configuration(node->registers);
+    uint64_t voters = 0;
+    for (unsigned i = 0; known != NULL && i < known->count; i++)
+        voters |= UINT64_C(1) << (known->voters[i].node_id - 1);
+    return voters;
 }
 
 bool cake__is_previous_disk_acceptor(const cake__trial_node_t *node)

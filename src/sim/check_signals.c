@@ -1,16 +1,21 @@
-/* check_signals.c implements the checker "signals" for the workload of operator.h. A ready node has its data, and no
- * quorum counts its previous disk. The cluster stays available without a node that was safe to stop. */
+/* check_signals.c implements the checker "signals". A ready node belongs to its cluster and has its data, and no quorum
+ * counts its previous disk. A cluster without findings has a majority in each group, and has spread its voters over the
+ * failure domains. The cluster stays available without a node that was safe to stop. */
 #include "sim/operator.h"
+#include "sim/signals.h"
 #include "sim/store_shards.h"
 
 #include "group/replica.h"
 #include "group/wal.h"
+#include "node/identity.h"
 
 #include <stdio.h>
 
 #define RECOVERY_NS (30 * CAKE__SECOND_NS) /* Connections that a storm has broken silently can last this long. */
 #define POLL_NS     (20 * CAKE_NS_PER_MS)
 #define REPEAT_MS   500u
+#define WAIT_MS     3000u
+#define STOP_ONE_IN 4u
 
 /* ---- Readiness --------------------------------------------------------------------------------------------------- */
 
@@ -64,6 +69,19 @@ static void check_database_votes(cake__trial_node_t *node)
     }
 }
 
+/* A recovery changes the UUID of a cluster, but keeps its family. */
+void cake__check_cluster_of(const cake__trial_node_t *node)
+{
+    const cake__identity_t *own = cake__identity(node->node);
+    CAKE__MEMBERS_FOR_EACH(member, node->trial)
+    {
+        const cake__identity_t *other = member->state == CAKE__IS_UP ? cake__identity(member->node) : NULL;
+        if (own != NULL && other != NULL && memcmp(&own->family, &other->family, sizeof own->family) != 0)
+            cake__violation(node->trial, "signals", "node %u is ready, but node %u belongs to another cluster",
+                            node->id, member->id);
+    }
+}
+
 void cake__check_ready(cake__trial_node_t *node)
 {
     if (node->is_out_of_service) {
@@ -81,6 +99,100 @@ void cake__check_ready(cake__trial_node_t *node)
         cake__violation(node->trial, "signals", "node %u is ready, but the registers still count its previous disk",
                         node->id);
     check_database_votes(node);
+    cake__check_cluster_of(node);
+}
+
+/* ---- Health ------------------------------------------------------------------------------------------------------ */
+
+typedef struct finding_search {
+    cake_severity_t severity; /* The search ignores findings that are less urgent. */
+    char text[CAKE__FINDING_BYTES];
+} finding_search_t;
+
+static void keep_first_finding(const cake_finding_t *finding, void *arg)
+{
+    finding_search_t *search = arg;
+    if (finding->severity <= search->severity && search->text[0] == '\0')
+        snprintf(search->text, sizeof search->text, "%s: %s", finding->code, finding->cause);
+}
+
+static bool has_finding(cake__trial_t *trial, cake_severity_t severity, char *why, size_t size)
+{
+    CAKE__MEMBERS_FOR_EACH(node, trial)
+    {
+        finding_search_t search = {.severity = severity};
+        cake_health_t health = CAKE_HEALTH_INIT;
+        const bool has_report =
+            node->state == CAKE__IS_UP && cake_cluster_health(node->node, &health, keep_first_finding, &search) == 0;
+        if (has_report && search.text[0] == '\0')
+            continue;
+        snprintf(why, size, "node %u reports %s", node->id, has_report ? search.text : "nothing");
+        return true;
+    }
+    return false;
+}
+
+bool cake__is_cluster_healthy(cake__trial_t *trial, char *why, size_t size)
+{
+    snprintf(why, size, "no node has a critical finding");
+    return !has_finding(trial, CAKE_SEVERITY_CRITICAL, why, size);
+}
+
+/* ---- Failure domains --------------------------------------------------------------------------------------------- */
+
+/* The checker "placement" knows only data centers, so a run with sharded keyspaces names no machines. */
+const char *cake__machine_of(const cake__trial_node_t *node)
+{
+    static const char *const names[] = {"a", "b", "c", "d"};
+    const cake__trial_t *trial = node->trial;
+    const uint64_t drawn = cake__mix64(~trial->seed), count = 2 + drawn / 2 % (CAKE_COUNT_OF(names) - 1);
+    if (!cake__has_catastrophe(trial) || !cake__has_operator_workload(trial) || trial->shards != NULL || drawn % 2 == 0)
+        return NULL;
+    return names[cake__mix64(drawn + node->id) % count];
+}
+
+/* A run that names machines has one data center. */
+static unsigned count_domains(const cake__trial_t *trial, uint64_t nodes)
+{
+    uint64_t domains = 0;
+    CAKE__MEMBERS_FOR_EACH(node, trial)
+    {
+        const char *machine = cake__machine_of(node);
+        domains |= (nodes >> (node->id - 1) & 1) << (machine != NULL ? (unsigned)(machine[0] - 'a') : node->center);
+    }
+    return (unsigned)__builtin_popcountll(domains);
+}
+
+static bool are_spread(const cake__trial_t *trial, uint64_t voters)
+{
+    return count_domains(trial, voters) >=
+           cake__min_u64((uint64_t)__builtin_popcountll(voters), count_domains(trial, UINT64_MAX));
+}
+
+/* In a run without groups, the simulated operator names arbitrary voters for the registers. */
+static bool are_domains_reported(cake__trial_t *trial, char *why, size_t size)
+{
+    const char *crowded = NULL;
+    if (trial->groups == NULL)
+        return true;
+    if (!cake__are_groups_recovered(trial, why, size))
+        return false;
+    if (!are_spread(trial, cake__register_voters(cake__first_member(trial))))
+        crowded = "the registers";
+    CAKE_LIST_FOR_EACH(link, &trial->groups->observed)
+    {
+        const cake__observed_group_t *group = CAKE_CONTAINER_OF(link, cake__observed_group_t, link);
+        crowded = are_spread(trial, group->holders) ? crowded : group->name;
+    }
+    if (crowded == NULL || has_finding(trial, CAKE_SEVERITY_WARNING, why, size))
+        return true;
+    snprintf(why, size, "the voters of %.64s share a failure domain without need, and no node warns", crowded);
+    return false;
+}
+
+void cake__check_domains(cake__trial_t *trial)
+{
+    (void)cake__await(trial, "signals", are_domains_reported, CAKE__OPERATOR_NS);
 }
 
 /* ---- Availability ------------------------------------------------------------------------------------------------ */
@@ -133,4 +245,79 @@ void cake__check_available(cake__operator_run_t *run, cake__trial_node_t *node)
     require_write(run, node, "store", write_document);
     require_write(run, node, "registers", cake__write_register);
     cake__require_success(run->database, node, (cake__demand_t){.kind = CAKE__DEMAND_MULTI, .reads = 1, .appends = 1});
+}
+
+/* ---- The end of a run without an operator ------------------------------------------------------------------------ */
+
+static bool gives_signal(const cake__trial_node_t *node, cake_signal_t signal)
+{
+    const cake_cluster_operation_t wait = {
+        .size = sizeof wait, .action = CAKE_CLUSTER_WAIT, .signal = signal, .timeout_ms = WAIT_MS};
+    return cake_cluster_operate(node->node, &wait, NULL) == 0;
+}
+
+static void check_dispensable(const cake__trial_node_t *node, uint64_t voters, const char *unit)
+{
+    if ((voters >> (node->id - 1) & 1) != 0 && __builtin_popcountll(voters) <= 2)
+        cake__violation(node->trial, "signals", "node %u is safe to stop, but %s would lose the majority", node->id,
+                        unit);
+}
+
+/* With these limits, a request can also be late or be rejected in a cluster without any fault. */
+static bool may_be_overloaded(const cake__plan_t *plan)
+{
+    return plan->queue_bytes != 0 || plan->has_fetches ||
+           plan->timeout_ms * CAKE_NS_PER_MS <= 32 * plan->latency_max_ns;
+}
+
+static void check_stop(cake__trial_node_t *node)
+{
+    cake__trial_t *trial = node->trial;
+    check_dispensable(node, cake__register_voters(node), "the registers");
+    if (trial->groups != NULL) {
+        CAKE_LIST_FOR_EACH(link, &trial->groups->observed)
+        {
+            const cake__observed_group_t *group = CAKE_CONTAINER_OF(link, cake__observed_group_t, link);
+            check_dispensable(node, group->holders, group->name);
+        }
+    }
+    if (trial->options.writes == 0 || trial->options.no_shutdown_check || may_be_overloaded(&trial->plan))
+        return;
+    cake__node_leave(node);
+    CAKE__MEMBERS_FOR_EACH(other, trial)
+    {
+        const int err = other != node ? write_document(other) : 0;
+        if (err != 0)
+            cake__violation(trial, "signals", "node %u was safe to stop, but a quorum write on node %u fails with %s",
+                            node->id, other->id, cake_err_name(err));
+    }
+}
+
+/* The hooks of a user's workload do not expect a further stop. */
+static bool has_built_in_workload(const cake__trial_t *trial)
+{
+    return trial->options.workload == NULL || trial->workload.name == cake_sim_merging_workload()->name ||
+           trial->shards != NULL || cake__has_group_workload(trial) || cake__has_consistent_workload(trial);
+}
+
+/* The final round has shown that all keys are served, unless a group is lost. */
+void cake__check_signals(cake__trial_t *trial)
+{
+    char finding[CAKE__FINDING_BYTES];
+    if (cake__has_failed(trial) || !has_built_in_workload(trial) ||
+        (trial->groups != NULL && cake__may_groups_form_twice(trial)))
+        return;
+    if (trial->groups != NULL && cake__is_any_group_lost(trial)) {
+        if (cake__is_cluster_healthy(trial, finding, sizeof finding))
+            cake__violation(trial, "signals", "a group has lost its majority, but %s", finding);
+        return;
+    }
+    cake__check_domains(trial);
+    cake__trial_node_t *node = cake__draw_member(trial, CAKE__TRIAL_DRAW_LAST);
+    if (cake__has_failed(trial) || cake__below(trial, CAKE__TRIAL_DRAW_LAST, STOP_ONE_IN) != 0)
+        return;
+    if (gives_signal(node, CAKE_SIGNAL_READY))
+        cake__check_cluster_of(node);
+    if (gives_signal(node, CAKE_SIGNAL_SAFE_TO_STOP))
+        check_stop(node);
 }

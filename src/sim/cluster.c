@@ -9,6 +9,7 @@
 #include "node/node.h"
 #include "sim/groups.h"
 #include "sim/registers.h"
+#include "sim/signals.h"
 #include "sim/store_shards.h"
 #include "store/replicas/peers.h"
 #include "store/documents/release.h"
@@ -97,6 +98,7 @@ static int start_node(cake__trial_node_t *node, bool with_seeds)
     options.max_sessions = trial->plan.max_sessions;
     options.forget_after_ms = trial->plan.forget_after_ms;
     options.max_tombstones = trial->plan.max_tombstones;
+    options.machine_name = cake__machine_of(node);
     options.no_compression = (trial->plan.unpacked >> node->id & 1) != 0;
     memset(node->told, 0, key_count(trial) * sizeof *node->told);
     err = cake__fetches_serve(node);

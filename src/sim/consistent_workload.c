@@ -501,7 +501,7 @@ const cake_sim_workload_t *cake_sim_operator_workload(void)
 bool cake__has_operator_workload(const cake__trial_t *trial)
 {
     if (cake__has_sharded_workload(trial))
-        return cake__mix64(trial->seed) % SHARDED_OPERATOR_ONE_IN == 0;
+        return cake__has_catastrophe(trial) || cake__mix64(trial->seed) % SHARDED_OPERATOR_ONE_IN == 0;
     return trial->workload.begin == begin_run && trial->workload.check == NULL;
 }
 

@@ -6,6 +6,7 @@
 
 #include "group/wal.h"
 #include "sim/registers.h"
+#include "sim/signals.h"
 
 #include <datacake/redis.h>
 
@@ -318,6 +319,7 @@ int cake__trial_groups_open(cake__trial_node_t *node)
         pointers[i] = &machines[i];
     }
     options.machines = pointers;
+    options.machine_name = cake__machine_of(node);
     options.registers = node->registers;
     options.wal = &node->disk.wal->base;
     options.snapshots = &node->disk.snapshots->base;

@@ -4,6 +4,7 @@
  *   operator_commands.c    runs commands through cake_cluster_operate_async, and repeats interrupted commands
  *   operator_procedures.c  has the procedures, such as a replacement or a recovery
  *   operator_backup.c      backs up a cluster, and restores it on a simulated disk
+ *   catastrophe.h          has a last phase, in which many disks are lost together
  *   check_signals.c        checks that the signals of the nodes are true
  *
  * The operator decides only by the results of commands. The checkers and the choice of faults also look inside the
@@ -21,6 +22,7 @@
 
 #define CAKE__OPERATORS      2u
 #define CAKE__DEFAULT_VOTERS 3u
+#define CAKE__FINDING_BYTES  240u
 
 typedef enum cake__attempt_state {
     CAKE__ATTEMPT_DONE,
@@ -41,6 +43,8 @@ typedef struct cake__instruction {
     uint64_t due_ns;
     cake_post_t post;
     char message[240]; /* This is the latest progress or outcome. */
+    int err;           /* This member and the next one are the result of the latest attempt. */
+    cake_cluster_outcome_t outcome;
 } cake__instruction_t;
 
 typedef struct cake__operator_run {
@@ -82,11 +86,27 @@ bool cake__await_signal_of_all(cake__operator_run_t *run, cake_signal_t signal);
 
 /* operator_procedures.c */
 void cake__run_procedures(cake__operator_run_t *run);
+/* These two functions also put the node into service, or take it out of service. */
+void cake__operator_start(cake__trial_node_t *node);
+void cake__operator_kill(cake__trial_node_t *node);
+/* The node gets its backup if it has one, and an empty disk otherwise. */
+void cake__operator_replace_disk(cake__operator_run_t *run, cake__trial_node_t *node);
+/* Informs the checkers that a recovery may have changed the logs. */
+void cake__operator_forget_logs(cake__operator_run_t *run);
+void cake__operator_set_replicas(cake__operator_run_t *run, uint32_t count);
+
+/* catastrophe.c. The cluster must be healthy, and its other clients must have stopped. */
+void cake__run_catastrophe(cake__operator_run_t *run);
+void cake__catastrophe_free(cake__trial_t *trial);
 
 /* check_signals.c */
+/* Returns whether all members are up and have no critical finding. Otherwise, the function describes one problem. */
+bool cake__is_cluster_healthy(cake__trial_t *trial, char *why, size_t size);
 /* Returns a write that the node lacks, although it was acknowledged before that time at that level or a higher one. */
 const cake__op_t *cake__find_missing_write(const cake__trial_node_t *node, cake_consistency_t level,
                                            uint64_t before_ns);
+/* Checks that a node whose wait has succeeded belongs to the cluster of the members. */
+void cake__check_cluster_of(const cake__trial_node_t *node);
 /* Checks a node that has just reported that it is ready. The caller runs on the node's event loop. */
 void cake__check_ready(cake__trial_node_t *node);
 /* Ends the storm, and requires that the store, the registers and the database accept a write through the node. */

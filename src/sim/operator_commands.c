@@ -37,6 +37,7 @@ static void end_attempt(cake__instruction_t *command, int err, const char *messa
     snprintf(command->message, sizeof command->message, "%.*s", (int)sizeof command->message - 1, message);
     for (char *line_end; (line_end = strchr(command->message, '\n')) != NULL;)
         *line_end = ' ';
+    command->err = err;
     command->state = err == 0 || command->is_tried_once ? CAKE__ATTEMPT_DONE : CAKE__ATTEMPT_DUE;
     command->due_ns = cake__world_now_ns(command->node->trial->world) + REPEAT_NS;
 }
@@ -56,6 +57,7 @@ static void on_outcome(int err, const cake_cluster_outcome_t *outcome, void *arg
     const bool has_advice = err == 0 && command->operation.action == CAKE_CLUSTER_FORGET && !command->operation.drain &&
                             strchr(outcome->message, '\n') != NULL &&
                             !(command->operation.confirm && command->node->trial->shards != NULL);
+    command->outcome = *outcome;
     end_attempt(command, has_advice ? CAKE_ECONFLICT : err, outcome->message);
     command->operation.confirm |= (outcome->needs_confirm || has_advice) && command->may_confirm;
     if (err == 0 && command->operation.action == CAKE_CLUSTER_WAIT && command->operation.signal == CAKE_SIGNAL_READY)

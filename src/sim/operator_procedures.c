@@ -44,7 +44,7 @@ static void restart_calm(cake__trial_t *trial)
     trial->calm_since_ns = cake__world_now_ns(trial->world);
 }
 
-static void start_node(cake__trial_node_t *node)
+void cake__operator_start(cake__trial_node_t *node)
 {
     node->is_out_of_service = false;
     restart_calm(node->trial);
@@ -52,7 +52,7 @@ static void start_node(cake__trial_node_t *node)
         cake__node_up(node, true);
 }
 
-static void kill_node(cake__trial_node_t *node)
+void cake__operator_kill(cake__trial_node_t *node)
 {
     node->is_out_of_service = true;
     restart_calm(node->trial);
@@ -72,7 +72,7 @@ static void stop_node(cake__operator_run_t *run, cake__trial_node_t *node)
         if (node->state != CAKE__IS_DOWN)
             cake__violation(trial, "progress", "node %u does not stop", node->id);
     }
-    kill_node(node);
+    cake__operator_kill(node);
 }
 
 /* A write at the level `none` is promised to be on only one disk. */
@@ -84,8 +84,7 @@ static void forfeit_local_writes(const cake__trial_node_t *node)
     }
 }
 
-/* The node gets its backup if it has one, and an empty disk otherwise. */
-static void replace_disk(cake__operator_run_t *run, cake__trial_node_t *node)
+void cake__operator_replace_disk(cake__operator_run_t *run, cake__trial_node_t *node)
 {
     const bool has_copy = node->disk.backup != NULL;
     cake__note_of(node, CAKE__MARK_DEATH, "its disk is %s", has_copy ? "replaced by an old copy" : "erased");
@@ -136,7 +135,7 @@ static void add_nodes(cake__operator_run_t *run, uint32_t count)
     cake__note(trial, "procedure: add %u nodes", (unsigned)count);
     for (uint32_t i = 0; i < count; i++) {
         trial->result->joins++;
-        start_node(cake__cluster_add(trial));
+        cake__operator_start(cake__cluster_add(trial));
     }
     (void)cake__await_signal_of_all(run, CAKE_SIGNAL_READY);
 }
@@ -154,7 +153,7 @@ static void restart_nodes(cake__operator_run_t *run)
         stop_node(run, node);
         if (awaits_safety)
             check_availability_sometimes(run);
-        start_node(node);
+        cake__operator_start(node);
         if (awaits_readiness && !cake__await_signal(run, node, CAKE_SIGNAL_READY))
             return;
     }
@@ -179,7 +178,7 @@ static void start_empty_node(cake__operator_run_t *run, cake__trial_node_t *node
         node->is_out_of_service = false;
         cake__node_up(node, false);
     }
-    start_node(node);
+    cake__operator_start(node);
 }
 
 /* A learner otherwise catches up too quickly for a premature signal to show. The end of the storm heals the link. */
@@ -217,7 +216,7 @@ static void replace_nodes(cake__operator_run_t *run)
             return;
         stop_node(run, node);
         forfeit_local_writes(node);
-        replace_disk(run, node);
+        cake__operator_replace_disk(run, node);
         check_availability_sometimes(run);
         if (draw_below(run, 2) == 0)
             cake__storm_begin(run);
@@ -245,7 +244,7 @@ static void return_fenced_node(cake__operator_run_t *run, cake__trial_node_t *no
     (void)cake__operate(run, (cake__instruction_t){.operation = {.action = CAKE_CLUSTER_WAIT, .timeout_ms = 1000},
                                                    .through = node,
                                                    .is_tried_once = true});
-    kill_node(node);
+    cake__operator_kill(node);
 }
 
 /* The operator confirms only if the remaining nodes are too few for the voters. */
@@ -264,7 +263,7 @@ static void remove_dead_node(cake__operator_run_t *run)
     cake__note(run->trial, "procedure: remove the dead node %u", node->id);
     if (!cake__await_signal(run, node, CAKE_SIGNAL_SAFE_TO_STOP))
         return;
-    kill_node(node);
+    cake__operator_kill(node);
     forfeit_local_writes(node);
     if (!cake__operate(run, removal_of(run, node, cake__member_count(run->trial))))
         return;
@@ -272,7 +271,7 @@ static void remove_dead_node(cake__operator_run_t *run)
     if (draw_below(run, 4) != 0)
         return;
     cake__note_of(node, CAKE__MARK_EVENT, "returns with its old disk");
-    start_node(node);
+    cake__operator_start(node);
     (void)cake__await_signal(run, node, CAKE_SIGNAL_READY);
 }
 
@@ -308,7 +307,7 @@ static cake__instruction_t replicas_command(cake__operator_run_t *run, uint32_t 
     return (cake__instruction_t){.operation = {.action = CAKE_CLUSTER_REPLICAS, .count = count}, .may_confirm = true};
 }
 
-static void set_replicas(cake__operator_run_t *run, uint32_t count)
+void cake__operator_set_replicas(cake__operator_run_t *run, uint32_t count)
 {
     cake__note(run->trial, "procedure: change to %u replicas", (unsigned)count);
     (void)cake__operate(run, replicas_command(run, count));
@@ -329,7 +328,7 @@ static void dispute_replicas(cake__operator_run_t *run)
         return;
     cake__operator_pause_clients(run);
     run->are_clients_paused = false;
-    set_replicas(run, commands[0].operation.count);
+    cake__operator_set_replicas(run, commands[0].operation.count);
 }
 
 /* ---- Recovery ---------------------------------------------------------------------------------------------------- */
@@ -354,13 +353,13 @@ static uint64_t lose_majority(cake__operator_run_t *run)
             continue;
         }
         lost |= UINT64_C(1) << (node->id - 1);
-        kill_node(node);
+        cake__operator_kill(node);
     }
     return lost;
 }
 
 /* The database continues with other logs, which may reuse terms and indexes. A lost shard may be created again. */
-static void forget_log(cake__operator_run_t *run)
+void cake__operator_forget_logs(cake__operator_run_t *run)
 {
     memset(run->database->states, 0, sizeof run->database->states);
     CAKE_LIST_FOR_EACH(link, &run->trial->groups->observed)
@@ -390,7 +389,7 @@ static void forgive_losses(cake__operator_run_t *run, uint32_t first_demand)
     memset(trial->floors, 0, (size_t)trial->plan.keyspaces * trial->plan.keys * sizeof *trial->floors);
     cake__histories_end(trial);
     cake__forget_outcomes(run->database, first_demand);
-    forget_log(run);
+    cake__operator_forget_logs(run);
 }
 
 /* Only the inventory can then tell a new node that the database exists. */
@@ -452,8 +451,8 @@ static void recover_cluster(cake__operator_run_t *run)
     if (draw_below(run, 2) == 0)
         return_fenced_node(run, old);
     if (draw_below(run, 2) == 0) {
-        replace_disk(run, old);
-        start_node(old);
+        cake__operator_replace_disk(run, old);
+        cake__operator_start(old);
         (void)cake__await_signal(run, old, CAKE_SIGNAL_READY);
     }
 }
@@ -474,15 +473,15 @@ static void restore_cluster(cake__operator_run_t *run)
     cake__operator_pass(run, draw_below(run, 1000));
     CAKE__MEMBERS_FOR_EACH(node, trial)
     {
-        kill_node(node);
+        cake__operator_kill(node);
     }
     cake__operator_pause_clients(run);
     if (cake__has_failed(trial))
         return;
-    replace_disk(run, source);
+    cake__operator_replace_disk(run, source);
     cake__restore_cluster(source);
     cake__acceptors_forget(trial);
-    forget_log(run);
+    cake__operator_forget_logs(run);
     cake__expect_replicas(run, CAKE__DEFAULT_VOTERS); /* A new cluster does not inherit the replica count. */
     source->is_out_of_service = false;
     cake__store_shards_forget(trial);
@@ -490,7 +489,7 @@ static void restore_cluster(cake__operator_run_t *run)
         forgive_losses(run, first_demand);
     run->are_clients_paused = trial->shards != NULL;
     cake__storm_begin(run);
-    start_node(source);
+    cake__operator_start(source);
     if (!cake__await_signal(run, source, CAKE_SIGNAL_READY))
         return;
     if (other != source && needs_others && draw_below(run, 2) == 0)
@@ -524,7 +523,7 @@ static bool try_any_procedure(cake__operator_run_t *run)
     else if ((choice == 6 || choice == 7) && members >= 2)
         drain_nodes(run, choice - 5);
     else if (choice == 8 && members >= 3)
-        set_replicas(run, draw_replicas(run));
+        cake__operator_set_replicas(run, draw_replicas(run));
     else if (choice == 9 && members >= 3)
         dispute_replicas(run);
     else if ((choice == 10 || choice == 11) && voters >= 2 && (!is_sharded(run) || voters == members))
@@ -543,7 +542,7 @@ static void resize_cluster(cake__operator_run_t *run, uint32_t size)
     if (cake__member_count(trial) < size)
         add_nodes(run, size - cake__member_count(trial));
     cake__storm_begin(run);
-    set_replicas(run, size);
+    cake__operator_set_replicas(run, size);
     while (!cake__has_failed(trial) && cake__member_count(trial) > size) {
         cake__storm_begin(run);
         drain_nodes(run, 1);
@@ -554,6 +553,8 @@ void cake__run_procedures(cake__operator_run_t *run)
 {
     static const uint8_t tour[] = {3, 5, 3, 1};
     start_cluster(run);
+    if (cake__has_catastrophe(run->trial) && draw_below(run, 4) != 0)
+        return;
     if (run->trial->first_count == 1 && draw_below(run, TOUR_ONE_IN) == 0) {
         for (size_t i = 0; i < CAKE_COUNT_OF(tour) && !cake__has_failed(run->trial); i++)
             resize_cluster(run, tour[i]);

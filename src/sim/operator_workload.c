@@ -1,11 +1,13 @@
 /* operator_workload.c runs the phases of the operator's workload. See operator.h. */
 #include "sim/operator.h"
+#include "sim/signals.h"
 #include "sim/store_shards.h"
 
 #include <stdio.h>
 
 #define PATIENCE_MS    3000u
 #define REQUESTS_MAX   600u /* The clients of a run that hangs stop here, which keeps the histories short. */
+#define PROBE_MS       2000u
 #define SKEW_MAX_MS    100u
 #define LATENCY_MAX_NS (40 * CAKE_NS_PER_MS)
 
@@ -39,6 +41,10 @@ void cake__operator_plan(cake__trial_t *trial)
     plan->keyspaces = plan->data_centers = 1;
     plan->has_reserve = cake__below(trial, CAKE__TRIAL_DRAW_WORKLOAD, 2) == 0;
     plan->max_value_bytes = 100;
+    if (cake__has_catastrophe(trial)) { /* The requests of a probe arrive together, and must all succeed. */
+        plan->pending_bytes = plan->queue_bytes = plan->batch_bytes = 0;
+        plan->timeout_ms = cake__max_u64(plan->timeout_ms, PROBE_MS);
+    }
     trial->options.storage = CAKE_SIM_STORAGE_MEMORY;
     trial->groups->drain_ms = 0;
     if (cake__below(trial, CAKE__TRIAL_DRAW_WORKLOAD, 2) == 0)
@@ -184,6 +190,7 @@ static void check_final_state(cake__operator_run_t *run)
     if (run->database->sharded != NULL)
         cake__sharded_check(run->database);
     cake__check_database(run->database);
+    cake__check_domains(trial);
 }
 
 void cake__operator_run(cake__trial_t *trial)
@@ -197,8 +204,11 @@ void cake__operator_run(cake__trial_t *trial)
     cake__run_procedures(&run);
     if (!cake__has_failed(trial))
         check_final_state(&run);
+    if (!cake__has_failed(trial) && cake__has_catastrophe(trial))
+        cake__run_catastrophe(&run);
     if (cake__has_failed(trial))
         cake__dump(trial);
     else if (!trial->options.no_shutdown_check)
         (void)cake__stop_all(trial);
+    cake__catastrophe_free(trial);
 }

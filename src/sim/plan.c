@@ -46,7 +46,8 @@ static void draw_kinds(cake__trial_t *trial)
         kinds &= ~(uint32_t)CAKE_SIM_ALLOC;
     if (cake__has_sharded_workload(trial) && (others >> 8 & 3) == 0)
         kinds = CAKE_SIM_JOIN; /* Moves are then the only events, and no command may fail. */
-    trial->plan.kinds = (trial->options.force_faults ? ~UINT32_C(0) : kinds) & trial->options.faults;
+    trial->plan.kinds =
+        (trial->options.force_faults ? ~UINT32_C(0) : kinds) & trial->options.faults & ~CAKE_SIM_NOTHING;
 }
 
 static void draw_net(cake__trial_t *trial)
@@ -129,7 +130,10 @@ static void draw_nodes(cake__trial_t *trial)
     static const uint8_t counts[] = {5, 5, 5, 5, 5, 5, 5, 5, 2, 3, 3, 4, 4, 6, 7, 8};
     static const uint8_t consistent_counts[CAKE_COUNT_OF(counts)] = {1, 1, 2, 2, 3, 3, 3, 3, 3, 3, 4, 4, 4, 5, 5, 5};
     static const uint8_t sharded_counts[CAKE_COUNT_OF(counts)] = {1, 1, 2, 2, 3, 3, 3, 3, 3, 3, 4, 4, 4, 5, 5, 6};
+    static const uint8_t catastrophe_counts[CAKE_COUNT_OF(counts)] = {2, 3, 3, 3, 4, 4, 4, 4, 5, 5, 5, 6, 6, 7, 8, 9};
     uint64_t which = cake__below(trial, CAKE__TRIAL_DRAW_SHAPE, CAKE_COUNT_OF(counts));
+    if (trial->options.nodes == 0 && cake__has_catastrophe(trial) && cake__has_operator_workload(trial))
+        trial->options.nodes = catastrophe_counts[which];
     if (trial->options.nodes == 0 && cake__has_sharded_workload(trial))
         trial->options.nodes = sharded_counts[which];
     if (trial->options.nodes == 0)

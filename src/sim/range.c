@@ -12,6 +12,7 @@ static const struct {
 #define CAKE_SIM_FAULT_NAME(symbol, bit, name, text) {name, UINT32_C(1) << (bit)},
     CAKE_SIM_FAULTS(CAKE_SIM_FAULT_NAME)
 #undef CAKE_SIM_FAULT_NAME
+        {"catastrophe", CAKE_SIM_CATASTROPHE},
 };
 
 /* ---- many ---------------------------------------------------------------------------------------------------------*/
@@ -130,7 +131,7 @@ static bool shrink_faults(shrinking_t *shrinking)
     if (try_faults(shrinking, 0))
         return true;
     for (size_t i = 0; i < CAKE_COUNT_OF(fault_names); i++) {
-        if ((faults & fault_names[i].bit) != 0 && try_faults(shrinking, fault_names[i].bit))
+        if ((faults & fault_names[i].bit) == fault_names[i].bit && try_faults(shrinking, fault_names[i].bit))
             return true;
     }
     bool has_shrunk = false;
@@ -183,6 +184,7 @@ unsigned cake_sim_shrink(uint64_t seed, cake_sim_options_t *options, cake_sim_re
 int cake_sim_faults_parse(const char *text, uint32_t *out)
 {
     uint32_t bits = 0;
+    bool has_none = false;
     while (*text != '\0') {
         size_t len = strcspn(text, ",");
         uint32_t found = 0;
@@ -196,12 +198,13 @@ int cake_sim_faults_parse(const char *text, uint32_t *out)
         }
         if (found == 0)
             return CAKE_EPARSE;
-        bits |= found;
+        has_none |= found == CAKE_SIM_NOTHING;
+        bits |= found == CAKE_SIM_NOTHING ? 0 : found;
         text += len + (text[len] == ',');
     }
-    if (bits == 0)
+    if (bits == 0 && !has_none)
         return CAKE_EPARSE;
-    *out = bits == CAKE_SIM_NOTHING ? bits : bits & ~CAKE_SIM_NOTHING;
+    *out = bits == 0 ? CAKE_SIM_NOTHING : bits;
     return 0;
 }
 
@@ -216,7 +219,7 @@ void cake_sim_faults_format(uint32_t faults, char *out, size_t size)
         return;
     }
     for (size_t i = 0; i < CAKE_COUNT_OF(fault_names); i++) {
-        if ((faults & fault_names[i].bit) != 0 && len < size)
+        if ((faults & fault_names[i].bit) == fault_names[i].bit && len < size)
             len += (size_t)snprintf(out + len, size - len, "%s%s", len == 0 ? "" : ",", fault_names[i].name);
     }
 }

@@ -38,6 +38,8 @@ void cake__sharded_begin(cake__consistent_run_t *run)
     sharded->dbs = 1u | draw_below(run, 2) << run->log_dbs[1];
     sharded->cell_db = draw_below(run, 2) == 0 ? 0 : run->scratch_db;
     sharded->dbs |= 1u << sharded->cell_db;
+    if (cake__has_catastrophe(run->trial) && draw_below(run, 2) == 0) /* The home group then has no keys. */
+        sharded->dbs |= 1u << run->scratch_db | 1u << run->log_dbs[1];
     sharded->verbs = draw_below(run, 1u << CAKE__SPREAD_VERBS);
     sharded->verbs |= draw_below(run, 1u << CAKE__SPREAD_VERBS) | 1u << CAKE__ADD_LASTING;
     sharded->uses_api = draw_below(run, 2) == 0;

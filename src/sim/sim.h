@@ -18,6 +18,7 @@
  *   sharded.h    the workload for sharded databases
  *   store_shards.h  the workload for sharded keyspaces
  *   operator.h   the workload in which an operator performs the documented procedures
+ *   catastrophe.h  the loss of many disks, and the operator's recovery
  *   range.c      many seeds, determinism, shrinking      explore.c    every interleaving of small cases
  *
  *      trial --- world of sim/env --- host n --- environment while it is up
@@ -611,6 +612,7 @@ struct cake_sim {
     struct cake__trial_registers *registers; /* NULL: none */
     struct cake__trial_groups *groups;       /* NULL: none */
     struct cake__trial_shards *shards;       /* NULL: no keyspace is sharded */
+    struct cake__catastrophe *catastrophe;   /* The pointer is NULL until that phase begins. */
     cake_hlc_t told;                         /* the stamp in the last answer to any client */
     uint32_t writes_left;
     void *run; /* of the workload */
@@ -659,6 +661,12 @@ static inline cake__trial_node_t *cake__draw_member(cake__trial_t *trial, cake__
         if (!node->is_out_of_service)
             return node;
     }
+}
+
+/* Returns whether the options ask for catastrophes. Only a run with an operator has one. */
+static inline bool cake__has_catastrophe(const cake__trial_t *trial)
+{
+    return (trial->options.faults & CAKE_SIM_CATASTROPHE) == CAKE_SIM_CATASTROPHE;
 }
 
 static inline bool cake__has_failed(const cake__trial_t *trial)

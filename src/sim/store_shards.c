@@ -33,7 +33,7 @@ void cake__store_shards_new(cake__trial_t *trial)
     static const uint8_t counts[] = {3, 3, 3, 3, 3, 4, 4, 4, 4, 4, 5, 5, 5, 5, 5, 5, 6, 6, 6, 7, 7, 8, 10, 12};
     if (trial->workload.name != cake_sim_sharded_store_workload()->name)
         return;
-    const bool has_operator = below(trial, OPERATOR_ONE_IN) == 0;
+    const bool has_operator = below(trial, OPERATOR_ONE_IN) == 0 || cake__has_catastrophe(trial);
     const uint32_t nodes = counts[below(trial, CAKE_COUNT_OF(counts) - (has_operator ? 3 : 0))];
     trial->shards = cake__sim_alloc(sizeof *trial->shards);
     if (trial->options.nodes == 0)
@@ -51,7 +51,8 @@ static void add_space(cake__trial_t *trial, const char *name)
     cake__observed_space_t *space = &all->spaces[all->space_count];
     space->number = all->space_count++;
     snprintf(space->name, sizeof space->name, "%s", name);
-    space->shard_count = 1 + below(trial, space->number == 0 ? CAKE__SPACE_SHARDS_MAX : 2);
+    const bool is_large = space->number == 0 || strcmp(name, CAKE__WITNESS_KEYSPACE) == 0;
+    space->shard_count = 1 + below(trial, is_large ? CAKE__SPACE_SHARDS_MAX : 2);
     const uint32_t factor = factors[below(trial, sizeof factors)], spare_nodes = below(trial, 4) != 0;
     space->replicas = (unsigned)cake__max_u64(cake__min_u64(factor, trial->options.nodes - spare_nodes), 1);
     space->fewest_replicas = space->replicas;
@@ -87,7 +88,7 @@ void cake__store_shards_plan(cake__trial_t *trial)
     }
     plan->calls = plan->streams = plan->wait_share = 0;
     plan->has_names = plan->has_versions = false;
-    all->has_watches = below(trial, 8) == 0;
+    all->has_watches = below(trial, 8) == 0 && !cake__has_catastrophe(trial);
     all->resize_ms = below(trial, 8) == 0 ? 0 : 500 + below(trial, 4000);
     all->aim_share = below(trial, 3) * 15;
     all->replace_after_ms = below(trial, 2) == 0 ? 0 : 500 + below(trial, 8000);
@@ -101,6 +102,13 @@ void cake__store_shards_plan(cake__trial_t *trial)
     plan->has_redis = plan->has_kinds && below(trial, 2) == 0;
     if (plan->has_redis)
         add_space(trial, CAKE__REDIS_KEYSPACE);
+    if (cake__has_catastrophe(trial))
+        add_space(trial, CAKE__WITNESS_KEYSPACE);
+}
+
+const cake__observed_space_t *cake__witness_space(const cake__trial_t *trial)
+{
+    return trial->shards != NULL ? &trial->shards->spaces[trial->shards->space_count - 1] : NULL;
 }
 
 cake_cluster_operation_t cake__creation_of(const cake__observed_space_t *space)
@@ -226,16 +234,20 @@ cake__trial_node_t *cake__writer_of(const cake__op_t *op)
 
 /* ---- Moves ------------------------------------------------------------------------------------------------------- */
 
+void cake__resize_node(cake__trial_node_t *node)
+{
+    const uint32_t exponent = below(node->trial, 7);
+    node->store->options.capacity_bytes = CAPACITY_BYTES / 8 << exponent;
+    cake__note_of(node, CAKE__MARK_EVENT, "its capacity is %u eighths of the usual capacity", 1u << exponent);
+}
+
 /* The planner itself then moves shards to the larger nodes, so most runs have many moves. */
 static void on_resize(void *arg)
 {
     cake__trial_t *trial = arg;
     cake__trial_node_t *node = cake__next_client(trial, CAKE__TRIAL_DRAW_SHARDS, trial->shards->resize_ms, on_resize);
-    if (node == NULL)
-        return;
-    const uint32_t exponent = below(trial, 7);
-    node->store->options.capacity_bytes = CAPACITY_BYTES / 8 << exponent;
-    cake__note_of(node, CAKE__MARK_EVENT, "its capacity is %u eighths of the usual capacity", 1u << exponent);
+    if (node != NULL)
+        cake__resize_node(node);
 }
 
 void cake__store_shards_start(cake__trial_t *trial)

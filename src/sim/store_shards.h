@@ -16,6 +16,7 @@
 #define CAKE__SHARDED_SPACES_MAX 4u /* The clients of clients.c use at most this many keyspaces. */
 #define CAKE__SPACE_SHARDS_MAX   6u
 #define CAKE__SHARDED_NODES_MAX  12u
+#define CAKE__WITNESS_KEYSPACE   "witness" /* The clients of a catastrophe use this keyspace. */
 
 typedef struct cake__observed_shard {
     struct cake__observed_space *space;
@@ -70,6 +71,10 @@ void cake__store_shards_forget(cake__trial_t *trial);
 uint32_t cake__fewest_shard_replicas(const cake__trial_t *trial);
 uint32_t cake__most_shard_replicas(const cake__trial_t *trial); /* Returns 0 if no keyspace is sharded. */
 
+/* Gives a node that is up a random capacity, so that the planner moves shards. */
+void cake__resize_node(cake__trial_node_t *node);
+/* Returns the keyspace of a catastrophe's clients, or NULL if that keyspace is not sharded. */
+const cake__observed_space_t *cake__witness_space(const cake__trial_t *trial);
 cake_cluster_operation_t cake__creation_of(const cake__observed_space_t *space);
 cake__observed_shard_t *cake__next_shard(const cake__trial_t *trial, const cake__observed_shard_t *shard);
 cake__observed_shard_t *cake__shard_of_key(const cake__trial_t *trial, uint32_t keyspace, uint32_t key);
