@@ -29,7 +29,7 @@ static const flag_t flags[] = {
      "writes. Default: store."},
     {"faults", "LIST",
      "Limits the faults that a seed may inject to a comma-separated list such as loss,crash. The words all and none "
-     "are also accepted. Default: all."},
+     "are also accepted, and all omits alloc and catastrophe. Default: all."},
     {"nodes", "N", "Sets the initial number of nodes. Default: chosen by the seed."},
     {"seconds", "N", "Sets the length of each run in seconds of virtual time. Default: 60."},
     {"writes", "N", "Sets the number of puts and deletes in each run. Default: 500."},

@@ -322,6 +322,25 @@ static void require_service(cake__catastrophe_t *catastrophe, cake__trial_node_t
     }
 }
 
+static void note_loss_finding(const cake_finding_t *finding, void *is_reported)
+{
+    *(bool *)is_reported |= finding->severity == CAKE_SEVERITY_WARNING && strstr(finding->code, "lost") != NULL;
+}
+
+static void check_loss_is_reported(const cake__catastrophe_t *catastrophe)
+{
+    bool is_reported = false;
+    if (cake__has_failed(catastrophe->trial) || !catastrophe->has_lost_shard)
+        return;
+    CAKE__MEMBERS_FOR_EACH(node, catastrophe->trial)
+    {
+        cake_health_t health = CAKE_HEALTH_INIT;
+        (void)cake_cluster_health(node->node, &health, note_loss_finding, &is_reported);
+    }
+    if (!is_reported)
+        cake__violation(catastrophe->trial, "signals", "a shard has lost all its keys, but no node reports that loss");
+}
+
 static void check_recovered_cluster(cake__catastrophe_t *catastrophe)
 {
     cake__trial_t *trial = catastrophe->trial;
@@ -340,6 +359,7 @@ static void check_recovered_cluster(cake__catastrophe_t *catastrophe)
         require_service(catastrophe, node, false);
     }
     require_service(catastrophe, NULL, false);
+    check_loss_is_reported(catastrophe);
     cake__check_domains(trial);
 }
 

@@ -75,6 +75,7 @@ typedef struct cake__catastrophe {
     uint32_t settled_tick; /* This member and the next one are 0 until that moment. */
     uint32_t strike_tick;
     cake__buf_t listings; /* This string has the lists of losses that the operator has confirmed. */
+    bool has_lost_shard;  /* A read has missed a write in a shard that has lost all its replicas. */
     cake_post_t orders[CAKE__TRIAL_NODES_MAX];
     uint32_t ordering_starts[CAKE__TRIAL_NODES_MAX]; /* This process of the node has not run its order yet. */
 } cake__catastrophe_t;

@@ -196,7 +196,7 @@ static const char *find_obligation(const cake__testimony_t *write, unsigned witn
         return "an intact replica has the write";
     if (!is_in_database && space != NULL && space->fewest_replicas == 1)
         return NULL;
-    /* The store refills an empty disk by itself from the replicas that remain. */
+    /* The store refills an empty disk automatically from the replicas that remain. */
     if (!is_in_database && (unit->holders & ~destroyed) != 0 && (unit->holders & catastrophe->erased) != 0)
         return NULL;
     if (catastrophe->listings.len == 0)
@@ -227,6 +227,15 @@ static const char *judge_absence(const cake__testimony_t *write, unsigned witnes
     return obligation;
 }
 
+static void note_lost_shard(cake__catastrophe_t *catastrophe, unsigned witness)
+{
+    const cake__witness_key_t *key = &catastrophe->witnesses[witness];
+    if (key->has_moved ||
+        (unit_of(catastrophe, witness, key->units)->holders & ~catastrophe->gone & ~catastrophe->erased) != 0)
+        return;
+    catastrophe->has_lost_shard |= !cake__is_database_witness(witness) || key->units != UINT64_C(1) << CAKE__HOME;
+}
+
 void cake__check_presence(const cake__testimony_t *read, cake__testimony_t *write, bool is_found)
 {
     cake__catastrophe_t *catastrophe = read->catastrophe;
@@ -251,4 +260,5 @@ void cake__check_presence(const cake__testimony_t *read, cake__testimony_t *writ
                         is_in_database ? "database" : "store", obligation);
     if (*missed_tick == 0)
         *missed_tick = ++catastrophe->ticks;
+    note_lost_shard(catastrophe, witness);
 }

@@ -312,9 +312,8 @@ void cake__check_signals(cake__trial_t *trial)
             cake__violation(trial, "signals", "a group has lost its majority, but %s", finding);
         return;
     }
-    cake__check_domains(trial);
     cake__trial_node_t *node = cake__draw_member(trial, CAKE__TRIAL_DRAW_LAST);
-    if (cake__has_failed(trial) || cake__below(trial, CAKE__TRIAL_DRAW_LAST, STOP_ONE_IN) != 0)
+    if (cake__below(trial, CAKE__TRIAL_DRAW_LAST, STOP_ONE_IN) != 0)
         return;
     if (gives_signal(node, CAKE_SIGNAL_READY))
         cake__check_cluster_of(node);

@@ -87,7 +87,7 @@ static int start_node(cake__trial_node_t *node, bool with_seeds)
     int err = cake__node_start_as(&config, &version, &node->node);
     if (err != 0)
         return err;
-    cake_store_options_t options = CAKE_STORE_OPTIONS_INIT;
+    cake_store_options_t options = {.size = sizeof options, .machine_name = cake__machine_of(node)};
     options.tombstone_min_age_ms = trial->plan.tombstone_min_age_ms;
     options.hole_age_ms = trial->plan.hole_age_ms;
     options.timeout_ms = trial->plan.timeout_ms;
@@ -98,7 +98,6 @@ static int start_node(cake__trial_node_t *node, bool with_seeds)
     options.max_sessions = trial->plan.max_sessions;
     options.forget_after_ms = trial->plan.forget_after_ms;
     options.max_tombstones = trial->plan.max_tombstones;
-    options.machine_name = cake__machine_of(node);
     options.no_compression = (trial->plan.unpacked >> node->id & 1) != 0;
     memset(node->told, 0, key_count(trial) * sizeof *node->told);
     err = cake__fetches_serve(node);

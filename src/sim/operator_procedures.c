@@ -418,6 +418,18 @@ static void accept_earlier_count(cake__operator_run_t *run)
     }
 }
 
+/* A confirmation does not cover a shard that the survivors have learned of only during the recovery. */
+static bool has_lost_shard(const cake__trial_t *trial)
+{
+    CAKE__OBSERVED_SHARDS_FOR_EACH(shard, trial)
+    {
+        if (shard->layout.count > 0 && shard->layout.phase == CAKE__SHARD_STABLE &&
+            cake__layout_voters(&shard->layout) == 0)
+            return true;
+    }
+    return false;
+}
+
 /* `recover` removes every node that it cannot reach, so several survivors must stay connected. The rescue of a shard
  * can leave a transaction half applied, so the shards lose their majority while they are idle. */
 static void recover_cluster(cake__operator_run_t *run)
@@ -442,8 +454,9 @@ static void recover_cluster(cake__operator_run_t *run)
     trial->result->rescues++;
     if (cake__member_count(trial) == 1)
         cake__storm_begin(run);
-    if (!cake__operate(run, (cake__instruction_t){.operation.action = CAKE_CLUSTER_RECOVER, .may_confirm = true}) ||
-        !cake__await_signal_of_all(run, CAKE_SIGNAL_READY))
+    const cake__instruction_t recovery = {.operation.action = CAKE_CLUSTER_RECOVER, .may_confirm = true};
+    if (!cake__operate(run, recovery) || !cake__await_signal_of_all(run, CAKE_SIGNAL_READY) ||
+        (has_lost_shard(trial) && !cake__operate(run, recovery)))
         return;
     accept_earlier_count(run);
     check_availability_sometimes(run);

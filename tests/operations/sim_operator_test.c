@@ -35,11 +35,26 @@ static void procedures_succeed_under_all_faults(void **state)
     run_seeds(CAKE_SIM_ALL | CAKE_SIM_ALLOC);
 }
 
+static void a_catastrophe_has_a_name(void **state)
+{
+    char text[64];
+    uint32_t faults;
+    assert_int_equal(cake_sim_faults_parse("none,disk-loss", &faults), 0);
+    assert_int_equal(faults, CAKE_SIM_DISK_LOSS);
+    cake_sim_faults_format(faults, text, sizeof text);
+    assert_string_equal(text, "disk-loss");
+    assert_int_equal(cake_sim_faults_parse("none,catastrophe", &faults), 0);
+    assert_int_equal(faults, CAKE_SIM_CATASTROPHE);
+    cake_sim_faults_format(faults, text, sizeof text);
+    assert_string_equal(text, "disk-loss,catastrophe");
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(procedures_succeed_without_faults),
         cmocka_unit_test(procedures_succeed_under_all_faults),
+        cmocka_unit_test(a_catastrophe_has_a_name),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }
