@@ -2,6 +2,7 @@
  * tombstones must go, and the nodes must stop and leave nothing. */
 #include "sim/groups.h"
 #include "sim/kinds.h"
+#include "sim/signals.h"
 #include "sim/store_losses.h"
 #include "sim/store_shards.h"
 #include "store/documents/agent.h"
@@ -331,6 +332,7 @@ void cake__settle(cake__trial_t *trial)
         !(await(trial, "memory", cake__is_load_reclaimed, RECLAIM_NS) &&
           await(trial, "convergence", is_still, convergence_ns(trial))))
         return;
+    cake__check_signals(trial);
     if (cake__has_failed(trial) || trial->options.no_shutdown_check || !cake__stop_all(trial))
         return;
     if (cake__below(trial, CAKE__TRIAL_DRAW_PLAN, RESTART_ONE_IN) != 0)
