@@ -155,6 +155,7 @@ static int empty_target(copy_t *copy)
                                  "keyspace %s already has documents; copy into a new or empty keyspace",
                                  copy->options.to);
     err = err != 0 ? err : cake__transfer_close(transfer, copy->target, previous, 0, &copy->load);
+    CAKE_ASSERT(err != 0 || (copy->load != 0 && (copy->load & CAKE__LOAD_UNCHECKED) == 0));
     return err != 0 ? err : cake__transfer_empty(transfer, copy->target, copy->load);
 }
 

@@ -1,16 +1,23 @@
 /* create_keyspace.c creates a sharded keyspace. A node that did not know the keyspace would store its documents
- * unsharded, so the operation requires all replicas of the store, and waits until each of them has stored the plan. */
+ * unsharded, so the operation requires all replicas of the store, and waits until each of them has stored the plan.
+ * The planner closes the name on all nodes before it checks that the keyspace is empty (store/sharding/closure.h). */
 #include "cluster/operation.h"
 #include "register/shard_planner.h"
 #include "register/voters.h"
 #include "store/documents/keyspace.h"
 #include "store/replicas/features.h"
 #include "store/replicas/peers.h"
-#include "store/sharding/shards.h"
+#include "store/sharding/closure.h"
 
 #define DEFAULT_SHARDS   64u
 #define DEFAULT_REPLICAS 3u
 #define PATIENCE_MS      10000u /* Nodes that are starting get this long to appear. */
+
+typedef struct {
+    bool has_wished;
+    bool is_in_plan;
+    uint64_t creations; /* The planner had this count before the first wish. */
+} creation_t;
 
 static int check_request(cake__operation_t *operation, const cake__planned_keyspace_t *wanted)
 {
@@ -40,7 +47,11 @@ static int check_room(cake__operation_t *operation, const cake__planned_keyspace
     size_t count = 0;
     for (const cake__sharded_t *keyspace = store->sharded; keyspace != NULL; keyspace = keyspace->next)
         count++;
-    if (held != NULL && cake_orswot_live(held->set) > 0)
+    const creation_t *creation = operation->state;
+    const cake__shard_planner_t *planner = operation->parts.registers->shard_planner;
+    const bool is_occupied =
+        creation->has_wished && planner->occupied != 0 && strcmp(planner->wish.name, wanted->name) == 0;
+    if (is_occupied || (held != NULL && cake_orswot_live(held->set) > 0))
         return cake__operation_say(
             operation, CAKE_ECONFLICT,
             "keyspace %s already has documents; create a sharded keyspace with another name, and "
@@ -105,8 +116,16 @@ static int await_nodes(cake__operation_t *operation, const cake__planned_keyspac
                                keyspace->replicas, keyspace->replicas == 1 ? "replica" : "replicas");
 }
 
+static bool may_take_effect(const cake__operation_t *operation, const cake_registers_t *registers)
+{
+    const creation_t *creation = operation->state;
+    return creation->has_wished && (registers == NULL || registers->shard_planner->is_creating ||
+                                    registers->shard_planner->creations != creation->creations);
+}
+
 static int step(cake__operation_t *operation)
 {
+    creation_t *creation = operation->state;
     const cake_cluster_operation_t *request = &operation->request;
     cake__planned_keyspace_t wanted = {.replicas = request->count != 0 ? request->count : DEFAULT_REPLICAS,
                                        .shard_count = request->shards != 0 ? request->shards : DEFAULT_SHARDS};
@@ -115,23 +134,53 @@ static int step(cake__operation_t *operation)
     if (result != 0)
         return result;
     const cake__sharded_t *existing = cake__sharded_find(operation->parts.store, cake__slice_str(wanted.name));
-    if (existing != NULL && existing->definition.replicas == wanted.replicas &&
-        existing->definition.shard_count == wanted.shard_count)
+    creation->is_in_plan = existing != NULL && existing->definition.replicas == wanted.replicas &&
+                           existing->definition.shard_count == wanted.shard_count;
+    creation->has_wished &= existing == NULL;
+    if (creation->is_in_plan)
         return await_nodes(operation, &existing->definition);
     if (existing != NULL)
         return cake__operation_say(operation, CAKE_ECONFLICT,
                                    "keyspace %s already exists with other numbers (shards: %u, replicas: %u)",
                                    wanted.name, existing->definition.shard_count, existing->definition.replicas);
+    cake_registers_t *registers = operation->parts.registers;
+    if (registers->shard_planner->is_creating)
+        return CAKE__OPERATION_WAITS;
     result = check_room(operation, &wanted);
     if (result == 0)
         result = check_nodes(operation, &wanted);
     if (result != 0)
-        return result;
-    cake__shard_planner_create(operation->parts.registers, &wanted);
-    if (!cake__has_majority(operation->parts.registers))
+        return result < 0 && may_take_effect(operation, registers) ? CAKE_EUNCERTAIN : result;
+    const cake__closure_t *closure = &operation->parts.store->sharding->closure;
+    if (closure->epoch != 0 && strcmp(closure->name, wanted.name) != 0)
+        return cake__operation_wait(operation, "waiting for the creation of keyspace %s", closure->name);
+    if (!creation->has_wished)
+        *creation = (creation_t){.has_wished = true, .creations = registers->shard_planner->creations};
+    cake__shard_planner_create(registers, &wanted);
+    if (!cake__has_majority(registers))
         return cake__operation_wait(operation, "waiting for a majority of the voters");
     return cake__operation_wait(operation, "placing the shards on %u or more nodes that have free space",
                                 wanted.replicas);
 }
 
-const cake__cluster_action_t cake__cluster_create_keyspace = {.step = step};
+/* A proposal that has been sent may still be chosen, so only the planner knows whether a failure has no effect. */
+static void release(cake__operation_t *operation)
+{
+    const creation_t *creation = operation->state;
+    cake_registers_t *registers = cake__cluster_parts(operation->node).registers;
+    if (operation->result == 0)
+        return;
+    if (creation->is_in_plan)
+        (void)cake__operation_say(operation, 0,
+                                  "keyspace %s is sharded, but a node may not know that yet; repeat the command",
+                                  operation->keyspace);
+    else if (may_take_effect(operation, registers))
+        (void)cake__operation_say(
+            operation, 0, "the outcome is unknown, so keyspace %s may be sharded; repeat the command to find out",
+            operation->keyspace);
+    if (creation->has_wished && registers != NULL)
+        cake__shard_planner_withdraw(registers, operation->keyspace);
+}
+
+const cake__cluster_action_t cake__cluster_create_keyspace = {
+    .state_size = sizeof(creation_t), .step = step, .release = release};

@@ -76,6 +76,7 @@ static void release(void *arg)
 {
     call_t *call = arg;
     cake_env_t *env = call->transfer->node->env;
+    CAKE_ASSERT(call->pending > 0);
     if (--call->pending == 0)
         env->ops->gate_open(env, &call->gate);
 }
@@ -188,6 +189,7 @@ static int send_patiently(call_t *call, bool (*may_repeat)(int err))
 
 static void begin_part(part_t *part, call_t *call, cake__store_shard_t *shard, cake__page_verb_t verb)
 {
+    CAKE_ASSERT(part >= call->parts && part < call->parts + call->part_count);
     *part = (part_t){call, shard, {.alloc = shard->store->alloc}};
     cake__put_u8(&part->body, (uint8_t)verb);
     cake__put_varint(&part->body, call->load);
@@ -358,6 +360,7 @@ static const char *const step_reports[] = {
 static int push_step(void *arg)
 {
     call_t *call = arg;
+    CAKE_ASSERT(call->step != CAKE__LOAD_NONE);
     cake_registers_t *registers = cake__cluster_parts(call->transfer->node).registers;
     if (registers == NULL || registers->options.store != call->transfer->store)
         return cake__outcome_say(&call->transfer->outcome, CAKE_EINVAL,

@@ -4,13 +4,15 @@
 #include "register/calls.h"
 #include "register/keeper.h"
 #include "store/replicas/peers.h"
+#include "store/sharding/closure.h"
 #include "store/sharding/placement.h"
 #include "store/replicas/features.h"
 #include "base/random.h"
 
-#define IDLE_MS   1000u
-#define URGENT_MS 50u
-#define WISH_MS   1000u
+#define IDLE_MS    1000u
+#define URGENT_MS  50u
+#define WISH_MS    1000u
+#define CLOSURE_MS 5000u /* The planner opens a name after this time, because its creator may have crashed. */
 
 static bool has_wish(const cake_registers_t *registers)
 {
@@ -30,7 +32,7 @@ static void schedule(cake_registers_t *registers, uint64_t delay_ms)
     const cake_store_t *store = registers->options.store;
     if (planner->is_running || planner->timer.is_armed || registers->is_stopping || store == NULL ||
         !(has_wish(registers) || has_acceptance(registers) ||
-          (store->sharded != NULL && cake__is_coordinator(registers))))
+          (store->sharding->version != 0 && cake__is_coordinator(registers))))
         return;
     planner->timer = CAKE_TIMER_INIT(run_round, registers);
     cake__timer_arm_ms(registers->env, &planner->timer, delay_ms);
@@ -40,7 +42,8 @@ static void end_round(cake_registers_t *registers)
 {
     cake__shard_planner_t *planner = registers->shard_planner;
     cake__buf_free(&planner->next);
-    planner->is_running = false;
+    CAKE_ASSERT(planner->is_running);
+    planner->is_running = planner->is_creating = false;
     registers->pending--;
     schedule(registers, planner->is_urgent || has_wish(registers) || has_acceptance(registers) ? URGENT_MS : IDLE_MS);
 }
@@ -60,6 +63,7 @@ static void on_written(const cake_register_result_t *result, void *arg)
     if (result->err == 0 && !registers->is_stopping)
         (void)cake__plan_adopt(registers->options.store, cake__buf_slice(&registers->shard_planner->next));
     registers->shard_planner->is_urgent = result->err == 0;
+    registers->shard_planner->creations += registers->shard_planner->is_creating && result->err != CAKE_ECONFLICT;
     cake_doc_free(result->doc);
     end_round(registers);
 }
@@ -176,7 +180,7 @@ static bool take_load_step(const cake__shard_planner_t *planner, const cake__pla
     if (first == NULL || first->load != planner->expected_load)
         return false;
     if (planner->step == CAKE__LOAD_PLACE)
-        return first->count == 0 && planner->has_all && cake__place_again(placement, keyspace);
+        return planner->has_all && cake__place_again(placement, keyspace);
     if (planner->step != CAKE__LOAD_CLOSE && first->count == 0)
         return false;
     for (cake__layout_t *layout = first; layout < first + keyspace->shard_count; layout++) {
@@ -186,6 +190,40 @@ static bool take_load_step(const cake__shard_planner_t *planner, const cake__pla
         layout->load = planner->step == CAKE__LOAD_OPEN ? 0 : planner->load;
     }
     return true;
+}
+
+/* Returns whether the plan has changed. The first change closes the name. The second one adds the keyspace if no node
+ * has documents, and opens the name in either case. While a node of version 0.4.0 exists, no name can be closed. */
+static bool take_creation_step(cake__shard_planner_t *planner, const cake__placement_t *placement,
+                               const cake__store_survey_t *survey)
+{
+    cake__store_plan_t *plan = placement->plan;
+    const bool is_closed = plan->closure.epoch != 0 && strcmp(plan->closure.name, planner->wish.name) == 0;
+    if (is_closed && !planner->is_withdrawn) {
+        const bool is_empty = cake__closure_is_empty(&plan->closure, survey, &planner->occupied);
+        planner->is_withdrawn = planner->occupied != 0;
+        if (!planner->is_withdrawn && !(is_empty && planner->has_all))
+            return false;
+    }
+    if (is_closed && planner->is_withdrawn) {
+        plan->closure = (cake__closure_t){0};
+        return true;
+    }
+    if (planner->is_withdrawn || (plan->closure.epoch != 0 && !is_closed) ||
+        cake__store_plan_add(plan, planner->next.alloc, &planner->wish) != 0)
+        return false;
+    const bool is_placed = cake__place_keyspace(placement);
+    planner->is_creating = is_placed && (is_closed || placement->now_ms == 0);
+    if (planner->is_creating) {
+        plan->closure = (cake__closure_t){0};
+        return true;
+    }
+    plan->layout_count = plan->keyspaces[--plan->keyspace_count].first;
+    if (is_placed) {
+        plan->closure.epoch = plan->version;
+        memcpy(plan->closure.name, planner->wish.name, sizeof plan->closure.name);
+    }
+    return is_placed;
 }
 
 static bool open_accepted_shards(const cake_registers_t *registers, const cake__placement_t *placement)
@@ -221,7 +259,7 @@ static uint64_t hash_inputs(const cake__placement_t *placement)
     return hash;
 }
 
-static bool change_plan(cake_registers_t *registers, cake__placement_t *placement)
+static bool change_plan(cake_registers_t *registers, cake__placement_t *placement, const cake__store_survey_t *survey)
 {
     cake__shard_planner_t *planner = registers->shard_planner;
     cake__store_plan_t *plan = placement->plan;
@@ -231,9 +269,13 @@ static bool change_plan(cake_registers_t *registers, cake__placement_t *placemen
     planner->is_urgent = has_unfinished_move(plan);
     if (has_wish(registers) && planner->step != CAKE__LOAD_NONE && take_load_step(planner, placement))
         return true;
-    if (has_wish(registers) && planner->step == CAKE__LOAD_NONE &&
-        cake__store_plan_add(plan, registers->alloc, &planner->wish) == 0)
-        return cake__place_keyspace(placement);
+    if (has_wish(registers) && planner->step == CAKE__LOAD_NONE && take_creation_step(planner, placement, survey))
+        return true;
+    const uint64_t closed_ns = registers->options.store->sharding->closed_ns;
+    if (plan->closure.epoch != 0 && cake__now_ns(registers->env) - closed_ns > CLOSURE_MS * CAKE_NS_PER_MS) {
+        plan->closure = (cake__closure_t){0};
+        return true;
+    }
     if (has_acceptance(registers) && planner->has_all_live && open_accepted_shards(registers, placement))
         return true;
     if (!cake__is_coordinator(registers) || !cake__record_is_known(registers))
@@ -243,6 +285,27 @@ static bool change_plan(cake_registers_t *registers, cake__placement_t *placemen
     const bool has_changed = cake__place_shards(placement);
     planner->balanced_inputs = has_changed ? 0 : inputs;
     return has_changed;
+}
+
+/* A node follows a layout only if its epoch has changed, and a copy is valid only within its lineage. */
+static void check_successor(const cake_store_t *store, const cake__store_plan_t *plan)
+{
+    cake__store_plan_t base;
+    if (cake__store_plan_decode(cake__buf_slice(&store->sharding->plan), store->alloc, &base) != 0)
+        return;
+    CAKE_ASSERT(plan->version > base.version && plan->layout_count >= base.layout_count);
+    for (size_t number = 0; number < plan->layout_count; number++)
+        CAKE_ASSERT(cake__layout_is_valid(&plan->layouts[number], plan->version));
+    for (size_t number = 0; number < base.layout_count; number++) {
+        const cake__layout_t *layout = &base.layouts[number], *next = &plan->layouts[number];
+        const bool is_same = next->epoch == layout->epoch && next->phase == layout->phase &&
+                             next->count == layout->count && next->load == layout->load &&
+                             cake__layout_receivers(next) == cake__layout_receivers(layout);
+        CAKE_ASSERT(is_same || next->epoch == plan->version);
+        CAKE_ASSERT(next->lineage == layout->lineage || next->lineage == plan->version);
+        CAKE_ASSERT(next->phase != CAKE__SHARD_JOINT || layout->phase != CAKE__SHARD_STABLE);
+    }
+    cake__store_plan_free(&base, store->alloc);
 }
 
 /* Returns whether planner->next holds a new plan. */
@@ -255,7 +318,7 @@ static bool decide(cake_registers_t *registers, const cake__store_survey_t *surv
         return false;
     const bool has_lineages = cake__replicas_understand(store, CAKE__FEATURE_LINEAGES);
     cake__placement_t placement = {.plan = &plan, .now_ms = has_lineages ? cake__wall_ms(registers->env) : 0};
-    bool has_changed = list_hosts(registers, survey, &placement);
+    bool has_changed = plan.version < UINT64_MAX && list_hosts(registers, survey, &placement);
     planner->base = plan.version;
     planner->has_all = planner->has_all_live = true;
     CAKE_LIST_FOR_EACH(link, &store->peers->all)
@@ -267,9 +330,11 @@ static bool decide(cake_registers_t *registers, const cake__store_survey_t *surv
         planner->has_all_live &= !is_missing || !cake__peer_is_there(peer);
         has_changed &= peer->sharding.plan_version <= plan.version || !cake__peer_is_there(peer);
     }
-    has_changed = has_changed && change_plan(registers, &placement);
-    if (has_changed)
+    has_changed = has_changed && change_plan(registers, &placement, survey);
+    if (has_changed) {
+        check_successor(store, &plan);
         cake__store_plan_encode(&plan, &planner->next);
+    }
     cake__free(registers->alloc, placement.hosts);
     cake__store_plan_free(&plan, registers->alloc);
     return has_changed && planner->next.err == 0;
@@ -289,6 +354,7 @@ static void run_round(void *arg)
 {
     cake_registers_t *registers = arg;
     cake__shard_planner_t *planner = registers->shard_planner;
+    CAKE_ASSERT(!planner->is_running && !planner->is_creating);
     planner->is_running = true;
     planner->is_urgent = false;
     planner->next = (cake__buf_t){.alloc = registers->alloc};
@@ -314,8 +380,19 @@ void cake__shard_planner_create(cake_registers_t *registers, const cake__planned
         cake__shard_planner_stop(registers);
     planner->wish = *keyspace;
     planner->step = CAKE__LOAD_NONE;
+    planner->is_withdrawn = false;
+    planner->occupied = 0;
     planner->wish_end_ns = cake__deadline_ns(registers->env, WISH_MS);
     schedule(registers, 0);
+}
+
+void cake__shard_planner_withdraw(cake_registers_t *registers, const char *name)
+{
+    cake__shard_planner_t *planner = registers->shard_planner;
+    if (planner->step != CAKE__LOAD_NONE || strcmp(planner->wish.name, name) != 0)
+        return;
+    planner->is_withdrawn = true;
+    planner->occupied = 0;
 }
 
 void cake__shard_planner_accept(cake_registers_t *registers, size_t number, bool is_accepted)

@@ -28,6 +28,10 @@ typedef struct cake__shard_planner {
     uint64_t wish_end_ns;
     cake__load_step_t step; /* If this is set, the wish is for this step of `load` in an existing keyspace. */
     uint64_t expected_load, load;
+    bool is_withdrawn;  /* The creation has failed, so the wish is only to open the name again. */
+    uint16_t occupied;  /* This node has documents in the keyspace of the wish, unless the ID is 0. */
+    bool is_creating;   /* The running round proposes a plan with a further keyspace. */
+    uint64_t creations; /* This many such proposals have been written, or may have been. */
     /* An operator has accepted the loss of the shards with these numbers. The bits count until acceptance_end_ns. */
     uint64_t accepted[CAKE__PLAN_SHARDS_MAX / 64];
     uint64_t acceptance_end_ns;
@@ -46,6 +50,9 @@ void cake__shard_planner_stop(cake_registers_t *registers);
 /* Makes this node try for a moment to add the keyspace to the plan. The caller repeats the call until the store knows
  * the keyspace, and all nodes have stored it. */
 void cake__shard_planner_create(cake_registers_t *registers, const cake__planned_keyspace_t *keyspace);
+
+/* Ends the wish for this keyspace, and makes this node open the name again. */
+void cake__shard_planner_withdraw(cake_registers_t *registers, const char *name);
 
 /* These two functions set and read whether an operator has accepted the loss of the shard with this number. */
 void cake__shard_planner_accept(cake_registers_t *registers, size_t number, bool is_accepted);

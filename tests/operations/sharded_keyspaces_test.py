@@ -164,5 +164,13 @@ def test_the_reports_explain_a_lost_data_center(cluster):
     assert (refusal.out.decode() + refusal.err).count("The last copy of") == 2, refusal.err
 
 
+def test_the_keyspace_of_a_consistent_database_is_not_sharded(cluster):
+    (node,) = cluster.of(1, "--redis", "127.0.0.1:0", "--redis-db", "0=consistent")
+    assert node.put("source", "a", b"1").status == 200
+    for words in ("create", "redis-0"), ("copy", "source", "redis-0"):
+        refused(node.run("keyspace", *words, "--replicas", "1"), 5, "consistent Redis database 0")
+    assert get_status(node)["keyspaces"] == []
+
+
 if __name__ == "__main__":
     sys.exit(main(globals()))

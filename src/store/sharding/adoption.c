@@ -48,6 +48,7 @@ static void on_stored(cake__task_t *task, int err)
 {
     plan_write_t *write = CAKE_CONTAINER_OF(task, plan_write_t, task);
     cake_store_t *store = write->store;
+    CAKE_ASSERT(store->sharding->is_storing && write->version >= store->sharding->stored_version);
     store->sharding->is_storing = false;
     if (err == 0)
         store->sharding->stored_version = write->version;
@@ -177,10 +178,14 @@ static void follow(cake_store_t *store, const cake__store_plan_t *plan, cake__sh
                    cake__store_shard_t **shards)
 {
     cake__store_sharding_t *sharding = store->sharding;
+    CAKE_ASSERT(plan->version >= sharding->version && sharding->stored_version <= sharding->version);
     cake__free(store->alloc, sharding->shards);
     sharding->shards = shards;
     sharding->shard_count = plan->layout_count;
     sharding->version = plan->version;
+    if (sharding->closure.epoch != plan->closure.epoch)
+        sharding->closed_ns = cake__now_ns(store->env);
+    sharding->closure = plan->closure;
     __atomic_store_n(&store->sharded, keyspaces, __ATOMIC_RELEASE);
     for (size_t i = 0; i < plan->keyspace_count; i++) {
         cake__held_t *hidden = cake__keyspace_get(store, cake__slice_str(plan->keyspaces[i].name));
@@ -243,6 +248,7 @@ int cake__plan_adopt(cake_store_t *store, cake_slice_t plan)
     start_ticks(store);
     cake__sharding_refresh(store);
     cake__writes_recount(store);
+    cake__writes_release_held(store);
     cake__join_try(store);
     return 0;
 }

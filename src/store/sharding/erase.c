@@ -56,6 +56,7 @@ static void on_written(cake__task_t *task, int err)
         note_failure(held, err);
     if (err != 0 || !is_last)
         return;
+    CAKE_ASSERT(held->is_erasing);
     held->is_erasing = false;
     if (held->shard != NULL) {
         char text[CAKE__SHARD_TEXT_MAX];

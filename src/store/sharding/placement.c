@@ -13,9 +13,10 @@ typedef cake__shard_host_t host_t;
 
 static host_t *find_host(const cake__placement_t *placement, uint16_t node_id)
 {
-    host_t *host = placement->hosts;
-    while (host->node_id != node_id)
+    host_t *host = placement->hosts, *end = host + placement->host_count;
+    while (host < end && host->node_id != node_id)
         host++;
+    CAKE_ASSERT(host < end);
     return host;
 }
 
@@ -175,6 +176,7 @@ static bool is_unfit(const cake__layout_t *layout, const host_t *newcomer)
 static bool advance_move(const cake__placement_t *placement, cake__layout_t *layout)
 {
     cake__members_t caught_up = 0;
+    CAKE_ASSERT(layout->phase != CAKE__SHARD_STABLE && intended(layout) != 0);
     for (unsigned i = 0; i < layout->count; i++) {
         const cake__copy_report_t *copy = copy_at(placement, layout, i);
         caught_up |= copy != NULL && copy->is_caught_up ? 1u << i : 0;
@@ -364,6 +366,10 @@ bool cake__place_keyspace(const cake__placement_t *placement)
 bool cake__place_again(const cake__placement_t *placement, const cake__planned_keyspace_t *keyspace)
 {
     unsigned accepting = 0;
+    for (unsigned shard = 0; shard < keyspace->shard_count; shard++) {
+        if (placement->plan->layouts[keyspace->first + shard].count != 0)
+            return false;
+    }
     for (const host_t *host = placement->hosts; host < placement->hosts + placement->host_count; host++) {
         accepting += accepts_shards(host);
         for (size_t number = keyspace->first; number < keyspace->first + keyspace->shard_count; number++) {

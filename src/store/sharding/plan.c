@@ -104,13 +104,27 @@ void cake__store_plan_encode(const cake__store_plan_t *plan, cake__buf_t *out)
         put_histories(out, plan);
 }
 
+bool cake__layout_is_valid(const cake__layout_t *layout, uint64_t version)
+{
+    for (unsigned i = 0; i < layout->count; i++) {
+        const cake__shard_member_t *member = &layout->members[i];
+        if (member->node_id == 0 || member->flags > ALL_FLAGS || cake__layout_find(layout, member->node_id) != 1u << i)
+            return false;
+    }
+    const bool has_next = cake__layout_with(layout, CAKE__MEMBER_NEXT) != 0;
+    const bool has_replicas = cake__layout_with(layout, CAKE__MEMBER_CURRENT) != 0;
+    return layout->epoch != 0 && layout->epoch <= version && layout->lineage <= layout->epoch &&
+           (has_replicas || (layout->count == 0 && layout->load != 0)) &&
+           has_next == (layout->phase != CAKE__SHARD_STABLE);
+}
+
 static bool get_layout(cake__reader_t *reader, uint64_t version, cake__layout_t *layout)
 {
     layout->epoch = cake__get_varint(reader);
     const unsigned state = cake__get_u8(reader), phase = state & ~HAS_LOAD;
     layout->load = state != phase ? cake__get_varint(reader) : 0;
     const uint8_t count = cake__get_u8(reader);
-    if (layout->epoch == 0 || layout->epoch > version || phase > CAKE__SHARD_JOINT || count > CAKE__MEMBERS_MAX)
+    if (phase > CAKE__SHARD_JOINT || count > CAKE__MEMBERS_MAX)
         return false;
     layout->phase = (cake__move_phase_t)phase;
     while (layout->count < count) {
@@ -118,13 +132,9 @@ static bool get_layout(cake__reader_t *reader, uint64_t version, cake__layout_t 
         member.flags = cake__get_u8(reader);
         member.disk = cake__get_u32(reader);
         member.zone = cake__get_u32(reader);
-        if (member.node_id == 0 || member.flags > ALL_FLAGS || cake__layout_find(layout, member.node_id) != 0)
-            return false;
         layout->members[layout->count++] = member;
     }
-    const bool has_next = cake__layout_with(layout, CAKE__MEMBER_NEXT) != 0;
-    const bool has_replicas = cake__layout_with(layout, CAKE__MEMBER_CURRENT) != 0;
-    return (has_replicas || (count == 0 && layout->load != 0)) && has_next == (phase != CAKE__SHARD_STABLE);
+    return cake__layout_is_valid(layout, version);
 }
 
 static int get_keyspace(cake__reader_t *reader, const cake_alloc_t *alloc, cake__store_plan_t *plan)
@@ -159,7 +169,7 @@ static bool get_histories(cake__reader_t *reader, cake__store_plan_t *plan)
         cake__layout_t *layout = &plan->layouts[number];
         layout->lineage = cake__get_varint(reader);
         layout->loss_ms = cake__get_varint(reader);
-        if (layout->lineage > layout->epoch)
+        if (!cake__layout_is_valid(layout, plan->version))
             return false;
     }
     return true;

@@ -53,6 +53,9 @@ static inline bool cake__layout_is_lost(const cake__layout_t *layout)
     return layout->count > 0 && layout->phase == CAKE__SHARD_STABLE && cake__layout_voters(layout) == 0;
 }
 
+/* Returns whether the layout may be in a plan of this version. A node refuses a plan with any other layout. */
+bool cake__layout_is_valid(const cake__layout_t *layout, uint64_t version);
+
 void cake__store_plan_free(cake__store_plan_t *plan, const cake_alloc_t *alloc);
 
 /* Appends a keyspace whose layouts have no members, and ignores keyspace->first. Returns 0, CAKE_EINVAL,

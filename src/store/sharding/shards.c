@@ -216,6 +216,7 @@ void cake__shard_take_role(cake__store_shard_t *shard)
     shard->own = has_disk && cake__shard_has_lineage(shard) ? listed : 0;
 
     const bool receives = cake__shard_receives(shard);
+    CAKE_ASSERT(cake__members_count(shard->own) <= 1 && layout->epoch <= sharding->version);
     if (!receives)
         cake__wants_free(shard->held);
     else if ((shard->own & cake__layout_counted(layout)) != 0)

@@ -19,6 +19,7 @@
 #include "store/sending/distributor.h"
 #include "store/store.h"
 #include "store/wire/wire.h"
+#include "store/sharding/closure.h"
 #include "store/sharding/levels.h"
 #include "store/sharding/route.h"
 
@@ -311,7 +312,8 @@ bool cake__writes_may_begin(const cake_store_t *store, cake_consistency_t level)
 static bool must_hold(const cake__write_call_t *write)
 {
     const cake_store_t *store = write->store;
-    if (!cake__writes_may_begin(store, write->level) || cake__join_delays(store, write->level))
+    if (!cake__writes_may_begin(store, write->level) || cake__join_delays(store, write->level) ||
+        cake__name_is_closed(store, write->keyspace_name))
         return true;
     return store->joining->is_listening && write->link.prev != &store->writing->calls &&
            CAKE_CONTAINER_OF(write->link.prev, cake__write_call_t, link)->phase == CAKE__WRITE_HELD;
@@ -320,6 +322,11 @@ static bool must_hold(const cake__write_call_t *write)
 static void on_deadline(void *arg)
 {
     cake__write_call_t *write = arg;
+    if (write->phase == CAKE__WRITE_HELD && cake__name_is_closed(write->store, write->keyspace_name)) {
+        const char *message = "the keyspace is being created as a sharded keyspace; try again";
+        cake__write_complete(write, &(cake_result_t){.err = CAKE_EUNAVAILABLE, .message = message});
+        return;
+    }
     if (write->phase == CAKE__WRITE_HELD && write->store->is_joined) {
         begin(write); /* it stays, as any write whose level is not reached in time */
         return;

@@ -3,6 +3,8 @@
  * The operation runs on the node's event loop and needs no thread. It is canceled when its client has gone. */
 #include "server/http/cluster.h"
 
+#include "server/http/consistent.h"
+
 #include <stdlib.h>
 #include <string.h>
 
@@ -217,6 +219,8 @@ static httpd_next_t serve_operation(request_t *request, cake_cluster_action_t ac
     const char *example = read_operation(body, &operation);
     if (example != NULL)
         request_refuse(request, 400, "invalid_argument", "the body must look like %s", example);
+    else if (action == CAKE_CLUSTER_CREATE_KEYSPACE)
+        consistent_refuse_sharding(request, operation.keyspace);
     const int err = request->refusal != 0 ? 0 : start_job(request, &operation, is_streamed);
     json_decref(body);
     if (request->refusal != 0 || err != 0)

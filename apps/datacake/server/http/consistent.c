@@ -40,6 +40,19 @@ void consistent_check_keyspace(request_t *request)
                        request->db, request->db);
 }
 
+void consistent_refuse_sharding(request_t *request, const char *keyspace)
+{
+    const http_options_t *options = &request->http->options;
+    for (size_t i = 0; i < options->redis_db_count; i++) {
+        const unsigned db = options->redis_dbs[i].number;
+        if ((options->consistent_dbs >> db & 1) != 0 && strcmp(keyspace, options->redis_dbs[i].keyspace) == 0)
+            request_refuse(request, 409, "conflict",
+                           "this keyspace belongs to the consistent Redis database %u; choose another name, or shard "
+                           "that database as datacake help convert describes",
+                           db);
+    }
+}
+
 json_t *consistent_list_keyspaces(const request_t *request)
 {
     const http_options_t *options = &request->http->options;

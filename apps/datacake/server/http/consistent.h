@@ -9,6 +9,8 @@
 
 /* Sets request->is_consistent and request->db. Refuses a route that would use a merging keyspace instead. */
 void consistent_check_keyspace(request_t *request);
+/* Refuses the request if a consistent database has this keyspace, because its keys are not in the store. */
+void consistent_refuse_sharding(request_t *request, const char *keyspace);
 /* Returns an array of the consistent keyspaces that the user may see, or NULL if there is no memory. */
 json_t *consistent_list_keyspaces(const request_t *request);
 /* Starts a transaction for a suspended request. The request resumes with request->answer.err and request->result. */
