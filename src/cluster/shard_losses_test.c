@@ -199,6 +199,19 @@ static void only_a_confirmation_removes_the_last_copy(void **state)
     voting_close(&voting);
 }
 
+static void a_survivor_that_has_just_started_lists_the_lost_shards(void **state)
+{
+    voting_t voting = {0};
+    open_shard(&voting, 2);
+    for (int id = 1; id <= 5; id++)
+        crash(&voting, id);
+    restart(&voting, 1);
+    assert_outcome(&voting, recovery(false), CAKE_ECONFLICT, "The last copy of shard 0 of keyspace ks would be");
+    assert_outcome(&voting, recovery(true), 0, "The last copy of shard 0 of keyspace ks is lost.");
+    assert_int_equal(count_documents(&voting), 0);
+    voting_close(&voting);
+}
+
 /* The returning disks replace the two new replicas, so the shard is lost a second time. */
 static void a_copy_from_before_a_confirmed_loss_is_set_aside(void **state)
 {
@@ -254,6 +267,7 @@ int main(void)
         cmocka_unit_test(a_lost_shard_continues_when_its_disks_return),
         cmocka_unit_test(a_shard_with_one_replica_continues_but_reports_its_loss),
         cmocka_unit_test(only_a_confirmation_removes_the_last_copy),
+        cmocka_unit_test(a_survivor_that_has_just_started_lists_the_lost_shards),
         cmocka_unit_test(a_copy_from_before_a_confirmed_loss_is_set_aside),
         cmocka_unit_test(a_copy_from_before_a_load_revives_no_document),
     };

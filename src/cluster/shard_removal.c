@@ -147,6 +147,18 @@ static bool needs_confirmation(const cake__cluster_parts_t *parts, const cake__s
            (layout->phase == CAKE__SHARD_STABLE || cake__layout_voters(layout) != 0);
 }
 
+/* A peer that gossip has not reported since this node has started counts as live for requests, but a recovery removes
+ * that peer too. */
+static cake__members_t absent_members(const cake__store_shard_t *shard)
+{
+    cake__members_t absent = 0;
+    for (unsigned i = 0; i < shard->layout.count; i++) {
+        const cake__peer_t *peer = cake__shard_peer(shard, i);
+        absent |= peer != NULL && !cake__peer_is_there(peer) ? 1u << i : 0;
+    }
+    return absent;
+}
+
 static loss_t loss_of(const cake__cluster_parts_t *parts, const cake__store_shard_t *shard, int node_id)
 {
     const cake__layout_t *layout = &shard->layout;
@@ -155,7 +167,7 @@ static loss_t loss_of(const cake__cluster_parts_t *parts, const cake__store_shar
         return node_id <= 0 || (named & cake__layout_with(layout, CAKE__MEMBER_CURRENT)) != 0 ? LOSES_LAST_COPY
                                                                                               : LOSES_NOTHING;
     const cake__members_t voters = surviving_voters(parts, shard);
-    cake__members_t gone = node_id == 0 ? ~cake__shard_live_members(shard) : named;
+    cake__members_t gone = node_id == 0 ? absent_members(shard) : named;
     for (unsigned i = 0; i < layout->count; i++) /* A confirmation also covers earlier removals. */
         gone |= intent_at(parts, shard, i) == CAKE__HOST_FORGOTTEN ? 1u << i : 0;
     const cake__members_t removed = node_id == 0 ? gone : named;
@@ -275,18 +287,30 @@ bool cake__shards_await_replacement(cake__operation_t *operation, uint16_t node_
     return replacing.count > 0;
 }
 
-void cake__shards_say_shortage(cake__operation_t *operation)
+void cake__shards_say_unconfirmed(cake__operation_t *operation)
 {
-    cake__shard_tally_t lacking = {0}, lost = {0};
+    cake__shard_tally_t lost = {0};
     for (size_t number = 0; number < count_shards(&operation->parts); number++) {
         const cake__store_shard_t *shard = operation->parts.store->sharding->shards[number];
-        if (cake__shard_state(shard, ~(cake__members_t)0) != CAKE_SHARD_HEALTHY && shard->layout.load == 0)
-            cake__shard_tally_add(cake__shard_is_lost(shard) ? &lost : &lacking, shard);
+        if (needs_confirmation(&operation->parts, shard))
+            cake__shard_tally_add(&lost, shard);
     }
     if (lost.count > 0)
         (void)cake__operation_say(operation, 0,
-                                  "all replicas of %s are lost; to accept that loss, run datacake recover",
+                                  "All replicas of %s are lost. To accept that loss, run: datacake recover",
                                   cake__phrase_shards(&lost).text);
+}
+
+void cake__shards_say_shortage(cake__operation_t *operation)
+{
+    cake__shard_tally_t lacking = {0};
+    cake__shards_say_unconfirmed(operation);
+    for (size_t number = 0; number < count_shards(&operation->parts); number++) {
+        const cake__store_shard_t *shard = operation->parts.store->sharding->shards[number];
+        const cake_shard_state_t state = cake__shard_state(shard, ~(cake__members_t)0);
+        if (state == CAKE_SHARD_UNDER_REPLICATED || state == CAKE_SHARD_UNAVAILABLE)
+            cake__shard_tally_add(&lacking, shard);
+    }
     if (lacking.count > 0)
         (void)cake__operation_say(operation, 0, "there are too few replicas of %s until you start or add a node",
                                   cake__phrase_shards(&lacking).text);

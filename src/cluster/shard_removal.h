@@ -44,7 +44,10 @@ void cake__shards_say_lost(cake__operation_t *operation);
  * removed nodes. If the request is confirmed, the function also opens the lost shards that the operation has listed. */
 bool cake__shards_await_replacement(cake__operation_t *operation, uint16_t node_id);
 
-/* Adds a line to the outcome if a shard still lacks a replica after the removal. */
+/* Adds a line to the outcome if a shard is still lost, because no confirmation of the operation has covered it. */
+void cake__shards_say_unconfirmed(cake__operation_t *operation);
+
+/* Adds lines to the outcome if a shard is lost or still lacks a replica after the removal. */
 void cake__shards_say_shortage(cake__operation_t *operation);
 
 #endif
