@@ -369,7 +369,10 @@ static int repair(cake__operation_t *operation)
         return write_record(operation);
     if (cake__shards_await_replacement(operation, 0))
         return CAKE__OPERATION_WAITS;
-    return cake__recovery_repair_groups(operation);
+    const int result = cake__recovery_repair_groups(operation);
+    if (result != CAKE__OPERATION_WAITS)
+        cake__shards_say_unconfirmed(operation);
+    return result;
 }
 
 /* ---- The action -------------------------------------------------------------------------------------------------- */

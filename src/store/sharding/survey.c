@@ -5,7 +5,7 @@
  *     report   stored version varint, disk u32, is_full u8, capacity u64, machine u64, copies
  *     copy     number varint, epoch varint, has_copy u8, is_caught_up u8, live varint, tombstones varint
  *
- * The byte has_copy is 2 if the copy is outdated.
+ * The byte has_copy is 2 if the copy is outdated. The last copy may describe the closed keyspace (closure.h).
  */
 #include "store/sharding/survey.h"
 
@@ -13,6 +13,7 @@
 #include "store/documents/keyspace.h"
 #include "store/reading/read.h"
 #include "store/replicas/peers.h"
+#include "store/sharding/closure.h"
 #include "store/sharding/poll.h"
 #include "store/wire/wire.h"
 #include "store/replicas/features.h"
@@ -54,6 +55,16 @@ const cake__copy_report_t *cake__survey_copy(const cake__node_report_t *node, si
     return NULL;
 }
 
+static void put_copy(cake__buf_t *out, cake__copy_report_t copy)
+{
+    cake__put_varint(out, copy.number);
+    cake__put_varint(out, copy.epoch);
+    cake__put_u8(out, copy.has_copy ? 1 + copy.is_outdated : 0);
+    cake__put_u8(out, copy.is_caught_up);
+    cake__put_varint(out, copy.live);
+    cake__put_varint(out, copy.tombstones);
+}
+
 static void put_report(cake_store_t *store, cake__buf_t *out)
 {
     const cake__store_sharding_t *sharding = store->sharding;
@@ -69,13 +80,17 @@ static void put_report(cake_store_t *store, cake__buf_t *out)
         if (shard->own == 0 && !cake__shard_has_copy(shard))
             continue;
         const bool is_stored = shard->own != 0 && sharding->stored_version >= shard->layout.epoch;
-        cake__put_varint(out, number);
-        cake__put_varint(out, is_stored ? shard->layout.epoch : 0);
-        cake__put_u8(out, cake__shard_has_copy(shard) ? 1 + (shard->copy_state == CAKE__COPY_OUTDATED) : 0);
-        cake__put_u8(out, shard->layout.phase != CAKE__SHARD_STABLE && cake__shard_has_earlier_writes(shard));
-        cake__put_varint(out, cake_orswot_live(shard->held->set));
-        cake__put_varint(out, cake_orswot_tombstones(shard->held->set));
+        const bool is_moving = shard->layout.phase != CAKE__SHARD_STABLE;
+        put_copy(out, (cake__copy_report_t){.number = (uint32_t)number,
+                                            .has_copy = cake__shard_has_copy(shard),
+                                            .is_outdated = shard->copy_state == CAKE__COPY_OUTDATED,
+                                            .is_caught_up = is_moving && cake__shard_has_earlier_writes(shard),
+                                            .epoch = is_stored ? shard->layout.epoch : 0,
+                                            .live = cake_orswot_live(shard->held->set),
+                                            .tombstones = cake_orswot_tombstones(shard->held->set)});
     }
+    if (sharding->closure.epoch != 0)
+        put_copy(out, cake__closure_report(store));
 }
 
 /* A report that is malformed or does not fit in memory is left out. */

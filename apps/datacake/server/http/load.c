@@ -3,6 +3,7 @@
 #include "server/http/load.h"
 
 #include "command.h"
+#include "server/http/consistent.h"
 
 #include <stdlib.h>
 
@@ -107,6 +108,8 @@ httpd_next_t load_copy(request_t *request)
     job->copy.shards = (uint32_t)take_number(request, "shards", UINT32_MAX);
     job->copy.replicas = (uint32_t)take_number(request, "replicas", UINT32_MAX);
     job->copy.confirm = request_query_flag(request, "confirm");
+    if (request->refusal == 0 && job->copy.to != NULL)
+        consistent_refuse_sharding(request, job->copy.to);
     return start_job(request);
 }
 
