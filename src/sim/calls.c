@@ -2,6 +2,7 @@
  * with an error. Checker "calls": an answer belongs to its question, an error is the one that the handler gave, each
  * call ends once and in its time, and no handler runs twice for one call. */
 #include "sim/sim.h"
+#include "sim/waivers.h"
 
 #include <stdio.h>
 
@@ -133,9 +134,9 @@ static bool is_expected(const cake__trial_t *trial, const cake__asked_t *asked, 
     case CAKE_ECLOSED:
     case CAKE_EUNAVAILABLE: /* it is still starting */
     case CAKE_EBUSY:
-        return true;
+        return cake__accept_error(trial);
     case CAKE_ENOMEM:
-        return (trial->plan.kinds & CAKE_SIM_ALLOC) != 0;
+        return cake__excuse_error(trial, CAKE__BY_ALLOC, asked->asked_ns);
     default:
         return asked->kind == FAILURE && err == -(int)asked->what;
     }

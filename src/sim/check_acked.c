@@ -2,6 +2,7 @@
  * greater one. A refused write is on no disk. What was on two disks outlives the loss of one. */
 #include "sim/scenes.h"
 #include "sim/store_shards.h"
+#include "sim/waivers.h"
 #include "store/documents/keyspace.h"
 #include "store/replicas/peers.h"
 
@@ -149,7 +150,7 @@ void cake__check_acked(cake__trial_t *trial, const cake__op_t *op)
     else if (!is_on_writer)
         cake__violation(trial, "acknowledged", "operation %u is not on the disk of node %u, which acknowledged it",
                         op->number, node->id);
-    else if (can_be_counted(trial, op) && holders < required(op, of))
+    else if (!cake__waive(trial, "unchecked-copies", !can_be_counted(trial, op)) && holders < required(op, of))
         cake__violation(trial, "acknowledged",
                         "operation %u at %s is on %u disks, but that consistency level requires %u", op->number,
                         cake_consistency_name((cake_consistency_t)op->level), holders, required(op, of));
@@ -179,8 +180,9 @@ void cake__check_kept(cake__trial_t *trial)
         const cake__op_t *op = trial->ops[i];
         uint32_t of;
         bool was_on_two = op->kind <= CAKE__OP_DEL && op->state == CAKE__OP_ACKED && op->level != CAKE_NONE &&
-                          op->level != CAKE_LOCAL_QUORUM && cake__do_quorums_hold(trial, op->keyspace);
-        if (was_on_two && count_holders(trial, op, EVERYWHERE, &of) == 0 && !is_deleted(trial, op))
+                          op->level != CAKE_LOCAL_QUORUM;
+        if (was_on_two && !cake__waive(trial, "unchecked-durability", !cake__do_quorums_hold(trial, op->keyspace)) &&
+            count_holders(trial, op, EVERYWHERE, &of) == 0 && !is_deleted(trial, op))
             cake__violation(trial, "acknowledged", "acknowledged operation %u at %s on node %u was lost", op->number,
                             cake_consistency_name((cake_consistency_t)op->level), op->node_id);
     }

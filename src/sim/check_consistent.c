@@ -5,6 +5,7 @@
  * vertices too: they form a chain, and each request lies between the tick of its call and the tick of its reply. That
  * chain represents the real-time order with a linear number of edges. */
 #include "sim/sharded.h"
+#include "sim/waivers.h"
 
 #include "storage/storage.h"
 
@@ -12,7 +13,7 @@
 
 bool cake__demand_require(cake__consistent_run_t *run, uint32_t number, bool holds, const char *problem)
 {
-    if (!holds && !cake__may_groups_form_twice(run->trial))
+    if (!holds && !cake__waive_second_group(run->trial))
         cake__violation(run->trial, "consistent", "request %u %s", (unsigned)number, problem);
     return holds;
 }
@@ -114,6 +115,7 @@ static void forget_tail(cake__consistent_run_t *run, unsigned log, uint32_t firs
 
 void cake__forget_outcomes(cake__consistent_run_t *run, uint32_t first)
 {
+    (void)cake__waive(run->trial, "unchecked-lost-outcomes", true);
     for (unsigned log = 0; log < CAKE__LOGS; log++)
         forget_tail(run, log, first);
     for (uint32_t i = first; i < run->demand_count; i++) {
@@ -232,8 +234,12 @@ static uint32_t first_position_after(const cake__consistent_run_t *run, uint32_t
 /* After some faults, a client cannot know that its connection is gone. */
 static bool is_surely_connected(const cake__pipeline_t *pipeline)
 {
+    const cake__trial_t *trial = pipeline->run->trial;
+    const uint64_t sent_ns = pipeline->run->demands[pipeline->first]->sent_ns;
     return !pipeline->is_closed && pipeline->starts == pipeline->node->starts &&
-           (pipeline->run->trial->plan.kinds & (CAKE_SIM_HALF_OPEN | CAKE_SIM_BLACK_HOLE)) == 0;
+           !cake__waive(trial, "unchecked-last-messages",
+                        (trial->plan.kinds & (CAKE_SIM_HALF_OPEN | CAKE_SIM_BLACK_HOLE)) != 0 &&
+                            cake__world_has_had_fault(trial->world, CAKE__FAULT_NETWORK, sent_ns));
 }
 
 /* A sharded database orders only the messages of one slot. */

@@ -6,6 +6,7 @@
  * stays away. */
 #include "sim/sim.h"
 #include "sim/store_shards.h"
+#include "sim/waivers.h"
 #include "store/catching_up/want.h"
 #include "store/documents/clearing.h"
 #include "store/documents/expiry.h"
@@ -233,7 +234,7 @@ void cake__check_final(cake__trial_t *trial)
     {
         shown_t shown = {0};
         check_node(trial, node, &shown);
-        if (trial->kinds != NULL && has_written_since(trial, digest))
+        if (cake__waive(trial, "unchecked-replica", trial->kinds != NULL && has_written_since(trial, digest)))
             continue;
         cake__check_peers(node);
         first = node == first_node ? shown : first;
@@ -278,9 +279,9 @@ void cake__check_strict(cake__trial_t *trial)
     uint32_t losses = CAKE_SIM_DISK_LOSS | CAKE_SIM_FORGET | CAKE_SIM_JOIN | CAKE_SIM_LINE | CAKE_SIM_DUPLICATE_STORE;
     bool is_strict = (trial->plan.kinds & losses) == 0 && !cake__has_lost_disks(trial) && !trial->was_tomorrow &&
                      trial->shards == NULL;
-    for (uint32_t i = 0; is_strict && i < trial->node_count; i++) {
+    for (uint32_t i = 0; i < trial->node_count; i++) {
         uint64_t repairs = trial->nodes[i]->store->stats.repairs_finished;
-        if (repairs > 0)
+        if (repairs > 0 && !cake__waive(trial, "unchecked-repairs", !is_strict))
             cake__violation(trial, "strict", "node %u needed %llu repair sessions although no data was lost",
                             trial->nodes[i]->id, (unsigned long long)repairs);
     }

@@ -4,6 +4,7 @@
  * they also identify a dataset. The checker can therefore compare replicas that reach an entry at different times, and
  * a leader that is ahead of its commit index. It reads every key itself, and does not use the replicas' checksums. */
 #include "sim/consistent.h"
+#include "sim/waivers.h"
 
 #include "group/replica.h"
 #include "resp/modes/consistent/runner.h"
@@ -144,7 +145,7 @@ static void check_alerts(const cake__consistent_run_t *run, const cake_group_t *
 
 void cake__check_datasets(cake__consistent_run_t *run)
 {
-    for (uint32_t i = 0; i < run->trial->node_count && !cake__may_groups_form_twice(run->trial); i++) {
+    for (uint32_t i = 0; i < run->trial->node_count && !cake__waive_second_group(run->trial); i++) {
         const cake__resp_server_t *port = run->trial->nodes[i]->state == CAKE__IS_UP ? run->ports[i] : NULL;
         if (port == NULL || run->trial->nodes[i]->is_out_of_service)
             continue;

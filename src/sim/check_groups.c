@@ -1,6 +1,7 @@
 /* check_groups.c implements the checkers "elections", "groups" and "idle", which apply to any state machine. A node
  * reports its replicas whenever it writes to its WAL, which every new leader and every new configuration causes. */
 #include "sim/groups.h"
+#include "sim/waivers.h"
 
 #include "group/replica.h"
 
@@ -72,7 +73,7 @@ static void check_leader(cake__trial_t *trial, cake__observed_group_t *group, co
     if (known == NULL) {
         const int err = cake__map_put_u64(&group->leaders, state->term, trial->nodes[state->leader - 1]);
         CAKE_ASSERT(err == 0);
-    } else if (known->id != state->leader && !cake__may_groups_form_twice(trial)) {
+    } else if (known->id != state->leader && !cake__waive_second_group(trial)) {
         cake__violation(trial, "elections", "nodes %u and %u both led group %s in term %" PRIu64, known->id,
                         state->leader, group->name, state->term);
     }
@@ -84,7 +85,7 @@ static void check_identity(const cake__trial_node_t *node, cake__observed_group_
 {
     if (group->id == 0 || (group->leaders.count == 0 && node->trial->groups->has_lost_registers))
         group->id = state->id;
-    if (state->id != group->id && !cake__may_groups_form_twice(node->trial))
+    if (state->id != group->id && !cake__waive_second_group(node->trial))
         cake__violation(node->trial, "groups", "node %u has a replica of a second group %s", node->id, group->name);
 }
 

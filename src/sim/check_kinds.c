@@ -2,6 +2,7 @@
  * the end all nodes show what all acts give, and the order of a sorted set is that of its members. */
 #include "crdt/extension.h"
 #include "sim/kinds.h"
+#include "sim/waivers.h"
 #include "store/documents/keyspace.h"
 
 static const cake__model_type_t model_types[CAKE__KIND_COUNT] = {CAKE__MODEL_STRING, CAKE__MODEL_HASH, CAKE__MODEL_SET,
@@ -340,7 +341,8 @@ void cake__check_kinds(cake__trial_t *trial)
         check_node(trial->nodes[i], i == 0 ? first : shown);
         for (uint32_t place = 0; i > 0 && place < CAKE__KIND_PLACES; place++) {
             if (shown[place].exists != first[place].exists &&
-                shows_expired_value(trial->nodes[shown[place].exists ? i : 0], place))
+                cake__waive(trial, "unchecked-expired-value",
+                            shows_expired_value(trial->nodes[shown[place].exists ? i : 0], place)))
                 continue;
             if (shown[place].hlc != first[place].hlc || shown[place].ends_ms != first[place].ends_ms ||
                 shown[place].put != first[place].put || shown[place].increments != first[place].increments)

@@ -1,6 +1,7 @@
 /* Checker "membership": a node that nothing disturbs is never taken for dead, and some time after everything is mended
  * every node sees exactly the nodes that run. */
 #include "sim/sim.h"
+#include "sim/waivers.h"
 #include "store/replicas/peers.h"
 
 #include <stdio.h>
@@ -23,8 +24,8 @@ static bool is_calm(const cake__trial_t *trial)
 void cake__check_refusal(const cake__trial_node_t *node)
 {
     cake__trial_t *trial = node->trial;
-    uint32_t excuses = CAKE_SIM_PARTITION | CAKE_SIM_CRASH | CAKE_SIM_STOP | CAKE_SIM_FORGET;
-    if (trial->was_replaced_in_time && node->pauses == 0 && (trial->plan.kinds & excuses) == 0)
+    const bool has_any_been_away = trial->result->partitions + trial->result->crashes + trial->result->stops > 0;
+    if (trial->was_replaced_in_time && !cake__waive(trial, "unchecked-refusal", node->pauses > 0 || has_any_been_away))
         cake__violation(trial, "membership", "node %u gave up its id to the process that it had replaced", node->id);
 }
 

@@ -6,6 +6,7 @@
  * is done. */
 #include "sim/scenes.h"
 #include "sim/store_shards.h"
+#include "sim/waivers.h"
 
 /* ---- what majorities have acknowledged ----------------------------------------------------------------------------*/
 
@@ -148,7 +149,7 @@ void cake__check_read(cake__trial_t *trial, const cake__op_t *op, const cake_res
         op->level == CAKE_QUORUM ? cake__do_quorums_hold(trial, op->keyspace) : cake__do_levels_hold(trial);
     if (op->level != CAKE_QUORUM && trial->shards != NULL)
         does_hold = cake__do_local_quorums_hold(trial, cake__shard_of_key(trial, op->keyspace, op->keys[0]));
-    if (op->kind == CAKE__OP_GET_AT && does_hold)
+    if (op->kind == CAKE__OP_GET_AT && !cake__waive(trial, "unchecked-read", !does_hold))
         check_majority(trial, op, is_found, is_found ? found : result->timestamp);
 }
 

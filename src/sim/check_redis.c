@@ -1,6 +1,7 @@
 /* Checker "redis" (redis.h): each command is answered once, with errors only that the faults explain. What a node keeps
  * in memory of a key (its type, size and order) is what a scan of it gives; the model says whether that may be. */
 #include "sim/redis.h"
+#include "sim/waivers.h"
 #include "storage/storage.h"
 
 #include <stdio.h>
@@ -85,46 +86,52 @@ static bool is_explained(const cake__act_t *act, const cake__answer_t *error)
 {
     const cake__trial_t *trial = cake__talk_of(act)->node->trial;
     const cake__plan_t *plan = &trial->plan;
+    const uint64_t sent_ns = act->span->asked_ns;
     bool has_level = trial->redis->level != CAKE_NONE;
     if (act->span->is_final)
         return false;
     if (act->span->is_forwarded &&
         (is_error(error, "UNCERTAIN") || is_error(error, "NOREPLICAS") || is_error(error, "TRYAGAIN")))
-        return true;
+        return cake__accept_error(trial);
     if (is_error(error, "WRONGTYPE"))
         return act->verb <= CAKE__VERB_REMOVE && may_be_other_type(act);
     if (is_error(error, "EXECABORT")) /* there was no memory for its commands */
-        return (plan->kinds & CAKE_SIM_ALLOC) != 0;
+        return cake__excuse_error(trial, CAKE__BY_ALLOC, sent_ns);
     if (is_error(error, "OOM"))
-        return (plan->kinds & CAKE_SIM_ALLOC) != 0;
+        return cake__excuse_error(trial, CAKE__BY_ALLOC, sent_ns);
     if (is_error(error, "TRYAGAIN")) /* too much is under way, or a repair decides whether the key stays */
-        return plan->pending_bytes != 0 || cake__may_lose_writes(trial) || trial->result->joins > 0 ||
-               (plan->kinds & CAKE_SIM_ALLOC) != 0;
+        return cake__excuse_error(trial, CAKE__BY_ALLOC, sent_ns) ||
+               ((plan->pending_bytes != 0 || cake__may_lose_writes(trial) || trial->result->joins > 0) &&
+                cake__accept_error(trial));
     if (is_error(error, "MISCONF")) /* A voter that starts opens its store before its Redis port. */
-        return (plan->kinds & (CAKE_SIM_CLOCK | CAKE_SIM_DISK_ERROR)) != 0 ||
+        return cake__excuse_error(trial, CAKE__BY_CLOCK | CAKE__BY_DISK, sent_ns) ||
                (act->span->is_forwarded &&
-                trial->result->crashes + trial->result->stops + trial->result->disk_losses > 0);
+                trial->result->crashes + trial->result->stops + trial->result->disk_losses > 0 &&
+                cake__excuse_error(trial, CAKE__BY_HOST, sent_ns));
     if (is_error(error, "READONLY"))
-        return trial->replaced != NULL || (plan->kinds & CAKE_SIM_DUPLICATE_ID) != 0;
+        return cake__excuse_error(trial, CAKE__BY_DUPLICATE, sent_ns);
     if (is_error(error, "UNCERTAIN"))
-        return has_level || has_gone(cake__talk_of(act));
+        return (has_level || has_gone(cake__talk_of(act))) && cake__accept_error(trial);
     /* The end of the faults sets each clock to the true time. A step back of up to a second has no effect. */
     const bool has_jumped = trial->result->jumps > 0 || (trial->calm_since_ns != 0 && plan->clock_offset_ms > 1000);
     if (ends_with(error->text, cake_strerror(CAKE_ENOTFOUND)) || ends_with(error->text, cake_strerror(CAKE_ECONFLICT)))
-        return has_jumped; /* a clock that was put back shows what has ended: that cannot be extended */
+        /* a clock that was put back shows what has ended: that cannot be extended */
+        return cake__waive(trial, "error-after-clock", has_jumped);
     /* A new node needs some seconds to learn the versions of the others. At the start of a run, all nodes are new. */
     bool has_new_nodes =
         trial->result->joins + trial->result->disk_losses > 0 || cake__world_now_ns(trial->world) < 3 * CAKE__SECOND_NS;
     if (is_error(error, "ERR"))
-        return (plan->has_versions || has_new_nodes) && is_about_version(error->text);
-    return is_error(error, "LOADING") || (has_level && is_error(error, "NOREPLICAS"));
+        return cake__waive(trial, "error-of-old-version",
+                           (plan->has_versions || has_new_nodes) && is_about_version(error->text));
+    return (is_error(error, "LOADING") || (has_level && is_error(error, "NOREPLICAS"))) && cake__accept_error(trial);
 }
 
 /* A step that a disk has refused may be on other nodes, and its commands run again. */
 static void fail(cake__act_t *act, const cake__answer_t *error)
 {
     cake__trial_node_t *node = cake__talk_of(act)->node;
-    bool is_unsure = is_error(error, "UNCERTAIN") || (node->trial->plan.kinds & CAKE_SIM_DISK_ERROR) != 0;
+    bool is_unsure = is_error(error, "UNCERTAIN") ||
+                     cake__world_has_had_fault(node->trial->world, CAKE__FAULT_DISK, act->span->asked_ns);
     is_unsure |= act->span->is_forwarded && act->verb == CAKE__VERB_FLUSH; /* Other shards may have been flushed. */
     act->fate = is_unsure ? CAKE__MAY_BE : CAKE__IS_REFUSED;
     cake__note_of(node, CAKE__MARK_NONE, "redis %u fails: %.*s", (unsigned)act->number, (int)error->text.len,

@@ -3,6 +3,7 @@
  * of this run of the asked node is behind by at least the age of that write. */
 #include "sim/sim.h"
 #include "sim/store_shards.h"
+#include "sim/waivers.h"
 
 #include <stdio.h>
 
@@ -116,11 +117,13 @@ static const cake__op_t *find_lacking(const cake__trial_node_t *node, const cake
 void cake__check_lag(cake__trial_node_t *node)
 {
     cake__trial_t *trial = node->trial;
-    uint32_t excuses = CAKE_SIM_ALLOC | CAKE_SIM_DISK_ERROR;
+    const bool may_have_refused = cake__world_has_had_fault(trial->world, CAKE__FAULT_ALLOC, 0) ||
+                                  cake__world_has_had_fault(trial->world, CAKE__FAULT_DISK, 0);
     cake_peer_info_t *peers;
     size_t count;
-    bool is_excused = node->id > trial->first_count || trial->plan.has_fetches || (trial->plan.kinds & excuses) != 0;
-    if (is_excused || trial->shards != NULL || trial->is_last_round || !cake__do_levels_hold(trial) ||
+    bool is_excused = node->id > trial->first_count || trial->plan.has_fetches || may_have_refused;
+    if (trial->shards != NULL || trial->is_last_round ||
+        cake__waive(trial, "unchecked-lag", is_excused || !cake__do_levels_hold(trial)) ||
         cake_store_peers(node->store, &peers, &count) != 0)
         return;
     for (size_t i = 0; i < count; i++) {

@@ -3,6 +3,7 @@
 #include "base/number.h"
 #include "sim/sim.h"
 #include "sim/store_shards.h"
+#include "sim/waivers.h"
 #include "storage/storage.h"
 
 #include <stdio.h>
@@ -148,27 +149,29 @@ static bool is_expected(const cake__op_t *op, int err)
     switch (err) {
     case 0:
     case CAKE_ENOTFOUND:
+        return true;
     case CAKE_ENOTENOUGHNODES:
     case CAKE_ECONSISTENCY:
     case CAKE_ENOTJOINED:
     case CAKE_ECLOSED:
     case CAKE_ETIMEDOUT:
-        return true;
+        return cake__accept_error(trial);
     case CAKE_ECONFLICT:
         return op->has_condition;
     case CAKE_EDUPLICATE: /* the first node with an id is refused if the second was taken for it */
-        return trial->replaced != NULL || (trial->plan.kinds & CAKE_SIM_DUPLICATE_ID) != 0;
+        return cake__excuse_error(trial, CAKE__BY_DUPLICATE, op->issued_ns);
     case CAKE_EDRIFT:
-        return (trial->plan.kinds & CAKE_SIM_CLOCK) != 0 || trial->is_failing;
+        return cake__excuse_error(trial, CAKE__BY_CLOCK, op->issued_ns);
     case CAKE_EIO:
     case CAKE_ENOSPC:
-        return (trial->plan.kinds & CAKE_SIM_DISK_ERROR) != 0 || trial->is_failing;
+        return cake__excuse_error(trial, CAKE__BY_DISK, op->issued_ns);
     case CAKE_ENOMEM:
-        return (trial->plan.kinds & CAKE_SIM_ALLOC) != 0;
+        return cake__excuse_error(trial, CAKE__BY_ALLOC, op->issued_ns);
     case CAKE_EBUSY:
-        return trial->plan.pending_bytes != 0 || trial->shards != NULL; /* The request may have come too late. */
+        /* A request to a shard may have come too late. */
+        return (trial->plan.pending_bytes != 0 || trial->shards != NULL) && cake__accept_error(trial);
     case CAKE_EUNCERTAIN:
-        return is_write(op) && !cake__has_run_locally(op);
+        return is_write(op) && !cake__has_run_locally(op) && cake__accept_error(trial);
     default:
         return false;
     }

@@ -79,6 +79,7 @@ typedef struct cake__demand {
     uint32_t number; /* The first request has the number 1. */
     cake__demand_kind_t kind;
     cake__demand_outcome_t outcome;
+    uint64_t sent_ns;
     uint32_t sent_tick;
     uint32_t reply_tick;
     cake__trial_node_t *node;
@@ -245,6 +246,8 @@ void cake__use_large_values(cake__consistent_run_t *run);
 /* consistent_clients.c */
 /* Numbers a copy of the request, which counts as sent from now on. */
 cake__demand_t *cake__demand_new(cake__consistent_run_t *run, cake__trial_node_t *node, cake__demand_t demand);
+/* Returns whether a fault near the request explains that the database was unavailable. */
+bool cake__excuse_outage(const cake__consistent_run_t *run, const cake__demand_t *demand);
 /* Adds one command of the newest request. */
 void cake__pipeline_command(cake__pipeline_t *pipeline, const char *format, ...) CAKE_PRINTF(2, 3);
 cake__answer_t cake__next_answer(cake_slice_t *bytes);

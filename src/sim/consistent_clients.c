@@ -1,5 +1,6 @@
 /* consistent_clients.c sends the requests of the workload (consistent.h) over simulated TCP, and checks each reply. */
 #include "sim/sharded.h"
+#include "sim/waivers.h"
 
 #include <stdarg.h>
 #include <stdio.h>
@@ -323,21 +324,42 @@ static void check_success(cake__consistent_run_t *run, cake__demand_t *demand, c
         demand->kind == CAKE__DEMAND_MOVE ? (uint32_t)answer.number : cake__check_queue_element(run, 0, answer.text);
 }
 
+bool cake__excuse_outage(const cake__consistent_run_t *run, const cake__demand_t *demand)
+{
+    return cake__may_requests_fail(run) && cake__excuse_error(run->trial, CAKE__BY_ANY_FAULT, demand->sent_ns);
+}
+
+static bool contains(cake_slice_t text, const char *words)
+{
+    for (size_t at = 0; at < text.len; at++) {
+        if (has_prefix(cake__slice((const char *)text.data + at, text.len - at), words))
+            return true;
+    }
+    return false;
+}
+
+/* A node that has no memory for a queued command discards the transaction. That EXEC does not go to the leader, so a
+ * node whose store has not joined yet rejects it with LOADING. Lua has its own message. */
+static bool reports_failed_allocation(const cake__demand_t *demand, cake_slice_t error)
+{
+    const bool may_be_exec = demand->replies_before > 0;
+    return has_prefix(error, "OOM ") || contains(error, "not enough memory") ||
+           (may_be_exec && (has_prefix(error, "EXECABORT ") || has_prefix(error, "LOADING ")));
+}
+
 static bool is_error_expected(const cake__consistent_run_t *run, const cake__demand_t *demand, cake_slice_t error)
 {
-    const cake__trial_t *trial = run->trial;
-    if (has_prefix(error, "OOM ") || has_prefix(error, "EXECABORT Transaction discarded because of: OOM "))
-        return run->policy != NULL || (trial->plan.kinds & CAKE_SIM_ALLOC) != 0 ||
-               demand->kind == CAKE__DEMAND_FAILING_SCRIPT;
     if (has_prefix(error, "MISCONF ") || has_prefix(error, "EXECABORT Transaction discarded because of: MISCONF "))
-        return (trial->plan.has_reserve && trial->plan.full_ms != 0) ||
-               (trial->plan.kinds & (CAKE_SIM_CLOCK | CAKE_SIM_DISK_ERROR)) != 0;
+        return cake__excuse_error(run->trial, CAKE__BY_DISK | CAKE__BY_CLOCK, demand->sent_ns);
     if (has_prefix(error, "UNCERTAIN ") || has_prefix(error, "NOREPLICAS "))
-        return cake__may_requests_fail(run);
-    if (demand->kind == CAKE__DEMAND_SPREAD && demand->verb == CAKE__RENAME_TOKEN &&
-        has_prefix(error, "ERR no such key"))
-        return true;
-    return demand->kind == CAKE__DEMAND_FAILING_SCRIPT || (trial->plan.kinds & CAKE_SIM_ALLOC) != 0;
+        return cake__excuse_outage(run, demand);
+    if (demand->kind == CAKE__DEMAND_FAILING_SCRIPT ||
+        (demand->kind == CAKE__DEMAND_SPREAD && demand->verb == CAKE__RENAME_TOKEN &&
+         has_prefix(error, "ERR no such key")))
+        return true; /* The request has asked for this error. */
+    if (contains(error, CAKE__OVER_MAXMEMORY))
+        return cake__waive(run->trial, "error-over-maxmemory", run->policy != NULL);
+    return reports_failed_allocation(demand, error) && cake__excuse_error(run->trial, CAKE__BY_ALLOC, demand->sent_ns);
 }
 
 /* In a sharded database, only the commands on one slot keep their order. */
@@ -363,9 +385,11 @@ static void check_reply(cake__pipeline_t *pipeline, cake__demand_t *demand, cake
     demand->reply_tick = ++run->ticks;
     if (answer.kind == '-') {
         demand->outcome = has_prefix(answer.text, "UNCERTAIN ") ? CAKE__DEMAND_UNCERTAIN : CAKE__DEMAND_REJECTED;
-        (void)cake__demand_require(run, demand->number,
-                                   pipeline->node->is_out_of_service || is_error_expected(run, demand, answer.text),
-                                   "has failed unexpectedly");
+        (void)cake__demand_require(
+            run, demand->number,
+            is_error_expected(run, demand, answer.text) ||
+                cake__waive(run->trial, "error-on-removed-node", pipeline->node->is_out_of_service),
+            "has failed unexpectedly");
     } else if (demand->kind == CAKE__DEMAND_MULTI && is_null(answer)) {
         demand->outcome = CAKE__DEMAND_REJECTED;
     } else {
@@ -526,6 +550,7 @@ cake__demand_t *cake__demand_new(cake__consistent_run_t *run, cake__trial_node_t
 {
     CAKE_ASSERT(run->demand_count < CAKE__DEMANDS_MAX);
     demand.number = run->demand_count++;
+    demand.sent_ns = cake__world_now_ns(run->trial->world);
     demand.sent_tick = ++run->ticks;
     demand.node = node;
     demand.starts = node->starts;

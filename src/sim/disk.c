@@ -11,6 +11,7 @@
  * have every row that it had said was written. */
 #include "sim/groups.h"
 #include "sim/store_shards.h"
+#include "sim/waivers.h"
 #include "storage/storage.h"
 #include "store/documents/keyspace.h"
 
@@ -263,6 +264,8 @@ static int disk_write(cake_storage_t *storage, const cake_batch_t *batch)
     int err = write_or_refuse(disk, batch);
     for (size_t i = 0; err == CAKE_ENOSPC && i < batch->write_count; i++)
         cake__note_full_disk(disk->trial, &batch->writes[i]);
+    if (err != 0)
+        cake__world_record_fault(disk->trial->world, CAKE__FAULT_DISK);
     disk->is_refusing[batch->lane] = err != 0;
     disk->batches[batch->lane] += err == 0;
     return err;
@@ -286,6 +289,7 @@ static int read_error(cake__disk_t *disk)
         !cake__chance(trial, CAKE__TRIAL_DRAW_DISK, trial->plan.read_error_rate))
         return 0;
     trial->result->disk_errors++;
+    cake__world_record_fault(trial->world, CAKE__FAULT_DISK);
     cake__note_of(disk->node, CAKE__MARK_EVENT, "a read fails");
     return CAKE_EIO;
 }

@@ -14,6 +14,7 @@
  * see. */
 #include "disk/copy.h"
 #include "sim/sim.h"
+#include "sim/waivers.h"
 
 #include <sqlite3.h>
 #include <stdio.h>
@@ -166,6 +167,7 @@ static bool fails(cake__files_t *files, double rate, const char *what, const cha
     if (trial->disks_hold || !files->disk->may_fail || !cake__chance(trial, CAKE__TRIAL_DRAW_DISK, rate))
         return false;
     trial->result->disk_errors++;
+    cake__world_record_fault(trial->world, CAKE__FAULT_DISK);
     const char *slash = strrchr(path, '/');
     cake__note_of(files->disk->node, CAKE__MARK_EVENT, "%s %s fails", what, slash != NULL ? slash + 1 : path);
     return true;

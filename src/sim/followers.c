@@ -4,6 +4,7 @@
  * older than what it knows, nothing twice, and in the end it knows just what the disk has. */
 #include "sim/sim.h"
 #include "sim/store_shards.h"
+#include "sim/waivers.h"
 
 #include <stdio.h>
 
@@ -68,7 +69,8 @@ static void on_change(void *arg, const cake_change_t *change)
                 follower->node->id, (unsigned long long)follower->known[key].stamp, (unsigned)key,
                 (unsigned long long)change->timestamp);
         if (op != CAKE__OP_NONE && follower->known[key].op == op && follower->known[key].stamp == change->timestamp &&
-            (trial->plan.kinds & CAKE_SIM_ALLOC) == 0)
+            !cake__waive(trial, "unchecked-repeated-change",
+                         cake__world_has_had_fault(trial->world, CAKE__FAULT_ALLOC, 0)))
             cake__violation(trial, "watch", "the watch on node %u reported operation %u twice", follower->node->id,
                             (unsigned)op);
         follower->known[key] = (struct known){op, change->timestamp};

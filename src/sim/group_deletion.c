@@ -4,6 +4,7 @@
  * incarnation therefore has its own token. A token is *dead* once a deletion or a different token has followed it in
  * real time. A request must never return a token that was dead when the request began. */
 #include "sim/groups.h"
+#include "sim/waivers.h"
 
 #include <inttypes.h>
 
@@ -83,7 +84,7 @@ const cake_machine_t cake__deletion_machine = {.size = sizeof(cake_machine_t),
 static void require_of(const token_request_t *request, bool holds, const char *problem)
 {
     cake__trial_t *trial = request->run->trial;
-    if (!holds && !cake__may_groups_form_twice(trial))
+    if (!holds && !cake__waive_second_group(trial))
         cake__violation(trial, "history", "request %" PRIu64 " of group " GROUP_NAME " %s", request->number, problem);
 }
 

@@ -9,6 +9,7 @@
  * check linearizability in constant time per request. */
 #include "group/wire.h"
 #include "sim/groups.h"
+#include "sim/waivers.h"
 
 #include <inttypes.h>
 #include <stdio.h>
@@ -17,7 +18,6 @@
 #define BLOCK_WORDS    512u /* Commands and snapshots are padded with blocks of this many 64-bit words. */
 #define COMMAND_BYTES  (96u << 10)
 #define WAL_BYTES_MAX  (8u << 20)
-#define RECOVERY_NS    (15 * CAKE__SECOND_NS) /* Requests may still fail for this long after the faults. */
 #define FINAL_ROUND_NS (15 * CAKE__SECOND_NS)
 
 typedef struct chain_run chain_run_t;
@@ -61,6 +61,7 @@ typedef struct chain_request {
     cake__trial_node_t *node;
     uint32_t starts; /* This number identifies the process of the node. */
     uint64_t number;
+    uint64_t sent_ns;
     uint64_t checksum;
     uint64_t floor;    /* This was group->returned at the time of the call. */
     uint64_t position; /* This is the command's position in the history, or 0. */
@@ -92,7 +93,8 @@ static uint64_t draw_below(const chain_run_t *run, uint64_t bound)
 /* Reports a violation unless `holds` is true. The message consists of the subject, its number and the problem. */
 static bool require(const chain_group_t *group, bool holds, const char *subject, uint64_t number, const char *problem)
 {
-    if (!holds && !group->is_rescued && !cake__may_groups_form_twice(group->run->trial))
+    if (!holds && !cake__waive(group->run->trial, "unchecked-rescued-group", group->is_rescued) &&
+        !cake__waive_second_group(group->run->trial))
         cake__violation(group->run->trial, "history", "%s %" PRIu64 " of group %s %s", subject, number, group->name,
                         problem);
     return holds;
@@ -247,7 +249,7 @@ static const cake_machine_t kinds[] = {
 static bool must_succeed(const cake__trial_t *trial)
 {
     return trial->plan.kinds == 0 ||
-           (!trial->is_chaotic && cake__world_now_ns(trial->world) >= trial->calm_since_ns + RECOVERY_NS);
+           (!trial->is_chaotic && cake__world_now_ns(trial->world) >= trial->calm_since_ns + CAKE__RECOVERY_NS);
 }
 
 static void check_result(const chain_request_t *request, cake_slice_t bytes)
@@ -266,13 +268,15 @@ static void check_result(const chain_request_t *request, cake_slice_t bytes)
 static bool is_error_explained(const chain_request_t *request, int err)
 {
     const cake__trial_t *trial = request->node->trial;
-    if (cake__may_groups_form_twice(trial))
+    if (cake__waive_second_group(trial))
         return true;
     if (request->must_succeed) /* A rescue may have lost the node's session. */
-        return request->group->is_rescued && err == CAKE_EUNCERTAIN;
-    return err == CAKE_ENOTENOUGHNODES || (err == CAKE_EUNCERTAIN && !request->is_query) ||
-           (err == CAKE_ECLOSED && request->node->state != CAKE__IS_UP) ||
-           (err == CAKE_ENOMEM && (trial->plan.kinds & CAKE_SIM_ALLOC) != 0);
+        return cake__waive(trial, "unchecked-rescued-group", request->group->is_rescued && err == CAKE_EUNCERTAIN);
+    if (err == CAKE_ENOTENOUGHNODES || (err == CAKE_EUNCERTAIN && !request->is_query))
+        return cake__excuse_error(trial, CAKE__BY_ANY_FAULT, request->sent_ns);
+    if (err == CAKE_ECLOSED)
+        return request->node->state != CAKE__IS_UP && cake__excuse_error(trial, CAKE__BY_HOST, request->sent_ns);
+    return err == CAKE_ENOMEM && cake__excuse_error(trial, CAKE__BY_ALLOC, request->sent_ns);
 }
 
 static void finish_request(chain_request_t *request, chain_outcome_t outcome)
@@ -349,6 +353,7 @@ static void send_request(chain_group_t *group, cake__trial_node_t *node, bool is
                                  .starts = node->starts,
                                  .number = number,
                                  .checksum = cake__group_checksum(cake__slice(run->command, len), 0),
+                                 .sent_ns = cake__world_now_ns(run->trial->world),
                                  .floor = group->returned,
                                  .is_query = is_query,
                                  .must_succeed = must_succeed(run->trial)};

@@ -58,6 +58,7 @@ typedef enum cake__fate {
 typedef struct cake__span {
     uint16_t node_id;
     uint32_t starts;          /* The node had started this often when the request was sent. */
+    uint64_t asked_ns;        /* The request was sent at this virtual time. */
     uint64_t asked, ended;    /* Both are numbers of the workload's events. `ended` is 0 while an act may still run. */
     cake_hlc_t least, most;   /* The timestamps of the acts are in this range. */
     uint64_t from_ms, to_ms;  /* An expiry time below this range has passed for the node, and one above it has not. */

@@ -7,6 +7,7 @@
  *                         the end, after a row of the storage was erased: that row has to be found and mended. */
 #include "sim/sim.h"
 #include "sim/store_shards.h"
+#include "sim/waivers.h"
 
 #include <stdio.h>
 
@@ -80,7 +81,7 @@ void cake__node_up_and_wait(cake__trial_node_t *node)
         if (err == 0)
             check_waited(node, &expected);
         else if (err != CAKE_ETIMEDOUT && err != CAKE_ECLOSED && !is_refused &&
-                 (trial->plan.kinds & CAKE_SIM_ALLOC) == 0)
+                 (err != CAKE_ENOMEM || !cake__excuse_error(trial, CAKE__BY_ALLOC, node->started_ns)))
             cake__violation(trial, "answers", "waiting for other nodes failed with %s", cake_err_name(err));
     }
     cake__free(&cake__libc_alloc, expected.had);

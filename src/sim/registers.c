@@ -5,6 +5,7 @@
 #include "register/chores.h"
 #include "sim/groups.h"
 #include "sim/store_shards.h"
+#include "sim/waivers.h"
 
 #include <inttypes.h>
 #include <stdio.h>
@@ -35,20 +36,20 @@ static bool is_answer(const cake__wish_t *wish, int err)
 static bool is_explained(const cake__wish_t *wish, const cake__trial_node_t *node, int err)
 {
     const cake__trial_t *trial = wish->history->trial;
-    const uint32_t kinds = trial->plan.kinds;
     switch (err) {
     case CAKE_EUNCERTAIN:
-        return !cake__is_reading(wish);
+        return !cake__is_reading(wish) && cake__accept_error(trial);
     case CAKE_ENOTENOUGHNODES:
     case CAKE_ECLOSED:
-        return true;
+        return cake__accept_error(trial);
     case CAKE_ENOMEM:
-        return (kinds & CAKE_SIM_ALLOC) != 0;
+        return cake__excuse_error(trial, CAKE__BY_ALLOC, wish->began_ns);
     case CAKE_EDRIFT:
-        return (kinds & CAKE_SIM_CLOCK) != 0 || trial->scenes != NULL;
+        return cake__excuse_error(trial, CAKE__BY_CLOCK, wish->began_ns);
     case CAKE_EDUPLICATE:
-        return (kinds & CAKE_SIM_DUPLICATE_ID) != 0 || trial->replaced != NULL ||
-               trial->nodes[node->id - 1]->is_out_of_service || trial->registers->acceptors.has_two_sets;
+        return cake__excuse_error(trial, CAKE__BY_DUPLICATE, wish->began_ns) ||
+               cake__waive(trial, "error-on-removed-node", trial->nodes[node->id - 1]->is_out_of_service) ||
+               cake__waive(trial, "error-with-two-acceptor-sets", trial->registers->acceptors.has_two_sets);
     default:
         return false;
     }
@@ -321,7 +322,7 @@ void cake__check_registers(cake__trial_t *trial)
     const struct cake__trial_registers *all = trial->registers;
     for (size_t i = 0; i < all->count; i++) {
         const cake__history_t *history = all->histories[i];
-        if (history->is_void)
+        if (cake__waive(trial, "unchecked-register-history", history->is_void))
             continue;
         cake__check_history(history);
         for (const cake__wish_t *wish = history->wishes; wish < history->wishes + history->count; wish++) {

@@ -3,6 +3,7 @@
  * An append takes two requests. The first one reads the logs that are strings, and the second one writes longer values
  * on condition that the versions are unchanged. The checker treats both as transactions of a Redis client. */
 #include "sim/sharded.h"
+#include "sim/waivers.h"
 
 #include <datacake/consistent.h>
 
@@ -26,9 +27,12 @@ static bool note_result(cake__demand_t *demand, int err)
                       : err == CAKE_EUNCERTAIN ? CAKE__DEMAND_UNCERTAIN
                                                : CAKE__DEMAND_REJECTED;
     const bool is_invalid = err == CAKE_EINVAL || err == CAKE_ECORRUPT;
-    const bool is_regular = err == 0 || err == CAKE_ECONFLICT || (err == CAKE_ENOSPC && run->policy != NULL);
-    (void)cake__demand_require(run, demand->number, is_regular || (!is_invalid && cake__may_requests_fail(run)),
-                               "has failed unexpectedly");
+    const bool is_regular = err == 0 || err == CAKE_ECONFLICT ||
+                            cake__waive(run->trial, "error-over-maxmemory", err == CAKE_ENOSPC && run->policy != NULL);
+    const bool is_excused = !is_regular && !is_invalid &&
+                            (err == CAKE_ENOMEM ? cake__excuse_error(run->trial, CAKE__BY_ALLOC, demand->sent_ns)
+                                                : cake__excuse_outage(run, demand));
+    (void)cake__demand_require(run, demand->number, is_regular || is_excused, "has failed unexpectedly");
     return err == 0;
 }
 

@@ -32,6 +32,7 @@ void cake__span_begin(cake__span_t *span, const cake__trial_node_t *node, uint64
 {
     *span = (cake__span_t){.node_id = node->id,
                            .starts = node->starts,
+                           .asked_ns = cake__world_now_ns(node->trial->world),
                            .asked = event,
                            .least = cake_clock_last(cake_node_clock(node->node)) + 1,
                            .most = UINT64_MAX,

@@ -2,6 +2,7 @@
  * canceled. Checker "streams": what comes back is what was sent, in order. Each call ends once and in its time, and
  * nothing comes after that. If it ends well, all has come back. */
 #include "sim/sim.h"
+#include "sim/waivers.h"
 
 #include <stdio.h>
 #include <stdlib.h>
@@ -163,9 +164,9 @@ static bool is_expected(const cake__streaming_t *streaming, int err)
     case CAKE_ECLOSED:
     case CAKE_EUNAVAILABLE:
     case CAKE_EBUSY:
-        return true;
+        return cake__accept_error(streaming->trial);
     default:
-        return err == CAKE_ENOMEM && (streaming->trial->plan.kinds & CAKE_SIM_ALLOC) != 0;
+        return err == CAKE_ENOMEM && cake__excuse_error(streaming->trial, CAKE__BY_ALLOC, streaming->asked_ns);
     }
 }
 

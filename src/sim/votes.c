@@ -4,6 +4,7 @@
 #include "group/wal.h"
 #include "sim/groups.h"
 #include "sim/registers.h"
+#include "sim/waivers.h"
 #include "storage/copy.h"
 #include "storage/space.h"
 
@@ -19,6 +20,8 @@ static bool fails(const cake__votes_t *votes, double rate)
     cake__trial_t *trial = votes->disk->trial;
     bool does = !trial->disks_hold && votes->disk->may_fail && cake__chance(trial, CAKE__TRIAL_DRAW_REGISTERS, rate);
     trial->result->disk_errors += does;
+    if (does)
+        cake__world_record_fault(trial->world, CAKE__FAULT_DISK);
     return does;
 }
 
@@ -57,6 +60,8 @@ static int votes_write(cake_storage_t *storage, const cake_batch_t *batch)
         cake__trial_groups_visit(votes->disk->node);
     for (size_t i = 0; votes == votes->disk->votes && i < batch->write_count; i++)
         check_lease(trial, batch->writes[i].value);
+    if (votes->disk->is_full)
+        cake__world_record_fault(trial->world, CAKE__FAULT_DISK);
     if (votes->disk->is_full && !has_reserve(votes))
         return CAKE_ENOSPC;
     if (!fails(votes, trial->plan.write_error_rate)) {
@@ -132,6 +137,8 @@ static int votes_metas(cake_storage_t *storage, unsigned lane, cake_slice_t pref
                                  .total_bytes = DISK_BYTES,
                                  .free_bytes = votes->disk->is_full ? 0 : DISK_BYTES / 2,
                                  .path = "disk"};
+    if (votes->disk->is_full)
+        cake__world_record_fault(votes->disk->trial->world, CAKE__FAULT_DISK);
     if (has_reserve(votes) && cake__space_is_asked(prefix))
         return cake__space_answer(&space, fn, arg);
     cake_storage_t *kept = to_read(storage);

@@ -11,6 +11,7 @@ static bool allocation_fails(cake__host_t *host)
     bool fails = cake__sim_happens(host->world, CAKE__DRAW_ALLOC, host->world->options.faults.alloc_fail_rate);
     if (host->fail_in > 0 && --host->fail_in == 0) {
         host->fail_in = host->fail_all_after ? 1 : 0;
+        cake__world_record_fault(host->world, CAKE__FAULT_ALLOC);
         fails = true;
     }
     host->heap.failed += fails;
@@ -107,6 +108,7 @@ static uint64_t wall_ms(cake_env_t *env)
 
 void cake__host_jump_clock(cake__host_t *host, int64_t by_ms)
 {
+    cake__world_record_fault(host->world, CAKE__FAULT_CLOCK);
     host->wall_offset_ms += by_ms;
 }
 
@@ -119,6 +121,8 @@ void cake__host_drift_clock(cake__host_t *host, int64_t ppm)
 
 void cake__host_mend_clock(cake__host_t *host)
 {
+    if (host->wall_offset_ms != 0 || host->drift_ppm != 0)
+        cake__world_record_fault(host->world, CAKE__FAULT_CLOCK);
     host->wall_offset_ms = host->drift_ppm = 0;
     host->drift_since_ns = host->world->now_ns;
 }
@@ -209,6 +213,7 @@ cake_env_t *cake__host_start(cake__host_t *host)
     env->last_post = &env->first_post;
     cake__list_init(&env->listeners);
     cake__list_init(&env->sockets);
+    cake__world_record_fault(world, CAKE__FAULT_HOST);
     host->incarnation++;
     host->env = env;
     host->is_silent = host->is_paused = false;
@@ -220,6 +225,7 @@ cake_env_t *cake__host_start(cake__host_t *host)
 /* The process is gone: its events will be dropped, since they carry the incarnation of before. */
 static void end_process(cake__host_t *host)
 {
+    cake__world_record_fault(host->world, CAKE__FAULT_HOST);
     cake__free(host->world->alloc, host->env);
     host->env = NULL;
     host->incarnation++;
@@ -267,12 +273,14 @@ void cake__host_pause(cake__host_t *host)
 
 void cake__host_resume(cake__host_t *host)
 {
+    cake__world_record_fault(host->world, CAKE__FAULT_HOST);
     host->is_paused = false;
     cake__sim_wake(host);
 }
 
 void cake__host_slow(cake__host_t *host, uint64_t event_cost_ns)
 {
+    cake__world_record_fault(host->world, CAKE__FAULT_HOST);
     host->event_cost_ns = event_cost_ns;
 }
 

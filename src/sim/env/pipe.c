@@ -158,6 +158,8 @@ static bool path_is_dead(cake__pipe_t *pipe, const cake__flight_t *flight)
     cake__world_t *world = pipe->connection->world;
     bool has_holes = world->options.faults.black_hole_rate > 0; /* one that was not reached before they ended is none */
     pipe->is_black |= has_holes && pipe->sent_bytes + flight->bytes > pipe->black_hole_after;
+    if (pipe->is_black)
+        cake__world_record_fault(pipe->connection->world, CAKE__FAULT_NETWORK);
     return cake__sim_is_cut(host_from(pipe), host_to(pipe)) || host_to(pipe)->is_silent || pipe->is_black;
 }
 

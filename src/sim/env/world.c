@@ -294,7 +294,10 @@ void cake__world_at(cake__world_t *world, uint64_t at_ns, cake_event_fn fn, void
 
 bool cake__sim_happens(cake__world_t *world, cake__draw_t draw, double rate)
 {
-    return rate > 0 && cake__random_unit(&world->draws[draw]) < rate;
+    const bool happens = rate > 0 && cake__random_unit(&world->draws[draw]) < rate;
+    if (happens)
+        cake__sim_record_draw(world, draw);
+    return happens;
 }
 
 uint64_t cake__sim_between(cake__world_t *world, cake__draw_t draw, uint64_t least, uint64_t most)
@@ -364,6 +367,8 @@ void cake__sim_wake_pipes(cake__world_t *world)
 
 void cake__world_cut(cake__world_t *world, uint32_t from, uint32_t to, bool is_cut)
 {
+    if (cake__sim_link(world, from, to)->is_cut)
+        cake__world_record_fault(world, CAKE__FAULT_NETWORK);
     cake__sim_link(world, from, to)->is_cut = is_cut;
     if (!is_cut)
         cake__sim_wake_pipes(world);
@@ -377,11 +382,14 @@ void cake__world_cut_both(cake__world_t *world, uint32_t a, uint32_t b, bool is_
 
 void cake__world_slow_link(cake__world_t *world, uint32_t from, uint32_t to, uint64_t extra_latency_ns)
 {
+    cake__world_record_fault(world, CAKE__FAULT_NETWORK);
     cake__sim_link(world, from, to)->extra_latency_ns = extra_latency_ns;
 }
 
 void cake__world_heal(cake__world_t *world)
 {
+    if (cake__sim_has_broken_link(world))
+        cake__world_record_fault(world, CAKE__FAULT_NETWORK);
     if (world->links != NULL)
         memset(world->links, 0, (size_t)world->link_stride * world->link_stride * sizeof *world->links);
     cake__sim_wake_pipes(world);

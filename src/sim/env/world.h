@@ -14,6 +14,7 @@
 #include "base/list.h"
 #include "base/random.h"
 #include "env/schedule.h"
+#include "sim/env/faults.h"
 #include "sim/env/simenv.h"
 
 /* Kind, handler. Events of the net have no host: they happen whether or not a host can run. */
@@ -113,6 +114,7 @@ struct cake__world {
     bool in_lane;          /* it is work of a lane, not the loop */
     cake__list_t connections;
     cake__random_t draws[CAKE__DRAW_COUNT];
+    uint64_t fault_ends_ns[CAKE__FAULT_CLASSES]; /* All recorded faults of the class have happened before this time. */
 };
 
 typedef struct cake__simenv {
@@ -258,6 +260,12 @@ static inline bool cake__sim_is_limited(const cake__host_t *from, const cake__ho
 uint64_t cake__sim_pass_lines(cake__host_t *from, cake__host_t *to, uint64_t at_ns, size_t bytes);
 void cake__sim_wake_pipes(cake__world_t *world); /* paths may work again */
 void cake__sim_run_call(cake__world_t *world, cake__host_t *host, void *object);
+
+/* ---- faults.c ---- */
+
+/* Records the fault, if any, that this draw has just caused. */
+void cake__sim_record_draw(cake__world_t *world, cake__draw_t draw);
+bool cake__sim_has_broken_link(const cake__world_t *world);
 
 /* ---- host.c ---- */
 

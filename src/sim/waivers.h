@@ -1,0 +1,46 @@
+/* waivers.h: the one way in which a checker accepts an error or skips a comparison.
+ *
+ * Each such exception is a *waiver*. A run reports its waivers to options.waived, `datacake sim` prints their numbers,
+ * and tests/sim_waivers_test.py fails if a number exceeds its limit. A checker therefore cannot become blind unnoticed.
+ *
+ * An error needs a *cause*, which is a fault that has happened near the request. The kinds of faults that the plan has
+ * enabled excuse nothing. */
+#ifndef CAKE_SIM_WAIVERS_H
+#define CAKE_SIM_WAIVERS_H
+
+#include "sim/env/faults.h"
+#include "sim/sim.h"
+
+/* A request may fail if it starts within this time after a fault. */
+#define CAKE__RECOVERY_NS (15 * CAKE__SECOND_NS)
+
+typedef enum cake__cause {
+    CAKE__BY_HOST = 1 << CAKE__FAULT_HOST,
+    CAKE__BY_NETWORK = 1 << CAKE__FAULT_NETWORK,
+    CAKE__BY_DISK = 1 << CAKE__FAULT_DISK,
+    CAKE__BY_CLOCK = 1 << CAKE__FAULT_CLOCK,
+    CAKE__BY_ALLOC = 1 << CAKE__FAULT_ALLOC,
+    /* Once one of the remaining faults has happened, it lasts for the rest of the run. */
+    CAKE__BY_DELAY = 1 << CAKE__FAULT_CLASSES,    /* The links have a high latency. */
+    CAKE__BY_DUPLICATE = CAKE__BY_DELAY << 1,     /* Two processes have had the same node ID. */
+    CAKE__BY_LOST_DATA = CAKE__BY_DUPLICATE << 1, /* A disk or the registers are lost, or a node was removed. */
+    CAKE__BY_ANY_FAULT = (CAKE__BY_LOST_DATA << 1) - 1,
+} cake__cause_t;
+
+/* Returns whether one of these causes explains an error of a request that was sent at sent_ns, and counts a waiver with
+ * the name of that cause. */
+bool cake__excuse_error(const cake__trial_t *trial, unsigned causes, uint64_t sent_ns);
+
+/* Counts a waiver with this name if `applies` is true, and returns `applies`. The name must be a string literal. */
+bool cake__waive(const cake__trial_t *trial, const char *name, bool applies);
+
+/* Counts a waiver and returns true if lost registers and lost replicas may have let a group form a second time. */
+bool cake__waive_second_group(const cake__trial_t *trial);
+
+/* Counts an error that the checker accepts at any time, and returns true. */
+static inline bool cake__accept_error(const cake__trial_t *trial)
+{
+    return cake__waive(trial, "error-always-allowed", true);
+}
+
+#endif
