@@ -72,6 +72,12 @@ static const flag_t flags[] = {
 #define JOBS_MAX        256u
 #define SHRINK_RUNS_MAX 600u
 #define LIMIT_S         300u
+#define WAIVER_NAMES    64u
+
+typedef struct waiver_count {
+    const char *name;
+    uint64_t count;
+} waiver_count_t;
 
 typedef struct campaign {
     const args_t *args;
@@ -84,6 +90,8 @@ typedef struct campaign {
     progress_t progress;
     uint64_t next, done, failures, events, writes_acked, crashes, partitions, virtual_ms;
     uint64_t register_calls, acceptor_changes, rescues;
+    waiver_count_t waivers[WAIVER_NAMES]; /* The array is sorted by name. */
+    size_t waiver_count;
 } campaign_t;
 
 /* The seed of each thread, for the last words of a run that does not come to its end. */
@@ -132,6 +140,32 @@ static bool start_limit(uint64_t limit_s, timer_t *timer)
 static void note_seed(void *arg, uint64_t seed)
 {
     running_seed = seed;
+}
+
+static void count_waiver(void *arg, const char *name)
+{
+    campaign_t *campaign = arg;
+    waiver_count_t *waivers = campaign->waivers;
+    size_t at = 0;
+    pthread_mutex_lock(&campaign->lock);
+    while (at < campaign->waiver_count && strcmp(waivers[at].name, name) < 0)
+        at++;
+    if (at < campaign->waiver_count && strcmp(waivers[at].name, name) == 0) {
+        waivers[at].count++;
+    } else if (campaign->waiver_count < WAIVER_NAMES) {
+        memmove(waivers + at + 1, waivers + at, (campaign->waiver_count++ - at) * sizeof(*waivers));
+        waivers[at] = (waiver_count_t){name, 1};
+    }
+    pthread_mutex_unlock(&campaign->lock);
+}
+
+static void print_waivers(const campaign_t *campaign)
+{
+    printf("waivers:%s", campaign->waiver_count == 0 ? " none" : "");
+    for (size_t i = 0; i < campaign->waiver_count; i++)
+        printf("%s %llu %s", i == 0 ? "" : ",", (unsigned long long)campaign->waivers[i].count,
+               campaign->waivers[i].name);
+    printf("\n");
 }
 
 static int note_result(void *arg, const cake_sim_result_t *result)
@@ -242,12 +276,10 @@ static int run_campaign(campaign_t *campaign)
     if (progress_start(&campaign->progress, args_value(campaign->args, "progress", NULL), "sim", campaign->count) != 0)
         return fail(campaign->args, EXIT_USAGE, "--progress must be bar, lines or none");
     campaign->progress.unit = "seeds";
-    pthread_mutex_init(&campaign->lock, NULL);
     while (started < campaign->jobs && pthread_create(&threads[started], NULL, run_seeds, campaign) == 0)
         started++;
     for (uint64_t i = 0; i < started; i++)
         pthread_join(threads[i], NULL);
-    pthread_mutex_destroy(&campaign->lock);
     if (started == 0)
         return fail(campaign->args, EXIT_OTHER, "cannot start a thread");
     progress_clear(&campaign->progress);
@@ -255,6 +287,7 @@ static int run_campaign(campaign_t *campaign)
         return fail(campaign->args, EXIT_OTHER,
                     "cannot run a simulation with these options; reduce --seconds or --writes");
     double spent_s = (double)(monotonic_ms() - campaign->progress.started_ms) / 1000;
+    print_waivers(campaign);
     printf(
         "%llu seeds from %llu, %llu failed, in %.1f s (%.0f seeds per minute): %llu events, %.1f virtual hours, %llu "
         "writes acknowledged, %llu crashes, %llu partitions, %llu calls of registers, %llu changes of acceptors, %llu "
@@ -300,6 +333,10 @@ static void print_result(const cake_sim_result_t *result)
         (unsigned long long)result->sessions, (unsigned long long)result->repairs,
         (unsigned long long)result->tombstones_purged, (unsigned long long)result->fetches,
         (unsigned long long)(result->peak_heap_bytes >> 10));
+}
+
+static void print_verdict(const cake_sim_result_t *result)
+{
     printf("%s%s\n", result->ok ? "passed" : "FAILED: ", result->violation);
 }
 
@@ -340,16 +377,21 @@ static int run_one(campaign_t *campaign, uint64_t seed)
     note_seed(NULL, seed);
     int err = cake_sim_run(seed, &campaign->options, result);
     int status = err != 0 || !result->ok ? EXIT_OTHER : EXIT_DONE;
-    if (err != 0)
+    campaign->options.waived = NULL;
+    if (err != 0) {
         fail(campaign->args, EXIT_OTHER, "cannot run the simulation: %s", cake_strerror(err));
-    else
+    } else {
         print_result(result);
+        print_waivers(campaign);
+        print_verdict(result);
+    }
     if (err == 0 && !result->ok && args_has(campaign->args, "shrink")) {
         campaign->options.trace = NULL;
         unsigned runs = cake_sim_shrink(seed, &campaign->options, result, SHRINK_RUNS_MAX);
         printf("after %u runs:\n", runs);
         print_options(&campaign->options, result->seed);
         print_result(result);
+        print_verdict(result);
     }
     if (err == 0 && draw(campaign, result->seed) != 0)
         status = EXIT_OTHER;
@@ -529,7 +571,12 @@ static int run(const args_t *args)
     if (args_has(args, "members"))
         return run_members(args, args_has(args, "seed") ? seed : campaign.from,
                            args_has(args, "seeds") ? campaign.count : 1);
-    return args_has(args, "seed") ? run_one(&campaign, seed) : run_campaign(&campaign);
+    campaign.options.waived = count_waiver;
+    campaign.options.waived_arg = &campaign;
+    pthread_mutex_init(&campaign.lock, NULL);
+    const int status = args_has(args, "seed") ? run_one(&campaign, seed) : run_campaign(&campaign);
+    pthread_mutex_destroy(&campaign.lock);
+    return status;
 }
 
 const command_t sim_command = {

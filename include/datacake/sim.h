@@ -99,6 +99,10 @@ typedef struct cake_sim_options {
     uint32_t steps;                           /* (200) of the workload's clients */
     cake_sim_storage_t storage;               /* (drawn: SQLite in one run of 16) unless the workload brings its own */
     bool no_registers;                        /* nodes have none; a workload has them only with machines */
+    /* This callback runs whenever a checker accepts an error or skips a comparison. The name is a static string that
+     * gives the reason, and may change between versions. Default: no callback. */
+    void (*waived)(void *arg, const char *name);
+    void *waived_arg;
 } cake_sim_options_t;
 
 #define CAKE_SIM_OPTIONS_INIT CAKE_SIZED(cake_sim_options_t)

@@ -1,12 +1,12 @@
 /* consistent_workload.c has the hooks of the workload for consistent Redis databases. See consistent.h. */
 #include "sim/sharded.h"
+#include "sim/waivers.h"
 
 #include "group/peers.h"
 #include "resp/modes/consistent/runner.h"
 
 #include <stdio.h>
 
-#define RECOVERY_NS             (15 * CAKE__SECOND_NS) /* Requests may still fail for this long after the faults. */
 #define POLL_NS                 (CAKE__SECOND_NS / 2)
 #define ENTRY_DIVISOR           2048u                 /* A log entry then has at most 223 KiB. */
 #define SMALL_ENTRY_STEPS_MAX   400u                  /* The replies of a longer run could fill such an entry. */
@@ -208,7 +208,7 @@ static void send_burst(void *arg, cake_sim_t *sim, uint16_t node_id, cake_node_t
 
 bool cake__has_recovered(const cake__consistent_run_t *run)
 {
-    return cake__world_now_ns(run->trial->world) >= run->trial->calm_since_ns + RECOVERY_NS;
+    return cake__world_now_ns(run->trial->world) >= run->trial->calm_since_ns + CAKE__RECOVERY_NS;
 }
 
 void cake__require_success(cake__consistent_run_t *run, cake__trial_node_t *node, cake__demand_t demand)
@@ -247,7 +247,7 @@ static void require_progress(cake__consistent_run_t *run)
 static const cake__dataset_t *await_agreement(cake__consistent_run_t *run)
 {
     const cake__dataset_t *dataset = NULL;
-    for (uint64_t waited_ns = 0; dataset == NULL && waited_ns < RECOVERY_NS; waited_ns += 2 * POLL_NS) {
+    for (uint64_t waited_ns = 0; dataset == NULL && waited_ns < CAKE__RECOVERY_NS; waited_ns += 2 * POLL_NS) {
         cake__world_run_for(run->trial->world, 2 * POLL_NS);
         cake__check_datasets(run);
         dataset = cake__agreed_dataset(run);
@@ -289,6 +289,7 @@ static bool repair_damage(cake__consistent_run_t *run)
     if (!cake__is_any_group_lost(trial))
         return true;
     if (run->sharded != NULL) { /* A rescue of one shard can leave a transaction half applied. */
+        (void)cake__waive(trial, "unchecked-final-state", true);
         cake__note(trial, "a group has lost its majority, so the final state is not checked");
         return false;
     }

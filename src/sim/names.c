@@ -2,6 +2,7 @@
  * name, and nothing older than what it was shown before. In the end all are shown the last value, or none if it was
  * taken back or its node has started again. */
 #include "sim/sim.h"
+#include "sim/waivers.h"
 
 #include <stdio.h>
 
@@ -36,7 +37,8 @@ static void publish(cake__trial_node_t *node)
         node->published[name] = number;
     else if (err == CAKE_ENOTFOUND && is_taken_back && node->published[name] == 0)
         return;
-    else if (err != CAKE_ECLOSED && (err != CAKE_ENOMEM || (trial->plan.kinds & CAKE_SIM_ALLOC) == 0))
+    else if (err != CAKE_ECLOSED &&
+             (err != CAKE_ENOMEM || !cake__excuse_error(trial, CAKE__BY_ALLOC, cake__world_now_ns(trial->world))))
         cake__violation(trial, "published", "node %u cannot publish: %s", node->id, cake_err_name(err));
 }
 
