@@ -3,44 +3,50 @@
 
 #include "backup/archive.h"
 #include "client/ask.h"
+#include "client/members.h"
 #include "common/progress.h"
 
 #include <stdio.h>
 
 #define LOAD_TIMEOUT_MS (UINT64_C(7) * 24 * 3600 * 1000) /* The node limits each of its waits. */
 
+static void print_outcome(const args_t *args, const response_t *response)
+{
+    json_t *answer = json_loadb(response->body.data, response->body.len, 0, NULL);
+    if (args_has(args, "json"))
+        fwrite(response->body.data, 1, response->body.len, stdout);
+    else
+        puts(text_of(answer, "message"));
+    json_decref(answer);
+}
+
 /* Closes the client. */
 static int request_copy(const args_t *args, client_t *client, const char *path)
 {
     response_t response;
-    int status = 0;
     client_set_timeout(client, LOAD_TIMEOUT_MS);
     const int err = client_request(client, "POST", path, "", 0, NULL, NULL, &response);
-    json_t *answer =
-        err == 0 && response.status == 200 ? json_loadb(response.body.data, response.body.len, 0, NULL) : NULL;
-    if (answer == NULL)
-        status = client_fail(args, client, err, &response);
-    else if (args_has(args, "json"))
-        fwrite(response.body.data, 1, response.body.len, stdout);
-    else
-        puts(text_of(answer, "message"));
-    json_decref(answer);
+    const int status = err == 0 && response.status == 200 ? 0 : client_fail(args, client, err, &response);
+    if (status == 0)
+        print_outcome(args, &response);
     response_free(&response);
     client_close(client);
     return status;
 }
 
 /* Each node has its own hidden documents. */
-static int request_copy_at(const args_t *args, const json_t *member, void *path)
+static int request_copy_at(member_t *member, void *path)
 {
-    const char *http = json_string_value(json_object_get(member, "http"));
-    client_t *client = NULL;
-    int status = http == NULL ? EXIT_UNREACHABLE : client_to(args, http, &client);
+    response_t response;
+    member->timeout_ms = LOAD_TIMEOUT_MS;
+    const int status = member_request(member, "POST", path, &response);
     if (status == 0)
-        status = request_copy(args, client, path);
-    return status == 0 ? 0
-                       : fail(args, status, "the hidden documents of node %lld were not moved%s",
-                              number_of(member, "id"), http == NULL ? ", because it has no HTTP address" : "");
+        print_outcome(member->args, &response);
+    else
+        (void)fail(member->args, status, "the hidden documents of node %lld were not moved: %s",
+                   number_of(member->entry, "id"), member->why);
+    response_free(&response);
+    return status;
 }
 
 int keyspace_copy(const args_t *args)
@@ -63,7 +69,7 @@ int keyspace_copy(const args_t *args)
     if (status == 0)
         status = request_copy(args, client, path.data);
     if (status == 0 && strcmp(args->operands[1], args->operands[2]) == 0)
-        status = ask_other_replicas(args, request_copy_at, path.data);
+        status = members_ask_other_replicas(args, request_copy_at, path.data);
     text_free(&path);
     return status;
 }

@@ -54,30 +54,4 @@ static inline bool is_peer_replica(const json_t *peers, long long id)
     return is;
 }
 
-/* Calls fn for every replica except the node of --http, and returns the first exit status that is not 0. */
-static inline int ask_other_replicas(const args_t *args, int (*fn)(const args_t *args, const json_t *member, void *arg),
-                                     void *arg)
-{
-    text_t path = TEXT_INIT(0);
-    response_t response;
-    json_t *member;
-    size_t i;
-    text_add(&path, "/status");
-    int status = client_ask(args, "GET", &path, NULL, NULL, NULL, &response);
-    json_t *known = status != 0 ? NULL : json_loadb(response.body.data, response.body.len, JSON_ALLOW_NUL, NULL);
-    if (status == 0 && known == NULL)
-        status = fail(args, EXIT_OTHER, "the node's response is not valid JSON");
-    json_array_foreach(json_object_get(known, "members"), i, member)
-    {
-        if (is_so(member, "self") || !is_peer_replica(json_object_get(known, "peers"), number_of(member, "id")))
-            continue;
-        const int failed = fn(args, member, arg);
-        status = status != 0 ? status : failed;
-    }
-    json_decref(known);
-    response_free(&response);
-    text_free(&path);
-    return status;
-}
-
 #endif

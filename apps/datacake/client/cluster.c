@@ -1,6 +1,7 @@
 /* cluster.c: members, status, verify, acceptors: what a node knows of its cluster, and what an operator asks of
  * it. */
 #include "client/ask.h"
+#include "client/members.h"
 #include "common/lines.h"
 
 #include <stdio.h>
@@ -178,18 +179,16 @@ typedef struct tally {
     unsigned equal, different, silent;
 } tally_t;
 
-static void compare_member(const json_t *member, const json_t *peers, tally_t *tally)
+static void compare_member(const json_t *entry, const json_t *known, tally_t *tally)
 {
-    client_t *client = NULL;
+    member_t member = {.args = tally->args, .known = known, .entry = entry, .timeout_ms = CLIENT_TIMEOUT_MS};
     response_t response = {0};
     json_t *root = NULL;
-    const char *http = json_string_value(json_object_get(member, "http")), *state = text_of(member, "status");
+    const char *state = text_of(entry, "status");
     bool may_answer = strcmp(state, "alive") == 0 || strcmp(state, "suspect") == 0;
-    if (!may_answer && !is_peer_replica(peers, number_of(member, "id")))
+    if (!may_answer && !is_peer_replica(json_object_get(known, "peers"), number_of(entry, "id")))
         return; /* it was forgotten */
-    bool is_there = may_answer && http != NULL && client_to(tally->args, http, &client) == 0 &&
-                    client_request(client, "GET", "/status", NULL, 0, NULL, NULL, &response) == 0 &&
-                    response.status == 200;
+    bool is_there = may_answer && member_request(&member, "GET", "/status", &response) == 0;
     if (is_there)
         root = json_loadb(response.body.data, response.body.len, JSON_ALLOW_NUL, NULL);
     const json_t *store = json_object_get(root, "store");
@@ -200,44 +199,37 @@ static void compare_member(const json_t *member, const json_t *peers, tally_t *t
         tally->equal++;
     else
         tally->different++;
-    const char *why = client == NULL || *client_message(client) == 0 ? state : client_message(client);
-    printf("node %-6lld %10lld documents  %-16s  %s\n", number_of(member, "id"), number_of(store, "live"),
+    const char *why = may_answer ? member.why : state;
+    printf("node %-6lld %10lld documents  %-16s  %s\n", number_of(entry, "id"), number_of(store, "live"),
            text_of(store, "fingerprint"),
            !is_there  ? why
            : is_equal ? "equal"
                       : "different");
     json_decref(root);
     response_free(&response);
-    client_close(client);
 }
 
 /* Prints the result of another node, and returns 0 if nothing is left to be done there. */
-static int verify_member(const args_t *args, const json_t *member, void *arg)
+static int verify_member(member_t *member, void *arg)
 {
-    (void)arg;
-    const char *http = json_string_value(json_object_get(member, "http"));
-    client_t *client = NULL;
-    response_t response = {0};
-    if (http == NULL || client_for_command(args, http, &client) != 0)
-        return fail(args, EXIT_OTHER,
-                    "the shards of node %lld were not verified, because it has no usable HTTP address",
-                    number_of(member, "id"));
-    const int err = client_request(client, "POST", "/verify", "", 0, NULL, NULL, &response);
-    json_t *verified = err != 0 || response.status != 200
-                           ? NULL
-                           : json_loadb(response.body.data, response.body.len, JSON_ALLOW_NUL, NULL);
+    const args_t *args = member->args;
+    const long long id = number_of(member->entry, "id");
+    response_t response;
+    int status = member_request(member, "POST", "/verify", &response);
+    json_t *verified = status != 0 ? NULL : json_loadb(response.body.data, response.body.len, JSON_ALLOW_NUL, NULL);
     if (verified != NULL && args_has(args, "json")) {
         fwrite(response.body.data, 1, response.body.len, stdout);
     } else if (json_array_size(json_object_get(verified, "damage")) > 0) {
-        printf("damage on node %lld:\n", number_of(member, "id"));
+        printf("damage on node %lld:\n", id);
         name_damage(verified);
     }
-    const int status = verified != NULL ? judge_damage(args, verified) : client_fail(args, client, err, &response);
-    if (status != 0)
-        (void)fail(args, status, "the verification of node %lld has failed", number_of(member, "id"));
+    if (verified == NULL)
+        status = fail(args, status != 0 ? status : EXIT_OTHER, "the shards of node %lld were not verified: %s", id,
+                      status != 0 ? member->why : "its response is not valid JSON");
+    else if ((status = judge_damage(args, verified)) != 0)
+        (void)fail(args, status, "the verification of node %lld has failed", id);
     json_decref(verified);
     response_free(&response);
-    client_close(client);
     return status;
 }
 
@@ -252,7 +244,7 @@ static int run_verify(const args_t *args)
         name_damage(verified);
     int damage = judge_damage(args, verified);
     /* No node has all shards, so a cluster with sharded keyspaces is verified on every node. */
-    const int others = number_of(verified, "shards") > 0 ? ask_other_replicas(args, verify_member, NULL) : 0;
+    const int others = number_of(verified, "shards") > 0 ? members_ask_other_replicas(args, verify_member, NULL) : 0;
     damage = damage != 0 ? damage : others;
     if (args_has(args, "json")) {
         json_decref(verified);
@@ -260,8 +252,9 @@ static int run_verify(const args_t *args)
     }
     status = ask(args, "GET", "/status", &known);
     tally_t tally = {.args = args, .fingerprint = text_of(verified, "fingerprint")};
-    const json_t *peers = json_object_get(known, "peers");
-    json_array_foreach(json_object_get(known, "members"), i, member) compare_member(member, peers, &tally);
+    json_array_foreach(json_object_get(known, "members"), i, member) compare_member(member, known, &tally);
+    if (status == 0)
+        puts("This command does not check consistent or strong Redis databases, registers, locks or groups.");
     if (status == 0 && tally.different > 0)
         status = fail(args, EXIT_OTHER,
                       "data differs on %u of the nodes, possibly because writes are in progress; run the command "

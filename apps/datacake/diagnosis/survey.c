@@ -2,6 +2,7 @@
 #include "diagnosis/survey.h"
 
 #include "client/ask.h"
+#include "common/author.h"
 #include "server/http/shards.h"
 
 #include <semaphore.h>
@@ -77,12 +78,27 @@ static int start_call(const http_t *http, uint16_t node_id, const char *path, co
                     : cake_channel_call_async(channel, path, &part, body->len > 0, &options, store_reply, call, NULL);
 }
 
-static void read_reply(survey_node_t *node, const cake_reply_t *reply)
+/* A version before 0.5.0 names no author. */
+static bool is_from_another_node(const http_t *http, const survey_node_t *node)
+{
+    const json_t *author = survey_section(node, "author");
+    json_t *own = author_create(http->options.node);
+    const bool is_other = author != NULL && !author_is(author, node->member.node_id, own);
+    json_decref(own);
+    return is_other;
+}
+
+static void read_reply(const http_t *http, survey_node_t *node, const cake_reply_t *reply)
 {
     const cake_slice_t body = cake_reply_body(reply);
     node->err = cake_reply_err(reply);
     if (node->err == 0)
         node->report = json_loadb(body.data, body.len, 0, NULL);
+    if (is_from_another_node(http, node)) {
+        json_decref(node->report);
+        node->report = NULL;
+        node->err = CAKE_ECONFLICT;
+    }
     if (node->report != NULL)
         node->outcome = SURVEY_RECEIVED;
     else if (node->err == CAKE_EUNAVAILABLE)
@@ -111,7 +127,7 @@ static int collect_reports(const http_t *http, const char *path, const text_t *b
         pending -= sem_wait(&replies) == 0;
     for (size_t i = 0; i < survey->count; i++) {
         if (calls[i].reply != NULL)
-            read_reply(&survey->nodes[i], calls[i].reply);
+            read_reply(http, &survey->nodes[i], calls[i].reply);
         cake_reply_free(calls[i].reply);
     }
     sem_destroy(&replies);

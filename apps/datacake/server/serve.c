@@ -7,6 +7,7 @@
 #include "server/check.h"
 #include "server/faults.h"
 #include "server/groups.h"
+#include "server/http/relay.h"
 #include "server/place.h"
 #include "server/serve_flags.h"
 #include "server/server.h"
@@ -320,6 +321,8 @@ static int start_http(server_t *server)
     }
     if (err == 0)
         err = report_service_start(server->http);
+    if (err == 0)
+        err = relay_service_start(server->http);
     if (err != 0 && cake_node_is_duplicate(server->node))
         return server_fail_duplicate(server);
     if (err == 0)
@@ -372,6 +375,7 @@ static void stop(server_t *server)
     cake_registers_close(server->registers);
     cake_store_close(server->store);
     backup_schedule_stop(server->backup_schedule);
+    relay_service_stop(server->http);
     http_stop(server->http);
     diagnosis_free(&server->diagnosis);
     cake_node_stop(server->node);

@@ -98,6 +98,20 @@ void access_log_in(request_t *request)
                        "authentication failed; send a valid token (Authorization: Bearer TOKEN)");
 }
 
+void access_assume_user(request_t *request, const char *name)
+{
+    http_t *http = request->http;
+    if (!http->asks_token && !http->has_users)
+        return;
+    pthread_mutex_lock(&http->lock);
+    request->users = cake_users_retain(http->users);
+    pthread_mutex_unlock(&http->lock);
+    request->user = request->users == NULL ? NULL : cake_users_find(request->users, cake_slice_str(name));
+    if (request->user == NULL)
+        request_refuse(request, 403, "not_permitted", "node %u has no user %.64s; install the users file on every node",
+                       http->node_id, name);
+}
+
 /* A browser that is offered Basic opens a dialog. Pages with a form of their own say so by this header. */
 void access_challenge(const request_t *request, httpd_answer_t *response)
 {

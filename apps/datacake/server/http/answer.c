@@ -1,5 +1,6 @@
 /* http/answer.c: answers: documents in JSON, errors with their status and code, the stamp that every answer carries. */
 #include "server/http/diagnosis.h"
+#include "server/http/relay.h"
 #include "server/http/request.h"
 
 #include <assert.h>
@@ -96,6 +97,8 @@ static void count_answer(request_t *request, unsigned status)
 httpd_next_t request_respond(request_t *request, httpd_answer_t *response, cake_hlc_t stamp)
 {
     char stamp_text[CAKE_HLC_TEXT_MAX], allowed[HTTP_METHODS_MAX];
+    if (request->relayed != NULL)
+        return relay_respond(request->relayed, response);
     conditions_apply_to_read(request, response, stamp);
     add_stamp(request, response, stamp, stamp_text);
     httpd_add_header(response, "X-Content-Type-Options", "nosniff"); /* a document is no page, whatever it holds */

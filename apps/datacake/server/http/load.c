@@ -17,7 +17,7 @@ typedef struct load_job {
 static bool is_canceled(void *arg)
 {
     const request_t *request = arg;
-    return atomic_load(&request->http->is_stopping) || httpd_has_gone(request->connection);
+    return atomic_load(&request->http->is_stopping) || request_is_abandoned(arg);
 }
 
 static void *run_job(void *arg)

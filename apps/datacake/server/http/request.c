@@ -2,6 +2,7 @@
 #include "server/http/consistent.h"
 
 #include "command.h"
+#include "server/http/relay.h"
 
 #include <arpa/inet.h>
 #include <assert.h>
@@ -322,32 +323,53 @@ static http_method_t parse_method(const char *method)
     return strcmp(method, "DELETE") == 0 ? METHOD_DELETE : 0;
 }
 
-static request_t *request_new(http_t *http, httpd_connection_t *connection)
+static request_t *request_new(http_t *http, http_method_t method, const char *target, cake_slice_t parts[PARTS])
 {
-    size_t uri_size = strlen(httpd_target(connection)) + 1;
+    size_t uri_size = strlen(target) + 1;
     request_t *request = malloc(sizeof(*request) + uri_size);
     if (request == NULL)
         return NULL;
-    *request = (request_t){.http = http,
-                           .connection = connection,
-                           .method = parse_method(httpd_method(connection)),
-                           .level = CAKE_QUORUM,
-                           .began_us = monotonic_us()};
-    memcpy(request->uri, httpd_target(connection), uri_size);
+    *request = (request_t){.http = http, .method = method, .level = CAKE_QUORUM, .began_us = monotonic_us()};
+    memcpy(request->uri, target, uri_size);
+    split_query(request);
+    request->path = path_of(request->uri);
+    find_route(request, parts);
+    return request;
+}
+
+request_t *request_begin_relayed(http_t *http, struct relayed *relayed, http_method_t method, const char *target,
+                                 const char *user)
+{
+    cake_slice_t parts[PARTS] = {{NULL, 0}};
+    request_t *request = request_new(http, method, target, parts);
+    if (request == NULL)
+        return NULL;
+    request->relayed = relayed;
+    if (request->route == NULL || request->route->relay_timeout_ms == 0) {
+        request->route = NULL;
+        request_refuse(request, 501, "not_understood", "node %u cannot run this request for another node",
+                       http->node_id);
+        return request;
+    }
+    if (user != NULL)
+        access_assume_user(request, user);
+    if (request->refusal == 0)
+        check_query(request);
+    if (request->refusal == 0)
+        access_check(request);
     return request;
 }
 
 static httpd_next_t request_begin(void *http, httpd_connection_t *connection, void **own)
 {
     cake_slice_t parts[PARTS] = {{NULL, 0}};
-    request_t *request = *own = request_new(http, connection);
+    request_t *request = *own =
+        request_new(http, parse_method(httpd_method(connection)), httpd_target(connection), parts);
     if (request == NULL)
         return HTTPD_CUT;
+    request->connection = connection;
     const char *length = header(request, "Content-Length");
     request->announced = length == NULL ? 0 : strtoull(length, NULL, 10);
-    split_query(request);
-    request->path = path_of(request->uri);
-    find_route(request, parts);
     if (request->route == NULL || !request->route->is_open)
         access_log_in(request);
     if (request->refusal == 0)
@@ -414,7 +436,7 @@ static httpd_next_t request_finish(void *own)
         request_refuse(request, 503, "closing", "this node is stopping");
         return request_error(request, 0, NULL);
     }
-    httpd_next_t result = request->route->finish(request);
+    httpd_next_t result = relay_is_requested(request) ? relay_finish(request) : request->route->finish(request);
     if (is_inside)
         http_leave(request->http);
     return result;
@@ -441,7 +463,8 @@ const httpd_handlers_t request_handlers = {request_begin, request_take_body, req
 void request_pause(request_t *request)
 {
     request->paused_ms -= monotonic_ms(); /* request_resume adds the end of it */
-    httpd_suspend(request->connection);
+    if (request->relayed == NULL)
+        httpd_suspend(request->connection);
 }
 
 void request_suspend(request_t *request)
@@ -453,7 +476,10 @@ void request_suspend(request_t *request)
 void request_resume(request_t *request)
 {
     request->paused_ms += monotonic_ms();
-    httpd_resume(request->connection);
+    if (request->relayed != NULL)
+        relay_resume(request->relayed);
+    else
+        httpd_resume(request->connection);
 }
 
 void request_note(request_t *request, const cake_result_t *result)
@@ -482,9 +508,10 @@ void request_done(const cake_result_t *result, void *arg)
     request_resume(arg);
 }
 
-bool request_is_abandoned(void *request)
+bool request_is_abandoned(void *arg)
 {
-    return httpd_has_gone(((const request_t *)request)->connection);
+    const request_t *request = arg;
+    return request->relayed != NULL ? relay_is_abandoned(request->relayed) : httpd_has_gone(request->connection);
 }
 
 void request_not_started(request_t *request, int err)

@@ -1,0 +1,101 @@
+/* members.c implements members.h. */
+#include "client/members.h"
+
+#include "client/ask.h"
+#include "common/author.h"
+
+#include <stdio.h>
+
+#define OLD_NODE_TEXT "unknown query parameter: node" /* Released versions reply with this message to a relay. */
+
+static int send_to(member_t *member, client_t *client, const char *method, const char *path, response_t *response)
+{
+    response_free(response);
+    if (member->timeout_ms != 0)
+        client_set_timeout(client, member->timeout_ms);
+    const int err =
+        client_request(client, method, path, strcmp(method, "GET") == 0 ? NULL : "", 0, NULL, NULL, response);
+    if (err == 0)
+        return response->status == 200 ? 0 : client_explain(response, member->why, sizeof member->why);
+    (void)snprintf(member->why, sizeof member->why, "cannot reach %s: %s", client_url(client),
+                   *client_message(client) != 0 ? client_message(client) : cake_strerror(err));
+    return EXIT_UNREACHABLE;
+}
+
+static int request_by_relay(member_t *member, const char *method, const char *path, response_t *response)
+{
+    client_t *client = NULL;
+    text_t target = TEXT_INIT(0);
+    text_add(&target, path);
+    if (!is_so(member->entry, "self"))
+        text_printf(&target, "%cnode=%lld", strchr(path, '?') == NULL ? '?' : '&', number_of(member->entry, "id"));
+    (void)snprintf(member->why, sizeof member->why, "the request could not be created");
+    int status = target.failed ? EXIT_OTHER : client_from_args(member->args, &client);
+    if (status == 0)
+        status = send_to(member, client, method, target.data, response);
+    client_close(client);
+    text_free(&target);
+    return status;
+}
+
+static int check_author(member_t *member, client_t *client, response_t *response)
+{
+    const int status = send_to(member, client, "GET", "/status", response);
+    if (status != 0)
+        return status;
+    json_t *root = json_loadb(response->body.data, response->body.len, JSON_ALLOW_NUL, NULL);
+    const bool is_member = author_is(json_object_get(root, "node"), number_of(member->entry, "id"),
+                                     json_object_get(member->known, "node"));
+    json_decref(root);
+    (void)snprintf(member->why, sizeof member->why,
+                   "its HTTP address %s leads to another node; upgrade all nodes to version 0.5.0 or later",
+                   client_url(client));
+    return is_member ? 0 : EXIT_UNREACHABLE;
+}
+
+static int request_directly(member_t *member, const char *method, const char *path, response_t *response)
+{
+    const char *http = json_string_value(json_object_get(member->entry, "http"));
+    client_t *client = NULL;
+    (void)snprintf(member->why, sizeof member->why, "it has no usable HTTP address");
+    int status = http == NULL || client_for_command(member->args, http, &client) != 0 ? EXIT_OTHER : 0;
+    if (status == 0)
+        status = check_author(member, client, response);
+    if (status == 0)
+        status = send_to(member, client, method, path, response);
+    client_close(client);
+    return status;
+}
+
+int member_request(member_t *member, const char *method, const char *path, response_t *response)
+{
+    *response = (response_t){0};
+    const int status = request_by_relay(member, method, path, response);
+    const bool is_too_old =
+        response->status == 501 || (response->status == 400 && strcmp(member->why, OLD_NODE_TEXT) == 0);
+    return is_too_old && !is_so(member->entry, "self") ? request_directly(member, method, path, response) : status;
+}
+
+int members_ask_other_replicas(const args_t *args, int (*fn)(member_t *member, void *arg), void *arg)
+{
+    text_t path = TEXT_INIT(0);
+    response_t response;
+    json_t *entry;
+    size_t i;
+    text_add(&path, "/status");
+    int status = client_ask(args, "GET", &path, NULL, NULL, NULL, &response);
+    json_t *known = status != 0 ? NULL : json_loadb(response.body.data, response.body.len, JSON_ALLOW_NUL, NULL);
+    if (status == 0 && known == NULL)
+        status = fail(args, EXIT_OTHER, "the node's response is not valid JSON");
+    json_array_foreach(json_object_get(known, "members"), i, entry)
+    {
+        if (is_so(entry, "self") || !is_peer_replica(json_object_get(known, "peers"), number_of(entry, "id")))
+            continue;
+        const int failed = fn(&(member_t){.args = args, .known = known, .entry = entry}, arg);
+        status = status != 0 ? status : failed;
+    }
+    json_decref(known);
+    response_free(&response);
+    text_free(&path);
+    return status;
+}

@@ -1,0 +1,26 @@
+/* members.h sends the requests of a command to the members of a cluster.
+ *
+ * A request goes through the node of --http (server/http/relay.h), so the other HTTP ports may listen on loopback. If
+ * either node is older than version 0.5.0, the request goes to the member's own HTTP address, but only after that
+ * address has named the member as its author (common/author.h). */
+#ifndef DATACAKE_APP_CLIENT_MEMBERS_H
+#define DATACAKE_APP_CLIENT_MEMBERS_H
+
+#include "client/client.h"
+
+typedef struct member {
+    const args_t *args;
+    const json_t *known; /* This is the response to GET /status of the node of --http. */
+    const json_t *entry; /* This is one of the members in that response. */
+    uint64_t timeout_ms; /* The value 0 selects the timeout of the command. */
+    char why[512];       /* member_request explains its failure here. */
+} member_t;
+
+/* Sends a request without a body. Returns 0 and stores the response, which has status 200, or returns an exit status.
+ * The function prints no error. Call response_free in any case. */
+int member_request(member_t *member, const char *method, const char *path, response_t *response);
+
+/* Calls fn for every replica except the node of --http, and returns the first exit status that is not 0. */
+int members_ask_other_replicas(const args_t *args, int (*fn)(member_t *member, void *arg), void *arg);
+
+#endif

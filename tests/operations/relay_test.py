@@ -1,0 +1,105 @@
+"""Tests that commands reach other nodes through the node of --http, and believe only the node that they asked."""
+import base64
+import http.server
+import json
+import pathlib
+import re
+import sys
+import threading
+
+sys.path.append(str(pathlib.Path(__file__).resolve().parents[1]))
+from processes import Tls, main, run, wait_for
+
+MEMORY = ("--storage", "memory")
+PASSWORD = "a-password-for-tests"
+
+
+def test_commands_need_only_the_http_port_of_one_node(cluster):
+    """The commands do not trust the certificate of node 2, so they cannot use its HTTP port."""
+    cluster.tls = None
+    first = cluster.add(*MEMORY)
+    cluster.tls = Tls(cluster.dir)
+    second = cluster.add(*MEMORY)
+    cluster.tls = None
+    wait_for("both replicas", lambda: first.status()["store"]["replicas"] == 2)
+    assert first.run("keyspace", "create", "orders", "--shards", "8", "--replicas", "1").status == 0
+    for i in range(7):
+        assert first.put("orders", f"key-{i}", b"1").status == 200
+
+    def verify():
+        result = first.run("verify")
+        counts = [int(count) for count in re.findall(rb"(\d+) documents", result.out)]
+        return result.status == 0 and len(counts) == 2 and sum(counts) == 7 and result  # Twice one count is even.
+    result = wait_for("the documents of both nodes", verify)
+    assert b"does not check consistent" in result.out
+    result = first.run("keyspace", "copy", "orders", "orders")
+    assert result.status == 0 and result.out.count(b"\n") == 2, (result.out, result.err)
+
+    assert [first.ask("GET", f"/status?node={i}").json()["node"]["id"] for i in (1, 2)] == [1, 2]
+    assert [first.ask("GET", f"/status?node={i}").status for i in ("9", "0", "x", "")] == [404, 400, 400, 400]
+    assert first.ask("POST", "/cluster/copy?node=2&from=orders").code == "invalid_argument"
+    assert first.ask("GET", "/members?node=2").status == 400
+    second.kill()
+    assert first.ask("POST", "/verify?node=2").status == 503
+    wait_for("the death", lambda: first.status()["cluster"]["dead"] == 1)
+    assert first.ask("GET", "/status?node=2").status == 503
+
+
+def test_a_relayed_request_needs_the_rights_on_both_nodes(cluster):
+    password = cluster.dir / "password"
+    password.touch(0o600)
+    password.write_text(PASSWORD)
+    for file, users in enumerate(({"anna": "admin", "ben": "admin", "cleo": "admin", "dan": "read"},
+                                  {"anna": "admin", "ben": "read", "dan": "admin"})):
+        path = str(cluster.dir / f"users-{file}")
+        for name, right in users.items():
+            assert run("user", path, name, right, "--password", str(password)).status == 0
+        cluster.add(*MEMORY, "--users", path)
+
+    def status(user, method, path):
+        login = base64.b64encode(f"{user}:{PASSWORD}".encode()).decode()
+        return cluster.nodes[0].ask(method, path + "?node=2", headers={"Authorization": f"Basic {login}"}).status
+    wait_for("the relay", lambda: status("anna", "POST", "/verify") == 200)
+    assert [status(user, "POST", "/verify") for user in ("ben", "cleo", "dan", "nobody")] == [403, 403, 403, 401]
+    assert [status(user, "GET", "/status") for user in ("ben", "cleo", "dan")] == [200, 403, 200]
+
+
+class OldNode(http.server.BaseHTTPRequestHandler):
+    """Responds like node 1 of version 0.4.0, in a cluster whose node 2 has the HTTP address server.other."""
+
+    def respond(self):
+        node = {"id": 1, "cluster_id": self.server.cluster_id, "cluster_uuid": self.server.uuid}
+        members = [{"id": 1, "self": True, "status": "alive"}, {"id": 2, "status": "alive", "http": self.server.other}]
+        status, body = 200, {"node": node, "members": members, "peers": [{"id": 2, "replica": True}], "shards": 1,
+                             "fingerprint": self.server.fingerprint, "store": {"fingerprint": self.server.fingerprint}}
+        if "?" in self.path:
+            status, body = 400, {"error": {"code": "invalid_argument", "message": "unknown query parameter: node"}}
+        self.send_response(status)
+        self.end_headers()
+        self.wfile.write(json.dumps(body).encode())
+
+    do_GET = do_POST = respond
+
+    def log_message(self, *_):
+        pass
+
+
+def test_the_address_of_an_older_node_must_lead_to_that_node(cluster):
+    first, second = cluster.of(2, *MEMORY)
+    uuid = wait_for("the UUID", lambda: second.status()["node"].get("cluster_uuid"))
+    with http.server.HTTPServer(("127.0.0.1", 0), OldNode) as server:
+        server.cluster_id, server.fingerprint = cluster.id, second.status()["store"]["fingerprint"]
+        threading.Thread(target=server.serve_forever, daemon=True).start()
+        results = []
+        for server.uuid, port in ((uuid, second.http), (uuid, first.http), (uuid, server.server_port),
+                                  ("another", second.http)):
+            server.other = f"127.0.0.1:{port}"
+            results.append(run("verify", "--http", f"127.0.0.1:{server.server_port}"))
+        server.shutdown()
+    assert results[0].status == 0 and results[0].out.count(b"  equal\n") == 2, (results[0].out, results[0].err)
+    for result in results[1:]:
+        assert result.status != 0 and result.out.count(b"  equal\n") == 1, result.out
+        assert "node 2 were not verified" in result.err and "leads to another node" in result.err, result.err
+
+
+sys.exit(main(globals()))
