@@ -91,9 +91,9 @@ def test_the_address_of_an_older_node_must_lead_to_that_node(cluster):
         server.cluster_id, server.fingerprint = cluster.id, second.status()["store"]["fingerprint"]
         threading.Thread(target=server.serve_forever, daemon=True).start()
         results = []
-        for server.uuid, port in ((uuid, second.http), (uuid, first.http), (uuid, server.server_port),
-                                  ("another", second.http)):
-            server.other = f"127.0.0.1:{port}"
+        cases = (uuid, second.http), (uuid, first.http), (uuid, server.server_port), ("another", second.http)
+        for claimed, port in cases:
+            server.uuid, server.other = claimed, f"127.0.0.1:{port}"
             results.append(run("verify", "--http", f"127.0.0.1:{server.server_port}"))
         server.shutdown()
     assert results[0].status == 0 and results[0].out.count(b"  equal\n") == 2, (results[0].out, results[0].err)

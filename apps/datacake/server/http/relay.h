@@ -1,8 +1,8 @@
 /* http/relay.h passes a request with ?node=ID to that node, through the port for other nodes.
  *
  * The target runs the same route on a request without a connection, and checks the rights of the same user. Only a
- * route with relay_timeout_ms accepts the parameter. Such a route must read neither headers nor a body, and must respond
- * with JSON in one piece. The messages are JSON, and name their author (common/author.h):
+ * route with relay_timeout_ms accepts the parameter. Such a route must read neither headers nor a body, and must
+ * respond with JSON in one piece. The messages are JSON, and name their author (common/author.h):
  *
  *   call   {"author": {...}, "node": 2, "is_post": true, "target": "/verify", "user": "anna"}
  *   reply  {"author": {...}, "status": 200, "body": "..."}
