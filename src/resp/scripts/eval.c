@@ -372,7 +372,7 @@ const cake__command_t cake__eval_commands[] = {
      {KEY_COUNT(2, KEY_RO | KEY_ACCESS)},
      "sha1 numkeys [key...] [argument...]", "Runs a loaded script that may not write.", .variant = BY_DIGEST},
     {"script", run_script, -2, CMD_INDIRECT | CMD_NO_SCRIPT | CMD_OWN_DISPATCH, GROUP_SCRIPTING, NO_KEYS,
-     "", "Manages loaded scripts.", .subcommands = script_subcommands},
+     "", "Manages loaded scripts.", .subcommands = script_subcommands, .doc_right = "any user (`KILL`: admin)"},
     {NULL},
 };
 /* clang-format on */

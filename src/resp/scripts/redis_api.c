@@ -79,7 +79,8 @@ static const char *refusal_of(const cake__scripts_t *scripts, const cake__resp_c
         return "ERR Unknown command called from script";
     if (!cake__arity_fits(command, call->argc))
         return "ERR Wrong number of args calling command from script";
-    if (command->role == ROLE_SELECT || command->role == ROLE_INFO)
+    /* INFO has a form for scripts. LASTSAVE has the same role, but reads state that belongs to the event loop. */
+    if (command->role == ROLE_SELECT || (command->role == ROLE_INFO && (command->flags & CMD_NO_SCRIPT) == 0))
         return NULL;
     if (scripts->has_switched_db)
         return "ERR A script can use only the database that its connection has selected";
@@ -90,13 +91,12 @@ static const char *refusal_of(const cake__scripts_t *scripts, const cake__resp_c
     return NULL;
 }
 
-/* The writes of a script are not replicated before it ends. */
+/* The writes of a script are not replicated before it ends. Returns false if the command has been rejected. */
 static bool reply_to_wait(cake__resp_call_t *call)
 {
-    const bool is_aof = call->command->role == ROLE_WAITAOF;
-    if (!is_aof && call->command->role != ROLE_WAIT)
+    if (!cake__script_ops(call)->admit(call))
         return false;
-    if (is_aof) {
+    if (call->command->role == ROLE_WAITAOF) {
         cake__reply_array(&call->reply, 2);
         cake__reply_integer(&call->reply, 0);
     }
@@ -138,10 +138,11 @@ static int call_command(lua_State *lua, bool raises)
     cake__resp_call_t call;
     const char *refusal = build_call(lua, &call);
     refusal = refusal != NULL ? refusal : refusal_of(scripts, &call);
-    const bool is_wait = call.db.has_dataset && call.command != NULL && reply_to_wait(&call);
+    const bool is_wait = call.db.has_dataset && call.command != NULL &&
+                         (call.command->role == ROLE_WAIT || call.command->role == ROLE_WAITAOF);
     if (refusal != NULL && !is_wait)
         cake__reply_error(&call.reply, "%s", refusal);
-    const bool has_run = is_wait || (refusal == NULL && run(lua, &call));
+    const bool has_run = is_wait ? reply_to_wait(&call) : refusal == NULL && run(lua, &call);
     if (call.command != NULL)
         cake__script_ops(&call)->record(&call, !has_run);
     cake__put_u8(&scripts->out, 0); /* The parser treats lines as C strings. */

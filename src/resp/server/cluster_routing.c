@@ -109,7 +109,8 @@ cake__outcome_t cake__cluster_intercept(cake__resp_call_t *call)
     const cake__command_t *command = call->command;
     if (command->group == GROUP_CLUSTER && !cake__has_flag(call, CMD_ON_LOOP))
         client->reads_from_replicas = strcmp(command->name, "readonly") == 0; /* The other command is READWRITE. */
-    if (client->session.state.is_in_multi || !cake__needs_data(command))
+    /* EXEC without MULTI runs in the reading phase, so CAKE__ELSEWHERE would pass it back and forth forever. */
+    if (client->session.state.is_in_multi || command->role == ROLE_EXEC || !cake__needs_data(command))
         return CAKE__PROCEED;
     if (client->session.context->phase.is_reading)
         return CAKE__ELSEWHERE;

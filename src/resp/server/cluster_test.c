@@ -145,6 +145,26 @@ static void flushall_is_authorized_under_its_own_name(void **state)
     close_with_client(&site, &client);
 }
 
+static void a_script_needs_the_right_to_call_wait(void **state)
+{
+    site_t site;
+    client_t client;
+    open_with_client(&site, &client);
+    assert_answer(&client, "ACL SETUSER app on >word ~* +@all -wait\r\nAUTH app word\r\nREADONLY", OK OK OK);
+    assert_contains(&client, "EVAL_RO \"return redis.pcall('wait', 0, 0)\" 0", "-NOPERM ");
+    assert_answer(&client, "EVAL_RO \"return redis.pcall('waitaof', 0, 0, 0)\" 0", "*2\r\n:0\r\n:0\r\n");
+    close_with_client(&site, &client);
+}
+
+static void exec_without_multi_is_an_error(void **state)
+{
+    site_t site;
+    client_t client;
+    open_with_client(&site, &client);
+    assert_answer(&client, "EXEC", "-ERR EXEC without MULTI\r\n");
+    close_with_client(&site, &client);
+}
+
 static void get_slots(client_t *client)
 {
     cake__buf_clear(&client->in);
@@ -224,6 +244,8 @@ int main(void)
         cmocka_unit_test(the_primaries_cover_each_key_once_while_buckets_move),
         cmocka_unit_test(a_key_cannot_leave_database_0),
         cmocka_unit_test(flushall_is_authorized_under_its_own_name),
+        cmocka_unit_test(a_script_needs_the_right_to_call_wait),
+        cmocka_unit_test(exec_without_multi_is_an_error),
         cmocka_unit_test(all_nodes_show_a_move_at_the_same_time),
         cmocka_unit_test(one_primary_delivers_each_keyspace_event),
     };

@@ -182,6 +182,8 @@ static bool may_use_keys(cake__resp_call_t *call, unsigned db)
 /* Returns whether the command affects all users, as a change of the functions does. */
 static bool changes_for_all(const cake__resp_call_t *call)
 {
+    if (cake__command_resolve(call->command, call->argv, call->argc)->role == ROLE_KILL)
+        return true;
     if (call->command->role != ROLE_FUNCTION)
         return cake__has_flag(call, CMD_ADMIN);
     const cake__command_t *subcommand = cake__command_search(call->command->subcommands, call->argv[1]);

@@ -2,7 +2,6 @@
 
 #include <stdio.h>
 
-#include "resp/session/rights.h"
 #include "resp/modes/consistent/runner.h"
 #include "store/frontend.h"
 
@@ -315,8 +314,6 @@ cake__outcome_t cake__busy_check(cake__resp_call_t *call)
     }
     if (consistent->context->phase.is_reading)
         return CAKE__ELSEWHERE;
-    if (victim != CAKE__RUNS_NOTHING && !cake__is_admin(call))
-        return CAKE__REJECTED;
     const int response = inquire(session, victim);
     if (cake__busy_is_inquiring(session))
         return CAKE__AGAIN;

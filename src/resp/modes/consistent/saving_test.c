@@ -124,6 +124,15 @@ static void bgsave_fails_without_a_majority(void **state)
     test_close(&site.test);
 }
 
+static void a_script_cannot_call_lastsave(void **state)
+{
+    site_t site = {0};
+    open_led_site(&site);
+    assert_reply(&site, 2, "EVAL \"return redis.pcall('lastsave')\" 0\r\n",
+                 "-ERR This command is not allowed from script\r\n");
+    test_close(&site.test);
+}
+
 static void the_other_modes_have_no_snapshot(void **state)
 {
     scene_t *scene = scene_open(state, 1);
@@ -147,6 +156,7 @@ static void the_status_of_an_older_leader_has_no_snapshots(void **state)
 int main(void)
 {
     const struct CMUnitTest tests[] = {
+        cmocka_unit_test(a_script_cannot_call_lastsave),
         cmocka_unit_test(every_node_forces_and_reports_a_snapshot),
         cmocka_unit_test(a_failure_is_reported_until_a_retry_succeeds),
         cmocka_unit_test(a_refused_bgsave_saves_nothing_and_a_queued_one_works),
