@@ -38,6 +38,7 @@ typedef enum http_method {
 
 #define HTTP_METHOD_COUNT 5u
 
+struct relayed;
 struct request;
 struct watcher;
 
@@ -68,6 +69,7 @@ typedef struct route {
     const char *const *queries; /* names it takes, NULL at the end */
     bool is_open;               /* needs no token */
     cake_access_t access;       /* Default: CAKE_ACCESS_READ for GET, and CAKE_ACCESS_WRITE for other methods. */
+    uint32_t relay_timeout_ms;  /* If this is not 0, ?node=ID passes the request to another node (relay.h). */
     /* All of these but finish may be NULL.
      *   begin    the headers are there
      *   body     takes up to *len bytes, and sets *len to how many are left
@@ -111,6 +113,7 @@ typedef struct blocking_pool {
 typedef struct request {
     http_t *http;
     httpd_connection_t *connection;
+    struct relayed *relayed; /* A request that another node has relayed has this member instead of a connection. */
     const route_t *route;
     cake_users_t *users;     /* retained for the next */
     const cake_user_t *user; /* NULL: it may everything */
@@ -194,6 +197,7 @@ struct http {
     atomic_uint asking_count; /* This many requests are asking the other voters whether a stop is safe. */
     atomic_int inside;        /* threads that use the store right now */
     atomic_uint group_jobs;   /* This many requests for groups are waiting for other nodes. */
+    atomic_uint relay_count;  /* The node takes part in this many relayed requests. */
     atomic_uint_fast64_t body_bytes;
     atomic_uint_fast64_t answers[HTTP_STATUS_MAX];
     atomic_uint_fast64_t received_bytes, sent_bytes;
@@ -244,12 +248,18 @@ bool http_enter(http_t *http);
 void http_leave(http_t *http);
 
 extern const httpd_handlers_t request_handlers; /* their argument is the server */
+/* Replaces `begin` of the handlers for a relayed request. `user` is NULL for a client with all rights. Returns NULL if
+ * the process is out of memory. */
+request_t *request_begin_relayed(http_t *http, struct relayed *relayed, http_method_t method, const char *target,
+                                 const char *user);
 
 void http_add_event(http_t *http, const char *kind, const char *format, ...) __attribute__((format(printf, 3, 4)));
 
 /* Both may refuse the request. access_check comes when its names and its query are known. */
 void access_log_in(request_t *request);
 void access_check(request_t *request);
+/* Replaces access_log_in for a user whose password another node has checked. */
+void access_assume_user(request_t *request, const char *name);
 /* Checks a key that the body of the request names. */
 void access_check_key(request_t *request, cake_access_t kind, cake_slice_t key);
 void access_challenge(const request_t *request, httpd_answer_t *response); /* for a 401 */

@@ -13,6 +13,9 @@
 #include "server/http/shards.h"
 #include "server/http/store_shards.h"
 
+#define RELAY_READ_MS 10000u
+#define RELAY_JOB_MS  (7u * 24 * 3600 * 1000) /* A relay ends earlier if its client or its target is gone. */
+
 static const char *const put_queries[] = {"consistency", "ttl", NULL};
 static const char *const delete_queries[] = {"consistency", NULL};
 static const char *const add_queries[] = {"consistency", "add", NULL};
@@ -26,7 +29,8 @@ static const char *const score_queries[] = {"least", "most", "skip", "limit", "d
 static const char *const watch_queries[] = {"after", "values", NULL};
 static const char *const convert_queries[] = {"db", "from", "to", "old_keys", NULL};
 static const char *const load_queries[] = {"chunk", "load", NULL};
-static const char *const copy_queries[] = {"from", "to", "shards", "replicas", "confirm", NULL};
+static const char *const copy_queries[] = {"from", "to", "shards", "replicas", "confirm", "node", NULL};
+static const char *const node_queries[] = {"node", NULL};
 static const char *const check_queries[] = {"db", "seconds", NULL};
 static const char *const wait_queries[] = {"wait", NULL};
 static const char *const ttl_queries[] = {"ttl", NULL};
@@ -142,6 +146,7 @@ const route_t http_routes[] = {
      .method = METHOD_POST,
      .queries = copy_queries,
      .access = CAKE_ACCESS_ADMIN,
+     .relay_timeout_ms = RELAY_JOB_MS,
      .finish = load_copy,
      .end = load_end},
     {.path = "/cluster/convert",
@@ -168,10 +173,17 @@ const route_t http_routes[] = {
      .access = CAKE_ACCESS_STATUS,
      .finish = shard_check_get,
      .end = shard_check_end},
-    {.path = "/status", .method = METHOD_GET, .access = CAKE_ACCESS_STATUS, .finish = info_status},
+    {.path = "/status",
+     .method = METHOD_GET,
+     .queries = node_queries,
+     .access = CAKE_ACCESS_STATUS,
+     .relay_timeout_ms = RELAY_READ_MS,
+     .finish = info_status},
     {.path = "/verify",
      .method = METHOD_POST,
+     .queries = node_queries,
      .access = CAKE_ACCESS_ADMIN,
+     .relay_timeout_ms = RELAY_JOB_MS,
      .finish = job_verify,
      .end = job_verify_end},
     {.path = "/diagnosis", .method = METHOD_GET, .access = CAKE_ACCESS_STATUS, .finish = diagnosis_get},
