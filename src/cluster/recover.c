@@ -1,6 +1,7 @@
 /* recover.c runs the steps of a recovery in the order that recover.h describes. */
 #include "cluster/recover.h"
 
+#include "cluster/shard_port.h"
 #include "cluster/shard_removal.h"
 #include "node/identity.h"
 #include "register/keeper.h"
@@ -29,6 +30,7 @@ typedef struct {
     bool has_no_voters; /* No survivor knows any voters, and a bootstrap would wait for the lost nodes. */
     unsigned needs[CAKE__GROUP_NEEDS]; /* This many groups have each need. */
     bool has_kept_side;                /* A live node has a replica with the operator's keep_id. */
+    cake__shard_damage_t shards;
 } damage_t;
 
 static bool is_live(const cake_node_t *node, uint16_t node_id)
@@ -79,7 +81,8 @@ static damage_t assess(const cake__operation_t *operation)
 {
     const cake__recovery_t *recovery = operation->state;
     const cake_node_t *node = operation->node;
-    damage_t damage = {.unseen = 0};
+    const cake__shard_port_t port = cake__shard_port(operation->node);
+    damage_t damage = {.shards = port.ops != NULL ? port.ops->assess(port.arg) : (cake__shard_damage_t){0}};
     for (size_t i = 0; i < node->told_count; i++) {
         if (is_live(node, node->told[i].member.node_id))
             cake__node_list_add(damage.live, node->told[i].member.node_id);
@@ -143,6 +146,8 @@ static int check_members(cake__operation_t *operation)
             operation, "node %u has failed during the recovery; start it, or repeat the recovery without it", dead);
     if (recovery->roll.silent != 0)
         silent = recovery->roll.silent;
+    else if (silent == 0)
+        silent = assess(operation).shards.silent;
     for (size_t i = 0; i < node->told_count; i++) {
         const cake_member_t *member = &node->told[i].member;
         if (member->status == CAKE_SUSPECT && member->node_id > silent)
@@ -183,7 +188,7 @@ static bool has_surviving_voter(const cake_registers_t *registers)
 
 static unsigned count_missing_groups(const damage_t *damage)
 {
-    return damage->needs[CAKE__NEEDS_VERDICT] + damage->needs[CAKE__NEEDS_DELETION];
+    return damage->needs[CAKE__NEEDS_VERDICT] + damage->needs[CAKE__NEEDS_DELETION] + damage->shards.without_replica;
 }
 
 static bool has_lost_majority(const cake__operation_t *operation, const damage_t *damage)
@@ -243,7 +248,8 @@ static int begin_fencing(cake__operation_t *operation)
 /* A handle can outlive its deleted group, until the node has read the register. */
 static bool is_early(const cake__operation_t *operation, const damage_t *damage)
 {
-    return (damage->unseen != 0 || damage->has_no_voters || damage->needs[CAKE__NEEDS_VERDICT] > 0) &&
+    return (damage->unseen != 0 || damage->has_no_voters || damage->needs[CAKE__NEEDS_VERDICT] > 0 ||
+            damage->shards.without_replica > 0) &&
            cake__now_ns(operation->node->env) < operation->started_ns + SEARCH_MS * CAKE_NS_PER_MS;
 }
 
@@ -266,7 +272,7 @@ static int plan(cake__operation_t *operation)
                                    operation->request.keep_id);
     if (!needs_fence)
         cake__shards_say_lost(operation);
-    if (!needs_fence && count_missing_groups(&damage) + damage.needs[CAKE__NEEDS_KEEP] == 0 &&
+    if (!needs_fence && count_missing_groups(&damage) + damage.needs[CAKE__NEEDS_KEEP] + damage.shards.to_repair == 0 &&
         !cake__shards_are_lost(&operation->parts)) {
         if (damage.needs[CAKE__NEEDS_CHOICE] == 0)
             return finish_without_change(operation, &damage);
@@ -387,12 +393,15 @@ static int step(cake__operation_t *operation)
         CAKE__GROUP_LIST_INIT(&recovery->groups, operation->node->alloc, cake__recovered_group_t);
         cake__buf_init(&recovery->survivors, operation->node->alloc);
     }
+    const cake__shard_port_t port = cake__shard_port(operation->node);
     if (!recovery->has_survey) {
         recovery->has_survey = cake__now_ns(env) >= recovery->survey_ns;
         if (recovery->has_survey)
             cake__recovery_start_survey(operation);
         return CAKE__OPERATION_WAITS;
     }
+    if (port.ops != NULL && !port.ops->survey(port.arg, recovery->roll.started_ns))
+        return CAKE__OPERATION_WAITS;
     recovery->has_survey = false;
     recovery->survey_ns = cake__deadline_ns(env, SURVEY_PAUSE_MS + recovery->groups.by_name.count / GROUPS_PER_MS);
     if (recovery->err == 0)

@@ -3,6 +3,7 @@
  *   1. All survivors store a new UUID, which stops a lost node that returns.
  *   2. The store removes the lost nodes, and the registers continue with their surviving voters.
  *   3. Each group without a majority continues from its newest replica. A group without replicas starts again empty.
+ *   4. The sharded databases open their lost buckets, and resolve their disputes (shard_port.h).
  *
  * Each step begins with a new survey of the live nodes, and does only what that survey shows to be missing. A
  * repetition therefore continues an interrupted recovery, and two recoveries choose the same replicas.

@@ -1,6 +1,8 @@
 /* recover_groups.c decides from a survey what each group needs in a recovery, and describes those needs. */
 #include "cluster/recover.h"
 
+#include "cluster/shard_port.h"
+
 #include <inttypes.h>
 
 #define ACTIONS_MAX 16u /* Each running action occupies a worker thread of its node. */
@@ -115,6 +117,9 @@ static bool describe_intent(cake__operation_t *operation, const cake__recovered_
 
 void cake__recovery_describe_plan(cake__operation_t *operation)
 {
+    const cake__shard_port_t port = cake__shard_port(operation->node);
+    if (port.ops != NULL)
+        port.ops->describe(port.arg, operation);
     describe_groups(operation, describe_intent);
 }
 
@@ -179,7 +184,8 @@ int cake__recovery_repair_groups(cake__operation_t *operation)
                 start_action(operation, group, need);
         }
     }
-    if (is_waiting)
+    const cake__shard_port_t port = cake__shard_port(operation->node);
+    if (is_waiting || (result == 0 && port.ops != NULL && !port.ops->repair(port.arg, operation)))
         return CAKE__OPERATION_WAITS;
     describe_groups(operation, describe_result);
     describe_groups(operation, describe_obstacle);

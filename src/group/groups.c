@@ -172,6 +172,7 @@ static void free_extension(groups_extension_t *extension)
     cake__buf_free(&groups->scratch);
     cake__buf_free(&extension->wal.row);
     cake__buf_free(&extension->wal.deletions);
+    cake__buf_free(&extension->wal.owners);
     cake__lock_destroy(&groups->disk.lock);
     cake__free(groups->alloc, extension->wal.rows);
     cake__free(groups->alloc, extension);

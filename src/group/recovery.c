@@ -334,6 +334,24 @@ static void check_identity(const recovery_t *recovery)
         cake__wal_renew_identity(groups, recovery->is_founder ? NULL : "is a backup or a copy");
 }
 
+/* The row in a backup may name moves that the snapshots of that backup lack, so the first write erases it. A damaged
+ * row counts as missing, because the other nodes have copies. */
+static int read_owners(const recovery_t *recovery)
+{
+    cake__wal_t *wal = recovery->groups->wal;
+    const cake_slice_t name = cake__slice_str(CAKE__OWNERS_ROW);
+    cake_doc_t *doc = NULL;
+    const int err = wal->storage->ops->get(wal->storage, name, name, &doc);
+    cake_slice_t value = cake_doc_value(doc);
+    wal->owners.alloc = recovery->groups->alloc;
+    if (err == 0 && recovery->lacks_shards && !recovery->is_backup && cake__group_row_unseal(name, &value))
+        cake__put_bytes(&wal->owners, value.data, value.len);
+    else
+        wal->are_owners_due = err == 0;
+    cake_doc_free(doc);
+    return err == CAKE_ENOMEM ? err : wal->owners.err;
+}
+
 int cake__groups_recover(cake_groups_t *groups)
 {
     recovery_t recovery = {.groups = groups};
@@ -351,6 +369,8 @@ int cake__groups_recover(cake_groups_t *groups)
         err = scan_wal(&recovery, CAKE__WAL_ENTRIES);
     if (err == 0)
         err = check_unmarked_log(&recovery);
+    if (err == 0)
+        err = read_owners(&recovery);
     if (err == 0)
         check_identity(&recovery);
     if (err == 0 && recovery.is_founder)

@@ -270,7 +270,7 @@ static void write_row(void *arg)
     cake__wal_t *wal = ((cake_groups_t *)arg)->wal;
     const size_t len = wal->row.len;
     uint8_t keys[ERASE_ROWS + 1][8];
-    cake_write_t writes[ERASE_ROWS + 1];
+    cake_write_t writes[ERASE_ROWS + 2];
     for (size_t i = 0; i < wal->erase_count; i++) {
         cake__store_be(keys[i], wal->rows[wal->first_row + i].number, 8);
         writes[i] = cake__group_row_write(CAKE__WAL, cake__slice(keys[i], 8), cake__slice(NULL, 0));
@@ -279,6 +279,13 @@ static void write_row(void *arg)
     const cake_slice_t key = cake__slice(keys[ERASE_ROWS], 8);
     cake__group_row_seal(key, &wal->row);
     writes[wal->erase_count] = cake__group_row_write(CAKE__WAL, key, cake__buf_slice(&wal->row));
+
+    size_t count = wal->erase_count + 1;
+    if (wal->writes_owners) {
+        const size_t sealed_len = wal->owners.len == 0 ? 0 : wal->owners.len + sizeof(uint64_t);
+        writes[count++] = cake__group_row_write(CAKE__OWNERS_ROW, cake__slice_str(CAKE__OWNERS_ROW),
+                                                cake__slice(wal->owners.data, sealed_len));
+    }
 
     uint8_t last_row[16];
     memcpy(last_row, key.data, 8);
@@ -290,7 +297,7 @@ static void write_row(void *arg)
                                        {cake__slice_str(CAKE_SHARDS_META), shards},
                                        {cake__slice_str(CAKE_JOINED_META), cake__slice_str("\1")}};
     const cake_batch_t batch = {.writes = writes,
-                                .write_count = wal->erase_count + 1,
+                                .write_count = count,
                                 .metas = metas,
                                 .meta_count = 1u + wal->changes_metas + wal->is_new_identity};
     wal->result = wal->row.err != 0 ? wal->row.err : wal->storage->ops->write(wal->storage, &batch);
@@ -383,6 +390,26 @@ void cake__wal_retry(cake_groups_t *groups)
     }
 }
 
+bool cake__wal_store_owners(cake_groups_t *groups, cake_slice_t owners)
+{
+    cake__wal_t *wal = groups->wal;
+    cake__buf_t sealed = {.alloc = groups->alloc};
+    if (wal->state != CAKE__WAL_IDLE && wal->writes_owners)
+        return false;
+    cake__put_bytes(&sealed, owners.data, owners.len);
+    cake__group_row_seal(cake__slice_str(CAKE__OWNERS_ROW), &sealed);
+    if (sealed.err != 0) {
+        cake__buf_free(&sealed);
+        return false;
+    }
+    cake__buf_free(&wal->owners);
+    wal->owners = sealed;
+    wal->owners.len = owners.len;
+    wal->are_owners_due = true;
+    cake__groups_schedule_turn(groups);
+    return true;
+}
+
 void cake__wal_flush(cake_groups_t *groups)
 {
     cake__wal_t *wal = groups->wal;
@@ -391,7 +418,11 @@ void cake__wal_flush(cake_groups_t *groups)
     wal->erase_count = count_erasable_rows(wal);
     wal->is_new_identity = !cake__wal_has_identity(wal);
     wal->changes_metas = wal->is_new_identity || wal->has_shards_meta != cake__groups_have_shards(groups);
-    const bool is_needed = wal->erase_count > 0 || wal->changes_metas || wal->deletions.len > 0;
+    if (wal->owners.len > 0 && !cake__groups_have_shards(groups)) {
+        cake__buf_free(&wal->owners);
+        wal->are_owners_due = true;
+    }
+    const bool is_needed = wal->erase_count > 0 || wal->changes_metas || wal->deletions.len > 0 || wal->are_owners_due;
     if ((!is_needed && cake__list_is_empty(&wal->waiting)) || !cake__wal_reserve_row(groups))
         return;
     cake__buf_clear(&wal->row);
@@ -401,6 +432,8 @@ void cake__wal_flush(cake_groups_t *groups)
         return;
     cake__buf_free(&wal->deletions);
     wal->has_shards_meta = cake__groups_have_shards(groups);
+    wal->writes_owners = wal->are_owners_due;
+    wal->are_owners_due = false;
     CAKE_LIST_FOR_EACH_SAFE(link, &wal->waiting)
     {
         if (wal->row.len >= ROW_BYTES || !add_group(wal, CAKE_CONTAINER_OF(link, cake_group_t, wal_link)))

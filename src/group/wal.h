@@ -34,6 +34,8 @@ typedef struct cake__wal_row {
     uint64_t bytes;
 } cake__wal_row_t;
 
+#define CAKE__OWNERS_ROW "owners" /* This name is both the keyspace and the key of the row. */
+
 typedef enum cake__wal_state {
     CAKE__WAL_IDLE,
     CAKE__WAL_WRITING,
@@ -58,6 +60,11 @@ typedef struct cake__wal {
 
     bool has_shards_meta; /* The current write, or else the latest one, leaves CAKE_SHARDS_META in the backend. */
 
+    /* The backend has this value in the row CAKE__OWNERS_ROW, which a layer above interprets. The buffer has room for
+     * the checksum. The row exists only together with CAKE_SHARDS_META. */
+    cake__buf_t owners;
+    bool are_owners_due; /* The next write stores that row, or erases it if the buffer is empty. */
+
     bool is_release_due; /* A tick has to compute pinned_row again, even if little is written. */
     bool is_recalling;   /* The lane is reading rows (recall.h). */
     uint64_t purged_row; /* The groups have to release the rows up to this one, however short the log is. */
@@ -72,6 +79,7 @@ typedef struct cake__wal {
     size_t erase_count;
     bool is_new_identity; /* The row is the first one of its storage ID. */
     bool changes_metas;   /* The row is such a first one, or the write adds or removes CAKE_SHARDS_META. */
+    bool writes_owners;
     uint64_t started_ns;
     uint64_t stall_ns; /* The write counts as stalled at this time. */
     int result;        /* The lane owns this member while it writes. */
@@ -94,6 +102,8 @@ static inline uint64_t cake__wal_cluster_hash(const cake_groups_t *groups)
 void cake__wal_offer(cake_group_t *group);
 /* Records the deletion of a group in the next write. Returns false if there is no memory. */
 bool cake__wal_note_deletion(cake_groups_t *groups, uint64_t group_id);
+/* Replaces wal->owners, and stores it soon. Returns false if the caller has to try again later. */
+bool cake__wal_store_owners(cake_groups_t *groups, cake_slice_t owners);
 void cake__wal_flush(cake_groups_t *groups);
 void cake__wal_retry(cake_groups_t *groups);
 /* Erases the rows that no group needs now, instead of after the log has grown further. */

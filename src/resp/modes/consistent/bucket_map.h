@@ -30,6 +30,11 @@ static inline uint16_t cake__bucket_owner(const cake__bucket_maps_t *maps, unsig
     return maps->dbs[db] == NULL ? CAKE__HOME : maps->dbs[db]->owners[bucket];
 }
 
+static inline uint32_t cake__bucket_epoch(const cake__bucket_maps_t *maps, unsigned db, unsigned bucket)
+{
+    return maps->dbs[db] == NULL ? 0 : maps->dbs[db]->epochs[bucket];
+}
+
 cake__bucket_set_t cake__buckets_of(const cake__bucket_maps_t *maps, unsigned db, uint16_t shard);
 void cake__bucket_map_encode(const cake__bucket_map_t *map, unsigned db, cake__buf_t *out);
 /* Encodes a map that changes only the owner of these buckets when it is merged. */

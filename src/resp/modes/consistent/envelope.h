@@ -31,7 +31,7 @@ typedef enum cake__shard_verb {
 
     /* These verbs maintain the shards (oversight.c, catalog.c). */
     CAKE__VERB_SURVEY,       /* With sets, a move to peer starts. -> data (report, weights as a string, maps) */
-    CAKE__VERB_RECONCILE,    /* data (maps) */
+    CAKE__VERB_RECONCILE,    /* data (maps) -> is_true: The shard has opened lost buckets. */
     CAKE__VERB_RETIRE,       /* An empty shard stops accepting buckets. */
     CAKE__VERB_GET_PLAN,     /* id (hash of the known data) -> is_true (unchanged) or data (plan, reports, maps) */
     CAKE__VERB_PUT_PLAN,     /* data (the plan as a string, then the reports) -> is_true: The plan is stored. */
@@ -39,6 +39,10 @@ typedef enum cake__shard_verb {
     CAKE__VERB_GET_CATALOG,  /* position (the base version) -> data */
     CAKE__VERB_PUT_CATALOG,  /* data, version, position (the base version) */
     CAKE__VERB_CACHE_SCRIPT, /* data (the text) */
+
+    /* These verbs serve a recovery (oversight.c). A leader without CAKE__FEATURE_OWNERS returns an empty result. */
+    CAKE__VERB_SETTLE,            /* id (unsettled_ms), data (the plan as a string, then the maps) */
+    CAKE__VERB_LIST_TRANSACTIONS, /* -> data (for each prepared one: u16 decider, u8 database, a key as a string) */
     CAKE__VERBS
 } cake__shard_verb_t;
 
@@ -50,6 +54,7 @@ typedef enum cake__envelope_flag {
     CAKE__LOCKS_ALL = 1 << 0,    /* The prepared transaction locks the whole shard. */
     CAKE__ZERO_VETOES = 1 << 1,  /* The reply 0 aborts the transaction, as an error does. */
     CAKE__ERROR_VETOES = 1 << 2, /* An error of the first command within MULTI aborts the transaction. */
+    CAKE__KEEPS_LOSSES = 1 << 3, /* RECONCILE opens no lost buckets. Version 0.4.0 ignores this flag. */
 } cake__envelope_flag_t;
 
 /* The halves of RENAME, MOVE and COPY have one of these values as their position. It replaces the keyspace events of

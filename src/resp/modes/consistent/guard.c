@@ -38,11 +38,17 @@ bool cake__guard_close(cake__runner_t *runner)
     return cake__refuse(runner, CAKE__REFUSED_LOCKED);
 }
 
+/* Returns false after a refusal if this is a home group that does not know its buckets yet (owners.h). */
+static bool is_settled(cake__runner_t *runner)
+{
+    return runner->ledger.unsettled_ms == 0 || cake__refuse(runner, CAKE__REFUSED_LOCKED);
+}
+
 /* Makes the current item the only one with locks. A command without keys needs the lock of the whole shard. */
 static bool lock_shard(cake__runner_t *runner)
 {
     runner->ledger.passage.envelope.flags |= CAKE__LOCKS_ALL;
-    return cake__list_is_empty(&runner->ledger.prepared) || cake__guard_close(runner);
+    return is_settled(runner) && (cake__list_is_empty(&runner->ledger.prepared) || cake__guard_close(runner));
 }
 
 /* ---- Keys -------------------------------------------------------------------------------------------------------- */
@@ -130,11 +136,14 @@ static bool check_key(cake__runner_t *runner, cake_slice_t key)
     cake__passage_t *passage = &ledger->passage;
     const unsigned db = runner->direct.db;
     const unsigned slot = is_sharded(ledger, db) ? cake__slot_of(key) : 0, bucket = slot / CAKE__SLOTS_PER_BUCKET;
+    if (!is_settled(runner))
+        return false;
     if (passage->slot != CAKE__MANY_SLOTS &&
         (is_sharded(ledger, db) ? passage->slot != slot || passage->slot_db != db : passage->slot != CAKE__NO_SLOT))
         return fail_crossing(runner);
     if (!cake__ledger_owns(ledger, db, bucket))
         return cake__refuse(runner, CAKE__REFUSED_MOVED);
+    CAKE_ASSERT(ledger->number == CAKE__HOME || cake__bucket_epoch(&ledger->maps, db, bucket) > 0);
     const bool is_taken = is_locked(ledger, db, key, bucket);
     if (yields_key(runner, key, is_taken) || is_taken || is_throttled(runner, db, bucket)) {
         passage->verdict.position = cake__hash_bytes(key.data, key.len) + db;
@@ -221,6 +230,8 @@ bool cake__guard_admit_listing(cake__runner_t *runner, unsigned db)
     cake__ledger_t *ledger = &runner->ledger;
     const cake__envelope_t *envelope = &ledger->passage.envelope;
     const bool names_buckets = cake__envelope_set(envelope, db) != NULL;
+    if (!is_settled(runner))
+        return false;
     if (is_sharded(ledger, db) && !names_buckets)
         return cake__refuse(runner, CAKE__REFUSED_MOVED);
     if (envelope->verb == CAKE__VERB_PREPARE && !lock_shard(runner))

@@ -39,10 +39,15 @@ static void store_buffer(cake__runner_t *runner, cake_slice_t name, cake__buf_t 
 void cake__ledger_store_state(cake__runner_t *runner, const cake__ledger_state_t *state)
 {
     cake__buf_t value = {.alloc = runner->context.alloc};
+    CAKE_ASSERT(state->is_retired || !runner->ledger.state.is_retired);
     cake__put_varint(&value, state->fence);
     cake__put_varint(&value, state->arrival_version);
     cake__put_varint(&value, state->foreign_dbs);
     cake__put_varint(&value, state->is_retired);
+    if (state->loss_ms != 0) {
+        cake__put_varint(&value, state->loss_ms);
+        cake__put_varint(&value, state->loss_buckets);
+    }
     store_buffer(runner, cake__slice_str(STATE_RECORD), &value);
 }
 
@@ -180,6 +185,12 @@ static void read_records(cake__runner_t *runner)
     ledger->state.arrival_version = cake__get_varint(&reader);
     ledger->state.foreign_dbs = (uint32_t)cake__get_varint(&reader);
     ledger->state.is_retired = cake__get_varint(&reader) != 0;
+    ledger->state.loss_ms = cake__get_varint(&reader);
+    ledger->state.loss_buckets = (uint32_t)cake__get_varint(&reader);
+    const cake_slice_t unsettled = cake__record_value(dataset, cake__slice_str(CAKE__UNSETTLED_RECORD));
+    reader = cake__reader(unsettled.data, unsettled.len);
+    ledger->unsettled_ms = cake__get_varint(&reader);
+    ledger->is_new = cake__get_varint(&reader) != 0;
     ledger->is_valid &=
         cake__bucket_maps_merge(&ledger->maps, cake__record_value(dataset, cake__slice_str(CAKE__MAPS_RECORD))) == 0 &&
         cake__plan_decode(cake__record_value(dataset, cake__slice_str(CAKE__PLAN_RECORD)), &plan) == 0;

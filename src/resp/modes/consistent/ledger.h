@@ -14,6 +14,7 @@
  *      shard/prepared/ID   the members of cake__prepared_t from `kind` on, and then the effects
  *      shard/commit/ID     the other shards of a committed transaction or move, as u16
  *      shard/plan          the plan (plan.h), only in the home group
+ *      shard/unsettled     varints: unsettled_ms and is_new, only in a home group that awaits its settlement (owners.h)
  *
  * The ledger is a copy of those records, plus the state of the moves, which is not stored. A runner loads the ledger
  * again whenever another leader or a rebuild has changed the dataset, and thereby abandons its moves. */
@@ -32,6 +33,7 @@
 #define CAKE__COMMIT_RECORDS   CAKE__LEDGER_RECORDS "commit/"
 #define CAKE__MAPS_RECORD      CAKE__LEDGER_RECORDS "maps"
 #define CAKE__PLAN_RECORD      CAKE__LEDGER_RECORDS "plan"
+#define CAKE__UNSETTLED_RECORD CAKE__LEDGER_RECORDS "unsettled"
 #define CAKE__SHARE_RECORD     "setting/share" /* The catalog carries the plan's memory_share in this record. */
 
 #define CAKE__MOVE_SILENCE_MS 5000u /* A leader abandons a move whose mover has been silent for this long. */
@@ -63,6 +65,8 @@ typedef struct cake__ledger_state {
     uint64_t arrival_version; /* The latest buckets have arrived in this version, without their deletion counters. */
     uint32_t foreign_dbs;     /* These databases may contain keys that the shard does not own. */
     bool is_retired;
+    uint64_t loss_ms; /* The shard has last opened lost buckets at this Unix time. The record ends here if it is 0. */
+    uint32_t loss_buckets;
 } cake__ledger_state_t;
 
 /* The source and the target of a move each have this struct. The ID is 0 if there is no move. */
@@ -133,6 +137,9 @@ typedef struct cake__ledger {
     uint64_t term;
     uint64_t version;
 
+    bool expects_shards;   /* The node has a reason to assume that the cluster has shards. */
+    uint64_t unsettled_ms; /* The home group has owned nothing since this Unix time, unless it is 0. */
+    bool is_new;           /* That home group has begun without data. */
     cake__ledger_state_t state;
     cake__bucket_maps_t maps;
     uint32_t sharded_dbs;  /* A shard has all bits. The home group has those of its plan. */
@@ -279,6 +286,8 @@ bool cake__serve_retire(struct cake__runner *runner);
 bool cake__serve_get_plan(struct cake__runner *runner);
 bool cake__serve_put_plan(struct cake__runner *runner);
 bool cake__serve_pause(struct cake__runner *runner);
+bool cake__serve_settle(struct cake__runner *runner);
+bool cake__serve_list_transactions(struct cake__runner *runner);
 
 /* catalog.c */
 uint64_t cake__catalog_digest(const cake__dataset_t *dataset);

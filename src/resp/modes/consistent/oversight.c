@@ -1,6 +1,9 @@
 /* oversight.c serves the planner (planner.c) on the leader of a shard or of the home group. */
 #include "resp/modes/consistent/runner.h"
 
+#define LISTING_BYTES    16384u
+#define LISTED_KEY_BYTES 40u
+
 /* ---- Surveys ----------------------------------------------------------------------------------------------------- */
 
 static cake__shard_report_t describe_shard(const cake__runner_t *runner)
@@ -19,7 +22,10 @@ static cake__shard_report_t describe_shard(const cake__runner_t *runner)
                                        ledger->order.id == 0 ? 0 : cake__bucket_set_count(&ledger->order.buckets),
                                    .move_db = ledger->order.db,
                                    .move_target = ledger->last_target,
-                                   .obstacle = ledger->obstacle};
+                                   .obstacle = ledger->obstacle,
+                                   .loss_ms = ledger->state.loss_ms,
+                                   .loss_buckets = ledger->state.loss_buckets,
+                                   .is_sealed = ledger->bucket_lock != NULL};
     for (unsigned db = 0; db < CAKE_REDIS_DBS_MAX; db++)
         report.keys[db] = dataset->dbs[db]->objects.count;
     if (!cake__list_is_empty(&ledger->prepared))
@@ -49,46 +55,99 @@ bool cake__serve_survey(cake__runner_t *runner)
     return true;
 }
 
-/* Returns the databases in which the other maps take buckets from this shard, or give it some. */
-static uint32_t find_disputed_dbs(const cake__ledger_t *ledger, const cake__bucket_maps_t *others, bool are_gains)
+/* ---- Ownership --------------------------------------------------------------------------------------------------- */
+
+/* This struct says how the newer entries of other maps would change a ledger. */
+typedef struct {
+    uint32_t given_dbs; /* In these databases, buckets of the shard have moved on. */
+    uint32_t lost;      /* This many buckets belong to the shard, but their keys have never arrived or are gone. */
+    bool has_news;
+} map_change_t;
+
+/* With keeps_losses, the function removes the entries of the lost buckets from `others`. */
+static map_change_t compare_maps(const cake__ledger_t *ledger, cake__bucket_maps_t *others, bool keeps_losses)
 {
-    uint32_t dbs = 0;
+    map_change_t change = {0};
     for (unsigned db = 0; db < CAKE_REDIS_DBS_MAX; db++) {
-        const cake__bucket_map_t *own = ledger->maps.dbs[db], *other = others->dbs[db];
+        cake__bucket_map_t *other = others->dbs[db];
         for (unsigned bucket = 0; other != NULL && bucket < CAKE__BUCKETS; bucket++) {
-            if (other->epochs[bucket] > (own == NULL ? 0 : own->epochs[bucket]) &&
-                (other->owners[bucket] == ledger->number) == are_gains &&
-                cake__ledger_owns(ledger, db, bucket) != are_gains)
-                dbs |= 1u << db;
+            const bool owns = cake__ledger_owns(ledger, db, bucket), is_named = other->owners[bucket] == ledger->number;
+            if (other->epochs[bucket] <= cake__bucket_epoch(&ledger->maps, db, bucket))
+                continue;
+            if (is_named && !owns && keeps_losses) {
+                other->epochs[bucket] = 0;
+                continue;
+            }
+            change.has_news = true;
+            change.lost += is_named && !owns;
+            change.given_dbs |= (uint32_t)(owns && !is_named) << db;
         }
     }
-    return dbs;
+    return change;
 }
 
-/* Normally, a shard only learns of other shards' moves here. After a rescue, it may also lose buckets that have moved
- * on, or gain buckets whose keys are lost. A gained bucket starts empty, so the left-over keys are swept first. */
+/* Ends the current unit, after storing the maps. The sweep deletes the keys of the buckets that have moved on. */
+static bool adopt_maps(cake__runner_t *runner, const cake__bucket_maps_t *others, map_change_t change)
+{
+    cake__ledger_t *ledger = &runner->ledger;
+    cake__ledger_state_t state = ledger->state;
+    cake__buf_t encoded = {.alloc = runner->context.alloc};
+    CAKE_ASSERT(change.lost == 0 || (state.foreign_dbs == 0 && !state.is_retired));
+    state.foreign_dbs |= change.given_dbs;
+    if (change.lost > 0) {
+        state.arrival_version = runner->direct.dataset->version + 1;
+        state.loss_ms = cake__max_u64(runner->wall_ms, state.loss_ms + 1);
+        state.loss_buckets = change.lost;
+    }
+    cake__bucket_maps_encode(others, &encoded);
+    cake__txn_fail(&runner->context.txn, encoded.err);
+    if (change.has_news) {
+        cake__ledger_store_state(runner, &state);
+        cake__ledger_store_maps(runner, cake__buf_slice(&encoded));
+    }
+    cake__buf_free(&encoded);
+    if (!cake__ledger_end_unit(runner))
+        return false;
+    if (change.given_dbs != 0) {
+        cake__outflow_end(ledger);
+        cake__sweep_restart(ledger, change.given_dbs);
+    }
+    return true;
+}
+
+/* Normally, a shard only learns of other shards' moves here. After a rescue, it may also give up buckets that have
+ * moved on. A lost bucket starts empty, so the left-over keys are swept first. */
 bool cake__serve_reconcile(cake__runner_t *runner)
 {
     cake__ledger_t *ledger = &runner->ledger;
+    const cake__envelope_t *envelope = &ledger->passage.envelope;
     cake__bucket_maps_t others = {.alloc = runner->context.alloc};
-    cake__ledger_state_t state = ledger->state;
-    const int err = cake__bucket_maps_merge(&others, ledger->passage.envelope.data);
-    const uint32_t gains = find_disputed_dbs(ledger, &others, true), losses = find_disputed_dbs(ledger, &others, false);
+    const int err = cake__bucket_maps_merge(&others, envelope->data);
+    const map_change_t change = compare_maps(ledger, &others, (envelope->flags & CAKE__KEEPS_LOSSES) != 0);
+    if (err != 0 || ledger->bucket_lock != NULL ||
+        (change.lost > 0 && (ledger->state.foreign_dbs != 0 || ledger->state.is_retired))) {
+        (void)cake__refuse(runner, CAKE__REFUSED_LOCKED);
+    } else if (change.has_news) {
+        cake__runner_begin_upkeep(runner);
+        ledger->passage.verdict.is_true = adopt_maps(runner, &others, change) && change.lost > 0;
+    }
     cake__bucket_maps_free(&others);
-    if (err != 0 || ledger->bucket_lock != NULL || (gains != 0 && (state.foreign_dbs != 0 || state.is_retired)))
-        return cake__decline(runner, CAKE__REFUSED_LOCKED);
-    state.foreign_dbs |= losses;
-    if (gains != 0)
-        state.arrival_version = runner->direct.dataset->version + 1;
-    cake__runner_begin_upkeep(runner);
-    cake__ledger_store_state(runner, &state);
-    cake__ledger_store_maps(runner, ledger->passage.envelope.data);
-    if (!cake__ledger_end_unit(runner))
-        return true;
-    ledger->passage.verdict.is_true = gains != 0;
-    if (losses != 0) {
-        cake__outflow_end(ledger);
-        cake__sweep_restart(ledger, losses);
+    return true;
+}
+
+bool cake__serve_list_transactions(cake__runner_t *runner)
+{
+    cake__buf_t *data = &runner->ledger.passage.data;
+    CAKE_LIST_FOR_EACH(link, &runner->ledger.prepared)
+    {
+        const cake__prepared_t *prepared = CAKE_CONTAINER_OF(link, cake__prepared_t, link);
+        cake__reader_t keys = cake__reader(prepared->keys.data, prepared->keys.len);
+        if (!prepared->has_effects || data->len >= LISTING_BYTES)
+            continue;
+        cake__put_u16(data, prepared->decider);
+        cake__put_u8(data, cake__get_u8(&keys));
+        const cake_slice_t key = cake__get_string(&keys, SIZE_MAX);
+        cake__put_string(data, cake__slice(key.data, cake__min_u64(key.len, LISTED_KEY_BYTES)));
     }
     return true;
 }
@@ -133,17 +192,48 @@ bool cake__serve_get_plan(cake__runner_t *runner)
     return true;
 }
 
-static void store_plan(cake__runner_t *runner, cake__shard_plan_t *plan)
+static void put_plan(cake__runner_t *runner, cake__shard_plan_t *plan)
 {
     cake__buf_t value = {.alloc = plan->alloc};
     plan->version++;
     cake__plan_encode(plan, &value);
-    cake__runner_begin_upkeep(runner);
     cake__txn_fail(&runner->context.txn, value.err);
     cake__raw_put(&runner->context.txn, cake__slice_str(CAKE__PLAN_RECORD), cake__buf_slice(&value));
     cake__raw_put(&runner->context.txn, cake__slice_str(CAKE__SHARE_RECORD), cake__slice(&plan->memory_share, 1));
-    runner->ledger.passage.verdict.is_true = cake__ledger_end_unit(runner);
     cake__buf_free(&value);
+}
+
+static void store_plan(cake__runner_t *runner, cake__shard_plan_t *plan)
+{
+    CAKE_ASSERT(runner->ledger.unsettled_ms == 0);
+    cake__runner_begin_upkeep(runner);
+    put_plan(runner, plan);
+    runner->ledger.passage.verdict.is_true = cake__ledger_end_unit(runner);
+}
+
+/* The plan, the maps and the end of the mark are one log entry. */
+bool cake__serve_settle(cake__runner_t *runner)
+{
+    cake__ledger_t *ledger = &runner->ledger;
+    const cake__envelope_t *envelope = &ledger->passage.envelope;
+    cake__reader_t reader = cake__reader(envelope->data.data, envelope->data.len);
+    cake__shard_plan_t plan = {.alloc = runner->context.alloc};
+    cake__bucket_maps_t others = {.alloc = plan.alloc};
+    if (ledger->unsettled_ms == 0 || envelope->id != ledger->unsettled_ms)
+        return cake__decline(runner, CAKE__REFUSED_CHANGED);
+    if (cake__plan_decode(cake__get_string(&reader, SIZE_MAX), &plan) != 0 || reader.err != 0 ||
+        cake__bucket_maps_merge(&others, cake__slice(reader.at, cake__reader_left(&reader))) != 0) {
+        (void)cake__refuse(runner, CAKE__REFUSED_FAILED);
+    } else {
+        cake__runner_begin_upkeep(runner);
+        cake__raw_delete(&runner->context.txn, cake__slice_str(CAKE__UNSETTLED_RECORD));
+        if (plan.count > 0)
+            put_plan(runner, &plan);
+        ledger->passage.verdict.is_true = adopt_maps(runner, &others, compare_maps(ledger, &others, true));
+    }
+    cake__plan_free(&plan);
+    cake__bucket_maps_free(&others);
+    return true;
 }
 
 /* A database with a fence is being converted. A database stops being sharded only when the guard has nothing to

@@ -46,6 +46,7 @@ cake__planned_shard_t *cake__plan_find(const cake__shard_plan_t *plan, uint16_t 
 cake__planned_shard_t *cake__plan_add(cake__shard_plan_t *plan, uint16_t number)
 {
     const size_t position = find_position(plan, number);
+    CAKE_ASSERT(position == plan->count || plan->shards[position].number != number);
     cake__planned_shard_t *shards = plan->count == CAKE__SHARDS_MAX
                                         ? NULL
                                         : cake__realloc(plan->alloc, plan->shards, (plan->count + 1) * sizeof *shards);
@@ -60,6 +61,7 @@ cake__planned_shard_t *cake__plan_add(cake__shard_plan_t *plan, uint16_t number)
 
 void cake__plan_remove(cake__shard_plan_t *plan, cake__planned_shard_t *shard)
 {
+    CAKE_ASSERT(shard >= plan->shards && shard < plan->shards + plan->count);
     plan->count--;
     memmove(shard, shard + 1, (plan->count - (size_t)(shard - plan->shards)) * sizeof *shard);
 }
@@ -68,6 +70,28 @@ void cake__plan_free(cake__shard_plan_t *plan)
 {
     cake__free(plan->alloc, plan->shards);
     *plan = (cake__shard_plan_t){.alloc = plan->alloc};
+}
+
+bool cake__plan_has_loss(const cake__shard_plan_t *plan, cake__shard_loss_t loss)
+{
+    for (size_t i = 0; i < plan->loss_count; i++) {
+        if (plan->losses[i].number == loss.number && plan->losses[i].time_ms == loss.time_ms)
+            return true;
+    }
+    return false;
+}
+
+void cake__plan_add_loss(cake__shard_plan_t *plan, cake__shard_loss_t loss)
+{
+    cake__shard_loss_t *oldest = plan->losses;
+    if (cake__plan_has_loss(plan, loss))
+        return;
+    for (size_t i = 1; i < plan->loss_count; i++)
+        oldest = plan->losses[i].time_ms < oldest->time_ms ? &plan->losses[i] : oldest;
+    if (plan->loss_count < CAKE__PLAN_LOSSES)
+        plan->losses[plan->loss_count++] = loss;
+    else if (loss.time_ms > oldest->time_ms)
+        *oldest = loss;
 }
 
 /* ---- Encoding ---------------------------------------------------------------------------------------------------- */
@@ -85,6 +109,24 @@ void cake__plan_encode(const cake__shard_plan_t *plan, cake__buf_t *out)
         cake__put_varint(out, shard->member_count);
         for (size_t k = 0; k < shard->member_count; k++)
             cake__put_varint(out, shard->members[k]);
+    }
+    if (plan->loss_count > 0)
+        cake__put_varint(out, plan->loss_count);
+    for (size_t i = 0; i < plan->loss_count; i++) {
+        cake__put_varint(out, plan->losses[i].number);
+        cake__put_varint(out, plan->losses[i].buckets);
+        cake__put_varint(out, plan->losses[i].time_ms);
+    }
+}
+
+static void read_losses(cake__reader_t *reader, cake__shard_plan_t *plan)
+{
+    if (cake__reader_left(reader) > 0)
+        plan->loss_count = (size_t)cake__get_at_most(reader, CAKE__PLAN_LOSSES);
+    for (size_t i = 0; i < plan->loss_count; i++) {
+        plan->losses[i].number = (uint16_t)cake__get_at_most(reader, UINT16_MAX);
+        plan->losses[i].buckets = (uint32_t)cake__get_at_most(reader, UINT32_MAX);
+        plan->losses[i].time_ms = cake__get_varint(reader);
     }
 }
 
@@ -119,6 +161,7 @@ int cake__plan_decode(cake_slice_t bytes, cake__shard_plan_t *plan)
     if (next.count > 0 && (next.shards = cake__calloc(plan->alloc, next.count, sizeof *next.shards)) == NULL)
         return CAKE_ENOMEM;
     read_shards(&reader, &next);
+    read_losses(&reader, &next);
     cake__plan_free(reader.err != 0 ? &next : plan);
     if (reader.err == 0)
         *plan = next;

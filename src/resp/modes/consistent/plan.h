@@ -35,8 +35,21 @@ typedef struct cake__shard_report {
     uint64_t moving_buckets; /* The shard is sending this many buckets of move_db to move_target. */
     uint64_t move_db;
     uint64_t move_target;
-    uint64_t obstacle; /* This cake__move_obstacle_t has ended the latest move to move_target. */
+    uint64_t obstacle;     /* This cake__move_obstacle_t has ended the latest move to move_target. */
+    uint64_t lost_buckets; /* The planner has found that the shard lacks this many of its buckets. */
+    uint64_t loss_ms;      /* The shard has last opened lost buckets at this Unix time, unless it is 0. */
+    uint64_t loss_buckets;
+    uint64_t is_sealed; /* The shard waits for the target of a move to decide. */
 } cake__shard_report_t;
+
+#define CAKE__PLAN_LOSSES 16u
+
+/* A recovery has opened this many buckets of a shard without their keys, at this Unix time. */
+typedef struct cake__shard_loss {
+    uint16_t number;
+    uint32_t buckets;
+    uint64_t time_ms;
+} cake__shard_loss_t;
 
 typedef struct cake__planned_shard {
     uint16_t number;
@@ -58,6 +71,8 @@ typedef struct cake__shard_plan {
     uint8_t memory_share; /* Each shard may use maxmemory divided by this number. */
     size_t count;
     cake__planned_shard_t *shards; /* The shards are sorted by number. The first one, if any, is the home group. */
+    size_t loss_count; /* The encoding ends before this member if it is 0. Version 0.4.0 drops the losses. */
+    cake__shard_loss_t losses[CAKE__PLAN_LOSSES];
 } cake__shard_plan_t;
 
 /* The group of a shard is named "datacake.shard.SEED.NUMBER", with 16 hexadecimal digits for the seed. */
@@ -69,6 +84,9 @@ cake__planned_shard_t *cake__plan_find(const cake__shard_plan_t *plan, uint16_t 
 cake__planned_shard_t *cake__plan_add(cake__shard_plan_t *plan, uint16_t number);
 void cake__plan_remove(cake__shard_plan_t *plan, cake__planned_shard_t *shard);
 void cake__plan_free(cake__shard_plan_t *plan);
+bool cake__plan_has_loss(const cake__shard_plan_t *plan, cake__shard_loss_t loss);
+/* Adds a loss unless the plan has it. A full plan keeps the latest losses. */
+void cake__plan_add_loss(cake__shard_plan_t *plan, cake__shard_loss_t loss);
 
 static inline bool cake__plan_has_deleted(const cake__shard_plan_t *plan, uint16_t number)
 {

@@ -2,6 +2,7 @@
  * group. The shards check every order against their own state, so a deposed planner can only waste work. */
 #include "group/peers.h"
 #include "group/ring.h"
+#include "resp/modes/consistent/owners.h"
 #include "resp/modes/consistent/runner.h"
 #include "store/frontend.h"
 
@@ -24,19 +25,21 @@ static bool has_reported(const cake__shard_t *shard)
 
 /* ---- Surveys ----------------------------------------------------------------------------------------------------- */
 
-/* The home group keeps the whole map, so that a new node finds every owner. A shard needs only its own buckets. */
-static bool is_map_outdated(const cake__shard_t *shard, const cake__bucket_maps_t *own)
+/* A shard deletes its keys of a bucket only for a successor that has the bucket, and so never deletes the last copy. */
+static bool may_learn(const cake__shard_t *shard, unsigned db, unsigned bucket)
 {
-    const cake__bucket_maps_t *known = &shard->consistent->sharding.maps;
-    for (unsigned db = 0; db < CAKE_REDIS_DBS_MAX; db++) {
-        for (unsigned bucket = 0; known->dbs[db] != NULL && bucket < CAKE__BUCKETS; bucket++) {
-            if (known->dbs[db]->epochs[bucket] > (own->dbs[db] == NULL ? 0 : own->dbs[db]->epochs[bucket]) &&
-                (shard->number == CAKE__HOME || known->dbs[db]->owners[bucket] == shard->number ||
-                 cake__bucket_owner(own, db, bucket) == shard->number))
-                return true;
-        }
-    }
-    return false;
+    const cake__sharding_t *sharding = &shard->consistent->sharding;
+    const uint16_t owner = cake__bucket_owner(&sharding->maps, db, bucket);
+    const cake__shard_t *successor = cake__shards_find(shard->consistent, owner);
+    if (cake__bucket_epoch(&sharding->maps, db, bucket) <= cake__bucket_epoch(&shard->holdings.claims, db, bucket) ||
+        cake__plan_find(&sharding->plan, owner) == NULL)
+        return false;
+    if (owner == shard->number)
+        return true;
+    /* The home group keeps the whole map, so that a new node finds every owner. A shard needs only its own buckets. */
+    if (!cake__shard_claims(shard, db, bucket))
+        return shard->number == CAKE__HOME;
+    return successor != NULL && cake__shard_claims(successor, db, bucket);
 }
 
 static void on_reconciled(int err, const cake__shard_verdict_t *verdict, void *arg)
@@ -49,17 +52,28 @@ static void on_reconciled(int err, const cake__shard_verdict_t *verdict, void *a
                   shard->number);
 }
 
-static void reconcile_maps(cake__shard_t *shard, cake_slice_t encoded)
+void cake__shard_reconcile(cake__shard_t *shard, unsigned flags)
 {
-    cake__bucket_maps_t own = {.alloc = shard->consistent->alloc};
-    cake__buf_t known = {.alloc = own.alloc};
-    if (cake__bucket_maps_merge(&own, encoded) == 0 && is_map_outdated(shard, &own))
-        cake__bucket_maps_encode(&shard->consistent->sharding.maps, &known);
-    if (known.len > 0 && known.err == 0)
-        (void)cake__shard_call(shard, &(cake__envelope_t){CAKE__VERB_RECONCILE, .data = cake__buf_slice(&known)},
+    const cake__bucket_maps_t *known = &shard->consistent->sharding.maps;
+    cake__buf_t encoded = {.alloc = known->alloc};
+    for (unsigned db = 0; db < CAKE_REDIS_DBS_MAX; db++) {
+        cake__bucket_map_t news = {{0}};
+        bool has_news = false;
+        for (unsigned bucket = 0; known->dbs[db] != NULL && bucket < CAKE__BUCKETS; bucket++) {
+            if (!may_learn(shard, db, bucket))
+                continue;
+            news.owners[bucket] = known->dbs[db]->owners[bucket];
+            news.epochs[bucket] = known->dbs[db]->epochs[bucket];
+            has_news = true;
+        }
+        if (has_news)
+            cake__bucket_map_encode(&news, db, &encoded);
+    }
+    if (encoded.len > 0 && encoded.err == 0)
+        (void)cake__shard_call(shard,
+                               &(cake__envelope_t){CAKE__VERB_RECONCILE, flags, .data = cake__buf_slice(&encoded)},
                                on_reconciled, shard);
-    cake__buf_free(&known);
-    cake__bucket_maps_free(&own);
+    cake__buf_free(&encoded);
 }
 
 static void on_survey(int err, const cake__shard_verdict_t *verdict, void *arg)
@@ -72,13 +86,18 @@ static void on_survey(int err, const cake__shard_verdict_t *verdict, void *arg)
         return;
     cake__reader_t reader = cake__reader(verdict->data.data, verdict->data.len);
     cake__shard_report_decode(&reader, &shard->report);
-    cake__weights_merge(consistent->sharding.planner.weights, consistent->alloc, cake__get_string(&reader, SIZE_MAX));
+    const cake_slice_t weights = cake__get_string(&reader, SIZE_MAX);
     const cake_slice_t maps = cake__slice(reader.at, cake__reader_left(&reader));
     shard->reported_ns = cake__now_ns(consistent->store->env);
+    const bool has_claims = cake__holdings_note_survey(shard, maps);
+    if (cake__shard_is_outside(shard))
+        return;
+    cake__weights_merge(consistent->sharding.planner.weights, consistent->alloc, weights);
     cake__shards_learn_maps(consistent, maps);
     if (consistent->sharding.planner.since_ns == 0)
         return;
-    reconcile_maps(shard, maps);
+    if (has_claims && consistent->sharding.owners->unsettled_ms == 0)
+        cake__shard_reconcile(shard, CAKE__KEEPS_LOSSES);
     cake__shard_t *target = cake__shards_find(consistent, (uint16_t)shard->report.move_target);
     if (target != NULL && was_moving && shard->report.moving_buckets == 0 && shard->report.obstacle != 0)
         target->rest_ns = cake__deadline_ns(consistent->store->env,
@@ -119,24 +138,34 @@ static bool has_shard(const cake__shard_plan_t *plan, uint16_t node_id)
     return false;
 }
 
-/* A rescued home group may have an older plan than the shards. */
-static void adopt_unlisted_shards(cake__consistent_t *consistent, cake__shard_plan_t *plan)
+bool cake__planner_adopt_owners(const cake__consistent_t *consistent, cake__shard_plan_t *plan)
 {
-    const cake__sharding_t *sharding = &consistent->sharding;
+    const cake__bucket_maps_t *maps = &consistent->sharding.maps;
     for (unsigned db = 0; db < CAKE_REDIS_DBS_MAX; db++) {
-        for (unsigned bucket = 0; sharding->maps.dbs[db] != NULL && bucket < CAKE__BUCKETS; bucket++) {
-            if (cake__plan_find(plan, sharding->maps.dbs[db]->owners[bucket]) == NULL)
-                (void)cake__plan_add(plan, sharding->maps.dbs[db]->owners[bucket]);
+        for (unsigned bucket = 0; maps->dbs[db] != NULL && bucket < CAKE__BUCKETS; bucket++) {
+            const uint16_t owner = maps->dbs[db]->owners[bucket];
+            if (cake__plan_find(plan, owner) == NULL && cake__plan_add(plan, owner) == NULL)
+                return false;
         }
     }
-    CAKE__SHARDS_FOR_EACH(shard, sharding)
+    return true;
+}
+
+/* A shard that exists outside the plan has been abandoned (disputes.c). No new shard may get its number. */
+static void follow_reports(const cake__consistent_t *consistent, cake__shard_plan_t *plan)
+{
+    CAKE__SHARDS_FOR_EACH(shard, &consistent->sharding)
     {
+        const cake__shard_report_t *report = &shard->report;
         cake__planned_shard_t *listed = cake__plan_find(plan, shard->number);
-        if (!has_reported(shard))
+        if (shard->holdings.replica_ns != 0)
+            plan->last_number = (uint16_t)cake__max_u64(plan->last_number, shard->number);
+        if (listed == NULL || !has_reported(shard))
             continue;
-        if (listed == NULL && !shard->report.is_retired)
-            (void)cake__plan_add(plan, shard->number);
-        else if (listed != NULL && shard->report.is_retired)
+        if (report->loss_ms != 0)
+            cake__plan_add_loss(plan,
+                                (cake__shard_loss_t){shard->number, (uint32_t)report->loss_buckets, report->loss_ms});
+        if (report->is_retired && shard->number != CAKE__HOME)
             cake__plan_remove(plan, listed);
     }
 }
@@ -216,7 +245,8 @@ static uint64_t revise_plan(cake__consistent_t *consistent, cake__shard_plan_t *
     }
     if (plan->seed == 0)
         plan->seed = sharding->seed != 0 ? sharding->seed : consistent->home.executor.group->id;
-    adopt_unlisted_shards(consistent, plan);
+    (void)cake__planner_adopt_owners(consistent, plan);
+    follow_reports(consistent, plan);
     for (cake__planned_shard_t *shard = plan->shards + 1; shard < plan->shards + plan->count; shard++)
         shard->is_leaving |= plan->wanted_dbs == 0 || shard->member_count == 0 ||
                              state_of(consistent, shard->members[0]) == CAKE__HOST_GONE;
@@ -369,7 +399,10 @@ static void order_moves(cake__consistent_t *consistent)
     cake__planned_move_t move;
     for (size_t i = 0; i < plan->count; i++) {
         const cake__shard_t *shard = cake__shards_find(consistent, plan->shards[i].number);
-        const bool is_free = has_reported(shard) && shard->report.moving_buckets == 0;
+        const bool is_free =
+            has_reported(shard) && shard->report.moving_buckets == 0 && shard->report.lost_buckets == 0;
+        if (is_free && cake__count_disputed(shard, &shard->holdings.claims) > 0)
+            return; /* A move would raise the epoch of one owner, and the other owner would then delete its keys. */
         senders[i] = is_free && !shard->is_surveying;
         receivers[i] = is_free && may_receive(shard, &plan->shards[i]);
     }
@@ -403,13 +436,17 @@ void cake__planner_tick(cake__consistent_t *consistent)
     cake__planner_t *planner = &sharding->planner;
     const unsigned replicas = cake__groups_wanted_replicas(consistent->groups);
     if (cake__executor_leader(&consistent->home.executor) != consistent->store->node->id) {
-        planner->since_ns = 0;
+        planner->since_ns = sharding->owners->unsettled_ms = 0;
         return;
     }
     if (planner->since_ns == 0)
         planner->since_ns = cake__now_ns(consistent->store->env);
-    if (sharding->polled_ns < planner->since_ns || replicas == 0)
+    if (cake__settlement_tick(consistent)) /* The next plan has to come from the settled home group. */
+        planner->since_ns = cake__now_ns(consistent->store->env);
+    if (sharding->polled_ns < planner->since_ns || sharding->owners->unsettled_ms != 0 || replicas == 0)
         return;
+    if (sharding->plan.count > 1 && sharding->owners->roll.started_ns < planner->since_ns)
+        cake__owners_call_roll(consistent, false);
     const bool is_settled = !planner->is_storing && update_plan(consistent, replicas);
     for (size_t i = 1; i < sharding->plan.count; i++) {
         cake__shard_t *shard = cake__shards_find(consistent, sharding->plan.shards[i].number);

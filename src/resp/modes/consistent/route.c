@@ -1,5 +1,6 @@
 #include "group/group.h"
 #include "register/registers.h"
+#include "resp/modes/consistent/owners.h"
 #include "resp/modes/consistent/route_parts.h"
 #include "resp/modes/consistent/runner.h"
 #include "store/frontend.h"
@@ -360,6 +361,9 @@ static void on_item_verdict(int err, const cake__shard_verdict_t *verdict, void 
         part->first_number = verdict->number;
         if (part->bytes.err != 0 || !cake__item_result_decode(part->verdict.result, &part->result))
             part->err = CAKE_EUNCERTAIN;
+        else if (verdict->refusal == CAKE__REFUSED_MOVED && part->result.replies.len == 0 &&
+                 cake__owners_have_lost(part->route->consistent, part->shard))
+            note_error(part, CAKE_ENOTENOUGHNODES);
     }
     cake__route_resume(part->route);
 }

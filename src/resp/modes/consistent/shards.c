@@ -1,4 +1,5 @@
 #include "group/group.h"
+#include "resp/modes/consistent/owners.h"
 #include "resp/modes/consistent/route.h"
 #include "resp/modes/consistent/runner.h"
 #include "store/frontend.h"
@@ -31,6 +32,7 @@ static int init_shard(cake__shard_t *shard, cake__consistent_t *consistent, uint
                                           .on_reset = cake__notices_reset,
                                           .on_idle = on_executor_idle}};
     cake__list_init(&shard->link);
+    shard->holdings.claims.alloc = shard->holdings.transactions.alloc = consistent->alloc;
     shard->runner = cake__runner_new(shard);
     return shard->runner == NULL ? CAKE_ENOMEM : 0;
 }
@@ -67,9 +69,21 @@ cake__shard_t *cake__shards_open(cake__consistent_t *consistent, uint16_t number
     return shard;
 }
 
+void cake__shards_open_known(cake__consistent_t *consistent)
+{
+    const cake__sharding_t *sharding = &consistent->sharding;
+    for (size_t i = 1; i < sharding->plan.count; i++)
+        (void)cake__shards_open(consistent, sharding->plan.shards[i].number);
+    for (unsigned db = 0; db < CAKE_REDIS_DBS_MAX; db++) {
+        for (unsigned bucket = 0; sharding->maps.dbs[db] != NULL && bucket < CAKE__BUCKETS; bucket++)
+            (void)cake__shards_open(consistent, sharding->maps.dbs[db]->owners[bucket]);
+    }
+}
+
 static void release_shard(cake__shard_t *shard)
 {
     cake__sharding_t *sharding = &shard->consistent->sharding;
+    CAKE_ASSERT(shard->number != CAKE__HOME);
     (void)cake__map_remove_u64(&sharding->by_number, shard->number);
     cake__list_remove(&shard->link);
     cake__list_push_back(&sharding->released, &shard->link);
@@ -83,6 +97,14 @@ static void release_all_shards(cake__consistent_t *consistent)
         release_shard(CAKE_CONTAINER_OF(consistent->sharding.shards.prev, cake__shard_t, link));
 }
 
+static void clear_shard(cake__shard_t *shard)
+{
+    cake__buf_free(&shard->delayed);
+    cake__buf_free(&shard->holdings.transactions);
+    cake__bucket_maps_free(&shard->holdings.claims);
+    cake__runner_free(shard->runner);
+}
+
 static void free_released_shards(cake__consistent_t *consistent)
 {
     CAKE_LIST_FOR_EACH_SAFE(link, &consistent->sharding.released)
@@ -91,8 +113,7 @@ static void free_released_shards(cake__consistent_t *consistent)
         if (shard->executor.is_busy || shard->calls > 0)
             continue;
         cake__list_remove(link);
-        cake__buf_free(&shard->delayed);
-        cake__runner_free(shard->runner);
+        clear_shard(shard);
         cake__free(consistent->alloc, shard);
     }
 }
@@ -133,11 +154,19 @@ void cake__shards_learn_maps(cake__consistent_t *consistent, cake_slice_t maps)
 {
     cake__sharding_t *sharding = &consistent->sharding;
     (void)cake__bucket_maps_merge(&sharding->maps, maps);
+    uint64_t epoch_sum = 0;
     sharding->scattered_dbs = 0;
     for (unsigned db = 0; db < CAKE_REDIS_DBS_MAX; db++) {
-        for (unsigned bucket = 0; sharding->maps.dbs[db] != NULL && bucket < CAKE__BUCKETS; bucket++)
-            sharding->scattered_dbs |= (uint32_t)(sharding->maps.dbs[db]->owners[bucket] != CAKE__HOME) << db;
+        const cake__bucket_map_t *map = sharding->maps.dbs[db];
+        for (unsigned bucket = 0; map != NULL && bucket < CAKE__BUCKETS; bucket++) {
+            CAKE_ASSERT(map->epochs[bucket] > 0 || map->owners[bucket] == CAKE__HOME); /* Only a move names a shard. */
+            sharding->scattered_dbs |= (uint32_t)(map->owners[bucket] != CAKE__HOME) << db;
+            epoch_sum += map->epochs[bucket];
+        }
     }
+    if (epoch_sum != sharding->epoch_sum)
+        sharding->learned_ns = now_ns_of(consistent);
+    sharding->epoch_sum = epoch_sum;
     update_routed_dbs(consistent);
 }
 
@@ -271,6 +300,33 @@ static void follow_plan(cake__consistent_t *consistent)
         if (shard != NULL)
             cake__executor_prefer(&shard->executor, plan->shards[i].members, plan->shards[i].member_count);
     }
+    for (size_t i = 0; i < plan->count; i++) {
+        cake__shard_t *shard = cake__shards_find(consistent, plan->shards[i].number);
+        if (shard != NULL)
+            cake__holdings_note_size(shard, &plan->shards[i].report);
+    }
+}
+
+/* A recovery of version 0.4.0 may have given a bucket a second owner. All nodes then follow the home group's map. */
+static void follow_home_maps(cake__consistent_t *consistent, cake_slice_t encoded)
+{
+    cake__sharding_t *sharding = &consistent->sharding;
+    cake__bucket_maps_t home = {.alloc = consistent->alloc};
+    const bool is_usable = sharding->plan.count > 0 && cake__bucket_maps_merge(&home, encoded) == 0;
+    for (unsigned db = 0; is_usable && db < CAKE_REDIS_DBS_MAX; db++) {
+        cake__bucket_map_t *known = sharding->maps.dbs[db];
+        for (unsigned bucket = 0; known != NULL && bucket < CAKE__BUCKETS; bucket++) {
+            const uint16_t owner = cake__bucket_owner(&home, db, bucket);
+            const uint32_t epoch = cake__bucket_epoch(&home, db, bucket);
+            if (known->owners[bucket] == owner ||
+                (known->epochs[bucket] != epoch && cake__plan_find(&sharding->plan, known->owners[bucket]) != NULL))
+                continue;
+            known->owners[bucket] = owner;
+            known->epochs[bucket] = epoch;
+        }
+    }
+    cake__bucket_maps_free(&home);
+    cake__shards_learn_maps(consistent, encoded);
 }
 
 static void on_plan(int err, const cake__shard_verdict_t *verdict, void *arg)
@@ -280,6 +336,10 @@ static void on_plan(int err, const cake__shard_verdict_t *verdict, void *arg)
     const uint64_t started_ns = sharding->poll_ns;
     sharding->is_polling = false;
     sharding->poll_ns = started_ns + POLL_MS * CAKE_NS_PER_MS;
+    if (err != 0 || verdict->refusal != CAKE__REFUSED_LOCKED)
+        sharding->owners->refused_ns = 0;
+    else if (sharding->owners->refused_ns == 0)
+        sharding->owners->refused_ns = started_ns;
     if (err != 0 || verdict->refusal != CAKE__ACCEPTED)
         return;
     if (!verdict->is_true) {
@@ -299,7 +359,7 @@ static void on_plan(int err, const cake__shard_verdict_t *verdict, void *arg)
     }
     sharding->polled_ns = started_ns;
     follow_plan(consistent);
-    cake__shards_learn_maps(consistent, cake__slice(reader.at, cake__reader_left(&reader)));
+    follow_home_maps(consistent, cake__slice(reader.at, cake__reader_left(&reader)));
 }
 
 void cake__shards_refresh(cake__consistent_t *consistent)
@@ -339,7 +399,8 @@ static void watch_shard(cake__shard_t *shard)
         now_ns_of(consistent) >= shard->surveyed_ns + 4 * POLL_MS * CAKE_NS_PER_MS)
         cake__shard_survey(shard, NULL);
     if (cake__plan_has_deleted(&consistent->sharding.plan, shard->number) &&
-        cake__executor_quorum(&shard->executor) == 0 && !cake__shards_own_buckets(consistent, shard->number))
+        cake__executor_quorum(&shard->executor) == 0 && !cake__shards_own_buckets(consistent, shard->number) &&
+        !cake__owners_need_shard(shard))
         release_shard(shard);
 }
 
@@ -347,7 +408,7 @@ static void watch_shard(cake__shard_t *shard)
  * other. The ledger may be ahead of the commit, so the node asks the shard for its maps. */
 static void follow_own_moves(cake__shard_t *shard)
 {
-    const cake__ledger_t *ledger = cake__shard_ledger(shard);
+    const cake__ledger_t *ledger = cake__shard_is_outside(shard) ? NULL : cake__shard_ledger(shard);
     for (unsigned db = 0; ledger != NULL && db < CAKE_REDIS_DBS_MAX; db++) {
         const cake__bucket_map_t *own = ledger->maps.dbs[db], *known = shard->consistent->sharding.maps.dbs[db];
         for (unsigned bucket = 0; own != NULL && bucket < CAKE__BUCKETS; bucket++) {
@@ -363,13 +424,17 @@ void cake__shards_tick(cake__consistent_t *consistent)
 {
     cake__sharding_t *sharding = &consistent->sharding;
     free_released_shards(consistent);
+    cake__owners_load(consistent);
     if (now_ns_of(consistent) >= sharding->listing_ns) {
         sharding->listing_ns = cake__deadline_ns(consistent->store->env, POLL_MS);
         cake__groups_list_names(consistent->groups, CAKE__SHARD_PREFIX, open_local_shard, consistent);
     }
     consistent->home.executor.needs_shards = may_have_shards(consistent);
-    if (!consistent->home.executor.needs_shards && sharding->asked_dbs == 0) { /* Other clusters send no polls. */
-        const cake__ledger_t *ledger = cake__shard_ledger(&consistent->home);
+    const cake__ledger_t *ledger = cake__shard_ledger(&consistent->home);
+    const bool is_unsettled = ledger != NULL && ledger->unsettled_ms != 0;
+    cake__owners_tick(consistent);
+    if (!consistent->home.executor.needs_shards && sharding->asked_dbs == 0 &&
+        !is_unsettled) {                                  /* Other clusters send no polls. */
         if (ledger != NULL && ledger->shard_lock != NULL) /* The lock of a backup can outlast the last shard. */
             cake__resolver_tick(&consistent->home);
         return;
@@ -402,13 +467,14 @@ int cake__shards_init(cake__consistent_t *consistent, uint32_t option_dbs)
     const int err = init_shard(&consistent->home, consistent, CAKE__HOME);
     consistent->home.executor.locker = &cake__shard_locker;
     cake__list_push_back(&sharding->shards, &consistent->home.link);
-    return err;
+    return err != 0 ? err : cake__owners_init(consistent);
 }
 
 void cake__shards_stop(cake__consistent_t *consistent)
 {
     cake_env_t *env = consistent->store->env;
     consistent->sharding.is_stopped = true;
+    cake__owners_stop(consistent);
     release_all_shards(consistent);
     cake__executor_detach(&consistent->home.executor);
     env->ops->timer_cancel(env, &consistent->home.mover.timer);
@@ -420,8 +486,8 @@ void cake__shards_free(cake__consistent_t *consistent)
 {
     cake__sharding_t *sharding = &consistent->sharding;
     free_released_shards(consistent);
-    cake__runner_free(consistent->home.runner);
-    cake__buf_free(&consistent->home.delayed);
+    clear_shard(&consistent->home);
+    cake__owners_free(consistent);
     cake__weights_free(sharding->planner.weights, consistent->alloc);
     cake__map_free(&sharding->by_number);
     cake__buf_free(&sharding->polled);

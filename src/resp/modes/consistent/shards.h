@@ -3,7 +3,7 @@
  *   shards.c      finding the shards, and sending envelopes    route.h     a client's item on its way to the shards
  *   planner.c     deciding which shards exist, and the moves   ledger.h    the leader's side of all envelopes
  *   mover.c       driving a move                               resolver.c  finishing interrupted transactions
- *   announce.h    telling all nodes of a move
+ *   announce.h    telling all nodes of a move                  owners.h    ownership after a loss of replicas
  *
  * The home group is the shard with the number 0, and the only one unless a database is sharded. Other code refers to a
  * shard by its number, because the struct is freed when the shard is deleted. Everything runs on the event loop
@@ -55,6 +55,19 @@ typedef struct cake__unit {
     uint64_t outage_ns; /* Arriving effects postpone this time. It is 0 before the first review. */
 } cake__unit_t;
 
+/* This struct holds what a node has found out about the data of a shard (owners.h). */
+typedef struct cake__holdings {
+    uint64_t keys; /* The shard had this size when it last reported. */
+    uint64_t bytes;
+    cake__bucket_maps_t claims; /* The shard had these maps in the latest survey. */
+    uint64_t claimed_ns;        /* That survey was sent at this time, unless it is 0. */
+    uint32_t lost_buckets;      /* That survey has shown that the shard lacks this many of its buckets. */
+    uint64_t replica_ns;        /* The roll call that began at this time has found a replica. */
+    uint64_t leader_ns;         /* The roll call that began at this time has found a replica that knows a leader. */
+    uint64_t listed_ns;         /* A recovery has last reported the lost buckets at this time. */
+    cake__buf_t transactions;   /* The shard has last responded to CAKE__VERB_LIST_TRANSACTIONS with this data. */
+} cake__holdings_t;
+
 /* Every node has this struct for each shard, whether or not it has a replica. */
 typedef struct cake__shard {
     struct cake__consistent *consistent;
@@ -81,6 +94,7 @@ typedef struct cake__shard {
     uint64_t review_ns;    /* The resolver looks at the commit records again at this time. */
     uint64_t seen_version; /* The dataset had this version at the previous look. */
 
+    cake__holdings_t holdings;
     cake__shard_report_t report; /* The latest survey has returned this report. */
     bool is_surveying;
     bool is_updating;     /* The planner is sending the catalog. */
@@ -119,6 +133,9 @@ typedef struct cake__sharding {
     cake__shard_plan_t plan;
     uint32_t misplaced_buckets; /* The planner publishes this estimate in front of the reports (balance.h). */
     cake__bucket_maps_t maps;
+    uint64_t epoch_sum;  /* This sum covers all entries of `maps`. */
+    uint64_t learned_ns; /* The sum has last changed at this time. */
+    struct cake__owners *owners;
     cake__list_t shards; /* The home group comes first. */
     cake__map_t by_number;
     cake__list_t released; /* These shards wait until no worker and no callback uses them. */
@@ -170,6 +187,8 @@ cake__shard_t *cake__shards_find(const struct cake__consistent *consistent, uint
 cake__shard_t *cake__shards_open(struct cake__consistent *consistent, uint16_t number);
 /* Fetches the plan as soon as possible. */
 void cake__shards_refresh(struct cake__consistent *consistent);
+/* Works like cake__shards_open for all shards that the plan or the maps name. */
+void cake__shards_open_known(struct cake__consistent *consistent);
 void cake__shards_learn_maps(struct cake__consistent *consistent, cake_slice_t maps);
 bool cake__shards_own_buckets(const struct cake__consistent *consistent, uint16_t number);
 /* Returns the ledger if this node leads the shard, and may read the ledger and the dataset now. */
@@ -194,6 +213,10 @@ extern const cake__shard_locker_t cake__shard_locker;
 
 /* planner.c */
 void cake__planner_tick(struct cake__consistent *consistent);
+/* Adds the owners of buckets to a plan that lists the home group. Returns false if there is no memory or no room. */
+bool cake__planner_adopt_owners(const struct cake__consistent *consistent, cake__shard_plan_t *plan);
+/* Sends a shard the entries of this node's maps that it lacks. flags are those of the envelope. */
+void cake__shard_reconcile(cake__shard_t *shard, unsigned flags);
 /* Asks a shard for its report and its maps. A move, which may be NULL, is an order for that shard. */
 void cake__shard_survey(cake__shard_t *shard, const cake__planned_move_t *move);
 

@@ -20,6 +20,8 @@ static bool (*const servers[CAKE__VERBS])(cake__runner_t *runner) = {
     [CAKE__VERB_GET_CATALOG] = cake__serve_get_catalog,
     [CAKE__VERB_PUT_CATALOG] = cake__serve_put_catalog,
     [CAKE__VERB_CACHE_SCRIPT] = cake__serve_cache_script,
+    [CAKE__VERB_SETTLE] = cake__serve_settle,
+    [CAKE__VERB_LIST_TRANSACTIONS] = cake__serve_list_transactions,
 };
 
 bool cake__passage_begin(cake__runner_t *runner, cake_slice_t bytes, cake__item_t *item)
@@ -27,8 +29,8 @@ bool cake__passage_begin(cake__runner_t *runner, cake_slice_t bytes, cake__item_
     cake__ledger_t *ledger = &runner->ledger;
     cake__passage_t *passage = &ledger->passage;
     passage->is_wrapped = cake__is_envelope(bytes);
-    const bool needs_guard =
-        passage->is_wrapped || ledger->sharded_dbs != 0 || !ledger->is_valid || ledger->prepared_by_id.count > 0;
+    const bool needs_guard = passage->is_wrapped || ledger->sharded_dbs != 0 || !ledger->is_valid ||
+                             ledger->prepared_by_id.count > 0 || ledger->expects_shards || ledger->unsettled_ms != 0;
     if (needs_guard || runner->direct.guard != NULL) {
         passage->envelope = (cake__envelope_t){CAKE__VERB_RUN, .item = bytes};
         passage->verdict = (cake__shard_verdict_t){CAKE__ACCEPTED};
@@ -44,6 +46,13 @@ bool cake__passage_begin(cake__runner_t *runner, cake_slice_t bytes, cake__item_
            (servers[passage->envelope.verb] != NULL || cake__item_decode(passage->envelope.item, item));
 }
 
+/* These verbs would publish or change the plan or the ownership of a home group that may know neither. */
+static bool needs_settlement(cake__shard_verb_t verb)
+{
+    return (verb >= CAKE__VERB_OPEN && verb <= CAKE__VERB_TAKE) ||
+           (verb >= CAKE__VERB_SURVEY && verb <= CAKE__VERB_PAUSE);
+}
+
 bool cake__passage_serve(cake__runner_t *runner)
 {
     const cake__shard_verb_t verb = runner->ledger.passage.envelope.verb;
@@ -51,6 +60,8 @@ bool cake__passage_serve(cake__runner_t *runner)
     runner->context.txn.err = 0;
     if (!runner->ledger.is_valid || (runner->is_split && !only_reads))
         return cake__decline(runner, CAKE__REFUSED_FAILED);
+    if (runner->ledger.unsettled_ms != 0 && needs_settlement(verb))
+        return cake__decline(runner, CAKE__REFUSED_LOCKED);
     return servers[verb](runner);
 }
 
