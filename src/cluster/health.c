@@ -1,5 +1,6 @@
 /* health.c runs a checkup, and provides the verdicts and the phrases that the checks share. */
 #include "cluster/health.h"
+#include "cluster/shard_port.h"
 #include "group/group.h"
 #include "register/voters.h"
 
@@ -278,6 +279,7 @@ int cake__checkup_run(cake_node_t *node, const cake__health_probe_t *probe, cake
     cake__health_check_store(&checkup);
     cake__health_check_shards(&checkup);
     cake__health_check_groups(&checkup);
+    cake__shard_port_check(&checkup);
     cake__health_check_port(&checkup);
     cake__health_check_registers(&checkup);
     cake__health_check_group_votes(&checkup);

@@ -21,6 +21,7 @@
 #include "resp/session/rights.h"
 #include "resp/session/multi.h"
 #include "resp/modes/consistent/forward.h"
+#include "resp/modes/consistent/owners.h"
 #include "resp/session/tracking.h"
 #include "store/frontend.h"
 
@@ -455,6 +456,11 @@ static void reply_unavailable(cake__resp_call_t *call, int err, uint16_t shard)
     else if (err == CAKE_EDRIFT)
         cake__reply_error(&call->reply, "MISCONF the clocks of the replicas disagree, so the command has not run; "
                                         "synchronize the clocks with NTP");
+    else if (err == CAKE_ENOTENOUGHNODES && cake__owners_have_lost(cake__session_of(call)->context->consistent, shard))
+        cake__reply_error(&call->reply,
+                          "NOREPLICAS shard %u is lost, because no replica has its keys; the command has not run. See: "
+                          "datacake recover",
+                          shard);
     else if (err == CAKE_ENOTENOUGHNODES && shard == CAKE__HOME && group != NULL && cake__group_obstacle(group, why))
         cake__reply_error(&call->reply, "NOREPLICAS %s; the command has not run", why);
     else if (err == CAKE_EUNCERTAIN && !(is_exec ? cake__multi_all(cake__session_of(call), is_without_effects)

@@ -564,7 +564,7 @@ static bool run_item(cake__runner_t *runner, const cake__execution_t *execution,
     runner->direct.keeps_idle_times = item->keeps_idle_times;
     session->blocking.is_requested = false;
     runner->direct.effects = (cake__effect_writer_t){.bytes = *execution->effects};
-    if (execution->history != 0 && runner->first_version == 0 && !cake__history_enter(runner, execution->history))
+    if (runner->first_version == 0 && !cake__history_enter(runner, execution->history))
         has_run = false;
     else if (is_of_client)
         has_run = run_for_client(runner, item);
