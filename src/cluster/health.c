@@ -11,11 +11,14 @@
 #define FINDING_BYTES    1024u
 #define NAMED_NODES_MAX  8u
 #define FIRST_CONTACT_NS (5000 * CAKE_NS_PER_MS) /* A node may need this long after its start to find a leader. */
+#define STRANGER_REMEDY                                                                                                \
+    "The missing nodes may be running with another cluster key or cluster ID, so compare those settings first."
 
 /* ---- Quorums and phrases ----------------------------------------------------------------------------------------- */
 
 cake_quorum_t cake__quorum_of(unsigned voters, unsigned up)
 {
+    CAKE_ASSERT(up <= voters);
     const unsigned majority = voters / 2 + 1;
     return (cake_quorum_t){voters, up, up > majority ? up - majority : 0};
 }
@@ -81,11 +84,12 @@ unsigned cake__count_live_members(const cake_node_t *node)
 }
 
 /* A node that has restarted knows the voters, but not the members that are down. */
-static bool is_any_node_missing(const cake__checkup_t *checkup)
+bool cake__is_any_node_missing(const cake__checkup_t *checkup)
 {
     const cake_node_t *node = checkup->node;
-    const cake__configuration_t *configuration = cake__configuration(checkup->parts.groups->options.registers);
-    for (unsigned i = 0; i < configuration->count; i++) {
+    const cake_registers_t *registers = checkup->parts.registers;
+    const cake__configuration_t *configuration = registers == NULL ? NULL : cake__configuration(registers);
+    for (unsigned i = 0; configuration != NULL && i < configuration->count; i++) {
         if (cake__node_told(node, configuration->voters[i].node_id) == NULL)
             return true;
     }
@@ -102,7 +106,9 @@ const char *cake__advise_on_majority(const cake__checkup_t *checkup)
 {
     if (!cake__has_had_first_contact(checkup))
         return "The node has just started, and is still contacting the other nodes.";
-    if (!is_any_node_missing(checkup))
+    if (checkup->hears_strangers)
+        return STRANGER_REMEDY;
+    if (!cake__is_any_node_missing(checkup))
         return "An election takes a few seconds. If the state persists, run: datacake doctor";
     return "Start the missing nodes, or repair the network. If the majority is permanently lost, run: datacake recover";
 }
@@ -117,6 +123,8 @@ static bool replaces(const cake_signal_state_t *verdict, int err)
 
 void cake__checkup_deny(cake__checkup_t *checkup, unsigned signals, int err, const char *format, ...)
 {
+    CAKE_ASSERT(signals == 0 || err != 0); /* A verdict without an error grants the signal. */
+    CAKE_ASSERT((signals & 1u << CAKE_SIGNAL_SERVING) == 0 || (signals & CAKE__UNREADY) != 0);
     for (unsigned signal = 0; signal < CAKE_SIGNAL_COUNT; signal++) {
         cake_signal_state_t *verdict = &checkup->result->signals[signal];
         if ((signals >> signal & 1) == 0 || !replaces(verdict, err))
@@ -142,6 +150,9 @@ void cake__checkup_report(cake__checkup_t *checkup, cake__problem_t problem, con
     const char *remedy = line_break == NULL ? "" : line_break + 1;
     if (line_break != NULL)
         *line_break = 0;
+    if (checkup->hears_strangers &&
+        strstr(remedy, "datacake recover") != NULL) /* A recovery would split the cluster. */
+        remedy = STRANGER_REMEDY;
     cake__checkup_deny(checkup, problem.denied, problem.err, "%s %s", cause, remedy);
     const bool is_local = problem.nodes == NULL;
     const cake_finding_t finding = {.code = problem.code,
@@ -160,7 +171,8 @@ void cake__checkup_report(cake__checkup_t *checkup, cake__problem_t problem, con
 void cake__checkup_judge_survival(cake__checkup_t *checkup, const cake__survival_t *survival)
 {
     const unsigned id = checkup->node->id;
-    if (survival->is_expected && survival->is_confirmed)
+    CAKE_ASSERT(survival->is_expected || !survival->is_confirmed); /* Only an expected voter can be confirmed. */
+    if (survival->is_confirmed)
         return;
     if (survival->is_expected && checkup->probe == NULL)
         cake__checkup_deny(checkup, CAKE__UNSAFE, CAKE_EUNCERTAIN,
@@ -282,6 +294,7 @@ int cake__checkup_run(cake_node_t *node, const cake__health_probe_t *probe, cake
     cake__shard_port_check(&checkup);
     cake__health_check_port(&checkup);
     cake__health_check_registers(&checkup);
+    cake__health_check_seeds(&checkup);
     cake__health_check_group_votes(&checkup);
     cake__health_check_shard_survival(&checkup);
     cake__health_check_bootstrap_risk(&checkup);

@@ -49,6 +49,7 @@ typedef struct cake__checkup {
     const cake__health_probe_t
         *probe;              /* This probe says which voters have confirmed that they are up. It may be NULL. */
     cake__port_facts_t port; /* cake__health_check_port sets this member. */
+    bool hears_strangers;    /* A missing member may be running with another cluster key or cluster ID. */
     cake_health_t *result;
     cake_finding_fn on_finding; /* This may be NULL. */
     void *arg;
@@ -110,6 +111,7 @@ cake__phrase_t cake__phrase_tolerance(cake_quorum_t quorum);
 /* Says how to get missing voters back. Their nodes may be running, for example on a new disk. */
 cake__phrase_t cake__phrase_revival(const cake_node_t *node, const cake__node_set_t *missing);
 unsigned cake__count_live_members(const cake_node_t *node);
+bool cake__is_any_node_missing(const cake__checkup_t *checkup);
 /* Returns whether the node has had time to find the leaders since its groups were opened. */
 bool cake__has_had_first_contact(const cake__checkup_t *checkup);
 /* Says what to do about a group whose majority the node cannot see. The groups must be open. */
@@ -117,6 +119,7 @@ const char *cake__advise_on_majority(const cake__checkup_t *checkup);
 
 /* health_node.c */
 void cake__health_check_node(cake__checkup_t *checkup);
+void cake__health_check_seeds(cake__checkup_t *checkup);
 void cake__health_check_fitness(cake__checkup_t *checkup);
 void cake__health_check_bootstrap_risk(cake__checkup_t *checkup);
 void cake__health_check_port(cake__checkup_t *checkup);

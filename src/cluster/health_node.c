@@ -12,8 +12,12 @@
 #include <stdlib.h>
 
 #define STARTING_NS       (5000 * CAKE_NS_PER_MS) /* Missing notifications are normal for this long after a start. */
+#define MEETING_NS        (2000 * CAKE_NS_PER_MS) /* A reachable seed accepts or refuses a node within this time. */
+#define STRANGERS_NS      (15000 * CAKE_NS_PER_MS) /* A node notes foreign gossip at most every 10 seconds (node/seeds.c). */
 #define EXPLANATION_BYTES (CAKE__BOOTSTRAP_TEXT_MAX + 64u)
 
+/* A node whose seed has refused it is not part of the cluster that it was told to join. The members of that cluster
+ * reach each other through their own seeds, so they stay ready. */
 static void check_identity(cake__checkup_t *checkup)
 {
     cake__conflict_t conflict;
@@ -21,16 +25,44 @@ static void check_identity(cake__checkup_t *checkup)
         return;
     if (conflict.remedy[0] >= 'a' && conflict.remedy[0] <= 'z')
         conflict.remedy[0] = (char)(conflict.remedy[0] - 'a' + 'A');
+    const bool is_refused =
+        conflict.verdict == CAKE__MEET_SEPARATE && cake__node_depends_on_seed(checkup->node, &conflict.rival.addr);
+    const unsigned denied = conflict.is_stopped ? CAKE__NOT_SERVING : is_refused ? CAKE__UNREADY : 0;
     cake__checkup_report(checkup,
-                         (cake__problem_t){"cluster_conflict", CAKE_SEVERITY_CRITICAL,
-                                           conflict.is_stopped ? CAKE__NOT_SERVING : 0, CAKE_EUNAVAILABLE},
+                         (cake__problem_t){"cluster_conflict", CAKE_SEVERITY_CRITICAL, denied, CAKE_EUNAVAILABLE},
                          "Node %u reports that %s.\n%s.", checkup->node->id, conflict.cause, conflict.remedy);
+}
+
+/* The other nodes keep contacting a member that they miss, so the node hears them even if it cannot read their gossip. */
+static void check_strangers(cake__checkup_t *checkup)
+{
+    const cake_node_t *node = checkup->node;
+    checkup->hears_strangers = node->refusal.stranger_ns != 0 &&
+                               cake__now_ns(node->env) - node->refusal.stranger_ns < STRANGERS_NS &&
+                               cake__is_any_node_missing(checkup);
+    if (checkup->hears_strangers)
+        cake__checkup_report(checkup, (cake__problem_t){"gossip_refused", CAKE_SEVERITY_WARNING},
+                             "Node %u misses some members, and ignores the gossip of a node that has another cluster "
+                             "key or cluster ID.\n"
+                             "Give all nodes the same cluster key and --cluster-id. The log of node %u names the other "
+                             "node in the line \"ignoring gossip from\".",
+                             node->id, node->id);
+}
+
+/* A node that is the only voter of its own cluster would otherwise be ready before a seed has refused it. */
+void cake__health_check_seeds(cake__checkup_t *checkup)
+{
+    const cake_node_t *node = checkup->node;
+    if (cake__identity(node) != NULL && cake__count_live_members(node) == 1 && cake__node_has_other_seeds(node) &&
+        cake__now_ns(node->env) - checkup->health->started_ns < MEETING_NS)
+        cake__checkup_deny(checkup, CAKE__UNREADY, CAKE_ENOTJOINED, CAKE__CONTACTING);
 }
 
 void cake__health_check_node(cake__checkup_t *checkup)
 {
     const unsigned id = checkup->node->id;
     check_identity(checkup);
+    check_strangers(checkup);
     if (cake_node_is_duplicate(checkup->node))
         cake__checkup_deny(checkup, CAKE__NOT_SERVING, CAKE_EDUPLICATE,
                            "another process has this node's id: stop one of the two processes");
@@ -136,18 +168,39 @@ static void check_port_clock(cake__checkup_t *checkup)
                            "clocks with NTP.");
 }
 
+/* A conversion denies no signal. All nodes would become unready together, which would stop the other databases, the
+ * request that finishes the conversion, and the rolling restart that follows it. */
+static void check_conversions(cake__checkup_t *checkup)
+{
+    for (unsigned db = 0; (checkup->port.converting_dbs | checkup->port.exported_dbs) >> db != 0; db++) {
+        if ((checkup->port.converting_dbs >> db & 1) != 0)
+            cake__checkup_report(checkup, (cake__problem_t){"conversion_unfinished", CAKE_SEVERITY_CRITICAL},
+                                 "Redis database %u rejects commands, because its change of mode has not finished.\n"
+                                 "If datacake convert is no longer running, run the same command again.",
+                                 db);
+        if ((checkup->port.exported_dbs >> db & 1) != 0)
+            cake__checkup_report(checkup, (cake__problem_t){"conversion_awaits_restart", CAKE_SEVERITY_CRITICAL},
+                                 "Redis database %u rejects commands, because its keys have moved to another mode.\n"
+                                 "Restart each node in that mode. To make the database consistent again instead, run: "
+                                 "datacake convert %u --from MODE",
+                                 db, db);
+    }
+}
+
 void cake__health_check_port(cake__checkup_t *checkup)
 {
     const cake__health_t *health = checkup->health;
     if (health->port_facts == NULL)
         return;
     const cake__port_facts_t facts = checkup->port = health->port_facts(health->port);
+    CAKE_ASSERT(!facts.is_leaderless || !facts.misses_notifications);
     if (facts.misconfigured_dbs != 0)
         cake__checkup_deny(checkup, CAKE__NOT_SERVING, CAKE_ECONFLICT,
                            "Redis database %d has another mode on other nodes; start all nodes with the same "
                            "--redis-db flags",
                            __builtin_ctzll(facts.misconfigured_dbs));
     check_port_clock(checkup);
+    check_conversions(checkup);
     if (facts.is_leaderless || (facts.lacks_home && facts.has_shards))
         report_missing_leader(checkup);
     if (facts.misses_notifications && cake__now_ns(checkup->node->env) - health->started_ns < STARTING_NS)

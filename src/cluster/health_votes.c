@@ -74,6 +74,17 @@ static uint64_t find_target(cake__health_t *health, const cake__group_replica_t 
     return target;
 }
 
+/* No election can help a group in which too many voters run on copies. */
+static const char *advise_on_previous_disk(const cake__checkup_t *checkup, const cake__group_replica_t *replica)
+{
+    if (has_majority(replica))
+        return CAKE__WAIT_REMEDY;
+    if (cake__replica_is_active(replica) || !cake__has_had_first_contact(checkup) || cake__is_any_node_missing(checkup))
+        return cake__advise_on_majority(checkup);
+    return "A data directory that was copied, or moved to another file system, does not vote. If the original will "
+           "never run again, run: datacake recover";
+}
+
 static void check_replica(cake__checkup_t *checkup, const cake__group_replica_t *replica)
 {
     const char *name = replica->group->name;
@@ -81,7 +92,7 @@ static void check_replica(cake__checkup_t *checkup, const cake__group_replica_t 
     if (counts_previous_disk(replica)) {
         cake__checkup_report(checkup, catching_up(name),
                              "Group %s still counts the previous disk of node %u as a voter.\n%s", name, id,
-                             has_majority(replica) ? CAKE__WAIT_REMEDY : cake__advise_on_majority(checkup));
+                             advise_on_previous_disk(checkup, replica));
         return;
     }
     if (checkup->health->has_group_votes)

@@ -12,6 +12,7 @@ typedef struct {
     uint16_t ids[CLUSTER_MAX + 1];      /* Default: the host's number. */
     const char *seeds[CLUSTER_MAX + 1]; /* Each digit is the number of a host. */
     bool is_old[CLUSTER_MAX + 1];       /* The host runs a version without UUIDs. */
+    bool has_key[CLUSTER_MAX + 1];      /* The host encrypts its gossip. */
     bool uses_rpc_gossip;
     uint64_t seed;
 } scene_t;
@@ -50,6 +51,9 @@ static void start_node(scene_t *scene, int host)
         snprintf(texts[config.seed_count], sizeof texts[0], "10.0.0.%c:%d", *digit, CLUSTER_PORT);
         seeds[config.seed_count] = texts[config.seed_count];
     }
+    static const uint8_t keys[1][CAKE_CLUSTER_KEY_LEN] = {{1, 2, 3}};
+    config.cluster_keys = scene->has_key[host] ? keys : NULL;
+    config.cluster_key_count = scene->has_key[host];
     if (scene->is_old[host])
         version.features &= ~(UINT64_C(1) << CAKE__FEATURE_IDENTITY);
     assert_int_equal(cake__node_start_as(&config, &version, &member->node), 0);
@@ -378,6 +382,48 @@ static void a_mixture_of_disks_is_refused(void **state)
     test_close(&scene.test);
 }
 
+static void a_node_that_its_seed_refuses_is_never_ready(void **state)
+{
+    scene_t scene = {0};
+    scene_open(&scene);
+    run(&scene, "123", "123");
+    run(&scene, "4", "");
+    assert_int_equal(put_register(&scene, 1, "first"), 0);
+    assert_int_equal(put_register(&scene, 4, "second"), 0);
+    kill_hosts(&scene, "4");
+    cluster_cut_off(&scene.test.voting.cluster, 4, true);
+    start(&scene, "4", "1");
+    for (unsigned ms = 0; ms < 60000; ms += 50) {
+        cluster_cut_off(&scene.test.voting.cluster, 4, ms < 500);
+        assert_int_not_equal(signal_of(&scene.test, 4, CAKE_SIGNAL_READY).err, 0);
+        wait_ms(&scene.test, 50);
+    }
+    assert_unready(&scene.test, 4, "refuse each other");
+    await_ready(&scene.test, 1);
+    test_close(&scene.test);
+}
+
+static void a_wrong_cluster_key_suggests_no_recovery(void **state)
+{
+    scene_t scene = {0};
+    scene_open(&scene);
+    run(&scene, "123", "123");
+    assert_int_equal(put_register(&scene, 1, "first"), 0);
+    kill_hosts(&scene, "3");
+    scene.has_key[3] = true;
+    run(&scene, "3", "123");
+    for (int round = 0; round < 30; round++) {
+        assert_finding(&scene.test, 3, "gossip_refused", "another cluster key");
+        assert_finding(&scene.test, 3, "registers_unavailable", "compare those settings");
+        assert_finding(&scene.test, 3, "no_quorum", "compare those settings");
+        wait_ms(&scene.test, 3000);
+    }
+    kill_hosts(&scene, "12");
+    wait_ms(&scene.test, 20000);
+    assert_finding(&scene.test, 3, "no_quorum", "datacake recover");
+    test_close(&scene.test);
+}
+
 /* The node has joined the wrong cluster by the time that it opens its store. */
 static void a_stray_disk_leaves_the_cluster_working(void **state)
 {
@@ -647,6 +693,8 @@ int main(void)
         cmocka_unit_test(an_empty_node_does_not_connect_two_clusters),
         cmocka_unit_test(calls_of_another_cluster_are_rejected),
         cmocka_unit_test(a_mixture_of_disks_is_refused),
+        cmocka_unit_test(a_node_that_its_seed_refuses_is_never_ready),
+        cmocka_unit_test(a_wrong_cluster_key_suggests_no_recovery),
         cmocka_unit_test(a_stray_disk_leaves_the_cluster_working),
         cmocka_unit_test(only_an_empty_seed_joins_a_cluster_without_a_majority),
         cmocka_unit_test(a_recovery_fences_the_lost_nodes),

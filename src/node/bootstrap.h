@@ -65,6 +65,9 @@ void cake__bootstrap_restart(cake_node_t *node);
 /* Writes what the node waits for and what an operator can do, as the continuation of "is waiting for ". */
 void cake__bootstrap_explain(const cake__bootstrap_status_t *status, char out[CAKE__BOOTSTRAP_TEXT_MAX]);
 
+/* Returns whether a seed has this address, and no seed is a live member other than this node (seeds.c). */
+bool cake__node_depends_on_seed(const cake_node_t *node, const cake_addr_t *seed_addr);
+
 /* Returns the smallest number of nodes, including this node, that would create a second cluster if they lost their
  * disks while all other nodes were unreachable. Returns CAKE_BOOTSTRAP_NEVER if this node never bootstraps. */
 uint64_t cake__bootstrap_min_founders(const cake_node_t *node);

@@ -7,6 +7,7 @@
  *      the node that refuses      logs whom it does not listen to, and why                      cake__stranger_heard */
 #include <stdio.h>
 
+#include "node/bootstrap.h"
 #include "node/node.h"
 
 #define RESOLVE_MS      400u /* The name of a seed that is not a member is looked up this often. */
@@ -167,6 +168,20 @@ const char *cake__node_missing_seed(const cake_node_t *node)
             return node->seeds[i].text;
     }
     return NULL;
+}
+
+bool cake__node_depends_on_seed(const cake_node_t *node, const cake_addr_t *seed_addr)
+{
+    bool is_seed = false;
+    for (size_t i = 0; i < node->seed_count; i++) {
+        for (size_t k = 0; k < node->seeds[i].addr_count; k++) {
+            const cake_addr_t *addr = &node->seeds[i].addrs[k];
+            if (!is_own(node, addr) && is_of_a_member(node, addr))
+                return false;
+            is_seed |= cake_addr_equal(addr, seed_addr);
+        }
+    }
+    return is_seed;
 }
 
 static bool is_named_earlier(const cake_node_t *node, size_t index, const cake_addr_t *addr)

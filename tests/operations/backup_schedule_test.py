@@ -9,6 +9,7 @@ import time
 
 sys.path.append(str(pathlib.Path(__file__).resolve().parents[1]))
 from processes import DATACAKE, PATIENCE_S, Cluster, Node, Result, free_port, main, refused, wait_for
+from support.diagnosis import diagnose, wait_finding
 from support.s3_servers import SECRET, MockS3, s3_environment
 
 OTHER_UUID = "00000000-0000-4000-8000-000000000000"
@@ -110,8 +111,10 @@ def test_a_node_that_cannot_store_backups_passes_its_turn(cluster: Cluster) -> N
         flags = ["--backup-to=s3://b/p", YEARLY]
         first = add_node(cluster, s3_environment(full.server_port), *flags)
         wait_for("the failure of node 1", lambda: metric(first, "failures_total") > 0)
+        wait_finding(first, "backup_failed", "warning", [1], "--backup-to")
         second = add_node(cluster, s3_environment(working.server_port), *flags)
         wait_for("the backup of node 2", lambda: stored_by(second))
+        wait_for("the end of the finding", lambda: "backup_failed" not in str(diagnose(first)))
         assert "the bucket is full" in read_log(first) and not full.objects
 
 

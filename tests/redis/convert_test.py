@@ -132,6 +132,21 @@ def test_all_types_survive_the_way_there_and_back_and_no_delete_returns(cluster:
     assert read_all(Client(node)) == expected
 
 
+def test_wait_and_doctor_report_an_interrupted_conversion(cluster: Cluster) -> None:
+    node = cluster.add(*flags("consistent"))
+    assert Client(node)("SADD", "set", *range(20000)) == 20000
+    kill_during_conversion(node, lambda: node.status()["store"]["live"] > 0, "--to", "data")
+
+    def find_conversion() -> list[str]:
+        return [finding["check"] for finding in diagnose(node)["findings"] if finding["check"].startswith("conversion")]
+    wait_for("the finding", find_conversion)
+    if find_conversion() == ["conversion_unfinished"]:  # A fast conversion may end before the kill.
+        refused(node.run("wait", "--timeout", "1ms"), 5, "change of mode has not finished")
+    convert(node, "--to", "data")
+    wait_finding(node, "conversion_awaits_restart", "critical", [1], "Restart each node")
+    assert node.run("wait").status == 0
+
+
 def test_strong_keys_move_in_both_directions(cluster: Cluster) -> None:
     node = cluster.add(*flags("strong"))
     assert Client(node)("SET", "lease", "ada", "EX", 1000) == b"OK" and Client(node)("SET", "doomed", 1) == b"OK"

@@ -32,6 +32,18 @@ static int read_timeout(const args_t *args, uint64_t *timeout_ms)
 
 /* ---- wait -------------------------------------------------------------------------------------------------------- */
 
+/* A node can pass the check of a load balancer while one of its databases rejects all commands. */
+static int read_obstacle(const response_t *response, char reason[REASON_MAX])
+{
+    json_t *body = json_loadb(response->body.data, response->body.len, 0, NULL);
+    const char *obstacle = json_string_value(json_object_get(body, "obstacle"));
+    const int status = obstacle == NULL ? EXIT_DONE : EXIT_OTHER;
+    if (obstacle != NULL)
+        snprintf(reason, REASON_MAX, "%s", obstacle);
+    json_decref(body);
+    return status;
+}
+
 /* Returns EXIT_DONE if the node gives the signal. Otherwise, *is_final says whether waiting cannot help. */
 static int poll_signal(client_t *client, const char *path, char reason[REASON_MAX], bool *is_final)
 {
@@ -41,8 +53,9 @@ static int poll_signal(client_t *client, const char *path, char reason[REASON_MA
     if (err != 0)
         snprintf(reason, REASON_MAX, "cannot reach %s: %s", client_url(client), client_message(client));
     else
-        status = response.status == 200 ? EXIT_DONE : client_explain(&response, reason, REASON_MAX);
-    *is_final = err == 0 && response.status < 500;
+        status =
+            response.status == 200 ? read_obstacle(&response, reason) : client_explain(&response, reason, REASON_MAX);
+    *is_final = err == 0 && response.status != 200 && response.status < 500;
     if (err == 0 && response.status == 400)
         snprintf(
             reason, REASON_MAX,

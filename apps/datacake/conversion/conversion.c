@@ -11,7 +11,8 @@
 #include <datacake/shards.h>
 
 /* A fence is (attempt << 4) | STRONG_BIT | stage. Each attempt has a new number, so the leader rejects the delayed
- * commands of an earlier attempt. The numbers of the stages are stored, and must not change. */
+ * commands of an earlier attempt. The numbers of the stages are stored, and must not change. The health of the Redis
+ * port recognizes STAGE_EXPORTED too. */
 typedef enum stage {
     STAGE_NONE,
     STAGE_CLAIMED,

@@ -7,7 +7,8 @@
 
 #include <datacake/redis.h>
 
-#define MAX_LAG_MS 15000
+#define MAX_LAG_MS     15000
+#define BACKUP_GRACE_S 1800 /* A backup may be overdue for this long. */
 
 /* ---- The findings of the nodes ----------------------------------------------------------------------------------- */
 
@@ -177,6 +178,30 @@ static void check_server(const survey_node_t *node, const survey_t *survey, find
                      id, id);
 }
 
+/* A location that hangs and a partial backup cause no failure, so the age counts too. */
+static void check_backups(const survey_t *survey, findings_t *findings)
+{
+    node_set_t failing = {0}, overdue = {0};
+    SURVEY_FOR_EACH(node, survey)
+    {
+        const json_t *backups = survey_section(node, "backups");
+        if (is_so(backups, "has_failed"))
+            node_set_add(&failing, node->member.node_id);
+        else if (number_of(backups, "age_s") / 2 - BACKUP_GRACE_S / 2 > number_of(backups, "interval_s"))
+            node_set_add(&overdue, node->member.node_id);
+    }
+    if (failing.count > 0)
+        findings_add(findings, "backup_failed", SEVERITY_WARNING, failing,
+                     "A scheduled backup has failed on %s, and no complete backup has followed.\n"
+                     "Look for \"a scheduled backup failed\" in the log, and check the location of --backup-to.",
+                     phrase_nodes(&failing).text);
+    else if (overdue.count > 0)
+        findings_add(findings, "backup_overdue", SEVERITY_WARNING, overdue,
+                     "The backup location of %s has no complete backup from the last two intervals.\n"
+                     "Look for partial backups in the log, and check that the location of --backup-to responds.",
+                     phrase_nodes(&overdue).text);
+}
+
 void check_availability(const survey_t *survey, findings_t *findings)
 {
     add_reported(survey, false, findings);
@@ -188,4 +213,5 @@ void check_availability(const survey_t *survey, findings_t *findings)
             check_older_node(node, findings);
         check_lag(node, survey, findings);
     }
+    check_backups(survey, findings);
 }

@@ -67,6 +67,15 @@ static void an_older_node_is_only_a_reason_for_advice(void **state)
     expect(cluster, "ok", "The nodes run different versions: 0.4.0 on nodes 1 and 2; 0.3.0 on node 3.");
 }
 
+static void failed_and_overdue_backups_are_warnings(void **state)
+{
+    expect(cluster_with("{'backups':{'interval_s':3600,'age_s':9000,'has_failed':false}}"), "ok", NULL);
+    expect(cluster_with("{'backups':{'interval_s':3600,'age_s':9002,'has_failed':false}}"), "warning",
+           "The backup location of node 2 has no complete backup from the last two intervals.");
+    expect(cluster_with("{'backups':{'interval_s':3600,'age_s':10,'has_failed':true}}"), "warning",
+           "A scheduled backup has failed on node 2, and no complete backup has followed.");
+}
+
 static void resources_are_compared_with_their_limits(void **state)
 {
     expect(cluster_with("{'resources':{'disk_free_bytes':107374183,'disk_total_bytes':1073741824}}"), "ok", NULL);
@@ -208,6 +217,7 @@ int main(void)
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(the_clock_that_differs_from_the_majority_is_blamed),
         cmocka_unit_test(an_older_node_is_only_a_reason_for_advice),
+        cmocka_unit_test(failed_and_overdue_backups_are_warnings),
         cmocka_unit_test(resources_are_compared_with_their_limits),
         cmocka_unit_test(lagging_replicas_are_named),
         cmocka_unit_test(a_shared_problem_is_shown_as_the_local_node_sees_it),

@@ -209,6 +209,7 @@ static void report_failure(backup_schedule_t *schedule, const char *message)
         return;
     back_off(schedule, RETRY_MAX_S);
     log_line(schedule->http->options.log, CAKE_LOG_ERROR, "a scheduled backup failed: %s", message);
+    atomic_store(&schedule->http->backups.failed_s, now_s());
     atomic_fetch_add(&schedule->http->backups.failures, 1);
 }
 

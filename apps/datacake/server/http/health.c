@@ -27,13 +27,15 @@ void health_read(http_t *http, cake_health_t *health, cake_finding_fn fn, void *
 
 /* ---- Signals ----------------------------------------------------------------------------------------------------- */
 
-/* The status 409 means that waiting cannot help. The reason can be longer than a message of request_error. */
+/* The status 409 means that waiting cannot help. The reason can be longer than a message of request_error. A
+ * reason without an error is an obstacle. */
 static httpd_next_t respond(request_t *request, cake_signal_t signal, const cake_signal_state_t *state)
 {
     static const char *const names[CAKE_SIGNAL_COUNT] = {
         [CAKE_SIGNAL_READY] = "ready", [CAKE_SIGNAL_SERVING] = "serving", [CAKE_SIGNAL_SAFE_TO_STOP] = "safe-to-stop"};
+    const char *obstacle = signal != CAKE_SIGNAL_SAFE_TO_STOP && state->why[0] != 0 ? state->why : NULL;
     if (state->err == 0)
-        return request_json(request, 200, json_pack("{s:s}", "status", names[signal]), 0);
+        return request_json(request, 200, json_pack("{s:s,s:s*}", "status", names[signal], "obstacle", obstacle), 0);
     text_t body = TEXT_INIT(0);
     text_printf(&body, "{\"error\":{\"code\":\"%s\",\"message\":", request_error_code(state->err));
     text_json_bytes(&body, cake_slice_str(state->why));
@@ -96,6 +98,14 @@ static bool has_bare_query(request_t *request, const char *name)
     return value != NULL && (value[0] == 0 || request_query_flag(request, name));
 }
 
+/* An *obstacle* makes datacake wait continue, but does not take the node out of a load balancer. */
+static void note_obstacle(const cake_finding_t *finding, void *arg)
+{
+    cake_signal_state_t *state = arg;
+    if (strcmp(finding->code, "conversion_unfinished") == 0)
+        snprintf(state->why, sizeof state->why, "%s %s", finding->cause, finding->remedy);
+}
+
 httpd_next_t health_get_signal(request_t *request)
 {
     if (request->own != NULL)
@@ -109,10 +119,11 @@ httpd_next_t health_get_signal(request_t *request)
                                  : asks_safety ? CAKE_SIGNAL_SAFE_TO_STOP
                                                : CAKE_SIGNAL_READY;
     cake_health_t health;
-    health_read(request->http, &health, NULL, NULL);
+    cake_signal_state_t granted = {0};
+    health_read(request->http, &health, note_obstacle, &granted);
     if (asks_safety && health.signals[signal].err == CAKE_EUNCERTAIN)
         return start_asking(request);
-    return respond(request, signal, &health.signals[signal]);
+    return respond(request, signal, health.signals[signal].err != 0 ? &health.signals[signal] : &granted);
 }
 
 void health_end_signal(request_t *request)

@@ -39,6 +39,7 @@ static void on_setting_changed(int err, cake_slice_t result, void *arg)
 
 void cake__consistent_set(cake__consistent_t *consistent, cake__shared_setting_t setting, uint64_t value)
 {
+    CAKE_ASSERT(setting < CAKE__SETTINGS);
     cake__buf_t body = {.alloc = consistent->alloc};
     cake__put_varint(&body, setting);
     cake__put_varint(&body, value);
@@ -60,6 +61,7 @@ static void on_upkeep_done(int err, cake_slice_t result, void *arg)
     cake__shard_t *shard = arg;
     const cake__dataset_t *dataset = cake__executor_state(&shard->executor);
     const cake__ledger_t *ledger = cake__shard_ledger(shard);
+    CAKE_ASSERT(shard->is_upkeep_running);
     shard->is_upkeep_running = false;
     if (err == 0 && dataset != NULL &&
         (dataset->version != shard->upkeep_version ||
@@ -150,6 +152,7 @@ static void on_tick(void *arg)
     cake__shards_tick(consistent);
     cake__messages_release(consistent);
     cake__subscriptions_renew(consistent);
+    cake__fences_review(consistent);
     cake__outage_check(consistent);
     cake__timer_arm_ms(consistent->store->env, &consistent->timer, TICK_MS);
 }

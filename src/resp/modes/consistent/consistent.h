@@ -75,6 +75,10 @@ typedef struct cake__consistent {
     uint64_t last_uninformed_id;
     /* The sessions up to this ID were open when the node lost its leader. The value is 0 while it has a leader. */
     uint64_t last_stranded_id;
+
+    /* The local replica of the home group has these fences. cake__port_facts_t explains the masks. */
+    uint32_t converting_dbs;
+    uint32_t exported_dbs;
 } cake__consistent_t;
 
 #define CAKE__DATASET_CAPABILITIES                                                                                     \
@@ -181,6 +185,10 @@ bool cake__notices_are_wanted(cake__executor_t *executor);
 void cake__notices_publish(cake__consistent_t *consistent, cake_slice_t channel, cake_slice_t text);
 /* Call this function while no step reads or writes, and after the clients have taken their replies. */
 void cake__notices_deliver(cake__consistent_t *consistent);
+
+/* fence.c */
+/* Updates converting_dbs and exported_dbs. */
+void cake__fences_review(cake__consistent_t *consistent);
 
 /* units.c */
 /* This struct summarizes the units that own buckets. */

@@ -1,4 +1,4 @@
-/* fence.c is the leader's side of the fences that datacake/redis.h describes.
+/* fence.c stores and enforces the fences that datacake/redis.h describes.
  *
  * One record of the hidden database holds the fences of all databases, in 8 bytes each. The record is empty unless a
  * fence is set. The body of an item has the expected and the desired value as varints, and the reply is a varint. */
@@ -8,17 +8,46 @@
 #define FENCE_BYTES   ((size_t)8)
 #define FENCES_BYTES  (FENCE_BYTES * CAKE_REDIS_DBS_MAX)
 
+/* The low bits of a fence are a stage of datacake convert. In this stage, all keys have moved to another mode. */
+#define STAGE_BITS     7u
+#define STAGE_EXPORTED 6u
+
+static cake_slice_t read_fences(const cake__dataset_t *dataset)
+{
+    const cake__object_t *record = cake__dataset_find(dataset, CAKE__DATASET_META, cake__slice_str(FENCES_RECORD));
+    return record == NULL ? cake__slice(NULL, 0) : cake__object_string(record);
+}
+
+static uint64_t fence_of(cake_slice_t fences, unsigned db)
+{
+    return fences.len == FENCES_BYTES ? cake__load_le((const uint8_t *)fences.data + db * FENCE_BYTES, FENCE_BYTES) : 0;
+}
+
+/* A replica that is busy keeps the previous result. A database that has left the mode keeps its fence. */
+void cake__fences_review(cake__consistent_t *consistent)
+{
+    const cake__dataset_t *dataset = cake__executor_state(&consistent->home.executor);
+    if (dataset == NULL && cake__executor_quorum(&consistent->home.executor) != 0)
+        return;
+    const cake_slice_t fences = dataset == NULL ? cake__slice(NULL, 0) : read_fences(dataset);
+    consistent->converting_dbs = consistent->exported_dbs = 0;
+    for (unsigned db = 0; db < CAKE_REDIS_DBS_MAX; db++) {
+        const uint64_t fence = (consistent->dbs >> db & 1) != 0 ? fence_of(fences, db) : 0;
+        if ((fence & STAGE_BITS) == STAGE_EXPORTED)
+            consistent->exported_dbs |= 1u << db;
+        else if (fence != 0)
+            consistent->converting_dbs |= 1u << db;
+    }
+}
+
 void cake__fences_load(cake__runner_t *runner)
 {
-    const cake__object_t *record =
-        cake__dataset_find(runner->direct.dataset, CAKE__DATASET_META, cake__slice_str(FENCES_RECORD));
-    const cake_slice_t value = record == NULL ? cake__slice(NULL, 0) : cake__object_string(record);
+    const cake_slice_t value = read_fences(runner->direct.dataset);
     if (value.len != FENCES_BYTES && runner->context.fenced_dbs == 0)
         return;
     runner->context.fenced_dbs = 0;
     for (unsigned db = 0; db < CAKE_REDIS_DBS_MAX; db++) {
-        runner->fences[db] =
-            value.len == FENCES_BYTES ? cake__load_le((const uint8_t *)value.data + db * FENCE_BYTES, FENCE_BYTES) : 0;
+        runner->fences[db] = fence_of(value, db);
         runner->context.fenced_dbs |= (uint32_t)(runner->fences[db] != 0) << db;
     }
 }

@@ -1,4 +1,5 @@
 /* Tests of the fences of datacake/redis.h on three simulated nodes. */
+#include "cluster/health_test.h"
 #include "resp/modes/consistent/site_test.h"
 
 #include <datacake/consistent.h>
@@ -45,11 +46,32 @@ static void a_delayed_command_of_an_earlier_conversion_is_rejected(void **state)
     test_close(&site.test);
 }
 
+static void a_fence_is_a_finding_but_leaves_the_nodes_ready(void **state)
+{
+    site_t site = {0};
+    open_led_site(&site);
+    assert_int_equal(swap_fence(&site, 1, 0, 0x15), 0x15);
+    wait_ms(&site.test, 1000);
+    for (int id = 1; id <= NODES; id++) {
+        assert_finding(&site.test, id, "conversion_unfinished", "critical: Redis database 0 rejects commands");
+        await_ready(&site.test, id);
+    }
+    assert_int_equal(swap_fence(&site, 1, 0x15, 0x16), 0x16);
+    wait_ms(&site.test, 1000);
+    assert_finding(&site.test, 2, "conversion_unfinished", NULL);
+    assert_finding(&site.test, 2, "conversion_awaits_restart", "Restart each node");
+    assert_int_equal(swap_fence(&site, 1, 0x16, 0), 0);
+    wait_ms(&site.test, 1000);
+    assert_finding(&site.test, 2, NULL, NULL);
+    test_close(&site.test);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(a_fence_keeps_clients_away_across_a_failover),
         cmocka_unit_test(a_delayed_command_of_an_earlier_conversion_is_rejected),
+        cmocka_unit_test(a_fence_is_a_finding_but_leaves_the_nodes_ready),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

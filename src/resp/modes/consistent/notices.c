@@ -149,6 +149,7 @@ void cake__notices_note(cake__executor_t *executor, uint64_t number, cake_slice_
     if (number <= shard->noted)
         return;
     cake__notices_skip(executor, number - 1);
+    CAKE_ASSERT(shard->noted == number - 1 && shard->passed <= shard->noted); /* No gap goes unnoticed. */
     shard->noted = number;
     cake__forward_release(consistent);
     if (!wants_keys)
@@ -187,6 +188,7 @@ void cake__notices_deliver(cake__consistent_t *consistent)
 {
     if (!consistent->has_notices)
         return;
+    CAKE_ASSERT(!consistent->context->phase.is_reading); /* A step that reads owns the interests and the waiters. */
     consistent->has_notices = false;
     if (consistent->changes.len > 0 && consistent->changes.err == 0)
         cake__changes_deliver(consistent->context, cake__buf_slice(&consistent->changes));

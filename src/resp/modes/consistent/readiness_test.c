@@ -94,6 +94,23 @@ static void a_node_suggests_a_recovery_only_after_it_has_looked_for_the_others(v
     test_close(&site.test);
 }
 
+static void moved_data_directories_are_named_as_the_cause(void **state)
+{
+    site_t site = {0};
+    open_led_site(&site);
+    for (int id = 1; id <= NODES; id++)
+        crash_node(&site.test, id);
+    site.test.options.place = 7;
+    for (int id = 1; id <= NODES; id++) {
+        start_registers(&site.test, id);
+        open_redis(&site, id);
+    }
+    wait_ms(&site.test, 15000);
+    assert_unready(&site.test, 1, "its data directory was copied");
+    assert_finding(&site.test, 1, "node_catching_up", "If the original will never run again, run: datacake recover");
+    test_close(&site.test);
+}
+
 typedef struct {
     cake_node_t *node;
     cake__health_probe_t *probe;
@@ -184,6 +201,7 @@ int main(void)
         cmocka_unit_test(a_database_without_a_majority_still_expects_a_replaced_node),
         cmocka_unit_test(a_healthy_start_suggests_no_recovery),
         cmocka_unit_test(a_node_suggests_a_recovery_only_after_it_has_looked_for_the_others),
+        cmocka_unit_test(moved_data_directories_are_named_as_the_cause),
         cmocka_unit_test(the_nodes_of_a_new_cluster_are_ready_once_they_all_vote),
         cmocka_unit_test(a_wait_for_a_safe_stop_outlasts_the_growth_of_a_new_shard),
         cmocka_unit_test(a_new_node_is_ready_once_it_votes_in_the_shards_that_lack_voters),

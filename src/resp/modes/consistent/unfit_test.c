@@ -5,6 +5,7 @@
 #include "cluster/health_test.h"
 #include "group/fitness.h"
 #include "resp/modes/consistent/site_test.h"
+#include "resp/server/scene_test.h"
 
 #define HOUR_MS    INT64_C(3600000)
 #define DISK_BYTES (UINT64_C(6) << 20)
@@ -20,6 +21,7 @@ typedef struct small_disk {
         uint64_t held_bytes;
     } files[2];
     uint64_t failed_writes;
+    uint64_t reserve_bytes; /* As with segment files, a batch that erases a row can add this space to the disk. */
 } small_disk_t;
 
 typedef struct {
@@ -53,6 +55,11 @@ static int write_if_room(cake_storage_t *storage, const cake_batch_t *batch)
     uint64_t bytes = used_bytes(storage);
     for (size_t i = 0; i < batch->write_count; i++)
         bytes += batch->writes[i].value.len;
+    if (bytes > file->held_bytes + free_bytes(file->disk) && batch->write_count > 0 &&
+        batch->writes[0].kind == CAKE_WRITE_ERASE) {
+        file->disk->total_bytes += file->disk->reserve_bytes;
+        file->disk->reserve_bytes = 0;
+    }
     if (bytes > file->held_bytes + free_bytes(file->disk)) {
         file->disk->failed_writes++;
         return CAKE_ENOSPC;
@@ -407,6 +414,39 @@ static void full_disks_reject_growth_and_deletes_make_room(void **state)
     test_close(&site->test);
 }
 
+static site_t *open_and_let_another_program_fill(fixture_t *fixture, uint64_t reserve_bytes)
+{
+    site_t *site = open_on_disks(fixture, NODES);
+    assert_reply(site, 1, "SET small 1\r\n", OK);
+    for (int id = 1; id <= NODES; id++) {
+        fixture->disks[id].total_bytes -= free_bytes(&fixture->disks[id]);
+        fixture->disks[id].reserve_bytes = reserve_bytes;
+    }
+    return site;
+}
+
+static void reads_continue_when_another_program_fills_the_disks(void **state)
+{
+    fixture_t fixture = {0};
+    site_t *site = open_and_let_another_program_fill(&fixture, 60000);
+    assert_string_equal(set_value(site, 1, 0, 50000).reply, OK);
+    wait_ms(&site->test, 1000);
+    assert_rejected(set_value(site, 1, 1, 50000));
+    assert_reply(site, 1, "GET small\r\n", "$1\r\n1\r\n");
+    test_close(&site->test);
+}
+
+static void a_timeout_names_the_disk_that_has_caused_it(void **state)
+{
+    fixture_t fixture = {0};
+    client_t client;
+    site_t *site = open_and_let_another_program_fill(&fixture, 0);
+    client_open(&client, &site->test.voting.cluster, 2);
+    assert_contains(&client, "SETRANGE large 50000 x", "-UNCERTAIN node 2 cannot write to its disk");
+    client_close(&client);
+    test_close(&site->test);
+}
+
 static void a_command_that_is_larger_than_the_room_is_rejected(void **state)
 {
     fixture_t fixture = {0};
@@ -485,6 +525,8 @@ int main(void)
         cmocka_unit_test(the_group_of_a_program_gets_no_wrong_time),
         cmocka_unit_test(the_group_of_a_program_continues_with_the_earlier_of_two_clocks),
         cmocka_unit_test(full_disks_reject_growth_and_deletes_make_room),
+        cmocka_unit_test(reads_continue_when_another_program_fills_the_disks),
+        cmocka_unit_test(a_timeout_names_the_disk_that_has_caused_it),
         cmocka_unit_test(a_command_that_is_larger_than_the_room_is_rejected),
         cmocka_unit_test(a_leader_with_a_full_disk_hands_over_to_a_majority_with_room),
         cmocka_unit_test(a_node_whose_disk_is_too_small_resumes_on_a_larger_disk),

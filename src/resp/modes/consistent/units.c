@@ -35,6 +35,8 @@ void cake__units_describe(const cake__consistent_t *consistent, cake__port_facts
     const cake__feed_state_t home = cake__feed_state(consistent->home.executor.group);
     facts->lacks_home = !home.hears_leader && (facts->is_leaderless || home.is_silent);
     facts->misses_notifications = !facts->is_leaderless;
+    facts->converting_dbs = consistent->converting_dbs;
+    facts->exported_dbs = consistent->exported_dbs;
     CAKE__SHARDS_FOR_EACH(shard, &consistent->sharding)
     {
         if (!shard->unit.has_buckets)
@@ -75,6 +77,7 @@ static void review_database(cake__consistent_t *consistent, unsigned db, uint64_
         end = maps->dbs[db] == NULL ? CAKE__BUCKETS : first + 1;
         while (end < CAKE__BUCKETS && cake__bucket_owner(maps, db, end) == number)
             end++;
+        CAKE_ASSERT(owner->unit.outage_ns != 0); /* The owner has been reviewed. */
         owner->unit.has_buckets = true;
         down_count += owner->unit.is_down ? end - first : 0;
         review->has_unfed_leader |= owner->unit.is_silent && !owner->unit.is_down;
@@ -83,7 +86,6 @@ static void review_database(cake__consistent_t *consistent, unsigned db, uint64_
             cake__bucket_set_add(&silent, bucket);
         }
     }
-    CAKE_ASSERT(silent_count <= CAKE__BUCKETS && down_count <= CAKE__BUCKETS);
     consistent->silent_buckets[db] = silent;
     review->has_silence |= silent_count > 0;
     review->silent_dbs |= (uint32_t)(silent_count == CAKE__BUCKETS) << db;
