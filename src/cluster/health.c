@@ -150,8 +150,8 @@ void cake__checkup_report(cake__checkup_t *checkup, cake__problem_t problem, con
     const char *remedy = line_break == NULL ? "" : line_break + 1;
     if (line_break != NULL)
         *line_break = 0;
-    if (checkup->hears_strangers &&
-        strstr(remedy, "datacake recover") != NULL) /* A recovery would split the cluster. */
+    /* A recovery would split the cluster if the missing nodes are running. */
+    if (checkup->hears_strangers && strstr(remedy, "datacake recover") != NULL)
         remedy = STRANGER_REMEDY;
     cake__checkup_deny(checkup, problem.denied, problem.err, "%s %s", cause, remedy);
     const bool is_local = problem.nodes == NULL;

@@ -11,12 +11,12 @@
 #include <stdio.h>
 #include <stdlib.h>
 
-#define STARTING_NS       (5000 * CAKE_NS_PER_MS) /* Missing notifications are normal for this long after a start. */
-#define MEETING_NS        (2000 * CAKE_NS_PER_MS) /* A reachable seed accepts or refuses a node within this time. */
-#define STRANGERS_NS      (15000 * CAKE_NS_PER_MS) /* A node notes foreign gossip at most every 10 seconds (node/seeds.c). */
+#define STARTING_NS       (5000 * CAKE_NS_PER_MS)  /* Missing notifications are normal for this long after a start. */
+#define MEETING_NS        (2000 * CAKE_NS_PER_MS)  /* A reachable seed accepts or refuses a node within this time. */
+#define STRANGERS_NS      (15000 * CAKE_NS_PER_MS) /* A node notes foreign gossip only every 10 seconds. */
 #define EXPLANATION_BYTES (CAKE__BOOTSTRAP_TEXT_MAX + 64u)
 
-/* A node whose seed has refused it is not part of the cluster that it was told to join. The members of that cluster
+/* A node whose seed has refused it is not part of the cluster that it is meant to join. The members of that cluster
  * reach each other through their own seeds, so they stay ready. */
 static void check_identity(cake__checkup_t *checkup)
 {
@@ -33,7 +33,7 @@ static void check_identity(cake__checkup_t *checkup)
                          "Node %u reports that %s.\n%s.", checkup->node->id, conflict.cause, conflict.remedy);
 }
 
-/* The other nodes keep contacting a member that they miss, so the node hears them even if it cannot read their gossip. */
+/* The other nodes keep contacting a missing member, which hears them even if it cannot read their gossip. */
 static void check_strangers(cake__checkup_t *checkup)
 {
     const cake_node_t *node = checkup->node;
