@@ -2,6 +2,7 @@
 #include "group/inventory.h"
 
 #include "group/peers.h"
+#include "group/replica.h"
 #include "register/keeper.h"
 
 #include <stdio.h>
@@ -283,12 +284,22 @@ void cake__inventory_explain(const cake_groups_t *groups, char why[CAKE__GROUP_O
                  inventory->delay.node_id, causes[inventory->delay.cause]);
 }
 
+/* A leader soon replaces such a replica. */
+static bool is_stale_copy(const cake_group_t *group)
+{
+    return group->replica != NULL && !cake__replica_is_active(group->replica) && !cake__feed_state(group).hears_leader;
+}
+
 bool cake__group_obstacle(const cake_group_t *group, char why[CAKE__GROUP_OBSTACLE_BYTES])
 {
     const uint16_t old_node = (uint16_t)find_old_replica(group);
     why[0] = 0;
     if (cake__group_is_lost(group))
         snprintf(why, CAKE__GROUP_OBSTACLE_BYTES, "all replicas of the group are lost: run datacake doctor");
+    else if (is_stale_copy(group))
+        snprintf(why, CAKE__GROUP_OBSTACLE_BYTES,
+                 "this node's replica does not vote, because its data directory was copied, moved to another file "
+                 "system or damaged: run datacake doctor");
     else if (group->id == 0 && old_node != 0)
         snprintf(why, CAKE__GROUP_OBSTACLE_BYTES,
                  "the registers do not name the group, but node %u has a replica of it: upgrade that node", old_node);

@@ -264,6 +264,14 @@ static bool add_group(cake__wal_t *wal, cake_group_t *group)
 
 /* ---- Writing ----------------------------------------------------------------------------------------------------- */
 
+/* Another program can fill the disk between two measurements. A row that cannot be written stops the reads too, because
+ * they wait for the commit of earlier writes. A storage backend may spend its reserve on a batch that erases a row, so
+ * the next attempt also erases the row 0, which never exists. */
+static bool needs_reserve(const cake__wal_t *wal)
+{
+    return wal->failure == CAKE_ENOSPC && wal->erase_count == 0;
+}
+
 /* This function runs on the lane. */
 static void write_row(void *arg)
 {
@@ -271,16 +279,17 @@ static void write_row(void *arg)
     const size_t len = wal->row.len;
     uint8_t keys[ERASE_ROWS + 1][8];
     cake_write_t writes[ERASE_ROWS + 2];
-    for (size_t i = 0; i < wal->erase_count; i++) {
-        cake__store_be(keys[i], wal->rows[wal->first_row + i].number, 8);
+    const size_t erase_count = wal->erase_count + needs_reserve(wal);
+    for (size_t i = 0; i < erase_count; i++) {
+        cake__store_be(keys[i], i < wal->erase_count ? wal->rows[wal->first_row + i].number : 0, 8);
         writes[i] = cake__group_row_write(CAKE__WAL, cake__slice(keys[i], 8), cake__slice(NULL, 0));
     }
     cake__store_be(keys[ERASE_ROWS], wal->position.row + 1, 8);
     const cake_slice_t key = cake__slice(keys[ERASE_ROWS], 8);
     cake__group_row_seal(key, &wal->row);
-    writes[wal->erase_count] = cake__group_row_write(CAKE__WAL, key, cake__buf_slice(&wal->row));
+    writes[erase_count] = cake__group_row_write(CAKE__WAL, key, cake__buf_slice(&wal->row));
 
-    size_t count = wal->erase_count + 1;
+    size_t count = erase_count + 1;
     if (wal->writes_owners) {
         const size_t sealed_len = wal->owners.len == 0 ? 0 : wal->owners.len + sizeof(uint64_t);
         writes[count++] = cake__group_row_write(CAKE__OWNERS_ROW, cake__slice_str(CAKE__OWNERS_ROW),
@@ -341,6 +350,8 @@ static void on_row_written(void *arg)
                   "cannot write the write-ahead log of the groups: %s; this node acknowledges no entries until a write "
                   "succeeds",
                   cake_strerror(wal->result));
+    if (wal->result == CAKE_ENOSPC) /* The latest measurement is wrong. */
+        wal->room.credit_bytes = wal->room.measure_ns = 0;
     wal->failure = wal->result;
     if (wal->failure == 0) {
         finish_row(groups);

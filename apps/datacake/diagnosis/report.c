@@ -2,6 +2,7 @@
 #include "diagnosis/report.h"
 
 #include "common/author.h"
+#include "common/clock.h"
 #include "conversion/record.h"
 #include "diagnosis/findings.h"
 #include "server/http/diagnosis.h"
@@ -182,6 +183,18 @@ static json_t *report_redis(cake_redis_t *redis)
                      stats.misconfigured_dbs != 0);
 }
 
+/* A node knows the backups of all nodes with the same location. Without a backup, the age is the uptime. */
+static json_t *report_backups(const http_t *http)
+{
+    const uint64_t interval_s = atomic_load(&http->backups.interval_s), latest_s = atomic_load(&http->backups.latest_s);
+    const json_int_t uptime_s = (json_int_t)((monotonic_ms() - http->started_ms) / 1000);
+    if (interval_s == 0)
+        return NULL;
+    return json_pack("{s:I,s:I,s:b}", "interval_s", (json_int_t)interval_s, "age_s",
+                     latest_s == 0 ? uptime_s : (json_int_t)(wall_ms() / 1000) - (json_int_t)latest_s, "has_failed",
+                     atomic_load(&http->backups.failed_s) > latest_s);
+}
+
 static void add_finding(const cake_finding_t *finding, void *findings)
 {
     json_t *nodes = json_array();
@@ -199,12 +212,13 @@ json_t *report_create(http_t *http, const json_t *body)
     json_t *findings = json_array();
     cake_health_t health;
     health_read(http, &health, add_finding, findings);
-    return json_pack("{s:o,s:o,s:o,s:o,s:o,s:o,s:o,s:o,s:o,s:o*,s:o*,s:o}", "findings", findings, "configuration",
+    return json_pack("{s:o,s:o,s:o,s:o,s:o,s:o,s:o,s:o,s:o,s:o*,s:o*,s:o*,s:o}", "findings", findings, "configuration",
                      json_deep_copy(options->diagnosis->configuration), "store", report_store(options->store), "lag_ms",
                      report_lag(options->store), "resources", report_resources(http), "quotas", report_quotas(http),
                      "certificates", report_certificates(http), "registers",
                      report_registers(options->registers, health.registers), "groups", report_groups(options->groups),
-                     "group_host", report_group_host(options), "redis", report_redis(options->redis), "modes",
+                     "group_host", report_group_host(options), "redis", report_redis(options->redis), "backups",
+                     report_backups(http), "modes",
                      record_report(options, atomic_load(&options->diagnosis->is_converting)));
 }
 

@@ -16,6 +16,8 @@
  *                                  "members": [{"id": 1, "is_voter": true, "is_reachable": true, "lag": 0}]}},
  *    "group_host": {"has_diverged": false},
  *    "redis": {"is_leaderless": false, "rejects_databases": false},
+ *    "backups": {"interval_s": 86400, "age_s": the age of the latest complete scheduled backup,
+ *                "has_failed": whether an attempt of this node has failed since then},
  *    "modes": {"other_dbs": the mask of the databases that are not consistent, "is_converting": false,
  *              "hidden": [{"db": 0, "mode": "data", "advice": "...", "is_held": true}]}}
  *

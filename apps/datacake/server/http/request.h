@@ -211,6 +211,7 @@ struct http {
     /* The thread of backup_schedule.h sets these metrics. The interval is 0 without --backup-to. */
     struct {
         _Atomic uint64_t interval_s, latest_s, failures;
+        _Atomic uint64_t failed_s; /* The latest attempt of this node that stored nothing has ended at this time. */
     } backups;
 
     pthread_mutex_t lock; /* of all below */

@@ -16,6 +16,7 @@
  *
  * A worker whose socket times out disconnects long before that delay, and a pop would take a job that nobody receives.
  * A blocking command at the end of the input therefore counts as delayed much sooner. */
+#include "group/wal.h"
 #include "group/group.h"
 #include "node/identity.h"
 #include "resp/session/rights.h"
@@ -427,7 +428,13 @@ static void reply_timeout(cake__resp_call_t *call, int err, uint16_t number, boo
     const char *code = may_have_run ? "UNCERTAIN" : "NOREPLICAS";
     const char *outcome = may_have_run ? "it may or may not have run" : "the command has not run";
     const cake__shard_t *shard = cake__shards_find(consistent, number);
-    if (number != CAKE__HOME)
+    const uint16_t id = consistent->store->node->id;
+    const bool is_voter = shard != NULL && cake__executor_quorum(&shard->executor) != 0;
+    const int wal_err = is_voter ? consistent->groups->wal->failure : 0;
+    if (wal_err != 0)
+        cake__reply_error(&call->reply, "%s node %u cannot write to its disk (%s); %s", code, id,
+                          cake_strerror(wal_err), outcome);
+    else if (number != CAKE__HOME)
         cake__reply_error(&call->reply, "%s shard %u %s; %s. See: datacake shards", code, number,
                           shard != NULL && cake__shard_is_ready(shard)
                               ? "is too busy, or a key has stayed locked by a transaction or move"
