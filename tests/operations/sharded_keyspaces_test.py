@@ -83,11 +83,14 @@ def test_bad_input_names_the_cause(cluster):
     assert other.put("solo", "b", b"1").status == 200
     assert "the counts omit 2 of 6 shards" in other.run("keyspaces").out.decode()
     assert b'datacake_store_shards{state="unavailable"} 2' in other.ask("GET", "/metrics").body
+    refusal = other.ask("DELETE", f"/members/{owner}")
+    assert refusal.status == 409 and b"last copy of a shard" in refusal.body, refusal.body
     result = other.run("forget", str(owner))
     refused(result, 2, f"shards depend on node {owner}", "--confirm")
     assert b"last copy of shards" in result.out and b"5 of keyspace solo" in result.out, result.out
     succeed(other, "forget", str(owner), "--confirm")
     assert other.put("solo", "a", b"1").status == 200
+    wait_for("the report of the loss", lambda: b"Documents may be missing in shard" in other.run("doctor").out)
 
 
 def read_events(node, path, count):

@@ -22,8 +22,11 @@ def test_an_rdb_file_has_the_keys_of_all_shards(cluster):
 
 
 def test_convert_rejects_a_sharded_keyspace(cluster):
-    node = cluster.add("--redis", "127.0.0.1:0", "--redis-db", "0=consistent,keyspace=spread")
+    node = cluster.add()
     assert node.run("keyspace", "create", "spread", "--shards", "2", "--replicas", "1").status == 0
+    node.stop()
+    node.flags = ("--redis", "127.0.0.1:0", "--redis-db", "0=consistent,keyspace=spread")
+    node.start()
     refused(node.run("convert", "0", "--from", "data"), 5, "sharded keyspace spread")
     assert Client(node)("SET", "key", "value") == b"OK"
 
