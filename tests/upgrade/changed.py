@@ -164,7 +164,21 @@ CHANGED_SINCE_0_3_0: list[Change] = [
     Change("access_test.py", "if listed != documented:", "if not listed >= documented:", "there are new commands"),
 ]
 
-CHANGED_SINCE_0_4_0: list[Change] = []
+CHANGED_SINCE_0_4_0: list[Change] = [
+    Change(
+        "redis/sharded_keyspace_test.py",
+        """    node = cluster.add("--redis", "127.0.0.1:0", "--redis-db", "0=consistent,keyspace=spread")
+    assert node.run("keyspace", "create", "spread", "--shards", "2", "--replicas", "1").status == 0
+""",
+        """    node = cluster.add()
+    assert node.run("keyspace", "create", "spread", "--shards", "2", "--replicas", "1").status == 0
+    node.stop()
+    node.flags = ("--redis", "127.0.0.1:0", "--redis-db", "0=consistent,keyspace=spread")
+    node.start()
+""",
+        "keyspace create refuses the keyspace of a consistent database",
+    ),
+]
 
 CHANGES = {"0.1.0": CHANGED_SINCE_0_1_0, "0.2.0": CHANGED_SINCE_0_2_0, "0.3.0": CHANGED_SINCE_0_3_0,
            "0.4.0": CHANGED_SINCE_0_4_0}
