@@ -20,10 +20,13 @@ static void print_outcome(const args_t *args, const response_t *response)
     json_decref(answer);
 }
 
-/* Closes the client. */
-static int request_copy(const args_t *args, client_t *client, const char *path)
+static int request_copy(const args_t *args, const char *path)
 {
+    client_t *client = NULL;
     response_t response;
+    const int refusal = client_from_args(args, &client);
+    if (refusal != 0)
+        return refusal;
     client_set_timeout(client, LOAD_TIMEOUT_MS);
     const int err = client_request(client, "POST", path, "", 0, NULL, NULL, &response);
     const int status = err == 0 && response.status == 200 ? 0 : client_fail(args, client, err, &response);
@@ -49,6 +52,19 @@ static int request_copy_at(member_t *member, void *path)
     return status;
 }
 
+static int move_hidden_documents(const args_t *args, char *path)
+{
+    json_t *known = NULL;
+    int status = members_read(args, &known);
+    member_t self = members_find_self(args, known);
+    if (status == 0)
+        status = request_copy_at(&self, path);
+    if (status == 0)
+        status = members_ask_other_replicas(args, known, request_copy_at, path);
+    json_decref(known);
+    return status;
+}
+
 int keyspace_copy(const args_t *args)
 {
     uint64_t shards = 0, replicas = 0;
@@ -59,17 +75,14 @@ int keyspace_copy(const args_t *args)
     if (args_number(args, "shards", 1, 1024, &shards) != 0 || args_number(args, "replicas", 1, 7, &replicas) != 0)
         return EXIT_USAGE;
     text_t path = TEXT_INIT(0);
-    client_t *client = NULL;
     text_printf(&path, "/cluster/copy?shards=%u&replicas=%u&confirm=%d&from=", (unsigned)shards, (unsigned)replicas,
                 args_has(args, "confirm"));
     percent_encode(&path, args->operands[1], strlen(args->operands[1]));
     text_add(&path, "&to=");
     percent_encode(&path, args->operands[2], strlen(args->operands[2]));
-    int status = path.failed ? fail(args, EXIT_OTHER, "out of memory") : client_from_args(args, &client);
-    if (status == 0)
-        status = request_copy(args, client, path.data);
-    if (status == 0 && strcmp(args->operands[1], args->operands[2]) == 0)
-        status = members_ask_other_replicas(args, request_copy_at, path.data);
+    const int status = path.failed                                         ? fail(args, EXIT_OTHER, "out of memory")
+                       : strcmp(args->operands[1], args->operands[2]) == 0 ? move_hidden_documents(args, path.data)
+                                                                           : request_copy(args, path.data);
     text_free(&path);
     return status;
 }

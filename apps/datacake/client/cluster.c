@@ -233,24 +233,46 @@ static int verify_member(member_t *member, void *arg)
     return status;
 }
 
+/* Verifies the node that has sent `known`, and stores its report. */
+static int verify_self(const args_t *args, const json_t *known, json_t **verified)
+{
+    member_t self = members_find_self(args, known);
+    response_t response;
+    int status = member_request(&self, "POST", "/verify", &response);
+    if (status != 0)
+        (void)fail(args, status, "%s", self.why);
+    else if ((*verified = json_loadb(response.body.data, response.body.len, JSON_ALLOW_NUL, NULL)) == NULL)
+        status = fail(args, EXIT_OTHER, "the node's response is not valid JSON");
+    else if (args_has(args, "json"))
+        client_print(NULL, response.body.data, response.body.len);
+    response_free(&response);
+    return status;
+}
+
 static int run_verify(const args_t *args)
 {
     json_t *verified = NULL, *known = NULL, *member;
     size_t i;
-    int status = ask(args, "POST", "/verify", &verified);
-    if (status != 0)
+    int status = members_read(args, &known);
+    if (status == 0)
+        status = verify_self(args, known, &verified);
+    if (status != 0) {
+        json_decref(known);
         return status;
+    }
     if (!args_has(args, "json"))
         name_damage(verified);
     int damage = judge_damage(args, verified);
     /* No node has all shards, so a cluster with sharded keyspaces is verified on every node. */
-    const int others = number_of(verified, "shards") > 0 ? members_ask_other_replicas(args, verify_member, NULL) : 0;
+    const int others =
+        number_of(verified, "shards") > 0 ? members_ask_other_replicas(args, known, verify_member, NULL) : 0;
+    json_decref(known);
     damage = damage != 0 ? damage : others;
     if (args_has(args, "json")) {
         json_decref(verified);
         return damage;
     }
-    status = ask(args, "GET", "/status", &known);
+    status = members_read(args, &known); /* The members may have changed during the verification. */
     tally_t tally = {.args = args, .fingerprint = text_of(verified, "fingerprint")};
     json_array_foreach(json_object_get(known, "members"), i, member) compare_member(member, known, &tally);
     if (status == 0)

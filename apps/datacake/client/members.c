@@ -27,8 +27,7 @@ static int request_by_relay(member_t *member, const char *method, const char *pa
     client_t *client = NULL;
     text_t target = TEXT_INIT(0);
     text_add(&target, path);
-    if (!is_so(member->entry, "self"))
-        text_printf(&target, "%cnode=%lld", strchr(path, '?') == NULL ? '?' : '&', number_of(member->entry, "id"));
+    text_printf(&target, "%cnode=%lld", strchr(path, '?') == NULL ? '?' : '&', number_of(member->entry, "id"));
     (void)snprintf(member->why, sizeof member->why, "the request could not be created");
     int status = target.failed ? EXIT_OTHER : client_from_args(member->args, &client);
     if (status == 0)
@@ -58,7 +57,9 @@ static int request_directly(member_t *member, const char *method, const char *pa
     const char *http = json_string_value(json_object_get(member->entry, "http"));
     client_t *client = NULL;
     (void)snprintf(member->why, sizeof member->why, "it has no usable HTTP address");
-    int status = http == NULL || client_for_command(member->args, http, &client) != 0 ? EXIT_OTHER : 0;
+    int status = is_so(member->entry, "self") ? client_from_args(member->args, &client)
+                 : http != NULL               ? client_for_command(member->args, http, &client)
+                                              : EXIT_OTHER;
     if (status == 0)
         status = check_author(member, client, response);
     if (status == 0)
@@ -73,20 +74,38 @@ int member_request(member_t *member, const char *method, const char *path, respo
     const int status = request_by_relay(member, method, path, response);
     const bool is_too_old =
         response->status == 501 || (response->status == 400 && strcmp(member->why, OLD_NODE_TEXT) == 0);
-    return is_too_old && !is_so(member->entry, "self") ? request_directly(member, method, path, response) : status;
+    return is_too_old ? request_directly(member, method, path, response) : status;
 }
 
-int members_ask_other_replicas(const args_t *args, int (*fn)(member_t *member, void *arg), void *arg)
+member_t members_find_self(const args_t *args, const json_t *known)
+{
+    const json_t *members = json_object_get(known, "members");
+    size_t at = 0;
+    while (at < json_array_size(members) && !is_so(json_array_get(members, at), "self"))
+        at++;
+    return (member_t){.args = args, .known = known, .entry = json_array_get(members, at)};
+}
+
+int members_read(const args_t *args, json_t **known)
 {
     text_t path = TEXT_INIT(0);
     response_t response;
-    json_t *entry;
-    size_t i;
     text_add(&path, "/status");
     int status = client_ask(args, "GET", &path, NULL, NULL, NULL, &response);
-    json_t *known = status != 0 ? NULL : json_loadb(response.body.data, response.body.len, JSON_ALLOW_NUL, NULL);
-    if (status == 0 && known == NULL)
-        status = fail(args, EXIT_OTHER, "the node's response is not valid JSON");
+    *known = status != 0 ? NULL : json_loadb(response.body.data, response.body.len, JSON_ALLOW_NUL, NULL);
+    if (status == 0 && members_find_self(args, *known).entry == NULL)
+        status = fail(args, EXIT_OTHER, "the node's response is not valid JSON with the members of its cluster");
+    response_free(&response);
+    text_free(&path);
+    return status;
+}
+
+int members_ask_other_replicas(const args_t *args, const json_t *known, int (*fn)(member_t *member, void *arg),
+                               void *arg)
+{
+    const json_t *entry;
+    size_t i;
+    int status = 0;
     json_array_foreach(json_object_get(known, "members"), i, entry)
     {
         if (is_so(entry, "self") || !is_peer_replica(json_object_get(known, "peers"), number_of(entry, "id")))
@@ -94,8 +113,5 @@ int members_ask_other_replicas(const args_t *args, int (*fn)(member_t *member, v
         const int failed = fn(&(member_t){.args = args, .known = known, .entry = entry}, arg);
         status = status != 0 ? status : failed;
     }
-    json_decref(known);
-    response_free(&response);
-    text_free(&path);
     return status;
 }

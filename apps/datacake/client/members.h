@@ -2,7 +2,8 @@
  *
  * A request goes through the node of --http (server/http/relay.h), so the other HTTP ports may listen on loopback. If
  * either node is older than version 0.5.0, the request goes to the member's own HTTP address, but only after that
- * address has named the member as its author (common/author.h). */
+ * address has named the member as its author (common/author.h). A request always names its node, because --http may be
+ * a load balancer. */
 #ifndef DATACAKE_APP_CLIENT_MEMBERS_H
 #define DATACAKE_APP_CLIENT_MEMBERS_H
 
@@ -20,7 +21,13 @@ typedef struct member {
  * The function prints no error. Call response_free in any case. */
 int member_request(member_t *member, const char *method, const char *path, response_t *response);
 
-/* Calls fn for every replica except the node of --http, and returns the first exit status that is not 0. */
-int members_ask_other_replicas(const args_t *args, int (*fn)(member_t *member, void *arg), void *arg);
+/* Stores the response to GET /status, which the caller releases. Returns 0, or prints an error and returns the exit
+ * status. */
+int members_read(const args_t *args, json_t **known);
+/* Returns the node that has sent `known`. */
+member_t members_find_self(const args_t *args, const json_t *known);
+/* Calls fn for every other replica, and returns the first exit status that is not 0. */
+int members_ask_other_replicas(const args_t *args, const json_t *known, int (*fn)(member_t *member, void *arg),
+                               void *arg);
 
 #endif
