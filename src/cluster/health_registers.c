@@ -109,6 +109,7 @@ static void check_survival(cake__checkup_t *checkup)
     }
     const cake__voters_t expected = others & cake__voters_alive(registers);
     const bool is_expected = cake__is_quorum(configuration, expected);
+    CAKE_ASSERT((confirmed & ~others) == 0); /* The probe never counts this node, whose stop is in question. */
     const cake__voters_t absent = is_expected ? expected & ~confirmed : others & ~expected;
     cake__checkup_judge_survival(
         checkup,

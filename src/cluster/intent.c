@@ -29,6 +29,7 @@ bool cake__intent_read(cake__intent_t *intent, cake__operation_t *operation)
 
 int cake__intent_write(cake__intent_t *intent, const cake__record_t *next)
 {
+    CAKE_ASSERT(intent->operation != NULL && intent->called_ns != 0); /* The change rests on a read of the record. */
     intent->is_writing = true;
     if (cake__record_write(intent->operation->parts.registers, next, on_result, intent) == 0)
         cake__operation_begin_call(intent->operation);

@@ -64,6 +64,7 @@ void cake__operation_begin_call(cake__operation_t *operation)
 
 void cake__operation_end_call(cake__operation_t *operation)
 {
+    CAKE_ASSERT(operation->pending > 0);
     operation->pending--;
 }
 
@@ -82,6 +83,7 @@ static void stop_if_idle(operations_t *all)
 static void finish(cake__operation_t *operation)
 {
     operations_t *all = operation->all;
+    CAKE_ASSERT(operation->pending == 0 && operation->result != CAKE__OPERATION_WAITS && all->count > 0);
     if (operation->action->release != NULL)
         operation->action->release(operation);
     if (operation->result != 0 && operation->outcome.message[0] == 0)
