@@ -1,12 +1,6 @@
 /* peers.c detects failures once for each pair of nodes, so that idle groups need no messages. */
 #include "group/placement.h"
 
-#include <inttypes.h>
-#include <stdio.h>
-
-/* In an announcement, this byte and a hash of the machine's name follow the kinds. No kind has a control character. */
-#define MACHINE_TAG '\2'
-
 #define TICK_MS     200u
 #define SILENCE_NS  (1200 * CAKE_NS_PER_MS) /* A peer is down after this much silence. */
 #define PATIENCE_MS 10000u                  /* While the nodes are patient, a peer is down after this much silence. */
@@ -46,24 +40,6 @@ bool cake__group_kinds_have(cake_slice_t kinds, const char *kind)
             return true;
     }
     return false;
-}
-
-void cake__groups_announce_machine(const char *name, cake__buf_t *kinds)
-{
-    char tag[CAKE__MACHINE_TAG_BYTES];
-    if (name == NULL)
-        return;
-    (void)snprintf(tag, sizeof tag, "%c%016" PRIx64, MACHINE_TAG, cake__hash_bytes(name, strlen(name)));
-    cake__put_bytes(kinds, tag, sizeof tag);
-}
-
-uint64_t cake__groups_machine_of(const cake_groups_t *groups, uint16_t node_id)
-{
-    const cake__group_peer_t *peer = cake__group_peer_find(groups, node_id);
-    if (peer == NULL || peer->kinds.len <= CAKE__MACHINE_TAG_BYTES)
-        return node_id;
-    const uint8_t *tag = peer->kinds.data + peer->kinds.len - 1 - CAKE__MACHINE_TAG_BYTES;
-    return *tag == MACHINE_TAG ? cake__hash_bytes(tag, CAKE__MACHINE_TAG_BYTES) : node_id;
 }
 
 /* ---- Liveness ---------------------------------------------------------------------------------------------------- */

@@ -90,12 +90,6 @@ static inline bool cake__group_peer_has_kind(const cake__group_peer_t *peer, con
     return cake__group_kinds_have(cake__buf_slice(&peer->kinds), kind);
 }
 
-#define CAKE__MACHINE_TAG_BYTES 18u /* The announcement of a machine has at most this size. */
-/* Appends the machine to the announcement of the kinds, unless the name is NULL. */
-void cake__groups_announce_machine(const char *name, cake__buf_t *kinds);
-/* Returns a number that only the nodes on the same machine share. */
-uint64_t cake__groups_machine_of(const cake_groups_t *groups, uint16_t node_id);
-
 /* Recomputes whether the peer is up, and informs the groups of a change. */
 void cake__group_peer_update(cake__group_peer_t *peer);
 void cake__group_peer_encode_heartbeat(const cake__group_peer_t *peer, cake__buf_t *out);

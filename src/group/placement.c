@@ -1,7 +1,8 @@
 /* placement.c decides which nodes hold a group and which node leads it.
  *
  * Every node has a pseudorandom score for every group (rendezvous hashing). A group prefers the nodes with the highest
- * scores, so replicas and leaders spread evenly without any coordination between groups. The database prefers the
+ * scores, so replicas and leaders spread evenly without any coordination between groups. Distinct failure domains
+ * (node/domain.h) matter more than scores. The database prefers the
  * voters of the registers instead (placement.h), and a shard prefers the nodes of cake__executor_prefer. */
 #include "group/placement.h"
 
@@ -11,7 +12,7 @@
 #define BACKOFF_MS      5000u  /* The next transfer starts this long after a canceled one. */
 #define LEARNER_MS      10000u /* A learner that is down for this long is removed. */
 #define ADOPTION_MS     500u
-#define NON_VOTER_COST  (4 * CAKE__RAFT_MEMBERS_MAX) /* This exceeds the cost of any data center and machine. */
+#define NON_VOTER_COST  (CAKE__SAME_MACHINE * CAKE__RAFT_MEMBERS_MAX + 2) /* This exceeds any other cost. */
 #define CAUGHT_UP_BYTES (8u << 20)
 #define PLAN_MS         500u
 #define REPLAN_MS       2000u /* The plan normally reflects a drain within this time. */
@@ -104,13 +105,18 @@ static bool has_caught_up(cake__group_replica_t *replica, unsigned position)
 
 /* ---- Choosing members -------------------------------------------------------------------------------------------- */
 
-/* Returns 2 if the nodes share a machine, 1 if they share only a data center, and otherwise 0. */
-static unsigned closeness_of(const cake_groups_t *groups, uint16_t a, uint16_t b)
+cake__domain_t cake__groups_domain_of(const cake_groups_t *groups, uint16_t node_id)
 {
-    const cake_member_t *first = cake__node_told(groups->node, a), *second = cake__node_told(groups->node, b);
-    if (first == NULL || second == NULL || strcmp(first->data_center, second->data_center) != 0)
-        return 0;
-    return cake__groups_machine_of(groups, a) == cake__groups_machine_of(groups, b) && a != b ? 2 : 1;
+    const cake__group_peer_t *peer = cake__group_peer_find(groups, node_id);
+    cake__domain_t domain = cake__node_domain(groups->node, node_id);
+    if (domain.machine == 0 && peer != NULL)
+        domain.machine = cake__machine_read_tag(cake__buf_slice(&peer->kinds));
+    return domain;
+}
+
+static unsigned overlap_of(const cake_groups_t *groups, uint16_t a, uint16_t b)
+{
+    return cake__domain_overlap(cake__groups_domain_of(groups, a), cake__groups_domain_of(groups, b));
 }
 
 /* Returns the cost of adding the node, or UINT_MAX if it is one of the staying members. As with the acceptors of
@@ -126,7 +132,7 @@ static unsigned cost_of(const cake__group_peer_t *peer, const cake__raft_config_
         else if (node_id == peer->node_id)
             return UINT_MAX;
         else
-            cost += closeness_of(peer->groups, node_id, peer->node_id);
+            cost += overlap_of(peer->groups, node_id, peer->node_id);
     }
     return has_lost_replica ? 0 : cost;
 }
@@ -262,6 +268,39 @@ static cake__raft_set_t find_misplaced(cake__group_replica_t *replica)
     return misplaced & config->new_voters;
 }
 
+/* Returns the voter that shares a failure domain, if the learner or the best further node would share less. The
+ * planner spreads the shards, and the database moves only among the voters of the registers. */
+static cake__raft_set_t find_crowded(cake__group_replica_t *replica)
+{
+    const cake_group_t *group = replica->group;
+    cake__raft_config_t next = replica->raft.config;
+    cake__domain_t domains[CAKE__RAFT_MEMBERS_MAX];
+    const unsigned voters = (unsigned)__builtin_popcount(next.new_voters);
+    if (group->is_shard || (cake__group_is_database(group) && !cake__group_follows_voters(group)) ||
+        (next.new_voters & ~cake__replica_reachable(replica)) != 0 ||
+        (next.count == voters && !add_best_node(group, group->id, &next, 0)))
+        return 0;
+    for (unsigned i = 0; i < next.count; i++)
+        domains[i] = cake__groups_domain_of(group->groups, cake__raft_node_of(next.members[i].id));
+    const unsigned last = next.count - 1u;
+    const int replaced = last == voters ? cake__domain_find_replaced(domains, voters, domains[last]) : -1;
+    const cake__group_peer_t *spare = cake__replica_peer(replica, next.members[last].id);
+    if (replaced < 0 || spare == NULL || is_out_of_place(group, spare->node_id))
+        return 0;
+    if (next.count > replica->raft.config.count && spare->room_bytes <= replica->file.bytes) {
+        review_after(replica, group->groups->now_ns, CAKE__STEADY_MS);
+        return 0;
+    }
+    return has_stayed(replica, spare, CAKE__STEADY_MS) ? cake__raft_bit((unsigned)replaced) : 0;
+}
+
+/* Returns the working voters that a better node could replace. */
+static cake__raft_set_t find_improvable(cake__group_replica_t *replica)
+{
+    const cake__raft_set_t misplaced = find_misplaced(replica);
+    return misplaced != 0 ? misplaced : find_crowded(replica);
+}
+
 /* The database waits for the coordinator's choice, because a choice of its own could cost a second snapshot. A program
  * that has given the two different timers gets no such wait. */
 static bool awaits_coordinator(cake__group_replica_t *replica)
@@ -302,11 +341,12 @@ static bool remove_voter(const cake__group_replica_t *replica, cake__raft_config
     for (unsigned i = 0; i < next->count; i++) {
         const cake__raft_set_t bit = cake__raft_bit(i);
         const uint16_t node_id = cake__raft_node_of(next->members[i].id);
-        unsigned cost = (unsigned)!(reachable & bit) << 8 | (unsigned)((leaving & bit) != 0) << 7 |
-                        (unsigned)is_out_of_place(replica->group, node_id) << 6 |
+        unsigned cost = (unsigned)!(reachable & bit) << 18 | (unsigned)((leaving & bit) != 0) << 17 |
+                        (unsigned)is_out_of_place(replica->group, node_id) << 16 |
                         (next->members[i].id != replica->raft.self);
         for (unsigned k = 0; k < next->count; k++)
-            cost += 2u * closeness_of(replica->group->groups, node_id, cake__raft_node_of(next->members[k].id));
+            cost +=
+                k == i ? 0 : 2u * overlap_of(replica->group->groups, node_id, cake__raft_node_of(next->members[k].id));
         if ((candidates & bit) && cost >= highest) {
             highest = cost;
             removed = bit;
@@ -326,7 +366,7 @@ static bool plan_change(cake__group_replica_t *replica, cake__raft_config_t *nex
     if (awaits_plan(replica, leaving))
         return false;
     const bool needs_node =
-        next->count < cake__replica_wanted_voters(replica) || leaving != 0 || find_misplaced(replica) != 0;
+        next->count < cake__replica_wanted_voters(replica) || leaving != 0 || find_improvable(replica) != 0;
     if (needs_node && add_best_node(group, group->id, next, leaving))
         return !is_out_of_place(group, cake__raft_node_of(next->members[next->count - 1].id)) ||
                !awaits_coordinator(replica);
@@ -352,7 +392,7 @@ static bool plan_members(cake__group_replica_t *replica, cake__raft_config_t *ne
     if (next->new_voters & last)
         return plan_change(replica, next, leaving);
     if (leaving == 0 && !is_short)
-        leaving = find_misplaced(replica);
+        leaving = find_improvable(replica);
     /* With an even number of voters, one more voter tolerates at least as many failures as a replacement would. */
     const bool should_grow = is_short && __builtin_popcount(next->new_voters) % 2 == 0;
     const cake__raft_set_t replaced = choose_replaced(next, learner, should_grow ? 0 : leaving, reachable);

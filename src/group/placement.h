@@ -8,6 +8,7 @@
 #define CAKE_GROUP_PLACEMENT_H
 
 #include "group/replica.h"
+#include "node/domain.h"
 #include "register/voters.h"
 
 /* A request to transfer the leadership has an item of two bytes. With an item of this size, the request concerns the
@@ -33,7 +34,10 @@ bool cake__replica_adopt_voters(cake__group_replica_t *replica);
 /* Lets the leaders react to changes of the voters and of the record. The function runs several times per second. */
 void cake__placement_tick(cake_groups_t *groups);
 
-/* placement.c: Returns whether the peer could get a replica of the group now. */
+/* placement.c */
+/* Works like cake__node_domain, but a node that is restarting keeps the machine of its latest announcement. */
+cake__domain_t cake__groups_domain_of(const cake_groups_t *groups, uint16_t node_id);
+/* Returns whether the peer could get a replica of the group now. */
 bool cake__group_peer_can_host(const cake__group_peer_t *peer, const cake_group_t *group);
 
 #endif

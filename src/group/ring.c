@@ -6,10 +6,9 @@
 
 typedef struct {
     uint16_t node_id;
-    uint16_t followed;    /* The node follows this many of the shards that have been placed. */
-    uint16_t ranks[3];    /* The ring is sorted by these numbers: see rank_host. */
-    uint64_t data_center; /* This member and the next one are hashes of names. */
-    uint64_t machine;
+    uint16_t followed; /* The node follows this many of the shards that have been placed. */
+    uint16_t ranks[3]; /* The ring is sorted by these numbers: see rank_host. */
+    cake__domain_t domain;
 } host_t;
 
 cake__host_state_t cake__groups_host_state(const cake_groups_t *groups, uint16_t node_id, const char *kind)
@@ -34,13 +33,8 @@ cake__host_state_t cake__groups_host_state(const cake_groups_t *groups, uint16_t
 static host_t *describe_hosts(const cake_groups_t *groups, const uint16_t *node_ids, size_t count)
 {
     host_t *hosts = count == 0 ? NULL : cake__calloc(groups->alloc, count, sizeof *hosts);
-    for (size_t i = 0; hosts != NULL && i < count; i++) {
-        const cake_member_t *member = cake__node_told(groups->node, node_ids[i]);
-        const char *name = member == NULL ? "" : member->data_center;
-        hosts[i].node_id = node_ids[i];
-        hosts[i].data_center = cake__hash_bytes(name, strlen(name));
-        hosts[i].machine = cake__groups_machine_of(groups, node_ids[i]);
-    }
+    for (size_t i = 0; hosts != NULL && i < count; i++)
+        hosts[i] = (host_t){.node_id = node_ids[i], .domain = cake__groups_domain_of(groups, node_ids[i])};
     return hosts;
 }
 
@@ -63,10 +57,11 @@ static void rank_host(host_t *hosts, size_t position)
     host_t *host = &hosts[position];
     host->ranks[2] = host->node_id;
     for (const host_t *other = hosts; other < host; other++) {
-        if (other->data_center != host->data_center)
+        const unsigned overlap = cake__domain_overlap(other->domain, host->domain);
+        if (overlap == 0)
             continue;
         host->ranks[2] = other->ranks[2];
-        if (other->machine == host->machine) {
+        if (overlap == CAKE__SAME_MACHINE) {
             host->ranks[0]++;
             host->ranks[1] = other->ranks[1];
         } else if (host->ranks[0] == 0 && other->ranks[0] == 0) {
@@ -92,15 +87,14 @@ size_t cake__groups_ring(const cake_groups_t *groups, uint16_t *node_ids, size_t
 
 /* ---- Members ----------------------------------------------------------------------------------------------------- */
 
-/* A shared machine weighs most, then a shared data center, and then the shards beyond the host's share. */
+/* The overlap with the members weighs more than the shards beyond the host's share. */
 static uint64_t cost_of(const host_t *host, host_t *const *members, size_t count, size_t share)
 {
     uint64_t cost = host->followed < share ? 0 : host->followed - share + 1;
     for (size_t i = 0; i < count; i++) {
         if (members[i] == host)
             return UINT64_MAX;
-        if (members[i]->data_center == host->data_center)
-            cost += members[i]->machine == host->machine ? UINT64_C(1) << 32 : UINT64_C(1) << 20;
+        cost += (uint64_t)cake__domain_overlap(members[i]->domain, host->domain) << 32;
     }
     return cost;
 }

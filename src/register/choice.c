@@ -2,7 +2,8 @@
  *
  * A lost disk, a departure and a shortage of voters cause a change immediately. Only a voter that is down keeps its
  * place for a while. A voter leaves only for a successor, unless an operator has lowered the count or has confirmed a
- * removal. The option patience_ms restores the delays of version 0.3.0. */
+ * removal. Voters that share a failure domain give way to better nodes after a few seconds. The option patience_ms restores the delays of version 0.3.0. */
+#include "node/domain.h"
 #include "register/keeper.h"
 #include "register/view.h"
 #include "store/replicas/peers.h"
@@ -11,6 +12,8 @@
 
 /* A node stops expecting a vote after this many ticks without a change. The coordinator has other options then. */
 #define EXPECTATION_TICKS 10u
+/* A vote moves to a better failure domain only if the voters and the new node have been stable for this long. */
+#define STEADY_TICKS 5u
 
 /* These delays are measured in ticks. */
 typedef struct {
@@ -45,8 +48,9 @@ typedef enum { STAYS, IS_DOWN, IS_FIT, IS_DRAINING, MAY_GO, MUST_GO } rank_t;
 
 typedef struct {
     cake__seat_t seat;
-    const char *data_center;
+    cake__domain_t domain;
     rank_t rank;
+    unsigned up_ticks;
     bool is_left_out; /* The node can replace a voter, but is no reason to add one. */
 } nominee_t;
 
@@ -54,6 +58,7 @@ typedef struct {
     cake_registers_t *registers;
     delays_t delays;
     uint16_t without; /* A forecast assumes that this node and all departing nodes leave, unless it is 0. */
+    bool may_spread;  /* Working voters may give way to nodes in other failure domains. */
     nominee_t *all, *end;
     const nominee_t *chosen[CAKE__ACCEPTORS_MAX];
     cake__wanted_t wanted;
@@ -86,16 +91,20 @@ static rank_t rank_voter(const election_t *election, unsigned voter)
                : IS_DOWN;
 }
 
+static bool has_groups(const cake_registers_t *registers, uint16_t node_id)
+{
+    cake__gossip_member_t member;
+    cake_slice_t kinds;
+    return cake__gossip_find_member(registers->node->gossip, node_id, &member) &&
+           cake__gossip_get_key(&member, cake__slice_str(CAKE__NODE_KEY_PREFIX CAKE__GROUPS_KEY), &kinds);
+}
+
 static bool keeps_data(const cake_registers_t *registers, uint16_t node_id)
 {
     cake_store_t *store = registers->options.store;
     const cake__peer_t *peer = store == NULL ? NULL : cake__peer_find(store, node_id);
-    cake__gossip_member_t member;
-    cake_slice_t kinds;
-    if (node_id == registers->node->id ? store != NULL : peer != NULL && peer->is_replica)
-        return true;
-    return cake__gossip_find_member(registers->node->gossip, node_id, &member) &&
-           cake__gossip_get_key(&member, cake__slice_str(CAKE__NODE_KEY_PREFIX CAKE__GROUPS_KEY), &kinds);
+    return (node_id == registers->node->id ? store != NULL : peer != NULL && peer->is_replica) ||
+           has_groups(registers, node_id);
 }
 
 static unsigned counts_of(const cake__record_t *record)
@@ -113,18 +122,22 @@ static bool is_left_out(const election_t *election, unsigned up_ticks)
            up_ticks > choice->held_ticks + 1;
 }
 
+/* After a crash, a node that has not stored the ID of its disk would count as a voter that has lost its disk. */
+static bool can_vote(cake_registers_t *registers, uint16_t node_id, cake__stance_t *stance)
+{
+    const uint64_t set = cake__configuration(registers)->set;
+    return cake__stance_of(registers, node_id, stance) && !stance->is_stopped &&
+           (stance->configuration.set == 0 || stance->configuration.set == set) &&
+           !cake__is_departing(registers, node_id) && !(stance->is_unstored && set != 0);
+}
+
 static void nominate_node(election_t *election, const cake_member_t *member)
 {
     cake_registers_t *registers = election->registers;
-    const uint64_t set = cake__configuration(registers)->set;
     const cake__register_peer_t *peer = cake__map_get_u64(&registers->links->peers, member->node_id);
     const unsigned up_ticks = peer != NULL && peer->generation == member->generation ? peer->up_ticks : 0;
     cake__stance_t stance;
-    if (member->node_id == election->without || !cake__stance_of(registers, member->node_id, &stance) ||
-        stance.is_stopped || (stance.configuration.set != 0 && stance.configuration.set != set) ||
-        cake__is_departing(registers, member->node_id))
-        return;
-    if (stance.is_unstored && set != 0) /* After a crash, the node would count as a voter that has lost its disk. */
+    if (member->node_id == election->without || !can_vote(registers, member->node_id, &stance))
         return;
     unsigned delay = keeps_data(registers, member->node_id) ? election->delays.member : election->delays.client;
     for (const nominee_t *voter = election->all; voter < election->end; voter++) {
@@ -134,8 +147,11 @@ static void nominate_node(election_t *election, const cake_member_t *member)
             delay = 0;
     }
     if (up_ticks >= delay)
-        *election->end++ = (nominee_t){
-            {member->node_id, stance.storage, 0}, member->data_center, IS_FIT, is_left_out(election, up_ticks)};
+        *election->end++ = (nominee_t){{member->node_id, stance.storage, 0},
+                                       cake__node_domain(registers->node, member->node_id),
+                                       IS_FIT,
+                                       up_ticks,
+                                       is_left_out(election, up_ticks)};
 }
 
 /* Returns false if there is no memory. */
@@ -148,10 +164,9 @@ static bool nominate(election_t *election)
     if (election->all == NULL)
         return false;
     for (unsigned i = 0; i < configuration->count; i++) {
-        const cake_member_t *member = cake__node_told(node, configuration->voters[i].node_id);
+        const cake__seat_t *voter = &configuration->voters[i];
         if ((next_voters(configuration) >> i & 1) != 0)
-            *election->end++ = (nominee_t){configuration->voters[i], member == NULL ? "" : member->data_center,
-                                           rank_voter(election, i), false};
+            *election->end++ = (nominee_t){*voter, cake__node_domain(node, voter->node_id), rank_voter(election, i)};
     }
     for (size_t i = 0; i < node->told_count; i++)
         nominate_node(election, &node->told[i].member);
@@ -165,17 +180,17 @@ static bool nominate(election_t *election)
 static unsigned find_size(election_t *election)
 {
     const cake__record_t *record = cake__record(election->registers);
-    const char *centers[3];
+    uint64_t centers[3];
     unsigned present = 0, nodes = 0, center_count = 0;
     for (const nominee_t *nominee = election->all; nominee < election->end; nominee++) {
         present += nominee->rank != IS_FIT;
         if (nominee->rank > IS_FIT || nominee->is_left_out)
             continue;
-        bool is_new = center_count < CAKE_COUNT_OF(centers) && nominee->data_center[0] != 0;
+        bool is_new = center_count < CAKE_COUNT_OF(centers) && nominee->domain.data_center != 0;
         for (unsigned i = 0; i < center_count; i++)
-            is_new = is_new && strcmp(centers[i], nominee->data_center) != 0;
+            is_new = is_new && centers[i] != nominee->domain.data_center;
         if (is_new)
-            centers[center_count++] = nominee->data_center;
+            centers[center_count++] = nominee->domain.data_center;
         nodes++;
     }
     const uint64_t usual = cake__max_u64(nodes >= 5 && center_count == 3 ? 5 : 3, record->database_replicas);
@@ -185,21 +200,84 @@ static unsigned find_size(election_t *election)
     return (unsigned)cake__min_u64(election->target, cake__max_u64(nodes, present));
 }
 
-/* Within a rank, a node that replaces its own lost disk is cheapest, and then a node in the least used data center. */
-static uint32_t cost_of(const election_t *election, const nominee_t *nominee)
+/* Within a rank, a node that replaces its own lost disk is cheapest, and then the node with the least overlap. */
+static uint64_t cost_of(const election_t *election, const nominee_t *nominee)
 {
-    uint32_t neighbors = 0;
+    uint64_t overlap = 0;
     bool is_own_heir = false;
     for (unsigned i = 0; i < election->wanted.count; i++) {
         if (election->chosen[i]->seat.node_id == nominee->seat.node_id)
-            return UINT32_MAX;
-        neighbors += strcmp(election->chosen[i]->data_center, nominee->data_center) == 0;
+            return UINT64_MAX;
+        overlap += cake__domain_overlap(election->chosen[i]->domain, nominee->domain);
     }
     for (const nominee_t *other = election->all; other < election->end; other++)
         is_own_heir |= other->rank >= MAY_GO && other->seat.node_id == nominee->seat.node_id;
     if (nominee->rank == MUST_GO)
-        return UINT32_MAX;
-    return (uint32_t)nominee->rank << 24 | (uint32_t)!is_own_heir << 20 | neighbors << 16 | nominee->seat.node_id;
+        return UINT64_MAX;
+    return (uint64_t)nominee->rank << 40 | (uint64_t)!is_own_heir << 32 | overlap << 16 | nominee->seat.node_id;
+}
+
+/* The database follows the voters, so it must be able to follow this move too. */
+bool cake__may_relieve_voter(cake_registers_t *registers, uint16_t node_id)
+{
+    cake__stance_t stance;
+    return can_vote(registers, node_id, &stance) &&
+           (cake__record(registers)->database_replicas == 0 ? keeps_data(registers, node_id)
+                                                            : has_groups(registers, node_id));
+}
+
+/* An operator may have moved a vote away from a node in order to stop that node. The vote then does not return until a
+ * voter that is down would be replaced. */
+static bool is_steady_spare(const election_t *election, const nominee_t *nominee)
+{
+    const cake__choice_t *choice = &election->registers->keeper->choice;
+    const uint64_t epoch = cake__configuration(election->registers)->epoch;
+    const bool may_be_order = epoch != 1 && epoch != choice->own_epoch + 1;
+    for (unsigned i = 0; i < election->wanted.count; i++) {
+        if (election->chosen[i]->seat.node_id == nominee->seat.node_id)
+            return false;
+    }
+    if (may_be_order && choice->calm_ticks < election->delays.away && nominee->up_ticks > choice->calm_ticks + 1)
+        return false;
+    return nominee->rank == IS_FIT && nominee->up_ticks >= STEADY_TICKS &&
+           cake__may_relieve_voter(election->registers, nominee->seat.node_id);
+}
+
+/* Replaces one chosen node by the spare node with the least overlap. Returns false if no spare node is better. */
+static bool relieve_voter(election_t *election)
+{
+    cake__domain_t domains[CAKE__ACCEPTORS_MAX];
+    const nominee_t *best = NULL;
+    for (unsigned i = 0; i < election->wanted.count; i++)
+        domains[i] = election->chosen[i]->domain;
+    for (const nominee_t *nominee = election->all; nominee < election->end; nominee++) {
+        if (cake__domain_find_replaced(domains, election->wanted.count, nominee->domain) >= 0 &&
+            is_steady_spare(election, nominee) &&
+            (best == NULL || cost_of(election, nominee) < cost_of(election, best)))
+            best = nominee;
+    }
+    if (best == NULL)
+        return false;
+    const int replaced = cake__domain_find_replaced(domains, election->wanted.count, best->domain);
+    election->chosen[replaced] = best;
+    election->wanted.voters[replaced] = best->seat;
+    return true;
+}
+
+/* Spreading is never urgent, so it waits until all voters are up and no other change is due. Each step lowers the
+ * overlap, so the loop ends. */
+static void spread_voters(election_t *election)
+{
+    cake_registers_t *registers = election->registers;
+    const cake__configuration_t *configuration = cake__configuration(registers);
+    char why[CAKE__RECORD_OBSTACLE_BYTES];
+    bool is_calm = configuration->new == 0 && election->wanted.count == configuration->count &&
+                   registers->keeper->choice.calm_ticks >= STEADY_TICKS &&cake__record_is_known(registers) &&
+                   !cake__record_needs_upgrade(registers, why);
+    for (unsigned i = 0; i < election->wanted.count; i++)
+        is_calm &= election->chosen[i]->rank == STAYS;
+    while (is_calm && relieve_voter(election))
+        continue;
 }
 
 /* The election chooses nobody if there is no memory. */
@@ -209,9 +287,9 @@ static void elect(election_t *election)
         return;
     for (const unsigned size = find_size(election); election->wanted.count < size;) {
         const nominee_t *best = NULL;
-        uint32_t least = UINT32_MAX;
+        uint64_t least = UINT64_MAX;
         for (const nominee_t *nominee = election->all; nominee < election->end; nominee++) {
-            const uint32_t cost = cost_of(election, nominee);
+            const uint64_t cost = cost_of(election, nominee);
             best = cost < least ? nominee : best;
             least = cost < least ? cost : least;
         }
@@ -221,6 +299,8 @@ static void elect(election_t *election)
         election->chosen[election->wanted.count] = best;
         election->wanted.voters[election->wanted.count++] = best->seat;
     }
+    if (election->may_spread)
+        spread_voters(election);
     cake__free(election->registers->alloc, election->all);
 }
 
@@ -228,7 +308,7 @@ static void elect(election_t *election)
 cake__wanted_t cake__choose_voters(cake_registers_t *registers)
 {
     const cake__choice_t *choice = &registers->keeper->choice;
-    election_t election = {.registers = registers, .delays = find_delays(registers)};
+    election_t election = {.registers = registers, .delays = find_delays(registers), .may_spread = true};
     bool is_time = choice->calm_ticks >= election.delays.member;
     for (unsigned i = 0; i < cake__configuration(registers)->count; i++)
         is_time |= choice->lost_ticks[i] >= election.delays.lost;

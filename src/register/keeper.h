@@ -143,6 +143,8 @@ void cake__moving_page(cake_registers_t *registers);
 /* choice.c decides which nodes should vote. A result with the count 0 means that nothing is to be done. */
 bool cake__is_coordinator(const cake_registers_t *registers);
 cake__wanted_t cake__choose_voters(cake_registers_t *registers);
+/* Returns whether the node could take a vote that shares a failure domain with other votes. */
+bool cake__may_relieve_voter(cake_registers_t *registers, uint16_t node_id);
 void cake__choice_tick(cake_registers_t *registers);
 void cake__choice_renew(cake_registers_t *registers); /* The configuration has changed. */
 

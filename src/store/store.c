@@ -5,6 +5,7 @@
 #include "store/store.h"
 
 #include "hlc/classes.h"
+#include "node/domain.h"
 #include "storage/storage.h"
 #include "store/catching_up/pulse.h"
 #include "store/catching_up/serve.h"
@@ -663,10 +664,13 @@ int cake_store_open(cake_node_t *node, cake_storage_t *storage, const cake_store
     bool is_on_loop = node->env->ops->on_loop(node->env);
     if (is_on_loop && (storage->ops->flags & CAKE_STORAGE_INLINE) == 0)
         return CAKE_EDEADLK;
+    int err = cake__node_name_machine(node, chosen.machine_name);
+    if (err != 0)
+        return err;
     cake_store_t *store = make_store(node, storage, &chosen);
     if (store == NULL)
         return CAKE_ENOMEM;
-    int err = load_store(store);
+    err = load_store(store);
     if (err == 0)
         err = cake_node_add_extension(node, &extension, store);
     if (err != 0) {

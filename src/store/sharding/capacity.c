@@ -1,4 +1,5 @@
 /* capacity.c finds out how much a node can store, and whether it has room for another shard. */
+#include "node/domain.h"
 #include "storage/space.h"
 #include "storage/storage.h"
 #include "store/documents/keyspace.h"
@@ -16,8 +17,7 @@
 
 void cake__capacity_init(cake_store_t *store)
 {
-    const char *name = store->options.machine_name;
-    store->sharding->capacity->machine = name == NULL ? 0 : cake__hash_bytes(name, strlen(name));
+    store->sharding->capacity->machine = cake__machine_hash(store->options.machine_name);
     store->options.machine_name = NULL; /* The string belongs to the caller of cake_store_open. */
 }
 
