@@ -13,7 +13,7 @@
 #include <stdio.h>
 
 #define MEMBERS_MAX 16u
-#define MOVES       "The cluster moves a replica by itself. If the warning persists, "
+#define MOVES       "The cluster moves a replica automatically. If the warning persists, "
 
 typedef struct {
     const cake_node_t *node;
@@ -88,9 +88,10 @@ static void check_registers(cake__checkup_t *checkup)
             consider_spare(&unit, node_id, cake__node_domain(node, node_id), &crowding);
     }
     report(checkup, &crowding, "The voters of the registers", NULL,
-           registers->options.is_manual ? "The voters are chosen manually, so run: datacake acceptors --set"
-                                        : "The cluster moves a vote by itself. After datacake acceptors --set, that "
-                                          "move waits for --replace-after.");
+           registers->options.is_manual
+               ? "The voters are chosen manually, so run: datacake acceptors --set"
+               : "The cluster moves a vote automatically. After datacake acceptors --set, that "
+                 "move waits for --replace-after.");
 }
 
 /* Only the leader reports, because only its configuration is certain to be current. */

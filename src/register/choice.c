@@ -2,7 +2,8 @@
  *
  * A lost disk, a departure and a shortage of voters cause a change immediately. Only a voter that is down keeps its
  * place for a while. A voter leaves only for a successor, unless an operator has lowered the count or has confirmed a
- * removal. Voters that share a failure domain give way to better nodes after a few seconds. The option patience_ms restores the delays of version 0.3.0. */
+ * removal. Voters that share a failure domain give way to better nodes after a few seconds. The option
+ * patience_ms restores the delays of version 0.3.0. */
 #include "node/domain.h"
 #include "register/keeper.h"
 #include "register/view.h"
