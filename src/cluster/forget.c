@@ -3,6 +3,7 @@
  *
  * A stopped node always leaves the store, as in version 0.3.0. If its votes cannot move, the operation still succeeds,
  * and says what to do next. A running node is drained only if its votes can move, or if they may end. */
+#include "cluster/drain_room.h"
 #include "cluster/intent.h"
 #include "cluster/roll.h"
 #include "cluster/shard_removal.h"
@@ -37,6 +38,7 @@ typedef struct {
     uint64_t storage;                               /* The drain concerns this disk. */
     uint64_t confirm_ns; /* A drain that has lost its successor asks for confirm at this time, unless it is 0. */
     cake__shard_drain_t shards;
+    cake__drain_room_t room;
 } removal_t;
 
 /* ---- The node's votes -------------------------------------------------------------------------------------------- */
@@ -91,6 +93,8 @@ static void on_replica(const cake_groups_report_t *report, void *arg)
     removal_t *removal = operation->state;
     const outlook_t outlook = judge_group(operation, report->replica);
     removal->outlooks |= 1u << outlook;
+    if (outlook != HAS_MOVED && report->node_id == operation->request.node_id)
+        cake__drain_room_add(&removal->room, operation, report->replica);
     snprintf(removal->groups[outlook], sizeof removal->groups[0], "%s", report->replica->name);
 }
 
@@ -141,6 +145,7 @@ static int call_roll(cake__operation_t *operation)
         removal->previous_outlooks = removal->outlooks;
         removal->outlooks = 0;
         memset(removal->groups, 0, sizeof removal->groups);
+        removal->room.count = 0;
         cake__roll_call(&removal->roll, operation, "", on_replica);
     }
     return CAKE__OPERATION_WAITS;
@@ -306,8 +311,11 @@ static int begin_drain(cake__operation_t *operation)
                                    verdict.quorum, node_id);
     if (cake__shard_drain_is_blocked(&removal->shards, operation->request.confirm))
         return cake__shard_drain_refuse(&removal->shards);
+    const bool lacks_room = !operation->request.confirm && cake__drain_room_say_lack(&removal->room, operation);
     if (verdict.outlook == CAN_SHRINK && !operation->request.confirm)
         return ask_to_shrink(operation, &verdict);
+    if (lacks_room)
+        return cake__operation_ask_to_confirm(operation);
     return store_departure(operation, CAKE__IS_DRAINING);
 }
 

@@ -241,6 +241,12 @@ int cake__health_attach_port(cake_node_t *node, cake__port_facts_fn fn, void *po
     return err;
 }
 
+cake__port_facts_t cake__health_port_facts(cake_node_t *node)
+{
+    const cake__health_t *health = cake__node_extension_arg(node, EXTENSION);
+    return health == NULL || health->port_facts == NULL ? (cake__port_facts_t){0} : health->port_facts(health->port);
+}
+
 void cake__health_detach_port(cake_node_t *node)
 {
     cake__health_t *health = cake__node_extension_arg(node, EXTENSION);
@@ -298,6 +304,7 @@ int cake__checkup_run(cake_node_t *node, const cake__health_probe_t *probe, cake
     cake__health_check_group_votes(&checkup);
     cake__health_check_shard_survival(&checkup);
     cake__health_check_bootstrap_risk(&checkup);
+    cake__health_check_domains(&checkup);
     /* No quorum depends on a drained node, and no voter would confirm that to a node that has left. */
     if (checkup.parts.registers != NULL && cake__voter_facts(checkup.parts.registers).is_removed)
         result->signals[CAKE_SIGNAL_SAFE_TO_STOP] = (cake_signal_state_t){0};

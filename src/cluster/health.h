@@ -139,6 +139,9 @@ void cake__health_check_shard_survival(cake__checkup_t *checkup);
 /* health_registers.c */
 void cake__health_check_registers(cake__checkup_t *checkup);
 
+/* health_domains.c */
+void cake__health_check_domains(cake__checkup_t *checkup);
+
 /* health_groups.c */
 void cake__health_check_groups(cake__checkup_t *checkup);
 

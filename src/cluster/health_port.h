@@ -16,6 +16,8 @@ typedef struct cake__port_facts {
     /* The databases in the next two masks reject all commands because of datacake convert. */
     uint32_t converting_dbs; /* The conversion is running, or has been interrupted. */
     uint32_t exported_dbs;   /* The keys have moved to another mode. */
+    uint64_t sharded_bytes;  /* The shards other than the home group have this much data, without their replicas. */
+    uint64_t memory_limit;   /* This is maxmemory. It is 0 if there is no limit, or if keys may be evicted. */
 } cake__port_facts_t;
 
 typedef cake__port_facts_t (*cake__port_facts_fn)(void *port);
@@ -24,6 +26,9 @@ typedef cake__port_facts_t (*cake__port_facts_fn)(void *port);
 int cake__health_attach_port(cake_node_t *node, cake__port_facts_fn fn, void *port);
 /* The callback is not called afterward. The port does not have to be attached. */
 void cake__health_detach_port(cake_node_t *node);
+
+/* The facts are all zero if no port is attached. */
+cake__port_facts_t cake__health_port_facts(cake_node_t *node);
 
 /* Computes only the signal "serving", which calls the port's callback. The cost does not depend on the number of
  * the application's groups. */

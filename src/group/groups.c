@@ -2,6 +2,7 @@
 #include "group/identity.h"
 #include "group/inventory.h"
 #include "group/versions.h"
+#include "node/domain.h"
 #include "register/voters.h"
 
 #define TURN_PASSES        6u    /* After this many passes, the turn yields to the other work of the loop. */
@@ -367,7 +368,7 @@ static int copy_kinds(cake_groups_t *groups)
         kind->kind = copy;
         cake__versions_announce(kind, &self->kinds);
     }
-    cake__groups_announce_machine(groups->options.machine_name, &self->kinds);
+    cake__machine_put_tag(groups->options.machine_name, &self->kinds);
     cake__put_u8(&self->kinds, 0);
     /* The node sends its list of state machines and versions to its peers, whose buffer for it has a fixed size. */
     return self->kinds.len <= CAKE__GROUP_KINDS_MAX * (CAKE_GROUP_NAME_MAX + 1) + 1 ? 0 : CAKE_EINVAL;
@@ -439,9 +440,12 @@ static int open_groups(cake_node_t *node, const cake_groups_options_t *options, 
 static int announce_and_open(cake_node_t *node, const cake_groups_options_t *options, cake_groups_t **out)
 {
     size_t len = 0;
+    int err = cake__node_name_machine(node, options->machine_name);
+    if (err != 0)
+        return err;
     if (cake_node_published(node, node->id, CAKE__GROUPS, NULL, &len) != CAKE_ENOTFOUND)
         return open_groups(node, options, out);
-    int err = cake_node_publish(node, CAKE__GROUPS, "", 1);
+    err = cake_node_publish(node, CAKE__GROUPS, "", 1);
     if (err == 0 && (err = open_groups(node, options, out)) != 0)
         (void)cake_node_publish(node, CAKE__GROUPS, NULL, 0);
     return err;

@@ -4,9 +4,10 @@
  * node gets a share of every keyspace that is proportional to its capacity. */
 #include "store/sharding/placement.h"
 
+#include "node/domain.h"
+
 #define CANCEL_AFTER_MS    15000u /* A copy survives a restart of its target that takes less than this time. */
 #define MOVES_PER_ROUND    16u
-#define SAME_MACHINE_COST  64u
 #define BALANCE_HYSTERESIS 0.98 /* Disks that differ by less than 2% cause no moves. */
 
 typedef cake__shard_host_t host_t;
@@ -289,16 +290,17 @@ static bool is_chosen(const choice_t *choice, const host_t *host)
     return is;
 }
 
+static cake__domain_t domain_of(const host_t *host)
+{
+    return (cake__domain_t){host->zone, host->report == NULL ? 0 : host->report->machine};
+}
+
 /* Returns how many failures the host has in common with the other chosen nodes. */
 static unsigned overlap_of(const choice_t *choice, const host_t *host)
 {
-    const uint64_t machine = host->report == NULL ? 0 : host->report->machine;
     unsigned cost = 0;
-    for (unsigned i = 0; i < choice->count; i++) {
-        const host_t *other = choice->hosts[i];
-        if (other != host && other->zone == host->zone)
-            cost += machine != 0 && other->report != NULL && other->report->machine == machine ? SAME_MACHINE_COST : 1;
-    }
+    for (unsigned i = 0; i < choice->count; i++)
+        cost += choice->hosts[i] == host ? 0 : cake__domain_overlap(domain_of(choice->hosts[i]), domain_of(host));
     return cost;
 }
 

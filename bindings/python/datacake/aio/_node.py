@@ -561,7 +561,7 @@ class Node:
         runtime.call("node_start", self._config, runtime.node, about=f"node {self.id} at {self._listen}")
         _c.check(lib.node_address(runtime.gate, runtime.node[0], address, len(address)))
         self.address = _c.text(address)
-        machine = ffi.new("char[]", os.fsencode(socket.gethostname()))
+        machine = _machine_name()
         runtime.store = self._open("store", _c.sized("cake_store_options_t", timeout_ms=self._timeout_ms,
                                                      capacity_bytes=self._capacity_bytes, machine_name=machine))
         runtime.registers = self._open("registers", _c.sized("cake_registers_options_t", timeout_ms=self._timeout_ms,
@@ -590,10 +590,11 @@ class Node:
                                      open_previous=lib.open_previous_groups, arg=runtime.log)
                     runtime.call("segments_open", bytes(self._data / name), files, storage,
                                  about=str(self._data / name))
+            machine = _machine_name()
             options = _c.sized("cake_groups_options_t", registers=runtime.registers, wal=wal[0], snapshots=snapshots[0],
                                machines=machines, machine_count=len(machines),
                                timeout_ms=max(self._timeout_ms, _FAILOVER_MS),
-                               snapshot_after_bytes=self._snapshot_after_bytes,
+                               snapshot_after_bytes=self._snapshot_after_bytes, machine_name=machine,
                                place=0 if self._data is None else _place(self._data / "wal"))
             runtime.call("groups_open", runtime.node[0], options, groups, about="the Raft groups")
             return groups[0]
@@ -651,6 +652,10 @@ def _config(id: int, log: Any, settings: list[tuple[str, Any]]) -> Any:
         data = os.fsencode(value)
         _c.check(lib.cake_node_config_set_bytes(config, name.encode(), data, len(data)), about=name)
     return config
+
+
+def _machine_name() -> Any:
+    return ffi.new("char[]", os.fsencode(socket.gethostname()))
 
 
 def _place(directory: pathlib.Path) -> int:

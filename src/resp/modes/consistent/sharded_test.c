@@ -1,4 +1,6 @@
 /* These tests send commands to a sharded database through the routes of node 1. */
+#include <datacake/cluster.h>
+
 #include "resp/modes/consistent/route_parts.h"
 #include "resp/modes/consistent/site_test.h"
 
@@ -98,6 +100,40 @@ static void new_nodes_cause_no_evictions(void **state)
     }
     drain_others(&site, false);
     assert_int_equal(server_on(&site, 1)->consistent.sharding.plan.memory_share, 3);
+    assert_routed(&site, "DBSIZE", ":100\r\n");
+    test_close(&site.test);
+}
+
+static int operate(site_t *site, cake_cluster_operation_t operation, cake_cluster_outcome_t *outcome)
+{
+    operation.size = sizeof operation;
+    *outcome = (cake_cluster_outcome_t){.size = sizeof *outcome};
+    return cake_cluster_operate(site->test.voting.cluster.members[1].node, &operation, outcome);
+}
+
+/* With two replicas, each of three nodes has two thirds of the data, and each of two nodes would have all of it. */
+static void a_drain_checks_the_memory_of_the_remaining_nodes(void **state)
+{
+    const cake_cluster_operation_t drain = {.action = CAKE_CLUSTER_FORGET, .node_id = 3, .drain = true};
+    cake_cluster_outcome_t outcome;
+    site_t site;
+    char command[64];
+    open_three_shards(&site);
+    assert_int_equal(operate(&site, (cake_cluster_operation_t){.action = CAKE_CLUSTER_REPLICAS, .count = 2}, &outcome),
+                     0);
+    for (int i = 0; i < 100; i++) {
+        (void)snprintf(command, sizeof command, "SETRANGE key:%d 9999 x", i);
+        assert_routed(&site, command, ":10000\r\n");
+    }
+    store_setting(&site, CAKE__SETTING_MAX_MEMORY, 900000);
+    wait_ms(&site.test, 10000);
+    assert_int_equal(operate(&site, drain, &outcome), CAKE_ECONFLICT);
+    assert_true(outcome.needs_confirm);
+    assert_non_null(strstr(outcome.message, "but maxmemory is 0.9 MiB"));
+    assert_false(cake__is_departing(site.test.voting.nodes[1].registers, 3));
+    store_setting(&site, CAKE__SETTING_MAX_MEMORY, 2000000);
+    wait_ms(&site.test, 3000);
+    assert_int_equal(operate(&site, drain, &outcome), 0);
     assert_routed(&site, "DBSIZE", ":100\r\n");
     test_close(&site.test);
 }
@@ -418,6 +454,7 @@ int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(new_nodes_cause_no_evictions),
+        cmocka_unit_test(a_drain_checks_the_memory_of_the_remaining_nodes),
         cmocka_unit_test(a_bucket_moves_while_its_large_key_is_renamed),
         cmocka_unit_test(the_share_of_a_node_without_a_shard_is_misplaced),
         cmocka_unit_test(a_script_returns_to_all_shards_after_a_flush),

@@ -30,6 +30,15 @@ bool cake__consistent_is_ready(const cake__consistent_t *consistent)
     return cake__units_find_led(consistent) != NULL;
 }
 
+/* The report in the plan is about a second old, so a local replica may know of more data. */
+static uint64_t size_of(const cake__shard_t *shard)
+{
+    const cake__planned_shard_t *planned = cake__plan_find(&shard->consistent->sharding.plan, shard->number);
+    const cake__dataset_t *dataset = cake__executor_state(&shard->executor);
+    return cake__max_u64(planned == NULL ? 0 : planned->report.bytes,
+                         dataset == NULL ? 0 : cake__dataset_bytes(dataset));
+}
+
 void cake__units_describe(const cake__consistent_t *consistent, cake__port_facts_t *facts)
 {
     const cake__feed_state_t home = cake__feed_state(consistent->home.executor.group);
@@ -37,10 +46,13 @@ void cake__units_describe(const cake__consistent_t *consistent, cake__port_facts
     facts->misses_notifications = !facts->is_leaderless;
     facts->converting_dbs = consistent->converting_dbs;
     facts->exported_dbs = consistent->exported_dbs;
+    if (consistent->status.settings[CAKE__SETTING_POLICY] == 0)
+        facts->memory_limit = consistent->status.settings[CAKE__SETTING_MAX_MEMORY];
     CAKE__SHARDS_FOR_EACH(shard, &consistent->sharding)
     {
         if (!shard->unit.has_buckets)
             continue;
+        facts->sharded_bytes += shard->number != CAKE__HOME ? size_of(shard) : 0;
         facts->has_shards |= shard->number != CAKE__HOME;
         facts->misses_notifications &= !state_of(shard).is_fed;
     }
