@@ -3,6 +3,7 @@
 
 #include "resp/modes/consistent/runner.h"
 #include "sim/signals.h"
+#include "sim/waivers.h"
 
 #include <stdio.h>
 
@@ -166,6 +167,18 @@ static void forget_history(cake__catastrophe_t *catastrophe)
     cake__observed_group(trial, CAKE_REDIS_GROUP)->id = 0;
 }
 
+static bool are_registers_hit(const cake__catastrophe_t *catastrophe)
+{
+    CAKE__MEMBERS_FOR_EACH(node, catastrophe->trial)
+    {
+        const uint64_t voters = node->state == CAKE__IS_UP ? cake__register_voters(node) : 0;
+        const int lost = __builtin_popcountll(voters & (catastrophe->gone | catastrophe->erased));
+        if (lost > 0 && 2 * lost >= __builtin_popcountll(voters))
+            return true;
+    }
+    return false;
+}
+
 static void strike(cake__catastrophe_t *catastrophe)
 {
     cake__trial_t *trial = catastrophe->trial;
@@ -175,6 +188,7 @@ static void strike(cake__catastrophe_t *catastrophe)
     catastrophe->strike_tick = ++catastrophe->ticks;
     catastrophe->client_ms = QUIET_MS;
     trial->result->disk_losses++;
+    catastrophe->has_lost_names = (is_power_cut || catastrophe->damaged != 0) && are_registers_hit(catastrophe);
     CAKE__MEMBERS_FOR_EACH(node, trial)
     {
         if (is_in(catastrophe->damaged, node) && node->state == CAKE__IS_UP)
@@ -212,7 +226,22 @@ static void check_serving(const cake__catastrophe_t *catastrophe, cake__trial_no
                         health.signals[CAKE_SIGNAL_SERVING].why);
 }
 
-/* A key that no transaction and no move can have locked needs only the majority of its own unit. */
+/* A key that no transaction and no move can have locked needs only the majority of its own unit. A node that has
+ * restarted also needs the registers, to find a group of which it has no replica. */
+static bool must_be_served(const cake__testimony_t *request)
+{
+    const cake__catastrophe_t *catastrophe = request->catastrophe;
+    const unsigned witness = request->witnesses[0];
+    const cake__witness_key_t *key = &catastrophe->witnesses[witness];
+    if (witness < CAKE__PAIRED_WITNESSES || key->has_moved || !cake__has_kept_majority(catastrophe, witness))
+        return false;
+    return !cake__waive(
+        catastrophe->trial, "unchecked-remote-shard",
+        cake__is_database_witness(witness) && catastrophe->has_lost_names &&
+            !is_in(catastrophe->database_units[__builtin_ctzll(key->units)].voters & ~catastrophe->damaged,
+                   request->node));
+}
+
 static void check_outage(cake__catastrophe_t *catastrophe)
 {
     cake__trial_node_t *node = draw_member(catastrophe);
@@ -226,11 +255,9 @@ static void check_outage(cake__catastrophe_t *catastrophe)
     const bool is_healthy = was_healthy && cake__is_cluster_healthy(catastrophe->trial, finding, sizeof finding);
     for (const cake__testimony_t *failure = find_failure(catastrophe, first); failure != NULL;
          failure = find_failure(catastrophe, failure->number + 1)) {
-        const unsigned witness = failure->witnesses[0];
         if (is_healthy)
             report_failure(failure, "no node has a critical finding");
-        if (witness >= CAKE__PAIRED_WITNESSES && !catastrophe->witnesses[witness].has_moved &&
-            cake__has_kept_majority(catastrophe, witness))
+        if (must_be_served(failure))
             report_failure(failure, "the replicas have kept their majority");
     }
     check_serving(catastrophe, node, first);
@@ -324,7 +351,8 @@ static void require_service(cake__catastrophe_t *catastrophe, cake__trial_node_t
 
 static void note_loss_finding(const cake_finding_t *finding, void *is_reported)
 {
-    *(bool *)is_reported |= finding->severity == CAKE_SEVERITY_WARNING && strstr(finding->code, "lost") != NULL;
+    *(bool *)is_reported |=
+        strcmp(finding->code, "shard_data_lost") == 0 || strcmp(finding->code, "database_loss_confirmed") == 0;
 }
 
 static void check_loss_is_reported(const cake__catastrophe_t *catastrophe)

@@ -24,7 +24,6 @@
 #define CAKE__UNITS_MAX          64u
 
 typedef struct cake__observed_unit {
-    char name[CAKE_GROUP_NAME_MAX + 1];
     uint64_t voters;        /* These nodes were the voters at the first observation. */
     uint64_t holders;       /* These nodes were members at some time before the strike. */
     bool has_other_voters;  /* The voters have changed before the strike. */
@@ -74,6 +73,7 @@ typedef struct cake__catastrophe {
     uint32_t ticks;
     uint32_t settled_tick; /* This member and the next one are 0 until that moment. */
     uint32_t strike_tick;
+    bool has_lost_names;  /* The survivors have restarted, and the registers have no majority to look up a group. */
     cake__buf_t listings; /* This string has the lists of losses that the operator has confirmed. */
     bool has_lost_shard;  /* A read has missed a write in a shard that has lost all its replicas. */
     cake_post_t orders[CAKE__TRIAL_NODES_MAX];

@@ -8,7 +8,6 @@
 #include "group/replica.h"
 #include "resp/modes/consistent/runner.h"
 
-#include <stdio.h>
 #include <stdlib.h>
 
 /* ---- Observing the units ----------------------------------------------------------------------------------------- */
@@ -38,7 +37,6 @@ static void observe_replica(cake__catastrophe_t *catastrophe, const cake__shard_
     const cake__raft_config_t *config = &shard->executor.group->replica->raft.config;
     CAKE_ASSERT(shard->number < CAKE__UNITS_MAX);
     cake__observed_unit_t *unit = &catastrophe->database_units[shard->number];
-    snprintf(unit->name, sizeof unit->name, "%s", shard->executor.group->name);
     unit->holders |= nodes_of(config, ~0u);
     note_voters(unit, nodes_of(config, config->old_voters), victims);
     note_voters(unit, nodes_of(config, config->new_voters), victims);
@@ -148,30 +146,51 @@ static const char *listings_of(const cake__catastrophe_t *catastrophe)
     return catastrophe->listings.len > 0 ? (const char *)catastrophe->listings.data : "";
 }
 
-/* A long list only counts its last groups. Without the registers, a node may not know the home group. */
-static bool is_group_listed(const cake__catastrophe_t *catastrophe, const cake__observed_unit_t *unit)
+/* Returns whether a list such as "3, 5-9" has the number, and moves the cursor to the end of that list. */
+static bool read_list(const char **at, unsigned number)
 {
-    char phrase[sizeof unit->name + 32];
-    snprintf(phrase, sizeof phrase, "\"%s\" has no replica", unit->name);
-    for (const char *at = listings_of(catastrophe); (at = strstr(at, ", of which ")) != NULL; at++) {
-        if (at[strlen(", of which ")] != '0')
+    bool is_named = false;
+    while (**at >= '0' && **at <= '9') {
+        char *end;
+        const unsigned long first = strtoul(*at, &end, 10), last = *end == '-' ? strtoul(end + 1, &end, 10) : first;
+        is_named |= first <= number && number <= last;
+        *at = strncmp(end, ", ", 2) == 0 ? end + 2 : end;
+    }
+    return is_named;
+}
+
+/* Returns the text after the next occurrence of the phrase, or NULL. */
+static const char *find_after(const char *text, const char *phrase)
+{
+    const char *at = strstr(text, phrase);
+    return at != NULL ? at + strlen(phrase) : NULL;
+}
+
+/* A long list of slots ends with "...", and a long message names only the numbers of its last shards. Without the
+ * registers, a node may not know the home group. */
+static bool is_slot_listed(const cake__catastrophe_t *catastrophe, unsigned slot, unsigned shard)
+{
+    const char *listings = listings_of(catastrophe);
+    for (const char *at = listings; (at = find_after(at, "would be gone: database 0, slots ")) != NULL;) {
+        if (read_list(&at, slot) || strncmp(at, "...", 3) == 0)
             return true;
     }
-    if (unit == &catastrophe->database_units[CAKE__HOME] &&
-        strstr(listings_of(catastrophe), "any consistent database or group without a replica") != NULL)
-        return true;
-    return strstr(listings_of(catastrophe), phrase) != NULL;
+    for (const char *at = listings;
+         (at = find_after(at, "Further shards with lost keys or second copies: ")) != NULL;) {
+        if (read_list(&at, shard))
+            return true;
+    }
+    return shard == CAKE__HOME && (strstr(listings, "\"" CAKE_REDIS_GROUP "\" has no replica") != NULL ||
+                                   strstr(listings, "any consistent database or group without a replica") != NULL);
 }
 
 /* A line reads "The last copy of shards 0, 2, 3 of keyspace witness and 2 more would be lost". */
 static bool is_shard_listed(const cake__catastrophe_t *catastrophe, unsigned index)
 {
     static const char tail[] = " of keyspace " CAKE__WITNESS_KEYSPACE;
-    for (const char *at = listings_of(catastrophe); (at = strstr(at, "last copy of shard")) != NULL;) {
-        bool is_named = false;
-        at += strcspn(at, "0123456789");
-        for (char *end; *at == ',' || (*at >= '0' && *at <= '9'); at = end)
-            is_named |= strtoul(at + (*at == ','), &end, 10) == index;
+    for (const char *at = listings_of(catastrophe); (at = find_after(at, "last copy of shard")) != NULL;) {
+        at += strspn(at, "s ");
+        const bool is_named = read_list(&at, index);
         if (strncmp(at, tail, strlen(tail)) == 0 && (is_named || strncmp(at + strlen(tail), " and ", 5) == 0))
             return true;
     }
@@ -203,8 +222,9 @@ static const char *find_obligation(const cake__testimony_t *write, unsigned witn
         return "the operator has confirmed no loss";
     if ((unit->holders & ~destroyed) != 0)
         return NULL;
-    const bool is_listed = is_in_database ? is_group_listed(catastrophe, unit)
-                                          : is_shard_listed(catastrophe, (unsigned)__builtin_ctzll(units));
+    const unsigned shard = (unsigned)__builtin_ctzll(units);
+    const bool is_listed = is_in_database ? is_slot_listed(catastrophe, catastrophe->witnesses[witness].slot, shard)
+                                          : is_shard_listed(catastrophe, shard);
     return is_listed ? NULL : "the confirmed list has not named its lost shard";
 }
 
