@@ -38,6 +38,7 @@ class Machine(Node):
         self.dir = cluster.dir / f"node-{node_id}-{self.http}"
         self.data = self.dir / "var/lib/datacake"
         self.redis, self.url, self.seeds = free_port(), f"http://127.0.0.1:{self.http}", seeds
+        self.redis_db = "0=consistent"
         self.before_stop: Callable[[], None] = lambda: None
         self.after_stop: Callable[[], None] = lambda: None
         for directory in "bin", "var/lib", "var/backups/datacake":
@@ -58,7 +59,7 @@ class Machine(Node):
             return
         settings = [("node-id", self.id), ("cluster-id", self.cluster.id), ("data-dir", self.data),
                     ("listen", f"127.0.0.1:{self.listen}"), ("http", f"127.0.0.1:{self.http}"),
-                    ("redis", f"127.0.0.1:{self.redis}"), ("redis-db", "0=consistent"),
+                    ("redis", f"127.0.0.1:{self.redis}"), ("redis-db", self.redis_db),
                     *(("seed", f"127.0.0.1:{seed.listen}") for seed in self.seeds())]
         config = self.dir / "datacake.conf"
         config.write_text("".join(f"{name} = {value}\n" for name, value in settings))

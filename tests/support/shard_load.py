@@ -8,6 +8,7 @@ from collections.abc import Callable, Iterator, Sequence
 from typing import Any
 
 from support.cluster import Node
+from support.keyspaces import is_settled
 from support.redis_client import Client, connect
 from support.servers import wait_for
 
@@ -26,6 +27,9 @@ class Writer(threading.Thread):
         self.node: Node | None = None
         self.attempted = 0
         self.acknowledged: list[int] = []
+
+    def key(self, number: int) -> str:
+        return f"{self.label}-{number}"
 
     def write(self, node: Node, number: int) -> bool:
         """Returns whether the node has acknowledged the write. Any other write may or may not have taken effect."""
@@ -80,11 +84,16 @@ class Teller(RedisWriter):
 class DocumentWriter(Writer):
     """Each write stores a new document at the level quorum."""
 
-    def key(self, number: int) -> str:
-        return f"{self.label}-{number}"
-
     def write(self, node: Node, number: int) -> bool:
         return node.put(KEYSPACE, self.key(number), b"%d" % number).status == 200
+
+
+def is_balanced(layout: Any, node_ids: Sequence[int]) -> bool:
+    """Returns whether each node has its shards of both kinds, and nothing moves. `layout` is from GET /cluster/shards."""
+    shards = layout.get("shards", [])[1:]
+    return (len(shards) == len(node_ids) and sum(shard["buckets"] for shard in shards) == 1024
+            and all(shard["buckets"] and shard["leader"] and not shard.get("move") for shard in shards)
+            and not layout["misplaced_buckets"] and is_settled(layout, node_ids))
 
 
 def wait_for_progress(writers: Sequence[Writer], count: int = 5) -> None:

@@ -8,10 +8,10 @@ import sys
 
 from upgrade_test import DATACAKE, RELEASED, Node, command, main, wait_for  # isort: skip
 from support.consistent import REDIS
-from support.keyspaces import create_sharded, is_settled
+from support.keyspaces import create_sharded
 from support.redis_client import Client
 from support.rescue import succeed
-from support.shard_load import ACCOUNTS, KEYSPACE, DocumentWriter, Teller, wait_for_progress, writing
+from support.shard_load import ACCOUNTS, KEYSPACE, DocumentWriter, Teller, is_balanced, wait_for_progress, writing
 
 FLAGS = (*REDIS, "--redis-db", "0=consistent,sharded", "--redis-db", "1=consistent")
 STRINGS = {f"string:{number}": b"%d " % number * 500 for number in range(1000)}
@@ -36,12 +36,8 @@ def wait_until_ready(nodes):
 
 
 def wait_for_moves(nodes):
-    def is_balanced(layout):
-        shards = layout.get("shards", [])[1:]
-        return (len(shards) == len(nodes) and sum(shard["buckets"] for shard in shards) == 1024
-                and all(shard["buckets"] and shard["leader"] and not shard.get("move") for shard in shards)
-                and is_settled(layout, [node.id for node in nodes]))
-    wait_for("the end of the moves", lambda: all(is_balanced(get_layout(node)) for node in nodes))
+    ids = [node.id for node in nodes]
+    wait_for("the end of the moves", lambda: all(is_balanced(get_layout(node), ids) for node in nodes))
 
 
 def start_released(cluster):
