@@ -260,6 +260,28 @@ static void a_copy_from_before_a_load_revives_no_document(void **state)
     voting_close(&voting);
 }
 
+/* Version 0.4.0 reads only format 1 of the plan. */
+static void the_plan_keeps_its_format_until_all_nodes_have_lineages(void **state)
+{
+    voting_t voting = {0};
+    cake_storage_t *disks[2] = {0};
+    open_shard(&voting, 2);
+    fill(&voting, "fresh", "new");
+    const uint64_t closed_ns = store_at(&voting, 1)->sharding->closed_ns;
+    for (int id = 1; id <= 3; id++)
+        node_at(&voting, id)->version.features &= ~(UINT64_C(1) << CAKE__FEATURE_LINEAGES);
+    swap_disks(&voting, disks);
+    assert_int_equal(count_documents(&voting), CAKE_ENOTENOUGHNODES);
+    assert_outcome(&voting, recovery(true), 0, "is lost");
+    assert_int_equal(store_at(&voting, 1)->sharding->plan.data[0], 1);
+    assert_int_equal(copy_keyspace(&voting, 1, "fresh"), 0);
+    assert_int_equal(create_keyspace(&voting, "other", 1, 3, NULL), 0);
+    assert_int_equal(store_at(&voting, 1)->sharding->plan.data[0], 1);
+    assert_int_equal(store_at(&voting, 1)->sharding->closed_ns, closed_ns);
+    assert_int_equal(count_documents(&voting), KEYS);
+    close_all(&voting, disks);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -270,6 +292,7 @@ int main(void)
         cmocka_unit_test(a_survivor_that_has_just_started_lists_the_lost_shards),
         cmocka_unit_test(a_copy_from_before_a_confirmed_loss_is_set_aside),
         cmocka_unit_test(a_copy_from_before_a_load_revives_no_document),
+        cmocka_unit_test(the_plan_keeps_its_format_until_all_nodes_have_lineages),
     };
     cmocka_set_test_filter(getenv("CAKE_TEST_ONLY"));
     return cmocka_run_group_tests(tests, NULL, NULL);
