@@ -5,8 +5,9 @@
 
 #include <inttypes.h>
 
-#define ACTIONS_MAX 16u /* Each running action occupies a worker thread of its node. */
-#define LISTED_MAX  4u  /* A message names at most this many groups, and counts the remaining ones. */
+#define ACTIONS_MAX  16u /* Each running action occupies a worker thread of its node. */
+#define LISTED_MAX   4u  /* A message names at most this many groups, and counts the remaining ones. */
+#define LISTED_BYTES (CAKE_CLUSTER_MESSAGE_MAX - 400u) /* The last lines of a message need the rest. */
 
 cake__group_need_t cake__recovery_need(const cake__recovered_group_t *group)
 {
@@ -48,16 +49,19 @@ static bool loses_all_data(const cake__recovered_group_t *group)
 static void describe_groups(cake__operation_t *operation, describe_fn describe)
 {
     const cake__recovery_t *recovery = operation->state;
-    size_t count = 0;
-    CAKE__RECOVERED_GROUPS_FOR_EACH(group, recovery)
-    count += loses_all_data(group) && describe(operation, group, count < LISTED_MAX);
-    const size_t lost = count;
-    CAKE__RECOVERED_GROUPS_FOR_EACH(group, recovery)
-    count += !loses_all_data(group) && describe(operation, group, count < LISTED_MAX);
-    if (count > LISTED_MAX)
+    size_t shown = 0, further[2] = {0};
+    for (size_t pass = 0; pass < CAKE_COUNT_OF(further); pass++) {
+        CAKE__RECOVERED_GROUPS_FOR_EACH(group, recovery)
+        {
+            const bool is_shown = shown < LISTED_MAX && strlen(operation->outcome.message) < LISTED_BYTES;
+            if (loses_all_data(group) == (pass == 0) && describe(operation, group, is_shown))
+                ++*(is_shown ? &shown : &further[pass]);
+        }
+    }
+    if (further[0] + further[1] > 0)
         cake__operation_say(operation, 0,
                             "Further affected groups: %zu, of which %zu lose all their data. See: datacake groups",
-                            count - LISTED_MAX, lost > LISTED_MAX ? lost - LISTED_MAX : 0);
+                            further[0] + further[1], further[0]);
 }
 
 static void describe_sides(cake__operation_t *operation, const cake__recovered_group_t *group)

@@ -75,6 +75,7 @@ static int report_layout(void *arg)
     for (size_t i = 0; err == 0 && i < plan->count; i++) {
         shards[i] = describe_shard(&request->server->consistent, &plan->shards[i]);
         pointers[i] = &shards[i];
+        layout.unserved_buckets += shards[i].leader == 0 ? 0 : (uint32_t)plan->shards[i].report.lost_buckets;
     }
     for (unsigned db = 0; err == 0 && db < CAKE_REDIS_DBS_MAX; db++) {
         if ((plan->sharded_dbs >> db & 1) == 0)

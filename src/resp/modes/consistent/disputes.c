@@ -1,5 +1,6 @@
 /* disputes.c finds and resolves buckets with two owners, which a recovery of version 0.4.0 could leave behind. That
- * version omitted surviving shards from the new plan, and handed their buckets out again with the same epochs.
+ * version omitted surviving shards from the new plan, and handed their buckets out again with the same epochs. If the
+ * new planner knew no shard at all, it even chose a new seed, which has made all surviving shards strays (plan.h).
  *
  * The home group's map names the owner that serves clients. The other shard keeps its copy until an operator confirms a
  * recovery, which restores each key of the copy that the owner lacks, and only then takes the buckets from that shard.
@@ -29,7 +30,7 @@ bool cake__bucket_is_disputed(const cake__shard_t *shard, const cake__bucket_map
                               unsigned bucket)
 {
     const cake__sharding_t *sharding = &shard->consistent->sharding;
-    return shard->number != CAKE__HOME && cake__bucket_owner(claims, db, bucket) == shard->number &&
+    return shard->number != CAKE__HOME && cake__bucket_owner(claims, db, bucket) == cake__shard_own_number(shard) &&
            cake__bucket_owner(&sharding->maps, db, bucket) != shard->number &&
            (cake__plan_has_deleted(&sharding->plan, shard->number) ||
             cake__bucket_epoch(claims, db, bucket) == cake__bucket_epoch(&sharding->maps, db, bucket));
@@ -240,9 +241,10 @@ static void take_buckets(cake__shard_t *shard, unsigned db, const cake__bucket_s
     for (unsigned bucket = 0; bucket < CAKE__BUCKETS; bucket++) {
         if (!cake__bucket_set_has(buckets, bucket))
             continue;
-        change.owners[bucket] = cake__bucket_owner(&shard->consistent->sharding.maps, db, bucket);
+        if (shard->number < CAKE__STRAY) /* The numbers of the plan mean nothing to a stray. */
+            change.owners[bucket] = cake__bucket_owner(&shard->consistent->sharding.maps, db, bucket);
         change.epochs[bucket] = cake__bucket_epoch(&shard->holdings.claims, db, bucket) + 1;
-        CAKE_ASSERT(change.owners[bucket] != shard->number);
+        CAKE_ASSERT(change.owners[bucket] != cake__shard_own_number(shard));
     }
     cake__bucket_map_encode(&change, db, &encoded);
     const cake__envelope_t envelope = {CAKE__VERB_RECONCILE, CAKE__KEEPS_LOSSES, .data = cake__buf_slice(&encoded)};
@@ -264,7 +266,8 @@ static void resolve_db(cake__shard_t *shard, unsigned db, const cake__bucket_set
                                   memcmp(&salvage->buckets, buckets, sizeof *buckets) != 0))
         *salvage = (cake__salvage_t){shard->number, db, *buckets};
     cake__operation_wait(operation, "bringing back the keys of shard %u, of which %" PRIu64 " have been read%s%s",
-                         salvage->number, salvage->key_count, salvage->failure[0] != 0 ? ": " : "", salvage->failure);
+                         salvage->number % CAKE__STRAY, salvage->key_count, salvage->failure[0] != 0 ? ": " : "",
+                         salvage->failure);
     salvage->until_ns = cake__deadline_ns(consistent->store->env, COPYING_MS);
     if (salvage->is_complete)
         take_buckets(shard, db, buckets);
@@ -272,7 +275,7 @@ static void resolve_db(cake__shard_t *shard, unsigned db, const cake__bucket_set
         start_page(consistent);
     if (salvage->is_complete && !salvage->is_reported)
         cake__operation_say(operation, 0, "The missing keys of database %u have returned from shard %u.", db,
-                            shard->number);
+                            cake__shard_own_number(shard));
     salvage->is_reported = salvage->is_complete;
 }
 
@@ -294,7 +297,7 @@ bool cake__disputes_resolve(cake__consistent_t *consistent, cake__operation_t *o
             continue;
         if (is_current && cake__plan_has_deleted(&sharding->plan, shard->number))
             (void)cake__shard_call(shard, &(cake__envelope_t){CAKE__VERB_RETIRE}, NULL, NULL);
-        cake__operation_wait(operation, "retiring shard %u, which is not in the plan", shard->number);
+        cake__operation_wait(operation, "retiring shard %u, which is not in the plan", cake__shard_own_number(shard));
         return false;
     }
     if (sharding->owners->salvage.pending == 0)

@@ -38,7 +38,7 @@ bool cake__guard_close(cake__runner_t *runner)
     return cake__refuse(runner, CAKE__REFUSED_LOCKED);
 }
 
-/* Returns false after a refusal if this is a home group that does not know its buckets yet (owners.h). */
+/* Returns false after a refusal if the group has yet to learn which buckets it still owns (owners.h). */
 static bool is_settled(cake__runner_t *runner)
 {
     return runner->ledger.unsettled_ms == 0 || cake__refuse(runner, CAKE__REFUSED_LOCKED);

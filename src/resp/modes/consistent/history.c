@@ -5,20 +5,21 @@
  * had. The surviving replica cannot know those versions, so the jump leads to the wall clock time in microseconds. The
  * version of the record is thus the first version of the history.
  *
- * A home group may also have lost the moves of its buckets. In a cluster with shards, its first unit therefore marks it
- * as unsettled (owners.h), and so does the first unit of a home group that has just been created. */
+ * A rescued group may also have lost the moves of its buckets. In a cluster with shards, its first unit therefore marks
+ * it as unsettled (owners.h), and so does the first unit of a home group that has just been created. */
 #include "resp/modes/consistent/runner.h"
 
 #define HISTORY_RECORD "history"
 #define JUMP_MIN       (UINT64_C(1) << 32) /* The version jumps at least this far, even if the clock is behind. */
 
-/* Only a node that expects shards asks for the plan. */
+/* A new shard owns nothing anyway. Only a node that expects shards asks for the plan. */
 static bool needs_settlement(const cake__runner_t *runner)
 {
     const cake__ledger_t *ledger = &runner->ledger;
-    return ledger->number == CAKE__HOME && !runner->is_split &&
-           (ledger->expects_shards ||
-            (ledger->passage.is_wrapped && ledger->passage.envelope.verb == CAKE__VERB_GET_PLAN));
+    if (ledger->number != CAKE__HOME)
+        return runner->direct.dataset->version != 0 && !runner->is_split;
+    return !runner->is_split && (ledger->expects_shards ||
+                                 (ledger->passage.is_wrapped && ledger->passage.envelope.verb == CAKE__VERB_GET_PLAN));
 }
 
 static bool end_unit_unsettled(cake__runner_t *runner)

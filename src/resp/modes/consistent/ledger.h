@@ -14,7 +14,7 @@
  *      shard/prepared/ID   the members of cake__prepared_t from `kind` on, and then the effects
  *      shard/commit/ID     the other shards of a committed transaction or move, as u16
  *      shard/plan          the plan (plan.h), only in the home group
- *      shard/unsettled     varints: unsettled_ms and is_new, only in a home group that awaits its settlement (owners.h)
+ *      shard/unsettled     varints: unsettled_ms and is_new, only in a group that awaits its settlement (owners.h)
  *
  * The ledger is a copy of those records, plus the state of the moves, which is not stored. A runner loads the ledger
  * again whenever another leader or a rebuild has changed the dataset, and thereby abandons its moves. */
@@ -138,8 +138,8 @@ typedef struct cake__ledger {
     uint64_t version;
 
     bool expects_shards;   /* The node has a reason to assume that the cluster has shards. */
-    uint64_t unsettled_ms; /* The home group has owned nothing since this Unix time, unless it is 0. */
-    bool is_new;           /* That home group has begun without data. */
+    uint64_t unsettled_ms; /* The group has owned nothing since this Unix time, unless it is 0. */
+    bool is_new;           /* That group has begun without data. */
     cake__ledger_state_t state;
     cake__bucket_maps_t maps;
     uint32_t sharded_dbs;  /* A shard has all bits. The home group has those of its plan. */

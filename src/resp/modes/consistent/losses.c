@@ -105,7 +105,7 @@ static bool survey(void *arg, uint64_t since_ns)
         if (!has_leader(shard) ||
             (has_responded(shard) && shard->holdings.claimed_ns > consistent->sharding.learned_ns))
             continue;
-        is_complete &= has_responded(shard) || (shard->number == CAKE__HOME && owners->refused_ns != 0);
+        is_complete &= has_responded(shard);
         cake__shard_survey(shard, NULL);
     }
     return (is_complete && owners->listing_count == 0) || has_passed(consistent, roll->ended_ns, SURVEY_MS);
@@ -190,7 +190,8 @@ static void describe_transactions(const cake__consistent_t *consistent, cake__op
             const cake__shard_t *decider = cake__shards_find(consistent, cake__get_u16(&reader));
             const unsigned db = cake__get_u8(&reader);
             const cake_slice_t key = cake__get_string(&reader, SIZE_MAX);
-            if (reader.err == 0 && decider != NULL && !has_leader(decider) && count++ < LISTED_KEYS)
+            if (reader.err == 0 && decider != NULL && !has_leader(decider) &&
+                count++ < (has_room(operation) ? LISTED_KEYS : 1))
                 append_key(&keys, db, key);
         }
     }
@@ -211,7 +212,7 @@ static void describe_shard(const cake__shard_t *shard, cake__operation_t *operat
     if (lost.text[0] == 0 && disputed.text[0] == 0)
         return;
     if (!has_room(operation)) {
-        append(further, "%u", shard->number);
+        append(further, "%u", cake__shard_own_number(shard));
         return;
     }
     if (lost.text[0] != 0)
@@ -220,7 +221,8 @@ static void describe_shard(const cake__shard_t *shard, cake__operation_t *operat
                             " bytes). These keys would be gone: %s.",
                             shard->number, shard->holdings.keys, shard->holdings.bytes, lost.text);
     if (disputed.text[0] != 0)
-        cake__operation_say(operation, 0, "Shard %u has a second copy of %s.", shard->number, disputed.text);
+        cake__operation_say(operation, 0, "Shard %u has a second copy of %s.", cake__shard_own_number(shard),
+                            disputed.text);
 }
 
 static void describe(void *arg, cake__operation_t *operation)
@@ -320,8 +322,8 @@ static bool await_shards(cake__consistent_t *consistent, cake__operation_t *oper
     const bool has_losses = assess(consistent).to_repair > 0;
     CAKE__SHARDS_FOR_EACH(shard, &consistent->sharding)
     {
-        if (takes_part(shard) &&
-            (!cake__shard_has_replica(shard) || !has_responded(shard) || (has_losses && shard->report.is_sealed))) {
+        if (takes_part(shard) && (!cake__shard_has_replica(shard) || !has_responded(shard) ||
+                                  shard->report.is_unsettled || (has_losses && shard->report.is_sealed))) {
             cake__operation_wait(operation, "waiting for shard %u", shard->number);
             return false;
         }
@@ -392,7 +394,7 @@ static void check(void *arg, cake__checkup_t *checkup)
                 "Shard %u of the Redis databases has keys of %u hash slots that an earlier recovery has "
                 "given to other shards, so clients cannot see those keys.\n"
                 "To bring the keys back, run: datacake recover",
-                shard->number, disputed * CAKE__SLOTS_PER_BUCKET);
+                cake__shard_own_number(shard), disputed * CAKE__SLOTS_PER_BUCKET);
     }
     check_losses(consistent, checkup);
 }

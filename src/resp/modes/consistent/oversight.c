@@ -25,6 +25,7 @@ static cake__shard_report_t describe_shard(const cake__runner_t *runner)
                                    .obstacle = ledger->obstacle,
                                    .loss_ms = ledger->state.loss_ms,
                                    .loss_buckets = ledger->state.loss_buckets,
+                                   .is_unsettled = ledger->unsettled_ms != 0,
                                    .is_sealed = ledger->bucket_lock != NULL};
     for (unsigned db = 0; db < CAKE_REDIS_DBS_MAX; db++)
         report.keys[db] = dataset->dbs[db]->objects.count;
@@ -227,7 +228,7 @@ bool cake__serve_settle(cake__runner_t *runner)
     } else {
         cake__runner_begin_upkeep(runner);
         cake__raw_delete(&runner->context.txn, cake__slice_str(CAKE__UNSETTLED_RECORD));
-        if (plan.count > 0)
+        if (plan.count > 0 && ledger->number == CAKE__HOME)
             put_plan(runner, &plan);
         ledger->passage.verdict.is_true = adopt_maps(runner, &others, compare_maps(ledger, &others, true));
     }

@@ -24,7 +24,12 @@ bool cake__owners_are_current(const cake__consistent_t *consistent)
 {
     const cake__sharding_t *sharding = &consistent->sharding;
     return sharding->polled_ns != 0 && now_ns_of(consistent) < sharding->polled_ns + CURRENT_MS * CAKE_NS_PER_MS &&
-           sharding->owners->refused_ns == 0 && sharding->owners->unsettled_ms == 0;
+           sharding->owners->refused_ns == 0 && consistent->home.holdings.unsettled_ms == 0;
+}
+
+bool cake__owners_accept_stray(const cake__consistent_t *consistent, uint16_t number)
+{
+    return cake__owners_are_current(consistent) && consistent->sharding.plan.seed != 0 && number < CAKE__STRAY;
 }
 
 bool cake__owners_need_shard(const cake__shard_t *shard)
@@ -38,7 +43,7 @@ bool cake__owners_need_shard(const cake__shard_t *shard)
 bool cake__shard_is_outside(const cake__shard_t *shard)
 {
     const cake__sharding_t *sharding = &shard->consistent->sharding;
-    if (sharding->owners->unsettled_ms != 0)
+    if (shard->number >= CAKE__STRAY || shard->consistent->home.holdings.unsettled_ms != 0)
         return cake__plan_has_deleted(&sharding->plan, shard->number);
     return sharding->plan.count > 0 && cake__plan_find(&sharding->plan, shard->number) == NULL;
 }
@@ -230,9 +235,12 @@ static void on_replica(const cake_groups_report_t *report, void *arg)
         return;
     if (sharding->seed == 0)
         sharding->seed = seed;
-    if (seed != sharding->seed || (cake__plan_has_deleted(&sharding->plan, number) && !roll->is_for_recovery))
+    const bool is_stray = seed != sharding->seed;
+    if (number >= CAKE__STRAY || (is_stray && !cake__owners_accept_stray(consistent, number)) ||
+        ((is_stray || cake__plan_has_deleted(&sharding->plan, number)) && !roll->is_for_recovery))
         return;
-    cake__shard_t *shard = cake__shards_open(consistent, number);
+    cake__shard_t *shard =
+        is_stray ? cake__shards_open_stray(consistent, seed, number) : cake__shards_open(consistent, number);
     if (shard == NULL) {
         note_silence(consistent, consistent->store->node->id);
         return;

@@ -1,14 +1,15 @@
 /* owners.h: who owns a bucket after replicas have been lost. docs/internals/sharding.md has the design.
  *
  *   owners.c       the node's record, and the roll call      losses.c     lost buckets: recovery and health
- *   settlement.c   the start of a new or rescued home group  disputes.c   buckets with two owners
+ *   settlement.c   the start of a new or rescued group       disputes.c   buckets with two owners
  *
  * Each node stores a *record* of the shards beside its write-ahead log, so it knows them without the home group:
  *
  *      u64 seed | string plan | string sizes | maps          sizes   for each shard: u16 number | varint keys | bytes
  *
  * A *roll call* collects the records and the replicas of all live nodes. A home group that is created or rescued in a
- * cluster with shards is *unsettled*, and serves no key until its leader has stored the result of a roll call.
+ * cluster with shards is *unsettled*, and so is a rescued shard. Such a group serves no key until its leader has stored
+ * the result of a roll call.
  *
  * A shard *claims* the buckets that it owns according to its own log. A bucket is *lost* if its owner has no replica,
  * or does not claim it. Requests for a lost bucket fail until an operator confirms a recovery. */
@@ -47,10 +48,7 @@ typedef struct cake__owners {
     uint64_t sized_ns; /* The sizes in the stored record are from this time. */
     cake__owners_roll_t roll;
 
-    uint64_t refused_ns;   /* The home group has refused this node's polls as unsettled since this time, or is 0. */
-    uint64_t unsettled_ms; /* This node leads a home group with this mark (ledger.h), unless it is 0. */
-    uint64_t noticed_ns;   /* The node has noticed that mark at this time. */
-    bool is_settling;      /* CAKE__VERB_SETTLE is in flight. */
+    uint64_t refused_ns; /* The home group has refused this node's polls as unsettled since this time, or is 0. */
 
     uint64_t surveyed_ns; /* A recovery has surveyed the shards after the roll call that began at this time. */
     size_t listing_count; /* This many shards have yet to list their transactions. */
@@ -73,6 +71,8 @@ int cake__owners_learn_plan(cake__consistent_t *consistent, cake_slice_t encoded
 void cake__owners_call_roll(cake__consistent_t *consistent, bool is_for_recovery);
 /* Returns whether the node has recently fetched the plan from a settled home group. */
 bool cake__owners_are_current(const cake__consistent_t *consistent);
+/* Returns whether a shard with this number and with another seed than the node's is known to be a stray. */
+bool cake__owners_accept_stray(const cake__consistent_t *consistent, uint16_t number);
 /* Returns whether a recovery may still use the struct of a shard that the plan has deleted. */
 bool cake__owners_need_shard(const cake__shard_t *shard);
 /* Returns whether the plan excludes the shard, whose maps are therefore not to be trusted. */
@@ -85,6 +85,12 @@ bool cake__holdings_note_survey(cake__shard_t *shard, cake_slice_t maps);
 static inline bool cake__shard_has_replica(const cake__shard_t *shard)
 {
     return shard->holdings.replica_ns >= shard->consistent->sharding.owners->roll.started_ns;
+}
+
+/* Returns the number by which the shard knows itself, which differs from shard->number for a stray (plan.h). */
+static inline uint16_t cake__shard_own_number(const cake__shard_t *shard)
+{
+    return shard->number % CAKE__STRAY;
 }
 
 /* Returns whether the shard has claimed the bucket in its latest survey. */
@@ -101,8 +107,8 @@ static inline bool cake__shard_lacks(const cake__shard_t *shard, unsigned db, un
            cake__bucket_epoch(known, db, bucket) > cake__bucket_epoch(&shard->holdings.claims, db, bucket);
 }
 
-/* settlement.c. The planner calls this function, which returns whether the home group is unsettled. */
-bool cake__settlement_tick(cake__consistent_t *consistent);
+/* settlement.c. Does nothing unless this node leads the shard, and the shard is unsettled. */
+void cake__settlement_tick(cake__shard_t *shard);
 
 /* losses.c */
 extern const cake__shard_port_ops_t cake__shard_port_ops;

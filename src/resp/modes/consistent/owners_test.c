@@ -4,6 +4,7 @@
 
 #include "resp/modes/consistent/owners.h"
 #include "resp/modes/consistent/route.h"
+#include "resp/server/scene_test.h"
 #include "resp/modes/consistent/site_test.h"
 
 #include <datacake/cluster.h>
@@ -20,7 +21,7 @@ typedef struct {
     uint64_t counts[COUNTERS];   /* Each key has at least this value, unless it is lost. */
     int err;                     /* This is 1 while a recovery runs. */
     cake_cluster_outcome_t outcome;
-} scene_t;
+} disaster_t;
 
 typedef struct {
     pipeline_t pipeline;
@@ -28,14 +29,14 @@ typedef struct {
     uint16_t failed_shard;
 } routed_t;
 
-static cake__consistent_t *consistent_on(const scene_t *scene, int id)
+static cake__consistent_t *consistent_on(const disaster_t *disaster, int id)
 {
-    return &server_on(&scene->site, id)->consistent;
+    return &server_on(&disaster->site, id)->consistent;
 }
 
-static cake_node_t *node_of(const scene_t *scene, int id)
+static cake_node_t *node_of(const disaster_t *disaster, int id)
 {
-    return scene->site.test.voting.cluster.members[id].node;
+    return disaster->site.test.voting.cluster.members[id].node;
 }
 
 static int first_of(unsigned nodes)
@@ -44,11 +45,11 @@ static int first_of(unsigned nodes)
     return __builtin_ctz(nodes);
 }
 
-static void run_on(scene_t *scene, int id, cake_event_fn fn, void *arg)
+static void run_on(disaster_t *disaster, int id, cake_event_fn fn, void *arg)
 {
     cake_post_t post = {.fn = fn, .arg = arg};
-    node_of(scene, id)->env->ops->post(node_of(scene, id)->env, &post);
-    wait_ms(&scene->site.test, 1);
+    node_of(disaster, id)->env->ops->post(node_of(disaster, id)->env, &post);
+    wait_ms(&disaster->site.test, 1);
 }
 
 /* ---- Commands ---------------------------------------------------------------------------------------------------- */
@@ -69,21 +70,21 @@ static void start_route(void *arg)
     assert_int_equal(cake__route_start(&pipeline->server->consistent, &pipeline->item, &caller, &routed->route), 0);
 }
 
-static void start_command(scene_t *scene, int id, const char *text, routed_t *routed)
+static void start_command(disaster_t *disaster, int id, const char *text, routed_t *routed)
 {
     *routed =
-        (routed_t){{server_on(&scene->site, id), {CAKE__ITEM_COMMANDS, .protocol = 2, .count = 1, .body = S(text)}}};
-    run_on(scene, id, start_route, routed);
+        (routed_t){{server_on(&disaster->site, id), {CAKE__ITEM_COMMANDS, .protocol = 2, .count = 1, .body = S(text)}}};
+    run_on(disaster, id, start_route, routed);
 }
 
-static routed_t run_on_key(scene_t *scene, int id, const char *command, int key, const char *rest)
+static routed_t run_on_key(disaster_t *disaster, int id, const char *command, int key, const char *rest)
 {
     char text[64];
     routed_t routed;
     (void)snprintf(text, sizeof text, "%s key:%d %s\r\n", command, key, rest);
-    start_command(scene, id, text, &routed);
+    start_command(disaster, id, text, &routed);
     while (!routed.pipeline.is_done)
-        wait_ms(&scene->site.test, 1);
+        wait_ms(&disaster->site.test, 1);
     return routed;
 }
 
@@ -94,109 +95,109 @@ static unsigned bucket_of_key(int key)
     return cake__bucket_of(S(name));
 }
 
-static bool has_survived(const scene_t *scene, int key)
+static bool has_survived(const disaster_t *disaster, int key)
 {
-    return (scene->holders[scene->owners[key]] & scene->live) != 0;
+    return (disaster->holders[disaster->owners[key]] & disaster->live) != 0;
 }
 
-static uint64_t read_count(scene_t *scene, int id, int key)
+static uint64_t read_count(disaster_t *disaster, int id, int key)
 {
-    const routed_t routed = run_on_key(scene, id, "INCRBY", key, "0");
+    const routed_t routed = run_on_key(disaster, id, "INCRBY", key, "0");
     assert_int_equal(routed.pipeline.err, 0);
     assert_int_equal(routed.pipeline.reply[0], ':');
     return strtoull(routed.pipeline.reply + 1, NULL, 10);
 }
 
 /* A command with an unknown outcome may have raised a count. */
-static void assert_keys(scene_t *scene, unsigned survivors)
+static void assert_keys(disaster_t *disaster, unsigned survivors)
 {
     for (int id = 1; id <= NODES; id++) {
-        for (int key = 0; (scene->live >> id & 1) != 0 && key < COUNTERS; key++) {
-            if ((scene->holders[scene->owners[key]] & survivors) != 0)
-                assert_in_range(read_count(scene, id, key), scene->counts[key], UINT32_MAX);
+        for (int key = 0; (disaster->live >> id & 1) != 0 && key < COUNTERS; key++) {
+            if ((disaster->holders[disaster->owners[key]] & survivors) != 0)
+                assert_in_range(read_count(disaster, id, key), disaster->counts[key], UINT32_MAX);
             else
-                assert_int_equal(read_count(scene, id, key), 0);
+                assert_int_equal(read_count(disaster, id, key), 0);
         }
     }
 }
 
 /* ---- The cluster ------------------------------------------------------------------------------------------------- */
 
-static void open_scene(scene_t *scene)
+static void open_disaster(disaster_t *disaster)
 {
-    *scene = (scene_t){.site.is_sharded = true, .live = (2u << NODES) - 2};
-    open_site(&scene->site);
-    wait_ms(&scene->site.test, 30000);
+    *disaster = (disaster_t){.site.is_sharded = true, .live = (2u << NODES) - 2};
+    open_site(&disaster->site);
+    wait_ms(&disaster->site.test, 30000);
     for (int key = 0; key < COUNTERS; key++) {
-        assert_string_equal(run_on_key(scene, 1, "SET", key, "1000").pipeline.reply, "+OK\r\n");
-        scene->owners[key] = cake__bucket_owner(&consistent_on(scene, 1)->sharding.maps, 0, bucket_of_key(key));
-        scene->counts[key] = 1000;
-        assert_in_range(scene->owners[key], 1, NODES);
+        assert_string_equal(run_on_key(disaster, 1, "SET", key, "1000").pipeline.reply, "+OK\r\n");
+        disaster->owners[key] = cake__bucket_owner(&consistent_on(disaster, 1)->sharding.maps, 0, bucket_of_key(key));
+        disaster->counts[key] = 1000;
+        assert_in_range(disaster->owners[key], 1, NODES);
     }
-    wait_ms(&scene->site.test, 5000);
+    wait_ms(&disaster->site.test, 5000);
     for (int id = 1; id <= NODES; id++) {
-        CAKE__SHARDS_FOR_EACH(shard, &consistent_on(scene, id)->sharding)
-        scene->holders[shard->number] |= (unsigned)(shard->executor.group->replica != NULL) << id;
+        CAKE__SHARDS_FOR_EACH(shard, &consistent_on(disaster, id)->sharding)
+        disaster->holders[shard->number] |= (unsigned)(shard->executor.group->replica != NULL) << id;
     }
 }
 
-static void crash_nodes(scene_t *scene, unsigned nodes)
+static void crash_nodes(disaster_t *disaster, unsigned nodes)
 {
     for (int id = 1; id <= NODES; id++) {
         if ((nodes >> id & 1) != 0)
-            crash_node(&scene->site.test, id);
+            crash_node(&disaster->site.test, id);
     }
-    scene->live &= ~nodes;
+    disaster->live &= ~nodes;
 }
 
-static void start_nodes(scene_t *scene, unsigned nodes)
+static void start_nodes(disaster_t *disaster, unsigned nodes)
 {
     for (int id = 1; id <= NODES; id++) {
         if ((nodes >> id & 1) == 0)
             continue;
-        cluster_start(&scene->site.test.voting.cluster, id);
-        open_registers(&scene->site.test.voting, id);
-        open_redis(&scene->site, id);
+        cluster_start(&disaster->site.test.voting.cluster, id);
+        open_registers(&disaster->site.test.voting, id);
+        open_redis(&disaster->site, id);
     }
-    scene->live |= nodes;
+    disaster->live |= nodes;
 }
 
-static void lose_nodes(scene_t *scene, unsigned lost, bool restarts)
+static void lose_nodes(disaster_t *disaster, unsigned lost, bool restarts)
 {
-    const unsigned survivors = scene->live & ~lost;
-    crash_nodes(scene, restarts ? scene->live : lost);
-    start_nodes(scene, restarts ? survivors : 0);
-    wait_ms(&scene->site.test, DEATH_MS);
+    const unsigned survivors = disaster->live & ~lost;
+    crash_nodes(disaster, restarts ? disaster->live : lost);
+    start_nodes(disaster, restarts ? survivors : 0);
+    wait_ms(&disaster->site.test, DEATH_MS);
 }
 
 static void keep_outcome(int err, const cake_cluster_outcome_t *outcome, void *arg)
 {
-    scene_t *scene = arg;
-    scene->err = err;
-    scene->outcome = *outcome;
+    disaster_t *disaster = arg;
+    disaster->err = err;
+    disaster->outcome = *outcome;
 }
 
-static void start_recovery(scene_t *scene, bool confirm)
+static void start_recovery(disaster_t *disaster, bool confirm)
 {
     const cake_cluster_operation_t operation = {
         .size = sizeof operation, .action = CAKE_CLUSTER_RECOVER, .confirm = confirm, .timeout_ms = 90000};
-    scene->err = 1;
-    assert_int_equal(cake_cluster_operate_async(node_of(scene, first_of(scene->live)), &operation, keep_outcome, scene),
-                     0);
+    disaster->err = 1;
+    assert_int_equal(
+        cake_cluster_operate_async(node_of(disaster, first_of(disaster->live)), &operation, keep_outcome, disaster), 0);
 }
 
-static void assert_outcome(scene_t *scene, int err, const char *text)
+static void assert_outcome(disaster_t *disaster, int err, const char *text)
 {
-    while (scene->err == 1)
-        wait_ms(&scene->site.test, 1);
-    if (scene->err != err || strstr(scene->outcome.message, text) == NULL)
-        fail_msg("expected %d and \"%s\", but got %d and \"%s\"", err, text, scene->err, scene->outcome.message);
+    while (disaster->err == 1)
+        wait_ms(&disaster->site.test, 1);
+    if (disaster->err != err || strstr(disaster->outcome.message, text) == NULL)
+        fail_msg("expected %d and \"%s\", but got %d and \"%s\"", err, text, disaster->err, disaster->outcome.message);
 }
 
-static void recover(scene_t *scene, bool confirm, int err, const char *text)
+static void recover(disaster_t *disaster, bool confirm, int err, const char *text)
 {
-    start_recovery(scene, confirm);
-    assert_outcome(scene, err, text);
+    start_recovery(disaster, confirm);
+    assert_outcome(disaster, err, text);
 }
 
 static void note_finding(const cake_finding_t *finding, void *code)
@@ -205,14 +206,14 @@ static void note_finding(const cake_finding_t *finding, void *code)
         *(const char **)code = NULL;
 }
 
-static unsigned count_findings(scene_t *scene, const char *code)
+static unsigned count_findings(disaster_t *disaster, const char *code)
 {
     unsigned count = 0;
     for (int id = 1; id <= NODES; id++) {
         cake_health_t health = CAKE_HEALTH_INIT;
         const char *missing = code;
-        if ((scene->live >> id & 1) != 0)
-            assert_int_equal(cake_cluster_health(node_of(scene, id), &health, note_finding, (void *)&missing), 0);
+        if ((disaster->live >> id & 1) != 0)
+            assert_int_equal(cake_cluster_health(node_of(disaster, id), &health, note_finding, (void *)&missing), 0);
         count += missing == NULL;
     }
     return count;
@@ -221,44 +222,44 @@ static unsigned count_findings(scene_t *scene, const char *code)
 /* ---- Surviving keys ---------------------------------------------------------------------------------------------- */
 
 /* Each key has a client, which retries INCR through one of the live nodes until the recovery has ended. */
-static void count_during_recovery(scene_t *scene, unsigned survivors)
+static void count_during_recovery(disaster_t *disaster, unsigned survivors)
 {
     static routed_t routed[COUNTERS];
     static char texts[COUNTERS][32];
     bool is_running[COUNTERS] = {false}, is_any_running = false;
-    start_recovery(scene, true);
-    for (int id = 0; scene->err == 1 || is_any_running; wait_ms(&scene->site.test, 20)) {
+    start_recovery(disaster, true);
+    for (int id = 0; disaster->err == 1 || is_any_running; wait_ms(&disaster->site.test, 20)) {
         is_any_running = false;
         for (int key = 0; key < COUNTERS; key++) {
             const pipeline_t *pipeline = &routed[key].pipeline;
             if (is_running[key] && pipeline->is_done && pipeline->err == 0 && pipeline->reply[0] == ':')
-                assert_in_range(strtoull(pipeline->reply + 1, NULL, 10), ++scene->counts[key], UINT32_MAX);
+                assert_in_range(strtoull(pipeline->reply + 1, NULL, 10), ++disaster->counts[key], UINT32_MAX);
             is_running[key] &= !pipeline->is_done;
-            if (!is_running[key] && scene->err == 1 && (scene->holders[scene->owners[key]] & survivors) != 0) {
+            if (!is_running[key] && disaster->err == 1 && (disaster->holders[disaster->owners[key]] & survivors) != 0) {
                 do
                     id = id % NODES + 1;
-                while ((scene->live >> id & 1) == 0);
+                while ((disaster->live >> id & 1) == 0);
                 (void)snprintf(texts[key], sizeof texts[key], "INCR key:%d\r\n", key);
-                start_command(scene, id, texts[key], &routed[key]);
+                start_command(disaster, id, texts[key], &routed[key]);
                 is_running[key] = true;
             }
             is_any_running |= is_running[key];
         }
     }
-    assert_outcome(scene, 0, "");
+    assert_outcome(disaster, 0, "");
 }
 
 static void lose_home_group(bool restarts)
 {
-    scene_t scene;
-    open_scene(&scene);
-    lose_nodes(&scene, scene.holders[CAKE__HOME], restarts);
-    count_during_recovery(&scene, scene.live);
-    wait_ms(&scene.site.test, 10000);
-    assert_keys(&scene, scene.live);
-    assert_int_equal(count_findings(&scene, "database_shard_disputed"), 0);
-    recover(&scene, false, 0, "needs no recovery");
-    test_close(&scene.site.test);
+    disaster_t disaster;
+    open_disaster(&disaster);
+    lose_nodes(&disaster, disaster.holders[CAKE__HOME], restarts);
+    count_during_recovery(&disaster, disaster.live);
+    wait_ms(&disaster.site.test, 10000);
+    assert_keys(&disaster, disaster.live);
+    assert_int_equal(count_findings(&disaster, "database_shard_disputed"), 0);
+    recover(&disaster, false, 0, "needs no recovery");
+    test_close(&disaster.site.test);
 }
 
 static void surviving_shards_outlive_the_home_group(void **state)
@@ -271,9 +272,9 @@ static void surviving_shards_outlive_the_home_group_and_a_restart(void **state)
     lose_home_group(true);
 }
 
-static void erase_row(const scene_t *scene, int id, const char *keyspace, cake_slice_t key)
+static void erase_row(const disaster_t *disaster, int id, const char *keyspace, cake_slice_t key)
 {
-    cake_storage_t *storage = scene->site.test.nodes[id].wal.storage;
+    cake_storage_t *storage = disaster->site.test.nodes[id].wal.storage;
     const cake_write_t write = cake__group_row_write(keyspace, key, cake__slice(NULL, 0));
     assert_int_equal(storage->ops->write(storage, &(cake_batch_t){.writes = &write, .write_count = 1}), 0);
 }
@@ -281,42 +282,42 @@ static void erase_row(const scene_t *scene, int id, const char *keyspace, cake_s
 /* The nodes of version 0.4.0 have no records either. Only the shards then know their buckets. */
 static void a_new_home_group_serves_no_key_before_the_shards_have_reported(void **state)
 {
-    scene_t scene;
-    open_scene(&scene);
-    const unsigned survivors = scene.live & ~scene.holders[CAKE__HOME];
-    crash_nodes(&scene, scene.live);
+    disaster_t disaster;
+    open_disaster(&disaster);
+    const unsigned survivors = disaster.live & ~disaster.holders[CAKE__HOME];
+    crash_nodes(&disaster, disaster.live);
     for (int id = 1; id <= NODES; id++)
-        erase_row(&scene, id, CAKE__OWNERS_ROW, S(CAKE__OWNERS_ROW));
-    start_nodes(&scene, survivors);
-    wait_ms(&scene.site.test, DEATH_MS);
-    count_during_recovery(&scene, survivors);
-    assert_keys(&scene, survivors);
-    test_close(&scene.site.test);
+        erase_row(&disaster, id, CAKE__OWNERS_ROW, S(CAKE__OWNERS_ROW));
+    start_nodes(&disaster, survivors);
+    wait_ms(&disaster.site.test, DEATH_MS);
+    count_during_recovery(&disaster, survivors);
+    assert_keys(&disaster, survivors);
+    test_close(&disaster.site.test);
 }
 
 static void damage_logs(bool restarts)
 {
-    scene_t scene;
-    open_scene(&scene);
-    const unsigned damaged = scene.holders[CAKE__HOME], all = scene.live;
+    disaster_t disaster;
+    open_disaster(&disaster);
+    const unsigned damaged = disaster.holders[CAKE__HOME], all = disaster.live;
     uint8_t keys[NODES + 1][8];
     for (int id = 1; id <= NODES; id++) {
-        const cake__wal_t *wal = scene.site.test.nodes[id].groups->wal;
+        const cake__wal_t *wal = disaster.site.test.nodes[id].groups->wal;
         cake__store_be(keys[id], wal->rows[wal->first_row + 2].number, 8);
     }
-    crash_nodes(&scene, restarts ? all : damaged);
+    crash_nodes(&disaster, restarts ? all : damaged);
     for (int id = 1; id <= NODES; id++) {
         if ((damaged >> id & 1) != 0)
-            erase_row(&scene, id, CAKE__WAL, cake__slice(keys[id], 8));
+            erase_row(&disaster, id, CAKE__WAL, cake__slice(keys[id], 8));
     }
-    start_nodes(&scene, restarts ? all : damaged);
-    wait_ms(&scene.site.test, DEATH_MS);
-    count_during_recovery(&scene, all & ~damaged);
+    start_nodes(&disaster, restarts ? all : damaged);
+    wait_ms(&disaster.site.test, DEATH_MS);
+    count_during_recovery(&disaster, all & ~damaged);
     for (int key = 0; key < COUNTERS; key++) {
-        const uint64_t count = read_count(&scene, 1 + key % NODES, key);
-        assert_true(count >= scene.counts[key] || (scene.holders[scene.owners[key]] & ~damaged) == 0);
+        const uint64_t count = read_count(&disaster, 1 + key % NODES, key);
+        assert_true(count >= disaster.counts[key] || (disaster.holders[disaster.owners[key]] & ~damaged) == 0);
     }
-    test_close(&scene.site.test);
+    test_close(&disaster.site.test);
 }
 
 static void surviving_shards_outlive_damaged_logs_of_the_home_group(void **state)
@@ -329,56 +330,60 @@ static void surviving_shards_outlive_damaged_logs_of_the_home_group(void **state
 
 static void a_restarted_survivor_lists_the_lost_shards(void **state)
 {
-    scene_t scene;
+    disaster_t disaster;
     char text[160];
-    open_scene(&scene);
-    const unsigned survivor = 1u << first_of(scene.live & ~scene.holders[CAKE__HOME]);
-    lose_nodes(&scene, scene.live & ~survivor, true);
-    recover(&scene, false, CAKE_ECONFLICT, "could remain half applied");
-    assert_non_null(strstr(scene.outcome.message, "repeat with --confirm"));
+    open_disaster(&disaster);
+    const unsigned survivor = 1u << first_of(disaster.live & ~disaster.holders[CAKE__HOME]);
+    lose_nodes(&disaster, disaster.live & ~survivor, true);
+    recover(&disaster, false, CAKE_ECONFLICT, "could remain half applied");
+    assert_non_null(strstr(disaster.outcome.message, "repeat with --confirm"));
     for (unsigned number = 1; number <= NODES; number++) {
         unsigned count = 0;
         for (int key = 0; key < COUNTERS; key++)
-            count += scene.owners[key] == number;
+            count += disaster.owners[key] == number;
         (void)snprintf(text, sizeof text, "Shard %u is lost (last known size: %u keys", number, count);
-        assert_int_equal(strstr(scene.outcome.message, text) != NULL, (scene.holders[number] & survivor) == 0);
+        assert_int_equal(strstr(disaster.outcome.message, text) != NULL, (disaster.holders[number] & survivor) == 0);
     }
-    assert_int_equal(count_findings(&scene, "database_loss_confirmed"), 0);
-    recover(&scene, true, 0, "has lost these keys: database 0, slots ");
-    assert_keys(&scene, survivor);
-    wait_ms(&scene.site.test, 60000); /* The shards of the removed nodes are deleted meanwhile. */
-    assert_int_equal(count_findings(&scene, "database_loss_confirmed"), 1);
-    assert_int_equal(count_findings(&scene, "database_shard_lost"), 0);
+    assert_int_equal(count_findings(&disaster, "database_loss_confirmed"), 0);
+    recover(&disaster, true, 0, "has lost these keys: database 0, slots ");
+    assert_keys(&disaster, survivor);
+    wait_ms(&disaster.site.test, 60000); /* The shards of the removed nodes are deleted meanwhile. */
+    assert_int_equal(count_findings(&disaster, "database_loss_confirmed"), 1);
+    assert_int_equal(count_findings(&disaster, "database_shard_lost"), 0);
     for (int key = 0; key < COUNTERS; key++)
-        assert_int_equal(read_count(&scene, first_of(survivor), key), has_survived(&scene, key) ? 1000 : 0);
-    test_close(&scene.site.test);
+        assert_int_equal(read_count(&disaster, first_of(survivor), key), has_survived(&disaster, key) ? 1000 : 0);
+    test_close(&disaster.site.test);
 }
 
 /* Anybody may delete a group, but only a recovery opens its buckets again. */
 static void a_lost_shard_stays_closed_until_the_confirmation(void **state)
 {
-    scene_t scene;
-    open_scene(&scene);
-    const uint16_t number = scene.owners[0];
-    assert_int_equal(cake_group_delete(cake__shards_find(consistent_on(&scene, 1), number)->executor.group), 0);
-    wait_ms(&scene.site.test, 20000);
+    disaster_t disaster;
+    open_disaster(&disaster);
+    const uint16_t number = disaster.owners[0];
+    assert_int_equal(cake_group_delete(cake__shards_find(consistent_on(&disaster, 1), number)->executor.group), 0);
+    wait_ms(&disaster.site.test, 20000);
     for (int id = 1; id <= NODES; id++) {
-        const uint64_t start_ms = now_ms(&scene.site.test.voting);
-        const routed_t routed = run_on_key(&scene, id, "GET", 0, "");
+        const uint64_t start_ms = now_ms(&disaster.site.test.voting);
+        const routed_t routed = run_on_key(&disaster, id, "GET", 0, "");
         assert_int_equal(routed.pipeline.err, CAKE_ENOTENOUGHNODES);
         assert_int_equal(routed.failed_shard, number);
-        assert_in_range(now_ms(&scene.site.test.voting) - start_ms, 0, 1000);
+        assert_in_range(now_ms(&disaster.site.test.voting) - start_ms, 0, 1000);
     }
-    assert_int_equal(count_findings(&scene, "database_shard_lost"), NODES);
-    recover(&scene, false, CAKE_ECONFLICT, "These keys would be gone: database 0, slots ");
-    assert_int_equal(run_on_key(&scene, 1, "GET", 0, "").pipeline.err, CAKE_ENOTENOUGHNODES);
-    recover(&scene, true, 0, "has lost these keys");
-    scene.holders[number] = 0;
-    assert_keys(&scene, scene.live);
-    wait_ms(&scene.site.test, 2000);
-    assert_int_equal(count_findings(&scene, "database_shard_lost"), 0);
-    assert_int_equal(count_findings(&scene, "database_loss_confirmed"), NODES);
-    test_close(&scene.site.test);
+    client_t client;
+    client_open(&client, &disaster.site.test.voting.cluster, 1);
+    assert_contains(&client, "GET key:0", "is lost, because no replica has its keys; the command has not run");
+    client_close(&client);
+    assert_int_equal(count_findings(&disaster, "database_shard_lost"), NODES);
+    recover(&disaster, false, CAKE_ECONFLICT, "These keys would be gone: database 0, slots ");
+    assert_int_equal(run_on_key(&disaster, 1, "GET", 0, "").pipeline.err, CAKE_ENOTENOUGHNODES);
+    recover(&disaster, true, 0, "has lost these keys");
+    disaster.holders[number] = 0;
+    assert_keys(&disaster, disaster.live);
+    wait_ms(&disaster.site.test, 2000);
+    assert_int_equal(count_findings(&disaster, "database_shard_lost"), 0);
+    assert_int_equal(count_findings(&disaster, "database_loss_confirmed"), NODES);
+    test_close(&disaster.site.test);
 }
 
 /* ---- Two owners -------------------------------------------------------------------------------------------------- */
@@ -397,15 +402,15 @@ static void send_order(void *arg)
     assert_int_equal(cake__shard_call(cake__shards_find(order->consistent, order->number), &envelope, NULL, NULL), 0);
 }
 
-static void give_order(scene_t *scene, order_t order)
+static void give_order(disaster_t *disaster, order_t order)
 {
-    run_on(scene, 1, send_order, &order);
+    run_on(disaster, 1, send_order, &order);
     cake__buf_free(&order.data);
 }
 
-static order_t hand_out(scene_t *scene, uint16_t from, uint16_t to, uint16_t receiver, uint32_t step)
+static order_t hand_out(disaster_t *disaster, uint16_t from, uint16_t to, uint16_t receiver, uint32_t step)
 {
-    order_t order = {consistent_on(scene, 1), receiver, CAKE__VERB_RECONCILE, {.alloc = &cake__libc_alloc}};
+    order_t order = {consistent_on(disaster, 1), receiver, CAKE__VERB_RECONCILE, {.alloc = &cake__libc_alloc}};
     cake__bucket_map_t map = *order.consistent->sharding.maps.dbs[0];
     for (unsigned bucket = 0; bucket < CAKE__BUCKETS; bucket++) {
         map.epochs[bucket] = map.owners[bucket] == from ? map.epochs[bucket] + step : 0;
@@ -415,9 +420,9 @@ static order_t hand_out(scene_t *scene, uint16_t from, uint16_t to, uint16_t rec
     return order;
 }
 
-static order_t omit_from_plan(scene_t *scene, uint16_t number)
+static order_t omit_from_plan(disaster_t *disaster, uint16_t number)
 {
-    order_t order = {consistent_on(scene, 1), CAKE__HOME, CAKE__VERB_PUT_PLAN, {.alloc = &cake__libc_alloc}};
+    order_t order = {consistent_on(disaster, 1), CAKE__HOME, CAKE__VERB_PUT_PLAN, {.alloc = &cake__libc_alloc}};
     cake__shard_plan_t plan = {.alloc = &cake__libc_alloc};
     cake__buf_t encoded = {.alloc = &cake__libc_alloc};
     cake__plan_encode(&order.consistent->sharding.plan, &encoded);
@@ -434,36 +439,36 @@ static order_t omit_from_plan(scene_t *scene, uint16_t number)
 /* The orders leave the state that a recovery of version 0.4.0 could leave. The heir has the buckets without keys. */
 static void resolve_second_owner(bool is_abandoned)
 {
-    scene_t scene;
-    open_scene(&scene);
-    const uint16_t number = scene.owners[0], heir = number % NODES + 1;
+    disaster_t disaster;
+    open_disaster(&disaster);
+    const uint16_t number = disaster.owners[0], heir = number % NODES + 1;
     int expiring = 1;
-    while (scene.owners[expiring] != number)
+    while (disaster.owners[expiring] != number)
         expiring++;
-    assert_string_equal(run_on_key(&scene, 1, "PEXPIREAT", expiring, "9999999999999").pipeline.reply, ":1\r\n");
-    const order_t orders[] = {is_abandoned ? omit_from_plan(&scene, number)
-                                           : hand_out(&scene, number, number, number, 1),
-                              hand_out(&scene, number, heir, CAKE__HOME, 1), hand_out(&scene, number, heir, heir, 1)};
+    assert_string_equal(run_on_key(&disaster, 1, "PEXPIREAT", expiring, "9999999999999").pipeline.reply, ":1\r\n");
+    const order_t orders[] = {
+        is_abandoned ? omit_from_plan(&disaster, number) : hand_out(&disaster, number, number, number, 1),
+        hand_out(&disaster, number, heir, CAKE__HOME, 1), hand_out(&disaster, number, heir, heir, 1)};
     for (size_t i = 0; i < CAKE_COUNT_OF(orders); i++)
-        give_order(&scene, orders[i]);
-    wait_ms(&scene.site.test, 30000);
-    lose_nodes(&scene, 0, true);
+        give_order(&disaster, orders[i]);
+    wait_ms(&disaster.site.test, 30000);
+    lose_nodes(&disaster, 0, true);
     for (int id = 1; id <= NODES; id++)
-        assert_string_equal(run_on_key(&scene, id, "GET", expiring, "").pipeline.reply, "$-1\r\n");
-    assert_string_equal(run_on_key(&scene, 1, "SET", 0, "7").pipeline.reply, "+OK\r\n");
-    assert_int_equal(count_findings(&scene, "database_shard_disputed"), 1);
-    recover(&scene, false, CAKE_ECONFLICT, "has a second copy of database 0, slots ");
-    recover(&scene, true, 0, "have returned from shard");
-    wait_ms(&scene.site.test, 20000);
-    assert_int_equal(read_count(&scene, 2, 0), 7);
-    scene.counts[0] = 7;
-    assert_keys(&scene, scene.live);
-    assert_string_equal(run_on_key(&scene, 3, "PEXPIRETIME", expiring, "").pipeline.reply, ":9999999999999\r\n");
-    assert_int_equal(count_findings(&scene, "database_shard_disputed"), 0);
-    assert_int_equal(cake__shards_find(consistent_on(&scene, first_of(scene.holders[number])), number) == NULL,
+        assert_string_equal(run_on_key(&disaster, id, "GET", expiring, "").pipeline.reply, "$-1\r\n");
+    assert_string_equal(run_on_key(&disaster, 1, "SET", 0, "7").pipeline.reply, "+OK\r\n");
+    assert_int_equal(count_findings(&disaster, "database_shard_disputed"), 1);
+    recover(&disaster, false, CAKE_ECONFLICT, "has a second copy of database 0, slots ");
+    recover(&disaster, true, 0, "have returned from shard");
+    wait_ms(&disaster.site.test, 20000);
+    assert_int_equal(read_count(&disaster, 2, 0), 7);
+    disaster.counts[0] = 7;
+    assert_keys(&disaster, disaster.live);
+    assert_string_equal(run_on_key(&disaster, 3, "PEXPIRETIME", expiring, "").pipeline.reply, ":9999999999999\r\n");
+    assert_int_equal(count_findings(&disaster, "database_shard_disputed"), 0);
+    assert_int_equal(cake__shards_find(consistent_on(&disaster, first_of(disaster.holders[number])), number) == NULL,
                      is_abandoned);
-    recover(&scene, false, 0, "needs no recovery");
-    test_close(&scene.site.test);
+    recover(&disaster, false, 0, "needs no recovery");
+    test_close(&disaster.site.test);
 }
 
 static void an_abandoned_shard_keeps_its_keys_until_a_recovery_returns_them(void **state)
@@ -476,18 +481,141 @@ static void a_second_owner_keeps_its_keys_until_a_recovery_returns_them(void **s
     resolve_second_owner(false);
 }
 
+/* The node ignores its replicas, so the plan of a new home group gets another seed. */
+static void replace_seed(void *arg)
+{
+    cake__sharding_t *sharding = &((cake__consistent_t *)arg)->sharding;
+    sharding->listing_ns = UINT64_MAX;
+    sharding->seed = 1;
+}
+
+static void shards_of_an_earlier_seed_keep_their_keys_until_a_recovery_returns_them(void **state)
+{
+    disaster_t disaster;
+    open_disaster(&disaster);
+    assert_int_equal(cake_group_delete(redis_group_on(&disaster.site, 1)), 0);
+    crash_nodes(&disaster, disaster.live);
+    for (int id = 1; id <= NODES; id++)
+        erase_row(&disaster, id, CAKE__OWNERS_ROW, S(CAKE__OWNERS_ROW));
+    start_nodes(&disaster, (2u << NODES) - 2);
+    for (int id = 1; id <= NODES; id++)
+        replace_seed(consistent_on(&disaster, id));
+    wait_ms(&disaster.site.test, 40000);
+    lose_nodes(&disaster, 0, true);
+    assert_string_equal(run_on_key(&disaster, 1, "GET", 0, "").pipeline.reply, "$-1\r\n");
+    assert_int_not_equal(count_findings(&disaster, "database_shard_disputed"), 0);
+    recover(&disaster, false, CAKE_ECONFLICT, "has a second copy of database 0, slots ");
+    recover(&disaster, true, 0, "have returned from shard");
+    wait_ms(&disaster.site.test, 20000);
+    assert_keys(&disaster, disaster.live);
+    assert_int_equal(count_findings(&disaster, "database_shard_disputed"), 0);
+    for (int id = 1; id <= NODES; id++)
+        assert_int_equal(consistent_on(&disaster, id)->sharding.by_number.count, NODES);
+    test_close(&disaster.site.test);
+}
+
+/* Returns a shard that has this many nodes in common with the given one. */
+static uint16_t find_neighbor(const disaster_t *disaster, uint16_t number, int common)
+{
+    uint16_t other = 1;
+    while (__builtin_popcount(disaster->holders[other] & disaster->holders[number]) != common) {
+        other++;
+        assert_in_range(other, 1, NODES);
+    }
+    return other;
+}
+
+static void stop_ticks(void *arg)
+{
+    cake__consistent_t *consistent = arg;
+    consistent->store->env->ops->timer_cancel(consistent->store->env, &consistent->timer);
+}
+
+typedef struct {
+    cake__shard_t *shard;
+    uint16_t decider;
+    bool is_done;
+    cake__shard_refusal_t refusal;
+} probe_t;
+
+static void keep_refusal(int err, const cake__shard_verdict_t *verdict, void *arg)
+{
+    probe_t *probe = arg;
+    probe->is_done = true;
+    probe->refusal = err != 0 ? CAKE__REFUSED_FAILED : verdict->refusal;
+}
+
+static void send_probe(void *arg)
+{
+    probe_t *probe = arg;
+    const cake__item_t item = {CAKE__ITEM_COMMANDS, .protocol = 2, .count = 1, .body = S("INCR key:0\r\n")};
+    assert_int_equal(
+        cake__shard_send(probe->shard, &(cake__envelope_t){CAKE__VERB_RUN}, &item, keep_refusal, NULL, probe), 0);
+}
+
+/* Only the log of the target has the move, because no node surveys the shards.
+ * The probes stand for a node whose map still names the source. */
+static void a_rescued_source_serves_no_bucket_that_has_moved_on(void **state)
+{
+    disaster_t disaster;
+    open_disaster(&disaster);
+    const uint16_t source = disaster.owners[0], target = find_neighbor(&disaster, source, 2);
+    const int id = first_of(disaster.holders[source] & disaster.holders[target]);
+    for (int other = 1; other <= NODES; other++)
+        run_on(&disaster, other, stop_ticks, consistent_on(&disaster, other));
+    give_order(&disaster, hand_out(&disaster, source, target, target, 1));
+    wait_ms(&disaster.site.test, 1000);
+    lose_nodes(&disaster, disaster.holders[source] & ~(1u << id), true);
+    start_recovery(&disaster, true);
+    probe_t probe = {cake__shards_find(consistent_on(&disaster, id), source)};
+    while (probe.refusal != CAKE__REFUSED_MOVED) {
+        probe.is_done = false;
+        run_on(&disaster, id, send_probe, &probe);
+        while (!probe.is_done)
+            wait_ms(&disaster.site.test, 1);
+        assert_int_not_equal(probe.refusal, CAKE__ACCEPTED);
+    }
+    assert_outcome(&disaster, 0, "");
+    test_close(&disaster.site.test);
+}
+
 /* The home group names a target that has never received the keys, as after a rescue of both sides of a move. */
 static void a_source_keeps_the_keys_that_its_target_has_lost(void **state)
 {
-    scene_t scene;
-    open_scene(&scene);
-    const uint16_t source = scene.owners[0];
-    give_order(&scene, hand_out(&scene, source, source % NODES + 1, CAKE__HOME, 1));
-    wait_ms(&scene.site.test, 10000);
-    assert_int_equal(run_on_key(&scene, 1, "GET", 0, "").pipeline.err, CAKE_ENOTENOUGHNODES);
-    recover(&scene, true, 0, "continues with keys that it had begun to give away");
-    assert_keys(&scene, scene.live);
-    test_close(&scene.site.test);
+    disaster_t disaster;
+    open_disaster(&disaster);
+    const uint16_t source = disaster.owners[0];
+    give_order(&disaster, hand_out(&disaster, source, source % NODES + 1, CAKE__HOME, 1));
+    wait_ms(&disaster.site.test, 10000);
+    assert_int_equal(run_on_key(&disaster, 1, "GET", 0, "").pipeline.err, CAKE_ENOTENOUGHNODES);
+    recover(&disaster, true, 0, "continues with keys that it had begun to give away");
+    assert_keys(&disaster, disaster.live);
+    test_close(&disaster.site.test);
+}
+
+/* ---- Transactions ------------------------------------------------------------------------------------------------ */
+
+static void prepare_transaction(void *arg)
+{
+    probe_t *probe = arg;
+    const cake__item_t item = {CAKE__ITEM_COMMANDS, .protocol = 2, .count = 1, .body = S("SET key:0 1\r\n")};
+    const cake__envelope_t envelope = {CAKE__VERB_PREPARE, .peer = probe->decider, .id = 1,
+                                       .patience_ms = CAKE__LOCK_PATIENCE_MS};
+    assert_int_equal(cake__shard_send(probe->shard, &envelope, &item, keep_refusal, NULL, probe), 0);
+}
+
+static void the_listing_names_the_transactions_that_wait_for_a_lost_shard(void **state)
+{
+    disaster_t disaster;
+    open_disaster(&disaster);
+    const uint16_t number = disaster.owners[0], decider = find_neighbor(&disaster, number, 0);
+    lose_nodes(&disaster, disaster.holders[decider], false);
+    probe_t probe = {cake__shards_find(consistent_on(&disaster, first_of(disaster.live)), number), decider};
+    run_on(&disaster, first_of(disaster.live), prepare_transaction, &probe);
+    recover(&disaster, false, CAKE_ECONFLICT, "could be undone elsewhere: 1. They lock keys such as \"key:0\" in db0.");
+    recover(&disaster, true, 0, "has lost these keys");
+    assert_keys(&disaster, disaster.live);
+    test_close(&disaster.site.test);
 }
 
 int main(void)
@@ -502,6 +630,9 @@ int main(void)
         cmocka_unit_test(an_abandoned_shard_keeps_its_keys_until_a_recovery_returns_them),
         cmocka_unit_test(a_second_owner_keeps_its_keys_until_a_recovery_returns_them),
         cmocka_unit_test(a_source_keeps_the_keys_that_its_target_has_lost),
+        cmocka_unit_test(shards_of_an_earlier_seed_keep_their_keys_until_a_recovery_returns_them),
+        cmocka_unit_test(a_rescued_source_serves_no_bucket_that_has_moved_on),
+        cmocka_unit_test(the_listing_names_the_transactions_that_wait_for_a_lost_shard),
     };
     cmocka_set_test_filter(getenv("CAKE_TEST_ONLY"));
     return cmocka_run_group_tests(tests, NULL, NULL);

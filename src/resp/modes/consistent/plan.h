@@ -10,6 +10,8 @@
 #include "resp/modes/consistent/bucket_map.h"
 
 #define CAKE__SHARDS_MAX (CAKE__BUCKETS + 1)
+/* A *stray* is a shard whose name has another seed than the plan (disputes.c). A node adds this value to its number. */
+#define CAKE__STRAY 0x8000u
 
 /* An obstacle is the reason why the latest move of a shard has failed. */
 typedef enum cake__move_obstacle {
@@ -39,6 +41,7 @@ typedef struct cake__shard_report {
     uint64_t lost_buckets; /* The planner has found that the shard lacks this many of its buckets. */
     uint64_t loss_ms;      /* The shard has last opened lost buckets at this Unix time, unless it is 0. */
     uint64_t loss_buckets;
+    uint64_t is_unsettled;
     uint64_t is_sealed; /* The shard waits for the target of a move to decide. */
 } cake__shard_report_t;
 
@@ -90,7 +93,8 @@ void cake__plan_add_loss(cake__shard_plan_t *plan, cake__shard_loss_t loss);
 
 static inline bool cake__plan_has_deleted(const cake__shard_plan_t *plan, uint16_t number)
 {
-    return number != CAKE__HOME && number <= plan->last_number && cake__plan_find(plan, number) == NULL;
+    return number >= CAKE__STRAY ||
+           (number != CAKE__HOME && number <= plan->last_number && cake__plan_find(plan, number) == NULL);
 }
 
 /* The encoding of a plan omits the reports. Empty bytes are the empty plan. */

@@ -32,14 +32,14 @@ static bool may_learn(const cake__shard_t *shard, unsigned db, unsigned bucket)
     const uint16_t owner = cake__bucket_owner(&sharding->maps, db, bucket);
     const cake__shard_t *successor = cake__shards_find(shard->consistent, owner);
     if (cake__bucket_epoch(&sharding->maps, db, bucket) <= cake__bucket_epoch(&shard->holdings.claims, db, bucket) ||
-        cake__plan_find(&sharding->plan, owner) == NULL)
+        successor == NULL || cake__shard_is_outside(successor))
         return false;
     if (owner == shard->number)
         return true;
     /* The home group keeps the whole map, so that a new node finds every owner. A shard needs only its own buckets. */
     if (!cake__shard_claims(shard, db, bucket))
         return shard->number == CAKE__HOME;
-    return successor != NULL && cake__shard_claims(successor, db, bucket);
+    return cake__shard_claims(successor, db, bucket);
 }
 
 static void on_reconciled(int err, const cake__shard_verdict_t *verdict, void *arg)
@@ -52,10 +52,9 @@ static void on_reconciled(int err, const cake__shard_verdict_t *verdict, void *a
                   shard->number);
 }
 
-void cake__shard_reconcile(cake__shard_t *shard, unsigned flags)
+void cake__shard_encode_news(const cake__shard_t *shard, cake__buf_t *out)
 {
     const cake__bucket_maps_t *known = &shard->consistent->sharding.maps;
-    cake__buf_t encoded = {.alloc = known->alloc};
     for (unsigned db = 0; db < CAKE_REDIS_DBS_MAX; db++) {
         cake__bucket_map_t news = {{0}};
         bool has_news = false;
@@ -67,8 +66,14 @@ void cake__shard_reconcile(cake__shard_t *shard, unsigned flags)
             has_news = true;
         }
         if (has_news)
-            cake__bucket_map_encode(&news, db, &encoded);
+            cake__bucket_map_encode(&news, db, out);
     }
+}
+
+void cake__shard_reconcile(cake__shard_t *shard, unsigned flags)
+{
+    cake__buf_t encoded = {.alloc = shard->consistent->alloc};
+    cake__shard_encode_news(shard, &encoded);
     if (encoded.len > 0 && encoded.err == 0)
         (void)cake__shard_call(shard,
                                &(cake__envelope_t){CAKE__VERB_RECONCILE, flags, .data = cake__buf_slice(&encoded)},
@@ -96,7 +101,7 @@ static void on_survey(int err, const cake__shard_verdict_t *verdict, void *arg)
     cake__shards_learn_maps(consistent, maps);
     if (consistent->sharding.planner.since_ns == 0)
         return;
-    if (has_claims && consistent->sharding.owners->unsettled_ms == 0)
+    if (has_claims && !shard->report.is_unsettled)
         cake__shard_reconcile(shard, CAKE__KEEPS_LOSSES);
     cake__shard_t *target = cake__shards_find(consistent, (uint16_t)shard->report.move_target);
     if (target != NULL && was_moving && shard->report.moving_buckets == 0 && shard->report.obstacle != 0)
@@ -158,7 +163,7 @@ static void follow_reports(const cake__consistent_t *consistent, cake__shard_pla
     {
         const cake__shard_report_t *report = &shard->report;
         cake__planned_shard_t *listed = cake__plan_find(plan, shard->number);
-        if (shard->holdings.replica_ns != 0)
+        if (shard->holdings.replica_ns != 0 && shard->number < CAKE__STRAY)
             plan->last_number = (uint16_t)cake__max_u64(plan->last_number, shard->number);
         if (listed == NULL || !has_reported(shard))
             continue;
@@ -178,7 +183,7 @@ static void give_shard(cake__consistent_t *consistent, cake__shard_plan_t *plan,
         if (plan->shards[i].is_leaving && cake__shards_own_buckets(consistent, plan->shards[i].number))
             shard = &plan->shards[i];
     }
-    if (shard == NULL && plan->last_number < UINT16_MAX)
+    if (shard == NULL && plan->last_number < CAKE__STRAY - 1)
         shard = cake__plan_add(plan, (uint16_t)(plan->last_number + 1));
     if (shard != NULL)
         *shard = (cake__planned_shard_t){.number = shard->number, .member_count = 1, .members = {node_id}};
@@ -399,8 +404,8 @@ static void order_moves(cake__consistent_t *consistent)
     cake__planned_move_t move;
     for (size_t i = 0; i < plan->count; i++) {
         const cake__shard_t *shard = cake__shards_find(consistent, plan->shards[i].number);
-        const bool is_free =
-            has_reported(shard) && shard->report.moving_buckets == 0 && shard->report.lost_buckets == 0;
+        const bool is_free = has_reported(shard) && shard->report.moving_buckets == 0 &&
+                             shard->report.lost_buckets == 0 && !shard->report.is_unsettled;
         if (is_free && cake__count_disputed(shard, &shard->holdings.claims) > 0)
             return; /* A move would raise the epoch of one owner, and the other owner would then delete its keys. */
         senders[i] = is_free && !shard->is_surveying;
@@ -435,15 +440,14 @@ void cake__planner_tick(cake__consistent_t *consistent)
     cake__sharding_t *sharding = &consistent->sharding;
     cake__planner_t *planner = &sharding->planner;
     const unsigned replicas = cake__groups_wanted_replicas(consistent->groups);
-    if (cake__executor_leader(&consistent->home.executor) != consistent->store->node->id) {
-        planner->since_ns = sharding->owners->unsettled_ms = 0;
+    if (cake__executor_leader(&consistent->home.executor) != consistent->store->node->id ||
+        consistent->home.holdings.unsettled_ms != 0) {
+        planner->since_ns = 0;
         return;
     }
     if (planner->since_ns == 0)
         planner->since_ns = cake__now_ns(consistent->store->env);
-    if (cake__settlement_tick(consistent)) /* The next plan has to come from the settled home group. */
-        planner->since_ns = cake__now_ns(consistent->store->env);
-    if (sharding->polled_ns < planner->since_ns || sharding->owners->unsettled_ms != 0 || replicas == 0)
+    if (sharding->polled_ns < planner->since_ns || replicas == 0)
         return;
     if (sharding->plan.count > 1 && sharding->owners->roll.started_ns < planner->since_ns)
         cake__owners_call_roll(consistent, false);

@@ -1,9 +1,10 @@
-/* settlement.c lets the leader of an unsettled home group find out which shards exist, and which buckets they own. */
+/* settlement.c lets the leader of an unsettled group find out which shards exist, and which buckets they own. */
 #include "resp/modes/consistent/owners.h"
 #include "resp/modes/consistent/runner.h"
 #include "store/frontend.h"
 
-#define ROLL_MS 1000u /* A roll call is repeated after this time, because nodes and replicas may have died. */
+#define MAJORITY_MS 3000u
+#define ROLL_MS     300u /* A roll call is repeated after this time, because nodes and replicas may have died. */
 
 static unsigned count_home_buckets(const cake__sharding_t *sharding, uint32_t dbs)
 {
@@ -15,22 +16,26 @@ static unsigned count_home_buckets(const cake__sharding_t *sharding, uint32_t db
     return count;
 }
 
-/* A bucket may have left the home group after the nodes last stored their records. Only its new owner knows that, so
- * the home group keeps a bucket of a sharded database only after all surviving shards have reported their claims. */
-static bool has_all_claims(cake__consistent_t *consistent)
+/* A bucket may have moved after the nodes last stored their records, and only its new owner knows that. The group
+ * therefore waits for the claims of all surviving shards. A rescued shard does not wait long for a shard without a
+ * majority, which serves nobody. The home group does not wait if it keeps no bucket of a sharded database. */
+static bool has_all_claims(const cake__shard_t *unsettled, uint64_t now_ns)
 {
-    const cake__sharding_t *sharding = &consistent->sharding;
+    const cake__sharding_t *sharding = &unsettled->consistent->sharding;
     const uint32_t dbs = sharding->asked_dbs | sharding->plan.sharded_dbs | sharding->scattered_dbs;
+    const uint64_t noticed_ns = unsettled->holdings.noticed_ns;
+    const bool is_patient = unsettled->number == CAKE__HOME || now_ns < noticed_ns + MAJORITY_MS * CAKE_NS_PER_MS;
     bool has_all = true;
     CAKE__SHARDS_FOR_EACH(shard, sharding)
     {
-        if (shard->number == CAKE__HOME || !cake__shard_has_replica(shard) || cake__shard_is_outside(shard) ||
-            shard->holdings.claimed_ns >= sharding->owners->noticed_ns)
+        const bool has_leader = shard->holdings.leader_ns >= sharding->owners->roll.started_ns;
+        if (!cake__shard_has_replica(shard) || cake__shard_is_outside(shard) ||
+            shard->holdings.claimed_ns >= noticed_ns)
             continue;
-        has_all = false;
+        has_all &= !has_leader && !is_patient;
         cake__shard_survey(shard, NULL);
     }
-    return has_all || (dbs != 0 && count_home_buckets(sharding, dbs) == 0);
+    return has_all || (unsettled->number == CAKE__HOME && dbs != 0 && count_home_buckets(sharding, dbs) == 0);
 }
 
 /* Adds the surviving shards and the owners of buckets to a copy of the newest plan. Returns false without memory. */
@@ -55,33 +60,47 @@ static bool complete_plan(const cake__consistent_t *consistent, const cake__ledg
 
 static void on_settled(int err, const cake__shard_verdict_t *verdict, void *arg)
 {
-    cake__consistent_t *consistent = arg;
-    consistent->sharding.owners->is_settling = false;
+    cake__shard_t *shard = arg;
+    shard->holdings.is_settling = false;
     if (err != 0 || !verdict->is_true)
         return;
-    if (consistent->sharding.seed != 0)
-        cake__log(consistent->store->node->log, CAKE_LOG_INFO,
-                  "the home group has learned the shards and their buckets from the live nodes");
-    cake__shards_refresh(consistent);
+    if (shard->consistent->sharding.seed != 0)
+        cake__log(shard->consistent->store->node->log, CAKE_LOG_INFO,
+                  "shard %u has compared its buckets with those of the live nodes, and serves again", shard->number);
+    if (shard->number == CAKE__HOME)
+        cake__shards_refresh(shard->consistent);
 }
 
-static void send_settlement(cake__consistent_t *consistent, const cake__ledger_t *ledger)
+/* A new home group owns every bucket that its maps omit, so it gets the maps of lost shards too. */
+static void encode_for_home(const cake__consistent_t *consistent, const cake__ledger_t *ledger, cake__buf_t *out)
 {
     const cake__sharding_t *sharding = &consistent->sharding;
     cake__shard_plan_t plan = {.alloc = consistent->alloc};
-    cake__buf_t encoded = {.alloc = plan.alloc}, data = encoded;
+    cake__buf_t encoded = {.alloc = plan.alloc};
     cake__plan_encode(&sharding->plan, &encoded);
     const bool has_plan = encoded.err == 0 && cake__plan_decode(cake__buf_slice(&encoded), &plan) == 0 &&
                           (sharding->seed == 0 || complete_plan(consistent, ledger, &plan));
     cake__buf_clear(&encoded);
     cake__plan_encode(&plan, &encoded);
-    cake__put_string(&data, cake__buf_slice(&encoded));
-    cake__bucket_maps_encode(&sharding->maps, &data);
-    const cake__envelope_t envelope = {CAKE__VERB_SETTLE, .id = ledger->unsettled_ms, .data = cake__buf_slice(&data)};
-    sharding->owners->is_settling = has_plan && encoded.err == 0 && data.err == 0 &&
-                                    cake__shard_call(&consistent->home, &envelope, on_settled, consistent) == 0;
+    cake__put_string(out, cake__buf_slice(&encoded));
+    cake__bucket_maps_encode(&sharding->maps, out);
+    if (!has_plan || encoded.err != 0)
+        out->err = CAKE_ENOMEM;
     cake__plan_free(&plan);
     cake__buf_free(&encoded);
+}
+
+static void send_settlement(cake__shard_t *shard, const cake__ledger_t *ledger)
+{
+    cake__buf_t data = {.alloc = shard->consistent->alloc};
+    if (shard->number == CAKE__HOME)
+        encode_for_home(shard->consistent, ledger, &data);
+    else
+        cake__put_string(&data, cake__slice(NULL, 0));
+    if (shard->number != CAKE__HOME && !cake__shard_is_outside(shard))
+        cake__shard_encode_news(shard, &data);
+    const cake__envelope_t envelope = {CAKE__VERB_SETTLE, .id = ledger->unsettled_ms, .data = cake__buf_slice(&data)};
+    shard->holdings.is_settling = data.err == 0 && cake__shard_call(shard, &envelope, on_settled, shard) == 0;
     cake__buf_free(&data);
 }
 
@@ -96,25 +115,26 @@ static bool learn_from_home(cake__consistent_t *consistent, const cake__dataset_
     return has_learned;
 }
 
-bool cake__settlement_tick(cake__consistent_t *consistent)
+void cake__settlement_tick(cake__shard_t *shard)
 {
-    cake__owners_t *owners = consistent->sharding.owners;
-    const cake__owners_roll_t *roll = &owners->roll;
-    const cake__ledger_t *ledger = cake__shard_ledger(&consistent->home);
+    cake__consistent_t *consistent = shard->consistent;
+    cake__holdings_t *holdings = &shard->holdings;
+    const cake__owners_roll_t *roll = &consistent->sharding.owners->roll;
+    const cake__ledger_t *ledger = cake__shard_ledger(shard);
     const uint64_t now_ns = cake__now_ns(consistent->store->env);
-    if (ledger == NULL || owners->is_settling)
-        return owners->unsettled_ms != 0;
-    if (owners->unsettled_ms != ledger->unsettled_ms)
-        owners->noticed_ns = now_ns;
-    owners->unsettled_ms = ledger->unsettled_ms;
-    if (owners->unsettled_ms == 0)
-        return false;
-    if (roll->fanout != NULL || !learn_from_home(consistent, ledger->dataset))
-        return true;
-    const bool is_complete = roll->started_ns >= owners->noticed_ns && roll->silent == 0;
-    if (is_complete && has_all_claims(consistent))
-        send_settlement(consistent, ledger);
-    else if (!is_complete || now_ns >= roll->ended_ns + ROLL_MS * CAKE_NS_PER_MS)
+    if (cake__executor_leader(&shard->executor) != consistent->store->node->id)
+        holdings->unsettled_ms = 0;
+    if (ledger == NULL || holdings->is_settling)
+        return;
+    if (holdings->unsettled_ms != ledger->unsettled_ms)
+        holdings->noticed_ns = now_ns;
+    holdings->unsettled_ms = ledger->unsettled_ms;
+    if (holdings->unsettled_ms == 0 || roll->fanout != NULL ||
+        (shard->number == CAKE__HOME && !learn_from_home(consistent, ledger->dataset)))
+        return;
+    const bool is_current = roll->started_ns >= holdings->noticed_ns;
+    if (is_current && roll->silent == 0 && has_all_claims(shard, now_ns))
+        send_settlement(shard, ledger);
+    else if (!is_current || now_ns >= roll->ended_ns + ROLL_MS * CAKE_NS_PER_MS)
         cake__owners_call_roll(consistent, false);
-    return true;
 }

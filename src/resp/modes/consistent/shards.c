@@ -44,15 +44,15 @@ cake__shard_t *cake__shards_find(const cake__consistent_t *consistent, uint16_t 
     return cake__map_get_u64(&consistent->sharding.by_number, number);
 }
 
-cake__shard_t *cake__shards_open(cake__consistent_t *consistent, uint16_t number)
+static cake__shard_t *open_shard(cake__consistent_t *consistent, uint64_t seed, uint16_t number)
 {
     cake__sharding_t *sharding = &consistent->sharding;
     cake__shard_t *shard = cake__shards_find(consistent, number);
     char name[CAKE_GROUP_NAME_MAX + 1];
-    if (shard != NULL || sharding->seed == 0 || sharding->is_stopped ||
+    if (shard != NULL || seed == 0 || sharding->is_stopped ||
         (shard = cake__malloc(consistent->alloc, sizeof *shard)) == NULL)
         return shard;
-    cake__shard_name_format(sharding->seed, number, name);
+    cake__shard_name_format(seed, number % CAKE__STRAY, name);
     if (init_shard(shard, consistent, number) != 0 || cake__map_put_u64(&sharding->by_number, number, shard) != 0 ||
         cake__executor_attach(&shard->executor, consistent->groups, name, NULL, NULL) != 0) {
         (void)cake__map_remove_u64(&sharding->by_number, number);
@@ -60,6 +60,7 @@ cake__shard_t *cake__shards_open(cake__consistent_t *consistent, uint16_t number
         cake__free(consistent->alloc, shard);
         return NULL;
     }
+    shard->runner->ledger.number = cake__shard_own_number(shard);
     shard->attached_ns = now_ns_of(consistent);
     shard->runner->is_durable = cake__executor_is_durable(&shard->executor);
     shard->runner->loop_budget = consistent->home.runner->loop_budget;
@@ -67,6 +68,17 @@ cake__shard_t *cake__shards_open(cake__consistent_t *consistent, uint16_t number
     shard->executor.execute = consistent->home.executor.execute;
     cake__list_push_back(&sharding->shards, &shard->link);
     return shard;
+}
+
+cake__shard_t *cake__shards_open(cake__consistent_t *consistent, uint16_t number)
+{
+    return open_shard(consistent, number < CAKE__STRAY ? consistent->sharding.seed : 0, number);
+}
+
+cake__shard_t *cake__shards_open_stray(cake__consistent_t *consistent, uint64_t seed, uint16_t number)
+{
+    CAKE_ASSERT(seed != consistent->sharding.seed);
+    return open_shard(consistent, seed, (uint16_t)(number | CAKE__STRAY));
 }
 
 void cake__shards_open_known(cake__consistent_t *consistent)
@@ -215,7 +227,7 @@ static void on_verdict(int err, cake_slice_t bytes, void *arg)
         err = CAKE_EUNCERTAIN;
     if (err == 0)
         call.shard->fence = verdict.fence;
-    if (err == 0 && verdict.refusal == CAKE__REFUSED_MOVED)
+    if (err == 0 && verdict.refusal == CAKE__REFUSED_MOVED && call.shard->number < CAKE__STRAY)
         cake__shards_learn_maps(consistent, verdict.data);
     if (err == 0 && call.shard->number == CAKE__HOME) {
         consistent->sharding.home_dbs = verdict.sharded_dbs;
@@ -270,6 +282,8 @@ static void open_local_shard(void *arg, const char *name)
         consistent->sharding.seed = seed;
     if (consistent->sharding.seed == seed)
         (void)cake__shards_open(consistent, number);
+    else if (cake__owners_accept_stray(consistent, number))
+        (void)cake__shards_open_stray(consistent, seed, number);
 }
 
 static bool has_local_shard(const cake__sharding_t *sharding)
@@ -431,7 +445,8 @@ void cake__shards_tick(cake__consistent_t *consistent)
     }
     consistent->home.executor.needs_shards = may_have_shards(consistent);
     const cake__ledger_t *ledger = cake__shard_ledger(&consistent->home);
-    const bool is_unsettled = ledger != NULL && ledger->unsettled_ms != 0;
+    const bool is_unsettled =
+        (ledger != NULL && ledger->unsettled_ms != 0) || consistent->home.holdings.unsettled_ms != 0;
     cake__owners_tick(consistent);
     if (!consistent->home.executor.needs_shards && sharding->asked_dbs == 0 &&
         !is_unsettled) {                                  /* Other clusters send no polls. */
@@ -441,6 +456,8 @@ void cake__shards_tick(cake__consistent_t *consistent)
     }
     if (now_ns_of(consistent) >= sharding->poll_ns)
         cake__shards_refresh(consistent);
+    CAKE__SHARDS_FOR_EACH(shard, sharding)
+    cake__settlement_tick(shard);
     cake__planner_tick(consistent);
     CAKE_LIST_FOR_EACH_SAFE(link, &sharding->shards)
     {

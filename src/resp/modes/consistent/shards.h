@@ -64,6 +64,9 @@ typedef struct cake__holdings {
     uint32_t lost_buckets;      /* That survey has shown that the shard lacks this many of its buckets. */
     uint64_t replica_ns;        /* The roll call that began at this time has found a replica. */
     uint64_t leader_ns;         /* The roll call that began at this time has found a replica that knows a leader. */
+    uint64_t unsettled_ms;      /* This node leads the shard, which has this mark (ledger.h), unless it is 0. */
+    uint64_t noticed_ns;        /* The node has noticed that mark at this time. */
+    bool is_settling;           /* CAKE__VERB_SETTLE is in flight. */
     uint64_t listed_ns;         /* A recovery has last reported the lost buckets at this time. */
     cake__buf_t transactions;   /* The shard has last responded to CAKE__VERB_LIST_TRANSACTIONS with this data. */
 } cake__holdings_t;
@@ -187,6 +190,8 @@ cake__shard_t *cake__shards_find(const struct cake__consistent *consistent, uint
 cake__shard_t *cake__shards_open(struct cake__consistent *consistent, uint16_t number);
 /* Fetches the plan as soon as possible. */
 void cake__shards_refresh(struct cake__consistent *consistent);
+/* Works like cake__shards_open for a stray (plan.h) with this seed and this number in its name. */
+cake__shard_t *cake__shards_open_stray(struct cake__consistent *consistent, uint64_t seed, uint16_t number);
 /* Works like cake__shards_open for all shards that the plan or the maps name. */
 void cake__shards_open_known(struct cake__consistent *consistent);
 void cake__shards_learn_maps(struct cake__consistent *consistent, cake_slice_t maps);
@@ -215,7 +220,9 @@ extern const cake__shard_locker_t cake__shard_locker;
 void cake__planner_tick(struct cake__consistent *consistent);
 /* Adds the owners of buckets to a plan that lists the home group. Returns false if there is no memory or no room. */
 bool cake__planner_adopt_owners(const struct cake__consistent *consistent, cake__shard_plan_t *plan);
-/* Sends a shard the entries of this node's maps that it lacks. flags are those of the envelope. */
+/* Appends the entries of this node's maps that a shard has lacked in its latest survey, and may learn. */
+void cake__shard_encode_news(const cake__shard_t *shard, cake__buf_t *out);
+/* Sends a shard those entries. flags are those of the envelope. */
 void cake__shard_reconcile(cake__shard_t *shard, unsigned flags);
 /* Asks a shard for its report and its maps. A move, which may be NULL, is an order for that shard. */
 void cake__shard_survey(cake__shard_t *shard, const cake__planned_move_t *move);

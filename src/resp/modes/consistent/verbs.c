@@ -46,11 +46,11 @@ bool cake__passage_begin(cake__runner_t *runner, cake_slice_t bytes, cake__item_
            (servers[passage->envelope.verb] != NULL || cake__item_decode(passage->envelope.item, item));
 }
 
-/* These verbs would publish or change the plan or the ownership of a home group that may know neither. */
+/* These verbs would publish or change the plan or the ownership of a group whose own version may be outdated. */
 static bool needs_settlement(cake__shard_verb_t verb)
 {
     return (verb >= CAKE__VERB_OPEN && verb <= CAKE__VERB_TAKE) ||
-           (verb >= CAKE__VERB_SURVEY && verb <= CAKE__VERB_PAUSE);
+           (verb >= CAKE__VERB_RECONCILE && verb <= CAKE__VERB_PAUSE);
 }
 
 bool cake__passage_serve(cake__runner_t *runner)
