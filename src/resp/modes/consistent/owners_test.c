@@ -436,12 +436,14 @@ static order_t omit_from_plan(disaster_t *disaster, uint16_t number)
     return order;
 }
 
-/* The orders leave the state that a recovery of version 0.4.0 could leave. The heir has the buckets without keys. */
+/* The orders leave the state that a recovery of version 0.4.0 could leave. The heir has the buckets without keys.
+ * A drain makes the planner want to move those buckets to further shards. */
 static void resolve_second_owner(bool is_abandoned)
 {
     disaster_t disaster;
     open_disaster(&disaster);
     const uint16_t number = disaster.owners[0], heir = number % NODES + 1;
+    const int leader = cake__plan_find(&consistent_on(&disaster, 1)->sharding.plan, number)->members[0];
     int expiring = 1;
     while (disaster.owners[expiring] != number)
         expiring++;
@@ -451,6 +453,7 @@ static void resolve_second_owner(bool is_abandoned)
         hand_out(&disaster, number, heir, CAKE__HOME, 1), hand_out(&disaster, number, heir, heir, 1)};
     for (size_t i = 0; i < CAKE_COUNT_OF(orders); i++)
         give_order(&disaster, orders[i]);
+    assert_int_equal(cake_groups_drain(disaster.site.test.nodes[leader].groups, !is_abandoned), 0);
     wait_ms(&disaster.site.test, 30000);
     lose_nodes(&disaster, 0, true);
     for (int id = 1; id <= NODES; id++)
@@ -465,8 +468,8 @@ static void resolve_second_owner(bool is_abandoned)
     assert_keys(&disaster, disaster.live);
     assert_string_equal(run_on_key(&disaster, 3, "PEXPIRETIME", expiring, "").pipeline.reply, ":9999999999999\r\n");
     assert_int_equal(count_findings(&disaster, "database_shard_disputed"), 0);
-    assert_int_equal(cake__shards_find(consistent_on(&disaster, first_of(disaster.holders[number])), number) == NULL,
-                     is_abandoned);
+    if (is_abandoned)
+        assert_null(cake__shards_find(consistent_on(&disaster, leader), number));
     recover(&disaster, false, 0, "needs no recovery");
     test_close(&disaster.site.test);
 }
