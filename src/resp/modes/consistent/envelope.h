@@ -55,6 +55,7 @@ typedef enum cake__envelope_flag {
     CAKE__ZERO_VETOES = 1 << 1,  /* The reply 0 aborts the transaction, as an error does. */
     CAKE__ERROR_VETOES = 1 << 2, /* An error of the first command within MULTI aborts the transaction. */
     CAKE__KEEPS_LOSSES = 1 << 3, /* RECONCILE opens no lost buckets. Version 0.4.0 ignores this flag. */
+    CAKE__ONLY_ADDS = 1 << 4,    /* PUT_CATALOG adds the missing records, and changes no others. */
 } cake__envelope_flag_t;
 
 /* The halves of RENAME, MOVE and COPY have one of these values as their position. It replaces the keyspace events of

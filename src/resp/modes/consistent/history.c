@@ -12,6 +12,12 @@
 #define HISTORY_RECORD "history"
 #define JUMP_MIN       (UINT64_C(1) << 32) /* The version jumps at least this far, even if the clock is behind. */
 
+void cake__history_jump(cake__runner_t *runner)
+{
+    runner->first_version = cake__max_u64(runner->direct.dataset->version + JUMP_MIN,
+                                          cake__min_u64(runner->wall_ms * 1000, CAKE__VERSION_MAX / 2));
+}
+
 /* A new shard owns nothing anyway. Only a node that expects shards asks for the plan. */
 static bool needs_settlement(const cake__runner_t *runner)
 {
@@ -52,8 +58,7 @@ bool cake__history_enter(cake__runner_t *runner, uint64_t history)
         runner->first_version = record->version;
         return true;
     }
-    runner->first_version =
-        cake__max_u64(dataset->version + JUMP_MIN, cake__min_u64(runner->wall_ms * 1000, CAKE__VERSION_MAX / 2));
+    cake__history_jump(runner);
     cake__runner_begin_upkeep(runner);
     cake__raw_put(&runner->context.txn, name, value);
     return needs_settlement(runner) ? end_unit_unsettled(runner) : cake__runner_end_unit(runner) == 0;

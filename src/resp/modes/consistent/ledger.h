@@ -289,6 +289,9 @@ bool cake__serve_pause(struct cake__runner *runner);
 bool cake__serve_settle(struct cake__runner *runner);
 bool cake__serve_list_transactions(struct cake__runner *runner);
 
+/* history.c. Makes the next unit jump to a version that no earlier group with this name has had. */
+void cake__history_jump(struct cake__runner *runner);
+
 /* catalog.c */
 uint64_t cake__catalog_digest(const cake__dataset_t *dataset);
 bool cake__serve_get_catalog(struct cake__runner *runner);

@@ -226,6 +226,8 @@ bool cake__serve_settle(cake__runner_t *runner)
         cake__bucket_maps_merge(&others, cake__slice(reader.at, cake__reader_left(&reader))) != 0) {
         (void)cake__refuse(runner, CAKE__REFUSED_FAILED);
     } else {
+        if (ledger->is_new && plan.count > 0) /* The shards ignore a catalog with a lower version than their own. */
+            cake__history_jump(runner);
         cake__runner_begin_upkeep(runner);
         cake__raw_delete(&runner->context.txn, cake__slice_str(CAKE__UNSETTLED_RECORD));
         if (plan.count > 0 && ledger->number == CAKE__HOME)

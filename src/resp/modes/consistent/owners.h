@@ -48,7 +48,8 @@ typedef struct cake__owners {
     uint64_t sized_ns; /* The sizes in the stored record are from this time. */
     cake__owners_roll_t roll;
 
-    uint64_t refused_ns; /* The home group has refused this node's polls as unsettled since this time, or is 0. */
+    uint64_t inherited_ms; /* The new home group with this mark (ledger.h) has got the catalog of a shard. */
+    uint64_t refused_ns;   /* The home group has refused this node's polls as unsettled since this time, or is 0. */
 
     uint64_t surveyed_ns; /* A recovery has surveyed the shards after the roll call that began at this time. */
     size_t listing_count; /* This many shards have yet to list their transactions. */

@@ -13,6 +13,9 @@
 #define COUNTERS 48
 #define DEATH_MS 20000u /* Gossip has declared a crashed node dead after this time. */
 
+#define FIRST_SCRIPT  "930269f31393d0be681588b6ab08dccee7d6bb67" /* This is the hash of "return(1)". */
+#define SECOND_SCRIPT "572625a1039fb30b308c236ab7091a2bd7724d22"
+
 typedef struct {
     site_t site;
     unsigned live;               /* Bit N is set while node N runs. */
@@ -86,6 +89,14 @@ static routed_t run_on_key(disaster_t *disaster, int id, const char *command, in
     while (!routed.pipeline.is_done)
         wait_ms(&disaster->site.test, 1);
     return routed;
+}
+
+static void assert_contains_on(disaster_t *disaster, const char *command, const char *part)
+{
+    client_t client;
+    client_open(&client, &disaster->site.test.voting.cluster, first_of(disaster->live));
+    assert_contains(&client, command, part);
+    client_close(&client);
 }
 
 static unsigned bucket_of_key(int key)
@@ -253,11 +264,18 @@ static void lose_home_group(bool restarts)
 {
     disaster_t disaster;
     open_disaster(&disaster);
+    assert_contains_on(&disaster, "SCRIPT LOAD return(1)", FIRST_SCRIPT);
     lose_nodes(&disaster, disaster.holders[CAKE__HOME], restarts);
     count_during_recovery(&disaster, disaster.live);
     wait_ms(&disaster.site.test, 10000);
     assert_keys(&disaster, disaster.live);
     assert_int_equal(count_findings(&disaster, "database_shard_disputed"), 0);
+    assert_contains_on(&disaster, "SCRIPT LOAD return(2)", SECOND_SCRIPT);
+    assert_contains_on(&disaster, "EVALSHA " FIRST_SCRIPT " 1 key:0", ":1");
+    assert_contains_on(&disaster, "EVALSHA " SECOND_SCRIPT " 1 key:0", ":2");
+    wait_ms(&disaster.site.test, 60000); /* The shards of the removed nodes give their buckets away. */
+    assert_int_equal(consistent_on(&disaster, first_of(disaster.live))->sharding.plan.count,
+                     1 + __builtin_popcount(disaster.live));
     recover(&disaster, false, 0, "needs no recovery");
     test_close(&disaster.site.test);
 }
@@ -370,10 +388,7 @@ static void a_lost_shard_stays_closed_until_the_confirmation(void **state)
         assert_int_equal(routed.failed_shard, number);
         assert_in_range(now_ms(&disaster.site.test.voting) - start_ms, 0, 1000);
     }
-    client_t client;
-    client_open(&client, &disaster.site.test.voting.cluster, 1);
-    assert_contains(&client, "GET key:0", "is lost, because no replica has its keys; the command has not run");
-    client_close(&client);
+    assert_contains_on(&disaster, "GET key:0", "is lost, because no replica has its keys; the command has not run");
     assert_int_equal(count_findings(&disaster, "database_shard_lost"), NODES);
     recover(&disaster, false, CAKE_ECONFLICT, "These keys would be gone: database 0, slots ");
     assert_int_equal(run_on_key(&disaster, 1, "GET", 0, "").pipeline.err, CAKE_ENOTENOUGHNODES);
@@ -437,13 +452,14 @@ static order_t omit_from_plan(disaster_t *disaster, uint16_t number)
 }
 
 /* The orders leave the state that a recovery of version 0.4.0 could leave. The heir has the buckets without keys.
- * A drain makes the planner want to move those buckets to further shards. */
+ * Two drains make the planner want to move those buckets to further shards. */
 static void resolve_second_owner(bool is_abandoned)
 {
     disaster_t disaster;
     open_disaster(&disaster);
     const uint16_t number = disaster.owners[0], heir = number % NODES + 1;
     const int leader = cake__plan_find(&consistent_on(&disaster, 1)->sharding.plan, number)->members[0];
+    const int heir_leader = cake__plan_find(&consistent_on(&disaster, 1)->sharding.plan, heir)->members[0];
     int expiring = 1;
     while (disaster.owners[expiring] != number)
         expiring++;
@@ -454,6 +470,7 @@ static void resolve_second_owner(bool is_abandoned)
     for (size_t i = 0; i < CAKE_COUNT_OF(orders); i++)
         give_order(&disaster, orders[i]);
     assert_int_equal(cake_groups_drain(disaster.site.test.nodes[leader].groups, !is_abandoned), 0);
+    assert_int_equal(cake_groups_drain(disaster.site.test.nodes[heir_leader].groups, !is_abandoned), 0);
     wait_ms(&disaster.site.test, 30000);
     lose_nodes(&disaster, 0, true);
     for (int id = 1; id <= NODES; id++)

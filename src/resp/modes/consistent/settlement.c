@@ -3,6 +3,7 @@
 #include "resp/modes/consistent/runner.h"
 #include "store/frontend.h"
 
+#define CATALOG_MS  10000u /* A new home group waits this long for any surviving shard to respond. */
 #define MAJORITY_MS 3000u
 #define ROLL_MS     300u /* A roll call is repeated after this time, because nodes and replicas may have died. */
 
@@ -104,6 +105,53 @@ static void send_settlement(cake__shard_t *shard, const cake__ledger_t *ledger)
     cake__buf_free(&data);
 }
 
+/* ---- The catalog ------------------------------------------------------------------------------------------------- */
+
+static void on_catalog_stored(int err, const cake__shard_verdict_t *verdict, void *arg)
+{
+    cake__consistent_t *consistent = arg;
+    consistent->home.holdings.is_settling = false;
+    if (err == 0 && verdict->refusal == CAKE__ACCEPTED)
+        consistent->sharding.owners->inherited_ms = consistent->home.holdings.unsettled_ms;
+}
+
+static void on_catalog(int err, const cake__shard_verdict_t *verdict, void *arg)
+{
+    cake__consistent_t *consistent = arg;
+    consistent->home.holdings.is_settling = false;
+    if (err != 0 || verdict->refusal != CAKE__ACCEPTED)
+        return;
+    const cake__envelope_t envelope = {CAKE__VERB_PUT_CATALOG, CAKE__ONLY_ADDS, .data = verdict->data};
+    consistent->home.holdings.is_settling =
+        cake__shard_call(&consistent->home, &envelope, on_catalog_stored, consistent) == 0;
+}
+
+/* The shards have copies of the scripts, functions and settings, which the planner would replace with the empty catalog
+ * of a new home group. Returns whether the home group has inherited those copies, or no shard has survived. */
+static bool inherit_catalog(cake__consistent_t *consistent)
+{
+    cake__holdings_t *home = &consistent->home.holdings;
+    bool has_survivor = false;
+    if (consistent->sharding.owners->inherited_ms == home->unsettled_ms)
+        return true;
+    CAKE__SHARDS_FOR_EACH(shard, &consistent->sharding)
+    {
+        if (shard->number == CAKE__HOME || !cake__shard_has_replica(shard) ||
+            !cake__shards_own_buckets(consistent, shard->number))
+            continue;
+        has_survivor = true;
+        if (shard->holdings.claimed_ns < home->noticed_ns || !cake__shard_is_ready(shard) ||
+            shard->holdings.lost_buckets > 0)
+            continue;
+        home->is_settling =
+            cake__shard_call(shard, &(cake__envelope_t){CAKE__VERB_GET_CATALOG}, on_catalog, consistent) == 0;
+        return false;
+    }
+    return !has_survivor || cake__now_ns(consistent->store->env) >= home->noticed_ns + CATALOG_MS * CAKE_NS_PER_MS;
+}
+
+/* ---- The steps --------------------------------------------------------------------------------------------------- */
+
 /* A rescued home group may know more than the records of the nodes. */
 static bool learn_from_home(cake__consistent_t *consistent, const cake__dataset_t *dataset)
 {
@@ -132,8 +180,10 @@ void cake__settlement_tick(cake__shard_t *shard)
     if (holdings->unsettled_ms == 0 || roll->fanout != NULL ||
         (shard->number == CAKE__HOME && !learn_from_home(consistent, ledger->dataset)))
         return;
+    CAKE_ASSERT(!ledger->is_new || shard->number == CAKE__HOME);
     const bool is_current = roll->started_ns >= holdings->noticed_ns;
-    if (is_current && roll->silent == 0 && has_all_claims(shard, now_ns))
+    if (is_current && roll->silent == 0 && has_all_claims(shard, now_ns) &&
+        (!ledger->is_new || inherit_catalog(consistent)))
         send_settlement(shard, ledger);
     else if (!is_current || now_ns >= roll->ended_ns + ROLL_MS * CAKE_NS_PER_MS)
         cake__owners_call_roll(consistent, false);

@@ -46,9 +46,11 @@ bool cake__passage_begin(cake__runner_t *runner, cake_slice_t bytes, cake__item_
            (servers[passage->envelope.verb] != NULL || cake__item_decode(passage->envelope.item, item));
 }
 
-/* These verbs would publish or change the plan or the ownership of a group whose own version may be outdated. */
-static bool needs_settlement(cake__shard_verb_t verb)
+/* These verbs would publish or change a plan, a catalog or an ownership that may be outdated. */
+static bool needs_settlement(const cake__ledger_t *ledger, cake__shard_verb_t verb)
 {
+    if (verb == CAKE__VERB_GET_CATALOG)
+        return ledger->number == CAKE__HOME;
     return (verb >= CAKE__VERB_OPEN && verb <= CAKE__VERB_TAKE) ||
            (verb >= CAKE__VERB_RECONCILE && verb <= CAKE__VERB_PAUSE);
 }
@@ -60,7 +62,7 @@ bool cake__passage_serve(cake__runner_t *runner)
     runner->context.txn.err = 0;
     if (!runner->ledger.is_valid || (runner->is_split && !only_reads))
         return cake__decline(runner, CAKE__REFUSED_FAILED);
-    if (runner->ledger.unsettled_ms != 0 && needs_settlement(verb))
+    if (runner->ledger.unsettled_ms != 0 && needs_settlement(&runner->ledger, verb))
         return cake__decline(runner, CAKE__REFUSED_LOCKED);
     return servers[verb](runner);
 }
