@@ -13,8 +13,9 @@
 #define COUNTERS 48
 #define DEATH_MS 20000u /* Gossip has declared a crashed node dead after this time. */
 
-#define FIRST_SCRIPT  "930269f31393d0be681588b6ab08dccee7d6bb67" /* This is the hash of "return(1)". */
-#define SECOND_SCRIPT "572625a1039fb30b308c236ab7091a2bd7724d22"
+#define REGISTER_VOTERS (1u << 1 | 1u << 2 | 1u << 3)
+#define FIRST_SCRIPT    "930269f31393d0be681588b6ab08dccee7d6bb67" /* This is the hash of "return(1)". */
+#define SECOND_SCRIPT   "572625a1039fb30b308c236ab7091a2bd7724d22"
 
 typedef struct {
     site_t site;
@@ -264,8 +265,10 @@ static void lose_home_group(bool restarts)
 {
     disaster_t disaster;
     open_disaster(&disaster);
+    for (int i = 0; i < 100; i++) /* The old catalog gets a version that a new home group does not reach soon. */
+        assert_contains_on(&disaster, i % 2 == 0 ? "CONFIG SET maxmemory 1gb" : "CONFIG SET maxmemory 2gb", "OK");
     assert_contains_on(&disaster, "SCRIPT LOAD return(1)", FIRST_SCRIPT);
-    lose_nodes(&disaster, disaster.holders[CAKE__HOME], restarts);
+    lose_nodes(&disaster, disaster.holders[CAKE__HOME] | (restarts ? REGISTER_VOTERS : 0), restarts);
     count_during_recovery(&disaster, disaster.live);
     wait_ms(&disaster.site.test, 10000);
     assert_keys(&disaster, disaster.live);
