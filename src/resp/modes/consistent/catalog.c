@@ -102,9 +102,12 @@ bool cake__serve_put_catalog(cake__runner_t *runner)
     if (stored_version < envelope->position)
         return cake__decline(runner, CAKE__REFUSED_CHANGED);
     cake__runner_begin_unit(runner);
-    scan_catalog(runner, delete_if_missing, &(comparison_t){txn, reader, {"", 0}});
+    const bool only_adds = (envelope->flags & CAKE__ONLY_ADDS) != 0;
+    if (!only_adds)
+        scan_catalog(runner, delete_if_missing, &(comparison_t){txn, reader, {"", 0}});
     for (cake_slice_t name, value; cake__reader_left(&reader) > 0;) {
-        if (decode_record(&reader, &name, &value))
+        if (decode_record(&reader, &name, &value) &&
+            (!only_adds || cake__dataset_find(runner->direct.dataset, CAKE__DATASET_META, name) == NULL))
             cake__raw_put(txn, name, value);
     }
     cake__txn_fail(txn, reader.err);
