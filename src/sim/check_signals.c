@@ -293,6 +293,20 @@ static void check_stop(cake__trial_node_t *node)
     }
 }
 
+/* A group without any replica may have been deleted, or may never have been used. */
+static void check_lost_groups(cake__trial_t *trial)
+{
+    char finding[CAKE__FINDING_BYTES];
+    CAKE_LIST_FOR_EACH(link, &trial->groups->observed)
+    {
+        const cake__observed_group_t *group = CAKE_CONTAINER_OF(link, cake__observed_group_t, link);
+        const bool exists =
+            (group->holders != 0 && !group->may_be_deleted) || strcmp(group->name, CAKE_REDIS_GROUP) == 0;
+        if (exists && cake__is_group_lost(trial, group) && cake__is_cluster_healthy(trial, finding, sizeof finding))
+            cake__violation(trial, "signals", "group %s has lost its majority, but %s", group->name, finding);
+    }
+}
+
 /* The hooks of a user's workload do not expect a further stop. */
 static bool has_built_in_workload(const cake__trial_t *trial)
 {
@@ -303,17 +317,16 @@ static bool has_built_in_workload(const cake__trial_t *trial)
 /* The final round has shown that all keys are served, unless a group is lost. */
 void cake__check_signals(cake__trial_t *trial)
 {
-    char finding[CAKE__FINDING_BYTES];
     if (cake__has_failed(trial) || !has_built_in_workload(trial) ||
         (trial->groups != NULL && cake__may_groups_form_twice(trial)))
         return;
     if (trial->groups != NULL && cake__is_any_group_lost(trial)) {
-        if (cake__is_cluster_healthy(trial, finding, sizeof finding))
-            cake__violation(trial, "signals", "a group has lost its majority, but %s", finding);
+        check_lost_groups(trial);
         return;
     }
+    cake__check_domains(trial);
     cake__trial_node_t *node = cake__draw_member(trial, CAKE__TRIAL_DRAW_LAST);
-    if (cake__below(trial, CAKE__TRIAL_DRAW_LAST, STOP_ONE_IN) != 0)
+    if (cake__has_failed(trial) || cake__below(trial, CAKE__TRIAL_DRAW_LAST, STOP_ONE_IN) != 0)
         return;
     if (gives_signal(node, CAKE_SIGNAL_READY))
         cake__check_cluster_of(node);
