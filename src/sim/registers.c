@@ -328,7 +328,8 @@ void cake__check_registers(cake__trial_t *trial)
         for (const cake__wish_t *wish = history->wishes; wish < history->wishes + history->count; wish++) {
             bool may_be_stale = trial->plan.kinds != 0 || trial->was_failing;
             may_be_stale &= wish->began_ns < trial->calm_since_ns + STALE_NS && wish->err == CAKE_EUNCERTAIN;
-            if (wish->number >= all->round_from && wish->ended_ns == 0 && !may_be_stale)
+            if (wish->number >= all->round_from && wish->ended_ns == 0 &&
+                !cake__waive(trial, "error-on-stale-connection", may_be_stale))
                 cake__violation(trial, "registers", "call %u failed with %s although there was no fault",
                                 (unsigned)wish->number, cake_err_name(wish->err));
         }
