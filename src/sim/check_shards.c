@@ -1,5 +1,6 @@
 /* check_shards.c implements the checker "shards" for the workload of sharded.h. */
 #include "sim/sharded.h"
+#include "sim/waivers.h"
 
 #include "group/replica.h"
 #include "resp/modes/consistent/runner.h"
@@ -84,7 +85,7 @@ static bool may_serve(const cake__ledger_t *ledger, unsigned db, unsigned bucket
 void cake__check_owners(cake__consistent_run_t *run)
 {
     const cake__shard_t *leaders[CAKE__LEADERS_MAX];
-    const size_t count = cake__may_groups_form_twice(run->trial) ? 0 : cake__list_leaders(run, leaders);
+    const size_t count = cake__waive_second_group(run->trial) ? 0 : cake__list_leaders(run, leaders);
     for (unsigned db = 0; db < CAKE_REDIS_DBS_MAX; db++) {
         for (unsigned bucket = 0; (run->sharded->dbs >> db & 1) != 0 && bucket < CAKE__BUCKETS; bucket++) {
             const cake__shard_t *owner = NULL;
