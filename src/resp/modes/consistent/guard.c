@@ -144,6 +144,7 @@ static bool check_key(cake__runner_t *runner, cake_slice_t key)
     if (!cake__ledger_owns(ledger, db, bucket))
         return cake__refuse(runner, CAKE__REFUSED_MOVED);
     CAKE_ASSERT(ledger->number == CAKE__HOME || cake__bucket_epoch(&ledger->maps, db, bucket) > 0);
+    CAKE_ASSERT(!ledger->state.is_retired); /* A shard retires without buckets, and gains none afterward. */
     const bool is_taken = is_locked(ledger, db, key, bucket);
     if (yields_key(runner, key, is_taken) || is_taken || is_throttled(runner, db, bucket)) {
         passage->verdict.position = cake__hash_bytes(key.data, key.len) + db;

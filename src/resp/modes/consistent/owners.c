@@ -34,8 +34,7 @@ bool cake__owners_accept_stray(const cake__consistent_t *consistent, uint16_t nu
 
 bool cake__owners_need_shard(const cake__shard_t *shard)
 {
-    const cake__owners_t *owners = shard->consistent->sharding.owners;
-    return owners->surveyed_ns != 0 && shard->holdings.replica_ns != 0 &&
+    return shard->holdings.replica_ns != 0 &&
            now_ns_of(shard->consistent) < shard->holdings.replica_ns + NEEDED_MS * CAKE_NS_PER_MS;
 }
 

@@ -189,13 +189,17 @@ static void keep_outcome(int err, const cake_cluster_outcome_t *outcome, void *a
     disaster->outcome = *outcome;
 }
 
-static void start_recovery(disaster_t *disaster, bool confirm)
+static void start_recovery_on(disaster_t *disaster, int id, bool confirm)
 {
     const cake_cluster_operation_t operation = {
         .size = sizeof operation, .action = CAKE_CLUSTER_RECOVER, .confirm = confirm, .timeout_ms = 90000};
     disaster->err = 1;
-    assert_int_equal(
-        cake_cluster_operate_async(node_of(disaster, first_of(disaster->live)), &operation, keep_outcome, disaster), 0);
+    assert_int_equal(cake_cluster_operate_async(node_of(disaster, id), &operation, keep_outcome, disaster), 0);
+}
+
+static void start_recovery(disaster_t *disaster, bool confirm)
+{
+    start_recovery_on(disaster, first_of(disaster->live), confirm);
 }
 
 static void assert_outcome(disaster_t *disaster, int err, const char *text)
@@ -480,7 +484,11 @@ static void resolve_second_owner(bool is_abandoned)
         assert_string_equal(run_on_key(&disaster, id, "GET", expiring, "").pipeline.reply, "$-1\r\n");
     assert_string_equal(run_on_key(&disaster, 1, "SET", 0, "7").pipeline.reply, "+OK\r\n");
     assert_int_equal(count_findings(&disaster, "database_shard_disputed"), 1);
-    recover(&disaster, false, CAKE_ECONFLICT, "has a second copy of database 0, slots ");
+    for (int id = 1; id <= NODES; id++) { /* The first roll call of a node must find the shard, whenever it ends. */
+        wait_ms(&disaster.site.test, 17);
+        start_recovery_on(&disaster, id, false);
+        assert_outcome(&disaster, CAKE_ECONFLICT, "has a second copy of database 0, slots ");
+    }
     recover(&disaster, true, 0, "have returned from shard");
     wait_ms(&disaster.site.test, 20000);
     assert_int_equal(read_count(&disaster, 2, 0), 7);
