@@ -495,7 +495,7 @@ def test_what_is_no_number_changes_no_counter(cluster):
         assert (answer.status, message in answer.json()["error"]["message"]) == (status, True), (path, answer.body)
     assert node.ask("GET", "/counters/site/x").json()["value"] == 9223372036854775807
     assert node.ask("PUT", "/kv/old/%ffz", b"1").status == 200
-    assert "begin with byte FF" in node.ask("POST", "/counters/old/x").json()["error"]["message"]
+    assert node.ask("POST", "/counters/old/x").json()["value"] == 1
 
 
 def test_what_does_not_fit_a_collection_is_named(cluster):

@@ -25,7 +25,7 @@
  *   is called long if the key and the name together exceed about 500 bytes. A long name counts toward the size limit
  *   of the element's value.
  * - Counters and collections are stored as documents whose keys begin with the byte 0xFF, and cake_store_scan and
- *   cake_store_watch report these documents. Do not write such keys yourself.
+ *   cake_store_watch report these documents. Avoid such keys for your own documents; see cake_types_role.
  * - cake_store_drop also deletes the keyspace's counters and collections. It may delete increments that other nodes
  *   make before they learn of the drop.
  *
@@ -41,12 +41,7 @@
  *   exactly once on the event loop thread, and never from inside the call. If it returns an error, the callback never
  *   runs.
  *
- * In the comments below, "a store error" means any error that <datacake/store.h> lists for a read or a write, or one of
- * these two errors:
- *
- * - CAKE_ECONFLICT: The keyspace cannot hold counters and collections. See cake_types_allowed.
- * - CAKE_ENOTJOINED: The call was made on the event loop thread before the node had caught up and checked the
- *   keyspace. Retry the call later. */
+ * In the comments below, "a store error" means any error that <datacake/store.h> lists for a read or a write. */
 #ifndef DATACAKE_TYPES_H
 #define DATACAKE_TYPES_H
 
@@ -75,9 +70,6 @@ typedef struct cake_types_options {
 /* Opens the counters and collections of a keyspace and stores a new handle in *types. options may be NULL. Open each
  * keyspace once and share the handle between threads, because every open handle stores its own share of each counter
  * that it changes.
- *
- * If the keyspace already has application documents whose keys begin with the byte 0xFF, those documents stay
- * unchanged, and later calls on the handle return CAKE_ECONFLICT.
  *
  * Returns 0, CAKE_EINVAL if the keyspace name is invalid, CAKE_ENOMEM or CAKE_ECLOSED. */
 CAKE_API int cake_types_open(cake_store_t *store, const char *keyspace, const cake_types_options_t *options,
@@ -500,9 +492,23 @@ CAKE_API int cake_types_redis_only(cake_types_t *types, cake_slice_t prefix, uin
 CAKE_API int cake_types_unlisted(cake_types_t *types, cake_slice_t prefix, uint8_t place[CAKE_KEY_MAX],
                                  size_t *place_len, cake_listed_fn fn, void *arg);
 
-/* Checks whether a keyspace can hold counters and collections. Returns 0 if it can, CAKE_ECONFLICT if the keyspace has
- * application documents whose keys begin with the byte 0xFF, or an error of cake_store_scan. */
+/* Checks whether the keys that begin with the byte 0xFF all belong to counters and collections, by a sample of those
+ * keys. Returns 0 if they do, CAKE_ECONFLICT if the application has such keys too, or an error of cake_store_scan.
+ * Counters and collections work in both cases. */
 CAKE_API int cake_types_allowed(cake_store_t *store, const char *keyspace);
+
+/* These values say what a document of cake_store_scan holds. */
+typedef enum cake_doc_role {
+    /* The document belongs to the application. */
+    CAKE_DOC_PLAIN,
+    /* The document is an element or a Redis string, unless the application has written the same bytes itself. */
+    CAKE_DOC_ELEMENT,
+    /* The document is a counter share, the TTL of a collection, or an element in an internal encoding. */
+    CAKE_DOC_INTERNAL
+} cake_doc_role_t;
+
+/* Returns the role of a document, which must have been read with its value. Any thread may call this function. */
+CAKE_API cake_doc_role_t cake_types_role(const cake_doc_t *doc);
 
 /* ---- Watching counters and collections --------------------------------------------------------------------------- */
 

@@ -1,4 +1,5 @@
 """Tests that an export is complete, or fails."""
+import base64
 import json
 import pathlib
 import sys
@@ -32,6 +33,29 @@ def test_an_export_reads_a_quorum_unless_told_otherwise(cluster):
         result = first.run("export", keyspace)
         assert result.status != 0 and cause in result.err and result.out == b"", result.err
         assert exported(first, keyspace, "--consistency", "none") == expected
+
+
+def test_binary_keys_hide_nothing_after_a_restart(cluster):
+    node = cluster.add()
+    succeed(node, "keyspace", "create", "sharded", "--shards", "2", "--replicas", "1")
+    fields = "".join(json.dumps({"map": "user", "field": f"f{i:04}", "value": "v"}) + "\n" for i in range(1200))
+    lookalikes = [b"\xff%ca\0\0%s" % (kind, rest) for kind in b"iklmosw" for rest in (b"b", b"12345678")]
+    # The last keyspace has only a key that sorts behind records of the same kind, where a sample does not find it.
+    keys = {"plain": [b"\xff\x01\x9a", *lookalikes], "sharded": [b"\xff\x01\x9a", *lookalikes], "late": [b"\xfffz"]}
+    for keyspace in keys:
+        assert node.ask("POST", f"/counters/{keyspace}/visits?add=5").status == 200
+        assert node.run("import", keyspace, "-", stdin=fields.encode()).status == 0
+        assert all(node.put(keyspace, key, b"mine").status == 200 for key in keys[keyspace])
+    node.stop()
+    node.start()
+    for keyspace in keys:
+        assert node.ask("GET", f"/counters/{keyspace}/visits").json()["value"] == 5
+        lines = exported(node, keyspace)
+        documents = [base64.b64decode(line["key"]["base64"]) for line in lines if "key" in line]
+        assert documents == sorted(keys[keyspace]) and len(lines) == len(documents) + 1201
+        assert node.run("import", f"{keyspace}-copy", "-", stdin=node.run("export", keyspace).out).status == 0
+        assert exported(node, f"{keyspace}-copy") == lines
+    assert len(node.ask("GET", "/kv/plain?limit=1202").body.splitlines()) == 1202
 
 
 if __name__ == "__main__":

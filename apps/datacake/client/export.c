@@ -26,12 +26,28 @@ typedef struct lines_export {
     client_t *client;
     const char *level; /* The level is NULL once the node has turned out to be older than version 0.5.0. */
     uint64_t bytes;
+    bool is_in_line;
 } lines_export_t;
 
+/* The node sends empty lines while it skips records, and the output omits those lines. */
 static int count_and_print(void *arg, const char *data, size_t len)
 {
-    ((lines_export_t *)arg)->bytes += len;
-    return client_print(NULL, data, len);
+    lines_export_t *export = arg;
+    int err = 0;
+    for (const char *end = data + len; err == 0 && data < end;) {
+        while (!export->is_in_line && data < end && *data == '\n')
+            data++;
+        const char *stop = data;
+        while (stop < end && (export->is_in_line || *stop != '\n')) {
+            const char *newline = memchr(stop, '\n', (size_t)(end - stop));
+            export->is_in_line = newline == NULL;
+            stop = newline == NULL ? end : newline + 1;
+        }
+        export->bytes += (uint64_t)(stop - data);
+        err = client_print(NULL, data, (size_t)(stop - data));
+        data = stop;
+    }
+    return err;
 }
 
 /* A keyspace without documents and a mistyped one look the same: only the list of keyspaces tells. */
@@ -93,6 +109,8 @@ static int request_listing(lines_export_t *export, const char *root, const char 
     if (export->level != NULL && strcmp(root, CONSISTENT_ROOT) != 0)
         text_printf(&path, "%cconsistency=%s", *query == 0 && !args_has(export->args, "prefix") ? '?' : '&',
                     export->level);
+    if (export->level != NULL && strcmp(root, "/kv/") == 0)
+        text_add(&path, "&export=1");
     *response = (response_t){0};
     const int err =
         path.failed ? CAKE_ENOMEM : client_request(export->client, "GET", path.data, NULL, 0, take, export, response);

@@ -1,5 +1,6 @@
-/* Decodes the records that a watch of the store reports into changes of counters, fields and members. */
+/* Decodes the records that a watch or a scan of the store reports. */
 #include "store/documents/lease.h"
+#include "types/api/handle.h"
 #include "types/encoding/element.h"
 #include "types/encoding/share.h"
 #include "types/encoding/order.h"
@@ -70,4 +71,42 @@ bool cake_types_change(const cake_change_t *change, cake_typed_change_t *out)
     out->is_silent = take_element(change, CAKE__RECORD_ITEM, out) || take_whole(change, CAKE__RECORD_ITEM, out) ||
                      take_element(change, CAKE__RECORD_STRING, out);
     return out->is_silent;
+}
+
+/* Without memory, a record counts as a share, because its header is valid. */
+static bool is_share(cake_slice_t run, cake_slice_t value)
+{
+    cake__share_t *share;
+    if (run.len != sizeof(uint64_t))
+        return false;
+    const int err = cake__share_parse(&cake__libc_alloc, cake__load_be(run.data, run.len), value, 0, &share);
+    cake__free(&cake__libc_alloc, share);
+    return err == 0 || err == CAKE_ENOMEM;
+}
+
+/* A collection tombstone is never visible, so a document with such a key belongs to the application. */
+cake_doc_role_t cake_types_role(const cake_doc_t *doc)
+{
+    const cake_slice_t key = cake_doc_key(doc), value = cake_doc_value(doc);
+    const uint8_t record = cake__may_be_collected(key) ? ((const uint8_t *)key.data)[1] : 0;
+    uint8_t owner[CAKE_KEY_MAX];
+    size_t len;
+    cake_slice_t rest, name;
+    cake__lease_t lease;
+    if (record == 0 || !cake__record_parse(record, key, owner, &len, &rest))
+        return CAKE_DOC_PLAIN;
+    if (record == CAKE__RECORD_SHARE)
+        return is_share(rest, value) ? CAKE_DOC_INTERNAL : CAKE_DOC_PLAIN;
+    if (record == CAKE__LEASE_KIND)
+        return cake__lease_decode(key, value, &lease) ? CAKE_DOC_INTERNAL : CAKE_DOC_PLAIN;
+    if (record == CAKE__RECORD_STRING)
+        return owner[0] == CAKE__RECORD_STRING ? CAKE_DOC_ELEMENT : CAKE_DOC_PLAIN;
+    for (cake_kind_t kind = CAKE_MAP; cake__record_of(kind) != 0; kind++) {
+        if (cake__record_of(kind) != record)
+            continue;
+        if (cake__element_is_share(rest, &name) || cake__element_is_long(rest))
+            return CAKE_DOC_INTERNAL;
+        return cake__element_is_valid(cake__key_kind_of(kind), rest, value) ? CAKE_DOC_ELEMENT : CAKE_DOC_PLAIN;
+    }
+    return CAKE_DOC_PLAIN;
 }

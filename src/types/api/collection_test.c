@@ -337,8 +337,10 @@ static void a_document_that_looks_like_a_wipe_takes_nothing(void **state)
     cake_doc_free(doc);
     assert_int_equal(cake_store_put(store, "ks", strange, "mine", 4, CAKE_NONE), 0);
     types = open_types(&cluster, 1);
-    assert_int_equal(cake_set_add(types, OUR, member, CAKE_NONE), CAKE_ECONFLICT);
-    assert_int_equal(cake_set_clear(types, OUR, CAKE_NONE), CAKE_ECONFLICT);
+    assert_int_equal(cake_set_add(types, OUR, member, CAKE_NONE), 0);
+    assert_int_equal(cake_set_clear(types, OUR, CAKE_NONE), 0);
+    assert_int_equal(cake_store_get(store, "ks", strange, &doc), 0);
+    cake_doc_free(doc);
     cluster_close(&cluster);
 }
 

@@ -213,7 +213,6 @@ int cake_counter_get(cake_types_t *types, cake_key_t key, int64_t *value)
                                                                                : CAKE_EINVAL;
     if (err != 0)
         return err;
-    cake__txn_fail(&txn, cake__types_check(types));
     return cake__types_end_read(types, &txn, read_counter(&txn, cake_key_slice(&key), value));
 }
 
@@ -276,7 +275,6 @@ int cake_counter_sum(cake_types_t *types, cake_key_t key, cake_doc_t **doc)
     if (cake__types_sharded(types) != NULL) {
         err = query_sum(types, key, *doc, &sum);
     } else if ((err = cake__types_begin_read(types, &txn)) == 0) {
-        cake__txn_fail(&txn, cake__types_check(types));
         err = cake__types_end_read(types, &txn, read_sum(&txn, name, *doc, &sum));
     }
     if (sum != NULL) {

@@ -598,7 +598,7 @@ static void calls_without_memory_change_nothing(void **state)
         check_without_memory(nth);
 }
 
-static void keyspaces_with_such_keys_stay_as_they_are(void **state)
+static void counters_work_beside_keys_with_the_reserved_byte(void **state)
 {
     static const char *const strangers[] = {"\xff", "\xffs", "\xffz", "\xff\xff"};
     cluster_t cluster = {0};
@@ -609,10 +609,9 @@ static void keyspaces_with_such_keys_stay_as_they_are(void **state)
     for (size_t i = 0; i < CAKE_COUNT_OF(strangers); i++) {
         assert_int_equal(put_text(&cluster, 1, strangers[i], "1", CAKE_NONE), 0);
         assert_int_equal(cake_types_open(cluster.members[1].store, "ks", NULL, &types), 0);
-        assert_int_equal(cake_counter_add(types, cake_key_str("a"), 1, CAKE_NONE, &value), CAKE_ECONFLICT);
-        assert_int_equal(cake_store_del(cluster.members[1].store, "ks", cake_key_str(strangers[i]), CAKE_NONE), 0);
         assert_int_equal(cake_counter_add(types, cake_key_str("a"), 1, CAKE_NONE, &value), 0);
         assert_int_equal(value, (int64_t)i + 1);
+        assert_text(&cluster, 1, strangers[i], "1");
         cake_types_close(types);
     }
     cluster_close(&cluster);
@@ -636,7 +635,7 @@ int main(void)
         cmocka_unit_test(calls_that_fail_leave_others_as_they_are),
         cmocka_unit_test(calls_that_wait_for_the_time_undo_no_others),
         cmocka_unit_test(a_call_that_waits_in_vain_counts_in_no_later_one),
-        cmocka_unit_test(keyspaces_with_such_keys_stay_as_they_are),
+        cmocka_unit_test(counters_work_beside_keys_with_the_reserved_byte),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

@@ -2,6 +2,8 @@
  * sharded keyspace as queries. */
 #include "types/engine/elements.h"
 
+#include <math.h>
+
 #include "storage/storage.h"
 #include "types/api/forwarding.h"
 #include "types/api/query.h"
@@ -14,6 +16,13 @@ int cake__record_of_name(cake__record_key_t *prefix, cake_slice_t name)
 {
     return name.len == 0 || name.len > NAME_MAX_BYTES || name.data == NULL ? CAKE_EINVAL
                                                                            : cake__element_record(prefix, name);
+}
+
+bool cake__element_is_valid(cake__key_kind_t kind, cake_slice_t name, cake_slice_t value)
+{
+    if (kind == CAKE__KEY_SORTED)
+        return value.len == sizeof(double) && !isnan(cake__score_of(cake__load_be(value.data, value.len)));
+    return kind == CAKE__KEY_SET ? value.len == 0 : kind != CAKE__KEY_LIST || cake_list_is_position(name);
 }
 
 cake_doc_t *cake__doc_make(const cake_alloc_t *alloc, cake_slice_t key, cake_slice_t value, cake_hlc_t timestamp,
@@ -154,6 +163,8 @@ static bool report_element(void *arg, cake_slice_t suffix, const cake__element_t
     const cake__parts_t *parts = scan->parts;
     if (element->name.len == 0 || !cake__slice_has_prefix(element->name, scan->names->prefix) ||
         (scan->skips_long && cake__element_is_long(suffix)) || parts->txn->err != 0)
+        return true;
+    if (element->counted == 0 && !cake__element_is_valid(parts->kind, element->name, element->value))
         return true;
     if (scan->page != NULL) {
         put_element(scan->page, element, !scan->names->keys_only || parts->kind == CAKE__KEY_SORTED);

@@ -1,4 +1,4 @@
-/* Opens and closes a handle, and checks that its keyspace can hold the data types. */
+/* Opens and closes a handle, and finds the keys of the application among the records of the data types. */
 #include "types/api/handle.h"
 
 #include <inttypes.h>
@@ -69,63 +69,21 @@ static int stop_at_application_key(void *arg, const cake_doc_t *doc)
     return is_ours ? 0 : CAKE_ECONFLICT;
 }
 
-typedef int (*scan_fn)(cake_store_t *store, const char *keyspace, const cake_scan_t *range, cake_doc_fn fn, void *arg);
-
 /* The function examines the first key that begins with 0xFF, and the first key after each kind of our records that
  * the keyspace has. A keyspace without such keys therefore needs only one scan. */
-static int find_application_keys(cake_store_t *store, const char *keyspace, scan_fn scan)
+int cake_types_allowed(cake_store_t *store, const char *keyspace)
 {
     uint8_t behind[CAKE_KEY_MAX];
     memset(behind, CAKE__RECORD_MARK, sizeof behind);
     cake_scan_t range = {.prefix = cake__slice(behind, 1), .limit = 1, .keys_only = true};
     for (;;) {
         uint8_t kind = 0;
-        const int err = scan(store, keyspace, &range, stop_at_application_key, &kind);
+        const int err = cake_store_scan(store, keyspace, &range, stop_at_application_key, &kind);
         if (err != 0 || kind == 0)
             return err;
         behind[1] = kind;
         range.after = cake__slice(behind, sizeof behind);
     }
-}
-
-int cake_types_allowed(cake_store_t *store, const char *keyspace)
-{
-    return find_application_keys(store, keyspace, cake_store_scan);
-}
-
-static int check_once(cake_types_t *types, scan_fn scan)
-{
-    if (__atomic_load_n(&types->is_checked, __ATOMIC_RELAXED))
-        return 0;
-    int err = find_application_keys(types->store, types->db.keyspace, scan);
-    if (err == 0)
-        __atomic_store_n(&types->is_checked, true, __ATOMIC_RELAXED);
-    return err;
-}
-
-static int scan_in_work(cake_store_t *store, const char *keyspace, const cake_scan_t *range, cake_doc_fn fn, void *arg)
-{
-    return cake__store_scan(store, keyspace, range, 0, fn, arg);
-}
-
-int cake__types_check_in_work(cake_types_t *types)
-{
-    return check_once(types, scan_in_work);
-}
-
-static void ignore_result(const cake_result_t *result, int64_t value, void *arg)
-{
-}
-
-/* The event loop thread may not read from a disk, so it lets a queued call do the check for the next attempt.
- * In a sharded keyspace, each voter checks its shard. */
-int cake__types_check(cake_types_t *types)
-{
-    int err = cake__types_sharded(types) != NULL ? 0 : check_once(types, cake_store_scan);
-    if (err != CAKE_EDEADLK)
-        return err;
-    (void)cake_counter_get_async(types, cake_key_str("?"), ignore_result, NULL);
-    return CAKE_ENOTJOINED;
 }
 
 /* ---- opening and closing ------------------------------------------------------------------------------------------*/

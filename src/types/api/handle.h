@@ -29,7 +29,6 @@ struct cake_types {
     cake__queue_t queue;
     cake_watch_t *watch;
     cake__callers_t callers; /* This counts the calls in progress. */
-    bool is_checked;         /* No application key begins with the reserved byte 0xFF. Access is atomic. */
     bool has_leases;         /* A counter or collection of the keyspace may have a TTL. Access is atomic. */
     cake_timer_t timer;      /* While the handle closes, this timer checks for remaining calls. */
     cake_event_fn closed;    /* This is NULL while the handle is open. */
@@ -52,12 +51,6 @@ void cake__types_free(cake_types_t *types);
 /* Returns CAKE__KEY_NONE for an invalid type. */
 cake__key_kind_t cake__key_kind_of(cake_kind_t kind);
 
-/* Checks that the keyspace can hold the data types. Returns 0, CAKE_ECONFLICT or an error of a read. Any thread may
- * call this function while it is counted in types->callers. */
-int cake__types_check(cake_types_t *types);
-/* Does the same check inside a transaction of the queue. */
-int cake__types_check_in_work(cake_types_t *types);
-
 /* Starts a read-only transaction on the caller's thread. Returns 0 or CAKE_ECLOSED. */
 int cake__types_begin_read(cake_types_t *types, cake__txn_t *txn);
 /* Ends that transaction. Returns its error if it has one, and otherwise `err`. */
@@ -71,6 +64,9 @@ bool cake__call_fits_key(cake__call_t *call, cake__txn_t *txn);
 /* Appends a name that the application has passed to the prefix of a collection. Returns 0, CAKE_EINVAL or
  * CAKE_ENOMEM. */
 int cake__record_of_name(cake__record_key_t *prefix, cake_slice_t name);
+/* Returns whether the name and the stored value can belong to an element. Otherwise, the record is a document of the
+ * application whose key only looks like that of an element. */
+bool cake__element_is_valid(cake__key_kind_t kind, cake_slice_t name, cake_slice_t value);
 /* These functions work like cake_map_get and cake_map_scan for any collection. `out` may be NULL. */
 int cake__collection_get(cake_types_t *types, cake__key_kind_t kind, cake_key_t key, cake_key_t name, cake_doc_t **out);
 int cake__collection_scan(cake_types_t *types, cake__key_kind_t kind, cake_key_t key, const cake_scan_t *names,

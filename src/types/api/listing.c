@@ -79,6 +79,8 @@ static int examine_parts(cake__parts_t *parts, cake_listed_t *listed)
         cake__counter_open(&counter, parts, NULL);
         listed->value = counter.value;
         exists = counter.has_value;
+        if (counter.shares.count == 0 && (parts->txn->err == CAKE_EPARSE || parts->txn->err == CAKE_EVERSION))
+            parts->txn->err = 0; /* A key of the application only looks like that of a share. */
         cake__counter_free(&counter);
     } else if (!exists) {
         exists = cake__collection_exists(parts);
@@ -274,7 +276,7 @@ int cake_types_list(cake_types_t *types, cake_kind_t kind, const cake_scan_t *ra
         return err;
     if (cake__types_sharded(types) != NULL)
         err = list_shards(types, &listing, given->limit, fn, arg);
-    else if ((err = cake__types_check(types)) == 0)
+    else
         err = list(&listing, given->limit, fn, arg);
     return cake__types_end_read(types, &txn, err);
 }
@@ -440,7 +442,7 @@ static int list_hidden(cake_types_t *types, bool has_lists, cake_slice_t prefix,
     memcpy(at.data, place, at.len);
     if (cake__types_sharded(types) != NULL)
         err = query_hidden(types, has_lists, prefix, &at, fn, arg);
-    else if ((err = cake__types_check(types)) == 0)
+    else
         err = walk_hidden(&txn, has_lists, prefix, &at, fn, arg);
     memcpy(place, at.data, at.len);
     *place_len = at.len;

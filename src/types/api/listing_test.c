@@ -127,8 +127,47 @@ static void documents_of_a_program_are_told_from_records(void **state)
     assert_int_equal(cake_store_put(STORE(&cluster), "own", own, "", 0, CAKE_NONE), 0);
     assert_int_equal(cake_types_allowed(STORE(&cluster), "own"), CAKE_ECONFLICT);
     assert_int_equal(cake_types_open(STORE(&cluster), "own", NULL, &types), 0);
-    assert_int_equal(cake_types_list(types, CAKE_MAP, NULL, tell, text), CAKE_ECONFLICT);
+    assert_int_equal(cake_types_list(types, CAKE_MAP, NULL, tell, text), 0);
     assert_int_equal(cake_types_list(types, (cake_kind_t)(CAKE_LIST + 1), NULL, tell, text), CAKE_EINVAL);
+    cluster_close(&cluster);
+}
+
+static int count_role(void *counts, const cake_doc_t *doc)
+{
+    ((int *)counts)[cake_types_role(doc)]++;
+    return 0;
+}
+
+static int count_listed(void *count, const cake_listed_t *listed)
+{
+    ++*(int *)count;
+    return 0;
+}
+
+/* The keys have the form of records, but their values or names are impossible. */
+static void keys_that_look_like_records_hide_no_counter_or_collection(void **state)
+{
+    static const char kinds[] = "iklmoswz";
+    cluster_t cluster;
+    cake_types_t *types = open_one(&cluster);
+    int roles[CAKE_DOC_INTERNAL + 1] = {0}, counters = 0;
+    assert_int_equal(cake_counter_add(types, cake_key_str("z"), 1, CAKE_NONE, NULL), 0);
+    assert_int_equal(cake_set_add(types, cake_key_str("z"), cake_key_str("x"), CAKE_NONE), 0);
+    for (const char *kind = kinds; *kind != '\0'; kind++) {
+        const uint8_t key[13] = {0xff, (uint8_t)*kind, 'a', 0, 0, 1};
+        assert_int_equal(cake_store_put(STORE(&cluster), "ks", cake_key_bytes(key, sizeof key), "mine", 4, CAKE_NONE),
+                         0);
+    }
+    assert_int_equal(cake_types_open(STORE(&cluster), "ks", NULL, &types), 0);
+    assert_int_equal(cake_types_list(types, CAKE_COUNTER, NULL, count_listed, &counters), 0);
+    assert_int_equal(counters, 1);
+    assert_int_equal(cake_set_scan(types, cake_key_str("a"), NULL, count_role, roles), 0);
+    assert_int_equal(cake_sorted_scan(types, cake_key_str("a"), NULL, count_role, roles), 0);
+    assert_int_equal(cake_list_scan(types, cake_key_str("a"), NULL, count_role, roles), 0);
+    assert_int_equal(roles[CAKE_DOC_PLAIN], 0);
+    assert_int_equal(cake_store_scan(STORE(&cluster), "ks", NULL, count_role, roles), 0);
+    assert_int_equal(roles[CAKE_DOC_PLAIN], strlen(kinds));
+    assert_true(roles[CAKE_DOC_ELEMENT] == 1 && roles[CAKE_DOC_INTERNAL] == 1);
     cluster_close(&cluster);
 }
 
@@ -222,6 +261,7 @@ int main(void)
         cmocka_unit_test(what_has_ended_is_not_listed),
         cmocka_unit_test(scores_are_told_by_name),
         cmocka_unit_test(documents_of_a_program_are_told_from_records),
+        cmocka_unit_test(keys_that_look_like_records_hide_no_counter_or_collection),
         cmocka_unit_test(a_key_that_is_no_record_ends_no_listing),
         cmocka_unit_test(what_only_redis_shows_is_named),
         cmocka_unit_test(a_number_is_a_document_and_its_counter),

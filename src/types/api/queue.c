@@ -216,9 +216,7 @@ static void run_calls(cake__queue_t *queue, cake__list_t *calls)
     const cake__call_t *first = call_of(calls->next);
     (first->uses_directory ? cake__db_open : cake__db_open_unindexed)(&queue->types->db, txn);
     txn->run = queue->batch_run + (first->writes_documents ? CAKE__RUN_OF_DOCUMENTS : first->options.level);
-    if (!first->writes_documents)
-        cake__txn_fail(txn, cake__types_check_in_work(queue->types));
-    else if (!queue->was_joined)
+    if (first->writes_documents && !queue->was_joined)
         cake__txn_fail(txn, CAKE_ENOTJOINED);
     CAKE_LIST_FOR_EACH(link, calls)
     {

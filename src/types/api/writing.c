@@ -256,9 +256,7 @@ static bool may_have_counters(const cake__call_t *call, cake__txn_t *txn)
 {
     static const uint8_t shares[] = {CAKE__RECORD_MARK, CAKE__RECORD_SHARE};
     const cake__range_t range = {.prefix = {shares, sizeof shares}, .keys_only = true};
-    const int err = cake__types_check_in_work(call->types);
-    cake__txn_fail(txn, err == CAKE_ECONFLICT ? 0 : err);
-    return err == 0 && (call->number == 1 || cake__txn_has_any(txn, &range));
+    return call->number == 1 || cake__txn_has_any(txn, &range);
 }
 
 void cake__run_overwrite(cake__call_t *call, cake__txn_t *txn)
@@ -307,9 +305,7 @@ static int write_elements(cake_types_t *types, const cake__element_edits_t *elem
 {
     records_t records = {0};
     cake__buf_init(&records.values, types->alloc);
-    int err = cake__types_check(types);
-    if (err == 0)
-        err = make_edits(types, elements, prefix, &records);
+    int err = make_edits(types, elements, prefix, &records);
     if (err == 0)
         err = needs_transaction(types, elements->kind)
                   ? queue_write(types, elements, &records, options, completion)
@@ -357,10 +353,9 @@ int cake__collection_clear(cake_types_t *types, cake__key_kind_t kind, cake_key_
                               .len = strlen(CAKE__WIPE_VALUE),
                               .ttl_ms = 1};
     options.level = level;
-    err = cake__types_check(types);
-    if (err == 0 && !needs_transaction(types, kind)) {
+    if (!needs_transaction(types, kind)) {
         err = write_directly(types, &edit, 1, &options, completion);
-    } else if (err == 0 && (err = cake__call_create(types, kind, &key, level, 0, &call)) == 0) {
+    } else if ((err = cake__call_create(types, kind, &key, level, 0, &call)) == 0) {
         call->run = cake__run_clear;
         call->access = CAKE__ACCESS_EXCLUSIVE;
         err = start_call(call, completion);

@@ -148,8 +148,6 @@ static void on_counter(const cake_result_t *result, int64_t value, void *arg)
         told.message = "the sum would overflow a 64-bit integer; nothing was added";
     if (told.err == CAKE_ENOTFOUND)
         told.message = "there is no such counter";
-    if (told.err == CAKE_ECONFLICT)
-        told.message = HTTP_NO_TYPES;
     request_done(&told, request);
 }
 
@@ -286,7 +284,7 @@ int counters_add_to_document(request_t *request)
             break;
     }
     (void)request_explain_shard(request, err);
-    return err == CAKE_ECONFLICT ? 0 : err; /* a keyspace that takes no types has no counters */
+    return err == CAKE_ECONFLICT ? 0 : err; /* A voter of version 0.4.0 may refuse to read counters. */
 }
 
 int counters_write_documents(request_t *request, const cake_edit_t *edits, size_t count,

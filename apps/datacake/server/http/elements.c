@@ -19,10 +19,7 @@ static void end_one(elements_writing_t *writing)
     if (atomic_fetch_sub(&writing->pending, 1) > 1)
         return;
     if (answer->err == 0 && writing->err != 0)
-        request_note(
-            request,
-            &(cake_result_t){.err = writing->err,
-                             .message = writing->err == CAKE_ECONFLICT ? HTTP_NO_TYPES : cake_strerror(writing->err)});
+        request_note(request, &(cake_result_t){.err = writing->err, .message = cake_strerror(writing->err)});
     request_resume(request);
 }
 

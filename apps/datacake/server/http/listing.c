@@ -58,7 +58,8 @@ typedef struct listing {
     http_t *scanning;                 /* The server is set while the listing has a quorum scan. */
     bool omits_lists;                 /* The client does not read lists, so they count as unlisted. */
     bool has_met_records;             /* of types */
-    bool shows_records;               /* they are the program's own */
+    bool has_own_keys;                /* Keys of the application may be among those records. */
+    bool is_export;                   /* The listings of the types follow, so no element may appear here too. */
     char why[CAKE_STORE_MESSAGE_MAX]; /* This text names the shard that has failed, or is empty. */
 } listing_t;
 
@@ -142,18 +143,28 @@ static const char *explain_failure(const listing_t *listing, const char *otherwi
 
 /* ---- documents --------------------------------------------------------------------------------------------------- */
 
+/* An application that writes keys with the first byte FF may have written what looks like an element. */
+static bool is_listed(const listing_t *listing, const cake_doc_t *doc)
+{
+    const cake_doc_role_t role = listing->has_own_keys ? cake_types_role(doc) : CAKE_DOC_PLAIN;
+    return role == CAKE_DOC_PLAIN || (role == CAKE_DOC_ELEMENT && !listing->is_export);
+}
+
 static int list_document(void *arg, const cake_doc_t *doc)
 {
     listing_t *listing = arg;
     cake_slice_t key = cake_doc_key(doc), value = cake_doc_value(doc);
     bool is_of_keyspace = listing->request->route->collection == COLLECTION_NONE;
-    listing->has_met_records = is_of_keyspace && !listing->shows_records && *(const unsigned char *)key.data == 0xff;
+    listing->has_met_records = is_of_keyspace && !listing->has_own_keys && *(const unsigned char *)key.data == 0xff;
     if (listing->has_met_records)
         return 1;
+    if (!is_listed(listing, doc))
+        return end_line_of(listing, key);
     line_write(&listing->page, key, listing->has_values ? &value : NULL, cake_doc_timestamp(doc),
                cake_doc_expires(doc));
     listing->at.left--;
-    return end_line_of(listing, key);
+    const int err = end_line_of(listing, key);
+    return err == 0 && listing->at.left == 0 ? 1 : err;
 }
 
 static int list_more_documents(listing_t *listing)
@@ -163,16 +174,17 @@ static int list_more_documents(listing_t *listing)
     const name_t after = at->name; /* it changes meanwhile */
     const cake_scan_t range = {.prefix = {listing->prefix.data, listing->prefix.len},
                                .after = slice_of(&after),
-                               .limit = at->left < listing->room ? at->left : listing->room,
-                               .keys_only = !listing->has_values};
+                               .limit = at->left < listing->room && !listing->has_own_keys ? at->left : listing->room,
+                               .keys_only = !listing->has_values && !listing->has_own_keys};
     int err = request->route->collection != COLLECTION_NONE ? collection_scan(request, &range, list_document, listing)
                                                             : scan_keyspace(listing, &range, list_document, listing);
     at->is_last = err == 0 || at->left == 0;
     if (err > 0 && listing->has_met_records) {
-        err = cake_types_allowed(request->http->options.store, request->keyspace);
-        listing->shows_records = err == CAKE_ECONFLICT;
+        /* An export examines every record, because the check looks only at a sample. */
+        err = listing->is_export ? CAKE_ECONFLICT : cake_types_allowed(request->http->options.store, request->keyspace);
+        listing->has_own_keys = err == CAKE_ECONFLICT;
         at->is_last = err == 0;
-        err = listing->shows_records ? 0 : err;
+        err = listing->has_own_keys ? 0 : err;
     }
     return err;
 }
@@ -294,7 +306,6 @@ static int list_more_elements(listing_t *listing)
     err = listing->has_values && listing->kind != LINE_COUNTER
               ? enter_next_collection(listing, types, &range)
               : cake_types_list(types, types_of[listing->kind].kind, &range, list_key, listing);
-    err = err == CAKE_ECONFLICT ? 0 : err; /* a keyspace that takes no types has none */
     at->is_last = err == 0 || (at->left == 0 && !at->is_within);
     return err;
 }
@@ -317,6 +328,8 @@ static int fill_page(request_t *request)
     listing->long_name = &listing->long_names[listing->at.name.longer == listing->long_names];
     while (err >= 0 && !listing->at.is_last && listing->room > 0 && listing->page.len < listing->page_bytes)
         err = listing->kind == LINE_DOCUMENT ? list_more_documents(listing) : list_more_elements(listing);
+    if (listing->is_export && listing->page.len == 0 && !listing->at.is_last)
+        text_add(&listing->page, "\n"); /* The empty line keeps the client waiting while records are skipped. */
     return err < 0 ? note_failure(listing, err) : listing->page.failed ? CAKE_ENOMEM : 0;
 }
 
@@ -375,6 +388,7 @@ static void take_range(request_t *request, listing_t *listing)
     text_free(&after);
     if (limit != NULL && parse_number(limit, 1, UINT64_MAX / 2, &listing->at.left) != 0)
         request_refuse(request, 400, "invalid_argument", "limit must be a positive integer");
+    listing->is_export = request_query_flag(request, "export");
     listing->has_values = request_query_flag(request, "values") ||
                           (listing->kind == LINE_DOCUMENT && request->route->collection == COLLECTION_LIST);
 }
@@ -493,9 +507,9 @@ static int count_more(request_t *request)
     if (err == 0 && listing->has_met_records && (err = counters_hold(listing->request, &types)) == 0)
         err = (listing->omits_lists ? cake_types_unlisted : cake_types_redis_only)(types, prefix, place->bytes,
                                                                                    &place->len, count_key, listing);
-    if (err != 0 && err != CAKE_ECONFLICT) /* a keyspace that takes no types lists all */
+    if (err != 0)
         return note_failure(listing, err);
-    listing->at.is_last = err != 0 || place->len == 0;
+    listing->at.is_last = place->len == 0;
     text_clear(&listing->page);
     listing->page_at = 0;
     if (listing->at.is_last)

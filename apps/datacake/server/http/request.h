@@ -12,13 +12,11 @@
 #include <datacake/consistent.h>
 #include <datacake/types.h>
 
-#define MIB               (UINT64_C(1) << 20)
-#define HTTP_DRAIN_MAX    (64 * MIB) /* so much of a refused body is read, so that the client gets to the answer */
-#define HTTP_QUERY_MAX    8u         /* names in a query */
-#define HTTP_WATCHERS_MAX 64u
-#define HTTP_COUNTED_MAX  64u /* keyspaces whose counters change */
-#define HTTP_NO_TYPES                                                                                                  \
-    "this keyspace cannot hold counters or collections, because it has documents whose keys begin with byte FF"
+#define MIB                  (UINT64_C(1) << 20)
+#define HTTP_DRAIN_MAX       (64 * MIB) /* so much of a refused body is read, so that the client gets to the answer */
+#define HTTP_QUERY_MAX       8u         /* names in a query */
+#define HTTP_WATCHERS_MAX    64u
+#define HTTP_COUNTED_MAX     64u    /* keyspaces whose counters change */
 #define HTTP_EVENTS_MAX      64u    /* recent events kept for /status */
 #define HTTP_SESSIONS_MS     60000u /* between two events about sync sessions */
 #define HTTP_WRONG_TOKENS_MS 60000u /* between two lines of the log about wrong tokens */

@@ -21,6 +21,7 @@ static const char *const delete_queries[] = {"consistency", NULL};
 static const char *const add_queries[] = {"consistency", "add", NULL};
 static const char *const read_queries[] = {"consistency", NULL};
 static const char *const list_queries[] = {"prefix", "after", "limit", "values", "consistency", NULL};
+static const char *const kv_queries[] = {"prefix", "after", "limit", "values", "consistency", "export", NULL};
 static const char *const scan_queries[] = {"prefix", "after", "limit", "values", "export", NULL};
 static const char *const unlisted_queries[] = {"prefix", "without_lists", "consistency", NULL};
 static const char *const item_queries[] = {"after", "limit", NULL};
@@ -200,7 +201,7 @@ const route_t http_routes[] = {
      .access = CAKE_ACCESS_LIST_KEYSPACES,
      .finish = info_keyspaces,
      .end = store_shards_end},
-    {.path = "/kv/{}", .method = METHOD_GET, .queries = list_queries, .finish = list_documents},
+    {.path = "/kv/{}", .method = METHOD_GET, .queries = kv_queries, .finish = list_documents},
     {.path = "/kv/{}",
      .method = METHOD_POST,
      .queries = put_queries,
