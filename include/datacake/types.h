@@ -501,8 +501,10 @@ CAKE_API int cake_types_allowed(cake_store_t *store, const char *keyspace);
 typedef enum cake_doc_role {
     /* The document belongs to the application. */
     CAKE_DOC_PLAIN,
-    /* The document is an element or a Redis string, unless the application has written the same bytes itself. */
+    /* The document is an element, unless the application has written the same bytes itself. */
     CAKE_DOC_ELEMENT,
+    /* The document is data that cake_types_redis_only reports, unless the application has written the same bytes. */
+    CAKE_DOC_REDIS_ONLY,
     /* The document is a counter share, the TTL of a collection, or an element in an internal encoding. */
     CAKE_DOC_INTERNAL
 } cake_doc_role_t;

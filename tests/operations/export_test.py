@@ -40,6 +40,8 @@ def test_binary_keys_hide_nothing_after_a_restart(cluster):
     succeed(node, "keyspace", "create", "sharded", "--shards", "2", "--replicas", "1")
     fields = "".join(json.dumps({"map": "user", "field": f"f{i:04}", "value": "v"}) + "\n" for i in range(1200))
     lookalikes = [b"\xff%ca\0\0%s" % (kind, rest) for kind in b"iklmosw" for rest in (b"b", b"12345678")]
+    lookalikes += [b"\xfffa\0\0", b"\xffkka\0\0"]  # Only Redis clients could have written such records.
+    lookalikes += [b"\xffwfuser\0\0"]  # A collection tombstone of the map would have this key.
     # The last keyspace has only a key that sorts behind records of the same kind, where a sample does not find it.
     keys = {"plain": [b"\xff\x01\x9a", *lookalikes], "sharded": [b"\xff\x01\x9a", *lookalikes], "late": [b"\xfffz"]}
     for keyspace in keys:
@@ -56,6 +58,8 @@ def test_binary_keys_hide_nothing_after_a_restart(cluster):
         assert node.run("import", f"{keyspace}-copy", "-", stdin=node.run("export", keyspace).out).status == 0
         assert exported(node, f"{keyspace}-copy") == lines
     assert len(node.ask("GET", "/kv/plain?limit=1202").body.splitlines()) == 1202
+    succeed(node, "keyspace", "copy", "plain", "loaded", "--shards", "2", "--replicas", "1")
+    assert exported(node, "loaded") == exported(node, "plain")
 
 
 if __name__ == "__main__":

@@ -25,8 +25,7 @@ bool cake__names_collection(cake_slice_t key, uint8_t kind)
 bool cake__is_wipe(const cake__value_t *document)
 {
     return document->expires && cake__names_collection(document->key, CAKE__WIPE_KIND) &&
-           (cake__slice_equal(cake__value_plain(document), cake__slice_str(CAKE__WIPE_VALUE)) ||
-            cake__wipe_is_format_2(cake__value_plain(document)));
+           cake__is_wipe_value(cake__value_plain(document));
 }
 
 bool cake__wipe_key(cake_slice_t document, cake__wipe_key_t *out)

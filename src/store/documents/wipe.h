@@ -36,6 +36,12 @@ static inline bool cake__wipe_is_format_2(cake_slice_t value)
     return cake__slice_equal(value, cake__slice_str(CAKE__WIPE_VALUE_2));
 }
 
+/* A document of the application may have the key of a collection tombstone, but has another value. */
+static inline bool cake__is_wipe_value(cake_slice_t value)
+{
+    return cake__slice_equal(value, cake__slice_str(CAKE__WIPE_VALUE)) || cake__wipe_is_format_2(value);
+}
+
 /* The documents of a collection that are to become tombstones. */
 typedef struct cake__sweeping {
     cake__list_t link; /* in wipes->waiting or ->running, or in lane->sweepings until its wipe is committed */

@@ -152,7 +152,7 @@ static int enter_collection(page_t *page, cake_slice_t key)
     cake__lease_key(&wipe_key, &lease_key);
     int err = get_doc(page, &lease_key, &lease);
     err = err != 0 ? err : get_doc(page, &wipe_key, &wipe);
-    if (wipe != NULL) {
+    if (wipe != NULL && cake__is_wipe_value(cake_doc_value(wipe))) {
         page->written_cutoff = cake__max_u64(page->written_cutoff, cake__doc_written(wipe));
         page->begun_cutoff = cake__wipe_is_format_2(cake_doc_value(wipe)) ? page->begun_cutoff : page->written_cutoff;
     }

@@ -100,13 +100,14 @@ cake_doc_role_t cake_types_role(const cake_doc_t *doc)
     if (record == CAKE__LEASE_KIND)
         return cake__lease_decode(key, value, &lease) ? CAKE_DOC_INTERNAL : CAKE_DOC_PLAIN;
     if (record == CAKE__RECORD_STRING)
-        return owner[0] == CAKE__RECORD_STRING ? CAKE_DOC_ELEMENT : CAKE_DOC_PLAIN;
+        return owner[0] == CAKE__RECORD_STRING ? CAKE_DOC_REDIS_ONLY : CAKE_DOC_PLAIN;
     for (cake_kind_t kind = CAKE_MAP; cake__record_of(kind) != 0; kind++) {
         if (cake__record_of(kind) != record)
             continue;
         if (cake__element_is_share(rest, &name) || cake__element_is_long(rest))
             return CAKE_DOC_INTERNAL;
-        return cake__element_is_valid(cake__key_kind_of(kind), rest, value) ? CAKE_DOC_ELEMENT : CAKE_DOC_PLAIN;
+        if (cake__element_is_valid(cake__key_kind_of(kind), rest, value))
+            return rest.len > 0 ? CAKE_DOC_ELEMENT : CAKE_DOC_REDIS_ONLY;
     }
     return CAKE_DOC_PLAIN;
 }

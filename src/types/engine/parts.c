@@ -54,7 +54,7 @@ static void read_cutoffs(cake__parts_t *parts)
     if (!make_keys(parts, &wipe_key, &lease_key))
         return;
     bool has_lease = cake__txn_get(parts->txn, bytes_of(&lease_key), lease);
-    if (cake__txn_get(parts->txn, bytes_of(&wipe_key), &wipe))
+    if (cake__txn_get(parts->txn, bytes_of(&wipe_key), &wipe) && cake__is_wipe_value(wipe.value))
         raise_cutoff(&parts->final, wipe.hlc, cake__wipe_is_format_2(wipe.value));
     parts->current = parts->final;
     if (has_lease && lease->hlc >= parts->final.written && cake__lease_decode(lease->key, lease->value, &parts->lease))

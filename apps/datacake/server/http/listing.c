@@ -58,7 +58,8 @@ typedef struct listing {
     http_t *scanning;                 /* The server is set while the listing has a quorum scan. */
     bool omits_lists;                 /* The client does not read lists, so they count as unlisted. */
     bool has_met_records;             /* of types */
-    bool has_own_keys;                /* Keys of the application may be among those records. */
+    bool scans_records;               /* Keys of the application may be among those records. */
+    bool has_own_keys;                /* A sample has found such a key. */
     bool is_export;                   /* The listings of the types follow, so no element may appear here too. */
     char why[CAKE_STORE_MESSAGE_MAX]; /* This text names the shard that has failed, or is empty. */
 } listing_t;
@@ -146,8 +147,10 @@ static const char *explain_failure(const listing_t *listing, const char *otherwi
 /* An application that writes keys with the first byte FF may have written what looks like an element. */
 static bool is_listed(const listing_t *listing, const cake_doc_t *doc)
 {
-    const cake_doc_role_t role = listing->has_own_keys ? cake_types_role(doc) : CAKE_DOC_PLAIN;
-    return role == CAKE_DOC_PLAIN || (role == CAKE_DOC_ELEMENT && !listing->is_export);
+    const cake_doc_role_t role = listing->scans_records ? cake_types_role(doc) : CAKE_DOC_PLAIN;
+    if (role == CAKE_DOC_ELEMENT)
+        return !listing->is_export;
+    return role == CAKE_DOC_PLAIN || (role == CAKE_DOC_REDIS_ONLY && listing->has_own_keys);
 }
 
 static int list_document(void *arg, const cake_doc_t *doc)
@@ -155,7 +158,7 @@ static int list_document(void *arg, const cake_doc_t *doc)
     listing_t *listing = arg;
     cake_slice_t key = cake_doc_key(doc), value = cake_doc_value(doc);
     bool is_of_keyspace = listing->request->route->collection == COLLECTION_NONE;
-    listing->has_met_records = is_of_keyspace && !listing->has_own_keys && *(const unsigned char *)key.data == 0xff;
+    listing->has_met_records = is_of_keyspace && !listing->scans_records && *(const unsigned char *)key.data == 0xff;
     if (listing->has_met_records)
         return 1;
     if (!is_listed(listing, doc))
@@ -167,6 +170,13 @@ static int list_document(void *arg, const cake_doc_t *doc)
     return err == 0 && listing->at.left == 0 ? 1 : err;
 }
 
+static int look_for_own_keys(listing_t *listing)
+{
+    const int err = cake_types_allowed(listing->request->http->options.store, listing->request->keyspace);
+    listing->has_own_keys = err == CAKE_ECONFLICT;
+    return listing->has_own_keys ? 0 : err;
+}
+
 static int list_more_documents(listing_t *listing)
 {
     request_t *request = listing->request;
@@ -174,17 +184,15 @@ static int list_more_documents(listing_t *listing)
     const name_t after = at->name; /* it changes meanwhile */
     const cake_scan_t range = {.prefix = {listing->prefix.data, listing->prefix.len},
                                .after = slice_of(&after),
-                               .limit = at->left < listing->room && !listing->has_own_keys ? at->left : listing->room,
-                               .keys_only = !listing->has_values && !listing->has_own_keys};
+                               .limit = at->left < listing->room && !listing->scans_records ? at->left : listing->room,
+                               .keys_only = !listing->has_values && !listing->scans_records};
     int err = request->route->collection != COLLECTION_NONE ? collection_scan(request, &range, list_document, listing)
                                                             : scan_keyspace(listing, &range, list_document, listing);
     at->is_last = err == 0 || at->left == 0;
     if (err > 0 && listing->has_met_records) {
-        /* An export examines every record, because the check looks only at a sample. */
-        err = listing->is_export ? CAKE_ECONFLICT : cake_types_allowed(request->http->options.store, request->keyspace);
-        listing->has_own_keys = err == CAKE_ECONFLICT;
-        at->is_last = err == 0;
-        err = listing->has_own_keys ? 0 : err;
+        err = look_for_own_keys(listing);
+        listing->scans_records = listing->has_own_keys || listing->is_export; /* An export must not rely on a sample. */
+        at->is_last = !listing->scans_records;
     }
     return err;
 }
@@ -504,7 +512,10 @@ static int count_more(request_t *request)
     name_t *place = &listing->at.key;
     cake_types_t *types;
     int err = look_for_records(listing);
-    if (err == 0 && listing->has_met_records && (err = counters_hold(listing->request, &types)) == 0)
+    if (err == 0 && listing->has_met_records && place->len == 0)
+        err = look_for_own_keys(listing); /* The listing of the documents then omits nothing of this kind. */
+    if (err == 0 && listing->has_met_records && !listing->has_own_keys &&
+        (err = counters_hold(listing->request, &types)) == 0)
         err = (listing->omits_lists ? cake_types_unlisted : cake_types_redis_only)(types, prefix, place->bytes,
                                                                                    &place->len, count_key, listing);
     if (err != 0)
