@@ -250,6 +250,41 @@ static void no_repair_writes_anew_what_has_expired(void **state)
         bring_what_has_expired(seed, seed % 2 == 0);
 }
 
+/* Both clocks pass the expiry time, but only node 1 purges the document before they are set back. Each node judges a
+ * row by its own clock, so node 2 shows the document again. The tombstone is now too young for a purge. */
+static void a_clock_that_is_set_back_shows_an_expired_document_until_its_expiry_time(void **state)
+{
+    const cake_edit_t edit = {.key = KEY, .value = "value", .len = 5, .ttl_ms = TTL_MS};
+    const cake_write_options_t options = at(CAKE_ALL);
+    cluster_t cluster = {0};
+    refusing_t refusing;
+    cluster_open(&cluster, 2, 877, NULL);
+    for (int id = 1; id <= 2; id++)
+        cake__host_jump_clock(cluster.members[id].host, HOUR_MS);
+    pass(&cluster, 15);
+    assert_int_equal(cake_store_write(cluster.members[1].store, "ks", &edit, 1, &options, NULL), 0);
+    refuse_documents(cluster.members[2].storage, &refusing, CAKE_EIO);
+    pass(&cluster, 30);
+    assert_true(stats_of(&cluster, 1).tombstones_purged == 1 && stats_of(&cluster, 2).tombstones == 1);
+    assert_text(&cluster, 2, "a", NULL);
+
+    for (int id = 1; id <= 2; id++)
+        cake__host_jump_clock(cluster.members[id].host, -HOUR_MS);
+    assert_text(&cluster, 1, "a", NULL);
+    assert_text(&cluster, 2, "a", "value");
+    refusing.err = 0;
+    pass(&cluster, 30);
+    assert_true(cluster_is_equal(&cluster));
+    assert_text(&cluster, 2, "a", "value");
+
+    for (int id = 1; id <= 2; id++)
+        cake__host_jump_clock(cluster.members[id].host, HOUR_MS);
+    assert_text(&cluster, 2, "a", NULL);
+    pass(&cluster, 30);
+    assert_int_equal(stats_of(&cluster, 2).tombstones_purged, 1);
+    cluster_close(&cluster);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -261,6 +296,7 @@ int main(void)
         cmocka_unit_test(an_expired_extension_takes_no_newer_version),
         cmocka_unit_test(a_wrong_clock_that_is_cut_off_ends_nothing),
         cmocka_unit_test(no_repair_writes_anew_what_has_expired),
+        cmocka_unit_test(a_clock_that_is_set_back_shows_an_expired_document_until_its_expiry_time),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }
