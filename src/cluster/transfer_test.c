@@ -301,11 +301,30 @@ static void a_copy_fits_into_a_small_limit_for_pending_writes(void **state)
     voting_close(&voting);
 }
 
+static void a_copy_keeps_what_a_false_collection_tombstone_names(void **state)
+{
+    voting_t voting = {0};
+    cake_doc_t *doc = NULL;
+    const cake_key_t field = cake_key_bytes("\xff"
+                                            "fa\0\0b",
+                                            6),
+                     tombstone = cake_key_bytes("\xffwfa\0\0", 6);
+    const cake_copy_options_t options = {.size = sizeof options, .from = "source", .to = "target", .shards = 2};
+    sharded_open(&voting, 3, 1, 3, NULL);
+    assert_int_equal(cake_store_put(store_at(&voting, 1), "source", field, "v", 1, CAKE_ALL), 0);
+    assert_int_equal(cake_store_put(store_at(&voting, 1), "source", tombstone, "v", 1, CAKE_ALL), 0);
+    assert_int_equal(cake_keyspace_copy(node_at(&voting, 1), &options, NULL), 0);
+    assert_int_equal(cake_store_get_at(store_at(&voting, 1), "target", field, CAKE_QUORUM, &doc), 0);
+    cake_doc_free(doc);
+    voting_close(&voting);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(a_backup_has_the_writes_that_its_node_has_missed),
         cmocka_unit_test(cake_backup_includes_the_shards),
+        cmocka_unit_test(a_copy_keeps_what_a_false_collection_tombstone_names),
         cmocka_unit_test(a_copy_reports_a_delete_and_starts_again),
         cmocka_unit_test(a_repeated_copy_keeps_a_write_that_has_raced_the_first_copy),
         cmocka_unit_test(a_node_with_an_outdated_plan_erases_no_keyspace),
