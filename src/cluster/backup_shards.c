@@ -130,6 +130,7 @@ static int change_lock(shard_backup_t *backup, bool is_unlocking)
  * Returns 0 if no leader has replied with CAKE_EBUSY, and otherwise that error or another one. */
 static int ask_leaders(shard_backup_t *backup, cake__export_step_t step, bool *has_more_chunks)
 {
+    CAKE_ASSERT(step != CAKE__EXPORT_FREEZE || !backup->is_unlocking); /* Snapshots begin only under the lock. */
     int result = 0;
     for (shard_copy_t *shard = backup->shards; shard < backup->shards + backup->count; shard++) {
         cake__export_fetch_t *fetch = &shard->fetch;

@@ -26,6 +26,7 @@ static void release(check_t *check)
 {
     cake__store_shard_t *shards = check->keyspace->shards;
     cake_store_t *store = shards->store;
+    CAKE_ASSERT(check->pending > 0);
     if (--check->pending > 0)
         return;
     for (unsigned i = 0; check->err == 0 && i < check->keyspace->definition.shard_count; i++)

@@ -91,6 +91,7 @@ static int add_page(cake_shard_export_t *exporter, cake__sharded_t *keyspace)
 {
     cake__pager_t *pager = &exporter->pager;
     const char *name = keyspace->definition.name;
+    CAKE_ASSERT(!exporter->has_ended);
     if (!exporter->has_begun)
         put_section(exporter, BEGIN, name);
     pager->tally.records = 0;

@@ -108,6 +108,7 @@ static void withdraw(request_t *request)
 static void finish(request_t *request, const cake__forward_outcome_t *result)
 {
     cake_store_t *store = request->shard->store;
+    CAKE_ASSERT(forwarding_of(store)->origin_bytes >= sizeof *request + request->spec.body.len);
     withdraw(request);
     cake__list_remove(&request->link);
     forwarding_of(store)->origin_bytes -= sizeof *request + request->spec.body.len;
@@ -234,6 +235,7 @@ static bool is_unwell(const cake__peer_t *peer)
 static unsigned choose_voter(const request_t *request, cake__members_t voters)
 {
     const cake__store_shard_t *shard = request->shard;
+    CAKE_ASSERT(voters != 0 && (voters & ~cake__layout_voters(&shard->layout)) == 0);
     unsigned best = 0;
     uint64_t least = UINT64_MAX;
     for (unsigned i = 0; i < shard->layout.count; i++) {
@@ -290,6 +292,7 @@ static bool assign_voter(request_t *request, cake__members_t live)
     const cake__store_shard_t *shard = request->shard;
     const unsigned usual = choose_voter(request, live & ~request->tried);
     request->peer = cake__shard_peer(shard, usual);
+    CAKE_ASSERT(request->peer != NULL || shard->layout.members[usual].node_id == shard->store->node->id);
     request->needs_current = false;
     if (request->peer == NULL || request->spec.kind == CAKE__FORWARD_EXPORT ||
         request->spec.kind == CAKE__FORWARD_WATCH)
@@ -325,6 +328,7 @@ static demand_t demand_of(const request_t *request)
 /* Gives the request an ID, and returns the time that is left for it, or 0 if there is no memory. */
 static uint64_t mark_as_sent(request_t *request)
 {
+    CAKE_ASSERT(request->id == 0); /* At most one voter may reply to a request. */
     cake_store_t *store = request->shard->store;
     cake__forwarding_t *forwarding = forwarding_of(store);
     const uint64_t now_ns = cake__min_u64(cake__now_ns(store->env), request->deadline_ns);
@@ -529,6 +533,8 @@ static bool send_reply(cake_store_t *store, cake__peer_t *origin, uint64_t id, i
 static void end_serving(served_t *served)
 {
     cake_store_t *store = served->request.shard->store;
+    CAKE_ASSERT((atomic_load(&served->request.shard->pins) & ~CAKE__SHARD_CLOSED) > 0);
+    CAKE_ASSERT(forwarding_of(store)->voter_bytes >= sizeof *served + served->request.body.len);
     cake__shard_unpin(served->request.shard);
     forwarding_of(store)->voter_bytes -= sizeof *served + served->request.body.len;
     cake__free(store->alloc, served);
@@ -720,6 +726,7 @@ static void send_message(cake__peer_t *peer)
 {
     cake_store_t *store = peer->store;
     cake__peer_sharding_t *queues = &peer->sharding;
+    CAKE_ASSERT(!queues->is_sending); /* A second message could overtake the first one. */
     cake__buf_t out = {.alloc = store->alloc};
     queues->message_count++;
     cake__put_hail(store, &out);

@@ -62,6 +62,7 @@ int cake__shard_choose(const cake__store_shard_t *shard, cake_consistency_t leve
             result->live = result->required - (uint32_t)cake__min_u64(missing, result->required);
             return CAKE_ENOTENOUGHNODES;
         }
+        CAKE_ASSERT(cake__members_have(usable & ~*chosen, best));
         *chosen |= 1u << best;
     }
     return 0;

@@ -69,6 +69,14 @@ void cake__polls_forget(cake__peer_t *peer)
     peer->sharding.poll_all_ns = 0;
 }
 
+/* The peer must be a member, as it was in the epoch of its poll. */
+static unsigned position_of(const cake__store_shard_t *shard, const cake__peer_t *peer)
+{
+    const cake__members_t member = cake__layout_find(&shard->layout, peer->node_id);
+    CAKE_ASSERT(member != 0);
+    return (unsigned)__builtin_ctz(member);
+}
+
 /* A member that writes steadily is always ahead, so this node awaits one context at a time. */
 static uint64_t caught_up_ns(cake__store_shard_t *shard, unsigned position)
 {
@@ -195,7 +203,7 @@ static void forget_missed_writes(cake__held_t *held, uint16_t node_id)
 /* Takes the context of a member, and may leave *context empty. */
 static int take_report(cake__store_shard_t *shard, const poll_t *poll, unsigned flags, cake__context_t *context)
 {
-    const unsigned position = (unsigned)__builtin_ctz(cake__layout_find(&shard->layout, poll->peer->node_id));
+    const unsigned position = position_of(shard, poll->peer);
     cake__member_progress_t *progress = &shard->progress[position];
     int err = cake__take_context(shard->held, poll->peer->node_id, context);
     if (err != 0)
@@ -231,8 +239,7 @@ static int take_entry(const poll_t *poll, const entry_t *entry, cake__reader_t *
     const bool is_current = shard->layout.epoch == entry->epoch && shard->generation == entry->generation;
     int err = is_equal ? 0 : cake__context_decode(&context, reader);
     if (is_current && is_equal && cake__context_hash(own) != entry->hash) {
-        const cake__members_t member = cake__layout_find(&shard->layout, poll->peer->node_id);
-        shard->progress[__builtin_ctz(member)].caught_up_ns = poll->sent_ns;
+        shard->progress[position_of(shard, poll->peer)].caught_up_ns = poll->sent_ns;
     } else if (is_current && err == 0) {
         err = is_equal ? cake__context_copy(&context, own) : 0;
         err = err != 0 ? err : take_report(shard, poll, flags, &context);
@@ -249,6 +256,7 @@ static void on_reply(cake_reply_t *reply, void *arg)
     cake_store_t *store = peer->store;
     cake__reader_t reader;
     cake__hail_t hail;
+    CAKE_ASSERT(peer->sharding.is_polling);
     peer->sharding.is_polling = false;
     store->stats.pulse_bytes += cake_reply_body(reply).len;
     int err =
@@ -280,8 +288,7 @@ static void put_entry(cake__buf_t *out, poll_t *poll, size_t number)
 {
     cake__store_shard_t *shard = poll->peer->store->sharding->shards[number];
     const cake__context_t *own = cake__keyspace_context(shard->held);
-    cake__member_progress_t *progress =
-        &shard->progress[__builtin_ctz(cake__layout_find(&shard->layout, poll->peer->node_id))];
+    cake__member_progress_t *progress = &shard->progress[position_of(shard, poll->peer)];
     const entry_t entry = {shard, shard->layout.epoch, shard->generation, cake__context_hash(own)};
     const bool wants_whole = progress->awaited_ns == 0 && poll->sent_ns >= progress->whole_due_ns;
     if (wants_whole)

@@ -143,6 +143,7 @@ static cake_hlc_t version_of(const cake__held_t *held, const cake__page_record_t
 static int start_load(cake__forwarded_t *request, cake__reader_t *reader)
 {
     cake__store_shard_t *shard = request->shard;
+    CAKE_ASSERT(cake__shard_is_voter(shard));
     cake__transaction_t write = {.options = {.level = CAKE_QUORUM, .timeout_ms = request->timeout_ms}};
     cake__page_record_t record;
     cake__reader_t counting = *reader;

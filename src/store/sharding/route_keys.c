@@ -37,6 +37,7 @@ static void release(keyed_t *keyed)
 {
     cake_store_t *store = keyed->keyspace->shards[0].store;
     cake_result_t *result = &keyed->result;
+    CAKE_ASSERT(keyed->pending > 0);
     if (--keyed->pending > 0)
         return;
     for (size_t i = 0; result->err != 0 && i < keyed->call.count; i++) {

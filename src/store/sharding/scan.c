@@ -118,6 +118,7 @@ static int request_pages(void *arg);
 static void on_page(const cake__forward_outcome_t *outcome, void *arg)
 {
     cursor_t *cursor = arg;
+    CAKE_ASSERT(cursor->merge->in_flight > 0);
     cursor->merge->in_flight--;
     cursor->voter = outcome->node_id;
     if (outcome->err != 0)
@@ -167,6 +168,7 @@ static int request_pages(void *arg)
 
 static int fetch_pages(merge_t *merge, unsigned first, unsigned count)
 {
+    CAKE_ASSERT(merge->in_flight == 0 && first + count <= merge->keyspace->definition.shard_count);
     merge->next = first;
     merge->end = first + count;
     const int err = cake__run_and_wait(merge->store->env, request_pages, merge, &merge->gate);

@@ -258,6 +258,7 @@ bool cake__isolation_lacks_lock(const cake__session_t *session)
 static void on_granted(void *arg)
 {
     cake__merging_t *merging = arg;
+    CAKE_ASSERT(merging->isolation.pending_locks > 0);
     merging->isolation.pending_locks--;
     cake__step_request(merging);
 }
@@ -296,6 +297,7 @@ bool cake__isolation_has_granted_locks(const cake__isolation_t *isolation)
 
 void cake__isolation_claim_locks(cake__isolation_t *isolation)
 {
+    CAKE_ASSERT(isolation->pending_locks == 0 && isolation->locked_dbs == 0);
     for (unsigned db = 0; db < CAKE_REDIS_DBS_MAX; db++) {
         isolation->locked_dbs |= isolation->locks[db] != NULL ? 1u << db : 0;
         isolation->wanted_shards[db] = NULL;
@@ -310,6 +312,7 @@ void cake__isolation_end_step(cake__merging_t *merging)
     close_set(merging, &isolation->of_step);
     for (unsigned db = 0; isolation->locked_dbs >> db != 0; db++) {
         if ((isolation->locked_dbs >> db & 1) != 0) {
+            CAKE_ASSERT(isolation->locks[db] != NULL);
             cake__keyspace_unlock(isolation->locks[db]);
             isolation->locks[db] = NULL;
         }

@@ -255,6 +255,8 @@ static void on_committed(void *arg, void *write_arg)
 static void count_reached(hold_t *hold)
 {
     cake__merging_t *merging = hold->merging;
+    CAKE_ASSERT(hold->unreached > 0 && hold->db->merging->holds > 0 &&
+                merging->levels.holds >= hold->db->merging->holds);
     if (--hold->unreached > 0)
         return;
     hold->db->merging->has_missed_level |= hold->level_err != 0;
@@ -297,6 +299,7 @@ static void on_reached(const cake_result_t *result, void *arg)
 /* Returns NULL if there is no memory, in which case the write of the part has failed. */
 static hold_t *begin_hold(cake__step_part_t *part)
 {
+    CAKE_ASSERT(part->hold == NULL);
     hold_t *hold = cake__calloc(part->merging->alloc, 1, sizeof *hold);
     if (hold == NULL) {
         cake__step_written(part, CAKE_ENOMEM);
@@ -316,6 +319,7 @@ static hold_t *begin_hold(cake__step_part_t *part)
 
 static cake__step_write_t *next_write(hold_t *hold)
 {
+    CAKE_ASSERT(hold->count < CAKE_COUNT_OF(hold->writes));
     hold->writes[hold->count] = (cake__step_write_t){.part = hold->part, .hold = hold};
     return &hold->writes[hold->count];
 }
@@ -379,6 +383,7 @@ static bool may_have_earlier_writes(const cake__resp_db_t *db)
 
 void cake__level_write(cake__step_part_t *part)
 {
+    CAKE_ASSERT(!cake__part_has_failed(part));
     cake__receipts_before_write(&part->db->merging->receipts);
     if (part->level == CAKE_NONE) {
         part->write.part = part;

@@ -41,6 +41,7 @@ static cake__step_part_t *give_shard(cake__step_part_t *part, const cake__proxy_
 {
     if (part == NULL)
         return NULL;
+    CAKE_ASSERT(proxy->db->merging->part == NULL); /* Two parts would not see each other's edits of the shard. */
     part->db = proxy->db;
     part->level = proxy->level;
     cake__db_copy_context(&proxy->db->keys);
@@ -79,6 +80,7 @@ void cake__parts_end(cake__merging_t *merging)
     cake__step_parts_t *parts = &merging->step.parts;
     for (size_t i = 0; i < parts->count; i++) {
         further_part_t *further = further_of(parts->all[i]);
+        CAKE_ASSERT(parts->all[i]->hold == NULL);
         if (parts->all[i]->db != NULL)
             parts->all[i]->db->merging->part = NULL;
         if (further == NULL)
@@ -102,6 +104,7 @@ static void swap(cake__buf_t *a, cake__buf_t *b)
 static void switch_txn(further_part_t *further, cake__txn_t *to)
 {
     cake__resp_context_t *context = further->part.merging->context;
+    CAKE_ASSERT(context->current_txn != to);
     to->run = context->current_txn->run;
     to->changes = context->current_txn->changes;
     context->current_txn = to;

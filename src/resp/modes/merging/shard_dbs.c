@@ -39,6 +39,7 @@ cake__resp_db_t *cake__shard_db_find(const cake__merging_t *merging, const cake_
 
 static void free_shard_db(cake__resp_db_t *db)
 {
+    CAKE_ASSERT(db->merging->holds == 0);
     cake__list_remove(&db->merging->link);
     cake__receipts_free(&db->merging->receipts);
     cake__db_free(&db->keys);
@@ -137,6 +138,8 @@ static bool follow_db(cake__merging_t *merging, cake__resp_db_t *db)
 
 void cake__shard_dbs_update(cake__merging_t *merging)
 {
+    CAKE_ASSERT(!merging->context->phase.is_reading &&
+                !merging->context->phase.is_writing); /* The thread of a step uses the shard databases. */
     if (!merging->shard_dbs.is_outdated)
         return;
     merging->shard_dbs.is_outdated = false;

@@ -116,6 +116,7 @@ static bool has_due_wakeups(const cake__merging_t *merging)
 
 static void finish_step(cake__merging_t *merging)
 {
+    CAKE_ASSERT(merging->step.is_running && !merging->context->phase.is_reading && !merging->context->phase.is_writing);
     cake__isolation_end_step(merging);
     cake__shard_dbs_update_feeds(merging);
     merging->step.is_running = false;
@@ -163,6 +164,7 @@ static void undo_commands(cake__session_t *session, const cake__step_part_t *par
 static void end_part(cake__merging_t *merging, cake__step_part_t *part)
 {
     const bool is_written = part->outcome == CAKE__PART_WRITTEN;
+    CAKE_ASSERT(!is_written || !cake__part_has_failed(part)); /* No reply may rest on a write that has failed. */
     cake__part_enter(part);
     cake__txn_end(part->txn, is_written);
     cake__changes_end_step(merging->context, is_written);
@@ -214,6 +216,7 @@ static void end_step(cake__merging_t *merging)
 /* Replaces the reply of the part's only command with the error. */
 static void refuse(cake__merging_t *merging, const cake__step_part_t *part)
 {
+    CAKE_ASSERT(part->ran > 0 && part->err != 0);
     cake__session_t *session = part->last;
     const cake__reply_t reply = cake__reply_to(session);
     bool is_full = part->err == CAKE_ENOSPC && merging->store->is_inline;
@@ -291,6 +294,7 @@ static void conclude_step(cake__merging_t *merging)
 static void end_writing(cake__merging_t *merging)
 {
     cake__step_t *step = &merging->step;
+    CAKE_ASSERT(step->unfinished == 0 && !merging->context->phase.is_reading);
     merging->context->phase.is_writing = false;
     merging->context->current_txn = &merging->context->txn;
     cake__map_clear(&step->written_keys);
@@ -301,6 +305,7 @@ static void end_writing(cake__merging_t *merging)
 /* If overtaking reads are running, the step ends after them. */
 static void count_finished_write(cake__merging_t *merging)
 {
+    CAKE_ASSERT(merging->context->phase.is_writing && merging->step.unfinished > 0);
     if (--merging->step.unfinished == 0 && !merging->context->phase.is_reading)
         end_writing(merging);
 }
@@ -332,6 +337,7 @@ static void return_to_loop(cake__db_t *db)
 
 static void end_reading(cake__merging_t *merging)
 {
+    CAKE_ASSERT(merging->context->phase.is_reading);
     merging->context->phase.is_reading = false;
     CAKE_LIST_FOR_EACH(link, &merging->step.sessions)
     append_late_input(session_at(link));
@@ -364,6 +370,7 @@ static bool depends_on_write(const cake__session_t *session)
 static void begin_writing(cake__merging_t *merging)
 {
     cake__step_t *step = &merging->step;
+    CAKE_ASSERT(!merging->context->phase.is_writing && step->unfinished == 0 && cake__list_is_empty(&step->writing));
     merging->context->phase.is_writing = true;
     merging->context->current_txn = &merging->context->overtaking_txn;
     merging->context->phase.is_on_script_thread = false;
@@ -525,6 +532,7 @@ static void take_sessions(cake__merging_t *merging)
 static void begin_reading(cake__merging_t *merging, cake_event_fn read, cake_event_fn done)
 {
     cake__step_t *step = &merging->step;
+    CAKE_ASSERT(step->is_running && !merging->context->phase.is_reading); /* The step has only one cake_work_t. */
     merging->context->phase.is_reading = true;
     cake__txn_begin(cake__current_txn(merging->context));
     cake__isolation_begin_reading(merging);
@@ -553,6 +561,7 @@ static void begin_overtaking(cake__merging_t *merging)
 static void begin_step(cake__merging_t *merging)
 {
     cake__step_t *step = &merging->step;
+    CAKE_ASSERT(!step->is_running && cake__list_is_empty(&step->sessions));
     step->is_running = true;
     merging->context->phase.is_joined = merging->store->is_joined;
     step->edits = step->bytes = 0;

@@ -37,6 +37,7 @@ cake__trip_t *cake__trip_begin(cake__session_t *session)
 
 static void free_trip(cake__trip_t *trip)
 {
+    CAKE_ASSERT(trip->in_flight == 0);
     const cake_alloc_t *alloc = trip->context->alloc;
     while (!cake__list_is_empty(&trip->parts)) {
         cake__trip_part_t *part = part_at(cake__list_pop_front(&trip->parts));
@@ -160,6 +161,7 @@ static void on_outcome(const cake__forward_outcome_t *outcome, void *arg)
     cake__trip_part_t *part = arg;
     cake__trip_t *trip = part->trip;
     cake__resp_context_t *context = trip->context;
+    CAKE_ASSERT(part->is_in_flight && trip->in_flight > 0);
     take_outcome(part, outcome);
     part->is_in_flight = part->is_awaited = false;
     context->calls--;
@@ -172,6 +174,7 @@ static void on_outcome(const cake__forward_outcome_t *outcome, void *arg)
 
 static void send_part(cake__trip_part_t *part, size_t from)
 {
+    CAKE_ASSERT(!part->is_in_flight && part->err == 0); /* Otherwise, a write could run twice. */
     cake__trip_t *trip = part->trip;
     cake__resp_context_t *context = trip->context;
     cake__shard_batch_t batch = trip->batch;
@@ -233,6 +236,7 @@ size_t cake__trip_collect(cake__trip_t *trip)
 
 cake_slice_t cake__trip_take(cake__trip_t *trip)
 {
+    CAKE_ASSERT(trip->next < trip->count);
     const cake__trip_piece_t *piece = &trip->pieces[trip->next++];
     cake__trip_part_t *part = piece->part;
     if (piece->position >= part->replied)
