@@ -44,17 +44,17 @@ def test_binary_keys_hide_nothing_after_a_restart(cluster):
     lookalikes += [b"\xffwfuser\0\0"]  # A collection tombstone of the map would have this key.
     # The last keyspace has only a key that sorts behind records of the same kind, where a sample does not find it.
     keys = {"plain": [b"\xff\x01\x9a", *lookalikes], "sharded": [b"\xff\x01\x9a", *lookalikes], "late": [b"\xfffz"]}
-    for keyspace in keys:
+    for keyspace, own in keys.items():
         assert node.ask("POST", f"/counters/{keyspace}/visits?add=5").status == 200
         assert node.run("import", keyspace, "-", stdin=fields.encode()).status == 0
-        assert all(node.put(keyspace, key, b"mine").status == 200 for key in keys[keyspace])
+        assert all(node.put(keyspace, key, b"mine").status == 200 for key in own)
     node.stop()
     node.start()
-    for keyspace in keys:
+    for keyspace, own in keys.items():
         assert node.ask("GET", f"/counters/{keyspace}/visits").json()["value"] == 5
         lines = exported(node, keyspace)
         documents = [base64.b64decode(line["key"]["base64"]) for line in lines if "key" in line]
-        assert documents == sorted(keys[keyspace]) and len(lines) == len(documents) + 1201
+        assert documents == sorted(own) and len(lines) == len(documents) + 1201
         assert node.run("import", f"{keyspace}-copy", "-", stdin=node.run("export", keyspace).out).status == 0
         assert exported(node, f"{keyspace}-copy") == lines
     assert len(node.ask("GET", "/kv/plain?limit=1202").body.splitlines()) == 1202
