@@ -358,6 +358,26 @@ static void failures_name_the_shard_and_wait_counts_its_replicas(void **state)
     close_site(&site);
 }
 
+/* Each voter is the usual one of some shards, so the test needs to fill only one of them. */
+static void a_full_voter_serves_no_commands_of_other_nodes(void **state)
+{
+    site_t site = {0};
+    refusing_t refusing;
+    open_site(&site, 4, 3);
+    refuse_documents(site.voting.cluster.members[4].storage, &refusing, CAKE_ENOSPC);
+    for (int i = 0; i < KEYS; i++) {
+        char key[16];
+        snprintf(key, sizeof key, "k%d", i);
+        assert_int_equal(put_text(&site.voting.cluster, 1, key, "v", CAKE_NONE), 0);
+    }
+    pass_ms(&site.voting, 4000);
+    for (int id = 1; id <= 3; id++) {
+        for (int i = 0; i < KEYS; i++)
+            assert_string_equal(ask(&site.clients[id], "GET k%d", i), "$1\r\nv\r\n");
+    }
+    close_site(&site);
+}
+
 /* The script in the shard of "a" fails after it has published a message, and takes the INCR before it along. */
 static void shards_share_a_commit_but_not_a_failure(void **state)
 {
@@ -545,6 +565,7 @@ int main(void)
         cmocka_unit_test(a_conflict_repeats_only_the_script_of_its_shard),
         cmocka_unit_test(clients_learn_of_changes_in_other_nodes_shards),
         cmocka_unit_test(failures_name_the_shard_and_wait_counts_its_replicas),
+        cmocka_unit_test(a_full_voter_serves_no_commands_of_other_nodes),
         cmocka_unit_test(shards_share_a_commit_but_not_a_failure),
         cmocka_unit_test_prestate(shards_share_a_commit_but_not_a_failure, &off_loop),
         cmocka_unit_test(a_write_that_does_not_fit_fails_alone),
