@@ -21,6 +21,17 @@ ALLOW = Change("server_test.py", '"GET, HEAD, PUT, POST, DELETE"', '"GET, HEAD, 
 MAX_VALUE = Change("server_test.py", '"--max-value-mib", "47"), 2, "46"', '"--max-value-mib", "513"), 2, "512"',
                    "--max-value-mib accepts up to 512")
 
+
+def allow_binary_keys(files_test: str) -> list[Change]:
+    why = "counters and collections now work beside documents whose keys begin with byte FF"
+    return [
+        Change("http_test.py", '"begin with byte FF" in node.ask("POST", "/counters/old/x").json()["error"]["message"]',
+               'node.ask("POST", "/counters/old/x").status == 200', why),
+        Change(files_test, ' and node.run("ls", "own", "--kind", "maps").out == b""', "", why),
+        Change(files_test, 'result.status == 5 and "byte FF" in result.err', "result.status == 0", why),
+    ]
+
+
 CHANGED_SINCE_0_1_0: list[Change] = [
     ALLOW,
     MAX_VALUE,
@@ -93,6 +104,7 @@ CHANGED_SINCE_0_1_0: list[Change] = [
 
 
 CHANGED_SINCE_0_2_0: list[Change] = [
+    *allow_binary_keys("files_test.py"),
     ALLOW,
     MAX_VALUE,
     Change(
@@ -130,6 +142,7 @@ CHANGED_SINCE_0_2_0: list[Change] = [
 
 
 CHANGED_SINCE_0_3_0: list[Change] = [
+    *allow_binary_keys("files_test.py"),
     MAX_VALUE,
     Change(
         "security_test.py",
@@ -178,6 +191,7 @@ CHANGED_SINCE_0_4_0: list[Change] = [
 """,
         "keyspace create refuses the keyspace of a consistent database",
     ),
+    *allow_binary_keys("operations/files_test.py"),
 ]
 
 CHANGES = {"0.1.0": CHANGED_SINCE_0_1_0, "0.2.0": CHANGED_SINCE_0_2_0, "0.3.0": CHANGED_SINCE_0_3_0,

@@ -517,7 +517,6 @@ bool request_is_abandoned(void *arg)
 void request_not_started(request_t *request, int err)
 {
     request->answer.err = err;
-    snprintf(request->answer.message, sizeof(request->answer.message), "%s",
-             err == CAKE_ECONFLICT ? HTTP_NO_TYPES : cake_strerror(err)); /* of conditions the store tells later */
+    snprintf(request->answer.message, sizeof(request->answer.message), "%s", cake_strerror(err));
     request_resume(request);
 }
