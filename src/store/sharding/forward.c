@@ -485,19 +485,6 @@ void cake__forward_handle(cake_store_t *store, cake__forward_kind_t kind, cake__
     forwarding_of(store)->handlers[kind] = (struct cake__forward_handler){handler, arg};
 }
 
-cake_consistency_t cake__forwarded_level(const cake__forwarded_t *request, cake_consistency_t level)
-{
-    const cake__layout_t *layout = &request->shard->layout;
-    const cake__peer_t *origin = cake__peer_find(request->shard->store, request->origin);
-    if (level != CAKE_LOCAL_QUORUM || origin == NULL)
-        return level;
-    const uint32_t zone = cake__zone_of(origin->data_center);
-    bool has_replica = false;
-    for (unsigned i = 0; i < layout->count; i++)
-        has_replica |= layout->members[i].flags != 0 && layout->members[i].zone == zone;
-    return zone == request->shard->store->sharding->zone ? level : has_replica ? CAKE_EACH_QUORUM : CAKE_QUORUM;
-}
-
 static void free_reply(cake_store_t *store, cake__list_t *link)
 {
     reply_t *reply = CAKE_CONTAINER_OF(link, reply_t, link);

@@ -1,10 +1,11 @@
-/* levels.c implements levels.h. */
+/* levels.c implements levels.h, and chooses the level of a forwarded request. */
 #include "store/sharding/levels.h"
 
 #include "base/random.h"
 #include "store/documents/keyspace.h"
 #include "store/documents/stamps.h"
 #include "store/replicas/peers.h"
+#include "store/sharding/forward.h"
 #include "store/writing/write.h"
 
 static unsigned count_missing(const cake__store_shard_t *shard, cake_consistency_t level, cake__members_t responded)
@@ -28,6 +29,19 @@ uint32_t cake__shard_required(const cake__store_shard_t *shard, cake_consistency
     cake__layout_t current = shard->layout;
     current.phase = CAKE__SHARD_STABLE;
     return cake__layout_missing(&current, &(cake__shard_level_t){level, shard->own, shard->store->sharding->zone}, 0);
+}
+
+cake_consistency_t cake__forwarded_level(const cake__forwarded_t *request, cake_consistency_t level)
+{
+    const cake__layout_t *layout = &request->shard->layout;
+    const cake__peer_t *origin = cake__peer_find(request->shard->store, request->origin);
+    if (level != CAKE_LOCAL_QUORUM || origin == NULL)
+        return level;
+    const uint32_t zone = cake__zone_of(origin->data_center);
+    bool has_replica = false;
+    for (unsigned i = 0; i < layout->count; i++)
+        has_replica |= layout->members[i].flags != 0 && layout->members[i].zone == zone;
+    return zone == request->shard->store->sharding->zone ? level : has_replica ? CAKE_EACH_QUORUM : CAKE_QUORUM;
 }
 
 /* As in other keyspaces, the levels one to three prefer other data centers. The quorums prefer the local one. */
