@@ -344,7 +344,12 @@ static int read_owners(const recovery_t *recovery)
     const int err = wal->storage->ops->get(wal->storage, name, name, &doc);
     cake_slice_t value = cake_doc_value(doc);
     wal->owners.alloc = recovery->groups->alloc;
-    if (err == 0 && recovery->lacks_shards && !recovery->is_backup && cake__group_row_unseal(name, &value))
+    const bool is_intact = err == 0 && cake__group_row_unseal(name, &value);
+    if (!is_intact && err != CAKE_ENOTFOUND && err != CAKE_ENOMEM)
+        cake__log(recovery->groups->node->log, CAKE_LOG_WARN,
+                  "cannot read this node's record of the shards: %s; the node learns the shards from the other nodes",
+                  cake_strerror(err != 0 ? err : CAKE_ECORRUPT));
+    if (is_intact && recovery->lacks_shards && !recovery->is_backup)
         cake__put_bytes(&wal->owners, value.data, value.len);
     else
         wal->are_owners_due = err == 0;

@@ -15,7 +15,7 @@
 #include <inttypes.h>
 #include <stdio.h>
 
-#define PAGE_KEYS  "256"
+#define PAGE_KEYS  "16" /* The node holds the values of one page in memory. */
 #define COPYING_MS 1000u
 
 /* A key travels with this struct. */

@@ -370,15 +370,25 @@ static void check_losses(const cake__consistent_t *consistent, cake__checkup_t *
     }
 }
 
+/* Only the leader of a shard knows that the shard is unsettled. */
+static void check_settlement(const cake__shard_t *shard, cake__checkup_t *checkup)
+{
+    const uint16_t silent = shard->consistent->sharding.owners->roll.silent;
+    char cause[48] = "another shard";
+    if (shard->holdings.unsettled_ms == 0 || !has_passed(shard->consistent, shard->holdings.noticed_ns, SETTLING_MS))
+        return;
+    if (silent != 0)
+        (void)snprintf(cause, sizeof cause, "node %u", silent);
+    cake__checkup_report(checkup, (cake__problem_t){"database_shard_unsettled", CAKE_SEVERITY_CRITICAL},
+                         "Shard %u of the Redis databases is new or recovered, and serves no keys until %s has "
+                         "reported its buckets.\n"
+                         "Check the nodes and their network. If nodes are permanently lost, run: datacake recover",
+                         cake__shard_own_number(shard), cause);
+}
+
 static void check(void *arg, cake__checkup_t *checkup)
 {
     const cake__consistent_t *consistent = arg;
-    const uint64_t refused_ns = consistent->sharding.owners->refused_ns;
-    if (refused_ns != 0 && has_passed(consistent, refused_ns, SETTLING_MS))
-        cake__checkup_report(checkup, (cake__problem_t){"home_group_unsettled", CAKE_SEVERITY_CRITICAL},
-                             "The home group of the Redis databases is new or recovered, and serves no keys until all "
-                             "live nodes and all surviving shards have reported their buckets.\n"
-                             "Start the missing nodes. If they are permanently lost, run: datacake recover");
     CAKE__SHARDS_FOR_EACH(shard, &consistent->sharding)
     {
         const cake__ledger_t *ledger = cake__owners_are_current(consistent) ? cake__shard_ledger(shard) : NULL;
@@ -388,6 +398,7 @@ static void check(void *arg, cake__checkup_t *checkup)
                                  "Shard %u of the Redis databases is lost, so commands on its keys fail.\n"
                                  "Restore a backup, or list the lost hash slots with: datacake recover",
                                  shard->number);
+        check_settlement(shard, checkup);
         if (disputed > 0)
             cake__checkup_report(
                 checkup, (cake__problem_t){"database_shard_disputed", CAKE_SEVERITY_CRITICAL},

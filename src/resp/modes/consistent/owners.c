@@ -24,7 +24,7 @@ bool cake__owners_are_current(const cake__consistent_t *consistent)
 {
     const cake__sharding_t *sharding = &consistent->sharding;
     return sharding->polled_ns != 0 && now_ns_of(consistent) < sharding->polled_ns + CURRENT_MS * CAKE_NS_PER_MS &&
-           sharding->owners->refused_ns == 0 && consistent->home.holdings.unsettled_ms == 0;
+           !sharding->owners->is_refused && consistent->home.holdings.unsettled_ms == 0;
 }
 
 bool cake__owners_accept_stray(const cake__consistent_t *consistent, uint16_t number)
@@ -151,8 +151,11 @@ void cake__owners_load(cake__consistent_t *consistent)
 {
     cake__owners_t *owners = consistent->sharding.owners;
     const cake_slice_t stored = cake__buf_slice(&consistent->groups->wal->owners);
-    if (!owners->is_loaded)
-        owners->is_loaded = stored.len == 0 || merge_record(consistent, stored) != CAKE_ENOMEM;
+    const int err = owners->is_loaded || stored.len == 0 ? 0 : merge_record(consistent, stored);
+    owners->is_loaded = err != CAKE_ENOMEM;
+    if (err == CAKE_EPARSE)
+        cake__log(consistent->store->node->log, CAKE_LOG_WARN,
+                  "this node's record of the shards is malformed; the node learns the shards from the other nodes");
 }
 
 static void store_record(cake__consistent_t *consistent)

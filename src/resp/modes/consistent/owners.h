@@ -49,7 +49,7 @@ typedef struct cake__owners {
     cake__owners_roll_t roll;
 
     uint64_t inherited_ms; /* The new home group with this mark (ledger.h) has got the catalog of a shard. */
-    uint64_t refused_ns;   /* The home group has refused this node's polls as unsettled since this time, or is 0. */
+    bool is_refused;       /* The home group has refused this node's latest poll, because it is unsettled. */
 
     uint64_t surveyed_ns; /* A recovery has surveyed the shards after the roll call that began at this time. */
     size_t listing_count; /* This many shards have yet to list their transactions. */

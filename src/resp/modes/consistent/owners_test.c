@@ -624,6 +624,29 @@ static void a_source_keeps_the_keys_that_its_target_has_lost(void **state)
     test_close(&disaster.site.test);
 }
 
+/* The other nodes still hear the node, so it does not count as dead. */
+static void a_shard_that_waits_for_a_silent_node_is_a_finding(void **state)
+{
+    disaster_t disaster;
+    open_disaster(&disaster);
+    int key = 0;
+    while ((disaster.holders[disaster.owners[key]] & REGISTER_VOTERS) != 0)
+        key++;
+    const uint16_t number = disaster.owners[key];
+    const int id = first_of(disaster.holders[number]), silent = first_of(REGISTER_VOTERS);
+    cake__world_t *world = disaster.site.test.voting.cluster.world;
+    lose_nodes(&disaster, disaster.holders[number] & ~(1u << id), false);
+    cake__world_cut(world, (uint32_t)id, (uint32_t)silent, true);
+    assert_int_equal(cake_group_rescue(cake__shards_find(consistent_on(&disaster, id), number)->executor.group), 0);
+    wait_ms(&disaster.site.test, 15000);
+    assert_int_equal(count_findings(&disaster, "database_shard_unsettled"), 1);
+    cake__world_cut(world, (uint32_t)id, (uint32_t)silent, false);
+    wait_ms(&disaster.site.test, 15000);
+    assert_int_equal(count_findings(&disaster, "database_shard_unsettled"), 0);
+    assert_int_equal(read_count(&disaster, id, key), 1000);
+    test_close(&disaster.site.test);
+}
+
 /* ---- Transactions ------------------------------------------------------------------------------------------------ */
 
 static void prepare_transaction(void *arg)
@@ -663,6 +686,7 @@ int main(void)
         cmocka_unit_test(a_source_keeps_the_keys_that_its_target_has_lost),
         cmocka_unit_test(shards_of_an_earlier_seed_keep_their_keys_until_a_recovery_returns_them),
         cmocka_unit_test(a_rescued_source_serves_no_bucket_that_has_moved_on),
+        cmocka_unit_test(a_shard_that_waits_for_a_silent_node_is_a_finding),
         cmocka_unit_test(the_listing_names_the_transactions_that_wait_for_a_lost_shard),
     };
     cmocka_set_test_filter(getenv("CAKE_TEST_ONLY"));

@@ -5,7 +5,8 @@
 
 #define CATALOG_MS  10000u /* A new home group waits this long for any surviving shard to respond. */
 #define MAJORITY_MS 3000u
-#define ROLL_MS     300u /* A roll call is repeated after this time, because nodes and replicas may have died. */
+#define ROLL_MS     300u  /* A roll call is repeated after this time, because nodes and replicas may have died. */
+#define RECOVERY_MS 4000u /* A recovery needs its roll call for at most this long, and then starts the next one. */
 
 static unsigned count_home_buckets(const cake__sharding_t *sharding, uint32_t dbs)
 {
@@ -185,6 +186,6 @@ void cake__settlement_tick(cake__shard_t *shard)
     if (is_current && roll->silent == 0 && has_all_claims(shard, now_ns) &&
         (!ledger->is_new || inherit_catalog(consistent)))
         send_settlement(shard, ledger);
-    else if (!is_current || now_ns >= roll->ended_ns + ROLL_MS * CAKE_NS_PER_MS)
+    else if (!is_current || now_ns >= roll->ended_ns + (roll->is_for_recovery ? RECOVERY_MS : ROLL_MS) * CAKE_NS_PER_MS)
         cake__owners_call_roll(consistent, false);
 }

@@ -350,10 +350,7 @@ static void on_plan(int err, const cake__shard_verdict_t *verdict, void *arg)
     const uint64_t started_ns = sharding->poll_ns;
     sharding->is_polling = false;
     sharding->poll_ns = started_ns + POLL_MS * CAKE_NS_PER_MS;
-    if (err != 0 || verdict->refusal != CAKE__REFUSED_LOCKED)
-        sharding->owners->refused_ns = 0;
-    else if (sharding->owners->refused_ns == 0)
-        sharding->owners->refused_ns = started_ns;
+    sharding->owners->is_refused = err == 0 && verdict->refusal == CAKE__REFUSED_LOCKED;
     if (err != 0 || verdict->refusal != CAKE__ACCEPTED)
         return;
     if (!verdict->is_true) {
