@@ -58,6 +58,21 @@ void cake__units_describe(const cake__consistent_t *consistent, cake__port_facts
     }
 }
 
+/* Without shards, the silence of the home group is an outage of the node, which outage.c logs. */
+static void log_silence(const cake__shard_t *shard, bool is_silent)
+{
+    const cake_log_t *log = shard->consistent->store->node->log;
+    if (atomic_load(&shard->consistent->sharding.dbs) == 0 || (shard->number != CAKE__HOME && !shard->unit.has_buckets))
+        return;
+    if (!is_silent)
+        cake__log(log, CAKE_LOG_INFO, "shard %u of the Redis databases responds again", shard->number);
+    else
+        cake__log(log, CAKE_LOG_WARN, "shard %u of the Redis databases has been silent for %u seconds%s", shard->number,
+                  CAKE__OUTAGE_MS / 1000,
+                  shard->number == CAKE__HOME ? "; it is the home group, so subscribers of channels are disconnected"
+                                              : "");
+}
+
 static void review_unit(cake__shard_t *shard, uint64_t now_ns)
 {
     const cake__feed_state_t state = state_of(shard);
@@ -65,6 +80,8 @@ static void review_unit(cake__shard_t *shard, uint64_t now_ns)
     if (state.is_fed || unit->outage_ns == 0)
         unit->outage_ns = now_ns + CAKE__OUTAGE_MS * CAKE_NS_PER_MS;
     unit->is_down = !state.is_fed && !state.hears_leader;
+    if (unit->is_silent != (now_ns >= unit->outage_ns))
+        log_silence(shard, !unit->is_silent);
     unit->is_silent = now_ns >= unit->outage_ns;
     unit->has_buckets = false;
 }

@@ -190,6 +190,27 @@ static void only_the_subscribers_of_channels_need_the_home_group(void **state)
     close_split(&split);
 }
 
+static void count_home_lines(void *counts, cake_log_level_t level, const char *message)
+{
+    ((unsigned *)counts)[level == CAKE_LOG_WARN] += strstr(message, "shard 0 of the Redis databases") != NULL;
+}
+
+static void the_silence_of_an_empty_home_group_is_logged_once(void **state)
+{
+    split_t split = {0};
+    unsigned counts[2] = {0};
+    const cake_log_t log = {count_home_lines, counts, CAKE_LOG_INFO};
+    open_shards(&split);
+    server_on(&split.site, split.far)->store->node->log = &log;
+    cut_sides(&split, true);
+    wait_ms(&split.site.test, 30000);
+    assert_true(counts[1] == 1 && counts[0] == 0);
+    cut_sides(&split, false);
+    wait_ms(&split.site.test, 30000);
+    assert_true(counts[1] == 1 && counts[0] == 1);
+    close_split(&split);
+}
+
 static void ping_fails_only_on_a_database_without_a_reachable_key(void **state)
 {
     split_t split = {.site.has_second_db = true};
@@ -228,6 +249,7 @@ int main(void)
         cmocka_unit_test(a_node_that_restarts_without_the_home_group_becomes_ready),
         cmocka_unit_test(only_the_clients_of_a_silent_shard_are_disconnected),
         cmocka_unit_test(only_the_subscribers_of_channels_need_the_home_group),
+        cmocka_unit_test(the_silence_of_an_empty_home_group_is_logged_once),
         cmocka_unit_test(ping_fails_only_on_a_database_without_a_reachable_key),
         cmocka_unit_test(cluster_info_counts_the_slots_of_silent_shards),
     };
