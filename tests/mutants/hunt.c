@@ -139,11 +139,12 @@ int main(int argc, char **argv)
                                            .workload = cake_sim_sharded_store_workload(),
                                            .seconds = 30,
                                            .faults = CAKE_SIM_ALL | CAKE_SIM_ALLOC};
-        if (strcmp(workload, "catastrophe") == 0)
-            options = (cake_sim_options_t){.size = sizeof options,
-                                           .workload = seed % 2 == 0 ? cake_sim_sharded_workload()
-                                                                     : cake_sim_sharded_store_workload(),
-                                           .faults = CAKE_SIM_CATASTROPHE};
+        if (strcmp(workload, "catastrophe") == 0 || strcmp(workload, "catastrophe-store") == 0)
+            options =
+                (cake_sim_options_t){.size = sizeof options,
+                                     .workload = strchr(workload, '-') == NULL ? cake_sim_sharded_workload()
+                                                                               : cake_sim_sharded_store_workload(),
+                                     .faults = CAKE_SIM_CATASTROPHE};
         const struct itimerval limit = {.it_value.tv_sec = SEED_SECONDS_MAX};
         setitimer(ITIMER_PROF, &limit, NULL);
         seeds++;

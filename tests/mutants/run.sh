@@ -5,7 +5,7 @@
 # or else that of the file (NAME_test.c), and for the set the explorer. If they do not either, it goes on with seeds.
 # Names that begin with consistent- or group- get seeds of the consistent workload, and
 # merging-, sharded- or operator- those of the workload with that name. Those with keyspaces- get seeds of sharded-store.
-# Those with catastrophe- get catastrophes in sharded and sharded-store.
+# Those with catastrophe- get catastrophes in sharded, and those with catastrophe-store- get them in sharded-store.
 #   -t   only the tests that `list` names, as CI does. Of the other bugs it checks that they can still be put in.
 #        If DATACAKE_MUTANTS is a list of names, only the tests of those mutants run.
 # Prints a table. Exits with 1 if a bug is not found in all its seeds (5000 by default), or if its change no longer applies.
@@ -55,6 +55,7 @@ by_simulator() { # NAME SEEDS
     [[ $1 = merging-* || $1 = sharded-* || $1 = operator-* ]] && workload=${1%%-*}
     [[ $1 = keyspaces-* ]] && workload=sharded-store
     [[ $1 = catastrophe-* ]] && workload=catastrophe
+    [[ $1 = catastrophe-store-* ]] && workload=catastrophe-store
     said=$(timeout 6000 "$1/mutants-hunt" "$from" "$2" $workload 2>/dev/null)
     case $said in caught*) ;; *) return ;; esac
     count=$(echo "$said" | sed 's/^caught after \([0-9]*\) seeds.*/\1/')
