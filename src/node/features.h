@@ -42,8 +42,8 @@
  *   SHARDS            knows which shard owns a key (resp/modes/consistent/shards.h)
  *   STORE_SHARDS      follows the plan of the sharded keyspaces (store/sharding/shards.h)
  *   OWNERS            records who owns the buckets of a sharded database, and reports that after a recovery
- *   LINEAGES          records the lost shards of keyspaces and the lineage of each copy, and closes a keyspace's name
- *   RELAYS            passes an operator's request on to another node */
+ *   LINEAGES          records the lost shards of keyspaces and the lineage of each copy, closes a keyspace's name,
+ *                     and refuses forwarded requests while its copy lags */
 #define CAKE__FEATURES(X)                                                                                              \
     X(TELLS, 0, "versions")                                                                                            \
     X(SETTLES, 1, "settling")                                                                                          \
@@ -65,8 +65,7 @@
     X(SHARDS, 32, "sharded databases")                                                                                 \
     X(STORE_SHARDS, 33, "sharded keyspaces")                                                                           \
     X(OWNERS, 34, "recorded owners of buckets")                                                                        \
-    X(LINEAGES, 35, "lost shards and lineages of keyspaces")                                                           \
-    X(RELAYS, 36, "relayed requests of operators")
+    X(LINEAGES, 35, "lost shards and lineages of keyspaces")
 
 typedef enum cake__feature {
 #define CAKE__FEATURE_ENUM(name, bit, text) CAKE__FEATURE_##name = (bit),
