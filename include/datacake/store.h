@@ -480,7 +480,8 @@ CAKE_API int cake_store_wait_for(cake_store_t *store, const uint16_t *ids, size_
 
 /* Says that a replica is gone for good: levels no longer count it, and no tombstones wait for it. Others learn it
  * from this node. Returns once that is on disk here. After CAKE_ETIMEDOUT or an error of the storage it is not yet, and
- * gets there as soon as the disk takes it. CAKE_ENOTFOUND: there is no such replica. CAKE_EBUSY: it is alive. */
+ * gets there as soon as the disk takes it. CAKE_ENOTFOUND: there is no such replica. CAKE_EBUSY: it is alive.
+ * CAKE_ECONFLICT: It has the last copy of a shard, so only a confirmed cake_cluster_operate removes it. */
 CAKE_API int cake_store_forget(cake_store_t *store, uint16_t node_id);
 
 /* ---- watching -----------------------------------------------------------------------------------------------------*/
