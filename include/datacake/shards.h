@@ -23,7 +23,7 @@ typedef enum cake_shard_state {
     CAKE_SHARD_UNAVAILABLE,
     /* All requests fail until a restore or a copy has filled the shard. */
     CAKE_SHARD_LOADING,
-    /* No replica has survived. All requests fail until an operator confirms the loss with CAKE_CLUSTER_RECOVER. */
+    /* Most or all replicas are lost. Quorum requests fail until CAKE_CLUSTER_RECOVER has confirmed the loss. */
     CAKE_SHARD_LOST
 } cake_shard_state_t;
 

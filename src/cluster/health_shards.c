@@ -95,6 +95,7 @@ static void check_losses(cake__checkup_t *checkup, const cake__sharded_t *keyspa
     const uint64_t now_ms = cake__wall_ms(checkup->node->env);
     const char *name = keyspace->definition.name;
     cake__shard_tally_t continued = {0}, set_aside = {0};
+    bool has_survivors = false;
     for (unsigned i = 0; i < keyspace->definition.shard_count; i++) {
         const cake__store_shard_t *shard = &keyspace->shards[i];
         const uint64_t loss_ms = shard->layout.loss_ms;
@@ -102,17 +103,19 @@ static void check_losses(cake__checkup_t *checkup, const cake__sharded_t *keyspa
             cake__shard_tally_add(&continued, shard);
         if (cake__shard_is_set_aside(shard))
             cake__shard_tally_add(&set_aside, shard);
+        has_survivors |= cake__shard_is_lost(shard) && cake__layout_voters(&shard->layout) != 0;
     }
     if (lost->tally.count > 0)
         cake__checkup_report(
             checkup, (cake__problem_t){"shard_lost", CAKE_SEVERITY_CRITICAL, .nodes = &lost->missing},
-            "All requests fail in %s, because all replicas are lost.\nIf the data directories of %s "
+            "%s requests fail in %s, because %s replicas are lost.\nIf the data directories of %s "
             "still exist, start the nodes with them. To accept the loss instead, run: datacake recover",
-            cake__phrase_shards(&lost->tally).text, cake__phrase_nodes(&lost->missing).text);
+            has_survivors ? "Quorum" : "All", cake__phrase_shards(&lost->tally).text, has_survivors ? "most" : "all",
+            cake__phrase_nodes(&lost->missing).text);
     if (continued.count > 0)
         cake__checkup_report(
             checkup, (cake__problem_t){"shard_data_lost", CAKE_SEVERITY_WARNING, .nodes = &no_nodes},
-            "Documents may be missing in %s, because all replicas were lost within the last 24 hours.\n"
+            "Documents may be missing in %s, because most or all replicas were lost within the last 24 hours.\n"
             "Write the missing documents again, or restore a backup.",
             cake__phrase_shards(&continued).text);
     if (set_aside.count > 0)

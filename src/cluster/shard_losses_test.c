@@ -1,4 +1,4 @@
-/* Tests of shards that lose all their replicas, and of copies that return from an older lineage. */
+/* Tests of shards that lose most or all of their replicas, and of copies that return from an older lineage. */
 #include "cluster/sharded_test.h"
 
 #include <stdlib.h>
@@ -49,7 +49,8 @@ static void assert_outcome(voting_t *voting, cake_cluster_operation_t operation,
     operation.size = sizeof operation;
     const int result = cake_cluster_operate(node_at(voting, 1), &operation, &outcome);
     assert_says(outcome.message, part);
-    assert_int_equal(result, err);
+    if (result != err)
+        fail_msg("the result is %s: %s", cake_err_name(result), outcome.message);
 }
 
 static cake_cluster_operation_t recovery(bool confirm)
@@ -168,6 +169,78 @@ static void a_lost_shard_continues_when_its_disks_return(void **state)
     close_all(&voting, disks);
 }
 
+static void a_shard_without_a_write_quorum_waits_for_a_confirmation(void **state)
+{
+    voting_t voting = {0};
+    cake_storage_t *disks[2] = {0};
+    char message[CAKE_STORE_MESSAGE_MAX];
+    open_shard(&voting, 3);
+    swap_disks(&voting, disks);
+    assert_int_equal(put_text(&voting.cluster, 1, "key", "v", CAKE_QUORUM), CAKE_ENOTENOUGHNODES);
+    cake_store_last_message(store_at(&voting, 1), message);
+    assert_says(message, "shard 0 of keyspace ks: consistency level quorum requires 2 replicas");
+    assert_int_equal(count_documents(&voting), KEYS);
+    assert_true(has_finding(&voting, 2, "shard_lost"));
+    assert_false(has_finding(&voting, 4, "node_catching_up"));
+
+    assert_outcome(&voting, recovery(false), CAKE_ECONFLICT, "The majority of shard 0 of keyspace ks would be lost");
+    pass_ms(&voting, 5000);
+    assert_true(has_finding(&voting, 2, "shard_lost") && !has_finding(&voting, 2, "shard_data_lost"));
+    assert_outcome(&voting, recovery(true), 0, "The majority of shard 0 of keyspace ks is lost");
+    fill(&voting, "ks", "new");
+    assert_int_equal(count_documents(&voting), 2 * KEYS);
+    assert_true(has_finding(&voting, 2, "shard_data_lost") && !has_finding(&voting, 2, "shard_lost"));
+    assert_outcome(&voting, recovery(false), 0, "needs no recovery");
+    close_all(&voting, disks);
+}
+
+static void a_write_quorum_that_returns_needs_no_confirmation(void **state)
+{
+    voting_t voting = {0};
+    cake_storage_t *disks[2] = {0};
+    open_shard(&voting, 3);
+    swap_disks(&voting, disks);
+    swap_disks(&voting, disks);
+    fill(&voting, "ks", "new");
+    assert_int_equal(count_documents(&voting), 2 * KEYS);
+    close_all(&voting, disks);
+}
+
+static void a_confirmed_shard_continues_when_its_survivor_returns(void **state)
+{
+    voting_t voting = {0};
+    cake_storage_t *disks[2] = {0};
+    open_shard(&voting, 3);
+    crash(&voting, 6);
+    swap_disks(&voting, disks);
+    assert_outcome(&voting, recovery(true), 0, "start or remove the nodes that are down");
+    restart(&voting, 6);
+    pass_ms(&voting, 30000);
+    assert_true(has_finding(&voting, 2, "shard_lost"));
+    crash(&voting, 6);
+    pass_ms(&voting, 20000);
+    assert_outcome(&voting, recovery(true), 0, "The majority of shard 0 of keyspace ks is lost");
+    restart(&voting, 6);
+    pass_ms(&voting, 30000);
+    fill(&voting, "ks", "new");
+    assert_int_equal(count_documents(&voting), 2 * KEYS);
+    close_all(&voting, disks);
+}
+
+static void the_removal_of_a_majority_is_reported(void **state)
+{
+    voting_t voting = {0};
+    open_shard(&voting, 3);
+    crash(&voting, 4);
+    crash(&voting, 5);
+    pass_ms(&voting, 20000);
+    assert_outcome(&voting, removal(4, true), 0, "node 4 was removed");
+    assert_outcome(&voting, removal(5, true), 0, "The majority of shard 0 of keyspace ks is lost");
+    fill(&voting, "ks", "new");
+    assert_true(has_finding(&voting, 1, "shard_data_lost"));
+    voting_close(&voting);
+}
+
 static void a_shard_with_one_replica_continues_but_reports_its_loss(void **state)
 {
     voting_t voting = {0};
@@ -260,6 +333,33 @@ static void a_copy_from_before_a_load_revives_no_document(void **state)
     voting_close(&voting);
 }
 
+static void keep_error(const cake_result_t *result, void *err)
+{
+    *(int *)err = result->err;
+}
+
+/* The stop closes the connection before the request arrives, so the origin cannot know whether the write has run. */
+static void a_stop_leaves_only_a_write_in_flight_uncertain(void **state)
+{
+    int uncertain = 0;
+    for (int id = 4; id <= 6; id++) {
+        voting_t voting = {0};
+        int err = 1;
+        open_shard(&voting, 3);
+        cake__world_slow_link(voting.cluster.world, 1, (uint32_t)id, 200 * CAKE_NS_PER_MS);
+        assert_int_equal(cake_store_put_async(store_at(&voting, 1), "ks", cake_key_str("key"), "v", 1, CAKE_QUORUM,
+                                              keep_error, &err),
+                         0);
+        cluster_stop(&voting.cluster, id);
+        assert_int_equal(put_text(&voting.cluster, 1, "key", "v", CAKE_QUORUM), 0);
+        pass_ms(&voting, 5000);
+        assert_true(err == 0 || err == CAKE_EUNCERTAIN);
+        uncertain += err == CAKE_EUNCERTAIN;
+        voting_close(&voting);
+    }
+    assert_int_equal(uncertain, 1);
+}
+
 /* Version 0.4.0 reads only format 1 of the plan. */
 static void the_plan_keeps_its_format_until_all_nodes_have_lineages(void **state)
 {
@@ -287,11 +387,16 @@ int main(void)
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(a_lost_shard_serves_nothing_until_its_loss_is_confirmed),
         cmocka_unit_test(a_lost_shard_continues_when_its_disks_return),
+        cmocka_unit_test(a_shard_without_a_write_quorum_waits_for_a_confirmation),
+        cmocka_unit_test(a_write_quorum_that_returns_needs_no_confirmation),
+        cmocka_unit_test(a_confirmed_shard_continues_when_its_survivor_returns),
+        cmocka_unit_test(the_removal_of_a_majority_is_reported),
         cmocka_unit_test(a_shard_with_one_replica_continues_but_reports_its_loss),
         cmocka_unit_test(only_a_confirmation_removes_the_last_copy),
         cmocka_unit_test(a_survivor_that_has_just_started_lists_the_lost_shards),
         cmocka_unit_test(a_copy_from_before_a_confirmed_loss_is_set_aside),
         cmocka_unit_test(a_copy_from_before_a_load_revives_no_document),
+        cmocka_unit_test(a_stop_leaves_only_a_write_in_flight_uncertain),
         cmocka_unit_test(the_plan_keeps_its_format_until_all_nodes_have_lineages),
     };
     cmocka_set_test_filter(getenv("CAKE_TEST_ONLY"));

@@ -139,12 +139,13 @@ static cake__members_t surviving_voters(const cake__cluster_parts_t *parts, cons
     return voters;
 }
 
-/* A shard with one replica continues automatically, and so does a shard whose move is replacing all replicas. */
+/* A shard with one replica continues automatically, and so does a shard whose move is replacing the lost replicas. */
 static bool needs_confirmation(const cake__cluster_parts_t *parts, const cake__store_shard_t *shard)
 {
     const cake__layout_t *layout = &shard->layout;
-    return shard->keyspace->definition.replicas > 1 && layout->count > 0 && surviving_voters(parts, shard) == 0 &&
-           (layout->phase == CAKE__SHARD_STABLE || cake__layout_voters(layout) != 0);
+    const cake__members_t voters = cake__layout_voters(layout), survivors = surviving_voters(parts, shard);
+    return shard->keyspace->definition.replicas > 1 && cake__layout_needs_confirmation(layout, survivors) &&
+           (layout->phase == CAKE__SHARD_STABLE || survivors != voters);
 }
 
 /* A peer that gossip has not reported since this node has started counts as live for requests, but a recovery removes
@@ -163,16 +164,18 @@ static loss_t loss_of(const cake__cluster_parts_t *parts, const cake__store_shar
 {
     const cake__layout_t *layout = &shard->layout;
     const cake__members_t named = node_id > 0 ? cake__layout_find(layout, (uint16_t)node_id) : 0;
-    if (needs_confirmation(parts, shard))
-        return node_id <= 0 || (named & cake__layout_with(layout, CAKE__MEMBER_CURRENT)) != 0 ? LOSES_LAST_COPY
-                                                                                              : LOSES_NOTHING;
+    const bool is_lost = needs_confirmation(parts, shard);
+    if (is_lost && node_id > 0 && (named & cake__layout_with(layout, CAKE__MEMBER_CURRENT)) == 0)
+        return LOSES_NOTHING;
     const cake__members_t voters = surviving_voters(parts, shard);
     cake__members_t gone = node_id == 0 ? absent_members(shard) : named;
-    for (unsigned i = 0; i < layout->count; i++) /* A confirmation also covers earlier removals. */
+    for (unsigned i = 0; i < layout->count && node_id != NO_REMOVAL;
+         i++) /* A confirmation also covers earlier removals. */
         gone |= intent_at(parts, shard, i) == CAKE__HOST_FORGOTTEN ? 1u << i : 0;
     const cake__members_t removed = node_id == 0 ? gone : named;
     const unsigned left = cake__members_count(voters & ~gone);
-    if ((voters & removed) == 0 || 2 * left > cake__members_count(cake__layout_with(layout, CAKE__MEMBER_CURRENT)))
+    const bool keeps_majority = 2 * left > cake__members_count(cake__layout_with(layout, CAKE__MEMBER_CURRENT));
+    if (!is_lost && ((voters & removed) == 0 || keeps_majority))
         return LOSES_NOTHING;
     return left == 0 ? LOSES_LAST_COPY : LOSES_MAJORITY;
 }
@@ -210,10 +213,10 @@ static bool say_losses(cake__operation_t *operation, int node_id, loss_t loss)
     unsigned total = 0, other_shards = 0, other_keyspaces = 0;
     for (size_t number = 0; number < count_shards(parts); number++) {
         const cake__store_shard_t *shard = parts->store->sharding->shards[number];
-        const bool has_loss = loss_of(parts, shard, node_id) == loss;
-        if (loss == LOSES_LAST_COPY && operation->request.confirm)
-            cake__shard_planner_accept(parts->registers, number, has_loss);
-        if (has_loss)
+        const loss_t actual = loss_of(parts, shard, node_id);
+        if (operation->request.confirm)
+            cake__shard_planner_accept(parts->registers, number, actual != LOSES_NOTHING);
+        if (actual == loss)
             cake__shard_tally_add(&tally, shard);
         if (shard->index + 1 < shard->keyspace->definition.shard_count || tally.count == 0)
             continue;
@@ -254,6 +257,25 @@ bool cake__shards_are_lost(const cake__cluster_parts_t *parts)
 void cake__shards_say_lost(cake__operation_t *operation)
 {
     (void)say_losses(operation, NO_REMOVAL, LOSES_LAST_COPY);
+    (void)say_losses(operation, NO_REMOVAL, LOSES_MAJORITY);
+}
+
+/* The plan shows a new disk only after its node has joined, which may need a surviving voter that is down. */
+static bool awaits_survivor(const cake__cluster_parts_t *parts, const cake__store_shard_t *shard)
+{
+    const cake__members_t replaced =
+        cake__layout_voters(&shard->layout) & cake__shard_live_members(shard) & ~cake__shard_members_up(shard);
+    return replaced != 0 && (surviving_voters(parts, shard) & absent_members(shard)) != 0;
+}
+
+/* Returns whether a shard that has lost a write quorum is being repaired, or has all nodes for its confirmed repair. */
+static bool is_reopening(const cake__store_shard_t *shard, cake__members_t removed)
+{
+    const cake__layout_t *layout = &shard->layout;
+    const cake__members_t needed = cake__layout_with(layout, CAKE__MEMBER_CURRENT) & ~removed;
+    if (layout->phase != CAKE__SHARD_STABLE)
+        return cake__layout_lacks_quorum(layout, cake__layout_voters(layout));
+    return cake__layout_with(layout, CAKE__MEMBER_CONFIRMED) != 0 && (needed & absent_members(shard)) == 0;
 }
 
 /* A move needs a majority of the remaining voters, so the operation does not wait for a shard that has none. */
@@ -264,21 +286,24 @@ bool cake__shards_await_replacement(cake__operation_t *operation, uint16_t node_
         const cake__store_shard_t *shard = operation->parts.store->sharding->shards[number];
         const cake__layout_t *layout = &shard->layout;
         if (needs_confirmation(&operation->parts, shard)) {
-            if (!operation->request.confirm || !cake__shard_planner_has_accepted(operation->parts.registers, number))
+            if (!operation->request.confirm || !cake__shard_planner_has_accepted(operation->parts.registers, number) ||
+                awaits_survivor(&operation->parts, shard))
                 continue;
             cake__shard_planner_open_accepted(operation->parts.registers);
             cake__shard_tally_add(&replacing, shard);
             continue;
         }
+        /* The confirmation for a majority must not cover a later loss of the survivors. */
+        if (operation->request.confirm && cake__layout_with(layout, CAKE__MEMBER_CONFIRMED) != 0)
+            cake__shard_planner_accept(operation->parts.registers, number, false);
         cake__members_t removed = 0;
         for (unsigned i = 0; i < layout->count; i++)
             removed |= intent_at(&operation->parts, shard, i) == CAKE__HOST_REMOVED ? 1u << i : 0;
         const cake__members_t awaited = node_id == 0 ? removed : cake__layout_find(layout, node_id);
         const cake__members_t others = cake__layout_voters(layout) & ~removed;
         const unsigned live = cake__members_count(others & cake__shard_live_members(shard));
-        const bool is_opening = cake__layout_voters(layout) == 0 && layout->phase != CAKE__SHARD_STABLE;
-        if (is_opening || ((awaited & cake__layout_with(layout, CAKE__MEMBER_CURRENT)) != 0 &&
-                           (others == 0 || 2 * live > cake__members_count(others))))
+        if (is_reopening(shard, removed) || ((awaited & cake__layout_with(layout, CAKE__MEMBER_CURRENT)) != 0 &&
+                                             (others == 0 || 2 * live > cake__members_count(others))))
             cake__shard_tally_add(&replacing, shard);
     }
     if (replacing.count > 0)
@@ -290,15 +315,18 @@ bool cake__shards_await_replacement(cake__operation_t *operation, uint16_t node_
 void cake__shards_say_unconfirmed(cake__operation_t *operation)
 {
     cake__shard_tally_t lost = {0};
+    bool needs_node = false;
     for (size_t number = 0; number < count_shards(&operation->parts); number++) {
         const cake__store_shard_t *shard = operation->parts.store->sharding->shards[number];
-        if (needs_confirmation(&operation->parts, shard))
-            cake__shard_tally_add(&lost, shard);
+        if (!needs_confirmation(&operation->parts, shard))
+            continue;
+        cake__shard_tally_add(&lost, shard);
+        needs_node |= awaits_survivor(&operation->parts, shard);
     }
     if (lost.count > 0)
-        (void)cake__operation_say(operation, 0,
-                                  "All replicas of %s are lost. To accept that loss, run: datacake recover",
-                                  cake__phrase_shards(&lost).text);
+        (void)cake__operation_say(
+            operation, 0, "Most or all replicas of %s are lost. To accept that loss, %srun: datacake recover",
+            cake__phrase_shards(&lost).text, needs_node ? "start or remove the nodes that are down, and " : "");
 }
 
 void cake__shards_say_shortage(cake__operation_t *operation)

@@ -118,7 +118,7 @@ static void end_move(cake__layout_t *layout, bool is_canceled)
 /* A node with another disk stays a member, because that disk may be a restored copy with the only surviving writes. */
 static bool note_losses(const cake__placement_t *placement, cake__layout_t *layout)
 {
-    const bool had_voters = cake__layout_voters(layout) != 0;
+    const cake__members_t earlier_voters = cake__layout_voters(layout);
     bool has_changed = false;
     for (unsigned i = 0; i < layout->count; i++) {
         cake__shard_member_t *member = &layout->members[i];
@@ -134,9 +134,15 @@ static bool note_losses(const cake__placement_t *placement, cake__layout_t *layo
         member->disk = has_new_disk ? host->report->disk : member->disk;
         has_changed = true;
     }
-    /* Before the joint phase, the newcomers may lack writes, so the move would hide the loss of the last voter. */
-    if (had_voters && cake__layout_voters(layout) == 0 && layout->phase == CAKE__SHARD_COPYING)
+    const cake__members_t voters = cake__layout_voters(layout);
+    if (voters == earlier_voters || layout->phase == CAKE__SHARD_STABLE || !cake__layout_lacks_quorum(layout, voters))
+        return has_changed;
+    /* The newcomers may lack writes, so the move would hide the loss. Only a joint move that replaces all replicas
+     * continues, because its newcomers have the only copies. */
+    if (voters != 0 || layout->phase == CAKE__SHARD_COPYING)
         end_move(layout, true);
+    else
+        layout->loss_ms = cake__max_u64(layout->loss_ms, placement->now_ms);
     return has_changed;
 }
 
@@ -463,22 +469,35 @@ static bool repair_shard(const cake__placement_t *placement, cake__layout_t *lay
 
 /* A lost shard continues automatically if it has only one replica, or if most of its replicas have their copies again.
  * Such a copy may come from a snapshot of the disk, and is known to be complete only if its node has merely changed its
- * data center. */
+ * data center. While a voter survives, all replicas need copies, because a canceled repair leaves a partial copy. */
 static bool resume_shard(const cake__placement_t *placement, cake__layout_t *layout, unsigned replicas)
 {
     const cake__members_t current = cake__layout_with(layout, CAKE__MEMBER_CURRENT);
+    const cake__members_t voters = cake__layout_voters(layout);
     unsigned copies = 0, complete = 0;
     for (unsigned i = 0; i < layout->count; i++) {
         const host_t *host = host_at(placement, layout, i);
         const bool has_copy = cake__members_have(current, i) && has_usable_copy(placement, layout, host);
         copies += has_copy;
-        complete += has_copy && host->zone != layout->members[i].zone;
+        complete += cake__members_have(voters, i) || (has_copy && host->zone != layout->members[i].zone);
     }
+    const bool is_complete = 2 * complete > cake__members_count(current);
+    if (voters != 0 && !is_complete && copies < cake__members_count(current))
+        return false;
     if ((replicas > 1 && 2 * copies <= cake__members_count(current)) || !repair_shard(placement, layout, replicas))
         return false;
-    if (2 * complete <= cake__members_count(current) && placement->now_ms != 0)
+    if (!is_complete && placement->now_ms != 0)
         layout->loss_ms = placement->now_ms;
     return true;
+}
+
+/* The plan keeps the confirmation, because the repair may have to wait for a survivor or for other copies. */
+static void confirm_lost_replicas(const cake__placement_t *placement, cake__layout_t *layout)
+{
+    for (unsigned i = 0; i < layout->count; i++)
+        layout->members[i].flags |= (layout->members[i].flags & CAKE__MEMBER_LOST) != 0 ? CAKE__MEMBER_CONFIRMED : 0;
+    layout->loss_ms = placement->now_ms;
+    layout->epoch = placement->plan->version;
 }
 
 /* A copy on a node that the layout does not list yet counts too, and the shard then waits for that node to be added. */
@@ -487,8 +506,12 @@ bool cake__place_lost_shard(const cake__placement_t *placement, const cake__plan
 {
     cake__layout_t *layout = &placement->plan->layouts[keyspace->first + index];
     const cake__layout_t lost = *layout;
-    bool has_copy = false, has_stray_copy = false;
+    bool has_copy = cake__layout_voters(layout) != 0, has_stray_copy = false;
     CAKE_ASSERT(index < keyspace->shard_count && cake__layout_is_lost(layout));
+    if (has_copy && placement->now_ms != 0) {
+        confirm_lost_replicas(placement, layout);
+        return true;
+    }
     for (const host_t *host = placement->hosts; host < placement->hosts + placement->host_count; host++) {
         const bool is_usable = has_usable_copy(placement, layout, host);
         has_copy |= is_usable;

@@ -48,8 +48,8 @@ bool cake__place_keyspace(const cake__placement_t *placement);
  * false while a node has an earlier copy, or no node accepts shards. */
 bool cake__place_again(const cake__placement_t *placement, const cake__planned_keyspace_t *keyspace);
 
-/* Lets a lost shard continue, after an operator has accepted its loss. The shard continues from the copies that live
- * nodes have, and otherwise starts a new lineage. Returns whether the layout has changed. */
+/* Lets a lost shard continue, after an operator has accepted its loss. The shard continues from its voters or from
+ * the copies that live nodes have, and otherwise starts a new lineage. Returns whether the layout has changed. */
 bool cake__place_lost_shard(const cake__placement_t *placement, const cake__planned_keyspace_t *keyspace,
                             unsigned index);
 

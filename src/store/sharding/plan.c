@@ -5,7 +5,8 @@
 #define PLAN_FORMAT  2u
 #define HAS_LOAD     0x80u
 #define ALL_FLAGS                                                                                                      \
-    (CAKE__MEMBER_CURRENT | CAKE__MEMBER_NEXT | CAKE__MEMBER_LOST | CAKE__MEMBER_OVERDUE | CAKE__MEMBER_SET_ASIDE)
+    (CAKE__MEMBER_CURRENT | CAKE__MEMBER_NEXT | CAKE__MEMBER_LOST | CAKE__MEMBER_OVERDUE | CAKE__MEMBER_SET_ASIDE |    \
+     CAKE__MEMBER_CONFIRMED)
 
 void cake__store_plan_free(cake__store_plan_t *plan, const cake_alloc_t *alloc)
 {
@@ -102,6 +103,21 @@ void cake__store_plan_encode(const cake__store_plan_t *plan, cake__buf_t *out)
     }
     if (format != FIRST_FORMAT)
         put_histories(out, plan);
+}
+
+bool cake__layout_lacks_quorum(const cake__layout_t *layout, cake__members_t survivors)
+{
+    const cake__members_t current = cake__layout_with(layout, CAKE__MEMBER_CURRENT);
+    return 2 * cake__members_count(current & ~survivors) > cake__members_count(current);
+}
+
+bool cake__layout_needs_confirmation(const cake__layout_t *layout, cake__members_t survivors)
+{
+    const cake__members_t lost = cake__layout_with(layout, CAKE__MEMBER_CURRENT) & ~survivors;
+    if (survivors == 0)
+        return layout->count > 0;
+    return cake__layout_lacks_quorum(layout, survivors) &&
+           (lost & ~cake__layout_with(layout, CAKE__MEMBER_CONFIRMED)) != 0;
 }
 
 bool cake__layout_is_valid(const cake__layout_t *layout, uint64_t version)

@@ -47,10 +47,16 @@ typedef struct cake__store_plan {
     cake__closure_t closure;
 } cake__store_plan_t;
 
-/* Returns whether no replica of the shard counts anymore, and no move is replacing them. */
+/* Returns whether the current replicas other than the survivors could have acknowledged a quorum write alone. */
+bool cake__layout_lacks_quorum(const cake__layout_t *layout, cake__members_t survivors);
+
+/* Returns whether the shard needs a confirmation to continue with only these survivors among its voters. */
+bool cake__layout_needs_confirmation(const cake__layout_t *layout, cake__members_t survivors);
+
+/* Returns whether the shard has lost a whole write quorum or all its replicas, and waits for a confirmation. */
 static inline bool cake__layout_is_lost(const cake__layout_t *layout)
 {
-    return layout->count > 0 && layout->phase == CAKE__SHARD_STABLE && cake__layout_voters(layout) == 0;
+    return layout->phase == CAKE__SHARD_STABLE && cake__layout_needs_confirmation(layout, cake__layout_voters(layout));
 }
 
 /* Returns whether the layout may be in a plan of this version. A node refuses a plan with any other layout. */
