@@ -385,6 +385,8 @@ static void check_recovered_cluster(cake__catastrophe_t *catastrophe)
     CAKE__MEMBERS_FOR_EACH(node, trial)
     {
         require_service(catastrophe, node, false);
+        /* A host stays slow if its node has restarted during a storm, and could not serve all reads concurrently. */
+        cake__host_slow(node->host, 0);
     }
     require_service(catastrophe, NULL, false);
     check_loss_is_reported(catastrophe);

@@ -2,7 +2,8 @@
  *
  * A read may miss an acknowledged write only if that write was sent before the strike, and its unit has lost the
  * majority. The operator must have confirmed that loss, and the confirmed list must have named a unit that has lost all
- * its replicas. A settled write survives with any intact replica. A lost write of the database never returns. */
+ * its replicas, and every such shard of a keyspace. A settled write survives with any intact replica. A lost write of
+ * the database never returns. */
 #include "sim/catastrophe.h"
 
 #include "group/replica.h"
@@ -185,10 +186,10 @@ static bool is_slot_listed(const cake__catastrophe_t *catastrophe, unsigned slot
 }
 
 /* A line reads "The last copy of shards 0, 2, 3 of keyspace witness and 2 more would be lost". */
-static bool is_shard_listed(const cake__catastrophe_t *catastrophe, unsigned index)
+static bool is_shard_listed(const cake__catastrophe_t *catastrophe, const char *loss, unsigned index)
 {
     static const char tail[] = " of keyspace " CAKE__WITNESS_KEYSPACE;
-    for (const char *at = listings_of(catastrophe); (at = find_after(at, "last copy of shard")) != NULL;) {
+    for (const char *at = listings_of(catastrophe); (at = find_after(at, loss)) != NULL;) {
         at += strspn(at, "s ");
         const bool is_named = read_list(&at, index);
         if (strncmp(at, tail, strlen(tail)) == 0 && (is_named || strncmp(at + strlen(tail), " and ", 5) == 0))
@@ -215,16 +216,19 @@ static const char *find_obligation(const cake__testimony_t *write, unsigned witn
         return "an intact replica has the write";
     if (!is_in_database && space != NULL && space->fewest_replicas == 1)
         return NULL;
-    /* The store refills an empty disk automatically from the replicas that remain. */
-    if (!is_in_database && (unit->holders & ~destroyed) != 0 && (unit->holders & catastrophe->erased) != 0)
+    /* An ordinary keyspace refills an empty disk automatically from the replicas that remain. */
+    if (!is_in_database && space == NULL && (unit->holders & ~destroyed) != 0 &&
+        (unit->holders & catastrophe->erased) != 0)
         return NULL;
     if (catastrophe->listings.len == 0)
         return "the operator has confirmed no loss";
-    if ((unit->holders & ~destroyed) != 0)
-        return NULL;
     const unsigned shard = (unsigned)__builtin_ctzll(units);
+    if (!is_in_database && space != NULL && is_shard_listed(catastrophe, "majority of shard", shard))
+        return NULL;
+    if ((is_in_database || space == NULL) && (unit->holders & ~destroyed) != 0)
+        return NULL;
     const bool is_listed = is_in_database ? is_slot_listed(catastrophe, catastrophe->witnesses[witness].slot, shard)
-                                          : is_shard_listed(catastrophe, shard);
+                                          : is_shard_listed(catastrophe, "last copy of shard", shard);
     return is_listed ? NULL : "the confirmed list has not named its lost shard";
 }
 

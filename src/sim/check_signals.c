@@ -286,7 +286,11 @@ static void check_stop(cake__trial_node_t *node)
     cake__node_leave(node);
     CAKE__MEMBERS_FOR_EACH(other, trial)
     {
-        const int err = other != node ? write_document(other) : 0;
+        const bool may_be_cut_off = trial->shards != NULL && node->state == CAKE__IS_LEAVING;
+        int err = other != node ? write_document(other) : 0;
+        /* The origin cannot know whether a forwarded write has arrived before the stop closed its connection. */
+        if (err == CAKE_EUNCERTAIN && may_be_cut_off)
+            err = write_document(other);
         if (err != 0)
             cake__violation(trial, "signals", "node %u was safe to stop, but a quorum write on node %u fails with %s",
                             node->id, other->id, cake_err_name(err));

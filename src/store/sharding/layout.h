@@ -29,6 +29,7 @@ enum {
     CAKE__MEMBER_LOST = 4,    /* The current replica has lost its disk or was removed, so it never responds again. */
     CAKE__MEMBER_OVERDUE = 8, /* The replica has been down for long, so its move ignores it within its data center. */
     CAKE__MEMBER_SET_ASIDE = 16, /* The lost replica has a copy of an older lineage, so no move waits for it. */
+    CAKE__MEMBER_CONFIRMED = 32, /* An operator has confirmed the loss of this replica, as one of a majority. */
 };
 
 typedef struct cake__shard_member {
@@ -44,7 +45,7 @@ typedef struct cake__layout {
      * number identifies that *load*. The layout has no members until all nodes have erased their earlier copies. */
     uint64_t load;
     uint64_t lineage; /* The shard has last started empty in this version of the plan, or 0 (lineage.h). */
-    uint64_t loss_ms; /* The shard has continued without any of its replicas at this Unix time, unless it is 0. */
+    uint64_t loss_ms; /* The shard has continued without most of its replicas at this Unix time, unless it is 0. */
     cake__move_phase_t phase;
     unsigned count;
     cake__shard_member_t members[CAKE__MEMBERS_MAX];
