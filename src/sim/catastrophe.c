@@ -30,6 +30,13 @@ static bool is_in(uint64_t nodes, const cake__trial_node_t *node)
     return (nodes & cake__node_bit(node->id)) != 0;
 }
 
+/* A host stays slow after a storm if its process has ended meanwhile. Such a host cannot serve a probe in time. */
+static void restore_speed(const cake__trial_t *trial)
+{
+    for (uint32_t i = 0; i < trial->node_count; i++)
+        cake__host_slow(trial->nodes[i]->host, 0);
+}
+
 static bool await_balance(const cake__catastrophe_t *catastrophe)
 {
     cake__consistent_run_t *database = catastrophe->run->database;
@@ -147,6 +154,7 @@ static void approach_strike(cake__catastrophe_t *catastrophe)
         cake__observe_units(catastrophe);
     }
     cake__storm_end(catastrophe->run);
+    restore_speed(catastrophe->trial);
     cake__store_shards_heal(catastrophe->trial);
     cake__observe_units(catastrophe);
 }
@@ -248,7 +256,9 @@ static void check_outage(cake__catastrophe_t *catastrophe)
     char finding[CAKE__FINDING_BYTES];
     while (is_in(catastrophe->erased, node))
         node = draw_member(catastrophe);
-    cake__operator_pass(catastrophe->run, OUTAGE_MS);
+    /* A node that was stopping at the end of the storm restarts after one of these steps. */
+    for (uint32_t passed_ms = 0; passed_ms < OUTAGE_MS; passed_ms += REPEAT_MS)
+        cake__operator_pass(catastrophe->run, REPEAT_MS);
     catastrophe->client_ms = 0;
     const bool was_healthy = cake__is_cluster_healthy(catastrophe->trial, finding, sizeof finding);
     const uint32_t first = cake__witnesses_probe(catastrophe, node, draw_below(catastrophe, 2) == 0);
@@ -423,6 +433,7 @@ void cake__run_catastrophe(cake__operator_run_t *run)
     catastrophe->listings.alloc = &cake__libc_alloc;
     run->database->bursts_left = 0;
     cake__note(trial, "procedure: survive a catastrophe");
+    restore_speed(trial);
     cake__witnesses_start(catastrophe);
     require_service(catastrophe, draw_member(catastrophe), true);
     if (!await_balance(catastrophe))
