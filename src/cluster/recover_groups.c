@@ -155,14 +155,15 @@ static void report_progress(cake__operation_t *operation, const cake__recovered_
 
 /* ---- Actions ----------------------------------------------------------------------------------------------------- */
 
-/* The keeper of a split acts first, because it writes the register. */
+/* The keeper of a split acts first, because it writes the register. A node can still report a group as lost after its
+ * deletion, and a second deletion would destroy the group that clients have created since. */
 static void start_action(cake__operation_t *operation, cake__recovered_group_t *group, cake__group_need_t need)
 {
     const cake__survey_t *survey = &group->survey;
     if (need == CAKE__NEEDS_RESCUE) {
         group->rescued_index = survey->latest.newest.last_index;
         cake__recovery_start_action(operation, group, CAKE_GROUPS_RESCUE, survey->latest.newest.node_id);
-    } else if (need == CAKE__NEEDS_DELETION) {
+    } else if (need == CAKE__NEEDS_DELETION && group->done != CAKE_GROUPS_DELETE) {
         cake__recovery_start_action(operation, group, CAKE_GROUPS_DELETE, survey->lost_on);
     } else if (need == CAKE__NEEDS_KEEP) {
         cake__recovery_start_action(operation, group, CAKE_GROUPS_KEEP,
