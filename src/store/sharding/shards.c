@@ -103,6 +103,14 @@ void cake__shard_log_change(const cake__store_shard_t *shard, const cake__layout
     else if (next->lineage != layout->lineage && next->loss_ms != 0)
         log_shard(shard, CAKE_LOG_WARN, "the loss was confirmed, and the shard continues empty on",
                   cake__members_text(next, voters, nodes), "");
+    else if (has_new_loss && cake__layout_is_lost(next))
+        log_shard(shard, CAKE_LOG_ERROR,
+                  "most replicas are lost, because of a new disk, a new data center or a removal of",
+                  cake__members_text(next, lost, nodes),
+                  "; quorum requests fail until these nodes have their data again, or you run datacake recover");
+    else if (next->loss_ms > layout->loss_ms && lost != 0)
+        log_shard(shard, CAKE_LOG_WARN, "the shard continues, but may lack writes that were only on",
+                  cake__members_text(next, lost, nodes), "");
     else if (cake__layout_find(next, shard->store->node->id) == 0)
         return;
     else if (has_new_loss)
