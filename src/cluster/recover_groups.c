@@ -156,7 +156,7 @@ static void report_progress(cake__operation_t *operation, const cake__recovered_
 /* ---- Actions ----------------------------------------------------------------------------------------------------- */
 
 /* The keeper of a split acts first, because it writes the register. A node can still report a group as lost after its
- * deletion, and a second deletion would destroy the group that clients have created since. */
+ * deletion. On a node of version 0.4.0, a second deletion would destroy the group that clients have created since. */
 static void start_action(cake__operation_t *operation, cake__recovered_group_t *group, cake__group_need_t need)
 {
     const cake__survey_t *survey = &group->survey;

@@ -98,6 +98,8 @@ void cake__recovery_start_action(cake__operation_t *operation, cake__recovered_g
     const cake_groups_operation_t wanted = {.action = action, .group = group->name, .group_id = group->terms.keep_id};
     cake__buf_t request = {.alloc = operation->node->alloc};
     cake__groups_operation_encode(&wanted, &request);
+    if (action == CAKE_GROUPS_DELETE) /* Clients may have created the group again since the survey. */
+        cake__groups_deletion_restrict(&request);
     group->terms.chosen = node_id;
     group->started = action;
     const int err = cake__roll_send(&recovery->roll, node_id, CAKE__GROUPS_OPERATE_PATH,

@@ -1,6 +1,7 @@
 /* These tests cover the recovery of a cluster that has lost a majority, a group, or the uniqueness of a group.
  * ctest: no-tsan: the simulated cluster has no threads */
 #include "group/cluster_test.h"
+#include "group/remote.h"
 #include "node/identity.h"
 
 #include <datacake/cluster.h>
@@ -394,6 +395,28 @@ static void a_group_without_replicas_starts_again_empty(void **state)
     test_close(&test);
 }
 
+/* Such a request is late, or repeats one whose reply was lost, so the name belongs to a new group. */
+static void the_deletion_of_a_lost_group_spares_a_group_with_replicas(void **state)
+{
+    test_cluster_t test = {0};
+    const cake_groups_operation_t deletion = {sizeof deletion, CAKE_GROUPS_DELETE, .group = "g"};
+    cake__buf_t request = {.alloc = &cake__libc_alloc};
+    cake_channel_t *channel;
+    cake_reply_t *reply;
+    int result;
+    open_with_data(&test, 3);
+    cake__groups_operation_encode(&deletion, &request);
+    cake__groups_deletion_restrict(&request);
+    assert_int_equal(cake_node_channel(node_of(&test, 1), 2, &channel), 0);
+    assert_int_equal(cake_channel_call(channel, CAKE__GROUPS_OPERATE_PATH, request.data, request.len, NULL, &reply), 0);
+    assert_int_equal(cake__groups_result_decode(cake_reply_body(reply), &result), 0);
+    assert_int_equal(result, CAKE_EUNAVAILABLE);
+    assert_int_equal(add(&test, 3), 6);
+    cake_reply_free(reply);
+    cake__buf_free(&request);
+    test_close(&test);
+}
+
 static void the_groups_that_lose_all_their_data_are_listed_first(void **state)
 {
     const cake_group_options_t single = {sizeof single, .replicas = 1};
@@ -541,6 +564,7 @@ int main(void)
         cmocka_unit_test(a_copy_of_a_single_node_comes_back),
         cmocka_unit_test(a_survivor_without_registers_gets_new_voters),
         cmocka_unit_test(a_group_without_replicas_starts_again_empty),
+        cmocka_unit_test(the_deletion_of_a_lost_group_spares_a_group_with_replicas),
         cmocka_unit_test(the_groups_that_lose_all_their_data_are_listed_first),
         cmocka_unit_test(a_split_ends_after_the_other_side_has_been_saved),
         cmocka_unit_test(a_partition_while_a_split_ends_causes_no_rescue),

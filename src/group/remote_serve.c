@@ -131,7 +131,7 @@ static int keep_side(cake_group_t *group, uint64_t keep_id)
     return err != 0 ? err : cake__group_keep(group, keep_id);
 }
 
-static int run_on_group(cake_groups_t *groups, const cake_groups_operation_t *operation)
+static int run_on_group(cake_groups_t *groups, const cake_groups_operation_t *operation, cake_slice_t encoded)
 {
     cake_group_t *group;
     int err = cake_group_open(groups, operation->group, NULL, NULL, &group);
@@ -145,16 +145,17 @@ static int run_on_group(cake_groups_t *groups, const cake_groups_operation_t *op
         err = cake__groups_run(groups, cake__group_start_snapshot, group);
     else if (operation->action == CAKE_GROUPS_KEEP)
         err = keep_side(group, operation->group_id);
-    else if ((err = cake__group_delete_lost(group)) == CAKE_EUNAVAILABLE)
+    else if ((err = cake__group_delete_lost(group)) == CAKE_EUNAVAILABLE &&
+             !cake__groups_deletion_is_restricted(encoded))
         err = cake_group_delete(group);
     cake_group_close(group);
     return err;
 }
 
-static int run_operation(cake_groups_t *groups, const cake_groups_operation_t *operation)
+static int run_operation(cake_groups_t *groups, const cake_groups_operation_t *operation, cake_slice_t encoded)
 {
     if (!cake__groups_acts_on_node(operation->action))
-        return run_on_group(groups, operation);
+        return run_on_group(groups, operation, encoded);
     if (operation->action == CAKE_GROUPS_BACKUP)
         return cake_groups_backup(groups, operation->dir);
     return cake_groups_drain(groups, operation->action == CAKE_GROUPS_DRAIN);
@@ -165,5 +166,5 @@ void cake__groups_serve_operate(cake_rpc_call_t *call, void *arg)
 {
     cake_groups_operation_t operation;
     const bool is_valid = cake__groups_operation_decode(cake_rpc_body(call), &operation);
-    reply_with_result(call, is_valid ? run_operation(arg, &operation) : CAKE_EPARSE);
+    reply_with_result(call, is_valid ? run_operation(arg, &operation, cake_rpc_body(call)) : CAKE_EPARSE);
 }

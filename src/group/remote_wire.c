@@ -256,6 +256,17 @@ void cake__groups_operation_encode(const cake_groups_operation_t *operation, cak
         cake__put_u64(out, operation->group_id);
 }
 
+/* A deletion without the restriction ends with the zero byte of its empty directory. */
+void cake__groups_deletion_restrict(cake__buf_t *encoded)
+{
+    cake__put_u8(encoded, 1);
+}
+
+bool cake__groups_deletion_is_restricted(cake_slice_t encoded)
+{
+    return encoded.len > 0 && ((const uint8_t *)encoded.data)[encoded.len - 1] != 0;
+}
+
 bool cake__groups_operation_decode(cake_slice_t bytes, cake_groups_operation_t *operation)
 {
     cake__reader_t reader = cake__reader(bytes.data, bytes.len);
