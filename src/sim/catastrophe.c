@@ -30,13 +30,6 @@ static bool is_in(uint64_t nodes, const cake__trial_node_t *node)
     return (nodes & cake__node_bit(node->id)) != 0;
 }
 
-/* A host stays slow after a storm if its process has ended meanwhile. Such a host cannot serve a probe in time. */
-static void restore_speed(const cake__trial_t *trial)
-{
-    for (uint32_t i = 0; i < trial->node_count; i++)
-        cake__host_slow(trial->nodes[i]->host, 0);
-}
-
 static bool await_balance(const cake__catastrophe_t *catastrophe)
 {
     cake__consistent_run_t *database = catastrophe->run->database;
@@ -154,7 +147,6 @@ static void approach_strike(cake__catastrophe_t *catastrophe)
         cake__observe_units(catastrophe);
     }
     cake__storm_end(catastrophe->run);
-    restore_speed(catastrophe->trial);
     cake__store_shards_heal(catastrophe->trial);
     cake__observe_units(catastrophe);
 }
@@ -393,11 +385,7 @@ static void check_recovered_cluster(cake__catastrophe_t *catastrophe)
     if (!await_balance(catastrophe))
         return;
     CAKE__MEMBERS_FOR_EACH(node, trial)
-    {
-        require_service(catastrophe, node, false);
-        /* A host stays slow if its node has restarted during a storm, and could not serve all reads concurrently. */
-        cake__host_slow(node->host, 0);
-    }
+    require_service(catastrophe, node, false);
     require_service(catastrophe, NULL, false);
     check_loss_is_reported(catastrophe);
     cake__check_domains(trial);
@@ -433,7 +421,6 @@ void cake__run_catastrophe(cake__operator_run_t *run)
     catastrophe->listings.alloc = &cake__libc_alloc;
     run->database->bursts_left = 0;
     cake__note(trial, "procedure: survive a catastrophe");
-    restore_speed(trial);
     cake__witnesses_start(catastrophe);
     require_service(catastrophe, draw_member(catastrophe), true);
     if (!await_balance(catastrophe))

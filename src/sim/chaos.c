@@ -738,8 +738,7 @@ static void mend(cake__trial_node_t *node)
     node->disk.may_fail = node->disk.is_full = false;
     if (node->is_paused)
         cake__host_resume(node->host);
-    if (node->is_slow)
-        cake__host_slow(node->host, 0);
+    cake__host_slow(node->host, 0); /* A host stays slow when its process ends, but is_slow does not. */
     if (node->is_paused || node->is_slow)
         cake__picture_look(node->trial, node->id, CAKE__LOOKS_UP);
     node->is_paused = node->is_slow = false;

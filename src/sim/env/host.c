@@ -280,7 +280,8 @@ void cake__host_resume(cake__host_t *host)
 
 void cake__host_slow(cake__host_t *host, uint64_t event_cost_ns)
 {
-    cake__world_record_fault(host->world, CAKE__FAULT_HOST);
+    if (event_cost_ns != host->event_cost_ns)
+        cake__world_record_fault(host->world, CAKE__FAULT_HOST);
     host->event_cost_ns = event_cost_ns;
 }
 
