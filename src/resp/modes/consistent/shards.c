@@ -4,6 +4,8 @@
 #include "resp/modes/consistent/runner.h"
 #include "store/frontend.h"
 
+#include <inttypes.h>
+
 #define POLL_MS 500u
 
 static uint64_t now_ns_of(const cake__consistent_t *consistent)
@@ -306,8 +308,13 @@ static void follow_plan(cake__consistent_t *consistent)
         sharding->seed = 0;
         release_all_shards(consistent);
         sharding->seed = plan->seed;
-        if (old_seed != 0)
+        if (old_seed != 0) {
             cake__bucket_maps_free(&sharding->maps);
+            cake__log(consistent->store->node->log, CAKE_LOG_WARN,
+                      "the home group no longer lists the shards datacake.shard.%016" PRIx64
+                      ".*, so this node has stopped routing commands to them",
+                      old_seed);
+        }
     }
     for (size_t i = 1; i < plan->count; i++) {
         cake__shard_t *shard = cake__shards_open(consistent, plan->shards[i].number);
