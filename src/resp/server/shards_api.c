@@ -108,30 +108,66 @@ int cake_redis_get_layout(cake_redis_t *redis, cake_redis_layout_fn fn, void *ar
 
 /* ---- Pausing ----------------------------------------------------------------------------------------------------- */
 
+#define PAUSE_RETRY_MS 20u
+#define PAUSE_TRIES    250u
+
 typedef struct pause_call {
     cake__resp_server_t *server;
     bool is_paused;
     cake_redis_pause_fn fn;
     void *arg;
+    unsigned tries;
+    cake_timer_t timer; /* While this timer is armed, the call keeps the port from closing. */
 } pause_call_t;
 
-static void on_paused(int err, const cake__shard_verdict_t *verdict, void *arg)
+static void finish_pause(pause_call_t *call, int err)
 {
-    const pause_call_t call = *(pause_call_t *)arg;
-    cake__free(call.server->alloc, arg);
-    call.fn(err == 0 && verdict->refusal != CAKE__ACCEPTED ? CAKE_EUNAVAILABLE : err, call.arg);
+    const pause_call_t finished = *call;
+    cake__free(finished.server->alloc, call);
+    finished.fn(err, finished.arg);
 }
 
-static int send_pause(void *arg)
+/* A new or rescued home group refuses the call until it has settled (owners.h). */
+static void on_paused(int err, const cake__shard_verdict_t *verdict, void *arg)
+{
+    pause_call_t *call = arg;
+    if (err != 0 || verdict->refusal != CAKE__REFUSED_LOCKED || ++call->tries == PAUSE_TRIES) {
+        finish_pause(call, err == 0 && verdict->refusal != CAKE__ACCEPTED ? CAKE_EUNAVAILABLE : err);
+        return;
+    }
+    call->server->consistent.context->calls++;
+    cake__timer_arm_ms(call->server->store->env, &call->timer, PAUSE_RETRY_MS);
+}
+
+static int send_pause(pause_call_t *call)
+{
+    const cake__envelope_t envelope = {CAKE__VERB_PAUSE, .position = call->is_paused};
+    return cake__shard_call(&call->server->consistent.home, &envelope, on_paused, call);
+}
+
+static void repeat_pause(void *arg)
+{
+    pause_call_t *call = arg;
+    cake__resp_context_t *context = call->server->consistent.context;
+    const int err = call->server->consistent.sharding.is_stopped ? CAKE_ECLOSED : send_pause(call);
+    if (err != 0)
+        finish_pause(call, err);
+    context->calls--;
+    cake__resp_context_check_closed(context);
+}
+
+static int start_pause(void *arg)
 {
     const pause_call_t *wanted = arg;
     cake__resp_server_t *server = wanted->server;
     /* Pausing stores the list of shards, after which replicas of version 0.3.0 would receive no more log entries. */
     if (!cake__store_understands(server->store, CAKE__FEATURE_SHARDS))
         return CAKE_EVERSION;
-    const cake__envelope_t envelope = {CAKE__VERB_PAUSE, .position = wanted->is_paused};
     pause_call_t *call = cake__memdup(server->alloc, wanted, sizeof *call);
-    const int err = call == NULL ? CAKE_ENOMEM : cake__shard_call(&server->consistent.home, &envelope, on_paused, call);
+    if (call == NULL)
+        return CAKE_ENOMEM;
+    call->timer = CAKE_TIMER_INIT(repeat_pause, call);
+    const int err = send_pause(call);
     if (err != 0)
         cake__free(server->alloc, call);
     return err;
@@ -142,7 +178,7 @@ int cake_redis_pause_moves_async(cake_redis_t *redis, bool is_paused, cake_redis
     pause_call_t call = {(cake__resp_server_t *)redis, is_paused, fn, arg};
     if (redis == NULL || fn == NULL || call.server->consistent.dbs == 0)
         return CAKE_EINVAL;
-    return cake__store_run(call.server->store, send_pause, &call);
+    return cake__store_run(call.server->store, start_pause, &call);
 }
 
 /* ---- The shard check --------------------------------------------------------------------------------------------- */

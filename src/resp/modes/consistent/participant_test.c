@@ -151,6 +151,32 @@ static void the_moves_cannot_be_paused_before_all_nodes_know_shards(void **state
     test_close(&site.test);
 }
 
+static void keep_pause_result(int err, void *result)
+{
+    *(int *)result = err;
+}
+
+static void a_pause_waits_until_a_new_home_group_has_settled(void **state)
+{
+    site_t site = {.is_sharded = true};
+    int result = 1;
+    voting_open(&site.test.voting, NODES);
+    for (int id = 1; id <= NODES; id++)
+        open_redis(&site, id);
+    int leader = 1;
+    for (int turn = 0; server_on(&site, leader)->consistent.home.runner->ledger.unsettled_ms == 0; turn++) {
+        assert_true(turn < 30000);
+        leader = turn % NODES + 1;
+        if (leader == 1)
+            wait_ms(&site.test, 1);
+    }
+    assert_int_equal(cake_redis_pause_moves_async(site.redis[leader], true, keep_pause_result, &result), 0);
+    wait_ms(&site.test, 10000);
+    assert_int_equal(result, 0);
+    assert_true(server_on(&site, 2)->consistent.sharding.plan.is_paused);
+    test_close(&site.test);
+}
+
 static void a_new_key_fails_the_validation_of_a_listing(void **state)
 {
     const cake__envelope_t run = {CAKE__VERB_RUN};
@@ -387,6 +413,7 @@ int main(void)
         cmocka_unit_test(a_prepared_command_on_a_whole_database_locks_the_shard),
         cmocka_unit_test(a_catalog_omits_the_values_that_have_not_changed),
         cmocka_unit_test(the_moves_cannot_be_paused_before_all_nodes_know_shards),
+        cmocka_unit_test(a_pause_waits_until_a_new_home_group_has_settled),
         cmocka_unit_test(a_new_key_fails_the_validation_of_a_listing),
         cmocka_unit_test(a_failed_second_round_validates_nothing),
         cmocka_unit_test(a_lock_lasts_longer_if_the_reply_is_large),
