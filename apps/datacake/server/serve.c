@@ -163,6 +163,8 @@ static int start_node(server_t *server)
 static int fail_to_open(server_t *server, const char *what, const char *path, int err)
 {
     char why[LOG_KEPT_MAX];
+    if (cake_node_is_duplicate(server->node))
+        return server_fail_duplicate(server);
     log_kept(&server->log, cake_strerror(err), why);
     if (err == CAKE_ECONFLICT)
         return fail(server->args, EXIT_OTHER,
@@ -221,8 +223,7 @@ static int open_registers(server_t *server)
     options.place = place.number;
     err = cake_registers_open(server->node, server->storage, &options, &server->registers);
     if (err != 0)
-        return cake_node_is_duplicate(server->node) ? server_fail_duplicate(server)
-                                                    : fail_to_open(server, "registers", path, err);
+        return fail_to_open(server, "registers", path, err);
     server->storage = NULL;
     server->redis.registers = server->registers;
     return 0;
