@@ -87,8 +87,14 @@ class _Job:
         return digest.hexdigest()
 
 
+def _has_data(name: str) -> bool:
+    """LMDB rewrites its lock file whenever it opens a database, even the database of a backup."""
+    return not name.endswith(".mdb-lock")
+
+
 def _files(directory: pathlib.Path) -> list[str]:
-    return sorted(f"{part}/{path.name}" for part in (*_PARTS, _SHARDS) for path in (directory / part).glob("*"))
+    return sorted(f"{part}/{path.name}" for part in (*_PARTS, _SHARDS) for path in (directory / part).glob("*")
+                  if _has_data(path.name))
 
 
 def _target(path: Path, source: pathlib.Path) -> pathlib.Path:
@@ -140,7 +146,8 @@ def _read_manifest(backup: pathlib.Path) -> tuple[Backup, dict[str, str]]:
         manifest = json.loads((backup / _MANIFEST).read_bytes())
         if manifest["format"] > _FORMAT:
             raise errors.VersionError(f"a later version of Datacake has made the backup {backup}")
-        settings, checksums = Backup(**manifest["node"]), dict(manifest["sha256"])
+        settings = Backup(**manifest["node"])
+        checksums = {name: checksum for name, checksum in dict(manifest["sha256"]).items() if _has_data(str(name))}
     except (ValueError, TypeError, KeyError):
         raise _damaged(backup, f"{_MANIFEST} is invalid") from None
     if settings.storage not in ("sqlite", "lmdb"):

@@ -58,6 +58,8 @@ class ShardsTest(unittest.TestCase):
                     self.assertIn("shard_loading", [finding.code for finding in node.health().findings])
                     for _ in range(2):  # The first call leaves the backup intact.
                         node.restore_shards(root / "backup")
+                        for lock in root.glob("backup/shards/*.mdb-lock"):  # Its bytes depend on the last thread.
+                            lock.write_bytes(b"")
                     self.assertEqual(dict(node.keyspace("orders")), {"a": b"1"})
 
 
