@@ -235,7 +235,8 @@ bool cake__serve_pull(cake__runner_t *runner)
     const cake_slice_t piece = rest;
     while (piece.len - rest.len < ledger->piece_bytes && cake__dataset_take_block(&rest, &block)) {
     }
-    cake__put_bytes(&passage->data, piece.data, piece.len - rest.len);
+    if (rest.len < piece.len)
+        cake__put_bytes(&passage->data, piece.data, piece.len - rest.len);
     passage->verdict.is_true = has_queued_all(outflow) && rest.len == 0;
     return true;
 }
