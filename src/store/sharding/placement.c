@@ -584,7 +584,7 @@ static bool balance_keyspace(const cake__placement_t *placement, const cake__pla
 bool cake__place_shards(const cake__placement_t *placement)
 {
     cake__store_plan_t *plan = placement->plan;
-    const cake__planned_keyspace_t *end = plan->keyspaces + plan->keyspace_count;
+    const cake__planned_keyspace_t *end = plan->keyspace_count == 0 ? NULL : plan->keyspaces + plan->keyspace_count;
     bool has_changed = false;
     for (size_t number = 0; number < plan->layout_count; number++) {
         if (follow_reports(placement, &plan->layouts[number])) {
