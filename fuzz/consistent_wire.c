@@ -44,10 +44,19 @@ static void assert_equal_and_free(cake__buf_t *first, cake__buf_t *second)
     cake__buf_free(second);
 }
 
+/* A short effect can pad a string to gigabytes, so the allocator has a limit while the dataset reads the input. */
+static void *resize_within(void *max_bytes, void *block, size_t size)
+{
+    return size > *(const size_t *)max_bytes ? NULL : cake__libc_alloc.resize(NULL, block, size);
+}
+
 static void check_dataset(int (*fill)(cake__dataset_t *dataset, cake_slice_t bytes), cake_slice_t bytes)
 {
-    cake__dataset_t *dataset = cake__dataset_new(&cake__libc_alloc);
+    size_t max_bytes = 1u << 20;
+    const cake_alloc_t alloc = {resize_within, &max_bytes};
+    cake__dataset_t *dataset = cake__dataset_new(&alloc);
     const int err = fill(dataset, bytes);
+    max_bytes = SIZE_MAX;
     if (err != 0)
         cake__dataset_roll_back(dataset);
     if (dataset->version != 0) {
