@@ -119,7 +119,8 @@ bool cake__effect_read(cake__reader_t *reader, cake__effect_t *effect)
     effect->other_db = members & OTHER_DB ? cake__get_varint(reader) : 0;
     effect->version = members & VERSION ? cake__get_varint(reader) : 0;
     if (type >= CAKE_COUNT_OF(members_of) || effect->db >= CAKE__DATASET_DBS || effect->other_db >= CAKE__DATASET_DBS ||
-        ((members & KIND) && !is_valid_put(kind, effect)))
+        ((members & KIND) && !is_valid_put(kind, effect)) ||
+        (type == CAKE__EFFECT_COMMIT && effect->version > CAKE__VERSION_MAX))
         reader->err = CAKE_EPARSE;
     else
         effect->kind = (cake__key_kind_t)kind;

@@ -101,11 +101,24 @@ static void a_snapshot_keeps_the_version_of_each_key(void **state)
     cake__dataset_free(dataset);
 }
 
+static void a_version_that_no_key_can_store_is_refused(void **state)
+{
+    cake__dataset_t *dataset = cake__dataset_new(&cake__libc_alloc);
+    cake__effect_writer_t writer = {.bytes.alloc = &cake__libc_alloc};
+    cake__effect_write(&writer, &(cake__effect_t){CAKE__EFFECT_COMMIT, .version = CAKE__VERSION_MAX});
+    cake__effect_write(&writer, &(cake__effect_t){CAKE__EFFECT_COMMIT, .version = CAKE__VERSION_MAX + 1});
+    assert_int_equal(cake__dataset_apply(dataset, cake__buf_slice(&writer.bytes)), CAKE_EPARSE);
+    assert_int_equal(dataset->version, CAKE__VERSION_MAX);
+    cake__buf_free(&writer.bytes);
+    cake__dataset_free(dataset);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(a_rename_can_be_rolled_back_and_leaves_a_running_snapshot_alone),
         cmocka_unit_test(a_snapshot_keeps_the_version_of_each_key),
+        cmocka_unit_test(a_version_that_no_key_can_store_is_refused),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }
