@@ -131,6 +131,8 @@ static list_t list_slots(const cake__shard_t *shard, bool (*matches)(const cake_
 {
     list_t list = {""};
     for (unsigned db = 0; db < CAKE_REDIS_DBS_MAX; db++) {
+        if ((shard->consistent->sharding.scattered_dbs >> db & 1) == 0 && shard->holdings.claims.dbs[db] == NULL)
+            continue;
         char prefix[sizeof "database 15, slots "];
         (void)snprintf(prefix, sizeof prefix, "database %u, slots ", db);
         for (unsigned first = 0, end; first < CAKE__BUCKETS; first = end + 1) {
