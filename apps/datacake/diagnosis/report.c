@@ -186,7 +186,7 @@ static json_t *report_redis(cake_redis_t *redis)
 /* A node knows the backups of all nodes with the same location. Without a backup, the age is the uptime. */
 static json_t *report_backups(const http_t *http)
 {
-    const uint64_t interval_s = atomic_load(&http->backups.interval_s), latest_s = atomic_load(&http->backups.latest_s);
+    const uint64_t interval_s = http->options.backup_interval_s, latest_s = atomic_load(&http->backups.latest_s);
     const json_int_t uptime_s = (json_int_t)((monotonic_ms() - http->started_ms) / 1000);
     if (interval_s == 0)
         return NULL;

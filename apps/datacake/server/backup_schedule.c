@@ -77,11 +77,12 @@ static int read_settings(const args_t *args, settings_t *settings)
     return 0;
 }
 
-int backup_schedule_check(const args_t *args, bool is_in_memory)
+int backup_schedule_check(const args_t *args, bool is_in_memory, uint64_t *interval_s)
 {
     settings_t settings;
     location_t location;
     int status = read_settings(args, &settings);
+    *interval_s = settings.path == NULL ? 0 : settings.interval_s;
     if (status != 0 || settings.path == NULL)
         return status;
     if (is_in_memory)
@@ -334,7 +335,6 @@ int backup_schedule_start(http_t *http, backup_schedule_t **out)
     if (schedule == NULL)
         return fail(args, EXIT_OTHER, "out of memory");
     *schedule = (backup_schedule_t){.http = http, .settings = settings};
-    atomic_store(&http->backups.interval_s, settings.interval_s);
     const int error = pthread_create(&schedule->thread, NULL, run_schedule, schedule);
     if (error != 0) {
         free(schedule);

@@ -14,9 +14,9 @@
 
 typedef struct backup_schedule backup_schedule_t;
 
-/* Checks the flags and the credentials, but contacts nothing. Returns 0, or prints an error and returns the exit
- * status. */
-int backup_schedule_check(const args_t *args, bool is_in_memory);
+/* Checks the flags and the credentials, but contacts nothing. Sets *interval_s, which is 0 without --backup-to.
+ * Returns 0, or prints an error and returns the exit status. */
+int backup_schedule_check(const args_t *args, bool is_in_memory, uint64_t *interval_s);
 
 /* Starts the thread if --backup-to is set. Returns 0, or prints an error and returns the exit status. */
 int backup_schedule_start(http_t *http, backup_schedule_t **out);

@@ -300,6 +300,7 @@ static int start_http(server_t *server)
         .max_connections = (uint32_t)server->max_connections,
         .max_workers = server->max_workers,
         .idle_s = (uint32_t)server->idle_s,
+        .backup_interval_s = server->backup_interval_s,
         .storage_name = server->storage_name,
         .names = server->http_names,
         .redis = server->redis.redis,

@@ -140,7 +140,7 @@ int server_read_flags(server_t *server)
     if (err == 0)
         err = read_users(server);
     if (err == 0)
-        err = backup_schedule_check(args, is_in_memory(server));
+        err = backup_schedule_check(args, is_in_memory(server), &server->backup_interval_s);
     if (err == 0)
         err = redis_read(args, &server->redis);
     if (err == 0 && (security_read(&server->security, args) != 0 ||

@@ -33,6 +33,7 @@ typedef struct server {
     cake_store_t *store;
     cake_registers_t *registers; /* NULL: there was no room for them */
     unsigned max_workers;
+    uint64_t backup_interval_s; /* This is 0 without --backup-to. */
     bool has_manual_acceptors;
     uint64_t patience_s, max_tombstones; /* 0: the default */
     uint64_t replace_after_s;            /* 0: the default */

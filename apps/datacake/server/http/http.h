@@ -42,8 +42,9 @@ typedef struct http_options {
     unsigned max_workers; /* 1 to HTTPD_WORKERS_MAX */
     uint32_t idle_s;      /* so long without a request, or in the middle of one: the connection is cut */
     const char *storage_name;
-    const char *const *names; /* NULL at the end: HOST or HOST:PORT by which browsers reach it; kept by the caller */
-    cake_redis_t *redis;      /* This is NULL if the node has no Redis port. */
+    uint64_t backup_interval_s; /* This is 0 without --backup-to. */
+    const char *const *names;   /* NULL at the end: HOST or HOST:PORT by which browsers reach it; kept by the caller */
+    cake_redis_t *redis;        /* This is NULL if the node has no Redis port. */
     const cake_redis_db_t *redis_dbs; /* of --redis; the same */
     size_t redis_db_count;
     uint32_t consistent_dbs;            /* Bit N is set if database N is consistent. */

@@ -206,9 +206,9 @@ struct http {
     atomic_bool is_collecting_groups; /* Such a collection is running. */
     _Atomic int64_t certificate_expiry[CERTIFICATE_USES];
     atomic_bool is_backing_up; /* A request for /backup is running. */
-    /* The thread of backup_schedule.h sets these metrics. The interval is 0 without --backup-to. */
+    /* The thread of backup_schedule.h sets these metrics. */
     struct {
-        _Atomic uint64_t interval_s, latest_s, failures;
+        _Atomic uint64_t latest_s, failures;
         _Atomic uint64_t failed_s; /* The latest attempt of this node that stored nothing has ended at this time. */
     } backups;
 
