@@ -6,6 +6,8 @@
 #include <datacake/backup.h>
 #include <datacake/shards.h>
 
+#include "store/sharding/sizes.h"
+
 #define KEYS 20
 
 static cake_node_t *node_at(voting_t *voting, int id)
@@ -285,6 +287,50 @@ static void a_survivor_that_has_just_started_lists_the_lost_shards(void **state)
     voting_close(&voting);
 }
 
+/* Node 3 is neither a replica nor the planner, and has the size only on its disk. */
+static void a_recovery_lists_the_last_known_size(void **state)
+{
+    voting_t voting = {0};
+    cake_cluster_outcome_t outcome = CAKE_CLUSTER_OUTCOME_INIT;
+    cake_cluster_operation_t operation = recovery(false);
+    operation.size = sizeof operation;
+    open_shard(&voting, 2);
+    fill(&voting, "ks", "new");
+    pass_ms(&voting, 3 * CAKE__SIZES_MS);
+    for (int id = 1; id <= 5; id++)
+        crash(&voting, id);
+    restart(&voting, 3);
+    assert_int_equal(cake_cluster_operate(node_at(&voting, 3), &operation, &outcome), CAKE_ECONFLICT);
+    assert_says(outcome.message, "The last known size is about 40 documents.");
+    sharded_at(&voting, 3)->shards[0].size = (cake__shard_size_t){0};
+    assert_int_equal(cake_cluster_operate(node_at(&voting, 3), &operation, &outcome), CAKE_ECONFLICT);
+    assert_says(outcome.message, "The last size is unknown.");
+    voting_close(&voting);
+}
+
+static void a_lost_shard_keeps_its_size_and_an_idle_cluster_sends_none(void **state)
+{
+    voting_t voting = {0};
+    cake_storage_t *disks[2] = {0};
+    uint64_t due_ns[6];
+    open_shard(&voting, 2);
+    swap_disks(&voting, disks);
+    for (int id = 1; id <= 5; id++) {
+        const cake__sizes_t *sizes = store_at(&voting, id)->sharding->sizes;
+        assert_int_equal(sharded_at(&voting, id)->shards[0].size.documents, KEYS);
+        due_ns[id] = sizes->send_ns + sizes->store_ns;
+    }
+    pass_ms(&voting, 3 * CAKE__SIZES_MS);
+    for (int id = 1; id <= 5; id++) {
+        const cake__sizes_t *sizes = store_at(&voting, id)->sharding->sizes;
+        assert_int_equal(sizes->send_ns + sizes->store_ns, due_ns[id]);
+    }
+    assert_outcome(&voting, recovery(true), 0, "about 20 documents");
+    pass_ms(&voting, 3 * CAKE__SIZES_MS);
+    assert_int_equal(sharded_at(&voting, 3)->shards[0].size.documents, 0);
+    close_all(&voting, disks);
+}
+
 /* The returning disks replace the two new replicas, so the shard is lost a second time. */
 static void a_copy_from_before_a_confirmed_loss_is_set_aside(void **state)
 {
@@ -394,6 +440,8 @@ int main(void)
         cmocka_unit_test(a_shard_with_one_replica_continues_but_reports_its_loss),
         cmocka_unit_test(only_a_confirmation_removes_the_last_copy),
         cmocka_unit_test(a_survivor_that_has_just_started_lists_the_lost_shards),
+        cmocka_unit_test(a_recovery_lists_the_last_known_size),
+        cmocka_unit_test(a_lost_shard_keeps_its_size_and_an_idle_cluster_sends_none),
         cmocka_unit_test(a_copy_from_before_a_confirmed_loss_is_set_aside),
         cmocka_unit_test(a_copy_from_before_a_load_revives_no_document),
         cmocka_unit_test(a_stop_leaves_only_a_write_in_flight_uncertain),

@@ -1,6 +1,7 @@
 /* shard_removal.c implements shard_removal.h. */
 #include "cluster/shard_removal.h"
 
+#include <inttypes.h>
 #include <stdio.h>
 
 #include "register/shard_planner.h"
@@ -205,37 +206,68 @@ static void say_slots(cake__operation_t *operation, const cake__shard_tally_t *t
                               tally->named < tally->count ? ", and more that datacake shards lists" : "");
 }
 
+/* This struct sums up the last known sizes of lost shards. */
+typedef struct {
+    uint64_t documents;
+    unsigned known, unknown; /* These two members count shards. */
+} size_sum_t;
+
+static void add_size(size_sum_t *sum, size_sum_t part)
+{
+    *sum = (size_sum_t){sum->documents + part.documents, sum->known + part.known, sum->unknown + part.unknown};
+}
+
+static void say_size(cake__operation_t *operation, size_sum_t sum)
+{
+    char unknown[48] = "";
+    if (sum.unknown > 0)
+        (void)snprintf(unknown, sizeof unknown, ", plus %u shard%s of unknown size", sum.unknown,
+                       sum.unknown == 1 ? "" : "s");
+    if (sum.known == 0)
+        (void)cake__operation_say(operation, 0, "The last size is unknown.");
+    else
+        (void)cake__operation_say(operation, 0, "The last known size is about %" PRIu64 " document%s%s.", sum.documents,
+                                  sum.documents == 1 ? "" : "s", unknown);
+}
+
 /* The keyspaces for which the message has no room share a last line. */
 static bool say_losses(cake__operation_t *operation, int node_id, loss_t loss)
 {
     const cake__cluster_parts_t *parts = &operation->parts;
     cake__shard_tally_t tally = {0};
+    size_sum_t size = {0}, other_size = {0};
     unsigned total = 0, other_shards = 0, other_keyspaces = 0;
     for (size_t number = 0; number < count_shards(parts); number++) {
         const cake__store_shard_t *shard = parts->store->sharding->shards[number];
         const loss_t actual = loss_of(parts, shard, node_id);
         if (operation->request.confirm)
             cake__shard_planner_accept(parts->registers, number, actual != LOSES_NOTHING);
-        if (actual == loss)
+        if (actual == loss) {
             cake__shard_tally_add(&tally, shard);
+            add_size(&size, (size_sum_t){shard->size.documents, shard->size.time_ms != 0, shard->size.time_ms == 0});
+        }
         if (shard->index + 1 < shard->keyspace->definition.shard_count || tally.count == 0)
             continue;
         if (strlen(operation->outcome.message) < LOSSES_BYTES) {
             say_loss(operation, loss, cake__phrase_shards(&tally).text);
             if (loss == LOSES_LAST_COPY)
                 say_slots(operation, &tally, shard->keyspace->definition.shard_count);
+            say_size(operation, size);
         } else {
+            add_size(&other_size, size);
             other_shards += tally.count;
             other_keyspaces++;
         }
         total += tally.count;
         tally = (cake__shard_tally_t){0};
+        size = (size_sum_t){0};
     }
     if (other_keyspaces > 0) {
         char others[80];
         (void)snprintf(others, sizeof others, "%u shard%s in %u further keyspace%s", other_shards,
                        other_shards == 1 ? "" : "s", other_keyspaces, other_keyspaces == 1 ? "" : "s");
         say_loss(operation, loss, others);
+        say_size(operation, other_size);
     }
     return total > 0;
 }

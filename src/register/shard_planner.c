@@ -6,6 +6,7 @@
 #include "store/replicas/peers.h"
 #include "store/sharding/closure.h"
 #include "store/sharding/placement.h"
+#include "store/sharding/sizes.h"
 #include "store/replicas/features.h"
 #include "base/random.h"
 
@@ -343,6 +344,8 @@ static bool decide(cake_registers_t *registers, const cake__store_survey_t *surv
 static void on_surveyed(const cake__store_survey_t *survey, void *arg)
 {
     cake_registers_t *registers = arg;
+    if (survey->count > 0 && !registers->is_stopping)
+        cake__sizes_share(registers->options.store, survey);
     const bool may_plan = survey->count > 0 && !registers->is_stopping && cake__has_majority(registers) &&
                           cake__own_disk(registers->options.store) != 0;
     if (!may_plan || !decide(registers, survey) ||

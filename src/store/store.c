@@ -38,7 +38,7 @@
 #include "store/writing/write.h"
 #include "store/sharding/forward.h"
 #include "store/sharding/poll.h"
-#include "store/sharding/survey.h"
+#include "store/sharding/sizes.h"
 
 #define CALLERS_TICK_MS   1u
 #define HAND_OVER_TICK_MS 1u
@@ -358,8 +358,8 @@ static int start_store(cake_node_t *node, void *arg)
         {"registry", cake__handle_registry, 0}, {"progress", cake__handle_progress, 0},
         {"compare", cake__handle_compare, 0},   {"contacts", cake__handle_contacts, 0},
         {"plan", cake__handle_plan, 0},         {"poll", cake__handle_poll, 0},
-        {"survey", cake__handle_survey, 0},     {"forward", cake__handle_forward, 0},
-        {"signal", cake__handle_signal, 0}};
+        {"sizes", cake__handle_sizes, 0},       {"survey", cake__handle_survey, 0},
+        {"forward", cake__handle_forward, 0},   {"signal", cake__handle_signal, 0}};
     cake_store_t *store = arg;
     const cake_rpc_service_t service = {CAKE__STORE_SERVICE, methods, CAKE_COUNT_OF(methods), store,
                                         on_service_removed};

@@ -17,6 +17,7 @@
 #include "store/sharding/levels.h"
 #include "store/sharding/lineage.h"
 #include "store/sharding/poll.h"
+#include "store/sharding/sizes.h"
 #include "store/sharding/survey.h"
 #include "store/wire/wire.h"
 #include "store/writing/write.h"
@@ -30,6 +31,7 @@ typedef struct {
     cake__forwarding_t forwarding;
     cake__eraser_t eraser;
     cake__capacity_t capacity;
+    cake__sizes_t sizes;
 } parts_t;
 
 /* ---- Storing ----------------------------------------------------------------------------------------------------- */
@@ -332,7 +334,7 @@ void cake__handle_plan(cake_rpc_call_t *call, void *arg)
 
 void cake__sharding_forget_run(cake__peer_t *peer)
 {
-    peer->sharding.plan_version = peer->sharding.stored_version = 0;
+    peer->sharding.plan_version = peer->sharding.stored_version = peer->sharding.sizes_serial = 0;
     cake__polls_forget(peer);
     cake__forwards_forget(peer);
 }
@@ -365,6 +367,7 @@ static void tick(void *arg)
     cake__polls_start(store);
     cake__erase_next(store);
     cake__capacity_update(store);
+    cake__sizes_store(store);
 }
 
 int cake__sharding_init(cake_store_t *store)
@@ -378,7 +381,8 @@ int cake__sharding_init(cake_store_t *store)
                                                .refresh = CAKE_DEFERRED_INIT(refresh_roles, store),
                                                .forwarding = &parts->forwarding,
                                                .eraser = &parts->eraser,
-                                               .capacity = &parts->capacity};
+                                               .capacity = &parts->capacity,
+                                               .sizes = &parts->sizes};
     cake__list_init(&parts->sharding.listeners);
     cake__forwarding_init(store);
     cake__capacity_init(store);
@@ -403,6 +407,8 @@ int cake__sharding_load(cake_store_t *store)
     store->sharding->stored_version = store->sharding->version;
     if (err == 0 && bytes.len > 0)
         err = cake__lineages_load(store);
+    if (err == 0 && bytes.len > 0)
+        err = cake__sizes_load(store);
     cake__buf_free(&bytes);
     return err == CAKE_EPARSE ? CAKE_ECORRUPT : err;
 }

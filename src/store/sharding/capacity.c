@@ -27,7 +27,9 @@ static void measure(void *arg)
     cake__space_t space;
     const bool is_known = cake__storage_space(store->storage, &space) == 0;
     store->sharding->capacity->found_total_bytes = is_known ? space.total_bytes : 0;
-    store->sharding->capacity->found_free_bytes = is_known ? space.free_bytes + space.reusable_bytes : 0;
+    store->sharding->capacity->found_room =
+        (cake__node_room_t){is_known, space.held_bytes - cake__min_u64(space.held_bytes, space.reusable_bytes),
+                            space.free_bytes + space.reusable_bytes};
 }
 
 static void on_measured(void *arg)
@@ -35,8 +37,9 @@ static void on_measured(void *arg)
     cake_store_t *store = arg;
     cake__capacity_t *capacity = store->sharding->capacity;
     capacity->total_bytes = capacity->found_total_bytes;
+    capacity->room = capacity->found_room;
     capacity->is_nearly_full =
-        capacity->found_free_bytes < cake__min_u64(capacity->total_bytes / RESERVE_SHARE, RESERVE_BYTES);
+        capacity->room.free_bytes < cake__min_u64(capacity->total_bytes / RESERVE_SHARE, RESERVE_BYTES);
     capacity->due_ns = cake__deadline_ns(store->env, MEASURE_MS);
     store->reading->running--;
     cake__store_check_stopped(store);
@@ -90,8 +93,10 @@ void cake__capacity_report(cake_store_t *store, cake__node_report_t *report)
 {
     const cake__capacity_t *capacity = store->sharding->capacity;
     cake__capacity_update(store);
-    const uint64_t measured = capacity->total_bytes != 0 ? capacity->total_bytes : cake__memory_limit(store->storage);
+    const uint64_t limit = cake__memory_limit(store->storage), used = cake__memory_bytes(store->storage);
+    const uint64_t measured = capacity->total_bytes != 0 ? capacity->total_bytes : limit;
     report->capacity_bytes = store->options.capacity_bytes != 0 ? store->options.capacity_bytes : measured;
+    report->room = limit == 0 ? capacity->room : (cake__node_room_t){true, used, limit - cake__min_u64(limit, used)};
     report->machine = capacity->machine;
     report->is_full =
         capacity->is_nearly_full || cake__lanes_refuse(store) || cake__now_ns(store->env) < capacity->full_until_ns;

@@ -12,6 +12,10 @@ typedef struct cake__peer_sharding {
     bool is_polling;
     uint64_t poll_all_ns; /* A poll covers all shards at this time, and otherwise only those that are moving. */
 
+    /* The members of this group belong to sizes.c. */
+    bool is_sending_sizes;
+    uint64_t sizes_serial; /* The peer's process has been sent this state of the table. */
+
     /* The members of this group belong to forward.c. */
     cake__list_t requests; /* These requests wait for the next message to the peer. */
     cake__list_t replies;

@@ -9,7 +9,7 @@
  *     levels.h      the responses that a write or a read requires    poll.h       anti-entropy among the members
  *     forward.h     requests that run on a voter                     route.h      the store's calls on top of them
  *     erase.h       how a former replica deletes its copy            lineage.h    copies that must not be merged
- *     closure.h     names that are about to become sharded
+ *     closure.h     names that are about to become sharded           sizes.h      the last known size of each shard
  *
  * All functions run on the event loop thread, unless a comment says otherwise. */
 #ifndef CAKE_STORE_SHARDS_H
@@ -48,6 +48,12 @@ typedef enum cake__copy_state {
     CAKE__COPY_UNMARKING, /* The running write of the plan removes that mark. */
 } cake__copy_state_t;
 
+/* This struct is the last known size of a shard (sizes.h). */
+typedef struct cake__shard_size {
+    uint64_t documents;
+    uint64_t time_ms; /* The planner has counted the documents at this Unix time. The size is unknown if it is 0. */
+} cake__shard_size_t;
+
 /* A shard lives as long as its store. Any thread may read the members of the first group. */
 typedef struct cake__store_shard {
     cake_store_t *store;
@@ -64,6 +70,7 @@ typedef struct cake__store_shard {
     cake__member_progress_t progress[CAKE__MEMBERS_MAX];
     uint64_t quorum_ns; /* The copy has every write that a quorum had acknowledged at this time, unless it is 0. */
     uint64_t scan_ns;   /* The latest quorum scan of this node began at this time (forward.h). */
+    cake__shard_size_t size;
 } cake__store_shard_t;
 
 /* A sharded keyspace lives as long as its store, and never changes. Any thread may read it. */
@@ -100,6 +107,7 @@ typedef struct cake__store_sharding {
     struct cake__forwarding *forwarding;
     struct cake__eraser *eraser;
     struct cake__capacity *capacity;
+    struct cake__sizes *sizes;
     struct cake__surveying *surveys; /* These surveys are running (survey.c). */
 } cake__store_sharding_t;
 

@@ -2,7 +2,8 @@
  *
  *     survey   hail, version varint
  *     reply    hail, version varint, report
- *     report   stored version varint, disk u32, is_full u8, capacity u64, machine u64, copies
+ *     report   stored version varint, disk u32, flags u8, capacity u64, machine u64, room?, copies
+ *     room     used bytes varint, free bytes varint (version 0.4.0 neither sends nor gets the room)
  *     copy     number varint, epoch varint, has_copy u8, is_caught_up u8, live varint, tombstones varint
  *
  * The byte has_copy is 2 if the copy is outdated. The last copy may describe the closed keyspace (closure.h).
@@ -20,6 +21,8 @@
 
 #define TIMEOUT_MS     2000u
 #define COPY_BYTES_MIN 6u
+
+enum { IS_FULL = 1, HAS_ROOM = 2 };
 
 typedef struct cake__surveying {
     struct cake__surveying *next;
@@ -65,16 +68,21 @@ static void put_copy(cake__buf_t *out, cake__copy_report_t copy)
     cake__put_varint(out, copy.tombstones);
 }
 
-static void put_report(cake_store_t *store, cake__buf_t *out)
+static void put_report(cake_store_t *store, bool reads_room, cake__buf_t *out)
 {
     const cake__store_sharding_t *sharding = store->sharding;
     cake__node_report_t report;
     cake__capacity_report(store, &report);
     cake__put_varint(out, sharding->stored_version);
     cake__put_u32(out, cake__own_disk(store));
-    cake__put_u8(out, report.is_full);
+    const bool has_room = reads_room && report.room.is_known;
+    cake__put_u8(out, (report.is_full ? IS_FULL : 0) | (has_room ? HAS_ROOM : 0));
     cake__put_u64(out, report.capacity_bytes);
     cake__put_u64(out, report.machine);
+    if (has_room) {
+        cake__put_varint(out, report.room.used_bytes);
+        cake__put_varint(out, report.room.free_bytes);
+    }
     for (size_t number = 0; number < sharding->shard_count; number++) {
         cake__store_shard_t *shard = sharding->shards[number];
         if (shard->own == 0 && !cake__shard_has_copy(shard))
@@ -99,9 +107,13 @@ static const cake__node_report_t *take_report(surveying_t *surveying, uint16_t n
     const cake_alloc_t *alloc = surveying->store->alloc;
     cake__node_report_t report = {.node_id = node_id, .stored_version = cake__get_varint(reader)};
     report.disk = cake__get_u32(reader);
-    report.is_full = cake__get_u8(reader) != 0;
+    const uint8_t flags = cake__get_u8(reader);
+    report.is_full = (flags & IS_FULL) != 0;
     report.capacity_bytes = cake__get_u64(reader);
     report.machine = cake__get_u64(reader);
+    report.room.is_known = (flags & HAS_ROOM) != 0;
+    report.room.used_bytes = report.room.is_known ? cake__get_varint(reader) : 0;
+    report.room.free_bytes = report.room.is_known ? cake__get_varint(reader) : 0;
     const size_t most = (size_t)cake__min_u64(cake__reader_left(reader) / COPY_BYTES_MIN, CAKE__PLAN_SHARDS_MAX);
     report.copies = cake__calloc(alloc, most + 1, sizeof *report.copies);
     while (report.copies != NULL && report.copy_count < most && cake__reader_left(reader) > 0) {
@@ -137,7 +149,7 @@ static int answer_locally(void *arg, cake_slice_t request, cake__buf_t *reply)
     cake_store_t *store = ((surveying_t *)arg)->store;
     if (store->state != CAKE__STORE_RUNNING)
         return CAKE_ECLOSED;
-    put_report(store, reply);
+    put_report(store, true, reply);
     return 0;
 }
 
@@ -233,7 +245,7 @@ void cake__handle_survey(cake_rpc_call_t *call, void *arg)
         cake__plan_heard(peer, version);
         cake__put_hail(store, &out);
         cake__put_varint(&out, store->sharding->version);
-        put_report(store, &out);
+        put_report(store, cake__peer_understands(peer, CAKE__FEATURE_LINEAGES), &out);
     }
     cake__end_request(call, err == 0 && peer == NULL ? CAKE_ENOMEM : err, &out);
 }

@@ -15,12 +15,20 @@ typedef struct cake__copy_report {
     uint64_t tombstones;
 } cake__copy_report_t;
 
+/* This struct describes the room in a node's storage backend, which also holds the unsharded keyspaces. */
+typedef struct cake__node_room {
+    bool is_known; /* This is false for version 0.4.0, and for a backend that has no limit or does not report it. */
+    uint64_t used_bytes;
+    uint64_t free_bytes;
+} cake__node_room_t;
+
 typedef struct cake__node_report {
     uint16_t node_id;
     bool is_full; /* The node cannot accept more shards at present. */
     uint32_t disk;
     uint64_t stored_version;
-    uint64_t capacity_bytes;     /* The capacity is 0 if it is unknown. */
+    uint64_t capacity_bytes; /* The capacity is 0 if it is unknown. */
+    cake__node_room_t room;
     uint64_t machine;            /* This is the hash of the machine's name, or 0. */
     cake__copy_report_t *copies; /* The array is sorted by the numbers of the shards. */
     size_t copy_count;
@@ -52,18 +60,20 @@ void cake__handle_survey(cake_rpc_call_t *call, void *store);
 typedef struct cake__capacity {
     uint64_t machine;
     uint64_t total_bytes;
+    cake__node_room_t room;
     bool is_nearly_full;
     uint64_t full_until_ns; /* A copy has filled the backend, so the node declines shards until this time. */
     unsigned failed_copies;
     uint64_t due_ns; /* The next measurement starts at this time, which is CAKE_NEVER while one is running. */
     cake_work_t work;
-    uint64_t found_total_bytes, found_free_bytes; /* These two belong to the running measurement. */
+    uint64_t found_total_bytes; /* This member and the next one belong to the running measurement. */
+    cake__node_room_t found_room;
 } cake__capacity_t;
 
 void cake__capacity_init(cake_store_t *store);
 void cake__capacity_update(cake_store_t *store);
 
-/* Fills in capacity_bytes, machine and is_full. */
+/* Fills in capacity_bytes, room, machine and is_full. */
 void cake__capacity_report(cake_store_t *store, cake__node_report_t *report);
 
 #endif
