@@ -7,7 +7,7 @@
 
 #include <stdio.h>
 
-#define BUSY_MS     8u /* This constant and the next one are mean times between two requests. */
+#define BUSY_MS     8u /* BUSY_MS and QUIET_MS are mean times between two requests. */
 #define QUIET_MS    150u
 #define STEP_MS     5u
 #define AIM_STEPS   200u
@@ -130,7 +130,7 @@ static bool is_critical_moment(const cake__catastrophe_t *catastrophe, bool want
     return false;
 }
 
-/* The strike waits a little for a move or a transaction, because both are short. */
+/* Moves and transactions are short, so the function waits briefly until one is in progress before the strike. */
 static void approach_strike(cake__catastrophe_t *catastrophe)
 {
     const bool has_moves = draw_below(catastrophe, 2) == 0;
@@ -210,7 +210,8 @@ static void strike(cake__catastrophe_t *catastrophe)
 
 /* ---- The outage -------------------------------------------------------------------------------------------------- */
 
-/* A home group without keys matters to no client. */
+/* A node that serves any shard must report that it is serving. The check applies only if all databases are sharded,
+ * because the home group then has no keys. */
 static void check_serving(const cake__catastrophe_t *catastrophe, cake__trial_node_t *node, uint32_t first)
 {
     const cake__consistent_run_t *database = catastrophe->run->database;
@@ -289,7 +290,8 @@ static int run_confirmed(cake__catastrophe_t *catastrophe, cake_cluster_operatio
     return err;
 }
 
-/* `recover` refers to `forget` if the majorities are up. Returns whether the lost nodes have been removed. */
+/* Runs `recover`, and returns whether it has succeeded. If no majority is lost, that command advises `forget`, and the
+ * operator follows the advice. */
 static bool try_recovery(cake__catastrophe_t *catastrophe)
 {
     const int err = run_confirmed(catastrophe, (cake_cluster_operation_t){.action = CAKE_CLUSTER_RECOVER});

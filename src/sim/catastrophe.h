@@ -9,6 +9,9 @@
  * A *unit* is a set of replicas that keeps or loses its majority as a whole: the home group, a shard of the database, a
  * shard of the keyspace, or the unsharded store. A write is *settled* if all replicas had it before the storm began.
  *
+ * The *strike* is the moment at which the disks are destroyed, and the *victims* are the nodes that it hits. A *witness*
+ * is a key that the clients of this phase write and read, and a *testimony* is the record of one such request.
+ *
  * The other clients have stopped, because their histories cannot express a partial loss. In a set of nodes, bit i
  * stands for the ID i + 1. */
 #ifndef CAKE_SIM_CATASTROPHE_H
@@ -17,25 +20,27 @@
 #include "sim/operator.h"
 #include "sim/store_shards.h"
 
-#define CAKE__DATABASE_WITNESSES 32u /* These keys come first. Clients append the numbers of their writes to them. */
-#define CAKE__PAIRED_WITNESSES   12u /* Transactions use only the first keys, so no lock remains on the other keys. */
-#define CAKE__WITNESSES          48u /* Each further key is a hash tag, and each write to it adds a document. */
+#define CAKE__DATABASE_WITNESSES 32u /* The first keys are in the database. A write appends its number. */
+#define CAKE__PAIRED_WITNESSES   12u /* Transactions use only this many keys, so the others are never locked. */
+#define CAKE__WITNESSES          48u /* The other keys are hash tags in the store. A write adds a document. */
 #define CAKE__TESTIMONIES_MAX    6000u
 #define CAKE__UNITS_MAX          64u
 
 typedef struct cake__observed_unit {
-    uint64_t voters;        /* These nodes were the voters at the first observation. */
-    uint64_t holders;       /* These nodes were members at some time before the strike. */
-    bool has_other_voters;  /* The voters have changed before the strike. */
-    bool may_lose_majority; /* The victims were at least half of the voters at some time. */
+    uint64_t voters;       /* These nodes were the voters when the writes had settled. */
+    uint64_t holders;      /* These nodes were voters or learners at some time between then and the strike. */
+    bool has_other_voters; /* The set of voters has changed in that period. */
+    /* The strike may destroy the unit's majority, because at least half of its voters were victims at some time in that
+     * period. The checker then allows the unit to lose writes. */
+    bool may_lose_majority;
 } cake__observed_unit_t;
 
 typedef struct cake__witness_key {
     char key[16];
     unsigned slot;
     uint32_t epoch; /* The bucket of the key had this epoch when the writes settled. */
-    uint64_t units; /* This set has a bit for each shard that has owned the key since then. */
-    bool has_moved;
+    uint64_t units; /* Bit N is set if shard N has owned the key since then, or was about to receive it. */
+    bool has_moved; /* The bucket has moved to another shard since then, or has begun to move. */
 } cake__witness_key_t;
 
 /* This struct describes one request. A *tick* is a position in the real-time order of all requests and replies. */
@@ -46,10 +51,11 @@ typedef struct cake__testimony {
     bool is_write;
     uint32_t document; /* A read of the store looks for the document of this write. */
     cake__trial_node_t *node;
-    uint32_t starts; /* This number identifies the process of the node. */
+    uint32_t starts; /* The node had started this many times. Another count means that it has restarted. */
     uint32_t sent_tick;
-    uint32_t known_ticks[2];  /* A reply has shown at this tick that the key has the write, unless the tick is 0. */
-    uint32_t missed_ticks[2]; /* A reply has shown at this tick that the key has lost the write. */
+    /* A write has one entry in these two arrays for each of its keys. The value 0 means "not yet". */
+    uint32_t known_ticks[2];  /* At this tick, the write was first acknowledged, or was first returned by a read. */
+    uint32_t missed_ticks[2]; /* At this tick, a later read first returned the key without the write. */
     bool is_pending;
     char error[80]; /* The text is empty if the request has succeeded. */
     cake__pipeline_t *pipeline;
@@ -70,14 +76,16 @@ typedef struct cake__catastrophe {
     uint32_t testimony_count;
     uint32_t first_pending; /* All earlier requests have ended. */
     uint32_t client_ms;     /* This is the mean time between two random requests. The value 0 pauses the clients. */
-    uint32_t ticks;
-    uint32_t settled_tick; /* This member and the next one are 0 until that moment. */
-    uint32_t strike_tick;
-    bool has_lost_names;  /* The survivors have restarted, and the registers have no majority to look up a group. */
+    uint32_t ticks;         /* This is the latest tick. */
+    uint32_t settled_tick;  /* All replicas had all writes at this tick. The value 0 means "not yet". */
+    uint32_t strike_tick;   /* The disks were destroyed at this tick. The value 0 means "not yet". */
+    /* Nodes that have restarted cannot look up a group by its name, because the registers have lost their majority. */
+    bool has_lost_names;
     cake__buf_t listings; /* This string has the lists of losses that the operator has confirmed. */
     bool has_lost_shard;  /* A read has missed a write in a shard that has lost all its replicas. */
-    cake_post_t orders[CAKE__TRIAL_NODES_MAX];
-    uint32_t ordering_starts[CAKE__TRIAL_NODES_MAX]; /* This process of the node has not run its order yet. */
+    cake_post_t orders[CAKE__TRIAL_NODES_MAX]; /* Each post starts a move of buckets on the event loop of its node. */
+    /* While a post is waiting, its entry is the start count of the node. Otherwise, the entry is 0. */
+    uint32_t ordering_starts[CAKE__TRIAL_NODES_MAX];
 } cake__catastrophe_t;
 
 static inline uint64_t cake__node_bit(uint16_t node_id)
@@ -93,9 +101,10 @@ static inline bool cake__is_database_witness(unsigned witness)
 /* witnesses.c */
 /* Names the keys, and starts the timer of the clients. */
 void cake__witnesses_start(cake__catastrophe_t *catastrophe);
-/* Writes or reads every key once through the node, and waits for the replies. Returns the first request. */
+/* Writes or reads every key once through the node, and waits for the replies. Returns the number of the first of these
+ * requests. The next function returns such a number too. */
 uint32_t cake__witnesses_probe(cake__catastrophe_t *catastrophe, cake__trial_node_t *node, bool is_write);
-/* Reads every document through a random member, and waits for the replies. Returns the first request. */
+/* Reads every document through a random member, and waits for the replies. */
 uint32_t cake__witnesses_read_documents(cake__catastrophe_t *catastrophe);
 void cake__witnesses_free(cake__catastrophe_t *catastrophe);
 

@@ -167,8 +167,8 @@ static const char *find_after(const char *text, const char *phrase)
     return at != NULL ? at + strlen(phrase) : NULL;
 }
 
-/* A long list of slots ends with "...", and a long message names only the numbers of its last shards. Without the
- * registers, a node may not know the home group. */
+/* Returns whether a confirmed list of losses covers the slot. `recover` abbreviates a long list of slots with "...", and
+ * names further shards only by their numbers. Without the registers, it may describe the home group only in general. */
 static bool is_slot_listed(const cake__catastrophe_t *catastrophe, unsigned slot, unsigned shard)
 {
     const char *listings = listings_of(catastrophe);
@@ -185,7 +185,8 @@ static bool is_slot_listed(const cake__catastrophe_t *catastrophe, unsigned slot
                                    strstr(listings, "any consistent database or group without a replica") != NULL);
 }
 
-/* A line reads "The last copy of shards 0, 2, 3 of keyspace witness and 2 more would be lost". */
+/* The function searches for a line such as
+ * "The last copy of shards 0, 2, 3 of keyspace witness and 2 more would be lost". */
 static bool is_shard_listed(const cake__catastrophe_t *catastrophe, const char *loss, unsigned index)
 {
     static const char tail[] = " of keyspace " CAKE__WITNESS_KEYSPACE;
@@ -200,7 +201,7 @@ static bool is_shard_listed(const cake__catastrophe_t *catastrophe, const char *
 
 /* ---- Reads ------------------------------------------------------------------------------------------------------- */
 
-/* Returns why the unit must still have the write, or NULL if the write may be lost. */
+/* Checks the first unit in the set. Returns why that unit must still have the write, or NULL if the write may be lost. */
 static const char *find_obligation(const cake__testimony_t *write, unsigned witness, uint64_t units)
 {
     const cake__catastrophe_t *catastrophe = write->catastrophe;

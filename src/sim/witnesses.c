@@ -160,7 +160,8 @@ static void send_request(cake__catastrophe_t *catastrophe, cake__trial_node_t *n
         send_document_request(request);
 }
 
-/* The first requests of a catastrophe write all keys, so the search always ends. */
+/* A read of the store looks for the document of a random earlier write to its hash tag. Such a write always exists,
+ * because the first requests of a catastrophe write all keys. */
 static cake__testimony_t draw_request(const cake__catastrophe_t *catastrophe, unsigned witness, bool is_write)
 {
     cake__testimony_t draft = {.witnesses = {witness, witness}, .is_write = is_write};
