@@ -128,13 +128,18 @@ static void check_body(cake__trial_t *trial, const cake__asked_t *asked, cake_sl
 
 static bool is_expected(const cake__trial_t *trial, const cake__asked_t *asked, int err)
 {
+    /* The margin covers the setup of a connection, and the transfer of a large body. */
+    const uint64_t needed_ns = asked->what * CAKE_NS_PER_MS + 16 * trial->plan.latency_max_ns;
     switch (err) {
-    case CAKE_ECONNECTION:
     case CAKE_ETIMEDOUT:
+        if (asked->kind == LATE && needed_ns >= asked->timeout_ms * CAKE_NS_PER_MS)
+            return true; /* The call has asked for a reply after its timeout. */
+        return cake__excuse_unavailable(trial, asked->asked_ns);
+    case CAKE_ECONNECTION:
     case CAKE_ECLOSED:
     case CAKE_EUNAVAILABLE: /* it is still starting */
     case CAKE_EBUSY:
-        return cake__accept_error(trial);
+        return cake__excuse_unavailable(trial, asked->asked_ns);
     case CAKE_ENOMEM:
         return cake__excuse_error(trial, CAKE__BY_ALLOC, asked->asked_ns);
     default:

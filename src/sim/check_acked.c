@@ -21,8 +21,7 @@ bool cake__do_levels_hold(const cake__trial_t *trial)
 {
     if (trial->shards != NULL)
         return trial->is_last_round || !cake__has_lost_disks(trial);
-    return trial->is_last_round ||
-           (!cake__has_lost_disks(trial) && trial->result->forgotten == 0 && trial->plan.forget_after_ms == 0);
+    return trial->is_last_round || (!cake__has_lost_disks(trial) && !cake__may_have_removed_node(trial));
 }
 
 /* The same for quorums, which also hold after a lost disk. What a quorum of two or more has acknowledged survives the
@@ -33,8 +32,7 @@ bool cake__do_quorums_hold(const cake__trial_t *trial, uint32_t keyspace)
     if (trial->shards != NULL && !cake__has_operator_workload(trial))
         return cake__do_levels_hold(trial) || (trial->shards->spaces[keyspace].replicas > 1 && !trial->was_taken_over);
     return cake__do_levels_hold(trial) || trial->scenes != NULL || cake__has_operator_workload(trial) ||
-           (trial->first_count > 1 && !trial->was_taken_over && trial->result->forgotten == 0 &&
-            trial->plan.forget_after_ms == 0);
+           (trial->first_count > 1 && !trial->was_taken_over && !cake__may_have_removed_node(trial));
 }
 
 /* How many nodes are sure to count as replicas. One that joins does some time later, and certainly in the end. */

@@ -268,17 +268,18 @@ bool cake__may_lose_writes(const cake__trial_t *trial)
 {
     bool may_have_met = trial->result->joins > 0 && trial->result->partitions > 0; /* new nodes, cut off: a cluster */
     return may_have_met || cake__has_lost_disks(trial) || trial->was_taken_over || trial->was_tomorrow ||
-           trial->result->forgotten > 0 || trial->plan.forget_after_ms != 0;
+           cake__may_have_removed_node(trial);
 }
 
 /* Deltas are enough, and no repair is needed (the model's strict runs), unless a disk is lost or taken for lost, a node
- * is forgotten or new, a shard moves, or a day has passed at once. In those runs holes stop delaying purges after
- * hole_age_ms. */
+ * is forgotten or new, a shard moves, or a day has passed at once. If hole_age_ms is short, any fault can leave a hole
+ * that stops delaying purges. */
 void cake__check_strict(cake__trial_t *trial)
 {
-    uint32_t losses = CAKE_SIM_DISK_LOSS | CAKE_SIM_FORGET | CAKE_SIM_JOIN | CAKE_SIM_LINE | CAKE_SIM_DUPLICATE_STORE;
-    bool is_strict = (trial->plan.kinds & losses) == 0 && !cake__has_lost_disks(trial) && !trial->was_tomorrow &&
-                     trial->shards == NULL;
+    const bool may_have_aged_hole =
+        trial->plan.hole_age_ms * CAKE_NS_PER_MS < cake__world_now_ns(trial->world) && cake__has_had_any_fault(trial);
+    const bool is_strict = !may_have_aged_hole && trial->result->joins == 0 && !cake__may_have_removed_node(trial) &&
+                           !cake__has_lost_disks(trial) && !trial->was_tomorrow && trial->shards == NULL;
     for (uint32_t i = 0; i < trial->node_count; i++) {
         uint64_t repairs = trial->nodes[i]->store->stats.repairs_finished;
         if (repairs > 0 && !cake__waive(trial, "unchecked-repairs", !is_strict))

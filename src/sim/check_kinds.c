@@ -321,8 +321,9 @@ static bool shows_expired_value(const cake__trial_node_t *node, uint32_t place)
     cake__shown_t shown;
     cake__held_t *keyspace;
     cake_orswot_cursor_t cursor = {0};
-    if ((node->trial->plan.kinds & CAKE_SIM_CLOCK) == 0 || cake__kind_of(place) == CAKE__OF_COUNTERS ||
-        read_place(node, place, &shown) != 0 || !shown.exists || shown.ends_ms == CAKE__NEVER_MS)
+    if (!cake__world_has_had_fault(node->trial->world, CAKE__FAULT_CLOCK, 0) ||
+        cake__kind_of(place) == CAKE__OF_COUNTERS || read_place(node, place, &shown) != 0 || !shown.exists ||
+        shown.ends_ms == CAKE__NEVER_MS)
         return false;
     if (node->trial->shards != NULL)
         return true; /* The tombstone is on an unknown voter. */

@@ -92,7 +92,7 @@ static bool is_explained(const cake__act_t *act, const cake__answer_t *error)
         return false;
     if (act->span->is_forwarded &&
         (is_error(error, "UNCERTAIN") || is_error(error, "NOREPLICAS") || is_error(error, "TRYAGAIN")))
-        return cake__accept_error(trial);
+        return cake__excuse_store_unavailable(trial, sent_ns);
     if (is_error(error, "WRONGTYPE"))
         return act->verb <= CAKE__VERB_REMOVE && may_be_other_type(act);
     if (is_error(error, "EXECABORT")) /* there was no memory for its commands */
@@ -102,7 +102,7 @@ static bool is_explained(const cake__act_t *act, const cake__answer_t *error)
     if (is_error(error, "TRYAGAIN")) /* too much is under way, or a repair decides whether the key stays */
         return cake__excuse_error(trial, CAKE__BY_ALLOC, sent_ns) ||
                ((plan->pending_bytes != 0 || cake__may_lose_writes(trial) || trial->result->joins > 0) &&
-                cake__accept_error(trial));
+                cake__excuse_store_unavailable(trial, sent_ns));
     if (is_error(error, "MISCONF")) /* A voter that starts opens its store before its Redis port. */
         return cake__excuse_error(trial, CAKE__BY_CLOCK | CAKE__BY_DISK, sent_ns) ||
                (act->span->is_forwarded &&
@@ -111,11 +111,11 @@ static bool is_explained(const cake__act_t *act, const cake__answer_t *error)
     if (is_error(error, "READONLY"))
         return cake__excuse_error(trial, CAKE__BY_DUPLICATE, sent_ns);
     if (is_error(error, "UNCERTAIN"))
-        return (has_level || has_gone(cake__talk_of(act))) && cake__accept_error(trial);
+        return (has_level || has_gone(cake__talk_of(act))) && cake__excuse_store_unavailable(trial, sent_ns);
     /* The end of the faults sets each clock to the true time. A step back of up to a second has no effect. */
     const bool has_jumped = trial->result->jumps > 0 || (trial->calm_since_ns != 0 && plan->clock_offset_ms > 1000);
     if (ends_with(error->text, cake_strerror(CAKE_ENOTFOUND)) || ends_with(error->text, cake_strerror(CAKE_ECONFLICT)))
-        /* a clock that was put back shows what has ended: that cannot be extended */
+        /* After a clock was set back, a node can show an expired key, whose TTL it cannot extend. */
         return cake__waive(trial, "error-after-clock", has_jumped);
     /* A new node needs some seconds to learn the versions of the others. At the start of a run, all nodes are new. */
     bool has_new_nodes =
@@ -123,7 +123,8 @@ static bool is_explained(const cake__act_t *act, const cake__answer_t *error)
     if (is_error(error, "ERR"))
         return cake__waive(trial, "error-of-old-version",
                            (plan->has_versions || has_new_nodes) && is_about_version(error->text));
-    return (is_error(error, "LOADING") || (has_level && is_error(error, "NOREPLICAS"))) && cake__accept_error(trial);
+    return (is_error(error, "LOADING") || (has_level && is_error(error, "NOREPLICAS"))) &&
+           cake__excuse_store_unavailable(trial, sent_ns);
 }
 
 /* A step that a disk has refused may be on other nodes, and its commands run again. */

@@ -1,9 +1,10 @@
 /* check_signals.c implements the checker "signals". A ready node belongs to its cluster and has its data, and no quorum
  * counts its previous disk. A cluster without findings has a majority in each group, and has spread its voters over the
- * failure domains. The cluster stays available without a node that was safe to stop. */
+ * failure domains. Writes at quorum and local_quorum succeed without a node that was safe to stop. */
 #include "sim/operator.h"
 #include "sim/signals.h"
 #include "sim/store_shards.h"
+#include "sim/waivers.h"
 
 #include "group/replica.h"
 #include "group/wal.h"
@@ -11,7 +12,6 @@
 
 #include <stdio.h>
 
-#define RECOVERY_NS (30 * CAKE__SECOND_NS) /* Connections that a storm has broken silently can last this long. */
 #define POLL_NS     (20 * CAKE_NS_PER_MS)
 #define REPEAT_MS   500u
 #define WAIT_MS     3000u
@@ -197,17 +197,27 @@ void cake__check_domains(cake__trial_t *trial)
 
 /* ---- Availability ------------------------------------------------------------------------------------------------ */
 
-static int write_document(cake__trial_node_t *node)
+static uint16_t draw_key(cake__trial_t *trial)
+{
+    return (uint16_t)cake__below(trial, CAKE__TRIAL_DRAW_WORKLOAD, trial->plan.keys);
+}
+
+static int write_key(cake__trial_node_t *node, uint16_t key, cake_consistency_t level)
 {
     cake__trial_t *trial = node->trial;
     cake__op_t *op = cake__op_new(trial, node);
     op->kind = CAKE__OP_PUT;
-    op->level = CAKE_QUORUM;
-    op->keys[op->count++] = (uint16_t)cake__below(trial, CAKE__TRIAL_DRAW_WORKLOAD, trial->plan.keys);
+    op->level = (uint8_t)level;
+    op->keys[op->count++] = key;
     cake__op_ask(op);
     while (op->state == CAKE__OP_PENDING)
         cake__world_run_for(trial->world, POLL_NS);
     return op->err;
+}
+
+static int write_document(cake__trial_node_t *node)
+{
+    return write_key(node, draw_key(node->trial), CAKE_QUORUM);
 }
 
 static void require_write(cake__operator_run_t *run, cake__trial_node_t *node, const char *part,
@@ -215,7 +225,7 @@ static void require_write(cake__operator_run_t *run, cake__trial_node_t *node, c
 {
     cake__trial_t *trial = run->trial;
     while (!cake__has_failed(trial)) {
-        const bool must_succeed = cake__world_now_ns(trial->world) >= trial->calm_since_ns + RECOVERY_NS;
+        const bool must_succeed = cake__world_now_ns(trial->world) >= trial->calm_since_ns + CAKE__STALE_NS;
         const int err = node->state == CAKE__IS_UP ? write(node) : CAKE_ECLOSED;
         if (err == 0)
             return;
@@ -256,23 +266,68 @@ static bool gives_signal(const cake__trial_node_t *node, cake_signal_t signal)
     return cake_cluster_operate(node->node, &wait, NULL) == 0;
 }
 
+/* In the set of the voters, bit i stands for the ID i + 1. */
 static void check_dispensable(const cake__trial_node_t *node, uint64_t voters, const char *unit)
 {
-    if ((voters >> (node->id - 1) & 1) != 0 && __builtin_popcountll(voters) <= 2)
+    uint64_t stopped = UINT64_C(1) << (node->id - 1);
+    if ((voters & stopped) == 0)
+        return;
+    CAKE__MEMBERS_FOR_EACH(other, node->trial)
+    {
+        stopped |= (uint64_t)(other->state != CAKE__IS_UP) << (other->id - 1);
+    }
+    if (2 * __builtin_popcountll(voters & stopped) >= __builtin_popcountll(voters))
         cake__violation(node->trial, "signals", "node %u is safe to stop, but %s would lose the majority", node->id,
                         unit);
 }
 
-/* With these limits, a request can also be late or be rejected in a cluster without any fault. */
-static bool may_be_overloaded(const cake__plan_t *plan)
+/* The signal makes no promise for a data center with fewer than three replicas, where every stop ends the majority. */
+static bool has_fragile_center(const cake__trial_node_t *writer, uint16_t key)
 {
-    return plan->queue_bytes != 0 || plan->has_fetches ||
-           plan->timeout_ms * CAKE_NS_PER_MS <= 32 * plan->latency_max_ns;
+    unsigned replicas = 0, stopped = 0;
+    CAKE__MEMBERS_FOR_EACH(node, writer->trial)
+    {
+        const bool is_local_replica = node->center == writer->center && cake__is_replica_of_key(node, 0, key);
+        replicas += is_local_replica;
+        stopped += is_local_replica && node->state != CAKE__IS_UP;
+    }
+    return replicas < 3 && stopped > 0;
 }
 
-static void check_stop(cake__trial_node_t *node)
+static void check_write(const cake__trial_node_t *stopped, cake__trial_node_t *writer, cake_consistency_t level)
+{
+    cake__trial_t *trial = writer->trial;
+    const uint16_t key = draw_key(trial);
+    if (level == CAKE_LOCAL_QUORUM &&
+        cake__waive(trial, "unchecked-small-data-center", has_fragile_center(writer, key)))
+        return;
+    const bool may_be_cut_off = trial->shards != NULL && stopped->state == CAKE__IS_LEAVING;
+    int err = write_key(writer, key, level);
+    /* The origin cannot know whether a forwarded write has arrived before the stop closed its connection. */
+    if (err == CAKE_EUNCERTAIN && may_be_cut_off)
+        err = write_key(writer, key, level);
+    if (err != 0)
+        cake__violation(trial, "signals", "node %u was safe to stop, but a %s write on node %u fails with %s",
+                        stopped->id, cake_consistency_name(level), writer->id, cake_err_name(err));
+}
+
+static void check_writes(const cake__trial_node_t *stopped)
+{
+    CAKE__MEMBERS_FOR_EACH(writer, stopped->trial)
+    {
+        if (writer->state != CAKE__IS_UP)
+            continue;
+        check_write(stopped, writer, CAKE_QUORUM);
+        check_write(stopped, writer, CAKE_LOCAL_QUORUM);
+    }
+}
+
+/* Stops the node if it is safe to stop, and writes during and after the stop. Returns whether the node is down. */
+static bool check_stop(cake__trial_node_t *node)
 {
     cake__trial_t *trial = node->trial;
+    if (cake__has_failed(trial) || !gives_signal(node, CAKE_SIGNAL_SAFE_TO_STOP))
+        return false;
     check_dispensable(node, cake__register_voters(node), "the registers");
     if (trial->groups != NULL) {
         CAKE_LIST_FOR_EACH(link, &trial->groups->observed)
@@ -281,19 +336,28 @@ static void check_stop(cake__trial_node_t *node)
             check_dispensable(node, group->holders, group->name);
         }
     }
-    if (trial->options.writes == 0 || trial->options.no_shutdown_check || may_be_overloaded(&trial->plan))
-        return;
+    if (trial->options.writes == 0 || trial->options.no_shutdown_check || cake__may_be_overloaded(trial))
+        return false;
+    const uint64_t until_ns = cake__world_now_ns(trial->world) + CAKE__OPERATOR_NS;
     cake__node_leave(node);
-    CAKE__MEMBERS_FOR_EACH(other, trial)
+    check_writes(node);
+    while (node->state != CAKE__IS_DOWN && cake__world_now_ns(trial->world) < until_ns)
+        cake__world_run_for(trial->world, POLL_NS);
+    check_writes(node);
+    return node->state == CAKE__IS_DOWN;
+}
+
+/* A wrong signal seldom shows while all nodes are up, so a second node of the same data center stops too. The checker
+ * omits that stop if the cluster may be removing the first node, or may be replacing it in a group. */
+static void check_stops(cake__trial_node_t *first)
+{
+    cake__trial_t *trial = first->trial;
+    if (!check_stop(first) || trial->groups != NULL || trial->plan.forget_after_ms != 0)
+        return;
+    CAKE__MEMBERS_FOR_EACH(second, trial)
     {
-        const bool may_be_cut_off = trial->shards != NULL && node->state == CAKE__IS_LEAVING;
-        int err = other != node ? write_document(other) : 0;
-        /* The origin cannot know whether a forwarded write has arrived before the stop closed its connection. */
-        if (err == CAKE_EUNCERTAIN && may_be_cut_off)
-            err = write_document(other);
-        if (err != 0)
-            cake__violation(trial, "signals", "node %u was safe to stop, but a quorum write on node %u fails with %s",
-                            node->id, other->id, cake_err_name(err));
+        if (second != first && second->center == first->center && check_stop(second))
+            return;
     }
 }
 
@@ -334,6 +398,5 @@ void cake__check_signals(cake__trial_t *trial)
         return;
     if (gives_signal(node, CAKE_SIGNAL_READY))
         cake__check_cluster_of(node);
-    if (gives_signal(node, CAKE_SIGNAL_SAFE_TO_STOP))
-        check_stop(node);
+    check_stops(node);
 }

@@ -143,6 +143,15 @@ static cake__op_state_t state_after(const cake__op_t *op, int err)
     }
 }
 
+/* The levels one to three count only the other replicas. A node that has joined may not count yet. */
+static bool has_too_few_replicas(const cake__op_t *op)
+{
+    const cake__trial_t *trial = op->trial;
+    const uint32_t replicas =
+        trial->shards != NULL ? trial->shards->spaces[op->keyspace].fewest_replicas : trial->first_count;
+    return op->level <= CAKE_THREE && op->level >= replicas;
+}
+
 static bool is_expected(const cake__op_t *op, int err)
 {
     const cake__trial_t *trial = op->trial;
@@ -151,11 +160,13 @@ static bool is_expected(const cake__op_t *op, int err)
     case CAKE_ENOTFOUND:
         return true;
     case CAKE_ENOTENOUGHNODES:
+        return cake__waive(trial, "error-with-too-few-replicas", has_too_few_replicas(op)) ||
+               cake__excuse_store_unavailable(trial, op->issued_ns);
     case CAKE_ECONSISTENCY:
     case CAKE_ENOTJOINED:
     case CAKE_ECLOSED:
     case CAKE_ETIMEDOUT:
-        return cake__accept_error(trial);
+        return cake__excuse_store_unavailable(trial, op->issued_ns);
     case CAKE_ECONFLICT:
         return op->has_condition;
     case CAKE_EDUPLICATE: /* the first node with an id is refused if the second was taken for it */
@@ -168,10 +179,11 @@ static bool is_expected(const cake__op_t *op, int err)
     case CAKE_ENOMEM:
         return cake__excuse_error(trial, CAKE__BY_ALLOC, op->issued_ns);
     case CAKE_EBUSY:
-        /* A request to a shard may have come too late. */
-        return (trial->plan.pending_bytes != 0 || trial->shards != NULL) && cake__accept_error(trial);
+        /* A voter of a shard rejects a forwarded request that arrives after its deadline. */
+        return (trial->plan.pending_bytes != 0 || trial->shards != NULL) &&
+               cake__excuse_store_unavailable(trial, op->issued_ns);
     case CAKE_EUNCERTAIN:
-        return is_write(op) && !cake__has_run_locally(op) && cake__accept_error(trial);
+        return is_write(op) && !cake__has_run_locally(op) && cake__excuse_store_unavailable(trial, op->issued_ns);
     default:
         return false;
     }

@@ -94,6 +94,7 @@ static void go_on(void *arg)
     cake_env_t *env = cake__host_env(disk->node->host);
     env->ops->gate_open(env, &disk->goes_on);
     disk->is_hanging = false;
+    cake__world_record_fault(disk->trial->world, CAKE__FAULT_DISK);
 }
 
 void cake__disk_hang(cake__disk_t *disk, uint64_t duration_ns)

@@ -15,7 +15,6 @@
 #define WISHES_MAX   (CAKE__HISTORY_CALLS - 8u) /* the last rounds read each key */
 #define UNKNOWN_MAX  7u
 #define LAST_CALL_MS 10000u
-#define STALE_NS     (30 * CAKE__SECOND_NS) /* for so long there may be old connections that lead nowhere */
 
 /* A forwarded change needs six one-way trips. Two more are a margin. */
 #define CALL_FLIGHTS 8u
@@ -38,10 +37,10 @@ static bool is_explained(const cake__wish_t *wish, const cake__trial_node_t *nod
     const cake__trial_t *trial = wish->history->trial;
     switch (err) {
     case CAKE_EUNCERTAIN:
-        return !cake__is_reading(wish) && cake__accept_error(trial);
+        return !cake__is_reading(wish) && cake__excuse_unavailable(trial, wish->began_ns);
     case CAKE_ENOTENOUGHNODES:
     case CAKE_ECLOSED:
-        return cake__accept_error(trial);
+        return cake__excuse_unavailable(trial, wish->began_ns);
     case CAKE_ENOMEM:
         return cake__excuse_error(trial, CAKE__BY_ALLOC, wish->began_ns);
     case CAKE_EDRIFT:
@@ -326,8 +325,9 @@ void cake__check_registers(cake__trial_t *trial)
             continue;
         cake__check_history(history);
         for (const cake__wish_t *wish = history->wishes; wish < history->wishes + history->count; wish++) {
-            bool may_be_stale = trial->plan.kinds != 0 || trial->was_failing;
-            may_be_stale &= wish->began_ns < trial->calm_since_ns + STALE_NS && wish->err == CAKE_EUNCERTAIN;
+            const bool may_be_stale = wish->err == CAKE_EUNCERTAIN &&
+                                      wish->began_ns < trial->calm_since_ns + CAKE__STALE_NS &&
+                                      cake__has_had_any_fault(trial);
             if (wish->number >= all->round_from && wish->ended_ns == 0 &&
                 !cake__waive(trial, "error-on-stale-connection", may_be_stale))
                 cake__violation(trial, "registers", "call %u failed with %s although there was no fault",

@@ -8,7 +8,7 @@
 const char *cake__machine_of(const cake__trial_node_t *node);
 /* Requires that all voters use distinct failure domains, unless a node warns. Time passes in this function. */
 void cake__check_domains(cake__trial_t *trial);
-/* Compares the signals with the truth at the end of a run. Time passes, and one node may be down afterward. */
+/* Compares the signals with the truth at the end of a run. Time passes, and two nodes may be down afterward. */
 void cake__check_signals(cake__trial_t *trial);
 
 /* acceptors.c. Returns the voters of the registers that the node knows. Bit i stands for the ID i + 1. */

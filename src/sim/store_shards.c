@@ -5,6 +5,7 @@
 #include <stdio.h>
 
 #include "base/slot.h"
+#include "sim/env/faults.h"
 #include "sim/groups.h"
 #include "sim/kinds.h"
 #include "sim/redis.h"
@@ -219,7 +220,7 @@ bool cake__has_run_locally(const cake__op_t *op)
         return true;
     const cake__observed_shard_t *shard = cake__shard_of_key(trial, op->keyspace, op->keys[0]);
     const bool may_pass_on =
-        trial->plan.pending_bytes != 0 || (trial->plan.kinds & CAKE_SIM_ALLOC) != 0 ||
+        trial->plan.pending_bytes != 0 || cake__world_has_had_fault(trial->world, CAKE__FAULT_ALLOC, op->issued_ns) ||
         cake__world_now_ns(trial->world) - op->issued_ns >= trial->plan.timeout_ms / 4 * CAKE_NS_PER_MS;
     return !has_two_processes(op->node) && shard->voter_from_ns[op->node_id - 1] < op->issued_ns &&
            shard->voter_until_ns[op->node_id - 1] == CAKE_NEVER && (op->kind <= CAKE__OP_DEL || !may_pass_on);

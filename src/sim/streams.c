@@ -164,7 +164,7 @@ static bool is_expected(const cake__streaming_t *streaming, int err)
     case CAKE_ECLOSED:
     case CAKE_EUNAVAILABLE:
     case CAKE_EBUSY:
-        return cake__accept_error(streaming->trial);
+        return cake__excuse_unavailable(streaming->trial, streaming->asked_ns);
     default:
         return err == CAKE_ENOMEM && cake__excuse_error(streaming->trial, CAKE__BY_ALLOC, streaming->asked_ns);
     }

@@ -13,6 +13,8 @@
 
 /* A request may fail if it starts within this time after a fault. */
 #define CAKE__RECOVERY_NS (15 * CAKE__SECOND_NS)
+/* A connection that has broken silently can stay in use for this long. */
+#define CAKE__STALE_NS (30 * CAKE__SECOND_NS)
 
 typedef enum cake__cause {
     CAKE__BY_HOST = 1 << CAKE__FAULT_HOST,
@@ -31,16 +33,25 @@ typedef enum cake__cause {
  * the name of that cause. */
 bool cake__excuse_error(const cake__trial_t *trial, unsigned causes, uint64_t sent_ns);
 
+/* Works like cake__excuse_error for a timeout, a closed connection, a busy node or a lack of replicas. Any fault can
+ * cause these errors. */
+bool cake__excuse_unavailable(const cake__trial_t *trial, uint64_t sent_ns);
+/* Works like cake__excuse_unavailable for a request to the store, and also accepts an overload as the cause. */
+bool cake__excuse_store_unavailable(const cake__trial_t *trial, uint64_t sent_ns);
+
+/* Returns whether the limits of the store are so small that a request can be late or be rejected without a fault. */
+bool cake__may_be_overloaded(const cake__trial_t *trial);
+
+/* Returns whether any fault has happened since the first start of the nodes. */
+bool cake__has_had_any_fault(const cake__trial_t *trial);
+
+/* Returns whether an operator has removed a node, or whether the nodes may have removed a silent node. */
+bool cake__may_have_removed_node(const cake__trial_t *trial);
+
 /* Counts a waiver with this name if `applies` is true, and returns `applies`. The name must be a string literal. */
 bool cake__waive(const cake__trial_t *trial, const char *name, bool applies);
 
 /* Counts a waiver and returns true if lost registers and lost replicas may have let a group form a second time. */
 bool cake__waive_second_group(const cake__trial_t *trial);
-
-/* Counts an error that the checker accepts at any time, and returns true. */
-static inline bool cake__accept_error(const cake__trial_t *trial)
-{
-    return cake__waive(trial, "error-always-allowed", true);
-}
 
 #endif

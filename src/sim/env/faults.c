@@ -5,7 +5,19 @@ void cake__world_record_fault(cake__world_t *world, cake__fault_class_t fault)
     world->fault_ends_ns[fault] = world->now_ns + 1;
 }
 
-/* The other draws only vary what a healthy network and a healthy host do anyway. */
+void cake__sim_record_silent_break(cake__world_t *world)
+{
+    cake__world_record_fault(world, CAKE__FAULT_NETWORK);
+    world->silent_breaks_end_ns = world->now_ns + 1;
+}
+
+bool cake__world_has_had_silent_break(const cake__world_t *world, uint64_t since_ns)
+{
+    return world->silent_breaks_end_ns > since_ns;
+}
+
+/* Split reads and duplicate datagrams are no faults, because a healthy network has them too. The draw for a crash
+ * only selects its kind. */
 void cake__sim_record_draw(cake__world_t *world, cake__draw_t draw)
 {
     if (draw == CAKE__DRAW_ALLOC)
@@ -31,6 +43,8 @@ static bool is_affected(const cake__host_t *host, cake__fault_class_t fault)
 {
     if (host->env == NULL)
         return false;
+    if (fault == CAKE__FAULT_NETWORK)
+        return host->line_out.bytes_per_s != 0;
     return fault == CAKE__FAULT_CLOCK ? host->wall_offset_ms != 0 || host->drift_ppm != 0
                                       : fault == CAKE__FAULT_HOST && (host->is_paused || host->event_cost_ns != 0);
 }

@@ -62,11 +62,25 @@ static void a_lasting_fault_counts_until_its_end(void **state)
     cake__world_free(world);
 }
 
+static void a_limited_line_is_a_fault_of_the_network(void **state)
+{
+    cake__world_t *world = open_world();
+    cake__host_limit_line(cake__world_host(world, 1), 1000);
+    for (int i = 0; i < 3; i++)
+        assert_int_equal(advance(world), 1u << CAKE__FAULT_NETWORK);
+    cake__host_limit_line(cake__world_host(world, 1), 0);
+    assert_int_equal(advance(world), 1u << CAKE__FAULT_NETWORK);
+    assert_int_equal(advance(world), 0);
+    assert_false(cake__world_has_had_silent_break(world, 0));
+    cake__world_free(world);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(an_enabled_fault_counts_only_when_it_happens),
         cmocka_unit_test(a_lasting_fault_counts_until_its_end),
+        cmocka_unit_test(a_limited_line_is_a_fault_of_the_network),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

@@ -159,7 +159,7 @@ static bool path_is_dead(cake__pipe_t *pipe, const cake__flight_t *flight)
     bool has_holes = world->options.faults.black_hole_rate > 0; /* one that was not reached before they ended is none */
     pipe->is_black |= has_holes && pipe->sent_bytes + flight->bytes > pipe->black_hole_after;
     if (pipe->is_black)
-        cake__world_record_fault(pipe->connection->world, CAKE__FAULT_NETWORK);
+        cake__sim_record_silent_break(world);
     return cake__sim_is_cut(host_from(pipe), host_to(pipe)) || host_to(pipe)->is_silent || pipe->is_black;
 }
 
@@ -189,6 +189,8 @@ static void break_in_flight(cake__pipe_t *pipe, const cake__flight_t *flight)
     cake__world_t *world = pipe->connection->world;
     bool spares_reader = flight->breaks_one_end && cake__sim_happens(world, CAKE__DRAW_HALF_OPEN, 0.5);
     bool spares_writer = flight->breaks_one_end && !spares_reader;
+    if (flight->breaks_one_end)
+        cake__sim_record_silent_break(world);
     drop_flights(pipe);
     if (!spares_writer)
         cake__end_break(cake__pipe_from(pipe), CAKE_ECONNECTION);

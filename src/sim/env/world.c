@@ -352,6 +352,8 @@ uint64_t cake__sim_pass_lines(cake__host_t *from, cake__host_t *to, uint64_t at_
 
 void cake__host_limit_line(cake__host_t *host, uint64_t bytes_per_s)
 {
+    if (bytes_per_s != host->line_out.bytes_per_s)
+        cake__world_record_fault(host->world, CAKE__FAULT_NETWORK);
     host->line_in = host->line_out = (cake__sim_line_t){.bytes_per_s = bytes_per_s};
 }
 

@@ -115,6 +115,7 @@ struct cake__world {
     cake__list_t connections;
     cake__random_t draws[CAKE__DRAW_COUNT];
     uint64_t fault_ends_ns[CAKE__FAULT_CLASSES]; /* All recorded faults of the class have happened before this time. */
+    uint64_t silent_breaks_end_ns;               /* All silent breaks of connections have happened before this time. */
 };
 
 typedef struct cake__simenv {
@@ -265,6 +266,7 @@ void cake__sim_run_call(cake__world_t *world, cake__host_t *host, void *object);
 
 /* Records the fault, if any, that this draw has just caused. */
 void cake__sim_record_draw(cake__world_t *world, cake__draw_t draw);
+void cake__sim_record_silent_break(cake__world_t *world);
 bool cake__sim_has_broken_link(const cake__world_t *world);
 
 /* ---- host.c ---- */
