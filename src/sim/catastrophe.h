@@ -9,7 +9,7 @@
  * A *unit* is a set of replicas that keeps or loses its majority as a whole: the home group, a shard of the database, a
  * shard of the keyspace, or the unsharded store. A write is *settled* if all replicas had it before the storm began.
  *
- * The *strike* is the moment at which the disks are destroyed, and the *victims* are the nodes that it hits. A *witness*
+ * The *strike* is the moment at which the disks are destroyed, and the *victims* are their nodes. A *witness*
  * is a key that the clients of this phase write and read, and a *testimony* is the record of one such request.
  *
  * The other clients have stopped, because their histories cannot express a partial loss. In a set of nodes, bit i

@@ -167,7 +167,7 @@ static const char *find_after(const char *text, const char *phrase)
     return at != NULL ? at + strlen(phrase) : NULL;
 }
 
-/* Returns whether a confirmed list of losses covers the slot. `recover` abbreviates a long list of slots with "...", and
+/* Returns whether a confirmed list covers the slot. `recover` abbreviates a long list of slots with "...", and
  * names further shards only by their numbers. Without the registers, it may describe the home group only in general. */
 static bool is_slot_listed(const cake__catastrophe_t *catastrophe, unsigned slot, unsigned shard)
 {
@@ -201,7 +201,7 @@ static bool is_shard_listed(const cake__catastrophe_t *catastrophe, const char *
 
 /* ---- Reads ------------------------------------------------------------------------------------------------------- */
 
-/* Checks the first unit in the set. Returns why that unit must still have the write, or NULL if the write may be lost. */
+/* Returns why the first unit of the set must still have the write, or NULL if the write may be lost. */
 static const char *find_obligation(const cake__testimony_t *write, unsigned witness, uint64_t units)
 {
     const cake__catastrophe_t *catastrophe = write->catastrophe;
