@@ -11,6 +11,8 @@
 #include "store/sharding/poll.h"
 #include "store/sharding/survey.h"
 
+#include <stdio.h>
+
 #define LOSS_SHOWN_MS (UINT64_C(24) * 3600 * 1000)
 
 static const cake__node_set_t no_nodes = {.count = 0};
@@ -264,10 +266,19 @@ void cake__health_check_shards(cake__checkup_t *checkup)
 
 /* ---- Stopping ---------------------------------------------------------------------------------------------------- */
 
-static void check_survival(cake__checkup_t *checkup, const cake__store_shard_t *shard)
+static cake__members_t scope_of(const cake__store_shard_t *shard, cake_consistency_t level)
+{
+    cake__members_t members = 0;
+    for (unsigned i = 0; i < shard->layout.count; i++)
+        members |= level == CAKE_QUORUM || shard->layout.members[i].zone == shard->store->sharding->zone ? 1u << i : 0;
+    return members;
+}
+
+/* A data center with fewer than three replicas loses its majority at every stop, and must not prevent restarts. */
+static void check_survival(cake__checkup_t *checkup, const cake__store_shard_t *shard, cake_consistency_t level)
 {
     const cake__layout_t *layout = &shard->layout;
-    const cake__members_t others = cake__layout_counted(layout) & ~shard->own;
+    const cake__members_t scope = scope_of(shard, level), others = scope & cake__layout_counted(layout) & ~shard->own;
     cake__members_t expected = others & cake__shard_members_up(shard), confirmed = 0;
     for (unsigned i = 0; i < layout->count; i++) {
         const cake__peer_t *peer = cake__members_have(expected, i) ? cake__shard_peer(shard, i) : NULL;
@@ -276,10 +287,12 @@ static void check_survival(cake__checkup_t *checkup, const cake__store_shard_t *
         else if (cake__health_peer_has_responded(checkup, peer) && cake__shard_counts_peer(peer))
             confirmed |= 1u << i;
     }
-    const unsigned voters = cake__members_count(cake__layout_with(layout, CAKE__MEMBER_CURRENT));
+    const unsigned voters = cake__members_count(scope & cake__layout_with(layout, CAKE__MEMBER_CURRENT));
+    if (level == CAKE_LOCAL_QUORUM && voters < CAKE__REDUNDANT_VOTERS)
+        return;
     cake__survival_t survival = {.voters = voters,
-                                 .is_expected = cake__shard_suffices(shard, CAKE_QUORUM, expected),
-                                 .is_confirmed = cake__shard_suffices(shard, CAKE_QUORUM, confirmed)};
+                                 .is_expected = cake__shard_suffices(shard, level, expected),
+                                 .is_confirmed = cake__shard_suffices(shard, level, confirmed)};
     /* A sharded keyspace cannot be deleted, so one that was dropped must not prevent rolling restarts forever. */
     const bool is_fragile = shard->keyspace->definition.replicas < CAKE__REDUNDANT_VOTERS;
     const bool is_dropped = shard->held->cleared_below != 0 && cake_orswot_live(shard->held->set) == 0;
@@ -287,13 +300,15 @@ static void check_survival(cake__checkup_t *checkup, const cake__store_shard_t *
         return;
     cake__shard_tally_t tally = {0};
     cake__shard_tally_add(&tally, shard);
-    const cake__shard_phrase_t subject = cake__phrase_shards(&tally);
-    survival.subject = subject.text;
+    char subject[sizeof(cake__shard_phrase_t) + 32];
+    snprintf(subject, sizeof subject, "%s%s", cake__phrase_shards(&tally).text,
+             level == CAKE_LOCAL_QUORUM ? " in its data center" : "");
+    survival.subject = subject;
     if (is_fragile)
         survival.remedy = "A keyspace needs three replicas to survive a stop. Copy it to such a keyspace, and drop it.";
     add_members(&survival.absent, layout,
                 survival.is_expected ? expected & ~confirmed
-                                     : (others & ~expected) | cake__layout_with(layout, CAKE__MEMBER_LOST));
+                                     : (others & ~expected) | (scope & cake__layout_with(layout, CAKE__MEMBER_LOST)));
     cake__checkup_judge_survival(checkup, &survival);
 }
 
@@ -302,9 +317,11 @@ static void check_survivals(cake__checkup_t *checkup, bool is_redundant)
     const cake__store_sharding_t *sharding = checkup->parts.store->sharding;
     for (size_t number = 0; number < sharding->shard_count; number++) {
         const cake__store_shard_t *shard = sharding->shards[number];
-        if ((shard->keyspace->definition.replicas >= CAKE__REDUNDANT_VOTERS) == is_redundant &&
-            (shard->own & cake__layout_counted(&shard->layout)) != 0)
-            check_survival(checkup, shard);
+        if ((shard->keyspace->definition.replicas >= CAKE__REDUNDANT_VOTERS) != is_redundant ||
+            (shard->own & cake__layout_counted(&shard->layout)) == 0)
+            continue;
+        check_survival(checkup, shard, CAKE_QUORUM);
+        check_survival(checkup, shard, CAKE_LOCAL_QUORUM);
     }
 }
 

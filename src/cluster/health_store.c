@@ -146,15 +146,19 @@ bool cake__health_peer_has_responded(const cake__checkup_t *checkup, const cake_
     return asked != NULL && asked->is_pulsed && peer->answered_serial > asked->pulse_serial;
 }
 
-static void check_survival(cake__checkup_t *checkup)
+/* A data center with fewer than three replicas loses its majority at every stop, and must not prevent restarts. */
+static void check_survival(cake__checkup_t *checkup, cake_consistency_t level)
 {
     const cake_store_t *store = checkup->parts.store;
-    const unsigned voters = checkup->result->store.voters;
+    const bool is_local = level == CAKE_LOCAL_QUORUM;
+    unsigned voters = is_local ? 1 : checkup->result->store.voters, expected = 0, confirmed = 0;
     const bool may_grow = !store->is_joined || store->is_alone || cake__count_live_members(checkup->node) > voters;
-    unsigned expected = 0, confirmed = 0;
     cake__node_set_t unfit = {0}, silent = {0};
     STORE_FOR_EACH_PEER(peer, store)
     {
+        if (is_local && strcmp(peer->data_center, cake_node_data_center(checkup->node)) != 0)
+            continue;
+        voters += is_local && cake__peer_has_vote(peer);
         const bool is_fit = cake__health_peer_is_fit(peer);
         const bool has_responded = cake__health_peer_has_responded(checkup, peer);
         expected += is_fit;
@@ -162,8 +166,10 @@ static void check_survival(cake__checkup_t *checkup)
         if (cake__peer_has_vote(peer) && !(is_fit && has_responded))
             cake__node_set_add(is_fit ? &silent : &unfit, peer->node_id);
     }
+    if (is_local && voters < CAKE__REDUNDANT_VOTERS)
+        return;
     cake__checkup_judge_survival(
-        checkup, &(cake__survival_t){.subject = "the store",
+        checkup, &(cake__survival_t){.subject = is_local ? "the store in its data center" : "the store",
                                      .remedy = may_grow ? NULL : "A cluster needs three nodes to survive a stop.",
                                      .voters = voters,
                                      .is_expected = 2 * expected > voters,
@@ -180,5 +186,6 @@ void cake__health_check_store(cake__checkup_t *checkup)
     checkup->result->store = cake__quorum_of(readiness.replicas, readiness.replicas - readiness.replicas_away);
     check_writes(checkup, &readiness, check_replicas(checkup));
     check_start(checkup);
-    check_survival(checkup);
+    check_survival(checkup, CAKE_QUORUM);
+    check_survival(checkup, CAKE_LOCAL_QUORUM);
 }
