@@ -164,7 +164,8 @@ static const cake_group_state_t *find_leader(const cake__trial_t *trial, const c
     return NULL;
 }
 
-/* A run loses at most one disk. If no replica has ever reported, that disk may have been the only member. */
+/* A run loses at most one disk. If no replica has ever reported, that disk may have been the only member. A deleted
+ * group has no leader either, but is not lost. */
 bool cake__is_group_lost(const cake__trial_t *trial, const cake__observed_group_t *group)
 {
     uint64_t lost = cake__has_operator_workload(trial) ? 0 : nodes_with_lost_disks(trial);
@@ -172,7 +173,7 @@ bool cake__is_group_lost(const cake__trial_t *trial, const cake__observed_group_
     for (uint32_t i = 0; i < trial->node_count; i++)
         has_reported |= group->states[i].member_count > 0;
     if (has_reported)
-        lost &= group->essential_nodes;
+        lost &= group->may_be_deleted && group->holders == 0 ? 0 : group->essential_nodes;
     return cake__may_groups_form_twice(trial) ||
            (lost != 0 && group->rescued_term == 0 && find_leader(trial, group) == NULL);
 }
