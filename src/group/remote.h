@@ -4,6 +4,7 @@
  *   inspect   a prefix of names, and whether to list them    a record of metrics, and one record for each replica
  *   operate   an action, a node ID, a name and a directory   the error code of the action
  *   count     a replica count, 1 to set it, and a name       the error code of the leader (placement.h)
+ *   owners    nothing                                        the record of the shards (wal.h), which may be empty
  *   export    see export.h
  *
  *   remote_wire.c   the formats                 remote.c           calls to other nodes, and inspections
@@ -21,6 +22,7 @@
 #define CAKE__GROUPS_INSPECT_PATH       "/" CAKE__GROUPS "/inspect"
 #define CAKE__GROUPS_OPERATE_PATH       "/" CAKE__GROUPS "/operate"
 #define CAKE__GROUPS_COUNT_PATH         "/" CAKE__GROUPS "/count"
+#define CAKE__GROUPS_OWNERS_PATH        "/" CAKE__GROUPS "/owners"
 #define CAKE__GROUPS_INSPECT_TIMEOUT_MS 2000u
 #define CAKE__GROUPS_ACTION_TIMEOUT_MS  12000u /* This exceeds the default timeout of a group, whose error says more. */
 /* This limit leaves room for the names of a backup's files in a path of 1,024 bytes. */
@@ -69,9 +71,8 @@ void cake__groups_operation_encode(const cake_groups_operation_t *operation, cak
 /* Restricts an encoded deletion to a group that has lost all its replicas. A node that does not consider the group lost
  * then replies CAKE_EUNAVAILABLE. Version 0.4.0 ignores the restriction. */
 void cake__groups_deletion_restrict(cake__buf_t *encoded);
-bool cake__groups_deletion_is_restricted(cake_slice_t encoded);
 /* Accepts only valid operations. The strings of *operation point into bytes. */
-bool cake__groups_operation_decode(cake_slice_t bytes, cake_groups_operation_t *operation);
+bool cake__groups_operation_decode(cake_slice_t bytes, cake_groups_operation_t *operation, bool *is_restricted);
 /* Reads the reply to an operation. Returns 0 or CAKE_EPARSE. */
 int cake__groups_result_decode(cake_slice_t bytes, int *result);
 
@@ -93,6 +94,7 @@ void cake__groups_serve_export(cake_rpc_call_t *call, void *arg);
 /* Appends this node's reply to an inspection. Returns 0, CAKE_EUNAVAILABLE if groups is NULL, or another error. */
 int cake__groups_answer_inspection(cake_groups_t *groups, cake_slice_t request, cake__buf_t *reply);
 void cake__groups_serve_inspect(cake_rpc_call_t *call, void *arg);
+void cake__groups_serve_owners(cake_rpc_call_t *call, void *arg);
 /* Asks the group's leader to set its replica count, or to check the count. fn runs unless the function fails. */
 int cake__groups_request_count(cake_groups_t *groups, const char *name, uint8_t count, bool is_change, cake_group_fn fn,
                                void *arg);

@@ -1,6 +1,7 @@
 /* remote_serve.c handles the methods of remote.h on a node that hosts groups. */
 #include "group/placement.h"
 #include "group/remote.h"
+#include "group/wal.h"
 
 #include <inttypes.h>
 #include <stdio.h>
@@ -57,6 +58,13 @@ void cake__groups_serve_inspect(cake_rpc_call_t *call, void *arg)
     const int err = cake__groups_answer_inspection(groups, cake_rpc_body(call), &reply);
     (void)(err != 0 ? cake_rpc_fail(call, err, NULL) : cake_rpc_reply(call, reply.data, reply.len));
     cake__buf_free(&reply);
+}
+
+/* The groups serve the record, because the Redis port that has stored it opens later, or not at all. */
+void cake__groups_serve_owners(cake_rpc_call_t *call, void *arg)
+{
+    const cake__buf_t *record = &((const cake_groups_t *)arg)->wal->owners;
+    (void)cake_rpc_reply(call, record->data, record->len);
 }
 
 /* The result travels in the body, so that the caller can tell a failed action from a failed call. */
@@ -131,7 +139,7 @@ static int keep_side(cake_group_t *group, uint64_t keep_id)
     return err != 0 ? err : cake__group_keep(group, keep_id);
 }
 
-static int run_on_group(cake_groups_t *groups, const cake_groups_operation_t *operation, cake_slice_t encoded)
+static int run_on_group(cake_groups_t *groups, const cake_groups_operation_t *operation, bool is_restricted)
 {
     cake_group_t *group;
     int err = cake_group_open(groups, operation->group, NULL, NULL, &group);
@@ -145,17 +153,16 @@ static int run_on_group(cake_groups_t *groups, const cake_groups_operation_t *op
         err = cake__groups_run(groups, cake__group_start_snapshot, group);
     else if (operation->action == CAKE_GROUPS_KEEP)
         err = keep_side(group, operation->group_id);
-    else if ((err = cake__group_delete_lost(group)) == CAKE_EUNAVAILABLE &&
-             !cake__groups_deletion_is_restricted(encoded))
+    else if ((err = cake__group_delete_lost(group)) == CAKE_EUNAVAILABLE && !is_restricted)
         err = cake_group_delete(group);
     cake_group_close(group);
     return err;
 }
 
-static int run_operation(cake_groups_t *groups, const cake_groups_operation_t *operation, cake_slice_t encoded)
+static int run_operation(cake_groups_t *groups, const cake_groups_operation_t *operation, bool is_restricted)
 {
     if (!cake__groups_acts_on_node(operation->action))
-        return run_on_group(groups, operation, encoded);
+        return run_on_group(groups, operation, is_restricted);
     if (operation->action == CAKE_GROUPS_BACKUP)
         return cake_groups_backup(groups, operation->dir);
     return cake_groups_drain(groups, operation->action == CAKE_GROUPS_DRAIN);
@@ -165,6 +172,7 @@ static int run_operation(cake_groups_t *groups, const cake_groups_operation_t *o
 void cake__groups_serve_operate(cake_rpc_call_t *call, void *arg)
 {
     cake_groups_operation_t operation;
-    const bool is_valid = cake__groups_operation_decode(cake_rpc_body(call), &operation);
-    reply_with_result(call, is_valid ? run_operation(arg, &operation, cake_rpc_body(call)) : CAKE_EPARSE);
+    bool is_restricted;
+    const bool is_valid = cake__groups_operation_decode(cake_rpc_body(call), &operation, &is_restricted);
+    reply_with_result(call, is_valid ? run_operation(arg, &operation, is_restricted) : CAKE_EPARSE);
 }

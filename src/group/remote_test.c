@@ -51,6 +51,22 @@ static void malformed_messages_are_rejected_or_harmless(void **state)
     check_all_truncations_and_changed_bytes(&operation);
 }
 
+static void later_fields_do_not_change_the_restriction_of_a_deletion(void **state)
+{
+    for (uint8_t flag = 0; flag <= 1; flag++) {
+        cake_groups_operation_t deletion = {.action = CAKE_GROUPS_DELETE, .group = "jobs"};
+        cake__buf_t request = {.alloc = &cake__libc_alloc};
+        bool is_restricted;
+        cake__groups_operation_encode(&deletion, &request);
+        assert_true(cake__groups_operation_decode(cake__buf_slice(&request), &deletion, &is_restricted));
+        assert_false(is_restricted);
+        cake__put_bytes(&request, (const uint8_t[]){flag, !flag}, 2);
+        assert_true(cake__groups_operation_decode(cake__buf_slice(&request), &deletion, &is_restricted));
+        assert_int_equal(is_restricted, flag);
+        cake__buf_free(&request);
+    }
+}
+
 /* ---- Operations -------------------------------------------------------------------------------------------------- */
 
 enum { HOSTS = 3, OPERATOR = 4 };
@@ -227,6 +243,7 @@ int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(malformed_messages_are_rejected_or_harmless),
+        cmocka_unit_test(later_fields_do_not_change_the_restriction_of_a_deletion),
         cmocka_unit_test_setup_teardown(a_rescue_waits_for_the_newest_replica, set_up, tear_down),
         cmocka_unit_test_setup_teardown(a_rescue_skips_damaged_replicas, set_up, tear_down),
         cmocka_unit_test_setup_teardown(a_rescue_ignores_the_replicas_of_a_deleted_group, set_up, tear_down),

@@ -30,7 +30,7 @@ static inline unsigned check_remote_messages(cake_slice_t bytes)
 {
     cake_groups_operation_t operation;
     const char *prefix;
-    bool has_stats = false;
+    bool has_stats = false, is_restricted;
     const bool is_reply = cake__groups_reports_decode(1, bytes, check_remote_report, &has_stats) == 0;
     CAKE_ASSERT(is_reply == has_stats);
     if (is_reply)
@@ -39,7 +39,7 @@ static inline unsigned check_remote_messages(cake_slice_t bytes)
     CAKE_ASSERT(cake__groups_inspection_cause(bytes) == CAKE__INSPECTION_PLAIN || bytes.len >= 3);
     if (is_inspection && prefix != NULL)
         check_remote_text(prefix, CAKE_GROUP_NAME_MAX);
-    const bool is_operation = cake__groups_operation_decode(bytes, &operation);
+    const bool is_operation = cake__groups_operation_decode(bytes, &operation, &is_restricted);
     if (is_operation) {
         check_remote_text(operation.group, CAKE_GROUP_NAME_MAX);
         check_remote_text(operation.dir, CAKE__GROUPS_DIR_MAX);

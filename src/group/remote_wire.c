@@ -256,18 +256,12 @@ void cake__groups_operation_encode(const cake_groups_operation_t *operation, cak
         cake__put_u64(out, operation->group_id);
 }
 
-/* A deletion without the restriction ends with the zero byte of its empty directory. */
 void cake__groups_deletion_restrict(cake__buf_t *encoded)
 {
     cake__put_u8(encoded, 1);
 }
 
-bool cake__groups_deletion_is_restricted(cake_slice_t encoded)
-{
-    return encoded.len > 0 && ((const uint8_t *)encoded.data)[encoded.len - 1] != 0;
-}
-
-bool cake__groups_operation_decode(cake_slice_t bytes, cake_groups_operation_t *operation)
+bool cake__groups_operation_decode(cake_slice_t bytes, cake_groups_operation_t *operation, bool *is_restricted)
 {
     cake__reader_t reader = cake__reader(bytes.data, bytes.len);
     *operation = (cake_groups_operation_t){.size = sizeof *operation};
@@ -277,6 +271,8 @@ bool cake__groups_operation_decode(cake_slice_t bytes, cake_groups_operation_t *
     operation->dir = get_text(&reader, CAKE__GROUPS_DIR_MAX);
     if (operation->action == CAKE_GROUPS_KEEP)
         operation->group_id = cake__get_u64(&reader);
+    *is_restricted =
+        operation->action == CAKE_GROUPS_DELETE && cake__reader_left(&reader) > 0 && cake__get_u8(&reader) != 0;
     return reader.err == 0 && cake__groups_operation_check(operation) == NULL;
 }
 

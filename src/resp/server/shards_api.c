@@ -1,4 +1,5 @@
 /* shards_api.c has the functions of datacake/redis.h that inspect and control sharding. */
+#include "resp/modes/consistent/owners.h"
 #include "resp/modes/consistent/shard_check.h"
 #include "resp/server/server.h"
 #include "store/frontend.h"
@@ -108,52 +109,18 @@ int cake_redis_get_layout(cake_redis_t *redis, cake_redis_layout_fn fn, void *ar
 
 /* ---- Pausing ----------------------------------------------------------------------------------------------------- */
 
-#define PAUSE_RETRY_MS 20u
-#define PAUSE_TRIES    250u
-
 typedef struct pause_call {
     cake__resp_server_t *server;
     bool is_paused;
     cake_redis_pause_fn fn;
     void *arg;
-    unsigned tries;
-    cake_timer_t timer; /* While this timer is armed, the call keeps the port from closing. */
 } pause_call_t;
 
-static void finish_pause(pause_call_t *call, int err)
-{
-    const pause_call_t finished = *call;
-    cake__free(finished.server->alloc, call);
-    finished.fn(err, finished.arg);
-}
-
-/* A new or rescued home group refuses the call until it has settled (owners.h). */
 static void on_paused(int err, const cake__shard_verdict_t *verdict, void *arg)
 {
-    pause_call_t *call = arg;
-    if (err != 0 || verdict->refusal != CAKE__REFUSED_LOCKED || ++call->tries == PAUSE_TRIES) {
-        finish_pause(call, err == 0 && verdict->refusal != CAKE__ACCEPTED ? CAKE_EUNAVAILABLE : err);
-        return;
-    }
-    call->server->consistent.context->calls++;
-    cake__timer_arm_ms(call->server->store->env, &call->timer, PAUSE_RETRY_MS);
-}
-
-static int send_pause(pause_call_t *call)
-{
-    const cake__envelope_t envelope = {CAKE__VERB_PAUSE, .position = call->is_paused};
-    return cake__shard_call(&call->server->consistent.home, &envelope, on_paused, call);
-}
-
-static void repeat_pause(void *arg)
-{
-    pause_call_t *call = arg;
-    cake__resp_context_t *context = call->server->consistent.context;
-    const int err = call->server->consistent.sharding.is_stopped ? CAKE_ECLOSED : send_pause(call);
-    if (err != 0)
-        finish_pause(call, err);
-    context->calls--;
-    cake__resp_context_check_closed(context);
+    const pause_call_t call = *(const pause_call_t *)arg;
+    cake__free(call.server->alloc, arg);
+    call.fn(err == 0 && verdict->refusal != CAKE__ACCEPTED ? CAKE_EUNAVAILABLE : err, call.arg);
 }
 
 static int start_pause(void *arg)
@@ -166,8 +133,8 @@ static int start_pause(void *arg)
     pause_call_t *call = cake__memdup(server->alloc, wanted, sizeof *call);
     if (call == NULL)
         return CAKE_ENOMEM;
-    call->timer = CAKE_TIMER_INIT(repeat_pause, call);
-    const int err = send_pause(call);
+    const cake__envelope_t envelope = {CAKE__VERB_PAUSE, .position = call->is_paused};
+    const int err = cake__settlement_call_home(&server->consistent, &envelope, on_paused, call);
     if (err != 0)
         cake__free(server->alloc, call);
     return err;

@@ -15,13 +15,16 @@
 #include <inttypes.h>
 #include <stdio.h>
 
-#define PAGE_KEYS  "16" /* The node holds the values of one page in memory. */
+#define PAGE_KEYS  "16"
+#define HELD_BYTES (4u << 20) /* The node holds values of this size in memory, or a single larger value. */
 #define COPYING_MS 1000u
 
-/* A key travels with this struct. */
-typedef struct {
+/* A key is measured, dumped and restored with this struct. */
+typedef struct cake__salvaged_key {
     cake__consistent_t *consistent;
+    struct cake__salvaged_key *next;
     cake__routing_t *route;
+    uint64_t bytes; /* The value has this size, which is 0 until it is known. */
     size_t len;
     uint8_t key[];
 } salvaged_key_t;
@@ -59,6 +62,23 @@ unsigned cake__count_disputed(const cake__shard_t *shard, const cake__bucket_map
 /* ---- Copying the keys -------------------------------------------------------------------------------------------- */
 
 static void start_page(cake__consistent_t *consistent);
+static void dump_waiting_keys(cake__consistent_t *consistent);
+
+static bool is_source(const cake__salvage_t *salvage, const cake__shard_t *shard)
+{
+    return shard->seed == salvage->seed && shard->own_number == salvage->own_number;
+}
+
+/* Another stray can inherit the number of a deleted one, so the search uses the name. */
+static cake__shard_t *find_source(const cake__consistent_t *consistent)
+{
+    CAKE__SHARDS_FOR_EACH(shard, &consistent->sharding)
+    {
+        if (is_source(&consistent->sharding.owners->salvage, shard))
+            return shard;
+    }
+    return NULL;
+}
 
 static void put_command(cake__buf_t *body, const cake_slice_t *args, size_t count)
 {
@@ -87,7 +107,9 @@ static void end_key(salvaged_key_t *key, cake_slice_t failure)
 {
     cake__consistent_t *consistent = key->consistent;
     cake__routing_t *route = key->route;
+    consistent->sharding.owners->salvage.held_bytes -= key->bytes;
     cake__free(consistent->alloc, key);
+    dump_waiting_keys(consistent);
     end_call(consistent, failure);
     cake__route_release(route);
 }
@@ -169,25 +191,70 @@ static int read_copy(cake__consistent_t *consistent, cake__item_t item, cake__bu
     item.db = salvage->db;
     item.protocol = 2;
     item.body = cake__buf_slice(body);
-    const int err = body->err != 0 ? body->err
-                                   : cake__shard_send(cake__shards_find(consistent, salvage->number), &envelope, &item,
-                                                      fn, NULL, arg);
+    const int err =
+        body->err != 0 ? body->err : cake__shard_send(find_source(consistent), &envelope, &item, fn, NULL, arg);
     cake__buf_free(body);
     return err;
 }
 
-static int dump_key(cake__consistent_t *consistent, cake_slice_t name)
+static int dump_key(salvaged_key_t *key)
+{
+    const cake_slice_t name = cake__slice(key->key, key->len);
+    cake__buf_t body = {.alloc = key->consistent->alloc};
+    put_command(&body, (const cake_slice_t[]){cake__slice_str("DUMP"), name}, 2);
+    put_command(&body, (const cake_slice_t[]){cake__slice_str("PEXPIRETIME"), name}, 2);
+    return read_copy(key->consistent, (cake__item_t){CAKE__ITEM_TRANSACTION, .count = 2}, &body, on_dumped, key);
+}
+
+/* The caller has yet to end its own callback, so the page cannot end here. */
+static void dump_waiting_keys(cake__consistent_t *consistent)
+{
+    cake__salvage_t *salvage = &consistent->sharding.owners->salvage;
+    for (salvaged_key_t *key; (key = salvage->waiting) != NULL &&
+                              (salvage->held_bytes == 0 || salvage->held_bytes + key->bytes <= HELD_BYTES);) {
+        salvage->waiting = key->next;
+        const int err = dump_key(key);
+        if (err == 0) {
+            salvage->held_bytes += key->bytes;
+            continue;
+        }
+        cake__free(consistent->alloc, key);
+        end_call(consistent, describe_error(err));
+    }
+}
+
+/* A key that has expired has no size, and DUMP does not find it either. */
+static void on_measured(int err, const cake__shard_verdict_t *verdict, void *arg)
+{
+    salvaged_key_t *key = arg;
+    cake__consistent_t *consistent = key->consistent;
+    cake__salvage_t *salvage = &consistent->sharding.owners->salvage;
+    cake__reader_t reader = cake__reader(NULL, 0);
+    const cake_slice_t failure = take_verdict(err, verdict, &reader);
+    if (failure.len > 0) {
+        end_key(key, failure);
+        return;
+    }
+    const int64_t bytes = cake__reply_take_number(&reader);
+    key->bytes = bytes < 0 ? 0 : (uint64_t)bytes;
+    key->next = salvage->waiting;
+    salvage->waiting = key;
+    salvage->pending++;
+    dump_waiting_keys(consistent);
+    end_call(consistent, describe_error(0));
+}
+
+static int measure_key(cake__consistent_t *consistent, cake_slice_t name)
 {
     cake__buf_t body = {.alloc = consistent->alloc};
     salvaged_key_t *key = cake__malloc(consistent->alloc, sizeof *key + name.len);
     if (key == NULL)
         return CAKE_ENOMEM;
-    *key = (salvaged_key_t){consistent, NULL, name.len};
+    *key = (salvaged_key_t){consistent, .len = name.len};
     if (name.len > 0)
         memcpy(key->key, name.data, name.len);
-    put_command(&body, (const cake_slice_t[]){cake__slice_str("DUMP"), name}, 2);
-    put_command(&body, (const cake_slice_t[]){cake__slice_str("PEXPIRETIME"), name}, 2);
-    const int err = read_copy(consistent, (cake__item_t){CAKE__ITEM_TRANSACTION, .count = 2}, &body, on_dumped, key);
+    put_command(&body, (const cake_slice_t[]){cake__slice_str("MEMORY"), cake__slice_str("USAGE"), name}, 3);
+    const int err = read_copy(consistent, (cake__item_t){CAKE__ITEM_COMMANDS, .count = 1}, &body, on_measured, key);
     if (err != 0)
         cake__free(consistent->alloc, key);
     consistent->sharding.owners->salvage.pending += err == 0;
@@ -211,7 +278,7 @@ static void on_page(int err, const cake__shard_verdict_t *verdict, void *arg)
         salvage->next_cursor = 10 * salvage->next_cursor + (uint8_t)(((const char *)cursor.data)[i] - '0');
     for (int64_t left = cake__reply_take_number(&reader); left > 0 && err == 0 && reader.err == 0; left--) {
         const cake_slice_t name = cake__reply_take_bulk(&reader);
-        err = reader.err != 0 ? reader.err : dump_key(consistent, name);
+        err = reader.err != 0 ? reader.err : measure_key(consistent, name);
         salvage->key_count++;
     }
     end_call(consistent, describe_error(err != 0 ? err : reader.err));
@@ -262,11 +329,11 @@ static void resolve_db(cake__shard_t *shard, unsigned db, const cake__bucket_set
         cake__operation_wait(operation, "waiting until all nodes run version 0.5.0 or later");
         return;
     }
-    if (salvage->pending == 0 && (salvage->number != shard->number || salvage->db != db ||
-                                  memcmp(&salvage->buckets, buckets, sizeof *buckets) != 0))
-        *salvage = (cake__salvage_t){shard->number, db, *buckets};
+    if (salvage->pending == 0 &&
+        (!is_source(salvage, shard) || salvage->db != db || memcmp(&salvage->buckets, buckets, sizeof *buckets) != 0))
+        *salvage = (cake__salvage_t){shard->seed, shard->own_number, db, *buckets};
     cake__operation_wait(operation, "bringing back the keys of shard %u, of which %" PRIu64 " have been read%s%s",
-                         salvage->number % CAKE__STRAY, salvage->key_count, salvage->failure[0] != 0 ? ": " : "",
+                         salvage->own_number, salvage->key_count, salvage->failure[0] != 0 ? ": " : "",
                          salvage->failure);
     salvage->until_ns = cake__deadline_ns(consistent->store->env, COPYING_MS);
     if (salvage->is_complete)
@@ -301,6 +368,6 @@ bool cake__disputes_resolve(cake__consistent_t *consistent, cake__operation_t *o
         return false;
     }
     if (sharding->owners->salvage.pending == 0)
-        sharding->owners->salvage.number = CAKE__HOME;
+        sharding->owners->salvage.seed = 0;
     return true;
 }

@@ -95,6 +95,8 @@ static void encode_record(const cake__consistent_t *consistent, cake__buf_t *out
     cake__plan_encode(&sharding->plan, &plan);
     CAKE__SHARDS_FOR_EACH(shard, sharding)
     {
+        if (shard->number >= CAKE__STRAY)
+            continue;
         cake__put_u16(&sizes, shard->number);
         cake__put_varint(&sizes, shard->holdings.keys);
         cake__put_varint(&sizes, shard->holdings.bytes);
@@ -176,22 +178,6 @@ static void store_record(cake__consistent_t *consistent)
     cake__buf_free(&record);
 }
 
-void cake__owners_serve(cake_rpc_call_t *call, cake__consistent_t *consistent)
-{
-    cake__buf_t record = {.alloc = consistent->alloc};
-    if (consistent->dbs == 0 || consistent->sharding.is_stopped) {
-        (void)cake_rpc_fail(call, CAKE_EUNAVAILABLE, NULL);
-        return;
-    }
-    cake__owners_load(consistent);
-    encode_record(consistent, &record);
-    if (record.err != 0 || !consistent->sharding.owners->is_loaded)
-        (void)cake_rpc_fail(call, CAKE_ENOMEM, NULL);
-    else
-        (void)cake_rpc_reply(call, record.data, record.len);
-    cake__buf_free(&record);
-}
-
 /* ---- The roll call ----------------------------------------------------------------------------------------------- */
 
 static void note_silence(cake__consistent_t *consistent, uint16_t node_id)
@@ -214,13 +200,12 @@ static bool may_have_news(void *arg, uint16_t node_id)
            cake__node_understands(consistent->store->node, node_id, CAKE__FEATURE_OWNERS);
 }
 
-/* A node without a Redis port has no record. */
+/* A node that is still opening its groups counts as silent. An empty or malformed record adds nothing. The node with
+ * a malformed record logs a warning itself. */
 static void on_record(void *arg, const cake__fanout_answer_t *answer)
 {
     cake__consistent_t *consistent = arg;
-    if (answer->err == CAKE_EUNAVAILABLE || consistent->sharding.is_stopped)
-        return;
-    if (answer->err != 0 || merge_record(consistent, answer->body) != 0)
+    if (consistent->sharding.is_stopped || answer->err != 0 || merge_record(consistent, answer->body) == CAKE_ENOMEM)
         note_silence(consistent, answer->node_id);
 }
 
@@ -301,7 +286,7 @@ static void list_replicas(void *arg)
 void cake__owners_call_roll(cake__consistent_t *consistent, bool is_for_recovery)
 {
     static const cake__fanout_question_t question = {
-        "/" CAKE__RESP_SERVICE "/owners", CALL_MS, may_have_news, NULL, on_record, list_replicas};
+        CAKE__GROUPS_OWNERS_PATH, CALL_MS, may_have_news, NULL, on_record, list_replicas};
     cake__owners_t *owners = consistent->sharding.owners;
     cake__owners_roll_t roll = {.started_ns = cake__max_u64(now_ns_of(consistent), owners->roll.started_ns + 1),
                                 .is_for_recovery = is_for_recovery};
@@ -326,20 +311,26 @@ void cake__owners_tick(cake__consistent_t *consistent)
         (void)cake__shard_port_set(consistent->store->node, (cake__shard_port_t){&cake__shard_port_ops, consistent});
     if (has_shards && sharding->seed != 0 && sharding->owners->is_loaded)
         store_record(consistent);
+    cake__settlement_repeat_calls(consistent);
 }
 
 int cake__owners_init(cake__consistent_t *consistent)
 {
     consistent->home.runner->ledger.expects_shards = consistent->sharding.option_dbs != 0;
     consistent->sharding.owners = cake__calloc(consistent->alloc, 1, sizeof(cake__owners_t));
-    return consistent->sharding.owners == NULL ? CAKE_ENOMEM : 0;
+    if (consistent->sharding.owners == NULL)
+        return CAKE_ENOMEM;
+    cake__list_init(&consistent->sharding.owners->refused_calls);
+    return 0;
 }
 
 void cake__owners_stop(cake__consistent_t *consistent)
 {
     (void)cake__shard_port_set(consistent->store->node, (cake__shard_port_t){NULL});
-    if (consistent->sharding.owners != NULL)
-        cake__fanout_cancel(consistent->sharding.owners->roll.fanout);
+    if (consistent->sharding.owners == NULL)
+        return;
+    cake__fanout_cancel(consistent->sharding.owners->roll.fanout);
+    cake__settlement_repeat_calls(consistent);
 }
 
 void cake__owners_free(cake__consistent_t *consistent)

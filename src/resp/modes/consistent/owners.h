@@ -29,12 +29,15 @@ typedef struct cake__owners_roll {
 
 /* A recovery copies the keys of one disputed database at a time, page by page (disputes.c). */
 typedef struct cake__salvage {
-    uint16_t number; /* The keys come from this shard. The value CAKE__HOME means that no copy has begun. */
+    uint64_t seed; /* The keys come from the shard with this name. The seed 0 means that no copy has begun. */
+    uint16_t own_number;
     unsigned db;
     cake__bucket_set_t buckets;
-    uint64_t cursor;      /* The current page begins at this cursor of SCAN. */
-    uint64_t next_cursor; /* The next page begins at this cursor, which is 0 after the last page. */
-    size_t pending;       /* The page ends after this many callbacks. */
+    uint64_t cursor;                    /* The current page begins at this cursor of SCAN. */
+    uint64_t next_cursor;               /* The next page begins at this cursor, which is 0 after the last page. */
+    size_t pending;                     /* The page ends after this many callbacks. */
+    struct cake__salvaged_key *waiting; /* These keys of the page have been measured, and wait for memory. */
+    uint64_t held_bytes;                /* The keys that are being copied have this size. */
     bool is_complete;
     bool is_reported;
     uint64_t until_ns;  /* No page starts after this time, so the copy stops together with its recovery. */
@@ -48,8 +51,9 @@ typedef struct cake__owners {
     uint64_t sized_ns; /* The sizes in the stored record are from this time. */
     cake__owners_roll_t roll;
 
-    uint64_t inherited_ms; /* The new home group with this mark (ledger.h) has got the catalog of a shard. */
-    bool is_refused;       /* The home group has refused this node's latest poll, because it is unsettled. */
+    uint64_t inherited_ms;      /* The new home group with this mark (ledger.h) has stopped waiting for a catalog. */
+    bool is_refused;            /* The home group has refused this node's latest poll, because it is unsettled. */
+    cake__list_t refused_calls; /* These calls of cake__settlement_call_home wait for the next tick. */
 
     uint64_t surveyed_ns; /* A recovery has surveyed the shards after the roll call that began at this time. */
     size_t listing_count; /* This many shards have yet to list their transactions. */
@@ -64,8 +68,6 @@ void cake__owners_free(cake__consistent_t *consistent);
 /* Reads the stored record, unless the node has already done so. */
 void cake__owners_load(cake__consistent_t *consistent);
 void cake__owners_tick(cake__consistent_t *consistent);
-/* Replies with this node's record. */
-void cake__owners_serve(cake_rpc_call_t *call, cake__consistent_t *consistent);
 /* Replaces the node's plan with an encoded one that is newer. Returns 0, CAKE_EPARSE or CAKE_ENOMEM. */
 int cake__owners_learn_plan(cake__consistent_t *consistent, cake_slice_t encoded);
 /* Starts a roll call, unless one is running or memory is short. */
@@ -91,7 +93,7 @@ static inline bool cake__shard_has_replica(const cake__shard_t *shard)
 /* Returns the number by which the shard knows itself, which differs from shard->number for a stray (plan.h). */
 static inline uint16_t cake__shard_own_number(const cake__shard_t *shard)
 {
-    return shard->number % CAKE__STRAY;
+    return shard->own_number;
 }
 
 /* Returns whether the shard has claimed the bucket in its latest survey. */
@@ -108,8 +110,15 @@ static inline bool cake__shard_lacks(const cake__shard_t *shard, unsigned db, un
            cake__bucket_epoch(known, db, bucket) > cake__bucket_epoch(&shard->holdings.claims, db, bucket);
 }
 
-/* settlement.c. Does nothing unless this node leads the shard, and the shard is unsettled. */
+/* settlement.c */
+/* Does nothing unless this node leads the shard, and the shard is unsettled. */
 void cake__settlement_tick(cake__shard_t *shard);
+/* Works like cake__shard_call for the home group, but repeats the call for some seconds while that group is unsettled.
+ * The envelope must have no data. */
+int cake__settlement_call_home(cake__consistent_t *consistent, const cake__envelope_t *envelope, cake__verdict_fn fn,
+                               void *arg);
+/* Sends the refused calls again, or ends them with CAKE_ECLOSED if the shards have stopped. */
+void cake__settlement_repeat_calls(cake__consistent_t *consistent);
 
 /* losses.c */
 extern const cake__shard_port_ops_t cake__shard_port_ops;

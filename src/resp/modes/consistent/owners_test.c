@@ -353,22 +353,49 @@ static void surviving_shards_outlive_damaged_logs_of_the_home_group(void **state
 
 /* ---- Lost shards ------------------------------------------------------------------------------------------------- */
 
-static void a_restarted_survivor_lists_the_lost_shards(void **state)
+static void assert_listing(disaster_t *disaster)
 {
-    disaster_t disaster;
     char text[160];
-    open_disaster(&disaster);
-    const unsigned survivor = 1u << first_of(disaster.live & ~disaster.holders[CAKE__HOME]);
-    lose_nodes(&disaster, disaster.live & ~survivor, true);
-    recover(&disaster, false, CAKE_ECONFLICT, "could remain half applied");
-    assert_non_null(strstr(disaster.outcome.message, "repeat with --confirm"));
+    assert_outcome(disaster, CAKE_ECONFLICT, "could remain half applied");
+    assert_non_null(strstr(disaster->outcome.message, "repeat with --confirm"));
     for (unsigned number = 1; number <= NODES; number++) {
         unsigned count = 0;
         for (int key = 0; key < COUNTERS; key++)
-            count += disaster.owners[key] == number;
+            count += disaster->owners[key] == number;
         (void)snprintf(text, sizeof text, "Shard %u is lost (last known size: %u keys", number, count);
-        assert_int_equal(strstr(disaster.outcome.message, text) != NULL, (disaster.holders[number] & survivor) == 0);
+        assert_int_equal(strstr(disaster->outcome.message, text) != NULL,
+                         (disaster->holders[number] & disaster->live) == 0);
     }
+}
+
+static void a_node_reports_its_record_before_its_redis_port_is_open(void **state)
+{
+    disaster_t disaster;
+    open_disaster(&disaster);
+    const unsigned others = disaster.live & ~disaster.holders[CAKE__HOME];
+    const int asker = first_of(others), keeper = first_of(others & ~(1u << asker));
+    unsigned lost_count = 0;
+    crash_nodes(&disaster, disaster.live);
+    erase_row(&disaster, asker, CAKE__OWNERS_ROW, S(CAKE__OWNERS_ROW));
+    start_nodes(&disaster, 1u << asker | 1u << keeper);
+    for (unsigned number = 1; number <= NODES; number++)
+        lost_count += (disaster.holders[number] & disaster.live) == 0;
+    assert_int_not_equal(lost_count, 0);
+    cake_redis_close(disaster.site.redis[keeper]);
+    wait_ms(&disaster.site.test, DEATH_MS);
+    start_recovery_on(&disaster, asker, false);
+    assert_listing(&disaster);
+    test_close(&disaster.site.test);
+}
+
+static void a_restarted_survivor_lists_the_lost_shards(void **state)
+{
+    disaster_t disaster;
+    open_disaster(&disaster);
+    const unsigned survivor = 1u << first_of(disaster.live & ~disaster.holders[CAKE__HOME]);
+    lose_nodes(&disaster, disaster.live & ~survivor, true);
+    start_recovery(&disaster, false);
+    assert_listing(&disaster);
     assert_int_equal(count_findings(&disaster, "database_loss_confirmed"), 0);
     recover(&disaster, true, 0, "has lost these keys: database 0, slots ");
     assert_keys(&disaster, survivor);
@@ -512,36 +539,79 @@ static void a_second_owner_keeps_its_keys_until_a_recovery_returns_them(void **s
     resolve_second_owner(false);
 }
 
-/* The node ignores its replicas, so the plan of a new home group gets another seed. */
-static void replace_seed(void *arg)
+static void stop_ticks(void *arg)
 {
-    cake__sharding_t *sharding = &((cake__consistent_t *)arg)->sharding;
-    sharding->listing_ns = UINT64_MAX;
-    sharding->seed = 1;
+    cake__consistent_t *consistent = arg;
+    consistent->store->env->ops->timer_cancel(consistent->store->env, &consistent->timer);
 }
 
+typedef struct {
+    cake_groups_t *groups;
+    uint8_t bytes[sizeof(uint64_t) + 2];
+} record_t;
+
+static void store_record(void *arg)
+{
+    const record_t *record = arg;
+    assert_true(cake__wal_store_owners(record->groups, cake__slice(record->bytes, sizeof record->bytes)));
+}
+
+/* The nodes get records that have only a seed, so the plan of the new home group ignores their replicas. */
+static void replace_seed(disaster_t *disaster, uint8_t seed)
+{
+    for (int id = 1; id <= NODES; id++)
+        run_on(disaster, id, stop_ticks, consistent_on(disaster, id));
+    wait_ms(&disaster->site.test, 1000);
+    assert_int_equal(cake_group_delete(redis_group_on(&disaster->site, 1)), 0);
+    for (int id = 1; id <= NODES; id++)
+        run_on(disaster, id, store_record, &(record_t){disaster->site.test.nodes[id].groups, {seed}});
+    wait_ms(&disaster->site.test, 1000);
+    lose_nodes(disaster, 0, true);
+}
+
+/* The shards of both earlier seeds have the same numbers. */
 static void shards_of_an_earlier_seed_keep_their_keys_until_a_recovery_returns_them(void **state)
 {
     disaster_t disaster;
     open_disaster(&disaster);
-    assert_int_equal(cake_group_delete(redis_group_on(&disaster.site, 1)), 0);
-    crash_nodes(&disaster, disaster.live);
-    for (int id = 1; id <= NODES; id++)
-        erase_row(&disaster, id, CAKE__OWNERS_ROW, S(CAKE__OWNERS_ROW));
-    start_nodes(&disaster, (2u << NODES) - 2);
-    for (int id = 1; id <= NODES; id++)
-        replace_seed(consistent_on(&disaster, id));
-    wait_ms(&disaster.site.test, 40000);
-    lose_nodes(&disaster, 0, true);
+    replace_seed(&disaster, 1);
+    for (int key = COUNTERS; key < 2 * COUNTERS; key++)
+        assert_string_equal(run_on_key(&disaster, 1, "SET", key, "2000").pipeline.reply, "+OK\r\n");
+    replace_seed(&disaster, 2);
     assert_string_equal(run_on_key(&disaster, 1, "GET", 0, "").pipeline.reply, "$-1\r\n");
     assert_int_not_equal(count_findings(&disaster, "database_shard_disputed"), 0);
     recover(&disaster, false, CAKE_ECONFLICT, "has a second copy of database 0, slots ");
     recover(&disaster, true, 0, "have returned from shard");
     wait_ms(&disaster.site.test, 20000);
     assert_keys(&disaster, disaster.live);
+    for (int key = COUNTERS; key < 2 * COUNTERS; key++)
+        assert_int_equal(read_count(&disaster, 1, key), 2000);
     assert_int_equal(count_findings(&disaster, "database_shard_disputed"), 0);
     for (int id = 1; id <= NODES; id++)
         assert_int_equal(consistent_on(&disaster, id)->sharding.by_number.count, NODES);
+    test_close(&disaster.site.test);
+}
+
+static void a_recovery_returns_large_keys_one_at_a_time(void **state)
+{
+    static const char *const keys[] = {"{key:0}a", "{key:0}b", "{key:0}c"};
+    disaster_t disaster;
+    char command[64];
+    uint64_t most_bytes = 0;
+    open_disaster(&disaster);
+    for (size_t i = 0; i < CAKE_COUNT_OF(keys); i++) {
+        (void)snprintf(command, sizeof command, "SETRANGE %s 2199999 x", keys[i]);
+        assert_contains_on(&disaster, command, ":2200000");
+    }
+    replace_seed(&disaster, 1);
+    for (start_recovery_on(&disaster, 1, true); disaster.err == 1; wait_ms(&disaster.site.test, 1))
+        most_bytes = cake__max_u64(most_bytes, consistent_on(&disaster, 1)->sharding.owners->salvage.held_bytes);
+    assert_outcome(&disaster, 0, "have returned from shard");
+    assert_in_range(most_bytes, 2200000, 2 * 2200000 - 1);
+    for (size_t i = 0; i < CAKE_COUNT_OF(keys); i++) {
+        (void)snprintf(command, sizeof command, "STRLEN %s", keys[i]);
+        assert_contains_on(&disaster, command, ":2200000");
+    }
     test_close(&disaster.site.test);
 }
 
@@ -554,12 +624,6 @@ static uint16_t find_neighbor(const disaster_t *disaster, uint16_t number, int c
         assert_in_range(other, 1, NODES);
     }
     return other;
-}
-
-static void stop_ticks(void *arg)
-{
-    cake__consistent_t *consistent = arg;
-    consistent->store->env->ops->timer_cancel(consistent->store->env, &consistent->timer);
 }
 
 typedef struct {
@@ -679,12 +743,14 @@ int main(void)
         cmocka_unit_test(surviving_shards_outlive_the_home_group_and_a_restart),
         cmocka_unit_test(a_new_home_group_serves_no_key_before_the_shards_have_reported),
         cmocka_unit_test(surviving_shards_outlive_damaged_logs_of_the_home_group),
+        cmocka_unit_test(a_node_reports_its_record_before_its_redis_port_is_open),
         cmocka_unit_test(a_restarted_survivor_lists_the_lost_shards),
         cmocka_unit_test(a_lost_shard_stays_closed_until_the_confirmation),
         cmocka_unit_test(an_abandoned_shard_keeps_its_keys_until_a_recovery_returns_them),
         cmocka_unit_test(a_second_owner_keeps_its_keys_until_a_recovery_returns_them),
         cmocka_unit_test(a_source_keeps_the_keys_that_its_target_has_lost),
         cmocka_unit_test(shards_of_an_earlier_seed_keep_their_keys_until_a_recovery_returns_them),
+        cmocka_unit_test(a_recovery_returns_large_keys_one_at_a_time),
         cmocka_unit_test(a_rescued_source_serves_no_bucket_that_has_moved_on),
         cmocka_unit_test(a_shard_that_waits_for_a_silent_node_is_a_finding),
         cmocka_unit_test(the_listing_names_the_transactions_that_wait_for_a_lost_shard),

@@ -10,7 +10,8 @@
 #include "resp/modes/consistent/bucket_map.h"
 
 #define CAKE__SHARDS_MAX (CAKE__BUCKETS + 1)
-/* A *stray* is a shard whose name has another seed than the plan (disputes.c). A node adds this value to its number. */
+/* A *stray* is a shard whose name has another seed than the plan (disputes.c). The names of two strays may have the
+ * same number, so each node numbers the strays itself, from this value on. */
 #define CAKE__STRAY 0x8000u
 
 /* An obstacle is the reason why the latest move of a shard has failed. */

@@ -4,6 +4,7 @@
 #include "store/frontend.h"
 
 #define CATALOG_MS  10000u /* A new home group waits this long for any surviving shard to respond. */
+#define CALLING_MS  5000u  /* A call waits this long for the home group to settle. */
 #define MAJORITY_MS 3000u
 #define ROLL_MS     300u  /* A roll call is repeated after this time, because nodes and replicas may have died. */
 #define RECOVERY_MS 4000u /* A recovery needs its roll call for at most this long, and then starts the next one. */
@@ -148,7 +149,16 @@ static bool inherit_catalog(cake__consistent_t *consistent)
             cake__shard_call(shard, &(cake__envelope_t){CAKE__VERB_GET_CATALOG}, on_catalog, consistent) == 0;
         return false;
     }
-    return !has_survivor || cake__now_ns(consistent->store->env) >= home->noticed_ns + CATALOG_MS * CAKE_NS_PER_MS;
+    if (!has_survivor)
+        return true;
+    if (cake__now_ns(consistent->store->env) < home->noticed_ns + CATALOG_MS * CAKE_NS_PER_MS)
+        return false;
+    cake__log(consistent->store->node->log, CAKE_LOG_WARN,
+              "the new home group starts without scripts, functions and settings, because no surviving shard has "
+              "responded for %u seconds; load the functions and repeat CONFIG SET",
+              CATALOG_MS / 1000);
+    consistent->sharding.owners->inherited_ms = home->unsettled_ms;
+    return true;
 }
 
 /* ---- The steps --------------------------------------------------------------------------------------------------- */
@@ -188,4 +198,63 @@ void cake__settlement_tick(cake__shard_t *shard)
         send_settlement(shard, ledger);
     else if (!is_current || now_ns >= roll->ended_ns + (roll->is_for_recovery ? RECOVERY_MS : ROLL_MS) * CAKE_NS_PER_MS)
         cake__owners_call_roll(consistent, false);
+}
+
+/* ---- Calls that wait for the settlement -------------------------------------------------------------------------- */
+
+typedef struct {
+    cake__list_t link;
+    cake__consistent_t *consistent;
+    cake__envelope_t envelope;
+    uint64_t until_ns;
+    cake__verdict_fn fn;
+    void *arg;
+} home_call_t;
+
+static void on_home_verdict(int err, const cake__shard_verdict_t *verdict, void *arg)
+{
+    home_call_t *call = arg;
+    cake__consistent_t *consistent = call->consistent;
+    if (err == 0 && verdict->refusal == CAKE__REFUSED_LOCKED && !consistent->sharding.is_stopped &&
+        cake__now_ns(consistent->store->env) < call->until_ns) {
+        cake__list_push_back(&consistent->sharding.owners->refused_calls, &call->link);
+        return;
+    }
+    const home_call_t ended = *call;
+    cake__free(consistent->alloc, call);
+    ended.fn(err, verdict, ended.arg);
+}
+
+static int send_home_call(home_call_t *call)
+{
+    return call->consistent->sharding.is_stopped
+               ? CAKE_ECLOSED
+               : cake__shard_call(&call->consistent->home, &call->envelope, on_home_verdict, call);
+}
+
+int cake__settlement_call_home(cake__consistent_t *consistent, const cake__envelope_t *envelope, cake__verdict_fn fn,
+                               void *arg)
+{
+    CAKE_ASSERT(envelope->data.len == 0);
+    home_call_t *call = cake__malloc(consistent->alloc, sizeof *call);
+    if (call == NULL)
+        return CAKE_ENOMEM;
+    *call = (home_call_t){{0}, consistent, *envelope, cake__deadline_ns(consistent->store->env, CALLING_MS), fn, arg};
+    cake__list_init(&call->link);
+    const int err = send_home_call(call);
+    if (err != 0)
+        cake__free(consistent->alloc, call);
+    return err;
+}
+
+void cake__settlement_repeat_calls(cake__consistent_t *consistent)
+{
+    CAKE_LIST_FOR_EACH_SAFE(link, &consistent->sharding.owners->refused_calls)
+    {
+        home_call_t *call = CAKE_CONTAINER_OF(link, home_call_t, link);
+        cake__list_remove(link);
+        const int err = send_home_call(call);
+        if (err != 0)
+            on_home_verdict(err, NULL, call);
+    }
 }

@@ -46,7 +46,7 @@ cake__shard_t *cake__shards_find(const cake__consistent_t *consistent, uint16_t 
     return cake__map_get_u64(&consistent->sharding.by_number, number);
 }
 
-static cake__shard_t *open_shard(cake__consistent_t *consistent, uint64_t seed, uint16_t number)
+static cake__shard_t *open_shard(cake__consistent_t *consistent, uint64_t seed, uint16_t own_number, uint16_t number)
 {
     cake__sharding_t *sharding = &consistent->sharding;
     cake__shard_t *shard = cake__shards_find(consistent, number);
@@ -54,7 +54,7 @@ static cake__shard_t *open_shard(cake__consistent_t *consistent, uint64_t seed, 
     if (shard != NULL || seed == 0 || sharding->is_stopped ||
         (shard = cake__malloc(consistent->alloc, sizeof *shard)) == NULL)
         return shard;
-    cake__shard_name_format(seed, number % CAKE__STRAY, name);
+    cake__shard_name_format(seed, own_number, name);
     if (init_shard(shard, consistent, number) != 0 || cake__map_put_u64(&sharding->by_number, number, shard) != 0 ||
         cake__executor_attach(&shard->executor, consistent->groups, name, NULL, NULL) != 0) {
         (void)cake__map_remove_u64(&sharding->by_number, number);
@@ -62,7 +62,8 @@ static cake__shard_t *open_shard(cake__consistent_t *consistent, uint64_t seed, 
         cake__free(consistent->alloc, shard);
         return NULL;
     }
-    shard->runner->ledger.number = cake__shard_own_number(shard);
+    shard->runner->ledger.number = shard->own_number = own_number;
+    shard->seed = seed;
     shard->attached_ns = now_ns_of(consistent);
     shard->runner->is_durable = cake__executor_is_durable(&shard->executor);
     shard->runner->loop_budget = consistent->home.runner->loop_budget;
@@ -74,13 +75,22 @@ static cake__shard_t *open_shard(cake__consistent_t *consistent, uint64_t seed, 
 
 cake__shard_t *cake__shards_open(cake__consistent_t *consistent, uint16_t number)
 {
-    return open_shard(consistent, number < CAKE__STRAY ? consistent->sharding.seed : 0, number);
+    return open_shard(consistent, number < CAKE__STRAY ? consistent->sharding.seed : 0, number, number);
 }
 
 cake__shard_t *cake__shards_open_stray(cake__consistent_t *consistent, uint64_t seed, uint16_t number)
 {
     CAKE_ASSERT(seed != consistent->sharding.seed);
-    return open_shard(consistent, seed, (uint16_t)(number | CAKE__STRAY));
+    CAKE__SHARDS_FOR_EACH(shard, &consistent->sharding)
+    {
+        if (shard->seed == seed && shard->own_number == number && shard->number >= CAKE__STRAY)
+            return shard;
+    }
+    for (unsigned unused = CAKE__STRAY; unused <= UINT16_MAX; unused++) {
+        if (cake__shards_find(consistent, (uint16_t)unused) == NULL)
+            return open_shard(consistent, seed, number, (uint16_t)unused);
+    }
+    return NULL;
 }
 
 void cake__shards_open_known(cake__consistent_t *consistent)

@@ -76,6 +76,8 @@ typedef struct cake__shard {
     struct cake__consistent *consistent;
     cake__list_t link;
     uint16_t number;
+    uint16_t own_number; /* The name of the shard has this number, which differs from `number` for a stray (plan.h). */
+    uint64_t seed;       /* The name has this seed. It is 0 for the home group. */
     cake__executor_t executor;
     struct cake__runner *runner;
     size_t calls; /* The struct is not freed while so many callbacks of the mover and the resolver are pending. */
