@@ -1,17 +1,20 @@
 """Tests that commands reach other nodes through the node of --http, and believe only the node that they asked."""
 import base64
+import contextlib
 import http.server
 import json
 import pathlib
 import re
+import socket
 import sys
 import threading
 
 sys.path.append(str(pathlib.Path(__file__).resolve().parents[1]))
-from processes import Tls, main, run, wait_for
+from processes import Node, Tls, main, run, wait_for
 
 MEMORY = ("--storage", "memory")
 PASSWORD = "a-password-for-tests"
+RELAYS_MAX = 16
 
 
 def test_commands_need_only_the_http_port_of_one_node(cluster):
@@ -43,6 +46,68 @@ def test_commands_need_only_the_http_port_of_one_node(cluster):
     assert first.ask("POST", "/verify?node=2").status == 503
     wait_for("the death", lambda: first.status()["cluster"]["dead"] == 1)
     assert first.ask("GET", "/status?node=2").status == 503
+
+    cluster.nodes.append(successor := Node(cluster, 3, *MEMORY))
+    successor.listen = second.listen
+    successor.start(wait=False)
+    wait_for("the refusal", lambda: b"leads to another node" in first.ask("GET", "/status?node=2").body)
+
+
+class SilentNode:
+    """Accepts HTTP/2 connections on the port of a former node, and never replies to a call."""
+    DATA, RST_STREAM, SETTINGS, PING, ACK = 0, 3, 4, 6, 1
+
+    def __init__(self, port):
+        self.listener = socket.create_server(("127.0.0.1", port))
+        self.relays = set()  # The set has the connection and the stream of each relayed request that is still open.
+        threading.Thread(target=self.accept, daemon=True).start()
+
+    def accept(self):
+        with contextlib.suppress(OSError):
+            while True:
+                threading.Thread(target=self.serve, args=(self.listener.accept()[0],), daemon=True).start()
+
+    def serve(self, connection):
+        def send(kind, flags, payload=b""):
+            connection.sendall(len(payload).to_bytes(3) + bytes([kind, flags, 0, 0, 0, 0]) + payload)
+        with contextlib.suppress(OSError), connection, connection.makefile("rb") as frames:
+            frames.read(len("PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"))
+            send(self.SETTINGS, 0)
+            while len(head := frames.read(9)) == 9:
+                kind, payload = head[3], frames.read(int.from_bytes(head[:3]))
+                if kind in (self.SETTINGS, self.PING) and not head[4] & self.ACK:
+                    send(kind, self.ACK, payload if kind == self.PING else b"")
+                elif kind == self.DATA and b"/verify" in payload:
+                    self.relays.add((connection, head[5:]))
+                elif kind == self.RST_STREAM:
+                    self.relays.discard((connection, head[5:]))
+
+    def close(self):
+        self.listener.shutdown(socket.SHUT_RDWR)
+        self.listener.close()
+
+
+def test_relays_are_limited_and_end_with_their_client_or_their_node(cluster):
+    first, second, third = cluster.of(3, *MEMORY)
+    third.kill()  # After a graceful stop, late gossip about the node would end the calls to it.
+    wait_for("the death", lambda: all(node.status()["cluster"]["dead"] == 1 for node in (first, second)))
+    with contextlib.ExitStack() as stack:
+        silent = stack.enter_context(contextlib.closing(SilentNode(third.listen)))
+        wait_for("the relay", lambda: second.ask("GET", "/status?node=1").status == 200)
+        clients = [stack.enter_context(contextlib.closing(first.client())) for _ in range(RELAYS_MAX)]
+        for client in clients:
+            client.request("POST", "/verify?node=3")
+        wait_for("all relays", lambda: len(silent.relays) == RELAYS_MAX)
+        answer = first.ask("GET", "/status?node=2")
+        assert answer.status == 503 and b"too many requests" in answer.body, answer.body
+        assert second.ask("GET", "/status?node=1").status == 503
+        assert first.ask("GET", "/status?node=1").status == 200
+
+        clients.pop().close()
+        wait_for("the cancellation", lambda: len(silent.relays) == RELAYS_MAX - 1)
+        wait_for("the free relay", lambda: first.ask("GET", "/status?node=2").status == 200)
+        assert second.ask("GET", "/status?node=1").status == 200
+        first.stop()
 
 
 def test_a_relayed_request_needs_the_rights_on_both_nodes(cluster):

@@ -2,7 +2,6 @@
 #include "client/members.h"
 
 #include "client/ask.h"
-#include "common/author.h"
 
 #include <stdio.h>
 
@@ -37,14 +36,24 @@ static int request_by_relay(member_t *member, const char *method, const char *pa
     return status;
 }
 
+/* Both objects are the member "node" of GET /status. A new node and a node before version 0.4.0 have no UUID. */
+static bool is_in_same_cluster(const json_t *node, const json_t *other)
+{
+    const json_t *uuid = json_object_get(node, "cluster_uuid"), *other_uuid = json_object_get(other, "cluster_uuid");
+    return json_equal(json_object_get(node, "cluster_id"), json_object_get(other, "cluster_id")) &&
+           (uuid == NULL || other_uuid == NULL || json_equal(uuid, other_uuid));
+}
+
+/* An older node has no relay, and its HTTP port ignores addressees. 127.0.0.1 leads to another node on each machine. */
 static int check_author(member_t *member, client_t *client, response_t *response)
 {
     const int status = send_to(member, client, "GET", "/status", response);
     if (status != 0)
         return status;
     json_t *root = json_loadb(response->body.data, response->body.len, JSON_ALLOW_NUL, NULL);
-    const bool is_member = author_is(json_object_get(root, "node"), number_of(member->entry, "id"),
-                                     json_object_get(member->known, "node"));
+    const json_t *author = json_object_get(root, "node");
+    const bool is_member = number_of(author, "id") == number_of(member->entry, "id") &&
+                           is_in_same_cluster(author, json_object_get(member->known, "node"));
     json_decref(root);
     (void)snprintf(member->why, sizeof member->why,
                    "its HTTP address %s leads to another node; upgrade all nodes to version 0.5.0 or later",

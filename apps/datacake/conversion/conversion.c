@@ -1,6 +1,7 @@
 #include "conversion/conversion.h"
 
 #include "client/ask.h"
+#include "common/addressee.h"
 #include "common/clock.h"
 #include "conversion/copier.h"
 #include "conversion/fitness.h"
@@ -84,13 +85,11 @@ static bool check_node(const conversion_t *conversion, const survey_node_t *node
 static bool send_change(const conversion_t *conversion, const survey_node_t *node, mode_change_t change)
 {
     const uint8_t body[] = {(uint8_t)change, (uint8_t)conversion->request->db};
-    cake_call_options_t options = CAKE_CALL_OPTIONS_INIT;
-    cake_channel_t *channel;
-    options.timeout_ms = CALL_TIMEOUT_MS;
+    addressee_t to;
     int err = node->member.is_self ? record_change(conversion->node, change, conversion->request->db)
-                                   : cake_node_channel(conversion->node->node, node->member.node_id, &channel);
+                                   : addressee_init(&to, conversion->node->node, node->member.node_id, CALL_TIMEOUT_MS);
     if (err == 0 && !node->member.is_self)
-        err = cake_channel_call(channel, RECORD_PATH, body, sizeof body, &options, NULL);
+        err = cake_channel_call(to.channel, RECORD_PATH, body, sizeof body, &to.options, NULL);
     return err == 0 || problem_set(conversion->problem, PROBLEM_FATAL, "node %u could not record the new mode: %s",
                                    node->member.node_id, cake_strerror(err));
 }

@@ -1,7 +1,6 @@
 /* report.c collects the facts that report.h lists. No function here contacts another node. */
 #include "diagnosis/report.h"
 
-#include "common/author.h"
 #include "common/clock.h"
 #include "conversion/record.h"
 #include "diagnosis/findings.h"
@@ -231,13 +230,12 @@ static void serve_json(cake_rpc_call_t *call, http_t *http, report_fn serve)
     const cake_slice_t bytes = cake_rpc_body(call);
     json_t *body = bytes.len == 0 ? NULL : json_loadb(bytes.data, bytes.len, 0, NULL);
     json_t *report = bytes.len > 0 && body == NULL ? NULL : serve(http, body);
-    const bool is_signed = json_object_set_new(report, "author", author_create(http->options.node)) == 0;
     http_leave(http);
     json_decref(body);
     text_t text = TEXT_INIT(0);
-    if (is_signed)
+    if (report != NULL)
         text_json(&text, report);
-    if (!is_signed || text.failed)
+    if (report == NULL || text.failed)
         (void)cake_rpc_fail(call, CAKE_ENOMEM, NULL);
     else
         (void)cake_rpc_reply(call, text.data, text.len);

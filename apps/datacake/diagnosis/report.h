@@ -21,7 +21,6 @@
  *    "modes": {"other_dbs": the mask of the databases that are not consistent, "is_converting": false,
  *              "hidden": [{"db": 0, "mode": "data", "advice": "...", "is_held": true}]}}
  *
- * Since version 0.5.0, a reply to another node also has the member "author" (common/author.h).
  * Version 0.3.0 sends no findings, and derives its own from "store", "registers", "groups" and "redis". */
 #ifndef DATACAKE_APP_REPORT_H
 #define DATACAKE_APP_REPORT_H

@@ -2,7 +2,7 @@
 #include "diagnosis/survey.h"
 
 #include "client/ask.h"
-#include "common/author.h"
+#include "common/addressee.h"
 #include "server/http/shards.h"
 
 #include <semaphore.h>
@@ -69,36 +69,20 @@ static void store_reply(cake_reply_t *reply, void *arg)
 
 static int start_call(const http_t *http, uint16_t node_id, const char *path, const text_t *body, survey_call_t *call)
 {
-    cake_call_options_t options = CAKE_CALL_OPTIONS_INIT;
-    options.timeout_ms = SURVEY_TIMEOUT_MS;
-    cake_channel_t *channel;
-    const int err = cake_node_channel(http->options.node, node_id, &channel);
+    addressee_t to;
+    const int err = addressee_init(&to, http->options.node, node_id, SURVEY_TIMEOUT_MS);
     const cake_slice_t part = {body->data, body->len};
-    return err != 0 ? err
-                    : cake_channel_call_async(channel, path, &part, body->len > 0, &options, store_reply, call, NULL);
+    return err != 0
+               ? err
+               : cake_channel_call_async(to.channel, path, &part, body->len > 0, &to.options, store_reply, call, NULL);
 }
 
-/* A version before 0.5.0 names no author. */
-static bool is_from_another_node(const http_t *http, const survey_node_t *node)
-{
-    const json_t *author = survey_section(node, "author");
-    json_t *own = author_create(http->options.node);
-    const bool is_other = author != NULL && !author_is(author, node->member.node_id, own);
-    json_decref(own);
-    return is_other;
-}
-
-static void read_reply(const http_t *http, survey_node_t *node, const cake_reply_t *reply)
+static void read_reply(survey_node_t *node, const cake_reply_t *reply)
 {
     const cake_slice_t body = cake_reply_body(reply);
     node->err = cake_reply_err(reply);
     if (node->err == 0)
         node->report = json_loadb(body.data, body.len, 0, NULL);
-    if (is_from_another_node(http, node)) {
-        json_decref(node->report);
-        node->report = NULL;
-        node->err = CAKE_ECONFLICT;
-    }
     if (node->report != NULL)
         node->outcome = SURVEY_RECEIVED;
     else if (node->err == CAKE_EUNAVAILABLE)
@@ -127,7 +111,7 @@ static int collect_reports(const http_t *http, const char *path, const text_t *b
         pending -= sem_wait(&replies) == 0;
     for (size_t i = 0; i < survey->count; i++) {
         if (calls[i].reply != NULL)
-            read_reply(http, &survey->nodes[i], calls[i].reply);
+            read_reply(&survey->nodes[i], calls[i].reply);
         cake_reply_free(calls[i].reply);
     }
     sem_destroy(&replies);

@@ -2,7 +2,7 @@
 #include "server/http/relay.h"
 
 #include "client/ask.h"
-#include "common/author.h"
+#include "common/addressee.h"
 
 #include <errno.h>
 #include <semaphore.h>
@@ -19,15 +19,6 @@ static bool reserve_relay(http_t *http)
         return true;
     atomic_fetch_sub(&http->relay_count, 1);
     return false;
-}
-
-/* Returns whether the author of a message is the node with this ID in this node's cluster. */
-static bool is_from(http_t *http, const json_t *message, long long node_id)
-{
-    json_t *own = author_create(http->options.node);
-    const bool is_expected = author_is(json_object_get(message, "author"), node_id, own);
-    json_decref(own);
-    return is_expected;
 }
 
 /* ---- The node of the client -------------------------------------------------------------------------------------- */
@@ -56,8 +47,7 @@ static void encode_call(const request_t *request, text_t *out)
     text_add(&target, request->path);
     for (size_t i = 0; i < request->query_count; i++)
         text_printf(&target, "%c%s=%s", i == 0 ? '?' : '&', request->query[i].name, request->query[i].value);
-    json_t *call = json_pack("{s:o,s:i,s:b,s:s,s:s*}", "author", author_create(request->http->options.node), "node",
-                             (int)target_of(request), "is_post", request->method == METHOD_POST, "target",
+    json_t *call = json_pack("{s:b,s:s,s:s*}", "is_post", request->method == METHOD_POST, "target",
                              target.failed ? NULL : target.data, "user",
                              request->user == NULL ? NULL : cake_user_name(request->user));
     if (call != NULL)
@@ -88,16 +78,15 @@ static bool wait_briefly(sem_t *semaphore)
 static int call_target(request_t *request, const text_t *body, cake_reply_t **reply)
 {
     http_t *http = request->http;
-    cake_call_options_t options = CAKE_CALL_OPTIONS_INIT;
-    options.timeout_ms = request->route->relay_timeout_ms;
     pending_call_t pending = {0};
-    cake_channel_t *channel;
+    addressee_t target;
     cake_call_t *call = NULL;
     sem_init(&pending.has_reply, 0, 0);
-    int err = cake_node_channel(http->options.node, target_of(request), &channel);
+    int err = addressee_init(&target, http->options.node, target_of(request), request->route->relay_timeout_ms);
     if (err == 0)
-        err = cake_channel_call_async(channel, "/" SERVICE_NAME "/request", &(cake_slice_t){body->data, body->len}, 1,
-                                      &options, store_reply, &pending, &call);
+        err =
+            cake_channel_call_async(target.channel, "/" SERVICE_NAME "/request", &(cake_slice_t){body->data, body->len},
+                                    1, &target.options, store_reply, &pending, &call);
     while (err == 0 && !wait_briefly(&pending.has_reply)) {
         if (atomic_load(&http->is_stopping) || request_is_abandoned(request))
             cake_call_cancel(call);
@@ -115,11 +104,10 @@ static int read_reply(request_t *request, cake_slice_t bytes)
     const json_t *body = json_object_get(reply, "body");
     request->number = number_of(reply, "status");
     const bool is_valid = json_is_string(body) && request->number >= 200 && request->number < HTTP_STATUS_MAX;
-    const int err = !is_valid ? CAKE_EPARSE : is_from(request->http, reply, target_of(request)) ? 0 : CAKE_ECONFLICT;
-    if (err == 0)
+    if (is_valid)
         text_append(&request->body, json_string_value(body), json_string_length(body));
     json_decref(reply);
-    return err;
+    return is_valid ? 0 : CAKE_EPARSE;
 }
 
 static void explain_failure(request_t *request, int err)
@@ -200,8 +188,8 @@ bool relay_is_abandoned(const relayed_t *relayed)
 
 httpd_next_t relay_respond(relayed_t *relayed, const httpd_answer_t *response)
 {
-    json_t *reply = json_pack("{s:o,s:i,s:s%}", "author", author_create(relayed->http->options.node), "status",
-                              (int)response->status, "body", response->body.data, response->body.len);
+    json_t *reply =
+        json_pack("{s:i,s:s%}", "status", (int)response->status, "body", response->body.data, response->body.len);
     if (reply != NULL)
         text_json(&relayed->reply, reply);
     json_decref(reply);
@@ -214,9 +202,6 @@ httpd_next_t relay_respond(relayed_t *relayed, const httpd_answer_t *response)
 static int run_request(relayed_t *relayed, const json_t *call)
 {
     http_t *http = relayed->http;
-    if (number_of(call, "node") != http->node_id ||
-        !is_from(http, call, number_of(json_object_get(call, "author"), "id")))
-        return CAKE_ECONFLICT;
     request_t *request =
         request_begin_relayed(http, relayed, is_so(call, "is_post") ? METHOD_POST : METHOD_GET, text_of(call, "target"),
                               json_string_value(json_object_get(call, "user")));

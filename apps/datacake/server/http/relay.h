@@ -2,10 +2,10 @@
  *
  * The target runs the same route on a request without a connection, and checks the rights of the same user. Only a
  * route with relay_timeout_ms accepts the parameter. Such a route must read neither headers nor a body, and must
- * respond with JSON in one piece. The messages are JSON, and name their author (common/author.h):
+ * respond with JSON in one piece. The messages are JSON, and only the target accepts the call (common/addressee.h):
  *
- *   call   {"author": {...}, "node": 2, "is_post": true, "target": "/verify", "user": "anna"}
- *   reply  {"author": {...}, "status": 200, "body": "..."}
+ *   call   {"is_post": true, "target": "/verify", "user": "anna"}
+ *   reply  {"status": 200, "body": "..."}
  *
  * "user" is missing if the client has all rights. A node before version 0.5.0 has no such service, and the client then
  * gets status 501. */
