@@ -359,6 +359,19 @@ static int check_socket_only(const launch_t *launch, bool is_http_authenticated)
                                 : "--cluster-key");
 }
 
+/* The port for other nodes ignores the users. No key is generated for it, because the other nodes would lack that key. */
+static int check_users_cannot_be_bypassed(const launch_t *launch)
+{
+    const args_t *args = &launch->args;
+    if (!args_has(args, "users") || are_nodes_authenticated(launch) || args_has(args, "tls-cert") ||
+        args_has(args, "listen"))
+        return 0;
+    return fail(args, EXIT_USAGE,
+                "--users requires a login, but every local user could read and change all data through the port for "
+                "other nodes; give all nodes the same --cluster-key (see: datacake help keygen), or accept the open "
+                "port by naming it with --listen");
+}
+
 /* The server opens the Redis port last, when the node has already created its files and joined a cluster. */
 static int check_port_is_free(const launch_t *launch, const endpoint_t *redis)
 {
@@ -395,6 +408,8 @@ int launch_choose_addresses(launch_t *launch)
         status = choose_redis_address(launch, &redis);
     if (status == 0)
         status = check_socket_only(launch, is_http_authenticated);
+    if (status == 0)
+        status = check_users_cannot_be_bypassed(launch);
     if (status == 0)
         status = check_exposure(launch, "redis", has_users, "--requirepass");
     if (status == 0)
