@@ -1,4 +1,6 @@
 /* These tests let simulated clusters meet. A host's number is its address, and may differ from its node ID. */
+#include <datacake/shards.h>
+
 #include "cluster/health_test.h"
 #include "cluster/new_identity.h"
 #include "group/identity.h"
@@ -154,8 +156,15 @@ static void assert_stopped(scene_t *scene, int host, cake__ruling_t verdict)
     assert_int_equal(put_register(scene, host, "refused"), CAKE_EDUPLICATE);
     assert_int_equal(put_document(scene, host, "refused"), CAKE_EUNAVAILABLE);
     assert_int_equal(add(&scene->test, host), CAKE_EUNAVAILABLE);
-    (void)cake_store_readiness(member_of(scene, host)->store, &readiness);
+    cake_store_t *store = member_of(scene, host)->store;
+    (void)cake_store_readiness(store, &readiness);
     assert_non_null(strstr(readiness.why, "has stopped serving"));
+
+    char why[CAKE_STORE_MESSAGE_MAX];
+    cake_doc_t *doc;
+    assert_int_equal(cake_store_get_at(store, "ks", cake_key_str("refused"), CAKE_QUORUM, &doc), CAKE_EUNAVAILABLE);
+    assert_int_equal(cake_store_quorum_scan_begin(store, "ks", NULL, NULL, why), CAKE_EUNAVAILABLE);
+    assert_non_null(strstr(why, "has stopped serving"));
 }
 
 typedef struct {

@@ -6,6 +6,7 @@
 
 #include <stdio.h>
 
+#include "node/identity.h"
 #include "store/replicas/wait.h"
 #include "store/sharding/records.h"
 #include "store/sharding/route.h"
@@ -90,7 +91,8 @@ int cake_store_quorum_scan_begin(cake_store_t *store, const char *keyspace, bool
     if (err != 0)
         return err;
     check_t check = {.keyspace = cake__sharded_find(store, cake__slice_str(keyspace)), .why = why};
-    if (check.keyspace != NULL)
+    /* On a node that has stopped serving, cake__sync_quorum fails for both kinds of keyspaces. */
+    if (check.keyspace != NULL && !cake__identity_is_stopped(store->node))
         err = cake__run_and_wait(store->env, check_shards, &check, &check.gate);
     else if ((err = cake__sync_quorum(store, is_canceled, arg)) != 0)
         (void)snprintf(why, CAKE_STORE_MESSAGE_MAX, "%s", cake__sync_quorum_failure(err));

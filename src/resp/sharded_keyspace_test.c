@@ -378,6 +378,37 @@ static void a_full_voter_serves_no_commands_of_other_nodes(void **state)
     close_site(&site);
 }
 
+static const char *catch_up(site_t *site, client_t *client)
+{
+    const char *reply;
+    while (strcmp(reply = ask(client, "CLIENT CATCH-UP"), ":0\r\n") == 0)
+        pass_ms(&site->voting, 20);
+    return reply;
+}
+
+/* Node 3 stores nothing, so its own copies lack all writes. */
+static void a_client_that_has_caught_up_reads_no_outdated_copy(void **state)
+{
+    site_t site = {0};
+    refusing_t refusing;
+    client_t *client = &site.clients[3];
+    open_site(&site, 3, 3);
+    refuse_documents(site.voting.cluster.members[3].storage, &refusing, CAKE_ENOSPC);
+    assert_int_equal(put_text(&site.voting.cluster, 1, "key", "v", CAKE_QUORUM), 0);
+    assert_string_equal(ask(client, "GET key"), "$-1\r\n");
+    assert_string_equal(catch_up(&site, client), ":1\r\n");
+    assert_string_equal(ask(client, "GET key"), "$1\r\nv\r\n");
+    assert_string_equal(ask(client, "KEYS *"), "*1\r\n$3\r\nkey\r\n");
+
+    assert_string_equal(ask(&site.clients[1], "SELECT 2\nSET key v\nWAIT 1 0"), "+OK\r\n+OK\r\n:1\r\n");
+    assert_has(catch_up(&site, client), "-MISCONF this node lacks acknowledged writes");
+
+    cluster_stop(&site.voting.cluster, 1);
+    cluster_stop(&site.voting.cluster, 2);
+    assert_has(ask(client, "GET key"), "the replica has not caught up with a quorum in time");
+    close_site(&site);
+}
+
 /* The script in the shard of "a" fails after it has published a message, and takes the INCR before it along. */
 static void shards_share_a_commit_but_not_a_failure(void **state)
 {
@@ -566,6 +597,7 @@ int main(void)
         cmocka_unit_test(clients_learn_of_changes_in_other_nodes_shards),
         cmocka_unit_test(failures_name_the_shard_and_wait_counts_its_replicas),
         cmocka_unit_test(a_full_voter_serves_no_commands_of_other_nodes),
+        cmocka_unit_test(a_client_that_has_caught_up_reads_no_outdated_copy),
         cmocka_unit_test(shards_share_a_commit_but_not_a_failure),
         cmocka_unit_test_prestate(shards_share_a_commit_but_not_a_failure, &off_loop),
         cmocka_unit_test(a_write_that_does_not_fit_fails_alone),

@@ -17,6 +17,13 @@ cake_hlc_t cake__cleared_below(const cake_store_t *store, cake_slice_t keyspace)
 /* Returns the number of live records of the keyspace on this node. */
 size_t cake__store_live_records(cake_store_t *store, cake_slice_t keyspace);
 
+/* Makes the unsharded keyspaces catch up with every write that a quorum had acknowledged at began_ns. Call it on the
+ * event loop while it returns CAKE_EBUSY. The final result is 0, CAKE_ENOTENOUGHNODES if too few replicas are up,
+ * CAKE_ENOSPC if this node cannot store the missing writes, CAKE_EUNAVAILABLE if it has stopped serving, CAKE_ETIMEDOUT
+ * or CAKE_ECLOSED. */
+int cake__store_poll_quorum(cake_store_t *store, uint64_t began_ns);
+const char *cake__sync_quorum_failure(int err); /* Returns the cause and the remedy of such an error. */
+
 /* Returns whether deletes are outrunning the purging of tombstones, so that the memory limit would soon reject writes.
  * The result is false while a replica is down, because slower writes would not help then. */
 bool cake__store_needs_slower_writes(cake_store_t *store);

@@ -2,12 +2,14 @@
 import base64
 import json
 import pathlib
+import signal
 import sys
 
 sys.path.append(str(pathlib.Path(__file__).resolve().parents[1]))
-from processes import main, wait_for
+from processes import main, refused, wait_for
 from support.diagnosis import MEMORY
-from support.rescue import succeed
+from support.redis_client import Client
+from support.rescue import start_listening, succeed
 
 
 def exported(node, *words):
@@ -33,6 +35,32 @@ def test_an_export_reads_a_quorum_unless_told_otherwise(cluster):
         result = first.run("export", keyspace)
         assert result.status != 0 and cause in result.err and result.out == b"", result.err
         assert exported(first, keyspace, "--consistency", "none") == expected
+
+
+def test_an_rdb_export_reads_a_quorum_unless_told_otherwise(cluster):
+    """The two other nodes are paused, so the returning node cannot get the writes that it has missed."""
+    databases = (f"--redis-db={db}=data,level=quorum" for db in (0, 1))
+    first, second, third = cluster.of(3, "--redis", "127.0.0.1:0", *databases)
+    succeed(first, "keyspace", "create", "redis-1", "--shards", "2")
+    clients = Client(first), Client(first)
+    assert clients[1]("SELECT", 1) == b"OK"
+    third.stop()
+    for client in clients:
+        assert [client("SET", f"key-{i}", i) for i in range(20)] == [b"OK"] * 20
+
+    def export(db, *words):
+        return third.run("export", "--format=rdb", f"--db={db}", *words)
+    first.pause()
+    second.pause()
+    start_listening(third)
+    wait_for("the Redis port", lambda: export(0, "--consistency=none").err == "exported 0 keys\n")
+    for db in 0, 1:
+        refused(export(db), 3, "a majority of the replicas is down", "--consistency none")
+    for node in first, second:
+        node.process.send_signal(signal.SIGCONT)
+    for db in 0, 1:
+        result = wait_for("the export", lambda db=db: (result := export(db)).status == 0 and result)
+        assert result.err == "exported 20 keys\n", result.err
 
 
 def test_binary_keys_hide_nothing_after_a_restart(cluster):

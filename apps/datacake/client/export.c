@@ -14,7 +14,7 @@ static const flag_t export_flags[] = {
      "have TTLs, use rdb for Redis 7.4 or later, and valkey for Valkey 9 or later. Default: ndjson."},
     {"db", "N", "Exports only database N to the RDB file. Default: all databases."},
     {"consistency", "LEVEL",
-     "With quorum, an export of a keyspace fails unless it has every write that a quorum has acknowledged. With none, "
+     "With quorum, the export fails unless it has every write that a quorum has acknowledged. With none, "
      "it reads any reachable copy. Default: quorum."},
     CLIENT_FLAGS,
     REDIS_PORT_FLAGS,
@@ -171,13 +171,11 @@ static int check_whole(lines_export_t *export, bool has_lists)
     return status;
 }
 
-static int export_lines(const args_t *args)
+static int export_lines(const args_t *args, const char *level)
 {
     static const char *const roots[] = {"/kv/", "/maps/", "/sets/", "/sorted/", "/counters/"};
     bool has_path = false;
-    lines_export_t export = {.args = args, .level = args_value(args, "consistency", "quorum")};
-    if (strcmp(export.level, "quorum") != 0 && strcmp(export.level, "none") != 0)
-        return fail(args, EXIT_USAGE, "--consistency must be quorum or none, not \"%s\"", export.level);
+    lines_export_t export = {.args = args, .level = level};
     int status = client_from_args(args, &export.client);
     if (status == 0)
         status = print_all(&export, CONSISTENT_ROOT, &has_path);
@@ -198,19 +196,18 @@ static int export_lines(const args_t *args)
 static int run_export(const args_t *args)
 {
     static const char *const rdb_flags[] = {"db", "redis", "redis-ca", "redis-user", "redis-password", NULL};
-    static const char *const line_flags[] = {"consistency", NULL};
-    const char *format = args_value(args, "format", "ndjson");
+    const char *format = args_value(args, "format", "ndjson"), *level = args_value(args, "consistency", "quorum");
+    if (strcmp(level, "quorum") != 0 && strcmp(level, "none") != 0)
+        return fail(args, EXIT_USAGE, "--consistency must be quorum or none, not \"%s\"", level);
     if (strcmp(format, "rdb") == 0 || strcmp(format, "valkey") == 0)
-        return flags_reject(args, line_flags, "for an RDB file") != 0
-                   ? EXIT_USAGE
-                   : export_rdb_run(args, strcmp(format, "valkey") == 0);
+        return export_rdb_run(args, strcmp(format, "valkey") == 0, strcmp(level, "quorum") == 0);
     if (strcmp(format, "ndjson") != 0)
         return fail(args, EXIT_USAGE, "--format must be ndjson, rdb or valkey, not \"%s\"", format);
     if (args->operand_count == 0)
         return fail(
             args, EXIT_USAGE,
             "too few arguments; usage: datacake export KEYSPACE [flags], or datacake export --format rdb [flags]");
-    return flags_reject(args, rdb_flags, "without --format rdb") != 0 ? EXIT_USAGE : export_lines(args);
+    return flags_reject(args, rdb_flags, "without --format rdb") != 0 ? EXIT_USAGE : export_lines(args, level);
 }
 
 const command_t export_command = {

@@ -8,12 +8,18 @@
 #include <errno.h>
 #include <jansson.h>
 #include <stdio.h>
+#include <string.h>
+#include <time.h>
 #include <unistd.h>
 
 #define ALL_DBS UINT64_MAX
 
 /* A key is read again if its type changes between the probe and the read. */
 #define READ_ATTEMPTS 10u
+
+/* The node reports a timeout after 30 seconds, which is earlier than the last attempt. */
+#define CATCH_UP_ATTEMPTS 3000u
+#define CATCH_UP_PAUSE_NS 20000000
 
 /* These bits of a node's SCAN cursor count how often the node has lost the cursor and restarted the scan. */
 #define CURSOR_RESTARTS 31u
@@ -27,6 +33,8 @@ typedef struct rdb_export {
     json_t *seen; /* The names of this object are the keys of the current database that have been written. */
     unsigned db;
     uint64_t keys;
+    bool reads_quorum, is_catching_up;
+    bool has_old_node; /* The node is older than version 0.5.0, and cannot read a quorum. */
 } rdb_export_t;
 
 static int write_output(void *arg, const void *data, size_t len)
@@ -181,9 +189,37 @@ static uint32_t export_choose_dbs(rdb_export_t *export, uint64_t only_db)
     return dbs;
 }
 
+/* Makes the later reads of a database include every write that a quorum has acknowledged. */
+static bool export_catch_up(rdb_export_t *export, unsigned db)
+{
+    redis_link_t *link = &export->target->link;
+    if (!export->reads_quorum || target_mode(export->target, db) == DB_CONSISTENT)
+        return true;
+    if (!target_select(export->target, db))
+        return false;
+    export->is_catching_up = true;
+    for (unsigned attempt = 0; attempt < CATCH_UP_ATTEMPTS; attempt++) {
+        link_queue(link, WORDS(WORD("CLIENT"), WORD("CATCH-UP")));
+        if (!link_next(link))
+            return false;
+        const bool is_error = link->reply->type == REDIS_REPLY_ERROR;
+        export->has_old_node = is_error && strstr(link->reply->str, "unknown subcommand") != NULL;
+        if (is_error && !export->has_old_node)
+            return link_refused(link, link->reply);
+        export->is_catching_up = !is_error && link->reply->integer == 0;
+        if (!export->is_catching_up)
+            return true;
+        nanosleep(&(struct timespec){.tv_nsec = CATCH_UP_PAUSE_NS}, NULL);
+    }
+    return problem_set(&export->problem, PROBLEM_FATAL, "the node has not caught up with a quorum in time");
+}
+
 /* The file has the function libraries of its first database. */
 static bool export_all(rdb_export_t *export, uint32_t dbs)
 {
+    for (unsigned db = 0; db < CAKE_REDIS_DBS_MAX; db++)
+        if ((dbs >> db & 1) != 0 && !export_catch_up(export, db))
+            return false;
     if (!export_libraries(export, (unsigned)__builtin_ctz(dbs)))
         return false;
     for (unsigned db = 0; db < CAKE_REDIS_DBS_MAX; db++)
@@ -207,6 +243,8 @@ static void print_result(const rdb_export_t *export, bool is_for_valkey)
     if (export->target->has_strong_prefixes && target_first_db(export->target, false) < CAKE_REDIS_DBS_MAX)
         fputs("warning: the file lacks the strong keys that match --redis-strong; use datacake backup to save them\n",
               stderr);
+    if (export->has_old_node)
+        fputs("warning: the node runs a version before 0.5.0, so the export may lack recent writes\n", stderr);
     if (ttl_hashes > 0 && !is_for_valkey)
         fprintf(stderr,
                 "warning: %llu hashes have field TTLs, so the file requires Redis 7.4 or later; for Valkey 9, use "
@@ -214,9 +252,9 @@ static void print_result(const rdb_export_t *export, bool is_for_valkey)
                 ttl_hashes);
 }
 
-int export_rdb_run(const args_t *args, bool is_for_valkey)
+int export_rdb_run(const args_t *args, bool is_for_valkey, bool reads_quorum)
 {
-    rdb_export_t export = {0};
+    rdb_export_t export = {.reads_quorum = reads_quorum};
     node_addresses_t addresses;
     uint64_t only_db = ALL_DBS;
     uint32_t dbs = 0;
@@ -241,5 +279,7 @@ int export_rdb_run(const args_t *args, bool is_for_valkey)
     page_free(&export.page);
     text_free(&export.pattern);
     target_close(export.target);
-    return has_succeeded ? 0 : problem_report(args, &export.problem, "the output is incomplete");
+    const char *consequence = export.is_catching_up ? "nothing was exported; to read any copy, add --consistency none"
+                                                    : "the output is incomplete";
+    return has_succeeded ? 0 : problem_report(args, &export.problem, consequence);
 }

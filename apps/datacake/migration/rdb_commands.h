@@ -6,6 +6,6 @@
 
 /* Both functions return the exit status. */
 int import_rdb_run(const args_t *args, const char *path);
-int export_rdb_run(const args_t *args, bool is_for_valkey);
+int export_rdb_run(const args_t *args, bool is_for_valkey, bool reads_quorum);
 
 #endif

@@ -75,6 +75,28 @@ static void run_switch(cake__resp_call_t *call)
     cake__reply_ok(&call->reply);
 }
 
+/* The client repeats the command while the reply is 0. The node catches up only in its unsharded keyspaces, which
+ * include the functions. The voters of a shard check their own copies (modes/merging/trip.c). */
+static void run_catch_up(cake__resp_call_t *call)
+{
+    cake__session_t *session = cake__session_of(call);
+    cake_store_t *store = session->context->store;
+    char lacking[CAKE__STORE_LACKING_TEXT];
+    if (cake__sharded_db(session->context, session->state.db) != NULL &&
+        cake__store_lacks(store, CAKE__FEATURE_LINEAGES, lacking)) {
+        cake__reply_error(&call->reply, "ERR the shards cannot read a quorum, because %s", lacking);
+        return;
+    }
+    if (!session->is_catching_up)
+        session->quorum_ns = cake__max_u64(cake__now_ns(store->env), 1);
+    const int err = cake__store_poll_quorum(store, session->quorum_ns);
+    session->is_catching_up = err == CAKE_EBUSY;
+    if (err == 0 || err == CAKE_EBUSY)
+        cake__reply_integer(&call->reply, err == 0);
+    else
+        cake__reply_failure(&call->reply, err, cake__sync_quorum_failure(err));
+}
+
 /* ---- Descriptions ------------------------------------------------------------------------------------------------ */
 
 #define FLAG_LETTERS "OPxbtRBdUeT"
@@ -658,6 +680,8 @@ static void run_unpause(cake__resp_call_t *call)
 static const cake__command_t client_subcommands[] = {
     {"caching", cake__run_caching, 3, 0, GROUP_CONNECTION, NO_KEYS,
      "(YES|NO)", "Decides whether the keys of the next command are tracked.", .role = ROLE_TRACKING},
+    {"catch-up", run_catch_up, 2, 0, GROUP_CONNECTION, NO_KEYS,
+     "", "Returns 1 once the connection's reads include the writes that a quorum has acknowledged."},
     {"getname", run_getname, 2, 0, GROUP_CONNECTION, NO_KEYS, "", "Returns the name of the connection."},
     {"getredir", cake__run_getredir, 2, 0, GROUP_CONNECTION, NO_KEYS,
      "", "Returns the ID of the connection that receives invalidations."},

@@ -153,6 +153,8 @@ typedef struct cake__session {
     unsigned protocol;       /* The version of RESP is 2 or 3. */
     bool is_silent;          /* CLIENT REPLY is off. */
     bool keeps_idle_times;   /* CLIENT NO-TOUCH is on. */
+    bool is_catching_up;     /* CLIENT CATCH-UP has not had its final reply. */
+    uint64_t quorum_ns;      /* The latest CLIENT CATCH-UP began at this time. The value is 0 without one. */
     char name[CAKE__CLIENT_NAME_MAX];
     uint64_t conversion; /* The batch of a conversion has CAKE__CONVERSION_BIT and its fence here. Others have 0. */
 

@@ -25,6 +25,7 @@
 #include <limits.h>
 
 #include "crdt/clearing.h"
+#include "node/identity.h"
 #include "node/level.h"
 #include "store/documents/clearing.h"
 #include "store/documents/expiry.h"
@@ -617,6 +618,8 @@ static void on_posted(void *arg)
     cake__store_leave(store);
     read->running = 1;
     int err = cake__store_is_stopping(store) ? CAKE_ECLOSED : 0;
+    if (err == 0 && cake__identity_is_stopped(store->node) && read->level != CAKE_NONE)
+        err = CAKE_EUNAVAILABLE; /* The stopped nodes may form a quorum, but the cluster continues without them. */
     if (err == 0 && !store->is_joined && read->level != CAKE_NONE)
         err = CAKE_ENOTJOINED;
     read->shard = cake__shard_named(store, cake__read_at_keyspace(read));

@@ -1,6 +1,7 @@
 /* Calls that wait until the store has caught up. They look every TICK_MS, since many things may bring that about. */
 #include "store/replicas/wait.h"
 
+#include "node/identity.h"
 #include "store/catching_up/pulse.h"
 #include "store/catching_up/want.h"
 #include "store/documents/lane.h"
@@ -151,20 +152,22 @@ int cake__sync_once(cake_store_t *store)
 }
 
 /* A peer is asked without the usual pause, unless it has been asked since the start of the wait. */
-static bool has_writes_of(const waiting_t *waiting, cake__peer_t *peer)
+static bool has_writes_of(cake__peer_t *peer, uint64_t began_ns)
 {
-    if (!peer->is_listing && peer->asked_ns < waiting->began_ns)
+    if (!peer->is_listing && peer->asked_ns < began_ns)
         peer->asked_ns = 0;
-    return cake__peer_catch_up(peer, waiting->began_ns) && !cake__peer_is_outside(peer);
+    return cake__peer_catch_up(peer, began_ns) && !cake__peer_is_outside(peer);
 }
 
 /* A node that is not settled may not know all replicas, and so cannot tell what a majority is. */
-static bool has_quorum_writes(waiting_t *waiting)
+int cake__store_poll_quorum(cake_store_t *store, uint64_t began_ns)
 {
-    cake_store_t *store = waiting->store;
+    const uint64_t waited_ns = cake__now_ns(store->env) - began_ns;
     uint32_t replicas = 1, up = 1, heard = 1;
     if (store->state != CAKE__STORE_RUNNING)
-        return false;
+        return CAKE_ECLOSED;
+    if (cake__identity_is_stopped(store->node))
+        return CAKE_EUNAVAILABLE;
     CAKE_LIST_FOR_EACH(link, &store->peers->all)
     {
         cake__peer_t *peer = CAKE_CONTAINER_OF(link, cake__peer_t, link);
@@ -172,15 +175,22 @@ static bool has_quorum_writes(waiting_t *waiting)
             continue;
         replicas++;
         up += peer->status == CAKE_ALIVE || peer->status == CAKE_SUSPECT;
-        heard += has_writes_of(waiting, peer);
+        heard += has_writes_of(peer, began_ns);
     }
     if (store->is_joined && !store->is_alone && store->settling->is_settled[CAKE__EVERYWHERE] && 2 * heard > replicas)
-        return true;
+        return 0;
     if (2 * up <= replicas)
-        waiting->err = CAKE_ENOTENOUGHNODES;
-    else if (cake__lanes_refuse(store) && cake__now_ns(store->env) - waiting->began_ns > FULL_NS)
-        waiting->err = CAKE_ENOSPC;
-    return waiting->err != 0;
+        return CAKE_ENOTENOUGHNODES;
+    if (cake__lanes_refuse(store) && waited_ns > FULL_NS)
+        return CAKE_ENOSPC;
+    return waited_ns >= QUORUM_MS * CAKE_NS_PER_MS ? CAKE_ETIMEDOUT : CAKE_EBUSY;
+}
+
+static bool has_quorum_writes(waiting_t *waiting)
+{
+    const int err = cake__store_poll_quorum(waiting->store, waiting->began_ns);
+    waiting->err = err == CAKE_EBUSY ? 0 : err;
+    return err != CAKE_EBUSY;
 }
 
 int cake__sync_quorum(cake_store_t *store, bool (*is_canceled)(void *arg), void *arg)
@@ -194,6 +204,8 @@ const char *cake__sync_quorum_failure(int err)
 {
     if (err == CAKE_ENOTENOUGHNODES)
         return "a majority of the replicas is down, so this node may lack acknowledged writes; start those nodes";
+    if (err == CAKE_EUNAVAILABLE)
+        return "this node has stopped serving, so its data may be outdated; run datacake doctor";
     if (err == CAKE_ENOSPC)
         return "this node lacks acknowledged writes, and its storage rejects them; use another node";
     if (err == CAKE_ETIMEDOUT)

@@ -148,8 +148,10 @@ static bool is_final(int refusal)
 static void fail_with_refusal(request_t *request)
 {
     char text[CAKE__SHARD_TEXT_MAX];
-    fail(request, request->refusal,
-         cake__shard_say(request->shard, text, "%s (on node %u)", cake_strerror(request->refusal), request->refuser));
+    /* A refused request has not run, but the usual text of CAKE_ECONSISTENCY describes a write that is kept. */
+    const char *cause = request->refusal == CAKE_ECONSISTENCY ? "the replica has not caught up with a quorum in time"
+                                                              : cake_strerror(request->refusal);
+    fail(request, request->refusal, cake__shard_say(request->shard, text, "%s (on node %u)", cause, request->refuser));
 }
 
 static uint16_t voter_of(const request_t *request)
@@ -320,8 +322,10 @@ static demand_t demand_of(const request_t *request)
     if (request->peer != NULL && !cake__peer_understands(request->peer, CAKE__FEATURE_LINEAGES))
         return demand;
     demand.needs_current = request->needs_current;
-    if (may_list && shard->scan_ns != 0 && atomic_load(&forwarding_of(shard->store)->quorum_scans) > 0)
-        demand.age_ms = (cake__now_ns(shard->store->env) - shard->scan_ns) / CAKE_NS_PER_MS + 1;
+    const bool is_scanning = may_list && atomic_load(&forwarding_of(shard->store)->quorum_scans) > 0;
+    const uint64_t quorum_ns = is_scanning ? shard->scan_ns : request->spec.quorum_ns;
+    if (quorum_ns != 0)
+        demand.age_ms = (cake__now_ns(shard->store->env) - quorum_ns) / CAKE_NS_PER_MS + 1;
     return demand;
 }
 

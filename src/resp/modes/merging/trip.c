@@ -194,6 +194,7 @@ static void send_part(cake__trip_part_t *part, size_t from)
                                              .timeout_ms = trip->is_probe ? PROBE_MS : timeout_ms + script_ms,
                                              .is_repeatable = part->task != CAKE__TASK_WRITE,
                                              .preferred = part->voter,
+                                             .quorum_ns = trip->session->quorum_ns,
                                              .is_local_quorum =
                                                  part->task == CAKE__TASK_WRITE && batch.level == CAKE_LOCAL_QUORUM};
     const int err = body.err != 0 ? body.err : cake__shard_forward(part->shard, &request, on_outcome, part);
