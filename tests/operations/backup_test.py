@@ -304,6 +304,9 @@ def test_a_backup_says_what_it_lacks(cluster: Cluster) -> None:
     first.kill()
     for result in back_up(other, cluster.dir / "backup"), verify(cluster.dir / "backup"):
         assert result.status == 0 and "warning: registers and locks are missing" in result.err, result.err
+        assert result.out.endswith(b", but partial\n") and "recent documents may be missing" in result.err, result.err
+    refused(back_up(other, cluster.dir / "strict", "--consistency=quorum"), 4, "partial, and was not kept")
+    assert_no_backup(cluster.dir / "strict")
 
 
 def test_invalid_requests_are_refused(cluster: Cluster) -> None:
@@ -312,6 +315,8 @@ def test_invalid_requests_are_refused(cluster: Cluster) -> None:
     refused(back_up(node, target, "--data-dir=data"), 2, "not both")
     refused(back_up(node, target, "--progress=dots"), 2, "bar, lines or none")
     refused(back_up(node, target, "--verify"), 2, "leave out")
+    refused(back_up(node, target, "--consistency=all"), 2, "quorum or none")
+    refused(back_up(node, target, "--consistency=quorum", "--data-dir=data"), 2, "only to a new backup")
     assert_no_backup(target)
 
 

@@ -47,7 +47,8 @@ static void print_contents(const args_t *args, const backup_info_t *info)
     if (info->sharded_keyspaces > 0)
         printf(", %llu sharded keyspaces with %llu records", (unsigned long long)info->sharded_keyspaces,
                (unsigned long long)info->sharded_records);
-    printf("%s, checked\n", info->has_consistent_dbs ? ", the consistent Redis databases" : "");
+    printf("%s, checked%s\n", info->has_consistent_dbs ? ", the consistent Redis databases" : "",
+           *info->warnings != 0 ? ", but partial" : "");
     fflush(stdout);
     for (const char *line = info->warnings, *end; (end = strchr(line, '\n')) != NULL; line = end + 1)
         fail(args, 0, "warning: %.*s", (int)(end - line), line);
@@ -209,6 +210,31 @@ static int verify_backup(const args_t *args)
 
 /* ---- Backing up -------------------------------------------------------------------------------------------------- */
 
+static bool requires_quorum(const args_t *args)
+{
+    return strcmp(args_value(args, "consistency", "none"), "quorum") == 0;
+}
+
+static int check_level(const args_t *args)
+{
+    const char *level = args_value(args, "consistency", "none");
+    if (!requires_quorum(args) && strcmp(level, "none") != 0)
+        return fail(args, EXIT_USAGE, "--consistency must be quorum or none, not \"%s\"", level);
+    if (requires_quorum(args) && (args_has(args, "data-dir") || args_has(args, "list") || args_has(args, "verify")))
+        return fail(args, EXIT_USAGE, "--consistency quorum applies only to a new backup through --http");
+    return 0;
+}
+
+/* A failure removes the draft, so a rejected backup leaves nothing behind. */
+static int download_and_judge(const draft_t *draft, backup_info_t *info)
+{
+    const int status = download_backup(draft, info);
+    if (status != 0 || *info->warnings == 0 || !requires_quorum(draft->args))
+        return status;
+    return fail(draft->args, EXIT_CONSISTENCY, "the backup is partial, and was not kept: %.*s",
+                (int)strcspn(info->warnings, "\n"), info->warnings);
+}
+
 static int back_up_data_dir(const draft_t *draft, backup_info_t *info)
 {
     const char *warnings = getenv(STAGING_WARNINGS_VARIABLE);
@@ -232,7 +258,7 @@ static int find_data_dir(draft_t *draft)
 
 static int back_up_and_upload(const draft_t *draft, backup_info_t *info)
 {
-    const int status = (args_has(draft->args, "data-dir") ? back_up_data_dir : download_backup)(draft, info);
+    const int status = (args_has(draft->args, "data-dir") ? back_up_data_dir : download_and_judge)(draft, info);
     return status != 0 ? status : archive_store(draft->args, draft->path, draft->args->operands[0], info);
 }
 
@@ -255,6 +281,8 @@ static int back_up_to_url(draft_t *draft)
 
 static int run_backup(const args_t *args)
 {
+    if (check_level(args) != 0)
+        return EXIT_USAGE;
     if (args_has(args, "list") && (args_has(args, "verify") || args_has(args, "data-dir") || args_has(args, "http")))
         return fail(args, EXIT_USAGE, "--list shows existing backups; leave out --verify, --data-dir and --http");
     if (args_has(args, "list"))
@@ -282,7 +310,7 @@ static int run_backup(const args_t *args)
         draft.kind = DRAFT_IN_PLACE;
     else if (lstat(draft.to, &existing) == 0)
         return fail(args, EXIT_USAGE, "%s already exists; back up into a new directory", draft.to);
-    status = draft_run(&draft, is_local ? back_up_data_dir : download_backup, &info);
+    status = draft_run(&draft, is_local ? back_up_data_dir : download_and_judge, &info);
     if (status != 0 && draft.kind == DRAFT_IN_PLACE)
         (void)rmdir(draft.to);
     if (status != 0 || node_pid != NULL)
@@ -296,6 +324,9 @@ static const flag_t backup_flags[] = {
     {"data-dir", "DIR", "Reads this data directory instead of contacting a node. The node may be running."},
     {"verify", NULL, "Verifies the existing backup TO instead of creating a backup."},
     {"list", NULL, "Lists the archives in the directory or S3 location TO, from the oldest to the newest."},
+    {"consistency", "LEVEL",
+     "With quorum, the command fails instead of keeping a partial backup, which may lack writes that a quorum has "
+     "acknowledged. With none, it keeps such a backup and prints a warning. Default: none."},
     {"progress", "KIND",
      "Sets how the download shows its progress: bar, lines or none. Default: bar on a terminal, otherwise lines."},
     CLIENT_FLAGS,

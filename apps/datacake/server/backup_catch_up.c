@@ -7,9 +7,13 @@
 #include <string.h>
 
 #include <datacake/backup.h>
+#include <datacake/shards.h>
 
 #define LOG_WAIT_MS  5000u
 #define LOG_PAUSE_NS 20000000
+
+/* All unsharded keyspaces catch up together, and no keyspace with this reserved name is sharded. */
+#define ANY_UNSHARDED_KEYSPACE "datacake.backup"
 
 /* This struct holds what the leader of the consistent databases knows about the local replica. */
 typedef struct leader_view {
@@ -29,6 +33,17 @@ static void add_warning(char warnings[BACKUP_WARNING_MAX], const char *warning)
     snprintf(warnings + len, BACKUP_WARNING_MAX - len, "%s\n", warning);
 }
 
+static bool read_quorum(const http_options_t *server, const staging_t *staging)
+{
+    char why[CAKE_STORE_MESSAGE_MAX];
+    const int err =
+        cake_store_quorum_scan_begin(server->store, ANY_UNSHARDED_KEYSPACE, staging->is_canceled, staging->arg, why);
+    if (err == 0)
+        cake_store_quorum_scan_end(server->store);
+    return err == 0;
+}
+
+/* The sync leaves out the nodes that are down or do not serve, so its success does not prove a quorum. */
 static void catch_up_documents(const http_options_t *server, const staging_t *staging,
                                char warnings[BACKUP_WARNING_MAX])
 {
@@ -39,6 +54,9 @@ static void catch_up_documents(const http_options_t *server, const staging_t *st
     else if (cake_store_readiness(server->store, &readiness) != 0 || readiness.err != 0)
         add_warning(warnings, "recent documents may be missing, because the node was not ready; check datacake "
                               "status, or back up another node");
+    else if (!read_quorum(server, staging))
+        add_warning(warnings, "recent documents may be missing, because the node could not catch up with a majority "
+                              "of the replicas; check datacake status, or back up another node");
 }
 
 static void note_leader(const cake_groups_report_t *report, void *arg)
@@ -59,11 +77,12 @@ static void note_leader(const cake_groups_report_t *report, void *arg)
 
 /* A leader's log contains every acknowledged write, so the end of that log is the target. Only the leader can report
  * whether the target is reached. The local last_index also counts entries that are not on disk yet. A
- * fetch that has found no leader has already waited for one. */
+ * fetch that has found no leader has already waited for one. Neither leader of a split group has all writes. */
 static void catch_up_consistent_dbs(const http_options_t *server, const staging_t *staging, int fetch_err,
                                     char warnings[BACKUP_WARNING_MAX])
 {
-    const uint64_t deadline_ms = monotonic_ms() + (fetch_err == CAKE_ENOTENOUGHNODES ? 0 : LOG_WAIT_MS);
+    const bool has_no_leader = fetch_err == CAKE_ENOTENOUGHNODES || fetch_err == CAKE_ECONFLICT;
+    const uint64_t deadline_ms = monotonic_ms() + (has_no_leader ? 0 : LOG_WAIT_MS);
     uint64_t target = UINT64_MAX;
     while (monotonic_ms() < deadline_ms && !staging->is_canceled(staging->arg)) {
         leader_view_t view = {.local_id = cake_node_id(server->node)};
@@ -84,7 +103,7 @@ static void catch_up_consistent_dbs(const http_options_t *server, const staging_
                           "catch up with a leader; check datacake groups, or back up another node");
 }
 
-/* A voter catches up automatically, so this function only reports. */
+/* The function runs after a failed fetch. A majority may have acknowledged a change without this voter. */
 static void check_registers(const http_options_t *server, char warnings[BACKUP_WARNING_MAX])
 {
     cake_registers_state_t state = CAKE_REGISTERS_STATE_INIT;
@@ -100,7 +119,7 @@ static void check_registers(const http_options_t *server, char warnings[BACKUP_W
         add_warning(warnings,
                     "registers and locks are missing or outdated, because the node is not a voter and could not "
                     "fetch them; check datacake doctor, or back up a voter");
-    else if (state.err != 0)
+    else if (state.err != 0 || state.count > 1)
         add_warning(warnings, "recent changes to registers may be missing, because the registers were unavailable; "
                               "check datacake doctor");
 }
