@@ -359,7 +359,7 @@ static int check_socket_only(const launch_t *launch, bool is_http_authenticated)
                                 : "--cluster-key");
 }
 
-/* The port for other nodes ignores the users. No key is generated for it, because the other nodes would lack that key. */
+/* The port for other nodes ignores the users. A generated key is no remedy, because the other nodes would lack it. */
 static int check_users_cannot_be_bypassed(const launch_t *launch)
 {
     const args_t *args = &launch->args;
