@@ -7,6 +7,7 @@
 #define CAKE_CLUSTER_OPERATION_H
 
 #include "cluster/cluster.h"
+#include "store/sharding/plan.h"
 
 #define CAKE__OPERATIONS_MAX 64u
 /* A step returns this value if the operation is unfinished. Errors are negative. */
@@ -33,6 +34,8 @@ struct cake__operation {
     cake__cluster_parts_t parts; /* The parts are valid only during a step. */
     uint64_t started_ns;
     void *state;
+    /* The confirmation of this operation covers the shards of keyspaces with these numbers (shard_removal.c). */
+    uint64_t accepted_shards[CAKE__PLAN_SHARDS_MAX / 64];
 
     /* The remaining members belong to operation.c. */
     struct cake__operations *all;

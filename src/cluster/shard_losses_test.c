@@ -1,5 +1,6 @@
 /* Tests of shards that lose most or all of their replicas, and of copies that return from an older lineage. */
 #include "cluster/sharded_test.h"
+#include "register/shard_planner.h"
 
 #include <stdlib.h>
 
@@ -157,6 +158,35 @@ static void a_lost_shard_serves_nothing_until_its_loss_is_confirmed(void **state
     assert_true(has_finding(&voting, 2, "shard_data_lost") && !has_finding(&voting, 2, "shard_lost"));
     sharded_at(&voting, 2)->shards[0].layout.loss_ms -= UINT64_C(24) * 3600 * 1000;
     assert_false(has_finding(&voting, 2, "shard_data_lost"));
+    close_all(&voting, disks);
+}
+
+static void keep_outcome(int err, const cake_cluster_outcome_t *outcome, void *result)
+{
+    *(int *)result = err;
+}
+
+/* Node 3 has no replica of the lost shard, so its removal confirms nothing. */
+static void a_concurrent_removal_does_not_withdraw_a_confirmation(void **state)
+{
+    voting_t voting = {0};
+    cake_storage_t *disks[2] = {0};
+    const cake_cluster_operation_t recover = {sizeof recover, CAKE_CLUSTER_RECOVER, .confirm = true};
+    int result = 1;
+    open_shard(&voting, 2);
+    swap_disks(&voting, disks);
+    crash(&voting, 3);
+    pass_ms(&voting, 20000);
+    assert_outcome(&voting, removal(3, true), 0, "node 3 was removed");
+    assert_int_equal(count_documents(&voting), CAKE_ENOTENOUGHNODES);
+    assert_int_equal(cake_cluster_operate_async(node_at(&voting, 1), &recover, keep_outcome, &result), 0);
+    while (result == 1 && voting.nodes[1].registers->shard_planner->accepted[0] == 0)
+        pass_ms(&voting, 1);
+    assert_outcome(&voting, removal(3, true), 0, "node 3 was removed");
+    while (result == 1)
+        pass_ms(&voting, 10);
+    assert_int_equal(result, 0);
+    assert_int_equal(count_documents(&voting), 0);
     close_all(&voting, disks);
 }
 
@@ -432,6 +462,7 @@ int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(a_lost_shard_serves_nothing_until_its_loss_is_confirmed),
+        cmocka_unit_test(a_concurrent_removal_does_not_withdraw_a_confirmation),
         cmocka_unit_test(a_lost_shard_continues_when_its_disks_return),
         cmocka_unit_test(a_shard_without_a_write_quorum_waits_for_a_confirmation),
         cmocka_unit_test(a_write_quorum_that_returns_needs_no_confirmation),

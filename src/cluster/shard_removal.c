@@ -161,6 +161,17 @@ static cake__members_t absent_members(const cake__store_shard_t *shard)
     return absent;
 }
 
+static void set_accepted(cake__operation_t *operation, size_t number, bool is_accepted)
+{
+    uint64_t *word = &operation->accepted_shards[number / 64];
+    *word = (*word & ~(UINT64_C(1) << number % 64)) | (uint64_t)is_accepted << number % 64;
+}
+
+static bool has_accepted(const cake__operation_t *operation, size_t number)
+{
+    return (operation->accepted_shards[number / 64] >> number % 64 & 1) != 0;
+}
+
 static loss_t loss_of(const cake__cluster_parts_t *parts, const cake__store_shard_t *shard, int node_id)
 {
     const cake__layout_t *layout = &shard->layout;
@@ -241,7 +252,7 @@ static bool say_losses(cake__operation_t *operation, int node_id, loss_t loss)
         const cake__store_shard_t *shard = parts->store->sharding->shards[number];
         const loss_t actual = loss_of(parts, shard, node_id);
         if (operation->request.confirm)
-            cake__shard_planner_accept(parts->registers, number, actual != LOSES_NOTHING);
+            set_accepted(operation, number, actual != LOSES_NOTHING);
         if (actual == loss) {
             cake__shard_tally_add(&tally, shard);
             add_size(&size, (size_sum_t){shard->size.documents, shard->size.time_ms != 0, shard->size.time_ms == 0});
@@ -318,16 +329,16 @@ bool cake__shards_await_replacement(cake__operation_t *operation, uint16_t node_
         const cake__store_shard_t *shard = operation->parts.store->sharding->shards[number];
         const cake__layout_t *layout = &shard->layout;
         if (needs_confirmation(&operation->parts, shard)) {
-            if (!operation->request.confirm || !cake__shard_planner_has_accepted(operation->parts.registers, number) ||
-                awaits_survivor(&operation->parts, shard))
+            if (!has_accepted(operation, number) || awaits_survivor(&operation->parts, shard))
                 continue;
-            cake__shard_planner_open_accepted(operation->parts.registers);
+            cake__shard_planner_open(operation->parts.registers, number);
             cake__shard_tally_add(&replacing, shard);
             continue;
         }
         /* The confirmation for a majority must not cover a later loss of the survivors. */
-        if (operation->request.confirm && cake__layout_with(layout, CAKE__MEMBER_CONFIRMED) != 0)
-            cake__shard_planner_accept(operation->parts.registers, number, false);
+        if (cake__layout_with(layout, CAKE__MEMBER_CONFIRMED) != 0)
+            set_accepted(operation, number, false);
+        cake__shard_planner_keep_closed(operation->parts.registers, number);
         cake__members_t removed = 0;
         for (unsigned i = 0; i < layout->count; i++)
             removed |= intent_at(&operation->parts, shard, i) == CAKE__HOST_REMOVED ? 1u << i : 0;

@@ -230,12 +230,13 @@ static bool take_creation_step(cake__shard_planner_t *planner, const cake__place
 static bool open_accepted_shards(const cake_registers_t *registers, const cake__placement_t *placement)
 {
     const cake__store_plan_t *plan = placement->plan;
+    const uint64_t *accepted = registers->shard_planner->accepted;
     bool has_changed = false;
     for (size_t i = 0; i < plan->keyspace_count; i++) {
         const cake__planned_keyspace_t *keyspace = &plan->keyspaces[i];
         for (unsigned index = 0; index < keyspace->shard_count && keyspace->replicas > 1; index++) {
             const size_t number = keyspace->first + index;
-            if (cake__shard_planner_has_accepted(registers, number) && cake__layout_is_lost(&plan->layouts[number]))
+            if ((accepted[number / 64] >> number % 64 & 1) != 0 && cake__layout_is_lost(&plan->layouts[number]))
                 has_changed |= cake__place_lost_shard(placement, keyspace, index);
         }
     }
@@ -398,25 +399,23 @@ void cake__shard_planner_withdraw(cake_registers_t *registers, const char *name)
     planner->occupied = 0;
 }
 
-void cake__shard_planner_accept(cake_registers_t *registers, size_t number, bool is_accepted)
+void cake__shard_planner_open(cake_registers_t *registers, size_t number)
 {
+    cake__shard_planner_t *planner = registers->shard_planner;
     CAKE_ASSERT(number < CAKE__PLAN_SHARDS_MAX);
-    uint64_t *word = &registers->shard_planner->accepted[number / 64];
-    *word = (*word & ~(UINT64_C(1) << number % 64)) | (uint64_t)is_accepted << number % 64;
-}
-
-bool cake__shard_planner_has_accepted(const cake_registers_t *registers, size_t number)
-{
-    CAKE_ASSERT(number < CAKE__PLAN_SHARDS_MAX);
-    return (registers->shard_planner->accepted[number / 64] >> number % 64 & 1) != 0;
-}
-
-void cake__shard_planner_open_accepted(cake_registers_t *registers)
-{
-    if (!has_acceptance(registers))
+    if (!has_acceptance(registers)) {
         cake__shard_planner_stop(registers);
-    registers->shard_planner->acceptance_end_ns = cake__deadline_ns(registers->env, WISH_MS);
+        memset(planner->accepted, 0, sizeof planner->accepted);
+    }
+    planner->accepted[number / 64] |= UINT64_C(1) << number % 64;
+    planner->acceptance_end_ns = cake__deadline_ns(registers->env, WISH_MS);
     schedule(registers, 0);
+}
+
+void cake__shard_planner_keep_closed(cake_registers_t *registers, size_t number)
+{
+    CAKE_ASSERT(number < CAKE__PLAN_SHARDS_MAX);
+    registers->shard_planner->accepted[number / 64] &= ~(UINT64_C(1) << number % 64);
 }
 
 void cake__shard_planner_load(cake_registers_t *registers, const cake__planned_keyspace_t *keyspace,

@@ -54,13 +54,11 @@ void cake__shard_planner_create(cake_registers_t *registers, const cake__planned
 /* Ends the wish for this keyspace, and makes this node open the name again. */
 void cake__shard_planner_withdraw(cake_registers_t *registers, const char *name);
 
-/* These two functions set and read whether an operator has accepted the loss of the shard with this number. */
-void cake__shard_planner_accept(cake_registers_t *registers, size_t number, bool is_accepted);
-bool cake__shard_planner_has_accepted(const cake_registers_t *registers, size_t number);
-
-/* Makes this node try for a moment to open the lost shards that are accepted. The caller repeats the call until they
- * are open, so a confirmation ends with its operation and covers no later loss. */
-void cake__shard_planner_open_accepted(cake_registers_t *registers);
+/* Makes this node try for a moment to open the lost shard with this number, whose loss an operator has accepted. The
+ * caller repeats the call until the shard is open, so a confirmation ends with its operation. */
+void cake__shard_planner_open(cake_registers_t *registers, size_t number);
+/* Ends those tries for a shard that is no longer lost, so that they cannot cover a later loss. */
+void cake__shard_planner_keep_closed(cake_registers_t *registers, size_t number);
 
 /* Describes a node as the planner sees it. `peer` is NULL for this node. */
 cake__shard_host_t cake__shard_planner_host(const cake_registers_t *registers, const cake__store_survey_t *survey,
