@@ -162,6 +162,8 @@ static void shards_of_keyspaces_warn_until_they_are_spread(void **state)
 
 /* ---- Room -------------------------------------------------------------------------------------------------------- */
 
+#define MIB (UINT64_C(1) << 20)
+
 static int report_full_disk(cake_storage_t *storage, unsigned lane, cake_slice_t prefix, cake_meta_fn fn, void *arg)
 {
     if (!cake__space_is_asked(prefix))
@@ -169,18 +171,144 @@ static int report_full_disk(cake_storage_t *storage, unsigned lane, cake_slice_t
     return cake__space_answer(&(cake__space_t){.total_bytes = 1 << 30, .path = "/full"}, fn, arg);
 }
 
+static void add_full_node(test_cluster_t *test, int id)
+{
+    (void)disk_open(&test->nodes[id].wal);
+    (void)disk_open(&test->nodes[id].snapshots);
+    test->nodes[id].wal.refusing.ops.metas = test->nodes[id].snapshots.refusing.ops.metas = report_full_disk;
+    add_node(test, id);
+    wait_ms(test, 5000);
+}
+
+static void assert_lack(test_cluster_t *test, int id, const char *words)
+{
+    assert_false(expect(test, 1, drain(id, false), CAKE_ECONFLICT, words));
+    assert_false(expect(test, 1, drain(id, true), CAKE_ECONFLICT, words));
+    assert_false(cake__is_departing(registers_on(test, 1), (uint16_t)id));
+}
+
+static void assert_risk(test_cluster_t *test, int id, const char *words)
+{
+    assert_true(expect(test, 1, drain(id, false), CAKE_ECONFLICT, words));
+    assert_false(cake__is_departing(registers_on(test, 1), (uint16_t)id));
+}
+
 static void a_drain_checks_the_disk_of_its_successor(void **state)
 {
     test_cluster_t test = {0};
     open_cluster(&test, 3);
-    (void)disk_open(&test.nodes[4].wal);
-    (void)disk_open(&test.nodes[4].snapshots);
-    test.nodes[4].wal.refusing.ops.metas = test.nodes[4].snapshots.refusing.ops.metas = report_full_disk;
-    add_node(&test, 4);
+    add_full_node(&test, 4);
+    assert_lack(&test, 3, "node 4 would receive");
+    add_full_node(&test, 5);
+    assert_lack(&test, 3, "the other nodes would receive");
+    add_node(&test, 6);
     wait_ms(&test, 5000);
-    assert_true(expect(&test, 1, drain(3, false), CAKE_ECONFLICT, "node 4 could receive"));
-    assert_false(cake__is_departing(registers_on(&test, 1), 3));
+    assert_risk(&test, 3, "could receive");
     expect(&test, 1, drain(3, true), 0, "was removed");
+    test_close(&test);
+}
+
+/* The store of a node reports that it uses 120 MiB of this disk, whose reserve is 100 MiB. */
+typedef struct {
+    refusing_t refusing;
+    uint64_t room_mib;
+} store_disk_t;
+
+static int report_store_disk(cake_storage_t *storage, unsigned lane, cake_slice_t prefix, cake_meta_fn fn, void *arg)
+{
+    const store_disk_t *disk = (const store_disk_t *)storage->ops;
+    const cake__space_t space = {
+        .total_bytes = 2000 * MIB, .held_bytes = 120 * MIB, .free_bytes = (100 + disk->room_mib) * MIB};
+    if (!cake__space_is_asked(prefix))
+        return disk->refusing.inner->metas(storage, lane, prefix, fn, arg);
+    return cake__space_answer(&space, fn, arg);
+}
+
+static void set_rooms(test_cluster_t *test, store_disk_t *disks, uint64_t room_mib)
+{
+    for (int id = 1; id <= test->voting.cluster.count; id++)
+        disks[id].room_mib = room_mib;
+    wait_ms(test, 3000);
+}
+
+/* Creates the sharded keyspace "ks" with 1,200 documents. */
+static void fill_shards(test_cluster_t *test, store_disk_t *disks, unsigned replica_count)
+{
+    const cake_cluster_operation_t creation = {
+        .action = CAKE_CLUSTER_CREATE_KEYSPACE, .keyspace = "ks", .shards = 24, .count = replica_count};
+    char key[16];
+    for (int id = 1; id <= test->voting.cluster.count; id++) {
+        refuse_documents(test->voting.cluster.members[id].storage, &disks[id].refusing, 0);
+        disks[id].refusing.ops.metas = report_store_disk;
+        disks[id].room_mib = 1000;
+    }
+    expect(test, 1, creation, 0, "");
+    for (int i = 0; i < 1200; i++) {
+        (void)snprintf(key, sizeof key, "key-%d", i);
+        assert_int_equal(put_text(&test->voting.cluster, 1, key, "v", CAKE_ALL), 0);
+    }
+}
+
+/* Each shard has only one possible successor, and each node would receive about 40 MiB. */
+static void a_drain_checks_the_room_of_each_forced_successor(void **state)
+{
+    test_cluster_t test = {0};
+    store_disk_t disks[5];
+    open_cluster(&test, 4);
+    fill_shards(&test, disks, 3);
+    disks[2].room_mib = 30;
+    wait_ms(&test, 3000);
+    assert_lack(&test, 4, "of sharded keyspaces from node 4, but its disk has room for 30.0 MiB");
+    set_rooms(&test, disks, 50);
+    expect(&test, 1, drain(4, false), 0, "was removed");
+    test_close(&test);
+}
+
+static void a_drain_checks_the_total_room_for_keyspaces(void **state)
+{
+    test_cluster_t test = {0};
+    store_disk_t disks[5];
+    open_cluster(&test, 4);
+    fill_shards(&test, disks, 1);
+    set_rooms(&test, disks, 30);
+    assert_lack(&test, 4, "120.0 MiB of sharded keyspaces from node 4, but their disks have room for 90.0 MiB");
+    disks[3].room_mib = 1000;
+    wait_ms(&test, 3000);
+    assert_risk(&test, 4, "but has room for about 30.0 MiB");
+    expect(&test, 1, drain(4, true), 0, "was removed");
+    test_close(&test);
+}
+
+/* A single unsharded document could account for nearly all used bytes of the draining node. */
+static void a_drain_checks_a_rough_size_only_without_confirmation(void **state)
+{
+    test_cluster_t test = {0};
+    store_disk_t disks[5];
+    open_cluster(&test, 4);
+    fill_shards(&test, disks, 3);
+    cake_store_t *store = test.voting.cluster.members[1].store;
+    assert_int_equal(cake_store_put(store, "plain", cake_key_str("large"), "v", 1, CAKE_ALL), 0);
+    set_rooms(&test, disks, 30);
+    assert_risk(&test, 4, "could receive");
+    expect(&test, 1, drain(4, true), 0, "was removed");
+    test_close(&test);
+}
+
+/* Node 5 would receive all shards of node 4, because no other node shares their data center. */
+static void a_drain_checks_the_room_in_the_data_center(void **state)
+{
+    test_cluster_t test = {0};
+    store_disk_t disks[6];
+    open_cluster(&test, 3);
+    for (int id = 4; id <= 5; id++) {
+        cluster_add(&test.voting.cluster);
+        test.voting.cluster.members[id].data_center = "dc-2";
+        add_node(&test, id);
+    }
+    wait_ms(&test, 30000);
+    fill_shards(&test, disks, 2);
+    set_rooms(&test, disks, 100);
+    assert_risk(&test, 4, "node 5 could receive 120.0 MiB");
     test_close(&test);
 }
 
@@ -195,6 +323,10 @@ int main(void)
         cmocka_unit_test(five_nodes_in_three_data_centers_have_five_voters),
         cmocka_unit_test(shards_of_keyspaces_warn_until_they_are_spread),
         cmocka_unit_test(a_drain_checks_the_disk_of_its_successor),
+        cmocka_unit_test(a_drain_checks_the_room_of_each_forced_successor),
+        cmocka_unit_test(a_drain_checks_the_total_room_for_keyspaces),
+        cmocka_unit_test(a_drain_checks_a_rough_size_only_without_confirmation),
+        cmocka_unit_test(a_drain_checks_the_room_in_the_data_center),
     };
     cmocka_set_test_filter(getenv("CAKE_TEST_ONLY"));
     return cmocka_run_group_tests(tests, NULL, NULL);

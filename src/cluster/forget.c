@@ -145,7 +145,7 @@ static int call_roll(cake__operation_t *operation)
         removal->previous_outlooks = removal->outlooks;
         removal->outlooks = 0;
         memset(removal->groups, 0, sizeof removal->groups);
-        removal->room.count = 0;
+        removal->room.groups.count = 0;
         cake__roll_call(&removal->roll, operation, "", on_replica);
     }
     return CAKE__OPERATION_WAITS;
@@ -302,19 +302,22 @@ static int begin_drain(cake__operation_t *operation)
                                    node_id);
     if (!has_roll(removal))
         return call_roll(operation);
-    if (!cake__shard_drain_survey(&removal->shards, operation))
+    if (!cake__drain_room_survey(&removal->room, operation) || !cake__shard_drain_survey(&removal->shards, operation))
         return CAKE__OPERATION_WAITS;
     const verdict_t verdict = judge_votes(operation, HAS_NO_MAJORITY);
     if (verdict.outlook >= NEEDS_NODE)
         return cake__operation_say(operation, CAKE_ENOTENOUGHNODES,
                                    "%s would have no majority without node %u: first start or add another node",
                                    verdict.quorum, node_id);
+    if (cake__drain_room_say_lack(&removal->room, operation))
+        return CAKE_ECONFLICT;
+    /* A confirmation also accepts this risk, so every request for a confirmation must mention the risk. */
+    const bool may_lack_room = !operation->request.confirm && cake__drain_room_say_risk(&removal->room, operation);
     if (cake__shard_drain_is_blocked(&removal->shards, operation->request.confirm))
         return cake__shard_drain_refuse(&removal->shards);
-    const bool lacks_room = !operation->request.confirm && cake__drain_room_say_lack(&removal->room, operation);
     if (verdict.outlook == CAN_SHRINK && !operation->request.confirm)
         return ask_to_shrink(operation, &verdict);
-    if (lacks_room)
+    if (may_lack_room)
         return cake__operation_ask_to_confirm(operation);
     return store_departure(operation, CAKE__IS_DRAINING);
 }

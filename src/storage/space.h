@@ -35,5 +35,7 @@ static inline int cake__space_answer(const cake__space_t *space, cake_meta_fn fn
 
 /* Returns 0, CAKE_ENOTFOUND if the backend does not know its space, or an error of the backend. The call is a read. */
 int cake__storage_space(cake_storage_t *storage, cake__space_t *space);
+/* Works like cake__storage_space, which measures lane 0, but adds the other lanes if any thread may read them. */
+int cake__storage_space_of_all_lanes(cake_storage_t *storage, cake__space_t *space);
 
 #endif

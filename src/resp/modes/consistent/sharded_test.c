@@ -114,7 +114,7 @@ static int operate(site_t *site, cake_cluster_operation_t operation, cake_cluste
 /* With two replicas, each of three nodes has two thirds of the data, and each of two nodes would have all of it. */
 static void a_drain_checks_the_memory_of_the_remaining_nodes(void **state)
 {
-    const cake_cluster_operation_t drain = {.action = CAKE_CLUSTER_FORGET, .node_id = 3, .drain = true};
+    cake_cluster_operation_t drain = {.action = CAKE_CLUSTER_FORGET, .node_id = 3, .drain = true};
     cake_cluster_outcome_t outcome;
     site_t site;
     char command[64];
@@ -128,8 +128,11 @@ static void a_drain_checks_the_memory_of_the_remaining_nodes(void **state)
     store_setting(&site, CAKE__SETTING_MAX_MEMORY, 900000);
     wait_ms(&site.test, 10000);
     assert_int_equal(operate(&site, drain, &outcome), CAKE_ECONFLICT);
-    assert_true(outcome.needs_confirm);
+    assert_false(outcome.needs_confirm);
     assert_non_null(strstr(outcome.message, "but maxmemory is 0.9 MiB"));
+    drain.confirm = true;
+    assert_int_equal(operate(&site, drain, &outcome), CAKE_ECONFLICT);
+    drain.confirm = false;
     assert_false(cake__is_departing(site.test.voting.nodes[1].registers, 3));
     store_setting(&site, CAKE__SETTING_MAX_MEMORY, 2000000);
     wait_ms(&site.test, 3000);
