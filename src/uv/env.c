@@ -185,7 +185,7 @@ static bool on_loop(cake_env_t *env)
     return pthread_equal(pthread_self(), cake__uvenv(env)->thread) != 0;
 }
 
-int cake__uv_thread(pthread_t *out, void *(*fn)(void *arg), void *arg)
+int cake__uv_thread(cake__uvenv_t *env, pthread_t *out, void *(*fn)(void *arg), void *arg)
 {
     static const int faults[] = {SIGSEGV, SIGBUS, SIGFPE, SIGILL, SIGTRAP, SIGABRT, SIGSYS, SIGPROF};
     sigset_t blocked, before;
@@ -195,6 +195,10 @@ int cake__uv_thread(pthread_t *out, void *(*fn)(void *arg), void *arg)
     pthread_sigmask(SIG_SETMASK, &blocked, &before);
     int err = pthread_create(out, NULL, fn, arg);
     pthread_sigmask(SIG_SETMASK, &before, NULL);
+    if (!atomic_exchange(&env->lacks_threads, err != 0) && err != 0)
+        cake__log(&env->base.log, CAKE_LOG_ERROR,
+                  "cannot start a thread (%s); raise the limits on memory (ulimit -d and -v) or threads (ulimit -u)",
+                  uv_strerror(uv_translate_sys_error(err)));
     return err == 0 ? 0 : CAKE_EINTERNAL;
 }
 
@@ -338,7 +342,7 @@ int cake_uv_env_new(const cake_uv_options_t *given, cake_env_t **out)
     }
     pthread_t thread;
     gate_init(&env->base, &env->started);
-    err = cake__uv_thread(&thread, run_loop, env);
+    err = cake__uv_thread(env, &thread, run_loop, env);
     if (err != 0) {
         cake__uv_loop_close_handles(env);
         uv_run(&env->loop, UV_RUN_DEFAULT);

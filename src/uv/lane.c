@@ -119,7 +119,7 @@ int cake__uv_lane_open(cake_env_t *base, const char *name, cake_lane_t **out)
     cake__lock_init(&lane->lock);
     int err = pthread_cond_init(&lane->more, NULL);
     CAKE_ASSERT(err == 0);
-    err = cake__uv_thread(&lane->thread, run_lane, lane);
+    err = cake__uv_thread(env, &lane->thread, run_lane, lane);
     if (err != 0) {
         pthread_cond_destroy(&lane->more);
         cake__lock_destroy(&lane->lock);

@@ -65,9 +65,10 @@ typedef struct cake__uvenv {
     atomic_size_t gates;          /* not destroyed yet: this stays until their waiters have left */
     atomic_bool is_ending;
     bool has_begun_to_end;
-    size_t open_count;      /* listeners, streams, lanes, datagram sockets, resolves: 0 when it is closed */
-    size_t closing_proxies; /* The loop cannot end before I/O threads have closed these streams. */
-    atomic_uint *lookups;   /* threads that look names up, and 1 for this; whoever is last frees it */
+    atomic_bool lacks_threads; /* The latest attempt to start a thread has failed. */
+    size_t open_count;         /* listeners, streams, lanes, datagram sockets, resolves: 0 when it is closed */
+    size_t closing_proxies;    /* The loop cannot end before I/O threads have closed these streams. */
+    atomic_uint *lookups;      /* threads that look names up, and 1 for this; whoever is last frees it */
     cake__tls_pool_t tls_pool;
     uint8_t *datagram_buffer; /* one is enough: a datagram is handed over before the next is received */
 } cake__uvenv_t;
@@ -96,7 +97,9 @@ int cake__uv_bound(cake__uvenv_t *env, const cake_addr_t *addr, int status);
 int cake__uv_err(int status); /* a libuv status as a code of ours */
 void cake__uv_from_addr(const cake_addr_t *addr, struct sockaddr_storage *out);
 void cake__uv_to_addr(const struct sockaddr *from, cake_addr_t *out);
-int cake__uv_thread(pthread_t *out, void *(*fn)(void *arg), void *arg); /* with signals blocked */
+/* Starts a thread with signals blocked. Most callers retry silently, so the function logs the first failure of a
+ * series. */
+int cake__uv_thread(cake__uvenv_t *env, pthread_t *out, void *(*fn)(void *arg), void *arg);
 
 /* ---- loop.c ---- */
 

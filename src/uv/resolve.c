@@ -132,7 +132,7 @@ static int start(cake_resolve_t *resolve, const char *host_port)
     if (atomic_fetch_add(resolve->lookups, 1) > LOOKUPS_MAX)
         err = CAKE_EBUSY;
     if (err == 0)
-        err = cake__uv_thread(&thread, run_lookup, resolve);
+        err = cake__uv_thread(resolve->env, &thread, run_lookup, resolve);
     if (err == 0)
         pthread_detach(thread);
     else

@@ -7,6 +7,7 @@
 
 #include <netinet/in.h>
 #include <limits.h>
+#include <pthread.h>
 #include <stdatomic.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -71,6 +72,45 @@ static void test_no_descriptors_for_the_environment(void **state)
     assert_int_equal(setrlimit(RLIMIT_NOFILE, &before), 0);
     assert_int_equal(err, CAKE_EINTERNAL);
     assert_non_null(strstr(line, "too many open files"));
+}
+
+static void count_thread_line(void *count, cake_log_level_t level, const char *message)
+{
+    *(int *)count += level == CAKE_LOG_ERROR && strstr(message, "cannot start a thread") != NULL;
+}
+
+static int open_two_lanes(void *arg)
+{
+    cake_env_t *env = arg;
+    cake_lane_t *lane;
+    return env->ops->lane_open(env, "first", &lane) != 0 ? env->ops->lane_open(env, "second", &lane) : 0;
+}
+
+/* No address space has room for the stack that this test demands. */
+static void test_threads_that_cannot_start_are_logged_once(void **state)
+{
+    int lines = 0;
+    pthread_attr_t before, huge;
+    const cake_log_t log = {count_thread_line, &lines, CAKE_LOG_WARN};
+    cake_uv_options_t options = CAKE_UV_OPTIONS_INIT;
+    cake_env_t *env;
+    (void)state;
+#ifndef __GLIBC__
+    skip(); /* Other C libraries limit the default size of a stack. */
+#endif
+    options.log = &log;
+    assert_int_equal(cake_uv_env_new(&options, &env), 0);
+    assert_int_equal(pthread_getattr_default_np(&before), 0);
+    assert_int_equal(pthread_attr_init(&huge), 0);
+    assert_int_equal(pthread_attr_setstacksize(&huge, SIZE_MAX / 4 * 3), 0);
+    assert_int_equal(pthread_setattr_default_np(&huge), 0);
+    const int err = cake__run_on_loop(env, open_two_lanes, env);
+    assert_int_equal(pthread_setattr_default_np(&before), 0);
+    pthread_attr_destroy(&huge);
+    pthread_attr_destroy(&before);
+    assert_int_equal(err, CAKE_EINTERNAL);
+    assert_int_equal(lines, 1);
+    env->ops->close(env);
 }
 
 typedef struct {
@@ -341,6 +381,7 @@ int main(void)
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(test_no_memory_for_the_environment),
         cmocka_unit_test(test_no_descriptors_for_the_environment),
+        cmocka_unit_test(test_threads_that_cannot_start_are_logged_once),
         cmocka_unit_test(test_many_connections_at_once_do_not_hold_the_loop),
         cmocka_unit_test(test_connections_without_memory_are_closed_and_later_ones_taken),
         cmocka_unit_test(test_connections_without_descriptors_are_closed_and_later_ones_taken),

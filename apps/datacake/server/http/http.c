@@ -127,6 +127,12 @@ static unsigned count_workers(const http_options_t *options)
     return count == 0 ? 1 : count < options->max_workers ? count : options->max_workers;
 }
 
+static void log_failed_start(const http_options_t *options, int error)
+{
+    log_line(options->log, CAKE_LOG_ERROR, "%s%s", strerror(error),
+             error == EAGAIN ? "; raise the limits on memory (ulimit -d and -v) or threads (ulimit -u)" : "");
+}
+
 static int start_connections(http_t *http, int socket)
 {
     const http_options_t *given = &http->options;
@@ -138,7 +144,7 @@ static int start_connections(http_t *http, int socket)
                                      .idle_s = given->idle_s};
     int err = httpd_start(&options, socket, &http->httpd);
     if (err == CAKE_EIO)
-        log_line(given->log, CAKE_LOG_ERROR, "%s", strerror(errno));
+        log_failed_start(given, errno);
     return err;
 }
 
@@ -174,8 +180,11 @@ int http_start(const http_options_t *options, int socket, http_t **out)
     http->has_users = options->users != NULL;
     http->asks_token = options->tokens->count > 0;
     int err = cake_node_watch(options->node, membership_changed, http, &http->membership_watch);
-    if (err == 0 && pthread_create(&http->tick_thread, NULL, run_ticks, http) != 0)
+    const int thread_error = err == 0 ? pthread_create(&http->tick_thread, NULL, run_ticks, http) : 0;
+    if (thread_error != 0) {
+        log_failed_start(options, thread_error);
         err = CAKE_EINTERNAL;
+    }
     has_ticks = err == 0;
     if (err == 0)
         err = start_connections(http, socket);
