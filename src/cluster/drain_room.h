@@ -1,8 +1,8 @@
 /* drain_room.h forecasts whether the other nodes have room for the data of a node that is about to drain. A drain
  * cannot be canceled, so the forecast must come first.
  *
- * A *lack* of room is certain, because the data fits in no way, and it refuses the drain. A *risk* depends on the choice
- * of the successors or on a rough size, and the operator may accept it. */
+ * A *lack* of room is certain, because the data fits in no way, and it refuses the drain. A *risk* depends on the
+ * choice of the successors or on a rough size, and the operator may accept it. */
 #ifndef CAKE_CLUSTER_DRAIN_ROOM_H
 #define CAKE_CLUSTER_DRAIN_ROOM_H
 
