@@ -161,6 +161,22 @@ int cake__shard_planner_predict(const cake_registers_t *registers, const cake__s
     return err;
 }
 
+int cake__shard_planner_find_successors(const cake_registers_t *registers, const cake__store_survey_t *survey,
+                                        uint16_t node_id, cake__successor_fn fn, void *arg)
+{
+    cake__store_plan_t plan;
+    cake__placement_t placement = {.plan = &plan};
+    int err =
+        cake__store_plan_decode(cake__buf_slice(&registers->options.store->sharding->plan), registers->alloc, &plan);
+    if (err == 0 && !list_hosts(registers, survey, &placement))
+        err = CAKE_ENOMEM;
+    if (err == 0)
+        cake__place_successors(&placement, node_id, fn, arg);
+    cake__free(registers->alloc, placement.hosts);
+    cake__store_plan_free(&plan, registers->alloc);
+    return err;
+}
+
 static bool has_unfinished_move(const cake__store_plan_t *plan)
 {
     bool has = false;

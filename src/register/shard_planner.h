@@ -68,6 +68,10 @@ cake__shard_host_t cake__shard_planner_host(const cake_registers_t *registers, c
 int cake__shard_planner_predict(const cake_registers_t *registers, const cake__store_survey_t *survey,
                                 bool *would_change);
 
+/* Runs cake__place_successors on the current plan. Returns 0 or CAKE_ENOMEM. */
+int cake__shard_planner_find_successors(const cake_registers_t *registers, const cake__store_survey_t *survey,
+                                        uint16_t node_id, cake__successor_fn fn, void *arg);
+
 /* Works like cake__shard_planner_create, for a step of a load. CAKE__LOAD_NONE withdraws the wish. */
 void cake__shard_planner_load(cake_registers_t *registers, const cake__planned_keyspace_t *keyspace,
                               cake__load_step_t step, uint64_t expected_load, uint64_t load);

@@ -292,7 +292,7 @@ static const flag_t forget_flags[] = {
     {"drain", NULL, "Removes a running node, after it has handed over its votes, its shards and its queued writes."},
     {"confirm", NULL,
      "Shrinks the quorums if no other node can take over the votes or shards, and accepts the loss of a shard's last "
-     "copy or majority."},
+     "copy or majority. With --drain, it also accepts the risk that a node fills up, but not a certain lack of room."},
     OPERATION_FLAGS,
     {NULL, NULL, NULL},
 };

@@ -25,7 +25,7 @@ static void measure(void *arg)
 {
     cake_store_t *store = arg;
     cake__space_t space;
-    const bool is_known = cake__storage_space(store->storage, &space) == 0;
+    const bool is_known = cake__storage_space_of_all_lanes(store->storage, &space) == 0;
     store->sharding->capacity->found_total_bytes = is_known ? space.total_bytes : 0;
     store->sharding->capacity->found_room =
         (cake__node_room_t){is_known, space.held_bytes - cake__min_u64(space.held_bytes, space.reusable_bytes),
@@ -38,8 +38,9 @@ static void on_measured(void *arg)
     cake__capacity_t *capacity = store->sharding->capacity;
     capacity->total_bytes = capacity->found_total_bytes;
     capacity->room = capacity->found_room;
-    capacity->is_nearly_full =
-        capacity->room.free_bytes < cake__min_u64(capacity->total_bytes / RESERVE_SHARE, RESERVE_BYTES);
+    const uint64_t reserve = cake__min_u64(capacity->total_bytes / RESERVE_SHARE, RESERVE_BYTES);
+    capacity->is_nearly_full = capacity->room.free_bytes < reserve;
+    capacity->room.free_bytes -= cake__min_u64(capacity->room.free_bytes, reserve);
     capacity->due_ns = cake__deadline_ns(store->env, MEASURE_MS);
     store->reading->running--;
     cake__store_check_stopped(store);

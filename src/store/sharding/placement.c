@@ -389,6 +389,41 @@ bool cake__place_again(const cake__placement_t *placement, const cake__planned_k
     return accepting > 0 && place_replicas(placement, keyspace, (unsigned)cake__min_u64(accepting, keyspace->replicas));
 }
 
+static void report_successor(const cake__placement_t *placement, size_t number, cake__successor_fn fn, void *arg)
+{
+    const cake__layout_t *layout = &placement->plan->layouts[number];
+    choice_t choice = {0};
+    for (unsigned i = 0; i < layout->count; i++) {
+        if (cake__members_have(intended(layout), i) && host_at(placement, layout, i)->intent == CAKE__HOST_STAYS)
+            choice.hosts[choice.count++] = host_at(placement, layout, i);
+    }
+    host_t *successor = find_target(placement, layout, &choice);
+    if (successor == NULL)
+        return;
+    successor->load++;
+    successor->total_load++;
+    choice.hosts[choice.count++] = successor;
+    fn(number, successor->node_id, find_target(placement, layout, &choice) == NULL, arg);
+}
+
+void cake__place_successors(const cake__placement_t *placement, uint16_t node_id, cake__successor_fn fn, void *arg)
+{
+    const cake__store_plan_t *plan = placement->plan;
+    for (size_t i = 0; i < placement->host_count; i++) {
+        if (placement->hosts[i].node_id == node_id)
+            placement->hosts[i].intent = CAKE__HOST_LEAVES;
+    }
+    weigh_hosts(placement);
+    for (size_t i = 0; i < plan->keyspace_count; i++) {
+        const cake__planned_keyspace_t *keyspace = &plan->keyspaces[i];
+        count_loads(placement, keyspace);
+        for (size_t number = keyspace->first; number < keyspace->first + keyspace->shard_count; number++) {
+            if ((cake__layout_find(&plan->layouts[number], node_id) & intended(&plan->layouts[number])) != 0)
+                report_successor(placement, number, fn, arg);
+        }
+    }
+}
+
 /* ---- Starting moves ---------------------------------------------------------------------------------------------- */
 
 /* The only replica in a data center would block its own replacement. A successor in the same data center shows that

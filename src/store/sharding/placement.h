@@ -56,4 +56,10 @@ bool cake__place_lost_shard(const cake__placement_t *placement, const cake__plan
 /* Advances the running moves, and starts new ones. Returns whether a layout has changed. */
 bool cake__place_shards(const cake__placement_t *placement);
 
+/* The successor would take over a replica of the shard with this number. is_only means that no other node could. */
+typedef void (*cake__successor_fn)(size_t number, uint16_t successor, bool is_only, void *arg);
+
+/* Reports where the replicas of a node would go if that node left. The plan does not change. */
+void cake__place_successors(const cake__placement_t *placement, uint16_t node_id, cake__successor_fn fn, void *arg);
+
 #endif

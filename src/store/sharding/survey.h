@@ -19,7 +19,7 @@ typedef struct cake__copy_report {
 typedef struct cake__node_room {
     bool is_known; /* This is false for version 0.4.0, and for a backend that has no limit or does not report it. */
     uint64_t used_bytes;
-    uint64_t free_bytes;
+    uint64_t free_bytes; /* The node accepts shards until it has used this much more. */
 } cake__node_room_t;
 
 typedef struct cake__node_report {
