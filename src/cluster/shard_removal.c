@@ -140,7 +140,8 @@ static cake__members_t surviving_voters(const cake__cluster_parts_t *parts, cons
     return voters;
 }
 
-/* A shard with one replica continues automatically, and so does a shard whose move is replacing the lost replicas. */
+/* A shard with one replica continues automatically, and so does a shard whose move is replacing the lost replicas. A
+ * cache does so only if the planner's node serves it, so a recovery must be able to open its shards too. */
 static bool needs_confirmation(const cake__cluster_parts_t *parts, const cake__store_shard_t *shard)
 {
     const cake__layout_t *layout = &shard->layout;

@@ -145,13 +145,22 @@ static bool list_hosts(const cake_registers_t *registers, const cake__store_surv
     return true;
 }
 
+/* Decodes this node's plan, with the keyspaces that this node serves as caches. */
+static int read_plan(const cake_registers_t *registers, cake__store_plan_t *plan)
+{
+    const cake_store_t *store = registers->options.store;
+    const int err = cake__store_plan_decode(cake__buf_slice(&store->sharding->plan), registers->alloc, plan);
+    for (size_t i = 0; i < plan->keyspace_count; i++)
+        plan->keyspaces[i].is_cache = store->sharding->shards[plan->keyspaces[i].first]->keyspace->definition.is_cache;
+    return err;
+}
+
 int cake__shard_planner_predict(const cake_registers_t *registers, const cake__store_survey_t *survey,
                                 bool *would_change)
 {
     cake__store_plan_t plan;
     cake__placement_t placement = {.plan = &plan};
-    int err =
-        cake__store_plan_decode(cake__buf_slice(&registers->options.store->sharding->plan), registers->alloc, &plan);
+    int err = read_plan(registers, &plan);
     if (err == 0 && !list_hosts(registers, survey, &placement))
         err = CAKE_ENOMEM;
     plan.version++;
@@ -332,7 +341,7 @@ static bool decide(cake_registers_t *registers, const cake__store_survey_t *surv
     cake__shard_planner_t *planner = registers->shard_planner;
     cake_store_t *store = registers->options.store;
     cake__store_plan_t plan;
-    if (cake__store_plan_decode(cake__buf_slice(&store->sharding->plan), registers->alloc, &plan) != 0)
+    if (read_plan(registers, &plan) != 0)
         return false;
     const bool has_lineages = cake__replicas_understand(store, CAKE__FEATURE_LINEAGES);
     cake__placement_t placement = {.plan = &plan, .now_ms = has_lineages ? cake__wall_ms(registers->env) : 0};

@@ -502,10 +502,12 @@ static bool repair_shard(const cake__placement_t *placement, cake__layout_t *lay
 
 /* ---- Lost shards ------------------------------------------------------------------------------------------------- */
 
-/* A lost shard continues automatically if it has only one replica, or if most of its replicas have their copies again.
- * Such a copy may come from a snapshot of the disk, and is known to be complete only if its node has merely changed its
- * data center. While a voter survives, all replicas need copies, because a canceled repair leaves a partial copy. */
-static bool resume_shard(const cake__placement_t *placement, cake__layout_t *layout, unsigned replicas)
+/* A lost shard continues automatically if its keyspace tolerates that, or if most of its replicas have their copies
+ * again. Such a copy may come from a snapshot of the disk, and is known to be complete only if its node has merely
+ * changed its data center. While a voter survives, all replicas need copies, because a canceled repair leaves a partial
+ * copy. */
+static bool resume_shard(const cake__placement_t *placement, cake__layout_t *layout,
+                         const cake__planned_keyspace_t *keyspace)
 {
     const cake__members_t current = cake__layout_with(layout, CAKE__MEMBER_CURRENT);
     const cake__members_t voters = cake__layout_voters(layout);
@@ -517,9 +519,10 @@ static bool resume_shard(const cake__placement_t *placement, cake__layout_t *lay
         complete += cake__members_have(voters, i) || (has_copy && host->zone != layout->members[i].zone);
     }
     const bool is_complete = 2 * complete > cake__members_count(current);
-    if (voters != 0 && !is_complete && copies < cake__members_count(current))
-        return false;
-    if ((replicas > 1 && 2 * copies <= cake__members_count(current)) || !repair_shard(placement, layout, replicas))
+    const bool has_copies = 2 * copies > cake__members_count(current) &&
+                            (voters == 0 || is_complete || copies == cake__members_count(current));
+    if (!(has_copies || cake__keyspace_tolerates_loss(keyspace)) ||
+        !repair_shard(placement, layout, keyspace->replicas))
         return false;
     if (!is_complete && placement->now_ms != 0)
         layout->loss_ms = placement->now_ms;
@@ -633,7 +636,7 @@ bool cake__place_shards(const cake__placement_t *placement)
         for (unsigned shard = 0; shard < keyspace->shard_count; shard++) {
             cake__layout_t *layout = &plan->layouts[keyspace->first + shard];
             if (cake__layout_is_lost(layout))
-                has_changed |= resume_shard(placement, layout, keyspace->replicas);
+                has_changed |= resume_shard(placement, layout, keyspace);
             else if (layout->phase == CAKE__SHARD_STABLE)
                 has_changed |= repair_shard(placement, layout, keyspace->replicas);
         }

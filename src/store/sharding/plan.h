@@ -28,7 +28,14 @@ typedef struct cake__planned_keyspace {
     unsigned replicas;
     unsigned shard_count;
     unsigned first; /* This is the position of its first shard in the layouts of the plan. */
+    bool is_cache;  /* This node serves the keyspace as a Redis cache. The member is not encoded. */
 } cake__planned_keyspace_t;
+
+/* Returns whether a lost shard of the keyspace continues without a confirmation. */
+static inline bool cake__keyspace_tolerates_loss(const cake__planned_keyspace_t *keyspace)
+{
+    return keyspace->replicas == 1 || keyspace->is_cache;
+}
 
 /* No node writes to an ordinary keyspace while its name is closed. The planner can therefore check that the keyspace
  * is empty on all nodes, and then make it sharded. */

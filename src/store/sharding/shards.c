@@ -90,20 +90,21 @@ void cake__shard_log_change(const cake__store_shard_t *shard, const cake__layout
 {
     const cake__layout_t *layout = &shard->layout;
     const cake__members_t lost = cake__layout_with(next, CAKE__MEMBER_LOST), voters = cake__layout_voters(next);
+    const bool waits = !cake__keyspace_tolerates_loss(&shard->keyspace->definition) && cake__layout_is_lost(next);
     const bool has_new_loss = lost != 0 && voters_outside(layout, next, ~lost) != 0;
     char nodes[CAKE__MEMBERS_TEXT_MAX];
     if (has_new_loss && voters == 0)
         log_shard(shard, CAKE_LOG_ERROR,
                   "no replica counts anymore, because of a new disk, a new data center or a removal of",
                   cake__members_text(next, lost, nodes),
-                  next->phase == CAKE__SHARD_STABLE && shard->keyspace->definition.replicas > 1
+                  waits
                       ? "; the shard is lost until these nodes have their data again, or you run datacake recover"
                       : "; the shard continues with any copy that these nodes still have, and is otherwise empty until "
                         "you restore a backup");
     else if (next->lineage != layout->lineage && next->loss_ms != 0)
         log_shard(shard, CAKE_LOG_WARN, "the loss was confirmed, and the shard continues empty on",
                   cake__members_text(next, voters, nodes), "");
-    else if (has_new_loss && cake__layout_is_lost(next))
+    else if (has_new_loss && waits)
         log_shard(shard, CAKE_LOG_ERROR,
                   "most replicas are lost, because of a new disk, a new data center or a removal of",
                   cake__members_text(next, lost, nodes),
@@ -164,7 +165,7 @@ bool cake__shard_is_voter(const cake__store_shard_t *shard)
 
 bool cake__shard_is_lost(const cake__store_shard_t *shard)
 {
-    return shard->keyspace->definition.replicas > 1 && cake__layout_is_lost(&shard->layout);
+    return !cake__keyspace_tolerates_loss(&shard->keyspace->definition) && cake__layout_is_lost(&shard->layout);
 }
 
 static bool has_other_copy(const cake__store_shard_t *shard, cake__members_t voters)

@@ -73,7 +73,8 @@ typedef struct cake__store_shard {
     cake__shard_size_t size;
 } cake__store_shard_t;
 
-/* A sharded keyspace lives as long as its store, and never changes. Any thread may read it. */
+/* A sharded keyspace lives as long as its store. Any thread may read it, except for definition.is_cache, which is the
+ * only member that changes. */
 typedef struct cake__sharded {
     struct cake__sharded *next;
     cake__planned_keyspace_t definition;

@@ -14,6 +14,7 @@
 
 #include "store/documents/keyspace.h"
 #include "store/replicas/peers.h"
+#include "store/shard_frontend.h"
 #include "store/watching/position.h"
 #include "store/watching/watch.h"
 
@@ -36,8 +37,9 @@ typedef struct {
     uint64_t token;
     uint64_t run; /* This is the actor of the voter's process. */
     uint64_t renew_ns;
-    cake_hlc_t since;    /* The part was up to date at this time. */
-    cake_hlc_t asked_at; /* The last fetch was sent at this time. */
+    uint64_t unanswered_ns; /* No voter has replied since a fetch at this time, unless it is 0. */
+    cake_hlc_t since;       /* The part was up to date at this time. */
+    cake_hlc_t asked_at;    /* The last fetch was sent at this time. */
     uint16_t voter;
     bool is_due;   /* The part has to fetch again after its current batch. */
     bool is_stale; /* The reply to the running fetch must be ignored. */
@@ -308,6 +310,7 @@ static void on_fetched(const cake__forward_outcome_t *outcome, void *arg)
     cake__feed_t *feed = part->feed;
     feed->in_flight--;
     part->voter = outcome->err == 0 ? outcome->node_id : part->voter;
+    part->unanswered_ns = outcome->err == 0 ? 0 : part->unanswered_ns;
     if (feed->is_stopped) {
         free_if_unused(feed);
         return;
@@ -344,6 +347,7 @@ static void fetch(part_t *part)
     cake__buf_free(&out);
     part->state = IS_FETCHING;
     part->asked_at = cake__feed_now(feed->store);
+    part->unanswered_ns = part->unanswered_ns != 0 ? part->unanswered_ns : cake__now_ns(feed->store->env);
     feed->busy++;
     feed->in_flight += err == 0;
     if (err != 0) {
@@ -486,6 +490,22 @@ void cake__feeds_tick(cake_store_t *store)
                 make_due(part);
         }
     }
+}
+
+cake__shard_set_t cake__watch_silent_shards(cake_store_t *store, const cake_watch_t *watch, uint64_t silent_ms)
+{
+    const uint64_t now_ns = cake__now_ns(store->env);
+    cake__shard_set_t silent = {0};
+    CAKE_LIST_FOR_EACH(link, &store->watching->feeds)
+    {
+        const cake__feed_t *feed = CAKE_CONTAINER_OF(link, cake__feed_t, link);
+        for (unsigned i = 0; feed->options.owner == watch && i < feed->count; i++) {
+            const uint64_t since_ns = feed->parts[i].unanswered_ns;
+            silent.words[i / 64] |= (uint64_t)(since_ns != 0 && now_ns - since_ns >= silent_ms * CAKE_NS_PER_MS)
+                                    << i % 64;
+        }
+    }
+    return silent;
 }
 
 /* ---- Positions --------------------------------------------------------------------------------------------------- */

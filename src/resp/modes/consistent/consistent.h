@@ -24,6 +24,7 @@
 #include "resp/session/channels.h"
 #include "resp/modes/consistent/busy.h"
 #include "resp/modes/consistent/shards.h"
+#include "resp/session/outage.h"
 
 /* The mode keeps this state for each session. */
 typedef struct cake__consistent_session {
@@ -84,7 +85,6 @@ typedef struct cake__consistent {
 #define CAKE__DATASET_CAPABILITIES                                                                                     \
     ((cake__capabilities_t){.allows_atomic = true, .orders_writes = true, .has_dataset = true})
 #define CAKE__LRU_SAMPLES    10u              /* Eviction chooses the least used of this many random keys. */
-#define CAKE__OUTAGE_MS      10000u           /* Waiting clients are notified of a silence that has lasted this long. */
 #define CAKE__SWITCH_CHANNEL "+switch-master" /* Sentinel clients subscribe to this channel. */
 
 /* The names end with NULL. */

@@ -13,8 +13,6 @@
 #include "resp/session/tracking.h"
 #include "storage/storage.h"
 
-#define KEYSPACE_EVENTS "__key" /* The names of the channels of keyspace events begin with this text. */
-
 static bool uses_dataset(const cake__session_t *session)
 {
     return session->context->dbs[session->state.db].capabilities.has_dataset;
@@ -59,7 +57,7 @@ static bool awaits_messages(const cake__session_t *session, bool counts_events)
             const cake_slice_t name = cake__interest_of_session(link)->topic->name;
             if (!cake__slice_equal(name, cake__slice_str(CAKE__INVALIDATIONS)) &&
                 !cake__slice_equal(name, cake__slice_str(CAKE__SWITCH_CHANNEL)) &&
-                (counts_events || !cake__slice_has_prefix(name, cake__slice_str(KEYSPACE_EVENTS))))
+                (counts_events || !cake__slice_has_prefix(name, cake__slice_str(CAKE__KEYSPACE_EVENTS))))
                 return true;
         }
     }

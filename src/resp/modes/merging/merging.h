@@ -6,6 +6,7 @@
  *      levels.h         consistency levels and WAIT            watcher.h     changes that the store reports
  *      housekeeping.h   steps without sessions                 routing.h     commands on a sharded keyspace
  *      shard_dbs.h      the local shards of such a keyspace    parts.h       the transactions of a step
+ *      silence.c        the clients of a silent or lost shard
  *
  * The mode is always in use, because its steps also give the sessions their turns on the event loop. */
 #ifndef CAKE_RESP_MODES_MERGING_MERGING_H
@@ -77,6 +78,9 @@ typedef struct cake__merging_db {
     cake__sharded_t *sharded; /* The pointer is NULL in other databases, and changes only between steps. */
     cake__resp_db_t **shards; /* The array has NULL for each shard that this node has never received. */
     cake__sharded_count_t total;
+    cake__shard_set_t troubled; /* These shards were silent or lost at the latest review (silence.c). */
+    uint64_t losses;            /* This was the sum of the times of the shards' losses. */
+    bool is_reviewed;           /* Clients have needed the feed since that review. */
 
     /* The last group belongs to a shard database. */
     cake__store_shard_t *shard; /* The pointer is NULL in other databases. */

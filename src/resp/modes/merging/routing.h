@@ -20,6 +20,7 @@ typedef struct cake__routing_session {
     cake__map_t writes;  /* The map has the last write through each voter of each shard, until all voters have it. */
     cake__list_t by_age; /* The list has the same writes, and starts with the oldest one. */
     bool has_lost_write; /* There was no memory to remember a write. */
+    bool is_uninformed;  /* The session depends on a silent or lost shard, and is closed after its trip. */
     int64_t replicas;    /* So many replicas, besides one, are known to have all those writes. */
 } cake__routing_session_t;
 

@@ -126,6 +126,7 @@ static bool follow_db(cake__merging_t *merging, cake__resp_db_t *db)
             start_routing(merging->context);
         merging->shard_dbs.sharded_dbs |= 1u << db->number;
         state->sharded = keyspace;
+        keyspace->definition.is_cache = state->is_cache;
         state->counter = (cake__key_counter_t){0};
     }
     if (state->shards == NULL)
@@ -186,6 +187,7 @@ void cake__shard_dbs_update_feeds(cake__merging_t *merging)
             cake__watcher_open_feed(&context->dbs[i]);
         }
     }
+    cake__silence_review(merging, now_ns);
 }
 
 /* ---- WATCH ------------------------------------------------------------------------------------------------------- */
@@ -247,6 +249,10 @@ void cake__shard_dbs_stop(cake__merging_t *merging)
         cake__list_remove(&merging->shard_dbs.listener.link);
     CAKE_LIST_FOR_EACH(link, &merging->shard_dbs.all)
     cake_watch_stop(cake__shard_db_at(link)->merging->watch);
+    for (size_t i = 0; i < CAKE_REDIS_DBS_MAX; i++) {
+        if (merging->dbs[i].sharded != NULL)
+            merging->dbs[i].sharded->definition.is_cache = false;
+    }
 }
 
 void cake__shard_dbs_free(cake__merging_t *merging)

@@ -23,8 +23,11 @@ typedef struct cake__shard_dbs {
     cake__list_t all;     /* The shard databases live until the port closes. */
     cake__list_t late;    /* These shard databases have changed during the current reads. */
     uint64_t feed_until_ns;
-    uint64_t retry_ns; /* Blocked commands make another attempt at this time. */
-    size_t proxies;    /* So many batches are waiting or running. */
+    uint64_t retry_ns;   /* Blocked commands make another attempt at this time. */
+    size_t proxies;      /* So many batches are waiting or running. */
+    uint64_t review_ns;  /* silence.c looks for silent and lost shards again at this time. */
+    uint64_t flush_ns;   /* A lasting silence flushes the client caches again at this time. */
+    bool has_uninformed; /* A session may have is_uninformed set. */
     uint64_t changes;
     uint64_t *versions; /* The table is NULL before the first WATCH. */
 } cake__shard_dbs_t;
@@ -51,6 +54,8 @@ void cake__shard_dbs_free(struct cake__merging *merging);
 void cake__shard_dbs_update(struct cake__merging *merging);
 /* Starts or stops the feeds. Call this function between steps. */
 void cake__shard_dbs_update_feeds(struct cake__merging *merging);
+/* Notifies the clients that depend on a silent or lost shard. Call this function between steps. */
+void cake__silence_review(struct cake__merging *merging, uint64_t now_ns);
 /* Applies the changes that have arrived during the reads of a step. */
 void cake__shard_dbs_catch_up(struct cake__merging *merging);
 /* Returns the shard database, or NULL if there is none. The shard may be NULL. */
