@@ -1,6 +1,8 @@
 /* Tests of the creation of a sharded keyspace that races writes, a timeout, a crash or another creation. */
 #include "cluster/sharded_test.h"
 
+#include <datacake/health.h>
+
 #include <stdlib.h>
 
 #define PENDING 1
@@ -122,6 +124,38 @@ static void a_name_opens_again_after_its_creator_has_crashed(void **state)
     voting_close(&voting);
 }
 
+static void find_closure(const cake_finding_t *finding, void *is_found)
+{
+    *(bool *)is_found |= strcmp(finding->code, "keyspace_closed") == 0;
+}
+
+static bool reports_closure(voting_t *voting, int id)
+{
+    cake_health_t health = CAKE_HEALTH_INIT;
+    bool is_found = false;
+    assert_int_equal(cake_cluster_health(voting->cluster.members[id].node, &health, find_closure, &is_found), 0);
+    return is_found;
+}
+
+static void a_name_that_stays_closed_is_reported(void **state)
+{
+    voting_t voting = {0};
+    result_t result;
+    voting_open(&voting, 4);
+    start_creation(&voting, 4, "ks", 0, &result);
+    await_closure(&voting, 2);
+    crash(&voting, 4);
+    crash(&voting, 1);
+    crash(&voting, 3);
+    assert_false(reports_closure(&voting, 2));
+    pass_ms(&voting, 20000);
+    assert_true(reports_closure(&voting, 2));
+    restart(&voting, 1);
+    pass_ms(&voting, 10000);
+    assert_false(reports_closure(&voting, 2));
+    voting_close(&voting);
+}
+
 static void concurrent_creations_take_turns(void **state)
 {
     static const char *const names[] = {"a", "b", "c", "c"};
@@ -143,6 +177,7 @@ int main(void)
         cmocka_unit_test(a_creation_sees_a_document_that_its_node_lacks),
         cmocka_unit_test(a_creation_that_times_out_has_no_effect_or_says_so),
         cmocka_unit_test(a_name_opens_again_after_its_creator_has_crashed),
+        cmocka_unit_test(a_name_that_stays_closed_is_reported),
         cmocka_unit_test(concurrent_creations_take_turns),
     };
     cmocka_set_test_filter(getenv("CAKE_TEST_ONLY"));

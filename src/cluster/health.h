@@ -127,6 +127,8 @@ void cake__health_check_port(cake__checkup_t *checkup);
 /* health_store.c. The first function denies only the signal "serving", and reports no finding. */
 void cake__health_check_store_reads(cake__checkup_t *checkup);
 void cake__health_check_store(cake__checkup_t *checkup);
+/* Returns whether a loss at this Unix time is still a finding. The time 0 stands for no loss. */
+bool cake__health_shows_loss(const cake__checkup_t *checkup, uint64_t loss_ms);
 /* These two functions say whether the peer acknowledges quorum writes, and whether it has responded to the probe. */
 struct cake__peer;
 bool cake__health_peer_is_fit(const struct cake__peer *peer);

@@ -13,7 +13,7 @@
 
 #include <stdio.h>
 
-#define LOSS_SHOWN_MS (UINT64_C(24) * 3600 * 1000)
+#define CLOSURE_SHOWN_MS 15000u /* The planner opens a name long before this time, unless it has no majority. */
 
 static const cake__node_set_t no_nodes = {.count = 0};
 
@@ -94,14 +94,12 @@ static void report_states(cake__checkup_t *checkup, const affected_t *unavailabl
 
 static void check_losses(cake__checkup_t *checkup, const cake__sharded_t *keyspace, const affected_t *lost)
 {
-    const uint64_t now_ms = cake__wall_ms(checkup->node->env);
     const char *name = keyspace->definition.name;
     cake__shard_tally_t continued = {0}, set_aside = {0};
     bool has_survivors = false;
     for (unsigned i = 0; i < keyspace->definition.shard_count; i++) {
         const cake__store_shard_t *shard = &keyspace->shards[i];
-        const uint64_t loss_ms = shard->layout.loss_ms;
-        if (loss_ms != 0 && now_ms - cake__min_u64(now_ms, loss_ms) < LOSS_SHOWN_MS && !cake__shard_is_lost(shard))
+        if (cake__health_shows_loss(checkup, shard->layout.loss_ms) && !cake__shard_is_lost(shard))
             cake__shard_tally_add(&continued, shard);
         if (cake__shard_is_set_aside(shard))
             cake__shard_tally_add(&set_aside, shard);
@@ -198,6 +196,18 @@ static void check_obstacles(cake__checkup_t *checkup)
             "majority.\nStart the missing voters. If they are permanently lost, run: datacake recover");
 }
 
+static void check_closure(cake__checkup_t *checkup)
+{
+    const cake__store_sharding_t *sharding = checkup->parts.store->sharding;
+    if (sharding->closure.epoch != 0 &&
+        cake__now_ns(checkup->node->env) - sharding->closed_ns > CLOSURE_SHOWN_MS * CAKE_NS_PER_MS)
+        cake__checkup_report(checkup, (cake__problem_t){"keyspace_closed", CAKE_SEVERITY_CRITICAL, .nodes = &no_nodes},
+                             "Writes to keyspace %s fail, because a datacake keyspace create has not finished.\n"
+                             "The keyspace opens when the voters have a majority. Start the missing voters, or repair "
+                             "the network. If they are permanently lost, run: datacake recover",
+                             sharding->closure.name);
+}
+
 /* ---- Readiness --------------------------------------------------------------------------------------------------- */
 
 /* A lost shard waits for an operator, and must not keep its nodes from serving the other shards. */
@@ -261,6 +271,7 @@ void cake__health_check_shards(cake__checkup_t *checkup)
         check_keyspace(checkup, keyspace);
     if (store->sharded != NULL)
         check_obstacles(checkup);
+    check_closure(checkup);
     check_start(checkup);
 }
 

@@ -9,6 +9,8 @@
 /* After its start, a node waits at most this long until the stores of all live members count it. */
 #define GREETING_MS 5000u
 
+#define LOSS_SHOWN_MS (UINT64_C(24) * 3600 * 1000)
+
 #define STORE_FOR_EACH_PEER(peer, store)                                                                               \
     for (const cake__peer_t *peer = next_peer(store, &(store)->peers->all); (peer) != NULL;                            \
          (peer) = next_peer(store, &(peer)->link))
@@ -81,6 +83,24 @@ static void check_writes(cake__checkup_t *checkup, const cake_readiness_t *readi
             "Node %u rejects quorum writes. It reports: %s.\n%s the log of node %u.", checkup->node->id, readiness->why,
             is_waiting ? "If the state persists, read" : "Fix the reported cause. For details, read",
             checkup->node->id);
+}
+
+bool cake__health_shows_loss(const cake__checkup_t *checkup, uint64_t loss_ms)
+{
+    const uint64_t now_ms = cake__wall_ms(checkup->node->env);
+    return loss_ms != 0 && now_ms - cake__min_u64(now_ms, loss_ms) < LOSS_SHOWN_MS;
+}
+
+static void check_loss(cake__checkup_t *checkup)
+{
+    if (cake__health_shows_loss(checkup, checkup->parts.store->settling->loss_ms))
+        cake__checkup_report(
+            checkup,
+            (cake__problem_t){"store_data_lost", CAKE_SEVERITY_WARNING, .nodes = &(cake__node_set_t){.count = 0}},
+            "Quorum writes may be missing in the unsharded keyspaces, because most replicas have lost "
+            "their data at the same time within the last 24 hours.\n"
+            "Write the missing documents again, or restore a backup. Nothing is missing if those nodes "
+            "have only changed their data centers.");
 }
 
 static bool has_met_live_members(const cake__checkup_t *checkup)
@@ -185,6 +205,7 @@ void cake__health_check_store(cake__checkup_t *checkup)
     cake__store_readiness(checkup->parts.store, &readiness);
     checkup->result->store = cake__quorum_of(readiness.replicas, readiness.replicas - readiness.replicas_away);
     check_writes(checkup, &readiness, check_replicas(checkup));
+    check_loss(checkup);
     check_start(checkup);
     check_survival(checkup, CAKE_QUORUM);
     check_survival(checkup, CAKE_LOCAL_QUORUM);

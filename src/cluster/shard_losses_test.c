@@ -122,6 +122,19 @@ static void swap_disks(voting_t *voting, cake_storage_t *disks[2])
     pass_ms(voting, 30000);
 }
 
+static void replace_disks(voting_t *voting, int first, int last)
+{
+    for (int id = first; id <= last; id++) {
+        crash(voting, id);
+        cake_storage_close(voting->cluster.members[id].storage);
+        assert_int_equal(cake_memory_open(&voting->cluster.members[id].storage), 0);
+        lose_disk(voting, id);
+    }
+    for (int id = first; id <= last; id++)
+        restart(voting, id);
+    pass_ms(voting, 20000);
+}
+
 static void close_all(voting_t *voting, cake_storage_t *disks[2])
 {
     voting_close(voting);
@@ -277,12 +290,7 @@ static void a_shard_with_one_replica_continues_but_reports_its_loss(void **state
 {
     voting_t voting = {0};
     open_shard(&voting, 1);
-    crash(&voting, 4);
-    cake_storage_close(voting.cluster.members[4].storage);
-    assert_int_equal(cake_memory_open(&voting.cluster.members[4].storage), 0);
-    lose_disk(&voting, 4);
-    restart(&voting, 4);
-    pass_ms(&voting, 10000);
+    replace_disks(&voting, 4, 4);
     assert_int_equal(count_documents(&voting), 0);
     assert_true(has_finding(&voting, 1, "shard_data_lost"));
     voting_close(&voting);
@@ -359,6 +367,38 @@ static void a_lost_shard_keeps_its_size_and_an_idle_cluster_sends_none(void **st
     pass_ms(&voting, 3 * CAKE__SIZES_MS);
     assert_int_equal(sharded_at(&voting, 3)->shards[0].size.documents, 0);
     close_all(&voting, disks);
+}
+
+static bool any_has_finding(voting_t *voting, const char *code)
+{
+    bool has = false;
+    for (int id = 1; id <= voting->cluster.count; id++)
+        has |= has_finding(voting, id, code);
+    return has;
+}
+
+/* Node 1 is down while the first three disks are replaced one at a time, which loses nothing. */
+static void unsharded_keyspaces_continue_but_report_the_loss_of_a_majority(void **state)
+{
+    voting_t voting = {0};
+    voting_open(&voting, 5);
+    crash(&voting, 1);
+    for (int id = 3; id <= 5; id++)
+        replace_disks(&voting, id, id);
+    restart(&voting, 1);
+    replace_disks(&voting, 4, 5);
+    fill(&voting, "ks", "old");
+    assert_false(any_has_finding(&voting, "store_data_lost"));
+
+    replace_disks(&voting, 3, 5);
+    fill(&voting, "ks", "new");
+    assert_int_equal(count_documents(&voting), 2 * KEYS);
+    for (int id = 1; id <= 5; id++) {
+        crash(&voting, id);
+        restart(&voting, id);
+    }
+    assert_true(any_has_finding(&voting, "store_data_lost"));
+    voting_close(&voting);
 }
 
 /* The returning disks replace the two new replicas, so the shard is lost a second time. */
@@ -473,6 +513,7 @@ int main(void)
         cmocka_unit_test(a_survivor_that_has_just_started_lists_the_lost_shards),
         cmocka_unit_test(a_recovery_lists_the_last_known_size),
         cmocka_unit_test(a_lost_shard_keeps_its_size_and_an_idle_cluster_sends_none),
+        cmocka_unit_test(unsharded_keyspaces_continue_but_report_the_loss_of_a_majority),
         cmocka_unit_test(a_copy_from_before_a_confirmed_loss_is_set_aside),
         cmocka_unit_test(a_copy_from_before_a_load_revives_no_document),
         cmocka_unit_test(a_stop_leaves_only_a_write_in_flight_uncertain),

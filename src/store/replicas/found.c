@@ -116,7 +116,7 @@ static int unplace_shards(cake_storage_t *storage)
  * registry. */
 int cake__store_found(cake_storage_t *storage)
 {
-    static const char *const prefixes[] = {"replica/", "contact/", "version/", "base"};
+    static const char *const prefixes[] = {"replica/", "contact/", "version/", "base", "loss"};
     peer_metas_t metas = {.names.alloc = &cake__libc_alloc};
     uint16_t node_id;
     int err = find_node_id(storage, &node_id);

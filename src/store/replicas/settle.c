@@ -14,6 +14,7 @@
 #include "store/sharding/shards.h"
 
 #define BASE_META    "base"
+#define LOSS_META    "loss"
 #define BASE_VERSION 2u
 #define ENTRY_BYTES  10u
 #define ALL_SCOPES   ((1u << CAKE__SCOPES) - 1)
@@ -77,6 +78,8 @@ typedef struct {
     cake__task_t task; /* first */
     cake_store_t *store;
     cake__base_meta_t base;
+    cake_meta_write_t metas[2];
+    uint8_t loss[8];
 } base_write_t;
 
 static void put_entry(cake__buf_t *out, uint16_t node_id, const uint32_t base[CAKE__SCOPES])
@@ -130,7 +133,11 @@ static void store_base(cake_store_t *store)
         return;
     }
     write->store = store;
-    write->task = (cake__task_t){.finish = finish_base, .metas = &write->base.write, .meta_count = 1};
+    cake__store_le(write->loss, store->settling->loss_ms, sizeof write->loss);
+    write->metas[0] = write->base.write;
+    write->metas[1] = (cake_meta_write_t){cake__slice_str(LOSS_META), cake__slice(write->loss, sizeof write->loss)};
+    write->task = (cake__task_t){
+        .finish = finish_base, .metas = write->metas, .meta_count = store->settling->loss_ms != 0 ? 2 : 1};
     cake__lane_submit(&store->lanes->all[0], &write->task);
 }
 
@@ -216,6 +223,13 @@ static int on_base(void *arg, cake_slice_t name, cake_slice_t value)
     return 0;
 }
 
+static int on_loss(void *settling, cake_slice_t name, cake_slice_t value)
+{
+    if (cake__slice_equal(name, cake__slice_str(LOSS_META)) && value.len == sizeof(uint64_t))
+        ((cake__settling_t *)settling)->loss_ms = cake__load_le(value.data, sizeof(uint64_t));
+    return 0;
+}
+
 /* A disk of version 0.1.0 has no base: that version counted by its registry. Nor has one that refused it when this node
  * joined, and the registry is still the same. */
 int cake__settle_load(cake_store_t *store)
@@ -228,6 +242,8 @@ int cake__settle_load(cake_store_t *store)
     store->settling->has_base = true;
     store->settling->base_number = 1;
     int err = store->storage->ops->metas(store->storage, 0, cake__slice_str(BASE_META), on_base, store);
+    if (err == 0)
+        err = store->storage->ops->metas(store->storage, 0, cake__slice_str(LOSS_META), on_loss, store->settling);
     for (cake__scope_t scope = 0; scope < CAKE__SCOPES; scope++)
         store->settling->is_settled[scope] = is_base_known(store, scope);
     return err;
@@ -380,12 +396,43 @@ static bool may_settle(const cake_store_t *store, cake__scope_t scope)
     return is_base_known(store, scope) || is_open(store, scope) || has_followed(store, scope);
 }
 
+/* A quorum of the base may have acknowledged writes that no present disk has. Only the first node that settles can know
+ * that: a node that follows another one may have missed replacements that happened one at a time. A passage with only
+ * removals does not count, because drained nodes hand over their writes, and an operator confirms other removals. */
+static void note_loss(cake_store_t *store)
+{
+    cake__settling_t *settling = store->settling;
+    cake__passage_t passage = {0};
+    if (!settling->has_base || has_followed(store, CAKE__EVERYWHERE))
+        return;
+    const uint32_t own_base = settling->own_base[CAKE__EVERYWHERE] & ~CAKE__SETTLE_AWAY;
+    uint32_t replicas = own_base % 2;
+    cake__passage_count(&passage, own_base, settling->own_length, true);
+    CAKE_LIST_FOR_EACH(link, &store->peers->all)
+    {
+        const cake__peer_t *peer = CAKE_CONTAINER_OF(link, cake__peer_t, link);
+        if (peer->settling.base[CAKE__EVERYWHERE] % 2 == 0)
+            continue;
+        replicas++;
+        cake__passage_count(&passage, peer->settling.base[CAKE__EVERYWHERE], peer->length, true);
+    }
+    if (passage.changed == 0 || 2 * (passage.changed + passage.dropped) <= replicas)
+        return;
+    settling->loss_ms = cake__wall_ms(store->env);
+    cake__log(store->log, CAKE_LOG_WARN,
+              "%u of %u replicas have lost their data or changed their data center at the same time; the unsharded "
+              "keyspaces continue, but may lack writes that only those replicas had",
+              passage.changed + passage.dropped, replicas);
+}
+
 /* False: nothing has changed. */
 static bool settle(cake_store_t *store, cake__scope_t scope)
 {
     cake__settling_t *settling = store->settling;
     if (settling->is_settled[scope] || !may_settle(store, scope))
         return false;
+    if (scope == CAKE__EVERYWHERE)
+        note_loss(store);
     follow(store, scope);
     settling->has_base = settling->is_settled[scope] = true;
     return true;

@@ -9,7 +9,9 @@
  * All this is there twice: for all replicas, and for those in this data centre alone (scopes).
  *
  * Meta "base": version u8, data centre string, then by id: node id u16, length u32 in each base, 0: not in it. This
- * node's own is among them. */
+ * node's own is among them.
+ *
+ * Meta "loss": loss_ms u64. */
 #ifndef CAKE_STORE_SETTLE_H
 #define CAKE_STORE_SETTLE_H
 
@@ -55,8 +57,9 @@ typedef struct cake__settling {
     bool is_settled[CAKE__SCOPES];     /* the base is the registry, and that is on disk */
     bool is_claimed;                   /* this node's own length was taken by this disk */
     bool is_forgotten;                 /* it was, and the disk has been forgotten since */
-    uint64_t began_ns;                 /* this run */
-    bool was_off[CAKE__SCOPES];        /* for long, before this run, and has noted that it was away */
+    uint64_t loss_ms;  /* This node has settled without most earlier disks at this Unix time, unless it is 0. */
+    uint64_t began_ns; /* this run */
+    bool was_off[CAKE__SCOPES]; /* for long, before this run, and has noted that it was away */
 
     struct cake__contacts *contacts; /* where the replicas were last seen (contacts.h) */
 } cake__settling_t;

@@ -175,6 +175,20 @@ static void change_layout(cake__store_shard_t *shard, const cake__layout_t *layo
     cake__shard_take_role(shard);
 }
 
+static void follow_closure(cake_store_t *store, const cake__closure_t *closure)
+{
+    cake__store_sharding_t *sharding = store->sharding;
+    if (sharding->closure.epoch == closure->epoch)
+        return;
+    if (sharding->closure.epoch != 0)
+        cake__log(store->log, CAKE_LOG_INFO, "keyspace %s accepts writes again", sharding->closure.name);
+    if (closure->epoch != 0)
+        cake__log(store->log, CAKE_LOG_INFO,
+                  "writes to keyspace %s wait while it is being created as a sharded keyspace", closure->name);
+    sharding->closed_ns = cake__now_ns(store->env);
+    sharding->closure = *closure;
+}
+
 /* A request that finds a new keyspace runs on this thread, and so only after the layouts are in place. */
 static void follow(cake_store_t *store, const cake__store_plan_t *plan, cake__sharded_t *keyspaces,
                    cake__store_shard_t **shards)
@@ -185,9 +199,7 @@ static void follow(cake_store_t *store, const cake__store_plan_t *plan, cake__sh
     sharding->shards = shards;
     sharding->shard_count = plan->layout_count;
     sharding->version = plan->version;
-    if (sharding->closure.epoch != plan->closure.epoch)
-        sharding->closed_ns = cake__now_ns(store->env);
-    sharding->closure = plan->closure;
+    follow_closure(store, &plan->closure);
     __atomic_store_n(&store->sharded, keyspaces, __ATOMIC_RELEASE);
     for (size_t i = 0; i < plan->keyspace_count; i++) {
         cake__held_t *hidden = cake__keyspace_get(store, cake__slice_str(plan->keyspaces[i].name));
