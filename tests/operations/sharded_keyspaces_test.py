@@ -82,6 +82,7 @@ def test_bad_input_names_the_cause(cluster):
         refused(other.run(*words), 4, "shard 5 of keyspace solo", f"node {owner}")
     assert other.put("solo", "b", b"1").status == 200
     assert "the counts omit 2 of 6 shards" in other.run("keyspaces").out.decode()
+    assert other.run("shards").out.count(b"unknown  unavailable") == 2
     assert b'datacake_store_shards{state="unavailable"} 2' in other.ask("GET", "/metrics").body
     refusal = other.ask("DELETE", f"/members/{owner}")
     assert refusal.status == 409 and b"last copy of a shard" in refusal.body, refusal.body

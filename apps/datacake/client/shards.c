@@ -30,20 +30,33 @@ static void append_nodes(text_t *text, const char *label, const json_t *ids)
     append_ids(text, ids);
 }
 
+/* Returns whether no replica has reported the size of the shard. */
+static bool is_uncounted(const json_t *shard)
+{
+    return json_array_size(json_object_get(shard, "missing")) == json_array_size(json_object_get(shard, "replicas"));
+}
+
+static const char *format_documents(const json_t *owner, bool is_known, char out[24])
+{
+    snprintf(out, 24, "%lld", number_of(owner, "documents"));
+    return is_known ? out : "unknown";
+}
+
 static void print_store_shard(const json_t *shard)
 {
     const json_t *slots = json_object_get(shard, "slots");
     const char *state = text_of(shard, "state");
     text_t replicas = TEXT_INIT(0), notes = TEXT_INIT(0);
+    char documents[24];
     append_ids(&replicas, json_object_get(shard, "replicas"));
     text_add(&notes, strcmp(state, "under_replicated") == 0 ? "under-replicated" : state);
     append_nodes(&notes, "; missing ", json_object_get(shard, "missing"));
     append_nodes(&notes, "; copying to ", json_object_get(shard, "incoming"));
     append_nodes(&notes, "; erasing on ", json_object_get(shard, "former"));
-    printf("%5lld %5lld-%-5lld  %-12s %11lld  %s\n", number_of(shard, "number"),
+    printf("%5lld %5lld-%-5lld  %-12s %11s  %s\n", number_of(shard, "number"),
            (long long)json_integer_value(json_array_get(slots, 0)),
            (long long)json_integer_value(json_array_get(slots, 1)), replicas.failed ? "?" : replicas.data,
-           number_of(shard, "documents"), notes.failed ? "?" : notes.data);
+           format_documents(shard, !is_uncounted(shard), documents), notes.failed ? "?" : notes.data);
     text_free(&replicas);
     text_free(&notes);
 }
@@ -52,19 +65,17 @@ static void print_store_node(const json_t *node)
 {
     const long long capacity = number_of(node, "capacity_bytes");
     const char *state = !is_so(node, "responded") ? "no response" : is_so(node, "full") ? "full" : "up";
-    printf("%5lld %7lld %11lld %11s  %s%s\n", number_of(node, "id"), number_of(node, "shards"),
-           number_of(node, "documents"), capacity == 0 ? "-" : phrase_bytes(capacity).text, state,
-           is_so(node, "leaving") ? "; leaving" : "");
+    char documents[24];
+    printf("%5lld %7lld %11s %11s  %s%s\n", number_of(node, "id"), number_of(node, "shards"),
+           format_documents(node, is_so(node, "responded"), documents),
+           capacity == 0 ? "-" : phrase_bytes(capacity).text, state, is_so(node, "leaving") ? "; leaving" : "");
 }
 
 static void print_uncounted(const json_t *shards)
 {
     size_t count = 0;
-    for (size_t i = 0; i < json_array_size(shards); i++) {
-        const json_t *shard = json_array_get(shards, i);
-        count +=
-            json_array_size(json_object_get(shard, "missing")) == json_array_size(json_object_get(shard, "replicas"));
-    }
+    for (size_t i = 0; i < json_array_size(shards); i++)
+        count += is_uncounted(json_array_get(shards, i));
     if (count > 0)
         printf("The counts omit %zu of %zu shards, which are down.\n", count, json_array_size(shards));
 }
