@@ -309,6 +309,16 @@ def test_a_backup_says_what_it_lacks(cluster: Cluster) -> None:
     assert_no_backup(cluster.dir / "strict")
 
 
+def test_a_voter_alone_does_not_vouch_for_the_registers(cluster: Cluster) -> None:
+    """The backup begins before the first node has noticed that the other voters are gone."""
+    first, *others = cluster.of(3)
+    wait_for("three voters", lambda: first.run("wait", "--safe-to-stop").status == 0)
+    for node in others:
+        node.kill()
+    result = back_up(first, cluster.dir / "backup")
+    assert result.status == 0 and "changes to registers may be missing" in result.err, result.err
+
+
 def test_invalid_requests_are_refused(cluster: Cluster) -> None:
     node, target = cluster.add("--storage", "memory"), cluster.dir / "backup"
     refused(back_up(node, target), 5, "--storage memory", "datacake export")

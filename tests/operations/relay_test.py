@@ -41,6 +41,9 @@ def test_commands_need_only_the_http_port_of_one_node(cluster):
     assert [first.ask("GET", f"/status?node={i}").json()["node"]["id"] for i in (1, 2)] == [1, 2]
     assert [first.ask("GET", f"/status?node={i}").status for i in ("9", "0", "x", "")] == [404, 400, 400, 400]
     assert first.ask("POST", "/cluster/copy?node=2&from=orders").code == "invalid_argument"
+    with first.connect() as connection:
+        connection.sendall(b"POST /cluster/copy?node=2&from=\xff HTTP/1.1\r\nHost: localhost\r\n\r\n")
+        assert connection.recv(100).startswith(b"HTTP/1.1 400 ")
     assert first.ask("GET", "/members?node=2").status == 400
     second.kill()
     assert first.ask("POST", "/verify?node=2").status == 503

@@ -629,7 +629,7 @@ static void on_posted(void *arg)
         err = choose_peers(read, &result);
     if (err != 0) {
         result.err = err;
-        result.message = cake_strerror(err);
+        result.message = err == CAKE_EUNAVAILABLE ? cake__sync_quorum_failure(err) : cake_strerror(err);
         read->is_over = true;
         report(read, &result);
         cake__read_at_release(read);

@@ -425,9 +425,11 @@ static listing_t *listing_new(request_t *request, int (*make)(listing_t *listing
     return listing;
 }
 
-static bool is_stopping(void *http)
+/* The wait for a quorum occupies a thread that the reads of sharded keyspaces need too. */
+static bool is_canceled(void *arg)
 {
-    return atomic_load(&((http_t *)http)->is_stopping);
+    const request_t *request = arg;
+    return atomic_load(&request->http->is_stopping) || request_is_abandoned(arg);
 }
 
 static int begin_quorum_scan(request_t *request)
@@ -435,7 +437,7 @@ static int begin_quorum_scan(request_t *request)
     listing_t *listing = request->own;
     http_t *http = request->http;
     const int err =
-        cake_store_quorum_scan_begin(http->options.store, request->keyspace, is_stopping, http, listing->why);
+        cake_store_quorum_scan_begin(http->options.store, request->keyspace, is_canceled, request, listing->why);
     listing->scanning = err == 0 ? http : NULL;
     return err == CAKE_ECANCELED ? CAKE_ECLOSED : err;
 }

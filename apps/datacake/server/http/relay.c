@@ -41,12 +41,21 @@ bool relay_is_requested(const request_t *request)
            request_query(request, "node") != NULL && target_of(request) != request->http->node_id;
 }
 
+/* A client may send any bytes, but JSON must be UTF-8, so the bytes outside ASCII are percent-encoded. */
+static void add_query_value(text_t *target, const char *value)
+{
+    for (const unsigned char *at = (const unsigned char *)value; *at != 0; at++)
+        text_printf(target, *at < 0x80 ? "%c" : "%%%02X", *at);
+}
+
 static void encode_call(const request_t *request, text_t *out)
 {
     text_t target = TEXT_INIT(0);
     text_add(&target, request->path);
-    for (size_t i = 0; i < request->query_count; i++)
-        text_printf(&target, "%c%s=%s", i == 0 ? '?' : '&', request->query[i].name, request->query[i].value);
+    for (size_t i = 0; i < request->query_count; i++) {
+        text_printf(&target, "%c%s=", i == 0 ? '?' : '&', request->query[i].name);
+        add_query_value(&target, request->query[i].value);
+    }
     json_t *call = json_pack("{s:b,s:s,s:s*}", "is_post", request->method == METHOD_POST, "target",
                              target.failed ? NULL : target.data, "user",
                              request->user == NULL ? NULL : cake_user_name(request->user));
