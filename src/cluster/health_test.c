@@ -433,6 +433,29 @@ static void failures_turn_from_warnings_into_critical_findings(void **state)
     test_close(&test);
 }
 
+/* Only two of the four previous disks are up, so the replicas cannot settle while node 2 is down. */
+static void an_erased_replica_does_not_hide_a_lost_majority(void **state)
+{
+    test_cluster_t test = {0};
+    cluster_t *cluster = &test.voting.cluster;
+    cluster_open(cluster, 4, 1, NULL);
+    cluster_crash(cluster, 2);
+    wait_ms(&test, 20000);
+    assert_finding(&test, 1, "no_quorum", NULL);
+    cluster_crash(cluster, 4);
+    cake_storage_close(cluster->members[4].storage);
+    cluster->members[4].storage = NULL;
+    cluster_start(cluster, 4);
+    wait_ms(&test, 60000);
+    assert_int_not_equal(put_text(cluster, 1, "key", "value", CAKE_QUORUM), 0);
+    assert_finding(&test, 1, "no_quorum", "critical: There is no majority: 3 of 4 replicas are up, but node");
+    assert_int_equal(cake_store_forget(cluster->members[1].store, 2), 0);
+    await_ready(&test, 4);
+    assert_finding(&test, 1, "no_quorum", NULL);
+    assert_int_equal(put_text(cluster, 1, "key", "value", CAKE_QUORUM), 0);
+    test_close(&test);
+}
+
 static void a_lagging_replica_is_named(void **state)
 {
     test_cluster_t test = {0};
@@ -486,6 +509,7 @@ int main(void)
         cmocka_unit_test(a_stop_is_safe_only_after_an_erased_voter_has_caught_up),
         cmocka_unit_test(voters_that_cannot_reach_each_other_do_not_count),
         cmocka_unit_test(failures_turn_from_warnings_into_critical_findings),
+        cmocka_unit_test(an_erased_replica_does_not_hide_a_lost_majority),
         cmocka_unit_test(a_lagging_replica_is_named),
         cmocka_unit_test(no_failed_allocation_makes_a_stop_safe),
     };
