@@ -44,6 +44,31 @@ static void report_down(cake__checkup_t *checkup, uint16_t id)
                          id);
 }
 
+/* A replica that has lost its disk, or has missed a change of the replica set, counts only after it has caught up with
+ * enough other replicas. While some are down, that may never happen, although a majority is running. */
+static void check_counting_replicas(cake__checkup_t *checkup, const cake__node_set_t *down)
+{
+    const cake_store_t *store = checkup->parts.store;
+    const cake_quorum_t quorum = checkup->result->store;
+    cake__node_set_t behind = {0};
+    if (!store->is_joined || store->is_alone || !store->settling->is_settled[CAKE__EVERYWHERE])
+        cake__node_set_add(&behind, checkup->node->id);
+    STORE_FOR_EACH_PEER(peer, store)
+    {
+        if (cake__peer_has_vote(peer) && cake__peer_is_there(peer) && peer->actor != 0 &&
+            (cake__peer_is_outside(peer) || cake__settle_standing(store, peer->registry) == CAKE__IS_BEHIND))
+            cake__node_set_add(&behind, peer->node_id);
+    }
+    if (2 * (quorum.up - behind.count) <= quorum.voters)
+        cake__checkup_report(checkup, (cake__problem_t){"no_quorum", CAKE_SEVERITY_CRITICAL, .nodes = down},
+                             "There is no majority: %u of %u replicas are up, but %s %s not caught up, so quorum reads "
+                             "and writes fail.\n"
+                             "Start %s, or repair the network. If a node is permanently lost, remove it with datacake "
+                             "forget.",
+                             quorum.up, quorum.voters, cake__phrase_nodes(&behind).text,
+                             behind.count == 1 ? "has" : "have", cake__phrase_nodes(down).text);
+}
+
 /* Returns whether a majority of the replicas is up. */
 static bool check_replicas(cake__checkup_t *checkup)
 {
@@ -62,6 +87,8 @@ static bool check_replicas(cake__checkup_t *checkup)
                              "Start %s, or repair the network. If the majority is permanently lost, run: datacake "
                              "recover",
                              checkup->node->id, quorum.up, quorum.voters, cake__phrase_nodes(&down).text);
+    else if (down.count > 0)
+        check_counting_replicas(checkup, &down);
     STORE_FOR_EACH_PEER(peer, checkup->parts.store)
     {
         if (peer->is_replica && !cake__peer_is_there(peer))
