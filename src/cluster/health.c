@@ -2,6 +2,7 @@
 #include "cluster/health.h"
 #include "cluster/shard_port.h"
 #include "group/group.h"
+#include "node/identity.h"
 #include "register/voters.h"
 
 #include <stdarg.h>
@@ -164,7 +165,9 @@ void cake__checkup_report(cake__checkup_t *checkup, cake__problem_t problem, con
                                     .node_count =
                                         is_local ? 1 : cake__min_u64(problem.nodes->count, CAKE__NODE_SET_MAX),
                                     .is_local = is_local};
-    if (checkup->on_finding != NULL)
+    /* The other findings of a stopped node concern its old cluster, and would advise reviving that cluster. */
+    const bool is_obsolete = cake__identity_is_stopped(checkup->node) && strcmp(problem.code, "cluster_conflict") != 0;
+    if (checkup->on_finding != NULL && !is_obsolete)
         checkup->on_finding(&finding, checkup->arg);
 }
 

@@ -49,10 +49,35 @@ static void check_strangers(cake__checkup_t *checkup)
                              node->id, node->id);
 }
 
+/* Returns the latest failure to contact a seed, as "ADDRESS: REASON", or NULL unless the node has yet to join. */
+static const char *find_seed_failure(const cake_node_t *node)
+{
+    const bool is_outside = cake__identity(node) == NULL && cake__count_live_members(node) == 1;
+    return is_outside && node->refusal.said[0] != 0 ? node->refusal.said : NULL;
+}
+
+/* A seed that refuses the node is running, so the advice to start a node would mislead on its own. */
+static void report_seed_failure(cake__checkup_t *checkup)
+{
+    const char *failure = find_seed_failure(checkup->node);
+    if (failure != NULL)
+        cake__checkup_report(checkup, (cake__problem_t){"seed_failed", CAKE_SEVERITY_CRITICAL},
+                             "Node %u has not joined a cluster, and cannot use the seed %s.\n"
+                             "Start the seed, and give both nodes the same cluster ID, the same password or cluster "
+                             "key, and the same TLS settings.",
+                             checkup->node->id, failure);
+}
+
 /* A node that is the only voter of its own cluster would otherwise be ready before a seed has refused it. */
 void cake__health_check_seeds(cake__checkup_t *checkup)
 {
     const cake_node_t *node = checkup->node;
+    const char *failure = find_seed_failure(node);
+    char *why = checkup->result->signals[CAKE_SIGNAL_READY].why;
+    const size_t len = strlen(why);
+    if (failure != NULL && len > 0)
+        (void)snprintf(why + len, sizeof checkup->result->signals->why - len, "%s This node cannot use the seed %s",
+                       why[len - 1] == '.' ? "" : ".", failure);
     if (cake__identity(node) != NULL && cake__count_live_members(node) == 1 && cake__node_has_other_seeds(node) &&
         cake__now_ns(node->env) - checkup->health->started_ns < MEETING_NS)
         cake__checkup_deny(checkup, CAKE__UNREADY, CAKE_ENOTJOINED, CAKE__CONTACTING);
@@ -63,6 +88,7 @@ void cake__health_check_node(cake__checkup_t *checkup)
     const unsigned id = checkup->node->id;
     check_identity(checkup);
     check_strangers(checkup);
+    report_seed_failure(checkup);
     if (cake_node_is_duplicate(checkup->node))
         cake__checkup_deny(checkup, CAKE__NOT_SERVING, CAKE_EDUPLICATE,
                            "another process has this node's id: stop one of the two processes");

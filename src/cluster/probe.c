@@ -60,14 +60,14 @@ static const cake__group_replica_t *find_counterpart(const cake_groups_t *groups
                                              : cake__map_get(&groups->by_name, cake__slice_str(state->name)));
 }
 
-/* An application's group without a majority must not keep the node unready. The database counts even then, because it
- * may lack its majority only briefly, and the node does not serve without it. */
+/* A shard or an application's group without a majority must not keep the node unready. The home group counts even then,
+ * because it may lack its majority only briefly, and a node without shards does not serve without it. */
 static bool is_stuck(const cake_groups_t *groups, const cake_group_state_t *state)
 {
     const cake_group_t *group = cake__map_get(&groups->by_name, cake__slice_str(state->name));
     const cake_quorum_t quorum = cake_group_quorum(state);
     return state->leader == 0 && 2 * quorum.up <= quorum.voters &&
-           (group == NULL || cake__group_executor(group) == NULL);
+           (group == NULL || group->is_shard || cake__group_executor(group) == NULL);
 }
 
 static bool expects_this_node(const cake_groups_t *groups, const cake_group_state_t *state)

@@ -134,6 +134,16 @@ static void check_older_node(const survey_node_t *node, findings_t *findings)
 
 /* ---- Checks of the survey ---------------------------------------------------------------------------------------- */
 
+/* A node that is silent, or is replacing a lost disk, has a finding that names the actual cause of its lag. */
+static bool is_lag_explained(const survey_node_t *node)
+{
+    const json_t *reported = survey_section(node, "findings");
+    bool is_explained = node->outcome == SURVEY_DOWN || node->outcome == SURVEY_FAILED;
+    for (size_t i = 0; i < json_array_size(reported); i++)
+        is_explained |= strcmp(text_of(json_array_get(reported, i), "check"), "node_catching_up") == 0;
+    return is_explained;
+}
+
 static void check_lag(const survey_node_t *node, const survey_t *survey, findings_t *findings)
 {
     char id[8];
@@ -148,7 +158,7 @@ static void check_lag(const survey_node_t *node, const survey_t *survey, finding
             sender_id = sender->member.node_id;
         }
     }
-    if (worst_ms > MAX_LAG_MS && node->outcome != SURVEY_DOWN)
+    if (worst_ms > MAX_LAG_MS && !is_lag_explained(node))
         findings_add(findings, "replica_lag", SEVERITY_WARNING, node_set_of(node->member.node_id),
                      "Node %s lags %lld s behind the writes of node %u, so its local reads are stale.\n"
                      "Check the disk and the CPU load of node %s, and the network between the two nodes.",

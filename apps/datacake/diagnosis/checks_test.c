@@ -99,6 +99,14 @@ static void lagging_replicas_are_named(void **state)
            "Node 3 lags 16 s behind the writes of node 2, so its local reads are stale.");
 }
 
+static void a_lag_with_a_known_cause_does_not_blame_the_disk(void **state)
+{
+    test_cluster_t cluster = cluster_with(
+        "{'findings':[{'check':'node_catching_up','severity':'warning','message':'m','action':'a','is_local':true}]}");
+    json_object_set_new(cluster.nodes[0].report, "lag_ms", json_pack("{s:i}", "2", 60000));
+    expect(cluster, "warning", "m");
+}
+
 #define FINDING "{'findings':[{'check':'c','severity':'critical','nodes':[2],'message':'m','action':'a',"
 
 /* Replaces the report of a node with a copy of the report of node 2. */
@@ -220,6 +228,7 @@ int main(void)
         cmocka_unit_test(failed_and_overdue_backups_are_warnings),
         cmocka_unit_test(resources_are_compared_with_their_limits),
         cmocka_unit_test(lagging_replicas_are_named),
+        cmocka_unit_test(a_lag_with_a_known_cause_does_not_blame_the_disk),
         cmocka_unit_test(a_shared_problem_is_shown_as_the_local_node_sees_it),
         cmocka_unit_test(equal_problems_of_several_nodes_become_one_finding),
         cmocka_unit_test(the_replica_with_the_highest_term_speaks_for_its_group),
