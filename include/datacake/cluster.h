@@ -62,12 +62,16 @@ typedef struct cake_cluster_operation {
     /* If this callback is set, the event loop thread calls it regularly. The result true ends the operation with
      * CAKE_ECANCELED, but does not undo its steps. The callback must not block. */
     bool (*is_canceled)(void *arg);
-    /* This pointer is passed to on_progress and is_canceled. */
+    /* This pointer is passed to on_progress, is_canceled and on_line. */
     void *arg;
     /* This is the name of a keyspace, with at most 119 bytes. */
     const char *keyspace;
     /* This is a number of shards, from 1 to 1,024. Default: 64. */
     uint32_t shards;
+    /* If this callback is set, the event loop thread calls it with each line of the outcome's message, including the
+     * lines for which that message has no room. Use it to show all losses before a confirmation. The line has no line
+     * break, and is valid until the callback returns. The callback must not block. */
+    void (*on_line)(const char *line, void *arg);
 } cake_cluster_operation_t;
 
 /* This macro initializes a cake_cluster_operation_t. */
@@ -82,7 +86,8 @@ typedef struct cake_cluster_outcome {
     size_t size;
     /* This member is true if the operation has changed nothing, and would proceed with confirm. */
     bool needs_confirm;
-    /* This text says what the operation has done, or why it has failed and what to do. It may have several lines. */
+    /* This text says what the operation has done, or why it has failed and what to do. It may have several lines.
+     * A text that is too long keeps its first lines and its last line, and says that it omits the other lines. */
     char message[CAKE_CLUSTER_MESSAGE_MAX];
 } cake_cluster_outcome_t;
 

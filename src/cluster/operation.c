@@ -7,6 +7,7 @@
 #include <stdio.h>
 
 #define EXTENSION          "datacake.operations"
+#define OMISSION           "This message omits further lines. The callback on_line receives all lines.\n"
 #define TICK_MS            50u
 #define VERSION_MS         5000u
 #define DEFAULT_TIMEOUT_MS 300000u
@@ -19,20 +20,32 @@ typedef struct cake__operations {
     void *stopped_arg;
 } operations_t;
 
-static void format_line(char *text, size_t size, const char *format, va_list arguments)
+/* The line follows a notice of the omission, and the message keeps as many of its first lines as fit. */
+static void replace_last_line(cake__operation_t *operation, const char *line)
 {
-    size_t len = strlen(text);
-    if (len > 0 && len + 1 < size)
-        text[len++] = '\n';
-    vsnprintf(text + len, size - len, format, arguments);
+    char *message = operation->outcome.message;
+    size_t kept = operation->last_line_at == 0 ? strlen(message) : operation->last_line_at - strlen(OMISSION);
+    kept = cake__min_u64(kept, CAKE_CLUSTER_MESSAGE_MAX - sizeof OMISSION - strlen(line));
+    while (kept > 0 && message[kept - 1] != '\n')
+        kept--;
+    (void)snprintf(message + kept, CAKE_CLUSTER_MESSAGE_MAX - kept, OMISSION "%s", line);
+    operation->last_line_at = kept + strlen(OMISSION);
 }
 
 int cake__operation_say(cake__operation_t *operation, int result, const char *format, ...)
 {
+    char line[CAKE__OPERATION_LINE_MAX], *message = operation->outcome.message;
     va_list arguments;
     va_start(arguments, format);
-    format_line(operation->outcome.message, sizeof operation->outcome.message, format, arguments);
+    (void)vsnprintf(line, sizeof line, format, arguments);
     va_end(arguments);
+    if (operation->request.on_line != NULL)
+        operation->request.on_line(line, operation->request.arg);
+    const size_t len = strlen(message);
+    if (operation->last_line_at == 0 && len + 1 + strlen(line) < CAKE_CLUSTER_MESSAGE_MAX)
+        (void)snprintf(message + len, CAKE_CLUSTER_MESSAGE_MAX - len, "%s%s", len > 0 ? "\n" : "", line);
+    else
+        replace_last_line(operation, line);
     return result;
 }
 
@@ -41,7 +54,7 @@ int cake__operation_wait(cake__operation_t *operation, const char *format, ...)
     char progress[sizeof operation->progress] = "";
     va_list arguments;
     va_start(arguments, format);
-    format_line(progress, sizeof progress, format, arguments);
+    (void)vsnprintf(progress, sizeof progress, format, arguments);
     va_end(arguments);
     if (strcmp(progress, operation->progress) == 0)
         return CAKE__OPERATION_WAITS;

@@ -9,7 +9,8 @@
 #include "cluster/cluster.h"
 #include "store/sharding/plan.h"
 
-#define CAKE__OPERATIONS_MAX 64u
+#define CAKE__OPERATIONS_MAX     64u
+#define CAKE__OPERATION_LINE_MAX 1024u /* A line of a message has fewer bytes. */
 /* A step returns this value if the operation is unfinished. Errors are negative. */
 #define CAKE__OPERATION_WAITS 1
 
@@ -46,6 +47,7 @@ struct cake__operation {
     size_t pending;
     int result; /* The result is CAKE__OPERATION_WAITS until the operation ends. */
     cake_cluster_outcome_t outcome;
+    size_t last_line_at; /* In a full message, each further line replaces the one at this offset. It is 0 before. */
     char progress[CAKE_CLUSTER_MESSAGE_MAX / 2];
     char group[CAKE_GROUP_NAME_MAX + 1];
     char keyspace[CAKE_KEYSPACE_NAME_MAX + 1];
@@ -60,7 +62,8 @@ void cake__operation_end_call(cake__operation_t *operation);
 
 /* Reports what the operation waits for, unless the sentence is unchanged. Returns CAKE__OPERATION_WAITS. */
 __attribute__((format(printf, 2, 3))) int cake__operation_wait(cake__operation_t *operation, const char *format, ...);
-/* Appends a line to the message of the outcome. Returns result, which the step returns if it is the last one. */
+/* Appends a line to the message of the outcome. Returns result, which the step returns if it is the last one.
+ * sentence.h adds lists that may need several lines. */
 __attribute__((format(printf, 3, 4))) int cake__operation_say(cake__operation_t *operation, int result,
                                                               const char *format, ...);
 /* Marks the outcome as needing confirm, after the step has said what would be lost. Returns CAKE_ECONFLICT. */

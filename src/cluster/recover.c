@@ -1,6 +1,7 @@
 /* recover.c runs the steps of a recovery in the order that recover.h describes. */
 #include "cluster/recover.h"
 
+#include "cluster/sentence.h"
 #include "cluster/shard_port.h"
 #include "cluster/shard_removal.h"
 #include "node/identity.h"
@@ -21,9 +22,9 @@
 /* ---- What the cluster lacks -------------------------------------------------------------------------------------- */
 
 typedef struct {
-    char live[CAKE__NODE_LIST_BYTES];
     char lost[CAKE__NODE_LIST_BYTES]; /* The store or the registers count on these nodes, which are down. */
     uint16_t unseen;                  /* Gossip has never reported this lost node. It may be 0. */
+    cake__sentence_t *sentence;       /* This optional list receives all those nodes, whereas `lost` may be full. */
     unsigned replicas, live_replicas;
     bool is_store_stuck;
     bool are_registers_stuck;
@@ -42,6 +43,8 @@ static bool is_live(const cake_node_t *node, uint16_t node_id)
 static void note_lost(const cake_node_t *node, uint16_t node_id, damage_t *damage)
 {
     cake__node_list_add(damage->lost, node_id);
+    if (damage->sentence != NULL)
+        cake__sentence_add(damage->sentence, "%u", node_id);
     if (cake__node_told(node, node_id) == NULL)
         damage->unseen = node_id;
 }
@@ -77,20 +80,20 @@ static void assess_registers(cake_registers_t *registers, damage_t *damage)
     }
 }
 
+static void assess_parts(const cake__cluster_parts_t *parts, damage_t *damage)
+{
+    if (parts->store != NULL)
+        assess_store(parts->store, damage);
+    if (parts->registers != NULL)
+        assess_registers(parts->registers, damage);
+}
+
 static damage_t assess(const cake__operation_t *operation)
 {
     const cake__recovery_t *recovery = operation->state;
-    const cake_node_t *node = operation->node;
     const cake__shard_port_t port = cake__shard_port(operation->node);
     damage_t damage = {.shards = port.ops != NULL ? port.ops->assess(port.arg) : (cake__shard_damage_t){0}};
-    for (size_t i = 0; i < node->told_count; i++) {
-        if (is_live(node, node->told[i].member.node_id))
-            cake__node_list_add(damage.live, node->told[i].member.node_id);
-    }
-    if (operation->parts.store != NULL)
-        assess_store(operation->parts.store, &damage);
-    if (operation->parts.registers != NULL)
-        assess_registers(operation->parts.registers, &damage);
+    assess_parts(&operation->parts, &damage);
     CAKE__RECOVERED_GROUPS_FOR_EACH(group, recovery)
     {
         damage.needs[cake__recovery_need(group)]++;
@@ -198,14 +201,25 @@ static bool has_lost_majority(const cake__operation_t *operation, const damage_t
            cake__identity_is_stopped(operation->node);
 }
 
+static void describe_nodes(cake__operation_t *operation)
+{
+    const cake_node_t *node = operation->node;
+    cake__sentence_t nodes;
+    cake__sentence_begin(&nodes, operation, "The cluster would continue with a new UUID on these nodes: ");
+    for (size_t i = 0; i < node->told_count; i++) {
+        if (is_live(node, node->told[i].member.node_id))
+            cake__sentence_add(&nodes, "%u", node->told[i].member.node_id);
+    }
+    cake__sentence_end(&nodes, ".");
+    cake__sentence_begin(&nodes, operation, "These nodes are down and would be removed: ");
+    assess_parts(&operation->parts, &(damage_t){.sentence = &nodes});
+    cake__sentence_end(&nodes, ". They could only rejoin with an empty data directory. Documents that only they have "
+                               "received would be lost.");
+}
+
 static void describe_losses(cake__operation_t *operation, const damage_t *damage)
 {
-    cake__operation_say(operation, 0, "The cluster would continue with a new UUID on these nodes: %s.", damage->live);
-    if (damage->lost[0] != 0)
-        cake__operation_say(operation, 0,
-                            "These nodes are down and would be removed: %s. They could only rejoin with an empty data "
-                            "directory. Documents that only they have received would be lost.",
-                            damage->lost);
+    describe_nodes(operation);
     (void)cake__shards_say_losses(operation, 0);
     if (damage->are_registers_stuck || damage->has_no_voters)
         cake__operation_say(
@@ -296,17 +310,17 @@ static int plan(cake__operation_t *operation)
 
 static void remove_lost_replicas(cake__operation_t *operation, cake_store_t *store)
 {
-    char removed[CAKE__NODE_LIST_BYTES] = "";
+    cake__sentence_t removed;
+    cake__sentence_begin(&removed, operation,
+                         "These nodes were removed, and can rejoin only with an empty data directory: ");
     CAKE_LIST_FOR_EACH(link, &store->peers->all)
     {
         const cake__peer_t *peer = CAKE_CONTAINER_OF(link, cake__peer_t, link);
         if (peer->is_replica && !is_live(store->node, peer->node_id) && cake__store_remove(store, peer->node_id) == 0)
-            cake__node_list_add(removed, peer->node_id);
+            cake__sentence_add(&removed, "%u", peer->node_id);
     }
     cake__join_continue(store);
-    if (removed[0] != 0)
-        cake__operation_say(operation, 0,
-                            "These nodes were removed, and can rejoin only with an empty data directory: %s.", removed);
+    cake__sentence_end(&removed, ".");
 }
 
 /* No data changes before the fence stands. */
@@ -322,10 +336,13 @@ static int finish_fencing(cake__operation_t *operation)
         remove_lost_replicas(operation, operation->parts.store);
     if (assess(operation).are_registers_stuck) {
         char message[CAKE_REGISTER_MESSAGE_MAX];
+        const bool has_survivor = has_surviving_voter(operation->parts.registers);
         const int err = cake_registers_rescue(operation->parts.registers, message);
         if (err != 0)
             return cake__operation_say(operation, err, "cannot continue the registers: %s", message);
-        cake__operation_say(operation, 0, "Registers and locks continue, but may lack their latest changes.");
+        cake__operation_say(operation, 0, "%s",
+                            has_survivor ? "Registers and locks continue, but may lack their latest changes."
+                                         : "Registers and locks start again empty, because no voter has survived.");
     }
     recovery->stage = CAKE__RECOVERY_REPAIRING;
     return CAKE__OPERATION_WAITS;
@@ -336,8 +353,12 @@ static int finish_fencing(cake__operation_t *operation)
 static int write_record(cake__operation_t *operation)
 {
     cake__recovery_t *recovery = operation->state;
-    if (!cake__intent_read(&recovery->intent, operation))
-        return CAKE__OPERATION_WAITS;
+    if (!cake__intent_read(&recovery->intent, operation)) {
+        /* A read is current only briefly, so it would never outlast a slow survey before the next step. */
+        recovery->has_survey = recovery->intent.err == 0;
+        return recovery->has_survey ? cake__operation_wait(operation, "storing the recovery on the voters")
+                                    : CAKE__OPERATION_WAITS;
+    }
     cake__record_t next = *cake__record(operation->parts.registers);
     if (recovery->survivors.len > 0)
         (void)cake__confirm_removals(operation->parts.registers, &next);

@@ -5,9 +5,8 @@
 
 #include <inttypes.h>
 
-#define ACTIONS_MAX  16u /* Each running action occupies a worker thread of its node. */
-#define LISTED_MAX   4u  /* A message names at most this many groups, and counts the remaining ones. */
-#define LISTED_BYTES (CAKE_CLUSTER_MESSAGE_MAX - 400u) /* The last lines of a message need the rest. */
+#define HOME_GROUP  "datacake.redis" /* This is CAKE_REDIS_GROUP, which belongs to a higher layer. */
+#define ACTIONS_MAX 16u              /* Each running action occupies a worker thread of its node. */
 
 cake__group_need_t cake__recovery_need(const cake__recovered_group_t *group)
 {
@@ -35,9 +34,8 @@ cake__group_need_t cake__recovery_need(const cake__recovered_group_t *group)
 
 /* ---- Messages ---------------------------------------------------------------------------------------------------- */
 
-/* A function of this type adds the lines about a group, and returns false if it has nothing to say. If is_shown is
- * false, the function only returns that result. */
-typedef bool (*describe_fn)(cake__operation_t *operation, const cake__recovered_group_t *group, bool is_shown);
+/* A function of this type adds the lines about a group, if there is anything to say. */
+typedef void (*describe_fn)(cake__operation_t *operation, const cake__recovered_group_t *group);
 
 static bool loses_all_data(const cake__recovered_group_t *group)
 {
@@ -49,19 +47,20 @@ static bool loses_all_data(const cake__recovered_group_t *group)
 static void describe_groups(cake__operation_t *operation, describe_fn describe)
 {
     const cake__recovery_t *recovery = operation->state;
-    size_t shown = 0, further[2] = {0};
-    for (size_t pass = 0; pass < CAKE_COUNT_OF(further); pass++) {
+    for (unsigned pass = 0; pass < 2; pass++) {
         CAKE__RECOVERED_GROUPS_FOR_EACH(group, recovery)
         {
-            const bool is_shown = shown < LISTED_MAX && strlen(operation->outcome.message) < LISTED_BYTES;
-            if (loses_all_data(group) == (pass == 0) && describe(operation, group, is_shown))
-                ++*(is_shown ? &shown : &further[pass]);
+            if (loses_all_data(group) == (pass == 0))
+                describe(operation, group);
         }
     }
-    if (further[0] + further[1] > 0)
-        cake__operation_say(operation, 0,
-                            "Further affected groups: %zu, of which %zu lose all their data. See: datacake groups",
-                            further[0] + further[1], further[0]);
+}
+
+/* The name of the home group does not tell an operator which data is affected. */
+static void explain_name(cake__operation_t *operation, const cake__recovered_group_t *group)
+{
+    if (strcmp(group->name, HOME_GROUP) == 0)
+        cake__operation_say(operation, 0, "  That group holds all consistent Redis databases that are not sharded.");
 }
 
 static void describe_sides(cake__operation_t *operation, const cake__recovered_group_t *group)
@@ -72,40 +71,39 @@ static void describe_sides(cake__operation_t *operation, const cake__recovered_g
                             side->stored_bytes, side->nodes);
 }
 
-static bool describe_obstacle(cake__operation_t *operation, const cake__recovered_group_t *group, bool is_shown)
+static void describe_obstacle(cake__operation_t *operation, const cake__recovered_group_t *group)
 {
     const cake__group_need_t need = cake__recovery_need(group);
-    if (is_shown && need == CAKE__NEEDS_CHOICE) {
+    if (need == CAKE__NEEDS_CHOICE) {
         cake__operation_say(operation, 0,
                             "The group \"%s\" is split, and rejects writes until you choose a side with: datacake "
                             "recover --keep ID --confirm",
                             group->name);
         describe_sides(operation, group);
-    } else if (is_shown && need == CAKE__NEEDS_BACKUP) {
+    } else if (need == CAKE__NEEDS_BACKUP) {
         cake__operation_say(operation, 0,
                             "The group \"%s\" cannot continue, because the snapshots of all its replicas are damaged. "
                             "Restore a backup.",
                             group->name);
     }
-    return need == CAKE__NEEDS_CHOICE || need == CAKE__NEEDS_BACKUP;
 }
 
-static bool describe_intent(cake__operation_t *operation, const cake__recovered_group_t *group, bool is_shown)
+static void describe_intent(cake__operation_t *operation, const cake__recovered_group_t *group)
 {
     const cake__surveyed_replica_t *newest = &group->survey.latest.newest;
     const cake__group_need_t need = cake__recovery_need(group);
-    if (!is_shown)
-        return need != CAKE__NEEDS_NOTHING;
     if (need == CAKE__NEEDS_RESCUE) {
         cake__operation_say(operation, 0,
                             "The group \"%s\" would continue from node %u. Writes after its log entry %" PRIu64
                             " would be lost.",
                             group->name, newest->node_id, newest->last_index);
+        explain_name(operation, group);
     } else if (need == CAKE__NEEDS_VERDICT || need == CAKE__NEEDS_DELETION) {
         cake__operation_say(
             operation, 0,
             "The group \"%s\" has no replica on a live node. It would lose all its data, and start again empty.",
             group->name);
+        explain_name(operation, group);
     } else if (need == CAKE__NEEDS_KEEP) {
         cake__operation_say(operation, 0,
                             "The split group \"%s\" would keep side %016" PRIx64
@@ -114,9 +112,8 @@ static bool describe_intent(cake__operation_t *operation, const cake__recovered_
                             group->name, group->terms.keep_id);
         describe_sides(operation, group);
     } else {
-        return describe_obstacle(operation, group, true);
+        describe_obstacle(operation, group);
     }
-    return true;
 }
 
 void cake__recovery_describe_plan(cake__operation_t *operation)
@@ -127,17 +124,16 @@ void cake__recovery_describe_plan(cake__operation_t *operation)
     describe_groups(operation, describe_intent);
 }
 
-static bool describe_result(cake__operation_t *operation, const cake__recovered_group_t *group, bool is_shown)
+static void describe_result(cake__operation_t *operation, const cake__recovered_group_t *group)
 {
-    if (is_shown && group->done == CAKE_GROUPS_RESCUE)
+    if (group->done == CAKE_GROUPS_RESCUE)
         cake__operation_say(operation, 0, "The group \"%s\" continues from log entry %" PRIu64 " of node %u.",
                             group->name, group->rescued_index, group->terms.chosen);
-    else if (is_shown && group->done == CAKE_GROUPS_DELETE)
+    else if (group->done == CAKE_GROUPS_DELETE)
         cake__operation_say(operation, 0, "The group \"%s\" was lost, and starts again empty.", group->name);
-    else if (is_shown && group->done == CAKE_GROUPS_KEEP)
+    else if (group->done == CAKE_GROUPS_KEEP)
         cake__operation_say(operation, 0, "The group \"%s\" continues with side %016" PRIx64 ".", group->name,
                             group->terms.keep_id);
-    return group->done != 0;
 }
 
 static void report_progress(cake__operation_t *operation, const cake__recovered_group_t *group, cake__group_need_t need)
@@ -194,5 +190,5 @@ int cake__recovery_repair_groups(cake__operation_t *operation)
         return CAKE__OPERATION_WAITS;
     describe_groups(operation, describe_result);
     describe_groups(operation, describe_obstacle);
-    return result;
+    return result == 0 ? 0 : cake__operation_say(operation, result, "The recovery has not repaired all groups.");
 }

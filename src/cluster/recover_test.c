@@ -1,5 +1,6 @@
 /* These tests cover the recovery of a cluster that has lost a majority, a group, or the uniqueness of a group.
  * ctest: no-tsan: the simulated cluster has no threads */
+#include "cluster/shard_port.h"
 #include "group/cluster_test.h"
 #include "group/remote.h"
 #include "node/identity.h"
@@ -14,6 +15,7 @@
 typedef struct {
     int err; /* This is 1 while the operation runs. */
     cake_cluster_outcome_t outcome;
+    char lines[8192];
 } recovery_run_t;
 
 static cake_node_t *node_of(test_cluster_t *test, int id)
@@ -21,9 +23,18 @@ static cake_node_t *node_of(test_cluster_t *test, int id)
     return test->voting.cluster.members[id].node;
 }
 
-static void keep_outcome(int err, const cake_cluster_outcome_t *outcome, void *run)
+static void keep_outcome(int err, const cake_cluster_outcome_t *outcome, void *arg)
 {
-    *(recovery_run_t *)run = (recovery_run_t){err, *outcome};
+    recovery_run_t *run = arg;
+    run->err = err;
+    run->outcome = *outcome;
+}
+
+static void keep_line(const char *line, void *arg)
+{
+    recovery_run_t *run = arg;
+    const size_t len = strlen(run->lines);
+    (void)snprintf(run->lines + len, sizeof run->lines - len, "%s\n", line);
 }
 
 static void start_recovery(test_cluster_t *test, int id, bool confirm, uint64_t keep_id, recovery_run_t *run)
@@ -32,8 +43,10 @@ static void start_recovery(test_cluster_t *test, int id, bool confirm, uint64_t 
                                                 .action = CAKE_CLUSTER_RECOVER,
                                                 .confirm = confirm,
                                                 .keep_id = keep_id,
-                                                .timeout_ms = 60000};
-    run->err = 1;
+                                                .timeout_ms = 60000,
+                                                .on_line = keep_line,
+                                                .arg = run};
+    *run = (recovery_run_t){.err = 1};
     assert_int_equal(cake_cluster_operate_async(node_of(test, id), &operation, keep_outcome, run), 0);
 }
 
@@ -236,6 +249,41 @@ static void a_store_that_has_failed_to_open_does_not_delay_a_recovery(void **sta
     test_close(&test);
 }
 
+static bool survey_slowly(void *node, uint64_t since_ns)
+{
+    return cake__now_ns(((cake_node_t *)node)->env) > since_ns + 3000 * CAKE_NS_PER_MS;
+}
+
+static cake__shard_damage_t assess_no_shards(void *node)
+{
+    return (cake__shard_damage_t){0};
+}
+
+static bool repair_no_shards(void *node, cake__operation_t *operation)
+{
+    return true;
+}
+
+/* Each survey takes three seconds while a shard has a leader but does not respond. */
+static void a_recovery_ends_although_its_surveys_are_slow(void **state)
+{
+    static const cake__shard_port_ops_t ops = {survey_slowly, assess_no_shards, .repair = repair_no_shards};
+    test_cluster_t test = {0};
+    open_with_data(&test, 3);
+    crash_nodes(&test, 2, 3);
+    wait_ms(&test, DEATH_MS);
+    assert_int_equal(cake__shard_port_set(node_of(&test, 1), (cake__shard_port_t){&ops, node_of(&test, 1)}), 0);
+    recover(&test, 1, true, 0, 0, "\"g\" continues");
+    assert_serving(&test, 1, 5);
+    test_close(&test);
+}
+
+static void count_conflict(const cake_finding_t *finding, void *count)
+{
+    assert_string_equal(finding->code, "cluster_conflict");
+    ++*(int *)count;
+}
+
 static void old_nodes_that_return_stop_serving(void **state)
 {
     test_cluster_t test = {0};
@@ -250,8 +298,48 @@ static void old_nodes_that_return_stop_serving(void **state)
         assert_true(cake__identity_is_stopped(node_of(&test, id)));
         assert_true(add(&test, id) < 0);
     }
+    cake_health_t health = CAKE_HEALTH_INIT;
+    int conflicts = 0;
+    assert_int_equal(cake_cluster_health(node_of(&test, 2), &health, count_conflict, &conflicts), 0);
+    assert_int_equal(conflicts, 1);
     recover(&test, 2, true, 0, CAKE_ECONFLICT, "another cluster has a majority");
     assert_serving(&test, 1, 6);
+    test_close(&test);
+}
+
+/* Restarts nodes 2 and 3 with other disks for their groups. The previous disks take the place of those in `spare`. */
+static void swap_group_disks(test_cluster_t *test, test_disk_t spare[2][2])
+{
+    crash_nodes(test, 2, 3);
+    for (int id = 2; id <= 3; id++) {
+        const test_disk_t wal = test->nodes[id].wal, snapshots = test->nodes[id].snapshots;
+        test->nodes[id].wal = spare[id - 2][0];
+        test->nodes[id].snapshots = spare[id - 2][1];
+        spare[id - 2][0] = wal;
+        spare[id - 2][1] = snapshots;
+        restart_node(test, id);
+    }
+    wait_ms(test, DEATH_MS);
+}
+
+/* The IDs of nodes 2 and 3 belong to survivors, so their old disks do not stop those nodes. */
+static void a_majority_of_old_disks_does_not_hide_a_lost_majority(void **state)
+{
+    test_cluster_t test = {0};
+    test_disk_t spare[2][2] = {0};
+    open_with_data(&test, 3);
+    swap_group_disks(&test, spare);
+    recover(&test, 1, true, 0, 0, "\"g\" continues");
+    add_until(&test, 1, 8);
+    wait_ms(&test, SETTLE_MS);
+    swap_group_disks(&test, spare);
+    recover(&test, 1, false, 0, CAKE_ECONFLICT, "\"g\" would continue from node 1");
+    recover(&test, 1, true, 0, 0, "\"g\" continues");
+    wait_ms(&test, SETTLE_MS);
+    for (int id = 1; id <= 3; id++)
+        assert_int_equal(add(&test, id), 8 + id);
+    for (int i = 0; i < 4; i++)
+        disk_lose(&spare[i / 2][i % 2]);
     test_close(&test);
 }
 
@@ -387,7 +475,8 @@ static void a_group_without_replicas_starts_again_empty(void **state)
     crash_nodes(&test, 1, 3);
     const recovery_run_t plan = recover(&test, 4, false, 0, CAKE_ECONFLICT, "would lose all its data");
     assert_non_null(strstr(plan.outcome.message, "no voter has survived"));
-    recover(&test, 4, true, 0, 0, "\"g\" was lost");
+    const recovery_run_t result = recover(&test, 4, true, 0, 0, "\"g\" was lost");
+    assert_non_null(strstr(result.outcome.message, "Registers and locks start again empty"));
     for (int id = 1; id <= 2; id++)
         replace_node(&test, id);
     wait_ms(&test, SETTLE_MS);
@@ -417,6 +506,21 @@ static void the_deletion_of_a_lost_group_spares_a_group_with_replicas(void **sta
     test_close(&test);
 }
 
+static void a_long_plan_names_every_group(void **state)
+{
+    test_cluster_t test = {0};
+    test_open(&test, 3);
+    for (char name[] = "a"; name[0] <= 'z'; name[0]++)
+        assert_int_equal(add_to(&test, 1, name), 1);
+    crash_nodes(&test, 2, 3);
+    const recovery_run_t plan = recover(&test, 1, false, 0, CAKE_ECONFLICT, "receives all lines.\nNothing has been");
+    assert_true(plan.outcome.needs_confirm);
+    assert_non_null(strstr(plan.outcome.message, "would be removed: 2, 3."));
+    for (char words[] = "\"a\" would continue"; words[1] <= 'z'; words[1]++)
+        assert_non_null(strstr(plan.lines, words));
+    test_close(&test);
+}
+
 static void the_groups_that_lose_all_their_data_are_listed_first(void **state)
 {
     const cake_group_options_t single = {sizeof single, .replicas = 1};
@@ -433,7 +537,7 @@ static void the_groups_that_lose_all_their_data_are_listed_first(void **state)
     crash_node(&test, 2);
     crash_node(&test, 4 - survivor);
     const recovery_run_t plan = recover(&test, survivor, false, 0, CAKE_ECONFLICT, "\"lost\" has no replica");
-    assert_non_null(strstr(plan.outcome.message, "Further affected groups: 1, of which 0 lose all"));
+    assert_non_null(strstr(strstr(plan.lines, "\"lost\""), "\"a\" would continue"));
     test_close(&test);
 }
 
@@ -556,6 +660,8 @@ int main(void)
         cmocka_unit_test(a_recovery_is_refused_while_a_majority_is_up),
         cmocka_unit_test(a_recovery_waits_for_nodes_that_are_starting),
         cmocka_unit_test(a_store_that_has_failed_to_open_does_not_delay_a_recovery),
+        cmocka_unit_test(a_recovery_ends_although_its_surveys_are_slow),
+        cmocka_unit_test(a_majority_of_old_disks_does_not_hide_a_lost_majority),
         cmocka_unit_test(old_nodes_that_return_stop_serving),
         cmocka_unit_test(a_recovery_can_be_repeated_after_a_crash_at_any_moment),
         cmocka_unit_test(a_recovery_does_not_continue_without_a_survivor),
@@ -565,6 +671,7 @@ int main(void)
         cmocka_unit_test(a_survivor_without_registers_gets_new_voters),
         cmocka_unit_test(a_group_without_replicas_starts_again_empty),
         cmocka_unit_test(the_deletion_of_a_lost_group_spares_a_group_with_replicas),
+        cmocka_unit_test(a_long_plan_names_every_group),
         cmocka_unit_test(the_groups_that_lose_all_their_data_are_listed_first),
         cmocka_unit_test(a_split_ends_after_the_other_side_has_been_saved),
         cmocka_unit_test(a_partition_while_a_split_ends_causes_no_rescue),

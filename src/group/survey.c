@@ -12,6 +12,12 @@ static bool is_newer(const cake__surveyed_replica_t *a, const cake__surveyed_rep
     return a->is_healthy != b->is_healthy ? a->is_healthy : a->node_id < b->node_id;
 }
 
+/* Old disks that return can elect a leader among themselves, but that leader lacks the writes since the rescue. */
+static bool is_better_informed(const cake__surveyed_replica_t *a, const cake__surveyed_replica_t *b)
+{
+    return a->rescues != b->rescues ? a->rescues > b->rescues : a->leader != 0;
+}
+
 static bool is_damaged(const cake__survey_terms_t *terms, uint16_t node_id)
 {
     for (size_t i = 0; i < terms->damaged_count; i++) {
@@ -42,10 +48,11 @@ static void add_replica(cake__surveyed_group_t *group, const cake__survey_terms_
                                               .leader = state->leader,
                                               .is_healthy = state->err == 0,
                                               .lacks_majority = state->lacks_majority,
+                                              .rescues = (uint32_t)(state->term >> 32),
                                               .last_term = state->last_term,
                                               .last_index = state->last_index,
                                               .commit_index = state->commit_index};
-    if (group->informed.node_id == 0 || replica.leader != 0)
+    if (group->informed.node_id == 0 || is_better_informed(&replica, &group->informed))
         group->informed = replica;
     if (!is_damaged(terms, node_id) && (group->newest.node_id == 0 || is_newer(&replica, &group->newest)))
         group->newest = replica;

@@ -20,6 +20,7 @@ typedef struct cake__surveyed_replica {
     uint16_t leader;
     bool is_healthy;
     bool lacks_majority;
+    uint32_t rescues; /* The replica knows of this many rescues of its group. */
     uint64_t last_term;
     uint64_t last_index;
     uint64_t commit_index;
@@ -29,7 +30,7 @@ typedef struct cake__surveyed_replica {
 typedef struct cake__surveyed_group {
     uint64_t incarnation;
     uint64_t id;                       /* This is 0 if no node has reported the ID. */
-    cake__surveyed_replica_t informed; /* This replica knows a leader if any replica does. */
+    cake__surveyed_replica_t informed; /* This replica knows a leader if any replica of the latest rescue does. */
     cake__surveyed_replica_t newest;   /* This replica has the most up-to-date log, and is not known to be damaged. */
     cake__surveyed_replica_t chosen;   /* This is the replica on the chosen node. */
     bool has_rivals;                   /* The replicas belong to more than one group. */

@@ -45,6 +45,7 @@ typedef struct cake__instruction {
     char message[240]; /* This is the latest progress or outcome. */
     int err;           /* This member and the next one are the result of the latest attempt. */
     cake_cluster_outcome_t outcome;
+    char lines[16384]; /* This text is the whole message of the latest attempt, with a space after each line. */
 } cake__instruction_t;
 
 typedef struct cake__operator_run {

@@ -49,6 +49,13 @@ static void on_progress(const char *message, void *arg)
     cake__note_of(command->node, CAKE__MARK_NONE, "progress: %s", message);
 }
 
+static void on_line(const char *line, void *arg)
+{
+    cake__instruction_t *command = arg;
+    const size_t len = strlen(command->lines);
+    (void)snprintf(command->lines + len, sizeof command->lines - len, "%s ", line + strspn(line, " "));
+}
+
 /* `forget` succeeds even if the votes of a stopped node cannot move yet. A second line then says what to do.
  * Such a line remains after --confirm if a sharded keyspace has more replicas than there are nodes. */
 static void on_outcome(int err, const cake_cluster_outcome_t *outcome, void *arg)
@@ -67,6 +74,7 @@ static void on_outcome(int err, const cake_cluster_outcome_t *outcome, void *arg
 static void on_posted(void *arg)
 {
     cake__instruction_t *command = arg;
+    command->lines[0] = 0;
     const int err = command->node->state == CAKE__IS_UP
                         ? cake_cluster_operate_async(command->node->node, &command->operation, on_outcome, command)
                         : CAKE_ECLOSED;
@@ -141,6 +149,7 @@ bool cake__operate_together(cake__operator_run_t *run, const cake__instruction_t
         command->state = CAKE__ATTEMPT_DUE;
         command->operation.size = sizeof command->operation;
         command->operation.on_progress = on_progress;
+        command->operation.on_line = on_line;
         command->operation.arg = command;
         if (command->operation.timeout_ms == 0)
             command->operation.timeout_ms = TIMEOUT_MS;

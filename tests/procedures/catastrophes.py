@@ -97,18 +97,17 @@ class Listing:
     """A listing is the output of `datacake recover` without a confirmation."""
 
     def __init__(self, text: str) -> None:
-        self.text = text
+        self.text = text.replace(",\n  ", ", ")  # A long list continues on further lines.
 
     def numbers_in(self, pattern: str) -> set[int]:
-        return {int(number) for found in re.findall(pattern, self.text) for number in re.findall(r"\d+", found)}
+        ranges = re.findall(r"(\d+)(?:-(\d+))?", " ".join(re.findall(pattern, self.text)))
+        return {number for first, last in ranges for number in range(int(first), int(last or first) + 1)}
 
-    def names_slot(self, slot: int) -> bool:
-        ranges = re.findall(r"(\d+)-(\d+)", " ".join(re.findall(r"would be gone: (.*)", self.text)))
-        return any(int(first) <= slot <= int(last) for first, last in ranges)
+    def lost_slots(self) -> set[int]:
+        return self.numbers_in(r"would be gone: database 0, slots (.*)")
 
     def database_shards(self) -> set[int]:
-        return (self.numbers_in(r"Further shards with lost keys(.*)")
-                | self.numbers_in(r'shard\.\w{16}\.(\d+)" would continue')
+        return (self.numbers_in(r'shard\.\w{16}\.(\d+)" would continue')
                 | self.numbers_in(r"with keys in these shards(.*)"))
 
     def keyspace_shards(self) -> set[int]:
@@ -225,7 +224,7 @@ class Catastrophe:
                 continue
             shard = find_database_shard(self.layout, slot)
             owners = {shard.number, OPTIONS.nodes} if self.is_during_moves else {shard.number}
-            is_listed = self.listing.names_slot(slot) or bool(owners & self.listing.database_shards())
+            is_listed = slot in self.listing.lost_slots() or bool(owners & self.listing.database_shards())
             self.judge_loss(writer, number, shard, is_listed)
 
     def check_documents(self, writer: DocumentWriter) -> None:

@@ -15,7 +15,7 @@
 #define GRACE_MS           30000u /* The node reports its own timeout within this additional time. */
 #define POLL_NS            50000000
 #define POLL_TIMEOUT_MS    5000u
-#define LINE_MAX_BYTES     (64u << 10)
+#define LINE_MAX_BYTES     (256u << 20) /* The last line of a response lists all losses. */
 #define REASON_MAX         1024u
 
 #define TIMEOUT_FLAG                                                                                                   \

@@ -26,14 +26,20 @@ async def operate(runtime: Runtime, timeout: Duration | None, progress: Progress
     timeout_ms = max(1, math.ceil(min(Deadline(timeout).left, _FOREVER_S) * 1000))
     operation = _c.sized("cake_cluster_operation_t", timeout_ms=timeout_ms, **members)
     reporter, job, route = Reporter(progress), ffi.new("operation_job_t *"), runtime.new_route()
+    lines: list[str] = []
 
     def receive(letter: Letter) -> None:
         """The route keeps this function, and so the job, alive until the library has finished with the job."""
         if letter.err == lib.OPERATION_PROGRESS:
             reporter.report(_reword(_c.decode(letter.note)))
             return
+        if letter.err == lib.OPERATION_LINE:
+            lines.append(_c.decode(letter.note))
+            return
         runtime.routes.pop(route, None)
-        message = _reword(_c.text(job.outcome.message))
+        # The outcome omits the middle of a long message. A letter cuts a long line, and is dropped without memory.
+        joined = "\n".join(lines) if len(lines) == job.line_count else ""
+        message = _reword(max(_c.text(job.outcome.message), joined, key=len))
         if not letter.err:
             reporter.report(message)
         reporter.finish((letter.err, message))

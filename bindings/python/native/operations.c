@@ -26,12 +26,23 @@ static bool is_operation_canceled(void *arg)
 }
 
 /* Without memory, the message is dropped. */
-static void on_operation_progress(const char *message, void *arg)
+static void post_note(const operation_job_t *job, int kind, const char *message)
 {
-    const operation_job_t *job = arg;
     letter_t *letter = letter_new(job->last->mailbox, job->last->route);
     if (letter != NULL)
-        on_done(&(cake_result_t){.err = OPERATION_PROGRESS, .message = message}, letter);
+        on_done(&(cake_result_t){.err = kind, .message = message}, letter);
+}
+
+static void on_operation_progress(const char *message, void *job)
+{
+    post_note(job, OPERATION_PROGRESS, message);
+}
+
+static void on_operation_line(const char *line, void *arg)
+{
+    operation_job_t *job = arg;
+    job->line_count++;
+    post_note(job, OPERATION_LINE, line);
 }
 
 static void on_operation_outcome(int err, const cake_cluster_outcome_t *outcome, void *arg)
@@ -47,6 +58,7 @@ int operation_start(gate_t *gate, cake_node_t *node, cake_cluster_operation_t *o
     if (!gate_enter(gate))
         return CAKE_ECLOSED;
     operation->on_progress = on_operation_progress;
+    operation->on_line = on_operation_line;
     operation->is_canceled = is_operation_canceled;
     operation->arg = job;
     job->last = letter_new(mailbox, route);

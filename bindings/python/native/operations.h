@@ -6,10 +6,13 @@
 typedef struct {
     bool is_canceled; /* This member is atomic. */
     letter_t *last;
-    cake_cluster_outcome_t outcome; /* This member is valid once the last letter has arrived. */
+    /* These two members are valid once the last letter has arrived. */
+    cake_cluster_outcome_t outcome;
+    size_t line_count; /* The outcome has this many lines, whose letters may have been dropped. */
 } operation_job_t;
 
-enum { OPERATION_PROGRESS = 1 }; /* A letter with this value in err has a progress message as its note. */
+/* A letter with one of these values in err has a progress message, or a line of the outcome, as its note. */
+enum { OPERATION_PROGRESS = 1, OPERATION_LINE };
 
 /* Starts an operation. After an error, no letter follows. */
 int operation_start(gate_t *gate, cake_node_t *node, cake_cluster_operation_t *operation, operation_job_t *job,

@@ -25,8 +25,9 @@ typedef struct {
     bool is_streamed;
     uint16_t forgotten;
     text_t unsent;
+    text_t message; /* This text has all lines of the outcome, whose own message has a limited size. */
     int err;
-    cake_cluster_outcome_t outcome;
+    bool needs_confirm;
 } cluster_job_t;
 
 /* Unlocks the job, and frees it if neither the request nor the operation needs it. */
@@ -38,20 +39,23 @@ static void release_job(cluster_job_t *job)
         return;
     pthread_mutex_destroy(&job->lock);
     text_free(&job->unsent);
+    text_free(&job->message);
     free(job);
 }
 
+/* The response breaks if the message is incomplete, because a client must not confirm losses that it has not seen. */
 static void write_outcome(const cluster_job_t *job, text_t *json)
 {
+    json->failed |= job->message.failed;
     if (job->err != 0)
         text_printf(json, "{\"error\":{\"code\":\"%s\",",
-                    job->outcome.needs_confirm ? NEEDS_CONFIRM : request_error_code(job->err));
+                    job->needs_confirm ? NEEDS_CONFIRM : request_error_code(job->err));
     else if (job->forgotten != 0)
         text_printf(json, "{\"forgotten\":%u,", job->forgotten);
     else
         text_add(json, "{");
     text_add(json, "\"message\":");
-    text_json_bytes(json, cake_slice_str(job->outcome.message));
+    text_json_bytes(json, cake_slice_str(job->message.data != NULL ? job->message.data : ""));
     text_add(json, job->err != 0 ? "}}\n" : "}\n");
 }
 
@@ -77,6 +81,14 @@ static void on_progress(const char *message, void *arg)
     pthread_mutex_unlock(&job->lock);
 }
 
+static void on_line(const char *line, void *arg)
+{
+    cluster_job_t *job = arg;
+    pthread_mutex_lock(&job->lock);
+    text_printf(&job->message, "%s%s", job->message.len > 0 ? "\n" : "", line);
+    pthread_mutex_unlock(&job->lock);
+}
+
 static bool is_canceled(void *arg)
 {
     cluster_job_t *job = arg;
@@ -94,9 +106,11 @@ static void on_outcome(int err, const cake_cluster_outcome_t *outcome, void *arg
     pthread_mutex_lock(&job->lock);
     job->is_running = false;
     job->err = err == CAKE_ECANCELED ? CAKE_ECLOSED : err; /* Only a stop of the server cancels a waiting client. */
-    job->outcome = *outcome;
-    if (job->err == CAKE_ECLOSED)
-        strcpy(job->outcome.message, "this node is stopping; repeat the command against another node to continue");
+    job->needs_confirm = outcome->needs_confirm;
+    if (job->err == CAKE_ECLOSED) {
+        text_clear(&job->message);
+        text_add(&job->message, "this node is stopping; repeat the command against another node to continue");
+    }
     write_outcome(job, &job->unsent);
     wake_request(job);
     release_job(job);
@@ -213,8 +227,11 @@ static httpd_next_t serve_operation(request_t *request, cake_cluster_action_t ac
         return respond_when_done(request, request->own);
     const text_t *text = &request->body;
     const bool is_streamed = request_query_flag(request, "progress");
-    cake_cluster_operation_t operation = {
-        .size = sizeof operation, .action = action, .on_progress = on_progress, .is_canceled = is_canceled};
+    cake_cluster_operation_t operation = {.size = sizeof operation,
+                                          .action = action,
+                                          .on_progress = on_progress,
+                                          .is_canceled = is_canceled,
+                                          .on_line = on_line};
     json_t *body = text->len == 0 ? json_object() : json_loadb(text->data, text->len, JSON_REJECT_DUPLICATES, NULL);
     const char *example = read_operation(body, &operation);
     if (example != NULL)

@@ -1,5 +1,6 @@
 /* losses.c reports lost buckets to the operator, and opens them when a recovery has been confirmed. */
 #include "cluster/health.h"
+#include "cluster/sentence.h"
 #include "group/inventory.h"
 #include "node/features.h"
 #include "resp/modes/consistent/owners.h"
@@ -7,34 +8,13 @@
 #include "store/frontend.h"
 
 #include <inttypes.h>
-#include <stdarg.h>
 #include <stdio.h>
 
-#define SURVEY_MS      3000u /* A recovery waits this long for the responses of the shards. */
-#define RECORDING_MS   5000u /* A recovery waits this long for a planner of version 0.4.0, which records no loss. */
-#define SETTLING_MS    5000u /* A settlement that takes longer is a finding. */
-#define REMEMBERED_MS  86400000u
-#define DETAILED_BYTES 1300u /* Once a message has this size, further shards appear only with their numbers. */
-#define LISTED_KEYS    3u
-
-typedef struct {
-    char text[144];
-} list_t;
-
-/* A full list ends with "...". */
-__attribute__((format(printf, 2, 3))) static void append(list_t *list, const char *format, ...)
-{
-    char item[64];
-    const size_t len = strlen(list->text);
-    va_list arguments;
-    va_start(arguments, format);
-    (void)vsnprintf(item, sizeof item, format, arguments);
-    va_end(arguments);
-    if (len >= 3 && strcmp(list->text + len - 3, "...") == 0)
-        return;
-    const bool fits = len + strlen(item) + sizeof ", , ..." <= sizeof list->text;
-    (void)snprintf(list->text + len, sizeof list->text - len, "%s%s", len == 0 ? "" : ", ", fits ? item : "...");
-}
+#define SURVEY_MS     3000u /* A recovery waits this long for the responses of the shards. */
+#define RECORDING_MS  5000u /* A recovery waits this long for a planner of version 0.4.0, which records no loss. */
+#define SETTLING_MS   5000u /* A settlement that takes longer is a finding. */
+#define REMEMBERED_MS 86400000u
+#define LISTED_KEYS   3u
 
 static bool has_passed(const cake__consistent_t *consistent, uint64_t since_ns, uint64_t delay_ms)
 {
@@ -126,25 +106,17 @@ static bool is_disputed(const cake__shard_t *shard, unsigned db, unsigned bucket
     return has_responded(shard) && cake__bucket_is_disputed(shard, &shard->holdings.claims, db, bucket);
 }
 
-/* Lists the hash slots of the matching buckets. The list is empty if there are none. */
-static list_t list_slots(const cake__shard_t *shard, bool (*matches)(const cake__shard_t *, unsigned, unsigned))
+typedef bool (*bucket_test_fn)(const cake__shard_t *shard, unsigned db, unsigned bucket);
+
+static bool has_buckets(const cake__shard_t *shard, bucket_test_fn matches)
 {
-    list_t list = {""};
     for (unsigned db = 0; db < CAKE_REDIS_DBS_MAX; db++) {
-        if ((shard->consistent->sharding.scattered_dbs >> db & 1) == 0 && shard->holdings.claims.dbs[db] == NULL)
-            continue;
-        char prefix[sizeof "database 15, slots "];
-        (void)snprintf(prefix, sizeof prefix, "database %u, slots ", db);
-        for (unsigned first = 0, end; first < CAKE__BUCKETS; first = end + 1) {
-            for (end = first; end < CAKE__BUCKETS && matches(shard, db, end);)
-                end++;
-            if (end == first)
-                continue;
-            append(&list, "%s%u-%u", prefix, first * CAKE__SLOTS_PER_BUCKET, end * CAKE__SLOTS_PER_BUCKET - 1);
-            prefix[0] = 0;
+        for (unsigned bucket = 0; bucket < CAKE__BUCKETS; bucket++) {
+            if (matches(shard, db, bucket))
+                return true;
         }
     }
-    return list;
+    return false;
 }
 
 static cake__shard_damage_t assess(void *arg)
@@ -153,92 +125,99 @@ static cake__shard_damage_t assess(void *arg)
     cake__shard_damage_t damage = {.silent = consistent->sharding.owners->roll.silent};
     CAKE__SHARDS_FOR_EACH(shard, &consistent->sharding)
     {
-        const bool has_losses = list_slots(shard, is_lost).text[0] != 0;
+        const bool has_losses = has_buckets(shard, is_lost);
         if (!cake__shard_has_replica(shard))
             damage.without_replica += has_losses;
         else
-            damage.to_repair += has_losses || list_slots(shard, is_disputed).text[0] != 0;
+            damage.to_repair += has_losses || has_buckets(shard, is_disputed);
     }
     return damage;
 }
 
 /* ---- The listing ------------------------------------------------------------------------------------------------- */
 
-static bool has_room(const cake__operation_t *operation)
+/* Ends the sentence with the hash slots of the matching buckets. Without such buckets, the sentence is dropped. */
+static void list_slots(cake__sentence_t *sentence, const cake__shard_t *shard, bucket_test_fn matches)
 {
-    return strlen(operation->outcome.message) < DETAILED_BYTES;
+    for (unsigned db = 0; db < CAKE_REDIS_DBS_MAX; db++) {
+        char prefix[sizeof "database 15, slots "];
+        (void)snprintf(prefix, sizeof prefix, "database %u, slots ", db);
+        for (unsigned first = 0, end; first < CAKE__BUCKETS; first = end + 1) {
+            for (end = first; end < CAKE__BUCKETS && matches(shard, db, end);)
+                end++;
+            if (end == first)
+                continue;
+            cake__sentence_add(sentence, "%s%u-%u", prefix, first * CAKE__SLOTS_PER_BUCKET,
+                               end * CAKE__SLOTS_PER_BUCKET - 1);
+            prefix[0] = 0;
+        }
+    }
+    cake__sentence_end(sentence, ".");
 }
 
-static void append_key(list_t *list, unsigned db, cake_slice_t key)
+static void list_key(cake__sentence_t *sentence, unsigned db, cake_slice_t key)
 {
     char text[48] = "";
     const uint8_t *bytes = key.data;
     for (size_t i = 0; i < key.len && i + 1 < sizeof text; i++)
         text[i] = (char)(bytes[i] >= ' ' && bytes[i] <= '~' ? bytes[i] : '?');
-    append(list, "\"%s\" in db%u", text, db);
+    cake__sentence_add(sentence, "\"%s\" in db%u", text, db);
 }
 
-/* Only a shard with a leader knows its transactions. A prepared one is aborted if its decider has lost the decision. */
-static void describe_transactions(const cake__consistent_t *consistent, cake__operation_t *operation)
+/* Counts the transactions whose decider has no leader, and adds the first of their keys to the optional list. Only a
+ * shard with a leader knows its transactions. A prepared one is aborted if its decider has lost the decision. */
+static size_t count_waiting_transactions(const cake__consistent_t *consistent, cake__sentence_t *keys)
 {
-    list_t leaderless = {""}, keys = {""};
     size_t count = 0;
     CAKE__SHARDS_FOR_EACH(shard, &consistent->sharding)
     {
-        const cake__buf_t *listing = &shard->holdings.transactions;
-        if (!has_leader(shard) && cake__shards_own_buckets(consistent, shard->number))
-            append(&leaderless, "%u", shard->number);
-        for (cake__reader_t reader = cake__reader(listing->data, listing->len); cake__reader_left(&reader) > 0;) {
+        const cake__buf_t *prepared = &shard->holdings.transactions;
+        for (cake__reader_t reader = cake__reader(prepared->data, prepared->len); cake__reader_left(&reader) > 0;) {
             const cake__shard_t *decider = cake__shards_find(consistent, cake__get_u16(&reader));
             const unsigned db = cake__get_u8(&reader);
             const cake_slice_t key = cake__get_string(&reader, SIZE_MAX);
-            if (reader.err == 0 && decider != NULL && !has_leader(decider) &&
-                count++ < (has_room(operation) ? LISTED_KEYS : 1))
-                append_key(&keys, db, key);
+            if (reader.err == 0 && decider != NULL && !has_leader(decider) && count++ < LISTED_KEYS && keys != NULL)
+                list_key(keys, db, key);
         }
     }
-    if (leaderless.text[0] != 0)
-        cake__operation_say(operation, 0,
-                            "Recent transactions with keys in these shards could remain half applied: %s.",
-                            leaderless.text);
-    if (count > 0)
-        cake__operation_say(operation, 0,
-                            "Transactions that wait for those shards, and could be undone elsewhere: %zu. They lock "
-                            "keys such as %s.",
-                            count, keys.text);
+    return count;
 }
 
-static void describe_shard(const cake__shard_t *shard, cake__operation_t *operation, list_t *further)
+static void describe_transactions(const cake__consistent_t *consistent, cake__operation_t *operation)
 {
-    const list_t lost = list_slots(shard, is_lost), disputed = list_slots(shard, is_disputed);
-    if (lost.text[0] == 0 && disputed.text[0] == 0)
-        return;
-    if (!has_room(operation)) {
-        append(further, "%u", cake__shard_own_number(shard));
-        return;
+    cake__sentence_t sentence;
+    cake__sentence_begin(&sentence, operation,
+                         "Recent transactions with keys in these shards could remain half applied: ");
+    CAKE__SHARDS_FOR_EACH(shard, &consistent->sharding)
+    {
+        if (!has_leader(shard) && cake__shards_own_buckets(consistent, shard->number))
+            cake__sentence_add(&sentence, "%u", shard->number);
     }
-    if (lost.text[0] != 0)
-        cake__operation_say(operation, 0,
-                            "Shard %u is lost (last known size: %" PRIu64 " keys, %" PRIu64
-                            " bytes). These keys would be gone: %s.",
-                            shard->number, shard->holdings.keys, shard->holdings.bytes, lost.text);
-    if (disputed.text[0] != 0)
-        cake__operation_say(operation, 0, "Shard %u has a second copy of %s.", cake__shard_own_number(shard),
-                            disputed.text);
+    cake__sentence_end(&sentence, ".");
+    cake__sentence_begin(&sentence, operation,
+                         "Transactions that wait for those shards, and could be undone elsewhere: %zu. They lock keys "
+                         "such as ",
+                         count_waiting_transactions(consistent, NULL));
+    (void)count_waiting_transactions(consistent, &sentence);
+    cake__sentence_end(&sentence, ".");
 }
 
 static void describe(void *arg, cake__operation_t *operation)
 {
     const cake__consistent_t *consistent = arg;
-    list_t further = {""};
     bool has_disputes = false;
     CAKE__SHARDS_FOR_EACH(shard, &consistent->sharding)
     {
-        describe_shard(shard, operation, &further);
-        has_disputes |= list_slots(shard, is_disputed).text[0] != 0;
+        cake__sentence_t slots;
+        cake__sentence_begin(&slots, operation,
+                             "Shard %u is lost (last known size: %" PRIu64 " keys, %" PRIu64
+                             " bytes). These keys would be gone: ",
+                             shard->number, shard->holdings.keys, shard->holdings.bytes);
+        list_slots(&slots, shard, is_lost);
+        cake__sentence_begin(&slots, operation, "Shard %u has a second copy of ", cake__shard_own_number(shard));
+        list_slots(&slots, shard, is_disputed);
+        has_disputes |= slots.count > 0;
     }
-    if (further.text[0] != 0)
-        cake__operation_say(operation, 0, "Further shards with lost keys or second copies: %s.", further.text);
     if (has_disputes)
         cake__operation_say(operation, 0,
                             "Keys that only a second copy has would return, even if a client has deleted them since. "
@@ -292,14 +271,17 @@ static bool is_outdated(const cake__shard_t *shard)
 static bool open_shard(cake__shard_t *shard, cake__operation_t *operation)
 {
     cake__consistent_t *consistent = shard->consistent;
-    const list_t lost = list_slots(shard, is_lost);
+    const bool has_losses = has_buckets(shard, is_lost);
     const bool is_listed = shard->holdings.listed_ns >= operation->started_ns;
-    if (lost.text[0] != 0 && !is_listed)
-        cake__operation_say(operation, 0, "Shard %u has lost these keys: %s.", shard->number, lost.text);
-    if (lost.text[0] != 0)
+    if (has_losses && !is_listed) {
+        cake__sentence_t slots;
+        cake__sentence_begin(&slots, operation, "Shard %u has lost these keys: ", shard->number);
+        list_slots(&slots, shard, is_lost);
+    }
+    if (has_losses)
         shard->holdings.listed_ns = cake__now_ns(consistent->store->env);
     if (is_outdated(shard)) {
-        cake__shard_reconcile(shard, lost.text[0] != 0 ? 0 : CAKE__KEEPS_LOSSES);
+        cake__shard_reconcile(shard, has_losses ? 0 : CAKE__KEEPS_LOSSES);
         return false;
     }
     const cake__shard_loss_t loss = {.number = shard->number, .time_ms = shard->report.loss_ms};
