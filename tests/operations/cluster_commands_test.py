@@ -161,6 +161,19 @@ def test_recover_lists_the_losses_before_it_changes_anything(cluster: Cluster) -
     succeeds(first, "wait")
 
 
+def test_a_long_list_of_losses_is_complete(cluster: Cluster) -> None:
+    first, second, third = start_voters(cluster, 3)
+    names = [f"{number}-{'x' * 100}" for number in range(8)]
+    for name in names:
+        succeeds(first, "keyspace", "create", name, "--shards", "6", "--replicas", "1")
+    second.stop()
+    third.stop()
+    result = first.run("recover")
+    fails(result, 2, "--confirm")
+    for text in result.out.decode(), post(first, "recover", {}).json()["error"]["message"]:
+        assert len(text) > 2048 and all(f"keyspace {name} would be lost" in text for name in names), text
+
+
 def test_operations_end_with_their_timeout_or_their_clients(cluster: Cluster) -> None:
     node, _ = lose_a_voter(cluster)
     fails(node.run("replicas", "3", "--timeout", "1ms"), 5, "timed out")
