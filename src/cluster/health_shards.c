@@ -15,6 +15,8 @@
 
 #define CLOSURE_SHOWN_MS 15000u /* The planner opens a name long before this time, unless it has no majority. */
 
+#define STOPPED_REMEDY "A replacement needs a majority of the voters. If the state persists, run: datacake doctor"
+
 static const cake__node_set_t no_nodes = {.count = 0};
 
 static void add_members(cake__node_set_t *nodes, const cake__layout_t *layout, cake__members_t members)
@@ -56,15 +58,23 @@ static cake__members_t irreplaceable_members(const cake__store_shard_t *shard, c
     return members;
 }
 
+/* Without a majority of the voters, no replica can be replaced, and no node can be removed. */
+static bool are_moves_stopped(const cake__checkup_t *checkup)
+{
+    return checkup->parts.registers != NULL && !cake__has_majority(checkup->parts.registers);
+}
+
 static void report_states(cake__checkup_t *checkup, const affected_t *unavailable, const affected_t *degraded)
 {
     if (unavailable->tally.count > 0)
         cake__checkup_report(
             checkup, (cake__problem_t){"shard_unavailable", CAKE_SEVERITY_CRITICAL, .nodes = &unavailable->missing},
             "Quorum requests fail in %s, because the replicas on %s are down or lost.\n"
-            "%s, or repair the network. If a node is permanently lost, remove it with datacake forget.",
+            "%s, or repair the network. %s",
             cake__phrase_shards(&unavailable->tally).text, cake__phrase_nodes(&unavailable->missing).text,
-            cake__phrase_revival(checkup->node, &unavailable->missing).text);
+            cake__phrase_revival(checkup->node, &unavailable->missing).text,
+            are_moves_stopped(checkup) ? "If the nodes or their disks are permanently lost, run: datacake recover"
+                                       : "If a node is permanently lost, remove it with datacake forget.");
     if (degraded->tally.count == 0)
         return;
     const cake__problem_t problem = {"shard_under_replicated", CAKE_SEVERITY_WARNING, .nodes = &degraded->missing};
@@ -189,7 +199,7 @@ static void check_obstacles(cake__checkup_t *checkup)
                              "Free disk space on node %u, or add a node.",
                              store->node->id, store->node->id);
     if (result->moving_shards + result->under_replicated_shards + result->unavailable_shards > 0 &&
-        checkup->parts.registers != NULL && !cake__has_majority(checkup->parts.registers))
+        are_moves_stopped(checkup))
         cake__checkup_report(
             checkup, (cake__problem_t){"shard_moves_stopped", CAKE_SEVERITY_WARNING, .nodes = &no_nodes},
             "The shards of the sharded keyspaces cannot move or be repaired, because the voters have no "
@@ -247,9 +257,9 @@ static void check_start(cake__checkup_t *checkup)
             cake__shard_tally_add(&lagging, shard);
     }
     if (lost.count > 0)
-        cake__checkup_report(checkup, problem,
-                             "Node %u has lost its copy of %s, and waits for a replacement.\n" CAKE__WAIT_REMEDY,
-                             store->node->id, cake__phrase_shards(&lost).text);
+        cake__checkup_report(checkup, problem, "Node %u has lost its copy of %s, and waits for a replacement.\n%s",
+                             store->node->id, cake__phrase_shards(&lost).text,
+                             are_moves_stopped(checkup) ? STOPPED_REMEDY : CAKE__WAIT_REMEDY);
     else if (lagging.count > 0)
         cake__checkup_report(checkup, problem,
                              "Node %u is fetching the writes that it has missed in %s.\n" CAKE__WAIT_REMEDY,

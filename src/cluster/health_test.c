@@ -262,9 +262,13 @@ static void an_empty_node_says_why_it_waits_and_a_minority_of_seeds_is_advice(vo
     start_registers(&test, 2);
     wait_ms(&test, 5000);
     assert_unready(&test, 2, "--bootstrap-expect is 0");
+    wait_ms(&test, 20000);
+    assert_unready(&test, 2, "cannot use the seed 10.0.0.1:");
+    assert_finding(&test, 2, "seed_failed", "critical: Node 2 has not joined a cluster");
     cluster_cut_off(&test.voting.cluster, 2, false);
     await_ready(&test, 2);
     assert_finding(&test, 2, "minority_bootstrap", NULL);
+    assert_finding(&test, 2, "seed_failed", NULL);
     test_close(&test);
 }
 

@@ -4,11 +4,11 @@
 #include <inttypes.h>
 #include <stdio.h>
 
+#include "cluster/sentence.h"
 #include "register/shard_planner.h"
 #include "store/replicas/peers.h"
 
-#define SURVEY_MS    1000u
-#define LOSSES_BYTES (CAKE_CLUSTER_MESSAGE_MAX / 2) /* A message of this length gets no further keyspace. */
+#define SURVEY_MS 1000u
 
 /* Returns the number of shards. Only registers that were opened with the store can move them. */
 static size_t count_shards(const cake__cluster_parts_t *parts)
@@ -193,41 +193,11 @@ static loss_t loss_of(const cake__cluster_parts_t *parts, const cake__store_shar
     return left == 0 ? LOSES_LAST_COPY : LOSES_MAJORITY;
 }
 
-static void say_loss(cake__operation_t *operation, loss_t loss, const char *shards)
-{
-    const bool is_confirmed = operation->request.confirm;
-    if (loss == LOSES_LAST_COPY)
-        (void)cake__operation_say(operation, 0, "The last copy of %s %s", shards,
-                                  is_confirmed ? "is lost. Such a shard continues empty."
-                                               : "would be lost, with all its documents.");
-    else
-        (void)cake__operation_say(operation, 0,
-                                  "The majority of %s %s lost, with the writes that the remaining replicas lack.",
-                                  shards, is_confirmed ? "is" : "would be");
-}
-
-static void say_slots(cake__operation_t *operation, const cake__shard_tally_t *tally, unsigned shard_count)
-{
-    char slots[CAKE__NAMED_SHARDS_MAX * sizeof ", 16383-16383"];
-    size_t len = 0;
-    for (unsigned i = 0; i < tally->named; i++)
-        len += (size_t)snprintf(slots + len, sizeof slots - len, "%s%u-%u", i == 0 ? "" : ", ",
-                                cake__first_slot(tally->indexes[i], shard_count),
-                                cake__first_slot(tally->indexes[i] + 1u, shard_count) - 1);
-    (void)cake__operation_say(operation, 0, "The lost hash slots are %s%s.", slots,
-                              tally->named < tally->count ? ", and more that datacake shards lists" : "");
-}
-
 /* This struct sums up the last known sizes of lost shards. */
 typedef struct {
     uint64_t documents;
     unsigned known, unknown; /* These two members count shards. */
 } size_sum_t;
-
-static void add_size(size_sum_t *sum, size_sum_t part)
-{
-    *sum = (size_sum_t){sum->documents + part.documents, sum->known + part.known, sum->unknown + part.unknown};
-}
 
 static void say_size(cake__operation_t *operation, size_sum_t sum)
 {
@@ -242,46 +212,68 @@ static void say_size(cake__operation_t *operation, size_sum_t sum)
                                   sum.documents == 1 ? "" : "s", unknown);
 }
 
-/* The keyspaces for which the message has no room share a last line. */
+/* This struct holds the shards of one keyspace that suffer the same loss. */
+typedef struct {
+    bool has[CAKE__KEYSPACE_SHARDS_MAX];
+    size_sum_t size;
+} lost_shards_t;
+
+/* Adjacent shards become one range, of shard numbers or of hash slots. */
+static void list_ranges(cake__sentence_t *sentence, const lost_shards_t *lost, unsigned shard_count, bool as_slots)
+{
+    for (unsigned first = 0, end; first < shard_count; first = end + 1) {
+        for (end = first; end < shard_count && lost->has[end];)
+            end++;
+        if (end > first && as_slots)
+            cake__sentence_add(sentence, "%u-%u", cake__first_slot(first, shard_count),
+                               cake__first_slot(end, shard_count) - 1);
+        else if (end > first + 1)
+            cake__sentence_add(sentence, "%u-%u", first, end - 1);
+        else if (end > first)
+            cake__sentence_add(sentence, "%u", first);
+    }
+}
+
+static void say_loss(cake__operation_t *operation, loss_t loss, const cake__planned_keyspace_t *keyspace,
+                     const lost_shards_t *lost)
+{
+    const bool is_confirmed = operation->request.confirm, is_total = loss == LOSES_LAST_COPY;
+    const char *effect = !is_total      ? ", with the writes that the remaining replicas lack"
+                         : is_confirmed ? ". Such a shard continues empty"
+                                        : ", with all its documents";
+    cake__sentence_t sentence;
+    cake__sentence_begin(&sentence, operation, "The %s of shard%s ", is_total ? "last copy" : "majority",
+                         lost->size.known + lost->size.unknown == 1 ? "" : "s");
+    list_ranges(&sentence, lost, keyspace->shard_count, false);
+    cake__sentence_end(&sentence, " of keyspace %s %s lost%s.", keyspace->name, is_confirmed ? "is" : "would be",
+                       effect);
+    cake__sentence_begin(&sentence, operation, "The %s hash slots are ", is_total ? "lost" : "affected");
+    list_ranges(&sentence, lost, keyspace->shard_count, true);
+    cake__sentence_end(&sentence, ".");
+    say_size(operation, lost->size);
+}
+
 static bool say_losses(cake__operation_t *operation, int node_id, loss_t loss)
 {
     const cake__cluster_parts_t *parts = &operation->parts;
-    cake__shard_tally_t tally = {0};
-    size_sum_t size = {0}, other_size = {0};
-    unsigned total = 0, other_shards = 0, other_keyspaces = 0;
+    lost_shards_t lost = {0};
+    bool has_losses = false;
     for (size_t number = 0; number < count_shards(parts); number++) {
         const cake__store_shard_t *shard = parts->store->sharding->shards[number];
         const loss_t actual = loss_of(parts, shard, node_id);
         if (operation->request.confirm)
             set_accepted(operation, number, actual != LOSES_NOTHING);
         if (actual == loss) {
-            cake__shard_tally_add(&tally, shard);
-            add_size(&size, (size_sum_t){shard->size.documents, shard->size.time_ms != 0, shard->size.time_ms == 0});
+            lost.has[shard->index] = has_losses = true;
+            lost.size.documents += shard->size.documents;
+            ++*(shard->size.time_ms != 0 ? &lost.size.known : &lost.size.unknown);
         }
-        if (shard->index + 1 < shard->keyspace->definition.shard_count || tally.count == 0)
+        if (shard->index + 1 < shard->keyspace->definition.shard_count || lost.size.known + lost.size.unknown == 0)
             continue;
-        if (strlen(operation->outcome.message) < LOSSES_BYTES) {
-            say_loss(operation, loss, cake__phrase_shards(&tally).text);
-            if (loss == LOSES_LAST_COPY)
-                say_slots(operation, &tally, shard->keyspace->definition.shard_count);
-            say_size(operation, size);
-        } else {
-            add_size(&other_size, size);
-            other_shards += tally.count;
-            other_keyspaces++;
-        }
-        total += tally.count;
-        tally = (cake__shard_tally_t){0};
-        size = (size_sum_t){0};
+        say_loss(operation, loss, &shard->keyspace->definition, &lost);
+        lost = (lost_shards_t){0};
     }
-    if (other_keyspaces > 0) {
-        char others[80];
-        (void)snprintf(others, sizeof others, "%u shard%s in %u further keyspace%s", other_shards,
-                       other_shards == 1 ? "" : "s", other_keyspaces, other_keyspaces == 1 ? "" : "s");
-        say_loss(operation, loss, others);
-        say_size(operation, other_size);
-    }
-    return total > 0;
+    return has_losses;
 }
 
 bool cake__shards_say_losses(cake__operation_t *operation, uint16_t node_id)
@@ -322,6 +314,19 @@ static bool is_reopening(const cake__store_shard_t *shard, cake__members_t remov
     return cake__layout_with(layout, CAKE__MEMBER_CONFIRMED) != 0 && (needed & absent_members(shard)) == 0;
 }
 
+/* A node rejects the requests of a reopened shard until it has received the new plan. */
+static bool is_reopened_only_here(const cake__store_shard_t *shard)
+{
+    bool is_unknown = false;
+    CAKE_LIST_FOR_EACH(link, &shard->store->peers->all)
+    {
+        const cake__peer_t *peer = CAKE_CONTAINER_OF(link, cake__peer_t, link);
+        is_unknown |= peer->is_replica && peer->has_store && cake__peer_is_there(peer) &&
+                      peer->sharding.plan_version != 0 && peer->sharding.plan_version < shard->layout.epoch;
+    }
+    return is_unknown && shard->layout.loss_ms != 0 && shard->layout.phase == CAKE__SHARD_STABLE;
+}
+
 /* A move needs a majority of the remaining voters, so the operation does not wait for a shard that has none. */
 bool cake__shards_await_replacement(cake__operation_t *operation, uint16_t node_id)
 {
@@ -346,8 +351,9 @@ bool cake__shards_await_replacement(cake__operation_t *operation, uint16_t node_
         const cake__members_t awaited = node_id == 0 ? removed : cake__layout_find(layout, node_id);
         const cake__members_t others = cake__layout_voters(layout) & ~removed;
         const unsigned live = cake__members_count(others & cake__shard_live_members(shard));
-        if (is_reopening(shard, removed) || ((awaited & cake__layout_with(layout, CAKE__MEMBER_CURRENT)) != 0 &&
-                                             (others == 0 || 2 * live > cake__members_count(others))))
+        if (is_reopening(shard, removed) || is_reopened_only_here(shard) ||
+            ((awaited & cake__layout_with(layout, CAKE__MEMBER_CURRENT)) != 0 &&
+             (others == 0 || 2 * live > cake__members_count(others))))
             cake__shard_tally_add(&replacing, shard);
     }
     if (replacing.count > 0)

@@ -280,7 +280,7 @@ static int run_confirmed(cake__catastrophe_t *catastrophe, cake_cluster_operatio
     if (!result->outcome.needs_confirm)
         return result->err;
     listings->len -= listings->len > 0;
-    cake__put_bytes(listings, result->outcome.message, strlen(result->outcome.message) + 1);
+    cake__put_bytes(listings, result->lines, strlen(result->lines) + 1);
     catastrophe->trial->result->rescues++;
     catastrophe->client_ms = BUSY_MS;
     command.operation.confirm = true;

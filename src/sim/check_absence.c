@@ -167,33 +167,27 @@ static const char *find_after(const char *text, const char *phrase)
     return at != NULL ? at + strlen(phrase) : NULL;
 }
 
-/* Returns whether a confirmed list covers the slot. `recover` abbreviates a long list of slots with "...", and
- * names further shards only by their numbers. Without the registers, it may describe the home group only in general. */
+/* Returns whether a confirmed list covers the slot. Without the registers, `recover` may describe the home group only
+ * in general. */
 static bool is_slot_listed(const cake__catastrophe_t *catastrophe, unsigned slot, unsigned shard)
 {
     const char *listings = listings_of(catastrophe);
     for (const char *at = listings; (at = find_after(at, "would be gone: database 0, slots ")) != NULL;) {
-        if (read_list(&at, slot) || strncmp(at, "...", 3) == 0)
-            return true;
-    }
-    for (const char *at = listings;
-         (at = find_after(at, "Further shards with lost keys or second copies: ")) != NULL;) {
-        if (read_list(&at, shard))
+        if (read_list(&at, slot))
             return true;
     }
     return shard == CAKE__HOME && (strstr(listings, "\"" CAKE_REDIS_GROUP "\" has no replica") != NULL ||
                                    strstr(listings, "any consistent database or group without a replica") != NULL);
 }
 
-/* The function searches for a line such as
- * "The last copy of shards 0, 2, 3 of keyspace witness and 2 more would be lost". */
+/* The function searches for a line such as "The last copy of shards 0, 2-5 of keyspace witness would be lost". */
 static bool is_shard_listed(const cake__catastrophe_t *catastrophe, const char *loss, unsigned index)
 {
     static const char tail[] = " of keyspace " CAKE__WITNESS_KEYSPACE;
     for (const char *at = listings_of(catastrophe); (at = find_after(at, loss)) != NULL;) {
         at += strspn(at, "s ");
         const bool is_named = read_list(&at, index);
-        if (strncmp(at, tail, strlen(tail)) == 0 && (is_named || strncmp(at + strlen(tail), " and ", 5) == 0))
+        if (strncmp(at, tail, strlen(tail)) == 0 && is_named)
             return true;
     }
     return false;

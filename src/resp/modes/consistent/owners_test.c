@@ -407,6 +407,25 @@ static void a_restarted_survivor_lists_the_lost_shards(void **state)
     test_close(&disaster.site.test);
 }
 
+static void erased_nodes_are_ready_although_their_shard_has_no_majority(void **state)
+{
+    disaster_t disaster;
+    const cake_cluster_operation_t wait = {sizeof wait, CAKE_CLUSTER_WAIT, .timeout_ms = 30000};
+    open_disaster(&disaster);
+    const unsigned erased = disaster.live & ~REGISTER_VOTERS;
+    crash_nodes(&disaster, erased);
+    for (int id = first_of(erased); id <= NODES; id++) {
+        disk_lose(&disaster.site.test.nodes[id].wal);
+        disk_lose(&disaster.site.test.nodes[id].snapshots);
+    }
+    start_nodes(&disaster, erased);
+    wait_ms(&disaster.site.test, DEATH_MS);
+    assert_int_not_equal(count_findings(&disaster, "group_no_leader"), 0);
+    for (int id = 1; id <= NODES; id++)
+        assert_int_equal(cake_cluster_operate(node_of(&disaster, id), &wait, NULL), 0);
+    test_close(&disaster.site.test);
+}
+
 /* Anybody may delete a group, but only a recovery opens its buckets again. */
 static void a_lost_shard_stays_closed_until_the_confirmation(void **state)
 {
@@ -745,6 +764,7 @@ int main(void)
         cmocka_unit_test(surviving_shards_outlive_damaged_logs_of_the_home_group),
         cmocka_unit_test(a_node_reports_its_record_before_its_redis_port_is_open),
         cmocka_unit_test(a_restarted_survivor_lists_the_lost_shards),
+        cmocka_unit_test(erased_nodes_are_ready_although_their_shard_has_no_majority),
         cmocka_unit_test(a_lost_shard_stays_closed_until_the_confirmation),
         cmocka_unit_test(an_abandoned_shard_keeps_its_keys_until_a_recovery_returns_them),
         cmocka_unit_test(a_second_owner_keeps_its_keys_until_a_recovery_returns_them),
