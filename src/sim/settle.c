@@ -1,5 +1,6 @@
 /* After the chaos everything is mended. Then, each within a bound of virtual time, the replicas must become equal,
  * tombstones must go, and the nodes must stop and leave nothing. */
+#include "register/shard_planner.h"
 #include "sim/groups.h"
 #include "sim/kinds.h"
 #include "sim/signals.h"
@@ -230,9 +231,29 @@ bool cake__await(cake__trial_t *trial, const char *checker, bool (*holds)(cake__
     return await(trial, checker, holds, within_ns);
 }
 
+/* A round of the planner that began during the faults may still move shards, by the capacities of that time. */
+static bool is_no_move_due(cake__trial_t *trial, char *why, size_t size)
+{
+    CAKE__MEMBERS_FOR_EACH(node, trial)
+    {
+        snprintf(why, size, "node %u does not finish planning the shards", (unsigned)node->id);
+        if (trial->shards != NULL && node->registers != NULL && node->registers->shard_planner->is_running)
+            return false;
+    }
+    return true;
+}
+
+static bool has_recovered(cake__trial_t *trial, char *why, size_t size)
+{
+    return is_still(trial, why, size) && is_no_move_due(trial, why, size) &&
+           (trial->groups == NULL || cake__are_groups_recovered(trial, why, size));
+}
+
+/* The store can become busy again while the groups recover, so the last wait requires both conditions together. */
 bool cake__await_recovery(cake__trial_t *trial)
 {
-    return await(trial, "convergence", is_still, convergence_ns(trial)) && have_groups_recovered(trial);
+    return await(trial, "convergence", is_still, convergence_ns(trial)) && have_groups_recovered(trial) &&
+           await(trial, "convergence", has_recovered, CONVERGENCE_NS);
 }
 
 /* Only the built-in workloads can handle a lost group. The group workload is known to send no further requests. */
