@@ -8,6 +8,8 @@
  *   3. A node that reads a later incarnation discards the group, and notifies its peers.
  *
  * The registers may have lost data, so a missing register proves neither a deletion nor a free name (inventory.h). */
+#include "group/directory.h"
+
 #include "group/inventory.h"
 #include "group/replica.h"
 #include "register/registers.h"
@@ -208,6 +210,29 @@ void cake__group_recheck(cake_group_t *group)
     if (group->groups->lookup_count < RECHECKS_MAX)
         cake__group_look_up(group);
     (void)cake__group_wake_after(group, CAKE__GROUP_RETRY_MS);
+}
+
+cake_slice_t cake__group_descriptor(const cake_group_t *group)
+{
+    return group == NULL || group->id == 0 ? cake__slice(NULL, 0)
+                                           : cake__slice(group->descriptor, group->descriptor_len);
+}
+
+/* The descriptor may be outdated, but only as much as that of a process that has been paused for the same time. The
+ * check against the register is repeated until it succeeds, and discards a group that has been deleted meanwhile. */
+int cake__group_remember(cake_group_t *group, cake_slice_t descriptor)
+{
+    cake__group_descriptor_t decoded;
+    cake_group_t *learned;
+    if (group == NULL || group->id != 0 || !cake__group_descriptor_decode(descriptor, &decoded) || decoded.id == 0 ||
+        !cake__slice_equal(decoded.name, cake__slice_str(group->name)))
+        return 0;
+    const int err = cake__group_learn(group->groups, descriptor, &learned);
+    if (err == 0) {
+        cake__inventory_check(learned);
+        cake__group_touch(learned);
+    }
+    return err == CAKE_ENOMEM ? err : 0;
 }
 
 typedef struct {
