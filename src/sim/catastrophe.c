@@ -167,18 +167,6 @@ static void forget_history(cake__catastrophe_t *catastrophe)
     cake__observed_group(trial, CAKE_REDIS_GROUP)->id = 0;
 }
 
-static bool are_registers_hit(const cake__catastrophe_t *catastrophe)
-{
-    CAKE__MEMBERS_FOR_EACH(node, catastrophe->trial)
-    {
-        const uint64_t voters = node->state == CAKE__IS_UP ? cake__register_voters(node) : 0;
-        const int lost = __builtin_popcountll(voters & (catastrophe->gone | catastrophe->erased));
-        if (lost > 0 && 2 * lost >= __builtin_popcountll(voters))
-            return true;
-    }
-    return false;
-}
-
 static void strike(cake__catastrophe_t *catastrophe)
 {
     cake__trial_t *trial = catastrophe->trial;
@@ -188,7 +176,6 @@ static void strike(cake__catastrophe_t *catastrophe)
     catastrophe->strike_tick = ++catastrophe->ticks;
     catastrophe->client_ms = QUIET_MS;
     trial->result->disk_losses++;
-    catastrophe->has_lost_names = (is_power_cut || catastrophe->damaged != 0) && are_registers_hit(catastrophe);
     CAKE__MEMBERS_FOR_EACH(node, trial)
     {
         if (is_in(catastrophe->damaged, node) && node->state == CAKE__IS_UP)
@@ -227,20 +214,13 @@ static void check_serving(const cake__catastrophe_t *catastrophe, cake__trial_no
                         health.signals[CAKE_SIGNAL_SERVING].why);
 }
 
-/* A key that no transaction and no move can have locked needs only the majority of its own unit. A node that has
- * restarted also needs the registers, to find a group of which it has no replica. */
+/* A key that no transaction and no move can have locked needs only the majority of its own unit. */
 static bool must_be_served(const cake__testimony_t *request)
 {
     const cake__catastrophe_t *catastrophe = request->catastrophe;
     const unsigned witness = request->witnesses[0];
     const cake__witness_key_t *key = &catastrophe->witnesses[witness];
-    if (witness < CAKE__PAIRED_WITNESSES || key->has_moved || !cake__has_kept_majority(catastrophe, witness))
-        return false;
-    return !cake__waive(
-        catastrophe->trial, "unchecked-remote-shard",
-        cake__is_database_witness(witness) && catastrophe->has_lost_names &&
-            !is_in(catastrophe->database_units[__builtin_ctzll(key->units)].voters & ~catastrophe->damaged,
-                   request->node));
+    return witness >= CAKE__PAIRED_WITNESSES && !key->has_moved && cake__has_kept_majority(catastrophe, witness);
 }
 
 static void check_outage(cake__catastrophe_t *catastrophe)

@@ -79,10 +79,8 @@ typedef struct cake__catastrophe {
     uint32_t ticks;         /* This is the latest tick. */
     uint32_t settled_tick;  /* All replicas had all writes at this tick. The value 0 means "not yet". */
     uint32_t strike_tick;   /* The disks were destroyed at this tick. The value 0 means "not yet". */
-    /* Nodes that have restarted cannot look up a group by its name, because the registers have lost their majority. */
-    bool has_lost_names;
-    cake__buf_t listings; /* This string has the lists of losses that the operator has confirmed. */
-    bool has_lost_shard;  /* A read has missed a write in a shard that has lost all its replicas. */
+    cake__buf_t listings;   /* This string has the lists of losses that the operator has confirmed. */
+    bool has_lost_shard;    /* A read has missed a write in a shard that has lost all its replicas. */
     cake_post_t orders[CAKE__TRIAL_NODES_MAX]; /* Each post starts a move of buckets on the event loop of its node. */
     /* While a post is waiting, its entry is the start count of the node. Otherwise, the entry is 0. */
     uint32_t ordering_starts[CAKE__TRIAL_NODES_MAX];

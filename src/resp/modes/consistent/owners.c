@@ -1,6 +1,7 @@
 /* owners.c stores the node's record of the shards, and collects the records and the replicas of the live nodes. */
 #include "resp/modes/consistent/owners.h"
 
+#include "group/directory.h"
 #include "group/remote.h"
 #include "group/wal.h"
 #include "node/fanout.h"
@@ -100,6 +101,7 @@ static void encode_record(const cake__consistent_t *consistent, cake__buf_t *out
         cake__put_u16(&sizes, shard->number);
         cake__put_varint(&sizes, shard->holdings.keys);
         cake__put_varint(&sizes, shard->holdings.bytes);
+        cake__put_string(&sizes, cake__group_descriptor(shard->executor.group));
     }
     cake__put_u64(out, sharding->seed);
     put_nested(out, &plan);
@@ -123,8 +125,9 @@ int cake__owners_learn_plan(cake__consistent_t *consistent, cake_slice_t encoded
     return err;
 }
 
-/* A record with another seed belongs to another cluster. Returns 0, CAKE_EPARSE or CAKE_ENOMEM. */
-static int merge_record(cake__consistent_t *consistent, cake_slice_t record)
+/* A record with another seed belongs to another cluster. Only the node's own record supplies descriptors, because those
+ * of another node may be older than what this node has known. Returns 0, CAKE_EPARSE or CAKE_ENOMEM. */
+static int merge_record(cake__consistent_t *consistent, cake_slice_t record, bool is_own)
 {
     cake__sharding_t *sharding = &consistent->sharding;
     cake__reader_t reader = cake__reader(record.data, record.len);
@@ -141,6 +144,9 @@ static int merge_record(cake__consistent_t *consistent, cake_slice_t record)
     for (reader = cake__reader(sizes.data, sizes.len); cake__reader_left(&reader) > 0;) {
         cake__shard_t *shard = cake__shards_find(consistent, cake__get_u16(&reader));
         const uint64_t keys = cake__get_varint(&reader), bytes = cake__get_varint(&reader);
+        const cake_slice_t descriptor = cake__get_string(&reader, UINT16_MAX);
+        if (shard != NULL && is_own && err == 0)
+            err = cake__group_remember(shard->executor.group, descriptor);
         if (shard != NULL && shard->holdings.bytes == 0) {
             shard->holdings.keys = keys;
             shard->holdings.bytes = bytes;
@@ -153,7 +159,7 @@ void cake__owners_load(cake__consistent_t *consistent)
 {
     cake__owners_t *owners = consistent->sharding.owners;
     const cake_slice_t stored = cake__buf_slice(&consistent->groups->wal->owners);
-    const int err = owners->is_loaded || stored.len == 0 ? 0 : merge_record(consistent, stored);
+    const int err = owners->is_loaded || stored.len == 0 ? 0 : merge_record(consistent, stored, true);
     owners->is_loaded = err != CAKE_ENOMEM;
     if (err == CAKE_EPARSE)
         cake__log(consistent->store->node->log, CAKE_LOG_WARN,
@@ -205,7 +211,8 @@ static bool may_have_news(void *arg, uint16_t node_id)
 static void on_record(void *arg, const cake__fanout_answer_t *answer)
 {
     cake__consistent_t *consistent = arg;
-    if (consistent->sharding.is_stopped || answer->err != 0 || merge_record(consistent, answer->body) == CAKE_ENOMEM)
+    if (consistent->sharding.is_stopped || answer->err != 0 ||
+        merge_record(consistent, answer->body, false) == CAKE_ENOMEM)
         note_silence(consistent, answer->node_id);
 }
 

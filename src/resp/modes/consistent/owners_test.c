@@ -297,6 +297,25 @@ static void surviving_shards_outlive_the_home_group_and_a_restart(void **state)
     lose_home_group(true);
 }
 
+static void a_restarted_node_reaches_other_shards_without_the_registers(void **state)
+{
+    disaster_t disaster;
+    int remote_keys = 0;
+    open_disaster(&disaster);
+    lose_nodes(&disaster, 1u << 1 | 1u << 2, true);
+    for (int id = 3; id <= NODES; id++) {
+        for (int key = 0; key < COUNTERS; key++) {
+            const unsigned holders = disaster.holders[disaster.owners[key]];
+            if (__builtin_popcount(holders & disaster.live) < 2)
+                continue;
+            remote_keys += (holders >> id & 1) == 0;
+            assert_int_equal(read_count(&disaster, id, key), 1000);
+        }
+    }
+    assert_int_not_equal(remote_keys, 0);
+    test_close(&disaster.site.test);
+}
+
 static void erase_row(const disaster_t *disaster, int id, const char *keyspace, cake_slice_t key)
 {
     cake_storage_t *storage = disaster->site.test.nodes[id].wal.storage;
@@ -760,6 +779,7 @@ int main(void)
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(surviving_shards_outlive_the_home_group),
         cmocka_unit_test(surviving_shards_outlive_the_home_group_and_a_restart),
+        cmocka_unit_test(a_restarted_node_reaches_other_shards_without_the_registers),
         cmocka_unit_test(a_new_home_group_serves_no_key_before_the_shards_have_reported),
         cmocka_unit_test(surviving_shards_outlive_damaged_logs_of_the_home_group),
         cmocka_unit_test(a_node_reports_its_record_before_its_redis_port_is_open),
