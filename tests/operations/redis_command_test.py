@@ -190,14 +190,14 @@ def test_a_private_socket_opens_no_port_without_authentication(cluster: Cluster)
         assert check(cluster, *flags, conf=conf).status == 0, flags
 
 
-def test_users_cannot_be_bypassed_through_the_port_for_other_nodes(cluster: Cluster) -> None:
+def test_users_without_a_cluster_key_get_a_warning(cluster: Cluster) -> None:
     users, key = cluster.dir / "users", cluster.dir / "key"
     key.touch(0o600)
     key.write_bytes(run_program(cluster.program, "keygen").out)
     assert run_program(cluster.program, "user", users, "anna", "admin").status == 0
-    refused(check(cluster, "--users", users), 2, "port for other nodes", "--cluster-key", "--listen")
-    for flags in ("--cluster-key", key), ("--listen", "2"):
-        assert check(cluster, "--users", users, *flags).status == 0, flags
+    for flags in (), ("--cluster-key", key), ("--listen", "2"):
+        result = check(cluster, "--users", users, *flags)
+        assert result.status == 0 and ("--users does not protect" in result.err) == (not flags), flags
 
 
 def test_the_files_of_redis_are_not_passed_over(cluster: Cluster) -> None:

@@ -359,17 +359,16 @@ static int check_socket_only(const launch_t *launch, bool is_http_authenticated)
                                 : "--cluster-key");
 }
 
-/* The port for other nodes ignores the users. A generated key is no remedy, because the other nodes would lack it. */
-static int check_users_cannot_be_bypassed(const launch_t *launch)
+/* The port for other nodes ignores the users. A generated key would split an existing cluster, and a refusal would stop
+ * nodes that released versions have started with the same flags. */
+static void warn_of_bypassed_users(launch_t *launch)
 {
     const args_t *args = &launch->args;
-    if (!args_has(args, "users") || are_nodes_authenticated(launch) || args_has(args, "tls-cert") ||
-        args_has(args, "listen"))
-        return 0;
-    return fail(args, EXIT_USAGE,
-                "--users requires a login, but every local user could read and change all data through the port for "
-                "other nodes; give all nodes the same --cluster-key (see: datacake help keygen), or accept the open "
-                "port by naming it with --listen");
+    if (args_has(args, "users") && !are_nodes_authenticated(launch) && !args_has(args, "tls-cert") &&
+        !args_has(args, "listen"))
+        text_add(&launch->front.warnings,
+                 "--users does not protect the port for other nodes, through which every local user can read and "
+                 "change all data; give all nodes the same --cluster-key (see: datacake help keygen)\n");
 }
 
 /* The server opens the Redis port last, when the node has already created its files and joined a cluster. */
@@ -409,7 +408,7 @@ int launch_choose_addresses(launch_t *launch)
     if (status == 0)
         status = check_socket_only(launch, is_http_authenticated);
     if (status == 0)
-        status = check_users_cannot_be_bypassed(launch);
+        warn_of_bypassed_users(launch);
     if (status == 0)
         status = check_exposure(launch, "redis", has_users, "--requirepass");
     if (status == 0)
