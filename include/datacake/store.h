@@ -262,7 +262,8 @@ CAKE_API int cake_store_get_many(cake_store_t *store, const char *keyspace, cons
                                  cake_doc_t **docs);
 /* Asks as many replicas as the level takes, and returns the newest answer. CAKE_ENOTFOUND: there is no document, or the
  * newest answer is a delete. CAKE_ENOTENOUGHNODES, CAKE_ENOTJOINED, CAKE_ECONSISTENCY (too few answered in time),
- * CAKE_EDRIFT (nor do enough have a clock that agrees with this machine's). */
+ * CAKE_EDRIFT (nor do enough have a clock that agrees with this machine's). A node that a recovery or a conflict of
+ * clusters has stopped returns CAKE_EUNAVAILABLE. */
 CAKE_API int cake_store_get_at(cake_store_t *store, const char *keyspace, cake_key_t key, cake_consistency_t level,
                                cake_doc_t **doc);
 CAKE_API int cake_store_get_async(cake_store_t *store, const char *keyspace, cake_key_t key, cake_done_fn fn,
