@@ -332,7 +332,11 @@ static void a_majority_of_old_disks_does_not_hide_a_lost_majority(void **state)
     recover(&test, 1, true, 0, 0, "\"g\" continues");
     add_until(&test, 1, 8);
     wait_ms(&test, SETTLE_MS);
+    crash_node(&test, 1);
     swap_group_disks(&test, spare);
+    restart_node(&test, 1);
+    wait_ms(&test, DEATH_MS);
+    assert_int_not_equal(replica_on(&test, 2).leader, 0);
     recover(&test, 1, false, 0, CAKE_ECONFLICT, "\"g\" would continue from node 1");
     recover(&test, 1, true, 0, 0, "\"g\" continues");
     wait_ms(&test, SETTLE_MS);

@@ -293,6 +293,12 @@ int cake_groups_backup(cake_groups_t *groups, const char *dir)
     return err;
 }
 
+/* Old disks that return can elect a leader among themselves, whose term precedes the latest rescue. */
+static bool has_heard_of_leader(const cake_group_t *group)
+{
+    return group->client.leader != 0 && group->client.leader_term >> 32 >= group->replica->raft.hard.term >> 32;
+}
+
 static int check_rescue(void *arg)
 {
     const cake_group_t *group = arg;
@@ -301,7 +307,7 @@ static int check_rescue(void *arg)
         return CAKE_ENOTFOUND;
     if (replica->storage == CAKE__STORAGE_DAMAGED)
         return CAKE_ECORRUPT;
-    if (replica->raft.leader != 0 || group->client.leader != 0 || can_elect_leader(replica))
+    if (replica->raft.leader != 0 || has_heard_of_leader(group) || can_elect_leader(replica))
         return CAKE_ECONFLICT;
     const bool is_early = group->groups->now_ns < group->groups->start_ns + RESCUE_UPTIME_NS;
     return is_early || cake__raft_needs_write(&replica->raft) || !group->groups->peers->self->is_up ? CAKE_EBUSY : 0;
