@@ -15,12 +15,19 @@
 
 _Static_assert(sizeof((cake_shard_nodes_t){0}).ids / sizeof(uint16_t) == CAKE__MEMBERS_MAX, "a list has all members");
 
+/* The causal length shows a new disk only late in a join. Shards are placed only on nodes that have joined, so a node
+ * that is still joining has a new disk too. */
+static bool has_other_disk(const cake__peer_t *peer, uint32_t disk)
+{
+    return peer->length / CAKE__DISK_STEP + 1 > disk || (peer->actor != 0 && !peer->is_joined);
+}
+
 cake__members_t cake__shard_members_up(const cake__store_shard_t *shard)
 {
     cake__members_t up = cake__shard_live_members(shard);
     for (unsigned i = 0; i < shard->layout.count; i++) {
         const cake__peer_t *peer = cake__shard_peer(shard, i);
-        if (peer != NULL && peer->length / CAKE__DISK_STEP + 1 > shard->layout.members[i].disk)
+        if (peer != NULL && has_other_disk(peer, shard->layout.members[i].disk))
             up &= ~(1u << i);
     }
     return up;
