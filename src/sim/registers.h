@@ -56,6 +56,7 @@ typedef struct cake__history {
 typedef struct cake__acceptors {
     cake__configuration_t *seen; /* all that any node has known */
     size_t count, capacity;
+    uint64_t formed_ns; /* A node has learned the first of these configurations at this time. */
     bool has_two_sets;
 } cake__acceptors_t;
 

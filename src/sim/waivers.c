@@ -1,6 +1,7 @@
 #include "sim/waivers.h"
 
 #include "sim/groups.h"
+#include "sim/registers.h"
 #include "store/replicas/peers.h"
 
 bool cake__waive(const cake__trial_t *trial, const char *name, bool applies)
@@ -64,10 +65,18 @@ bool cake__may_be_overloaded(const cake__trial_t *trial)
            plan->timeout_ms * CAKE_NS_PER_MS <= 32 * plan->latency_max_ns;
 }
 
+/* Empty nodes that miss a seed wait for an existing cluster before they create one. That wait can outlast the fault. */
+static bool is_before_first_voters(const cake__trial_t *trial, uint64_t sent_ns)
+{
+    const cake__acceptors_t *acceptors = trial->registers != NULL ? &trial->registers->acceptors : NULL;
+    return acceptors != NULL && (acceptors->count == 0 || sent_ns < acceptors->formed_ns + CAKE__RECOVERY_NS);
+}
+
 bool cake__excuse_unavailable(const cake__trial_t *trial, uint64_t sent_ns)
 {
     const uint64_t stale_since_ns = sent_ns - cake__min_u64(sent_ns, CAKE__STALE_NS);
     return cake__excuse_error(trial, CAKE__BY_ANY_FAULT, sent_ns) ||
+           cake__waive(trial, "error-at-first-start", is_before_first_voters(trial, sent_ns)) ||
            cake__waive(trial, "error-on-stale-connection",
                        cake__world_has_had_silent_break(trial->world, stale_since_ns));
 }
