@@ -332,15 +332,10 @@ static void on_plans_surveyed(const cake__store_survey_t *survey, void *operatio
     cake__operation_end_call(operation);
 }
 
-static void ignore_survey(const cake__store_survey_t *survey, void *arg)
-{
-}
-
 /* A move needs a majority of the remaining voters, so the operation does not wait for a shard that has none. */
 bool cake__shards_await_replacement(cake__operation_t *operation, uint16_t node_id)
 {
     cake__shard_tally_t replacing = {0};
-    bool awaits_plans = false;
     bool needs_survey = false;
     for (size_t number = 0; number < count_shards(&operation->parts); number++) {
         const cake__store_shard_t *shard = operation->parts.store->sharding->shards[number];
@@ -363,7 +358,6 @@ bool cake__shards_await_replacement(cake__operation_t *operation, uint16_t node_
         const cake__members_t others = cake__layout_voters(layout) & ~removed;
         const unsigned live = cake__members_count(others & cake__shard_live_members(shard));
         needs_survey |= is_reopened_only_here(shard);
-        awaits_plans |= is_reopened_only_here(shard);
         if (is_reopening(shard, removed) || is_reopened_only_here(shard) ||
             ((awaited & cake__layout_with(layout, CAKE__MEMBER_CURRENT)) != 0 &&
              (others == 0 || 2 * live > cake__members_count(others))))
@@ -372,9 +366,6 @@ bool cake__shards_await_replacement(cake__operation_t *operation, uint16_t node_
     /* A node that exchanges no requests with this node reports the version of its plan only in a survey. */
     if (needs_survey && cake__store_survey(operation->parts.store, on_plans_surveyed, operation) == 0)
         cake__operation_begin_call(operation);
-    /* Only a survey shows the plan version of a peer that shares no shard with this node. */
-    if (awaits_plans && operation->parts.store->sharding->surveys == NULL)
-        (void)cake__store_survey(operation->parts.store, ignore_survey, NULL);
     if (replacing.count > 0)
         (void)cake__operation_wait(operation, "replacing the lost replicas of %s",
                                    cake__phrase_shards(&replacing).text);
