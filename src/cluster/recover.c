@@ -328,8 +328,8 @@ static int plan(cake__operation_t *operation)
                                    operation->request.keep_id);
     if (!needs_fence)
         cake__shards_say_lost(operation);
-    if (!needs_fence && count_missing_groups(&damage) + damage.needs[CAKE__NEEDS_KEEP] + damage.shards.to_repair == 0 &&
-        !cake__shards_are_lost(&operation->parts)) {
+    if (!needs_fence && count_missing_groups(&damage) + damage.needs[CAKE__NEEDS_KEEP] == 0 &&
+        damage.shards.to_repair + damage.shards.unresponsive == 0 && !cake__shards_are_lost(&operation->parts)) {
         if (damage.needs[CAKE__NEEDS_CHOICE] == 0)
             return finish_without_change(operation, &damage);
         cake__recovery_describe_plan(operation);

@@ -9,7 +9,7 @@
 
 #define CAKE__SENTENCE_WIDTH 240u /* The next item starts a new line once a line has this many bytes. */
 
-typedef struct cake__listing {
+typedef struct cake__sentence {
     cake__operation_t *operation;
     size_t count; /* The list has this many items. */
     char line[CAKE__OPERATION_LINE_MAX];

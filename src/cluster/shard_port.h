@@ -11,6 +11,7 @@ typedef struct cake__shard_damage {
     uint16_t silent;          /* This live node has not reported its shards, unless it is 0. */
     unsigned without_replica; /* This many shards own buckets, but have no replica on a live node. */
     unsigned to_repair;       /* This many other shards have lost or disputed buckets. */
+    unsigned unresponsive;    /* This many shards have a leader, but have not said whether they have lost buckets. */
 } cake__shard_damage_t;
 
 typedef struct cake__shard_port_ops {

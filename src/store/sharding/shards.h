@@ -195,7 +195,7 @@ bool cake__shard_receives(const cake__store_shard_t *shard);
 /* Returns whether this node is a voter. Unlike cake__shard_is_local, the result is also true during a load. */
 bool cake__shard_is_voter(const cake__store_shard_t *shard);
 
-/* Returns whether the shard has lost all its replicas, and serves nothing until an operator accepts that loss. */
+/* Returns whether the shard has lost most or all of its replicas, and waits for an operator to accept that loss. */
 bool cake__shard_is_lost(const cake__store_shard_t *shard);
 
 /* Returns whether this peer is a voter of a shard whose other voters have all been removed or have lost their disks. */

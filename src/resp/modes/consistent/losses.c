@@ -106,12 +106,21 @@ static bool is_disputed(const cake__shard_t *shard, unsigned db, unsigned bucket
     return has_responded(shard) && cake__bucket_is_disputed(shard, &shard->holdings.claims, db, bucket);
 }
 
+/* A shard that has not responded may have lost any of its buckets. */
+static bool is_unverified(const cake__shard_t *shard, unsigned db, unsigned bucket)
+{
+    const cake__sharding_t *sharding = &shard->consistent->sharding;
+    return has_leader(shard) && !has_responded(shard) && (sharding->scattered_dbs >> db & 1) != 0 &&
+           cake__bucket_owner(&sharding->maps, db, bucket) == shard->number;
+}
+
 typedef bool (*bucket_test_fn)(const cake__shard_t *shard, unsigned db, unsigned bucket);
 
 static bool has_buckets(const cake__shard_t *shard, bucket_test_fn matches)
 {
     for (unsigned db = 0; db < CAKE_REDIS_DBS_MAX; db++) {
-        for (unsigned bucket = 0; bucket < CAKE__BUCKETS; bucket++) {
+        const bool has_map = shard->consistent->sharding.maps.dbs[db] != NULL || shard->holdings.claims.dbs[db] != NULL;
+        for (unsigned bucket = 0; has_map && bucket < CAKE__BUCKETS; bucket++) {
             if (matches(shard, db, bucket))
                 return true;
         }
@@ -126,6 +135,7 @@ static cake__shard_damage_t assess(void *arg)
     CAKE__SHARDS_FOR_EACH(shard, &consistent->sharding)
     {
         const bool has_losses = has_buckets(shard, is_lost);
+        damage.unresponsive += has_buckets(shard, is_unverified);
         if (!cake__shard_has_replica(shard))
             damage.without_replica += has_losses;
         else
@@ -209,11 +219,17 @@ static void describe(void *arg, cake__operation_t *operation)
     CAKE__SHARDS_FOR_EACH(shard, &consistent->sharding)
     {
         cake__sentence_t slots;
+        char size[64] = "unknown";
+        if (shard->holdings.bytes != 0)
+            (void)snprintf(size, sizeof size, "%" PRIu64 " keys, %" PRIu64 " bytes", shard->holdings.keys,
+                           shard->holdings.bytes);
         cake__sentence_begin(&slots, operation,
-                             "Shard %u is lost (last known size: %" PRIu64 " keys, %" PRIu64
-                             " bytes). These keys would be gone: ",
-                             shard->number, shard->holdings.keys, shard->holdings.bytes);
+                             "Shard %u is lost (last known size: %s). These keys would be gone: ", shard->number, size);
         list_slots(&slots, shard, is_lost);
+        cake__sentence_begin(
+            &slots, operation,
+            "Shard %u does not respond. If it has lost any of these keys, they would be gone: ", shard->number);
+        list_slots(&slots, shard, is_unverified);
         cake__sentence_begin(&slots, operation, "Shard %u has a second copy of ", cake__shard_own_number(shard));
         list_slots(&slots, shard, is_disputed);
         has_disputes |= slots.count > 0;
