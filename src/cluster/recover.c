@@ -194,7 +194,8 @@ static bool has_surviving_voter(const cake_registers_t *registers)
 
 static unsigned count_missing_groups(const damage_t *damage)
 {
-    return damage->needs[CAKE__NEEDS_VERDICT] + damage->needs[CAKE__NEEDS_DELETION] + damage->shards.without_replica;
+    return damage->needs[CAKE__NEEDS_ERASURE] + damage->needs[CAKE__NEEDS_BACKUP] + damage->needs[CAKE__NEEDS_VERDICT] +
+           damage->needs[CAKE__NEEDS_DELETION] + damage->shards.without_replica;
 }
 
 static bool has_lost_majority(const cake__operation_t *operation, const damage_t *damage)
@@ -265,8 +266,8 @@ static int begin_fencing(cake__operation_t *operation)
 /* A handle can outlive its deleted group, until the node has read the register. */
 static bool is_early(const cake__operation_t *operation, const damage_t *damage)
 {
-    return (damage->unseen != 0 || damage->has_no_voters || damage->needs[CAKE__NEEDS_VERDICT] > 0 ||
-            damage->shards.without_replica > 0) &&
+    return (damage->unseen != 0 || damage->has_no_voters ||
+            count_missing_groups(damage) > damage->needs[CAKE__NEEDS_DELETION]) &&
            cake__now_ns(operation->node->env) < operation->started_ns + SEARCH_MS * CAKE_NS_PER_MS;
 }
 
@@ -312,6 +313,7 @@ static bool survey_stores(cake__operation_t *operation)
 static int plan(cake__operation_t *operation)
 {
     cake__recovery_t *recovery = operation->state;
+    cake__recovery_plan_erasures(recovery);
     const damage_t damage = assess(operation);
     const bool needs_fence = has_lost_majority(operation, &damage);
     cake__conflict_t conflict;

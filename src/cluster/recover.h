@@ -2,7 +2,8 @@
  *
  *   1. All survivors store a new UUID, which stops a lost node that returns.
  *   2. The store removes the lost nodes, and the registers continue with their surviving voters.
- *   3. Each group without a majority continues from its newest replica. A group without replicas starts again empty.
+ *   3. Each group without a majority continues from its newest replica. A group without usable replicas starts
+ *      again empty.
  *   4. The sharded databases open their lost buckets, and resolve their disputes (shard_port.h).
  *
  * Each step begins with a new survey of the live nodes, and does only what that survey shows to be missing. A
@@ -38,8 +39,10 @@ typedef struct cake__recovered_group {
     /* This action has succeeded on terms.chosen, unless it is 0. A rescue has kept the log up to rescued_index. */
     cake_groups_action_t done;
     uint64_t rescued_index;
-    bool is_deleted; /* The replicas have refused a rescue, because the group has been deleted. */
-    int failure;     /* The latest action has failed with this error, or 0. */
+    bool is_deleted;     /* The replicas have refused a rescue, because the group has been deleted. */
+    bool has_old_damage; /* A node of version 0.4.0 has a damaged replica, which it cannot erase. */
+    bool is_erasable;    /* The plan has found only damaged replicas, so the confirmation covers their erasure. */
+    int failure;         /* The latest action has failed with this error, or 0. */
     char name[];
 } cake__recovered_group_t;
 
@@ -88,15 +91,18 @@ typedef enum cake__group_need {
     CAKE__NEEDS_NOTHING,
     CAKE__NEEDS_RESCUE,
     CAKE__NEEDS_COMMIT,   /* The rescue is not durable yet. */
+    CAKE__NEEDS_ERASURE,  /* All replicas are damaged. The group is lost once they are erased. */
     CAKE__NEEDS_VERDICT,  /* No live node has a replica, but a census has yet to prove that the group is lost. */
     CAKE__NEEDS_DELETION, /* The group is lost. Its next request creates it again, once its name is free. */
     CAKE__NEEDS_KEEP,     /* The group is split, and the operator has chosen a side. */
     CAKE__NEEDS_CHOICE,   /* The group is split, and the operator has not chosen. */
-    CAKE__NEEDS_BACKUP,   /* All replicas are damaged. */
+    CAKE__NEEDS_BACKUP,   /* All replicas are damaged, but this recovery may not erase them. */
     CAKE__GROUP_NEEDS,
 } cake__group_need_t;
 
 cake__group_need_t cake__recovery_need(const cake__recovered_group_t *group);
+/* Notes the groups whose damaged replicas the plan lists. A damage that appears later needs another confirmation. */
+void cake__recovery_plan_erasures(const cake__recovery_t *recovery);
 /* Adds the lines that say what the recovery would do to the groups. */
 void cake__recovery_describe_plan(cake__operation_t *operation);
 /* Starts the missing actions. Returns CAKE__OPERATION_WAITS, or the result of the recovery with its message. */

@@ -24,12 +24,21 @@ cake__group_need_t cake__recovery_need(const cake__recovered_group_t *group)
     if (group->is_deleted)
         return CAKE__NEEDS_NOTHING;
     if (latest->informed.leader == 0 && cake__survey_is_damaged(survey, &group->terms))
-        return CAKE__NEEDS_BACKUP;
+        return group->is_erasable && latest->damaged_on != 0 ? CAKE__NEEDS_ERASURE : CAKE__NEEDS_BACKUP;
     if (latest->informed.leader == 0 && latest->newest.lacks_majority)
         return CAKE__NEEDS_RESCUE;
     const bool is_uncommitted = group->done == CAKE_GROUPS_RESCUE && latest->chosen.node_id != 0 &&
                                 !cake__survey_shows_rescue(survey, group->rescued_index);
     return is_uncommitted ? CAKE__NEEDS_COMMIT : CAKE__NEEDS_NOTHING;
+}
+
+void cake__recovery_plan_erasures(const cake__recovery_t *recovery)
+{
+    CAKE__RECOVERED_GROUPS_FOR_EACH(group, recovery)
+    {
+        group->is_erasable = !group->has_old_damage && group->survey.latest.informed.leader == 0 &&
+                             cake__survey_is_damaged(&group->survey, &group->terms);
+    }
 }
 
 /* ---- Messages ---------------------------------------------------------------------------------------------------- */
@@ -40,7 +49,8 @@ typedef void (*describe_fn)(cake__operation_t *operation, const cake__recovered_
 static bool loses_all_data(const cake__recovered_group_t *group)
 {
     const cake__group_need_t need = cake__recovery_need(group);
-    return need == CAKE__NEEDS_VERDICT || need == CAKE__NEEDS_DELETION || group->done == CAKE_GROUPS_DELETE;
+    return need == CAKE__NEEDS_ERASURE || need == CAKE__NEEDS_VERDICT || need == CAKE__NEEDS_DELETION ||
+           group->done == CAKE_GROUPS_DELETE;
 }
 
 /* The groups that lose all their data come first, so that smaller losses cannot hide them. */
@@ -85,7 +95,18 @@ static void describe_obstacle(cake__operation_t *operation, const cake__recovere
                             "The group \"%s\" cannot continue, because the snapshots of all its replicas are damaged. "
                             "Restore a backup.",
                             group->name);
+        cake__operation_say(operation, 0, "  To start that group again empty, %srepeat the recovery.",
+                            group->has_old_damage ? "upgrade all nodes and " : "");
     }
+}
+
+static const char *name_hosts(const cake__recovered_group_t *group)
+{
+    for (size_t i = 0; i < CAKE__RECOVERY_SIDES_MAX; i++) {
+        if (group->sides[i].id == group->survey.latest.id)
+            return group->sides[i].nodes;
+    }
+    return "see datacake groups";
 }
 
 static void describe_intent(cake__operation_t *operation, const cake__recovered_group_t *group)
@@ -98,6 +119,15 @@ static void describe_intent(cake__operation_t *operation, const cake__recovered_
                             " would be lost.",
                             group->name, newest->node_id, newest->last_index);
         explain_name(operation, group);
+    } else if (need == CAKE__NEEDS_ERASURE) {
+        cake__operation_say(operation, 0,
+                            "The group \"%s\" has only replicas with missing or damaged snapshots. It would lose all "
+                            "its data, and start again empty.",
+                            group->name);
+        explain_name(operation, group);
+        cake__operation_say(
+            operation, 0, "  Its replicas on these nodes would be erased: %s. If you have a backup, restore it first.",
+            name_hosts(group));
     } else if (need == CAKE__NEEDS_VERDICT || need == CAKE__NEEDS_DELETION) {
         cake__operation_say(
             operation, 0,
@@ -139,6 +169,7 @@ static void describe_result(cake__operation_t *operation, const cake__recovered_
 static void report_progress(cake__operation_t *operation, const cake__recovered_group_t *group, cake__group_need_t need)
 {
     const char *what = need == CAKE__NEEDS_KEEP       ? "ending the split of"
+                       : need == CAKE__NEEDS_ERASURE  ? "erasing the damaged replicas of"
                        : need == CAKE__NEEDS_VERDICT  ? "asking all members for a replica of"
                        : need == CAKE__NEEDS_DELETION ? "freeing the name of"
                                                       : "rescuing";
@@ -159,6 +190,8 @@ static void start_action(cake__operation_t *operation, cake__recovered_group_t *
     if (need == CAKE__NEEDS_RESCUE) {
         group->rescued_index = survey->latest.newest.last_index;
         cake__recovery_start_action(operation, group, CAKE_GROUPS_RESCUE, survey->latest.newest.node_id);
+    } else if (need == CAKE__NEEDS_ERASURE) {
+        cake__recovery_start_action(operation, group, CAKE_GROUPS_DELETE, survey->latest.damaged_on);
     } else if (need == CAKE__NEEDS_DELETION && group->done != CAKE_GROUPS_DELETE) {
         cake__recovery_start_action(operation, group, CAKE_GROUPS_DELETE, survey->lost_on);
     } else if (need == CAKE__NEEDS_KEEP) {

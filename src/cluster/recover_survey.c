@@ -1,6 +1,7 @@
 /* recover_survey.c makes the calls of a recovery: it surveys the live nodes, and runs actions on their groups. */
 #include "cluster/recover.h"
 #include "group/remote.h"
+#include "node/features.h"
 
 #include <stdio.h>
 
@@ -44,6 +45,8 @@ static void on_report(const cake_groups_report_t *report, void *arg)
     }
     group->terms.keep_id = operation->request.keep_id;
     cake__survey_add(&group->survey, &group->terms, report->node_id, report->replica);
+    group->has_old_damage |= cake__report_shows_damage(report->replica) &&
+                             !cake__node_understands(operation->node, report->node_id, CAKE__FEATURE_OWNERS);
     if (!report->replica->is_lost)
         add_to_side(group, report->node_id, report->replica);
     for (size_t i = 0; i < report->replica->member_count; i++) {
@@ -61,6 +64,7 @@ void cake__recovery_start_survey(cake__operation_t *operation)
     CAKE__RECOVERED_GROUPS_FOR_EACH(group, recovery)
     {
         group->survey = (cake__survey_t){.keeper = 0};
+        group->has_old_damage = false;
         memset(group->sides, 0, sizeof group->sides);
     }
     cake__roll_call_for_recovery(&recovery->roll, operation, on_report);

@@ -488,6 +488,71 @@ static void a_group_without_replicas_starts_again_empty(void **state)
     test_close(&test);
 }
 
+static void lose_snapshots(test_cluster_t *test, int first, int last)
+{
+    crash_nodes(test, first, last);
+    for (int id = first; id <= last; id++) {
+        disk_lose(&test->nodes[id].snapshots);
+        restart_node(test, id);
+    }
+}
+
+static void a_group_with_only_damaged_replicas_starts_again_empty(void **state)
+{
+    for (int survivors = 1; survivors <= 3; survivors++) {
+        test_cluster_t test = {.options.snapshot_after_bytes = 1000};
+        test_open(&test, 3);
+        add_until(&test, 1, 100);
+        wait_ms(&test, 1000);
+        crash_nodes(&test, survivors + 1, 3);
+        lose_snapshots(&test, 1, survivors);
+        const recovery_run_t plan = recover(&test, 1, false, 0, CAKE_ECONFLICT, "would lose all its data");
+        assert_true(plan.outcome.needs_confirm);
+        assert_non_null(strstr(plan.outcome.message, "Its replicas on these nodes would be erased: 1"));
+        assert_int_equal(replica_on(&test, 1).err, CAKE_ECORRUPT);
+        recover(&test, 1, true, 0, 0, "\"g\" was lost");
+        for (int id = survivors + 1; id <= 3; id++)
+            replace_node(&test, id);
+        wait_ms(&test, SETTLE_MS);
+        assert_int_equal(add(&test, 1), 1);
+        test_close(&test);
+    }
+}
+
+/* Node 1 has the newest log, but the plan must name the older replica from which the group can continue. */
+static void a_plan_skips_a_damaged_replica(void **state)
+{
+    test_cluster_t test = {.options.snapshot_after_bytes = 1000};
+    test_open(&test, 3);
+    add_until(&test, 1, 100);
+    crash_node(&test, 3);
+    add_until(&test, 1, 200);
+    wait_ms(&test, 1000);
+    crash_node(&test, 2);
+    cake__replica_mark_damaged(group_on(&test, 1, "g")->replica);
+    restart_node(&test, 3);
+    recover(&test, 1, false, 0, CAKE_ECONFLICT, "would continue from node 3");
+    recover(&test, 1, true, 0, 0, "of node 3");
+    test_close(&test);
+}
+
+static void a_confirmation_does_not_cover_a_later_damage(void **state)
+{
+    test_cluster_t test = {0};
+    recovery_run_t run;
+    open_with_data(&test, 3);
+    const cake__identity_t before = identity_on(&test, 1);
+    crash_nodes(&test, 2, 3);
+    start_recovery(&test, 1, true, 0, &run);
+    while (has_uuid(&test, 1, &before))
+        wait_ms(&test, 1);
+    cake__replica_mark_damaged(group_on(&test, 1, "g")->replica);
+    assert_outcome(&test, &run, CAKE_ECORRUPT, "repeat the recovery");
+    assert_non_null(group_on(&test, 1, "g")->replica);
+    recover(&test, 1, true, 0, 0, "\"g\" was lost");
+    test_close(&test);
+}
+
 /* Such a request is late, or repeats one whose reply was lost, so the name belongs to a new group. */
 static void the_deletion_of_a_lost_group_spares_a_group_with_replicas(void **state)
 {
@@ -674,6 +739,9 @@ int main(void)
         cmocka_unit_test(a_copy_of_a_single_node_comes_back),
         cmocka_unit_test(a_survivor_without_registers_gets_new_voters),
         cmocka_unit_test(a_group_without_replicas_starts_again_empty),
+        cmocka_unit_test(a_group_with_only_damaged_replicas_starts_again_empty),
+        cmocka_unit_test(a_plan_skips_a_damaged_replica),
+        cmocka_unit_test(a_confirmation_does_not_cover_a_later_damage),
         cmocka_unit_test(the_deletion_of_a_lost_group_spares_a_group_with_replicas),
         cmocka_unit_test(a_long_plan_names_every_group),
         cmocka_unit_test(the_groups_that_lose_all_their_data_are_listed_first),

@@ -1,6 +1,7 @@
 /* operator.c reports the state of replicas, and drains, backs up and rescues them. */
 #include "group/remote.h"
 #include "group/stored.h"
+#include "group/survey.h"
 #include "group/versions.h"
 #include "register/serve.h"
 
@@ -27,8 +28,7 @@ static diagnosis_t diagnose(const cake__group_replica_t *replica)
         return (diagnosis_t){CAKE_ECONFLICT, "The name has been given to two groups, so this group rejects writes.",
                              false};
     if (replica->storage == CAKE__STORAGE_DAMAGED)
-        return (diagnosis_t){CAKE_ECORRUPT, "The snapshot is missing or damaged. The replica waits to be replaced.",
-                             false};
+        return (diagnosis_t){CAKE_ECORRUPT, CAKE__DAMAGED_SNAPSHOT, false};
     if (!cake__replica_is_active(replica))
         return (diagnosis_t){CAKE_ECORRUPT,
                              "The disk was restored or damaged. The replica waits to be replaced or rescued.", false};

@@ -69,7 +69,8 @@ int cake__groups_reports_decode(uint16_t node_id, cake_slice_t bytes, cake_group
 const char *cake__groups_operation_check(const cake_groups_operation_t *operation);
 void cake__groups_operation_encode(const cake_groups_operation_t *operation, cake__buf_t *out);
 /* Restricts an encoded deletion to a group that has lost all its replicas. A node that does not consider the group lost
- * then replies CAKE_EUNAVAILABLE. Version 0.4.0 ignores the restriction. */
+ * then replies CAKE_EUNAVAILABLE, or erases its replica and replies CAKE_EBUSY if that replica's snapshot is damaged.
+ * Version 0.4.0 ignores the restriction. */
 void cake__groups_deletion_restrict(cake__buf_t *encoded);
 /* Accepts only valid operations. The strings of *operation point into bytes. */
 bool cake__groups_operation_decode(cake_slice_t bytes, cake_groups_operation_t *operation, bool *is_restricted);

@@ -1,6 +1,7 @@
 /* remote_serve.c handles the methods of remote.h on a node that hosts groups. */
 #include "group/placement.h"
 #include "group/remote.h"
+#include "group/replica.h"
 #include "group/wal.h"
 
 #include <inttypes.h>
@@ -139,6 +140,27 @@ static int keep_side(cake_group_t *group, uint64_t keep_id)
     return err != 0 ? err : cake__group_keep(group, keep_id);
 }
 
+/* The group counts as lost once a census has found that all its replicas are gone. */
+static int erase_damaged_replica(void *arg)
+{
+    cake_group_t *group = arg;
+    if (group->replica == NULL || group->replica->storage != CAKE__STORAGE_DAMAGED || group->is_split)
+        return CAKE_EUNAVAILABLE;
+    cake__log(group->groups->node->log, CAKE_LOG_WARN,
+              "erasing the damaged replica of group \"%s\", because an operator has accepted the loss of the group",
+              group->name);
+    cake__replica_retire(group->replica);
+    return CAKE_EBUSY;
+}
+
+static int delete_group(cake_group_t *group, bool is_restricted)
+{
+    const int err = cake__group_delete_lost(group);
+    if (err != CAKE_EUNAVAILABLE)
+        return err;
+    return is_restricted ? cake__groups_run(group->groups, erase_damaged_replica, group) : cake_group_delete(group);
+}
+
 static int run_on_group(cake_groups_t *groups, const cake_groups_operation_t *operation, bool is_restricted)
 {
     cake_group_t *group;
@@ -153,8 +175,8 @@ static int run_on_group(cake_groups_t *groups, const cake_groups_operation_t *op
         err = cake__groups_run(groups, cake__group_start_snapshot, group);
     else if (operation->action == CAKE_GROUPS_KEEP)
         err = keep_side(group, operation->group_id);
-    else if ((err = cake__group_delete_lost(group)) == CAKE_EUNAVAILABLE && !is_restricted)
-        err = cake_group_delete(group);
+    else
+        err = delete_group(group, is_restricted);
     cake_group_close(group);
     return err;
 }

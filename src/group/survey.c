@@ -54,7 +54,9 @@ static void add_replica(cake__surveyed_group_t *group, const cake__survey_terms_
                                               .commit_index = state->commit_index};
     if (group->informed.node_id == 0 || is_better_informed(&replica, &group->informed))
         group->informed = replica;
-    if (!is_damaged(terms, node_id) && (group->newest.node_id == 0 || is_newer(&replica, &group->newest)))
+    if (cake__report_shows_damage(state))
+        group->damaged_on = node_id;
+    else if (!is_damaged(terms, node_id) && (group->newest.node_id == 0 || is_newer(&replica, &group->newest)))
         group->newest = replica;
     if (node_id == terms->chosen)
         group->chosen = replica;

@@ -5,7 +5,18 @@
 
 #include <datacake/group.h>
 
+#include <string.h>
+
 #define CAKE__SURVEY_DAMAGED_MAX 32u /* A rescue skips at most this many damaged replicas. */
+
+/* This text identifies a damaged replica in the reports of all versions, so it must not change. */
+#define CAKE__DAMAGED_SNAPSHOT "The snapshot is missing or damaged. The replica waits to be replaced."
+
+/* Returns whether the replica has no usable state, so that no rescue can continue from it. */
+static inline bool cake__report_shows_damage(const cake_group_state_t *state)
+{
+    return state->err == CAKE_ECORRUPT && strcmp(state->why, CAKE__DAMAGED_SNAPSHOT) == 0;
+}
 
 /* This struct holds what an action knows besides the reports. It outlives the surveys of that action. */
 typedef struct cake__survey_terms {
@@ -33,6 +44,7 @@ typedef struct cake__surveyed_group {
     cake__surveyed_replica_t informed; /* This replica knows a leader if any replica of the latest rescue does. */
     cake__surveyed_replica_t newest;   /* This replica has the most up-to-date log, and is not known to be damaged. */
     cake__surveyed_replica_t chosen;   /* This is the replica on the chosen node. */
+    uint16_t damaged_on;               /* This node reports that the snapshot of its replica is damaged. */
     bool has_rivals;                   /* The replicas belong to more than one group. */
     uint16_t old_leader;               /* This leader runs version 0.3.0, and does not report the ID of its group. */
     unsigned leader_count;

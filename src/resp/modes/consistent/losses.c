@@ -42,6 +42,12 @@ static bool has_leader(const cake__shard_t *shard)
     return shard->holdings.leader_ns >= shard->consistent->sharding.owners->roll.started_ns;
 }
 
+/* A recovery erases the replicas of a shard if all of them are damaged. */
+static bool has_intact_replica(const cake__shard_t *shard)
+{
+    return shard->holdings.intact_ns >= shard->consistent->sharding.owners->roll.started_ns;
+}
+
 static bool has_responded(const cake__shard_t *shard)
 {
     return shard->holdings.claimed_ns >= shard->consistent->sharding.owners->roll.started_ns;
@@ -96,7 +102,7 @@ static bool is_lost(const cake__shard_t *shard, unsigned db, unsigned bucket)
     const cake__sharding_t *sharding = &shard->consistent->sharding;
     if ((sharding->scattered_dbs >> db & 1) == 0)
         return false;
-    if (!cake__shard_has_replica(shard))
+    if (!has_intact_replica(shard))
         return cake__bucket_owner(&sharding->maps, db, bucket) == shard->number;
     return has_responded(shard) && shard->holdings.lost_buckets > 0 && cake__shard_lacks(shard, db, bucket);
 }
@@ -136,7 +142,7 @@ static cake__shard_damage_t assess(void *arg)
     {
         const bool has_losses = has_buckets(shard, is_lost);
         damage.unresponsive += has_buckets(shard, is_unverified);
-        if (!cake__shard_has_replica(shard))
+        if (!has_intact_replica(shard))
             damage.without_replica += has_losses;
         else
             damage.to_repair += has_losses || has_buckets(shard, is_disputed);

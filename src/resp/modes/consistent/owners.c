@@ -3,6 +3,7 @@
 
 #include "group/directory.h"
 #include "group/remote.h"
+#include "group/survey.h"
 #include "group/wal.h"
 #include "node/fanout.h"
 #include "node/features.h"
@@ -240,6 +241,8 @@ static void on_replica(const cake_groups_report_t *report, void *arg)
         return;
     }
     shard->holdings.replica_ns = roll->started_ns;
+    if (!cake__report_shows_damage(replica))
+        shard->holdings.intact_ns = roll->started_ns;
     if (replica->leader != 0)
         shard->holdings.leader_ns = roll->started_ns;
 }

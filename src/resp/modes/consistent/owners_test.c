@@ -240,6 +240,24 @@ static void a_lost_shard_stays_closed_until_the_confirmation(void **state)
     test_close(&disaster.site.test);
 }
 
+static void a_recovery_lists_and_opens_a_shard_with_only_damaged_replicas(void **state)
+{
+    disaster_t disaster;
+    open_disaster(&disaster);
+    const uint16_t number = disaster.owners[0];
+    const unsigned holders = disaster.holders[number];
+    for (unsigned left = holders; left != 0; left &= left - 1)
+        cake__replica_mark_damaged(
+            cake__shards_find(consistent_on(&disaster, first_of(left)), number)->executor.group->replica);
+    wait_ms(&disaster.site.test, DEATH_MS);
+    disaster.holders[number] = 0;
+    start_recovery(&disaster, false);
+    assert_listing(&disaster);
+    recover(&disaster, true, 0, "has lost these keys");
+    assert_keys(&disaster, disaster.live);
+    test_close(&disaster.site.test);
+}
+
 /* The survey of the lost shard seems to stay in flight. */
 static void the_listing_names_a_shard_that_does_not_respond(void **state)
 {
@@ -393,6 +411,7 @@ int main(void)
         cmocka_unit_test(a_restarted_survivor_lists_the_lost_shards),
         cmocka_unit_test(erased_nodes_are_ready_although_their_shard_has_no_majority),
         cmocka_unit_test(a_lost_shard_stays_closed_until_the_confirmation),
+        cmocka_unit_test(a_recovery_lists_and_opens_a_shard_with_only_damaged_replicas),
         cmocka_unit_test(the_listing_names_a_shard_that_does_not_respond),
         cmocka_unit_test(a_source_keeps_the_keys_that_its_target_has_lost),
         cmocka_unit_test(a_rescued_source_serves_no_bucket_that_has_moved_on),

@@ -63,6 +63,7 @@ typedef struct cake__holdings {
     uint64_t claimed_ns;        /* That survey was sent at this time, unless it is 0. */
     uint32_t lost_buckets;      /* That survey has shown that the shard lacks this many of its buckets. */
     uint64_t replica_ns;        /* The roll call that began at this time has found a replica. */
+    uint64_t intact_ns;         /* The roll call that began at this time has found a replica that is not damaged. */
     uint64_t leader_ns;         /* The roll call that began at this time has found a replica that knows a leader. */
     uint64_t unsettled_ms;      /* This node leads the shard, which has this mark (ledger.h), unless it is 0. */
     uint64_t noticed_ns;        /* The node has noticed that mark at this time. */
