@@ -30,6 +30,7 @@ typedef struct {
     cake__sentence_t *sentence;       /* This optional list receives all those nodes, whereas `lost` may be full. */
     unsigned replicas, live_replicas;
     bool is_store_stuck;
+    bool do_joins_stall; /* The replicas with new disks cannot join, because they need a node that is down. */
     bool are_registers_stuck;
     bool has_no_voters; /* No survivor knows any voters, and a bootstrap would wait for the lost nodes. */
     unsigned needs[CAKE__GROUP_NEEDS]; /* This many groups have each need. */
@@ -55,16 +56,21 @@ static void note_lost(const cake_node_t *node, uint16_t node_id, damage_t *damag
 /* A copy of a store also waits for all of its seeds, which may never return. */
 static void assess_store(const cake_store_t *store, damage_t *damage)
 {
+    unsigned alone = store->is_alone;
     damage->replicas = damage->live_replicas = 1;
     CAKE_LIST_FOR_EACH(link, &store->peers->all)
     {
         const cake__peer_t *peer = CAKE_CONTAINER_OF(link, cake__peer_t, link);
         damage->replicas += peer->is_replica;
-        if (peer->is_replica && is_live(store->node, peer->node_id))
+        if (peer->is_replica && is_live(store->node, peer->node_id)) {
             damage->live_replicas++;
-        else if (peer->is_replica)
+            alone += peer->is_alone;
+        } else if (peer->is_replica) {
             note_lost(store->node, peer->node_id, damage);
+        }
     }
+    damage->do_joins_stall = alone > 0 && damage->live_replicas < damage->replicas &&
+                             2 * (damage->live_replicas - alone) <= damage->replicas;
     damage->is_store_stuck =
         2 * damage->live_replicas <= damage->replicas || (store->is_alone && damage->live_replicas == 1);
 }
@@ -245,6 +251,17 @@ static int finish_without_change(cake__operation_t *operation, const damage_t *d
     return cake__operation_say(operation, 0, "The cluster needs no recovery.");
 }
 
+/* Shards move only to nodes that have joined. A majority is up, so the nodes that are down may still return with the
+ * last copies of other shards, and only the operator can give them up. */
+static int refuse_stalled_joins(cake__operation_t *operation, const damage_t *damage)
+{
+    return cake__operation_say(operation, CAKE_ECONFLICT,
+                               "cannot open the lost shards, because the nodes with new disks cannot join while other "
+                               "nodes are down (%s); start those nodes, or remove them with datacake forget, and then "
+                               "repeat the recovery",
+                               damage->lost);
+}
+
 static int begin_fencing(cake__operation_t *operation)
 {
     cake__recovery_t *recovery = operation->state;
@@ -328,6 +345,9 @@ static int plan(cake__operation_t *operation)
                                    "no live node has a replica with the ID %016" PRIx64
                                    "; datacake recover lists the sides of a split",
                                    operation->request.keep_id);
+    if (!needs_fence && damage.do_joins_stall && operation->request.keep_id == 0 &&
+        cake__shards_are_lost(&operation->parts))
+        return refuse_stalled_joins(operation, &damage);
     if (!needs_fence)
         cake__shards_say_lost(operation);
     if (!needs_fence && count_missing_groups(&damage) + damage.needs[CAKE__NEEDS_KEEP] == 0 &&
@@ -439,7 +459,7 @@ static int repair(cake__operation_t *operation)
     if (parts->registers != NULL && cake__configuration(parts->registers)->set != 0 && !recovery->intent.has_written)
         return write_record(operation);
     if (cake__shards_await_replacement(operation, 0))
-        return CAKE__OPERATION_WAITS;
+        return damage.do_joins_stall ? refuse_stalled_joins(operation, &damage) : CAKE__OPERATION_WAITS;
     const int result = cake__recovery_repair_groups(operation);
     if (result != CAKE__OPERATION_WAITS)
         cake__shards_say_unconfirmed(operation);

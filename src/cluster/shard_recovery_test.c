@@ -1,22 +1,40 @@
 /* These tests run `recover` while erased nodes are still joining, when the plan cannot show their losses yet. */
 #include "cluster/sharded_test.h"
 
+#include <stdlib.h>
+
 #define NODES 5
 
-/* Only the last node keeps its disks. */
-static void erase_majority(voting_t *voting)
+/* Bit N of the set stands for node N. */
+static void erase_nodes(voting_t *voting, unsigned nodes)
 {
-    for (int id = 1; id < NODES; id++) {
+    for (unsigned left = nodes; left != 0; left &= left - 1) {
+        const int id = __builtin_ctz(left);
         member_t *member = &voting->cluster.members[id];
         crash(voting, id);
         cake_storage_close(member->storage);
         member->storage = NULL;
         lose_disk(voting, id);
     }
-    for (int id = 1; id < NODES; id++) {
-        cluster_start(&voting->cluster, id);
-        open_registers(voting, id);
+    for (unsigned left = nodes; left != 0; left &= left - 1) {
+        cluster_start(&voting->cluster, __builtin_ctz(left));
+        open_registers(voting, __builtin_ctz(left));
     }
+}
+
+/* Only the last node keeps its disks. */
+static void erase_majority(voting_t *voting)
+{
+    erase_nodes(voting, (1u << NODES) - 2);
+}
+
+static void assert_outcome(voting_t *voting, cake_cluster_operation_t operation, int err, const char *text)
+{
+    cake_cluster_outcome_t outcome = CAKE_CLUSTER_OUTCOME_INIT;
+    operation.size = sizeof operation;
+    const int actual = cake_cluster_operate(voting->cluster.members[1].node, &operation, &outcome);
+    if (actual != err || strstr(outcome.message, text) == NULL)
+        fail_msg("expected %d and \"%s\", but got %d and \"%s\"", err, text, actual, outcome.message);
 }
 
 static void check_listing(int id, uint64_t delay_ms)
@@ -47,11 +65,46 @@ static void a_joining_node_lists_the_shards_of_joining_nodes(void **state)
         check_listing(2, delay_ms);
 }
 
+/* The voters 1 and 2 survive. The nodes 3 to 5 are erased, and need node 6 for their joins. */
+static void check_stalled_joins(bool does_node_return)
+{
+    const cake_cluster_operation_t recovery = {.action = CAKE_CLUSTER_RECOVER, .confirm = true, .timeout_ms = 90000};
+    const cake_cluster_operation_t removal = {.action = CAKE_CLUSTER_FORGET, .node_id = 6, .confirm = true};
+    voting_t voting = {0};
+    sharded_open(&voting, 6, 16, 2, NULL);
+    pass_ms(&voting, 3000);
+    crash(&voting, 6);
+    erase_nodes(&voting, 1u << 3 | 1u << 4 | 1u << 5);
+    assert_outcome(&voting, recovery, CAKE_ECONFLICT, "are down (6); start those nodes");
+    assert_outcome(&voting, (cake_cluster_operation_t){.action = CAKE_CLUSTER_RECOVER}, CAKE_ECONFLICT,
+                   "are down (6); start those nodes");
+    if (does_node_return) {
+        cluster_start(&voting.cluster, 6);
+        open_registers(&voting, 6);
+        pass_ms(&voting, 3000);
+    } else {
+        assert_outcome(&voting, removal, 0, "node 6 was removed");
+    }
+    assert_outcome(&voting, recovery, 0, "");
+    await_placement(&voting);
+    for (char key[] = "a"; key[0] <= 'z'; key[0]++)
+        assert_int_equal(put_text(&voting.cluster, 3, key, "value", CAKE_QUORUM), 0);
+    voting_close(&voting);
+}
+
+static void a_recovery_names_the_node_that_the_joins_need(void **state)
+{
+    check_stalled_joins(false);
+    check_stalled_joins(true);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(a_survivor_lists_the_shards_of_joining_nodes),
         cmocka_unit_test(a_joining_node_lists_the_shards_of_joining_nodes),
+        cmocka_unit_test(a_recovery_names_the_node_that_the_joins_need),
     };
+    cmocka_set_test_filter(getenv("CAKE_TEST_ONLY"));
     return cmocka_run_group_tests(tests, NULL, NULL);
 }
