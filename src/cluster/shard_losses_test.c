@@ -273,7 +273,7 @@ static void a_confirmed_shard_continues_when_its_survivor_returns(void **state)
     open_shard(&voting, 3);
     crash(&voting, 6);
     swap_disks(&voting, disks);
-    assert_outcome(&voting, recovery(true), 0, "start or remove the nodes that are down");
+    assert_outcome(&voting, recovery(true), CAKE_ECONFLICT, "are down (6); start those nodes");
     restart(&voting, 6);
     pass_ms(&voting, 30000);
     assert_true(has_finding(&voting, 2, "shard_lost"));
