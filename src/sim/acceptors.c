@@ -9,6 +9,7 @@
 #include "sim/groups.h"
 #include "sim/registers.h"
 #include "sim/signals.h"
+#include "sim/waivers.h"
 
 #include <inttypes.h>
 #include <stdio.h>
@@ -42,7 +43,7 @@ static bool has_lost_registers(const cake__trial_t *trial)
 static bool may_bootstrap_twice(const cake__trial_t *trial)
 {
     const bool have_few_seeds = trial->first_count == 1 || (trial->scenes != NULL && trial->scenes->seeds > 0);
-    const bool may_remove = (trial->plan.kinds & CAKE_SIM_FORGET) != 0 || trial->was_taken_over;
+    const bool may_remove = cake__may_have_removed_node(trial) || trial->was_taken_over;
     return trial->groups == NULL &&
            ((have_few_seeds && cake__has_lost_disks(trial)) || (may_remove && trial->registers->is_first_use_forming));
 }
