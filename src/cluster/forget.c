@@ -256,12 +256,20 @@ static bool is_known(const cake__operation_t *operation, const cake__peer_t *pee
             (cake__is_voter(registers, node_id) || cake__record_find(cake__record(registers), node_id) != NULL));
 }
 
+/* A node with a new disk has not received the plan yet. */
+static bool may_have_shards(const cake_store_t *store)
+{
+    return store != NULL && (store->sharding->version != 0 || !store->is_joined);
+}
+
 static int remove_stopped(cake__operation_t *operation)
 {
     removal_t *removal = operation->state;
     cake_store_t *store = operation->parts.store;
     const uint16_t node_id = operation->request.node_id;
     const cake__peer_t *peer = store == NULL ? NULL : cake__peer_find(store, node_id);
+    if (!removal->is_removed && may_have_shards(store) && cake__shards_await_reports(operation))
+        return cake__operation_wait(operation, "asking the live nodes for their shards");
     if (!removal->is_removed && !is_known(operation, peer))
         return cake__operation_say(operation, CAKE_ENOTFOUND, "there is no such replica");
     if (!removal->is_removed && cake__shards_say_losses(operation, node_id) && !operation->request.confirm) {

@@ -37,6 +37,8 @@ struct cake__operation {
     void *state;
     /* The confirmation of this operation covers the shards of keyspaces with these numbers (shard_removal.c). */
     uint64_t accepted_shards[CAKE__PLAN_SHARDS_MAX / 64];
+    uint64_t reports_ns;    /* The wait for the reports of the stores ends at this time. It is 0 before that wait. */
+    bool has_store_reports; /* All live stores have responded since that wait began. */
 
     /* The remaining members belong to operation.c. */
     struct cake__operations *all;

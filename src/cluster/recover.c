@@ -7,12 +7,10 @@
 #include "node/identity.h"
 #include "register/keeper.h"
 #include "register/view.h"
-#include "store/replicas/features.h"
 #include "store/replicas/join.h"
 #include "store/replicas/peers.h"
 #include "store/replicas/removal.h"
 #include "store/replicas/settle.h"
-#include "store/sharding/survey.h"
 #include "store/store.h"
 
 #include <inttypes.h>
@@ -288,45 +286,6 @@ static bool is_early(const cake__operation_t *operation, const damage_t *damage)
            cake__now_ns(operation->node->env) < operation->started_ns + SEARCH_MS * CAKE_NS_PER_MS;
 }
 
-/* A store that has just started does not know yet which members have stores. Old versions are not asked. */
-static bool must_report(const cake__peer_t *peer)
-{
-    const cake_store_t *store = peer->store;
-    const bool is_young = cake__now_ns(store->env) - store->settling->began_ns < SEARCH_MS * CAKE_NS_PER_MS;
-    return cake__peer_is_there(peer) && (peer->has_store || is_young) &&
-           (peer->version.text[0] == '\0' || cake__peer_understands(peer, CAKE__FEATURE_STORE_SHARDS));
-}
-
-static void on_stores_surveyed(const cake__store_survey_t *survey, void *arg)
-{
-    cake__operation_t *operation = arg;
-    cake__recovery_t *recovery = operation->state;
-    const cake_store_t *store = cake__cluster_parts(operation->node).store;
-    cake__operation_end_call(operation);
-    if (survey->count == 0 || store == NULL)
-        return;
-    recovery->has_store_reports = true;
-    CAKE_LIST_FOR_EACH(link, &store->peers->all)
-    {
-        const cake__peer_t *peer = CAKE_CONTAINER_OF(link, cake__peer_t, link);
-        recovery->has_store_reports &= !must_report(peer) || (cake__survey_node(survey, peer->node_id) != NULL &&
-                                                              peer->sharding.plan_version <= store->sharding->version);
-    }
-}
-
-/* The responses show which disks are new, and bring the newest plan. Without them, the list of losses would omit the
- * shards of erased nodes. Returns whether the recovery must wait. */
-static bool survey_stores(cake__operation_t *operation)
-{
-    const cake__recovery_t *recovery = operation->state;
-    if (operation->parts.store == NULL || recovery->has_store_reports ||
-        cake__now_ns(operation->node->env) >= operation->started_ns + STARTING_MS * CAKE_NS_PER_MS)
-        return false;
-    if (cake__store_survey(operation->parts.store, on_stores_surveyed, operation) == 0)
-        cake__operation_begin_call(operation);
-    return true;
-}
-
 static int plan(cake__operation_t *operation)
 {
     cake__recovery_t *recovery = operation->state;
@@ -334,7 +293,7 @@ static int plan(cake__operation_t *operation)
     const damage_t damage = assess(operation);
     const bool needs_fence = has_lost_majority(operation, &damage);
     cake__conflict_t conflict;
-    if (survey_stores(operation) || is_early(operation, &damage))
+    if (cake__shards_await_reports(operation) || is_early(operation, &damage))
         return cake__operation_wait(operation, "looking for further live nodes and replicas");
     if (cake__identity_conflict(operation->node, &conflict) && conflict.is_stopped && conflict.has_majority)
         return cake__operation_say(operation, CAKE_ECONFLICT,

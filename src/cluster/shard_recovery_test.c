@@ -1,5 +1,7 @@
-/* These tests run `recover` while erased nodes are still joining, when the plan cannot show their losses yet. */
+/* These tests run `recover` and `forget` while erased nodes are joining, when the plan cannot show their losses yet. */
+#include "cluster/shard_status.h"
 #include "cluster/sharded_test.h"
+#include "store/replicas/peers.h"
 
 #include <stdlib.h>
 
@@ -28,11 +30,11 @@ static void erase_majority(voting_t *voting)
     erase_nodes(voting, (1u << NODES) - 2);
 }
 
-static void assert_outcome(voting_t *voting, cake_cluster_operation_t operation, int err, const char *text)
+static void assert_outcome(voting_t *voting, int id, cake_cluster_operation_t operation, int err, const char *text)
 {
     cake_cluster_outcome_t outcome = CAKE_CLUSTER_OUTCOME_INIT;
     operation.size = sizeof operation;
-    const int actual = cake_cluster_operate(voting->cluster.members[1].node, &operation, &outcome);
+    const int actual = cake_cluster_operate(voting->cluster.members[id].node, &operation, &outcome);
     if (actual != err || strstr(outcome.message, text) == NULL)
         fail_msg("expected %d and \"%s\", but got %d and \"%s\"", err, text, actual, outcome.message);
 }
@@ -65,6 +67,47 @@ static void a_joining_node_lists_the_shards_of_joining_nodes(void **state)
         check_listing(2, delay_ms);
 }
 
+/* The shard keeps its majority without node 5, but not without the disks of the nodes 3 and 4 as well. */
+static void forget_lists_the_shards_of_joining_nodes(void **state)
+{
+    const cake_cluster_operation_t removal = {.action = CAKE_CLUSTER_FORGET, .node_id = NODES};
+    for (int id = 1; id <= 3; id += 2) {
+        for (uint64_t delay_ms = 0; delay_ms <= 8; delay_ms++) {
+            voting_t voting = {0};
+            sharded_open(&voting, NODES, 1, NODES, NULL);
+            pass_ms(&voting, 3000);
+            crash(&voting, NODES);
+            pass_ms(&voting, 20000);
+            erase_nodes(&voting, 1u << 3 | 1u << 4);
+            pass_ms(&voting, delay_ms);
+            assert_outcome(&voting, id, removal, CAKE_ECONFLICT,
+                           "The majority of shard 0 of keyspace ks would be lost");
+            voting_close(&voting);
+        }
+    }
+}
+
+/* The causal length of the erased node stays unchanged during the first part of its join. */
+static void a_joining_node_is_no_replica_of_its_shards(void **state)
+{
+    voting_t voting = {0};
+    unsigned joining_ms = 0;
+    sharded_open(&voting, NODES, 1, NODES, NULL);
+    pass_ms(&voting, 3000);
+    const cake__peer_t *peer = cake__peer_find(store_at(&voting, 1), NODES);
+    const uint32_t length = peer->length;
+    erase_nodes(&voting, 1u << NODES);
+    for (unsigned ms = 0; ms < 10000 && peer->length == length; ms++, pass_ms(&voting, 1)) {
+        const cake__store_shard_t *shard = store_at(&voting, 1)->sharding->shards[0];
+        if (peer->actor == 0 || peer->is_joined)
+            continue;
+        assert_int_equal(cake__shard_members_up(shard) & cake__layout_find(&shard->layout, NODES), 0);
+        joining_ms++;
+    }
+    assert_int_not_equal(joining_ms, 0);
+    voting_close(&voting);
+}
+
 /* The voters 1 and 2 survive. The nodes 3 to 5 are erased, and need node 6 for their joins. */
 static void check_stalled_joins(bool does_node_return)
 {
@@ -75,17 +118,17 @@ static void check_stalled_joins(bool does_node_return)
     pass_ms(&voting, 3000);
     crash(&voting, 6);
     erase_nodes(&voting, 1u << 3 | 1u << 4 | 1u << 5);
-    assert_outcome(&voting, recovery, CAKE_ECONFLICT, "are down (6); start those nodes");
-    assert_outcome(&voting, (cake_cluster_operation_t){.action = CAKE_CLUSTER_RECOVER}, CAKE_ECONFLICT,
+    assert_outcome(&voting, 1, recovery, CAKE_ECONFLICT, "are down (6); start those nodes");
+    assert_outcome(&voting, 1, (cake_cluster_operation_t){.action = CAKE_CLUSTER_RECOVER}, CAKE_ECONFLICT,
                    "are down (6); start those nodes");
     if (does_node_return) {
         cluster_start(&voting.cluster, 6);
         open_registers(&voting, 6);
         pass_ms(&voting, 3000);
     } else {
-        assert_outcome(&voting, removal, 0, "node 6 was removed");
+        assert_outcome(&voting, 1, removal, 0, "node 6 was removed");
     }
-    assert_outcome(&voting, recovery, 0, "");
+    assert_outcome(&voting, 1, recovery, 0, "");
     await_placement(&voting);
     for (char key[] = "a"; key[0] <= 'z'; key[0]++)
         assert_int_equal(put_text(&voting.cluster, 3, key, "value", CAKE_QUORUM), 0);
@@ -103,6 +146,8 @@ int main(void)
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(a_survivor_lists_the_shards_of_joining_nodes),
         cmocka_unit_test(a_joining_node_lists_the_shards_of_joining_nodes),
+        cmocka_unit_test(forget_lists_the_shards_of_joining_nodes),
+        cmocka_unit_test(a_joining_node_is_no_replica_of_its_shards),
         cmocka_unit_test(a_recovery_names_the_node_that_the_joins_need),
     };
     cmocka_set_test_filter(getenv("CAKE_TEST_ONLY"));

@@ -6,9 +6,13 @@
 
 #include "cluster/sentence.h"
 #include "register/shard_planner.h"
+#include "store/replicas/features.h"
 #include "store/replicas/peers.h"
+#include "store/replicas/settle.h"
 
-#define SURVEY_MS 1000u
+#define SURVEY_MS  1000u
+#define YOUNG_MS   3000u  /* A store that has just started finds the other stores within this time. */
+#define REPORTS_MS 10000u /* A listing waits this long for the reports of all live stores. */
 
 /* Returns the number of shards. Only registers that were opened with the store can move them. */
 static size_t count_shards(const cake__cluster_parts_t *parts)
@@ -123,6 +127,43 @@ bool cake__shard_drain_wait(const cake__shard_drain_t *drain)
 }
 
 /* ---- Stopped nodes ----------------------------------------------------------------------------------------------- */
+
+/* A store that has just started does not know yet which members have stores. Old versions are not asked. */
+static bool must_report(const cake__peer_t *peer)
+{
+    const cake_store_t *store = peer->store;
+    const bool is_young = cake__now_ns(store->env) - store->settling->began_ns < YOUNG_MS * CAKE_NS_PER_MS;
+    return cake__peer_is_there(peer) && (peer->has_store || is_young) &&
+           (peer->version.text[0] == '\0' || cake__peer_understands(peer, CAKE__FEATURE_STORE_SHARDS));
+}
+
+static void on_stores_surveyed(const cake__store_survey_t *survey, void *arg)
+{
+    cake__operation_t *operation = arg;
+    const cake_store_t *store = cake__cluster_parts(operation->node).store;
+    cake__operation_end_call(operation);
+    if (survey->count == 0 || store == NULL)
+        return;
+    operation->has_store_reports = true;
+    CAKE_LIST_FOR_EACH(link, &store->peers->all)
+    {
+        const cake__peer_t *peer = CAKE_CONTAINER_OF(link, cake__peer_t, link);
+        operation->has_store_reports &= !must_report(peer) || (cake__survey_node(survey, peer->node_id) != NULL &&
+                                                               peer->sharding.plan_version <= store->sharding->version);
+    }
+}
+
+bool cake__shards_await_reports(cake__operation_t *operation)
+{
+    cake_env_t *env = operation->node->env;
+    if (operation->reports_ns == 0)
+        operation->reports_ns = cake__deadline_ns(env, REPORTS_MS);
+    if (operation->parts.store == NULL || operation->has_store_reports || cake__now_ns(env) >= operation->reports_ns)
+        return false;
+    if (cake__store_survey(operation->parts.store, on_stores_surveyed, operation) == 0)
+        cake__operation_begin_call(operation);
+    return true;
+}
 
 typedef enum { LOSES_NOTHING, LOSES_MAJORITY, LOSES_LAST_COPY } loss_t;
 

@@ -30,6 +30,11 @@ int cake__shard_drain_refuse(const cake__shard_drain_t *drain);
 /* Reports the shards that the draining node still has, and returns false if there are none. */
 bool cake__shard_drain_wait(const cake__shard_drain_t *drain);
 
+/* Surveys the live stores, and returns whether the step must wait. Their responses show which disks are new, and bring
+ * the newest plan. Without them, a list of losses would omit the shards of erased nodes. The survey also runs if this
+ * node knows no sharded keyspace. */
+bool cake__shards_await_reports(cake__operation_t *operation);
+
 /* Adds lines to the outcome for the shards of each keyspace that lose their last copies or their majorities if this
  * node is removed. The ID 0 stands for all nodes that are down. The lines are a warning unless the request is
  * confirmed, and a confirmation covers only the shards of these lines. Returns whether there are such shards. */
