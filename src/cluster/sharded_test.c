@@ -331,8 +331,10 @@ static void a_new_replica_gives_up_a_source_that_has_erased_its_copy(void **stat
     pass_ms(&voting, 5000);
     store_at(&voting, 1)->options.capacity_bytes = 1;
     store_at(&voting, 4)->options.capacity_bytes = 1000;
+    cake__world_cut_both(voting.cluster.world, 2, 4, true); /* Otherwise, the nodes 2 and 3 could be the sources. */
     assert_true(cake__world_run_until(voting.cluster.world, wants_copy_of_node_1, &voting,
                                       (now_ms(&voting) + 10000) * CAKE_NS_PER_MS));
+    cake__world_cut_both(voting.cluster.world, 2, 4, false);
     cake__world_cut_both(voting.cluster.world, 1, 4, true);
     pass_ms(&voting, 15000);
     cake__world_heal(voting.cluster.world);
