@@ -15,6 +15,7 @@
 #define WISHES_MAX   (CAKE__HISTORY_CALLS - 8u) /* the last rounds read each key */
 #define UNKNOWN_MAX  7u
 #define LAST_CALL_MS 10000u
+#define RETRY_MS     10000u /* The manual promises that a register remembers an idempotency key for this long. */
 
 /* A forwarded change needs six one-way trips. Two more are a margin. */
 #define CALL_FLIGHTS 8u
@@ -32,12 +33,19 @@ static bool is_answer(const cake__wish_t *wish, int err)
            (err == CAKE_ETIMEDOUT && wish->request.verb == CAKE_REGISTER_WAIT);
 }
 
+static bool is_late_retry(const cake__wish_t *wish)
+{
+    return wish->try_count > 1 &&
+           cake__world_now_ns(wish->history->trial->world) - wish->began_ns >= RETRY_MS * CAKE_NS_PER_MS;
+}
+
 static bool is_explained(const cake__wish_t *wish, const cake__trial_node_t *node, int err)
 {
     const cake__trial_t *trial = wish->history->trial;
     switch (err) {
     case CAKE_EUNCERTAIN:
-        return !cake__is_reading(wish) && cake__excuse_unavailable(trial, wish->began_ns);
+        return !cake__is_reading(wish) && (cake__excuse_unavailable(trial, wish->began_ns) ||
+                                           cake__waive(trial, "error-on-late-retry", is_late_retry(wish)));
     case CAKE_ENOTENOUGHNODES:
     case CAKE_ECLOSED:
         return cake__excuse_unavailable(trial, wish->began_ns);
