@@ -24,7 +24,9 @@ static bool may_match_events(cake_slice_t name, bool is_pattern)
     size_t len = 0;
     while (len < name.len && len < prefix.len && text[len] == CAKE__KEYSPACE_EVENTS[len])
         len++;
-    return len == prefix.len || (is_pattern && len < name.len && memchr("*?[\\", text[len], 4) != NULL);
+    if (len == prefix.len)
+        return true;
+    return is_pattern && len < name.len && text[len] != '\0' && strchr("*?[\\", text[len]) != NULL;
 }
 
 static bool awaits_events(const cake__session_t *session)
