@@ -239,8 +239,7 @@ static void a_shard_without_a_write_quorum_waits_for_a_confirmation(void **state
     close_all(&voting, disks);
 }
 
-/* Node 3 is neither a replica nor the planner, so it has no other reason to ask the nodes for their plans. */
-static void a_recovery_through_an_idle_node_ends_when_all_nodes_serve(void **state)
+static void recover_through(int coordinator)
 {
     voting_t voting = {0};
     cake_storage_t *disks[2] = {0};
@@ -248,10 +247,20 @@ static void a_recovery_through_an_idle_node_ends_when_all_nodes_serve(void **sta
                                                 .timeout_ms = 20000};
     open_shard(&voting, 3);
     swap_disks(&voting, disks);
-    assert_int_equal(cake_cluster_operate(node_at(&voting, 3), &operation, NULL), 0);
+    assert_int_equal(cake_cluster_operate(node_at(&voting, coordinator), &operation, NULL), 0);
+    const uint64_t epoch = store_at(&voting, coordinator)->sharding->shards[0]->layout.epoch;
+    for (int id = 1; id <= 6; id++)
+        assert_true(store_at(&voting, id)->sharding->version >= epoch);
     for (int id = 1; id <= 6; id++)
         assert_int_equal(put_text(&voting.cluster, id, "key", "v", CAKE_QUORUM), 0);
     close_all(&voting, disks);
+}
+
+/* Node 3 is neither a replica nor the planner, so it has no other reason to ask the nodes for their plans. */
+static void a_recovery_through_any_node_ends_when_all_nodes_serve(void **state)
+{
+    for (int id = 1; id <= 6; id++)
+        recover_through(id);
 }
 
 static void a_write_quorum_that_returns_needs_no_confirmation(void **state)
@@ -520,7 +529,7 @@ int main(void)
         cmocka_unit_test(a_concurrent_removal_does_not_withdraw_a_confirmation),
         cmocka_unit_test(a_lost_shard_continues_when_its_disks_return),
         cmocka_unit_test(a_shard_without_a_write_quorum_waits_for_a_confirmation),
-        cmocka_unit_test(a_recovery_through_an_idle_node_ends_when_all_nodes_serve),
+        cmocka_unit_test(a_recovery_through_any_node_ends_when_all_nodes_serve),
         cmocka_unit_test(a_write_quorum_that_returns_needs_no_confirmation),
         cmocka_unit_test(a_confirmed_shard_continues_when_its_survivor_returns),
         cmocka_unit_test(the_removal_of_a_majority_is_reported),
