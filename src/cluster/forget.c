@@ -269,7 +269,7 @@ static int remove_stopped(cake__operation_t *operation)
     const uint16_t node_id = operation->request.node_id;
     const cake__peer_t *peer = store == NULL ? NULL : cake__peer_find(store, node_id);
     if (!removal->is_removed && may_have_shards(store) && cake__shards_await_reports(operation))
-        return cake__operation_wait(operation, "asking the live nodes for their shards");
+        return CAKE__OPERATION_WAITS;
     if (!removal->is_removed && !is_known(operation, peer))
         return cake__operation_say(operation, CAKE_ENOTFOUND, "there is no such replica");
     if (!removal->is_removed && cake__shards_say_losses(operation, node_id) && !operation->request.confirm) {
