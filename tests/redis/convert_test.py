@@ -141,7 +141,8 @@ def test_wait_and_doctor_report_an_interrupted_conversion(cluster: Cluster) -> N
         return [finding["check"] for finding in diagnose(node)["findings"] if finding["check"].startswith("conversion")]
     wait_for("the finding", find_conversion)
     if find_conversion() == ["conversion_unfinished"]:  # A fast conversion may end before the kill.
-        refused(node.run("wait", "--timeout", "1ms"), 5, "change of mode has not finished")
+        result = node.run("wait", "--timeout", "1ms")  # A line of progress precedes the error if the node is fast.
+        assert result.status == 5 and "change of mode has not finished" in result.err.splitlines()[-1], result.err
     convert(node, "--to", "data")
     wait_finding(node, "conversion_awaits_restart", "critical", [1], "Restart each node")
     assert node.run("wait").status == 0
