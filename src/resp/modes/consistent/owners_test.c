@@ -32,24 +32,34 @@ static void count_during_recovery(disaster_t *disaster, unsigned survivors)
     assert_outcome(disaster, 0, "");
 }
 
+static void fill_catalog(disaster_t *disaster)
+{
+    for (int i = 0; i < 100; i++) /* The old catalog gets a version that a new home group does not reach soon. */
+        assert_contains_on(disaster, i % 2 == 0 ? "CONFIG SET maxmemory 1gb" : "CONFIG SET maxmemory 2gb", "OK");
+    assert_contains_on(disaster, "SCRIPT LOAD return(1)", FIRST_SCRIPT);
+}
+
+static void assert_catalog_spreads(disaster_t *disaster)
+{
+    assert_contains_on(disaster, "SCRIPT LOAD return(2)", SECOND_SCRIPT);
+    assert_contains_on(disaster, "EVALSHA " FIRST_SCRIPT " 1 key:0", ":1");
+    assert_contains_on(disaster, "EVALSHA " SECOND_SCRIPT " 1 key:0", ":2");
+    wait_ms(&disaster->site.test, 60000); /* The shards of the removed nodes give their buckets away. */
+    assert_int_equal(consistent_on(disaster, first_of(disaster->live))->sharding.plan.count,
+                     1 + __builtin_popcount(disaster->live));
+}
+
 static void lose_home_group(bool restarts)
 {
     disaster_t disaster;
     open_disaster(&disaster);
-    for (int i = 0; i < 100; i++) /* The old catalog gets a version that a new home group does not reach soon. */
-        assert_contains_on(&disaster, i % 2 == 0 ? "CONFIG SET maxmemory 1gb" : "CONFIG SET maxmemory 2gb", "OK");
-    assert_contains_on(&disaster, "SCRIPT LOAD return(1)", FIRST_SCRIPT);
+    fill_catalog(&disaster);
     lose_nodes(&disaster, disaster.holders[CAKE__HOME] | (restarts ? REGISTER_VOTERS : 0), restarts);
     count_during_recovery(&disaster, disaster.live);
     wait_ms(&disaster.site.test, 10000);
     assert_keys(&disaster, disaster.live);
     assert_int_equal(count_findings(&disaster, "database_shard_disputed"), 0);
-    assert_contains_on(&disaster, "SCRIPT LOAD return(2)", SECOND_SCRIPT);
-    assert_contains_on(&disaster, "EVALSHA " FIRST_SCRIPT " 1 key:0", ":1");
-    assert_contains_on(&disaster, "EVALSHA " SECOND_SCRIPT " 1 key:0", ":2");
-    wait_ms(&disaster.site.test, 60000); /* The shards of the removed nodes give their buckets away. */
-    assert_int_equal(consistent_on(&disaster, first_of(disaster.live))->sharding.plan.count,
-                     1 + __builtin_popcount(disaster.live));
+    assert_catalog_spreads(&disaster);
     recover(&disaster, false, 0, "needs no recovery");
     test_close(&disaster.site.test);
 }
@@ -90,12 +100,15 @@ static void erase_row(const disaster_t *disaster, int id, const char *keyspace, 
     assert_int_equal(storage->ops->write(storage, &(cake_batch_t){.writes = &write, .write_count = 1}), 0);
 }
 
-/* The nodes of version 0.4.0 have no records either. Only the shards then know their buckets. */
+/* The nodes of version 0.4.0 have no records either. Only the shards then know their buckets, and the new home group
+ * does not know that it has a predecessor. */
 static void a_new_home_group_serves_no_key_before_the_shards_have_reported(void **state)
 {
     disaster_t disaster;
     open_disaster(&disaster);
     const unsigned survivors = disaster.live & ~disaster.holders[CAKE__HOME];
+    fill_catalog(&disaster);
+    wait_ms(&disaster.site.test, 5000); /* The catalog reaches all shards. */
     crash_nodes(&disaster, disaster.live);
     for (int id = 1; id <= NODES; id++)
         erase_row(&disaster, id, CAKE__OWNERS_ROW, S(CAKE__OWNERS_ROW));
@@ -103,6 +116,7 @@ static void a_new_home_group_serves_no_key_before_the_shards_have_reported(void 
     wait_ms(&disaster.site.test, DEATH_MS);
     count_during_recovery(&disaster, survivors);
     assert_keys(&disaster, survivors);
+    assert_catalog_spreads(&disaster);
     test_close(&disaster.site.test);
 }
 
