@@ -161,7 +161,7 @@ bool cake__drain_room_survey(cake__drain_room_t *room, cake__operation_t *operat
     return false;
 }
 
-/* ---- Lacks and risks --------------------------------------------------------------------------------------------- */
+/* ---- Nodes that would or might fill up --------------------------------------------------------------------------- */
 
 /* The planner spreads the buckets evenly. With fewer nodes than replicas, each node has all data. */
 static uint64_t bytes_per_host(uint64_t bytes, unsigned replicas, unsigned hosts)

@@ -49,7 +49,7 @@ static void check_strangers(cake__checkup_t *checkup)
                              node->id, node->id);
 }
 
-/* Returns the latest failure to contact a seed, as "ADDRESS: REASON", or NULL unless the node has yet to join. */
+/* Returns the latest failure to contact a seed, as "ADDRESS: REASON". Returns NULL if the node has joined. */
 static const char *find_seed_failure(const cake_node_t *node)
 {
     const bool is_outside = cake__identity(node) == NULL && cake__count_live_members(node) == 1;

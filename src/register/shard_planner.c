@@ -1,6 +1,7 @@
 /* shard_planner.c implements shard_planner.h. */
 #include "register/shard_planner.h"
 
+#include "base/bits.h"
 #include "register/calls.h"
 #include "register/keeper.h"
 #include "store/replicas/peers.h"
@@ -175,8 +176,7 @@ int cake__shard_planner_find_successors(const cake_registers_t *registers, const
 {
     cake__store_plan_t plan;
     cake__placement_t placement = {.plan = &plan};
-    int err =
-        cake__store_plan_decode(cake__buf_slice(&registers->options.store->sharding->plan), registers->alloc, &plan);
+    int err = read_plan(registers, &plan);
     if (err == 0 && !list_hosts(registers, survey, &placement))
         err = CAKE_ENOMEM;
     if (err == 0)
@@ -261,7 +261,7 @@ static bool open_accepted_shards(const cake_registers_t *registers, const cake__
         const cake__planned_keyspace_t *keyspace = &plan->keyspaces[i];
         for (unsigned index = 0; index < keyspace->shard_count && keyspace->replicas > 1; index++) {
             const size_t number = keyspace->first + index;
-            if ((accepted[number / 64] >> number % 64 & 1) != 0 && cake__layout_is_lost(&plan->layouts[number]))
+            if (cake__bits_have(accepted, number) && cake__layout_is_lost(&plan->layouts[number]))
                 has_changed |= cake__place_lost_shard(placement, keyspace, index);
         }
     }
@@ -432,7 +432,7 @@ void cake__shard_planner_open(cake_registers_t *registers, size_t number)
         cake__shard_planner_stop(registers);
         memset(planner->accepted, 0, sizeof planner->accepted);
     }
-    planner->accepted[number / 64] |= UINT64_C(1) << number % 64;
+    cake__bits_set(planner->accepted, number, true);
     planner->acceptance_end_ns = cake__deadline_ns(registers->env, WISH_MS);
     schedule(registers, 0);
 }
@@ -440,7 +440,7 @@ void cake__shard_planner_open(cake_registers_t *registers, size_t number)
 void cake__shard_planner_keep_closed(cake_registers_t *registers, size_t number)
 {
     CAKE_ASSERT(number < CAKE__PLAN_SHARDS_MAX);
-    registers->shard_planner->accepted[number / 64] &= ~(UINT64_C(1) << number % 64);
+    cake__bits_set(registers->shard_planner->accepted, number, false);
 }
 
 void cake__shard_planner_load(cake_registers_t *registers, const cake__planned_keyspace_t *keyspace,

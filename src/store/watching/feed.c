@@ -12,6 +12,7 @@
  * The position of a shard is empty if the shard starts at `since`. The count is 0 if a reset is yet to be reported. */
 #include "store/watching/feed.h"
 
+#include "base/bits.h"
 #include "store/documents/keyspace.h"
 #include "store/replicas/peers.h"
 #include "store/shard_frontend.h"
@@ -501,8 +502,8 @@ cake__shard_set_t cake__watch_silent_shards(cake_store_t *store, const cake_watc
         const cake__feed_t *feed = CAKE_CONTAINER_OF(link, cake__feed_t, link);
         for (unsigned i = 0; feed->options.owner == watch && i < feed->count; i++) {
             const uint64_t since_ns = feed->parts[i].unanswered_ns;
-            silent.words[i / 64] |= (uint64_t)(since_ns != 0 && now_ns - since_ns >= silent_ms * CAKE_NS_PER_MS)
-                                    << i % 64;
+            if (since_ns != 0 && now_ns - since_ns >= silent_ms * CAKE_NS_PER_MS)
+                cake__bits_set(silent.words, i, true);
         }
     }
     return silent;

@@ -10,11 +10,10 @@
 #include <inttypes.h>
 #include <stdio.h>
 
-#define SURVEY_MS     3000u /* A recovery waits this long for the responses of the shards. */
-#define RECORDING_MS  5000u /* A recovery waits this long for a planner of version 0.4.0, which records no loss. */
-#define SETTLING_MS   5000u /* A settlement that takes longer is a finding. */
-#define REMEMBERED_MS 86400000u
-#define LISTED_KEYS   3u
+#define SURVEY_MS    3000u /* A recovery waits this long for the responses of the shards. */
+#define RECORDING_MS 5000u /* A recovery waits this long for a planner of version 0.4.0, which records no loss. */
+#define SETTLING_MS  5000u /* A settlement that takes longer is a finding. */
+#define LISTED_KEYS  3u
 
 static bool has_passed(const cake__consistent_t *consistent, uint64_t since_ns, uint64_t delay_ms)
 {
@@ -363,10 +362,8 @@ static bool repair(void *arg, cake__operation_t *operation)
 static void check_losses(const cake__consistent_t *consistent, cake__checkup_t *checkup)
 {
     const cake__shard_plan_t *plan = &consistent->sharding.plan;
-    const uint64_t now_ms = cake__wall_ms(consistent->store->env);
     for (const cake__shard_loss_t *loss = plan->losses; loss < plan->losses + plan->loss_count; loss++) {
-        const uint64_t age_ms = now_ms - cake__min_u64(now_ms, loss->time_ms);
-        if (age_ms < REMEMBERED_MS)
+        if (cake__health_shows_loss(checkup, loss->time_ms))
             cake__checkup_report(
                 checkup, (cake__problem_t){"database_loss_confirmed", CAKE_SEVERITY_WARNING},
                 "Shard %u of the Redis databases has lost the keys of %" PRIu64

@@ -6,15 +6,11 @@
  * When a shard becomes silent or lost, the caches are flushed, and the subscribers of keyspace events lose their
  * connections. A client that subscribes again stays connected, so that it hears the other shards. Blocked commands need
  * no notification, because they are retried regularly (shard_dbs.c) and then fail. */
+#include "base/bits.h"
 #include "resp/modes/merging/merging.h"
 #include "resp/session/outage.h"
 
 #define REVIEW_MS 1000u
-
-static bool has_shard(const cake__shard_set_t *set, unsigned index)
-{
-    return (set->words[index / 64] >> index % 64 & 1) != 0;
-}
 
 /* A pattern may match such channels unless its first characters rule that out. */
 static bool may_match_events(cake_slice_t name, bool is_pattern)
@@ -70,13 +66,13 @@ static bool review_db(cake__merging_t *merging, cake__merging_db_t *db, bool *ha
     db->troubled = (cake__shard_set_t){0};
     for (unsigned i = 0; i < db->sharded->definition.shard_count; i++) {
         const cake__store_shard_t *shard = &db->sharded->shards[i];
-        const bool is_silent = has_shard(&silent, i) && !cake__shard_is_local(shard);
+        const bool is_silent = cake__bits_have(silent.words, i) && !cake__shard_is_local(shard);
         *has_silence |= is_silent;
         losses += shard->layout.loss_ms;
         if (!is_silent && !cake__shard_is_lost(shard))
             continue;
-        db->troubled.words[i / 64] |= UINT64_C(1) << i % 64;
-        has_new_shard |= !has_shard(&earlier, i);
+        cake__bits_set(db->troubled.words, i, true);
+        has_new_shard |= !cake__bits_have(earlier.words, i);
     }
     const bool is_new = db->is_reviewed && (has_new_shard || losses != db->losses);
     db->losses = losses;
