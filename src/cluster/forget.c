@@ -272,11 +272,16 @@ static int remove_stopped(cake__operation_t *operation)
         return CAKE__OPERATION_WAITS;
     if (!removal->is_removed && !is_known(operation, peer))
         return cake__operation_say(operation, CAKE_ENOTFOUND, "there is no such replica");
+    const bool lacks_reports = !removal->is_removed && cake__shards_say_missing_reports(operation);
     if (!removal->is_removed && cake__shards_say_losses(operation, node_id) && !operation->request.confirm) {
         (void)cake__operation_say(
             operation, 0,
             "shards depend on node %u; start the node and add --drain, or repeat with --confirm to accept the loss",
             node_id);
+        return cake__operation_ask_to_confirm(operation);
+    }
+    if (lacks_reports && !operation->request.confirm) {
+        (void)cake__operation_say(operation, 0, "to remove node %u despite that risk, repeat with --confirm", node_id);
         return cake__operation_ask_to_confirm(operation);
     }
     removal->is_removed = true;

@@ -39,6 +39,7 @@ struct cake__operation {
     uint64_t accepted_shards[CAKE__PLAN_SHARDS_MAX / 64];
     uint64_t reports_ns;    /* The wait for the reports of the stores ends at this time. It is 0 before that wait. */
     bool has_store_reports; /* All live stores have responded since that wait began. */
+    uint16_t silent_store;  /* The report of this live node was missing in the latest survey. It may be 0. */
 
     /* The remaining members belong to operation.c. */
     struct cake__operations *all;

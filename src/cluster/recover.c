@@ -307,11 +307,12 @@ static int plan(cake__operation_t *operation)
     if (!needs_fence && damage.do_joins_stall && operation->request.keep_id == 0 &&
         cake__shards_are_lost(&operation->parts))
         return refuse_stalled_joins(operation, &damage);
+    const bool lacks_reports = cake__shards_say_missing_reports(operation);
     if (!needs_fence)
         cake__shards_say_lost(operation);
     if (!needs_fence && count_missing_groups(&damage) + damage.needs[CAKE__NEEDS_KEEP] == 0 &&
         damage.shards.to_repair + damage.shards.unresponsive == 0 && !cake__shards_are_lost(&operation->parts)) {
-        if (damage.needs[CAKE__NEEDS_CHOICE] == 0)
+        if (damage.needs[CAKE__NEEDS_CHOICE] == 0 && !lacks_reports)
             return finish_without_change(operation, &damage);
         cake__recovery_describe_plan(operation);
         return cake__operation_say(operation, CAKE_ECONFLICT, "Nothing has been changed.");

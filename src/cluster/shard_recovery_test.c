@@ -141,6 +141,24 @@ static void a_recovery_names_the_node_that_the_joins_need(void **state)
     check_stalled_joins(true);
 }
 
+/* Node 3 responds to all requests except those for its store. */
+static void a_listing_names_a_live_node_that_has_not_reported(void **state)
+{
+    const cake_cluster_operation_t removal = {.action = CAKE_CLUSTER_FORGET, .node_id = NODES};
+    const cake_cluster_operation_t recovery = {.action = CAKE_CLUSTER_RECOVER};
+    voting_t voting = {0};
+    sharded_open(&voting, NODES, 1, NODES, NULL);
+    pass_ms(&voting, 3000);
+    assert_outcome(&voting, 1, recovery, 0, "The cluster needs no recovery.");
+    assert_int_equal(cake_node_remove_service(voting.cluster.members[3].node, CAKE__STORE_SERVICE), 0);
+    assert_outcome(&voting, 1, recovery, CAKE_ECONFLICT, "has not arrived from node 3 within");
+    crash(&voting, NODES);
+    pass_ms(&voting, 20000);
+    assert_outcome(&voting, 1, removal, CAKE_ECONFLICT, "has not arrived from node 3 within");
+    assert_true(cake__peer_find(store_at(&voting, 1), NODES)->is_replica);
+    voting_close(&voting);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -149,6 +167,7 @@ int main(void)
         cmocka_unit_test(forget_lists_the_shards_of_joining_nodes),
         cmocka_unit_test(a_joining_node_is_no_replica_of_its_shards),
         cmocka_unit_test(a_recovery_names_the_node_that_the_joins_need),
+        cmocka_unit_test(a_listing_names_a_live_node_that_has_not_reported),
     };
     cmocka_set_test_filter(getenv("CAKE_TEST_ONLY"));
     return cmocka_run_group_tests(tests, NULL, NULL);

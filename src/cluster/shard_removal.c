@@ -4,6 +4,7 @@
 #include <inttypes.h>
 #include <stdio.h>
 
+#include "base/bits.h"
 #include "cluster/sentence.h"
 #include "register/shard_planner.h"
 #include "store/replicas/features.h"
@@ -128,12 +129,13 @@ bool cake__shard_drain_wait(const cake__shard_drain_t *drain)
 
 /* ---- Stopped nodes ----------------------------------------------------------------------------------------------- */
 
-/* A store that has just started does not know yet which members have stores. Old versions are not asked. */
+/* A replica may still be opening its store. A store that has just started does not know yet which members have stores.
+ * Old versions are not asked. */
 static bool must_report(const cake__peer_t *peer)
 {
     const cake_store_t *store = peer->store;
     const bool is_young = cake__now_ns(store->env) - store->settling->began_ns < YOUNG_MS * CAKE_NS_PER_MS;
-    return cake__peer_is_there(peer) && (peer->has_store || is_young) &&
+    return cake__peer_is_there(peer) && (peer->has_store || peer->is_replica || is_young) &&
            (peer->version.text[0] == '\0' || cake__peer_understands(peer, CAKE__FEATURE_STORE_SHARDS));
 }
 
@@ -145,11 +147,15 @@ static void on_stores_surveyed(const cake__store_survey_t *survey, void *arg)
     if (survey->count == 0 || store == NULL)
         return;
     operation->has_store_reports = true;
+    operation->silent_store = 0;
     CAKE_LIST_FOR_EACH(link, &store->peers->all)
     {
         const cake__peer_t *peer = CAKE_CONTAINER_OF(link, cake__peer_t, link);
-        operation->has_store_reports &= !must_report(peer) || (cake__survey_node(survey, peer->node_id) != NULL &&
-                                                               peer->sharding.plan_version <= store->sharding->version);
+        if (must_report(peer) && (cake__survey_node(survey, peer->node_id) == NULL ||
+                                  peer->sharding.plan_version > store->sharding->version)) {
+            operation->has_store_reports = false;
+            operation->silent_store = peer->node_id;
+        }
     }
 }
 
@@ -162,6 +168,20 @@ bool cake__shards_await_reports(cake__operation_t *operation)
         return false;
     if (cake__store_survey(operation->parts.store, on_stores_surveyed, operation) == 0)
         cake__operation_begin_call(operation);
+    return true;
+}
+
+bool cake__shards_say_missing_reports(cake__operation_t *operation)
+{
+    char nodes[16] = "all live nodes";
+    if (operation->reports_ns == 0 || operation->parts.store == NULL || operation->has_store_reports)
+        return false;
+    if (operation->silent_store != 0)
+        (void)snprintf(nodes, sizeof nodes, "node %u", operation->silent_store);
+    (void)cake__operation_say(operation, 0,
+                              "The state of the shards has not arrived from %s within %u seconds, so shards that are "
+                              "not listed may be lost. Check the connections, and repeat the command.",
+                              nodes, REPORTS_MS / 1000);
     return true;
 }
 
@@ -201,17 +221,6 @@ static cake__members_t absent_members(const cake__store_shard_t *shard)
         absent |= peer != NULL && !cake__peer_is_there(peer) ? 1u << i : 0;
     }
     return absent;
-}
-
-static void set_accepted(cake__operation_t *operation, size_t number, bool is_accepted)
-{
-    uint64_t *word = &operation->accepted_shards[number / 64];
-    *word = (*word & ~(UINT64_C(1) << number % 64)) | (uint64_t)is_accepted << number % 64;
-}
-
-static bool has_accepted(const cake__operation_t *operation, size_t number)
-{
-    return (operation->accepted_shards[number / 64] >> number % 64 & 1) != 0;
 }
 
 static loss_t loss_of(const cake__cluster_parts_t *parts, const cake__store_shard_t *shard, int node_id)
@@ -303,7 +312,7 @@ static bool say_losses(cake__operation_t *operation, int node_id, loss_t loss)
         const cake__store_shard_t *shard = parts->store->sharding->shards[number];
         const loss_t actual = loss_of(parts, shard, node_id);
         if (operation->request.confirm)
-            set_accepted(operation, number, actual != LOSES_NOTHING);
+            cake__bits_set(operation->accepted_shards, number, actual != LOSES_NOTHING);
         if (actual == loss) {
             lost.has[shard->index] = has_losses = true;
             lost.size.documents += shard->size.documents;
@@ -382,7 +391,7 @@ bool cake__shards_await_replacement(cake__operation_t *operation, uint16_t node_
         const cake__store_shard_t *shard = operation->parts.store->sharding->shards[number];
         const cake__layout_t *layout = &shard->layout;
         if (needs_confirmation(&operation->parts, shard)) {
-            if (!has_accepted(operation, number) || awaits_survivor(&operation->parts, shard))
+            if (!cake__bits_have(operation->accepted_shards, number) || awaits_survivor(&operation->parts, shard))
                 continue;
             cake__shard_planner_open(operation->parts.registers, number);
             cake__shard_tally_add(&replacing, shard);
@@ -390,7 +399,7 @@ bool cake__shards_await_replacement(cake__operation_t *operation, uint16_t node_
         }
         /* The confirmation for a majority must not cover a later loss of the survivors. */
         if (cake__layout_with(layout, CAKE__MEMBER_CONFIRMED) != 0)
-            set_accepted(operation, number, false);
+            cake__bits_set(operation->accepted_shards, number, false);
         cake__shard_planner_keep_closed(operation->parts.registers, number);
         cake__members_t removed = 0;
         for (unsigned i = 0; i < layout->count; i++)
@@ -398,8 +407,9 @@ bool cake__shards_await_replacement(cake__operation_t *operation, uint16_t node_
         const cake__members_t awaited = node_id == 0 ? removed : cake__layout_find(layout, node_id);
         const cake__members_t others = cake__layout_voters(layout) & ~removed;
         const unsigned live = cake__members_count(others & cake__shard_live_members(shard));
-        needs_survey |= is_reopened_only_here(shard);
-        if (is_reopening(shard, removed) || is_reopened_only_here(shard) ||
+        const bool is_plan_spreading = is_reopened_only_here(shard);
+        needs_survey |= is_plan_spreading;
+        if (is_reopening(shard, removed) || is_plan_spreading ||
             ((awaited & cake__layout_with(layout, CAKE__MEMBER_CURRENT)) != 0 &&
              (others == 0 || 2 * live > cake__members_count(others))))
             cake__shard_tally_add(&replacing, shard);

@@ -35,6 +35,9 @@ bool cake__shard_drain_wait(const cake__shard_drain_t *drain);
  * node knows no sharded keyspace. */
 bool cake__shards_await_reports(cake__operation_t *operation);
 
+/* Adds a line to the outcome if that wait has ended without the report of a live store, and returns whether it has. */
+bool cake__shards_say_missing_reports(cake__operation_t *operation);
+
 /* Adds lines to the outcome for the shards of each keyspace that lose their last copies or their majorities if this
  * node is removed. The ID 0 stands for all nodes that are down. The lines are a warning unless the request is
  * confirmed, and a confirmation covers only the shards of these lines. Returns whether there are such shards. */
