@@ -5,7 +5,7 @@ Each seed is a new cluster with a sharded database and a sharded keyspace. A see
 the timing. The checks are:
 
 - A shard that has kept its majority keeps every acknowledged write.
-- `datacake recover` names the shard or the slot of every other lost write before the confirmation.
+- `datacake recover` or `datacake forget` names the shard or the slot of every other lost write before the confirmation.
 - No write is lost that was acknowledged after the catastrophe.
 - No key is reported as missing and then returns."""
 import argparse
@@ -94,7 +94,7 @@ def find_keyspace_shard(layout: Any, slot: int) -> Shard:
 
 
 class Listing:
-    """A listing is the output of `datacake recover` without a confirmation."""
+    """A listing is the output of `datacake recover` or `datacake forget` without a confirmation."""
 
     def __init__(self, text: str) -> None:
         self.text = text.replace(",\n  ", ", ")  # A long list continues on further lines.
@@ -197,14 +197,29 @@ class Catastrophe:
         wait_for("the running nodes", lambda: all(has_started(machine) for machine in self.machines))
         survivor = self.random.choice([machine for machine in self.machines if machine.id not in self.victim_ids])
         outcome = survivor.shell("datacake recover", survivor)
-        assert outcome.status in (0, NEEDS_CONFIRM), outcome.output
-        self.listing = Listing(outcome.output)
-        text, = blocks("nodes", "Recover from a lost quorum")
-        succeeded(survivor.shell(text, survivor))
+        if "a majority is up, so the cluster needs no recovery" in outcome.output:
+            self.remove_stopped_nodes(survivor)
+        else:
+            assert outcome.status in (0, NEEDS_CONFIRM), outcome.output
+            self.listing = Listing(outcome.output)
+            text, = blocks("nodes", "Recover from a lost quorum")
+            succeeded(survivor.shell(text, survivor))
         for machine in self.machines:
             if not machine.process:
                 shutil.rmtree(machine.data, ignore_errors=True)
                 succeeded(machine.shell(block("nodes", "Add a node", "systemctl"), machine))
+
+    def remove_stopped_nodes(self, survivor: Machine) -> None:
+        """Follows "Remove a node that is down". A removal that asks for a confirmation has listed its losses."""
+        text, = blocks("nodes", "Remove a node that is down")
+        for machine in self.machines:
+            if machine.process:
+                continue
+            outcome = machine.shell(text, survivor)
+            if outcome.status == NEEDS_CONFIRM:
+                self.listing = Listing(self.listing.text + outcome.output)
+                outcome = machine.shell(f"{text.strip()} --confirm", survivor)
+            succeeded(outcome)
 
     def judge_loss(self, writer: Writer, number: int, shard: Shard, is_listed: bool) -> None:
         what = f"the acknowledged key {writer.key(number)} in slot {slot_of(writer.key(number))} of {shard} is lost"
