@@ -135,13 +135,20 @@ static uint16_t find_missing_survivor(const cake__operation_t *operation,
     return 0;
 }
 
+/* Returns a node that has not opened its groups, or has not connected to the other replicas of a group. */
 static uint16_t find_starting_host(cake__operation_t *operation)
 {
     cake__recovery_t *recovery = operation->state;
     const uint64_t now_ns = cake__now_ns(operation->node->env);
-    if (recovery->hostless == 0 || recovery->hosted_ns == 0)
+    uint16_t starting = recovery->hostless;
+    CAKE__RECOVERED_GROUPS_FOR_EACH(group, recovery)
+    {
+        if (starting == 0 && cake__survey_lacks_connections(&group->survey))
+            starting = group->survey.latest.newest.node_id;
+    }
+    if (starting == 0 || recovery->hosted_ns == 0)
         recovery->hosted_ns = now_ns;
-    return now_ns - recovery->hosted_ns < STARTING_MS * CAKE_NS_PER_MS ? recovery->hostless : 0;
+    return now_ns - recovery->hosted_ns < STARTING_MS * CAKE_NS_PER_MS ? starting : 0;
 }
 
 /* A live node that says nothing may have the newest data, or may complete a majority. Returns 0 if there is none. */

@@ -27,6 +27,14 @@ static bool is_damaged(const cake__survey_terms_t *terms, uint16_t node_id)
     return false;
 }
 
+static unsigned count_reachable(const cake_group_state_t *state)
+{
+    unsigned count = 0;
+    for (size_t i = 0; i < state->member_count; i++)
+        count += state->members[i].is_reachable;
+    return count;
+}
+
 static void note_identity(cake__surveyed_group_t *group, uint16_t node_id, const cake_group_state_t *state)
 {
     group->has_rivals |= state->id != 0 && group->id != 0 && state->id != group->id;
@@ -48,10 +56,12 @@ static void add_replica(cake__surveyed_group_t *group, const cake__survey_terms_
                                               .leader = state->leader,
                                               .is_healthy = state->err == 0,
                                               .lacks_majority = state->lacks_majority,
+                                              .reachable = count_reachable(state),
                                               .rescues = (uint32_t)(state->term >> 32),
                                               .last_term = state->last_term,
                                               .last_index = state->last_index,
                                               .commit_index = state->commit_index};
+    group->healthy_count += replica.is_healthy;
     if (group->informed.node_id == 0 || is_better_informed(&replica, &group->informed))
         group->informed = replica;
     if (cake__report_shows_damage(state))

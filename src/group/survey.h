@@ -31,7 +31,8 @@ typedef struct cake__surveyed_replica {
     uint16_t leader;
     bool is_healthy;
     bool lacks_majority;
-    uint32_t rescues; /* The replica knows of this many rescues of its group. */
+    unsigned reachable; /* The replica is connected to this many members, including itself. */
+    uint32_t rescues;   /* The replica knows of this many rescues of its group. */
     uint64_t last_term;
     uint64_t last_index;
     uint64_t commit_index;
@@ -48,6 +49,7 @@ typedef struct cake__surveyed_group {
     bool has_rivals;                   /* The replicas belong to more than one group. */
     uint16_t old_leader;               /* This leader runs version 0.3.0, and does not report the ID of its group. */
     unsigned leader_count;
+    unsigned healthy_count;
 } cake__surveyed_group_t;
 
 /* A survey begins as all zeros. A node ID of 0 means that there is no such node. */
@@ -74,6 +76,15 @@ static inline bool cake__survey_is_damaged(const cake__survey_t *survey, const c
 {
     return survey->latest.informed.node_id != 0 &&
            (survey->latest.newest.node_id == 0 || terms->damaged_count == CAKE__SURVEY_DAMAGED_MAX);
+}
+
+/* Returns whether the newest replica lacks a majority, but is not connected to all healthy replicas. Nodes that have
+ * restarted together need some seconds for their connections. */
+static inline bool cake__survey_lacks_connections(const cake__survey_t *survey)
+{
+    const cake__surveyed_group_t *latest = &survey->latest;
+    return latest->informed.leader == 0 && latest->newest.lacks_majority &&
+           latest->newest.reachable < latest->healthy_count;
 }
 
 /* A rescue appends a configuration after last_index. A crash undoes the rescue until that entry is committed. */
