@@ -430,6 +430,11 @@ static int repair(cake__operation_t *operation)
     const int result = cake__recovery_repair_groups(operation);
     if (result != CAKE__OPERATION_WAITS)
         cake__shards_say_unconfirmed(operation);
+    if (result == 0 && recovery->survivors.len == 0 && damage.lost[0] != 0)
+        (void)cake__operation_say(operation, 0,
+                                  "These nodes are down, but remain members: %s. Start them, or remove them with "
+                                  "datacake forget.",
+                                  damage.lost);
     return result;
 }
 

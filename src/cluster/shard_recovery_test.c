@@ -141,6 +141,21 @@ static void a_recovery_names_the_node_that_the_joins_need(void **state)
     check_stalled_joins(true);
 }
 
+/* The nodes 4 and 5 are erased. The other nodes keep their majority without node 3. */
+static void a_recovery_names_the_stopped_nodes_that_it_has_not_removed(void **state)
+{
+    const cake_cluster_operation_t recovery = {.action = CAKE_CLUSTER_RECOVER, .confirm = true, .timeout_ms = 90000};
+    voting_t voting = {0};
+    sharded_open(&voting, 6, 16, 3, NULL);
+    pass_ms(&voting, 3000);
+    erase_nodes(&voting, 1u << 4 | 1u << 5);
+    pass_ms(&voting, 10000);
+    crash(&voting, 3);
+    pass_ms(&voting, 20000);
+    assert_outcome(&voting, 1, recovery, 0, "These nodes are down, but remain members: 3.");
+    voting_close(&voting);
+}
+
 /* Node 3 responds to all requests except those for its store. */
 static void a_listing_names_a_live_node_that_has_not_reported(void **state)
 {
@@ -167,6 +182,7 @@ int main(void)
         cmocka_unit_test(forget_lists_the_shards_of_joining_nodes),
         cmocka_unit_test(a_joining_node_is_no_replica_of_its_shards),
         cmocka_unit_test(a_recovery_names_the_node_that_the_joins_need),
+        cmocka_unit_test(a_recovery_names_the_stopped_nodes_that_it_has_not_removed),
         cmocka_unit_test(a_listing_names_a_live_node_that_has_not_reported),
     };
     cmocka_set_test_filter(getenv("CAKE_TEST_ONLY"));

@@ -270,12 +270,13 @@ static int run_confirmed(cake__catastrophe_t *catastrophe, cake_cluster_operatio
     return err;
 }
 
-/* Runs `recover`, and returns whether it has succeeded. If no majority is lost, that command advises `forget`, and the
- * operator follows the advice. */
+/* Runs `recover`, and returns whether it has succeeded. If the cluster has kept its majority, that command advises
+ * `forget`, and the operator follows the advice. */
 static bool try_recovery(cake__catastrophe_t *catastrophe)
 {
     const int err = run_confirmed(catastrophe, (cake_cluster_operation_t){.action = CAKE_CLUSTER_RECOVER});
-    if (err != CAKE_ECONFLICT || strstr(catastrophe->run->commands[0].outcome.message, "datacake forget") == NULL)
+    if ((err != 0 && err != CAKE_ECONFLICT) ||
+        strstr(catastrophe->run->commands[0].outcome.message, "datacake forget") == NULL)
         return err == 0;
     for (uint64_t left = catastrophe->gone; left != 0; left &= left - 1) {
         catastrophe->trial->result->forgotten++;
