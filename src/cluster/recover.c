@@ -135,7 +135,7 @@ static uint16_t find_missing_survivor(const cake__operation_t *operation,
     return 0;
 }
 
-/* Returns a node that has not opened its groups, or has not connected to the other replicas of a group. */
+/* Returns a node that has not opened its groups, or whose group may be about to elect a leader. */
 static uint16_t find_starting_host(cake__operation_t *operation)
 {
     cake__recovery_t *recovery = operation->state;
@@ -143,7 +143,7 @@ static uint16_t find_starting_host(cake__operation_t *operation)
     uint16_t starting = recovery->hostless;
     CAKE__RECOVERED_GROUPS_FOR_EACH(group, recovery)
     {
-        if (starting == 0 && cake__survey_lacks_connections(&group->survey))
+        if (starting == 0 && cake__survey_may_elect(&group->survey))
             starting = group->survey.latest.newest.node_id;
     }
     if (starting == 0 || recovery->hosted_ns == 0)

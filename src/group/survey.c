@@ -27,11 +27,11 @@ static bool is_damaged(const cake__survey_terms_t *terms, uint16_t node_id)
     return false;
 }
 
-static unsigned count_reachable(const cake_group_state_t *state)
+static unsigned count_voters(const cake_group_state_t *state)
 {
     unsigned count = 0;
     for (size_t i = 0; i < state->member_count; i++)
-        count += state->members[i].is_reachable;
+        count += state->members[i].is_voter;
     return count;
 }
 
@@ -56,7 +56,7 @@ static void add_replica(cake__surveyed_group_t *group, const cake__survey_terms_
                                               .leader = state->leader,
                                               .is_healthy = state->err == 0,
                                               .lacks_majority = state->lacks_majority,
-                                              .reachable = count_reachable(state),
+                                              .voter_count = count_voters(state),
                                               .rescues = (uint32_t)(state->term >> 32),
                                               .last_term = state->last_term,
                                               .last_index = state->last_index,

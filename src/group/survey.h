@@ -31,8 +31,8 @@ typedef struct cake__surveyed_replica {
     uint16_t leader;
     bool is_healthy;
     bool lacks_majority;
-    unsigned reachable; /* The replica is connected to this many members, including itself. */
-    uint32_t rescues;   /* The replica knows of this many rescues of its group. */
+    unsigned voter_count; /* During a change of the voters, this count includes the old and the new ones. */
+    uint32_t rescues;     /* The replica knows of this many rescues of its group. */
     uint64_t last_term;
     uint64_t last_index;
     uint64_t commit_index;
@@ -78,13 +78,14 @@ static inline bool cake__survey_is_damaged(const cake__survey_t *survey, const c
            (survey->latest.newest.node_id == 0 || terms->damaged_count == CAKE__SURVEY_DAMAGED_MAX);
 }
 
-/* Returns whether the newest replica lacks a majority, but is not connected to all healthy replicas. Nodes that have
- * restarted together need some seconds for their connections. */
-static inline bool cake__survey_lacks_connections(const cake__survey_t *survey)
+/* Returns whether the newest replica reports no majority, although enough healthy replicas for one may exist. After a
+ * restart, a replica needs some seconds for its connections. It also does not know that its latest configuration is
+ * committed, and doubts the majority until an election has succeeded. */
+static inline bool cake__survey_may_elect(const cake__survey_t *survey)
 {
     const cake__surveyed_group_t *latest = &survey->latest;
-    return latest->informed.leader == 0 && latest->newest.lacks_majority &&
-           latest->newest.reachable < latest->healthy_count;
+    return latest->informed.leader == 0 && latest->newest.lacks_majority && latest->healthy_count > 1 &&
+           2 * latest->healthy_count >= latest->newest.voter_count;
 }
 
 /* A rescue appends a configuration after last_index. A crash undoes the rescue until that entry is committed. */
