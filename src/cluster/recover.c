@@ -18,6 +18,7 @@
 #define SURVEY_PAUSE_MS 100u
 #define GROUPS_PER_MS   5u     /* The pause after a survey grows with its size, which limits its share of the CPU. */
 #define SEARCH_MS       3000u  /* A node that has just started finds the live members within this time. */
+#define ELECTION_MS     8000u  /* Replicas that have restarted together elect a leader within this time. */
 #define STARTING_MS     10000u /* A node that has run for this long without opening its groups has none. */
 
 /* ---- What the cluster lacks -------------------------------------------------------------------------------------- */
@@ -135,20 +136,13 @@ static uint16_t find_missing_survivor(const cake__operation_t *operation,
     return 0;
 }
 
-/* Returns a node that has not opened its groups, or whose group may be about to elect a leader. */
 static uint16_t find_starting_host(cake__operation_t *operation)
 {
     cake__recovery_t *recovery = operation->state;
     const uint64_t now_ns = cake__now_ns(operation->node->env);
-    uint16_t starting = recovery->hostless;
-    CAKE__RECOVERED_GROUPS_FOR_EACH(group, recovery)
-    {
-        if (starting == 0 && cake__survey_may_elect(&group->survey))
-            starting = group->survey.latest.newest.node_id;
-    }
-    if (starting == 0 || recovery->hosted_ns == 0)
+    if (recovery->hostless == 0 || recovery->hosted_ns == 0)
         recovery->hosted_ns = now_ns;
-    return now_ns - recovery->hosted_ns < STARTING_MS * CAKE_NS_PER_MS ? starting : 0;
+    return now_ns - recovery->hosted_ns < STARTING_MS * CAKE_NS_PER_MS ? recovery->hostless : 0;
 }
 
 /* A live node that says nothing may have the newest data, or may complete a majority. Returns 0 if there is none. */
@@ -293,6 +287,20 @@ static bool is_early(const cake__operation_t *operation, const damage_t *damage)
            cake__now_ns(operation->node->env) < operation->started_ns + SEARCH_MS * CAKE_NS_PER_MS;
 }
 
+/* The plan waits once for the elections of groups that may have kept their majorities. */
+static bool awaits_election(cake__operation_t *operation)
+{
+    cake__recovery_t *recovery = operation->state;
+    bool may_elect = false;
+    CAKE__RECOVERED_GROUPS_FOR_EACH(group, recovery)
+    {
+        may_elect |= cake__survey_may_elect(&group->survey);
+    }
+    if (may_elect && recovery->election_ns == 0)
+        recovery->election_ns = cake__deadline_ns(operation->node->env, ELECTION_MS);
+    return may_elect && cake__now_ns(operation->node->env) < recovery->election_ns;
+}
+
 static int plan(cake__operation_t *operation)
 {
     cake__recovery_t *recovery = operation->state;
@@ -302,6 +310,8 @@ static int plan(cake__operation_t *operation)
     cake__conflict_t conflict;
     if (cake__shards_await_reports(operation) || is_early(operation, &damage))
         return cake__operation_wait(operation, "looking for further live nodes and replicas");
+    if (awaits_election(operation))
+        return cake__operation_wait(operation, "waiting to see whether the surviving replicas elect a leader");
     if (cake__identity_conflict(operation->node, &conflict) && conflict.is_stopped && conflict.has_majority)
         return cake__operation_say(operation, CAKE_ECONFLICT,
                                    "cannot recover, because another cluster has a majority: %s; %s", conflict.cause,

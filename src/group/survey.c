@@ -61,7 +61,7 @@ static void add_replica(cake__surveyed_group_t *group, const cake__survey_terms_
                                               .last_term = state->last_term,
                                               .last_index = state->last_index,
                                               .commit_index = state->commit_index};
-    group->healthy_count += replica.is_healthy;
+    group->healthy_count += replica.is_healthy && replica.last_index != 0;
     if (group->informed.node_id == 0 || is_better_informed(&replica, &group->informed))
         group->informed = replica;
     if (cake__report_shows_damage(state))

@@ -49,7 +49,7 @@ typedef struct cake__surveyed_group {
     bool has_rivals;                   /* The replicas belong to more than one group. */
     uint16_t old_leader;               /* This leader runs version 0.3.0, and does not report the ID of its group. */
     unsigned leader_count;
-    unsigned healthy_count;
+    unsigned healthy_count; /* This many replicas are healthy, and have a log. */
 } cake__surveyed_group_t;
 
 /* A survey begins as all zeros. A node ID of 0 means that there is no such node. */
