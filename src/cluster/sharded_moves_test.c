@@ -4,6 +4,8 @@
 #include <datacake/types.h>
 
 #include "cluster/sharded_test.h"
+#include "register/calls.h"
+#include "register/shard_planner.h"
 #include "store/catching_up/want.h"
 
 #define KEYS 60
@@ -536,9 +538,49 @@ static void a_keyspace_that_becomes_sharded_starts_no_session(void **state)
     voting_close(&voting);
 }
 
+static void assert_written(const cake_register_result_t *result, void *arg)
+{
+    assert_int_equal(result->err, 0);
+    cake_doc_free(result->doc);
+}
+
+/* The function acts like a planner that crashes before it has adopted its plan. */
+static void write_next_plan(void *registers)
+{
+    const cake_store_t *store = ((cake_registers_t *)registers)->options.store;
+    cake__store_plan_t plan;
+    cake__buf_t bytes = {.alloc = store->alloc};
+    assert_int_equal(cake__store_plan_decode(cake__buf_slice(&store->sharding->plan), store->alloc, &plan), 0);
+    plan.version++;
+    cake__store_plan_encode(&plan, &bytes);
+    const cake__paxos_change_t put = {.verb = CAKE__PAXOS_PUT, .value = cake__buf_slice(&bytes)};
+    const cake_slice_t name = cake__slice(CAKE__PLAN_REGISTER, sizeof CAKE__PLAN_REGISTER - 1);
+    assert_int_equal(cake__register_own(registers, CAKE__CALL_PLAIN, name, &put, assert_written, NULL), 0);
+    cake__buf_free(&bytes);
+    cake__store_plan_free(&plan, store->alloc);
+}
+
+static void a_plan_survives_the_crash_of_its_planner(void **state)
+{
+    voting_t voting = {0};
+    sharded_open(&voting, 3, 8, 1, NULL);
+    await_placement(&voting);
+    const uint64_t version = store_at(&voting, 1)->sharding->version;
+    cake_post_t post = {.fn = write_next_plan, .arg = voting.nodes[1].registers};
+    store_at(&voting, 1)->env->ops->post(store_at(&voting, 1)->env, &post);
+    pass_ms(&voting, 100);
+    crash(&voting, 1);
+    restart(&voting, 1);
+    pass_ms(&voting, 10000);
+    for (int id = 1; id <= 3; id++)
+        assert_int_equal(store_at(&voting, id)->sharding->version, version + 1);
+    voting_close(&voting);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
+        cmocka_unit_test(a_plan_survives_the_crash_of_its_planner),
         cmocka_unit_test(a_half_erased_copy_revives_nothing_when_its_shard_returns),
         cmocka_unit_test(a_drop_holds_in_every_stage_of_a_move),
         cmocka_unit_test(a_move_keeps_every_expiry_time),

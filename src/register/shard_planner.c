@@ -64,7 +64,7 @@ static void on_written(const cake_register_result_t *result, void *arg)
     cake_registers_t *registers = arg;
     if (result->err == 0 && !registers->is_stopping)
         (void)cake__plan_adopt(registers->options.store, cake__buf_slice(&registers->shard_planner->next));
-    registers->shard_planner->is_urgent = result->err == 0;
+    registers->shard_planner->is_urgent = registers->shard_planner->knows_register = result->err == 0;
     registers->shard_planner->creations += registers->shard_planner->is_creating && result->err != CAKE_ECONFLICT;
     cake_doc_free(result->doc);
     end_round(registers);
@@ -75,7 +75,7 @@ static void on_written(const cake_register_result_t *result, void *arg)
 static void on_read(const cake_register_result_t *result, void *arg)
 {
     cake_registers_t *registers = arg;
-    const cake__shard_planner_t *planner = registers->shard_planner;
+    cake__shard_planner_t *planner = registers->shard_planner;
     const cake_slice_t stored = cake_doc_value(result->doc);
     const uint64_t version = cake__store_plan_version(stored);
     const bool is_read = (result->err == 0 || result->err == CAKE_ENOTFOUND) && !registers->is_stopping;
@@ -85,7 +85,9 @@ static void on_read(const cake_register_result_t *result, void *arg)
                                       .value = cake__buf_slice(&planner->next)};
     if (is_read)
         (void)cake__plan_adopt(registers->options.store, stored);
-    const bool may_write = is_read && registers->options.store->sharding->version == planner->base &&
+    planner->knows_register = is_read && registers->options.store->sharding->version >= version;
+    const bool may_write = is_read && planner->has_next &&
+                           registers->options.store->sharding->version == planner->base &&
                            (version == planner->base || (version < planner->base && planner->has_all));
     cake_doc_free(result->doc);
     if (!may_write || call_register(registers, &put, on_written) != 0)
@@ -367,14 +369,20 @@ static bool decide(cake_registers_t *registers, const cake__store_survey_t *surv
     return has_changed && planner->next.err == 0;
 }
 
+/* A planner may have crashed after its write, before any node has stored that plan. A new coordinator therefore reads
+ * the register even if it wants no change. */
 static void on_surveyed(const cake__store_survey_t *survey, void *arg)
 {
     cake_registers_t *registers = arg;
+    cake__shard_planner_t *planner = registers->shard_planner;
     if (survey->count > 0 && !registers->is_stopping)
         cake__sizes_share(registers->options.store, survey);
     const bool may_plan = survey->count > 0 && !registers->is_stopping && cake__has_majority(registers) &&
                           cake__own_disk(registers->options.store) != 0;
-    if (!may_plan || !decide(registers, survey) ||
+    planner->has_next = may_plan && decide(registers, survey);
+    planner->knows_register &= cake__is_coordinator(registers);
+    const bool must_read = may_plan && cake__is_coordinator(registers) && !planner->knows_register;
+    if (!(planner->has_next || must_read) ||
         call_register(registers, &(cake__paxos_change_t){.verb = CAKE__PAXOS_READ}, on_read) != 0)
         end_round(registers);
 }

@@ -36,6 +36,8 @@ typedef struct cake__shard_planner {
     uint64_t accepted[CAKE__PLAN_SHARDS_MAX / 64];
     uint64_t acceptance_end_ns;
     cake__buf_t next;         /* The running round proposes this plan. */
+    bool has_next;            /* The running round has a proposal, and does not only read the register. */
+    bool knows_register;      /* This coordinator has adopted the plan of its latest read or write. */
     uint64_t base;            /* The proposal is derived from this version. */
     bool has_all;             /* Every replica of the store has taken part in the survey. */
     bool has_all_live;        /* Every live replica has taken part, so the survey has found all available copies. */
