@@ -199,27 +199,44 @@ static void a_recovery_is_refused_while_a_majority_is_up(void **state)
     test_close(&test);
 }
 
-/* The node has not found the other nodes yet, and later they have not opened their registers and groups. */
+/* Half of the voters could be a majority during a change of the voters, so the plan waits for an election. */
+static void a_recovery_waits_only_once_for_an_election(void **state)
+{
+    test_cluster_t test = {0};
+    const cake_group_options_t options = {.size = sizeof options, .replicas = 4, .min_replicas = 4};
+    const cake_cluster_operation_t recovery = {
+        .size = sizeof recovery, .action = CAKE_CLUSTER_RECOVER, .confirm = true, .timeout_ms = 15000};
+    cake_group_t *group;
+    test_open(&test, 4);
+    open_groups(&test, 4);
+    wait_ms(&test, SETTLE_MS);
+    assert_int_equal(cake_group_open(test.nodes[1].groups, "four", "tally", &options, &group), 0);
+    assert_int_equal(add_to(&test, 1, "four"), 1);
+    crash_nodes(&test, 3, 4);
+    wait_ms(&test, DEATH_MS);
+    assert_int_equal(cake_cluster_operate(node_of(&test, 1), &recovery, NULL), 0);
+    assert_int_equal(add_to(&test, 2, "four"), 2);
+    test_close(&test);
+}
+
 /* The two surviving replicas are a majority, but learn that only when they have connected. */
 static void a_recovery_waits_for_replicas_that_are_connecting(void **state)
 {
     test_cluster_t test = {0};
     recovery_run_t run;
     open_with_data(&test, 4);
-    const cake_group_state_t replica = replica_on(&test, replica_on(&test, 1).member_count > 0 ? 1 : 2);
-    const cake_group_member_t *members = replica.members;
-    const int outsider = 1 + 2 + 3 + 4 - members[0].node_id - members[1].node_id - members[2].node_id;
-    crash_node(&test, members[2].node_id);
-    cake__world_cut_both(test.voting.cluster.world, members[0].node_id, members[1].node_id, true);
+    crash_node(&test, 3);
+    cake__world_cut_both(test.voting.cluster.world, 1, 2, true);
     wait_ms(&test, DEATH_MS);
-    recover(&test, outsider, false, 0, CAKE_ECONFLICT, "\"g\" would continue");
-    start_recovery(&test, outsider, true, 0, &run);
+    recover(&test, 4, false, 0, CAKE_ECONFLICT, "\"g\" would continue");
+    start_recovery(&test, 4, true, 0, &run);
     wait_ms(&test, 1000);
     cake__world_heal(test.voting.cluster.world);
     assert_outcome(&test, &run, CAKE_ECONFLICT, "a majority is up");
     test_close(&test);
 }
 
+/* The node has not found the other nodes yet, and later they have not opened their registers and groups. */
 static void a_recovery_waits_for_nodes_that_are_starting(void **state)
 {
     test_cluster_t test = {0};
@@ -748,6 +765,7 @@ int main(void)
         cmocka_unit_test(a_recovery_waits_until_the_voters_are_stored),
         cmocka_unit_test(a_recovery_is_refused_while_a_majority_is_up),
         cmocka_unit_test(a_recovery_waits_for_replicas_that_are_connecting),
+        cmocka_unit_test(a_recovery_waits_only_once_for_an_election),
         cmocka_unit_test(a_recovery_waits_for_nodes_that_are_starting),
         cmocka_unit_test(a_store_that_has_failed_to_open_does_not_delay_a_recovery),
         cmocka_unit_test(a_recovery_ends_although_its_surveys_are_slow),
