@@ -204,18 +204,19 @@ static void a_recovery_waits_only_once_for_an_election(void **state)
 {
     test_cluster_t test = {0};
     const cake_group_options_t options = {.size = sizeof options, .replicas = 4, .min_replicas = 4};
-    const cake_cluster_operation_t recovery = {
-        .size = sizeof recovery, .action = CAKE_CLUSTER_RECOVER, .confirm = true, .timeout_ms = 15000};
     cake_group_t *group;
     test_open(&test, 4);
     open_groups(&test, 4);
     wait_ms(&test, SETTLE_MS);
     assert_int_equal(cake_group_open(test.nodes[1].groups, "four", "tally", &options, &group), 0);
-    assert_int_equal(add_to(&test, 1, "four"), 1);
+    assert_int_equal(cake_group_transfer(group, 1), 0);
+    wait_ms(&test, 1000);
     crash_nodes(&test, 3, 4);
     wait_ms(&test, DEATH_MS);
-    assert_int_equal(cake_cluster_operate(node_of(&test, 1), &recovery, NULL), 0);
-    assert_int_equal(add_to(&test, 2, "four"), 2);
+    const uint64_t began_ms = now_ms(&test.voting);
+    recover(&test, 1, true, 0, 0, "\"four\" continues");
+    assert_in_range(now_ms(&test.voting) - began_ms, 8000, 15999);
+    assert_int_equal(add_to(&test, 2, "four"), 1);
     test_close(&test);
 }
 
