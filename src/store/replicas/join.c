@@ -96,8 +96,20 @@ static void on_listed(cake_store_t *store, uint16_t node_id, int err)
 static void on_met_stored(cake__task_t *task, int err)
 {
     cake_store_t *store = CAKE_CONTAINER_OF(task, cake__joining_t, task)->store;
-    (void)err; /* after a restart it meets the replicas again */
     store->joining->is_declaring = false;
+    store->joining->is_stored_alone = err != 0;
+    cake__join_watch(store);
+}
+
+/* While the disk says that the node is alone, a restart would make it wait for a majority of the replicas again. */
+static void store_met(cake_store_t *store)
+{
+    if (!store->joining->is_stored_alone || store->joining->is_declaring)
+        return;
+    store->joining->is_declaring = true;
+    store->joining->meta = (cake_meta_write_t){cake__slice_str(CAKE_JOINED_META), cake__slice("\1", 1)};
+    store->joining->task = (cake__task_t){.finish = on_met_stored, .metas = &store->joining->meta, .meta_count = 1};
+    cake__lane_submit(&store->lanes->all[0], &store->joining->task);
 }
 
 static void end_alone(cake_store_t *store)
@@ -109,12 +121,8 @@ static void end_alone(cake_store_t *store)
     if (!store->settling->has_base)
         cake__settle_found(store);
     cake__pulse_all(store);
-    if (store->joining->is_declaring)
-        return; /* after a restart it meets the replicas again */
-    store->joining->is_declaring = true;
-    store->joining->meta = (cake_meta_write_t){cake__slice_str(CAKE_JOINED_META), cake__slice("\1", 1)};
-    store->joining->task = (cake__task_t){.finish = on_met_stored, .metas = &store->joining->meta, .meta_count = 1};
-    cake__lane_submit(&store->lanes->all[0], &store->joining->task);
+    store->joining->is_stored_alone = true;
+    store_met(store);
 }
 
 /* ---- becoming part of the cluster ---------------------------------------------------------------------------------*/
@@ -430,6 +438,7 @@ static void on_join_timer(void *arg)
     if (store->joining->is_listening)
         listen_for_survivors(store);
     if (store->is_joined && !store->is_alone) {
+        store_met(store);
         cake__join_watch(store);
         return;
     }
@@ -452,6 +461,7 @@ void cake__join_watch(cake_store_t *store)
 {
     const bool *is_settled = store->settling->is_settled;
     bool is_over = store->is_joined && !store->is_alone && is_settled[CAKE__EVERYWHERE] && is_settled[CAKE__HERE];
+    is_over &= !store->joining->is_stored_alone;
     CAKE_LIST_FOR_EACH(link, &store->peers->all)
     is_over &= !cake__settle_differs(CAKE_CONTAINER_OF(link, cake__peer_t, link));
     if (!is_over && store->state == CAKE__STORE_RUNNING && !store->joining->timer.is_armed)

@@ -656,9 +656,44 @@ static void a_storage_for_another_version_of_its_interface_is_refused(void **sta
     cluster_close(&cluster);
 }
 
+static int write_or_refuse_join(cake_storage_t *storage, const cake_batch_t *batch)
+{
+    const refusing_t *refusing = (const refusing_t *)(uintptr_t)storage->ops;
+    for (size_t i = 0; i < batch->meta_count; i++) {
+        if (refusing->err != 0 && cake__slice_equal(batch->metas[i].name, cake__slice_str(CAKE_JOINED_META)))
+            return refusing->err;
+    }
+    return refusing->inner->write(storage, batch);
+}
+
+static void a_node_stores_its_join_once_the_disk_accepts_that(void **state)
+{
+    (void)state;
+    cluster_t cluster = {0};
+    refusing_t refusing;
+    cluster_open(&cluster, 2, 81, NULL);
+    cluster_add(&cluster);
+    cluster_cut_off(&cluster, 3, true);
+    cluster_start(&cluster, 3);
+    cluster_wait(&cluster, has_last_joined, 30000);
+    refuse_documents(cluster.members[3].storage, &refusing, CAKE_ENOSPC);
+    refusing.ops.write = write_or_refuse_join;
+    cake__world_heal(cluster.world);
+    cluster_wait(&cluster, cluster_takes_levels, 60000);
+    cake__world_run_for(cluster.world, SECOND_NS);
+    refusing.err = 0;
+    cake__world_run_for(cluster.world, SECOND_NS);
+    cluster_crash(&cluster, 3);
+    cluster_cut_off(&cluster, 3, true);
+    cluster_start(&cluster, 3);
+    assert_false(cluster.members[3].store->is_alone);
+    cluster_close(&cluster);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
+        cmocka_unit_test(a_node_stores_its_join_once_the_disk_accepts_that),
         cmocka_unit_test(a_node_cut_off_at_birth_acknowledges_no_level_alone),
         cmocka_unit_test(a_node_without_seeds_is_a_cluster_of_one),
         cmocka_unit_test(a_node_without_seeds_is_one_too_when_its_disk_was_full_at_first),
