@@ -287,18 +287,18 @@ static bool is_early(const cake__operation_t *operation, const damage_t *damage)
            cake__now_ns(operation->node->env) < operation->started_ns + SEARCH_MS * CAKE_NS_PER_MS;
 }
 
-/* The plan waits once for the elections of groups that may have kept their majorities. */
-static bool awaits_election(cake__operation_t *operation)
+/* The plan waits for the elections of groups that may have kept their majorities. The time counts from the moment since
+ * which all live nodes have responded, so slow surveys do not prolong the wait. */
+static bool awaits_election(const cake__operation_t *operation)
 {
-    cake__recovery_t *recovery = operation->state;
+    const cake__recovery_t *recovery = operation->state;
     bool may_elect = false;
     CAKE__RECOVERED_GROUPS_FOR_EACH(group, recovery)
     {
         may_elect |= cake__survey_may_elect(&group->survey);
     }
-    if (may_elect && recovery->election_ns == 0)
-        recovery->election_ns = cake__deadline_ns(operation->node->env, ELECTION_MS);
-    return may_elect && cake__now_ns(operation->node->env) < recovery->election_ns;
+    const uint64_t since_ns = cake__max_u64(operation->started_ns, recovery->silent_ns);
+    return may_elect && cake__now_ns(operation->node->env) < since_ns + ELECTION_MS * CAKE_NS_PER_MS;
 }
 
 static int plan(cake__operation_t *operation)
@@ -477,8 +477,10 @@ static int step(cake__operation_t *operation)
         return cake__operation_say(operation, recovery->err, "cannot survey the groups: %s",
                                    cake_strerror(recovery->err));
     const int obstacle = check_members(operation);
-    if (obstacle != 0)
+    if (obstacle != 0) {
+        recovery->silent_ns = cake__now_ns(env);
         return obstacle;
+    }
     if (recovery->stage == CAKE__RECOVERY_PLANNING)
         return plan(operation);
     return recovery->stage == CAKE__RECOVERY_FENCING ? finish_fencing(operation) : repair(operation);

@@ -56,12 +56,12 @@ typedef struct cake__recovery {
     cake__recovery_stage_t stage;
     cake__roll_t roll;
     cake__group_list_t groups;
-    bool has_survey;      /* No step has acted on the latest survey yet. */
-    uint64_t survey_ns;   /* The next survey starts at this time. */
-    int err;              /* The latest survey is incomplete because of this local error, or 0. */
-    uint16_t hostless;    /* This live node is a member of a group, but has not opened its groups. It may be 0. */
-    uint64_t hosted_ns;   /* The latest survey without such a node has ended at this time. */
-    uint64_t election_ns; /* The wait for elections ends at this time. It is 0 before that wait. */
+    bool has_survey;    /* No step has acted on the latest survey yet. */
+    uint64_t survey_ns; /* The next survey starts at this time. */
+    int err;            /* The latest survey is incomplete because of this local error, or 0. */
+    uint16_t hostless;  /* This live node is a member of a group, but has not opened its groups. It may be 0. */
+    uint64_t hosted_ns; /* The latest survey without such a node has ended at this time. */
+    uint64_t silent_ns; /* A live node was last found silent or starting at this time, unless it is 0. */
     cake__intent_t intent;
     cake__buf_t survivors; /* These are the IDs of the nodes that need the new UUID, as an array of uint16_t. */
 } cake__recovery_t;
