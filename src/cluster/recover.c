@@ -287,15 +287,15 @@ static bool is_early(const cake__operation_t *operation, const damage_t *damage)
            cake__now_ns(operation->node->env) < operation->started_ns + SEARCH_MS * CAKE_NS_PER_MS;
 }
 
-/* The plan waits for the elections of groups that may have kept their majorities. The time counts from the moment since
- * which all live nodes have responded, so slow surveys do not prolong the wait. */
+/* The plan waits while it is not clear whether a group has a majority. The time counts from the moment since which all
+ * live nodes have responded, so slow surveys do not prolong the wait. */
 static bool awaits_election(const cake__operation_t *operation)
 {
     const cake__recovery_t *recovery = operation->state;
     bool may_elect = false;
     CAKE__RECOVERED_GROUPS_FOR_EACH(group, recovery)
     {
-        may_elect |= cake__survey_may_elect(&group->survey);
+        may_elect |= cake__survey_may_elect(&group->survey) || cake__survey_may_lose_leader(&group->survey);
     }
     const uint64_t since_ns = cake__max_u64(operation->started_ns, recovery->silent_ns);
     return may_elect && cake__now_ns(operation->node->env) < since_ns + ELECTION_MS * CAKE_NS_PER_MS;

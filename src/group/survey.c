@@ -27,11 +27,11 @@ static bool is_damaged(const cake__survey_terms_t *terms, uint16_t node_id)
     return false;
 }
 
-static unsigned count_voters(const cake_group_state_t *state)
+static unsigned count_voters(const cake_group_state_t *state, bool must_be_reachable)
 {
     unsigned count = 0;
     for (size_t i = 0; i < state->member_count; i++)
-        count += state->members[i].is_voter;
+        count += state->members[i].is_voter && (!must_be_reachable || state->members[i].is_reachable);
     return count;
 }
 
@@ -56,11 +56,12 @@ static void add_replica(cake__surveyed_group_t *group, const cake__survey_terms_
                                               .leader = state->leader,
                                               .is_healthy = state->err == 0,
                                               .lacks_majority = state->lacks_majority,
-                                              .voter_count = count_voters(state),
+                                              .voter_count = count_voters(state, false),
                                               .rescues = (uint32_t)(state->term >> 32),
                                               .last_term = state->last_term,
                                               .last_index = state->last_index,
                                               .commit_index = state->commit_index};
+    group->has_backed_leader |= state->leader == node_id && 2 * count_voters(state, true) > replica.voter_count;
     group->healthy_count += replica.is_healthy && replica.last_index != 0;
     if (group->informed.node_id == 0 || is_better_informed(&replica, &group->informed))
         group->informed = replica;

@@ -49,6 +49,7 @@ typedef struct cake__surveyed_group {
     bool has_rivals;                   /* The replicas belong to more than one group. */
     uint16_t old_leader;               /* This leader runs version 0.3.0, and does not report the ID of its group. */
     unsigned leader_count;
+    bool has_backed_leader; /* A leader has reported that it reaches a majority of its voters. */
     unsigned healthy_count; /* This many replicas are healthy, and have a log. */
 } cake__surveyed_group_t;
 
@@ -86,6 +87,12 @@ static inline bool cake__survey_may_elect(const cake__survey_t *survey)
     const cake__surveyed_group_t *latest = &survey->latest;
     return latest->informed.leader == 0 && latest->newest.lacks_majority && latest->healthy_count > 1 &&
            2 * latest->healthy_count >= latest->newest.voter_count;
+}
+
+/* Returns whether a replica still follows a leader that has lost its own replica or its majority. */
+static inline bool cake__survey_may_lose_leader(const cake__survey_t *survey)
+{
+    return survey->latest.informed.leader != 0 && !survey->latest.has_backed_leader;
 }
 
 /* A rescue appends a configuration after last_index. A crash undoes the rescue until that entry is committed. */
