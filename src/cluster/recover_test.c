@@ -1,70 +1,11 @@
 /* These tests cover the recovery of a cluster that has lost a majority, a group, or the uniqueness of a group.
  * ctest: no-tsan: the simulated cluster has no threads */
+#include "cluster/recover_test.h"
 #include "cluster/shard_port.h"
-#include "group/cluster_test.h"
 #include "group/remote.h"
 #include "node/identity.h"
 
-#include <datacake/cluster.h>
-
 #include <inttypes.h>
-
-#define DEATH_MS  20000u /* Gossip has declared a crashed node dead after this time. */
-#define SETTLE_MS 6000u
-
-typedef struct {
-    int err; /* This is 1 while the operation runs. */
-    cake_cluster_outcome_t outcome;
-    char lines[8192];
-} recovery_run_t;
-
-static cake_node_t *node_of(test_cluster_t *test, int id)
-{
-    return test->voting.cluster.members[id].node;
-}
-
-static void keep_outcome(int err, const cake_cluster_outcome_t *outcome, void *arg)
-{
-    recovery_run_t *run = arg;
-    run->err = err;
-    run->outcome = *outcome;
-}
-
-static void keep_line(const char *line, void *arg)
-{
-    recovery_run_t *run = arg;
-    const size_t len = strlen(run->lines);
-    (void)snprintf(run->lines + len, sizeof run->lines - len, "%s\n", line);
-}
-
-static void start_recovery(test_cluster_t *test, int id, bool confirm, uint64_t keep_id, recovery_run_t *run)
-{
-    const cake_cluster_operation_t operation = {.size = sizeof operation,
-                                                .action = CAKE_CLUSTER_RECOVER,
-                                                .confirm = confirm,
-                                                .keep_id = keep_id,
-                                                .timeout_ms = 60000,
-                                                .on_line = keep_line,
-                                                .arg = run};
-    *run = (recovery_run_t){.err = 1};
-    assert_int_equal(cake_cluster_operate_async(node_of(test, id), &operation, keep_outcome, run), 0);
-}
-
-static void assert_outcome(test_cluster_t *test, const recovery_run_t *run, int err, const char *text)
-{
-    while (run->err == 1)
-        wait_ms(test, 1);
-    if (run->err != err || strstr(run->outcome.message, text) == NULL)
-        fail_msg("expected %d and \"%s\", but got %d and \"%s\"", err, text, run->err, run->outcome.message);
-}
-
-static recovery_run_t recover(test_cluster_t *test, int id, bool confirm, uint64_t keep_id, int err, const char *text)
-{
-    recovery_run_t run;
-    start_recovery(test, id, confirm, keep_id, &run);
-    assert_outcome(test, &run, err, text);
-    return run;
-}
 
 static cake__identity_t identity_on(test_cluster_t *test, int id)
 {
@@ -75,21 +16,6 @@ static cake__identity_t identity_on(test_cluster_t *test, int id)
 static bool has_uuid(test_cluster_t *test, int id, const cake__identity_t *identity)
 {
     return cake__uuid_equal(&cake__identity(node_of(test, id))->uuid, &identity->uuid);
-}
-
-static void open_with_data(test_cluster_t *test, int count)
-{
-    test_open(test, count);
-    add_until(test, 1, 5);
-    assert_int_equal(put_if(&test->voting, 1, "lock", "held", 0, NULL), 0);
-    assert_int_equal(put_text(&test->voting.cluster, 1, "doc", "old", CAKE_ALL), 0);
-    wait_ms(test, 1000);
-}
-
-static void crash_nodes(test_cluster_t *test, int first, int last)
-{
-    for (int id = first; id <= last; id++)
-        crash_node(test, id);
 }
 
 static void replace_node(test_cluster_t *test, int id)
@@ -196,44 +122,6 @@ static void a_recovery_is_refused_while_a_majority_is_up(void **state)
     assert_true(has_uuid(&test, 2, &before));
     restart_node(&test, 1);
     assert_serving(&test, 1, 5);
-    test_close(&test);
-}
-
-/* Half of the voters could be a majority during a change of the voters, so the plan waits for an election. */
-static void a_recovery_waits_only_once_for_an_election(void **state)
-{
-    test_cluster_t test = {0};
-    const cake_group_options_t options = {.size = sizeof options, .replicas = 4, .min_replicas = 4};
-    cake_group_t *group;
-    test_open(&test, 4);
-    open_groups(&test, 4);
-    wait_ms(&test, SETTLE_MS);
-    assert_int_equal(cake_group_open(test.nodes[1].groups, "four", "tally", &options, &group), 0);
-    assert_int_equal(cake_group_transfer(group, 1), 0);
-    wait_ms(&test, 1000);
-    crash_nodes(&test, 3, 4);
-    wait_ms(&test, DEATH_MS);
-    const uint64_t began_ms = now_ms(&test.voting);
-    recover(&test, 1, true, 0, 0, "\"four\" continues");
-    assert_in_range(now_ms(&test.voting) - began_ms, 8000, 15999);
-    assert_int_equal(add_to(&test, 2, "four"), 1);
-    test_close(&test);
-}
-
-/* The two surviving replicas are a majority, but learn that only when they have connected. */
-static void a_recovery_waits_for_replicas_that_are_connecting(void **state)
-{
-    test_cluster_t test = {0};
-    recovery_run_t run;
-    open_with_data(&test, 4);
-    crash_node(&test, 3);
-    cake__world_cut_both(test.voting.cluster.world, 1, 2, true);
-    wait_ms(&test, DEATH_MS);
-    recover(&test, 4, false, 0, CAKE_ECONFLICT, "\"g\" would continue");
-    start_recovery(&test, 4, true, 0, &run);
-    wait_ms(&test, 1000);
-    cake__world_heal(test.voting.cluster.world);
-    assert_outcome(&test, &run, CAKE_ECONFLICT, "a majority is up");
     test_close(&test);
 }
 
@@ -765,8 +653,6 @@ int main(void)
         cmocka_unit_test(a_group_that_has_kept_its_majority_drops_the_removed_nodes),
         cmocka_unit_test(a_recovery_waits_until_the_voters_are_stored),
         cmocka_unit_test(a_recovery_is_refused_while_a_majority_is_up),
-        cmocka_unit_test(a_recovery_waits_for_replicas_that_are_connecting),
-        cmocka_unit_test(a_recovery_waits_only_once_for_an_election),
         cmocka_unit_test(a_recovery_waits_for_nodes_that_are_starting),
         cmocka_unit_test(a_store_that_has_failed_to_open_does_not_delay_a_recovery),
         cmocka_unit_test(a_recovery_ends_although_its_surveys_are_slow),
