@@ -226,6 +226,7 @@ static void describe_nodes(cake__operation_t *operation)
                                "received would be lost.");
 }
 
+/* A surviving voter may lack the register of a group, and then no live node knows that group. */
 static void describe_losses(cake__operation_t *operation, const damage_t *damage)
 {
     describe_nodes(operation);
@@ -234,7 +235,9 @@ static void describe_losses(cake__operation_t *operation, const damage_t *damage
         cake__operation_say(
             operation, 0, "%s",
             has_surviving_voter(operation->parts.registers)
-                ? "Registers and locks would continue with the surviving voters. Their latest changes could be lost."
+                ? "Registers and locks would continue with the surviving voters. Their latest changes could be lost. "
+                  "So could any consistent database or group without a replica on a live node, even if this list does "
+                  "not name it."
                 : "Registers and locks would start again empty, because no voter has survived. So would any consistent "
                   "database or group without a replica on a live node.");
 }

@@ -46,6 +46,7 @@ static void one_of_three_nodes_continues_after_the_confirmation(void **state)
     const recovery_run_t plan = recover(&test, 1, false, 0, CAKE_ECONFLICT, "would be removed: 2, 3.");
     assert_true(plan.outcome.needs_confirm);
     assert_non_null(strstr(plan.outcome.message, "\"g\" would continue from node 1"));
+    assert_non_null(strstr(plan.outcome.message, "or group without a replica on a live node, even if"));
     assert_true(has_uuid(&test, 1, &before));
     assert_int_equal(state_of(&test.voting, 1).count, 3);
     assert_int_equal(replica_on(&test, 1).member_count, 3);

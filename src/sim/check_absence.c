@@ -167,8 +167,8 @@ static const char *find_after(const char *text, const char *phrase)
     return at != NULL ? at + strlen(phrase) : NULL;
 }
 
-/* Returns whether a confirmed list covers the slot. Without the registers, `recover` may describe the home group only
- * in general. */
+/* Returns whether a confirmed list covers the slot. If the registers have no majority, `recover` may describe the home
+ * group only in general. */
 static bool is_slot_listed(const cake__catastrophe_t *catastrophe, unsigned slot, unsigned shard)
 {
     const char *listings = listings_of(catastrophe);
