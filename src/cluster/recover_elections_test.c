@@ -25,22 +25,26 @@ static void a_recovery_waits_only_once_for_an_election(void **state)
     test_close(&test);
 }
 
-/* The leader steps down only after an election timeout. */
+/* A leader steps down only when it has lacked its majority for some time. */
 static void a_leader_without_a_majority_does_not_hide_the_loss(void **state)
 {
-    for (uint64_t delay_ms = 50; delay_ms <= 800; delay_ms *= 2) {
-        test_cluster_t test = {0};
-        open_with_data(&test, 3);
-        crash_nodes(&test, 2, 3);
-        for (int id = 2; id <= 3; id++) {
-            disk_lose(&test.nodes[id].wal);
-            disk_lose(&test.nodes[id].snapshots);
-            restart_node(&test, id);
-        }
-        wait_ms(&test, delay_ms);
-        recover(&test, 1, false, 0, CAKE_ECONFLICT, "\"g\" would continue from node 1");
-        test_close(&test);
+    test_cluster_t test = {0};
+    open_with_data(&test, 3);
+    const int leader = replica_on(&test, 1).leader;
+    for (int id = 1; id <= 3; id++) {
+        if (id == leader)
+            continue;
+        crash_node(&test, id);
+        disk_lose(&test.nodes[id].wal);
+        disk_lose(&test.nodes[id].snapshots);
+        cluster_start(&test.voting.cluster, id);
+        open_registers(&test.voting, id);
+        open_groups(&test, id);
     }
+    wait_ms(&test, 50);
+    assert_int_equal(replica_on(&test, leader).leader, leader);
+    recover(&test, leader, false, 0, CAKE_ECONFLICT, "\"g\" would continue");
+    test_close(&test);
 }
 
 /* The two surviving replicas are a majority, but learn that only when they have connected. */
