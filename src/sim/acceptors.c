@@ -96,6 +96,18 @@ uint64_t cake__register_voters(const cake__trial_node_t *node)
     return voters;
 }
 
+/* After a catastrophe, the checker may see the configurations of the restarted nodes in any order. */
+static const cake__configuration_t *find_latest(const cake__acceptors_t *acceptors)
+{
+    const cake__configuration_t *latest = NULL;
+    for (size_t i = 0; i < acceptors->count; i++) {
+        const cake__configuration_t *seen = &acceptors->seen[i];
+        if (latest == NULL || seen->set != latest->set || seen->epoch > latest->epoch)
+            latest = seen;
+    }
+    return latest;
+}
+
 bool cake__is_previous_disk_acceptor(const cake__trial_node_t *node)
 {
     const cake__acceptors_t *acceptors = &node->trial->registers->acceptors;
@@ -104,7 +116,7 @@ bool cake__is_previous_disk_acceptor(const cake__trial_node_t *node)
         if (member->state == CAKE__IS_UP) /* A node that is stopping may have freed its registers. */
             cake__acceptors_see(member);
     }
-    const cake__configuration_t *latest = acceptors->count == 0 ? NULL : &acceptors->seen[acceptors->count - 1];
+    const cake__configuration_t *latest = find_latest(acceptors);
     for (unsigned i = 0; latest != NULL && i < latest->count; i++) {
         if (latest->voters[i].node_id == node->id && latest->voters[i].storage != node->registers->stance.storage)
             return true;
