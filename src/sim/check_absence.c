@@ -180,6 +180,17 @@ static bool is_slot_listed(const cake__catastrophe_t *catastrophe, unsigned slot
                                    strstr(listings, "any consistent database or group without a replica") != NULL);
 }
 
+/* A log that loses its last rows can bring back a replica that its node had erased. The list then names a rescue from
+ * that replica, and says that all later writes would be lost. */
+static bool is_rescue_from_damaged_log_listed(const cake__catastrophe_t *catastrophe, unsigned shard)
+{
+    char phrase[64] = CAKE_REDIS_GROUP "\" would continue from node ";
+    if (shard != CAKE__HOME)
+        (void)snprintf(phrase, sizeof phrase, ".%u\" would continue from node ", shard);
+    const char *at = find_after(listings_of(catastrophe), phrase);
+    return at != NULL && (catastrophe->damaged & cake__node_bit((uint16_t)strtoul(at, NULL, 10))) != 0;
+}
+
 /* The function searches for a line such as "The last copy of shards 0, 2-5 of keyspace witness would be lost". */
 static bool is_shard_listed(const cake__catastrophe_t *catastrophe, const char *loss, unsigned index)
 {
@@ -221,6 +232,8 @@ static const char *find_obligation(const cake__testimony_t *write, unsigned witn
     if (!is_in_database && space != NULL && is_shard_listed(catastrophe, "majority of shard", shard))
         return NULL;
     if ((is_in_database || space == NULL) && (unit->holders & ~destroyed) != 0)
+        return NULL;
+    if (is_in_database && is_rescue_from_damaged_log_listed(catastrophe, shard))
         return NULL;
     const bool is_listed = is_in_database ? is_slot_listed(catastrophe, catastrophe->witnesses[witness].slot, shard)
                                           : is_shard_listed(catastrophe, "last copy of shard", shard);
