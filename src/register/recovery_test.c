@@ -203,9 +203,41 @@ static void full_registers_still_renew_and_expire(void **state)
     }
 }
 
+static bool are_peers_silent(void *store)
+{
+    return cake__peer_find(store, 2)->status != CAKE_ALIVE && cake__peer_find(store, 3)->status != CAKE_ALIVE;
+}
+
+static void the_old_clocks_of_silent_nodes_do_not_contradict_an_id(void **state)
+{
+    voting_t voting = {0};
+    voting_open(&voting, 3);
+    cake__world_t *world = voting.cluster.world;
+    crash(&voting, 2);
+    crash(&voting, 3);
+    cake__world_jump_clock(world, 3600000);
+    assert_true(cake__world_run_until(world, are_peers_silent, voting.cluster.members[1].store,
+                                      cake__world_now_ns(world) + 60 * SECOND_NS));
+    assert_int_not_equal(put_with_id(&voting, 1, 1, 0), CAKE_EDRIFT);
+    voting_close(&voting);
+}
+
+static void ids_work_soon_after_all_clocks_were_set_forward(void **state)
+{
+    voting_t voting = {.cluster.options.sync_interval_ms = 60000};
+    voting_open(&voting, 3);
+    pass_ms(&voting, 10000);
+    cake__world_jump_clock(voting.cluster.world, 3600000);
+    pass_ms(&voting, 3000);
+    assert_int_equal(put_with_id(&voting, 1, 1, 0), 0);
+    voting_close(&voting);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
+        cmocka_unit_test(ids_work_soon_after_all_clocks_were_set_forward),
+        cmocka_unit_test(the_old_clocks_of_silent_nodes_do_not_contradict_an_id),
         cmocka_unit_test(a_joining_node_asks_members_whose_stance_it_lacks),
         cmocka_unit_test(an_acceptor_catches_up_after_a_restart_or_a_partition),
         cmocka_unit_test(changes_are_not_forwarded_just_after_a_partition),

@@ -180,7 +180,8 @@ cake_hlc_t cake__plausible_time(const cake_registers_t *registers, cake_hlc_t ti
             continue;
         const uint64_t peer_ms = peer->told_day_ms + (now_ns - peer->told_wall_ns) / CAKE_NS_PER_MS;
         clocks++;
-        if (cake__peer_is_there(peer) && peer_ms < unix_ms && unix_ms - peer_ms > tolerance_ms) {
+        if (cake__peer_is_there(peer) && peer->pulse_failures == 0 && peer_ms < unix_ms &&
+            unix_ms - peer_ms > tolerance_ms) {
             slower++;
             latest_ms = cake__max_u64(latest_ms, peer_ms);
         }

@@ -23,7 +23,8 @@ int cake__missing_node(cake_registers_t *registers);
 
 /* Returns the timestamp, unless most replicas have reported clocks that are more than tolerance_ms behind it. In that
  * case, the result is the latest of those clocks. A mark from the future would end up in `gone`, and would put the IDs
- * of all clients in doubt until that time (rule 9). */
+ * of all clients in doubt until that time (rule 9). A silent replica does not count, because its clock may have been
+ * set since its last report. */
 cake_hlc_t cake__plausible_time(const cake_registers_t *registers, cake_hlc_t timestamp, uint64_t tolerance_ms);
 
 void cake__acceptors_wanted(cake_registers_t *registers); /* keeper.c: a call has found none */

@@ -310,6 +310,15 @@ void cake__pulse_all(cake_store_t *store)
     cake__pulse_peer(CAKE_CONTAINER_OF(link, cake__peer_t, link));
 }
 
+/* If both clocks have been set since the peer's last report, only a new report shows that they agree. */
+static bool is_clock_in_doubt(const cake__peer_t *peer)
+{
+    const int64_t max_drift_ms = (int64_t)cake__min_u64(cake_node_clock(peer->store->node)->max_drift_ms, INT64_MAX);
+    int64_t offset_ms;
+    uint64_t error_ms;
+    return cake__peer_clock_offset(peer, &offset_ms, &error_ms) && offset_ms < -max_drift_ms;
+}
+
 static bool is_due(const cake__peer_t *peer, uint64_t now_ns)
 {
     uint64_t idle_ns = now_ns - peer->pulsed_ns;
@@ -317,7 +326,7 @@ static bool is_due(const cake__peer_t *peer, uint64_t now_ns)
         return idle_ns >= ABSENT_PULSE_FACTOR * CAKE__PULSE_MS * CAKE_NS_PER_MS;
     bool is_quiet = peer->store->is_joined && peer->actor != 0 && peer->is_compared && !peer->has_mismatch &&
                     peer->pulse_failures == 0 && peer->equal_version == peer->store->documents->version &&
-                    !cake__stamps_wait_for(peer);
+                    !cake__stamps_wait_for(peer) && !is_clock_in_doubt(peer);
     return !is_quiet || idle_ns >= peer->store->options.sync_interval_ms * CAKE_NS_PER_MS;
 }
 
