@@ -294,13 +294,26 @@ static void add_replacements(cake__catastrophe_t *catastrophe)
         cake__operator_start(cake__cluster_add(catastrophe->trial));
 }
 
-/* The operator repeats the recovery for as long as a node has a critical finding. */
+static bool is_any_survivor_stopping(const cake__trial_t *trial)
+{
+    CAKE__MEMBERS_FOR_EACH(node, trial)
+    {
+        if (node->state == CAKE__IS_LEAVING)
+            return true;
+    }
+    return false;
+}
+
+/* The operator first starts every node that has its disk, which may still be stopping after the storm. The operator
+ * then repeats the recovery for as long as a node has a critical finding. */
 static bool recover(cake__catastrophe_t *catastrophe)
 {
     cake__trial_t *trial = catastrophe->trial;
     const uint64_t until_ns = cake__world_now_ns(trial->world) + RECOVERY_NS;
     char finding[CAKE__FINDING_BYTES] = "";
     bool has_replacements = false;
+    while (is_any_survivor_stopping(trial) && cake__world_now_ns(trial->world) < until_ns)
+        cake__operator_pass(catastrophe->run, REPEAT_MS);
     while (!cake__has_failed(trial)) {
         const bool has_succeeded = try_recovery(catastrophe);
         if (has_succeeded && !has_replacements)
