@@ -1,7 +1,7 @@
 /* This target passes arbitrary bytes to the decoders of the consistent databases: effects, snapshots, items, and the
  * messages of shards. A dataset that has accepted the bytes must survive saving and loading, and a decoded message must
  * survive encoding. */
-#include "resp/modes/consistent/ledger.h"
+#include "resp/modes/consistent/leader/shard_state.h"
 #include "resp/protocol/reply_reader.h"
 #include "types/dataset/checksum.h"
 #include "types/dataset/snapshot.h"

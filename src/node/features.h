@@ -39,7 +39,7 @@
  *   RANGES            applies the effects that trim a collection or pad a string (types/dataset/effects.h), and repeats
  *                     an ordered scan while the leader sorts the keys
  *   BOUNDS            repeats a call whose result the log has omitted (group/wire.h), and accepts larger entries
- *   SHARDS            knows which shard owns a key (resp/modes/consistent/shards.h)
+ *   SHARDS            knows which shard owns a key (resp/modes/consistent/shards/shards.h)
  *   STORE_SHARDS      follows the plan of the sharded keyspaces (store/sharding/shards.h)
  *   OWNERS            records who owns the buckets of a sharded database, and reports that after a recovery
  *   LINEAGES          records the lost shards of keyspaces and the lineage of each copy, closes a keyspace's name,

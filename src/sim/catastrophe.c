@@ -1,7 +1,7 @@
 /* catastrophe.c stages a catastrophe (catastrophe.h), and follows "Recover from a lost quorum" in the manual. */
 #include "sim/catastrophe.h"
 
-#include "resp/modes/consistent/runner.h"
+#include "resp/modes/consistent/leader/runner.h"
 #include "sim/signals.h"
 #include "sim/waivers.h"
 

@@ -7,7 +7,7 @@
 #include "sim/catastrophe.h"
 
 #include "group/replica.h"
-#include "resp/modes/consistent/runner.h"
+#include "resp/modes/consistent/leader/runner.h"
 
 #include <stdlib.h>
 

@@ -3,7 +3,7 @@
 #include "sim/waivers.h"
 
 #include "group/replica.h"
-#include "resp/modes/consistent/runner.h"
+#include "resp/modes/consistent/leader/runner.h"
 #include "store/frontend.h"
 
 #include <stdio.h>

@@ -8,7 +8,7 @@
  * checker cannot see work that neither number includes; bench/scripts/bench-growth measures real stalls. */
 #include "sim/sharded.h"
 
-#include "resp/modes/consistent/runner.h"
+#include "resp/modes/consistent/leader/runner.h"
 
 #include <inttypes.h>
 

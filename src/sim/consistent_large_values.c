@@ -5,7 +5,7 @@
  * loops meanwhile, and the checker "datasets" compares the replicas after each batch of commands. */
 #include "sim/consistent.h"
 
-#include "resp/modes/consistent/runner.h"
+#include "resp/modes/consistent/leader/runner.h"
 #include "storage/storage.h"
 
 #include <stdarg.h>

@@ -3,7 +3,7 @@
 #include "sim/waivers.h"
 
 #include "group/peers.h"
-#include "resp/modes/consistent/runner.h"
+#include "resp/modes/consistent/leader/runner.h"
 
 #include <stdio.h>
 
@@ -15,7 +15,7 @@
 #define ALL_LOGS                ((1u << CAKE__LOGS) - 1)
 
 /* A node without a replica can miss the last write while its stream reconnects. The node notices that when it renews
- * its lease, which it does every five seconds (resp/modes/consistent/subscriptions.c). */
+ * its lease, which it does every five seconds (resp/modes/consistent/node/subscriptions.c). */
 #define GAP_NOTICED_NS (6000 * CAKE_NS_PER_MS)
 
 static uint32_t draw_below(const cake__consistent_run_t *run, uint64_t bound)

@@ -5,7 +5,7 @@
  * follows each order. A probe sends requests, and may inject a fault while a shard holds a lock. */
 #include "sim/sharded.h"
 
-#include "resp/modes/consistent/runner.h"
+#include "resp/modes/consistent/control/control.h"
 #include "store/frontend.h"
 
 #define PROBES      40u

@@ -1,7 +1,7 @@
 /* sharded_workload.c has the parts of a run that only the sharded workload has. See sharded.h. */
 #include "sim/sharded.h"
 
-#include "resp/modes/consistent/runner.h"
+#include "resp/modes/consistent/leader/runner.h"
 
 #include <stdio.h>
 

@@ -2,7 +2,7 @@
 #ifndef CAKE_RESP_SERVER_CLIENT_H
 #define CAKE_RESP_SERVER_CLIENT_H
 
-#include "resp/modes/consistent/consistent.h"
+#include "resp/modes/consistent/node/consistent.h"
 #include "resp/modes/merging/merging.h"
 
 /* A connection always belongs to the event loop. */

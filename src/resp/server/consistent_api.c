@@ -1,7 +1,7 @@
 /* consistent_api.c implements datacake/consistent.h. The caller encodes a request, and the event loop submits it. */
 #include "group/group.h"
-#include "resp/modes/consistent/request.h"
-#include "resp/modes/consistent/route.h"
+#include "resp/modes/consistent/formats/request.h"
+#include "resp/modes/consistent/routing/route.h"
 #include "resp/server/server.h"
 
 typedef struct {

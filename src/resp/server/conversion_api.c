@@ -1,4 +1,4 @@
-/* conversion_api.c has the fences and holds of datacake/redis.h. The leader's side is in consistent/fence.c. */
+/* conversion_api.c has the fences and holds of datacake/redis.h. The leader's side is in consistent/leader/fence.c. */
 #include "resp/server/server.h"
 #include "store/frontend.h"
 

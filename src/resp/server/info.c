@@ -2,7 +2,7 @@
 #include "resp/session/rights.h"
 #include "resp/session/commands.h"
 #include "resp/commands/keys.h"
-#include "resp/modes/consistent/saving.h"
+#include "resp/modes/consistent/node/saving.h"
 #include "resp/scripts/script.h"
 #include "resp/server/server.h"
 #include "storage/storage.h"

@@ -1,5 +1,5 @@
 /* metrics.c reports the counters of a Redis port to the application. */
-#include "resp/modes/consistent/runner.h"
+#include "resp/modes/consistent/leader/runner.h"
 #include "resp/server/server.h"
 
 typedef struct {

@@ -1,6 +1,6 @@
 #include "resp/server/relay.h"
 
-#include "resp/modes/consistent/announce.h"
+#include "resp/modes/consistent/shards/announce.h"
 #include "resp/server/server.h"
 #include "store/frontend.h"
 

@@ -1,6 +1,6 @@
 /* shards_api.c has the functions of datacake/redis.h that inspect and control sharding. */
-#include "resp/modes/consistent/owners.h"
-#include "resp/modes/consistent/shard_check.h"
+#include "resp/modes/consistent/control/control.h"
+#include "resp/modes/consistent/node/shard_check.h"
 #include "resp/server/server.h"
 #include "store/frontend.h"
 

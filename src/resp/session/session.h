@@ -4,7 +4,7 @@
  *      out      replies that the owner has not taken yet
  *
  * Each client of the port has a session (server/client.h). The leader of the consistent databases has one more, in
- * which it runs the commands of all nodes (modes/consistent/runner.h).
+ * which it runs the commands of all nodes (modes/consistent/leader/runner.h).
  *
  * While the status is CAKE__SESSION_RUNNING, the session belongs to a step, which may run on another thread. Only the
  * members that are marked as belonging to the event loop are exempt. */

@@ -69,7 +69,7 @@ static void a_write_does_not_commit_without_its_keyspace_event(void **state)
     cake__host_t *host = cake__world_host(site.test.voting.cluster.world, 1);
     cake__heap_stats_t heap = {0};
     for (uint64_t nth = 1; heap.failed == nth - 1; nth++) {
-        cake__runner_t *runner = cake__runner_new(&server_on(&site, 1)->consistent.home);
+        cake__runner_t *runner = cake__shard_new_runner(&server_on(&site, 1)->consistent.home);
         runner->defaults[CAKE__SETTING_EVENTS] = events;
         cake__host_fail_alloc(host, nth, false);
         const bool has_written = push_with_event(runner);

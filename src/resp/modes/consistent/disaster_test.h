@@ -4,8 +4,7 @@
 
 #define NODES 6
 
-#include "resp/modes/consistent/owners.h"
-#include "resp/modes/consistent/route.h"
+#include "resp/modes/consistent/control/control.h"
 #include "resp/server/scene_test.h"
 #include "resp/modes/consistent/site_test.h"
 

@@ -1,7 +1,7 @@
 /* These tests send commands to a sharded database through the routes of node 1. */
 #include <datacake/cluster.h>
 
-#include "resp/modes/consistent/route_parts.h"
+#include "resp/modes/consistent/routing/route_parts.h"
 #include "resp/modes/consistent/site_test.h"
 
 #define KEYS "abcdefgh" /* Each of three shards owns at least one of these keys. */

@@ -3,7 +3,7 @@
 #define CAKE_RESP_CONSISTENT_SITE_TEST_H
 
 #include "group/cluster_test.h"
-#include "resp/modes/consistent/runner.h"
+#include "resp/modes/consistent/leader/runner.h"
 #include "resp/server/server.h"
 
 #ifndef NODES

@@ -1,0 +1,73 @@
+#include "resp/modes/consistent/formats/envelope.h"
+
+const cake__bucket_set_t *cake__envelope_set(const cake__envelope_t *envelope, unsigned db)
+{
+    if ((envelope->dbs >> db & 1) == 0)
+        return NULL;
+    return (const cake__bucket_set_t *)envelope->sets.data + __builtin_popcount(envelope->dbs & ((1u << db) - 1));
+}
+
+static void put_numbers(const uint64_t *numbers, size_t count, cake__buf_t *out)
+{
+    for (size_t i = 0; i < count; i++)
+        cake__put_varint(out, numbers[i]);
+}
+
+void cake__envelope_encode(const cake__envelope_t *envelope, cake__buf_t *out)
+{
+    const uint64_t numbers[] = {CAKE__ITEM_ENVELOPE, envelope->verb,   envelope->flags,     envelope->db,
+                                envelope->peer,      envelope->id,     envelope->fence,     envelope->version,
+                                envelope->position,  envelope->number, envelope->waited_ms, envelope->patience_ms,
+                                envelope->dbs};
+    put_numbers(numbers, CAKE_COUNT_OF(numbers), out);
+    cake__put_string(out, envelope->sets);
+    cake__put_string(out, envelope->data);
+    cake__put_bytes(out, envelope->item.data, envelope->item.len);
+}
+
+bool cake__envelope_decode(cake_slice_t bytes, cake__envelope_t *out)
+{
+    cake__reader_t reader = cake__reader(bytes.data, bytes.len);
+    const bool is_envelope = cake__get_varint(&reader) == CAKE__ITEM_ENVELOPE;
+    out->verb = (cake__shard_verb_t)cake__get_at_most(&reader, CAKE__VERBS - 1);
+    out->flags = (unsigned)cake__get_at_most(&reader, UINT16_MAX);
+    out->db = (unsigned)cake__get_at_most(&reader, CAKE_REDIS_DBS_MAX - 1);
+    out->peer = (uint16_t)cake__get_at_most(&reader, UINT16_MAX);
+    out->id = cake__get_varint(&reader);
+    out->fence = cake__get_varint(&reader);
+    out->version = cake__get_varint(&reader);
+    out->position = cake__get_varint(&reader);
+    out->number = cake__get_varint(&reader);
+    out->waited_ms = cake__get_at_most(&reader, UINT32_MAX);
+    out->patience_ms = cake__get_at_most(&reader, UINT32_MAX);
+    out->dbs = (uint32_t)cake__get_at_most(&reader, UINT16_MAX);
+    out->sets = cake__get_string(&reader, SIZE_MAX);
+    out->data = cake__get_string(&reader, SIZE_MAX);
+    out->item = cake__slice(reader.at, cake__reader_left(&reader));
+    return is_envelope && reader.err == 0 &&
+           out->sets.len == (size_t)__builtin_popcount(out->dbs) * sizeof(cake__bucket_set_t);
+}
+
+void cake__shard_verdict_encode(const cake__shard_verdict_t *verdict, cake__buf_t *out)
+{
+    const uint64_t numbers[] = {verdict->refusal, verdict->is_true, verdict->sharded_dbs, verdict->number,
+                                verdict->version, verdict->fence,   verdict->position};
+    put_numbers(numbers, CAKE_COUNT_OF(numbers), out);
+    cake__put_string(out, verdict->data);
+    cake__put_bytes(out, verdict->result.data, verdict->result.len);
+}
+
+bool cake__shard_verdict_decode(cake_slice_t bytes, cake__shard_verdict_t *out)
+{
+    cake__reader_t reader = cake__reader(bytes.data, bytes.len);
+    out->refusal = (cake__shard_refusal_t)cake__get_at_most(&reader, CAKE__REFUSED_FAILED);
+    out->is_true = cake__get_at_most(&reader, 1) != 0;
+    out->sharded_dbs = (uint32_t)cake__get_at_most(&reader, UINT16_MAX);
+    out->number = cake__get_varint(&reader);
+    out->version = cake__get_varint(&reader);
+    out->fence = cake__get_varint(&reader);
+    out->position = cake__get_varint(&reader);
+    out->data = cake__get_string(&reader, SIZE_MAX);
+    out->result = cake__slice(reader.at, cake__reader_left(&reader));
+    return reader.err == 0;
+}

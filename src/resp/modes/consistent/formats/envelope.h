@@ -1,0 +1,141 @@
+/* envelope.h: what a node sends to the leader of a shard, and what it gets back.
+ *
+ * An *envelope* is an item (item.h) of the type CAKE__ITEM_ENVELOPE, and may contain an ordinary item. Its response is
+ * a *verdict*, which contains the result of that item. The members are encoded in the order of their declaration. */
+#ifndef CAKE_RESP_MODES_CONSISTENT_FORMATS_ENVELOPE_H
+#define CAKE_RESP_MODES_CONSISTENT_FORMATS_ENVELOPE_H
+
+#include "resp/modes/consistent/formats/item.h"
+#include "types/encoding/slot.h"
+
+/* A shard asks the decider about a lock of this age, or a greater one after a retry. */
+#define CAKE__LOCK_PATIENCE_MS 1000u
+/* A lock lasts a millisecond longer for each such amount of data, which has to travel before the decision. */
+#define CAKE__LOCKED_BYTES_PER_MS 4096u
+
+/* Each comment names the members of the envelope that the verb uses, and after the arrow those of the verdict. */
+typedef enum cake__shard_verb {
+    /* These verbs run the item (guard.c). Commands on whole databases also need dbs and sets. */
+    CAKE__VERB_RUN,      /* version: A listing waits for the locks up to this version, or for all if it is 0. */
+    CAKE__VERB_VALIDATE, /* version: The item is refused if one of its keys has changed since. */
+    CAKE__VERB_PREPARE,  /* id, peer (the decider), fence, patience_ms */
+    CAKE__VERB_DECIDE,   /* id, fence, data (the other shards, as u16) */
+
+    /* These verbs end a transaction or a move (participant.c). They use id. */
+    CAKE__VERB_COMMIT,
+    CAKE__VERB_ABORT,   /* -> is_true: The transaction still held its locks. */
+    CAKE__VERB_RESOLVE, /* fence -> data (the other shards), is_true: The transaction has committed. */
+    CAKE__VERB_FORGET,
+
+    /* These verbs move buckets (move_source.c, move_target.c). They use id, db, dbs and sets. */
+    CAKE__VERB_OPEN,  /* position (the least size of the buckets): The target starts to stage keys. */
+    CAKE__VERB_PULL,  /* position -> data (blocks), is_true: The piece reaches the end of the copy. */
+    CAKE__VERB_STAGE, /* data, version */
+    CAKE__VERB_SEAL,  /* position, peer (the target), fence, patience_ms -> data, position (the new epoch) */
+    CAKE__VERB_TAKE,  /* data, version, fence, peer (the source), position (the new epoch), number */
+
+    /* These verbs maintain the shards (shard_admin.c, catalog.c). */
+    CAKE__VERB_SURVEY,       /* With sets, a move to peer starts. -> data (report, weights as a string, maps) */
+    CAKE__VERB_RECONCILE,    /* data (maps) -> is_true: The shard has opened lost buckets. */
+    CAKE__VERB_RETIRE,       /* An empty shard stops accepting buckets. */
+    CAKE__VERB_GET_PLAN,     /* id (hash of the known data) -> is_true (unchanged) or data (plan, reports, maps) */
+    CAKE__VERB_PUT_PLAN,     /* data (the plan as a string, then the reports) -> is_true: The plan is stored. */
+    CAKE__VERB_PAUSE,        /* position: The value 1 pauses the moves, and 0 resumes them. */
+    CAKE__VERB_GET_CATALOG,  /* position (the base version) -> data */
+    CAKE__VERB_PUT_CATALOG,  /* data, version, position (the base version) */
+    CAKE__VERB_CACHE_SCRIPT, /* data (the text) */
+
+    /* These verbs serve a recovery (shard_admin.c). A leader without CAKE__FEATURE_OWNERS returns an empty result. */
+    CAKE__VERB_SETTLE,            /* id (unsettled_ms), data (the plan as a string, then the maps) */
+    CAKE__VERB_LIST_TRANSACTIONS, /* -> data (for each prepared one: u16 decider, u8 database, a key as a string) */
+    CAKE__VERBS
+} cake__shard_verb_t;
+
+/* TAKE stores its u16 peer and its u64 number in this record, from which the nodes learn of the move. */
+#define CAKE__ARRIVAL_RECORD "shard/arrival"
+#define CAKE__ARRIVAL_BYTES  (sizeof(uint16_t) + sizeof(uint64_t))
+
+typedef enum cake__envelope_flag {
+    CAKE__LOCKS_ALL = 1 << 0,    /* The prepared transaction locks the whole shard. */
+    CAKE__ZERO_VETOES = 1 << 1,  /* The reply 0 aborts the transaction, as an error does. */
+    CAKE__ERROR_VETOES = 1 << 2, /* An error of the first command within MULTI aborts the transaction. */
+    CAKE__KEEPS_LOSSES = 1 << 3, /* RECONCILE opens no lost buckets. Version 0.4.0 ignores this flag. */
+    CAKE__ONLY_ADDS = 1 << 4,    /* PUT_CATALOG adds the missing records, and changes no others. */
+} cake__envelope_flag_t;
+
+/* The halves of RENAME, MOVE and COPY have one of these values as their position. It replaces the keyspace events of
+ * DEL and RESTORE. */
+typedef enum cake__event_alias {
+    CAKE__AS_RENAME_FROM = 1,
+    CAKE__AS_RENAME_TO,
+    CAKE__AS_MOVE_FROM,
+    CAKE__AS_MOVE_TO,
+    CAKE__AS_COPY_TO,
+} cake__event_alias_t;
+
+typedef struct cake__envelope {
+    cake__shard_verb_t verb;
+    unsigned flags;
+    unsigned db;
+    uint16_t peer;
+    uint64_t id; /* Each attempt of a transaction or a move has a random ID. */
+    uint64_t fence;
+    uint64_t version;
+    uint64_t position;
+    uint64_t number;      /* For an item, this number identifies its route. */
+    uint64_t waited_ms;   /* The route has been waiting for this long. */
+    uint64_t patience_ms; /* The shard asks the decider about a lock of this age. */
+    uint32_t dbs;         /* `sets` has one cake__bucket_set_t for each database in this mask. */
+    cake_slice_t sets;
+    cake_slice_t data;
+    cake_slice_t item;
+} cake__envelope_t;
+
+/* After a refusal, the command that has caused it and all later ones have not run. */
+typedef enum cake__shard_refusal {
+    CAKE__ACCEPTED,
+    CAKE__REFUSED_MOVED,  /* The shard does not own a bucket. `data` has its maps. */
+    CAKE__REFUSED_LOCKED, /* Another transaction or a move holds a lock, or the shard has to finish other work first. */
+    CAKE__REFUSED_CHANGED, /* A key has changed, or the move has been interrupted. */
+    CAKE__REFUSED_FENCED,  /* The fence has changed, so the transaction may already have been aborted. */
+    CAKE__REFUSED_VETOED,  /* The result has the reply that aborts the transaction. */
+    CAKE__REFUSED_FULL,    /* The shard has no room for the keys. */
+    CAKE__REFUSED_FAILED,  /* The leader is out of memory, or its group is split. */
+} cake__shard_refusal_t;
+
+typedef struct cake__shard_verdict {
+    cake__shard_refusal_t refusal;
+    bool is_true;
+    uint32_t sharded_dbs; /* The shard treats these databases as sharded. */
+    uint64_t number;      /* The envelope has seen the effects up to this number. */
+    uint64_t version;     /* The dataset has this version afterward. */
+    uint64_t fence;
+    uint64_t position; /* After a listing, this is the seed of the key table. A locked key reports its hash here. */
+    cake_slice_t data;
+    cake_slice_t result;
+} cake__shard_verdict_t;
+
+/* Returns the set of a database, or NULL. */
+const cake__bucket_set_t *cake__envelope_set(const cake__envelope_t *envelope, unsigned db);
+/* The item and the result come last, so the caller may append further bytes of them. */
+void cake__envelope_encode(const cake__envelope_t *envelope, cake__buf_t *out);
+void cake__shard_verdict_encode(const cake__shard_verdict_t *verdict, cake__buf_t *out);
+/* The decoding functions return false if the bytes are malformed, and their results point into those bytes. */
+bool cake__envelope_decode(cake_slice_t bytes, cake__envelope_t *out);
+bool cake__shard_verdict_decode(cake_slice_t bytes, cake__shard_verdict_t *out);
+
+static inline bool cake__is_envelope(cake_slice_t item)
+{
+    return item.len > 0 && *(const uint8_t *)item.data == CAKE__ITEM_ENVELOPE;
+}
+
+/* A node that does not know that a database is sharded sends bare items. If the home group has to refuse such an item,
+ * the result has an error reply for older versions, and these bytes as `resume`. */
+#define CAKE__NEEDS_ROUTE "route"
+
+static inline bool cake__needs_route(const cake__item_result_t *result)
+{
+    return result->wait_ms == 0 && cake__slice_equal(result->resume, cake__slice_str(CAKE__NEEDS_ROUTE));
+}
+
+#endif

@@ -1,0 +1,119 @@
+/* bucket_sizes.c measures the buckets of a shard for the planner (balance.h). The leader walks a database in small
+ * steps whenever its size has changed, so writes pay nothing for the sizes.
+ *
+ *      weights   for each bucket that has one: varint database * CAKE__BUCKETS + bucket | varint weight */
+#include "resp/modes/consistent/leader/runner.h"
+
+#define CHANGE_PARTS 32u /* A database is weighed again when its size has changed by this fraction. */
+#define PAUSE_MS     1000u
+#define PAUSE_KEYS   250u    /* The pause after a walk grows by 1 ms for this many keys. */
+#define ROUTINE_MS   300000u /* Keys can move between buckets without changing the size. */
+
+/* Returns the next database to weigh, or CAKE_REDIS_DBS_MAX. */
+static unsigned find_due_db(const cake__ledger_t *ledger, uint64_t now_ns)
+{
+    const cake__weighing_t *weighing = &ledger->weighing;
+    if (now_ns < weighing->next_ns || ledger->state.foreign_dbs != 0)
+        return CAKE_REDIS_DBS_MAX;
+    for (unsigned i = 1; i <= CAKE_REDIS_DBS_MAX; i++) {
+        const unsigned db = (weighing->db + i) % CAKE_REDIS_DBS_MAX;
+        const uint64_t bytes = ledger->dataset->dbs[db]->bytes, earlier = weighing->db_bytes[db];
+        const uint64_t change = bytes > earlier ? bytes - earlier : earlier - bytes;
+        if ((ledger->sharded_dbs >> db & 1) != 0 &&
+            (change > cake__max_u64(earlier / CHANGE_PARTS, CAKE__WEIGHT_BYTES) ||
+             (earlier != 0 && now_ns - weighing->weighed_ns[db] > ROUTINE_MS * CAKE_NS_PER_MS)))
+            return db;
+    }
+    return CAKE_REDIS_DBS_MAX;
+}
+
+bool cake__weighing_is_due(const cake__ledger_t *ledger, uint64_t now_ns)
+{
+    return ledger->weighing.bucket_bytes != NULL || find_due_db(ledger, now_ns) < CAKE_REDIS_DBS_MAX;
+}
+
+static void finish_walk(cake__ledger_t *ledger, uint64_t now_ns)
+{
+    cake__weighing_t *weighing = &ledger->weighing;
+    const unsigned db = weighing->db;
+    const cake__database_t *database = ledger->dataset->dbs[db];
+    if (weighing->weights[db] == NULL)
+        weighing->weights[db] = cake__malloc(ledger->maps.alloc, sizeof(cake__bucket_weights_t));
+    for (unsigned bucket = 0; weighing->weights[db] != NULL && bucket < CAKE__BUCKETS; bucket++)
+        weighing->weights[db]->of[bucket] =
+            cake__bucket_set_has(&weighing->owned, bucket)
+                ? (uint32_t)cake__min_u64(1 + weighing->bucket_bytes[bucket] / CAKE__WEIGHT_BYTES, UINT32_MAX)
+                : 0;
+    weighing->weighed_ns[db] = now_ns;
+    weighing->next_ns = now_ns + (PAUSE_MS + database->objects.count / PAUSE_KEYS) * CAKE_NS_PER_MS;
+    cake__free(ledger->maps.alloc, weighing->bucket_bytes);
+    weighing->bucket_bytes = NULL;
+}
+
+void cake__weigh(cake__runner_t *runner)
+{
+    cake__ledger_t *ledger = &runner->ledger;
+    cake__weighing_t *weighing = &ledger->weighing;
+    const uint64_t now_ns = runner->context.phase.now_ns;
+    if (!ledger->is_valid || !cake__weighing_is_due(ledger, now_ns))
+        return;
+    if (weighing->bucket_bytes == NULL) {
+        if ((weighing->bucket_bytes = cake__calloc(ledger->maps.alloc, CAKE__BUCKETS, sizeof(uint64_t))) == NULL)
+            return;
+        weighing->db = find_due_db(ledger, now_ns);
+        weighing->cursor = 0;
+        weighing->owned = cake__buckets_of(&ledger->maps, weighing->db, ledger->number);
+        weighing->db_bytes[weighing->db] = ledger->dataset->dbs[weighing->db]->bytes;
+    }
+    cake__key_walk_t walk =
+        cake__key_table_walk(&ledger->dataset->dbs[weighing->db]->objects, weighing->cursor, CAKE__HASH_END);
+    size_t cost = 0;
+    for (const cake__object_t *object; (object = cake__key_table_next(&walk)) != NULL;) {
+        if (cost >= ledger->walked_keys && walk.hash >= weighing->cursor)
+            return;
+        weighing->bucket_bytes[cake__bucket_of(cake__object_key(object))] += cake__object_bytes(object);
+        weighing->cursor = (uint64_t)walk.hash + 1;
+        cost += 1 + cake__object_key(object).len / 64;
+    }
+    finish_walk(ledger, now_ns);
+}
+
+void cake__weighing_reset(cake__ledger_t *ledger)
+{
+    cake__weights_free(ledger->weighing.weights, ledger->maps.alloc);
+    cake__free(ledger->maps.alloc, ledger->weighing.bucket_bytes);
+    ledger->weighing = (cake__weighing_t){.db = 0};
+}
+
+void cake__weights_encode(const cake__ledger_t *ledger, cake__buf_t *out)
+{
+    for (unsigned db = 0; db < CAKE_REDIS_DBS_MAX; db++) {
+        const cake__bucket_weights_t *weights = ledger->weighing.weights[db];
+        for (unsigned bucket = 0; weights != NULL && bucket < CAKE__BUCKETS; bucket++) {
+            if (weights->of[bucket] == 0 || !cake__ledger_owns(ledger, db, bucket))
+                continue;
+            cake__put_varint(out, db * CAKE__BUCKETS + bucket);
+            cake__put_varint(out, weights->of[bucket]);
+        }
+    }
+}
+
+void cake__weights_merge(cake__bucket_weights_t **weights, const cake_alloc_t *alloc, cake_slice_t encoded)
+{
+    for (cake__reader_t reader = cake__reader(encoded.data, encoded.len); cake__reader_left(&reader) > 0;) {
+        const uint64_t place = cake__get_at_most(&reader, CAKE_REDIS_DBS_MAX * CAKE__BUCKETS - 1);
+        const uint64_t weight = cake__get_at_most(&reader, UINT32_MAX);
+        cake__bucket_weights_t **of_db = &weights[place / CAKE__BUCKETS];
+        if (reader.err != 0 || (*of_db == NULL && (*of_db = cake__calloc(alloc, 1, sizeof **of_db)) == NULL))
+            return;
+        (*of_db)->of[place % CAKE__BUCKETS] = (uint32_t)weight;
+    }
+}
+
+void cake__weights_free(cake__bucket_weights_t **weights, const cake_alloc_t *alloc)
+{
+    for (unsigned db = 0; db < CAKE_REDIS_DBS_MAX; db++) {
+        cake__free(alloc, weights[db]);
+        weights[db] = NULL;
+    }
+}

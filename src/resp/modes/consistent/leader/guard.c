@@ -1,0 +1,428 @@
+/* guard.c checks every key that a command looks up, so scripts and the C API need no checks of their own.
+ *
+ * A key that belongs to another shard, or is locked, *refuses* the envelope. The unit is rolled back, and the client's
+ * node sends the command to the owner, or again a moment later. A command never waits here, because it would block the
+ * request that unlocks its key. */
+#include "resp/commands/slots.h"
+#include "resp/modes/consistent/leader/runner.h"
+#include "resp/protocol/reply_reader.h"
+
+#include <inttypes.h>
+
+/* The target of a transfer runs no other command while it restores the key. No single command can write more
+ * elements. */
+#define TRANSFER_BYTES_MAX    (128u << 20)
+#define TRANSFER_ELEMENTS_MAX CAKE__RESP_ARGS_MAX
+
+#define CLOSED_MS      50u
+#define STARVING_MS    20u /* A route that has waited this long reserves its key. */
+#define RESERVED_MS    50u
+#define BACKLOG_PIECES 64u /* Commands on moving buckets wait while the target is this many pieces behind. */
+
+static cake__runner_t *runner_of(const cake__direct_t *direct)
+{
+    return CAKE_CONTAINER_OF((uintptr_t)direct, cake__runner_t, direct);
+}
+
+static bool is_sharded(const cake__ledger_t *ledger, unsigned db)
+{
+    return (ledger->sharded_dbs >> db & 1) != 0;
+}
+
+bool cake__refuse(cake__runner_t *runner, cake__shard_refusal_t refusal)
+{
+    cake__shard_verdict_t *verdict = &runner->ledger.passage.verdict;
+    if (verdict->refusal == CAKE__ACCEPTED)
+        verdict->refusal = refusal;
+    cake__txn_fail(&runner->context.txn, CAKE_EBUSY);
+    return false;
+}
+
+bool cake__guard_close(cake__runner_t *runner)
+{
+    runner->ledger.closed_until_ns = runner->context.phase.now_ns + CLOSED_MS * CAKE_NS_PER_MS;
+    runner->ledger.closing_route = runner->ledger.passage.envelope.number;
+    return cake__refuse(runner, CAKE__REFUSED_LOCKED);
+}
+
+/* Returns false after a refusal if the group has yet to learn which buckets it still owns (owners.h). */
+static bool is_settled(cake__runner_t *runner)
+{
+    return runner->ledger.unsettled_ms == 0 || cake__refuse(runner, CAKE__REFUSED_LOCKED);
+}
+
+/* Makes the current item the only one with locks. A command without keys needs the lock of the whole shard. */
+static bool lock_shard(cake__runner_t *runner)
+{
+    runner->ledger.passage.envelope.flags |= CAKE__LOCKS_ALL;
+    return is_settled(runner) && (cake__list_is_empty(&runner->ledger.prepared) || cake__guard_close(runner));
+}
+
+/* ---- Keys -------------------------------------------------------------------------------------------------------- */
+
+static bool is_locked(const cake__ledger_t *ledger, unsigned db, cake_slice_t key, unsigned bucket)
+{
+    const cake__prepared_t *move = ledger->bucket_lock;
+    return ledger->shard_lock != NULL ||
+           (move != NULL && move->db == db && cake__bucket_set_has(&move->buckets, bucket)) ||
+           (ledger->locks[db].count > 0 && cake__map_get(&ledger->locks[db], key) != NULL);
+}
+
+/* A large key that is renamed during each of its copies would keep the move from ending. */
+static bool is_throttled(const cake__runner_t *runner, unsigned db, unsigned bucket)
+{
+    const cake__outflow_t *outflow = &runner->ledger.outflow;
+    return (outflow->backlog > BACKLOG_PIECES * runner->ledger.piece_bytes || outflow->recopies > 1) &&
+           cake__move_covers(&outflow->move, db, bucket) && runner->context.phase.now_ns < outflow->move.expires_ns;
+}
+
+static bool has_changed(const cake__runner_t *runner, cake_slice_t key, uint64_t version)
+{
+    const cake__dataset_t *dataset = runner->direct.dataset;
+    const cake__object_t *object = cake__dataset_find(dataset, runner->direct.db, key);
+    return (object != NULL && object->version > version) || version < runner->first_version ||
+           version < runner->ledger.state.arrival_version ||
+           cake__dataset_has_changed(dataset, runner->direct.db, key, version, false);
+}
+
+/* A command looks up its key several times, and a script often uses one key repeatedly. */
+static void record_lock(cake__runner_t *runner, cake_slice_t key)
+{
+    cake__passage_t *passage = &runner->ledger.passage;
+    cake__buf_t *keys = &passage->keys;
+    if (keys->len > 0) {
+        cake__reader_t last = cake__reader(keys->data + passage->last_key_at, keys->len - passage->last_key_at);
+        if (cake__get_u8(&last) == runner->direct.db && cake__slice_equal(cake__get_string(&last, SIZE_MAX), key))
+            return;
+    }
+    passage->last_key_at = keys->len;
+    cake__put_u8(keys, (uint8_t)runner->direct.db);
+    cake__put_string(keys, key);
+    cake__txn_fail(&runner->context.txn, keys->err);
+}
+
+/* Returns whether a route that has waited longer has reserved the key. Otherwise, a taken key may be reserved. */
+static bool yields_key(cake__runner_t *runner, cake_slice_t key, bool is_taken)
+{
+    cake__ledger_t *ledger = &runner->ledger;
+    const cake__envelope_t *envelope = &ledger->passage.envelope;
+    const uint64_t now_ns = runner->context.phase.now_ns;
+    const bool reserves = is_taken && envelope->waited_ms >= STARVING_MS;
+    if (!reserves && (now_ns >= ledger->reserved_until_ns || envelope->verb != CAKE__VERB_PREPARE))
+        return false;
+    const uint64_t hash = cake__hash_bytes(key.data, key.len);
+    const uint64_t since_ns = now_ns - cake__min_u64(now_ns, envelope->waited_ms * CAKE_NS_PER_MS);
+    cake__reservation_t *held = &ledger->reservations[hash % CAKE__RESERVATIONS];
+    if (now_ns < held->expires_ns && held->route != envelope->number && held->waiting_since_ns < since_ns)
+        return held->key_hash == hash;
+    if (reserves) {
+        ledger->reserved_until_ns = now_ns + RESERVED_MS * CAKE_NS_PER_MS;
+        *held = (cake__reservation_t){hash, envelope->number, since_ns, ledger->reserved_until_ns};
+    }
+    return false;
+}
+
+static void end_reservations(cake__ledger_t *ledger)
+{
+    for (size_t i = 0; ledger->passage.envelope.waited_ms >= STARVING_MS && i < CAKE__RESERVATIONS; i++) {
+        if (ledger->reservations[i].route == ledger->passage.envelope.number)
+            ledger->reservations[i].expires_ns = 0;
+    }
+}
+
+static bool fail_crossing(cake__runner_t *runner)
+{
+    runner->ledger.passage.has_crossed = true;
+    cake__txn_fail(&runner->context.txn, CAKE_EINVAL);
+    return false;
+}
+
+static bool check_key(cake__runner_t *runner, cake_slice_t key)
+{
+    cake__ledger_t *ledger = &runner->ledger;
+    cake__passage_t *passage = &ledger->passage;
+    const unsigned db = runner->direct.db;
+    const unsigned slot = is_sharded(ledger, db) ? cake__slot_of(key) : 0, bucket = slot / CAKE__SLOTS_PER_BUCKET;
+    if (!is_settled(runner))
+        return false;
+    if (passage->slot != CAKE__MANY_SLOTS &&
+        (is_sharded(ledger, db) ? passage->slot != slot || passage->slot_db != db : passage->slot != CAKE__NO_SLOT))
+        return fail_crossing(runner);
+    if (!cake__ledger_owns(ledger, db, bucket))
+        return cake__refuse(runner, CAKE__REFUSED_MOVED);
+    CAKE_ASSERT(ledger->number == CAKE__HOME || cake__bucket_epoch(&ledger->maps, db, bucket) > 0);
+    CAKE_ASSERT(!ledger->state.is_retired); /* A shard retires without buckets, and gains none afterward. */
+    const bool is_taken = is_locked(ledger, db, key, bucket);
+    if (yields_key(runner, key, is_taken) || is_taken || is_throttled(runner, db, bucket)) {
+        passage->verdict.position = cake__hash_bytes(key.data, key.len) + db;
+        return cake__refuse(runner, CAKE__REFUSED_LOCKED);
+    }
+    if (passage->envelope.verb == CAKE__VERB_VALIDATE && has_changed(runner, key, passage->envelope.version))
+        return cake__refuse(runner, CAKE__REFUSED_CHANGED);
+    if (passage->envelope.verb == CAKE__VERB_PREPARE)
+        record_lock(runner, key);
+    return runner->context.txn.err == 0;
+}
+
+static bool admits_key(cake__txn_t *txn, cake_slice_t key)
+{
+    cake__runner_t *runner = runner_of(txn->direct);
+    cake__passage_t *passage = &runner->ledger.passage;
+    const cake_slice_t item = txn->direct->dataset->pinned;
+    if (!passage->is_open || (key.data == passage->checked_key.data && key.len == passage->checked_key.len &&
+                              txn->direct->db == passage->checked_db && key.len > 0))
+        return true;
+    if (txn->err != 0 || !check_key(runner, key))
+        return false;
+    if ((uintptr_t)key.data - (uintptr_t)item.data < item.len) {
+        passage->checked_key = key;
+        passage->checked_db = txn->direct->db;
+    }
+    return true;
+}
+
+static bool may_drop_key(const cake__direct_t *direct, unsigned db, cake_slice_t key)
+{
+    const cake__ledger_t *ledger = &runner_of(direct)->ledger;
+    const unsigned bucket = is_sharded(ledger, db) ? cake__bucket_of(key) : 0;
+    return ledger->is_valid && cake__ledger_owns(ledger, db, bucket) && !is_locked(ledger, db, key, bucket);
+}
+
+/* ---- Listings ---------------------------------------------------------------------------------------------------- */
+
+static bool lists_key(const cake__direct_t *direct, cake_slice_t key)
+{
+    const cake__bucket_set_t *buckets = cake__envelope_set(&runner_of(direct)->ledger.passage.envelope, direct->db);
+    return buckets == NULL || cake__bucket_set_has(buckets, cake__bucket_of(key));
+}
+
+/* A census takes several envelopes, so that other commands run in between. */
+static size_t count_keys(cake__txn_t *txn)
+{
+    cake__runner_t *runner = runner_of(txn->direct);
+    const cake__ledger_t *ledger = &runner->ledger;
+    const unsigned db = txn->direct->db;
+    const cake__database_t *database = txn->direct->dataset->dbs[db];
+    const cake__bucket_set_t *buckets = cake__envelope_set(&ledger->passage.envelope, db);
+    const cake__bucket_set_t owned = cake__buckets_of(&ledger->maps, db, ledger->number);
+    if (buckets == NULL || ((ledger->state.foreign_dbs >> db & 1) == 0 && memcmp(buckets, &owned, sizeof owned) == 0))
+        return database->objects.count;
+    const int err = cake__dataset_count_keys(txn->direct->dataset, db, 2 * ledger->walked_keys);
+    if (err == CAKE_EBUSY)
+        (void)cake__refuse(runner, CAKE__REFUSED_LOCKED);
+    cake__txn_fail(txn, err);
+    size_t count = 0;
+    for (unsigned bucket = 0; err == 0 && bucket < CAKE__BUCKETS; bucket++)
+        count += cake__bucket_set_has(buckets, bucket) ? (size_t)database->census->counts[bucket] : 0;
+    return count;
+}
+
+const cake__guard_t cake__shard_guard = {admits_key, lists_key, may_drop_key, count_keys};
+
+/* A transaction may have been acknowledged before its shards have applied it. A listing therefore waits for the
+ * transactions that were prepared when it first arrived. */
+static bool has_earlier_writes(const cake__ledger_t *ledger, uint64_t version)
+{
+    CAKE_LIST_FOR_EACH(link, &ledger->prepared)
+    {
+        const cake__prepared_t *prepared = CAKE_CONTAINER_OF(link, cake__prepared_t, link);
+        if (prepared->kind != CAKE__LOCKS_KEYS ||
+            (prepared->has_effects && (version == 0 || prepared->version <= version)))
+            return true;
+    }
+    return false;
+}
+
+bool cake__guard_admit_listing(cake__runner_t *runner, unsigned db)
+{
+    cake__ledger_t *ledger = &runner->ledger;
+    const cake__envelope_t *envelope = &ledger->passage.envelope;
+    const bool names_buckets = cake__envelope_set(envelope, db) != NULL;
+    if (!is_settled(runner))
+        return false;
+    if (is_sharded(ledger, db) && !names_buckets)
+        return cake__refuse(runner, CAKE__REFUSED_MOVED);
+    if (envelope->verb == CAKE__VERB_PREPARE && !lock_shard(runner))
+        return false;
+    if (envelope->verb == CAKE__VERB_VALIDATE && envelope->version != runner->direct.dataset->version)
+        return cake__refuse(runner, CAKE__REFUSED_CHANGED);
+    if (has_earlier_writes(ledger, envelope->version))
+        return cake__refuse(runner, CAKE__REFUSED_LOCKED);
+    ledger->passage.verdict.position = runner->direct.dataset->dbs[db]->objects.seed;
+    runner->direct.has_shared_cursors = names_buckets; /* The database may have just stopped being sharded. */
+    return true;
+}
+
+/* ---- Commands ---------------------------------------------------------------------------------------------------- */
+
+static bool names_sharded_db(const cake__resp_call_t *call, const cake__ledger_t *ledger)
+{
+    for (size_t i = call->command->spread == SPREAD_SWAP   ? 1
+                    : call->command->spread == SPREAD_MOVE ? 2
+                                                           : 3;
+         i < call->argc; i++) {
+        int64_t db;
+        if (cake__resp_integer(call->argv[i], &db) && db >= 0 && db < CAKE_REDIS_DBS_MAX &&
+            is_sharded(ledger, (unsigned)db))
+            return true;
+    }
+    return false;
+}
+
+static bool involves_sharded_db(const cake__resp_call_t *call, const cake__ledger_t *ledger, unsigned db)
+{
+    const cake__spread_t spread = call->command->spread;
+    return is_sharded(ledger, db) || (call->command->role == ROLE_FLUSHALL && ledger->sharded_dbs != 0) ||
+           ((spread == SPREAD_SWAP || spread == SPREAD_MOVE || spread == SPREAD_COPY) &&
+            names_sharded_db(call, ledger));
+}
+
+/* The sender of FLUSHALL must know of all sharded databases, and only the home group can tell it. */
+static bool admit_flush(cake__runner_t *runner, const cake__command_t *command, unsigned db)
+{
+    const cake__ledger_t *ledger = &runner->ledger;
+    const uint32_t flushed_dbs = command->role == ROLE_FLUSHALL && ledger->number == CAKE__HOME ? UINT16_MAX
+                                 : command->role == ROLE_FLUSHALL                               ? 0
+                                                                                                : 1u << db;
+    if ((flushed_dbs & ledger->sharded_dbs & ~ledger->passage.envelope.dbs) != 0)
+        return cake__refuse(runner, CAKE__REFUSED_MOVED);
+    return lock_shard(runner);
+}
+
+/* Replies with an error and returns false if a key is too large for RENAME, COPY or MOVE between shards. The check
+ * precedes each command of the source, so such a key is never dumped. */
+static bool admit_transfer(cake__resp_call_t *call)
+{
+    const cake__object_t *object = cake__direct_peek(call->txn, call->argv[1]);
+    const uint64_t bytes = object == NULL ? 0 : cake__object_bytes(object);
+    const uint64_t count = object == NULL || object->kind == CAKE__KEY_STRING ? 0 : cake__object_members(object).count;
+    if (bytes <= TRANSFER_BYTES_MAX && count <= TRANSFER_ELEMENTS_MAX)
+        return true;
+    const bool has_too_many = count > TRANSFER_ELEMENTS_MAX;
+    cake__reply_error(&call->reply,
+                      "ERR the key has %" PRIu64
+                      " %s, but the limit between shards is %u; nothing was written. Give both "
+                      "keys the same hash tag in the same database, as in {tag}:name, or copy the value in parts",
+                      has_too_many ? count : bytes, has_too_many ? "elements" : "bytes",
+                      has_too_many ? TRANSFER_ELEMENTS_MAX : TRANSFER_BYTES_MAX);
+    return false;
+}
+
+bool cake__guard_admit_command(cake__resp_call_t *call)
+{
+    cake__runner_t *runner = cake__runner_of(call);
+    cake__passage_t *passage = &runner->ledger.passage;
+    const cake__command_t *command = call->command;
+    const unsigned db = runner->direct.db;
+    const cake__nesting_t nesting = call->reply.out != &runner->session.out ? CAKE__IN_SCRIPT
+                                    : runner->session.state.is_in_multi     ? CAKE__IN_TRANSACTION
+                                                                            : CAKE__AT_TOP_LEVEL;
+    const char *rejection = involves_sharded_db(call, &runner->ledger, db)
+                                ? cake__sharding_rejection(command, call->argv, call->argc, nesting)
+                                : NULL;
+    if (rejection != NULL && nesting == CAKE__IN_SCRIPT)
+        (void)fail_crossing(runner);
+    if (rejection != NULL)
+        return cake__reject(call, rejection);
+    if (runner->context.event_alias != NULL && passage->envelope.verb == CAKE__VERB_PREPARE && !admit_transfer(call))
+        return false;
+    if (command->spread == SPREAD_FLUSH || command->spread == SPREAD_SWAP)
+        return admit_flush(runner, command, db);
+    if (command->spread > SPREAD_FLUSH)
+        return cake__guard_admit_listing(runner, db);
+    if (nesting == CAKE__IN_SCRIPT)
+        return true;
+    const bool has_undeclared_keys = cake__runs_scripts(command) || (command->flags & CMD_ANY_KEY) != 0;
+    passage->slot = !has_undeclared_keys              ? CAKE__MANY_SLOTS
+                    : is_sharded(&runner->ledger, db) ? cake__command_slot(command, call->argv, call->argc)
+                                                      : CAKE__NO_SLOT;
+    passage->slot_db = db;
+    passage->checked_key.len = 0;
+    for (size_t at = 0; has_undeclared_keys && (at = cake__next_key(call, at)) != 0;) {
+        if (!admits_key(call->txn, call->argv[at]))
+            return false;
+    }
+    return true;
+}
+
+/* ---- Items and units --------------------------------------------------------------------------------------------- */
+
+bool cake__guard_admit_item(cake__runner_t *runner)
+{
+    const cake__ledger_t *ledger = &runner->ledger;
+    const cake__envelope_t *envelope = &ledger->passage.envelope;
+    if (!ledger->is_valid)
+        return cake__refuse(runner, CAKE__REFUSED_FAILED);
+    for (unsigned db = 0; envelope->dbs >> db != 0; db++) {
+        const cake__bucket_set_t *buckets = cake__envelope_set(envelope, db);
+        if (buckets != NULL && !cake__ledger_owns_all(ledger, db, buckets))
+            return cake__refuse(runner, CAKE__REFUSED_MOVED);
+    }
+    if (envelope->verb == CAKE__VERB_DECIDE && (envelope->fence != ledger->state.fence || ledger->state.is_retired))
+        return cake__refuse(runner, CAKE__REFUSED_FENCED);
+    if ((envelope->flags & CAKE__LOCKS_ALL) != 0)
+        return lock_shard(runner);
+    const bool is_closed = runner->context.phase.now_ns < ledger->closed_until_ns &&
+                           (envelope->number == 0 || envelope->number != ledger->closing_route);
+    if (envelope->verb == CAKE__VERB_PREPARE && (ledger->shard_lock != NULL || is_closed))
+        return cake__refuse(runner, CAKE__REFUSED_LOCKED);
+    return true;
+}
+
+void cake__guard_begin_unit(cake__runner_t *runner)
+{
+    static const char *const aliases[] = {[CAKE__AS_RENAME_FROM] = "rename_from",
+                                          [CAKE__AS_RENAME_TO] = "rename_to",
+                                          [CAKE__AS_MOVE_FROM] = "move_from",
+                                          [CAKE__AS_MOVE_TO] = "move_to",
+                                          [CAKE__AS_COPY_TO] = "copy_to"};
+    cake__passage_t *passage = &runner->ledger.passage;
+    cake__runner_begin_unit(runner);
+    if (runner->direct.guard == NULL)
+        return;
+    passage->is_open = true;
+    passage->has_crossed = runner->direct.has_shared_cursors = false;
+    passage->slot = CAKE__MANY_SLOTS;
+    passage->checked_key.len = 0;
+    cake__buf_reuse(&passage->keys);
+    runner->context.event_alias =
+        aliases[passage->envelope.position < CAKE_COUNT_OF(aliases) ? passage->envelope.position : 0];
+}
+
+bool cake__guard_is_veto(const cake__runner_t *runner, cake_slice_t reply)
+{
+    const unsigned flags = runner->ledger.passage.envelope.flags;
+    const uint8_t *bytes = reply.data;
+    if (cake__reply_is_error(reply) || cake__reply_is_null(reply))
+        return true;
+    if ((flags & CAKE__ERROR_VETOES) != 0 && reply.len > 4 && bytes[0] == '*' && bytes[3] == '\n' && bytes[4] == '-')
+        return true;
+    return (flags & CAKE__ZERO_VETOES) != 0 && reply.len > 1 && bytes[0] == ':' && bytes[1] == '0';
+}
+
+int cake__guard_end_unit(cake__runner_t *runner, bool is_vetoed)
+{
+    cake__passage_t *passage = &runner->ledger.passage;
+    const cake__shard_verb_t verb = passage->envelope.verb;
+    passage->is_open = runner->direct.has_shared_cursors = false;
+    runner->context.event_alias = NULL;
+    if (runner->context.txn.err == 0)
+        end_reservations(&runner->ledger);
+    passage->has_voted = verb == CAKE__VERB_VALIDATE && runner->context.txn.err == 0;
+    if ((verb != CAKE__VERB_PREPARE && verb != CAKE__VERB_DECIDE) || runner->context.txn.err != 0) {
+        const int err = cake__runner_end_unit(runner);
+        passage->verdict.version = runner->direct.dataset->version; /* An eviction may follow, and change the keys. */
+        return err;
+    }
+    if (is_vetoed && cake__runner_has_written(runner))
+        cake__runner_undo_unit(runner);
+    else if (!is_vetoed && verb == CAKE__VERB_PREPARE)
+        cake__participant_prepare(runner);
+    else if (!is_vetoed)
+        cake__participant_decide(runner, passage->envelope.data);
+    const int err = cake__runner_end_unit(runner);
+    passage->has_voted = err == 0 && !is_vetoed;
+    if (passage->has_voted && verb == CAKE__VERB_PREPARE)
+        cake__ledger_update_locks(runner, passage->envelope.id);
+    return err;
+}

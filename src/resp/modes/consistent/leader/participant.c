@@ -1,0 +1,202 @@
+/* participant.c is a shard's side of the two-phase commit. coordinator.c is the other side.
+ *
+ * A shard *prepares* by running its commands, storing their effects in a record, and rolling back. One shard is the
+ * *decider*, whose commands commit together with a commit record. A shard that has waited too long asks the decider.
+ * Without a commit record, the decider raises its fence, so that the transaction can no longer commit. Aborts therefore
+ * need no records. */
+#include "resp/modes/consistent/leader/runner.h"
+
+#define UNLOCKED_BYTES_PER_OPERATION 16u /* Unlocking keys of this size takes about as long as an operation. */
+
+/* Changes of the hidden database only cache scripts, and no lock protects them. */
+static void copy_effects(cake__runner_t *runner, cake__effect_writer_t *to)
+{
+    const cake__buf_t *effects = &runner->direct.effects.bytes, *messages = &runner->context.messages;
+    const size_t start = runner->direct.command_start;
+    cake__reader_t reader =
+        effects->len == start ? cake__reader(NULL, 0) : cake__reader(effects->data + start, effects->len - start);
+    for (cake__effect_t effect = {.db = 0}; cake__effect_read(&reader, &effect);) {
+        if (effect.db != CAKE__DATASET_META)
+            cake__effect_write(to, &effect);
+    }
+    if (messages->len > 0)
+        cake__effect_write(to, &(cake__effect_t){CAKE__EFFECT_MESSAGE, .value = cake__buf_slice(messages)});
+    if (to->bytes.len > 0 && runner->author != 0)
+        cake__effect_write(to, &(cake__effect_t){CAKE__EFFECT_AUTHOR, .version = runner->author});
+}
+
+/* Each lock has one holder, and the lock of the shard excludes all others. The guard has refused every other unit. */
+static void assert_no_conflict(const cake__ledger_t *ledger, bool locks_all)
+{
+    const cake__buf_t *keys = &ledger->passage.keys;
+    CAKE_ASSERT(ledger->shard_lock == NULL);
+    CAKE_ASSERT(!locks_all || cake__list_is_empty(&ledger->prepared));
+    for (cake__reader_t reader = cake__reader(keys->data, keys->len); cake__reader_left(&reader) > 0;) {
+        const unsigned db = cake__get_u8(&reader);
+        const cake_slice_t key = cake__get_string(&reader, SIZE_MAX);
+        CAKE_ASSERT(reader.err == 0 && db < CAKE_REDIS_DBS_MAX);
+        CAKE_ASSERT(ledger->locks[db].count == 0 || cake__map_get(&ledger->locks[db], key) == NULL);
+    }
+}
+
+void cake__participant_prepare(cake__runner_t *runner)
+{
+    cake__passage_t *passage = &runner->ledger.passage;
+    const cake__envelope_t *envelope = &passage->envelope;
+    const bool locks_all = (envelope->flags & CAKE__LOCKS_ALL) != 0;
+    /* A second record with the same ID would replace the effects of the first, and its keys would not be locked. */
+    if (!runner->ledger.is_valid || cake__runner_has_refused(runner) ||
+        cake__map_get_u64(&runner->ledger.prepared_by_id, envelope->id) != NULL) {
+        (void)cake__refuse(runner, runner->ledger.is_valid ? CAKE__REFUSED_CHANGED : CAKE__REFUSED_FAILED);
+        return;
+    }
+    CAKE_ASSERT(envelope->verb == CAKE__VERB_PREPARE);
+    assert_no_conflict(&runner->ledger, locks_all);
+    const uint64_t reply_ms = runner->session.out.len / CAKE__LOCKED_BYTES_PER_MS;
+    const cake__prepared_t prepared = {.id = envelope->id,
+                                       .kind = locks_all ? CAKE__LOCKS_SHARD : CAKE__LOCKS_KEYS,
+                                       .decider = envelope->peer,
+                                       .fence = envelope->fence,
+                                       .version = runner->direct.dataset->version + 1,
+                                       .patience_ms = envelope->patience_ms + reply_ms,
+                                       .keys = cake__buf_slice(&passage->keys)};
+    cake__effect_writer_t effects = {.bytes.alloc = runner->context.alloc};
+    copy_effects(runner, &effects);
+    cake__runner_undo_unit(runner);
+    cake__txn_fail(&runner->context.txn, effects.bytes.err);
+    cake__ledger_store_prepared(runner, &prepared, cake__buf_slice(&effects.bytes));
+    cake__buf_free(&effects.bytes);
+    if (locks_all)
+        runner->ledger.closed_until_ns = 0;
+}
+
+/* A shard that has reported a transaction as aborted has raised its fence, and must never commit that transaction. */
+void cake__participant_decide(cake__runner_t *runner, cake_slice_t others)
+{
+    const cake__envelope_t *envelope = &runner->ledger.passage.envelope;
+    cake__record_name_t name;
+    CAKE_ASSERT(envelope->verb == CAKE__VERB_DECIDE || envelope->verb == CAKE__VERB_TAKE);
+    CAKE_ASSERT(runner->context.txn.err != 0 || envelope->fence == runner->ledger.state.fence);
+    cake__raw_put(&runner->context.txn, cake__record_name(CAKE__COMMIT_RECORDS, envelope->id, &name), others);
+}
+
+/* ---- Versions ---------------------------------------------------------------------------------------------------- */
+
+void cake__commit_as_of(cake__runner_t *runner, uint64_t version)
+{
+    cake__direct_t *direct = &runner->direct;
+    runner->work += runner->given_budget - direct->budget;
+    direct->budget = runner->given_budget = SIZE_MAX;
+    cake__direct_apply(&runner->context.txn, &(cake__effect_t){CAKE__EFFECT_COMMIT, .version = version});
+    if (runner->context.txn.err != 0)
+        return;
+    cake__runner_note_commit(runner);
+    direct->command_start = direct->effects.bytes.len;
+    direct->effects.key_at = 0;
+}
+
+/* The changes after the latest commit are rolled back if the unit has failed. The version must not stay lowered, so the
+ * dataset is rebuilt if even the last commit fails. */
+void cake__resume_versions(cake__runner_t *runner, uint64_t version)
+{
+    cake__txn_t *txn = &runner->context.txn;
+    const int err = txn->err;
+    cake__runner_undo_unit(runner);
+    txn->err = 0;
+    if (runner->direct.dataset->version < version)
+        cake__commit_as_of(runner, version);
+    runner->direct.dataset->is_broken |= txn->err != 0;
+    CAKE_ASSERT(runner->direct.dataset->is_broken || runner->direct.dataset->version >= version);
+    cake__txn_fail(txn, err);
+}
+
+/* ---- Finishing --------------------------------------------------------------------------------------------------- */
+
+static void apply_prepared(cake__runner_t *runner, const cake__prepared_t *prepared)
+{
+    cake__txn_t *txn = &runner->context.txn;
+    const cake_slice_t effects = cake__ledger_prepared_effects(runner, prepared->id);
+    cake__reader_t reader = cake__reader(effects.data, effects.len);
+    for (cake__effect_t effect = {.db = 0}; txn->err == 0 && cake__effect_read(&reader, &effect);)
+        cake__direct_apply(txn, &effect);
+    if (txn->err != CAKE_ECORRUPT)
+        return;
+    /* The effects do not fit if the keys have left the shard after a rescue. The locks must end nevertheless. */
+    cake__runner_undo_unit(runner);
+    txn->err = 0;
+}
+
+static void give_away(cake__runner_t *runner, const cake__prepared_t *move)
+{
+    cake__ledger_state_t state = runner->ledger.state;
+    state.foreign_dbs |= 1u << move->db;
+    cake__ledger_store_state(runner, &state);
+    cake__ledger_store_owner(runner, move->db, &move->buckets, move->decider, move->epoch);
+}
+
+bool cake__serve_finish(cake__runner_t *runner)
+{
+    cake__ledger_t *ledger = &runner->ledger;
+    const cake__envelope_t *envelope = &ledger->passage.envelope;
+    const cake__prepared_t *prepared = cake__map_get_u64(&ledger->prepared_by_id, envelope->id);
+    const uint64_t version = runner->direct.dataset->version;
+    cake__record_name_t name;
+    ledger->passage.verdict.is_true = prepared != NULL;
+    if (prepared == NULL)
+        return true;
+    const bool moves = envelope->verb == CAKE__VERB_COMMIT && prepared->kind == CAKE__LOCKS_BUCKETS;
+    const bool writes = envelope->verb == CAKE__VERB_COMMIT && prepared->has_effects;
+    cake__runner_begin_unit(runner);
+    (void)cake__direct_spend(&runner->context.txn, prepared->keys.len / UNLOCKED_BYTES_PER_OPERATION);
+    if (moves)
+        give_away(runner, prepared);
+    else if (writes)
+        apply_prepared(runner, prepared);
+    cake__raw_delete(&runner->context.txn, cake__record_name(CAKE__PREPARED_RECORDS, envelope->id, &name));
+    if (writes && runner->context.txn.err == 0) {
+        cake__commit_as_of(runner, prepared->version);
+        cake__resume_versions(runner, version + (runner->context.txn.err == 0));
+    }
+    const bool needs_worker = runner->context.txn.err == CAKE__PAUSED;
+    if (moves && cake__ledger_end_unit(runner)) {
+        cake__outflow_end(ledger);
+        cake__sweep_restart(ledger, 1u << prepared->db);
+    } else if (!moves && cake__runner_end_unit(runner) != 0) {
+        (void)cake__refuse(runner, CAKE__REFUSED_FAILED);
+    }
+    cake__ledger_update_locks(runner, envelope->id);
+    CAKE_ASSERT(cake__runner_has_refused(runner) || cake__map_get_u64(&ledger->prepared_by_id, envelope->id) == NULL);
+    return !needs_worker;
+}
+
+bool cake__serve_resolve(cake__runner_t *runner)
+{
+    cake__passage_t *passage = &runner->ledger.passage;
+    cake__ledger_state_t state = runner->ledger.state;
+    cake__record_name_t name;
+    const cake_slice_t others = cake__record_value(
+        runner->direct.dataset, cake__record_name(CAKE__COMMIT_RECORDS, passage->envelope.id, &name));
+    passage->verdict.is_true = others.data != NULL;
+    if (passage->verdict.is_true)
+        cake__put_bytes(&passage->data, others.data, others.len);
+    if (passage->verdict.is_true || state.fence > passage->envelope.fence)
+        return true;
+    if (passage->envelope.fence == UINT64_MAX) /* No decider has had this fence, and the next one would be 0. */
+        return cake__decline(runner, CAKE__REFUSED_FENCED);
+    state.fence = passage->envelope.fence + 1;
+    cake__runner_begin_upkeep(runner);
+    cake__ledger_store_state(runner, &state);
+    (void)cake__ledger_end_unit(runner);
+    CAKE_ASSERT(cake__runner_has_refused(runner) || runner->ledger.state.fence > passage->envelope.fence);
+    return true;
+}
+
+bool cake__serve_forget(cake__runner_t *runner)
+{
+    cake__record_name_t name;
+    cake__runner_begin_upkeep(runner);
+    cake__raw_delete(&runner->context.txn,
+                     cake__record_name(CAKE__COMMIT_RECORDS, runner->ledger.passage.envelope.id, &name));
+    (void)cake__runner_end_unit(runner);
+    return true;
+}

@@ -1,0 +1,94 @@
+/* shard_dispatch.c opens an envelope on the leader, passes it to the function of its verb, and writes the verdict. */
+#include "resp/modes/consistent/leader/runner.h"
+
+static bool (*const servers[CAKE__VERBS])(cake__runner_t *runner) = {
+    [CAKE__VERB_COMMIT] = cake__serve_finish,
+    [CAKE__VERB_ABORT] = cake__serve_finish,
+    [CAKE__VERB_RESOLVE] = cake__serve_resolve,
+    [CAKE__VERB_FORGET] = cake__serve_forget,
+    [CAKE__VERB_OPEN] = cake__serve_open,
+    [CAKE__VERB_PULL] = cake__serve_pull,
+    [CAKE__VERB_STAGE] = cake__serve_stage,
+    [CAKE__VERB_SEAL] = cake__serve_seal,
+    [CAKE__VERB_TAKE] = cake__serve_stage,
+    [CAKE__VERB_SURVEY] = cake__serve_survey,
+    [CAKE__VERB_RECONCILE] = cake__serve_reconcile,
+    [CAKE__VERB_RETIRE] = cake__serve_retire,
+    [CAKE__VERB_GET_PLAN] = cake__serve_get_plan,
+    [CAKE__VERB_PUT_PLAN] = cake__serve_put_plan,
+    [CAKE__VERB_PAUSE] = cake__serve_pause,
+    [CAKE__VERB_GET_CATALOG] = cake__serve_get_catalog,
+    [CAKE__VERB_PUT_CATALOG] = cake__serve_put_catalog,
+    [CAKE__VERB_CACHE_SCRIPT] = cake__serve_cache_script,
+    [CAKE__VERB_SETTLE] = cake__serve_settle,
+    [CAKE__VERB_LIST_TRANSACTIONS] = cake__serve_list_transactions,
+};
+
+bool cake__passage_begin(cake__runner_t *runner, cake_slice_t bytes, cake__item_t *item)
+{
+    cake__ledger_t *ledger = &runner->ledger;
+    cake__passage_t *passage = &ledger->passage;
+    passage->is_wrapped = cake__is_envelope(bytes);
+    const bool needs_guard = passage->is_wrapped || ledger->sharded_dbs != 0 || !ledger->is_valid ||
+                             ledger->prepared_by_id.count > 0 || ledger->expects_shards || ledger->unsettled_ms != 0;
+    if (needs_guard || runner->direct.guard != NULL) {
+        passage->envelope = (cake__envelope_t){CAKE__VERB_RUN, .item = bytes};
+        passage->verdict = (cake__shard_verdict_t){CAKE__ACCEPTED};
+        passage->has_voted = passage->has_crossed = false;
+        cake__buf_reuse(&passage->data);
+        runner->context.event_origin = (ledger->sharded_dbs & 1) != 0 ? runner->context.store->node->id : 0;
+    }
+    runner->direct.guard = needs_guard ? &cake__shard_guard : NULL;
+    if (!passage->is_wrapped)
+        return cake__item_decode(bytes, item);
+    *item = (cake__item_t){CAKE__ITEM_ENVELOPE};
+    return cake__envelope_decode(bytes, &passage->envelope) &&
+           (servers[passage->envelope.verb] != NULL || cake__item_decode(passage->envelope.item, item));
+}
+
+/* These verbs would publish or change a plan, a catalog or an ownership that may be outdated. */
+static bool needs_settlement(const cake__ledger_t *ledger, cake__shard_verb_t verb)
+{
+    if (verb == CAKE__VERB_GET_CATALOG)
+        return ledger->number == CAKE__HOME;
+    return (verb >= CAKE__VERB_OPEN && verb <= CAKE__VERB_TAKE) ||
+           (verb >= CAKE__VERB_RECONCILE && verb <= CAKE__VERB_PAUSE);
+}
+
+bool cake__passage_serve(cake__runner_t *runner)
+{
+    const cake__shard_verb_t verb = runner->ledger.passage.envelope.verb;
+    const bool only_reads = verb == CAKE__VERB_SURVEY || verb == CAKE__VERB_GET_PLAN || verb == CAKE__VERB_GET_CATALOG;
+    runner->context.txn.err = 0;
+    if (!runner->ledger.is_valid || (runner->is_split && !only_reads))
+        return cake__decline(runner, CAKE__REFUSED_FAILED);
+    if (runner->ledger.unsettled_ms != 0 && needs_settlement(&runner->ledger, verb))
+        return cake__decline(runner, CAKE__REFUSED_LOCKED);
+    return servers[verb](runner);
+}
+
+void cake__passage_end(cake__runner_t *runner, uint64_t number, cake__buf_t *out)
+{
+    cake__ledger_t *ledger = &runner->ledger;
+    cake__passage_t *passage = &ledger->passage;
+    cake__shard_verdict_t *verdict = &passage->verdict;
+    const cake__shard_verb_t verb = passage->envelope.verb;
+    if ((verb == CAKE__VERB_PREPARE || verb == CAKE__VERB_DECIDE) && !passage->has_voted &&
+        verdict->refusal == CAKE__ACCEPTED)
+        verdict->refusal = CAKE__REFUSED_VETOED;
+    /* An item that has failed may not have looked at all of its keys. */
+    if (verb == CAKE__VERB_VALIDATE && !passage->has_voted && verdict->refusal == CAKE__ACCEPTED)
+        verdict->refusal = CAKE__REFUSED_CHANGED;
+    if (verdict->refusal == CAKE__REFUSED_MOVED)
+        cake__bucket_maps_encode(&ledger->maps, &passage->data);
+    if (passage->data.err != 0 && verdict->refusal == CAKE__ACCEPTED)
+        verdict->refusal = CAKE__REFUSED_FAILED;
+    verdict->sharded_dbs = ledger->sharded_dbs;
+    verdict->number = number;
+    if (verdict->version == 0)
+        verdict->version = runner->direct.dataset->version;
+    verdict->fence = ledger->state.fence;
+    verdict->data = passage->data.err == 0 ? cake__buf_slice(&passage->data) : cake__slice(NULL, 0);
+    cake__shard_verdict_encode(verdict, out);
+    cake__buf_reuse(&passage->data);
+}

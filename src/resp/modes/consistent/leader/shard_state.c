@@ -1,0 +1,287 @@
+#include "resp/modes/consistent/leader/runner.h"
+#include "storage/storage.h"
+
+#define STATE_RECORD CAKE__LEDGER_RECORDS "state"
+
+/* ---- Records ----------------------------------------------------------------------------------------------------- */
+
+cake_slice_t cake__record_value(const cake__dataset_t *dataset, cake_slice_t name)
+{
+    const cake__object_t *record = cake__dataset_find(dataset, CAKE__DATASET_META, name);
+    return record == NULL ? cake__slice(NULL, 0) : cake__object_string(record);
+}
+
+cake_slice_t cake__record_name(const char *prefix, uint64_t id, cake__record_name_t *buffer)
+{
+    buffer->len = strlen(prefix);
+    memcpy(buffer->bytes, prefix, buffer->len);
+    cake__store_le(buffer->bytes + buffer->len, id, sizeof id);
+    return cake__slice(buffer->bytes, buffer->len + sizeof id);
+}
+
+/* The prefix ends with a slash, so the same name with the next character sorts after all its records. */
+size_t cake__records_count(const cake__dataset_t *dataset, const char *prefix)
+{
+    const cake__order_t *names = &dataset->dbs[CAKE__DATASET_META]->by_name;
+    cake__record_name_t end;
+    (void)cake__record_name(prefix, 0, &end);
+    end.bytes[end.len - 1]++;
+    return cake__name_rank(names, cake__slice(end.bytes, end.len)) - cake__name_rank(names, cake__slice_str(prefix));
+}
+
+static void store_buffer(cake__runner_t *runner, cake_slice_t name, cake__buf_t *value)
+{
+    cake__txn_fail(&runner->context.txn, value->err);
+    cake__raw_put(&runner->context.txn, name, cake__buf_slice(value));
+    cake__buf_free(value);
+}
+
+void cake__ledger_store_state(cake__runner_t *runner, const cake__ledger_state_t *state)
+{
+    cake__buf_t value = {.alloc = runner->context.alloc};
+    CAKE_ASSERT(state->is_retired || !runner->ledger.state.is_retired);
+    cake__put_varint(&value, state->fence);
+    cake__put_varint(&value, state->arrival_version);
+    cake__put_varint(&value, state->foreign_dbs);
+    cake__put_varint(&value, state->is_retired);
+    if (state->loss_ms != 0) {
+        cake__put_varint(&value, state->loss_ms);
+        cake__put_varint(&value, state->loss_buckets);
+    }
+    store_buffer(runner, cake__slice_str(STATE_RECORD), &value);
+}
+
+void cake__ledger_store_maps(cake__runner_t *runner, cake_slice_t maps)
+{
+    cake__bucket_maps_t merged = {.alloc = runner->context.alloc};
+    cake__buf_t value = {.alloc = runner->context.alloc};
+    value.err = cake__bucket_maps_merge(&merged,
+                                        cake__record_value(runner->direct.dataset, cake__slice_str(CAKE__MAPS_RECORD)));
+    if (value.err == 0)
+        value.err = cake__bucket_maps_merge(&merged, maps);
+    cake__bucket_maps_encode(&merged, &value);
+    cake__bucket_maps_free(&merged);
+    store_buffer(runner, cake__slice_str(CAKE__MAPS_RECORD), &value);
+}
+
+void cake__ledger_store_owner(cake__runner_t *runner, unsigned db, const cake__bucket_set_t *buckets, uint16_t owner,
+                              uint32_t epoch)
+{
+    cake__buf_t encoded = {.alloc = runner->context.alloc};
+    cake__bucket_owner_encode(db, buckets, owner, epoch, &encoded);
+    cake__txn_fail(&runner->context.txn, encoded.err);
+    cake__ledger_store_maps(runner, cake__buf_slice(&encoded));
+    cake__buf_free(&encoded);
+}
+
+/* ---- Prepared transactions --------------------------------------------------------------------------------------- */
+
+void cake__ledger_store_prepared(cake__runner_t *runner, const cake__prepared_t *prepared, cake_slice_t effects)
+{
+    const uint64_t numbers[] = {prepared->kind,        prepared->decider, prepared->fence, prepared->version,
+                                prepared->patience_ms, prepared->db,      prepared->epoch};
+    cake__buf_t value = {.alloc = runner->context.alloc};
+    cake__record_name_t name;
+    for (size_t i = 0; i < CAKE_COUNT_OF(numbers); i++)
+        cake__put_varint(&value, numbers[i]);
+    if (prepared->kind == CAKE__LOCKS_BUCKETS)
+        cake__put_bytes(&value, &prepared->buckets, sizeof prepared->buckets);
+    cake__put_string(&value, prepared->keys);
+    cake__put_bytes(&value, effects.data, effects.len);
+    store_buffer(runner, cake__record_name(CAKE__PREPARED_RECORDS, prepared->id, &name), &value);
+}
+
+/* Returns the effects. Only shard_state.c writes the record, so it is well-formed. */
+static cake_slice_t read_prepared(cake_slice_t value, cake__prepared_t *out)
+{
+    cake__reader_t reader = cake__reader(value.data, value.len);
+    out->kind = (cake__lock_kind_t)cake__get_at_most(&reader, CAKE__LOCKS_BUCKETS);
+    out->decider = (uint16_t)cake__get_varint(&reader);
+    out->fence = cake__get_varint(&reader);
+    out->version = cake__get_varint(&reader);
+    out->patience_ms = cake__get_varint(&reader);
+    out->db = (unsigned)cake__get_at_most(&reader, CAKE_REDIS_DBS_MAX - 1);
+    out->epoch = (uint32_t)cake__get_varint(&reader);
+    const uint8_t *buckets = out->kind == CAKE__LOCKS_BUCKETS ? cake__get_bytes(&reader, sizeof out->buckets) : NULL;
+    if (buckets != NULL)
+        memcpy(&out->buckets, buckets, sizeof out->buckets);
+    out->keys = cake__get_string(&reader, SIZE_MAX);
+    out->has_effects = cake__reader_left(&reader) > 0;
+    return cake__slice(reader.at, cake__reader_left(&reader));
+}
+
+static cake_slice_t find_prepared_record(const cake__runner_t *runner, uint64_t id)
+{
+    cake__record_name_t name;
+    return cake__record_value(runner->direct.dataset, cake__record_name(CAKE__PREPARED_RECORDS, id, &name));
+}
+
+cake_slice_t cake__ledger_prepared_effects(const cake__runner_t *runner, uint64_t id)
+{
+    return read_prepared(find_prepared_record(runner, id), &(cake__prepared_t){.id = id});
+}
+
+static void add_prepared(cake__runner_t *runner, uint64_t id, cake_slice_t value)
+{
+    cake__ledger_t *ledger = &runner->ledger;
+    cake__prepared_t found = {.id = id, .since_ns = runner->context.phase.now_ns};
+    (void)read_prepared(value, &found);
+    cake__prepared_t *prepared = cake__malloc(ledger->maps.alloc, sizeof *prepared + found.keys.len);
+    if (prepared == NULL) {
+        ledger->is_valid = false;
+        return;
+    }
+    *prepared = found;
+    if (found.keys.len > 0)
+        prepared->keys.data = memcpy(prepared + 1, found.keys.data, found.keys.len);
+    cake__list_init(&prepared->link);
+    cake__list_push_back(&ledger->prepared, &prepared->link);
+    ledger->is_valid &= cake__map_put_u64(&ledger->prepared_by_id, id, prepared) == 0;
+    if (prepared->kind != CAKE__LOCKS_KEYS)
+        *(prepared->kind == CAKE__LOCKS_SHARD ? &ledger->shard_lock : &ledger->bucket_lock) = prepared;
+    for (cake__reader_t keys = cake__reader(prepared->keys.data, prepared->keys.len); cake__reader_left(&keys) > 0;) {
+        cake__map_t *locks = &ledger->locks[cake__get_u8(&keys) % CAKE_REDIS_DBS_MAX];
+        ledger->is_valid &= cake__map_put(locks, cake__get_string(&keys, SIZE_MAX), prepared) == 0;
+    }
+}
+
+static void remove_prepared(cake__ledger_t *ledger, cake__prepared_t *prepared)
+{
+    for (cake__reader_t keys = cake__reader(prepared->keys.data, prepared->keys.len); cake__reader_left(&keys) > 0;) {
+        cake__map_t *locks = &ledger->locks[cake__get_u8(&keys) % CAKE_REDIS_DBS_MAX];
+        (void)cake__map_remove(locks, cake__get_string(&keys, SIZE_MAX));
+        if (locks->count == 0)
+            cake__map_clear(locks);
+    }
+    if (ledger->shard_lock == prepared)
+        ledger->shard_lock = NULL;
+    if (ledger->bucket_lock == prepared)
+        ledger->bucket_lock = NULL;
+    (void)cake__map_remove_u64(&ledger->prepared_by_id, prepared->id);
+    cake__list_remove(&prepared->link);
+    cake__free(ledger->maps.alloc, prepared);
+}
+
+void cake__ledger_update_locks(cake__runner_t *runner, uint64_t id)
+{
+    cake__prepared_t *known = cake__map_get_u64(&runner->ledger.prepared_by_id, id);
+    const cake_slice_t value = find_prepared_record(runner, id);
+    if (known == NULL && value.len > 0)
+        add_prepared(runner, id, value);
+    else if (known != NULL && value.len == 0)
+        remove_prepared(&runner->ledger, known);
+}
+
+/* ---- Loading ----------------------------------------------------------------------------------------------------- */
+
+static void read_records(cake__runner_t *runner)
+{
+    cake__ledger_t *ledger = &runner->ledger;
+    const cake__dataset_t *dataset = runner->direct.dataset;
+    const cake_slice_t state = cake__record_value(dataset, cake__slice_str(STATE_RECORD));
+    cake__reader_t reader = cake__reader(state.data, state.len);
+    cake__shard_plan_t plan = {.alloc = ledger->maps.alloc};
+    ledger->state.fence = cake__get_varint(&reader);
+    ledger->state.arrival_version = cake__get_varint(&reader);
+    ledger->state.foreign_dbs = (uint32_t)cake__get_varint(&reader);
+    ledger->state.is_retired = cake__get_varint(&reader) != 0;
+    ledger->state.loss_ms = cake__get_varint(&reader);
+    ledger->state.loss_buckets = (uint32_t)cake__get_varint(&reader);
+    const cake_slice_t unsettled = cake__record_value(dataset, cake__slice_str(CAKE__UNSETTLED_RECORD));
+    reader = cake__reader(unsettled.data, unsettled.len);
+    ledger->unsettled_ms = cake__get_varint(&reader);
+    ledger->is_new = cake__get_varint(&reader) != 0;
+    ledger->is_valid &=
+        cake__bucket_maps_merge(&ledger->maps, cake__record_value(dataset, cake__slice_str(CAKE__MAPS_RECORD))) == 0 &&
+        cake__plan_decode(cake__record_value(dataset, cake__slice_str(CAKE__PLAN_RECORD)), &plan) == 0;
+    ledger->sharded_dbs = ledger->number == CAKE__HOME ? plan.sharded_dbs : UINT16_MAX;
+    cake__plan_free(&plan);
+    /* The home group can only learn from another shard that its plan has lost a database. */
+    for (unsigned db = 0; db < CAKE_REDIS_DBS_MAX; db++) {
+        for (unsigned bucket = 0; ledger->maps.dbs[db] != NULL && bucket < CAKE__BUCKETS; bucket++)
+            ledger->sharded_dbs |= (uint32_t)!cake__ledger_owns(ledger, db, bucket) << db;
+    }
+}
+
+bool cake__ledger_end_unit(cake__runner_t *runner)
+{
+    if (cake__runner_end_unit(runner) != 0)
+        return cake__refuse(runner, CAKE__REFUSED_FAILED);
+    read_records(runner);
+    return true;
+}
+
+static void clear_ledger(cake__ledger_t *ledger)
+{
+    while (!cake__list_is_empty(&ledger->prepared))
+        remove_prepared(ledger, CAKE_CONTAINER_OF(ledger->prepared.next, cake__prepared_t, link));
+    cake__map_free(&ledger->prepared_by_id);
+    for (unsigned db = 0; db < CAKE_REDIS_DBS_MAX; db++)
+        cake__map_free(&ledger->locks[db]);
+    cake__bucket_maps_free(&ledger->maps);
+    cake__outflow_end(ledger);
+    cake__weighing_reset(ledger);
+    cake__buf_free(&ledger->reports);
+    ledger->inflow.id = ledger->order.id = 0;
+}
+
+static bool load_prepared(void *runner, const cake__found_t *record)
+{
+    const uint8_t *id = (const uint8_t *)record->key.data + record->key.len - sizeof(uint64_t);
+    add_prepared(runner, cake__load_le(id, sizeof(uint64_t)), record->value);
+    return true;
+}
+
+bool cake__ledger_is_current(const cake__ledger_t *ledger, const cake__dataset_t *dataset)
+{
+    return ledger->is_valid && ledger->dataset == dataset && dataset->has_ledger && ledger->version == dataset->version;
+}
+
+/* Within one term, only this runner adds effects, and a rebuild can only remove the latest ones. */
+void cake__ledger_enter(cake__runner_t *runner, uint64_t term)
+{
+    cake__ledger_t *ledger = &runner->ledger;
+    ledger->piece_bytes = 8 * runner->loop_budget;
+    ledger->walked_keys = runner->loop_budget / 4;
+    if (ledger->term == term && cake__ledger_is_current(ledger, runner->direct.dataset))
+        return;
+    clear_ledger(ledger);
+    ledger->is_valid = true;
+    ledger->dataset = runner->direct.dataset;
+    runner->direct.dataset->has_ledger = true;
+    ledger->term = term;
+    ledger->version = ledger->dataset->version;
+    read_records(runner);
+    runner->context.txn.err = 0;
+    cake__raw_scan(&runner->context.txn, &(cake__range_t){.prefix = cake__slice_str(CAKE__PREPARED_RECORDS)},
+                   load_prepared, runner);
+    ledger->dirty_dbs = 0;
+    cake__sweep_restart(ledger, ledger->state.foreign_dbs);
+}
+
+bool cake__ledger_owns_all(const cake__ledger_t *ledger, unsigned db, const cake__bucket_set_t *buckets)
+{
+    for (unsigned bucket = 0; bucket < CAKE__BUCKETS; bucket++) {
+        if (cake__bucket_set_has(buckets, bucket) && !cake__ledger_owns(ledger, db, bucket))
+            return false;
+    }
+    return true;
+}
+
+void cake__ledger_init(cake__ledger_t *ledger, const cake_alloc_t *alloc, uint16_t number)
+{
+    *ledger = (cake__ledger_t){.number = number};
+    ledger->maps.alloc = ledger->reports.alloc = ledger->passage.data.alloc = ledger->passage.keys.alloc = alloc;
+    ledger->outflow.deferred.alloc = ledger->outflow.blocks.alloc = ledger->outflow.scratch.alloc = alloc;
+    cake__list_init(&ledger->prepared);
+    cake__map_init(&ledger->prepared_by_id, alloc);
+    for (unsigned db = 0; db < CAKE_REDIS_DBS_MAX; db++)
+        cake__map_init_unordered(&ledger->locks[db], alloc);
+}
+
+void cake__ledger_free(cake__ledger_t *ledger)
+{
+    clear_ledger(ledger);
+    cake__buf_free(&ledger->passage.data);
+    cake__buf_free(&ledger->passage.keys);
+}

@@ -1,0 +1,308 @@
+/* shard_state.h: what the leader of a shard knows about its buckets, its locks and its moves. See
+ * docs/internals/sharding.md.
+ *
+ *   shard_state.c      loading and storing the records   move_source.c   copying buckets, and sealing them
+ *   guard.c            which keys a command may use      move_target.c   staging and taking buckets, and sweeping
+ *   participant.c      the two-phase commit              shard_admin.c   the plan and the surveys
+ *   shard_dispatch.c   running an envelope               catalog.c       the copies of scripts and settings
+ *   bucket_sizes.c     the sizes of the buckets
+ *
+ * These records of the hidden database are the durable state:
+ *
+ *      shard/state         varints: the members of cake__ledger_state_t
+ *      shard/maps          the bucket maps (bucket_map.h)
+ *      shard/prepared/ID   the members of cake__prepared_t from `kind` on, and then the effects
+ *      shard/commit/ID     the other shards of a committed transaction or move, as u16
+ *      shard/plan          the plan (plan.h), only in the home group
+ *      shard/unsettled     varints: unsettled_ms and is_new, only in a group that awaits its settlement (owners.h)
+ *
+ * The ledger is a copy of those records, plus the state of the moves, which is not stored. A runner loads the ledger
+ * again whenever another leader or a rebuild has changed the dataset, and thereby abandons its moves. */
+#ifndef CAKE_RESP_MODES_CONSISTENT_LEADER_SHARD_STATE_H
+#define CAKE_RESP_MODES_CONSISTENT_LEADER_SHARD_STATE_H
+
+#include "base/list.h"
+#include "base/map.h"
+#include "resp/commands/call.h"
+#include "resp/modes/consistent/formats/envelope.h"
+#include "resp/modes/consistent/formats/plan.h"
+#include "types/engine/direct.h"
+
+#define CAKE__LEDGER_RECORDS   "shard/"
+#define CAKE__PREPARED_RECORDS CAKE__LEDGER_RECORDS "prepared/"
+#define CAKE__COMMIT_RECORDS   CAKE__LEDGER_RECORDS "commit/"
+#define CAKE__MAPS_RECORD      CAKE__LEDGER_RECORDS "maps"
+#define CAKE__PLAN_RECORD      CAKE__LEDGER_RECORDS "plan"
+#define CAKE__UNSETTLED_RECORD CAKE__LEDGER_RECORDS "unsettled"
+#define CAKE__SHARE_RECORD     "setting/share" /* The catalog carries the plan's memory_share in this record. */
+
+#define CAKE__MOVE_SILENCE_MS 5000u /* A leader abandons a move whose mover has been silent for this long. */
+
+struct cake__runner;
+
+typedef enum cake__lock_kind { CAKE__LOCKS_KEYS, CAKE__LOCKS_SHARD, CAKE__LOCKS_BUCKETS } cake__lock_kind_t;
+
+/* A transaction or a move holds its locks until the decider's outcome arrives. */
+typedef struct cake__prepared {
+    cake__list_t link;
+    uint64_t id;
+    uint64_t since_ns; /* This leader has known of the locks since this time. */
+    uint64_t asked_ns; /* The resolver has last asked the decider at this time. */
+    cake__lock_kind_t kind;
+    uint16_t decider; /* The decider of a move is its target. */
+    uint64_t fence;
+    uint64_t version; /* The changed keys will get this version. */
+    uint64_t patience_ms;
+    unsigned db; /* A move gives these buckets of this database this epoch. */
+    uint32_t epoch;
+    cake__bucket_set_t buckets;
+    cake_slice_t keys; /* Each locked key is a u8 database and a string. The bytes follow the struct. */
+    bool has_effects;
+} cake__prepared_t;
+
+typedef struct cake__ledger_state {
+    uint64_t fence;           /* The shard commits only transactions that have begun with this fence. */
+    uint64_t arrival_version; /* The latest buckets have arrived in this version, without their deletion counters. */
+    uint32_t foreign_dbs;     /* These databases may contain keys that the shard does not own. */
+    bool is_retired;
+    uint64_t loss_ms; /* The shard has last opened lost buckets at this Unix time. The record ends here if it is 0. */
+    uint32_t loss_buckets;
+} cake__ledger_state_t;
+
+/* The source and the target of a move each have this struct. The ID is 0 if there is no move. */
+typedef struct cake__move {
+    uint64_t id;
+    unsigned db;
+    cake__bucket_set_t buckets;
+    uint64_t expires_ns;
+} cake__move_t;
+
+/* The source queues blocks (types/dataset/snapshot.h) with the keys in the order of their hashes. Once a key has been
+ * queued, the effects on that key follow it. */
+typedef struct cake__outflow {
+    cake__move_t move;
+    uint64_t cursor;      /* The keys with lower hashes have been queued. */
+    cake__buf_t deferred; /* These strings name renamed keys below the cursor, which are queued again after the walk. */
+    unsigned recopies;    /* The deferred keys have been queued this often. */
+    cake__buf_t blocks;
+    uint64_t base;    /* The buffer starts at this position of the stream. */
+    uint64_t backlog; /* So many bytes of effects have been queued since the target last caught up. */
+    cake__buf_t scratch;
+} cake__outflow_t;
+
+typedef struct cake__weighing {
+    cake__bucket_weights_t *weights[CAKE_REDIS_DBS_MAX];
+    uint64_t db_bytes[CAKE_REDIS_DBS_MAX]; /* Each database had this size when its latest walk began. */
+    uint64_t weighed_ns[CAKE_REDIS_DBS_MAX];
+    uint64_t next_ns;       /* No walk starts before this time. */
+    uint64_t *bucket_bytes; /* The array is NULL unless a walk of the database `db` is under way. */
+    unsigned db;
+    uint64_t cursor;
+    cake__bucket_set_t owned;
+} cake__weighing_t;
+
+/* A route that has waited long for a key reserves it, so that younger transactions cannot starve the route. */
+typedef struct cake__reservation {
+    uint64_t key_hash;
+    uint64_t route;
+    uint64_t waiting_since_ns;
+    uint64_t expires_ns;
+} cake__reservation_t;
+
+#define CAKE__RESERVATIONS 64u
+
+/* This struct holds the state of the item that is running. */
+typedef struct cake__passage {
+    cake__envelope_t envelope; /* A bare item has the verb CAKE__VERB_RUN. */
+    bool is_wrapped;
+    cake__shard_verdict_t verdict;
+    cake__buf_t data; /* These bytes become verdict.data. */
+    bool is_open;     /* A unit of a client is running. */
+    bool has_voted;   /* The item has been validated, prepared or decided. */
+    bool has_crossed; /* A script has used a key of another slot. */
+    /* A script is confined to this slot of slot_db. With CAKE__NO_SLOT, it may use only unsharded databases. Other
+     * commands have CAKE__MANY_SLOTS. */
+    unsigned slot;
+    unsigned slot_db;
+    unsigned checked_db;
+    cake_slice_t checked_key; /* The guard has last admitted this key, which lies in the item. */
+    cake__buf_t keys;         /* A transaction that prepares has used these keys. */
+    size_t last_key_at;
+} cake__passage_t;
+
+typedef struct cake__ledger {
+    uint16_t number;
+    bool is_valid;
+    const cake__dataset_t *dataset; /* The ledger describes this dataset, in this term and with this version. */
+    uint64_t term;
+    uint64_t version;
+
+    bool expects_shards;   /* The node has a reason to assume that the cluster has shards. */
+    uint64_t unsettled_ms; /* The group has owned nothing since this Unix time, unless it is 0. */
+    bool is_new;           /* That group has begun without data. */
+    cake__ledger_state_t state;
+    cake__bucket_maps_t maps;
+    uint32_t sharded_dbs;  /* A shard has all bits. The home group has those of its plan. */
+    cake__list_t prepared; /* The oldest transaction comes first. */
+    cake__map_t prepared_by_id;
+    cake__map_t locks[CAKE_REDIS_DBS_MAX];
+    const cake__prepared_t *shard_lock; /* Each of these two locks has at most one holder. */
+    const cake__prepared_t *bucket_lock;
+    uint64_t closed_until_ns; /* No transaction locks keys until this time, so that a wider lock gets its turn. */
+    uint64_t closing_route;   /* This route wants that lock. */
+    cake__reservation_t reservations[CAKE__RESERVATIONS];
+    uint64_t reserved_until_ns; /* All reservations expire by this time. */
+
+    cake__outflow_t outflow;
+    cake__move_t inflow;
+    uint32_t dirty_dbs;    /* These databases have left-over keys, which the upkeep deletes. */
+    uint64_t sweep_cursor; /* The lowest of those databases is clean below this hash. */
+
+    cake__move_t order; /* The planner has asked for this move to last_target, which mover.c carries out. */
+    uint64_t order_bytes;
+    cake__weighing_t weighing;
+    cake__move_obstacle_t obstacle;
+    uint16_t last_target;
+    cake__buf_t reports; /* The home group keeps the planner's latest reports here. */
+
+    /* These two limits follow the runner's budget. */
+    size_t piece_bytes; /* A move sends about this much at a time. */
+    size_t walked_keys; /* One step of a move, a sweep or a census visits at most this many keys. */
+    cake__passage_t passage;
+} cake__ledger_t;
+
+static inline bool cake__ledger_owns(const cake__ledger_t *ledger, unsigned db, unsigned bucket)
+{
+    return cake__bucket_owner(&ledger->maps, db, bucket) == ledger->number;
+}
+
+static inline bool cake__move_covers(const cake__move_t *move, unsigned db, unsigned bucket)
+{
+    return move->id != 0 && move->db == db && cake__bucket_set_has(&move->buckets, bucket);
+}
+
+/* The name of a record consists of a prefix and an ID. */
+typedef struct cake__record_name {
+    size_t len;
+    uint8_t bytes[sizeof CAKE__PREPARED_RECORDS + sizeof(uint64_t)];
+} cake__record_name_t;
+
+/* shard_state.c. The functions that store a record are part of the current unit, and change the ledger only through
+ * cake__ledger_end_unit. */
+void cake__ledger_init(cake__ledger_t *ledger, const cake_alloc_t *alloc, uint16_t number);
+void cake__ledger_free(cake__ledger_t *ledger);
+/* Loads the ledger unless it describes the dataset. Without memory, the ledger stays invalid. */
+void cake__ledger_enter(struct cake__runner *runner, uint64_t term);
+/* Returns whether the runner has been the last to change the dataset. */
+bool cake__ledger_is_current(const cake__ledger_t *ledger, const cake__dataset_t *dataset);
+bool cake__ledger_owns_all(const cake__ledger_t *ledger, unsigned db, const cake__bucket_set_t *buckets);
+/* Returns the value of a record, which is empty if the record is missing. */
+cake_slice_t cake__record_value(const cake__dataset_t *dataset, cake_slice_t name);
+cake_slice_t cake__record_name(const char *prefix, uint64_t id, cake__record_name_t *buffer);
+size_t cake__records_count(const cake__dataset_t *dataset, const char *prefix);
+void cake__ledger_store_state(struct cake__runner *runner, const cake__ledger_state_t *state);
+/* Merges encoded maps into the stored ones. */
+void cake__ledger_store_maps(struct cake__runner *runner, cake_slice_t maps);
+void cake__ledger_store_owner(struct cake__runner *runner, unsigned db, const cake__bucket_set_t *buckets,
+                              uint16_t owner, uint32_t epoch);
+void cake__ledger_store_prepared(struct cake__runner *runner, const cake__prepared_t *prepared, cake_slice_t effects);
+/* Returns the effects of a prepared transaction, which point into its record. */
+cake_slice_t cake__ledger_prepared_effects(const struct cake__runner *runner, uint64_t id);
+/* Makes the ledger's locks of this ID match its record. */
+void cake__ledger_update_locks(struct cake__runner *runner, uint64_t id);
+/* Ends a unit that may have stored the state, the maps or the plan. Returns false after a refusal. */
+bool cake__ledger_end_unit(struct cake__runner *runner);
+
+/* guard.c */
+extern const cake__guard_t cake__shard_guard;
+/* Refuses the current envelope, and fails the current unit. Returns false. */
+bool cake__refuse(struct cake__runner *runner, cake__shard_refusal_t refusal);
+/* Returns false after a refusal if the item of the envelope may not start. */
+bool cake__guard_admit_item(struct cake__runner *runner);
+/* Returns false after a refusal or an error reply if a command may not start. */
+bool cake__guard_admit_command(cake__resp_call_t *call);
+/* Returns false after a refusal unless the envelope says which buckets of the database a listing covers. */
+bool cake__guard_admit_listing(struct cake__runner *runner, unsigned db);
+/* Refuses the envelope, and keeps further transactions from locking keys for a moment. Returns false. */
+bool cake__guard_close(struct cake__runner *runner);
+/* These two functions replace those of runner.h for a unit of a client. A vetoed unit neither prepares nor decides. */
+void cake__guard_begin_unit(struct cake__runner *runner);
+int cake__guard_end_unit(struct cake__runner *runner, bool is_vetoed);
+/* Returns whether the reply of a command or transaction aborts the two-phase commit. */
+bool cake__guard_is_veto(const struct cake__runner *runner, cake_slice_t reply);
+
+/* Each of the remaining cake__serve functions implements one verb. It returns false if it needs a worker thread. */
+
+/* Refuses the envelope of such a function, which thereby needs no worker. */
+static inline bool cake__decline(struct cake__runner *runner, cake__shard_refusal_t refusal)
+{
+    return !cake__refuse(runner, refusal);
+}
+
+/* participant.c */
+/* The next two functions end the unit of a client with a vote. */
+void cake__participant_prepare(struct cake__runner *runner);
+void cake__participant_decide(struct cake__runner *runner, cake_slice_t others);
+/* Commits the changes so far with a version of another time or shard. Call cake__resume_versions before the unit
+ * ends. */
+void cake__commit_as_of(struct cake__runner *runner, uint64_t version);
+void cake__resume_versions(struct cake__runner *runner, uint64_t version);
+bool cake__serve_finish(struct cake__runner *runner);
+bool cake__serve_resolve(struct cake__runner *runner);
+bool cake__serve_forget(struct cake__runner *runner);
+
+/* move_source.c */
+bool cake__serve_pull(struct cake__runner *runner);
+bool cake__serve_seal(struct cake__runner *runner);
+/* Passes the effects of a committed unit to the moves. */
+void cake__moves_note(struct cake__runner *runner, cake_slice_t effects);
+void cake__outflow_end(cake__ledger_t *ledger);
+
+/* move_target.c */
+bool cake__serve_open(struct cake__runner *runner);
+bool cake__serve_stage(struct cake__runner *runner);
+void cake__inflow_abandon(cake__ledger_t *ledger);
+/* Notes that these databases have left-over keys. */
+void cake__sweep_restart(cake__ledger_t *ledger, uint32_t dbs);
+bool cake__sweep_is_due(const cake__ledger_t *ledger, uint64_t now_ns);
+/* Runs one unit that deletes left-over keys. */
+void cake__sweep(struct cake__runner *runner);
+
+/* bucket_sizes.c. Each array of weights has an element for each database. */
+bool cake__weighing_is_due(const cake__ledger_t *ledger, uint64_t now_ns);
+/* Takes one step of a walk. */
+void cake__weigh(struct cake__runner *runner);
+void cake__weighing_reset(cake__ledger_t *ledger);
+void cake__weights_encode(const cake__ledger_t *ledger, cake__buf_t *out);
+void cake__weights_merge(cake__bucket_weights_t **weights, const cake_alloc_t *alloc, cake_slice_t encoded);
+void cake__weights_free(cake__bucket_weights_t **weights, const cake_alloc_t *alloc);
+
+/* shard_admin.c */
+bool cake__serve_survey(struct cake__runner *runner);
+bool cake__serve_reconcile(struct cake__runner *runner);
+bool cake__serve_retire(struct cake__runner *runner);
+bool cake__serve_get_plan(struct cake__runner *runner);
+bool cake__serve_put_plan(struct cake__runner *runner);
+bool cake__serve_pause(struct cake__runner *runner);
+bool cake__serve_settle(struct cake__runner *runner);
+bool cake__serve_list_transactions(struct cake__runner *runner);
+
+/* history.c. Makes the next unit jump to a version that no earlier group with this name has had. */
+void cake__history_jump(struct cake__runner *runner);
+
+/* catalog.c */
+uint64_t cake__catalog_digest(const cake__dataset_t *dataset);
+bool cake__serve_get_catalog(struct cake__runner *runner);
+bool cake__serve_put_catalog(struct cake__runner *runner);
+bool cake__serve_cache_script(struct cake__runner *runner);
+
+/* shard_dispatch.c */
+/* Starts an item, which may be bare. Returns false if the bytes are malformed. *item has the type
+ * CAKE__ITEM_ENVELOPE if the envelope contains no item. */
+bool cake__passage_begin(struct cake__runner *runner, cake_slice_t bytes, cake__item_t *item);
+/* Runs an envelope without an item. Returns false if it needs a worker thread. */
+bool cake__passage_serve(struct cake__runner *runner);
+/* Writes the verdict, which the result of the item has to follow. */
+void cake__passage_end(struct cake__runner *runner, uint64_t number, cake__buf_t *out);
+
+#endif

@@ -1,0 +1,258 @@
+#include "resp/modes/consistent/control/control.h"
+#include "resp/modes/consistent/node/saving.h"
+#include "store/frontend.h"
+
+#define TICK_MS          100u
+#define COLLECTED_BLOCKS 256u /* The collector reads the clock after freeing this many blocks. */
+#define COLLECTED_ROUNDS 32u
+#define NAMES_KEPT_MS    300000u /* The sorted index of keys is freed this long after the last ordered scan. */
+
+static void on_setting_changed(int err, cake_slice_t result, void *arg)
+{
+    const cake__consistent_t *consistent = arg;
+    if (err != 0)
+        cake__log(consistent->store->node->log, CAKE_LOG_WARN,
+                  "CONFIG SET may not have reached the consistent databases: %s", cake_strerror(err));
+}
+
+void cake__consistent_set(cake__consistent_t *consistent, cake__shared_setting_t setting, uint64_t value)
+{
+    CAKE_ASSERT(setting < CAKE__SETTINGS);
+    cake__buf_t body = {.alloc = consistent->alloc};
+    cake__put_varint(&body, setting);
+    cake__put_varint(&body, value);
+    const cake__item_t item = {CAKE__ITEM_SETTINGS, .body = cake__buf_slice(&body)};
+    const int err =
+        body.err != 0 ? body.err : cake__consistent_submit(consistent, &item, on_setting_changed, consistent);
+    on_setting_changed(err, cake__slice(NULL, 0), consistent);
+    consistent->status.settings[setting] = value;
+    cake__buf_free(&body);
+}
+
+/* ---- The timer --------------------------------------------------------------------------------------------------- */
+
+static void start_upkeep(cake__shard_t *shard);
+
+/* Keys that are due may be locked, so an upkeep that has made no progress continues only at the next tick. */
+static void on_upkeep_done(int err, cake_slice_t result, void *arg)
+{
+    cake__shard_t *shard = arg;
+    const cake__dataset_t *dataset = cake__executor_state(&shard->executor);
+    const cake__ledger_t *ledger = cake__shard_ledger(shard);
+    CAKE_ASSERT(shard->is_upkeep_running);
+    shard->is_upkeep_running = false;
+    if (err == 0 && dataset != NULL &&
+        (dataset->version != shard->upkeep_version ||
+         (ledger != NULL && !shard->runner->is_split &&
+          (ledger->sweep_cursor != 0 || ledger->weighing.bucket_bytes != NULL))))
+        start_upkeep(shard);
+}
+
+static void start_upkeep(cake__shard_t *shard)
+{
+    const cake_store_t *store = shard->consistent->store;
+    const cake__dataset_t *dataset = cake__executor_state(&shard->executor);
+    const cake__ledger_t *ledger = cake__shard_ledger(shard);
+    const uint64_t now_ns = cake__now_ns(store->env);
+    if (shard->is_upkeep_running || dataset == NULL || shard->executor.is_busy ||
+        cake__executor_leader(&shard->executor) != store->node->id ||
+        !(cake__upkeep_is_due(shard->runner, dataset, cake__wall_ms(store->env)) ||
+          (ledger != NULL && (cake__sweep_is_due(ledger, now_ns) || cake__weighing_is_due(ledger, now_ns)))))
+        return;
+    shard->upkeep_version = dataset->version;
+    shard->is_upkeep_running =
+        cake__shard_submit(shard, &(cake__item_t){.type = CAKE__ITEM_UPKEEP}, on_upkeep_done, shard) == 0;
+}
+
+static void update_status(cake__consistent_t *consistent, const cake__dataset_t *dataset)
+{
+    const uint64_t now_ns = cake__now_ns(consistent->store->env);
+    const uint64_t elapsed_ms = (now_ns - consistent->sampled_ns) / CAKE_NS_PER_MS;
+    if (dataset != NULL)
+        cake__runner_describe(consistent->home.runner, dataset, &consistent->status);
+    consistent->peak_bytes = cake__max_u64(consistent->peak_bytes, consistent->status.bytes);
+    if (elapsed_ms < 1000)
+        return;
+    const uint64_t commands =
+        consistent->context->commands - cake__min_u64(consistent->context->commands, consistent->sampled_commands);
+    consistent->commands_per_second = commands * 1000 / elapsed_ms;
+    consistent->sampled_commands = consistent->context->commands;
+    consistent->sampled_ns = now_ns;
+}
+
+/* The time to free a block varies widely with the state of the caches and the allocator, so a turn ends after 1 ms. */
+static void collect_garbage(void *arg)
+{
+    cake__consistent_t *consistent = arg;
+    const uint64_t end_ns = cake__now_ns(consistent->store->env) + CAKE_NS_PER_MS;
+    unsigned rounds = 0;
+    CAKE__SHARDS_FOR_EACH(shard, &consistent->sharding)
+    {
+        cake__dataset_t *dataset = cake__executor_state(&shard->executor);
+        while (dataset != NULL && cake__garbage_collect(&dataset->garbage, COLLECTED_BLOCKS)) {
+            if (++rounds == COLLECTED_ROUNDS || cake__now_ns(consistent->store->env) >= end_ns) {
+                cake__timer_arm_ms(consistent->store->env, &consistent->collector, 1);
+                return;
+            }
+        }
+    }
+}
+
+static void drop_unused_names(cake__dataset_t *dataset, uint64_t now_ms)
+{
+    for (unsigned db = 0; db < CAKE_REDIS_DBS_MAX; db++) {
+        if (dataset->dbs[db]->named_until != 0 && now_ms - dataset->dbs[db]->scanned_ms > NAMES_KEPT_MS)
+            cake__dataset_drop_names(dataset, db);
+    }
+}
+
+static void tick_shard(cake__shard_t *shard)
+{
+    cake__dataset_t *dataset = cake__executor_state(&shard->executor);
+    if (dataset != NULL)
+        drop_unused_names(dataset, cake__import_clock_now(dataset, cake__wall_ms(shard->consistent->store->env)));
+    if (!shard->executor.is_busy)
+        shard->runner->status.quorum = cake__executor_quorum(&shard->executor);
+    if (dataset != NULL && shard->number != CAKE__HOME)
+        cake__saving_follow(shard, dataset);
+    start_upkeep(shard);
+}
+
+/* A replica that is busy keeps the previous result. */
+static void review_fences(cake__consistent_t *consistent)
+{
+    const cake__dataset_t *dataset = cake__executor_state(&consistent->home.executor);
+    if (dataset != NULL || cake__executor_quorum(&consistent->home.executor) == 0)
+        cake__fences_classify(dataset, consistent->dbs, &consistent->converting_dbs, &consistent->exported_dbs);
+}
+
+static void on_tick(void *arg)
+{
+    cake__consistent_t *consistent = arg;
+    collect_garbage(consistent);
+    if (!consistent->context->phase.is_reading) /* INFO in a script on another database reads the status. */
+        update_status(consistent, cake__executor_state(&consistent->home.executor));
+    cake__saving_tick(consistent);
+    CAKE__SHARDS_FOR_EACH(shard, &consistent->sharding)
+    tick_shard(shard);
+    cake__control_tick(consistent);
+    cake__messages_release(consistent);
+    cake__subscriptions_renew(consistent);
+    review_fences(consistent);
+    cake__outage_check(consistent);
+    cake__timer_arm_ms(consistent->store->env, &consistent->timer, TICK_MS);
+}
+
+/* ---- Startup and shutdown ---------------------------------------------------------------------------------------- */
+
+cake__execution_outcome_t cake__consistent_execute(cake__executor_t *executor, const cake__execution_t *execution)
+{
+    const cake__shard_t *shard = cake__shard_of(executor);
+    cake__consistent_t *consistent = shard->consistent;
+    if (!execution->is_on_worker && execution->is_first) {
+        cake__runner_use_users(shard->runner, consistent->context->users);
+        shard->runner->direct.has_ranges = cake__store_understands(consistent->store, CAKE__FEATURE_RANGES);
+    }
+    shard->runner->number = execution->number;
+    const cake__execution_outcome_t outcome = cake__runner_execute(shard->runner, execution);
+    if (outcome == CAKE__POSTPONED && !execution->is_on_worker && shard->number == CAKE__HOME)
+        cake__busy_watch(consistent);
+    return outcome;
+}
+
+static void on_executor_idle(cake__executor_t *executor)
+{
+    cake__resp_context_check_closed(cake__shard_of(executor)->consistent->context);
+}
+
+static const cake__executor_t executor_callbacks = {.execute = cake__consistent_execute,
+                                                    .on_committed = cake__notices_note,
+                                                    .on_skipped = cake__notices_skip,
+                                                    .wants_effects = cake__notices_are_wanted,
+                                                    .is_client_write = cake__is_client_write,
+                                                    .need_ranges = cake__effects_need_ranges,
+                                                    .abridge = cake__notices_abridge,
+                                                    .on_reset = cake__notices_reset,
+                                                    .on_idle = on_executor_idle};
+
+int cake__consistent_init(cake__consistent_t *consistent, cake__resp_context_t *context,
+                          const cake_redis_options_t *options)
+{
+    const char *policy_name = options->max_memory_policy != NULL ? options->max_memory_policy : "noeviction";
+    const int policy = cake__arg_index(cake__slice_str(policy_name), cake__eviction_policies);
+    *consistent = (cake__consistent_t){context, context->store, context->alloc};
+    context->consistent = consistent;
+    if ((options->sharded_dbs & ~options->consistent_dbs) != 0)
+        return CAKE_EINVAL;
+    if (options->consistent_dbs == 0)
+        return 0;
+    if (options->groups == NULL || options->consistent_dbs >> CAKE_REDIS_DBS_MAX != 0 || policy < 0)
+        return CAKE_EINVAL;
+    uint32_t adopted_dbs = 0;
+    for (const cake_redis_db_t *from = options->dbs; from < options->dbs + options->db_count; from++) {
+        if ((options->consistent_dbs >> from->number & 1) == 0 || from->is_cache || from->is_strong ||
+            from->level != CAKE_NONE)
+            continue;
+        context->dbs[from->number].mode = &cake__consistent_mode;
+        context->dbs[from->number].capabilities = CAKE__DATASET_CAPABILITIES;
+        adopted_dbs |= 1u << from->number;
+    }
+    if (adopted_dbs != options->consistent_dbs)
+        return CAKE_EINVAL;
+    *consistent = (cake__consistent_t){.context = context,
+                                       .store = context->store,
+                                       .alloc = context->alloc,
+                                       .dbs = options->consistent_dbs,
+                                       .groups = options->groups,
+                                       .replicas = options->replicas,
+                                       .script_timeout_ms = (uint64_t)consistent->context->script_timeout_ms,
+                                       .status.settings = {consistent->context->events, options->max_memory_bytes,
+                                                           (uint64_t)policy, CAKE__STREAM_BATCH},
+                                       .timer = CAKE_TIMER_INIT(on_tick, consistent),
+                                       .collector = CAKE_TIMER_INIT(collect_garbage, consistent),
+                                       .scratch.alloc = consistent->alloc,
+                                       .changes.alloc = consistent->alloc,
+                                       .signals.alloc = consistent->alloc,
+                                       .messages.alloc = consistent->alloc};
+    cake__list_init(&consistent->held);
+    const int err = cake__shards_init(consistent, options->sharded_dbs, &executor_callbacks);
+    consistent->home.executor.locker = &cake__shard_locker;
+    return err;
+}
+
+/* The first node creates the group alone, and the group grows as other nodes join. */
+int cake__consistent_start(cake__consistent_t *consistent)
+{
+    const cake_group_options_t options = {sizeof options, .replicas = consistent->replicas, .min_replicas = 1};
+    if (consistent->dbs == 0)
+        return 0;
+    cake__outage_postpone(consistent);
+    consistent->home.unit.has_buckets = true;
+    const int err = cake__executor_attach(&consistent->home.executor, consistent->groups, CAKE_REDIS_GROUP,
+                                          CAKE_REDIS_GROUP, &options);
+    consistent->home.runner->is_durable = cake__executor_is_durable(&consistent->home.executor);
+    if (err == 0)
+        cake__timer_arm_ms(consistent->store->env, &consistent->timer, 0);
+    return err;
+}
+
+void cake__consistent_stop(cake__consistent_t *consistent)
+{
+    if (consistent->dbs == 0)
+        return;
+    consistent->store->env->ops->timer_cancel(consistent->store->env, &consistent->timer);
+    consistent->store->env->ops->timer_cancel(consistent->store->env, &consistent->collector);
+    consistent->store->env->ops->timer_cancel(consistent->store->env, &consistent->busy.timer);
+    cake__control_stop(consistent);
+}
+
+void cake__consistent_free(cake__consistent_t *consistent)
+{
+    if (consistent->dbs == 0)
+        return;
+    cake__shards_free(consistent);
+    cake__buf_free(&consistent->scratch);
+    cake__buf_free(&consistent->changes);
+    cake__buf_free(&consistent->signals);
+    cake__buf_free(&consistent->messages);
+}

@@ -1,0 +1,516 @@
+/* coordinator.c runs one command, transaction or request on the shards that own its keys.
+ *
+ * With one part, the item just runs. Parts that only read run twice, and the second round confirms that no key has
+ * changed since the first. Parts that write use the two-phase commit of participant.c. The coordinator stores nothing,
+ * because the shards finish its transactions if it fails (resolver.c).
+ *
+ * A transaction waits for a lock only while it holds none on a shard with a higher number, so no deadlock can form. The
+ * first attempt prepares all parts concurrently. After a conflict, the parts prepare in the order of their shards.
+ * Of a node's transactions that wait for the same key, only the oldest keeps its locks and retries. */
+#include "resp/modes/consistent/routing/route_parts.h"
+#include "store/frontend.h"
+
+#define READ_ATTEMPTS   3u    /* A read uses locks after this many attempts. */
+#define PATIENCE_MAX_MS 4000u /* If this node fails, other commands wait this long for its locks. */
+
+static void begin_attempt(cake__routing_t *route);
+
+/* ---- Outcomes ---------------------------------------------------------------------------------------------------- */
+
+static bool may_have_committed(const cake__routing_t *route)
+{
+    const cake__route_part_t *decider = route->decider;
+    return decider != NULL && (decider->stage != CAKE__PART_DUE || cake__may_have_decided(decider->err));
+}
+
+static void abort_parts(cake__routing_t *route)
+{
+    CAKE__PARTS_FOR_EACH(part, route)
+    {
+        if (!part->may_hold_locks)
+            continue;
+        CAKE_ASSERT(!may_have_committed(route));
+        (void)cake__shard_call(cake__shards_find(route->consistent, part->shard),
+                               &(cake__envelope_t){CAKE__VERB_ABORT, .id = route->id}, NULL, NULL);
+        part->may_hold_locks = false;
+    }
+}
+
+static void fail_route(cake__routing_t *route, const cake__route_part_t *part, int err)
+{
+    abort_parts(route);
+    route->failed_shard = part == NULL ? CAKE__HOME : part->shard;
+    cake__route_answer(route, err);
+}
+
+static void retry_attempt(cake__routing_t *route, const cake__route_part_t *part)
+{
+    abort_parts(route);
+    route->step = begin_attempt;
+    if (part->refusal != CAKE__REFUSED_LOCKED)
+        (void)cake__route_queue(route, route->woken_slot);
+    if (!cake__route_wait(route, part->refusal != CAKE__REFUSED_LOCKED))
+        fail_route(route, part, CAKE_ENOTENOUGHNODES);
+}
+
+static void merge_results(cake__routing_t *route, const cake__route_part_t *veto)
+{
+    cake__buf_t uses = {.alloc = route->consistent->alloc}, strings = uses;
+    cake__item_result_t result = {.db = route->item.db};
+    route->splitter->merge(route, veto);
+    CAKE__PARTS_FOR_EACH(part, route)
+    {
+        if (veto != NULL || part->err != 0 || route->splitter == &cake__transfer_splitter)
+            continue;
+        cake__put_bytes(&uses, part->result.uses.data, part->result.uses.len);
+        result.db = route->item.type == CAKE__ITEM_TRANSACTION ? part->result.db : result.db;
+    }
+    cake__put_string(&strings, route->trace.err == 0 ? cake__buf_slice(&route->trace) : cake__slice(NULL, 0));
+    result.uses = cake__buf_slice(&uses);
+    result.gaps = cake__buf_slice(&route->gaps);
+    result.traces = cake__buf_slice(&strings);
+    cake__item_result_encode(&result, &route->outcome);
+    cake__put_string(&route->outcome, cake__buf_slice(&route->reply));
+    if (route->err != 0 || route->reply.err != 0 || route->gaps.err != 0 || uses.err != 0 || strings.err != 0)
+        route->outcome.err = CAKE_ENOMEM;
+    cake__buf_free(&route->reply);
+    cake__buf_free(&uses);
+    cake__buf_free(&strings);
+}
+
+static void merge_all_results(cake__routing_t *route)
+{
+    merge_results(route, NULL);
+}
+
+static void answer_now(cake__routing_t *route)
+{
+    cake__route_answer(route, 0);
+}
+
+/* Returns false if the answer has to wait until the shards have the new catalog. */
+static bool spread_catalog(cake__routing_t *route)
+{
+    route->step = answer_now;
+    if (!route->changes_catalog || cake__catalog_spread(route->consistent, CAKE__HOME, cake__route_resume, route) != 0)
+        return true;
+    route->pending++;
+    return false;
+}
+
+static void answer_after_catalog(cake__routing_t *route)
+{
+    if (spread_catalog(route))
+        answer_now(route);
+}
+
+static void answer_with_results(cake__routing_t *route)
+{
+    if (route->is_whole) {
+        cake__buf_free(&route->outcome);
+        route->outcome = route->parts[0]->bytes;
+        route->parts[0]->bytes = (cake__buf_t){.alloc = route->outcome.alloc};
+        answer_after_catalog(route);
+    } else {
+        cake__route_compute(route, merge_all_results, answer_after_catalog);
+    }
+}
+
+/* Returns the part that ends the attempt, or else a locked one, or NULL. The other parts become accepted. */
+static cake__route_part_t *review_parts(cake__routing_t *route)
+{
+    cake__route_part_t *locked = NULL, *refused = NULL, *failed = NULL;
+    CAKE_ASSERT(route->pending == 0);
+    CAKE__PARTS_FOR_EACH(part, route)
+    {
+        if (part->stage != CAKE__PART_SENT)
+            continue;
+        const bool is_optional = route->isolation == CAKE__BEST_EFFORT && part->shard != CAKE__HOME;
+        if (is_optional && part->refusal != CAKE__ACCEPTED)
+            part->err = CAKE_ENOTENOUGHNODES;
+        const bool is_accepted = is_optional || (part->err == 0 && part->refusal == CAKE__ACCEPTED);
+        part->stage = is_accepted ? CAKE__PART_ACCEPTED : CAKE__PART_DUE;
+        part->may_hold_locks &= part->err != 0 || part->refusal == CAKE__ACCEPTED;
+        cake__route_part_t **first = part->err != 0                          ? &failed
+                                     : part->refusal == CAKE__REFUSED_LOCKED ? &locked
+                                                                             : &refused;
+        if (!is_accepted && *first == NULL)
+            *first = part;
+    }
+    return failed != NULL ? failed : refused != NULL ? refused : locked;
+}
+
+/* ---- Without locks ----------------------------------------------------------------------------------------------- */
+
+static void end_running(cake__routing_t *route);
+
+static void run_parts(cake__routing_t *route)
+{
+    route->step = end_running;
+    CAKE__PARTS_FOR_EACH(part, route)
+    {
+        CAKE_ASSERT(part->stage != CAKE__PART_SENT && !part->may_hold_locks);
+        if (part->stage != CAKE__PART_DUE)
+            continue;
+        if (part->envelope.version == 0) /* A listing does not wait for locks that are younger than its first try. */
+            part->envelope.version = part->verdict.version;
+        cake__part_send(part);
+    }
+}
+
+static void end_validation(cake__routing_t *route)
+{
+    const cake__route_part_t *part = review_parts(route);
+    if (part == NULL)
+        answer_with_results(route);
+    else if (part->err != 0)
+        fail_route(route, part, part->err);
+    else
+        retry_attempt(route, part);
+}
+
+static void end_running(cake__routing_t *route)
+{
+    const cake__route_part_t *obstacle = review_parts(route);
+    if (obstacle != NULL && obstacle->err != 0) {
+        fail_route(route, obstacle, obstacle->err);
+    } else if (obstacle != NULL && obstacle->refusal == CAKE__REFUSED_LOCKED) {
+        route->step = run_parts;
+        if (route->woken_slot != 0)
+            (void)cake__route_queue(route, route->woken_slot);
+        if (!cake__route_wait(route, false))
+            fail_route(route, obstacle, CAKE_ENOTENOUGHNODES);
+    } else if (obstacle != NULL) {
+        retry_attempt(route, obstacle);
+    } else if (route->isolation != CAKE__READS || route->count < 2) {
+        answer_with_results(route);
+    } else {
+        route->step = end_validation;
+        CAKE__PARTS_FOR_EACH(part, route)
+        {
+            cake__envelope_t envelope = part->envelope;
+            envelope.verb = CAKE__VERB_VALIDATE;
+            envelope.version = part->verdict.version;
+            cake__part_signal(part, &envelope, &part->item);
+        }
+    }
+}
+
+/* ---- Finishing a commit ------------------------------------------------------------------------------------------ */
+
+static void end_committing(cake__routing_t *route)
+{
+    if (review_parts(route) == NULL)
+        (void)cake__shard_call(cake__shards_find(route->consistent, route->decider->shard),
+                               &(cake__envelope_t){CAKE__VERB_FORGET, .id = route->id}, NULL, NULL);
+    route->step = NULL;
+    if (!route->is_answered)
+        answer_after_catalog(route);
+}
+
+/* A deleted shard had no prepared transaction. */
+static void commit_parts(cake__routing_t *route)
+{
+    route->step = end_committing;
+    CAKE__PARTS_FOR_EACH(part, route)
+    {
+        part->may_hold_locks = false;
+        if (part != route->decider && !cake__plan_has_deleted(&route->consistent->sharding.plan, part->shard))
+            cake__part_signal(part, &(cake__envelope_t){CAKE__VERB_COMMIT, .id = route->id}, NULL);
+    }
+}
+
+void cake__route_complete(cake__consistent_t *consistent, uint64_t id, uint16_t decider, cake_slice_t others)
+{
+    cake__routing_t *route = cake__route_new(consistent, &(cake__item_t){.type = CAKE__ITEM_COMMANDS});
+    if (route == NULL)
+        return;
+    route->id = id;
+    route->is_answered = true;
+    route->decider = cake__route_part(route, decider);
+    for (cake__reader_t reader = cake__reader(others.data, others.len); cake__reader_left(&reader) > 0;)
+        (void)cake__route_part(route, cake__get_u16(&reader));
+    if (route->err == 0)
+        cake__route_launch(route, commit_parts);
+    cake__route_release(route);
+}
+
+/* ---- The two phases ---------------------------------------------------------------------------------------------- */
+
+static void end_voting(cake__routing_t *route);
+
+static void send_vote(cake__route_part_t *part, cake__shard_verb_t verb, cake_slice_t data)
+{
+    const cake__routing_t *route = part->route;
+    CAKE_ASSERT(route->id != 0 && part->stage == CAKE__PART_DUE && !part->may_hold_locks);
+    CAKE_ASSERT((verb == CAKE__VERB_DECIDE) == (part == route->decider));
+    part->envelope.verb = verb;
+    part->envelope.id = route->id;
+    part->envelope.peer = route->decider == NULL ? CAKE__HOME : route->decider->shard;
+    part->envelope.fence = route->fence;
+    part->envelope.patience_ms = route->patience_ms + route->item.body.len / CAKE__LOCKED_BYTES_PER_MS;
+    part->envelope.data = data;
+    part->may_hold_locks = verb == CAKE__VERB_PREPARE;
+    cake__part_send(part);
+}
+
+static void send_decision(cake__routing_t *route)
+{
+    cake__buf_t others = {.alloc = route->consistent->alloc};
+    CAKE__PARTS_FOR_EACH(part, route)
+    {
+        if (part == route->decider)
+            continue;
+        CAKE_ASSERT(part->stage == CAKE__PART_ACCEPTED && part->may_hold_locks);
+        cake__put_u16(&others, part->shard);
+    }
+    route->step = end_voting;
+    if (others.err != 0 || route->decider->body.err != 0)
+        fail_route(route, route->decider, CAKE_ENOMEM);
+    else
+        send_vote(route->decider, CAKE__VERB_DECIDE, cake__buf_slice(&others));
+    cake__buf_free(&others);
+}
+
+static void collect_votes(cake__routing_t *route)
+{
+    bool has_sent = false;
+    route->step = end_voting;
+    CAKE__PARTS_FOR_EACH(part, route)
+    {
+        if (part == route->decider || part->stage != CAKE__PART_DUE || (has_sent && route->is_ordered))
+            continue;
+        send_vote(part, CAKE__VERB_PREPARE, cake__slice(NULL, 0));
+        has_sent = true;
+    }
+    if (!has_sent && route->decider == NULL)
+        answer_now(route);
+    else if (!has_sent && route->splitter->complete_decider != NULL)
+        cake__route_compute(route, route->splitter->complete_decider, send_decision);
+    else if (!has_sent)
+        send_decision(route);
+}
+
+static bool may_wait_for(const cake__routing_t *route, const cake__route_part_t *locked)
+{
+    CAKE__PARTS_FOR_EACH(part, route)
+    {
+        if (part->may_hold_locks && part->shard > locked->shard)
+            return false;
+    }
+    return true;
+}
+
+/* The envelopes that commit precede the client's next command in the queues of the shards. */
+static void announce_commit(cake__routing_t *route)
+{
+    CAKE_ASSERT(route->decider->stage == CAKE__PART_ACCEPTED && route->decider->envelope.verb == CAKE__VERB_DECIDE);
+    if (!route->caller.awaits_commit && !route->changes_catalog)
+        answer_now(route);
+    commit_parts(route);
+}
+
+static void end_voting(cake__routing_t *route)
+{
+    const cake__route_part_t *obstacle = review_parts(route);
+    if (obstacle == NULL && route->decider != NULL && route->decider->stage == CAKE__PART_ACCEPTED) {
+        cake__route_compute(route, merge_all_results, announce_commit);
+    } else if (obstacle == NULL) {
+        collect_votes(route);
+    } else if (obstacle == route->decider && cake__may_have_decided(obstacle->err)) {
+        route->failed_shard = obstacle->shard; /* The locks stay until their shards have asked the decider. */
+        cake__route_answer(route, CAKE_EUNCERTAIN);
+    } else if (obstacle->err != 0) {
+        fail_route(route, obstacle, obstacle->err == CAKE_EUNCERTAIN ? CAKE_ENOTENOUGHNODES : obstacle->err);
+    } else if (obstacle->refusal == CAKE__REFUSED_VETOED) {
+        abort_parts(route);
+        merge_results(route, obstacle);
+        answer_now(route);
+    } else if (obstacle->refusal == CAKE__REFUSED_LOCKED && !cake__route_queue(route, obstacle->verdict.position) &&
+               may_wait_for(route, obstacle)) {
+        route->is_ordered = true;
+        route->step = collect_votes;
+        if (!cake__route_wait(route, false))
+            fail_route(route, obstacle, CAKE_ENOTENOUGHNODES);
+    } else {
+        if (obstacle->refusal == CAKE__REFUSED_FENCED)
+            route->fenced_ms = (cake__now_ns(route->consistent->store->env) - route->attempt_ns) / CAKE_NS_PER_MS;
+        route->is_ordered |= obstacle->refusal == CAKE__REFUSED_LOCKED;
+        retry_attempt(route, obstacle);
+    }
+}
+
+/* A transaction that cannot finish would keep its keys on the healthy shards locked, so it waits without locks. */
+static bool awaits_leaders(cake__routing_t *route)
+{
+    CAKE__PARTS_FOR_EACH(part, route)
+    {
+        const cake__shard_t *shard = cake__shards_open(route->consistent, part->shard);
+        if (shard != NULL && cake__feed_state(shard->executor.group).has_path)
+            continue;
+        retry_attempt(route, part);
+        return true;
+    }
+    return false;
+}
+
+static void begin_commit(cake__routing_t *route)
+{
+    const bool is_lock = route->splitter == &cake__lock_splitter;
+    for (size_t i = 1; i < route->count; i++) /* This order prevents deadlocks. */
+        CAKE_ASSERT(route->parts[i - 1]->shard < route->parts[i]->shard);
+    if (awaits_leaders(route))
+        return;
+    if (route->decider == NULL && !is_lock)
+        route->decider = route->parts[route->count - 1];
+    const cake__shard_t *decider = cake__shards_open(route->consistent, is_lock ? CAKE__HOME : route->decider->shard);
+    route->id = cake__draw_u64(route->consistent->store->env) | 1;
+    route->fence = decider == NULL ? 0 : decider->fence;
+    if (!is_lock)
+        route->patience_ms = cake__min_u64(CAKE__LOCK_PATIENCE_MS + 2 * route->fenced_ms, PATIENCE_MAX_MS);
+    route->attempt_ns = cake__now_ns(route->consistent->store->env);
+    collect_votes(route);
+}
+
+/* ---- Starting ---------------------------------------------------------------------------------------------------- */
+
+/* The route takes only the first command of a pipeline. */
+static const cake__splitter_t *choose_for_command(cake__routing_t *route)
+{
+    const cake__command_t *command = NULL;
+    size_t len = 0;
+    if (cake__route_read(route, &len, &command))
+        route->item.body.len = len;
+    route->item.count = 1;
+    if (command != NULL && route->item.attempt == CAKE__ATTEMPT_RESUMED && (command->flags & CMD_WRITE) != 0)
+        route->woken_slot = (uint64_t)(route->item.db + 1) << 32 |
+                            cake__command_slot(command, route->request.argv, route->request.argc);
+    if (command == NULL || command->spread < SPREAD_RENAME || command->spread == SPREAD_SWAP)
+        return &cake__commands_splitter;
+    return command->spread < SPREAD_FLUSH ? &cake__transfer_splitter : &cake__database_splitter;
+}
+
+static const cake__splitter_t *choose_splitter(cake__routing_t *route)
+{
+    const cake__item_type_t type = route->item.type;
+    return type == CAKE__ITEM_COMMANDS      ? choose_for_command(route)
+           : type == CAKE__ITEM_TRANSACTION ? &cake__commands_splitter
+           : type == CAKE__ITEM_REQUEST     ? &cake__request_splitter
+                                            : &cake__broadcast_splitter;
+}
+
+static void divide_item(cake__routing_t *route)
+{
+    if (route->splitter == NULL)
+        route->splitter = choose_splitter(route);
+    route->splitter->divide(route);
+}
+
+static void spread_scripts(cake__routing_t *route)
+{
+    const cake__command_t *command;
+    cake__reader_t offsets = cake__reader(route->scripts.data, route->scripts.len);
+    while (cake__reader_left(&offsets) > 0 && cake__route_read(route, &(size_t){cake__get_u64(&offsets)}, &command))
+        cake__route_spread_script(route, command);
+    cake__buf_clear(&route->scripts);
+}
+
+/* Clients of BLPOP and similar commands are served in the order in which they blocked. Returns whether this pop must
+ * wait, because an earlier client's pop on the same slot has met a lock or a move and is still being retried. */
+static bool awaits_woken_clients(cake__routing_t *route)
+{
+    if (route->woken_slot == 0 || route->waits > 0)
+        return false;
+    if (cake__route_queue(route, route->woken_slot))
+        return true;
+    (void)cake__route_queue(route, 0);
+    return false;
+}
+
+static void send_parts(cake__routing_t *route)
+{
+    const bool uses_locks =
+        route->isolation == CAKE__WRITES || (route->isolation == CAKE__READS && route->attempts >= READ_ATTEMPTS);
+    spread_scripts(route);
+    if (route->err != 0 || route->trail.err != 0)
+        fail_route(route, NULL, route->err != 0 ? route->err : route->trail.err);
+    else if (awaits_woken_clients(route))
+        retry_attempt(route, route->parts[0]);
+    else if ((uses_locks && route->count > 1) || route->splitter == &cake__lock_splitter)
+        begin_commit(route);
+    else
+        run_parts(route);
+    route->attempts++;
+}
+
+static void begin_attempt(cake__routing_t *route)
+{
+    CAKE_ASSERT(route->pending == 0 && !route->is_answered);
+    CAKE__PARTS_FOR_EACH(part, route)
+    CAKE_ASSERT(!part->may_hold_locks);
+    cake__route_clear_parts(route);
+    cake__buf_clear(&route->trail);
+    route->is_whole = false;
+    cake__route_compute(route, divide_item, send_parts);
+}
+
+void cake__coordinator_start(cake__routing_t *route)
+{
+    begin_attempt(route);
+}
+
+/* ---- The lock of a backup ---------------------------------------------------------------------------------------- */
+
+static void report_lock(int err, cake_slice_t result, void *arg)
+{
+    cake__routing_t *route = arg;
+    const bool holds = err == 0 && route->id != 0;
+    route->lock_fn(err, holds ? route : NULL, route->lock_arg);
+    if (!holds)
+        cake__route_release(route);
+}
+
+int cake__shards_lock(cake__consistent_t *consistent, uint64_t patience_ms, cake__lock_fn fn, void *arg)
+{
+    if (consistent->dbs == 0)
+        return CAKE_EINVAL;
+    const cake__item_t item = {CAKE__ITEM_TRANSACTION, .db = (unsigned)__builtin_ctz(consistent->dbs), .protocol = 2};
+    cake__routing_t *route = cake__route_new(consistent, &item);
+    if (route == NULL)
+        return consistent->sharding.is_stopped ? CAKE_ECLOSED : CAKE_ENOMEM;
+    route->caller = (cake__route_caller_t){.fn = report_lock, .arg = route};
+    route->splitter = &cake__lock_splitter;
+    route->patience_ms = patience_ms;
+    route->lock_fn = fn;
+    route->lock_arg = arg;
+    cake__route_launch(route, begin_attempt);
+    return 0;
+}
+
+static void end_unlocking(cake__routing_t *route)
+{
+    bool has_held = review_parts(route) == NULL;
+    CAKE__PARTS_FOR_EACH(part, route)
+    has_held &= part->verdict.is_true;
+    route->id = 0;
+    cake__route_answer(route, has_held ? 0 : CAKE_ECONFLICT);
+}
+
+static void unlock_parts(cake__routing_t *route)
+{
+    route->step = end_unlocking;
+    CAKE__PARTS_FOR_EACH(part, route)
+    cake__part_signal(part, &(cake__envelope_t){CAKE__VERB_ABORT, .id = route->id}, NULL);
+}
+
+void cake__shards_unlock(cake__routing_t *lock, cake__lock_fn fn, void *arg)
+{
+    CAKE_ASSERT(lock->splitter == &cake__lock_splitter && lock->id != 0 && lock->is_answered);
+    lock->lock_fn = fn;
+    lock->lock_arg = arg;
+    lock->is_answered = false;
+    if (lock->consistent->sharding.is_stopped)
+        report_lock(CAKE_ECLOSED, cake__slice(NULL, 0), lock);
+    else
+        cake__route_launch(lock, unlock_parts);
+}

@@ -1,0 +1,537 @@
+#include "group/group.h"
+#include "register/registers.h"
+#include "resp/modes/consistent/shards/owners.h"
+#include "resp/modes/consistent/routing/route_parts.h"
+#include "resp/modes/consistent/leader/runner.h"
+#include "store/frontend.h"
+
+#define DELAY_SHARE     32u /* A retry is delayed by at most 2 ms plus this fraction of the time waited so far. */
+#define DELAY_MAX_MS    30u
+#define QUEUED_MS       1000u /* The first route of a queue counts as stuck after this time. */
+#define OPERATION_BYTES 8u    /* Dividing or merging this many bytes counts as one operation of the loop's budget. */
+
+/* ---- Parts ------------------------------------------------------------------------------------------------------- */
+
+static void init_part(cake__route_part_t *part, cake__routing_t *route, uint16_t shard)
+{
+    *part = (cake__route_part_t){.route = route, .shard = shard, .item = route->item};
+    part->sets.alloc = part->watches.alloc = part->body.alloc = part->bytes.alloc = route->consistent->alloc;
+}
+
+static void free_buffers(cake__route_part_t *part)
+{
+    cake__buf_free(&part->sets);
+    cake__buf_free(&part->watches);
+    cake__buf_free(&part->body);
+    cake__buf_free(&part->bytes);
+}
+
+cake__route_part_t *cake__route_part(cake__routing_t *route, uint16_t shard)
+{
+    const cake_alloc_t *alloc = route->consistent->alloc;
+    size_t at = 0;
+    while (at < route->count && route->parts[at]->shard < shard)
+        at++;
+    if (at < route->count && route->parts[at]->shard == shard)
+        return route->parts[at];
+    cake__route_part_t **parts = (cake__route_part_t **)cake__grow(alloc, (void *)route->parts, route->count,
+                                                                   &route->capacity, sizeof(cake__route_part_t *));
+    cake__route_part_t *part = parts == NULL ? NULL : cake__malloc(alloc, sizeof *part);
+    route->parts = parts != NULL ? parts : route->parts;
+    if (part == NULL) {
+        route->err = CAKE_ENOMEM;
+        return &route->spare;
+    }
+    init_part(part, route, shard);
+    memmove((void *)(parts + at + 1), (void *)(parts + at), (route->count++ - at) * sizeof(cake__route_part_t *));
+    return parts[at] = part;
+}
+
+void cake__route_clear_parts(cake__routing_t *route)
+{
+    while (route->count > 0) {
+        free_buffers(route->parts[--route->count]);
+        cake__free(route->consistent->alloc, route->parts[route->count]);
+    }
+    free_buffers(&route->spare);
+    route->decider = NULL;
+}
+
+const cake__bucket_maps_t *cake__route_maps(const cake__routing_t *route)
+{
+    return route->compute != NULL ? &route->maps : &route->consistent->sharding.maps;
+}
+
+uint16_t cake__route_owner(const cake__routing_t *route, unsigned db, cake_slice_t key)
+{
+    const cake__bucket_map_t *map = cake__route_maps(route)->dbs[db];
+    return map == NULL ? CAKE__HOME : map->owners[cake__bucket_of(key)];
+}
+
+bool cake__route_read(cake__routing_t *route, size_t *at, const cake__command_t **command)
+{
+    const cake_slice_t body = route->item.body;
+    cake__resp_request_t *request = &route->request;
+    size_t used;
+    if (*at >= body.len || route->err != 0)
+        return false;
+    const int err = cake__resp_read(request, &cake__resp_widest_limits,
+                                    cake__slice((const uint8_t *)body.data + *at, body.len - *at), &used);
+    if (err != 0 || request->argc == 0) {
+        route->err = err == CAKE_ENOMEM ? err : CAKE_EPARSE;
+        return false;
+    }
+    *at += used;
+    *command = cake__command_find(&route->consistent->context->runtime.table, request->argv[0]);
+    if (*command != NULL && !cake__arity_fits(*command, request->argc))
+        *command = NULL;
+    return true;
+}
+
+cake_slice_t cake__part_reply(const cake__route_part_t *part)
+{
+    cake__reader_t replies = cake__reader(part->result.replies.data, part->result.replies.len);
+    return cake__get_string(&replies, SIZE_MAX);
+}
+
+/* ---- Queues ------------------------------------------------------------------------------------------------------ */
+
+/* The list of routes is sorted by age. */
+static cake__routing_t *first_in_queue(cake__consistent_t *consistent, uint64_t key_hash)
+{
+    if (key_hash == 0)
+        return NULL;
+    CAKE_LIST_FOR_EACH(link, &consistent->sharding.routes)
+    {
+        cake__routing_t *route = CAKE_CONTAINER_OF(link, cake__routing_t, link);
+        if (route->awaited_key == key_hash)
+            return route;
+    }
+    return NULL;
+}
+
+static bool is_queued(const cake__routing_t *route)
+{
+    return route->awaited_key != 0 && first_in_queue(route->consistent, route->awaited_key) != route;
+}
+
+bool cake__route_queue(cake__routing_t *route, uint64_t key_hash)
+{
+    cake_env_t *env = route->consistent->store->env;
+    const uint64_t left_key = route->awaited_key == key_hash || is_queued(route) ? 0 : route->awaited_key;
+    if (route->awaited_key != key_hash)
+        route->turn_ns = cake__now_ns(env);
+    route->awaited_key = key_hash;
+    cake__routing_t *next = first_in_queue(route->consistent, left_key);
+    if (next != NULL) {
+        next->turn_ns = cake__now_ns(env);
+        if (next->timer.is_armed)
+            cake__timer_arm_ms(env, &next->timer, 0);
+    }
+    return is_queued(route);
+}
+
+/* ---- Rounds ------------------------------------------------------------------------------------------------------ */
+
+static void free_route(cake__routing_t *route)
+{
+    const cake_alloc_t *alloc = route->consistent->alloc;
+    cake__buf_t *const buffers[] = {&route->bytes, &route->outcome, &route->reply,  &route->trace,
+                                    &route->gaps,  &route->trail,   &route->scripts};
+    route->consistent->store->env->ops->timer_cancel(route->consistent->store->env, &route->timer);
+    cake__list_remove(&route->link);
+    cake__route_clear_parts(route);
+    for (size_t i = 0; i < CAKE_COUNT_OF(buffers); i++)
+        cake__buf_free(buffers[i]);
+    cake__resp_free(&route->request);
+    cake__free(alloc, (void *)route->parts);
+    cake__free(alloc, route->commands);
+    cake__free(alloc, route);
+}
+
+/* A step whose envelopes could not be sent, or that has answered during the start, continues from the timer. */
+static void settle_route(cake__routing_t *route)
+{
+    const bool has_work = route->step != NULL || route->has_outcome;
+    if (route->pending == 0 && route->is_released && !has_work)
+        free_route(route);
+    else if (route->pending == 0 && has_work && !route->timer.is_armed)
+        cake__timer_arm_ms(route->consistent->store->env, &route->timer, 0);
+}
+
+static void deliver_outcome(cake__routing_t *route)
+{
+    if (!route->has_outcome)
+        return;
+    route->has_outcome = false;
+    route->pending++; /* The caller may release the route. */
+    route->caller.fn(route->outcome_err, cake__buf_slice(&route->outcome), route->caller.arg);
+    route->pending--;
+    cake__buf_reuse(&route->outcome);
+}
+
+static void advance_route(void *arg)
+{
+    cake__routing_t *route = arg;
+    if (route->step != NULL && !route->has_outcome)
+        route->step(route);
+    deliver_outcome(route);
+    settle_route(route);
+}
+
+/* A queued route retries only if the first one is stuck, for example on a shard that the others do not need. */
+static void on_timer(void *arg)
+{
+    cake__routing_t *route = arg;
+    const cake__routing_t *first = first_in_queue(route->consistent, route->awaited_key);
+    if (first == NULL || first == route ||
+        cake__now_ns(route->consistent->store->env) - first->turn_ns >= QUEUED_MS * CAKE_NS_PER_MS ||
+        !cake__route_wait(route, false))
+        advance_route(route);
+}
+
+void cake__route_resume(void *arg)
+{
+    cake__routing_t *route = arg;
+    if (--route->pending == 0)
+        advance_route(route);
+}
+
+void cake__route_answer(cake__routing_t *route, int err)
+{
+    (void)cake__route_queue(route, 0);
+    route->step = NULL;
+    route->has_outcome = route->is_answered = true;
+    route->outcome_err = err != 0 || route->outcome.err == 0 ? err : CAKE_EUNCERTAIN;
+}
+
+/* Transactions that conflict retry at random times, so that one of them wins. */
+bool cake__route_wait(cake__routing_t *route, bool is_urgent)
+{
+    cake_env_t *env = route->consistent->store->env;
+    const uint64_t waited_ms = (cake__now_ns(env) - route->start_ns) / CAKE_NS_PER_MS;
+    if (route->consistent->sharding.is_stopped || waited_ms >= route->consistent->groups->options.timeout_ms ||
+        (route->caller.is_abandoned != NULL &&
+         route->caller.is_abandoned(route->caller.arg, waited_ms >= CAKE__DELAYED_MS)))
+        return false;
+    const uint64_t polled_ms = cake__min_u64(waited_ms, (cake__now_ns(env) - route->turn_ns) / CAKE_NS_PER_MS);
+    const uint64_t most_ms = is_queued(route) ? QUEUED_MS : cake__min_u64(2 + polled_ms / DELAY_SHARE, DELAY_MAX_MS);
+    cake__timer_arm_ms(env, &route->timer, is_urgent && route->waits < 2 ? 0 : 1 + cake__draw_u64(env) % most_ms);
+    route->waits++;
+    return true;
+}
+
+static void stop_route(cake__routing_t *route)
+{
+    route->consistent->store->env->ops->timer_cancel(route->consistent->store->env, &route->timer);
+    if (!route->is_answered)
+        cake__route_answer(route, CAKE_EUNCERTAIN);
+    route->step = NULL;
+    advance_route(route);
+}
+
+/* ---- The worker -------------------------------------------------------------------------------------------------- */
+
+static void on_lane_closed(void *arg)
+{
+    cake__resp_context_t *context = arg;
+    context->calls--;
+    cake__resp_context_check_closed(context);
+}
+
+/* All routes of a node share one worker, which exists only while it has work. Returns NULL if it cannot start. */
+static cake_lane_t *take_lane(cake__consistent_t *consistent)
+{
+    cake_lane_t *lane = NULL;
+    CAKE_LIST_FOR_EACH(link, &consistent->sharding.routes)
+    {
+        cake__routing_t *holder = CAKE_CONTAINER_OF(link, cake__routing_t, link);
+        if ((lane = holder->lane) != NULL) {
+            holder->lane = NULL;
+            return lane;
+        }
+    }
+    if (consistent->store->env->ops->lane_open(consistent->store->env, "cake-route", &lane) != 0)
+        return NULL;
+    consistent->context->calls++;
+    return lane;
+}
+
+static bool copy_maps(cake__routing_t *route)
+{
+    for (unsigned db = 0; db < CAKE_REDIS_DBS_MAX; db++) {
+        const cake__bucket_map_t *map = route->consistent->sharding.maps.dbs[db];
+        if (map == NULL)
+            continue;
+        if ((route->maps.dbs[db] = cake__malloc(route->maps.alloc, sizeof *map)) == NULL)
+            return false;
+        *route->maps.dbs[db] = *map;
+    }
+    return true;
+}
+
+static bool needs_worker(const cake__routing_t *route)
+{
+    const cake__item_type_t type = route->item.type;
+    size_t bytes = route->bytes.len;
+    CAKE__PARTS_FOR_EACH(part, route)
+    bytes += part->bytes.len;
+    return bytes / OPERATION_BYTES > route->consistent->home.runner->loop_budget &&
+           (type == CAKE__ITEM_COMMANDS || type == CAKE__ITEM_TRANSACTION || type == CAKE__ITEM_REQUEST);
+}
+
+static void run_computation(void *arg)
+{
+    cake__routing_t *route = arg;
+    route->compute(route);
+}
+
+static void end_computation(void *arg)
+{
+    cake__routing_t *route = arg;
+    if (route->lane != NULL)
+        route->consistent->store->env->ops->lane_close(route->lane, on_lane_closed, route->consistent->context);
+    route->lane = NULL;
+    route->compute = NULL;
+    route->pending--;
+    cake__bucket_maps_free(&route->maps);
+    if (route->consistent->sharding.is_stopped)
+        stop_route(route);
+    else
+        advance_route(route);
+}
+
+/* A transaction that has committed needs its reply, so the event loop thread does the work if no worker can start. */
+void cake__route_compute(cake__routing_t *route, void (*compute)(cake__routing_t *route),
+                         void (*step)(cake__routing_t *route))
+{
+    route->step = step;
+    if (needs_worker(route) && !route->consistent->sharding.is_stopped) {
+        if (copy_maps(route) && (route->lane = take_lane(route->consistent)) != NULL) {
+            route->compute = compute;
+            route->work = (cake_work_t){.run = run_computation, .done = end_computation, .arg = route};
+            route->pending++;
+            route->consistent->store->env->ops->lane_submit(route->lane, &route->work);
+            return;
+        }
+        cake__bucket_maps_free(&route->maps);
+    }
+    compute(route);
+    step(route);
+}
+
+/* ---- Sending ----------------------------------------------------------------------------------------------------- */
+
+/* A shard that does not exist has given its buckets away, which the next plan will show. */
+static void note_error(cake__route_part_t *part, int err)
+{
+    part->err = err == CAKE_ENOTFOUND ? 0 : err;
+    part->refusal = err == CAKE_ENOTFOUND ? CAKE__REFUSED_MOVED : CAKE__ACCEPTED;
+    if (err == CAKE_ENOTFOUND)
+        cake__shards_refresh(part->route->consistent);
+}
+
+static void note_verdict(cake__route_part_t *part, int err, const cake__shard_verdict_t *verdict)
+{
+    note_error(part, err);
+    if (err != 0)
+        return;
+    part->refusal = verdict->refusal;
+    part->last_number = verdict->number;
+    part->verdict.is_true = verdict->is_true;
+}
+
+static void on_signal_verdict(int err, const cake__shard_verdict_t *verdict, void *arg)
+{
+    cake__route_part_t *part = arg;
+    note_verdict(part, err, verdict);
+    cake__route_resume(part->route);
+}
+
+static void on_item_verdict(int err, const cake__shard_verdict_t *verdict, void *arg)
+{
+    cake__route_part_t *part = arg;
+    note_verdict(part, err, verdict);
+    if (err == 0) {
+        cake__buf_clear(&part->bytes);
+        cake__put_bytes(&part->bytes, verdict->result.data, verdict->result.len);
+        part->verdict = *verdict;
+        part->verdict.data = cake__slice(NULL, 0);
+        part->verdict.result = cake__buf_slice(&part->bytes);
+        part->first_number = verdict->number;
+        if (part->bytes.err != 0 || !cake__item_result_decode(part->verdict.result, &part->result))
+            part->err = CAKE_EUNCERTAIN;
+        else if (verdict->refusal == CAKE__REFUSED_MOVED && part->result.replies.len == 0 &&
+                 cake__owners_have_lost(part->route->consistent, part->shard))
+            note_error(part, CAKE_ENOTENOUGHNODES);
+    }
+    cake__route_resume(part->route);
+}
+
+static bool is_part_abandoned(void *arg, bool is_delayed)
+{
+    const cake__route_part_t *part = arg;
+    const cake__route_caller_t *caller = &part->route->caller;
+    return (is_delayed && part->route->isolation == CAKE__BEST_EFFORT && part->shard != CAKE__HOME) ||
+           (caller->is_abandoned != NULL && caller->is_abandoned(caller->arg, is_delayed));
+}
+
+static void send_envelope(cake__route_part_t *part, const cake__envelope_t *envelope, const cake__item_t *item,
+                          cake__verdict_fn fn)
+{
+    cake__routing_t *route = part->route;
+    const int err = cake__shard_send(cake__shards_open(route->consistent, part->shard), envelope, item, fn,
+                                     item != NULL ? is_part_abandoned : NULL, part);
+    part->stage = CAKE__PART_SENT;
+    route->pending += err == 0;
+    note_error(part, err);
+}
+
+void cake__part_send(cake__route_part_t *part)
+{
+    cake__routing_t *route = part->route;
+    cake_env_t *env = route->consistent->store->env;
+    part->result = (cake__item_result_t){.db = part->item.db};
+    if (route->waits > 0 && !is_queued(route)) { /* A reservation would keep the key idle until the route's turn. */
+        route->ticket = route->ticket != 0 ? route->ticket : cake__draw_u64(env) | 1;
+        part->envelope.number = route->ticket;
+        part->envelope.waited_ms = (cake__now_ns(env) - route->start_ns) / CAKE_NS_PER_MS;
+    }
+    if (part->sets.len > 0)
+        part->envelope.sets = cake__buf_slice(&part->sets);
+    if (part->watches.len > 0)
+        part->item.watches = cake__buf_slice(&part->watches);
+    if (part->body.len > 0)
+        part->item.body = cake__buf_slice(&part->body);
+    if (part->sets.err == 0 && part->watches.err == 0 && part->body.err == 0) {
+        send_envelope(part, &part->envelope, &part->item, on_item_verdict);
+    } else {
+        part->stage = CAKE__PART_SENT;
+        note_error(part, CAKE_ENOMEM);
+    }
+}
+
+void cake__part_signal(cake__route_part_t *part, const cake__envelope_t *envelope, const cake__item_t *item)
+{
+    send_envelope(part, envelope, item, on_signal_verdict);
+}
+
+/* ---- The caller -------------------------------------------------------------------------------------------------- */
+
+cake__routing_t *cake__route_new(cake__consistent_t *consistent, const cake__item_t *item)
+{
+    const cake_alloc_t *alloc = consistent->alloc;
+    cake__routing_t *route = consistent->sharding.is_stopped ? NULL : cake__calloc(alloc, 1, sizeof *route);
+    if (route == NULL)
+        return NULL;
+    route->consistent = consistent;
+    route->timer = CAKE_TIMER_INIT(on_timer, route);
+    route->start_ns = cake__now_ns(consistent->store->env);
+    route->bytes.alloc = route->outcome.alloc = route->reply.alloc = route->trace.alloc = route->gaps.alloc = alloc;
+    route->trail.alloc = route->scripts.alloc = route->request.alloc = route->maps.alloc = alloc;
+    init_part(&route->spare, route, CAKE__HOME);
+    cake__list_init(&route->link);
+    cake__list_push_back(&consistent->sharding.routes, &route->link);
+    cake__item_encode(item, &route->bytes);
+    if (route->bytes.err == 0 && cake__item_decode(cake__buf_slice(&route->bytes), &route->item))
+        return route;
+    free_route(route);
+    return NULL;
+}
+
+void cake__route_launch(cake__routing_t *route, void (*step)(cake__routing_t *route))
+{
+    route->step = step;
+    step(route);
+    settle_route(route);
+}
+
+int cake__route_start(cake__consistent_t *consistent, const cake__item_t *item, const cake__route_caller_t *caller,
+                      cake__routing_t **out)
+{
+    cake__routing_t *route = *out = cake__route_new(consistent, item);
+    if (route == NULL)
+        return consistent->sharding.is_stopped ? CAKE_ECLOSED : CAKE_ENOMEM;
+    route->caller = *caller;
+    cake__route_launch(route, cake__pipeline_start(route) ? cake__pipeline_step : cake__coordinator_start);
+    return 0;
+}
+
+size_t cake__route_unanswered(const cake__routing_t *route)
+{
+    return route->command_count - route->answered;
+}
+
+size_t cake__route_answered(const cake__routing_t *route)
+{
+    return route->latest_count;
+}
+
+int cake__route_continue(cake__routing_t *route)
+{
+    if (route->consistent->sharding.is_stopped)
+        return CAKE_ECLOSED;
+    route->is_answered = false;
+    route->waits = 0;
+    route->start_ns = cake__now_ns(route->consistent->store->env);
+    cake__route_launch(route, cake__pipeline_step);
+    return 0;
+}
+
+void cake__route_release(cake__routing_t *route)
+{
+    if (route == NULL)
+        return;
+    route->is_released = true;
+    settle_route(route);
+}
+
+uint16_t cake__route_failed_shard(const cake__routing_t *route)
+{
+    return route->failed_shard;
+}
+
+void cake__routes_stop(cake__consistent_t *consistent)
+{
+    for (cake__list_t *link; (link = cake__list_pop_front(&consistent->sharding.routes)) != NULL;) {
+        cake__routing_t *route = CAKE_CONTAINER_OF(link, cake__routing_t, link);
+        if (route->compute == NULL) /* Any other route stops when it returns from the worker. */
+            stop_route(route);
+    }
+}
+
+/* ---- The effects of the shards ----------------------------------------------------------------------------------- */
+
+bool cake__route_is_applied(const cake__routing_t *route)
+{
+    CAKE__PARTS_FOR_EACH(part, route)
+    {
+        const cake__shard_t *shard = cake__shards_find(route->consistent, part->shard);
+        if (shard != NULL && shard->noted < part->last_number)
+            return false;
+    }
+    return true;
+}
+
+bool cake__route_is_overtaken(const cake__routing_t *route)
+{
+    CAKE__PARTS_FOR_EACH(part, route)
+    {
+        const cake__shard_t *shard = cake__shards_find(route->consistent, part->shard);
+        if (shard == NULL || shard->passed > part->first_number)
+            return true;
+    }
+    return false;
+}
+
+void cake__route_listen(const cake__routing_t *route, bool is_first_subscription)
+{
+    CAKE__PARTS_FOR_EACH(part, route)
+    {
+        cake__shard_t *shard = cake__shards_find(route->consistent, part->shard);
+        if (shard != NULL && is_first_subscription)
+            shard->subscribed_at = cake__max_u64(shard->subscribed_at, part->first_number);
+        if (shard != NULL && shard->number != CAKE__HOME)
+            cake__executor_listen_now(&shard->executor);
+    }
+}

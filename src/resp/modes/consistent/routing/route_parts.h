@@ -1,0 +1,169 @@
+/* route_parts.h: the inside of a route (route.h), for the files that implement it. */
+#ifndef CAKE_RESP_MODES_CONSISTENT_ROUTING_ROUTE_PARTS_H
+#define CAKE_RESP_MODES_CONSISTENT_ROUTING_ROUTE_PARTS_H
+
+#include "resp/commands/slots.h"
+#include "resp/modes/consistent/routing/route.h"
+
+typedef enum cake__part_stage { CAKE__PART_DUE, CAKE__PART_SENT, CAKE__PART_ACCEPTED } cake__part_stage_t;
+
+typedef struct cake__route_part {
+    cake__routing_t *route;
+    uint16_t shard;
+    cake__part_stage_t stage;
+    bool may_hold_locks;
+
+    /* The route sends this envelope and this item. A buffer that is not empty replaces its member of the two. */
+    cake__envelope_t envelope;
+    cake__item_t item;
+    cake__buf_t sets, watches, body;
+
+    int err;
+    cake__shard_refusal_t refusal;
+    cake__shard_verdict_t verdict; /* The verdict and the result of the latest item point into `bytes`. */
+    cake__item_result_t result;
+    cake__buf_t bytes;
+    uint64_t first_number, last_number; /* The part has seen the shard's effects up to these numbers. */
+
+    /* Dividing and merging use these members as they like. */
+    size_t count;
+    cake__reader_t replies, values;
+} cake__route_part_t;
+
+/* The isolation says how the parts run if there are several. */
+typedef enum cake__route_isolation {
+    CAKE__INDEPENDENT, /* Each part runs separately. */
+    CAKE__BEST_EFFORT, /* The same, but only the home group has to respond. */
+    CAKE__READS,       /* The parts only read, and must see one point in time. */
+    CAKE__WRITES,      /* The parts commit together. */
+} cake__route_isolation_t;
+
+/* A splitter turns one item into parts, and their replies into one. Errors are left in the buffers of the route. The
+ * functions may run on a worker (cake__route_compute). */
+typedef struct cake__splitter {
+    /* Adds the parts according to the current bucket maps, and sets the isolation. */
+    void (*divide)(cake__routing_t *route);
+    /* Optional. Fills in the decider's item from the replies of the other parts. */
+    void (*complete_decider)(cake__routing_t *route);
+    /* Appends the reply to route->reply. If `veto` is not NULL, that part has aborted the transaction. */
+    void (*merge)(cake__routing_t *route, const cake__route_part_t *veto);
+} cake__splitter_t;
+
+struct cake__routing {
+    cake__consistent_t *consistent;
+    cake__list_t link;
+    cake__route_caller_t caller;
+    cake__buf_t bytes;
+    cake__item_t item; /* The item points into `bytes`. */
+    cake__resp_request_t request;
+
+    void (*step)(cake__routing_t *route); /* The function is NULL while there is nothing to do. */
+    size_t pending;                       /* The round ends after so many callbacks. */
+    cake_timer_t timer;
+    unsigned waits;
+    uint64_t start_ns;
+    uint64_t ticket;      /* A route that has had to wait reserves keys under this random number. */
+    uint64_t awaited_key; /* The route is in the queue of the key with this hash, unless the hash is 0. */
+    uint64_t turn_ns;     /* The route has entered its queue, or become the first, at this time. */
+    bool is_released;
+
+    cake_work_t work;
+    void (*compute)(cake__routing_t *route); /* A worker thread owns the route while this function is set. */
+    cake_lane_t *lane;                       /* The last route in the queue of the worker holds the worker's lane. */
+    cake__bucket_maps_t maps;                /* The worker uses this copy of the node's maps. */
+
+    cake__route_part_t **parts; /* The parts are sorted by shard. */
+    size_t count, capacity;
+    cake__route_part_t spare; /* This part stands in for one that could not be allocated. */
+    int err;                  /* Dividing or merging has failed with this error. */
+    uint16_t failed_shard;
+
+    bool has_outcome; /* The caller has yet to receive outcome_err, or else `outcome`. */
+    bool is_answered;
+    int outcome_err;
+    cake__buf_t outcome;
+    cake__buf_t reply, trace, gaps; /* The splitter writes these pieces of the result. */
+
+    /* pipeline.c */
+    struct cake__routed_command *commands;
+    size_t command_count;
+    size_t answered; /* So many commands have their replies, of which the latest result has latest_count. */
+    size_t latest_count;
+
+    /* coordinator.c */
+    const cake__splitter_t *splitter;
+    cake__route_isolation_t isolation;
+    bool is_whole;   /* The only part has the unchanged item, so its result needs no merging. */
+    bool is_ordered; /* The parts prepare one after the other. */
+    bool changes_catalog;
+    uint64_t woken_slot; /* After a refusal, the pop of a woken client enters this queue. Other routes have 0. */
+    unsigned attempts;
+    uint64_t attempt_ns;
+    uint64_t fenced_ms; /* The latest attempt that was fenced has run this long, so the next one gets more patience. */
+    uint64_t id;
+    uint64_t patience_ms;
+    uint64_t fence;
+    cake__route_part_t *decider;
+    cake__buf_t trail;   /* The splitter records the shards that it has chosen here, because the maps may change. */
+    cake__buf_t scripts; /* The commands at these offsets of the body run scripts. Each offset is a u64. */
+    cake__lock_fn lock_fn;
+    void *lock_arg;
+};
+
+#define CAKE__PARTS_FOR_EACH(part, route)                                                                              \
+    for (cake__route_part_t **part##_at = (route)->parts, *part;                                                       \
+         (route)->count > 0 && part##_at < (route)->parts + (route)->count && ((part) = *part##_at) != NULL;           \
+         part##_at++)
+
+/* route.c */
+/* Returns NULL if there is no memory. */
+cake__routing_t *cake__route_new(cake__consistent_t *consistent, const cake__item_t *item);
+/* Takes the route's first step. */
+void cake__route_launch(cake__routing_t *route, void (*step)(cake__routing_t *route));
+/* Calls `compute`, and then takes the step. If a client's item and its results are large, `compute` runs on a worker.
+ * The function may therefore use only the route, the command table and cake__route_maps. */
+void cake__route_compute(cake__routing_t *route, void (*compute)(cake__routing_t *route),
+                         void (*step)(cake__routing_t *route));
+const cake__bucket_maps_t *cake__route_maps(const cake__routing_t *route);
+/* Returns the shard that owns a key, according to this node. */
+uint16_t cake__route_owner(const cake__routing_t *route, unsigned db, cake_slice_t key);
+/* Returns the part of the request that goes to this shard, and adds that part if it is missing. A new part starts with
+ * a copy of route->item. If an allocation fails, the function sets route->err. */
+cake__route_part_t *cake__route_part(cake__routing_t *route, uint16_t shard);
+void cake__route_clear_parts(cake__routing_t *route);
+/* Reads the command at *at into route->request, and advances *at. Returns false at the end or after an error. The
+ * command is NULL if its name is unknown or its number of arguments is wrong. */
+bool cake__route_read(cake__routing_t *route, size_t *at, const cake__command_t **command);
+/* Sends the part's item in its envelope. */
+void cake__part_send(cake__route_part_t *part);
+/* Sends an envelope whose verdict only sets the part's err, refusal and last_number. The item may be NULL. */
+void cake__part_signal(cake__route_part_t *part, const cake__envelope_t *envelope, const cake__item_t *item);
+/* Returns the first reply of the part's result. */
+cake_slice_t cake__part_reply(const cake__route_part_t *part);
+/* Ends a callback that the route has counted in `pending`. */
+void cake__route_resume(void *route);
+/* Moves the route to the queue of a locked key, or out of all queues if the hash is 0. Returns whether an older route
+ * of this node waits for that key. cake__route_wait then delays the route until its turn. */
+bool cake__route_queue(cake__routing_t *route, uint64_t key_hash);
+/* Delays the next step, except for the first retry if is_urgent is true. Returns false if the route has to give up. */
+bool cake__route_wait(cake__routing_t *route, bool is_urgent);
+/* Gives the caller an error, or else route->outcome. The route takes no further step unless it sets one again. */
+void cake__route_answer(cake__routing_t *route, int err);
+
+/* pipeline.c. Returns false if the first two commands of the item do not form a pipeline. */
+bool cake__pipeline_start(cake__routing_t *route);
+/* Sends the commands that have not run yet, if the caller has taken all replies. */
+void cake__pipeline_step(cake__routing_t *route);
+/* Sends the text of an EVAL in route->request to all shards. */
+void cake__route_spread_script(cake__routing_t *route, const cake__command_t *command);
+
+/* coordinator.c */
+void cake__coordinator_start(cake__routing_t *route);
+
+extern const cake__splitter_t cake__commands_splitter, cake__transfer_splitter, cake__database_splitter,
+    cake__broadcast_splitter, cake__lock_splitter, cake__request_splitter;
+
+/* split_database.c. Adds a part for each owner of the databases, with its buckets in the envelope. */
+void cake__route_cover(cake__routing_t *route, uint32_t dbs);
+
+#endif

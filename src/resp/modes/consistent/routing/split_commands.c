@@ -1,0 +1,257 @@
+/* split_commands.c divides a command, or the commands between MULTI and EXEC, by the owners of their keys.
+ *
+ * Each part gets its own commands in their order, every SELECT, and its share of the keys of a command like MSET. The
+ * trail has a destination_t for each command. A shard follows TO_SHARD, and TO_OWNERS is followed by a shard for each
+ * key. A command on the connection stays with the client's node, as a gap in the reply (session/multi.c). */
+#include "resp/acl/check.h"
+#include "resp/modes/consistent/routing/route_parts.h"
+#include "resp/protocol/reply_reader.h"
+
+typedef enum { TO_SHARD, TO_FIRST, TO_ALL, TO_NODE, TO_OWNERS } destination_t;
+
+static bool is_transaction(const cake__routing_t *route)
+{
+    return route->item.type == CAKE__ITEM_TRANSACTION;
+}
+
+static size_t step_of(const cake__command_t *command)
+{
+    return (size_t)command->keys[0].step;
+}
+
+/* An ACL user may have lost rights since the command was queued. Only the leaders check the users file (nested.c). */
+static bool is_denied(const cake__routing_t *route, const cake__command_t *command)
+{
+    cake__acl_user_t user;
+    return is_transaction(route) && cake__acl_read_ticket(route->item.user, &user) &&
+           cake__acl_check(user.permissions, command, route->request.argv, route->request.argc).reason !=
+               CAKE__ACL_ALLOWED;
+}
+
+/* A command that the leader will reject goes to one shard unchanged. */
+static bool is_splittable(const cake__routing_t *route, const cake__command_t *command)
+{
+    const cake__spread_t last = is_transaction(route) ? SPREAD_OK : SPREAD_IF_ABSENT;
+    return command->spread != SPREAD_NONE && command->spread <= last && route->request.argc > 1 + step_of(command) &&
+           (route->request.argc - 1) % step_of(command) == 0 && !is_denied(route, command);
+}
+
+/* ---- Choosing the shards ----------------------------------------------------------------------------------------- */
+
+static void choose_shard(cake__routing_t *route, uint16_t shard)
+{
+    (void)cake__route_part(route, shard);
+    cake__put_u16(&route->trail, shard);
+}
+
+static void choose_destination(cake__routing_t *route, const cake__command_t *command, unsigned *db)
+{
+    const cake__resp_request_t *request = &route->request;
+    const size_t key = command == NULL ? 0 : cake__command_next_key(command, request->argv, request->argc, 0);
+    int64_t number;
+    if (command != NULL && command->role == ROLE_SELECT) {
+        if (cake__resp_integer(request->argv[1], &number) && number >= 0 && number < CAKE_REDIS_DBS_MAX)
+            *db = (unsigned)number;
+        cake__put_u8(&route->trail, TO_ALL);
+    } else if (command != NULL && is_transaction(route) && !cake__needs_data(command)) {
+        cake__put_u8(&route->trail, (command->flags & CMD_ON_LOOP) != 0 ? TO_NODE : TO_FIRST);
+    } else if (command != NULL && is_splittable(route, command)) {
+        cake__put_u8(&route->trail, TO_OWNERS);
+        for (size_t i = 1; i < request->argc; i += step_of(command))
+            choose_shard(route, cake__route_owner(route, *db, request->argv[i]));
+    } else {
+        cake__put_u8(&route->trail, TO_SHARD);
+        choose_shard(route, key == 0 ? CAKE__HOME : cake__route_owner(route, *db, request->argv[key]));
+    }
+}
+
+static bool changes_catalog(const cake__routing_t *route, const cake__command_t *command)
+{
+    static const char *const writers[] = {"delete", "flush", "load", "restore", NULL};
+    return command->run == cake__run_bgsave || (cake__runs_scripts(command) && command->subcommands != NULL &&
+                                                cake__arg_index(route->request.argv[1], writers) >= 0);
+}
+
+static void choose_destinations(cake__routing_t *route)
+{
+    const cake__command_t *command;
+    unsigned db = route->item.db;
+    route->isolation = CAKE__READS;
+    route->changes_catalog = route->item.settings.len > 0;
+    for (size_t at = 0, end = 0; cake__route_read(route, &end, &command); at = end) {
+        choose_destination(route, command, &db);
+        if (command == NULL || (command->flags & CMD_ON_LOOP) != 0)
+            continue;
+        if (cake__runs_scripts(command))
+            cake__put_u64(&route->scripts, at);
+        route->changes_catalog |= changes_catalog(route, command);
+        if (!cake__has_no_effects(command))
+            route->isolation = CAKE__WRITES;
+        else if ((command->flags & CMD_WATCH) != 0)
+            route->isolation = CAKE__INDEPENDENT;
+    }
+    cake__reader_t watches = cake__reader(route->item.watches.data, route->item.watches.len);
+    for (cake__key_read_t watch; cake__key_read_decode(&watches, &watch);)
+        cake__key_read_encode(&watch, &cake__route_part(route, cake__route_owner(route, watch.db, watch.key))->watches);
+    if (route->item.settings.len > 0)
+        route->isolation = CAKE__WRITES;
+    if (route->changes_catalog) /* A shard that only prepares discards its changes of the catalog. */
+        route->decider = cake__route_part(route, CAKE__HOME);
+    else if (route->count == 0)
+        (void)cake__route_part(route, CAKE__HOME);
+}
+
+/* ---- Dividing ---------------------------------------------------------------------------------------------------- */
+
+/* Sets the count of each part to the number of its keys in the command. */
+static void count_keys(cake__routing_t *route, const cake__command_t *command, cake__reader_t trail)
+{
+    CAKE__PARTS_FOR_EACH(part, route)
+    part->count = 0;
+    for (size_t i = 1; i < route->request.argc; i += step_of(command))
+        cake__route_part(route, cake__get_u16(&trail))->count++;
+}
+
+static void divide_keys(cake__routing_t *route, const cake__command_t *command, cake__reader_t *trail)
+{
+    const cake__resp_request_t *request = &route->request;
+    count_keys(route, command, *trail);
+    CAKE__PARTS_FOR_EACH(part, route)
+    {
+        const cake__reply_t to = {&part->body, 2};
+        if (part->count == 0)
+            continue;
+        part->item.count++;
+        part->envelope.flags |= command->spread == SPREAD_IF_ABSENT ? CAKE__ZERO_VETOES : 0;
+        cake__reply_array(&to, 1 + part->count * step_of(command));
+        cake__reply_bulk(&to, request->argv[0]);
+    }
+    for (size_t i = 1; i < request->argc; i += step_of(command)) {
+        const cake__reply_t to = {&cake__route_part(route, cake__get_u16(trail))->body, 2};
+        for (size_t k = 0; k < step_of(command); k++)
+            cake__reply_bulk(&to, request->argv[i + k]);
+    }
+}
+
+/* Returns the only part of a command, or NULL. */
+static cake__route_part_t *find_receiver(cake__routing_t *route, destination_t destination, cake__reader_t *trail)
+{
+    if (destination == TO_SHARD)
+        return cake__route_part(route, cake__get_u16(trail));
+    return destination == TO_FIRST ? route->parts[0] : NULL;
+}
+
+static void divide_commands(cake__routing_t *route)
+{
+    choose_destinations(route);
+    route->is_whole = route->count == 1;
+    if (route->is_whole || route->err != 0 || route->trail.err != 0)
+        return;
+    CAKE__PARTS_FOR_EACH(part, route)
+    {
+        part->item.count = part->item.body.len = part->item.watches.len = 0;
+        part->item.settings.len = part->shard == CAKE__HOME ? part->item.settings.len : 0;
+    }
+    cake__reader_t trail = cake__reader(route->trail.data, route->trail.len);
+    const cake__command_t *command;
+    for (size_t at = 0, end = 0; cake__route_read(route, &end, &command); at = end) {
+        const destination_t destination = (destination_t)cake__get_u8(&trail);
+        const cake__route_part_t *receiver = find_receiver(route, destination, &trail);
+        if (destination == TO_OWNERS)
+            divide_keys(route, command, &trail);
+        CAKE__PARTS_FOR_EACH(part, route)
+        {
+            if (part != receiver && destination != TO_ALL)
+                continue;
+            part->item.count++;
+            cake__put_bytes(&part->body, (const uint8_t *)route->item.body.data + at, end - at);
+        }
+    }
+}
+
+/* ---- Merging ----------------------------------------------------------------------------------------------------- */
+
+static void copy_reply(cake__routing_t *route, cake_slice_t reply)
+{
+    cake__put_bytes(&route->reply, reply.data, reply.len);
+    if (reply.len == 0)
+        route->err = CAKE_EPARSE;
+}
+
+static void merge_keys(cake__routing_t *route, const cake__command_t *command, cake__reader_t *trail)
+{
+    const cake__reply_t to = {&route->reply, route->item.protocol};
+    const size_t key_count = (route->request.argc - 1) / step_of(command);
+    cake_slice_t error = {NULL, 0}, reply = error;
+    int64_t sum = 0;
+    count_keys(route, command, *trail);
+    CAKE__PARTS_FOR_EACH(part, route)
+    {
+        if (part->count == 0)
+            continue;
+        reply = cake__reply_take(&part->replies);
+        error = cake__reply_is_error(reply) ? reply : error;
+        part->values = cake__reader(reply.data, reply.len);
+        sum += cake__reply_take_number(&part->values);
+    }
+    const bool has_values = error.data == NULL && command->spread == SPREAD_VALUES;
+    if (has_values)
+        cake__reply_array(&to, key_count);
+    else if (error.data == NULL && command->spread == SPREAD_SUM)
+        cake__reply_integer(&to, sum);
+    else
+        copy_reply(route, error.data != NULL ? error : reply);
+    for (size_t i = 0; i < key_count; i++) {
+        cake__route_part_t *part = cake__route_part(route, cake__get_u16(trail));
+        if (has_values)
+            copy_reply(route, cake__reply_take(&part->values));
+    }
+}
+
+/* Returns the part whose reply ends the whole transaction, or NULL. */
+static const cake__route_part_t *open_replies(cake__routing_t *route)
+{
+    CAKE__PARTS_FOR_EACH(part, route)
+    {
+        const cake_slice_t reply = cake__part_reply(part);
+        cake__reader_t traces = cake__reader(part->result.traces.data, part->result.traces.len);
+        part->replies = cake__reader(reply.data, reply.len);
+        if (!is_transaction(route))
+            continue;
+        if (cake__reply_is_error(reply) || cake__reply_is_null(reply))
+            return part;
+        (void)cake__reply_take_number(&part->replies);
+        const cake_slice_t trace = cake__get_string(&traces, SIZE_MAX);
+        cake__put_bytes(&route->trace, trace.data, trace.len);
+    }
+    return NULL;
+}
+
+static void merge_commands(cake__routing_t *route, const cake__route_part_t *veto)
+{
+    if (veto != NULL || (veto = open_replies(route)) != NULL) {
+        copy_reply(route, cake__part_reply(veto));
+        return;
+    }
+    if (is_transaction(route))
+        cake__reply_array(&(cake__reply_t){&route->reply, route->item.protocol}, (size_t)route->item.count);
+    cake__reader_t trail = cake__reader(route->trail.data, route->trail.len);
+    const cake__command_t *command;
+    for (size_t at = 0, end = 0; cake__route_read(route, &end, &command); at = end) {
+        const destination_t destination = (destination_t)cake__get_u8(&trail);
+        cake__route_part_t *receiver =
+            destination == TO_ALL ? route->parts[0] : find_receiver(route, destination, &trail);
+        for (size_t i = 1; destination == TO_ALL && i < route->count; i++)
+            (void)cake__reply_take(&route->parts[i]->replies);
+        if (receiver != NULL) {
+            copy_reply(route, cake__reply_take(&receiver->replies));
+        } else if (destination == TO_OWNERS) {
+            merge_keys(route, command, &trail);
+        } else {
+            cake__put_u64(&route->gaps, route->reply.len);
+            cake__put_u64(&route->gaps, at);
+        }
+    }
+}
+
+const cake__splitter_t cake__commands_splitter = {.divide = divide_commands, .merge = merge_commands};

@@ -1,0 +1,205 @@
+/* split_database.c sends an unchanged item to several shards: a command on the whole database, the lock of a backup, or
+ * a node's request for the status.
+ *
+ * Each envelope names the buckets that its shard has to cover. The sets come from one map, so they cover every bucket
+ * exactly once, and a shard refuses a set that it does not own. */
+#include "resp/commands/args.h"
+#include "resp/commands/cursors.h"
+#include "resp/modes/consistent/routing/route_parts.h"
+#include "resp/protocol/reply_reader.h"
+#include "store/frontend.h"
+#include "types/dataset/key_table.h"
+
+void cake__route_cover(cake__routing_t *route, uint32_t dbs)
+{
+    const cake__bucket_maps_t *maps = cake__route_maps(route);
+    const bool has_scope = route->caller.has_scope && route->isolation == CAKE__INDEPENDENT;
+    for (unsigned db = 0; dbs >> db != 0; db++) {
+        for (unsigned bucket = 0; (dbs >> db & 1) != 0 && bucket < CAKE__BUCKETS; bucket++) {
+            if (!has_scope || cake__bucket_set_has(&route->caller.scope, bucket))
+                (void)cake__route_part(route, cake__bucket_owner(maps, db, bucket));
+        }
+    }
+    CAKE__PARTS_FOR_EACH(part, route)
+    {
+        part->envelope.dbs = dbs;
+        for (unsigned db = 0; dbs >> db != 0; db++) {
+            if ((dbs >> db & 1) == 0)
+                continue;
+            cake__bucket_set_t buckets = cake__buckets_of(maps, db, part->shard);
+            for (size_t i = 0; has_scope && i < sizeof buckets.bits; i++)
+                buckets.bits[i] &= route->caller.scope.bits[i];
+            cake__put_bytes(&part->sets, &buckets, sizeof buckets);
+        }
+    }
+}
+
+static void lock_all(cake__routing_t *route, uint32_t dbs)
+{
+    route->isolation = CAKE__WRITES;
+    cake__route_cover(route, dbs);
+    CAKE__PARTS_FOR_EACH(part, route)
+    part->envelope.flags = CAKE__LOCKS_ALL;
+}
+
+static void divide_lock(cake__routing_t *route)
+{
+    (void)cake__route_part(route, CAKE__HOME);
+    lock_all(route, route->consistent->dbs);
+}
+
+/* Only an error can veto a lock. */
+static void merge_lock(cake__routing_t *route, const cake__route_part_t *veto)
+{
+    route->err = CAKE_EUNAVAILABLE;
+}
+
+const cake__splitter_t cake__lock_splitter = {.divide = divide_lock, .merge = merge_lock};
+
+/* ---- Commands ---------------------------------------------------------------------------------------------------- */
+
+static void divide_database(cake__routing_t *route)
+{
+    const uint32_t sharded_dbs = atomic_load(&route->consistent->sharding.dbs);
+    const cake__command_t *command;
+    if (!cake__route_read(route, &(size_t){0}, &command))
+        return;
+    const uint32_t dbs = command->role == ROLE_FLUSHALL ? sharded_dbs : sharded_dbs & 1u << route->item.db;
+    route->isolation = CAKE__INDEPENDENT;
+    if (dbs == 0 || command->role == ROLE_FLUSHALL)
+        (void)cake__route_part(route, CAKE__HOME);
+    if (command->spread == SPREAD_FLUSH)
+        lock_all(route, dbs);
+    else
+        cake__route_cover(route, dbs);
+    route->is_whole = route->count == 1;
+}
+
+/* Returns the cursor of the shard that has made the least progress, and leaves each reader at its keys. */
+static cake_slice_t merge_cursors(cake__routing_t *route, uint64_t *end)
+{
+    cake_slice_t lowest = cake__slice_str("0");
+    CAKE__PARTS_FOR_EACH(part, route)
+    {
+        int64_t number = 0;
+        (void)cake__reply_take_number(&part->replies);
+        const cake_slice_t cursor = cake__reply_take_bulk(&part->replies);
+        if (!cake__resp_integer(cursor, &number) || number == 0 || cake__shared_cursor_hash((uint64_t)number) >= *end)
+            continue;
+        *end = cake__shared_cursor_hash((uint64_t)number);
+        lowest = cursor;
+    }
+    return lowest;
+}
+
+/* The next page of a scan has the keys from the hash `end` on. */
+static void merge_keys(cake__routing_t *route, uint64_t end)
+{
+    cake__buf_t keys = {.alloc = route->consistent->alloc};
+    size_t count = 0;
+    CAKE__PARTS_FOR_EACH(part, route)
+    {
+        const cake__key_table_t table = {.seed = part->verdict.position};
+        for (int64_t left = cake__reply_take_number(&part->replies); left > 0 && part->replies.err == 0; left--) {
+            const cake_slice_t key = cake__reply_take_bulk(&part->replies);
+            if (end < CAKE__HASH_END && cake__key_table_hash(&table, key) >= end)
+                continue;
+            cake__reply_bulk(&(cake__reply_t){&keys, 2}, key);
+            count++;
+        }
+    }
+    cake__reply_array(&(cake__reply_t){&route->reply, 2}, count);
+    cake__put_bytes(&route->reply, keys.data, keys.len);
+    route->err = route->err != 0 ? route->err : keys.err;
+    cake__buf_free(&keys);
+}
+
+static void merge_random_keys(cake__routing_t *route)
+{
+    const uint64_t start = cake__draw_u64(route->consistent->store->env) >> 1;
+    for (size_t i = 0; i < route->count; i++) {
+        const cake_slice_t reply = cake__part_reply(route->parts[(start + i) % route->count]);
+        if (!cake__reply_is_null(reply)) {
+            cake__put_bytes(&route->reply, reply.data, reply.len);
+            return;
+        }
+    }
+    cake__reply_null(&(cake__reply_t){&route->reply, route->item.protocol});
+}
+
+static void merge_database(cake__routing_t *route, const cake__route_part_t *veto)
+{
+    const cake__reply_t to = {&route->reply, route->item.protocol};
+    const cake__command_t *command;
+    uint64_t end = CAKE__HASH_END;
+    int64_t sum = 0;
+    if (!cake__route_read(route, &(size_t){0}, &command))
+        return;
+    CAKE__PARTS_FOR_EACH(part, route)
+    {
+        const cake_slice_t reply = cake__part_reply(veto != NULL ? veto : part);
+        if (cake__reply_is_error(reply) || command->spread == SPREAD_FLUSH) {
+            cake__put_bytes(&route->reply, reply.data, reply.len);
+            return;
+        }
+        part->replies = part->values = cake__reader(reply.data, reply.len);
+        sum += cake__reply_take_number(&part->values);
+    }
+    if (command->spread == SPREAD_SCAN) {
+        cake__reply_array(&to, 2);
+        cake__reply_bulk(&to, merge_cursors(route, &end));
+    }
+    if (command->spread == SPREAD_COUNT)
+        cake__reply_integer(&to, sum);
+    else if (command->spread == SPREAD_RANDOM)
+        merge_random_keys(route);
+    else
+        merge_keys(route, end);
+}
+
+const cake__splitter_t cake__database_splitter = {.divide = divide_database, .merge = merge_database};
+
+/* ---- The items of a node ----------------------------------------------------------------------------------------- */
+
+/* New settings go to the home group, and reach the shards with its catalog. Any other item waits for a home group
+ * that is down only if no shard has a leader either. */
+static void divide_broadcast(cake__routing_t *route)
+{
+    route->isolation = CAKE__BEST_EFFORT;
+    route->changes_catalog = route->item.type == CAKE__ITEM_SETTINGS && route->item.body.len > 0;
+    CAKE__SHARDS_FOR_EACH(shard, &route->consistent->sharding)
+    {
+        const bool may_respond = shard->number == CAKE__HOME ? !shard->unit.is_down : cake__shard_is_ready(shard);
+        if (!route->changes_catalog && may_respond)
+            (void)cake__route_part(route, shard->number);
+    }
+    if (route->count == 0)
+        (void)cake__route_part(route, CAKE__HOME);
+    route->is_whole = route->count == 1 && route->parts[0]->shard == CAKE__HOME;
+}
+
+/* The fullest shard determines the bytes, so they reach maxmemory when the first shard reaches its limit. */
+static void merge_statuses(cake__routing_t *route, const cake__route_part_t *veto)
+{
+    cake__dataset_status_t sum, status;
+    if (!cake__dataset_status_decode(cake__part_reply(route->parts[0]), &sum))
+        return;
+    for (size_t i = 1; i < route->count; i++) {
+        if (route->parts[i]->err != 0 || !cake__dataset_status_decode(cake__part_reply(route->parts[i]), &status)) {
+            route->consistent->epoch = route->item.type == CAKE__ITEM_SUBSCRIPTIONS ? 0 : route->consistent->epoch;
+            continue;
+        }
+        for (unsigned db = 0; db < CAKE_REDIS_DBS_MAX; db++) {
+            sum.keys[db] += status.keys[db];
+            sum.expiring[db] += status.expiring[db];
+        }
+        sum.bytes = cake__max_u64(sum.bytes, status.bytes * route->consistent->sharding.plan.memory_share);
+        sum.expired_keys += status.expired_keys;
+        sum.evicted_keys += status.evicted_keys;
+        sum.keyspace_hits += status.keyspace_hits;
+        sum.keyspace_misses += status.keyspace_misses;
+    }
+    cake__dataset_status_encode(&sum, &route->reply);
+}
+
+const cake__splitter_t cake__broadcast_splitter = {.divide = divide_broadcast, .merge = merge_statuses};

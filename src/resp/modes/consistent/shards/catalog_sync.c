@@ -1,0 +1,92 @@
+/* catalog_sync.c sends the catalog (catalog.c) and the scripts of EVAL to the shards. */
+#include "resp/modes/consistent/shards/shards.h"
+#include "store/frontend.h"
+
+#define SEEN_MS          1000u /* A script is sent again after this time, because another node may have flushed it. */
+#define SCRIPT_BYTES_MAX (1u << 20)
+
+typedef struct {
+    cake__consistent_t *consistent;
+    uint16_t number;
+    uint64_t base;   /* Only the scripts and settings that have changed after this version are sent. */
+    bool lacks_base; /* A shard has refused the copy, and needs all values. */
+    size_t pending;
+    cake_event_fn fn;
+    void *arg;
+} catalog_copy_t;
+
+static int fetch_catalog(catalog_copy_t *copy, uint64_t base);
+
+static void on_catalog_stored(int err, const cake__shard_verdict_t *verdict, void *arg)
+{
+    catalog_copy_t *copy = arg;
+    copy->lacks_base |= err == 0 && verdict->refusal == CAKE__REFUSED_CHANGED;
+    if (--copy->pending > 0 || (copy->lacks_base && copy->base != 0 && fetch_catalog(copy, 0) == 0))
+        return;
+    const catalog_copy_t ended = *copy;
+    cake__free(copy->consistent->alloc, copy);
+    ended.fn(ended.arg);
+}
+
+/* The planner updates a shard that misses the copy. */
+static bool is_copy_abandoned(void *arg, bool is_delayed)
+{
+    return is_delayed && ((const catalog_copy_t *)arg)->number == CAKE__HOME;
+}
+
+static void on_catalog(int err, const cake__shard_verdict_t *verdict, void *arg)
+{
+    catalog_copy_t *copy = arg;
+    const bool has_catalog = err == 0 && verdict->refusal == CAKE__ACCEPTED;
+    if (has_catalog && copy->number == CAKE__HOME)
+        copy->consistent->sharding.catalog_version = verdict->version;
+    CAKE__SHARDS_FOR_EACH(shard, &copy->consistent->sharding)
+    {
+        if (!has_catalog || shard->number == CAKE__HOME ||
+            (copy->number == CAKE__HOME ? !cake__shard_is_ready(shard) : shard->number != copy->number))
+            continue;
+        const cake__envelope_t envelope = {CAKE__VERB_PUT_CATALOG, .version = verdict->version, .position = copy->base,
+                                           .data = verdict->data};
+        copy->pending += cake__shard_send(shard, &envelope, NULL, on_catalog_stored, is_copy_abandoned, copy) == 0;
+    }
+    on_catalog_stored(err, verdict, copy);
+}
+
+static int fetch_catalog(catalog_copy_t *copy, uint64_t base)
+{
+    const cake__envelope_t envelope = {CAKE__VERB_GET_CATALOG, .position = base};
+    copy->base = base;
+    copy->pending = 1;
+    return cake__shard_call(&copy->consistent->home, &envelope, on_catalog, copy);
+}
+
+int cake__catalog_spread(cake__consistent_t *consistent, uint16_t number, cake_event_fn fn, void *arg)
+{
+    catalog_copy_t *copy = cake__malloc(consistent->alloc, sizeof *copy);
+    if (copy == NULL)
+        return CAKE_ENOMEM;
+    *copy = (catalog_copy_t){consistent, number, .fn = fn, .arg = arg};
+    memset(consistent->sharding.seen_scripts, 0, sizeof consistent->sharding.seen_scripts);
+    const int err = fetch_catalog(copy, number == CAKE__HOME ? consistent->sharding.catalog_version : 0);
+    if (err != 0)
+        cake__free(consistent->alloc, copy);
+    return err;
+}
+
+/* A group runs the envelopes of one node in order, so nobody has to wait for the verdicts. */
+void cake__script_spread(cake__consistent_t *consistent, cake_slice_t text)
+{
+    cake__sharding_t *sharding = &consistent->sharding;
+    const uint64_t now_ns = cake__now_ns(consistent->store->env);
+    const uint64_t hash = text.len > SCRIPT_BYTES_MAX ? 0 : cake__hash_bytes(text.data, text.len);
+    const size_t place = hash % CAKE__SEEN_SCRIPTS;
+    if (hash == 0 || (sharding->seen_scripts[place].hash == hash && now_ns < sharding->seen_scripts[place].until_ns))
+        return;
+    sharding->seen_scripts[place].hash = hash;
+    sharding->seen_scripts[place].until_ns = now_ns + SEEN_MS * CAKE_NS_PER_MS;
+    CAKE__SHARDS_FOR_EACH(shard, sharding)
+    {
+        if (cake__shard_is_ready(shard))
+            (void)cake__shard_call(shard, &(cake__envelope_t){CAKE__VERB_CACHE_SCRIPT, .data = text}, NULL, NULL);
+    }
+}
