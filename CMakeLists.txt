@@ -139,10 +139,11 @@ cake_layer(register HEADERS registers lock USES base env hlc gossip rpc node crd
            TESTS_USE simenv uv)
 
 cake_layer(raft USES base)
-cake_layer(group USES base env hlc gossip rpc node crdt storage store paxos register raft LINKS cake::XXHASH
+cake_layer(group ROOMS log inventory placement executor remote
+           USES base env hlc gossip rpc node crdt storage store paxos register raft LINKS cake::XXHASH
            TESTS_USE simenv)
 
-cake_layer(cluster HEADERS cluster health backup shards
+cake_layer(cluster ROOMS health operations backup HEADERS cluster health backup shards
            USES base env hlc gossip rpc node crdt storage store paxos register raft group
            TESTS_USE simenv types)
 
@@ -155,7 +156,8 @@ if(CAKE_REDIS)
              HEADERS redis consistent
              USES base env hlc gossip crdt rpc node storage store types paxos register raft group cluster users rdb
              LINKS cake::LUA cake::OPENSSL m TESTS_USE simenv)
-  cake_layer(sim USES base env hlc gossip rpc node crdt storage disk sqlite store types paxos register group cluster resp
+  cake_layer(sim ROOMS workloads checkers
+             USES base env hlc gossip rpc node crdt storage disk sqlite store types paxos register group cluster resp
              simenv LINKS cake::SQLITE)
 endif()
 # The modules of the Redis port have no cycle. scripts/tidy checks that, and also checks their symbols against these rows.

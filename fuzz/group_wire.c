@@ -1,6 +1,6 @@
 /* This target passes arbitrary bytes to the decoders of the records and RPC messages that groups exchange. */
-#include "group/audit.h"
-#include "group/remote_test.h"
+#include "group/executor/state_checksum.h"
+#include "group/remote/remote_test.h"
 #include "group/wire_test.h"
 
 static void check_audit_message(cake_slice_t bytes)

@@ -1,5 +1,5 @@
 /* These tests check that healthy procedures work through any node and raise no alarm. ctest: no-tsan: one thread */
-#include "cluster/health_test.h"
+#include "cluster/health/health_test.h"
 
 #define SNAPSHOT_BYTES 2000000u
 

@@ -1,14 +1,15 @@
 /* The cluster layer presents the store, the registers and the groups as one cluster. It has no protocol of its own,
  * and no program opens it: each call finds the parts that are open on the node.
  *
- *   parts.c      finds the open parts          operation.c  runs an operation step by step
- *   roll.c       lists the members of groups   intent.c     reads and writes the cluster record
- *   wait.c, forget.c, replicas.c, recover.c,   the steps of the actions
- *   create_keyspace.c
- *   backup.c, restore.c                        cake_backup and cake_restore
- *   backup_shards.c                            one point in time across the shards
- *   shard_status.c, shard_removal.c            the state of the store's shards, and what a removal does to them
- *   group_list.c                               what a backup or a recovery knows about each group */
+ *   health/          the signals and the findings of a node
+ *   operations/      wait, forget, replicas, recover, and creating and copying keyspaces
+ *   backup/          cake_backup and cake_restore
+ *
+ * The files in this folder serve those three modules:
+ *
+ *   parts.c          finds the open parts                 shard_status.h   the state of the store's shards
+ *   quorum_scan.c    scans that read a quorum             shard_port.h     the shards of the Redis port
+ *   transfer.h       moves records out of or into shards  group_list.h     what is known about each group */
 #ifndef CAKE_CLUSTER_CLUSTER_H
 #define CAKE_CLUSTER_CLUSTER_H
 

@@ -1,9 +1,9 @@
 /* These tests let simulated clusters meet. A host's number is its address, and may differ from its node ID. */
 #include <datacake/shards.h>
 
-#include "cluster/health_test.h"
-#include "cluster/new_identity.h"
-#include "group/identity.h"
+#include "cluster/health/health_test.h"
+#include "cluster/backup/new_identity.h"
+#include "group/inventory/identity.h"
 #include "register/voters.h"
 #include "store/replicas/cluster_uuid.h"
 

@@ -4,7 +4,7 @@
 
 #include "cluster/cluster.h"
 #include "group/cluster_test.h"
-#include "group/placement.h"
+#include "group/placement/placement.h"
 #include "register/keeper.h"
 
 #define DATABASE CAKE__DATABASE_GROUP

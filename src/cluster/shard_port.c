@@ -1,7 +1,7 @@
 /* shard_port.c keeps the port of shard_port.h in an extension of the node. */
 #include "cluster/shard_port.h"
 
-#include "cluster/health.h"
+#include "cluster/health/health.h"
 
 #define EXTENSION "datacake.shard-port"
 

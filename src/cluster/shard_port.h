@@ -3,9 +3,10 @@
 #ifndef CAKE_CLUSTER_SHARD_PORT_H
 #define CAKE_CLUSTER_SHARD_PORT_H
 
-#include "cluster/operation.h"
+#include "cluster/cluster.h"
 
 struct cake__checkup;
+struct cake__operation;
 
 typedef struct cake__shard_damage {
     uint16_t silent;          /* This live node has not reported its shards, unless it is 0. */
@@ -20,9 +21,9 @@ typedef struct cake__shard_port_ops {
     bool (*survey)(void *arg, uint64_t since_ns);
     cake__shard_damage_t (*assess)(void *arg);
     /* Adds the lines that say what a recovery would do. */
-    void (*describe)(void *arg, cake__operation_t *operation);
+    void (*describe)(void *arg, struct cake__operation *operation);
     /* Starts the missing repairs, which an operator has confirmed. Returns true if none is left. */
-    bool (*repair)(void *arg, cake__operation_t *operation);
+    bool (*repair)(void *arg, struct cake__operation *operation);
     void (*check)(void *arg, struct cake__checkup *checkup);
 } cake__shard_port_ops_t;
 

@@ -2,14 +2,15 @@
  *
  *   groups.c     startup, shutdown and the turn         replica.h    a replica on this node, and its files
  *   api.c        commands and queries from any thread   peers.h      heartbeats and streams between nodes
- *   operator.c   listing, draining, backup and rescue   wal.h        the shared write-ahead log
- *   directory.c  names, creation and deletion           machine.h    the replicated state and its sessions
- *   handles.c    the lifetime of a group's struct       chunks.h     stored snapshots
+ *   handles.c    the lifetime of a group's struct       machine.h    the replicated state and its sessions
  *   client.c     batching, resending and timeouts       wire.h       the formats of records
- *   locate.c     finding leaders and inviting members   remote.h     operating the groups of other nodes
- *   prefetch.c   overlapping cache misses               executor.h   commands that run only on the leader
- *   splits.c     groups that are split or lost          inventory.h  which groups exist
- *                                                       feed.h       effects for nodes without a current replica
+ *   locate.c     finding leaders and inviting members   prefetch.c   overlapping cache misses
+ *
+ *   log/         the shared write-ahead log, snapshots, and the recovery of replicas at startup
+ *   inventory/   which groups exist: names, creation and deletion, and groups that are split or lost
+ *   placement/   which nodes hold a group, and which node leads it
+ *   executor/    commands that run only on the leader, the feed of their effects, and checksums of their state
+ *   remote/      listing, draining, backup and rescue, on this node and from other nodes
  *
  * An event, such as a message, a timer or a finished write, only changes state and *touches* the affected group. At the
  * end of the loop's step, the *turn* advances every touched group, which does whatever its state requires. The turn
@@ -24,8 +25,8 @@
 #ifndef CAKE_GROUP_GROUP_H
 #define CAKE_GROUP_GROUP_H
 
-#include "group/chunks.h"
-#include "group/executor.h"
+#include "group/log/chunks.h"
+#include "group/executor/executor.h"
 #include "node/node.h"
 
 #define CAKE__GROUPS             "datacake.groups" /* This names the extension, service, gossip key and registers. */

@@ -1,6 +1,6 @@
 /* groups.c opens and closes the groups of a node, and runs the turn that group.h describes. */
-#include "group/identity.h"
-#include "group/inventory.h"
+#include "group/inventory/identity.h"
+#include "group/inventory/inventory.h"
 #include "group/versions.h"
 #include "node/domain.h"
 #include "register/voters.h"

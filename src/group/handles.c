@@ -1,5 +1,5 @@
 /* handles.c manages the struct that represents a group on this node. The struct is also the program's handle. */
-#include "group/inventory.h"
+#include "group/inventory/inventory.h"
 #include "group/replica.h"
 
 #define DEFAULT_REPLICAS 3u

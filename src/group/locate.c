@@ -1,7 +1,7 @@
 /* locate.c exchanges the status of replicas. A node sends its status when it is asked, and when it receives a record
  * that it cannot handle. From a status, the receiver learns who leads, which member needs an invitation, and whether
  * its own replica has been removed. */
-#include "group/inventory.h"
+#include "group/inventory/inventory.h"
 #include "group/replica.h"
 
 static void send_locate(const cake_group_t *group, cake__group_peer_t *peer)

@@ -1,6 +1,6 @@
 #include "group/machine.h"
 
-#include "group/executor.h"
+#include "group/executor/executor.h"
 
 #define RESULT_HEADER_BYTES 8u
 #define CHECKSUM_FORMAT     1u /* A state machine that defines its checksum differently needs another number. */

@@ -21,7 +21,7 @@
 #ifndef CAKE_GROUP_MACHINE_H
 #define CAKE_GROUP_MACHINE_H
 
-#include "group/chunks.h"
+#include "group/log/chunks.h"
 
 typedef struct cake__group_session cake__group_session_t;
 

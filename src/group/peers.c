@@ -1,5 +1,5 @@
 /* peers.c detects failures once for each pair of nodes, so that idle groups need no messages. */
-#include "group/placement.h"
+#include "group/placement/placement.h"
 
 #define TICK_MS     200u
 #define SILENCE_NS  (1200 * CAKE_NS_PER_MS) /* A peer is down after this much silence. */

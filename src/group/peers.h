@@ -5,7 +5,7 @@
 #ifndef CAKE_GROUP_PEERS_H
 #define CAKE_GROUP_PEERS_H
 
-#include "group/clocks.h"
+#include "group/placement/clocks.h"
 
 /* Two nodes compare hashes of the same set of replicas: those that one of the nodes leads on the other. */
 typedef struct cake__group_comparison {
@@ -28,7 +28,7 @@ struct cake__group_peer {
     cake__wal_position_t position;
     cake__buf_t kinds; /* Each name ends with a zero byte. */
     cake__peer_clock_t clock;
-    uint64_t room_bytes; /* The peer's disk has this much room (room.h). The disk is full if the number is 0. */
+    uint64_t room_bytes; /* The peer's disk has this much room (disk_reserve.h). The disk is full if the number is 0. */
     char disk_path[CAKE__SPACE_PATH_BYTES];
     cake__group_comparison_t led;
     cake__group_comparison_t followed;

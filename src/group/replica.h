@@ -3,18 +3,18 @@
  *   replica.c    its lifetime, its messages and its timers    apply.c      loading and running the state machine
  *   serve.c      the requests that a replica receives         snapshots.c  taking, sending and receiving snapshots
  *   placement.c  which nodes are members, and who leads       speculation.c  running requests for an executor
- *   audit.h      comparing the states of the replicas         recall.h     the part of the log that is in memory
- *   footprint.h  limiting garbage and the memory of a save   downgrade.c  members of earlier versions
+ *   state_checksum.h      comparing the states of the replicas         log_cache.h     the part of the log that is in memory
+ *   snapshot_policy.h  limiting garbage and the memory of a save   downgrade.c  members of earlier versions
  *   versions.h   the versions of the state machine */
 #ifndef CAKE_GROUP_REPLICA_H
 #define CAKE_GROUP_REPLICA_H
 
-#include "group/audit.h"
-#include "group/footprint.h"
+#include "group/executor/state_checksum.h"
+#include "group/log/snapshot_policy.h"
 #include "group/machine.h"
 #include "group/peers.h"
-#include "group/recall.h"
-#include "group/wal.h"
+#include "group/log/log_cache.h"
+#include "group/log/wal.h"
 #include "raft/raft.h"
 
 /* Real storage IDs are odd, so a replica with one of these IDs never votes. */

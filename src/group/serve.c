@@ -1,7 +1,7 @@
 /* serve.c handles the requests that reach a replica. Any request may be dropped, because the client resends it.
  *
  * If only the link between a client's node and the leader is broken, a follower relays the request and the reply. */
-#include "group/placement.h"
+#include "group/placement/placement.h"
 #include "group/versions.h"
 
 #define TIME_BYTES     8u  /* An entry consists of the leader's wall clock time and a request. */

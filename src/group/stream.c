@@ -6,7 +6,7 @@
  * large record until the peer has confirmed that the original has left the stream:
  *
  *      RECEIPT     u8 is_reply | varint number of the large records that precede the request */
-#include "group/remote.h"
+#include "group/remote/remote.h"
 #include "group/replica.h"
 #include "node/features.h"
 

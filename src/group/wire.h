@@ -73,7 +73,7 @@ typedef enum cake__group_record_kind {
     CAKE__GROUP_INVITE,    /* The receiver starts a replica. The body is a member ID, a storage ID and a descriptor. */
     CAKE__GROUP_DELETED,   /* The sender has read the group's tombstone. The body is one byte, or empty in 0.3.0. */
     CAKE__GROUP_EFFECTS,   /* The body is a u64 history, a varint number and committed effects (executor.h). */
-    CAKE__GROUP_AUDIT,     /* The replicas compare their states. audit.h describes the body. */
+    CAKE__GROUP_AUDIT,     /* The replicas compare their states. state_checksum.h describes the body. */
     CAKE__GROUP_LISTEN,    /* The sender asks for a PROGRESS record, and possibly for effects (feed.h). */
     CAKE__GROUP_PROGRESS,  /* The sender reports the number of its latest effects (feed.h). */
     CAKE__GROUP_RECEIPT,   /* The sender asks for a receipt for its earlier records, or gives one (stream.c). */
@@ -114,9 +114,9 @@ typedef struct cake__group_heartbeat {
     uint64_t followed_hash;     /* This hash covers the sender's replicas that follow the receiver. */
     bool has_clock;             /* Version 0.3.0 neither sends nor reads the remaining members. */
     uint64_t wall_ms;
-    uint64_t sent_ns;       /* This is the sender's monotonic clock (clocks.h). */
-    uint64_t echo_ns;       /* This is sent_ns of the latest heartbeat in the other direction, or 0. */
-    uint64_t room_bytes;    /* The sender's disk has this much room (room.h). UINT64_MAX means no known limit. */
+    uint64_t sent_ns;    /* This is the sender's monotonic clock (clocks.h). */
+    uint64_t echo_ns;    /* This is sent_ns of the latest heartbeat in the other direction, or 0. */
+    uint64_t room_bytes; /* The sender's disk has this much room (disk_reserve.h). UINT64_MAX means no known limit. */
     cake_slice_t disk_path; /* The path is empty while the disk has room for the largest entry. */
 } cake__group_heartbeat_t;
 

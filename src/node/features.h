@@ -33,7 +33,7 @@
  *                     (docs/internals/types.md)
  *   IDENTITY          stores the UUID of its cluster, and refuses other clusters (identity.h)
  *   VOTERS            honors the cluster record (register/record.h), and reads replica counts in the logs of groups
- *   FEEDS             answers the records LISTEN and RECEIPT of the groups (group/feed.h, group/stream.c)
+ *   FEEDS             answers the records LISTEN and RECEIPT of the groups (group/executor/feed.h, group/stream.c)
  *   CLIENTS           has unique client IDs, and serves CLIENT for other nodes (resp/server/query.h, redirect.h)
  *   USERS             stores and enforces the users of ACL SETUSER (resp/acl/replica.h)
  *   RANGES            applies the effects that trim a collection or pad a string (types/dataset/effects.h), and repeats

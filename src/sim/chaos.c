@@ -1,8 +1,8 @@
 /* Faults of hosts and links, at their times. (Faults that have a rate, such as lost datagrams, happen inside sim/env.)
  * Each kind is a chain of events: one fault, then after a drawn time the next one. */
-#include "sim/groups.h"
-#include "sim/registers.h"
-#include "sim/store_shards.h"
+#include "sim/workloads/groups.h"
+#include "sim/workloads/registers.h"
+#include "sim/workloads/store_shards.h"
 #include "store/replicas/peers.h"
 #include "store/replicas/removal.h"
 

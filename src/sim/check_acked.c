@@ -1,7 +1,7 @@
 /* Checker "acknowledged": at the moment when a write is acknowledged, as many disks as its level promises have it, or a
  * greater one. A refused write is on no disk. What was on two disks outlives the loss of one. */
-#include "sim/scenes.h"
-#include "sim/store_shards.h"
+#include "sim/workloads/scenes.h"
+#include "sim/workloads/store_shards.h"
 #include "sim/waivers.h"
 #include "store/documents/keyspace.h"
 #include "store/replicas/peers.h"

@@ -5,7 +5,7 @@
  * An exception: others may have heard of a delete whose only disk was lost then. What a repair has killed because of it
  * stays away. */
 #include "sim/sim.h"
-#include "sim/store_shards.h"
+#include "sim/workloads/store_shards.h"
 #include "sim/waivers.h"
 #include "store/catching_up/want.h"
 #include "store/documents/clearing.h"

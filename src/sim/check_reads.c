@@ -4,8 +4,8 @@
  *
  * Checker "conditions": a write with a condition reads, too. Of two on one node that expect the same document, only one
  * is done. */
-#include "sim/scenes.h"
-#include "sim/store_shards.h"
+#include "sim/workloads/scenes.h"
+#include "sim/workloads/store_shards.h"
 #include "sim/waivers.h"
 
 /* ---- what majorities have acknowledged ----------------------------------------------------------------------------*/

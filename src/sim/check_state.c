@@ -2,7 +2,7 @@
  * happens any more. While things happen, only the lag of the others is, on the node's loop: a node that lacks a write
  * of this run of the asked node is behind by at least the age of that write. */
 #include "sim/sim.h"
-#include "sim/store_shards.h"
+#include "sim/workloads/store_shards.h"
 #include "sim/waivers.h"
 
 #include <stdio.h>

@@ -2,7 +2,7 @@
  * answers. Each value has the number of its operation in it, so every row that is found later tells who wrote it. */
 #include "base/number.h"
 #include "sim/sim.h"
-#include "sim/store_shards.h"
+#include "sim/workloads/store_shards.h"
 #include "sim/waivers.h"
 #include "storage/storage.h"
 

@@ -7,10 +7,10 @@
  * Starting a node waits at gates, in an event of the scenario. Other events run meanwhile, but none of them crashes,
  * stops or pauses a host that is starting. */
 #include "node/node.h"
-#include "sim/groups.h"
-#include "sim/registers.h"
+#include "sim/workloads/groups.h"
+#include "sim/workloads/registers.h"
 #include "sim/signals.h"
-#include "sim/store_shards.h"
+#include "sim/workloads/store_shards.h"
 #include "store/replicas/peers.h"
 #include "store/documents/release.h"
 

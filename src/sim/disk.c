@@ -9,8 +9,8 @@
  *
  * SQLite (files.c) or a user's storage may take the place of those in memory. It is opened at each start, and must then
  * have every row that it had said was written. */
-#include "sim/groups.h"
-#include "sim/store_shards.h"
+#include "sim/workloads/groups.h"
+#include "sim/workloads/store_shards.h"
 #include "sim/waivers.h"
 #include "storage/storage.h"
 #include "store/documents/keyspace.h"

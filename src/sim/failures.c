@@ -3,7 +3,7 @@
  * can do without what has failed is reached in the time of one call; any other call says that it was not. Then the
  * failure is mended, and a last round follows. */
 #include "sim/sim.h"
-#include "sim/store_shards.h"
+#include "sim/workloads/store_shards.h"
 
 #include <stdio.h>
 

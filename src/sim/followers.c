@@ -3,7 +3,7 @@
  * on with those of another node's, like an application that has moved. Checker "watch": a follower is told nothing
  * older than what it knows, nothing twice, and in the end it knows just what the disk has. */
 #include "sim/sim.h"
-#include "sim/store_shards.h"
+#include "sim/workloads/store_shards.h"
 #include "sim/waivers.h"
 
 #include <stdio.h>

@@ -3,7 +3,7 @@
  * call. The other checkers go on, without their excuses for faults. This finds registries that differ for ever, and
  * replicas that are counted but no longer exist. */
 #include "sim/sim.h"
-#include "sim/store_shards.h"
+#include "sim/workloads/store_shards.h"
 
 #include <stdio.h>
 

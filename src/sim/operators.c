@@ -6,7 +6,7 @@
  *   cake_store_verify     as healing begins, while nodes catch up: nothing is damaged, so nothing may be found. And in
  *                         the end, after a row of the storage was erased: that row has to be found and mended. */
 #include "sim/sim.h"
-#include "sim/store_shards.h"
+#include "sim/workloads/store_shards.h"
 #include "sim/waivers.h"
 
 #include <stdio.h>

@@ -1,7 +1,7 @@
 /* What a seed draws: which kinds of faults are on, and a rate for each. Not all are on, since a fault that is always
  * there hides what only happens without it (swarm testing). */
-#include "sim/groups.h"
-#include "sim/scenes.h"
+#include "sim/workloads/groups.h"
+#include "sim/workloads/scenes.h"
 
 #include <stdio.h>
 

@@ -1,11 +1,11 @@
 /* After the chaos everything is mended. Then, each within a bound of virtual time, the replicas must become equal,
  * tombstones must go, and the nodes must stop and leave nothing. */
 #include "register/shard_planner.h"
-#include "sim/groups.h"
-#include "sim/kinds.h"
+#include "sim/workloads/groups.h"
+#include "sim/workloads/kinds.h"
 #include "sim/signals.h"
-#include "sim/store_losses.h"
-#include "sim/store_shards.h"
+#include "sim/workloads/store_losses.h"
+#include "sim/workloads/store_shards.h"
 #include "store/documents/agent.h"
 #include "store/documents/lease.h"
 

@@ -1,8 +1,8 @@
 /* One seed from beginning to end: the cluster forms, faults and clients run, all is mended, and the checks follow. */
 #include "base/slot.h"
-#include "sim/groups.h"
-#include "sim/scenes.h"
-#include "sim/store_shards.h"
+#include "sim/workloads/groups.h"
+#include "sim/workloads/scenes.h"
+#include "sim/workloads/store_shards.h"
 #include "store/documents/keyspace.h"
 
 #include <stdio.h>

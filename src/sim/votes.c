@@ -1,9 +1,9 @@
 /* The storages of registers: one in memory for each disk, which fails, fills, is lost and is restored with that disk.
  * As there (disk.c), a batch that was refused may turn up at the next start, unless a later one was written.
  * The WAL and the snapshots of groups use two more storages of this type. */
-#include "group/wal.h"
-#include "sim/groups.h"
-#include "sim/registers.h"
+#include "group/log/wal.h"
+#include "sim/workloads/groups.h"
+#include "sim/workloads/registers.h"
 #include "sim/waivers.h"
 #include "storage/copy.h"
 #include "storage/space.h"

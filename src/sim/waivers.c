@@ -1,7 +1,7 @@
 #include "sim/waivers.h"
 
-#include "sim/groups.h"
-#include "sim/registers.h"
+#include "sim/workloads/groups.h"
+#include "sim/workloads/registers.h"
 #include "store/replicas/peers.h"
 
 bool cake__waive(const cake__trial_t *trial, const char *name, bool applies)

@@ -1,7 +1,7 @@
 /* Runs the hooks of a user's workload: as nodes start and end, for the steps of clients, and for the rule at the
  * end. */
-#include "sim/groups.h"
-#include "sim/store_shards.h"
+#include "sim/workloads/groups.h"
+#include "sim/workloads/store_shards.h"
 
 #include <stdio.h>
 

@@ -39,7 +39,7 @@ static const struct {
      .faults = CAKE_SIM_DELAY | CAKE_SIM_PARTITION | CAKE_SIM_CRASH | CAKE_SIM_LANE},
     /* nodes that are replaced, some of them while they are paused */
     {.faults = CAKE_SIM_DISK_LOSS | CAKE_SIM_PAUSE | CAKE_SIM_DELAY},
-    /* nothing is lost for good: then a model says exactly what may be there (sim/kinds.h) */
+    /* nothing is lost for good: then a model says exactly what may be there (sim/workloads/kinds.h) */
     {.nodes = 3, .faults = CAKE_SIM_DELAY | CAKE_SIM_PARTITION | CAKE_SIM_CRASH | CAKE_SIM_CLOCK},
     {.storage = CAKE_SIM_STORAGE_SQLITE},
     /* who counts, and who finds whom */

@@ -1,6 +1,6 @@
 #include "resp/blocking/signals.h"
 
-#include "resp/commands/stream.h"
+#include "resp/commands/types/stream.h"
 #include "types/dataset/dataset.h"
 
 static void encode_signal(cake__buf_t *signals, const cake__signal_t *signal)

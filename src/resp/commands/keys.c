@@ -2,7 +2,7 @@
 #include "resp/commands/keys.h"
 
 #include "resp/commands/args.h"
-#include "resp/commands/collections.h"
+#include "resp/commands/types/collections.h"
 #include "resp/commands/registry.h"
 #include "resp/commands/subcommand.h"
 #include "types/engine/direct.h"

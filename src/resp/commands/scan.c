@@ -2,7 +2,7 @@
 #include <stdio.h>
 
 #include "resp/commands/args.h"
-#include "resp/commands/collections.h"
+#include "resp/commands/types/collections.h"
 #include "resp/commands/registry.h"
 #include "types/engine/direct.h"
 #include "types/encoding/slot.h"

@@ -5,7 +5,7 @@
 
 #include "resp/session/commands.h"
 #include "resp/server/server.h"
-#include "cluster/health_port.h"
+#include "cluster/health/port.h"
 
 #define CHECK_MS 100u
 #define GRACE_MS 3000u

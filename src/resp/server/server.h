@@ -11,17 +11,17 @@
  *      subscribe.c        SUBSCRIBE                        pubsub.h       PUBSUB, for the whole cluster
  *      query.h            requests to other nodes          redirect.h     invalidations for other nodes
  *      relay.h            messages between nodes           sentinel.h     SENTINEL and health
- *      mode_check.h       nodes with other modes           consistent_api.c   datacake/consistent.h
- *      listeners.h        TCP and the Unix socket          output_limits.h    client-output-buffer-limit
- *      sync.c             RDB files for redis-cli --rdb    conversion_api.c   fences and holds
- *      cluster.h          the Redis Cluster port           shards_api.c       the layout, pauses and checks
- *      proxy.h            commands on the local shards of a sharded keyspace */
+ *      mode_check.h       nodes with other modes           output_limits.h   client-output-buffer-limit
+ *      listeners.h        TCP and the Unix socket          sync.c         RDB files for redis-cli --rdb
+ *      proxy.h            commands on the local shards of a sharded keyspace
+ *      cluster/           the Redis Cluster port
+ *      api/               the C functions for consistent databases, conversions and shards */
 #ifndef CAKE_RESP_SERVER_SERVER_H
 #define CAKE_RESP_SERVER_SERVER_H
 
 #include "resp/modes/strong/strong.h"
 #include "resp/server/client.h"
-#include "resp/server/cluster.h"
+#include "resp/server/cluster/cluster.h"
 #include "resp/server/listeners.h"
 #include "resp/server/mode_check.h"
 #include "resp/server/protection.h"

@@ -1,7 +1,7 @@
 /* sync.c has REPLCONF and SYNC, with which `redis-cli --rdb` downloads the consistent databases as an RDB file.
  *
  *      the leader's snapshot ─▶ a chunk ─▶ its blocks ─▶ a scratch dataset ─▶ RDB records ─▶ the client
- *           (group/export.h)    └──────────────────── on a lane ──────────────────────┘
+ *           (group/remote/export.h)    └──────────────────── on a lane ──────────────────────┘
  *
  * The source is a stored snapshot, as for a backup. A frozen view of the live dataset would let a slow client prevent
  * snapshots and the freeing of garbage. The next chunk is fetched only after the client has taken the previous records,
@@ -9,8 +9,8 @@
  *
  * The reply is "$EOF:" and a random mark on one line, the file, and the mark again. A failure after the first line
  * closes the connection, so the client receives neither the checksum of the file nor the mark. */
-#include "group/export.h"
-#include "group/remote.h"
+#include "group/remote/export.h"
+#include "group/remote/remote.h"
 #include "resp/commands/registry.h"
 #include "resp/scripts/function_stats.h"
 #include "resp/server/server.h"

@@ -334,7 +334,7 @@ int cake_sorted_clear_async(cake_types_t *types, cake_key_t set, cake_consistenc
 
 /* A position begins near the middle of the range of bytes, which leaves room to push at both ends. It ends with a tag
  * of eight bytes. The last byte is not zero, which leaves room to insert before the position
- * (resp/commands/list.c). */
+ * (resp/commands/types/list.c). */
 bool cake_list_is_position(cake_slice_t bytes)
 {
     const uint8_t *data = bytes.data;

@@ -1,4 +1,4 @@
-/* checksum.h: the running checksum of a dataset, which the replicas compare (group/audit.h).
+/* checksum.h: the running checksum of a dataset, which the replicas compare (group/executor/state_checksum.h).
  *
  * The checksum depends only on the keys, their types, their values and their expiry times. It does not depend on the
  * order of the changes, on the versions of keys, or on the layout in memory. Log entries contain it, so the definition

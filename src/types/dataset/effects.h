@@ -23,7 +23,7 @@ typedef enum cake__effect_type {
     CAKE__EFFECT_RENAME,  /* name, other_db: That key of that database moves to this key, which must not exist. */
     CAKE__EFFECT_AUTHOR,  /* version: This client has sent the command. The dataset does not change. */
     /* The remaining types require the feature RANGES on all nodes. */
-    CAKE__EFFECT_SLOW,   /* The effects take much longer to apply than their size suggests (group/executor.h). */
+    CAKE__EFFECT_SLOW, /* The effects take much longer to apply than their size suggests (group/executor/executor.h). */
     CAKE__EFFECT_EXTEND, /* value, expires_ms, head, tail: The string, which may be missing, grows to `head` bytes with
                            * zeros, and then gets the value. `tail` is 0. */
     CAKE__EFFECT_TRIM,   /* head, tail: A list, a stream or a sorted set keeps only its first and its last members. */

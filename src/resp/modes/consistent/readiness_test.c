@@ -1,6 +1,6 @@
 /* These tests check the signals of nodes that serve consistent databases. */
-#include "cluster/health_test.h"
-#include "cluster/probe.h"
+#include "cluster/health/health_test.h"
+#include "cluster/health/probe.h"
 #include "resp/modes/consistent/site_test.h"
 
 static void await_ready_without_alarm(site_t *site, int id)

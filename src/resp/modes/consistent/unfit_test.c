@@ -1,9 +1,9 @@
 /* These tests give the nodes of a consistent database wrong clocks and small disks. */
 #include <datacake/consistent.h>
 
-#include "group/room.h"
-#include "cluster/health_test.h"
-#include "group/fitness.h"
+#include "group/log/disk_reserve.h"
+#include "cluster/health/health_test.h"
+#include "group/placement/fitness.h"
 #include "resp/modes/consistent/site_test.h"
 #include "resp/server/scene_test.h"
 

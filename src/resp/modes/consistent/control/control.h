@@ -7,6 +7,7 @@
 #ifndef CAKE_RESP_MODES_CONSISTENT_CONTROL_CONTROL_H
 #define CAKE_RESP_MODES_CONSISTENT_CONTROL_CONTROL_H
 
+#include "cluster/operations/operation.h"
 #include "cluster/shard_port.h"
 #include "resp/modes/consistent/control/balance.h"
 #include "resp/modes/consistent/routing/route.h"

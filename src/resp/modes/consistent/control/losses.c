@@ -1,7 +1,7 @@
 /* losses.c reports lost buckets to the operator, and opens them when a recovery has been confirmed. */
-#include "cluster/health.h"
-#include "cluster/sentence.h"
-#include "group/inventory.h"
+#include "cluster/health/health.h"
+#include "cluster/operations/sentence.h"
+#include "group/inventory/inventory.h"
 #include "node/features.h"
 #include "resp/modes/consistent/control/control.h"
 #include "store/frontend.h"

@@ -1,7 +1,7 @@
 /* planner.c gives each node a shard, and orders the moves that balance the buckets. It runs on the leader of the home
  * group. The shards check every order against their own state, so a deposed planner can only waste work. */
 #include "group/peers.h"
-#include "group/ring.h"
+#include "group/placement/ring.h"
 #include "resp/modes/consistent/control/control.h"
 #include "store/frontend.h"
 

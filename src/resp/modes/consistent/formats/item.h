@@ -51,7 +51,7 @@ typedef struct cake__item {
 } cake__item_t;
 
 typedef struct cake__item_result {
-    uint64_t number;   /* The item has seen the effects up to this number (group/executor.h). */
+    uint64_t number;   /* The item has seen the effects up to this number (group/executor/executor.h). */
     unsigned db;       /* The commands leave this database selected. */
     uint64_t wait_ms;  /* The command after the last reply blocks for this long, unless it is 0. */
     cake_slice_t uses; /* The client now watches or caches these keys (cake__key_read_t). */

@@ -1,7 +1,7 @@
 /* request.h: the requests of datacake/consistent.h, as items (item.h) of the type CAKE__ITEM_REQUEST.
  *
  *   request.c   the encoding      request_run.c   running a request on the leader
- *   server/consistent_api.c   the public functions
+ *   server/api/consistent_api.c   the public functions
  *
  *      body      number of conditions | conditions | operations until the end
  *      reply     negated error code | failed condition | its version | message with its zero byte | outcomes

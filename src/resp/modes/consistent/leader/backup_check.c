@@ -5,7 +5,7 @@
 #include <datacake/backup.h>
 
 #include "cluster/outcome.h"
-#include "group/export.h"
+#include "group/remote/export.h"
 #include "resp/modes/consistent/leader/shard_state.h"
 #include "types/dataset/snapshot.h"
 

@@ -1,5 +1,5 @@
 /* Tests of the fences of datacake/redis.h on three simulated nodes. */
-#include "cluster/health_test.h"
+#include "cluster/health/health_test.h"
 #include "resp/modes/consistent/site_test.h"
 
 #include <datacake/consistent.h>

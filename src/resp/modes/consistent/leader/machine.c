@@ -1,7 +1,7 @@
 /* machine.c presents a dataset as the state machine of a group. */
 #include <datacake/redis.h>
 
-#include "group/executor.h"
+#include "group/executor/executor.h"
 #include "resp/modes/consistent/formats/plan.h"
 #include "types/dataset/checksum.h"
 #include "types/dataset/snapshot.h"

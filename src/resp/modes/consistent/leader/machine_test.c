@@ -1,4 +1,5 @@
-/* These tests make the datasets of simulated replicas differ, and check the repairs that group/audit.h describes. */
+/* These tests make the datasets of simulated replicas differ, and check the repairs that
+ * group/executor/state_checksum.h describes. */
 #include "resp/modes/consistent/site_test.h"
 #include "types/dataset/checksum.h"
 

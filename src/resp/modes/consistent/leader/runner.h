@@ -14,7 +14,7 @@
 #ifndef CAKE_RESP_MODES_CONSISTENT_LEADER_RUNNER_H
 #define CAKE_RESP_MODES_CONSISTENT_LEADER_RUNNER_H
 
-#include "group/executor.h"
+#include "group/executor/executor.h"
 #include "resp/blocking/rotation.h"
 #include "resp/modes/consistent/leader/running_script.h"
 #include "resp/modes/consistent/leader/shard_state.h"

@@ -16,7 +16,7 @@
  *
  * A worker whose socket times out disconnects long before that delay, and a pop would take a job that nobody receives.
  * A blocking command at the end of the input therefore counts as delayed much sooner. */
-#include "group/wal.h"
+#include "group/log/wal.h"
 #include "group/group.h"
 #include "node/identity.h"
 #include "resp/session/rights.h"

@@ -33,7 +33,7 @@ typedef struct cake__forward {
     uint64_t pushed;       /* The commands before that command have pushed about this many elements. */
     uint64_t count;        /* The error applies to this many further commands. */
     uint64_t last_command; /* The item ends with the command that has this number, counting from 1. */
-    uint64_t history;      /* The effects had this history when the item was sent (group/executor.h). */
+    uint64_t history;      /* The effects had this history when the item was sent (group/executor/executor.h). */
     /* The command with this number, counting from 1, waits for the effects up to drain_number. */
     uint64_t draining_command;
     uint64_t drain_number; /* The number is UINT64_MAX until the leader has reported it. */

@@ -2,7 +2,7 @@
 #include "resp/session/tracking.h"
 #include "resp/modes/consistent/node/consistent.h"
 #include "types/dataset/dataset.h"
-#include "resp/commands/stream.h"
+#include "resp/commands/types/stream.h"
 #include "resp/session/changes.h"
 #include "resp/blocking/signals.h"
 

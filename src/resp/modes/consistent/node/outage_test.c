@@ -1,6 +1,6 @@
 /* These tests break links and stop nodes, and check that each waiting client gets its news or loses its connection.
  * ctest: no-tsan: the simulated cluster has no threads */
-#include "cluster/health_port.h"
+#include "cluster/health/port.h"
 #include "node/features.h"
 #include "node/identity.h"
 #include "resp/server/scene_test.h"

@@ -1,8 +1,8 @@
 /* saving.h: BGSAVE, and what LASTSAVE and INFO report about the snapshots of the consistent databases.
  *
- * BGSAVE is a write. It stores a *request* in the dataset, which is the number of its own effects (group/executor.h).
- * Every replica takes a snapshot while its latest one does not include that number. A request therefore survives a
- * failover and a restart, and it also reaches a replica that was down. */
+ * BGSAVE is a write. It stores a *request* in the dataset, which is the number of its own effects
+ * (group/executor/executor.h). Every replica takes a snapshot while its latest one does not include that number. A
+ * request therefore survives a failover and a restart, and it also reaches a replica that was down. */
 #ifndef CAKE_RESP_MODES_CONSISTENT_NODE_SAVING_H
 #define CAKE_RESP_MODES_CONSISTENT_NODE_SAVING_H
 

@@ -59,8 +59,9 @@ void cake__subscriptions_report(cake__consistent_t *consistent, const cake__topi
         send_report(consistent, topic);
 }
 
-/* A node without a replica may lose the latest effects. Replicas of version 0.3.0 report no progress (group/feed.h), so
- * the node then notices the gap only when further effects arrive. Renewing the lease causes such effects. */
+/* A node without a replica may lose the latest effects. Replicas of version 0.3.0 report no progress
+ * (group/executor/feed.h), so the node then notices the gap only when further effects arrive. Renewing the lease causes
+ * such effects. */
 static bool may_miss_changes(const cake__consistent_t *consistent)
 {
     const size_t *counts = consistent->context->interests.counts;

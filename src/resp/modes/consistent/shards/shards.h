@@ -14,8 +14,8 @@
 
 #include "base/list.h"
 #include "base/map.h"
-#include "cluster/health_port.h"
-#include "group/executor.h"
+#include "cluster/health/port.h"
+#include "group/executor/executor.h"
 #include "resp/modes/consistent/formats/envelope.h"
 #include "resp/modes/consistent/formats/plan.h"
 #include "resp/modes/consistent/leader/runner.h"

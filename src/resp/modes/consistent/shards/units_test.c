@@ -2,7 +2,7 @@
  * ctest: no-tsan: the simulated cluster has no threads */
 #define NODES 5
 
-#include "cluster/health_test.h"
+#include "cluster/health/health_test.h"
 #include "resp/server/scene_test.h"
 #include "resp/modes/consistent/site_test.h"
 

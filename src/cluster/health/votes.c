@@ -1,0 +1,261 @@
+/* votes.c checks whether this node holds its votes in the groups, and whether the groups survive its loss.
+ *
+ * An empty node cannot see that a group still counts its previous disk, or is about to invite it. A node therefore asks
+ * the other members once after its start, and is ready only when none of their replicas waits for it. */
+#include "cluster/health/health.h"
+#include "group/placement/placement.h"
+#include "group/placement/ring.h"
+
+#include <stdio.h>
+
+/* A live member that the groups have not reached within this time after their start counts as down. */
+#define CONTACT_MS 3000u
+
+static cake__problem_t catching_up(const char *group)
+{
+    return (cake__problem_t){"node_catching_up", CAKE_SEVERITY_WARNING, CAKE__UNREADY, CAKE_ENOTJOINED, group};
+}
+
+static cake__raft_set_t members_on(const cake__raft_config_t *config, uint16_t node_id)
+{
+    cake__raft_set_t members = 0;
+    for (unsigned i = 0; i < config->count; i++)
+        members |= cake__raft_node_of(config->members[i].id) == node_id ? cake__raft_bit(i) : 0;
+    return members;
+}
+
+/* ---- Readiness --------------------------------------------------------------------------------------------------- */
+
+static bool has_majority(const cake__group_replica_t *replica)
+{
+    return replica->raft.leader != 0 ||
+           cake__raft_config_is_quorum(&replica->raft.config, cake__replica_reachable(replica));
+}
+
+/* A group without a majority cannot make progress, and must not keep the node from serving the other groups. Without
+ * shards, the Redis port has no other group. */
+static bool affects_readiness(const cake__checkup_t *checkup, const cake__group_replica_t *replica)
+{
+    const bool is_essential = cake__group_executor(replica->group) != NULL &&
+                              !(checkup->port.has_shards && cake__has_had_first_contact(checkup));
+    return !replica->raft.config.is_deleted && (is_essential || has_majority(replica));
+}
+
+static bool counts_previous_disk(const cake__group_replica_t *replica)
+{
+    const cake__raft_config_t *config = &replica->raft.config;
+    const cake__raft_set_t running =
+        cake__replica_is_active(replica) ? cake__raft_config_select(config, replica->raft.self) : 0;
+    return (members_on(config, replica->group->groups->node->id) & ~running & cake__raft_config_voters(config)) != 0;
+}
+
+static bool votes(const cake__raft_t *raft)
+{
+    const cake__raft_set_t self = cake__raft_config_select(&raft->config, raft->self);
+    return (self & raft->config.old_voters) != 0 && raft->config_index <= raft->commit;
+}
+
+/* A commit index is current only if its entry is from the leader's term (Raft paper, section 8). */
+static bool knows_commit(const cake__raft_t *raft)
+{
+    return raft->leader != 0 && cake__raft_log_term(&raft->log, raft->commit) == raft->hard.term;
+}
+
+/* Returns the index that was committed when the replica first knew the current one, or 0. A moving target would keep a
+ * follower under load unready. */
+static uint64_t find_target(cake__health_t *health, const cake__group_replica_t *replica)
+{
+    const cake__raft_t *raft = &replica->raft;
+    uint64_t target = (uintptr_t)cake__map_get_u64(&health->targets, replica->group->id);
+    if (target != 0 || !knows_commit(raft))
+        return target;
+    target = cake__max_u64(raft->commit, raft->following.commit);
+    (void)cake__map_put_u64(&health->targets, replica->group->id, (void *)(uintptr_t)target); /* Or it moves. */
+    return target;
+}
+
+/* No election can help a group in which too many voters run on copies. */
+static const char *advise_on_previous_disk(const cake__checkup_t *checkup, const cake__group_replica_t *replica)
+{
+    if (has_majority(replica))
+        return CAKE__WAIT_REMEDY;
+    if (cake__replica_is_active(replica) || !cake__has_had_first_contact(checkup) || cake__is_any_node_missing(checkup))
+        return cake__advise_on_majority(checkup);
+    return "A data directory that was copied, or moved to another file system, does not vote. If the original will "
+           "never run again, run: datacake recover";
+}
+
+static void check_replica(cake__checkup_t *checkup, const cake__group_replica_t *replica)
+{
+    const char *name = replica->group->name;
+    const unsigned id = checkup->node->id;
+    if (counts_previous_disk(replica)) {
+        cake__checkup_report(checkup, catching_up(name),
+                             "Group %s still counts the previous disk of node %u as a voter.\n%s", name, id,
+                             advise_on_previous_disk(checkup, replica));
+        return;
+    }
+    if (checkup->health->has_group_votes)
+        return;
+    const uint64_t target = find_target(checkup->health, replica);
+    if (!votes(&replica->raft))
+        cake__checkup_report(checkup, catching_up(name),
+                             "Node %u is copying group %s, and does not vote yet.\n" CAKE__WAIT_REMEDY, id, name);
+    else if (target == 0 && replica->raft.leader == 0)
+        cake__checkup_deny(checkup, CAKE__UNREADY, CAKE_ENOTENOUGHNODES, "Node %u is waiting for a leader of group %s.",
+                           id, name);
+    else if (target == 0 || replica->applied < target)
+        cake__checkup_report(checkup, catching_up(name), "Node %u is loading the data of group %s.\n" CAKE__WAIT_REMEDY,
+                             id, name);
+}
+
+/* A member that has replied must also be in contact, because the groups count it toward their majorities only then. */
+static bool is_conclusive(const cake__health_probe_t *probe, const cake_groups_t *groups)
+{
+    const bool is_early = probe->started_ns - groups->start_ns < CONTACT_MS * CAKE_NS_PER_MS;
+    for (size_t i = 0; i < probe->peer_count; i++) {
+        const cake__probe_peer_t *asked = &probe->peers[i];
+        const cake__group_peer_t *peer = cake__group_peer_find(groups, asked->node_id);
+        if (peer != NULL && peer->is_up ? asked->inspection != CAKE__INSPECTION_RECEIVED
+                                        : asked->inspection != CAKE__INSPECTION_NO_GROUPS && is_early)
+            return false;
+    }
+    return true;
+}
+
+/* Returns whether a probe has shown that no group waits for this node. */
+static bool ask_members(cake__checkup_t *checkup)
+{
+    cake__health_t *health = checkup->health;
+    if (health->probe == NULL)
+        health->probe = cake__health_probe_start(checkup->node, CAKE__PROBE_EXPECTATIONS, NULL);
+    const cake__health_probe_t *probe = health->probe;
+    if (probe == NULL)
+        return false;
+    if (probe->expecting_group[0] == 0 && is_conclusive(probe, checkup->parts.groups))
+        return true;
+    if (cake__health_probe_is_spent(probe)) {
+        memcpy(health->expecting_group, probe->expecting_group, sizeof health->expecting_group);
+        health->probe = cake__health_probe_start(checkup->node, CAKE__PROBE_EXPECTATIONS, health->probe);
+    }
+    return false;
+}
+
+static void end_catching_up(cake__health_t *health)
+{
+    cake__health_probe_release(health->probe);
+    health->probe = NULL;
+    health->expecting_group[0] = 0;
+    cake__map_free(&health->targets);
+    cake__map_init(&health->targets, health->node->alloc);
+}
+
+static void report_expectation(cake__checkup_t *checkup, const char *group)
+{
+    cake__checkup_report(checkup, catching_up(group),
+                         "Group %s is waiting for a replica on node %u.\n" CAKE__WAIT_REMEDY, group, checkup->node->id);
+}
+
+static void check_expectations(cake__checkup_t *checkup)
+{
+    cake__health_t *health = checkup->health;
+    health->has_group_votes = ask_members(checkup);
+    if (health->has_group_votes) {
+        end_catching_up(health);
+    } else if (health->expecting_group[0] != 0) {
+        report_expectation(checkup, health->expecting_group);
+    } else {
+        cake__checkup_deny(checkup, CAKE__UNREADY, CAKE_ENOTJOINED, CAKE__CONTACTING);
+    }
+}
+
+/* ---- Safety of a stop -------------------------------------------------------------------------------------------- */
+
+/* A reachable node with a wrong clock or a full disk still votes, but no majority should depend on it. If this
+ * node has the same fault, its stop makes nothing worse, and the repair may require that stop. */
+static cake__raft_set_t find_fit(const cake__group_replica_t *replica)
+{
+    const bool trusts_own_clock = !cake__replica_has_wrong_clock(replica);
+    const bool has_room = replica->group->groups->peers->self->room_bytes > 0;
+    cake__raft_set_t fit = cake__replica_reachable(replica);
+    for (unsigned i = 0; i < replica->raft.config.count; i++) {
+        const cake__group_peer_t *peer = cake__replica_peer(replica, replica->raft.config.members[i].id);
+        if (peer != NULL && ((peer->flags & CAKE__GROUP_UNFIT) || (has_room && peer->room_bytes == 0) ||
+                             (trusts_own_clock && peer->clock.verdict == CAKE__CLOCK_FAR)))
+            fit &= (cake__raft_set_t)~cake__raft_bit(i);
+    }
+    return fit;
+}
+
+/* The confirmed voters must also reach each other, or one of them could not win an election. */
+static bool is_confirmed(const cake__raft_t *raft, const cake__probe_group_t *group, cake__raft_set_t expected)
+{
+    if (group == NULL || group->config_index != raft->config_index)
+        return false;
+    const cake__raft_set_t confirmed = expected & group->confirmed;
+    for (unsigned i = 0; i < raft->config.count; i++) {
+        if ((confirmed & cake__raft_bit(i)) &&
+            cake__raft_config_is_quorum(&raft->config, confirmed & group->reached[i]))
+            return true;
+    }
+    return false;
+}
+
+/* A shard may still grow while this node does not know the replica count. */
+static bool may_get_enough_voters(const cake__group_replica_t *replica)
+{
+    return cake__replica_wanted_voters(replica) >= CAKE__REDUNDANT_VOTERS ||
+           (replica->group->is_shard && cake__groups_wanted_replicas(replica->group->groups) == 0);
+}
+
+static void check_survival(cake__checkup_t *checkup, const cake__group_replica_t *replica)
+{
+    const cake__raft_t *raft = &replica->raft;
+    const cake__raft_config_t *config = &raft->config;
+    const cake__probe_group_t *asked =
+        checkup->probe == NULL ? NULL : cake__map_get_u64(&checkup->probe->groups, replica->group->id);
+    const cake__raft_set_t others = cake__raft_config_voters(config) & ~members_on(config, checkup->node->id);
+    const cake__raft_set_t expected = others & find_fit(replica);
+    char subject[CAKE_GROUP_NAME_MAX + sizeof "group "];
+    snprintf(subject, sizeof subject, "group %s", replica->group->name);
+    cake__survival_t survival = {.subject = subject,
+                                 .voters = (unsigned)__builtin_popcount(config->new_voters),
+                                 .is_expected = cake__raft_config_is_quorum(config, expected),
+                                 .is_confirmed = is_confirmed(raft, asked, expected)};
+    if (!may_get_enough_voters(replica) && config->count == survival.voters)
+        survival.remedy = "To add voters, see: datacake help replicas";
+    const cake__raft_set_t silent = asked == NULL ? 0 : expected & ~asked->confirmed;
+    const cake__raft_set_t absent = !survival.is_expected ? others & ~expected : silent != 0 ? silent : expected;
+    for (unsigned i = 0; i < config->count; i++) {
+        if (absent & cake__raft_bit(i))
+            cake__node_set_add(&survival.absent, cake__raft_node_of(config->members[i].id));
+    }
+    /* A learner may get its vote at any moment, and an uncommitted configuration may still be undone. */
+    if (survival.is_expected && !(knows_commit(raft) && votes(raft)))
+        cake__checkup_deny(checkup, CAKE__UNSAFE, CAKE_EBUSY, "Group %s is electing a leader or changing its voters.",
+                           replica->group->name);
+    cake__checkup_judge_survival(checkup, &survival);
+}
+
+void cake__health_check_group_votes(cake__checkup_t *checkup)
+{
+    const cake_groups_t *groups = checkup->parts.groups;
+    cake__health_t *health = checkup->health;
+    if (groups == NULL) {
+        health->has_group_votes = false;
+        end_catching_up(health);
+        return;
+    }
+    CAKE__GROUPS_FOR_EACH(group, groups)
+    {
+        const cake__group_replica_t *replica = group->replica;
+        if (replica != NULL && affects_readiness(checkup, replica))
+            check_replica(checkup, replica);
+        else if (!health->has_group_votes && cake__group_executor(group) != NULL && cake__group_awaits_vote(group))
+            report_expectation(checkup, group->name);
+        if (replica != NULL && cake__replica_is_active(replica) && !replica->raft.config.is_deleted)
+            check_survival(checkup, replica);
+    }
+    if (!health->has_group_votes && cake__checkup_is_ready(checkup))
+        check_expectations(checkup);
+}

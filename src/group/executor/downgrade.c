@@ -1,0 +1,108 @@
+/* downgrade.c keeps new kinds of entries away from a node of an earlier version. A leader creates such entries only
+ * while all nodes understand them, but a node that is downgraded later would still receive them from the log. That node
+ * gets a snapshot instead, because snapshots have the same format in all versions.
+ *
+ * Version 0.3.0 would serve keys that have moved to a shard. While databases are sharded, such a node therefore gets no
+ * replica of their group, no entries and no votes. The write-ahead log then has a meta that version 0.3.0 refuses. */
+#include "group/placement/fitness.h"
+#include "group/replica.h"
+#include "node/features.h"
+
+#define UNSHARDED_MS 10000u /* The executor of the database learns within this time that a database is sharded. */
+
+static bool is_known_to_lack(const cake__group_peer_t *peer, cake__feature_t feature)
+{
+    cake__version_t version;
+    return peer != NULL && cake__node_version(peer->groups->node, peer->node_id, &version) &&
+           !cake__version_understands(&version, feature);
+}
+
+bool cake__downgrade_excludes(const cake_group_t *group, const cake__group_peer_t *peer, bool is_certain)
+{
+    if (peer == NULL || !cake__groups_have_shards(group->groups) || !cake__group_is_database(group))
+        return false;
+    return is_certain ? is_known_to_lack(peer, CAKE__FEATURE_SHARDS)
+                      : !cake__node_understands(peer->groups->node, peer->node_id, CAKE__FEATURE_SHARDS);
+}
+
+static bool has_shard_replica(const cake_groups_t *groups)
+{
+    CAKE__GROUPS_FOR_EACH(group, groups)
+    {
+        if (group->is_shard && group->replica != NULL)
+            return true;
+    }
+    return false;
+}
+
+/* Only a node that is in contact with the database can find out that no database is sharded anymore. */
+void cake__downgrade_tick(cake_groups_t *groups)
+{
+    const bool had_shards = groups->has_shards;
+    groups->has_shards = cake__groups_have_shards(groups);
+    if (!groups->has_shards || !cake__feed_state(groups->database).is_fed || groups->database->executor->needs_shards ||
+        has_shard_replica(groups))
+        groups->sharded_ns = groups->now_ns;
+    else if (groups->now_ns >= groups->sharded_ns + UNSHARDED_MS * CAKE_NS_PER_MS)
+        groups->has_shards = false;
+    if (groups->has_shards != had_shards)
+        cake__groups_review_fitness(groups);
+}
+
+static bool need_ranges(const cake_group_t *group, cake_slice_t effects)
+{
+    const cake__executor_t *executor = cake__group_executor(group);
+    return executor != NULL && executor->need_ranges != NULL && executor->need_ranges(effects);
+}
+
+bool cake__downgrade_allows_effects(const cake_group_t *group, const cake__group_peer_t *peer, cake_slice_t effects)
+{
+    return !is_known_to_lack(peer, CAKE__FEATURE_RANGES) || !need_ranges(group, effects);
+}
+
+static bool is_too_new(const cake_group_t *group, const cake__raft_entry_t *entry)
+{
+    cake__group_request_t request;
+    cake__group_outcome_t outcome;
+    uint64_t time_ms;
+    return entry->data.len > CAKE__GROUP_COMMON_RECORD_MAX - CAKE__GROUP_HEADERS_MAX ||
+           (cake__group_entry_decode(entry, &request, &time_ms) && request.kind == CAKE__GROUP_EXECUTE &&
+            cake__group_outcome_decode(request.items, &outcome) && need_ranges(group, outcome.effects));
+}
+
+/* The features RANGES and BOUNDS belong to the same release. */
+bool cake__downgrade_allows_message(cake__group_replica_t *replica, const cake__raft_message_t *message)
+{
+    cake__group_speculation_t *speculation = replica->speculation;
+    if (speculation != NULL &&
+        cake__downgrade_excludes(replica->group, cake__replica_peer(replica, message->to), false))
+        return false;
+    if (speculation == NULL || message->kind != CAKE__RAFT_APPEND_ENTRIES || message->entry_count == 0 ||
+        !is_known_to_lack(cake__replica_peer(replica, message->to), CAKE__FEATURE_RANGES))
+        return true;
+    bool is_allowed = message->index >= speculation->withheld;
+    for (size_t i = 0; i < message->entry_count; i++) {
+        if (!is_too_new(replica->group, &message->entries[i]))
+            continue;
+        speculation->withheld = cake__max_u64(speculation->withheld, message->index + 1 + i);
+        is_allowed = false;
+    }
+    return is_allowed;
+}
+
+/* The core sends the snapshot to a member whose next entry has been compacted. */
+void cake__downgrade_advance(cake__group_replica_t *replica)
+{
+    cake__group_speculation_t *speculation = replica->speculation;
+    cake__raft_t *raft = &replica->raft;
+    if (speculation == NULL || speculation->withheld == 0)
+        return;
+    if (!cake__replica_leads(replica)) {
+        speculation->withheld = 0;
+    } else if (raft->snapshot.index >= speculation->withheld) {
+        cake__raft_log_compact(&raft->log, raft->snapshot.index);
+        speculation->withheld = 0;
+    } else {
+        replica->is_snapshot_due |= replica->applied >= speculation->withheld;
+    }
+}

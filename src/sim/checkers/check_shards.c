@@ -1,0 +1,190 @@
+/* check_shards.c implements the checker "shards" for the workload of sharded.h. */
+#include "sim/workloads/sharded.h"
+#include "sim/waivers.h"
+
+#include "group/replica.h"
+#include "resp/modes/consistent/leader/runner.h"
+#include "store/frontend.h"
+
+#include <stdio.h>
+
+const cake__object_t *cake__find_in_shards(const cake__consistent_run_t *run, unsigned db, cake_slice_t key)
+{
+    CAKE__MEMBERS_FOR_EACH(node, run->trial)
+    {
+        CAKE__GROUPS_FOR_EACH(group, node->group_host->groups)
+        {
+            const cake__dataset_t *dataset = cake__dataset_of_group(group);
+            const cake__object_t *object = dataset != NULL ? cake__dataset_find(dataset, db, key) : NULL;
+            if (object != NULL)
+                return object;
+        }
+    }
+    return NULL;
+}
+
+void cake__trace_envelope(const cake__shard_t *shard, const cake__execution_t *execution,
+                          cake__execution_outcome_t outcome)
+{
+    static const char *const verbs[] = {"run",    "validate", "prepare", "decide", "commit", "abort", "resolve",
+                                        "forget", "open",     "pull",    "stage",  "seal",   "take"};
+    static const char *const refusals[] = {"accepted", "moved",  "locked", "changed",
+                                           "fenced",   "vetoed", "full",   "failed"};
+    const cake__passage_t *passage = &shard->runner->ledger.passage;
+    const size_t verb = passage->envelope.verb, refusal = passage->verdict.refusal;
+    if (passage->is_wrapped && verb < CAKE_COUNT_OF(verbs))
+        cake__log(shard->consistent->store->node->log, CAKE_LOG_DEBUG, "shard %u: %s %04x of node %u: %s%s",
+                  shard->number, verbs[verb], (unsigned)(passage->envelope.id >> 48), execution->node_id,
+                  outcome != CAKE__EXECUTED           ? "postponed"
+                  : refusal < CAKE_COUNT_OF(refusals) ? refusals[refusal]
+                                                      : "refused",
+                  passage->verdict.is_true ? ", true" : "");
+}
+
+/* ---- Owners ------------------------------------------------------------------------------------------------------ */
+
+/* A leader's state has all committed entries once it has reached the end of its log, unless a later term exists. */
+static const cake__ledger_t *current_ledger(cake__trial_t *trial, const cake__shard_t *shard)
+{
+    const cake__ledger_t *ledger = cake__shard_ledger(shard);
+    if (ledger == NULL)
+        return NULL;
+    const cake__group_replica_t *replica = shard->executor.group->replica;
+    const cake__observed_group_t *observed = cake__observed_group(trial, shard->executor.group->name);
+    for (uint32_t i = 0; i < trial->node_count; i++) {
+        const bool has_left = (observed->holders >> i & 1) == 0 && trial->nodes[i]->state == CAKE__IS_UP;
+        if (!has_left && observed->states[i].term > replica->raft.hard.term)
+            return NULL;
+    }
+    return cake__replica_is_speculating(replica) || replica->applied == replica->raft.log.last ? ledger : NULL;
+}
+
+size_t cake__list_leaders(const cake__consistent_run_t *run, const cake__shard_t *out[CAKE__LEADERS_MAX])
+{
+    size_t count = 0;
+    CAKE__MEMBERS_FOR_EACH(node, run->trial)
+    {
+        if (node->state != CAKE__IS_UP || run->ports[node->id - 1] == NULL)
+            continue;
+        CAKE__SHARDS_FOR_EACH(shard, &run->ports[node->id - 1]->consistent.sharding)
+        {
+            if (count < CAKE__LEADERS_MAX && current_ledger(run->trial, shard) != NULL)
+                out[count++] = shard;
+        }
+    }
+    return count;
+}
+
+static bool may_serve(const cake__ledger_t *ledger, unsigned db, unsigned bucket)
+{
+    const cake__prepared_t *move = ledger->bucket_lock;
+    return cake__ledger_owns(ledger, db, bucket) &&
+           (move == NULL || move->db != db || !cake__bucket_set_has(&move->buckets, bucket));
+}
+
+void cake__check_owners(cake__consistent_run_t *run)
+{
+    const cake__shard_t *leaders[CAKE__LEADERS_MAX];
+    const size_t count = cake__waive_second_group(run->trial) ? 0 : cake__list_leaders(run, leaders);
+    for (unsigned db = 0; db < CAKE_REDIS_DBS_MAX; db++) {
+        for (unsigned bucket = 0; (run->sharded->dbs >> db & 1) != 0 && bucket < CAKE__BUCKETS; bucket++) {
+            const cake__shard_t *owner = NULL;
+            for (size_t i = 0; i < count; i++) {
+                if (!may_serve(&leaders[i]->runner->ledger, db, bucket))
+                    continue;
+                if (owner != NULL)
+                    cake__violation(run->trial, "shards", "the shards %u and %u both serve bucket %u of database %u",
+                                    owner->number, leaders[i]->number, bucket, db);
+                owner = leaders[i];
+            }
+        }
+    }
+}
+
+/* ---- The final state --------------------------------------------------------------------------------------------- */
+
+static uint32_t wanted_dbs(const cake__consistent_run_t *run)
+{
+    return run->sharded->wants_option ? run->sharded->dbs : 0;
+}
+
+static bool has_foreign_key(const cake__ledger_t *ledger, unsigned db)
+{
+    cake__key_walk_t keys = cake__key_table_walk(&ledger->dataset->dbs[db]->objects, 0, CAKE__HASH_END);
+    for (const cake__object_t *object; (object = cake__key_table_next(&keys)) != NULL;) {
+        if (!cake__ledger_owns(ledger, db, cake__bucket_of(cake__object_key(object))))
+            return true;
+    }
+    return false;
+}
+
+/* Returns what the shard still has to do, or NULL. The function adds the shard's buckets to *total. */
+static const char *find_problem(const cake__consistent_run_t *run, const cake__ledger_t *ledger, unsigned *total)
+{
+    const uint32_t dbs = wanted_dbs(run);
+    const unsigned nodes = cake__member_count(run->trial);
+    if (cake__records_count(ledger->dataset, CAKE__PREPARED_RECORDS) > 0)
+        return "holds a lock";
+    if (cake__records_count(ledger->dataset, CAKE__COMMIT_RECORDS) > 0)
+        return "has a commit record";
+    if (ledger->inflow.id != 0 || ledger->outflow.move.id != 0 || ledger->order.id != 0)
+        return "takes part in a move";
+    if (ledger->number == CAKE__HOME && ledger->sharded_dbs != dbs)
+        return "does not follow the option";
+    for (unsigned db = 0; db < CAKE_REDIS_DBS_MAX; db++) {
+        const cake__bucket_set_t owned = cake__buckets_of(&ledger->maps, db, ledger->number);
+        const unsigned count = cake__bucket_set_count(&owned), holders = (dbs >> db & 1) != 0 ? nodes : 1;
+        const unsigned buckets = ((dbs >> db & 1) != 0) == (ledger->number != CAKE__HOME) ? CAKE__BUCKETS : 0;
+        if (count < buckets / holders || count > (buckets + holders - 1) / holders)
+            return "does not own its share of the buckets";
+        if (has_foreign_key(ledger, db))
+            return "has a key that it does not own";
+        *total += count;
+    }
+    return NULL;
+}
+
+static size_t count_groups(const cake__trial_t *trial, uint64_t min_replicas)
+{
+    size_t count = 0;
+    CAKE_LIST_FOR_EACH(link, &trial->groups->observed)
+    {
+        const uint64_t holders = CAKE_CONTAINER_OF(link, cake__observed_group_t, link)->holders;
+        count += (uint64_t)__builtin_popcountll(holders) >= min_replicas;
+    }
+    return count;
+}
+
+bool cake__are_shards_settled(cake__trial_t *trial, char *why, size_t size)
+{
+    cake__consistent_run_t *run = trial->run;
+    const cake__shard_t *leaders[CAKE__LEADERS_MAX];
+    const size_t expected = 1 + (run->sharded->wants_option ? cake__member_count(trial) : 0);
+    unsigned total = 0;
+    cake__check_owners(run);
+    if (!cake__are_groups_recovered(trial, why, size))
+        return false;
+    const size_t count = cake__list_leaders(run, leaders), groups = count_groups(trial, 1);
+    snprintf(why, size, "a shard has too few replicas");
+    if (count_groups(trial, cake__min_u64(run->replicas, cake__member_count(trial))) < groups)
+        return false;
+    for (size_t i = 0; i < count; i++) {
+        const char *problem = find_problem(run, &leaders[i]->runner->ledger, &total);
+        if (problem != NULL) {
+            snprintf(why, size, "shard %u %s", leaders[i]->number, problem);
+            return false;
+        }
+    }
+    snprintf(why, size, "%zu groups with %zu leaders own %u buckets, but %zu groups are expected", groups, count, total,
+             expected);
+    /* The leader of an unsharded home group need not have loaded its ledger. */
+    if (groups != expected || (count == expected ? total != CAKE_REDIS_DBS_MAX * CAKE__BUCKETS : expected > 1))
+        return false;
+    CAKE__MEMBERS_FOR_EACH(node, trial)
+    {
+        snprintf(why, size, "node %u does not know which databases are sharded", node->id);
+        if (atomic_load(&run->ports[node->id - 1]->consistent.sharding.dbs) != wanted_dbs(run))
+            return false;
+    }
+    return true;
+}

@@ -1,0 +1,225 @@
+/* check_store_shards.c adds three checkers for sharded keyspaces (store_shards.h).
+ *
+ * "majorities": in every new layout, a majority of the current replicas has each write that a quorum has acknowledged.
+ * The same holds within each data center. A read would show a missing write only after further faults.
+ * "placement": after the faults, all shards are stable, complete, spread and balanced, and no disk has a foreign shard.
+ * "forwarding": a write with an unknown outcome is older than the later writes of the same process. */
+#include <inttypes.h>
+#include <stdio.h>
+
+#include "sim/workloads/store_shards.h"
+#include "store/documents/keyspace.h"
+#include "store/sharding/forward.h"
+
+/* ---- Majorities -------------------------------------------------------------------------------------------------- */
+
+/* A replica that has arrived after a purge has neither the document nor its tombstone. */
+static bool has_reached(const cake__trial_node_t *node, size_t place, cake_hlc_t floor)
+{
+    const cake__stamp_t *seen = &node->disk.seen[place];
+    const bool is_live = seen->hlc != 0 && !seen->is_tombstone && !seen->was_killed;
+    return seen->hlc >= floor || (!is_live && node->trial->deleted[place] >= floor);
+}
+
+/* Majority 0 is that of all replicas, and majority 1 + d is that of data center d. A lost disk counts as a copy. */
+static void check_majority(cake__trial_t *trial, const cake__observed_shard_t *shard, uint32_t key, uint32_t majority)
+{
+    const size_t place = (size_t)shard->space->number * trial->plan.keys + key;
+    const cake_hlc_t floor = *cake__floor_of(trial, majority, place);
+    unsigned replicas = 0, holders = 0;
+    for (unsigned i = 0; i < shard->layout.count; i++) {
+        const cake__trial_node_t *node = trial->nodes[shard->layout.members[i].node_id - 1];
+        if ((shard->layout.members[i].flags & CAKE__MEMBER_CURRENT) == 0 ||
+            (majority != 0 && node->center != majority - 1))
+            continue;
+        replicas++;
+        holders += node->has_lost_disk || has_reached(node, place, floor);
+    }
+    if (replicas > 0 && 2 * holders <= replicas)
+        cake__violation(trial, "majorities",
+                        "key %u of %s was acknowledged with timestamp %" PRIx64 ", but only %u of the %u replicas of "
+                        "shard %u%s have that write in epoch %" PRIu64,
+                        (unsigned)key, shard->space->name, floor, holders, replicas, shard->index,
+                        majority == 0 ? "" : " in one data center", shard->layout.epoch);
+}
+
+bool cake__do_local_quorums_hold(const cake__trial_t *trial, const cake__observed_shard_t *shard)
+{
+    return cake__do_levels_hold(trial) && (!shard->had_overdue_member || trial->is_last_round);
+}
+
+void cake__check_majorities(cake__trial_t *trial, const cake__observed_shard_t *shard)
+{
+    const uint32_t keyspace = shard->space->number;
+    if (keyspace >= trial->plan.keyspaces || shard->layout.load != 0 || !cake__do_quorums_hold(trial, keyspace))
+        return;
+    const uint32_t centers = cake__do_local_quorums_hold(trial, shard) ? trial->plan.data_centers : 0;
+    for (uint32_t key = 0; key < trial->plan.keys; key++) {
+        for (uint32_t majority = 0; majority <= centers && cake__shard_of_key(trial, keyspace, key) == shard;
+             majority++)
+            check_majority(trial, shard, key, majority);
+    }
+}
+
+/* ---- Placement --------------------------------------------------------------------------------------------------- */
+
+static bool is_member(const cake__observed_shard_t *shard, const cake__trial_node_t *node)
+{
+    return cake__layout_find(&shard->layout, node->id) != 0;
+}
+
+static unsigned count_in_center(const cake__trial_t *trial, const cake__observed_shard_t *shard, uint32_t center)
+{
+    unsigned count = 0;
+    for (unsigned i = 0; i < shard->layout.count; i++)
+        count += trial->nodes[shard->layout.members[i].node_id - 1]->center == center;
+    return count;
+}
+
+static unsigned count_shards(const cake__observed_space_t *space, const cake__trial_node_t *node)
+{
+    unsigned count = 0;
+    for (unsigned i = 0; i < space->shard_count; i++)
+        count += is_member(&space->shards[i], node);
+    return count;
+}
+
+/* All nodes have the same capacity. A replica should move to another node if the shard is then spread better over the
+ * data centers, or is spread equally well while the loads are more even. */
+static const char *find_imbalance(const cake__trial_t *trial, const cake__observed_shard_t *shard,
+                                  const cake__trial_node_t *spare)
+{
+    for (unsigned i = 0; i < shard->layout.count; i++) {
+        const cake__trial_node_t *node = trial->nodes[shard->layout.members[i].node_id - 1];
+        const unsigned neighbors = count_in_center(trial, shard, node->center) - 1;
+        const unsigned new_neighbors = count_in_center(trial, shard, spare->center) - (spare->center == node->center);
+        if (new_neighbors < neighbors)
+            return "would be spread over more data centers with";
+        if (new_neighbors == neighbors && count_shards(shard->space, node) > count_shards(shard->space, spare) + 1)
+            return "would be balanced better with";
+    }
+    return NULL;
+}
+
+/* Returns NULL if all is well. *first is the copy with which the other copies are compared. */
+static const char *find_defect(const cake__observed_shard_t *shard, const cake__trial_node_t *node,
+                               const cake__held_t **first)
+{
+    const cake__store_shard_t *local = cake__shard_named(node->store, cake__slice_str(shard->name));
+    if (local == NULL || local->layout.epoch != shard->layout.epoch ||
+        node->store->sharding->stored_version != node->store->sharding->version)
+        return "has an old layout on";
+    if (!is_member(shard, node))
+        return cake__shard_has_copy(local) ? "still has a copy on" : find_imbalance(node->trial, shard, node);
+    if (!cake__shard_is_local(local))
+        return "is not served by its member,";
+    *first = *first != NULL ? *first : local->held;
+    if (cake__context_hash(cake__keyspace_context(local->held)) != cake__context_hash(cake__keyspace_context(*first)))
+        return "has another causal context on";
+    return cake_orswot_fingerprint(local->held->set) != cake_orswot_fingerprint((*first)->set)
+               ? "has another fingerprint on"
+               : NULL;
+}
+
+static bool is_placed(cake__trial_t *trial, const cake__observed_shard_t *shard, char *why, size_t size)
+{
+    const cake__layout_t *layout = &shard->layout;
+    const cake__held_t *first = NULL;
+    bool is_complete = layout->phase == CAKE__SHARD_STABLE &&
+                       layout->count == cake__min_u64(shard->space->replicas, cake__member_count(trial));
+    for (unsigned i = 0; i < layout->count; i++)
+        is_complete &= layout->members[i].flags == CAKE__MEMBER_CURRENT &&
+                       !trial->nodes[layout->members[i].node_id - 1]->is_out_of_service;
+    if (!is_complete) {
+        snprintf(why, size, "shard %u of %s is moving or lacks a replica", shard->index, shard->space->name);
+        return false;
+    }
+    CAKE__MEMBERS_FOR_EACH(node, trial)
+    {
+        const char *defect = find_defect(shard, node, &first);
+        if (defect == NULL)
+            continue;
+        snprintf(why, size, "shard %u of %s %s node %u", shard->index, shard->space->name, defect, node->id);
+        return false;
+    }
+    return true;
+}
+
+bool cake__are_shards_placed(cake__trial_t *trial, char *why, size_t size)
+{
+    CAKE__OBSERVED_SHARDS_FOR_EACH(shard, trial)
+    {
+        if (!is_placed(trial, shard, why, size))
+            return false;
+    }
+    CAKE__MEMBERS_FOR_EACH(node, trial)
+    {
+        if (cake__forwarding_is_idle(node->store))
+            continue;
+        snprintf(why, size, "node %u is still forwarding requests", node->id);
+        return false;
+    }
+    return true;
+}
+
+static int on_row(void *is_found, const cake_row_t *row)
+{
+    *(bool *)is_found = true;
+    return 0;
+}
+
+typedef struct {
+    cake_slice_t shard;
+    bool is_found;
+} search_t;
+
+/* The name of a shard's meta is a prefix and the name of the shard. */
+static int on_meta(void *arg, cake_slice_t name, cake_slice_t value)
+{
+    search_t *search = arg;
+    const size_t len = search->shard.len;
+    search->is_found |=
+        name.len > len && memcmp((const char *)name.data + name.len - len, search->shard.data, len) == 0;
+    return 0;
+}
+
+void cake__check_no_foreign_shard(cake__trial_node_t *node)
+{
+    const cake__disk_t *disk = &node->disk;
+    CAKE__OBSERVED_SHARDS_FOR_EACH(shard, node->trial)
+    {
+        search_t search = {.shard = cake__slice_str(shard->name)};
+        int err = 0;
+        for (unsigned lane = 0; !is_member(shard, node) && err == 0 && lane < disk->lane_count; lane++) {
+            cake_storage_t *storage = disk->lanes[lane];
+            err = storage->ops->metadata(storage, search.shard, on_row, &search.is_found);
+            if (err == 0)
+                err =
+                    storage->ops->metas(storage, disk->rows != NULL ? lane : 0, cake__slice_str(""), on_meta, &search);
+        }
+        if (err != 0)
+            cake__violation(node->trial, "storage", "node %u cannot read its disk: %s", node->id, cake_err_name(err));
+        if (search.is_found)
+            cake__violation(node->trial, "placement",
+                            "node %u is no replica of shard %u of %s, but has rows or metas of it", node->id,
+                            shard->index, shard->space->name);
+    }
+}
+
+/* ---- Forwarding -------------------------------------------------------------------------------------------------- */
+
+void cake__check_forwarded_order(cake__trial_t *trial)
+{
+    for (uint32_t i = 0; trial->shards != NULL && i < trial->op_count; i++) {
+        const cake__op_t *op = trial->ops[i];
+        for (uint32_t k = i + 1; op->err == CAKE_EUNCERTAIN && op->first_stamp != 0 && k < trial->op_count; k++) {
+            const cake__op_t *later = trial->ops[k];
+            if (later->kind <= CAKE__OP_DEL && later->node == op->node && later->starts == op->starts &&
+                later->issued_ns > op->done_ns && later->timestamp != 0 && later->timestamp < op->first_stamp)
+                cake__violation(trial, "forwarding",
+                                "operation %u of node %u has landed with timestamp %" PRIx64
+                                ", but the later operation %u has %" PRIx64,
+                                op->number, op->node_id, op->first_stamp, later->number, later->timestamp);
+        }
+    }
+}
