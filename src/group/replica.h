@@ -1,11 +1,11 @@
 /* replica.h: the replica of one group on this node.
  *
- *   replica.c    its lifetime, its messages and its timers    apply.c      loading and running the state machine
- *   serve.c      the requests that a replica receives         snapshots.c  taking, sending and receiving snapshots
- *   placement.c  which nodes are members, and who leads       speculation.c  running requests for an executor
- *   state_checksum.h      comparing the states of the replicas         log_cache.h     the part of the log that is in memory
- *   snapshot_policy.h  limiting garbage and the memory of a save   downgrade.c  members of earlier versions
- *   versions.h   the versions of the state machine */
+ *   replica.c           its lifetime, its messages and its timers   apply.c         running the state machine
+ *   serve.c             the requests that a replica receives        snapshots.c     taking and sending snapshots
+ *   placement.c         which nodes are members, and who leads      speculation.c   the requests for an executor
+ *   state_checksum.h    comparing the states of the replicas        log_cache.h     the part of the log in memory
+ *   snapshot_policy.h   limiting garbage and the memory of a save   downgrade.c     members of earlier versions
+ *   versions.h          the versions of the state machine */
 #ifndef CAKE_GROUP_REPLICA_H
 #define CAKE_GROUP_REPLICA_H
 

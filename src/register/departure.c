@@ -1,6 +1,6 @@
 /* departure.c carries out the departures in the cluster record. A drain has these steps, and resumes after any crash:
  *
- *   1. The coordinator and the leaders of the groups move the node's votes (choice.c and group/placement/placement.c), and
+ *   1. The coordinator and the leaders of the groups move the node's votes (choice.c and group/placement/), and
  *      the planner moves its shards (shard_planner.c).
  *   2. The node rejects writes, and waits until the other replicas have its documents (store/replicas/retire.h).
  *   3. The node changes its departure from "draining" to "removed".

@@ -40,7 +40,8 @@ typedef struct cake__health {
     bool has_group_votes;
     cake__health_probe_t *probe; /* This probe asks which groups wait for this node. It may be NULL. */
     char expecting_group[CAKE_GROUP_NAME_MAX + 1]; /* The previous probe has found this group, unless it is empty. */
-    cake__map_t targets; /* Group ID -> the replica has caught up once it has applied this index. */
+    uint64_t stuck_since_ns; /* The probes have found only stuck groups since this time, unless it is 0. */
+    cake__map_t targets;     /* Group ID -> the replica has caught up once it has applied this index. */
 } cake__health_t;
 
 typedef struct cake__checkup {

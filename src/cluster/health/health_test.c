@@ -175,6 +175,27 @@ static void a_later_replica_does_not_make_a_node_unready(void **state)
     test_close(&test);
 }
 
+/* An operator who trusted an early signal would erase the next disk, and the group would lose its majority for good. */
+static void a_replaced_node_is_not_ready_while_its_group_briefly_lacks_a_majority(void **state)
+{
+    test_cluster_t test = {0};
+    open_ready(&test);
+    crash_node(&test, 3);
+    disk_lose(&test.nodes[3].wal);
+    disk_lose(&test.nodes[3].snapshots);
+    cake__world_cut_both(test.voting.cluster.world, 1, 2, true);
+    wait_ms(&test, 3000);
+    start_node(&test, 3);
+    assert_int_equal(await_signal(&test, 3, CAKE_SIGNAL_READY, 4500), CAKE_ETIMEDOUT);
+    assert_unready(&test, 3, "Group g is waiting for a replica on node 3.");
+    cake__world_cut_both(test.voting.cluster.world, 1, 2, false);
+    await_ready(&test, 3);
+    crash_node(&test, 1);
+    wait_ms(&test, 10000);
+    assert_finding(&test, 2, "group_no_leader", NULL);
+    test_close(&test);
+}
+
 static void a_group_without_a_majority_is_critical_but_does_not_block_readiness(void **state)
 {
     test_cluster_t test = {0};
@@ -498,6 +519,7 @@ int main(void)
         cmocka_unit_test(a_restarted_node_is_ready_once_it_has_loaded_its_data),
         cmocka_unit_test(a_restarted_node_is_ready_once_it_has_the_missed_documents),
         cmocka_unit_test(a_later_replica_does_not_make_a_node_unready),
+        cmocka_unit_test(a_replaced_node_is_not_ready_while_its_group_briefly_lacks_a_majority),
         cmocka_unit_test(a_group_without_a_majority_is_critical_but_does_not_block_readiness),
         cmocka_unit_test(lost_registers_block_readiness_only_if_they_were_used),
         cmocka_unit_test(a_node_that_has_lost_only_its_registers_waits_for_the_voters),

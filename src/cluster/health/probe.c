@@ -60,8 +60,8 @@ static const cake__group_replica_t *find_counterpart(const cake_groups_t *groups
                                              : cake__map_get(&groups->by_name, cake__slice_str(state->name)));
 }
 
-/* A shard or an application's group without a majority must not keep the node unready. The home group counts even then,
- * because it may lack its majority only briefly, and a node without shards does not serve without it. */
+/* A shard or an application's group without a majority must not keep the node unready for long. The home group counts
+ * even then, because a node without shards does not serve without it. */
 static bool is_stuck(const cake_groups_t *groups, const cake_group_state_t *state)
 {
     const cake_group_t *group = cake__map_get(&groups->by_name, cake__slice_str(state->name));
@@ -72,8 +72,7 @@ static bool is_stuck(const cake_groups_t *groups, const cake_group_state_t *stat
 
 static bool expects_this_node(const cake_groups_t *groups, const cake_group_state_t *state)
 {
-    if (state->is_lost || state->is_split || state->err == CAKE_ENOTFOUND || state->err == CAKE_ECORRUPT ||
-        is_stuck(groups, state))
+    if (state->is_lost || state->is_split || state->err == CAKE_ENOTFOUND || state->err == CAKE_ECORRUPT)
         return false;
     bool is_listed = false;
     for (size_t i = 0; i < state->member_count; i++)
@@ -82,15 +81,18 @@ static bool expects_this_node(const cake_groups_t *groups, const cake_group_stat
     if (replica != NULL && cake__raft_config_is_voter(&replica->raft.config, replica->raft.self))
         return false;
     const bool is_candidate = !groups->is_draining && cake__groups_find_kind(groups, state->kind) != NULL;
-    return is_listed || (state->lacks_voters && is_candidate);
+    return is_listed || (state->lacks_voters && is_candidate && !is_stuck(groups, state));
 }
 
 static void note_expectation(const cake_groups_report_t *report, void *arg)
 {
     const inspection_t *inspection = arg;
-    char *name = inspection->probe->expecting_group;
-    if (report->replica != NULL && name[0] == 0 && expects_this_node(inspection->groups, report->replica))
-        snprintf(name, sizeof inspection->probe->expecting_group, "%s", report->replica->name);
+    cake__health_probe_t *probe = inspection->probe;
+    if (report->replica == NULL || !expects_this_node(inspection->groups, report->replica))
+        return;
+    char *name = is_stuck(inspection->groups, report->replica) ? probe->stuck_group : probe->expecting_group;
+    if (name[0] == 0)
+        snprintf(name, CAKE_GROUP_NAME_MAX + 1, "%s", report->replica->name);
 }
 
 static bool has_same_members(const cake__raft_config_t *config, const cake_group_state_t *state)

@@ -53,6 +53,7 @@ struct cake__health_probe {
     bool is_released;
     cake__map_t groups;                            /* Group ID -> cake__probe_group_t */
     char expecting_group[CAKE_GROUP_NAME_MAX + 1]; /* This group waits for this node, unless the name is empty. */
+    char stuck_group[CAKE_GROUP_NAME_MAX + 1];     /* This group lists this node too, but has no majority. */
     size_t peer_count;
     cake__probe_peer_t peers[]; /* The peers are the other members that were live when the probe began. */
 };

@@ -10,6 +10,9 @@
 
 /* A live member that the groups have not reached within this time after their start counts as down. */
 #define CONTACT_MS 3000u
+/* A group that counts the previous disk of this node has no vote to spare, so one slow link or one failed write makes
+ * it report a lost majority. The node believes such a report only after this time. */
+#define STUCK_MS 5000u
 
 static cake__problem_t catching_up(const char *group)
 {
@@ -123,6 +126,18 @@ static bool is_conclusive(const cake__health_probe_t *probe, const cake_groups_t
     return true;
 }
 
+/* Returns the name of a group that waits for this node, or an empty string. */
+static const char *find_waiting_group(cake__health_t *health, const cake__health_probe_t *probe)
+{
+    if (probe->expecting_group[0] != 0) {
+        health->stuck_since_ns = 0;
+        return probe->expecting_group;
+    }
+    if (probe->stuck_group[0] != 0 && health->stuck_since_ns == 0)
+        health->stuck_since_ns = probe->started_ns;
+    return probe->started_ns < health->stuck_since_ns + STUCK_MS * CAKE_NS_PER_MS ? probe->stuck_group : "";
+}
+
 /* Returns whether a probe has shown that no group waits for this node. */
 static bool ask_members(cake__checkup_t *checkup)
 {
@@ -132,10 +147,11 @@ static bool ask_members(cake__checkup_t *checkup)
     const cake__health_probe_t *probe = health->probe;
     if (probe == NULL)
         return false;
-    if (probe->expecting_group[0] == 0 && is_conclusive(probe, checkup->parts.groups))
+    const char *group = find_waiting_group(health, probe);
+    if (group[0] == 0 && is_conclusive(probe, checkup->parts.groups))
         return true;
     if (cake__health_probe_is_spent(probe)) {
-        memcpy(health->expecting_group, probe->expecting_group, sizeof health->expecting_group);
+        snprintf(health->expecting_group, sizeof health->expecting_group, "%s", group);
         health->probe = cake__health_probe_start(checkup->node, CAKE__PROBE_EXPECTATIONS, health->probe);
     }
     return false;
@@ -146,6 +162,7 @@ static void end_catching_up(cake__health_t *health)
     cake__health_probe_release(health->probe);
     health->probe = NULL;
     health->expecting_group[0] = 0;
+    health->stuck_since_ns = 0;
     cake__map_free(&health->targets);
     cake__map_init(&health->targets, health->node->alloc);
 }

@@ -1,7 +1,8 @@
 /* state_checksum.h: how the replicas of a group with an executor notice that their states differ, and become equal
  * again.
  *
- *   state_checksum.c   noticing a difference, and the vote       repair.c   reloading, keeping a copy, and fetching a snapshot
+ *   state_checksum.c   noticing a difference, and the vote
+ *   repair.c           reloading, keeping a copy, and fetching a snapshot
  *
  * Each log entry has the checksum of the leader's state after its effects (machine.h). A replica that computes another
  * checksum *differs*, but does not know yet which side is wrong. It avoids leading, takes no snapshot of its state, and

@@ -3,7 +3,7 @@
  * Each node stores a *record* of the shards beside its write-ahead log, so it knows them without the home group:
  *
  *      u64 seed | string plan | string sizes | maps
- *      sizes   for each shard: u16 number | varint keys | varint bytes | string descriptor (group/inventory/directory.h)
+ *      sizes   for each shard: u16 number | varint keys | varint bytes | string descriptor of the group
  *
  * A *roll call* collects the records and the replicas of all live nodes. A home group that is created or rescued in a
  * cluster with shards is *unsettled*, and so is a rescued shard. Such a group serves no key until its leader has stored
