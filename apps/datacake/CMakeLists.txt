@@ -40,7 +40,7 @@ endif()
 
 if(BUILD_TESTING AND CMOCKA_FOUND)
   foreach(source ${tests})
-    # The name omits the first folder: server/http/routes_test.c becomes app-http_routes.
+    # The name omits the first folder: server/routes_test.c becomes app-routes.
     file(RELATIVE_PATH stem ${CMAKE_CURRENT_SOURCE_DIR} ${source})
     string(REGEX REPLACE "^([^/]+/)?(.+)_test\\.c$" "\\2" stem ${stem})
     string(REPLACE "/" "_" stem ${stem})

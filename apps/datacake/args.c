@@ -324,19 +324,6 @@ const char *args_value(const args_t *args, const char *name, const char *otherwi
     return count == 0 ? otherwise : values[count - 1];
 }
 
-int parse_number(const char *text, uint64_t least, uint64_t most, uint64_t *out)
-{
-    size_t len = strlen(text);
-    if (len == 0 || len > 20 || strspn(text, "0123456789") != len)
-        return -1;
-    errno = 0;
-    unsigned long long number = strtoull(text, NULL, 10);
-    if (errno != 0 || number < least || number > most)
-        return -1;
-    *out = number;
-    return 0;
-}
-
 /* 10M for --max-value-mib, 2s for --timeout-ms, 30m for --ttl. Returns what follows the digits stands for, or 0. */
 static uint64_t factor_of(const char *name, const char *unit)
 {

@@ -6,6 +6,8 @@
 #include <stddef.h>
 #include <stdint.h>
 
+#include "common/number.h"
+
 enum exit_status {
     EXIT_DONE = 0,
     EXIT_NOT_FOUND = 1,
@@ -82,7 +84,6 @@ int args_time(const args_t *args, const char *name, uint64_t least_ms, uint64_t 
 int args_read_number(const char *name, const char *text, uint64_t least, uint64_t most, uint64_t *out);
 /* Returns the ID of a group, which is written as 16 hexadecimal digits, or 0 if the text is not such an ID. */
 uint64_t parse_group_id(const char *text);
-int parse_number(const char *text, uint64_t least, uint64_t most, uint64_t *out); /* 0 or -1; decimal digits only */
 
 /* One line on standard error: "datacake NAME: ...". Returns status. */
 int fail(const args_t *args, int status, const char *format, ...) __attribute__((format(printf, 3, 4)));

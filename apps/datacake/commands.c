@@ -1,5 +1,23 @@
 /* commands.c: what the help, the man pages and completion are made of. */
 #include "command.h"
+#include "manual/manual.h"
+
+static int run_manual(const args_t *args)
+{
+    return manual_write(args, &(program_t){commands, exit_status_help});
+}
+
+const command_t manual_command = {
+    .name = "manual",
+    .operands = "DIR",
+    .least = 1,
+    .most = 1,
+    .summary = "write the man pages and the completion scripts for bash and zsh",
+    .details = "Writes the files to man/man1, bash-completion/completions and zsh/site-functions under DIR, which is\n"
+               "usually a directory such as ~/.local/share. A regular installation already includes them.",
+    .flags = no_flags,
+    .run = run_manual,
+};
 
 const command_t *const commands[] = {
     &serve_command,    &redis_command,

@@ -15,7 +15,7 @@
 
 #include "common/clock.h"
 #include "common/progress.h"
-#include "server/log.h"
+#include "common/log.h"
 
 static const flag_t flags[] = {
     {"seed", "S", "Runs this one seed and prints a report of the run."},

@@ -1,4 +1,4 @@
-/* copy.c implements copy.h on top of the routes in server/http/load.h. */
+/* copy.c implements copy.h on top of the routes in server/admin/load.h. */
 #include "backup/copy.h"
 
 #include "backup/archive.h"

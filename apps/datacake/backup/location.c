@@ -2,7 +2,7 @@
 #include "backup/location.h"
 
 #include "backup/s3.h"
-#include "server/datadir.h"
+#include "datadir/datadir.h"
 
 #include <dirent.h>
 #include <errno.h>

@@ -11,7 +11,7 @@
 #include <datacake/storage.h>
 
 #include "backup/location.h"
-#include "server/datadir.h"
+#include "datadir/datadir.h"
 
 #define MANIFEST_CHECKSUMS "SHA256SUMS"
 #define MANIFEST_INFO      "backup.json"

@@ -3,17 +3,7 @@
 #define DATACAKE_APP_ASK_H
 
 #include "client/client.h"
-
-static inline const char *text_of(const json_t *object, const char *name)
-{
-    const char *text = json_string_value(json_object_get(object, name));
-    return text == NULL ? "-" : text;
-}
-
-static inline long long number_of(const json_t *object, const char *name)
-{
-    return (long long)json_integer_value(json_object_get(object, name));
-}
+#include "common/json_fields.h"
 
 /* Sends a request, and returns an exit status. *root receives the response, which --json also prints. */
 static inline int ask_with(const args_t *args, const char *method, const char *path, const text_t *body, json_t **root)
@@ -38,11 +28,6 @@ static inline int ask_with(const args_t *args, const char *method, const char *p
 static inline int ask(const args_t *args, const char *method, const char *path, json_t **root)
 {
     return ask_with(args, method, path, NULL, root);
-}
-
-static inline bool is_so(const json_t *object, const char *name)
-{
-    return json_is_true(json_object_get(object, name));
 }
 
 /* `peers` is that member of the response to /status. */

@@ -1,13 +1,11 @@
 #include "conversion/conversion.h"
 
-#include "client/ask.h"
 #include "common/addressee.h"
 #include "common/clock.h"
+#include "common/json_fields.h"
 #include "conversion/copier.h"
 #include "conversion/fitness.h"
 #include "conversion/record.h"
-#include "diagnosis/survey.h"
-#include "server/http/request.h"
 
 #include <datacake/shards.h>
 
@@ -30,7 +28,7 @@ typedef enum stage {
 #define CALL_TIMEOUT_MS 10000u
 
 typedef struct conversion {
-    http_t *http;
+    const conversion_host_t *host;
     const http_options_t *node;
     const conversion_request_t *request;
     conversion_result_t *result;
@@ -98,7 +96,7 @@ static bool send_change(const conversion_t *conversion, const survey_node_t *nod
 static bool visit_nodes(const conversion_t *conversion, bool needs_consistent, mode_change_t change)
 {
     survey_t survey;
-    const int err = survey_take(conversion->http, &survey);
+    const int err = conversion->host->take_survey(conversion->host->arg, &survey);
     bool goes_on =
         err == 0 || problem_set(conversion->problem, PROBLEM_FATAL, "cannot query the nodes: %s", cake_strerror(err));
     for (size_t i = 0; goes_on && i < survey.count; i++)
@@ -109,9 +107,9 @@ static bool visit_nodes(const conversion_t *conversion, bool needs_consistent, m
     return goes_on;
 }
 
-static bool is_stopping(void *http)
+static bool is_stopping(void *flag)
 {
-    return atomic_load(&((http_t *)http)->is_stopping);
+    return atomic_load((atomic_bool *)flag);
 }
 
 /* A sync leaves out a replica that is down, so all nodes must be up before and after it. */
@@ -119,7 +117,7 @@ static bool catch_up(const conversion_t *conversion)
 {
     if (!visit_nodes(conversion, true, CHANGE_COUNT))
         return false;
-    const int err = cake_store_sync_cancelable(conversion->node->store, is_stopping, conversion->http);
+    const int err = cake_store_sync_cancelable(conversion->node->store, is_stopping, conversion->host->is_stopping);
     if (err != 0)
         return problem_set(conversion->problem, PROBLEM_FATAL, "this node could not catch up with the other nodes: %s",
                            cake_strerror(err));
@@ -376,28 +374,28 @@ static bool run_stages(conversion_t *conversion)
     return open_other_mode(conversion) && (is_import ? import_keys(conversion) : export_keys(conversion));
 }
 
-bool conversion_run(http_t *http, const conversion_request_t *request, conversion_result_t *result)
+bool conversion_run(const conversion_host_t *host, const conversion_request_t *request, conversion_result_t *result)
 {
-    const port_t port = {.is_stopping = &http->is_stopping, .problem = &result->problem};
-    conversion_t conversion = {.http = http,
-                               .node = &http->options,
+    const port_t port = {.is_stopping = host->is_stopping, .problem = &result->problem};
+    conversion_t conversion = {.host = host,
+                               .node = host->node,
                                .request = request,
                                .result = result,
                                .problem = &result->problem,
                                .is_strong = strcmp(request->mode, "strong") == 0,
                                .consistent_port = port,
                                .other_port = port};
-    if ((http->options.consistent_dbs >> request->db & 1) == 0)
+    if ((host->node->consistent_dbs >> request->db & 1) == 0)
         return problem_set(&result->problem, PROBLEM_FATAL,
                            "database %u is not consistent on this node; a conversion in either direction requires "
                            "that all nodes run with --redis-db %u=consistent",
                            request->db, request->db);
-    if (!conversion.is_strong && cake_store_shard_count(http->options.store, keyspace_of(&conversion)) > 0)
+    if (!conversion.is_strong && cake_store_shard_count(host->node->store, keyspace_of(&conversion)) > 0)
         return problem_set(&result->problem, PROBLEM_FATAL,
                            "database %u uses the sharded keyspace %s, which datacake convert does not support; export "
                            "the database to an RDB file in its old mode, and import that file in the new mode",
                            request->db, keyspace_of(&conversion));
-    conversion.consistent_port.redis = http->options.redis;
+    conversion.consistent_port.redis = host->node->redis;
     conversion.consistent_port.db = request->db;
     conversion.consistent = (key_source_t){.port = &conversion.consistent_port, .can_scan = true};
     const bool has_succeeded = run_stages(&conversion);

@@ -16,8 +16,9 @@
 #ifndef DATACAKE_APP_CONVERSION_H
 #define DATACAKE_APP_CONVERSION_H
 
-#include "migration/problem.h"
-#include "server/http/http.h"
+#include "diagnosis/survey.h"
+#include "redis_client/problem.h"
+#include "server/options/http_options.h"
 
 typedef enum old_keys {
     OLD_KEYS_MOVE,   /* The consistent database must be empty. */
@@ -39,8 +40,17 @@ typedef struct conversion_result {
     bool is_unfinished; /* The database may reject commands until the conversion is repeated. */
 } conversion_result_t;
 
+/* A conversion runs inside a server, which provides this struct. */
+typedef struct conversion_host {
+    const http_options_t *node;
+    atomic_bool *is_stopping;
+    /* Collects the reports of all nodes. Returns 0 or an error, and the caller frees the survey in any case. */
+    int (*take_survey)(void *arg, survey_t *survey);
+    void *arg;
+} conversion_host_t;
+
 /* Blocks until the conversion has ended, and returns false after a problem. The caller must be inside http_enter, and
  * must already report is_converting. */
-bool conversion_run(http_t *http, const conversion_request_t *request, conversion_result_t *result);
+bool conversion_run(const conversion_host_t *host, const conversion_request_t *request, conversion_result_t *result);
 
 #endif

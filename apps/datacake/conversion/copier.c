@@ -1,7 +1,7 @@
 #include "conversion/copier.h"
 
 #include "common/clock.h"
-#include "migration/redis_types.h"
+#include "redis_client/redis_types.h"
 
 #include <stdlib.h>
 

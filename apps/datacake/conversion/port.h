@@ -2,8 +2,8 @@
 #ifndef DATACAKE_APP_CONVERSION_PORT_H
 #define DATACAKE_APP_CONVERSION_PORT_H
 
-#include "migration/problem.h"
-#include "migration/resp.h"
+#include "redis_client/problem.h"
+#include "redis_client/resp.h"
 
 #include <stdatomic.h>
 

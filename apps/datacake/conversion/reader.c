@@ -1,6 +1,6 @@
 #include "conversion/reader.h"
 
-#include "migration/redis_types.h"
+#include "redis_client/redis_types.h"
 
 #include <semaphore.h>
 #include <stdlib.h>

@@ -3,7 +3,7 @@
 #define DATACAKE_APP_CONVERSION_READER_H
 
 #include "conversion/port.h"
-#include "migration/fingerprint.h"
+#include "redis_client/fingerprint.h"
 
 #include <datacake/registers.h>
 

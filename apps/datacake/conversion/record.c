@@ -1,7 +1,6 @@
 #include "conversion/record.h"
 
-#include "server/datadir.h"
-#include "server/http/diagnosis.h"
+#include "datadir/datadir.h"
 
 #include <errno.h>
 #include <stdio.h>
@@ -128,7 +127,7 @@ int record_start(const args_t *args, const char *dir, cake_store_t *store, const
 int record_change(const http_options_t *node, mode_change_t change, unsigned db)
 {
     if (change == CHANGE_DELETING_SOURCE) {
-        atomic_fetch_add(&node->diagnosis->modes.deletions, 1);
+        atomic_fetch_add(&node->modes->deletions, 1);
         return 0;
     }
     const uint32_t bit = 1u << db & node->consistent_dbs;
@@ -150,7 +149,7 @@ json_t *record_report(const http_options_t *node, bool is_converting)
     json_t *hidden = json_array();
     if (dbs.count > 0)
         (void)find_keys(&dbs, node->data_dir, node->store);
-    add_registers(&dbs, &node->diagnosis->modes, held);
+    add_registers(&dbs, node->modes, held);
     for (size_t i = 0; i < dbs.count; i++) {
         char advice[ADVICE_MAX];
         const unsigned db = dbs.list[i].number;

@@ -6,8 +6,8 @@
 #ifndef DATACAKE_APP_CONVERSION_RECORD_H
 #define DATACAKE_APP_CONVERSION_RECORD_H
 
-#include "server/http/http.h"
-#include "server/redis.h"
+#include "server/options/http_options.h"
+#include "server/options/redis_flags.h"
 
 /* A conversion calls this method on every node. The two bytes of the body are a mode_change_t and the database. */
 #define RECORD_PATH "/datacake.server/record-mode"
@@ -42,7 +42,7 @@ int record_start(const args_t *args, const char *dir, cake_store_t *store, const
 /* Records a change on this node, and ends the node's hold of the database. Returns 0 or a CAKE_E code. */
 int record_change(const http_options_t *node, mode_change_t change, unsigned db);
 
-/* Returns the member "modes" of the node's report (diagnosis/report.h). */
+/* Returns the member "modes" of the node's report (server/admin/report.h). */
 json_t *record_report(const http_options_t *node, bool is_converting);
 
 #endif

@@ -3,7 +3,7 @@
 #ifndef DATACAKE_APP_CHECKS_H
 #define DATACAKE_APP_CHECKS_H
 
-#include "client/ask.h"
+#include "common/json_fields.h"
 #include "diagnosis/findings.h"
 #include "diagnosis/survey.h"
 

@@ -1,5 +1,6 @@
 /* deployment.c checks the flags and the versions of the nodes, and the size of the cluster. */
 #include "diagnosis/checks.h"
+#include <datacake/redis.h>
 
 #define RECOMMENDED_NODES 3u
 

@@ -1,4 +1,4 @@
-/* shards.c checks the local node's description of the shards (server/http/shards.h). The checks of the
+/* shards.c checks the local node's description of the shards (server/admin/shards.h). The checks of the
  * groups report a shard without a leader. */
 #include "diagnosis/checks.h"
 

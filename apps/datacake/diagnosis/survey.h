@@ -1,8 +1,11 @@
-/* survey.h collects the reports of all nodes. The checks need no other input, so tests can feed them any cluster. */
+/* survey.h: a survey has the reports of all nodes. The checks need no other input, so tests can feed them any
+ * cluster. */
 #ifndef DATACAKE_APP_SURVEY_H
 #define DATACAKE_APP_SURVEY_H
 
-#include "diagnosis/report.h"
+#include <jansson.h>
+
+#include <datacake/node.h>
 
 /* A node that has not sent its report within this time counts as unresponsive. */
 #define SURVEY_TIMEOUT_MS 1000u
@@ -36,18 +39,13 @@ typedef struct survey {
     survey_node_t *nodes;
     size_t count;
     /* This is the entry of the node that took the survey. It always has a report, to which survey_take adds the
-     * member "shards" (server/http/shards.h). */
+     * member "shards" (server/admin/shards.h). */
     const survey_node_t *local;
 } survey_t;
 
 #define SURVEY_FOR_EACH(node, survey)                                                                                  \
     for (const survey_node_t *node = (survey)->nodes; (node) < (survey)->nodes + (survey)->count; (node)++)
 
-/* Asks all nodes concurrently, and blocks for at most SURVEY_TIMEOUT_MS. The caller must be inside http_enter. Returns
- * 0, CAKE_ENOMEM or CAKE_ECLOSED. Call survey_free in any case. */
-int survey_take(http_t *http, survey_t *survey);
-/* Works like survey_take for another method. `serve` is the local node's implementation, and `body` may be NULL. */
-int survey_ask(http_t *http, const char *path, const json_t *body, report_fn serve, survey_t *survey);
 void survey_free(survey_t *survey);
 
 /* Returns a member of a node's report, or NULL if the member or the whole report is missing. */

@@ -88,7 +88,7 @@ static void bash_command(FILE *out, const command_t *command)
 }
 
 /* It needs nothing of the package bash-completion. Bash makes three words of --flag=value. */
-void completion_bash(FILE *out)
+void completion_bash(FILE *out, const program_t *program)
 {
     fputs("# Completion of datacake for bash, written by: datacake manual\n"
           "_datacake() {\n"
@@ -99,10 +99,10 @@ void completion_bash(FILE *out)
           "    case $place in\n"
           "    first | 'help help '*) words='",
           out);
-    for (const command_t *const *command = commands; *command != NULL; command++)
+    for (const command_t *const *command = program->commands; *command != NULL; command++)
         fprintf(out, "%s ", (*command)->name);
     fputs("help --version' ;;\n", out);
-    for (const command_t *const *command = commands; *command != NULL; command++)
+    for (const command_t *const *command = program->commands; *command != NULL; command++)
         bash_command(out, *command);
     fputs("    esac\n"
           "    [[ -z $names ]] || compopt -o \"$names\"\n"
@@ -155,13 +155,13 @@ static void zsh_command(FILE *out, const command_t *command)
     fputs(" ;;\n", out);
 }
 
-void completion_zsh(FILE *out)
+void completion_zsh(FILE *out, const program_t *program)
 {
     fputs("#compdef datacake\n"
           "# Completion of datacake for zsh, written by: datacake manual\n"
           "local -a all=(\n",
           out);
-    for (const command_t *const *command = commands; *command != NULL; command++) {
+    for (const command_t *const *command = program->commands; *command != NULL; command++) {
         fprintf(out, "    '%s:", (*command)->name);
         zsh_text(out, (*command)->summary);
         fputs("'\n", out);
@@ -176,7 +176,7 @@ void completion_zsh(FILE *out)
           "((CURRENT--))\n"
           "case $words[1] in\n",
           out);
-    for (const command_t *const *command = commands; *command != NULL; command++)
+    for (const command_t *const *command = program->commands; *command != NULL; command++)
         zsh_command(out, *command);
     fputs("esac\n", out);
 }

@@ -57,18 +57,18 @@ static void print_head(FILE *out, const char *name, const char *summary)
     print_lines(out, summary);
 }
 
-void man_overview(FILE *out)
+void man_overview(FILE *out, const program_t *program)
 {
     print_head(out, "", "server and command-line client for a replicated key-value store");
     fputs(".SH SYNOPSIS\n.B datacake\nCOMMAND ...\n.br\n.B datacake help\n[COMMAND]\n.br\n.B datacake \\-\\-version\n"
           ".SH COMMANDS\n",
           out);
-    for (const command_t *const *command = commands; *command != NULL; command++) {
+    for (const command_t *const *command = program->commands; *command != NULL; command++) {
         fprintf(out, ".TP\n.BR datacake\\-%s (1)\n", (*command)->name);
         print_lines(out, (*command)->summary);
     }
     fputs(".SH EXIT STATUS\n", out);
-    print_lines(out, exit_status_help);
+    print_lines(out, program->exit_status_help);
 }
 
 void man_command(FILE *out, const command_t *command)

@@ -18,7 +18,8 @@ static FILE *create(char *path)
 }
 
 /* The file has what `print` prints, or else the page of `command`. */
-static int write_file(const args_t *args, const char *name, void (*print)(FILE *), const command_t *command)
+static int write_file(const args_t *args, const program_t *program, const char *name,
+                      void (*print)(FILE *, const program_t *), const command_t *command)
 {
     char path[PATH_MAX];
     if (snprintf(path, sizeof(path), "%s/%s", args->operands[0], name) >= (int)sizeof(path))
@@ -27,7 +28,7 @@ static int write_file(const args_t *args, const char *name, void (*print)(FILE *
     if (out == NULL)
         return fail(args, EXIT_OTHER, "cannot write %s: %s", path, strerror(errno));
     if (print != NULL)
-        print(out);
+        print(out, program);
     else
         man_command(out, command);
     bool has_failed = ferror(out) != 0;
@@ -36,31 +37,19 @@ static int write_file(const args_t *args, const char *name, void (*print)(FILE *
     return EXIT_DONE;
 }
 
-static int run_manual(const args_t *args)
+int manual_write(const args_t *args, const program_t *program)
 {
     if (*args->operands[0] == 0)
         return fail(args, EXIT_USAGE, "the directory name must not be empty");
-    int status = write_file(args, "man/man1/datacake.1", man_overview, NULL);
-    for (const command_t *const *command = commands; status == 0 && *command != NULL; command++) {
+    int status = write_file(args, program, "man/man1/datacake.1", man_overview, NULL);
+    for (const command_t *const *command = program->commands; status == 0 && *command != NULL; command++) {
         char name[64];
         snprintf(name, sizeof(name), "man/man1/datacake-%s.1", (*command)->name);
-        status = write_file(args, name, NULL, *command);
+        status = write_file(args, program, name, NULL, *command);
     }
     if (status == 0)
-        status = write_file(args, "bash-completion/completions/datacake", completion_bash, NULL);
+        status = write_file(args, program, "bash-completion/completions/datacake", completion_bash, NULL);
     if (status == 0)
-        status = write_file(args, "zsh/site-functions/_datacake", completion_zsh, NULL);
+        status = write_file(args, program, "zsh/site-functions/_datacake", completion_zsh, NULL);
     return status;
 }
-
-const command_t manual_command = {
-    .name = "manual",
-    .operands = "DIR",
-    .least = 1,
-    .most = 1,
-    .summary = "write the man pages and the completion scripts for bash and zsh",
-    .details = "Writes the files to man/man1, bash-completion/completions and zsh/site-functions under DIR, which is\n"
-               "usually a directory such as ~/.local/share. A regular installation already includes them.",
-    .flags = no_flags,
-    .run = run_manual,
-};

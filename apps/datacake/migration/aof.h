@@ -6,8 +6,8 @@
 #ifndef DATACAKE_APP_AOF_H
 #define DATACAKE_APP_AOF_H
 
-#include "migration/problem.h"
-#include "migration/resp.h"
+#include "redis_client/problem.h"
+#include "redis_client/resp.h"
 
 #include <datacake/rdb.h>
 

@@ -5,7 +5,7 @@
 #ifndef DATACAKE_APP_EVENTS_H
 #define DATACAKE_APP_EVENTS_H
 
-#include "migration/link.h"
+#include "redis_client/link.h"
 
 #define EVENTS_ADVICE "set notify-keyspace-events to EA in the configuration of the source"
 

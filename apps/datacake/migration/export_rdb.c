@@ -2,8 +2,8 @@
  * key together with its expiry time in a transaction. */
 #include "migration/rdb_commands.h"
 
-#include "migration/keys.h"
-#include "migration/target.h"
+#include "redis_client/keys.h"
+#include "redis_client/target.h"
 
 #include <errno.h>
 #include <jansson.h>

@@ -1,7 +1,7 @@
 #include "migration/follower.h"
 
 #include "common/clock.h"
-#include "migration/keys.h"
+#include "redis_client/keys.h"
 #include "migration/loader.h"
 
 #include <stdio.h>

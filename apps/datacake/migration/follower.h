@@ -17,7 +17,7 @@
 
 #include "migration/events.h"
 #include "migration/sources.h"
-#include "migration/target.h"
+#include "redis_client/target.h"
 
 /* A follower applies the replication stream of the source to Datacake. The caller fills in the members from `target` to
  * `arg`. The remaining members are internal state, and must start as zero. */

@@ -6,7 +6,7 @@
 #define DATACAKE_APP_LAYOUT_H
 
 #include "migration/address.h"
-#include "migration/problem.h"
+#include "redis_client/problem.h"
 
 #define LAYOUT_SLOTS     16384u
 #define LAYOUT_NODES_MAX 1000u

@@ -2,7 +2,7 @@
 
 #include <stdio.h>
 
-#include "migration/redis_types.h"
+#include "redis_client/redis_types.h"
 
 #define ARGUMENTS_MAX   1000u
 #define ARGUMENTS_BYTES (64u << 10)

@@ -6,7 +6,7 @@
 #define DATACAKE_APP_LOADER_H
 
 #include "migration/sorter.h"
-#include "migration/target.h"
+#include "redis_client/target.h"
 
 #include <datacake/rdb.h>
 

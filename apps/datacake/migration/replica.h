@@ -13,7 +13,7 @@
 #ifndef DATACAKE_APP_REPLICA_H
 #define DATACAKE_APP_REPLICA_H
 
-#include "migration/link.h"
+#include "redis_client/link.h"
 
 #define REPLICATION_ID_BYTES 40u
 

@@ -1,6 +1,6 @@
 #include "migration/scanner.h"
 
-#include "migration/keys.h"
+#include "redis_client/keys.h"
 
 typedef struct scanner {
     follower_t *follower;

@@ -1,7 +1,7 @@
 #include "migration/verifier.h"
 
 #include "common/clock.h"
-#include "migration/fingerprint.h"
+#include "redis_client/fingerprint.h"
 #include "migration/loader.h"
 
 #include <stdio.h>

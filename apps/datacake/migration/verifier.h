@@ -10,7 +10,7 @@
 #define DATACAKE_APP_VERIFIER_H
 
 #include "migration/follower.h"
-#include "migration/keys.h"
+#include "redis_client/keys.h"
 
 typedef enum pass_stage { PASS_DONE, PASS_SOURCE_KEYS, PASS_TARGET_KEYS } pass_stage_t;
 

@@ -7,7 +7,7 @@
  * node, which starts again with a random ID. */
 #include "redis_server/launch.h"
 #include "server/addresses.h"
-#include "server/datadir.h"
+#include "datadir/datadir.h"
 
 #include <dirent.h>
 #include <stdio.h>

@@ -6,7 +6,7 @@
 #include "input/plain.h"
 #include "redis_server/launch.h"
 #include "server/addresses.h"
-#include "server/datadir.h"
+#include "datadir/datadir.h"
 #include "server/security.h"
 
 #include <errno.h>

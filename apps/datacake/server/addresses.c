@@ -27,22 +27,6 @@ static int check_address(const args_t *args, const char *flag, bool accepts_name
                 text, accepts_names ? "HOST" : "IP");
 }
 
-bool address_is_wildcard(const char *text)
-{
-    static const uint8_t any[16];
-    cake_addr_t addr;
-    return cake_addr_parse(text, &addr) == 0 && memcmp(addr.ip, any, sizeof(any)) == 0;
-}
-
-bool address_is_loopback(const char *text)
-{
-    static const uint8_t loopback[16] = {[15] = 1};
-    cake_addr_t addr;
-    if (cake_addr_parse(text, &addr) != 0)
-        return false;
-    return addr.family == 4 ? addr.ip[0] == 127 : memcmp(addr.ip, loopback, sizeof loopback) == 0;
-}
-
 void addresses_expand(args_t *args, char expanded[ARGS_VALUES_MAX][SHORT_ADDRESS_MAX])
 {
     for (size_t i = 0; i < args->given_count; i++) {

@@ -8,12 +8,6 @@
 #define DEFAULT_LISTEN_ADDRESS "127.0.0.1:7001"
 #define DEFAULT_HTTP_ADDRESS   "127.0.0.1:8001"
 
-/* Returns true for IP:PORT with the IP address 0.0.0.0 or [::]. */
-bool address_is_wildcard(const char *text);
-
-/* Returns true for a numeric IP:PORT that only this machine can reach. */
-bool address_is_loopback(const char *text);
-
 /* Replaces the short addresses in args by their full forms, which are stored in `expanded`. */
 void addresses_expand(args_t *args, char expanded[ARGS_VALUES_MAX][SHORT_ADDRESS_MAX]);
 

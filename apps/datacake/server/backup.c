@@ -13,7 +13,7 @@
 #include "backup/download.h"
 #include "backup/snapshot.h"
 #include "client/client.h"
-#include "server/backup_staging.h"
+#include "server/admin/backup_staging.h"
 #include "server/metrics/resources.h"
 
 #include <dirent.h>

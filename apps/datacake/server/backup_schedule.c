@@ -4,7 +4,7 @@
 #include "backup/catalog.h"
 #include "common/clock.h"
 #include "common/output.h"
-#include "server/http/backup.h"
+#include "server/admin/backup.h"
 
 #include <inttypes.h>
 #include <stdio.h>

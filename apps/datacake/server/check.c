@@ -2,7 +2,7 @@
 #include "server/check.h"
 
 #include "server/addresses.h"
-#include "server/datadir.h"
+#include "datadir/datadir.h"
 #include "server/groups.h"
 
 #include <dirent.h>

@@ -1,11 +1,11 @@
-# Writes a C file that defines page_files (http/page.h) and openapi_json: cmake -DSERVER=FOLDER -DOUTPUT=FILE -P
+# Writes a C file that defines page_files (admin/page.h) and openapi_json: cmake -DSERVER=FOLDER -DOUTPUT=FILE -P
 function(append_array declaration input)
   file(READ ${input} bytes HEX)
   string(REGEX REPLACE "(..)" "'\\\\x\\1'," bytes "${bytes}")
   file(APPEND ${OUTPUT} "${declaration}[] = {${bytes}0};\n")
 endfunction()
 
-file(WRITE ${OUTPUT} "#include \"server/http/page.h\"\n")
+file(WRITE ${OUTPUT} "#include \"server/admin/page.h\"\n")
 append_array("const char openapi_json" ${SERVER}/openapi.json)
 file(APPEND ${OUTPUT} "const size_t openapi_json_len = sizeof(openapi_json) - 1;\n")
 

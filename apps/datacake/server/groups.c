@@ -1,8 +1,8 @@
 /* groups.c opens the groups as groups.h describes. */
 #include "server/groups.h"
 
-#include "server/datadir.h"
-#include "server/place.h"
+#include "datadir/datadir.h"
+#include "datadir/place.h"
 
 #include <errno.h>
 #include <limits.h>

@@ -5,7 +5,7 @@
 #include <datacake/group.h>
 
 #include "command.h"
-#include "server/log.h"
+#include "common/log.h"
 #include "server/redis.h"
 
 /* This struct holds the parts of a server that the groups depend on. */

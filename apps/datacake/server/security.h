@@ -7,7 +7,7 @@
 
 #include "command.h"
 #include "server/http/certificate.h"
-#include "server/log.h"
+#include "common/log.h"
 
 #define SECURITY_MESSAGE_MAX  512
 #define SECURITY_KEY_VARIABLE "DATACAKE_CLUSTER_KEY"

@@ -1,14 +1,15 @@
 /* serve.c: `datacake serve`: a node, its store, registers and HTTP side, from start to the end of the process. */
 #include "common/output.h"
 #include "conversion/record.h"
-#include "diagnosis/configuration.h"
-#include "diagnosis/report.h"
+#include "server/configuration.h"
+#include "server/admin/report.h"
 #include "server/addresses.h"
 #include "server/check.h"
 #include "server/faults.h"
 #include "server/groups.h"
 #include "server/http/relay.h"
-#include "server/place.h"
+#include "datadir/place.h"
+#include "server/routes.h"
 #include "server/serve_flags.h"
 #include "server/server.h"
 
@@ -206,7 +207,7 @@ static int open_registers(server_t *server)
     }
     int err = open_storage(server, path, 1, process_sixteenth(server));
     if (err == 0)
-        err = record_find_registers(&server->diagnosis.modes, server->storage, &server->redis);
+        err = record_find_registers(&server->modes, server->storage, &server->redis);
     if (err != 0)
         return fail_storage(server, path, err);
     if (!is_in_memory(server) && place_find(path, &place) != 0)
@@ -294,6 +295,9 @@ static int start_http(server_t *server)
         .data_dir = is_in_memory(server) ? NULL : server->datadir.path,
         .args = server->args,
         .diagnosis = &server->diagnosis,
+        .modes = &server->modes,
+        .routes = http_routes,
+        .route_count = http_route_count,
         .log = &server->log,
         .max_value_bytes = server->max_document_mib << 20,
         .max_body_bytes = server->max_body_mib << 20,
@@ -420,7 +424,7 @@ static int serve(server_t *server, const sigset_t *signals)
         status = open_registers(server);
     if (status == 0)
         status = record_start(server->args, is_in_memory(server) ? NULL : server->datadir.path, server->store,
-                              &server->diagnosis.modes, &server->redis, &server->log);
+                              &server->modes, &server->redis, &server->log);
     if (status == 0 && server->redis.consistent_dbs != 0)
         status = open_groups(server);
     if (status == 0 && redis_is_enabled(&server->redis))

@@ -5,12 +5,13 @@
 #define DATACAKE_SERVER_SERVER_H
 
 #include "command.h"
+#include "conversion/record.h"
 #include "input/token.h"
 #include "server/backup_schedule.h"
-#include "server/datadir.h"
+#include "datadir/datadir.h"
 #include "server/front.h"
 #include "server/http/http.h"
-#include "server/http/diagnosis.h"
+#include "server/admin/diagnosis.h"
 #include "server/redis.h"
 #include "server/security.h"
 
@@ -41,6 +42,7 @@ typedef struct server {
     http_t *http;
     backup_schedule_t *backup_schedule;
     diagnosis_t diagnosis;
+    mode_record_t modes;
     uint64_t wanted_files; /* This open file limit would allow all configured connections. */
     int http_socket;       /* -1: none, or the HTTP side's */
     char http_address[HTTPD_ADDRESS_MAX];

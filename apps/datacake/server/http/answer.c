@@ -1,5 +1,4 @@
 /* http/answer.c: answers: documents in JSON, errors with their status and code, the stamp that every answer carries. */
-#include "server/http/diagnosis.h"
 #include "server/http/relay.h"
 #include "server/http/request.h"
 
@@ -83,8 +82,8 @@ static void count_answer(request_t *request, unsigned status)
     atomic_fetch_add(&request->http->answers[status], 1);
     if (request->method == 0)
         return; /* 405 */
-    if (request->route != NULL && request->route->finish == diagnosis_get)
-        return; /* A diagnosis waits for nodes that are down, so an open web UI would distort the percentiles. */
+    if (request->route != NULL && request->route->is_untimed)
+        return;
     latency_t *latency = &request->http->latencies[__builtin_ctz(request->method)];
     uint64_t spent_us = monotonic_us() - request->began_us;
     size_t at = 0;

@@ -1,5 +1,5 @@
 /* http.c: the REST side as a whole: its start, what it does once a second, and how it ends. */
-#include "server/metrics/group_metrics.h"
+#include "server/http/group_metrics.h"
 #include "server/http/certificate.h"
 #include "server/http/request.h"
 

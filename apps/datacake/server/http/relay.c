@@ -1,8 +1,8 @@
 /* http/relay.c implements relay.h. A relayed request has a thread on each of the two nodes. */
 #include "server/http/relay.h"
 
-#include "client/ask.h"
 #include "common/addressee.h"
+#include "common/json_fields.h"
 
 #include <errno.h>
 #include <semaphore.h>

@@ -136,9 +136,9 @@ void request_list_methods(const request_t *request, char out[HTTP_METHODS_MAX])
     cake_slice_t parts[PARTS];
     unsigned methods = 0;
     size_t len = 0;
-    for (size_t i = 0; i < http_route_count; i++)
-        if (path_fits(&http_routes[i], request->path, parts))
-            methods |= http_routes[i].method;
+    for (size_t i = 0; i < request->http->options.route_count; i++)
+        if (path_fits(&request->http->options.routes[i], request->path, parts))
+            methods |= request->http->options.routes[i].method;
     out[0] = 0;
     for (unsigned i = 0; i < HTTP_METHOD_COUNT; i++)
         if ((methods & 1u << i) != 0)
@@ -147,8 +147,8 @@ void request_list_methods(const request_t *request, char out[HTTP_METHODS_MAX])
 
 static void find_route(request_t *request, cake_slice_t parts[PARTS])
 {
-    for (size_t i = 0; i < http_route_count; i++) {
-        const route_t *route = &http_routes[i];
+    for (size_t i = 0; i < request->http->options.route_count; i++) {
+        const route_t *route = &request->http->options.routes[i];
         cake_slice_t found[PARTS] = {{NULL, 0}};
         if (!path_fits(route, request->path, found))
             continue;

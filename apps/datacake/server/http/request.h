@@ -66,6 +66,7 @@ typedef struct route {
     unsigned method;            /* of http_method_t */
     const char *const *queries; /* names it takes, NULL at the end */
     bool is_open;               /* needs no token */
+    bool is_untimed;            /* The route stays out of the latency metrics. */
     cake_access_t access;       /* Default: CAKE_ACCESS_READ for GET, and CAKE_ACCESS_WRITE for other methods. */
     uint32_t relay_timeout_ms;  /* If this is not 0, ?node=ID passes the request to another node (relay.h). */
     /* All of these but finish may be NULL.
@@ -237,9 +238,6 @@ struct http {
     uint32_t counted_count;
 };
 
-extern const route_t http_routes[];
-extern const size_t http_route_count;
-
 extern const uint32_t http_latency_bounds_us[HTTP_LATENCY_BOUNDS];
 
 /* Workers call these around every use of the store or node. False: the server stops, so keep out. */
@@ -377,17 +375,6 @@ httpd_next_t acceptors_change(request_t *request);
 httpd_next_t acceptors_rescue(request_t *request);
 void acceptors_begin(request_t *request);                    /* refuses it if this node has no registers */
 json_t *acceptors_json(const cake_registers_state_t *state); /* NULL: out of memory */
-void groups_begin_list(request_t *request);
-httpd_next_t groups_list(request_t *request);
-void groups_end_list(request_t *request);
-httpd_next_t groups_transfer(request_t *request);
-httpd_next_t groups_drain(request_t *request);
-httpd_next_t groups_backup(request_t *request);
-httpd_next_t groups_rescue(request_t *request);
-httpd_next_t groups_delete(request_t *request);
-httpd_next_t groups_keep(request_t *request);
-httpd_next_t groups_snapshot(request_t *request);
-void groups_end_operation(request_t *request);
 void bulk_begin(request_t *request);
 void bulk_body(request_t *request, const char *data, size_t *len);
 httpd_next_t bulk_finish(request_t *request);
@@ -395,10 +382,7 @@ void bulk_end(request_t *request);
 httpd_next_t info_keyspaces(request_t *request);
 httpd_next_t info_members(request_t *request);
 httpd_next_t info_status(request_t *request);
-httpd_next_t info_metrics(request_t *request);
 httpd_next_t info_health(request_t *request);
-httpd_next_t info_page(request_t *request);
-httpd_next_t info_description(request_t *request);
 /* Suspends the request, and gives it a thread of its own, which has to call http_leave and then to resume it. False:
  * there is none, and finish runs again, with an error. */
 bool job_start(request_t *request, void *(*run)(void *request));

@@ -4,7 +4,7 @@
 #ifndef DATACAKE_APP_RESOURCES_H
 #define DATACAKE_APP_RESOURCES_H
 
-#include "server/http/http.h"
+#include "server/options/http_options.h"
 
 typedef struct resources {
     bool has_disk;                 /* If this member is false, the data is in memory and the next two members are 0. */

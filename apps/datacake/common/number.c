@@ -1,0 +1,18 @@
+#include "common/number.h"
+
+#include <errno.h>
+#include <stdlib.h>
+#include <string.h>
+
+int parse_number(const char *text, uint64_t least, uint64_t most, uint64_t *out)
+{
+    size_t len = strlen(text);
+    if (len == 0 || len > 20 || strspn(text, "0123456789") != len)
+        return -1;
+    errno = 0;
+    unsigned long long number = strtoull(text, NULL, 10);
+    if (errno != 0 || number < least || number > most)
+        return -1;
+    *out = number;
+    return 0;
+}

@@ -1,0 +1,10 @@
+/* admin/convert.h serves POST /cluster/convert, which runs a conversion (conversion/conversion.h) on its own thread. */
+#ifndef DATACAKE_APP_SERVER_ADMIN_CONVERT_H
+#define DATACAKE_APP_SERVER_ADMIN_CONVERT_H
+
+#include "server/http/request.h"
+
+httpd_next_t convert_finish(request_t *request);
+void convert_end(request_t *request);
+
+#endif

@@ -1,0 +1,124 @@
+/* admin/load.c implements load.h. The calls of the library block, so each request gets a thread. The client carries the
+ * state of a load from chunk to chunk. */
+#include "server/admin/load.h"
+
+#include "command.h"
+#include "server/http/consistent.h"
+
+#include <stdlib.h>
+
+typedef struct load_job {
+    cake_shard_progress_t progress;
+    cake_copy_options_t copy; /* The names are NULL for a chunk. */
+    text_t from, to;
+    cake_cluster_outcome_t outcome;
+} load_job_t;
+
+static bool is_canceled(void *arg)
+{
+    const request_t *request = arg;
+    return atomic_load(&request->http->is_stopping) || request_is_abandoned(arg);
+}
+
+static void *run_job(void *arg)
+{
+    request_t *request = arg;
+    load_job_t *job = request->own;
+    cake_node_t *node = request->http->options.node;
+    const cake_slice_t chunk = {request->body.data, request->body.len};
+    const int err = job->copy.from != NULL ? cake_keyspace_copy(node, &job->copy, &job->outcome)
+                                           : cake_shard_load(node, chunk, &job->progress, &job->outcome);
+    if (job->copy.from != NULL || err != 0)
+        log_line(request->http->options.log, err != 0 ? CAKE_LOG_WARN : CAKE_LOG_INFO, "%s: %s",
+                 job->copy.from != NULL ? "keyspace copy" : "restore of the shards", job->outcome.message);
+    http_leave(request->http);
+    request_done(&(cake_result_t){.err = err == CAKE_ECORRUPT ? CAKE_EINVAL : err, .message = job->outcome.message},
+                 request);
+    return NULL;
+}
+
+static load_job_t *create_job(request_t *request)
+{
+    load_job_t *job = request->own = malloc(sizeof *job);
+    if (job == NULL)
+        return NULL;
+    *job = (load_job_t){CAKE_SHARD_PROGRESS_INIT, CAKE_COPY_OPTIONS_INIT, .outcome = CAKE_CLUSTER_OUTCOME_INIT};
+    job->progress.is_canceled = job->copy.is_canceled = is_canceled;
+    job->progress.arg = job->copy.arg = request;
+    return job;
+}
+
+static uint64_t take_number(request_t *request, const char *name, uint64_t most)
+{
+    const char *text = request_query(request, name);
+    uint64_t number = 0;
+    if (text != NULL && parse_number(text, 0, most, &number) != 0)
+        request_refuse(request, 400, "invalid_argument", "%s must be a number from 0 to %llu", name,
+                       (unsigned long long)most);
+    return number;
+}
+
+static const char *take_name(request_t *request, const char *name, text_t *text)
+{
+    if (request_query(request, name) == NULL || request_query_bytes(request, name, text) != 0 || text->len == 0 ||
+        text->len > CAKE_KEYSPACE_NAME_MAX || !is_utf8_name(text->data, text->len))
+        request_refuse(request, 400, "invalid_argument", "%s must be the name of a keyspace", name);
+    return text->data;
+}
+
+static httpd_next_t start_job(request_t *request)
+{
+    if (request->refusal != 0)
+        return request_error(request, CAKE_EINVAL, NULL);
+    job_start(request, run_job);
+    return HTTPD_GO_ON;
+}
+
+static httpd_next_t respond(request_t *request, json_t *body)
+{
+    if (request->answer.err == 0)
+        return request_json(request, 200, body, 0);
+    json_decref(body);
+    return request_error(request, request->answer.err, request->answer.message);
+}
+
+httpd_next_t load_chunk(request_t *request)
+{
+    load_job_t *job = request->own;
+    if (request->is_started)
+        return respond(request,
+                       json_pack("{s:I,s:I,s:I}", "load", (json_int_t)job->progress.load, "keyspaces",
+                                 (json_int_t)job->progress.keyspaces, "records", (json_int_t)job->progress.records));
+    if ((job = create_job(request)) == NULL)
+        return request_error(request, CAKE_ENOMEM, NULL);
+    job->progress.chunks = take_number(request, "chunk", INT64_MAX);
+    job->progress.load = take_number(request, "load", INT64_MAX);
+    return start_job(request);
+}
+
+httpd_next_t load_copy(request_t *request)
+{
+    load_job_t *job = request->own;
+    if (request->is_started)
+        return respond(request, json_pack("{s:s}", "message", job->outcome.message));
+    if ((job = create_job(request)) == NULL)
+        return request_error(request, CAKE_ENOMEM, NULL);
+    job->copy.from = take_name(request, "from", &job->from);
+    job->copy.to = take_name(request, "to", &job->to);
+    job->copy.shards = (uint32_t)take_number(request, "shards", UINT32_MAX);
+    job->copy.replicas = (uint32_t)take_number(request, "replicas", UINT32_MAX);
+    job->copy.confirm = request_query_flag(request, "confirm");
+    if (request->refusal == 0 && job->copy.to != NULL)
+        consistent_refuse_sharding(request, job->copy.to);
+    return start_job(request);
+}
+
+void load_end(request_t *request)
+{
+    load_job_t *job = request->own;
+    if (job == NULL)
+        return;
+    text_free(&job->from);
+    text_free(&job->to);
+    free(job);
+}

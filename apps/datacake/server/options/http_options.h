@@ -1,0 +1,51 @@
+/* http_options.h: the open parts of a node and their settings, as the routes, the metrics and a conversion use them. */
+#ifndef DATACAKE_APP_SERVER_OPTIONS_HTTP_OPTIONS_H
+#define DATACAKE_APP_SERVER_OPTIONS_HTTP_OPTIONS_H
+
+#include <datacake/group.h>
+#include <datacake/node.h>
+#include <datacake/redis.h>
+#include <datacake/registers.h>
+#include <datacake/store.h>
+#include <datacake/users.h>
+
+#include "command.h"
+#include "httpd/httpd.h"
+#include "input/token.h"
+#include "common/log.h"
+
+typedef struct http_options {
+    const tokens_t *tokens; /* copied; of none, none is asked for */
+    cake_users_t *users;    /* retained; NULL: none */
+    SSL_CTX *certificate;   /* retained; NULL: plain HTTP */
+    cake_node_t *node;
+    cake_store_t *store;
+    cake_registers_t *registers; /* NULL: HTTP_NO_REGISTERS */
+    cake_groups_t *groups;       /* This is NULL unless a database is consistent. */
+    const char *data_dir;        /* This is NULL if the data is in memory. The caller keeps the string. */
+    const args_t *args;          /* These are the flags of the server. The caller keeps them. */
+    struct diagnosis *diagnosis; /* This is the state of GET /diagnosis. The caller keeps it. */
+    struct mode_record *modes;   /* The caller keeps this record (conversion/record.h), and the routes. */
+    const struct route *routes;
+    size_t route_count;
+    const log_t *log;
+    uint64_t max_value_bytes; /* of one document */
+    uint64_t max_body_bytes;  /* held for all requests together */
+    uint32_t max_connections;
+    unsigned max_workers; /* 1 to HTTPD_WORKERS_MAX */
+    uint32_t idle_s;      /* so long without a request, or in the middle of one: the connection is cut */
+    const char *storage_name;
+    uint64_t backup_interval_s; /* This is 0 without --backup-to. */
+    const char *const *names;   /* NULL at the end: HOST or HOST:PORT by which browsers reach it; kept by the caller */
+    cake_redis_t *redis;        /* This is NULL if the node has no Redis port. */
+    const cake_redis_db_t *redis_dbs; /* of --redis; the same */
+    size_t redis_db_count;
+    uint32_t consistent_dbs;            /* Bit N is set if database N is consistent. */
+    const char *const *strong_prefixes; /* These are the values of --redis-strong. The caller keeps them. */
+    size_t strong_prefix_count;
+    /* This callback runs once, on any thread, before the server first reports that it is ready. */
+    void (*on_ready)(void *arg);
+    void *arg;
+} http_options_t;
+
+#endif
