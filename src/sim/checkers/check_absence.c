@@ -48,6 +48,7 @@ static void observe_leader(cake__catastrophe_t *catastrophe, const cake__shard_t
 {
     const cake__ledger_t *ledger = &shard->runner->ledger;
     const cake__move_t *move = &ledger->outflow.move;
+    const cake__prepared_t *seal = ledger->bucket_lock; /* A short move can reach its seal between two looks. */
     for (unsigned i = 0; i < CAKE__DATABASE_WITNESSES; i++) {
         cake__witness_key_t *witness = &catastrophe->witnesses[i];
         const unsigned bucket = cake__bucket_of(cake__slice_str(witness->key));
@@ -62,6 +63,10 @@ static void observe_leader(cake__catastrophe_t *catastrophe, const cake__shard_t
         }
         if (move->id != 0 && move->db == 0 && cake__bucket_set_has(&move->buckets, bucket)) {
             witness->units |= UINT64_C(1) << shard->mover.target;
+            witness->has_moved = true;
+        }
+        if (seal != NULL && seal->db == 0 && cake__bucket_set_has(&seal->buckets, bucket)) {
+            witness->units |= UINT64_C(1) << seal->decider;
             witness->has_moved = true;
         }
     }
