@@ -104,7 +104,7 @@ cake_layer(simenv FOLDER sim/env USES base env)
 cake_layer(uv USES base env LINKS cake::UV cake::OPENSSL)
 cake_layer(view USES base LINKS cake::XXHASH)
 # rpc includes nothing of uv, but calls cake_uv_env_new when it is given no environment.
-cake_layer(rpc ROOMS h2 USES base env LINKS cake::NGHTTP2 cake_uv TESTS_USE simenv uv)
+cake_layer(rpc MODULES h2 USES base env LINKS cake::NGHTTP2 cake_uv TESTS_USE simenv uv)
 cake_layer(gossip USES base LINKS cake::XXHASH)
 cake_layer(storage USES base hlc LINKS cake::XXHASH)
 cake_layer(disk USES base storage)
@@ -112,65 +112,106 @@ cake_layer(sqlite USES base storage disk LINKS cake::SQLITE)
 cake_layer(lmdb USES base storage disk LINKS cake::LMDB)
 cake_layer(segments USES base storage disk LINKS cake::XXHASH TESTS_USE sqlite lmdb)
 cake_layer(node HEADERS node tasks USES base env hlc gossip rpc LINKS cake::OPENSSL TESTS_USE simenv uv)
-cake_layer(store ROOMS documents wire writing sending reading replicas catching_up watching verifying sharding
+cake_layer(store MODULES documents wire writing sending reading replicas catching_up watching verifying sharding
            USES base env hlc gossip rpc node crdt storage LINKS cake::ZSTD cake::OPENSSL
            TESTS_USE simenv uv)
 
-# Each line lists the other modules whose headers a module may include. ".." stands for the layer's own folder.
-cake_room(store/documents SEES .. wire writing reading sending replicas catching_up watching sharding)
-cake_room(store/wire SEES .. documents replicas sharding)
-cake_room(store/writing SEES .. documents wire sending replicas sharding)
-cake_room(store/sending SEES .. documents wire writing replicas catching_up sharding)
-cake_room(store/reading SEES .. documents wire writing sending replicas sharding)
-cake_room(store/replicas SEES .. documents wire writing sending reading catching_up sharding)
-cake_room(store/catching_up SEES .. documents wire writing sending reading replicas sharding)
-cake_room(store/watching SEES .. documents wire reading replicas sharding)
-cake_room(store/sharding SEES .. documents wire writing sending reading replicas catching_up)
-cake_room(store/verifying SEES .. documents wire sending reading replicas catching_up sharding)
+cake_module(store/documents SEES .. writing sending reading replicas catching_up watching sharding)
+cake_module(store/wire SEES .. documents replicas)
+cake_module(store/writing SEES .. documents wire sending reading replicas sharding)
+cake_module(store/sending SEES .. documents wire writing replicas catching_up sharding)
+cake_module(store/reading SEES .. documents wire writing sending replicas sharding)
+cake_module(store/replicas SEES .. documents wire writing sending reading catching_up sharding)
+cake_module(store/catching_up SEES .. documents wire writing sending reading replicas sharding)
+cake_module(store/watching SEES .. documents wire reading replicas sharding)
+cake_module(store/sharding SEES .. documents wire writing reading replicas catching_up)
+cake_module(store/verifying SEES .. documents wire sending reading replicas catching_up sharding)
 
-cake_layer(types ROOMS encoding dataset engine api USES base env hlc crdt rpc node storage store
+cake_layer(types MODULES encoding dataset engine api USES base env hlc crdt rpc node storage store
            LINKS cake::OPENSSL cake::XXHASH TESTS_USE simenv)
-cake_room(types/dataset SEES encoding)
-cake_room(types/engine SEES encoding dataset)
-cake_room(types/api SEES encoding dataset engine)
+cake_module(types/encoding SEES)
+cake_module(types/dataset SEES encoding)
+cake_module(types/engine SEES encoding dataset)
+cake_module(types/api SEES encoding dataset engine)
 
 cake_layer(paxos USES base)
 cake_layer(register HEADERS registers lock USES base env hlc gossip rpc node crdt storage store types paxos
            TESTS_USE simenv uv)
 
 cake_layer(raft USES base)
-cake_layer(group ROOMS log inventory placement executor remote
+cake_layer(group MODULES log inventory placement executor remote
            USES base env hlc gossip rpc node crdt storage store paxos register raft LINKS cake::XXHASH
            TESTS_USE simenv)
+cake_module(group/log SEES .. inventory placement executor remote)
+cake_module(group/inventory SEES .. log placement executor remote)
+cake_module(group/placement SEES .. executor)
+cake_module(group/executor SEES .. log inventory placement remote)
+cake_module(group/remote SEES .. log inventory placement executor)
 
-cake_layer(cluster ROOMS health operations backup HEADERS cluster health backup shards
+cake_layer(cluster MODULES health operations backup HEADERS cluster health backup shards
            USES base env hlc gossip rpc node crdt storage store paxos register raft group
            TESTS_USE simenv types)
+cake_module(cluster SEES)
+cake_module(cluster/health SEES ..)
+cake_module(cluster/operations SEES .. health)
+cake_module(cluster/backup SEES ..)
 
 cake_layer(users USES base LINKS cake::OPENSSL)
 
 cake_layer(rdb USES base)
 
 if(CAKE_REDIS)
-  cake_layer(resp ROOMS protocol commands scripts acl blocking session modes/merging modes/strong modes/consistent server
+  cake_layer(resp MODULES protocol commands scripts acl blocking session modes/merging modes/strong modes/consistent server
              HEADERS redis consistent
              USES base env hlc gossip crdt rpc node storage store types paxos register raft group cluster users rdb
              LINKS cake::LUA cake::OPENSSL m TESTS_USE simenv)
-  cake_layer(sim ROOMS workloads checkers
+  cake_layer(sim MODULES workloads checkers
              USES base env hlc gossip rpc node crdt storage disk sqlite store types paxos register group cluster resp
              simenv LINKS cake::SQLITE)
 endif()
-# The modules of the Redis port have no cycle. scripts/tidy checks that, and also checks their symbols against these rows.
-cake_room(resp/protocol SEES)
-cake_room(resp/commands SEES protocol)
-cake_room(resp/scripts SEES protocol commands)
-cake_room(resp/acl SEES protocol commands)
-cake_room(resp/blocking SEES protocol commands)
-cake_room(resp/session SEES protocol commands scripts acl blocking)
-cake_room(resp/modes/merging SEES protocol commands scripts blocking session)
-cake_room(resp/modes/strong SEES protocol commands scripts blocking session)
-cake_room(resp/modes/consistent SEES protocol commands scripts acl blocking session)
-cake_room(resp/server SEES protocol commands scripts acl blocking session modes/merging modes/strong modes/consistent)
+cake_module(resp/protocol SEES)
+cake_module(resp/commands SEES protocol)
+cake_module(resp/scripts SEES protocol commands)
+cake_module(resp/acl SEES protocol commands)
+cake_module(resp/blocking SEES protocol commands)
+cake_module(resp/session SEES protocol commands scripts acl blocking)
+cake_module(resp/modes/merging SEES protocol commands scripts blocking session)
+cake_module(resp/modes/strong SEES protocol commands scripts blocking session)
+cake_module(resp/modes/consistent/formats SEES commands session)
+cake_module(resp/modes/consistent/leader SEES protocol commands scripts acl blocking session formats)
+cake_module(resp/modes/consistent/shards SEES protocol session formats leader)
+cake_module(resp/modes/consistent/routing SEES protocol commands acl formats leader shards)
+cake_module(resp/modes/consistent/control SEES protocol session formats leader shards routing)
+cake_module(resp/modes/consistent/node SEES protocol commands scripts acl blocking session formats leader shards routing
+            control)
+cake_module(resp/server SEES protocol commands scripts acl blocking session modes/merging modes/strong
+            modes/consistent/formats modes/consistent/leader modes/consistent/shards modes/consistent/routing
+            modes/consistent/control modes/consistent/node)
+
+cake_module(sim/workloads SEES .. checkers)
+cake_module(sim/checkers SEES .. workloads)
+
+cake_module(apps/datacake/common SEES)
+cake_module(apps/datacake/input SEES common)
+cake_module(apps/datacake/flags FILES args.c command.h SEES common input)
+cake_module(apps/datacake/datadir SEES common flags)
+cake_module(apps/datacake/httpd SEES common)
+cake_module(apps/datacake/client SEES common input flags)
+cake_module(apps/datacake/redis_client SEES common flags client)
+cake_module(apps/datacake/migration SEES common input flags client redis_client)
+cake_module(apps/datacake/backup SEES common flags datadir client)
+cake_module(apps/datacake/diagnosis SEES common)
+cake_module(apps/datacake/server/options SEES common input flags httpd)
+cake_module(apps/datacake/server/metrics SEES common flags options)
+cake_module(apps/datacake/conversion SEES common flags datadir redis_client diagnosis server/options)
+cake_module(apps/datacake/server/http SEES common input flags httpd diagnosis options metrics)
+cake_module(apps/datacake/server/admin SEES common flags datadir httpd backup diagnosis options metrics conversion http)
+cake_module(apps/datacake/server SEES common input flags datadir httpd client backup server/options server/metrics
+            conversion server/http server/admin)
+cake_module(apps/datacake/redis_server SEES common input flags datadir backup server)
+cake_module(apps/datacake/cli SEES common input flags client migration backup diagnosis)
+cake_module(apps/datacake/manual SEES common flags)
+cake_module(apps/datacake SEES common flags migration server redis_server cli manual)
 
 cake_libraries()
 if(CAKE_PYTHON)

@@ -1,6 +1,6 @@
-# cake_layer(NAME [FOLDER dir] [ROOMS dir...] [HEADERS name...] [USES layer...] [LINKS library...] [TESTS_USE layer...])
+# cake_layer(NAME [FOLDER dir] [MODULES dir...] [HEADERS name...] [USES layer...] [LINKS library...] [TESTS_USE layer...])
 #
-# Makes the static library cake_NAME of src/FOLDER/*.c and those of its ROOMS, and one test program NAME-FILE per FILE_test.c there.
+# Makes the static library cake_NAME of src/FOLDER/*.c and those of its MODULES, and one test program NAME-FILE per FILE_test.c there.
 # USES lists the layers that it may include, HEADERS its headers in include/datacake (default: NAME.h), TESTS_USE the
 # layers that only its tests may include. scripts/tidy reads these rows, too, and checks every #include against them.
 
@@ -96,19 +96,23 @@ function(cake_add_test test source label)
   endif()
 endfunction()
 
-# A room is a folder within a layer. scripts/tidy reads its row: only headers of these other rooms may be included there.
-function(cake_room)
+# cake_module(FOLDER [FILES file...] SEES module...)
+#
+# A module is a folder within a layer or within apps/datacake, or a list of FILES. It may include and call only the
+# modules after SEES, which scripts/tidy checks. Their names are relative to the folder around the module, or else to the
+# layer. ".." stands for the layer's own folder.
+function(cake_module)
 endfunction()
 
 function(cake_layer name)
-  cmake_parse_arguments(ARG "" "FOLDER" "ROOMS;HEADERS;USES;LINKS;TESTS_USE" ${ARGN})
+  cmake_parse_arguments(ARG "" "FOLDER" "MODULES;HEADERS;USES;LINKS;TESTS_USE" ${ARGN})
   if(NOT ARG_FOLDER)
     set(ARG_FOLDER ${name})
   endif()
   set(dir ${PROJECT_SOURCE_DIR}/src/${ARG_FOLDER})
   file(GLOB sources CONFIGURE_DEPENDS ${dir}/*.c)
-  foreach(room ${ARG_ROOMS})
-    file(GLOB_RECURSE nested CONFIGURE_DEPENDS ${dir}/${room}/*.c)
+  foreach(module ${ARG_MODULES})
+    file(GLOB_RECURSE nested CONFIGURE_DEPENDS ${dir}/${module}/*.c)
     list(APPEND sources ${nested})
   endforeach()
   set(tests ${sources})

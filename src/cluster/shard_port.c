@@ -1,8 +1,6 @@
 /* shard_port.c keeps the port of shard_port.h in an extension of the node. */
 #include "cluster/shard_port.h"
 
-#include "cluster/health/health.h"
-
 #define EXTENSION "datacake.shard-port"
 
 static int start_extension(cake_node_t *node, void *arg)
@@ -38,11 +36,4 @@ cake__shard_port_t cake__shard_port(cake_node_t *node)
 {
     const cake__shard_port_t *stored = cake__node_extension_arg(node, EXTENSION);
     return stored != NULL ? *stored : (cake__shard_port_t){NULL};
-}
-
-void cake__shard_port_check(cake__checkup_t *checkup)
-{
-    const cake__shard_port_t port = cake__shard_port(checkup->node);
-    if (port.ops != NULL)
-        port.ops->check(port.arg, checkup);
 }

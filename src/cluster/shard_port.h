@@ -35,7 +35,5 @@ typedef struct cake__shard_port {
 /* Replaces the port of the node. Returns 0, CAKE_ENOMEM or CAKE_ECLOSED. A port without functions never fails. */
 int cake__shard_port_set(cake_node_t *node, cake__shard_port_t port);
 cake__shard_port_t cake__shard_port(cake_node_t *node);
-/* Reports the findings about lost, disputed and unsettled buckets. */
-void cake__shard_port_check(struct cake__checkup *checkup);
 
 #endif

@@ -3,12 +3,12 @@
 #define DATACAKE_APP_ADDRESS_H
 
 #include "command.h"
+#include "redis_client/target.h"
 
 #include <datacake/users.h>
 #include <jansson.h>
 
-#define NODE_ADDRESSES_MAX 16u
-#define REDIS_URL_MAX      300u
+#define REDIS_URL_MAX 300u
 
 /* These flags tell a command how to connect to the Redis port of a node. node_addresses_read parses them. */
 #define REDIS_PORT_FLAGS                                                                                               \
@@ -23,25 +23,6 @@
     {                                                                                                                  \
         "redis-password", "FILE", "Reads the password for the Redis port from this file."                              \
     }
-
-typedef struct redis_address {
-    bool is_source; /* The server is the source of a migration. Otherwise, it is a Datacake node. */
-    bool uses_tls;
-    char host[256];
-    char port[8];
-    char name[272]; /* Messages show this HOST:PORT, because the URL may contain a password. */
-    char user[256];
-    char password[CAKE_PASSWORD_MAX + 1];
-    uint64_t silence_ms; /* The server counts as down after this long without a byte. */
-    const char *ca_file; /* The three files may be NULL. */
-    const char *certificate_file;
-    const char *key_file;
-} redis_address_t;
-
-typedef struct node_addresses {
-    redis_address_t nodes[NODE_ADDRESSES_MAX];
-    size_t count;
-} node_addresses_t;
 
 /* Sets the host, the port and the name of an address. An IPv6 host has no brackets. */
 void redis_address_set(redis_address_t *address, cake_slice_t host, uint16_t port);

@@ -5,9 +5,23 @@
 #define DATACAKE_APP_REDIS_CLIENT_LINK_H
 
 #include "client/client_tls.h"
-#include "migration/address.h"
 #include "redis_client/problem.h"
 #include "redis_client/resp.h"
+#include <datacake/users.h>
+
+typedef struct redis_address {
+    bool is_source; /* The server is the source of a migration. Otherwise, it is a Datacake node. */
+    bool uses_tls;
+    char host[256];
+    char port[8];
+    char name[272]; /* Messages show this HOST:PORT, because the URL may contain a password. */
+    char user[256];
+    char password[CAKE_PASSWORD_MAX + 1];
+    uint64_t silence_ms; /* The server counts as down after this long without a byte. */
+    const char *ca_file; /* The three files may be NULL. */
+    const char *certificate_file;
+    const char *key_file;
+} redis_address_t;
 
 #define RAISE_MEMORY_LIMIT                                                                                             \
     "raise --redis-maxmemory for consistent databases, or --max-process-memory-mib for the others"

@@ -14,6 +14,13 @@
 
 #include <datacake/redis.h>
 
+#define NODE_ADDRESSES_MAX 16u
+
+typedef struct node_addresses {
+    redis_address_t nodes[NODE_ADDRESSES_MAX];
+    size_t count;
+} node_addresses_t;
+
 #define TARGET_BATCHES        24u
 #define TARGET_BATCH_COMMANDS 2048u
 

@@ -288,6 +288,14 @@ cake_signal_state_t cake__health_serving(cake_node_t *node)
     return result.signals[CAKE_SIGNAL_SERVING];
 }
 
+/* The Redis port reports the findings about lost, disputed and unsettled buckets. */
+static void check_shard_port(cake__checkup_t *checkup)
+{
+    const cake__shard_port_t port = cake__shard_port(checkup->node);
+    if (port.ops != NULL)
+        port.ops->check(port.arg, checkup);
+}
+
 int cake__checkup_run(cake_node_t *node, const cake__health_probe_t *probe, cake_health_t *result, cake_finding_fn fn,
                       void *arg)
 {
@@ -300,7 +308,7 @@ int cake__checkup_run(cake_node_t *node, const cake__health_probe_t *probe, cake
     cake__health_check_store(&checkup);
     cake__health_check_shards(&checkup);
     cake__health_check_groups(&checkup);
-    cake__shard_port_check(&checkup);
+    check_shard_port(&checkup);
     cake__health_check_port(&checkup);
     cake__health_check_registers(&checkup);
     cake__health_check_seeds(&checkup);

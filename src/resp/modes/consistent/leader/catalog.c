@@ -5,7 +5,6 @@
  * A catalog carries the version of the home group's dataset, so a delayed copy cannot replace a newer one. It omits the
  * values that have not changed since a *base* version, and a shard with a catalog older than the base refuses it. */
 #include "resp/modes/consistent/leader/runner.h"
-#include "resp/modes/consistent/node/saving.h"
 #include "resp/scripts/function_stats.h"
 #include "resp/scripts/script.h"
 #include "storage/storage.h"
