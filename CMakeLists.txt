@@ -112,20 +112,23 @@ cake_layer(sqlite USES base storage disk LINKS cake::SQLITE)
 cake_layer(lmdb USES base storage disk LINKS cake::LMDB)
 cake_layer(segments USES base storage disk LINKS cake::XXHASH TESTS_USE sqlite lmdb)
 cake_layer(node HEADERS node tasks USES base env hlc gossip rpc LINKS cake::OPENSSL TESTS_USE simenv uv)
-cake_layer(store MODULES documents wire writing sending reading replicas catching_up watching verifying sharding
+cake_layer(store MODULES common documents replicas wire sending writing reading catching_up sharding syncing watching verifying
            USES base env hlc gossip rpc node crdt storage LINKS cake::ZSTD cake::OPENSSL
            TESTS_USE simenv uv)
 
-cake_module(store/documents SEES .. writing sending reading replicas catching_up watching sharding)
-cake_module(store/wire SEES .. documents replicas)
-cake_module(store/writing SEES .. documents wire sending reading replicas sharding)
-cake_module(store/sending SEES .. documents wire writing replicas catching_up sharding)
-cake_module(store/reading SEES .. documents wire writing sending replicas sharding)
-cake_module(store/replicas SEES .. documents wire writing sending reading catching_up sharding)
-cake_module(store/catching_up SEES .. documents wire writing sending reading replicas sharding)
-cake_module(store/watching SEES .. documents wire reading replicas sharding)
-cake_module(store/sharding SEES .. documents wire writing reading replicas catching_up)
-cake_module(store/verifying SEES .. documents wire sending reading replicas catching_up sharding)
+# The modules of the store call only earlier modules, apart from scripts/upward-calls.
+cake_module(store/common SEES .. replicas)
+cake_module(store/documents SEES .. common replicas sending catching_up)
+cake_module(store/replicas SEES .. common documents wire sending writing catching_up)
+cake_module(store/wire SEES .. common documents replicas)
+cake_module(store/sending SEES .. common documents replicas wire writing catching_up)
+cake_module(store/writing SEES .. common documents replicas wire sending reading)
+cake_module(store/reading SEES .. common documents replicas wire sending writing)
+cake_module(store/catching_up SEES .. common documents replicas wire sending writing reading)
+cake_module(store/sharding SEES .. common documents replicas wire writing reading catching_up)
+cake_module(store/syncing SEES .. common documents replicas reading catching_up sharding)
+cake_module(store/watching SEES .. common documents replicas wire reading sharding)
+cake_module(store/verifying SEES .. common documents replicas wire sending reading catching_up sharding syncing)
 
 cake_layer(types MODULES encoding dataset engine api USES base env hlc crdt rpc node storage store
            LINKS cake::OPENSSL cake::XXHASH TESTS_USE simenv)

@@ -7,6 +7,9 @@ from collections.abc import Iterable, Iterator, Mapping
 PROGRAM = "apps/datacake"
 # The modules of these layers may call each other. The rows of all other layers must not allow a cycle.
 CYCLIC_LAYERS = {"src/store", "src/group", "src/sim"}
+# The modules of the store are ordered too, but include each other's structs. They call a later module, or the layer's
+# own folder, only through the functions that this file lists.
+UPWARD_CALLS = "scripts/upward-calls"
 
 
 @dataclasses.dataclass
@@ -83,3 +86,23 @@ class Modules:
             for symbol, owner in owners.items():
                 if not self.may_use(file, owner):
                     yield f"{file}: module {self.find(file)} may not use {symbol} of {owner}"
+
+    def check_upward_calls(self, calls: Mapping[str, Mapping[str, str]], listing: str) -> Iterator[str]:
+        ranks = {module.path: rank for rank, module in enumerate(self.by_path.values())}
+        allowed = {(module, symbol) for module, _, symbol in
+                   (line.partition(" ") for line in listing.splitlines() if not line.startswith("#"))}
+        built, used = set(), set()
+        for file, owners in calls.items():
+            module = self.find(file)
+            if module is None or module.layer != "src/store":
+                continue
+            built.add(str(module))
+            for symbol, owner in owners.items():
+                other = self.find(owner)
+                if layer_of(owner) == module.layer and (other is None or ranks[other.path] > ranks[module.path]):
+                    used.add((str(module), symbol))
+        for name, symbol in sorted(used - allowed):
+            yield f"module {name} calls {symbol} of a later module; use documents/hooks.h or a table of common/"
+        for name, symbol in sorted(allowed - used):
+            if name in built:
+                yield f"{UPWARD_CALLS}: module {name} no longer calls {symbol}; delete that line"

@@ -7,7 +7,7 @@
 #include <stdio.h>
 
 #include "node/identity.h"
-#include "store/replicas/wait.h"
+#include "store/syncing/wait.h"
 #include "store/sharding/records.h"
 #include "store/sharding/route.h"
 

@@ -3,6 +3,7 @@
 
 #include "base/random.h"
 #include "register/voters.h"
+#include "store/documents/lane.h"
 #include "store/reading/read.h"
 #include "store/replicas/features.h"
 #include "store/replicas/peers.h"
@@ -205,7 +206,7 @@ static void end_local_read(void *arg)
 {
     call_t *call = arg;
     cake_store_t *store = call->transfer->store;
-    store->reading->running--;
+    store->lanes->reads_running--;
     release(call);
     cake__store_check_stopped(store);
 }
@@ -216,7 +217,7 @@ static int start_local_read(void *arg)
     const int err = check_canceled(call->transfer);
     if (err != 0)
         return err;
-    call->transfer->store->reading->running++;
+    call->transfer->store->lanes->reads_running++;
     call->work = (cake_work_t){.run = read_local, .done = end_local_read, .arg = call};
     cake__store_read(call->transfer->store, cake__slice_str(call->name), &call->work);
     return 0;

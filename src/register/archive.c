@@ -7,7 +7,7 @@
 #include "register/record.h"
 #include "register/stance.h"
 #include "register/view.h"
-#include "store/replicas/found.h"
+#include "store/found.h"
 
 #include <stdio.h>
 

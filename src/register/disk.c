@@ -4,7 +4,7 @@
 #include "node/identity.h"
 #include "base/sort.h"
 #include "storage/storage.h"
-#include "store/replicas/found.h"
+#include "store/found.h"
 
 #include <stdio.h>
 

@@ -10,6 +10,9 @@
 #include "store/catching_up/pulse.h"
 #include "store/catching_up/serve.h"
 #include "store/catching_up/want.h"
+#include "store/common/router.h"
+#include "store/documents/dead_ranges.h"
+#include "store/documents/hooks.h"
 #include "store/frontend.h"
 #include "store/documents/agent.h"
 #include "store/documents/clearing.h"
@@ -59,6 +62,7 @@ typedef struct cake__ending {
 typedef struct {
     cake_store_t store; /* first */
     cake__documents_t documents;
+    cake__dead_ranges_t dead_ranges;
     cake__lanes_t lanes;
     cake__purges_t purges;
     cake__expiry_t expiry;
@@ -79,107 +83,6 @@ typedef struct {
 } house_t;
 
 static void on_close_timer(void *arg);
-
-int cake__store_run(cake_store_t *store, cake__loop_fn fn, void *arg)
-{
-    int err = cake__store_enter(store);
-    if (err != 0)
-        return err;
-    err = cake__run_on_loop(store->env, fn, arg);
-    cake__store_leave(store);
-    return err;
-}
-
-/* The limit is checked here, on the calling thread. If the loop did that, threads could post calls faster than it
- * refuses them. The size is that of the whole block, since a small call consists mostly of it. */
-void *cake__call_new(cake_store_t *store, size_t *total, size_t size, int *err)
-{
-    size_t now = __atomic_add_fetch(total, size, __ATOMIC_RELAXED);
-    void *block = now > store->options.pending_bytes ? NULL : cake__malloc(store->alloc, size);
-    if (block != NULL)
-        return block;
-    *err = now > store->options.pending_bytes ? CAKE_EBUSY : CAKE_ENOMEM;
-    __atomic_fetch_sub(total, size, __ATOMIC_RELAXED);
-    return NULL;
-}
-
-/* ---- calls of ours ------------------------------------------------------------------------------------------------*/
-
-static void on_call_done(cake_reply_t *reply, void *arg)
-{
-    cake__outcall_t *outcall = arg;
-    cake_store_t *store = outcall->store;
-    cake_reply_fn done = outcall->done;
-    void *done_arg = outcall->arg;
-    cake__list_remove(&outcall->link);
-    cake_call_free(outcall->call);
-    cake__free(store->alloc, outcall);
-    done(reply, done_arg);
-    cake__store_check_stopped(store);
-}
-
-static int call_path(cake_store_t *store, uint16_t node_id, const char *path, const cake_slice_t *parts, size_t count,
-                     const cake_call_options_t *options, cake_reply_fn done, void *arg, cake__outcall_t **out)
-{
-    cake_channel_t *channel;
-    if (cake__store_is_stopping(store))
-        return CAKE_ECLOSED;
-    if (cake_node_is_duplicate(store->node))
-        return CAKE_EDUPLICATE;
-    if (store->is_retired)
-        return CAKE_ENOTJOINED;
-    int err = cake_node_channel(store->node, node_id, &channel);
-    if (err != 0)
-        return err;
-    cake__outcall_t *outcall = cake__calloc(store->alloc, 1, sizeof *outcall);
-    if (outcall == NULL)
-        return CAKE_ENOMEM;
-    *outcall = (cake__outcall_t){.store = store, .done = done, .arg = arg};
-    cake__list_init(&outcall->link);
-    err = cake_channel_call_async(channel, path, parts, count, options, on_call_done, outcall, &outcall->call);
-    if (err != 0) {
-        cake__free(store->alloc, outcall);
-        return err;
-    }
-    cake__list_push_back(&store->outcalls, &outcall->link);
-    if (out != NULL)
-        *out = outcall;
-    return 0;
-}
-
-int cake__store_call_path(cake_store_t *store, uint16_t node_id, const char *path, const cake_slice_t *parts,
-                          size_t count, uint64_t timeout_ms, cake_reply_fn done, void *arg, cake__outcall_t **out)
-{
-    cake_call_options_t options = CAKE_CALL_OPTIONS_INIT;
-    options.timeout_ms = timeout_ms;
-    return call_path(store, node_id, path, parts, count, &options, done, arg, out);
-}
-
-static int call_method(cake_store_t *store, uint16_t node_id, const char *method, const cake_slice_t *parts,
-                       size_t count, const cake_call_options_t *options, cake_reply_fn done, void *arg,
-                       cake__outcall_t **out)
-{
-    char path[64] = "/" CAKE__STORE_SERVICE "/";
-    CAKE_ASSERT(strlen(path) + strlen(method) < sizeof path);
-    memcpy(path + strlen(path), method, strlen(method) + 1);
-    return call_path(store, node_id, path, parts, count, options, done, arg, out);
-}
-
-int cake__store_call(cake_store_t *store, uint16_t node_id, const char *method, const cake_slice_t *parts, size_t count,
-                     uint64_t timeout_ms, cake_reply_fn done, void *arg)
-{
-    cake_call_options_t options = CAKE_CALL_OPTIONS_INIT;
-    options.timeout_ms = timeout_ms;
-    return call_method(store, node_id, method, parts, count, &options, done, arg, NULL);
-}
-
-int cake__store_call_moving(cake_store_t *store, uint16_t node_id, const char *method, const cake_slice_t *parts,
-                            size_t count, uint64_t stall_ms, cake_reply_fn done, void *arg, cake__outcall_t **out)
-{
-    cake_call_options_t options = CAKE_CALL_OPTIONS_INIT;
-    options.stall_ms = stall_ms;
-    return call_method(store, node_id, method, parts, count, &options, done, arg, out);
-}
 
 /* ---- stopping -----------------------------------------------------------------------------------------------------*/
 
@@ -215,11 +118,11 @@ static bool may_close(const cake_store_t *store)
 {
     return store->state == CAKE__STORE_STOPPING && cake__lanes_are_idle(store) && store->ending->service_is_removed &&
            cake__list_is_empty(&store->outcalls) && cake__list_is_empty(&store->writing->calls) &&
-           store->wants->pulls_running == 0 && store->reading->running == 0;
+           store->wants->pulls_running == 0 && store->lanes->reads_running == 0;
 }
 
 /* Closing begins in a turn of its own: the functions that have called this one still use the store. */
-void cake__store_check_stopped(cake_store_t *store)
+static void check_stopped(cake_store_t *store)
 {
     if (may_close(store) && !store->peers->pulse_timer.is_armed) {
         store->peers->pulse_timer = CAKE_TIMER_INIT(on_close_timer, store);
@@ -250,15 +153,15 @@ static void on_storage_closed(void *arg)
 {
     cake_store_t *store = arg;
     store->ending->closing_count++;
-    if (store->reading->thread != NULL)
-        store->env->ops->lane_close(store->reading->thread, on_lane_closed, store);
+    if (store->lanes->reader != NULL)
+        store->env->ops->lane_close(store->lanes->reader, on_lane_closed, store);
     for (unsigned i = 0; i < store->lanes->count; i++) {
         if (store->lanes->all[i].worker == NULL)
             continue;
         store->ending->closing_count++;
         store->env->ops->lane_close(store->lanes->all[i].worker, on_lane_closed, store);
     }
-    if (store->reading->thread == NULL)
+    if (store->lanes->reader == NULL)
         on_lane_closed(store);
 }
 
@@ -272,13 +175,13 @@ static void on_close_timer(void *arg)
         return;
     }
     store->state = CAKE__STORE_CLOSING;
-    if (store->reading->thread == NULL) {
+    if (store->lanes->reader == NULL) {
         close_storage(store);
         on_storage_closed(store);
         return;
     }
     store->ending->work = (cake_work_t){.run = close_storage, .done = on_storage_closed, .arg = store};
-    store->env->ops->lane_submit(store->reading->thread, &store->ending->work);
+    store->env->ops->lane_submit(store->lanes->reader, &store->ending->work);
 }
 
 static void on_service_removed(void *arg)
@@ -363,7 +266,7 @@ static int start_store(cake_node_t *node, void *arg)
     cake_store_t *store = arg;
     const cake_rpc_service_t service = {CAKE__STORE_SERVICE, methods, CAKE_COUNT_OF(methods), store,
                                         on_service_removed};
-    int err = store->is_inline ? 0 : store->env->ops->lane_open(store->env, "cake-reader", &store->reading->thread);
+    int err = store->is_inline ? 0 : store->env->ops->lane_open(store->env, "cake-reader", &store->lanes->reader);
     if (err == 0)
         err = cake__lanes_open(store);
     if (err == 0)
@@ -475,13 +378,6 @@ static int on_own_meta(void *arg, cake_slice_t name, cake_slice_t value)
     return opening->err;
 }
 
-void cake__put_identity(const cake_store_t *store, uint8_t format, cake__buf_t *out)
-{
-    cake__put_u8(out, format);
-    cake__put_u16(out, cake_node_id(store->node));
-    cake__put_string(out, cake__slice_str(cake_node_cluster_id(store->node)));
-}
-
 static int write_identity(cake_store_t *store)
 {
     cake__buf_t value;
@@ -522,6 +418,7 @@ static void furnish(house_t *house)
 {
     cake_store_t *store = &house->store;
     store->documents = &house->documents;
+    store->dead_ranges = &house->dead_ranges;
     store->lanes = &house->lanes;
     store->purges = &house->purges;
     store->expiry = &house->expiry;
@@ -550,6 +447,10 @@ static cake_store_t *make_store(cake_node_t *node, cake_storage_t *storage, cons
         return NULL;
     cake_store_t *store = &house->store;
     furnish(house);
+    store->hooks = &cake__document_hooks;
+    store->all_nodes = &cake__all_nodes;
+    store->router = &cake__shard_router;
+    store->check_stopped = check_stopped;
     store->node = node;
     store->env = env;
     store->callers.is_here = cake__here(env);
@@ -636,7 +537,7 @@ static int free_on_loop(void *arg)
 static void undo_start(cake_store_t *store)
 {
     undo_t undo = {.store = store, .env = store->env};
-    if (store->reading->thread == NULL || store->env->ops->on_loop(store->env)) {
+    if (store->lanes->reader == NULL || store->env->ops->on_loop(store->env)) {
         /* Peers that were loaded have timers, which only the loop may cancel. */
         (void)cake__run_on_loop(store->env, free_on_loop, store);
         return;

@@ -7,18 +7,20 @@
  *                   └─────unit─────> sending ──batches──> peers     (beside the storage, when a level waits for one)
  *   from a peer  sending/receive.c ──task──> a lane ──> ... ──> answered once durable
  *
- * Its rooms, each a folder. CMakeLists.txt says which other rooms each may look into.
+ * Its modules, each a folder, from the bottom up. CMakeLists.txt says which other modules each may include.
  *
+ *   common        RPCs to peers, the state of a peer, and the two interfaces that hide sharding
  *   documents     the keyspaces of this node, the lanes that write them, tombstones that are dropped, timestamps
- *   wire          messages: heads, operations, compression
- *   writing       calls that write, until their level is reached
- *   sending       batches to the peers, and from them
- *   reading       from this node's storage, and with a level
  *   replicas      which nodes there are, which of them count, and becoming one
+ *   wire          messages: heads, operations, compression
+ *   sending       batches to the peers, and from them
+ *   writing       calls that write, until their level is reached
+ *   reading       from this node's storage, and with a level
  *   catching_up   comparing contexts, and sessions that bring what is missing
+ *   sharding      keyspaces whose shards are on only some of the nodes
+ *   syncing       calls that wait until this node has caught up
  *   watching      changes from now on, or since a position
  *   verifying     looking for damage
- *   sharding      keyspaces whose shards are on only some of the nodes
  *
  * Here: opening and closing, statistics, handles of one keyspace, and the interface for the Redis port (frontend.h).
  * Everything runs on the loop thread unless it says otherwise. */
@@ -83,7 +85,7 @@ typedef struct cake__witness {
     void *arg;
 } cake__witness_t;
 
-/* What all rooms use, and what belongs to one of them. Each room has its part of the store in its own header. */
+/* What all modules use, and what belongs to one of them. Each module has its part of the store in its own header. */
 struct cake_store {
     cake_node_t *node;
     cake_env_t *env;
@@ -111,7 +113,14 @@ struct cake_store {
     cake__buf_t local_state;        /* frontend.h describes these bytes. */
     cake__map_t agents;             /* This maps keyspace names to agents (documents/agent.h). */
 
+    /* The lower modules reach the higher ones only through these four members. */
+    const struct cake__document_hooks *hooks;  /* documents/hooks.h */
+    const struct cake__replica_set *all_nodes; /* Each unsharded keyspace has this set (common/replica_set.h). */
+    const struct cake__router *router;         /* common/router.h */
+    void (*check_stopped)(cake_store_t *store);
+
     struct cake__documents *documents;
+    struct cake__dead_ranges *dead_ranges;
     struct cake__lanes *lanes;
     struct cake__purges *purges;
     struct cake__expiry *expiry;
@@ -185,6 +194,12 @@ int cake__store_call_path(cake_store_t *store, uint16_t node_id, const char *pat
 /* As cake__store_call, for what may take long: it ends once nothing of it has moved for stall_ms (rpc.h). */
 int cake__store_call_moving(cake_store_t *store, uint16_t node_id, const char *method, const cake_slice_t *parts,
                             size_t count, uint64_t stall_ms, cake_reply_fn done, void *arg, cake__outcall_t **out);
-void cake__store_check_stopped(cake_store_t *store); /* something that stopping waits for has ended */
+
+/* Call this function when something that a stopping store waits for has ended. */
+static inline void cake__store_check_stopped(cake_store_t *store)
+{
+    if (store->state == CAKE__STORE_STOPPING)
+        store->check_stopped(store);
+}
 
 #endif

@@ -10,7 +10,7 @@
 #include "group/remote/remote.h"
 #include "register/archive.h"
 #include "register/voters.h"
-#include "store/replicas/wait.h"
+#include "store/syncing/wait.h"
 
 #include <stdio.h>
 

@@ -11,7 +11,7 @@
 #include "group/log/stored.h"
 #include "register/archive.h"
 #include "register/voters.h"
-#include "store/replicas/found.h"
+#include "store/found.h"
 
 /* The registers of a node that was no voter cannot tell whether the group has existed. */
 static int is_database_known(const cake_restore_options_t *parts, bool *is_known)

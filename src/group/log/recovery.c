@@ -12,7 +12,7 @@
 #include "group/inventory/inventory.h"
 #include "group/replica.h"
 #include "group/log/stored.h"
-#include "store/replicas/found.h"
+#include "store/found.h"
 
 #define REPORT_BYTES 256u
 #define UNKNOWN_ROWS (UINT64_C(1) << 40) /* No log has ever had this many rows. */

@@ -21,6 +21,7 @@
 
 #include "store/catching_up/serve.h"
 #include "store/catching_up/want.h"
+#include "store/common/router.h"
 #include "store/documents/keyspace.h"
 #include "store/documents/purge.h"
 #include "store/documents/settled.h"
@@ -32,7 +33,6 @@
 #include "store/store.h"
 #include "store/wire/wire.h"
 #include "store/writing/write.h"
-#include "store/sharding/shards.h"
 
 #define PULSE_STALL_MS      5000u
 #define LIST_BYTES          (1u << 20)
@@ -538,7 +538,7 @@ static int take_list(asking_t *asking, cake__peer_t *peer, cake_slice_t body, bo
         (void)cake__peer_heard(store, &hail); /* whether it counts may have changed since it was asked */
     if (err == 0 && more == LIST_ENDS_WITH_PLAN &&
         cake__node_understands(store->node, store->node->id, CAKE__FEATURE_STORE_SHARDS))
-        cake__plan_heard(peer, 1);
+        peer->store->router->on_plan_heard(peer, 1);
     cake__want_kind_t kind = store->is_joined ? CAKE__WANT_LISTED : CAKE__WANT_FORCED;
     while (err == 0 && cake__reader_left(&reader) > 0) {
         cake__reader_t peek = reader;

@@ -20,7 +20,6 @@
 #include "store/sending/origin.h"
 #include "store/store.h"
 #include "store/wire/wire.h"
-#include "store/sharding/shards.h"
 
 #define COMPARE_IDS    4096u
 #define STUCK_FAILURES 4u /* sessions in a row, which take some three seconds at least */
@@ -260,7 +259,7 @@ static void go_on(pull_t *pull)
         end_pull(pull, cake__receiver_reason(pull->receiver));
     } else if (phase == CAKE__PHASE_FINISHED || pull->is_yielding) {
         end_pull(pull, NULL);
-    } else if (pull->keyspace->shard != NULL && !cake__shard_receives(pull->keyspace->shard)) {
+    } else if (!pull->keyspace->replica_set->receives(pull->keyspace)) {
         end_pull(pull, "the shard has moved to another node");
     } else if (pull->idle_rounds > 3 || cake__store_is_stopping(pull->store)) {
         end_pull(pull, "the session stopped making progress");

@@ -3,7 +3,6 @@
 #include "store/documents/keyspace.h"
 #include "store/replicas/peers.h"
 #include "store/store.h"
-#include "store/sharding/shards.h"
 
 #define BACKOFF_MIN_MS  100u
 #define BACKOFF_MAX_MS  5000u

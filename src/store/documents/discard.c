@@ -4,6 +4,7 @@
 
 #include "store/documents/clearing.h"
 #include "store/documents/gaps.h"
+#include "store/documents/hooks.h"
 #include "store/documents/keyspace.h"
 #include "store/documents/lane.h"
 #include "store/documents/lease.h"
@@ -42,7 +43,7 @@ int cake__keyspace_discard(cake__held_t *keyspace)
     const int err = cake__keyspace_make_set(keyspace, actor, false, &empty);
     if (err != 0)
         return err;
-    cake__wants_free(keyspace);
+    keyspace->store->hooks->on_discarded(keyspace);
     cake__settled_free(keyspace);
     cake__gaps_free(keyspace);
     cake__leases_forget_copies(keyspace);

@@ -1,13 +1,13 @@
 #include "store/documents/expiry.h"
 
+#include "store/documents/hooks.h"
 #include "store/documents/keyspace.h"
+#include "store/documents/lane.h"
 #include "store/documents/lease.h"
 #include "store/documents/release.h"
 #include "store/documents/stamps.h"
 #include "store/documents/wipe.h"
-#include "store/reading/read.h"
-#include "store/watching/watch.h"
-#include "store/watching/watch_from.h"
+#include "store/frontend.h"
 
 #define TICK_MS     100u
 #define AGAIN_MS    1u    /* after a step that has not done all */
@@ -178,8 +178,7 @@ static void tell(const cake__deadline_t *deadline, cake_slice_t key, cake_hlc_t 
         witness->on_ended(witness->arg, &change);
     if (deadline->at % 2 != 0) /* a lease stays until a wipe takes it */
         return;
-    cake__tell_all(keyspace, &change);
-    cake__watches_expire(keyspace, &change);
+    keyspace->store->hooks->on_expired(keyspace, &change);
 }
 
 /* The id of a long key does not hold it: it has to be read. */
@@ -219,11 +218,11 @@ static void on_key(void *arg)
     if (is_to_tell && look->key_len > 0)
         tell(&look->deadline, cake__slice(look->key, look->key_len), look->version);
     else if (is_to_tell && look->deadline.at % 2 == 0)
-        cake__watches_lose(keyspace);
+        store->hooks->on_expired(keyspace, NULL);
     cake__list_remove(&look->link);
     store->expiry->keys_read--;
     cake__free(store->alloc, look);
-    store->reading->running--;
+    store->lanes->reads_running--;
     cake__store_check_stopped(store);
 }
 
@@ -247,11 +246,11 @@ static void tell_ended(const cake__deadline_t *deadline, cake_hlc_t version)
         tell(deadline, key, version);
         return;
     }
-    if (!cake__has_watches(keyspace))
+    if (!store->hooks->has_watches(keyspace))
         return;
     look_t *look = cake__calloc(store->alloc, 1, sizeof *look);
     if (look == NULL) {
-        cake__watches_lose(keyspace);
+        store->hooks->on_expired(keyspace, NULL);
         return;
     }
     look->deadline = *deadline;
@@ -260,7 +259,7 @@ static void tell_ended(const cake__deadline_t *deadline, cake_hlc_t version)
     cake__list_init(&look->link);
     cake__list_push_back(&keyspace->key_reads, &look->link);
     store->expiry->keys_read++;
-    store->reading->running++;
+    store->lanes->reads_running++;
     cake__store_read(store, cake__slice_str(keyspace->name), &look->work);
 }
 

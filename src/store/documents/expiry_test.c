@@ -4,7 +4,7 @@
 #include "store/cluster_test.h"
 #include "store/documents/expiry.h"
 #include "store/documents/keyspace.h"
-#include "store/reading/read.h"
+#include "store/documents/lane.h"
 
 #define LONG_KEY "a key that is longer than an id can hold, as the tokens of sessions are"
 
@@ -556,7 +556,7 @@ static void few_keys_are_read_at_a_time(void **state)
     assert_int_equal(cake_store_write(store, "ks", edits, COUNT, NULL, NULL), 0);
     uint64_t until_ns = cake__world_now_ns(cluster.world) + 60 * SECOND_NS;
     while (cake__world_now_ns(cluster.world) < until_ns && cake__world_step(cluster.world))
-        most = store->reading->running > most ? store->reading->running : most;
+        most = store->lanes->reads_running > most ? store->lanes->reads_running : most;
     assert_in_range(most, 1, 1000);
     assert_int_equal(told.others, 2 * COUNT);
     cake_watch_stop(watch);

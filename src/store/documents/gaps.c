@@ -18,7 +18,7 @@ static bool are_all_replicas_up(const cake__held_t *keyspace)
         const cake__peer_t *peer = CAKE_CONTAINER_OF(link, cake__peer_t, link);
         const bool may_return =
             cake__peer_is_forgotten(peer) && cake__peer_silent_ms(peer) < store->options.hole_age_ms;
-        if (may_return || (cake__is_replica_of(keyspace, peer) && !cake__peer_is_there(peer)))
+        if (may_return || (keyspace->replica_set->is_replica(keyspace, peer) && !cake__peer_is_there(peer)))
             return false;
     }
     return true;

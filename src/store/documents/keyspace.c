@@ -6,19 +6,18 @@
 
 #include "crdt/stored.h"
 #include "storage/storage.h"
-#include "store/catching_up/want.h"
+#include "store/common/router.h"
 #include "store/documents/clearing.h"
 #include "store/documents/expiry.h"
 #include "store/documents/gaps.h"
+#include "store/documents/hooks.h"
 #include "store/documents/lane.h"
 #include "store/documents/settled.h"
 #include "store/documents/stamps.h"
 #include "store/documents/wipe.h"
-#include "store/reading/dead_ranges.h"
+#include "store/documents/dead_ranges.h"
 #include "store/replicas/peers.h"
 #include "store/store.h"
-#include "store/watching/watch_from.h"
-#include "store/sharding/shards.h"
 
 enum { IS_JOINED = 1, IS_PART = 2, HAS_DEADLINES = 4 }; /* first byte of the first meta */
 
@@ -145,10 +144,11 @@ static int make_keyspace(cake_store_t *store, cake_slice_t name, cake__held_t **
     cake__list_init(&keyspace->crowded_link);
     cake__list_init(&keyspace->clearing_link);
     keyspace->actor = store->actor;
+    keyspace->replica_set = store->all_nodes;
     cake__list_init(&keyspace->key_reads);
     cake__list_init(&keyspace->writes);
     cake__list_init(&keyspace->watches);
-    if (cake__is_shard_keyspace(name) || cake__sharded_find(store, name) != NULL)
+    if (cake__is_shard_keyspace(name) || cake__router_find(store, name) != NULL)
         cake__keyspace_unlist(keyspace);
     int err =
         cake__keyspace_make_set(keyspace, store->actor, store->is_joined && !keyspace->is_unlisted, &keyspace->set);
@@ -183,7 +183,7 @@ int cake__keyspace_for_peer(cake_store_t *store, cake_slice_t name, cake__held_t
     *out = cake__map_get(&store->documents->keyspaces, name);
     if (*out != NULL)
         return (*out)->is_unlisted && (*out)->shard == NULL ? CAKE_ENOTJOINED : 0;
-    const bool is_sharded = cake__is_shard_keyspace(name) || cake__sharded_find(store, name) != NULL;
+    const bool is_sharded = cake__is_shard_keyspace(name) || cake__router_find(store, name) != NULL;
     return is_sharded ? CAKE_ENOTJOINED : cake__keyspace_find(store, name, true, out);
 }
 
@@ -203,11 +203,10 @@ void cake__keyspace_free(cake__held_t *keyspace)
 {
     cake_store_t *store = keyspace->store;
     CAKE_ASSERT(keyspace->change == NULL && keyspace->pull == NULL);
-    cake__keyspace_watches_free(keyspace);
+    store->hooks->on_freeing(keyspace);
     cake__keyspace_forget_all_acked(keyspace);
     cake__settled_free(keyspace);
     cake__gaps_free(keyspace);
-    cake__wants_free(keyspace);
     cake__retired_release(keyspace->loaded_table);
     cake__free(store->alloc, keyspace->acked);
     cake_orswot_free(keyspace->set);
@@ -292,12 +291,6 @@ bool cake__acked_lacks_missed(const cake__acked_t *acked)
     for (size_t i = 0; i < CAKE_COUNT_OF(acked->missed); i++)
         lacks |= cake__context_base(&acked->context, acked->missed[i].actor) < acked->missed[i].seq;
     return acked->missed_ns != 0 && lacks;
-}
-
-bool cake__keyspace_awaits(const cake__held_t *keyspace, const cake__peer_t *peer)
-{
-    return keyspace->shard != NULL ? cake__layout_find(&keyspace->shard->layout, peer->node_id) != 0
-                                   : cake__purges_wait_for(peer);
 }
 
 void cake__keyspace_forget_all_acked(cake__held_t *keyspace)

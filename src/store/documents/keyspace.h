@@ -3,6 +3,7 @@
 #define CAKE_STORE_KEYSPACE_H
 
 #include "store/catching_up/want.h"
+#include "store/common/replica_set.h"
 #include "store/documents/purge.h"
 #include "store/store.h"
 
@@ -61,6 +62,7 @@ struct cake__held {
     uint32_t serving_count;        /* sessions with this node as sender */
     struct cake__store_pull *pull; /* the session with this node as receiver, or NULL */
     cake__purging_t purging;
+    const cake__replica_set_t *replica_set;
     struct cake__store_shard *shard; /* This is set if the keyspace is a shard of the plan (sharding/shards.h). */
     /* A shard, or a keyspace that a sharded keyspace hides, is no part of the digest, the pulses and the lists. Its
      * changed_version is UINT64_MAX, so that equal digests prove nothing about it. */
@@ -126,8 +128,6 @@ int cake__keyspace_make_set(cake__held_t *keyspace, uint64_t actor, bool is_join
 
 /* ---- what peers have ---- */
 
-/* Returns whether the peer has a copy for which tombstones wait. */
-bool cake__keyspace_awaits(const cake__held_t *keyspace, const cake__peer_t *peer);
 void cake__keyspace_forget_all_acked(cake__held_t *keyspace);
 cake__acked_t *cake__keyspace_acked(cake__held_t *keyspace, uint16_t node_id, bool may_create);
 bool cake__acked_lacks_missed(const cake__acked_t *acked);

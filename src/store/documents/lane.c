@@ -9,6 +9,7 @@
  * whether the process dies (each run has its own actor) or the batch fails (abort_keyspace). */
 
 #include "storage/storage.h"
+#include "store/documents/hooks.h"
 #include "store/documents/lane.h"
 
 #include "crdt/clearing.h"
@@ -20,12 +21,10 @@
 #include "store/documents/stamps.h"
 #include "store/documents/task.h"
 #include "store/documents/wipe.h"
+#include "store/frontend.h"
 #include "store/histogram.h"
-#include "store/reading/dead_ranges.h"
+#include "store/documents/dead_ranges.h"
 #include "store/store.h"
-#include "store/watching/watch.h"
-#include "store/watching/watch_from.h"
-#include "store/writing/write.h"
 
 #define CLOCK_META "clock"
 
@@ -370,13 +369,10 @@ static void commit_keyspace(cake__held_t *keyspace)
 {
     cake_store_t *store = keyspace->store;
     size_t count;
-    const cake__staged_t *puts = cake__change_puts(keyspace->change, &count);
-    if (!cake__list_is_empty(&store->watching->all) || keyspace->shard != NULL) {
-        for (size_t i = 0; i < count; i++)
-            cake__tell_change(keyspace, &puts[i]);
-    }
+    (void)cake__change_puts(keyspace->change, &count);
+    store->hooks->on_written(keyspace);
     store->documents->untold += erases_documents(keyspace);
-    cake__watches_commit(keyspace);
+    store->hooks->on_committing(keyspace);
     cake__change_commit(keyspace->change);
     keyspace->change = NULL;
     cake__keyspace_committed(keyspace);
@@ -467,7 +463,7 @@ static bool is_for_caller(cake__commit_lane_t *lane)
 {
     bool is_alone = lane->batch.next == lane->batch.prev;
     return is_alone && lane->store->writes_anywhere &&
-           cake__caller_takes(CAKE_CONTAINER_OF(lane->batch.next, cake__task_t, link), lane);
+           lane->store->hooks->offer_batch(CAKE_CONTAINER_OF(lane->batch.next, cake__task_t, link), lane);
 }
 
 static void start_batch(cake__commit_lane_t *lane)
@@ -489,7 +485,7 @@ static void start_batch(cake__commit_lane_t *lane)
         lane->store->env->ops->lane_submit(lane->worker, &lane->work);
         lane->is_ahead = may_go_ahead(lane);
         if (lane->is_ahead)
-            cake__writes_send_ahead(lane->store, &lane->batch);
+            lane->store->hooks->on_writing(lane->store, &lane->batch);
         return;
     }
     run_batch(lane);
@@ -570,4 +566,24 @@ void cake__lanes_free(cake_store_t *store)
         cake__buf_free(&lane->reissued);
     }
     cake__free(store->alloc, store->lanes->all);
+}
+
+void cake__put_identity(const cake_store_t *store, uint8_t format, cake__buf_t *out)
+{
+    cake__put_u8(out, format);
+    cake__put_u16(out, cake_node_id(store->node));
+    cake__put_string(out, cake__slice_str(cake_node_cluster_id(store->node)));
+}
+
+void cake__store_read(cake_store_t *store, cake_slice_t keyspace, cake_work_t *work)
+{
+    if (store->is_inline) {
+        work->run(work->arg);
+        work->done(work->arg);
+        return;
+    }
+    cake_lane_t *lane = store->lanes->reader;
+    if (!store->reads_anywhere)
+        lane = store->lanes->all[store->storage->ops->lane_of(store->storage, keyspace)].worker;
+    store->env->ops->lane_submit(lane, work);
 }

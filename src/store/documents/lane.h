@@ -58,6 +58,8 @@ struct cake__commit_lane {
 typedef struct cake__lanes {
     cake__commit_lane_t *all;
     unsigned count;
+    cake_lane_t *reader;    /* for reads that the loop starts; NULL: the storage never blocks */
+    uint32_t reads_running; /* The store does not close before these reads have ended. */
     cake__list_t ready;
     cake_deferred_t drain;
     size_t pending_bytes;   /* of tasks */

@@ -3,11 +3,12 @@
 #include "hlc/classes.h"
 #include "store/documents/agent.h"
 #include "store/documents/expiry.h"
+#include "store/documents/hooks.h"
 #include "store/documents/keyspace.h"
+#include "store/documents/lane.h"
 #include "store/documents/settled.h"
 #include "store/documents/stamps.h"
-#include "store/reading/read.h"
-#include "store/writing/write.h"
+#include "store/frontend.h"
 
 #define MARK_1      "datacake lease 1"
 #define MARK_2      "datacake lease 2"
@@ -444,12 +445,13 @@ static void on_key(void *arg)
 {
     ending_t *ending = arg;
     cake_store_t *store = ending->keyspace->store;
-    store->reading->running--;
+    store->lanes->reads_running--;
     bool is_running = store->state == CAKE__STORE_RUNNING;
     bool is_same = ending->hlc == ending->wiped; /* a later lease that has run out meanwhile is not settled yet */
     int err = is_running && is_same && ending->wipe->len > 0 && !ending->has_others ? 0 : CAKE_ENOTFOUND;
     if (err == 0 && !(ending->is_agents_task && delegate(ending)))
-        err = cake__wipe_as_of_async(store, ending->keyspace->name, ending->wipe, ending->read_until, on_wiped, ending);
+        err = store->hooks->delete_collection(store, ending->keyspace->name, ending->wipe, ending->read_until, on_wiped,
+                                              ending);
     if (err != 0)
         end(ending, ending->has_others);
     cake__store_check_stopped(store);
@@ -465,7 +467,7 @@ static void begin(ending_t *ending, void (*read)(void *ending))
     ending->has_others = ending->is_agents_task = false;
     ending->read_until = cake_hlc_from_parts(ending->ends_ms, 0);
     store->leases->running++;
-    store->reading->running++;
+    store->lanes->reads_running++;
     ending->work = (cake_work_t){.run = read, .done = on_key, .arg = ending};
     cake__store_read(store, cake__slice_str(ending->keyspace->name), &ending->work);
 }

@@ -10,6 +10,7 @@
 #include "storage/storage.h"
 #include "store/documents/expiry.h"
 #include "store/documents/gaps.h"
+#include "store/documents/hooks.h"
 #include "store/documents/keyspace.h"
 #include "store/documents/lane.h"
 #include "store/documents/settled.h"
@@ -18,8 +19,6 @@
 #include "store/replicas/peers.h"
 #include "store/replicas/settle.h"
 #include "store/store.h"
-#include "store/watching/watch_from.h"
-#include "store/sharding/shards.h"
 
 #define CROWDED_PER_TICK 64u     /* keyspaces looked at */
 #define CROWDED_AGAIN_MS 10000u  /* until the same one again: perhaps all is acknowledged then */
@@ -60,7 +59,7 @@ static int gather_acked(cake__held_t *keyspace, const cake__context_t ***out, si
     {
         cake__peer_t *peer = CAKE_CONTAINER_OF(link, cake__peer_t, link);
         const cake__acked_t *row = cake__keyspace_acked(keyspace, peer->node_id, false);
-        if (!cake__keyspace_awaits(keyspace, peer))
+        if (!keyspace->replica_set->awaits(keyspace, peer))
             continue;
         if (peer->equal_version != 0 && keyspace->changed_version <= peer->equal_version)
             acked[(*count)++] = cake__keyspace_context(keyspace);
@@ -75,10 +74,9 @@ static int gather_acked(cake__held_t *keyspace, const cake__context_t ***out, si
  * seen its tombstones. */
 static bool is_held(const cake__held_t *keyspace)
 {
-    const cake__store_shard_t *shard = keyspace->shard; /* A load writes old versions, which a purge would hold off. */
-    if (keyspace->is_unlisted && (shard == NULL || !cake__shard_receives(shard) || shard->layout.load != 0))
+    if (!keyspace->replica_set->may_purge(keyspace))
         return true;
-    return keyspace->pull != NULL || keyspace->serving_count > 0 || cake__watches_hold(keyspace);
+    return keyspace->pull != NULL || keyspace->serving_count > 0 || keyspace->store->hooks->holds_purges(keyspace);
 }
 
 /* When a document with a long key expires, the store reads the key from the row in order to notify watches. The row

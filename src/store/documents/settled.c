@@ -6,7 +6,6 @@
 #include "store/documents/purge.h"
 #include "store/replicas/peers.h"
 #include "store/store.h"
-#include "store/sharding/poll.h"
 
 /* A replica reads for a transaction before it writes. A transaction that has read before a write arrived is concurrent
  * with that write, so a barrier gives such transactions this long to commit. */
@@ -68,14 +67,9 @@ typedef struct {
     uint32_t skippable; /* This is the number of replicas that are down and need not be waited for. */
 } tally_t;
 
-static bool is_replica(const cake__peer_t *peer)
+bool cake__may_be_replica(const cake__peer_t *peer)
 {
     return cake__peer_has_vote(peer) || cake__purges_wait_for(peer);
-}
-
-bool cake__is_replica_of(const cake__held_t *keyspace, const cake__peer_t *peer)
-{
-    return keyspace->shard != NULL ? cake__keyspace_awaits(keyspace, peer) : is_replica(peer);
 }
 
 static void tally_add(tally_t *tally, const cake__peer_t *peer, bool is_ready)
@@ -106,8 +100,8 @@ void cake__settled_review_peers(cake_store_t *store)
     CAKE_LIST_FOR_EACH(link, &store->peers->all)
     {
         cake__peer_t *peer = CAKE_CONTAINER_OF(link, cake__peer_t, link);
-        peer->holds_up_garbage =
-            is_replica(peer) && cake__peer_is_overdue(peer) && (peer->holds_up_garbage || has_too_much_garbage(store));
+        peer->holds_up_garbage = cake__may_be_replica(peer) && cake__peer_is_overdue(peer) &&
+                                 (peer->holds_up_garbage || has_too_much_garbage(store));
     }
 }
 
@@ -118,10 +112,8 @@ static tally_t tally_caught_up(cake__held_t *keyspace, uint64_t ns)
     CAKE_LIST_FOR_EACH(link, &store->peers->all)
     {
         cake__peer_t *peer = CAKE_CONTAINER_OF(link, cake__peer_t, link);
-        if (cake__is_replica_of(keyspace, peer))
-            tally_add(&tally, peer,
-                      keyspace->shard != NULL ? cake__shard_has_caught_up(keyspace->shard, peer->node_id, ns)
-                                              : cake__peer_catch_up(peer, ns));
+        if (keyspace->replica_set->is_replica(keyspace, peer))
+            tally_add(&tally, peer, keyspace->replica_set->catch_up(keyspace, peer, ns));
     }
     return tally;
 }
@@ -147,7 +139,7 @@ static tally_t tally_acked(const cake__barrier_t *barrier, cake__held_t *keyspac
         const cake__peer_t *peer = CAKE_CONTAINER_OF(link, cake__peer_t, link);
         const cake__acked_t *acked = cake__keyspace_acked(keyspace, peer->node_id, false);
         bool was_equal = peer->equal_version != 0 && peer->equal_version >= barrier->version;
-        if (cake__is_replica_of(keyspace, peer))
+        if (keyspace->replica_set->is_replica(keyspace, peer))
             tally_add(&tally, peer,
                       was_equal || (acked != NULL && cake__context_covers(&acked->context, &barrier->context)));
     }
@@ -190,7 +182,7 @@ static bool has_ended(cake__held_t *keyspace)
     CAKE_LIST_FOR_EACH(link, &keyspace->store->peers->all)
     {
         const cake__peer_t *peer = CAKE_CONTAINER_OF(link, cake__peer_t, link);
-        if (cake__keyspace_awaits(keyspace, peer) && !has_told(keyspace, peer))
+        if (keyspace->replica_set->awaits(keyspace, peer) && !has_told(keyspace, peer))
             return false;
     }
     settled->sweeps = cake__min_u64(settled->sweeps, keyspace->sweeps_begun);

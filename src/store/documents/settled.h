@@ -22,9 +22,6 @@ typedef struct cake__settled {
     uint64_t sweeps;           /* how many had begun when all had told (wipe.c); UINT64_MAX until then */
 } cake__settled_t;
 
-/* Returns whether the peer may have writes of the keyspace that this node has to wait for. */
-bool cake__is_replica_of(const cake__held_t *keyspace, const cake__peer_t *peer);
-
 /* Notes that the peer has reported this context. */
 void cake__settled_told(const cake__held_t *keyspace, cake__acked_t *peer, const cake__context_t *context);
 /* Returns whether this node has every write that the replicas had at the time `ns`, and asks them if it does not. An
@@ -54,5 +51,8 @@ typedef struct cake__barrier {
 int cake__barrier_start(cake__barrier_t *barrier, const cake__held_t *keyspace);
 /* Advances the barrier, and returns whether it has passed. */
 bool cake__barrier_poll(cake__barrier_t *barrier, cake__held_t *keyspace);
+
+/* Returns whether consistency levels or tombstones wait for the peer in the keyspaces that all nodes have. */
+bool cake__may_be_replica(const cake__peer_t *peer);
 
 #endif

@@ -4,7 +4,7 @@
 #include "store/documents/keyspace.h"
 #include "store/documents/lane.h"
 #include "store/documents/lease.h"
-#include "store/reading/read.h"
+#include "store/frontend.h"
 
 #define STEP     500u /* documents: other writes wait meanwhile */
 #define TOGETHER 64u  /* small collections */
@@ -501,7 +501,7 @@ static void done(void *arg)
 {
     cake_store_t *store = arg;
     cake__wipes_t *wipes = store->wipes;
-    store->reading->running--;
+    store->lanes->reads_running--;
     if (store->state != CAKE__STORE_RUNNING) /* it is not over: the end of a repair may still wait in the lane */
         wipes->err = CAKE_ECLOSED;
     if (wipes->err == 0 && wipes->row_count > 0) {
@@ -544,7 +544,7 @@ static void on_timer(void *arg)
         return;
     }
     wipes->is_running = true;
-    store->reading->running++;
+    store->lanes->reads_running++;
     wipes->work = (cake_work_t){.run = run, .done = done, .arg = store};
     cake__store_read(store,
                      cake__slice_str(CAKE_CONTAINER_OF(wipes->running.next, cake__sweeping_t, link)->keyspace->name),

@@ -4,14 +4,13 @@
 #include <stdio.h>
 
 #include "storage/storage.h"
+#include "store/common/router.h"
 #include "store/documents/clearing.h"
 #include "store/documents/expiry.h"
 #include "store/documents/keyspace.h"
 #include "store/documents/lane.h"
 #include "store/documents/lease.h"
 #include "store/documents/wipe.h"
-#include "store/sharding/route.h"
-#include "store/sharding/scan.h"
 #include "store/store.h"
 #include "store/writing/write.h"
 
@@ -154,19 +153,6 @@ static int read_docs(const cake_store_t *store, cake_slice_t keyspace, const cak
     return err;
 }
 
-void cake__store_read(cake_store_t *store, cake_slice_t keyspace, cake_work_t *work)
-{
-    if (store->is_inline) {
-        work->run(work->arg);
-        work->done(work->arg);
-        return;
-    }
-    cake_lane_t *lane = store->reading->thread;
-    if (!store->reads_anywhere)
-        lane = store->lanes->all[store->storage->ops->lane_of(store->storage, keyspace)].worker;
-    store->env->ops->lane_submit(lane, work);
-}
-
 /* ---- asynchronous -------------------------------------------------------------------------------------------------*/
 
 static void run_read(void *arg)
@@ -188,7 +174,7 @@ static void end_read(void *arg)
     read->done(&result, read->arg);
     __atomic_fetch_sub(&store->reading->bytes, read->size, __ATOMIC_RELAXED);
     cake__free(store->alloc, read);
-    store->reading->running--;
+    store->lanes->reads_running--;
     cake__store_check_stopped(store);
 }
 
@@ -196,7 +182,7 @@ static void on_read_posted(void *arg)
 {
     read_t *read = arg;
     cake_store_t *store = read->store;
-    store->reading->running++;
+    store->lanes->reads_running++;
     cake__store_leave(store);
     if (cake__store_is_stopping(store)) {
         read->err = CAKE_ECLOSED;
@@ -252,9 +238,9 @@ static int read_many_async(cake_store_t *store, const char *keyspace, const cake
         err = cake__store_enter(store);
     if (err != 0)
         return err;
-    cake__sharded_t *sharded = cake__sharded_find(store, cake__slice_str(keyspace));
+    struct cake__sharded *sharded = cake__router_find(store, cake__slice_str(keyspace));
     const cake__keyed_call_t call = {.kind = CAKE__FORWARD_GET, .keys = keys, .count = count, .done = fn, .arg = arg};
-    err = sharded != NULL ? cake__route_keys(sharded, &call)
+    err = sharded != NULL ? store->router->call_keys(sharded, &call)
                           : post_read(store, keyspace, keys, count, tells_wipes, fn, arg);
     if (err != 0 || sharded != NULL)
         cake__store_leave(store); /* else on_read_posted does */
@@ -293,7 +279,7 @@ static void on_waited(const cake_result_t *result, void *arg)
     waiting->err = result->err;
     for (size_t i = 0; i < result->doc_count; i++)
         waiting->docs[i] = result->docs[i];
-    if (cake__sharded_first(waiting->store) != NULL)
+    if (cake__has_sharded_keyspaces(waiting->store))
         cake__store_note_failure(waiting->store, result);
     waiting->store->env->ops->gate_open(waiting->store->env, &waiting->gate);
 }
@@ -314,21 +300,24 @@ static int read_elsewhere(cake_store_t *store, const char *keyspace, const cake_
 }
 
 /* The event loop thread gets CAKE_EDEADLK for every key, so that a program does not work only by luck of placement. */
-static int get_sharded(cake__sharded_t *sharded, cake_key_t key, cake_doc_t **doc)
+static int get_sharded(cake_store_t *store, const char *keyspace, struct cake__sharded *sharded, cake_key_t key,
+                       cake_doc_t **doc)
 {
     const cake_slice_t slice = cake_key_slice(&key);
-    cake__store_shard_t *shard = cake__shard_of_record(sharded, slice);
-    if (!may_read_here(shard->store) || shard->store->env->ops->on_loop(shard->store->env) || !cake__shard_pin(shard))
-        return read_elsewhere(shard->store, sharded->definition.name, &key, 1, false, doc);
-    count_reads(shard->store, 1);
-    const int err = read_doc(shard->store, cake__slice_str(shard->name), slice, 0, doc);
-    cake__shard_unpin(shard);
+    cake_slice_t name;
+    const bool may_read = may_read_here(store) && !store->env->ops->on_loop(store->env);
+    struct cake__store_shard *shard = may_read ? store->router->pin_key(sharded, slice, &name) : NULL;
+    if (shard == NULL)
+        return read_elsewhere(store, keyspace, &key, 1, false, doc);
+    count_reads(store, 1);
+    const int err = read_doc(store, name, slice, 0, doc);
+    store->router->unpin(shard);
     return err;
 }
 
-static cake__sharded_t *find_sharded(const cake_store_t *store, const char *keyspace)
+static struct cake__sharded *find_sharded(const cake_store_t *store, const char *keyspace)
 {
-    return cake__sharded_first(store) == NULL ? NULL : cake__sharded_find(store, cake__slice_str(keyspace));
+    return cake__has_sharded_keyspaces(store) ? store->router->find(store, cake__slice_str(keyspace)) : NULL;
 }
 
 int cake_store_get(cake_store_t *store, const char *keyspace, cake_key_t key, cake_doc_t **doc)
@@ -341,9 +330,9 @@ int cake_store_get(cake_store_t *store, const char *keyspace, cake_key_t key, ca
         err = cake__store_enter(store);
     if (err != 0)
         return err;
-    cake__sharded_t *sharded = find_sharded(store, keyspace);
+    struct cake__sharded *sharded = find_sharded(store, keyspace);
     if (sharded != NULL) {
-        err = get_sharded(sharded, key, doc);
+        err = get_sharded(store, keyspace, sharded, key, doc);
     } else if (may_read_here(store)) {
         const cake_slice_t slice = cake_key_slice(&key);
         count_reads(store, 1);
@@ -579,7 +568,7 @@ static void end_scan(void *arg)
 {
     scan_t *scan = arg;
     cake_store_t *store = scan->store;
-    store->reading->running--;
+    store->lanes->reads_running--;
     /* the scan belongs to the waiting thread, and may be gone now */
     store->env->ops->gate_open(store->env, &scan->gate);
     cake__store_check_stopped(store);
@@ -589,7 +578,7 @@ static void on_scan_posted(void *arg)
 {
     scan_t *scan = arg;
     cake_store_t *store = scan->store;
-    store->reading->running++;
+    store->lanes->reads_running++;
     if (cake__store_is_stopping(store)) {
         scan->err = CAKE_ECLOSED;
         end_scan(scan);
@@ -675,8 +664,8 @@ int cake_store_scan_explained(cake_store_t *store, const char *keyspace, const c
     if (err == 0)
         err = cake__store_enter(store);
     if (err == 0) {
-        cake__sharded_t *sharded = find_sharded(store, keyspace);
-        err = sharded != NULL ? cake__scan_sharded(sharded, range, fn, arg, text)
+        struct cake__sharded *sharded = find_sharded(store, keyspace);
+        err = sharded != NULL ? store->router->scan(sharded, range, fn, arg, text)
                               : scan_unsharded(store, keyspace, range, fn, arg);
         if (text[0] != '\0')
             cake__store_note_failure(store, &(cake_result_t){.err = err, .message = text});

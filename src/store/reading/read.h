@@ -3,15 +3,12 @@
 #define CAKE_STORE_READ_H
 
 #include "store/frontend.h"
-#include "store/reading/dead_ranges.h"
+#include "store/documents/dead_ranges.h"
 
 /* Of a store. */
 typedef struct cake__reading {
-    cake_lane_t *thread; /* for reads that the loop starts; NULL: the storage never blocks */
-    size_t bytes;        /* atomic: memory of calls that are not done */
-    uint64_t count;      /* atomic */
-    uint32_t running;
-    cake__dead_ranges_t dead_ranges;
+    size_t bytes;   /* atomic: memory of calls that are not done */
+    uint64_t count; /* atomic */
 } cake__reading_t;
 
 /* As cake_store_get_many, and finds wipes, too, which are hidden otherwise (documents/wipe.h). */

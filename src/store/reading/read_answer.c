@@ -4,7 +4,7 @@
 #include "store/frontend.h"
 #include "store/reading/read.h"
 #include "store/replicas/settle.h"
-#include "store/sharding/shards.h"
+#include "store/common/router.h"
 #include "store/wire/wire.h"
 #include "store/replicas/peers.h"
 
@@ -13,7 +13,7 @@ typedef struct {
     cake_store_t *store;
     cake_rpc_call_t *call;
     cake_slice_t keyspace;
-    cake__store_shard_t *shard; /* The shard is pinned, unless it is NULL. */
+    struct cake__store_shard *shard; /* The shard is pinned, unless it is NULL. */
     cake_id_t id;
     uint32_t told; /* by what this node counted when it began to read (settle.h) */
     bool was_outside, is_known;
@@ -65,8 +65,8 @@ static void end_answering(void *arg)
     cake__put_hail(store, &head);
     cake__put_u8(&head, answering->is_known);
     if (answering->shard != NULL) {
-        cake__put_varint(&answering->out, store->sharding->version);
-        cake__shard_unpin(answering->shard);
+        cake__put_varint(&answering->out, store->router->plan_version(store));
+        store->router->unpin(answering->shard);
     }
     int err = answering->err != 0 ? answering->err : head.err != 0 ? head.err : answering->out.err;
     const cake_slice_t parts[] = {cake__buf_slice(&head), cake__buf_slice(&answering->out)};
@@ -83,13 +83,9 @@ static void end_answering(void *arg)
 static int pin_shard(cake_store_t *store, answering_t *answering)
 {
     if (!cake__is_shard_keyspace(answering->keyspace))
-        return cake__sharded_find(store, answering->keyspace) != NULL ? CAKE_EVERSION : 0;
-    cake__store_shard_t *shard = cake__shard_named(store, answering->keyspace);
-    if (shard == NULL || !cake__shard_receives(shard) || (shard->own & cake__layout_counted(&shard->layout)) == 0)
-        return CAKE_ENOTJOINED;
-    cake__shard_retain(shard);
-    answering->shard = shard;
-    return 0;
+        return cake__router_find(store, answering->keyspace) != NULL ? CAKE_EVERSION : 0;
+    answering->shard = store->router->pin_counted(store, answering->keyspace);
+    return answering->shard != NULL ? 0 : CAKE_ENOTJOINED;
 }
 
 /* The question about a shard ends with the version of the plan. */
@@ -98,7 +94,7 @@ static void hear_plan(cake_store_t *store, const cake__hail_t *hail, cake__reade
     cake__peer_t *peer = cake__peer_heard(store, hail);
     const uint64_t version = cake__get_varint(reader);
     if (peer != NULL)
-        cake__plan_heard(peer, version);
+        store->router->on_plan_heard(peer, version);
 }
 
 void cake__handle_read(cake_rpc_call_t *call, void *arg)

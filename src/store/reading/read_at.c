@@ -18,18 +18,18 @@
  * If the keyspace was dropped (clearing.h), the drop answers for all that is older. So it also reaches the replicas
  * that have not heard of it, as the newest answer does.
  *
- * A read of a shard asks its members instead (sharding/levels.h), and starts again if the layout changes.
+ * A read of a shard asks its members instead (common/replica_set.h), and starts again if the layout changes.
  *
  *   read    hail, keyspace string, key string        answer  hail, is_known u8, (actor u64, operation)?
  *           For a shard, both end with the version of the sender's plan as a varint. */
-#include <limits.h>
-
 #include "crdt/clearing.h"
 #include "node/identity.h"
 #include "node/level.h"
+#include "store/common/router.h"
 #include "store/documents/clearing.h"
 #include "store/documents/expiry.h"
 #include "store/documents/keyspace.h"
+#include "store/documents/lane.h"
 #include "store/documents/stamps.h"
 #include "store/documents/task.h"
 #include "store/reading/read.h"
@@ -39,8 +39,6 @@
 #include "store/replicas/settle.h"
 #include "store/store.h"
 #include "store/wire/wire.h"
-#include "store/sharding/levels.h"
-#include "store/sharding/route.h"
 
 #define AGAIN_MS   20u
 #define SLOW_PARTS 4u /* in the time-out: who has not answered after one of them may never do so */
@@ -97,21 +95,19 @@ void cake__read_at_release(cake__read_at_t *read)
     cake__tally_free(&read->tally, store->alloc);
     __atomic_fetch_sub(&store->reading->bytes, read->size, __ATOMIC_RELAXED);
     cake__free(store->alloc, read);
-    store->reading->running--;
+    store->lanes->reads_running--;
     cake__store_check_stopped(store);
 }
 
 static void report(const cake__read_at_t *read, cake_result_t *result)
 {
     char text[CAKE__SHARD_TEXT_MAX];
-    if (read->shard != NULL && result->err != 0 && result->err != CAKE_ENOTFOUND) {
-        result->required = cake__shard_required(read->shard, read->level);
-        result->message = cake__shard_explain(read->shard, read->level, result, text);
-    }
+    if (result->err != 0 && result->err != CAKE_ENOTFOUND && read->quorum->explain != NULL)
+        read->quorum->explain(read, result, text);
     read->done(result, read->arg);
 }
 
-static void finish(cake__read_at_t *read, int err)
+void cake__read_at_finish(cake__read_at_t *read, int err)
 {
     cake_store_t *store = read->store;
     cake_doc_t *doc = NULL;
@@ -146,49 +142,9 @@ static void finish(cake__read_at_t *read, int err)
 
 /* ---- who has answered ---------------------------------------------------------------------------------------------*/
 
-/* Whether too few have answered that have this place in the tally; with may_come, those that may still answer are
- * counted, too. */
-static bool is_short(const cake__read_at_t *read, size_t place, bool may_come)
-{
-    uint32_t coming = 0;
-    for (size_t i = 1; may_come && i < read->asked_count; i++) {
-        const struct asked *asked = &read->asked[i];
-        coming += asked->place == place && !asked->has_answered && !asked->has_failed;
-    }
-    return place < read->tally.missing_count && read->tally.missing[place].count > coming;
-}
-
-/* Returns this node and the members of the shard that have answered, or those that have not failed. */
-static cake__members_t asked_members(const cake__read_at_t *read, bool has_answered)
-{
-    cake__members_t members = read->shard->own;
-    for (size_t i = 1; i < read->asked_count; i++) {
-        if (has_answered ? read->asked[i].has_answered : !read->asked[i].has_failed)
-            members |= 1u << read->asked[i].place;
-    }
-    return members;
-}
-
-static bool has_enough(const cake__read_at_t *read)
-{
-    if (read->shard == NULL)
-        return cake__tally_is_full(&read->tally);
-    return read->epoch != read->shard->layout.epoch ||
-           cake__shard_suffices(read->shard, read->level, asked_members(read, true));
-}
-
-static bool do_members_agree(const cake__read_at_t *read)
-{
-    bool all = read->epoch == read->shard->layout.epoch;
-    for (size_t i = 1; i < read->asked_count; i++)
-        all &= !read->asked[i].has_answered ||
-               cake__shard_counts_peer(cake__peer_find(read->store, read->asked[i].node_id));
-    return all;
-}
-
 /* Whether the newest answer is a document of which another replica knows nothing. That one has not got it yet, or has
  * dropped its tombstone. */
-static bool is_contested(const cake__read_at_t *read)
+bool cake__read_at_is_contested(const cake__read_at_t *read)
 {
     bool is_unknown_somewhere = false;
     for (size_t i = 0; i < read->asked_count; i++)
@@ -198,25 +154,10 @@ static bool is_contested(const cake__read_at_t *read)
 
 /* Whether an answer counts for the level. A node outside the cluster may still have what was deleted while it was away:
  * it counts for none. */
-static bool takes_answer(const cake__read_at_t *read, uint32_t registry, bool is_outside)
+bool cake__read_at_takes_answer(const cake__read_at_t *read, uint32_t registry, bool is_outside)
 {
     return read->level == CAKE_NONE ||
            (!is_outside && cake__level_takes_answer(read->store, read->level, registry, false));
-}
-
-/* Whether all answers count: all nodes know the same replicas. At one, two and three that matters only if a node
- * may have been forgotten without knowing it yet, and has what was deleted since. */
-static bool do_all_agree(const cake__read_at_t *read)
-{
-    const cake_store_t *store = read->store;
-    bool all = read->is_current && takes_answer(read, read->registry, cake__settle_is_outside(store));
-    bool know_same = read->registry == store->settling->registry;
-    for (size_t i = 1; i < read->asked_count; i++) {
-        const struct asked *asked = &read->asked[i];
-        all &= !asked->has_answered || takes_answer(read, asked->registry, asked->is_outside);
-        know_same &= !asked->has_answered || cake__settle_standing(store, asked->registry) != CAKE__KNOWS_OTHERS;
-    }
-    return all && (know_same || !is_contested(read));
 }
 
 /* Whether the newest answer may have been deleted since it was given. */
@@ -226,7 +167,8 @@ static bool is_doubtful(const cake__read_at_t *read)
     const cake_record_t *best = &read->best.record;
     cake__held_t *keyspace;
     cake_record_t now;
-    if (!is_contested(read) || cake__keyspace_find(read->store, cake__read_at_keyspace(read), false, &keyspace) != 0)
+    if (!cake__read_at_is_contested(read) ||
+        cake__keyspace_find(read->store, cake__read_at_keyspace(read), false, &keyspace) != 0)
         return false;
     if (cake_orswot_get(keyspace->set, &read->id, &now) && cake__dot_equal(now.dot, best->dot))
         return false;
@@ -234,7 +176,7 @@ static bool is_doubtful(const cake__read_at_t *read)
            CAKE_VERDICT_NEWER;
 }
 
-static void ask_again(cake__read_at_t *read)
+void cake__read_at_ask_again(cake__read_at_t *read)
 {
     read->running++;
     cake__timer_arm_ms(read->store->env, &read->again_timer, AGAIN_MS);
@@ -242,20 +184,20 @@ static void ask_again(cake__read_at_t *read)
 
 static void check_over(cake__read_at_t *read)
 {
-    if (read->is_over || read->again_timer.is_armed || !has_enough(read))
+    if (read->is_over || read->again_timer.is_armed || !read->quorum->has_enough(read))
         return;
     bool is_sure =
         read->has_doubted || !is_doubtful(read); /* once is enough: what is still there then is no leftover */
     read->has_doubted |= !is_sure;
-    if (is_sure && (read->shard != NULL ? do_members_agree(read) : do_all_agree(read)))
-        finish(read, read->err);
+    if (is_sure && read->quorum->is_valid(read))
+        cake__read_at_finish(read, read->err);
     else
-        ask_again(read);
+        cake__read_at_ask_again(read);
 }
 
 static void on_timeout(void *arg)
 {
-    finish(arg, CAKE_ECONSISTENCY);
+    cake__read_at_finish(arg, CAKE_ECONSISTENCY);
 }
 
 /* ---- asking -------------------------------------------------------------------------------------------------------*/
@@ -277,7 +219,7 @@ static int parse_answer(cake__read_at_t *read, size_t index, const cake_reply_t 
     if (is_known)
         cake__get_operation(&reader, actor, &record, &value);
     if (err == 0 && read->shard != NULL)
-        cake__plan_heard(cake__peer_find(read->store, hail.node_id), cake__get_varint(&reader));
+        read->store->router->on_plan_heard(cake__peer_find(read->store, hail.node_id), cake__get_varint(&reader));
     if (err == 0 && !cake__reader_done(&reader))
         err = CAKE_EPARSE;
     if (err == 0 && is_known && !cake__stamps_take(read->store, hail.leads, record.hlc)) {
@@ -287,7 +229,12 @@ static int parse_answer(cake__read_at_t *read, size_t index, const cake_reply_t 
     return err != 0 ? err : take_answer(read, index, is_known ? &record : NULL, &value);
 }
 
-static void lose(cake__read_at_t *read, size_t index);
+/* This node will not answer, so another one has to. That may be one that was asked already. */
+static void lose(cake__read_at_t *read, size_t index)
+{
+    read->asked[index].has_failed = true;
+    read->quorum->replace(read, index);
+}
 
 static void on_answered(cake_reply_t *reply, void *arg)
 {
@@ -305,7 +252,7 @@ static void on_answered(cake_reply_t *reply, void *arg)
     cake__read_at_release(read);
 }
 
-static int ask_peer(cake__read_at_t *read, size_t index)
+int cake__read_at_ask(cake__read_at_t *read, size_t index)
 {
     cake_store_t *store = read->store;
     ask_t *ask = cake__calloc(store->alloc, 1, sizeof *ask);
@@ -318,7 +265,7 @@ static int ask_peer(cake__read_at_t *read, size_t index)
     cake__put_string(&out, cake__read_at_keyspace(read));
     cake__put_string(&out, key_of(read));
     if (read->shard != NULL)
-        cake__put_varint(&out, store->sharding->version);
+        cake__put_varint(&out, store->router->plan_version(store));
     cake_slice_t body = cake__buf_slice(&out);
     int err = out.err;
     if (err == 0)
@@ -332,7 +279,7 @@ static int ask_peer(cake__read_at_t *read, size_t index)
     return err;
 }
 
-static struct asked *find_asked(const cake__read_at_t *read, uint16_t node_id)
+struct asked *cake__read_at_find_asked(const cake__read_at_t *read, uint16_t node_id)
 {
     for (size_t i = 1; i < read->asked_count; i++) {
         if (read->asked[i].node_id == node_id)
@@ -341,112 +288,16 @@ static struct asked *find_asked(const cake__read_at_t *read, uint16_t node_id)
     return NULL;
 }
 
-/* When the read asks again: by what that node said last, its answer would not count. With a full disk that lasts. */
-static bool is_useless(const cake__read_at_t *read, uint16_t node_id)
-{
-    const cake__peer_t *peer = read->round > 1 ? cake__peer_find(read->store, node_id) : NULL;
-    return peer != NULL && (!takes_answer(read, peer->registry, cake__peer_is_outside(peer)) ||
-                            cake__settle_standing(read->store, peer->registry) == CAKE__KNOWS_OTHERS);
-}
-
-/* A node with this place that is there and was not asked yet, healthy ones first; NULL: none. */
-static const cake_candidate_t *find_another(const cake__read_at_t *read, size_t place)
-{
-    const cake_candidate_t *candidates, *best = NULL;
-    size_t count;
-    int least = INT_MAX;
-    if (read->asked_count == read->asked_capacity || cake__candidates(read->store, &candidates, &count) != 0)
-        return NULL;
-    for (size_t i = 0; i < count; i++) {
-        const cake_candidate_t *candidate = &candidates[i];
-        int rank =
-            is_useless(read, candidate->node_id) * 4 + candidate->is_degraded * 2 + (candidate->status == CAKE_SUSPECT);
-        if (cake__candidate_is_there(candidate) && rank < least &&
-            cake__tally_place(&read->tally, candidate->data_center) == place && !find_asked(read, candidate->node_id)) {
-            best = candidate;
-            least = rank;
-        }
-    }
-    return best;
-}
-
-static bool ask_another(cake__read_at_t *read, size_t place)
-{
-    const cake_candidate_t *other;
-    while ((other = find_another(read, place)) != NULL) {
-        size_t index = read->asked_count++;
-        read->asked[index] = (struct asked){.node_id = other->node_id, .place = place};
-        if (ask_peer(read, index) == 0)
-            return true;
-        read->asked[index].has_failed = true;
-    }
-    return false;
-}
-
-/* Adds members of the shard to the asked nodes, unless they are among them. */
-static void add_members(cake__read_at_t *read, cake__members_t members)
-{
-    const cake__layout_t *layout = &read->shard->layout;
-    for (unsigned i = 0; i < layout->count; i++) {
-        if (cake__members_have(members & ~read->shard->own, i) && !find_asked(read, layout->members[i].node_id))
-            read->asked[read->asked_count++] = (struct asked){.node_id = layout->members[i].node_id, .place = i};
-    }
-}
-
-/* Asks all remaining members of the shard, after one has failed or is slow. */
-static void ask_all_members(cake__read_at_t *read)
-{
-    const cake__store_shard_t *shard = read->shard;
-    const bool is_current = read->epoch == shard->layout.epoch;
-    const size_t first = read->asked_count;
-    if (is_current)
-        add_members(read, cake__layout_counted(&shard->layout) & cake__shard_live_members(shard));
-    for (size_t i = first; i < read->asked_count; i++)
-        read->asked[i].has_failed = ask_peer(read, i) != 0;
-    if (read->again_timer.is_armed ||
-        (is_current && cake__shard_suffices(shard, read->level, asked_members(read, false))))
-        return;
-    if (!is_current || read->is_early)
-        ask_again(read);
-    else
-        finish(read, read->is_drifted ? CAKE_EDRIFT : CAKE_ECONSISTENCY);
-}
-
-/* This node will not answer, so another one has to. That may be one that was asked already. */
-static void lose(cake__read_at_t *read, size_t index)
-{
-    size_t place = read->asked[index].place;
-    read->asked[index].has_failed = true;
-    if (read->shard != NULL)
-        ask_all_members(read);
-    else if (is_short(read, place, true) && !ask_another(read, place))
-        finish(read, read->is_drifted ? CAKE_EDRIFT : CAKE_ECONSISTENCY);
-}
-
-static void watch_slow(cake__read_at_t *read)
+void cake__read_at_watch_slow(cake__read_at_t *read)
 {
     uint64_t part_ms = cake__max_u64(read->store->options.timeout_ms / SLOW_PARTS, 1);
     cake__timer_arm_ms(read->store->env, &read->slow_timer, part_ms);
 }
 
-/* The first time, asks one more node for each slow one; after that, all that are left. */
 static void on_slow(void *arg)
 {
     cake__read_at_t *read = arg;
-    if (read->shard != NULL) {
-        read->running++;
-        ask_all_members(read);
-        cake__read_at_release(read);
-        return;
-    }
-    for (size_t i = 1; i < read->required; i++) {
-        size_t place = read->asked[i].place;
-        bool is_more = !read->asked[i].has_answered && is_short(read, place, false) && ask_another(read, place);
-        while (is_more && read->is_late)
-            is_more = ask_another(read, place);
-    }
-    read->is_late = true;
-    watch_slow(read);
+    read->quorum->widen(read);
 }
 
 static int on_local_row(void *arg, const cake_row_t *row)
@@ -472,18 +323,18 @@ static void ask_peers(cake__read_at_t *read)
 {
     int err = read->err;
     for (size_t i = 1; err == 0 && !read->is_over && i < read->required; i++) {
-        err = ask_peer(read, i);
+        err = cake__read_at_ask(read, i);
         if (err == CAKE_ENOTFOUND) { /* a replica that this run has not met yet; that says nothing about the document */
             lose(read, i);
             err = 0;
         }
     }
     if (err != 0)
-        finish(read, err);
+        cake__read_at_finish(read, err);
     else
         check_over(read);
     if (!read->is_over)
-        watch_slow(read);
+        cake__read_at_watch_slow(read);
 }
 
 static void on_local_read(void *arg)
@@ -495,95 +346,11 @@ static void on_local_read(void *arg)
     cake__read_at_release(read);
 }
 
-static void choose(cake__read_at_t *read, const cake_candidate_t *candidate)
-{
-    size_t place = cake__tally_place(&read->tally, candidate->data_center);
-    if (!find_asked(read, candidate->node_id))
-        read->asked[read->asked_count++] = (struct asked){.node_id = candidate->node_id, .place = place};
-}
-
-/* A program's selector may have chosen fewer nodes than the level takes, one of them twice, or others. False: there are
- * too few. */
-static bool choose_all(cake__read_at_t *read, const cake_selection_t *selection)
-{
-    bool are_enough = true;
-    for (size_t i = 0; i < selection->node_count; i++) {
-        for (size_t k = 0; k < selection->count; k++) {
-            if (selection->candidates[k].node_id == selection->nodes[i] && !is_useless(read, selection->nodes[i]))
-                choose(read, &selection->candidates[k]);
-        }
-    }
-    for (size_t place = 0; place < read->tally.missing_count; place++) {
-        const cake_candidate_t *other;
-        while (is_short(read, place, true) && (other = find_another(read, place)) != NULL)
-            choose(read, other);
-        are_enough &= !is_short(read, place, true);
-    }
-    return are_enough;
-}
-
-static int choose_members(cake__read_at_t *read, cake_result_t *result)
-{
-    cake__members_t chosen = read->shard->own;
-    int err = cake__shard_is_local(read->shard) ? cake__shard_choose(read->shard, read->level, &chosen, result)
-                                                : CAKE_ENOTJOINED;
-    if (err == 0 && read->asked == NULL)
-        read->asked = cake__calloc(read->store->alloc, CAKE__MEMBERS_MAX + 1, sizeof *read->asked);
-    if (err != 0 || read->asked == NULL)
-        return err != 0 ? err : CAKE_ENOMEM;
-    read->epoch = read->shard->layout.epoch;
-    read->is_early = false;
-    read->asked_count = 1;
-    read->round++;
-    add_members(read, chosen);
-    read->required = (uint32_t)read->asked_count;
-    return 0;
-}
-
-/* Keeps the answer of this node itself. */
-static int choose_peers(cake__read_at_t *read, cake_result_t *result)
-{
-    cake_store_t *store = read->store;
-    if (read->shard != NULL)
-        return choose_members(read, result);
-    cake_selection_t selection = {.level = read->level};
-    const cake_candidate_t *candidates = NULL;
-    int err = cake__level_candidates(store, read->level, &candidates, &selection.count, result);
-    if (err != 0)
-        return err;
-    selection.candidates = candidates;
-    selection.nodes = cake__calloc(store->alloc, selection.count, sizeof *selection.nodes);
-    struct asked *asked = cake__calloc(store->alloc, selection.count + 1, sizeof *asked);
-    if (selection.nodes == NULL || asked == NULL) {
-        cake__free(store->alloc, selection.nodes);
-        cake__free(store->alloc, asked);
-        return CAKE_ENOMEM; /* those asked before stay: the read may end with what they said */
-    }
-    err = cake__node_select(store->node, &selection);
-    if (read->asked != NULL)
-        asked[0] = read->asked[0];
-    cake__free(store->alloc, read->asked);
-    read->asked = asked;
-    read->registry = store->settling->registry;
-    read->asked_capacity = selection.count + 1;
-    read->asked_count = 1;
-    read->round++;
-    cake__tally_free(&read->tally, store->alloc);
-    err = err != 0 ? err : cake__tally_begin(&read->tally, store->alloc, &selection);
-    if (err == 0 && !choose_all(read, &selection))
-        err = cake_select_data_center_aware(&selection, NULL); /* says how many are missing */
-    read->required = (uint32_t)read->asked_count;
-    result->live = selection.live;
-    result->required = selection.required;
-    cake__free(store->alloc, selection.nodes);
-    return err;
-}
-
 static void read_own_copy(cake__read_at_t *read)
 {
     cake_store_t *store = read->store;
     read->lacks_data = store->lacks_data;
-    read->is_current = takes_answer(read, store->settling->registry, cake__settle_is_outside(store));
+    read->is_current = cake__read_at_takes_answer(read, store->settling->registry, cake__settle_is_outside(store));
     read->is_current &= !cake__join_delays(store, read->level);
     store->env->ops->timer_cancel(store->env, &read->slow_timer); /* belongs to the loop */
     read->is_reading = true;
@@ -596,7 +363,7 @@ static void on_again(void *arg)
     cake__read_at_t *read = arg;
     cake_result_t unused;
     if (!read->is_over) {
-        int err = cake__store_is_stopping(read->store) ? CAKE_ECLOSED : choose_peers(read, &unused);
+        int err = cake__store_is_stopping(read->store) ? CAKE_ECLOSED : read->quorum->choose(read, &unused);
         if (err == 0) {
             free_best(read);
             read->best = (cake__newest_t){0}; /* it may be what others have deleted and purged */
@@ -604,7 +371,7 @@ static void on_again(void *arg)
             read_own_copy(read);
             return;
         }
-        finish(read, err);
+        cake__read_at_finish(read, err);
     }
     cake__read_at_release(read);
 }
@@ -614,7 +381,7 @@ static void on_posted(void *arg)
     cake__read_at_t *read = arg;
     cake_store_t *store = read->store;
     cake_result_t result = {0};
-    store->reading->running++;
+    store->lanes->reads_running++;
     cake__store_leave(store);
     read->running = 1;
     int err = cake__store_is_stopping(store) ? CAKE_ECLOSED : 0;
@@ -622,11 +389,14 @@ static void on_posted(void *arg)
         err = CAKE_EUNAVAILABLE; /* The stopped nodes may form a quorum, but the cluster continues without them. */
     if (err == 0 && !store->is_joined && read->level != CAKE_NONE)
         err = CAKE_ENOTJOINED;
-    read->shard = cake__shard_named(store, cake__read_at_keyspace(read));
-    if (err == 0 && cake__sharded_find(store, cake__read_at_keyspace(read)) != NULL)
+    const cake_slice_t name = cake__read_at_keyspace(read);
+    const cake__held_t *copy = cake__is_shard_keyspace(name) ? cake__keyspace_get(store, name) : NULL;
+    read->shard = copy != NULL ? copy->shard : NULL;
+    read->quorum = (copy != NULL ? copy->replica_set : store->all_nodes)->read;
+    if (err == 0 && cake__router_find(store, name) != NULL)
         err = CAKE_ENOTJOINED; /* The node has learned the plan since the call began. */
     if (err == 0)
-        err = choose_peers(read, &result);
+        err = read->quorum->choose(read, &result);
     if (err != 0) {
         result.err = err;
         result.message = err == CAKE_EUNAVAILABLE ? cake__sync_quorum_failure(err) : cake_strerror(err);
@@ -650,10 +420,10 @@ int cake_store_get_at_async(cake_store_t *store, const char *keyspace, cake_key_
     int err = cake__store_enter(store); /* on_posted leaves */
     if (err != 0)
         return err;
-    cake__sharded_t *sharded = cake__sharded_find(store, name);
+    struct cake__sharded *sharded = cake__router_find(store, name);
     if (sharded != NULL) {
-        err = cake__route_keys(sharded,
-                               &(cake__keyed_call_t){CAKE__FORWARD_GET_AT, &key, 1, level, .done = fn, .arg = arg});
+        err = store->router->call_keys(
+            sharded, &(cake__keyed_call_t){CAKE__FORWARD_GET_AT, &key, 1, level, .done = fn, .arg = arg});
         cake__store_leave(store);
         return err;
     }
@@ -681,4 +451,17 @@ int cake_store_get_at_async(cake_store_t *store, const char *keyspace, cake_key_
     __atomic_fetch_add(&store->reading->count, 1, __ATOMIC_RELAXED);
     store->env->ops->post(store->env, &read->post);
     return 0;
+}
+
+const char *cake__sync_quorum_failure(int err)
+{
+    if (err == CAKE_ENOTENOUGHNODES)
+        return "a majority of the replicas is down, so this node may lack acknowledged writes; start those nodes";
+    if (err == CAKE_EUNAVAILABLE)
+        return "this node has stopped serving, so its data may be outdated; run datacake doctor";
+    if (err == CAKE_ENOSPC)
+        return "this node lacks acknowledged writes, and its storage rejects them; use another node";
+    if (err == CAKE_ETIMEDOUT)
+        return "this node has not caught up with a majority of the replicas in time; use another node, or try later";
+    return cake_strerror(err);
 }

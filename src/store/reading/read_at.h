@@ -1,11 +1,12 @@
-/* read_at.h declares the state of a read with a consistency level, which read_at.c and read_repair.c share. */
+/* read_at.h declares the state of a read with a consistency level, which read_at.c, read_repair.c and the replica sets
+ * share. */
 #ifndef CAKE_STORE_READ_AT_H
 #define CAKE_STORE_READ_AT_H
 
 #include "node/level.h"
 #include "store/documents/task.h"
 #include "store/sending/origin.h"
-#include "store/sharding/shards.h"
+#include "store/common/replica_set.h"
 
 typedef struct {
     cake_record_t record;
@@ -14,14 +15,15 @@ typedef struct {
     bool is_known;
 } cake__newest_t;
 
-typedef struct {
+typedef struct cake__read_at {
     cake_post_t post;
     cake_work_t work;
     cake__task_t repair; /* of this node's own copy */
     cake_timer_t timer, again_timer, slow_timer;
     cake_store_t *store;
+    const cake__read_quorum_t *quorum;
     /* If this is set, the place of an asked node is its position in the layout of `epoch`. */
-    cake__store_shard_t *shard;
+    struct cake__store_shard *shard;
     uint64_t epoch;
     cake_consistency_t level;
     cake_done_fn done;
@@ -68,5 +70,22 @@ void cake__read_at_release(cake__read_at_t *read);
 
 /* Writes the newest response to the replicas that have responded with an older version. */
 void cake__read_repair(cake__read_at_t *read);
+
+extern const cake__read_quorum_t cake__all_nodes_read; /* quorum.c */
+
+/* The replica sets use the remaining functions. */
+
+/* Sends the question to the node at this index of read->asked. Returns 0 or an error. */
+int cake__read_at_ask(cake__read_at_t *read, size_t index);
+/* Returns NULL if the round has not asked this other node. */
+struct asked *cake__read_at_find_asked(const cake__read_at_t *read, uint16_t node_id);
+/* Starts another round after a short pause. */
+void cake__read_at_ask_again(cake__read_at_t *read);
+/* Calls `widen` of the quorum after a part of the timeout. */
+void cake__read_at_watch_slow(cake__read_at_t *read);
+bool cake__read_at_takes_answer(const cake__read_at_t *read, uint32_t registry, bool is_outside);
+bool cake__read_at_is_contested(const cake__read_at_t *read);
+/* Reports the newest response or the error to the caller, unless the read has already ended. */
+void cake__read_at_finish(cake__read_at_t *read, int err);
 
 #endif

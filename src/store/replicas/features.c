@@ -12,17 +12,6 @@
 
 /* ---- asking -------------------------------------------------------------------------------------------------------*/
 
-/* Its messages say that it is later than 0.1.0, but its membership has not brought the version yet. */
-static bool is_being_told(const cake__peer_t *peer)
-{
-    return peer->version.text[0] == '\0' && cake__version_understands(&peer->version, CAKE__FEATURE_TELLS);
-}
-
-bool cake__peer_understands(const cake__peer_t *peer, cake__feature_t feature)
-{
-    return !is_being_told(peer) && cake__version_understands(&peer->version, feature);
-}
-
 /* A member without a store counts once it has sent a message of one. For the moment until its version is here, a later
  * one is taken to understand all: else each node that joins would interrupt what takes all replicas. */
 static const cake__peer_t *find_lacking(const cake_store_t *store, cake__feature_t feature)
@@ -31,7 +20,7 @@ static const cake__peer_t *find_lacking(const cake_store_t *store, cake__feature
     {
         const cake__peer_t *peer = CAKE_CONTAINER_OF(link, cake__peer_t, link);
         bool counts = cake__peer_counts(peer) && (peer->is_replica || peer->has_store);
-        bool is_joining = is_being_told(peer) && cake__peer_is_there(peer);
+        bool is_joining = cake__peer_awaits_version(peer) && cake__peer_is_there(peer);
         if (counts && !is_joining && !cake__peer_understands(peer, feature))
             return peer;
     }

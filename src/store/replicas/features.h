@@ -8,7 +8,9 @@
 
 /* Whether the peer may be sent what takes this feature. Loop thread, as all of these. */
 bool cake__peer_understands(const cake__peer_t *peer, cake__feature_t feature);
-/* Whether this node and all replicas do. */
+/* Whether the peer is later than 0.1.0, but has not told its version yet. */
+bool cake__peer_awaits_version(const cake__peer_t *peer);
+/* Whether this node and all replicas understand the feature. */
 bool cake__replicas_understand(const cake_store_t *store, cake__feature_t feature);
 /* Which one does not, for a message: "node 3 (0.1.0) does not support versions: ...". False: there is none. */
 #define CAKE__LACKING_TEXT 128u

@@ -30,6 +30,7 @@
 #include "node/identity.h"
 #include "store/catching_up/pulse.h"
 #include "store/catching_up/want.h"
+#include "store/common/router.h"
 #include "store/documents/keyspace.h"
 #include "store/documents/lane.h"
 #include "store/documents/task.h"
@@ -39,7 +40,6 @@
 #include "store/replicas/settle.h"
 #include "store/store.h"
 #include "store/writing/write.h"
-#include "store/sharding/shards.h"
 
 #define JOIN_TICK_MS        200u
 #define JOIN_PATIENCE_PARTS 4u /* of join_timeout: so long for one that is settled */
@@ -63,7 +63,7 @@ static void on_joined(cake__task_t *task, int err)
         if (!keyspace->is_unlisted)
             cake__orswot_set_joined(keyspace->set, true);
     }
-    cake__sharding_refresh(store);
+    store->router->on_disk_changed(store);
     cake__registry_join(store);
     if (!store->is_alone && !store->settling->has_base)
         cake__settle_found(store);
@@ -269,7 +269,7 @@ static void list(cake_store_t *store)
 static void pull(cake_store_t *store)
 {
     cake__peer_t *peer = find_source(store);
-    bool has_plan = peer != NULL && (peer->sharding.plan_version == 0 || store->sharding->version != 0);
+    bool has_plan = peer != NULL && (peer->sharding.plan_version == 0 || store->router->plan_version(store) != 0);
     if (has_plan && !cake__has_wants(store, peer->node_id))
         become_part(store, peer);
     else if (peer != NULL && cake__wants_fail(store, peer->node_id))

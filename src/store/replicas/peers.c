@@ -7,6 +7,7 @@
 #include "store/catching_up/pulse.h"
 #include "store/catching_up/serve.h"
 #include "store/catching_up/want.h"
+#include "store/common/router.h"
 #include "store/documents/keyspace.h"
 #include "store/replicas/contacts.h"
 #include "store/replicas/features.h"
@@ -17,20 +18,8 @@
 #include "store/store.h"
 #include "store/wire/wire.h"
 #include "store/writing/write.h"
-#include "store/sharding/forward.h"
 
 /* ---- finding and making -------------------------------------------------------------------------------------------*/
-
-cake__peer_t *cake__peer_find(cake_store_t *store, uint16_t node_id)
-{
-    CAKE_LIST_FOR_EACH(link, &store->peers->all)
-    {
-        cake__peer_t *peer = CAKE_CONTAINER_OF(link, cake__peer_t, link);
-        if (peer->node_id == node_id)
-            return peer;
-    }
-    return NULL;
-}
 
 static void see_member(cake__peer_t *peer, const cake_member_t *member)
 {
@@ -95,49 +84,10 @@ void cake__peers_free(cake_store_t *store)
 
 /* ---- what counts --------------------------------------------------------------------------------------------------*/
 
-bool cake__peer_is_there(const cake__peer_t *peer)
-{
-    return peer->is_member && (peer->status == CAKE_ALIVE || peer->status == CAKE_SUSPECT);
-}
-
-bool cake__peer_is_outside(const cake__peer_t *peer)
-{
-    return peer->actor != 0 && (!peer->is_joined || peer->is_alone);
-}
-
-bool cake__peer_is_forgotten(const cake__peer_t *peer)
-{
-    return peer->length > 0 && !peer->is_replica && !cake__peer_is_there(peer);
-}
-
-/* Measured by the monotonic clock. If the wall clock was a day behind and is put right, replicas that are away just
- * then must not count as silent for a day. */
-uint64_t cake__peer_silent_ms(const cake__peer_t *peer)
-{
-    return (cake__now_ns(peer->store->env) - peer->heard_ns) / CAKE_NS_PER_MS + peer->silent_before_ms;
-}
-
-/* That this node has not heard a replica may be the fault of this node, or of one line. */
-uint64_t cake__peer_missing_ms(const cake__peer_t *peer)
-{
-    return cake__peer_is_there(peer) ? 0 : cake__peer_silent_ms(peer) - peer->vouched_ms;
-}
-
 void cake__peer_vouch(cake__peer_t *peer, uint64_t ago_ms)
 {
     uint64_t silent_ms = cake__peer_silent_ms(peer);
     peer->vouched_ms = cake__max_u64(peer->vouched_ms, silent_ms - cake__min_u64(silent_ms, ago_ms));
-}
-
-bool cake__peer_is_silent(const cake__peer_t *peer)
-{
-    return cake__peer_missing_ms(peer) > peer->store->options.forget_after_ms;
-}
-
-/* With the default of forget_after_ms, that is one minute. */
-bool cake__peer_is_overdue(const cake__peer_t *peer)
-{
-    return cake__peer_missing_ms(peer) > peer->store->options.forget_after_ms / 1440;
 }
 
 /* What a registry says about the time before this run goes by wall clocks, and one of them may be wrong. So that counts
@@ -152,23 +102,6 @@ void cake__peer_heard_before(cake__peer_t *peer, uint64_t heard_wall_ms)
     peer->vouched_ms = 0;
     peer->silent_before_ms =
         is_to_come ? most_ms : cake__min_u64(wall_ms - cake__min_u64(wall_ms, heard_wall_ms), most_ms);
-}
-
-/* A member whose store is still joining counts, too, and so does a new member that may still be opening its store: if a
- * level passed over them, it would promise less than it says. */
-bool cake__peer_counts(const cake__peer_t *peer)
-{
-    if (peer->is_replica && !cake__peer_is_silent(peer))
-        return true;
-    bool may_have_store = cake__now_ns(peer->store->env) - peer->joined_ns < CAKE__MEET_MS * CAKE_NS_PER_MS;
-    return cake__peer_is_there(peer) && (peer->has_store || may_have_store);
-}
-
-/* For levels a replica counts until it is forgotten, however long it is silent: two halves that are apart must not both
- * have a majority some day. */
-bool cake__peer_has_vote(const cake__peer_t *peer)
-{
-    return peer->is_replica || cake__peer_counts(peer);
 }
 
 int cake__candidates(cake_store_t *store, const cake_candidate_t **out, size_t *count)
@@ -262,7 +195,7 @@ static void begin_run(cake__peer_t *peer, uint64_t actor)
     peer->is_compared = false;
     cake__servings_end(peer->store, peer->node_id);
     if (!is_first) {
-        cake__sharding_forget_run(peer);
+        peer->store->router->on_peer_restarted(peer);
         cake__peer_forget_acked(peer);
         cake__writes_drop_answers(peer->store, peer->node_id);
         cake__drop_wants(peer->store, peer->node_id);
@@ -355,7 +288,7 @@ static void on_membership(void *arg, cake_membership_kind_t kind, const cake_mem
     if (kind == CAKE_MEMBER_LEFT) {
         peer->has_store = false;
         cake__peer_drop_queue(peer);
-        cake__forwards_forget(peer);
+        store->router->on_peer_left(peer);
     }
     if (kind == CAKE_MEMBER_JOINED) {
         peer->joined_ns = cake__now_ns(store->env);

@@ -6,7 +6,7 @@
 #include "store/sending/line.h"
 #include "store/store.h"
 #include "store/wire/wire.h"
-#include "store/sharding/peer.h"
+#include "store/common/peer_sharding.h"
 
 #define CAKE__BORN_MAX  256u
 #define CAKE__ENDED_MAX 8u

@@ -27,6 +27,7 @@
 #include "storage/storage.h"
 #include "store/catching_up/pulse.h"
 #include "store/catching_up/want.h"
+#include "store/common/router.h"
 #include "store/documents/lane.h"
 #include "store/documents/purge.h"
 #include "store/documents/task.h"
@@ -36,7 +37,6 @@
 #include "store/replicas/majority.h"
 #include "store/replicas/peers.h"
 #include "store/replicas/removal.h"
-#include "store/sharding/shards.h"
 #include "store/replicas/settle.h"
 #include "store/sending/distributor.h"
 #include "store/store.h"
@@ -574,7 +574,7 @@ static int forget(void *arg)
         return CAKE_ENOTFOUND;
     if (is_there)
         return CAKE_EBUSY;
-    if (peer->is_replica && !request->may_lose_shards && cake__peer_has_last_copy(peer))
+    if (peer->is_replica && !request->may_lose_shards && peer->store->router->has_last_copy(peer))
         return CAKE_ECONFLICT;
     request->registration =
         peer->is_replica ? set_length(peer, peer->length + 1) : store_entry(store, peer->node_id, peer);

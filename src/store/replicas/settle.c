@@ -2,6 +2,7 @@
 
 #include "store/catching_up/pulse.h"
 #include "store/catching_up/want.h"
+#include "store/common/router.h"
 #include "store/documents/lane.h"
 #include "store/documents/task.h"
 #include "store/replicas/features.h"
@@ -11,7 +12,6 @@
 #include "store/replicas/registry.h"
 #include "store/store.h"
 #include "store/writing/write.h"
-#include "store/sharding/shards.h"
 
 #define BASE_META    "base"
 #define LOSS_META    "loss"
@@ -472,7 +472,7 @@ void cake__settle_found(cake_store_t *store)
 
 void cake__settle_changed(cake_store_t *store)
 {
-    cake__sharding_refresh(store);
+    store->router->on_disk_changed(store);
     store->settling->is_settled[CAKE__EVERYWHERE] = store->settling->is_settled[CAKE__HERE] = false;
     CAKE_LIST_FOR_EACH(link, &store->peers->all)
     {

@@ -10,6 +10,7 @@
 #include "store/sending/distributor.h"
 
 #include "rpc/stall.h"
+#include "store/common/router.h"
 #include "store/documents/keyspace.h"
 #include "store/documents/purge.h"
 #include "store/documents/task.h"
@@ -19,7 +20,6 @@
 #include "store/wire/pack.h"
 #include "store/wire/wire.h"
 #include "store/writing/write.h"
-#include "store/sharding/levels.h"
 
 #define BATCH_UNITS_MAX   8192u
 #define BATCH_STALL_MS    10000u
@@ -135,13 +135,7 @@ static uint64_t oldest_missed_ns(const cake__peer_t *peer)
         if (acked != NULL && cake__acked_lacks_missed(acked))
             oldest = cake__min_u64(oldest, acked->missed_ns);
     }
-    for (size_t number = 0; number < peer->store->sharding->shard_count; number++) {
-        const cake__store_shard_t *shard = peer->store->sharding->shards[number];
-        const cake__acked_t *acked = cake__keyspace_acked(shard->held, peer->node_id, false);
-        if (acked != NULL && cake__acked_lacks_missed(acked) && cake__shard_sends_to(shard, peer->node_id))
-            oldest = cake__min_u64(oldest, acked->missed_ns);
-    }
-    return oldest;
+    return cake__min_u64(oldest, peer->store->router->oldest_missed_ns(peer));
 }
 
 /* ---- queues -------------------------------------------------------------------------------------------------------*/
@@ -210,11 +204,10 @@ void cake__peer_enqueue(cake__peer_t *peer, cake__unit_t *unit, bool is_urgent)
 
 void cake__distribute(cake_store_t *store, cake__unit_t *unit)
 {
-    const cake__store_shard_t *shard = unit->keyspace == NULL ? NULL : unit->keyspace->shard;
     CAKE_LIST_FOR_EACH(link, &store->peers->all)
     {
         cake__peer_t *peer = CAKE_CONTAINER_OF(link, cake__peer_t, link);
-        if (shard != NULL && !cake__shard_sends_to(shard, peer->node_id))
+        if (unit->keyspace != NULL && !unit->keyspace->replica_set->sends_to(unit->keyspace, peer))
             continue;
         if (cake__peer_is_there(peer) && peer->has_store)
             cake__peer_enqueue(peer, unit, unit->write != NULL && cake__write_wants(unit->write, peer->node_id));
@@ -296,7 +289,7 @@ static void on_batch_answered(cake_reply_t *reply, void *arg)
     if (err == 0)
         cake__peer_heard(store, &hail);
     if (err == 0 && plan_version != 0 && peer != NULL)
-        cake__plan_heard(peer, plan_version);
+        store->router->on_plan_heard(peer, plan_version);
     store->stats.batches_failed += err != 0;
     settle(flight, err == 0 ? bitmap : NULL, err != CAKE_ECONNECTION);
     if (peer != NULL) {

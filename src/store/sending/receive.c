@@ -9,6 +9,7 @@
 
 #include "crdt/set.h"
 #include "store/catching_up/reissues.h"
+#include "store/common/router.h"
 #include "store/documents/keyspace.h"
 #include "store/documents/lane.h"
 #include "store/documents/lease.h"
@@ -20,7 +21,6 @@
 #include "store/store.h"
 #include "store/wire/pack.h"
 #include "store/wire/wire.h"
-#include "store/sharding/shards.h"
 
 #define RECORDS_AHEAD ((size_t)6)
 
@@ -69,7 +69,7 @@ static void answer(incoming_t *incoming)
     cake__put_hail(store, &out);
     cake__put_bytes(&out, incoming->bitmap, (incoming->unit_count + 7) / 8);
     if (incoming->has_shards)
-        cake__put_varint(&out, store->sharding->version);
+        cake__put_varint(&out, store->router->plan_version(store));
     if (incoming->takes_newest)
         cake__put_newest(store, &out, &out);
     cake__end_request(incoming->call, incoming->taken > 0 ? 0 : incoming->err, &out);
@@ -204,7 +204,7 @@ static void submit_units(incoming_t *incoming, size_t bytes)
         int err = cake__keyspace_for_peer(store, unit->keyspace_name, &unit->task.keyspace);
         if (err == 0 && unit->task.keyspace->shard != NULL) {
             incoming->has_shards = true;
-            if (!cake__shard_receives(unit->task.keyspace->shard))
+            if (!unit->task.keyspace->replica_set->receives(unit->task.keyspace))
                 continue;
         }
         if (err != 0) {

@@ -9,7 +9,7 @@
 
 #include "store/documents/keyspace.h"
 #include "store/documents/lane.h"
-#include "store/replicas/found.h"
+#include "store/found.h"
 #include "store/replicas/join.h"
 #include "store/replicas/peers.h"
 #include "store/sharding/erase.h"
@@ -167,6 +167,7 @@ static void change_layout(cake__store_shard_t *shard, const cake__layout_t *layo
         cake__shard_log_change(shard, layout);
     cake__lineage_follow(shard, layout);
     shard->held->shard = shard;
+    shard->held->replica_set = &cake__shard_members;
     shard->layout = *layout;
     cake__member_progress_reset(shard);
     cake__wants_free(shard->held);

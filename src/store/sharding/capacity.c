@@ -42,7 +42,7 @@ static void on_measured(void *arg)
     capacity->is_nearly_full = capacity->room.free_bytes < reserve;
     capacity->room.free_bytes -= cake__min_u64(capacity->room.free_bytes, reserve);
     capacity->due_ns = cake__deadline_ns(store->env, MEASURE_MS);
-    store->reading->running--;
+    store->lanes->reads_running--;
     cake__store_check_stopped(store);
 }
 
@@ -86,7 +86,7 @@ void cake__capacity_update(cake_store_t *store)
         return;
     capacity->due_ns = CAKE_NEVER;
     capacity->work = (cake_work_t){.run = measure, .done = on_measured, .arg = store};
-    store->reading->running++;
+    store->lanes->reads_running++;
     cake__store_read(store, cake__slice_str(CAKE__SHARD_MARK), &capacity->work);
 }
 

@@ -100,7 +100,7 @@ static void on_rows(void *arg)
 {
     erasure_t *erasure = arg;
     cake_store_t *store = erasure->held->store;
-    store->reading->running--;
+    store->lanes->reads_running--;
     erasure->metas.writes[0].value = cake__slice(NULL, 0);
     const bool has_failed = erasure->err != 0 && erasure->count < STEP_ROWS;
     if (has_failed)
@@ -116,7 +116,7 @@ static void read_rows(void *arg)
 {
     erasure_t *erasure = arg;
     cake_store_t *store = erasure->held->store;
-    store->reading->running++;
+    store->lanes->reads_running++;
     erasure->work = (cake_work_t){.run = find_rows, .done = on_rows, .arg = erasure};
     cake__store_read(store, cake__slice_str(erasure->held->name), &erasure->work);
 }

@@ -10,6 +10,7 @@
 
 #include "base/random.h"
 #include "store/documents/keyspace.h"
+#include "store/documents/lane.h"
 #include "store/documents/stamps.h"
 #include "store/reading/read.h"
 #include "store/replicas/features.h"
@@ -529,7 +530,7 @@ static void end_serving(served_t *served)
     cake__shard_unpin(served->request.shard);
     forwarding_of(store)->voter_bytes -= sizeof *served + served->request.body.len;
     cake__free(store->alloc, served);
-    store->reading->running--;
+    store->lanes->reads_running--;
     cake__store_check_stopped(store);
 }
 
@@ -596,7 +597,7 @@ static void serve(cake_store_t *store, cake__peer_t *origin, uint64_t id, unsign
         memcpy(served->bytes, request.body.data, request.body.len);
     served->request.body.data = served->bytes;
     forwarding->voter_bytes += sizeof *served + request.body.len;
-    store->reading->running++;
+    store->lanes->reads_running++;
     cake__shard_retain(request.shard);
     forwarding->handlers[kind].fn(&served->request, forwarding->handlers[kind].arg);
 }

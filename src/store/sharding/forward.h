@@ -25,20 +25,6 @@
 #define CAKE__SHARD_IS_LOADING                                                                                         \
     "its data is not loaded yet; let datacake restore --shards or datacake keyspace copy finish, or run it again"
 
-/* Messages contain these numbers. */
-typedef enum cake__forward_kind {
-    CAKE__FORWARD_WRITE = 1,
-    CAKE__FORWARD_EXPIRE,
-    CAKE__FORWARD_GET,
-    CAKE__FORWARD_GET_AT,
-    CAKE__FORWARD_SCAN,
-    CAKE__FORWARD_WATCH,
-    CAKE__FORWARD_EXPORT,
-    CAKE__FORWARD_TYPES,
-    CAKE__FORWARD_REDIS,
-    CAKE__FORWARD_KINDS
-} cake__forward_kind_t;
-
 /* ---- The origin -------------------------------------------------------------------------------------------------- */
 
 /* The pointers are valid until the callback returns. */

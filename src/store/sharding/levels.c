@@ -110,51 +110,6 @@ const char *cake__shard_explain(const cake__store_shard_t *shard, cake_consisten
 
 /* ---- Writes ------------------------------------------------------------------------------------------------------ */
 
-int cake__shard_write_choose(cake__write_call_t *write, cake_result_t *result)
-{
-    write->chosen = write->shard->own;
-    const int err = cake__shard_choose(write->shard, write->level, &write->chosen, result);
-    write->selected_count = cake__members_count(write->chosen & ~write->shard->own);
-    return err;
-}
-
-/* Just before a move ends, every write leaves immediately, so that the next voters are hardly behind. */
-bool cake__shard_write_wants(const cake__write_call_t *write, uint16_t node_id)
-{
-    const cake__layout_t *layout = &write->shard->layout;
-    return write->has_lost_peer || layout->phase == CAKE__SHARD_JOINT || !cake__shard_is_local(write->shard) ||
-           (write->chosen & cake__layout_find(layout, node_id)) != 0;
-}
-
-void cake__shard_write_failed(const cake__write_call_t *write, const cake_result_t *result)
-{
-    char text[CAKE__SHARD_TEXT_MAX];
-    cake_result_t explained = *result;
-    explained.message = cake__shard_explain(write->shard, write->level, result, text);
-    write->done(&explained, write->arg);
-}
-
-/* A replica whose stamps are far ahead of the write counts only if half of the replicas have nothing that new, as in
- * other keyspaces (documents/stamps.h). */
-bool cake__shard_write_is_reached(cake__write_call_t *write)
-{
-    const cake__store_shard_t *shard = write->shard;
-    cake__members_t counted = shard->own, outrun = 0;
-    for (unsigned i = 0; i < shard->layout.count; i++) {
-        const cake__peer_t *peer = cake__members_have(write->responded, i) ? cake__shard_peer(shard, i) : NULL;
-        if (!cake__shard_counts_peer(peer))
-            continue;
-        const bool is_outrun = cake__stamps_outrun(write->store, peer->newest, write->stamp, write->stamped_ns);
-        *(is_outrun ? &outrun : &counted) |= 1u << i;
-    }
-    const cake__members_t current = cake__layout_with(&shard->layout, CAKE__MEMBER_CURRENT);
-    if (2 * cake__members_count(counted & cake__layout_voters(&shard->layout)) >= cake__members_count(current))
-        counted |= outrun;
-    if ((write->responded & ~counted) != 0)
-        cake__write_lost_peer(write);
-    return cake__shard_suffices(shard, write->level, counted);
-}
-
 /* A member ignores single writes until its first session has finished. */
 bool cake__shard_sends_to(const cake__store_shard_t *shard, uint16_t node_id)
 {

@@ -25,12 +25,6 @@ uint32_t cake__shard_required(const cake__store_shard_t *shard, cake_consistency
 const char *cake__shard_explain(const cake__store_shard_t *shard, cake_consistency_t level, const cake_result_t *result,
                                 char out[CAKE__SHARD_TEXT_MAX]);
 
-/* These functions are the steps of writing/write.c for a write to a shard. */
-int cake__shard_write_choose(cake__write_call_t *write, cake_result_t *result);
-bool cake__shard_write_wants(const cake__write_call_t *write, uint16_t node_id);
-bool cake__shard_write_is_reached(cake__write_call_t *write);
-void cake__shard_write_failed(const cake__write_call_t *write, const cake_result_t *result);
-
 /* Returns whether the peer gets the writes of the shard. */
 bool cake__shard_sends_to(const cake__store_shard_t *shard, uint16_t node_id);
 

@@ -37,17 +37,6 @@ void cake__serve_write(cake__forwarded_t *request, void *arg);
 
 /* ---- Calls on single documents (route_keys.c) -------------------------------------------------------------------- */
 
-typedef struct cake__keyed_call {
-    cake__forward_kind_t kind; /* The kind is CAKE__FORWARD_GET, CAKE__FORWARD_GET_AT or CAKE__FORWARD_EXPIRE. */
-    const cake_key_t *keys;
-    size_t count;
-    cake_consistency_t level;
-    uint64_t timeout_ms;
-    uint64_t ttl_ms;
-    cake_done_fn done;
-    void *arg;
-} cake__keyed_call_t;
-
 /* Starts the call from any thread that has entered the store. Returns 0, CAKE_EBUSY or CAKE_ENOMEM. */
 int cake__route_keys(cake__sharded_t *keyspace, const cake__keyed_call_t *call);
 void cake__serve_keys(cake__forwarded_t *request, void *arg);

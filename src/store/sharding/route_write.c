@@ -178,6 +178,7 @@ static bool route_to_keyspace(cake__write_call_t *write, cake__sharded_t *keyspa
         forward_write(write, keyspace, shard);
     } else {
         write->shard = shard;
+        write->quorum = cake__shard_members.write;
         write->keyspace_name = cake__slice_str(shard->name);
         return false;
     }
@@ -196,6 +197,7 @@ bool cake__route_write(cake__write_call_t *write)
     const bool is_load = write->items[0].as_of != 0 && write->stamp_limit == 0 && !write->clears;
     if (shard != NULL && (is_load ? cake__shard_is_voter(shard) : cake__shard_is_local(shard))) {
         write->shard = shard;
+        write->quorum = cake__shard_members.write;
         return false;
     }
     reject(write, CAKE_ENOTJOINED, "this node is not a replica of the shard at present; try again");

@@ -9,6 +9,7 @@
  *     levels.h      the responses that a write or a read requires    poll.h       anti-entropy among the members
  *     forward.h     requests that run on a voter                     route.h      the store's calls on top of them
  *     erase.h       how a former replica deletes its copy            lineage.h    copies that must not be merged
+ *     router.c      the table of common/router.h                     replica_set.c   that of common/replica_set.h
  *     closure.h     names that are about to become sharded           sizes.h      the last known size of each shard
  *
  * All functions run on the event loop thread, unless a comment says otherwise. */
@@ -18,14 +19,11 @@
 #include <stdatomic.h>
 
 #include "crdt/context.h"
+#include "store/common/router.h"
 #include "store/sharding/plan.h"
 #include "store/store.h"
 
-/* The name of shard 17 of "orders" is this noncharacter, U+FDD0, followed by "orders/17". */
-#define CAKE__SHARD_MARK       "\xef\xb7\x90"
-#define CAKE__SHARD_MARK_BYTES 3u
-#define CAKE__SHARD_TEXT_MAX   384u
-#define CAKE__SHARD_CLOSED     (UINT32_C(1) << 31)
+#define CAKE__SHARD_CLOSED (UINT32_C(1) << 31)
 
 /* This struct holds what the polls of the current epoch have shown about another member. */
 typedef struct cake__member_progress {
@@ -127,11 +125,6 @@ static inline cake__sharded_t *cake__sharded_find(const cake_store_t *store, cak
     while (keyspace != NULL && !cake__slice_equal(cake__slice_str(keyspace->definition.name), name))
         keyspace = keyspace->next;
     return keyspace;
-}
-
-static inline bool cake__is_shard_keyspace(cake_slice_t name)
-{
-    return name.len > CAKE__SHARD_MARK_BYTES && memcmp(name.data, CAKE__SHARD_MARK, CAKE__SHARD_MARK_BYTES) == 0;
 }
 
 /* Returns the hash slot of a document. The records of a counter or collection have the slot of its key. */

@@ -12,6 +12,7 @@
 
 #include "node/fanout.h"
 #include "store/documents/keyspace.h"
+#include "store/documents/lane.h"
 #include "store/reading/read.h"
 #include "store/replicas/peers.h"
 #include "store/sharding/closure.h"
@@ -189,7 +190,7 @@ static void finish_survey(void *arg)
     for (size_t i = 0; i < surveying->survey.count; i++)
         cake__free(store->alloc, surveying->nodes[i].copies);
     cake__free(store->alloc, surveying);
-    store->reading->running--;
+    store->lanes->reads_running--;
     cake__store_check_stopped(store);
 }
 
@@ -220,7 +221,7 @@ int cake__store_survey(cake_store_t *store, cake__store_survey_fn done, void *ar
         return err;
     }
     store->sharding->surveys = surveying;
-    store->reading->running++;
+    store->lanes->reads_running++;
     return 0;
 }
 

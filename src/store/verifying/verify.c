@@ -11,7 +11,7 @@
 #include "store/documents/task.h"
 #include "store/documents/wipe.h"
 #include "store/replicas/peers.h"
-#include "store/replicas/wait.h"
+#include "store/syncing/wait.h"
 #include "store/sharding/shards.h"
 #include "store/store.h"
 

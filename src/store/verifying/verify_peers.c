@@ -15,7 +15,7 @@
 #include "store/documents/task.h"
 #include "store/documents/wipe.h"
 #include "store/replicas/peers.h"
-#include "store/replicas/wait.h"
+#include "store/syncing/wait.h"
 #include "store/sending/distributor.h"
 #include "store/store.h"
 #include "store/verifying/verify.h"

@@ -1,6 +1,7 @@
 /* Verifying where collections were emptied (documents/wipe.h). */
 #include "store/cluster_test.h"
 #include "store/documents/keyspace.h"
+#include "store/documents/lane.h"
 #include "store/documents/wipe.h"
 #include "store/reading/read.h"
 #include "store/store.h"
@@ -408,7 +409,7 @@ static void end_stall(void)
 static void submit_slowly(cake_lane_t *lane, cake_work_t *work)
 {
     cake_store_t *store = stall.cluster.members[2].store;
-    if (lane != store->reading->thread) {
+    if (lane != store->lanes->reader) {
         assert_null(stall.batch);
         stall.lane = lane;
         stall.batch = work;

@@ -178,7 +178,7 @@ static void on_fetched(void *arg)
     cake__from_watch_t *watch = arg;
     cake_store_t *store = watch->keyspace->store;
     watch->is_fetching = false;
-    store->reading->running--;
+    store->lanes->reads_running--;
     if (watch->is_stopped)
         cake__from_watch_free(watch);
     else if (watch->result == 0)
@@ -206,19 +206,19 @@ static void fetch(cake__from_watch_t *watch)
     for (size_t i = 0; i < watch->fetch_count; i++)
         watch->ids[i] = watch->round.records[watch->round.at + i].id;
     watch->is_fetching = true;
-    store->reading->running++;
+    store->lanes->reads_running++;
     watch->work = (cake_work_t){.run = run_fetch, .done = on_fetched, .arg = watch};
     if (store->is_inline) {
         run_fetch(watch);
         watch->is_fetching = false;
-        store->reading->running--;
+        store->lanes->reads_running--;
         if (watch->result == 0)
             cake__timer_arm_ms(store->env, &watch->timer, 0); /* not at the end of this turn: others have to get one */
         else
             try_again_later(watch);
         return;
     }
-    cake_lane_t *lane = store->reads_anywhere ? store->reading->thread : watch->keyspace->lane->worker;
+    cake_lane_t *lane = store->reads_anywhere ? store->lanes->reader : watch->keyspace->lane->worker;
     store->env->ops->lane_submit(lane, &watch->work);
 }
 

@@ -1,10 +1,10 @@
 /* Changing the deadline of a document: it is read, and written again in the place of its version. If it has changed in
  * between, all that begins anew. If it has not, the storage has another write than the one that this node knows, and it
  * would begin anew for ever. */
+#include "store/common/router.h"
 #include "store/documents/keyspace.h"
 #include "store/store.h"
 #include "store/writing/write.h"
-#include "store/sharding/route.h"
 
 typedef struct {
     cake_store_t *store;
@@ -118,9 +118,9 @@ int cake__expire_async(cake_store_t *store, const char *keyspace, cake_key_t key
     err = cake__store_enter(store);
     if (err != 0)
         return err;
-    cake__sharded_t *sharded = cake__sharded_find(store, cake__slice_str(keyspace));
+    struct cake__sharded *sharded = cake__router_find(store, cake__slice_str(keyspace));
     const cake__keyed_call_t call = {CAKE__FORWARD_EXPIRE, &key, 1, chosen.level, chosen.timeout_ms, ttl_ms, fn, arg};
-    err = sharded != NULL ? cake__route_keys(sharded, &call)
+    err = sharded != NULL ? store->router->call_keys(sharded, &call)
                           : begin(store, keyspace, key, ttl_ms, &chosen, stamp_limit, fn, arg);
     cake__store_leave(store);
     return err;

@@ -5,6 +5,7 @@
 #include "node/identity.h"
 #include "crdt/set.h"
 #include "hlc/classes.h"
+#include "store/common/router.h"
 #include "store/documents/expiry.h"
 #include "store/documents/keyspace.h"
 #include "store/documents/lane.h"
@@ -19,11 +20,15 @@
 #include "store/sending/distributor.h"
 #include "store/store.h"
 #include "store/wire/wire.h"
-#include "store/sharding/closure.h"
-#include "store/sharding/levels.h"
-#include "store/sharding/route.h"
 
 #define ITEMS_AHEAD ((size_t)4)
+
+static void report_failure(const cake__write_call_t *write, cake_result_t result)
+{
+    char text[CAKE__SHARD_TEXT_MAX];
+    write->quorum->explain(write, &result, text);
+    write->done(&result, write->arg);
+}
 
 void cake__write_complete(cake__write_call_t *write, const cake_result_t *result)
 {
@@ -40,8 +45,8 @@ void cake__write_complete(cake__write_call_t *write, const cake_result_t *result
     }
     store->stats.writes += result->err == 0 || result->err == CAKE_ECONSISTENCY;
     store->stats.writes_failed += result->err != 0;
-    if (write->shard != NULL && result->err != 0)
-        cake__shard_write_failed(write, result);
+    if (result->err != 0 && write->quorum->explain != NULL)
+        report_failure(write, *result);
     else
         write->done(result, write->arg);
     if (write->selected != write->selected_here)
@@ -65,16 +70,11 @@ static void fail(cake__write_call_t *write, int err)
 
 cake_result_t cake__write_result(const cake__write_call_t *write, int err)
 {
-    const cake__store_shard_t *shard = write->shard;
-    const uint32_t members = shard == NULL || write->level == CAKE_NONE
-                                 ? 0
-                                 : cake__members_count(write->responded) + (write->level > CAKE_THREE);
-    return (cake_result_t){.err = err,
-                           .timestamp = cake__version_hlc(&write->items[write->count - 1].record),
-                           .responses = (uint32_t)write->answered_count + write->tally.counted_local + members,
-                           .required =
-                               shard != NULL ? cake__shard_required(shard, write->level) : write->tally.required,
-                           .message = cake_strerror(err)};
+    cake_result_t result = {.err = err,
+                            .timestamp = cake__version_hlc(&write->items[write->count - 1].record),
+                            .message = cake_strerror(err)};
+    write->quorum->count(write, &result);
+    return result;
 }
 
 static void succeed(cake__write_call_t *write)
@@ -85,156 +85,25 @@ static void succeed(cake__write_call_t *write)
 
 /* ---- levels -------------------------------------------------------------------------------------------------------*/
 
-/* Picks the nodes of the level, or fails at once, before anything is written. */
-static int select_nodes(cake__write_call_t *write, cake_result_t *result)
-{
-    cake_store_t *store = write->store;
-    cake_selection_t selection = {.level = write->level};
-    if (write->shard != NULL)
-        return cake__shard_write_choose(write, result);
-    if (write->level == CAKE_NONE)
-        return 0;
-    const cake_candidate_t *candidates;
-    int err = cake__level_candidates(store, write->level, &candidates, &selection.count, result);
-    if (err != 0)
-        return err;
-    selection.candidates = candidates;
-    if (selection.count <= CAKE__WRITE_HERE) {
-        write->selected = write->selected_here;
-        write->answered = write->answered_here;
-    } else {
-        write->selected = cake__calloc(store->alloc, selection.count, sizeof *write->selected);
-        write->answered = cake__calloc(store->alloc, selection.count, sizeof *write->answered);
-        if (write->selected == NULL || write->answered == NULL)
-            return CAKE_ENOMEM;
-    }
-    write->answered_capacity = selection.count;
-    selection.nodes = write->selected;
-    err = cake__node_select(store->node, &selection);
-    write->selected_count = selection.node_count;
-    if (err == CAKE_ENOTENOUGHNODES) {
-        result->live = selection.live;
-        result->required = selection.required;
-    }
-    return err != 0 ? err : cake__tally_begin(&write->tally, store->alloc, &selection);
-}
-
-static bool is_outrun(const cake__write_call_t *write, cake_hlc_t newest)
-{
-    return cake__stamps_outrun(write->store, newest, write->stamp, write->stamped_ns);
-}
-
 /* A node that is behind may lack what others have acknowledged: it waits until it is settled (settle.h). Then it has
  * that, and only its own last stamp is sure to show it: others may have answered before they had caught up. */
 static bool is_reached(cake__write_call_t *write)
 {
-    if (write->selected_count > 0 && is_outrun(write, cake_clock_last(cake_node_clock(write->store->node))))
+    if (write->selected_count > 0 &&
+        cake__stamps_outrun(write->store, cake_clock_last(cake_node_clock(write->store->node)), write->stamp,
+                            write->stamped_ns))
         return false;
-    if (write->shard != NULL)
-        return cake__shard_write_is_reached(write);
-    return cake__level_takes_answer(write->store, write->level, write->store->settling->registry, false) &&
-           cake__tally_is_full(&write->tally);
+    return write->quorum->is_reached(write);
 }
 
 bool cake__write_wants(const cake__write_call_t *write, uint16_t node_id)
 {
-    if (write->shard != NULL)
-        return cake__shard_write_wants(write, node_id);
-    for (size_t i = 0; i < write->selected_count; i++) {
-        if (write->selected[i] == node_id)
-            return true;
-    }
-    return write->has_lost_peer;
-}
-
-static bool takes_answer(const cake__write_call_t *write, const cake__peer_t *peer)
-{
-    return peer != NULL &&
-           cake__level_takes_answer(write->store, write->level, peer->registry, cake__peer_is_outside(peer));
-}
-
-/* Whether half of the replicas have the write, and nothing far newer. One of them is in every quorum, so who is far
- * ahead has nothing that a quorum has acknowledged: its own clock is wrong. is_reached looks at this node. */
-static bool is_vouched_for(const cake__write_call_t *write)
-{
-    uint32_t replicas = 1, vouching = 1;
-    CAKE_LIST_FOR_EACH(link, &write->store->peers->all)
-    replicas += cake__peer_has_vote(CAKE_CONTAINER_OF(link, cake__peer_t, link));
-    for (size_t i = 0; i < write->answered_count; i++) {
-        const cake__peer_t *peer = cake__peer_find(write->store, write->answered[i]);
-        vouching += takes_answer(write, peer) && !is_outrun(write, peer->newest);
-    }
-    return 2 * vouching >= replicas;
-}
-
-static void count_answer(cake__write_call_t *write, uint16_t node_id)
-{
-    const cake__peer_t *peer = cake__peer_find(write->store, node_id);
-    if (!takes_answer(write, peer)) {
-        cake__write_lost_peer(write);
-        return; /* cake__writes_recount comes back to it */
-    }
-    if (is_outrun(write, peer->newest) && !is_vouched_for(write)) {
-        write->is_doubted = true;
-        cake__write_lost_peer(write);
-        return;
-    }
-    cake__tally_add(&write->tally, cake__tally_place(&write->tally, peer->data_center));
-}
-
-static int grow_answered(cake__write_call_t *write, size_t capacity)
-{
-    if (capacity <= write->answered_capacity)
-        return 0;
-    uint16_t *bigger = cake__calloc(write->store->alloc, capacity, sizeof *bigger);
-    if (bigger == NULL)
-        return CAKE_ENOMEM;
-    memcpy(bigger, write->answered, write->answered_count * sizeof *bigger);
-    if (write->answered != write->answered_here)
-        cake__free(write->store->alloc, write->answered);
-    write->answered = bigger;
-    write->answered_capacity = capacity;
-    return 0;
-}
-
-/* Without memory the level is not reached, and the call ends with its time-out. */
-static void recount(cake__write_call_t *write)
-{
-    cake_store_t *store = write->store;
-    cake_selection_t selection = {.level = write->level, .local_data_center = cake_node_data_center(store->node)};
-    int err = cake__candidates(store, &selection.candidates, &selection.count);
-    if (err == 0)
-        err = grow_answered(write, selection.count);
-    if (err != 0) {
-        cake__tally_spoil(&write->tally);
-        return;
-    }
-    cake__tally_free(&write->tally, store->alloc);
-    err = cake__tally_begin(&write->tally, store->alloc, &selection);
-    for (size_t i = 0; err == 0 && i < write->answered_count; i++)
-        count_answer(write, write->answered[i]);
+    return write->quorum->wants(write, node_id);
 }
 
 void cake__write_acked(cake__write_call_t *write, uint16_t node_id)
 {
-    if (write->shard != NULL) {
-        write->responded |= cake__layout_find(&write->shard->layout, node_id);
-        if (write->phase == CAKE__WRITE_WAITING && is_reached(write))
-            succeed(write);
-        return;
-    }
-    if (write->answered_count == write->answered_capacity)
-        return;
-    for (size_t i = 0; i < write->answered_count; i++) {
-        if (write->answered[i] == node_id)
-            return;
-    }
-    write->answered[write->answered_count++] = node_id;
-    if (write->is_doubted)
-        recount(write);
-    else
-        count_answer(write, node_id);
-    if (write->phase == CAKE__WRITE_WAITING && is_reached(write))
+    if (write->quorum->add(write, node_id) && write->phase == CAKE__WRITE_WAITING && is_reached(write))
         succeed(write);
 }
 
@@ -246,8 +115,8 @@ void cake__writes_recount(cake_store_t *store)
         bool is_counted = write->phase == CAKE__WRITE_STAGED || write->phase == CAKE__WRITE_WAITING;
         if (!is_counted || write->level == CAKE_NONE)
             continue;
-        if (write->shard == NULL)
-            recount(write);
+        if (write->quorum->recount != NULL)
+            write->quorum->recount(write);
         if (write->phase == CAKE__WRITE_WAITING && is_reached(write))
             succeed(write);
     }
@@ -258,13 +127,7 @@ void cake__writes_forget_answers(cake_store_t *store, uint16_t node_id)
     CAKE_LIST_FOR_EACH(link, &store->writing->calls)
     {
         cake__write_call_t *write = CAKE_CONTAINER_OF(link, cake__write_call_t, link);
-        size_t kept = 0;
-        for (size_t i = 0; i < write->answered_count; i++) {
-            if (write->answered[i] != node_id)
-                write->answered[kept++] = write->answered[i];
-        }
-        write->answered_count = kept;
-        write->responded &= write->shard == NULL ? 0 : ~cake__layout_find(&write->shard->layout, node_id);
+        write->quorum->remove(write, node_id);
     }
 }
 
@@ -313,7 +176,7 @@ static bool must_hold(const cake__write_call_t *write)
 {
     const cake_store_t *store = write->store;
     if (!cake__writes_may_begin(store, write->level) || cake__join_delays(store, write->level) ||
-        cake__name_is_closed(store, write->keyspace_name))
+        store->router->is_closed(store, write->keyspace_name))
         return true;
     return store->joining->is_listening && write->link.prev != &store->writing->calls &&
            CAKE_CONTAINER_OF(write->link.prev, cake__write_call_t, link)->phase == CAKE__WRITE_HELD;
@@ -322,7 +185,7 @@ static bool must_hold(const cake__write_call_t *write)
 static void on_deadline(void *arg)
 {
     cake__write_call_t *write = arg;
-    if (write->phase == CAKE__WRITE_HELD && cake__name_is_closed(write->store, write->keyspace_name)) {
+    if (write->phase == CAKE__WRITE_HELD && write->store->router->is_closed(write->store, write->keyspace_name)) {
         const char *message = "the keyspace is being created as a sharded keyspace; try again";
         cake__write_complete(write, &(cake_result_t){.err = CAKE_EUNAVAILABLE, .message = message});
         return;
@@ -650,11 +513,11 @@ static void begin(cake__write_call_t *write)
         cake__write_complete(write, &result);
         return;
     }
-    if ((store->sharded != NULL || cake__is_shard_keyspace(write->keyspace_name)) && cake__route_write(write))
+    if ((store->sharded != NULL || cake__is_shard_keyspace(write->keyspace_name)) && store->router->write(write))
         return;
     int err = cake__keyspace_find(store, write->keyspace_name, true, &write->task.keyspace);
     if (err == 0)
-        err = select_nodes(write, &result);
+        err = write->quorum->choose(write, &result);
     if (err != 0) {
         result.err = err;
         result.message = cake_strerror(err);
@@ -671,6 +534,7 @@ static void on_posted(void *arg)
     cake__write_call_t *write = arg;
     cake_store_t *store = write->store;
     cake__store_leave(store);
+    write->quorum = store->all_nodes->write;
     cake__list_push_back(&store->writing->calls, &write->link);
     write->deadline_ns = cake__deadline_ns(store->env, write->timeout_ms);
     if (cake__store_is_stopping(store) || cake_node_is_duplicate(store->node)) {
@@ -691,7 +555,8 @@ static void on_posted(void *arg)
 
 void cake__write_send_again(cake__write_call_t *write, cake__peer_t *peer)
 {
-    if (write->shard != NULL && !cake__shard_sends_to(write->shard, peer->node_id))
+    const cake__held_t *keyspace = write->task.keyspace;
+    if (keyspace == NULL || !keyspace->replica_set->sends_to(keyspace, peer))
         return;
     if (write->phase == CAKE__WRITE_WAITING && write->unit != NULL && cake__peer_is_there(peer))
         cake__peer_enqueue(peer, write->unit, true);

@@ -8,6 +8,7 @@
 #define CAKE_STORE_WRITE_H
 
 #include "node/level.h"
+#include "store/common/replica_set.h"
 #include "store/documents/task.h"
 #include "store/documents/wipe.h"
 #include "store/sending/distributor.h"
@@ -58,7 +59,8 @@ struct cake__write_call {
     bool has_lost_peer;
     bool has_new_peer; /* a peer has come since it was sent ahead: sent again with the commit */
 
-    uint16_t *selected; /* nodes that the level waits for */
+    const cake__write_quorum_t *quorum; /* This table tracks the responses from the moment the loop has the write. */
+    uint16_t *selected;                 /* nodes that the level waits for */
     size_t selected_count;
     uint16_t *answered; /* nodes that have it; they count if they know the same replicas (registry.c) */
     size_t answered_count, answered_capacity;
@@ -76,6 +78,8 @@ struct cake__write_call {
     size_t count;
     cake__write_item_t items[];
 };
+
+extern const cake__write_quorum_t cake__all_nodes_write; /* quorum.c */
 
 /* Begins a write whose documents, store, level, time-out and `done` are filled in. Any thread. */
 void cake__write_post(cake__write_call_t *write, bool is_immediate);

@@ -68,7 +68,7 @@ static void want_batch(cake__queue_t *queue)
     if (queue->is_wanted || queue->is_reading || cake__list_is_empty(&queue->ready))
         return;
     queue->is_wanted = true;
-    queue->types->store->reading->running += queue->types->is_shard;
+    queue->types->store->lanes->reads_running += queue->types->is_shard;
     env->ops->post(env, &queue->post);
 }
 
@@ -77,7 +77,7 @@ static void end_batch(const cake__queue_t *queue)
 {
     if (!queue->types->is_shard)
         return;
-    queue->types->store->reading->running--;
+    queue->types->store->lanes->reads_running--;
     cake__store_check_stopped(queue->types->store);
 }
 

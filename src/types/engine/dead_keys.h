@@ -1,7 +1,7 @@
 /* dead_keys.h: ranges of keys that have records but no value, so that a walk through all keys can skip them.
  *
  * A deleted counter leaves a reset, and an expired collection keeps its elements, until every replica has caught up.
- * The store regards those records as live, so its own dead ranges (store/reading/dead_ranges.h) cannot contain them.
+ * The store regards those records as live, so its own dead ranges (store/documents/dead_ranges.h) cannot contain them.
  * A walk that passes a *run* of adjacent dead keys records the run as a range, and later walks seek to its end.
  *
  * Each key is represented by the prefix of its parts (encoding/owner.h). A range has keys of one type only, and its
@@ -10,7 +10,7 @@
 #ifndef CAKE_TYPES_DEAD_KEYS_H
 #define CAKE_TYPES_DEAD_KEYS_H
 
-#include "store/reading/range_tree.h"
+#include "store/documents/range_tree.h"
 #include "types/encoding/owner.h"
 #include "types/engine/transaction.h"
 

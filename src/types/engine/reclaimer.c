@@ -5,6 +5,7 @@
 #include "store/documents/agent.h"
 #include "store/documents/clearing.h"
 #include "store/documents/keyspace.h"
+#include "store/documents/lane.h"
 #include "store/documents/settled.h"
 #include "store/reading/read.h"
 #include "store/replicas/features.h"
@@ -389,7 +390,7 @@ static void on_batch_read(void *arg)
         err = cake__txn_write(&reclaimer->txn, CAKE_NONE, on_batch_written, reclaimer);
     if (!writes || err != 0)
         end_batch(reclaimer, err);
-    store->reading->running--;
+    store->lanes->reads_running--;
     cake__store_check_stopped(store);
 }
 
@@ -399,7 +400,7 @@ static void start_reading(cake__reclaimer_t *reclaimer, cake_event_fn read, cake
     reclaimer->pinned = cake__shard_named(reclaimer->db.store, reclaimer->db.name);
     if (reclaimer->pinned != NULL)
         cake__shard_retain(reclaimer->pinned);
-    reclaimer->db.store->reading->running++;
+    reclaimer->db.store->lanes->reads_running++;
     reclaimer->work = (cake_work_t){.run = read, .done = done, .arg = reclaimer};
     cake__txn_begin(&reclaimer->txn);
     cake__store_read(reclaimer->db.store, reclaimer->db.name, &reclaimer->work);
@@ -487,7 +488,7 @@ static void on_scan_step_read(void *arg)
     if (*reclaimer->scan_kinds == '\0')
         reclaimer->scan_kinds = NULL;
     end_step(reclaimer, err == 0 ? 1 : RETRY_MS);
-    store->reading->running--;
+    store->lanes->reads_running--;
     cake__store_check_stopped(store);
 }
 

@@ -1,9 +1,8 @@
-#include "store/reading/dead_ranges.h"
+#include "store/documents/dead_ranges.h"
 
 #include "store/documents/clearing.h"
 #include "store/documents/expiry.h"
 #include "store/documents/keyspace.h"
-#include "store/reading/read.h"
 
 #define SEEK_COST         4u         /* A seek costs about as much as reading this many rows. */
 #define RECORDED_COST     16u        /* A run that costs at least this much becomes a range. */
@@ -18,7 +17,7 @@ typedef struct {
 
 static cake__dead_ranges_t *ranges_of(const cake_store_t *store)
 {
-    return &store->reading->dead_ranges;
+    return store->dead_ranges;
 }
 
 /* The caller holds the lock. */

@@ -1,5 +1,5 @@
 /* Calls that wait until the store has caught up. They look every TICK_MS, since many things may bring that about. */
-#include "store/replicas/wait.h"
+#include "store/syncing/wait.h"
 
 #include "node/identity.h"
 #include "store/catching_up/pulse.h"
@@ -49,7 +49,7 @@ static void look(void *arg)
     }
     if (!is_over)
         waiting->err = is_closed ? CAKE_ECLOSED : is_canceled ? CAKE_ECANCELED : CAKE_ETIMEDOUT;
-    store->reading->running--;
+    store->lanes->reads_running--;
     store->env->ops->gate_open(store->env, &waiting->gate);
     cake__store_check_stopped(store);
 }
@@ -57,7 +57,7 @@ static void look(void *arg)
 static int begin(waiting_t *waiting)
 {
     cake_store_t *store = waiting->store;
-    store->reading->running++; /* stopping waits for it */
+    store->lanes->reads_running++; /* stopping waits for it */
     waiting->timer = CAKE_TIMER_INIT(look, waiting);
     waiting->began_ns = cake__now_ns(store->env);
     waiting->deadline_ns = cake__deadline_ns(store->env, waiting->timeout_ms);
@@ -198,19 +198,6 @@ int cake__sync_quorum(cake_store_t *store, bool (*is_canceled)(void *arg), void 
     waiting_t waiting = {
         .store = store, .timeout_ms = QUORUM_MS, .is_over = has_quorum_writes, .is_canceled = is_canceled, .arg = arg};
     return wait_on_loop(&waiting, begin_meeting);
-}
-
-const char *cake__sync_quorum_failure(int err)
-{
-    if (err == CAKE_ENOTENOUGHNODES)
-        return "a majority of the replicas is down, so this node may lack acknowledged writes; start those nodes";
-    if (err == CAKE_EUNAVAILABLE)
-        return "this node has stopped serving, so its data may be outdated; run datacake doctor";
-    if (err == CAKE_ENOSPC)
-        return "this node lacks acknowledged writes, and its storage rejects them; use another node";
-    if (err == CAKE_ETIMEDOUT)
-        return "this node has not caught up with a majority of the replicas in time; use another node, or try later";
-    return cake_strerror(err);
 }
 
 static bool has_shard(waiting_t *waiting)

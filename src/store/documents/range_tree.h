@@ -1,7 +1,7 @@
 /* range_tree.h: the dead ranges of one keyspace (dead_ranges.h), in the order of their keys. The ranges do not overlap.
  * If memory runs out, a range is left out. The caller provides the locking. */
-#ifndef CAKE_STORE_RANGE_TREE_H
-#define CAKE_STORE_RANGE_TREE_H
+#ifndef CAKE_STORE_DOCUMENTS_RANGE_TREE_H
+#define CAKE_STORE_DOCUMENTS_RANGE_TREE_H
 
 #include "base/base.h"
 

@@ -19,12 +19,12 @@
  *     scan skips such a range only up to the next collected key.
  *
  * Any thread may call these functions, unless a comment says otherwise. */
-#ifndef CAKE_STORE_DEAD_RANGES_H
-#define CAKE_STORE_DEAD_RANGES_H
+#ifndef CAKE_STORE_DOCUMENTS_DEAD_RANGES_H
+#define CAKE_STORE_DOCUMENTS_DEAD_RANGES_H
 
 #include "base/bytes.h"
 #include "storage/skipping.h"
-#include "store/reading/range_tree.h"
+#include "store/documents/range_tree.h"
 #include "store/store.h"
 
 /* The dead ranges of a store. */

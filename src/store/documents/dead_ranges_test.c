@@ -70,7 +70,7 @@ static void assert_scan(fixture_t *fixture)
 
 static bool has_ranges(const fixture_t *fixture)
 {
-    return fixture->store->reading->dead_ranges.keyspaces.count > 0;
+    return fixture->store->dead_ranges->keyspaces.count > 0;
 }
 
 static void put_in_the_middle(fixture_t *fixture)

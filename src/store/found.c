@@ -1,5 +1,5 @@
 /* found.c edits the metas of a restored store (found.h). */
-#include "store/replicas/found.h"
+#include "store/found.h"
 
 #include "store/replicas/retire.h"
 #include "store/sharding/records.h"

@@ -1,4 +1,4 @@
-#include "store/reading/range_tree.h"
+#include "store/documents/range_tree.h"
 
 #include "storage/tree.h"
 

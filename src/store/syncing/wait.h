@@ -1,6 +1,6 @@
 /* wait.h: calls that wait until this node has caught up or handed over. */
-#ifndef CAKE_STORE_WAIT_H
-#define CAKE_STORE_WAIT_H
+#ifndef CAKE_STORE_SYNCING_WAIT_H
+#define CAKE_STORE_SYNCING_WAIT_H
 
 #include "store/frontend.h"
 

@@ -1,6 +1,6 @@
-/* peer.h declares the part of a peer (replicas/peers.h) that concerns shards. */
-#ifndef CAKE_STORE_SHARDING_PEER_H
-#define CAKE_STORE_SHARDING_PEER_H
+/* peer_sharding.h declares the part of a peer (replicas/peers.h) that concerns shards. */
+#ifndef CAKE_STORE_COMMON_PEER_SHARDING_H
+#define CAKE_STORE_COMMON_PEER_SHARDING_H
 
 #include "base/list.h"
 
