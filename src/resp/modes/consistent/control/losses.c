@@ -104,9 +104,7 @@ static bool is_unverified(const cake__shard_t *shard, unsigned db, unsigned buck
            cake__bucket_owner(&sharding->maps, db, bucket) == shard->number;
 }
 
-typedef bool (*bucket_test_fn)(const cake__shard_t *shard, unsigned db, unsigned bucket);
-
-static bool has_buckets(const cake__shard_t *shard, bucket_test_fn matches)
+static bool has_buckets(const cake__shard_t *shard, cake__bucket_test_fn matches)
 {
     for (unsigned db = 0; db < CAKE_REDIS_DBS_MAX; db++) {
         const bool has_map = shard->consistent->sharding.maps.dbs[db] != NULL || shard->holdings.claims.dbs[db] != NULL;
@@ -137,7 +135,7 @@ static cake__shard_damage_t assess(void *arg)
 /* ---- The listing ------------------------------------------------------------------------------------------------- */
 
 /* Ends the sentence with the hash slots of the matching buckets. Without such buckets, the sentence is dropped. */
-static void list_slots(cake__sentence_t *sentence, const cake__shard_t *shard, bucket_test_fn matches)
+static void list_slots(cake__sentence_t *sentence, const cake__shard_t *shard, cake__bucket_test_fn matches)
 {
     for (unsigned db = 0; db < CAKE_REDIS_DBS_MAX; db++) {
         char prefix[sizeof "database 15, slots "];
@@ -234,9 +232,7 @@ static void describe(void *arg, cake__operation_t *operation)
 
 /* ---- Repairs ----------------------------------------------------------------------------------------------------- */
 
-/* A rescue can undo a move on the target, while the source still has the keys. Such a bucket returns to its source with
- * a higher epoch. Returns whether the shard has such buckets. */
-static bool revive_buckets(cake__shard_t *source)
+bool cake__shard_revive_buckets(cake__shard_t *source, cake__bucket_test_fn is_gone)
 {
     cake__consistent_t *consistent = source->consistent;
     cake__bucket_maps_t *known = &consistent->sharding.maps;
@@ -245,7 +241,7 @@ static bool revive_buckets(cake__shard_t *source)
         cake__bucket_map_t *map = known->dbs[db];
         for (unsigned bucket = 0; map != NULL && bucket < CAKE__BUCKETS; bucket++) {
             const cake__shard_t *owner = cake__shards_find(consistent, map->owners[bucket]);
-            if (owner == NULL || !cake__shard_claims(source, db, bucket) || !is_lost(owner, db, bucket) ||
+            if (owner == NULL || !cake__shard_claims(source, db, bucket) || !is_gone(owner, db, bucket) ||
                 map->epochs[bucket] == UINT32_MAX)
                 continue;
             CAKE_ASSERT(owner != source);
@@ -331,7 +327,7 @@ static bool repair(void *arg, cake__operation_t *operation)
         return false;
     CAKE__SHARDS_FOR_EACH(shard, &consistent->sharding)
     {
-        if (takes_part(shard) && revive_buckets(shard))
+        if (takes_part(shard) && cake__shard_revive_buckets(shard, is_lost))
             cake__operation_say(operation, 0, "Shard %u continues with keys that it had begun to give away.",
                                 shard->number);
     }

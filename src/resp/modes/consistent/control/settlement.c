@@ -40,6 +40,44 @@ static bool has_all_claims(const cake__shard_t *unsettled, uint64_t now_ns)
     return has_all || (unsettled->number == CAKE__HOME && dbs != 0 && count_home_buckets(sharding, dbs) == 0);
 }
 
+static bool has_moved_to_home(const cake__shard_t *owner, unsigned db, unsigned bucket)
+{
+    return owner->number == CAKE__HOME && cake__bucket_epoch(&owner->consistent->sharding.maps, db, bucket) > 0;
+}
+
+static bool claims_home_buckets(const cake__shard_t *shard)
+{
+    const cake__consistent_t *consistent = shard->consistent;
+    for (unsigned db = 0; db < CAKE_REDIS_DBS_MAX; db++) {
+        for (unsigned bucket = 0; shard->holdings.claims.dbs[db] != NULL && bucket < CAKE__BUCKETS; bucket++) {
+            if (cake__bucket_owner(&consistent->sharding.maps, db, bucket) == CAKE__HOME &&
+                cake__shard_claims(shard, db, bucket))
+                return true;
+        }
+    }
+    return false;
+}
+
+/* A rescued shard may have forgotten that it has given buckets to the lost home group, and then serves them again. If
+ * the new home group opened those buckets too, the shard would later delete the writes that it has acknowledged.
+ * Returns false while such a shard may still give the buckets away, because its move is sealed. */
+static bool return_buckets_to_sources(cake__consistent_t *consistent)
+{
+    bool is_done = true;
+    CAKE__SHARDS_FOR_EACH(shard, &consistent->sharding)
+    {
+        if (shard->number == CAKE__HOME || !cake__shard_has_replica(shard) || cake__shard_is_outside(shard) ||
+            shard->holdings.claimed_ns < consistent->home.holdings.noticed_ns || !claims_home_buckets(shard))
+            continue;
+        if (shard->report.is_sealed)
+            cake__shard_survey(shard, NULL);
+        else
+            (void)cake__shard_revive_buckets(shard, has_moved_to_home);
+        is_done &= !shard->report.is_sealed;
+    }
+    return is_done;
+}
+
 /* Adds the surviving shards and the owners of buckets to a copy of the newest plan. Returns false without memory. */
 static bool complete_plan(const cake__consistent_t *consistent, const cake__ledger_t *ledger, cake__shard_plan_t *plan)
 {
@@ -193,7 +231,7 @@ void cake__settlement_tick(cake__shard_t *shard)
     CAKE_ASSERT(!ledger->is_new || shard->number == CAKE__HOME);
     const bool is_current = roll->started_ns >= holdings->noticed_ns;
     if (is_current && roll->silent == 0 && has_all_claims(shard, now_ns) &&
-        (!ledger->is_new || inherit_catalog(consistent)))
+        (!ledger->is_new || (return_buckets_to_sources(consistent) && inherit_catalog(consistent))))
         send_settlement(shard, ledger);
     else if (!is_current || now_ns >= roll->ended_ns + (roll->is_for_recovery ? RECOVERY_MS : ROLL_MS) * CAKE_NS_PER_MS)
         cake__owners_call_roll(consistent, false);

@@ -365,6 +365,36 @@ static void a_source_keeps_the_keys_that_its_target_has_lost(void **state)
     test_close(&disaster.site.test);
 }
 
+static void learn_order(void *arg)
+{
+    order_t *order = arg;
+    cake__shards_learn_maps(order->consistent, cake__buf_slice(&order->data));
+}
+
+/* The survivors know of a move to the lost home group, which the rescue of its source undoes. */
+static void a_new_home_group_leaves_buckets_to_a_source_that_has_kept_them(void **state)
+{
+    disaster_t disaster;
+    open_disaster(&disaster);
+    const unsigned survivors = disaster.live & ~disaster.holders[CAKE__HOME];
+    int key = 0;
+    while ((disaster.holders[disaster.owners[key]] & survivors) == 0)
+        key++;
+    order_t order = hand_out(&disaster, disaster.owners[key], CAKE__HOME, CAKE__HOME, 1);
+    lose_nodes(&disaster, disaster.holders[CAKE__HOME], false);
+    for (int id = 1; id <= NODES; id++) {
+        order.consistent = (survivors >> id & 1) != 0 ? consistent_on(&disaster, id) : NULL;
+        if (order.consistent != NULL)
+            run_on(&disaster, id, learn_order, &order);
+    }
+    cake__buf_free(&order.data);
+    count_during_recovery(&disaster, survivors);
+    wait_ms(&disaster.site.test, 10000);
+    assert_keys(&disaster, survivors);
+    recover(&disaster, false, 0, "needs no recovery");
+    test_close(&disaster.site.test);
+}
+
 /* The other nodes still hear the node, so it does not count as dead. */
 static void a_shard_that_waits_for_a_silent_node_is_a_finding(void **state)
 {
@@ -429,6 +459,7 @@ int main(void)
         cmocka_unit_test(the_listing_names_a_shard_that_does_not_respond),
         cmocka_unit_test(a_source_keeps_the_keys_that_its_target_has_lost),
         cmocka_unit_test(a_rescued_source_serves_no_bucket_that_has_moved_on),
+        cmocka_unit_test(a_new_home_group_leaves_buckets_to_a_source_that_has_kept_them),
         cmocka_unit_test(a_shard_that_waits_for_a_silent_node_is_a_finding),
         cmocka_unit_test(the_listing_names_the_transactions_that_wait_for_a_lost_shard),
     };
