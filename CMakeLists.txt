@@ -171,6 +171,9 @@ if(CAKE_REDIS)
   cake_layer(sim MODULES workloads checkers
              USES base env hlc gossip rpc node crdt storage disk sqlite store types paxos register group cluster resp
              simenv LINKS cake::SQLITE)
+  if(CAKE_FUZZ) # No fuzz target reaches the simulator, and gcc's sanitizers check it.
+    target_compile_options(cake_sim PRIVATE -O0 -g0 -fno-sanitize=all)
+  endif()
 endif()
 cake_module(resp/protocol SEES)
 cake_module(resp/commands SEES protocol)

@@ -4,18 +4,24 @@
 PREFIX ?= /usr/local
 RELEASE := build/release
 CMAKE = cmake --preset
+CONFIGURE_RELEASE = scripts/setup build && mkdir -p build && \
+	{ $(CMAKE) release >build/release.log 2>&1 || { cat build/release.log; exit 1; }; }
 
 .DEFAULT_GOAL := all
-.PHONY: all demo check check-all docs bench install uninstall dist deb wheel release format tidy coverage clean help
+.PHONY: all demo test check check-all docs bench install uninstall dist deb wheel release format tidy coverage clean help
 
 all: ## build the libraries, the server and the examples (build/release)
-	@scripts/setup build
-	@mkdir -p build
-	@$(CMAKE) release >build/release.log 2>&1 || { cat build/release.log; exit 1; }
+	@$(CONFIGURE_RELEASE)
 	@cmake --build $(RELEASE)
 
-demo: all ## run three nodes: kill a node during writes, then the leader of a job queue, and check the data
+demo: ## run three nodes: kill a node during writes, then the leader of a job queue, and check the data
+	@$(CONFIGURE_RELEASE)
+	@cmake --build $(RELEASE) --target datacake-command
 	@scripts/demo $(RELEASE)
+
+test: ## build and run only the unit tests whose names match a regular expression, as in make test TESTS=store-sync
+	@scripts/setup check
+	@scripts/test '$(TESTS)'
 
 check: ## build and run the short test suite, in a few minutes
 	@scripts/setup check
@@ -61,9 +67,11 @@ wheel: all ## build the Python package, with its libraries and the server (build
 	@scripts/setup wheel
 	@scripts/wheel $(RELEASE) build/dist
 
-release: all ## build the server's tarball, the OCI image, the chart, all packages and checksums (build/artifacts)
+release: all ## build the server's tarball, the OCI image, the chart, all packages and checksums (build/artifacts); test the packages
 	@scripts/setup release
 	@scripts/release all $(RELEASE) build/artifacts
+	@scripts/setup all
+	@scripts/check packaging
 
 format: ## run clang-format on every C file
 	@scripts/setup all
