@@ -38,7 +38,7 @@ void cake__trace_envelope(const cake__shard_t *shard, const cake__execution_t *e
                   outcome != CAKE__EXECUTED           ? "postponed"
                   : refusal < CAKE_COUNT_OF(refusals) ? refusals[refusal]
                                                       : "refused",
-                  passage->verdict.is_true ? ", true" : "");
+                  passage->verdict.flag ? ", true" : "");
 }
 
 /* ---- Owners ------------------------------------------------------------------------------------------------------ */

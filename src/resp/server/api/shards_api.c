@@ -133,7 +133,7 @@ static int start_pause(void *arg)
     pause_call_t *call = cake__memdup(server->alloc, wanted, sizeof *call);
     if (call == NULL)
         return CAKE_ENOMEM;
-    const cake__envelope_t envelope = {CAKE__VERB_PAUSE, .position = call->is_paused};
+    const cake__envelope_t envelope = {CAKE__VERB_PAUSE, .is_paused = call->is_paused};
     const int err = cake__settlement_call_home(&server->consistent, &envelope, on_paused, call);
     if (err != 0)
         cake__free(server->alloc, call);

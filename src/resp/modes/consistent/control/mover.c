@@ -71,18 +71,21 @@ static void send_verb(cake__shard_t *shard, cake__shard_verb_t verb, const cake_
                                  .peer = is_for_target(verb) ? shard->number : mover->target,
                                  .id = mover->id,
                                  .fence = mover->fence,
-                                 .position = verb == CAKE__VERB_TAKE   ? piece->position
-                                             : verb == CAKE__VERB_OPEN ? mover->bytes
-                                                                       : mover->position,
                                  .patience_ms = (uint64_t)CAKE__LOCK_PATIENCE_MS
                                                 << cake__min_u64(mover->failures, PATIENCE_MAX)};
+    if (verb == CAKE__VERB_TAKE)
+        envelope.epoch = piece->epoch;
+    else if (verb == CAKE__VERB_OPEN)
+        envelope.least_bytes = mover->bytes;
+    else
+        envelope.offset = mover->position;
     if (verb == CAKE__VERB_OPEN || (verb == CAKE__VERB_PULL && mover->verb == CAKE__VERB_OPEN)) {
         envelope.dbs = 1u << mover->db;
         envelope.sets = cake__slice(&mover->buckets, sizeof mover->buckets);
     }
     if (piece != NULL) {
         envelope.version = piece->version;
-        envelope.number = piece->number;
+        envelope.source_number = piece->number;
         envelope.data = piece->data;
     }
     cake__shard_t *to = is_for_target(verb) ? cake__shards_open(shard->consistent, mover->target) : shard;
@@ -107,10 +110,10 @@ static void continue_move(cake__shard_t *shard, const cake__shard_verdict_t *ver
         mover->fence = verdict->fence;
     if (mover->verb == CAKE__VERB_PULL) {
         mover->piece_len = verdict->data.len;
-        mover->is_last_piece = verdict->is_true;
+        mover->is_last_piece = verdict->is_last_piece;
         send_verb(shard, CAKE__VERB_STAGE, verdict);
     } else if (mover->verb == CAKE__VERB_SEAL) {
-        mover->epoch = (uint32_t)verdict->position;
+        mover->epoch = (uint32_t)verdict->epoch;
         send_verb(shard, CAKE__VERB_TAKE, verdict);
     } else if (mover->verb == CAKE__VERB_TAKE) {
         cake__store_le(source, shard->number, sizeof source);

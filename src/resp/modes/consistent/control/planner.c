@@ -44,7 +44,7 @@ static bool may_learn(const cake__shard_t *shard, unsigned db, unsigned bucket)
 static void on_reconciled(int err, const cake__shard_verdict_t *verdict, void *arg)
 {
     const cake__shard_t *shard = arg;
-    if (err == 0 && verdict->is_true)
+    if (err == 0 && verdict->has_opened_buckets)
         cake__log(shard->consistent->store->node->log, CAKE_LOG_ERROR,
                   "shard %u has lost some of its buckets in a recovery, and now serves them without their keys; see: "
                   "datacake shards",
@@ -115,7 +115,7 @@ void cake__shard_survey(cake__shard_t *shard, const cake__planned_move_t *move)
         return;
     if (move != NULL) {
         envelope.db = move->db;
-        envelope.position = move->bytes;
+        envelope.least_bytes = move->bytes;
         envelope.dbs = 1u << move->db;
         envelope.sets = cake__slice(&move->buckets, sizeof move->buckets);
         envelope.peer = shard->consistent->sharding.plan.shards[move->target].number;
@@ -269,7 +269,7 @@ static void on_stored(int err, const cake__shard_verdict_t *verdict, void *arg)
 {
     cake__consistent_t *consistent = arg;
     consistent->sharding.planner.is_storing = false;
-    if (err == 0 && verdict->is_true)
+    if (err == 0 && verdict->is_stored)
         cake__shards_refresh(consistent);
 }
 

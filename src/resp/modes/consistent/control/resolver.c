@@ -105,7 +105,7 @@ static void on_outcome(int err, const cake__shard_verdict_t *verdict, void *arg)
 {
     const resolution_t resolution = end_question(arg);
     if (err == 0 && verdict->refusal == CAKE__ACCEPTED)
-        finish_locally(resolution.shard, resolution.id, verdict->is_true);
+        finish_locally(resolution.shard, resolution.id, verdict->has_committed);
 }
 
 /* A shard is deleted only after it has retired, which requires that it has no commit record. */
@@ -146,7 +146,7 @@ static void resolve_old_locks(cake__shard_t *shard, const cake__ledger_t *ledger
 static void on_commit_confirmed(int err, const cake__shard_verdict_t *verdict, void *arg)
 {
     const resolution_t resolution = end_question(arg);
-    if (err == 0 && verdict->refusal == CAKE__ACCEPTED && verdict->is_true)
+    if (err == 0 && verdict->refusal == CAKE__ACCEPTED && verdict->has_committed)
         cake__route_complete(resolution.shard->consistent, resolution.id, resolution.shard->number, verdict->data);
 }
 

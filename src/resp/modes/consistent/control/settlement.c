@@ -102,7 +102,7 @@ static void on_settled(int err, const cake__shard_verdict_t *verdict, void *arg)
 {
     cake__shard_t *shard = arg;
     shard->holdings.is_settling = false;
-    if (err != 0 || !verdict->is_true)
+    if (err != 0 || !verdict->is_stored)
         return;
     if (shard->consistent->sharding.seed != 0)
         cake__log(shard->consistent->store->node->log, CAKE_LOG_INFO,
@@ -139,7 +139,8 @@ static void send_settlement(cake__shard_t *shard, const cake__ledger_t *ledger)
         cake__put_string(&data, cake__slice(NULL, 0));
     if (shard->number != CAKE__HOME && !cake__shard_is_outside(shard))
         cake__shard_encode_news(shard, &data);
-    const cake__envelope_t envelope = {CAKE__VERB_SETTLE, .id = ledger->unsettled_ms, .data = cake__buf_slice(&data)};
+    const cake__envelope_t envelope = {CAKE__VERB_SETTLE, .unsettled_ms = ledger->unsettled_ms,
+                                       .data = cake__buf_slice(&data)};
     shard->holdings.is_settling = data.err == 0 && cake__shard_call(shard, &envelope, on_settled, shard) == 0;
     cake__buf_free(&data);
 }

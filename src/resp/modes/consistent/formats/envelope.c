@@ -15,9 +15,9 @@ static void put_numbers(const uint64_t *numbers, size_t count, cake__buf_t *out)
 
 void cake__envelope_encode(const cake__envelope_t *envelope, cake__buf_t *out)
 {
-    const uint64_t numbers[] = {CAKE__ITEM_ENVELOPE, envelope->verb,   envelope->flags,     envelope->db,
-                                envelope->peer,      envelope->id,     envelope->fence,     envelope->version,
-                                envelope->position,  envelope->number, envelope->waited_ms, envelope->patience_ms,
+    const uint64_t numbers[] = {CAKE__ITEM_ENVELOPE, envelope->verb,  envelope->flags,     envelope->db,
+                                envelope->peer,      envelope->id,    envelope->fence,     envelope->version,
+                                envelope->operand,   envelope->route, envelope->waited_ms, envelope->patience_ms,
                                 envelope->dbs};
     put_numbers(numbers, CAKE_COUNT_OF(numbers), out);
     cake__put_string(out, envelope->sets);
@@ -36,8 +36,8 @@ bool cake__envelope_decode(cake_slice_t bytes, cake__envelope_t *out)
     out->id = cake__get_varint(&reader);
     out->fence = cake__get_varint(&reader);
     out->version = cake__get_varint(&reader);
-    out->position = cake__get_varint(&reader);
-    out->number = cake__get_varint(&reader);
+    out->operand = cake__get_varint(&reader);
+    out->route = cake__get_varint(&reader);
     out->waited_ms = cake__get_at_most(&reader, UINT32_MAX);
     out->patience_ms = cake__get_at_most(&reader, UINT32_MAX);
     out->dbs = (uint32_t)cake__get_at_most(&reader, UINT16_MAX);
@@ -50,8 +50,8 @@ bool cake__envelope_decode(cake_slice_t bytes, cake__envelope_t *out)
 
 void cake__shard_verdict_encode(const cake__shard_verdict_t *verdict, cake__buf_t *out)
 {
-    const uint64_t numbers[] = {verdict->refusal, verdict->is_true, verdict->sharded_dbs, verdict->number,
-                                verdict->version, verdict->fence,   verdict->position};
+    const uint64_t numbers[] = {verdict->refusal, verdict->flag,  verdict->sharded_dbs, verdict->number,
+                                verdict->version, verdict->fence, verdict->operand};
     put_numbers(numbers, CAKE_COUNT_OF(numbers), out);
     cake__put_string(out, verdict->data);
     cake__put_bytes(out, verdict->result.data, verdict->result.len);
@@ -61,12 +61,12 @@ bool cake__shard_verdict_decode(cake_slice_t bytes, cake__shard_verdict_t *out)
 {
     cake__reader_t reader = cake__reader(bytes.data, bytes.len);
     out->refusal = (cake__shard_refusal_t)cake__get_at_most(&reader, CAKE__REFUSED_FAILED);
-    out->is_true = cake__get_at_most(&reader, 1) != 0;
+    out->flag = cake__get_at_most(&reader, 1) != 0;
     out->sharded_dbs = (uint32_t)cake__get_at_most(&reader, UINT16_MAX);
     out->number = cake__get_varint(&reader);
     out->version = cake__get_varint(&reader);
     out->fence = cake__get_varint(&reader);
-    out->position = cake__get_varint(&reader);
+    out->operand = cake__get_varint(&reader);
     out->data = cake__get_string(&reader, SIZE_MAX);
     out->result = cake__slice(reader.at, cake__reader_left(&reader));
     return reader.err == 0;

@@ -1,7 +1,8 @@
 /* envelope.h: what a node sends to the leader of a shard, and what it gets back.
  *
  * An *envelope* is an item (item.h) of the type CAKE__ITEM_ENVELOPE, and may contain an ordinary item. Its response is
- * a *verdict*, which contains the result of that item. The members are encoded in the order of their declaration. */
+ * a *verdict*, which contains the result of that item. The members are encoded in the order of their declaration. The
+ * verbs give the members of a union different meanings. */
 #ifndef CAKE_RESP_MODES_CONSISTENT_FORMATS_ENVELOPE_H
 #define CAKE_RESP_MODES_CONSISTENT_FORMATS_ENVELOPE_H
 
@@ -23,35 +24,35 @@ typedef enum cake__shard_verb {
 
     /* These verbs end a transaction or a move (participant.c). They use id. */
     CAKE__VERB_COMMIT,
-    CAKE__VERB_ABORT,   /* -> is_true: The transaction still held its locks. */
-    CAKE__VERB_RESOLVE, /* fence -> data (the other shards), is_true: The transaction has committed. */
+    CAKE__VERB_ABORT,   /* -> held_locks */
+    CAKE__VERB_RESOLVE, /* fence -> data (the other shards), has_committed */
     CAKE__VERB_FORGET,
 
     /* These verbs move buckets (move_source.c, move_target.c). They use id, db, dbs and sets. */
-    CAKE__VERB_OPEN,  /* position (the least size of the buckets): The target starts to stage keys. */
-    CAKE__VERB_PULL,  /* position -> data (blocks), is_true: The piece reaches the end of the copy. */
+    CAKE__VERB_OPEN,  /* least_bytes: The target starts to stage keys. */
+    CAKE__VERB_PULL,  /* offset -> data (blocks), is_last_piece */
     CAKE__VERB_STAGE, /* data, version */
-    CAKE__VERB_SEAL,  /* position, peer (the target), fence, patience_ms -> data, position (the new epoch) */
-    CAKE__VERB_TAKE,  /* data, version, fence, peer (the source), position (the new epoch), number */
+    CAKE__VERB_SEAL,  /* offset, peer (the target), fence, patience_ms -> data, epoch */
+    CAKE__VERB_TAKE,  /* data, version, fence, peer (the source), epoch, source_number */
 
     /* These verbs maintain the shards (shard_admin.c, catalog.c). */
-    CAKE__VERB_SURVEY,       /* With sets, a move to peer starts. -> data (report, weights as a string, maps) */
-    CAKE__VERB_RECONCILE,    /* data (maps) -> is_true: The shard has opened lost buckets. */
+    CAKE__VERB_SURVEY,       /* sets, peer, least_bytes (a move to start) -> data (report, weights, maps) */
+    CAKE__VERB_RECONCILE,    /* data (maps) -> has_opened_buckets */
     CAKE__VERB_RETIRE,       /* An empty shard stops accepting buckets. */
-    CAKE__VERB_GET_PLAN,     /* id (hash of the known data) -> is_true (unchanged) or data (plan, reports, maps) */
-    CAKE__VERB_PUT_PLAN,     /* data (the plan as a string, then the reports) -> is_true: The plan is stored. */
-    CAKE__VERB_PAUSE,        /* position: The value 1 pauses the moves, and 0 resumes them. */
-    CAKE__VERB_GET_CATALOG,  /* position (the base version) -> data */
-    CAKE__VERB_PUT_CATALOG,  /* data, version, position (the base version) */
+    CAKE__VERB_GET_PLAN,     /* known_hash -> is_unchanged, or data (plan, reports, maps) */
+    CAKE__VERB_PUT_PLAN,     /* data (the plan as a string, then the reports) -> is_stored */
+    CAKE__VERB_PAUSE,        /* is_paused */
+    CAKE__VERB_GET_CATALOG,  /* base_version -> data */
+    CAKE__VERB_PUT_CATALOG,  /* data, version, base_version */
     CAKE__VERB_CACHE_SCRIPT, /* data (the text) */
 
     /* These verbs serve a recovery (shard_admin.c). A leader without CAKE__FEATURE_OWNERS returns an empty result. */
-    CAKE__VERB_SETTLE,            /* id (unsettled_ms), data (the plan as a string, then the maps) */
+    CAKE__VERB_SETTLE,            /* unsettled_ms, data (the plan as a string, then the maps) -> is_stored */
     CAKE__VERB_LIST_TRANSACTIONS, /* -> data (for each prepared one: u16 decider, u8 database, a key as a string) */
     CAKE__VERBS
 } cake__shard_verb_t;
 
-/* TAKE stores its u16 peer and its u64 number in this record, from which the nodes learn of the move. */
+/* TAKE stores its u16 peer and its u64 source_number in this record, from which the nodes learn of the move. */
 #define CAKE__ARRIVAL_RECORD "shard/arrival"
 #define CAKE__ARRIVAL_BYTES  (sizeof(uint16_t) + sizeof(uint64_t))
 
@@ -63,7 +64,7 @@ typedef enum cake__envelope_flag {
     CAKE__ONLY_ADDS = 1 << 4,    /* PUT_CATALOG adds the missing records, and changes no others. */
 } cake__envelope_flag_t;
 
-/* The halves of RENAME, MOVE and COPY have one of these values as their position. It replaces the keyspace events of
+/* The halves of RENAME, MOVE and COPY have one of these values as their event_alias. It replaces the keyspace events of
  * DEL and RESTORE. */
 typedef enum cake__event_alias {
     CAKE__AS_RENAME_FROM = 1,
@@ -78,11 +79,26 @@ typedef struct cake__envelope {
     unsigned flags;
     unsigned db;
     uint16_t peer;
-    uint64_t id; /* Each attempt of a transaction or a move has a random ID. */
+    union {
+        uint64_t id;           /* Each attempt of a transaction or a move has a random ID. */
+        uint64_t known_hash;   /* The sender has a reply to GET_PLAN with this hash. */
+        uint64_t unsettled_ms; /* SETTLE ends the unsettled state that began at this Unix time. */
+    };
     uint64_t fence;
     uint64_t version;
-    uint64_t position;
-    uint64_t number;      /* For an item, this number identifies its route. */
+    union {
+        uint64_t operand;     /* Only the encoding uses this name. */
+        uint64_t event_alias; /* The value is a cake__event_alias_t, or 0. */
+        uint64_t least_bytes; /* The buckets of a move have at least this size. */
+        uint64_t offset;      /* The target has staged the stream of a move up to this offset. */
+        uint64_t epoch;       /* The moved buckets get this epoch. */
+        uint64_t is_paused;
+        uint64_t base_version; /* The receiver of a catalog has this version of it. */
+    };
+    union {
+        uint64_t route;         /* This number identifies the route of an item. */
+        uint64_t source_number; /* The source of a move has sealed the buckets in the effects with this number. */
+    };
     uint64_t waited_ms;   /* The route has been waiting for this long. */
     uint64_t patience_ms; /* The shard asks the decider about a lock of this age. */
     uint32_t dbs;         /* `sets` has one cake__bucket_set_t for each database in this mask. */
@@ -105,12 +121,25 @@ typedef enum cake__shard_refusal {
 
 typedef struct cake__shard_verdict {
     cake__shard_refusal_t refusal;
-    bool is_true;
+    union {
+        bool flag;       /* Only the encoding and traces use this name. */
+        bool held_locks; /* The transaction still held its locks. */
+        bool has_committed;
+        bool is_last_piece;      /* The piece reaches the end of the copy. */
+        bool has_opened_buckets; /* The shard now serves lost buckets without their keys. */
+        bool is_unchanged;       /* The sender already has the data. */
+        bool is_stored;
+    };
     uint32_t sharded_dbs; /* The shard treats these databases as sharded. */
     uint64_t number;      /* The envelope has seen the effects up to this number. */
     uint64_t version;     /* The dataset has this version afterward. */
     uint64_t fence;
-    uint64_t position; /* After a listing, this is the seed of the key table. A locked key reports its hash here. */
+    union {
+        uint64_t operand;    /* Only the encoding uses this name. */
+        uint64_t epoch;      /* The sealed buckets will get this epoch. */
+        uint64_t table_seed; /* After a listing, this is the seed of the key table. */
+        uint64_t key_hash;   /* A key with this hash is locked. */
+    };
     cake_slice_t data;
     cake_slice_t result;
 } cake__shard_verdict_t;

@@ -44,7 +44,7 @@ static bool encode_record(void *arg, const cake__found_t *record)
 {
     cake__runner_t *runner = arg;
     cake__passage_t *passage = &runner->ledger.passage;
-    const uint64_t base = passage->envelope.position;
+    const uint64_t base = passage->envelope.base_version;
     const bool has_value =
         base == 0 || cake__dataset_find(runner->direct.dataset, CAKE__DATASET_META, record->key)->version > base;
     cake__put_string(&passage->data, record->key);
@@ -98,7 +98,7 @@ bool cake__serve_put_catalog(cake__runner_t *runner)
     const uint64_t stored_version = stored.len == sizeof version ? cake__load_le(stored.data, sizeof version) : 0;
     if (stored_version > envelope->version)
         return true;
-    if (stored_version < envelope->position)
+    if (stored_version < envelope->base_version)
         return cake__decline(runner, CAKE__REFUSED_CHANGED);
     cake__runner_begin_unit(runner);
     const bool only_adds = (envelope->flags & CAKE__ONLY_ADDS) != 0;

@@ -41,7 +41,7 @@ bool cake__refuse(cake__runner_t *runner, cake__shard_refusal_t refusal)
 bool cake__guard_close(cake__runner_t *runner)
 {
     runner->ledger.closed_until_ns = runner->context.phase.now_ns + CLOSED_MS * CAKE_NS_PER_MS;
-    runner->ledger.closing_route = runner->ledger.passage.envelope.number;
+    runner->ledger.closing_route = runner->ledger.passage.envelope.route;
     return cake__refuse(runner, CAKE__REFUSED_LOCKED);
 }
 
@@ -113,11 +113,11 @@ static bool yields_key(cake__runner_t *runner, cake_slice_t key, bool is_taken)
     const uint64_t hash = cake__hash_bytes(key.data, key.len);
     const uint64_t since_ns = now_ns - cake__min_u64(now_ns, envelope->waited_ms * CAKE_NS_PER_MS);
     cake__reservation_t *held = &ledger->reservations[hash % CAKE__RESERVATIONS];
-    if (now_ns < held->expires_ns && held->route != envelope->number && held->waiting_since_ns < since_ns)
+    if (now_ns < held->expires_ns && held->route != envelope->route && held->waiting_since_ns < since_ns)
         return held->key_hash == hash;
     if (reserves) {
         ledger->reserved_until_ns = now_ns + RESERVED_MS * CAKE_NS_PER_MS;
-        *held = (cake__reservation_t){hash, envelope->number, since_ns, ledger->reserved_until_ns};
+        *held = (cake__reservation_t){hash, envelope->route, since_ns, ledger->reserved_until_ns};
     }
     return false;
 }
@@ -125,7 +125,7 @@ static bool yields_key(cake__runner_t *runner, cake_slice_t key, bool is_taken)
 static void end_reservations(cake__ledger_t *ledger)
 {
     for (size_t i = 0; ledger->passage.envelope.waited_ms >= STARVING_MS && i < CAKE__RESERVATIONS; i++) {
-        if (ledger->reservations[i].route == ledger->passage.envelope.number)
+        if (ledger->reservations[i].route == ledger->passage.envelope.route)
             ledger->reservations[i].expires_ns = 0;
     }
 }
@@ -154,7 +154,7 @@ static bool check_key(cake__runner_t *runner, cake_slice_t key)
     CAKE_ASSERT(!ledger->state.is_retired); /* A shard retires without buckets, and gains none afterward. */
     const bool is_taken = is_locked(ledger, db, key, bucket);
     if (yields_key(runner, key, is_taken) || is_taken || is_throttled(runner, db, bucket)) {
-        passage->verdict.position = cake__hash_bytes(key.data, key.len) + db;
+        passage->verdict.key_hash = cake__hash_bytes(key.data, key.len) + db;
         return cake__refuse(runner, CAKE__REFUSED_LOCKED);
     }
     if (passage->envelope.verb == CAKE__VERB_VALIDATE && has_changed(runner, key, passage->envelope.version))
@@ -248,7 +248,7 @@ bool cake__guard_admit_listing(cake__runner_t *runner, unsigned db)
         return cake__refuse(runner, CAKE__REFUSED_CHANGED);
     if (has_earlier_writes(ledger, envelope->version))
         return cake__refuse(runner, CAKE__REFUSED_LOCKED);
-    ledger->passage.verdict.position = runner->direct.dataset->dbs[db]->objects.seed;
+    ledger->passage.verdict.table_seed = runner->direct.dataset->dbs[db]->objects.seed;
     runner->direct.has_shared_cursors = names_buckets; /* The database may have just stopped being sharded. */
     return true;
 }
@@ -363,7 +363,7 @@ bool cake__guard_admit_item(cake__runner_t *runner)
     if ((envelope->flags & CAKE__LOCKS_ALL) != 0)
         return lock_shard(runner);
     const bool is_closed = runner->context.phase.now_ns < ledger->closed_until_ns &&
-                           (envelope->number == 0 || envelope->number != ledger->closing_route);
+                           (envelope->route == 0 || envelope->route != ledger->closing_route);
     if (envelope->verb == CAKE__VERB_PREPARE && (ledger->shard_lock != NULL || is_closed))
         return cake__refuse(runner, CAKE__REFUSED_LOCKED);
     return true;
@@ -386,7 +386,7 @@ void cake__guard_begin_unit(cake__runner_t *runner)
     passage->checked_key.len = 0;
     cake__buf_reuse(&passage->keys);
     runner->context.event_alias =
-        aliases[passage->envelope.position < CAKE_COUNT_OF(aliases) ? passage->envelope.position : 0];
+        aliases[passage->envelope.event_alias < CAKE_COUNT_OF(aliases) ? passage->envelope.event_alias : 0];
 }
 
 bool cake__guard_is_veto(const cake__runner_t *runner, cake_slice_t reply)

@@ -184,13 +184,13 @@ static bool find_rest(cake__runner_t *runner, cake_slice_t *rest)
     const cake__envelope_t *envelope = &runner->ledger.passage.envelope;
     cake__buf_t *blocks = &outflow->blocks;
     if (!cake__names_move(envelope, &outflow->move) || blocks->err != 0 ||
-        envelope->position - outflow->base > blocks->len)
+        envelope->offset - outflow->base > blocks->len)
         return cake__refuse(runner, CAKE__REFUSED_CHANGED);
-    const size_t confirmed = (size_t)(envelope->position - outflow->base), left = blocks->len - confirmed;
+    const size_t confirmed = (size_t)(envelope->offset - outflow->base), left = blocks->len - confirmed;
     if (confirmed > 0 && confirmed >= left) {
         memmove(blocks->data, blocks->data + confirmed, left);
         blocks->len = left;
-        outflow->base = envelope->position;
+        outflow->base = envelope->offset;
     }
     outflow->move.expires_ns = cake__deadline_ns(runner->context.store->env, CAKE__MOVE_SILENCE_MS);
     outflow->backlog = cake__min_u64(outflow->backlog, left);
@@ -237,7 +237,7 @@ bool cake__serve_pull(cake__runner_t *runner)
     }
     if (rest.len < piece.len)
         cake__put_bytes(&passage->data, piece.data, piece.len - rest.len);
-    passage->verdict.is_true = has_queued_all(outflow) && rest.len == 0;
+    passage->verdict.is_last_piece = has_queued_all(outflow) && rest.len == 0;
     return true;
 }
 
@@ -298,7 +298,7 @@ bool cake__serve_seal(cake__runner_t *runner)
                                        .epoch = next_epoch(ledger, move),
                                        .buckets = move->buckets};
     cake__put_bytes(&passage->data, rest.data, rest.len);
-    passage->verdict.position = prepared.epoch;
+    passage->verdict.epoch = prepared.epoch;
     cake__outflow_end(ledger);
     ledger->closed_until_ns = 0;
     cake__runner_begin_upkeep(runner);
@@ -308,6 +308,6 @@ bool cake__serve_seal(cake__runner_t *runner)
         cake__ledger_update_locks(runner, prepared.id);
     /* The target may take the buckets as soon as it has this verdict, so no command may reach them anymore. */
     CAKE_ASSERT(cake__runner_has_refused(runner) || !ledger->is_valid ||
-                (ledger->bucket_lock != NULL && ledger->bucket_lock->epoch == passage->verdict.position));
+                (ledger->bucket_lock != NULL && ledger->bucket_lock->epoch == passage->verdict.epoch));
     return true;
 }

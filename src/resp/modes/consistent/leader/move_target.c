@@ -61,7 +61,7 @@ bool cake__serve_open(cake__runner_t *runner)
         return true;
     if (ledger->inflow.id != 0 || (ledger->dirty_dbs >> envelope->db & 1) != 0 || ledger->shard_lock != NULL)
         return cake__decline(runner, CAKE__REFUSED_LOCKED);
-    if (!has_room(runner, envelope->position))
+    if (!has_room(runner, envelope->least_bytes))
         return cake__decline(runner, CAKE__REFUSED_FULL);
     state.foreign_dbs |= 1u << envelope->db;
     cake__runner_begin_upkeep(runner);
@@ -99,11 +99,11 @@ static void take_buckets(cake__runner_t *runner)
     uint8_t arrival[CAKE__ARRIVAL_BYTES];
     state.arrival_version = runner->direct.dataset->version + 1;
     cake__store_le(arrival, envelope->peer, sizeof(uint16_t));
-    cake__store_le(arrival + sizeof(uint16_t), envelope->number, sizeof(uint64_t));
+    cake__store_le(arrival + sizeof(uint16_t), envelope->source_number, sizeof(uint64_t));
     cake__raw_put(&runner->context.txn, cake__slice_str(CAKE__ARRIVAL_RECORD), cake__slice(arrival, sizeof arrival));
     cake__ledger_store_state(runner, &state);
     cake__ledger_store_owner(runner, ledger->inflow.db, &ledger->inflow.buckets, ledger->number,
-                             (uint32_t)envelope->position);
+                             (uint32_t)envelope->epoch);
     cake__participant_decide(runner, cake__slice(arrival, sizeof(uint16_t)));
 }
 

@@ -141,7 +141,7 @@ bool cake__serve_finish(cake__runner_t *runner)
     const cake__prepared_t *prepared = cake__map_get_u64(&ledger->prepared_by_id, envelope->id);
     const uint64_t version = runner->direct.dataset->version;
     cake__record_name_t name;
-    ledger->passage.verdict.is_true = prepared != NULL;
+    ledger->passage.verdict.held_locks = prepared != NULL;
     if (prepared == NULL)
         return true;
     const bool moves = envelope->verb == CAKE__VERB_COMMIT && prepared->kind == CAKE__LOCKS_BUCKETS;
@@ -176,10 +176,10 @@ bool cake__serve_resolve(cake__runner_t *runner)
     cake__record_name_t name;
     const cake_slice_t others = cake__record_value(
         runner->direct.dataset, cake__record_name(CAKE__COMMIT_RECORDS, passage->envelope.id, &name));
-    passage->verdict.is_true = others.data != NULL;
-    if (passage->verdict.is_true)
+    passage->verdict.has_committed = others.data != NULL;
+    if (passage->verdict.has_committed)
         cake__put_bytes(&passage->data, others.data, others.len);
-    if (passage->verdict.is_true || state.fence > passage->envelope.fence)
+    if (passage->verdict.has_committed || state.fence > passage->envelope.fence)
         return true;
     if (passage->envelope.fence == UINT64_MAX) /* No decider has had this fence, and the next one would be 0. */
         return cake__decline(runner, CAKE__REFUSED_FENCED);

@@ -131,7 +131,7 @@ static void a_catalog_omits_the_values_that_have_not_changed(void **state)
     site_t site;
     (void)open_sharded_site(&site);
     const cake__shard_verdict_t whole = call_home(&site, (cake__envelope_t){CAKE__VERB_GET_CATALOG}, "");
-    const cake__envelope_t changes = {CAKE__VERB_GET_CATALOG, .position = whole.version};
+    const cake__envelope_t changes = {CAKE__VERB_GET_CATALOG, .base_version = whole.version};
     assert_in_range(call_home(&site, changes, "").data.len, 1, whole.data.len - 1);
     test_close(&site.test);
 }
@@ -285,7 +285,7 @@ static void a_move_cannot_commit_after_it_was_reported_as_aborted(void **state)
     site_t site;
     (void)open_sharded_site(&site);
     const cake__shard_verdict_t opened = call_home(&site, open, "");
-    const cake__envelope_t take = {CAKE__VERB_TAKE, .id = ID, .fence = opened.fence, .position = 9};
+    const cake__envelope_t take = {CAKE__VERB_TAKE, .id = ID, .fence = opened.fence, .epoch = 9};
     assert_int_equal(opened.refusal, CAKE__ACCEPTED);
     assert_false(call_home(&site, (cake__envelope_t){CAKE__VERB_RESOLVE, .id = ID, .fence = opened.fence}, "").is_true);
     assert_int_equal(call_home(&site, take, "").refusal, CAKE__REFUSED_FENCED);

@@ -43,7 +43,7 @@ bool cake__serve_survey(cake__runner_t *runner)
     const cake__bucket_set_t *buckets = cake__envelope_set(envelope, envelope->db);
     if (buckets != NULL && ledger->order.id == 0 && cake__ledger_owns_all(ledger, envelope->db, buckets)) {
         ledger->order = (cake__move_t){cake__draw_u64(runner->context.store->env) | 1, envelope->db, *buckets};
-        ledger->order_bytes = envelope->position;
+        ledger->order_bytes = envelope->least_bytes;
         ledger->last_target = envelope->peer;
     }
     const cake__shard_report_t report = describe_shard(runner);
@@ -130,7 +130,7 @@ bool cake__serve_reconcile(cake__runner_t *runner)
         (void)cake__refuse(runner, CAKE__REFUSED_LOCKED);
     } else if (change.has_news) {
         cake__runner_begin_upkeep(runner);
-        ledger->passage.verdict.is_true = adopt_maps(runner, &others, change) && change.lost > 0;
+        ledger->passage.verdict.has_opened_buckets = adopt_maps(runner, &others, change) && change.lost > 0;
     }
     cake__bucket_maps_free(&others);
     return true;
@@ -186,9 +186,9 @@ bool cake__serve_get_plan(cake__runner_t *runner)
     cake__put_string(data, find_plan(runner));
     cake__put_string(data, cake__buf_slice(&ledger->reports));
     cake__bucket_maps_encode(&ledger->maps, data);
-    ledger->passage.verdict.is_true =
-        data->err == 0 && cake__hash_bytes(data->data, data->len) == ledger->passage.envelope.id;
-    if (ledger->passage.verdict.is_true)
+    ledger->passage.verdict.is_unchanged =
+        data->err == 0 && cake__hash_bytes(data->data, data->len) == ledger->passage.envelope.known_hash;
+    if (ledger->passage.verdict.is_unchanged)
         cake__buf_clear(data);
     return true;
 }
@@ -209,7 +209,7 @@ static void store_plan(cake__runner_t *runner, cake__shard_plan_t *plan)
     CAKE_ASSERT(runner->ledger.unsettled_ms == 0);
     cake__runner_begin_upkeep(runner);
     put_plan(runner, plan);
-    runner->ledger.passage.verdict.is_true = cake__ledger_end_unit(runner);
+    runner->ledger.passage.verdict.is_stored = cake__ledger_end_unit(runner);
 }
 
 /* The plan, the maps and the end of the mark are one log entry. */
@@ -220,7 +220,7 @@ bool cake__serve_settle(cake__runner_t *runner)
     cake__reader_t reader = cake__reader(envelope->data.data, envelope->data.len);
     cake__shard_plan_t plan = {.alloc = runner->context.alloc};
     cake__bucket_maps_t others = {.alloc = plan.alloc};
-    if (ledger->unsettled_ms == 0 || envelope->id != ledger->unsettled_ms)
+    if (ledger->unsettled_ms == 0 || envelope->unsettled_ms != ledger->unsettled_ms)
         return cake__decline(runner, CAKE__REFUSED_CHANGED);
     if (cake__plan_decode(cake__get_string(&reader, SIZE_MAX), &plan) != 0 || reader.err != 0 ||
         cake__bucket_maps_merge(&others, cake__slice(reader.at, cake__reader_left(&reader))) != 0) {
@@ -232,7 +232,7 @@ bool cake__serve_settle(cake__runner_t *runner)
         cake__raw_delete(&runner->context.txn, cake__slice_str(CAKE__UNSETTLED_RECORD));
         if (plan.count > 0 && ledger->number == CAKE__HOME)
             put_plan(runner, &plan);
-        ledger->passage.verdict.is_true = adopt_maps(runner, &others, compare_maps(ledger, &others, true));
+        ledger->passage.verdict.is_stored = adopt_maps(runner, &others, compare_maps(ledger, &others, true));
     }
     cake__plan_free(&plan);
     cake__bucket_maps_free(&others);
@@ -279,7 +279,7 @@ bool cake__serve_pause(cake__runner_t *runner)
     cake__shard_plan_t plan = {.alloc = runner->context.alloc};
     if (cake__plan_decode(find_plan(runner), &plan) != 0)
         return cake__decline(runner, CAKE__REFUSED_FAILED);
-    plan.is_paused = runner->ledger.passage.envelope.position != 0;
+    plan.is_paused = runner->ledger.passage.envelope.is_paused != 0;
     store_plan(runner, &plan);
     cake__plan_free(&plan);
     return true;

@@ -326,7 +326,7 @@ static void end_voting(cake__routing_t *route)
         abort_parts(route);
         merge_results(route, obstacle);
         answer_now(route);
-    } else if (obstacle->refusal == CAKE__REFUSED_LOCKED && !cake__route_queue(route, obstacle->verdict.position) &&
+    } else if (obstacle->refusal == CAKE__REFUSED_LOCKED && !cake__route_queue(route, obstacle->verdict.key_hash) &&
                may_wait_for(route, obstacle)) {
         route->is_ordered = true;
         route->step = collect_votes;
@@ -491,7 +491,7 @@ static void end_unlocking(cake__routing_t *route)
 {
     bool has_held = review_parts(route) == NULL;
     CAKE__PARTS_FOR_EACH(part, route)
-    has_held &= part->verdict.is_true;
+    has_held &= part->verdict.held_locks;
     route->id = 0;
     cake__route_answer(route, has_held ? 0 : CAKE_ECONFLICT);
 }

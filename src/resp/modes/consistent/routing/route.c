@@ -338,7 +338,7 @@ static void note_verdict(cake__route_part_t *part, int err, const cake__shard_ve
         return;
     part->refusal = verdict->refusal;
     part->last_number = verdict->number;
-    part->verdict.is_true = verdict->is_true;
+    part->verdict.held_locks = verdict->held_locks;
 }
 
 static void on_signal_verdict(int err, const cake__shard_verdict_t *verdict, void *arg)
@@ -394,7 +394,7 @@ void cake__part_send(cake__route_part_t *part)
     part->result = (cake__item_result_t){.db = part->item.db};
     if (route->waits > 0 && !is_queued(route)) { /* A reservation would keep the key idle until the route's turn. */
         route->ticket = route->ticket != 0 ? route->ticket : cake__draw_u64(env) | 1;
-        part->envelope.number = route->ticket;
+        part->envelope.route = route->ticket;
         part->envelope.waited_ms = (cake__now_ns(env) - route->start_ns) / CAKE_NS_PER_MS;
     }
     if (part->sets.len > 0)

@@ -99,7 +99,7 @@ static void merge_keys(cake__routing_t *route, uint64_t end)
     size_t count = 0;
     CAKE__PARTS_FOR_EACH(part, route)
     {
-        const cake__key_table_t table = {.seed = part->verdict.position};
+        const cake__key_table_t table = {.seed = part->verdict.table_seed};
         for (int64_t left = cake__reply_take_number(&part->replies); left > 0 && part->replies.err == 0; left--) {
             const cake_slice_t key = cake__reply_take_bulk(&part->replies);
             if (end < CAKE__HASH_END && cake__key_table_hash(&table, key) >= end)

@@ -62,7 +62,7 @@ static void begin_part(cake__route_part_t *part, unsigned db, cake__event_alias_
     if (db != item->db && !cake__acl_read_ticket(item->user, &(cake__acl_user_t){0}))
         part->item.user = item->user;
     part->envelope.flags = CAKE__ERROR_VETOES;
-    part->envelope.position = alias;
+    part->envelope.event_alias = alias;
 }
 
 static void divide_transfer(cake__routing_t *route)

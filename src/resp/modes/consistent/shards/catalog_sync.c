@@ -45,8 +45,8 @@ static void on_catalog(int err, const cake__shard_verdict_t *verdict, void *arg)
         if (!has_catalog || shard->number == CAKE__HOME ||
             (copy->number == CAKE__HOME ? !cake__shard_is_ready(shard) : shard->number != copy->number))
             continue;
-        const cake__envelope_t envelope = {CAKE__VERB_PUT_CATALOG, .version = verdict->version, .position = copy->base,
-                                           .data = verdict->data};
+        const cake__envelope_t envelope = {CAKE__VERB_PUT_CATALOG, .version = verdict->version,
+                                           .base_version = copy->base, .data = verdict->data};
         copy->pending += cake__shard_send(shard, &envelope, NULL, on_catalog_stored, is_copy_abandoned, copy) == 0;
     }
     on_catalog_stored(err, verdict, copy);
@@ -54,7 +54,7 @@ static void on_catalog(int err, const cake__shard_verdict_t *verdict, void *arg)
 
 static int fetch_catalog(catalog_copy_t *copy, uint64_t base)
 {
-    const cake__envelope_t envelope = {CAKE__VERB_GET_CATALOG, .position = base};
+    const cake__envelope_t envelope = {CAKE__VERB_GET_CATALOG, .base_version = base};
     copy->base = base;
     copy->pending = 1;
     return cake__shard_call(&copy->consistent->home, &envelope, on_catalog, copy);

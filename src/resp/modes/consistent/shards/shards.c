@@ -387,7 +387,7 @@ static void on_plan(int err, const cake__shard_verdict_t *verdict, void *arg)
     sharding->owners->is_refused = err == 0 && verdict->refusal == CAKE__REFUSED_LOCKED;
     if (err != 0 || verdict->refusal != CAKE__ACCEPTED)
         return;
-    if (!verdict->is_true) {
+    if (!verdict->is_unchanged) {
         cake__buf_clear(&sharding->polled);
         cake__put_bytes(&sharding->polled, verdict->data.data, verdict->data.len);
     }
@@ -414,7 +414,7 @@ void cake__shards_refresh(cake__consistent_t *consistent)
         return;
     sharding->poll_ns = now_ns_of(consistent);
     const cake__envelope_t envelope = {CAKE__VERB_GET_PLAN,
-                                       .id = cake__hash_bytes(sharding->polled.data, sharding->polled.len)};
+                                       .known_hash = cake__hash_bytes(sharding->polled.data, sharding->polled.len)};
     sharding->is_polling = cake__shard_call(&consistent->home, &envelope, on_plan, consistent) == 0;
 }
 
