@@ -149,16 +149,16 @@ static bool is_settled(const search_t *search, const node_t *node)
 
 static bool is_open(const search_t *search, const node_t *node, int self)
 {
-    cake__passage_t passage = {0};
+    cake__transition_t transition = {0};
     for (int i = 0; i < NODES_MAX; i++) {
         uint32_t before = node->base[i], now = node->registry[i];
         if (search->without == OLDER_REGISTRY)
             before = now;
         if (search->without == FORGOTTEN_COUNT && now % 2 == 0)
             before = now;
-        cake__passage_count(&passage, before, now, i == self || (node->caught >> i & 1) != 0);
+        cake__transition_count(&transition, before, now, i == self || (node->caught >> i & 1) != 0);
     }
-    return cake__passage_is_open(&passage);
+    return cake__transition_is_open(&transition);
 }
 
 /* The registry of a node has changed. What its write was told before is counted anew. */

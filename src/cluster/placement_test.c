@@ -449,9 +449,9 @@ static void an_overtaken_shrink_is_undone_immediately(void **state)
     operated_t operated;
     open_cluster(&test, 3);
     start(&test, 1, replicas(1, NULL), &operated);
-    while (registers_on(&test, 1)->keeper->choice.own_epoch == 0)
+    while (registers_on(&test, 1)->controller->choice.own_epoch == 0)
         assert_true(cake__world_step(test.voting.cluster.world));
-    registers_on(&test, 1)->keeper->copy.record.replicas = 3;
+    registers_on(&test, 1)->controller->copy.record.replicas = 3;
     await(&test, &operated);
     wait_ms(&test, 10000);
     assert_true(state_of(&test.voting, 1).epoch > 1);
@@ -463,8 +463,9 @@ static int record_own_drain(void *arg)
 {
     cake_registers_t *registers = arg;
     cake__record_t record = *cake__record(registers);
-    const cake__departure_t departure = {registers->stance.storage, CAKE__IS_DRAINING, registers->node->id, true};
-    assert_true(cake__record_put(&record, departure));
+    const cake__decommission_t decommission = {registers->acceptor_status.storage, CAKE__IS_DRAINING,
+                                               registers->node->id, true};
+    assert_true(cake__record_put(&record, decommission));
     cake__record_sync(registers, &record);
     return 0;
 }
@@ -474,7 +475,7 @@ static int record_own_removal(void *arg)
     cake_registers_t *registers = arg;
     cake__record_t record = *cake__record(registers);
     assert_true(cake__record_put(
-        &record, (cake__departure_t){registers->stance.storage, CAKE__IS_REMOVED, registers->node->id}));
+        &record, (cake__decommission_t){registers->acceptor_status.storage, CAKE__IS_REMOVED, registers->node->id}));
     cake__record_sync(registers, &record);
     return 0;
 }
@@ -499,7 +500,7 @@ static int leave_membership(void *node)
 }
 
 /* Node 4 leaves like a drained node and keeps running, but a partition hides its farewell from all other nodes. */
-static void an_unheard_departure_ends_the_membership(void **state)
+static void an_unheard_decommission_ends_the_membership(void **state)
 {
     (void)state;
     test_cluster_t test = {0};
@@ -517,10 +518,10 @@ static void a_concurrent_intent_does_not_overwrite_the_record(void **state)
 {
     test_cluster_t test = {0};
     open_cluster(&test, 3);
-    const uint64_t version = registers_on(&test, 2)->keeper->copy.version;
+    const uint64_t version = registers_on(&test, 2)->controller->copy.version;
     expect(&test, 1, replicas(3, NULL), 0, "the replica count is 3");
     wait_ms(&test, 3000);
-    cake__record_copy_t *copy = &registers_on(&test, 2)->keeper->copy;
+    cake__record_copy_t *copy = &registers_on(&test, 2)->controller->copy;
     copy->version = version; /* Node 2 has not heard of the count yet. */
     copy->record.replicas = 0;
     assert_int_equal(cake__registers_run(registers_on(&test, 2), record_own_drain, registers_on(&test, 2)), 0);
@@ -596,7 +597,7 @@ int main(void)
         cmocka_unit_test(a_drain_whose_successor_is_gone_asks_to_confirm),
         cmocka_unit_test(of_two_counts_one_wins),
         cmocka_unit_test(a_removed_node_with_a_vote_asks_to_confirm),
-        cmocka_unit_test(an_unheard_departure_ends_the_membership),
+        cmocka_unit_test(an_unheard_decommission_ends_the_membership),
         cmocka_unit_test(an_overtaken_shrink_is_undone_immediately),
         cmocka_unit_test(the_record_waits_for_the_last_upgrade),
         cmocka_unit_test(a_node_that_has_finished_its_drain_is_not_reported_as_down),

@@ -5,7 +5,7 @@
 #include "cluster/cluster.h"
 #include "group/cluster_test.h"
 #include "group/placement/placement.h"
-#include "register/keeper.h"
+#include "register/controller.h"
 
 #define DATABASE CAKE__DATABASE_GROUP
 

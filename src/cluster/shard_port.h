@@ -5,7 +5,7 @@
 
 #include "cluster/cluster.h"
 
-struct cake__checkup;
+struct cake__assessment;
 struct cake__operation;
 
 typedef struct cake__shard_damage {
@@ -24,7 +24,7 @@ typedef struct cake__shard_port_ops {
     void (*describe)(void *arg, struct cake__operation *operation);
     /* Starts the missing repairs, which an operator has confirmed. Returns true if none is left. */
     bool (*repair)(void *arg, struct cake__operation *operation);
-    void (*check)(void *arg, struct cake__checkup *checkup);
+    void (*check)(void *arg, struct cake__assessment *assessment);
 } cake__shard_port_ops_t;
 
 typedef struct cake__shard_port {

@@ -103,8 +103,8 @@ static void finish_run(cake__group_replica_t *replica, uint64_t index, int err)
     replica->applied = index;
     replica->version = replica->machine.version;
     replica->failure = 0;
-    cake__footprint_update(replica);
-    cake__audit_compare(replica);
+    cake__snapshot_policy_update(replica);
+    cake__state_checksum_compare(replica);
 }
 
 /* A follower answers its own node too, in case the leader fails between committing and replying. */
@@ -191,7 +191,7 @@ static void finish_load(void *arg)
     cake__group_replica_t *replica = ((machine_job_t *)arg)->job.replica;
     finish_job(arg);
     if (replica->speculation != NULL)
-        replica->speculation->footprint.saved_bytes = replica->speculation->footprint.live_bytes;
+        replica->speculation->snapshot_policy.saved_bytes = replica->speculation->snapshot_policy.live_bytes;
 }
 
 static void start_load(cake__group_replica_t *replica)
@@ -235,7 +235,7 @@ static void announce_outcome(cake__group_replica_t *replica, const cake__group_r
 {
     cake_group_t *group = replica->group;
     cake__replica_publish_effects(replica, outcome);
-    cake__audit_vote(replica, request, outcome);
+    cake__state_checksum_vote(replica, request, outcome);
     if (!cake__replica_leads(replica) && request->node_id == group->groups->node->id &&
         request->sequence == cake__group_client_sequence(group, CAKE__GROUP_EXECUTE))
         cake__group_send_reply(group, &(cake__group_reply_t){request->node_id, request->run, request->sequence,
@@ -366,7 +366,7 @@ static uint64_t choose_entries(cake__group_replica_t *replica)
     const size_t most = (size_t)cake__min_u64(raft->commit - replica->applied, JOB_ENTRIES);
     if (most == 0 || replica->speculation == NULL)
         return replica->applied + cake__raft_log_fit(&raft->log, replica->applied, most, JOB_BYTES);
-    if (!cake__replica_is_speculating(replica) && cake__footprint_delays_writers(replica))
+    if (!cake__replica_is_speculating(replica) && cake__snapshot_policy_delays_writers(replica))
         return replica->applied;
     if (groups->turn_bytes >= TURN_BYTES) {
         cake__group_touch(replica->group);
@@ -391,7 +391,7 @@ static void start_run(cake__group_replica_t *replica)
     if (replica->machine.kind->is_nonblocking) {
         finish_run(replica, until, pass_requests(replica, NULL, until));
         cake__replica_save_if_due(replica);
-        if (until < raft->commit && cake__recall_find_evicted(replica, until, until + 1) == 0)
+        if (until < raft->commit && cake__log_cache_find_evicted(replica, until, until + 1) == 0)
             cake__group_touch(replica->group);
         return;
     }

@@ -19,7 +19,7 @@ static void send_from_core(cake__raft_t *raft, const cake__raft_message_t *messa
     /* A leader settles a doubt about its state only after its log is committed, which may require its snapshot. */
     if (message->kind != CAKE__RAFT_INSTALL_SNAPSHOT)
         cake__replica_send(replica, message);
-    else if (!cake__audit_doubts_leader(replica) || raft->commit < raft->log.last)
+    else if (!cake__state_checksum_doubts_leader(replica) || raft->commit < raft->log.last)
         cake__replica_send_chunk(replica, message, cake__replica_send);
 }
 
@@ -105,7 +105,7 @@ static void free_replica(cake__group_replica_t *replica)
         cake__group_discard_file(groups, &replica->file);
         cake__group_discard_file(groups, &replica->incoming);
         if (replica->speculation != NULL)
-            cake__group_discard_file(groups, &replica->speculation->audit.fetch.file);
+            cake__group_discard_file(groups, &replica->speculation->checksums.fetch.file);
     }
     drop_leader_state(replica);
     cake__raft_free(&replica->raft);
@@ -246,7 +246,7 @@ bool cake__replica_is_fit(const cake__group_replica_t *replica)
     const cake__executor_t *executor = cake__group_executor(replica->group);
     const bool lacks_executor = replica->speculation != NULL && (executor == NULL || executor->avoids_leading);
     return replica->failure == 0 && !is_stalled && !lacks_executor && !replica->has_diverged &&
-           cake__audit_problem(replica) == NULL && !cake__replica_is_log_full(replica) &&
+           cake__state_checksum_problem(replica) == NULL && !cake__replica_is_log_full(replica) &&
            (groups->peers->self->flags & CAKE__GROUP_UNFIT) == 0 && !cake__replica_has_skewed_clock(replica) &&
            !cake__replica_is_crowded(replica) && !cake__versions_is_ahead(replica);
 }
@@ -284,7 +284,7 @@ void cake__replica_reconnect(cake__group_replica_t *replica, const cake__group_p
         if (cake__raft_node_of(member) != peer->node_id)
             continue;
         if (replica->speculation != NULL && peer->is_up)
-            replica->speculation->audit.poll.is_wanted = true;
+            replica->speculation->checksums.poll.is_wanted = true;
         if (replica->election_count > 1)
             replica->election_ns = replica->election_count = 0;
         if (cake__map_remove_u64(&replica->reports, member) != NULL)
@@ -437,13 +437,13 @@ void cake__replica_advance(cake__group_replica_t *replica)
         (void)cake__raft_step(
             raft, (cake__raft_event_t){CAKE__RAFT_FLUSH, .reachable = without_congested(replica, reachable)});
     react_to_core(replica);
-    cake__audit_advance(replica);
+    cake__state_checksum_advance(replica);
     cake__downgrade_advance(replica);
     cake__replica_save_if_due(replica);
     cake__replica_apply(replica);
     if (replica->speculation != NULL && cake__replica_leads(replica))
         cake__replica_execute(replica);
-    cake__recall_advance(replica);
+    cake__log_cache_advance(replica);
     if (cake__replica_leads(replica))
         lead(replica, reachable);
     else if (raft->leader == 0)

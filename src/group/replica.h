@@ -50,8 +50,8 @@ typedef struct cake__group_speculation {
     bool is_draining;     /* No request runs until that entry is applied. */
     bool has_predecessor; /* A deleted group has had the same name. */
     cake__state_checks_t checks; /* The machine owns this member. */
-    cake__audit_t audit;
-    cake__footprint_t footprint;
+    cake__state_checksum_t checksums;
+    cake__snapshot_policy_t snapshot_policy;
     uint64_t hold_ns;    /* Until this time, a backup of the shards decides when to take a snapshot (export.h). */
     uint64_t hold_index; /* That backup needs a snapshot that covers this entry. */
     uint16_t holder;     /* That backup runs on this node. */

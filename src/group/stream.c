@@ -268,8 +268,8 @@ static void dispatch_record(cake__group_peer_t *peer, unsigned kind, uint64_t gr
     case CAKE__GROUP_REPLY:
         cake__group_on_reply(peer->groups, group_id, body);
         break;
-    case CAKE__GROUP_AUDIT:
-        cake__replica_on_audit(peer, group_id, body);
+    case CAKE__GROUP_CHECKSUM:
+        cake__replica_on_checksums(peer, group_id, body);
         break;
     case CAKE__GROUP_RECEIPT:
         on_receipt(peer, body);

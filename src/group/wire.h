@@ -73,7 +73,7 @@ typedef enum cake__group_record_kind {
     CAKE__GROUP_INVITE,    /* The receiver starts a replica. The body is a member ID, a storage ID and a descriptor. */
     CAKE__GROUP_DELETED,   /* The sender has read the group's tombstone. The body is one byte, or empty in 0.3.0. */
     CAKE__GROUP_EFFECTS,   /* The body is a u64 history, a varint number and committed effects (executor.h). */
-    CAKE__GROUP_AUDIT,     /* The replicas compare their states. state_checksum.h describes the body. */
+    CAKE__GROUP_CHECKSUM,  /* The replicas compare their states. state_checksum.h describes the body. */
     CAKE__GROUP_LISTEN,    /* The sender asks for a PROGRESS record, and possibly for effects (feed.h). */
     CAKE__GROUP_PROGRESS,  /* The sender reports the number of its latest effects (feed.h). */
     CAKE__GROUP_RECEIPT,   /* The sender asks for a receipt for its earlier records, or gives one (stream.c). */

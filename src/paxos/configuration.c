@@ -15,7 +15,7 @@ int cake__voter_find(const cake__configuration_t *configuration, uint16_t node_i
     return -1;
 }
 
-cake__configuration_t cake__configuration_joint(const cake__configuration_t *from, const cake__seat_t *wanted,
+cake__configuration_t cake__configuration_joint(const cake__configuration_t *from, const cake__voter_entry_t *wanted,
                                                 unsigned count)
 {
     CAKE_ASSERT(from->new == 0 && count > 0 && count <= CAKE__ACCEPTORS_MAX);
@@ -25,7 +25,7 @@ cake__configuration_t cake__configuration_joint(const cake__configuration_t *fro
         int at = cake__voter_find(&joint, wanted[i].node_id, wanted[i].storage);
         if (at < 0) {
             at = (int)joint.count++;
-            joint.voters[at] = (cake__seat_t){wanted[i].node_id, wanted[i].storage, joint.epoch};
+            joint.voters[at] = (cake__voter_entry_t){wanted[i].node_id, wanted[i].storage, joint.epoch};
         }
         joint.new |= 1u << at;
     }
@@ -73,7 +73,7 @@ void cake__get_configuration(cake__reader_t *reader, cake__configuration_t *out)
                     (unsigned)__builtin_popcount(out->old) <= CAKE__ACCEPTORS_MAX &&
                     (unsigned)__builtin_popcount(out->new) <= CAKE__ACCEPTORS_MAX;
     while (is_sound && all >> out->count != 0) {
-        cake__seat_t voter = {.node_id = cake__get_u16(reader)};
+        cake__voter_entry_t voter = {.node_id = cake__get_u16(reader)};
         voter.storage = cake__get_u64(reader);
         voter.since = cake__get_u64(reader);
         is_sound = voter.node_id != 0 && voter.since != 0 && cake__voter_find(out, voter.node_id, voter.storage) < 0;

@@ -45,11 +45,11 @@ static inline cake__ballot_t cake__get_ballot(cake__reader_t *reader)
 typedef uint32_t cake__voters_t; /* bit i: voters[i] of a configuration */
 
 /* An acceptor is a storage, not a node: who has lost its disk, or runs on a copy, is another one. */
-typedef struct cake__seat {
+typedef struct cake__voter_entry {
     uint16_t node_id;
     uint64_t storage;
     uint64_t since; /* the epoch in which it joined: what it had before that does not count */
-} cake__seat_t;
+} cake__voter_entry_t;
 
 /* Each epoch of a set has one configuration. Invariants: each voter is old or new; `old` is never empty; `new` is empty
  * unless the set changes. */
@@ -59,7 +59,7 @@ typedef struct cake__configuration {
     uint64_t epoch;
     cake__voters_t old, new;
     unsigned count;
-    cake__seat_t voters[CAKE__VOTERS_MAX];
+    cake__voter_entry_t voters[CAKE__VOTERS_MAX];
 } cake__configuration_t;
 
 static inline cake__voters_t cake__all_voters(const cake__configuration_t *configuration)
@@ -77,7 +77,7 @@ bool cake__is_quorum(const cake__configuration_t *configuration, cake__voters_t 
 int cake__voter_find(const cake__configuration_t *configuration, uint16_t node_id, uint64_t storage); /* -1: none */
 
 /* The two steps of a change. Those of `wanted` that are not there yet join; their `since` is not read. */
-cake__configuration_t cake__configuration_joint(const cake__configuration_t *from, const cake__seat_t *wanted,
+cake__configuration_t cake__configuration_joint(const cake__configuration_t *from, const cake__voter_entry_t *wanted,
                                                 unsigned count);
 cake__configuration_t cake__configuration_final(const cake__configuration_t *joint);
 

@@ -3,9 +3,9 @@
 
 #include "register/shard_planner.h"
 #include "register/identity.h"
-#include "register/keeper.h"
+#include "register/controller.h"
 #include "register/record.h"
-#include "register/stance.h"
+#include "register/acceptor_status.h"
 #include "register/view.h"
 #include "store/found.h"
 
@@ -42,7 +42,7 @@ static int ask_for_page(void *arg)
 {
     register_export_t *export = arg;
     cake_registers_t *registers = export->registers;
-    const cake__seat_t *voter = &export->voters.voters[export->voter];
+    const cake__voter_entry_t *voter = &export->voters.voters[export->voter];
     if (registers->is_stopping)
         return CAKE_ECLOSED;
     if (export->is_canceled != NULL && export->is_canceled(export->arg))
@@ -123,15 +123,15 @@ static int copy_voter(register_export_t *export)
 static void describe_copy(register_export_t *export)
 {
     cake_registers_t *registers = export->registers;
-    cake__stance_t stance = {
+    cake__acceptor_status_t acceptor_status = {
         .storage = cake__draw_u64(registers->env) | 1, .since = export->voters.epoch, .configuration = export->voters};
     for (unsigned i = 0; i < export->voters.count; i++) {
         if (export->voters.voters[i].node_id == registers->node->id)
-            stance.since = export->voters.voters[i].since;
+            acceptor_status.since = export->voters.voters[i].since;
     }
-    cake__name_rows(&stance, export->batch.rows);
-    cake__stance_encode(registers->node, 0, &stance, &export->batch.stance);
-    cake__witness_save(registers, &(cake__progress_t){0}, &export->batch.stance);
+    cake__name_rows(&acceptor_status, export->batch.rows);
+    cake__acceptor_status_encode(registers->node, 0, &acceptor_status, &export->batch.acceptor_status);
+    cake__rollback_guard_save(registers, &(cake__progress_t){0}, &export->batch.acceptor_status);
     cake__registers_put_identity(registers, &export->batch);
     export->batch.has_news = true;
 }
@@ -141,11 +141,11 @@ static int begin_attempt(void *arg)
     register_export_t *export = arg;
     cake__view_renew(export->registers);
     export->voters = *cake__configuration(export->registers);
-    if (export->voters.set == 0 || export->registers->stance.is_stopped)
+    if (export->voters.set == 0 || export->registers->acceptor_status.is_stopped)
         return CAKE_ENOTENOUGHNODES;
-    if (export->batch.stance.len == 0)
+    if (export->batch.acceptor_status.len == 0)
         describe_copy(export);
-    return export->batch.stance.err;
+    return export->batch.acceptor_status.err;
 }
 
 static int copy_quorum(register_export_t *export)
@@ -165,14 +165,16 @@ static int copy_quorum(register_export_t *export)
 int cake__registers_export(cake_registers_t *registers, cake_storage_t *storage, bool (*is_canceled)(void *arg),
                            void *arg)
 {
-    register_export_t export = {
-        .registers = registers,
-        .is_canceled = is_canceled,
-        .arg = arg,
-        .after.alloc = registers->alloc,
-        .rows.alloc = registers->alloc,
-        .disk = {.storage = storage, .alloc = registers->alloc, .run = 1},
-        .batch = {.is_joint = true, .stance.alloc = registers->alloc, .identity.alloc = registers->alloc, .now_ms = 1}};
+    register_export_t export = {.registers = registers,
+                                .is_canceled = is_canceled,
+                                .arg = arg,
+                                .after.alloc = registers->alloc,
+                                .rows.alloc = registers->alloc,
+                                .disk = {.storage = storage, .alloc = registers->alloc, .run = 1},
+                                .batch = {.is_joint = true,
+                                          .acceptor_status.alloc = registers->alloc,
+                                          .identity.alloc = registers->alloc,
+                                          .now_ms = 1}};
     bool is_backup;
     int err = cake__acceptor_disk_load(&export.disk, &export.rows, &is_backup);
     if (err == 0)
@@ -180,7 +182,7 @@ int cake__registers_export(cake_registers_t *registers, cake_storage_t *storage,
     for (unsigned attempt = 0; err == CAKE_ENOTENOUGHNODES && attempt < ATTEMPTS_MAX; attempt++)
         err = copy_quorum(&export);
     cake__acceptor_disk_free(&export.disk);
-    cake__buf_free(&export.batch.stance);
+    cake__buf_free(&export.batch.acceptor_status);
     cake__buf_free(&export.batch.identity);
     cake__buf_free(&export.after);
     cake__buf_free(&export.rows);
@@ -189,40 +191,40 @@ int cake__registers_export(cake_registers_t *registers, cake_storage_t *storage,
 
 /* ---- Restores ---------------------------------------------------------------------------------------------------- */
 
-static int read_stance(cake_storage_t *storage, cake__stance_t *out)
+static int read_acceptor_status(cake_storage_t *storage, cake__acceptor_status_t *out)
 {
     cake__acceptor_disk_t disk = {.storage = storage, .alloc = &cake__libc_alloc};
     cake__buf_t saved = {.alloc = disk.alloc};
-    cake__saved_stance_t stored = {.node_id = 0};
+    cake__saved_acceptor_status_t stored = {.node_id = 0};
     bool is_backup;
     const int err = cake__acceptor_disk_load(&disk, &saved, &is_backup);
     cake__reader_t reader = cake__reader(saved.data, saved.len);
     if (err == 0 && saved.len > 0)
-        cake__stance_decode(&reader, &stored);
+        cake__acceptor_status_decode(&reader, &stored);
     cake__acceptor_disk_free(&disk);
     cake__buf_free(&saved);
-    *out = stored.stance;
+    *out = stored.acceptor_status;
     return err == 0 && reader.err != 0 ? CAKE_ECORRUPT : err;
 }
 
 /* Returns 0, CAKE_ENOTFOUND if there were no voters yet, CAKE_EUNAVAILABLE if the node was no voter, or an error. */
 static int find_stored_rows(cake_storage_t *storage, char rows[CAKE__ROWS_NAME_BYTES])
 {
-    cake__stance_t stance;
-    const int err = read_stance(storage, &stance);
+    cake__acceptor_status_t acceptor_status;
+    const int err = read_acceptor_status(storage, &acceptor_status);
     if (err != 0)
         return err;
-    if (stance.since == 0)
-        return stance.configuration.set == 0 ? CAKE_ENOTFOUND : CAKE_EUNAVAILABLE;
-    cake__name_rows(&stance, rows);
+    if (acceptor_status.since == 0)
+        return acceptor_status.configuration.set == 0 ? CAKE_ENOTFOUND : CAKE_EUNAVAILABLE;
+    cake__name_rows(&acceptor_status, rows);
     return 0;
 }
 
 int cake__registers_read_stored_identity(cake_storage_t *storage, cake__identity_t *out)
 {
-    cake__stance_t stance;
-    const int err = read_stance(storage, &stance);
-    return err != 0 ? err : cake__registers_read_identity(storage, &stance, out);
+    cake__acceptor_status_t acceptor_status;
+    const int err = read_acceptor_status(storage, &acceptor_status);
+    return err != 0 ? err : cake__registers_read_identity(storage, &acceptor_status, out);
 }
 
 int cake__registers_read_stored(cake_storage_t *storage, const char *keyspace, const char *key, cake_doc_t **doc,
@@ -265,8 +267,8 @@ int cake__registers_mark_founder(cake_storage_t *storage)
 /* The set and `since` name the rows, so both stay. The new epoch makes the groups take an inventory. */
 void cake__registers_found(cake_registers_t *registers)
 {
-    cake__stance_t *stance = &registers->stance;
-    cake__configuration_t *voters = &stance->configuration;
+    cake__acceptor_status_t *acceptor_status = &registers->acceptor_status;
+    cake__configuration_t *voters = &acceptor_status->configuration;
     if (voters->set == 0) {
         voters->set = cake__draw_u64(registers->env) | 1;
         voters->formed_ms = cake__wall_ms(registers->env);
@@ -276,7 +278,7 @@ void cake__registers_found(cake_registers_t *registers)
                                       .epoch = cake__rescue_epoch(voters->epoch, registers->node->id),
                                       .count = 1,
                                       .old = 1};
-    stance->since = stance->since != 0 ? stance->since : voters->epoch;
-    stance->is_stopped = false;
-    voters->voters[0] = (cake__seat_t){registers->node->id, stance->storage, stance->since};
+    acceptor_status->since = acceptor_status->since != 0 ? acceptor_status->since : voters->epoch;
+    acceptor_status->is_stopped = false;
+    voters->voters[0] = (cake__voter_entry_t){registers->node->id, acceptor_status->storage, acceptor_status->since};
 }

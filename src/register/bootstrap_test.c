@@ -1,7 +1,7 @@
 /* These tests check the rule of node/bootstrap.h for the store and the registers together.
  * ctest: no-tsan: one thread */
 #include "register/cluster_test.h"
-#include "register/keeper.h"
+#include "register/controller.h"
 
 #define LIMIT_MS 2000u /* A new cluster serves within this time. */
 

@@ -1,5 +1,5 @@
 /* What calls for a register promise, on a set of acceptors that stays. ctest: no-tsan: one thread */
-#include "register/chores.h"
+#include "register/cleanups.h"
 #include "register/cluster_test.h"
 
 static int call(voting_t *voting, int id, cake_register_request_t request, cake_register_result_t *result)
@@ -211,13 +211,13 @@ static void a_time_to_live_ends_late_and_never_early(void **state)
     voting_close(&voting);
 }
 
-#define FEW_CHORES 8u
+#define FEW_CLEANUPS 8u
 
-static void open_with_few_chores(voting_t *voting)
+static void open_with_few_cleanups(voting_t *voting)
 {
     voting_open(voting, 3);
     for (int id = 1; id <= 3; id++)
-        voting->nodes[id].registers->chores->most = FEW_CHORES;
+        voting->nodes[id].registers->cleanups->most = FEW_CLEANUPS;
 }
 
 /* Of the keys from `first` on, at node 1. Returns how many calls succeed. */
@@ -229,7 +229,7 @@ static unsigned call_each(voting_t *voting, uint64_t first, unsigned count, cake
         request.key = cake_key_u64(i);
         done += call(voting, 1, request, &result) == 0 && result.version != 0;
         cake_doc_free(result.doc);
-        assert_true(voting->nodes[1].registers->chores->all.count <= 2 * FEW_CHORES);
+        assert_true(voting->nodes[1].registers->cleanups->all.count <= 2 * FEW_CLEANUPS);
     }
     return done;
 }
@@ -238,7 +238,7 @@ static void more_leases_than_memory_has_room_for_end_in_their_time(void **state)
 {
     const cake_register_request_t get = {.verb = CAKE_REGISTER_GET};
     voting_t voting = {0};
-    open_with_few_chores(&voting);
+    open_with_few_cleanups(&voting);
     assert_int_equal(
         call_each(&voting, 1000, 1100, (cake_register_request_t){.verb = CAKE_REGISTER_ADD, .ttl_ms = 90000}), 1100);
     const uint64_t began_ms = now_ms(&voting);
@@ -265,7 +265,7 @@ static void more_leases_than_memory_has_room_for_end_in_their_time(void **state)
 static void deleted_rows_that_cannot_go_yet_keep_no_lease_from_ending(void **state)
 {
     voting_t voting = {0};
-    open_with_few_chores(&voting);
+    open_with_few_cleanups(&voting);
     assert_int_equal(call_each(&voting, 100, 40, (cake_register_request_t){.verb = CAKE_REGISTER_ADD}), 40);
     crash(&voting, 3);
     (void)call_each(&voting, 100, 40, (cake_register_request_t){.verb = CAKE_REGISTER_DEL});

@@ -1,11 +1,11 @@
 /* choice.c decides which nodes should be voters, and when.
  *
- * A lost disk, a departure and a shortage of voters cause a change immediately. Only a voter that is down keeps its
+ * A lost disk, a decommission and a shortage of voters cause a change immediately. Only a voter that is down keeps its
  * place for a while. A voter leaves only for a successor, unless an operator has lowered the count or has confirmed a
  * removal. Voters that share a failure domain give way to better nodes after a few seconds. The option
  * patience_ms restores the delays of version 0.3.0. */
 #include "node/domain.h"
-#include "register/keeper.h"
+#include "register/controller.h"
 #include "register/view.h"
 #include "store/replicas/peers.h"
 
@@ -27,7 +27,7 @@ typedef struct {
 static delays_t find_delays(const cake_registers_t *registers)
 {
     const cake__record_t *record = cake__record(registers);
-    const uint64_t ticks = cake__replace_after_ms(registers) / cake__keeper_tick_ms(registers);
+    const uint64_t ticks = cake__replace_after_ms(registers) / cake__controller_tick_ms(registers);
     delays_t delays = {.away = (unsigned)cake__min_u64(cake__max_u64(ticks, 1), UINT_MAX)};
     delays.client = delays.away;
     if (registers->has_patience)
@@ -48,7 +48,7 @@ static delays_t find_delays(const cake_registers_t *registers)
 typedef enum { STAYS, IS_DOWN, IS_FIT, IS_DRAINING, MAY_GO, MUST_GO } rank_t;
 
 typedef struct {
-    cake__seat_t seat;
+    cake__voter_entry_t voter_entry;
     cake__domain_t domain;
     rank_t rank;
     unsigned up_ticks;
@@ -75,19 +75,19 @@ static cake__voters_t next_voters(const cake__configuration_t *configuration)
 static rank_t rank_voter(const election_t *election, unsigned voter)
 {
     const cake_registers_t *registers = election->registers;
-    const cake__keeper_t *keeper = registers->keeper;
+    const cake__controller_t *controller = registers->controller;
     const uint16_t node_id = cake__configuration(registers)->voters[voter].node_id;
-    const bool is_alive = (keeper->alive >> voter & 1) != 0, is_departing = cake__is_departing(registers, node_id);
+    const bool is_alive = (controller->alive >> voter & 1) != 0, is_departing = cake__is_departing(registers, node_id);
     if (node_id == election->without || cake__may_shrink(registers, node_id) ||
         (is_departing && election->without != 0))
         return MUST_GO;
-    if (cake__departure_of(registers, node_id) != NULL)
+    if (cake__decommission_of(registers, node_id) != NULL)
         return is_alive ? IS_DRAINING : MAY_GO;
     if (is_alive)
         return STAYS;
-    const bool is_lost = (keeper->lost >> voter & 1) != 0 || is_departing;
-    return (is_lost && keeper->choice.lost_ticks[voter] >= election->delays.lost) ||
-                   keeper->choice.away_ticks[voter] >= election->delays.away
+    const bool is_lost = (controller->lost >> voter & 1) != 0 || is_departing;
+    return (is_lost && controller->choice.lost_ticks[voter] >= election->delays.lost) ||
+                   controller->choice.away_ticks[voter] >= election->delays.away
                ? MAY_GO
                : IS_DOWN;
 }
@@ -117,19 +117,19 @@ static unsigned counts_of(const cake__record_t *record)
  * that change, so they do not return until a voter that is down would be replaced. */
 static bool is_left_out(const election_t *election, unsigned up_ticks)
 {
-    const cake__choice_t *choice = &election->registers->keeper->choice;
+    const cake__choice_t *choice = &election->registers->controller->choice;
     return choice->is_held && choice->held_counts == counts_of(cake__record(election->registers)) &&
            choice->held_ticks < cake__min_u64(election->delays.away, election->delays.client) &&
            up_ticks > choice->held_ticks + 1;
 }
 
 /* After a crash, a node that has not stored the ID of its disk would count as a voter that has lost its disk. */
-static bool can_vote(cake_registers_t *registers, uint16_t node_id, cake__stance_t *stance)
+static bool can_vote(cake_registers_t *registers, uint16_t node_id, cake__acceptor_status_t *acceptor_status)
 {
     const uint64_t set = cake__configuration(registers)->set;
-    return cake__stance_of(registers, node_id, stance) && !stance->is_stopped &&
-           (stance->configuration.set == 0 || stance->configuration.set == set) &&
-           !cake__is_departing(registers, node_id) && !(stance->is_unstored && set != 0);
+    return cake__acceptor_status_of(registers, node_id, acceptor_status) && !acceptor_status->is_stopped &&
+           (acceptor_status->configuration.set == 0 || acceptor_status->configuration.set == set) &&
+           !cake__is_departing(registers, node_id) && !(acceptor_status->is_unstored && set != 0);
 }
 
 static void nominate_node(election_t *election, const cake_member_t *member)
@@ -137,18 +137,18 @@ static void nominate_node(election_t *election, const cake_member_t *member)
     cake_registers_t *registers = election->registers;
     const cake__register_peer_t *peer = cake__map_get_u64(&registers->links->peers, member->node_id);
     const unsigned up_ticks = peer != NULL && peer->generation == member->generation ? peer->up_ticks : 0;
-    cake__stance_t stance;
-    if (member->node_id == election->without || !can_vote(registers, member->node_id, &stance))
+    cake__acceptor_status_t acceptor_status;
+    if (member->node_id == election->without || !can_vote(registers, member->node_id, &acceptor_status))
         return;
     unsigned delay = keeps_data(registers, member->node_id) ? election->delays.member : election->delays.client;
     for (const nominee_t *voter = election->all; voter < election->end; voter++) {
-        if (voter->seat.node_id == member->node_id && voter->rank < MAY_GO)
+        if (voter->voter_entry.node_id == member->node_id && voter->rank < MAY_GO)
             return;
-        if (voter->seat.node_id == member->node_id) /* The node has lost its disk. */
+        if (voter->voter_entry.node_id == member->node_id) /* The node has lost its disk. */
             delay = 0;
     }
     if (up_ticks >= delay)
-        *election->end++ = (nominee_t){{member->node_id, stance.storage, 0},
+        *election->end++ = (nominee_t){{member->node_id, acceptor_status.storage, 0},
                                        cake__node_domain(registers->node, member->node_id),
                                        IS_FIT,
                                        up_ticks,
@@ -165,7 +165,7 @@ static bool nominate(election_t *election)
     if (election->all == NULL)
         return false;
     for (unsigned i = 0; i < configuration->count; i++) {
-        const cake__seat_t *voter = &configuration->voters[i];
+        const cake__voter_entry_t *voter = &configuration->voters[i];
         if ((next_voters(configuration) >> i & 1) != 0)
             *election->end++ = (nominee_t){*voter, cake__node_domain(node, voter->node_id), rank_voter(election, i)};
     }
@@ -207,22 +207,22 @@ static uint64_t cost_of(const election_t *election, const nominee_t *nominee)
     uint64_t overlap = 0;
     bool is_own_heir = false;
     for (unsigned i = 0; i < election->wanted.count; i++) {
-        if (election->chosen[i]->seat.node_id == nominee->seat.node_id)
+        if (election->chosen[i]->voter_entry.node_id == nominee->voter_entry.node_id)
             return UINT64_MAX;
         overlap += cake__domain_overlap(election->chosen[i]->domain, nominee->domain);
     }
     for (const nominee_t *other = election->all; other < election->end; other++)
-        is_own_heir |= other->rank >= MAY_GO && other->seat.node_id == nominee->seat.node_id;
+        is_own_heir |= other->rank >= MAY_GO && other->voter_entry.node_id == nominee->voter_entry.node_id;
     if (nominee->rank == MUST_GO)
         return UINT64_MAX;
-    return (uint64_t)nominee->rank << 40 | (uint64_t)!is_own_heir << 32 | overlap << 16 | nominee->seat.node_id;
+    return (uint64_t)nominee->rank << 40 | (uint64_t)!is_own_heir << 32 | overlap << 16 | nominee->voter_entry.node_id;
 }
 
 /* The database follows the voters, so it must be able to follow this move too. */
 bool cake__may_relieve_voter(cake_registers_t *registers, uint16_t node_id)
 {
-    cake__stance_t stance;
-    return can_vote(registers, node_id, &stance) &&
+    cake__acceptor_status_t acceptor_status;
+    return can_vote(registers, node_id, &acceptor_status) &&
            (cake__record(registers)->database_replicas == 0 ? keeps_data(registers, node_id)
                                                             : has_groups(registers, node_id));
 }
@@ -231,17 +231,17 @@ bool cake__may_relieve_voter(cake_registers_t *registers, uint16_t node_id)
  * voter that is down would be replaced. */
 static bool is_steady_spare(const election_t *election, const nominee_t *nominee)
 {
-    const cake__choice_t *choice = &election->registers->keeper->choice;
+    const cake__choice_t *choice = &election->registers->controller->choice;
     const uint64_t epoch = cake__configuration(election->registers)->epoch;
     const bool may_be_order = epoch != 1 && epoch != choice->own_epoch + 1;
     for (unsigned i = 0; i < election->wanted.count; i++) {
-        if (election->chosen[i]->seat.node_id == nominee->seat.node_id)
+        if (election->chosen[i]->voter_entry.node_id == nominee->voter_entry.node_id)
             return false;
     }
     if (may_be_order && choice->calm_ticks < election->delays.away && nominee->up_ticks > choice->calm_ticks + 1)
         return false;
     return nominee->rank == IS_FIT && nominee->up_ticks >= STEADY_TICKS &&
-           cake__may_relieve_voter(election->registers, nominee->seat.node_id);
+           cake__may_relieve_voter(election->registers, nominee->voter_entry.node_id);
 }
 
 /* Replaces one chosen node by the spare node with the least overlap. Returns false if no spare node is better. */
@@ -261,7 +261,7 @@ static bool relieve_voter(election_t *election)
         return false;
     const int replaced = cake__domain_find_replaced(domains, election->wanted.count, best->domain);
     election->chosen[replaced] = best;
-    election->wanted.voters[replaced] = best->seat;
+    election->wanted.voters[replaced] = best->voter_entry;
     return true;
 }
 
@@ -273,7 +273,7 @@ static void spread_voters(election_t *election)
     const cake__configuration_t *configuration = cake__configuration(registers);
     char why[CAKE__RECORD_OBSTACLE_BYTES];
     bool is_calm = configuration->new == 0 && election->wanted.count == configuration->count &&
-                   registers->keeper->choice.calm_ticks >= STEADY_TICKS &&cake__record_is_known(registers) &&
+                   registers->controller->choice.calm_ticks >= STEADY_TICKS &&cake__record_is_known(registers) &&
                    !cake__record_needs_upgrade(registers, why);
     for (unsigned i = 0; i < election->wanted.count; i++)
         is_calm &= election->chosen[i]->rank == STAYS;
@@ -298,7 +298,7 @@ static void elect(election_t *election)
             break;
         election->alive += best->rank != IS_DOWN && best->rank != MAY_GO;
         election->chosen[election->wanted.count] = best;
-        election->wanted.voters[election->wanted.count++] = best->seat;
+        election->wanted.voters[election->wanted.count++] = best->voter_entry;
     }
     if (election->may_spread)
         spread_voters(election);
@@ -308,7 +308,7 @@ static void elect(election_t *election)
 /* A joint configuration whose new voters have no live majority would stop the registers. */
 cake__wanted_t cake__choose_voters(cake_registers_t *registers)
 {
-    const cake__choice_t *choice = &registers->keeper->choice;
+    const cake__choice_t *choice = &registers->controller->choice;
     election_t election = {.registers = registers, .delays = find_delays(registers), .may_spread = true};
     bool is_time = choice->calm_ticks >= election.delays.member;
     for (unsigned i = 0; i < cake__configuration(registers)->count; i++)
@@ -361,24 +361,24 @@ static void count_while(unsigned *ticks, bool holds)
 void cake__choice_tick(cake_registers_t *registers)
 {
     const cake__configuration_t *configuration = cake__configuration(registers);
-    cake__keeper_t *keeper = registers->keeper;
+    cake__controller_t *controller = registers->controller;
     for (size_t i = 0; i < registers->node->told_count; i++) {
         const cake_member_t *member = &registers->node->told[i].member;
-        cake__stance_t stance;
-        const bool is_up = cake__stance_of(registers, member->node_id, &stance);
+        cake__acceptor_status_t acceptor_status;
+        const bool is_up = cake__acceptor_status_of(registers, member->node_id, &acceptor_status);
         cake__register_peer_t *peer = cake__register_peer(registers, member->node_id);
         if (peer != NULL) {
             count_while(&peer->up_ticks, is_up && peer->generation == member->generation);
             peer->generation = member->generation;
         }
     }
-    count_while(&keeper->choice.calm_ticks, true);
-    count_while(&keeper->choice.held_ticks, true);
+    count_while(&controller->choice.calm_ticks, true);
+    count_while(&controller->choice.held_ticks, true);
     for (unsigned i = 0; i < configuration->count; i++) {
-        const bool is_away = (keeper->alive >> i & 1) == 0;
-        count_while(&keeper->choice.away_ticks[i], is_away);
-        count_while(&keeper->choice.lost_ticks[i],
-                    (keeper->lost >> i & 1) != 0 ||
+        const bool is_away = (controller->alive >> i & 1) == 0;
+        count_while(&controller->choice.away_ticks[i], is_away);
+        count_while(&controller->choice.lost_ticks[i],
+                    (controller->lost >> i & 1) != 0 ||
                         (is_away && cake__is_departing(registers, configuration->voters[i].node_id)));
     }
 }
@@ -386,7 +386,7 @@ void cake__choice_tick(cake_registers_t *registers)
 void cake__choice_renew(cake_registers_t *registers)
 {
     const cake__configuration_t *configuration = cake__configuration(registers);
-    cake__choice_t *choice = &registers->keeper->choice;
+    cake__choice_t *choice = &registers->controller->choice;
     choice->calm_ticks = 0;
     memset(choice->away_ticks, 0, sizeof choice->away_ticks);
     memset(choice->lost_ticks, 0, sizeof choice->lost_ticks);
@@ -410,7 +410,7 @@ static uint16_t find_coordinator(const cake_registers_t *registers)
     const cake__configuration_t *configuration = cake__configuration(registers);
     uint16_t lowest = 0;
     for (unsigned i = 0; i < configuration->count; i++) {
-        if ((registers->keeper->alive >> i & 1) != 0 && (lowest == 0 || configuration->voters[i].node_id < lowest))
+        if ((registers->controller->alive >> i & 1) != 0 && (lowest == 0 || configuration->voters[i].node_id < lowest))
             lowest = configuration->voters[i].node_id;
     }
     return lowest;
@@ -423,8 +423,8 @@ bool cake__is_coordinator(const cake_registers_t *registers)
 
 bool cake__has_majority(const cake_registers_t *registers)
 {
-    return cake__configuration(registers)->set != 0 && !registers->stance.is_stopped &&
-           cake__is_quorum(cake__configuration(registers), registers->keeper->alive);
+    return cake__configuration(registers)->set != 0 && !registers->acceptor_status.is_stopped &&
+           cake__is_quorum(cake__configuration(registers), registers->controller->alive);
 }
 
 bool cake__is_voter(const cake_registers_t *registers, uint16_t node_id)
@@ -441,7 +441,7 @@ bool cake__voters_are_unsettled(cake_registers_t *registers)
 {
     const cake__configuration_t *configuration = cake__configuration(registers);
     const cake__wanted_t wanted = cake__choose_voters(registers);
-    bool is_unsettled = configuration->new != 0 || registers->keeper->alive != configuration->old ||
+    bool is_unsettled = configuration->new != 0 || registers->controller->alive != configuration->old ||
                         (wanted.count != 0 && wanted.count != configuration->count);
     for (unsigned i = 0; i < wanted.count; i++)
         is_unsettled |= !cake__is_voter(registers, wanted.voters[i].node_id);
@@ -450,23 +450,23 @@ bool cake__voters_are_unsettled(cake_registers_t *registers)
 
 uint64_t cake__voters_stamp(const cake_registers_t *registers)
 {
-    const cake__keeper_t *keeper = registers->keeper;
+    const cake__controller_t *controller = registers->controller;
     const cake_store_t *store = registers->options.store;
     uint64_t stamp = cake__mix64(cake__configuration(registers)->epoch);
-    stamp = cake__mix64(stamp + keeper->copy.version + keeper->copy.is_known);
-    return cake__mix64(stamp + keeper->alive) + (store == NULL ? 0 : store->settling->registry);
+    stamp = cake__mix64(stamp + controller->copy.version + controller->copy.is_known);
+    return cake__mix64(stamp + controller->alive) + (store == NULL ? 0 : store->settling->registry);
 }
 
 cake__voter_facts_t cake__voter_facts(cake_registers_t *registers)
 {
     const cake__configuration_t *configuration = cake__configuration(registers);
     const cake_node_t *node = registers->node;
-    const cake__keeper_t *keeper = registers->keeper;
+    const cake__controller_t *controller = registers->controller;
     const int own = cake__own_voter(registers);
     cake__voter_facts_t facts = {.is_voter = own >= 0 && (configuration->old >> own & 1) != 0,
-                                 .is_draining =
-                                     cake__departure_of(registers, node->id) != NULL && !keeper->leaving.has_left,
-                                 .is_removed = keeper->leaving.has_left,
+                                 .is_draining = cake__decommission_of(registers, node->id) != NULL &&
+                                                !controller->leaving.has_left,
+                                 .is_removed = controller->leaving.has_left,
                                  .count = (unsigned)__builtin_popcount(configuration->old),
                                  .replicas = cake__record(registers)->replicas};
     for (unsigned i = 0; i < configuration->count; i++)
@@ -479,7 +479,8 @@ cake__voter_facts_t cake__voter_facts(cake_registers_t *registers)
     bool is_chosen = false;
     for (unsigned i = 0; i < election.wanted.count; i++)
         is_chosen |= election.wanted.voters[i].node_id == node->id;
-    const bool is_expected = is_chosen && (configuration->new != 0 || keeper->choice.calm_ticks < EXPECTATION_TICKS) &&
+    const bool is_expected = is_chosen &&
+                             (configuration->new != 0 || controller->choice.calm_ticks < EXPECTATION_TICKS) &&
                              cake__node_understands(node, find_coordinator(registers), CAKE__FEATURE_VOTERS);
     facts.awaits_vote = !facts.is_voter && (own >= 0 || is_expected);
     return facts;

@@ -18,7 +18,7 @@
 #define ERASED_AT_ONCE   256u
 
 typedef struct entry {
-    cake__pledge_t pledge;
+    cake__key_state_t key_state;
     size_t write;             /* 1 + the place of its row in this batch; 0: it is in the storage */
     uint64_t lease, since_ms; /* of its row */
     size_t row_len;           /* This is the size of its row, or 0 if there is none. */
@@ -32,33 +32,34 @@ typedef struct entry {
 static void forget_all(cake__acceptor_disk_t *disk)
 {
     entry_t *entry;
-    for (size_t cursor = 0; (entry = cake__map_next(&disk->pledges, &cursor)) != NULL;)
+    for (size_t cursor = 0; (entry = cake__map_next(&disk->key_states, &cursor)) != NULL;)
         cake__free(disk->alloc, entry);
-    cake__map_free(&disk->pledges);
-    cake__map_init(&disk->pledges, disk->alloc);
+    cake__map_free(&disk->key_states);
+    cake__map_init(&disk->key_states, disk->alloc);
     cake__acceptor_forget(&disk->acceptor);
 }
 
 static int compare_promises(const void *a, const void *b)
 {
-    return cake__ballot_compare((*(entry_t *const *)a)->pledge.promised, (*(entry_t *const *)b)->pledge.promised);
+    return cake__ballot_compare((*(entry_t *const *)a)->key_state.promised, (*(entry_t *const *)b)->key_state.promised);
 }
 
 /* The floor rises to the median of the promises: not to a time, since clocks differ. */
 static void make_room(cake__acceptor_disk_t *disk)
 {
-    size_t count = disk->pledges.count;
+    size_t count = disk->key_states.count;
     entry_t **entries = cake__calloc(disk->alloc, count, sizeof(entry_t *));
     if (entries == NULL) {
         forget_all(disk);
         return;
     }
     for (size_t cursor = 0, i = 0; i < count; i++)
-        entries[i] = cake__map_next(&disk->pledges, &cursor);
+        entries[i] = cake__map_next(&disk->key_states, &cursor);
     cake__sort(entries, count, sizeof(entry_t *), compare_promises);
-    cake__acceptor_raise(&disk->acceptor, entries[count / 2]->pledge.promised.number, 0);
+    cake__acceptor_raise(&disk->acceptor, entries[count / 2]->key_state.promised.number, 0);
     for (size_t i = 0; i <= count / 2; i++)
-        cake__free(disk->alloc, cake__map_remove(&disk->pledges, cake__slice(entries[i]->name, entries[i]->name_len)));
+        cake__free(disk->alloc,
+                   cake__map_remove(&disk->key_states, cake__slice(entries[i]->name, entries[i]->name_len)));
     cake__free(disk->alloc, entries);
 }
 
@@ -84,14 +85,14 @@ static entry_t *add_entry(cake__acceptor_disk_t *disk, cake_slice_t name, const 
     entry_t *entry = cake__calloc(disk->alloc, 1, sizeof *entry + name.len);
     if (entry == NULL)
         return NULL;
-    entry->pledge.accepted = row->ballot;
+    entry->key_state.accepted = row->ballot;
     entry->lease = row->lease.id;
     entry->since_ms = since_ms_of(disk, cake_doc_timestamp(doc), cake_doc_dot(doc));
     entry->row_len = cake_doc_value(doc).len;
     entry->has_value = !row->is_deleted;
     entry->name_len = name.len;
     memcpy(entry->name, name.data, name.len);
-    if (cake__map_put(&disk->pledges, cake__slice(entry->name, name.len), entry) == 0)
+    if (cake__map_put(&disk->key_states, cake__slice(entry->name, name.len), entry) == 0)
         return entry;
     cake__free(disk->alloc, entry);
     return NULL;
@@ -157,18 +158,18 @@ static void set_row(cake__acceptor_disk_t *disk, const cake__register_batch_t *b
 }
 
 static cake__vote_t vote(cake__acceptor_disk_t *disk, const cake__register_batch_t *batch,
-                         const cake__register_item_t *item, cake__pledge_t *pledge, const cake__paxos_row_t *row)
+                         const cake__register_item_t *item, cake__key_state_t *key_state, const cake__paxos_row_t *row)
 {
     cake__reader_t reader = cake__reader(item->row.data, item->row.len);
     switch (item->kind) {
     case CAKE__ITEM_PREPARE:
-        return cake__acceptor_prepare(&disk->acceptor, pledge, item->ballot);
+        return cake__acceptor_prepare(&disk->acceptor, key_state, item->ballot);
     case CAKE__ITEM_ACCEPT:
-        return cake__acceptor_accept(&disk->acceptor, pledge, cake__get_ballot(&reader), item->ballot);
+        return cake__acceptor_accept(&disk->acceptor, key_state, cake__get_ballot(&reader), item->ballot);
     case CAKE__ITEM_COPY:
-        return batch->is_joint ? cake__acceptor_copy(pledge, cake__get_ballot(&reader)) : CAKE__VOTE_NO;
+        return batch->is_joint ? cake__acceptor_copy(key_state, cake__get_ballot(&reader)) : CAKE__VOTE_NO;
     default:
-        return batch->is_joint ? CAKE__VOTE_NO : cake__acceptor_collect(&disk->acceptor, pledge, row, item->ballot);
+        return batch->is_joint ? CAKE__VOTE_NO : cake__acceptor_collect(&disk->acceptor, key_state, row, item->ballot);
     }
 }
 
@@ -176,7 +177,7 @@ static cake__vote_t vote(cake__acceptor_disk_t *disk, const cake__register_batch
 static void take_item(cake__acceptor_disk_t *disk, cake__register_batch_t *batch, const cake__register_item_t *item,
                       cake__buf_t *answers)
 {
-    entry_t *entry = cake__map_get(&disk->pledges, item->name);
+    entry_t *entry = cake__map_get(&disk->key_states, item->name);
     cake_doc_t *doc = NULL;
     cake__paxos_row_t row = {.is_deleted = true};
     cake_slice_t bytes = {NULL, 0};
@@ -198,14 +199,14 @@ static void take_item(cake__acceptor_disk_t *disk, cake__register_batch_t *batch
     cake_write_t *write = may_write ? next_write(disk, disk->rows, item->name) : NULL;
     cake__register_answer_t answer = {.verdict = CAKE__SAYS_NOT_NOW};
     if (err == 0 && entry != NULL && may_write == (write != NULL)) {
-        cake__vote_t voted = vote(disk, batch, item, &entry->pledge, &row);
+        cake__vote_t voted = vote(disk, batch, item, &entry->key_state, &row);
         if (voted == CAKE__VOTE_WRITE && write != NULL) {
             set_row(disk, batch, entry, item->row, write);
             entry->write = ++disk->write_count;
         }
-        disk->highest = cake__max_u64(disk->highest, entry->pledge.promised.number);
+        disk->highest = cake__max_u64(disk->highest, entry->key_state.promised.number);
         answer.verdict = voted == CAKE__VOTE_NO ? CAKE__SAYS_NO : CAKE__SAYS_YES;
-        answer.floor = cake__acceptor_obstacle(&disk->acceptor, &entry->pledge);
+        answer.floor = cake__acceptor_obstacle(&disk->acceptor, &entry->key_state);
         answer.gone = disk->acceptor.gone;
         answer.row = voted == CAKE__VOTE_YES && !may_write ? bytes : cake__slice(NULL, 0);
     }
@@ -320,7 +321,7 @@ static int note_old_row(void *arg, const cake_row_t *row)
     return cake__key_hasher_id(&erasing->disk->hasher, row->key, &erasing->ids[erasing->count++]);
 }
 
-/* Only once the stance is on disk: a restart must not find the voter of before, without its rows. */
+/* Only once the acceptor status is on disk: a restart must not find the voter of before, without its rows. */
 static int erase_old_rows(cake__acceptor_disk_t *disk)
 {
     cake_storage_t *storage = disk->storage;
@@ -351,7 +352,8 @@ static int erase_old_rows(cake__acceptor_disk_t *disk)
 
 static int save(cake__acceptor_disk_t *disk, const cake__register_batch_t *source)
 {
-    const cake_slice_t stance = cake__buf_slice(&source->stance), identity = cake__buf_slice(&source->identity);
+    const cake_slice_t acceptor_status = cake__buf_slice(&source->acceptor_status),
+                       identity = cake__buf_slice(&source->identity);
     const char *joined = !source->is_set_checked ? JOINED_UNCHECKED
                          : source->has_replicas  ? JOINED_REPLICAS
                                                  : JOINED_CHECKED;
@@ -362,7 +364,7 @@ static int save(cake__acceptor_disk_t *disk, const cake__register_batch_t *sourc
     cake__put_u64(&value, disk->serial + 1);
     cake__put_u64(&value, disk->acceptor.bound);
     cake__put_u64(&value, disk->acceptor.gone);
-    cake__put_bytes(&value, stance.data, stance.len);
+    cake__put_bytes(&value, acceptor_status.data, acceptor_status.len);
     const cake_meta_write_t metas[] = {{cake__slice_str(META), cake__buf_slice(&value)},
                                        {cake__slice_str(CAKE_JOINED_META), cake__slice_str(joined)},
                                        {cake__slice_str(CAKE__CLUSTER_META), identity}};
@@ -381,7 +383,7 @@ static void write_batch(cake__acceptor_disk_t *disk, cake__register_batch_t *bat
         memcpy(disk->rows, batch->rows, sizeof disk->rows);
         disk->has_old_rows = true;
     }
-    if (disk->pledges.count >= CAKE__PLEDGES_MAX)
+    if (disk->key_states.count >= CAKE__KEY_STATES_MAX)
         make_room(disk);
     disk->write_count = 0;
     disk->memory_limit = cake__memory_limit(disk->storage);
@@ -392,12 +394,12 @@ static void write_batch(cake__acceptor_disk_t *disk, cake__register_batch_t *bat
     CAKE_LIST_FOR_EACH(link, &batch->requests)
     take_request(disk, batch, CAKE_CONTAINER_OF(link, cake__register_request_t, link));
     for (size_t i = 0; i < disk->write_count; i++)
-        ((entry_t *)cake__map_get(&disk->pledges, disk->writes[i].key))->write = 0;
+        ((entry_t *)cake__map_get(&disk->key_states, disk->writes[i].key))->write = 0;
 
     batch->has_written = disk->is_dirty || disk->write_count > 0 || disk->acceptor.bound != disk->saved.bound;
     batch->err = 0;
     if (batch->has_written)
-        batch->err = batch->stance.err != 0 ? batch->stance.err : batch->identity.err;
+        batch->err = batch->acceptor_status.err != 0 ? batch->acceptor_status.err : batch->identity.err;
     if (batch->has_written && batch->err == 0)
         batch->err = save(disk, batch);
     /* Rule 4. The storage may bring a failed batch back after a restart, unless a later one has succeeded. */
@@ -444,7 +446,7 @@ void cake__acceptor_disk_read(cake_storage_t *storage, cake__register_batch_t *b
 
 typedef struct loading {
     cake__acceptor_disk_t *disk;
-    cake__buf_t *stance;
+    cake__buf_t *acceptor_status;
     bool *is_backup;
 } loading_t;
 
@@ -470,15 +472,15 @@ static int load_meta(void *arg, cake_slice_t name, cake_slice_t value)
         return CAKE_EVERSION;
     if (format != FORMAT || cake__reader_left(&reader) == 0)
         return CAKE_ECORRUPT;
-    cake__put_bytes(loading->stance, reader.at, cake__reader_left(&reader));
-    return loading->stance->err;
+    cake__put_bytes(loading->acceptor_status, reader.at, cake__reader_left(&reader));
+    return loading->acceptor_status->err;
 }
 
-int cake__acceptor_disk_load(cake__acceptor_disk_t *disk, cake__buf_t *stance, bool *is_backup)
+int cake__acceptor_disk_load(cake__acceptor_disk_t *disk, cake__buf_t *acceptor_status, bool *is_backup)
 {
-    loading_t loading = {disk, stance, is_backup};
+    loading_t loading = {disk, acceptor_status, is_backup};
     *is_backup = false;
-    cake__map_init(&disk->pledges, disk->alloc);
+    cake__map_init(&disk->key_states, disk->alloc);
     int err = disk->storage->ops->metas(disk->storage, 0, cake__slice("", 0), load_meta, &loading);
     cake__acceptor_forget(&disk->acceptor);
     disk->saved = disk->acceptor;

@@ -5,7 +5,7 @@
  *           A row that waits, for the end of its lease or to be collected, has as its timestamp since when it does, by
  *           the uptime clock (serve.h), and as its actor the ID of that clock. A row with another ID waits since the
  *           start of this process.
- *   metas   "acceptor": format u8, serial, bound, gone (u64 each), then what serve.c has made of the stance
+ *   metas   "acceptor": format u8, serial, bound, gone (u64 each), then what serve.c has made of the acceptor status
  *           CAKE_JOINED_META: 1, or 4 if the set is checked (identity.h), or 5 if the node's groups also have replicas,
  *           or 2 in a backup, or CAKE__JOINED_FOUNDER. These facts share a meta, because version 0.3.0 ignores its
  *           value but refuses any further meta.
@@ -17,7 +17,7 @@
 #include "register/registers.h"
 #include "store/documents/keyspace.h"
 
-#define CAKE__PLEDGES_MAX     65536u
+#define CAKE__KEY_STATES_MAX  65536u
 #define CAKE__ANSWERS_BYTES   (16u << 20) /* in one reply; items behind them get "not now" */
 #define CAKE__ROWS_NAME_BYTES 36u
 
@@ -42,7 +42,7 @@ typedef struct cake__waiting_rows {
     cake__buf_t rows; /* each: name, since_ms u64, the row without its value */
 } cake__waiting_rows_t;
 
-/* Invariants: `pledges` has every promise above the floor. `saved` is on disk, unless is_dirty. */
+/* Invariants: `key_states` has every promise above the floor. `saved` is on disk, unless is_dirty. */
 typedef struct cake__acceptor_disk {
     cake_storage_t *storage;
     const cake_alloc_t *alloc;
@@ -58,7 +58,7 @@ typedef struct cake__acceptor_disk {
     bool is_set_unchecked; /* The loaded storage had no record that its set was checked (identity.h). */
     bool had_replicas;     /* The loaded storage recorded that the groups of the node have replicas. */
     char rows[CAKE__ROWS_NAME_BYTES];
-    cake__map_t pledges;
+    cake__map_t key_states;
     cake__key_hasher_t hasher;
     cake_write_t *writes; /* of the last batch; they point into its requests */
     size_t write_count, write_capacity;
@@ -69,12 +69,12 @@ typedef struct cake__register_batch {
     cake__list_t requests;
     char rows[CAKE__ROWS_NAME_BYTES];
     bool is_joint;
-    cake__acceptor_t acceptor; /* for reads: as it was before they began */
-    cake__buf_t stance;        /* for writes, like the next */
-    uint64_t storage_id;       /* The stance has this storage ID. */
-    bool has_news;             /* the stance has to be written, whatever else is */
-    int err;                   /* then no answer may leave */
-    cake__buf_t identity;      /* This is empty unless the identity needs a meta. */
+    cake__acceptor_t acceptor;   /* for reads: as it was before they began */
+    cake__buf_t acceptor_status; /* for writes, like the next */
+    uint64_t storage_id;         /* The acceptor status has this storage ID. */
+    bool has_news;               /* the acceptor status has to be written, whatever else is */
+    int err;                     /* then no answer may leave */
+    cake__buf_t identity;        /* This is empty unless the identity needs a meta. */
     uint64_t identity_version;
     bool is_set_checked;
     bool has_replicas;
@@ -84,8 +84,8 @@ typedef struct cake__register_batch {
     cake__waiting_rows_t waiting;
 } cake__register_batch_t;
 
-/* stance gets what was saved last; nothing, if the storage is new. */
-int cake__acceptor_disk_load(cake__acceptor_disk_t *disk, cake__buf_t *stance, bool *is_backup);
+/* `acceptor_status` gets what was saved last; nothing, if the storage is new. */
+int cake__acceptor_disk_load(cake__acceptor_disk_t *disk, cake__buf_t *acceptor_status, bool *is_backup);
 void cake__acceptor_disk_write(cake__acceptor_disk_t *disk, cake__register_batch_t *batch);
 /* Beside the other, if the storage allows that. */
 void cake__acceptor_disk_read(cake_storage_t *storage, cake__register_batch_t *batch);

@@ -24,22 +24,23 @@ typedef struct exchange {
 static cake__register_head_t head_for(const cake__register_peer_t *peer, uint64_t target, bool is_refusal)
 {
     const cake_registers_t *registers = peer->registers;
-    return (cake__register_head_t){.node_id = registers->node->id,
-                                   .process = cake__node_run(registers->node),
-                                   .own = {registers->stance.storage, registers->run, registers->serving->serial},
-                                   .first_serial = registers->serving->first_serial,
-                                   .yours = peer->heard,
-                                   .target = target,
-                                   .highest = registers->highest,
-                                   .is_refusal = is_refusal,
-                                   .configuration = *cake__configuration(registers)};
+    return (cake__register_head_t){
+        .node_id = registers->node->id,
+        .process = cake__node_run(registers->node),
+        .own = {registers->acceptor_status.storage, registers->run, registers->serving->serial},
+        .first_serial = registers->serving->first_serial,
+        .yours = peer->heard,
+        .target = target,
+        .highest = registers->highest,
+        .is_refusal = is_refusal,
+        .configuration = *cake__configuration(registers)};
 }
 
 /* Whether what follows the head counts. */
 static bool hear(cake__register_peer_t *peer, const cake__register_head_t *head)
 {
     cake_registers_t *registers = peer->registers;
-    bool is_sound = cake__witness_hear(registers, peer, head);
+    bool is_sound = cake__rollback_guard_hear(registers, peer, head);
     registers->highest = cake__max_u64(registers->highest, head->highest);
     cake__configuration_learn(registers, &head->configuration);
     return is_sound && head->configuration.set == cake__configuration(registers)->set;

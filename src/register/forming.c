@@ -2,10 +2,10 @@
  * form at once get one set if they have any node in common, and the next one finishes what a crash has left. A node
  * that knows a set answers with that instead.
  *
- * Gossip may not have delivered a member's stance yet, so a missing stance does not prove that the member has no
- * registers. Every such member must confirm that directly during the prepare phase. */
+ * Gossip may not have delivered a member's acceptor status yet, so a missing acceptor status does not prove that the
+ * member has no registers. Every such member must confirm that directly during the prepare phase. */
 #include "node/identity.h"
-#include "register/keeper.h"
+#include "register/controller.h"
 #include "register/view.h"
 #include "store/replicas/join.h"
 
@@ -26,10 +26,10 @@ static founders_t find_founders(const cake_registers_t *registers)
     founders_t founders = {.count = 1, .is_first = true, .has_all = true};
     for (size_t i = 0; i < node->told_count; i++) {
         const cake_member_t *member = &node->told[i].member;
-        cake__stance_t stance;
+        cake__acceptor_status_t acceptor_status;
         if (member->node_id == node->id || member->status != CAKE_ALIVE)
             continue;
-        const bool has_registers = cake__stance_of(registers, member->node_id, &stance);
+        const bool has_registers = cake__acceptor_status_of(registers, member->node_id, &acceptor_status);
         founders.count += has_registers;
         founders.is_first &= !has_registers || member->node_id > node->id;
         founders.has_all &= has_registers;
@@ -82,8 +82,8 @@ bool cake__forming_is_due(cake_registers_t *registers)
     const founders_t founders = find_founders(registers);
     const cake__bootstrap_status_t status = poll_bootstrap(registers, founders);
     if (status.cause == CAKE__BOOTSTRAP_PERMITTED)
-        return founders.has_all || registers->keeper->is_wanted;
-    cake__timer_arm_ms(registers->env, &registers->keeper->step, cake__bootstrap_poll_ms(&status));
+        return founders.has_all || registers->controller->is_wanted;
+    cake__timer_arm_ms(registers->env, &registers->controller->step, cake__bootstrap_poll_ms(&status));
     return false;
 }
 
@@ -93,18 +93,18 @@ static void ask_all(cake_registers_t *registers, cake__register_item_t item);
 
 static void end(cake_registers_t *registers)
 {
-    cake__forming_t *forming = &registers->keeper->forming;
+    cake__forming_t *forming = &registers->controller->forming;
     cake__free(registers->alloc, forming->nodes);
     forming->nodes = NULL;
-    registers->keeper->rivals_met += forming->is_refused;
+    registers->controller->rivals_met += forming->is_refused;
     if (!forming->has_failed)
         cake__configuration_learn(registers, &forming->configuration);
-    cake__keeper_go_on(registers, !forming->has_failed);
+    cake__controller_go_on(registers, !forming->has_failed);
 }
 
 static void accept(cake_registers_t *registers)
 {
-    cake__forming_t *forming = &registers->keeper->forming;
+    cake__forming_t *forming = &registers->controller->forming;
     cake__buf_t value, row;
     cake__buf_init(&value, registers->alloc);
     cake__buf_init(&row, registers->alloc);
@@ -121,7 +121,7 @@ static void accept(cake_registers_t *registers)
 
 static void exchange_ended(cake_registers_t *registers)
 {
-    cake__forming_t *forming = &registers->keeper->forming;
+    cake__forming_t *forming = &registers->controller->forming;
     if (--forming->under_way > 0)
         return;
     if (forming->has_failed || forming->is_accepting)
@@ -133,13 +133,13 @@ static void exchange_ended(cake_registers_t *registers)
 static void on_inquiry_reply(void *arg, bool has_no_registers, cake__reader_t *answers)
 {
     cake_registers_t *registers = arg;
-    registers->keeper->forming.has_failed |= !has_no_registers;
+    registers->controller->forming.has_failed |= !has_no_registers;
     exchange_ended(registers);
 }
 
 static void inquiry_send(cake_registers_t *registers, uint16_t node_id)
 {
-    cake__forming_t *forming = &registers->keeper->forming;
+    cake__forming_t *forming = &registers->controller->forming;
     cake__buf_t items;
     cake__buf_init(&items, registers->alloc);
     const int err = cake__exchange(registers, node_id, 0, CAKE__WAY_WRITE, &items, on_inquiry_reply, registers);
@@ -150,7 +150,7 @@ static void inquiry_send(cake_registers_t *registers, uint16_t node_id)
 static void on_answer(void *arg, bool has_come, cake__reader_t *answers)
 {
     cake_registers_t *registers = arg;
-    cake__forming_t *forming = &registers->keeper->forming;
+    cake__forming_t *forming = &registers->controller->forming;
     const cake__register_answer_t answer = cake__get_register_answer(answers);
     cake__paxos_row_t row;
     forming->is_refused |= answer.verdict == CAKE__SAYS_NO;
@@ -168,7 +168,7 @@ static void on_answer(void *arg, bool has_come, cake__reader_t *answers)
 
 static void ask_all(cake_registers_t *registers, cake__register_item_t item)
 {
-    cake__forming_t *forming = &registers->keeper->forming;
+    cake__forming_t *forming = &registers->controller->forming;
     char name[CAKE__SUCCESSOR_NAME_LEN];
     cake__buf_t items;
     cake__buf_init(&items, registers->alloc);
@@ -183,7 +183,7 @@ static void ask_all(cake_registers_t *registers, cake__register_item_t item)
         end(registers);
 }
 
-static bool asks(const cake__forming_t *forming, const cake__seat_t *voter)
+static bool asks(const cake__forming_t *forming, const cake__voter_entry_t *voter)
 {
     for (size_t i = 0; i < forming->count; i++)
         if (forming->nodes[i].node_id == voter->node_id)
@@ -194,7 +194,7 @@ static bool asks(const cake__forming_t *forming, const cake__seat_t *voter)
 void cake__forming_begin(cake_registers_t *registers, const cake__wanted_t *wanted)
 {
     const cake_node_t *node = registers->node;
-    cake__forming_t *forming = &registers->keeper->forming;
+    cake__forming_t *forming = &registers->controller->forming;
     CAKE_ASSERT(forming->nodes == NULL && cake__configuration(registers)->set == 0);
     const cake__configuration_t none = {.set = cake__draw_u64(registers->env) | 1,
                                         .formed_ms = cake__wall_ms(registers->env)};
@@ -206,9 +206,9 @@ void cake__forming_begin(cake_registers_t *registers, const cake__wanted_t *want
     forming->has_failed = forming->nodes == NULL;
     for (size_t i = 0; forming->nodes != NULL && i <= node->told_count; i++) {
         const uint16_t id = i < node->told_count ? node->told[i].member.node_id : node->id;
-        cake__stance_t stance;
-        if ((id != node->id || i == node->told_count) && cake__stance_of(registers, id, &stance))
-            forming->nodes[forming->count++] = (cake__seat_t){.node_id = id, .storage = stance.storage};
+        cake__acceptor_status_t acceptor_status;
+        if ((id != node->id || i == node->told_count) && cake__acceptor_status_of(registers, id, &acceptor_status))
+            forming->nodes[forming->count++] = (cake__voter_entry_t){.node_id = id, .storage = acceptor_status.storage};
         else if (id != node->id && node->told[i].member.status == CAKE_ALIVE)
             inquiry_send(registers, id);
     }

@@ -15,7 +15,7 @@
 #define SHUNNED_MS   1000u
 #define FORWARDS_MAX 3u
 
-static uint64_t weight_of(const cake__seat_t *voter, uint64_t name_hash)
+static uint64_t weight_of(const cake__voter_entry_t *voter, uint64_t name_hash)
 {
     return cake__mix64(name_hash ^ voter->storage);
 }
@@ -141,7 +141,7 @@ static cake__register_peer_t *choose(const cake__register_call_t *call)
     cake__register_peer_t *best = NULL;
     uint64_t best_weight = 0;
     for (unsigned i = 0; i < configuration->count; i++) {
-        const cake__seat_t *voter = &configuration->voters[i];
+        const cake__voter_entry_t *voter = &configuration->voters[i];
         const uint64_t weight = weight_of(voter, hash);
         const bool is_own = voter->node_id == call->registers->node->id;
         cake__register_peer_t *peer = is_own || weight < best_weight ? NULL : if_in_reach(call, voter->node_id);

@@ -2,8 +2,8 @@
 #include "register/identity.h"
 
 #include "register/calls.h"
-#include "register/chores.h"
-#include "register/keeper.h"
+#include "register/cleanups.h"
+#include "register/controller.h"
 #include "register/view.h"
 #include "register/voters.h"
 #include "store/replicas/cluster_uuid.h"
@@ -43,14 +43,14 @@ static bool is_set_of(const cake__configuration_t *configuration, const cake__uu
 void cake__registers_put_identity(const cake_registers_t *registers, cake__register_batch_t *batch)
 {
     const cake__identity_t *identity = cake__identity(registers->node);
-    const cake__stance_t *stance = &registers->stance;
+    const cake__acceptor_status_t *acceptor_status = &registers->acceptor_status;
     cake__buf_clear(&batch->identity);
     batch->identity_version = cake__identity_version(registers->node);
-    batch->is_set_checked = identity != NULL && stance->configuration.set != 0;
+    batch->is_set_checked = identity != NULL && acceptor_status->configuration.set != 0;
     if (identity == NULL)
         return;
-    const bool is_implied =
-        stance->configuration.set == 0 || stance->is_stopped || is_set_of(&stance->configuration, &identity->uuid);
+    const bool is_implied = acceptor_status->configuration.set == 0 || acceptor_status->is_stopped ||
+                            is_set_of(&acceptor_status->configuration, &identity->uuid);
     if (!is_implied || !cake__identity_is_plain(identity))
         cake__identity_encode(identity, &batch->identity);
 }
@@ -69,25 +69,26 @@ void cake__registers_identity_written(cake_registers_t *registers, const cake__r
 
 void cake__registers_note_set(cake_registers_t *registers)
 {
-    const cake__stance_t *stance = &registers->stance;
-    const cake__uuid_t implied = stance->is_stopped ? (cake__uuid_t){{0}} : cake__uuid_of_set(&stance->configuration);
-    if (stance->configuration.set != 0)
+    const cake__acceptor_status_t *acceptor_status = &registers->acceptor_status;
+    const cake__uuid_t implied =
+        acceptor_status->is_stopped ? (cake__uuid_t){{0}} : cake__uuid_of_set(&acceptor_status->configuration);
+    if (acceptor_status->configuration.set != 0)
         cake__identity_note_set(registers->node, &implied);
 }
 
 bool cake__registers_admit_set(cake_registers_t *registers, const cake__configuration_t *told)
 {
-    cake__stance_t *stance = &registers->stance;
+    cake__acceptor_status_t *acceptor_status = &registers->acceptor_status;
     const cake__identity_t *identity = cake__identity(registers->node);
     const cake__uuid_t implied = cake__uuid_of_set(told);
     if (identity == NULL)
-        return stance->configuration.set != 0 || cake__identity_propose(registers->node, &implied);
+        return acceptor_status->configuration.set != 0 || cake__identity_propose(registers->node, &implied);
     if (cake__uuid_equal(&implied, &identity->abandoned))
         return false;
-    if (is_set_of(&stance->configuration, &identity->abandoned)) {
+    if (is_set_of(&acceptor_status->configuration, &identity->abandoned)) {
         cake__register_calls_on_rescue(registers);
-        cake__chores_reset(registers);
-        *stance = (cake__stance_t){.storage = cake__draw_u64(registers->env) | 1};
+        cake__cleanups_reset(registers);
+        *acceptor_status = (cake__acceptor_status_t){.storage = cake__draw_u64(registers->env) | 1};
     }
     return true;
 }
@@ -103,12 +104,12 @@ static int save(void *registers)
 static int abandon(void *holder)
 {
     cake_registers_t *registers = holder;
-    cake__stance_t *stance = &registers->stance;
-    if (stance->configuration.set == 0)
+    cake__acceptor_status_t *acceptor_status = &registers->acceptor_status;
+    if (acceptor_status->configuration.set == 0)
         return 0;
-    stance->is_stopped = !is_set_of(&stance->configuration, &cake__identity(registers->node)->family);
+    acceptor_status->is_stopped = !is_set_of(&acceptor_status->configuration, &cake__identity(registers->node)->family);
     cake__links_reset(registers);
-    cake__stance_changed(registers);
+    cake__acceptor_status_changed(registers);
     return 0;
 }
 
@@ -123,7 +124,7 @@ static bool has_majority(void *holder)
 {
     const cake_registers_t *registers = holder;
     const cake__configuration_t *configuration = cake__configuration(registers);
-    return configuration->set != 0 && !registers->stance.is_stopped &&
+    return configuration->set != 0 && !registers->acceptor_status.is_stopped &&
            cake__is_quorum(configuration, cake__voters_alive(registers));
 }
 
@@ -138,12 +139,13 @@ static bool has_member(void *registers, uint16_t node_id)
 }
 
 /* A stopped set has lost against an older one under version 0.3.0, so it does not identify the node's cluster. */
-int cake__registers_read_identity(cake_storage_t *storage, const cake__stance_t *stance, cake__identity_t *out)
+int cake__registers_read_identity(cake_storage_t *storage, const cake__acceptor_status_t *acceptor_status,
+                                  cake__identity_t *out)
 {
     const int err = cake__identity_read_meta(storage, out);
-    if (err != CAKE_ENOTFOUND || stance->configuration.set == 0 || stance->is_stopped)
+    if (err != CAKE_ENOTFOUND || acceptor_status->configuration.set == 0 || acceptor_status->is_stopped)
         return err;
-    const cake__uuid_t implied = cake__uuid_of_set(&stance->configuration);
+    const cake__uuid_t implied = cake__uuid_of_set(&acceptor_status->configuration);
     cake__identity_init(out, &implied);
     out->is_derived = true;
     return 0;
@@ -161,7 +163,7 @@ int cake__registers_load_identity(cake_registers_t *registers, const char *rows)
                                            .has_member = has_member};
     cake_storage_t *storage = registers->serving->disk.storage;
     cake__identity_t stored = {.is_derived = false};
-    const int err = cake__registers_read_identity(storage, &registers->stance, &stored);
+    const int err = cake__registers_read_identity(storage, &registers->acceptor_status, &stored);
     if (err != 0 && err != CAKE_ENOTFOUND)
         return err;
     stored.is_derived &= registers->serving->disk.is_set_unchecked;

@@ -68,7 +68,7 @@ static void send_outbox(cake_registers_t *registers, unsigned voter, cake__way_t
 {
     cake__links_t *links = registers->links;
     cake__outbox_t *outbox = &links->outboxes[voter][way];
-    const cake__seat_t *to = &cake__configuration(registers)->voters[voter];
+    const cake__voter_entry_t *to = &cake__configuration(registers)->voters[voter];
     parcel_t lost = {registers, links->generation, voter, way, outbox->tickets};
     parcel_t *parcel = cake__memdup(registers->alloc, &lost, sizeof lost);
     cake__buf_init(&outbox->tickets, registers->alloc);

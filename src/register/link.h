@@ -24,9 +24,9 @@ typedef struct cake__outbox {
 typedef struct cake__register_peer {
     cake_registers_t *registers;
     uint16_t node_id;
-    cake__progress_t heard; /* witness.c */
+    cake__progress_t heard; /* rollback_guard.c */
     uint64_t heard_ns;      /* its last reply */
-    unsigned up_ticks;      /* keeper.c: it has been there, in this generation */
+    unsigned up_ticks;      /* controller.c: it has been there, in this generation */
     uint64_t generation;
     cake__outbox_t mail; /* forward.c, like all below */
     cake__list_t mail_link;
@@ -74,11 +74,12 @@ int cake__exchange(cake_registers_t *registers, uint16_t node_id, uint64_t stora
 int cake__exchanges_start(cake_registers_t *registers);
 void cake__exchanges_stop(cake_registers_t *registers);
 
-/* witness.c. False: the sender's disk has gone back, so nothing of it counts. */
-bool cake__witness_hear(cake_registers_t *registers, cake__register_peer_t *peer, const cake__register_head_t *head);
+/* rollback_guard.c. False: the sender's disk has gone back, so nothing of it counts. */
+bool cake__rollback_guard_hear(cake_registers_t *registers, cake__register_peer_t *peer,
+                               const cake__register_head_t *head);
 /* The saved form has one entry per voter. A node is not its own witness, so its own entry holds the ID and the reading
  * of its uptime clock (serve.h) as run and serial. Version 0.2.0 preserves that entry without using it. */
-void cake__witness_save(const cake_registers_t *registers, const cake__progress_t *own, cake__buf_t *out);
-int cake__witness_load(cake_registers_t *registers, cake__reader_t *reader, cake__progress_t *own);
+void cake__rollback_guard_save(const cake_registers_t *registers, const cake__progress_t *own, cake__buf_t *out);
+int cake__rollback_guard_load(cake_registers_t *registers, cake__reader_t *reader, cake__progress_t *own);
 
 #endif

@@ -121,12 +121,12 @@ static int listing_start(void *arg)
     for (unsigned i = 0; i < configuration->count; i++) {
         if ((alive >> i & 1) == 0)
             continue;
-        const cake__seat_t *seat = &configuration->voters[i];
+        const cake__voter_entry_t *voter_entry = &configuration->voters[i];
         cake__buf_t items = {.alloc = registers->alloc};
         cake__put_register_item(&items, &item);
         listing->pages[i] = (voter_page_t){.listing = listing, .bytes = {.alloc = registers->alloc}};
-        listing->pending += cake__exchange(registers, seat->node_id, seat->storage, CAKE__WAY_WRITE, &items,
-                                           on_voter_page, &listing->pages[i]) == 0;
+        listing->pending += cake__exchange(registers, voter_entry->node_id, voter_entry->storage, CAKE__WAY_WRITE,
+                                           &items, on_voter_page, &listing->pages[i]) == 0;
     }
     return listing->pending > 0 ? 0 : CAKE_ENOMEM;
 }

@@ -10,7 +10,7 @@
  * Outside a joint epoch, the same paging serves a repair pass (repair.h), which only rewrites the rows that differ. */
 #include "paxos/proposer.h"
 #include "register/calls.h"
-#include "register/keeper.h"
+#include "register/controller.h"
 #include "register/view.h"
 
 /* A voter's list, and the row that is next in it; name empty: none. */
@@ -43,13 +43,13 @@ static bool take_next(listed_t *listed)
 
 static unsigned voter_of(const cake__load_t *load)
 {
-    return (unsigned)(load - load->registers->keeper->moving.loads);
+    return (unsigned)(load - load->registers->controller->moving.loads);
 }
 
 static void send_load(cake_registers_t *registers, unsigned voter, cake__buf_t *items, cake__exchanged_fn done)
 {
-    cake__moving_t *moving = &registers->keeper->moving;
-    const cake__seat_t *to = &cake__configuration(registers)->voters[voter];
+    cake__moving_t *moving = &registers->controller->moving;
+    const cake__voter_entry_t *to = &cake__configuration(registers)->voters[voter];
     moving->loads[voter].registers = registers;
     if ((cake__voters_alive(registers) >> voter & 1) != 0)
         moving->under_way += cake__exchange(registers, to->node_id, to->storage, CAKE__WAY_WRITE, items, done,
@@ -63,13 +63,13 @@ static void on_read(const cake_register_result_t *result, void *arg)
 {
     cake_registers_t *registers = arg;
     cake_doc_free(result->doc);
-    registers->keeper->moving.has_failed |= result->err != 0 && result->err != CAKE_ENOTFOUND;
+    registers->controller->moving.has_failed |= result->err != 0 && result->err != CAKE_ENOTFOUND;
     end_step(registers);
 }
 
 static void read_row(cake_registers_t *registers, cake__call_kind_t kind, cake_slice_t name)
 {
-    cake__moving_t *moving = &registers->keeper->moving;
+    cake__moving_t *moving = &registers->controller->moving;
     const int err = cake__register_own(registers, kind, name, &(cake__paxos_change_t){.verb = CAKE__PAXOS_READ},
                                        on_read, registers);
     moving->under_way += err == 0;
@@ -82,14 +82,14 @@ static void on_copied(void *arg, bool has_come, cake__reader_t *answers)
     bool has_all = true;
     for (size_t i = 0; has_all && i < load->count; i++)
         has_all = cake__get_register_answer(answers).verdict == CAKE__SAYS_YES;
-    load->registers->keeper->moving.answered |= (cake__voters_t)has_all << voter_of(load);
+    load->registers->controller->moving.answered |= (cake__voters_t)has_all << voter_of(load);
     end_step(load->registers);
 }
 
 static void move_row(cake_registers_t *registers, listed_t *lists, cake_slice_t name, cake__buf_t *copies)
 {
     const cake__configuration_t *configuration = cake__configuration(registers);
-    cake__moving_t *moving = &registers->keeper->moving;
+    cake__moving_t *moving = &registers->controller->moving;
     cake__register_item_t copy = {.kind = CAKE__ITEM_COPY, .name = name};
     cake__ballot_t newest = CAKE__BALLOT_NONE;
     uint64_t top = 0;
@@ -142,7 +142,7 @@ static cake_slice_t first_name(const cake__moving_t *moving, const listed_t *lis
 static void copy_page(cake_registers_t *registers)
 {
     const cake__configuration_t *configuration = cake__configuration(registers);
-    cake__moving_t *moving = &registers->keeper->moving;
+    cake__moving_t *moving = &registers->controller->moving;
     listed_t lists[CAKE__VOTERS_MAX];
     cake__buf_t copies[CAKE__VOTERS_MAX];
     moving->is_copying = true;
@@ -172,7 +172,7 @@ static void copy_page(cake_registers_t *registers)
 static void on_listed(void *arg, bool has_come, cake__reader_t *answers)
 {
     cake__load_t *load = arg;
-    cake__moving_t *moving = &load->registers->keeper->moving;
+    cake__moving_t *moving = &load->registers->controller->moving;
     const cake__register_answer_t answer = cake__get_register_answer(answers);
     listed_t listed = {.rest = cake__reader(answer.row.data, answer.row.len),
                        .name = {moving->after, moving->after_len}};
@@ -198,7 +198,7 @@ static void on_listed(void *arg, bool has_come, cake__reader_t *answers)
 static void end_step(cake_registers_t *registers)
 {
     const cake__configuration_t *configuration = cake__configuration(registers);
-    cake__moving_t *moving = &registers->keeper->moving;
+    cake__moving_t *moving = &registers->controller->moving;
     if (--moving->under_way > 0)
         return;
     const cake__voters_t asked = moving->is_copying ? configuration->new : configuration->old;
@@ -215,13 +215,13 @@ static void end_step(cake_registers_t *registers)
         moving->is_done = moving->until_len == 0;
     }
     cake__repair_page_ended(registers, has_moved);
-    cake__keeper_go_on(registers, has_moved);
+    cake__controller_go_on(registers, has_moved);
 }
 
 void cake__moving_page(cake_registers_t *registers)
 {
     const cake__configuration_t *configuration = cake__configuration(registers);
-    cake__moving_t *moving = &registers->keeper->moving;
+    cake__moving_t *moving = &registers->controller->moving;
     CAKE_ASSERT(moving->under_way == 0);
     if (moving->epoch != configuration->epoch)
         *moving = (cake__moving_t){.epoch = configuration->epoch};

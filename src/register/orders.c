@@ -1,5 +1,5 @@
 /* orders.c: what an operator asks about the acceptors, and of them. */
-#include "register/keeper.h"
+#include "register/controller.h"
 #include "register/view.h"
 
 #include <inttypes.h>
@@ -46,8 +46,8 @@ static int read_state(void *arg)
     for (unsigned i = 0; i < configuration->count; i++)
         state->acceptors[i] =
             (cake_acceptor_t){.node_id = configuration->voters[i].node_id,
-                              .is_alive = (registers->keeper->alive >> i & 1) != 0,
-                              .is_lost = (registers->keeper->lost >> i & 1) != 0,
+                              .is_alive = (registers->controller->alive >> i & 1) != 0,
+                              .is_lost = (registers->controller->lost >> i & 1) != 0,
                               .is_joining = (configuration->old >> i & 1) == 0,
                               .is_leaving = configuration->new != 0 && (configuration->new >> i & 1) == 0};
     state->err = cake__registers_trouble(registers, state->why);
@@ -75,40 +75,40 @@ static int find_wanted(cake_registers_t *registers, const uint16_t *ids, size_t 
     if (count == 0)
         *wanted = cake__acceptors_at_once(registers);
     for (size_t i = 0; i < count; i++) {
-        cake__stance_t stance;
+        cake__acceptor_status_t acceptor_status;
         for (size_t j = 0; j < i; j++)
             if (ids[j] == ids[i])
                 return refuse(order, CAKE_EINVAL, "node %u is listed twice", ids[i]);
-        if (!cake__stance_of(registers, ids[i], &stance) || stance.is_stopped)
+        if (!cake__acceptor_status_of(registers, ids[i], &acceptor_status) || acceptor_status.is_stopped)
             return refuse(order, CAKE_ENOTENOUGHNODES, "node %u is not up, or does not have registers enabled", ids[i]);
-        wanted->voters[wanted->count++] = (cake__seat_t){.node_id = ids[i], .storage = stance.storage};
+        wanted->voters[wanted->count++] = (cake__voter_entry_t){.node_id = ids[i], .storage = acceptor_status.storage};
     }
     return wanted->count == 0 ? CAKE_ENOMEM : 0;
 }
 
 int cake__order_give(cake_registers_t *registers, const uint16_t *ids, size_t count, cake__order_t *order)
 {
-    cake__keeper_t *keeper = registers->keeper;
+    cake__controller_t *controller = registers->controller;
     if (registers->is_stopping)
         return CAKE_ECLOSED;
     cake__view_renew(registers);
     const bool is_stuck = cake__configuration(registers)->new != 0 && !cake__has_majority(registers);
-    if ((keeper->order != NULL && keeper->order != &keeper->suggestion) || (count == 0 && is_stuck))
+    if ((controller->order != NULL && controller->order != &controller->suggestion) || (count == 0 && is_stuck))
         return refuse(order, CAKE_EBUSY,
                       "a change of the acceptors is already in progress; try again when it has finished");
     int err = find_wanted(registers, ids, count, order);
     if (err != 0)
         return err;
     order->moved_ns = cake__now_ns(registers->env);
-    keeper->order = order;
-    cake__timer_arm_ms(registers->env, &keeper->step, 0);
+    controller->order = order;
+    cake__timer_arm_ms(registers->env, &controller->step, 0);
     return 0;
 }
 
 void cake__order_suggest(cake_registers_t *registers, const uint16_t *ids, size_t count)
 {
-    if (registers->keeper->order == NULL && count <= CAKE__ACCEPTORS_MAX)
-        (void)cake__order_give(registers, ids, count, &registers->keeper->suggestion);
+    if (registers->controller->order == NULL && count <= CAKE__ACCEPTORS_MAX)
+        (void)cake__order_give(registers, ids, count, &registers->controller->suggestion);
 }
 
 typedef struct change {
@@ -215,16 +215,16 @@ static int rescue(void *arg)
     const cake__configuration_t *lost = cake__configuration(registers);
     if (lost->set == 0)
         return refuse(&asking->order, CAKE_ECONFLICT, "there are no acceptors yet, so there is nothing to rescue");
-    if (cake__is_quorum(lost, registers->keeper->alive) && !registers->stance.is_stopped)
+    if (cake__is_quorum(lost, registers->controller->alive) && !registers->acceptor_status.is_stopped)
         return refuse(&asking->order, CAKE_ECONFLICT, "a majority of the acceptors is up, so no rescue is needed");
     cake__configuration_t left = {
         .set = lost->set, .formed_ms = lost->formed_ms, .epoch = cake__rescue_epoch(lost->epoch, registers->node->id)};
     for (unsigned i = 0; i < lost->count; i++) {
-        cake__stance_t stance;
-        const cake__seat_t *voter = &lost->voters[i];
-        if ((lost->old >> i & 1) != 0 && cake__stance_of(registers, voter->node_id, &stance) &&
-            stance.configuration.set == lost->set && stance.since == voter->since)
-            left.voters[left.count++] = (cake__seat_t){voter->node_id, stance.storage, voter->since};
+        cake__acceptor_status_t acceptor_status;
+        const cake__voter_entry_t *voter = &lost->voters[i];
+        if ((lost->old >> i & 1) != 0 && cake__acceptor_status_of(registers, voter->node_id, &acceptor_status) &&
+            acceptor_status.configuration.set == lost->set && acceptor_status.since == voter->since)
+            left.voters[left.count++] = (cake__voter_entry_t){voter->node_id, acceptor_status.storage, voter->since};
     }
     refuse(&asking->order, 0,
            left.count == 0
@@ -232,7 +232,8 @@ static int rescue(void *arg)
                : "the registers continue with the data of %u of %u acceptors; the latest changes may be missing",
            left.count, (unsigned)__builtin_popcount(lost->old));
     if (left.count == 0)
-        left.voters[left.count++] = (cake__seat_t){registers->node->id, registers->stance.storage, left.epoch};
+        left.voters[left.count++] =
+            (cake__voter_entry_t){registers->node->id, registers->acceptor_status.storage, left.epoch};
     left.old = (1u << left.count) - 1;
     cake__log(registers->node->log, CAKE_LOG_WARN, "%s", asking->order.message);
     cake__configuration_learn(registers, &left);

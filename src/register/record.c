@@ -1,12 +1,12 @@
 /* record.c: see record.h.
  *
- *   record      replicas u8, database_replicas u8, count u8, departures; readers ignore further bytes
- *   departure   node ID u16, stage u8, may_shrink u8, storage u64
+ *   record         replicas u8, database_replicas u8, count u8, decommissions; readers ignore further bytes
+ *   decommission   node ID u16, stage u8, may_shrink u8, storage u64
  *   published   set u64, rescue u64, version u64, record */
 #include "register/record.h"
 
 #include "register/calls.h"
-#include "register/keeper.h"
+#include "register/controller.h"
 #include "store/replicas/features.h"
 
 #include <stdio.h>
@@ -21,10 +21,10 @@ static void put_record(cake__buf_t *out, const cake__record_t *record)
     cake__put_u8(out, record->database_replicas);
     cake__put_u8(out, record->count);
     for (unsigned i = 0; i < record->count; i++) {
-        cake__put_u16(out, record->departures[i].node_id);
-        cake__put_u8(out, (uint8_t)record->departures[i].stage);
-        cake__put_u8(out, record->departures[i].may_shrink);
-        cake__put_u64(out, record->departures[i].storage);
+        cake__put_u16(out, record->decommissions[i].node_id);
+        cake__put_u8(out, (uint8_t)record->decommissions[i].stage);
+        cake__put_u8(out, record->decommissions[i].may_shrink);
+        cake__put_u64(out, record->decommissions[i].storage);
     }
 }
 
@@ -34,26 +34,27 @@ static bool get_record(cake__reader_t *reader, cake__record_t *record)
     record->database_replicas = cake__get_u8(reader);
     record->count = cake__get_u8(reader);
     bool is_valid = record->replicas <= CAKE__ACCEPTORS_MAX && record->database_replicas <= CAKE__ACCEPTORS_MAX &&
-                    record->count <= CAKE__DEPARTURES_MAX;
+                    record->count <= CAKE__DECOMMISSIONS_MAX;
     for (unsigned i = 0; is_valid && i < record->count; i++) {
-        cake__departure_t *departure = &record->departures[i];
-        departure->node_id = cake__get_u16(reader);
+        cake__decommission_t *decommission = &record->decommissions[i];
+        decommission->node_id = cake__get_u16(reader);
         const uint8_t stage = cake__get_u8(reader);
         is_valid = stage <= CAKE__IS_FORGOTTEN;
-        departure->stage = is_valid ? (cake__departure_stage_t)stage : CAKE__IS_FORGOTTEN;
-        departure->may_shrink = cake__get_u8(reader) != 0;
-        departure->storage = cake__get_u64(reader);
+        decommission->stage = is_valid ? (cake__decommission_stage_t)stage : CAKE__IS_FORGOTTEN;
+        decommission->may_shrink = cake__get_u8(reader) != 0;
+        decommission->storage = cake__get_u64(reader);
     }
     return is_valid && reader->err == 0;
 }
 
-/* ---- Departures -------------------------------------------------------------------------------------------------- */
+/* ---- Decommissions
+ * -------------------------------------------------------------------------------------------------- */
 
-const cake__departure_t *cake__record_find(const cake__record_t *record, uint16_t node_id)
+const cake__decommission_t *cake__record_find(const cake__record_t *record, uint16_t node_id)
 {
     for (unsigned i = 0; i < record->count; i++) {
-        if (record->departures[i].node_id == node_id)
-            return &record->departures[i];
+        if (record->decommissions[i].node_id == node_id)
+            return &record->decommissions[i];
     }
     return NULL;
 }
@@ -62,22 +63,22 @@ void cake__record_remove(cake__record_t *record, uint16_t node_id)
 {
     uint8_t kept = 0;
     for (unsigned i = 0; i < record->count; i++) {
-        if (record->departures[i].node_id != node_id)
-            record->departures[kept++] = record->departures[i];
+        if (record->decommissions[i].node_id != node_id)
+            record->decommissions[kept++] = record->decommissions[i];
     }
     record->count = kept;
 }
 
-bool cake__record_put(cake__record_t *record, cake__departure_t departure)
+bool cake__record_put(cake__record_t *record, cake__decommission_t decommission)
 {
-    cake__record_remove(record, departure.node_id);
-    for (unsigned i = 0; record->count == CAKE__DEPARTURES_MAX && i < record->count; i++) {
-        if (record->departures[i].stage != CAKE__IS_DRAINING)
-            cake__record_remove(record, record->departures[i].node_id);
+    cake__record_remove(record, decommission.node_id);
+    for (unsigned i = 0; record->count == CAKE__DECOMMISSIONS_MAX && i < record->count; i++) {
+        if (record->decommissions[i].stage != CAKE__IS_DRAINING)
+            cake__record_remove(record, record->decommissions[i].node_id);
     }
-    if (record->count == CAKE__DEPARTURES_MAX)
+    if (record->count == CAKE__DECOMMISSIONS_MAX)
         return false;
-    record->departures[record->count++] = departure;
+    record->decommissions[record->count++] = decommission;
     return true;
 }
 
@@ -85,17 +86,17 @@ bool cake__record_put(cake__record_t *record, cake__departure_t departure)
 
 const cake__record_t *cake__record(const cake_registers_t *registers)
 {
-    return &registers->keeper->copy.record;
+    return &registers->controller->copy.record;
 }
 
 bool cake__record_is_known(const cake_registers_t *registers)
 {
-    return registers->keeper->copy.is_known;
+    return registers->controller->copy.is_known;
 }
 
 static void publish_copy(cake_registers_t *registers)
 {
-    cake__record_copy_t *copy = &registers->keeper->copy;
+    cake__record_copy_t *copy = &registers->controller->copy;
     cake__buf_t bytes = {.alloc = registers->alloc};
     cake__put_u64(&bytes, copy->set);
     cake__put_u64(&bytes, copy->rescue);
@@ -107,20 +108,20 @@ static void publish_copy(cake_registers_t *registers)
 
 static void adopt_record(cake_registers_t *registers, uint64_t version, const cake__record_t *record)
 {
-    cake__record_copy_t *copy = &registers->keeper->copy;
+    cake__record_copy_t *copy = &registers->controller->copy;
     copy->is_known = true;
     if (version <= copy->version)
         return;
     copy->version = version;
     copy->record = *record;
     copy->is_unpublished = true;
-    registers->env->ops->defer(registers->env, &registers->keeper->renew);
+    registers->env->ops->defer(registers->env, &registers->controller->renew);
 }
 
 static void follow_configuration(cake_registers_t *registers)
 {
     const cake__configuration_t *configuration = cake__configuration(registers);
-    cake__record_copy_t *copy = &registers->keeper->copy;
+    cake__record_copy_t *copy = &registers->controller->copy;
     const uint64_t rescue = cake__rescue_of(configuration->epoch);
     if (copy->set != configuration->set || copy->rescue != rescue)
         *copy = (cake__record_copy_t){.set = configuration->set, .rescue = rescue, .call_count = copy->call_count};
@@ -129,7 +130,7 @@ static void follow_configuration(cake_registers_t *registers)
 void cake__record_hear(cake_registers_t *registers)
 {
     const cake_node_t *node = registers->node;
-    const cake__record_copy_t *copy = &registers->keeper->copy;
+    const cake__record_copy_t *copy = &registers->controller->copy;
     follow_configuration(registers);
     for (size_t i = 0; i < node->told_count; i++) {
         cake__gossip_member_t member;
@@ -162,7 +163,7 @@ typedef struct {
 
 static int use_result(record_call_t *call, const cake_register_result_t *result)
 {
-    cake__record_copy_t *copy = &call->registers->keeper->copy;
+    cake__record_copy_t *copy = &call->registers->controller->copy;
     if (result->err != 0 && (call->is_write || result->err != CAKE_ENOTFOUND))
         return result->err;
     if (call->registers->is_stopping)
@@ -186,7 +187,7 @@ static void on_result(const cake_register_result_t *result, void *arg)
     record_call_t *call = arg;
     cake_registers_t *registers = call->registers;
     const int err = use_result(call, result);
-    registers->keeper->copy.call_count--;
+    registers->controller->copy.call_count--;
     cake_doc_free(result->doc);
     call->fn(err, call->arg);
     cake__free(registers->alloc, call);
@@ -194,7 +195,7 @@ static void on_result(const cake_register_result_t *result, void *arg)
 
 static int call_register(cake_registers_t *registers, const cake__record_t *next, cake__record_fn fn, void *arg)
 {
-    cake__record_copy_t *copy = &registers->keeper->copy;
+    cake__record_copy_t *copy = &registers->controller->copy;
     record_call_t *call = cake__calloc(registers->alloc, 1, sizeof *call);
     if (call == NULL)
         return CAKE_ENOMEM;
@@ -243,12 +244,12 @@ static void on_synced(int err, void *arg)
     if (err == CAKE_ECONFLICT)
         cake__record_sync(registers, NULL);
     else if (err == 0)
-        registers->env->ops->defer(registers->env, &registers->keeper->renew);
+        registers->env->ops->defer(registers->env, &registers->controller->renew);
 }
 
 void cake__record_sync(cake_registers_t *registers, const cake__record_t *next)
 {
-    if (registers->keeper->copy.call_count > 0 || !cake__has_majority(registers))
+    if (registers->controller->copy.call_count > 0 || !cake__has_majority(registers))
         return;
     (void)(next == NULL ? cake__record_read(registers, on_synced, registers)
                         : cake__record_write(registers, next, on_synced, registers));

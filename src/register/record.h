@@ -8,26 +8,26 @@
 
 #include "register/registers.h"
 
-#define CAKE__DEPARTURES_MAX 64u
+#define CAKE__DECOMMISSIONS_MAX 64u
 
-typedef enum cake__departure_stage {
+typedef enum cake__decommission_stage {
     CAKE__IS_DRAINING,  /* The node is running, gives up its votes, and then delivers its writes. */
     CAKE__IS_REMOVED,   /* The node has been drained, and must never use that disk again. */
     CAKE__IS_FORGOTTEN, /* The node was removed while it was down, and joins again if it returns. */
-} cake__departure_stage_t;
+} cake__decommission_stage_t;
 
-typedef struct cake__departure {
+typedef struct cake__decommission {
     uint64_t storage; /* This number identifies the disk of the node's registers, unless the node is forgotten. */
-    cake__departure_stage_t stage;
+    cake__decommission_stage_t stage;
     uint16_t node_id;
     bool may_shrink; /* The node's votes end even if no other node can take them. */
-} cake__departure_t;
+} cake__decommission_t;
 
 typedef struct cake__record {
     uint8_t replicas;          /* An operator has chosen this number of voters, unless it is 0. */
     uint8_t database_replicas; /* The database was created with this count. If it is not 0, it follows the voters. */
     uint8_t count;
-    cake__departure_t departures[CAKE__DEPARTURES_MAX]; /* The oldest departure is first. */
+    cake__decommission_t decommissions[CAKE__DECOMMISSIONS_MAX]; /* The oldest decommission is first. */
 } cake__record_t;
 
 /* This struct is a node's copy of the record. */
@@ -55,11 +55,11 @@ void cake__record_sync(cake_registers_t *registers, const cake__record_t *next);
 /* Adopts the copies that other nodes have published, and discards a copy from before a rescue. */
 void cake__record_hear(cake_registers_t *registers);
 
-/* Returns NULL if the record has no departure of the node. */
-const cake__departure_t *cake__record_find(const cake__record_t *record, uint16_t node_id);
+/* Returns NULL if the record has no decommission of the node. */
+const cake__decommission_t *cake__record_find(const cake__record_t *record, uint16_t node_id);
 void cake__record_remove(cake__record_t *record, uint16_t node_id);
-/* A full record drops its oldest finished departure. Returns false if all departures are draining. */
-bool cake__record_put(cake__record_t *record, cake__departure_t departure);
+/* A full record drops its oldest finished decommission. Returns false if all decommissions are draining. */
+bool cake__record_put(cake__record_t *record, cake__decommission_t decommission);
 
 #define CAKE__RECORD_NAME           "\1record\0r" /* No keyspace has such a name. */
 #define CAKE__RECORD_OBSTACLE_BYTES 128u

@@ -1,7 +1,7 @@
 /* These tests check that registers recover from outages, wrong clocks and full memory.
  * ctest: no-tsan: one thread */
 #include "register/cluster_test.h"
-#include "register/keeper.h"
+#include "register/controller.h"
 #include "rpc/resume.h"
 
 #define DEFAULT_PATIENCE_MS 60000u
@@ -43,8 +43,8 @@ static void start(voting_t *voting, int id)
     open_registers(voting, id);
 }
 
-/* Node 4 cannot see the stances of the other nodes, as if gossip had not delivered them yet. */
-static void a_joining_node_asks_members_whose_stance_it_lacks(void **state)
+/* Node 4 cannot see the acceptor statuses of the other nodes, as if gossip had not delivered them yet. */
+static void a_joining_node_asks_members_whose_acceptor_status_it_lacks(void **state)
 {
     voting_t voting = {0};
     voting_open(&voting, 3);
@@ -238,7 +238,7 @@ int main(void)
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(ids_work_soon_after_all_clocks_were_set_forward),
         cmocka_unit_test(the_old_clocks_of_silent_nodes_do_not_contradict_an_id),
-        cmocka_unit_test(a_joining_node_asks_members_whose_stance_it_lacks),
+        cmocka_unit_test(a_joining_node_asks_members_whose_acceptor_status_it_lacks),
         cmocka_unit_test(an_acceptor_catches_up_after_a_restart_or_a_partition),
         cmocka_unit_test(changes_are_not_forwarded_just_after_a_partition),
         cmocka_unit_test(redundancy_returns_within_seconds_of_a_rescue),

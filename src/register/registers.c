@@ -1,8 +1,8 @@
 /* registers.c: the start and the end of a node's registers. */
 #include "node/identity.h"
 #include "register/calls.h"
-#include "register/chores.h"
-#include "register/keeper.h"
+#include "register/cleanups.h"
+#include "register/controller.h"
 #include "register/shard_planner.h"
 #include "types/api/service.h"
 
@@ -14,8 +14,8 @@ typedef struct house {
     cake__register_calls_t calls;
     cake__links_t links;
     cake__serving_t serving;
-    cake__chores_t chores;
-    cake__keeper_t keeper;
+    cake__cleanups_t cleanups;
+    cake__controller_t controller;
     cake__shard_planner_t shard_planner;
 
     bool has_begun; /* something of it is on the loop, and has to end there */
@@ -52,7 +52,7 @@ int cake__registers_run(cake_registers_t *registers, cake__loop_fn fn, void *arg
 static void free_house(house_t *house)
 {
     cake__acceptor_disk_free(&house->serving.disk);
-    cake__buf_free(&house->serving.writer.batch.stance);
+    cake__buf_free(&house->serving.writer.batch.acceptor_status);
     cake__links_free(&house->registers);
     cake__free(house->registers.alloc, house);
 }
@@ -89,9 +89,9 @@ static void stop(cake_node_t *node, void *arg, cake_event_fn stopped, void *stop
     house->ending = CAKE_TIMER_INIT(end_when_quiet, house);
     registers->is_stopping = true;
     (void)cake__callers_shut(&registers->callers);
-    cake__keeper_stop(registers);
+    cake__controller_stop(registers);
     cake__shard_planner_stop(registers);
-    cake__chores_reset(registers);
+    cake__cleanups_reset(registers);
     cake__register_calls_stop(registers);
     cake__links_reset(registers);
     cake__serving_stop(registers);
@@ -119,7 +119,7 @@ static int start(cake_node_t *node, void *arg)
     house_t *house = arg;
     cake_registers_t *registers = &house->registers;
     house->has_begun = true;
-    int err = cake__keeper_start(registers);
+    int err = cake__controller_start(registers);
     if (err == 0 && registers->options.store != NULL) /* The store cannot start this service of a higher layer. */
         err = cake__types_serve(registers->options.store);
     if (err == 0)
@@ -168,8 +168,8 @@ static house_t *make_house(cake_node_t *node, const cake_registers_options_t *op
                                     .calls = &house->calls,
                                     .links = &house->links,
                                     .serving = &house->serving,
-                                    .chores = &house->chores,
-                                    .keeper = &house->keeper,
+                                    .cleanups = &house->cleanups,
+                                    .controller = &house->controller,
                                     .shard_planner = &house->shard_planner};
     registers->options.timeout_ms =
         cake__min_u64(options->timeout_ms != 0 ? options->timeout_ms : 2000, CAKE__TIME_MAX_MS);
@@ -179,7 +179,7 @@ static house_t *make_house(cake_node_t *node, const cake_registers_options_t *op
     cake__register_calls_init(registers);
     cake__links_init(registers);
     cake__list_init(&registers->locks);
-    cake__chores_init(registers);
+    cake__cleanups_init(registers);
     return house;
 }
 

@@ -4,10 +4,11 @@
  *   a call        api.c ──> call.c ──┬─> read.c      asks all acceptors; waits for a change
  *                                    ├─> forward.c   to the key's proposer, if that is another node
  *                                    └─> key.c       rounds, for all changes that wait for a key
- *   between nodes link.c (outboxes, questions), exchange.c (one call and its answer), wire.c, witness.c
- *   an acceptor   serve.c (takes requests) ──lane──> disk.c (rules, rows, one sync for all); chores.c (leases, deletes)
- *   the set       view.c (who is there, which configuration holds), forming.c, moving.c, keeper.c, choice.c,
- *                 orders.c (of operators), repair.c (catching up), record.c and departure.c (operators' intents)
+ *   between nodes link.c (outboxes, questions), exchange.c (one call and its answer), wire.c, rollback_guard.c
+ *   an acceptor   serve.c (takes requests) ──lane──> disk.c (rules, rows, one sync for all), cleanups.c (leases,
+ *                 deletes), acceptor_status.c (its place in the set)
+ *   the set       view.c (who is there, which configuration holds), forming.c, moving.c, controller.c, choice.c,
+ *                 orders.c (of operators), repair.c (catching up), record.c and decommission.c (operators' intents)
  *   on top        lock.c, list.c (the keys of a keyspace), shard_planner.c (the shards of the store)
  *
  * All of it runs on the loop, but for disk.c. */
@@ -25,13 +26,15 @@
 #define CAKE__DELAYED_MS 1000u
 
 /* What this node is to the set. It is on disk before an acceptor's answer rests on it. */
-typedef struct cake__stance {
+typedef struct cake__acceptor_status {
     uint64_t storage; /* random; another one for a copy */
     uint64_t since;   /* of the voter whose rows the storage has, which it may only be a copy of; 0: it has none */
     bool is_stopped;  /* it has met an earlier set */
     cake__configuration_t configuration; /* the latest that it knows to be chosen */
-    bool is_unstored; /* The storage ID is not on disk yet. Only the stance of another node has this information. */
-} cake__stance_t;
+    bool
+        /* The storage ID is not on disk yet. Only the acceptor status of another node has this information. */
+        is_unstored;
+} cake__acceptor_status_t;
 
 struct cake_registers {
     cake_node_t *node;
@@ -41,15 +44,15 @@ struct cake_registers {
     bool has_patience; /* The program has set options.patience_ms. */
     cake__callers_t callers;
 
-    cake__stance_t stance;
+    cake__acceptor_status_t acceptor_status;
     uint64_t run;     /* of ballots */
     uint64_t highest; /* the greatest number of a ballot that it has used or heard of */
 
     struct cake__register_calls *calls;
     struct cake__links *links;
     struct cake__serving *serving;
-    struct cake__chores *chores;
-    struct cake__keeper *keeper;
+    struct cake__cleanups *cleanups;
+    struct cake__controller *controller;
     struct cake__shard_planner *shard_planner;
     cake__list_t locks;
     cake_registers_state_t counts;
@@ -63,13 +66,13 @@ struct cake_registers {
 
 static inline const cake__configuration_t *cake__configuration(const cake_registers_t *registers)
 {
-    return &registers->stance.configuration;
+    return &registers->acceptor_status.configuration;
 }
 
 /* This node among the voters; -1: it is none. */
 static inline int cake__own_voter(const cake_registers_t *registers)
 {
-    return cake__voter_find(cake__configuration(registers), registers->node->id, registers->stance.storage);
+    return cake__voter_find(cake__configuration(registers), registers->node->id, registers->acceptor_status.storage);
 }
 
 /* Any thread. It leaves no trace in the node's clock. */

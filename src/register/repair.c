@@ -1,7 +1,7 @@
 /* repair.c: see repair.h. */
 #include "register/repair.h"
 
-#include "register/keeper.h"
+#include "register/controller.h"
 
 #define PAUSE_MIN_MS 2000u
 #define PAUSE_MAX_MS 300000u
@@ -15,7 +15,7 @@ static cake__voters_t own_voter_bit(const cake_registers_t *registers)
 
 void cake__repair_reset(cake_registers_t *registers)
 {
-    cake__repair_t *repair = &registers->keeper->repair;
+    cake__repair_t *repair = &registers->controller->repair;
     repair->lagging = own_voter_bit(registers);
     repair->ended_ns = cake__now_ns(registers->env);
     repair->pause_ms = PAUSE_MIN_MS;
@@ -24,43 +24,43 @@ void cake__repair_reset(cake_registers_t *registers)
 
 void cake__repair_suspect(cake_registers_t *registers, cake__voters_t voters)
 {
-    registers->keeper->repair.lagging |= voters;
+    registers->controller->repair.lagging |= voters;
 }
 
 /* The pause doubles while passes follow each other directly, for example because an acceptor's disk is full. */
 static void pass_begin_if_due(cake_registers_t *registers)
 {
     const cake__configuration_t *configuration = cake__configuration(registers);
-    cake__keeper_t *keeper = registers->keeper;
-    cake__repair_t *repair = &keeper->repair;
+    cake__controller_t *controller = registers->controller;
+    cake__repair_t *repair = &controller->repair;
     const uint64_t idle_ms = (cake__now_ns(registers->env) - repair->ended_ns) / CAKE_NS_PER_MS;
     if (idle_ms >= PERIOD_MS)
         repair->lagging |= own_voter_bit(registers);
     if (registers->is_repair_disabled || configuration->count < 2 || idle_ms < repair->pause_ms ||
-        (repair->lagging & keeper->alive) == 0 || !cake__is_quorum(configuration, keeper->alive))
+        (repair->lagging & controller->alive) == 0 || !cake__is_quorum(configuration, controller->alive))
         return;
     repair->pause_ms =
         idle_ms > 2 * repair->pause_ms ? PAUSE_MIN_MS : cake__min_u64(2 * repair->pause_ms, PAUSE_MAX_MS);
     repair->lagging = 0;
     repair->is_running = true;
-    keeper->moving = (cake__moving_t){.epoch = configuration->epoch};
+    controller->moving = (cake__moving_t){.epoch = configuration->epoch};
 }
 
 void cake__repair_step(cake_registers_t *registers)
 {
-    cake__keeper_t *keeper = registers->keeper;
-    if (!keeper->repair.is_running)
+    cake__controller_t *controller = registers->controller;
+    if (!controller->repair.is_running)
         pass_begin_if_due(registers);
-    keeper->is_busy = keeper->repair.is_running;
-    if (keeper->is_busy)
+    controller->is_busy = controller->repair.is_running;
+    if (controller->is_busy)
         cake__moving_page(registers);
 }
 
 void cake__repair_page_ended(cake_registers_t *registers, bool has_succeeded)
 {
-    const cake__moving_t *moving = &registers->keeper->moving;
+    const cake__moving_t *moving = &registers->controller->moving;
     const cake__voters_t all = cake__all_voters(cake__configuration(registers));
-    cake__repair_t *repair = &registers->keeper->repair;
+    cake__repair_t *repair = &registers->controller->repair;
     if (!repair->is_running)
         return;
     repair->lagging |= has_succeeded ? all & ~moving->listed : all;

@@ -22,7 +22,7 @@ typedef struct cake__repair {
 void cake__repair_reset(cake_registers_t *registers);
 /* Notes that these voters may have missed a change. */
 void cake__repair_suspect(cake_registers_t *registers, cake__voters_t voters);
-/* Starts the next page, if one is due. The keeper must be idle, and is then busy until the page has ended. */
+/* Starts the next page, if one is due. The controller must be idle, and is then busy until the page has ended. */
 void cake__repair_step(cake_registers_t *registers);
 void cake__repair_page_ended(cake_registers_t *registers, bool has_succeeded);
 

@@ -49,7 +49,7 @@ static int serve(void *arg)
 {
     asking_t *asking = arg;
     cake_registers_t *registers = asking->registers;
-    cake__register_head_t head = {.target = registers->stance.storage,
+    cake__register_head_t head = {.target = registers->acceptor_status.storage,
                                   .configuration = *cake__configuration(registers)};
     head.configuration.epoch = asking->epoch != 0 ? asking->epoch : head.configuration.epoch;
     asking->item.name = NAME;

@@ -1,12 +1,12 @@
-/* serve.c: see serve.h. stance.h has the saved form of the stance. */
+/* serve.c: see serve.h. acceptor_status.h has the saved form of the acceptor status. */
 #include "register/serve.h"
 
 #include "register/archive.h"
 #include "register/calls.h"
-#include "register/chores.h"
+#include "register/cleanups.h"
 #include "register/identity.h"
 #include "register/link.h"
-#include "register/stance.h"
+#include "register/acceptor_status.h"
 #include "register/view.h"
 #include "store/histogram.h"
 
@@ -35,11 +35,11 @@ static served_t *served_of(cake__list_t *link)
 /* Nodes that know no set answer each other, to form one. */
 static bool is_for_now(const cake_registers_t *registers, const served_t *served)
 {
-    const cake__stance_t *stance = &registers->stance;
-    const cake__configuration_t *configuration = &stance->configuration;
+    const cake__acceptor_status_t *acceptor_status = &registers->acceptor_status;
+    const cake__configuration_t *configuration = &acceptor_status->configuration;
     return served->set == configuration->set && served->epoch == configuration->epoch &&
-           served->target == stance->storage && (configuration->set == 0 || cake__own_voter(registers) >= 0) &&
-           !stance->is_stopped && !registers->is_stopping && !cake_node_is_duplicate(registers->node);
+           served->target == acceptor_status->storage && (configuration->set == 0 || cake__own_voter(registers) >= 0) &&
+           !acceptor_status->is_stopped && !registers->is_stopping && !cake_node_is_duplicate(registers->node);
 }
 
 /* What has changed meanwhile may have taken the rows from under a read. */
@@ -55,15 +55,16 @@ static void end_all(cake_registers_t *registers, cake__list_t *requests, bool ha
     }
 }
 
-/* ---- the stance ------------------------------------------------------------------------------------------------ */
+/* ---- the acceptor status
+ * ------------------------------------------------------------------------------------------------ */
 
-static void put_stance(const cake_registers_t *registers, cake__buf_t *out)
+static void put_acceptor_status(const cake_registers_t *registers, cake__buf_t *out)
 {
     cake__buf_clear(out);
-    cake__stance_encode(registers->node, registers->options.place, &registers->stance, out);
+    cake__acceptor_status_encode(registers->node, registers->options.place, &registers->acceptor_status, out);
     const cake__progress_t uptime = {.run = registers->serving->disk.run,
                                      .serial = registers->serving->writer.batch.now_ms};
-    cake__witness_save(registers, &uptime, out);
+    cake__rollback_guard_save(registers, &uptime, out);
 }
 
 /* The saved reading was rounded up, so the clock continues one millisecond before it. */
@@ -75,18 +76,18 @@ static void uptime_resume(cake_registers_t *registers, uint64_t clock_id, uint64
     serving->uptime_offset_ns = (saved_ms - 1) * CAKE_NS_PER_MS - cake__now_ns(registers->env);
 }
 
-static int get_stance(cake_registers_t *registers, cake_slice_t bytes, bool is_backup)
+static int get_acceptor_status(cake_registers_t *registers, cake_slice_t bytes, bool is_backup)
 {
-    cake__stance_t *stance = &registers->stance;
+    cake__acceptor_status_t *acceptor_status = &registers->acceptor_status;
     const cake_node_t *node = registers->node;
     cake__reader_t reader = cake__reader(bytes.data, bytes.len);
-    cake__saved_stance_t saved = {.stance = *stance};
-    const uint64_t drawn = stance->storage;
-    cake__stance_decode(&reader, &saved);
-    *stance = saved.stance;
-    stance->storage = drawn;
+    cake__saved_acceptor_status_t saved = {.acceptor_status = *acceptor_status};
+    const uint64_t drawn = acceptor_status->storage;
+    cake__acceptor_status_decode(&reader, &saved);
+    *acceptor_status = saved.acceptor_status;
+    acceptor_status->storage = drawn;
     cake__progress_t uptime = {0};
-    int err = cake__witness_load(registers, &reader, &uptime);
+    int err = cake__rollback_guard_load(registers, &reader, &uptime);
     if (err != 0 || !cake__reader_done(&reader))
         return err != 0 ? err : CAKE_ECORRUPT;
     if (saved.node_id != node->id || !cake__slice_equal(saved.cluster_id, cake__slice_str(node->cluster_id))) {
@@ -99,8 +100,8 @@ static int get_stance(cake_registers_t *registers, cake_slice_t bytes, bool is_b
     if (uptime.run != 0)
         uptime_resume(registers, uptime.run, uptime.serial);
     if (!is_backup && saved.place == registers->options.place)
-        registers->serving->stored_id = stance->storage = saved.stance.storage;
-    else if (stance->since != 0 && !registers->serving->disk.is_founder)
+        registers->serving->stored_id = acceptor_status->storage = saved.acceptor_status.storage;
+    else if (acceptor_status->since != 0 && !registers->serving->disk.is_founder)
         cake__log(node->log, CAKE_LOG_WARN,
                   "this node's registers are a copy (restored or moved), so they do not vote in place of the original "
                   "acceptor");
@@ -159,12 +160,12 @@ static void take_written(cake_registers_t *registers, const cake__register_batch
         serving->uptime_saved_ms = batch->now_ms;
     if (batch->has_written && serving->stored_id != batch->storage_id) {
         serving->stored_id = batch->storage_id;
-        cake__stance_publish_soon(registers);
+        cake__acceptor_status_publish_soon(registers);
     }
     registers->highest = cake__max_u64(registers->highest, disk->highest);
     for (size_t i = 0; i < disk->write_count; i++) {
         registers->counts.collected += disk->writes[i].kind == CAKE_WRITE_ERASE;
-        cake__chores_note(registers, disk->writes[i].key, disk->writes[i].value, disk->writes[i].hlc);
+        cake__cleanups_note(registers, disk->writes[i].key, disk->writes[i].value, disk->writes[i].hlc);
         cake__waits_wake(registers, disk->writes[i].key);
     }
 }
@@ -176,14 +177,14 @@ static void end_batch(void *arg)
     if (is_writer(lane)) {
         take_written(registers, &lane->batch);
         cake__registers_identity_written(registers, &lane->batch);
-        cake__chores_take_page(registers, &lane->batch.waiting);
+        cake__cleanups_take_page(registers, &lane->batch.waiting);
         cake__buf_free(&lane->batch.waiting.rows);
         cake__buf_free(&lane->batch.identity);
     }
     end_all(registers, &lane->batch.requests, lane->batch.err != 0);
     lane->is_running = false;
     registers->pending--;
-    const bool has_more = registers->serving->has_news || registers->chores->scan == CAKE__SCAN_WANTS_PAGE;
+    const bool has_more = registers->serving->has_news || registers->cleanups->scan == CAKE__SCAN_WANTS_PAGE;
     if (!registers->is_stopping && (!cake__list_is_empty(&lane->waiting) || (is_writer(lane) && has_more)))
         registers->env->ops->defer(registers->env, &lane->start);
 }
@@ -204,19 +205,19 @@ static void start_batch(void *arg)
         lane->waiting_bytes -= served->request.items.len + sizeof *served;
         cake__list_push_back(is_for_now(registers, served) ? &batch->requests : &refused, &served->request.link);
     }
-    cake__name_rows(&registers->stance, batch->rows);
+    cake__name_rows(&registers->acceptor_status, batch->rows);
     batch->is_joint = cake__configuration(registers)->new != 0;
     batch->acceptor = serving->acceptor;
     if (is_writer(lane)) {
         lane->started_ns = cake__now_ns(registers->env);
         batch->now_ms = next_ms(registers);
-        put_stance(registers, &batch->stance);
-        batch->storage_id = registers->stance.storage;
+        put_acceptor_status(registers, &batch->acceptor_status);
+        batch->storage_id = registers->acceptor_status.storage;
         cake__registers_put_identity(registers, batch);
         batch->has_replicas = registers->has_replicas;
         batch->has_news = serving->has_news;
         serving->has_news = false;
-        cake__chores_ask_page(registers, &batch->waiting);
+        cake__cleanups_ask_page(registers, &batch->waiting);
     }
     lane->is_running = true;
     registers->pending++;
@@ -279,7 +280,7 @@ static void init_lane(cake_registers_t *registers, cake__register_lane_t *lane)
     lane->work = (cake_work_t){.run = run_batch, .done = end_batch, .arg = lane};
     cake__list_init(&lane->waiting);
     cake__list_init(&lane->batch.requests);
-    cake__buf_init(&lane->batch.stance, registers->alloc);
+    cake__buf_init(&lane->batch.acceptor_status, registers->alloc);
     cake__buf_init(&lane->batch.identity, registers->alloc);
     cake__buf_init(&lane->batch.waiting.rows, registers->alloc);
 }
@@ -301,10 +302,10 @@ static int found_cluster(cake_registers_t *registers)
 {
     cake__register_batch_t *batch = &registers->serving->writer.batch;
     cake__registers_found(registers);
-    cake__name_rows(&registers->stance, batch->rows);
+    cake__name_rows(&registers->acceptor_status, batch->rows);
     batch->now_ms = next_ms(registers);
     batch->has_news = true;
-    put_stance(registers, &batch->stance);
+    put_acceptor_status(registers, &batch->acceptor_status);
     cake__acceptor_disk_write(&registers->serving->disk, batch);
     return batch->err;
 }
@@ -318,20 +319,20 @@ int cake__serving_load(cake_registers_t *registers, cake_storage_t *storage)
     init_lane(registers, &serving->writer);
     serving->disk = (cake__acceptor_disk_t){
         .storage = storage, .alloc = registers->alloc, .run = registers->run, .began_ms = next_ms(registers)};
-    const uint64_t drawn = registers->stance.storage = cake__draw_u64(registers->env) | 1;
-    int err = cake__acceptor_disk_load(&serving->disk, &batch->stance, &is_backup);
+    const uint64_t drawn = registers->acceptor_status.storage = cake__draw_u64(registers->env) | 1;
+    int err = cake__acceptor_disk_load(&serving->disk, &batch->acceptor_status, &is_backup);
     if (err == 0)
         err = check_storage(registers, storage);
-    if (err == 0 && batch->stance.len > 0)
-        err = get_stance(registers, cake__buf_slice(&batch->stance), is_backup);
-    cake__name_rows(&registers->stance, batch->rows);
+    if (err == 0 && batch->acceptor_status.len > 0)
+        err = get_acceptor_status(registers, cake__buf_slice(&batch->acceptor_status), is_backup);
+    cake__name_rows(&registers->acceptor_status, batch->rows);
     if (err == 0)
         err = cake__registers_load_identity(registers, batch->rows);
     if (err == 0 && serving->disk.is_founder)
         err = found_cluster(registers);
     serving->serial = serving->first_serial = serving->disk.serial;
     serving->acceptor = serving->disk.acceptor;
-    serving->has_news = registers->stance.storage == drawn;
+    serving->has_news = registers->acceptor_status.storage == drawn;
     registers->highest = serving->acceptor.floor;
     registers->has_replicas = serving->disk.had_replicas;
     return err;

@@ -25,7 +25,7 @@ typedef struct cake__serving {
     /* As of the last batch that has ended. */
     cake__acceptor_t acceptor;
     uint64_t serial, first_serial;
-    uint64_t stored_id; /* The stance on disk has this storage ID. */
+    uint64_t stored_id; /* The acceptor status on disk has this storage ID. */
     int err;
     uint64_t next_full_log_ns;
 
@@ -48,7 +48,7 @@ void cake__uptime_checkpoint(cake_registers_t *registers);
 
 int cake__serving_load(cake_registers_t *registers, cake_storage_t *storage); /* blocks */
 int cake__serving_start(cake_registers_t *registers);
-void cake__serving_save(cake_registers_t *registers); /* the stance has changed */
+void cake__serving_save(cake_registers_t *registers); /* the acceptor status has changed */
 void cake__serving_stop(cake_registers_t *registers);
 void cake__serving_close(cake_registers_t *registers, bool closes_storage); /* once nothing is pending */
 

@@ -3,7 +3,7 @@
 
 #include "base/bits.h"
 #include "register/calls.h"
-#include "register/keeper.h"
+#include "register/controller.h"
 #include "store/replicas/peers.h"
 #include "store/sharding/closure.h"
 #include "store/sharding/placement.h"
@@ -104,13 +104,13 @@ static bool is_overdue(const cake_registers_t *registers, const cake__peer_t *pe
 
 static cake__host_intent_t intent_of(const cake_registers_t *registers, uint16_t node_id, const cake__peer_t *peer)
 {
-    const cake__departure_t *departure = cake__departure_of(registers, node_id);
-    if (departure != NULL && departure->stage != CAKE__IS_DRAINING)
+    const cake__decommission_t *decommission = cake__decommission_of(registers, node_id);
+    if (decommission != NULL && decommission->stage != CAKE__IS_DRAINING)
         return CAKE__HOST_REMOVED;
     if (peer != NULL && !peer->is_replica && !cake__peer_is_there(peer))
         return CAKE__HOST_FORGOTTEN;
-    if (departure != NULL)
-        return departure->may_shrink ? CAKE__HOST_MAY_END : CAKE__HOST_LEAVES;
+    if (decommission != NULL)
+        return decommission->may_shrink ? CAKE__HOST_MAY_END : CAKE__HOST_LEAVES;
     if (peer == NULL)
         return CAKE__HOST_STAYS;
     const bool is_too_old = peer->version.text[0] != '\0' && !cake__peer_understands(peer, CAKE__FEATURE_STORE_SHARDS);

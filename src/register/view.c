@@ -3,9 +3,9 @@
 #include "register/view.h"
 
 #include "register/calls.h"
-#include "register/chores.h"
+#include "register/cleanups.h"
 #include "register/identity.h"
-#include "register/keeper.h"
+#include "register/controller.h"
 #include "store/replicas/peers.h"
 #include "store/store.h"
 
@@ -21,26 +21,26 @@
 
 static void publish(cake_registers_t *registers)
 {
-    const cake__stance_t *stance = &registers->stance;
+    const cake__acceptor_status_t *acceptor_status = &registers->acceptor_status;
     cake__buf_t bytes;
     cake__buf_init(&bytes, registers->alloc);
-    cake__put_u64(&bytes, stance->storage);
-    cake__put_u64(&bytes, stance->since);
-    cake__put_u8(&bytes, stance->is_stopped);
-    cake__put_configuration(&bytes, &stance->configuration);
-    if (registers->serving->stored_id != stance->storage)
+    cake__put_u64(&bytes, acceptor_status->storage);
+    cake__put_u64(&bytes, acceptor_status->since);
+    cake__put_u8(&bytes, acceptor_status->is_stopped);
+    cake__put_configuration(&bytes, &acceptor_status->configuration);
+    if (registers->serving->stored_id != acceptor_status->storage)
         cake__put_u8(&bytes, 1);
-    registers->keeper->is_published =
+    registers->controller->is_published =
         bytes.err == 0 && cake_node_publish(registers->node, CAKE__REGISTERS, bytes.data, bytes.len) == 0;
     cake__buf_free(&bytes);
 }
 
-bool cake__stance_of(const cake_registers_t *registers, uint16_t node_id, cake__stance_t *out)
+bool cake__acceptor_status_of(const cake_registers_t *registers, uint16_t node_id, cake__acceptor_status_t *out)
 {
     cake__gossip_member_t member;
     cake_slice_t bytes;
     const cake_member_t *told = cake__node_told(registers->node, node_id);
-    *out = registers->stance;
+    *out = registers->acceptor_status;
     if (node_id == registers->node->id)
         return true;
     if (told == NULL || told->status != CAKE_ALIVE ||
@@ -59,45 +59,46 @@ bool cake__stance_of(const cake_registers_t *registers, uint16_t node_id, cake__
 static void look_at_voters(cake_registers_t *registers)
 {
     const cake__configuration_t *configuration = cake__configuration(registers);
-    cake__keeper_t *keeper = registers->keeper;
-    keeper->alive = keeper->dead = keeper->lost = 0;
+    cake__controller_t *controller = registers->controller;
+    controller->alive = controller->dead = controller->lost = 0;
     for (unsigned i = 0; i < configuration->count; i++) {
-        const cake__seat_t *voter = &configuration->voters[i];
+        const cake__voter_entry_t *voter = &configuration->voters[i];
         const cake_member_t *member = cake__node_told(registers->node, voter->node_id);
-        cake__stance_t stance;
-        if (cake__stance_of(registers, voter->node_id, &stance))
-            *(stance.storage == voter->storage ? &keeper->alive : &keeper->lost) |= 1u << i;
+        cake__acceptor_status_t acceptor_status;
+        if (cake__acceptor_status_of(registers, voter->node_id, &acceptor_status))
+            *(acceptor_status.storage == voter->storage ? &controller->alive : &controller->lost) |= 1u << i;
         else if (member != NULL && !cake__member_is_live(member))
-            keeper->dead |= 1u << i;
+            controller->dead |= 1u << i;
     }
 }
 
 void cake__view_renew(void *arg)
 {
     cake_registers_t *registers = arg;
-    cake__stance_t stance;
+    cake__acceptor_status_t acceptor_status;
     for (size_t i = 0; i < registers->node->told_count; i++)
-        if (cake__stance_of(registers, registers->node->told[i].member.node_id, &stance) && !stance.is_stopped)
-            cake__configuration_learn(registers, &stance.configuration);
+        if (cake__acceptor_status_of(registers, registers->node->told[i].member.node_id, &acceptor_status) &&
+            !acceptor_status.is_stopped)
+            cake__configuration_learn(registers, &acceptor_status.configuration);
     look_at_voters(registers);
-    if (!registers->keeper->is_published)
+    if (!registers->controller->is_published)
         publish(registers);
 }
 
 /* ---- the configuration ------------------------------------------------------------------------------------------- */
 
-void cake__stance_publish_soon(cake_registers_t *registers)
+void cake__acceptor_status_publish_soon(cake_registers_t *registers)
 {
-    registers->keeper->is_published = false;
-    registers->env->ops->defer(registers->env, &registers->keeper->renew);
+    registers->controller->is_published = false;
+    registers->env->ops->defer(registers->env, &registers->controller->renew);
 }
 
-void cake__stance_changed(cake_registers_t *registers)
+void cake__acceptor_status_changed(cake_registers_t *registers)
 {
     cake__registers_note_set(registers);
     cake__serving_save(registers);
     look_at_voters(registers);
-    cake__stance_publish_soon(registers);
+    cake__acceptor_status_publish_soon(registers);
 }
 
 static void list_nodes(const cake__configuration_t *configuration, cake__voters_t voters, char *out, size_t size)
@@ -118,8 +119,8 @@ static uint64_t own_since(const cake_registers_t *registers)
         return configuration->voters[own].since;
     for (unsigned i = 0; i < configuration->count; i++)
         if (configuration->voters[i].node_id == registers->node->id &&
-            configuration->voters[i].since == registers->stance.since)
-            return registers->stance.since;
+            configuration->voters[i].since == registers->acceptor_status.since)
+            return registers->acceptor_status.since;
     return 0;
 }
 
@@ -127,41 +128,42 @@ static void meet_other_set(cake_registers_t *registers, const cake__configuratio
 {
     const cake__configuration_t *own = cake__configuration(registers);
     bool is_earlier = other->formed_ms != own->formed_ms ? other->formed_ms < own->formed_ms : other->set < own->set;
-    if (!is_earlier || registers->stance.is_stopped)
+    if (!is_earlier || registers->acceptor_status.is_stopped)
         return;
     cake__log(registers->node->log, CAKE_LOG_ERROR, "registers are disabled on this node: %s", STOPPED);
-    registers->stance.is_stopped = true;
+    registers->acceptor_status.is_stopped = true;
     cake__links_reset(registers);
-    cake__stance_changed(registers);
+    cake__acceptor_status_changed(registers);
 }
 
 void cake__configuration_learn(cake_registers_t *registers, const cake__configuration_t *told)
 {
-    cake__stance_t *stance = &registers->stance;
+    cake__acceptor_status_t *acceptor_status = &registers->acceptor_status;
     char old[8 * CAKE__ACCEPTORS_MAX], new[sizeof old];
     if (told->set == 0 || registers->is_stopping || !cake__registers_admit_set(registers, told))
         return;
-    if (stance->configuration.set != 0 && told->set != stance->configuration.set) {
+    if (acceptor_status->configuration.set != 0 && told->set != acceptor_status->configuration.set) {
         meet_other_set(registers, told);
         return;
     }
-    if (told->epoch <= stance->configuration.epoch)
+    if (told->epoch <= acceptor_status->configuration.epoch)
         return;
-    if (stance->configuration.set != 0 && cake__rescue_of(told->epoch) != cake__rescue_of(stance->configuration.epoch))
+    if (acceptor_status->configuration.set != 0 &&
+        cake__rescue_of(told->epoch) != cake__rescue_of(acceptor_status->configuration.epoch))
         cake__register_calls_on_rescue(registers);
-    stance->configuration = *told;
-    stance->is_stopped = false;
+    acceptor_status->configuration = *told;
+    acceptor_status->is_stopped = false;
     const uint64_t since = own_since(registers);
-    if (since != stance->since)
-        cake__chores_reset(registers);
-    stance->since = since;
+    if (since != acceptor_status->since)
+        cake__cleanups_reset(registers);
+    acceptor_status->since = since;
     list_nodes(told, told->old, old, sizeof old);
     list_nodes(told, told->new, new, sizeof new);
     cake__log(registers->node->log, CAKE_LOG_INFO, "the voters are %s%s%s (epoch %" PRIu64 ")", old,
               told->new != 0 ? ", changing to " : "", new, told->epoch);
     cake__links_reset(registers);
-    cake__stance_changed(registers);
-    cake__keeper_renew(registers);
+    cake__acceptor_status_changed(registers);
+    cake__controller_renew(registers);
 }
 
 /* ---- clocks ------------------------------------------------------------------------------------------------------ */
@@ -193,7 +195,7 @@ cake_hlc_t cake__plausible_time(const cake_registers_t *registers, cake_hlc_t ti
 
 cake__voters_t cake__voters_alive(const cake_registers_t *registers)
 {
-    return registers->keeper->alive;
+    return registers->controller->alive;
 }
 
 static bool is_alive(const cake_registers_t *registers, uint16_t node_id)
@@ -235,13 +237,13 @@ int cake__missing_node(cake_registers_t *registers)
 
 int cake__registers_refusal(const cake_registers_t *registers)
 {
-    const cake__keeper_t *keeper = registers->keeper;
-    if (registers->stance.is_stopped || cake_node_is_duplicate(registers->node) ||
+    const cake__controller_t *controller = registers->controller;
+    if (registers->acceptor_status.is_stopped || cake_node_is_duplicate(registers->node) ||
         cake__identity_is_stopped(registers->node))
         return CAKE_EDUPLICATE;
     bool may_answer = cake__configuration(registers)->set == 0
                           ? !registers->options.is_manual
-                          : cake__is_quorum(cake__configuration(registers), ~(keeper->dead | keeper->lost));
+                          : cake__is_quorum(cake__configuration(registers), ~(controller->dead | controller->lost));
     return may_answer ? 0 : CAKE_ENOTENOUGHNODES;
 }
 
@@ -264,7 +266,7 @@ static int trouble_of_forming(cake_registers_t *registers, char why[CAKE_REGISTE
 int cake__registers_trouble(cake_registers_t *registers, char why[CAKE_REGISTER_MESSAGE_MAX])
 {
     const cake__configuration_t *configuration = cake__configuration(registers);
-    const cake__keeper_t *keeper = registers->keeper;
+    const cake__controller_t *controller = registers->controller;
     char away[8 * CAKE__VOTERS_MAX];
     cake__conflict_t conflict;
     int err = 0;
@@ -273,13 +275,13 @@ int cake__registers_trouble(cake_registers_t *registers, char why[CAKE_REGISTER_
         err = CAKE_EDUPLICATE;
     } else if (cake__registers_refusal(registers) == CAKE_EDUPLICATE) {
         snprintf(why, CAKE_REGISTER_MESSAGE_MAX, "%s",
-                 registers->stance.is_stopped ? STOPPED : "another process has this node's id");
+                 registers->acceptor_status.is_stopped ? STOPPED : "another process has this node's id");
         err = CAKE_EDUPLICATE;
     } else if (configuration->set == 0) {
         err = trouble_of_forming(registers, why);
-    } else if (!cake__is_quorum(configuration, keeper->alive)) {
-        bool is_for_good = !cake__is_quorum(configuration, ~keeper->lost);
-        list_nodes(configuration, is_for_good ? keeper->lost : ~keeper->alive, away, sizeof away);
+    } else if (!cake__is_quorum(configuration, controller->alive)) {
+        bool is_for_good = !cake__is_quorum(configuration, ~controller->lost);
+        list_nodes(configuration, is_for_good ? controller->lost : ~controller->alive, away, sizeof away);
         snprintf(why, CAKE_REGISTER_MESSAGE_MAX,
                  is_for_good ? "registers have no majority: voters %s have lost their disks or run on restored "
                                "copies. To continue with the remaining data, run: datacake recover"

@@ -7,10 +7,10 @@
 
 /* Takes it if it is later. Questions of the one before are closed. */
 void cake__configuration_learn(cake_registers_t *registers, const cake__configuration_t *told);
-void cake__stance_changed(cake_registers_t *registers);
-void cake__stance_publish_soon(cake_registers_t *registers);
+void cake__acceptor_status_changed(cake_registers_t *registers);
+void cake__acceptor_status_publish_soon(cake_registers_t *registers);
 /* What a node has published, or this one's own. False: it is not ALIVE, or has no registers. */
-bool cake__stance_of(const cake_registers_t *registers, uint16_t node_id, cake__stance_t *out);
+bool cake__acceptor_status_of(const cake_registers_t *registers, uint16_t node_id, cake__acceptor_status_t *out);
 void cake__view_renew(void *registers); /* members have changed */
 
 cake__voters_t cake__voters_alive(const cake_registers_t *registers); /* and on the storage that they joined with */
@@ -27,6 +27,6 @@ int cake__missing_node(cake_registers_t *registers);
  * set since its last report. */
 cake_hlc_t cake__plausible_time(const cake_registers_t *registers, cake_hlc_t timestamp, uint64_t tolerance_ms);
 
-void cake__acceptors_wanted(cake_registers_t *registers); /* keeper.c: a call has found none */
+void cake__acceptors_wanted(cake_registers_t *registers); /* controller.c: a call has found none */
 
 #endif

@@ -1,5 +1,5 @@
-/* voters.h tells the layers above which nodes vote, and which nodes are leaving. choice.c and departure.c implement the
- * functions, which run on the event loop thread. */
+/* voters.h tells the layers above which nodes vote, and which nodes are leaving. choice.c and decommission.c implement
+ * the functions, which run on the event loop thread. */
 #ifndef CAKE_REGISTER_VOTERS_H
 #define CAKE_REGISTER_VOTERS_H
 
@@ -36,7 +36,7 @@ bool cake__is_voter(const cake_registers_t *registers, uint16_t node_id);
 bool cake__has_majority(const cake_registers_t *registers);
 /* Returns whether the voters are changing, or may have to because a voter is down. */
 bool cake__voters_are_unsettled(cake_registers_t *registers);
-/* Returns a number that changes whenever the voters, their liveness or the departures change. */
+/* Returns a number that changes whenever the voters, their liveness or the decommissions change. */
 uint64_t cake__voters_stamp(const cake_registers_t *registers);
 
 typedef struct cake__voter_forecast {
@@ -48,8 +48,8 @@ cake__voter_forecast_t cake__voters_without(cake_registers_t *registers, uint16_
 /* Returns the number of live nodes that could vote immediately. */
 unsigned cake__voter_candidates(cake_registers_t *registers);
 
-/* Returns the node's departure, or NULL if the record has none or the node has joined again. */
-const cake__departure_t *cake__departure_of(const cake_registers_t *registers, uint16_t node_id);
+/* Returns the node's decommission, or NULL if the record has none or the node has joined again. */
+const cake__decommission_t *cake__decommission_of(const cake_registers_t *registers, uint16_t node_id);
 /* Returns whether the node is draining or has been removed, by the record or by the store. */
 bool cake__is_departing(const cake_registers_t *registers, uint16_t node_id);
 bool cake__may_shrink(const cake_registers_t *registers, uint16_t node_id);
@@ -59,6 +59,6 @@ void cake__order_suggest(cake_registers_t *registers, const uint16_t *ids, size_
  * that shrinks must drop those nodes, because its remaining voters could otherwise lack a live majority. */
 bool cake__confirm_removals(const cake_registers_t *registers, cake__record_t *record);
 /* The groups report regularly whether this node has replicas, which keep a draining node in the cluster. */
-void cake__departure_note_replicas(cake_registers_t *registers, bool has_replicas);
+void cake__decommission_note_replicas(cake_registers_t *registers, bool has_replicas);
 
 #endif

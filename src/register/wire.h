@@ -17,7 +17,7 @@ typedef enum cake__way {
     CAKE__WAYS
 } cake__way_t;
 
-/* How far a storage had come in one run: the batches that it has written (witness.c). */
+/* How far a storage had come in one run: the batches that it has written (rollback_guard.c). */
 typedef struct cake__progress {
     uint64_t storage, run, serial;
 } cake__progress_t;

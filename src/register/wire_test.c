@@ -54,11 +54,11 @@ static void put_item(cake__buf_t *out, cake__item_kind_t kind)
 
 static void put_head(cake__buf_t *out)
 {
-    const cake__seat_t seats[] = {{1, 11, 1}, {2, 12, 1}, {3, 13, 1}};
-    const cake__configuration_t first = {.set = 9, .epoch = 1, .old = 1, .count = 1, .voters = {seats[0]}};
+    const cake__voter_entry_t voter_entries[] = {{1, 11, 1}, {2, 12, 1}, {3, 13, 1}};
+    const cake__configuration_t first = {.set = 9, .epoch = 1, .old = 1, .count = 1, .voters = {voter_entries[0]}};
     cake__register_head_t head = {1, 2, {3, 4, 5}, 6, {7, 8, 9}, 10, draw_number(), true, {0}};
     if (below(4) != 0)
-        head.configuration = cake__configuration_joint(&first, seats, 1 + below(3));
+        head.configuration = cake__configuration_joint(&first, voter_entries, 1 + below(3));
     cake__put_register_head(out, &head);
 }
 

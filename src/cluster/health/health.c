@@ -1,4 +1,4 @@
-/* health.c runs a checkup, and provides the verdicts and the phrases that the checks share. */
+/* health.c runs an assessment, and provides the verdicts and the phrases that the checks share. */
 #include "cluster/health/health.h"
 #include "cluster/shard_port.h"
 #include "group/group.h"
@@ -85,10 +85,10 @@ unsigned cake__count_live_members(const cake_node_t *node)
 }
 
 /* A node that has restarted knows the voters, but not the members that are down. */
-bool cake__is_any_node_missing(const cake__checkup_t *checkup)
+bool cake__is_any_node_missing(const cake__assessment_t *assessment)
 {
-    const cake_node_t *node = checkup->node;
-    const cake_registers_t *registers = checkup->parts.registers;
+    const cake_node_t *node = assessment->node;
+    const cake_registers_t *registers = assessment->parts.registers;
     const cake__configuration_t *configuration = registers == NULL ? NULL : cake__configuration(registers);
     for (unsigned i = 0; configuration != NULL && i < configuration->count; i++) {
         if (cake__node_told(node, configuration->voters[i].node_id) == NULL)
@@ -97,19 +97,19 @@ bool cake__is_any_node_missing(const cake__checkup_t *checkup)
     return cake__count_live_members(node) < node->told_count;
 }
 
-bool cake__has_had_first_contact(const cake__checkup_t *checkup)
+bool cake__has_had_first_contact(const cake__assessment_t *assessment)
 {
-    return cake__now_ns(checkup->node->env) - checkup->parts.groups->start_ns >= FIRST_CONTACT_NS;
+    return cake__now_ns(assessment->node->env) - assessment->parts.groups->start_ns >= FIRST_CONTACT_NS;
 }
 
 /* A recovery can lose data, so a start or an election must not suggest one. */
-const char *cake__advise_on_majority(const cake__checkup_t *checkup)
+const char *cake__advise_on_majority(const cake__assessment_t *assessment)
 {
-    if (!cake__has_had_first_contact(checkup))
+    if (!cake__has_had_first_contact(assessment))
         return "The node has just started, and is still contacting the other nodes.";
-    if (checkup->hears_strangers)
+    if (assessment->hears_strangers)
         return STRANGER_REMEDY;
-    if (!cake__is_any_node_missing(checkup))
+    if (!cake__is_any_node_missing(assessment))
         return "An election takes a few seconds. If the state persists, run: datacake doctor";
     return "Start the missing nodes, or repair the network. If the majority is permanently lost, run: datacake recover";
 }
@@ -122,12 +122,12 @@ static bool replaces(const cake_signal_state_t *verdict, int err)
     return verdict->err == 0 || (verdict->err == CAKE_EUNCERTAIN && err != CAKE_EUNCERTAIN);
 }
 
-void cake__checkup_deny(cake__checkup_t *checkup, unsigned signals, int err, const char *format, ...)
+void cake__assessment_deny(cake__assessment_t *assessment, unsigned signals, int err, const char *format, ...)
 {
     CAKE_ASSERT(signals == 0 || err != 0); /* A verdict without an error grants the signal. */
     CAKE_ASSERT((signals & 1u << CAKE_SIGNAL_SERVING) == 0 || (signals & CAKE__UNREADY) != 0);
     for (unsigned signal = 0; signal < CAKE_SIGNAL_COUNT; signal++) {
-        cake_signal_state_t *verdict = &checkup->result->signals[signal];
+        cake_signal_state_t *verdict = &assessment->result->signals[signal];
         if ((signals >> signal & 1) == 0 || !replaces(verdict, err))
             continue;
         va_list arguments;
@@ -138,9 +138,9 @@ void cake__checkup_deny(cake__checkup_t *checkup, unsigned signals, int err, con
     }
 }
 
-void cake__checkup_report(cake__checkup_t *checkup, cake__problem_t problem, const char *format, ...)
+void cake__assessment_report(cake__assessment_t *assessment, cake__problem_t problem, const char *format, ...)
 {
-    if (problem.denied == 0 && checkup->on_finding == NULL)
+    if (problem.denied == 0 && assessment->on_finding == NULL)
         return;
     char cause[FINDING_BYTES];
     va_list arguments;
@@ -152,51 +152,53 @@ void cake__checkup_report(cake__checkup_t *checkup, cake__problem_t problem, con
     if (line_break != NULL)
         *line_break = 0;
     /* A recovery would split the cluster if the missing nodes are running. */
-    if (checkup->hears_strangers && strstr(remedy, "datacake recover") != NULL)
+    if (assessment->hears_strangers && strstr(remedy, "datacake recover") != NULL)
         remedy = STRANGER_REMEDY;
-    cake__checkup_deny(checkup, problem.denied, problem.err, "%s %s", cause, remedy);
+    cake__assessment_deny(assessment, problem.denied, problem.err, "%s %s", cause, remedy);
     const bool is_local = problem.nodes == NULL;
     const cake_finding_t finding = {.code = problem.code,
                                     .severity = problem.severity,
                                     .cause = cause,
                                     .remedy = remedy,
                                     .group = problem.group,
-                                    .nodes = is_local ? &checkup->node->id : problem.nodes->ids,
+                                    .nodes = is_local ? &assessment->node->id : problem.nodes->ids,
                                     .node_count =
                                         is_local ? 1 : cake__min_u64(problem.nodes->count, CAKE__NODE_SET_MAX),
                                     .is_local = is_local};
     /* The other findings of a stopped node concern its old cluster, and would advise reviving that cluster. */
-    const bool is_obsolete = cake__identity_is_stopped(checkup->node) && strcmp(problem.code, "cluster_conflict") != 0;
-    if (checkup->on_finding != NULL && !is_obsolete)
-        checkup->on_finding(&finding, checkup->arg);
+    const bool is_obsolete =
+        cake__identity_is_stopped(assessment->node) && strcmp(problem.code, "cluster_conflict") != 0;
+    if (assessment->on_finding != NULL && !is_obsolete)
+        assessment->on_finding(&finding, assessment->arg);
 }
 
-void cake__checkup_judge_survival(cake__checkup_t *checkup, const cake__survival_t *survival)
+void cake__assessment_judge_survival(cake__assessment_t *assessment, const cake__survival_t *survival)
 {
-    const unsigned id = checkup->node->id;
+    const unsigned id = assessment->node->id;
     CAKE_ASSERT(survival->is_expected || !survival->is_confirmed); /* Only an expected voter can be confirmed. */
     if (survival->is_confirmed)
         return;
-    if (survival->is_expected && checkup->probe == NULL)
-        cake__checkup_deny(checkup, CAKE__UNSAFE, CAKE_EUNCERTAIN,
-                           "The other voters have not been asked yet. Run: datacake wait --safe-to-stop");
+    if (survival->is_expected && assessment->probe == NULL)
+        cake__assessment_deny(assessment, CAKE__UNSAFE, CAKE_EUNCERTAIN,
+                              "The other voters have not been asked yet. Run: datacake wait --safe-to-stop");
     else if (survival->is_expected)
-        cake__checkup_deny(checkup, CAKE__UNSAFE, CAKE_EUNCERTAIN,
-                           "Without node %u, %s would depend on %s, which may be down, lagging or cut off. If the "
-                           "state persists, run: datacake doctor",
-                           id, survival->subject, cake__phrase_nodes(&survival->absent).text);
+        cake__assessment_deny(assessment, CAKE__UNSAFE, CAKE_EUNCERTAIN,
+                              "Without node %u, %s would depend on %s, which may be down, lagging or cut off. If the "
+                              "state persists, run: datacake doctor",
+                              id, survival->subject, cake__phrase_nodes(&survival->absent).text);
     else if (survival->voters < CAKE__REDUNDANT_VOTERS)
-        cake__checkup_deny(checkup, CAKE__UNSAFE, survival->remedy != NULL ? CAKE_ECONFLICT : CAKE_ENOTENOUGHNODES,
-                           "Without node %u, %s would have no majority, because there %s. %s", id, survival->subject,
-                           survival->voters == 1 ? "is no other voter" : "is only one other voter",
-                           survival->remedy != NULL ? survival->remedy : "Wait until more nodes vote.");
+        cake__assessment_deny(assessment, CAKE__UNSAFE,
+                              survival->remedy != NULL ? CAKE_ECONFLICT : CAKE_ENOTENOUGHNODES,
+                              "Without node %u, %s would have no majority, because there %s. %s", id, survival->subject,
+                              survival->voters == 1 ? "is no other voter" : "is only one other voter",
+                              survival->remedy != NULL ? survival->remedy : "Wait until more nodes vote.");
     else
-        cake__checkup_deny(
-            checkup, CAKE__UNSAFE, CAKE_ENOTENOUGHNODES,
+        cake__assessment_deny(
+            assessment, CAKE__UNSAFE, CAKE_ENOTENOUGHNODES,
             "Without node %u, %s would have no majority, because the vote of %s is unavailable. %s, and wait for "
             "readiness.",
             id, survival->subject, cake__phrase_nodes(&survival->absent).text,
-            cake__phrase_revival(checkup->node, &survival->absent).text);
+            cake__phrase_revival(assessment->node, &survival->absent).text);
 }
 
 /* ---- The extension ----------------------------------------------------------------------------------------------- */
@@ -257,72 +259,73 @@ void cake__health_detach_port(cake_node_t *node)
         health->port_facts = NULL;
 }
 
-/* ---- Checkups ---------------------------------------------------------------------------------------------------- */
+/* ---- Assessments
+ * ---------------------------------------------------------------------------------------------------- */
 
 static int deny_all(cake_health_t *result, int err)
 {
-    cake__checkup_deny(&(cake__checkup_t){.result = result}, CAKE__NOT_SERVING | CAKE__UNSAFE, err, "%s",
-                       err == CAKE_ECLOSED ? "this node is stopping" : cake_strerror(err));
+    cake__assessment_deny(&(cake__assessment_t){.result = result}, CAKE__NOT_SERVING | CAKE__UNSAFE, err, "%s",
+                          err == CAKE_ECLOSED ? "this node is stopping" : cake_strerror(err));
     return err;
 }
 
-static int begin_checkup(cake__checkup_t *checkup)
+static int begin_assessment(cake__assessment_t *assessment)
 {
-    *checkup->result = (cake_health_t)CAKE_HEALTH_INIT;
-    const int err = find_health(checkup->node, &checkup->health);
+    *assessment->result = (cake_health_t)CAKE_HEALTH_INIT;
+    const int err = find_health(assessment->node, &assessment->health);
     if (err != 0)
-        return deny_all(checkup->result, err);
-    checkup->parts = cake__cluster_parts(checkup->node);
-    cake__health_check_node(checkup);
+        return deny_all(assessment->result, err);
+    assessment->parts = cake__cluster_parts(assessment->node);
+    cake__health_check_node(assessment);
     return 0;
 }
 
 cake_signal_state_t cake__health_serving(cake_node_t *node)
 {
     cake_health_t result;
-    cake__checkup_t checkup = {.node = node, .result = &result};
-    if (begin_checkup(&checkup) == 0) {
-        cake__health_check_store_reads(&checkup);
-        cake__health_check_port(&checkup);
+    cake__assessment_t assessment = {.node = node, .result = &result};
+    if (begin_assessment(&assessment) == 0) {
+        cake__health_check_store_reads(&assessment);
+        cake__health_check_port(&assessment);
     }
     return result.signals[CAKE_SIGNAL_SERVING];
 }
 
 /* The Redis port reports the findings about lost, disputed and unsettled buckets. */
-static void check_shard_port(cake__checkup_t *checkup)
+static void check_shard_port(cake__assessment_t *assessment)
 {
-    const cake__shard_port_t port = cake__shard_port(checkup->node);
+    const cake__shard_port_t port = cake__shard_port(assessment->node);
     if (port.ops != NULL)
-        port.ops->check(port.arg, checkup);
+        port.ops->check(port.arg, assessment);
 }
 
-int cake__checkup_run(cake_node_t *node, const cake__health_probe_t *probe, cake_health_t *result, cake_finding_fn fn,
-                      void *arg)
+int cake__assessment_run(cake_node_t *node, const cake__health_probe_t *probe, cake_health_t *result,
+                         cake_finding_fn fn, void *arg)
 {
-    cake__checkup_t checkup = {.node = node, .probe = probe, .result = result, .on_finding = fn, .arg = arg};
-    const int err = begin_checkup(&checkup);
+    cake__assessment_t assessment = {.node = node, .probe = probe, .result = result, .on_finding = fn, .arg = arg};
+    const int err = begin_assessment(&assessment);
     if (err != 0)
         return err;
-    cake__health_check_fitness(&checkup);
-    cake__health_check_store_reads(&checkup);
-    cake__health_check_store(&checkup);
-    cake__health_check_shards(&checkup);
-    cake__health_check_groups(&checkup);
-    check_shard_port(&checkup);
-    cake__health_check_port(&checkup);
-    cake__health_check_registers(&checkup);
-    cake__health_check_seeds(&checkup);
-    cake__health_check_group_votes(&checkup);
-    cake__health_check_shard_survival(&checkup);
-    cake__health_check_bootstrap_risk(&checkup);
-    cake__health_check_domains(&checkup);
+    cake__health_check_fitness(&assessment);
+    cake__health_check_store_reads(&assessment);
+    cake__health_check_store(&assessment);
+    cake__health_check_shards(&assessment);
+    cake__health_check_groups(&assessment);
+    check_shard_port(&assessment);
+    cake__health_check_port(&assessment);
+    cake__health_check_registers(&assessment);
+    cake__health_check_seeds(&assessment);
+    cake__health_check_group_votes(&assessment);
+    cake__health_check_shard_survival(&assessment);
+    cake__health_check_bootstrap_risk(&assessment);
+    cake__health_check_domains(&assessment);
     /* No quorum depends on a drained node, and no voter would confirm that to a node that has left. */
-    if (checkup.parts.registers != NULL && cake__voter_facts(checkup.parts.registers).is_removed)
+    if (assessment.parts.registers != NULL && cake__voter_facts(assessment.parts.registers).is_removed)
         result->signals[CAKE_SIGNAL_SAFE_TO_STOP] = (cake_signal_state_t){0};
-    cake__health_t *health = checkup.health;
-    const bool is_ready = cake__checkup_is_ready(&checkup);
-    health->has_documents = checkup.parts.store != NULL && (health->has_documents || is_ready);
-    health->has_register_votes = checkup.parts.registers != NULL && (health->has_register_votes || is_ready);
+    cake__health_t *health = assessment.health;
+    const bool is_ready = cake__assessment_is_ready(&assessment);
+    health->has_documents = assessment.parts.store != NULL && (health->has_documents || is_ready);
+    health->has_register_votes = assessment.parts.registers != NULL && (health->has_register_votes || is_ready);
     return 0;
 }
 
@@ -336,7 +339,7 @@ typedef struct {
 static int run_request(void *arg)
 {
     health_request_t *request = arg;
-    return cake__checkup_run(request->node, NULL, &request->result, request->fn, request->arg);
+    return cake__assessment_run(request->node, NULL, &request->result, request->fn, request->arg);
 }
 
 int cake_cluster_health(cake_node_t *node, cake_health_t *out, cake_finding_fn fn, void *arg)

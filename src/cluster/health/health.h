@@ -1,8 +1,8 @@
-/* health.h: the one computation behind every report of health. A *checkup* reads the open parts of a node, and each
+/* health.h: the one computation behind every report of health. An *assessment* reads the open parts of a node, and each
  * check reports findings and denies signals. The first denial of a signal is the one that the operator sees, so a cause
  * is checked before its consequences.
  *
- *   health.c      the checkup and the public calls   node.c      the node itself and its Redis port
+ *   health.c      running it, and the public calls   node.c      the node itself and its Redis port
  *   store.c       the store                          groups.c    the findings about groups
  *   registers.c   the registers                      votes.c     this node's votes in groups
  *   shards.c      the sharded keyspaces              domains.c   replicas that share a failure domain
@@ -28,8 +28,8 @@ enum {
     CAKE__UNSAFE = 1u << CAKE_SIGNAL_SAFE_TO_STOP,
 };
 
-/* The first checkup of a node adds this extension. A part that has caught up stays so until it closes, because a node
- * must not become unready when it is assigned further votes. */
+/* The first assessment of a node adds this extension. A part that has caught up stays so until it closes, because a
+ * node must not become unready when it is assigned further votes. */
 typedef struct cake__health {
     cake_node_t *node;
     uint64_t started_ns;
@@ -44,7 +44,7 @@ typedef struct cake__health {
     cake__map_t targets;     /* Group ID -> the replica has caught up once it has applied this index. */
 } cake__health_t;
 
-typedef struct cake__checkup {
+typedef struct cake__assessment {
     cake_node_t *node;
     cake__cluster_parts_t parts;
     cake__health_t *health;
@@ -55,7 +55,7 @@ typedef struct cake__checkup {
     cake_health_t *result;
     cake_finding_fn on_finding; /* This may be NULL. */
     void *arg;
-} cake__checkup_t;
+} cake__assessment_t;
 
 /* The IDs ascend. The set counts further nodes without listing them. */
 typedef struct cake__node_set {
@@ -78,18 +78,18 @@ typedef struct cake__problem {
 
 /* health.c */
 /* Works like cake_cluster_health. probe may be NULL. */
-int cake__checkup_run(cake_node_t *node, const cake__health_probe_t *probe, cake_health_t *result, cake_finding_fn fn,
-                      void *arg);
+int cake__assessment_run(cake_node_t *node, const cake__health_probe_t *probe, cake_health_t *result,
+                         cake_finding_fn fn, void *arg);
 /* Reports a finding. The formatted text has two lines: the cause and the remedy. */
-__attribute__((format(printf, 3, 4))) void cake__checkup_report(cake__checkup_t *checkup, cake__problem_t problem,
-                                                                const char *format, ...);
+__attribute__((format(printf, 3, 4))) void cake__assessment_report(cake__assessment_t *assessment,
+                                                                   cake__problem_t problem, const char *format, ...);
 /* Denies signals without a finding. */
-__attribute__((format(printf, 4, 5))) void cake__checkup_deny(cake__checkup_t *checkup, unsigned signals, int err,
-                                                              const char *format, ...);
+__attribute__((format(printf, 4, 5))) void cake__assessment_deny(cake__assessment_t *assessment, unsigned signals,
+                                                                 int err, const char *format, ...);
 
-static inline bool cake__checkup_is_ready(const cake__checkup_t *checkup)
+static inline bool cake__assessment_is_ready(const cake__assessment_t *assessment)
 {
-    return checkup->result->signals[CAKE_SIGNAL_READY].err == 0;
+    return assessment->result->signals[CAKE_SIGNAL_READY].err == 0;
 }
 
 /* This struct says how a quorum would fare without this node. */
@@ -102,7 +102,7 @@ typedef struct cake__survival {
     cake__node_set_t absent; /* These other voters seem to be down, or have not responded. */
 } cake__survival_t;
 
-void cake__checkup_judge_survival(cake__checkup_t *checkup, const cake__survival_t *survival);
+void cake__assessment_judge_survival(cake__assessment_t *assessment, const cake__survival_t *survival);
 
 cake_quorum_t cake__quorum_of(unsigned voters, unsigned up);
 void cake__node_set_add(cake__node_set_t *set, uint16_t id);
@@ -113,43 +113,43 @@ cake__phrase_t cake__phrase_tolerance(cake_quorum_t quorum);
 /* Says how to get missing voters back. Their nodes may be running, for example on a new disk. */
 cake__phrase_t cake__phrase_revival(const cake_node_t *node, const cake__node_set_t *missing);
 unsigned cake__count_live_members(const cake_node_t *node);
-bool cake__is_any_node_missing(const cake__checkup_t *checkup);
+bool cake__is_any_node_missing(const cake__assessment_t *assessment);
 /* Returns whether the node has had time to find the leaders since its groups were opened. */
-bool cake__has_had_first_contact(const cake__checkup_t *checkup);
+bool cake__has_had_first_contact(const cake__assessment_t *assessment);
 /* Says what to do about a group whose majority the node cannot see. The groups must be open. */
-const char *cake__advise_on_majority(const cake__checkup_t *checkup);
+const char *cake__advise_on_majority(const cake__assessment_t *assessment);
 
 /* node.c */
-void cake__health_check_node(cake__checkup_t *checkup);
-void cake__health_check_seeds(cake__checkup_t *checkup);
-void cake__health_check_fitness(cake__checkup_t *checkup);
-void cake__health_check_bootstrap_risk(cake__checkup_t *checkup);
-void cake__health_check_port(cake__checkup_t *checkup);
+void cake__health_check_node(cake__assessment_t *assessment);
+void cake__health_check_seeds(cake__assessment_t *assessment);
+void cake__health_check_fitness(cake__assessment_t *assessment);
+void cake__health_check_bootstrap_risk(cake__assessment_t *assessment);
+void cake__health_check_port(cake__assessment_t *assessment);
 
 /* store.c. The first function denies only the signal "serving", and reports no finding. */
-void cake__health_check_store_reads(cake__checkup_t *checkup);
-void cake__health_check_store(cake__checkup_t *checkup);
+void cake__health_check_store_reads(cake__assessment_t *assessment);
+void cake__health_check_store(cake__assessment_t *assessment);
 /* Returns whether a loss at this Unix time is still a finding. The time 0 stands for no loss. */
-bool cake__health_shows_loss(const cake__checkup_t *checkup, uint64_t loss_ms);
+bool cake__health_shows_loss(const cake__assessment_t *assessment, uint64_t loss_ms);
 /* These two functions say whether the peer acknowledges quorum writes, and whether it has responded to the probe. */
 struct cake__peer;
 bool cake__health_peer_is_fit(const struct cake__peer *peer);
-bool cake__health_peer_has_responded(const cake__checkup_t *checkup, const struct cake__peer *peer);
+bool cake__health_peer_has_responded(const cake__assessment_t *assessment, const struct cake__peer *peer);
 
 /* shards.c */
-void cake__health_check_shards(cake__checkup_t *checkup);
-void cake__health_check_shard_survival(cake__checkup_t *checkup);
+void cake__health_check_shards(cake__assessment_t *assessment);
+void cake__health_check_shard_survival(cake__assessment_t *assessment);
 
 /* registers.c */
-void cake__health_check_registers(cake__checkup_t *checkup);
+void cake__health_check_registers(cake__assessment_t *assessment);
 
 /* domains.c */
-void cake__health_check_domains(cake__checkup_t *checkup);
+void cake__health_check_domains(cake__assessment_t *assessment);
 
 /* groups.c */
-void cake__health_check_groups(cake__checkup_t *checkup);
+void cake__health_check_groups(cake__assessment_t *assessment);
 
 /* votes.c. This check runs last, because it asks other nodes only once nothing else denies readiness. */
-void cake__health_check_group_votes(cake__checkup_t *checkup);
+void cake__health_check_group_votes(cake__assessment_t *assessment);
 
 #endif

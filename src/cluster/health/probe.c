@@ -196,7 +196,7 @@ static void read_register(cake__probe_peer_t *peer, cake_registers_t *registers)
     const cake__configuration_t *configuration = cake__configuration(registers);
     uint64_t since = 0;
     for (unsigned i = 0; i < configuration->count; i++) {
-        const cake__seat_t *voter = &configuration->voters[i];
+        const cake__voter_entry_t *voter = &configuration->voters[i];
         if (voter->node_id == peer->node_id && voter->since >= since) {
             since = voter->since;
             peer->vote_storage = voter->storage;

@@ -1,7 +1,7 @@
 /* registers.c checks the voters of the registers, and this node's vote among them. */
 #include "cluster/health/health.h"
 #include "node/identity.h"
-#include "register/keeper.h"
+#include "register/controller.h"
 #include "register/view.h"
 #include "register/voters.h"
 
@@ -30,51 +30,53 @@ static cake_quorum_t weakest_quorum(const cake__configuration_t *configuration, 
     return configuration->new != 0 && is_new_weaker ? new : old;
 }
 
-static void check_voters(cake__checkup_t *checkup)
+static void check_voters(cake__assessment_t *assessment)
 {
-    const cake_registers_t *registers = checkup->parts.registers;
+    const cake_registers_t *registers = assessment->parts.registers;
     const cake__configuration_t *configuration = cake__configuration(registers);
-    const cake__voters_t alive = cake__voters_alive(registers), lost = registers->keeper->lost;
-    const cake_quorum_t quorum = checkup->result->registers = weakest_quorum(configuration, alive);
+    const cake__voters_t alive = cake__voters_alive(registers), lost = registers->controller->lost;
+    const cake_quorum_t quorum = assessment->result->registers = weakest_quorum(configuration, alive);
     const cake__node_set_t down = nodes_of(configuration, (cake__voters_t)~alive);
     const cake__node_set_t erased = nodes_of(configuration, lost);
-    const unsigned members = cake__count_live_members(checkup->node);
+    const unsigned members = cake__count_live_members(assessment->node);
     if (!cake__is_quorum(configuration, (cake__voters_t)~lost))
-        cake__checkup_report(checkup,
-                             (cake__problem_t){"registers_unavailable", CAKE_SEVERITY_CRITICAL, .nodes = &erased},
-                             "Registers and locks are unavailable, because their data on %s is lost or restored from a "
-                             "backup.\n"
-                             "To continue with the remaining data, run: datacake recover",
-                             cake__phrase_nodes(&erased).text);
+        cake__assessment_report(
+            assessment, (cake__problem_t){"registers_unavailable", CAKE_SEVERITY_CRITICAL, .nodes = &erased},
+            "Registers and locks are unavailable, because their data on %s is lost or restored from a "
+            "backup.\n"
+            "To continue with the remaining data, run: datacake recover",
+            cake__phrase_nodes(&erased).text);
     else if (!cake__is_quorum(configuration, alive))
-        cake__checkup_report(checkup,
-                             (cake__problem_t){"registers_unavailable", CAKE_SEVERITY_CRITICAL, .nodes = &down},
-                             "Registers and locks are unavailable, because only %u of %u voters are up.\n"
-                             "%s. If the majority is permanently lost, run: datacake recover",
-                             quorum.up, quorum.voters, cake__phrase_revival(checkup->node, &down).text);
+        cake__assessment_report(assessment,
+                                (cake__problem_t){"registers_unavailable", CAKE_SEVERITY_CRITICAL, .nodes = &down},
+                                "Registers and locks are unavailable, because only %u of %u voters are up.\n"
+                                "%s. If the majority is permanently lost, run: datacake recover",
+                                quorum.up, quorum.voters, cake__phrase_revival(assessment->node, &down).text);
     else if (quorum.up < quorum.voters)
-        cake__checkup_report(checkup, (cake__problem_t){"registers_redundancy", CAKE_SEVERITY_WARNING, .nodes = &down},
-                             "Only %u of %u voters are up, so registers and locks %s.\n"
-                             "%s. If a node is permanently lost, replace it, or run: datacake forget ID",
-                             quorum.up, quorum.voters, cake__phrase_tolerance(quorum).text,
-                             cake__phrase_revival(checkup->node, &down).text);
+        cake__assessment_report(assessment,
+                                (cake__problem_t){"registers_redundancy", CAKE_SEVERITY_WARNING, .nodes = &down},
+                                "Only %u of %u voters are up, so registers and locks %s.\n"
+                                "%s. If a node is permanently lost, replace it, or run: datacake forget ID",
+                                quorum.up, quorum.voters, cake__phrase_tolerance(quorum).text,
+                                cake__phrase_revival(assessment->node, &down).text);
     else if (quorum.voters < CAKE__REDUNDANT_VOTERS && members >= CAKE__REDUNDANT_VOTERS)
-        cake__checkup_report(checkup, (cake__problem_t){"registers_redundancy", CAKE_SEVERITY_ADVICE, .nodes = &down},
-                             "Registers and locks have only %u voter%s among %u nodes, so one failure can make them "
-                             "unavailable.\n"
-                             "Run: datacake replicas 3",
-                             quorum.voters, quorum.voters == 1 ? "" : "s", members);
+        cake__assessment_report(assessment,
+                                (cake__problem_t){"registers_redundancy", CAKE_SEVERITY_ADVICE, .nodes = &down},
+                                "Registers and locks have only %u voter%s among %u nodes, so one failure can make them "
+                                "unavailable.\n"
+                                "Run: datacake replicas 3",
+                                quorum.voters, quorum.voters == 1 ? "" : "s", members);
 }
 
 /* Registers without a majority replace no voter, so waiting would only take the store out of service. A node stays in
  * service if it runs on a copy of its rows, or if no client has ever written to the registers. */
-static void check_own_vote(cake__checkup_t *checkup)
+static void check_own_vote(cake__assessment_t *assessment)
 {
-    cake_registers_t *registers = checkup->parts.registers;
-    const cake__identity_t *identity = cake__identity(checkup->node);
-    const bool is_lost = !cake__is_quorum(cake__configuration(registers), (cake__voters_t)~registers->keeper->lost);
-    const bool lacks_nothing = registers->stance.since != 0 || (identity != NULL && !identity->has_writes);
-    if (is_lost && lacks_nothing && checkup->parts.store != NULL)
+    cake_registers_t *registers = assessment->parts.registers;
+    const cake__identity_t *identity = cake__identity(assessment->node);
+    const bool is_lost = !cake__is_quorum(cake__configuration(registers), (cake__voters_t)~registers->controller->lost);
+    const bool lacks_nothing = registers->acceptor_status.since != 0 || (identity != NULL && !identity->has_writes);
+    if (is_lost && lacks_nothing && assessment->parts.store != NULL)
         return;
     const cake__voter_facts_t facts = cake__voter_facts(registers);
     const cake__problem_t behind = {"node_catching_up", CAKE_SEVERITY_WARNING, CAKE__UNREADY, CAKE_ENOTJOINED};
@@ -83,26 +85,28 @@ static void check_own_vote(cake__checkup_t *checkup)
                              ? "The voters are chosen manually, so run: datacake acceptors --set auto"
                              : CAKE__WAIT_REMEDY;
     if (facts.has_previous_disk) /* The node may have been ready on its own before it met its cluster. */
-        checkup->health->has_documents = checkup->health->has_register_votes = checkup->health->has_group_votes = false;
+        assessment->health->has_documents = assessment->health->has_register_votes =
+            assessment->health->has_group_votes = false;
     if (facts.has_previous_disk)
-        cake__checkup_report(checkup, behind, "The registers still count the previous disk of node %u as a voter.\n%s",
-                             checkup->node->id, remedy);
-    else if (!checkup->health->has_register_votes && facts.awaits_vote)
-        cake__checkup_report(checkup, behind, "Node %u is about to become a voter of the registers.\n%s",
-                             checkup->node->id, remedy);
+        cake__assessment_report(assessment, behind,
+                                "The registers still count the previous disk of node %u as a voter.\n%s",
+                                assessment->node->id, remedy);
+    else if (!assessment->health->has_register_votes && facts.awaits_vote)
+        cake__assessment_report(assessment, behind, "Node %u is about to become a voter of the registers.\n%s",
+                                assessment->node->id, remedy);
 }
 
-static void check_survival(cake__checkup_t *checkup)
+static void check_survival(cake__assessment_t *assessment)
 {
-    const cake_registers_t *registers = checkup->parts.registers;
+    const cake_registers_t *registers = assessment->parts.registers;
     const cake__configuration_t *configuration = cake__configuration(registers);
     if (cake__own_voter(registers) < 0)
         return;
     cake__voters_t others = 0, confirmed = 0;
     for (unsigned i = 0; i < configuration->count; i++) {
-        const cake__seat_t *voter = &configuration->voters[i];
-        const cake__probe_peer_t *asked = cake__health_probe_find(checkup->probe, voter->node_id);
-        if (voter->node_id != checkup->node->id)
+        const cake__voter_entry_t *voter = &configuration->voters[i];
+        const cake__probe_peer_t *asked = cake__health_probe_find(assessment->probe, voter->node_id);
+        if (voter->node_id != assessment->node->id)
             others |= 1u << i;
         if (asked != NULL && asked->has_voted && asked->vote_storage == voter->storage)
             confirmed |= 1u << i;
@@ -111,13 +115,13 @@ static void check_survival(cake__checkup_t *checkup)
     const bool is_expected = cake__is_quorum(configuration, expected);
     CAKE_ASSERT((confirmed & ~others) == 0); /* The probe never counts this node, whose stop is in question. */
     const cake__voters_t absent = is_expected ? expected & ~confirmed : others & ~expected;
-    cake__checkup_judge_survival(
-        checkup,
+    cake__assessment_judge_survival(
+        assessment,
         &(cake__survival_t){.subject = "the registers",
-                            .remedy = cake__voter_facts(checkup->parts.registers).wanted < CAKE__REDUNDANT_VOTERS
+                            .remedy = cake__voter_facts(assessment->parts.registers).wanted < CAKE__REDUNDANT_VOTERS
                                           ? "To add voters, run: datacake replicas 3"
                                           : NULL,
-                            .voters = checkup->result->registers.voters,
+                            .voters = assessment->result->registers.voters,
                             .is_expected = is_expected,
                             .is_confirmed = cake__is_quorum(configuration, expected & confirmed),
                             .absent = nodes_of(configuration, absent)});
@@ -125,57 +129,57 @@ static void check_survival(cake__checkup_t *checkup)
 
 /* A store needs no voters, so only a short wait delays its readiness. Meanwhile, a survivor may find a node that has
  * lost its disk. */
-static void check_forming(cake__checkup_t *checkup)
+static void check_forming(cake__assessment_t *assessment)
 {
-    cake_registers_t *registers = checkup->parts.registers;
-    if (registers->options.is_manual || checkup->health->has_register_votes)
+    cake_registers_t *registers = assessment->parts.registers;
+    if (registers->options.is_manual || assessment->health->has_register_votes)
         return;
     const cake__bootstrap_status_t status = cake__forming_status(registers);
     const bool is_listening =
-        cake__now_ns(registers->env) - checkup->health->started_ns < LISTENING_MS * CAKE_NS_PER_MS ||
+        cake__now_ns(registers->env) - assessment->health->started_ns < LISTENING_MS * CAKE_NS_PER_MS ||
         (status.cause == CAKE__BOOTSTRAP_LISTENING && status.left_ms <= LISTENING_MS);
-    if (checkup->parts.store == NULL && status.cause < CAKE__BOOTSTRAP_LISTENING) {
+    if (assessment->parts.store == NULL && status.cause < CAKE__BOOTSTRAP_LISTENING) {
         char awaited[CAKE__BOOTSTRAP_TEXT_MAX];
         cake__bootstrap_explain(&status, awaited);
-        cake__checkup_deny(checkup, CAKE__UNREADY, CAKE_ENOTJOINED, "this node is waiting for %s", awaited);
+        cake__assessment_deny(assessment, CAKE__UNREADY, CAKE_ENOTJOINED, "this node is waiting for %s", awaited);
     }
     if (is_listening || (status.cause == CAKE__BOOTSTRAP_PERMITTED && cake__forming_is_due(registers)))
-        cake__checkup_deny(checkup, CAKE__UNREADY, CAKE_ENOTJOINED,
-                           "this node is looking for its cluster, and creates a new one if there is none");
+        cake__assessment_deny(assessment, CAKE__UNREADY, CAKE_ENOTJOINED,
+                              "this node is looking for its cluster, and creates a new one if there is none");
 }
 
 /* The identity shows that the cluster has used registers, so the node has lost its copy of the voters. */
-static void check_missing_voters(cake__checkup_t *checkup)
+static void check_missing_voters(cake__assessment_t *assessment)
 {
-    const cake__identity_t *identity = cake__identity(checkup->node);
+    const cake__identity_t *identity = cake__identity(assessment->node);
     char why[CAKE_REGISTER_MESSAGE_MAX] = "";
-    if (identity == NULL || !identity->has_writes || checkup->parts.registers->options.is_manual)
+    if (identity == NULL || !identity->has_writes || assessment->parts.registers->options.is_manual)
         return;
-    (void)cake__registers_trouble(checkup->parts.registers, why);
-    cake__checkup_report(
-        checkup, (cake__problem_t){"registers_unavailable", CAKE_SEVERITY_CRITICAL, CAKE__UNREADY, CAKE_ENOTJOINED},
+    (void)cake__registers_trouble(assessment->parts.registers, why);
+    cake__assessment_report(
+        assessment, (cake__problem_t){"registers_unavailable", CAKE_SEVERITY_CRITICAL, CAKE__UNREADY, CAKE_ENOTJOINED},
         "Node %u belongs to a cluster that has used registers, but knows no voters.%s%s\n"
         "Start the other nodes. If all voters are permanently lost, run: datacake recover",
-        checkup->node->id, why[0] != 0 ? " It reports: " : "", why);
+        assessment->node->id, why[0] != 0 ? " It reports: " : "", why);
 }
 
-void cake__health_check_registers(cake__checkup_t *checkup)
+void cake__health_check_registers(cake__assessment_t *assessment)
 {
-    cake_registers_t *registers = checkup->parts.registers;
+    cake_registers_t *registers = assessment->parts.registers;
     char why[CAKE_REGISTER_MESSAGE_MAX];
     if (registers == NULL)
         return;
     if (cake__configuration(registers)->set == 0) {
-        check_missing_voters(checkup);
-        check_forming(checkup);
-    } else if (registers->stance.is_stopped) {
+        check_missing_voters(assessment);
+        check_forming(assessment);
+    } else if (registers->acceptor_status.is_stopped) {
         (void)cake__registers_trouble(registers, why);
-        cake__checkup_report(checkup, (cake__problem_t){"registers_unavailable", CAKE_SEVERITY_CRITICAL},
-                             "Registers and locks are unavailable on node %u.\nThe node reports: %s", checkup->node->id,
-                             why);
+        cake__assessment_report(assessment, (cake__problem_t){"registers_unavailable", CAKE_SEVERITY_CRITICAL},
+                                "Registers and locks are unavailable on node %u.\nThe node reports: %s",
+                                assessment->node->id, why);
     } else {
-        check_voters(checkup);
-        check_own_vote(checkup);
-        check_survival(checkup);
+        check_voters(assessment);
+        check_own_vote(assessment);
+        check_survival(assessment);
     }
 }

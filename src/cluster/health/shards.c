@@ -59,86 +59,87 @@ static cake__members_t irreplaceable_members(const cake__store_shard_t *shard, c
 }
 
 /* Without a majority of the voters, no replica can be replaced, and no node can be removed. */
-static bool are_moves_stopped(const cake__checkup_t *checkup)
+static bool are_moves_stopped(const cake__assessment_t *assessment)
 {
-    return checkup->parts.registers != NULL && !cake__has_majority(checkup->parts.registers);
+    return assessment->parts.registers != NULL && !cake__has_majority(assessment->parts.registers);
 }
 
-static void report_states(cake__checkup_t *checkup, const affected_t *unavailable, const affected_t *degraded)
+static void report_states(cake__assessment_t *assessment, const affected_t *unavailable, const affected_t *degraded)
 {
     if (unavailable->tally.count > 0)
-        cake__checkup_report(
-            checkup, (cake__problem_t){"shard_unavailable", CAKE_SEVERITY_CRITICAL, .nodes = &unavailable->missing},
+        cake__assessment_report(
+            assessment, (cake__problem_t){"shard_unavailable", CAKE_SEVERITY_CRITICAL, .nodes = &unavailable->missing},
             "Quorum requests fail in %s, because the replicas on %s are down or lost.\n"
             "%s, or repair the network. %s",
             cake__phrase_shards(&unavailable->tally).text, cake__phrase_nodes(&unavailable->missing).text,
-            cake__phrase_revival(checkup->node, &unavailable->missing).text,
-            are_moves_stopped(checkup) ? "If the nodes or their disks are permanently lost, run: datacake recover"
-                                       : "If a node is permanently lost, remove it with datacake forget.");
+            cake__phrase_revival(assessment->node, &unavailable->missing).text,
+            are_moves_stopped(assessment) ? "If the nodes or their disks are permanently lost, run: datacake recover"
+                                          : "If a node is permanently lost, remove it with datacake forget.");
     if (degraded->tally.count == 0)
         return;
     const cake__problem_t problem = {"shard_under_replicated", CAKE_SEVERITY_WARNING, .nodes = &degraded->missing};
     const unsigned replicas = degraded->tally.replicas;
     if (degraded->missing.count == 0)
-        cake__checkup_report(checkup, problem,
-                             "There are fewer than %u replicas of %s.\nAdd a node that has free space. To follow the "
-                             "copying, run: datacake shards",
-                             replicas, cake__phrase_shards(&degraded->tally).text);
+        cake__assessment_report(
+            assessment, problem,
+            "There are fewer than %u replicas of %s.\nAdd a node that has free space. To follow the "
+            "copying, run: datacake shards",
+            replicas, cake__phrase_shards(&degraded->tally).text);
     else if (degraded->irreplaceable.count > 0)
-        cake__checkup_report(checkup, problem,
-                             "There are fewer than %u working replicas of %s, and no live node shares a data center "
-                             "with %s.\n%s, or add a node in the same data center. If a node is permanently lost, "
-                             "remove it with datacake forget.",
-                             replicas, cake__phrase_shards(&degraded->tally).text,
-                             cake__phrase_nodes(&degraded->irreplaceable).text,
-                             cake__phrase_revival(checkup->node, &degraded->missing).text);
+        cake__assessment_report(assessment, problem,
+                                "There are fewer than %u working replicas of %s, and no live node shares a data center "
+                                "with %s.\n%s, or add a node in the same data center. If a node is permanently lost, "
+                                "remove it with datacake forget.",
+                                replicas, cake__phrase_shards(&degraded->tally).text,
+                                cake__phrase_nodes(&degraded->irreplaceable).text,
+                                cake__phrase_revival(assessment->node, &degraded->missing).text);
     else
-        cake__checkup_report(checkup, problem,
-                             "There are fewer than %u working replicas of %s, because the replicas on %s are down or "
-                             "lost.\n%s, or wait until other nodes have copied the shards. To follow the copying, run: "
-                             "datacake shards",
-                             replicas, cake__phrase_shards(&degraded->tally).text,
-                             cake__phrase_nodes(&degraded->missing).text,
-                             cake__phrase_revival(checkup->node, &degraded->missing).text);
+        cake__assessment_report(
+            assessment, problem,
+            "There are fewer than %u working replicas of %s, because the replicas on %s are down or "
+            "lost.\n%s, or wait until other nodes have copied the shards. To follow the copying, run: "
+            "datacake shards",
+            replicas, cake__phrase_shards(&degraded->tally).text, cake__phrase_nodes(&degraded->missing).text,
+            cake__phrase_revival(assessment->node, &degraded->missing).text);
 }
 
-static void check_losses(cake__checkup_t *checkup, const cake__sharded_t *keyspace, const affected_t *lost)
+static void check_losses(cake__assessment_t *assessment, const cake__sharded_t *keyspace, const affected_t *lost)
 {
     const char *name = keyspace->definition.name;
     cake__shard_tally_t continued = {0}, set_aside = {0};
     bool has_survivors = false;
     for (unsigned i = 0; i < keyspace->definition.shard_count; i++) {
         const cake__store_shard_t *shard = &keyspace->shards[i];
-        if (cake__health_shows_loss(checkup, shard->layout.loss_ms) && !cake__shard_is_lost(shard))
+        if (cake__health_shows_loss(assessment, shard->layout.loss_ms) && !cake__shard_is_lost(shard))
             cake__shard_tally_add(&continued, shard);
         if (cake__shard_is_set_aside(shard))
             cake__shard_tally_add(&set_aside, shard);
         has_survivors |= cake__shard_is_lost(shard) && cake__layout_voters(&shard->layout) != 0;
     }
     if (lost->tally.count > 0)
-        cake__checkup_report(
-            checkup, (cake__problem_t){"shard_lost", CAKE_SEVERITY_CRITICAL, .nodes = &lost->missing},
+        cake__assessment_report(
+            assessment, (cake__problem_t){"shard_lost", CAKE_SEVERITY_CRITICAL, .nodes = &lost->missing},
             "%s requests fail in %s, because %s replicas are lost.\nIf the data directories of %s "
             "still exist, start the nodes with them. To accept the loss instead, run: datacake recover",
             has_survivors ? "Quorum" : "All", cake__phrase_shards(&lost->tally).text, has_survivors ? "most" : "all",
             cake__phrase_nodes(&lost->missing).text);
     if (continued.count > 0)
-        cake__checkup_report(
-            checkup, (cake__problem_t){"shard_data_lost", CAKE_SEVERITY_WARNING, .nodes = &no_nodes},
+        cake__assessment_report(
+            assessment, (cake__problem_t){"shard_data_lost", CAKE_SEVERITY_WARNING, .nodes = &no_nodes},
             "Documents may be missing in %s, because most or all replicas were lost within the last 24 hours.\n"
             "Write the missing documents again, or restore a backup.",
             cake__phrase_shards(&continued).text);
     if (set_aside.count > 0)
-        cake__checkup_report(
-            checkup, (cake__problem_t){"shard_copy_set_aside", CAKE_SEVERITY_WARNING},
+        cake__assessment_report(
+            assessment, (cake__problem_t){"shard_copy_set_aside", CAKE_SEVERITY_WARNING},
             "Node %u has a copy of %s from before a confirmed loss, which clients cannot read.\nTo merge "
             "that copy, run on that node: datacake keyspace copy %s %s",
-            checkup->node->id, cake__phrase_shards(&set_aside).text, name, name);
+            assessment->node->id, cake__phrase_shards(&set_aside).text, name, name);
 }
 
-static void check_keyspace(cake__checkup_t *checkup, const cake__sharded_t *keyspace)
+static void check_keyspace(cake__assessment_t *assessment, const cake__sharded_t *keyspace)
 {
-    cake_health_t *result = checkup->result;
+    cake_health_t *result = assessment->result;
     const char *name = keyspace->definition.name;
     affected_t by_state[CAKE_SHARD_LOST + 1] = {0};
     for (unsigned i = 0; i < keyspace->definition.shard_count; i++) {
@@ -157,27 +158,27 @@ static void check_keyspace(cake__checkup_t *checkup, const cake__sharded_t *keys
     result->unavailable_shards += by_state[CAKE_SHARD_UNAVAILABLE].tally.count +
                                   by_state[CAKE_SHARD_LOADING].tally.count + by_state[CAKE_SHARD_LOST].tally.count;
     result->under_replicated_shards += by_state[CAKE_SHARD_UNDER_REPLICATED].tally.count;
-    check_losses(checkup, keyspace, &by_state[CAKE_SHARD_LOST]);
+    check_losses(assessment, keyspace, &by_state[CAKE_SHARD_LOST]);
     if (by_state[CAKE_SHARD_LOADING].tally.count > 0)
-        cake__checkup_report(
-            checkup, (cake__problem_t){"shard_loading", CAKE_SEVERITY_CRITICAL, .nodes = &no_nodes},
+        cake__assessment_report(
+            assessment, (cake__problem_t){"shard_loading", CAKE_SEVERITY_CRITICAL, .nodes = &no_nodes},
             "Requests fail in %s, because a restore or a copy has not finished.\nIf that command is no "
             "longer running, run datacake restore --shards, or repeat datacake keyspace copy.",
             cake__phrase_shards(&by_state[CAKE_SHARD_LOADING].tally).text);
-    report_states(checkup, &by_state[CAKE_SHARD_UNAVAILABLE], &by_state[CAKE_SHARD_UNDER_REPLICATED]);
-    const cake__held_t *hidden = cake__keyspace_get(checkup->parts.store, cake__slice_str(name));
+    report_states(assessment, &by_state[CAKE_SHARD_UNAVAILABLE], &by_state[CAKE_SHARD_UNDER_REPLICATED]);
+    const cake__held_t *hidden = cake__keyspace_get(assessment->parts.store, cake__slice_str(name));
     if (hidden != NULL && cake_orswot_live(hidden->set) > 0)
-        cake__checkup_report(
-            checkup, (cake__problem_t){"shard_hidden_documents", CAKE_SEVERITY_WARNING},
+        cake__assessment_report(
+            assessment, (cake__problem_t){"shard_hidden_documents", CAKE_SEVERITY_WARNING},
             "Documents were written to keyspace %s by a node that did not know that it is sharded, so "
             "clients cannot read them.\nTo move them into the shards, run on that node: datacake keyspace copy %s %s",
             name, name, name);
 }
 
-static void check_obstacles(cake__checkup_t *checkup)
+static void check_obstacles(cake__assessment_t *assessment)
 {
-    cake_store_t *store = checkup->parts.store;
-    const cake_health_t *result = checkup->result;
+    cake_store_t *store = assessment->parts.store;
+    const cake_health_t *result = assessment->result;
     cake__node_set_t old = {0};
     cake__node_report_t own;
     CAKE_LIST_FOR_EACH(link, &store->peers->all)
@@ -188,34 +189,36 @@ static void check_obstacles(cake__checkup_t *checkup)
             cake__node_set_add(&old, peer->node_id);
     }
     if (old.count > 0)
-        cake__checkup_report(checkup, (cake__problem_t){"shard_node_too_old", CAKE_SEVERITY_CRITICAL, .nodes = &old},
-                             "The version of %s has no sharded keyspaces, so clients of that version cannot read the "
-                             "shards, and their writes do not reach the shards.\nUpgrade %s.",
-                             cake__phrase_nodes(&old).text, cake__phrase_nodes(&old).text);
+        cake__assessment_report(
+            assessment, (cake__problem_t){"shard_node_too_old", CAKE_SEVERITY_CRITICAL, .nodes = &old},
+            "The version of %s has no sharded keyspaces, so clients of that version cannot read the "
+            "shards, and their writes do not reach the shards.\nUpgrade %s.",
+            cake__phrase_nodes(&old).text, cake__phrase_nodes(&old).text);
     cake__capacity_report(store, &own);
     if (own.is_full)
-        cake__checkup_report(checkup, (cake__problem_t){"shard_node_full", CAKE_SEVERITY_WARNING},
-                             "No shard can move to node %u, because its storage backend is full or failing.\n"
-                             "Free disk space on node %u, or add a node.",
-                             store->node->id, store->node->id);
+        cake__assessment_report(assessment, (cake__problem_t){"shard_node_full", CAKE_SEVERITY_WARNING},
+                                "No shard can move to node %u, because its storage backend is full or failing.\n"
+                                "Free disk space on node %u, or add a node.",
+                                store->node->id, store->node->id);
     if (result->moving_shards + result->under_replicated_shards + result->unavailable_shards > 0 &&
-        are_moves_stopped(checkup))
-        cake__checkup_report(
-            checkup, (cake__problem_t){"shard_moves_stopped", CAKE_SEVERITY_WARNING, .nodes = &no_nodes},
+        are_moves_stopped(assessment))
+        cake__assessment_report(
+            assessment, (cake__problem_t){"shard_moves_stopped", CAKE_SEVERITY_WARNING, .nodes = &no_nodes},
             "The shards of the sharded keyspaces cannot move or be repaired, because the voters have no "
             "majority.\nStart the missing voters. If they are permanently lost, run: datacake recover");
 }
 
-static void check_closure(cake__checkup_t *checkup)
+static void check_closure(cake__assessment_t *assessment)
 {
-    const cake__store_sharding_t *sharding = checkup->parts.store->sharding;
+    const cake__store_sharding_t *sharding = assessment->parts.store->sharding;
     if (sharding->closure.epoch != 0 &&
-        cake__now_ns(checkup->node->env) - sharding->closed_ns > CLOSURE_SHOWN_MS * CAKE_NS_PER_MS)
-        cake__checkup_report(checkup, (cake__problem_t){"keyspace_closed", CAKE_SEVERITY_CRITICAL, .nodes = &no_nodes},
-                             "Writes to keyspace %s fail, because a datacake keyspace create has not finished.\n"
-                             "The keyspace opens when the voters have a majority. Start the missing voters, or repair "
-                             "the network. If they are permanently lost, run: datacake recover",
-                             sharding->closure.name);
+        cake__now_ns(assessment->node->env) - sharding->closed_ns > CLOSURE_SHOWN_MS * CAKE_NS_PER_MS)
+        cake__assessment_report(
+            assessment, (cake__problem_t){"keyspace_closed", CAKE_SEVERITY_CRITICAL, .nodes = &no_nodes},
+            "Writes to keyspace %s fail, because a datacake keyspace create has not finished.\n"
+            "The keyspace opens when the voters have a majority. Start the missing voters, or repair "
+            "the network. If they are permanently lost, run: datacake recover",
+            sharding->closure.name);
 }
 
 /* ---- Readiness --------------------------------------------------------------------------------------------------- */
@@ -242,12 +245,12 @@ static bool has_missed_writes(cake__store_shard_t *shard)
            !cake__shard_suffices(shard, CAKE_QUORUM, heard);
 }
 
-static void check_start(cake__checkup_t *checkup)
+static void check_start(cake__assessment_t *assessment)
 {
-    const cake_store_t *store = checkup->parts.store;
+    const cake_store_t *store = assessment->parts.store;
     const cake__problem_t problem = {"node_catching_up", CAKE_SEVERITY_WARNING, CAKE__UNREADY, CAKE_ENOTJOINED};
     cake__shard_tally_t lost = {0}, lagging = {0};
-    if (checkup->health->has_documents || !cake__checkup_is_ready(checkup))
+    if (assessment->health->has_documents || !cake__assessment_is_ready(assessment))
         return;
     for (size_t number = 0; number < store->sharding->shard_count; number++) {
         cake__store_shard_t *shard = store->sharding->shards[number];
@@ -257,32 +260,33 @@ static void check_start(cake__checkup_t *checkup)
             cake__shard_tally_add(&lagging, shard);
     }
     if (lost.count > 0)
-        cake__checkup_report(checkup, problem, "Node %u has lost its copy of %s, and waits for a replacement.\n%s",
-                             store->node->id, cake__phrase_shards(&lost).text,
-                             are_moves_stopped(checkup) ? STOPPED_REMEDY : CAKE__WAIT_REMEDY);
+        cake__assessment_report(
+            assessment, problem, "Node %u has lost its copy of %s, and waits for a replacement.\n%s", store->node->id,
+            cake__phrase_shards(&lost).text, are_moves_stopped(assessment) ? STOPPED_REMEDY : CAKE__WAIT_REMEDY);
     else if (lagging.count > 0)
-        cake__checkup_report(checkup, problem,
-                             "Node %u is fetching the writes that it has missed in %s.\n" CAKE__WAIT_REMEDY,
-                             store->node->id, cake__phrase_shards(&lagging).text);
+        cake__assessment_report(assessment, problem,
+                                "Node %u is fetching the writes that it has missed in %s.\n" CAKE__WAIT_REMEDY,
+                                store->node->id, cake__phrase_shards(&lagging).text);
     CAKE_LIST_FOR_EACH(link, &store->peers->all)
     {
         const cake__peer_t *peer = CAKE_CONTAINER_OF(link, cake__peer_t, link);
         if (cake__peer_is_there(peer) && peer->sharding.plan_version > store->sharding->version)
-            cake__checkup_deny(checkup, CAKE__UNREADY, CAKE_ENOTJOINED, "this node is fetching the plan of the shards");
+            cake__assessment_deny(assessment, CAKE__UNREADY, CAKE_ENOTJOINED,
+                                  "this node is fetching the plan of the shards");
     }
 }
 
-void cake__health_check_shards(cake__checkup_t *checkup)
+void cake__health_check_shards(cake__assessment_t *assessment)
 {
-    const cake_store_t *store = checkup->parts.store;
+    const cake_store_t *store = assessment->parts.store;
     if (store == NULL)
         return;
     for (const cake__sharded_t *keyspace = store->sharded; keyspace != NULL; keyspace = keyspace->next)
-        check_keyspace(checkup, keyspace);
+        check_keyspace(assessment, keyspace);
     if (store->sharded != NULL)
-        check_obstacles(checkup);
-    check_closure(checkup);
-    check_start(checkup);
+        check_obstacles(assessment);
+    check_closure(assessment);
+    check_start(assessment);
 }
 
 /* ---- Stopping ---------------------------------------------------------------------------------------------------- */
@@ -296,7 +300,7 @@ static cake__members_t scope_of(const cake__store_shard_t *shard, cake_consisten
 }
 
 /* A data center with fewer than three replicas loses its majority at every stop, and must not prevent restarts. */
-static void check_survival(cake__checkup_t *checkup, const cake__store_shard_t *shard, cake_consistency_t level)
+static void check_survival(cake__assessment_t *assessment, const cake__store_shard_t *shard, cake_consistency_t level)
 {
     const cake__layout_t *layout = &shard->layout;
     const cake__members_t scope = scope_of(shard, level), others = scope & cake__layout_counted(layout) & ~shard->own;
@@ -305,7 +309,7 @@ static void check_survival(cake__checkup_t *checkup, const cake__store_shard_t *
         const cake__peer_t *peer = cake__members_have(expected, i) ? cake__shard_peer(shard, i) : NULL;
         if (peer == NULL || !cake__health_peer_is_fit(peer))
             expected &= ~(1u << i);
-        else if (cake__health_peer_has_responded(checkup, peer) && cake__shard_counts_peer(peer))
+        else if (cake__health_peer_has_responded(assessment, peer) && cake__shard_counts_peer(peer))
             confirmed |= 1u << i;
     }
     const unsigned voters = cake__members_count(scope & cake__layout_with(layout, CAKE__MEMBER_CURRENT));
@@ -330,28 +334,28 @@ static void check_survival(cake__checkup_t *checkup, const cake__store_shard_t *
     add_members(&survival.absent, layout,
                 survival.is_expected ? expected & ~confirmed
                                      : (others & ~expected) | (scope & cake__layout_with(layout, CAKE__MEMBER_LOST)));
-    cake__checkup_judge_survival(checkup, &survival);
+    cake__assessment_judge_survival(assessment, &survival);
 }
 
-static void check_survivals(cake__checkup_t *checkup, bool is_redundant)
+static void check_survivals(cake__assessment_t *assessment, bool is_redundant)
 {
-    const cake__store_sharding_t *sharding = checkup->parts.store->sharding;
+    const cake__store_sharding_t *sharding = assessment->parts.store->sharding;
     for (size_t number = 0; number < sharding->shard_count; number++) {
         const cake__store_shard_t *shard = sharding->shards[number];
         if ((shard->keyspace->definition.replicas >= CAKE__REDUNDANT_VOTERS) != is_redundant ||
             (shard->own & cake__layout_counted(&shard->layout)) == 0)
             continue;
-        check_survival(checkup, shard, CAKE_QUORUM);
-        check_survival(checkup, shard, CAKE_LOCAL_QUORUM);
+        check_survival(assessment, shard, CAKE_QUORUM);
+        check_survival(assessment, shard, CAKE_LOCAL_QUORUM);
     }
 }
 
 /* A keyspace with too few replicas ends a wait for the signal, so it counts only after all other quorums are safe. */
-void cake__health_check_shard_survival(cake__checkup_t *checkup)
+void cake__health_check_shard_survival(cake__assessment_t *assessment)
 {
-    if (checkup->parts.store == NULL)
+    if (assessment->parts.store == NULL)
         return;
-    check_survivals(checkup, true);
-    if (checkup->result->signals[CAKE_SIGNAL_SAFE_TO_STOP].err == 0)
-        check_survivals(checkup, false);
+    check_survivals(assessment, true);
+    if (assessment->result->signals[CAKE_SIGNAL_SAFE_TO_STOP].err == 0)
+        check_survivals(assessment, false);
 }

@@ -37,10 +37,10 @@ static bool has_majority(const cake__group_replica_t *replica)
 
 /* A group without a majority cannot make progress, and must not keep the node from serving the other groups. Without
  * shards, the Redis port has no other group. */
-static bool affects_readiness(const cake__checkup_t *checkup, const cake__group_replica_t *replica)
+static bool affects_readiness(const cake__assessment_t *assessment, const cake__group_replica_t *replica)
 {
     const bool is_essential = cake__group_executor(replica->group) != NULL &&
-                              !(checkup->port.has_shards && cake__has_had_first_contact(checkup));
+                              !(assessment->port.has_shards && cake__has_had_first_contact(assessment));
     return !replica->raft.config.is_deleted && (is_essential || has_majority(replica));
 }
 
@@ -78,38 +78,39 @@ static uint64_t find_target(cake__health_t *health, const cake__group_replica_t 
 }
 
 /* No election can help a group in which too many voters run on copies. */
-static const char *advise_on_previous_disk(const cake__checkup_t *checkup, const cake__group_replica_t *replica)
+static const char *advise_on_previous_disk(const cake__assessment_t *assessment, const cake__group_replica_t *replica)
 {
     if (has_majority(replica))
         return CAKE__WAIT_REMEDY;
-    if (cake__replica_is_active(replica) || !cake__has_had_first_contact(checkup) || cake__is_any_node_missing(checkup))
-        return cake__advise_on_majority(checkup);
+    if (cake__replica_is_active(replica) || !cake__has_had_first_contact(assessment) ||
+        cake__is_any_node_missing(assessment))
+        return cake__advise_on_majority(assessment);
     return "A data directory that was copied, or moved to another file system, does not vote. If the original will "
            "never run again, run: datacake recover";
 }
 
-static void check_replica(cake__checkup_t *checkup, const cake__group_replica_t *replica)
+static void check_replica(cake__assessment_t *assessment, const cake__group_replica_t *replica)
 {
     const char *name = replica->group->name;
-    const unsigned id = checkup->node->id;
+    const unsigned id = assessment->node->id;
     if (counts_previous_disk(replica)) {
-        cake__checkup_report(checkup, catching_up(name),
-                             "Group %s still counts the previous disk of node %u as a voter.\n%s", name, id,
-                             advise_on_previous_disk(checkup, replica));
+        cake__assessment_report(assessment, catching_up(name),
+                                "Group %s still counts the previous disk of node %u as a voter.\n%s", name, id,
+                                advise_on_previous_disk(assessment, replica));
         return;
     }
-    if (checkup->health->has_group_votes)
+    if (assessment->health->has_group_votes)
         return;
-    const uint64_t target = find_target(checkup->health, replica);
+    const uint64_t target = find_target(assessment->health, replica);
     if (!votes(&replica->raft))
-        cake__checkup_report(checkup, catching_up(name),
-                             "Node %u is copying group %s, and does not vote yet.\n" CAKE__WAIT_REMEDY, id, name);
+        cake__assessment_report(assessment, catching_up(name),
+                                "Node %u is copying group %s, and does not vote yet.\n" CAKE__WAIT_REMEDY, id, name);
     else if (target == 0 && replica->raft.leader == 0)
-        cake__checkup_deny(checkup, CAKE__UNREADY, CAKE_ENOTENOUGHNODES, "Node %u is waiting for a leader of group %s.",
-                           id, name);
+        cake__assessment_deny(assessment, CAKE__UNREADY, CAKE_ENOTENOUGHNODES,
+                              "Node %u is waiting for a leader of group %s.", id, name);
     else if (target == 0 || replica->applied < target)
-        cake__checkup_report(checkup, catching_up(name), "Node %u is loading the data of group %s.\n" CAKE__WAIT_REMEDY,
-                             id, name);
+        cake__assessment_report(assessment, catching_up(name),
+                                "Node %u is loading the data of group %s.\n" CAKE__WAIT_REMEDY, id, name);
 }
 
 /* A member that has replied must also be in contact, because the groups count it toward their majorities only then. */
@@ -139,20 +140,20 @@ static const char *find_waiting_group(cake__health_t *health, const cake__health
 }
 
 /* Returns whether a probe has shown that no group waits for this node. */
-static bool ask_members(cake__checkup_t *checkup)
+static bool ask_members(cake__assessment_t *assessment)
 {
-    cake__health_t *health = checkup->health;
+    cake__health_t *health = assessment->health;
     if (health->probe == NULL)
-        health->probe = cake__health_probe_start(checkup->node, CAKE__PROBE_EXPECTATIONS, NULL);
+        health->probe = cake__health_probe_start(assessment->node, CAKE__PROBE_EXPECTATIONS, NULL);
     const cake__health_probe_t *probe = health->probe;
     if (probe == NULL)
         return false;
     const char *group = find_waiting_group(health, probe);
-    if (group[0] == 0 && is_conclusive(probe, checkup->parts.groups))
+    if (group[0] == 0 && is_conclusive(probe, assessment->parts.groups))
         return true;
     if (cake__health_probe_is_spent(probe)) {
         snprintf(health->expecting_group, sizeof health->expecting_group, "%s", group);
-        health->probe = cake__health_probe_start(checkup->node, CAKE__PROBE_EXPECTATIONS, health->probe);
+        health->probe = cake__health_probe_start(assessment->node, CAKE__PROBE_EXPECTATIONS, health->probe);
     }
     return false;
 }
@@ -167,22 +168,23 @@ static void end_catching_up(cake__health_t *health)
     cake__map_init(&health->targets, health->node->alloc);
 }
 
-static void report_expectation(cake__checkup_t *checkup, const char *group)
+static void report_expectation(cake__assessment_t *assessment, const char *group)
 {
-    cake__checkup_report(checkup, catching_up(group),
-                         "Group %s is waiting for a replica on node %u.\n" CAKE__WAIT_REMEDY, group, checkup->node->id);
+    cake__assessment_report(assessment, catching_up(group),
+                            "Group %s is waiting for a replica on node %u.\n" CAKE__WAIT_REMEDY, group,
+                            assessment->node->id);
 }
 
-static void check_expectations(cake__checkup_t *checkup)
+static void check_expectations(cake__assessment_t *assessment)
 {
-    cake__health_t *health = checkup->health;
-    health->has_group_votes = ask_members(checkup);
+    cake__health_t *health = assessment->health;
+    health->has_group_votes = ask_members(assessment);
     if (health->has_group_votes) {
         end_catching_up(health);
     } else if (health->expecting_group[0] != 0) {
-        report_expectation(checkup, health->expecting_group);
+        report_expectation(assessment, health->expecting_group);
     } else {
-        cake__checkup_deny(checkup, CAKE__UNREADY, CAKE_ENOTJOINED, CAKE__CONTACTING);
+        cake__assessment_deny(assessment, CAKE__UNREADY, CAKE_ENOTJOINED, CAKE__CONTACTING);
     }
 }
 
@@ -225,13 +227,13 @@ static bool may_get_enough_voters(const cake__group_replica_t *replica)
            (replica->group->is_shard && cake__groups_wanted_replicas(replica->group->groups) == 0);
 }
 
-static void check_survival(cake__checkup_t *checkup, const cake__group_replica_t *replica)
+static void check_survival(cake__assessment_t *assessment, const cake__group_replica_t *replica)
 {
     const cake__raft_t *raft = &replica->raft;
     const cake__raft_config_t *config = &raft->config;
     const cake__probe_group_t *asked =
-        checkup->probe == NULL ? NULL : cake__map_get_u64(&checkup->probe->groups, replica->group->id);
-    const cake__raft_set_t others = cake__raft_config_voters(config) & ~members_on(config, checkup->node->id);
+        assessment->probe == NULL ? NULL : cake__map_get_u64(&assessment->probe->groups, replica->group->id);
+    const cake__raft_set_t others = cake__raft_config_voters(config) & ~members_on(config, assessment->node->id);
     const cake__raft_set_t expected = others & find_fit(replica);
     char subject[CAKE_GROUP_NAME_MAX + sizeof "group "];
     snprintf(subject, sizeof subject, "group %s", replica->group->name);
@@ -249,15 +251,15 @@ static void check_survival(cake__checkup_t *checkup, const cake__group_replica_t
     }
     /* A learner may get its vote at any moment, and an uncommitted configuration may still be undone. */
     if (survival.is_expected && !(knows_commit(raft) && votes(raft)))
-        cake__checkup_deny(checkup, CAKE__UNSAFE, CAKE_EBUSY, "Group %s is electing a leader or changing its voters.",
-                           replica->group->name);
-    cake__checkup_judge_survival(checkup, &survival);
+        cake__assessment_deny(assessment, CAKE__UNSAFE, CAKE_EBUSY,
+                              "Group %s is electing a leader or changing its voters.", replica->group->name);
+    cake__assessment_judge_survival(assessment, &survival);
 }
 
-void cake__health_check_group_votes(cake__checkup_t *checkup)
+void cake__health_check_group_votes(cake__assessment_t *assessment)
 {
-    const cake_groups_t *groups = checkup->parts.groups;
-    cake__health_t *health = checkup->health;
+    const cake_groups_t *groups = assessment->parts.groups;
+    cake__health_t *health = assessment->health;
     if (groups == NULL) {
         health->has_group_votes = false;
         end_catching_up(health);
@@ -266,13 +268,13 @@ void cake__health_check_group_votes(cake__checkup_t *checkup)
     CAKE__GROUPS_FOR_EACH(group, groups)
     {
         const cake__group_replica_t *replica = group->replica;
-        if (replica != NULL && affects_readiness(checkup, replica))
-            check_replica(checkup, replica);
+        if (replica != NULL && affects_readiness(assessment, replica))
+            check_replica(assessment, replica);
         else if (!health->has_group_votes && cake__group_executor(group) != NULL && cake__group_awaits_vote(group))
-            report_expectation(checkup, group->name);
+            report_expectation(assessment, group->name);
         if (replica != NULL && cake__replica_is_active(replica) && !replica->raft.config.is_deleted)
-            check_survival(checkup, replica);
+            check_survival(assessment, replica);
     }
-    if (!health->has_group_votes && cake__checkup_is_ready(checkup))
-        check_expectations(checkup);
+    if (!health->has_group_votes && cake__assessment_is_ready(assessment))
+        check_expectations(assessment);
 }

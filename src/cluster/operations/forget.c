@@ -1,4 +1,4 @@
-/* forget.c removes a node. The operation only stores the intent and reports the progress, and register/departure.c
+/* forget.c removes a node. The operation only stores the intent and reports the progress, and register/decommission.c
  * describes who does the work.
  *
  * A stopped node always leaves the store, as in version 0.3.0. If its votes cannot move, the operation still succeeds,
@@ -168,14 +168,14 @@ static int wait_for_vote(cake__operation_t *operation, const verdict_t *verdict)
     return call_roll(operation);
 }
 
-static int store_departure(cake__operation_t *operation, cake__departure_stage_t stage)
+static int store_decommission(cake__operation_t *operation, cake__decommission_stage_t stage)
 {
     removal_t *removal = operation->state;
     cake__record_t next = *cake__record(operation->parts.registers);
-    const cake__departure_t departure = {removal->storage, stage, operation->request.node_id,
-                                         operation->request.confirm};
-    if (!cake__record_put(&next, departure))
-        return cake__operation_say(operation, CAKE_ECONFLICT, "%u nodes are draining already", CAKE__DEPARTURES_MAX);
+    const cake__decommission_t decommission = {removal->storage, stage, operation->request.node_id,
+                                               operation->request.confirm};
+    if (!cake__record_put(&next, decommission))
+        return cake__operation_say(operation, CAKE_ECONFLICT, "%u nodes are draining already", CAKE__DECOMMISSIONS_MAX);
     if (operation->request.confirm)
         (void)cake__confirm_removals(operation->parts.registers, &next);
     return cake__intent_write(&removal->intent, &next);
@@ -183,11 +183,11 @@ static int store_departure(cake__operation_t *operation, cake__departure_stage_t
 
 /* Returns whether the operator has passed --confirm, but the cluster record does not yet let the quorums drop this node
  * and all removed nodes without successors. */
-static bool has_new_confirmation(const cake__operation_t *operation, const cake__departure_t *departure)
+static bool has_new_confirmation(const cake__operation_t *operation, const cake__decommission_t *decommission)
 {
     cake__record_t next = *cake__record(operation->parts.registers);
     return operation->request.confirm &&
-           (!departure->may_shrink || cake__confirm_removals(operation->parts.registers, &next));
+           (!decommission->may_shrink || cake__confirm_removals(operation->parts.registers, &next));
 }
 
 /* ---- A stopped node ---------------------------------------------------------------------------------------------- */
@@ -234,12 +234,13 @@ static int move_votes(cake__operation_t *operation)
         return cake__operation_say(operation, say_removed(operation), "its votes may move only later, because %s", why);
     if (!cake__intent_read(&removal->intent, operation))
         return CAKE__OPERATION_WAITS;
-    const cake__departure_t *departure = cake__record_find(cake__record(registers), operation->request.node_id);
-    const bool was_drained = departure != NULL && departure->stage == CAKE__IS_REMOVED;
-    removal->storage = was_drained ? departure->storage : 0;
-    if (departure == NULL || departure->stage == CAKE__IS_DRAINING || has_new_confirmation(operation, departure))
-        return store_departure(operation, was_drained ? CAKE__IS_REMOVED : CAKE__IS_FORGOTTEN);
-    const verdict_t verdict = judge_votes(operation, departure->may_shrink ? CAN_SHRINK : CAN_MOVE);
+    const cake__decommission_t *decommission = cake__record_find(cake__record(registers), operation->request.node_id);
+    const bool was_drained = decommission != NULL && decommission->stage == CAKE__IS_REMOVED;
+    removal->storage = was_drained ? decommission->storage : 0;
+    if (decommission == NULL || decommission->stage == CAKE__IS_DRAINING ||
+        has_new_confirmation(operation, decommission))
+        return store_decommission(operation, was_drained ? CAKE__IS_REMOVED : CAKE__IS_FORGOTTEN);
+    const verdict_t verdict = judge_votes(operation, decommission->may_shrink ? CAN_SHRINK : CAN_MOVE);
     if (verdict.outlook != HAS_MOVED)
         return wait_for_vote(operation, &verdict);
     if (cake__shards_await_replacement(operation, operation->request.node_id))
@@ -332,21 +333,22 @@ static int begin_drain(cake__operation_t *operation)
         return ask_to_shrink(operation, &verdict);
     if (may_lack_room)
         return cake__operation_ask_to_confirm(operation);
-    return store_departure(operation, CAKE__IS_DRAINING);
+    return store_decommission(operation, CAKE__IS_DRAINING);
 }
 
-/* A node can get a vote just before its departure reaches the last stage, and then stays until that vote has moved. */
-static int watch_drain(cake__operation_t *operation, const cake__departure_t *departure)
+/* A node can get a vote just before its decommission reaches the last stage, and then stays until that vote has
+ * moved. */
+static int watch_drain(cake__operation_t *operation, const cake__decommission_t *decommission)
 {
     removal_t *removal = operation->state;
     const uint16_t node_id = operation->request.node_id;
-    if (has_new_confirmation(operation, departure))
-        return store_departure(operation, departure->stage);
+    if (has_new_confirmation(operation, decommission))
+        return store_decommission(operation, decommission->stage);
     if (!cake__shard_drain_survey(&removal->shards, operation))
         return CAKE__OPERATION_WAITS;
     const verdict_t verdict = judge_votes(operation, HAS_NO_MAJORITY);
-    const bool is_blocked = cake__shard_drain_is_blocked(&removal->shards, departure->may_shrink);
-    if (!is_blocked && (verdict.outlook != CAN_SHRINK || departure->may_shrink))
+    const bool is_blocked = cake__shard_drain_is_blocked(&removal->shards, decommission->may_shrink);
+    if (!is_blocked && (verdict.outlook != CAN_SHRINK || decommission->may_shrink))
         removal->confirm_ns = 0;
     else if (removal->confirm_ns == 0)
         removal->confirm_ns = cake__deadline_ns(operation->node->env, SUCCESSOR_MS);
@@ -357,7 +359,7 @@ static int watch_drain(cake__operation_t *operation, const cake__departure_t *de
                                    verdict.quorum);
     else if (verdict.outlook != HAS_MOVED)
         return wait_for_vote(operation, &verdict);
-    else if (departure->stage == CAKE__IS_REMOVED)
+    else if (decommission->stage == CAKE__IS_REMOVED)
         (void)cake__operation_wait(operation, "waiting for node %u to leave", node_id);
     else if (!cake__shard_drain_wait(&removal->shards) && has_roll(operation->state))
         (void)cake__operation_wait(operation, "waiting for node %u to deliver its writes", node_id);
@@ -370,7 +372,7 @@ static int drain_running(cake__operation_t *operation)
     cake_registers_t *registers = operation->parts.registers;
     const uint16_t node_id = operation->request.node_id;
     char why[CAKE__RECORD_OBSTACLE_BYTES];
-    cake__stance_t stance;
+    cake__acceptor_status_t acceptor_status;
     if (!removal->is_draining && cake__record_needs_upgrade(registers, why))
         return cake__operation_say(operation, CAKE_EVERSION, "%s", why);
     if (!removal->is_draining && removal->intent.err == CAKE_ENOTENOUGHNODES && !cake__has_majority(registers))
@@ -379,17 +381,17 @@ static int drain_running(cake__operation_t *operation)
     if (!cake__intent_read(&removal->intent, operation))
         return CAKE__OPERATION_WAITS;
     removal->is_draining |= removal->intent.has_written;
-    if (!cake__stance_of(registers, node_id, &stance))
+    if (!cake__acceptor_status_of(registers, node_id, &acceptor_status))
         return removal->is_draining
                    ? cake__operation_wait(operation, "waiting for node %u to start", node_id)
                    : cake__operation_say(operation, CAKE_ECONFLICT,
                                          "node %u has no registers, so it cannot be drained; stop it first", node_id);
-    if (removal->is_draining && stance.storage != removal->storage)
+    if (removal->is_draining && acceptor_status.storage != removal->storage)
         return cake__operation_say(operation, CAKE_ECONFLICT, "node %u has joined again with another disk", node_id);
-    removal->storage = stance.storage;
-    const cake__departure_t *departure = cake__departure_of(registers, node_id);
-    removal->is_draining |= departure != NULL;
-    return departure == NULL ? begin_drain(operation) : watch_drain(operation, departure);
+    removal->storage = acceptor_status.storage;
+    const cake__decommission_t *decommission = cake__decommission_of(registers, node_id);
+    removal->is_draining |= decommission != NULL;
+    return decommission == NULL ? begin_drain(operation) : watch_drain(operation, decommission);
 }
 
 /* A node that is down may have writes that no other node has. It may also just seem down to a node that has restarted.
@@ -403,10 +405,10 @@ static int drain_stopped(cake__operation_t *operation)
     removal->has_seen_stop = true;
     if (!cake__intent_read(&removal->intent, operation))
         return CAKE__OPERATION_WAITS;
-    const cake__departure_t *departure = cake__record_find(cake__record(registers), operation->request.node_id);
+    const cake__decommission_t *decommission = cake__record_find(cake__record(registers), operation->request.node_id);
     cake_store_t *store = operation->parts.store;
     const cake__peer_t *peer = store == NULL ? NULL : cake__peer_find(store, operation->request.node_id);
-    const cake__departure_stage_t stage = departure == NULL ? CAKE__IS_FORGOTTEN : departure->stage;
+    const cake__decommission_stage_t stage = decommission == NULL ? CAKE__IS_FORGOTTEN : decommission->stage;
     if (stage == CAKE__IS_REMOVED || (stage == CAKE__IS_FORGOTTEN && (peer == NULL || !peer->is_replica)))
         return remove_stopped(operation);
     return cake__operation_wait(operation,

@@ -5,7 +5,7 @@
 #include "cluster/shard_port.h"
 #include "cluster/operations/shard_removal.h"
 #include "node/identity.h"
-#include "register/keeper.h"
+#include "register/controller.h"
 #include "register/view.h"
 #include "store/replicas/join.h"
 #include "store/replicas/peers.h"
@@ -105,7 +105,7 @@ static damage_t assess(const cake__operation_t *operation)
     CAKE__RECOVERED_GROUPS_FOR_EACH(group, recovery)
     {
         damage.needs[cake__recovery_need(group)]++;
-        damage.has_kept_side |= group->survey.keeper != 0;
+        damage.has_kept_side |= group->survey.winner != 0;
     }
     return damage;
 }
@@ -115,9 +115,9 @@ static uint16_t find_starting_voter(cake_registers_t *registers)
 {
     const cake__configuration_t *voters = cake__configuration(registers);
     for (unsigned i = 0; i < voters->count; i++) {
-        cake__stance_t stance;
+        cake__acceptor_status_t acceptor_status;
         const uint16_t node_id = voters->voters[i].node_id;
-        if (is_live(registers->node, node_id) && !cake__stance_of(registers, node_id, &stance))
+        if (is_live(registers->node, node_id) && !cake__acceptor_status_of(registers, node_id, &acceptor_status))
             return node_id;
     }
     return 0;
@@ -189,9 +189,10 @@ static bool has_surviving_voter(const cake_registers_t *registers)
 {
     const cake__configuration_t *voters = cake__configuration(registers);
     for (unsigned i = 0; i < voters->count; i++) {
-        cake__stance_t stance;
-        if ((voters->old >> i & 1) != 0 && cake__stance_of(registers, voters->voters[i].node_id, &stance) &&
-            stance.since == voters->voters[i].since)
+        cake__acceptor_status_t acceptor_status;
+        if ((voters->old >> i & 1) != 0 &&
+            cake__acceptor_status_of(registers, voters->voters[i].node_id, &acceptor_status) &&
+            acceptor_status.since == voters->voters[i].since)
             return true;
     }
     return false;

@@ -12,7 +12,7 @@ cake__group_need_t cake__recovery_need(const cake__recovered_group_t *group)
 {
     const cake__survey_t *survey = &group->survey;
     const cake__surveyed_group_t *latest = &survey->latest;
-    if (survey->keeper != 0 && survey->dissenter != 0 &&
+    if (survey->winner != 0 && survey->dissenter != 0 &&
         (cake__survey_is_split(survey) || group->done == CAKE_GROUPS_KEEP))
         return CAKE__NEEDS_KEEP;
     if (cake__survey_is_split(survey))
@@ -182,8 +182,9 @@ static void report_progress(cake__operation_t *operation, const cake__recovered_
 
 /* ---- Actions ----------------------------------------------------------------------------------------------------- */
 
-/* The keeper of a split acts first, because it writes the register. A node can still report a group as lost after its
- * deletion. On a node of version 0.4.0, a second deletion would destroy the group that clients have created since. */
+/* The winner of a split acts first, because it writes the register. A node can still report a group as lost after
+ * its deletion. On a node of version 0.4.0, a second deletion would destroy the group that clients have created
+ * since. */
 static void start_action(cake__operation_t *operation, cake__recovered_group_t *group, cake__group_need_t need)
 {
     const cake__survey_t *survey = &group->survey;
@@ -196,7 +197,7 @@ static void start_action(cake__operation_t *operation, cake__recovered_group_t *
         cake__recovery_start_action(operation, group, CAKE_GROUPS_DELETE, survey->lost_on);
     } else if (need == CAKE__NEEDS_KEEP) {
         cake__recovery_start_action(operation, group, CAKE_GROUPS_KEEP,
-                                    group->done != CAKE_GROUPS_KEEP ? survey->keeper : survey->dissenter);
+                                    group->done != CAKE_GROUPS_KEEP ? survey->winner : survey->dissenter);
     }
 }
 

@@ -63,7 +63,7 @@ void cake__recovery_start_survey(cake__operation_t *operation)
     recovery->hostless = 0;
     CAKE__RECOVERED_GROUPS_FOR_EACH(group, recovery)
     {
-        group->survey = (cake__survey_t){.keeper = 0};
+        group->survey = (cake__survey_t){.winner = 0};
         group->has_old_damage = false;
         memset(group->sides, 0, sizeof group->sides);
     }

@@ -1,5 +1,6 @@
 /* These tests cover the recovery of a cluster that has lost a majority, a group, or the uniqueness of a group.
  * ctest: no-tsan: the simulated cluster has no threads */
+#include "cluster/operations/operation.h"
 #include "cluster/operations/recover_test.h"
 #include "cluster/shard_port.h"
 #include "group/remote/remote.h"

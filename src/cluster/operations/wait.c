@@ -17,7 +17,7 @@ static int step(cake__operation_t *operation)
     if ((unsigned)signal >= CAKE_SIGNAL_COUNT)
         return cake__operation_say(operation, CAKE_EINVAL, "the signal %d does not exist", (int)signal);
     cake_health_t health;
-    (void)cake__checkup_run(operation->node, wait->probe, &health, NULL, NULL); /* An error denies all signals. */
+    (void)cake__assessment_run(operation->node, wait->probe, &health, NULL, NULL); /* An error denies all signals. */
     const cake_signal_state_t *verdict = &health.signals[signal];
     if (verdict->err == 0)
         return cake__operation_say(operation, 0, "Node %u is %s.", operation->node->id, names[signal]);

@@ -249,12 +249,12 @@ static uint64_t find_successor(const cake__group_replica_t *replica, uint64_t nu
     return 0;
 }
 
-/* Returns false if the entries have to be recalled first. The listener then asks again. */
+/* Returns false if the entries have to be refetched first. The listener then asks again. */
 static bool replay_effects(cake__group_replica_t *replica, cake__group_peer_t *peer, uint64_t number)
 {
     cake__group_outcome_t outcome;
     const uint64_t first = find_successor(replica, number);
-    if (first != 0 && !cake__recall_hold(replica, first))
+    if (first != 0 && !cake__log_cache_hold(replica, first))
         return false;
     for (uint64_t index = first; index != 0 && index <= replica->applied; index++) {
         if (read_outcome(&replica->raft.log, index, &outcome))

@@ -17,48 +17,48 @@ typedef struct {
 
 void cake__repair_count(cake__group_replica_t *replica)
 {
-    cake__audit_t *audit = &replica->speculation->audit;
-    replica->group->groups->stats.divergences += !audit->is_counted;
-    audit->is_counted = true;
+    cake__state_checksum_t *checksums = &replica->speculation->checksums;
+    replica->group->groups->stats.divergences += !checksums->is_counted;
+    checksums->is_counted = true;
 }
 
 /* The new snapshot keeps a restart from replaying the entries at which the state has differed. */
 void cake__repair_end(cake__group_replica_t *replica, bool is_confirmed)
 {
-    cake__audit_t *audit = &replica->speculation->audit;
+    cake__state_checksum_t *checksums = &replica->speculation->checksums;
     cake__log(replica->group->groups->node->log, CAKE_LOG_WARN, "this replica of group \"%s\" %s", replica->group->name,
               is_confirmed ? "agrees with the other replicas again"
                            : "continues to lead with the state from its own files, which no majority has confirmed");
-    audit->stage = CAKE__REPAIR_NONE;
-    audit->differing_number = audit->partial_copy = 0;
-    audit->copy_failure = 0;
-    audit->is_counted = false;
+    checksums->stage = CAKE__REPAIR_NONE;
+    checksums->differing_number = checksums->partial_copy = 0;
+    checksums->copy_failure = 0;
+    checksums->is_counted = false;
     replica->is_snapshot_due = true;
     cake__group_touch(replica->group);
 }
 
 bool cake__repair_holds_snapshot(const cake__group_replica_t *replica)
 {
-    const cake__audit_t *audit = replica->speculation == NULL ? NULL : &replica->speculation->audit;
-    return audit != NULL && (audit->is_reload_due || audit->stage == CAKE__REPAIR_SUSPECT ||
-                             audit->stage == CAKE__REPAIR_COPYING || audit->stage == CAKE__REPAIR_FETCHING);
+    const cake__state_checksum_t *checksums = replica->speculation == NULL ? NULL : &replica->speculation->checksums;
+    return checksums != NULL && (checksums->is_reload_due || checksums->stage == CAKE__REPAIR_SUSPECT ||
+                                 checksums->stage == CAKE__REPAIR_COPYING || checksums->stage == CAKE__REPAIR_FETCHING);
 }
 
 /* ---- Keeping a copy ---------------------------------------------------------------------------------------------- */
 
 static void fail_copy(cake__group_replica_t *replica, int err)
 {
-    cake__audit_t *audit = &replica->speculation->audit;
+    cake__state_checksum_t *checksums = &replica->speculation->checksums;
     const cake_groups_t *groups = replica->group->groups;
     const char *dir = groups->options.diverged_dir;
-    if (audit->copy_failure != err)
+    if (checksums->copy_failure != err)
         cake__log(groups->node->log, CAKE_LOG_ERROR,
                   "this replica of group \"%s\" differs from the majority, but is not repaired until it can keep a "
                   "copy of its data in %s: %s",
                   replica->group->name, dir != NULL ? dir : "the directory of the option diverged_dir",
                   err == CAKE_ECONFLICT ? "the directory has three copies already; delete one" : cake_strerror(err));
-    audit->copy_failure = err;
-    audit->stage = CAKE__REPAIR_RELOADED;
+    checksums->copy_failure = err;
+    checksums->stage = CAKE__REPAIR_RELOADED;
 }
 
 /* This function runs on a worker. */
@@ -79,11 +79,11 @@ static void run_copy(void *arg)
 
 static void start_fetch(cake__group_replica_t *replica)
 {
-    cake__audit_t *audit = &replica->speculation->audit;
-    audit->stage = CAKE__REPAIR_FETCHING;
-    audit->fetch.term = replica->raft.hard.term;
-    audit->fetch.min_index = replica->applied;
-    audit->fetch.index = audit->fetch.retry_ns = 0;
+    cake__state_checksum_t *checksums = &replica->speculation->checksums;
+    checksums->stage = CAKE__REPAIR_FETCHING;
+    checksums->fetch.term = replica->raft.hard.term;
+    checksums->fetch.min_index = replica->applied;
+    checksums->fetch.index = checksums->fetch.retry_ns = 0;
 }
 
 /* The vote may be outdated by now, so the fetch waits for the next one. */
@@ -91,21 +91,21 @@ static void finish_copy(void *arg)
 {
     const copy_job_t *copy = arg;
     cake__group_replica_t *replica = copy->job.replica;
-    cake__audit_t *audit = &replica->speculation->audit;
+    cake__state_checksum_t *checksums = &replica->speculation->checksums;
     if (copy->job.err == 0)
         cake__log(replica->group->groups->node->log, CAKE_LOG_ERROR,
                   "this replica of group \"%s\" differs from the majority; it has kept a copy of its data in %s, and "
                   "will fetch the leader's snapshot",
                   replica->group->name, copy->dir);
-    if (audit->stage != CAKE__REPAIR_COPYING || replica->group->replica != replica)
+    if (checksums->stage != CAKE__REPAIR_COPYING || replica->group->replica != replica)
         return;
-    audit->partial_copy = copy->partial;
+    checksums->partial_copy = copy->partial;
     if (copy->job.err != 0) {
         fail_copy(replica, copy->job.err);
         return;
     }
-    audit->copy_failure = 0;
-    audit->stage = CAKE__REPAIR_COPIED;
+    checksums->copy_failure = 0;
+    checksums->stage = CAKE__REPAIR_COPIED;
 }
 
 /* Data that is only in memory needs no copy. Without a worker or memory, the next vote starts another attempt. */
@@ -124,8 +124,8 @@ static void start_copy(cake__group_replica_t *replica)
     if (copy == NULL)
         return;
     *copy = (copy_job_t){.job = {.replica = replica, .worker = worker, .finish = finish_copy},
-                         .partial = replica->speculation->audit.partial_copy};
-    replica->speculation->audit.stage = CAKE__REPAIR_COPYING;
+                         .partial = replica->speculation->checksums.partial_copy};
+    replica->speculation->checksums.stage = CAKE__REPAIR_COPYING;
     cake__replica_submit(&copy->job, run_copy);
 }
 
@@ -134,24 +134,25 @@ static void start_copy(cake__group_replica_t *replica)
 /* Raft sends no snapshot to a follower whose log is complete, so the follower asks for each chunk itself. */
 static void request_chunk(cake__group_replica_t *replica)
 {
-    cake__audit_fetch_t *fetch = &replica->speculation->audit.fetch;
-    const cake__audit_message_t request = {CAKE__AUDIT_FETCH,
-                                           .number = cake__max_u64(fetch->min_index, replica->raft.snapshot.index + 1),
-                                           .index = fetch->index, .chunk = fetch->file.chunk_count};
-    cake__audit_send(replica, replica->raft.leader, request, NULL);
+    cake__state_checksum_fetch_t *fetch = &replica->speculation->checksums.fetch;
+    const cake__state_checksum_message_t request = {
+        CAKE__CHECKSUM_FETCH, .number = cake__max_u64(fetch->min_index, replica->raft.snapshot.index + 1),
+        .index = fetch->index, .chunk = fetch->file.chunk_count};
+    cake__state_checksum_send(replica, replica->raft.leader, request, NULL);
     fetch->retry_ns = cake__group_wake_after(replica->group, FETCH_MS);
 }
 
 static void send_chunk(cake__group_replica_t *replica, const cake__raft_message_t *message)
 {
     if (message->term == replica->raft.hard.term)
-        cake__audit_send(replica, message->to, (cake__audit_message_t){CAKE__AUDIT_CHUNK}, message);
+        cake__state_checksum_send(replica, message->to, (cake__state_checksum_message_t){CAKE__CHECKSUM_CHUNK},
+                                  message);
 }
 
-void cake__repair_on_fetch(cake__group_replica_t *replica, const cake__audit_message_t *request)
+void cake__repair_on_fetch(cake__group_replica_t *replica, const cake__state_checksum_message_t *request)
 {
     const cake__raft_t *raft = &replica->raft;
-    if (cake__audit_doubts_leader(replica))
+    if (cake__state_checksum_doubts_leader(replica))
         return;
     if (raft->snapshot.index < request->number) {
         replica->is_snapshot_due |= replica->applied >= request->number;
@@ -161,21 +162,21 @@ void cake__repair_on_fetch(cake__group_replica_t *replica, const cake__audit_mes
     const cake__raft_message_t message = {CAKE__RAFT_INSTALL_SNAPSHOT, .from = raft->self,
                                           .to = request->from,         .term = raft->hard.term,
                                           .snapshot = &raft->snapshot, .chunk = is_resumed ? request->chunk : 0};
-    replica->speculation->audit.serving_ns = cake__groups_after_ms(replica->group->groups, SERVING_MS);
+    replica->speculation->checksums.serving_ns = cake__groups_after_ms(replica->group->groups, SERVING_MS);
     cake__replica_send_chunk(replica, &message, send_chunk);
 }
 
 /* For Raft, a snapshot of entries that the replica knows to be committed is like one that it has taken itself. */
 void cake__repair_on_chunk(cake__group_replica_t *replica, cake_slice_t bytes)
 {
-    cake__audit_t *audit = &replica->speculation->audit;
-    cake__audit_fetch_t *fetch = &audit->fetch;
+    cake__state_checksum_t *checksums = &replica->speculation->checksums;
+    cake__state_checksum_fetch_t *fetch = &checksums->fetch;
     cake_groups_t *groups = replica->group->groups;
     cake__reader_t reader = cake__reader(bytes.data, bytes.len);
     cake__raft_decoded_t decoded;
     const cake__raft_message_t *message = &decoded.message;
     cake__raft_message_decode(&reader, &decoded);
-    if (reader.err != 0 || message->kind != CAKE__RAFT_INSTALL_SNAPSHOT || audit->stage != CAKE__REPAIR_FETCHING ||
+    if (reader.err != 0 || message->kind != CAKE__RAFT_INSTALL_SNAPSHOT || checksums->stage != CAKE__REPAIR_FETCHING ||
         fetch->is_storing || fetch->term != replica->raft.hard.term ||
         message->snapshot->index > replica->raft.commit ||
         message->snapshot->index < cake__max_u64(fetch->min_index, fetch->index))
@@ -192,11 +193,11 @@ void cake__repair_on_chunk(cake__group_replica_t *replica, cake_slice_t bytes)
 /* A snapshot of the wrong state that is still being saved could replace the fetched one. */
 void cake__repair_on_chunk_stored(cake__group_replica_t *replica, cake__manifest_t *manifest, bool is_last, int err)
 {
-    cake__audit_t *audit = &replica->speculation->audit;
-    cake__audit_fetch_t *fetch = &audit->fetch;
+    cake__state_checksum_t *checksums = &replica->speculation->checksums;
+    cake__state_checksum_fetch_t *fetch = &checksums->fetch;
     fetch->is_storing = false;
     fetch->file = manifest->file;
-    if (err != 0 || audit->stage != CAKE__REPAIR_FETCHING || fetch->index != manifest->snapshot.index ||
+    if (err != 0 || checksums->stage != CAKE__REPAIR_FETCHING || fetch->index != manifest->snapshot.index ||
         fetch->index <= replica->raft.snapshot.index || (is_last && replica->is_saving)) {
         cake__group_discard_file(replica->group->groups, &fetch->file);
         fetch->index = 0;
@@ -204,8 +205,8 @@ void cake__repair_on_chunk_stored(cake__group_replica_t *replica, cake__manifest
         fetch->file = (cake__snapshot_file_t){0};
         replica->group->groups->stats.snapshots_received++;
         cake__replica_adopt_file(replica, manifest);
-        audit->stage = CAKE__REPAIR_REPLACED;
-        audit->is_reload_due = true;
+        checksums->stage = CAKE__REPAIR_REPLACED;
+        checksums->is_reload_due = true;
     } else {
         fetch->retry_ns = 0;
     }
@@ -213,13 +214,13 @@ void cake__repair_on_chunk_stored(cake__group_replica_t *replica, cake__manifest
 
 static void advance_fetch(cake__group_replica_t *replica)
 {
-    cake__audit_t *audit = &replica->speculation->audit;
-    cake__audit_fetch_t *fetch = &audit->fetch;
-    if (audit->stage == CAKE__REPAIR_FETCHING && fetch->term != replica->raft.hard.term)
-        audit->stage = CAKE__REPAIR_COPIED;
+    cake__state_checksum_t *checksums = &replica->speculation->checksums;
+    cake__state_checksum_fetch_t *fetch = &checksums->fetch;
+    if (checksums->stage == CAKE__REPAIR_FETCHING && fetch->term != replica->raft.hard.term)
+        checksums->stage = CAKE__REPAIR_COPIED;
     if (fetch->is_storing)
         return;
-    if (audit->stage != CAKE__REPAIR_FETCHING)
+    if (checksums->stage != CAKE__REPAIR_FETCHING)
         cake__group_discard_file(replica->group->groups, &fetch->file);
     else if (replica->raft.leader != 0 && cake__group_is_due(replica->group, fetch->retry_ns))
         request_chunk(replica);
@@ -229,19 +230,19 @@ static void advance_fetch(cake__group_replica_t *replica)
 
 void cake__repair_escalate(cake__group_replica_t *replica)
 {
-    cake__audit_t *audit = &replica->speculation->audit;
+    cake__state_checksum_t *checksums = &replica->speculation->checksums;
     const cake_groups_t *groups = replica->group->groups;
     cake__repair_count(replica);
-    if (audit->is_reload_due)
+    if (checksums->is_reload_due)
         return;
-    if (audit->stage == CAKE__REPAIR_SUSPECT) {
-        audit->is_reload_due = audit->calm_ns <= groups->now_ns;
-    } else if (audit->stage == CAKE__REPAIR_RELOADED) {
+    if (checksums->stage == CAKE__REPAIR_SUSPECT) {
+        checksums->is_reload_due = checksums->calm_ns <= groups->now_ns;
+    } else if (checksums->stage == CAKE__REPAIR_RELOADED) {
         start_copy(replica);
-    } else if (audit->stage == CAKE__REPAIR_COPIED) {
+    } else if (checksums->stage == CAKE__REPAIR_COPIED) {
         start_fetch(replica);
-    } else if (audit->stage == CAKE__REPAIR_REPLACED) {
-        audit->stage = CAKE__REPAIR_FAILED;
+    } else if (checksums->stage == CAKE__REPAIR_REPLACED) {
+        checksums->stage = CAKE__REPAIR_FAILED;
         cake__log(groups->node->log, CAKE_LOG_ERROR,
                   "this replica of group \"%s\" still differs from the majority with the leader's snapshot, and stops "
                   "repairing itself; check the memory of this machine, and replace the node",
@@ -252,31 +253,31 @@ void cake__repair_escalate(cake__group_replica_t *replica)
 /* A leader's poll has counted the state that the reload discards, so the leader needs a new one. */
 static void reload_state(cake__group_replica_t *replica)
 {
-    cake__audit_t *audit = &replica->speculation->audit;
+    cake__state_checksum_t *checksums = &replica->speculation->checksums;
     const cake_groups_t *groups = replica->group->groups;
-    if (audit->stage != CAKE__REPAIR_NONE)
+    if (checksums->stage != CAKE__REPAIR_NONE)
         cake__repair_count(replica);
-    if (audit->stage == CAKE__REPAIR_SUSPECT) {
+    if (checksums->stage == CAKE__REPAIR_SUSPECT) {
         cake__log(groups->node->log, CAKE_LOG_WARN,
                   "this replica of group \"%s\" rebuilds its state from its snapshot and its log",
                   replica->group->name);
-        audit->stage = CAKE__REPAIR_RELOADED;
+        checksums->stage = CAKE__REPAIR_RELOADED;
     }
-    audit->is_reload_due = false;
-    audit->voted_number = audit->poll.number = 0;
-    audit->calm_ns = cake__groups_after_ms(groups, CALM_MS);
+    checksums->is_reload_due = false;
+    checksums->voted_number = checksums->poll.number = 0;
+    checksums->calm_ns = cake__groups_after_ms(groups, CALM_MS);
     cake__replica_rebuild_machine(replica, 0);
 }
 
 /* A suspect follower also reloads without a verdict, because there may be no majority, or the leader may be too old. */
 void cake__repair_advance(cake__group_replica_t *replica)
 {
-    cake__audit_t *audit = &replica->speculation->audit;
-    if (audit->stage == CAKE__REPAIR_SUSPECT && !cake__replica_leads(replica) &&
-        cake__group_is_due(replica->group, cake__max_u64(audit->patience_ns, audit->calm_ns)))
-        audit->is_reload_due = true;
-    if (audit->is_reload_due && replica->phase != CAKE__MACHINE_BUSY)
+    cake__state_checksum_t *checksums = &replica->speculation->checksums;
+    if (checksums->stage == CAKE__REPAIR_SUSPECT && !cake__replica_leads(replica) &&
+        cake__group_is_due(replica->group, cake__max_u64(checksums->patience_ns, checksums->calm_ns)))
+        checksums->is_reload_due = true;
+    if (checksums->is_reload_due && replica->phase != CAKE__MACHINE_BUSY)
         reload_state(replica);
-    if (audit->stage == CAKE__REPAIR_FETCHING || audit->fetch.file.id != 0)
+    if (checksums->stage == CAKE__REPAIR_FETCHING || checksums->fetch.file.id != 0)
         advance_fetch(replica);
 }

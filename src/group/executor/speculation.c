@@ -246,7 +246,7 @@ static int log_effects(cake__group_replica_t *replica, cake__group_request_t hea
     }
     replica->speculation->index = replica->raft.log.last;
     replica->speculation->announce_ns = 0;
-    cake__footprint_update(replica);
+    cake__snapshot_policy_update(replica);
     cake__groups_note_copy(groups, entry.len);
     return 0;
 }
@@ -450,14 +450,14 @@ static bool may_execute(cake__group_replica_t *replica)
     }
     speculation->is_draining &= cake__replica_is_speculating(replica);
     return speculation->term == raft->hard.term && !speculation->is_draining && !cake__replica_is_backlogged(replica) &&
-           !cake__footprint_delays_writers(replica);
+           !cake__snapshot_policy_delays_writers(replica);
 }
 
 static void log_checkpoint(cake__group_replica_t *replica)
 {
     const int err = log_own_effects(replica, cake__slice(NULL, 0));
     if (err == 0)
-        cake__audit_open_poll(replica);
+        cake__state_checksum_open_poll(replica);
     else
         cake__replica_rebuild_machine(replica, err);
 }
@@ -474,15 +474,15 @@ static void abridge_if_due(cake_group_t *group, slot_t *slot)
 void cake__replica_execute(cake__group_replica_t *replica)
 {
     const uint64_t confirmed = cake__raft_confirmed_round(&replica->raft);
-    if (may_execute(replica) && cake__audit_needs_checkpoint(replica) && cake__audit_verify(replica))
+    if (may_execute(replica) && cake__state_checksum_needs_checkpoint(replica) && cake__state_checksum_verify(replica))
         log_checkpoint(replica);
     for (slot_t *slot = replica->speculation->slots; slot != NULL; slot = slot->next) {
         if (slot->stage == SLOT_WAITING && slot->barrier.round <= confirmed &&
             slot->barrier.index <= replica->raft.commit)
             send_slot_reply(replica, slot);
-        else if (slot->stage == SLOT_QUEUED && may_execute(replica) && !cake__audit_doubts_leader(replica) &&
+        else if (slot->stage == SLOT_QUEUED && may_execute(replica) && !cake__state_checksum_doubts_leader(replica) &&
                  (cake__replica_may_use_clock(replica) || cake__replica_has_clock_dispute(replica)) &&
-                 cake__audit_verify(replica))
+                 cake__state_checksum_verify(replica))
             start_attempt(replica, slot);
         abridge_if_due(replica->group, slot);
     }

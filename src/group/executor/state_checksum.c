@@ -7,14 +7,14 @@
 #define PAUSE_DOUBLES 7u     /* While a difference lasts, the pause between polls doubles this many times. */
 #define QUIET_MS      60000u /* The pause is short again after this long without a poll. */
 
-static cake__audit_t *audit_of(const cake__group_replica_t *replica)
+static cake__state_checksum_t *checksums_of(const cake__group_replica_t *replica)
 {
-    return replica->speculation == NULL ? NULL : &replica->speculation->audit;
+    return replica->speculation == NULL ? NULL : &replica->speculation->checksums;
 }
 
 /* ---- Messages ---------------------------------------------------------------------------------------------------- */
 
-void cake__audit_message_encode(const cake__audit_message_t *message, cake__buf_t *out)
+void cake__state_checksum_message_encode(const cake__state_checksum_message_t *message, cake__buf_t *out)
 {
     cake__put_u8(out, (uint8_t)message->kind);
     cake__put_varint(out, message->from);
@@ -27,10 +27,10 @@ void cake__audit_message_encode(const cake__audit_message_t *message, cake__buf_
     cake__put_bytes(out, message->rest.data, message->rest.len);
 }
 
-bool cake__audit_message_decode(cake_slice_t bytes, cake__audit_message_t *out)
+bool cake__state_checksum_message_decode(cake_slice_t bytes, cake__state_checksum_message_t *out)
 {
     cake__reader_t reader = cake__reader(bytes.data, bytes.len);
-    out->kind = (cake__audit_kind_t)cake__get_u8(&reader);
+    out->kind = (cake__state_checksum_kind_t)cake__get_u8(&reader);
     out->from = cake__get_varint(&reader);
     out->term = cake__get_varint(&reader);
     out->number = cake__get_varint(&reader);
@@ -39,19 +39,19 @@ bool cake__audit_message_decode(cake_slice_t bytes, cake__audit_message_t *out)
     out->chunk = cake__get_varint(&reader);
     out->has_reloaded = cake__get_u8(&reader) != 0;
     out->rest = cake__group_get_rest(&reader);
-    return reader.err == 0 && out->kind <= CAKE__AUDIT_CHUNK;
+    return reader.err == 0 && out->kind <= CAKE__CHECKSUM_CHUNK;
 }
 
-void cake__audit_send(const cake__group_replica_t *replica, cake__raft_id_t to, cake__audit_message_t message,
-                      const cake__raft_message_t *raft)
+void cake__state_checksum_send(const cake__group_replica_t *replica, cake__raft_id_t to,
+                               cake__state_checksum_message_t message, const cake__raft_message_t *raft)
 {
     cake__group_peer_t *peer = cake__replica_peer(replica, to);
-    cake__buf_t *body = cake__group_record_begin(peer, CAKE__GROUP_AUDIT, replica->group->id);
+    cake__buf_t *body = cake__group_record_begin(peer, CAKE__GROUP_CHECKSUM, replica->group->id);
     if (body == NULL)
         return;
     message.from = replica->raft.self;
     message.term = replica->raft.hard.term;
-    cake__audit_message_encode(&message, body);
+    cake__state_checksum_message_encode(&message, body);
     if (raft != NULL)
         cake__raft_message_encode(raft, body);
     cake__group_record_end(peer);
@@ -61,23 +61,23 @@ void cake__audit_send(const cake__group_replica_t *replica, cake__raft_id_t to, 
 
 static void suspect_state(cake__group_replica_t *replica, uint64_t number, const char *evidence)
 {
-    cake__audit_t *audit = audit_of(replica);
+    cake__state_checksum_t *checksums = checksums_of(replica);
     const cake_groups_t *groups = replica->group->groups;
-    audit->differing_number = cake__max_u64(audit->differing_number, number);
-    if (audit->stage != CAKE__REPAIR_NONE)
+    checksums->differing_number = cake__max_u64(checksums->differing_number, number);
+    if (checksums->stage != CAKE__REPAIR_NONE)
         return;
     cake__log(groups->node->log, CAKE_LOG_ERROR, "the state of this replica of group \"%s\" %s, near log entry %llu",
               replica->group->name, evidence, (unsigned long long)replica->applied);
-    audit->stage = CAKE__REPAIR_SUSPECT;
-    audit->dispute_ns = 0;
-    audit->patience_ns = cake__groups_after_ms(groups, PATIENCE_MS);
+    checksums->stage = CAKE__REPAIR_SUSPECT;
+    checksums->dispute_ns = 0;
+    checksums->patience_ns = cake__groups_after_ms(groups, PATIENCE_MS);
     cake__group_touch(replica->group);
 }
 
 static void report_misfits(cake__group_replica_t *replica)
 {
     cake_groups_t *groups = replica->group->groups;
-    audit_of(replica)->has_logged_misfits = true;
+    checksums_of(replica)->has_logged_misfits = true;
     groups->stats.divergences++;
     cake__log(groups->node->log, CAKE_LOG_ERROR,
               "a log entry of group \"%s\" does not fit the state of this replica, and was applied as far as possible; "
@@ -85,85 +85,86 @@ static void report_misfits(cake__group_replica_t *replica)
               replica->group->name);
 }
 
-void cake__audit_compare(cake__group_replica_t *replica)
+void cake__state_checksum_compare(cake__group_replica_t *replica)
 {
-    cake__audit_t *audit = audit_of(replica);
-    if (audit == NULL)
+    cake__state_checksum_t *checksums = checksums_of(replica);
+    if (checksums == NULL)
         return;
     const cake__state_comparison_t comparison = replica->machine.checks->comparison;
     replica->machine.checks->comparison.number = 0;
-    if (replica->machine.checks->summary.misfit_count > 0 && !audit->has_logged_misfits)
+    if (replica->machine.checks->summary.misfit_count > 0 && !checksums->has_logged_misfits)
         report_misfits(replica);
-    if (comparison.number == 0 || comparison.term <= audit->void_term)
+    if (comparison.number == 0 || comparison.term <= checksums->void_term)
         return;
     if (!comparison.is_equal) {
         suspect_state(replica, comparison.number, "differs from the state of the leader that wrote the log");
-    } else if (audit->stage != CAKE__REPAIR_NONE && comparison.number >= audit->differing_number) {
+    } else if (checksums->stage != CAKE__REPAIR_NONE && comparison.number >= checksums->differing_number) {
         cake__repair_count(replica);
         cake__repair_end(replica, true);
     }
 }
 
-bool cake__audit_verify(cake__group_replica_t *replica)
+bool cake__state_checksum_verify(cake__group_replica_t *replica)
 {
-    cake__audit_t *audit = audit_of(replica);
-    if (audit == NULL || cake__group_machine_is_intact(&replica->machine))
+    cake__state_checksum_t *checksums = checksums_of(replica);
+    if (checksums == NULL || cake__group_machine_is_intact(&replica->machine))
         return true;
     suspect_state(replica, replica->machine.command_count, "has changed without a log entry");
-    audit->is_reload_due = true;
+    checksums->is_reload_due = true;
     cake__group_touch(replica->group);
     return false;
 }
 
-const char *cake__audit_problem(const cake__group_replica_t *replica)
+const char *cake__state_checksum_problem(const cake__group_replica_t *replica)
 {
-    const cake__audit_t *audit = audit_of(replica);
-    if (audit == NULL || audit->stage == CAKE__REPAIR_NONE)
+    const cake__state_checksum_t *checksums = checksums_of(replica);
+    if (checksums == NULL || checksums->stage == CAKE__REPAIR_NONE)
         return NULL;
-    if (audit->stage == CAKE__REPAIR_FAILED)
+    if (checksums->stage == CAKE__REPAIR_FAILED)
         return "The state differs from that of the other replicas, even with the leader's snapshot. Replace the node.";
-    if (audit->copy_failure != 0)
+    if (checksums->copy_failure != 0)
         return "The state differs from that of the other replicas. The repair waits until it can keep a copy of the "
                "data; see the log.";
-    return audit->stage <= CAKE__REPAIR_RELOADED
+    return checksums->stage <= CAKE__REPAIR_RELOADED
                ? "The state differs from the leader's. A majority of the replicas has to decide which one is right."
                : "The state differs from that of the other replicas, and is being replaced.";
 }
 
-bool cake__audit_doubts_leader(const cake__group_replica_t *replica)
+bool cake__state_checksum_doubts_leader(const cake__group_replica_t *replica)
 {
-    const cake__audit_t *audit = audit_of(replica);
-    return audit != NULL && (audit->stage != CAKE__REPAIR_NONE || audit->is_reload_due);
+    const cake__state_checksum_t *checksums = checksums_of(replica);
+    return checksums != NULL && (checksums->stage != CAKE__REPAIR_NONE || checksums->is_reload_due);
 }
 
 /* ---- The follower's vote ----------------------------------------------------------------------------------------- */
 
-void cake__audit_vote(cake__group_replica_t *replica, const cake__group_request_t *request,
-                      const cake__group_outcome_t *outcome)
+void cake__state_checksum_vote(cake__group_replica_t *replica, const cake__group_request_t *request,
+                               const cake__group_outcome_t *outcome)
 {
-    cake__audit_t *audit = audit_of(replica);
+    cake__state_checksum_t *checksums = checksums_of(replica);
     const cake__raft_t *raft = &replica->raft;
     if (request->node_id != 0 || outcome->effects.len > 0 || request->term != raft->hard.term || raft->leader == 0 ||
-        cake__replica_leads(replica) || audit->is_reload_due)
+        cake__replica_leads(replica) || checksums->is_reload_due)
         return;
-    audit->voted_number = outcome->number;
-    cake__audit_send(replica, raft->leader,
-                     (cake__audit_message_t){CAKE__AUDIT_VOTE, .number = outcome->number,
-                                             .checksum = replica->machine.checks->summary.checksum,
-                                             .has_reloaded = audit->stage >= CAKE__REPAIR_RELOADED},
-                     NULL);
+    checksums->voted_number = outcome->number;
+    cake__state_checksum_send(
+        replica, raft->leader,
+        (cake__state_checksum_message_t){CAKE__CHECKSUM_VOTE, .number = outcome->number,
+                                         .checksum = replica->machine.checks->summary.checksum,
+                                         .has_reloaded = checksums->stage >= CAKE__REPAIR_RELOADED},
+        NULL);
 }
 
-static void on_verdict(cake__group_replica_t *replica, const cake__audit_message_t *verdict)
+static void on_verdict(cake__group_replica_t *replica, const cake__state_checksum_message_t *verdict)
 {
-    cake__audit_t *audit = audit_of(replica);
-    if (verdict->number != audit->voted_number)
+    cake__state_checksum_t *checksums = checksums_of(replica);
+    if (verdict->number != checksums->voted_number)
         return;
-    if (verdict->kind == CAKE__AUDIT_CONFIRMED)
-        audit->void_term = verdict->term;
-    if (audit->stage == CAKE__REPAIR_NONE)
+    if (verdict->kind == CAKE__CHECKSUM_CONFIRMED)
+        checksums->void_term = verdict->term;
+    if (checksums->stage == CAKE__REPAIR_NONE)
         return;
-    if (verdict->kind == CAKE__AUDIT_CONFIRMED)
+    if (verdict->kind == CAKE__CHECKSUM_CONFIRMED)
         cake__repair_end(replica, true);
     else
         cake__repair_escalate(replica);
@@ -173,18 +174,18 @@ static void on_verdict(cake__group_replica_t *replica, const cake__audit_message
 
 static bool is_outvoted_leader(const cake__group_replica_t *replica)
 {
-    return cake__replica_leads(replica) && audit_of(replica)->void_term == replica->raft.hard.term;
+    return cake__replica_leads(replica) && checksums_of(replica)->void_term == replica->raft.hard.term;
 }
 
-bool cake__audit_needs_checkpoint(cake__group_replica_t *replica)
+bool cake__state_checksum_needs_checkpoint(cake__group_replica_t *replica)
 {
-    const cake__audit_t *audit = audit_of(replica);
-    const cake__audit_poll_t *poll = &audit->poll;
-    if (!replica->machine.checks->summary.exists || is_outvoted_leader(replica) || audit->is_reload_due)
+    const cake__state_checksum_t *checksums = checksums_of(replica);
+    const cake__state_checksum_poll_t *poll = &checksums->poll;
+    if (!replica->machine.checks->summary.exists || is_outvoted_leader(replica) || checksums->is_reload_due)
         return false;
     if (poll->term != replica->raft.hard.term || poll->number == 0)
         return true;
-    if (audit->stage != CAKE__REPAIR_NONE)
+    if (checksums->stage != CAKE__REPAIR_NONE)
         return poll->end_ns == 0;
     return poll->is_wanted && cake__group_is_due(replica->group, poll->next_ns);
 }
@@ -192,7 +193,7 @@ bool cake__audit_needs_checkpoint(cake__group_replica_t *replica)
 /* Returns the members that have voted for the checksum. */
 static cake__raft_set_t find_supporters(const cake__group_replica_t *replica, uint64_t checksum)
 {
-    const cake__audit_poll_t *poll = &audit_of(replica)->poll;
+    const cake__state_checksum_poll_t *poll = &checksums_of(replica)->poll;
     cake__raft_set_t members = 0;
     for (unsigned i = 0; i < poll->count; i++) {
         if (poll->votes[i].checksum == checksum)
@@ -201,32 +202,33 @@ static cake__raft_set_t find_supporters(const cake__group_replica_t *replica, ui
     return members;
 }
 
-static void send_verdict(const cake__group_replica_t *replica, cake__raft_set_t members, cake__audit_kind_t kind)
+static void send_verdict(const cake__group_replica_t *replica, cake__raft_set_t members,
+                         cake__state_checksum_kind_t kind)
 {
-    const cake__audit_message_t verdict = {kind, .number = audit_of(replica)->poll.number};
+    const cake__state_checksum_message_t verdict = {kind, .number = checksums_of(replica)->poll.number};
     for (unsigned i = 0; i < replica->raft.config.count; i++) {
         if (members & cake__raft_bit(i))
-            cake__audit_send(replica, replica->raft.config.members[i].id, verdict, NULL);
+            cake__state_checksum_send(replica, replica->raft.config.members[i].id, verdict, NULL);
     }
 }
 
 static void accept_leader(cake__group_replica_t *replica, cake__raft_set_t outvoted, bool has_majority)
 {
-    cake__audit_t *audit = audit_of(replica);
-    send_verdict(replica, outvoted, CAKE__AUDIT_OUTVOTED);
-    if (audit->stage != CAKE__REPAIR_NONE && !audit->is_reload_due)
+    cake__state_checksum_t *checksums = checksums_of(replica);
+    send_verdict(replica, outvoted, CAKE__CHECKSUM_OUTVOTED);
+    if (checksums->stage != CAKE__REPAIR_NONE && !checksums->is_reload_due)
         cake__repair_end(replica, has_majority);
 }
 
 static void reject_leader(cake__group_replica_t *replica, cake__raft_set_t majority)
 {
-    cake__audit_t *audit = audit_of(replica);
-    send_verdict(replica, majority, CAKE__AUDIT_CONFIRMED);
+    cake__state_checksum_t *checksums = checksums_of(replica);
+    send_verdict(replica, majority, CAKE__CHECKSUM_CONFIRMED);
     suspect_state(replica, 0, "differs from the state of the followers");
-    audit->void_term = replica->raft.hard.term;
-    audit->patience_ns = cake__groups_after_ms(replica->group->groups, PATIENCE_MS);
-    audit->calm_ns = audit->poll.number = audit->poll.end_ns = 0;
-    if (audit->stage == CAKE__REPAIR_SUSPECT)
+    checksums->void_term = replica->raft.hard.term;
+    checksums->patience_ns = cake__groups_after_ms(replica->group->groups, PATIENCE_MS);
+    checksums->calm_ns = checksums->poll.number = checksums->poll.end_ns = 0;
+    if (checksums->stage == CAKE__REPAIR_SUSPECT)
         cake__repair_escalate(replica);
 }
 
@@ -234,28 +236,28 @@ static void reject_leader(cake__group_replica_t *replica, cake__raft_set_t major
  * voter that is down may still form a majority with either side, so nobody is outvoted without its vote. */
 static void settle_tie(cake__group_replica_t *replica, cake__raft_set_t reloaded_dissent, bool is_complete)
 {
-    cake__audit_t *audit = audit_of(replica);
+    cake__state_checksum_t *checksums = checksums_of(replica);
     const uint64_t term = replica->raft.hard.term;
-    if (audit->reloaded_term == term || (reloaded_dissent == 0 && audit->stage == CAKE__REPAIR_NONE)) {
+    if (checksums->reloaded_term == term || (reloaded_dissent == 0 && checksums->stage == CAKE__REPAIR_NONE)) {
         accept_leader(replica, is_complete ? reloaded_dissent : 0, false);
         return;
     }
     cake__log(replica->group->groups->node->log, CAKE_LOG_WARN,
               "no majority has confirmed the state of group \"%s\", so the leader checks it against its own files",
               replica->group->name);
-    audit->reloaded_term = term;
-    audit->is_reload_due = true;
-    audit->poll.number = audit->poll.end_ns = 0;
+    checksums->reloaded_term = term;
+    checksums->is_reload_due = true;
+    checksums->poll.number = checksums->poll.end_ns = 0;
 }
 
 static void count_votes(cake__group_replica_t *replica)
 {
     const cake__raft_config_t *config = &replica->raft.config;
-    const cake__audit_poll_t *poll = &audit_of(replica)->poll;
+    const cake__state_checksum_poll_t *poll = &checksums_of(replica)->poll;
     const cake__raft_set_t supporters = find_supporters(replica, poll->votes[0].checksum);
     cake__raft_set_t dissent = 0, reloaded = 0;
     for (unsigned i = 1; i < poll->count; i++) {
-        const cake__audit_vote_t *vote = &poll->votes[i];
+        const cake__state_checksum_vote_t *vote = &poll->votes[i];
         const cake__raft_set_t member = cake__raft_config_select(config, vote->member);
         if (vote->checksum == poll->votes[0].checksum || member == 0) /* A member may have left since its vote. */
             continue;
@@ -274,27 +276,27 @@ static void count_votes(cake__group_replica_t *replica)
         settle_tie(replica, reloaded, is_complete && reloaded == dissent);
 }
 
-void cake__audit_open_poll(cake__group_replica_t *replica)
+void cake__state_checksum_open_poll(cake__group_replica_t *replica)
 {
     const cake_groups_t *groups = replica->group->groups;
-    cake__audit_poll_t *poll = &audit_of(replica)->poll;
+    cake__state_checksum_poll_t *poll = &checksums_of(replica)->poll;
     const uint64_t term = replica->raft.hard.term;
     const bool is_repeated = poll->term == term && groups->now_ns < poll->next_ns + QUIET_MS * CAKE_NS_PER_MS;
     const unsigned doubles = is_repeated ? poll->doubles + (poll->doubles < PAUSE_DOUBLES) : 0;
-    *poll = (cake__audit_poll_t){.term = term,
-                                 .number = replica->machine.command_count,
-                                 .end_ns = cake__group_wake_after(replica->group, POLL_MS),
-                                 .next_ns = cake__groups_after_ms(groups, (uint64_t)PAUSE_MS << doubles),
-                                 .doubles = doubles,
-                                 .count = 1,
-                                 .votes = {{replica->raft.self, replica->machine.checks->summary.checksum}}};
+    *poll = (cake__state_checksum_poll_t){.term = term,
+                                          .number = replica->machine.command_count,
+                                          .end_ns = cake__group_wake_after(replica->group, POLL_MS),
+                                          .next_ns = cake__groups_after_ms(groups, (uint64_t)PAUSE_MS << doubles),
+                                          .doubles = doubles,
+                                          .count = 1,
+                                          .votes = {{replica->raft.self, replica->machine.checks->summary.checksum}}};
     count_votes(replica);
 }
 
 /* A follower that reloads votes again, and then replaces its earlier vote. */
-static void on_vote(cake__group_replica_t *replica, const cake__audit_message_t *vote)
+static void on_vote(cake__group_replica_t *replica, const cake__state_checksum_message_t *vote)
 {
-    cake__audit_poll_t *poll = &audit_of(replica)->poll;
+    cake__state_checksum_poll_t *poll = &checksums_of(replica)->poll;
     unsigned position = 1;
     if (poll->term != vote->term || poll->number == 0 || poll->number != vote->number)
         return;
@@ -303,32 +305,32 @@ static void on_vote(cake__group_replica_t *replica, const cake__audit_message_t 
     if (position == CAKE__RAFT_MEMBERS_MAX)
         return;
     poll->count += position == poll->count;
-    poll->votes[position] = (cake__audit_vote_t){vote->from, vote->checksum, vote->has_reloaded};
+    poll->votes[position] = (cake__state_checksum_vote_t){vote->from, vote->checksum, vote->has_reloaded};
     count_votes(replica);
 }
 
 /* ---- Dispatching and advancing ----------------------------------------------------------------------------------- */
 
-void cake__replica_on_audit(cake__group_peer_t *peer, uint64_t group_id, cake_slice_t body)
+void cake__replica_on_checksums(cake__group_peer_t *peer, uint64_t group_id, cake_slice_t body)
 {
     cake__group_replica_t *replica = cake__group_active(cake__map_get_u64(&peer->groups->by_id, group_id));
-    cake__audit_message_t message;
-    if (replica == NULL || replica->speculation == NULL || !cake__audit_message_decode(body, &message) ||
+    cake__state_checksum_message_t message;
+    if (replica == NULL || replica->speculation == NULL || !cake__state_checksum_message_decode(body, &message) ||
         cake__raft_node_of(message.from) != peer->node_id || message.term != replica->raft.hard.term ||
         message.from == replica->raft.self)
         return;
     const bool is_to_leader =
         cake__replica_leads(replica) && cake__raft_config_find(&replica->raft.config, message.from) >= 0;
     const bool is_from_leader = message.from == replica->raft.leader;
-    if (message.kind == CAKE__AUDIT_DISPUTE && is_to_leader)
-        audit_of(replica)->poll.is_wanted = true;
-    else if (message.kind == CAKE__AUDIT_VOTE && is_to_leader)
+    if (message.kind == CAKE__CHECKSUM_DISPUTE && is_to_leader)
+        checksums_of(replica)->poll.is_wanted = true;
+    else if (message.kind == CAKE__CHECKSUM_VOTE && is_to_leader)
         on_vote(replica, &message);
-    else if (message.kind == CAKE__AUDIT_FETCH && is_to_leader)
+    else if (message.kind == CAKE__CHECKSUM_FETCH && is_to_leader)
         cake__repair_on_fetch(replica, &message);
-    else if (message.kind == CAKE__AUDIT_CHUNK && is_from_leader)
+    else if (message.kind == CAKE__CHECKSUM_CHUNK && is_from_leader)
         cake__repair_on_chunk(replica, message.rest);
-    else if ((message.kind == CAKE__AUDIT_OUTVOTED || message.kind == CAKE__AUDIT_CONFIRMED) && is_from_leader)
+    else if ((message.kind == CAKE__CHECKSUM_OUTVOTED || message.kind == CAKE__CHECKSUM_CONFIRMED) && is_from_leader)
         on_verdict(replica, &message);
     cake__group_touch(replica->group);
 }
@@ -336,9 +338,9 @@ void cake__replica_on_audit(cake__group_peer_t *peer, uint64_t group_id, cake_sl
 /* An outvoted leader is unfit, so placement.c hands over. The leader steps down if that fails. */
 static void advance_leader(cake__group_replica_t *replica)
 {
-    cake__audit_t *audit = audit_of(replica);
-    cake__audit_poll_t *poll = &audit->poll;
-    if (is_outvoted_leader(replica) && cake__group_is_due(replica->group, audit->patience_ns))
+    cake__state_checksum_t *checksums = checksums_of(replica);
+    cake__state_checksum_poll_t *poll = &checksums->poll;
+    if (is_outvoted_leader(replica) && cake__group_is_due(replica->group, checksums->patience_ns))
         (void)cake__replica_step(replica, (cake__raft_event_t){.kind = CAKE__RAFT_LEADER_LOST});
     if (poll->term == replica->raft.hard.term && poll->end_ns != 0 &&
         cake__group_is_due(replica->group, poll->end_ns)) {
@@ -348,17 +350,18 @@ static void advance_leader(cake__group_replica_t *replica)
     }
 }
 
-void cake__audit_advance(cake__group_replica_t *replica)
+void cake__state_checksum_advance(cake__group_replica_t *replica)
 {
-    cake__audit_t *audit = audit_of(replica);
-    if (audit == NULL || !cake__replica_is_active(replica))
+    cake__state_checksum_t *checksums = checksums_of(replica);
+    if (checksums == NULL || !cake__replica_is_active(replica))
         return;
     if (cake__replica_leads(replica)) {
         advance_leader(replica);
-    } else if (audit->stage != CAKE__REPAIR_NONE && replica->raft.leader != 0 &&
-               cake__group_is_due(replica->group, audit->dispute_ns)) {
-        cake__audit_send(replica, replica->raft.leader, (cake__audit_message_t){CAKE__AUDIT_DISPUTE}, NULL);
-        audit->dispute_ns = cake__group_wake_after(replica->group, DISPUTE_MS);
+    } else if (checksums->stage != CAKE__REPAIR_NONE && replica->raft.leader != 0 &&
+               cake__group_is_due(replica->group, checksums->dispute_ns)) {
+        cake__state_checksum_send(replica, replica->raft.leader,
+                                  (cake__state_checksum_message_t){CAKE__CHECKSUM_DISPUTE}, NULL);
+        checksums->dispute_ns = cake__group_wake_after(replica->group, DISPUTE_MS);
     }
     cake__repair_advance(replica);
 }

@@ -34,14 +34,14 @@ typedef enum cake__repair_stage {
     CAKE__REPAIR_FAILED,
 } cake__repair_stage_t;
 
-typedef struct cake__audit_vote {
+typedef struct cake__state_checksum_vote {
     cake__raft_id_t member;
     uint64_t checksum;
     bool has_reloaded;
-} cake__audit_vote_t;
+} cake__state_checksum_vote_t;
 
 /* A poll is the leader's side of one vote. */
-typedef struct cake__audit_poll {
+typedef struct cake__state_checksum_poll {
     uint64_t term;
     uint64_t number;  /* This is the number of the checkpoint's effects, or 0 if no vote counts. */
     uint64_t end_ns;  /* The poll is undecided at this time, unless it is 0. Later votes can still decide it. */
@@ -49,19 +49,19 @@ typedef struct cake__audit_poll {
     unsigned doubles; /* The pause between polls has doubled this many times. */
     bool is_wanted;   /* A member has asked for another poll, or has returned. */
     unsigned count;   /* The first vote is the leader's. */
-    cake__audit_vote_t votes[CAKE__RAFT_MEMBERS_MAX];
-} cake__audit_poll_t;
+    cake__state_checksum_vote_t votes[CAKE__RAFT_MEMBERS_MAX];
+} cake__state_checksum_poll_t;
 
-typedef struct cake__audit_fetch {
+typedef struct cake__state_checksum_fetch {
     uint64_t term;
     uint64_t min_index; /* An older snapshot than this may predate the leader's own repair. */
     uint64_t index;     /* `file` has the first chunks of the snapshot with this index. */
     cake__snapshot_file_t file;
     uint64_t retry_ns;
     bool is_storing;
-} cake__audit_fetch_t;
+} cake__state_checksum_fetch_t;
 
-typedef struct cake__audit {
+typedef struct cake__state_checksum {
     cake__repair_stage_t stage;
     uint64_t differing_number; /* The state has differed after these effects, so earlier matches prove nothing. */
     uint64_t void_term;        /* The leader of this term was outvoted, so the checksums up to this term are void. */
@@ -76,22 +76,22 @@ typedef struct cake__audit {
     bool is_reload_due;
     bool is_counted;         /* The metrics include the current difference. */
     bool has_logged_misfits; /* The log has reported effects that did not fit. */
-    cake__audit_poll_t poll;
-    cake__audit_fetch_t fetch;
-} cake__audit_t;
+    cake__state_checksum_poll_t poll;
+    cake__state_checksum_fetch_t fetch;
+} cake__state_checksum_t;
 
-typedef enum cake__audit_kind {
-    CAKE__AUDIT_DISPUTE,   /* A follower differs, and asks for a vote. */
-    CAKE__AUDIT_VOTE,      /* A follower has `checksum` at the checkpoint `number`. */
-    CAKE__AUDIT_OUTVOTED,  /* The follower's vote at the checkpoint `number` has lost. */
-    CAKE__AUDIT_CONFIRMED, /* The follower's vote at the checkpoint `number` has won against the leader's. */
-    CAKE__AUDIT_FETCH,     /* A follower wants `chunk` of the snapshot `index`, or a snapshot of at least `number`. */
-    CAKE__AUDIT_CHUNK,     /* `rest` is an INSTALL_SNAPSHOT message of Raft. */
-} cake__audit_kind_t;
+typedef enum cake__state_checksum_kind {
+    CAKE__CHECKSUM_DISPUTE,   /* A follower differs, and asks for a vote. */
+    CAKE__CHECKSUM_VOTE,      /* A follower has `checksum` at the checkpoint `number`. */
+    CAKE__CHECKSUM_OUTVOTED,  /* The follower's vote at the checkpoint `number` has lost. */
+    CAKE__CHECKSUM_CONFIRMED, /* The follower's vote at the checkpoint `number` has won against the leader's. */
+    CAKE__CHECKSUM_FETCH, /* A follower wants `chunk` of the snapshot `index`, or a snapshot of at least `number`. */
+    CAKE__CHECKSUM_CHUNK, /* `rest` is an INSTALL_SNAPSHOT message of Raft. */
+} cake__state_checksum_kind_t;
 
-/* This is the body of an AUDIT record. Version 0.3.0 skips such records, and so never votes. */
-typedef struct cake__audit_message {
-    cake__audit_kind_t kind;
+/* This is the body of a CHECKSUM record. Version 0.3.0 skips such records, and so never votes. */
+typedef struct cake__state_checksum_message {
+    cake__state_checksum_kind_t kind;
     cake__raft_id_t from;
     uint64_t term; /* The receiver ignores a message of another term. */
     uint64_t number;
@@ -100,30 +100,30 @@ typedef struct cake__audit_message {
     uint64_t chunk;
     bool has_reloaded;
     cake_slice_t rest;
-} cake__audit_message_t;
+} cake__state_checksum_message_t;
 
 /* state_checksum.c. The functions that take a replica do nothing unless it belongs to a group with an executor. */
-void cake__audit_message_encode(const cake__audit_message_t *message, cake__buf_t *out);
-bool cake__audit_message_decode(cake_slice_t bytes, cake__audit_message_t *out);
+void cake__state_checksum_message_encode(const cake__state_checksum_message_t *message, cake__buf_t *out);
+bool cake__state_checksum_message_decode(cake_slice_t bytes, cake__state_checksum_message_t *out);
 /* Fills in the sender and the term. raft is NULL except for a chunk. */
-void cake__audit_send(const cake__group_replica_t *replica, cake__raft_id_t to, cake__audit_message_t message,
-                      const cake__raft_message_t *raft);
-void cake__replica_on_audit(cake__group_peer_t *peer, uint64_t group_id, cake_slice_t body);
+void cake__state_checksum_send(const cake__group_replica_t *replica, cake__raft_id_t to,
+                               cake__state_checksum_message_t message, const cake__raft_message_t *raft);
+void cake__replica_on_checksums(cake__group_peer_t *peer, uint64_t group_id, cake_slice_t body);
 /* Reacts to the checksums of the entries that the machine has just applied. */
-void cake__audit_compare(cake__group_replica_t *replica);
+void cake__state_checksum_compare(cake__group_replica_t *replica);
 /* Returns false, and starts a reload, if the idle machine's state has changed without a log entry. */
-bool cake__audit_verify(cake__group_replica_t *replica);
+bool cake__state_checksum_verify(cake__group_replica_t *replica);
 /* Votes if the entry that the machine has just applied is a checkpoint. */
-void cake__audit_vote(cake__group_replica_t *replica, const cake__group_request_t *request,
-                      const cake__group_outcome_t *outcome);
+void cake__state_checksum_vote(cake__group_replica_t *replica, const cake__group_request_t *request,
+                               const cake__group_outcome_t *outcome);
 /* The next two functions require a leader that could run a request. The second one follows the new checkpoint. */
-bool cake__audit_needs_checkpoint(cake__group_replica_t *replica);
-void cake__audit_open_poll(cake__group_replica_t *replica);
-void cake__audit_advance(cake__group_replica_t *replica);
+bool cake__state_checksum_needs_checkpoint(cake__group_replica_t *replica);
+void cake__state_checksum_open_poll(cake__group_replica_t *replica);
+void cake__state_checksum_advance(cake__group_replica_t *replica);
 /* Returns a description of the difference for the operator, or NULL if the replica does not differ. */
-const char *cake__audit_problem(const cake__group_replica_t *replica);
+const char *cake__state_checksum_problem(const cake__group_replica_t *replica);
 /* Returns whether the leader's state is in doubt, so that it must not reach clients or other replicas. */
-bool cake__audit_doubts_leader(const cake__group_replica_t *replica);
+bool cake__state_checksum_doubts_leader(const cake__group_replica_t *replica);
 
 /* repair.c */
 /* Counts the current difference in the metrics, unless they include it. */
@@ -135,7 +135,7 @@ void cake__repair_escalate(cake__group_replica_t *replica);
 void cake__repair_advance(cake__group_replica_t *replica);
 /* Returns whether a new snapshot would replace one that the repair needs, or that is being fetched. */
 bool cake__repair_holds_snapshot(const cake__group_replica_t *replica);
-void cake__repair_on_fetch(cake__group_replica_t *replica, const cake__audit_message_t *request);
+void cake__repair_on_fetch(cake__group_replica_t *replica, const cake__state_checksum_message_t *request);
 void cake__repair_on_chunk(cake__group_replica_t *replica, cake_slice_t bytes);
 /* manifest->file includes the chunk, even after an error. */
 void cake__repair_on_chunk_stored(cake__group_replica_t *replica, cake__manifest_t *manifest, bool is_last, int err);

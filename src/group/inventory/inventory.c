@@ -3,7 +3,7 @@
 
 #include "group/peers.h"
 #include "group/replica.h"
-#include "register/keeper.h"
+#include "register/controller.h"
 
 #include <stdio.h>
 

@@ -1,14 +1,14 @@
 #include "group/replica.h"
 
-#define RECENT_SHARE 8u          /* The recent log is this fraction of the log between two snapshots. */
-#define AHEAD_SHARE  2u          /* A follower's unsent entries stay up to this fraction of the default for that log. */
-#define IDLE_BYTES   (16u << 10) /* An idle replica keeps at most this much of its log. */
-#define IDLE_MS      1000u
-#define HOLD_MS      2000u /* A listener asks again well within this time. */
-#define HOLD_BYTES   (16u << 20)
-#define RECALL_ROWS  256u /* This limit and the next one keep a recall from delaying the writes on its lane. */
-#define RECALL_BYTES (2u << 20)
-#define DAMAGE_MS    1000u
+#define RECENT_SHARE  8u /* The recent log is this fraction of the log between two snapshots. */
+#define AHEAD_SHARE   2u /* A follower's unsent entries stay up to this fraction of the default for that log. */
+#define IDLE_BYTES    (16u << 10) /* An idle replica keeps at most this much of its log. */
+#define IDLE_MS       1000u
+#define HOLD_MS       2000u /* A listener asks again well within this time. */
+#define HOLD_BYTES    (16u << 20)
+#define REFETCH_ROWS  256u /* This limit and the next one keep a refetch from delaying the writes on its lane. */
+#define REFETCH_BYTES (2u << 20)
+#define DAMAGE_MS     1000u
 
 /* A reader needs the entry `first`, and the later entries that begin within `bytes` of it. */
 typedef struct {
@@ -25,7 +25,7 @@ typedef struct {
     uint64_t number;
     cake_doc_t *doc;
     cake_slice_t records;
-} recalled_row_t;
+} refetched_row_t;
 
 typedef struct {
     cake_work_t work;
@@ -35,15 +35,15 @@ typedef struct {
     int err; /* The row after the last one that was read has failed with this error. */
     size_t read_count;
     size_t row_count;
-    recalled_row_t rows[RECALL_ROWS];
-} recall_t;
+    refetched_row_t rows[REFETCH_ROWS];
+} refetch_t;
 
-uint64_t cake__recall_recent_bytes(const cake_groups_t *groups)
+uint64_t cake__log_cache_recent_bytes(const cake_groups_t *groups)
 {
     return cake__min_u64(cake__group_snapshot_threshold(groups), cake__group_default_threshold(groups)) / RECENT_SHARE;
 }
 
-uint64_t cake__recall_find_evicted(const cake__group_replica_t *replica, uint64_t after, uint64_t until)
+uint64_t cake__log_cache_find_evicted(const cake__group_replica_t *replica, uint64_t after, uint64_t until)
 {
     const cake__raft_log_t *log = &replica->raft.log;
     until = cake__min_u64(until, cake__min_u64(log->last, replica->residency.evicted));
@@ -61,10 +61,10 @@ static bool is_held(const cake__group_replica_t *replica)
     return replica->residency.held_ns > replica->group->groups->now_ns;
 }
 
-bool cake__recall_hold(cake__group_replica_t *replica, uint64_t index)
+bool cake__log_cache_hold(cake__group_replica_t *replica, uint64_t index)
 {
     cake__residency_t *residency = &replica->residency;
-    if (cake__recall_find_evicted(replica, index - 1, replica->applied) == 0)
+    if (cake__log_cache_find_evicted(replica, index - 1, replica->applied) == 0)
         return true;
     residency->held = is_held(replica) ? cake__min_u64(residency->held, index) : index;
     residency->held_ns = cake__groups_after_ms(replica->group->groups, HOLD_MS);
@@ -116,17 +116,17 @@ static uint64_t find_awaited(const cake__group_replica_t *replica)
     const cake__raft_t *raft = &replica->raft;
     uint64_t index = 0;
     if (replica->phase == CAKE__MACHINE_IDLE && replica->applied < raft->commit && cake__replica_is_active(replica))
-        index = cake__recall_find_evicted(replica, replica->applied, replica->applied + 1);
+        index = cake__log_cache_find_evicted(replica, replica->applied, replica->applied + 1);
     for (unsigned i = 0; index == 0 && raft->leading != NULL && i < raft->config.count; i++) {
         const uint64_t next = next_for_follower(replica, i);
-        index = next == 0 ? 0 : cake__recall_find_evicted(replica, next - 1, next);
+        index = next == 0 ? 0 : cake__log_cache_find_evicted(replica, next - 1, next);
     }
     if (index == 0 && replica->group->is_copy_due)
-        index = cake__recall_find_evicted(replica, raft->snapshot.index, raft->log.last);
+        index = cake__log_cache_find_evicted(replica, raft->snapshot.index, raft->log.last);
     if (index != 0 || !is_held(replica))
         return index;
     const uint64_t after = replica->residency.held - 1;
-    index = cake__recall_find_evicted(replica, after, replica->applied);
+    index = cake__log_cache_find_evicted(replica, after, replica->applied);
     return index != 0 && cake__raft_log_bytes(&raft->log, after, index - 1) <= HOLD_BYTES ? index : 0;
 }
 
@@ -138,7 +138,7 @@ static void evict_entries(cake__group_replica_t *replica, uint64_t recent_bytes)
     cake__residency_t *residency = &replica->residency;
     cake__raft_log_t *log = &replica->raft.log;
     const readers_t readers = list_readers(replica);
-    const uint64_t until = cake__min_u64(log->stable, cake__max_u64(replica->applied, residency->recalled));
+    const uint64_t until = cake__min_u64(log->stable, cake__max_u64(replica->applied, residency->refetched));
     const uint64_t durable_row = replica->group->groups->wal->position.row;
     uint64_t covered = 0;
     residency->trimmed = cake__max_u64(residency->trimmed, log->base);
@@ -170,7 +170,7 @@ static void evict_if_due(cake__group_replica_t *replica)
 {
     cake__residency_t *residency = &replica->residency;
     const cake__raft_log_t *log = &replica->raft.log;
-    const uint64_t recent_bytes = cake__recall_recent_bytes(replica->group->groups);
+    const uint64_t recent_bytes = cake__log_cache_recent_bytes(replica->group->groups);
     const uint64_t idle_bytes = cake__min_u64(recent_bytes, IDLE_BYTES);
     residency->applied = cake__min_u64(residency->applied, replica->applied);
     if (residency->check_ns != 0 && cake__group_is_due(replica->group, residency->check_ns)) {
@@ -187,9 +187,10 @@ static void evict_if_due(cake__group_replica_t *replica)
     }
 }
 
-/* ---- Recalling --------------------------------------------------------------------------------------------------- */
+/* ---- Refetching
+ * --------------------------------------------------------------------------------------------------- */
 
-static int read_row(cake_storage_t *storage, recalled_row_t *row)
+static int read_row(cake_storage_t *storage, refetched_row_t *row)
 {
     uint8_t bytes[8];
     const cake_slice_t key = cake__slice(bytes, sizeof bytes);
@@ -202,12 +203,12 @@ static int read_row(cake_storage_t *storage, recalled_row_t *row)
 }
 
 /* This function runs on the lane of the log. */
-static void run_recall(void *arg)
+static void run_refetch(void *arg)
 {
-    recall_t *recall = arg;
-    for (size_t bytes = 0; recall->read_count < recall->row_count && bytes < RECALL_BYTES; recall->read_count++) {
-        recalled_row_t *row = &recall->rows[recall->read_count];
-        if ((recall->err = read_row(recall->groups->wal->storage, row)) != 0)
+    refetch_t *refetch = arg;
+    for (size_t bytes = 0; refetch->read_count < refetch->row_count && bytes < REFETCH_BYTES; refetch->read_count++) {
+        refetched_row_t *row = &refetch->rows[refetch->read_count];
+        if ((refetch->err = read_row(refetch->groups->wal->storage, row)) != 0)
             return;
         bytes += row->records.len;
     }
@@ -215,7 +216,7 @@ static void run_recall(void *arg)
 
 static bool is_evicted_to(const cake__group_replica_t *replica, uint64_t index, uint64_t row)
 {
-    return cake__recall_find_evicted(replica, index - 1, index) != 0 &&
+    return cake__log_cache_find_evicted(replica, index - 1, index) != 0 &&
            cake__raft_log_at(&replica->raft.log, index)->row == row;
 }
 
@@ -229,7 +230,7 @@ static void restore_entry(cake__group_replica_t *replica, uint64_t index, const 
     if (!is_needed(&readers, &replica->raft.log, index) || !cake__raft_log_restore(&replica->raft.log, index, stored))
         return;
     residency->trimmed = cake__min_u64(residency->trimmed, index - 1);
-    residency->recalled = cake__max_u64(residency->recalled, index);
+    residency->refetched = cake__max_u64(residency->refetched, index);
     residency->has_grown = true;
     replica->group->is_member_dirty |= replica->group->is_copy_due;
 }
@@ -269,67 +270,68 @@ static void handle_failure(cake__group_replica_t *replica, uint64_t index, int e
     replica->is_snapshot_due = true;
 }
 
-static void use_rows(const recall_t *recall)
+static void use_rows(const refetch_t *refetch)
 {
-    cake_groups_t *groups = recall->groups;
-    for (size_t i = 0; i < recall->read_count; i++)
-        cake__wal_visit_entries(groups, recall->rows[i].number, recall->rows[i].records, restore_entry);
+    cake_groups_t *groups = refetch->groups;
+    for (size_t i = 0; i < refetch->read_count; i++)
+        cake__wal_visit_entries(groups, refetch->rows[i].number, refetch->rows[i].records, restore_entry);
     CAKE__GROUPS_FOR_EACH(group, groups)
     {
         cake__group_replica_t *replica = group->replica;
         if (replica == NULL || replica->residency.evicted <= replica->raft.log.base)
             continue;
-        if (group->id == recall->group_id && is_evicted_to(replica, recall->index, recall->rows[0].number))
-            handle_failure(replica, recall->index, recall->read_count == 0 ? recall->err : 0);
+        if (group->id == refetch->group_id && is_evicted_to(replica, refetch->index, refetch->rows[0].number))
+            handle_failure(replica, refetch->index, refetch->read_count == 0 ? refetch->err : 0);
         cake__group_touch(group);
     }
 }
 
-static void finish_recall(void *arg)
+static void finish_refetch(void *arg)
 {
-    recall_t *recall = arg;
-    cake_groups_t *groups = recall->groups;
+    refetch_t *refetch = arg;
+    cake_groups_t *groups = refetch->groups;
     groups->now_ns = cake__now_ns(groups->env);
-    groups->wal->is_recalling = false;
+    groups->wal->is_refetching = false;
     groups->pending--;
     if (groups->phase < CAKE__GROUPS_CLOSING)
-        use_rows(recall);
-    for (size_t i = 0; i < recall->row_count; i++)
-        cake_doc_free(recall->rows[i].doc);
-    cake__free(groups->alloc, recall);
+        use_rows(refetch);
+    for (size_t i = 0; i < refetch->row_count; i++)
+        cake_doc_free(refetch->rows[i].doc);
+    cake__free(groups->alloc, refetch);
 }
 
-static void start_recall(cake__group_replica_t *replica, uint64_t first)
+static void start_refetch(cake__group_replica_t *replica, uint64_t first)
 {
     cake_groups_t *groups = replica->group->groups;
     const cake__raft_log_t *log = &replica->raft.log;
     const readers_t readers = list_readers(replica);
-    recall_t *recall = cake__malloc(groups->alloc, sizeof *recall);
-    if (recall == NULL) {
+    refetch_t *refetch = cake__malloc(groups->alloc, sizeof *refetch);
+    if (refetch == NULL) {
         replica->residency.retry_ns = cake__group_wake_after(replica->group, CAKE__GROUP_RETRY_MS);
         return;
     }
-    *recall = (recall_t){{.run = run_recall, .done = finish_recall, .arg = recall}, groups, replica->group->id, first};
-    for (uint64_t index = first; index <= log->last && recall->row_count < RECALL_ROWS; index++) {
+    *refetch =
+        (refetch_t){{.run = run_refetch, .done = finish_refetch, .arg = refetch}, groups, replica->group->id, first};
+    for (uint64_t index = first; index <= log->last && refetch->row_count < REFETCH_ROWS; index++) {
         const cake__raft_entry_t *entry = cake__raft_log_at(log, index);
-        if (cake__raft_log_bytes(log, first - 1, index - 1) > RECALL_BYTES || !is_needed(&readers, log, index))
+        if (cake__raft_log_bytes(log, first - 1, index - 1) > REFETCH_BYTES || !is_needed(&readers, log, index))
             break;
         if (cake__raft_is_evicted(entry) &&
-            (index == first || recall->rows[recall->row_count - 1].number != entry->row))
-            recall->rows[recall->row_count++].number = entry->row;
+            (index == first || refetch->rows[refetch->row_count - 1].number != entry->row))
+            refetch->rows[refetch->row_count++].number = entry->row;
     }
     cake__groups_expect_copies(groups, cake__raft_log_at(log, first)->data.len);
-    groups->wal->is_recalling = true;
+    groups->wal->is_refetching = true;
     groups->pending++;
-    groups->env->ops->lane_submit(groups->wal->lane, &recall->work);
+    groups->env->ops->lane_submit(groups->wal->lane, &refetch->work);
 }
 
-void cake__recall_advance(cake__group_replica_t *replica)
+void cake__log_cache_advance(cake__group_replica_t *replica)
 {
     evict_if_due(replica);
-    if (replica->residency.evicted <= replica->raft.log.base || replica->group->groups->wal->is_recalling)
+    if (replica->residency.evicted <= replica->raft.log.base || replica->group->groups->wal->is_refetching)
         return;
     const uint64_t index = find_awaited(replica);
     if (index != 0 && cake__group_is_due(replica->group, replica->residency.retry_ns))
-        start_recall(replica, index);
+        start_refetch(replica, index);
 }

@@ -128,13 +128,13 @@ static void replay_member(cake__group_replica_t *replica, const member_record_t 
         cake__replica_mark_damaged(replica);
 }
 
-/* Only the first entries stay in memory. The state machine recalls the other entries when it reaches them. */
+/* Only the first entries stay in memory. The state machine refetches the other entries when it reaches them. */
 static int replay_entry(cake__group_replica_t *replica, uint64_t index, uint64_t previous_term,
                         cake__raft_entry_t entry)
 {
     const cake__raft_log_t *log = &replica->raft.log;
     const uint64_t bytes = cake__raft_log_bytes(log, log->base, cake__min_u64(index - 1, log->last)) + entry.data.len;
-    if (entry.kind == CAKE__RAFT_COMMAND && bytes > cake__recall_recent_bytes(replica->group->groups)) {
+    if (entry.kind == CAKE__RAFT_COMMAND && bytes > cake__log_cache_recent_bytes(replica->group->groups)) {
         entry.data.data = NULL;
         replica->residency.evicted = cake__max_u64(replica->residency.evicted, index);
     }

@@ -16,43 +16,44 @@
 static void charge_writers(cake__group_replica_t *replica, uint64_t growth)
 {
     const cake_groups_t *groups = replica->group->groups;
-    cake__footprint_t *footprint = &replica->speculation->footprint;
+    cake__snapshot_policy_t *snapshot_policy = &replica->speculation->snapshot_policy;
     const uint64_t option = groups->options.snapshot_after_bytes;
-    const uint64_t share =
-        footprint->live_bytes / HELD_SHARE + (option == 0 ? HELD_BYTES : cake__min_u64(option / 4 + 1, HELD_BYTES));
-    if (footprint->held_bytes > share)
+    const uint64_t share = snapshot_policy->live_bytes / HELD_SHARE +
+                           (option == 0 ? HELD_BYTES : cake__min_u64(option / 4 + 1, HELD_BYTES));
+    if (snapshot_policy->held_bytes > share)
         atomic_store_explicit(&replica->is_save_urgent, true, memory_order_relaxed);
-    if (footprint->held_bytes <= 2 * share)
+    if (snapshot_policy->held_bytes <= 2 * share)
         return;
-    const uint64_t doubles = cake__min_u64(DOUBLES * (footprint->held_bytes - 2 * share) / share, DOUBLES);
-    const uint64_t resume_ns = cake__max_u64(footprint->resume_ns, groups->now_ns) + (growth * BYTE_NS << doubles);
-    footprint->resume_ns = cake__min_u64(resume_ns, cake__groups_after_ms(groups, DELAY_MAX_MS));
+    const uint64_t doubles = cake__min_u64(DOUBLES * (snapshot_policy->held_bytes - 2 * share) / share, DOUBLES);
+    const uint64_t resume_ns =
+        cake__max_u64(snapshot_policy->resume_ns, groups->now_ns) + (growth * BYTE_NS << doubles);
+    snapshot_policy->resume_ns = cake__min_u64(resume_ns, cake__groups_after_ms(groups, DELAY_MAX_MS));
 }
 
-void cake__footprint_update(cake__group_replica_t *replica)
+void cake__snapshot_policy_update(cake__group_replica_t *replica)
 {
     if (replica->speculation == NULL)
         return;
-    cake__footprint_t *footprint = &replica->speculation->footprint;
+    cake__snapshot_policy_t *snapshot_policy = &replica->speculation->snapshot_policy;
     const cake__state_summary_t *summary = &replica->speculation->checks.summary;
-    const uint64_t growth = summary->held_bytes - cake__min_u64(summary->held_bytes, footprint->held_bytes);
-    footprint->is_known = summary->has_sizes;
-    footprint->live_bytes = summary->live_bytes;
-    footprint->held_bytes = summary->held_bytes;
-    if (footprint->applied != replica->applied) {
-        footprint->applied = replica->applied;
-        footprint->applied_ns = replica->group->groups->now_ns;
+    const uint64_t growth = summary->held_bytes - cake__min_u64(summary->held_bytes, snapshot_policy->held_bytes);
+    snapshot_policy->is_known = summary->has_sizes;
+    snapshot_policy->live_bytes = summary->live_bytes;
+    snapshot_policy->held_bytes = summary->held_bytes;
+    if (snapshot_policy->applied != replica->applied) {
+        snapshot_policy->applied = replica->applied;
+        snapshot_policy->applied_ns = replica->group->groups->now_ns;
     }
     if (replica->is_saving)
         charge_writers(replica, growth);
 }
 
 /* Timers are coarse, so short delays add up until they are worth a pause. */
-bool cake__footprint_delays_writers(cake__group_replica_t *replica)
+bool cake__snapshot_policy_delays_writers(cake__group_replica_t *replica)
 {
     if (replica->speculation == NULL || !replica->is_saving)
         return false;
-    const uint64_t resume_ns = replica->speculation->footprint.resume_ns;
+    const uint64_t resume_ns = replica->speculation->snapshot_policy.resume_ns;
     return resume_ns > cake__groups_after_ms(replica->group->groups, 1) &&
            !cake__group_is_due(replica->group, resume_ns);
 }
@@ -60,13 +61,13 @@ bool cake__footprint_delays_writers(cake__group_replica_t *replica)
 /* ---- Disk space -------------------------------------------------------------------------------------------------- */
 
 /* The estimate starts from the previous snapshot, so a replica has no garbage directly after a snapshot. */
-uint64_t cake__footprint_next_snapshot(const cake__group_replica_t *replica)
+uint64_t cake__snapshot_policy_next_snapshot(const cake__group_replica_t *replica)
 {
     const uint64_t bytes = replica->file.bytes;
-    if (replica->speculation == NULL || !replica->speculation->footprint.is_known)
+    if (replica->speculation == NULL || !replica->speculation->snapshot_policy.is_known)
         return bytes;
-    const uint64_t live = replica->speculation->footprint.live_bytes;
-    const uint64_t saved = replica->speculation->footprint.saved_bytes;
+    const uint64_t live = replica->speculation->snapshot_policy.live_bytes;
+    const uint64_t saved = replica->speculation->snapshot_policy.saved_bytes;
     const uint64_t measured = saved < SAMPLE_BYTES ? DENSITY_UNIT * 3 / 4 : bytes * DENSITY_UNIT / saved;
     const uint64_t density = cake__min_u64(cake__max_u64(measured, DENSITY_UNIT / 4), UINT64_C(2) * DENSITY_UNIT);
     if (live >= saved)
@@ -74,9 +75,10 @@ uint64_t cake__footprint_next_snapshot(const cake__group_replica_t *replica)
     return bytes - cake__min_u64(bytes, (saved - live) * density / DENSITY_UNIT);
 }
 
-bool cake__footprint_is_quiet(cake__group_replica_t *replica)
+bool cake__snapshot_policy_is_quiet(cake__group_replica_t *replica)
 {
-    return cake__group_is_due(replica->group, replica->speculation->footprint.applied_ns + QUIET_MS * CAKE_NS_PER_MS);
+    return cake__group_is_due(replica->group,
+                              replica->speculation->snapshot_policy.applied_ns + QUIET_MS * CAKE_NS_PER_MS);
 }
 
 /* ---- Purging ----------------------------------------------------------------------------------------------------- */
@@ -97,7 +99,7 @@ static bool can_save(const cake__group_replica_t *replica)
  * cannot learn whether its last entries are committed. */
 static bool is_purged(cake__group_replica_t *replica, bool is_first_step)
 {
-    uint64_t *index = &replica->speculation->footprint.purge_index;
+    uint64_t *index = &replica->speculation->snapshot_policy.purge_index;
     const uint64_t last = replica->raft.leader != 0 ? replica->raft.log.last : replica->raft.commit;
     *index = is_first_step ? last : cake__min_u64(*index, last);
     if (replica->raft.snapshot.index >= *index)

@@ -11,7 +11,7 @@
 
 #include "group/group.h"
 
-typedef struct cake__footprint {
+typedef struct cake__snapshot_policy {
     bool is_known; /* The state reports its sizes. */
     uint64_t live_bytes;
     uint64_t held_bytes;
@@ -20,16 +20,16 @@ typedef struct cake__footprint {
     uint64_t applied_ns;
     uint64_t resume_ns;   /* Writers wait until about this time. */
     uint64_t purge_index; /* A purge waits for a snapshot that covers this entry. */
-} cake__footprint_t;
+} cake__snapshot_policy_t;
 
 /* Takes the sizes from the latest summary of an idle machine, and charges the writers for newly held bytes. */
-void cake__footprint_update(cake__group_replica_t *replica);
+void cake__snapshot_policy_update(cake__group_replica_t *replica);
 /* Returns the expected size of a new snapshot. For a state without sizes, it returns the size of the previous one. */
-uint64_t cake__footprint_next_snapshot(const cake__group_replica_t *replica);
+uint64_t cake__snapshot_policy_next_snapshot(const cake__group_replica_t *replica);
 /* Returns whether writers have to wait. If so, the group will be touched when they may continue. */
-bool cake__footprint_delays_writers(cake__group_replica_t *replica);
+bool cake__snapshot_policy_delays_writers(cake__group_replica_t *replica);
 /* Returns whether the replica has applied nothing for some seconds. If not, the group will be touched at that time. */
-bool cake__footprint_is_quiet(cake__group_replica_t *replica);
+bool cake__snapshot_policy_is_quiet(cake__group_replica_t *replica);
 
 /* Takes a snapshot of each group with an executor, and erases the rows and files that it replaces. The call blocks, and
  * gives up after a minute, or when a disk fails. Returns 0 even then, or CAKE_ECLOSED. */

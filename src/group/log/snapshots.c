@@ -94,7 +94,7 @@ uint64_t cake__group_snapshot_threshold(const cake_groups_t *groups)
 static bool is_being_sent(const cake__group_replica_t *replica)
 {
     const cake__raft_t *raft = &replica->raft;
-    if (replica->speculation != NULL && replica->speculation->audit.serving_ns > replica->group->groups->now_ns)
+    if (replica->speculation != NULL && replica->speculation->checksums.serving_ns > replica->group->groups->now_ns)
         return true;
     for (unsigned i = 0; raft->leading != NULL && i < raft->config.count; i++) {
         const cake__raft_progress_t *progress = &raft->leading->progress[i];
@@ -112,7 +112,7 @@ static bool is_being_sent(const cake__group_replica_t *replica)
 static uint64_t normal_log_bytes(const cake__group_replica_t *replica)
 {
     return cake__max_u64(cake__group_snapshot_threshold(replica->group->groups),
-                         cake__max_u64(replica->file.bytes, cake__footprint_next_snapshot(replica)));
+                         cake__max_u64(replica->file.bytes, cake__snapshot_policy_next_snapshot(replica)));
 }
 
 /* Returns the size of the entries that a new snapshot would release. */
@@ -132,7 +132,7 @@ bool cake__replica_is_log_full(const cake__group_replica_t *replica)
 static uint64_t garbage_bytes(const cake__group_replica_t *replica)
 {
     const uint64_t stored = replica->file.bytes + releasable_bytes(replica);
-    return stored - cake__min_u64(stored, cake__footprint_next_snapshot(replica));
+    return stored - cake__min_u64(stored, cake__snapshot_policy_next_snapshot(replica));
 }
 
 /* Returns whether the log is at least `factor` times as long as a snapshot requires. Waiting for garbage of 1.5 times
@@ -140,7 +140,8 @@ static uint64_t garbage_bytes(const cake__group_replica_t *replica)
 static bool has_outgrown(const cake__group_replica_t *replica, unsigned factor)
 {
     const cake_groups_t *groups = replica->group->groups;
-    const uint64_t threshold = cake__group_snapshot_threshold(groups), next = cake__footprint_next_snapshot(replica);
+    const uint64_t threshold = cake__group_snapshot_threshold(groups),
+                   next = cake__snapshot_policy_next_snapshot(replica);
     const uint64_t bytes = releasable_bytes(replica) / factor;
     const uint64_t weight = (replica->applied - replica->raft.snapshot.index) * ENTRY_WEIGHT / factor;
     if (garbage_bytes(replica) / factor >= cake__max_u64(threshold, next + next / 2))
@@ -151,11 +152,11 @@ static bool has_outgrown(const cake__group_replica_t *replica, unsigned factor)
 
 static bool has_idle_garbage(cake__group_replica_t *replica)
 {
-    if (replica->speculation == NULL || !replica->speculation->footprint.is_known)
+    if (replica->speculation == NULL || !replica->speculation->snapshot_policy.is_known)
         return false;
     const uint64_t least = cake__min_u64(cake__group_snapshot_threshold(replica->group->groups), QUIET_BYTES);
-    return garbage_bytes(replica) >= cake__max_u64(least, cake__footprint_next_snapshot(replica) / QUIET_SHARE) &&
-           cake__footprint_is_quiet(replica);
+    return garbage_bytes(replica) >= cake__max_u64(least, cake__snapshot_policy_next_snapshot(replica) / QUIET_SHARE) &&
+           cake__snapshot_policy_is_quiet(replica);
 }
 
 static bool needs_snapshot(cake__group_replica_t *replica)
@@ -230,7 +231,7 @@ static void finish_save(void *arg)
     }
     groups->stats.snapshots_taken++;
     if (replica->speculation != NULL)
-        replica->speculation->footprint.saved_bytes = job->live_bytes;
+        replica->speculation->snapshot_policy.saved_bytes = job->live_bytes;
     replica->report.save_count++;
     replica->report.number = job->command_count;
     replica->report.last_save_ms = (cake__now_ns(groups->env) - replica->save_start_ns) / CAKE_NS_PER_MS;
@@ -259,7 +260,7 @@ static int start_save(cake__group_replica_t *replica)
         cake__replica_occupy_machine(replica);
     job->job.worker = cake__snapshot_disk_is_shared(&groups->disk) ? cake__group_find_worker(groups) : NULL;
     job->command_count = replica->machine.command_count;
-    job->live_bytes = replica->speculation == NULL ? 0 : replica->speculation->footprint.live_bytes;
+    job->live_bytes = replica->speculation == NULL ? 0 : replica->speculation->snapshot_policy.live_bytes;
     atomic_store(&replica->is_save_urgent, false);
     replica->save_start_ns = cake__now_ns(groups->env);
     replica->is_saving = true;
@@ -290,7 +291,7 @@ void cake__replica_save_if_due(cake__group_replica_t *replica)
         cake__list_push_back(&groups->snapshot_queue, &replica->snapshot_link);
         return;
     }
-    const int err = cake__audit_verify(replica) ? start_save(replica) : 0;
+    const int err = cake__state_checksum_verify(replica) ? start_save(replica) : 0;
     if (err != 0)
         note_save_failure(replica, err);
 }

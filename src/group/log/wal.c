@@ -244,7 +244,7 @@ static bool add_group(cake__wal_t *wal, cake_group_t *group)
     const size_t start = wal->row.len;
     const bool is_copy =
         group->is_copy_due &&
-        (replica == NULL || cake__recall_find_evicted(replica, replica->raft.snapshot.index, UINT64_MAX) == 0);
+        (replica == NULL || cake__log_cache_find_evicted(replica, replica->raft.snapshot.index, UINT64_MAX) == 0);
     if (replica != NULL && !cake__raft_hard_state_equal(replica->raft.hard, replica->raft.written))
         group->is_member_dirty = true;
     if (group->is_member_dirty)

@@ -66,7 +66,7 @@ typedef struct cake__wal {
     bool are_owners_due; /* The next write stores that row, or erases it if the buffer is empty. */
 
     bool is_release_due; /* A tick has to compute pinned_row again, even if little is written. */
-    bool is_recalling;   /* The lane is reading rows (log_cache.h). */
+    bool is_refetching;  /* The lane is reading rows (log_cache.h). */
     uint64_t purged_row; /* The groups have to release the rows up to this one, however short the log is. */
 
     cake__group_room_t room;

@@ -192,8 +192,8 @@ void cake__placement_tick(cake_groups_t *groups)
     cake_registers_t *registers = groups->options.registers;
     if (groups->phase != CAKE__GROUPS_RUNNING)
         return;
-    groups->is_draining |= cake__departure_of(registers, groups->node->id) != NULL;
-    cake__departure_note_replicas(registers, groups->stats.replicas > 0);
+    groups->is_draining |= cake__decommission_of(registers, groups->node->id) != NULL;
+    cake__decommission_note_replicas(registers, groups->stats.replicas > 0);
     warn_of_ignored_count(groups);
     const uint64_t stamp = cake__voters_stamp(registers);
     if (stamp == groups->voters_stamp)

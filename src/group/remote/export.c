@@ -56,7 +56,7 @@ static int start_chunk(cake__group_replica_t *replica, cake__export_request_t re
         return CAKE_ENOMEM;
     request.file_id = replica->file.id;
     if (replica->speculation != NULL) /* A new snapshot would end the transfer. */
-        replica->speculation->audit.serving_ns = cake__groups_after_ms(group->groups, SERVING_MS);
+        replica->speculation->checksums.serving_ns = cake__groups_after_ms(group->groups, SERVING_MS);
     *export = (export_job_t){.job = {.replica = replica, .finish = send_chunk},
                              .call = call,
                              .request = request,

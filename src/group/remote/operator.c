@@ -37,8 +37,8 @@ static diagnosis_t diagnose(const cake__group_replica_t *replica)
     if (replica->failure != 0) /* A census takes CAKE_ENOTFOUND for a deletion. */
         return (diagnosis_t){replica->failure == CAKE_ENOTFOUND ? CAKE_ECORRUPT : replica->failure,
                              "The state machine has returned an error", true};
-    if (cake__audit_problem(replica) != NULL)
-        return (diagnosis_t){CAKE_ECONFLICT, cake__audit_problem(replica), false};
+    if (cake__state_checksum_problem(replica) != NULL)
+        return (diagnosis_t){CAKE_ECONFLICT, cake__state_checksum_problem(replica), false};
     if (replica->has_diverged)
         return (diagnosis_t){
             CAKE_ECONFLICT,

@@ -189,7 +189,7 @@ static int check_sides(operator_t *self, const survey_t *sides)
     if (sides->group.old != 0)
         return explain_failure(self, CAKE_EVERSION, "node %u has a replica, but runs version 0.3.0; upgrade it first",
                                sides->group.old);
-    if (sides->group.keeper == 0)
+    if (sides->group.winner == 0)
         return explain_failure(self, CAKE_ENOTFOUND,
                                "no live node has a replica with that name and ID; check both with datacake groups");
     if (!sides->group.has_split_mark)
@@ -216,7 +216,7 @@ static int keep_from_any_node(operator_t *self)
     self->terms.keep_id = self->operation.group_id;
     int err = cake__groups_inspect_members(self->node, self->operation.group, add_to_survey, &sides);
     if (err == 0 && (err = check_sides(self, &sides)) == 0)
-        err = run_on_node(self, sides.group.keeper);
+        err = run_on_node(self, sides.group.winner);
     for (unsigned pass = 0; pass < 2 && err == 0; pass++)
         err = keep_on_hosts(self, &sides);
     cake__buf_free(&hosts);

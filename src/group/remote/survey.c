@@ -88,6 +88,6 @@ void cake__survey_add(cake__survey_t *survey, const cake__survey_terms_t *terms,
     if (state->id == 0)
         survey->old = node_id;
     else if (state->id == terms->keep_id)
-        survey->keeper = node_id;
+        survey->winner = node_id;
     add_replica(&survey->latest, terms, node_id, state);
 }

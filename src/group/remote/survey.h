@@ -60,7 +60,7 @@ typedef struct cake__survey {
     uint16_t lost_on;    /* This node reports that the group is lost. */
     uint16_t known_on;   /* This node knows the group, but has no replica. */
     uint16_t old;        /* This node has a replica, but runs version 0.3.0. */
-    uint16_t keeper;     /* This node has a replica of the side to keep. */
+    uint16_t winner;     /* This node has a replica of the side to keep. */
     uint16_t dissenter;  /* This node knows another side, or still marks its replica as split. */
 } cake__survey_t;
 

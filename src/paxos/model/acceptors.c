@@ -3,7 +3,7 @@
 
 static void forget_promises(acceptor_t *acceptor)
 {
-    acceptor->pledge = (cake__pledge_t){.accepted = row_at(acceptor->disk.row)->is.ballot};
+    acceptor->key_state = (cake__key_state_t){.accepted = row_at(acceptor->disk.row)->is.ballot};
     cake__acceptor_forget(&acceptor->all);
 }
 
@@ -25,7 +25,7 @@ static void enter_epoch(acceptor_t *acceptor, unsigned at, uint64_t epoch)
     const uint64_t since = voter < 0 ? 0 : configuration_at(epoch)->voters[voter].since;
     if (since != acceptor->since) {
         acceptor->disk.row = 0;
-        acceptor->pledge = (cake__pledge_t){0};
+        acceptor->key_state = (cake__key_state_t){0};
     }
     acceptor->epoch = epoch;
     acceptor->since = since;
@@ -37,15 +37,15 @@ static cake__vote_t vote(acceptor_t *acceptor, const message_t *message)
     const cake__ballot_t of_row = row_at(message->row)->is.ballot;
     switch (message->kind) {
     case PREPARE:
-        return cake__acceptor_prepare(&acceptor->all, &acceptor->pledge, message->ballot);
+        return cake__acceptor_prepare(&acceptor->all, &acceptor->key_state, message->ballot);
     case ACCEPT:
-        return cake__acceptor_accept(&acceptor->all, &acceptor->pledge, of_row, message->ballot);
+        return cake__acceptor_accept(&acceptor->all, &acceptor->key_state, of_row, message->ballot);
     case COLLECT:
-        return cake__acceptor_collect(&acceptor->all, &acceptor->pledge, &row_at(acceptor->disk.row)->is,
+        return cake__acceptor_collect(&acceptor->all, &acceptor->key_state, &row_at(acceptor->disk.row)->is,
                                       message->ballot);
     case COPY:
         cake__acceptor_raise(&acceptor->all, message->floor, message->gone);
-        return cake__acceptor_copy(&acceptor->pledge, of_row);
+        return cake__acceptor_copy(&acceptor->key_state, of_row);
     default:
         return CAKE__VOTE_YES;
     }
@@ -53,13 +53,13 @@ static cake__vote_t vote(acceptor_t *acceptor, const message_t *message)
 
 static void answer(world_t *world, acceptor_t *acceptor, const message_t *message, bool write_fails)
 {
-    const cake__ballot_t held = acceptor->pledge.accepted;
+    const cake__ballot_t held = acceptor->key_state.accepted;
     const cake__vote_t voted = vote(acceptor, message);
     const bool writes = voted == CAKE__VOTE_WRITE;
     if (writes && message->kind == COLLECT && cake__ballot_compare(held, world->removed) > 0)
         world->removed = held;
     if (writes)
-        cake__acceptor_look_ahead(&acceptor->all, acceptor->pledge.promised.number);
+        cake__acceptor_look_ahead(&acceptor->all, acceptor->key_state.promised.number);
     const bool is_dirty = writes || acceptor->has_failed || acceptor->all.bound != acceptor->disk.bound ||
                           acceptor->all.gone != acceptor->disk.gone;
     if (message->kind != ASK && is_dirty && !save(acceptor, writes ? message->row : acceptor->disk.row, write_fails))
@@ -70,7 +70,7 @@ static void answer(world_t *world, acceptor_t *acceptor, const message_t *messag
     reply.gone = acceptor->disk.gone;
     reply.floor = message->kind == ASK ? cake__min_u64(acceptor->all.floor, acceptor->disk.bound) : 0;
     if (voted == CAKE__VOTE_NO || message->kind == LIST)
-        reply.floor = cake__acceptor_obstacle(&acceptor->all, &acceptor->pledge);
+        reply.floor = cake__acceptor_obstacle(&acceptor->all, &acceptor->key_state);
     if (message->kind != COLLECT)
         post(world, reply);
 }
@@ -106,7 +106,7 @@ void acceptor_crash(world_t *world, unsigned at, bool failed_turns_up)
 void acceptor_make_room(world_t *world, unsigned at, uint64_t gone)
 {
     acceptor_t *acceptor = &world->acceptors[at];
-    cake__acceptor_raise(&acceptor->all, acceptor->pledge.promised.number, gone);
-    acceptor->pledge.promised = CAKE__BALLOT_NONE;
+    cake__acceptor_raise(&acceptor->all, acceptor->key_state.promised.number, gone);
+    acceptor->key_state.promised = CAKE__BALLOT_NONE;
     (void)save(acceptor, acceptor->disk.row, false);
 }

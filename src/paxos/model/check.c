@@ -20,7 +20,7 @@ void check_acceptor(world_t *world, const acceptor_t *before, const acceptor_t *
     const cake__acceptor_t *all = &after->all;
     expect(world, all->floor >= before->all.floor && all->bound >= before->all.bound && all->gone >= before->all.gone,
            "floor, bound or gone has fallen");
-    expect(world, all->floor <= all->bound && after->pledge.promised.number <= all->bound,
+    expect(world, all->floor <= all->bound && after->key_state.promised.number <= all->bound,
            "the floor or a promise is above the bound");
     const known_row_t *row = row_at(after->disk.row);
     for (unsigned i = 0; i < ACCEPTORS; i++) {

@@ -79,7 +79,7 @@ static bool matters(const world_t *world, const message_t *message)
         return true;
     const cake__ballot_t ballot = message->kind == PREPARE ? message->ballot : row_at(message->row)->is.ballot;
     return message->verdict == QUESTION &&
-           cake__ballot_compare(ballot, world->acceptors[message->acceptor].pledge.accepted) > 0;
+           cake__ballot_compare(ballot, world->acceptors[message->acceptor].key_state.accepted) > 0;
 }
 
 static uint64_t mix(uint64_t hash, uint64_t more)

@@ -9,14 +9,15 @@ static message_t question_of(const world_t *world, kind_t kind)
 
 void mover_begin(world_t *world, unsigned wanted)
 {
-    cake__seat_t seats[ACCEPTORS];
+    cake__voter_entry_t voter_entries[ACCEPTORS];
     unsigned count = 0;
     if (world->mover.stage != RESTING || world->epoch + 2 >= EPOCHS_MAX || wanted == 0)
         return;
     for (unsigned i = 0; i < ACCEPTORS; i++)
         if ((wanted >> i & 1) != 0)
-            seats[count++] = (cake__seat_t){(uint16_t)(i + 1), 1, 0};
-    *configuration_at(world->epoch + 1) = cake__configuration_joint(configuration_at(world->epoch), seats, count);
+            voter_entries[count++] = (cake__voter_entry_t){(uint16_t)(i + 1), 1, 0};
+    *configuration_at(world->epoch + 1) =
+        cake__configuration_joint(configuration_at(world->epoch), voter_entries, count);
     node_learn(world, MOVER, ++world->epoch);
     mover_list(world);
 }

@@ -26,7 +26,7 @@ void world_init(world_t *world, unsigned acceptors)
     world->epoch = 1;
     configurations[1] = (cake__configuration_t){.set = 1, .epoch = 1, .old = (1u << acceptors) - 1, .count = acceptors};
     for (unsigned i = 0; i < acceptors; i++)
-        configurations[1].voters[i] = (cake__seat_t){(uint16_t)(i + 1), 1, 1};
+        configurations[1].voters[i] = (cake__voter_entry_t){(uint16_t)(i + 1), 1, 1};
     for (unsigned i = 0; i < NODES; i++) {
         world->nodes[i].run = i + 1;
         world->nodes[i].epoch = 1;

@@ -67,7 +67,7 @@ typedef struct disk {
 typedef struct acceptor {
     uint64_t epoch, since;
     cake__acceptor_t all;
-    cake__pledge_t pledge;
+    cake__key_state_t key_state;
     disk_t disk, failed; /* failed: a write that may turn up after a crash */
     bool has_failed;
 } acceptor_t;

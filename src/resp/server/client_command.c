@@ -76,7 +76,7 @@ static void run_switch(cake__resp_call_t *call)
 }
 
 /* The client repeats the command while the reply is 0. The node catches up only in its unsharded keyspaces, which
- * include the functions. The voters of a shard check their own copies (modes/merging/trip.c). */
+ * include the functions. The voters of a shard check their own copies (modes/merging/scatter.c). */
 static void run_catch_up(cake__resp_call_t *call)
 {
     cake__session_t *session = cake__session_of(call);

@@ -1,7 +1,7 @@
 /* sync.c has REPLCONF and SYNC, with which `redis-cli --rdb` downloads the consistent databases as an RDB file.
  *
  *      the leader's snapshot ─▶ a chunk ─▶ its blocks ─▶ a scratch dataset ─▶ RDB records ─▶ the client
- *           (group/remote/export.h)    └──────────────────── on a lane ──────────────────────┘
+ *           (export.h)          └──────────────────── on a lane ──────────────────────┘
  *
  * The source is a stored snapshot, as for a backup. A frozen view of the live dataset would let a slow client prevent
  * snapshots and the freeing of garbage. The next chunk is fetched only after the client has taken the previous records,

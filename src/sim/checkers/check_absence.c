@@ -46,14 +46,14 @@ static void observe_replica(cake__catastrophe_t *catastrophe, const cake__shard_
 /* The map of a leader names the next owner of each bucket that its shard has given away. */
 static void observe_leader(cake__catastrophe_t *catastrophe, const cake__shard_t *shard, bool is_first)
 {
-    const cake__ledger_t *ledger = &shard->runner->ledger;
-    const cake__move_t *move = &ledger->outflow.move;
-    const cake__prepared_t *seal = ledger->bucket_lock; /* A short move can reach its seal between two looks. */
+    const cake__shard_state_t *shard_state = &shard->runner->shard_state;
+    const cake__move_t *move = &shard_state->outflow.move;
+    const cake__prepared_t *seal = shard_state->bucket_lock; /* A short move can reach its seal between two looks. */
     for (unsigned i = 0; i < CAKE__DATABASE_WITNESSES; i++) {
         cake__witness_key_t *witness = &catastrophe->witnesses[i];
         const unsigned bucket = cake__bucket_of(cake__slice_str(witness->key));
-        const uint32_t epoch = ledger->maps.dbs[0] != NULL ? ledger->maps.dbs[0]->epochs[bucket] : 0;
-        const uint64_t owner = UINT64_C(1) << cake__bucket_owner(&ledger->maps, 0, bucket);
+        const uint32_t epoch = shard_state->maps.dbs[0] != NULL ? shard_state->maps.dbs[0]->epochs[bucket] : 0;
+        const uint64_t owner = UINT64_C(1) << cake__bucket_owner(&shard_state->maps, 0, bucket);
         if (is_first && epoch >= witness->epoch) {
             witness->epoch = epoch;
             witness->units = owner;

@@ -139,7 +139,8 @@ static void check_replica(cake__consistent_run_t *run, const cake__consistent_t 
 static void check_alerts(const cake__consistent_run_t *run, const cake_group_t *group)
 {
     const cake_groups_t *groups = group->groups;
-    if (groups->stats.divergences > 0 || (group->replica != NULL && cake__audit_problem(group->replica) != NULL))
+    if (groups->stats.divergences > 0 ||
+        (group->replica != NULL && cake__state_checksum_problem(group->replica) != NULL))
         cake__violation(run->trial, "datasets", "node %u reports that its dataset was wrong", groups->node->id);
 }
 

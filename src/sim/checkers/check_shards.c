@@ -30,24 +30,24 @@ void cake__trace_envelope(const cake__shard_t *shard, const cake__execution_t *e
                                         "forget", "open",     "pull",    "stage",  "seal",   "take"};
     static const char *const refusals[] = {"accepted", "moved",  "locked", "changed",
                                            "fenced",   "vetoed", "full",   "failed"};
-    const cake__passage_t *passage = &shard->runner->ledger.passage;
-    const size_t verb = passage->envelope.verb, refusal = passage->verdict.refusal;
-    if (passage->is_wrapped && verb < CAKE_COUNT_OF(verbs))
+    const cake__invocation_t *invocation = &shard->runner->shard_state.invocation;
+    const size_t verb = invocation->envelope.verb, refusal = invocation->verdict.refusal;
+    if (invocation->is_wrapped && verb < CAKE_COUNT_OF(verbs))
         cake__log(shard->consistent->store->node->log, CAKE_LOG_DEBUG, "shard %u: %s %04x of node %u: %s%s",
-                  shard->number, verbs[verb], (unsigned)(passage->envelope.id >> 48), execution->node_id,
+                  shard->number, verbs[verb], (unsigned)(invocation->envelope.id >> 48), execution->node_id,
                   outcome != CAKE__EXECUTED           ? "postponed"
                   : refusal < CAKE_COUNT_OF(refusals) ? refusals[refusal]
                                                       : "refused",
-                  passage->verdict.flag ? ", true" : "");
+                  invocation->verdict.flag ? ", true" : "");
 }
 
 /* ---- Owners ------------------------------------------------------------------------------------------------------ */
 
 /* A leader's state has all committed entries once it has reached the end of its log, unless a later term exists. */
-static const cake__ledger_t *current_ledger(cake__trial_t *trial, const cake__shard_t *shard)
+static const cake__shard_state_t *current_shard_state(cake__trial_t *trial, const cake__shard_t *shard)
 {
-    const cake__ledger_t *ledger = cake__shard_ledger(shard);
-    if (ledger == NULL)
+    const cake__shard_state_t *shard_state = cake__shard_shard_state(shard);
+    if (shard_state == NULL)
         return NULL;
     const cake__group_replica_t *replica = shard->executor.group->replica;
     const cake__observed_group_t *observed = cake__observed_group(trial, shard->executor.group->name);
@@ -56,7 +56,7 @@ static const cake__ledger_t *current_ledger(cake__trial_t *trial, const cake__sh
         if (!has_left && observed->states[i].term > replica->raft.hard.term)
             return NULL;
     }
-    return cake__replica_is_speculating(replica) || replica->applied == replica->raft.log.last ? ledger : NULL;
+    return cake__replica_is_speculating(replica) || replica->applied == replica->raft.log.last ? shard_state : NULL;
 }
 
 size_t cake__list_leaders(const cake__consistent_run_t *run, const cake__shard_t *out[CAKE__LEADERS_MAX])
@@ -68,17 +68,17 @@ size_t cake__list_leaders(const cake__consistent_run_t *run, const cake__shard_t
             continue;
         CAKE__SHARDS_FOR_EACH(shard, &run->ports[node->id - 1]->consistent.sharding)
         {
-            if (count < CAKE__LEADERS_MAX && current_ledger(run->trial, shard) != NULL)
+            if (count < CAKE__LEADERS_MAX && current_shard_state(run->trial, shard) != NULL)
                 out[count++] = shard;
         }
     }
     return count;
 }
 
-static bool may_serve(const cake__ledger_t *ledger, unsigned db, unsigned bucket)
+static bool may_serve(const cake__shard_state_t *shard_state, unsigned db, unsigned bucket)
 {
-    const cake__prepared_t *move = ledger->bucket_lock;
-    return cake__ledger_owns(ledger, db, bucket) &&
+    const cake__prepared_t *move = shard_state->bucket_lock;
+    return cake__shard_state_owns(shard_state, db, bucket) &&
            (move == NULL || move->db != db || !cake__bucket_set_has(&move->buckets, bucket));
 }
 
@@ -90,7 +90,7 @@ void cake__check_owners(cake__consistent_run_t *run)
         for (unsigned bucket = 0; (run->sharded->dbs >> db & 1) != 0 && bucket < CAKE__BUCKETS; bucket++) {
             const cake__shard_t *owner = NULL;
             for (size_t i = 0; i < count; i++) {
-                if (!may_serve(&leaders[i]->runner->ledger, db, bucket))
+                if (!may_serve(&leaders[i]->runner->shard_state, db, bucket))
                     continue;
                 if (owner != NULL)
                     cake__violation(run->trial, "shards", "the shards %u and %u both serve bucket %u of database %u",
@@ -108,36 +108,37 @@ static uint32_t wanted_dbs(const cake__consistent_run_t *run)
     return run->sharded->wants_option ? run->sharded->dbs : 0;
 }
 
-static bool has_foreign_key(const cake__ledger_t *ledger, unsigned db)
+static bool has_foreign_key(const cake__shard_state_t *shard_state, unsigned db)
 {
-    cake__key_walk_t keys = cake__key_table_walk(&ledger->dataset->dbs[db]->objects, 0, CAKE__HASH_END);
+    cake__key_walk_t keys = cake__key_table_walk(&shard_state->dataset->dbs[db]->objects, 0, CAKE__HASH_END);
     for (const cake__object_t *object; (object = cake__key_table_next(&keys)) != NULL;) {
-        if (!cake__ledger_owns(ledger, db, cake__bucket_of(cake__object_key(object))))
+        if (!cake__shard_state_owns(shard_state, db, cake__bucket_of(cake__object_key(object))))
             return true;
     }
     return false;
 }
 
 /* Returns what the shard still has to do, or NULL. The function adds the shard's buckets to *total. */
-static const char *find_problem(const cake__consistent_run_t *run, const cake__ledger_t *ledger, unsigned *total)
+static const char *find_problem(const cake__consistent_run_t *run, const cake__shard_state_t *shard_state,
+                                unsigned *total)
 {
     const uint32_t dbs = wanted_dbs(run);
     const unsigned nodes = cake__member_count(run->trial);
-    if (cake__records_count(ledger->dataset, CAKE__PREPARED_RECORDS) > 0)
+    if (cake__records_count(shard_state->dataset, CAKE__PREPARED_RECORDS) > 0)
         return "holds a lock";
-    if (cake__records_count(ledger->dataset, CAKE__COMMIT_RECORDS) > 0)
+    if (cake__records_count(shard_state->dataset, CAKE__COMMIT_RECORDS) > 0)
         return "has a commit record";
-    if (ledger->inflow.id != 0 || ledger->outflow.move.id != 0 || ledger->order.id != 0)
+    if (shard_state->inflow.id != 0 || shard_state->outflow.move.id != 0 || shard_state->order.id != 0)
         return "takes part in a move";
-    if (ledger->number == CAKE__HOME && ledger->sharded_dbs != dbs)
+    if (shard_state->number == CAKE__HOME && shard_state->sharded_dbs != dbs)
         return "does not follow the option";
     for (unsigned db = 0; db < CAKE_REDIS_DBS_MAX; db++) {
-        const cake__bucket_set_t owned = cake__buckets_of(&ledger->maps, db, ledger->number);
+        const cake__bucket_set_t owned = cake__buckets_of(&shard_state->maps, db, shard_state->number);
         const unsigned count = cake__bucket_set_count(&owned), holders = (dbs >> db & 1) != 0 ? nodes : 1;
-        const unsigned buckets = ((dbs >> db & 1) != 0) == (ledger->number != CAKE__HOME) ? CAKE__BUCKETS : 0;
+        const unsigned buckets = ((dbs >> db & 1) != 0) == (shard_state->number != CAKE__HOME) ? CAKE__BUCKETS : 0;
         if (count < buckets / holders || count > (buckets + holders - 1) / holders)
             return "does not own its share of the buckets";
-        if (has_foreign_key(ledger, db))
+        if (has_foreign_key(shard_state, db))
             return "has a key that it does not own";
         *total += count;
     }
@@ -169,7 +170,7 @@ bool cake__are_shards_settled(cake__trial_t *trial, char *why, size_t size)
     if (count_groups(trial, cake__min_u64(run->replicas, cake__member_count(trial))) < groups)
         return false;
     for (size_t i = 0; i < count; i++) {
-        const char *problem = find_problem(run, &leaders[i]->runner->ledger, &total);
+        const char *problem = find_problem(run, &leaders[i]->runner->shard_state, &total);
         if (problem != NULL) {
             snprintf(why, size, "shard %u %s", leaders[i]->number, problem);
             return false;
@@ -177,7 +178,7 @@ bool cake__are_shards_settled(cake__trial_t *trial, char *why, size_t size)
     }
     snprintf(why, size, "%zu groups with %zu leaders own %u buckets, but %zu groups are expected", groups, count, total,
              expected);
-    /* The leader of an unsharded home group need not have loaded its ledger. */
+    /* The leader of an unsharded home group need not have loaded its shard state. */
     if (groups != expected || (count == expected ? total != CAKE_REDIS_DBS_MAX * CAKE__BUCKETS : expected > 1))
         return false;
     CAKE__MEMBERS_FOR_EACH(node, trial)

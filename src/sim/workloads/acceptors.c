@@ -118,7 +118,8 @@ bool cake__is_previous_disk_acceptor(const cake__trial_node_t *node)
     }
     const cake__configuration_t *latest = find_latest(acceptors);
     for (unsigned i = 0; latest != NULL && i < latest->count; i++) {
-        if (latest->voters[i].node_id == node->id && latest->voters[i].storage != node->registers->stance.storage)
+        if (latest->voters[i].node_id == node->id &&
+            latest->voters[i].storage != node->registers->acceptor_status.storage)
             return true;
     }
     return false;
@@ -136,7 +137,7 @@ static void give_order(void *arg)
     size_t count = 0, least = (trial->plan.kinds & (CAKE_SIM_DISK_LOSS | CAKE_SIM_DUPLICATE_STORE)) != 0 ? 3 : 1;
     size_t wanted = least + below(trial, below(trial, 4) == 0 ? 5 : 3);
     votes->is_ordering = false;
-    if (node->state != CAKE__IS_UP || node->registers->keeper->order != NULL)
+    if (node->state != CAKE__IS_UP || node->registers->controller->order != NULL)
         return;
     for (uint32_t i = 0; trial->is_chaotic && i < trial->node_count; i++) {
         if (below(trial, trial->node_count - i) < wanted - count)
@@ -173,10 +174,10 @@ static bool sees_all(void *arg)
     const cake__trial_t *trial = arg;
     bool does = true;
     for (uint32_t i = 0; does && i < trial->node_count; i++) {
-        cake__stance_t told;
+        cake__acceptor_status_t told;
         const cake__trial_node_t *node = trial->nodes[i];
-        does = node->state == CAKE__IS_UP && cake__stance_of(trial->nodes[0]->registers, node->id, &told) &&
-               told.storage == node->registers->stance.storage;
+        does = node->state == CAKE__IS_UP && cake__acceptor_status_of(trial->nodes[0]->registers, node->id, &told) &&
+               told.storage == node->registers->acceptor_status.storage;
     }
     return does;
 }
@@ -201,7 +202,7 @@ static void have_them_chosen(cake__trial_t *trial)
     cake__trial_node_t *node = trial->nodes[0];
     if (trial->scenes != NULL || cake__has_lost_disks(trial) || has_lost_registers(trial))
         order_at(node);
-    else if (!node->registers->keeper->is_wanted)
+    else if (!node->registers->controller->is_wanted)
         cake__registers_ask_any(node);
 }
 
@@ -241,8 +242,9 @@ static cake__voters_t voters_left(const cake__trial_t *trial, const cake__config
 {
     cake__voters_t left = 0;
     for (unsigned i = 0; i < configuration->count; i++) {
-        const cake__seat_t *voter = &configuration->voters[i];
-        left |= (cake__voters_t)(trial->nodes[voter->node_id - 1]->registers->stance.storage == voter->storage) << i;
+        const cake__voter_entry_t *voter = &configuration->voters[i];
+        left |= (cake__voters_t)(trial->nodes[voter->node_id - 1]->registers->acceptor_status.storage == voter->storage)
+                << i;
     }
     return left;
 }
@@ -254,12 +256,12 @@ static bool do_all_agree(cake__trial_t *trial)
     for (uint32_t i = 0; i < trial->node_count; i++) {
         const cake_registers_t *registers = trial->nodes[i]->registers;
         const cake__configuration_t *known = cake__configuration(registers);
-        if (registers->stance.is_stopped) {
+        if (registers->acceptor_status.is_stopped) {
             begin_empty(trial->nodes[i]);
             return false;
         }
         all = all && are_equal(known, cake__configuration(trial->nodes[0]->registers)) &&
-              registers->keeper->alive == voters_left(trial, known) && registers->keeper->order == NULL;
+              registers->controller->alive == voters_left(trial, known) && registers->controller->order == NULL;
     }
     return all;
 }

@@ -123,8 +123,8 @@ static bool is_critical_moment(const cake__catastrophe_t *catastrophe, bool want
             return true;
     }
     for (size_t i = cake__list_leaders(catastrophe->run->database, leaders); i-- > 0;) {
-        const cake__ledger_t *ledger = &leaders[i]->runner->ledger;
-        if (wants_move ? ledger->bucket_lock != NULL : ledger->prepared_by_id.count > 0)
+        const cake__shard_state_t *shard_state = &leaders[i]->runner->shard_state;
+        if (wants_move ? shard_state->bucket_lock != NULL : shard_state->prepared_by_id.count > 0)
             return true;
     }
     return false;

@@ -141,7 +141,7 @@ static uint32_t draw_large(const scene_t *scene)
 }
 
 /* The clock stands still during a script, so all items expire together. The client either reads them right after that,
- * or leaves them to the leader's upkeep. */
+ * or leaves them to the leader's maintenance. */
 static void expire_together(scene_t *scene)
 {
     const unsigned count = draw_large(scene);

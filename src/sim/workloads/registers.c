@@ -2,7 +2,7 @@
  * history is long, or has many changes of unknown outcome: each of these doubles the checker's work. */
 #include "sim/workloads/registers.h"
 
-#include "register/chores.h"
+#include "register/cleanups.h"
 #include "sim/workloads/groups.h"
 #include "sim/workloads/store_shards.h"
 #include "sim/waivers.h"
@@ -381,7 +381,7 @@ void cake__registers_new(cake__trial_t *trial)
     all->ttl_share = shares[below(trial, CAKE_COUNT_OF(shares))];
     all->delete_share = shares[1 + below(trial, CAKE_COUNT_OF(shares) - 1)];
     all->touch_share = below(trial, 3) == 0 ? 30 : 0;
-    all->chores_max = below(trial, 3) == 0 ? 1 + below(trial, 3) : CAKE__CHORES_MAX;
+    all->cleanups_max = below(trial, 3) == 0 ? 1 + below(trial, 3) : CAKE__CLEANUPS_MAX;
     cake__map_init(&all->leases, &cake__libc_alloc);
     all->round_from = UINT32_MAX;
     if (cake__has_operator_workload(trial)) /* The timers keep their defaults, and no TTL hides a lost register. */
@@ -422,7 +422,7 @@ int cake__registers_open(cake__trial_node_t *node)
     int err = cake_registers_open(node->node, &node->disk.votes->base, &options, &node->registers);
     node->disk.votes->is_open = err == 0;
     if (err == 0)
-        node->registers->chores->most = all->chores_max;
+        node->registers->cleanups->most = all->cleanups_max;
     return err;
 }
 

@@ -10,7 +10,7 @@
 #ifndef CAKE_SIM_WORKLOADS_REGISTERS_H
 #define CAKE_SIM_WORKLOADS_REGISTERS_H
 
-#include "register/keeper.h"
+#include "register/controller.h"
 #include "sim/workloads/scenes.h"
 
 #define CAKE__HISTORY_CALLS 64u /* of one key, at most */
@@ -65,7 +65,7 @@ struct cake__trial_registers {
     bool is_first_use_forming; /* else an order is, before the faults */
     uint32_t keys, mean_ms, order_ms, wishes_left;
     uint32_t id_share, ttl_share, delete_share, touch_share; /* percent */
-    size_t chores_max;
+    size_t cleanups_max;
     cake__map_t leases; /* all that were written, by id: the end that each tells */
     cake__history_t **histories, *in_use[CAKE__KEYS_IN_USE];
     size_t count, capacity;

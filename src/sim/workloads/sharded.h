@@ -88,7 +88,7 @@ void cake__order_random_move(cake__consistent_run_t *run, cake__trial_node_t *no
 /* Logs the envelope that the leader has just run, at the level debug. */
 void cake__trace_envelope(const cake__shard_t *shard, const cake__execution_t *execution,
                           cake__execution_outcome_t outcome);
-/* Lists the shards whose leaders have a current ledger, and returns their number. */
+/* Lists the shards whose leaders have a current shard state, and returns their number. */
 size_t cake__list_leaders(const cake__consistent_run_t *run, const cake__shard_t *out[CAKE__LEADERS_MAX]);
 void cake__check_owners(cake__consistent_run_t *run);
 bool cake__are_shards_settled(cake__trial_t *trial, char *why, size_t size);

@@ -39,11 +39,11 @@ static void on_probe(void *arg)
     if (!trial->is_chaotic || cake__has_failed(trial))
         return;
     for (size_t i = cake__list_leaders(run, leaders); i-- > 0;) {
-        const cake__ledger_t *ledger = &leaders[i]->runner->ledger;
-        is_moving |= ledger->outflow.move.id != 0 || ledger->bucket_lock != NULL;
-        if (ledger->bucket_lock != NULL && draw_below(run, 6) == 0)
+        const cake__shard_state_t *shard_state = &leaders[i]->runner->shard_state;
+        is_moving |= shard_state->outflow.move.id != 0 || shard_state->bucket_lock != NULL;
+        if (shard_state->bucket_lock != NULL && draw_below(run, 6) == 0)
             victim = trial->nodes[leaders[i]->consistent->store->node->id - 1];
-        else if (ledger->prepared_by_id.count > 0 && draw_below(run, 32) == 0)
+        else if (shard_state->prepared_by_id.count > 0 && draw_below(run, 32) == 0)
             victim = cake__draw_member(trial, CAKE__TRIAL_DRAW_WORKLOAD);
     }
     if (is_moving)

@@ -20,39 +20,39 @@ static inline bool cake__is_same_disk(uint32_t before, uint32_t now)
 
 /* How the replicas of an earlier and a later registry differ, and with whom of the later one this node has caught up
  * since they know it; this node itself is one of them. */
-typedef struct cake__passage {
+typedef struct cake__transition {
     uint32_t kept, kept_caught;       /* in both, with the same disk */
     uint32_t added, added_caught;     /* only in the later one, or forgotten in between */
     uint32_t changed, changed_caught; /* in both, but with another disk */
     uint32_t dropped;                 /* forgotten since, also if it was added in between */
-} cake__passage_t;
+} cake__transition_t;
 
-static inline void cake__passage_count(cake__passage_t *passage, uint32_t before, uint32_t now, bool is_caught)
+static inline void cake__transition_count(cake__transition_t *transition, uint32_t before, uint32_t now, bool is_caught)
 {
     bool was = before % 2 == 1, is = now % 2 == 1;
     if (was && before == now) {
-        passage->kept++;
-        passage->kept_caught += is_caught;
+        transition->kept++;
+        transition->kept_caught += is_caught;
     } else if (is && (!was || cake__is_same_disk(before, now))) {
-        passage->added++;
-        passage->added_caught += is_caught;
+        transition->added++;
+        transition->added_caught += is_caught;
     } else if (is) {
-        passage->changed++;
-        passage->changed_caught += is_caught;
+        transition->changed++;
+        transition->changed_caught += is_caught;
     } else if (now != before) {
-        passage->dropped++;
+        transition->dropped++;
     }
 }
 
 /* Others may have counted any set between the two registries, and made quorums of it. This node has caught up with more
  * than half of each such set: of the worst one, which has everybody who was forgotten, the old disks, and of the added
  * ones only those with whom it has not caught up. Or it has caught up with every replica that there is. */
-static inline bool cake__passage_is_open(const cake__passage_t *passage)
+static inline bool cake__transition_is_open(const cake__transition_t *transition)
 {
-    uint32_t others = passage->added - passage->added_caught + passage->changed + passage->dropped;
-    bool is_all = passage->kept == passage->kept_caught && passage->added == passage->added_caught &&
-                  passage->changed == passage->changed_caught;
-    return is_all || 2 * passage->kept_caught > passage->kept + others;
+    uint32_t others = transition->added - transition->added_caught + transition->changed + transition->dropped;
+    bool is_all = transition->kept == transition->kept_caught && transition->added == transition->added_caught &&
+                  transition->changed == transition->changed_caught;
+    return is_all || 2 * transition->kept_caught > transition->kept + others;
 }
 
 #endif

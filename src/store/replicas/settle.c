@@ -302,9 +302,9 @@ static void catch_up(cake__peer_t *peer)
  * version 0.1.0 keeps it for good; while that is outside, it is passed over, as that version does. */
 static bool is_open(const cake_store_t *store, cake__scope_t scope)
 {
-    cake__passage_t passage = {0};
-    cake__passage_count(&passage, store->settling->own_base[scope] & ~CAKE__SETTLE_AWAY, store->settling->own_length,
-                        true);
+    cake__transition_t transition = {0};
+    cake__transition_count(&transition, store->settling->own_base[scope] & ~CAKE__SETTLE_AWAY,
+                           store->settling->own_length, true);
     CAKE_LIST_FOR_EACH(link, &store->peers->all)
     {
         const cake__peer_t *peer = CAKE_CONTAINER_OF(link, cake__peer_t, link);
@@ -313,9 +313,9 @@ static bool is_open(const cake_store_t *store, cake__scope_t scope)
         bool is_passed_over = is_released && cake__peer_is_there(peer) && cake__peer_is_outside(peer);
         bool has_lost = base == length && !peer->is_joined;
         if (!is_passed_over)
-            cake__passage_count(&passage, base, length, peer->settling.is_caught_up && !has_lost);
+            cake__transition_count(&transition, base, length, peer->settling.is_caught_up && !has_lost);
     }
-    return cake__passage_is_open(&passage);
+    return cake__transition_is_open(&transition);
 }
 
 /* Whether this node has caught up with one that is settled in the scope. Version 0.1.0 does not settle: what it says is
@@ -397,32 +397,33 @@ static bool may_settle(const cake_store_t *store, cake__scope_t scope)
 }
 
 /* A quorum of the base may have acknowledged writes that no present disk has. Only the first node that settles can know
- * that: a node that follows another one may have missed replacements that happened one at a time. A passage with only
- * removals does not count, because drained nodes hand over their writes, and an operator confirms other removals. */
+ * that: a node that follows another one may have missed replacements that happened one at a time. A transition with
+ * only removals does not count, because drained nodes hand over their writes, and an operator confirms other
+ * removals. */
 static void note_loss(cake_store_t *store)
 {
     cake__settling_t *settling = store->settling;
-    cake__passage_t passage = {0};
+    cake__transition_t transition = {0};
     if (!settling->has_base || has_followed(store, CAKE__EVERYWHERE))
         return;
     const uint32_t own_base = settling->own_base[CAKE__EVERYWHERE] & ~CAKE__SETTLE_AWAY;
     uint32_t replicas = own_base % 2;
-    cake__passage_count(&passage, own_base, settling->own_length, true);
+    cake__transition_count(&transition, own_base, settling->own_length, true);
     CAKE_LIST_FOR_EACH(link, &store->peers->all)
     {
         const cake__peer_t *peer = CAKE_CONTAINER_OF(link, cake__peer_t, link);
         if (peer->settling.base[CAKE__EVERYWHERE] % 2 == 0)
             continue;
         replicas++;
-        cake__passage_count(&passage, peer->settling.base[CAKE__EVERYWHERE], peer->length, true);
+        cake__transition_count(&transition, peer->settling.base[CAKE__EVERYWHERE], peer->length, true);
     }
-    if (passage.changed == 0 || 2 * (passage.changed + passage.dropped) <= replicas)
+    if (transition.changed == 0 || 2 * (transition.changed + transition.dropped) <= replicas)
         return;
     settling->loss_ms = cake__wall_ms(store->env);
     cake__log(store->log, CAKE_LOG_WARN,
               "%u of %u replicas have lost their data or changed their data center at the same time; the unsharded "
               "keyspaces continue, but may lack writes that only those replicas had",
-              passage.changed + passage.dropped, replicas);
+              transition.changed + transition.dropped, replicas);
 }
 
 /* False: nothing has changed. */

@@ -146,7 +146,7 @@ static void a_unit_of_expiry_ends_after_a_costly_deletion(void **state)
     runner->context.txn.now_ms += 2000000;
     runner->direct.effects = (cake__effect_writer_t){.bytes.alloc = &cake__libc_alloc};
     cake__runner_begin_unit(runner);
-    cake__upkeep_expire(runner);
+    cake__runner_expire(runner);
     assert_int_equal(dataset->dbs[0]->objects.count, 599);
     cake__dataset_roll_back(dataset);
     cake__dataset_release(view);

@@ -10,9 +10,9 @@ typedef struct {
     uint16_t voter;
 } write_t;
 
-static cake__trip_part_t *part_at(cake__list_t *link)
+static cake__scatter_part_t *part_at(cake__list_t *link)
 {
-    return CAKE_CONTAINER_OF(link, cake__trip_part_t, link);
+    return CAKE_CONTAINER_OF(link, cake__scatter_part_t, link);
 }
 
 /* ---- WAIT -------------------------------------------------------------------------------------------------------- */
@@ -79,12 +79,12 @@ void cake__probes_free(cake__session_t *session)
     cake__map_free(&session->merging->routing.writes);
 }
 
-static void ask_for_holders(cake__trip_t *trip)
+static void ask_for_holders(cake__scatter_t *scatter)
 {
-    CAKE_LIST_FOR_EACH(link, &trip->session->merging->routing.by_age)
+    CAKE_LIST_FOR_EACH(link, &scatter->session->merging->routing.by_age)
     {
         const write_t *write = CAKE_CONTAINER_OF(link, write_t, link);
-        cake__trip_part_t *part = cake__trip_add_part(trip, write->shard);
+        cake__scatter_part_t *part = cake__scatter_add_part(scatter, write->shard);
         if (part == NULL)
             return;
         part->task = CAKE__TASK_HOLDERS;
@@ -95,51 +95,51 @@ static void ask_for_holders(cake__trip_t *trip)
 
 /* A write that all voters have is forgotten, unless its shard has the fewest replicas. That write stays, so that the
  * next WAIT still finds the limit. */
-static void take_holders(cake__trip_t *trip)
+static void take_holders(cake__scatter_t *scatter)
 {
-    cake__routing_session_t *routing = &trip->session->merging->routing;
-    const cake__trip_part_t *least = NULL;
+    cake__routing_session_t *routing = &scatter->session->merging->routing;
+    const cake__scatter_part_t *least = NULL;
     uint64_t fewest = UINT64_MAX;
-    CAKE_LIST_FOR_EACH(link, &trip->parts)
+    CAKE_LIST_FOR_EACH(link, &scatter->parts)
     {
         const uint64_t holders = part_at(link)->err == 0 ? part_at(link)->result.holders : 0;
         least = holders < fewest ? part_at(link) : least;
         fewest = cake__min_u64(fewest, holders);
     }
-    CAKE_LIST_FOR_EACH(link, &trip->parts)
+    CAKE_LIST_FOR_EACH(link, &scatter->parts)
     {
-        const cake__trip_part_t *part = part_at(link);
+        const cake__scatter_part_t *part = part_at(link);
         write_t *write = cake__map_get_u64(&routing->writes, key_of(part->shard, part->dot));
         if (write != NULL && part != least && part->err == 0 && part->result.holders >= part->result.voters)
-            forget_write(trip->session, write);
+            forget_write(scatter->session, write);
     }
     routing->replicas = (int64_t)cake__max_u64(fewest, 1) - 1;
 }
 
 /* ---- INFO -------------------------------------------------------------------------------------------------------- */
 
-static void ask_for_counts(cake__trip_t *trip)
+static void ask_for_counts(cake__scatter_t *scatter)
 {
     for (unsigned db = 0; db < CAKE_REDIS_DBS_MAX; db++) {
-        cake__sharded_t *keyspace = cake__sharded_db(trip->context, db);
-        for (unsigned i = 0; keyspace != NULL && i < keyspace->definition.shard_count && trip->err == 0; i++) {
-            cake__trip_part_t *part = cake__trip_add_part(trip, &keyspace->shards[i]);
+        cake__sharded_t *keyspace = cake__sharded_db(scatter->context, db);
+        for (unsigned i = 0; keyspace != NULL && i < keyspace->definition.shard_count && scatter->err == 0; i++) {
+            cake__scatter_part_t *part = cake__scatter_add_part(scatter, &keyspace->shards[i]);
             if (part != NULL)
                 part->task = CAKE__TASK_COUNT;
         }
     }
 }
 
-static void take_counts(cake__trip_t *trip)
+static void take_counts(cake__scatter_t *scatter)
 {
     for (unsigned db = 0; db < CAKE_REDIS_DBS_MAX; db++) {
-        cake__merging_db_t *state = trip->context->dbs[db].merging;
+        cake__merging_db_t *state = scatter->context->dbs[db].merging;
         if (state->sharded == NULL)
             continue;
         state->total = (cake__sharded_count_t){0};
-        CAKE_LIST_FOR_EACH(link, &trip->parts)
+        CAKE_LIST_FOR_EACH(link, &scatter->parts)
         {
-            const cake__trip_part_t *part = part_at(link);
+            const cake__scatter_part_t *part = part_at(link);
             if (part->shard->keyspace != state->sharded || part->err != 0)
                 continue;
             state->total.shards++;
@@ -153,7 +153,7 @@ static void take_counts(cake__trip_t *trip)
 
 /* ---- Before the command ------------------------------------------------------------------------------------------ */
 
-/* INFO may have to wait for other modes afterward, and keeps its finished trip until it ends. Without memory, the
+/* INFO may have to wait for other modes afterward, and keeps its finished scatter until it ends. Without memory, the
  * command reports the previous numbers. */
 bool cake__probes_prepare(const cake__resp_call_t *call)
 {
@@ -163,21 +163,21 @@ bool cake__probes_prepare(const cake__resp_call_t *call)
     if (is_wait ? routing->writes.count == 0
                 : call->command->role != ROLE_INFO || !cake__info_includes(call, "keyspace"))
         return true;
-    cake__trip_t *trip = routing->trip;
-    if (trip == NULL) {
-        if ((trip = cake__trip_begin(session)) == NULL)
+    cake__scatter_t *scatter = routing->scatter;
+    if (scatter == NULL) {
+        if ((scatter = cake__scatter_begin(session)) == NULL)
             return true;
-        trip->is_probe = true;
-        (is_wait ? ask_for_holders : ask_for_counts)(trip);
-        if (cake__trip_send(trip) != 0) {
-            cake__trip_end(session);
+        scatter->is_probe = true;
+        (is_wait ? ask_for_holders : ask_for_counts)(scatter);
+        if (cake__scatter_send(scatter) != 0) {
+            cake__scatter_end(session);
             return true;
         }
     }
-    if (trip->in_flight > 0)
+    if (scatter->in_flight > 0)
         return false;
-    (is_wait ? take_holders : take_counts)(trip);
+    (is_wait ? take_holders : take_counts)(scatter);
     if (is_wait)
-        cake__trip_end(session);
+        cake__scatter_end(session);
     return true;
 }

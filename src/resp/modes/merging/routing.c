@@ -4,9 +4,9 @@
 #include "resp/session/multi.h"
 #include "resp/session/tracking.h"
 
-static cake__trip_t *trip_of(const cake__session_t *session)
+static cake__scatter_t *scatter_of(const cake__session_t *session)
 {
-    return session->merging->routing.trip;
+    return session->merging->routing.scatter;
 }
 
 /* ---- Which commands are routed ----------------------------------------------------------------------------------- */
@@ -52,12 +52,12 @@ static bool claims(const cake__resp_call_t *call)
 
 static bool has_started(const cake__session_t *session)
 {
-    return trip_of(session) != NULL && !trip_of(session)->is_probe;
+    return scatter_of(session) != NULL && !scatter_of(session)->is_probe;
 }
 
 static bool is_in_flight(const cake__session_t *session)
 {
-    return trip_of(session) != NULL && trip_of(session)->in_flight > 0;
+    return scatter_of(session) != NULL && scatter_of(session)->in_flight > 0;
 }
 
 /* An invalidation must not go to a session that may still be rolled back. */
@@ -81,18 +81,18 @@ static cake__outcome_t run(cake__resp_call_t *call)
     cake__session_t *session = cake__session_of(call);
     const bool is_exec = cake__is_exec(call->command);
     const uint64_t until_ms = session->state.blocked_until_ms;
-    cake__trip_t *trip = cake__trip_begin(session);
-    int err = trip == NULL ? CAKE_ENOMEM : 0;
-    if (trip != NULL && (is_exec ? cake__divide_transaction(trip, call) : cake__divide_pipeline(trip, call))) {
-        trip->batch.blocked_until_ms = until_ms == 0 ? 0 : until_ms <= call->txn->now_ms ? 1 : UINT64_MAX;
+    cake__scatter_t *scatter = cake__scatter_begin(session);
+    int err = scatter == NULL ? CAKE_ENOMEM : 0;
+    if (scatter != NULL && (is_exec ? cake__divide_transaction(scatter, call) : cake__divide_pipeline(scatter, call))) {
+        scatter->batch.blocked_until_ms = until_ms == 0 ? 0 : until_ms <= call->txn->now_ms ? 1 : UINT64_MAX;
         cake__waiter_begin_attempt(&session->waiter);
-        err = cake__trip_send(trip);
+        err = cake__scatter_send(scatter);
         if (err == 0)
             return resume(call);
     }
     if (err != 0)
         cake__reply_failure(&call->reply, err, NULL);
-    cake__trip_end(session);
+    cake__scatter_end(session);
     if (is_exec)
         cake__multi_end(session);
     return CAKE__DONE;
@@ -103,7 +103,7 @@ static cake__outcome_t block(cake__resp_call_t *call, uint64_t wait_ms)
 {
     cake__session_t *session = cake__session_of(call);
     uint64_t *until_ms = &session->state.blocked_until_ms;
-    cake__trip_end(session);
+    cake__scatter_end(session);
     if (*until_ms == 0 && __builtin_add_overflow(call->txn->now_ms, wait_ms, until_ms))
         *until_ms = UINT64_MAX;
     if (!cake__await_keys(call, true)) {
@@ -116,9 +116,9 @@ static cake__outcome_t block(cake__resp_call_t *call, uint64_t wait_ms)
 }
 
 /* Only the voter decides whether a watched key has changed, so the changes that this node sees are ignored. */
-static bool keep_watches(cake__session_t *session, const cake__trip_t *trip, uint64_t copy_id)
+static bool keep_watches(cake__session_t *session, const cake__scatter_t *scatter, uint64_t copy_id)
 {
-    cake__reader_t reader = cake__reader(trip->watches.data, trip->watches.len);
+    cake__reader_t reader = cake__reader(scatter->watches.data, scatter->watches.len);
     cake__routing_session_t *routing = &session->merging->routing;
     session->is_watch_broken |= session->interests.counts[CAKE__WATCHED] > 0 && routing->copy_id != copy_id;
     routing->copy_id = copy_id;
@@ -138,29 +138,29 @@ static bool keep_watches(cake__session_t *session, const cake__trip_t *trip, uin
 static cake__outcome_t resume(cake__resp_call_t *call)
 {
     cake__session_t *session = cake__session_of(call);
-    cake__trip_t *trip = trip_of(session);
-    const cake__trip_part_t *part = trip->pieces[trip->next].part;
+    cake__scatter_t *scatter = scatter_of(session);
+    const cake__scatter_part_t *part = scatter->pieces[scatter->next].part;
     if (part->err == 0 && part->result.wait_ms != 0 && cake__has_flag(call, CMD_BLOCKING))
         return block(call, part->result.wait_ms);
-    const size_t pieces = cake__trip_collect(trip);
+    const size_t pieces = cake__scatter_collect(scatter);
     if (pieces == 0)
         return CAKE__AGAIN;
-    if (part->task == CAKE__TASK_WATCH && part->err == 0 && !keep_watches(session, trip, part->result.copy_id)) {
-        cake__trip_end(session);
+    if (part->task == CAKE__TASK_WATCH && part->err == 0 && !keep_watches(session, scatter, part->result.copy_id)) {
+        cake__scatter_end(session);
         cake__reply_failure(&call->reply, CAKE_ENOMEM, NULL);
         return CAKE__DONE;
     }
-    cake__join_replies(trip, call, pieces);
+    cake__join_replies(scatter, call, pieces);
     if (cake__is_exec(call->command))
         cake__multi_end(session);
     return CAKE__DONE;
 }
 
 /* An invalidation may have overtaken the reply that it concerns, and the client would then keep the outdated value. */
-static void repeat_invalidations(cake__session_t *session, const cake__trip_t *trip)
+static void repeat_invalidations(cake__session_t *session, const cake__scatter_t *scatter)
 {
-    cake__reader_t keys = cake__reader(trip->cached.data, trip->cached.len);
-    const bool has_sent_any = session->tracking.sent != trip->invalidations;
+    cake__reader_t keys = cake__reader(scatter->cached.data, scatter->cached.len);
+    const bool has_sent_any = session->tracking.sent != scatter->invalidations;
     while (has_sent_any && cake__reader_left(&keys) > 0) {
         const cake_slice_t key = cake__get_string(&keys, SIZE_MAX);
         if (cake__interest_find(session, CAKE__CACHED, key, 0) == NULL)
@@ -170,16 +170,16 @@ static void repeat_invalidations(cake__session_t *session, const cake__trip_t *t
 
 static void finish(cake__session_t *session)
 {
-    const cake__trip_t *trip = trip_of(session);
-    if (trip == NULL || trip->next < trip->count)
+    const cake__scatter_t *scatter = scatter_of(session);
+    if (scatter == NULL || scatter->next < scatter->count)
         return;
-    repeat_invalidations(session, trip);
-    cake__trip_end(session);
+    repeat_invalidations(session, scatter);
+    cake__scatter_end(session);
 }
 
 static void cancel(cake__session_t *session)
 {
-    cake__trip_end(session);
+    cake__scatter_end(session);
     cake__probes_free(session);
 }
 

@@ -1,26 +1,26 @@
 /* routing.h: how the client's node runs commands on a database whose keyspace is sharded.
  *
- *      routing.c   the mode: which commands it claims, and when     dividing.c   commands become pieces of a trip
- *      trip.h      batches on their way to the shards               joining.c    the replies of pieces become one reply
+ *      routing.c   the mode: which commands it claims, and when   split.c    commands become pieces of a scatter
+ *      scatter.h   batches on their way to the shards             gather.c   the replies of pieces become one reply
  *      probes.c    the numbers that WAIT and INFO need
  *
  * Every command on keys is forwarded, even if this node is a voter of the shard (shard_dbs.h). The client's node checks
  * the commands and counts them. The voter checks only the commands within scripts and transactions.
  *
- * A session has at most one trip. The trip starts with the current command, and includes the following commands of
- * the pipeline. Each of them later passes through the dispatcher, and only takes its reply. */
+ * A session has at most one scatter. The scatter starts with the current command, and includes the following commands
+ * of the pipeline. Each of them later passes through the dispatcher, and only takes its reply. */
 #ifndef CAKE_RESP_MODES_MERGING_ROUTING_H
 #define CAKE_RESP_MODES_MERGING_ROUTING_H
 
-#include "resp/modes/merging/trip.h"
+#include "resp/modes/merging/scatter.h"
 
 typedef struct cake__routing_session {
-    cake__trip_t *trip;
+    cake__scatter_t *scatter;
     uint64_t copy_id;    /* The watched keys have been read from this copy of their shard. */
     cake__map_t writes;  /* The map has the last write through each voter of each shard, until all voters have it. */
     cake__list_t by_age; /* The list has the same writes, and starts with the oldest one. */
     bool has_lost_write; /* There was no memory to remember a write. */
-    bool is_uninformed;  /* The session depends on a silent or lost shard, and is closed after its trip. */
+    bool is_uninformed;  /* The session depends on a silent or lost shard, and is closed after its scatter. */
     int64_t replicas;    /* So many replicas, besides one, are known to have all those writes. */
 } cake__routing_session_t;
 
@@ -33,18 +33,18 @@ cake__sharded_t *cake__sharded_db(const cake__resp_context_t *context, unsigned 
 /* Returns whether a command other than EXEC has to run on the shards. */
 bool cake__is_routed(const cake__resp_call_t *call);
 
-/* ---- dividing.c. A function that returns false has replied with an error. ---------------------------------------- */
+/* ---- split.c. A function that returns false has replied with an error. ---------------------------------------- */
 
-/* Adds the current command to the trip, and as many of the following ones as possible. */
-bool cake__divide_pipeline(cake__trip_t *trip, cake__resp_call_t *call);
-bool cake__divide_transaction(cake__trip_t *trip, cake__resp_call_t *exec);
+/* Adds the current command to the scatter, and as many of the following ones as possible. */
+bool cake__divide_pipeline(cake__scatter_t *scatter, cake__resp_call_t *call);
+bool cake__divide_transaction(cake__scatter_t *scatter, cake__resp_call_t *exec);
 /* Checks a command that is about to run within a script or transaction of a sharded database. */
 bool cake__fits_slot(cake__resp_call_t *call);
 
-/* ---- joining.c --------------------------------------------------------------------------------------------------- */
+/* ---- gather.c --------------------------------------------------------------------------------------------------- */
 
 /* Takes the pieces of the current command, and replies. */
-void cake__join_replies(cake__trip_t *trip, cake__resp_call_t *call, size_t pieces);
+void cake__join_replies(cake__scatter_t *scatter, cake__resp_call_t *call, size_t pieces);
 
 /* ---- probes.c ---------------------------------------------------------------------------------------------------- */
 

@@ -48,7 +48,7 @@ static void release_clients(cake__merging_t *merging, bool has_new_trouble)
         *is_uninformed = (*is_uninformed || has_new_trouble) && !session->is_closing && !session->closes_after_reply &&
                          !cake__is_proxy(session) && awaits_events(session);
         merging->shard_dbs.has_uninformed |= *is_uninformed;
-        if (!*is_uninformed || session->merging->routing.trip != NULL)
+        if (!*is_uninformed || session->merging->routing.scatter != NULL)
             continue;
         session->closes_after_reply = true;
         cake__session_resume(session);

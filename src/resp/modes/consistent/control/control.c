@@ -36,12 +36,12 @@ static void watch_shard(cake__shard_t *shard)
 }
 
 /* If the announcement of a move is lost, the Cluster ports of the source and the target could redirect clients to each
- * other. The ledger may be ahead of the commit, so the node asks the shard for its maps. */
+ * other. The shard state may be ahead of the commit, so the node asks the shard for its maps. */
 static void follow_own_moves(cake__shard_t *shard)
 {
-    const cake__ledger_t *ledger = cake__shard_is_outside(shard) ? NULL : cake__shard_ledger(shard);
-    for (unsigned db = 0; ledger != NULL && db < CAKE_REDIS_DBS_MAX; db++) {
-        const cake__bucket_map_t *own = ledger->maps.dbs[db], *known = shard->consistent->sharding.maps.dbs[db];
+    const cake__shard_state_t *shard_state = cake__shard_is_outside(shard) ? NULL : cake__shard_shard_state(shard);
+    for (unsigned db = 0; shard_state != NULL && db < CAKE_REDIS_DBS_MAX; db++) {
+        const cake__bucket_map_t *own = shard_state->maps.dbs[db], *known = shard->consistent->sharding.maps.dbs[db];
         for (unsigned bucket = 0; own != NULL && bucket < CAKE__BUCKETS; bucket++) {
             if (own->epochs[bucket] > (known == NULL ? 0 : known->epochs[bucket])) {
                 cake__shard_survey(shard, NULL);
@@ -56,16 +56,17 @@ void cake__control_tick(cake__consistent_t *consistent)
     cake__sharding_t *sharding = &consistent->sharding;
     cake__shards_update(consistent);
     consistent->home.executor.needs_shards = may_have_shards(consistent);
-    const cake__ledger_t *ledger = cake__shard_ledger(&consistent->home);
+    const cake__shard_state_t *shard_state = cake__shard_shard_state(&consistent->home);
     const bool is_unsettled =
-        (ledger != NULL && ledger->unsettled_ms != 0) || consistent->home.holdings.unsettled_ms != 0;
+        (shard_state != NULL && shard_state->unsettled_ms != 0) || consistent->home.holdings.unsettled_ms != 0;
     if (cake__owners_expect_shards(consistent))
         (void)cake__shard_port_set(consistent->store->node, (cake__shard_port_t){&cake__shard_port_ops, consistent});
     cake__owners_tick(consistent);
     cake__settlement_repeat_calls(consistent);
     if (!consistent->home.executor.needs_shards && sharding->asked_dbs == 0 &&
-        !is_unsettled) {                                  /* Other clusters send no polls. */
-        if (ledger != NULL && ledger->shard_lock != NULL) /* The lock of a backup can outlast the last shard. */
+        !is_unsettled) { /* Other clusters send no polls. */
+        if (shard_state != NULL &&
+            shard_state->shard_lock != NULL) /* The lock of a backup can outlast the last shard. */
             cake__resolver_tick(&consistent->home);
         return;
     }

@@ -340,13 +340,13 @@ static bool repair(void *arg, cake__operation_t *operation)
 
 /* ---- Health ------------------------------------------------------------------------------------------------------ */
 
-static void check_losses(const cake__consistent_t *consistent, cake__checkup_t *checkup)
+static void check_losses(const cake__consistent_t *consistent, cake__assessment_t *assessment)
 {
     const cake__shard_plan_t *plan = &consistent->sharding.plan;
     for (const cake__shard_loss_t *loss = plan->losses; loss < plan->losses + plan->loss_count; loss++) {
-        if (cake__health_shows_loss(checkup, loss->time_ms))
-            cake__checkup_report(
-                checkup, (cake__problem_t){"database_loss_confirmed", CAKE_SEVERITY_WARNING},
+        if (cake__health_shows_loss(assessment, loss->time_ms))
+            cake__assessment_report(
+                assessment, (cake__problem_t){"database_loss_confirmed", CAKE_SEVERITY_WARNING},
                 "Shard %u of the Redis databases has lost the keys of %" PRIu64
                 " hash slots in a recovery within the last 24 hours.\n"
                 "Write the keys again, or restore a backup. This finding ends a day after the recovery.",
@@ -355,7 +355,7 @@ static void check_losses(const cake__consistent_t *consistent, cake__checkup_t *
 }
 
 /* Only the leader of a shard knows that the shard is unsettled. */
-static void check_settlement(const cake__shard_t *shard, cake__checkup_t *checkup)
+static void check_settlement(const cake__shard_t *shard, cake__assessment_t *assessment)
 {
     const uint16_t silent = shard->consistent->sharding.owners->roll.silent;
     char cause[48] = "another shard";
@@ -363,35 +363,36 @@ static void check_settlement(const cake__shard_t *shard, cake__checkup_t *checku
         return;
     if (silent != 0)
         (void)snprintf(cause, sizeof cause, "node %u", silent);
-    cake__checkup_report(checkup, (cake__problem_t){"database_shard_unsettled", CAKE_SEVERITY_CRITICAL},
-                         "Shard %u of the Redis databases is new or recovered, and serves no keys until %s has "
-                         "reported its buckets.\n"
-                         "Check the nodes and their network. If nodes are permanently lost, run: datacake recover",
-                         cake__shard_own_number(shard), cause);
+    cake__assessment_report(assessment, (cake__problem_t){"database_shard_unsettled", CAKE_SEVERITY_CRITICAL},
+                            "Shard %u of the Redis databases is new or recovered, and serves no keys until %s has "
+                            "reported its buckets.\n"
+                            "Check the nodes and their network. If nodes are permanently lost, run: datacake recover",
+                            cake__shard_own_number(shard), cause);
 }
 
-static void check(void *arg, cake__checkup_t *checkup)
+static void check(void *arg, cake__assessment_t *assessment)
 {
     const cake__consistent_t *consistent = arg;
     CAKE__SHARDS_FOR_EACH(shard, &consistent->sharding)
     {
-        const cake__ledger_t *ledger = cake__owners_are_current(consistent) ? cake__shard_ledger(shard) : NULL;
-        const unsigned disputed = ledger == NULL ? 0 : cake__count_disputed(shard, &ledger->maps);
+        const cake__shard_state_t *shard_state =
+            cake__owners_are_current(consistent) ? cake__shard_shard_state(shard) : NULL;
+        const unsigned disputed = shard_state == NULL ? 0 : cake__count_disputed(shard, &shard_state->maps);
         if (cake__owners_have_lost(consistent, shard->number) && cake__shards_own_buckets(consistent, shard->number))
-            cake__checkup_report(checkup, (cake__problem_t){"database_shard_lost", CAKE_SEVERITY_CRITICAL},
-                                 "Shard %u of the Redis databases is lost, so commands on its keys fail.\n"
-                                 "Restore a backup, or list the lost hash slots with: datacake recover",
-                                 shard->number);
-        check_settlement(shard, checkup);
+            cake__assessment_report(assessment, (cake__problem_t){"database_shard_lost", CAKE_SEVERITY_CRITICAL},
+                                    "Shard %u of the Redis databases is lost, so commands on its keys fail.\n"
+                                    "Restore a backup, or list the lost hash slots with: datacake recover",
+                                    shard->number);
+        check_settlement(shard, assessment);
         if (disputed > 0)
-            cake__checkup_report(
-                checkup, (cake__problem_t){"database_shard_disputed", CAKE_SEVERITY_CRITICAL},
+            cake__assessment_report(
+                assessment, (cake__problem_t){"database_shard_disputed", CAKE_SEVERITY_CRITICAL},
                 "Shard %u of the Redis databases has keys of %u hash slots that an earlier recovery has "
                 "given to other shards, so clients cannot see those keys.\n"
                 "To bring the keys back, run: datacake recover",
                 cake__shard_own_number(shard), disputed * CAKE__SLOTS_PER_BUCKET);
     }
-    check_losses(consistent, checkup);
+    check_losses(consistent, assessment);
 }
 
 const cake__shard_port_ops_t cake__shard_port_ops = {survey, assess, describe, repair, check};

@@ -150,26 +150,26 @@ static void on_verdict(int err, const cake__shard_verdict_t *verdict, void *arg)
 void cake__mover_tick(cake__shard_t *shard)
 {
     cake__mover_t *mover = &shard->mover;
-    cake__ledger_t *ledger = cake__shard_ledger(shard);
+    cake__shard_state_t *shard_state = cake__shard_shard_state(shard);
     /* While a worker copies a large key, an empty piece keeps the target from abandoning the move. */
     if (is_moving(mover) && mover->verb == CAKE__VERB_PULL && shard->executor.is_busy)
         (void)cake__shard_call(cake__shards_find(shard->consistent, mover->target),
                                &(cake__envelope_t){CAKE__VERB_STAGE, .db = mover->db, .id = mover->id}, NULL, NULL);
-    if (ledger == NULL || is_moving(mover))
+    if (shard_state == NULL || is_moving(mover))
         return;
-    if (mover->id != 0 && mover->id == ledger->order.id) {
-        ledger->order.id = 0;
-        ledger->obstacle = mover->obstacle;
+    if (mover->id != 0 && mover->id == shard_state->order.id) {
+        shard_state->order.id = 0;
+        shard_state->obstacle = mover->obstacle;
     }
     mover->id = 0;
-    if (ledger->order.id == 0)
+    if (shard_state->order.id == 0)
         return;
-    *mover = (cake__mover_t){.id = ledger->order.id,
+    *mover = (cake__mover_t){.id = shard_state->order.id,
                              .failures = mover->failures,
-                             .db = ledger->order.db,
-                             .target = ledger->last_target,
-                             .buckets = ledger->order.buckets,
-                             .bytes = ledger->order_bytes,
+                             .db = shard_state->order.db,
+                             .target = shard_state->last_target,
+                             .buckets = shard_state->order.buckets,
+                             .bytes = shard_state->order_bytes,
                              .give_up_ns = cake__deadline_ns(shard->consistent->store->env, STALL_MS),
                              .timer = CAKE_TIMER_INIT(on_retry, shard)};
     send_verb(shard, CAKE__VERB_OPEN, NULL);

@@ -57,8 +57,8 @@ static bool next_record(cake__order_walk_t *walk, cake_slice_t prefix, cake_slic
 
 /* ---- The ages of the locks --------------------------------------------------------------------------------------- */
 
-/* A ledger dates each lock from the moment at which it was loaded. If that date counted, every election would restart
- * the patience, and the keys of a failed coordinator would stay locked for longer than a command waits.
+/* A shard state dates each lock from the moment at which it was loaded. If that date counted, every election would
+ * restart the patience, and the keys of a failed coordinator would stay locked for longer than a command waits.
  *
  * A *sighting* is the ID of a lock and the time at which this replica first had its record, as two u64. The sightings
  * have the order of the records' names, which is that of the IDs with their bytes reversed. Without memory, a new lock
@@ -83,10 +83,10 @@ static void update_sightings(cake__buf_t *sightings, const cake__dataset_t *data
         *sightings = current;
 }
 
-static void backdate_locks(const cake__ledger_t *ledger, const cake__buf_t *sightings)
+static void backdate_locks(const cake__shard_state_t *shard_state, const cake__buf_t *sightings)
 {
     for (cake__reader_t reader = cake__reader(sightings->data, sightings->len); cake__reader_left(&reader) > 0;) {
-        cake__prepared_t *prepared = cake__map_get_u64(&ledger->prepared_by_id, cake__get_u64(&reader));
+        cake__prepared_t *prepared = cake__map_get_u64(&shard_state->prepared_by_id, cake__get_u64(&reader));
         const uint64_t seen_ns = cake__get_u64(&reader);
         if (prepared != NULL)
             prepared->since_ns = cake__min_u64(prepared->since_ns, seen_ns);
@@ -126,10 +126,10 @@ static uint64_t next_question_ns(const cake__shard_t *shard, const cake__prepare
     return cake__max_u64(prepared->since_ns, prepared->asked_ns) + patience_ms * CAKE_NS_PER_MS;
 }
 
-static void resolve_old_locks(cake__shard_t *shard, const cake__ledger_t *ledger, uint64_t now_ns)
+static void resolve_old_locks(cake__shard_t *shard, const cake__shard_state_t *shard_state, uint64_t now_ns)
 {
     size_t count = 0;
-    CAKE_LIST_FOR_EACH(link, &ledger->prepared)
+    CAKE_LIST_FOR_EACH(link, &shard_state->prepared)
     {
         cake__prepared_t *prepared = CAKE_CONTAINER_OF(link, cake__prepared_t, link);
         if (now_ns < next_question_ns(shard, prepared))
@@ -172,27 +172,27 @@ static void ignore_deletion(int err, cake_slice_t result, void *arg)
 {
 }
 
-/* Any envelope makes a new leader load its ledger. */
+/* Any envelope makes a new leader load its shard state. */
 void cake__resolver_tick(cake__shard_t *shard)
 {
     cake__consistent_t *consistent = shard->consistent;
-    const cake__ledger_t *ledger = cake__shard_ledger(shard);
+    const cake__shard_state_t *shard_state = cake__shard_shard_state(shard);
     const uint64_t now_ns = cake__now_ns(consistent->store->env);
     const cake__dataset_t *dataset = shard->executor.is_busy ? NULL : cake__executor_state(&shard->executor);
     if (dataset != NULL)
         update_sightings(&shard->runner->sightings, dataset, now_ns);
-    if (ledger == NULL) {
+    if (shard_state == NULL) {
         if (cake__executor_leader(&shard->executor) == consistent->store->node->id && !shard->executor.is_busy)
             cake__shard_survey(shard, NULL);
         return;
     }
-    backdate_locks(ledger, &shard->runner->sightings);
-    resolve_old_locks(shard, ledger, now_ns);
+    backdate_locks(shard_state, &shard->runner->sightings);
+    resolve_old_locks(shard, shard_state, now_ns);
     if (now_ns < shard->review_ns)
         return;
     shard->review_ns = now_ns + REVIEW_MS * CAKE_NS_PER_MS;
-    complete_old_commits(shard, ledger->dataset);
-    if (ledger->state.is_retired && cake__plan_has_deleted(&consistent->sharding.plan, shard->number))
+    complete_old_commits(shard, shard_state->dataset);
+    if (shard_state->stored.is_retired && cake__plan_has_deleted(&consistent->sharding.plan, shard->number))
         (void)cake__group_start_call(shard->executor.group, CAKE__GROUP_DELETE, cake__slice(NULL, 0), ignore_deletion,
                                      NULL);
 }

@@ -79,16 +79,17 @@ static bool return_buckets_to_sources(cake__consistent_t *consistent)
 }
 
 /* Adds the surviving shards and the owners of buckets to a copy of the newest plan. Returns false without memory. */
-static bool complete_plan(const cake__consistent_t *consistent, const cake__ledger_t *ledger, cake__shard_plan_t *plan)
+static bool complete_plan(const cake__consistent_t *consistent, const cake__shard_state_t *shard_state,
+                          cake__shard_plan_t *plan)
 {
     const cake__sharding_t *sharding = &consistent->sharding;
-    const unsigned emptied = ledger->is_new ? count_home_buckets(sharding, sharding->scattered_dbs) : 0;
+    const unsigned emptied = shard_state->is_new ? count_home_buckets(sharding, sharding->scattered_dbs) : 0;
     if (plan->count == 0 && cake__plan_add(plan, CAKE__HOME) == NULL)
         return false;
     plan->seed = sharding->seed;
     plan->sharded_dbs |= sharding->scattered_dbs;
     if (emptied > 0)
-        cake__plan_add_loss(plan, (cake__shard_loss_t){CAKE__HOME, emptied, ledger->unsettled_ms});
+        cake__plan_add_loss(plan, (cake__shard_loss_t){CAKE__HOME, emptied, shard_state->unsettled_ms});
     CAKE__SHARDS_FOR_EACH(shard, sharding)
     {
         if (cake__shard_has_replica(shard) && !cake__shard_is_outside(shard) &&
@@ -112,14 +113,15 @@ static void on_settled(int err, const cake__shard_verdict_t *verdict, void *arg)
 }
 
 /* A new home group owns every bucket that its maps omit, so it gets the maps of lost shards too. */
-static void encode_for_home(const cake__consistent_t *consistent, const cake__ledger_t *ledger, cake__buf_t *out)
+static void encode_for_home(const cake__consistent_t *consistent, const cake__shard_state_t *shard_state,
+                            cake__buf_t *out)
 {
     const cake__sharding_t *sharding = &consistent->sharding;
     cake__shard_plan_t plan = {.alloc = consistent->alloc};
     cake__buf_t encoded = {.alloc = plan.alloc};
     cake__plan_encode(&sharding->plan, &encoded);
     const bool has_plan = encoded.err == 0 && cake__plan_decode(cake__buf_slice(&encoded), &plan) == 0 &&
-                          (sharding->seed == 0 || complete_plan(consistent, ledger, &plan));
+                          (sharding->seed == 0 || complete_plan(consistent, shard_state, &plan));
     cake__buf_clear(&encoded);
     cake__plan_encode(&plan, &encoded);
     cake__put_string(out, cake__buf_slice(&encoded));
@@ -130,16 +132,16 @@ static void encode_for_home(const cake__consistent_t *consistent, const cake__le
     cake__buf_free(&encoded);
 }
 
-static void send_settlement(cake__shard_t *shard, const cake__ledger_t *ledger)
+static void send_settlement(cake__shard_t *shard, const cake__shard_state_t *shard_state)
 {
     cake__buf_t data = {.alloc = shard->consistent->alloc};
     if (shard->number == CAKE__HOME)
-        encode_for_home(shard->consistent, ledger, &data);
+        encode_for_home(shard->consistent, shard_state, &data);
     else
         cake__put_string(&data, cake__slice(NULL, 0));
     if (shard->number != CAKE__HOME && !cake__shard_is_outside(shard))
         cake__shard_encode_news(shard, &data);
-    const cake__envelope_t envelope = {CAKE__VERB_SETTLE, .unsettled_ms = ledger->unsettled_ms,
+    const cake__envelope_t envelope = {CAKE__VERB_SETTLE, .unsettled_ms = shard_state->unsettled_ms,
                                        .data = cake__buf_slice(&data)};
     shard->holdings.is_settling = data.err == 0 && cake__shard_call(shard, &envelope, on_settled, shard) == 0;
     cake__buf_free(&data);
@@ -217,23 +219,23 @@ void cake__settlement_tick(cake__shard_t *shard)
     cake__consistent_t *consistent = shard->consistent;
     cake__holdings_t *holdings = &shard->holdings;
     const cake__owners_roll_t *roll = &consistent->sharding.owners->roll;
-    const cake__ledger_t *ledger = cake__shard_ledger(shard);
+    const cake__shard_state_t *shard_state = cake__shard_shard_state(shard);
     const uint64_t now_ns = cake__now_ns(consistent->store->env);
     if (cake__executor_leader(&shard->executor) != consistent->store->node->id)
         holdings->unsettled_ms = 0;
-    if (ledger == NULL || holdings->is_settling)
+    if (shard_state == NULL || holdings->is_settling)
         return;
-    if (holdings->unsettled_ms != ledger->unsettled_ms)
+    if (holdings->unsettled_ms != shard_state->unsettled_ms)
         holdings->noticed_ns = now_ns;
-    holdings->unsettled_ms = ledger->unsettled_ms;
+    holdings->unsettled_ms = shard_state->unsettled_ms;
     if (holdings->unsettled_ms == 0 || roll->fanout != NULL ||
-        (shard->number == CAKE__HOME && !learn_from_home(consistent, ledger->dataset)))
+        (shard->number == CAKE__HOME && !learn_from_home(consistent, shard_state->dataset)))
         return;
-    CAKE_ASSERT(!ledger->is_new || shard->number == CAKE__HOME);
+    CAKE_ASSERT(!shard_state->is_new || shard->number == CAKE__HOME);
     const bool is_current = roll->started_ns >= holdings->noticed_ns;
     if (is_current && roll->silent == 0 && has_all_claims(shard, now_ns) &&
-        (!ledger->is_new || (return_buckets_to_sources(consistent) && inherit_catalog(consistent))))
-        send_settlement(shard, ledger);
+        (!shard_state->is_new || (return_buckets_to_sources(consistent) && inherit_catalog(consistent))))
+        send_settlement(shard, shard_state);
     else if (!is_current || now_ns >= roll->ended_ns + (roll->is_for_recovery ? RECOVERY_MS : ROLL_MS) * CAKE_NS_PER_MS)
         cake__owners_call_roll(consistent, false);
 }

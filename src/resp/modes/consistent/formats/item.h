@@ -14,7 +14,7 @@ typedef enum cake__item_type {
     CAKE__ITEM_TRANSACTION, /* The body is the commands between MULTI and EXEC. */
     CAKE__ITEM_SETTINGS, /* The body is pairs of a cake__shared_setting_t and its new value. The reply is a status. */
     CAKE__ITEM_SUBSCRIPTIONS, /* subscribers.c describes the body. */
-    CAKE__ITEM_UPKEEP,        /* The leader deletes expired keys, and evicts keys. */
+    CAKE__ITEM_MAINTENANCE,   /* The leader deletes expired keys, and evicts keys. */
     CAKE__ITEM_REQUEST,       /* request.h describes the body and the reply. */
     CAKE__ITEM_FENCE,         /* fence.c describes the body and the reply. Version 0.3.0 returns an empty result. */
     CAKE__ITEM_ENVELOPE,      /* The rest of the item has the format of envelope.h. */

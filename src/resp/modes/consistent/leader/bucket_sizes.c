@@ -10,87 +10,87 @@
 #define ROUTINE_MS   300000u /* Keys can move between buckets without changing the size. */
 
 /* Returns the next database to weigh, or CAKE_REDIS_DBS_MAX. */
-static unsigned find_due_db(const cake__ledger_t *ledger, uint64_t now_ns)
+static unsigned find_due_db(const cake__shard_state_t *shard_state, uint64_t now_ns)
 {
-    const cake__weighing_t *weighing = &ledger->weighing;
-    if (now_ns < weighing->next_ns || ledger->state.foreign_dbs != 0)
+    const cake__size_scan_t *size_scan = &shard_state->size_scan;
+    if (now_ns < size_scan->next_ns || shard_state->stored.foreign_dbs != 0)
         return CAKE_REDIS_DBS_MAX;
     for (unsigned i = 1; i <= CAKE_REDIS_DBS_MAX; i++) {
-        const unsigned db = (weighing->db + i) % CAKE_REDIS_DBS_MAX;
-        const uint64_t bytes = ledger->dataset->dbs[db]->bytes, earlier = weighing->db_bytes[db];
+        const unsigned db = (size_scan->db + i) % CAKE_REDIS_DBS_MAX;
+        const uint64_t bytes = shard_state->dataset->dbs[db]->bytes, earlier = size_scan->db_bytes[db];
         const uint64_t change = bytes > earlier ? bytes - earlier : earlier - bytes;
-        if ((ledger->sharded_dbs >> db & 1) != 0 &&
+        if ((shard_state->sharded_dbs >> db & 1) != 0 &&
             (change > cake__max_u64(earlier / CHANGE_PARTS, CAKE__WEIGHT_BYTES) ||
-             (earlier != 0 && now_ns - weighing->weighed_ns[db] > ROUTINE_MS * CAKE_NS_PER_MS)))
+             (earlier != 0 && now_ns - size_scan->weighed_ns[db] > ROUTINE_MS * CAKE_NS_PER_MS)))
             return db;
     }
     return CAKE_REDIS_DBS_MAX;
 }
 
-bool cake__weighing_is_due(const cake__ledger_t *ledger, uint64_t now_ns)
+bool cake__size_scan_is_due(const cake__shard_state_t *shard_state, uint64_t now_ns)
 {
-    return ledger->weighing.bucket_bytes != NULL || find_due_db(ledger, now_ns) < CAKE_REDIS_DBS_MAX;
+    return shard_state->size_scan.bucket_bytes != NULL || find_due_db(shard_state, now_ns) < CAKE_REDIS_DBS_MAX;
 }
 
-static void finish_walk(cake__ledger_t *ledger, uint64_t now_ns)
+static void finish_walk(cake__shard_state_t *shard_state, uint64_t now_ns)
 {
-    cake__weighing_t *weighing = &ledger->weighing;
-    const unsigned db = weighing->db;
-    const cake__database_t *database = ledger->dataset->dbs[db];
-    if (weighing->weights[db] == NULL)
-        weighing->weights[db] = cake__malloc(ledger->maps.alloc, sizeof(cake__bucket_weights_t));
-    for (unsigned bucket = 0; weighing->weights[db] != NULL && bucket < CAKE__BUCKETS; bucket++)
-        weighing->weights[db]->of[bucket] =
-            cake__bucket_set_has(&weighing->owned, bucket)
-                ? (uint32_t)cake__min_u64(1 + weighing->bucket_bytes[bucket] / CAKE__WEIGHT_BYTES, UINT32_MAX)
+    cake__size_scan_t *size_scan = &shard_state->size_scan;
+    const unsigned db = size_scan->db;
+    const cake__database_t *database = shard_state->dataset->dbs[db];
+    if (size_scan->weights[db] == NULL)
+        size_scan->weights[db] = cake__malloc(shard_state->maps.alloc, sizeof(cake__bucket_weights_t));
+    for (unsigned bucket = 0; size_scan->weights[db] != NULL && bucket < CAKE__BUCKETS; bucket++)
+        size_scan->weights[db]->of[bucket] =
+            cake__bucket_set_has(&size_scan->owned, bucket)
+                ? (uint32_t)cake__min_u64(1 + size_scan->bucket_bytes[bucket] / CAKE__WEIGHT_BYTES, UINT32_MAX)
                 : 0;
-    weighing->weighed_ns[db] = now_ns;
-    weighing->next_ns = now_ns + (PAUSE_MS + database->objects.count / PAUSE_KEYS) * CAKE_NS_PER_MS;
-    cake__free(ledger->maps.alloc, weighing->bucket_bytes);
-    weighing->bucket_bytes = NULL;
+    size_scan->weighed_ns[db] = now_ns;
+    size_scan->next_ns = now_ns + (PAUSE_MS + database->objects.count / PAUSE_KEYS) * CAKE_NS_PER_MS;
+    cake__free(shard_state->maps.alloc, size_scan->bucket_bytes);
+    size_scan->bucket_bytes = NULL;
 }
 
-void cake__weigh(cake__runner_t *runner)
+void cake__size_scan_step(cake__runner_t *runner)
 {
-    cake__ledger_t *ledger = &runner->ledger;
-    cake__weighing_t *weighing = &ledger->weighing;
+    cake__shard_state_t *shard_state = &runner->shard_state;
+    cake__size_scan_t *size_scan = &shard_state->size_scan;
     const uint64_t now_ns = runner->context.phase.now_ns;
-    if (!ledger->is_valid || !cake__weighing_is_due(ledger, now_ns))
+    if (!shard_state->is_valid || !cake__size_scan_is_due(shard_state, now_ns))
         return;
-    if (weighing->bucket_bytes == NULL) {
-        if ((weighing->bucket_bytes = cake__calloc(ledger->maps.alloc, CAKE__BUCKETS, sizeof(uint64_t))) == NULL)
+    if (size_scan->bucket_bytes == NULL) {
+        if ((size_scan->bucket_bytes = cake__calloc(shard_state->maps.alloc, CAKE__BUCKETS, sizeof(uint64_t))) == NULL)
             return;
-        weighing->db = find_due_db(ledger, now_ns);
-        weighing->cursor = 0;
-        weighing->owned = cake__buckets_of(&ledger->maps, weighing->db, ledger->number);
-        weighing->db_bytes[weighing->db] = ledger->dataset->dbs[weighing->db]->bytes;
+        size_scan->db = find_due_db(shard_state, now_ns);
+        size_scan->cursor = 0;
+        size_scan->owned = cake__buckets_of(&shard_state->maps, size_scan->db, shard_state->number);
+        size_scan->db_bytes[size_scan->db] = shard_state->dataset->dbs[size_scan->db]->bytes;
     }
     cake__key_walk_t walk =
-        cake__key_table_walk(&ledger->dataset->dbs[weighing->db]->objects, weighing->cursor, CAKE__HASH_END);
+        cake__key_table_walk(&shard_state->dataset->dbs[size_scan->db]->objects, size_scan->cursor, CAKE__HASH_END);
     size_t cost = 0;
     for (const cake__object_t *object; (object = cake__key_table_next(&walk)) != NULL;) {
-        if (cost >= ledger->walked_keys && walk.hash >= weighing->cursor)
+        if (cost >= shard_state->walked_keys && walk.hash >= size_scan->cursor)
             return;
-        weighing->bucket_bytes[cake__bucket_of(cake__object_key(object))] += cake__object_bytes(object);
-        weighing->cursor = (uint64_t)walk.hash + 1;
+        size_scan->bucket_bytes[cake__bucket_of(cake__object_key(object))] += cake__object_bytes(object);
+        size_scan->cursor = (uint64_t)walk.hash + 1;
         cost += 1 + cake__object_key(object).len / 64;
     }
-    finish_walk(ledger, now_ns);
+    finish_walk(shard_state, now_ns);
 }
 
-void cake__weighing_reset(cake__ledger_t *ledger)
+void cake__size_scan_reset(cake__shard_state_t *shard_state)
 {
-    cake__weights_free(ledger->weighing.weights, ledger->maps.alloc);
-    cake__free(ledger->maps.alloc, ledger->weighing.bucket_bytes);
-    ledger->weighing = (cake__weighing_t){.db = 0};
+    cake__weights_free(shard_state->size_scan.weights, shard_state->maps.alloc);
+    cake__free(shard_state->maps.alloc, shard_state->size_scan.bucket_bytes);
+    shard_state->size_scan = (cake__size_scan_t){.db = 0};
 }
 
-void cake__weights_encode(const cake__ledger_t *ledger, cake__buf_t *out)
+void cake__weights_encode(const cake__shard_state_t *shard_state, cake__buf_t *out)
 {
     for (unsigned db = 0; db < CAKE_REDIS_DBS_MAX; db++) {
-        const cake__bucket_weights_t *weights = ledger->weighing.weights[db];
+        const cake__bucket_weights_t *weights = shard_state->size_scan.weights[db];
         for (unsigned bucket = 0; weights != NULL && bucket < CAKE__BUCKETS; bucket++) {
-            if (weights->of[bucket] == 0 || !cake__ledger_owns(ledger, db, bucket))
+            if (weights->of[bucket] == 0 || !cake__shard_state_owns(shard_state, db, bucket))
                 continue;
             cake__put_varint(out, db * CAKE__BUCKETS + bucket);
             cake__put_varint(out, weights->of[bucket]);

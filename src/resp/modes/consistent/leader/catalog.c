@@ -10,7 +10,7 @@
 #include "storage/storage.h"
 #include "types/dataset/checksum.h"
 
-#define VERSION_RECORD CAKE__LEDGER_RECORDS "catalog"
+#define VERSION_RECORD CAKE__SHARD_STATE_RECORDS "catalog"
 #define CACHED_SCRIPTS "script/cached/" /* The groups evict these scripts separately, so the digest omits them. */
 
 static const char *const prefixes[] = {"fences",       CAKE__FUNCTION_PREFIX, "import-clock", CAKE__LIBRARY_PREFIX,
@@ -43,14 +43,14 @@ static void scan_catalog(cake__runner_t *runner, cake__found_fn fn, void *arg)
 static bool encode_record(void *arg, const cake__found_t *record)
 {
     cake__runner_t *runner = arg;
-    cake__passage_t *passage = &runner->ledger.passage;
-    const uint64_t base = passage->envelope.base_version;
+    cake__invocation_t *invocation = &runner->shard_state.invocation;
+    const uint64_t base = invocation->envelope.base_version;
     const bool has_value =
         base == 0 || cake__dataset_find(runner->direct.dataset, CAKE__DATASET_META, record->key)->version > base;
-    cake__put_string(&passage->data, record->key);
-    cake__put_varint(&passage->data, has_value);
+    cake__put_string(&invocation->data, record->key);
+    cake__put_varint(&invocation->data, has_value);
     if (has_value)
-        cake__put_string(&passage->data, record->value);
+        cake__put_string(&invocation->data, record->value);
     return true;
 }
 
@@ -60,7 +60,8 @@ static bool decode_record(cake__reader_t *reader, cake_slice_t *name, cake_slice
     *name = cake__get_string(reader, SIZE_MAX);
     const bool has_value = cake__get_at_most(reader, 1) != 0;
     *value = has_value ? cake__get_string(reader, SIZE_MAX) : cake__slice(NULL, 0);
-    if (cake__slice_has_prefix(*name, cake__slice_str(CAKE__LEDGER_RECORDS))) /* Only the ledger writes its records. */
+    if (cake__slice_has_prefix(
+            *name, cake__slice_str(CAKE__SHARD_STATE_RECORDS))) /* Only the shard state writes its records. */
         reader->err = CAKE_EPARSE;
     return has_value;
 }
@@ -91,7 +92,7 @@ static bool delete_if_missing(void *arg, const cake__found_t *record)
 bool cake__serve_put_catalog(cake__runner_t *runner)
 {
     cake__txn_t *txn = &runner->context.txn;
-    const cake__envelope_t *envelope = &runner->ledger.passage.envelope;
+    const cake__envelope_t *envelope = &runner->shard_state.invocation.envelope;
     const cake_slice_t stored = cake__record_value(runner->direct.dataset, cake__slice_str(VERSION_RECORD));
     cake__reader_t reader = cake__reader(envelope->data.data, envelope->data.len);
     uint8_t version[sizeof(uint64_t)];
@@ -122,12 +123,12 @@ bool cake__serve_put_catalog(cake__runner_t *runner)
 /* The text has not been checked yet, and SCRIPT EXISTS and EVALSHA rely on every stored script to compile. */
 bool cake__serve_cache_script(cake__runner_t *runner)
 {
-    const cake_slice_t argv[] = {cake__slice_str("eval"), runner->ledger.passage.envelope.data};
+    const cake_slice_t argv[] = {cake__slice_str("eval"), runner->shard_state.invocation.envelope.data};
     cake__resp_call_t call = cake__call_of(&runner->session, argv, CAKE_COUNT_OF(argv));
     call.db = CAKE__DATASET_CAPABILITIES;
     runner->script.threshold_ms = runner->script_timeout_ms; /* Compiling causes no BUSY errors. */
     runner->context.script_timeout_ms = (int64_t)runner->script_timeout_ms;
-    runner->direct.is_full = !cake__upkeep_evict(runner);
+    runner->direct.is_full = !cake__runner_evict(runner);
     cake__runner_begin_unit(runner);
     cake__script_cache_only(&call);
     const bool is_slow = cake__needs_script_thread(&runner->session);

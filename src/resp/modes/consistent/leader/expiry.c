@@ -27,7 +27,7 @@ typedef struct victim {
     unsigned db;
 } victim_t;
 
-bool cake__upkeep_counts_uses(uint64_t policy)
+bool cake__runner_counts_uses(uint64_t policy)
 {
     return policy == ALL_KEYS_LFU || policy == VOLATILE_LFU;
 }
@@ -43,7 +43,7 @@ static bool is_unit_full(const cake__runner_t *runner, size_t count)
 /* ---- Expiry ------------------------------------------------------------------------------------------------------ */
 
 /* The databases take turns, so that a mass expiry in one of them does not delay the others. */
-void cake__upkeep_expire(cake__runner_t *runner)
+void cake__runner_expire(cake__runner_t *runner)
 {
     cake__txn_t *txn = &runner->context.txn;
     for (size_t count = 0, earlier = SIZE_MAX; count != earlier;) {
@@ -57,12 +57,12 @@ void cake__upkeep_expire(cake__runner_t *runner)
     runner->direct.db = 0;
 }
 
-bool cake__upkeep_catch_up(cake__runner_t *runner, size_t most_bytes)
+bool cake__runner_expire_all(cake__runner_t *runner, size_t most_bytes)
 {
     while (runner->direct.effects.bytes.len < most_bytes) {
         const uint64_t expiries = runner->direct.expiries;
         cake__runner_begin_unit(runner);
-        cake__upkeep_expire(runner);
+        cake__runner_expire(runner);
         if (cake__runner_end_unit(runner) != 0 || runner->direct.expiries == expiries)
             return true;
     }
@@ -106,7 +106,7 @@ static uint64_t rate_candidate(const cake__object_t *object, uint64_t policy, ui
 {
     if (policy == VOLATILE_TTL)
         return UINT64_MAX - cake__object_expiry(object);
-    return cake__upkeep_counts_uses(policy) ? UINT8_MAX - cake__usage_frequency(object, now_ms)
+    return cake__runner_counts_uses(policy) ? UINT8_MAX - cake__usage_frequency(object, now_ms)
                                             : cake__usage_idle_seconds(object, now_ms);
 }
 
@@ -139,7 +139,7 @@ static bool is_over_limit(const cake__runner_t *runner, const cake__dataset_t *d
     return limit != 0 && !runner->is_split && !dataset->is_broken && cake__dataset_bytes(dataset) > limit;
 }
 
-bool cake__upkeep_evict(cake__runner_t *runner)
+bool cake__runner_evict(cake__runner_t *runner)
 {
     const uint64_t policy = runner->status.settings[CAKE__SETTING_POLICY];
     cake__txn_t *txn = &runner->context.txn;
@@ -147,7 +147,7 @@ bool cake__upkeep_evict(cake__runner_t *runner)
     if (!is_over_limit(runner, runner->direct.dataset))
         return true;
     uint64_t random = cake__draw_u64(runner->context.store->env);
-    cake__runner_begin_upkeep(runner);
+    cake__runner_begin_maintenance(runner);
     for (; !is_unit_full(runner, count) && txn->err == 0 && is_over_limit(runner, runner->direct.dataset); count++) {
         victim_t victim = choose_victim(runner, policy, &random);
         /* The sample may consist of keys that are locked or belong to other shards. */
@@ -166,7 +166,7 @@ bool cake__upkeep_evict(cake__runner_t *runner)
     return is_full || cake__runner_is_entry_full(runner) || !is_over_limit(runner, runner->direct.dataset);
 }
 
-bool cake__upkeep_is_due(const cake__runner_t *runner, const cake__dataset_t *dataset, uint64_t now_ms)
+bool cake__runner_needs_maintenance(const cake__runner_t *runner, const cake__dataset_t *dataset, uint64_t now_ms)
 {
     const uint64_t policy = runner->status.settings[CAKE__SETTING_POLICY];
     bool is_due = is_over_limit(runner, dataset) && count_candidates(dataset, policy) > 0;

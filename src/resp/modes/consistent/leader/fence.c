@@ -66,7 +66,7 @@ void cake__fence_swap(cake__runner_t *runner, const cake__item_t *item)
     const uint64_t expected = cake__get_varint(&reader);
     const uint64_t desired = cake__get_varint(&reader);
     /* A sharded database cannot be closed to writes here, because its shards accept writes in their own logs. */
-    const bool is_allowed = desired == 0 || (runner->ledger.sharded_dbs >> item->db & 1) == 0;
+    const bool is_allowed = desired == 0 || (runner->shard_state.sharded_dbs >> item->db & 1) == 0;
     if (reader.err == 0 && !runner->is_split && is_allowed && runner->fences[item->db] == expected &&
         desired != expected)
         store_fence(runner, item->db, desired);

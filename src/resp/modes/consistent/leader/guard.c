@@ -24,14 +24,14 @@ static cake__runner_t *runner_of(const cake__direct_t *direct)
     return CAKE_CONTAINER_OF((uintptr_t)direct, cake__runner_t, direct);
 }
 
-static bool is_sharded(const cake__ledger_t *ledger, unsigned db)
+static bool is_sharded(const cake__shard_state_t *shard_state, unsigned db)
 {
-    return (ledger->sharded_dbs >> db & 1) != 0;
+    return (shard_state->sharded_dbs >> db & 1) != 0;
 }
 
 bool cake__refuse(cake__runner_t *runner, cake__shard_refusal_t refusal)
 {
-    cake__shard_verdict_t *verdict = &runner->ledger.passage.verdict;
+    cake__shard_verdict_t *verdict = &runner->shard_state.invocation.verdict;
     if (verdict->refusal == CAKE__ACCEPTED)
         verdict->refusal = refusal;
     cake__txn_fail(&runner->context.txn, CAKE_EBUSY);
@@ -40,39 +40,39 @@ bool cake__refuse(cake__runner_t *runner, cake__shard_refusal_t refusal)
 
 bool cake__guard_close(cake__runner_t *runner)
 {
-    runner->ledger.closed_until_ns = runner->context.phase.now_ns + CLOSED_MS * CAKE_NS_PER_MS;
-    runner->ledger.closing_route = runner->ledger.passage.envelope.route;
+    runner->shard_state.closed_until_ns = runner->context.phase.now_ns + CLOSED_MS * CAKE_NS_PER_MS;
+    runner->shard_state.closing_route = runner->shard_state.invocation.envelope.route;
     return cake__refuse(runner, CAKE__REFUSED_LOCKED);
 }
 
 /* Returns false after a refusal if the group has yet to learn which buckets it still owns (owners.h). */
 static bool is_settled(cake__runner_t *runner)
 {
-    return runner->ledger.unsettled_ms == 0 || cake__refuse(runner, CAKE__REFUSED_LOCKED);
+    return runner->shard_state.unsettled_ms == 0 || cake__refuse(runner, CAKE__REFUSED_LOCKED);
 }
 
 /* Makes the current item the only one with locks. A command without keys needs the lock of the whole shard. */
 static bool lock_shard(cake__runner_t *runner)
 {
-    runner->ledger.passage.envelope.flags |= CAKE__LOCKS_ALL;
-    return is_settled(runner) && (cake__list_is_empty(&runner->ledger.prepared) || cake__guard_close(runner));
+    runner->shard_state.invocation.envelope.flags |= CAKE__LOCKS_ALL;
+    return is_settled(runner) && (cake__list_is_empty(&runner->shard_state.prepared) || cake__guard_close(runner));
 }
 
 /* ---- Keys -------------------------------------------------------------------------------------------------------- */
 
-static bool is_locked(const cake__ledger_t *ledger, unsigned db, cake_slice_t key, unsigned bucket)
+static bool is_locked(const cake__shard_state_t *shard_state, unsigned db, cake_slice_t key, unsigned bucket)
 {
-    const cake__prepared_t *move = ledger->bucket_lock;
-    return ledger->shard_lock != NULL ||
+    const cake__prepared_t *move = shard_state->bucket_lock;
+    return shard_state->shard_lock != NULL ||
            (move != NULL && move->db == db && cake__bucket_set_has(&move->buckets, bucket)) ||
-           (ledger->locks[db].count > 0 && cake__map_get(&ledger->locks[db], key) != NULL);
+           (shard_state->locks[db].count > 0 && cake__map_get(&shard_state->locks[db], key) != NULL);
 }
 
 /* A large key that is renamed during each of its copies would keep the move from ending. */
 static bool is_throttled(const cake__runner_t *runner, unsigned db, unsigned bucket)
 {
-    const cake__outflow_t *outflow = &runner->ledger.outflow;
-    return (outflow->backlog > BACKLOG_PIECES * runner->ledger.piece_bytes || outflow->recopies > 1) &&
+    const cake__outflow_t *outflow = &runner->shard_state.outflow;
+    return (outflow->backlog > BACKLOG_PIECES * runner->shard_state.piece_bytes || outflow->recopies > 1) &&
            cake__move_covers(&outflow->move, db, bucket) && runner->context.phase.now_ns < outflow->move.expires_ns;
 }
 
@@ -81,21 +81,21 @@ static bool has_changed(const cake__runner_t *runner, cake_slice_t key, uint64_t
     const cake__dataset_t *dataset = runner->direct.dataset;
     const cake__object_t *object = cake__dataset_find(dataset, runner->direct.db, key);
     return (object != NULL && object->version > version) || version < runner->first_version ||
-           version < runner->ledger.state.arrival_version ||
+           version < runner->shard_state.stored.arrival_version ||
            cake__dataset_has_changed(dataset, runner->direct.db, key, version, false);
 }
 
 /* A command looks up its key several times, and a script often uses one key repeatedly. */
 static void record_lock(cake__runner_t *runner, cake_slice_t key)
 {
-    cake__passage_t *passage = &runner->ledger.passage;
-    cake__buf_t *keys = &passage->keys;
+    cake__invocation_t *invocation = &runner->shard_state.invocation;
+    cake__buf_t *keys = &invocation->keys;
     if (keys->len > 0) {
-        cake__reader_t last = cake__reader(keys->data + passage->last_key_at, keys->len - passage->last_key_at);
+        cake__reader_t last = cake__reader(keys->data + invocation->last_key_at, keys->len - invocation->last_key_at);
         if (cake__get_u8(&last) == runner->direct.db && cake__slice_equal(cake__get_string(&last, SIZE_MAX), key))
             return;
     }
-    passage->last_key_at = keys->len;
+    invocation->last_key_at = keys->len;
     cake__put_u8(keys, (uint8_t)runner->direct.db);
     cake__put_string(keys, key);
     cake__txn_fail(&runner->context.txn, keys->err);
@@ -104,62 +104,63 @@ static void record_lock(cake__runner_t *runner, cake_slice_t key)
 /* Returns whether a route that has waited longer has reserved the key. Otherwise, a taken key may be reserved. */
 static bool yields_key(cake__runner_t *runner, cake_slice_t key, bool is_taken)
 {
-    cake__ledger_t *ledger = &runner->ledger;
-    const cake__envelope_t *envelope = &ledger->passage.envelope;
+    cake__shard_state_t *shard_state = &runner->shard_state;
+    const cake__envelope_t *envelope = &shard_state->invocation.envelope;
     const uint64_t now_ns = runner->context.phase.now_ns;
     const bool reserves = is_taken && envelope->waited_ms >= STARVING_MS;
-    if (!reserves && (now_ns >= ledger->reserved_until_ns || envelope->verb != CAKE__VERB_PREPARE))
+    if (!reserves && (now_ns >= shard_state->reserved_until_ns || envelope->verb != CAKE__VERB_PREPARE))
         return false;
     const uint64_t hash = cake__hash_bytes(key.data, key.len);
     const uint64_t since_ns = now_ns - cake__min_u64(now_ns, envelope->waited_ms * CAKE_NS_PER_MS);
-    cake__reservation_t *held = &ledger->reservations[hash % CAKE__RESERVATIONS];
+    cake__reservation_t *held = &shard_state->reservations[hash % CAKE__RESERVATIONS];
     if (now_ns < held->expires_ns && held->route != envelope->route && held->waiting_since_ns < since_ns)
         return held->key_hash == hash;
     if (reserves) {
-        ledger->reserved_until_ns = now_ns + RESERVED_MS * CAKE_NS_PER_MS;
-        *held = (cake__reservation_t){hash, envelope->route, since_ns, ledger->reserved_until_ns};
+        shard_state->reserved_until_ns = now_ns + RESERVED_MS * CAKE_NS_PER_MS;
+        *held = (cake__reservation_t){hash, envelope->route, since_ns, shard_state->reserved_until_ns};
     }
     return false;
 }
 
-static void end_reservations(cake__ledger_t *ledger)
+static void end_reservations(cake__shard_state_t *shard_state)
 {
-    for (size_t i = 0; ledger->passage.envelope.waited_ms >= STARVING_MS && i < CAKE__RESERVATIONS; i++) {
-        if (ledger->reservations[i].route == ledger->passage.envelope.route)
-            ledger->reservations[i].expires_ns = 0;
+    for (size_t i = 0; shard_state->invocation.envelope.waited_ms >= STARVING_MS && i < CAKE__RESERVATIONS; i++) {
+        if (shard_state->reservations[i].route == shard_state->invocation.envelope.route)
+            shard_state->reservations[i].expires_ns = 0;
     }
 }
 
 static bool fail_crossing(cake__runner_t *runner)
 {
-    runner->ledger.passage.has_crossed = true;
+    runner->shard_state.invocation.has_crossed = true;
     cake__txn_fail(&runner->context.txn, CAKE_EINVAL);
     return false;
 }
 
 static bool check_key(cake__runner_t *runner, cake_slice_t key)
 {
-    cake__ledger_t *ledger = &runner->ledger;
-    cake__passage_t *passage = &ledger->passage;
+    cake__shard_state_t *shard_state = &runner->shard_state;
+    cake__invocation_t *invocation = &shard_state->invocation;
     const unsigned db = runner->direct.db;
-    const unsigned slot = is_sharded(ledger, db) ? cake__slot_of(key) : 0, bucket = slot / CAKE__SLOTS_PER_BUCKET;
+    const unsigned slot = is_sharded(shard_state, db) ? cake__slot_of(key) : 0, bucket = slot / CAKE__SLOTS_PER_BUCKET;
     if (!is_settled(runner))
         return false;
-    if (passage->slot != CAKE__MANY_SLOTS &&
-        (is_sharded(ledger, db) ? passage->slot != slot || passage->slot_db != db : passage->slot != CAKE__NO_SLOT))
+    if (invocation->slot != CAKE__MANY_SLOTS &&
+        (is_sharded(shard_state, db) ? invocation->slot != slot || invocation->slot_db != db
+                                     : invocation->slot != CAKE__NO_SLOT))
         return fail_crossing(runner);
-    if (!cake__ledger_owns(ledger, db, bucket))
+    if (!cake__shard_state_owns(shard_state, db, bucket))
         return cake__refuse(runner, CAKE__REFUSED_MOVED);
-    CAKE_ASSERT(ledger->number == CAKE__HOME || cake__bucket_epoch(&ledger->maps, db, bucket) > 0);
-    CAKE_ASSERT(!ledger->state.is_retired); /* A shard retires without buckets, and gains none afterward. */
-    const bool is_taken = is_locked(ledger, db, key, bucket);
+    CAKE_ASSERT(shard_state->number == CAKE__HOME || cake__bucket_epoch(&shard_state->maps, db, bucket) > 0);
+    CAKE_ASSERT(!shard_state->stored.is_retired); /* A shard retires without buckets, and gains none afterward. */
+    const bool is_taken = is_locked(shard_state, db, key, bucket);
     if (yields_key(runner, key, is_taken) || is_taken || is_throttled(runner, db, bucket)) {
-        passage->verdict.key_hash = cake__hash_bytes(key.data, key.len) + db;
+        invocation->verdict.key_hash = cake__hash_bytes(key.data, key.len) + db;
         return cake__refuse(runner, CAKE__REFUSED_LOCKED);
     }
-    if (passage->envelope.verb == CAKE__VERB_VALIDATE && has_changed(runner, key, passage->envelope.version))
+    if (invocation->envelope.verb == CAKE__VERB_VALIDATE && has_changed(runner, key, invocation->envelope.version))
         return cake__refuse(runner, CAKE__REFUSED_CHANGED);
-    if (passage->envelope.verb == CAKE__VERB_PREPARE)
+    if (invocation->envelope.verb == CAKE__VERB_PREPARE)
         record_lock(runner, key);
     return runner->context.txn.err == 0;
 }
@@ -167,32 +168,34 @@ static bool check_key(cake__runner_t *runner, cake_slice_t key)
 static bool admits_key(cake__txn_t *txn, cake_slice_t key)
 {
     cake__runner_t *runner = runner_of(txn->direct);
-    cake__passage_t *passage = &runner->ledger.passage;
+    cake__invocation_t *invocation = &runner->shard_state.invocation;
     const cake_slice_t item = txn->direct->dataset->pinned;
-    if (!passage->is_open || (key.data == passage->checked_key.data && key.len == passage->checked_key.len &&
-                              txn->direct->db == passage->checked_db && key.len > 0))
+    if (!invocation->is_open || (key.data == invocation->checked_key.data && key.len == invocation->checked_key.len &&
+                                 txn->direct->db == invocation->checked_db && key.len > 0))
         return true;
     if (txn->err != 0 || !check_key(runner, key))
         return false;
     if ((uintptr_t)key.data - (uintptr_t)item.data < item.len) {
-        passage->checked_key = key;
-        passage->checked_db = txn->direct->db;
+        invocation->checked_key = key;
+        invocation->checked_db = txn->direct->db;
     }
     return true;
 }
 
 static bool may_drop_key(const cake__direct_t *direct, unsigned db, cake_slice_t key)
 {
-    const cake__ledger_t *ledger = &runner_of(direct)->ledger;
-    const unsigned bucket = is_sharded(ledger, db) ? cake__bucket_of(key) : 0;
-    return ledger->is_valid && cake__ledger_owns(ledger, db, bucket) && !is_locked(ledger, db, key, bucket);
+    const cake__shard_state_t *shard_state = &runner_of(direct)->shard_state;
+    const unsigned bucket = is_sharded(shard_state, db) ? cake__bucket_of(key) : 0;
+    return shard_state->is_valid && cake__shard_state_owns(shard_state, db, bucket) &&
+           !is_locked(shard_state, db, key, bucket);
 }
 
 /* ---- Listings ---------------------------------------------------------------------------------------------------- */
 
 static bool lists_key(const cake__direct_t *direct, cake_slice_t key)
 {
-    const cake__bucket_set_t *buckets = cake__envelope_set(&runner_of(direct)->ledger.passage.envelope, direct->db);
+    const cake__bucket_set_t *buckets =
+        cake__envelope_set(&runner_of(direct)->shard_state.invocation.envelope, direct->db);
     return buckets == NULL || cake__bucket_set_has(buckets, cake__bucket_of(key));
 }
 
@@ -200,14 +203,15 @@ static bool lists_key(const cake__direct_t *direct, cake_slice_t key)
 static size_t count_keys(cake__txn_t *txn)
 {
     cake__runner_t *runner = runner_of(txn->direct);
-    const cake__ledger_t *ledger = &runner->ledger;
+    const cake__shard_state_t *shard_state = &runner->shard_state;
     const unsigned db = txn->direct->db;
     const cake__database_t *database = txn->direct->dataset->dbs[db];
-    const cake__bucket_set_t *buckets = cake__envelope_set(&ledger->passage.envelope, db);
-    const cake__bucket_set_t owned = cake__buckets_of(&ledger->maps, db, ledger->number);
-    if (buckets == NULL || ((ledger->state.foreign_dbs >> db & 1) == 0 && memcmp(buckets, &owned, sizeof owned) == 0))
+    const cake__bucket_set_t *buckets = cake__envelope_set(&shard_state->invocation.envelope, db);
+    const cake__bucket_set_t owned = cake__buckets_of(&shard_state->maps, db, shard_state->number);
+    if (buckets == NULL ||
+        ((shard_state->stored.foreign_dbs >> db & 1) == 0 && memcmp(buckets, &owned, sizeof owned) == 0))
         return database->objects.count;
-    const int err = cake__dataset_count_keys(txn->direct->dataset, db, 2 * ledger->walked_keys);
+    const int err = cake__dataset_count_keys(txn->direct->dataset, db, 2 * shard_state->walked_keys);
     if (err == CAKE_EBUSY)
         (void)cake__refuse(runner, CAKE__REFUSED_LOCKED);
     cake__txn_fail(txn, err);
@@ -221,9 +225,9 @@ const cake__guard_t cake__shard_guard = {admits_key, lists_key, may_drop_key, co
 
 /* A transaction may have been acknowledged before its shards have applied it. A listing therefore waits for the
  * transactions that were prepared when it first arrived. */
-static bool has_earlier_writes(const cake__ledger_t *ledger, uint64_t version)
+static bool has_earlier_writes(const cake__shard_state_t *shard_state, uint64_t version)
 {
-    CAKE_LIST_FOR_EACH(link, &ledger->prepared)
+    CAKE_LIST_FOR_EACH(link, &shard_state->prepared)
     {
         const cake__prepared_t *prepared = CAKE_CONTAINER_OF(link, cake__prepared_t, link);
         if (prepared->kind != CAKE__LOCKS_KEYS ||
@@ -235,27 +239,27 @@ static bool has_earlier_writes(const cake__ledger_t *ledger, uint64_t version)
 
 bool cake__guard_admit_listing(cake__runner_t *runner, unsigned db)
 {
-    cake__ledger_t *ledger = &runner->ledger;
-    const cake__envelope_t *envelope = &ledger->passage.envelope;
+    cake__shard_state_t *shard_state = &runner->shard_state;
+    const cake__envelope_t *envelope = &shard_state->invocation.envelope;
     const bool names_buckets = cake__envelope_set(envelope, db) != NULL;
     if (!is_settled(runner))
         return false;
-    if (is_sharded(ledger, db) && !names_buckets)
+    if (is_sharded(shard_state, db) && !names_buckets)
         return cake__refuse(runner, CAKE__REFUSED_MOVED);
     if (envelope->verb == CAKE__VERB_PREPARE && !lock_shard(runner))
         return false;
     if (envelope->verb == CAKE__VERB_VALIDATE && envelope->version != runner->direct.dataset->version)
         return cake__refuse(runner, CAKE__REFUSED_CHANGED);
-    if (has_earlier_writes(ledger, envelope->version))
+    if (has_earlier_writes(shard_state, envelope->version))
         return cake__refuse(runner, CAKE__REFUSED_LOCKED);
-    ledger->passage.verdict.table_seed = runner->direct.dataset->dbs[db]->objects.seed;
+    shard_state->invocation.verdict.table_seed = runner->direct.dataset->dbs[db]->objects.seed;
     runner->direct.has_shared_cursors = names_buckets; /* The database may have just stopped being sharded. */
     return true;
 }
 
 /* ---- Commands ---------------------------------------------------------------------------------------------------- */
 
-static bool names_sharded_db(const cake__resp_call_t *call, const cake__ledger_t *ledger)
+static bool names_sharded_db(const cake__resp_call_t *call, const cake__shard_state_t *shard_state)
 {
     for (size_t i = call->command->spread == SPREAD_SWAP   ? 1
                     : call->command->spread == SPREAD_MOVE ? 2
@@ -263,28 +267,28 @@ static bool names_sharded_db(const cake__resp_call_t *call, const cake__ledger_t
          i < call->argc; i++) {
         int64_t db;
         if (cake__resp_integer(call->argv[i], &db) && db >= 0 && db < CAKE_REDIS_DBS_MAX &&
-            is_sharded(ledger, (unsigned)db))
+            is_sharded(shard_state, (unsigned)db))
             return true;
     }
     return false;
 }
 
-static bool involves_sharded_db(const cake__resp_call_t *call, const cake__ledger_t *ledger, unsigned db)
+static bool involves_sharded_db(const cake__resp_call_t *call, const cake__shard_state_t *shard_state, unsigned db)
 {
     const cake__spread_t spread = call->command->spread;
-    return is_sharded(ledger, db) || (call->command->role == ROLE_FLUSHALL && ledger->sharded_dbs != 0) ||
+    return is_sharded(shard_state, db) || (call->command->role == ROLE_FLUSHALL && shard_state->sharded_dbs != 0) ||
            ((spread == SPREAD_SWAP || spread == SPREAD_MOVE || spread == SPREAD_COPY) &&
-            names_sharded_db(call, ledger));
+            names_sharded_db(call, shard_state));
 }
 
 /* The sender of FLUSHALL must know of all sharded databases, and only the home group can tell it. */
 static bool admit_flush(cake__runner_t *runner, const cake__command_t *command, unsigned db)
 {
-    const cake__ledger_t *ledger = &runner->ledger;
-    const uint32_t flushed_dbs = command->role == ROLE_FLUSHALL && ledger->number == CAKE__HOME ? UINT16_MAX
-                                 : command->role == ROLE_FLUSHALL                               ? 0
-                                                                                                : 1u << db;
-    if ((flushed_dbs & ledger->sharded_dbs & ~ledger->passage.envelope.dbs) != 0)
+    const cake__shard_state_t *shard_state = &runner->shard_state;
+    const uint32_t flushed_dbs = command->role == ROLE_FLUSHALL && shard_state->number == CAKE__HOME ? UINT16_MAX
+                                 : command->role == ROLE_FLUSHALL                                    ? 0
+                                                                                                     : 1u << db;
+    if ((flushed_dbs & shard_state->sharded_dbs & ~shard_state->invocation.envelope.dbs) != 0)
         return cake__refuse(runner, CAKE__REFUSED_MOVED);
     return lock_shard(runner);
 }
@@ -311,20 +315,20 @@ static bool admit_transfer(cake__resp_call_t *call)
 bool cake__guard_admit_command(cake__resp_call_t *call)
 {
     cake__runner_t *runner = cake__runner_of(call);
-    cake__passage_t *passage = &runner->ledger.passage;
+    cake__invocation_t *invocation = &runner->shard_state.invocation;
     const cake__command_t *command = call->command;
     const unsigned db = runner->direct.db;
     const cake__nesting_t nesting = call->reply.out != &runner->session.out ? CAKE__IN_SCRIPT
                                     : runner->session.state.is_in_multi     ? CAKE__IN_TRANSACTION
                                                                             : CAKE__AT_TOP_LEVEL;
-    const char *rejection = involves_sharded_db(call, &runner->ledger, db)
+    const char *rejection = involves_sharded_db(call, &runner->shard_state, db)
                                 ? cake__sharding_rejection(command, call->argv, call->argc, nesting)
                                 : NULL;
     if (rejection != NULL && nesting == CAKE__IN_SCRIPT)
         (void)fail_crossing(runner);
     if (rejection != NULL)
         return cake__reject(call, rejection);
-    if (runner->context.event_alias != NULL && passage->envelope.verb == CAKE__VERB_PREPARE && !admit_transfer(call))
+    if (runner->context.event_alias != NULL && invocation->envelope.verb == CAKE__VERB_PREPARE && !admit_transfer(call))
         return false;
     if (command->spread == SPREAD_FLUSH || command->spread == SPREAD_SWAP)
         return admit_flush(runner, command, db);
@@ -333,11 +337,11 @@ bool cake__guard_admit_command(cake__resp_call_t *call)
     if (nesting == CAKE__IN_SCRIPT)
         return true;
     const bool has_undeclared_keys = cake__runs_scripts(command) || (command->flags & CMD_ANY_KEY) != 0;
-    passage->slot = !has_undeclared_keys              ? CAKE__MANY_SLOTS
-                    : is_sharded(&runner->ledger, db) ? cake__command_slot(command, call->argv, call->argc)
-                                                      : CAKE__NO_SLOT;
-    passage->slot_db = db;
-    passage->checked_key.len = 0;
+    invocation->slot = !has_undeclared_keys                   ? CAKE__MANY_SLOTS
+                       : is_sharded(&runner->shard_state, db) ? cake__command_slot(command, call->argv, call->argc)
+                                                              : CAKE__NO_SLOT;
+    invocation->slot_db = db;
+    invocation->checked_key.len = 0;
     for (size_t at = 0; has_undeclared_keys && (at = cake__next_key(call, at)) != 0;) {
         if (!admits_key(call->txn, call->argv[at]))
             return false;
@@ -349,22 +353,23 @@ bool cake__guard_admit_command(cake__resp_call_t *call)
 
 bool cake__guard_admit_item(cake__runner_t *runner)
 {
-    const cake__ledger_t *ledger = &runner->ledger;
-    const cake__envelope_t *envelope = &ledger->passage.envelope;
-    if (!ledger->is_valid)
+    const cake__shard_state_t *shard_state = &runner->shard_state;
+    const cake__envelope_t *envelope = &shard_state->invocation.envelope;
+    if (!shard_state->is_valid)
         return cake__refuse(runner, CAKE__REFUSED_FAILED);
     for (unsigned db = 0; envelope->dbs >> db != 0; db++) {
         const cake__bucket_set_t *buckets = cake__envelope_set(envelope, db);
-        if (buckets != NULL && !cake__ledger_owns_all(ledger, db, buckets))
+        if (buckets != NULL && !cake__shard_state_owns_all(shard_state, db, buckets))
             return cake__refuse(runner, CAKE__REFUSED_MOVED);
     }
-    if (envelope->verb == CAKE__VERB_DECIDE && (envelope->fence != ledger->state.fence || ledger->state.is_retired))
+    if (envelope->verb == CAKE__VERB_DECIDE &&
+        (envelope->fence != shard_state->stored.fence || shard_state->stored.is_retired))
         return cake__refuse(runner, CAKE__REFUSED_FENCED);
     if ((envelope->flags & CAKE__LOCKS_ALL) != 0)
         return lock_shard(runner);
-    const bool is_closed = runner->context.phase.now_ns < ledger->closed_until_ns &&
-                           (envelope->route == 0 || envelope->route != ledger->closing_route);
-    if (envelope->verb == CAKE__VERB_PREPARE && (ledger->shard_lock != NULL || is_closed))
+    const bool is_closed = runner->context.phase.now_ns < shard_state->closed_until_ns &&
+                           (envelope->route == 0 || envelope->route != shard_state->closing_route);
+    if (envelope->verb == CAKE__VERB_PREPARE && (shard_state->shard_lock != NULL || is_closed))
         return cake__refuse(runner, CAKE__REFUSED_LOCKED);
     return true;
 }
@@ -376,22 +381,22 @@ void cake__guard_begin_unit(cake__runner_t *runner)
                                           [CAKE__AS_MOVE_FROM] = "move_from",
                                           [CAKE__AS_MOVE_TO] = "move_to",
                                           [CAKE__AS_COPY_TO] = "copy_to"};
-    cake__passage_t *passage = &runner->ledger.passage;
+    cake__invocation_t *invocation = &runner->shard_state.invocation;
     cake__runner_begin_unit(runner);
     if (runner->direct.guard == NULL)
         return;
-    passage->is_open = true;
-    passage->has_crossed = runner->direct.has_shared_cursors = false;
-    passage->slot = CAKE__MANY_SLOTS;
-    passage->checked_key.len = 0;
-    cake__buf_reuse(&passage->keys);
+    invocation->is_open = true;
+    invocation->has_crossed = runner->direct.has_shared_cursors = false;
+    invocation->slot = CAKE__MANY_SLOTS;
+    invocation->checked_key.len = 0;
+    cake__buf_reuse(&invocation->keys);
     runner->context.event_alias =
-        aliases[passage->envelope.event_alias < CAKE_COUNT_OF(aliases) ? passage->envelope.event_alias : 0];
+        aliases[invocation->envelope.event_alias < CAKE_COUNT_OF(aliases) ? invocation->envelope.event_alias : 0];
 }
 
 bool cake__guard_is_veto(const cake__runner_t *runner, cake_slice_t reply)
 {
-    const unsigned flags = runner->ledger.passage.envelope.flags;
+    const unsigned flags = runner->shard_state.invocation.envelope.flags;
     const uint8_t *bytes = reply.data;
     if (cake__reply_is_error(reply) || cake__reply_is_null(reply))
         return true;
@@ -402,16 +407,17 @@ bool cake__guard_is_veto(const cake__runner_t *runner, cake_slice_t reply)
 
 int cake__guard_end_unit(cake__runner_t *runner, bool is_vetoed)
 {
-    cake__passage_t *passage = &runner->ledger.passage;
-    const cake__shard_verb_t verb = passage->envelope.verb;
-    passage->is_open = runner->direct.has_shared_cursors = false;
+    cake__invocation_t *invocation = &runner->shard_state.invocation;
+    const cake__shard_verb_t verb = invocation->envelope.verb;
+    invocation->is_open = runner->direct.has_shared_cursors = false;
     runner->context.event_alias = NULL;
     if (runner->context.txn.err == 0)
-        end_reservations(&runner->ledger);
-    passage->has_voted = verb == CAKE__VERB_VALIDATE && runner->context.txn.err == 0;
+        end_reservations(&runner->shard_state);
+    invocation->has_voted = verb == CAKE__VERB_VALIDATE && runner->context.txn.err == 0;
     if ((verb != CAKE__VERB_PREPARE && verb != CAKE__VERB_DECIDE) || runner->context.txn.err != 0) {
         const int err = cake__runner_end_unit(runner);
-        passage->verdict.version = runner->direct.dataset->version; /* An eviction may follow, and change the keys. */
+        invocation->verdict.version =
+            runner->direct.dataset->version; /* An eviction may follow, and change the keys. */
         return err;
     }
     if (is_vetoed && cake__runner_has_written(runner))
@@ -419,10 +425,10 @@ int cake__guard_end_unit(cake__runner_t *runner, bool is_vetoed)
     else if (!is_vetoed && verb == CAKE__VERB_PREPARE)
         cake__participant_prepare(runner);
     else if (!is_vetoed)
-        cake__participant_decide(runner, passage->envelope.data);
+        cake__participant_decide(runner, invocation->envelope.data);
     const int err = cake__runner_end_unit(runner);
-    passage->has_voted = err == 0 && !is_vetoed;
-    if (passage->has_voted && verb == CAKE__VERB_PREPARE)
-        cake__ledger_update_locks(runner, passage->envelope.id);
+    invocation->has_voted = err == 0 && !is_vetoed;
+    if (invocation->has_voted && verb == CAKE__VERB_PREPARE)
+        cake__shard_state_update_locks(runner, invocation->envelope.id);
     return err;
 }

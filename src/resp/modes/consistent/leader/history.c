@@ -21,23 +21,24 @@ void cake__history_jump(cake__runner_t *runner)
 /* A new shard owns nothing anyway. Only a node that expects shards asks for the plan. */
 static bool needs_settlement(const cake__runner_t *runner)
 {
-    const cake__ledger_t *ledger = &runner->ledger;
-    if (ledger->number != CAKE__HOME)
+    const cake__shard_state_t *shard_state = &runner->shard_state;
+    if (shard_state->number != CAKE__HOME)
         return runner->direct.dataset->version != 0 && !runner->is_split;
-    return !runner->is_split && (ledger->expects_shards ||
-                                 (ledger->passage.is_wrapped && ledger->passage.envelope.verb == CAKE__VERB_GET_PLAN));
+    return !runner->is_split &&
+           (shard_state->expects_shards ||
+            (shard_state->invocation.is_wrapped && shard_state->invocation.envelope.verb == CAKE__VERB_GET_PLAN));
 }
 
 static bool end_unit_unsettled(cake__runner_t *runner)
 {
-    const cake__ledger_t *ledger = &runner->ledger;
+    const cake__shard_state_t *shard_state = &runner->shard_state;
     cake__buf_t value = {.alloc = runner->context.alloc};
-    cake__put_varint(&value, cake__max_u64(runner->wall_ms, ledger->unsettled_ms + 1));
-    cake__put_varint(&value, runner->direct.dataset->version == 0 || ledger->is_new);
+    cake__put_varint(&value, cake__max_u64(runner->wall_ms, shard_state->unsettled_ms + 1));
+    cake__put_varint(&value, runner->direct.dataset->version == 0 || shard_state->is_new);
     cake__txn_fail(&runner->context.txn, value.err);
     cake__raw_put(&runner->context.txn, cake__slice_str(CAKE__UNSETTLED_RECORD), cake__buf_slice(&value));
     cake__buf_free(&value);
-    return cake__ledger_end_unit(runner);
+    return cake__shard_state_end_unit(runner);
 }
 
 bool cake__history_enter(cake__runner_t *runner, uint64_t history)
@@ -46,7 +47,7 @@ bool cake__history_enter(cake__runner_t *runner, uint64_t history)
     if (history == 0 && (dataset->version != 0 || !needs_settlement(runner)))
         return true;
     if (history == 0) {
-        cake__runner_begin_upkeep(runner);
+        cake__runner_begin_maintenance(runner);
         return end_unit_unsettled(runner);
     }
     const cake_slice_t name = cake__slice_str(HISTORY_RECORD);
@@ -59,7 +60,7 @@ bool cake__history_enter(cake__runner_t *runner, uint64_t history)
         return true;
     }
     cake__history_jump(runner);
-    cake__runner_begin_upkeep(runner);
+    cake__runner_begin_maintenance(runner);
     cake__raw_put(&runner->context.txn, name, value);
     return needs_settlement(runner) ? end_unit_unsettled(runner) : cake__runner_end_unit(runner) == 0;
 }

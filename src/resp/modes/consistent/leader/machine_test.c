@@ -12,7 +12,7 @@ static cake__group_replica_t *redis_replica_on(const site_t *site, int id)
 
 static cake__repair_stage_t stage_on(const site_t *site, int id)
 {
-    return redis_replica_on(site, id)->speculation->audit.stage;
+    return redis_replica_on(site, id)->speculation->checksums.stage;
 }
 
 static bool has_key(const site_t *site, int id, const char *key)
@@ -120,10 +120,10 @@ static void equal_replicas_raise_no_alert_and_stay_idle(void **state)
 static void repeat_vote_of_node_2(void *site)
 {
     const cake__group_replica_t *follower = redis_replica_on(site, 2);
-    const cake__audit_message_t vote = {CAKE__AUDIT_VOTE, .number = follower->speculation->audit.voted_number,
-                                        .checksum =
-                                            redis_replica_on(site, 1)->speculation->audit.poll.votes[0].checksum};
-    cake__audit_send(follower, follower->raft.leader, vote, NULL);
+    const cake__state_checksum_message_t vote = {
+        CAKE__CHECKSUM_VOTE, .number = follower->speculation->checksums.voted_number,
+        .checksum = redis_replica_on(site, 1)->speculation->checksums.poll.votes[0].checksum};
+    cake__state_checksum_send(follower, follower->raft.leader, vote, NULL);
     cake__group_touch(follower->group);
 }
 
@@ -132,7 +132,7 @@ static void the_vote_of_a_removed_member_does_not_outvote_the_leader(void **stat
 {
     site_t site = {0};
     open_filled_site(&site);
-    cake__audit_poll_t *poll = &redis_replica_on(&site, 1)->speculation->audit.poll;
+    cake__state_checksum_poll_t *poll = &redis_replica_on(&site, 1)->speculation->checksums.poll;
     cake_env_t *env = site.test.nodes[2].groups->env;
     cake_post_t post = {.fn = repeat_vote_of_node_2, .arg = &site};
     assert_int_equal(poll->count, NODES);

@@ -10,18 +10,18 @@
 #define LAST_PIECES      4u     /* The source seals the buckets only if the rest of the stream is this short. */
 #define DEFERRED_MAX     16384u /* The move starts again if the names of the deferred keys have more bytes. */
 
-void cake__outflow_end(cake__ledger_t *ledger)
+void cake__outflow_end(cake__shard_state_t *shard_state)
 {
-    ledger->outflow.move.id = 0;
-    ledger->outflow.backlog = ledger->outflow.recopies = 0;
-    cake__buf_free(&ledger->outflow.deferred);
-    cake__buf_free(&ledger->outflow.blocks);
-    cake__buf_free(&ledger->outflow.scratch);
+    shard_state->outflow.move.id = 0;
+    shard_state->outflow.backlog = shard_state->outflow.recopies = 0;
+    cake__buf_free(&shard_state->outflow.deferred);
+    cake__buf_free(&shard_state->outflow.blocks);
+    cake__buf_free(&shard_state->outflow.scratch);
 }
 
-static bool is_large(const cake__ledger_t *ledger, size_t bytes)
+static bool is_large(const cake__shard_state_t *shard_state, size_t bytes)
 {
-    return bytes > LARGE_KEY_PIECES * ledger->piece_bytes;
+    return bytes > LARGE_KEY_PIECES * shard_state->piece_bytes;
 }
 
 /* ---- Later effects ----------------------------------------------------------------------------------------------- */
@@ -38,7 +38,7 @@ static bool is_deferred(const cake__outflow_t *outflow, cake_slice_t key)
 
 static bool is_queued(const cake__runner_t *runner, uint64_t db, cake_slice_t key)
 {
-    const cake__outflow_t *outflow = &runner->ledger.outflow;
+    const cake__outflow_t *outflow = &runner->shard_state.outflow;
     return db == outflow->move.db && cake__bucket_set_has(&outflow->move.buckets, cake__bucket_of(key)) &&
            cake__key_table_hash(&runner->direct.dataset->dbs[db]->objects, key) < outflow->cursor &&
            !is_deferred(outflow, key);
@@ -46,7 +46,7 @@ static bool is_queued(const cake__runner_t *runner, uint64_t db, cake_slice_t ke
 
 static void queue_block(cake__runner_t *runner, cake__effect_writer_t *block)
 {
-    cake__buf_t *blocks = &runner->ledger.outflow.blocks;
+    cake__buf_t *blocks = &runner->shard_state.outflow.blocks;
     if (block->bytes.len > 0) {
         cake__effect_write(block, &(cake__effect_t){CAKE__EFFECT_COMMIT, .version = runner->direct.dataset->version});
         cake__put_u32(blocks, (uint32_t)block->bytes.len);
@@ -60,13 +60,13 @@ static void queue_block(cake__runner_t *runner, cake__effect_writer_t *block)
  * the new copy is deferred. */
 static void queue_again(cake__runner_t *runner, cake__effect_writer_t *block, cake_slice_t key, size_t start)
 {
-    cake__outflow_t *outflow = &runner->ledger.outflow;
+    cake__outflow_t *outflow = &runner->shard_state.outflow;
     const cake__object_t *object = cake__dataset_find(runner->direct.dataset, outflow->move.db, key);
     cake__effect_write(block, &(cake__effect_t){CAKE__EFFECT_DELETE, outflow->move.db, key});
     queue_block(runner, block);
     if (object == NULL)
         return;
-    if (is_large(&runner->ledger, outflow->blocks.len - start + cake__object_bytes(object)))
+    if (is_large(&runner->shard_state, outflow->blocks.len - start + cake__object_bytes(object)))
         cake__put_string(&outflow->deferred, key);
     else
         cake__dataset_save_key(runner->direct.dataset, outflow->move.db, object, &outflow->scratch, &outflow->blocks);
@@ -77,7 +77,7 @@ static void queue_again(cake__runner_t *runner, cake__effect_writer_t *block, ca
 /* The target may lack the old name of a renamed key. A unit that renames therefore sends its keys as they are now. */
 static void queue_effects(cake__runner_t *runner, cake_slice_t effects, bool renames)
 {
-    cake__outflow_t *outflow = &runner->ledger.outflow;
+    cake__outflow_t *outflow = &runner->shard_state.outflow;
     cake__effect_writer_t block = {.bytes.alloc = outflow->blocks.alloc};
     cake__reader_t reader = cake__reader(effects.data, effects.len);
     const size_t queued = outflow->blocks.len;
@@ -104,24 +104,24 @@ static void queue_effects(cake__runner_t *runner, cake_slice_t effects, bool ren
 
 void cake__moves_note(cake__runner_t *runner, cake_slice_t effects)
 {
-    cake__ledger_t *ledger = &runner->ledger;
+    cake__shard_state_t *shard_state = &runner->shard_state;
     cake__reader_t reader = cake__reader(effects.data, effects.len);
-    const unsigned db = ledger->outflow.move.db;
+    const unsigned db = shard_state->outflow.move.db;
     bool renames = false;
     for (cake__effect_t effect = {.db = 0}; cake__effect_read(&reader, &effect);) {
         /* A swap may have been prepared before its database became sharded. */
         if ((effect.type == CAKE__EFFECT_FLUSH && effect.db == db) ||
             (effect.type == CAKE__EFFECT_SWAP && (effect.db == db || effect.other_db == db)))
-            cake__outflow_end(ledger);
-        if (effect.type == CAKE__EFFECT_FLUSH && effect.db == ledger->inflow.db)
-            cake__inflow_abandon(ledger);
+            cake__outflow_end(shard_state);
+        if (effect.type == CAKE__EFFECT_FLUSH && effect.db == shard_state->inflow.db)
+            cake__inflow_abandon(shard_state);
         renames |= effect.type == CAKE__EFFECT_RENAME &&
                    (is_queued(runner, effect.db, effect.key) || is_queued(runner, effect.other_db, effect.name));
     }
-    if (ledger->outflow.move.id != 0)
+    if (shard_state->outflow.move.id != 0)
         queue_effects(runner, effects, renames);
-    if (ledger->outflow.blocks.err != 0 || runner->context.phase.now_ns >= ledger->outflow.move.expires_ns)
-        cake__outflow_end(ledger);
+    if (shard_state->outflow.blocks.err != 0 || runner->context.phase.now_ns >= shard_state->outflow.move.expires_ns)
+        cake__outflow_end(shard_state);
 }
 
 /* ---- Pulling ----------------------------------------------------------------------------------------------------- */
@@ -133,7 +133,7 @@ static bool has_queued_all(const cake__outflow_t *outflow)
 
 static void queue_deferred(cake__runner_t *runner)
 {
-    cake__outflow_t *outflow = &runner->ledger.outflow;
+    cake__outflow_t *outflow = &runner->shard_state.outflow;
     const cake__dataset_t *dataset = runner->direct.dataset;
     cake__reader_t names = cake__reader(outflow->deferred.data, outflow->deferred.len);
     CAKE_ASSERT(runner->is_on_worker && outflow->cursor == CAKE__HASH_END);
@@ -150,8 +150,8 @@ static void queue_deferred(cake__runner_t *runner)
 /* The cursor moves only between two hashes. Returns false if the next key needs a worker. */
 static bool queue_keys(cake__runner_t *runner, size_t wanted_len)
 {
-    const cake__ledger_t *ledger = &runner->ledger;
-    cake__outflow_t *outflow = &runner->ledger.outflow;
+    const cake__shard_state_t *shard_state = &runner->shard_state;
+    cake__outflow_t *outflow = &runner->shard_state.outflow;
     const cake__dataset_t *dataset = runner->direct.dataset;
     cake__key_walk_t walk =
         cake__key_table_walk(&dataset->dbs[outflow->move.db]->objects, outflow->cursor, CAKE__HASH_END);
@@ -162,12 +162,12 @@ static bool queue_keys(cake__runner_t *runner, size_t wanted_len)
         if (walk.hash > outflow->cursor) {
             outflow->cursor = walk.hash;
             complete_len = outflow->blocks.len;
-            if (count >= ledger->walked_keys || complete_len >= wanted_len)
+            if (count >= shard_state->walked_keys || complete_len >= wanted_len)
                 return true;
         }
         if (!cake__bucket_set_has(&outflow->move.buckets, cake__bucket_of(cake__object_key(object))))
             continue;
-        if (is_large(ledger, cake__object_bytes(object)) && !runner->is_on_worker) {
+        if (is_large(shard_state, cake__object_bytes(object)) && !runner->is_on_worker) {
             outflow->blocks.len = complete_len;
             return false;
         }
@@ -180,8 +180,8 @@ static bool queue_keys(cake__runner_t *runner, size_t wanted_len)
 /* Returns the rest of the stream after the envelope's position, which the target has confirmed. */
 static bool find_rest(cake__runner_t *runner, cake_slice_t *rest)
 {
-    cake__outflow_t *outflow = &runner->ledger.outflow;
-    const cake__envelope_t *envelope = &runner->ledger.passage.envelope;
+    cake__outflow_t *outflow = &runner->shard_state.outflow;
+    const cake__envelope_t *envelope = &runner->shard_state.invocation.envelope;
     cake__buf_t *blocks = &outflow->blocks;
     if (!cake__names_move(envelope, &outflow->move) || blocks->err != 0 ||
         envelope->offset - outflow->base > blocks->len)
@@ -200,32 +200,32 @@ static bool find_rest(cake__runner_t *runner, cake_slice_t *rest)
 
 static bool start_outflow(cake__runner_t *runner)
 {
-    cake__ledger_t *ledger = &runner->ledger;
-    const cake__envelope_t *envelope = &ledger->passage.envelope;
+    cake__shard_state_t *shard_state = &runner->shard_state;
+    const cake__envelope_t *envelope = &shard_state->invocation.envelope;
     const cake__bucket_set_t *buckets = cake__envelope_set(envelope, envelope->db);
-    if (buckets == NULL || (ledger->sharded_dbs >> envelope->db & 1) == 0 ||
-        !cake__ledger_owns_all(ledger, envelope->db, buckets))
+    if (buckets == NULL || (shard_state->sharded_dbs >> envelope->db & 1) == 0 ||
+        !cake__shard_state_owns_all(shard_state, envelope->db, buckets))
         return cake__refuse(runner, CAKE__REFUSED_CHANGED);
-    cake__outflow_end(ledger);
-    ledger->outflow.move = (cake__move_t){envelope->id, envelope->db, *buckets};
-    ledger->outflow.cursor = ledger->outflow.base = 0;
+    cake__outflow_end(shard_state);
+    shard_state->outflow.move = (cake__move_t){envelope->id, envelope->db, *buckets};
+    shard_state->outflow.cursor = shard_state->outflow.base = 0;
     return true;
 }
 
 /* Only the first envelope of a move has its buckets, so a move that the source has lost cannot start again. */
 bool cake__serve_pull(cake__runner_t *runner)
 {
-    cake__ledger_t *ledger = &runner->ledger;
-    cake__outflow_t *outflow = &ledger->outflow;
-    cake__passage_t *passage = &ledger->passage;
+    cake__shard_state_t *shard_state = &runner->shard_state;
+    cake__outflow_t *outflow = &shard_state->outflow;
+    cake__invocation_t *invocation = &shard_state->invocation;
     cake_slice_t rest = {NULL, 0}, block;
-    if ((passage->envelope.dbs != 0 && outflow->move.id != passage->envelope.id && !start_outflow(runner)) ||
+    if ((invocation->envelope.dbs != 0 && outflow->move.id != invocation->envelope.id && !start_outflow(runner)) ||
         !find_rest(runner, &rest))
         return true;
-    if (rest.len < ledger->piece_bytes && outflow->cursor < CAKE__HASH_END) {
-        if (!queue_keys(runner, outflow->blocks.len - rest.len + ledger->piece_bytes))
+    if (rest.len < shard_state->piece_bytes && outflow->cursor < CAKE__HASH_END) {
+        if (!queue_keys(runner, outflow->blocks.len - rest.len + shard_state->piece_bytes))
             return false;
-    } else if (rest.len < ledger->piece_bytes && outflow->deferred.len > 0) {
+    } else if (rest.len < shard_state->piece_bytes && outflow->deferred.len > 0) {
         if (!runner->is_on_worker)
             return false;
         queue_deferred(runner);
@@ -233,19 +233,19 @@ bool cake__serve_pull(cake__runner_t *runner)
     if (!find_rest(runner, &rest))
         return true;
     const cake_slice_t piece = rest;
-    while (piece.len - rest.len < ledger->piece_bytes && cake__dataset_take_block(&rest, &block)) {
+    while (piece.len - rest.len < shard_state->piece_bytes && cake__dataset_take_block(&rest, &block)) {
     }
     if (rest.len < piece.len)
-        cake__put_bytes(&passage->data, piece.data, piece.len - rest.len);
-    passage->verdict.is_last_piece = has_queued_all(outflow) && rest.len == 0;
+        cake__put_bytes(&invocation->data, piece.data, piece.len - rest.len);
+    invocation->verdict.is_last_piece = has_queued_all(outflow) && rest.len == 0;
     return true;
 }
 
 /* ---- Sealing ----------------------------------------------------------------------------------------------------- */
 
-static bool has_locks_in(const cake__ledger_t *ledger, const cake__move_t *move)
+static bool has_locks_in(const cake__shard_state_t *shard_state, const cake__move_t *move)
 {
-    CAKE_LIST_FOR_EACH(link, &ledger->prepared)
+    CAKE_LIST_FOR_EACH(link, &shard_state->prepared)
     {
         const cake__prepared_t *prepared = CAKE_CONTAINER_OF(link, cake__prepared_t, link);
         cake__reader_t keys = cake__reader(prepared->keys.data, prepared->keys.len);
@@ -260,9 +260,9 @@ static bool has_locks_in(const cake__ledger_t *ledger, const cake__move_t *move)
     return false;
 }
 
-static uint32_t next_epoch(const cake__ledger_t *ledger, const cake__move_t *move)
+static uint32_t next_epoch(const cake__shard_state_t *shard_state, const cake__move_t *move)
 {
-    const cake__bucket_map_t *map = ledger->maps.dbs[move->db];
+    const cake__bucket_map_t *map = shard_state->maps.dbs[move->db];
     uint32_t highest = 0;
     for (unsigned bucket = 0; map != NULL && bucket < CAKE__BUCKETS; bucket++) {
         if (cake__bucket_set_has(&move->buckets, bucket) && map->epochs[bucket] > highest)
@@ -273,41 +273,41 @@ static uint32_t next_epoch(const cake__ledger_t *ledger, const cake__move_t *mov
 
 bool cake__serve_seal(cake__runner_t *runner)
 {
-    cake__ledger_t *ledger = &runner->ledger;
-    cake__passage_t *passage = &ledger->passage;
-    const cake__move_t *move = &ledger->outflow.move;
+    cake__shard_state_t *shard_state = &runner->shard_state;
+    cake__invocation_t *invocation = &shard_state->invocation;
+    const cake__move_t *move = &shard_state->outflow.move;
     cake_slice_t rest = {NULL, 0};
     if (!find_rest(runner, &rest))
         return true;
-    if (!has_queued_all(&ledger->outflow) || rest.len > LAST_PIECES * ledger->piece_bytes)
+    if (!has_queued_all(&shard_state->outflow) || rest.len > LAST_PIECES * shard_state->piece_bytes)
         return cake__decline(runner, CAKE__REFUSED_LOCKED);
-    if (cake__map_get_u64(&ledger->prepared_by_id, move->id) != NULL ||
-        !cake__ledger_owns_all(ledger, move->db, &move->buckets))
+    if (cake__map_get_u64(&shard_state->prepared_by_id, move->id) != NULL ||
+        !cake__shard_state_owns_all(shard_state, move->db, &move->buckets))
         return cake__decline(runner, CAKE__REFUSED_CHANGED);
-    if (has_locks_in(ledger, move)) {
+    if (has_locks_in(shard_state, move)) {
         (void)cake__guard_close(runner);
         return true;
     }
-    CAKE_ASSERT(ledger->shard_lock == NULL && ledger->bucket_lock == NULL);
+    CAKE_ASSERT(shard_state->shard_lock == NULL && shard_state->bucket_lock == NULL);
     const cake__prepared_t prepared = {.id = move->id,
                                        .kind = CAKE__LOCKS_BUCKETS,
-                                       .decider = passage->envelope.peer,
-                                       .fence = passage->envelope.fence,
-                                       .patience_ms = passage->envelope.patience_ms,
+                                       .decider = invocation->envelope.peer,
+                                       .fence = invocation->envelope.fence,
+                                       .patience_ms = invocation->envelope.patience_ms,
                                        .db = move->db,
-                                       .epoch = next_epoch(ledger, move),
+                                       .epoch = next_epoch(shard_state, move),
                                        .buckets = move->buckets};
-    cake__put_bytes(&passage->data, rest.data, rest.len);
-    passage->verdict.epoch = prepared.epoch;
-    cake__outflow_end(ledger);
-    ledger->closed_until_ns = 0;
-    cake__runner_begin_upkeep(runner);
-    cake__txn_fail(&runner->context.txn, passage->data.err);
-    cake__ledger_store_prepared(runner, &prepared, cake__slice(NULL, 0));
-    if (cake__ledger_end_unit(runner))
-        cake__ledger_update_locks(runner, prepared.id);
+    cake__put_bytes(&invocation->data, rest.data, rest.len);
+    invocation->verdict.epoch = prepared.epoch;
+    cake__outflow_end(shard_state);
+    shard_state->closed_until_ns = 0;
+    cake__runner_begin_maintenance(runner);
+    cake__txn_fail(&runner->context.txn, invocation->data.err);
+    cake__shard_state_store_prepared(runner, &prepared, cake__slice(NULL, 0));
+    if (cake__shard_state_end_unit(runner))
+        cake__shard_state_update_locks(runner, prepared.id);
     /* The target may take the buckets as soon as it has this verdict, so no command may reach them anymore. */
-    CAKE_ASSERT(cake__runner_has_refused(runner) || !ledger->is_valid ||
-                (ledger->bucket_lock != NULL && ledger->bucket_lock->epoch == passage->verdict.epoch));
+    CAKE_ASSERT(cake__runner_has_refused(runner) || !shard_state->is_valid ||
+                (shard_state->bucket_lock != NULL && shard_state->bucket_lock->epoch == invocation->verdict.epoch));
     return true;
 }

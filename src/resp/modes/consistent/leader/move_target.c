@@ -2,36 +2,36 @@
  *
  * The target *stages* the keys in its ordinary table, where the guard hides them. Taking the buckets therefore changes
  * only the bucket map. The keys of an abandoned move, and those that a source has given away, are *swept* by the
- * upkeep. A target accepts a move only when it has no such keys. */
+ * maintenance. A target accepts a move only when it has no such keys. */
 #include "resp/modes/consistent/leader/runner.h"
 #include "types/dataset/snapshot.h"
 
 #define LOOP_PIECES 8u /* A larger block is staged on a worker thread. */
 
-void cake__sweep_restart(cake__ledger_t *ledger, uint32_t dbs)
+void cake__sweep_restart(cake__shard_state_t *shard_state, uint32_t dbs)
 {
-    ledger->dirty_dbs |= dbs;
-    ledger->sweep_cursor = 0;
+    shard_state->dirty_dbs |= dbs;
+    shard_state->sweep_cursor = 0;
 }
 
-void cake__inflow_abandon(cake__ledger_t *ledger)
+void cake__inflow_abandon(cake__shard_state_t *shard_state)
 {
-    if (ledger->inflow.id != 0)
-        cake__sweep_restart(ledger, 1u << ledger->inflow.db);
-    ledger->inflow.id = 0;
+    if (shard_state->inflow.id != 0)
+        cake__sweep_restart(shard_state, 1u << shard_state->inflow.db);
+    shard_state->inflow.id = 0;
 }
 
 /* ---- Staging ----------------------------------------------------------------------------------------------------- */
 
 static void extend_inflow(cake__runner_t *runner)
 {
-    runner->ledger.inflow.expires_ns = cake__deadline_ns(runner->context.store->env, CAKE__MOVE_SILENCE_MS);
+    runner->shard_state.inflow.expires_ns = cake__deadline_ns(runner->context.store->env, CAKE__MOVE_SILENCE_MS);
 }
 
-static bool owns_any(const cake__ledger_t *ledger, unsigned db, const cake__bucket_set_t *buckets)
+static bool owns_any(const cake__shard_state_t *shard_state, unsigned db, const cake__bucket_set_t *buckets)
 {
     for (unsigned bucket = 0; bucket < CAKE__BUCKETS; bucket++) {
-        if (cake__bucket_set_has(buckets, bucket) && cake__ledger_owns(ledger, db, bucket))
+        if (cake__bucket_set_has(buckets, bucket) && cake__shard_state_owns(shard_state, db, bucket))
             return true;
     }
     return false;
@@ -51,24 +51,25 @@ static bool has_room(const cake__runner_t *runner, uint64_t bytes)
 /* A prepared FLUSHDB may already have committed, and would later delete the keys of a younger move. */
 bool cake__serve_open(cake__runner_t *runner)
 {
-    cake__ledger_t *ledger = &runner->ledger;
-    const cake__envelope_t *envelope = &ledger->passage.envelope;
+    cake__shard_state_t *shard_state = &runner->shard_state;
+    const cake__envelope_t *envelope = &shard_state->invocation.envelope;
     const cake__bucket_set_t *buckets = cake__envelope_set(envelope, envelope->db);
-    cake__ledger_state_t state = ledger->state;
-    if (buckets == NULL || state.is_retired || owns_any(ledger, envelope->db, buckets))
+    cake__stored_state_t state = shard_state->stored;
+    if (buckets == NULL || state.is_retired || owns_any(shard_state, envelope->db, buckets))
         return cake__decline(runner, CAKE__REFUSED_CHANGED);
-    if (ledger->inflow.id == envelope->id) /* An envelope without effects may run twice. */
+    if (shard_state->inflow.id == envelope->id) /* An envelope without effects may run twice. */
         return true;
-    if (ledger->inflow.id != 0 || (ledger->dirty_dbs >> envelope->db & 1) != 0 || ledger->shard_lock != NULL)
+    if (shard_state->inflow.id != 0 || (shard_state->dirty_dbs >> envelope->db & 1) != 0 ||
+        shard_state->shard_lock != NULL)
         return cake__decline(runner, CAKE__REFUSED_LOCKED);
     if (!has_room(runner, envelope->least_bytes))
         return cake__decline(runner, CAKE__REFUSED_FULL);
     state.foreign_dbs |= 1u << envelope->db;
-    cake__runner_begin_upkeep(runner);
-    cake__ledger_store_state(runner, &state);
-    if (!cake__ledger_end_unit(runner))
+    cake__runner_begin_maintenance(runner);
+    cake__shard_state_store_state(runner, &state);
+    if (!cake__shard_state_end_unit(runner))
         return true;
-    ledger->inflow = (cake__move_t){envelope->id, envelope->db, *buckets};
+    shard_state->inflow = (cake__move_t){envelope->id, envelope->db, *buckets};
     extend_inflow(runner);
     return true;
 }
@@ -77,7 +78,7 @@ bool cake__serve_open(cake__runner_t *runner)
 static void stage_block(cake__runner_t *runner, cake_slice_t block)
 {
     cake__txn_t *txn = &runner->context.txn;
-    const unsigned db = runner->ledger.inflow.db;
+    const unsigned db = runner->shard_state.inflow.db;
     cake__reader_t reader = cake__reader(block.data, block.len);
     for (cake__effect_t effect = {.db = 0}; txn->err == 0 && cake__effect_read(&reader, &effect);) {
         if (effect.type == CAKE__EFFECT_COMMIT)
@@ -93,40 +94,41 @@ static void stage_block(cake__runner_t *runner, cake_slice_t block)
 
 static void take_buckets(cake__runner_t *runner)
 {
-    const cake__ledger_t *ledger = &runner->ledger;
-    const cake__envelope_t *envelope = &ledger->passage.envelope;
-    cake__ledger_state_t state = ledger->state;
+    const cake__shard_state_t *shard_state = &runner->shard_state;
+    const cake__envelope_t *envelope = &shard_state->invocation.envelope;
+    cake__stored_state_t state = shard_state->stored;
     uint8_t arrival[CAKE__ARRIVAL_BYTES];
     state.arrival_version = runner->direct.dataset->version + 1;
     cake__store_le(arrival, envelope->peer, sizeof(uint16_t));
     cake__store_le(arrival + sizeof(uint16_t), envelope->source_number, sizeof(uint64_t));
     cake__raw_put(&runner->context.txn, cake__slice_str(CAKE__ARRIVAL_RECORD), cake__slice(arrival, sizeof arrival));
-    cake__ledger_store_state(runner, &state);
-    cake__ledger_store_owner(runner, ledger->inflow.db, &ledger->inflow.buckets, ledger->number,
-                             (uint32_t)envelope->epoch);
+    cake__shard_state_store_state(runner, &state);
+    cake__shard_state_store_owner(runner, shard_state->inflow.db, &shard_state->inflow.buckets, shard_state->number,
+                                  (uint32_t)envelope->epoch);
     cake__participant_decide(runner, cake__slice(arrival, sizeof(uint16_t)));
 }
 
 /* The target's version overtakes the source's, so every later change of a moved key breaks the watches on it. */
 bool cake__serve_stage(cake__runner_t *runner)
 {
-    cake__ledger_t *ledger = &runner->ledger;
-    const cake__envelope_t *envelope = &ledger->passage.envelope;
+    cake__shard_state_t *shard_state = &runner->shard_state;
+    const cake__envelope_t *envelope = &shard_state->invocation.envelope;
     const uint64_t version = cake__max_u64(runner->direct.dataset->version, envelope->version) + 1;
     const bool takes = envelope->verb == CAKE__VERB_TAKE;
-    if (!cake__names_move(envelope, &ledger->inflow))
+    if (!cake__names_move(envelope, &shard_state->inflow))
         return cake__decline(runner, CAKE__REFUSED_CHANGED);
     /* Without this stored bit, the next leader would not sweep the staged keys. */
-    CAKE_ASSERT((ledger->state.foreign_dbs >> ledger->inflow.db & 1) != 0 && !ledger->state.is_retired);
+    CAKE_ASSERT((shard_state->stored.foreign_dbs >> shard_state->inflow.db & 1) != 0 &&
+                !shard_state->stored.is_retired);
     extend_inflow(runner);
-    if (ledger->shard_lock != NULL)
+    if (shard_state->shard_lock != NULL)
         return cake__decline(runner, CAKE__REFUSED_LOCKED);
-    if (envelope->data.len > LOOP_PIECES * ledger->piece_bytes && !runner->is_on_worker)
+    if (envelope->data.len > LOOP_PIECES * shard_state->piece_bytes && !runner->is_on_worker)
         return false;
-    const cake__shard_refusal_t refusal = takes && envelope->fence != ledger->state.fence ? CAKE__REFUSED_FENCED
-                                          : has_room(runner, envelope->data.len)          ? CAKE__ACCEPTED
-                                                                                          : CAKE__REFUSED_FULL;
-    cake__runner_begin_upkeep(runner);
+    const cake__shard_refusal_t refusal = takes && envelope->fence != shard_state->stored.fence ? CAKE__REFUSED_FENCED
+                                          : has_room(runner, envelope->data.len)                ? CAKE__ACCEPTED
+                                                                                                : CAKE__REFUSED_FULL;
+    cake__runner_begin_maintenance(runner);
     if (refusal != CAKE__ACCEPTED)
         (void)cake__refuse(runner, refusal);
     for (cake_slice_t rest = envelope->data, block;
@@ -136,36 +138,36 @@ bool cake__serve_stage(cake__runner_t *runner)
         cake__resume_versions(runner, version);
     if (takes)
         take_buckets(runner);
-    if (!cake__ledger_end_unit(runner))
-        cake__inflow_abandon(ledger);
+    if (!cake__shard_state_end_unit(runner))
+        cake__inflow_abandon(shard_state);
     else if (takes)
-        ledger->inflow.id = 0;
+        shard_state->inflow.id = 0;
     return true;
 }
 
 /* ---- Sweeping ---------------------------------------------------------------------------------------------------- */
 
-static uint32_t find_foreign_dbs(const cake__ledger_t *ledger)
+static uint32_t find_foreign_dbs(const cake__shard_state_t *shard_state)
 {
-    return ledger->dirty_dbs | (ledger->inflow.id == 0 ? 0 : 1u << ledger->inflow.db);
+    return shard_state->dirty_dbs | (shard_state->inflow.id == 0 ? 0 : 1u << shard_state->inflow.db);
 }
 
-bool cake__sweep_is_due(const cake__ledger_t *ledger, uint64_t now_ns)
+bool cake__sweep_is_due(const cake__shard_state_t *shard_state, uint64_t now_ns)
 {
-    return ledger->dirty_dbs != 0 || ledger->state.foreign_dbs != find_foreign_dbs(ledger) ||
-           (ledger->inflow.id != 0 && now_ns >= ledger->inflow.expires_ns) ||
-           (ledger->outflow.move.id != 0 && now_ns >= ledger->outflow.move.expires_ns);
+    return shard_state->dirty_dbs != 0 || shard_state->stored.foreign_dbs != find_foreign_dbs(shard_state) ||
+           (shard_state->inflow.id != 0 && now_ns >= shard_state->inflow.expires_ns) ||
+           (shard_state->outflow.move.id != 0 && now_ns >= shard_state->outflow.move.expires_ns);
 }
 
 /* A deleted object stays allocated until the commit, so the keys can be collected first. Returns the next cursor. */
 static uint64_t delete_left_over_keys(cake__runner_t *runner, unsigned db)
 {
-    const cake__ledger_t *ledger = &runner->ledger;
+    const cake__shard_state_t *shard_state = &runner->shard_state;
     cake__txn_t *txn = &runner->context.txn;
     cake__key_walk_t walk =
-        cake__key_table_walk(&runner->direct.dataset->dbs[db]->objects, ledger->sweep_cursor, CAKE__HASH_END);
+        cake__key_table_walk(&runner->direct.dataset->dbs[db]->objects, shard_state->sweep_cursor, CAKE__HASH_END);
     cake__buf_t keys = {.alloc = txn->alloc};
-    uint64_t cursor = ledger->sweep_cursor;
+    uint64_t cursor = shard_state->sweep_cursor;
     const cake__object_t *object;
     for (size_t cost = 0; (object = cake__key_table_next(&walk)) != NULL; cost++) {
         const cake_slice_t key = cake__object_key(object);
@@ -173,9 +175,9 @@ static uint64_t delete_left_over_keys(cake__runner_t *runner, unsigned db)
         const bool is_new_hash = walk.hash > cursor;
         CAKE_ASSERT(walk.hash >= cursor);
         cursor = walk.hash;
-        if (is_new_hash && cost >= ledger->walked_keys)
+        if (is_new_hash && cost >= shard_state->walked_keys)
             break;
-        if (cake__ledger_owns(ledger, db, bucket) || cake__move_covers(&ledger->inflow, db, bucket))
+        if (cake__shard_state_owns(shard_state, db, bucket) || cake__move_covers(&shard_state->inflow, db, bucket))
             continue;
         cake__put_bytes(&keys, &key, sizeof key);
         cost += 1 + key.len / 64;
@@ -192,26 +194,26 @@ static uint64_t delete_left_over_keys(cake__runner_t *runner, unsigned db)
 
 void cake__sweep(cake__runner_t *runner)
 {
-    cake__ledger_t *ledger = &runner->ledger;
+    cake__shard_state_t *shard_state = &runner->shard_state;
     const uint64_t now_ns = runner->context.phase.now_ns;
-    if (!ledger->is_valid || runner->is_split || !cake__sweep_is_due(ledger, now_ns))
+    if (!shard_state->is_valid || runner->is_split || !cake__sweep_is_due(shard_state, now_ns))
         return;
-    if (now_ns >= ledger->inflow.expires_ns)
-        cake__inflow_abandon(ledger);
-    if (now_ns >= ledger->outflow.move.expires_ns)
-        cake__outflow_end(ledger);
-    cake__runner_begin_upkeep(runner);
-    if (ledger->dirty_dbs == 0) {
-        cake__ledger_state_t state = ledger->state;
-        state.foreign_dbs = find_foreign_dbs(ledger);
-        cake__ledger_store_state(runner, &state);
-        (void)cake__ledger_end_unit(runner);
+    if (now_ns >= shard_state->inflow.expires_ns)
+        cake__inflow_abandon(shard_state);
+    if (now_ns >= shard_state->outflow.move.expires_ns)
+        cake__outflow_end(shard_state);
+    cake__runner_begin_maintenance(runner);
+    if (shard_state->dirty_dbs == 0) {
+        cake__stored_state_t state = shard_state->stored;
+        state.foreign_dbs = find_foreign_dbs(shard_state);
+        cake__shard_state_store_state(runner, &state);
+        (void)cake__shard_state_end_unit(runner);
         return;
     }
-    const unsigned db = (unsigned)__builtin_ctz(ledger->dirty_dbs);
+    const unsigned db = (unsigned)__builtin_ctz(shard_state->dirty_dbs);
     const uint64_t cursor = delete_left_over_keys(runner, db);
     if (cake__runner_end_unit(runner) != 0)
         return;
-    ledger->sweep_cursor = cursor % CAKE__HASH_END;
-    ledger->dirty_dbs &= ~((uint32_t)(cursor == CAKE__HASH_END) << db);
+    shard_state->sweep_cursor = cursor % CAKE__HASH_END;
+    shard_state->dirty_dbs &= ~((uint32_t)(cursor == CAKE__HASH_END) << db);
 }

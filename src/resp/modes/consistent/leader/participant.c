@@ -26,32 +26,32 @@ static void copy_effects(cake__runner_t *runner, cake__effect_writer_t *to)
 }
 
 /* Each lock has one holder, and the lock of the shard excludes all others. The guard has refused every other unit. */
-static void assert_no_conflict(const cake__ledger_t *ledger, bool locks_all)
+static void assert_no_conflict(const cake__shard_state_t *shard_state, bool locks_all)
 {
-    const cake__buf_t *keys = &ledger->passage.keys;
-    CAKE_ASSERT(ledger->shard_lock == NULL);
-    CAKE_ASSERT(!locks_all || cake__list_is_empty(&ledger->prepared));
+    const cake__buf_t *keys = &shard_state->invocation.keys;
+    CAKE_ASSERT(shard_state->shard_lock == NULL);
+    CAKE_ASSERT(!locks_all || cake__list_is_empty(&shard_state->prepared));
     for (cake__reader_t reader = cake__reader(keys->data, keys->len); cake__reader_left(&reader) > 0;) {
         const unsigned db = cake__get_u8(&reader);
         const cake_slice_t key = cake__get_string(&reader, SIZE_MAX);
         CAKE_ASSERT(reader.err == 0 && db < CAKE_REDIS_DBS_MAX);
-        CAKE_ASSERT(ledger->locks[db].count == 0 || cake__map_get(&ledger->locks[db], key) == NULL);
+        CAKE_ASSERT(shard_state->locks[db].count == 0 || cake__map_get(&shard_state->locks[db], key) == NULL);
     }
 }
 
 void cake__participant_prepare(cake__runner_t *runner)
 {
-    cake__passage_t *passage = &runner->ledger.passage;
-    const cake__envelope_t *envelope = &passage->envelope;
+    cake__invocation_t *invocation = &runner->shard_state.invocation;
+    const cake__envelope_t *envelope = &invocation->envelope;
     const bool locks_all = (envelope->flags & CAKE__LOCKS_ALL) != 0;
     /* A second record with the same ID would replace the effects of the first, and its keys would not be locked. */
-    if (!runner->ledger.is_valid || cake__runner_has_refused(runner) ||
-        cake__map_get_u64(&runner->ledger.prepared_by_id, envelope->id) != NULL) {
-        (void)cake__refuse(runner, runner->ledger.is_valid ? CAKE__REFUSED_CHANGED : CAKE__REFUSED_FAILED);
+    if (!runner->shard_state.is_valid || cake__runner_has_refused(runner) ||
+        cake__map_get_u64(&runner->shard_state.prepared_by_id, envelope->id) != NULL) {
+        (void)cake__refuse(runner, runner->shard_state.is_valid ? CAKE__REFUSED_CHANGED : CAKE__REFUSED_FAILED);
         return;
     }
     CAKE_ASSERT(envelope->verb == CAKE__VERB_PREPARE);
-    assert_no_conflict(&runner->ledger, locks_all);
+    assert_no_conflict(&runner->shard_state, locks_all);
     const uint64_t reply_ms = runner->session.out.len / CAKE__LOCKED_BYTES_PER_MS;
     const cake__prepared_t prepared = {.id = envelope->id,
                                        .kind = locks_all ? CAKE__LOCKS_SHARD : CAKE__LOCKS_KEYS,
@@ -59,24 +59,24 @@ void cake__participant_prepare(cake__runner_t *runner)
                                        .fence = envelope->fence,
                                        .version = runner->direct.dataset->version + 1,
                                        .patience_ms = envelope->patience_ms + reply_ms,
-                                       .keys = cake__buf_slice(&passage->keys)};
+                                       .keys = cake__buf_slice(&invocation->keys)};
     cake__effect_writer_t effects = {.bytes.alloc = runner->context.alloc};
     copy_effects(runner, &effects);
     cake__runner_undo_unit(runner);
     cake__txn_fail(&runner->context.txn, effects.bytes.err);
-    cake__ledger_store_prepared(runner, &prepared, cake__buf_slice(&effects.bytes));
+    cake__shard_state_store_prepared(runner, &prepared, cake__buf_slice(&effects.bytes));
     cake__buf_free(&effects.bytes);
     if (locks_all)
-        runner->ledger.closed_until_ns = 0;
+        runner->shard_state.closed_until_ns = 0;
 }
 
 /* A shard that has reported a transaction as aborted has raised its fence, and must never commit that transaction. */
 void cake__participant_decide(cake__runner_t *runner, cake_slice_t others)
 {
-    const cake__envelope_t *envelope = &runner->ledger.passage.envelope;
+    const cake__envelope_t *envelope = &runner->shard_state.invocation.envelope;
     cake__record_name_t name;
     CAKE_ASSERT(envelope->verb == CAKE__VERB_DECIDE || envelope->verb == CAKE__VERB_TAKE);
-    CAKE_ASSERT(runner->context.txn.err != 0 || envelope->fence == runner->ledger.state.fence);
+    CAKE_ASSERT(runner->context.txn.err != 0 || envelope->fence == runner->shard_state.stored.fence);
     cake__raw_put(&runner->context.txn, cake__record_name(CAKE__COMMIT_RECORDS, envelope->id, &name), others);
 }
 
@@ -115,7 +115,7 @@ void cake__resume_versions(cake__runner_t *runner, uint64_t version)
 static void apply_prepared(cake__runner_t *runner, const cake__prepared_t *prepared)
 {
     cake__txn_t *txn = &runner->context.txn;
-    const cake_slice_t effects = cake__ledger_prepared_effects(runner, prepared->id);
+    const cake_slice_t effects = cake__shard_state_prepared_effects(runner, prepared->id);
     cake__reader_t reader = cake__reader(effects.data, effects.len);
     for (cake__effect_t effect = {.db = 0}; txn->err == 0 && cake__effect_read(&reader, &effect);)
         cake__direct_apply(txn, &effect);
@@ -128,20 +128,20 @@ static void apply_prepared(cake__runner_t *runner, const cake__prepared_t *prepa
 
 static void give_away(cake__runner_t *runner, const cake__prepared_t *move)
 {
-    cake__ledger_state_t state = runner->ledger.state;
+    cake__stored_state_t state = runner->shard_state.stored;
     state.foreign_dbs |= 1u << move->db;
-    cake__ledger_store_state(runner, &state);
-    cake__ledger_store_owner(runner, move->db, &move->buckets, move->decider, move->epoch);
+    cake__shard_state_store_state(runner, &state);
+    cake__shard_state_store_owner(runner, move->db, &move->buckets, move->decider, move->epoch);
 }
 
 bool cake__serve_finish(cake__runner_t *runner)
 {
-    cake__ledger_t *ledger = &runner->ledger;
-    const cake__envelope_t *envelope = &ledger->passage.envelope;
-    const cake__prepared_t *prepared = cake__map_get_u64(&ledger->prepared_by_id, envelope->id);
+    cake__shard_state_t *shard_state = &runner->shard_state;
+    const cake__envelope_t *envelope = &shard_state->invocation.envelope;
+    const cake__prepared_t *prepared = cake__map_get_u64(&shard_state->prepared_by_id, envelope->id);
     const uint64_t version = runner->direct.dataset->version;
     cake__record_name_t name;
-    ledger->passage.verdict.held_locks = prepared != NULL;
+    shard_state->invocation.verdict.held_locks = prepared != NULL;
     if (prepared == NULL)
         return true;
     const bool moves = envelope->verb == CAKE__VERB_COMMIT && prepared->kind == CAKE__LOCKS_BUCKETS;
@@ -158,45 +158,46 @@ bool cake__serve_finish(cake__runner_t *runner)
         cake__resume_versions(runner, version + (runner->context.txn.err == 0));
     }
     const bool needs_worker = runner->context.txn.err == CAKE__PAUSED;
-    if (moves && cake__ledger_end_unit(runner)) {
-        cake__outflow_end(ledger);
-        cake__sweep_restart(ledger, 1u << prepared->db);
+    if (moves && cake__shard_state_end_unit(runner)) {
+        cake__outflow_end(shard_state);
+        cake__sweep_restart(shard_state, 1u << prepared->db);
     } else if (!moves && cake__runner_end_unit(runner) != 0) {
         (void)cake__refuse(runner, CAKE__REFUSED_FAILED);
     }
-    cake__ledger_update_locks(runner, envelope->id);
-    CAKE_ASSERT(cake__runner_has_refused(runner) || cake__map_get_u64(&ledger->prepared_by_id, envelope->id) == NULL);
+    cake__shard_state_update_locks(runner, envelope->id);
+    CAKE_ASSERT(cake__runner_has_refused(runner) ||
+                cake__map_get_u64(&shard_state->prepared_by_id, envelope->id) == NULL);
     return !needs_worker;
 }
 
 bool cake__serve_resolve(cake__runner_t *runner)
 {
-    cake__passage_t *passage = &runner->ledger.passage;
-    cake__ledger_state_t state = runner->ledger.state;
+    cake__invocation_t *invocation = &runner->shard_state.invocation;
+    cake__stored_state_t state = runner->shard_state.stored;
     cake__record_name_t name;
     const cake_slice_t others = cake__record_value(
-        runner->direct.dataset, cake__record_name(CAKE__COMMIT_RECORDS, passage->envelope.id, &name));
-    passage->verdict.has_committed = others.data != NULL;
-    if (passage->verdict.has_committed)
-        cake__put_bytes(&passage->data, others.data, others.len);
-    if (passage->verdict.has_committed || state.fence > passage->envelope.fence)
+        runner->direct.dataset, cake__record_name(CAKE__COMMIT_RECORDS, invocation->envelope.id, &name));
+    invocation->verdict.has_committed = others.data != NULL;
+    if (invocation->verdict.has_committed)
+        cake__put_bytes(&invocation->data, others.data, others.len);
+    if (invocation->verdict.has_committed || state.fence > invocation->envelope.fence)
         return true;
-    if (passage->envelope.fence == UINT64_MAX) /* No decider has had this fence, and the next one would be 0. */
+    if (invocation->envelope.fence == UINT64_MAX) /* No decider has had this fence, and the next one would be 0. */
         return cake__decline(runner, CAKE__REFUSED_FENCED);
-    state.fence = passage->envelope.fence + 1;
-    cake__runner_begin_upkeep(runner);
-    cake__ledger_store_state(runner, &state);
-    (void)cake__ledger_end_unit(runner);
-    CAKE_ASSERT(cake__runner_has_refused(runner) || runner->ledger.state.fence > passage->envelope.fence);
+    state.fence = invocation->envelope.fence + 1;
+    cake__runner_begin_maintenance(runner);
+    cake__shard_state_store_state(runner, &state);
+    (void)cake__shard_state_end_unit(runner);
+    CAKE_ASSERT(cake__runner_has_refused(runner) || runner->shard_state.stored.fence > invocation->envelope.fence);
     return true;
 }
 
 bool cake__serve_forget(cake__runner_t *runner)
 {
     cake__record_name_t name;
-    cake__runner_begin_upkeep(runner);
+    cake__runner_begin_maintenance(runner);
     cake__raw_delete(&runner->context.txn,
-                     cake__record_name(CAKE__COMMIT_RECORDS, runner->ledger.passage.envelope.id, &name));
+                     cake__record_name(CAKE__COMMIT_RECORDS, runner->shard_state.invocation.envelope.id, &name));
     (void)cake__runner_end_unit(runner);
     return true;
 }

@@ -86,13 +86,13 @@ static void an_uncommitted_decision_does_not_reach_the_other_shards(void **state
     site_t site;
     call_t decision;
     cake__shard_t *decider = open_sharded_site(&site);
-    const cake__ledger_t *home = &server_on(&site, 1)->consistent.home.runner->ledger;
+    const cake__shard_state_t *home = &server_on(&site, 1)->consistent.home.runner->shard_state;
     assert_int_equal(call_home(&site, prepare(ID, decider->number), SET).refusal, CAKE__ACCEPTED);
     stall_followers(&site, true);
     start_call(&decision, decider,
                (cake__envelope_t){CAKE__VERB_DECIDE, .id = ID, .fence = decider->fence, .data = {"\0\0", 2}}, "");
     wait_ms(&site.test, 4500);
-    assert_int_equal(cake__records_count(decider->runner->ledger.dataset, CAKE__COMMIT_RECORDS), 1);
+    assert_int_equal(cake__records_count(decider->runner->shard_state.dataset, CAKE__COMMIT_RECORDS), 1);
     assert_true(home->prepared_by_id.count == 1 && cake__list_is_empty(&decider->consistent->sharding.routes));
 
     stall_followers(&site, false);
@@ -111,16 +111,16 @@ static void a_prepared_command_on_a_whole_database_locks_the_shard(void **state)
     for (size_t i = 0; i < CAKE_COUNT_OF(commands); i++) {
         assert_int_equal(call_home(&site, prepare(ID, CAKE__HOME), commands[i]).refusal, CAKE__ACCEPTED);
         assert_int_equal(call_home(&site, run, SET).refusal, CAKE__REFUSED_LOCKED);
-        assert_true(call_home(&site, abort, "").is_true);
+        assert_true(call_home(&site, abort, "").held_locks);
         assert_int_equal(call_home(&site, run, SET).refusal, CAKE__ACCEPTED);
     }
 
     /* The route that waits for the lock of the shard comes before the transactions that lock keys. */
     cake__envelope_t waiting = prepare(ID + 2, CAKE__HOME);
-    waiting.number = 1;
+    waiting.route = 1;
     assert_int_equal(call_home(&site, prepare(ID, CAKE__HOME), SET).refusal, CAKE__ACCEPTED);
     assert_int_equal(call_home(&site, waiting, FLUSHDB).refusal, CAKE__REFUSED_LOCKED);
-    assert_true(call_home(&site, abort, "").is_true);
+    assert_true(call_home(&site, abort, "").held_locks);
     assert_int_equal(call_home(&site, prepare(ID, CAKE__HOME), SET).refusal, CAKE__REFUSED_LOCKED);
     assert_int_equal(call_home(&site, waiting, FLUSHDB).refusal, CAKE__ACCEPTED);
     test_close(&site.test);
@@ -164,7 +164,7 @@ static void a_pause_waits_until_a_new_home_group_has_settled(void **state)
     for (int id = 1; id <= NODES; id++)
         open_redis(&site, id);
     int leader = 1;
-    for (int turn = 0; server_on(&site, leader)->consistent.home.runner->ledger.unsettled_ms == 0; turn++) {
+    for (int turn = 0; server_on(&site, leader)->consistent.home.runner->shard_state.unsettled_ms == 0; turn++) {
         assert_true(turn < 30000);
         leader = turn % NODES + 1;
         if (leader == 1)
@@ -205,7 +205,7 @@ static void a_lock_lasts_longer_if_the_reply_is_large(void **state)
 {
     site_t site;
     cake__envelope_t envelope = prepare(ID, open_sharded_site(&site)->number);
-    const cake__ledger_t *home = &server_on(&site, 1)->consistent.home.runner->ledger;
+    const cake__shard_state_t *home = &server_on(&site, 1)->consistent.home.runner->shard_state;
     envelope.patience_ms = 1;
     (void)call_home(&site, (cake__envelope_t){CAKE__VERB_RUN},
                     "*4\r\n$8\r\nSETRANGE\r\n$1\r\nk\r\n$7\r\n4000000\r\n$1\r\nv\r\n");
@@ -270,8 +270,8 @@ static void a_transaction_gives_up_its_higher_shards_while_it_waits(void **state
     assert_int_equal(call_home(&site, prepare(ID, CAKE__HOME), SET).refusal, CAKE__ACCEPTED);
     env->ops->post(env, &lock.post);
     wait_ms(&site.test, 500);
-    assert_true(!lock.is_done && higher->runner->ledger.shard_lock == NULL);
-    assert_true(call_home(&site, (cake__envelope_t){CAKE__VERB_ABORT, .id = ID}, "").is_true);
+    assert_true(!lock.is_done && higher->runner->shard_state.shard_lock == NULL);
+    assert_true(call_home(&site, (cake__envelope_t){CAKE__VERB_ABORT, .id = ID}, "").held_locks);
     wait_ms(&site.test, 1000);
     assert_true(lock.is_done);
     test_close(&site.test);
@@ -287,7 +287,8 @@ static void a_move_cannot_commit_after_it_was_reported_as_aborted(void **state)
     const cake__shard_verdict_t opened = call_home(&site, open, "");
     const cake__envelope_t take = {CAKE__VERB_TAKE, .id = ID, .fence = opened.fence, .epoch = 9};
     assert_int_equal(opened.refusal, CAKE__ACCEPTED);
-    assert_false(call_home(&site, (cake__envelope_t){CAKE__VERB_RESOLVE, .id = ID, .fence = opened.fence}, "").is_true);
+    assert_false(
+        call_home(&site, (cake__envelope_t){CAKE__VERB_RESOLVE, .id = ID, .fence = opened.fence}, "").has_committed);
     assert_int_equal(call_home(&site, take, "").refusal, CAKE__REFUSED_FENCED);
     test_close(&site.test);
 }
@@ -299,7 +300,7 @@ static bool is_taking(void *shard)
 
 static bool is_unlocked(void *shard)
 {
-    return ((const cake__shard_t *)shard)->runner->ledger.bucket_lock == NULL;
+    return ((const cake__shard_t *)shard)->runner->shard_state.bucket_lock == NULL;
 }
 
 /* The target may still commit the move, and both shards would then own the buckets. */
@@ -308,7 +309,7 @@ static void the_source_stays_locked_if_the_outcome_of_a_move_is_unknown(void **s
     site_t site;
     call_t order;
     cake__shard_t *source = open_sharded_site(&site);
-    const cake__bucket_set_t buckets = cake__buckets_of(&source->runner->ledger.maps, 0, source->number);
+    const cake__bucket_set_t buckets = cake__buckets_of(&source->runner->shard_state.maps, 0, source->number);
     source->mover.verb = CAKE__VERB_RUN;
     start_call(&order, source, (cake__envelope_t){CAKE__VERB_SURVEY, .dbs = 1, .sets = {&buckets, sizeof buckets}}, "");
     assert_true(cake__world_run_until(site.test.voting.cluster.world, is_taking, source, CAKE_NEVER));
@@ -318,8 +319,8 @@ static void the_source_stays_locked_if_the_outcome_of_a_move_is_unknown(void **s
 
     stall_followers(&site, false);
     assert_true(cake__world_run_until(site.test.voting.cluster.world, is_unlocked, source, CAKE_NEVER));
-    assert_true(cake__ledger_owns_all(&source->consistent->home.runner->ledger, 0, &buckets));
-    assert_false(cake__ledger_owns_all(&source->runner->ledger, 0, &buckets));
+    assert_true(cake__shard_state_owns_all(&source->consistent->home.runner->shard_state, 0, &buckets));
+    assert_false(cake__shard_state_owns_all(&source->runner->shard_state, 0, &buckets));
     test_close(&site.test);
 }
 
@@ -329,7 +330,7 @@ static void a_move_without_its_mover_unlocks_after_the_usual_patience(void **sta
     site_t site;
     call_t call;
     cake__shard_t *source = open_sharded_site(&site);
-    const cake__bucket_set_t buckets = cake__buckets_of(&source->runner->ledger.maps, 0, source->number);
+    const cake__bucket_set_t buckets = cake__buckets_of(&source->runner->shard_state.maps, 0, source->number);
     const cake__envelope_t steps[] = {{CAKE__VERB_PULL, .id = ID, .dbs = 1, .sets = {&buckets, sizeof buckets}},
                                       {CAKE__VERB_SEAL, .id = ID, .patience_ms = LOCKED_MS}};
     for (size_t i = 0; i < CAKE_COUNT_OF(steps); i++) {
@@ -398,11 +399,11 @@ static void envelopes_that_would_break_an_invariant_are_refused(void **state)
 }
 
 /* The allocator may give a rebuilt dataset the address of its predecessor. */
-static void a_ledger_does_not_describe_a_new_dataset_at_the_same_address(void **state)
+static void a_shard_state_does_not_describe_a_new_dataset_at_the_same_address(void **state)
 {
     cake__dataset_t *dataset = cake__dataset_new(&cake__libc_alloc);
-    const cake__ledger_t ledger = {.is_valid = true, .dataset = dataset, .version = dataset->version};
-    assert_false(cake__ledger_is_current(&ledger, dataset));
+    const cake__shard_state_t shard_state = {.is_valid = true, .dataset = dataset, .version = dataset->version};
+    assert_false(cake__shard_state_is_current(&shard_state, dataset));
     cake__dataset_free(dataset);
 }
 
@@ -425,7 +426,7 @@ int main(void)
         cmocka_unit_test(a_move_without_its_mover_unlocks_after_the_usual_patience),
         cmocka_unit_test(overlapping_pauses_do_not_restart_the_patience_of_a_lock),
         cmocka_unit_test(envelopes_that_would_break_an_invariant_are_refused),
-        cmocka_unit_test(a_ledger_does_not_describe_a_new_dataset_at_the_same_address),
+        cmocka_unit_test(a_shard_state_does_not_describe_a_new_dataset_at_the_same_address),
     };
     cmocka_set_test_filter(getenv("CAKE_TEST_ONLY"));
     return cmocka_run_group_tests(tests, NULL, NULL);

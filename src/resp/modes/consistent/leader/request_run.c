@@ -223,7 +223,7 @@ bool cake__request_run(cake__runner_t *runner, const cake__item_t *item, cake__b
     request_run_t run = {.call = cake__call_of(&runner->session, NULL, 0),
                          .outcomes = {.alloc = reply->alloc, .max = reply->max - HEADER_MAX}};
     cake__txn_t *txn = run.call.txn;
-    const uint64_t bytes = cake__upkeep_evict(runner) ? UINT64_MAX : cake__dataset_bytes(runner->direct.dataset);
+    const uint64_t bytes = cake__runner_evict(runner) ? UINT64_MAX : cake__dataset_bytes(runner->direct.dataset);
     if (cake__runner_is_entry_full(runner))
         return false;
     cake__guard_begin_unit(runner);

@@ -36,7 +36,7 @@ _Static_assert(ENTRY_BATCHES *CAKE__GROUP_BATCH_BYTES + LARGE_UNIT_MAX + CAKE__U
 void cake__runner_begin_unit(cake__runner_t *runner)
 {
     cake__txn_t *txn = &runner->context.txn;
-    CAKE_ASSERT(!runner->ledger.passage.is_open); /* No unit begins inside the unit of a client. */
+    CAKE_ASSERT(!runner->shard_state.invocation.is_open); /* No unit begins inside the unit of a client. */
     runner->direct.command_start = runner->direct.effects.bytes.len;
     runner->direct.effects.key_at = 0; /* Moves and prepared transactions read the effects of one unit. */
     runner->direct.budget = runner->given_budget = runner->is_on_worker ? SIZE_MAX : runner->loop_budget;
@@ -49,7 +49,7 @@ void cake__runner_begin_unit(cake__runner_t *runner)
     txn->problem = NULL;
 }
 
-void cake__runner_begin_upkeep(cake__runner_t *runner)
+void cake__runner_begin_maintenance(cake__runner_t *runner)
 {
     cake__runner_begin_unit(runner);
     runner->direct.budget = runner->given_budget = SIZE_MAX;
@@ -66,7 +66,8 @@ void cake__runner_note_commit(cake__runner_t *runner)
 {
     const cake__direct_t *direct = &runner->direct;
     const cake__buf_t *effects = &direct->effects.bytes;
-    if ((runner->ledger.outflow.move.id | runner->ledger.inflow.id) != 0 && effects->len > direct->command_start)
+    if ((runner->shard_state.outflow.move.id | runner->shard_state.inflow.id) != 0 &&
+        effects->len > direct->command_start)
         cake__moves_note(runner,
                          cake__slice(effects->data + direct->command_start, effects->len - direct->command_start));
 }
@@ -134,7 +135,7 @@ static void check_watches(cake__runner_t *runner, cake_slice_t watches)
         runner->session.is_watch_broken |=
             exists != watch.exists || watch.version < runner->first_version ||
             watch.version > runner->direct.dataset->version ||
-            (!exists && watch.version < runner->ledger.state.arrival_version) ||
+            (!exists && watch.version < runner->shard_state.stored.arrival_version) ||
             cake__dataset_has_changed(runner->direct.dataset, watch.db, watch.key, watch.version, watch.exists);
     }
     runner->direct.db = runner->session.state.db;
@@ -208,7 +209,7 @@ static void check_reply_size(cake__runner_t *runner)
 /* A refused command has no reply. */
 static void reply_undone(const cake__runner_t *runner, const cake__resp_call_t *call, int err)
 {
-    if (runner->ledger.passage.has_crossed)
+    if (runner->shard_state.invocation.has_crossed)
         cake__reply_error(&call->reply,
                           "CROSSSLOT a script or SORT has used a key outside the slot of its declared keys, so nothing "
                           "was written; declare a key, and give all keys the same hash tag, as in {tag}:name");
@@ -227,7 +228,7 @@ static bool attempt_commands(cake__runner_t *runner, const cake__item_t *item, c
     /* LOOP_BUDGET moves any other slow command to a worker, so the fast commands need not read the clock. */
     const bool may_be_slow = runner->is_on_worker || call.command == NULL || cake__runs_scripts(call.command);
     const uint64_t start_ns = may_be_slow ? cake__now_ns(runner->context.store->env) : 0;
-    runner->direct.is_full = !cake__upkeep_evict(runner);
+    runner->direct.is_full = !cake__runner_evict(runner);
     if (cake__runner_is_entry_full(runner) || runner->direct.dataset->is_broken)
         return false;
     cake__guard_begin_unit(runner);
@@ -254,7 +255,7 @@ static bool attempt_commands(cake__runner_t *runner, const cake__item_t *item, c
             record_attempt(runner, item, &call);
         if (may_be_slow)
             cake__nested_record_duration(runner, start_ns);
-        (void)cake__upkeep_evict(runner);
+        (void)cake__runner_evict(runner);
         return true;
     }
     cake__buf_reuse(&runner->trace);
@@ -286,7 +287,7 @@ static bool run_unit(cake__runner_t *runner, const cake__item_t *item, const cak
     const bool has_run = attempt_unit(runner, item, args, count);
     runner->direct.expired_fields_max = 0;
     return has_run || (runner->is_on_worker && runner->direct.is_overdue &&
-                       cake__upkeep_catch_up(runner, runner->entry_bytes / ENTRY_BATCHES) &&
+                       cake__runner_expire_all(runner, runner->entry_bytes / ENTRY_BATCHES) &&
                        attempt_unit(runner, item, args, count));
 }
 
@@ -434,11 +435,11 @@ static void run_for_node(cake__runner_t *runner, const cake__item_t *item)
 {
     const cake__dataset_t *dataset = runner->direct.dataset;
     cake__dataset_status_t *status = &runner->status;
-    if (item->type == CAKE__ITEM_UPKEEP) {
+    if (item->type == CAKE__ITEM_MAINTENANCE) {
         cake__sweep(runner);
-        cake__weigh(runner);
+        cake__size_scan_step(runner);
     }
-    cake__runner_begin_upkeep(runner);
+    cake__runner_begin_maintenance(runner);
     if (item->type == CAKE__ITEM_SETTINGS)
         cake__runner_store_settings(runner, item->body);
     else if (item->type == CAKE__ITEM_SUBSCRIPTIONS)
@@ -446,11 +447,11 @@ static void run_for_node(cake__runner_t *runner, const cake__item_t *item)
     else if (item->type == CAKE__ITEM_FENCE)
         cake__fence_swap(runner, item);
     else
-        cake__upkeep_expire(runner);
+        cake__runner_expire(runner);
     if (cake__runner_end_unit(runner) != 0)
         return;
     cake__runner_load_settings(runner);
-    (void)cake__upkeep_evict(runner);
+    (void)cake__runner_evict(runner);
     cake__runner_describe(runner, dataset, status);
     status->keyspace_hits = runner->context.statistics.keyspace_hits;
     status->keyspace_misses = runner->context.statistics.keyspace_misses;
@@ -504,8 +505,8 @@ static void write_result(cake__runner_t *runner, const cake__execution_t *execut
                                         .gaps = cake__buf_slice(&session->gaps),
                                         .traces = cake__buf_slice(&runner->traces),
                                         .replies = cake__buf_slice(&runner->replies)};
-    if (runner->ledger.passage.is_wrapped)
-        cake__passage_end(runner, result.number, execution->result);
+    if (runner->shard_state.invocation.is_wrapped)
+        cake__invocation_end(runner, result.number, execution->result);
     cake__item_result_encode(&result, execution->result);
     if (runner->replies.err != 0 || runner->uses.err != 0)
         execution->result->err = CAKE_ENOMEM;
@@ -516,7 +517,7 @@ static void write_result(cake__runner_t *runner, const cake__execution_t *execut
 static void omit_last_reads(const cake__runner_t *runner, const cake__execution_t *execution, size_t result_len)
 {
     if (runner->session.blocking.is_requested || execution->logged_len == NULL ||
-        runner->ledger.passage.envelope.verb > CAKE__VERB_VALIDATE)
+        runner->shard_state.invocation.envelope.verb > CAKE__VERB_VALIDATE)
         return;
     if (runner->written_len == 0)
         *execution->logged_len = 0;
@@ -571,10 +572,10 @@ static bool run_item(cake__runner_t *runner, const cake__execution_t *execution,
     else if (item->type == CAKE__ITEM_REQUEST)
         has_run = run_request(runner, item);
     else if (item->type == CAKE__ITEM_ENVELOPE)
-        has_run = cake__passage_serve(runner);
+        has_run = cake__invocation_serve(runner);
     else
         run_for_node(runner, item);
-    if (cake__runner_has_refused(runner) && !runner->ledger.passage.is_wrapped && runner->replies.len == 0 &&
+    if (cake__runner_has_refused(runner) && !runner->shard_state.invocation.is_wrapped && runner->replies.len == 0 &&
         (is_of_client || item->type == CAKE__ITEM_REQUEST))
         refuse_bare_item(runner, item);
     if (item->settings.len > 0)
@@ -596,18 +597,18 @@ cake__execution_outcome_t cake__runner_execute(cake__runner_t *runner, const cak
     cake__item_t item;
     if (execution->is_first)
         begin_request(runner, execution);
-    if (execution->is_first || !runner->ledger.is_valid)
-        cake__ledger_enter(runner, execution->term);
-    if (!cake__passage_begin(runner, execution->item, &item))
+    if (execution->is_first || !runner->shard_state.is_valid)
+        cake__shard_state_enter(runner, execution->term);
+    if (!cake__invocation_begin(runner, execution->item, &item))
         return CAKE__EXECUTED;
     cake__dataset_pin(runner->direct.dataset, execution->item);
     const bool has_run =
         (execution->is_on_worker || (runner->work < runner->loop_budget && item.body.len < LOOP_BYTES)) &&
         run_item(runner, execution, &item);
     cake__dataset_pin(runner->direct.dataset, cake__slice(NULL, 0));
-    CAKE_ASSERT(!runner->ledger.passage.is_open);
-    runner->ledger.version = runner->direct.dataset->version;
-    runner->ledger.is_valid &= !runner->direct.dataset->is_broken;
+    CAKE_ASSERT(!runner->shard_state.invocation.is_open);
+    runner->shard_state.version = runner->direct.dataset->version;
+    runner->shard_state.is_valid &= !runner->direct.dataset->is_broken;
     if (!has_run && execution->is_first && !execution->is_on_worker) /* The worker may return the largest string. */
         cake__executor_expect_copies(runner->executor, runner->context.store->env, runner->direct.max_string_bytes);
     return runner->direct.dataset->is_broken ? CAKE__STATE_BROKEN : has_run ? CAKE__EXECUTED : CAKE__POSTPONED;
@@ -714,7 +715,7 @@ cake__runner_t *cake__runner_new(const cake__runner_options_t *options)
     runner->ops = cake__killable_script_ops();
     runner->session.caller.ops = &runner->ops.caller;
     runner->executor = options->executor;
-    cake__ledger_init(&runner->ledger, context->alloc, options->shard_number);
+    cake__shard_state_init(&runner->shard_state, context->alloc, options->shard_number);
     runner->max_string_bytes = context->max_string_bytes;
     runner->context.phase.is_joined = true;
     runner->context.access.on_denial = cake__nested_record_denial;
@@ -742,7 +743,7 @@ void cake__runner_free(cake__runner_t *runner)
     runner->context.txn.db = NULL;
     cake__resp_context_free(&runner->context);
     cake_users_release(runner->users);
-    cake__ledger_free(&runner->ledger);
+    cake__shard_state_free(&runner->shard_state);
     cake__buf_free(&runner->sightings);
     cake__rotation_free(&runner->rotation);
     cake__buf_free(&runner->replies);

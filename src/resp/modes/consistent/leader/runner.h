@@ -44,8 +44,8 @@ typedef struct cake__runner {
     cake__dataset_status_t status;
     uint64_t fences[CAKE_REDIS_DBS_MAX];
     size_t loop_budget; /* A unit that needs more operations moves to a worker. Tests lower this limit and the next. */
-    size_t keys_per_unit; /* One unit of upkeep deletes at most this many keys. */
-    /* No unit starts, and upkeep stops, once the log entry has this many bytes of effects. A unit adds at most
+    size_t keys_per_unit; /* One unit of maintenance deletes at most this many keys. */
+    /* No unit starts, and maintenance stops, once the log entry has this many bytes of effects. A unit adds at most
      * CAKE__EFFECTS_MAX, so the entry stays below the size that followers accept. */
     size_t entry_bytes;
     const cake__executor_t *executor;
@@ -70,7 +70,7 @@ typedef struct cake__runner {
     size_t written_len;    /* The replies of a pipeline up to its last command that has written have this length. */
     size_t read_len;       /* The replies of its other commands have this length. */
     uint64_t command_count;
-    cake__ledger_t ledger;
+    cake__shard_state_t shard_state;
     cake__buf_t sightings; /* Only resolver.c uses this buffer, in which every replica tracks the ages of the locks. */
     cake__buf_t trace;
     cake__buf_t traces;
@@ -90,7 +90,7 @@ static inline bool cake__runner_is_entry_full(const cake__runner_t *runner)
 
 static inline bool cake__runner_has_refused(const cake__runner_t *runner)
 {
-    return runner->ledger.passage.verdict.refusal != CAKE__ACCEPTED;
+    return runner->shard_state.invocation.verdict.refusal != CAKE__ACCEPTED;
 }
 
 /* Returns whether the move is running, and the envelope belongs to it. */
@@ -120,10 +120,11 @@ cake__runner_t *cake__runner_new(const cake__runner_options_t *options);
 void cake__runner_free(cake__runner_t *runner);
 void cake__runner_use_users(cake__runner_t *runner, cake_users_t *users);
 cake__execution_outcome_t cake__runner_execute(cake__runner_t *runner, const cake__execution_t *execution);
-/* A *unit* is a command, a transaction or a piece of upkeep. Its changes and messages are all kept or all undone. */
+/* A *unit* is a command, a transaction or a piece of maintenance. Its changes and messages are all kept or all
+ * undone. */
 void cake__runner_begin_unit(cake__runner_t *runner);
 /* Begins a unit that never moves to a worker, because its work is bounded. */
-void cake__runner_begin_upkeep(cake__runner_t *runner);
+void cake__runner_begin_maintenance(cake__runner_t *runner);
 /* Takes back the changes and messages of the current unit, which continues. */
 void cake__runner_undo_unit(cake__runner_t *runner);
 /* Passes the effects of the current unit to the moves, after the dataset has committed them. */
@@ -181,17 +182,17 @@ void cake__nested_record_duration(cake__runner_t *runner, uint64_t start_ns);
 bool cake__request_run(cake__runner_t *runner, const cake__item_t *item, cake__buf_t *reply);
 
 /* expiry.c */
-bool cake__upkeep_is_due(const cake__runner_t *runner, const cake__dataset_t *dataset, uint64_t now_ms);
+bool cake__runner_needs_maintenance(const cake__runner_t *runner, const cake__dataset_t *dataset, uint64_t now_ms);
 /* Returns whether an eviction policy is LFU. */
-bool cake__upkeep_counts_uses(uint64_t policy);
+bool cake__runner_counts_uses(uint64_t policy);
 /* Deletes some of the keys and fields that have expired. */
-void cake__upkeep_expire(cake__runner_t *runner);
+void cake__runner_expire(cake__runner_t *runner);
 /* Runs units of expiry until nothing is due, or until one fails. Returns false if the effects of the request reach
  * `most_bytes` before that. */
-bool cake__upkeep_catch_up(cake__runner_t *runner, size_t most_bytes);
+bool cake__runner_expire_all(cake__runner_t *runner, size_t most_bytes);
 /* Evicts some keys if the dataset is over its limit. Returns false if it stays so, and nothing can be evicted.
  * The evictions may fill the log entry. */
-bool cake__upkeep_evict(cake__runner_t *runner);
+bool cake__runner_evict(cake__runner_t *runner);
 
 /* subscribers.c */
 #define CAKE__SUBSCRIBERS_RENEWAL_MS 5000u /* A node renews the lease of its subscribers this often. */

@@ -70,7 +70,7 @@ static void nothing_is_evicted_from_a_broken_dataset(void **state)
         (uint64_t)cake__arg_index(S("volatile-lru"), cake__eviction_policies);
     assert_int_equal(cake__order_put(&dataset->garbage.index_pages, &dataset->dbs[0]->by_expiry, &stale, NULL), 0);
     dataset->is_broken = true;
-    assert_true(cake__upkeep_evict(runner));
+    assert_true(cake__runner_evict(runner));
     assert_int_equal(count_keys(&site, 1), KEYS);
     test_close(&site.test);
 }

@@ -18,7 +18,7 @@ static void read_settings(const cake__runner_t *runner, const cake__dataset_t *d
         const cake_slice_t value = cake__record_value(dataset, setting_record(i, name));
         settings[i] = value.len == 8 ? cake__load_le(value.data, 8) : runner->defaults[i];
     }
-    const cake_slice_t share = runner->ledger.number == CAKE__HOME
+    const cake_slice_t share = runner->shard_state.number == CAKE__HOME
                                    ? cake__slice(NULL, 0)
                                    : cake__record_value(dataset, cake__slice_str(CAKE__SHARE_RECORD));
     if (share.len == 1 && *(const uint8_t *)share.data > 1 && settings[CAKE__SETTING_MAX_MEMORY] != 0)
@@ -45,7 +45,7 @@ void cake__runner_load_settings(cake__runner_t *runner)
     runner->context.txn.clock_lag_ms = runner->wall_ms - runner->context.txn.now_ms;
     read_settings(runner, runner->direct.dataset, runner->status.settings);
     cake__fences_load(runner);
-    runner->direct.counts_uses = cake__upkeep_counts_uses(runner->status.settings[CAKE__SETTING_POLICY]);
+    runner->direct.counts_uses = cake__runner_counts_uses(runner->status.settings[CAKE__SETTING_POLICY]);
     runner->context.events = (unsigned)runner->status.settings[CAKE__SETTING_EVENTS];
 }
 

@@ -24,71 +24,72 @@ static bool (*const servers[CAKE__VERBS])(cake__runner_t *runner) = {
     [CAKE__VERB_LIST_TRANSACTIONS] = cake__serve_list_transactions,
 };
 
-bool cake__passage_begin(cake__runner_t *runner, cake_slice_t bytes, cake__item_t *item)
+bool cake__invocation_begin(cake__runner_t *runner, cake_slice_t bytes, cake__item_t *item)
 {
-    cake__ledger_t *ledger = &runner->ledger;
-    cake__passage_t *passage = &ledger->passage;
-    passage->is_wrapped = cake__is_envelope(bytes);
-    const bool needs_guard = passage->is_wrapped || ledger->sharded_dbs != 0 || !ledger->is_valid ||
-                             ledger->prepared_by_id.count > 0 || ledger->expects_shards || ledger->unsettled_ms != 0;
+    cake__shard_state_t *shard_state = &runner->shard_state;
+    cake__invocation_t *invocation = &shard_state->invocation;
+    invocation->is_wrapped = cake__is_envelope(bytes);
+    const bool needs_guard = invocation->is_wrapped || shard_state->sharded_dbs != 0 || !shard_state->is_valid ||
+                             shard_state->prepared_by_id.count > 0 || shard_state->expects_shards ||
+                             shard_state->unsettled_ms != 0;
     if (needs_guard || runner->direct.guard != NULL) {
-        passage->envelope = (cake__envelope_t){CAKE__VERB_RUN, .item = bytes};
-        passage->verdict = (cake__shard_verdict_t){CAKE__ACCEPTED};
-        passage->has_voted = passage->has_crossed = false;
-        cake__buf_reuse(&passage->data);
-        runner->context.event_origin = (ledger->sharded_dbs & 1) != 0 ? runner->context.store->node->id : 0;
+        invocation->envelope = (cake__envelope_t){CAKE__VERB_RUN, .item = bytes};
+        invocation->verdict = (cake__shard_verdict_t){CAKE__ACCEPTED};
+        invocation->has_voted = invocation->has_crossed = false;
+        cake__buf_reuse(&invocation->data);
+        runner->context.event_origin = (shard_state->sharded_dbs & 1) != 0 ? runner->context.store->node->id : 0;
     }
     runner->direct.guard = needs_guard ? &cake__shard_guard : NULL;
-    if (!passage->is_wrapped)
+    if (!invocation->is_wrapped)
         return cake__item_decode(bytes, item);
     *item = (cake__item_t){CAKE__ITEM_ENVELOPE};
-    return cake__envelope_decode(bytes, &passage->envelope) &&
-           (servers[passage->envelope.verb] != NULL || cake__item_decode(passage->envelope.item, item));
+    return cake__envelope_decode(bytes, &invocation->envelope) &&
+           (servers[invocation->envelope.verb] != NULL || cake__item_decode(invocation->envelope.item, item));
 }
 
 /* These verbs would publish or change a plan, a catalog or an ownership that may be outdated. */
-static bool needs_settlement(const cake__ledger_t *ledger, cake__shard_verb_t verb)
+static bool needs_settlement(const cake__shard_state_t *shard_state, cake__shard_verb_t verb)
 {
     if (verb == CAKE__VERB_GET_CATALOG)
-        return ledger->number == CAKE__HOME;
+        return shard_state->number == CAKE__HOME;
     return (verb >= CAKE__VERB_OPEN && verb <= CAKE__VERB_TAKE) ||
            (verb >= CAKE__VERB_RECONCILE && verb <= CAKE__VERB_PAUSE);
 }
 
-bool cake__passage_serve(cake__runner_t *runner)
+bool cake__invocation_serve(cake__runner_t *runner)
 {
-    const cake__shard_verb_t verb = runner->ledger.passage.envelope.verb;
+    const cake__shard_verb_t verb = runner->shard_state.invocation.envelope.verb;
     const bool only_reads = verb == CAKE__VERB_SURVEY || verb == CAKE__VERB_GET_PLAN || verb == CAKE__VERB_GET_CATALOG;
     runner->context.txn.err = 0;
-    if (!runner->ledger.is_valid || (runner->is_split && !only_reads))
+    if (!runner->shard_state.is_valid || (runner->is_split && !only_reads))
         return cake__decline(runner, CAKE__REFUSED_FAILED);
-    if (runner->ledger.unsettled_ms != 0 && needs_settlement(&runner->ledger, verb))
+    if (runner->shard_state.unsettled_ms != 0 && needs_settlement(&runner->shard_state, verb))
         return cake__decline(runner, CAKE__REFUSED_LOCKED);
     return servers[verb](runner);
 }
 
-void cake__passage_end(cake__runner_t *runner, uint64_t number, cake__buf_t *out)
+void cake__invocation_end(cake__runner_t *runner, uint64_t number, cake__buf_t *out)
 {
-    cake__ledger_t *ledger = &runner->ledger;
-    cake__passage_t *passage = &ledger->passage;
-    cake__shard_verdict_t *verdict = &passage->verdict;
-    const cake__shard_verb_t verb = passage->envelope.verb;
-    if ((verb == CAKE__VERB_PREPARE || verb == CAKE__VERB_DECIDE) && !passage->has_voted &&
+    cake__shard_state_t *shard_state = &runner->shard_state;
+    cake__invocation_t *invocation = &shard_state->invocation;
+    cake__shard_verdict_t *verdict = &invocation->verdict;
+    const cake__shard_verb_t verb = invocation->envelope.verb;
+    if ((verb == CAKE__VERB_PREPARE || verb == CAKE__VERB_DECIDE) && !invocation->has_voted &&
         verdict->refusal == CAKE__ACCEPTED)
         verdict->refusal = CAKE__REFUSED_VETOED;
     /* An item that has failed may not have looked at all of its keys. */
-    if (verb == CAKE__VERB_VALIDATE && !passage->has_voted && verdict->refusal == CAKE__ACCEPTED)
+    if (verb == CAKE__VERB_VALIDATE && !invocation->has_voted && verdict->refusal == CAKE__ACCEPTED)
         verdict->refusal = CAKE__REFUSED_CHANGED;
     if (verdict->refusal == CAKE__REFUSED_MOVED)
-        cake__bucket_maps_encode(&ledger->maps, &passage->data);
-    if (passage->data.err != 0 && verdict->refusal == CAKE__ACCEPTED)
+        cake__bucket_maps_encode(&shard_state->maps, &invocation->data);
+    if (invocation->data.err != 0 && verdict->refusal == CAKE__ACCEPTED)
         verdict->refusal = CAKE__REFUSED_FAILED;
-    verdict->sharded_dbs = ledger->sharded_dbs;
+    verdict->sharded_dbs = shard_state->sharded_dbs;
     verdict->number = number;
     if (verdict->version == 0)
         verdict->version = runner->direct.dataset->version;
-    verdict->fence = ledger->state.fence;
-    verdict->data = passage->data.err == 0 ? cake__buf_slice(&passage->data) : cake__slice(NULL, 0);
+    verdict->fence = shard_state->stored.fence;
+    verdict->data = invocation->data.err == 0 ? cake__buf_slice(&invocation->data) : cake__slice(NULL, 0);
     cake__shard_verdict_encode(verdict, out);
-    cake__buf_reuse(&passage->data);
+    cake__buf_reuse(&invocation->data);
 }

@@ -1,7 +1,7 @@
 #include "resp/modes/consistent/leader/runner.h"
 #include "storage/storage.h"
 
-#define STATE_RECORD CAKE__LEDGER_RECORDS "state"
+#define STATE_RECORD CAKE__SHARD_STATE_RECORDS "state"
 
 /* ---- Records ----------------------------------------------------------------------------------------------------- */
 
@@ -36,10 +36,10 @@ static void store_buffer(cake__runner_t *runner, cake_slice_t name, cake__buf_t 
     cake__buf_free(value);
 }
 
-void cake__ledger_store_state(cake__runner_t *runner, const cake__ledger_state_t *state)
+void cake__shard_state_store_state(cake__runner_t *runner, const cake__stored_state_t *state)
 {
     cake__buf_t value = {.alloc = runner->context.alloc};
-    CAKE_ASSERT(state->is_retired || !runner->ledger.state.is_retired);
+    CAKE_ASSERT(state->is_retired || !runner->shard_state.stored.is_retired);
     cake__put_varint(&value, state->fence);
     cake__put_varint(&value, state->arrival_version);
     cake__put_varint(&value, state->foreign_dbs);
@@ -51,7 +51,7 @@ void cake__ledger_store_state(cake__runner_t *runner, const cake__ledger_state_t
     store_buffer(runner, cake__slice_str(STATE_RECORD), &value);
 }
 
-void cake__ledger_store_maps(cake__runner_t *runner, cake_slice_t maps)
+void cake__shard_state_store_maps(cake__runner_t *runner, cake_slice_t maps)
 {
     cake__bucket_maps_t merged = {.alloc = runner->context.alloc};
     cake__buf_t value = {.alloc = runner->context.alloc};
@@ -64,19 +64,19 @@ void cake__ledger_store_maps(cake__runner_t *runner, cake_slice_t maps)
     store_buffer(runner, cake__slice_str(CAKE__MAPS_RECORD), &value);
 }
 
-void cake__ledger_store_owner(cake__runner_t *runner, unsigned db, const cake__bucket_set_t *buckets, uint16_t owner,
-                              uint32_t epoch)
+void cake__shard_state_store_owner(cake__runner_t *runner, unsigned db, const cake__bucket_set_t *buckets,
+                                   uint16_t owner, uint32_t epoch)
 {
     cake__buf_t encoded = {.alloc = runner->context.alloc};
     cake__bucket_owner_encode(db, buckets, owner, epoch, &encoded);
     cake__txn_fail(&runner->context.txn, encoded.err);
-    cake__ledger_store_maps(runner, cake__buf_slice(&encoded));
+    cake__shard_state_store_maps(runner, cake__buf_slice(&encoded));
     cake__buf_free(&encoded);
 }
 
 /* ---- Prepared transactions --------------------------------------------------------------------------------------- */
 
-void cake__ledger_store_prepared(cake__runner_t *runner, const cake__prepared_t *prepared, cake_slice_t effects)
+void cake__shard_state_store_prepared(cake__runner_t *runner, const cake__prepared_t *prepared, cake_slice_t effects)
 {
     const uint64_t numbers[] = {prepared->kind,        prepared->decider, prepared->fence, prepared->version,
                                 prepared->patience_ms, prepared->db,      prepared->epoch};
@@ -116,94 +116,95 @@ static cake_slice_t find_prepared_record(const cake__runner_t *runner, uint64_t 
     return cake__record_value(runner->direct.dataset, cake__record_name(CAKE__PREPARED_RECORDS, id, &name));
 }
 
-cake_slice_t cake__ledger_prepared_effects(const cake__runner_t *runner, uint64_t id)
+cake_slice_t cake__shard_state_prepared_effects(const cake__runner_t *runner, uint64_t id)
 {
     return read_prepared(find_prepared_record(runner, id), &(cake__prepared_t){.id = id});
 }
 
 static void add_prepared(cake__runner_t *runner, uint64_t id, cake_slice_t value)
 {
-    cake__ledger_t *ledger = &runner->ledger;
+    cake__shard_state_t *shard_state = &runner->shard_state;
     cake__prepared_t found = {.id = id, .since_ns = runner->context.phase.now_ns};
     (void)read_prepared(value, &found);
-    cake__prepared_t *prepared = cake__malloc(ledger->maps.alloc, sizeof *prepared + found.keys.len);
+    cake__prepared_t *prepared = cake__malloc(shard_state->maps.alloc, sizeof *prepared + found.keys.len);
     if (prepared == NULL) {
-        ledger->is_valid = false;
+        shard_state->is_valid = false;
         return;
     }
     *prepared = found;
     if (found.keys.len > 0)
         prepared->keys.data = memcpy(prepared + 1, found.keys.data, found.keys.len);
     cake__list_init(&prepared->link);
-    cake__list_push_back(&ledger->prepared, &prepared->link);
-    ledger->is_valid &= cake__map_put_u64(&ledger->prepared_by_id, id, prepared) == 0;
+    cake__list_push_back(&shard_state->prepared, &prepared->link);
+    shard_state->is_valid &= cake__map_put_u64(&shard_state->prepared_by_id, id, prepared) == 0;
     if (prepared->kind != CAKE__LOCKS_KEYS)
-        *(prepared->kind == CAKE__LOCKS_SHARD ? &ledger->shard_lock : &ledger->bucket_lock) = prepared;
+        *(prepared->kind == CAKE__LOCKS_SHARD ? &shard_state->shard_lock : &shard_state->bucket_lock) = prepared;
     for (cake__reader_t keys = cake__reader(prepared->keys.data, prepared->keys.len); cake__reader_left(&keys) > 0;) {
-        cake__map_t *locks = &ledger->locks[cake__get_u8(&keys) % CAKE_REDIS_DBS_MAX];
-        ledger->is_valid &= cake__map_put(locks, cake__get_string(&keys, SIZE_MAX), prepared) == 0;
+        cake__map_t *locks = &shard_state->locks[cake__get_u8(&keys) % CAKE_REDIS_DBS_MAX];
+        shard_state->is_valid &= cake__map_put(locks, cake__get_string(&keys, SIZE_MAX), prepared) == 0;
     }
 }
 
-static void remove_prepared(cake__ledger_t *ledger, cake__prepared_t *prepared)
+static void remove_prepared(cake__shard_state_t *shard_state, cake__prepared_t *prepared)
 {
     for (cake__reader_t keys = cake__reader(prepared->keys.data, prepared->keys.len); cake__reader_left(&keys) > 0;) {
-        cake__map_t *locks = &ledger->locks[cake__get_u8(&keys) % CAKE_REDIS_DBS_MAX];
+        cake__map_t *locks = &shard_state->locks[cake__get_u8(&keys) % CAKE_REDIS_DBS_MAX];
         (void)cake__map_remove(locks, cake__get_string(&keys, SIZE_MAX));
         if (locks->count == 0)
             cake__map_clear(locks);
     }
-    if (ledger->shard_lock == prepared)
-        ledger->shard_lock = NULL;
-    if (ledger->bucket_lock == prepared)
-        ledger->bucket_lock = NULL;
-    (void)cake__map_remove_u64(&ledger->prepared_by_id, prepared->id);
+    if (shard_state->shard_lock == prepared)
+        shard_state->shard_lock = NULL;
+    if (shard_state->bucket_lock == prepared)
+        shard_state->bucket_lock = NULL;
+    (void)cake__map_remove_u64(&shard_state->prepared_by_id, prepared->id);
     cake__list_remove(&prepared->link);
-    cake__free(ledger->maps.alloc, prepared);
+    cake__free(shard_state->maps.alloc, prepared);
 }
 
-void cake__ledger_update_locks(cake__runner_t *runner, uint64_t id)
+void cake__shard_state_update_locks(cake__runner_t *runner, uint64_t id)
 {
-    cake__prepared_t *known = cake__map_get_u64(&runner->ledger.prepared_by_id, id);
+    cake__prepared_t *known = cake__map_get_u64(&runner->shard_state.prepared_by_id, id);
     const cake_slice_t value = find_prepared_record(runner, id);
     if (known == NULL && value.len > 0)
         add_prepared(runner, id, value);
     else if (known != NULL && value.len == 0)
-        remove_prepared(&runner->ledger, known);
+        remove_prepared(&runner->shard_state, known);
 }
 
 /* ---- Loading ----------------------------------------------------------------------------------------------------- */
 
 static void read_records(cake__runner_t *runner)
 {
-    cake__ledger_t *ledger = &runner->ledger;
+    cake__shard_state_t *shard_state = &runner->shard_state;
     const cake__dataset_t *dataset = runner->direct.dataset;
     const cake_slice_t state = cake__record_value(dataset, cake__slice_str(STATE_RECORD));
     cake__reader_t reader = cake__reader(state.data, state.len);
-    cake__shard_plan_t plan = {.alloc = ledger->maps.alloc};
-    ledger->state.fence = cake__get_varint(&reader);
-    ledger->state.arrival_version = cake__get_varint(&reader);
-    ledger->state.foreign_dbs = (uint32_t)cake__get_varint(&reader);
-    ledger->state.is_retired = cake__get_varint(&reader) != 0;
-    ledger->state.loss_ms = cake__get_varint(&reader);
-    ledger->state.loss_buckets = (uint32_t)cake__get_varint(&reader);
+    cake__shard_plan_t plan = {.alloc = shard_state->maps.alloc};
+    shard_state->stored.fence = cake__get_varint(&reader);
+    shard_state->stored.arrival_version = cake__get_varint(&reader);
+    shard_state->stored.foreign_dbs = (uint32_t)cake__get_varint(&reader);
+    shard_state->stored.is_retired = cake__get_varint(&reader) != 0;
+    shard_state->stored.loss_ms = cake__get_varint(&reader);
+    shard_state->stored.loss_buckets = (uint32_t)cake__get_varint(&reader);
     const cake_slice_t unsettled = cake__record_value(dataset, cake__slice_str(CAKE__UNSETTLED_RECORD));
     reader = cake__reader(unsettled.data, unsettled.len);
-    ledger->unsettled_ms = cake__get_varint(&reader);
-    ledger->is_new = cake__get_varint(&reader) != 0;
-    ledger->is_valid &=
-        cake__bucket_maps_merge(&ledger->maps, cake__record_value(dataset, cake__slice_str(CAKE__MAPS_RECORD))) == 0 &&
+    shard_state->unsettled_ms = cake__get_varint(&reader);
+    shard_state->is_new = cake__get_varint(&reader) != 0;
+    shard_state->is_valid &=
+        cake__bucket_maps_merge(&shard_state->maps, cake__record_value(dataset, cake__slice_str(CAKE__MAPS_RECORD))) ==
+            0 &&
         cake__plan_decode(cake__record_value(dataset, cake__slice_str(CAKE__PLAN_RECORD)), &plan) == 0;
-    ledger->sharded_dbs = ledger->number == CAKE__HOME ? plan.sharded_dbs : UINT16_MAX;
+    shard_state->sharded_dbs = shard_state->number == CAKE__HOME ? plan.sharded_dbs : UINT16_MAX;
     cake__plan_free(&plan);
     /* The home group can only learn from another shard that its plan has lost a database. */
     for (unsigned db = 0; db < CAKE_REDIS_DBS_MAX; db++) {
-        for (unsigned bucket = 0; ledger->maps.dbs[db] != NULL && bucket < CAKE__BUCKETS; bucket++)
-            ledger->sharded_dbs |= (uint32_t)!cake__ledger_owns(ledger, db, bucket) << db;
+        for (unsigned bucket = 0; shard_state->maps.dbs[db] != NULL && bucket < CAKE__BUCKETS; bucket++)
+            shard_state->sharded_dbs |= (uint32_t)!cake__shard_state_owns(shard_state, db, bucket) << db;
     }
 }
 
-bool cake__ledger_end_unit(cake__runner_t *runner)
+bool cake__shard_state_end_unit(cake__runner_t *runner)
 {
     if (cake__runner_end_unit(runner) != 0)
         return cake__refuse(runner, CAKE__REFUSED_FAILED);
@@ -211,18 +212,18 @@ bool cake__ledger_end_unit(cake__runner_t *runner)
     return true;
 }
 
-static void clear_ledger(cake__ledger_t *ledger)
+static void clear_shard_state(cake__shard_state_t *shard_state)
 {
-    while (!cake__list_is_empty(&ledger->prepared))
-        remove_prepared(ledger, CAKE_CONTAINER_OF(ledger->prepared.next, cake__prepared_t, link));
-    cake__map_free(&ledger->prepared_by_id);
+    while (!cake__list_is_empty(&shard_state->prepared))
+        remove_prepared(shard_state, CAKE_CONTAINER_OF(shard_state->prepared.next, cake__prepared_t, link));
+    cake__map_free(&shard_state->prepared_by_id);
     for (unsigned db = 0; db < CAKE_REDIS_DBS_MAX; db++)
-        cake__map_free(&ledger->locks[db]);
-    cake__bucket_maps_free(&ledger->maps);
-    cake__outflow_end(ledger);
-    cake__weighing_reset(ledger);
-    cake__buf_free(&ledger->reports);
-    ledger->inflow.id = ledger->order.id = 0;
+        cake__map_free(&shard_state->locks[db]);
+    cake__bucket_maps_free(&shard_state->maps);
+    cake__outflow_end(shard_state);
+    cake__size_scan_reset(shard_state);
+    cake__buf_free(&shard_state->reports);
+    shard_state->inflow.id = shard_state->order.id = 0;
 }
 
 static bool load_prepared(void *runner, const cake__found_t *record)
@@ -232,56 +233,59 @@ static bool load_prepared(void *runner, const cake__found_t *record)
     return true;
 }
 
-bool cake__ledger_is_current(const cake__ledger_t *ledger, const cake__dataset_t *dataset)
+bool cake__shard_state_is_current(const cake__shard_state_t *shard_state, const cake__dataset_t *dataset)
 {
-    return ledger->is_valid && ledger->dataset == dataset && dataset->has_ledger && ledger->version == dataset->version;
+    return shard_state->is_valid && shard_state->dataset == dataset && dataset->has_shard_state &&
+           shard_state->version == dataset->version;
 }
 
 /* Within one term, only this runner adds effects, and a rebuild can only remove the latest ones. */
-void cake__ledger_enter(cake__runner_t *runner, uint64_t term)
+void cake__shard_state_enter(cake__runner_t *runner, uint64_t term)
 {
-    cake__ledger_t *ledger = &runner->ledger;
-    ledger->piece_bytes = 8 * runner->loop_budget;
-    ledger->walked_keys = runner->loop_budget / 4;
-    if (ledger->term == term && cake__ledger_is_current(ledger, runner->direct.dataset))
+    cake__shard_state_t *shard_state = &runner->shard_state;
+    shard_state->piece_bytes = 8 * runner->loop_budget;
+    shard_state->walked_keys = runner->loop_budget / 4;
+    if (shard_state->term == term && cake__shard_state_is_current(shard_state, runner->direct.dataset))
         return;
-    clear_ledger(ledger);
-    ledger->is_valid = true;
-    ledger->dataset = runner->direct.dataset;
-    runner->direct.dataset->has_ledger = true;
-    ledger->term = term;
-    ledger->version = ledger->dataset->version;
+    clear_shard_state(shard_state);
+    shard_state->is_valid = true;
+    shard_state->dataset = runner->direct.dataset;
+    runner->direct.dataset->has_shard_state = true;
+    shard_state->term = term;
+    shard_state->version = shard_state->dataset->version;
     read_records(runner);
     runner->context.txn.err = 0;
     cake__raw_scan(&runner->context.txn, &(cake__range_t){.prefix = cake__slice_str(CAKE__PREPARED_RECORDS)},
                    load_prepared, runner);
-    ledger->dirty_dbs = 0;
-    cake__sweep_restart(ledger, ledger->state.foreign_dbs);
+    shard_state->dirty_dbs = 0;
+    cake__sweep_restart(shard_state, shard_state->stored.foreign_dbs);
 }
 
-bool cake__ledger_owns_all(const cake__ledger_t *ledger, unsigned db, const cake__bucket_set_t *buckets)
+bool cake__shard_state_owns_all(const cake__shard_state_t *shard_state, unsigned db, const cake__bucket_set_t *buckets)
 {
     for (unsigned bucket = 0; bucket < CAKE__BUCKETS; bucket++) {
-        if (cake__bucket_set_has(buckets, bucket) && !cake__ledger_owns(ledger, db, bucket))
+        if (cake__bucket_set_has(buckets, bucket) && !cake__shard_state_owns(shard_state, db, bucket))
             return false;
     }
     return true;
 }
 
-void cake__ledger_init(cake__ledger_t *ledger, const cake_alloc_t *alloc, uint16_t number)
+void cake__shard_state_init(cake__shard_state_t *shard_state, const cake_alloc_t *alloc, uint16_t number)
 {
-    *ledger = (cake__ledger_t){.number = number};
-    ledger->maps.alloc = ledger->reports.alloc = ledger->passage.data.alloc = ledger->passage.keys.alloc = alloc;
-    ledger->outflow.deferred.alloc = ledger->outflow.blocks.alloc = ledger->outflow.scratch.alloc = alloc;
-    cake__list_init(&ledger->prepared);
-    cake__map_init(&ledger->prepared_by_id, alloc);
+    *shard_state = (cake__shard_state_t){.number = number};
+    shard_state->maps.alloc = shard_state->reports.alloc = shard_state->invocation.data.alloc =
+        shard_state->invocation.keys.alloc = alloc;
+    shard_state->outflow.deferred.alloc = shard_state->outflow.blocks.alloc = shard_state->outflow.scratch.alloc =
+        alloc;
+    cake__list_init(&shard_state->prepared);
+    cake__map_init(&shard_state->prepared_by_id, alloc);
     for (unsigned db = 0; db < CAKE_REDIS_DBS_MAX; db++)
-        cake__map_init_unordered(&ledger->locks[db], alloc);
+        cake__map_init_unordered(&shard_state->locks[db], alloc);
 }
 
-void cake__ledger_free(cake__ledger_t *ledger)
+void cake__shard_state_free(cake__shard_state_t *shard_state)
 {
-    clear_ledger(ledger);
-    cake__buf_free(&ledger->passage.data);
-    cake__buf_free(&ledger->passage.keys);
+    clear_shard_state(shard_state);
+    cake__buf_free(&shard_state->invocation.data);
+    cake__buf_free(&shard_state->invocation.keys);
 }

@@ -9,15 +9,15 @@
  *
  * These records of the hidden database are the durable state:
  *
- *      shard/state         varints: the members of cake__ledger_state_t
+ *      shard/state         varints: the members of cake__stored_state_t
  *      shard/maps          the bucket maps (bucket_map.h)
  *      shard/prepared/ID   the members of cake__prepared_t from `kind` on, and then the effects
  *      shard/commit/ID     the other shards of a committed transaction or move, as u16
  *      shard/plan          the plan (plan.h), only in the home group
  *      shard/unsettled     varints: unsettled_ms and is_new, only in a group that awaits its settlement (owners.h)
  *
- * The ledger is a copy of those records, plus the state of the moves, which is not stored. A runner loads the ledger
- * again whenever another leader or a rebuild has changed the dataset, and thereby abandons its moves. */
+ * The shard state is a copy of those records, plus the state of the moves, which is not stored. A runner loads the
+ * shard state again whenever another leader or a rebuild has changed the dataset, and thereby abandons its moves. */
 #ifndef CAKE_RESP_MODES_CONSISTENT_LEADER_SHARD_STATE_H
 #define CAKE_RESP_MODES_CONSISTENT_LEADER_SHARD_STATE_H
 
@@ -28,13 +28,13 @@
 #include "resp/modes/consistent/formats/plan.h"
 #include "types/engine/direct.h"
 
-#define CAKE__LEDGER_RECORDS   "shard/"
-#define CAKE__PREPARED_RECORDS CAKE__LEDGER_RECORDS "prepared/"
-#define CAKE__COMMIT_RECORDS   CAKE__LEDGER_RECORDS "commit/"
-#define CAKE__MAPS_RECORD      CAKE__LEDGER_RECORDS "maps"
-#define CAKE__PLAN_RECORD      CAKE__LEDGER_RECORDS "plan"
-#define CAKE__UNSETTLED_RECORD CAKE__LEDGER_RECORDS "unsettled"
-#define CAKE__SHARE_RECORD     "setting/share" /* The catalog carries the plan's memory_share in this record. */
+#define CAKE__SHARD_STATE_RECORDS "shard/"
+#define CAKE__PREPARED_RECORDS    CAKE__SHARD_STATE_RECORDS "prepared/"
+#define CAKE__COMMIT_RECORDS      CAKE__SHARD_STATE_RECORDS "commit/"
+#define CAKE__MAPS_RECORD         CAKE__SHARD_STATE_RECORDS "maps"
+#define CAKE__PLAN_RECORD         CAKE__SHARD_STATE_RECORDS "plan"
+#define CAKE__UNSETTLED_RECORD    CAKE__SHARD_STATE_RECORDS "unsettled"
+#define CAKE__SHARE_RECORD        "setting/share" /* The catalog carries the plan's memory_share in this record. */
 
 #define CAKE__MOVE_SILENCE_MS 5000u /* A leader abandons a move whose mover has been silent for this long. */
 
@@ -60,14 +60,14 @@ typedef struct cake__prepared {
     bool has_effects;
 } cake__prepared_t;
 
-typedef struct cake__ledger_state {
+typedef struct cake__shard_state_state {
     uint64_t fence;           /* The shard commits only transactions that have begun with this fence. */
     uint64_t arrival_version; /* The latest buckets have arrived in this version, without their deletion counters. */
     uint32_t foreign_dbs;     /* These databases may contain keys that the shard does not own. */
     bool is_retired;
     uint64_t loss_ms; /* The shard has last opened lost buckets at this Unix time. The record ends here if it is 0. */
     uint32_t loss_buckets;
-} cake__ledger_state_t;
+} cake__stored_state_t;
 
 /* The source and the target of a move each have this struct. The ID is 0 if there is no move. */
 typedef struct cake__move {
@@ -90,7 +90,7 @@ typedef struct cake__outflow {
     cake__buf_t scratch;
 } cake__outflow_t;
 
-typedef struct cake__weighing {
+typedef struct cake__size_scan {
     cake__bucket_weights_t *weights[CAKE_REDIS_DBS_MAX];
     uint64_t db_bytes[CAKE_REDIS_DBS_MAX]; /* Each database had this size when its latest walk began. */
     uint64_t weighed_ns[CAKE_REDIS_DBS_MAX];
@@ -99,7 +99,7 @@ typedef struct cake__weighing {
     unsigned db;
     uint64_t cursor;
     cake__bucket_set_t owned;
-} cake__weighing_t;
+} cake__size_scan_t;
 
 /* A route that has waited long for a key reserves it, so that younger transactions cannot starve the route. */
 typedef struct cake__reservation {
@@ -112,7 +112,7 @@ typedef struct cake__reservation {
 #define CAKE__RESERVATIONS 64u
 
 /* This struct holds the state of the item that is running. */
-typedef struct cake__passage {
+typedef struct cake__invocation {
     cake__envelope_t envelope; /* A bare item has the verb CAKE__VERB_RUN. */
     bool is_wrapped;
     cake__shard_verdict_t verdict;
@@ -128,19 +128,19 @@ typedef struct cake__passage {
     cake_slice_t checked_key; /* The guard has last admitted this key, which lies in the item. */
     cake__buf_t keys;         /* A transaction that prepares has used these keys. */
     size_t last_key_at;
-} cake__passage_t;
+} cake__invocation_t;
 
-typedef struct cake__ledger {
+typedef struct cake__shard_state {
     uint16_t number;
     bool is_valid;
-    const cake__dataset_t *dataset; /* The ledger describes this dataset, in this term and with this version. */
+    const cake__dataset_t *dataset; /* The shard state describes this dataset, in this term and with this version. */
     uint64_t term;
     uint64_t version;
 
     bool expects_shards;   /* The node has a reason to assume that the cluster has shards. */
     uint64_t unsettled_ms; /* The group has owned nothing since this Unix time, unless it is 0. */
     bool is_new;           /* That group has begun without data. */
-    cake__ledger_state_t state;
+    cake__stored_state_t stored;
     cake__bucket_maps_t maps;
     uint32_t sharded_dbs;  /* A shard has all bits. The home group has those of its plan. */
     cake__list_t prepared; /* The oldest transaction comes first. */
@@ -155,12 +155,12 @@ typedef struct cake__ledger {
 
     cake__outflow_t outflow;
     cake__move_t inflow;
-    uint32_t dirty_dbs;    /* These databases have left-over keys, which the upkeep deletes. */
+    uint32_t dirty_dbs;    /* These databases have left-over keys, which the maintenance deletes. */
     uint64_t sweep_cursor; /* The lowest of those databases is clean below this hash. */
 
     cake__move_t order; /* The planner has asked for this move to last_target, which mover.c carries out. */
     uint64_t order_bytes;
-    cake__weighing_t weighing;
+    cake__size_scan_t size_scan;
     cake__move_obstacle_t obstacle;
     uint16_t last_target;
     cake__buf_t reports; /* The home group keeps the planner's latest reports here. */
@@ -168,12 +168,12 @@ typedef struct cake__ledger {
     /* These two limits follow the runner's budget. */
     size_t piece_bytes; /* A move sends about this much at a time. */
     size_t walked_keys; /* One step of a move, a sweep or a census visits at most this many keys. */
-    cake__passage_t passage;
-} cake__ledger_t;
+    cake__invocation_t invocation;
+} cake__shard_state_t;
 
-static inline bool cake__ledger_owns(const cake__ledger_t *ledger, unsigned db, unsigned bucket)
+static inline bool cake__shard_state_owns(const cake__shard_state_t *shard_state, unsigned db, unsigned bucket)
 {
-    return cake__bucket_owner(&ledger->maps, db, bucket) == ledger->number;
+    return cake__bucket_owner(&shard_state->maps, db, bucket) == shard_state->number;
 }
 
 static inline bool cake__move_covers(const cake__move_t *move, unsigned db, unsigned bucket)
@@ -187,31 +187,32 @@ typedef struct cake__record_name {
     uint8_t bytes[sizeof CAKE__PREPARED_RECORDS + sizeof(uint64_t)];
 } cake__record_name_t;
 
-/* shard_state.c. The functions that store a record are part of the current unit, and change the ledger only through
- * cake__ledger_end_unit. */
-void cake__ledger_init(cake__ledger_t *ledger, const cake_alloc_t *alloc, uint16_t number);
-void cake__ledger_free(cake__ledger_t *ledger);
-/* Loads the ledger unless it describes the dataset. Without memory, the ledger stays invalid. */
-void cake__ledger_enter(struct cake__runner *runner, uint64_t term);
+/* shard_state.c. The functions that store a record are part of the current unit, and change the shard state only
+ * through cake__shard_state_end_unit. */
+void cake__shard_state_init(cake__shard_state_t *shard_state, const cake_alloc_t *alloc, uint16_t number);
+void cake__shard_state_free(cake__shard_state_t *shard_state);
+/* Loads the shard state unless it describes the dataset. Without memory, the shard state stays invalid. */
+void cake__shard_state_enter(struct cake__runner *runner, uint64_t term);
 /* Returns whether the runner has been the last to change the dataset. */
-bool cake__ledger_is_current(const cake__ledger_t *ledger, const cake__dataset_t *dataset);
-bool cake__ledger_owns_all(const cake__ledger_t *ledger, unsigned db, const cake__bucket_set_t *buckets);
+bool cake__shard_state_is_current(const cake__shard_state_t *shard_state, const cake__dataset_t *dataset);
+bool cake__shard_state_owns_all(const cake__shard_state_t *shard_state, unsigned db, const cake__bucket_set_t *buckets);
 /* Returns the value of a record, which is empty if the record is missing. */
 cake_slice_t cake__record_value(const cake__dataset_t *dataset, cake_slice_t name);
 cake_slice_t cake__record_name(const char *prefix, uint64_t id, cake__record_name_t *buffer);
 size_t cake__records_count(const cake__dataset_t *dataset, const char *prefix);
-void cake__ledger_store_state(struct cake__runner *runner, const cake__ledger_state_t *state);
+void cake__shard_state_store_state(struct cake__runner *runner, const cake__stored_state_t *state);
 /* Merges encoded maps into the stored ones. */
-void cake__ledger_store_maps(struct cake__runner *runner, cake_slice_t maps);
-void cake__ledger_store_owner(struct cake__runner *runner, unsigned db, const cake__bucket_set_t *buckets,
-                              uint16_t owner, uint32_t epoch);
-void cake__ledger_store_prepared(struct cake__runner *runner, const cake__prepared_t *prepared, cake_slice_t effects);
+void cake__shard_state_store_maps(struct cake__runner *runner, cake_slice_t maps);
+void cake__shard_state_store_owner(struct cake__runner *runner, unsigned db, const cake__bucket_set_t *buckets,
+                                   uint16_t owner, uint32_t epoch);
+void cake__shard_state_store_prepared(struct cake__runner *runner, const cake__prepared_t *prepared,
+                                      cake_slice_t effects);
 /* Returns the effects of a prepared transaction, which point into its record. */
-cake_slice_t cake__ledger_prepared_effects(const struct cake__runner *runner, uint64_t id);
-/* Makes the ledger's locks of this ID match its record. */
-void cake__ledger_update_locks(struct cake__runner *runner, uint64_t id);
+cake_slice_t cake__shard_state_prepared_effects(const struct cake__runner *runner, uint64_t id);
+/* Makes the shard state's locks of this ID match its record. */
+void cake__shard_state_update_locks(struct cake__runner *runner, uint64_t id);
 /* Ends a unit that may have stored the state, the maps or the plan. Returns false after a refusal. */
-bool cake__ledger_end_unit(struct cake__runner *runner);
+bool cake__shard_state_end_unit(struct cake__runner *runner);
 
 /* guard.c */
 extern const cake__guard_t cake__shard_guard;
@@ -256,24 +257,24 @@ bool cake__serve_pull(struct cake__runner *runner);
 bool cake__serve_seal(struct cake__runner *runner);
 /* Passes the effects of a committed unit to the moves. */
 void cake__moves_note(struct cake__runner *runner, cake_slice_t effects);
-void cake__outflow_end(cake__ledger_t *ledger);
+void cake__outflow_end(cake__shard_state_t *shard_state);
 
 /* move_target.c */
 bool cake__serve_open(struct cake__runner *runner);
 bool cake__serve_stage(struct cake__runner *runner);
-void cake__inflow_abandon(cake__ledger_t *ledger);
+void cake__inflow_abandon(cake__shard_state_t *shard_state);
 /* Notes that these databases have left-over keys. */
-void cake__sweep_restart(cake__ledger_t *ledger, uint32_t dbs);
-bool cake__sweep_is_due(const cake__ledger_t *ledger, uint64_t now_ns);
+void cake__sweep_restart(cake__shard_state_t *shard_state, uint32_t dbs);
+bool cake__sweep_is_due(const cake__shard_state_t *shard_state, uint64_t now_ns);
 /* Runs one unit that deletes left-over keys. */
 void cake__sweep(struct cake__runner *runner);
 
 /* bucket_sizes.c. Each array of weights has an element for each database. */
-bool cake__weighing_is_due(const cake__ledger_t *ledger, uint64_t now_ns);
+bool cake__size_scan_is_due(const cake__shard_state_t *shard_state, uint64_t now_ns);
 /* Takes one step of a walk. */
-void cake__weigh(struct cake__runner *runner);
-void cake__weighing_reset(cake__ledger_t *ledger);
-void cake__weights_encode(const cake__ledger_t *ledger, cake__buf_t *out);
+void cake__size_scan_step(struct cake__runner *runner);
+void cake__size_scan_reset(cake__shard_state_t *shard_state);
+void cake__weights_encode(const cake__shard_state_t *shard_state, cake__buf_t *out);
 void cake__weights_merge(cake__bucket_weights_t **weights, const cake_alloc_t *alloc, cake_slice_t encoded);
 void cake__weights_free(cake__bucket_weights_t **weights, const cake_alloc_t *alloc);
 
@@ -299,10 +300,10 @@ bool cake__serve_cache_script(struct cake__runner *runner);
 /* shard_dispatch.c */
 /* Starts an item, which may be bare. Returns false if the bytes are malformed. *item has the type
  * CAKE__ITEM_ENVELOPE if the envelope contains no item. */
-bool cake__passage_begin(struct cake__runner *runner, cake_slice_t bytes, cake__item_t *item);
+bool cake__invocation_begin(struct cake__runner *runner, cake_slice_t bytes, cake__item_t *item);
 /* Runs an envelope without an item. Returns false if it needs a worker thread. */
-bool cake__passage_serve(struct cake__runner *runner);
+bool cake__invocation_serve(struct cake__runner *runner);
 /* Writes the verdict, which the result of the item has to follow. */
-void cake__passage_end(struct cake__runner *runner, uint64_t number, cake__buf_t *out);
+void cake__invocation_end(struct cake__runner *runner, uint64_t number, cake__buf_t *out);
 
 #endif

@@ -134,7 +134,7 @@ bool cake__is_client_write(cake_slice_t effects)
             continue;
         if (effect.db != CAKE__DATASET_META ||
             !(is_record_of(effect.key, LEASE) || is_record_of(effect.key, SUBSCRIBERS) ||
-              is_record_of(effect.key, CAKE__LEDGER_RECORDS) || is_record_of(effect.key, CAKE__SHARE_RECORD)))
+              is_record_of(effect.key, CAKE__SHARD_STATE_RECORDS) || is_record_of(effect.key, CAKE__SHARE_RECORD)))
             return true;
     }
     return false;

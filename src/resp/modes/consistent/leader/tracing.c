@@ -30,7 +30,7 @@ void cake__nested_record(const cake__resp_call_t *call, bool is_rejected, size_t
 static bool may_be_divided_write(const cake__resp_call_t *call)
 {
     const cake__runner_t *runner = cake__runner_of(call);
-    const cake__shard_verb_t verb = runner->ledger.passage.envelope.verb;
+    const cake__shard_verb_t verb = runner->shard_state.invocation.envelope.verb;
     return runner->session.user != NULL && (verb == CAKE__VERB_PREPARE || verb == CAKE__VERB_DECIDE) &&
            (call->command->spread == SPREAD_OK || call->command->spread == SPREAD_SUM) &&
            cake__has_flag(call, CMD_WRITE);

@@ -31,37 +31,38 @@ void cake__consistent_set(cake__consistent_t *consistent, cake__shared_setting_t
 
 /* ---- The timer --------------------------------------------------------------------------------------------------- */
 
-static void start_upkeep(cake__shard_t *shard);
+static void start_maintenance(cake__shard_t *shard);
 
-/* Keys that are due may be locked, so an upkeep that has made no progress continues only at the next tick. */
-static void on_upkeep_done(int err, cake_slice_t result, void *arg)
+/* Keys that are due may be locked, so a maintenance that has made no progress continues only at the next tick. */
+static void on_maintenance_done(int err, cake_slice_t result, void *arg)
 {
     cake__shard_t *shard = arg;
     const cake__dataset_t *dataset = cake__executor_state(&shard->executor);
-    const cake__ledger_t *ledger = cake__shard_ledger(shard);
-    CAKE_ASSERT(shard->is_upkeep_running);
-    shard->is_upkeep_running = false;
+    const cake__shard_state_t *shard_state = cake__shard_shard_state(shard);
+    CAKE_ASSERT(shard->is_maintenance_running);
+    shard->is_maintenance_running = false;
     if (err == 0 && dataset != NULL &&
-        (dataset->version != shard->upkeep_version ||
-         (ledger != NULL && !shard->runner->is_split &&
-          (ledger->sweep_cursor != 0 || ledger->weighing.bucket_bytes != NULL))))
-        start_upkeep(shard);
+        (dataset->version != shard->maintenance_version ||
+         (shard_state != NULL && !shard->runner->is_split &&
+          (shard_state->sweep_cursor != 0 || shard_state->size_scan.bucket_bytes != NULL))))
+        start_maintenance(shard);
 }
 
-static void start_upkeep(cake__shard_t *shard)
+static void start_maintenance(cake__shard_t *shard)
 {
     const cake_store_t *store = shard->consistent->store;
     const cake__dataset_t *dataset = cake__executor_state(&shard->executor);
-    const cake__ledger_t *ledger = cake__shard_ledger(shard);
+    const cake__shard_state_t *shard_state = cake__shard_shard_state(shard);
     const uint64_t now_ns = cake__now_ns(store->env);
-    if (shard->is_upkeep_running || dataset == NULL || shard->executor.is_busy ||
+    if (shard->is_maintenance_running || dataset == NULL || shard->executor.is_busy ||
         cake__executor_leader(&shard->executor) != store->node->id ||
-        !(cake__upkeep_is_due(shard->runner, dataset, cake__wall_ms(store->env)) ||
-          (ledger != NULL && (cake__sweep_is_due(ledger, now_ns) || cake__weighing_is_due(ledger, now_ns)))))
+        !(cake__runner_needs_maintenance(shard->runner, dataset, cake__wall_ms(store->env)) ||
+          (shard_state != NULL &&
+           (cake__sweep_is_due(shard_state, now_ns) || cake__size_scan_is_due(shard_state, now_ns)))))
         return;
-    shard->upkeep_version = dataset->version;
-    shard->is_upkeep_running =
-        cake__shard_submit(shard, &(cake__item_t){.type = CAKE__ITEM_UPKEEP}, on_upkeep_done, shard) == 0;
+    shard->maintenance_version = dataset->version;
+    shard->is_maintenance_running =
+        cake__shard_submit(shard, &(cake__item_t){.type = CAKE__ITEM_MAINTENANCE}, on_maintenance_done, shard) == 0;
 }
 
 static void update_status(cake__consistent_t *consistent, const cake__dataset_t *dataset)
@@ -115,7 +116,7 @@ static void tick_shard(cake__shard_t *shard)
         shard->runner->status.quorum = cake__executor_quorum(&shard->executor);
     if (dataset != NULL && shard->number != CAKE__HOME)
         cake__saving_follow(shard, dataset);
-    start_upkeep(shard);
+    start_maintenance(shard);
 }
 
 /* A replica that is busy keeps the previous result. */

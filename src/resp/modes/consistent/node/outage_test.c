@@ -195,7 +195,7 @@ static void compact_a_push(site_t *site)
         assert_reply(site, 1, "INCR other\r\nSET another value\r\n", OK);
         wait_ms(&site->test, 20);
     }
-    redis_group_on(site, 1)->replica->speculation->audit.poll.next_ns = CAKE_NEVER; /* A checkpoint has effects. */
+    redis_group_on(site, 1)->replica->speculation->checksums.poll.next_ns = CAKE_NEVER; /* A checkpoint has effects. */
     cluster_cut_off(cluster_of(site), 3, false);
     assert_job_heard(&worker);
     client_close(&worker);
@@ -229,7 +229,7 @@ static void a_listener_gets_effects_from_the_disk_of_the_leader(void **state)
     const uint64_t last = leader->raft.log.last;
     write_news(&site, 1);
     assert_reply(&site, 1, "EVAL \"redis.call('set', 'pad', string.rep('x', 20000))\" 0\r\n", "$-1\r\n");
-    while (cake__recall_find_evicted(leader, last, UINT64_MAX) == 0)
+    while (cake__log_cache_find_evicted(leader, last, UINT64_MAX) == 0)
         wait_ms(&site.test, 10);
     cluster_cut_off(cluster_of(&site), 3, false);
     assert_news_heard(&waiting);

@@ -336,14 +336,14 @@ void cake__owners_tick(cake__consistent_t *consistent)
 {
     const cake__sharding_t *sharding = &consistent->sharding;
     if (!consistent->home.executor.is_busy)
-        consistent->home.runner->ledger.expects_shards = cake__owners_expect_shards(consistent);
+        consistent->home.runner->shard_state.expects_shards = cake__owners_expect_shards(consistent);
     if (cake__groups_have_shards(consistent->groups) && sharding->seed != 0 && sharding->owners->is_loaded)
         store_record(consistent);
 }
 
 int cake__owners_init(cake__consistent_t *consistent)
 {
-    consistent->home.runner->ledger.expects_shards = consistent->sharding.option_dbs != 0;
+    consistent->home.runner->shard_state.expects_shards = consistent->sharding.option_dbs != 0;
     consistent->sharding.owners = cake__calloc(consistent->alloc, 1, sizeof(cake__owners_t));
     if (consistent->sharding.owners == NULL)
         return CAKE_ENOMEM;

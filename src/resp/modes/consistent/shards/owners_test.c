@@ -173,15 +173,15 @@ static void a_node_reports_its_record_before_its_redis_port_is_open(void **state
     disaster_t disaster;
     open_disaster(&disaster);
     const unsigned others = disaster.live & ~disaster.holders[CAKE__HOME];
-    const int asker = first_of(others), keeper = first_of(others & ~(1u << asker));
+    const int asker = first_of(others), holder = first_of(others & ~(1u << asker));
     unsigned lost_count = 0;
     crash_nodes(&disaster, disaster.live);
     erase_row(&disaster, asker, CAKE__OWNERS_ROW, S(CAKE__OWNERS_ROW));
-    start_nodes(&disaster, 1u << asker | 1u << keeper);
+    start_nodes(&disaster, 1u << asker | 1u << holder);
     for (unsigned number = 1; number <= NODES; number++)
         lost_count += (disaster.holders[number] & disaster.live) == 0;
     assert_int_not_equal(lost_count, 0);
-    cake_redis_close(disaster.site.redis[keeper]);
+    cake_redis_close(disaster.site.redis[holder]);
     wait_ms(&disaster.site.test, DEATH_MS);
     start_recovery_on(&disaster, asker, false);
     assert_listing(&disaster);

@@ -57,7 +57,7 @@ static cake__shard_t *open_shard(cake__consistent_t *consistent, uint64_t seed, 
         cake__free(consistent->alloc, shard);
         return NULL;
     }
-    shard->runner->ledger.number = shard->own_number = own_number;
+    shard->runner->shard_state.number = shard->own_number = own_number;
     shard->seed = seed;
     shard->attached_ns = now_ns_of(consistent);
     shard->runner->is_durable = cake__executor_is_durable(&shard->executor);
@@ -150,13 +150,13 @@ bool cake__shards_are_busy(const cake__consistent_t *consistent)
     return false;
 }
 
-cake__ledger_t *cake__shard_ledger(const cake__shard_t *shard)
+cake__shard_state_t *cake__shard_shard_state(const cake__shard_t *shard)
 {
     const cake__dataset_t *dataset = cake__executor_state(&shard->executor);
     return dataset != NULL && !shard->executor.is_busy &&
                    cake__executor_leader(&shard->executor) == shard->consistent->store->node->id &&
-                   cake__ledger_is_current(&shard->runner->ledger, dataset)
-               ? &shard->runner->ledger
+                   cake__shard_state_is_current(&shard->runner->shard_state, dataset)
+               ? &shard->runner->shard_state
                : NULL;
 }
 

@@ -80,8 +80,8 @@ typedef struct cake__shard {
     cake__executor_t executor;
     struct cake__runner *runner;
     size_t calls; /* The struct is not freed while so many callbacks of the mover and the resolver are pending. */
-    bool is_upkeep_running;
-    uint64_t upkeep_version; /* The dataset had this version when the latest upkeep began. */
+    bool is_maintenance_running;
+    uint64_t maintenance_version; /* The dataset had this version when the latest maintenance began. */
     bool was_ready;
     cake__unit_t unit;
     uint64_t fence; /* The shard has last reported this fence. */
@@ -264,8 +264,8 @@ cake__shard_t *cake__shards_open_stray(cake__consistent_t *consistent, uint64_t 
 void cake__shards_open_known(cake__consistent_t *consistent);
 void cake__shards_learn_maps(cake__consistent_t *consistent, cake_slice_t maps);
 bool cake__shards_own_buckets(const cake__consistent_t *consistent, uint16_t number);
-/* Returns the ledger if this node leads the shard, and may read the ledger and the dataset now. */
-struct cake__ledger *cake__shard_ledger(const cake__shard_t *shard);
+/* Returns the shard state if this node leads the shard, and may read the shard state and the dataset now. */
+struct cake__shard_state *cake__shard_shard_state(const cake__shard_t *shard);
 
 /* Returns the ID of the node that leads the group with this slot, as far as this node knows, or 0. */
 uint16_t cake__consistent_slot_leader(const cake__consistent_t *consistent, unsigned db, unsigned slot);

@@ -2,7 +2,7 @@
  * thread */
 #include "register/calls.h"
 #include "register/cluster_test.h"
-#include "register/keeper.h"
+#include "register/controller.h"
 #include "register/view.h"
 #include "register/voters.h"
 
@@ -391,9 +391,9 @@ static int propose_fourth_voter(void *arg)
     voting_t *voting = arg;
     cake_registers_t *registers = voting->nodes[1].registers;
     const cake__configuration_t *now = cake__configuration(registers);
-    const cake__seat_t seats[] = {
-        now->voters[0], now->voters[1], now->voters[2], {4, voting->nodes[4].registers->stance.storage}};
-    const cake__configuration_t joint = cake__configuration_joint(now, seats, CAKE_COUNT_OF(seats));
+    const cake__voter_entry_t voter_entries[] = {
+        now->voters[0], now->voters[1], now->voters[2], {4, voting->nodes[4].registers->acceptor_status.storage}};
+    const cake__configuration_t joint = cake__configuration_joint(now, voter_entries, CAKE_COUNT_OF(voter_entries));
     char name[CAKE__SUCCESSOR_NAME_LEN];
     cake__buf_t value = {.alloc = registers->alloc};
     cake__put_configuration(&value, &joint);

@@ -1,4 +1,4 @@
-/* upkeep.c connects the feeds and relays of a store (feed.h) to its timer, its plan and its peers. */
+/* maintenance.c connects the feeds and relays of a store (feed.h) to its timer, its plan and its peers. */
 #include "store/documents/keyspace.h"
 #include "store/watching/feed.h"
 #include "store/watching/watch.h"

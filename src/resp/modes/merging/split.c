@@ -1,12 +1,12 @@
-/* dividing.c checks the slots of commands, and turns the commands into the pieces of a trip (routing.h). */
+/* split.c checks the slots of commands, and turns the commands into the pieces of a scatter (routing.h). */
 #include "resp/commands/slots.h"
 #include "resp/modes/merging/merging.h"
 #include "resp/scripts/script.h"
 #include "resp/session/multi.h"
 #include "resp/session/tracking.h"
 
-#define PIECES_MAX 1024u      /* A trip with this many pieces takes no further command. */
-#define BYTES_MAX  (1u << 20) /* A trip includes this many bytes of the pipeline after its first command. */
+#define PIECES_MAX 1024u      /* A scatter with this many pieces takes no further command. */
+#define BYTES_MAX  (1u << 20) /* A scatter includes this many bytes of the pipeline after its first command. */
 
 /* ---- Slots ------------------------------------------------------------------------------------------------------- */
 
@@ -104,12 +104,12 @@ static void put_arguments(cake__buf_t *out, const cake_slice_t *argv, size_t arg
         cake__reply_bulk(&(cake__reply_t){out, 2}, argv[i]);
 }
 
-/* Starts a piece with this many arguments. Returns the buffer for them, or NULL if the trip has failed. */
-static cake__buf_t *begin_piece(cake__trip_t *trip, const cake__resp_call_t *call, cake__store_shard_t *shard,
+/* Starts a piece with this many arguments. Returns the buffer for them, or NULL if the scatter has failed. */
+static cake__buf_t *begin_piece(cake__scatter_t *scatter, const cake__resp_call_t *call, cake__store_shard_t *shard,
                                 size_t argc)
 {
-    cake__trip_part_t *part = cake__trip_part(trip, shard);
-    if (!cake__trip_add_piece(trip, part))
+    cake__scatter_part_t *part = cake__scatter_part(scatter, shard);
+    if (!cake__scatter_add_piece(scatter, part))
         return NULL;
     if (cake__has_flag(call, CMD_WATCH))
         part->task = CAKE__TASK_WATCH;
@@ -120,21 +120,21 @@ static cake__buf_t *begin_piece(cake__trip_t *trip, const cake__resp_call_t *cal
     return &part->commands;
 }
 
-static void add_whole(cake__trip_t *trip, const cake__resp_call_t *call, cake__store_shard_t *shard)
+static void add_whole(cake__scatter_t *scatter, const cake__resp_call_t *call, cake__store_shard_t *shard)
 {
-    cake__buf_t *out = begin_piece(trip, call, shard, call->argc);
+    cake__buf_t *out = begin_piece(scatter, call, shard, call->argc);
     if (out != NULL)
         put_arguments(out, call->argv, call->argc);
 }
 
-static bool add_each_key(cake__trip_t *trip, cake__resp_call_t *call)
+static bool add_each_key(cake__scatter_t *scatter, cake__resp_call_t *call)
 {
     const size_t step = (size_t)call->command->keys[0].step;
     if ((call->argc - 1) % step != 0)
         return cake__wrong_arity(call);
-    for (size_t at = 1; at < call->argc && trip->err == 0; at += step) {
+    for (size_t at = 1; at < call->argc && scatter->err == 0; at += step) {
         cake__store_shard_t *shard = cake__shard_of_slot(selected_keyspace(call), cake__slot_of(call->argv[at]));
-        cake__buf_t *out = begin_piece(trip, call, shard, 1 + step);
+        cake__buf_t *out = begin_piece(scatter, call, shard, 1 + step);
         if (out != NULL) {
             put_arguments(out, call->argv, 1);
             put_arguments(out, call->argv + at, step);
@@ -145,7 +145,7 @@ static bool add_each_key(cake__trip_t *trip, cake__resp_call_t *call)
 
 /* The voter treats an unknown cursor as the start of its shard, so a scan survives a move. A cursor from another
  * database restarts the whole scan. */
-static bool add_scan(cake__trip_t *trip, cake__resp_call_t *call)
+static bool add_scan(cake__scatter_t *scatter, cake__resp_call_t *call)
 {
     cake__sharded_t *keyspace = selected_keyspace(call);
     uint64_t cursor;
@@ -153,7 +153,7 @@ static bool add_scan(cake__trip_t *trip, cake__resp_call_t *call)
         return false;
     if (cursor >> CAKE__SHARD_CURSOR_BITS >= keyspace->definition.shard_count)
         cursor = 0;
-    cake__buf_t *out = begin_piece(trip, call, &keyspace->shards[cursor >> CAKE__SHARD_CURSOR_BITS], call->argc);
+    cake__buf_t *out = begin_piece(scatter, call, &keyspace->shards[cursor >> CAKE__SHARD_CURSOR_BITS], call->argc);
     if (out != NULL) {
         put_arguments(out, call->argv, 1);
         cake__reply_digits(&(cake__reply_t){out, 2}, cursor % (UINT64_C(1) << CAKE__SHARD_CURSOR_BITS));
@@ -178,31 +178,31 @@ static bool put_script(cake__resp_call_t *call, cake__buf_t *out)
     return is_found;
 }
 
-static bool add_script(cake__trip_t *trip, cake__resp_call_t *call, cake__store_shard_t *shard)
+static bool add_script(cake__scatter_t *scatter, cake__resp_call_t *call, cake__store_shard_t *shard)
 {
-    cake__buf_t command = {.alloc = trip->context->alloc};
+    cake__buf_t command = {.alloc = scatter->context->alloc};
     const bool is_found = put_script(call, &command);
-    cake__trip_part_t *part = is_found ? cake__trip_part(trip, shard) : NULL;
-    if (is_found && cake__trip_add_piece(trip, part)) {
+    cake__scatter_part_t *part = is_found ? cake__scatter_part(scatter, shard) : NULL;
+    if (is_found && cake__scatter_add_piece(scatter, part)) {
         part->task = CAKE__TASK_WRITE;
         part->has_nested = true;
         cake__put_bytes(&part->commands, command.data, command.len);
-        trip->err = command.err != 0 ? command.err : trip->err;
+        scatter->err = command.err != 0 ? command.err : scatter->err;
     }
     cake__buf_free(&command);
     return is_found;
 }
 
 /* The keys are tracked before they are read, so that no change is missed. A script counts as reading its KEYS. */
-static void track(cake__trip_t *trip, const cake__resp_call_t *call)
+static void track(cake__scatter_t *scatter, const cake__resp_call_t *call)
 {
-    cake__session_t *session = trip->session;
+    cake__session_t *session = scatter->session;
     if (!cake__will_cache(session) || !(cake__only_reads(call->command) || cake__runs_scripts(call->command)))
         return;
     for (size_t at = 0; (at = cake__next_key(call, at)) != 0;) {
-        cake__put_string(&trip->cached, call->argv[at]);
+        cake__put_string(&scatter->cached, call->argv[at]);
         if (!session->tracking.is_broadcast && cake__interest_add(session, CAKE__CACHED, call->argv[at], 0) == NULL)
-            trip->err = CAKE_ENOMEM;
+            scatter->err = CAKE_ENOMEM;
     }
 }
 
@@ -221,70 +221,70 @@ static bool add_watched_keys(cake__resp_call_t *call, scope_t *scope)
     return true;
 }
 
-static bool add_pieces(cake__trip_t *trip, cake__resp_call_t *call)
+static bool add_pieces(cake__scatter_t *scatter, cake__resp_call_t *call)
 {
     const cake__spread_t spread = call->command->spread;
     scope_t scope = {selected_keyspace(call), CAKE__NO_SLOT};
     if (spread == SPREAD_SCAN)
-        return add_scan(trip, call);
+        return add_scan(scatter, call);
     if (spread >= SPREAD_COUNT) {
         for (unsigned i = 0; i < scope.keyspace->definition.shard_count; i++)
-            add_whole(trip, call, &scope.keyspace->shards[i]);
+            add_whole(scatter, call, &scope.keyspace->shards[i]);
         return true;
     }
     if (spread >= SPREAD_VALUES && spread <= SPREAD_OK && !cake__has_flag(call, CMD_WATCH) &&
         cake__command_slot(call->command, call->argv, call->argc) == CAKE__MANY_SLOTS)
-        return add_each_key(trip, call);
+        return add_each_key(scatter, call);
     if ((cake__has_flag(call, CMD_WATCH) && !add_watched_keys(call, &scope)) || !add_keys(call, &scope))
         return false;
     cake__store_shard_t *shard = cake__shard_of_slot(scope.keyspace, scope.slot);
     if (cake__is_eval(call->command))
-        return add_script(trip, call, shard);
-    add_whole(trip, call, shard);
+        return add_script(scatter, call, shard);
+    add_whole(scatter, call, shard);
     return true;
 }
 
-static bool add_command(cake__trip_t *trip, cake__resp_call_t *call)
+static bool add_command(cake__scatter_t *scatter, cake__resp_call_t *call)
 {
-    if (!add_pieces(trip, call))
+    if (!add_pieces(scatter, call))
         return false;
-    track(trip, call);
-    if (trip->err == 0)
-        trip->pieces[trip->count - 1].is_last = true;
+    track(scatter, call);
+    if (scatter->err == 0)
+        scatter->pieces[scatter->count - 1].is_last = true;
     return true;
 }
 
 /* ---- Pipelines --------------------------------------------------------------------------------------------------- */
 
-static bool needs_own_trip(const cake__resp_call_t *call)
+static bool needs_own_scatter(const cake__resp_call_t *call)
 {
     return cake__has_flag(call, CMD_BLOCKING | CMD_WATCH);
 }
 
-/* A command that would fail here ends the trip, and gets its error when it passes through the dispatcher. */
-static bool add_following(cake__trip_t *trip, const cake__resp_request_t *request, cake__buf_t *errors)
+/* A command that would fail here ends the scatter, and gets its error when it passes through the dispatcher. */
+static bool add_following(cake__scatter_t *scatter, const cake__resp_request_t *request, cake__buf_t *errors)
 {
-    cake__resp_call_t call = cake__call_of(trip->session, request->argv, request->argc);
+    cake__resp_call_t call = cake__call_of(scatter->session, request->argv, request->argc);
     call.reply.out = errors;
-    return call.command != NULL && !needs_own_trip(&call) && cake__command_check(&call) && cake__is_routed(&call) &&
-           add_command(trip, &call);
+    return call.command != NULL && !needs_own_scatter(&call) && cake__command_check(&call) && cake__is_routed(&call) &&
+           add_command(scatter, &call);
 }
 
-bool cake__divide_pipeline(cake__trip_t *trip, cake__resp_call_t *call)
+bool cake__divide_pipeline(cake__scatter_t *scatter, cake__resp_call_t *call)
 {
-    const cake__session_t *session = trip->session;
-    if (!add_command(trip, call))
+    const cake__session_t *session = scatter->session;
+    if (!add_command(scatter, call))
         return false;
-    if (needs_own_trip(call) || session->state.has_caching_flag || session->context->phase.pause != CAKE__PAUSE_NONE)
+    if (needs_own_scatter(call) || session->state.has_caching_flag || session->context->phase.pause != CAKE__PAUSE_NONE)
         return true;
     cake__resp_request_t request = {.alloc = session->context->alloc};
     cake__buf_t errors = {.alloc = request.alloc};
     const cake__resp_limits_t limits = {CAKE__RESP_ARGS_MAX, CAKE_REDIS_STRING_MAX, CAKE__COMMAND_MAX, false};
     size_t at = session->state.offset + session->command_len, used = 0;
     const size_t end = (size_t)cake__min_u64(session->in.len, at + BYTES_MAX);
-    while (at < end && trip->count < PIECES_MAX && trip->err == 0 &&
+    while (at < end && scatter->count < PIECES_MAX && scatter->err == 0 &&
            cake__resp_read(&request, &limits, cake__slice(session->in.data + at, end - at), &used) == 0 &&
-           add_following(trip, &request, &errors))
+           add_following(scatter, &request, &errors))
         at += used;
     cake__resp_free(&request);
     cake__buf_free(&errors);
@@ -293,7 +293,7 @@ bool cake__divide_pipeline(cake__trip_t *trip, cake__resp_call_t *call)
 
 /* ---- Transactions ------------------------------------------------------------------------------------------------ */
 
-static bool add_queued(cake__trip_t *trip, cake__resp_call_t *call, scope_t *scope, cake__buf_t *out)
+static bool add_queued(cake__scatter_t *scatter, cake__resp_call_t *call, scope_t *scope, cake__buf_t *out)
 {
     const cake__command_t *command = call->command;
     if (cake__has_flag(call, CMD_ON_LOOP) || command->role == ROLE_SELECT || command->role == ROLE_PUBSUB)
@@ -302,7 +302,7 @@ static bool add_queued(cake__trip_t *trip, cake__resp_call_t *call, scope_t *sco
         return reject_nested(call, "CROSSSLOT", command->spread >= SPREAD_FLUSH ? "covers all slots" : "has no key");
     if (!add_keys(call, scope))
         return false;
-    track(trip, call);
+    track(scatter, call);
     if (cake__is_eval(command))
         return put_script(call, out);
     cake__reply_array(&(cake__reply_t){out, 2}, call->argc);
@@ -310,18 +310,19 @@ static bool add_queued(cake__trip_t *trip, cake__resp_call_t *call, scope_t *sco
     return true;
 }
 
-static bool put_transaction(cake__trip_t *trip, scope_t *scope, cake__buf_t *out)
+static bool put_transaction(cake__scatter_t *scatter, scope_t *scope, cake__buf_t *out)
 {
-    cake__session_t *session = trip->session;
+    cake__session_t *session = scatter->session;
     cake__resp_request_t request = {.alloc = out->alloc};
     bool fits = true;
     cake__put_text(out, "*1\r\n$5\r\nMULTI\r\n");
-    for (size_t i = 0, at = session->state.multi.from; fits && trip->err == 0 && i < session->state.multi.count; i++) {
+    for (size_t i = 0, at = session->state.multi.from; fits && scatter->err == 0 && i < session->state.multi.count;
+         i++) {
         if (cake__multi_read(session, &request, &at)) {
             cake__resp_call_t call = cake__call_of(session, request.argv, request.argc);
-            fits = add_queued(trip, &call, scope, out);
+            fits = add_queued(scatter, &call, scope, out);
         } else {
-            trip->err = CAKE_ENOMEM;
+            scatter->err = CAKE_ENOMEM;
         }
     }
     cake__put_text(out, "*1\r\n$4\r\nEXEC\r\n");
@@ -337,38 +338,38 @@ static unsigned db_of_transaction(const cake__session_t *session)
                                                   : (unsigned)cake__interest_of_session(watched->next)->db;
 }
 
-bool cake__divide_transaction(cake__trip_t *trip, cake__resp_call_t *exec)
+bool cake__divide_transaction(cake__scatter_t *scatter, cake__resp_call_t *exec)
 {
-    cake__session_t *session = trip->session;
+    cake__session_t *session = scatter->session;
     const unsigned db = db_of_transaction(session);
     scope_t scope = {cake__sharded_db(session->context, db), CAKE__NO_SLOT};
     cake__buf_t commands = {.alloc = session->context->alloc};
     if (scope.keyspace == NULL)
         return cake__reject(exec, "CROSSSLOT a transaction that watches keys of a sharded database cannot use or watch "
                                   "the keys of another database");
-    const bool fits = add_watched_keys(exec, &scope) && put_transaction(trip, &scope, &commands);
+    const bool fits = add_watched_keys(exec, &scope) && put_transaction(scatter, &scope, &commands);
     if (fits && session->is_watch_broken)
         cake__reply_null_array(&exec->reply);
     const bool runs = fits && !session->is_watch_broken;
-    cake__trip_part_t *part =
-        runs && trip->err == 0 ? cake__trip_part(trip, cake__shard_of_slot(scope.keyspace, scope.slot)) : NULL;
-    if (part == NULL || !cake__trip_add_piece(trip, part)) {
+    cake__scatter_part_t *part =
+        runs && scatter->err == 0 ? cake__scatter_part(scatter, cake__shard_of_slot(scope.keyspace, scope.slot)) : NULL;
+    if (part == NULL || !cake__scatter_add_piece(scatter, part)) {
         cake__buf_free(&commands);
         return runs;
     }
-    trip->pieces[0].is_last = true;
+    scatter->pieces[0].is_last = true;
     part->commands = commands;
     part->task = CAKE__TASK_WRITE;
     part->has_nested = true;
-    trip->batch.level = session->context->dbs[db].level;
-    trip->batch.slot = scope.slot;
-    trip->batch.skips = (unsigned)session->state.multi.count + 1;
-    trip->batch.copy_id = session->merging->routing.copy_id;
+    scatter->batch.level = session->context->dbs[db].level;
+    scatter->batch.slot = scope.slot;
+    scatter->batch.skips = (unsigned)session->state.multi.count + 1;
+    scatter->batch.copy_id = session->merging->routing.copy_id;
     CAKE_LIST_FOR_EACH(link, &session->interests.lists[CAKE__WATCHED])
     {
         const cake__interest_t *watched = cake__interest_of_session(link);
         cake__shard_watch_encode(&(cake__shard_watch_t){watched->version, watched->expires_ms, watched->topic->name},
-                                 &trip->watches);
+                                 &scatter->watches);
     }
     return true;
 }

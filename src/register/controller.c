@@ -1,8 +1,9 @@
-/* keeper.c: see keeper.h. Each step looks at how things are, and does the next thing towards how they should be. */
-#include "register/keeper.h"
+/* controller.c: see controller.h. Each step looks at how things are, and does the next thing towards how they should
+ * be. */
+#include "register/controller.h"
 
 #include "register/calls.h"
-#include "register/chores.h"
+#include "register/cleanups.h"
 #include "register/view.h"
 #include "register/shard_planner.h"
 
@@ -22,15 +23,15 @@ cake_slice_t cake__successor_name(uint64_t epoch, char out[CAKE__SUCCESSOR_NAME_
     return cake__slice(out, CAKE__SUCCESSOR_NAME_LEN);
 }
 
-void cake__keeper_go_on(cake_registers_t *registers, bool has_moved)
+void cake__controller_go_on(cake_registers_t *registers, bool has_moved)
 {
-    cake__keeper_t *keeper = registers->keeper;
-    const uint64_t most_ms = (uint64_t)AGAIN_MS << cake__min_u64(keeper->rivals_met, RIVALS_MAX);
-    keeper->is_busy = false;
-    if (has_moved && keeper->order != NULL)
-        keeper->order->moved_ns = cake__now_ns(registers->env);
+    cake__controller_t *controller = registers->controller;
+    const uint64_t most_ms = (uint64_t)AGAIN_MS << cake__min_u64(controller->rivals_met, RIVALS_MAX);
+    controller->is_busy = false;
+    if (has_moved && controller->order != NULL)
+        controller->order->moved_ns = cake__now_ns(registers->env);
     if (!registers->is_stopping)
-        cake__timer_arm_ms(registers->env, &keeper->step,
+        cake__timer_arm_ms(registers->env, &controller->step,
                            has_moved ? 0 : (most_ms + cake__draw_u64(registers->env) % most_ms) / 2);
 }
 
@@ -43,10 +44,10 @@ static void on_successor(const cake_register_result_t *result, void *arg)
     cake__reader_t reader = cake__reader(value.data, value.len);
     cake__configuration_t chosen;
     cake__get_configuration(&reader, &chosen);
-    registers->keeper->may_have_proposal = result->err != 0 && result->err != CAKE_ENOTFOUND;
+    registers->controller->may_have_proposal = result->err != 0 && result->err != CAKE_ENOTFOUND;
     cake__configuration_learn(registers, &chosen);
     cake_doc_free(result->doc);
-    cake__keeper_go_on(registers, chosen.set != 0);
+    cake__controller_go_on(registers, chosen.set != 0);
 }
 
 static void read_successor(cake_registers_t *registers, cake__call_kind_t kind, uint64_t epoch)
@@ -54,7 +55,7 @@ static void read_successor(cake_registers_t *registers, cake__call_kind_t kind, 
     char name[CAKE__SUCCESSOR_NAME_LEN];
     if (cake__register_own(registers, kind, cake__successor_name(epoch, name),
                            &(cake__paxos_change_t){.verb = CAKE__PAXOS_READ}, on_successor, registers) != 0)
-        cake__keeper_go_on(registers, false);
+        cake__controller_go_on(registers, false);
 }
 
 /* Another node's proposal may have won, so the next configuration is always read from the register. */
@@ -62,7 +63,8 @@ static void on_proposed(const cake_register_result_t *result, void *arg)
 {
     cake_registers_t *registers = arg;
     const bool is_decided = result->err == 0 || result->err == CAKE_ECONFLICT;
-    read_successor(registers, is_decided ? CAKE__CALL_PLAIN : CAKE__CALL_REWRITE, registers->keeper->proposed_epoch);
+    read_successor(registers, is_decided ? CAKE__CALL_PLAIN : CAKE__CALL_REWRITE,
+                   registers->controller->proposed_epoch);
 }
 
 /* An interrupted proposal would stay in its register until the next change of the voters, and then win although its
@@ -70,14 +72,14 @@ static void on_proposed(const cake_register_result_t *result, void *arg)
  * quorum has accepted. Returns whether that round has started. */
 static bool settle_proposal(cake_registers_t *registers)
 {
-    cake__keeper_t *keeper = registers->keeper;
+    cake__controller_t *controller = registers->controller;
     if (!cake__is_coordinator(registers)) {
-        keeper->may_have_proposal |= cake__configuration(registers)->set != 0;
+        controller->may_have_proposal |= cake__configuration(registers)->set != 0;
         return false;
     }
-    if (!keeper->may_have_proposal || keeper->order != NULL || !cake__has_majority(registers))
+    if (!controller->may_have_proposal || controller->order != NULL || !cake__has_majority(registers))
         return false;
-    keeper->is_busy = true;
+    controller->is_busy = true;
     read_successor(registers, CAKE__CALL_REWRITE, cake__configuration(registers)->epoch);
     return true;
 }
@@ -90,11 +92,11 @@ static void propose(cake_registers_t *registers, cake__configuration_t next)
     cake__put_configuration(&value, &next);
     const cake__paxos_change_t put = {
         .verb = CAKE__PAXOS_PUT, .condition = CAKE__PAXOS_IF_VERSION, .value = cake__buf_slice(&value)};
-    registers->keeper->proposed_epoch = next.epoch - 1;
-    registers->keeper->may_have_proposal = true;
+    registers->controller->proposed_epoch = next.epoch - 1;
+    registers->controller->may_have_proposal = true;
     if (value.err != 0 || cake__register_own(registers, CAKE__CALL_PLAIN, cake__successor_name(next.epoch - 1, name),
                                              &put, on_proposed, registers) != 0)
-        cake__keeper_go_on(registers, false);
+        cake__controller_go_on(registers, false);
     cake__buf_free(&value);
 }
 
@@ -111,7 +113,7 @@ static bool is_as_wanted(const cake__configuration_t *configuration, const cake_
 /* Returns whether this node has read the record recently. If it has not, a read starts, and another step follows. */
 static bool has_fresh_record(cake_registers_t *registers, uint64_t age_ms)
 {
-    const uint64_t read_ns = registers->keeper->copy.read_ns;
+    const uint64_t read_ns = registers->controller->copy.read_ns;
     if (read_ns != 0 && cake__now_ns(registers->env) - read_ns < age_ms * CAKE_NS_PER_MS)
         return true;
     cake__record_sync(registers, NULL);
@@ -130,19 +132,19 @@ static cake__wanted_t own_wish(cake_registers_t *registers)
     const cake__record_t *record = cake__record(registers);
     bool is_draining = false; /* A drained node may leave before gossip has spread its last change of the record. */
     for (unsigned i = 0; i < record->count; i++)
-        is_draining |= record->departures[i].stage == CAKE__IS_DRAINING;
+        is_draining |= record->decommissions[i].stage == CAKE__IS_DRAINING;
     (void)has_fresh_record(registers, is_draining ? RECORD_FRESH_MS : RECORD_PERIOD_MS);
     const cake__wanted_t wanted = cake__choose_voters(registers);
     const bool is_change = wanted.count > 0 && !is_as_wanted(configuration, &wanted);
     if (!is_change || !has_fresh_record(registers, RECORD_FRESH_MS))
         return nothing;
-    registers->keeper->choice.own_epoch = configuration->epoch + 1;
+    registers->controller->choice.own_epoch = configuration->epoch + 1;
     return wanted;
 }
 
 static void end_order(cake_registers_t *registers, int err)
 {
-    cake__order_t *order = registers->keeper->order;
+    cake__order_t *order = registers->controller->order;
     const char *text =
         err == CAKE_ETIMEDOUT ? "the acceptors are not responding; a change that has started resumes when they do"
         : err == CAKE_ECLOSED ? "this node is stopping; a change that has started continues on the other nodes"
@@ -150,14 +152,14 @@ static void end_order(cake_registers_t *registers, int err)
     if (err != 0 && (err == CAKE_ECLOSED || cake__registers_trouble(registers, order->message) == 0))
         snprintf(order->message, sizeof order->message, "%s", text);
     order->err = err;
-    registers->keeper->order = NULL;
+    registers->controller->order = NULL;
     if (order->ended != NULL)
         order->ended(order);
 }
 
 static void look_at_order(cake_registers_t *registers)
 {
-    const cake__order_t *order = registers->keeper->order;
+    const cake__order_t *order = registers->controller->order;
     const int err = cake__registers_refusal(registers);
     if (err == CAKE_EDUPLICATE || (err != 0 && cake__configuration(registers)->set != 0))
         end_order(registers, err);
@@ -171,26 +173,26 @@ static void step(void *arg)
 {
     cake_registers_t *registers = arg;
     const cake__configuration_t *configuration = cake__configuration(registers);
-    cake__keeper_t *keeper = registers->keeper;
-    if (keeper->order != NULL)
+    cake__controller_t *controller = registers->controller;
+    if (controller->order != NULL)
         look_at_order(registers);
-    if (keeper->is_busy || cake__registers_refusal(registers) == CAKE_EDUPLICATE)
+    if (controller->is_busy || cake__registers_refusal(registers) == CAKE_EDUPLICATE)
         return;
     if (configuration->new != 0) {
-        keeper->is_busy = keeper->order != NULL || cake__is_coordinator(registers);
-        if (keeper->is_busy && keeper->moving.epoch == configuration->epoch && keeper->moving.is_done)
+        controller->is_busy = controller->order != NULL || cake__is_coordinator(registers);
+        if (controller->is_busy && controller->moving.epoch == configuration->epoch && controller->moving.is_done)
             propose(registers, cake__configuration_final(configuration));
-        else if (keeper->is_busy)
+        else if (controller->is_busy)
             cake__moving_page(registers);
         return;
     }
     if (settle_proposal(registers))
         return;
-    const cake__wanted_t wanted = keeper->order != NULL ? keeper->order->wanted : own_wish(registers);
-    keeper->is_busy = wanted.count > 0 && !is_as_wanted(configuration, &wanted);
-    if (keeper->is_busy && configuration->set == 0)
+    const cake__wanted_t wanted = controller->order != NULL ? controller->order->wanted : own_wish(registers);
+    controller->is_busy = wanted.count > 0 && !is_as_wanted(configuration, &wanted);
+    if (controller->is_busy && configuration->set == 0)
         cake__forming_begin(registers, &wanted);
-    else if (keeper->is_busy)
+    else if (controller->is_busy)
         propose(registers, cake__configuration_joint(configuration, wanted.voters, wanted.count));
     else
         cake__repair_step(registers);
@@ -198,19 +200,19 @@ static void step(void *arg)
 
 void cake__acceptors_wanted(cake_registers_t *registers)
 {
-    if (!registers->keeper->is_wanted)
-        cake__timer_arm_ms(registers->env, &registers->keeper->step, 0);
-    registers->keeper->is_wanted = true;
+    if (!registers->controller->is_wanted)
+        cake__timer_arm_ms(registers->env, &registers->controller->step, 0);
+    registers->controller->is_wanted = true;
 }
 
-void cake__keeper_renew(cake_registers_t *registers)
+void cake__controller_renew(cake_registers_t *registers)
 {
-    cake__keeper_t *keeper = registers->keeper;
-    keeper->rivals_met = 0;
-    keeper->copy.read_ns = 0;
+    cake__controller_t *controller = registers->controller;
+    controller->rivals_met = 0;
+    controller->copy.read_ns = 0;
     cake__repair_reset(registers);
     cake__choice_renew(registers);
-    cake__timer_arm_ms(registers->env, &keeper->step, 0);
+    cake__timer_arm_ms(registers->env, &controller->step, 0);
 }
 
 /* ---- ticks ------------------------------------------------------------------------------------------------------- */
@@ -219,60 +221,60 @@ void cake__keeper_renew(cake_registers_t *registers)
 static void renew(void *arg)
 {
     cake_registers_t *registers = arg;
-    cake__keeper_t *keeper = registers->keeper;
+    cake__controller_t *controller = registers->controller;
     cake__view_renew(registers);
     cake__record_hear(registers);
     cake__shard_planner_wake(registers);
-    if (!keeper->leaving.timer.is_armed)
-        cake__timer_arm_ms(registers->env, &keeper->leaving.timer, 0);
-    if (!keeper->step.is_armed && cake__configuration(registers)->set != 0)
-        cake__timer_arm_ms(registers->env, &keeper->step, 0);
+    if (!controller->leaving.timer.is_armed)
+        cake__timer_arm_ms(registers->env, &controller->leaving.timer, 0);
+    if (!controller->step.is_armed && cake__configuration(registers)->set != 0)
+        cake__timer_arm_ms(registers->env, &controller->step, 0);
 }
 
 static void tick(void *arg)
 {
     cake_registers_t *registers = arg;
-    cake__timer_arm_ms(registers->env, &registers->keeper->tick, cake__keeper_tick_ms(registers));
+    cake__timer_arm_ms(registers->env, &registers->controller->tick, cake__controller_tick_ms(registers));
     cake__view_renew(registers);
     cake__record_hear(registers);
     cake__choice_tick(registers);
-    if (!registers->keeper->leaving.timer.is_armed)
-        cake__departures_advance(registers);
+    if (!registers->controller->leaving.timer.is_armed)
+        cake__decommissions_advance(registers);
     cake__keys_tick(registers);
-    cake__chores_tick(registers);
+    cake__cleanups_tick(registers);
     cake__shard_planner_wake(registers);
-    if (!registers->keeper->step.is_armed)
+    if (!registers->controller->step.is_armed)
         step(registers);
 }
 
 static void on_member(void *arg, cake_membership_kind_t kind, const cake_member_t *member)
 {
     cake_registers_t *registers = arg;
-    registers->env->ops->defer(registers->env, &registers->keeper->renew);
+    registers->env->ops->defer(registers->env, &registers->controller->renew);
 }
 
-int cake__keeper_start(cake_registers_t *registers)
+int cake__controller_start(cake_registers_t *registers)
 {
-    cake__keeper_t *keeper = registers->keeper;
-    keeper->renew = CAKE_DEFERRED_INIT(renew, registers);
-    keeper->leaving.timer = CAKE_TIMER_INIT(cake__departures_advance, registers);
-    keeper->tick = CAKE_TIMER_INIT(tick, registers);
-    keeper->step = CAKE_TIMER_INIT(step, registers);
-    keeper->may_have_proposal = cake__configuration(registers)->set != 0;
+    cake__controller_t *controller = registers->controller;
+    controller->renew = CAKE_DEFERRED_INIT(renew, registers);
+    controller->leaving.timer = CAKE_TIMER_INIT(cake__decommissions_advance, registers);
+    controller->tick = CAKE_TIMER_INIT(tick, registers);
+    controller->step = CAKE_TIMER_INIT(step, registers);
+    controller->may_have_proposal = cake__configuration(registers)->set != 0;
     cake__repair_reset(registers);
-    cake__timer_arm_ms(registers->env, &keeper->tick, 0);
-    return cake_node_watch(registers->node, on_member, registers, &keeper->membership);
+    cake__timer_arm_ms(registers->env, &controller->tick, 0);
+    return cake_node_watch(registers->node, on_member, registers, &controller->membership);
 }
 
-void cake__keeper_stop(cake_registers_t *registers)
+void cake__controller_stop(cake_registers_t *registers)
 {
-    cake__keeper_t *keeper = registers->keeper;
+    cake__controller_t *controller = registers->controller;
     const cake_env_ops_t *ops = registers->env->ops;
-    cake_watch_stop(keeper->membership);
-    ops->defer_cancel(registers->env, &keeper->renew);
-    ops->timer_cancel(registers->env, &keeper->tick);
-    ops->timer_cancel(registers->env, &keeper->step);
-    ops->timer_cancel(registers->env, &keeper->leaving.timer);
-    if (keeper->order != NULL)
+    cake_watch_stop(controller->membership);
+    ops->defer_cancel(registers->env, &controller->renew);
+    ops->timer_cancel(registers->env, &controller->tick);
+    ops->timer_cancel(registers->env, &controller->step);
+    ops->timer_cancel(registers->env, &controller->leaving.timer);
+    if (controller->order != NULL)
         end_order(registers, CAKE_ECLOSED);
 }

@@ -1,4 +1,4 @@
-/* witness.c: notices a disk that has gone back, as one does that is put back from a snapshot. Its acceptor has
+/* rollback_guard.c: notices a disk that has gone back, as one does that is put back from a snapshot. Its acceptor has
  * forgotten what it has promised and taken, and would help a second winner.
  *
  * A storage counts its batches, and tells the count in every call and reply; the others keep the last one on their own
@@ -12,17 +12,18 @@ static bool has_gone_back(const cake__progress_t *heard, const cake__progress_t 
     return heard->storage == now->storage && heard->run != now->run && heard->serial > first_serial;
 }
 
-bool cake__witness_hear(cake_registers_t *registers, cake__register_peer_t *peer, const cake__register_head_t *head)
+bool cake__rollback_guard_hear(cake_registers_t *registers, cake__register_peer_t *peer,
+                               const cake__register_head_t *head)
 {
-    const cake__progress_t own = {registers->stance.storage, registers->run, registers->serving->serial};
+    const cake__progress_t own = {registers->acceptor_status.storage, registers->run, registers->serving->serial};
     if (has_gone_back(&head->yours, &own, registers->serving->first_serial)) {
         cake__log(registers->node->log, CAKE_LOG_WARN,
                   "node %u has seen a newer state of this node's registers, so they are an old copy and do not vote in "
                   "place of the original acceptor",
                   peer->node_id);
-        registers->stance.storage = cake__draw_u64(registers->env) | 1;
+        registers->acceptor_status.storage = cake__draw_u64(registers->env) | 1;
         cake__links_reset(registers); /* its own votes so far do not count either */
-        cake__stance_changed(registers);
+        cake__acceptor_status_changed(registers);
     }
     if (has_gone_back(&peer->heard, &head->own, head->first_serial))
         return false;
@@ -32,7 +33,7 @@ bool cake__witness_hear(cake_registers_t *registers, cake__register_peer_t *peer
 }
 
 /* For each voter of the configuration. */
-void cake__witness_save(const cake_registers_t *registers, const cake__progress_t *own, cake__buf_t *out)
+void cake__rollback_guard_save(const cake_registers_t *registers, const cake__progress_t *own, cake__buf_t *out)
 {
     const cake__configuration_t *configuration = cake__configuration(registers);
     for (unsigned i = 0; i < configuration->count; i++) {
@@ -45,7 +46,7 @@ void cake__witness_save(const cake_registers_t *registers, const cake__progress_
     }
 }
 
-int cake__witness_load(cake_registers_t *registers, cake__reader_t *reader, cake__progress_t *own)
+int cake__rollback_guard_load(cake_registers_t *registers, cake__reader_t *reader, cake__progress_t *own)
 {
     const cake__configuration_t *configuration = cake__configuration(registers);
     for (unsigned i = 0; i < configuration->count; i++) {

@@ -1,4 +1,4 @@
-/* keeper.h: forms the set of acceptors and changes it, by itself or because it is told to.
+/* controller.h: forms the set of acceptors and changes it, by itself or because it is told to.
  *
  * The configuration of epoch e + 1 is the value of a register that is written once, by the acceptors of epoch e. That
  * of the first epoch is written by all nodes.
@@ -6,8 +6,8 @@
  *   none --forming.c--> {old} --propose--> {old, new} --moving.c, propose--> {new}
  *
  * Any number of nodes may be at it at once, and any may die at it: the next one goes on. */
-#ifndef CAKE_REGISTER_KEEPER_H
-#define CAKE_REGISTER_KEEPER_H
+#ifndef CAKE_REGISTER_CONTROLLER_H
+#define CAKE_REGISTER_CONTROLLER_H
 
 #include "register/link.h"
 #include "register/repair.h"
@@ -20,7 +20,7 @@
 #define CAKE__GROUPS_KEY         "datacake.groups" /* A node with groups publishes this name. */
 
 typedef struct cake__wanted {
-    cake__seat_t voters[CAKE__ACCEPTORS_MAX];
+    cake__voter_entry_t voters[CAKE__ACCEPTORS_MAX];
     unsigned count;
 } cake__wanted_t;
 
@@ -34,7 +34,7 @@ typedef struct cake__order {
 } cake__order_t;
 
 typedef struct cake__forming {
-    cake__seat_t *nodes; /* all that have registers; NULL: it is not at it */
+    cake__voter_entry_t *nodes; /* all that have registers; NULL: it is not at it */
     size_t count, under_way;
     bool is_accepting, has_failed, is_refused;
     cake__ballot_t ballot, newest;
@@ -78,7 +78,7 @@ typedef struct cake__leaving {
     bool has_left;
 } cake__leaving_t;
 
-typedef struct cake__keeper {
+typedef struct cake__controller {
     cake_watch_t *membership;
     cake_deferred_t renew;
     cake__voters_t alive, dead, lost; /* view.c; who is in none of them may be there */
@@ -97,9 +97,9 @@ typedef struct cake__keeper {
     cake__repair_t repair;
     cake__forming_t forming;
     cake__moving_t moving;
-} cake__keeper_t;
+} cake__controller_t;
 
-static inline uint64_t cake__keeper_tick_ms(const cake_registers_t *registers)
+static inline uint64_t cake__controller_tick_ms(const cake_registers_t *registers)
 {
     return cake__max_u64(1, registers->options.patience_ms / CAKE__PATIENCE_TICKS);
 }
@@ -121,10 +121,10 @@ static inline bool cake__is_rescue_epoch(uint64_t epoch)
     return epoch >> 32 != 0 && (uint16_t)epoch == 0;
 }
 
-int cake__keeper_start(cake_registers_t *registers);
-void cake__keeper_stop(cake_registers_t *registers);
-void cake__keeper_renew(cake_registers_t *registers);                 /* the configuration is another */
-void cake__keeper_go_on(cake_registers_t *registers, bool has_moved); /* what it was busy with has ended */
+int cake__controller_start(cake_registers_t *registers);
+void cake__controller_stop(cake_registers_t *registers);
+void cake__controller_renew(cake_registers_t *registers);                 /* the configuration is another */
+void cake__controller_go_on(cake_registers_t *registers, bool has_moved); /* what it was busy with has ended */
 cake_slice_t cake__successor_name(uint64_t epoch, char out[CAKE__SUCCESSOR_NAME_LEN]);
 cake__wanted_t cake__acceptors_at_once(cake_registers_t *registers); /* that it would choose; count 0: no memory */
 
@@ -133,10 +133,11 @@ int cake__order_give(cake_registers_t *registers, const uint16_t *ids, size_t co
 
 /* forming.c applies the rule of node/bootstrap.h to registers that have no voters and are not manual. */
 cake__bootstrap_status_t cake__forming_status(cake_registers_t *registers);
-/* Returns whether this node should choose the first voters now. If it must wait, the keeper's next step is armed. */
+/* Returns whether this node should choose the first voters now. If it must wait, the controller's next step is
+ * armed. */
 bool cake__forming_is_due(cake_registers_t *registers);
 
-/* Both end with cake__keeper_go_on, maybe at once. */
+/* Both end with cake__controller_go_on, maybe at once. */
 void cake__forming_begin(cake_registers_t *registers, const cake__wanted_t *wanted);
 void cake__moving_page(cake_registers_t *registers);
 
@@ -148,7 +149,7 @@ bool cake__may_relieve_voter(cake_registers_t *registers, uint16_t node_id);
 void cake__choice_tick(cake_registers_t *registers);
 void cake__choice_renew(cake_registers_t *registers); /* The configuration has changed. */
 
-/* departure.c carries out the departures of the record. The function is also the callback of its own timer. */
-void cake__departures_advance(void *arg);
+/* decommission.c carries out the decommissions of the record. The function is also the callback of its own timer. */
+void cake__decommissions_advance(void *arg);
 
 #endif

@@ -1,4 +1,4 @@
-/* joining.c builds the reply of a command from the replies of its pieces (routing.h). */
+/* gather.c builds the reply of a command from the replies of its pieces (routing.h). */
 #include "storage/storage.h"
 #include "resp/modes/merging/merging.h"
 #include "resp/protocol/reply_reader.h"
@@ -11,7 +11,7 @@ typedef struct {
     size_t succeeded;
 } joined_t;
 
-static void reply_failure(const cake__resp_call_t *call, const cake__trip_part_t *part, const cake__reply_t *reply)
+static void reply_failure(const cake__resp_call_t *call, const cake__scatter_part_t *part, const cake__reply_t *reply)
 {
     const char *problem = part->problem.err == 0 ? (const char *)part->problem.data : cake_strerror(part->err);
     const bool is_unknown = part->err == CAKE_EUNCERTAIN && !cake__has_no_effects(call->command);
@@ -40,10 +40,10 @@ static void reply_page(const cake__resp_call_t *call, const cake__store_shard_t 
     cake__put_bytes(call->reply.out, reader.at, cake__reader_left(&reader));
 }
 
-static void pass_on(cake__trip_t *trip, const cake__resp_call_t *call)
+static void pass_on(cake__scatter_t *scatter, const cake__resp_call_t *call)
 {
-    const cake__trip_part_t *part = trip->pieces[trip->next].part;
-    const cake_slice_t reply = cake__trip_take(trip);
+    const cake__scatter_part_t *part = scatter->pieces[scatter->next].part;
+    const cake_slice_t reply = cake__scatter_take(scatter);
     if (reply.len == 0)
         reply_failure(call, part, &call->reply);
     else if (call->command->spread == SPREAD_SCAN && !cake__reply_is_error(reply))
@@ -95,17 +95,17 @@ static void reply_joined(cake__resp_call_t *call, joined_t *joined)
 }
 
 /* An unknown outcome replaces an earlier error, which would tell the client that nothing has been written. */
-void cake__join_replies(cake__trip_t *trip, cake__resp_call_t *call, size_t pieces)
+void cake__join_replies(cake__scatter_t *scatter, cake__resp_call_t *call, size_t pieces)
 {
     if (pieces == 1) {
-        pass_on(trip, call);
+        pass_on(scatter, call);
         return;
     }
-    joined_t joined = {.error.alloc = trip->context->alloc,
-                       .items = {.alloc = trip->context->alloc, .max = CAKE__REPLY_MAX}};
+    joined_t joined = {.error.alloc = scatter->context->alloc,
+                       .items = {.alloc = scatter->context->alloc, .max = CAKE__REPLY_MAX}};
     for (size_t i = 0; i < pieces; i++) {
-        const cake__trip_part_t *part = trip->pieces[trip->next].part;
-        const cake_slice_t reply = cake__trip_take(trip);
+        const cake__scatter_part_t *part = scatter->pieces[scatter->next].part;
+        const cake_slice_t reply = cake__scatter_take(scatter);
         if (reply.len == 0 ? part->err == CAKE_EUNCERTAIN
                            : cake__slice_has_prefix(reply, cake__slice_str("-UNCERTAIN")))
             joined.error.len = 0;
