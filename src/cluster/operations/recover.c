@@ -368,6 +368,22 @@ static void remove_lost_replicas(cake__operation_t *operation, cake_store_t *sto
     cake__sentence_end(&removed, ".");
 }
 
+static int rescue_registers(cake__operation_t *operation)
+{
+    cake__recovery_t *recovery = operation->state;
+    char message[CAKE_REGISTER_MESSAGE_MAX];
+    const bool has_survivor = has_surviving_voter(operation->parts.registers);
+    const int err = cake_registers_rescue(operation->parts.registers, message);
+    if (err != 0)
+        return cake__operation_say(operation, err, "cannot continue the registers: %s", message);
+    cake__operation_say(operation, 0, "%s",
+                        has_survivor ? "Registers and locks continue, but may lack their latest changes."
+                                     : "Registers and locks start again empty, because no voter has survived.");
+    recovery->has_rescued_registers = true;
+    recovery->intent.has_written = false;
+    return CAKE__OPERATION_WAITS;
+}
+
 /* No data changes before the fence stands. */
 static int finish_fencing(cake__operation_t *operation)
 {
@@ -379,18 +395,8 @@ static int finish_fencing(cake__operation_t *operation)
     (void)cake__shards_say_losses(operation, 0);
     if (operation->parts.store != NULL)
         remove_lost_replicas(operation, operation->parts.store);
-    if (assess(operation).are_registers_stuck) {
-        char message[CAKE_REGISTER_MESSAGE_MAX];
-        const bool has_survivor = has_surviving_voter(operation->parts.registers);
-        const int err = cake_registers_rescue(operation->parts.registers, message);
-        if (err != 0)
-            return cake__operation_say(operation, err, "cannot continue the registers: %s", message);
-        cake__operation_say(operation, 0, "%s",
-                            has_survivor ? "Registers and locks continue, but may lack their latest changes."
-                                         : "Registers and locks start again empty, because no voter has survived.");
-    }
     recovery->stage = CAKE__RECOVERY_REPAIRING;
-    return CAKE__OPERATION_WAITS;
+    return assess(operation).are_registers_stuck ? rescue_registers(operation) : CAKE__OPERATION_WAITS;
 }
 
 /* A group that has kept its majority must lose the removed nodes too. The write also proves that a rescue of the
@@ -435,6 +441,11 @@ static int repair(cake__operation_t *operation)
                                    "nodes, or run datacake recover again to see the possible losses");
     if (parts->store != NULL && parts->store->settling->stored_registry != parts->store->settling->registry)
         return cake__operation_wait(operation, "storing the removal of the lost nodes");
+    /* A lost node may have proposed a change of the voters. The survivors find and must follow that proposal when they
+     * replace a voter, even if most of the next voters are lost. */
+    if (damage.are_registers_stuck && !recovery->has_rescued_registers &&
+        cake__configuration(parts->registers)->new != 0)
+        return rescue_registers(operation);
     if (damage.has_no_voters)
         return choose_first_voters(operation);
     if (parts->registers != NULL && cake__configuration(parts->registers)->set != 0 && !recovery->intent.has_written)

@@ -56,6 +56,7 @@ typedef struct cake__recovery {
     cake__recovery_stage_t stage;
     cake__roll_t roll;
     cake__group_list_t groups;
+    bool has_rescued_registers;
     bool has_survey;    /* No step has acted on the latest survey yet. */
     uint64_t survey_ns; /* The next survey starts at this time. */
     int err;            /* The latest survey is incomplete because of this local error, or 0. */

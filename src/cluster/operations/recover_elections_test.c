@@ -1,6 +1,8 @@
-/* These tests run a recovery while a group is gaining or losing its leader.
+/* These tests run a recovery while a group is gaining or losing its leader, or the voters are changing.
  * ctest: no-tsan: the simulated cluster has no threads */
 #include "cluster/operations/recover_test.h"
+#include "register/calls.h"
+#include "register/controller.h"
 
 #include <stdlib.h>
 
@@ -64,12 +66,49 @@ static void a_recovery_waits_for_replicas_that_are_connecting(void **state)
     test_close(&test);
 }
 
+static void ignore_result(const cake_register_result_t *result, void *arg)
+{
+}
+
+/* Node 2 stores the proposal as a coordinator would, but never reads the result. */
+static int propose_node_4_for_node_3(void *arg)
+{
+    voting_t *voting = arg;
+    cake_registers_t *registers = voting->nodes[2].registers;
+    const cake__configuration_t *now = cake__configuration(registers);
+    const cake__voter_entry_t next[] = {
+        now->voters[0], now->voters[1], {4, voting->nodes[4].registers->acceptor_status.storage}};
+    const cake__configuration_t joint = cake__configuration_joint(now, next, CAKE_COUNT_OF(next));
+    char name[CAKE__SUCCESSOR_NAME_LEN];
+    cake__buf_t value = {.alloc = registers->alloc};
+    cake__put_configuration(&value, &joint);
+    const int err = cake__register_own(registers, CAKE__CALL_PLAIN, cake__successor_name(now->epoch, name),
+                                       &(cake__paxos_change_t){CAKE__PAXOS_PUT, .value = cake__buf_slice(&value)},
+                                       ignore_result, NULL);
+    cake__buf_free(&value);
+    return err;
+}
+
+static void a_recovery_ends_a_change_of_the_voters_that_a_lost_node_has_proposed(void **state)
+{
+    test_cluster_t test = {0};
+    open_with_data(&test, 5);
+    assert_int_equal(cake__run_on_loop(node_of(&test, 2)->env, propose_node_4_for_node_3, &test.voting), 0);
+    wait_ms(&test, 100);
+    crash_node(&test, 2);
+    crash_nodes(&test, 4, 5);
+    recover(&test, 1, true, 0, 0, "Registers and locks continue");
+    assert_register(&test.voting, 1, "lock", "held");
+    test_close(&test);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(a_recovery_waits_only_once_for_an_election),
         cmocka_unit_test(a_leader_without_a_majority_does_not_hide_the_loss),
         cmocka_unit_test(a_recovery_waits_for_replicas_that_are_connecting),
+        cmocka_unit_test(a_recovery_ends_a_change_of_the_voters_that_a_lost_node_has_proposed),
     };
     cmocka_set_test_filter(getenv("CAKE_TEST_ONLY"));
     return cmocka_run_group_tests(tests, NULL, NULL);
