@@ -1,4 +1,4 @@
-/* controller.h: forms the set of acceptors and changes it, by itself or because it is told to.
+/* controller.h: forms the set of acceptors and changes it, automatically or on request.
  *
  * The configuration of epoch e + 1 is the value of a register that is written once, by the acceptors of epoch e. That
  * of the first epoch is written by all nodes.

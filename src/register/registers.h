@@ -7,7 +7,7 @@
  *   between nodes link.c (outboxes, questions), exchange.c (one call and its answer), wire.c, rollback_guard.c
  *   an acceptor   serve.c (takes requests) ──lane──> disk.c (rules, rows, one sync for all), cleanups.c (leases,
  *                 deletes), acceptor_status.c (its place in the set)
- *   the set       view.c (who is there, which configuration holds), forming.c, moving.c, controller.c, choice.c,
+ *   the set       view.c (which nodes are up, which configuration holds), forming.c, moving.c, controller.c, choice.c,
  *                 orders.c (of operators), repair.c (catching up), record.c and decommission.c (operators' intents)
  *   on top        lock.c, list.c (the keys of a keyspace), shard_planner.c (the shards of the store)
  *
