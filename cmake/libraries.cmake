@@ -1,10 +1,11 @@
 # The installed libraries. cake_libraries() makes them of the layers that CMakeLists.txt has declared before.
 #
-#   libdatacake-crdt    base hlc crdt          the replicated set alone: needs only libc
-#   libdatacake         everything up to store, and uv
-#   libdatacake-sqlite  sqlite                 needs libdatacake
-#   libdatacake-lmdb    lmdb                   needs libdatacake
-#   libdatacake-sim     sim simenv             needs libdatacake and libdatacake-sqlite
+#   libdatacake-crdt      base hlc crdt          the replicated set alone: needs only libc
+#   libdatacake           everything up to store, and uv
+#   libdatacake-sqlite    sqlite                 needs libdatacake
+#   libdatacake-lmdb      lmdb                   needs libdatacake
+#   libdatacake-instance  datadir                needs libdatacake and both backends
+#   libdatacake-sim       sim simenv             needs libdatacake and libdatacake-sqlite
 #
 # Each comes as a shared library, a static library, a pkg-config file and a component of the CMake package. The shared
 # ones export cake_* only, not cake__* (cmake/exports.map).
@@ -150,6 +151,9 @@ function(cake_libraries)
     LINKS cake::SQLITE PKG sqlite3 SYSTEM sqlite3)
   cake_library(datacake-lmdb LAYERS lmdb NEEDS datacake DESCRIPTION "LMDB storage of Datacake"
     LINKS cake::LMDB PKG lmdb SYSTEM lmdb)
+  cake_library(datacake-instance LAYERS datadir NEEDS datacake-sqlite datacake-lmdb datacake
+    DESCRIPTION "A node of Datacake with its data directory and its backups"
+    LINKS cake::SQLITE cake::OPENSSL PKG datacake-sqlite datacake-lmdb SYSTEM sqlite3 crypto)
   if(CAKE_REDIS)
     cake_library(datacake-sim LAYERS sim simenv NEEDS datacake-sqlite datacake
       DESCRIPTION "Deterministic simulator of Datacake clusters"

@@ -21,7 +21,7 @@ function(cake_python_module)
   add_library(cake_python MODULE ${source})
   set_target_properties(cake_python PROPERTIES PREFIX "" OUTPUT_NAME _native SUFFIX .abi3.so C_EXTENSIONS ON)
   target_include_directories(cake_python PRIVATE ${native})
-  target_link_libraries(cake_python PRIVATE Python::Module datacake::sqlite-static datacake::lmdb-static)
+  target_link_libraries(cake_python PRIVATE Python::Module datacake::instance-static)
   # The module exports no cake_* symbols, so it cannot clash with another copy of the library in the same process.
   target_link_options(cake_python PRIVATE -Wl,--exclude-libs,ALL)
   install(TARGETS cake_python LIBRARY DESTINATION datacake)

@@ -1,4 +1,5 @@
-# datacake: the server and the command. On public headers only; linked with the layers, as all that is built in this tree.
+# datacake: the server and the command. On public headers and for_server.h; linked with the layers, as all that is built
+# in this tree.
 file(GLOB sources CONFIGURE_DEPENDS *.c */*.c */*/*.c)
 set(tests ${sources})
 list(FILTER sources EXCLUDE REGEX "(_test|/main)\\.c$")
@@ -14,7 +15,7 @@ add_custom_command(OUTPUT ${embedded}
 
 add_library(datacake_app STATIC ${sources} ${embedded})
 target_include_directories(datacake_app PUBLIC ${CMAKE_CURRENT_SOURCE_DIR}) # for the folders in it
-target_link_libraries(datacake_app PUBLIC cake_resp cake_group cake_register cake_users cake_types cake_uv cake_sqlite cake_lmdb cake_segments cake_sim
+target_link_libraries(datacake_app PUBLIC cake_datadir cake_resp cake_group cake_register cake_users cake_types cake_uv cake_sqlite cake_lmdb cake_segments cake_sim
   cake::HTTP_PARSER cake::UV cake::OPENSSL cake::HIREDIS cake::JANSSON cake::XXHASH cake::ZLIB cake::ZSTD
   cake::CURL cake::EXPAT)
 if(TARGET cake::ALLOCATOR)

@@ -1,9 +1,10 @@
 #!/usr/bin/env python3
 """Updates the tests of a released version for the changes that were made on purpose since. Usage: changed.py RELEASE TREE
 
-TREE is a copy of the released source, which this script edits. Behavior that programs may rely on never changes. A test
-may change only where it expects a wrong result, a limit that has been raised, or a text that is meant for people.
-The reworded texts are listed in reworded.tsv, as a file name, the text in the released test, and its replacement."""
+TREE is a copy of the released source, which this script edits. Behavior that programs may rely on never changes. A
+test may change only where it expects a wrong result, a limit that has been raised, or a text that is meant for
+people, or where it replaces a private function. The reworded texts are listed in reworded.tsv, as a file name, the
+text in the released test, and its replacement."""
 import pathlib
 import sys
 from typing import NamedTuple
@@ -192,6 +193,9 @@ CHANGED_SINCE_0_4_0: list[Change] = [
         "keyspace create refuses the keyspace of a consistent database",
     ),
     *allow_binary_keys("operations/files_test.py"),
+    Change("../bindings/python/tests/operations_test.py", "_backup._create_cluster = lambda *_: os._exit(9)",
+           "_backup._Job.begin_step = lambda _, step: 'new cluster' in step and os._exit(9)",
+           "the test caused a crash by replacing a private function, whose work the library now does"),
 ]
 
 CHANGES = {"0.1.0": CHANGED_SINCE_0_1_0, "0.2.0": CHANGED_SINCE_0_2_0, "0.3.0": CHANGED_SINCE_0_3_0,

@@ -5,6 +5,7 @@
 
 #include <errno.h>
 #include <stdio.h>
+#include <stdlib.h>
 #include <string.h>
 #include <sys/stat.h>
 #include <time.h>
@@ -62,7 +63,7 @@ int archive_list(const args_t *args, const char *path)
 
 /* A cluster that has lost all data can start again empty, with a new UUID, and can back itself up. The latest backup
  * would then be the wrong one, so the user must choose between clusters. */
-static int select_latest(draft_t *draft, const char *path, const catalog_t *catalog)
+static int select_latest(copy_job_t *job, const char *path, const catalog_t *catalog)
 {
     const catalog_entry_t *newest = NULL, *complete = NULL;
     const char *cluster = NULL;
@@ -76,50 +77,49 @@ static int select_latest(draft_t *draft, const char *path, const catalog_t *cata
         if (strcmp(entry->owner, CATALOG_MANUAL) == 0)
             continue;
         if (cluster != NULL && strcmp(cluster, entry->owner) != 0)
-            return fail(draft->args, EXIT_USAGE,
+            return fail(job->args, EXIT_USAGE,
                         "%s has backups of several clusters; name one of the archives that datacake backup --list %s "
                         "shows",
                         path, path);
         cluster = entry->owner;
     }
     if (newest == NULL)
-        return fail(draft->args, EXIT_NOT_FOUND, "%s has no finished backup; check the location", path);
+        return fail(job->args, EXIT_NOT_FOUND, "%s has no finished backup; check the location", path);
     catalog_format_name(newest, name);
     if (complete != NULL && complete != newest) {
-        fail(draft->args, 0, "warning: using the latest complete backup, although the partial backup %s is newer",
-             name);
+        fail(job->args, 0, "warning: using the latest complete backup, although the partial backup %s is newer", name);
         catalog_format_name(complete, name);
     }
-    snprintf(draft->from, sizeof draft->from, "%s/%s", path, name);
+    snprintf(job->draft.from, sizeof job->draft.from, "%s/%s", path, name);
     return 0;
 }
 
-int archive_find(draft_t *draft)
+int archive_find(copy_job_t *job)
 {
-    const bool is_url = location_is_url(draft->from);
+    const bool is_url = location_is_url(job->draft.from);
     struct stat file;
-    datadir_owner_t owner;
-    if (!is_url && (stat(draft->from, &file) != 0 || strlen(draft->from) >= LOCATION_PATH_MAX))
+    cake__datadir_owner_t owner;
+    if (!is_url && (stat(job->draft.from, &file) != 0 || strlen(job->draft.from) >= LOCATION_PATH_MAX))
         return 0;
     if (is_url || !S_ISDIR(file.st_mode)) {
-        draft->is_archive = has_archive_suffix(draft->from);
-        if (draft->is_archive || !is_url)
+        job->is_archive = has_archive_suffix(job->draft.from);
+        if (job->is_archive || !is_url)
             return 0;
-    } else if (datadir_read_owner(draft->from, &owner) != CAKE_ENOTFOUND) {
+    } else if (cake__manifest_read_owner(job->draft.from, &owner) != CAKE_ENOTFOUND) {
         return 0;
     }
     location_t location;
     catalog_t catalog;
-    int status = read_catalog(draft->args, draft->from, &location, &catalog);
-    draft->is_archive = is_url || catalog.count > 0;
-    if (status == 0 && draft->is_archive)
-        status = select_latest(draft, location.path, &catalog);
+    int status = read_catalog(job->args, job->draft.from, &location, &catalog);
+    job->is_archive = is_url || catalog.count > 0;
+    if (status == 0 && job->is_archive)
+        status = select_latest(job, location.path, &catalog);
     catalog_free(&catalog);
     return status;
 }
 
 typedef struct unpacking {
-    const draft_t *draft;
+    const copy_job_t *job;
     location_t location;
     tar_unpacker_t unpacker;
     int sink_status; /* The sink has failed with this status, and has printed the error. */
@@ -127,13 +127,13 @@ typedef struct unpacking {
 
 static int report_unpacking(unpacking_t *unpacking, int err)
 {
-    const draft_t *draft = unpacking->draft;
+    const copy_job_t *job = unpacking->job;
     if (err == CAKE_ECORRUPT || err == CAKE_ECANCELED)
         return location_fail(&unpacking->location, EXIT_OTHER, "%s is damaged or incomplete; use another backup",
-                             draft->from);
+                             job->draft.from);
     return location_fail(&unpacking->location, EXIT_OTHER,
-                         "cannot unpack %s in %s: %s; the disk needs room for two copies of the backup", draft->from,
-                         draft->path, strerror(errno));
+                         "cannot unpack %s in %s: %s; the disk needs room for two copies of the backup",
+                         job->draft.from, job->draft.path, strerror(errno));
 }
 
 static int unpack_piece(void *arg, const char *data, size_t len)
@@ -144,14 +144,14 @@ static int unpack_piece(void *arg, const char *data, size_t len)
     return err >= 0 ? err : report_unpacking(unpacking, err);
 }
 
-int archive_unpack(const draft_t *draft, const char *dir, chunk_sink_t *chunks)
+int archive_unpack(const copy_job_t *job, const char *dir, cake__chunk_sink_t *chunks)
 {
-    unpacking_t unpacking = {.draft = draft, .unpacker = TAR_UNPACKER_INIT(dir, chunks)};
+    unpacking_t unpacking = {.job = job, .unpacker = TAR_UNPACKER_INIT(dir, chunks)};
     location_t *location = &unpacking.location;
-    const char *slash = strrchr(draft->from, '/'), *name = slash != NULL ? slash + 1 : draft->from;
-    char parent[DATADIR_PATH_MAX] = ".";
+    const char *slash = strrchr(job->draft.from, '/'), *name = slash != NULL ? slash + 1 : job->draft.from;
+    char parent[CAKE__DATADIR_PATH_MAX] = ".";
     if (slash != NULL)
-        snprintf(parent, sizeof parent, "%.*s", (int)(name - draft->from), draft->from);
+        snprintf(parent, sizeof parent, "%.*s", (int)(name - job->draft.from), job->draft.from);
     int status = location_open(location, parent);
     if (status == 0 && dir != NULL && mkdir(dir, 0700) != 0)
         status = report_unpacking(&unpacking, CAKE_EIO);
@@ -160,7 +160,7 @@ int archive_unpack(const draft_t *draft, const char *dir, chunk_sink_t *chunks)
     if (status == 0 && !unpacking.unpacker.is_complete)
         status = report_unpacking(&unpacking, CAKE_ECORRUPT);
     tar_unpacker_close(&unpacking.unpacker);
-    status = close_location(draft->args, location, unpacking.sink_status != 0 ? 0 : status);
+    status = close_location(job->args, location, unpacking.sink_status != 0 ? 0 : status);
     return status != 0 ? status : unpacking.sink_status;
 }
 
@@ -179,21 +179,21 @@ static int choose_time(location_t *location, catalog_entry_t *entry)
 
 typedef struct stored_chunks {
     const char *dir;
-    text_t chunk;
+    cake__chunk_file_t chunk;
     char failure[LOCATION_MESSAGE_MAX];
 } stored_chunks_t;
 
 static const char *read_chunk(void *arg, uint64_t number, cake_slice_t *chunk)
 {
     stored_chunks_t *chunks = arg;
-    const bool is_read = chunks_read_file(chunks->dir, number, &chunks->chunk);
+    const bool is_read = cake__chunks_read_file(chunks->dir, number, &chunks->chunk);
     *chunk = (cake_slice_t){chunks->chunk.data, chunks->chunk.len};
     if (!is_read)
         snprintf(chunks->failure, sizeof chunks->failure, "cannot read the downloaded shards: %s", strerror(errno));
     return is_read ? NULL : chunks->failure;
 }
 
-int archive_store(const args_t *args, const char *dir, const char *path, backup_info_t *info)
+int archive_store(const args_t *args, const char *dir, const char *path, cake__backup_info_t *info)
 {
     struct tm parts = {0};
     const bool has_time = strptime(info->created, "%Y-%m-%dT%H:%M:%SZ", &parts) != NULL;
@@ -213,7 +213,8 @@ int archive_store(const args_t *args, const char *dir, const char *path, backup_
     if (status == 0)
         status = catalog_add(&location, &entry, archive);
     tar_packer_close(archive);
-    text_free(&chunks.chunk);
+    free(chunks.chunk.data);
+    _Static_assert(sizeof info->archive == LOCATION_NAME_MAX, "The name of the archive must fit.");
     catalog_format_name(&entry, info->archive);
     return close_location(args, &location, status);
 }

@@ -88,12 +88,13 @@ int keyspace_copy(const args_t *args)
 }
 
 typedef struct loading {
+    const args_t *args;
     client_t *client;
     progress_t progress;
     json_int_t load, keyspaces, records;
 } loading_t;
 
-static int send_chunk(chunk_sink_t *sink, uint64_t number, cake_slice_t chunk)
+static int send_chunk(cake__chunk_sink_t *sink, uint64_t number, cake_slice_t chunk)
 {
     loading_t *loading = sink->arg;
     char path[96];
@@ -112,35 +113,35 @@ static int send_chunk(chunk_sink_t *sink, uint64_t number, cake_slice_t chunk)
         progress_clear(&loading->progress);
     else
         progress_show(&loading->progress, 0, sink->checked.records);
-    const int status = is_loaded ? 0 : client_fail(sink->args, loading->client, err, &response);
+    const int status = is_loaded ? 0 : client_fail(loading->args, loading->client, err, &response);
     json_decref(answer);
     response_free(&response);
     return status;
 }
 
-int restore_shards(const draft_t *draft)
+int restore_shards(const copy_job_t *job)
 {
-    loading_t loading = {0};
-    backup_info_t info;
-    chunk_sink_t sink = CHUNK_SINK_INIT(draft->args, draft->from);
+    loading_t loading = {.args = job->args};
+    cake__backup_info_t info;
+    cake__chunk_sink_t sink = CAKE__CHUNK_SINK_INIT(&job->draft);
     sink.take = send_chunk;
     sink.arg = &loading;
     (void)progress_start(&loading.progress, NULL, "restore", 0);
     loading.progress.unit = "records";
-    int status = client_from_args(draft->args, &loading.client);
+    int status = client_from_args(job->args, &loading.client);
     if (status != 0)
         return status;
     client_set_timeout(loading.client, LOAD_TIMEOUT_MS);
-    status = draft->is_archive ? archive_unpack(draft, NULL, &sink) : chunks_add_directory(&sink);
+    status = job->is_archive ? archive_unpack(job, NULL, &sink) : cake__chunks_add_directory(&sink);
     client_close(loading.client);
     if (status == 0 && sink.checked.chunks == 0)
-        return fail(draft->args, EXIT_NOT_FOUND, "%s has no sharded keyspaces", draft->from);
+        return fail(job->args, EXIT_NOT_FOUND, "%s has no sharded keyspaces", job->draft.from);
     if (status == 0)
-        status = chunks_finish(&sink, &info);
+        status = cake__chunks_finish(&sink, &info);
     if (status != 0)
         return status;
     printf("loaded %lld sharded keyspaces with %lld records from %s", (long long)loading.keyspaces,
-           (long long)loading.records, draft->from);
+           (long long)loading.records, job->draft.from);
     if ((uint64_t)loading.keyspaces < info.sharded_keyspaces)
         printf(", and skipped %llu that the cluster already serves",
                (unsigned long long)info.sharded_keyspaces - (unsigned long long)loading.keyspaces);

@@ -2,12 +2,12 @@
 #ifndef DATACAKE_APP_BACKUP_COPY_H
 #define DATACAKE_APP_BACKUP_COPY_H
 
-#include "backup/draft.h"
+#include "backup/job.h"
 
 /* Runs datacake keyspace copy. */
 int keyspace_copy(const args_t *args);
 
-/* Sends the chunks of the backup draft->from to a node of the restored cluster. */
-int restore_shards(const draft_t *draft);
+/* Sends the chunks of the backup job->draft.from to a node of the restored cluster. */
+int restore_shards(const copy_job_t *job);
 
 #endif

@@ -2,13 +2,13 @@
 #ifndef DATACAKE_APP_BACKUP_DOWNLOAD_H
 #define DATACAKE_APP_BACKUP_DOWNLOAD_H
 
-#include "backup/draft.h"
+#include "backup/job.h"
 
-/* Checks the flags of the download, and sets draft->from to the URL of the node. Returns 0, or prints an error and
+/* Checks the flags of the download, and sets job->draft.from to the URL of the node. Returns 0, or prints an error and
  * returns the exit status. */
-int download_prepare(draft_t *draft);
+int download_prepare(copy_job_t *job);
 
-/* Downloads the backup and verifies its checksums. This function is a draft_fill_fn. */
-int download_backup(const draft_t *draft, backup_info_t *info);
+/* Downloads the backup and verifies its checksums. This function is a job_fill_fn. */
+int download_backup(const copy_job_t *job, cake__backup_info_t *info);
 
 #endif

@@ -1,4 +1,5 @@
 /* tar.c packs and unpacks the archive of a backup, as tar.h describes. */
+#include "backup/job.h"
 #include "backup/tar.h"
 
 #include <errno.h>
@@ -85,25 +86,25 @@ void tar_format_header(char block[TAR_BLOCK_BYTES], const char *name, uint64_t s
     memcpy(block, &header, sizeof header);
 }
 
-bool tar_parse_header(const char block[TAR_BLOCK_BYTES], char name[BACKUP_NAME_MAX], uint64_t *size)
+bool tar_parse_header(const char block[TAR_BLOCK_BYTES], char name[CAKE__BACKUP_NAME_MAX], uint64_t *size)
 {
     tar_header_t header;
     memcpy(&header, block, sizeof header);
-    memcpy(name, header.name, BACKUP_NAME_MAX - 1);
-    name[BACKUP_NAME_MAX - 1] = 0;
+    memcpy(name, header.name, CAKE__BACKUP_NAME_MAX - 1);
+    name[CAKE__BACKUP_NAME_MAX - 1] = 0;
     *size = parse_field(header.size, sizeof header.size);
     return parse_field(header.checksum, sizeof header.checksum) == sum_header(header) && header.type == '0' &&
-           (manifest_is_valid_name(name) || chunks_is_name(name) || strcmp(name, TAR_ERROR_NAME) == 0);
+           (cake__manifest_is_valid_name(name) || cake__chunks_is_name(name) || strcmp(name, TAR_ERROR_NAME) == 0);
 }
 
 /* ---- Packing ----------------------------------------------------------------------------------------------------- */
 
 struct tar_packer {
-    backup_files_t files;
+    cake__backup_files_t files;
     /* The files from `current` up to `opened` are open. */
     size_t current, opened;
-    int descriptors[BACKUP_FILES_MAX];
-    uint64_t sizes[BACKUP_FILES_MAX];
+    int descriptors[CAKE__BACKUP_FILES_MAX];
+    uint64_t sizes[CAKE__BACKUP_FILES_MAX];
     /* This many bytes of the current file's header, data and padding have been read. */
     uint64_t offset;
     uint64_t left;
@@ -117,7 +118,7 @@ struct tar_packer {
 
 static bool open_next_file(tar_packer_t *packer, const char *dir)
 {
-    char path[BACKUP_PATH_MAX];
+    char path[CAKE__BACKUP_PATH_MAX];
     struct stat status;
     const size_t index = packer->opened;
     snprintf(path, sizeof path, "%s/%s", dir, packer->files.names[index]);
@@ -139,7 +140,7 @@ tar_packer_t *tar_packer_open(const char *dir)
         return NULL;
     packer->left = TRAILER_BYTES;
     packer->created_s = (uint64_t)time(NULL);
-    bool is_open = manifest_list_files(dir, &packer->files);
+    bool is_open = cake__manifest_list_files(dir, &packer->files);
     while (is_open && packer->opened < packer->files.count)
         is_open = open_next_file(packer, dir);
     if (is_open)
@@ -193,8 +194,8 @@ static ssize_t read_current_file(tar_packer_t *packer, char *out, size_t max)
     const uint64_t data_end = TAR_BLOCK_BYTES + size, end = data_end + padding_of(size);
     ssize_t len;
     if (packer->offset < TAR_BLOCK_BYTES) {
-        char header[TAR_BLOCK_BYTES], name[BACKUP_NAME_MAX];
-        chunks_format_name(packer->chunk_count, name);
+        char header[TAR_BLOCK_BYTES], name[CAKE__BACKUP_NAME_MAX];
+        cake__chunks_format_name(packer->chunk_count, name);
         tar_format_header(header, is_chunk ? name : packer->files.names[packer->current], size, packer->created_s);
         len = (ssize_t)at_most(max, TAR_BLOCK_BYTES - packer->offset);
         memcpy(out, header + packer->offset, (size_t)len);
@@ -244,16 +245,17 @@ void tar_packer_close(tar_packer_t *packer)
 
 /* ---- Unpacking --------------------------------------------------------------------------------------------------- */
 
-static void find_parent(const tar_unpacker_t *unpacker, char parent[BACKUP_PATH_MAX])
+static void find_parent(const tar_unpacker_t *unpacker, char parent[CAKE__BACKUP_PATH_MAX])
 {
-    snprintf(parent, BACKUP_PATH_MAX, "%.*s", (int)(strrchr(unpacker->path, '/') - unpacker->path), unpacker->path);
+    snprintf(parent, CAKE__BACKUP_PATH_MAX, "%.*s", (int)(strrchr(unpacker->path, '/') - unpacker->path),
+             unpacker->path);
 }
 
 static int finish_file(tar_unpacker_t *unpacker)
 {
-    char parent[BACKUP_PATH_MAX];
+    char parent[CAKE__BACKUP_PATH_MAX];
     find_parent(unpacker, parent);
-    if (fsync(unpacker->file) != 0 || datadir_sync(parent) != 0)
+    if (fsync(unpacker->file) != 0 || cake__datadir_sync(parent) != 0)
         return CAKE_EIO;
     tar_unpacker_close(unpacker);
     return 0;
@@ -265,15 +267,15 @@ static int finish_held(tar_unpacker_t *unpacker)
     errno = ENOMEM;
     if (unpacker->held.failed)
         return CAKE_EIO;
-    if (!chunks_is_name(unpacker->name))
+    if (!cake__chunks_is_name(unpacker->name))
         return CAKE_ECANCELED;
-    return chunks_add(unpacker->chunks, (cake_slice_t){unpacker->held.data, unpacker->held.len});
+    return job_exit_status(cake__chunks_add(unpacker->chunks, (cake_slice_t){unpacker->held.data, unpacker->held.len}));
 }
 
 static int begin_file(tar_unpacker_t *unpacker)
 {
     static const char zeros[TAR_BLOCK_BYTES];
-    char *name = unpacker->name, parent[BACKUP_PATH_MAX];
+    char *name = unpacker->name, parent[CAKE__BACKUP_PATH_MAX];
     unpacker->header_len = 0;
     unpacker->is_complete = memcmp(unpacker->header, zeros, sizeof zeros) == 0;
     if (unpacker->is_complete)
@@ -281,7 +283,7 @@ static int begin_file(tar_unpacker_t *unpacker)
     if (!tar_parse_header(unpacker->header, name, &unpacker->data_left))
         return CAKE_ECORRUPT;
     unpacker->padding_left = padding_of(unpacker->data_left);
-    unpacker->is_holding = !manifest_is_valid_name(name);
+    unpacker->is_holding = !cake__manifest_is_valid_name(name);
     text_clear(&unpacker->held);
     if (unpacker->is_holding)
         return unpacker->data_left > 0 && unpacker->data_left <= CAKE_SHARD_CHUNK_MAX ? 0 : CAKE_ECORRUPT;

@@ -11,16 +11,17 @@
 
 #include <sys/types.h>
 
-#include "backup/chunks.h"
+#include "common/text.h"
+#include "datadir/for_server.h"
 
 #define TAR_BLOCK_BYTES 512u
 #define TAR_ERROR_NAME  "error"
 
-/* Fills in the header of a file. The name must be shorter than BACKUP_NAME_MAX. */
+/* Fills in the header of a file. The name must be shorter than CAKE__BACKUP_NAME_MAX. */
 void tar_format_header(char block[TAR_BLOCK_BYTES], const char *name, uint64_t size, uint64_t modified_s);
 
 /* Reads a header. Returns false unless the block is the intact header of a file that a backup can have. */
-bool tar_parse_header(const char block[TAR_BLOCK_BYTES], char name[BACKUP_NAME_MAX], uint64_t *size);
+bool tar_parse_header(const char block[TAR_BLOCK_BYTES], char name[CAKE__BACKUP_NAME_MAX], uint64_t *size);
 
 /* ---- Packing ----------------------------------------------------------------------------------------------------- */
 
@@ -60,16 +61,16 @@ typedef struct tar_unpacker {
     /* The files go to this directory. If it is NULL, they are skipped. */
     const char *dir;
     /* The chunks go to this sink instead. */
-    chunk_sink_t *chunks;
+    cake__chunk_sink_t *chunks;
     /* This is the name of the current file. `held` collects that file if it is a chunk or TAR_ERROR_NAME. */
-    char name[BACKUP_NAME_MAX];
+    char name[CAKE__BACKUP_NAME_MAX];
     bool is_holding;
     text_t held;
     /* This many bytes of the next header have arrived. */
     size_t header_len;
     char header[TAR_BLOCK_BYTES];
     /* This is the path of the current file, and its descriptor or -1. */
-    char path[BACKUP_PATH_MAX];
+    char path[CAKE__BACKUP_PATH_MAX];
     int file;
     /* This many bytes of the current file, and then of its padding, have not arrived yet. */
     uint64_t data_left, padding_left;

@@ -1,6 +1,6 @@
 #include "conversion/record.h"
 
-#include "datadir/datadir.h"
+#include "datadir/for_server.h"
 
 #include <errno.h>
 #include <stdio.h>
@@ -28,7 +28,7 @@ static void note_keyspace(void *arg, const cake_keyspace_info_t *info)
 
 static int find_keys(databases_t *dbs, const char *dir, cake_store_t *store)
 {
-    const int err = dir == NULL ? 0 : datadir_read_dbs(dir, DATADIR_STRONG, &dbs->were_strong);
+    const int err = dir == NULL ? 0 : cake__datadir_read_dbs(dir, CAKE__DATADIR_STRONG, &dbs->were_strong);
     return err != 0 ? err : cake_store_keyspace_info(store, note_keyspace, dbs);
 }
 
@@ -87,9 +87,9 @@ static const char *find_hidden_mode(const databases_t *dbs, const cake_redis_db_
 static int update_file(const char *dir, const char *name, uint32_t added, uint32_t removed)
 {
     uint32_t listed = 0;
-    const int err = dir == NULL ? 0 : datadir_read_dbs(dir, name, &listed);
+    const int err = dir == NULL ? 0 : cake__datadir_read_dbs(dir, name, &listed);
     const uint32_t wanted = (listed | added) & ~removed;
-    return err != 0 || dir == NULL || wanted == listed ? err : datadir_write_dbs(dir, name, wanted);
+    return err != 0 || dir == NULL || wanted == listed ? err : cake__datadir_write_dbs(dir, name, wanted);
 }
 
 /* A database that was consistent before is not held, because a wrongly started node can replicate records to every
@@ -101,7 +101,7 @@ int record_start(const args_t *args, const char *dir, cake_store_t *store, const
     uint32_t were_consistent = 0, strong = 0;
     int err = find_keys(&dbs, dir, store);
     if (err == 0 && dir != NULL)
-        err = datadir_read_dbs(dir, DATADIR_CONSISTENT, &were_consistent);
+        err = cake__datadir_read_dbs(dir, CAKE__DATADIR_CONSISTENT, &were_consistent);
     add_registers(&dbs, record, ~were_consistent);
     for (size_t i = 0; err == 0 && i < dbs.count; i++) {
         char advice[ADVICE_MAX];
@@ -115,12 +115,13 @@ int record_start(const args_t *args, const char *dir, cake_store_t *store, const
                  (redis->held_dbs & bit) != 0 ? "rejects commands, because it lacks" : "lacks", mode, advice);
     }
     if (err == 0)
-        err = update_file(dir, DATADIR_CONSISTENT, dbs.consistent & ~redis->held_dbs, 0);
+        err = update_file(dir, CAKE__DATADIR_CONSISTENT, dbs.consistent & ~redis->held_dbs, 0);
     if (err == 0)
-        err = update_file(dir, DATADIR_STRONG, strong, 0);
+        err = update_file(dir, CAKE__DATADIR_STRONG, strong, 0);
     if (err == 0)
         return 0;
-    return fail(args, EXIT_OTHER, "cannot update the files " DATADIR_CONSISTENT " and " DATADIR_STRONG " in %s: %s",
+    return fail(args, EXIT_OTHER,
+                "cannot update the files " CAKE__DATADIR_CONSISTENT " and " CAKE__DATADIR_STRONG " in %s: %s",
                 dir == NULL ? "memory" : dir, err == CAKE_EIO ? strerror(errno) : cake_strerror(err));
 }
 
@@ -132,10 +133,11 @@ int record_change(const http_options_t *node, mode_change_t change, unsigned db)
     }
     const uint32_t bit = 1u << db & node->consistent_dbs;
     const bool is_consistent = change == CHANGE_FROM_STORE || change == CHANGE_FROM_REGISTERS;
-    int err = update_file(node->data_dir, DATADIR_STRONG, change == CHANGE_TO_REGISTERS ? bit : 0,
+    int err = update_file(node->data_dir, CAKE__DATADIR_STRONG, change == CHANGE_TO_REGISTERS ? bit : 0,
                           change == CHANGE_FROM_REGISTERS ? 1u << db : 0);
     if (err == 0)
-        err = update_file(node->data_dir, DATADIR_CONSISTENT, is_consistent ? bit : 0, is_consistent ? 0 : 1u << db);
+        err = update_file(node->data_dir, CAKE__DATADIR_CONSISTENT, is_consistent ? bit : 0,
+                          is_consistent ? 0 : 1u << db);
     if (err == 0)
         cake_redis_release_dbs(node->redis, bit);
     return err;

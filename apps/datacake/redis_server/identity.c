@@ -7,7 +7,7 @@
  * node, which starts again with a random ID. */
 #include "redis_server/launch.h"
 #include "server/addresses.h"
-#include "datadir/datadir.h"
+#include "datadir/for_server.h"
 
 #include <dirent.h>
 #include <stdio.h>
@@ -23,7 +23,7 @@
 
 static bool exists(const char *dir, const char *name)
 {
-    char path[DATADIR_PATH_MAX + 32];
+    char path[CAKE__DATADIR_PATH_MAX + 32];
     struct stat info;
     (void)snprintf(path, sizeof path, "%s/%s", dir, name);
     return lstat(path, &info) == 0;
@@ -71,10 +71,10 @@ static int refuse_redis_files(launch_t *launch, const char *data_dir)
 static int choose_default_directory(launch_t *launch)
 {
     const char *dir = redis_conf_get(&launch->conf, SETTING_DIR, NULL), *base = dir == NULL ? "." : dir;
-    datadir_owner_t owner;
+    cake__datadir_owner_t owner;
     if (*base == '~' || *base == '$')
         return fail(&launch->args, EXIT_USAGE, "dir begins with %c, which is not expanded; write the full path", *base);
-    if (datadir_read_owner(base, &owner) == 0 || exists(base, DATADIR_UNFINISHED))
+    if (cake__datadir_read_owner(base, &owner) == 0 || exists(base, CAKE__DATADIR_UNFINISHED))
         launch_add(launch, "data-dir", "%s", base);
     else
         launch_add(launch, "data-dir", "%s%s" DATA_DIRECTORY, base, base[strlen(base) - 1] == '/' ? "" : "/");
@@ -92,10 +92,10 @@ int launch_choose_directory(launch_t *launch)
     if (status != 0)
         return status;
     const char *path = args_value(args, "data-dir", "");
-    if (!args_has(args, "check") && datadir_is_in_use(path))
+    if (!args_has(args, "check") && cake__datadir_is_in_use(path))
         return fail(args, EXIT_OTHER, "another node is running in %s; stop it, or use another --dir and --port", path);
     launch->is_new = !exists(path, "node") && !exists(path, "store") && !exists(path, "registers") &&
-                     !exists(path, DATADIR_WAL) && !exists(path, DATADIR_SNAPSHOTS);
+                     !exists(path, CAKE__DATADIR_WAL) && !exists(path, CAKE__DATADIR_SNAPSHOTS);
     text_printf(&launch->front.notes, "the data directory is %s%s\n", path, launch->is_new ? ", which is new" : "");
     const bool joins = redis_conf_get(&launch->conf, SETTING_JOIN, NULL) != NULL;
     return launch->is_new && !is_given && !joins ? refuse_redis_files(launch, path) : 0;
@@ -127,9 +127,9 @@ int launch_choose_id(launch_t *launch)
 {
     const args_t *args = &launch->args;
     const char *path = args_value(args, "data-dir", NULL);
-    datadir_owner_t owner;
+    cake__datadir_owner_t owner;
     cake_addr_t addr;
-    if (path != NULL && datadir_read_owner(path, &owner) == 0) {
+    if (path != NULL && cake__datadir_read_owner(path, &owner) == 0) {
         launch_default(launch, "node-id", "%u", owner.node_id);
         launch_default(launch, "cluster-id", "%s", owner.cluster);
         launch_default(launch, "storage", "%s", owner.storage);
@@ -147,12 +147,12 @@ int launch_choose_id(launch_t *launch)
  * cannot leave data without its node ID. */
 int launch_change_id(launch_t *launch)
 {
-    static const char *const names[] = {DATADIR_WAL, DATADIR_SNAPSHOTS, "registers", "store", "node"};
+    static const char *const names[] = {CAKE__DATADIR_WAL, CAKE__DATADIR_SNAPSHOTS, "registers", "store", "node"};
     const char *dir = args_value(&launch->args, "data-dir", NULL);
     for (size_t i = 0; dir != NULL && i < sizeof names / sizeof names[0]; i++) {
-        char path[DATADIR_PATH_MAX + 32];
+        char path[CAKE__DATADIR_PATH_MAX + 32];
         (void)snprintf(path, sizeof path, "%s/%s", dir, names[i]);
-        datadir_remove_tree(path);
+        cake__datadir_remove_tree(path);
     }
     return add_random_id(launch);
 }

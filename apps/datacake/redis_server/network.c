@@ -6,7 +6,7 @@
 #include "input/plain.h"
 #include "redis_server/launch.h"
 #include "server/addresses.h"
-#include "datadir/datadir.h"
+#include "datadir/for_server.h"
 #include "server/security.h"
 
 #include <errno.h>
@@ -158,10 +158,10 @@ static int list_joined_seeds(launch_t *launch, text_t *seeds)
 static int read_remembered_seeds(launch_t *launch, text_t *seeds)
 {
     const char *dir = args_value(&launch->args, "data-dir", NULL);
-    char path[DATADIR_PATH_MAX + 16], why[PLAIN_MESSAGE_MAX];
+    char path[CAKE__DATADIR_PATH_MAX + 16], why[PLAIN_MESSAGE_MAX];
     if (dir == NULL)
         return 0;
-    (void)snprintf(path, sizeof path, "%s/" DATADIR_SEEDS, dir);
+    (void)snprintf(path, sizeof path, "%s/" CAKE__DATADIR_SEEDS, dir);
     if (access(path, F_OK) != 0 || plain_read_file(path, SEEDS_FILE_MAX, seeds, why) == 0)
         return 0;
     return fail(&launch->args, EXIT_OTHER, "cannot read %s: %s; remove the file, and start with --join", path, why);

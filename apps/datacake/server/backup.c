@@ -1,4 +1,4 @@
-/* backup.c has the commands `datacake backup` and `datacake restore`. Each form of them fills a draft (draft.h):
+/* backup.c has the commands `datacake backup` and `datacake restore`. Each form of them fills a draft (backup/job.h):
  *
  *   backup --data-dir   takes a snapshot of the data directory (snapshot.h), and adds the checksums (manifest.h).
  *   backup --http       downloads the result of the same command, which the node runs (backup_staging.h).
@@ -11,12 +11,12 @@
 #include "backup/archive.h"
 #include "backup/copy.h"
 #include "backup/download.h"
-#include "backup/snapshot.h"
+#include "backup/location.h"
+#include "datadir/for_server.h"
 #include "client/client.h"
 #include "server/admin/backup_staging.h"
 #include "server/metrics/resources.h"
 
-#include <dirent.h>
 #include <errno.h>
 #include <signal.h>
 #include <stdio.h>
@@ -24,15 +24,14 @@
 #include <string.h>
 #include <sys/prctl.h>
 #include <sys/stat.h>
-#include <time.h>
 #include <unistd.h>
 
-static int take_path(const args_t *args, const char *text, char out[DATADIR_PATH_MAX])
+static int take_path(const args_t *args, const char *text, char out[CAKE__DATADIR_PATH_MAX])
 {
     size_t len = strlen(text);
     while (len > 1 && text[len - 1] == '/')
         len--;
-    if (len == 0 || len + 32 >= DATADIR_PATH_MAX)
+    if (len == 0 || len + 32 >= CAKE__DATADIR_PATH_MAX)
         return fail(args, EXIT_USAGE, "a directory path is empty or too long");
     memcpy(out, text, len);
     out[len] = 0;
@@ -40,7 +39,7 @@ static int take_path(const args_t *args, const char *text, char out[DATADIR_PATH
 }
 
 /* Prints the rest of the line that reports a success, and then the warnings. */
-static void print_contents(const args_t *args, const backup_info_t *info)
+static void print_contents(const args_t *args, const cake__backup_info_t *info)
 {
     printf(": %llu keyspaces, %llu documents", (unsigned long long)info->keyspaces,
            (unsigned long long)info->documents);
@@ -55,156 +54,151 @@ static void print_contents(const args_t *args, const backup_info_t *info)
 }
 
 /* The default directory is not /tmp, which is often in memory. */
-static int create_scratch(draft_t *draft, const char *purpose)
+static int create_scratch(copy_job_t *job, const char *purpose)
 {
     const char *variable = getenv("TMPDIR"), *parent = variable != NULL && *variable != 0 ? variable : "/var/tmp";
-    draft->kind = DRAFT_SCRATCH;
-    snprintf(draft->to, sizeof draft->to, "%s/datacake-%s-XXXXXX", parent, purpose);
-    if (mkdtemp(draft->to) != NULL)
+    job->draft.kind = CAKE__DRAFT_SCRATCH;
+    snprintf(job->draft.to, sizeof job->draft.to, "%s/datacake-%s-XXXXXX", parent, purpose);
+    if (mkdtemp(job->draft.to) != NULL)
         return 0;
-    return fail(draft->args, EXIT_OTHER, "cannot create a directory in %s: %s; set TMPDIR to a writable directory",
+    return fail(job->args, EXIT_OTHER, "cannot create a directory in %s: %s; set TMPDIR to a writable directory",
                 parent, strerror(errno));
 }
 
 /* ---- Restoring and verifying ------------------------------------------------------------------------------------- */
 
-static int find_backup(draft_t *draft)
+static int find_backup(copy_job_t *job)
 {
-    datadir_owner_t owner;
-    int status = take_path(draft->args, draft->args->operands[0], draft->from);
-    if (status == 0 && draft_is_unfinished(draft->from))
-        return fail(draft->args, EXIT_OTHER, "%s is an unfinished backup; use another backup, or run the backup again",
-                    draft->from);
+    cake__datadir_owner_t owner;
+    int status = take_path(job->args, job->args->operands[0], job->draft.from);
+    if (status == 0 && cake__datadir_is_unfinished(job->draft.from))
+        return fail(job->args, EXIT_OTHER, "%s is an unfinished backup; use another backup, or run the backup again",
+                    job->draft.from);
     if (status == 0)
-        status = archive_find(draft);
-    return status != 0 || draft->is_archive ? status : snapshot_read_owner(draft, &owner);
+        status = archive_find(job);
+    return status != 0 || job->is_archive ? status : job_exit_status(cake__snapshot_read_owner(&job->draft, &owner));
 }
 
 /* A node that runs out of memory is killed without an explanation. The formula is that of docs/operations/sizing.md. */
-static int check_memory(const draft_t *draft, const backup_info_t *info)
+static int check_memory(const copy_job_t *job, const cake__backup_info_t *info)
 {
     const unsigned long long needed_mib = (info->shard_bytes / 10 * 13 >> 20) + 64;
-    if (info->shard_bytes == 0 || draft->memory_mib == 0 || needed_mib <= draft->memory_mib)
+    if (info->shard_bytes == 0 || job->memory_mib == 0 || needed_mib <= job->memory_mib)
         return 0;
-    return fail(draft->args, EXIT_OTHER,
+    return fail(job->args, EXIT_OTHER,
                 "the restored node loads all shards, and needs about %llu MiB of memory, but has only %llu MiB; "
                 "restore on a larger machine, or pass --memory-mib %llu if the node will have that much memory or swap",
-                needed_mib, (unsigned long long)draft->memory_mib, needed_mib);
+                needed_mib, (unsigned long long)job->memory_mib, needed_mib);
 }
 
 /* A node that rejoins its cluster needs only its own shards, which are in its store. */
-static int restore_backup(const draft_t *draft, backup_info_t *info)
+static int restore_backup(const copy_job_t *job, cake__backup_info_t *info)
 {
     static const char advice[] = "the backup is damaged or incomplete, so use another backup";
-    const bool is_whole = draft->kind == DRAFT_SCRATCH || args_has(draft->args, "new-cluster");
-    chunk_sink_t chunks = CHUNK_SINK_INIT(draft->args, draft->from);
-    draft_t source = *draft;
+    const bool is_whole = job->draft.kind == CAKE__DRAFT_SCRATCH || args_has(job->args, "new-cluster");
+    cake__chunk_sink_t chunks = CAKE__CHUNK_SINK_INIT(&job->draft);
+    cake__draft_t source = job->draft;
     int status = 0;
-    if (draft->is_archive) {
-        snprintf(source.from, sizeof source.from, "%.*s/" DRAFT_UNPACKED, DATADIR_PATH_MAX - 16, draft->path);
-        status = archive_unpack(draft, source.from, &chunks);
+    if (job->is_archive) {
+        snprintf(source.from, sizeof source.from, "%.*s/" CAKE__DRAFT_UNPACKED, CAKE__DATADIR_PATH_MAX - 16,
+                 job->draft.path);
+        status = archive_unpack(job, source.from, &chunks);
     }
-    if (status == 0 && (draft->is_archive || manifest_exists(source.from)))
-        status = manifest_check(draft->args, source.from, advice, info);
+    if (status == 0 && (job->is_archive || cake__manifest_exists(source.from)))
+        status = cake__manifest_check(&job->draft.reporter, source.from, advice, info);
     if (status == 0)
-        status = snapshot_copy(&source, info);
-    if (status == 0 && is_whole && info->is_sharded && !draft->is_archive)
-        status = chunks_add_directory(&chunks);
+        status = cake__snapshot_copy(&source, info);
+    if (status == 0 && is_whole && info->is_sharded && !job->is_archive)
+        status = cake__chunks_add_directory(&chunks);
     if (status == 0 && is_whole && info->is_sharded)
-        status = chunks_finish(&chunks, info);
-    return status != 0 ? status : check_memory(draft, info);
+        status = cake__chunks_finish(&chunks, info);
+    return status != 0 ? status : check_memory(job, info);
 }
 
-static int restore_new_cluster(const draft_t *draft, backup_info_t *info)
+static int restore_new_cluster(const copy_job_t *job, cake__backup_info_t *info)
 {
-    const int status = restore_backup(draft, info);
-    return status != 0 ? status : snapshot_found_cluster(draft, info);
+    const int status = restore_backup(job, info);
+    return status != 0 ? status : cake__snapshot_found_cluster(&job->draft, info);
 }
 
-/* The root of a file system may have a lost+found. */
-static bool has_entries(DIR *directory)
+static int find_place(copy_job_t *job)
 {
-    const struct dirent *entry;
-    while ((entry = readdir(directory)) != NULL)
-        if (strcmp(entry->d_name, ".") != 0 && strcmp(entry->d_name, "..") != 0 &&
-            strcmp(entry->d_name, "lost+found") != 0)
-            return true;
-    return false;
-}
-
-static int find_place(draft_t *draft)
-{
-    DIR *directory = opendir(draft->to);
-    if (directory == NULL && errno == ENOENT) {
-        datadir_make_parents(draft->to);
-        return 0;
-    }
-    if (directory == NULL)
-        return fail(draft->args, EXIT_USAGE, "cannot restore into %s: %s", draft->to, strerror(errno));
-    bool is_empty = !has_entries(directory) || draft_is_unfinished(draft->to);
-    closedir(directory);
-    draft->kind = DRAFT_IN_PLACE;
-    return is_empty ? 0 : fail(draft->args, EXIT_USAGE, "%s is not empty; restore into a new directory", draft->to);
+    char *to = job->draft.to;
+    if (cake__draft_fits(to))
+        job->draft.kind = CAKE__DRAFT_IN_PLACE;
+    else if (errno == ENOENT)
+        cake__datadir_make_parents(to);
+    else if (errno != 0)
+        return fail(job->args, EXIT_USAGE, "cannot restore into %s: %s", to, strerror(errno));
+    else
+        return fail(job->args, EXIT_USAGE, "%s is not empty; restore into a new directory", to);
+    return 0;
 }
 
 static int run_restore_shards(const args_t *args)
 {
-    draft_t draft = {.args = args};
+    copy_job_t job;
+    job_init(&job, args);
     if (args_has(args, "data-dir") || args_has(args, "new-cluster"))
         return fail(args, EXIT_USAGE, "--shards loads a running cluster; leave out --data-dir and --new-cluster");
-    const int status = find_backup(&draft);
-    return status != 0 ? status : restore_shards(&draft);
+    const int status = find_backup(&job);
+    return status != 0 ? status : job_exit_status(restore_shards(&job));
 }
 
 static int run_restore(const args_t *args)
 {
     if (args_has(args, "shards"))
         return run_restore_shards(args);
-    draft_t draft = {.args = args, .memory_mib = resources_machine_memory() >> 20};
-    backup_info_t info;
+    copy_job_t job;
+    job_init(&job, args);
+    job.memory_mib = resources_machine_memory() >> 20;
+    cake__backup_info_t info;
     const bool is_new_cluster = args_has(args, "new-cluster");
     if (!args_has(args, "data-dir"))
         return fail(args, EXIT_USAGE, "--data-dir is required");
-    if (args_number(args, "memory-mib", 1, UINT32_MAX, &draft.memory_mib) != 0)
+    if (args_number(args, "memory-mib", 1, UINT32_MAX, &job.memory_mib) != 0)
         return EXIT_USAGE;
-    int status = take_path(args, args_value(args, "data-dir", NULL), draft.to);
+    int status = take_path(args, args_value(args, "data-dir", NULL), job.draft.to);
     if (status == 0)
-        status = find_backup(&draft);
-    if (status == 0 && datadir_is_in_use(draft.to))
-        return fail(args, EXIT_USAGE, "a node is running in %s; restore into a new directory", draft.to);
+        status = find_backup(&job);
+    if (status == 0 && cake__datadir_is_in_use(job.draft.to))
+        return fail(args, EXIT_USAGE, "a node is running in %s; restore into a new directory", job.draft.to);
     if (status == 0)
-        status = find_place(&draft);
+        status = find_place(&job);
     if (status == 0)
-        status = draft_run(&draft, is_new_cluster ? restore_new_cluster : restore_backup, &info);
+        status = job_run(&job, is_new_cluster ? restore_new_cluster : restore_backup, &info);
     if (status != 0)
         return status;
-    printf("restored node %u%s from %s into %s", info.node_id, is_new_cluster ? " as a new cluster" : "", draft.from,
-           draft.to);
+    printf("restored node %u%s from %s into %s", info.node_id, is_new_cluster ? " as a new cluster" : "",
+           job.draft.from, job.draft.to);
     print_contents(args, &info);
     if (is_new_cluster && info.sharded_keyspaces > 0)
         printf(
             "the sharded keyspaces are not loaded yet; start all nodes, and then run: datacake restore --shards %s\n",
-            draft.from);
+            job.draft.from);
     return 0;
 }
 
 static int verify_backup(const args_t *args)
 {
-    draft_t draft = {.args = args};
-    backup_info_t info;
+    copy_job_t job;
+    job_init(&job, args);
+    cake__backup_info_t info;
     if (args_has(args, "data-dir") || args_has(args, "http"))
         return fail(args, EXIT_USAGE, "--verify checks an existing backup; leave out --data-dir and --http");
-    int status = find_backup(&draft);
+    int status = find_backup(&job);
     if (status == 0)
-        status = create_scratch(&draft, "verify");
+        status = create_scratch(&job, "verify");
     if (status == 0)
-        status = draft_run(&draft, restore_backup, &info);
+        status = job_run(&job, restore_backup, &info);
     if (status != 0)
         return status;
-    printf("verified %s of node %u%s%s", draft.from, info.node_id, info.created[0] != 0 ? " from " : "", info.created);
+    printf("verified %s of node %u%s%s", job.draft.from, info.node_id, info.created[0] != 0 ? " from " : "",
+           info.created);
     print_contents(args, &info);
-    if (!draft.is_archive && !manifest_exists(draft.from))
-        fail(args, 0, "warning: %s has no checksums, so only the structure of its databases was checked", draft.from);
+    if (!job.is_archive && !cake__manifest_exists(job.draft.from))
+        fail(args, 0, "warning: %s has no checksums, so only the structure of its databases was checked",
+             job.draft.from);
     return 0;
 }
 
@@ -226,56 +220,53 @@ static int check_level(const args_t *args)
 }
 
 /* A failure removes the draft, so a rejected backup leaves nothing behind. */
-static int download_and_judge(const draft_t *draft, backup_info_t *info)
+static int download_and_judge(const copy_job_t *job, cake__backup_info_t *info)
 {
-    const int status = download_backup(draft, info);
-    if (status != 0 || *info->warnings == 0 || !requires_quorum(draft->args))
+    const int status = download_backup(job, info);
+    if (status != 0 || *info->warnings == 0 || !requires_quorum(job->args))
         return status;
-    return fail(draft->args, EXIT_CONSISTENCY, "the backup is partial, and was not kept: %.*s",
+    return fail(job->args, EXIT_CONSISTENCY, "the backup is partial, and was not kept: %.*s",
                 (int)strcspn(info->warnings, "\n"), info->warnings);
 }
 
-static int back_up_data_dir(const draft_t *draft, backup_info_t *info)
+static int back_up_data_dir(const copy_job_t *job, cake__backup_info_t *info)
 {
     const char *warnings = getenv(STAGING_WARNINGS_VARIABLE);
-    const time_t now = time(NULL);
-    struct tm parts;
-    if (gmtime_r(&now, &parts) != NULL)
-        strftime(info->created, sizeof info->created, "%Y-%m-%dT%H:%M:%SZ", &parts);
+    cake__manifest_set_time(info);
     snprintf(info->warnings, sizeof info->warnings, "%s", warnings != NULL ? warnings : "");
-    const int status = snapshot_copy(draft, info);
-    return status != 0 ? status : manifest_write(draft->args, draft->path, info);
+    const int status = cake__snapshot_copy(&job->draft, info);
+    return status != 0 ? status : cake__manifest_write(&job->draft.reporter, job->draft.path, info);
 }
 
-static int find_data_dir(draft_t *draft)
+static int find_data_dir(copy_job_t *job)
 {
-    datadir_owner_t owner;
-    if (args_has(draft->args, "http"))
-        return fail(draft->args, EXIT_USAGE, "use either --http or --data-dir, but not both");
-    const int status = take_path(draft->args, args_value(draft->args, "data-dir", NULL), draft->from);
-    return status != 0 ? status : snapshot_read_owner(draft, &owner);
+    cake__datadir_owner_t owner;
+    if (args_has(job->args, "http"))
+        return fail(job->args, EXIT_USAGE, "use either --http or --data-dir, but not both");
+    const int status = take_path(job->args, args_value(job->args, "data-dir", NULL), job->draft.from);
+    return status != 0 ? status : job_exit_status(cake__snapshot_read_owner(&job->draft, &owner));
 }
 
-static int back_up_and_upload(const draft_t *draft, backup_info_t *info)
+static int back_up_and_upload(const copy_job_t *job, cake__backup_info_t *info)
 {
-    const int status = (args_has(draft->args, "data-dir") ? back_up_data_dir : download_and_judge)(draft, info);
-    return status != 0 ? status : archive_store(draft->args, draft->path, draft->args->operands[0], info);
+    const int status = (args_has(job->args, "data-dir") ? back_up_data_dir : download_and_judge)(job, info);
+    return status != 0 ? status : archive_store(job->args, job->draft.path, job->args->operands[0], info);
 }
 
-static int back_up_to_url(draft_t *draft)
+static int back_up_to_url(copy_job_t *job)
 {
-    char url[DATADIR_PATH_MAX];
-    backup_info_t info;
-    memcpy(url, draft->to, sizeof url);
-    int status = archive_check_location(draft->args, url);
+    char url[CAKE__DATADIR_PATH_MAX];
+    cake__backup_info_t info;
+    memcpy(url, job->draft.to, sizeof url);
+    int status = archive_check_location(job->args, url);
     if (status == 0)
-        status = create_scratch(draft, "backup");
+        status = create_scratch(job, "backup");
     if (status == 0)
-        status = draft_run(draft, back_up_and_upload, &info);
+        status = job_run(job, back_up_and_upload, &info);
     if (status != 0)
         return status;
-    printf("backed up %s of node %u to %s/%s", draft->from, info.node_id, url, info.archive);
-    print_contents(draft->args, &info);
+    printf("backed up %s of node %u to %s/%s", job->draft.from, info.node_id, url, info.archive);
+    print_contents(job->args, &info);
     return 0;
 }
 
@@ -295,27 +286,29 @@ static int run_backup(const args_t *args)
         return fail(args, EXIT_OTHER, "the node that started this backup has exited");
 
     const bool is_local = args_has(args, "data-dir");
-    draft_t draft = {
-        .args = args, .needs_all_shards = true, .parts = node_pid != NULL ? getenv(STAGING_PARTS_VARIABLE) : NULL};
-    backup_info_t info;
+    copy_job_t job;
+    job_init(&job, args);
+    job.draft.needs_all_shards = true;
+    job.draft.parts = node_pid != NULL ? getenv(STAGING_PARTS_VARIABLE) : NULL;
+    cake__backup_info_t info;
     struct stat existing;
-    int status = take_path(args, args->operands[0], draft.to);
+    int status = take_path(args, args->operands[0], job.draft.to);
     if (status == 0)
-        status = is_local ? find_data_dir(&draft) : download_prepare(&draft);
+        status = is_local ? find_data_dir(&job) : download_prepare(&job);
     if (status != 0)
         return status;
-    if (location_is_url(draft.to))
-        return back_up_to_url(&draft);
-    if (draft_is_unfinished(draft.to))
-        draft.kind = DRAFT_IN_PLACE;
-    else if (lstat(draft.to, &existing) == 0)
-        return fail(args, EXIT_USAGE, "%s already exists; back up into a new directory", draft.to);
-    status = draft_run(&draft, is_local ? back_up_data_dir : download_and_judge, &info);
-    if (status != 0 && draft.kind == DRAFT_IN_PLACE)
-        (void)rmdir(draft.to);
+    if (location_is_url(job.draft.to))
+        return back_up_to_url(&job);
+    if (cake__datadir_is_unfinished(job.draft.to))
+        job.draft.kind = CAKE__DRAFT_IN_PLACE;
+    else if (lstat(job.draft.to, &existing) == 0)
+        return fail(args, EXIT_USAGE, "%s already exists; back up into a new directory", job.draft.to);
+    status = job_run(&job, is_local ? back_up_data_dir : download_and_judge, &info);
+    if (status != 0 && job.draft.kind == CAKE__DRAFT_IN_PLACE)
+        (void)rmdir(job.draft.to);
     if (status != 0 || node_pid != NULL)
         return status;
-    printf("backed up %s of node %u to %s", draft.from, info.node_id, draft.to);
+    printf("backed up %s of node %u to %s", job.draft.from, info.node_id, job.draft.to);
     print_contents(args, &info);
     return 0;
 }

@@ -2,7 +2,7 @@
 #include "server/check.h"
 
 #include "server/addresses.h"
-#include "datadir/datadir.h"
+#include "datadir/for_server.h"
 #include "server/groups.h"
 
 #include <dirent.h>
@@ -57,9 +57,9 @@ static int inspect_directory(const args_t *args, const char *path, unsigned *lan
 }
 
 /* The storage backends cannot be opened while the node runs, so the check looks only at the names of their files. */
-static int check_files(const check_setup_t *setup, const datadir_t *datadir)
+static int check_files(const check_setup_t *setup, const cake__datadir_t *datadir)
 {
-    static const char *const others[] = {"", "/registers", "/" DATADIR_WAL, "/" DATADIR_SNAPSHOTS};
+    static const char *const others[] = {"", "/registers", "/" CAKE__DATADIR_WAL, "/" CAKE__DATADIR_SNAPSHOTS};
     unsigned lanes;
     int status = inspect_directory(setup->args, datadir->store_path, &lanes);
     if (status == 0 && lanes != 0 && lanes != setup->lanes && !datadir->is_unowned)
@@ -67,19 +67,22 @@ static int check_files(const check_setup_t *setup, const datadir_t *datadir)
                     "%s was created with --lanes %u, not %u; use the original value, or a different --data-dir",
                     datadir->path, lanes, setup->lanes);
     for (size_t i = 0; status == 0 && i < sizeof others / sizeof others[0]; i++) {
-        char path[DATADIR_PATH_MAX + 16];
+        char path[CAKE__DATADIR_PATH_MAX + 16];
         snprintf(path, sizeof path, "%s%s", datadir->path, others[i]);
         status = inspect_directory(setup->args, path, &lanes);
     }
     return status;
 }
 
+const cake__setting_names_t datadir_flags = {"--data-dir", "--node-id", "--cluster-id", "--storage",
+                                             "\"datacake restore\""};
+
 static int check_data_directory(const check_setup_t *setup, const char *path)
 {
     const args_t *args = setup->args;
-    datadir_t datadir;
-    if (datadir_check(&datadir, path, setup->node_id, args_value(args, "cluster-id", "datacake"),
-                      setup->storage_name) != 0)
+    cake__datadir_t datadir;
+    if (cake__datadir_check(&datadir, &datadir_flags, path, setup->node_id, args_value(args, "cluster-id", "datacake"),
+                            setup->storage_name) != 0)
         return fail(args, EXIT_OTHER, "%s", datadir.message);
     if (strcmp(setup->storage_name, "memory") == 0)
         return 0;

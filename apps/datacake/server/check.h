@@ -6,6 +6,7 @@
 #ifndef DATACAKE_APP_CHECK_H
 #define DATACAKE_APP_CHECK_H
 
+#include "datadir/for_server.h"
 #include "server/redis.h"
 #include "server/security.h"
 
@@ -25,5 +26,8 @@ typedef struct check_setup {
 
 /* Checks the addresses and the data directory, prints the result, and returns the exit status. */
 int check_without_starting(const check_setup_t *setup);
+
+/* The errors of the data directory name these flags. */
+extern const cake__setting_names_t datadir_flags;
 
 #endif

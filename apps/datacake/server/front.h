@@ -18,7 +18,7 @@ typedef struct server_front {
     bool trusts_network;    /* The Redis port may listen on any address without users. */
     bool announces_redis;   /* The line on standard output also names the Redis port. */
     text_t warnings, notes; /* The server logs these lines once it has started. */
-    text_t seeds;           /* Unless this text is empty, the server writes it to the file DATADIR_SEEDS. */
+    text_t seeds;           /* Unless this text is empty, the server writes it to the file CAKE__DATADIR_SEEDS. */
     /* The caller can choose another node ID. If the cluster rejects the ID before the node has been ready, the server
      * then sets is_id_taken. */
     bool can_change_id;

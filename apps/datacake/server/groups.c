@@ -1,29 +1,25 @@
 /* groups.c opens the groups as groups.h describes. */
 #include "server/groups.h"
 
-#include "datadir/datadir.h"
-#include "datadir/place.h"
+#include "datadir/for_server.h"
 
 #include <errno.h>
 #include <limits.h>
 #include <stdio.h>
 #include <string.h>
-#include <sys/stat.h>
 #include <unistd.h>
 
 #include <datacake/redis.h>
-#include <datacake/segments.h>
-#include <datacake/sqlite.h>
 
-#define GROUPS_PATH_MAX (DATADIR_PATH_MAX + 16)
+#define GROUPS_PATH_MAX (CAKE__DATADIR_PATH_MAX + 16)
 
 /* A forgotten flag must not turn a consistent database into an empty database that accepts writes. */
 int groups_check_modes(const args_t *args, const char *dir, const redis_flags_t *redis, const log_t *log)
 {
     uint32_t recorded;
-    const int err = datadir_read_consistent(dir, &recorded);
+    const int err = cake__datadir_read_consistent(dir, &recorded);
     if (err != 0)
-        return fail(args, EXIT_OTHER, "cannot read %s/" DATADIR_CONSISTENT ": %s", dir,
+        return fail(args, EXIT_OTHER, "cannot read %s/" CAKE__DATADIR_CONSISTENT ": %s", dir,
                     err == CAKE_ECORRUPT ? "each line must be a database number from 0 to 15" : strerror(errno));
     for (size_t i = 0; i < redis->db_count; i++) {
         const unsigned number = redis->dbs[i].number;
@@ -32,7 +28,7 @@ int groups_check_modes(const args_t *args, const char *dir, const redis_flags_t 
                         "Redis database %u was consistent at an earlier start, and its keys are not visible in another "
                         "mode; start with --redis-db %u=consistent, and run datacake convert %u --to MODE before you "
                         "change the mode; if the other nodes have already changed it, remove the line \"%u\" from "
-                        "%s/" DATADIR_CONSISTENT,
+                        "%s/" CAKE__DATADIR_CONSISTENT,
                         number, number, number, number, dir);
     }
     if (recorded != 0 && redis->consistent_dbs == 0)
@@ -50,58 +46,19 @@ static int report_open_error(const groups_setup_t *setup, int err)
     return fail(setup->args, EXIT_OTHER, "cannot open the consistent databases in %s: %s%s",
                 setup->dir == NULL ? "memory" : setup->dir, why,
                 err == CAKE_ECORRUPT
-                    ? "; if a majority of the nodes is healthy, move the directories " DATADIR_WAL
-                      " and " DATADIR_SNAPSHOTS
+                    ? "; if a majority of the nodes is healthy, move the directories " CAKE__DATADIR_WAL
+                      " and " CAKE__DATADIR_SNAPSHOTS
                       " away and restart the node, which then copies the data; otherwise restore a backup"
                     : "");
-}
-
-/* Version 0.3.0 used SQLite with every --storage. */
-static int open_sqlite(const char *path, cake_storage_t **storage, void *log)
-{
-    const cake_sqlite_options_t sqlite = {.size = sizeof sqlite, .log = log, .lanes = 1, .cache_mib = 4};
-    return cake_sqlite_open(path, &sqlite, storage);
-}
-
-static int open_backend(const groups_setup_t *setup, const char *name, cake_storage_t **storage)
-{
-    if (setup->dir == NULL) {
-        const cake_memory_options_t memory = CAKE_MEMORY_OPTIONS_INIT;
-        return cake_memory_open_with(&memory, storage);
-    }
-    char path[GROUPS_PATH_MAX];
-    cake_log_t log = *setup->hook;
-    snprintf(path, sizeof path, "%s/%s", setup->dir, name);
-    const cake_segments_options_t options = {
-        .size = sizeof options, .log = &log, .caller_verifies_values = true, .open_previous = open_sqlite, .arg = &log};
-    return cake_segments_open(path, &options, storage);
-}
-
-static off_t sqlite_bytes(const groups_setup_t *setup, const char *name)
-{
-    char path[GROUPS_PATH_MAX + 32];
-    struct stat info;
-    (void)snprintf(path, sizeof path, "%s/%s/lane-000.sqlite", setup->dir, name);
-    return stat(path, &info) == 0 ? info.st_size : 0;
-}
-
-/* The larger directory is migrated first, so that a disk without room leaves both in the previous format. */
-static int open_backends(const groups_setup_t *setup, cake_groups_options_t *options)
-{
-    const char *const names[] = {DATADIR_WAL, DATADIR_SNAPSHOTS};
-    cake_storage_t **const storages[] = {&options->wal, &options->snapshots};
-    const size_t first = setup->dir != NULL && sqlite_bytes(setup, names[1]) > sqlite_bytes(setup, names[0]);
-    const int err = open_backend(setup, names[first], storages[first]);
-    return err != 0 ? err : open_backend(setup, names[1 - first], storages[1 - first]);
 }
 
 /* A copy of the log must not vote, because the original may have voted or acknowledged entries after the copy. */
 static int find_wal_place(const groups_setup_t *setup, uint64_t *number)
 {
     char path[GROUPS_PATH_MAX];
-    place_t place;
-    snprintf(path, sizeof path, "%s/" DATADIR_WAL, setup->dir);
-    if (place_find(path, &place) != 0)
+    cake__place_t place;
+    snprintf(path, sizeof path, "%s/" CAKE__DATADIR_WAL, setup->dir);
+    if (cake__place_find(path, &place) != 0)
         return fail(setup->args, EXIT_OTHER, "cannot use %s/place: %s", path, strerror(errno));
     *number = place.number;
     return 0;
@@ -111,7 +68,7 @@ static void log_durability(const groups_setup_t *setup)
 {
     if (setup->dir != NULL)
         log_line(setup->log, CAKE_LOG_INFO,
-                 "consistent databases are durable: every write is synced to %s/" DATADIR_WAL
+                 "consistent databases are durable: every write is synced to %s/" CAKE__DATADIR_WAL
                  " on a majority of the replicas before it is acknowledged",
                  setup->dir);
     else
@@ -135,7 +92,7 @@ int groups_open(const groups_setup_t *setup, cake_groups_t **groups)
     options.diverged_dir = setup->dir == NULL ? NULL : setup->diverged_dir;
     options.machine_name = setup->machine_name;
     int status = 0;
-    int err = open_backends(setup, &options);
+    int err = cake__open_group_backends(setup->dir, setup->hook, &options);
     if (err == 0 && setup->dir != NULL)
         status = find_wal_place(setup, &options.place);
     if (err == 0 && status == 0)

@@ -8,7 +8,7 @@
 #include "server/faults.h"
 #include "server/groups.h"
 #include "server/http/relay.h"
-#include "datadir/place.h"
+#include "datadir/for_server.h"
 #include "server/routes.h"
 #include "server/serve_flags.h"
 #include "server/server.h"
@@ -21,8 +21,6 @@
 #include <sys/resource.h>
 #include <unistd.h>
 
-#include <datacake/lmdb.h>
-#include <datacake/sqlite.h>
 #include <datacake/uv.h>
 #include <openssl/ssl.h>
 
@@ -54,16 +52,7 @@ static int open_storage(server_t *server, const char *path, unsigned lanes, uint
         memory.max_footprint_bytes = footprint;
         return cake_memory_open_with(&memory, &server->storage);
     }
-    if (strcmp(server->storage_name, "lmdb") == 0) {
-        cake_lmdb_options_t lmdb = CAKE_LMDB_OPTIONS_INIT;
-        lmdb.lanes = lanes;
-        lmdb.log = &server->hook;
-        return cake_lmdb_open(path, &lmdb, &server->storage);
-    }
-    cake_sqlite_options_t sqlite = CAKE_SQLITE_OPTIONS_INIT;
-    sqlite.lanes = lanes;
-    sqlite.log = &server->hook;
-    return cake_sqlite_open(path, &sqlite, &server->storage);
+    return cake__open_backend(server->storage_name, path, lanes, &server->hook, &server->storage);
 }
 
 static int fail_storage(server_t *server, const char *path, int err)
@@ -86,12 +75,12 @@ static int open_data(server_t *server)
 {
     const args_t *args = server->args;
     const char *path = args_value(args, "data-dir", NULL);
-    if (path != NULL && datadir_open(&server->datadir, path, (uint16_t)server->node_id,
-                                     args_value(args, "cluster-id", "datacake"), server->storage_name) != 0)
+    if (path != NULL && cake__datadir_open(&server->datadir, &datadir_flags, path, (uint16_t)server->node_id,
+                                           args_value(args, "cluster-id", "datacake"), server->storage_name) != 0)
         return fail(args, EXIT_OTHER, "%s", server->datadir.message);
     const text_t *seeds = &server->front->seeds;
-    if (path != NULL && seeds->len > 0 && datadir_write_file(path, DATADIR_SEEDS, seeds->data) != 0)
-        return fail(args, EXIT_OTHER, "cannot write %s/" DATADIR_SEEDS ": %s", path, strerror(errno));
+    if (path != NULL && seeds->len > 0 && cake__datadir_write_file(path, CAKE__DATADIR_SEEDS, seeds->data) != 0)
+        return fail(args, EXIT_OTHER, "cannot write %s/" CAKE__DATADIR_SEEDS ": %s", path, strerror(errno));
     int status =
         is_in_memory(server) ? 0 : groups_check_modes(args, server->datadir.path, &server->redis, &server->log);
     if (status != 0)
@@ -193,15 +182,15 @@ static int open_store(server_t *server)
     if (err != 0)
         return fail_to_open(server, "store", server->datadir.store_path, err);
     server->storage = NULL; /* the store's now */
-    return datadir_own(&server->datadir) == 0 ? 0 : fail(server->args, EXIT_OTHER, "%s", server->datadir.message);
+    return cake__datadir_own(&server->datadir) == 0 ? 0 : fail(server->args, EXIT_OTHER, "%s", server->datadir.message);
 }
 
 static int open_registers(server_t *server)
 {
     const char *path = server->datadir.registers_path;
     cake_registers_options_t options = CAKE_REGISTERS_OPTIONS_INIT;
-    place_t place = {0};
-    if (!is_in_memory(server) && !datadir_has_room_for_registers(&server->datadir)) {
+    cake__place_t place = {0};
+    if (!is_in_memory(server) && !cake__datadir_has_room_for_registers(&server->datadir)) {
         log_line(&server->log, CAKE_LOG_WARN, "%s", HTTP_NO_REGISTERS);
         return 0;
     }
@@ -210,7 +199,7 @@ static int open_registers(server_t *server)
         err = record_find_registers(&server->modes, server->storage, &server->redis);
     if (err != 0)
         return fail_storage(server, path, err);
-    if (!is_in_memory(server) && place_find(path, &place) != 0)
+    if (!is_in_memory(server) && cake__place_find(path, &place) != 0)
         return fail(server->args, EXIT_OTHER, "cannot use %s/place: %s", path, strerror(errno));
     if (!is_in_memory(server) && place.marks.born_ns == 0 && place.marks.inode == 0)
         log_line(&server->log, CAKE_LOG_INFO,
@@ -392,7 +381,7 @@ static void stop(server_t *server)
     cake_users_release(server->users);
     if (server->env != NULL)
         server->env->ops->close(server->env);
-    datadir_close(&server->datadir);
+    cake__datadir_close(&server->datadir);
 }
 
 static void log_lines(const log_t *log, cake_log_level_t level, const text_t *lines)

@@ -79,7 +79,7 @@ static void look_whether_ready(const server_t *server, watch_t *watch)
 
 static void read_faults(server_t *server)
 {
-    char path[DATADIR_PATH_MAX + 32];
+    char path[CAKE__DATADIR_PATH_MAX + 32];
     snprintf(path, sizeof(path), "%s/blocked", server->datadir.path);
     size_t count = faults_read(server->env, path);
     log_line(&server->log, CAKE_LOG_WARN, "blocked addresses: %zu, listed in %s", count, path);

@@ -8,7 +8,7 @@
 #include "conversion/record.h"
 #include "input/token.h"
 #include "server/backup_schedule.h"
-#include "datadir/datadir.h"
+#include "datadir/for_server.h"
 #include "server/front.h"
 #include "server/http/http.h"
 #include "server/admin/diagnosis.h"
@@ -27,7 +27,7 @@ typedef struct server {
     server_front_t *front;
     log_t log;
     cake_log_t hook;
-    datadir_t datadir;
+    cake__datadir_t datadir;
     cake_env_t *env;
     cake_storage_t *storage; /* until the store or the registers have it */
     cake_node_t *node;

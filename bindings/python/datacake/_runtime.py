@@ -34,7 +34,7 @@ class Runtime:
         self.gate = ffi.new("gate_t *")  # of no process until it is opened
         self.mailbox = ffi.gc(_c.allocated(lib.mailbox_new()), lib.mailbox_free)
         self.log = ffi.new("cake_log_t *", [lib.on_log, self.mailbox, lib.CAKE_LOG_INFO])
-        self.node = ffi.new("cake_node_t **")
+        self.instance, self.node = ffi.new("cake_instance_t **"), ffi.new("cake_node_t **")
         self.rpc = Transport(self.gate, self.node)
         self.store = self.registers = self.redis = ffi.NULL
         self.routes: dict[int, Deliver] = {}
@@ -56,7 +56,7 @@ class Runtime:
 
     def close(self) -> None:
         if self.gate.process == os.getpid():
-            lib.node_close(self.gate, self.node, self.mailbox)
+            lib.node_close(self.gate, self.instance, self.mailbox)
             for thread, patience in (self._courier, None), (self._scribe, _LOG_PATIENCE):
                 if thread.is_alive() and threading.current_thread() not in (thread, self._courier):
                     thread.join(patience)

@@ -11,14 +11,14 @@ import sys
 import cffi  # type: ignore
 
 HERE = pathlib.Path(__file__).parent
-LIBRARIES = ("datacake >= 0.2", "datacake-sqlite", "datacake-lmdb")
+LIBRARIES = ("datacake >= 0.2", "datacake-instance")
 
 
 def flags(kind: str) -> list[str]:
     try:
         return shlex.split(subprocess.check_output(["pkg-config", kind, *LIBRARIES], text=True, stderr=subprocess.PIPE))
     except (OSError, subprocess.CalledProcessError):
-        raise SystemExit("datacake: pkg-config finds no libdatacake 0.2: run `make install` in Datacake's source, "
+        raise SystemExit("datacake: pkg-config finds no libdatacake-instance: run `make install` in Datacake's source, "
                          "set PKG_CONFIG_PATH, or run `pip install .` at the root of the source") from None
 
 

@@ -1,12 +1,9 @@
 /* glue.c: see glue.h. It is compiled as a part of the module that generate.py makes. */
 #include <datacake/datacake.h>
-#include <datacake/lmdb.h>
-#include <datacake/sqlite.h>
+#include <datacake/instance.h>
 
-#include <fcntl.h>
 #include <pthread.h>
 #include <stdlib.h>
-#include <sys/stat.h>
 #include <unistd.h>
 
 #include "glue.h"
@@ -252,11 +249,23 @@ letter_t *mailbox_take(mailbox_t *mailbox)
     return letter;
 }
 
-void node_close(gate_t *gate, cake_node_t **node, mailbox_t *mailbox)
+int node_open(gate_t *gate, const cake_instance_options_t *options, cake_instance_t **instance, cake_instance_t *parts,
+              cake_cluster_outcome_t *outcome)
+{
+    if (!gate_enter(gate))
+        return CAKE_ECLOSED;
+    const int err = cake_instance_open(options, instance, outcome);
+    if (err == 0)
+        *parts = **instance;
+    gate_count(gate, -1);
+    return err;
+}
+
+void node_close(gate_t *gate, cake_instance_t **instance, mailbox_t *mailbox)
 {
     if (!gate_shut(gate))
         return;
-    (void)cake_node_stop(*node); /* fails only on the loop thread, and in a forked process */
+    (void)cake_instance_close(*instance); /* fails only on the loop thread, and in a forked process */
     pthread_mutex_lock(&mailbox->mutex);
     mailbox->is_closed = true;
     pthread_cond_signal(&mailbox->changed);
@@ -297,14 +306,6 @@ void page_clear(page_t *page)
 {
     for (letter_t *row; (row = page->newest) != NULL; letter_free(row))
         page->newest = row->next;
-}
-
-uint64_t birth_ns(const char *path)
-{
-    struct statx info;
-    if (statx(AT_FDCWD, path, 0, STATX_BTIME, &info) != 0 || (info.stx_mask & STATX_BTIME) == 0)
-        return 0;
-    return (uint64_t)info.stx_btime.tv_sec * 1000000000 + info.stx_btime.tv_nsec;
 }
 
 int redis_address(gate_t *gate, cake_redis_t *redis, char out[256])

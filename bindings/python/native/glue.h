@@ -45,7 +45,10 @@ mailbox_t *mailbox_new(void);
 void mailbox_free(mailbox_t *mailbox);
 letter_t *mailbox_take(mailbox_t *mailbox); /* waits; NULL: the node has stopped, and all is taken */
 void on_log(void *mailbox, cake_log_level_t level, const char *message);
-void node_close(gate_t *gate, cake_node_t **node, mailbox_t *mailbox); /* any number of times */
+/* Opens the instance, and copies it to *parts, because another thread may close it as soon as the call has returned. */
+int node_open(gate_t *gate, const cake_instance_options_t *options, cake_instance_t **instance, cake_instance_t *parts,
+              cake_cluster_outcome_t *outcome);
+void node_close(gate_t *gate, cake_instance_t **instance, mailbox_t *mailbox); /* any number of times */
 
 /* The argument of a watch, whose credit bounds its letters. */
 typedef struct {
@@ -68,6 +71,5 @@ int on_scored(void *page, const cake_scored_t *scored);
 int on_name(void *page, const char *name);
 void page_clear(page_t *page);
 
-uint64_t birth_ns(const char *path); /* 0: the file system does not say */
 int redis_address(gate_t *gate, cake_redis_t *redis, char out[256]);
 int node_address(gate_t *gate, cake_node_t *node, char *out, size_t size);

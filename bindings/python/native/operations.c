@@ -1,8 +1,6 @@
 /* operations.c implements operations.h. generate.py compiles it after glue.c, in the same translation unit. */
-#include <datacake/backup.h>
 #include <datacake/datacake.h>
-#include <datacake/lmdb.h>
-#include <datacake/sqlite.h>
+#include <datacake/instance.h>
 
 #include <stdlib.h>
 #include <string.h>
@@ -72,45 +70,10 @@ int operation_start(gate_t *gate, cake_node_t *node, cake_cluster_operation_t *o
 
 /* ---- Backups ----------------------------------------------------------------------------------------------------- */
 
-static bool is_backup_canceled(void *arg)
+bool is_backup_canceled(void *arg)
 {
     backup_job_t *job = arg;
-    return __atomic_load_n(&job->is_canceled, __ATOMIC_SEQ_CST) || !gate_is_open(job->gate);
-}
-
-static int open_backup_part(const char *path, cake_storage_t **storage, void *arg)
-{
-    const backup_job_t *job = arg;
-    const cake_lmdb_options_t lmdb = {.size = sizeof lmdb, .log = job->log, .lanes = 1};
-    const cake_sqlite_options_t sqlite = {.size = sizeof sqlite, .log = job->log, .lanes = 1};
-    const cake_segments_options_t segments = {.size = sizeof segments, .log = job->log};
-    if (job->parts == CAKE_BACKUP_GROUPS)
-        return cake_segments_open(path, &segments, storage);
-    return job->uses_lmdb ? cake_lmdb_open(path, &lmdb, storage) : cake_sqlite_open(path, &sqlite, storage);
-}
-
-int backup_run(backup_job_t *job, cake_node_t *node, const char *dir, unsigned parts)
-{
-    const cake_backup_options_t options = {.size = sizeof options,
-                                           .dir = dir,
-                                           .open = open_backup_part,
-                                           .parts = parts,
-                                           .is_canceled = is_backup_canceled,
-                                           .arg = job};
-    if (!gate_enter(job->gate))
-        return CAKE_ECLOSED;
-    job->parts = parts;
-    job->outcome.size = sizeof job->outcome;
-    const int err = cake_backup(node, &options, &job->outcome);
-    const bool is_open = gate_is_open(job->gate);
-    gate_count(job->gate, -1);
-    return err == CAKE_ECANCELED && !is_open ? CAKE_ECLOSED : err;
-}
-
-int open_previous_groups(const char *dir, cake_storage_t **storage, void *log)
-{
-    const cake_sqlite_options_t sqlite = {.size = sizeof sqlite, .log = log, .lanes = 1};
-    return cake_sqlite_open(dir, &sqlite, storage);
+    return __atomic_load_n(&job->is_canceled, __ATOMIC_SEQ_CST) || (job->gate != NULL && !gate_is_open(job->gate));
 }
 
 /* ---- Findings ---------------------------------------------------------------------------------------------------- */

@@ -21,21 +21,14 @@ int operation_start(gate_t *gate, cake_node_t *node, cake_cluster_operation_t *o
 /* Sets the member is_canceled of an operation or a backup, from any thread. */
 void cancellation_request(bool *is_canceled);
 
-/* This struct holds the arguments and the outcome of backup_run. */
+/* This struct is the argument of the callbacks of a cake_instance_job_t. */
 typedef struct {
     bool is_canceled; /* This member is atomic. */
-    gate_t *gate;     /* The backup is also canceled when this gate of the node shuts. */
-    const cake_log_t *log;
-    bool uses_lmdb; /* Otherwise, the registers are written with SQLite. */
-    unsigned parts; /* backup_run sets this member. */
-    cake_cluster_outcome_t outcome;
+    gate_t *gate;     /* The job is also canceled when this gate of a node shuts. It may be NULL. */
+    void *handle;     /* This is the handle of the Python object. */
 } backup_job_t;
 
-/* Runs cake_backup for these parts. The call blocks. */
-int backup_run(backup_job_t *job, cake_node_t *node, const char *dir, unsigned parts);
-
-/* Opens the groups' SQLite files of version 0.3.0 for cake_segments_open. */
-int open_previous_groups(const char *dir, cake_storage_t **storage, void *log);
+bool is_backup_canceled(void *job);
 
 /* The strings and the node IDs of the finding are in the same allocation as this struct. */
 typedef struct finding_copy {

@@ -212,7 +212,8 @@ class Backups(WithDirectory):
             with held_before_the_last_step():
                 self.assertRaises(KeyboardInterrupt, call, *arguments, progress=interrupt)
             self.assertFalse(new.exists())
-        crash = ("import datacake, os, sys; datacake._backup._create_cluster = lambda *_: os._exit(9); "
+        crash = ("import datacake, os, sys; "
+                 "datacake._backup._Job.begin_step = lambda _, step: 'new cluster' in step and os._exit(9); "
                  "datacake.restore(*sys.argv[1:])")
         self.assertEqual(subprocess.run([sys.executable, "-c", crash, backup, new], check=False).returncode, 9)
         self.assertRaisesRegex(datacake.ConflictError, "unfinished", Node, 7, data=new, cluster="shop")

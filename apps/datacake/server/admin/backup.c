@@ -82,7 +82,7 @@ int backup_prepare(http_t *http, backup_job_t *job, bool (*is_canceled)(void *ar
                                .is_canceled = is_canceled,
                                .arg = arg};
     block_file_size_signal();
-    datadir_remove_staging(job->staging.data_dir, job->staging.node_id);
+    cake__datadir_remove_staging(job->staging.data_dir, job->staging.node_id);
     const unsigned deletions = atomic_load(&http->options.modes->deletions);
     job->http = http;
     job->outcome = (cake_cluster_outcome_t)CAKE_CLUSTER_OUTCOME_INIT;
@@ -95,7 +95,7 @@ int backup_prepare(http_t *http, backup_job_t *job, bool (*is_canceled)(void *ar
         err = staging_take_snapshot(&job->staging, &job->archive);
     if (err == 0)
         err = add_shards(job);
-    datadir_remove_staging(job->staging.data_dir, job->staging.node_id);
+    cake__datadir_remove_staging(job->staging.data_dir, job->staging.node_id);
     if (err != 0 || deletions == atomic_load(&http->options.modes->deletions))
         return err;
     snprintf(job->staging.message, sizeof job->staging.message,

@@ -7,7 +7,7 @@
 
 typedef struct backup_job {
     staging_t staging;
-    char warnings[BACKUP_WARNING_MAX];
+    char warnings[CAKE__BACKUP_WARNING_MAX];
     /* This is the snapshot, or NULL if it has not been taken. */
     tar_packer_t *archive;
     /* The archive reads the sharded keyspaces from this export, which is NULL if there are none. */

@@ -27,10 +27,10 @@ typedef struct leader_view {
     uint64_t durable_index;
 } leader_view_t;
 
-static void add_warning(char warnings[BACKUP_WARNING_MAX], const char *warning)
+static void add_warning(char warnings[CAKE__BACKUP_WARNING_MAX], const char *warning)
 {
     const size_t len = strlen(warnings);
-    snprintf(warnings + len, BACKUP_WARNING_MAX - len, "%s\n", warning);
+    snprintf(warnings + len, CAKE__BACKUP_WARNING_MAX - len, "%s\n", warning);
 }
 
 static bool read_quorum(const http_options_t *server, const staging_t *staging)
@@ -45,7 +45,7 @@ static bool read_quorum(const http_options_t *server, const staging_t *staging)
 
 /* The sync leaves out the nodes that are down or do not serve, so its success does not prove a quorum. */
 static void catch_up_documents(const http_options_t *server, const staging_t *staging,
-                               char warnings[BACKUP_WARNING_MAX])
+                               char warnings[CAKE__BACKUP_WARNING_MAX])
 {
     cake_readiness_t readiness = CAKE_READINESS_INIT;
     if (cake_store_sync_cancelable(server->store, staging->is_canceled, staging->arg) != 0)
@@ -79,7 +79,7 @@ static void note_leader(const cake_groups_report_t *report, void *arg)
  * whether the target is reached. The local last_index also counts entries that are not on disk yet. A
  * fetch that has found no leader has already waited for one. Neither leader of a split group has all writes. */
 static void catch_up_consistent_dbs(const http_options_t *server, const staging_t *staging, int fetch_err,
-                                    char warnings[BACKUP_WARNING_MAX])
+                                    char warnings[CAKE__BACKUP_WARNING_MAX])
 {
     const bool has_no_leader = fetch_err == CAKE_ENOTENOUGHNODES || fetch_err == CAKE_ECONFLICT;
     const uint64_t deadline_ms = monotonic_ms() + (has_no_leader ? 0 : LOG_WAIT_MS);
@@ -104,7 +104,7 @@ static void catch_up_consistent_dbs(const http_options_t *server, const staging_
 }
 
 /* The function runs after a failed fetch. A majority may have acknowledged a change without this voter. */
-static void check_registers(const http_options_t *server, char warnings[BACKUP_WARNING_MAX])
+static void check_registers(const http_options_t *server, char warnings[CAKE__BACKUP_WARNING_MAX])
 {
     cake_registers_state_t state = CAKE_REGISTERS_STATE_INIT;
     bool is_acceptor = false;
@@ -124,14 +124,14 @@ static void check_registers(const http_options_t *server, char warnings[BACKUP_W
                               "check datacake doctor");
 }
 
-int backup_catch_up(const http_options_t *server, staging_t *staging, char warnings[BACKUP_WARNING_MAX])
+int backup_catch_up(const http_options_t *server, staging_t *staging, char warnings[CAKE__BACKUP_WARNING_MAX])
 {
     warnings[0] = 0;
     (void)staging_fetch_part(staging, server->node, CAKE_BACKUP_REGISTERS, strcmp(server->storage_name, "lmdb") == 0);
     if (!staging_has_part(staging, "registers"))
         check_registers(server, warnings);
     const int err = staging_fetch_part(staging, server->node, CAKE_BACKUP_GROUPS, false);
-    if (!staging_has_part(staging, DATADIR_SNAPSHOTS))
+    if (!staging_has_part(staging, CAKE__DATADIR_SNAPSHOTS))
         catch_up_consistent_dbs(server, staging, err, warnings);
     catch_up_documents(server, staging, warnings);
     return staging->is_canceled(staging->arg) ? CAKE_ECLOSED : 0;

@@ -3,7 +3,7 @@
 #ifndef DATACAKE_APP_SERVER_ADMIN_BACKUP_CATCH_UP_H
 #define DATACAKE_APP_SERVER_ADMIN_BACKUP_CATCH_UP_H
 
-#include "backup/manifest.h"
+#include "datadir/for_server.h"
 #include "server/admin/backup_staging.h"
 #include "server/options/http_options.h"
 
@@ -12,6 +12,6 @@
  * may then lack adds a line to the warnings. That is no error, because a backup is needed most when the cluster is in
  * trouble. The call blocks, and the store must stay open meanwhile. Returns 0, or CAKE_ECLOSED if staging->is_canceled
  * has ended the wait. The node's own files cannot replace sharded databases, so their snapshot then fails. */
-int backup_catch_up(const http_options_t *server, staging_t *staging, char warnings[BACKUP_WARNING_MAX]);
+int backup_catch_up(const http_options_t *server, staging_t *staging, char warnings[CAKE__BACKUP_WARNING_MAX]);
 
 #endif

@@ -1,7 +1,7 @@
 /* backup_staging.c runs and watches the child process that takes a snapshot, as backup_staging.h describes. */
 #include "server/admin/backup_staging.h"
 
-#include "backup/snapshot.h"
+#include "datadir/for_server.h"
 
 #include <errno.h>
 #include <fcntl.h>
@@ -26,7 +26,7 @@
 
 static bool is_disk_low(const char *staging_dir)
 {
-    char parent[DATADIR_STAGING_MAX];
+    char parent[CAKE__DATADIR_STAGING_MAX];
     struct statvfs disk;
     snprintf(parent, sizeof parent, "%.*s", (int)(strrchr(staging_dir, '/') - staging_dir), staging_dir);
     return statvfs(parent, &disk) == 0 && disk.f_blocks != 0 &&
@@ -35,7 +35,7 @@ static bool is_disk_low(const char *staging_dir)
 
 /* ---- Fetching parts from the cluster ----------------------------------------------------------------------------- */
 
-#define PARTS_PATH_MAX (DATADIR_STAGING_MAX + 32)
+#define PARTS_PATH_MAX (CAKE__DATADIR_STAGING_MAX + 32)
 
 /* The backend that is being filled uses a copy of its functions, whose writes stop before the disk is full. */
 typedef struct {
@@ -49,9 +49,9 @@ typedef struct {
 /* name may be empty. */
 static void find_part(const staging_t *staging, const char *name, char path[PARTS_PATH_MAX])
 {
-    char dir[DATADIR_STAGING_MAX];
-    datadir_find_staging(staging->data_dir, staging->node_id, dir);
-    snprintf(path, PARTS_PATH_MAX, "%s" DATADIR_PARTS_SUFFIX "%s%.16s", dir, *name != 0 ? "/" : "", name);
+    char dir[CAKE__DATADIR_STAGING_MAX];
+    cake__datadir_find_staging(staging->data_dir, staging->node_id, dir);
+    snprintf(path, PARTS_PATH_MAX, "%s" CAKE__DATADIR_PARTS_SUFFIX "%s%.16s", dir, *name != 0 ? "/" : "", name);
 }
 
 static int write_unless_low(cake_storage_t *storage, const cake_batch_t *batch)
@@ -89,7 +89,7 @@ static void remove_part(const staging_t *staging, const char *name)
 {
     char path[PARTS_PATH_MAX];
     find_part(staging, name, path);
-    datadir_remove_tree(path);
+    cake__datadir_remove_tree(path);
 }
 
 int staging_fetch_part(staging_t *staging, cake_node_t *node, unsigned part, bool is_lmdb)
@@ -108,8 +108,8 @@ int staging_fetch_part(staging_t *staging, cake_node_t *node, unsigned part, boo
     if (err != 0 && part == CAKE_BACKUP_REGISTERS) {
         remove_part(staging, "registers");
     } else if (err != 0) {
-        remove_part(staging, DATADIR_WAL);
-        remove_part(staging, DATADIR_SNAPSHOTS);
+        remove_part(staging, CAKE__DATADIR_WAL);
+        remove_part(staging, CAKE__DATADIR_SNAPSHOTS);
     }
     return err;
 }
@@ -127,7 +127,8 @@ bool staging_has_part(const staging_t *staging, const char *name)
  * program, even after an upgrade has replaced its file. */
 static int spawn_child(const staging_t *staging, const char *dir, int errors, pid_t *child)
 {
-    char from[DATADIR_PATH_MAX + 16], to[DATADIR_STAGING_MAX], parent[64], warnings[BACKUP_WARNING_MAX + 64];
+    char from[CAKE__DATADIR_PATH_MAX + 16], to[CAKE__DATADIR_STAGING_MAX], parent[64],
+        warnings[CAKE__BACKUP_WARNING_MAX + 64];
     char parts[PARTS_PATH_MAX + 32];
     char program[] = "datacake", command[] = "backup", end_of_flags[] = "--";
     char *const words[] = {program, command, from, end_of_flags, to, NULL};
@@ -135,7 +136,7 @@ static int spawn_child(const staging_t *staging, const char *dir, int errors, pi
     snprintf(to, sizeof to, "%s", dir);
     snprintf(parent, sizeof parent, STAGING_PARENT_VARIABLE "=%ld", (long)getpid());
     snprintf(warnings, sizeof warnings, STAGING_WARNINGS_VARIABLE "=%s", staging->warnings);
-    snprintf(parts, sizeof parts, STAGING_PARTS_VARIABLE "=%s" DATADIR_PARTS_SUFFIX, dir);
+    snprintf(parts, sizeof parts, STAGING_PARTS_VARIABLE "=%s" CAKE__DATADIR_PARTS_SUFFIX, dir);
 
     size_t count = 0;
     while (environ[count] != NULL)
@@ -196,7 +197,8 @@ static int report_child_failure(staging_t *staging)
     const char *cause = staging->message;
     if (strncmp(cause, prefix, strlen(prefix)) == 0)
         cause += strlen(prefix);
-    if (strncmp(cause, SNAPSHOT_IS_SHARDED, strlen(SNAPSHOT_IS_SHARDED)) == 0 && staging->fetch.message[0] != 0)
+    if (strncmp(cause, CAKE__SNAPSHOT_IS_SHARDED, strlen(CAKE__SNAPSHOT_IS_SHARDED)) == 0 &&
+        staging->fetch.message[0] != 0)
         cause = staging->fetch.message;
     snprintf(line, sizeof line, "the node cannot take a snapshot: %.*s", (int)strcspn(cause, "\n"), cause);
     snprintf(staging->message, sizeof staging->message, "%s",
@@ -221,8 +223,8 @@ static int run_child(staging_t *staging, const char *dir)
 
 int staging_take_snapshot(staging_t *staging, tar_packer_t **archive)
 {
-    char dir[DATADIR_STAGING_MAX];
-    datadir_find_staging(staging->data_dir, staging->node_id, dir);
+    char dir[CAKE__DATADIR_STAGING_MAX];
+    cake__datadir_find_staging(staging->data_dir, staging->node_id, dir);
     staging->message[0] = 0;
     int err = is_disk_low(dir) ? CAKE_ENOSPC : run_child(staging, dir);
     if (err == 0 && (*archive = tar_packer_open(dir)) == NULL)
@@ -230,7 +232,7 @@ int staging_take_snapshot(staging_t *staging, tar_packer_t **archive)
     if (err == CAKE_ENOSPC)
         snprintf(staging->message, sizeof staging->message,
                  "the node's disk has no room for a temporary copy of its data plus %u MiB; free some space, or link "
-                 "%.900s/" DATADIR_STAGING " to a directory on another disk",
+                 "%.900s/" CAKE__DATADIR_STAGING " to a directory on another disk",
                  RESERVED_MIB, staging->data_dir);
     return err;
 }

@@ -1,7 +1,7 @@
 /* admin/metrics.c serves GET /metrics. A scrape runs on an HTTP worker, and never waits for another node.
  *
  * A family that does not apply to a node, such as the disk space of a node without a disk, has no samples. */
-#include "datadir/datadir.h"
+#include "datadir/for_server.h"
 #include "server/admin/metrics.h"
 #include "server/metrics/exposition.h"
 #include "server/metrics/figures.h"
@@ -255,7 +255,7 @@ static void write_http_latency(http_t *http, text_t *text)
 
 static double component_size(const char *data_dir, const char *folder)
 {
-    char path[DATADIR_PATH_MAX + 16];
+    char path[CAKE__DATADIR_PATH_MAX + 16];
     (void)snprintf(path, sizeof path, "%s/%s", data_dir, folder);
     return (double)directory_size(path);
 }
@@ -276,7 +276,7 @@ static void write_disk(text_t *text, const char *data_dir, const resources_t *re
     expose_sample(text, data, "component=\"store\"", component_size(data_dir, "store"));
     expose_sample(text, data, "component=\"registers\"", component_size(data_dir, "registers"));
     expose_sample(text, data, "component=\"groups\"",
-                  component_size(data_dir, DATADIR_WAL) + component_size(data_dir, DATADIR_SNAPSHOTS));
+                  component_size(data_dir, CAKE__DATADIR_WAL) + component_size(data_dir, CAKE__DATADIR_SNAPSHOTS));
 }
 
 /* The names that start with process_ are the same in all Prometheus exporters. */

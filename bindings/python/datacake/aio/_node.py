@@ -1,14 +1,13 @@
 """A node, together with its store and its registers."""
 import operator
 import os
-import pathlib
 import socket
 import time
 from collections.abc import Iterable
 from typing import Any, Literal, Self, overload
 
 from .. import _c, _server, errors
-from .._backup import Backup, back_up, check_data_directory, load_shards
+from .._backup import Backup, back_up, load_shards, path_of
 from .._c import ffi, lib
 from .._health import SIGNALS, Health, Signal, read_health
 from .._machine import KINDS_MAX, MachineHost, StateMachine
@@ -95,8 +94,7 @@ class Node:
         self.id, self.address = id, advertise or listen
         self.redis_address = redis
         self._listen, self._storage, self._timeout_ms = listen, storage, _c.milliseconds(timeout)
-        self._data = None if data is None else pathlib.Path(data).absolute()
-        self._settings = Backup(operator.index(id), os.fsdecode(cluster), storage)
+        self._data = ffi.NULL if data is None else path_of(data)
         self._replace_after_ms = _c.milliseconds(replace_after)
         self._runtime = Runtime(id)
         self._cluster = Cluster(self._runtime, id, data_center)
@@ -512,9 +510,9 @@ class Node:
         :raises ConflictError: The directory is not empty, or a group is split.
         :raises NotEnoughNodesError: The registers or a group lack a majority.
         """
-        if self._data is None:
+        if not self._data:
             raise errors.InvalidError("this node keeps its data in memory; back up through a node with data=...")
-        return await back_up(self._runtime, self._data, self._settings, directory, progress)
+        return await back_up(self._runtime, directory, progress)
 
     async def restore_shards(self, backup: Path, *, progress: Progress | None = None) -> None:
         """Load the sharded keyspaces of a backup into the cluster that :func:`restore` has made of that backup.
@@ -555,53 +553,36 @@ class Node:
         await self.close()
 
     def _start(self) -> None:
-        runtime, address = self._runtime, ffi.new("char[]", 256)
-        if self._data is not None:
-            check_data_directory(self._data)
-        runtime.call("node_start", self._config, runtime.node, about=f"node {self.id} at {self._listen}")
+        runtime, address, outcome = self._runtime, ffi.new("char[]", 256), _c.sized("cake_cluster_outcome_t")
+        storage, name = ffi.new("char[]", self._storage.encode()), ffi.new("char[]", os.fsencode(socket.gethostname()))
+        machines = self._start_machines()
+        store = _c.sized("cake_store_options_t", timeout_ms=self._timeout_ms, capacity_bytes=self._capacity_bytes,
+                         machine_name=name)
+        registers = _c.sized("cake_registers_options_t", timeout_ms=self._timeout_ms,
+                             replace_after_ms=self._replace_after_ms)
+        groups = _c.sized("cake_groups_options_t", machines=machines, machine_count=len(machines), machine_name=name,
+                          timeout_ms=max(self._timeout_ms, _FAILOVER_MS),
+                          snapshot_after_bytes=self._snapshot_after_bytes)
+        has_redis = self.redis_address is not None
+        options = _c.sized("cake_instance_options_t", path=self._data, storage=storage, node=self._config, store=store,
+                           registers=registers, groups=groups if has_redis or self._machines is not None else ffi.NULL,
+                           consistent_dbs=2**DATABASES - 1 if has_redis else 0)
+        parts = ffi.new("cake_instance_t *")
+        err = lib.node_open(runtime.gate, options, runtime.instance, parts, outcome)
+        _c.check(err, _c.text(outcome.message), f"node {self.id} at {self._listen}")
+        runtime.node[0], runtime.store, runtime.registers = parts.node, parts.store, parts.registers
+        self._groups = parts.groups
         _c.check(lib.node_address(runtime.gate, runtime.node[0], address, len(address)))
         self.address = _c.text(address)
-        machine = _machine_name()
-        runtime.store = self._open("store", _c.sized("cake_store_options_t", timeout_ms=self._timeout_ms,
-                                                     capacity_bytes=self._capacity_bytes, machine_name=machine))
-        runtime.registers = self._open("registers", _c.sized("cake_registers_options_t", timeout_ms=self._timeout_ms,
-                                                             store=runtime.store,
-                                                             replace_after_ms=self._replace_after_ms))
-        if self.redis_address is not None or self._machines is not None:
-            self._groups = self._open_groups()
         if self.redis_address is not None:
             self._open_redis(self.redis_address, self._groups)
 
-    def _open_groups(self) -> Any:
-        """The log and the snapshots are in segment files. The SQLite files of version 0.3.0 are migrated."""
-        runtime, groups = self._runtime, ffi.new("cake_groups_t **")
-        wal, snapshots = ffi.new("cake_storage_t **"), ffi.new("cake_storage_t **")
+    def _start_machines(self) -> Any:
         kinds = [] if self._machines is None else self._machines.start()
         if self.redis_address is not None:
             kinds = [*kinds, lib.cake_redis_machine(), lib.cake_redis_shard_machine()]
         # A node with the maximum number of its own machines has no room for the machine of the shards.
-        machines = ffi.new("cake_machine_t *[]", kinds if self._sharded else kinds[:KINDS_MAX + 1])
-        try:
-            for name, storage in ("wal", wal), ("snapshots", snapshots):
-                if self._data is None:
-                    runtime.call("memory_open", storage)
-                else:
-                    files = _c.sized("cake_segments_options_t", log=runtime.log, caller_verifies_values=True,
-                                     open_previous=lib.open_previous_groups, arg=runtime.log)
-                    runtime.call("segments_open", bytes(self._data / name), files, storage,
-                                 about=str(self._data / name))
-            machine = _machine_name()
-            options = _c.sized("cake_groups_options_t", registers=runtime.registers, wal=wal[0], snapshots=snapshots[0],
-                               machines=machines, machine_count=len(machines),
-                               timeout_ms=max(self._timeout_ms, _FAILOVER_MS),
-                               snapshot_after_bytes=self._snapshot_after_bytes, machine_name=machine,
-                               place=0 if self._data is None else _place(self._data / "wal"))
-            runtime.call("groups_open", runtime.node[0], options, groups, about="the Raft groups")
-            return groups[0]
-        finally:
-            if not groups[0]:
-                lib.cake_storage_free(wal[0])
-                lib.cake_storage_free(snapshots[0])
+        return ffi.new("cake_machine_t *[]", kinds if self._sharded else kinds[:KINDS_MAX + 1])
 
     def _open_redis(self, listen: str, groups: Any) -> None:
         runtime, redis, address = self._runtime, ffi.new("cake_redis_t **"), ffi.new("char[]", 256)
@@ -616,24 +597,6 @@ class Node:
                      about=f"the Redis port at {listen}{'' if is_socket else ' (loopback only)'}")
         _c.check(lib.redis_address(runtime.gate, redis[0], address))
         runtime.redis, self.redis_address = redis[0], listen if is_socket else _c.text(address)
-
-    def _open(self, part: str, options: Any) -> Any:
-        runtime, path = self._runtime, self._data and self._data / part
-        storage, handle = ffi.new("cake_storage_t **"), ffi.new(f"cake_{part}_t **")
-        try:
-            if path is None:
-                runtime.call("memory_open", storage)
-            else:
-                path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
-                runtime.call(f"{self._storage}_open", bytes(path),
-                             _c.sized(f"cake_{self._storage}_options_t", log=runtime.log), storage, about=str(path))
-                if part == "registers":
-                    options.place = _place(path)
-            runtime.call(f"{part}_open", runtime.node[0], storage[0], options, handle, about=str(path or part))
-            return handle[0]
-        finally:
-            if not handle[0]:
-                lib.cake_storage_free(storage[0])
 
 
 def _tls_settings(tls: TLS) -> list[tuple[str, Any]]:
@@ -652,14 +615,3 @@ def _config(id: int, log: Any, settings: list[tuple[str, Any]]) -> Any:
         data = os.fsencode(value)
         _c.check(lib.cake_node_config_set_bytes(config, name.encode(), data, len(data)), about=name)
     return config
-
-
-def _machine_name() -> Any:
-    return ffi.new("char[]", os.fsencode(socket.gethostname()))
-
-
-def _place(directory: pathlib.Path) -> int:
-    """What a copy of the directory does not have: an acceptor that goes back to a copy must not vote again."""
-    mark = directory / "born"
-    mark.touch()  # a new time, so that tools which put back only what differs replace it too
-    return int(lib.birth_ns(bytes(mark)))

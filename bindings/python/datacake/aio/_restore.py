@@ -5,7 +5,7 @@ from .._values import Path
 
 
 async def restore(backup: Path, data: Path, *, progress: Progress | None = None) -> Backup:
-    """Turn a backup of :meth:`Node.backup` into the data directory of a new cluster with one node.
+    """Turn a backup of Python, C or the server into the data directory of a new cluster with one node.
 
     Start a :class:`Node` on ``data`` with the settings that this function returns. Empty nodes can then join it. The
     new cluster has its own UUID, and exchanges no data with the original cluster. The backup is not changed.

@@ -1,7 +1,6 @@
 /* place.c: see place.h. */
 #include "datadir/place.h"
 
-#include "command.h"
 #include "datadir/datadir.h"
 
 #include <errno.h>
@@ -9,6 +8,8 @@
 #include <inttypes.h>
 #include <linux/magic.h>
 #include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
 #include <sys/random.h>
 #include <sys/stat.h>
 #include <sys/vfs.h>
@@ -31,9 +32,9 @@ static bool keeps_inodes(int file)
     return does;
 }
 
-static place_marks_t marks_of(int file)
+static cake__place_marks_t marks_of(int file)
 {
-    place_marks_t marks = {0};
+    cake__place_marks_t marks = {0};
     struct statx more;
     struct stat info;
     if (statx(file, "", AT_EMPTY_PATH, STATX_BTIME, &more) == 0 && (more.stx_mask & STATX_BTIME) != 0)
@@ -43,7 +44,7 @@ static place_marks_t marks_of(int file)
     return marks;
 }
 
-bool place_is_same(place_marks_t then, place_marks_t now)
+bool cake__place_is_same(cake__place_marks_t then, cake__place_marks_t now)
 {
     if (then.born_ns != 0 && now.born_ns != 0)
         return then.born_ns == now.born_ns;
@@ -51,7 +52,7 @@ bool place_is_same(place_marks_t then, place_marks_t now)
 }
 
 /* CAKE_ENOTFOUND: it is a copy, or damaged. */
-static int read_place(int file, place_t *out)
+static int read_place(int file, cake__place_t *out)
 {
     char text[FILE_BYTES];
     uint64_t *numbers[NUMBERS] = {&out->number, &out->marks.born_ns, &out->marks.inode};
@@ -59,26 +60,26 @@ static int read_place(int file, place_t *out)
     if (len != FILE_BYTES)
         return len < 0 ? CAKE_EIO : CAKE_ENOTFOUND;
     for (size_t i = 0; i < NUMBERS; i++) {
-        text[(i + 1) * NUMBER_BYTES - 1] = 0;
-        if (parse_number(text + i * NUMBER_BYTES, 0, UINT64_MAX, numbers[i]) != 0)
+        char *digits = text + i * NUMBER_BYTES;
+        digits[NUMBER_BYTES - 1] = 0;
+        errno = 0;
+        *numbers[i] = strtoull(digits, NULL, 10);
+        if (strspn(digits, "0123456789") != NUMBER_BYTES - 1 || errno != 0)
             return CAKE_ENOTFOUND;
     }
     (void)futimens(file, NULL); /* rsync then replaces this file, too, when it puts an earlier copy back */
-    return place_is_same(out->marks, marks_of(file)) ? 0 : CAKE_ENOTFOUND;
+    return cake__place_is_same(out->marks, marks_of(file)) ? 0 : CAKE_ENOTFOUND;
 }
 
-static int write_place(int file, place_t *out)
+static int write_place(int file, cake__place_t *out)
 {
-    if (getrandom(&out->number, sizeof(out->number), 0) != (ssize_t)sizeof(out->number))
-        return CAKE_EIO;
-    out->number |= 1;
     out->marks = marks_of(file);
     int len = dprintf(file, "%020" PRIu64 "\n%020" PRIu64 "\n%020" PRIu64 "\n", out->number, out->marks.born_ns,
                       out->marks.inode);
     return len == FILE_BYTES && fsync(file) == 0 ? 0 : CAKE_EIO;
 }
 
-static int use_and_close(int file, int (*use)(int file, place_t *out), place_t *out)
+static int use_and_close(int file, int (*use)(int file, cake__place_t *out), cake__place_t *out)
 {
     if (file < 0)
         return CAKE_EIO;
@@ -88,15 +89,39 @@ static int use_and_close(int file, int (*use)(int file, place_t *out), place_t *
     return err;
 }
 
-int place_find(const char *dir, place_t *out)
+/* The Python package of version 0.4.0 used the time of birth of the file "born" as the number. That file gets a new
+ * time of modification for the same reason as in read_place. */
+static bool read_python_number(const char *dir, uint64_t *number)
 {
-    char path[DATADIR_PATH_MAX + 32];
+    char path[CAKE__DATADIR_PATH_MAX + 32];
+    snprintf(path, sizeof(path), "%s/born", dir);
+    const int file = open(path, O_RDONLY | O_CLOEXEC);
+    if (file < 0)
+        return false;
+    *number = marks_of(file).born_ns;
+    (void)futimens(file, NULL);
+    close(file);
+    return true;
+}
+
+int cake__place_find(const char *dir, cake__place_t *out)
+{
+    char path[CAKE__DATADIR_PATH_MAX + 32];
+    uint64_t number = 0;
+    const bool has_number = read_python_number(dir, &number);
     snprintf(path, sizeof(path), "%s/place", dir);
     int file = open(path, O_RDONLY | O_CLOEXEC);
-    int err = file < 0 && errno == ENOENT ? CAKE_ENOTFOUND : use_and_close(file, read_place, out);
+    const bool is_missing = file < 0 && errno == ENOENT;
+    int err = is_missing ? CAKE_ENOTFOUND : use_and_close(file, read_place, out);
     if (err != CAKE_ENOTFOUND)
         return err;
+    if (!is_missing || !has_number) {
+        if (getrandom(&number, sizeof(number), 0) != (ssize_t)sizeof(number))
+            return CAKE_EIO;
+        number |= 1;
+    }
+    out->number = number;
     (void)unlink(path); /* not written over: the original may have a link to it */
     err = use_and_close(open(path, O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, 0600), write_place, out);
-    return err == 0 && datadir_sync(dir) == 0 ? 0 : CAKE_EIO;
+    return err == 0 && cake__datadir_sync(dir) == 0 ? 0 : CAKE_EIO;
 }

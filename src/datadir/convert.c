@@ -1,9 +1,8 @@
 /* convert.c copies the rows of the groups into SQLite, as convert.h describes. */
-#include "backup/convert.h"
+#include "datadir/convert.h"
 
-#include "backup/keyspaces.h"
-#include "backup/manifest.h"
-#include "common/text.h"
+#include "datadir/keyspaces.h"
+#include "datadir/manifest.h"
 
 #include <stdio.h>
 #include <stdlib.h>
@@ -55,30 +54,31 @@ static int add_meta(void *arg, cake_slice_t name, cake_slice_t value)
 
 static int copy_rows(cake_storage_t *from, cake_storage_t *to)
 {
-    text_t names = TEXT_INIT(0);
+    cake__buf_t names;
+    cake__buf_init(&names, cake__alloc_or_default(NULL));
     conversion_t *conversion = calloc(1, sizeof *conversion);
     if (conversion == NULL)
         return CAKE_ENOMEM;
     conversion->to = to;
     int err = keyspaces_list(from, &names);
     for (size_t at = 0; at < names.len && err == 0; at += conversion->keyspace.len + 1) {
-        conversion->keyspace = cake_slice_str(names.data + at);
+        conversion->keyspace = cake_slice_str((const char *)names.data + at);
         err = from->ops->scan(from, conversion->keyspace, &(cake_scan_t){.limit = 0}, add_row, conversion);
     }
     if (err == 0)
         err = flush(conversion);
     free(conversion);
-    text_free(&names);
+    cake__buf_free(&names);
     return err != 0 ? err : from->ops->metas(from, 0, cake_slice_str(""), add_meta, to);
 }
 
 /* The node keeps its own directory locked, so the rows come from a copy. */
-int convert_to_sqlite(const char *from, const char *to, const cake_log_t *log)
+int cake__convert_to_sqlite(const char *from, const char *to, const cake_log_t *log)
 {
     const cake_segments_options_t segments = {.size = sizeof segments, .log = log};
     const cake_sqlite_options_t sqlite = {.size = sizeof sqlite, .log = log, .cache_mib = 4};
     cake_storage_t *source = NULL, *target = NULL;
-    char copy[BACKUP_PATH_MAX + 16];
+    char copy[CAKE__BACKUP_PATH_MAX + 16];
     (void)snprintf(copy, sizeof copy, "%s.segments", to);
     int err = cake_segments_copy(from, copy, log);
     if (err == 0)
@@ -89,6 +89,6 @@ int convert_to_sqlite(const char *from, const char *to, const cake_log_t *log)
         err = copy_rows(source, target);
     cake_storage_close(source);
     cake_storage_close(target);
-    datadir_remove_tree(copy);
+    cake__datadir_remove_tree(copy);
     return err;
 }

@@ -1,9 +1,9 @@
 /* keyspaces.h lists the keyspaces of a storage backend. A callback must not call the backend, so code that reads each
  * keyspace collects the names first. */
-#ifndef DATACAKE_APP_BACKUP_KEYSPACES_H
-#define DATACAKE_APP_BACKUP_KEYSPACES_H
+#ifndef CAKE_DATADIR_KEYSPACES_H
+#define CAKE_DATADIR_KEYSPACES_H
 
-#include "common/text.h"
+#include "base/bytes.h"
 
 #include <string.h>
 
@@ -11,13 +11,13 @@
 
 static inline int keyspaces_append(void *arg, const char *name)
 {
-    text_t *names = arg;
-    text_append(names, name, strlen(name) + 1);
-    return names->failed ? CAKE_ENOMEM : 0;
+    cake__buf_t *names = arg;
+    cake__put_bytes(names, name, strlen(name) + 1);
+    return names->err;
 }
 
 /* Appends each name with its terminating zero byte. */
-static inline int keyspaces_list(cake_storage_t *storage, text_t *names)
+static inline int keyspaces_list(cake_storage_t *storage, cake__buf_t *names)
 {
     return storage->ops->keyspaces(storage, keyspaces_append, names);
 }

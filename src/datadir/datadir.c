@@ -1,29 +1,29 @@
 /* datadir.c: see datadir.h. */
 #include "datadir/datadir.h"
 
-#include "command.h"
-#include "common/clock.h"
+#include "base/number.h"
 
 #include <errno.h>
 #include <fcntl.h>
 #include <ftw.h>
+#include <stdarg.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 #include <sys/file.h>
 #include <sys/stat.h>
 #include <sys/statvfs.h>
+#include <time.h>
 #include <unistd.h>
 
-#include <datacake/redis.h>
-
 #define SMALL_FILE_MAX       512
+#define DBS_MAX              16u /* This is CAKE_REDIS_DBS_MAX, which a build without the Redis port lacks. */
 #define SLOT_BYTES           512
 #define REGISTERS_ROOM_BYTES (UINT64_C(16) << 20)
 
-static int report(datadir_t *datadir, int err, const char *format, ...) __attribute__((format(printf, 3, 4)));
+static int report(cake__datadir_t *datadir, int err, const char *format, ...) __attribute__((format(printf, 3, 4)));
 
-static int report(datadir_t *datadir, int err, const char *format, ...)
+static int report(cake__datadir_t *datadir, int err, const char *format, ...)
 {
     va_list list;
     va_start(list, format);
@@ -32,7 +32,7 @@ static int report(datadir_t *datadir, int err, const char *format, ...)
     return err;
 }
 
-int datadir_sync(const char *directory)
+int cake__datadir_sync(const char *directory)
 {
     int file = open(directory, O_RDONLY | O_DIRECTORY | O_CLOEXEC);
     int err = file >= 0 && fsync(file) == 0 ? 0 : -1;
@@ -44,17 +44,17 @@ int datadir_sync(const char *directory)
 /* 0 or -1 and errno. Durable: what is written in it shall not be lost with it. */
 static int make_directory(const char *path, mode_t mode)
 {
-    char above[DATADIR_PATH_MAX];
+    char above[CAKE__DATADIR_PATH_MAX];
     if (mkdir(path, mode) != 0)
         return errno == EEXIST ? 0 : -1;
     snprintf(above, sizeof(above), "%s", path);
     char *slash = strrchr(above, '/');
     if (slash != NULL)
         slash[slash == above] = 0;
-    return datadir_sync(slash == NULL ? "." : above);
+    return cake__datadir_sync(slash == NULL ? "." : above);
 }
 
-void datadir_make_parents(char *path)
+void cake__datadir_make_parents(char *path)
 {
     for (char *slash = strchr(path + 1, '/'); slash != NULL; slash = strchr(slash + 1, '/')) {
         *slash = 0;
@@ -65,15 +65,15 @@ void datadir_make_parents(char *path)
     }
 }
 
-static int make_directories(datadir_t *datadir)
+static int make_directories(cake__datadir_t *datadir)
 {
     char *path = datadir->path;
     struct stat info;
-    datadir_make_parents(path);
+    cake__datadir_make_parents(path);
     if (make_directory(path, 0700) != 0)
         return report(datadir, CAKE_EIO, "cannot create the data directory %s: %s", path, strerror(errno));
     if (stat(path, &info) != 0 || !S_ISDIR(info.st_mode))
-        return report(datadir, CAKE_EIO, "%s is not a directory; use a different --data-dir", path);
+        return report(datadir, CAKE_EIO, "%s is not a directory; use a different %s", path, datadir->names->path);
     return 0;
 }
 
@@ -82,7 +82,7 @@ static int make_directories(datadir_t *datadir)
 /* CAKE_ENOTFOUND when there is none. errno says why otherwise. */
 static int read_small(const char *dir, const char *name, char out[SMALL_FILE_MAX])
 {
-    char path[DATADIR_PATH_MAX + 32];
+    char path[CAKE__DATADIR_PATH_MAX + 32];
     snprintf(path, sizeof(path), "%s/%s", dir, name);
     int file = open(path, O_RDONLY | O_CLOEXEC);
     if (file < 0)
@@ -94,9 +94,9 @@ static int read_small(const char *dir, const char *name, char out[SMALL_FILE_MAX
 }
 
 /* Whole and durable, or not at all. */
-int datadir_write_file(const char *dir, const char *name, const char *text)
+int cake__datadir_write_file(const char *dir, const char *name, const char *text)
 {
-    char path[DATADIR_PATH_MAX + 32], temporary[DATADIR_PATH_MAX + 40];
+    char path[CAKE__DATADIR_PATH_MAX + 32], temporary[CAKE__DATADIR_PATH_MAX + 40];
     snprintf(path, sizeof(path), "%s/%s", dir, name);
     snprintf(temporary, sizeof(temporary), "%s.new", path);
     int err = CAKE_EIO;
@@ -106,7 +106,7 @@ int datadir_write_file(const char *dir, const char *name, const char *text)
     size_t len = strlen(text);
     if (write(file, text, len) != (ssize_t)len || fsync(file) != 0 || rename(temporary, path) != 0)
         goto out;
-    err = datadir_sync(dir) == 0 ? 0 : CAKE_EIO;
+    err = cake__datadir_sync(dir) == 0 ? 0 : CAKE_EIO;
 out:
     if (err != 0 && errno == ENOSPC)
         err = CAKE_ENOSPC;
@@ -122,43 +122,44 @@ static int remove_entry(const char *path, const struct stat *info, int kind, str
     return remove(path);
 }
 
-void datadir_remove_tree(const char *path)
+void cake__datadir_remove_tree(const char *path)
 {
     (void)nftw(path, remove_entry, 8, FTW_DEPTH | FTW_PHYS);
 }
 
-static void join_staging_path(const char *dir, const char *below, unsigned node_id, char path[DATADIR_STAGING_MAX])
+static void join_staging_path(const char *dir, const char *below, unsigned node_id,
+                              char path[CAKE__DATADIR_STAGING_MAX])
 {
-    snprintf(path, DATADIR_STAGING_MAX, "%s%s/backup-%u.tmp", dir, below, node_id);
+    snprintf(path, CAKE__DATADIR_STAGING_MAX, "%s%s/backup-%u.tmp", dir, below, node_id);
 }
 
-void datadir_find_staging(const char *dir, unsigned node_id, char path[DATADIR_STAGING_MAX])
+void cake__datadir_find_staging(const char *dir, unsigned node_id, char path[CAKE__DATADIR_STAGING_MAX])
 {
-    snprintf(path, DATADIR_STAGING_MAX, "%s/" DATADIR_STAGING, dir);
-    join_staging_path(dir, access(path, F_OK) == 0 ? "/" DATADIR_STAGING : "", node_id, path);
+    snprintf(path, CAKE__DATADIR_STAGING_MAX, "%s/" CAKE__DATADIR_STAGING, dir);
+    join_staging_path(dir, access(path, F_OK) == 0 ? "/" CAKE__DATADIR_STAGING : "", node_id, path);
 }
 
 static void remove_staging_in(const char *dir, const char *below, unsigned node_id)
 {
-    char path[DATADIR_STAGING_MAX], draft[DATADIR_STAGING_MAX + sizeof(DATADIR_PARTS_SUFFIX)];
+    char path[CAKE__DATADIR_STAGING_MAX], draft[CAKE__DATADIR_STAGING_MAX + sizeof(CAKE__DATADIR_PARTS_SUFFIX)];
     join_staging_path(dir, below, node_id, path);
-    snprintf(draft, sizeof(draft), "%s" DATADIR_PARTS_SUFFIX, path);
-    datadir_remove_tree(draft);
-    snprintf(draft, sizeof(draft), "%s" DATADIR_DRAFT_SUFFIX, path);
-    datadir_remove_tree(draft);
-    datadir_remove_tree(path);
+    snprintf(draft, sizeof(draft), "%s" CAKE__DATADIR_PARTS_SUFFIX, path);
+    cake__datadir_remove_tree(draft);
+    snprintf(draft, sizeof(draft), "%s" CAKE__DATADIR_DRAFT_SUFFIX, path);
+    cake__datadir_remove_tree(draft);
+    cake__datadir_remove_tree(path);
 }
 
 /* The link may have been created after a snapshot began, so both locations can have files. */
-void datadir_remove_staging(const char *dir, unsigned node_id)
+void cake__datadir_remove_staging(const char *dir, unsigned node_id)
 {
     remove_staging_in(dir, "", node_id);
-    remove_staging_in(dir, "/" DATADIR_STAGING, node_id);
+    remove_staging_in(dir, "/" CAKE__DATADIR_STAGING, node_id);
 }
 
 /* ---- whose it is ------------------------------------------------------------------------------------------------- */
 
-int datadir_read_owner(const char *dir, datadir_owner_t *owner)
+int cake__datadir_read_owner(const char *dir, cake__datadir_owner_t *owner)
 {
     char text[SMALL_FILE_MAX];
     int err = read_small(dir, "node", text);
@@ -169,15 +170,15 @@ int datadir_read_owner(const char *dir, datadir_owner_t *owner)
     return fields == 3 ? 0 : CAKE_ECORRUPT;
 }
 
-int datadir_write_owner(const char *dir, const datadir_owner_t *owner)
+int cake__datadir_write_owner(const char *dir, const cake__datadir_owner_t *owner)
 {
     char text[SMALL_FILE_MAX];
     snprintf(text, sizeof(text), "node-id %u\ncluster-id %s\nstorage %s\n", owner->node_id, owner->cluster,
              owner->storage);
-    return datadir_write_file(dir, "node", text);
+    return cake__datadir_write_file(dir, "node", text);
 }
 
-int datadir_read_dbs(const char *dir, const char *name, uint32_t *dbs)
+int cake__datadir_read_dbs(const char *dir, const char *name, uint32_t *dbs)
 {
     char text[SMALL_FILE_MAX], *rest;
     *dbs = 0;
@@ -185,27 +186,27 @@ int datadir_read_dbs(const char *dir, const char *name, uint32_t *dbs)
     if (err != 0)
         return err == CAKE_ENOTFOUND ? 0 : err;
     for (char *word = strtok_r(text, " \r\n", &rest); word != NULL; word = strtok_r(NULL, " \r\n", &rest)) {
-        uint64_t number;
-        if (parse_number(word, 0, CAKE_REDIS_DBS_MAX - 1, &number) != 0)
+        int64_t number;
+        if (!cake__number_of(cake__slice_str(word), &number) || (uint64_t)number >= DBS_MAX)
             return CAKE_ECORRUPT;
         *dbs |= 1u << number;
     }
     return 0;
 }
 
-int datadir_write_dbs(const char *dir, const char *name, uint32_t dbs)
+int cake__datadir_write_dbs(const char *dir, const char *name, uint32_t dbs)
 {
     char text[SMALL_FILE_MAX] = "";
     size_t len = 0;
-    for (unsigned number = 0; number < CAKE_REDIS_DBS_MAX; number++)
+    for (unsigned number = 0; number < DBS_MAX; number++)
         if ((dbs >> number & 1) != 0)
             len += (size_t)snprintf(text + len, sizeof(text) - len, "%u\n", number);
-    return datadir_write_file(dir, name, text);
+    return cake__datadir_write_file(dir, name, text);
 }
 
-bool datadir_is_in_use(const char *dir)
+bool cake__datadir_is_in_use(const char *dir)
 {
-    char path[DATADIR_PATH_MAX + 32];
+    char path[CAKE__DATADIR_PATH_MAX + 32];
     snprintf(path, sizeof(path), "%s/lock", dir);
     int lock = open(path, O_RDWR | O_CLOEXEC);
     bool is_held = lock >= 0 && flock(lock, LOCK_EX | LOCK_NB) != 0;
@@ -214,22 +215,32 @@ bool datadir_is_in_use(const char *dir)
     return is_held;
 }
 
-/* Half a copy would look like a new node, or like one that has lost documents. */
-static int refuse_half(datadir_t *datadir)
+bool cake__datadir_has(const char *dir, const char *name)
 {
-    char path[DATADIR_PATH_MAX + 16];
-    snprintf(path, sizeof(path), "%s/%s", datadir->path, DATADIR_UNFINISHED);
-    if (access(path, F_OK) != 0)
-        return 0;
-    return report(
-        datadir, CAKE_ECORRUPT,
-        "%s contains an unfinished backup or restore; run \"datacake restore\" into it again, or remove the directory",
-        datadir->path);
+    char path[CAKE__DATADIR_PATH_MAX + 64];
+    struct stat info;
+    snprintf(path, sizeof(path), "%s/%s", dir, name);
+    return lstat(path, &info) == 0;
 }
 
-static int take_lock(datadir_t *datadir)
+bool cake__datadir_is_unfinished(const char *dir)
 {
-    char path[DATADIR_PATH_MAX + 16], holder[24] = "";
+    return cake__datadir_has(dir, CAKE__DATADIR_UNFINISHED) || cake__datadir_has(dir, CAKE__DATADIR_PYTHON_UNFINISHED);
+}
+
+/* Half a copy would look like a new node, or like one that has lost documents. */
+static int refuse_half(cake__datadir_t *datadir)
+{
+    if (!cake__datadir_is_unfinished(datadir->path))
+        return 0;
+    return report(datadir, CAKE_ECONFLICT,
+                  "%s contains an unfinished backup or restore; run %s into it again, or remove the directory",
+                  datadir->path, datadir->names->restore);
+}
+
+static int take_lock(cake__datadir_t *datadir)
+{
+    char path[CAKE__DATADIR_PATH_MAX + 16], holder[24] = "";
     snprintf(path, sizeof(path), "%s/lock", datadir->path);
     datadir->lock = open(path, O_RDWR | O_CREAT | O_CLOEXEC, 0600);
     if (datadir->lock < 0)
@@ -249,24 +260,24 @@ static int take_lock(datadir_t *datadir)
     return 0;
 }
 
-int datadir_own(datadir_t *datadir)
+int cake__datadir_own(cake__datadir_t *datadir)
 {
-    int err = datadir->is_unowned ? datadir_write_owner(datadir->path, &datadir->owner) : 0;
+    int err = datadir->is_unowned ? cake__datadir_write_owner(datadir->path, &datadir->owner) : 0;
     return err == 0 ? 0 : report(datadir, err, "cannot write %s/node: %s", datadir->path, strerror(errno));
 }
 
-static int check_owner(datadir_t *datadir, uint16_t node_id, const char *cluster_id, const char *storage)
+static int check_owner(cake__datadir_t *datadir, uint16_t node_id, const char *cluster_id, const char *storage)
 {
-    datadir_owner_t owner;
+    cake__datadir_owner_t owner;
+    const cake__setting_names_t *names = datadir->names;
     const char *path = datadir->path;
-    int err = datadir_read_owner(path, &owner);
+    datadir->owner.node_id = node_id;
+    snprintf(datadir->owner.cluster, sizeof(datadir->owner.cluster), "%s", cluster_id);
+    snprintf(datadir->owner.storage, sizeof(datadir->owner.storage), "%s", storage);
+    int err = cake__datadir_read_owner(path, &owner);
     datadir->is_unowned = err == CAKE_ENOTFOUND;
-    if (datadir->is_unowned) {
-        datadir->owner.node_id = node_id;
-        snprintf(datadir->owner.cluster, sizeof(datadir->owner.cluster), "%s", cluster_id);
-        snprintf(datadir->owner.storage, sizeof(datadir->owner.storage), "%s", storage);
+    if (datadir->is_unowned)
         return 0;
-    }
     if (err == CAKE_ECORRUPT)
         return report(datadir, err,
                       "%s/node is damaged; it must have three lines: node-id N, cluster-id NAME, storage KIND", path);
@@ -274,17 +285,16 @@ static int check_owner(datadir_t *datadir, uint16_t node_id, const char *cluster
         return report(datadir, err, "cannot read %s/node: %s", path, strerror(errno));
     if (owner.node_id != node_id)
         return report(datadir, CAKE_ECONFLICT,
-                      "%s holds the data of node %u, not of node %u; use a different --data-dir, or --node-id %u", path,
-                      owner.node_id, node_id, owner.node_id);
+                      "%s holds the data of node %u, not of node %u; use a different %s, or %s %u", path, owner.node_id,
+                      node_id, names->path, names->node_id, owner.node_id);
     if (strcmp(owner.cluster, cluster_id) != 0)
         return report(datadir, CAKE_ECONFLICT,
-                      "%s holds data of cluster \"%s\", not of \"%s\"; use a different --data-dir or --cluster-id",
-                      path, owner.cluster, cluster_id);
+                      "%s holds data of cluster \"%s\", not of \"%s\"; use a different %s or %s", path, owner.cluster,
+                      cluster_id, names->path, names->cluster_id);
     if (strcmp(owner.storage, storage) != 0)
-        return report(
-            datadir, CAKE_ECONFLICT,
-            "%s was created with --storage %s, not %s; use the original storage backend, or a different --data-dir",
-            path, owner.storage, storage);
+        return report(datadir, CAKE_ECONFLICT,
+                      "%s was created with %s %s, not %s; use the original storage backend, or a different %s", path,
+                      names->storage, owner.storage, storage, names->path);
     return 0;
 }
 
@@ -315,22 +325,24 @@ static void fill_slot(char slot[SLOT_BYTES], uint64_t generation)
 
 static uint64_t next_generation(uint64_t stored)
 {
-    uint64_t now_ms = wall_ms();
+    struct timespec now;
+    clock_gettime(CLOCK_REALTIME, &now);
+    uint64_t now_ms = (uint64_t)now.tv_sec * 1000 + (uint64_t)now.tv_nsec / 1000000;
     return stored + 1 > now_ms ? stored + 1 : now_ms;
 }
 
-static int make_generation(datadir_t *datadir)
+static int make_generation(cake__datadir_t *datadir)
 {
     char text[SLOT_BYTES * 2 + 1];
     datadir->generation = next_generation(0);
     fill_slot(text, datadir->generation);
     memset(text + SLOT_BYTES, ' ', SLOT_BYTES);
     text[sizeof(text) - 1] = 0;
-    int err = datadir_write_file(datadir->path, "generation", text);
+    int err = cake__datadir_write_file(datadir->path, "generation", text);
     return err == 0 ? 0 : report(datadir, err, "cannot write %s/generation: %s", datadir->path, strerror(errno));
 }
 
-static int raise_in(datadir_t *datadir, int file, const char *path)
+static int raise_in(cake__datadir_t *datadir, int file, const char *path)
 {
     char text[SLOT_BYTES * 2 + 1] = "", slot[SLOT_BYTES];
     if (file < 0 || pread(file, text, sizeof(text) - 1, 0) < 0)
@@ -348,9 +360,9 @@ static int raise_in(datadir_t *datadir, int file, const char *path)
     return 0;
 }
 
-static int raise_generation(datadir_t *datadir)
+static int raise_generation(cake__datadir_t *datadir)
 {
-    char path[DATADIR_PATH_MAX + 16];
+    char path[CAKE__DATADIR_PATH_MAX + 16];
     snprintf(path, sizeof(path), "%s/generation", datadir->path);
     int file = open(path, O_RDWR | O_CLOEXEC);
     if (file < 0 && errno == ENOENT)
@@ -361,26 +373,27 @@ static int raise_generation(datadir_t *datadir)
     return err;
 }
 
-static int set_paths(datadir_t *datadir, const char *path)
+static int set_paths(cake__datadir_t *datadir, const cake__setting_names_t *names, const char *path)
 {
     memset(datadir, 0, sizeof(*datadir));
     datadir->lock = -1;
+    datadir->names = names;
     size_t len = strlen(path);
     while (len > 1 && path[len - 1] == '/')
         len--;
-    if (len == 0 || len >= DATADIR_PATH_MAX)
+    if (len == 0 || len >= CAKE__DATADIR_PATH_MAX)
         return report(datadir, CAKE_EINVAL, "the path of the data directory is empty or too long");
     memcpy(datadir->path, path, len);
     snprintf(datadir->store_path, sizeof(datadir->store_path), "%s/store", datadir->path);
     snprintf(datadir->registers_path, sizeof(datadir->registers_path), "%s/registers", datadir->path);
-    snprintf(datadir->diverged_path, sizeof(datadir->diverged_path), "%s/" DATADIR_DIVERGED, datadir->path);
+    snprintf(datadir->diverged_path, sizeof(datadir->diverged_path), "%s/" CAKE__DATADIR_DIVERGED, datadir->path);
     return 0;
 }
 
 /* A start writes to the directory, or creates it in the nearest ancestor that exists. */
-static int check_writable(datadir_t *datadir)
+static int check_writable(cake__datadir_t *datadir)
 {
-    char path[DATADIR_PATH_MAX];
+    char path[CAKE__DATADIR_PATH_MAX];
     struct stat info;
     snprintf(path, sizeof(path), "%s", datadir->path);
     while (lstat(path, &info) != 0 && errno == ENOENT && strcmp(path, ".") != 0) {
@@ -392,16 +405,17 @@ static int check_writable(datadir_t *datadir)
     }
     const bool exists = strcmp(path, datadir->path) == 0;
     if (stat(path, &info) == 0 && !S_ISDIR(info.st_mode))
-        return report(datadir, CAKE_EIO, "%s is not a directory; use a different --data-dir", path);
+        return report(datadir, CAKE_EIO, "%s is not a directory; use a different %s", path, datadir->names->path);
     if (access(path, W_OK | X_OK) != 0)
         return report(datadir, CAKE_EIO, "cannot %s the data directory %s: %s", exists ? "write to" : "create",
                       datadir->path, strerror(errno));
     return 0;
 }
 
-int datadir_check(datadir_t *datadir, const char *path, uint16_t node_id, const char *cluster_id, const char *storage)
+int cake__datadir_check(cake__datadir_t *datadir, const cake__setting_names_t *names, const char *path,
+                        uint16_t node_id, const char *cluster_id, const char *storage)
 {
-    int err = set_paths(datadir, path);
+    int err = set_paths(datadir, names, path);
     if (err == 0)
         err = check_writable(datadir);
     if (err == 0)
@@ -409,9 +423,10 @@ int datadir_check(datadir_t *datadir, const char *path, uint16_t node_id, const 
     return err != 0 ? err : check_owner(datadir, node_id, cluster_id, storage);
 }
 
-int datadir_open(datadir_t *datadir, const char *path, uint16_t node_id, const char *cluster_id, const char *storage)
+int cake__datadir_open(cake__datadir_t *datadir, const cake__setting_names_t *names, const char *path, uint16_t node_id,
+                       const char *cluster_id, const char *storage)
 {
-    int err = set_paths(datadir, path);
+    int err = set_paths(datadir, names, path);
     if (err == 0)
         err = make_directories(datadir);
     if (err == 0)
@@ -422,20 +437,22 @@ int datadir_open(datadir_t *datadir, const char *path, uint16_t node_id, const c
         err = check_owner(datadir, node_id, cluster_id, storage);
     if (err != 0)
         return err;
-    datadir_remove_staging(datadir->path, node_id);
+    cake__datadir_remove_staging(datadir->path, node_id);
     return raise_generation(datadir);
 }
 
-bool datadir_has_room_for_registers(const datadir_t *datadir)
+bool cake__datadir_has_room_for_registers(const cake__datadir_t *datadir)
 {
     struct statvfs disk;
     return access(datadir->registers_path, F_OK) == 0 || statvfs(datadir->path, &disk) != 0 || disk.f_blocks == 0 ||
            (uint64_t)disk.f_bavail * disk.f_frsize >= REGISTERS_ROOM_BYTES;
 }
 
-void datadir_close(datadir_t *datadir)
+void cake__datadir_close(cake__datadir_t *datadir)
 {
-    if (datadir->lock >= 0)
-        close(datadir->lock);
+    if (datadir->lock < 0)
+        return;
+    (void)flock(datadir->lock, LOCK_UN); /* A forked child may still have the file open. */
+    close(datadir->lock);
     datadir->lock = -1;
 }

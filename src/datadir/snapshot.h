@@ -5,22 +5,25 @@
  * restored node takes its next generation from the clock. The copy has no file "place" either (place.h), so its
  * registers and its Raft log do not vote.
  *
- * Each function returns 0, or prints an error and returns the exit status. */
-#ifndef DATACAKE_APP_BACKUP_SNAPSHOT_H
-#define DATACAKE_APP_BACKUP_SNAPSHOT_H
+ * Each function returns 0, or reports an error and returns its code. */
+#ifndef CAKE_DATADIR_SNAPSHOT_H
+#define CAKE_DATADIR_SNAPSHOT_H
 
-#include "backup/draft.h"
+#include "datadir/draft.h"
 
 /* The error about a node that has only some shards begins with this text. */
-#define SNAPSHOT_IS_SHARDED "the cluster has sharded databases"
+#define CAKE__SNAPSHOT_IS_SHARDED "the cluster has sharded databases"
 
 /* Checks that draft->from is a data directory or a backup, and reads whose data it is. */
-int snapshot_read_owner(const draft_t *draft, datadir_owner_t *owner);
+int cake__snapshot_read_owner(const cake__draft_t *draft, cake__datadir_owner_t *owner);
 
 /* Copies draft->from into draft->path, and sets the node ID and the counts in *info. */
-int snapshot_copy(const draft_t *draft, backup_info_t *info);
+int cake__snapshot_copy(const cake__draft_t *draft, cake__backup_info_t *info);
+
+/* Checks the databases that cake_backup has written to draft->path, and sets the counts in *info. */
+int cake__snapshot_check(const cake__draft_t *draft, const cake__datadir_owner_t *owner, cake__backup_info_t *info);
 
 /* Turns the finished copy in draft->path into the data directory of a new cluster with one node. */
-int snapshot_found_cluster(const draft_t *draft, const backup_info_t *info);
+int cake__snapshot_found_cluster(const cake__draft_t *draft, const cake__backup_info_t *info);
 
 #endif

@@ -1,12 +1,12 @@
 /* convert.h rewrites segment files as an SQLite database. A network backup has only SQLite and LMDB files, because the
  * command `datacake backup` of version 0.3.0 rejects any other file that a node sends. */
-#ifndef DATACAKE_APP_BACKUP_CONVERT_H
-#define DATACAKE_APP_BACKUP_CONVERT_H
+#ifndef CAKE_DATADIR_CONVERT_H
+#define CAKE_DATADIR_CONVERT_H
 
 #include <datacake/base.h>
 
 /* Works like cake_segments_copy, but creates an SQLite backend in `to`. The rows must have short keys and must not be
  * tombstones, as those of the groups. After an error, the caller removes `to`. */
-int convert_to_sqlite(const char *from, const char *to, const cake_log_t *log);
+int cake__convert_to_sqlite(const char *from, const char *to, const cake_log_t *log);
 
 #endif

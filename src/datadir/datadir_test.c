@@ -13,6 +13,8 @@
 
 #define FILE_BYTES 1024
 
+static const cake__setting_names_t settings = {"path", "node_id", "cluster_id", "storage", "restore"};
+
 typedef struct place {
     char dir[64], file[96];
 } place_t;
@@ -44,9 +46,9 @@ static int tear_down(void **state)
 
 static uint64_t start(const place_t *place)
 {
-    datadir_t datadir;
-    int err = datadir_open(&datadir, place->dir, 1, "datacake", "memory");
-    datadir_close(&datadir);
+    cake__datadir_t datadir;
+    int err = cake__datadir_open(&datadir, &settings, place->dir, 1, "datacake", "memory");
+    cake__datadir_close(&datadir);
     if (err != 0)
         fail_msg("%s", datadir.message);
     return datadir.generation;
@@ -54,9 +56,9 @@ static uint64_t start(const place_t *place)
 
 static int start_refused(const place_t *place)
 {
-    datadir_t datadir;
-    int err = datadir_open(&datadir, place->dir, 1, "datacake", "memory");
-    datadir_close(&datadir);
+    cake__datadir_t datadir;
+    int err = cake__datadir_open(&datadir, &settings, place->dir, 1, "datacake", "memory");
+    cake__datadir_close(&datadir);
     return err;
 }
 

@@ -1,0 +1,62 @@
+/* backends.c implements backends.h. */
+#include "datadir/backends.h"
+
+#include "datadir/datadir.h"
+
+#include <stdio.h>
+#include <string.h>
+#include <sys/stat.h>
+
+#include <datacake/lmdb.h>
+#include <datacake/segments.h>
+#include <datacake/sqlite.h>
+
+#define PART_PATH_MAX (CAKE__DATADIR_PATH_MAX + 48)
+
+int cake__open_backend(const char *kind, const char *path, unsigned lanes, const cake_log_t *log, cake_storage_t **out)
+{
+    const cake_lmdb_options_t lmdb = {.size = sizeof lmdb, .log = log, .lanes = lanes};
+    const cake_sqlite_options_t sqlite = {.size = sizeof sqlite, .log = log, .lanes = lanes};
+    return strcmp(kind, "lmdb") == 0 ? cake_lmdb_open(path, &lmdb, out) : cake_sqlite_open(path, &sqlite, out);
+}
+
+/* Version 0.3.0 kept the groups in SQLite, and so do backups. */
+static int open_sqlite(const char *path, cake_storage_t **storage, void *arg)
+{
+    const cake_log_t *log = *(const cake_log_t **)arg;
+    const cake_sqlite_options_t sqlite = {.size = sizeof sqlite, .log = log, .lanes = 1, .cache_mib = 4};
+    return cake_sqlite_open(path, &sqlite, storage);
+}
+
+static int open_segments(const char *dir, const char *name, const cake_log_t *log, cake_storage_t **storage)
+{
+    if (dir == NULL)
+        return cake_memory_open(storage);
+    char path[PART_PATH_MAX];
+    snprintf(path, sizeof path, "%s/%s", dir, name);
+    const cake_segments_options_t options = {
+        .size = sizeof options, .log = log, .caller_verifies_values = true, .open_previous = open_sqlite, .arg = &log};
+    return cake_segments_open(path, &options, storage);
+}
+
+static off_t sqlite_bytes(const char *dir, const char *name)
+{
+    char path[PART_PATH_MAX];
+    struct stat info;
+    snprintf(path, sizeof path, "%s/%s/lane-000.sqlite", dir, name);
+    return stat(path, &info) == 0 ? info.st_size : 0;
+}
+
+/* The larger directory is migrated first, so that a disk without room leaves both in the previous format. */
+int cake__open_group_backends(const char *dir, const cake_log_t *log, cake_groups_options_t *options)
+{
+    const char *const names[] = {CAKE__DATADIR_WAL, CAKE__DATADIR_SNAPSHOTS};
+    cake_storage_t *storages[] = {NULL, NULL};
+    const size_t first = dir != NULL && sqlite_bytes(dir, names[1]) > sqlite_bytes(dir, names[0]);
+    int err = open_segments(dir, names[first], log, &storages[first]);
+    if (err == 0 && (err = open_segments(dir, names[1 - first], log, &storages[1 - first])) != 0)
+        cake_storage_close(storages[first]);
+    options->wal = err == 0 ? storages[0] : NULL;
+    options->snapshots = err == 0 ? storages[1] : NULL;
+    return err;
+}

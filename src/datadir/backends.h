@@ -1,0 +1,13 @@
+/* backends.h opens the storage backends of a data directory. Each function returns 0 or an error of a backend. */
+#ifndef CAKE_DATADIR_BACKENDS_H
+#define CAKE_DATADIR_BACKENDS_H
+
+#include <datacake/group.h>
+
+/* Opens the backend of the store or the registers. kind is "sqlite" or "lmdb". */
+int cake__open_backend(const char *kind, const char *path, unsigned lanes, const cake_log_t *log, cake_storage_t **out);
+
+/* Sets options->wal and options->snapshots, which are in memory if dir is NULL. After an error, both are NULL. */
+int cake__open_group_backends(const char *dir, const cake_log_t *log, cake_groups_options_t *options);
+
+#endif

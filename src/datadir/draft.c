@@ -1,0 +1,126 @@
+/* draft.c creates, fills and publishes a draft, as draft.h describes. */
+#include "datadir/draft.h"
+
+#include <dirent.h>
+#include <errno.h>
+#include <fcntl.h>
+#include <stdio.h>
+#include <string.h>
+#include <sys/file.h>
+#include <sys/stat.h>
+#include <unistd.h>
+
+static void join_marker_path(const char *dir, char path[CAKE__BACKUP_PATH_MAX])
+{
+    snprintf(path, CAKE__BACKUP_PATH_MAX, "%s/" CAKE__DATADIR_UNFINISHED, dir);
+}
+
+static void remove_unpacked(const cake__draft_t *draft)
+{
+    char path[CAKE__BACKUP_PATH_MAX];
+    snprintf(path, sizeof path, "%s/" CAKE__DRAFT_UNPACKED, draft->path);
+    cake__datadir_remove_tree(path);
+}
+
+/* The marker is removed last, so that it still marks the draft if the process dies here. */
+static void discard_draft(const cake__draft_t *draft)
+{
+    char marker[CAKE__BACKUP_PATH_MAX];
+    join_marker_path(draft->path, marker);
+    cake__manifest_remove_files(draft->path);
+    if (draft->parts != NULL) /* The node that has fetched the parts may have died. */
+        cake__datadir_remove_tree(draft->parts);
+    (void)unlink(marker);
+    if (draft->kind != CAKE__DRAFT_IN_PLACE)
+        (void)rmdir(draft->path);
+}
+
+/* The previous holder of the lock may have finished meanwhile. The path then names another file, or no file. */
+static bool lock_marker(int marker, const char *path)
+{
+    struct stat locked, named;
+    if (flock(marker, LOCK_EX | LOCK_NB) != 0 && errno == EWOULDBLOCK)
+        return false;
+    return fstat(marker, &locked) == 0 && stat(path, &named) == 0 && locked.st_ino == named.st_ino &&
+           locked.st_dev == named.st_dev;
+}
+
+/* Creates the draft, or empties the draft of an interrupted attempt. *marker receives the locked file. */
+static int begin_draft(const cake__draft_t *draft, int *marker)
+{
+    char path[CAKE__BACKUP_PATH_MAX];
+    if (draft->kind == CAKE__DRAFT_NEW && !cake__datadir_is_unfinished(draft->path)) {
+        (void)rmdir(draft->path); /* An attempt may have died before it created the marker. */
+        if (mkdir(draft->path, 0700) != 0)
+            return cake__report(&draft->reporter, CAKE_EIO, "cannot create %s: %s%s", draft->path, strerror(errno),
+                                errno == EEXIST   ? "; remove it, or use a different directory"
+                                : errno == ENOENT ? "; create the parent directory first"
+                                                  : "");
+    }
+    join_marker_path(draft->path, path);
+    *marker = open(path, O_RDWR | O_CREAT | O_CLOEXEC, 0600);
+    if (*marker < 0)
+        return cake__report(&draft->reporter, CAKE_EIO, "cannot create %s: %s", path, strerror(errno));
+    if (!lock_marker(*marker, path))
+        return cake__report(&draft->reporter, CAKE_EBUSY, "another backup or restore is writing to %s", draft->path);
+    cake__manifest_remove_files(draft->path);
+    remove_unpacked(draft);
+    snprintf(path, sizeof path, "%s/" CAKE__DATADIR_PYTHON_UNFINISHED, draft->path);
+    (void)unlink(path);
+    if (cake__datadir_sync(draft->path) != 0)
+        return cake__report(&draft->reporter, CAKE_EIO, "cannot write %s: %s", draft->path, strerror(errno));
+    return 0;
+}
+
+/* The marker is removed after the rename, so an interrupted copy is marked under either name. */
+static int publish_draft(const cake__draft_t *draft)
+{
+    char path[CAKE__BACKUP_PATH_MAX];
+    snprintf(path, sizeof path, "%s/..", draft->to);
+    bool is_named = cake__datadir_sync(draft->path) == 0;
+    if (is_named && draft->kind == CAKE__DRAFT_NEW)
+        is_named = rename(draft->path, draft->to) == 0 && cake__datadir_sync(path) == 0;
+    if (!is_named)
+        return cake__report(&draft->reporter, CAKE_EIO, "cannot create %s: %s", draft->to, strerror(errno));
+    join_marker_path(draft->to, path);
+    if (unlink(path) != 0 || cake__datadir_sync(draft->to) != 0)
+        return cake__report(&draft->reporter, CAKE_EIO, "cannot finish %s: %s", draft->to, strerror(errno));
+    return 0;
+}
+
+int cake__draft_begin(cake__draft_t *draft)
+{
+    snprintf(draft->path, sizeof draft->path, "%s%s", draft->to,
+             draft->kind == CAKE__DRAFT_NEW ? CAKE__DATADIR_DRAFT_SUFFIX : "");
+    draft->marker = -1;
+    const int err = begin_draft(draft, &draft->marker);
+    if (err != 0 && draft->marker >= 0)
+        close(draft->marker);
+    return err;
+}
+
+int cake__draft_end(cake__draft_t *draft, int err)
+{
+    remove_unpacked(draft);
+    if (err == 0 && draft->kind != CAKE__DRAFT_SCRATCH)
+        err = publish_draft(draft);
+    if (err != 0 || draft->kind == CAKE__DRAFT_SCRATCH)
+        discard_draft(draft);
+    close(draft->marker);
+    return err;
+}
+
+bool cake__draft_fits(const char *dir)
+{
+    DIR *listing = opendir(dir);
+    if (listing == NULL)
+        return false;
+    bool is_empty = true;
+    for (const struct dirent *entry; is_empty && (entry = readdir(listing)) != NULL;)
+        is_empty = strcmp(entry->d_name, ".") == 0 || strcmp(entry->d_name, "..") == 0 ||
+                   strcmp(entry->d_name, "lost+found") == 0;
+    closedir(listing);
+    const bool fits = is_empty || cake__datadir_is_unfinished(dir);
+    errno = 0;
+    return fits;
+}

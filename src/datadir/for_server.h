@@ -1,0 +1,19 @@
+/* for_server.h: the data directory and the backup format, which the server, Python and C programs share. The server
+ * includes this header. All other programs use <datacake/instance.h>.
+ *
+ *   datadir.h   the layout, the lock, the owner and the generation    draft.h      a copy that is not complete yet
+ *   place.h     the detection of copied directories                   manifest.h   the files of a backup, and checksums
+ *   backends.h  the storage backends                                  chunks.h     the sharded keyspaces of a backup
+ *   instance.c  opening a node with all its parts                     snapshot.h   copying and checking databases
+ *   instance_backup.c   the backups and restores of programs          json.h       the JSON of the manifests
+ *
+ * The layer calls the operating system directly, and all its functions block. */
+#ifndef CAKE_DATADIR_FOR_SERVER_H
+#define CAKE_DATADIR_FOR_SERVER_H
+
+#include "datadir/chunks.h"
+#include "datadir/backends.h"
+#include "datadir/place.h"
+#include "datadir/snapshot.h"
+
+#endif

@@ -1,0 +1,202 @@
+/* instance.c opens and closes a node together with its parts. */
+#include "datadir/instance.h"
+
+#include "base/base.h"
+#include "datadir/manifest.h"
+#include "datadir/backends.h"
+#include "datadir/place.h"
+#include "node/node.h"
+
+#include <stdlib.h>
+
+static const cake__setting_names_t member_names = {"directory", "the node ID", "cluster ID", "the backend",
+                                                   "a restore"};
+
+/* These are the options of the program, with their defaults. */
+typedef struct {
+    cake__instance_t *instance;
+    cake_instance_options_t options;
+    cake_node_config_t node;
+    cake_registers_options_t registers;
+    cake_groups_options_t groups;
+    cake_cluster_outcome_t outcome;
+} opening_t;
+
+static int take_options(opening_t *opening, const cake_instance_options_t *given)
+{
+    cake_instance_options_t *options = &opening->options;
+    opening->registers = (cake_registers_options_t)CAKE_REGISTERS_OPTIONS_INIT;
+    if (given == NULL || cake__options_copy(options, sizeof *options, given) != 0 || options->node == NULL ||
+        cake__options_copy(&opening->node, sizeof opening->node, options->node) != 0 ||
+        (options->registers != NULL &&
+         cake__options_copy(&opening->registers, sizeof opening->registers, options->registers) != 0) ||
+        (options->groups != NULL && cake__options_copy(&opening->groups, sizeof opening->groups, options->groups) != 0))
+        return cake__outcome_say(
+            &opening->outcome, CAKE_EINVAL,
+            "the options lack the node's configuration, or a struct was not initialized with its macro");
+    options->storage = options->storage != NULL ? options->storage : "sqlite";
+    opening->node.cluster_id = opening->node.cluster_id != NULL ? opening->node.cluster_id : "datacake";
+    if (strcmp(options->storage, "sqlite") != 0 && strcmp(options->storage, "lmdb") != 0)
+        return cake__outcome_say(&opening->outcome, CAKE_EINVAL, "the storage backend must be sqlite or lmdb, not %s",
+                                 options->storage);
+    if (opening->node.node_id == 0 || !cake__is_name(cake__slice_str(opening->node.cluster_id), CAKE__NODE_NAME_MAX))
+        return cake__outcome_say(&opening->outcome, CAKE_EINVAL,
+                                 "the node ID must not be 0, and the cluster ID must have 1 to %u bytes of text",
+                                 CAKE__NODE_NAME_MAX);
+    if (options->consistent_dbs > UINT16_MAX)
+        return cake__outcome_say(&opening->outcome, CAKE_EINVAL, "the numbers of Redis databases are from 0 to 15");
+    return 0;
+}
+
+/* A backup has no generation until a server has started in it. */
+static int open_directory(opening_t *opening)
+{
+    cake__datadir_t *directory = &opening->instance->directory;
+    const char *path = opening->options.path;
+    if (cake__manifest_exists(path) && !cake__datadir_is_unfinished(path) && !cake__datadir_has(path, "generation"))
+        return cake__outcome_say(&opening->outcome, CAKE_ECONFLICT, "%s is a backup; restore it into a data directory",
+                                 path);
+    const int err = cake__datadir_open(directory, &member_names, path, opening->node.node_id, opening->node.cluster_id,
+                                       opening->options.storage);
+    opening->node.generation = directory->generation;
+    if (err == 0)
+        return 0;
+    cake__log(opening->instance->log != NULL ? opening->instance->log : &cake__log_default, CAKE_LOG_ERROR, "%s",
+              directory->message);
+    return cake__outcome_say(&opening->outcome, err, "%s", directory->message);
+}
+
+/* The store has checked the node ID of its data by now. */
+static int record_settings(opening_t *opening)
+{
+    cake__datadir_t *directory = &opening->instance->directory;
+    uint32_t recorded = 0;
+    int err = cake__datadir_own(directory);
+    if (err != 0)
+        return cake__outcome_say(&opening->outcome, err, "%s", directory->message);
+    err = cake__datadir_read_consistent(directory->path, &recorded);
+    if (err == 0 && (opening->options.consistent_dbs & ~recorded) != 0)
+        err = cake__datadir_write_consistent(directory->path, recorded | opening->options.consistent_dbs);
+    return err == 0 ? 0
+                    : cake__outcome_say(&opening->outcome, err, "cannot update %s/" CAKE__DATADIR_CONSISTENT ": %s",
+                                        directory->path, cake_strerror(err));
+}
+
+static int explain(opening_t *opening, const char *part, int err)
+{
+    const char *path = opening->options.path != NULL ? opening->options.path : "memory";
+    return err == 0 ? 0
+                    : cake__outcome_say(&opening->outcome, err, "cannot open the %s in %s: %s", part, path,
+                                        cake_strerror(err));
+}
+
+static int open_storage(const opening_t *opening, const char *path, cake_storage_t **storage)
+{
+    if (!opening->instance->has_directory)
+        return cake_memory_open(storage);
+    return cake__open_backend(opening->options.storage, path, 0, opening->instance->log, storage);
+}
+
+static int find_place(const opening_t *opening, const char *name, uint64_t *number)
+{
+    char path[CAKE__DATADIR_PATH_MAX + 16];
+    cake__place_t place = {0};
+    snprintf(path, sizeof path, "%s/%s", opening->instance->directory.path, name);
+    const int err = opening->instance->has_directory ? cake__place_find(path, &place) : 0;
+    *number = place.number;
+    return err;
+}
+
+static int open_store(opening_t *opening)
+{
+    cake_instance_t *parts = &opening->instance->parts;
+    cake_storage_t *storage = NULL;
+    int err = open_storage(opening, opening->instance->directory.store_path, &storage);
+    if (err == 0 && (err = cake_store_open(parts->node, storage, opening->options.store, &parts->store)) != 0)
+        cake_storage_close(storage);
+    return explain(opening, "store", err);
+}
+
+static int open_registers(opening_t *opening)
+{
+    cake_instance_t *parts = &opening->instance->parts;
+    cake_storage_t *storage = NULL;
+    opening->registers.store = parts->store;
+    int err = open_storage(opening, opening->instance->directory.registers_path, &storage);
+    if (err != 0)
+        return explain(opening, "registers", err);
+    err = find_place(opening, "registers", &opening->registers.place);
+    if (err == 0)
+        err = cake_registers_open(parts->node, storage, &opening->registers, &parts->registers);
+    if (err != 0)
+        cake_storage_close(storage);
+    return explain(opening, "registers", err);
+}
+
+static int open_groups(opening_t *opening)
+{
+    cake__instance_t *instance = opening->instance;
+    cake_groups_options_t *options = &opening->groups;
+    options->registers = instance->parts.registers;
+    if (options->diverged_dir == NULL && instance->has_directory)
+        options->diverged_dir = instance->directory.diverged_path;
+    int err =
+        cake__open_group_backends(instance->has_directory ? instance->directory.path : NULL, instance->log, options);
+    if (err == 0)
+        err = find_place(opening, CAKE__DATADIR_WAL, &options->place);
+    if (err == 0)
+        err = cake_groups_open(instance->parts.node, options, &instance->parts.groups);
+    if (err != 0) {
+        cake_storage_close(options->wal);
+        cake_storage_close(options->snapshots);
+    }
+    return explain(opening, "groups", err);
+}
+
+static int open_parts(opening_t *opening)
+{
+    cake__instance_t *instance = opening->instance;
+    instance->directory.lock = -1;
+    instance->has_directory = opening->options.path != NULL;
+    if (opening->node.log != NULL) {
+        instance->hook = *opening->node.log;
+        instance->log = &instance->hook;
+    }
+    int err = instance->has_directory ? open_directory(opening) : 0;
+    if (err == 0 && (err = cake_node_start(&opening->node, &instance->parts.node)) != 0)
+        return cake__outcome_say(&opening->outcome, err, "cannot start the node: %s", cake_strerror(err));
+    if (err == 0)
+        err = open_store(opening);
+    if (err == 0 && instance->has_directory)
+        err = record_settings(opening);
+    if (err == 0)
+        err = open_registers(opening);
+    return err == 0 && opening->options.groups != NULL ? open_groups(opening) : err;
+}
+
+int cake_instance_open(const cake_instance_options_t *options, cake_instance_t **instance,
+                       cake_cluster_outcome_t *outcome)
+{
+    opening_t opening = {0};
+    if (instance == NULL || !cake__outcome_is_valid(outcome))
+        return CAKE_EINVAL;
+    *instance = NULL;
+    int err = take_options(&opening, options);
+    if (err == 0)
+        err = (opening.instance = calloc(1, sizeof *opening.instance)) != NULL ? open_parts(&opening) : CAKE_ENOMEM;
+    if (err == 0)
+        *instance = &opening.instance->parts;
+    else
+        (void)cake_instance_close((cake_instance_t *)opening.instance);
+    return cake__outcome_deliver(&opening.outcome, err, outcome);
+}
+
+int cake_instance_close(cake_instance_t *instance)
+{
+    const int err = instance != NULL ? cake_node_stop(instance->node) : 0;
+    if (instance == NULL || err != 0)
+        return err;
+    cake__datadir_close(&((cake__instance_t *)instance)->directory);
+    free(instance);
+    return 0;
+}

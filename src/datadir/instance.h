@@ -1,0 +1,19 @@
+/* instance.h has the private members of an instance. */
+#ifndef CAKE_DATADIR_INSTANCE_H
+#define CAKE_DATADIR_INSTANCE_H
+
+#include <datacake/instance.h>
+
+#include "cluster/outcome.h"
+#include "datadir/datadir.h"
+
+typedef struct cake__instance {
+    cake_instance_t parts; /* This member is first, so that the program's pointer leads to the struct. */
+    bool has_directory;
+    cake__datadir_t directory;
+    /* The backends use `log`, which is NULL or points to the copy of the node's hook. */
+    const cake_log_t *log;
+    cake_log_t hook;
+} cake__instance_t;
+
+#endif

@@ -1,0 +1,330 @@
+/* instance_backup.c has the backups and restores of <datacake/instance.h>. */
+#include "base/base.h"
+#include "datadir/chunks.h"
+#include "datadir/instance.h"
+#include "datadir/backends.h"
+#include "datadir/snapshot.h"
+
+#include <errno.h>
+#include <libgen.h>
+#include <limits.h>
+#include <stdlib.h>
+#include <sys/stat.h>
+#include <unistd.h>
+
+typedef struct {
+    cake_instance_job_t *job;
+    /* A restore has the path of the new data directory, and the other jobs have an instance. */
+    const char *path;
+    cake__instance_t *instance;
+    cake__draft_t draft;
+    cake__datadir_owner_t owner;
+    cake__backup_info_t info;
+    cake__chunk_sink_t chunks;
+    cake_shard_progress_t loaded;
+    unsigned part; /* cake_backup is copying this part. */
+    cake_cluster_outcome_t outcome;
+} work_t;
+
+/* The first error is the cause of the later ones. */
+static void keep_error(const char *message, void *arg)
+{
+    work_t *work = arg;
+    if (work->outcome.message[0] == 0)
+        cake__outcome_say(&work->outcome, 0, "%s", message);
+}
+
+static bool is_canceled(void *arg)
+{
+    const cake_instance_job_t *job = ((const work_t *)arg)->job;
+    return job->is_canceled != NULL && job->is_canceled(job->arg);
+}
+
+static int begin_step(const work_t *work, const char *message)
+{
+    if (work->job->on_progress != NULL)
+        work->job->on_progress(message, work->job->arg);
+    return cake__check_canceled(&work->draft.reporter);
+}
+
+/* ---- The target directory ---------------------------------------------------------------------------------------- */
+
+/* Resolves the links in a path whose last component may be missing. Returns false and sets errno if that fails. */
+static bool resolve(const char *path, char out[PATH_MAX])
+{
+    char parent[PATH_MAX], name[PATH_MAX];
+    if (realpath(path, out) != NULL)
+        return true;
+    snprintf(parent, sizeof parent, "%s", path);
+    snprintf(name, sizeof name, "%s", path);
+    if (errno != ENOENT || realpath(dirname(parent), out) == NULL)
+        return false;
+    const size_t len = strlen(out);
+    errno = ENAMETOOLONG;
+    return (size_t)snprintf(out + len, PATH_MAX - len, "/%s", basename(name)) < PATH_MAX - len;
+}
+
+static bool is_within(const char *path, const char *dir)
+{
+    const size_t len = strlen(dir);
+    return strncmp(path, dir, len) == 0 && (path[len] == '/' || path[len] == 0);
+}
+
+static int find_target(work_t *work, const char *to)
+{
+    cake__draft_t *draft = &work->draft;
+    char from[PATH_MAX];
+    _Static_assert(sizeof draft->to >= PATH_MAX, "realpath requires this size.");
+    if (!resolve(to, draft->to))
+        return cake__report(&draft->reporter, errno == ENOENT || errno == ENOTDIR ? CAKE_ENOTFOUND : CAKE_EIO,
+                            "cannot create %s: %s", to, strerror(errno));
+    if (resolve(draft->from, from) && (is_within(from, draft->to) || is_within(draft->to, from)))
+        return cake__report(&draft->reporter, CAKE_EINVAL, "%s overlaps with %s; choose a separate directory", to,
+                            draft->from);
+    return 0;
+}
+
+/* The draft is filled in place, so that no node starts in the directory of an interrupted restore. */
+static int fill_target(work_t *work, int (*fill)(work_t *work))
+{
+    cake__draft_t *draft = &work->draft;
+    char parent[CAKE__BACKUP_PATH_MAX];
+    snprintf(parent, sizeof parent, "%s/..", draft->to);
+    draft->kind = CAKE__DRAFT_IN_PLACE;
+    const bool is_new = mkdir(draft->to, 0700) == 0;
+    int err = 0;
+    if (is_new ? cake__datadir_sync(parent) != 0 : errno != EEXIST)
+        err = cake__report(&draft->reporter, CAKE_EIO, "cannot create %s: %s", draft->to, strerror(errno));
+    else if (!cake__draft_fits(draft->to))
+        err = cake__report(&draft->reporter, CAKE_ECONFLICT,
+                           "%s is not an empty directory; choose a new or empty directory", draft->to);
+    else if ((err = cake__draft_begin(draft)) == 0)
+        err = cake__draft_end(draft, fill(work));
+    if (err != 0 && is_new)
+        (void)rmdir(draft->to);
+    return err;
+}
+
+/* ---- Backing up -------------------------------------------------------------------------------------------------- */
+
+/* cake_backup writes the chunks as the rows of a backend. This backend turns each row into the file of its chunk. */
+typedef struct {
+    cake_storage_t storage;
+    work_t *work;
+} chunk_files_t;
+
+static unsigned count_lanes(cake_storage_t *storage)
+{
+    return 1;
+}
+
+static int list_no_metas(cake_storage_t *storage, unsigned lane, cake_slice_t prefix, cake_meta_fn fn, void *arg)
+{
+    return 0;
+}
+
+static int write_chunk(cake_storage_t *storage, const cake_batch_t *batch)
+{
+    CAKE_ASSERT(batch->write_count == 1);
+    return cake__chunks_add(&((chunk_files_t *)storage)->work->chunks, batch->writes[0].value);
+}
+
+static void close_chunk_files(cake_storage_t *storage)
+{
+    free(storage);
+}
+
+/* The groups are in SQLite, as in the server's backups. */
+static int open_part(const char *path, cake_storage_t **storage, void *arg)
+{
+    static const cake_storage_ops_t ops = {.version = CAKE_STORAGE_VERSION,
+                                           .lanes = count_lanes,
+                                           .metas = list_no_metas,
+                                           .write = write_chunk,
+                                           .close = close_chunk_files};
+    work_t *work = arg;
+    if (work->part != CAKE_BACKUP_STORE)
+        return cake__open_backend(work->part == CAKE_BACKUP_GROUPS ? "sqlite" : work->owner.storage, path, 1,
+                                  work->instance->log, storage);
+    chunk_files_t *files = malloc(sizeof *files);
+    if (files == NULL)
+        return CAKE_ENOMEM;
+    *files = (chunk_files_t){.storage.ops = &ops, .work = work};
+    *storage = &files->storage;
+    return 0;
+}
+
+static int copy_part(work_t *work, unsigned part, const char *step)
+{
+    const cake_backup_options_t options = {.size = sizeof options,
+                                           .dir = work->draft.path,
+                                           .open = open_part,
+                                           .parts = part,
+                                           .is_canceled = is_canceled,
+                                           .arg = work};
+    cake_cluster_outcome_t outcome = CAKE_CLUSTER_OUTCOME_INIT;
+    work->part = part;
+    int err = begin_step(work, step);
+    if (err == 0 && (err = cake_backup(work->instance->parts.node, &options, &outcome)) != 0)
+        keep_error(outcome.message, work);
+    return err;
+}
+
+static int copy_settings(work_t *work)
+{
+    const cake__draft_t *draft = &work->draft;
+    uint32_t dbs = 0;
+    int err = cake__datadir_read_consistent(draft->from, &dbs);
+    if (err == 0 && dbs != 0)
+        err = cake__datadir_write_consistent(draft->path, dbs);
+    if (err == 0)
+        err = cake__datadir_write_owner(draft->path, &work->owner);
+    return err == 0 ? 0
+                    : cake__report(&draft->reporter, err, "cannot copy the settings of %s to %s: %s", draft->from,
+                                   draft->path, cake_strerror(err));
+}
+
+/* The parts have the same order as in a single call of cake_backup, which keeps their references intact. */
+static int fill_backup(work_t *work)
+{
+    work->chunks.take = cake__chunks_write_file;
+    work->chunks.arg = work->draft.path;
+    work->info.node_id = work->owner.node_id;
+    cake__manifest_set_time(&work->info);
+    int err = copy_part(work, CAKE_BACKUP_REGISTERS, "copying the registers");
+    if (err == 0)
+        err = copy_part(work, CAKE_BACKUP_GROUPS, "copying the Raft groups");
+    if (err == 0)
+        err = copy_part(work, CAKE_BACKUP_STORE, "copying the documents");
+    if (err == 0)
+        err = begin_step(work, "checking the copy and computing its checksums");
+    if (err == 0)
+        err = cake__snapshot_check(&work->draft, &work->owner, &work->info);
+    if (err == 0)
+        err = copy_settings(work);
+    return err != 0 ? err : cake__manifest_write(&work->draft.reporter, work->draft.path, &work->info);
+}
+
+static int back_up(work_t *work)
+{
+    if (!work->instance->has_directory)
+        return cake__report(&work->draft.reporter, CAKE_EINVAL,
+                            "this node keeps its data in memory; back up through a node with a data directory");
+    work->owner = work->instance->directory.owner;
+    snprintf(work->draft.from, sizeof work->draft.from, "%s", work->instance->directory.path);
+    const int err = find_target(work, work->job->backup);
+    return err != 0 ? err : fill_target(work, fill_backup);
+}
+
+/* ---- Restoring --------------------------------------------------------------------------------------------------- */
+
+static int find_backup(work_t *work)
+{
+    const cake__draft_t *draft = &work->draft;
+    if (cake__datadir_is_unfinished(draft->from) || !cake__manifest_exists(draft->from))
+        return cake__report(&draft->reporter, CAKE_ENOTFOUND, "%s is not a finished backup with checksums",
+                            draft->from);
+    return cake__snapshot_read_owner(draft, &work->owner);
+}
+
+static int read_chunks(work_t *work)
+{
+    const int err = cake__chunks_add_directory(&work->chunks);
+    return err != 0 ? err : cake__chunks_finish(&work->chunks, &work->info);
+}
+
+static int fill_data_directory(work_t *work)
+{
+    const cake__draft_t *draft = &work->draft;
+    int err = begin_step(work, "verifying the checksums");
+    if (err == 0)
+        err = cake__manifest_check(&draft->reporter, draft->from, "the backup is damaged, so use another backup",
+                                   &work->info);
+    if (err == 0)
+        err = begin_step(work, "copying the databases");
+    if (err == 0)
+        err = cake__snapshot_copy(draft, &work->info);
+    if (err == 0 && work->info.is_sharded)
+        err = read_chunks(work);
+    if (err == 0)
+        err = begin_step(work, "creating the new cluster");
+    if (err == 0)
+        err = cake__snapshot_found_cluster(draft, &work->info);
+    return err != 0 ? err : cake__check_canceled(&draft->reporter);
+}
+
+static int restore(work_t *work)
+{
+    int err = find_target(work, work->path);
+    if (err == 0)
+        err = find_backup(work);
+    return err != 0 ? err : fill_target(work, fill_data_directory);
+}
+
+static int load_chunk(cake__chunk_sink_t *sink, uint64_t number, cake_slice_t chunk)
+{
+    work_t *work = sink->arg;
+    cake_cluster_outcome_t outcome = CAKE_CLUSTER_OUTCOME_INIT;
+    const int err = cake_shard_load(work->instance->parts.node, chunk, &work->loaded, &outcome);
+    return err == 0 ? 0 : cake__report(&sink->reporter, err, "%s", outcome.message);
+}
+
+/* A damaged backup loads nothing, because all chunks are checked first. */
+static int restore_shards(work_t *work)
+{
+    int err = find_backup(work);
+    if (err != 0 || !cake__datadir_has(work->draft.from, CAKE__CHUNKS_DIR))
+        return err;
+    if ((err = begin_step(work, "checking the sharded keyspaces")) != 0 || (err = read_chunks(work)) != 0)
+        return err;
+    work->loaded = (cake_shard_progress_t){
+        .size = sizeof work->loaded, .is_canceled = work->job->is_canceled, .arg = work->job->arg};
+    work->chunks = CAKE__CHUNK_SINK_INIT(&work->draft);
+    work->chunks.take = load_chunk;
+    work->chunks.arg = work;
+    err = begin_step(work, "loading the sharded keyspaces");
+    return err != 0 ? err : read_chunks(work);
+}
+
+/* ---- The calls --------------------------------------------------------------------------------------------------- */
+
+static bool is_path(const char *path)
+{
+    return path != NULL && path[0] != 0 && strlen(path) < CAKE__DATADIR_PATH_MAX - 32;
+}
+
+static int run(int (*step)(work_t *work), cake_instance_t *instance, const char *path, cake_instance_job_t *job,
+               cake_cluster_outcome_t *outcome)
+{
+    if (!cake__outcome_is_valid(outcome))
+        return CAKE_EINVAL;
+    work_t work = {.job = job,
+                   .path = path,
+                   .instance = (cake__instance_t *)instance,
+                   .draft.reporter = {keep_error, &work, is_canceled}};
+    if (job == NULL || job->size < sizeof *job || !is_path(job->backup) || (instance == NULL && !is_path(path)))
+        return cake__outcome_deliver(&work.outcome, CAKE_EINVAL, outcome);
+    snprintf(work.draft.from, sizeof work.draft.from, "%s", job->backup);
+    work.chunks = CAKE__CHUNK_SINK_INIT(&work.draft);
+    const int err = step(&work);
+    job->node_id = (uint16_t)work.owner.node_id;
+    snprintf(job->cluster_id, sizeof job->cluster_id, "%s", work.owner.cluster);
+    snprintf(job->storage, sizeof job->storage, "%s", work.owner.storage);
+    snprintf(job->warnings, sizeof job->warnings, "%s", work.info.warnings);
+    return cake__outcome_deliver(&work.outcome, err, outcome);
+}
+
+int cake_instance_backup(cake_instance_t *instance, cake_instance_job_t *job, cake_cluster_outcome_t *outcome)
+{
+    return run(back_up, instance, NULL, job, outcome);
+}
+
+int cake_instance_restore(const char *path, cake_instance_job_t *job, cake_cluster_outcome_t *outcome)
+{
+    return run(restore, NULL, path, job, outcome);
+}
+
+int cake_instance_restore_shards(cake_instance_t *instance, cake_instance_job_t *job, cake_cluster_outcome_t *outcome)
+{
+    return run(restore_shards, instance, NULL, job, outcome);
+}

@@ -1,0 +1,199 @@
+/* These tests run one real node. bindings/python/tests/interchange_test.py exchanges its files with the server. */
+#include "datadir/for_server.h"
+
+#include <fcntl.h>
+#include <setjmp.h>
+#include <stdarg.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+#include <sys/stat.h>
+#include <unistd.h>
+
+#include <cmocka.h>
+#include <datacake/instance.h>
+
+static int enter_scratch(void **state)
+{
+    char *dir = *state = strdup("/tmp/datacake-instance-XXXXXX");
+    return dir != NULL && mkdtemp(dir) != NULL ? chdir(dir) : -1;
+}
+
+static int remove_scratch(void **state)
+{
+    cake__datadir_remove_tree(*state);
+    free(*state);
+    return 0;
+}
+
+static int try_to_open(const char *path, uint16_t id, const char *cluster, const char *storage, cake_instance_t **out)
+{
+    const cake_node_config_t node = {
+        .size = sizeof node, .node_id = id, .cluster_id = cluster, .listen_addr = "127.0.0.1:0"};
+    const cake_groups_options_t groups = CAKE_GROUPS_OPTIONS_INIT;
+    const cake_instance_options_t options = {.size = sizeof options,
+                                             .path = path,
+                                             .storage = storage,
+                                             .node = &node,
+                                             .groups = &groups,
+                                             .consistent_dbs = 1u << 3};
+    return cake_instance_open(&options, out, NULL);
+}
+
+static cake_instance_t *open_ready(const char *path)
+{
+    cake_instance_t *instance;
+    assert_int_equal(try_to_open(path, 7, "shop", "lmdb", &instance), 0);
+    assert_int_equal(cake_store_wait_for(instance->store, NULL, 0, 120000), 0);
+    return instance;
+}
+
+static void a_directory_belongs_to_one_node(void **state)
+{
+    cake_instance_t *instance = open_ready("data"), *other;
+    assert_non_null(instance->groups);
+    assert_int_equal(try_to_open("data", 7, "shop", "lmdb", &other), CAKE_EBUSY);
+    assert_int_equal(cake_instance_close(instance), 0);
+    assert_int_equal(try_to_open("data", 8, "shop", "lmdb", &other), CAKE_ECONFLICT);
+    assert_int_equal(try_to_open("data", 7, "bank", "lmdb", &other), CAKE_ECONFLICT);
+    assert_int_equal(try_to_open("data", 7, "shop", "sqlite", &other), CAKE_ECONFLICT);
+    assert_null(other);
+    assert_int_equal(cake_instance_close(open_ready("data")), 0);
+}
+
+static void bad_settings_create_nothing(void **state)
+{
+    cake_instance_t *instance;
+    assert_int_equal(try_to_open("data", 0, "shop", NULL, &instance), CAKE_EINVAL);
+    assert_int_equal(try_to_open("data", 7, "two\nlines", NULL, &instance), CAKE_EINVAL);
+    assert_int_equal(try_to_open("data", 7, "shop", "paper", &instance), CAKE_EINVAL);
+    assert_int_equal(cake_instance_open(NULL, &instance, NULL), CAKE_EINVAL);
+    assert_int_equal(cake_instance_restore("data", NULL, NULL), CAKE_EINVAL);
+    assert_false(cake__datadir_has(".", "data"));
+}
+
+/* The job is canceled when it has reported a given number of steps. */
+static void count_step(const char *message, void *steps_left)
+{
+    __atomic_sub_fetch((int *)steps_left, 1, __ATOMIC_SEQ_CST);
+}
+
+static bool has_no_steps_left(void *steps_left)
+{
+    return __atomic_load_n((int *)steps_left, __ATOMIC_SEQ_CST) <= 0;
+}
+
+static void a_canceled_job_leaves_nothing(void **state)
+{
+    cake_instance_t *instance = open_ready("data");
+    int steps_left = 0, err = CAKE_ECANCELED;
+    cake_instance_job_t job = {.size = sizeof job,
+                               .backup = "backup",
+                               .on_progress = count_step,
+                               .is_canceled = has_no_steps_left,
+                               .arg = &steps_left};
+    for (int steps = 1; err == CAKE_ECANCELED; steps++) {
+        assert_false(cake__datadir_has(".", "backup"));
+        steps_left = steps;
+        err = cake_instance_backup(instance, &job, NULL);
+        assert_true(err == CAKE_ECANCELED || steps > 4);
+    }
+    assert_int_equal(err, 0);
+    assert_int_equal(cake_instance_close(instance), 0);
+    err = CAKE_ECANCELED;
+    for (int steps = 1; err == CAKE_ECANCELED; steps++) {
+        assert_false(cake__datadir_has(".", "restored"));
+        steps_left = steps;
+        err = cake_instance_restore("restored", &job, NULL);
+        assert_true(err == CAKE_ECANCELED || steps > 3);
+    }
+    assert_int_equal(err, 0);
+    uint32_t dbs;
+    assert_int_equal(cake__datadir_read_consistent("restored", &dbs), 0);
+    assert_int_equal(dbs, 1u << 3);
+}
+
+static void write_file(const char *path, const char *data, size_t len)
+{
+    FILE *file = fopen(path, "w");
+    assert_non_null(file);
+    assert_int_equal(fwrite(data, 1, len, file), len);
+    assert_int_equal(fclose(file), 0);
+}
+
+static void keep_message(const char *message, void *out)
+{
+    snprintf(out, 256, "%s", message);
+}
+
+static void warnings_survive_the_manifest(void **state)
+{
+    char message[256] = "";
+    const cake__reporter_t reporter = {keep_message, message, NULL};
+    const cake__backup_info_t written = {.node_id = 7,
+                                         .created = "2030-01-01T00:00:00Z",
+                                         .keyspaces = 2,
+                                         .documents = UINT64_C(1) << 40,
+                                         .warnings = "\"node\" \\ 2\n\xc3\xa4\t\n"};
+    cake__backup_info_t read;
+    assert_int_equal(cake__manifest_write(&reporter, ".", &written), 0);
+    assert_int_equal(cake__manifest_check(&reporter, ".", "advice", &read), 0);
+    assert_string_equal(read.warnings, written.warnings);
+    assert_string_equal(read.created, written.created);
+    assert_true(read.node_id == 7 && read.keyspaces == 2 && read.documents == written.documents);
+}
+
+/* Each byte is replaced in turn, and the file is cut after each byte. */
+static void a_damaged_manifest_of_python_is_an_error(void **state)
+{
+    static const char intact[] =
+        "{\"format\": 1, \"node\": {\"id\": 7, \"cluster\": \"shop\", \"storage\": \"lmdb\"}, \"sha256\": {}}";
+    cake__datadir_owner_t owner;
+    for (size_t at = 0; at < strlen(intact); at++) {
+        write_file(CAKE__MANIFEST_PYTHON, intact, at);
+        assert_int_equal(cake__manifest_read_owner(".", &owner), CAKE_ECORRUPT);
+        for (const char *byte = "2\"}\xff"; *byte != 0; byte++) {
+            char damaged[sizeof intact];
+            memcpy(damaged, intact, sizeof intact);
+            damaged[at] = *byte;
+            write_file(CAKE__MANIFEST_PYTHON, damaged, strlen(intact));
+            const int err = cake__manifest_read_owner(".", &owner);
+            assert_true(err == 0 || err == CAKE_ECORRUPT || err == CAKE_EVERSION);
+        }
+    }
+    write_file(CAKE__MANIFEST_PYTHON, intact, strlen(intact));
+    assert_int_equal(cake__manifest_read_owner(".", &owner), 0);
+    assert_true(owner.node_id == 7 && strcmp(owner.cluster, "shop") == 0 && strcmp(owner.storage, "lmdb") == 0);
+}
+
+static void a_directory_of_python_keeps_its_place(void **state)
+{
+    struct statx born = {0};
+    cake__place_t place;
+    write_file("born", "", 0);
+    assert_int_equal(statx(AT_FDCWD, "born", 0, STATX_BTIME, &born), 0);
+    const uint64_t number =
+        (born.stx_mask & STATX_BTIME) == 0 ? 0 : (uint64_t)born.stx_btime.tv_sec * 1000000000 + born.stx_btime.tv_nsec;
+    for (int start = 0; start < 2; start++) {
+        assert_int_equal(cake__place_find(".", &place), 0);
+        assert_int_equal(place.number, number);
+    }
+    write_file("place", "damaged", 7);
+    assert_int_equal(cake__place_find(".", &place), 0);
+    assert_int_not_equal(place.number, number);
+}
+
+#define IN_SCRATCH(test) cmocka_unit_test_setup_teardown(test, enter_scratch, remove_scratch)
+
+int main(void)
+{
+    const struct CMUnitTest tests[] = {
+        IN_SCRATCH(a_directory_belongs_to_one_node),
+        IN_SCRATCH(bad_settings_create_nothing),
+        IN_SCRATCH(a_canceled_job_leaves_nothing),
+        IN_SCRATCH(warnings_survive_the_manifest),
+        IN_SCRATCH(a_damaged_manifest_of_python_is_an_error),
+        IN_SCRATCH(a_directory_of_python_keeps_its_place),
+    };
+    return cmocka_run_group_tests(tests, NULL, NULL);
+}

@@ -1,0 +1,343 @@
+/* snapshot.c copies and checks the databases of a data directory, as snapshot.h describes. */
+#include "datadir/snapshot.h"
+
+#include "datadir/convert.h"
+#include "datadir/keyspaces.h"
+
+#include <errno.h>
+#include <stdio.h>
+#include <unistd.h>
+
+#include <datacake/backup.h>
+#include <datacake/group.h>
+#include <datacake/lmdb.h>
+#include <datacake/segments.h>
+#include <datacake/shards.h>
+#include <datacake/sqlite.h>
+
+#define DETAIL_MAX 512u
+/* A copy fails with CAKE_EBUSY if the node enlarges its LMDB map at the wrong moment. */
+#define ATTEMPTS_MAX 3u
+
+static const char *const databases[] = {"store", "registers", CAKE__DATADIR_WAL, CAKE__DATADIR_SNAPSHOTS};
+
+/* This struct holds the state of the copy of one database, such as the store. */
+typedef struct database_copy {
+    const cake__draft_t *draft;
+    bool is_sqlite;   /* This member applies unless the directory has segment files. */
+    bool is_optional; /* A missing database is no error. */
+    bool is_sharded;  /* The store belongs to a cluster with sharded keyspaces. */
+    char shards_mark; /* A write-ahead log has this value of CAKE_SHARDS_META. Without that meta, the member is 0. */
+    char from[CAKE__BACKUP_PATH_MAX];
+    char to[CAKE__BACKUP_PATH_MAX];
+    cake_log_t log;
+    /* This is the first error that the storage backend has logged. It usually names the file and the cause. */
+    char detail[DETAIL_MAX];
+    uint64_t keyspaces, documents;
+} database_copy_t;
+
+int cake__snapshot_read_owner(const cake__draft_t *draft, cake__datadir_owner_t *owner)
+{
+    const int err = cake__manifest_read_owner(draft->from, owner);
+    if (err == CAKE_EVERSION)
+        return cake__report(&draft->reporter, err, "a later version of Datacake has made the backup %s", draft->from);
+    if (err == CAKE_ECORRUPT && cake__datadir_has(draft->from, CAKE__MANIFEST_PYTHON))
+        return cake__report(&draft->reporter, err, "%s/" CAKE__MANIFEST_PYTHON " is invalid; use another backup",
+                            draft->from);
+    if (err == CAKE_ECORRUPT)
+        return cake__report(&draft->reporter, err, "%s/node is damaged", draft->from);
+    if (err != 0)
+        return cake__report(
+            &draft->reporter, CAKE_EIO,
+            "%s is not a Datacake data directory or a complete backup: cannot read its file \"node\" (%s)%s",
+            draft->from, strerror(errno), errno == ENOTDIR ? "; the name of an archive must end with .tar" : "");
+    if (strcmp(owner->storage, "sqlite") != 0 && strcmp(owner->storage, "lmdb") != 0)
+        return cake__report(&draft->reporter, CAKE_EIO,
+                            "cannot copy data of the storage backend \"%s\"; only sqlite and lmdb can be copied",
+                            owner->storage);
+    return 0;
+}
+
+/* ---- Checking a copy --------------------------------------------------------------------------------------------- */
+
+static int open_copy(database_copy_t *copy, cake_storage_t **storage)
+{
+    cake_sqlite_options_t sqlite = CAKE_SQLITE_OPTIONS_INIT;
+    cake_lmdb_options_t lmdb = CAKE_LMDB_OPTIONS_INIT;
+    cake_segments_options_t segments = CAKE_SEGMENTS_OPTIONS_INIT;
+    sqlite.log = lmdb.log = segments.log = &copy->log;
+    sqlite.cache_mib = 4;
+    if (cake_segments_exist(copy->to))
+        return cake_segments_open(copy->to, &segments, storage);
+    return copy->is_sqlite ? cake_sqlite_open(copy->to, &sqlite, storage) : cake_lmdb_open(copy->to, &lmdb, storage);
+}
+
+static int count_document(void *arg, const cake_row_t *row)
+{
+    database_copy_t *copy = arg;
+    copy->documents += !row->is_tombstone;
+    return 0;
+}
+
+static int count_documents(database_copy_t *copy, cake_storage_t *storage)
+{
+    cake__buf_t names;
+    cake__buf_init(&names, cake__alloc_or_default(NULL));
+    int err = keyspaces_list(storage, &names);
+    for (size_t at = 0; at < names.len && err == 0; at += strlen((const char *)names.data + at) + 1) {
+        if (strncmp((const char *)names.data + at, CAKE_SHARD_PREFIX, strlen(CAKE_SHARD_PREFIX)) == 0)
+            continue;
+        copy->keyspaces++;
+        err = storage->ops->metadata(storage, cake_slice_str((const char *)names.data + at), count_document, copy);
+    }
+    cake__buf_free(&names);
+    return err;
+}
+
+/* Removes the files that opening the copy has created next to its data. */
+static void remove_lock_files(const char *dir, unsigned lanes)
+{
+    char path[CAKE__BACKUP_PATH_MAX + CAKE__BACKUP_NAME_MAX];
+    snprintf(path, sizeof path, "%s/lock", dir);
+    (void)unlink(path);
+    for (unsigned lane = 0; lane < lanes; lane++) {
+        snprintf(path, sizeof path, "%s/reserve-%03u", dir, lane);
+        (void)unlink(path);
+        snprintf(path, sizeof path, "%s/lane-%03u.mdb-lock", dir, lane);
+        (void)unlink(path);
+    }
+}
+
+static void close_copy(const database_copy_t *copy, cake_storage_t *storage)
+{
+    const unsigned lanes = storage != NULL ? storage->ops->lanes(storage) : 0;
+    cake_storage_close(storage);
+    remove_lock_files(copy->to, lanes);
+}
+
+static int note_shards(void *arg, cake_slice_t name, cake_slice_t value)
+{
+    database_copy_t *copy = arg;
+    if (name.len == strlen(CAKE_SHARDS_META) && value.len == 1)
+        copy->shards_mark = *(const char *)value.data;
+    return 0;
+}
+
+static int check_copy(database_copy_t *copy)
+{
+    cake_storage_t *storage = NULL;
+    int err = open_copy(copy, &storage);
+    if (err == 0)
+        err = storage->ops->check(storage, copy->detail, sizeof copy->detail);
+    if (err == 0)
+        err = count_documents(copy, storage);
+    if (err == 0)
+        err = storage->ops->metas(storage, 0, cake_slice_str(CAKE_SHARDS_META), note_shards, copy);
+    if (err == 0) {
+        err = cake_store_find_shards(storage);
+        copy->is_sharded = err == 0;
+        err = err == CAKE_ENOTFOUND ? 0 : err;
+    }
+    close_copy(copy, storage);
+    return err;
+}
+
+/* ---- Copying ----------------------------------------------------------------------------------------------------- */
+
+static void keep_first_error(void *arg, cake_log_level_t level, const char *message)
+{
+    database_copy_t *copy = arg;
+    if (level == CAKE_LOG_ERROR && copy->detail[0] == 0)
+        snprintf(copy->detail, sizeof copy->detail, "%s", message);
+}
+
+static int report_failure(database_copy_t *copy, const char *action, int err)
+{
+    const cake__reporter_t *reporter = &copy->draft->reporter;
+    if (err == CAKE_ENOTFOUND)
+        return cake__report(reporter, CAKE_EIO, "%s contains no database files", copy->from);
+    if (err == CAKE_ENOSPC)
+        return cake__report(reporter, err, "the disk of %s is full; free some space, or %s", copy->draft->to,
+                            copy->draft->kind == CAKE__DRAFT_SCRATCH ? "set TMPDIR to a larger disk"
+                                                                     : "use a larger disk");
+    copy->detail[strcspn(copy->detail, "\n")] = 0;
+    return cake__report(reporter, CAKE_EIO, "cannot %s %s: %s", action, copy->from,
+                        copy->detail[0] != 0 ? copy->detail : cake_strerror(err));
+}
+
+/* Returns whether the database may exist. */
+static bool find_database(const cake__draft_t *draft, const char *name, char path[CAKE__BACKUP_PATH_MAX])
+{
+    if (draft->parts != NULL && snprintf(path, CAKE__BACKUP_PATH_MAX, "%s/%s", draft->parts, name) > 0 &&
+        access(path, F_OK) == 0)
+        return true;
+    snprintf(path, CAKE__BACKUP_PATH_MAX, "%s/%s", draft->from, name);
+    return access(path, F_OK) == 0 || errno != ENOENT;
+}
+
+/* Only the staging copy of a network backup has parts. */
+static int copy_files(const database_copy_t *copy)
+{
+    if (cake_segments_exist(copy->from))
+        return (copy->draft->parts != NULL ? cake__convert_to_sqlite : cake_segments_copy)(copy->from, copy->to,
+                                                                                           &copy->log);
+    return (copy->is_sqlite ? cake_sqlite_copy : cake_lmdb_copy)(copy->from, copy->to, &copy->log);
+}
+
+static bool is_unused_backup(const char *dir)
+{
+    return cake__datadir_has(dir, CAKE__MANIFEST_CHECKSUMS) && !cake__datadir_has(dir, "lock");
+}
+
+/* Copies and checks the database in the subdirectory `name`. The caller sets the first three members of *copy. */
+static int copy_database(database_copy_t *copy, const char *name)
+{
+    copy->log = (cake_log_t){keep_first_error, copy, CAKE_LOG_ERROR};
+    (void)find_database(copy->draft, name, copy->from);
+    snprintf(copy->to, sizeof copy->to, "%s/%s", copy->draft->path, name);
+    if (cake__check_canceled(&copy->draft->reporter) != 0)
+        return CAKE_ECANCELED;
+    int err = CAKE_EBUSY;
+    for (unsigned attempt = 0; attempt < ATTEMPTS_MAX && err == CAKE_EBUSY; attempt++) {
+        copy->detail[0] = 0;
+        err = copy_files(copy);
+    }
+    if (!copy->is_sqlite && is_unused_backup(copy->draft->from)) /* LMDB has created lock files in the source. */
+        remove_lock_files(copy->from, CAKE_STORAGE_LANES_MAX);
+    if (err != 0)
+        return err == CAKE_ENOTFOUND && copy->is_optional ? 0 : report_failure(copy, "copy", err);
+    err = check_copy(copy);
+    return err == 0 ? 0 : report_failure(copy, "verify the integrity of", err);
+}
+
+static int check_shards(database_copy_t *snapshots, cake__backup_info_t *info)
+{
+    const cake__draft_t *draft = snapshots->draft;
+    cake_cluster_outcome_t outcome = CAKE_CLUSTER_OUTCOME_INIT;
+    cake_storage_t *storage = NULL;
+    int err = open_copy(snapshots, &storage);
+    if (err != 0)
+        return report_failure(snapshots, "open the copy of", err);
+#ifdef CAKE__HAS_REDIS
+    err = cake_redis_check_backup(storage, &info->shard_bytes, &outcome);
+#endif
+    close_copy(snapshots, storage);
+    if (err == 0)
+        return 0;
+    return cake__report(&draft->reporter, CAKE_EIO, "the sharded databases cannot be restored: %s; %s", outcome.message,
+                        draft->needs_all_shards ? "run the backup again" : "use another backup");
+}
+
+/* The log is copied first. A newer snapshot fits an older log, but a newer log may not fit an older snapshot. The
+ * files of version 0.3.0 stay SQLite files, so that this version can still restore the copy. */
+static int copy_consistent_dbs(const cake__draft_t *draft, cake__backup_info_t *info)
+{
+    char path[CAKE__BACKUP_PATH_MAX];
+    uint32_t numbers;
+    const int err = cake__datadir_read_consistent(draft->from, &numbers);
+    if (err != 0)
+        return cake__report(&draft->reporter, CAKE_EIO, "cannot read %s/" CAKE__DATADIR_CONSISTENT ": %s", draft->from,
+                            cake_strerror(err));
+    if (numbers != 0 && cake__datadir_write_consistent(draft->path, numbers) != 0)
+        return cake__report(&draft->reporter, CAKE_EIO, "cannot write %s/" CAKE__DATADIR_CONSISTENT ": %s", draft->path,
+                            strerror(errno));
+    info->has_consistent_dbs = find_database(draft, CAKE__DATADIR_WAL, path);
+    if (!info->has_consistent_dbs)
+        return 0;
+    database_copy_t wal = {.draft = draft, .is_sqlite = true}, snapshots = wal;
+    int result = copy_database(&wal, CAKE__DATADIR_WAL);
+    if (result == 0 && wal.shards_mark == CAKE_SHARDS_ON_NODE[0] && draft->needs_all_shards)
+        return cake__report(&draft->reporter, CAKE_EIO,
+                            CAKE__SNAPSHOT_IS_SHARDED
+                            ", and %s does not have all shards at one point in time; back up the running "
+                            "cluster with --http instead of --data-dir",
+                            draft->from);
+    if (result == 0)
+        result = copy_database(&snapshots, CAKE__DATADIR_SNAPSHOTS);
+    return result == 0 && wal.shards_mark == CAKE_SHARDS_IN_BACKUP[0] ? check_shards(&snapshots, info) : result;
+}
+
+/* The order keeps references intact. The registers follow the log, so they have the name of the group in the log. The
+ * store follows the registers, so it has the documents that the registers name. Version 0.1.0 has no registers. */
+int cake__snapshot_copy(const cake__draft_t *draft, cake__backup_info_t *info)
+{
+    cake__datadir_owner_t owner;
+    int result = cake__snapshot_read_owner(draft, &owner);
+    if (result != 0)
+        return result;
+    database_copy_t store = {.draft = draft, .is_sqlite = strcmp(owner.storage, "sqlite") == 0};
+    database_copy_t registers = {.draft = draft, .is_sqlite = store.is_sqlite, .is_optional = true};
+    info->node_id = owner.node_id;
+    result = copy_consistent_dbs(draft, info);
+    if (result == 0)
+        result = copy_database(&registers, "registers");
+    if (result == 0)
+        result = copy_database(&store, "store");
+    /* Only the staging copy of a network backup has parts, and its node adds the sharded keyspaces. */
+    if (result == 0 && store.is_sharded && draft->needs_all_shards && draft->parts == NULL)
+        return cake__report(
+            &draft->reporter, CAKE_EIO,
+            "the cluster has sharded keyspaces, and %s has only some of their replicas; back up the running "
+            "cluster with --http instead of --data-dir",
+            draft->from);
+    info->is_sharded = store.is_sharded;
+    info->keyspaces = store.keyspaces;
+    info->documents = store.documents;
+    if (result == 0 && cake__datadir_write_owner(draft->path, &owner) != 0)
+        result = cake__report(&draft->reporter, CAKE_EIO, "cannot write %s/node: %s", draft->path, strerror(errno));
+    return result;
+}
+
+/* Prepares the database with this index in `databases` for open_copy. */
+static void name_database(database_copy_t *copy, const cake__draft_t *draft, const cake__datadir_owner_t *owner,
+                          size_t index)
+{
+    *copy = (database_copy_t){.draft = draft,
+                              .is_sqlite = index >= 2 || strcmp(owner->storage, "sqlite") == 0,
+                              .log = {keep_first_error, copy, CAKE_LOG_ERROR}};
+    snprintf(copy->from, sizeof copy->from, "%s/%s", draft->from, databases[index]);
+    snprintf(copy->to, sizeof copy->to, "%s/%s", draft->path, databases[index]);
+}
+
+int cake__snapshot_check(const cake__draft_t *draft, const cake__datadir_owner_t *owner, cake__backup_info_t *info)
+{
+    for (size_t i = CAKE_COUNT_OF(databases); i-- > 0;) { /* The store is last, so its counts remain. */
+        database_copy_t copy;
+        if (!cake__datadir_has(draft->path, databases[i]))
+            continue;
+        name_database(&copy, draft, owner, i);
+        const int err = check_copy(&copy);
+        if (err != 0)
+            return report_failure(&copy, "verify the integrity of", err);
+        info->keyspaces = copy.keyspaces;
+        info->documents = copy.documents;
+    }
+    return 0;
+}
+
+/* ---- Founding a cluster ------------------------------------------------------------------------------------------ */
+
+int cake__snapshot_found_cluster(const cake__draft_t *draft, const cake__backup_info_t *info)
+{
+    cake_restore_options_t options = CAKE_RESTORE_OPTIONS_INIT;
+    cake_storage_t **const storages[] = {&options.store, &options.registers, &options.wal, &options.snapshots};
+    database_copy_t copies[CAKE_COUNT_OF(databases)];
+    cake_cluster_outcome_t outcome = CAKE_CLUSTER_OUTCOME_INIT;
+    cake__datadir_owner_t owner;
+    size_t count = 0;
+    int result = 0;
+    if (cake__datadir_read_owner(draft->path, &owner) != 0)
+        return cake__report(&draft->reporter, CAKE_EIO, "cannot read %s/node: %s", draft->path, strerror(errno));
+    for (; result == 0 && count < (info->has_consistent_dbs ? 4u : 2u); count++) {
+        database_copy_t *copy = &copies[count];
+        name_database(copy, draft, &owner, count);
+        const int err = open_copy(copy, storages[count]);
+        result = err == 0 ? 0 : report_failure(copy, "open the copy of", err);
+    }
+    if (result == 0 && cake_restore(&options, &outcome) != 0)
+        result = cake__report(&draft->reporter, CAKE_EIO, "cannot restore %s as a new cluster: %s", draft->from,
+                              outcome.message);
+    for (size_t i = 0; i < count; i++)
+        close_copy(&copies[i], *storages[i]);
+    return result;
+}
