@@ -43,7 +43,8 @@ typedef struct cake_instance_options {
      * defaults to a subdirectory of the data directory. Default: the node has no groups. */
     const cake_groups_options_t *groups;
     /* Bit N says that the program serves Redis database N as a consistent database. The data directory and its backups
-     * record these databases, so that the server does not open them in another mode. */
+     * record these databases, so that the server does not open them in another mode. A database with keys of another
+     * mode causes a warning instead. */
     uint32_t consistent_dbs;
 } cake_instance_options_t;
 
@@ -74,7 +75,7 @@ typedef struct cake_instance_job {
     /* The calling thread passes a description of each step to this optional callback. */
     void (*on_progress)(const char *message, void *arg);
     /* If this optional callback returns true, the job ends with CAKE_ECANCELED. The callback runs on the calling thread
-     * and on the event loop thread, and must not block. The job first finishes the database that it is copying. */
+     * and on the event loop thread, and must not block. */
     bool (*is_canceled)(void *arg);
     /* This pointer is passed to both callbacks. */
     void *arg;
@@ -112,7 +113,7 @@ CAKE_API int cake_instance_backup(cake_instance_t *instance, cake_instance_job_t
 CAKE_API int cake_instance_restore(const char *path, cake_instance_job_t *job, cake_cluster_outcome_t *outcome);
 
 /* Loads the sharded keyspaces of a backup into the cluster that was restored from that backup. Start all nodes first.
- * The call does nothing if the backup has no sharded keyspaces. After an error, repeat the call.
+ * The call does nothing if the cluster and the backup have no sharded keyspaces. After an error, repeat the call.
  *
  * Returns 0, or an error of cake_instance_restore or of cake_shard_load. */
 CAKE_API int cake_instance_restore_shards(cake_instance_t *instance, cake_instance_job_t *job,

@@ -76,15 +76,20 @@ int cake__chunks_add(cake__chunk_sink_t *sink, cake_slice_t chunk)
     return sink->take != NULL ? sink->take(sink, sink->checked.chunks - 1, chunk) : 0;
 }
 
-/* The Python package of version 0.4.0 kept the chunks as rows of a storage backend, as cake_backup does. */
+/* The Python package of version 0.4.0 kept the chunks as rows of a storage backend, as cake_backup does.
+ * A damaged database could crash the process, so its checksum is verified first. */
 static int add_rows(cake__chunk_sink_t *sink)
 {
     char path[CAKE__BACKUP_PATH_MAX];
+    cake__backup_info_t info;
     cake__datadir_owner_t owner;
     cake_storage_t *storage = NULL;
     int result = 0;
     snprintf(path, sizeof path, "%s/" CAKE__CHUNKS_DIR, sink->from);
-    int err = cake__manifest_read_owner(sink->from, &owner);
+    int err = cake__manifest_check(&sink->reporter, sink->from, CAKE__MANIFEST_ADVICE, &info);
+    if (err != 0 || !info.is_sharded)
+        return err;
+    err = cake__manifest_read_owner(sink->from, &owner);
     if (err == 0)
         err = cake__open_backend(owner.storage, path, 0, NULL, &storage);
     while (err == 0 && result == 0 && !sink->checked.is_complete) {
@@ -96,12 +101,14 @@ static int add_rows(cake__chunk_sink_t *sink)
         cake_doc_free(doc);
     }
     cake_storage_close(storage);
-    return err == 0 ? result : cake__report(&sink->reporter, CAKE_EIO, "cannot read %s: %s", path, cake_strerror(err));
+    return err == 0 ? result
+                    : cake__report(&sink->reporter, CAKE_EIO, "cannot read %s: %s; that directory must be writable",
+                                   path, cake_strerror(err));
 }
 
 int cake__chunks_add_directory(cake__chunk_sink_t *sink)
 {
-    if (cake__datadir_has(sink->from, CAKE__MANIFEST_PYTHON) && cake__datadir_has(sink->from, CAKE__CHUNKS_DIR))
+    if (cake__datadir_has(sink->from, CAKE__MANIFEST_PYTHON))
         return add_rows(sink);
     cake__chunk_file_t chunk = {0};
     int err = 0;

@@ -110,17 +110,27 @@ int cake__draft_end(cake__draft_t *draft, int err)
     return err;
 }
 
+static bool is_any_of(const char *name, const char *first, const char *second, const char *third)
+{
+    return strcmp(name, first) == 0 || strcmp(name, second) == 0 || strcmp(name, third) == 0;
+}
+
+/* The next attempt empties a draft, so a directory with any other entry is not one, even if it has the marker. */
 bool cake__draft_fits(const char *dir)
 {
     DIR *listing = opendir(dir);
     if (listing == NULL)
         return false;
-    bool is_empty = true;
-    for (const struct dirent *entry; is_empty && (entry = readdir(listing)) != NULL;)
-        is_empty = strcmp(entry->d_name, ".") == 0 || strcmp(entry->d_name, "..") == 0 ||
-                   strcmp(entry->d_name, "lost+found") == 0;
+    const bool is_marked = cake__datadir_is_unfinished(dir);
+    bool fits = true;
+    for (const struct dirent *entry; fits && (entry = readdir(listing)) != NULL;) {
+        const char *name = entry->d_name;
+        fits = is_any_of(name, ".", "..", "lost+found") ||
+               (is_marked &&
+                (is_any_of(name, CAKE__DATADIR_UNFINISHED, CAKE__DATADIR_PYTHON_UNFINISHED, CAKE__DRAFT_UNPACKED) ||
+                 cake__manifest_is_entry(name)));
+    }
     closedir(listing);
-    const bool fits = is_empty || cake__datadir_is_unfinished(dir);
     errno = 0;
     return fits;
 }

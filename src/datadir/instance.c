@@ -2,6 +2,7 @@
 #include "datadir/instance.h"
 
 #include "base/base.h"
+#include "base/number.h"
 #include "datadir/manifest.h"
 #include "datadir/backends.h"
 #include "datadir/place.h"
@@ -61,22 +62,46 @@ static int open_directory(opening_t *opening)
     opening->node.generation = directory->generation;
     if (err == 0)
         return 0;
-    cake__log(opening->instance->log != NULL ? opening->instance->log : &cake__log_default, CAKE_LOG_ERROR, "%s",
-              directory->message);
+    cake__log(&opening->instance->log, CAKE_LOG_ERROR, "%s", directory->message);
     return cake__outcome_say(&opening->outcome, err, "%s", directory->message);
+}
+
+static void note_merging_db(void *dbs, const cake_keyspace_info_t *info)
+{
+    int64_t number;
+    if (info->live > 0 && strncmp(info->name, "redis-", strlen("redis-")) == 0 &&
+        cake__number_of(cake__slice_str(info->name + strlen("redis-")), &number) && number >= 0 && number < 16)
+        *(uint32_t *)dbs |= 1u << number;
+}
+
+/* A database in which the server has stored keys in another mode keeps that mode. */
+static int record_consistent_dbs(const cake__instance_t *instance, uint32_t wanted)
+{
+    const char *dir = instance->directory.path;
+    uint32_t recorded = 0, taken = 0;
+    int err = cake__datadir_read_consistent(dir, &recorded);
+    wanted &= ~recorded;
+    if (err != 0 || wanted == 0)
+        return err;
+    if ((err = cake__datadir_read_dbs(dir, CAKE__DATADIR_STRONG, &taken)) != 0 ||
+        (err = cake_store_keyspace_info(instance->parts.store, note_merging_db, &taken)) != 0)
+        return err;
+    if ((wanted & taken) != 0)
+        cake__log(&instance->log, CAKE_LOG_WARN,
+                  "Redis database %d has keys of another mode, which a consistent database does not show; convert that "
+                  "database with the server first",
+                  __builtin_ctz(wanted & taken));
+    return (wanted & ~taken) == 0 ? 0 : cake__datadir_write_consistent(dir, recorded | (wanted & ~taken));
 }
 
 /* The store has checked the node ID of its data by now. */
 static int record_settings(opening_t *opening)
 {
     cake__datadir_t *directory = &opening->instance->directory;
-    uint32_t recorded = 0;
     int err = cake__datadir_own(directory);
     if (err != 0)
         return cake__outcome_say(&opening->outcome, err, "%s", directory->message);
-    err = cake__datadir_read_consistent(directory->path, &recorded);
-    if (err == 0 && (opening->options.consistent_dbs & ~recorded) != 0)
-        err = cake__datadir_write_consistent(directory->path, recorded | opening->options.consistent_dbs);
+    err = record_consistent_dbs(opening->instance, opening->options.consistent_dbs);
     return err == 0 ? 0
                     : cake__outcome_say(&opening->outcome, err, "cannot update %s/" CAKE__DATADIR_CONSISTENT ": %s",
                                         directory->path, cake_strerror(err));
@@ -94,7 +119,7 @@ static int open_storage(const opening_t *opening, const char *path, cake_storage
 {
     if (!opening->instance->has_directory)
         return cake_memory_open(storage);
-    return cake__open_backend(opening->options.storage, path, 0, opening->instance->log, storage);
+    return cake__open_backend(opening->options.storage, path, 0, &opening->instance->log, storage);
 }
 
 static int find_place(const opening_t *opening, const char *name, uint64_t *number)
@@ -141,7 +166,7 @@ static int open_groups(opening_t *opening)
     if (options->diverged_dir == NULL && instance->has_directory)
         options->diverged_dir = instance->directory.diverged_path;
     int err =
-        cake__open_group_backends(instance->has_directory ? instance->directory.path : NULL, instance->log, options);
+        cake__open_group_backends(instance->has_directory ? instance->directory.path : NULL, &instance->log, options);
     if (err == 0)
         err = find_place(opening, CAKE__DATADIR_WAL, &options->place);
     if (err == 0)
@@ -158,10 +183,7 @@ static int open_parts(opening_t *opening)
     cake__instance_t *instance = opening->instance;
     instance->directory.lock = -1;
     instance->has_directory = opening->options.path != NULL;
-    if (opening->node.log != NULL) {
-        instance->hook = *opening->node.log;
-        instance->log = &instance->hook;
-    }
+    instance->log = opening->node.log != NULL ? *opening->node.log : cake__log_default;
     int err = instance->has_directory ? open_directory(opening) : 0;
     if (err == 0 && (err = cake_node_start(&opening->node, &instance->parts.node)) != 0)
         return cake__outcome_say(&opening->outcome, err, "cannot start the node: %s", cake_strerror(err));

@@ -11,9 +11,7 @@ typedef struct cake__instance {
     cake_instance_t parts; /* This member is first, so that the program's pointer leads to the struct. */
     bool has_directory;
     cake__datadir_t directory;
-    /* The backends use `log`, which is NULL or points to the copy of the node's hook. */
-    const cake_log_t *log;
-    cake_log_t hook;
+    cake_log_t log; /* The backends use this copy of the node's hook. */
 } cake__instance_t;
 
 #endif

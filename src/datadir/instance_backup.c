@@ -5,6 +5,7 @@
 #include "datadir/backends.h"
 #include "datadir/snapshot.h"
 
+#include <datacake/health.h>
 #include <errno.h>
 #include <libgen.h>
 #include <limits.h>
@@ -145,7 +146,7 @@ static int open_part(const char *path, cake_storage_t **storage, void *arg)
     work_t *work = arg;
     if (work->part != CAKE_BACKUP_STORE)
         return cake__open_backend(work->part == CAKE_BACKUP_GROUPS ? "sqlite" : work->owner.storage, path, 1,
-                                  work->instance->log, storage);
+                                  &work->instance->log, storage);
     chunk_files_t *files = malloc(sizeof *files);
     if (files == NULL)
         return CAKE_ENOMEM;
@@ -222,7 +223,8 @@ static int find_backup(work_t *work)
 {
     const cake__draft_t *draft = &work->draft;
     if (cake__datadir_is_unfinished(draft->from) || !cake__manifest_exists(draft->from))
-        return cake__report(&draft->reporter, CAKE_ENOTFOUND, "%s is not a finished backup with checksums",
+        return cake__report(&draft->reporter, CAKE_ENOTFOUND,
+                            "%s is not the directory of a finished backup with checksums; unpack an archive first",
                             draft->from);
     return cake__snapshot_read_owner(draft, &work->owner);
 }
@@ -233,19 +235,28 @@ static int read_chunks(work_t *work)
     return err != 0 ? err : cake__chunks_finish(&work->chunks, &work->info);
 }
 
+static int check_backup(work_t *work)
+{
+    const cake__draft_t *draft = &work->draft;
+    const int err = begin_step(work, "verifying the checksums");
+    return err != 0 ? err : cake__manifest_check(&draft->reporter, draft->from, CAKE__MANIFEST_ADVICE, &work->info);
+}
+
 static int fill_data_directory(work_t *work)
 {
     const cake__draft_t *draft = &work->draft;
-    int err = begin_step(work, "verifying the checksums");
-    if (err == 0)
-        err = cake__manifest_check(&draft->reporter, draft->from, "the backup is damaged, so use another backup",
-                                   &work->info);
+    int err = check_backup(work);
+    const bool has_checked_chunks = work->info.is_sharded; /* Only the manifest of Python lists the chunks. */
     if (err == 0)
         err = begin_step(work, "copying the databases");
     if (err == 0)
-        err = cake__snapshot_copy(draft, &work->info);
-    if (err == 0 && work->info.is_sharded)
+        err = cake__snapshot_clone(draft);
+    if (err == 0)
+        err = cake__snapshot_check(draft, &work->owner, &work->info);
+    if (err == 0 && work->info.is_sharded && !has_checked_chunks)
         err = read_chunks(work);
+    if (err == 0)
+        err = copy_settings(work);
     if (err == 0)
         err = begin_step(work, "creating the new cluster");
     if (err == 0)
@@ -269,12 +280,30 @@ static int load_chunk(cake__chunk_sink_t *sink, uint64_t number, cake_slice_t ch
     return err == 0 ? 0 : cake__report(&sink->reporter, err, "%s", outcome.message);
 }
 
+static void note_loading(const cake_finding_t *finding, void *is_loading)
+{
+    *(bool *)is_loading |= strcmp(finding->code, "shard_loading") == 0;
+}
+
+static int check_nothing_waits(work_t *work)
+{
+    cake_health_t health = CAKE_HEALTH_INIT;
+    bool is_loading = false;
+    const int err = cake_cluster_health(work->instance->parts.node, &health, note_loading, &is_loading);
+    if (err != 0 || !is_loading)
+        return err;
+    return cake__report(&work->draft.reporter, CAKE_ECORRUPT,
+                        "the cluster waits for its sharded keyspaces, but %s/" CAKE__CHUNKS_DIR
+                        " is missing; use the complete backup",
+                        work->draft.from);
+}
+
 /* A damaged backup loads nothing, because all chunks are checked first. */
 static int restore_shards(work_t *work)
 {
     int err = find_backup(work);
     if (err != 0 || !cake__datadir_has(work->draft.from, CAKE__CHUNKS_DIR))
-        return err;
+        return err != 0 ? err : check_nothing_waits(work);
     if ((err = begin_step(work, "checking the sharded keyspaces")) != 0 || (err = read_chunks(work)) != 0)
         return err;
     work->loaded = (cake_shard_progress_t){

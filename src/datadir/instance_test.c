@@ -121,6 +121,33 @@ static void write_file(const char *path, const char *data, size_t len)
     assert_int_equal(fclose(file), 0);
 }
 
+static void a_marker_alone_does_not_make_a_draft(void **state)
+{
+    cake_instance_t *instance = open_ready("data");
+    cake_instance_job_t job = {.size = sizeof job, .backup = "mine"};
+    assert_true(mkdir("mine", 0700) == 0 && mkdir("mine/snapshots", 0700) == 0);
+    write_file("mine/unfinished", "", 0);
+    write_file("mine/snapshots/photo", "x", 1);
+    write_file("mine/notes", "x", 1);
+    assert_int_equal(cake_instance_backup(instance, &job, NULL), CAKE_ECONFLICT);
+    assert_true(cake__datadir_has("mine", "snapshots/photo"));
+    assert_int_equal(unlink("mine/notes"), 0);
+    assert_int_equal(cake_instance_backup(instance, &job, NULL), 0);
+    assert_int_equal(cake_instance_close(instance), 0);
+}
+
+static void a_database_with_other_keys_keeps_its_mode(void **state)
+{
+    uint32_t dbs;
+    cake_instance_t *instance = open_ready("data");
+    assert_int_equal(cake_store_put(instance->store, "redis-3", cake_key_str("k"), "v", 1, CAKE_QUORUM), 0);
+    assert_int_equal(cake_instance_close(instance), 0);
+    assert_int_equal(unlink("data/consistent"), 0);
+    assert_int_equal(cake_instance_close(open_ready("data")), 0);
+    assert_int_equal(cake__datadir_read_consistent("data", &dbs), 0);
+    assert_int_equal(dbs, 0);
+}
+
 static void keep_message(const char *message, void *out)
 {
     snprintf(out, 256, "%s", message);
@@ -191,6 +218,8 @@ int main(void)
         IN_SCRATCH(a_directory_belongs_to_one_node),
         IN_SCRATCH(bad_settings_create_nothing),
         IN_SCRATCH(a_canceled_job_leaves_nothing),
+        IN_SCRATCH(a_marker_alone_does_not_make_a_draft),
+        IN_SCRATCH(a_database_with_other_keys_keeps_its_mode),
         IN_SCRATCH(warnings_survive_the_manifest),
         IN_SCRATCH(a_damaged_manifest_of_python_is_an_error),
         IN_SCRATCH(a_directory_of_python_keeps_its_place),

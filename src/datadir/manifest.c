@@ -54,6 +54,22 @@ bool cake__manifest_is_valid_name(const char *name)
     return false;
 }
 
+static bool has_stem(const char *name, const char *stem)
+{
+    const size_t len = strlen(stem);
+    return strncmp(name, stem, len) == 0 && (name[len] == 0 || name[len] == '.');
+}
+
+bool cake__manifest_is_entry(const char *name)
+{
+    bool is_entry = has_stem(name, CAKE__CHUNKS_DIR) || has_stem(name, CAKE__MANIFEST_PYTHON);
+    for (size_t i = 0; i < CAKE_COUNT_OF(plain_files); i++)
+        is_entry |= has_stem(name, plain_files[i]);
+    for (size_t i = 0; i < CAKE_COUNT_OF(databases); i++)
+        is_entry |= has_stem(name, databases[i]);
+    return is_entry;
+}
+
 /* Adds a file unless it is missing or empty. Returns false if the list is full or the file cannot be examined. */
 static bool add_file(const char *dir, const char *name, cake__backup_files_t *files)
 {
@@ -293,7 +309,8 @@ typedef struct manifest_checker {
     const char *advice;
     /* These are the files in dir. The name of a file is erased when the file has matched its checksum. */
     cake__backup_files_t unchecked;
-    int err; /* A callback of a query has reported this error. */
+    bool has_chunks; /* The manifest of Python lists a database of chunks. */
+    int err;         /* A callback of a query has reported this error. */
 } manifest_checker_t;
 
 static int report_file(const manifest_checker_t *checker, const char *name, const char *problem)
@@ -357,13 +374,19 @@ static int check_files(manifest_checker_t *checker)
     return err != 0 ? err : check_all_listed(checker, CAKE__MANIFEST_CHECKSUMS);
 }
 
-/* That manifest also lists lock files, which have no data, and the chunks, which have their own checksums. */
+/* That manifest also lists the database of the chunks, and lock files, which have no data. */
 static int check_python_entry(const char *const *columns, void *arg)
 {
     manifest_checker_t *checker = arg;
     if (columns[0] == NULL || columns[1] == NULL)
         return CAKE_ECORRUPT;
-    return cake__manifest_is_valid_name(columns[0]) ? checker->err = check_file(checker, columns[0], columns[1]) : 0;
+    const char *name = columns[0];
+    const size_t len = strlen(CAKE__CHUNKS_DIR "/");
+    const bool has_chunks = strncmp(name, CAKE__CHUNKS_DIR "/", len) == 0 && is_lane_file(name + len);
+    checker->has_chunks |= has_chunks;
+    if (has_chunks || cake__manifest_is_valid_name(name))
+        checker->err = check_file(checker, name, columns[1]);
+    return checker->err;
 }
 
 static int check_python_files(manifest_checker_t *checker)
@@ -413,8 +436,8 @@ int cake__manifest_check(const cake__reporter_t *reporter, const char *dir, cons
     *info = (cake__backup_info_t){.has_consistent_dbs = cake__datadir_has(dir, CAKE__DATADIR_WAL)};
     if (!cake__manifest_list_files(dir, &checker.unchecked))
         return cake__report(reporter, CAKE_EIO, "cannot list the files of %s: %s", dir, strerror(errno));
-    if (cake__datadir_has(dir, CAKE__MANIFEST_PYTHON))
-        return check_python_files(&checker);
-    const int err = check_files(&checker);
-    return err != 0 ? err : read_info(&checker, info);
+    const bool is_of_python = cake__datadir_has(dir, CAKE__MANIFEST_PYTHON);
+    const int err = is_of_python ? check_python_files(&checker) : check_files(&checker);
+    info->is_sharded = checker.has_chunks;
+    return err != 0 || is_of_python ? err : read_info(&checker, info);
 }

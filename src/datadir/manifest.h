@@ -19,6 +19,8 @@
 #define CAKE__MANIFEST_INFO      "backup.json"
 #define CAKE__MANIFEST_PYTHON    "python-backup.json"
 
+#define CAKE__MANIFEST_ADVICE "the backup is damaged or incomplete, so use another backup"
+
 #define CAKE__BACKUP_NAME_MAX    48u
 #define CAKE__BACKUP_PATH_MAX    (CAKE__DATADIR_PATH_MAX + 2 * CAKE__BACKUP_NAME_MAX)
 #define CAKE__BACKUP_FILES_MAX   (4 * CAKE_STORAGE_LANES_MAX + 4)
@@ -52,6 +54,9 @@ typedef struct cake__backup_files {
 
 /* Returns true if a backup can have a file with this relative path. Such a path never leaves its directory. */
 bool cake__manifest_is_valid_name(const char *name);
+
+/* Returns true if a backup can have an entry with this name at its top, perhaps with the suffix of a temporary file. */
+bool cake__manifest_is_entry(const char *name);
 
 /* Lists the files of the backup in dir, without lock files. Returns false and sets errno if that fails. */
 bool cake__manifest_list_files(const char *dir, cake__backup_files_t *files);

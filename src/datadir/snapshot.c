@@ -5,7 +5,9 @@
 #include "datadir/keyspaces.h"
 
 #include <errno.h>
+#include <fcntl.h>
 #include <stdio.h>
+#include <sys/stat.h>
 #include <unistd.h>
 
 #include <datacake/backup.h>
@@ -45,7 +47,8 @@ int cake__snapshot_read_owner(const cake__draft_t *draft, cake__datadir_owner_t 
         return cake__report(&draft->reporter, err, "%s/" CAKE__MANIFEST_PYTHON " is invalid; use another backup",
                             draft->from);
     if (err == CAKE_ECORRUPT)
-        return cake__report(&draft->reporter, err, "%s/node is damaged", draft->from);
+        return cake__report(&draft->reporter, err, "%s/node is damaged; use another backup or data directory",
+                            draft->from);
     if (err != 0)
         return cake__report(
             &draft->reporter, CAKE_EIO,
@@ -184,11 +187,6 @@ static int copy_files(const database_copy_t *copy)
     return (copy->is_sqlite ? cake_sqlite_copy : cake_lmdb_copy)(copy->from, copy->to, &copy->log);
 }
 
-static bool is_unused_backup(const char *dir)
-{
-    return cake__datadir_has(dir, CAKE__MANIFEST_CHECKSUMS) && !cake__datadir_has(dir, "lock");
-}
-
 /* Copies and checks the database in the subdirectory `name`. The caller sets the first three members of *copy. */
 static int copy_database(database_copy_t *copy, const char *name)
 {
@@ -202,8 +200,6 @@ static int copy_database(database_copy_t *copy, const char *name)
         copy->detail[0] = 0;
         err = copy_files(copy);
     }
-    if (!copy->is_sqlite && is_unused_backup(copy->draft->from)) /* LMDB has created lock files in the source. */
-        remove_lock_files(copy->from, CAKE_STORAGE_LANES_MAX);
     if (err != 0)
         return err == CAKE_ENOTFOUND && copy->is_optional ? 0 : report_failure(copy, "copy", err);
     err = check_copy(copy);
@@ -301,18 +297,75 @@ static void name_database(database_copy_t *copy, const cake__draft_t *draft, con
 
 int cake__snapshot_check(const cake__draft_t *draft, const cake__datadir_owner_t *owner, cake__backup_info_t *info)
 {
-    for (size_t i = CAKE_COUNT_OF(databases); i-- > 0;) { /* The store is last, so its counts remain. */
-        database_copy_t copy;
-        if (!cake__datadir_has(draft->path, databases[i]))
-            continue;
-        name_database(&copy, draft, owner, i);
-        const int err = check_copy(&copy);
+    database_copy_t copies[CAKE_COUNT_OF(databases)];
+    const database_copy_t *store = &copies[0], *wal = &copies[2];
+    for (size_t i = 0; i < CAKE_COUNT_OF(databases); i++) {
+        name_database(&copies[i], draft, owner, i);
+        const int err = cake__datadir_has(draft->path, databases[i]) ? check_copy(&copies[i])
+                        : i == 0                                     ? CAKE_ECORRUPT
+                                                                     : 0;
         if (err != 0)
-            return report_failure(&copy, "verify the integrity of", err);
-        info->keyspaces = copy.keyspaces;
-        info->documents = copy.documents;
+            return report_failure(&copies[i], "verify the integrity of", err);
     }
-    return 0;
+    info->keyspaces = store->keyspaces;
+    info->documents = store->documents;
+    info->is_sharded = store->is_sharded;
+    return wal->shards_mark == CAKE_SHARDS_IN_BACKUP[0] ? check_shards(&copies[3], info) : 0;
+}
+
+/* Returns 0 or an errno value. */
+static int copy_bytes(const cake__reporter_t *reporter, int from, int to)
+{
+    char buffer[64 << 10];
+    for (ssize_t len; (len = read(from, buffer, sizeof buffer)) != 0;) {
+        ssize_t written = len;
+        for (ssize_t at = 0; written > 0 && at < len; at += written)
+            written = write(to, buffer + at, (size_t)(len - at));
+        if (written < 0)
+            return errno;
+        if (cake__check_canceled(reporter) != 0)
+            return ECANCELED;
+    }
+    return fsync(to) == 0 ? 0 : errno;
+}
+
+static int clone_file(const cake__draft_t *draft, const char *name)
+{
+    char from[CAKE__BACKUP_PATH_MAX], to[CAKE__BACKUP_PATH_MAX];
+    snprintf(from, sizeof from, "%s/%s", draft->from, name);
+    snprintf(to, sizeof to, "%s/%s", draft->path, name);
+    const int source = open(from, O_RDONLY | O_CLOEXEC);
+    const int target = source < 0 ? -1 : open(to, O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, 0600);
+    int error = target < 0 ? errno : copy_bytes(&draft->reporter, source, target);
+    if (source >= 0)
+        close(source);
+    if (target >= 0)
+        close(target);
+    *strrchr(to, '/') = 0;
+    if (error == 0 && cake__datadir_sync(to) != 0)
+        error = errno;
+    if (error == 0 || error == ECANCELED)
+        return error == 0 ? 0 : CAKE_ECANCELED;
+    return cake__report(&draft->reporter, error == ENOSPC ? CAKE_ENOSPC : CAKE_EIO, "cannot copy %s to %s: %s", from,
+                        to, strerror(error));
+}
+
+int cake__snapshot_clone(const cake__draft_t *draft)
+{
+    cake__backup_files_t files;
+    if (!cake__manifest_list_files(draft->from, &files))
+        return cake__report(&draft->reporter, CAKE_EIO, "cannot list the files of %s: %s", draft->from,
+                            strerror(errno));
+    for (size_t i = 0; i < CAKE_COUNT_OF(databases); i++) {
+        char path[CAKE__BACKUP_PATH_MAX];
+        snprintf(path, sizeof path, "%s/%s", draft->path, databases[i]);
+        if (cake__datadir_has(draft->from, databases[i]) && mkdir(path, 0700) != 0)
+            return cake__report(&draft->reporter, CAKE_EIO, "cannot create %s: %s", path, strerror(errno));
+    }
+    int err = 0;
+    for (size_t i = 0; err == 0 && i < files.count; i++)
+        err = strchr(files.names[i], '/') != NULL ? clone_file(draft, files.names[i]) : 0;
+    return err;
 }
 
 /* ---- Founding a cluster ------------------------------------------------------------------------------------------ */

@@ -1,5 +1,4 @@
-/* snapshot.h copies a data directory or a backup, and checks the copy. A node may be running in the directory. Backups,
- * restores and verifications all use this one copy.
+/* snapshot.h copies a data directory or a backup, and checks the copy. A node may be running in the directory.
  *
  * Each lane of each database is copied in one read transaction, and is compacted. The copy has no generation, so a
  * restored node takes its next generation from the clock. The copy has no file "place" either (place.h), so its
@@ -20,7 +19,11 @@ int cake__snapshot_read_owner(const cake__draft_t *draft, cake__datadir_owner_t 
 /* Copies draft->from into draft->path, and sets the node ID and the counts in *info. */
 int cake__snapshot_copy(const cake__draft_t *draft, cake__backup_info_t *info);
 
-/* Checks the databases that cake_backup has written to draft->path, and sets the counts in *info. */
+/* Copies the databases of a backup whose checksums have been verified, byte for byte. Unlike cake__snapshot_copy, this
+ * function opens no database, so it creates no lock file in the backup, and can be canceled at any time. */
+int cake__snapshot_clone(const cake__draft_t *draft);
+
+/* Checks the databases in draft->path, and sets the counts in *info. */
 int cake__snapshot_check(const cake__draft_t *draft, const cake__datadir_owner_t *owner, cake__backup_info_t *info);
 
 /* Turns the finished copy in draft->path into the data directory of a new cluster with one node. */

@@ -5,11 +5,17 @@
 
 Each argument is an interpreter in which that version of the package is installed."""
 import pathlib
+import shutil
 import subprocess
 import sys
 import tempfile
+import unittest
 
 PATIENCE_S = 120
+
+
+def contents(folder):
+    return {path: path.is_file() and path.read_bytes() for path in pathlib.Path(folder).rglob("*")}
 
 
 def run_node(step, storage, folder):
@@ -18,7 +24,15 @@ def run_node(step, storage, folder):
 
     backup, data = f"{folder}/backup", f"{folder}/{step}"
     if step == "restore":
+        before = contents(backup)
         assert datacake.restore(backup, data) == datacake.Backup(7, "shop", storage)
+        assert contents(backup) == before
+        damaged = shutil.copytree(backup, pathlib.Path(folder, "damaged"))
+        with min(damaged.glob("shards/lane-*")).open("r+b") as chunks:
+            chunks.seek(4 * 4096 + 16)
+            chunks.write(b"\xf0\xff" * 4)
+        with unittest.TestCase().assertRaisesRegex(datacake.StorageError, "checksum"):
+            datacake.restore(damaged, f"{folder}/none")
     with datacake.Node(7, cluster="shop", data=data, storage=storage, redis="127.0.0.1:0", timeout=PATIENCE_S) as node:
         node.wait(timeout=PATIENCE_S)
         if step == "create":

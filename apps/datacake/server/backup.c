@@ -94,7 +94,6 @@ static int check_memory(const copy_job_t *job, const cake__backup_info_t *info)
 /* A node that rejoins its cluster needs only its own shards, which are in its store. */
 static int restore_backup(const copy_job_t *job, cake__backup_info_t *info)
 {
-    static const char advice[] = "the backup is damaged or incomplete, so use another backup";
     const bool is_whole = job->draft.kind == CAKE__DRAFT_SCRATCH || args_has(job->args, "new-cluster");
     cake__chunk_sink_t chunks = CAKE__CHUNK_SINK_INIT(&job->draft);
     cake__draft_t source = job->draft;
@@ -105,7 +104,7 @@ static int restore_backup(const copy_job_t *job, cake__backup_info_t *info)
         status = archive_unpack(job, source.from, &chunks);
     }
     if (status == 0 && (job->is_archive || cake__manifest_exists(source.from)))
-        status = cake__manifest_check(&job->draft.reporter, source.from, advice, info);
+        status = cake__manifest_check(&job->draft.reporter, source.from, CAKE__MANIFEST_ADVICE, info);
     if (status == 0)
         status = cake__snapshot_copy(&source, info);
     if (status == 0 && is_whole && info->is_sharded && !job->is_archive)
@@ -299,7 +298,7 @@ static int run_backup(const args_t *args)
         return status;
     if (location_is_url(job.draft.to))
         return back_up_to_url(&job);
-    if (cake__datadir_is_unfinished(job.draft.to))
+    if (cake__datadir_is_unfinished(job.draft.to) && cake__draft_fits(job.draft.to))
         job.draft.kind = CAKE__DRAFT_IN_PLACE;
     else if (lstat(job.draft.to, &existing) == 0)
         return fail(args, EXIT_USAGE, "%s already exists; back up into a new directory", job.draft.to);

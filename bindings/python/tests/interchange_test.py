@@ -86,6 +86,9 @@ class Interchange(unittest.TestCase):
                 self.assertEqual(datacake.restore(root / "by-server", root / "third"),
                                  datacake.Backup(7, "shop", storage))
                 with python(root / "third", storage) as node:
+                    (root / "by-server" / "shards").rename(root / "shards")
+                    self.assertRaisesRegex(datacake.StorageError, "missing", node.restore_shards, root / "by-server")
+                    (root / "shards").rename(root / "by-server" / "shards")
                     node.restore_shards(root / "by-server")
                     self.check_in_python(node)
 
