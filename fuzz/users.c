@@ -14,7 +14,12 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
         const char *keyspace = cake_user_keyspace(user, 0);
         cake_slice_t prefix = cake_user_prefix(user, 0);
         CAKE_ASSERT(cake_users_find(users, cake_slice_str(cake_user_name(user))) == user);
-        CAKE_ASSERT(cake_user_rights(user) != 0 && cake_user_may(user, cake_user_rights(user), keyspace, prefix));
+        /* Only an admin may write to the keyspaces of the library. */
+        const bool is_reserved = keyspace != NULL && (strncmp(keyspace, "datacake.", strlen("datacake.")) == 0 ||
+                                                      strcmp(keyspace, CAKE_FUNCTIONS_KEYSPACE) == 0);
+        const unsigned rights = cake_user_rights(user);
+        CAKE_ASSERT(rights != 0 &&
+                    cake_user_may(user, is_reserved ? rights & ~(unsigned)CAKE_MAY_WRITE : rights, keyspace, prefix));
         CAKE_ASSERT(cake_user_may(user, 0, NULL, cake_slice_str("")) == (keyspace == NULL && prefix.len == 0));
     }
     cake_users_release(users);
