@@ -63,7 +63,7 @@ int archive_list(const args_t *args, const char *path)
 
 /* A cluster that has lost all data can start again empty, with a new UUID, and can back itself up. The latest backup
  * would then be the wrong one, so the user must choose between clusters. */
-static int select_latest(copy_job_t *job, const char *path, const catalog_t *catalog)
+static int select_latest(draft_job_t *job, const char *path, const catalog_t *catalog)
 {
     const catalog_entry_t *newest = NULL, *complete = NULL;
     const char *cluster = NULL;
@@ -94,7 +94,7 @@ static int select_latest(copy_job_t *job, const char *path, const catalog_t *cat
     return 0;
 }
 
-int archive_find(copy_job_t *job)
+int archive_find(draft_job_t *job)
 {
     const bool is_url = location_is_url(job->draft.from);
     struct stat file;
@@ -119,7 +119,7 @@ int archive_find(copy_job_t *job)
 }
 
 typedef struct unpacking {
-    const copy_job_t *job;
+    const draft_job_t *job;
     location_t location;
     tar_unpacker_t unpacker;
     int sink_status; /* The sink has failed with this status, and has printed the error. */
@@ -127,7 +127,7 @@ typedef struct unpacking {
 
 static int report_unpacking(unpacking_t *unpacking, int err)
 {
-    const copy_job_t *job = unpacking->job;
+    const draft_job_t *job = unpacking->job;
     if (err == CAKE_ECORRUPT || err == CAKE_ECANCELED)
         return location_fail(&unpacking->location, EXIT_OTHER, "%s is damaged or incomplete; use another backup",
                              job->draft.from);
@@ -144,7 +144,7 @@ static int unpack_piece(void *arg, const char *data, size_t len)
     return err >= 0 ? err : report_unpacking(unpacking, err);
 }
 
-int archive_unpack(const copy_job_t *job, const char *dir, cake__chunk_sink_t *chunks)
+int archive_unpack(const draft_job_t *job, const char *dir, cake__chunk_sink_t *chunks)
 {
     unpacking_t unpacking = {.job = job, .unpacker = TAR_UNPACKER_INIT(dir, chunks)};
     location_t *location = &unpacking.location;

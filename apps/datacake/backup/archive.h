@@ -11,11 +11,11 @@ int archive_list(const args_t *args, const char *path);
 
 /* Sets job->is_archive if job->draft.from is an archive or a location with backups. For a location, job->draft.from
  * becomes its latest backup. */
-int archive_find(copy_job_t *job);
+int archive_find(draft_job_t *job);
 
 /* Unpacks the archive job->draft.from into the new directory dir, unless that is NULL. The chunks go only to the
  * sink. */
-int archive_unpack(const copy_job_t *job, const char *dir, cake__chunk_sink_t *chunks);
+int archive_unpack(const draft_job_t *job, const char *dir, cake__chunk_sink_t *chunks);
 
 /* Checks that a location can be listed, so that a mistake shows before the snapshot is taken. */
 int archive_check_location(const args_t *args, const char *path);

@@ -119,7 +119,7 @@ static int send_chunk(cake__chunk_sink_t *sink, uint64_t number, cake_slice_t ch
     return status;
 }
 
-int restore_shards(const copy_job_t *job)
+int restore_shards(const draft_job_t *job)
 {
     loading_t loading = {.args = job->args};
     cake__backup_info_t info;

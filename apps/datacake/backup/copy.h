@@ -8,6 +8,6 @@
 int keyspace_copy(const args_t *args);
 
 /* Sends the chunks of the backup job->draft.from to a node of the restored cluster. */
-int restore_shards(const copy_job_t *job);
+int restore_shards(const draft_job_t *job);
 
 #endif

@@ -13,7 +13,7 @@
 #define PROGRESS_MIN_MIB 10u
 
 typedef struct download {
-    const copy_job_t *job;
+    const draft_job_t *job;
     client_t *client;
     response_t response;
     tar_unpacker_t unpacker;
@@ -31,7 +31,7 @@ static int start_progress(const args_t *args, progress_t *progress, uint64_t tot
     return 0;
 }
 
-int download_prepare(copy_job_t *job)
+int download_prepare(draft_job_t *job)
 {
     progress_t progress;
     client_t *client = NULL;
@@ -64,7 +64,7 @@ static int receive_piece(void *arg, const char *data, size_t len)
 
 static int report_failure(const download_t *download, int err)
 {
-    const copy_job_t *job = download->job;
+    const draft_job_t *job = download->job;
     const args_t *args = job->args;
     const int status = download->response.status;
     if (err > 0) /* The sink of the chunks has printed the error. */
@@ -100,7 +100,7 @@ static int report_failure(const download_t *download, int err)
     return client_fail(args, download->client, err, &download->response);
 }
 
-int download_backup(const copy_job_t *job, cake__backup_info_t *info)
+int download_backup(const draft_job_t *job, cake__backup_info_t *info)
 {
     char dir[sizeof job->draft.path];
     cake__chunk_sink_t chunks = CAKE__CHUNK_SINK_INIT(&job->draft);

@@ -6,9 +6,9 @@
 
 /* Checks the flags of the download, and sets job->draft.from to the URL of the node. Returns 0, or prints an error and
  * returns the exit status. */
-int download_prepare(copy_job_t *job);
+int download_prepare(draft_job_t *job);
 
 /* Downloads the backup and verifies its checksums. This function is a job_fill_fn. */
-int download_backup(const copy_job_t *job, cake__backup_info_t *info);
+int download_backup(const draft_job_t *job, cake__backup_info_t *info);
 
 #endif

@@ -11,16 +11,16 @@
 
 static void print_error(const char *message, void *arg)
 {
-    const copy_job_t *job = arg;
+    const draft_job_t *job = arg;
     fail(job->args, EXIT_OTHER, "%s", message);
 }
 
-void job_init(copy_job_t *job, const args_t *args)
+void job_init(draft_job_t *job, const args_t *args)
 {
-    *job = (copy_job_t){.args = args, .draft.reporter = {print_error, job}};
+    *job = (draft_job_t){.args = args, .draft.reporter = {print_error, job}};
 }
 
-static int run_child(const copy_job_t *job, job_fill_fn fill, cake__backup_info_t *info, pid_t parent)
+static int run_child(const draft_job_t *job, job_fill_fn fill, cake__backup_info_t *info, pid_t parent)
 {
     signal(SIGBUS, SIG_DFL); /* A sanitizer would turn these two signals into an exit status. */
     signal(SIGSEGV, SIG_DFL);
@@ -32,7 +32,7 @@ static int run_child(const copy_job_t *job, job_fill_fn fill, cake__backup_info_
 
 /* Waits until the child has exited. If SIGINT or SIGTERM arrives first, the child is killed, and *interruption receives
  * the signal. */
-static int wait_for_child(const copy_job_t *job, pid_t child, const sigset_t *signals, int *interruption)
+static int wait_for_child(const draft_job_t *job, pid_t child, const sigset_t *signals, int *interruption)
 {
     int state = 0;
     pid_t ended;
@@ -54,7 +54,7 @@ static int wait_for_child(const copy_job_t *job, pid_t child, const sigset_t *si
                 job->draft.from, strsignal(WTERMSIG(state)));
 }
 
-static int fill_in_child(const copy_job_t *job, job_fill_fn fill, cake__backup_info_t *info, const sigset_t *signals,
+static int fill_in_child(const draft_job_t *job, job_fill_fn fill, cake__backup_info_t *info, const sigset_t *signals,
                          int *interruption)
 {
     cake__backup_info_t *shared = mmap(NULL, sizeof *shared, PROT_READ | PROT_WRITE, MAP_SHARED | MAP_ANONYMOUS, -1, 0);
@@ -70,7 +70,7 @@ static int fill_in_child(const copy_job_t *job, job_fill_fn fill, cake__backup_i
     return status;
 }
 
-int job_run(copy_job_t *job, job_fill_fn fill, cake__backup_info_t *info)
+int job_run(draft_job_t *job, job_fill_fn fill, cake__backup_info_t *info)
 {
     /* The signals stay blocked until the process exits. A signal that arrives after the child has finished is thus
      * ignored, and the complete copy is published. */

@@ -8,17 +8,17 @@
 #include "command.h"
 #include "datadir/for_server.h"
 
-typedef struct copy_job {
+typedef struct draft_job {
     const args_t *args;
     cake__draft_t draft;
     /* If this member is true, draft.from names an archive (archive.h). */
     bool is_archive;
     /* A restored node can use this much memory. The value 0 means that there is no limit. */
     uint64_t memory_mib;
-} copy_job_t;
+} draft_job_t;
 
 /* Initializes a job that prints its errors. */
-void job_init(copy_job_t *job, const args_t *args);
+void job_init(draft_job_t *job, const args_t *args);
 
 static inline int job_exit_status(int result)
 {
@@ -27,10 +27,10 @@ static inline int job_exit_status(int result)
 
 /* A function of this type writes durable files into job->draft.path, and describes them in *info. It runs in a child
  * process, because reading a damaged LMDB file can crash. */
-typedef int (*job_fill_fn)(const copy_job_t *job, cake__backup_info_t *info);
+typedef int (*job_fill_fn)(const draft_job_t *job, cake__backup_info_t *info);
 
 /* Creates the draft, fills it, and publishes it. After an error, the draft is removed. SIGINT and SIGTERM remove the
  * draft too, and then end the process. Returns 0, or prints an error and returns the exit status. */
-int job_run(copy_job_t *job, job_fill_fn fill, cake__backup_info_t *info);
+int job_run(draft_job_t *job, job_fill_fn fill, cake__backup_info_t *info);
 
 #endif

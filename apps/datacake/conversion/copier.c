@@ -68,7 +68,8 @@ static void queue_sketch(copier_t *copier, stored_key_t *key)
     }
     key->type = CAKE_RDB_STRING;
     key->fingerprint = (fingerprint_t){.expires_ms = key->fingerprint.expires_ms};
-    fingerprint_chunk(key, &(redisReply){.type = REDIS_REPLY_STRING, .str = (char *)string, .len = HLL_BYTES});
+    fingerprint_add(&key->fingerprint, CAKE_RDB_STRING,
+                    &(redisReply){.type = REDIS_REPLY_STRING, .str = (char *)string, .len = HLL_BYTES});
     queue_string(copier->job->target, key, (cake_slice_t){string, HLL_BYTES});
 }
 

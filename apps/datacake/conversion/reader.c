@@ -5,8 +5,6 @@
 #include <semaphore.h>
 #include <stdlib.h>
 
-#include <xxhash.h>
-
 #define PAGE_KEYS      256u
 #define CHUNK_ELEMENTS 512u
 #define REREADS_MAX    3u
@@ -137,23 +135,6 @@ bool probe_keys(port_t *port, stored_key_t *keys, size_t count)
 
 /* ---- Values ------------------------------------------------------------------------------------------------------ */
 
-void fingerprint_chunk(stored_key_t *key, const redisReply *chunk)
-{
-    const bool is_string = chunk->type == REDIS_REPLY_STRING;
-    const size_t width = element_width(key->type);
-    for (size_t at = 0; at < (is_string ? 1 : chunk->elements); at += width) {
-        uint64_t hash = key->type + (key->type == CAKE_RDB_LIST ? key->fingerprint.elements << 8 : 0);
-        for (size_t i = 0; i < width; i++) {
-            cake_slice_t part = reply_bytes(is_string ? chunk : reply_at(chunk, at + i));
-            if (key->type == CAKE_RDB_ZSET && i == 1 && reply_is_among(reply_at(chunk, at + i), "-0"))
-                part = WORD("0");
-            hash = XXH3_64bits_withSeed(part.data, part.len, hash);
-        }
-        key->fingerprint.hash += hash;
-        key->fingerprint.elements++;
-    }
-}
-
 typedef struct visitor {
     chunk_fn visit;
     void *arg;
@@ -162,7 +143,7 @@ typedef struct visitor {
 static bool take_chunk(const visitor_t *visitor, stored_key_t *key, const redisReply *chunk)
 {
     if (chunk != NULL)
-        fingerprint_chunk(key, chunk);
+        fingerprint_add(&key->fingerprint, key->type, chunk);
     return visitor->visit == NULL || visitor->visit(visitor->arg, key, chunk);
 }
 

@@ -43,9 +43,6 @@ bool probe_keys(port_t *port, stored_key_t *keys, size_t count);
 /* Reads the values of probed keys, except for streams. `visit` may be NULL. */
 bool read_values(port_t *port, stored_key_t *keys, size_t count, chunk_fn visit, void *arg);
 
-/* Adds a chunk to the fingerprint of a key. Only the elements of a list depend on their order. */
-void fingerprint_chunk(stored_key_t *key, const redisReply *chunk);
-
 /* Returns the number of replies that one element of the type has in a chunk. */
 static inline size_t element_width(cake_rdb_type_t type)
 {

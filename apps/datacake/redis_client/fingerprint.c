@@ -1,6 +1,6 @@
 #include "redis_client/fingerprint.h"
 
-#include <zlib.h>
+#include <xxhash.h>
 
 /* Redis before version 7 reports and replicates only relative TTLs, so expiry times may differ by this much. */
 #define EXPIRY_TOLERANCE_MS 1000u
@@ -23,8 +23,7 @@ static uint64_t hash_number(uint64_t hash, uint64_t number)
 
 static uint64_t hash_bytes(uint64_t hash, cake_slice_t bytes)
 {
-    return bytes.len == 0 ? hash_number(hash, 0)
-                          : hash_number(hash_number(hash, bytes.len), crc32_z(0, bytes.data, bytes.len));
+    return XXH3_64bits_withSeed(bytes.data, bytes.len, hash);
 }
 
 /* The hashes of the elements are added up, so only the position in a list depends on their order. Redis does not
@@ -72,6 +71,13 @@ int fingerprint_value(const redisReply *value, value_form_t form, cake_rdb_type_
         return value_visit(value, type, hash_element, &hashing);
     const int err = cake_rdb_dump_type(reply_bytes(value), &hashing.type);
     return err != 0 ? err : cake_rdb_dump_visit(reply_bytes(value), NULL, hash_element, &hashing);
+}
+
+void fingerprint_add(fingerprint_t *fingerprint, cake_rdb_type_t type, const redisReply *chunk)
+{
+    hashing_t hashing = {.out = fingerprint, .type = type};
+    if (chunk->type != REDIS_REPLY_NIL && chunk->type != REDIS_REPLY_ERROR)
+        (void)value_visit(chunk, type, hash_element, &hashing);
 }
 
 static bool is_gone_by(const fingerprint_t *key, uint64_t time_ms)

@@ -19,6 +19,9 @@ typedef struct fingerprint {
 int fingerprint_value(const redisReply *value, value_form_t form, cake_rdb_type_t type, uint64_t horizon_ms,
                       fingerprint_t *out);
 
+/* Adds the next elements of a key that is read in chunks. */
+void fingerprint_add(fingerprint_t *fingerprint, cake_rdb_type_t type, const redisReply *chunk);
+
 bool fingerprints_match(const fingerprint_t *first, const fingerprint_t *second, uint64_t horizon_ms);
 
 #endif

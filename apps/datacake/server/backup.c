@@ -54,7 +54,7 @@ static void print_contents(const args_t *args, const cake__backup_info_t *info)
 }
 
 /* The default directory is not /tmp, which is often in memory. */
-static int create_scratch(copy_job_t *job, const char *purpose)
+static int create_scratch(draft_job_t *job, const char *purpose)
 {
     const char *variable = getenv("TMPDIR"), *parent = variable != NULL && *variable != 0 ? variable : "/var/tmp";
     job->draft.kind = CAKE__DRAFT_SCRATCH;
@@ -67,7 +67,7 @@ static int create_scratch(copy_job_t *job, const char *purpose)
 
 /* ---- Restoring and verifying ------------------------------------------------------------------------------------- */
 
-static int find_backup(copy_job_t *job)
+static int find_backup(draft_job_t *job)
 {
     cake__datadir_owner_t owner;
     int status = take_path(job->args, job->args->operands[0], job->draft.from);
@@ -80,7 +80,7 @@ static int find_backup(copy_job_t *job)
 }
 
 /* A node that runs out of memory is killed without an explanation. The formula is that of docs/operations/sizing.md. */
-static int check_memory(const copy_job_t *job, const cake__backup_info_t *info)
+static int check_memory(const draft_job_t *job, const cake__backup_info_t *info)
 {
     const unsigned long long needed_mib = (info->shard_bytes / 10 * 13 >> 20) + 64;
     if (info->shard_bytes == 0 || job->memory_mib == 0 || needed_mib <= job->memory_mib)
@@ -92,7 +92,7 @@ static int check_memory(const copy_job_t *job, const cake__backup_info_t *info)
 }
 
 /* A node that rejoins its cluster needs only its own shards, which are in its store. */
-static int restore_backup(const copy_job_t *job, cake__backup_info_t *info)
+static int restore_backup(const draft_job_t *job, cake__backup_info_t *info)
 {
     const bool is_whole = job->draft.kind == CAKE__DRAFT_SCRATCH || args_has(job->args, "new-cluster");
     cake__chunk_sink_t chunks = CAKE__CHUNK_SINK_INIT(&job->draft);
@@ -114,13 +114,13 @@ static int restore_backup(const copy_job_t *job, cake__backup_info_t *info)
     return status != 0 ? status : check_memory(job, info);
 }
 
-static int restore_new_cluster(const copy_job_t *job, cake__backup_info_t *info)
+static int restore_new_cluster(const draft_job_t *job, cake__backup_info_t *info)
 {
     const int status = restore_backup(job, info);
     return status != 0 ? status : cake__snapshot_found_cluster(&job->draft, info);
 }
 
-static int find_place(copy_job_t *job)
+static int find_place(draft_job_t *job)
 {
     char *to = job->draft.to;
     if (cake__draft_fits(to))
@@ -136,7 +136,7 @@ static int find_place(copy_job_t *job)
 
 static int run_restore_shards(const args_t *args)
 {
-    copy_job_t job;
+    draft_job_t job;
     job_init(&job, args);
     if (args_has(args, "data-dir") || args_has(args, "new-cluster"))
         return fail(args, EXIT_USAGE, "--shards loads a running cluster; leave out --data-dir and --new-cluster");
@@ -148,7 +148,7 @@ static int run_restore(const args_t *args)
 {
     if (args_has(args, "shards"))
         return run_restore_shards(args);
-    copy_job_t job;
+    draft_job_t job;
     job_init(&job, args);
     job.memory_mib = resources_machine_memory() >> 20;
     cake__backup_info_t info;
@@ -180,7 +180,7 @@ static int run_restore(const args_t *args)
 
 static int verify_backup(const args_t *args)
 {
-    copy_job_t job;
+    draft_job_t job;
     job_init(&job, args);
     cake__backup_info_t info;
     if (args_has(args, "data-dir") || args_has(args, "http"))
@@ -219,7 +219,7 @@ static int check_level(const args_t *args)
 }
 
 /* A failure removes the draft, so a rejected backup leaves nothing behind. */
-static int download_and_judge(const copy_job_t *job, cake__backup_info_t *info)
+static int download_and_judge(const draft_job_t *job, cake__backup_info_t *info)
 {
     const int status = download_backup(job, info);
     if (status != 0 || *info->warnings == 0 || !requires_quorum(job->args))
@@ -228,7 +228,7 @@ static int download_and_judge(const copy_job_t *job, cake__backup_info_t *info)
                 (int)strcspn(info->warnings, "\n"), info->warnings);
 }
 
-static int back_up_data_dir(const copy_job_t *job, cake__backup_info_t *info)
+static int back_up_data_dir(const draft_job_t *job, cake__backup_info_t *info)
 {
     const char *warnings = getenv(STAGING_WARNINGS_VARIABLE);
     cake__manifest_set_time(info);
@@ -237,7 +237,7 @@ static int back_up_data_dir(const copy_job_t *job, cake__backup_info_t *info)
     return status != 0 ? status : cake__manifest_write(&job->draft.reporter, job->draft.path, info);
 }
 
-static int find_data_dir(copy_job_t *job)
+static int find_data_dir(draft_job_t *job)
 {
     cake__datadir_owner_t owner;
     if (args_has(job->args, "http"))
@@ -246,13 +246,13 @@ static int find_data_dir(copy_job_t *job)
     return status != 0 ? status : job_exit_status(cake__snapshot_read_owner(&job->draft, &owner));
 }
 
-static int back_up_and_upload(const copy_job_t *job, cake__backup_info_t *info)
+static int back_up_and_upload(const draft_job_t *job, cake__backup_info_t *info)
 {
     const int status = (args_has(job->args, "data-dir") ? back_up_data_dir : download_and_judge)(job, info);
     return status != 0 ? status : archive_store(job->args, job->draft.path, job->args->operands[0], info);
 }
 
-static int back_up_to_url(copy_job_t *job)
+static int back_up_to_url(draft_job_t *job)
 {
     char url[CAKE__DATADIR_PATH_MAX];
     cake__backup_info_t info;
@@ -285,7 +285,7 @@ static int run_backup(const args_t *args)
         return fail(args, EXIT_OTHER, "the node that started this backup has exited");
 
     const bool is_local = args_has(args, "data-dir");
-    copy_job_t job;
+    draft_job_t job;
     job_init(&job, args);
     job.draft.needs_all_shards = true;
     job.draft.parts = node_pid != NULL ? getenv(STAGING_PARTS_VARIABLE) : NULL;
