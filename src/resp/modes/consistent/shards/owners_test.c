@@ -120,6 +120,32 @@ static void a_new_home_group_serves_no_key_before_the_shards_have_reported(void 
     test_close(&disaster.site.test);
 }
 
+/* The survey of one shard seems to stay in flight on all nodes, while the other shards respond. */
+static void a_new_home_group_waits_for_every_surviving_shard(void **state)
+{
+    disaster_t disaster;
+    open_disaster(&disaster);
+    const unsigned survivors = disaster.live & ~disaster.holders[CAKE__HOME];
+    int key = 0;
+    while (__builtin_popcount(disaster.holders[disaster.owners[key]] & survivors) < 2)
+        key++;
+    lose_nodes(&disaster, disaster.holders[CAKE__HOME], false);
+    for (unsigned left = survivors; left != 0; left &= left - 1) {
+        cake__shard_t *shard = cake__shards_find(consistent_on(&disaster, first_of(left)), disaster.owners[key]);
+        while (shard->is_surveying)
+            wait_ms(&disaster.site.test, 1);
+        shard->is_surveying = true;
+    }
+    start_recovery(&disaster, true);
+    wait_ms(&disaster.site.test, 40000);
+    assert_int_not_equal(count_findings(&disaster, "database_shard_unsettled"), 0);
+    for (unsigned left = survivors; left != 0; left &= left - 1)
+        cake__shards_find(consistent_on(&disaster, first_of(left)), disaster.owners[key])->is_surveying = false;
+    assert_outcome(&disaster, 0, "");
+    assert_keys(&disaster, survivors);
+    test_close(&disaster.site.test);
+}
+
 static void damage_logs(bool restarts)
 {
     disaster_t disaster;
@@ -459,6 +485,7 @@ int main(void)
         cmocka_unit_test(the_listing_names_a_shard_that_does_not_respond),
         cmocka_unit_test(a_source_keeps_the_keys_that_its_target_has_lost),
         cmocka_unit_test(a_rescued_source_serves_no_bucket_that_has_moved_on),
+        cmocka_unit_test(a_new_home_group_waits_for_every_surviving_shard),
         cmocka_unit_test(a_new_home_group_leaves_buckets_to_a_source_that_has_kept_them),
         cmocka_unit_test(a_shard_that_waits_for_a_silent_node_is_a_finding),
         cmocka_unit_test(the_listing_names_the_transactions_that_wait_for_a_lost_shard),
