@@ -317,7 +317,7 @@ static void fill_slot(char slot[SLOT_BYTES], uint64_t generation)
 {
     char text[SLOT_BYTES];
     int len =
-        snprintf(text, sizeof(text), "%llu %016llx\n", (unsigned long long)generation, (unsigned long long)~generation);
+        snprintf(text, sizeof(text), "%llu %016llx\n", (unsigned long long)generation, ~(unsigned long long)generation);
     memset(slot, ' ', SLOT_BYTES);
     memcpy(slot, text, (size_t)len);
     slot[SLOT_BYTES - 1] = '\n';

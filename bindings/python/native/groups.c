@@ -1,5 +1,6 @@
 /* groups.c implements groups.h. generate.py compiles it after glue.c, in the same translation unit. */
 #include <datacake/datacake.h>
+#include <datacake/instance.h>
 
 #include <pthread.h>
 #include <stdio.h>

@@ -2,6 +2,7 @@
  *
  * Only the node's loop thread uses the calls and services here, so they have no locks. */
 #include <datacake/datacake.h>
+#include <datacake/instance.h>
 
 #include <stdio.h>
 #include <stdlib.h>

@@ -33,7 +33,7 @@ static bool write_is_reached(cake__write_call_t *write)
     cake__members_t counted = shard->own, outrun = 0;
     for (unsigned i = 0; i < shard->layout.count; i++) {
         const cake__peer_t *peer = cake__members_have(write->responded, i) ? cake__shard_peer(shard, i) : NULL;
-        if (!cake__shard_counts_peer(peer))
+        if (peer == NULL || !cake__shard_counts_peer(peer))
             continue;
         const bool is_outrun = cake__stamps_outrun(write->store, peer->newest, write->stamp, write->stamped_ns);
         *(is_outrun ? &outrun : &counted) |= 1u << i;

@@ -24,6 +24,7 @@ static cake_edit_t edit_at(const documents_t *documents, size_t i)
         return documents->edits[i];
     if (documents->keys != NULL)
         return (cake_edit_t){.key = documents->keys[i], .is_delete = true};
+    CAKE_ASSERT(documents->items != NULL);
     const cake_item_t *item = &documents->items[i];
     return (cake_edit_t){.key = item->key, .value = item->value, .len = item->len};
 }
