@@ -179,8 +179,10 @@ static void *resize(void *ctx, void *data, size_t size)
     cake__trial_t *trial = files->disk->trial;
     double rate = trial->plan.net.alloc_fail_rate;
     bool may_fail = rate > 0 && trial->is_chaotic && files->disk->may_fail && !files->is_off;
-    if (size > 0 && may_fail && cake__chance(trial, CAKE__TRIAL_DRAW_DISK, rate))
+    if (size > 0 && may_fail && cake__chance(trial, CAKE__TRIAL_DRAW_DISK, rate)) {
+        cake__world_record_fault(trial->world, CAKE__FAULT_ALLOC);
         return NULL;
+    }
     if (size > 0)
         return cake__realloc(&cake__libc_alloc, data, size);
     cake__free(&cake__libc_alloc, data);
