@@ -185,11 +185,12 @@ static void report_missing_leader(cake__assessment_t *assessment)
                                 "%s\n%s", assessment->port.is_leaderless ? cause : home_cause, remedy);
 }
 
+/* A dispute in the home group leaves the node in service while a shard works. */
 static void check_port_clock(cake__assessment_t *assessment)
 {
     const cake_groups_t *groups = assessment->parts.groups;
     const cake__group_replica_t *replica = cake__group_active(cake__groups_database(groups));
-    if (replica != NULL && cake__replica_lacks_clock_majority(replica))
+    if (replica != NULL && cake__replica_lacks_clock_majority(replica) && !assessment->port.has_working_shard)
         cake__assessment_deny(assessment, CAKE__NOT_SERVING, CAKE_EDRIFT,
                               "The replicas of the consistent Redis databases disagree on the time. Synchronize the "
                               "clocks with NTP.");

@@ -1,6 +1,8 @@
 /* units.c tracks the *units* of the consistent databases, which are the home group and the shards. Each unit has its
  * own majority, and matters only to the clients that use it. PING, the readiness checks, SENTINEL and CLUSTER INFO all
  * follow from the units that own buckets, so an empty home group takes no shard out of service. */
+#include "group/placement/clocks.h"
+#include "group/replica.h"
 #include "resp/modes/consistent/shards/shards.h"
 #include "resp/session/outage.h"
 #include "store/frontend.h"
@@ -40,6 +42,12 @@ static uint64_t size_of(const cake__shard_t *shard)
                          dataset == NULL ? 0 : cake__dataset_bytes(dataset));
 }
 
+static bool is_working(const cake__shard_t *shard)
+{
+    const cake__group_replica_t *replica = cake__group_active(shard->executor.group);
+    return state_of(shard).is_fed && (replica == NULL || !cake__replica_lacks_clock_majority(replica));
+}
+
 void cake__units_describe(const cake__consistent_t *consistent, cake__port_facts_t *facts)
 {
     const cake__feed_state_t home = cake__feed_state(consistent->home.executor.group);
@@ -55,6 +63,7 @@ void cake__units_describe(const cake__consistent_t *consistent, cake__port_facts
             continue;
         facts->sharded_bytes += shard->number != CAKE__HOME ? size_of(shard) : 0;
         facts->has_shards |= shard->number != CAKE__HOME;
+        facts->has_working_shard |= shard->number != CAKE__HOME && is_working(shard);
         facts->misses_notifications &= !state_of(shard).is_fed;
     }
 }

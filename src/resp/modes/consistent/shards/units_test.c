@@ -3,6 +3,7 @@
 #define NODES 5
 
 #include "cluster/health/health_test.h"
+#include "group/placement/clocks.h"
 #include "resp/server/scene_test.h"
 #include "resp/modes/consistent/site_test.h"
 
@@ -127,6 +128,23 @@ static void an_empty_home_group_takes_no_shard_out_of_service(void **state)
     close_split(&split);
 }
 
+static void a_dispute_about_the_time_in_the_home_group_leaves_a_node_serving(void **state)
+{
+    split_t split = {0};
+    open_shards(&split);
+    const int wrong = __builtin_ctz(split.near_side & (split.near_side - 1));
+    crash_node(&split.site.test, __builtin_ctz(voters_of(&split, CAKE__HOME)));
+    cake__host_jump_clock(cake__world_host(cluster_of(&split)->world, (uint32_t)wrong), 7200000);
+    crash_node(&split.site.test, split.near); /* The node forgets that the crashed voter has confirmed its clock. */
+    start_registers(&split.site.test, split.near);
+    open_redis(&split.site, split.near);
+    wait_ms(&split.site.test, 20000);
+    const cake_group_t *home = server_on(&split.site, split.near)->consistent.home.executor.group;
+    assert_true(cake__replica_lacks_clock_majority(cake__group_active(home)));
+    assert_int_equal(signal_of(&split.site.test, split.near, CAKE_SIGNAL_SERVING).err, 0);
+    close_split(&split);
+}
+
 static void a_node_that_restarts_without_the_home_group_becomes_ready(void **state)
 {
     split_t split = {0};
@@ -246,6 +264,7 @@ int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(an_empty_home_group_takes_no_shard_out_of_service),
+        cmocka_unit_test(a_dispute_about_the_time_in_the_home_group_leaves_a_node_serving),
         cmocka_unit_test(a_node_that_restarts_without_the_home_group_becomes_ready),
         cmocka_unit_test(only_the_clients_of_a_silent_shard_are_disconnected),
         cmocka_unit_test(only_the_subscribers_of_channels_need_the_home_group),
