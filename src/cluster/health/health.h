@@ -41,7 +41,10 @@ typedef struct cake__health {
     cake__health_probe_t *probe; /* This probe asks which groups wait for this node. It may be NULL. */
     char expecting_group[CAKE_GROUP_NAME_MAX + 1]; /* The previous probe has found this group, unless it is empty. */
     uint64_t stuck_since_ns; /* The probes have found only stuck groups since this time, unless it is 0. */
-    cake__map_t targets;     /* Group ID -> the replica has caught up once it has applied this index. */
+    /* This node was the last one to report a group that waits for a replica here, and it did so at this time. */
+    uint16_t expecting_node;
+    uint64_t expected_ns;
+    cake__map_t targets; /* Group ID -> the replica has caught up once it has applied this index. */
 } cake__health_t;
 
 typedef struct cake__assessment {

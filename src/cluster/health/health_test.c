@@ -1,4 +1,5 @@
 /* These tests check that the signals are honest, and that the findings name the causes. */
+#include "cluster/health/health.h"
 #include "cluster/health/health_test.h"
 #include "sim/env/world.h"
 
@@ -172,6 +173,28 @@ static void a_later_replica_does_not_make_a_node_unready(void **state)
     for (int i = 0; i < 5000; i++, wait_ms(&test, 1))
         assert_int_equal(signal_of(&test, 4, CAKE_SIGNAL_READY).err, 0);
     assert_three_healthy_voters(&test, 4);
+    test_close(&test);
+}
+
+/* The group cannot replace the voter while nodes 1 and 2 do not reach each other. */
+static void a_replaced_node_keeps_waiting_while_the_other_voters_are_briefly_unreachable(void **state)
+{
+    test_cluster_t test = {0};
+    open_ready(&test);
+    cake__world_t *world = test.voting.cluster.world;
+    crash_node(&test, 3);
+    disk_lose(&test.nodes[3].wal);
+    disk_lose(&test.nodes[3].snapshots);
+    cake__world_cut_both(world, 1, 2, true);
+    wait_ms(&test, 3000);
+    start_node(&test, 3);
+    assert_int_equal(await_signal(&test, 3, CAKE_SIGNAL_READY, 4000), CAKE_ETIMEDOUT);
+    assert_unready(&test, 3, "Group g is waiting for a replica on node 3.");
+    cake__world_cut_both(world, 1, 3, true);
+    cake__world_cut_both(world, 2, 3, true);
+    assert_int_equal(await_signal(&test, 3, CAKE_SIGNAL_READY, 4000), CAKE_ETIMEDOUT);
+    const cake__health_t *health = cake__node_extension_arg(test.voting.cluster.members[3].node, "datacake.health");
+    assert_false(health->has_group_votes);
     test_close(&test);
 }
 
@@ -519,6 +542,7 @@ int main(void)
         cmocka_unit_test(a_restarted_node_is_ready_once_it_has_loaded_its_data),
         cmocka_unit_test(a_restarted_node_is_ready_once_it_has_the_missed_documents),
         cmocka_unit_test(a_later_replica_does_not_make_a_node_unready),
+        cmocka_unit_test(a_replaced_node_keeps_waiting_while_the_other_voters_are_briefly_unreachable),
         cmocka_unit_test(a_replaced_node_is_not_ready_while_its_group_briefly_lacks_a_majority),
         cmocka_unit_test(a_group_without_a_majority_is_critical_but_does_not_block_readiness),
         cmocka_unit_test(lost_registers_block_readiness_only_if_they_were_used),

@@ -130,6 +130,10 @@ static bool is_conclusive(const cake__health_probe_t *probe, const cake_groups_t
 /* Returns the name of a group that waits for this node, or an empty string. */
 static const char *find_waiting_group(cake__health_t *health, const cake__health_probe_t *probe)
 {
+    if (probe->expecting_node != 0) {
+        health->expecting_node = probe->expecting_node;
+        health->expected_ns = probe->started_ns;
+    }
     if (probe->expecting_group[0] != 0) {
         health->stuck_since_ns = 0;
         return probe->expecting_group;
@@ -137,6 +141,14 @@ static const char *find_waiting_group(cake__health_t *health, const cake__health
     if (probe->stuck_group[0] != 0 && health->stuck_since_ns == 0)
         health->stuck_since_ns = probe->started_ns;
     return probe->started_ns < health->stuck_since_ns + STUCK_MS * CAKE_NS_PER_MS ? probe->stuck_group : "";
+}
+
+/* A group still waits if the node that has said so is merely unreachable for a moment. */
+static bool misses_expecting_node(const cake__health_t *health, const cake__health_probe_t *probe)
+{
+    const cake__probe_peer_t *peer = cake__health_probe_find(probe, health->expecting_node);
+    return health->expecting_node != 0 && (peer == NULL || peer->inspection != CAKE__INSPECTION_RECEIVED) &&
+           probe->started_ns < health->expected_ns + STUCK_MS * CAKE_NS_PER_MS;
 }
 
 /* Returns whether a probe has shown that no group waits for this node. */
@@ -149,7 +161,7 @@ static bool ask_members(cake__assessment_t *assessment)
     if (probe == NULL)
         return false;
     const char *group = find_waiting_group(health, probe);
-    if (group[0] == 0 && is_conclusive(probe, assessment->parts.groups))
+    if (group[0] == 0 && !misses_expecting_node(health, probe) && is_conclusive(probe, assessment->parts.groups))
         return true;
     if (cake__health_probe_is_spent(probe)) {
         snprintf(health->expecting_group, sizeof health->expecting_group, "%s", group);
@@ -163,6 +175,7 @@ static void end_catching_up(cake__health_t *health)
     cake__health_probe_release(health->probe);
     health->probe = NULL;
     health->expecting_group[0] = 0;
+    health->expecting_node = 0;
     health->stuck_since_ns = 0;
     cake__map_free(&health->targets);
     cake__map_init(&health->targets, health->node->alloc);
