@@ -211,7 +211,7 @@ static int start_extension(cake_node_t *node, void *arg)
 static void stop_extension(cake_node_t *node, void *arg, cake_event_fn stopped, void *stopped_arg)
 {
     cake__health_t *health = arg;
-    cake__health_probe_release(health->probe);
+    cake__expectations_reset(&health->expectations);
     cake__map_free(&health->targets);
     cake__free(node->alloc, health);
     stopped(stopped_arg);

@@ -7,6 +7,7 @@
  *   registers.c   the registers                      votes.c     this node's votes in groups
  *   shards.c      the sharded keyspaces              domains.c   replicas that share a failure domain
  *   probe.h       asks the other nodes               port.h      the facts of the Redis port
+ *   expectations.c   the groups that wait for a replica of this node
  *
  * All functions run on the event loop thread. */
 #ifndef CAKE_CLUSTER_HEALTH_HEALTH_H
@@ -28,6 +29,20 @@ enum {
     CAKE__UNSAFE = 1u << CAKE_SIGNAL_SAFE_TO_STOP,
 };
 
+/* The IDs ascend. The set counts further nodes without listing them. */
+typedef struct cake__node_set {
+    uint16_t ids[CAKE__NODE_SET_MAX];
+    size_t count;
+} cake__node_set_t;
+
+/* This struct holds the search for groups that wait for a replica of this node. */
+typedef struct cake__expectations {
+    cake__health_probe_t *probe;         /* This may be NULL. */
+    char group[CAKE_GROUP_NAME_MAX + 1]; /* The previous probe has found this group, unless the name is empty. */
+    cake__node_set_t silent;             /* The previous probe has lacked the replies of these live members. */
+    uint64_t outage_ns; /* Only groups without a majority can have waited since this time, unless it is 0. */
+} cake__expectations_t;
+
 /* The first assessment of a node adds this extension. A part that has caught up stays so until it closes, because a
  * node must not become unready when it is assigned further votes. */
 typedef struct cake__health {
@@ -38,12 +53,7 @@ typedef struct cake__health {
     bool has_documents;
     bool has_register_votes;
     bool has_group_votes;
-    cake__health_probe_t *probe; /* This probe asks which groups wait for this node. It may be NULL. */
-    char expecting_group[CAKE_GROUP_NAME_MAX + 1]; /* The previous probe has found this group, unless it is empty. */
-    uint64_t stuck_since_ns; /* The probes have found only stuck groups since this time, unless it is 0. */
-    /* This node was the last one to report a group that waits for a replica here, and it did so at this time. */
-    uint16_t expecting_node;
-    uint64_t expected_ns;
+    cake__expectations_t expectations;
     cake__map_t targets; /* Group ID -> the replica has caught up once it has applied this index. */
 } cake__health_t;
 
@@ -60,12 +70,6 @@ typedef struct cake__assessment {
     void *arg;
 } cake__assessment_t;
 
-/* The IDs ascend. The set counts further nodes without listing them. */
-typedef struct cake__node_set {
-    uint16_t ids[CAKE__NODE_SET_MAX];
-    size_t count;
-} cake__node_set_t;
-
 typedef struct cake__phrase {
     char text[128];
 } cake__phrase_t;
@@ -78,6 +82,11 @@ typedef struct cake__problem {
     const char *group;
     const cake__node_set_t *nodes; /* This is NULL if the problem is the node's own. */
 } cake__problem_t;
+
+static inline cake__problem_t cake__catching_up(const char *group)
+{
+    return (cake__problem_t){"node_catching_up", CAKE_SEVERITY_WARNING, CAKE__UNREADY, CAKE_ENOTJOINED, group};
+}
 
 /* health.c */
 /* Works like cake_cluster_health. probe may be NULL. */
@@ -145,6 +154,11 @@ void cake__health_check_shard_survival(cake__assessment_t *assessment);
 
 /* registers.c */
 void cake__health_check_registers(cake__assessment_t *assessment);
+
+/* expectations.c. The check returns true if no group waits for this node, and otherwise denies readiness. */
+bool cake__health_check_expectations(cake__assessment_t *assessment);
+void cake__health_report_expectation(cake__assessment_t *assessment, const char *group);
+void cake__expectations_reset(cake__expectations_t *expectations);
 
 /* domains.c */
 void cake__health_check_domains(cake__assessment_t *assessment);

@@ -198,6 +198,40 @@ static void a_replaced_node_keeps_waiting_while_the_other_voters_are_briefly_unr
     test_close(&test);
 }
 
+/* Nodes 3 to 5 hold the group. Node 5 reaches a majority of the nodes, which know nothing of that group. */
+static void assert_silence_hides_no_group(bool is_one_voter_down)
+{
+    test_cluster_t test = {0};
+    cake_group_t *group;
+    const cake_group_options_t options = {sizeof options, .replicas = 3, .min_replicas = 3};
+    voting_open(&test.voting, 5);
+    cake__world_t *world = test.voting.cluster.world;
+    for (int id = 3; id <= 5; id++)
+        open_groups(&test, id);
+    wait_ms(&test, 3000);
+    assert_int_equal(cake_group_open(test.nodes[3].groups, "g", "tally", &options, &group), 0);
+    crash_node(&test, 5);
+    disk_lose(&test.nodes[5].wal);
+    disk_lose(&test.nodes[5].snapshots);
+    if (is_one_voter_down)
+        crash_node(&test, 3);
+    wait_ms(&test, 20000);
+    for (uint32_t id = 3; id <= 4; id++)
+        cake__world_cut_both(world, id, 5, true);
+    start_node(&test, 5);
+    assert_int_equal(await_signal(&test, 5, CAKE_SIGNAL_READY, 30000), CAKE_ETIMEDOUT);
+    assert_unready(&test, 5, is_one_voter_down ? "Node 5 cannot reach node 4," : "Node 5 cannot reach nodes 3 and 4,");
+    cake__world_cut_both(world, 4, 5, false);
+    await_ready(&test, 5);
+    test_close(&test);
+}
+
+static void a_replaced_node_is_not_ready_while_silent_members_may_hide_its_group(void **state)
+{
+    assert_silence_hides_no_group(false);
+    assert_silence_hides_no_group(true);
+}
+
 /* An operator who trusted an early signal would erase the next disk, and the group would lose its majority for good. */
 static void a_replaced_node_is_not_ready_while_its_group_briefly_lacks_a_majority(void **state)
 {
@@ -543,6 +577,7 @@ int main(void)
         cmocka_unit_test(a_restarted_node_is_ready_once_it_has_the_missed_documents),
         cmocka_unit_test(a_later_replica_does_not_make_a_node_unready),
         cmocka_unit_test(a_replaced_node_keeps_waiting_while_the_other_voters_are_briefly_unreachable),
+        cmocka_unit_test(a_replaced_node_is_not_ready_while_silent_members_may_hide_its_group),
         cmocka_unit_test(a_replaced_node_is_not_ready_while_its_group_briefly_lacks_a_majority),
         cmocka_unit_test(a_group_without_a_majority_is_critical_but_does_not_block_readiness),
         cmocka_unit_test(lost_registers_block_readiness_only_if_they_were_used),

@@ -91,8 +91,6 @@ static void note_expectation(const cake_groups_report_t *report, void *arg)
     if (report->replica == NULL || !expects_this_node(inspection->groups, report->replica))
         return;
     char *name = is_stuck(inspection->groups, report->replica) ? probe->stuck_group : probe->expecting_group;
-    if (probe->expecting_group[0] == 0)
-        probe->expecting_node = report->node_id;
     if (name[0] == 0)
         snprintf(name, CAKE_GROUP_NAME_MAX + 1, "%s", report->replica->name);
 }

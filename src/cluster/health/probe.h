@@ -54,7 +54,6 @@ struct cake__health_probe {
     cake__map_t groups;                            /* Group ID -> cake__probe_group_t */
     char expecting_group[CAKE_GROUP_NAME_MAX + 1]; /* This group waits for this node, unless the name is empty. */
     char stuck_group[CAKE_GROUP_NAME_MAX + 1];     /* This group lists this node too, but has no majority. */
-    uint16_t expecting_node;                       /* This node has reported one of those groups. */
     size_t peer_count;
     cake__probe_peer_t peers[]; /* The peers are the other members that were live when the probe began. */
 };

@@ -1,23 +1,9 @@
-/* votes.c checks whether this node holds its votes in the groups, and whether the groups survive its loss.
- *
- * An empty node cannot see that a group still counts its previous disk, or is about to invite it. A node therefore asks
- * the other members once after its start, and is ready only when none of their replicas waits for it. */
+/* votes.c checks whether this node holds its votes in the groups, and whether the groups survive its loss. */
 #include "cluster/health/health.h"
 #include "group/placement/placement.h"
 #include "group/placement/ring.h"
 
 #include <stdio.h>
-
-/* A live member that the groups have not reached within this time after their start counts as down. */
-#define CONTACT_MS 3000u
-/* A group that counts the previous disk of this node has no vote to spare, so one slow link or one failed write makes
- * it report a lost majority. The node believes such a report only after this time. */
-#define STUCK_MS 5000u
-
-static cake__problem_t catching_up(const char *group)
-{
-    return (cake__problem_t){"node_catching_up", CAKE_SEVERITY_WARNING, CAKE__UNREADY, CAKE_ENOTJOINED, group};
-}
 
 static cake__raft_set_t members_on(const cake__raft_config_t *config, uint16_t node_id)
 {
@@ -94,7 +80,7 @@ static void check_replica(cake__assessment_t *assessment, const cake__group_repl
     const char *name = replica->group->name;
     const unsigned id = assessment->node->id;
     if (counts_previous_disk(replica)) {
-        cake__assessment_report(assessment, catching_up(name),
+        cake__assessment_report(assessment, cake__catching_up(name),
                                 "Group %s still counts the previous disk of node %u as a voter.\n%s", name, id,
                                 advise_on_previous_disk(assessment, replica));
         return;
@@ -103,102 +89,21 @@ static void check_replica(cake__assessment_t *assessment, const cake__group_repl
         return;
     const uint64_t target = find_target(assessment->health, replica);
     if (!votes(&replica->raft))
-        cake__assessment_report(assessment, catching_up(name),
+        cake__assessment_report(assessment, cake__catching_up(name),
                                 "Node %u is copying group %s, and does not vote yet.\n" CAKE__WAIT_REMEDY, id, name);
     else if (target == 0 && replica->raft.leader == 0)
         cake__assessment_deny(assessment, CAKE__UNREADY, CAKE_ENOTENOUGHNODES,
                               "Node %u is waiting for a leader of group %s.", id, name);
     else if (target == 0 || replica->applied < target)
-        cake__assessment_report(assessment, catching_up(name),
+        cake__assessment_report(assessment, cake__catching_up(name),
                                 "Node %u is loading the data of group %s.\n" CAKE__WAIT_REMEDY, id, name);
-}
-
-/* A member that has replied must also be in contact, because the groups count it toward their majorities only then. */
-static bool is_conclusive(const cake__health_probe_t *probe, const cake_groups_t *groups)
-{
-    const bool is_early = probe->started_ns - groups->start_ns < CONTACT_MS * CAKE_NS_PER_MS;
-    for (size_t i = 0; i < probe->peer_count; i++) {
-        const cake__probe_peer_t *asked = &probe->peers[i];
-        const cake__group_peer_t *peer = cake__group_peer_find(groups, asked->node_id);
-        if (peer != NULL && peer->is_up ? asked->inspection != CAKE__INSPECTION_RECEIVED
-                                        : asked->inspection != CAKE__INSPECTION_NO_GROUPS && is_early)
-            return false;
-    }
-    return true;
-}
-
-/* Returns the name of a group that waits for this node, or an empty string. */
-static const char *find_waiting_group(cake__health_t *health, const cake__health_probe_t *probe)
-{
-    if (probe->expecting_node != 0) {
-        health->expecting_node = probe->expecting_node;
-        health->expected_ns = probe->started_ns;
-    }
-    if (probe->expecting_group[0] != 0) {
-        health->stuck_since_ns = 0;
-        return probe->expecting_group;
-    }
-    if (probe->stuck_group[0] != 0 && health->stuck_since_ns == 0)
-        health->stuck_since_ns = probe->started_ns;
-    return probe->started_ns < health->stuck_since_ns + STUCK_MS * CAKE_NS_PER_MS ? probe->stuck_group : "";
-}
-
-/* A group still waits if the node that has said so is merely unreachable for a moment. */
-static bool misses_expecting_node(const cake__health_t *health, const cake__health_probe_t *probe)
-{
-    const cake__probe_peer_t *peer = cake__health_probe_find(probe, health->expecting_node);
-    return health->expecting_node != 0 && (peer == NULL || peer->inspection != CAKE__INSPECTION_RECEIVED) &&
-           probe->started_ns < health->expected_ns + STUCK_MS * CAKE_NS_PER_MS;
-}
-
-/* Returns whether a probe has shown that no group waits for this node. */
-static bool ask_members(cake__assessment_t *assessment)
-{
-    cake__health_t *health = assessment->health;
-    if (health->probe == NULL)
-        health->probe = cake__health_probe_start(assessment->node, CAKE__PROBE_EXPECTATIONS, NULL);
-    const cake__health_probe_t *probe = health->probe;
-    if (probe == NULL)
-        return false;
-    const char *group = find_waiting_group(health, probe);
-    if (group[0] == 0 && !misses_expecting_node(health, probe) && is_conclusive(probe, assessment->parts.groups))
-        return true;
-    if (cake__health_probe_is_spent(probe)) {
-        snprintf(health->expecting_group, sizeof health->expecting_group, "%s", group);
-        health->probe = cake__health_probe_start(assessment->node, CAKE__PROBE_EXPECTATIONS, health->probe);
-    }
-    return false;
 }
 
 static void end_catching_up(cake__health_t *health)
 {
-    cake__health_probe_release(health->probe);
-    health->probe = NULL;
-    health->expecting_group[0] = 0;
-    health->expecting_node = 0;
-    health->stuck_since_ns = 0;
+    cake__expectations_reset(&health->expectations);
     cake__map_free(&health->targets);
     cake__map_init(&health->targets, health->node->alloc);
-}
-
-static void report_expectation(cake__assessment_t *assessment, const char *group)
-{
-    cake__assessment_report(assessment, catching_up(group),
-                            "Group %s is waiting for a replica on node %u.\n" CAKE__WAIT_REMEDY, group,
-                            assessment->node->id);
-}
-
-static void check_expectations(cake__assessment_t *assessment)
-{
-    cake__health_t *health = assessment->health;
-    health->has_group_votes = ask_members(assessment);
-    if (health->has_group_votes) {
-        end_catching_up(health);
-    } else if (health->expecting_group[0] != 0) {
-        report_expectation(assessment, health->expecting_group);
-    } else {
-        cake__assessment_deny(assessment, CAKE__UNREADY, CAKE_ENOTJOINED, CAKE__CONTACTING);
-    }
 }
 
 /* ---- Safety of a stop -------------------------------------------------------------------------------------------- */
@@ -284,10 +189,13 @@ void cake__health_check_group_votes(cake__assessment_t *assessment)
         if (replica != NULL && affects_readiness(assessment, replica))
             check_replica(assessment, replica);
         else if (!health->has_group_votes && cake__group_executor(group) != NULL && cake__group_awaits_vote(group))
-            report_expectation(assessment, group->name);
+            cake__health_report_expectation(assessment, group->name);
         if (replica != NULL && cake__replica_is_active(replica) && !replica->raft.config.is_deleted)
             check_survival(assessment, replica);
     }
-    if (!health->has_group_votes && cake__assessment_is_ready(assessment))
-        check_expectations(assessment);
+    if (!health->has_group_votes && cake__assessment_is_ready(assessment) &&
+        cake__health_check_expectations(assessment)) {
+        health->has_group_votes = true;
+        end_catching_up(health);
+    }
 }
