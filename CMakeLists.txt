@@ -145,9 +145,9 @@ cake_layer(raft USES base)
 cake_layer(group MODULES log inventory placement executor remote
            USES base env hlc gossip rpc node crdt storage store paxos register raft LINKS cake::XXHASH
            TESTS_USE simenv)
+cake_module(group/placement SEES .. executor)
 cake_module(group/log SEES .. inventory placement executor remote)
 cake_module(group/inventory SEES .. log placement executor remote)
-cake_module(group/placement SEES .. executor)
 cake_module(group/executor SEES .. log inventory placement remote)
 cake_module(group/remote SEES .. log inventory placement executor)
 
@@ -201,8 +201,8 @@ cake_module(resp/server SEES protocol commands scripts acl blocking session mode
             modes/consistent/formats modes/consistent/leader modes/consistent/shards modes/consistent/routing
             modes/consistent/control modes/consistent/node)
 
-cake_module(sim/workloads SEES .. checkers)
 cake_module(sim/checkers SEES .. workloads)
+cake_module(sim/workloads SEES .. checkers)
 
 cake_module(apps/datacake/common SEES)
 cake_module(apps/datacake/input SEES common)

@@ -5,11 +5,12 @@ import re
 from collections.abc import Iterable, Iterator, Mapping
 
 PROGRAM = "apps/datacake"
-# The modules of these layers may call each other. The rows of all other layers must not allow a cycle.
+# The rows of all layers but these must not allow a cycle. The modules of these layers are ordered too, but include each
+# other's structs. They call a later module only through the functions that UPWARD_CALLS lists.
 CYCLIC_LAYERS = {"src/store", "src/group", "src/sim"}
-# The modules of the store are ordered too, but include each other's structs. They call a later module, or the layer's
-# own folder, only through the functions that this file lists.
 UPWARD_CALLS = "scripts/upward-calls"
+# The store's own folder comes after its modules. The own folder of the other layers is a core that all modules use.
+LAYER_WITH_LAST_FOLDER = "src/store"
 
 
 @dataclasses.dataclass
@@ -94,15 +95,16 @@ class Modules:
         built, used = set(), set()
         for file, owners in calls.items():
             module = self.find(file)
-            if module is None or module.layer != "src/store":
+            if module is None or module.layer not in CYCLIC_LAYERS:
                 continue
             built.add(str(module))
             for symbol, owner in owners.items():
                 other = self.find(owner)
-                if layer_of(owner) == module.layer and (other is None or ranks[other.path] > ranks[module.path]):
+                is_later = ranks[other.path] > ranks[module.path] if other else module.layer == LAYER_WITH_LAST_FOLDER
+                if layer_of(owner) == module.layer and is_later:
                     used.add((str(module), symbol))
         for name, symbol in sorted(used - allowed):
-            yield f"module {name} calls {symbol} of a later module; use documents/hooks.h or a table of common/"
+            yield f"module {name} calls {symbol} of a later module; move that function, or reach it through a callback"
         for name, symbol in sorted(allowed - used):
             if name in built:
                 yield f"{UPWARD_CALLS}: module {name} no longer calls {symbol}; delete that line"
