@@ -7,6 +7,7 @@ import urllib.parse
 
 sys.path.append(str(pathlib.Path(__file__).resolve().parents[1]))
 from processes import main, refused, wait_for
+from support.cluster import wait_for_all
 from support.diagnosis import MEMORY, wait_finding
 from support.rescue import succeed
 
@@ -60,8 +61,7 @@ def test_a_keyspace_follows_the_nodes(cluster):
 def test_bad_input_names_the_cause(cluster):
     nodes = cluster.of(3, *MEMORY)
     first = nodes[0]
-    wait_for("three voters", lambda: len(first.ask("GET", "/acceptors").json()["acceptors"]) == 3
-             and not any(voter["joining"] for voter in first.ask("GET", "/acceptors").json()["acceptors"]))
+    wait_for_all(nodes, safe_to_stop=True)
     assert first.put("old", "a", b"1").status == 200
     refused(first.run("keyspace", "create", "old"), 5, "already has documents")
     refused(first.run("keyspace", "create", "x" * 120), 2, "1 to 119 bytes")

@@ -39,6 +39,7 @@ from machines import Machine
 from manual import block, blocks
 from procedures import NEEDS_CONFIRM, succeeded
 from processes import DATACAKE, Cluster, Node, wait_for
+from support.cluster import wait_for_all
 from support.keyspaces import create_sharded
 from support.redis_client import Client
 from support.shard_load import (
@@ -146,7 +147,7 @@ class Catastrophe:
     def deploy(self) -> None:
         for _ in range(OPTIONS.nodes - self.is_during_moves):
             self.add_machine()
-        wait_for("all nodes", lambda: all(machine.is_ready() for machine in self.machines))
+        wait_for_all(self.machines)
         self.cluster.wait_whole()
         create_sharded(self.machines[0].run, KEYSPACE, KEYSPACE_SHARDS, 3)
         wait_for("the shards", lambda: is_balanced(self.get_layout(), [machine.id for machine in self.machines]))

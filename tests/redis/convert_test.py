@@ -9,6 +9,7 @@ from typing import Any
 
 sys.path.append(str(pathlib.Path(__file__).resolve().parents[1]))
 from processes import Cluster, Node, main, refused, run, wait_for
+from support.cluster import wait_for_all
 from support.consistent import REDIS, wait_for_voters
 from support.diagnosis import diagnose, wait_finding
 from support.redis_client import Client
@@ -32,7 +33,7 @@ def restart(node: Node, mode: str, *more: str) -> None:
 def restart_all(nodes: list[Node], mode: str, *more: str) -> None:
     for node in nodes:
         restart(node, mode, *more)
-    wait_for("ready nodes", lambda: all(node.is_ready() for node in nodes))
+    wait_for_all(nodes)
 
 
 def convert(node: Node, *words: str) -> str:

@@ -165,6 +165,15 @@ class Node(Server):
         return run_program(self.cluster.program, *words, "--http", *address, stdin=stdin)
 
 
+def wait_for_all(nodes: Sequence[Node], *, safe_to_stop: bool = False) -> None:
+    """Waits until all nodes are ready in one round, as `datacake wait` would on each of them.
+
+    Nodes that are also safe to stop have their three voters, and hear each other."""
+    def has_signal(node: Node) -> bool:
+        return node.is_ready() and (not safe_to_stop or node.ask("GET", "/readyz?safe-to-stop").status == 200)
+    wait_for("all nodes safe to stop" if safe_to_stop else "all nodes ready", lambda: all(map(has_signal, nodes)))
+
+
 class Cluster:
     """A cluster keeps its nodes in a temporary directory, which is in `parent` if that is given.
 

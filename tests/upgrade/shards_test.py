@@ -7,6 +7,7 @@ import shutil
 import sys
 
 from upgrade_test import DATACAKE, RELEASED, Node, command, main, wait_for  # isort: skip
+from support.cluster import wait_for_all
 from support.consistent import REDIS
 from support.keyspaces import create_sharded
 from support.redis_client import Client
@@ -31,10 +32,6 @@ def start_node(cluster, program):
     return node.start(wait=False)
 
 
-def wait_until_ready(nodes):
-    wait_for("all nodes", lambda: all(node.is_ready() for node in nodes))
-
-
 def wait_for_moves(nodes):
     ids = [node.id for node in nodes]
     wait_for("the end of the moves", lambda: all(is_balanced(get_layout(node), ids) for node in nodes))
@@ -43,7 +40,7 @@ def wait_for_moves(nodes):
 def start_released(cluster):
     """Returns three nodes with strings, documents, a function and a user."""
     nodes = first, *_ = [start_node(cluster, RELEASED) for _ in range(3)]
-    wait_until_ready(nodes)
+    wait_for_all(nodes)
     cluster.wait_whole()
     create_sharded(first.run, KEYSPACE, 8, 3)
     client = Client(first)
@@ -114,7 +111,7 @@ def upgrade_after_a_power_failure(cluster, has_begun_to_move):
         for node in cluster.nodes:
             node.program = DATACAKE
             node.start(wait=False)
-        wait_until_ready(cluster.nodes)
+        wait_for_all(cluster.nodes)
         wait_for_progress(writers)
     check_cluster(cluster.nodes, writers)
 
@@ -135,7 +132,7 @@ def test_rolling_upgrade_while_a_node_joins(cluster):
     writers = new_writers(cluster)
     with writing(writers):
         start_node(cluster, DATACAKE)
-        wait_until_ready(cluster.nodes)
+        wait_for_all(cluster.nodes)
         wait_for_moves(cluster.nodes)
         for node in released:
             succeed(node, "wait", "--safe-to-stop")
@@ -158,8 +155,8 @@ def test_a_released_backup_restores_all_shards(cluster):
         node.program = DATACAKE
         shutil.rmtree(node.dir / "data")
     command(DATACAKE, "restore", "--new-cluster", "--data-dir", str(first.dir / "data"), str(released))
-    wait_until_ready([first.start(wait=False)])
-    wait_until_ready([node.start(wait=False) for node in others])
+    wait_for_all([first.start(wait=False)])
+    wait_for_all([node.start(wait=False) for node in others])
     cluster.wait_whole()
     succeed(first, "restore", "--shards", str(released))
     check_cluster(cluster.nodes, new_writers(cluster))
