@@ -85,7 +85,7 @@ typedef struct cake__problem {
 
 static inline cake__problem_t cake__catching_up(const char *group)
 {
-    return (cake__problem_t){"node_catching_up", CAKE_SEVERITY_WARNING, CAKE__UNREADY, CAKE_ENOTJOINED, group};
+    return (cake__problem_t){"node_catching_up", CAKE_SEVERITY_WARNING, CAKE__UNREADY, CAKE_ENOTJOINED, group, NULL};
 }
 
 /* health.c */

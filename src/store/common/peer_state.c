@@ -28,8 +28,8 @@ bool cake__peer_is_forgotten(const cake__peer_t *peer)
     return peer->length > 0 && !peer->is_replica && !cake__peer_is_there(peer);
 }
 
-/* Measured by the monotonic clock. If the wall clock was a day behind and is put right, replicas that are away just
- * then must not count as silent for a day. */
+/* The function uses the monotonic clock. If a wall clock that was a day behind is corrected, the replicas that are
+ * down at that moment must not count as silent for a day. */
 uint64_t cake__peer_silent_ms(const cake__peer_t *peer)
 {
     return (cake__now_ns(peer->store->env) - peer->heard_ns) / CAKE_NS_PER_MS + peer->silent_before_ms;
