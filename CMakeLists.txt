@@ -178,7 +178,8 @@ else()
   add_library(cake_resp INTERFACE)
 endif()
 cake_layer(datadir HEADERS instance
-           USES base env hlc gossip crdt rpc node storage sqlite lmdb segments store paxos register raft group cluster resp
+           USES base env hlc gossip crdt rpc node storage disk sqlite lmdb segments store paxos register raft group
+                cluster resp
            LINKS cake::SQLITE cake::OPENSSL)
 target_compile_definitions(cake_datadir PRIVATE $<$<BOOL:${CAKE_REDIS}>:CAKE__HAS_REDIS>)
 

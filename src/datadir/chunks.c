@@ -146,7 +146,7 @@ int cake__chunks_write_file(cake__chunk_sink_t *sink, uint64_t number, cake_slic
     for (size_t at = 0; written >= 0 && at < chunk.len; at += (size_t)written)
         written = write(file, (const char *)chunk.data + at, chunk.len - at);
     const int err =
-        written >= 0 && fsync(file) == 0 && cake__datadir_sync(parent) == 0
+        written >= 0 && fsync(file) == 0 && cake__dir_sync(parent) == 0
             ? 0
             : cake__report(&sink->reporter, CAKE_EIO, "cannot write %s: %s; free some space, or use another disk", path,
                            strerror(errno));

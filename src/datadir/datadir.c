@@ -32,26 +32,12 @@ static int report(cake__datadir_t *datadir, int err, const char *format, ...)
     return err;
 }
 
-int cake__datadir_sync(const char *directory)
-{
-    int file = open(directory, O_RDONLY | O_DIRECTORY | O_CLOEXEC);
-    int err = file >= 0 && fsync(file) == 0 ? 0 : -1;
-    if (file >= 0)
-        close(file);
-    return err;
-}
-
 /* 0 or -1 and errno. Durable: what is written in it shall not be lost with it. */
 static int make_directory(const char *path, mode_t mode)
 {
-    char above[CAKE__DATADIR_PATH_MAX];
     if (mkdir(path, mode) != 0)
         return errno == EEXIST ? 0 : -1;
-    snprintf(above, sizeof(above), "%s", path);
-    char *slash = strrchr(above, '/');
-    if (slash != NULL)
-        slash[slash == above] = 0;
-    return cake__datadir_sync(slash == NULL ? "." : above);
+    return cake__parent_sync(path) == 0 ? 0 : -1;
 }
 
 void cake__datadir_make_parents(char *path)
@@ -106,7 +92,7 @@ int cake__datadir_write_file(const char *dir, const char *name, const char *text
     size_t len = strlen(text);
     if (write(file, text, len) != (ssize_t)len || fsync(file) != 0 || rename(temporary, path) != 0)
         goto out;
-    err = cake__datadir_sync(dir) == 0 ? 0 : CAKE_EIO;
+    err = cake__dir_sync(dir) == 0 ? 0 : CAKE_EIO;
 out:
     if (err != 0 && errno == ENOSPC)
         err = CAKE_ENOSPC;

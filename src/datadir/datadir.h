@@ -20,6 +20,8 @@
 #ifndef CAKE_DATADIR_DATADIR_H
 #define CAKE_DATADIR_DATADIR_H
 
+#include "disk/dir.h"
+
 #include <stdbool.h>
 #include <stdint.h>
 
@@ -82,7 +84,6 @@ int cake__datadir_read_owner(const char *dir,
                              cake__datadir_owner_t *owner); /* CAKE_ENOTFOUND, CAKE_ECORRUPT, CAKE_EIO */
 int cake__datadir_write_owner(const char *dir, const cake__datadir_owner_t *owner); /* CAKE_ENOSPC, CAKE_EIO */
 bool cake__datadir_is_in_use(const char *dir); /* by a process that holds its lock */
-int cake__datadir_sync(const char *directory); /* makes the names in it durable; -1 and errno */
 
 /* Returns true if dir has an entry with this name. */
 bool cake__datadir_has(const char *dir, const char *name);

@@ -28,8 +28,8 @@ static void discard_draft(const cake__draft_t *draft)
     char marker[CAKE__BACKUP_PATH_MAX];
     join_marker_path(draft->path, marker);
     cake__manifest_remove_files(draft->path);
-    if (draft->parts != NULL) /* The node that has fetched the parts may have died. */
-        cake__datadir_remove_tree(draft->parts);
+    if (draft->fetched_dir != NULL) /* The node that has fetched the databases may have died. */
+        cake__datadir_remove_tree(draft->fetched_dir);
     (void)unlink(marker);
     if (draft->kind != CAKE__DRAFT_IN_PLACE)
         (void)rmdir(draft->path);
@@ -67,7 +67,7 @@ static int begin_draft(const cake__draft_t *draft, int *marker)
     remove_unpacked(draft);
     snprintf(path, sizeof path, "%s/" CAKE__DATADIR_PYTHON_UNFINISHED, draft->path);
     (void)unlink(path);
-    if (cake__datadir_sync(draft->path) != 0)
+    if (cake__dir_sync(draft->path) != 0)
         return cake__report(&draft->reporter, CAKE_EIO, "cannot write %s: %s", draft->path, strerror(errno));
     return 0;
 }
@@ -77,13 +77,13 @@ static int publish_draft(const cake__draft_t *draft)
 {
     char path[CAKE__BACKUP_PATH_MAX];
     snprintf(path, sizeof path, "%s/..", draft->to);
-    bool is_named = cake__datadir_sync(draft->path) == 0;
+    bool is_named = cake__dir_sync(draft->path) == 0;
     if (is_named && draft->kind == CAKE__DRAFT_NEW)
-        is_named = rename(draft->path, draft->to) == 0 && cake__datadir_sync(path) == 0;
+        is_named = rename(draft->path, draft->to) == 0 && cake__dir_sync(path) == 0;
     if (!is_named)
         return cake__report(&draft->reporter, CAKE_EIO, "cannot create %s: %s", draft->to, strerror(errno));
     join_marker_path(draft->to, path);
-    if (unlink(path) != 0 || cake__datadir_sync(draft->to) != 0)
+    if (unlink(path) != 0 || cake__dir_sync(draft->to) != 0)
         return cake__report(&draft->reporter, CAKE_EIO, "cannot finish %s: %s", draft->to, strerror(errno));
     return 0;
 }

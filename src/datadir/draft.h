@@ -29,8 +29,9 @@ typedef struct cake__draft {
     /* If this member is true, the copy is a new backup, and must not have only some shards of a database. */
     bool needs_all_shards;
     char to[CAKE__DATADIR_PATH_MAX];
-    /* The databases in this directory are copied instead of those with the same names in `from`. It may be NULL. */
-    const char *parts;
+    /* A node that serves a network backup has fetched databases from the cluster into this directory. They are copied
+     * instead of those with the same names in `from`. The member is NULL for all other copies. */
+    const char *fetched_dir;
     /* cake__draft_begin sets these members to the directory that receives the files, and to its locked marker. */
     char path[CAKE__DATADIR_PATH_MAX + 8];
     int marker;

@@ -6,6 +6,7 @@
  *   backends.h  the storage backends                                  chunks.h     the sharded keyspaces of a backup
  *   instance.c  opening a node with all its parts                     snapshot.h   copying and checking databases
  *   instance_backup.c   the backups and restores of programs          json.h       the JSON of the manifests
+ *                                                                    digest.h     SHA-256
  *
  * The layer calls the operating system directly, and all its functions block. */
 #ifndef CAKE_DATADIR_FOR_SERVER_H
@@ -13,6 +14,7 @@
 
 #include "datadir/chunks.h"
 #include "datadir/backends.h"
+#include "datadir/digest.h"
 #include "datadir/place.h"
 #include "datadir/snapshot.h"
 

@@ -94,7 +94,7 @@ static int fill_target(work_t *work, int (*fill)(work_t *work))
     draft->kind = CAKE__DRAFT_IN_PLACE;
     const bool is_new = mkdir(draft->to, 0700) == 0;
     int err = 0;
-    if (is_new ? cake__datadir_sync(parent) != 0 : errno != EEXIST)
+    if (is_new ? cake__dir_sync(parent) != 0 : errno != EEXIST)
         err = cake__report(&draft->reporter, CAKE_EIO, "cannot create %s: %s", draft->to, strerror(errno));
     else if (!cake__draft_fits(draft->to))
         err = cake__report(&draft->reporter, CAKE_ECONFLICT,
@@ -171,26 +171,11 @@ static int copy_part(work_t *work, unsigned part, const char *step)
     return err;
 }
 
-static int copy_settings(work_t *work)
-{
-    const cake__draft_t *draft = &work->draft;
-    uint32_t dbs = 0;
-    int err = cake__datadir_read_consistent(draft->from, &dbs);
-    if (err == 0 && dbs != 0)
-        err = cake__datadir_write_consistent(draft->path, dbs);
-    if (err == 0)
-        err = cake__datadir_write_owner(draft->path, &work->owner);
-    return err == 0 ? 0
-                    : cake__report(&draft->reporter, err, "cannot copy the settings of %s to %s: %s", draft->from,
-                                   draft->path, cake_strerror(err));
-}
-
 /* The parts have the same order as in a single call of cake_backup, which keeps their references intact. */
 static int fill_backup(work_t *work)
 {
     work->chunks.take = cake__chunks_write_file;
     work->chunks.arg = work->draft.path;
-    work->info.node_id = work->owner.node_id;
     cake__manifest_set_time(&work->info);
     int err = copy_part(work, CAKE_BACKUP_REGISTERS, "copying the registers");
     if (err == 0)
@@ -200,9 +185,7 @@ static int fill_backup(work_t *work)
     if (err == 0)
         err = begin_step(work, "checking the copy and computing its checksums");
     if (err == 0)
-        err = cake__snapshot_check(&work->draft, &work->owner, &work->info);
-    if (err == 0)
-        err = copy_settings(work);
+        err = cake__snapshot_finish(&work->draft, &work->owner, &work->info);
     return err != 0 ? err : cake__manifest_write(&work->draft.reporter, work->draft.path, &work->info);
 }
 
@@ -250,13 +233,9 @@ static int fill_data_directory(work_t *work)
     if (err == 0)
         err = begin_step(work, "copying the databases");
     if (err == 0)
-        err = cake__snapshot_clone(draft);
-    if (err == 0)
-        err = cake__snapshot_check(draft, &work->owner, &work->info);
+        err = cake__snapshot_restore(draft, &work->info);
     if (err == 0 && work->info.is_sharded && !has_checked_chunks)
         err = read_chunks(work);
-    if (err == 0)
-        err = copy_settings(work);
     if (err == 0)
         err = begin_step(work, "creating the new cluster");
     if (err == 0)

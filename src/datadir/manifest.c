@@ -4,6 +4,7 @@
 #include "base/bytes.h"
 #include "base/number.h"
 #include "datadir/chunks.h"
+#include "datadir/digest.h"
 #include "datadir/json.h"
 
 #include <dirent.h>
@@ -15,9 +16,6 @@
 #include <time.h>
 #include <unistd.h>
 
-#include <openssl/evp.h>
-
-#define DIGEST_LEN    ((size_t)64) /* A SHA-256 digest has this many hexadecimal digits. */
 #define PYTHON_FORMAT 1
 
 static const char *const plain_files[] = {CAKE__MANIFEST_CHECKSUMS, CAKE__MANIFEST_INFO, CAKE__DATADIR_CONSISTENT,
@@ -190,32 +188,28 @@ int cake__manifest_read_owner(const char *dir, cake__datadir_owner_t *owner)
 /* ---- Writing ----------------------------------------------------------------------------------------------------- */
 
 /* Computes the SHA-256 digest of a file, in hexadecimal. Returns 0 or an errno value, which may be ECANCELED. */
-static int hash_file(const cake__reporter_t *reporter, const char *dir, const char *name, char hex[DIGEST_LEN + 1])
+static int hash_file(const cake__reporter_t *reporter, const char *dir, const char *name,
+                     char hex[CAKE__DIGEST_LEN + 1])
 {
     char path[CAKE__BACKUP_PATH_MAX];
-    unsigned char buffer[64 << 10], digest[EVP_MAX_MD_SIZE] = {0};
+    unsigned char buffer[64 << 10];
     snprintf(path, sizeof path, "%s/%s", dir, name);
     hex[0] = 0;
     const int file = open(path, O_RDONLY | O_CLOEXEC);
     if (file < 0)
         return errno;
-    EVP_MD_CTX *context = EVP_MD_CTX_new();
-    int error = context != NULL && EVP_DigestInit_ex(context, EVP_sha256(), NULL) == 1 ? 0 : ENOMEM;
+    cake__digest_t digest = cake__digest_begin();
+    int error = 0;
     for (ssize_t len; error == 0 && (len = read(file, buffer, sizeof buffer)) != 0;) {
         if (len < 0)
             error = errno;
         else if (cake__check_canceled(reporter) != 0)
             error = ECANCELED;
-        else if (EVP_DigestUpdate(context, buffer, (size_t)len) != 1)
-            error = ENOMEM;
+        else
+            cake__digest_add(&digest, buffer, (size_t)len);
     }
-    if (error == 0 && EVP_DigestFinal_ex(context, digest, NULL) != 1)
-        error = ENOMEM;
-    EVP_MD_CTX_free(context);
     close(file);
-    for (size_t i = 0; i < DIGEST_LEN / 2; i++)
-        snprintf(hex + 2 * i, 3, "%02x", digest[i]);
-    return error;
+    return cake__digest_end(&digest, hex) || error != 0 ? error : ENOMEM;
 }
 
 static int report_unreadable(const cake__reporter_t *reporter, const char *dir, const char *name, int error)
@@ -289,7 +283,7 @@ int cake__manifest_write(const cake__reporter_t *reporter, const char *dir, cons
     cake__buf_t lines;
     cake__buf_init(&lines, cake__alloc_or_default(NULL));
     for (size_t i = 0; i < files.count; i++) {
-        char digest[DIGEST_LEN + 1], line[DIGEST_LEN + CAKE__BACKUP_NAME_MAX + 8];
+        char digest[CAKE__DIGEST_LEN + 1], line[CAKE__DIGEST_LEN + CAKE__BACKUP_NAME_MAX + 8];
         const int error = hash_file(reporter, dir, files.names[i], digest);
         if (error != 0) {
             cake__buf_free(&lines);
@@ -327,11 +321,11 @@ static int report_missing(const manifest_checker_t *checker, const char *name, i
 
 static int check_file(manifest_checker_t *checker, const char *name, const char *expected)
 {
-    char digest[DIGEST_LEN + 1];
+    char digest[CAKE__DIGEST_LEN + 1];
     const int error = hash_file(checker->reporter, checker->dir, name, digest);
     if (error != 0)
         return report_missing(checker, name, error);
-    if (strncmp(expected, digest, DIGEST_LEN) != 0)
+    if (strncmp(expected, digest, CAKE__DIGEST_LEN) != 0)
         return report_file(checker, name, "does not match its checksum");
     for (size_t i = 0; i < checker->unchecked.count; i++)
         if (strcmp(checker->unchecked.names[i], name) == 0)
@@ -342,10 +336,10 @@ static int check_file(manifest_checker_t *checker, const char *name, const char 
 static int check_line(manifest_checker_t *checker, char *line)
 {
     line[strcspn(line, "\n")] = 0;
-    if (strspn(line, "0123456789abcdef") != DIGEST_LEN || strncmp(line + DIGEST_LEN, "  ", 2) != 0 ||
-        !cake__manifest_is_valid_name(line + DIGEST_LEN + 2))
+    if (strspn(line, "0123456789abcdef") != CAKE__DIGEST_LEN || strncmp(line + CAKE__DIGEST_LEN, "  ", 2) != 0 ||
+        !cake__manifest_is_valid_name(line + CAKE__DIGEST_LEN + 2))
         return report_file(checker, CAKE__MANIFEST_CHECKSUMS, "is damaged, or was written by a newer version");
-    return check_file(checker, line + DIGEST_LEN + 2, line);
+    return check_file(checker, line + CAKE__DIGEST_LEN + 2, line);
 }
 
 static int check_all_listed(const manifest_checker_t *checker, const char *list)
@@ -362,7 +356,7 @@ static int check_all_listed(const manifest_checker_t *checker, const char *list)
 
 static int check_files(manifest_checker_t *checker)
 {
-    char path[CAKE__BACKUP_PATH_MAX], line[DIGEST_LEN + CAKE__BACKUP_NAME_MAX + 8];
+    char path[CAKE__BACKUP_PATH_MAX], line[CAKE__DIGEST_LEN + CAKE__BACKUP_NAME_MAX + 8];
     snprintf(path, sizeof path, "%s/" CAKE__MANIFEST_CHECKSUMS, checker->dir);
     FILE *checksums = fopen(path, "re");
     if (checksums == NULL)

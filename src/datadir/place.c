@@ -123,5 +123,5 @@ int cake__place_find(const char *dir, cake__place_t *out)
     out->number = number;
     (void)unlink(path); /* not written over: the original may have a link to it */
     err = use_and_close(open(path, O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, 0600), write_place, out);
-    return err == 0 && cake__datadir_sync(dir) == 0 ? 0 : CAKE_EIO;
+    return err == 0 && cake__dir_sync(dir) == 0 ? 0 : CAKE_EIO;
 }

@@ -171,19 +171,19 @@ static int report_failure(database_copy_t *copy, const char *action, int err)
 /* Returns whether the database may exist. */
 static bool find_database(const cake__draft_t *draft, const char *name, char path[CAKE__BACKUP_PATH_MAX])
 {
-    if (draft->parts != NULL && snprintf(path, CAKE__BACKUP_PATH_MAX, "%s/%s", draft->parts, name) > 0 &&
+    if (draft->fetched_dir != NULL && snprintf(path, CAKE__BACKUP_PATH_MAX, "%s/%s", draft->fetched_dir, name) > 0 &&
         access(path, F_OK) == 0)
         return true;
     snprintf(path, CAKE__BACKUP_PATH_MAX, "%s/%s", draft->from, name);
     return access(path, F_OK) == 0 || errno != ENOENT;
 }
 
-/* Only the staging copy of a network backup has parts. */
+/* A network backup contains SQLite files instead of segment files. */
 static int copy_files(const database_copy_t *copy)
 {
     if (cake_segments_exist(copy->from))
-        return (copy->draft->parts != NULL ? cake__convert_to_sqlite : cake_segments_copy)(copy->from, copy->to,
-                                                                                           &copy->log);
+        return (copy->draft->fetched_dir != NULL ? cake__convert_to_sqlite : cake_segments_copy)(copy->from, copy->to,
+                                                                                                 &copy->log);
     return (copy->is_sqlite ? cake_sqlite_copy : cake_lmdb_copy)(copy->from, copy->to, &copy->log);
 }
 
@@ -224,11 +224,8 @@ static int check_shards(database_copy_t *snapshots, cake__backup_info_t *info)
                         draft->needs_all_shards ? "run the backup again" : "use another backup");
 }
 
-/* The log is copied first. A newer snapshot fits an older log, but a newer log may not fit an older snapshot. The
- * files of version 0.3.0 stay SQLite files, so that this version can still restore the copy. */
-static int copy_consistent_dbs(const cake__draft_t *draft, cake__backup_info_t *info)
+static int write_settings(const cake__draft_t *draft, const cake__datadir_owner_t *owner)
 {
-    char path[CAKE__BACKUP_PATH_MAX];
     uint32_t numbers;
     const int err = cake__datadir_read_consistent(draft->from, &numbers);
     if (err != 0)
@@ -237,6 +234,16 @@ static int copy_consistent_dbs(const cake__draft_t *draft, cake__backup_info_t *
     if (numbers != 0 && cake__datadir_write_consistent(draft->path, numbers) != 0)
         return cake__report(&draft->reporter, CAKE_EIO, "cannot write %s/" CAKE__DATADIR_CONSISTENT ": %s", draft->path,
                             strerror(errno));
+    if (cake__datadir_write_owner(draft->path, owner) != 0)
+        return cake__report(&draft->reporter, CAKE_EIO, "cannot write %s/node: %s", draft->path, strerror(errno));
+    return 0;
+}
+
+/* The log is copied first. A newer snapshot fits an older log, but a newer log may not fit an older snapshot. The
+ * files of version 0.3.0 stay SQLite files, so that this version can still restore the copy. */
+static int copy_consistent_dbs(const cake__draft_t *draft, cake__backup_info_t *info)
+{
+    char path[CAKE__BACKUP_PATH_MAX];
     info->has_consistent_dbs = find_database(draft, CAKE__DATADIR_WAL, path);
     if (!info->has_consistent_dbs)
         return 0;
@@ -269,8 +276,8 @@ int cake__snapshot_copy(const cake__draft_t *draft, cake__backup_info_t *info)
         result = copy_database(&registers, "registers");
     if (result == 0)
         result = copy_database(&store, "store");
-    /* Only the staging copy of a network backup has parts, and its node adds the sharded keyspaces. */
-    if (result == 0 && store.is_sharded && draft->needs_all_shards && draft->parts == NULL)
+    /* The node that serves a network backup adds the sharded keyspaces itself. */
+    if (result == 0 && store.is_sharded && draft->needs_all_shards && draft->fetched_dir == NULL)
         return cake__report(
             &draft->reporter, CAKE_EIO,
             "the cluster has sharded keyspaces, and %s has only some of their replicas; back up the running "
@@ -279,9 +286,7 @@ int cake__snapshot_copy(const cake__draft_t *draft, cake__backup_info_t *info)
     info->is_sharded = store.is_sharded;
     info->keyspaces = store.keyspaces;
     info->documents = store.documents;
-    if (result == 0 && cake__datadir_write_owner(draft->path, &owner) != 0)
-        result = cake__report(&draft->reporter, CAKE_EIO, "cannot write %s/node: %s", draft->path, strerror(errno));
-    return result;
+    return result != 0 ? result : write_settings(draft, &owner);
 }
 
 /* Prepares the database with this index in `databases` for open_copy. */
@@ -295,7 +300,7 @@ static void name_database(database_copy_t *copy, const cake__draft_t *draft, con
     snprintf(copy->to, sizeof copy->to, "%s/%s", draft->path, databases[index]);
 }
 
-int cake__snapshot_check(const cake__draft_t *draft, const cake__datadir_owner_t *owner, cake__backup_info_t *info)
+static int check_databases(const cake__draft_t *draft, const cake__datadir_owner_t *owner, cake__backup_info_t *info)
 {
     database_copy_t copies[CAKE_COUNT_OF(databases)];
     const database_copy_t *store = &copies[0], *wal = &copies[2];
@@ -305,12 +310,19 @@ int cake__snapshot_check(const cake__draft_t *draft, const cake__datadir_owner_t
                         : i == 0                                     ? CAKE_ECORRUPT
                                                                      : 0;
         if (err != 0)
-            return report_failure(&copies[i], "verify the integrity of", err);
+            return report_failure(&copies[i], "copy", err);
     }
     info->keyspaces = store->keyspaces;
     info->documents = store->documents;
     info->is_sharded = store->is_sharded;
     return wal->shards_mark == CAKE_SHARDS_IN_BACKUP[0] ? check_shards(&copies[3], info) : 0;
+}
+
+int cake__snapshot_finish(const cake__draft_t *draft, const cake__datadir_owner_t *owner, cake__backup_info_t *info)
+{
+    info->node_id = owner->node_id;
+    const int err = check_databases(draft, owner, info);
+    return err != 0 ? err : write_settings(draft, owner);
 }
 
 /* Returns 0 or an errno value. */
@@ -342,7 +354,7 @@ static int clone_file(const cake__draft_t *draft, const char *name)
     if (target >= 0)
         close(target);
     *strrchr(to, '/') = 0;
-    if (error == 0 && cake__datadir_sync(to) != 0)
+    if (error == 0 && cake__dir_sync(to) != 0)
         error = errno;
     if (error == 0 || error == ECANCELED)
         return error == 0 ? 0 : CAKE_ECANCELED;
@@ -350,7 +362,7 @@ static int clone_file(const cake__draft_t *draft, const char *name)
                         to, strerror(error));
 }
 
-int cake__snapshot_clone(const cake__draft_t *draft)
+static int clone_databases(const cake__draft_t *draft)
 {
     cake__backup_files_t files;
     if (!cake__manifest_list_files(draft->from, &files))
@@ -366,6 +378,15 @@ int cake__snapshot_clone(const cake__draft_t *draft)
     for (size_t i = 0; err == 0 && i < files.count; i++)
         err = strchr(files.names[i], '/') != NULL ? clone_file(draft, files.names[i]) : 0;
     return err;
+}
+
+int cake__snapshot_restore(const cake__draft_t *draft, cake__backup_info_t *info)
+{
+    cake__datadir_owner_t owner;
+    int err = cake__snapshot_read_owner(draft, &owner);
+    if (err == 0)
+        err = clone_databases(draft);
+    return err != 0 ? err : cake__snapshot_finish(draft, &owner, info);
 }
 
 /* ---- Founding a cluster ------------------------------------------------------------------------------------------ */

@@ -19,12 +19,13 @@ int cake__snapshot_read_owner(const cake__draft_t *draft, cake__datadir_owner_t 
 /* Copies draft->from into draft->path, and sets the node ID and the counts in *info. */
 int cake__snapshot_copy(const cake__draft_t *draft, cake__backup_info_t *info);
 
-/* Copies the databases of a backup whose checksums have been verified, byte for byte. Unlike cake__snapshot_copy, this
- * function opens no database, so it creates no lock file in the backup, and can be canceled at any time. */
-int cake__snapshot_clone(const cake__draft_t *draft);
+/* Works like cake__snapshot_copy for a backup whose checksums have been verified. The function copies the files byte
+ * for byte, and opens only the copies. The backup may therefore be read-only, and the copy can always be canceled. */
+int cake__snapshot_restore(const cake__draft_t *draft, cake__backup_info_t *info);
 
-/* Checks the databases in draft->path, and sets the counts in *info. */
-int cake__snapshot_check(const cake__draft_t *draft, const cake__datadir_owner_t *owner, cake__backup_info_t *info);
+/* Checks the databases that the caller has put into draft->path, and adds the owner and the list of consistent
+ * databases of draft->from. Sets the node ID and the counts in *info. */
+int cake__snapshot_finish(const cake__draft_t *draft, const cake__datadir_owner_t *owner, cake__backup_info_t *info);
 
 /* Turns the finished copy in draft->path into the data directory of a new cluster with one node. */
 int cake__snapshot_found_cluster(const cake__draft_t *draft, const cake__backup_info_t *info);

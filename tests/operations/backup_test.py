@@ -19,6 +19,7 @@ from collections.abc import Callable, Iterator
 sys.path.append(str(pathlib.Path(__file__).resolve().parents[1]))
 from processes import DATACAKE, ENVIRONMENT, PATIENCE_S, Cluster, Node, Result, Tls, main, refused, run, wait_for
 from storage_test import SmallDisk
+from support.cluster import wait_for_all
 from support.consistent import REDIS, get_info, start_together, wait_for_voters
 from support.redis_client import Client
 
@@ -71,8 +72,7 @@ def test_a_backup_of_a_follower_under_load_restores_the_cluster(cluster: Cluster
     follower = next(node for node in nodes if node is not leader)
     # On a slow machine, the first node can choose the acceptors before it has met the other nodes.
     wait_for("the choice of acceptors", lambda: follower.run("acceptors", "--set", "1,2,3").status == 0)
-    wait_for("three acceptors", lambda: [(each["alive"], each["joining"]) for each in
-                                         follower.ask("GET", "/acceptors").json()["acceptors"]] == [(True, False)] * 3)
+    wait_for_all(nodes, safe_to_stop=True)
     wait_for("a register", lambda: follower.ask("PUT", "/registers/ids/next", b"42").status == 200)
     documents: list[int] = []
     keys: list[int] = []
@@ -156,6 +156,18 @@ def test_ordinary_tools_unpack_and_check_the_archive(cluster: Cluster) -> None:
     assert run("restore", "--data-dir", cluster.dir / "new/parents/restored", backup).status == 0
     refused(back_up(node, cluster.dir / "unmounted/backup"), 5, "create the parent directory")
     subprocess.run(["sha256sum", "--check", "--quiet", "--strict", "SHA256SUMS"], cwd=backup, check=True)
+
+
+def test_a_restore_writes_nothing_into_the_backup(cluster: Cluster) -> None:
+    """The backup may be on a read-only disk. File modes would not show that, because they do not restrict root."""
+    node = cluster.add("--storage", "lmdb")
+    assert node.put("docs", "key", b"value").status == 200
+    backup = cluster.dir / "backup"
+    assert back_up(node, backup).status == 0
+    for path in backup.rglob("*"):
+        os.utime(path, (0, 0))
+    assert b"1 documents" in run("restore", "--data-dir", cluster.dir / "restored", backup).out
+    assert [path for path in backup.rglob("*") if path.stat().st_mtime != 0] == []
 
 
 def test_verify_and_restore_find_damage(cluster: Cluster) -> None:
@@ -312,7 +324,7 @@ def test_a_backup_says_what_it_lacks(cluster: Cluster) -> None:
 def test_a_voter_alone_does_not_vouch_for_the_registers(cluster: Cluster) -> None:
     """The backup begins before the first node has noticed that the other voters are gone."""
     first, *others = cluster.of(3)
-    wait_for("three voters", lambda: first.run("wait", "--safe-to-stop").status == 0)
+    wait_for_all(cluster.nodes, safe_to_stop=True)
     for node in others:
         node.kill()
     result = back_up(first, cluster.dir / "backup")

@@ -1,7 +1,7 @@
 /* catalog.c names, lists, adds and deletes the backups in a location, as catalog.h describes. */
 #include "backup/catalog.h"
 
-#include "backup/digest.h"
+#include "datadir/for_server.h"
 
 #include <errno.h>
 #include <stdlib.h>
@@ -158,7 +158,7 @@ int catalog_prune(location_t *location, const catalog_entry_t *added, uint64_t k
 typedef struct transfer {
     location_t *location;
     tar_packer_t *archive;
-    digest_t sent, stored;
+    cake__digest_t sent, stored;
 } transfer_t;
 
 static int read_archive(void *arg, char *out, size_t *len)
@@ -174,14 +174,14 @@ static int read_archive(void *arg, char *out, size_t *len)
                                  strerror(errno));
     }
     *len = done;
-    digest_add(&transfer->sent, out, done);
+    cake__digest_add(&transfer->sent, out, done);
     return 0;
 }
 
 static int hash_stored(void *arg, const char *data, size_t len)
 {
     transfer_t *transfer = arg;
-    digest_add(&transfer->stored, data, len);
+    cake__digest_add(&transfer->stored, data, len);
     return 0;
 }
 
@@ -192,14 +192,15 @@ static int read_line(void *arg, char *out, size_t *len)
     return 0;
 }
 
-static int store_archive(location_t *location, const char *name, tar_packer_t *archive, char sent[DIGEST_LEN + 1])
+static int store_archive(location_t *location, const char *name, tar_packer_t *archive, char sent[CAKE__DIGEST_LEN + 1])
 {
-    char stored[DIGEST_LEN + 1];
-    transfer_t transfer = {location, archive, digest_begin(), digest_begin()};
+    char stored[CAKE__DIGEST_LEN + 1];
+    transfer_t transfer = {location, archive, cake__digest_begin(), cake__digest_begin()};
     int status = location->ops->put(location, name, tar_packer_left(archive), read_archive, &transfer);
     if (status == 0)
         status = location->ops->get(location, name, hash_stored, &transfer);
-    const bool has_sent = digest_end(&transfer.sent, sent), has_stored = digest_end(&transfer.stored, stored);
+    const bool has_sent = cake__digest_end(&transfer.sent, sent),
+               has_stored = cake__digest_end(&transfer.stored, stored);
     if (status == 0 && !(has_sent && has_stored))
         status = location_fail(location, EXIT_OTHER, "out of memory");
     if (status == 0 && strcmp(sent, stored) != 0)
@@ -211,7 +212,7 @@ static int store_archive(location_t *location, const char *name, tar_packer_t *a
 
 int catalog_add(location_t *location, const catalog_entry_t *entry, tar_packer_t *archive)
 {
-    char name[LOCATION_NAME_MAX], digest[DIGEST_LEN + 1], line[DIGEST_LEN + LOCATION_NAME_MAX + 4];
+    char name[LOCATION_NAME_MAX], digest[CAKE__DIGEST_LEN + 1], line[CAKE__DIGEST_LEN + LOCATION_NAME_MAX + 4];
     format_file_name(entry, false, name);
     int status = store_archive(location, name, archive, digest);
     snprintf(line, sizeof line, "%s  %s\n", digest, name);

@@ -54,7 +54,7 @@ static int prepare_directory(location_t *location, uint64_t size)
     char parent[FILE_PATH_MAX];
     struct statvfs disk;
     join_path(location, "..", parent);
-    if (mkdir(location->path, 0700) == 0 ? cake__datadir_sync(parent) != 0 : errno != EEXIST)
+    if (mkdir(location->path, 0700) == 0 ? cake__dir_sync(parent) != 0 : errno != EEXIST)
         return report_errno(location, "create", location->path);
     if (statvfs(location->path, &disk) != 0 || disk.f_blocks == 0 ||
         (uint64_t)disk.f_bavail * disk.f_frsize >= size + ((uint64_t)RESERVED_MIB << 20))
@@ -92,7 +92,7 @@ static int put_file(location_t *location, const char *name, uint64_t size, locat
         if (status == 0 && !write_all(file, piece, len))
             status = report_errno(location, "write", path);
     }
-    if (status == 0 && (fsync(file) != 0 || cake__datadir_sync(location->path) != 0))
+    if (status == 0 && (fsync(file) != 0 || cake__dir_sync(location->path) != 0))
         status = report_errno(location, "write", path);
     (void)posix_fadvise(file, 0, 0, POSIX_FADV_DONTNEED); /* A verification must read the disk, not the page cache. */
     close(file);

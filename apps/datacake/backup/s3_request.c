@@ -1,5 +1,5 @@
 /* s3_request.c sends a request with libcurl, which signs it, and reads the XML of the response with Expat. */
-#include "backup/digest.h"
+#include "datadir/for_server.h"
 #include "backup/s3.h"
 #include "common/text.h"
 
@@ -228,11 +228,11 @@ static bool build_headers(const exchange_t *exchange, struct curl_slist **header
 {
     const s3_request_t *request = exchange->request;
     const char *token = exchange->location->s3->settings[S3_SESSION_TOKEN];
-    char digest[DIGEST_LEN + 1], range[48];
-    digest_t hash = digest_begin();
-    digest_add(&hash, request->body, request->body_len);
+    char digest[CAKE__DIGEST_LEN + 1], range[48];
+    cake__digest_t hash = cake__digest_begin();
+    cake__digest_add(&hash, request->body, request->body_len);
     snprintf(range, sizeof range, "bytes=%llu-", (unsigned long long)exchange->delivered);
-    return digest_end(&hash, digest) && add_header(headers, "x-amz-content-sha256", digest) &&
+    return cake__digest_end(&hash, digest) && add_header(headers, "x-amz-content-sha256", digest) &&
            (*token == 0 || add_header(headers, "x-amz-security-token", token)) &&
            (request->body == NULL || add_header(headers, "Content-Type", "application/octet-stream")) &&
            (strcmp(request->method, "PUT") != 0 || add_md5_header(headers, request)) &&

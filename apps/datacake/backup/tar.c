@@ -255,7 +255,7 @@ static int finish_file(tar_unpacker_t *unpacker)
 {
     char parent[CAKE__BACKUP_PATH_MAX];
     find_parent(unpacker, parent);
-    if (fsync(unpacker->file) != 0 || cake__datadir_sync(parent) != 0)
+    if (fsync(unpacker->file) != 0 || cake__dir_sync(parent) != 0)
         return CAKE_EIO;
     tar_unpacker_close(unpacker);
     return 0;

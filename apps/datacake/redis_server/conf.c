@@ -2,7 +2,7 @@
  * double quotes may contain the escapes \n, \r, \t, \b, \a and \xHH, and a value in single quotes may contain \'. */
 #include "redis_server/conf.h"
 
-#include "backup/digest.h"
+#include "datadir/for_server.h"
 #include "command.h"
 #include "common/escape.h"
 #include "input/plain.h"
@@ -316,7 +316,7 @@ static bool is_comment(const char *text, char *const *words, size_t count)
 {
     if (*text != '#' || count == 1)
         return false;
-    return count == 0 || strcasecmp(words[0], "user") != 0 || strspn(text + 1, "0123456789abcdef") != DIGEST_LEN;
+    return count == 0 || strcasecmp(words[0], "user") != 0 || strspn(text + 1, "0123456789abcdef") != CAKE__DIGEST_LEN;
 }
 
 static int read_line(redis_conf_t *conf, const origin_t *origin, char *line)

@@ -1,5 +1,5 @@
 /* settings.c translates the Redis settings that concern neither addresses nor the data directory. */
-#include "backup/digest.h"
+#include "datadir/for_server.h"
 #include "input/users_file.h"
 #include "redis_server/launch.h"
 #include "server/security.h"
@@ -49,12 +49,12 @@ static int derive_cluster_key(launch_t *launch, const char *password)
 static int check_default_user(launch_t *launch, const char *password)
 {
     const char *expected = redis_conf_get(&launch->conf, SETTING_PASSWORD_HASH, NULL);
-    char actual[DIGEST_LEN + 1];
+    char actual[CAKE__DIGEST_LEN + 1];
     if (expected == NULL)
         return 0;
-    digest_t digest = digest_begin();
-    digest_add(&digest, password, password == NULL ? 0 : strlen(password));
-    if (!digest_end(&digest, actual))
+    cake__digest_t digest = cake__digest_begin();
+    cake__digest_add(&digest, password, password == NULL ? 0 : strlen(password));
+    if (!cake__digest_end(&digest, actual))
         return fail(&launch->args, EXIT_OTHER, "out of memory");
     if (password != NULL && strcmp(expected + 1, actual) == 0)
         return 0;

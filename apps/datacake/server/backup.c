@@ -2,8 +2,8 @@
  *
  *   backup --data-dir   takes a snapshot of the data directory (snapshot.h), and adds the checksums (manifest.h).
  *   backup --http       downloads the result of the same command, which the node runs (backup_staging.h).
- *   restore             verifies the checksums of a backup, and takes a snapshot of the backup. With --new-cluster,
- *                       cake_restore then rewrites that snapshot.
+ *   restore             verifies the checksums of a backup, and copies its files. With --new-cluster, cake_restore then
+ *                       rewrites that copy.
  *   restore --shards    sends the sharded keyspaces to the running new cluster (copy.h), and needs no draft.
  *   backup --verify     restores into a temporary directory, because opening a database would change its files.
  *
@@ -103,10 +103,11 @@ static int restore_backup(const draft_job_t *job, cake__backup_info_t *info)
                  job->draft.path);
         status = archive_unpack(job, source.from, &chunks);
     }
-    if (status == 0 && (job->is_archive || cake__manifest_exists(source.from)))
+    const bool has_checksums = job->is_archive || cake__manifest_exists(source.from);
+    if (status == 0 && has_checksums)
         status = cake__manifest_check(&job->draft.reporter, source.from, CAKE__MANIFEST_ADVICE, info);
     if (status == 0)
-        status = cake__snapshot_copy(&source, info);
+        status = (has_checksums ? cake__snapshot_restore : cake__snapshot_copy)(&source, info);
     if (status == 0 && is_whole && info->is_sharded && !job->is_archive)
         status = cake__chunks_add_directory(&chunks);
     if (status == 0 && is_whole && info->is_sharded)
@@ -288,7 +289,7 @@ static int run_backup(const args_t *args)
     draft_job_t job;
     job_init(&job, args);
     job.draft.needs_all_shards = true;
-    job.draft.parts = node_pid != NULL ? getenv(STAGING_PARTS_VARIABLE) : NULL;
+    job.draft.fetched_dir = node_pid != NULL ? getenv(STAGING_PARTS_VARIABLE) : NULL;
     cake__backup_info_t info;
     struct stat existing;
     int status = take_path(args, args->operands[0], job.draft.to);
