@@ -4,20 +4,21 @@
 PREFIX ?= /usr/local
 RELEASE := build/release
 CMAKE = cmake --preset
-CONFIGURE_RELEASE = scripts/setup build && mkdir -p build && \
-	{ $(CMAKE) release >build/release.log 2>&1 || { cat build/release.log; exit 1; }; }
+CONFIGURE = scripts/setup build && mkdir -p build && { $(CMAKE) $1 >build/$1.log 2>&1 || { cat build/$1.log; exit 1; }; }
 
 .DEFAULT_GOAL := all
 .PHONY: all demo test check check-all docs bench install uninstall dist deb wheel release format tidy coverage clean help
 
 all: ## build the libraries, the server and the examples (build/release)
-	@$(CONFIGURE_RELEASE)
+	@$(call CONFIGURE,release)
 	@cmake --build $(RELEASE)
 
+# Without an earlier `make`, the demo compiles the server without optimization, which takes less than half of the time.
+DEMO = $(if $(wildcard $(RELEASE)/bin/datacake),release,demo)
 demo: ## run three nodes: kill a node during writes, then the leader of a job queue, and check the data
-	@$(CONFIGURE_RELEASE)
-	@cmake --build $(RELEASE) --target datacake-command
-	@scripts/demo $(RELEASE)
+	@$(call CONFIGURE,$(DEMO))
+	@cmake --build build/$(DEMO) --target datacake-command
+	@scripts/demo build/$(DEMO)
 
 test: ## build and run only the unit tests whose names match a regular expression, as in make test TESTS=store-sync
 	@scripts/setup check
