@@ -154,15 +154,19 @@ static void keep_first_error(void *arg, cake_log_level_t level, const char *mess
         snprintf(copy->detail, sizeof copy->detail, "%s", message);
 }
 
+static int report_full_disk(const cake__draft_t *draft)
+{
+    return cake__report(&draft->reporter, CAKE_ENOSPC, "the disk of %s is full; free some space, or %s", draft->to,
+                        draft->kind == CAKE__DRAFT_SCRATCH ? "set TMPDIR to a larger disk" : "use a larger disk");
+}
+
 static int report_failure(database_copy_t *copy, const char *action, int err)
 {
     const cake__reporter_t *reporter = &copy->draft->reporter;
     if (err == CAKE_ENOTFOUND)
         return cake__report(reporter, CAKE_EIO, "%s contains no database files", copy->from);
     if (err == CAKE_ENOSPC)
-        return cake__report(reporter, err, "the disk of %s is full; free some space, or %s", copy->draft->to,
-                            copy->draft->kind == CAKE__DRAFT_SCRATCH ? "set TMPDIR to a larger disk"
-                                                                     : "use a larger disk");
+        return report_full_disk(copy->draft);
     copy->detail[strcspn(copy->detail, "\n")] = 0;
     return cake__report(reporter, CAKE_EIO, "cannot %s %s: %s", action, copy->from,
                         copy->detail[0] != 0 ? copy->detail : cake_strerror(err));
@@ -227,16 +231,15 @@ static int check_shards(database_copy_t *snapshots, cake__backup_info_t *info)
 static int write_settings(const cake__draft_t *draft, const cake__datadir_owner_t *owner)
 {
     uint32_t numbers;
-    const int err = cake__datadir_read_consistent(draft->from, &numbers);
+    int err = cake__datadir_read_consistent(draft->from, &numbers);
     if (err != 0)
         return cake__report(&draft->reporter, CAKE_EIO, "cannot read %s/" CAKE__DATADIR_CONSISTENT ": %s", draft->from,
                             cake_strerror(err));
-    if (numbers != 0 && cake__datadir_write_consistent(draft->path, numbers) != 0)
-        return cake__report(&draft->reporter, CAKE_EIO, "cannot write %s/" CAKE__DATADIR_CONSISTENT ": %s", draft->path,
+    if (numbers != 0 && (err = cake__datadir_write_consistent(draft->path, numbers)) != 0)
+        return cake__report(&draft->reporter, err, "cannot write %s/" CAKE__DATADIR_CONSISTENT ": %s", draft->path,
                             strerror(errno));
-    if (cake__datadir_write_owner(draft->path, owner) != 0)
-        return cake__report(&draft->reporter, CAKE_EIO, "cannot write %s/node: %s", draft->path, strerror(errno));
-    return 0;
+    err = cake__datadir_write_owner(draft->path, owner);
+    return err == 0 ? 0 : cake__report(&draft->reporter, err, "cannot write %s/node: %s", draft->path, strerror(errno));
 }
 
 /* The log is copied first. A newer snapshot fits an older log, but a newer log may not fit an older snapshot. The
@@ -310,7 +313,7 @@ static int check_databases(const cake__draft_t *draft, const cake__datadir_owner
                         : i == 0                                     ? CAKE_ECORRUPT
                                                                      : 0;
         if (err != 0)
-            return report_failure(&copies[i], "copy", err);
+            return report_failure(&copies[i], "copy and verify", err);
     }
     info->keyspaces = store->keyspaces;
     info->documents = store->documents;
@@ -358,8 +361,9 @@ static int clone_file(const cake__draft_t *draft, const char *name)
         error = errno;
     if (error == 0 || error == ECANCELED)
         return error == 0 ? 0 : CAKE_ECANCELED;
-    return cake__report(&draft->reporter, error == ENOSPC ? CAKE_ENOSPC : CAKE_EIO, "cannot copy %s to %s: %s", from,
-                        to, strerror(error));
+    if (error == ENOSPC)
+        return report_full_disk(draft);
+    return cake__report(&draft->reporter, CAKE_EIO, "cannot copy %s to %s: %s", from, to, strerror(error));
 }
 
 static int clone_databases(const cake__draft_t *draft)

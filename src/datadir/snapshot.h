@@ -1,8 +1,7 @@
 /* snapshot.h copies a data directory or a backup, and checks the copy. A node may be running in the directory.
  *
- * Each lane of each database is copied in one read transaction, and is compacted. The copy has no generation, so a
- * restored node takes its next generation from the clock. The copy has no file "place" either (place.h), so its
- * registers and its Raft log do not vote.
+ * The copy has no generation, so a restored node takes its next generation from the clock. The copy has no file "place"
+ * either (place.h), so its registers and its Raft log do not vote.
  *
  * Each function returns 0, or reports an error and returns its code. */
 #ifndef CAKE_DATADIR_SNAPSHOT_H
@@ -16,11 +15,12 @@
 /* Checks that draft->from is a data directory or a backup, and reads whose data it is. */
 int cake__snapshot_read_owner(const cake__draft_t *draft, cake__datadir_owner_t *owner);
 
-/* Copies draft->from into draft->path, and sets the node ID and the counts in *info. */
+/* Copies draft->from into draft->path, and sets the node ID and the counts in *info. Each lane of each database is
+ * copied in one read transaction, and is compacted. */
 int cake__snapshot_copy(const cake__draft_t *draft, cake__backup_info_t *info);
 
 /* Works like cake__snapshot_copy for a backup whose checksums have been verified. The function copies the files byte
- * for byte, and opens only the copies. The backup may therefore be read-only, and the copy can always be canceled. */
+ * for byte, and opens only the copies. The backup may therefore be read-only. */
 int cake__snapshot_restore(const cake__draft_t *draft, cake__backup_info_t *info);
 
 /* Checks the databases that the caller has put into draft->path, and adds the owner and the list of consistent
