@@ -1,8 +1,8 @@
 /* expectations.c asks the other members whether a group waits for a replica of this node.
  *
  * An empty node cannot see that a group still counts its previous disk, or is about to invite it. A node therefore asks
- * once after its start. A redundant group has two other voters, so one member may stay silent without hiding a group.
- * Two silent members may be those voters, and their silence is no evidence while gossip knows that one of them runs. */
+ * once after its start. A group that survives a failure has at least two other voters, so one member may stay silent
+ * without hiding that group. Two silent members may be those voters, so the node waits while one of them is live. */
 #include "cluster/health/health.h"
 #include "group/replica.h"
 #include "store/replicas/peers.h"
@@ -30,22 +30,25 @@ static bool is_conclusive(const cake__health_probe_t *probe, const cake_groups_t
     return true;
 }
 
-static cake__node_set_t find_silent_members(const cake__health_probe_t *probe)
+/* A server announces its groups before it opens them, and replies that it has none until then. */
+static cake__node_set_t find_silent_hosts(const cake__health_probe_t *probe)
 {
     cake__node_set_t silent = {0};
-    for (size_t i = 0; i < probe->peer_count; i++) {
-        if (probe->peers[i].inspection == CAKE__INSPECTION_MISSING)
-            cake__node_set_add(&silent, probe->peers[i].node_id);
+    for (const cake__probe_peer_t *peer = probe->peers; peer < probe->peers + probe->peer_count; peer++) {
+        if (peer->inspection != CAKE__INSPECTION_RECEIVED &&
+            cake__node_publishes(probe->node, peer->node_id, CAKE_GROUPS_PUBLISHED))
+            cake__node_set_add(&silent, peer->node_id);
     }
     return silent;
 }
 
-/* Gossip does not tell a new node of the members that are down, but the store remembers them until their removal. */
+/* Counts the members that are down. The store remembers them until their removal. Without a store, the node knows only
+ * of the members that have stopped since its start. */
 static size_t count_unasked_members(const cake__health_probe_t *probe, const cake_store_t *store)
 {
-    size_t count = 0;
     if (store == NULL)
-        return 0;
+        return probe->node->told_count - cake__count_live_members(probe->node);
+    size_t count = 0;
     CAKE_LIST_FOR_EACH(link, &store->peers->all)
     {
         const cake__peer_t *peer = CAKE_CONTAINER_OF(link, cake__peer_t, link);
@@ -69,14 +72,19 @@ static bool ask_members(cake__assessment_t *assessment, cake__expectations_t *ex
     const cake__health_probe_t *probe = expectations->probe;
     if (probe == NULL)
         return false;
-    const cake__node_set_t silent = find_silent_members(probe);
+    const cake__node_set_t silent = find_silent_hosts(probe);
     const bool may_hide_group = silent.count + count_unasked_members(probe, assessment->parts.store) >= OTHER_VOTERS;
     const bool lacks_replies = may_hide_group && silent.count > 0;
     const bool may_progress = probe->expecting_group[0] != 0 || lacks_replies;
     const bool has_outage = probe->stuck_group[0] != 0 || may_hide_group;
     if (!may_progress && (!has_outage || has_outage_lasted(expectations)) &&
-        is_conclusive(probe, assessment->parts.groups))
+        is_conclusive(probe, assessment->parts.groups)) {
+        if (has_outage)
+            cake__log(assessment->node->log, CAKE_LOG_INFO,
+                      "readiness no longer waits for groups without a majority, because their outage has lasted %u s",
+                      OUTAGE_MS / 1000);
         return true;
+    }
     if (cake__health_probe_is_spent(probe)) {
         snprintf(expectations->group, sizeof expectations->group, "%s",
                  probe->expecting_group[0] != 0 ? probe->expecting_group : probe->stuck_group);
@@ -108,10 +116,11 @@ bool cake__health_check_expectations(cake__assessment_t *assessment)
     if (expectations->group[0] != 0)
         cake__health_report_expectation(assessment, expectations->group);
     else if (expectations->silent.count > 0 && cake__has_had_first_contact(assessment))
-        cake__assessment_deny(assessment, CAKE__UNREADY, CAKE_ENOTJOINED,
-                              "Node %u cannot reach %s, and does not know whether a group waits for its replica. Check "
-                              "the network.",
-                              assessment->node->id, cake__phrase_nodes(&expectations->silent).text);
+        cake__assessment_report(
+            assessment, cake__catching_up(NULL),
+            "Node %u has no list of the groups on %s, one of which may wait for its replica.\n"
+            "Wait until those nodes have started. If they are ready, check the connections to them.",
+            assessment->node->id, cake__phrase_nodes(&expectations->silent).text);
     else
         cake__assessment_deny(assessment, CAKE__UNREADY, CAKE_ENOTJOINED, CAKE__CONTACTING);
     return false;

@@ -40,7 +40,7 @@ typedef struct cake__expectations {
     cake__health_probe_t *probe;         /* This may be NULL. */
     char group[CAKE_GROUP_NAME_MAX + 1]; /* The previous probe has found this group, unless the name is empty. */
     cake__node_set_t silent;             /* The previous probe has lacked the replies of these live members. */
-    uint64_t outage_ns; /* Only groups without a majority can have waited since this time, unless it is 0. */
+    uint64_t outage_ns; /* The current outage of a group began at this time. It is 0 without an outage. */
 } cake__expectations_t;
 
 /* The first assessment of a node adds this extension. A part that has caught up stays so until it closes, because a

@@ -198,8 +198,10 @@ static void a_replaced_node_keeps_waiting_while_the_other_voters_are_briefly_unr
     test_close(&test);
 }
 
-/* Nodes 3 to 5 hold the group. Node 5 reaches a majority of the nodes, which know nothing of that group. */
-static void assert_silence_hides_no_group(bool is_one_voter_down)
+typedef enum { IS_CUT_OFF, IS_DOWN, IS_LOADING } voter_state_t;
+
+/* Nodes 3 to 5 hold the group. Node 5 gets a new disk, cannot reach node 4, and finds node 3 in the given state. */
+static void assert_silence_hides_no_group(voter_state_t third, const char *cause)
 {
     test_cluster_t test = {0};
     cake_group_t *group;
@@ -213,14 +215,18 @@ static void assert_silence_hides_no_group(bool is_one_voter_down)
     crash_node(&test, 5);
     disk_lose(&test.nodes[5].wal);
     disk_lose(&test.nodes[5].snapshots);
-    if (is_one_voter_down)
+    if (third != IS_CUT_OFF)
         crash_node(&test, 3);
+    if (third == IS_LOADING) {
+        start_registers(&test, 3);
+        assert_int_equal(cake_node_publish(node_on(&test, 3), CAKE_GROUPS_PUBLISHED, "", 1), 0);
+    }
     wait_ms(&test, 20000);
-    for (uint32_t id = 3; id <= 4; id++)
-        cake__world_cut_both(world, id, 5, true);
+    cake__world_cut_both(world, 3, 5, third == IS_CUT_OFF);
+    cake__world_cut_both(world, 4, 5, true);
     start_node(&test, 5);
     assert_int_equal(await_signal(&test, 5, CAKE_SIGNAL_READY, 30000), CAKE_ETIMEDOUT);
-    assert_unready(&test, 5, is_one_voter_down ? "Node 5 cannot reach node 4," : "Node 5 cannot reach nodes 3 and 4,");
+    assert_unready(&test, 5, cause);
     cake__world_cut_both(world, 4, 5, false);
     await_ready(&test, 5);
     test_close(&test);
@@ -228,8 +234,20 @@ static void assert_silence_hides_no_group(bool is_one_voter_down)
 
 static void a_replaced_node_is_not_ready_while_silent_members_may_hide_its_group(void **state)
 {
-    assert_silence_hides_no_group(false);
-    assert_silence_hides_no_group(true);
+    assert_silence_hides_no_group(IS_CUT_OFF, "no list of the groups on nodes 3 and 4,");
+    assert_silence_hides_no_group(IS_DOWN, "no list of the groups on node 4,");
+    assert_silence_hides_no_group(IS_LOADING, "no list of the groups on nodes 3 and 4,");
+}
+
+static void silent_members_without_groups_keep_no_node_unready(void **state)
+{
+    test_cluster_t test = {0};
+    voting_open(&test.voting, 5);
+    for (uint32_t id = 4; id <= 5; id++)
+        cake__world_cut_both(test.voting.cluster.world, 1, id, true);
+    open_groups(&test, 1);
+    await_ready(&test, 1);
+    test_close(&test);
 }
 
 /* An operator who trusted an early signal would erase the next disk, and the group would lose its majority for good. */
@@ -578,6 +596,7 @@ int main(void)
         cmocka_unit_test(a_later_replica_does_not_make_a_node_unready),
         cmocka_unit_test(a_replaced_node_keeps_waiting_while_the_other_voters_are_briefly_unreachable),
         cmocka_unit_test(a_replaced_node_is_not_ready_while_silent_members_may_hide_its_group),
+        cmocka_unit_test(silent_members_without_groups_keep_no_node_unready),
         cmocka_unit_test(a_replaced_node_is_not_ready_while_its_group_briefly_lacks_a_majority),
         cmocka_unit_test(a_group_without_a_majority_is_critical_but_does_not_block_readiness),
         cmocka_unit_test(lost_registers_block_readiness_only_if_they_were_used),
