@@ -279,7 +279,8 @@ int cake__snapshot_copy(const cake__draft_t *draft, cake__backup_info_t *info)
         result = copy_database(&registers, "registers");
     if (result == 0)
         result = copy_database(&store, "store");
-    /* The node that serves a network backup adds the sharded keyspaces itself. */
+    /* One data directory has only some shards. A backup over HTTP may still copy that directory, because the serving
+     * node fetches all shards from the cluster separately. */
     if (result == 0 && store.is_sharded && draft->needs_all_shards && draft->fetched_dir == NULL)
         return cake__report(
             &draft->reporter, CAKE_EIO,

@@ -9,14 +9,15 @@
 
 #include <stdio.h>
 
-/* A live member that the groups have not reached within this time after their start counts as silent. */
+/* After it has opened its groups, the node waits this long for Raft connections to the live members. */
 #define CONTACT_MS 3000u
 /* A group that counts the previous disk of this node has no vote to spare, so one restart or one failed write takes
  * its majority away. The node stops waiting for a group only after an outage of this length. */
 #define OUTAGE_MS    5000u
 #define OTHER_VOTERS (CAKE__REDUNDANT_VOTERS - 1)
 
-/* A member that has replied must also be in contact, because the groups count it toward their majorities only then. */
+/* Returns whether every member with a Raft connection to this node has listed its groups. During the first CONTACT_MS,
+ * the node also waits for the missing connections, because a voter without one makes a majority look lost. */
 static bool is_conclusive(const cake__health_probe_t *probe, const cake_groups_t *groups)
 {
     const bool is_early = probe->started_ns - groups->start_ns < CONTACT_MS * CAKE_NS_PER_MS;
@@ -30,7 +31,8 @@ static bool is_conclusive(const cake__health_probe_t *probe, const cake_groups_t
     return true;
 }
 
-/* A server announces its groups before it opens them, and replies that it has none until then. */
+/* Returns the live members that host Raft groups according to gossip, but have not listed those groups. Such a member
+ * is unreachable, or is still loading its data. */
 static cake__node_set_t find_silent_hosts(const cake__health_probe_t *probe)
 {
     cake__node_set_t silent = {0};

@@ -29,18 +29,19 @@ enum {
     CAKE__UNSAFE = 1u << CAKE_SIGNAL_SAFE_TO_STOP,
 };
 
-/* The IDs ascend. The set counts further nodes without listing them. */
+/* This set holds node IDs in ascending order. `count` may exceed CAKE__NODE_SET_MAX, and some IDs are then omitted. */
 typedef struct cake__node_set {
     uint16_t ids[CAKE__NODE_SET_MAX];
     size_t count;
 } cake__node_set_t;
 
-/* This struct holds the search for groups that wait for a replica of this node. */
+/* A node that has started asks the other members whether a Raft group waits for its replica. Each round of those
+ * requests is a probe, and this struct keeps the state between the rounds. */
 typedef struct cake__expectations {
-    cake__health_probe_t *probe;         /* This may be NULL. */
-    char group[CAKE_GROUP_NAME_MAX + 1]; /* The previous probe has found this group, unless the name is empty. */
-    cake__node_set_t silent;             /* The previous probe has lacked the replies of these live members. */
-    uint64_t outage_ns; /* The current outage of a group began at this time. It is 0 without an outage. */
+    cake__health_probe_t *probe;         /* This is the running round, or NULL. */
+    char group[CAKE_GROUP_NAME_MAX + 1]; /* The previous round found this waiting group. The name may be empty. */
+    cake__node_set_t silent;             /* These live members did not list their groups in the previous round. */
+    uint64_t outage_ns; /* A group may have lacked its majority since this time. The value 0 means no such outage. */
 } cake__expectations_t;
 
 /* The first assessment of a node adds this extension. A part that has caught up stays so until it closes, because a
@@ -155,7 +156,8 @@ void cake__health_check_shard_survival(cake__assessment_t *assessment);
 /* registers.c */
 void cake__health_check_registers(cake__assessment_t *assessment);
 
-/* expectations.c. The check returns true if no group waits for this node, and otherwise denies readiness. */
+/* expectations.c */
+/* Returns true if no Raft group waits for a replica on this node. Otherwise the function marks the node as unready. */
 bool cake__health_check_expectations(cake__assessment_t *assessment);
 void cake__health_report_expectation(cake__assessment_t *assessment, const char *group);
 void cake__expectations_reset(cake__expectations_t *expectations);

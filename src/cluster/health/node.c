@@ -185,7 +185,8 @@ static void report_missing_leader(cake__assessment_t *assessment)
                                 "%s\n%s", assessment->port.is_leaderless ? cause : home_cause, remedy);
 }
 
-/* A dispute in the home group leaves the node in service while a shard works. */
+/* A Raft group rejects commands while no majority of its voters agrees on the time. If that happens to the home group,
+ * which holds the unsharded databases, the node still counts as serving while any shard can run commands. */
 static void check_port_clock(cake__assessment_t *assessment)
 {
     const cake_groups_t *groups = assessment->parts.groups;

@@ -13,7 +13,7 @@ typedef struct cake__port_facts {
     bool misses_notifications;  /* The node hears such a leader, but the notifications of no such unit arrive. */
     bool lacks_home;            /* The node hears no leader of the home group. */
     bool has_shards;            /* A unit other than the home group has keys. */
-    bool has_working_shard;     /* Such a unit responds, and this node knows of no dispute about its time. */
+    bool has_working_shard;     /* A shard with keys responds, and its voters' clocks are not known to disagree. */
     /* The databases in the next two masks reject all commands because of datacake convert. */
     uint32_t converting_dbs; /* The conversion is running, or has been interrupted. */
     uint32_t exported_dbs;   /* The keys have moved to another mode. */

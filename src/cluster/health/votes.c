@@ -1,4 +1,5 @@
-/* votes.c checks whether this node holds its votes in the groups, and whether the groups survive its loss. */
+/* votes.c checks whether this node is an up-to-date voter in its Raft groups, and whether each group would keep a
+ * majority without this node. */
 #include "cluster/health/health.h"
 #include "group/placement/placement.h"
 #include "group/placement/ring.h"

@@ -135,7 +135,8 @@ static void a_dispute_about_the_time_in_the_home_group_leaves_a_node_serving(voi
     const int wrong = __builtin_ctz(split.near_side & (split.near_side - 1));
     crash_node(&split.site.test, __builtin_ctz(voters_of(&split, CAKE__HOME)));
     cake__host_jump_clock(cake__world_host(cluster_of(&split)->world, (uint32_t)wrong), 7200000);
-    crash_node(&split.site.test, split.near); /* The node forgets that the crashed voter has confirmed its clock. */
+    /* A restart erases the earlier clock comparison with the crashed voter, so no majority agrees with this node. */
+    crash_node(&split.site.test, split.near);
     start_registers(&split.site.test, split.near);
     open_redis(&split.site, split.near);
     wait_ms(&split.site.test, 20000);
