@@ -6,6 +6,7 @@
 #include <errno.h>
 #include <fcntl.h>
 #include <ftw.h>
+#include <limits.h>
 #include <stdarg.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -359,21 +360,27 @@ static int raise_generation(cake__datadir_t *datadir)
     return err;
 }
 
-static int set_paths(cake__datadir_t *datadir, const cake__setting_names_t *names, const char *path)
+static int set_paths(cake__datadir_t *datadir, const char *path)
 {
-    memset(datadir, 0, sizeof(*datadir));
-    datadir->lock = -1;
-    datadir->names = names;
     size_t len = strlen(path);
     while (len > 1 && path[len - 1] == '/')
         len--;
     if (len == 0 || len >= CAKE__DATADIR_PATH_MAX)
         return report(datadir, CAKE_EINVAL, "the path of the data directory is empty or too long");
-    memcpy(datadir->path, path, len);
+    snprintf(datadir->path, sizeof(datadir->path), "%.*s", (int)len, path);
     snprintf(datadir->store_path, sizeof(datadir->store_path), "%s/store", datadir->path);
     snprintf(datadir->registers_path, sizeof(datadir->registers_path), "%s/registers", datadir->path);
     snprintf(datadir->diverged_path, sizeof(datadir->diverged_path), "%s/" CAKE__DATADIR_DIVERGED, datadir->path);
     return 0;
+}
+
+/* The program may later change its working directory or a link, and a backup would then copy another directory. */
+static int resolve_paths(cake__datadir_t *datadir)
+{
+    char resolved[PATH_MAX];
+    if (realpath(datadir->path, resolved) == NULL)
+        return report(datadir, CAKE_EIO, "cannot find the absolute path of %s: %s", datadir->path, strerror(errno));
+    return set_paths(datadir, resolved);
 }
 
 /* A start writes to the directory, or creates it in the nearest ancestor that exists. */
@@ -401,7 +408,8 @@ static int check_writable(cake__datadir_t *datadir)
 int cake__datadir_check(cake__datadir_t *datadir, const cake__setting_names_t *names, const char *path,
                         uint16_t node_id, const char *cluster_id, const char *storage)
 {
-    int err = set_paths(datadir, names, path);
+    *datadir = (cake__datadir_t){.names = names, .lock = -1};
+    int err = set_paths(datadir, path);
     if (err == 0)
         err = check_writable(datadir);
     if (err == 0)
@@ -412,7 +420,8 @@ int cake__datadir_check(cake__datadir_t *datadir, const cake__setting_names_t *n
 int cake__datadir_open(cake__datadir_t *datadir, const cake__setting_names_t *names, const char *path, uint16_t node_id,
                        const char *cluster_id, const char *storage)
 {
-    int err = set_paths(datadir, names, path);
+    *datadir = (cake__datadir_t){.names = names, .lock = -1};
+    int err = set_paths(datadir, path);
     if (err == 0)
         err = make_directories(datadir);
     if (err == 0)
@@ -421,6 +430,8 @@ int cake__datadir_open(cake__datadir_t *datadir, const cake__setting_names_t *na
         err = take_lock(datadir);
     if (err == 0)
         err = check_owner(datadir, node_id, cluster_id, storage);
+    if (err == 0)
+        err = resolve_paths(datadir);
     if (err != 0)
         return err;
     cake__datadir_remove_staging(datadir->path, node_id);

@@ -8,10 +8,12 @@
 #include <stdlib.h>
 #include <string.h>
 #include <sys/stat.h>
+#include <sys/wait.h>
 #include <unistd.h>
 
 #include <cmocka.h>
 #include <datacake/instance.h>
+#include <datacake/segments.h>
 
 static int enter_scratch(void **state)
 {
@@ -153,6 +155,92 @@ static void keep_message(const char *message, void *out)
     snprintf(out, 256, "%s", message);
 }
 
+static void put(const cake_instance_t *instance, const char *key)
+{
+    assert_int_equal(cake_store_put(instance->store, "docs", cake_key_str(key), "v", 1, CAKE_QUORUM), 0);
+}
+
+static uint64_t count_documents(const char *backup)
+{
+    char message[256];
+    const cake__reporter_t reporter = {keep_message, message, NULL};
+    cake__backup_info_t info;
+    assert_int_equal(cake__manifest_check(&reporter, backup, "advice", &info), 0);
+    return info.documents;
+}
+
+static void a_node_keeps_its_directory_when_the_program_moves(void **state)
+{
+    cake_instance_t *instance;
+    cake_instance_job_t inside = {.size = sizeof inside, .backup = "../data/backup"};
+    cake_instance_job_t job = {.size = sizeof job, .backup = "backup"};
+    assert_int_equal(try_to_open("other/data", 7, "shop", "sqlite", &instance), 0);
+    assert_int_equal(cake_instance_close(instance), 0);
+    assert_int_equal(try_to_open("data", 7, "shop", "sqlite", &instance), 0);
+    assert_int_equal(cake_store_wait_for(instance->store, NULL, 0, 120000), 0);
+    put(instance, "k");
+    assert_int_equal(chdir("other"), 0);
+    assert_int_equal(cake_instance_backup(instance, &inside, NULL), CAKE_EINVAL);
+    assert_int_equal(cake_instance_backup(instance, &job, NULL), 0);
+    assert_int_equal(count_documents("backup"), 1);
+    assert_int_equal(cake_instance_close(instance), 0);
+}
+
+static int open_backend(const char *kind, const char *path, cake_storage_t **storage)
+{
+    return strcmp(kind, "segments") == 0 ? cake_segments_open(path, NULL, storage)
+                                         : cake__open_backend(kind, path, 1, NULL, storage);
+}
+
+static const char *const backends[] = {"sqlite", "lmdb", "segments"};
+
+static void a_backend_keeps_its_directory_when_the_program_moves(void **state)
+{
+    for (size_t i = 0; i < CAKE_COUNT_OF(backends); i++) {
+        cake_storage_t *storage;
+        cake_doc_t *doc;
+        cake_write_t row = {.kind = CAKE_WRITE_PUT,
+                            .keyspace = cake_slice_str("docs"),
+                            .key = cake_slice_str("k"),
+                            .value = cake_slice_str("v"),
+                            .hlc = 1,
+                            .dot = {1, 1}};
+        (void)cake_id_of_key(row.key, &row.id);
+        assert_int_equal(open_backend(backends[i], "file:data", &storage), 0);
+        assert_true(mkdir("next", 0700) == 0 && chdir("next") == 0);
+        assert_int_equal(storage->ops->write(storage, &(cake_batch_t){.writes = &row, .write_count = 1}), 0);
+        assert_int_equal(storage->ops->backup(storage, "copy"), 0);
+        cake_storage_close(storage);
+        assert_int_equal(open_backend(backends[i], "copy", &storage), 0);
+        assert_int_equal(storage->ops->get(storage, row.keyspace, row.key, &doc), 0);
+        cake_doc_free(doc);
+        cake_storage_close(storage);
+    }
+}
+
+/* The child keeps its files open until the parent closes the pipe. */
+static void a_forked_child_does_not_keep_a_closed_directory_locked(void **state)
+{
+    for (size_t i = 0; i < CAKE_COUNT_OF(backends); i++) {
+        cake_storage_t *storage;
+        int ends[2];
+        assert_int_equal(pipe(ends), 0);
+        assert_int_equal(open_backend(backends[i], backends[i], &storage), 0);
+        const pid_t child = fork();
+        if (child == 0) {
+            close(ends[1]);
+            _exit((int)read(ends[0], ends + 1, 1));
+        }
+        cake_storage_close(storage);
+        const int err = open_backend(backends[i], backends[i], &storage);
+        close(ends[0]);
+        close(ends[1]);
+        assert_int_equal(waitpid(child, NULL, 0), child);
+        assert_int_equal(err, 0);
+        cake_storage_close(storage);
+    }
+}
+
 static void warnings_survive_the_manifest(void **state)
 {
     char message[256] = "";
@@ -220,6 +308,9 @@ int main(void)
         IN_SCRATCH(a_canceled_job_leaves_nothing),
         IN_SCRATCH(a_marker_alone_does_not_make_a_draft),
         IN_SCRATCH(a_database_with_other_keys_keeps_its_mode),
+        IN_SCRATCH(a_node_keeps_its_directory_when_the_program_moves),
+        IN_SCRATCH(a_backend_keeps_its_directory_when_the_program_moves),
+        IN_SCRATCH(a_forked_child_does_not_keep_a_closed_directory_locked),
         IN_SCRATCH(warnings_survive_the_manifest),
         IN_SCRATCH(a_damaged_manifest_of_python_is_an_error),
         IN_SCRATCH(a_directory_of_python_keeps_its_place),

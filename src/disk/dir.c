@@ -2,8 +2,10 @@
 
 #include <errno.h>
 #include <fcntl.h>
+#include <limits.h>
 #include <inttypes.h>
 #include <stdio.h>
+#include <stdlib.h>
 #include <sys/file.h>
 #include <sys/stat.h>
 #include <sys/vfs.h>
@@ -205,6 +207,10 @@ void cake__close_fd(int *fd)
 
 void cake__dir_unlock(cake__dir_lock_t *lock)
 {
+    if (lock->process == getpid()) {
+        (void)flock(lock->dir, LOCK_UN);
+        (void)flock(lock->file, LOCK_UN);
+    }
     cake__close_fd(&lock->dir);
     cake__close_fd(&lock->file);
 }
@@ -223,6 +229,19 @@ static int lock_fd(int fd, const char *path, const cake_log_t *log)
     return err;
 }
 
+static int resolve_dir(const char *dir, const cake_log_t *log, char out[CAKE__PATH_MAX])
+{
+    char resolved[PATH_MAX];
+    const bool is_resolved = realpath(dir, resolved) != NULL;
+    if (is_resolved && strlen(resolved) < CAKE__PATH_MAX) {
+        memcpy(out, resolved, strlen(resolved) + 1);
+        return 0;
+    }
+    const int number = is_resolved ? ENAMETOOLONG : errno;
+    cake__log(log, CAKE_LOG_ERROR, "cannot find the absolute path of %s: %s", dir, strerror(number));
+    return number == ENAMETOOLONG ? CAKE_ETOOBIG : cake__err_of_errno(number);
+}
+
 int cake__dir_lock(const char *dir, const cake_log_t *log, cake__dir_lock_t *lock)
 {
     char path[CAKE__PATH_MAX];
@@ -232,8 +251,11 @@ int cake__dir_lock(const char *dir, const cake_log_t *log, cake__dir_lock_t *loc
         err = cake__path_join(path, dir, "lock");
     if (err == 0 && !cake__path_exists(path)) /* else that was done to its end */
         err = cake__dir_make(dir, log);
+    if (err == 0)
+        err = resolve_dir(dir, log, lock->path);
     if (err != 0)
         return err;
+    lock->process = getpid();
     lock->file = open(path, O_RDWR | O_CREAT | O_CLOEXEC, CAKE__FILE_MODE);
     err = lock_fd(lock->file, path, log);
     if (err == 0) {

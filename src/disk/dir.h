@@ -53,12 +53,17 @@ int cake__dir_refuse_unfinished(const char *dir, const cake_log_t *log);
 /* Held as long as a storage is open. The kernel releases it when the process ends, however it ends. */
 typedef struct cake__dir_lock {
     int file, dir; /* dir/lock, and the directory itself: people take the file for one that was left, and remove it */
+    pid_t process; /* This process has taken the lock. */
+    /* This is the absolute path of the directory, without links. A backend opens its files through this path, because
+     * the program may change its working directory or a link later. */
+    char path[CAKE__PATH_MAX];
 } cake__dir_lock_t;
 
 #define CAKE__DIR_UNLOCKED ((cake__dir_lock_t){-1, -1})
 
 void cake__close_fd(int *fd);
 
+/* Releases the lock, even if a forked child still has its files open. A call in such a child releases nothing. */
 void cake__dir_unlock(cake__dir_lock_t *lock);
 
 /* Makes the directory if need be, and takes its lock. CAKE_EBUSY: another process has it. */

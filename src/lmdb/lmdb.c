@@ -415,10 +415,10 @@ int cake__lmdb_open(const char *dir, const cake__lmdb_settings_t *settings, cake
         return err;
     err = refuse_second_use(lock.file, dir, settings->given.log);
     if (err == 0)
-        err = open_dir(dir, settings, &lock, storage);
+        err = open_dir(lock.path, settings, &lock, storage);
     /* A lock file beside each lane needs a page: on a full disk in the room of the reserves. */
     if (err == CAKE_ENOSPC && cake__reserves_give_up(dir))
-        err = open_dir(dir, settings, &lock, storage);
+        err = open_dir(lock.path, settings, &lock, storage);
     if (err != 0)
         cake__dir_unlock(&lock);
     return err;

@@ -105,12 +105,17 @@ static void init_locks(cake__segments_t *segments)
     cake__lock_init(&segments->write_lock);
 }
 
+static int set_dir(cake__segments_t *segments, const char *dir)
+{
+    if (strlen(dir) + NAME_BYTES >= CAKE__PATH_MAX)
+        return CAKE_ETOOBIG;
+    memcpy(segments->dir, dir, strlen(dir) + 1);
+    return 0;
+}
+
 int cake__segments_new(const char *dir, const cake__segments_settings_t *settings, cake__segments_t **out)
 {
     const cake_alloc_t *alloc = cake__alloc_or_default(settings->given.alloc);
-    const size_t dir_len = strlen(dir);
-    if (dir_len + NAME_BYTES >= CAKE__PATH_MAX)
-        return CAKE_ETOOBIG;
     cake__segments_t *segments = cake__calloc(alloc, 1, sizeof *segments);
     if (segments == NULL)
         return CAKE_ENOMEM;
@@ -123,7 +128,6 @@ int cake__segments_new(const char *dir, const cake__segments_settings_t *setting
     segments->settings.given.log = &segments->log;
     if (settings->segment_bytes == 0)
         segments->settings.segment_bytes = SEGMENT_BYTES;
-    memcpy(segments->dir, dir, dir_len + 1);
     segments->dir_lock = CAKE__DIR_UNLOCKED;
     segments->scratch.alloc = &segments->alloc;
     segments->appender.fd = segments->appender.position_fd = -1;
@@ -131,7 +135,9 @@ int cake__segments_new(const char *dir, const cake__segments_settings_t *setting
     segments->appender.reserve.bytes = CAKE__SEGMENTS_RESERVE_BYTES;
     init_locks(segments);
     const cake_memory_options_t index = {.size = sizeof index, .alloc = alloc};
-    const int err = cake_memory_open_with(&index, &segments->index);
+    int err = set_dir(segments, dir);
+    if (err == 0)
+        err = cake_memory_open_with(&index, &segments->index);
     if (err != 0)
         close_segments(&segments->base);
     *out = err == 0 ? segments : NULL;
@@ -193,6 +199,8 @@ int cake__segments_open(const char *dir, const cake__segments_settings_t *settin
     if (err != 0 || *storage != NULL || (err = cake__segments_new(dir, settings, &segments)) != 0)
         return err;
     err = cake__dir_lock(dir, &segments->log, &segments->dir_lock);
+    if (err == 0)
+        err = set_dir(segments, segments->dir_lock.path);
     if (err == 0)
         err = open_files(segments);
     if (err == 0)

@@ -346,10 +346,10 @@ int cake__sqlite_open(const char *dir, const cake__sqlite_settings_t *settings, 
         return err;
     err = secure_logs(dir, options->log);
     if (err == 0)
-        err = open_dir(dir, settings, &lock, storage);
+        err = open_dir(lock.path, settings, &lock, storage);
     /* SQLite makes 32 KiB of files beside each lane. On a full disk they get the room of the reserves. */
     if (err == CAKE_ENOSPC && cake__reserves_give_up(dir))
-        err = open_dir(dir, settings, &lock, storage);
+        err = open_dir(lock.path, settings, &lock, storage);
     if (err != 0)
         cake__dir_unlock(&lock);
     return err;
