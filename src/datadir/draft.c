@@ -45,8 +45,47 @@ static bool lock_marker(int marker, const char *path)
            locked.st_dev == named.st_dev;
 }
 
-/* Creates the draft, or empties the draft of an interrupted attempt. *marker receives the locked file. */
-static int begin_draft(const cake__draft_t *draft, int *marker)
+/* Returns true if dir is empty, apart from a marker and, if `is_draft` is true, the files of a copy. */
+static bool has_nothing_else(const char *dir, bool is_draft)
+{
+    DIR *listing = opendir(dir);
+    if (listing == NULL)
+        return false;
+    bool fits = true;
+    for (const struct dirent *entry; fits && (entry = readdir(listing)) != NULL;) {
+        const char *name = entry->d_name;
+        fits = strcmp(name, ".") == 0 || strcmp(name, "..") == 0 || strcmp(name, "lost+found") == 0 ||
+               strcmp(name, CAKE__DATADIR_UNFINISHED) == 0 ||
+               (is_draft && (strcmp(name, CAKE__DATADIR_PYTHON_UNFINISHED) == 0 ||
+                             strcmp(name, CAKE__DRAFT_UNPACKED) == 0 || cake__manifest_is_entry(name)));
+    }
+    closedir(listing);
+    errno = 0;
+    return fits;
+}
+
+/* Another job may have filled the directory since the caller's check. Its files are finished if this call had to create
+ * the marker, and must then stay. */
+static int take_marker(cake__draft_t *draft)
+{
+    char path[CAKE__BACKUP_PATH_MAX];
+    join_marker_path(draft->path, path);
+    draft->marker = open(path, O_RDWR | O_CLOEXEC);
+    const bool is_new = draft->marker < 0 && errno == ENOENT;
+    if (is_new)
+        draft->marker = open(path, O_RDWR | O_CREAT | O_EXCL | O_CLOEXEC, 0600);
+    if (draft->marker < 0 && errno != EEXIST)
+        return cake__report(&draft->reporter, cake__err_of_errno(errno), "cannot create %s: %s", path, strerror(errno));
+    if (draft->marker < 0 || !lock_marker(draft->marker, path))
+        return cake__report(&draft->reporter, CAKE_EBUSY, "another backup or restore is writing to %s", draft->path);
+    if (!is_new || has_nothing_else(draft->path, cake__datadir_has(draft->path, CAKE__DATADIR_PYTHON_UNFINISHED)))
+        return 0;
+    (void)unlink(path);
+    return cake__report(&draft->reporter, CAKE_ECONFLICT, "%s is no longer empty; choose a new or empty directory",
+                        draft->path);
+}
+
+static int begin_draft(cake__draft_t *draft)
 {
     char path[CAKE__BACKUP_PATH_MAX];
     if (draft->kind == CAKE__DRAFT_NEW && !cake__datadir_is_unfinished(draft->path)) {
@@ -57,19 +96,18 @@ static int begin_draft(const cake__draft_t *draft, int *marker)
                                 : errno == ENOENT ? "; create the parent directory first"
                                                   : "");
     }
-    join_marker_path(draft->path, path);
-    *marker = open(path, O_RDWR | O_CREAT | O_CLOEXEC, 0600);
-    if (*marker < 0)
-        return cake__report(&draft->reporter, CAKE_EIO, "cannot create %s: %s", path, strerror(errno));
-    if (!lock_marker(*marker, path))
-        return cake__report(&draft->reporter, CAKE_EBUSY, "another backup or restore is writing to %s", draft->path);
+    int err = take_marker(draft);
+    if (err != 0)
+        return err;
     cake__manifest_remove_files(draft->path);
     remove_unpacked(draft);
     snprintf(path, sizeof path, "%s/" CAKE__DATADIR_PYTHON_UNFINISHED, draft->path);
     (void)unlink(path);
-    if (cake__dir_sync(draft->path) != 0)
-        return cake__report(&draft->reporter, CAKE_EIO, "cannot write %s: %s", draft->path, strerror(errno));
-    return 0;
+    if ((err = cake__dir_sync(draft->path)) == 0)
+        return 0;
+    cake__report(&draft->reporter, err, "cannot write %s: %s", draft->path, strerror(errno));
+    discard_draft(draft);
+    return err;
 }
 
 /* The marker is removed after the rename, so an interrupted copy is marked under either name. */
@@ -93,7 +131,7 @@ int cake__draft_begin(cake__draft_t *draft)
     snprintf(draft->path, sizeof draft->path, "%s%s", draft->to,
              draft->kind == CAKE__DRAFT_NEW ? CAKE__DATADIR_DRAFT_SUFFIX : "");
     draft->marker = -1;
-    const int err = begin_draft(draft, &draft->marker);
+    const int err = begin_draft(draft);
     if (err != 0 && draft->marker >= 0)
         close(draft->marker);
     return err;
@@ -110,27 +148,8 @@ int cake__draft_end(cake__draft_t *draft, int err)
     return err;
 }
 
-static bool is_any_of(const char *name, const char *first, const char *second, const char *third)
-{
-    return strcmp(name, first) == 0 || strcmp(name, second) == 0 || strcmp(name, third) == 0;
-}
-
 /* The next attempt empties a draft, so a directory with any other entry is not one, even if it has the marker. */
 bool cake__draft_fits(const char *dir)
 {
-    DIR *listing = opendir(dir);
-    if (listing == NULL)
-        return false;
-    const bool is_marked = cake__datadir_is_unfinished(dir);
-    bool fits = true;
-    for (const struct dirent *entry; fits && (entry = readdir(listing)) != NULL;) {
-        const char *name = entry->d_name;
-        fits = is_any_of(name, ".", "..", "lost+found") ||
-               (is_marked &&
-                (is_any_of(name, CAKE__DATADIR_UNFINISHED, CAKE__DATADIR_PYTHON_UNFINISHED, CAKE__DRAFT_UNPACKED) ||
-                 cake__manifest_is_entry(name)));
-    }
-    closedir(listing);
-    errno = 0;
-    return fits;
+    return has_nothing_else(dir, cake__datadir_is_unfinished(dir));
 }

@@ -138,6 +138,24 @@ static void a_marker_alone_does_not_make_a_draft(void **state)
     assert_int_equal(cake_instance_close(instance), 0);
 }
 
+static void keep_message(const char *message, void *out)
+{
+    snprintf(out, 256, "%s", message);
+}
+
+static void a_late_job_keeps_the_files_of_a_finished_job(void **state)
+{
+    char message[256];
+    cake__draft_t late = {.reporter = {keep_message, message}, .kind = CAKE__DRAFT_IN_PLACE, .to = "."}, first = late;
+    assert_int_equal(cake__draft_begin(&first), 0);
+    write_file("node", "x", 1);
+    assert_true(cake__draft_fits(late.to));
+    assert_int_equal(cake__draft_begin(&late), CAKE_EBUSY);
+    assert_int_equal(cake__draft_end(&first, 0), 0);
+    assert_int_equal(cake__draft_begin(&late), CAKE_ECONFLICT);
+    assert_true(cake__datadir_has(".", "node") && !cake__datadir_is_unfinished("."));
+}
+
 static void a_database_with_other_keys_keeps_its_mode(void **state)
 {
     uint32_t dbs;
@@ -148,11 +166,6 @@ static void a_database_with_other_keys_keeps_its_mode(void **state)
     assert_int_equal(cake_instance_close(open_ready("data")), 0);
     assert_int_equal(cake__datadir_read_consistent("data", &dbs), 0);
     assert_int_equal(dbs, 0);
-}
-
-static void keep_message(const char *message, void *out)
-{
-    snprintf(out, 256, "%s", message);
 }
 
 static void put(const cake_instance_t *instance, const char *key)
@@ -307,6 +320,7 @@ int main(void)
         IN_SCRATCH(bad_settings_create_nothing),
         IN_SCRATCH(a_canceled_job_leaves_nothing),
         IN_SCRATCH(a_marker_alone_does_not_make_a_draft),
+        IN_SCRATCH(a_late_job_keeps_the_files_of_a_finished_job),
         IN_SCRATCH(a_database_with_other_keys_keeps_its_mode),
         IN_SCRATCH(a_node_keeps_its_directory_when_the_program_moves),
         IN_SCRATCH(a_backend_keeps_its_directory_when_the_program_moves),
