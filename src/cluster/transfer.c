@@ -400,7 +400,7 @@ static int draw_load(void *arg)
     return 0;
 }
 
-int cake__transfer_close(cake__transfer_t *transfer, cake__sharded_t *keyspace, uint64_t previous, unsigned bits,
+int cake__transfer_close(cake__transfer_t *transfer, cake__sharded_t *keyspace, uint64_t previous, uint64_t bits,
                          uint64_t *load)
 {
     call_t call = {.transfer = transfer};

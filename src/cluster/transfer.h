@@ -41,9 +41,9 @@ uint64_t cake__transfer_load_of(const cake__transfer_t *transfer, cake__sharded_
 uint64_t cake__sharded_census(const cake_store_t *store);
 #define CAKE__CENSUS_HAS_CHANGED "a sharded keyspace was created or copied during the backup; run the backup again"
 
-/* Closes the keyspace for a new load, whose number *load receives. `bits` is CAKE__LOAD_RESTORES,
- * CAKE__LOAD_UNCHECKED or 0. Returns CAKE_ECONFLICT if the keyspace no longer has the load `previous`. */
-int cake__transfer_close(cake__transfer_t *transfer, cake__sharded_t *keyspace, uint64_t previous, unsigned bits,
+/* Closes the keyspace for a new load, whose number *load receives. `bits` has the flags of that load
+ * (store/sharding/records.h). Returns CAKE_ECONFLICT if the keyspace no longer has the load `previous`. */
+int cake__transfer_close(cake__transfer_t *transfer, cake__sharded_t *keyspace, uint64_t previous, uint64_t bits,
                          uint64_t *load);
 /* Erases the closed keyspace on all nodes, and places its empty shards on the present nodes. */
 int cake__transfer_empty(cake__transfer_t *transfer, cake__sharded_t *keyspace, uint64_t load);

@@ -1,5 +1,6 @@
 /* These tests cover the backup, the restore and the copy of sharded keyspaces.
  * ctest: no-tsan: the simulated cluster has no threads */
+#include "cluster/backup/restore.h"
 #include "cluster/sharded_test.h"
 #include "cluster/transfer.h"
 #include "store/documents/keyspace.h"
@@ -52,7 +53,7 @@ static int load(voting_t *voting, const cake__buf_t *chunk, cake_shard_progress_
 }
 
 /* The files of node 1 stand for the rest of the backup. */
-static void restore_first_node(voting_t *voting)
+static void restore_first_node(voting_t *voting, uint64_t stream)
 {
     for (int id = 1; id <= voting->cluster.count; id++)
         crash(voting, id);
@@ -60,7 +61,7 @@ static void restore_first_node(voting_t *voting)
                                             .store = voting->cluster.members[1].storage,
                                             .registers = voting->nodes[1].storage,
                                             .env = cake__host_start(voting->cluster.members[1].host)};
-    assert_int_equal(cake_restore(&options, NULL), 0);
+    assert_int_equal(cake__restore(&options, stream, NULL), 0);
     restart(voting, 1);
 }
 
@@ -84,7 +85,7 @@ static void a_backup_has_the_writes_that_its_node_has_missed(void **state)
     assert_int_equal(export_all(&voting, 1, chunks, &outcome), 0);
     assert_int_equal(put(&voting, 1, "ks", "after", 1), 0);
 
-    restore_first_node(&voting);
+    restore_first_node(&voting, 0);
     assert_int_equal(stamp_of(&voting, 1, "ks", "0"), CAKE_EUNAVAILABLE);
     assert_int_equal(put(&voting, 1, "ks", "0", 1), CAKE_EUNAVAILABLE);
     assert_int_equal(export_all(&voting, 1, chunks, &outcome), CAKE_ECONFLICT);
@@ -109,6 +110,32 @@ static void a_backup_has_the_writes_that_its_node_has_missed(void **state)
         cake__buf_free(&chunks[i]);
     }
     assert_int_equal(stamp_of(&voting, 1, "ks", "late"), CAKE_ENOTFOUND);
+    voting_close(&voting);
+}
+
+/* The load of the right backup is interrupted, so the second rejection depends on the load that has begun. */
+static void a_cluster_loads_only_the_backup_of_its_restore(void **state)
+{
+    voting_t voting = {0};
+    cake__buf_t earlier[2] = {0}, chunks[2] = {0};
+    cake_shard_progress_t checked = CAKE_SHARD_PROGRESS_INIT, interrupted = checked, whole = checked;
+    sharded_open(&voting, 3, 4, 3, NULL);
+    assert_int_equal(export_all(&voting, 1, earlier, NULL), 0);
+    for (char key[2] = "0"; key[0] < '0' + LARGE_COUNT; key[0]++)
+        assert_int_equal(put(&voting, 2, "ks", key, LARGE_BYTES), 0);
+    assert_int_equal(export_all(&voting, 1, chunks, NULL), 0);
+    assert_int_equal(cake_shard_check(cake__buf_slice(&chunks[0]), &checked, NULL), 0);
+
+    restore_first_node(&voting, checked.stream);
+    assert_int_equal(load(&voting, earlier, &(cake_shard_progress_t)CAKE_SHARD_PROGRESS_INIT), CAKE_ENOTFOUND);
+    assert_int_equal(load(&voting, &chunks[0], &interrupted), 0);
+    assert_int_equal(load(&voting, earlier, &(cake_shard_progress_t)CAKE_SHARD_PROGRESS_INIT), CAKE_ENOTFOUND);
+    for (int i = 0; i < 2; i++) {
+        assert_int_equal(load(&voting, &chunks[i], &whole), 0);
+        cake__buf_free(&chunks[i]);
+    }
+    assert_true(stamp_of(&voting, 1, "ks", "0") > 0);
+    cake__buf_free(earlier);
     voting_close(&voting);
 }
 
@@ -141,7 +168,7 @@ static void cake_backup_includes_the_shards(void **state)
     assert_int_equal(cake_backup(node_at(&voting, 1), &options, NULL), 0);
     store->ops = own;
 
-    restore_first_node(&voting);
+    restore_first_node(&voting, 0);
     assert_int_equal(cake_restore_shards(node_at(&voting, 1), shards, NULL), 0);
     lose_disk(&voting, 4);
     add_node(&voting);
@@ -323,6 +350,7 @@ int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(a_backup_has_the_writes_that_its_node_has_missed),
+        cmocka_unit_test(a_cluster_loads_only_the_backup_of_its_restore),
         cmocka_unit_test(cake_backup_includes_the_shards),
         cmocka_unit_test(a_copy_keeps_what_a_false_collection_tombstone_names),
         cmocka_unit_test(a_copy_reports_a_delete_and_starts_again),

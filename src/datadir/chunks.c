@@ -127,6 +127,7 @@ int cake__chunks_finish(const cake__chunk_sink_t *sink, cake__backup_info_t *inf
 {
     info->sharded_keyspaces = sink->checked.keyspaces;
     info->sharded_records = sink->checked.records;
+    info->stream = sink->checked.stream;
     if (sink->checked.is_complete)
         return 0;
     return cake__report(

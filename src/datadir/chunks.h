@@ -40,7 +40,7 @@ typedef struct cake__chunk_sink {
 int cake__chunks_add(cake__chunk_sink_t *sink, cake_slice_t chunk);
 /* Adds all chunks of the backup in the directory sink->from. */
 int cake__chunks_add_directory(cake__chunk_sink_t *sink);
-/* Fails unless the last chunk has been added. Stores the counts in *info. */
+/* Fails unless the last chunk has been added. Stores the counts and the stream ID in *info. */
 int cake__chunks_finish(const cake__chunk_sink_t *sink, cake__backup_info_t *info);
 
 /* This function for `take` writes each chunk durably to the backup in the directory `arg`. */

@@ -34,9 +34,10 @@ typedef struct cake__backup_info {
     /* These members count the keyspaces and the live documents of the store. */
     uint64_t keyspaces, documents;
     bool has_consistent_dbs;
-    /* The cluster has sharded keyspaces. The two counts come from the chunks (chunks.h), and not from backup.json. */
+    /* The cluster has sharded keyspaces. The two counts and the stream ID come from the chunks (chunks.h), and not from
+     * backup.json. */
     bool is_sharded;
-    uint64_t sharded_keyspaces, sharded_records;
+    uint64_t sharded_keyspaces, sharded_records, stream;
     /* The data of all shards has this size in memory. The member is 0 without shards, and backup.json omits it. */
     uint64_t shard_bytes;
     /* Each line of this text names something that the backup may lack. Every line ends with a newline. */

@@ -1,6 +1,7 @@
 /* snapshot.c copies and checks the databases of a data directory, as snapshot.h describes. */
 #include "datadir/snapshot.h"
 
+#include "cluster/backup/restore.h"
 #include "datadir/convert.h"
 #include "datadir/keyspaces.h"
 
@@ -413,9 +414,8 @@ int cake__snapshot_found_cluster(const cake__draft_t *draft, const cake__backup_
         const int err = open_copy(copy, storages[count]);
         result = err == 0 ? 0 : report_failure(copy, "open the copy of", err);
     }
-    if (result == 0 && cake_restore(&options, &outcome) != 0)
-        result = cake__report(&draft->reporter, CAKE_EIO, "cannot restore %s as a new cluster: %s", draft->from,
-                              outcome.message);
+    if (result == 0 && (result = cake__restore(&options, info->stream, &outcome)) != 0)
+        cake__report(&draft->reporter, result, "cannot restore %s as a new cluster: %s", draft->from, outcome.message);
     for (size_t i = 0; i < count; i++)
         close_copy(&copies[i], *storages[i]);
     return result;

@@ -92,16 +92,16 @@ int cake__store_find_plan(cake_storage_t *storage)
 
 /* The keyspaces stay in the plan, so their names stay reserved. A shard without members serves nothing, and the node
  * erases its own copy of that shard. The target of an unfinished copy keeps its load. */
-static int unplace_shards(cake_storage_t *storage)
+static int unplace_shards(cake_storage_t *storage, uint64_t stream)
 {
+    const uint64_t load = CAKE__LOAD_RESTORES | cake__load_of_backup(stream);
     cake__store_plan_t plan;
     cake__buf_t bytes = {.alloc = &cake__libc_alloc};
     int err = read_plan(storage, &plan);
     if (err == 0 && plan.version != 0) {
         plan.version++;
         for (cake__layout_t *layout = plan.layouts; layout < plan.layouts + plan.layout_count; layout++)
-            *layout =
-                (cake__layout_t){.epoch = plan.version, .load = layout->load != 0 ? layout->load : CAKE__LOAD_RESTORES};
+            *layout = (cake__layout_t){.epoch = plan.version, .load = layout->load != 0 ? layout->load : load};
         cake__store_plan_encode(&plan, &bytes);
         const cake_meta_write_t meta = {cake__slice_str(CAKE__PLAN_META), cake__buf_slice(&bytes)};
         err =
@@ -114,7 +114,7 @@ static int unplace_shards(cake_storage_t *storage)
 
 /* The prefixes are those of registry.c, contacts.c, features.c and settle.c. A store without a base counts by its
  * registry. */
-int cake__store_found(cake_storage_t *storage)
+int cake__store_found(cake_storage_t *storage, uint64_t stream)
 {
     static const char *const prefixes[] = {"replica/", "contact/", "version/", "base", "loss"};
     peer_metas_t metas = {.names.alloc = &cake__libc_alloc};
@@ -124,7 +124,7 @@ int cake__store_found(cake_storage_t *storage)
     for (size_t i = 0; err == 0 && i < CAKE_COUNT_OF(prefixes); i++)
         err = storage->ops->metas(storage, 0, cake__slice_str(prefixes[i]), note_meta, &metas);
     if (err == 0)
-        err = unplace_shards(storage);
+        err = unplace_shards(storage, stream);
     if (err == 0)
         err = erase_and_join(storage, &metas);
     cake__buf_free(&metas.names);

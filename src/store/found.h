@@ -15,8 +15,9 @@
 int cake__store_find_plan(cake_storage_t *storage);
 /* Returns 0 if the backend contains a store, CAKE_ENOTFOUND if it does not, or the backend's error. */
 int cake__store_check_stored(cake_storage_t *storage);
-/* Erases all knowledge of the old cluster, and marks the store as joined. Sharded keyspaces then wait for a load.
- * Returns 0, CAKE_ECORRUPT, CAKE_EVERSION or the backend's error. */
-int cake__store_found(cake_storage_t *storage);
+/* Erases all knowledge of the old cluster, and marks the store as joined. Sharded keyspaces then wait for the
+ * chunks with this stream ID, or for any chunks if the ID is 0. Returns 0, CAKE_ECORRUPT, CAKE_EVERSION or the
+ * backend's error. */
+int cake__store_found(cake_storage_t *storage, uint64_t stream);
 
 #endif

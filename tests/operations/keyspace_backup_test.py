@@ -112,6 +112,8 @@ def test_a_sharded_keyspace_moves_from_four_nodes_to_two(cluster):
                    first.ask("GET", "/counters/new/sum")):
         assert answer.status == 503 and b"not loaded yet" in answer.body, answer.body
     assert first.run("backup", cluster.dir / "early").status == 5
+    result = first.run("restore", "--shards", backup)
+    assert result.status != 0 and "restored from another backup" in result.err, result
     assert "loaded 1 " in succeed(first.run("restore", "--shards", location))
     wait_for("the restored data", lambda: read(fourth, "new") == expected)
     assert first.ask("POST", "/counters/new/sum?add=1").json()["value"] == 11

@@ -89,6 +89,8 @@ class Interchange(unittest.TestCase):
                     (root / "by-server" / "shards").rename(root / "shards")
                     self.assertRaisesRegex(datacake.StorageError, "missing", node.restore_shards, root / "by-server")
                     (root / "shards").rename(root / "by-server" / "shards")
+                    self.assertRaisesRegex(datacake.NotFoundError, "another backup", node.restore_shards,
+                                           root / "by-python")
                     node.restore_shards(root / "by-server")
                     self.check_in_python(node)
 

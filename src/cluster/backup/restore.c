@@ -3,7 +3,7 @@
  * The registers and the groups tie their votes to the place of their files, which only the node knows. The restore
  * therefore only marks them with CAKE__JOINED_FOUNDER. A node that loads this mark becomes the only voter, and its
  * first write replaces the mark. */
-#include <datacake/backup.h>
+#include "cluster/backup/restore.h"
 
 #include "cluster/backup/new_identity.h"
 #include "cluster/outcome.h"
@@ -52,13 +52,13 @@ static int check_parts(const cake_restore_options_t *parts, cake_cluster_outcome
     return 0;
 }
 
-static int mark_parts(const cake_restore_options_t *parts, cake_env_t *env)
+static int mark_parts(const cake_restore_options_t *parts, uint64_t stream, cake_env_t *env)
 {
     const cake_meta_write_t mark = {cake__slice_str(CAKE_JOINED_META), cake__slice_str(CAKE__JOINED_FOUNDER)};
     int err =
         cake__identity_restore(parts->store, parts->registers, parts->wal, cake__wall_ms(env), cake__draw_u64(env));
     if (err == 0 && parts->store != NULL)
-        err = cake__store_found(parts->store);
+        err = cake__store_found(parts->store, stream);
     if (err == 0 && parts->registers != NULL)
         err = cake__registers_mark_founder(parts->registers);
     if (err == 0 && parts->wal != NULL)
@@ -67,12 +67,12 @@ static int mark_parts(const cake_restore_options_t *parts, cake_env_t *env)
 }
 
 /* The UUID changes first, so that a half-restored node cannot act as a majority of the original cluster. */
-static int restore_parts(const cake_restore_options_t *parts, cake_cluster_outcome_t *outcome)
+static int restore_parts(const cake_restore_options_t *parts, uint64_t stream, cake_cluster_outcome_t *outcome)
 {
     cake_env_t *env = parts->env;
     int err = env != NULL ? 0 : cake__default_env(&env);
     if (err == 0)
-        err = mark_parts(parts, env);
+        err = mark_parts(parts, stream, env);
     if (parts->env == NULL && env != NULL)
         env->ops->close(env);
     return err == 0 ? 0 : cake__outcome_say(outcome, err, "cannot write the restored data: %s", cake_strerror(err));
@@ -84,7 +84,7 @@ static bool are_valid(const cake_restore_options_t *parts)
            (parts->wal == NULL || parts->registers != NULL);
 }
 
-int cake_restore(const cake_restore_options_t *options, cake_cluster_outcome_t *outcome)
+int cake__restore(const cake_restore_options_t *options, uint64_t stream, cake_cluster_outcome_t *outcome)
 {
     cake_cluster_outcome_t result = CAKE_CLUSTER_OUTCOME_INIT;
     cake_restore_options_t parts;
@@ -94,11 +94,16 @@ int cake_restore(const cake_restore_options_t *options, cake_cluster_outcome_t *
                   ? check_parts(&parts, &result)
                   : CAKE_EINVAL;
     if (err == 0)
-        err = restore_parts(&parts, &result);
+        err = restore_parts(&parts, stream, &result);
     if (err == 0 && parts.store != NULL && cake__store_find_plan(parts.store) == 0)
         cake__outcome_say(&result, 0,
                           "the sharded keyspaces are unavailable until cake_restore_shards has loaded them");
     return cake__outcome_deliver(&result, err, outcome);
+}
+
+int cake_restore(const cake_restore_options_t *options, cake_cluster_outcome_t *outcome)
+{
+    return cake__restore(options, 0, outcome);
 }
 
 int cake_store_find_shards(cake_storage_t *storage)

@@ -15,6 +15,15 @@
 #define CAKE__LOAD_RESTORES 1u
 /* This bit of a load says that the shards may have writes of clients, so a copy must not erase them unchecked. */
 #define CAKE__LOAD_UNCHECKED 2u
+/* During a restore, these bits of a load identify the backup. They are 0 if the backup is unknown, as in 0.4.0.
+ * A load has at most 53 bits, because the HTTP API sends it as a JSON number. */
+#define CAKE__LOAD_BACKUP (UINT64_C(0x1fffff) << 32)
+
+/* Returns those bits for the backup whose chunks have this stream ID, which is 0 for an unknown backup. */
+static inline uint64_t cake__load_of_backup(uint64_t stream)
+{
+    return stream == 0 ? 0 : (cake__mix64(stream) | 1) << 32 & CAKE__LOAD_BACKUP;
+}
 
 typedef struct cake__page_record {
     cake_slice_t key, value;
