@@ -83,8 +83,8 @@ typedef struct cake_instance_job {
     uint16_t node_id;
     char cluster_id[256];
     char storage[32];
-    /* A restore sets this text to the warnings of a partial backup, which only the server makes. Each line names
-     * something that the backup may lack. */
+    /* A backup and a restore set this text to the warnings of a partial backup. Each line names something that the
+     * backup may lack. The text is empty for a complete backup. */
     char warnings[1024];
 } cake_instance_job_t;
 
@@ -94,8 +94,11 @@ typedef struct cake_instance_job {
 /* Backs up the cluster as cake_backup does, checks the copy, and adds checksums. The directory job->backup must be
  * empty or not exist, and its parent must exist. An error leaves nothing behind. After a crash, repeat the call.
  *
+ * If the cluster has a group that no live node runs, the backup is partial, and job->warnings says so.
+ *
  * Returns 0, an error of cake_backup, or one of these errors:
  *
+ * - CAKE_ENOTENOUGHNODES: The cluster has consistent Redis databases that no live node runs.
  * - CAKE_EINVAL: The instance has no data directory, or the two directories overlap.
  * - CAKE_ECONFLICT: The directory is not empty.
  * - CAKE_ENOTFOUND: Its parent does not exist.

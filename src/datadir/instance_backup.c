@@ -4,6 +4,7 @@
 #include "datadir/instance.h"
 #include "datadir/backends.h"
 #include "datadir/snapshot.h"
+#include "register/voters.h"
 
 #include <datacake/health.h>
 #include <errno.h>
@@ -24,6 +25,10 @@ typedef struct {
     cake__chunk_sink_t chunks;
     cake_shard_progress_t loaded;
     unsigned part; /* cake_backup is copying this part. */
+    /* These members describe the groups that a new backup lacks. */
+    size_t omitted_count;
+    char first_omitted[CAKE_GROUP_NAME_MAX + 1];
+    bool lacks_redis;
     cake_cluster_outcome_t outcome;
 } work_t;
 
@@ -171,6 +176,33 @@ static int copy_part(work_t *work, unsigned part, const char *step)
     return err;
 }
 
+static void note_omitted_group(const char *name, void *arg)
+{
+    work_t *work = arg;
+    work->lacks_redis |= strcmp(name, CAKE__DATABASE_GROUP) == 0;
+    if (work->omitted_count++ == 0)
+        snprintf(work->first_omitted, sizeof work->first_omitted, "%s", name);
+    cake__log(&work->instance->log, CAKE_LOG_WARN, "the backup lacks the group \"%s\", because no live node runs it",
+              name);
+}
+
+/* cake_backup copies only the groups that live nodes report. A lost group must not prevent the backup of all other
+ * data, so the backup is only marked as partial. A restore would reject a backup without the Redis databases. */
+static int check_groups(work_t *work)
+{
+    const int err = cake__snapshot_find_omitted_groups(&work->draft, &work->owner, note_omitted_group, work);
+    if (err != 0 || work->omitted_count == 0)
+        return err;
+    if (work->lacks_redis)
+        return cake__report(&work->draft.reporter, CAKE_ENOTENOUGHNODES,
+                            "cannot back up the consistent Redis databases, because no live node runs them; start the "
+                            "nodes that have them, with their Redis ports");
+    snprintf(work->info.warnings, sizeof work->info.warnings,
+             "the backup lacks the Raft groups that no live node was running: %zu in total, such as \"%s\"\n",
+             work->omitted_count, work->first_omitted);
+    return 0;
+}
+
 /* The parts have the same order as in a single call of cake_backup, which keeps their references intact. */
 static int fill_backup(work_t *work)
 {
@@ -186,6 +218,8 @@ static int fill_backup(work_t *work)
         err = begin_step(work, "checking the copy and computing its checksums");
     if (err == 0)
         err = cake__snapshot_finish(&work->draft, &work->owner, &work->info);
+    if (err == 0)
+        err = check_groups(work);
     return err != 0 ? err : cake__manifest_write(&work->draft.reporter, work->draft.path, &work->info);
 }
 

@@ -22,6 +22,7 @@
 /* A copy fails with CAKE_EBUSY if the node enlarges its LMDB map at the wrong moment. */
 #define ATTEMPTS_MAX 3u
 
+enum { STORE, REGISTERS, WAL, SNAPSHOTS };
 static const char *const databases[] = {"store", "registers", CAKE__DATADIR_WAL, CAKE__DATADIR_SNAPSHOTS};
 
 /* This struct holds the state of the copy of one database, such as the store. */
@@ -299,7 +300,7 @@ static void name_database(database_copy_t *copy, const cake__draft_t *draft, con
                           size_t index)
 {
     *copy = (database_copy_t){.draft = draft,
-                              .is_sqlite = index >= 2 || strcmp(owner->storage, "sqlite") == 0,
+                              .is_sqlite = index >= WAL || strcmp(owner->storage, "sqlite") == 0,
                               .log = {keep_first_error, copy, CAKE_LOG_ERROR}};
     snprintf(copy->from, sizeof copy->from, "%s/%s", draft->from, databases[index]);
     snprintf(copy->to, sizeof copy->to, "%s/%s", draft->path, databases[index]);
@@ -308,11 +309,11 @@ static void name_database(database_copy_t *copy, const cake__draft_t *draft, con
 static int check_databases(const cake__draft_t *draft, const cake__datadir_owner_t *owner, cake__backup_info_t *info)
 {
     database_copy_t copies[CAKE_COUNT_OF(databases)];
-    const database_copy_t *store = &copies[0], *wal = &copies[2];
+    const database_copy_t *store = &copies[STORE], *wal = &copies[WAL];
     for (size_t i = 0; i < CAKE_COUNT_OF(databases); i++) {
         name_database(&copies[i], draft, owner, i);
         const int err = cake__datadir_has(draft->path, databases[i]) ? check_copy(&copies[i])
-                        : i == 0                                     ? CAKE_ECORRUPT
+                        : i == STORE                                 ? CAKE_ECORRUPT
                                                                      : 0;
         if (err != 0)
             return report_failure(&copies[i], "copy and verify", err);
@@ -320,7 +321,7 @@ static int check_databases(const cake__draft_t *draft, const cake__datadir_owner
     info->keyspaces = store->keyspaces;
     info->documents = store->documents;
     info->is_sharded = store->is_sharded;
-    return wal->shards_mark == CAKE_SHARDS_IN_BACKUP[0] ? check_shards(&copies[3], info) : 0;
+    return wal->shards_mark == CAKE_SHARDS_IN_BACKUP[0] ? check_shards(&copies[SNAPSHOTS], info) : 0;
 }
 
 int cake__snapshot_finish(const cake__draft_t *draft, const cake__datadir_owner_t *owner, cake__backup_info_t *info)
@@ -328,6 +329,25 @@ int cake__snapshot_finish(const cake__draft_t *draft, const cake__datadir_owner_
     info->node_id = owner->node_id;
     const int err = check_databases(draft, owner, info);
     return err != 0 ? err : write_settings(draft, owner);
+}
+
+int cake__snapshot_find_omitted_groups(const cake__draft_t *draft, const cake__datadir_owner_t *owner,
+                                       void (*on_group)(const char *name, void *arg), void *arg)
+{
+    database_copy_t registers, snapshots;
+    cake_storage_t *register_storage = NULL, *snapshot_storage = NULL;
+    name_database(&registers, draft, owner, REGISTERS);
+    name_database(&snapshots, draft, owner, SNAPSHOTS);
+    if (!cake__datadir_has(draft->path, databases[REGISTERS]))
+        return 0;
+    int err = open_copy(&registers, &register_storage);
+    if (err == 0 && cake__datadir_has(draft->path, databases[SNAPSHOTS]))
+        err = open_copy(&snapshots, &snapshot_storage);
+    if (err == 0)
+        err = cake__find_omitted_groups(register_storage, snapshot_storage, on_group, arg);
+    close_copy(&registers, register_storage);
+    close_copy(&snapshots, snapshot_storage);
+    return err == 0 ? 0 : report_failure(&registers, "list the groups in the copy of", err);
 }
 
 /* Returns 0 or an errno value. */

@@ -27,6 +27,10 @@ int cake__snapshot_restore(const cake__draft_t *draft, cake__backup_info_t *info
  * databases of draft->from. Sets the node ID and the counts in *info. */
 int cake__snapshot_finish(const cake__draft_t *draft, const cake__datadir_owner_t *owner, cake__backup_info_t *info);
 
+/* Calls on_group for each group that the registers in draft->path name, but that the copy lacks. */
+int cake__snapshot_find_omitted_groups(const cake__draft_t *draft, const cake__datadir_owner_t *owner,
+                                       void (*on_group)(const char *name, void *arg), void *arg);
+
 /* Turns the finished copy in draft->path into the data directory of a new cluster with one node. */
 int cake__snapshot_found_cluster(const cake__draft_t *draft, const cake__backup_info_t *info);
 

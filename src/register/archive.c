@@ -246,6 +246,34 @@ int cake__registers_read_stored(cake_storage_t *storage, const char *keyspace, c
     return row.is_deleted ? CAKE_ENOTFOUND : 0;
 }
 
+typedef struct {
+    void (*fn)(cake_slice_t value, void *arg);
+    void *arg;
+} stored_listing_t;
+
+static int pass_stored_value(void *arg, const cake_row_t *stored)
+{
+    const stored_listing_t *listing = arg;
+    cake__paxos_row_t row;
+    if (!cake__paxos_row_read(stored->value, &row))
+        return CAKE_ECORRUPT;
+    if (!row.is_deleted)
+        listing->fn(row.value, listing->arg);
+    return 0;
+}
+
+/* The name of a register begins with its keyspace and a zero byte. */
+int cake__registers_list_stored(cake_storage_t *storage, const char *keyspace,
+                                void (*fn)(cake_slice_t value, void *arg), void *arg)
+{
+    char rows[CAKE__ROWS_NAME_BYTES];
+    const cake_scan_t range = {.prefix = {keyspace, strlen(keyspace) + 1}};
+    const int err = find_stored_rows(storage, rows);
+    if (err != 0)
+        return err == CAKE_ENOTFOUND ? 0 : err;
+    return storage->ops->scan(storage, cake__slice_str(rows), &range, pass_stored_value, &(stored_listing_t){fn, arg});
+}
+
 /* The cluster record and the plan name nodes of the original cluster, so the new cluster starts without them. */
 int cake__registers_mark_founder(cake_storage_t *storage)
 {

@@ -18,6 +18,10 @@ int cake__registers_export(cake_registers_t *registers, cake_storage_t *storage,
  * The call blocks. Returns 0, CAKE_ENOTFOUND, CAKE_EUNAVAILABLE if the backend is not that of a voter, or its error. */
 int cake__registers_read_stored(cake_storage_t *storage, const char *keyspace, const char *key, cake_doc_t **doc,
                                 cake_slice_t *value);
+/* Passes the value of each register of a keyspace in such a backend to fn. The call blocks. Returns 0, CAKE_ECORRUPT,
+ * CAKE_EUNAVAILABLE if the backend is not that of a voter, or its error. */
+int cake__registers_list_stored(cake_storage_t *storage, const char *keyspace,
+                                void (*fn)(cake_slice_t value, void *arg), void *arg);
 /* Reads the identity from such a backend. The call blocks. Returns 0, CAKE_ENOTFOUND or an error of the backend. */
 int cake__registers_read_stored_identity(cake_storage_t *storage, cake__identity_t *out);
 

@@ -66,7 +66,7 @@ class _Job:
         is_closed = err == lib.CAKE_ECANCELED and not self._state.is_canceled
         _c.check(lib.CAKE_ECLOSED if is_closed else err, _c.text(outcome.message))
         for warning in _c.text(job.warnings).splitlines():
-            _log.warning("the restored backup is partial: %s", warning)
+            _log.warning("the backup is partial: %s", warning)
         return Backup(job.node_id, _c.text(job.cluster_id), "lmdb" if _c.text(job.storage) == "lmdb" else "sqlite")
 
 

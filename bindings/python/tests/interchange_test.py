@@ -47,6 +47,23 @@ def python(data, storage):
         yield node
 
 
+class Counter:
+    count = 0
+
+    def apply(self, command, entry):
+        self.count += 1
+        return b""
+
+    def query(self, query):
+        return self.save()
+
+    def save(self):
+        return b"%d" % self.count
+
+    def load(self, snapshot):
+        self.count = int(snapshot)
+
+
 class Interchange(unittest.TestCase):
     def check_in_python(self, node):
         self.assertEqual((node.keyspace("docs")["k"], node.keyspace("orders")["k"], node.register("r", "k").get(),
@@ -93,6 +110,31 @@ class Interchange(unittest.TestCase):
                                            root / "by-python")
                     node.restore_shards(root / "by-server")
                     self.check_in_python(node)
+
+    def test_a_backup_fails_if_it_would_lack_the_redis_databases(self):
+        with tempfile.TemporaryDirectory() as name:
+            root = pathlib.Path(name)
+            with python(root / "data", "sqlite") as node:
+                node.database().put("k", b"key")
+            with Node(7, cluster="shop", data=root / "data", timeout=PATIENCE) as node:
+                node.wait(timeout=PATIENCE)
+                self.assertRaisesRegex(datacake.UnavailableError, "Redis databases", node.backup, root / "backup")
+            self.assertFalse((root / "backup").exists())
+
+    def test_a_backup_without_a_group_is_partial(self):
+        with tempfile.TemporaryDirectory() as name:
+            root = pathlib.Path(name)
+            with Node(7, data=root / "data", machines=[Counter], timeout=PATIENCE) as node:
+                node.wait(timeout=PATIENCE)
+                node.group("visits", Counter, replicas=1).submit(b"")
+                node.backup(root / "complete")
+            self.assertNotIn("partial", run("backup", "--verify", root / "complete"))
+            with Node(7, data=root / "data", timeout=PATIENCE) as node:
+                node.wait(timeout=PATIENCE)
+                with self.assertLogs("datacake", "WARNING") as logs:
+                    node.backup(root / "backup")
+            self.assertRegex("".join(logs.output), 'is partial: .*: 1 in total, such as "visits"')
+            self.assertIn("but partial", run("backup", "--verify", root / "backup"))
 
 
 if __name__ == "__main__":

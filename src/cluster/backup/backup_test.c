@@ -1,5 +1,6 @@
 /* These tests cover backups through a node without votes, and the restore of such a backup as a new cluster.
  * ctest: no-tsan: the simulated cluster has no threads */
+#include "cluster/backup/restore.h"
 #include "group/cluster_test.h"
 #include "node/identity.h"
 #include "register/voters.h"
@@ -126,6 +127,36 @@ static void a_backup_through_any_node_restores_as_a_working_cluster(void **state
     start_restored(&test, 4, &backup);
     assert_true(add(&test, 4) < 0);
     assert_true(put_if(&test.voting, 4, "new", "new", 0, NULL) < 0);
+    test_close(&test);
+    discard(&backup);
+}
+
+static void append_name(const char *name, void *names)
+{
+    snprintf((char *)names + strlen(names), 32, "%s;", name);
+}
+
+static void assert_omitted(test_backup_t *backup, const char *expected)
+{
+    char names[128] = "";
+    assert_int_equal(
+        cake__find_omitted_groups(disk_open(&backup->registers), disk_open(&backup->snapshots), append_name, names), 0);
+    assert_string_equal(names, expected);
+}
+
+static void the_registers_name_the_groups_that_a_backup_omits(void **state)
+{
+    test_cluster_t test = {.voting.options.is_manual = true};
+    test_backup_t backup = {0};
+    test_open(&test, 4);
+    assert_int_equal(add_to(&test, 1, "early"), 1);
+    assert_int_equal(back_up(&test, 4, CAKE_BACKUP_GROUPS, &backup), 0);
+    assert_int_equal(add_to(&test, 1, "late"), 1);
+    assert_int_equal(back_up(&test, 4, CAKE_BACKUP_REGISTERS, &backup), 0);
+    assert_omitted(&backup, "late;");
+    discard(&backup);
+    assert_int_equal(back_up(&test, 4, CAKE_BACKUP_REGISTERS | CAKE_BACKUP_GROUPS, &backup), 0);
+    assert_omitted(&backup, "");
     test_close(&test);
     discard(&backup);
 }
@@ -285,6 +316,7 @@ int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(a_backup_through_any_node_restores_as_a_working_cluster),
+        cmocka_unit_test(the_registers_name_the_groups_that_a_backup_omits),
         cmocka_unit_test(a_restore_refuses_a_backup_without_the_consistent_databases),
         cmocka_unit_test(restored_registers_open_only_after_storing_their_voter),
         cmocka_unit_test(a_backup_of_a_restored_cluster_can_rejoin_it),

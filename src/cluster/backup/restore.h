@@ -9,4 +9,10 @@
  * accept only those chunks. With the ID 0, they accept the chunks of any backup. */
 int cake__restore(const cake_restore_options_t *options, uint64_t stream, cake_cluster_outcome_t *outcome);
 
+/* Calls on_group for each group that the registers of a backup name, but of which the backup has no snapshot. The
+ * shards of the Redis databases are left to cake_redis_check_backup. `snapshots` is NULL if the backup has no groups.
+ * Returns 0, or an error of cake__registers_list_stored or of a backend. */
+int cake__find_omitted_groups(cake_storage_t *registers, cake_storage_t *snapshots,
+                              void (*on_group)(const char *name, void *arg), void *arg);
+
 #endif
