@@ -75,7 +75,8 @@ typedef struct cake_instance_job {
     /* The calling thread passes a description of each step to this optional callback. */
     void (*on_progress)(const char *message, void *arg);
     /* If this optional callback returns true, the job ends with CAKE_ECANCELED. The callback runs on the calling thread
-     * and on the event loop thread, and must not block. */
+     * and on the event loop thread, and must not block. The job does not call it while a backend copies or checks one
+     * database, which takes longer with more data. */
     bool (*is_canceled)(void *arg);
     /* This pointer is passed to both callbacks. */
     void *arg;

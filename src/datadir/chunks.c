@@ -131,7 +131,7 @@ int cake__chunks_finish(const cake__chunk_sink_t *sink, cake__backup_info_t *inf
     if (sink->checked.is_complete)
         return 0;
     return cake__report(
-        &sink->reporter, CAKE_EIO,
+        &sink->reporter, CAKE_ECORRUPT,
         "%s lacks chunk %llu of the sharded keyspaces; use a complete backup that a running cluster has made",
         sink->from, (unsigned long long)sink->checked.chunks);
 }
@@ -149,8 +149,8 @@ int cake__chunks_write_file(cake__chunk_sink_t *sink, uint64_t number, cake_slic
     const int err =
         written >= 0 && fsync(file) == 0 && cake__dir_sync(parent) == 0
             ? 0
-            : cake__report(&sink->reporter, CAKE_EIO, "cannot write %s: %s; free some space, or use another disk", path,
-                           strerror(errno));
+            : cake__report(&sink->reporter, cake__err_of_errno(errno),
+                           "cannot write %s: %s; free some space, or use another disk", path, strerror(errno));
     if (file >= 0)
         close(file);
     return err;

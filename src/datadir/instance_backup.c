@@ -100,7 +100,8 @@ static int fill_target(work_t *work, int (*fill)(work_t *work))
     const bool is_new = mkdir(draft->to, 0700) == 0;
     int err = 0;
     if (is_new ? cake__dir_sync(parent) != 0 : errno != EEXIST)
-        err = cake__report(&draft->reporter, CAKE_EIO, "cannot create %s: %s", draft->to, strerror(errno));
+        err = cake__report(&draft->reporter, cake__err_of_errno(errno), "cannot create %s: %s", draft->to,
+                           strerror(errno));
     else if (!cake__draft_fits(draft->to))
         err = cake__report(&draft->reporter, CAKE_ECONFLICT,
                            "%s is not an empty directory; choose a new or empty directory", draft->to);
@@ -239,10 +240,15 @@ static int back_up(work_t *work)
 static int find_backup(work_t *work)
 {
     const cake__draft_t *draft = &work->draft;
-    if (cake__datadir_is_unfinished(draft->from) || !cake__manifest_exists(draft->from))
+    char entries[CAKE__BACKUP_PATH_MAX];
+    snprintf(entries, sizeof entries, "%s/.", draft->from);
+    if (access(entries, R_OK) != 0 && errno != ENOENT && errno != ENOTDIR)
+        return cake__report(&draft->reporter, CAKE_EIO, "cannot read %s: %s", draft->from, strerror(errno));
+    const bool is_unfinished = cake__datadir_is_unfinished(draft->from);
+    if (is_unfinished || !cake__manifest_exists(draft->from))
         return cake__report(&draft->reporter, CAKE_ENOTFOUND,
-                            "%s is not the directory of a finished backup with checksums; unpack an archive first",
-                            draft->from);
+                            "%s is not the directory of a finished backup with checksums; %s", draft->from,
+                            is_unfinished ? "that backup is running or was interrupted" : "unpack an archive first");
     return cake__snapshot_read_owner(draft, &work->owner);
 }
 

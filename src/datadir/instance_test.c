@@ -254,6 +254,35 @@ static void a_forked_child_does_not_keep_a_closed_directory_locked(void **state)
     }
 }
 
+/* A link that leads to itself cannot be read, even by root. */
+static void an_unreadable_backup_is_neither_missing_nor_damaged(void **state)
+{
+    cake_instance_job_t job = {.size = sizeof job, .backup = "backup"};
+    assert_int_equal(cake_instance_restore("data", &job, NULL), CAKE_ENOTFOUND);
+    assert_int_equal(symlink("backup", "backup"), 0);
+    assert_int_equal(cake_instance_restore("data", &job, NULL), CAKE_EIO);
+    assert_true(unlink("backup") == 0 && mkdir("backup", 0700) == 0);
+    write_file("backup/" CAKE__MANIFEST_CHECKSUMS, "x", 1);
+    assert_int_equal(cake_instance_restore("data", &job, NULL), CAKE_ECORRUPT);
+    assert_int_equal(mkdir("backup/" CAKE__MANIFEST_PYTHON, 0700), 0);
+    assert_int_equal(cake_instance_restore("data", &job, NULL), CAKE_EIO);
+}
+
+static bool is_always_canceled(void *arg)
+{
+    return true;
+}
+
+static void the_check_of_a_copy_can_be_canceled(void **state)
+{
+    char message[256];
+    const cake__draft_t draft = {.reporter = {keep_message, message, is_always_canceled}, .path = "data"};
+    assert_int_equal(cake_instance_close(open_ready("data")), 0);
+    assert_int_equal(
+        cake__snapshot_finish(&draft, &(cake__datadir_owner_t){7, "shop", "lmdb"}, &(cake__backup_info_t){0}),
+        CAKE_ECANCELED);
+}
+
 static void warnings_survive_the_manifest(void **state)
 {
     char message[256] = "";
@@ -325,6 +354,8 @@ int main(void)
         IN_SCRATCH(a_node_keeps_its_directory_when_the_program_moves),
         IN_SCRATCH(a_backend_keeps_its_directory_when_the_program_moves),
         IN_SCRATCH(a_forked_child_does_not_keep_a_closed_directory_locked),
+        IN_SCRATCH(an_unreadable_backup_is_neither_missing_nor_damaged),
+        IN_SCRATCH(the_check_of_a_copy_can_be_canceled),
         IN_SCRATCH(warnings_survive_the_manifest),
         IN_SCRATCH(a_damaged_manifest_of_python_is_an_error),
         IN_SCRATCH(a_directory_of_python_keeps_its_place),

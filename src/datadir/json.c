@@ -3,6 +3,7 @@
 
 #include "base/base.h"
 
+#include <errno.h>
 #include <stdio.h>
 #include <stdlib.h>
 
@@ -51,11 +52,13 @@ int cake__json_query_file(const char *query, const char *dir, const char *name, 
     snprintf(path, sizeof path, "%s/%s", dir, name);
     FILE *file = fopen(path, "re");
     if (file == NULL)
-        return CAKE_ECORRUPT;
+        return errno == ENOENT ? CAKE_ECORRUPT : cake__err_of_errno(errno);
     char *text = malloc(FILE_BYTES_MAX);
     const size_t len = text != NULL ? fread(text, 1, FILE_BYTES_MAX, file) : 0;
+    int err = text == NULL ? CAKE_ENOMEM : ferror(file) ? CAKE_EIO : 0;
     fclose(file);
-    const int err = text == NULL ? CAKE_ENOMEM : cake__json_query(query, cake__slice(text, len), fn, arg);
+    if (err == 0)
+        err = cake__json_query(query, cake__slice(text, len), fn, arg);
     free(text);
     return err;
 }

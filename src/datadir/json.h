@@ -12,7 +12,8 @@ typedef int (*cake__json_row_fn)(const char *const *columns, void *arg);
  * CAKE_ENOMEM, or CAKE_ECORRUPT if the query has met malformed JSON. */
 int cake__json_query(const char *query, cake_slice_t text, cake__json_row_fn fn, void *arg);
 
-/* Works like cake__json_query on the contents of a file. A file that cannot be read causes CAKE_ECORRUPT too. */
+/* Works like cake__json_query on the contents of a file. A missing file causes CAKE_ECORRUPT too, and an
+ * unreadable file causes CAKE_EIO. */
 int cake__json_query_file(const char *query, const char *dir, const char *name, cake__json_row_fn fn, void *arg);
 
 #endif

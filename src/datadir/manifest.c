@@ -319,6 +319,14 @@ static int report_missing(const manifest_checker_t *checker, const char *name, i
     return report_unreadable(checker->reporter, checker->dir, name, error);
 }
 
+/* Only invalid contents mean that the backup is damaged. */
+static int report_json(const manifest_checker_t *checker, const char *name, int err)
+{
+    if (err == CAKE_ECORRUPT)
+        return report_file(checker, name, "is missing or invalid");
+    return cake__report(checker->reporter, err, "cannot read %s/%s: %s", checker->dir, name, cake_strerror(err));
+}
+
 static int check_file(manifest_checker_t *checker, const char *name, const char *expected)
 {
     char digest[CAKE__DIGEST_LEN + 1];
@@ -389,7 +397,7 @@ static int check_python_files(manifest_checker_t *checker)
                                           CAKE__MANIFEST_PYTHON, check_python_entry, checker);
     if (err == 0)
         return check_all_listed(checker, CAKE__MANIFEST_PYTHON);
-    return checker->err != 0 ? err : report_file(checker, CAKE__MANIFEST_PYTHON, "is invalid");
+    return checker->err != 0 ? err : report_json(checker, CAKE__MANIFEST_PYTHON, err);
 }
 
 static int take_info(const char *const *columns, void *arg)
@@ -420,7 +428,7 @@ static int read_info(const manifest_checker_t *checker, cake__backup_info_t *inf
     if (err == 0)
         err = cake__json_query_file("SELECT value FROM json_each(?1, '$.warnings')", checker->dir, CAKE__MANIFEST_INFO,
                                     take_warning, info);
-    return err == 0 ? 0 : report_file(checker, CAKE__MANIFEST_INFO, "is missing or invalid");
+    return err == 0 ? 0 : report_json(checker, CAKE__MANIFEST_INFO, err);
 }
 
 int cake__manifest_check(const cake__reporter_t *reporter, const char *dir, const char *advice,

@@ -21,6 +21,8 @@
 #define DETAIL_MAX 512u
 /* A copy fails with CAKE_EBUSY if the node enlarges its LMDB map at the wrong moment. */
 #define ATTEMPTS_MAX 3u
+/* A check asks for a cancellation after this many rows. */
+#define ROWS_PER_POLL 1024u
 
 enum { STORE, REGISTERS, WAL, SNAPSHOTS };
 static const char *const databases[] = {"store", "registers", CAKE__DATADIR_WAL, CAKE__DATADIR_SNAPSHOTS};
@@ -37,7 +39,7 @@ typedef struct database_copy {
     cake_log_t log;
     /* This is the first error that the storage backend has logged. It usually names the file and the cause. */
     char detail[DETAIL_MAX];
-    uint64_t keyspaces, documents;
+    uint64_t keyspaces, documents, rows;
 } database_copy_t;
 
 int cake__snapshot_read_owner(const cake__draft_t *draft, cake__datadir_owner_t *owner)
@@ -53,7 +55,7 @@ int cake__snapshot_read_owner(const cake__draft_t *draft, cake__datadir_owner_t 
                             draft->from);
     if (err != 0)
         return cake__report(
-            &draft->reporter, CAKE_EIO,
+            &draft->reporter, err == CAKE_ENOTFOUND ? CAKE_ECORRUPT : err,
             "%s is not a Datacake data directory or a complete backup: cannot read its file \"node\" (%s)%s",
             draft->from, strerror(errno), errno == ENOTDIR ? "; the name of an archive must end with .tar" : "");
     if (strcmp(owner->storage, "sqlite") != 0 && strcmp(owner->storage, "lmdb") != 0)
@@ -81,7 +83,7 @@ static int count_document(void *arg, const cake_row_t *row)
 {
     database_copy_t *copy = arg;
     copy->documents += !row->is_tombstone;
-    return 0;
+    return ++copy->rows % ROWS_PER_POLL == 0 ? cake__check_canceled(&copy->draft->reporter) : 0;
 }
 
 static int count_documents(database_copy_t *copy, cake_storage_t *storage)
@@ -131,7 +133,9 @@ static int note_shards(void *arg, cake_slice_t name, cake_slice_t value)
 static int check_copy(database_copy_t *copy)
 {
     cake_storage_t *storage = NULL;
-    int err = open_copy(copy, &storage);
+    int err = cake__check_canceled(&copy->draft->reporter);
+    if (err == 0)
+        err = open_copy(copy, &storage);
     if (err == 0)
         err = storage->ops->check(storage, copy->detail, sizeof copy->detail);
     if (err == 0)
@@ -165,6 +169,8 @@ static int report_full_disk(const cake__draft_t *draft)
 static int report_failure(database_copy_t *copy, const char *action, int err)
 {
     const cake__reporter_t *reporter = &copy->draft->reporter;
+    if (err == CAKE_ECANCELED) /* cake__check_canceled has reported this error. */
+        return err;
     if (err == CAKE_ENOTFOUND)
         return cake__report(reporter, CAKE_EIO, "%s contains no database files", copy->from);
     if (err == CAKE_ENOSPC)
@@ -398,7 +404,8 @@ static int clone_databases(const cake__draft_t *draft)
         char path[CAKE__BACKUP_PATH_MAX];
         snprintf(path, sizeof path, "%s/%s", draft->path, databases[i]);
         if (cake__datadir_has(draft->from, databases[i]) && mkdir(path, 0700) != 0)
-            return cake__report(&draft->reporter, CAKE_EIO, "cannot create %s: %s", path, strerror(errno));
+            return cake__report(&draft->reporter, cake__err_of_errno(errno), "cannot create %s: %s", path,
+                                strerror(errno));
     }
     int err = 0;
     for (size_t i = 0; err == 0 && i < files.count; i++)
