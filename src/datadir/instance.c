@@ -10,6 +10,8 @@
 
 #include <stdlib.h>
 
+#include <datacake/backup.h>
+
 static const cake__setting_names_t member_names = {"directory", "the node ID", "cluster ID", "the backend",
                                                    "a restore"};
 
@@ -74,37 +76,53 @@ static void note_merging_db(void *dbs, const cake_keyspace_info_t *info)
         *(uint32_t *)dbs |= 1u << number;
 }
 
+/* Sets at least the bit of each database in `dbs` that has keys in the store or in the registers. A restored directory
+ * has no file "strong", so only its registers show that mode. */
+static int find_other_modes(const cake__instance_t *instance, cake_storage_t *registers, uint32_t dbs, uint32_t *found)
+{
+    int err = cake__datadir_read_dbs(instance->directory.path, CAKE__DATADIR_STRONG, found);
+    if (err == 0)
+        err = cake_store_keyspace_info(instance->parts.store, note_merging_db, found);
+    for (; err == 0 && dbs != 0; dbs &= dbs - 1) {
+        char keyspace[sizeof "redis-31"];
+        const unsigned number = (unsigned)__builtin_ctz(dbs);
+        snprintf(keyspace, sizeof keyspace, "redis-%u", number);
+        err = cake_registers_find_stored(registers, keyspace, cake_slice_str(""));
+        *found |= (uint32_t)(err == 0) << number;
+        err = err == CAKE_ENOTFOUND ? 0 : err;
+    }
+    return err;
+}
+
 /* A database in which the server has stored keys in another mode keeps that mode. */
-static int record_consistent_dbs(const cake__instance_t *instance, uint32_t wanted)
+static int record_consistent_dbs(const cake__instance_t *instance, cake_storage_t *registers, uint32_t wanted)
 {
     const char *dir = instance->directory.path;
     uint32_t recorded = 0, taken = 0;
     int err = cake__datadir_read_consistent(dir, &recorded);
     wanted &= ~recorded;
-    if (err != 0 || wanted == 0)
+    if (err != 0 || wanted == 0 || (err = find_other_modes(instance, registers, wanted, &taken)) != 0)
         return err;
-    if ((err = cake__datadir_read_dbs(dir, CAKE__DATADIR_STRONG, &taken)) != 0 ||
-        (err = cake_store_keyspace_info(instance->parts.store, note_merging_db, &taken)) != 0)
-        return err;
-    if ((wanted & taken) != 0)
+    for (uint32_t dbs = wanted & taken; dbs != 0; dbs &= dbs - 1)
         cake__log(&instance->log, CAKE_LOG_WARN,
                   "Redis database %d has keys of another mode, which a consistent database does not show; convert that "
                   "database with the server first",
-                  __builtin_ctz(wanted & taken));
-    return (wanted & ~taken) == 0 ? 0 : cake__datadir_write_consistent(dir, recorded | (wanted & ~taken));
+                  __builtin_ctz(dbs));
+    wanted &= ~taken;
+    if (wanted != 0 && (err = cake__datadir_write_consistent(dir, recorded | wanted)) == 0)
+        cake__log(&instance->log, CAKE_LOG_INFO,
+                  "added %d Redis databases to %s/" CAKE__DATADIR_CONSISTENT
+                  ", so the server does not open them in another mode",
+                  __builtin_popcount(wanted), dir);
+    return err;
 }
 
 /* The store has checked the node ID of its data by now. */
-static int record_settings(opening_t *opening)
+static int record_owner(opening_t *opening)
 {
     cake__datadir_t *directory = &opening->instance->directory;
-    int err = cake__datadir_own(directory);
-    if (err != 0)
-        return cake__outcome_say(&opening->outcome, err, "%s", directory->message);
-    err = record_consistent_dbs(opening->instance, opening->options.consistent_dbs);
-    return err == 0 ? 0
-                    : cake__outcome_say(&opening->outcome, err, "cannot update %s/" CAKE__DATADIR_CONSISTENT ": %s",
-                                        directory->path, cake_strerror(err));
+    const int err = cake__datadir_own(directory);
+    return err == 0 ? 0 : cake__outcome_say(&opening->outcome, err, "%s", directory->message);
 }
 
 static int explain(opening_t *opening, const char *part, int err)
@@ -150,6 +168,12 @@ static int open_registers(opening_t *opening)
     int err = open_storage(opening, opening->instance->directory.registers_path, &storage);
     if (err != 0)
         return explain(opening, "registers", err);
+    if (opening->instance->has_directory &&
+        (err = record_consistent_dbs(opening->instance, storage, opening->options.consistent_dbs)) != 0) {
+        cake_storage_close(storage);
+        return cake__outcome_say(&opening->outcome, err, "cannot update %s/" CAKE__DATADIR_CONSISTENT ": %s",
+                                 opening->instance->directory.path, cake_strerror(err));
+    }
     err = find_place(opening, "registers", &opening->registers.place);
     if (err == 0)
         err = cake_registers_open(parts->node, storage, &opening->registers, &parts->registers);
@@ -190,7 +214,7 @@ static int open_parts(opening_t *opening)
     if (err == 0)
         err = open_store(opening);
     if (err == 0 && instance->has_directory)
-        err = record_settings(opening);
+        err = record_owner(opening);
     if (err == 0)
         err = open_registers(opening);
     return err == 0 && opening->options.groups != NULL ? open_groups(opening) : err;

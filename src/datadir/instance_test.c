@@ -156,16 +156,31 @@ static void a_late_job_keeps_the_files_of_a_finished_job(void **state)
     assert_true(cake__datadir_has(".", "node") && !cake__datadir_is_unfinished("."));
 }
 
-static void a_database_with_other_keys_keeps_its_mode(void **state)
+static void assert_mode_is_kept(cake_instance_t *instance)
 {
     uint32_t dbs;
-    cake_instance_t *instance = open_ready("data");
-    assert_int_equal(cake_store_put(instance->store, "redis-3", cake_key_str("k"), "v", 1, CAKE_QUORUM), 0);
     assert_int_equal(cake_instance_close(instance), 0);
     assert_int_equal(unlink("data/consistent"), 0);
     assert_int_equal(cake_instance_close(open_ready("data")), 0);
     assert_int_equal(cake__datadir_read_consistent("data", &dbs), 0);
     assert_int_equal(dbs, 0);
+}
+
+static void a_database_with_documents_keeps_its_mode(void **state)
+{
+    cake_instance_t *instance = open_ready("data");
+    assert_int_equal(cake_store_put(instance->store, "redis-3", cake_key_str("k"), "v", 1, CAKE_QUORUM), 0);
+    assert_mode_is_kept(instance);
+}
+
+static void a_database_with_registers_keeps_its_mode(void **state)
+{
+    cake_instance_t *instance = open_ready("data");
+    const cake_cluster_operation_t wait = {
+        .size = sizeof wait, .action = CAKE_CLUSTER_WAIT, .signal = CAKE_SIGNAL_READY, .timeout_ms = 120000};
+    assert_int_equal(cake_cluster_operate(instance->node, &wait, NULL), 0);
+    assert_int_equal(cake_register_put(instance->registers, "redis-3", cake_key_str("k"), "v", 1, NULL), 0);
+    assert_mode_is_kept(instance);
 }
 
 static void put(const cake_instance_t *instance, const char *key)
@@ -350,7 +365,8 @@ int main(void)
         IN_SCRATCH(a_canceled_job_leaves_nothing),
         IN_SCRATCH(a_marker_alone_does_not_make_a_draft),
         IN_SCRATCH(a_late_job_keeps_the_files_of_a_finished_job),
-        IN_SCRATCH(a_database_with_other_keys_keeps_its_mode),
+        IN_SCRATCH(a_database_with_documents_keeps_its_mode),
+        IN_SCRATCH(a_database_with_registers_keeps_its_mode),
         IN_SCRATCH(a_node_keeps_its_directory_when_the_program_moves),
         IN_SCRATCH(a_backend_keeps_its_directory_when_the_program_moves),
         IN_SCRATCH(a_forked_child_does_not_keep_a_closed_directory_locked),
