@@ -331,6 +331,17 @@ def test_a_voter_alone_does_not_vouch_for_the_registers(cluster: Cluster) -> Non
     assert result.status == 0 and "changes to registers may be missing" in result.err, result.err
 
 
+def test_a_node_without_groups_knows_that_its_backup_lacks_the_databases(cluster: Cluster) -> None:
+    first = cluster.add("--acceptors", "manual")
+    wait_for("one acceptor", lambda: first.run("acceptors", "--set", str(first.id)).status == 0)
+    host = cluster.add("--acceptors", "manual", *REDIS, "--redis-db", "0=consistent")
+    assert Client(host)("SET", "key", "value") == b"OK"
+    assert b"the consistent Redis databases" in back_up(first, cluster.dir / "complete").out
+    host.stop()
+    result = back_up(first, cluster.dir / "backup")
+    assert result.status == 0 and "the consistent Redis databases are missing" in result.err, result.err
+
+
 def test_invalid_requests_are_refused(cluster: Cluster) -> None:
     node, target = cluster.add("--storage", "memory"), cluster.dir / "backup"
     refused(back_up(node, target), 5, "--storage memory", "datacake export")

@@ -229,12 +229,34 @@ static int download_and_judge(const draft_job_t *job, cake__backup_info_t *info)
                 (int)strcspn(info->warnings, "\n"), info->warnings);
 }
 
+static void note_omitted_group(const char *name, void *arg)
+{
+    cake__backup_info_t *info = arg;
+    const size_t len = strlen(info->warnings);
+    if (strcmp(name, CAKE_REDIS_GROUP) == 0)
+        snprintf(info->warnings + len, sizeof info->warnings - len,
+                 "the consistent Redis databases are missing, because the node could not fetch them; start the nodes "
+                 "that have them\n");
+}
+
+/* A node without groups learns only from the fetched registers that its cluster has consistent databases. */
+static int check_omitted_groups(const cake__draft_t *draft, cake__backup_info_t *info)
+{
+    cake__datadir_owner_t owner;
+    if (info->has_consistent_dbs || draft->fetched_dir == NULL || !cake__datadir_has(draft->fetched_dir, "registers"))
+        return 0;
+    const int err = cake__snapshot_read_owner(draft, &owner);
+    return err != 0 ? err : cake__snapshot_find_omitted_groups(draft, &owner, note_omitted_group, info);
+}
+
 static int back_up_data_dir(const draft_job_t *job, cake__backup_info_t *info)
 {
     const char *warnings = getenv(STAGING_WARNINGS_VARIABLE);
     cake__manifest_set_time(info);
     snprintf(info->warnings, sizeof info->warnings, "%s", warnings != NULL ? warnings : "");
-    const int status = cake__snapshot_copy(&job->draft, info);
+    int status = cake__snapshot_copy(&job->draft, info);
+    if (status == 0)
+        status = check_omitted_groups(&job->draft, info);
     return status != 0 ? status : cake__manifest_write(&job->draft.reporter, job->draft.path, info);
 }
 
