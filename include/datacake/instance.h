@@ -85,7 +85,7 @@ typedef struct cake_instance_job {
     char cluster_id[256];
     char storage[32];
     /* A backup and a restore set this text to the warnings of a partial backup. Each line names something that the
-     * backup may lack. The text is empty for a complete backup. */
+     * backup may lack. */
     char warnings[1024];
 } cake_instance_job_t;
 

@@ -45,44 +45,38 @@ static bool lock_marker(int marker, const char *path)
            locked.st_dev == named.st_dev;
 }
 
-/* Returns true if dir is empty, apart from a marker and, if `is_draft` is true, the files of a copy. */
-static bool has_nothing_else(const char *dir, bool is_draft)
+static int report_busy(const cake__draft_t *draft)
 {
-    DIR *listing = opendir(dir);
-    if (listing == NULL)
-        return false;
-    bool fits = true;
-    for (const struct dirent *entry; fits && (entry = readdir(listing)) != NULL;) {
-        const char *name = entry->d_name;
-        fits = strcmp(name, ".") == 0 || strcmp(name, "..") == 0 || strcmp(name, "lost+found") == 0 ||
-               strcmp(name, CAKE__DATADIR_UNFINISHED) == 0 ||
-               (is_draft && (strcmp(name, CAKE__DATADIR_PYTHON_UNFINISHED) == 0 ||
-                             strcmp(name, CAKE__DRAFT_UNPACKED) == 0 || cake__manifest_is_entry(name)));
-    }
-    closedir(listing);
-    errno = 0;
-    return fits;
+    return cake__report(&draft->reporter, CAKE_EBUSY, "another backup or restore is writing to %s", draft->path);
 }
 
-/* Another job may have filled the directory since the caller's check. Its files are finished if this call had to create
- * the marker, and must then stay. */
-static int take_marker(cake__draft_t *draft)
+/* Another job may have filled the directory since the caller's check. Without a marker, its files are finished. */
+static int open_marker(cake__draft_t *draft)
 {
     char path[CAKE__BACKUP_PATH_MAX];
     join_marker_path(draft->path, path);
     draft->marker = open(path, O_RDWR | O_CLOEXEC);
-    const bool is_new = draft->marker < 0 && errno == ENOENT;
-    if (is_new)
-        draft->marker = open(path, O_RDWR | O_CREAT | O_EXCL | O_CLOEXEC, 0600);
-    if (draft->marker < 0 && errno != EEXIST)
+    if (draft->marker < 0 && errno == ENOENT) {
+        if (!cake__draft_fits(draft->path) && errno == 0)
+            return cake__report(&draft->reporter, CAKE_ECONFLICT,
+                                "%s is no longer empty; choose a new or empty directory", draft->path);
+        draft->marker = open(path, O_RDWR | O_CREAT | O_CLOEXEC, 0600);
+    }
+    if (draft->marker < 0)
         return cake__report(&draft->reporter, cake__err_of_errno(errno), "cannot create %s: %s", path, strerror(errno));
-    if (draft->marker < 0 || !lock_marker(draft->marker, path))
-        return cake__report(&draft->reporter, CAKE_EBUSY, "another backup or restore is writing to %s", draft->path);
-    if (!is_new || has_nothing_else(draft->path, cake__datadir_has(draft->path, CAKE__DATADIR_PYTHON_UNFINISHED)))
-        return 0;
-    (void)unlink(path);
-    return cake__report(&draft->reporter, CAKE_ECONFLICT, "%s is no longer empty; choose a new or empty directory",
-                        draft->path);
+    return lock_marker(draft->marker, path) ? 0 : report_busy(draft);
+}
+
+/* The lock of the directory keeps other jobs from beginning between the check and the creation of the marker. Not every
+ * file system locks directories. */
+static int take_marker(cake__draft_t *draft)
+{
+    int dir = open(draft->path, O_RDONLY | O_DIRECTORY | O_CLOEXEC);
+    const bool is_busy = dir >= 0 && flock(dir, LOCK_EX | LOCK_NB) != 0 && errno == EWOULDBLOCK;
+    const int err = is_busy ? report_busy(draft) : open_marker(draft);
+    (void)flock(dir, LOCK_UN); /* Another thread may have forked meanwhile. */
+    cake__close_fd(&dir);
+    return err;
 }
 
 static int begin_draft(cake__draft_t *draft)
@@ -148,8 +142,27 @@ int cake__draft_end(cake__draft_t *draft, int err)
     return err;
 }
 
+static bool is_any_of(const char *name, const char *first, const char *second, const char *third)
+{
+    return strcmp(name, first) == 0 || strcmp(name, second) == 0 || strcmp(name, third) == 0;
+}
+
 /* The next attempt empties a draft, so a directory with any other entry is not one, even if it has the marker. */
 bool cake__draft_fits(const char *dir)
 {
-    return has_nothing_else(dir, cake__datadir_is_unfinished(dir));
+    DIR *listing = opendir(dir);
+    if (listing == NULL)
+        return false;
+    const bool is_marked = cake__datadir_is_unfinished(dir);
+    bool fits = true;
+    for (const struct dirent *entry; fits && (entry = readdir(listing)) != NULL;) {
+        const char *name = entry->d_name;
+        fits = is_any_of(name, ".", "..", "lost+found") ||
+               (is_marked &&
+                (is_any_of(name, CAKE__DATADIR_UNFINISHED, CAKE__DATADIR_PYTHON_UNFINISHED, CAKE__DRAFT_UNPACKED) ||
+                 cake__manifest_is_entry(name)));
+    }
+    closedir(listing);
+    errno = 0;
+    return fits;
 }

@@ -111,9 +111,9 @@ static int record_consistent_dbs(const cake__instance_t *instance, cake_storage_
     wanted &= ~taken;
     if (wanted != 0 && (err = cake__datadir_write_consistent(dir, recorded | wanted)) == 0)
         cake__log(&instance->log, CAKE_LOG_INFO,
-                  "added %d Redis databases to %s/" CAKE__DATADIR_CONSISTENT
-                  ", so the server does not open them in another mode",
-                  __builtin_popcount(wanted), dir);
+                  "%s/" CAKE__DATADIR_CONSISTENT
+                  " now lists this node's Redis databases, so the server does not open them in another mode",
+                  dir);
     return err;
 }
 
@@ -171,7 +171,7 @@ static int open_registers(opening_t *opening)
     if (opening->instance->has_directory &&
         (err = record_consistent_dbs(opening->instance, storage, opening->options.consistent_dbs)) != 0) {
         cake_storage_close(storage);
-        return cake__outcome_say(&opening->outcome, err, "cannot update %s/" CAKE__DATADIR_CONSISTENT ": %s",
+        return cake__outcome_say(&opening->outcome, err, "cannot record the consistent Redis databases of %s: %s",
                                  opening->instance->directory.path, cake_strerror(err));
     }
     err = find_place(opening, "registers", &opening->registers.place);

@@ -199,7 +199,8 @@ static int check_groups(work_t *work)
                             "cannot back up the consistent Redis databases, because no live node runs them; start the "
                             "nodes that have them, with their Redis ports");
     snprintf(work->info.warnings, sizeof work->info.warnings,
-             "the backup lacks the Raft groups that no live node was running: %zu in total, such as \"%s\"\n",
+             "the backup lacks the Raft groups that no live node was running: %zu in total, such as \"%s\"; "
+             "start the nodes that run them, or repeat the backup if a group was created or deleted meanwhile\n",
              work->omitted_count, work->first_omitted);
     return 0;
 }

@@ -21,7 +21,7 @@
 #define DETAIL_MAX 512u
 /* A copy fails with CAKE_EBUSY if the node enlarges its LMDB map at the wrong moment. */
 #define ATTEMPTS_MAX 3u
-/* A check asks for a cancellation after this many rows. */
+/* A check polls for cancellation after this many rows. */
 #define ROWS_PER_POLL 1024u
 
 enum { STORE, REGISTERS, WAL, SNAPSHOTS };
@@ -353,7 +353,9 @@ int cake__snapshot_find_omitted_groups(const cake__draft_t *draft, const cake__d
         err = cake__find_omitted_groups(register_storage, snapshot_storage, on_group, arg);
     close_copy(&registers, register_storage);
     close_copy(&snapshots, snapshot_storage);
-    return err == 0 ? 0 : report_failure(&registers, "list the groups in the copy of", err);
+    return err == 0 ? 0
+                    : report_failure(snapshots.detail[0] != 0 ? &snapshots : &registers,
+                                     "list the groups in the copy of", err);
 }
 
 /* Returns 0 or an errno value. */

@@ -229,10 +229,12 @@ static int lock_fd(int fd, const char *path, const cake_log_t *log)
     return err;
 }
 
+/* A process that may not search all parents of its working directory can use only the relative path. */
 static int resolve_dir(const char *dir, const cake_log_t *log, char out[CAKE__PATH_MAX])
 {
     char resolved[PATH_MAX];
-    const bool is_resolved = realpath(dir, resolved) != NULL;
+    const bool is_resolved =
+        realpath(dir, resolved) != NULL || (errno == EACCES && snprintf(resolved, sizeof resolved, "%s", dir) > 0);
     if (is_resolved && strlen(resolved) < CAKE__PATH_MAX) {
         memcpy(out, resolved, strlen(resolved) + 1);
         return 0;

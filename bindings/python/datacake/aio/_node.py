@@ -504,11 +504,14 @@ class Node:
         The backup has the documents of all live nodes, and every change of a register or group that was acknowledged
         before the call. After an exception or a crash, repeat the call. An unfinished backup cannot be restored.
 
+        If no live node runs a group, the backup is partial, and the call logs a warning.
+
         :param directory: The directory for the backup, which must be empty or not exist. Its parent must exist.
         :param progress: A function that is called with a description of each step.
         :raises InvalidError: This node has no data directory.
         :raises ConflictError: The directory is not empty, or a group is split.
-        :raises NotEnoughNodesError: The registers or a group lack a majority.
+        :raises NotEnoughNodesError: The registers or a group lack a majority, or no live node runs the consistent Redis
+            databases of the cluster.
         """
         if not self._data:
             raise errors.InvalidError("this node keeps its data in memory; back up through a node with data=...")
