@@ -67,9 +67,11 @@ static bool survey(void *arg, uint64_t since_ns)
     const bool is_first = owners->surveyed_ns != roll->started_ns;
     bool is_complete = true;
     owners->surveyed_ns = roll->started_ns;
+    owners->is_any_shard_gone = false;
     cake__shards_open_known(consistent);
     CAKE__SHARDS_FOR_EACH(shard, &consistent->sharding)
     {
+        owners->is_any_shard_gone |= !has_intact_replica(shard);
         if (is_first)
             list_transactions(shard);
         if (!has_leader(shard) ||
@@ -96,11 +98,13 @@ static bool is_disputed(const cake__shard_t *shard, unsigned db, unsigned bucket
     return has_responded(shard) && cake__bucket_is_disputed(shard, &shard->holdings.claims, db, bucket);
 }
 
-/* A shard that has not responded may have lost any of its buckets. */
+/* A shard that has not responded may have lost any of its buckets. Even an intact shard that is only electing a leader
+ * may have moved buckets to a shard that is gone, before this node's map had that move. */
 static bool is_unverified(const cake__shard_t *shard, unsigned db, unsigned bucket)
 {
     const cake__sharding_t *sharding = &shard->consistent->sharding;
-    return has_leader(shard) && !has_responded(shard) && (sharding->scattered_dbs >> db & 1) != 0 &&
+    const bool may_have_lost = has_leader(shard) || (has_intact_replica(shard) && sharding->owners->is_any_shard_gone);
+    return may_have_lost && !has_responded(shard) && (sharding->scattered_dbs >> db & 1) != 0 &&
            cake__bucket_owner(&sharding->maps, db, bucket) == shard->number;
 }
 

@@ -351,6 +351,23 @@ static void send_probe(void *arg)
         cake__shard_send(probe->shard, &(cake__envelope_t){CAKE__VERB_RUN}, &item, keep_refusal, NULL, probe), 0);
 }
 
+/* The source has no leader that could report the move, and the map of the recovering node still names the source. */
+static void the_listing_covers_buckets_that_have_just_moved_to_a_lost_shard(void **state)
+{
+    disaster_t disaster;
+    char line[64];
+    open_disaster(&disaster);
+    const uint16_t source = disaster.owners[0], target = find_neighbor(&disaster, source, 2);
+    for (int id = 1; id <= NODES; id++)
+        run_on(&disaster, id, stop_ticks, consistent_on(&disaster, id));
+    give_order(&disaster, hand_out(&disaster, source, target, target, 1));
+    wait_ms(&disaster.site.test, 1000);
+    lose_nodes(&disaster, disaster.holders[target], true);
+    (void)snprintf(line, sizeof line, "Shard %u does not respond. If it has lost", source);
+    recover(&disaster, false, CAKE_ECONFLICT, line);
+    test_close(&disaster.site.test);
+}
+
 /* Only the log of the target has the move, because no node surveys the shards.
  * The probes stand for a node whose map still names the source. */
 static void a_rescued_source_serves_no_bucket_that_has_moved_on(void **state)
@@ -484,6 +501,7 @@ int main(void)
         cmocka_unit_test(a_recovery_lists_and_opens_a_shard_with_only_damaged_replicas),
         cmocka_unit_test(the_listing_names_a_shard_that_does_not_respond),
         cmocka_unit_test(a_source_keeps_the_keys_that_its_target_has_lost),
+        cmocka_unit_test(the_listing_covers_buckets_that_have_just_moved_to_a_lost_shard),
         cmocka_unit_test(a_rescued_source_serves_no_bucket_that_has_moved_on),
         cmocka_unit_test(a_new_home_group_waits_for_every_surviving_shard),
         cmocka_unit_test(a_new_home_group_leaves_buckets_to_a_source_that_has_kept_them),
