@@ -50,7 +50,8 @@ static int report_busy(const cake__draft_t *draft)
     return cake__report(&draft->reporter, CAKE_EBUSY, "another backup or restore is writing to %s", draft->path);
 }
 
-/* Another job may have filled the directory since the caller's check. Without a marker, its files are finished. */
+/* Opens and locks the file "unfinished". Another process may have completed a backup or a restore in the directory
+ * since the caller found it empty. That process has then removed the file, and its result must not be erased. */
 static int open_marker(cake__draft_t *draft)
 {
     char path[CAKE__BACKUP_PATH_MAX];

@@ -319,7 +319,8 @@ static int report_missing(const manifest_checker_t *checker, const char *name, i
     return report_unreadable(checker->reporter, checker->dir, name, error);
 }
 
-/* Only invalid contents mean that the backup is damaged. */
+/* Reports a missing or malformed JSON file as a damaged backup. Other errors, such as a failed read, keep their
+ * codes. */
 static int report_json(const manifest_checker_t *checker, const char *name, int err)
 {
     if (err == CAKE_ECORRUPT)

@@ -27,7 +27,8 @@ int cake__snapshot_restore(const cake__draft_t *draft, cake__backup_info_t *info
  * databases of draft->from. Sets the node ID and the counts in *info. */
 int cake__snapshot_finish(const cake__draft_t *draft, const cake__datadir_owner_t *owner, cake__backup_info_t *info);
 
-/* Calls on_group for each group that the registers in draft->path name, but that the copy lacks. */
+/* The registers of a cluster list all its Raft groups. Calls on_group for each listed group of which the new backup in
+ * draft->path has no snapshot. */
 int cake__snapshot_find_omitted_groups(const cake__draft_t *draft, const cake__datadir_owner_t *owner,
                                        void (*on_group)(const char *name, void *arg), void *arg);
 

@@ -52,9 +52,10 @@ typedef struct cake__owners {
     bool is_refused;       /* The home group has refused this node's latest poll, because it is unsettled. */
     cake__list_t refused_calls; /* These calls of cake__settlement_call_home wait for the next tick. */
 
-    uint64_t surveyed_ns;   /* A recovery has surveyed the shards after the roll call that began at this time. */
-    bool is_any_shard_gone; /* That roll call has found no intact replica of at least one shard. */
-    size_t listing_count;   /* This many shards have yet to list their transactions. */
+    /* A recovery first asks all nodes for their replicas, and then asks each shard's leader for its hash slots. */
+    uint64_t surveyed_ns;   /* The latest round that has reached the second step began at this time. */
+    bool is_any_shard_gone; /* In that round, at least one shard had no undamaged replica on any node. */
+    size_t listing_count;   /* This many shards have yet to list their prepared transactions. */
     cake__salvage_t salvage;
 } cake__owners_t;
 
