@@ -39,6 +39,13 @@ static bool is_late_retry(const cake__wish_t *wish)
            cake__world_now_ns(wish->history->trial->world) - wish->began_ns >= RETRY_MS * CAKE_NS_PER_MS;
 }
 
+/* A wait can report an unchanged version only after a majority has responded to its first read. */
+static bool is_wait_too_short(const cake__wish_t *wish)
+{
+    return wish->request.verb == CAKE_REGISTER_WAIT &&
+           wish->request.timeout_ms * CAKE_NS_PER_MS < CALL_FLIGHTS * wish->history->trial->plan.latency_max_ns;
+}
+
 static bool is_explained(const cake__wish_t *wish, const cake__trial_node_t *node, int err)
 {
     const cake__trial_t *trial = wish->history->trial;
@@ -47,6 +54,8 @@ static bool is_explained(const cake__wish_t *wish, const cake__trial_node_t *nod
         return !cake__is_reading(wish) && (cake__excuse_unavailable(trial, wish->began_ns) ||
                                            cake__waive(trial, "error-on-late-retry", is_late_retry(wish)));
     case CAKE_ENOTENOUGHNODES:
+        return cake__excuse_unavailable(trial, wish->began_ns) ||
+               cake__waive(trial, "error-on-short-wait", is_wait_too_short(wish));
     case CAKE_ECLOSED:
         return cake__excuse_unavailable(trial, wish->began_ns);
     case CAKE_ENOMEM:
