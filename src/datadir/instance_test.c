@@ -338,21 +338,39 @@ static void a_damaged_manifest_of_python_is_an_error(void **state)
     assert_true(owner.node_id == 7 && strcmp(owner.cluster, "shop") == 0 && strcmp(owner.storage, "lmdb") == 0);
 }
 
-static void a_directory_of_python_keeps_its_place(void **state)
+/* Returns the time of birth of the new file, or 0 if the file system has no such times. */
+static uint64_t replace_born(void)
 {
     struct statx born = {0};
-    cake__place_t place;
+    (void)unlink("born");
     write_file("born", "", 0);
     assert_int_equal(statx(AT_FDCWD, "born", 0, STATX_BTIME, &born), 0);
-    const uint64_t number =
-        (born.stx_mask & STATX_BTIME) == 0 ? 0 : (uint64_t)born.stx_btime.tv_sec * 1000000000 + born.stx_btime.tv_nsec;
+    if ((born.stx_mask & STATX_BTIME) == 0)
+        return 0;
+    return (uint64_t)born.stx_btime.tv_sec * 1000000000 + born.stx_btime.tv_nsec;
+}
+
+static void a_directory_of_python_keeps_its_place(void **state)
+{
+    cake__place_t place;
+    const uint64_t number = replace_born();
     for (int start = 0; start < 2; start++) {
         assert_int_equal(cake__place_find(".", &place), 0);
         assert_int_equal(place.number, number);
     }
-    write_file("place", "damaged", 7);
-    assert_int_equal(cake__place_find(".", &place), 0);
-    assert_int_not_equal(place.number, number);
+}
+
+static void a_copy_of_python_is_detected_when_it_is_unpacked_over_the_directory(void **state)
+{
+    cake__place_t original, copy;
+    const uint64_t born_ns = replace_born();
+    if (born_ns == 0)
+        skip();
+    assert_int_equal(cake__place_find(".", &original), 0);
+    while (replace_born() == born_ns)
+        continue; /* The clock of the file system is coarse. */
+    assert_int_equal(cake__place_find(".", &copy), 0);
+    assert_int_not_equal(copy.number, original.number);
 }
 
 #define IN_SCRATCH(test) cmocka_unit_test_setup_teardown(test, enter_scratch, remove_scratch)
@@ -375,6 +393,7 @@ int main(void)
         IN_SCRATCH(warnings_survive_the_manifest),
         IN_SCRATCH(a_damaged_manifest_of_python_is_an_error),
         IN_SCRATCH(a_directory_of_python_keeps_its_place),
+        IN_SCRATCH(a_copy_of_python_is_detected_when_it_is_unpacked_over_the_directory),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

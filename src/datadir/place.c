@@ -90,7 +90,8 @@ static int use_and_close(int file, int (*use)(int file, cake__place_t *out), cak
 }
 
 /* The Python package of version 0.4.0 used the time of birth of the file "born" as the number. That file gets a new
- * time of modification for the same reason as in read_place. */
+ * time of modification for the same reason as in read_place. The time of birth keeps precedence over the file "place",
+ * because a copy from 0.4.0 has no "place", and leaves that file unchanged when it is unpacked over the directory. */
 static bool read_python_number(const char *dir, uint64_t *number)
 {
     char path[CAKE__DATADIR_PATH_MAX + 32];
@@ -109,6 +110,10 @@ int cake__place_find(const char *dir, cake__place_t *out)
     char path[CAKE__DATADIR_PATH_MAX + 32];
     uint64_t number = 0;
     const bool has_number = read_python_number(dir, &number);
+    if (number != 0) {
+        *out = (cake__place_t){number, {.born_ns = number}};
+        return 0;
+    }
     snprintf(path, sizeof(path), "%s/place", dir);
     int file = open(path, O_RDONLY | O_CLOEXEC);
     const bool is_missing = file < 0 && errno == ENOENT;
