@@ -374,15 +374,12 @@ static int set_paths(cake__datadir_t *datadir, const char *path)
     return 0;
 }
 
-/* The program may later change its working directory or a link, and a backup would then copy another directory.
- * A process that may not search all parents of its working directory can use only the relative path. */
+/* The program may later change its working directory or a link, and a backup would then copy another directory. */
 static int resolve_paths(cake__datadir_t *datadir)
 {
     char resolved[PATH_MAX];
-    if (realpath(datadir->path, resolved) != NULL)
+    if (cake__path_resolve(datadir->path, resolved))
         return set_paths(datadir, resolved);
-    if (errno == EACCES)
-        return 0;
     return report(datadir, CAKE_EIO, "cannot find the absolute path of %s: %s", datadir->path, strerror(errno));
 }
 

@@ -229,12 +229,15 @@ static int lock_fd(int fd, const char *path, const cake_log_t *log)
     return err;
 }
 
-/* A process that may not search all parents of its working directory can use only the relative path. */
+bool cake__path_resolve(const char *path, char out[PATH_MAX])
+{
+    return realpath(path, out) != NULL || (errno == EACCES && snprintf(out, PATH_MAX, "%s", path) > 0);
+}
+
 static int resolve_dir(const char *dir, const cake_log_t *log, char out[CAKE__PATH_MAX])
 {
     char resolved[PATH_MAX];
-    const bool is_resolved =
-        realpath(dir, resolved) != NULL || (errno == EACCES && snprintf(resolved, sizeof resolved, "%s", dir) > 0);
+    const bool is_resolved = cake__path_resolve(dir, resolved);
     if (is_resolved && strlen(resolved) < CAKE__PATH_MAX) {
         memcpy(out, resolved, strlen(resolved) + 1);
         return 0;

@@ -5,6 +5,7 @@
 #ifndef CAKE_DISK_DIR_H
 #define CAKE_DISK_DIR_H
 
+#include <limits.h>
 #include <sys/types.h>
 
 #include "base/base.h"
@@ -19,6 +20,10 @@ int cake__err_of_errno(int number);
 int cake__path_join(char out[CAKE__PATH_MAX], const char *dir, const char *name);
 
 bool cake__path_exists(const char *path);
+
+/* Writes the absolute path without links, or returns false and sets errno. A process that may not search all parents of
+ * its working directory can use only the relative path, and gets that path unchanged. */
+bool cake__path_resolve(const char *path, char out[PATH_MAX]);
 
 /* Makes the names of files that were made or renamed in dir durable. */
 int cake__dir_sync(const char *dir);

@@ -36,11 +36,6 @@ static int note_snapshot(void *arg, const cake__manifest_t *manifest)
     return cake__group_list_get(&comparison->copied, name) != NULL ? 0 : CAKE_ENOMEM;
 }
 
-static int skip_file(void *arg, const cake__snapshot_file_t *file)
-{
-    return 0;
-}
-
 static void compare_register(cake_slice_t value, void *arg)
 {
     const comparison_t *comparison = arg;
@@ -57,7 +52,7 @@ int cake__find_omitted_groups(cake_storage_t *registers, cake_storage_t *snapsho
     CAKE__GROUP_LIST_INIT(&comparison.copied, &cake__libc_alloc, copied_group_t);
     int err = snapshots == NULL ? 0
                                 : cake__chunks_visit(&(cake__snapshot_disk_t){.storage = snapshots},
-                                                     (cake__chunks_visitor_t){note_snapshot, skip_file, &comparison});
+                                                     (cake__chunks_visitor_t){note_snapshot, NULL, &comparison});
     if (err == 0)
         err = cake__registers_list_stored(registers, CAKE__GROUPS, compare_register, &comparison);
     cake__group_list_free(&comparison.copied);

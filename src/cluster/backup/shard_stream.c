@@ -170,7 +170,6 @@ typedef struct {
     cake__transfer_t transfer; /* The node is NULL for a check. */
     cake_slice_t chunk;
     cake_shard_progress_t *progress;
-    uint64_t stream; /* The header of the chunk has this ID. */
 } reading_t;
 
 /* A keyspace that serves requests is never loaded, because that would bring back what clients have deleted. */
@@ -190,7 +189,7 @@ static int load_section(reading_t *reading, const section_t *section)
         if (previous == 0)
             return 0;
         const uint64_t backup = previous & CAKE__LOAD_BACKUP;
-        if (backup != 0 && backup != cake__load_of_backup(reading->stream))
+        if (backup != 0 && backup != cake__load_of_backup(progress->stream))
             return cake__outcome_say(&transfer->outcome, CAKE_ENOTFOUND,
                                      "the cluster was restored from another backup; load the sharded keyspaces of that "
                                      "backup, or restore the cluster again from this backup");
@@ -241,10 +240,9 @@ static int take_chunk(cake__transfer_t *transfer)
                                  "chunk %llu of the shards is missing, or belongs to another backup",
                                  (unsigned long long)progress->chunks);
     int err = 0;
-    reading->stream = stream;
+    progress->stream = stream;
     while (err == 0 && cake__reader_left(&reader) > 0)
         err = take_section(reading, &reader);
-    progress->stream = stream;
     progress->chunks += err == 0;
     return err;
 }

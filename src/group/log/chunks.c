@@ -165,7 +165,7 @@ int cake__chunks_visit(cake__snapshot_disk_t *disk, cake__chunks_visitor_t visit
     chunk_scan_t scan = {.visitor = visitor};
     const cake_scan_t rows = {.keys_only = false}, keys = {.keys_only = true};
     int err = storage->ops->scan(storage, cake__slice_str(MANIFESTS), &rows, visit_manifest, &scan);
-    if (err == 0)
+    if (err == 0 && visitor.on_file != NULL)
         err = storage->ops->scan(storage, cake__slice_str(CHUNKS), &keys, visit_chunk, &scan);
     return err != 0 ? err : finish_file(&scan);
 }

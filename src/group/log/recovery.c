@@ -470,11 +470,6 @@ static int search_manifest(void *arg, const cake__manifest_t *manifest)
     return 0;
 }
 
-static int skip_file(void *arg, const cake__snapshot_file_t *file)
-{
-    return 0;
-}
-
 /* Compaction can leave entries before the member record, so the log is read twice. */
 int cake__groups_find_stored(cake_storage_t *wal, cake_storage_t *snapshots, const char *name,
                              cake__stored_group_t *out)
@@ -490,5 +485,5 @@ int cake__groups_find_stored(cake_storage_t *wal, cake_storage_t *snapshots, con
     out->lacks_shards = owners.lacks_shards;
     return err != 0 ? err
                     : cake__chunks_visit(&(cake__snapshot_disk_t){.storage = snapshots},
-                                         (cake__chunks_visitor_t){search_manifest, skip_file, &search});
+                                         (cake__chunks_visitor_t){search_manifest, NULL, &search});
 }

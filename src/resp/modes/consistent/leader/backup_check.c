@@ -44,11 +44,6 @@ static int note_snapshot(void *arg, const cake__manifest_t *manifest)
     return 0;
 }
 
-static int skip_file(void *arg, const cake__snapshot_file_t *file)
-{
-    return 0;
-}
-
 static int read_block(backup_check_t *check, cake_slice_t block)
 {
     cake__dataset_t *dataset = cake__dataset_new(check->disk.alloc);
@@ -130,7 +125,7 @@ int cake_redis_check_backup(cake_storage_t *snapshots, uint64_t *data_bytes, cak
                             .maps.alloc = &cake__libc_alloc};
     if (snapshots == NULL || !cake__outcome_is_valid(outcome))
         return CAKE_EINVAL;
-    int err = cake__chunks_visit(&check.disk, (cake__chunks_visitor_t){note_snapshot, skip_file, &check});
+    int err = cake__chunks_visit(&check.disk, (cake__chunks_visitor_t){note_snapshot, NULL, &check});
     for (size_t i = 0; err == 0 && i < check.count; i++)
         err = read_shard(&check, &check.shards[i]);
     if (err == 0)
