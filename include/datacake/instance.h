@@ -43,8 +43,8 @@ typedef struct cake_instance_options {
      * defaults to a subdirectory of the data directory. Default: the node has no groups. */
     const cake_groups_options_t *groups;
     /* Bit N says that the program serves Redis database N as a consistent database. The data directory and its backups
-     * record these databases, so that the server does not open them in another mode. A database with keys of another
-     * mode causes a warning instead. */
+     * record these databases, so that the server does not open them in another mode. If the keyspace redis-N has keys
+     * of another mode on this node, database N is not recorded, and the node logs a warning. */
     uint32_t consistent_dbs;
 } cake_instance_options_t;
 

@@ -87,11 +87,14 @@ static int add_rows(cake__chunk_sink_t *sink)
     int result = 0;
     snprintf(path, sizeof path, "%s/" CAKE__CHUNKS_DIR, sink->from);
     int err = cake__manifest_check(&sink->reporter, sink->from, CAKE__MANIFEST_ADVICE, &info);
-    if (err != 0 || !info.is_sharded)
+    if (err != 0 || !info.has_python_chunks)
         return err;
     err = cake__manifest_read_owner(sink->from, &owner);
     if (err == 0)
         err = cake__open_backend(owner.storage, path, 0, NULL, &storage);
+    if (err != 0)
+        return cake__report(&sink->reporter, CAKE_EIO, "cannot open %s: %s; that directory must be writable", path,
+                            cake_strerror(err));
     while (err == 0 && result == 0 && !sink->checked.is_complete) {
         uint8_t key[sizeof sink->checked.chunks];
         cake_doc_t *doc = NULL;
@@ -102,8 +105,9 @@ static int add_rows(cake__chunk_sink_t *sink)
     }
     cake_storage_close(storage);
     return err == 0 ? result
-                    : cake__report(&sink->reporter, CAKE_EIO, "cannot read %s: %s; that directory must be writable",
-                                   path, cake_strerror(err));
+                    : cake__report(&sink->reporter, err == CAKE_ENOTFOUND ? CAKE_ECORRUPT : err,
+                                   "cannot read chunk %llu in %s: %s", (unsigned long long)sink->checked.chunks, path,
+                                   cake_strerror(err));
 }
 
 int cake__chunks_add_directory(cake__chunk_sink_t *sink)

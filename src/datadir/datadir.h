@@ -7,8 +7,8 @@
  *                    place
  *   DIR/store/       the storage
  *   DIR/registers/   that of the registers, and the file that tells it from a copy (place.h)
- *   DIR/wal/         the write-ahead log of the consistent Redis databases, with its own file "place"
- *   DIR/snapshots/   the snapshots of those databases
+ *   DIR/wal/         the write-ahead log of the Raft groups, with its own file "place"
+ *   DIR/snapshots/   the snapshots of those groups
  *   DIR/consistent   the numbers of the Redis databases that this node has served as consistent, one per line
  *   DIR/strong       the numbers of the Redis databases whose keys are in mode strong (conversion/record.h)
  *   DIR/seeds        the addresses that `datacake redis --join` has named, one per line
@@ -47,7 +47,7 @@ typedef struct cake__datadir_owner {
     char cluster[256], storage[32];
 } cake__datadir_owner_t;
 
-/* Error messages call the settings by these names, which are the flags of the server or the members of a struct. */
+/* Error messages call the settings by these names: the server's flags, or plain words for a program. */
 typedef struct cake__setting_names {
     const char *path, *node_id, *cluster_id, *storage, *restore;
 } cake__setting_names_t;
@@ -79,7 +79,7 @@ int cake__datadir_own(cake__datadir_t *datadir);
 bool cake__datadir_has_room_for_registers(const cake__datadir_t *datadir);
 void cake__datadir_close(cake__datadir_t *datadir);
 
-/* For `datacake backup`, which copies and makes directories without opening them. After CAKE_EIO errno says why. */
+/* Backups and restores use these functions on directories that are not open. After CAKE_EIO, errno has the cause. */
 int cake__datadir_read_owner(const char *dir,
                              cake__datadir_owner_t *owner); /* CAKE_ENOTFOUND, CAKE_ECORRUPT, CAKE_EIO */
 int cake__datadir_write_owner(const char *dir, const cake__datadir_owner_t *owner); /* CAKE_ENOSPC, CAKE_EIO */

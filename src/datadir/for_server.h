@@ -6,7 +6,7 @@
  *   backends.h  the storage backends                                  chunks.h     the sharded keyspaces of a backup
  *   instance.c  opening a node with all its parts                     snapshot.h   copying and checking databases
  *   instance_backup.c   the backups and restores of programs          json.h       the JSON of the manifests
- *                                                                    digest.h     SHA-256
+ *                                                                     digest.h     SHA-256
  *
  * The layer calls the operating system directly, and all its functions block. */
 #ifndef CAKE_DATADIR_FOR_SERVER_H

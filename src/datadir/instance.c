@@ -94,7 +94,7 @@ static int find_other_modes(const cake__instance_t *instance, cake_storage_t *re
     return err;
 }
 
-/* A database in which the server has stored keys in another mode keeps that mode. */
+/* Records the databases in `wanted`, except those that have keys of another mode. */
 static int record_consistent_dbs(const cake__instance_t *instance, cake_storage_t *registers, uint32_t wanted)
 {
     const char *dir = instance->directory.path;

@@ -249,7 +249,8 @@ static int find_backup(work_t *work)
     if (is_unfinished || !cake__manifest_exists(draft->from))
         return cake__report(&draft->reporter, CAKE_ENOTFOUND,
                             "%s is not the directory of a finished backup with checksums; %s", draft->from,
-                            is_unfinished ? "that backup is running or was interrupted" : "unpack an archive first");
+                            is_unfinished ? "that backup is running or was interrupted"
+                                          : "check the path, or unpack an archive first");
     return cake__snapshot_read_owner(draft, &work->owner);
 }
 
@@ -270,7 +271,7 @@ static int fill_data_directory(work_t *work)
 {
     const cake__draft_t *draft = &work->draft;
     int err = check_backup(work);
-    const bool has_checked_chunks = work->info.is_sharded; /* Only the manifest of Python lists the chunks. */
+    const bool has_checked_chunks = work->info.has_python_chunks;
     if (err == 0)
         err = begin_step(work, "copying the databases");
     if (err == 0)
@@ -314,7 +315,7 @@ static int check_nothing_waits(work_t *work)
         return err;
     return cake__report(&work->draft.reporter, CAKE_ECORRUPT,
                         "the cluster waits for its sharded keyspaces, but %s/" CAKE__CHUNKS_DIR
-                        " is missing; use the complete backup",
+                        " is missing; use the complete backup, or finish the keyspace copy if one has begun",
                         work->draft.from);
 }
 

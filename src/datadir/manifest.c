@@ -441,6 +441,6 @@ int cake__manifest_check(const cake__reporter_t *reporter, const char *dir, cons
         return cake__report(reporter, CAKE_EIO, "cannot list the files of %s: %s", dir, strerror(errno));
     const bool is_of_python = cake__datadir_has(dir, CAKE__MANIFEST_PYTHON);
     const int err = is_of_python ? check_python_files(&checker) : check_files(&checker);
-    info->is_sharded = checker.has_chunks;
+    info->has_python_chunks = checker.has_chunks;
     return err != 0 || is_of_python ? err : read_info(&checker, info);
 }

@@ -34,6 +34,8 @@ typedef struct cake__backup_info {
     /* These members count the keyspaces and the live documents of the store. */
     uint64_t keyspaces, documents;
     bool has_consistent_dbs;
+    /* The manifest is that of Python 0.4.0, and has the checksums of a database with chunks (chunks.h). */
+    bool has_python_chunks;
     /* The cluster has sharded keyspaces. The two counts and the stream ID come from the chunks (chunks.h), and not from
      * backup.json. */
     bool is_sharded;

@@ -50,6 +50,9 @@ int cake__snapshot_read_owner(const cake__draft_t *draft, cake__datadir_owner_t 
     if (err == CAKE_ECORRUPT && cake__datadir_has(draft->from, CAKE__MANIFEST_PYTHON))
         return cake__report(&draft->reporter, err, "%s/" CAKE__MANIFEST_PYTHON " is invalid; use another backup",
                             draft->from);
+    if (err != 0 && cake__datadir_has(draft->from, CAKE__MANIFEST_PYTHON))
+        return cake__report(&draft->reporter, err, "cannot read %s/" CAKE__MANIFEST_PYTHON ": %s", draft->from,
+                            cake_strerror(err));
     if (err == CAKE_ECORRUPT)
         return cake__report(&draft->reporter, err, "%s/node is damaged; use another backup or data directory",
                             draft->from);

@@ -235,8 +235,8 @@ static void note_omitted_group(const char *name, void *arg)
     const size_t len = strlen(info->warnings);
     if (strcmp(name, CAKE_REDIS_GROUP) == 0)
         snprintf(info->warnings + len, sizeof info->warnings - len,
-                 "the consistent Redis databases are missing, because the node could not fetch them; start the nodes "
-                 "that have them\n");
+                 "the consistent Redis databases are missing, so this backup cannot restore a whole cluster; start the "
+                 "nodes that have them, and repeat the backup\n");
 }
 
 /* A node without groups learns only from the fetched registers that its cluster has consistent databases. */
