@@ -68,7 +68,7 @@ wheel: all ## build the Python package, with its libraries and the server (build
 	@scripts/setup wheel
 	@scripts/wheel $(RELEASE) build/dist
 
-release: all ## build the server's tarball, the OCI image, the chart, all packages and checksums (build/artifacts); test the packages
+release: all ## build the server's tarball, the OCI image, the chart, all packages and checksums (build/artifacts); check the packaging
 	@scripts/setup release
 	@scripts/release all $(RELEASE) build/artifacts
 	@scripts/setup all

@@ -100,7 +100,8 @@ endfunction()
 #
 # A module is a folder within a layer or within apps/datacake, or a list of FILES. It may include and call only the
 # modules after SEES, which scripts/tidy checks. Their names are relative to the folder around the module, or else to the
-# layer. ".." stands for the layer's own folder.
+# layer. ".." stands for the layer's own folder. The order of the rows matters: a module calls only the modules of
+# earlier rows, except for the calls in scripts/upward-calls.
 function(cake_module)
 endfunction()
 

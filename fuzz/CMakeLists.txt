@@ -17,7 +17,7 @@ target_link_libraries(fuzz-http_request PRIVATE datacake_app)
 
 # Optimizing instrumented code doubles the time to compile it. The fuzzers run only the parsers of the following
 # targets, so their other files are not optimized.
-set(parsers "/(protocol|acl|encoding|dataset|common|httpd|input)/[^/]*$|(wire|/audit|/item)\\.c$")
+set(parsers "/(protocol|acl|encoding|dataset|common|httpd|input)/[^/]*$|(wire|/state_checksum|/item)\\.c$")
 foreach(target cake_simenv cake_storage cake_disk cake_sqlite cake_lmdb cake_node cake_store cake_types cake_register
                cake_group cake_resp cake_sim datacake_app)
   get_target_property(others ${target} SOURCES)

@@ -68,16 +68,17 @@ class Modules:
         return None if self.may_use(file, included) else f"module {self.find(file)} may not include {header}"
 
     def check_order(self, files: Iterable[str]) -> Iterator[str]:
-        """In a layer without cycles, every file is in a module, and a module sees only the modules of earlier rows."""
+        """Every subfolder of a layer with modules has a row. In a layer without cycles, the layer's own folder has a
+        row too, and a module sees only the modules of earlier rows."""
         earlier: set[str] = set()
         for module in self.by_path.values():
             for path in module.sees:
                 if module.layer not in CYCLIC_LAYERS and path not in earlier:
                     yield f"CMakeLists.txt: module {module} sees {path}, which has no earlier row and may form a cycle"
             earlier.add(module.path)
-        ordered_layers = {module.layer for module in self.by_path.values()} - CYCLIC_LAYERS
+        layers = {module.layer for module in self.by_path.values()}
         for file in files:
-            if layer_of(file) in ordered_layers and self.find(file) is None:
+            if layer_of(file) in layers and posixpath.dirname(file) not in CYCLIC_LAYERS and self.find(file) is None:
                 yield f"{file}: no cake_module row of CMakeLists.txt has this folder"
 
     def check_calls(self, calls: Mapping[str, Mapping[str, str]]) -> Iterator[str]:
