@@ -33,7 +33,7 @@ cake__members_t cake__shard_members_up(const cake__store_shard_t *shard)
     return up;
 }
 
-cake_shard_state_t cake__shard_state(const cake__store_shard_t *shard, cake__members_t up)
+cake_shard_state_t cake__shard_health(const cake__store_shard_t *shard, cake__members_t up)
 {
     if (shard->layout.load != 0)
         return CAKE_SHARD_LOADING;
@@ -198,7 +198,7 @@ static cake_shard_status_t describe_shard(const cake__store_shard_t *shard, cons
             status.tombstones = copy->tombstones;
         }
     }
-    status.state = cake__shard_state(shard, up);
+    status.state = cake__shard_health(shard, up);
     status.missing = list_nodes(layout, current & ~(voters & up));
     return status;
 }

@@ -11,7 +11,7 @@
 cake__members_t cake__shard_members_up(const cake__store_shard_t *shard);
 
 /* Returns the state that the shard has if these members are up. */
-cake_shard_state_t cake__shard_state(const cake__store_shard_t *shard, cake__members_t up);
+cake_shard_state_t cake__shard_health(const cake__store_shard_t *shard, cake__members_t up);
 
 cake_shard_phase_t cake__shard_phase(const cake__layout_t *layout);
 

@@ -71,11 +71,6 @@ cake_hlc_t cake__orswot_cleared_below(const cake_orswot_t *set)
 
 /* ---- in an open change ------------------------------------------------------------------------------------------- */
 
-cake_hlc_t cake__change_cleared_below(const cake__set_change_t *change)
-{
-    return change->cleared_below;
-}
-
 bool cake__change_clears(const cake__set_change_t *change, const cake_record_t *record)
 {
     return cake__version_hlc(record) < change->cleared_below;

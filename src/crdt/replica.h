@@ -86,8 +86,7 @@ bool cake__orswot_has_expired(const cake_orswot_t *set, const void *tag);
 /* ---- changes ----------------------------------------------------------------------------------------------------- */
 typedef struct cake__set_change cake__set_change_t;
 
-/* The same as the change makes it: what it puts may be gone already. */
-cake_hlc_t cake__change_cleared_below(const cake__set_change_t *change);
+/* Returns whether the clears up to and including this change have removed the record. */
 bool cake__change_clears(const cake__set_change_t *change, const cake_record_t *record);
 
 /* One row to be written. tag is what the caller gave with the operation; it leads back to the key and value. */

@@ -16,7 +16,7 @@ void cake__acceptor_status_encode(const cake_node_t *node, uint64_t place,
                                   const cake__acceptor_status_t *acceptor_status, cake__buf_t *out);
 /* out->cluster_id points into the reader's bytes. */
 void cake__acceptor_status_decode(cake__reader_t *reader, cake__saved_acceptor_status_t *out);
-/* Writes the name of the keyspace that has the rows of the acceptor status. */
+/* Writes the name of the keyspace that has the rows of an acceptor with this status. */
 void cake__name_rows(const cake__acceptor_status_t *acceptor_status, char out[CAKE__ROWS_NAME_BYTES]);
 
 #endif

@@ -66,7 +66,7 @@ static void try_again(cleanup_t *cleanup)
     cake__timer_arm_ms(cleanup->registers->env, &cleanup->timer, cleanup->lease != 0 ? LEASE_AGAIN_MS : COLLECT_MS);
 }
 
-/* A deleted row stays a cleanup until it is removed here. */
+/* A deleted row keeps its cleanup until this acceptor has removed the row. */
 static void on_done(const cake_register_result_t *result, void *arg)
 {
     cleanup_t *cleanup = arg;

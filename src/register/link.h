@@ -77,8 +77,8 @@ void cake__exchanges_stop(cake_registers_t *registers);
 /* rollback_guard.c. False: the sender's disk has gone back, so nothing of it counts. */
 bool cake__rollback_guard_hear(cake_registers_t *registers, cake__register_peer_t *peer,
                                const cake__register_head_t *head);
-/* The saved form has one entry per voter. A node is not its own witness, so its own entry holds the ID and the reading
- * of its uptime clock (serve.h) as run and serial. Version 0.2.0 preserves that entry without using it. */
+/* The saved form has one entry per voter. A node cannot detect its own rollback, so its own entry holds the ID and the
+ * reading of its uptime clock (serve.h) as run and serial. Version 0.2.0 preserves that entry without using it. */
 void cake__rollback_guard_save(const cake_registers_t *registers, const cake__progress_t *own, cake__buf_t *out);
 int cake__rollback_guard_load(cake_registers_t *registers, cake__reader_t *reader, cake__progress_t *own);
 

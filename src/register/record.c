@@ -2,7 +2,7 @@
  *
  *   record         replicas u8, database_replicas u8, count u8, decommissions; readers ignore further bytes
  *   decommission   node ID u16, stage u8, may_shrink u8, storage u64
- *   published   set u64, rescue u64, version u64, record */
+ *   published      set u64, rescue u64, version u64, record */
 #include "register/record.h"
 
 #include "register/calls.h"
@@ -47,8 +47,7 @@ static bool get_record(cake__reader_t *reader, cake__record_t *record)
     return is_valid && reader->err == 0;
 }
 
-/* ---- Decommissions
- * -------------------------------------------------------------------------------------------------- */
+/* ---- Decommissions ----------------------------------------------------------------------------------------------- */
 
 const cake__decommission_t *cake__record_find(const cake__record_t *record, uint16_t node_id)
 {

@@ -31,9 +31,8 @@ typedef struct cake__acceptor_status {
     uint64_t since;   /* of the voter whose rows the storage has, which it may only be a copy of; 0: it has none */
     bool is_stopped;  /* it has met an earlier set */
     cake__configuration_t configuration; /* the latest that it knows to be chosen */
-    bool
-        /* The storage ID is not on disk yet. Only the acceptor status of another node has this information. */
-        is_unstored;
+    /* The storage ID is not on disk yet. Only the acceptor status of another node has this information. */
+    bool is_unstored;
 } cake__acceptor_status_t;
 
 struct cake_registers {

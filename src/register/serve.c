@@ -55,8 +55,7 @@ static void end_all(cake_registers_t *registers, cake__list_t *requests, bool ha
     }
 }
 
-/* ---- the acceptor status
- * ------------------------------------------------------------------------------------------------ */
+/* ---- the acceptor status ----------------------------------------------------------------------------------------- */
 
 static void put_acceptor_status(const cake_registers_t *registers, cake__buf_t *out)
 {

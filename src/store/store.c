@@ -1,4 +1,4 @@
-/* Opening and stopping a store, and its calls to peers.
+/* Opening and stopping a store.
  *
  *   OPENING -> RUNNING (hands over at last) -> STOPPING (calls end, lanes drain) -> CLOSING (storage, lanes) */
 

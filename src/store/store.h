@@ -113,7 +113,7 @@ struct cake_store {
     cake__buf_t local_state;        /* frontend.h describes these bytes. */
     cake__map_t agents;             /* This maps keyspace names to agents (documents/agent.h). */
 
-    /* The lower modules reach the higher ones only through these four members. */
+    /* The lower modules reach the higher ones through these four members. scripts/upward-calls has the exceptions. */
     const struct cake__document_hooks *hooks;  /* documents/hooks.h */
     const struct cake__replica_set *all_nodes; /* Each unsharded keyspace has this set (common/replica_set.h). */
     const struct cake__router *router;         /* common/router.h */

@@ -168,7 +168,7 @@ class Node(Server):
 def wait_for_all(nodes: Sequence[Node], *, safe_to_stop: bool = False) -> None:
     """Waits until all nodes are ready in one round, as `datacake wait` would on each of them.
 
-    Nodes that are also safe to stop have their three voters, and hear each other."""
+    With safe_to_stop, the function also waits until each node can stop without costing the cluster a majority."""
     def has_signal(node: Node) -> bool:
         return node.is_ready() and (not safe_to_stop or node.ask("GET", "/readyz?safe-to-stop").status == 200)
     wait_for("all nodes safe to stop" if safe_to_stop else "all nodes ready", lambda: all(map(has_signal, nodes)))

@@ -2,8 +2,8 @@
  *
  * A request goes through the node of --http (server/http/relay.h), so the other HTTP ports may listen on loopback. If
  * either node is older than version 0.5.0, the request goes to the member's own HTTP address, but only after that
- * address has named the member as its author (common/author.h). A request always names its node, because --http may be
- * a load balancer. */
+ * address has identified itself as that member. A request always names its node, because --http may be a load
+ * balancer. */
 #ifndef DATACAKE_APP_CLIENT_MEMBERS_H
 #define DATACAKE_APP_CLIENT_MEMBERS_H
 

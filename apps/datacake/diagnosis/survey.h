@@ -38,8 +38,8 @@ typedef struct survey {
     /* The nodes are ordered by ID. A node that is down and is not a replica, such as a removed node, is omitted. */
     survey_node_t *nodes;
     size_t count;
-    /* This is the entry of the node that took the survey. It always has a report, to which survey_take adds the
-     * member "shards" (server/admin/shards.h). */
+    /* This is the entry of the node that took the survey. It always has a report, to which survey_take
+     * (server/admin/collect.h) adds the member "shards" (server/admin/shards.h). */
     const survey_node_t *local;
 } survey_t;
 

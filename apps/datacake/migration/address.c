@@ -197,8 +197,8 @@ int node_addresses_read(const args_t *args, node_addresses_t *out)
     const char *urls[NODE_ADDRESSES_MAX] = {fallback != NULL ? fallback : found};
     const size_t count = args_values(args, "redis", urls, NODE_ADDRESSES_MAX);
     /* The released migrate ignores $DATACAKE_HTTP, so that variable must not replace its default port. */
-    const bool has_http = args_has(args, "http") || (environment_value(CLIENT_ENVIRONMENT) != NULL &&
-                                                     strcmp(args->command->name, "migrate") != 0);
+    const bool has_http =
+        args_has(args, "http") || (environment_value(CLIENT_ENVIRONMENT) != NULL && args->command != &migrate_command);
     if (count == 0 && fallback == NULL && (has_http || !is_listening(found)) &&
         redis_url_from_http(args, has_http, found) != 0)
         return EXIT_USAGE;

@@ -259,8 +259,7 @@ void cake__health_detach_port(cake_node_t *node)
         health->port_facts = NULL;
 }
 
-/* ---- Assessments
- * ---------------------------------------------------------------------------------------------------- */
+/* ---- Assessments ------------------------------------------------------------------------------------------------- */
 
 static int deny_all(cake_health_t *result, int err)
 {

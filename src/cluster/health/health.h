@@ -2,7 +2,7 @@
  * check reports findings and denies signals. The first denial of a signal is the one that the operator sees, so a cause
  * is checked before its consequences.
  *
- *   health.c      running it, and the public calls   node.c      the node itself and its Redis port
+ *   health.c      assessments and the public calls   node.c      the node itself and its Redis port
  *   store.c       the store                          groups.c    the findings about groups
  *   registers.c   the registers                      votes.c     this node's votes in groups
  *   shards.c      the sharded keyspaces              domains.c   replicas that share a failure domain

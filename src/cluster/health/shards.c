@@ -146,7 +146,7 @@ static void check_keyspace(cake__assessment_t *assessment, const cake__sharded_t
         const cake__store_shard_t *shard = &keyspace->shards[i];
         const cake__layout_t *layout = &shard->layout;
         const cake__members_t up = cake__shard_members_up(shard);
-        affected_t *affected = &by_state[cake__shard_state(shard, up)];
+        affected_t *affected = &by_state[cake__shard_health(shard, up)];
         cake__shard_tally_add(&affected->tally, shard);
         add_members(&affected->missing, layout,
                     (cake__layout_counted(layout) & ~up) | cake__layout_with(layout, CAKE__MEMBER_LOST));

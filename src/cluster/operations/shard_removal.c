@@ -446,7 +446,7 @@ void cake__shards_say_shortage(cake__operation_t *operation)
     cake__shards_say_unconfirmed(operation);
     for (size_t number = 0; number < count_shards(&operation->parts); number++) {
         const cake__store_shard_t *shard = operation->parts.store->sharding->shards[number];
-        const cake_shard_state_t state = cake__shard_state(shard, ~(cake__members_t)0);
+        const cake_shard_state_t state = cake__shard_health(shard, ~(cake__members_t)0);
         if (state == CAKE_SHARD_UNDER_REPLICATED || state == CAKE_SHARD_UNAVAILABLE)
             cake__shard_tally_add(&lacking, shard);
     }

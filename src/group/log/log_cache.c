@@ -187,8 +187,7 @@ static void evict_if_due(cake__group_replica_t *replica)
     }
 }
 
-/* ---- Refetching
- * --------------------------------------------------------------------------------------------------- */
+/* ---- Refetching -------------------------------------------------------------------------------------------------- */
 
 static int read_row(cake_storage_t *storage, refetched_row_t *row)
 {

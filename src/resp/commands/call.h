@@ -88,9 +88,9 @@ typedef struct cake__caller {
     cake__runtime_t *runtime;
     struct cake__listing *listing; /* A paused command keeps its progress here (listing.h). */
     cake__buf_t resume;            /* A blocked command keeps bytes here for its next attempt. */
-    bool
-        is_overtaking; /* Earlier clients wait for the keys, so a blocking command blocks even if there are elements. */
-    bool has_one_db;   /* The client uses the Cluster port, and must not reach any database but 0. */
+    /* Earlier clients wait for the keys, so a blocking command blocks even if there are elements. */
+    bool is_overtaking;
+    bool has_one_db;                   /* The client uses the Cluster port, and must not reach any database but 0. */
     const cake__command_t *subcommand; /* The latest command has named this subcommand. The owner resets it to NULL. */
 } cake__caller_t;
 

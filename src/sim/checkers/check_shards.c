@@ -46,7 +46,7 @@ void cake__trace_envelope(const cake__shard_t *shard, const cake__execution_t *e
 /* A leader's state has all committed entries once it has reached the end of its log, unless a later term exists. */
 static const cake__shard_state_t *current_shard_state(cake__trial_t *trial, const cake__shard_t *shard)
 {
-    const cake__shard_state_t *shard_state = cake__shard_shard_state(shard);
+    const cake__shard_state_t *shard_state = cake__shard_state_of(shard);
     if (shard_state == NULL)
         return NULL;
     const cake__group_replica_t *replica = shard->executor.group->replica;

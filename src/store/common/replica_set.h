@@ -1,7 +1,7 @@
 /* replica_set.h: which nodes are the replicas of a keyspace, and whose responses count toward a consistency level.
  *
- * Writes, reads, purges and sessions ask only this interface, and so do not know whether a keyspace is a shard. It has
- * two implementations:
+ * Writes, reads, purges and sessions choose and count replicas only through this interface. It has two
+ * implementations:
  *
  *   all_nodes.c              Every node is a replica, and the replica configuration decides which ones count.
  *   sharding/replica_set.c   The members of the shard's layout are the replicas.

@@ -11,8 +11,9 @@ typedef struct cake__document_hooks {
     bool (*offer_batch)(cake__task_t *task, cake__commit_lane_t *lane);
     /* The storage backend is writing these tasks, and peers may receive them meanwhile. */
     void (*on_writing)(cake_store_t *store, cake__list_t *batch);
-    /* keyspace->change is durable. The second callback follows just before that change takes effect. */
+    /* keyspace->change is durable. This callback notifies the plain watches. */
     void (*on_written)(cake__held_t *keyspace);
+    /* The durable change is about to take effect. This callback serves the resumable watches. */
     void (*on_committing)(cake__held_t *keyspace);
     /* A document has expired. `change` is NULL if its key could not be read. */
     void (*on_expired)(cake__held_t *keyspace, const cake_change_t *change);

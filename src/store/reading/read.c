@@ -253,12 +253,6 @@ int cake_store_get_many_async(cake_store_t *store, const char *keyspace, const c
     return read_many_async(store, keyspace, keys, count, false, fn, arg);
 }
 
-int cake__store_get_with_wipes_async(cake_store_t *store, const char *keyspace, const cake_key_t *keys, size_t count,
-                                     cake_done_fn fn, void *arg)
-{
-    return read_many_async(store, keyspace, keys, count, true, fn, arg);
-}
-
 int cake_store_get_async(cake_store_t *store, const char *keyspace, cake_key_t key, cake_done_fn fn, void *arg)
 {
     return cake_store_get_many_async(store, keyspace, &key, 1, fn, arg);

@@ -14,8 +14,6 @@ typedef struct cake__reading {
 /* As cake_store_get_many, and finds wipes, too, which are hidden otherwise (documents/wipe.h). */
 int cake__store_get_with_wipes(cake_store_t *store, const char *keyspace, const cake_key_t *keys, size_t count,
                                cake_doc_t **docs);
-int cake__store_get_with_wipes_async(cake_store_t *store, const char *keyspace, const cake_key_t *keys, size_t count,
-                                     cake_done_fn fn, void *arg);
 /* These functions run inside the work of cake__store_read. Gets and scans also find collection tombstones and leases.
  * They hide the documents that had expired at as_of_ms (cake__was_over). */
 int cake__store_get_one(cake_store_t *store, cake_slice_t keyspace, cake_slice_t key, uint64_t as_of_ms,

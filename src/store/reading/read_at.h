@@ -83,7 +83,9 @@ struct asked *cake__read_at_find_asked(const cake__read_at_t *read, uint16_t nod
 void cake__read_at_ask_again(cake__read_at_t *read);
 /* Calls `widen` of the quorum after a part of the timeout. */
 void cake__read_at_watch_slow(cake__read_at_t *read);
+/* Returns whether a response counts toward the level. */
 bool cake__read_at_takes_answer(const cake__read_at_t *read, uint32_t registry, bool is_outside);
+/* Returns whether the newest response is a document that another replica does not know. */
 bool cake__read_at_is_contested(const cake__read_at_t *read);
 /* Reports the newest response or the error to the caller, unless the read has already ended. */
 void cake__read_at_finish(cake__read_at_t *read, int err);

@@ -1,4 +1,5 @@
-/* peers.h: other nodes: what is known of each, and which count for levels. */
+/* peers.h: other nodes: what is known of each, and which count for levels.
+ * common/peer_state.c defines the functions that only read a peer. */
 #ifndef CAKE_STORE_PEERS_H
 #define CAKE_STORE_PEERS_H
 

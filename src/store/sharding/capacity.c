@@ -5,7 +5,6 @@
 #include "store/documents/keyspace.h"
 #include "store/documents/lane.h"
 #include "store/frontend.h"
-#include "store/reading/read.h"
 #include "store/sharding/survey.h"
 
 #define MEASURE_MS     1000u

@@ -4,7 +4,6 @@
 #include "store/documents/keyspace.h"
 #include "store/documents/lane.h"
 #include "store/frontend.h"
-#include "store/reading/read.h"
 #include "store/sharding/lineage.h"
 #include "store/sharding/poll.h"
 #include "store/replicas/peers.h"

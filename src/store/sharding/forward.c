@@ -12,7 +12,6 @@
 #include "store/documents/keyspace.h"
 #include "store/documents/lane.h"
 #include "store/documents/stamps.h"
-#include "store/reading/read.h"
 #include "store/replicas/features.h"
 #include "store/replicas/peers.h"
 #include "store/sharding/poll.h"

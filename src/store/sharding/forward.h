@@ -50,8 +50,8 @@ typedef struct cake__forward_request {
     uint16_t preferred;   /* This voter is asked first. Default: this node, or always the same nearest voter. */
     bool is_immediate;    /* The voter is chosen inside the call, so the handler and `done` may run there. */
     bool is_local_quorum; /* The request rather uses a voter that is behind than depend on another data center. */
-    uint64_t
-        quorum_ns; /* Unless it is 0, the voter must have the writes that a quorum had acknowledged at this time. */
+    /* Unless this time is 0, the voter must have the writes that a quorum had acknowledged by then. */
+    uint64_t quorum_ns;
 } cake__forward_request_t;
 
 /* Returns 0, CAKE_ETOOBIG, CAKE_EBUSY, CAKE_ENOMEM or CAKE_ECLOSED. After 0, `done` runs once, and

@@ -1,4 +1,4 @@
-/* levels.h decides which members a request on a shard waits for, and when a write has reached its level.
+/* levels.h decides which members a request on a shard waits for, and which responses suffice.
  *
  * A response counts only if this node's plan is at least as new as the plan of its sender. The sender then had the
  * write before it reported any later epoch, so the next replicas will copy the write. */

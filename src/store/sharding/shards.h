@@ -9,7 +9,7 @@
  *     levels.h      the responses that a write or a read requires    poll.h       anti-entropy among the members
  *     forward.h     requests that run on a voter                     route.h      the store's calls on top of them
  *     erase.h       how a former replica deletes its copy            lineage.h    copies that must not be merged
- *     router.c      the table of common/router.h                     replica_set.c   that of common/replica_set.h
+ *     router.c      the table of common/router.h                     replica_set.c  the replica set of a shard
  *     closure.h     names that are about to become sharded           sizes.h      the last known size of each shard
  *
  * All functions run on the event loop thread, unless a comment says otherwise. */

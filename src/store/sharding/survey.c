@@ -13,7 +13,6 @@
 #include "node/fanout.h"
 #include "store/documents/keyspace.h"
 #include "store/documents/lane.h"
-#include "store/reading/read.h"
 #include "store/replicas/peers.h"
 #include "store/sharding/closure.h"
 #include "store/sharding/poll.h"

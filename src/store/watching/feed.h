@@ -78,8 +78,7 @@ void cake__relays_sweep(cake_store_t *store);
 #define CAKE__ALL_SHARDS CAKE__KEYSPACE_SHARDS_MAX
 void cake__relays_expire(cake_store_t *store, uint64_t feed_id, unsigned shard);
 
-/* ---- maintenance.c
- * ---------------------------------------------------------------------------------------------------- */
+/* ---- maintenance.c ----------------------------------------------------------------------------------------------- */
 
 /* Sends a signal to a node, which may be this one. A signal may be lost. */
 void cake__watch_signal(cake_store_t *store, uint16_t node_id, cake__signal_kind_t kind, uint64_t feed_id,

@@ -68,7 +68,7 @@ void cake__handle_signal(cake_rpc_call_t *call, void *arg)
     cake__end_request(call, err, &(cake__buf_t){.alloc = store->alloc});
 }
 
-/* ---- Upkeep ------------------------------------------------------------------------------------------------------ */
+/* ---- Maintenance ------------------------------------------------------------------------------------------------- */
 
 /* Watches that are older than a sharded keyspace get their feeds here. */
 static void sweep(void *arg)

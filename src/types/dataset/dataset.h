@@ -67,9 +67,8 @@ typedef struct cake__dataset {
     uint64_t unsaved_count;   /* This many commands have had effects since this node began or loaded a snapshot. */
     uint64_t misfit_count;    /* cake__dataset_apply has met this many effects that did not fit. */
     bool has_seed;
-    bool
-        /* A leader's shard state has read this dataset, and not just an earlier one at the same address. */
-        has_shard_state;
+    /* A leader has loaded its shard state from this dataset, and not just from an earlier one at the same address. */
+    bool has_shard_state;
     bool is_broken; /* An allocation has failed in the middle of a change. The dataset can only be freed. */
 
     /* The changes have copied or hashed about this many bytes that their effects do not contain. The sum only grows. */

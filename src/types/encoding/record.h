@@ -13,7 +13,7 @@
 #define CAKE__RECORD_FIELD  'f'        /* of a map; the rest is its name */
 #define CAKE__RECORD_MEMBER 'm'        /* of a set; the rest is the member */
 #define CAKE__RECORD_SCORED 'o'        /* of a sorted set; the rest is the member, the value its score (order.h) */
-#define CAKE__RECORD_ITEM   'i'        /* of a list; the rest is its place (resp/lists.c) */
+#define CAKE__RECORD_ITEM   'i'        /* of a list; the rest is its place (resp/commands/types/list.c) */
 #define CAKE__RECORD_SHARE  's'        /* of a counter; the rest is the run: 8 bytes, big-endian */
 #define CAKE__RECORD_STRING 'k'        /* its key is another k, and that of the string */
 #define CAKE__RECORD_KINDS  "fiklmosw" /* in order, with CAKE__LEASE_KIND and CAKE__WIPE_KIND */

@@ -7,7 +7,6 @@
 #include "store/documents/keyspace.h"
 #include "store/documents/lane.h"
 #include "store/documents/settled.h"
-#include "store/reading/read.h"
 #include "store/replicas/features.h"
 #include "store/replicas/peers.h"
 #include "store/sharding/shards.h"

@@ -1,4 +1,4 @@
-/* http/request.h: one request of the REST side, as its routes see it. For this folder only. */
+/* http/request.h: one request of the REST side, as its routes see it. */
 #ifndef DATACAKE_APP_HTTP_REQUEST_H
 #define DATACAKE_APP_HTTP_REQUEST_H
 

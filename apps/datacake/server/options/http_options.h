@@ -25,8 +25,8 @@ typedef struct http_options {
     const char *data_dir;        /* This is NULL if the data is in memory. The caller keeps the string. */
     const args_t *args;          /* These are the flags of the server. The caller keeps them. */
     struct diagnosis *diagnosis; /* This is the state of GET /diagnosis. The caller keeps it. */
-    struct mode_record *modes;   /* The caller keeps this record (conversion/record.h), and the routes. */
-    const struct route *routes;
+    struct mode_record *modes;   /* This is the record of the modes (conversion/record.h). The caller keeps it. */
+    const struct route *routes;  /* This is the table of server/routes.h. */
     size_t route_count;
     const log_t *log;
     uint64_t max_value_bytes; /* of one document */

@@ -95,7 +95,7 @@ static void reply_joined(cake__resp_call_t *call, joined_t *joined)
 }
 
 /* An unknown outcome replaces an earlier error, which would tell the client that nothing has been written. */
-void cake__join_replies(cake__scatter_t *scatter, cake__resp_call_t *call, size_t pieces)
+void cake__gather_replies(cake__scatter_t *scatter, cake__resp_call_t *call, size_t pieces)
 {
     if (pieces == 1) {
         pass_on(scatter, call);

@@ -83,7 +83,7 @@ static cake__outcome_t run(cake__resp_call_t *call)
     const uint64_t until_ms = session->state.blocked_until_ms;
     cake__scatter_t *scatter = cake__scatter_begin(session);
     int err = scatter == NULL ? CAKE_ENOMEM : 0;
-    if (scatter != NULL && (is_exec ? cake__divide_transaction(scatter, call) : cake__divide_pipeline(scatter, call))) {
+    if (scatter != NULL && (is_exec ? cake__split_transaction(scatter, call) : cake__split_pipeline(scatter, call))) {
         scatter->batch.blocked_until_ms = until_ms == 0 ? 0 : until_ms <= call->txn->now_ms ? 1 : UINT64_MAX;
         cake__waiter_begin_attempt(&session->waiter);
         err = cake__scatter_send(scatter);
@@ -150,7 +150,7 @@ static cake__outcome_t resume(cake__resp_call_t *call)
         cake__reply_failure(&call->reply, CAKE_ENOMEM, NULL);
         return CAKE__DONE;
     }
-    cake__join_replies(scatter, call, pieces);
+    cake__gather_replies(scatter, call, pieces);
     if (cake__is_exec(call->command))
         cake__multi_end(session);
     return CAKE__DONE;

@@ -33,18 +33,18 @@ cake__sharded_t *cake__sharded_db(const cake__resp_context_t *context, unsigned 
 /* Returns whether a command other than EXEC has to run on the shards. */
 bool cake__is_routed(const cake__resp_call_t *call);
 
-/* ---- split.c. A function that returns false has replied with an error. ---------------------------------------- */
+/* ---- split.c. A function that returns false has replied with an error. ------------------------------------------- */
 
 /* Adds the current command to the scatter, and as many of the following ones as possible. */
-bool cake__divide_pipeline(cake__scatter_t *scatter, cake__resp_call_t *call);
-bool cake__divide_transaction(cake__scatter_t *scatter, cake__resp_call_t *exec);
+bool cake__split_pipeline(cake__scatter_t *scatter, cake__resp_call_t *call);
+bool cake__split_transaction(cake__scatter_t *scatter, cake__resp_call_t *exec);
 /* Checks a command that is about to run within a script or transaction of a sharded database. */
 bool cake__fits_slot(cake__resp_call_t *call);
 
-/* ---- gather.c --------------------------------------------------------------------------------------------------- */
+/* ---- gather.c ---------------------------------------------------------------------------------------------------- */
 
 /* Takes the pieces of the current command, and replies. */
-void cake__join_replies(cake__scatter_t *scatter, cake__resp_call_t *call, size_t pieces);
+void cake__gather_replies(cake__scatter_t *scatter, cake__resp_call_t *call, size_t pieces);
 
 /* ---- probes.c ---------------------------------------------------------------------------------------------------- */
 

@@ -270,7 +270,7 @@ static bool add_following(cake__scatter_t *scatter, const cake__resp_request_t *
            add_command(scatter, &call);
 }
 
-bool cake__divide_pipeline(cake__scatter_t *scatter, cake__resp_call_t *call)
+bool cake__split_pipeline(cake__scatter_t *scatter, cake__resp_call_t *call)
 {
     const cake__session_t *session = scatter->session;
     if (!add_command(scatter, call))
@@ -338,7 +338,7 @@ static unsigned db_of_transaction(const cake__session_t *session)
                                                   : (unsigned)cake__interest_of_session(watched->next)->db;
 }
 
-bool cake__divide_transaction(cake__scatter_t *scatter, cake__resp_call_t *exec)
+bool cake__split_transaction(cake__scatter_t *scatter, cake__resp_call_t *exec)
 {
     cake__session_t *session = scatter->session;
     const unsigned db = db_of_transaction(session);

@@ -39,7 +39,7 @@ static void watch_shard(cake__shard_t *shard)
  * other. The shard state may be ahead of the commit, so the node asks the shard for its maps. */
 static void follow_own_moves(cake__shard_t *shard)
 {
-    const cake__shard_state_t *shard_state = cake__shard_is_outside(shard) ? NULL : cake__shard_shard_state(shard);
+    const cake__shard_state_t *shard_state = cake__shard_is_outside(shard) ? NULL : cake__shard_state_of(shard);
     for (unsigned db = 0; shard_state != NULL && db < CAKE_REDIS_DBS_MAX; db++) {
         const cake__bucket_map_t *own = shard_state->maps.dbs[db], *known = shard->consistent->sharding.maps.dbs[db];
         for (unsigned bucket = 0; own != NULL && bucket < CAKE__BUCKETS; bucket++) {
@@ -56,7 +56,7 @@ void cake__control_tick(cake__consistent_t *consistent)
     cake__sharding_t *sharding = &consistent->sharding;
     cake__shards_update(consistent);
     consistent->home.executor.needs_shards = may_have_shards(consistent);
-    const cake__shard_state_t *shard_state = cake__shard_shard_state(&consistent->home);
+    const cake__shard_state_t *shard_state = cake__shard_state_of(&consistent->home);
     const bool is_unsettled =
         (shard_state != NULL && shard_state->unsettled_ms != 0) || consistent->home.holdings.unsettled_ms != 0;
     if (cake__owners_expect_shards(consistent))

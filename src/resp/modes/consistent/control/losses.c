@@ -380,7 +380,7 @@ static void check(void *arg, cake__assessment_t *assessment)
     CAKE__SHARDS_FOR_EACH(shard, &consistent->sharding)
     {
         const cake__shard_state_t *shard_state =
-            cake__owners_are_current(consistent) ? cake__shard_shard_state(shard) : NULL;
+            cake__owners_are_current(consistent) ? cake__shard_state_of(shard) : NULL;
         const unsigned disputed = shard_state == NULL ? 0 : cake__count_disputed(shard, &shard_state->maps);
         if (cake__owners_have_lost(consistent, shard->number) && cake__shards_own_buckets(consistent, shard->number))
             cake__assessment_report(assessment, (cake__problem_t){"database_shard_lost", CAKE_SEVERITY_CRITICAL},

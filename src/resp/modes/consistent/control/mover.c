@@ -150,7 +150,7 @@ static void on_verdict(int err, const cake__shard_verdict_t *verdict, void *arg)
 void cake__mover_tick(cake__shard_t *shard)
 {
     cake__mover_t *mover = &shard->mover;
-    cake__shard_state_t *shard_state = cake__shard_shard_state(shard);
+    cake__shard_state_t *shard_state = cake__shard_state_of(shard);
     /* While a worker copies a large key, an empty piece keeps the target from abandoning the move. */
     if (is_moving(mover) && mover->verb == CAKE__VERB_PULL && shard->executor.is_busy)
         (void)cake__shard_call(cake__shards_find(shard->consistent, mover->target),

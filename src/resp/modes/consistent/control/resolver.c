@@ -57,8 +57,8 @@ static bool next_record(cake__order_walk_t *walk, cake_slice_t prefix, cake_slic
 
 /* ---- The ages of the locks --------------------------------------------------------------------------------------- */
 
-/* A shard state dates each lock from the moment at which it was loaded. If that date counted, every election would
- * restart the patience, and the keys of a failed coordinator would stay locked for longer than a command waits.
+/* A leader dates each lock from the moment at which it loaded its shard state. If that date counted, every election
+ * would restart the patience, and the keys of a failed coordinator would stay locked for longer than a command waits.
  *
  * A *sighting* is the ID of a lock and the time at which this replica first had its record, as two u64. The sightings
  * have the order of the records' names, which is that of the IDs with their bytes reversed. Without memory, a new lock
@@ -176,7 +176,7 @@ static void ignore_deletion(int err, cake_slice_t result, void *arg)
 void cake__resolver_tick(cake__shard_t *shard)
 {
     cake__consistent_t *consistent = shard->consistent;
-    const cake__shard_state_t *shard_state = cake__shard_shard_state(shard);
+    const cake__shard_state_t *shard_state = cake__shard_state_of(shard);
     const uint64_t now_ns = cake__now_ns(consistent->store->env);
     const cake__dataset_t *dataset = shard->executor.is_busy ? NULL : cake__executor_state(&shard->executor);
     if (dataset != NULL)

@@ -219,7 +219,7 @@ void cake__settlement_tick(cake__shard_t *shard)
     cake__consistent_t *consistent = shard->consistent;
     cake__holdings_t *holdings = &shard->holdings;
     const cake__owners_roll_t *roll = &consistent->sharding.owners->roll;
-    const cake__shard_state_t *shard_state = cake__shard_shard_state(shard);
+    const cake__shard_state_t *shard_state = cake__shard_state_of(shard);
     const uint64_t now_ns = cake__now_ns(consistent->store->env);
     if (cake__executor_leader(&shard->executor) != consistent->store->node->id)
         holdings->unsettled_ms = 0;

@@ -60,8 +60,8 @@ static bool decode_record(cake__reader_t *reader, cake_slice_t *name, cake_slice
     *name = cake__get_string(reader, SIZE_MAX);
     const bool has_value = cake__get_at_most(reader, 1) != 0;
     *value = has_value ? cake__get_string(reader, SIZE_MAX) : cake__slice(NULL, 0);
-    if (cake__slice_has_prefix(
-            *name, cake__slice_str(CAKE__SHARD_STATE_RECORDS))) /* Only the shard state writes its records. */
+    /* The catalog must not overwrite the records of the shard state. */
+    if (cake__slice_has_prefix(*name, cake__slice_str(CAKE__SHARD_STATE_RECORDS)))
         reader->err = CAKE_EPARSE;
     return has_value;
 }

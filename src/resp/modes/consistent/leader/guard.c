@@ -9,8 +9,8 @@
 
 #include <inttypes.h>
 
-/* The target of a transfer runs no other command while it restores the key. No single command can write more
- * elements. */
+/* These limits apply to a key that RENAME, COPY or MOVE transfers between shards. The target runs no other command
+ * while it restores the key, and no single command can write more elements. */
 #define TRANSFER_BYTES_MAX    (128u << 20)
 #define TRANSFER_ELEMENTS_MAX CAKE__RESP_ARGS_MAX
 

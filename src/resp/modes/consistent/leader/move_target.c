@@ -66,7 +66,7 @@ bool cake__serve_open(cake__runner_t *runner)
         return cake__decline(runner, CAKE__REFUSED_FULL);
     state.foreign_dbs |= 1u << envelope->db;
     cake__runner_begin_maintenance(runner);
-    cake__shard_state_store_state(runner, &state);
+    cake__shard_state_store(runner, &state);
     if (!cake__shard_state_end_unit(runner))
         return true;
     shard_state->inflow = (cake__move_t){envelope->id, envelope->db, *buckets};
@@ -102,7 +102,7 @@ static void take_buckets(cake__runner_t *runner)
     cake__store_le(arrival, envelope->peer, sizeof(uint16_t));
     cake__store_le(arrival + sizeof(uint16_t), envelope->source_number, sizeof(uint64_t));
     cake__raw_put(&runner->context.txn, cake__slice_str(CAKE__ARRIVAL_RECORD), cake__slice(arrival, sizeof arrival));
-    cake__shard_state_store_state(runner, &state);
+    cake__shard_state_store(runner, &state);
     cake__shard_state_store_owner(runner, shard_state->inflow.db, &shard_state->inflow.buckets, shard_state->number,
                                   (uint32_t)envelope->epoch);
     cake__participant_decide(runner, cake__slice(arrival, sizeof(uint16_t)));
@@ -206,7 +206,7 @@ void cake__sweep(cake__runner_t *runner)
     if (shard_state->dirty_dbs == 0) {
         cake__stored_state_t state = shard_state->stored;
         state.foreign_dbs = find_foreign_dbs(shard_state);
-        cake__shard_state_store_state(runner, &state);
+        cake__shard_state_store(runner, &state);
         (void)cake__shard_state_end_unit(runner);
         return;
     }

@@ -130,7 +130,7 @@ static void give_away(cake__runner_t *runner, const cake__prepared_t *move)
 {
     cake__stored_state_t state = runner->shard_state.stored;
     state.foreign_dbs |= 1u << move->db;
-    cake__shard_state_store_state(runner, &state);
+    cake__shard_state_store(runner, &state);
     cake__shard_state_store_owner(runner, move->db, &move->buckets, move->decider, move->epoch);
 }
 
@@ -186,7 +186,7 @@ bool cake__serve_resolve(cake__runner_t *runner)
         return cake__decline(runner, CAKE__REFUSED_FENCED);
     state.fence = invocation->envelope.fence + 1;
     cake__runner_begin_maintenance(runner);
-    cake__shard_state_store_state(runner, &state);
+    cake__shard_state_store(runner, &state);
     (void)cake__shard_state_end_unit(runner);
     CAKE_ASSERT(cake__runner_has_refused(runner) || runner->shard_state.stored.fence > invocation->envelope.fence);
     return true;

@@ -106,7 +106,7 @@ static bool adopt_maps(cake__runner_t *runner, const cake__bucket_maps_t *others
     cake__bucket_maps_encode(others, &encoded);
     cake__txn_fail(&runner->context.txn, encoded.err);
     if (change.has_news) {
-        cake__shard_state_store_state(runner, &state);
+        cake__shard_state_store(runner, &state);
         cake__shard_state_store_maps(runner, cake__buf_slice(&encoded));
     }
     cake__buf_free(&encoded);
@@ -171,7 +171,7 @@ bool cake__serve_retire(cake__runner_t *runner)
         return cake__decline(runner, CAKE__REFUSED_LOCKED);
     state.is_retired = true;
     cake__runner_begin_maintenance(runner);
-    cake__shard_state_store_state(runner, &state);
+    cake__shard_state_store(runner, &state);
     (void)cake__shard_state_end_unit(runner);
     return true;
 }

@@ -36,7 +36,7 @@ static void store_buffer(cake__runner_t *runner, cake_slice_t name, cake__buf_t 
     cake__buf_free(value);
 }
 
-void cake__shard_state_store_state(cake__runner_t *runner, const cake__stored_state_t *state)
+void cake__shard_state_store(cake__runner_t *runner, const cake__stored_state_t *state)
 {
     cake__buf_t value = {.alloc = runner->context.alloc};
     CAKE_ASSERT(state->is_retired || !runner->shard_state.stored.is_retired);

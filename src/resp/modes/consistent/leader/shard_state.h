@@ -1,10 +1,10 @@
 /* shard_state.h: what the leader of a shard knows about its buckets, its locks and its moves. See
- * docs/internals/sharding.md.
+ * docs/internals/sharding.md. The public cake_shard_state_t is unrelated: it is the health of a shard of the store.
  *
  *   shard_state.c      loading and storing the records   move_source.c   copying buckets, and sealing them
  *   guard.c            which keys a command may use      move_target.c   staging and taking buckets, and sweeping
  *   participant.c      the two-phase commit              shard_admin.c   the plan and the surveys
- *   shard_dispatch.c   running an envelope               catalog.c       the copies of scripts and settings
+ *   shard_dispatch.c   running an envelope               catalog.c       the shared scripts, functions and settings
  *   bucket_sizes.c     the sizes of the buckets
  *
  * These records of the hidden database are the durable state:
@@ -60,7 +60,7 @@ typedef struct cake__prepared {
     bool has_effects;
 } cake__prepared_t;
 
-typedef struct cake__shard_state_state {
+typedef struct cake__stored_state {
     uint64_t fence;           /* The shard commits only transactions that have begun with this fence. */
     uint64_t arrival_version; /* The latest buckets have arrived in this version, without their deletion counters. */
     uint32_t foreign_dbs;     /* These databases may contain keys that the shard does not own. */
@@ -155,7 +155,7 @@ typedef struct cake__shard_state {
 
     cake__outflow_t outflow;
     cake__move_t inflow;
-    uint32_t dirty_dbs;    /* These databases have left-over keys, which the maintenance deletes. */
+    uint32_t dirty_dbs;    /* These databases have left-over keys, which maintenance deletes. */
     uint64_t sweep_cursor; /* The lowest of those databases is clean below this hash. */
 
     cake__move_t order; /* The planner has asked for this move to last_target, which mover.c carries out. */
@@ -200,7 +200,7 @@ bool cake__shard_state_owns_all(const cake__shard_state_t *shard_state, unsigned
 cake_slice_t cake__record_value(const cake__dataset_t *dataset, cake_slice_t name);
 cake_slice_t cake__record_name(const char *prefix, uint64_t id, cake__record_name_t *buffer);
 size_t cake__records_count(const cake__dataset_t *dataset, const char *prefix);
-void cake__shard_state_store_state(struct cake__runner *runner, const cake__stored_state_t *state);
+void cake__shard_state_store(struct cake__runner *runner, const cake__stored_state_t *state);
 /* Merges encoded maps into the stored ones. */
 void cake__shard_state_store_maps(struct cake__runner *runner, cake_slice_t maps);
 void cake__shard_state_store_owner(struct cake__runner *runner, unsigned db, const cake__bucket_set_t *buckets,

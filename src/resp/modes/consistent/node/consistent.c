@@ -33,12 +33,12 @@ void cake__consistent_set(cake__consistent_t *consistent, cake__shared_setting_t
 
 static void start_maintenance(cake__shard_t *shard);
 
-/* Keys that are due may be locked, so a maintenance that has made no progress continues only at the next tick. */
+/* Keys that are due may be locked, so maintenance that has made no progress continues only at the next tick. */
 static void on_maintenance_done(int err, cake_slice_t result, void *arg)
 {
     cake__shard_t *shard = arg;
     const cake__dataset_t *dataset = cake__executor_state(&shard->executor);
-    const cake__shard_state_t *shard_state = cake__shard_shard_state(shard);
+    const cake__shard_state_t *shard_state = cake__shard_state_of(shard);
     CAKE_ASSERT(shard->is_maintenance_running);
     shard->is_maintenance_running = false;
     if (err == 0 && dataset != NULL &&
@@ -52,7 +52,7 @@ static void start_maintenance(cake__shard_t *shard)
 {
     const cake_store_t *store = shard->consistent->store;
     const cake__dataset_t *dataset = cake__executor_state(&shard->executor);
-    const cake__shard_state_t *shard_state = cake__shard_shard_state(shard);
+    const cake__shard_state_t *shard_state = cake__shard_state_of(shard);
     const uint64_t now_ns = cake__now_ns(store->env);
     if (shard->is_maintenance_running || dataset == NULL || shard->executor.is_busy ||
         cake__executor_leader(&shard->executor) != store->node->id ||

@@ -150,7 +150,7 @@ bool cake__shards_are_busy(const cake__consistent_t *consistent)
     return false;
 }
 
-cake__shard_state_t *cake__shard_shard_state(const cake__shard_t *shard)
+cake__shard_state_t *cake__shard_state_of(const cake__shard_t *shard)
 {
     const cake__dataset_t *dataset = cake__executor_state(&shard->executor);
     return dataset != NULL && !shard->executor.is_busy &&

@@ -81,7 +81,7 @@ typedef struct cake__shard {
     struct cake__runner *runner;
     size_t calls; /* The struct is not freed while so many callbacks of the mover and the resolver are pending. */
     bool is_maintenance_running;
-    uint64_t maintenance_version; /* The dataset had this version when the latest maintenance began. */
+    uint64_t maintenance_version; /* The dataset had this version when maintenance last began. */
     bool was_ready;
     cake__unit_t unit;
     uint64_t fence; /* The shard has last reported this fence. */
@@ -161,13 +161,15 @@ typedef struct cake__sharding {
     } seen_scripts[CAKE__SEEN_SCRIPTS];
 } cake__sharding_t;
 
-/* This struct is the state of busy.h. */
+/* A node keeps this state for the BUSY errors of long scripts (node/busy.h). */
 typedef struct cake__busy {
     atomic_bool is_warned; /* A step reads this member on any thread. */
     cake_timer_t timer;    /* The timer runs on the leader while a worker has an item. */
     uint64_t warning_ns;   /* The leader may repeat its warning at this time. */
 } cake__busy_t;
 
+/* This struct is the state of the consistent mode on one node. The modules shards, routing, control and node share
+ * the struct. */
 typedef struct cake__consistent {
     cake__resp_context_t *context;
     cake_store_t *store;
@@ -240,10 +242,11 @@ static inline bool cake__shard_is_ready(const cake__shard_t *shard)
 typedef void (*cake__verdict_fn)(int err, const cake__shard_verdict_t *verdict, void *arg);
 
 /* shards.c */
-/* Returns 0 or CAKE_ENOMEM. */
+/* The caller keeps the callbacks, which the executor of each shard copies. Returns 0 or CAKE_ENOMEM. */
 int cake__shards_init(cake__consistent_t *consistent, uint32_t option_dbs, const cake__executor_t *callbacks);
 /* Frees the released shards, and opens those of which this node has a replica. */
 void cake__shards_update(cake__consistent_t *consistent);
+/* Detaches all shards. The caller must have set sharding.is_stopped. */
 void cake__shards_stop(cake__consistent_t *consistent);
 void cake__shards_free(cake__consistent_t *consistent);
 /* Returns whether a worker is using a runner. */
@@ -265,7 +268,7 @@ void cake__shards_open_known(cake__consistent_t *consistent);
 void cake__shards_learn_maps(cake__consistent_t *consistent, cake_slice_t maps);
 bool cake__shards_own_buckets(const cake__consistent_t *consistent, uint16_t number);
 /* Returns the shard state if this node leads the shard, and may read the shard state and the dataset now. */
-struct cake__shard_state *cake__shard_shard_state(const cake__shard_t *shard);
+struct cake__shard_state *cake__shard_state_of(const cake__shard_t *shard);
 
 /* Returns the ID of the node that leads the group with this slot, as far as this node knows, or 0. */
 uint16_t cake__consistent_slot_leader(const cake__consistent_t *consistent, unsigned db, unsigned slot);
