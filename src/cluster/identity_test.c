@@ -4,6 +4,7 @@
 #include "cluster/health/health_test.h"
 #include "cluster/backup/new_identity.h"
 #include "group/inventory/identity.h"
+#include "node/identity_state.h"
 #include "register/voters.h"
 #include "store/replicas/cluster_uuid.h"
 
@@ -553,6 +554,43 @@ static void a_restored_cluster_and_its_original_both_continue(void **state)
     test_close(&scene.test);
 }
 
+/* An unreadable card stands for a card that gossip has not delivered yet. */
+static int withhold_card(void *node)
+{
+    return cake__membership_set_key(node, cake__slice_str(CAKE__IDENTITY_KEY), cake__slice_str("?"));
+}
+
+static int publish_card(void *node)
+{
+    cake__identity_wake(node);
+    return 0;
+}
+
+static void an_empty_node_derives_no_uuid_from_the_set_of_a_restored_cluster(void **state)
+{
+    scene_t scene = {0};
+    char text[CAKE_UUID_TEXT_MAX];
+    scene_open(&scene);
+    run(&scene, "1", "1");
+    kill_hosts(&scene, "1");
+    assert_int_equal(cake__identity_restore(member_of(&scene, 1)->storage, scene.test.voting.nodes[1].storage,
+                                            scene.test.nodes[1].wal.storage, 1, 2),
+                     0);
+    run(&scene, "1", "1");
+    assert_int_equal(cake__node_call(node_of(&scene, 1), withhold_card, node_of(&scene, 1)), 0);
+    scene.seeds[2] = "1";
+    start_node(&scene, 2);
+    wait_ms(&scene.test, SETTLE_MS); /* The node forgets the UUID that it has heard when it joined. */
+    open_registers(&scene.test.voting, 2);
+    wait_ms(&scene.test, SETTLE_MS);
+    assert_int_equal(cake_node_cluster_uuid(node_of(&scene, 2), text), CAKE_ENOTFOUND);
+    assert_int_equal(cake__node_call(node_of(&scene, 1), publish_card, node_of(&scene, 1)), 0);
+    wait_ms(&scene.test, SETTLE_MS);
+    assert_cluster(&scene, "12", cake__uuid_make(1, 2));
+    assert_int_not_equal(cake__configuration(scene.test.voting.nodes[2].registers)->set, 0);
+    test_close(&scene.test);
+}
+
 static int refuse_new_meta(void *arg, cake_slice_t name, cake_slice_t value)
 {
     return cake__slice_equal(name, cake__slice_str(CAKE__CLUSTER_META)) ? CAKE_ECONFLICT : 0;
@@ -709,6 +747,7 @@ int main(void)
         cmocka_unit_test(a_recovery_fences_the_lost_nodes),
         cmocka_unit_test(a_recovery_survives_a_crash_between_the_backends),
         cmocka_unit_test(a_restored_cluster_and_its_original_both_continue),
+        cmocka_unit_test(an_empty_node_derives_no_uuid_from_the_set_of_a_restored_cluster),
         cmocka_unit_test(an_upgrade_derives_one_uuid_and_can_be_undone),
         cmocka_unit_test(a_downgraded_node_accepts_its_new_registers),
         cmocka_unit_test(an_upgraded_node_learns_the_uuid_of_new_voters),

@@ -109,6 +109,12 @@ void cake__identity_take(cake_node_t *node, const cake__identity_t *identity)
     replace(node, &taken);
 }
 
+bool cake__identity_is_unknown(const cake_node_t *node)
+{
+    return cake__identity_is_enabled(node) && cake__identity(node) == NULL &&
+           !cake__uuid_is_set(&node->identity->fenced);
+}
+
 bool cake__identity_propose(cake_node_t *node, const cake__uuid_t *uuid)
 {
     cake__identity_state_t *state = node->identity;

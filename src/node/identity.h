@@ -83,6 +83,9 @@ void cake__identity_unload(cake_node_t *node, cake__holder_kind_t kind);
 uint64_t cake__identity_snapshot(const cake_node_t *node, cake__buf_t *out);
 uint64_t cake__identity_version(const cake_node_t *node);
 void cake__identity_saved(cake_node_t *node, cake__holder_kind_t kind, uint64_t version, int err);
+/* Returns whether the node supports UUIDs, but neither has one nor has heard of one. A set of acceptors from another
+ * node then does not identify the cluster, because a restore or a recovery keeps the set and changes the UUID. */
+bool cake__identity_is_unknown(const cake_node_t *node);
 /* A node without a UUID takes this one. Returns false while the node waits for another one that it has heard of. */
 bool cake__identity_propose(cake_node_t *node, const cake__uuid_t *uuid);
 /* Records the UUID that is derived from the node's set of acceptors. The caller passes a UUID of zero bytes if the set

@@ -1,5 +1,6 @@
 /* exchange.c: calls between the registers of nodes, on both sides. Every head tells the configuration that its sender
  * knows: so whoever is behind learns it from the first call or reply, and needs no message of its own. */
+#include "node/identity.h"
 #include "register/calls.h"
 #include "register/link.h"
 #include "register/view.h"
@@ -42,7 +43,8 @@ static bool hear(cake__register_peer_t *peer, const cake__register_head_t *head)
     cake_registers_t *registers = peer->registers;
     bool is_sound = cake__rollback_guard_hear(registers, peer, head);
     registers->highest = cake__max_u64(registers->highest, head->highest);
-    cake__configuration_learn(registers, &head->configuration);
+    if (!cake__identity_is_unknown(registers->node)) /* Otherwise the node learns the set from gossip. */
+        cake__configuration_learn(registers, &head->configuration);
     return is_sound && head->configuration.set == cake__configuration(registers)->set;
 }
 

@@ -72,14 +72,22 @@ static void look_at_voters(cake_registers_t *registers)
     }
 }
 
+/* Gossip may deliver a member's set before its UUID. Only a version without UUIDs leaves nothing else to wait for. */
+static bool awaits_uuid_of(const cake_node_t *node, uint16_t member_id)
+{
+    return cake__identity_is_unknown(node) && cake__node_understands(node, member_id, CAKE__FEATURE_IDENTITY);
+}
+
 void cake__view_renew(void *arg)
 {
     cake_registers_t *registers = arg;
     cake__acceptor_status_t acceptor_status;
-    for (size_t i = 0; i < registers->node->told_count; i++)
-        if (cake__acceptor_status_of(registers, registers->node->told[i].member.node_id, &acceptor_status) &&
-            !acceptor_status.is_stopped)
+    for (size_t i = 0; i < registers->node->told_count; i++) {
+        const uint16_t id = registers->node->told[i].member.node_id;
+        if (cake__acceptor_status_of(registers, id, &acceptor_status) && !acceptor_status.is_stopped &&
+            !awaits_uuid_of(registers->node, id))
             cake__configuration_learn(registers, &acceptor_status.configuration);
+    }
     look_at_voters(registers);
     if (!registers->controller->is_published)
         publish(registers);
