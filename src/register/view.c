@@ -72,22 +72,30 @@ static void look_at_voters(cake_registers_t *registers)
     }
 }
 
-/* Gossip may deliver a member's set before its UUID. Only a version without UUIDs leaves nothing else to wait for. */
-static bool awaits_uuid_of(const cake_node_t *node, uint16_t member_id)
+/* Gossip may deliver a member's set before that member's UUID. A node without a UUID then ignores all sets, because a
+ * member of an older version may repeat the same set. */
+static bool awaits_uuid(const cake_registers_t *registers)
 {
-    return cake__identity_is_unknown(node) && cake__node_understands(node, member_id, CAKE__FEATURE_IDENTITY);
+    const cake_node_t *node = registers->node;
+    cake__acceptor_status_t status;
+    for (size_t i = 0; cake__identity_is_unknown(node) && i < node->told_count; i++) {
+        const uint16_t id = node->told[i].member.node_id;
+        if (cake__node_understands(node, id, CAKE__FEATURE_IDENTITY) &&
+            cake__acceptor_status_of(registers, id, &status) && status.configuration.set != 0 && !status.is_stopped)
+            return true;
+    }
+    return false;
 }
 
 void cake__view_renew(void *arg)
 {
     cake_registers_t *registers = arg;
     cake__acceptor_status_t acceptor_status;
-    for (size_t i = 0; i < registers->node->told_count; i++) {
-        const uint16_t id = registers->node->told[i].member.node_id;
-        if (cake__acceptor_status_of(registers, id, &acceptor_status) && !acceptor_status.is_stopped &&
-            !awaits_uuid_of(registers->node, id))
+    const bool may_learn = !awaits_uuid(registers);
+    for (size_t i = 0; may_learn && i < registers->node->told_count; i++)
+        if (cake__acceptor_status_of(registers, registers->node->told[i].member.node_id, &acceptor_status) &&
+            !acceptor_status.is_stopped)
             cake__configuration_learn(registers, &acceptor_status.configuration);
-    }
     look_at_voters(registers);
     if (!registers->controller->is_published)
         publish(registers);
