@@ -89,10 +89,10 @@ static int add_rows(cake__chunk_sink_t *sink)
     int err = cake__manifest_check(&sink->reporter, sink->from, CAKE__MANIFEST_ADVICE, &info);
     if (err != 0 || !info.has_python_chunks)
         return err;
-    err = cake__manifest_read_owner(sink->from, &owner);
-    if (err == 0)
-        err = cake__open_backend(owner.storage, path, 0, NULL, &storage);
-    if (err != 0)
+    if ((err = cake__manifest_read_owner(sink->from, &owner)) != 0)
+        return cake__report(&sink->reporter, err, "cannot read %s/" CAKE__MANIFEST_PYTHON ": %s", sink->from,
+                            cake_strerror(err));
+    if ((err = cake__open_backend(owner.storage, path, 0, NULL, &storage)) != 0)
         return cake__report(&sink->reporter, CAKE_EIO, "cannot open %s: %s; that directory must be writable", path,
                             cake_strerror(err));
     while (err == 0 && result == 0 && !sink->checked.is_complete) {

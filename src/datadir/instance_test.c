@@ -358,6 +358,12 @@ static void a_directory_of_python_keeps_its_place(void **state)
         assert_int_equal(cake__place_find(".", &place), 0);
         assert_int_equal(place.number, number);
     }
+    assert_int_equal(unlink("born"), 0); /* The file "place" has the number too. */
+    assert_int_equal(cake__place_find(".", &place), 0);
+    assert_int_equal(place.number, number);
+    write_file("place", "damaged", 7);
+    assert_int_equal(cake__place_find(".", &place), 0);
+    assert_int_not_equal(place.number, number);
 }
 
 static void a_copy_of_python_is_detected_when_it_is_unpacked_over_the_directory(void **state)

@@ -110,17 +110,15 @@ int cake__place_find(const char *dir, cake__place_t *out)
     char path[CAKE__DATADIR_PATH_MAX + 32];
     uint64_t number = 0;
     const bool has_number = read_python_number(dir, &number);
-    if (number != 0) {
-        *out = (cake__place_t){number, {.born_ns = number}};
-        return 0;
-    }
     snprintf(path, sizeof(path), "%s/place", dir);
     int file = open(path, O_RDONLY | O_CLOEXEC);
     const bool is_missing = file < 0 && errno == ENOENT;
     int err = is_missing ? CAKE_ENOTFOUND : use_and_close(file, read_place, out);
+    if (err == 0 && number != 0 && number != out->number)
+        err = CAKE_ENOTFOUND;
     if (err != CAKE_ENOTFOUND)
         return err;
-    if (!is_missing || !has_number) {
+    if (number == 0 && (!is_missing || !has_number)) {
         if (getrandom(&number, sizeof(number), 0) != (ssize_t)sizeof(number))
             return CAKE_EIO;
         number |= 1;

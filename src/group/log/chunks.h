@@ -84,7 +84,7 @@ int cake__chunks_erase(cake__snapshot_disk_t *disk, cake__snapshot_file_t *file)
 
 typedef struct cake__chunks_visitor {
     int (*on_manifest)(void *arg, const cake__manifest_t *manifest); /* Damaged manifests are skipped. */
-    int (*on_file)(void *arg, const cake__snapshot_file_t *file);    /* This may be NULL. Incomplete files count. */
+    int (*on_file)(void *arg, const cake__snapshot_file_t *file);    /* This may be NULL. It also gets partial files. */
     void *arg;
 } cake__chunks_visitor_t;
 
