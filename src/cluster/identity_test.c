@@ -413,6 +413,18 @@ static void a_node_that_its_seed_refuses_is_never_ready(void **state)
     test_close(&scene.test);
 }
 
+static void a_node_outside_the_cluster_does_not_deny_the_need_for_a_recovery(void **state)
+{
+    const cake_cluster_operation_t recovery = {.size = sizeof recovery, .action = CAKE_CLUSTER_RECOVER};
+    cake_cluster_outcome_t outcome = CAKE_CLUSTER_OUTCOME_INIT;
+    scene_t scene = {0};
+    scene_open(&scene);
+    start(&scene, "2", "1");
+    assert_int_equal(cake_cluster_operate(node_of(&scene, 2), &recovery, &outcome), CAKE_ECONFLICT);
+    assert_non_null(strstr(outcome.message, "has not joined the cluster yet"));
+    test_close(&scene.test);
+}
+
 static void a_wrong_cluster_key_suggests_no_recovery(void **state)
 {
     scene_t scene = {0};
@@ -568,6 +580,8 @@ static int publish_card(void *node)
 
 static void an_empty_node_derives_no_uuid_from_the_set_of_a_restored_cluster(void **state)
 {
+    const cake_cluster_operation_t recovery = {sizeof recovery, CAKE_CLUSTER_RECOVER, .timeout_ms = SETTLE_MS};
+    cake_cluster_outcome_t outcome = CAKE_CLUSTER_OUTCOME_INIT;
     scene_t scene = {0};
     char text[CAKE_UUID_TEXT_MAX];
     scene_open(&scene);
@@ -584,6 +598,8 @@ static void an_empty_node_derives_no_uuid_from_the_set_of_a_restored_cluster(voi
     open_registers(&scene.test.voting, 2);
     wait_ms(&scene.test, SETTLE_MS);
     assert_int_equal(cake_node_cluster_uuid(node_of(&scene, 2), text), CAKE_ENOTFOUND);
+    assert_int_equal(cake_cluster_operate(node_of(&scene, 2), &recovery, &outcome), CAKE_ETIMEDOUT);
+    assert_non_null(strstr(outcome.message, "waiting for the cluster's UUID"));
     assert_int_equal(cake__node_call(node_of(&scene, 1), publish_card, node_of(&scene, 1)), 0);
     wait_ms(&scene.test, SETTLE_MS);
     assert_cluster(&scene, "12", cake__uuid_make(1, 2));
@@ -741,6 +757,7 @@ int main(void)
         cmocka_unit_test(calls_of_another_cluster_are_rejected),
         cmocka_unit_test(a_mixture_of_disks_is_refused),
         cmocka_unit_test(a_node_that_its_seed_refuses_is_never_ready),
+        cmocka_unit_test(a_node_outside_the_cluster_does_not_deny_the_need_for_a_recovery),
         cmocka_unit_test(a_wrong_cluster_key_suggests_no_recovery),
         cmocka_unit_test(a_stray_disk_leaves_the_cluster_working),
         cmocka_unit_test(only_an_empty_seed_joins_a_cluster_without_a_majority),

@@ -49,8 +49,9 @@ static void check_listing(int id, uint64_t delay_ms)
     pass_ms(&voting, 3000);
     erase_majority(&voting);
     pass_ms(&voting, delay_ms);
-    assert_int_equal(cake_cluster_operate(voting.cluster.members[id].node, &recovery, &outcome), CAKE_ECONFLICT);
-    if (strstr(outcome.message, "The majority of shard 0 of keyspace ks would be lost") == NULL)
+    const int err = cake_cluster_operate(voting.cluster.members[id].node, &recovery, &outcome);
+    if (err != CAKE_ECONFLICT ||
+        strstr(outcome.message, "The majority of shard 0 of keyspace ks would be lost") == NULL)
         fail_msg("after %u ms, node %d lists: %s", (unsigned)delay_ms, id, outcome.message);
     voting_close(&voting);
 }

@@ -72,13 +72,13 @@ static void look_at_voters(cake_registers_t *registers)
     }
 }
 
-/* Gossip may deliver a member's set before that member's UUID. A node without a UUID then ignores all sets, because a
- * member of an older version may repeat the same set. */
-static bool awaits_uuid(const cake_registers_t *registers)
+bool cake__registers_await_uuid(const cake_registers_t *registers)
 {
     const cake_node_t *node = registers->node;
     cake__acceptor_status_t status;
-    for (size_t i = 0; cake__identity_is_unknown(node) && i < node->told_count; i++) {
+    if (!cake__node_understands(node, node->id, CAKE__FEATURE_IDENTITY) || cake__identity(node) != NULL)
+        return false;
+    for (size_t i = 0; i < node->told_count; i++) {
         const uint16_t id = node->told[i].member.node_id;
         if (cake__node_understands(node, id, CAKE__FEATURE_IDENTITY) &&
             cake__acceptor_status_of(registers, id, &status) && status.configuration.set != 0 && !status.is_stopped)
@@ -91,7 +91,8 @@ void cake__view_renew(void *arg)
 {
     cake_registers_t *registers = arg;
     cake__acceptor_status_t acceptor_status;
-    const bool may_learn = !awaits_uuid(registers);
+    /* A node that waits for a UUID ignores all sets, because a member of an older version may repeat the same set. */
+    const bool may_learn = !cake__identity_is_unknown(registers->node) || !cake__registers_await_uuid(registers);
     for (size_t i = 0; may_learn && i < registers->node->told_count; i++)
         if (cake__acceptor_status_of(registers, registers->node->told[i].member.node_id, &acceptor_status) &&
             !acceptor_status.is_stopped)

@@ -12,6 +12,8 @@ void cake__acceptor_status_publish_soon(cake_registers_t *registers);
 /* What a node has published, or this one's own. False: it is not ALIVE, or has no registers. */
 bool cake__acceptor_status_of(const cake_registers_t *registers, uint16_t node_id, cake__acceptor_status_t *out);
 void cake__view_renew(void *registers); /* members have changed */
+/* Returns whether this node lacks the UUID of a member whose set gossip has already delivered. */
+bool cake__registers_await_uuid(const cake_registers_t *registers);
 
 cake__voters_t cake__voters_alive(const cake_registers_t *registers); /* and on the storage that they joined with */
 int cake__registers_refusal(const cake_registers_t *registers);       /* why no call needs to be tried; 0: it may be */

@@ -31,7 +31,8 @@ typedef struct {
     bool is_store_stuck;
     bool do_joins_stall; /* The replicas with new disks cannot join, because they need a node that is down. */
     bool are_registers_stuck;
-    bool has_no_voters; /* No survivor knows any voters, and a bootstrap would wait for the lost nodes. */
+    bool knows_no_voters; /* This node has not learned of any voters. It may just have started. */
+    bool has_no_voters;   /* No survivor knows any voters, and a bootstrap would wait for the lost nodes. */
     unsigned needs[CAKE__GROUP_NEEDS]; /* This many groups have each need. */
     bool has_kept_side;                /* A live node has a replica with the operator's keep_id. */
     cake__shard_damage_t shards;
@@ -79,8 +80,9 @@ static void assess_registers(cake_registers_t *registers, damage_t *damage)
 {
     const cake__configuration_t *voters = cake__configuration(registers);
     cake__view_renew(registers);
-    damage->has_no_voters = voters->set == 0 && !registers->options.is_manual &&
-                            (cake__identity(registers->node) != NULL || damage->lost[0] != 0);
+    damage->knows_no_voters = voters->set == 0 && !registers->options.is_manual;
+    damage->has_no_voters =
+        damage->knows_no_voters && (cake__identity(registers->node) != NULL || damage->lost[0] != 0);
     damage->are_registers_stuck = voters->set != 0 && !cake__is_quorum(voters, cake__voters_alive(registers));
     for (unsigned i = 0; i < voters->count && registers->options.store == NULL; i++) {
         if (!is_live(registers->node, voters->voters[i].node_id))
@@ -174,6 +176,8 @@ static int check_members(cake__operation_t *operation)
                                        "this node has not opened the registers; recover through node %u",
                                        member->node_id);
     }
+    if (operation->parts.registers != NULL && cake__registers_await_uuid(operation->parts.registers))
+        return cake__operation_wait(operation, "waiting for the cluster's UUID from the other nodes");
     if (silent == 0 && operation->parts.registers != NULL)
         silent = find_starting_voter(operation->parts.registers);
     if (silent != 0)
@@ -251,6 +255,10 @@ static int finish_without_change(cake__operation_t *operation, const damage_t *d
             "a majority is up, so the cluster needs no recovery; start the nodes that are down (%s), "
             "or remove them with datacake forget",
             damage->lost);
+    if (damage->knows_no_voters && operation->parts.store != NULL && !operation->parts.store->is_joined)
+        return cake__operation_say(operation, CAKE_ECONFLICT,
+                                   "cannot tell whether the cluster needs a recovery, because this node has not joined "
+                                   "the cluster yet; repeat the command later, or use another node");
     return cake__operation_say(operation, 0, "The cluster needs no recovery.");
 }
 
@@ -286,7 +294,7 @@ static int begin_fencing(cake__operation_t *operation)
 /* A handle can outlive its deleted group, until the node has read the register. */
 static bool is_early(const cake__operation_t *operation, const damage_t *damage)
 {
-    return (damage->unseen != 0 || damage->has_no_voters ||
+    return (damage->unseen != 0 || damage->knows_no_voters ||
             count_missing_groups(damage) > damage->needs[CAKE__NEEDS_DELETION]) &&
            cake__now_ns(operation->node->env) < operation->started_ns + SEARCH_MS * CAKE_NS_PER_MS;
 }
