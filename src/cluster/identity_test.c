@@ -601,6 +601,7 @@ static void an_empty_node_derives_no_uuid_from_the_set_of_a_restored_cluster(voi
     assert_int_equal(cake_cluster_operate(node_of(&scene, 2), &recovery, &outcome), CAKE_ETIMEDOUT);
     assert_non_null(strstr(outcome.message, "waiting for the cluster's UUID"));
     assert_int_equal(cake__node_call(node_of(&scene, 1), publish_card, node_of(&scene, 1)), 0);
+    open_store(&scene, 2);
     wait_ms(&scene.test, SETTLE_MS);
     assert_cluster(&scene, "12", cake__uuid_make(1, 2));
     assert_int_not_equal(cake__configuration(scene.test.voting.nodes[2].registers)->set, 0);
