@@ -581,6 +581,8 @@ static int publish_card(void *node)
 static void an_empty_node_derives_no_uuid_from_the_set_of_a_restored_cluster(void **state)
 {
     const cake_cluster_operation_t recovery = {sizeof recovery, CAKE_CLUSTER_RECOVER, .timeout_ms = SETTLE_MS};
+    const cake_cluster_operation_t removal = {sizeof removal, CAKE_CLUSTER_FORGET, .node_id = 3,
+                                              .timeout_ms = SETTLE_MS};
     cake_cluster_outcome_t outcome = CAKE_CLUSTER_OUTCOME_INIT;
     scene_t scene = {0};
     char text[CAKE_UUID_TEXT_MAX];
@@ -599,6 +601,8 @@ static void an_empty_node_derives_no_uuid_from_the_set_of_a_restored_cluster(voi
     wait_ms(&scene.test, SETTLE_MS);
     assert_int_equal(cake_node_cluster_uuid(node_of(&scene, 2), text), CAKE_ENOTFOUND);
     assert_int_equal(cake_cluster_operate(node_of(&scene, 2), &recovery, &outcome), CAKE_ETIMEDOUT);
+    assert_non_null(strstr(outcome.message, "waiting for the cluster's UUID"));
+    assert_int_equal(cake_cluster_operate(node_of(&scene, 2), &removal, &outcome), CAKE_ETIMEDOUT);
     assert_non_null(strstr(outcome.message, "waiting for the cluster's UUID"));
     assert_int_equal(cake__node_call(node_of(&scene, 1), publish_card, node_of(&scene, 1)), 0);
     open_store(&scene, 2);

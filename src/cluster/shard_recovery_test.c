@@ -1,4 +1,5 @@
 /* These tests run `recover` and `forget` while erased nodes are joining, when the plan cannot show their losses yet. */
+#include "cluster/shard_port.h"
 #include "cluster/shard_status.h"
 #include "cluster/sharded_test.h"
 #include "store/replicas/peers.h"
@@ -175,6 +176,97 @@ static void a_listing_names_a_live_node_that_has_not_reported(void **state)
     voting_close(&voting);
 }
 
+/* This port of the sharded databases holds a recovery in its second survey, when the stores have already reported. */
+typedef struct {
+    unsigned surveys;
+    uint64_t survey_ns;   /* The latest survey began at this time. */
+    uint64_t released_ns; /* The test has released the recovery at this time, unless it is 0. */
+    int err;              /* This is 1 while the recovery runs. */
+    cake_cluster_outcome_t outcome;
+} held_recovery_t;
+
+static bool hold_second_survey(void *arg, uint64_t since_ns)
+{
+    held_recovery_t *held = arg;
+    held->surveys += since_ns != held->survey_ns;
+    held->survey_ns = since_ns;
+    return held->surveys == 1 || held->released_ns != 0;
+}
+
+static cake__shard_damage_t assert_current_survey(void *arg)
+{
+    const held_recovery_t *held = arg;
+    assert_true(held->survey_ns >= held->released_ns);
+    return (cake__shard_damage_t){0};
+}
+
+static void describe_no_shards(void *arg, struct cake__operation *operation)
+{
+}
+
+static void keep_outcome(int err, const cake_cluster_outcome_t *outcome, void *arg)
+{
+    held_recovery_t *held = arg;
+    held->err = err;
+    held->outcome = *outcome;
+}
+
+/* Node 3 returns after the wait for the stores would have ended. */
+static void check_late_node(bool does_report, int err, const char *text)
+{
+    static const cake__shard_port_ops_t ops = {hold_second_survey, assert_current_survey, describe_no_shards};
+    const cake_cluster_operation_t recovery = {.size = sizeof recovery, .action = CAKE_CLUSTER_RECOVER};
+    held_recovery_t held = {.err = 1};
+    voting_t voting = {0};
+    sharded_open(&voting, NODES, 1, NODES, NULL);
+    pass_ms(&voting, 3000);
+    cake_node_t *node = voting.cluster.members[1].node;
+    crash(&voting, 3);
+    pass_ms(&voting, 20000);
+    assert_int_equal(cake__shard_port_set(node, (cake__shard_port_t){&ops, &held}), 0);
+    assert_int_equal(cake_cluster_operate_async(node, &recovery, keep_outcome, &held), 0);
+    pass_ms(&voting, 11000);
+    cluster_start(&voting.cluster, 3);
+    open_registers(&voting, 3);
+    pass_ms(&voting, 3000);
+    if (!does_report)
+        assert_int_equal(cake_node_remove_service(voting.cluster.members[3].node, CAKE__STORE_SERVICE), 0);
+    assert_int_equal(held.surveys, 2);
+    held.released_ns = cake__now_ns(node->env);
+    while (held.err == 1)
+        pass_ms(&voting, 100);
+    if (held.err != err || strstr(held.outcome.message, text) == NULL)
+        fail_msg("expected %d and \"%s\", but got %d and \"%s\"", err, text, held.err, held.outcome.message);
+    voting_close(&voting);
+}
+
+static void a_recovery_surveys_a_node_that_appears_late(void **state)
+{
+    check_late_node(false, CAKE_ECONFLICT, "has not arrived from node 3 within");
+    check_late_node(true, 0, "The cluster needs no recovery.");
+}
+
+/* Node 1 has the only plan, and has not opened its store. The erased nodes cannot know that it is a replica. */
+static void a_joining_node_expects_a_report_from_every_member(void **state)
+{
+    const cake_cluster_operation_t removal = {.action = CAKE_CLUSTER_FORGET, .node_id = 2};
+    voting_t voting = {0};
+    sharded_open(&voting, 3, 1, 3, NULL);
+    pass_ms(&voting, 3000);
+    member_t *survivor = &voting.cluster.members[1];
+    assert_int_equal(cake_registers_close(voting.nodes[1].registers), 0);
+    voting.nodes[1].registers = NULL;
+    assert_int_equal(cake_store_close(survivor->store), 0);
+    survivor->store = NULL;
+    erase_nodes(&voting, 1u << 2 | 1u << 3);
+    pass_ms(&voting, 1000);
+    crash(&voting, 2);
+    pass_ms(&voting, 20000);
+    assert_true(store_at(&voting, 3)->is_alone);
+    assert_outcome(&voting, 3, removal, CAKE_ECONFLICT, "has not arrived from node 1 within");
+    voting_close(&voting);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -185,6 +277,8 @@ int main(void)
         cmocka_unit_test(a_recovery_names_the_node_that_the_joins_need),
         cmocka_unit_test(a_recovery_names_the_stopped_nodes_that_it_has_not_removed),
         cmocka_unit_test(a_listing_names_a_live_node_that_has_not_reported),
+        cmocka_unit_test(a_recovery_surveys_a_node_that_appears_late),
+        cmocka_unit_test(a_joining_node_expects_a_report_from_every_member),
     };
     cmocka_set_test_filter(getenv("CAKE_TEST_ONLY"));
     return cmocka_run_group_tests(tests, NULL, NULL);

@@ -155,7 +155,7 @@ static int call_roll(cake__operation_t *operation)
  * obstacle therefore counts only after two roll calls. */
 static bool has_roll(const removal_t *removal)
 {
-    return removal->roll.started_ns != 0 && removal->roll.silent == 0 &&
+    return cake__roll_is_current(&removal->roll) && removal->roll.silent == 0 &&
            (removal->outlooks & ~removal->previous_outlooks) >> CAN_SHRINK == 0;
 }
 
@@ -257,10 +257,9 @@ static bool is_known(const cake__operation_t *operation, const cake__peer_t *pee
             (cake__is_voter(registers, node_id) || cake__record_find(cake__record(registers), node_id) != NULL));
 }
 
-/* A node with a new disk has not received the plan yet. */
 static bool may_have_shards(const cake_store_t *store)
 {
-    return store != NULL && (store->sharding->version != 0 || !store->is_joined);
+    return store != NULL && (store->sharding->version != 0 || cake__shards_may_be_unknown(store));
 }
 
 static int remove_stopped(cake__operation_t *operation)

@@ -1,7 +1,9 @@
 /* operation.c runs the steps of operations, and ends an operation on a timeout, a cancellation or the node's stop. */
 #include "cluster/operations/operation.h"
 
+#include "base/map.h"
 #include "node/features.h"
+#include "register/view.h"
 
 #include <stdarg.h>
 #include <stdio.h>
@@ -113,6 +115,21 @@ static int interrupt(cake__operation_t *operation, int err, const char *cause)
                                operation->progress);
 }
 
+static void note_members(cake__operation_t *operation)
+{
+    const cake_node_t *node = operation->node;
+    uint64_t hash = 0;
+    for (size_t i = 0; i < node->told_count; i++) {
+        const cake_member_t *member = &node->told[i].member;
+        const uint64_t process[] = {hash, member->node_id, member->generation};
+        if (cake__member_is_live(member))
+            hash = cake__hash_bytes(process, sizeof process);
+    }
+    if (hash != operation->members_hash)
+        operation->members_ns = cake__now_ns(node->env);
+    operation->members_hash = hash;
+}
+
 /* Returns a live member that has published no version, or 0. */
 static uint16_t find_unknown_version(const cake_node_t *node)
 {
@@ -127,17 +144,23 @@ static uint16_t find_unknown_version(const cake_node_t *node)
 }
 
 /* Gossip brings the version of a starting node after the node itself, and a step would mistake that node for an old
- * one. The wait is limited, because version 0.1.0 publishes no version. */
+ * one. The wait is limited, because version 0.1.0 publishes no version. A node that awaits the cluster's UUID knows no
+ * voters yet, and a step would conclude that there are none. */
 static int take_step(cake__operation_t *operation)
 {
     cake_env_t *env = operation->node->env;
-    const uint16_t unknown = operation->request.action == CAKE_CLUSTER_WAIT ? 0 : find_unknown_version(operation->node);
+    note_members(operation);
+    if (operation->request.action == CAKE_CLUSTER_WAIT)
+        return operation->action->step(operation);
+    const uint16_t unknown = find_unknown_version(operation->node);
     if (unknown == 0)
         operation->versions_ns = 0;
     else if (operation->versions_ns == 0)
         operation->versions_ns = cake__deadline_ns(env, VERSION_MS);
     if (cake__now_ns(env) < operation->versions_ns)
         return cake__operation_wait(operation, "waiting for node %u to report its version", unknown);
+    if (operation->parts.registers != NULL && cake__registers_await_uuid(operation->parts.registers))
+        return cake__operation_wait(operation, "waiting for the cluster's UUID from the other nodes");
     return operation->action->step(operation);
 }
 

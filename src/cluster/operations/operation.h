@@ -34,10 +34,13 @@ struct cake__operation {
     cake_cluster_operation_t request;
     cake__cluster_parts_t parts; /* The parts are valid only during a step. */
     uint64_t started_ns;
+    /* The same processes have been the live members since this time. A survey that began earlier is outdated, because
+     * it may have missed a node. */
+    uint64_t members_ns;
     void *state;
     /* The confirmation of this operation covers the shards of keyspaces with these numbers (shard_removal.c). */
     uint64_t accepted_shards[CAKE__PLAN_SHARDS_MAX / 64];
-    uint64_t reports_ns;    /* The wait for the reports of the stores ends at this time. It is 0 before that wait. */
+    uint64_t reports_ns;    /* The latest wait for the reports of the stores began at this time, unless it is 0. */
     bool has_store_reports; /* All live stores have responded since that wait began. */
     uint16_t silent_store;  /* The report of this live node was missing in the latest survey. It may be 0. */
 
@@ -46,7 +49,8 @@ struct cake__operation {
     const cake__cluster_action_t *action;
     cake_timer_t tick;
     uint64_t deadline_ns;
-    uint64_t versions_ns; /* The wait for an unknown version ends at this time. It is 0 while all are known. */
+    uint64_t versions_ns;  /* The wait for an unknown version ends at this time. It is 0 while all are known. */
+    uint64_t members_hash; /* This hash covers the ID and the generation of each live member. */
     size_t pending;
     int result; /* The result is CAKE__OPERATION_WAITS until the operation ends. */
     cake_cluster_outcome_t outcome;

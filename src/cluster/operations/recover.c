@@ -176,8 +176,6 @@ static int check_members(cake__operation_t *operation)
                                        "this node has not opened the registers; recover through node %u",
                                        member->node_id);
     }
-    if (operation->parts.registers != NULL && cake__registers_await_uuid(operation->parts.registers))
-        return cake__operation_wait(operation, "waiting for the cluster's UUID from the other nodes");
     if (silent == 0 && operation->parts.registers != NULL)
         silent = find_starting_voter(operation->parts.registers);
     if (silent != 0)
@@ -309,7 +307,7 @@ static bool awaits_election(const cake__operation_t *operation)
     {
         may_elect |= cake__survey_may_elect(&group->survey) || cake__survey_may_lose_leader(&group->survey);
     }
-    const uint64_t since_ns = cake__max_u64(operation->started_ns, recovery->silent_ns);
+    const uint64_t since_ns = cake__max_u64(operation->members_ns, recovery->silent_ns);
     return may_elect && cake__now_ns(operation->node->env) < since_ns + ELECTION_MS * CAKE_NS_PER_MS;
 }
 
@@ -499,6 +497,8 @@ static int step(cake__operation_t *operation)
     if (recovery->err != 0)
         return cake__operation_say(operation, recovery->err, "cannot survey the groups: %s",
                                    cake_strerror(recovery->err));
+    if (!cake__roll_is_current(&recovery->roll))
+        return cake__operation_wait(operation, "surveying the nodes again, because a node has started or stopped");
     const int obstacle = check_members(operation);
     if (obstacle != 0) {
         recovery->silent_ns = cake__now_ns(env);

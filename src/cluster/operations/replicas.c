@@ -144,7 +144,7 @@ static int resize_voters(cake__operation_t *operation)
     if (!registers->options.is_manual && (configuration->new != 0 || configuration->count != count))
         return cake__operation_wait(operation, "waiting for the number of voters to change from %d to %u",
                                     __builtin_popcount(configuration->old), count);
-    if (resizing->roll.started_ns != 0 && resizing->roll.silent == 0 && !resizing->is_database_due)
+    if (cake__roll_is_current(&resizing->roll) && resizing->roll.silent == 0 && !resizing->is_database_due)
         return cake__operation_say(
             operation, 0, "the replica count is %u%s", count,
             registers->options.is_manual

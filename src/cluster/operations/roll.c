@@ -47,6 +47,11 @@ bool cake__roll_can_host(const cake__operation_t *operation, const cake_member_t
            !cake__is_departing(operation->parts.registers, member->node_id);
 }
 
+bool cake__roll_is_current(const cake__roll_t *roll)
+{
+    return roll->operation != NULL && roll->started_ns >= roll->operation->members_ns;
+}
+
 bool cake__roll_is_due(const cake__roll_t *roll, const cake__operation_t *operation)
 {
     return roll->started_ns == 0 || cake__now_ns(operation->node->env) - roll->started_ns >= PAUSE_MS * CAKE_NS_PER_MS;

@@ -29,6 +29,8 @@ int cake__roll_send(cake__roll_t *roll, uint16_t node_id, const char *path, uint
                     const cake__buf_t *request, cake__roll_reply_fn fn, void *arg);
 /* Cancels the latest roll call, and the calls that have followed it. */
 void cake__roll_cancel(cake__roll_t *roll);
+/* Returns whether there has been a roll call since the latest change of the live members. */
+bool cake__roll_is_current(const cake__roll_t *roll);
 /* Returns whether the previous roll call is old enough for another one. */
 bool cake__roll_is_due(const cake__roll_t *roll, const cake__operation_t *operation);
 /* Returns the live node that hosts groups and follows the given node in the circle of IDs, or 0 if there is none. */

@@ -9,10 +9,8 @@
 #include "register/shard_planner.h"
 #include "store/replicas/features.h"
 #include "store/replicas/peers.h"
-#include "store/replicas/settle.h"
 
 #define SURVEY_MS  1000u
-#define YOUNG_MS   3000u  /* A store that has just started finds the other stores within this time. */
 #define REPORTS_MS 10000u /* A listing waits this long for the reports of all live stores. */
 
 /* Returns the number of shards. Only registers that were opened with the store can move them. */
@@ -129,13 +127,18 @@ bool cake__shard_drain_wait(const cake__shard_drain_t *drain)
 
 /* ---- Stopped nodes ----------------------------------------------------------------------------------------------- */
 
-/* A replica may still be opening its store. A store that has just started does not know yet which members have stores.
- * Old versions are not asked. */
+bool cake__shards_may_be_unknown(const cake_store_t *store)
+{
+    return !store->is_joined || store->is_alone;
+}
+
+/* A replica may still be opening its store, and so may a new member. Old versions are not asked. */
 static bool must_report(const cake__peer_t *peer)
 {
     const cake_store_t *store = peer->store;
-    const bool is_young = cake__now_ns(store->env) - store->settling->began_ns < YOUNG_MS * CAKE_NS_PER_MS;
-    return cake__peer_is_there(peer) && (peer->has_store || peer->is_replica || is_young) &&
+    const bool is_new = cake__now_ns(store->env) - peer->joined_ns < CAKE__MEET_MS * CAKE_NS_PER_MS;
+    return cake__peer_is_there(peer) &&
+           (peer->has_store || peer->is_replica || is_new || cake__shards_may_be_unknown(store)) &&
            (peer->version.text[0] == '\0' || cake__peer_understands(peer, CAKE__FEATURE_STORE_SHARDS));
 }
 
@@ -162,9 +165,12 @@ static void on_stores_surveyed(const cake__store_survey_t *survey, void *arg)
 bool cake__shards_await_reports(cake__operation_t *operation)
 {
     cake_env_t *env = operation->node->env;
-    if (operation->reports_ns == 0)
-        operation->reports_ns = cake__deadline_ns(env, REPORTS_MS);
-    if (operation->parts.store == NULL || operation->has_store_reports || cake__now_ns(env) >= operation->reports_ns)
+    if (operation->reports_ns < operation->members_ns) {
+        operation->reports_ns = cake__now_ns(env);
+        operation->has_store_reports = false;
+    }
+    if (operation->parts.store == NULL || operation->has_store_reports ||
+        cake__now_ns(env) - operation->reports_ns >= REPORTS_MS * CAKE_NS_PER_MS)
         return false;
     if (cake__store_survey(operation->parts.store, on_stores_surveyed, operation) == 0)
         cake__operation_begin_call(operation);
