@@ -422,6 +422,11 @@ static void a_node_outside_the_cluster_does_not_deny_the_need_for_a_recovery(voi
     start(&scene, "2", "1");
     assert_int_equal(cake_cluster_operate(node_of(&scene, 2), &recovery, &outcome), CAKE_ECONFLICT);
     assert_non_null(strstr(outcome.message, "has not joined the cluster yet"));
+    start(&scene, "3", "12");
+    wait_ms(&scene.test, 5 * SETTLE_MS); /* Both stores give up their joins, and continue alone. */
+    assert_true(member_of(&scene, 2)->store->is_alone);
+    assert_int_equal(cake_cluster_operate(node_of(&scene, 2), &recovery, &outcome), CAKE_ECONFLICT);
+    assert_non_null(strstr(outcome.message, "has not joined the cluster yet"));
     test_close(&scene.test);
 }
 

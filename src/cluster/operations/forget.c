@@ -10,6 +10,7 @@
 #include "group/group.h"
 #include "group/placement/ring.h"
 #include "register/view.h"
+#include "store/replicas/join.h"
 #include "store/replicas/peers.h"
 #include "store/replicas/removal.h"
 
@@ -259,7 +260,7 @@ static bool is_known(const cake__operation_t *operation, const cake__peer_t *pee
 
 static bool may_have_shards(const cake_store_t *store)
 {
-    return store != NULL && (store->sharding->version != 0 || cake__shards_may_be_unknown(store));
+    return store != NULL && (store->sharding->version != 0 || cake__join_is_outside(store));
 }
 
 static int remove_stopped(cake__operation_t *operation)

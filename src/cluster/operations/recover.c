@@ -253,7 +253,7 @@ static int finish_without_change(cake__operation_t *operation, const damage_t *d
             "a majority is up, so the cluster needs no recovery; start the nodes that are down (%s), "
             "or remove them with datacake forget",
             damage->lost);
-    if (damage->knows_no_voters && operation->parts.store != NULL && !operation->parts.store->is_joined)
+    if (damage->knows_no_voters && operation->parts.store != NULL && cake__join_is_outside(operation->parts.store))
         return cake__operation_say(operation, CAKE_ECONFLICT,
                                    "cannot tell whether the cluster needs a recovery, because this node has not joined "
                                    "the cluster yet; repeat the command later, or use another node");

@@ -8,6 +8,7 @@
 #include "cluster/operations/sentence.h"
 #include "register/shard_planner.h"
 #include "store/replicas/features.h"
+#include "store/replicas/join.h"
 #include "store/replicas/peers.h"
 
 #define SURVEY_MS  1000u
@@ -127,18 +128,13 @@ bool cake__shard_drain_wait(const cake__shard_drain_t *drain)
 
 /* ---- Stopped nodes ----------------------------------------------------------------------------------------------- */
 
-bool cake__shards_may_be_unknown(const cake_store_t *store)
-{
-    return !store->is_joined || store->is_alone;
-}
-
 /* A replica may still be opening its store, and so may a new member. Old versions are not asked. */
 static bool must_report(const cake__peer_t *peer)
 {
     const cake_store_t *store = peer->store;
     const bool is_new = cake__now_ns(store->env) - peer->joined_ns < CAKE__MEET_MS * CAKE_NS_PER_MS;
     return cake__peer_is_there(peer) &&
-           (peer->has_store || peer->is_replica || is_new || cake__shards_may_be_unknown(store)) &&
+           (peer->has_store || peer->is_replica || is_new || cake__join_is_outside(store)) &&
            (peer->version.text[0] == '\0' || cake__peer_understands(peer, CAKE__FEATURE_STORE_SHARDS));
 }
 

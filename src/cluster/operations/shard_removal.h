@@ -30,9 +30,6 @@ int cake__shard_drain_refuse(const cake__shard_drain_t *drain);
 /* Reports the shards that the draining node still has, and returns false if there are none. */
 bool cake__shard_drain_wait(const cake__shard_drain_t *drain);
 
-/* Returns whether the store is not part of the cluster yet. It may then know neither the plan nor the replicas. */
-bool cake__shards_may_be_unknown(const cake_store_t *store);
-
 /* Surveys the live stores, and returns whether the step must wait. Their responses show which disks are new, and bring
  * the newest plan. Without them, a list of losses would omit the shards of erased nodes. The survey also runs if this
  * node knows no sharded keyspace, and it starts again whenever the live members change. */

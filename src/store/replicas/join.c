@@ -474,6 +474,11 @@ void cake__join_continue(cake_store_t *store)
         end_alone(store);
 }
 
+bool cake__join_is_outside(const cake_store_t *store)
+{
+    return !store->is_joined || store->is_alone;
+}
+
 bool cake__join_is_over(const cake_store_t *store)
 {
     return store->is_joined && (!store->is_alone || cake__now_ns(store->env) >= store->joining->deadline_ns);

@@ -40,6 +40,8 @@ void cake__join_watch(cake_store_t *store);                   /* looks again and
 void cake__join_continue(cake_store_t *store);
 /* Takes writes at all levels, or has waited join_timeout_ms for that. */
 bool cake__join_is_over(const cake_store_t *store);
+/* Returns whether the store is not part of the cluster yet. It may then know neither the plan nor the replicas. */
+bool cake__join_is_outside(const cake_store_t *store);
 /* Reports whether calls at this level must wait, because the node may be a replica that has lost its disk. */
 bool cake__join_delays(const cake_store_t *store, cake_consistency_t level);
 int cake__join_load(cake_store_t *store, cake_slice_t value); /* of CAKE_JOINED_META */
