@@ -172,6 +172,7 @@ void cake__group_on_status(cake_group_t *group, cake__group_peer_t *peer, cake_s
     cake__group_touch(group);
     if (replica == NULL)
         return;
+    replica->newest_member = cake__max_u64(replica->newest_member, status.member);
     if (replica->raft.leader == 0 || cake__replica_leads(replica))
         note_members(replica, peer->node_id, &status);
     if (is_obsolete(replica, &status))

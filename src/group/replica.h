@@ -61,6 +61,7 @@ struct cake__group_replica {
     cake__raft_t raft;
     cake_group_t *group;    /* The replica is retired if group->replica does not point back to it. */
     cake__raft_id_t origin; /* This was the replica's first member ID. Only a rescue gives it another member ID. */
+    cake__raft_id_t newest_member; /* This is the highest member ID that a node has reported in a status. */
     uint64_t storage;
 
     /* These members hold the state of the core that the replica has last reacted to. */

@@ -3,6 +3,11 @@
 #define NODE_BITS  16
 #define SERIAL_MAX (UINT64_MAX >> (NODE_BITS + 1))
 
+uint64_t cake__raft_serial_of(cake__raft_id_t id)
+{
+    return id >> NODE_BITS;
+}
+
 int cake__raft_config_find(const cake__raft_config_t *config, cake__raft_id_t id)
 {
     for (int i = 0; i < config->count; i++) {
@@ -25,7 +30,7 @@ bool cake__raft_config_is_voter(const cake__raft_config_t *config, cake__raft_id
 
 bool cake__raft_config_has_removed(const cake__raft_config_t *config, cake__raft_id_t id)
 {
-    return id >> NODE_BITS <= config->last_serial && cake__raft_config_find(config, id) < 0;
+    return cake__raft_serial_of(id) <= config->last_serial && cake__raft_config_find(config, id) < 0;
 }
 
 cake__raft_id_t cake__raft_config_add(cake__raft_config_t *config, uint16_t node_id, uint64_t storage)
@@ -90,7 +95,7 @@ bool cake__raft_config_is_valid(const cake__raft_config_t *config)
             return false;
         previous = config->members[i].id;
     }
-    return previous >> NODE_BITS <= config->last_serial;
+    return cake__raft_serial_of(previous) <= config->last_serial;
 }
 
 void cake__raft_config_encode(const cake__raft_config_t *config, cake__buf_t *out)

@@ -43,6 +43,9 @@ static inline uint16_t cake__raft_node_of(cake__raft_id_t id)
     return (uint16_t)id;
 }
 
+/* Returns the serial number in a member ID. */
+uint64_t cake__raft_serial_of(cake__raft_id_t id);
+
 static inline cake__raft_set_t cake__raft_bit(unsigned position)
 {
     return (cake__raft_set_t)(1u << position);

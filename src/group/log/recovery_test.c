@@ -356,6 +356,31 @@ static void a_rescue_continues_from_a_copy(void **state)
     test_close(&test);
 }
 
+/* Node 2 misses two rescues, whose jumps in serial numbers together exceed any single jump. */
+static void a_rescue_replaces_the_members_of_rescues_that_it_has_missed(void **state)
+{
+    test_cluster_t test = {0};
+    test_open(&test, 3);
+    add_until(&test, 1, 5);
+    wait_ms(&test, 1000);
+    crash_node(&test, 2);
+    for (int round = 0; round < 3; round++) {
+        const int rescuer = round < 2 ? 1 : 2;
+        crash_node(&test, 1);
+        crash_node(&test, 3);
+        test.options.place++;
+        restart_node(&test, rescuer);
+        restart_node(&test, 3);
+        wait_ms(&test, 6000);
+        assert_int_equal(cake_group_rescue(group_on(&test, rescuer, "g")), 0);
+        wait_ms(&test, 10000);
+        assert_int_equal(replica_on(&test, 3).err, 0);
+        assert_int_equal(replica_on(&test, 3).leader, replica_on(&test, rescuer).leader);
+    }
+    assert_int_equal(add(&test, 3), 6);
+    test_close(&test);
+}
+
 static void write_sealed(cake_storage_t *storage, const char *keyspace, const cake_doc_t *row, size_t at,
                          uint8_t change)
 {
@@ -425,6 +450,7 @@ int main(void)
         cmocka_unit_test(a_leader_appends_no_entry_above_the_limit),
         cmocka_unit_test(a_peer_notices_that_the_last_row_is_lost),
         cmocka_unit_test(a_rescue_continues_from_a_copy),
+        cmocka_unit_test(a_rescue_replaces_the_members_of_rescues_that_it_has_missed),
         cmocka_unit_test(malformed_rows_with_valid_checksums_are_handled),
         cmocka_unit_test(the_data_of_another_owner_is_rejected),
     };

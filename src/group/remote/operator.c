@@ -313,14 +313,17 @@ static int check_rescue(void *arg)
     return is_early || cake__raft_needs_write(&replica->raft) || !group->groups->peers->self->is_up ? CAKE_EBUSY : 0;
 }
 
-/* The jump in serial numbers marks all earlier members as removed, including those that this replica never heard of. */
+/* The jump in serial numbers marks all earlier members as removed, including those that this replica never heard of.
+ * The log may lack the jump of an earlier rescue, and a node refuses any ID below its latest one. The jump therefore
+ * starts at the highest ID that any node has reported. */
 static int continue_alone(cake_group_t *group)
 {
     cake_groups_t *groups = group->groups;
     cake__group_replica_t *replica = group->replica;
     cake__raft_config_t config = {.old_voters = 1, .new_voters = 1};
-    config.last_serial =
-        replica->raft.config.last_serial + RESCUE_SERIALS + cake__draw_u64(groups->env) % RESCUE_SERIALS;
+    const uint64_t reported = cake__raft_serial_of(cake__max_u64(replica->newest_member, group->member));
+    config.last_serial = cake__max_u64(replica->raft.config.last_serial, reported) + RESCUE_SERIALS +
+                         cake__draw_u64(groups->env) % RESCUE_SERIALS;
     const cake__raft_id_t member = cake__raft_config_add(&config, groups->node->id, groups->wal->position.storage);
     const int err = cake__replica_step(replica, (cake__raft_event_t){CAKE__RAFT_RESCUE, .config = &config});
     if (err != 0)
