@@ -244,6 +244,23 @@ static inline cake_groups_stats_t stats_on(test_cluster_t *test, int id)
     return stats;
 }
 
+/* Writes a descriptor of "g" that has no replicas into the register. Its only first member is this node. A rescue can
+ * bring back such a descriptor, if the surviving acceptors had accepted the losing proposal of a concurrent creation. */
+static inline void write_unstarted_descriptor(test_cluster_t *test, int id)
+{
+    cake__group_descriptor_t descriptor = {.id = 77,
+                                           .name = cake__slice_str("g"),
+                                           .kind = cake__slice_str("tally"),
+                                           .replicas = 3,
+                                           .config = {.old_voters = 1, .new_voters = 1}};
+    cake__buf_t value = {.alloc = &cake__libc_alloc};
+    (void)cake__raft_config_add(&descriptor.config, (uint16_t)id, test->nodes[id].groups->wal->position.storage);
+    cake__group_descriptor_encode(&descriptor, &value);
+    cake_registers_t *registers = test->voting.nodes[id].registers;
+    assert_int_equal(cake_register_put(registers, CAKE__GROUPS, cake_key_str("g"), value.data, value.len, NULL), 0);
+    cake__buf_free(&value);
+}
+
 static inline void assert_three_healthy_voters(test_cluster_t *test, int id)
 {
     const cake_group_state_t state = replica_on(test, id);

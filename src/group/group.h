@@ -132,6 +132,7 @@ struct cake_group {
     bool is_shard;        /* The name begins with CAKE__SHARD_PREFIX. */
     bool is_split;        /* Another group has the same name, so this group rejects commands and deletions. */
     bool is_doubted;      /* A census has to find out whether the group is split, lost or deleted. */
+    bool has_no_rival;    /* This node has created the group, or a census has found no other group with its name. */
     uint8_t empty_counts; /* This many censuses in a row have reached all members and found no replica. */
     cake__group_tally_t tally;
     uint32_t references; /* This counts the program's handles and the retired replicas that still have jobs. */

@@ -120,7 +120,7 @@ static void clear_identity(cake_group_t *group)
     cake__list_remove(&group->check_link);
     group->descriptor = NULL;
     group->id = group->member = group->member_row = group->confirmed_ns = 0;
-    group->is_member_dirty = group->is_copy_due = group->is_split = group->is_doubted = false;
+    group->is_member_dirty = group->is_copy_due = group->is_split = group->is_doubted = group->has_no_rival = false;
     group->naming = CAKE__NAMING_OWN;
     group->empty_counts = 0;
     group->tally.is_counted = false;

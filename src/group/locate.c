@@ -116,7 +116,7 @@ static void check_members(cake_group_t *group, cake__group_peer_t *peer, const c
         const cake__raft_member_t *member = &config.members[i];
         if (cake__raft_node_of(member->id) != peer->node_id || member->storage != peer->position.storage)
             continue;
-        if (member->id <= status->member)
+        if (member->id <= status->member || !cake__inventory_permits_start(group))
             continue;
         send_invitation(group, peer, member);
         if (replica != NULL && cake__replica_leads(replica))

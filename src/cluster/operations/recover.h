@@ -39,6 +39,7 @@ typedef struct cake__recovered_group {
     /* This action has succeeded on terms.chosen, unless it is 0. A rescue has kept the log up to rescued_index. */
     cake_groups_action_t done;
     uint64_t rescued_index;
+    uint64_t split_ns;   /* The repair has first found the group split at this time, unless it is 0. */
     bool is_deleted;     /* The replicas have refused a rescue, because the group has been deleted. */
     bool has_old_damage; /* A node of version 0.4.0 has a damaged replica, which it cannot erase. */
     bool is_erasable;    /* The plan has found only damaged replicas, so the confirmation covers their erasure. */

@@ -7,6 +7,7 @@
 
 #define HOME_GROUP  "datacake.redis" /* This is CAKE_REDIS_GROUP, which belongs to a higher layer. */
 #define ACTIONS_MAX 16u              /* Each running action occupies a worker thread of its node. */
+#define RECLAIM_MS  10000u           /* A group without a rival takes its register back within this time. */
 
 cake__group_need_t cake__recovery_need(const cake__recovered_group_t *group)
 {
@@ -169,6 +170,7 @@ static void describe_result(cake__operation_t *operation, const cake__recovered_
 static void report_progress(cake__operation_t *operation, const cake__recovered_group_t *group, cake__group_need_t need)
 {
     const char *what = need == CAKE__NEEDS_KEEP       ? "ending the split of"
+                       : need == CAKE__NEEDS_CHOICE   ? "looking for another side of"
                        : need == CAKE__NEEDS_ERASURE  ? "erasing the damaged replicas of"
                        : need == CAKE__NEEDS_VERDICT  ? "asking all members for a replica of"
                        : need == CAKE__NEEDS_DELETION ? "freeing the name of"
@@ -201,6 +203,16 @@ static void start_action(cake__operation_t *operation, cake__recovered_group_t *
     }
 }
 
+/* A replica counts as split as soon as the rescued register names another group. If that group has no replicas, the
+ * split ends without the operator. */
+static bool may_reclaim(const cake__operation_t *operation, cake__recovered_group_t *group)
+{
+    const uint64_t now_ns = cake__now_ns(operation->node->env);
+    if (group->split_ns == 0)
+        group->split_ns = now_ns;
+    return !group->survey.latest.has_rivals && now_ns - group->split_ns < RECLAIM_MS * CAKE_NS_PER_MS;
+}
+
 int cake__recovery_repair_groups(cake__operation_t *operation)
 {
     const cake__recovery_t *recovery = operation->state;
@@ -209,7 +221,7 @@ int cake__recovery_repair_groups(cake__operation_t *operation)
     CAKE__RECOVERED_GROUPS_FOR_EACH(group, recovery)
     {
         const cake__group_need_t need = cake__recovery_need(group);
-        if (need == CAKE__NEEDS_CHOICE || need == CAKE__NEEDS_BACKUP) {
+        if (need == CAKE__NEEDS_BACKUP || (need == CAKE__NEEDS_CHOICE && !may_reclaim(operation, group))) {
             result = need == CAKE__NEEDS_CHOICE ? CAKE_ECONFLICT : CAKE_ECORRUPT;
         } else if (need != CAKE__NEEDS_NOTHING) {
             if (!is_waiting)

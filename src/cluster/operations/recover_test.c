@@ -67,6 +67,18 @@ static void one_of_three_nodes_continues_after_the_confirmation(void **state)
     test_close(&test);
 }
 
+/* The surviving replica counts as split until it has taken its register back. */
+static void a_losing_descriptor_does_not_stop_a_recovery(void **state)
+{
+    test_cluster_t test = {0};
+    open_with_data(&test, 3);
+    write_unstarted_descriptor(&test, 1);
+    crash_nodes(&test, 2, 3);
+    recover(&test, 1, true, 0, 0, "\"g\" continues");
+    assert_serving(&test, 1, 5);
+    test_close(&test);
+}
+
 static void a_group_that_has_kept_its_majority_drops_the_removed_nodes(void **state)
 {
     test_cluster_t test = {0};
@@ -652,6 +664,7 @@ int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(one_of_three_nodes_continues_after_the_confirmation),
+        cmocka_unit_test(a_losing_descriptor_does_not_stop_a_recovery),
         cmocka_unit_test(a_group_that_has_kept_its_majority_drops_the_removed_nodes),
         cmocka_unit_test(a_recovery_waits_until_the_voters_are_stored),
         cmocka_unit_test(a_recovery_is_refused_while_a_majority_is_up),

@@ -60,8 +60,10 @@ static void on_written(const cake_register_result_t *result, void *arg)
 {
     cake_group_t *group = arg;
     if (finish_register_call(group) && (result->err == 0 || result->err == CAKE_ECONFLICT)) {
-        if (result->err == 0 && group->id == 0) /* A new group has no session that this run would have to ask about. */
-            group->client.generation = 1;
+        if (result->err == 0 && group->id == 0) {
+            group->client.generation = 1; /* A new group has no session that this run would have to ask about. */
+            group->has_no_rival = true;
+        }
         cake__group_look_up(group);
     }
     if (group->lookup == CAKE__LOOKUP_IDLE)

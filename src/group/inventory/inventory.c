@@ -268,6 +268,17 @@ bool cake__inventory_permits(cake_group_t *group, uint64_t incarnation)
     return false;
 }
 
+/* A rescue can bring back the losing proposal of a concurrent creation, if the surviving acceptors have missed the
+ * winning one. To start the replicas of that descriptor would split the group. */
+bool cake__inventory_permits_start(cake_group_t *group)
+{
+    follow_history(group->groups);
+    const bool may_start = !group->groups->inventory->is_rescued || group->replica != NULL || group->has_no_rival;
+    if (!may_start)
+        cake__group_doubt(group);
+    return may_start;
+}
+
 void cake__inventory_explain(const cake_groups_t *groups, char why[CAKE__GROUP_OBSTACLE_BYTES])
 {
     static const char *const causes[] = {

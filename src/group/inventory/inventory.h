@@ -100,6 +100,8 @@ void cake__inventory_check(cake_group_t *group);
 void cake__inventory_on_lookup(cake_group_t *group, bool is_checked);
 /* Returns whether no group with this name and at least this incarnation can exist without its register. */
 bool cake__inventory_permits(cake_group_t *group, uint64_t incarnation);
+/* Returns whether this node may invite the first members of the group. Otherwise the function requests a census. */
+bool cake__inventory_permits_start(cake_group_t *group);
 cake__inventory_progress_t cake__inventory_progress(cake_groups_t *groups);
 void cake__inventory_on_census(cake_groups_t *groups);
 /* Writes why groups cannot be created, or an empty string. */

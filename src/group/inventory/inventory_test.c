@@ -475,6 +475,42 @@ static void a_node_of_the_previous_version_blocks_only_the_names_of_its_replicas
     test_close(&test);
 }
 
+static void a_losing_descriptor_starts_no_second_group_after_a_rescue(void **state)
+{
+    test_cluster_t test = {0};
+    open_with_one_acceptor(&test, 4);
+    crash_node(&test, 4);
+    lose_disk(&test.voting, 4);
+    restart_node(&test, 4);
+    wait_ms(&test, SETTLE_MS);
+    crash_replicas(&test);
+    assert_int_equal(cake_registers_rescue(test.voting.nodes[4].registers, NULL), 0);
+    write_unstarted_descriptor(&test, 4);
+    assert_int_equal(add(&test, 4), CAKE_ENOTENOUGHNODES);
+    for (int id = 1; id <= 3; id++)
+        restart_node(&test, id);
+    wait_ms(&test, SETTLE_MS);
+    assert_int_equal(add(&test, 4), 6);
+    assert_int_equal(count_replicas(&test, 4), 3);
+    test_close(&test);
+}
+
+/* The creator may have crashed before it could invite the first members. */
+static void a_descriptor_without_a_rival_starts_its_group_after_a_rescue(void **state)
+{
+    test_cluster_t test = {0};
+    test.voting.options.is_manual = true;
+    voting_open(&test.voting, 3);
+    assert_int_equal(change_to(&test.voting, 1, "3"), 0);
+    for (int id = 1; id <= 3; id++)
+        open_groups(&test, id);
+    lose_registers(&test, 3);
+    write_unstarted_descriptor(&test, 3);
+    assert_int_equal(add(&test, 1), 1);
+    assert_int_equal(group_on(&test, 1, "g")->id, 77);
+    test_close(&test);
+}
+
 /* ---- Lost groups ------------------------------------------------------------------------------------------------- */
 
 static void a_lost_group_is_created_again_only_after_its_deletion(void **state)
@@ -699,6 +735,8 @@ int main(void)
         cmocka_unit_test(nodes_that_cannot_call_themselves_create_a_group),
         cmocka_unit_test(many_groups_share_one_inventory),
         cmocka_unit_test(a_node_of_the_previous_version_blocks_only_the_names_of_its_replicas),
+        cmocka_unit_test(a_losing_descriptor_starts_no_second_group_after_a_rescue),
+        cmocka_unit_test(a_descriptor_without_a_rival_starts_its_group_after_a_rescue),
         cmocka_unit_test(a_lost_group_is_created_again_only_after_its_deletion),
         cmocka_unit_test(a_split_rejects_writes_until_one_side_is_kept),
         cmocka_unit_test(the_deletion_of_a_second_group_does_not_erase_the_first),

@@ -185,6 +185,19 @@ static void conclude_without_replicas(cake_group_t *group, bool is_complete)
     }
 }
 
+/* A complete inventory has made every node compare its groups with the registers, so members may be down then. */
+static void note_absence_of_rivals(cake_group_t *group, bool is_complete)
+{
+    const cake__inventory_t *inventory = group->groups->inventory;
+    const cake__group_tally_t *tally = &group->tally;
+    if (group->has_no_rival || tally->has_rival || tally->has_successor ||
+        (!is_complete && inventory->stage == CAKE__INVENTORY_NEEDED))
+        return;
+    group->has_no_rival = true;
+    if (inventory->is_rescued && group->is_doubted && group->replica == NULL)
+        cake__group_locate(group, NULL);
+}
+
 /* A node of version 0.3.0 discards its replica when it reads a later incarnation, so the register waits for it. */
 static void conclude_with_replicas(cake_group_t *group, bool is_complete)
 {
@@ -205,6 +218,8 @@ static void conclude_with_replicas(cake_group_t *group, bool is_complete)
 
 static void conclude(cake_group_t *group, bool is_complete)
 {
+    if (group->naming == CAKE__NAMING_OWN)
+        note_absence_of_rivals(group, is_complete);
     if (group->naming == CAKE__NAMING_LATER)
         conclude_later(group, is_complete);
     else if (group->tally.has_replica || group->replica != NULL)
