@@ -245,7 +245,7 @@ static inline cake_groups_stats_t stats_on(test_cluster_t *test, int id)
 }
 
 /* Writes a descriptor of "g" that has no replicas into the register. Its only first member is this node. A rescue can
- * bring back such a descriptor, if the surviving acceptors had accepted the losing proposal of a concurrent creation. */
+ * bring back such a descriptor, if the surviving acceptors hold the losing proposal of a concurrent creation. */
 static inline void write_unstarted_descriptor(test_cluster_t *test, int id)
 {
     cake__group_descriptor_t descriptor = {.id = 77,
