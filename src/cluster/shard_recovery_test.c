@@ -176,11 +176,12 @@ static void a_listing_names_a_live_node_that_has_not_reported(void **state)
     voting_close(&voting);
 }
 
-/* This port of the sharded databases holds a recovery in its second survey, when the stores have already reported. */
+/* This struct is the state of a mock of cake__shard_port_ops_t. The mock pauses a recovery during its second survey of
+ * the nodes. By then, the stores of all live nodes have reported their shards. */
 typedef struct {
     unsigned surveys;
     uint64_t survey_ns;   /* The latest survey began at this time. */
-    uint64_t released_ns; /* The test has released the recovery at this time, unless it is 0. */
+    uint64_t released_ns; /* The pause has ended at this time. The value is 0 during the pause. */
     int err;              /* This is 1 while the recovery runs. */
     cake_cluster_outcome_t outcome;
 } held_recovery_t;
@@ -246,7 +247,8 @@ static void a_recovery_surveys_a_node_that_appears_late(void **state)
     check_late_node(true, 0, "The cluster needs no recovery.");
 }
 
-/* Node 1 has the only plan, and has not opened its store. The erased nodes cannot know that it is a replica. */
+/* Only node 1 still knows where the shards are, but its store is closed. The erased nodes 2 and 3 cannot know that
+ * node 1 is a replica. */
 static void a_joining_node_expects_a_report_from_every_member(void **state)
 {
     const cake_cluster_operation_t removal = {.action = CAKE_CLUSTER_FORGET, .node_id = 2};

@@ -128,7 +128,9 @@ bool cake__shard_drain_wait(const cake__shard_drain_t *drain)
 
 /* ---- Stopped nodes ----------------------------------------------------------------------------------------------- */
 
-/* A replica may still be opening its store, and so may a new member. Old versions are not asked. */
+/* Returns whether a list of losses needs the report of this peer. A known replica or a new member may still be opening
+ * its store. A node outside the cluster does not know the replicas, so it needs the reports of all members. A peer
+ * whose version has no sharded keyspaces is not asked. */
 static bool must_report(const cake__peer_t *peer)
 {
     const cake_store_t *store = peer->store;

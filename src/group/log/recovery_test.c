@@ -356,7 +356,8 @@ static void a_rescue_continues_from_a_copy(void **state)
     test_close(&test);
 }
 
-/* Node 2 misses two rescues, whose jumps in serial numbers together exceed any single jump. */
+/* Each rescue raises the member IDs by a random step. Node 2 misses two rescues, and two steps exceed any single one.
+ * A rescue from the log of node 2 alone would therefore choose a lower ID than node 3 already has. */
 static void a_rescue_replaces_the_members_of_rescues_that_it_has_missed(void **state)
 {
     test_cluster_t test = {0};
