@@ -30,12 +30,21 @@ static bool has_write(const cake__trial_node_t *node, const cake__op_t *op)
     return true;
 }
 
+/* A write at the level `none` is promised to be on only one disk. If the write was forwarded, its acknowledgment can
+ * reach the client after the loss of that disk. */
+static bool may_be_lost(const cake__trial_t *trial, uint32_t index)
+{
+    const cake__op_t *op = trial->ops[index];
+    return op->is_forfeited || (op->level == CAKE_NONE && index < cake__writer_of(op)->ops_before_disk_loss);
+}
+
 const cake__op_t *cake__find_missing_write(const cake__trial_node_t *node, cake_consistency_t level, uint64_t before_ns)
 {
     for (uint32_t i = 0; i < node->trial->op_count; i++) {
         const cake__op_t *op = node->trial->ops[i];
-        if (op->kind <= CAKE__OP_DEL && op->state == CAKE__OP_ACKED && op->level >= level && !op->is_forfeited &&
-            op->done_ns < before_ns && cake__is_replica_of_key(node, op->keyspace, op->keys[0]) && !has_write(node, op))
+        if (op->kind <= CAKE__OP_DEL && op->state == CAKE__OP_ACKED && op->level >= level && op->done_ns < before_ns &&
+            cake__is_replica_of_key(node, op->keyspace, op->keys[0]) && !has_write(node, op) &&
+            !may_be_lost(node->trial, i))
             return op;
     }
     return NULL;

@@ -75,13 +75,9 @@ static void stop_node(cake__operator_run_t *run, cake__trial_node_t *node)
     cake__operator_kill(node);
 }
 
-/* A write at the level `none` is promised to be on only one disk. */
-static void forfeit_local_writes(const cake__trial_node_t *node)
+static void forfeit_local_writes(cake__trial_node_t *node)
 {
-    for (uint32_t i = 0; i < node->trial->op_count; i++) {
-        cake__op_t *op = node->trial->ops[i];
-        op->is_forfeited |= cake__writer_of(op) == node && op->level == CAKE_NONE;
-    }
+    node->ops_before_disk_loss = node->trial->op_count;
 }
 
 void cake__operator_replace_disk(cake__operator_run_t *run, cake__trial_node_t *node)
