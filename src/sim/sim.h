@@ -201,7 +201,7 @@ struct cake__trial_node {
     cake__host_t *host;
     cake__process_state_t state;
     bool is_paused, is_slow, has_lost_disk;
-    bool is_out_of_service; /* An operator has stopped or removed the node, so nothing restarts or checks it. */
+    bool is_out_of_service;        /* An operator has stopped or removed the node, so nothing restarts or checks it. */
     uint32_t ops_before_disk_loss; /* This many operations had begun when an operator last gave up the node's disk. */
     uint32_t starts;
     uint64_t started_ns; /* This is the time of the last start. */
