@@ -1,6 +1,6 @@
 /* Checker "clock": the stamps that a client gets from one node grow, across restarts too. A write is above all stamps
  * that this run of the node had told its client before. The clock of a node is never behind what is on its disk. */
-#include "sim/workloads/store_shards.h"
+#include "sim/sim.h"
 #include "store/documents/lane.h"
 
 void cake__check_clock(cake__trial_t *trial, const cake__op_t *op)

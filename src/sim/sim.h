@@ -635,6 +635,14 @@ static inline size_t cake__place(const cake__op_t *op, uint32_t item)
     return (size_t)op->keyspace * op->trial->plan.keys + op->keys[item];
 }
 
+/* Returns the node that has given the write its timestamp, or the client's node if the write has no timestamp. */
+static inline cake__trial_node_t *cake__writer_of(const cake__op_t *op)
+{
+    const bool is_known = op->trial->shards != NULL && op->kind <= CAKE__OP_DEL && op->timestamp != 0;
+    const uint64_t id = is_known ? op->timestamp % CAKE__STAMP_CLASSES : op->node_id;
+    return id == op->node_id ? op->node : op->trial->nodes[id - 1];
+}
+
 static inline size_t cake__seen_bytes(const cake__trial_t *trial)
 {
     return (size_t)trial->plan.keyspaces * trial->plan.keys * sizeof(cake__stamp_t);

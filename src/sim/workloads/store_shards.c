@@ -226,13 +226,6 @@ bool cake__has_run_locally(const cake__op_t *op)
            shard->voter_until_ns[op->node_id - 1] == CAKE_NEVER && (op->kind <= CAKE__OP_DEL || !may_pass_on);
 }
 
-cake__trial_node_t *cake__writer_of(const cake__op_t *op)
-{
-    const bool is_known = op->trial->shards != NULL && op->kind <= CAKE__OP_DEL && op->timestamp != 0;
-    const uint64_t id = is_known ? op->timestamp % CAKE__STAMP_CLASSES : op->node_id;
-    return id == op->node_id ? op->node : op->trial->nodes[id - 1];
-}
-
 /* ---- Moves ------------------------------------------------------------------------------------------------------- */
 
 void cake__resize_node(cake__trial_node_t *node)

@@ -86,8 +86,6 @@ bool cake__is_replica_of_key(const cake__trial_node_t *node, uint32_t keyspace, 
 bool cake__may_have_run(const cake__trial_node_t *node, const cake__op_t *op);
 /* Returns whether the operation has certainly run on the node that the client asked. */
 bool cake__has_run_locally(const cake__op_t *op);
-/* Returns the node that has given the write its timestamp, or the client's node if the write has no timestamp. */
-cake__trial_node_t *cake__writer_of(const cake__op_t *op);
 
 /* ---- check_store_shards.c ---- */
 
