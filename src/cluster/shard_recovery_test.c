@@ -181,7 +181,7 @@ static void a_listing_names_a_live_node_that_has_not_reported(void **state)
 typedef struct {
     unsigned surveys;
     uint64_t survey_ns;   /* The latest survey began at this time. */
-    uint64_t released_ns; /* The pause has ended at this time. The value is 0 during the pause. */
+    uint64_t released_ns; /* The test let the recovery continue at this time. Until then, the value is 0. */
     int err;              /* This is 1 while the recovery runs. */
     cake_cluster_outcome_t outcome;
 } held_recovery_t;

@@ -202,7 +202,7 @@ struct cake__trial_node {
     cake__process_state_t state;
     bool is_paused, is_slow, has_lost_disk;
     bool is_out_of_service;        /* An operator has stopped or removed the node, so nothing restarts or checks it. */
-    uint32_t ops_before_disk_loss; /* This many operations had begun when an operator last gave up the node's disk. */
+    uint32_t ops_before_disk_loss; /* This is op_count at the last erasure or forced removal of this node. */
     uint32_t starts;
     uint64_t started_ns; /* This is the time of the last start. */
     uint64_t generation;
@@ -286,7 +286,7 @@ typedef struct cake__op {
     bool is_of_refused; /* its node had been refused for its id before */
     bool met_full_disk; /* A disk has refused the write with CAKE_ENOSPC, so another voter may repeat it. */
     bool lacked_plan;   /* Its node was new, and did not know that the keyspace is sharded. */
-    bool is_forfeited;  /* A recovery, a restore or a catastrophe may have lost the write. */
+    bool is_forfeited;  /* The write may be missing, because the run has destroyed disks or restored a backup. */
     uint16_t keys[CAKE__OP_ITEMS_MAX];
     uint32_t starts; /* of the node */
     int err;
@@ -635,7 +635,8 @@ static inline size_t cake__place(const cake__op_t *op, uint32_t item)
     return (size_t)op->keyspace * op->trial->plan.keys + op->keys[item];
 }
 
-/* Returns the node that has given the write its timestamp, or the client's node if the write has no timestamp. */
+/* Returns the node that ran the write. A node without the key's shard forwards the write to a replica, whose ID is in
+ * the low bits of the timestamp. Until the reply has arrived, the function returns the node that the client asked. */
 static inline cake__trial_node_t *cake__writer_of(const cake__op_t *op)
 {
     const bool is_known = op->trial->shards != NULL && op->kind <= CAKE__OP_DEL && op->timestamp != 0;
