@@ -127,6 +127,7 @@ def kill(members):
     began = time.time()
     victim.start(members[:2])
     wait_for("the restarted one known to all", lambda: all(what in ("alive", "back") for what, _ in what_of_victim()))
+    wait_for("the restarted node knows all members", lambda: len(victim.statuses(began)) == len(members))
     figure("restart until all know", max(when for _, when in what_of_victim()) - began, "s")
     figure("  deaths since", len([who for member in members for when, who, what in member.news() if when >= began and what == "dead"]), "", 0)
 
