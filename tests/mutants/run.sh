@@ -101,15 +101,13 @@ export -f by_simulator by_test by_explorer hunt
 
 # ---- the list ----
 
-trim() { sed 's/^ *//; s/ *$//' <<<"$1"; }
-
 for name; do
     grep -q -- "^$name *@" "$here/list" || { echo "there is no mutant $name" >&2; exit 2; }
 done
 names=() programs=()
 [ -n "$tests_only" ] || programs=(mutants-hunt)
 while IFS='@' read -r name file change text test; do
-    name=$(trim "$name") file=$(trim "$file")
+    read -r name <<<"$name" && read -r file <<<"$file" && read -r text <<<"$text" # This removes the surrounding spaces.
     case $name in '' | \#*) continue ;; esac
     [ $# -gt 0 ] && [[ " $* " != *" $name "* ]] && continue
     read -r program setting <<<"$test"
@@ -120,7 +118,7 @@ while IFS='@' read -r name file change text test; do
         program=''
     fi
     names+=("$name") programs+=(${program:+"$program"})
-    printf '%s\0' "$name" "$file" "$change" "$(trim "$text")" "$program" "$setting"
+    printf '%s\0' "$name" "$file" "$change" "$text" "$program" "$setting"
 done <"$here/list" >todo
 if [ ${#programs[@]} -gt 0 ]; then
     mapfile -t programs < <(printf '%s\n' "${programs[@]}" | sort -u)
