@@ -67,7 +67,8 @@ def cases_of(file: pathlib.Path, tests: pathlib.Path) -> dict[str, set[str]]:
 def distinct_cases(released_tests: pathlib.Path, file: pathlib.Path) -> list[str]:
     released = cases_of(file, released_tests)
     assert released, f"{file} has no function whose name starts with test_"
-    today = next((cases_of(path, TESTS) for folder in FOLDERS if (path := TESTS / folder / file.name).exists()), {})
+    path = next(filter(pathlib.Path.exists, (TESTS / folder / file.name for folder in FOLDERS)), None)
+    today = cases_of(path, TESTS) if path else {}
     return [case for case, code in released.items() if code != today.get(case)]
 
 
