@@ -3,8 +3,8 @@
 
 TREE is a copy of the released source, which this script edits. Behavior that programs may rely on never changes. A
 test may change only where it expects a wrong result, a limit that has been raised, or a text that is meant for
-people, or where it replaces a private function. The reworded texts are listed in reworded.tsv, as a file name, the
-text in the released test, and its replacement."""
+people, or where it replaces a private function or depends on a version of Python. The reworded texts are listed in
+reworded.tsv, as a file name, the text in the released test, and its replacement."""
 import pathlib
 import sys
 from typing import NamedTuple
@@ -196,6 +196,8 @@ CHANGED_SINCE_0_4_0: list[Change] = [
     Change("../bindings/python/tests/operations_test.py", "_backup._create_cluster = lambda *_: os._exit(9)",
            "_backup._Job.begin_step = lambda _, step: 'new cluster' in step and os._exit(9)",
            "the test caused a crash by replacing a private function, whose work the library now does"),
+    Change("../bindings/python/tests/interface_test.py", "__cause__, asyncio.CancelledError",
+           "__context__, asyncio.CancelledError", "asyncio.timeout sets no cause in the Python 3.11.2 of Debian 12"),
 ]
 
 CHANGES = {"0.1.0": CHANGED_SINCE_0_1_0, "0.2.0": CHANGED_SINCE_0_2_0, "0.3.0": CHANGED_SINCE_0_3_0,

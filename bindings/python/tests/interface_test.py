@@ -221,7 +221,7 @@ class OnThreeNodes(unittest.TestCase):
 
         with self.assertLogs("datacake", "WARNING"), self.assertRaises(TimeoutError) as caught:
             asyncio.run(work())
-        self.assertIsInstance(caught.exception.__cause__, asyncio.CancelledError)
+        self.assertIsInstance(caught.exception.__context__, asyncio.CancelledError)
 
     def test_threads_that_share_a_lock_take_turns_even_if_it_is_lost(self):
         lock = nodes[0].lock("shared")
