@@ -7,7 +7,7 @@ import sys
 import tempfile
 
 sys.path.append(str(pathlib.Path(__file__).resolve().parent / "upgrade"))
-from distinct_cases import cases_of
+from distinct_cases import distinct_cases
 
 FILES = {
     "helpers.py": "LIMIT = 1\ndef fill(): return LIMIT\ndef unused(): pass\ndef test_imported(): return 'imported'\n",
@@ -16,18 +16,13 @@ FILES = {
 }
 
 
-def cases_after(old: str, new: str) -> dict[str, set[str]]:
-    assert any(old in text for text in FILES.values()), old
-    with tempfile.TemporaryDirectory() as name:
-        folder = pathlib.Path(name)
-        for file, text in FILES.items():
-            (folder / file).write_text(text.replace(old, new))
-        return cases_of(folder / "a_test.py", folder)
-
-
 def changed_cases(old: str, new: str) -> set[str]:
-    today = cases_after(old, new)
-    return {case for case, code in cases_after(old, old).items() if code != today.get(case)}
+    assert any(old in text for text in FILES.values()), old
+    with tempfile.TemporaryDirectory() as released, tempfile.TemporaryDirectory() as today:
+        for file, text in FILES.items():
+            pathlib.Path(released, file).write_text(text)
+            pathlib.Path(today, file).write_text(text.replace(old, new))
+        return set(distinct_cases(pathlib.Path(released), pathlib.Path(released, "a_test.py"), pathlib.Path(today)))
 
 
 assert changed_cases("The docstring.", "Other words.") == set()

@@ -201,8 +201,9 @@ struct cake__trial_node {
     cake__host_t *host;
     cake__process_state_t state;
     bool is_paused, is_slow, has_lost_disk;
-    bool is_out_of_service;        /* An operator has stopped or removed the node, so nothing restarts or checks it. */
-    uint32_t ops_before_disk_loss; /* So many operations had begun when the node was last erased or removed by force. */
+    bool is_out_of_service; /* An operator has stopped or removed the node, so nothing restarts or checks it. */
+    /* This is the number of client operations that had begun before the node last lost its disk. */
+    uint32_t ops_before_disk_loss;
     uint32_t starts;
     uint64_t started_ns; /* This is the time of the last start. */
     uint64_t generation;
@@ -286,7 +287,7 @@ typedef struct cake__op {
     bool is_of_refused; /* its node had been refused for its id before */
     bool met_full_disk; /* A disk has refused the write with CAKE_ENOSPC, so another voter may repeat it. */
     bool lacked_plan;   /* Its node was new, and did not know that the keyspace is sharded. */
-    bool is_forfeited;  /* The write may be missing, because a catastrophe or a restore has discarded it. */
+    bool is_forfeited;  /* The write may be missing, because a simulated loss of disks or a restore discarded it. */
     uint16_t keys[CAKE__OP_ITEMS_MAX];
     uint32_t starts; /* of the node */
     int err;

@@ -64,11 +64,11 @@ def cases_of(file: pathlib.Path, tests: pathlib.Path) -> dict[str, set[str]]:
     return {name: code_of(name) for name in [*map(defined_name, own), *imported] if name and name.startswith("test_")}
 
 
-def distinct_cases(released_tests: pathlib.Path, file: pathlib.Path) -> list[str]:
+def distinct_cases(released_tests: pathlib.Path, file: pathlib.Path, tests: pathlib.Path = TESTS) -> list[str]:
     released = cases_of(file, released_tests)
     assert released, f"{file} has no function whose name starts with test_"
-    path = next(filter(pathlib.Path.exists, (TESTS / folder / file.name for folder in FOLDERS)), None)
-    today = cases_of(path, TESTS) if path else {}
+    path = next(filter(pathlib.Path.exists, (tests / folder / file.name for folder in FOLDERS)), None)
+    today = cases_of(path, tests) if path else {}
     return [case for case, code in released.items() if code != today.get(case)]
 
 
