@@ -167,6 +167,7 @@ def test_no_backup_is_deleted_before_a_newer_one_is_verified(cluster: Cluster) -
         latest = stored_by(node)[-1]
         s3.fault = "stall"
         assert s3.is_stalled.wait(PATIENCE_S) and node.put("books", "a", b"1").status == 200
+        wait_for("the warning", lambda: "s3://b/p has not responded" in read_log(node))
         assert metric(node, LATEST) == time_of(latest) and set(s3.objects) >= with_checksums("p/" + latest)
         node.stop()
 
@@ -187,6 +188,35 @@ def test_large_transfers_survive_or_report_faults(cluster: Cluster) -> None:
         s3.objects[archive] = s3.objects[archive][:1 << 20] + b"damage" + s3.objects[archive][(1 << 20) + 6:]
         refused(command(environment, "restore", "--data-dir", cluster.dir / "datacake-new", "s3://b/p"), 5, "checksum")
     assert not list(cluster.dir.glob("datacake-*"))
+
+
+def test_a_transfer_outlasts_throttling_expired_credentials_and_a_lost_response(cluster: Cluster) -> None:
+    node = cluster.add()
+    fill(node, 17)
+    with MockS3() as s3:
+        credentials = cluster.dir / "credentials"
+
+        def issue(token):
+            credentials.write_text(f"[default]\naws_access_key_id=a\naws_secret_access_key=b\naws_session_token={token}")
+            s3.token = token
+        issue("first+")
+        s3.throttled, s3.fault, s3.on_part = 4, "lost-completion", lambda: issue(f"{len(s3.parts)}+")
+        environment = s3_environment(s3.server_port, TMPDIR=str(cluster.dir), AWS_ACCESS_KEY_ID="",
+                                     AWS_SHARED_CREDENTIALS_FILE=str(credentials))
+        succeed(environment, "backup", "--data-dir", node.dir / "data", "s3://b/p")
+        assert s3.token == "3+" and "17 documents" in succeed(environment, "backup", "--verify", "s3://b/p")
+        s3.token = "unknown"
+        refused(command(environment, "backup", "--list", "s3://b/p"), 5, "ExpiredToken", "renew the credentials")
+
+
+def test_a_lower_retention_frees_room_while_backups_fail(cluster: Cluster) -> None:
+    with MockS3() as s3:
+        node = add_node(cluster, s3_environment(s3.server_port), "--backup-to=s3://b/p", "--backup-every=1s")
+        wait_for("two backups", lambda: stored_by(node)[1:])
+        s3.fault = "full"
+        wait_for("a failure", lambda: metric(node, "failures_total") > 0)
+        restart(node, *node.flags, "--backup-keep=1")
+        wait_for("the retention", lambda: set(s3.objects.copy()) == with_checksums("p/" + stored_by(node)[-1]))
 
 
 def test_bad_settings_get_one_line(cluster: Cluster) -> None:

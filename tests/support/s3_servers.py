@@ -11,6 +11,7 @@ import shutil
 import subprocess
 import threading
 import urllib.parse
+from collections.abc import Callable
 from http.client import HTTPConnection
 from typing import Any, Self
 
@@ -83,13 +84,16 @@ class MockS3(http.server.ThreadingHTTPServer):
     """The mock has the bucket "b", lists two objects per page, and misbehaves as `fault` says.
 
     An upload requires Content-MD5, as in a bucket with Object Lock. The deletion of a missing object is an error, as in
-    Google Cloud Storage."""
+    Google Cloud Storage. The parts of an upload must be equal, as in Cloudflare R2."""
 
     def __init__(self) -> None:
         super().__init__(("127.0.0.1", 0), MockHandler)
         self.objects: dict[str, bytes] = {}
         self.parts: dict[int, bytes] = {}
         self.fault = ""
+        self.throttled = 0  # This many further requests are throttled.
+        self.token: str | None = None  # Any other session token has expired.
+        self.on_part: Callable[[], object] = lambda: None
         self.is_stalled, self.is_closed = threading.Event(), threading.Event()
 
     def __enter__(self) -> Self:
@@ -132,8 +136,21 @@ class MockHandler(http.server.BaseHTTPRequestHandler):
         xml = f"<ListBucketResult>{token}{items}</ListBucketResult>".encode()
         self.reply(200, b"Welcome!" if self.server.fault == "no-xml" else xml)
 
+    def turn_away(self) -> bool:
+        """Returns whether the request was throttled, or has an expired token."""
+        if self.server.throttled > 0:
+            self.server.throttled -= 1
+            self.reply_error(*((503, "SlowDown") if self.server.throttled % 2 else (429, "TooManyRequests")))
+        elif self.server.token not in (None, self.headers.get("x-amz-security-token")):
+            self.reply_error(400, "ExpiredToken")
+        else:
+            return False
+        return True
+
     def do_GET(self) -> None:
         key, query = self.parse_target()
+        if self.turn_away():
+            return
         if not key:
             self.list_objects(query)
             return
@@ -147,6 +164,8 @@ class MockHandler(http.server.BaseHTTPRequestHandler):
         key, query = self.parse_target()
         data = self.rfile.read(int(self.headers["Content-Length"]))
         number = int(query.get("partNumber", 0))
+        if self.turn_away():
+            return
         if base64.b64decode(self.headers.get("Content-MD5", "")) != hashlib.md5(data, usedforsecurity=False).digest():
             self.reply_error(400, "InvalidRequest")
         elif self.server.fault == "stall":
@@ -156,6 +175,7 @@ class MockHandler(http.server.BaseHTTPRequestHandler):
             self.reply_error(403, "QuotaExceeded")
         elif number:
             self.server.parts[number] = data
+            self.server.on_part()
             self.reply(200)
         else:
             self.server.objects[key] = data
@@ -168,9 +188,13 @@ class MockHandler(http.server.BaseHTTPRequestHandler):
             self.reply(200, b"<Result><UploadId>a+b/c</UploadId></Result>")
         elif self.server.fault == "join":
             self.reply_error(200, "InternalError")
+        elif not self.server.parts:
+            self.reply_error(404, "NoSuchUpload")
+        elif len({len(self.server.parts[number]) for number in sorted(self.server.parts)[:-1]}) > 1:
+            self.reply_error(400, "InvalidPart")
         else:
             self.server.objects[key] = b"".join(self.server.parts.pop(number) for number in sorted(self.server.parts))
-            self.reply(200, b"<Result/>")
+            self.reply(200, b"<Result/>", 0 if self.server.fault == "lost-completion" else None)
 
     def do_DELETE(self) -> None:
         key, query = self.parse_target()

@@ -16,10 +16,22 @@ static int close_location(const args_t *args, location_t *location, int status)
     return status == 0 ? 0 : fail(args, status, "%s", location->message);
 }
 
+static void print_delay(void *arg, const char *message)
+{
+    (void)fprintf(stderr, "waiting: %s\n", message);
+}
+
+static int open_location(location_t *location, const char *path)
+{
+    const int status = location_open(location, path);
+    location->on_delay = print_delay;
+    return status;
+}
+
 static int read_catalog(const args_t *args, const char *path, location_t *location, catalog_t *catalog)
 {
     *catalog = (catalog_t){0};
-    const int status = location_open(location, path);
+    const int status = open_location(location, path);
     return close_location(args, location, status != 0 ? status : catalog_list(location, catalog));
 }
 
@@ -152,7 +164,7 @@ int archive_unpack(const draft_job_t *job, const char *dir, cake__chunk_sink_t *
     char parent[CAKE__DATADIR_PATH_MAX] = ".";
     if (slash != NULL)
         snprintf(parent, sizeof parent, "%.*s", (int)(name - job->draft.from), job->draft.from);
-    int status = location_open(location, parent);
+    int status = open_location(location, parent);
     if (status == 0 && dir != NULL && mkdir(dir, 0700) != 0)
         status = report_unpacking(&unpacking, CAKE_EIO);
     if (status == 0)
@@ -206,8 +218,10 @@ int archive_store(const args_t *args, const char *dir, const char *path, cake__b
     if (archive == NULL)
         return fail(args, EXIT_OTHER, "cannot read %s: %s", dir, strerror(errno));
     stored_chunks_t chunks = {.dir = dir};
-    tar_packer_add_chunks(archive, read_chunk, &chunks);
-    int status = location_open(&location, path);
+    cake_slice_t first;
+    if (read_chunk(&chunks, 0, &first) != NULL || first.len > 0) /* An archive without chunks has an exact size. */
+        tar_packer_add_chunks(archive, read_chunk, &chunks);
+    int status = open_location(&location, path);
     if (status == 0)
         status = choose_time(&location, &entry);
     if (status == 0)

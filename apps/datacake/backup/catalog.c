@@ -196,7 +196,8 @@ static int store_archive(location_t *location, const char *name, tar_packer_t *a
 {
     char stored[CAKE__DIGEST_LEN + 1];
     transfer_t transfer = {location, archive, cake__digest_begin(), cake__digest_begin()};
-    int status = location->ops->put(location, name, tar_packer_left(archive), read_archive, &transfer);
+    const location_size_t size = {tar_packer_left(archive), !tar_packer_expects_chunks(archive)};
+    int status = location->ops->put(location, name, size, read_archive, &transfer);
     if (status == 0)
         status = location->ops->get(location, name, hash_stored, &transfer);
     const bool has_sent = cake__digest_end(&transfer.sent, sent),
@@ -218,7 +219,7 @@ int catalog_add(location_t *location, const catalog_entry_t *entry, tar_packer_t
     snprintf(line, sizeof line, "%s  %s\n", digest, name);
     format_file_name(entry, true, name);
     if (status == 0)
-        status = location->ops->put(location, name, strlen(line), read_line, line);
+        status = location->ops->put(location, name, (location_size_t){strlen(line), true}, read_line, line);
     if (status != 0 && status != EXIT_UNREACHABLE) {
         location_t copy = *location; /* The copy keeps the message of the original failure. */
         (void)remove_backup(&copy, entry);

@@ -73,10 +73,10 @@ static bool write_all(int file, const char *data, size_t len)
     return true;
 }
 
-static int put_file(location_t *location, const char *name, uint64_t size, location_source_fn source, void *arg)
+static int put_file(location_t *location, const char *name, location_size_t size, location_source_fn source, void *arg)
 {
     char path[FILE_PATH_MAX], piece[PIECE_BYTES];
-    int status = prepare_directory(location, size);
+    int status = prepare_directory(location, size.bytes);
     if (status != 0)
         return status;
     join_path(location, name, path);
@@ -87,7 +87,7 @@ static int put_file(location_t *location, const char *name, uint64_t size, locat
     for (uint64_t done = 0; len == sizeof piece && status == 0 && (status = location_check_canceled(location)) == 0;
          done += len) {
         status = source(arg, piece, &len);
-        if (status == 0 && done > size) /* The first check of the free space did not cover this piece. */
+        if (status == 0 && done > size.bytes) /* The first check of the free space did not cover this piece. */
             status = prepare_directory(location, len);
         if (status == 0 && !write_all(file, piece, len))
             status = report_errno(location, "write", path);

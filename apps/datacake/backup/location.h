@@ -18,9 +18,15 @@ typedef int (*location_source_fn)(void *arg, char *out, size_t *len);
 typedef int (*location_sink_fn)(void *arg, const char *data, size_t len);
 typedef int (*location_found_fn)(void *arg, const char *name, uint64_t size);
 
+/* A file will have at least this many bytes. */
+typedef struct location_size {
+    uint64_t bytes;
+    bool is_exact;
+} location_size_t;
+
 typedef struct location_ops {
-    /* Creates a durable file of at least this size. A failure can leave a part of the file. */
-    int (*put)(location_t *location, const char *name, uint64_t size, location_source_fn source, void *arg);
+    /* Creates a durable file. A failure can leave a part of the file. */
+    int (*put)(location_t *location, const char *name, location_size_t size, location_source_fn source, void *arg);
     int (*get)(location_t *location, const char *name, location_sink_fn sink, void *arg);
     /* Reports the files whose names have the prefix, without those in subdirectories. */
     int (*list)(location_t *location, const char *prefix, location_found_fn found, void *arg);
@@ -36,6 +42,8 @@ struct location {
     struct s3_client *s3;
     /* If this optional function returns true, the running operation fails within about a second. */
     bool (*is_canceled)(void *arg);
+    /* This optional function learns why an operation that still continues is slow. */
+    void (*on_delay)(void *arg, const char *message);
     void *arg;
     char message[LOCATION_MESSAGE_MAX];
 };

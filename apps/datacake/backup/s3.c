@@ -6,11 +6,12 @@
 #include <stdio.h>
 #include <stdlib.h>
 
-/* S3 allows 10,000 parts, and the size of a file is not always known. The parts therefore double after each
- * thousand. */
-#define PARTS_PER_SIZE 1000u
-#define PART_MIN_BYTES (UINT64_C(8) << 20)
-#define PAGES_MAX      1000u
+#define EQUAL_PARTS            8000u
+#define PARTS_PER_DOUBLING     200u
+#define PART_MIN_MIB           8u
+#define UNCERTAIN_PART_MIN_MIB 64u
+#define PART_MAX_MIB           4096u
+#define PAGES_MAX              1000u
 
 static int send_with_query(location_t *location, s3_request_t *request, text_t *query)
 {
@@ -22,6 +23,18 @@ static int send_with_query(location_t *location, s3_request_t *request, text_t *
 }
 
 /* ---- Uploading --------------------------------------------------------------------------------------------------- */
+
+/* All providers allow 10,000 parts of 5 MiB to 5 GiB, and Cloudflare R2 demands parts of equal size. A file of uncertain
+ * size therefore gets larger parts, which grow only if the upload would otherwise run out of part numbers. */
+uint64_t s3_part_bytes(location_size_t size, unsigned number)
+{
+    const uint64_t least_mib = size.is_exact ? PART_MIN_MIB : UNCERTAIN_PART_MIN_MIB;
+    const uint64_t needed_mib = (size.bytes >> 20) * (size.is_exact ? 1 : 2) / EQUAL_PARTS + 1;
+    uint64_t mib = needed_mib > least_mib ? needed_mib : least_mib;
+    for (unsigned last = EQUAL_PARTS; last < number && mib < PART_MAX_MIB; last += PARTS_PER_DOUBLING)
+        mib *= 2;
+    return (mib < PART_MAX_MIB ? mib : PART_MAX_MIB) << 20;
+}
 
 typedef struct upload {
     location_t *location;
@@ -72,8 +85,11 @@ static int complete_upload(upload_t *upload)
     text_add(&upload->parts, "</CompleteMultipartUpload>");
     text_printf(&query, "uploadId=%s", upload->id.data);
     query.failed |= upload->parts.failed;
-    s3_request_t request = {
-        .method = "POST", .name = upload->name, .body = upload->parts.data, .body_len = upload->parts.len};
+    s3_request_t request = {.method = "POST",
+                            .name = upload->name,
+                            .body = upload->parts.data,
+                            .body_len = upload->parts.len,
+                            .is_completion = true};
     return send_with_query(upload->location, &request, &query);
 }
 
@@ -98,22 +114,21 @@ static int read_part(location_t *location, char **part, size_t *len, location_so
     return source(arg, buffer, len);
 }
 
-static int put_object(location_t *location, const char *name, uint64_t size, location_source_fn source, void *arg)
+static int put_object(location_t *location, const char *name, location_size_t size, location_source_fn source,
+                      void *arg)
 {
-    size_t part_bytes = PART_MIN_BYTES, len = part_bytes;
+    size_t len = s3_part_bytes(size, 1);
     upload_t upload = {.location = location, .name = name};
     char *part = NULL;
-    (void)size;
     int status = read_part(location, &part, &len, source, arg);
-    const bool is_multipart = len == part_bytes;
+    const bool is_multipart = len == s3_part_bytes(size, 1);
     if (status == 0 && is_multipart)
         status = begin_upload(&upload);
     else if (status == 0)
         status = s3_send(location, &(s3_request_t){.method = "PUT", .name = name, .body = part, .body_len = len});
     for (unsigned number = 1; is_multipart && len > 0 && status == 0; number++) {
         status = send_part(&upload, number, part, len);
-        part_bytes *= number % PARTS_PER_SIZE == 0 ? 2 : 1;
-        len = part_bytes;
+        len = s3_part_bytes(size, number + 1);
         if (status == 0)
             status = read_part(location, &part, &len, source, arg);
     }

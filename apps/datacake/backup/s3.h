@@ -1,6 +1,7 @@
 /* s3.h is the client for S3-compatible storage. Its functions report errors as location.h describes.
  *
- *   s3_settings.c  reads the credentials    s3_request.c  sends one request    s3.c  has the operations */
+ *   s3_settings.c  reads the credentials    s3_request.c  sends one request    s3.c  has the operations
+ *   s3_signature.h signs a request */
 #ifndef DATACAKE_APP_BACKUP_S3_H
 #define DATACAKE_APP_BACKUP_S3_H
 
@@ -34,8 +35,8 @@ typedef struct s3_request {
     const char *method;
     /* The name of the file is NULL in a request for the bucket. */
     const char *name;
-    /* The query may be NULL. libcurl 7.88 signs a query as it is, so the parameters must be sorted and
-     * percent-encoded, and each parameter needs an equals sign. */
+    /* The query may be NULL. It is signed as it is, so the parameters must be sorted and percent-encoded, and each
+     * parameter needs an equals sign. */
     const char *query;
     const char *body;
     size_t body_len;
@@ -46,6 +47,8 @@ typedef struct s3_request {
     void *arg;
     /* A cleanup runs even after a cancellation, and has one short attempt. */
     bool is_cleanup;
+    /* The request joins the parts of an upload. */
+    bool is_completion;
     /* s3_send sets this member to the ETag header of the response. */
     char etag[256];
 } s3_request_t;
@@ -54,8 +57,13 @@ extern const location_ops_t s3_ops;
 
 /* Sets location->s3 from location->path and the environment. */
 int s3_client_open(location_t *location);
+/* Reads the credentials file again, and returns whether the credentials have changed. */
+bool s3_client_renew(location_t *location);
 /* Frees the client, which may be NULL. */
 void s3_client_close(s3_client_t *client);
+
+/* Returns the size of the part of an upload that has this number, counting from 1. */
+uint64_t s3_part_bytes(location_size_t size, unsigned number);
 
 /* Signs and sends a request. Temporary failures are retried, and an interrupted download is resumed. */
 int s3_send(location_t *location, s3_request_t *request);

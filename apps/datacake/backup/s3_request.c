@@ -1,6 +1,8 @@
-/* s3_request.c sends a request with libcurl, which signs it, and reads the XML of the response with Expat. */
+/* s3_request.c sends a request with libcurl, and reads the XML of the response with Expat. */
 #include "datadir/for_server.h"
 #include "backup/s3.h"
+#include "backup/s3_signature.h"
+#include "common/clock.h"
 #include "common/text.h"
 
 #include <stdio.h>
@@ -9,10 +11,14 @@
 #include <curl/curl.h>
 #include <expat.h>
 
-#define ATTEMPTS_MAX      4u
-#define FIRST_PAUSE_NS    200000000L
-#define CONNECT_TIMEOUT_S 10L
-#define CLEANUP_TIMEOUT_S 3L
+#define ATTEMPTS_MAX           4u
+#define THROTTLED_ATTEMPTS_MAX 9u /* The pauses then add up to about a minute. */
+#define FIRST_PAUSE_MS         200u
+#define PAUSE_MAX_S            60
+#define PAUSE_STEP_NS          20000000L
+#define SILENCE_S              10u /* The owner of the location learns of a server that has been silent for this long. */
+#define CONNECT_TIMEOUT_S      10L
+#define CLEANUP_TIMEOUT_S      3L
 /* A transfer fails if it is slower than STALL_BYTES per second for STALL_S. Joining the parts of an upload can take
  * minutes, during which the server sends almost nothing. */
 #define STALL_BYTES   1024L
@@ -35,6 +41,10 @@ typedef struct exchange {
     /* The following members describe the latest attempt. */
     CURLcode result;
     long http_status;
+    curl_off_t retry_after_s;
+    curl_off_t moved_bytes; /* The attempt had sent and received this many bytes at the time moved_ms. */
+    uint64_t moved_ms;
+    bool is_silence_reported;
     text_t xml, element_text;
     bool has_root, is_error_document;
     char error_code[64];
@@ -56,9 +66,26 @@ static size_t receive_body(char *data, size_t size, size_t len, void *arg)
     return exchange->failure == 0 ? len : 0;
 }
 
+static void report_silence(exchange_t *exchange)
+{
+    const location_t *location = exchange->location;
+    char message[LOCATION_MESSAGE_MAX];
+    exchange->is_silence_reported = true;
+    (void)snprintf(message, sizeof message, "%s has not responded for %u seconds; check the storage and the network",
+                   location->path, SILENCE_S);
+    if (location->on_delay != NULL && !exchange->request->is_completion)
+        location->on_delay(location->arg, message);
+}
+
 static int check_progress(void *arg, curl_off_t to_receive, curl_off_t received, curl_off_t to_send, curl_off_t sent)
 {
     exchange_t *exchange = arg;
+    if (received + sent != exchange->moved_bytes) {
+        exchange->moved_bytes = received + sent;
+        exchange->moved_ms = monotonic_ms();
+    } else if (!exchange->is_silence_reported && monotonic_ms() - exchange->moved_ms >= UINT64_C(1000) * SILENCE_S) {
+        report_silence(exchange);
+    }
     if (exchange->failure == 0 && !exchange->request->is_cleanup)
         exchange->failure = location_check_canceled(exchange->location);
     return exchange->failure != 0;
@@ -177,12 +204,39 @@ static int report_failure(const exchange_t *exchange)
                          find_advice(exchange));
 }
 
+/* Amazon S3 throttles with 503 and SlowDown. R2 and Google Cloud Storage also use 429. */
+static bool is_throttled(const exchange_t *exchange)
+{
+    return exchange->http_status == 429 || exchange->http_status == 503 ||
+           strcmp(exchange->error_code, "SlowDown") == 0;
+}
+
 static bool is_temporary(const exchange_t *exchange)
 {
     const long status = exchange->http_status;
     if (status >= 300)
-        return (status >= 500 && status != 507) || status == 429 || strcmp(exchange->error_code, "RequestTimeout") == 0;
+        return (status >= 500 && status != 507) || status == 408 || status == 429 ||
+               strcmp(exchange->error_code, "RequestTimeout") == 0;
     return exchange->result != CURLE_PEER_FAILED_VERIFICATION && exchange->result != CURLE_SSL_CACERT_BADFILE;
+}
+
+/* Temporary credentials can expire during a transfer, while their owner has already put new ones into the file. */
+static bool has_new_credentials(const exchange_t *exchange)
+{
+    const long status = exchange->http_status;
+    return (status == 400 || status == 401 || status == 403) && s3_client_renew(exchange->location);
+}
+
+/* The pause doubles, and varies so that several clients do not return together. The server may ask for a longer one. */
+static int pause_before_retry(const exchange_t *exchange, unsigned failures)
+{
+    const uint64_t start_ms = monotonic_ms(), usual_ms = (uint64_t)FIRST_PAUSE_MS << (failures - 1);
+    const uint64_t asked_s = exchange->retry_after_s < PAUSE_MAX_S ? (uint64_t)exchange->retry_after_s : PAUSE_MAX_S;
+    const uint64_t pause_ms = 1000 * asked_s > usual_ms ? 1000 * asked_s : usual_ms + start_ms % (usual_ms / 2);
+    int status = 0;
+    while (monotonic_ms() - start_ms < pause_ms && (status = location_check_canceled(exchange->location)) == 0)
+        nanosleep(&(struct timespec){.tv_nsec = PAUSE_STEP_NS}, NULL);
+    return status;
 }
 
 /* ---- Requests ---------------------------------------------------------------------------------------------------- */
@@ -202,41 +256,65 @@ static void build_url(const s3_client_t *client, const s3_request_t *request, te
         text_printf(url, "?%s", request->query);
 }
 
-static bool add_header(struct curl_slist **headers, const char *name, const char *value)
-{
-    char line[S3_VALUE_MAX + 64];
-    snprintf(line, sizeof line, "%s: %s", name, value);
-    struct curl_slist *longer = curl_slist_append(*headers, line);
-    *headers = longer != NULL ? longer : *headers;
-    return longer != NULL;
-}
-
 /* A bucket with Object Lock rejects uploads without Content-MD5. OpenSSL has no MD5 in FIPS mode, and the header is
  * then left out. */
-static bool add_md5_header(struct curl_slist **headers, const s3_request_t *request)
+static void add_md5_header(const s3_request_t *request, text_t *lines)
 {
-    unsigned char digest[EVP_MAX_MD_SIZE], text[2 * EVP_MAX_MD_SIZE];
+    unsigned char digest[EVP_MAX_MD_SIZE];
     unsigned len = 0;
     if (EVP_Digest(request->body, request->body_len, digest, &len, EVP_md5(), NULL) != 1)
-        return true;
-    EVP_EncodeBlock(text, digest, (int)len);
-    return add_header(headers, "Content-MD5", (const char *)text);
+        return;
+    text_add(lines, "content-md5:");
+    base64_encode(lines, digest, len);
+    text_add(lines, "\n");
 }
 
-/* S3 requires the header x-amz-content-sha256, which libcurl 7.88 does not add. */
-static bool build_headers(const exchange_t *exchange, struct curl_slist **headers)
+/* Appends all headers as lines. The signature needs them in the order of their names. */
+static void write_headers(const exchange_t *exchange, const char *url, text_t *lines)
 {
+    const s3_client_t *client = exchange->location->s3;
     const s3_request_t *request = exchange->request;
-    const char *token = exchange->location->s3->settings[S3_SESSION_TOKEN];
-    char digest[CAKE__DIGEST_LEN + 1], range[48];
+    const cake_slice_t host = s3_host_of(url);
+    const time_t now = time(NULL);
+    struct tm parts = {0};
+    char digest[CAKE__DIGEST_LEN + 1], when[32];
     cake__digest_t hash = cake__digest_begin();
     cake__digest_add(&hash, request->body, request->body_len);
-    snprintf(range, sizeof range, "bytes=%llu-", (unsigned long long)exchange->delivered);
-    return cake__digest_end(&hash, digest) && add_header(headers, "x-amz-content-sha256", digest) &&
-           (*token == 0 || add_header(headers, "x-amz-security-token", token)) &&
-           (request->body == NULL || add_header(headers, "Content-Type", "application/octet-stream")) &&
-           (strcmp(request->method, "PUT") != 0 || add_md5_header(headers, request)) &&
-           (exchange->delivered == 0 || add_header(headers, "Range", range));
+    lines->failed |= !cake__digest_end(&hash, digest);
+    (void)strftime(when, sizeof when, "%Y%m%dT%H%M%SZ", gmtime_r(&now, &parts));
+    if (strcmp(request->method, "PUT") == 0)
+        add_md5_header(request, lines);
+    if (request->body != NULL)
+        text_add(lines, "content-type:application/octet-stream\n");
+    text_printf(lines, "host:%.*s\n", (int)host.len, (const char *)host.data);
+    if (exchange->delivered > 0)
+        text_printf(lines, "range:bytes=%llu-\n", (unsigned long long)exchange->delivered);
+    text_printf(lines, "x-amz-content-sha256:%s\nx-amz-date:%s\n", digest, when);
+    if (*client->settings[S3_SESSION_TOKEN] != 0)
+        text_printf(lines, "x-amz-security-token:%s\n", client->settings[S3_SESSION_TOKEN]);
+    if (lines->failed)
+        return;
+    text_t signature = TEXT_INIT(0);
+    s3_sign(&(s3_signing_t){request->method, url, lines->data, digest, when, client->settings[S3_REGION],
+                            client->settings[S3_KEY_ID], client->settings[S3_SECRET]},
+            &signature);
+    lines->failed |= signature.failed;
+    text_printf(lines, "authorization:%s\n", signature.failed ? "" : signature.data);
+    text_free(&signature);
+}
+
+static bool build_headers(const exchange_t *exchange, const char *url, struct curl_slist **headers)
+{
+    text_t lines = TEXT_INIT(0);
+    write_headers(exchange, url, &lines);
+    bool is_built = !lines.failed;
+    for (char *rest = lines.data; is_built && rest != NULL && *rest != 0;) {
+        struct curl_slist *longer = curl_slist_append(*headers, strsep(&rest, "\n"));
+        *headers = longer != NULL ? longer : *headers;
+        is_built = longer != NULL;
+    }
+    text_free(&lines);
+    return is_built;
 }
 
 /* Only the options that copy a string can fail. */
@@ -246,8 +324,6 @@ static bool set_options(exchange_t *exchange, const char *url, struct curl_slist
     const s3_request_t *request = exchange->request;
     const char *ca_file = client->settings[S3_CA_FILE];
     CURL *curl = client->curl;
-    char signing[96];
-    snprintf(signing, sizeof signing, "aws:amz:%.63s:s3", client->settings[S3_REGION]);
     curl_easy_setopt(curl, CURLOPT_NOSIGNAL, 1L);
     curl_easy_setopt(curl, CURLOPT_HTTPHEADER, headers);
     curl_easy_setopt(curl, CURLOPT_WRITEFUNCTION, receive_body);
@@ -258,16 +334,13 @@ static bool set_options(exchange_t *exchange, const char *url, struct curl_slist
     curl_easy_setopt(curl, CURLOPT_CONNECTTIMEOUT, CONNECT_TIMEOUT_S);
     curl_easy_setopt(curl, CURLOPT_TIMEOUT, request->is_cleanup ? CLEANUP_TIMEOUT_S : 0L);
     curl_easy_setopt(curl, CURLOPT_LOW_SPEED_LIMIT, STALL_BYTES);
-    curl_easy_setopt(curl, CURLOPT_LOW_SPEED_TIME, strcmp(request->method, "POST") == 0 ? JOIN_STALL_S : STALL_S);
+    curl_easy_setopt(curl, CURLOPT_LOW_SPEED_TIME, request->is_completion ? JOIN_STALL_S : STALL_S);
     if (request->body != NULL) {
         curl_easy_setopt(curl, CURLOPT_POSTFIELDSIZE_LARGE, (curl_off_t)request->body_len);
         curl_easy_setopt(curl, CURLOPT_POSTFIELDS, request->body);
     }
     return curl_easy_setopt(curl, CURLOPT_URL, url) == CURLE_OK &&
            curl_easy_setopt(curl, CURLOPT_CUSTOMREQUEST, request->method) == CURLE_OK &&
-           curl_easy_setopt(curl, CURLOPT_AWS_SIGV4, signing) == CURLE_OK &&
-           curl_easy_setopt(curl, CURLOPT_USERNAME, client->settings[S3_KEY_ID]) == CURLE_OK &&
-           curl_easy_setopt(curl, CURLOPT_PASSWORD, client->settings[S3_SECRET]) == CURLE_OK &&
            (*ca_file == 0 || curl_easy_setopt(curl, CURLOPT_CAINFO, ca_file) == CURLE_OK);
 }
 
@@ -276,11 +349,12 @@ static void attempt_request(exchange_t *exchange, const char *url)
     CURL *curl = exchange->location->s3->curl;
     struct curl_slist *headers = NULL;
     struct curl_header *etag = NULL;
-    if (build_headers(exchange, &headers) && set_options(exchange, url, headers))
+    if (build_headers(exchange, url, &headers) && set_options(exchange, url, headers))
         exchange->result = curl_easy_perform(curl);
     else
         exchange->failure = location_fail(exchange->location, EXIT_OTHER, "out of memory");
     curl_easy_getinfo(curl, CURLINFO_RESPONSE_CODE, &exchange->http_status);
+    curl_easy_getinfo(curl, CURLINFO_RETRY_AFTER, &exchange->retry_after_s);
     if (curl_easy_header(curl, "ETag", 0, CURLH_HEADER, -1, &etag) == CURLHE_OK)
         snprintf(exchange->request->etag, sizeof exchange->request->etag, "%s", etag->value);
     curl_easy_reset(curl);
@@ -305,15 +379,20 @@ int s3_send(location_t *location, s3_request_t *request)
                                 .request = request,
                                 .delivered = offset,
                                 .wanted_status = offset == 0 ? 200 : 206,
+                                .moved_ms = monotonic_ms(),
                                 .xml = TEXT_INIT(XML_MAX_BYTES)};
         attempt_request(&exchange, url.data);
-        if (exchange.failure != 0 || has_succeeded(&exchange))
+        /* The response to an earlier completion may have been lost. The caller reads the file back in any case. */
+        const bool was_completed =
+            request->is_completion && failures > 0 && strcmp(exchange.error_code, "NoSuchUpload") == 0;
+        if (exchange.failure != 0 || has_succeeded(&exchange) || was_completed)
             break;
         failures = exchange.delivered - offset > PROGRESS_BYTES ? 1 : failures + 1;
-        if (failures == ATTEMPTS_MAX || request->is_cleanup || !is_temporary(&exchange))
+        if (failures >= (is_throttled(&exchange) ? THROTTLED_ATTEMPTS_MAX : ATTEMPTS_MAX) || request->is_cleanup ||
+            !(is_temporary(&exchange) || has_new_credentials(&exchange)))
             exchange.failure = report_failure(&exchange);
         else
-            nanosleep(&(struct timespec){.tv_nsec = FIRST_PAUSE_NS << (failures - 1)}, NULL);
+            exchange.failure = pause_before_retry(&exchange, failures);
     }
     text_free(&url);
     return exchange.failure;

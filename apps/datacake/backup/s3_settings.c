@@ -152,6 +152,19 @@ int s3_client_open(location_t *location)
     return status != 0 ? status : build_url(location);
 }
 
+/* A file that cannot be used at the moment leaves the old credentials in place. */
+bool s3_client_renew(location_t *location)
+{
+    location_t fresh;
+    const size_t bytes = S3_REGION * sizeof *location->s3->settings; /* The credentials are the first settings. */
+    const bool has_changed =
+        location_open(&fresh, location->path) == 0 && memcmp(fresh.s3->settings, location->s3->settings, bytes) != 0;
+    if (has_changed)
+        memcpy(location->s3->settings, fresh.s3->settings, bytes);
+    location_close(&fresh);
+    return has_changed;
+}
+
 void s3_client_close(s3_client_t *client)
 {
     if (client == NULL)

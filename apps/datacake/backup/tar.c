@@ -168,6 +168,11 @@ void tar_packer_add_chunks(tar_packer_t *packer, tar_chunk_fn next, void *arg)
     packer->arg = arg;
 }
 
+bool tar_packer_expects_chunks(const tar_packer_t *packer)
+{
+    return packer->next_chunk != NULL;
+}
+
 bool tar_packer_needs_chunk(const tar_packer_t *packer)
 {
     return packer->current == packer->opened && packer->chunk.len == 0 && packer->next_chunk != NULL;

@@ -41,6 +41,9 @@ void tar_packer_add_chunks(tar_packer_t *packer, tar_chunk_fn next, void *arg);
 /* Returns the number of bytes of the archive that have not been read yet, without the chunks that are not fetched. */
 uint64_t tar_packer_left(const tar_packer_t *packer);
 
+/* Returns whether chunks may follow that tar_packer_left does not count yet. */
+bool tar_packer_expects_chunks(const tar_packer_t *packer);
+
 /* Returns whether the next read would fetch a chunk. A caller that must not block then fetches it on another thread. */
 bool tar_packer_needs_chunk(const tar_packer_t *packer);
 void tar_packer_fetch_chunk(tar_packer_t *packer);

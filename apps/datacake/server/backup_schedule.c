@@ -214,14 +214,24 @@ static void report_failure(backup_schedule_t *schedule, const char *message)
     atomic_fetch_add(&schedule->http->backups.failures, 1);
 }
 
-static int read_location(backup_schedule_t *schedule, location_t *location)
+static void report_delay(void *arg, const char *message)
+{
+    const backup_schedule_t *schedule = arg;
+    log_line(schedule->http->options.log, CAKE_LOG_WARN, "a scheduled backup is waiting: %s", message);
+}
+
+/* Sets *latest to the newest complete backup of this cluster, and leaves it unchanged if there is none. */
+static int read_location(backup_schedule_t *schedule, location_t *location, catalog_entry_t *latest)
 {
     catalog_t catalog;
     const int status = catalog_list(location, &catalog);
     for (size_t i = 0; i < catalog.count && status == 0; i++) {
         const catalog_entry_t *entry = &catalog.entries[i];
-        if (catalog_is_verified(entry) && !entry->is_partial && strcmp(entry->owner, schedule->uuid) == 0)
-            note_backup(schedule, entry->created_s);
+        if (!catalog_is_verified(entry) || entry->is_partial || strcmp(entry->owner, schedule->uuid) != 0)
+            continue;
+        note_backup(schedule, entry->created_s);
+        if (entry->created_s <= now_s())
+            *latest = *entry;
     }
     catalog_free(&catalog);
     schedule->has_listed |= status == 0;
@@ -277,12 +287,18 @@ static int make_backup(backup_schedule_t *schedule, location_t *location)
 static void visit_location(backup_schedule_t *schedule, bool may_back_up)
 {
     location_t location;
+    catalog_entry_t latest = {0};
     int status = location_open(&location, schedule->settings.path);
     location.is_canceled = is_stopping;
+    location.on_delay = report_delay;
     location.arg = schedule;
     if (status == 0)
-        status = read_location(schedule, &location);
-    if (status == 0 && may_back_up && !is_in_this_interval(schedule, schedule->status.latest_s))
+        status = read_location(schedule, &location, &latest);
+    const bool is_due = status == 0 && may_back_up && !is_in_this_interval(schedule, schedule->status.latest_s);
+    /* After --backup-keep was lowered, the surplus backups may occupy the room that the new backup needs. */
+    if (is_due && latest.has_archive)
+        (void)catalog_prune(&location, &latest, schedule->settings.keep);
+    if (is_due)
         status = make_backup(schedule, &location);
     if (status != 0)
         report_failure(schedule, location.message);
