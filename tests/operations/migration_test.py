@@ -365,6 +365,14 @@ def test_a_scan_copies_a_key_that_a_command_has_expired(cluster: Cluster) -> Non
         assert_equal(source, client, 1)
 
 
+def test_a_scan_sends_no_new_events_to_subscribers(cluster: Cluster) -> None:
+    _, _, target = start(cluster, "consistent")
+    with Redis(cluster, "source") as source:
+        write(source, "SET key x", "CONFIG SET notify-keyspace-events Kx")
+        refused(run("migrate", source.url, target, "--method=scan"), 5, "add EA to that setting", "nothing was changed")
+        assert source("CONFIG", "GET", "notify-keyspace-events")[1] == b"xK"
+
+
 def test_a_scan_does_not_trust_events_that_it_cannot_confirm(cluster: Cluster) -> None:
     _, client, target = start(cluster, "consistent")
     with Redis(cluster, "source") as source:

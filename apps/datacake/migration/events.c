@@ -28,6 +28,25 @@ bool events_confirm(redis_link_t *source, bool *is_enabled)
     return is_ok;
 }
 
+/* Returns false if further events could reach the subscribers of the source's own events. A keyspace channel carries
+ * all events of its key, and a pattern may match the channels of new events. */
+static bool check_subscribers(redis_link_t *source, const char *value)
+{
+    if (strpbrk(value, "KE") == NULL)
+        return true;
+    link_queue(source, WORDS(WORD("PUBSUB"), WORD("NUMPAT")));
+    if (!link_next(source))
+        return false;
+    const bool has_patterns = source->reply->type != REDIS_REPLY_INTEGER || source->reply->integer > 0;
+    const bool adds_to_keyspace = strchr(value, 'K') != NULL && strchr(value, 'A') == NULL;
+    return (!has_patterns && !adds_to_keyspace) ||
+           problem_set(source->problem, PROBLEM_FATAL,
+                       "the source %s uses " SETTING " \"%s\", and a scan needs further events, which the subscribers "
+                       "would receive too; if they ignore such events, add EA to that setting yourself, or else use "
+                       "--method replicate",
+                       source->address->name, value);
+}
+
 bool events_enable(redis_link_t *source, events_setting_t *setting, bool *is_enabled)
 {
     const char *value = NULL;
@@ -38,6 +57,8 @@ bool events_enable(redis_link_t *source, events_setting_t *setting, bool *is_ena
     if (value == NULL || has_all_events(value))
         return true;
     snprintf(setting->original, sizeof(setting->original), "%s", value);
+    if (!check_subscribers(source, setting->original))
+        return false;
     snprintf(wanted, sizeof(wanted), "%sEA", setting->original);
     link_queue(source, WORDS(WORD("CONFIG"), WORD("SET"), WORD(SETTING), WORD(wanted)));
     if (!link_next(source))

@@ -18,7 +18,8 @@ typedef struct events_setting {
 /* Sets *is_enabled to true if the source confirms that it publishes all events. */
 bool events_confirm(redis_link_t *source, bool *is_enabled);
 
-/* Enables all events if necessary. *is_enabled is false afterward only if the source forbids CONFIG GET. */
+/* Enables all events if necessary, unless that would disturb subscribers. *is_enabled is false afterward only if the
+ * source forbids CONFIG GET. */
 bool events_enable(redis_link_t *source, events_setting_t *setting, bool *is_enabled);
 
 /* Restores the setting that events_enable has found. */
