@@ -227,7 +227,7 @@ void cake__health_check_port(cake__assessment_t *assessment)
     if (facts.misconfigured_dbs != 0)
         cake__assessment_deny(assessment, CAKE__NOT_SERVING, CAKE_ECONFLICT,
                               "Redis database %d has another mode on other nodes; start all nodes with the same "
-                              "--redis-db flags",
+                              "--redis-db and --redis-strong flags",
                               __builtin_ctzll(facts.misconfigured_dbs));
     check_port_clock(assessment);
     check_conversions(assessment);

@@ -1,25 +1,37 @@
 /* mode_check.c compares the database modes of the live nodes, as mode_check.h describes. */
 #include "resp/server/mode_check.h"
 
+#include <stdio.h>
+
 #include "resp/server/server.h"
+#include "storage/storage.h"
 #include "store/frontend.h"
 
-/* The published value has the bit masks of the served and of the consistent databases (4 bytes each), and the start
- * time of the Redis port (8 bytes). Version 0.4.0 appends the mask of the databases that should be sharded, and later
- * versions may append more. */
+/* The published value has these fields. Later versions may append more.
+ *
+ *      served_dbs u32 | consistent_dbs u32 | started_ms u64      since version 0.3.0
+ *      sharded_dbs u32                                           since version 0.4.0
+ *      strong_dbs u32 | prefixes_hash u64                        since version 0.5.0 */
 #define MODES_NAME      "datacake.redis.modes"
-#define MODES_BYTES_MIN 16u
-#define MODES_BYTES     20u
+#define MODES_BYTES_0_3 16u
+#define MODES_BYTES_0_4 20u
+#define MODES_BYTES     32u
 #define MODES_BYTES_MAX 256u
+#define ALL_KEYS_STRONG UINT64_MAX /* This value stands in for the hash of the prefixes in a strong database. */
+#define DISPUTE_TEXT    128u
 
 typedef struct {
+    uint16_t node_id;
     uint32_t served_dbs;
     uint32_t consistent_dbs;
-    uint64_t started_ms;
+    uint64_t started_ms; /* The Redis port has started at this time. */
     uint32_t sharded_dbs;
+    bool has_strong_keys_fields; /* The node has published the next two members. */
+    uint32_t strong_dbs;
+    uint64_t prefixes_hash;
 } node_modes_t;
 
-/* A side consists of the live nodes that serve one database in one mode. */
+/* A side consists of the live nodes that serve one database in the same way. */
 typedef struct {
     unsigned node_count;
     uint16_t oldest_id;
@@ -27,13 +39,19 @@ typedef struct {
     unsigned sharded_count; /* So many of the nodes want the database to be sharded. */
 } mode_side_t;
 
+/* ---- The modes of one node --------------------------------------------------------------------------------------- */
+
 static node_modes_t own_modes(const cake__resp_server_t *server)
 {
-    node_modes_t modes = {.started_ms = server->context.runtime.started_ms,
-                          .sharded_dbs = server->consistent.sharding.option_dbs};
+    node_modes_t modes = {.node_id = cake_node_id(server->store->node),
+                          .started_ms = server->context.runtime.started_ms,
+                          .sharded_dbs = server->consistent.sharding.option_dbs,
+                          .has_strong_keys_fields = true,
+                          .prefixes_hash = server->modes.prefixes_hash};
     for (unsigned db = 0; db < CAKE_REDIS_DBS_MAX; db++) {
         modes.served_dbs |= (uint32_t)server->context.dbs[db].exists << db;
         modes.consistent_dbs |= (uint32_t)server->context.dbs[db].capabilities.has_dataset << db;
+        modes.strong_dbs |= (uint32_t)(server->context.dbs[db].mode == &cake__strong_mode) << db;
     }
     return modes;
 }
@@ -41,63 +59,18 @@ static node_modes_t own_modes(const cake__resp_server_t *server)
 /* A node that has published nothing serves no database. */
 static node_modes_t read_modes(cake_node_t *node, uint16_t node_id)
 {
-    uint8_t value[MODES_BYTES_MAX];
+    uint8_t value[MODES_BYTES_MAX] = {0};
     size_t len = sizeof value;
-    if (cake_node_published(node, node_id, MODES_NAME, value, &len) != 0 || len < MODES_BYTES_MIN)
-        return (node_modes_t){.served_dbs = 0};
-    return (node_modes_t){(uint32_t)cake__load_le(value, 4), (uint32_t)cake__load_le(value + 4, 4),
-                          cake__load_le(value + 8, 8), len < MODES_BYTES ? 0 : (uint32_t)cake__load_le(value + 16, 4)};
-}
-
-static bool is_older(uint64_t started_ms, uint16_t node_id, const mode_side_t *side)
-{
-    return started_ms != side->oldest_ms ? started_ms < side->oldest_ms : node_id < side->oldest_id;
-}
-
-/* The second index of sides is 1 for the consistent mode, and 0 for all other modes. */
-static void count_node(mode_side_t sides[CAKE_REDIS_DBS_MAX][2], uint16_t node_id, node_modes_t modes)
-{
-    for (unsigned db = 0; db < CAKE_REDIS_DBS_MAX; db++) {
-        mode_side_t *side = &sides[db][modes.consistent_dbs >> db & 1];
-        if ((modes.served_dbs >> db & 1) == 0)
-            continue;
-        if (side->node_count++ == 0 || is_older(modes.started_ms, node_id, side))
-            *side = (mode_side_t){side->node_count, node_id, modes.started_ms, side->sharded_count};
-        side->sharded_count += modes.sharded_dbs >> db & 1;
-    }
-}
-
-static const char *describe_mode(bool is_consistent)
-{
-    return is_consistent ? "consistent" : "not consistent";
-}
-
-static bool side_wins(const mode_side_t *side, const mode_side_t *other)
-{
-    if (side->node_count != other->node_count)
-        return side->node_count > other->node_count;
-    return side->node_count > 0 && is_older(side->oldest_ms, side->oldest_id, other);
-}
-
-static void judge_db(cake__resp_server_t *server, unsigned db, const mode_side_t *ours, const mode_side_t *theirs)
-{
-    cake__mode_check_t *modes = &server->modes;
-    const cake_node_t *node = server->store->node;
-    const bool is_consistent = server->context.dbs[db].capabilities.has_dataset;
-    const bool is_disputed = theirs->node_count > 0, was_disputed = (modes->disputed_dbs >> db & 1) != 0;
-    const bool is_overruled = side_wins(theirs, ours);
-    const bool was_overruled = atomic_exchange(&modes->overruled_by[db], is_overruled ? theirs->oldest_id : 0) != 0;
-    if (is_disputed == was_disputed && is_overruled == was_overruled)
-        return;
-    modes->disputed_dbs = (modes->disputed_dbs & ~(1u << db)) | (uint32_t)is_disputed << db;
-    if (!is_disputed)
-        cake__log(node->log, CAKE_LOG_INFO, "the live nodes agree on the mode of Redis database %u again", db);
-    else
-        cake__log(node->log, is_overruled ? CAKE_LOG_ERROR : CAKE_LOG_WARN,
-                  "Redis database %u is %s on this node, but %s on node %u; %s node rejects its commands until all "
-                  "nodes have the same --redis-db flags",
-                  db, describe_mode(is_consistent), describe_mode(!is_consistent), theirs->oldest_id,
-                  is_overruled ? "this" : "that");
+    if (cake_node_published(node, node_id, MODES_NAME, value, &len) != 0 || len < MODES_BYTES_0_3)
+        return (node_modes_t){.node_id = node_id};
+    return (node_modes_t){.node_id = node_id,
+                          .served_dbs = (uint32_t)cake__load_le(value, 4),
+                          .consistent_dbs = (uint32_t)cake__load_le(value + 4, 4),
+                          .started_ms = cake__load_le(value + 8, 8),
+                          .sharded_dbs = (uint32_t)cake__load_le(value + MODES_BYTES_0_3, 4),
+                          .has_strong_keys_fields = len >= MODES_BYTES,
+                          .strong_dbs = (uint32_t)cake__load_le(value + MODES_BYTES_0_4, 4),
+                          .prefixes_hash = cake__load_le(value + MODES_BYTES_0_4 + 4, 8)};
 }
 
 static int publish_modes(cake__resp_server_t *server)
@@ -107,46 +80,201 @@ static int publish_modes(cake__resp_server_t *server)
     cake__store_le(value, modes.served_dbs, 4);
     cake__store_le(value + 4, modes.consistent_dbs, 4);
     cake__store_le(value + 8, modes.started_ms, 8);
-    cake__store_le(value + 16, modes.sharded_dbs, 4);
+    cake__store_le(value + MODES_BYTES_0_3, modes.sharded_dbs, 4);
+    cake__store_le(value + MODES_BYTES_0_4, modes.strong_dbs, 4);
+    cake__store_le(value + MODES_BYTES_0_4 + 4, modes.prefixes_hash, 8);
     server->modes.is_published = true; /* The flag keeps on_membership from publishing again during the call. */
     const int err = cake_node_publish(server->store->node, MODES_NAME, value, sizeof value);
     server->modes.is_published = err == 0;
     return err;
 }
 
-static void on_membership(void *arg, cake_membership_kind_t kind, const cake_member_t *changed)
+/* Returns whether a shorter prefix, or an earlier copy of this prefix, already selects the same keys. */
+static bool is_redundant(const cake__buf_t *prefixes, cake_slice_t prefix)
 {
-    cake__resp_server_t *server = arg;
-    cake_node_t *node = server->store->node;
-    mode_side_t sides[CAKE_REDIS_DBS_MAX][2] = {0};
-    cake_member_t *members;
-    size_t count;
-    if (kind == CAKE_MEMBER_LEFT)
-        cake__sentinel_note_failure(server, changed);
-    if (cake_node_members(node, &members, &count) != 0)
-        return;
-    count_node(sides, cake_node_id(node), own_modes(server));
-    for (const cake_member_t *member = members; member < members + count; member++) {
-        if (!member->is_self && member->status != CAKE_DEAD && member->status != CAKE_LEFT)
-            count_node(sides, member->node_id, read_modes(node, member->node_id));
+    for (cake__reader_t reader = cake__reader(prefixes->data, prefixes->len); cake__reader_left(&reader) > 0;) {
+        const cake_slice_t other = cake__get_string(&reader, SIZE_MAX);
+        if (cake__slice_has_prefix(prefix, other) &&
+            (other.len < prefix.len || (const char *)other.data < (const char *)prefix.data))
+            return true;
     }
-    cake_members_free(members);
+    return false;
+}
+
+/* Two lists that select the same keys have the same hash, in any order. Returns 0 or CAKE_ENOMEM. */
+static int hash_prefixes(const cake__buf_t *prefixes, uint64_t *hash)
+{
+    uint8_t digest[CAKE__ACL_DIGEST_LEN];
+    for (cake__reader_t reader = cake__reader(prefixes->data, prefixes->len); cake__reader_left(&reader) > 0;) {
+        const cake_slice_t prefix = cake__get_string(&reader, SIZE_MAX);
+        if (cake__acl_digest(prefix, digest) != 0)
+            return CAKE_ENOMEM;
+        *hash ^= is_redundant(prefixes, prefix) ? 0 : cake__load_le(digest, sizeof *hash);
+    }
+    return 0;
+}
+
+/* ---- Sides ------------------------------------------------------------------------------------------------------- */
+
+static bool is_older(uint64_t started_ms, uint16_t node_id, const mode_side_t *side)
+{
+    return started_ms != side->oldest_ms ? started_ms < side->oldest_ms : node_id < side->oldest_id;
+}
+
+static void join_side(mode_side_t *side, const node_modes_t *node, unsigned db)
+{
+    if (side->node_count++ == 0 || is_older(node->started_ms, node->node_id, side))
+        *side = (mode_side_t){side->node_count, node->node_id, node->started_ms, side->sharded_count};
+    side->sharded_count += node->sharded_dbs >> db & 1;
+}
+
+static bool side_wins(const mode_side_t *side, const mode_side_t *other)
+{
+    if (side->node_count != other->node_count)
+        return side->node_count > other->node_count;
+    return side->node_count > 0 && is_older(side->oldest_ms, side->oldest_id, other);
+}
+
+static mode_side_t find_mode_side(const node_modes_t *nodes, size_t count, unsigned db, bool is_consistent)
+{
+    mode_side_t side = {0};
+    for (const node_modes_t *node = nodes; node < nodes + count; node++) {
+        if ((node->served_dbs >> db & 1) != 0 && (node->consistent_dbs >> db & 1) == is_consistent)
+            join_side(&side, node, db);
+    }
+    return side;
+}
+
+static bool states_strong_keys(const node_modes_t *node, unsigned db)
+{
+    return node->has_strong_keys_fields && ((node->served_dbs & ~node->consistent_dbs) >> db & 1) != 0;
+}
+
+static uint64_t strong_keys_of(const node_modes_t *node, unsigned db)
+{
+    return (node->strong_dbs >> db & 1) != 0 ? ALL_KEYS_STRONG : node->prefixes_hash;
+}
+
+static mode_side_t find_strong_side(const node_modes_t *nodes, size_t count, unsigned db, uint64_t strong_keys)
+{
+    mode_side_t side = {0};
+    for (const node_modes_t *node = nodes; node < nodes + count; node++) {
+        if (states_strong_keys(node, db) && strong_keys_of(node, db) == strong_keys)
+            join_side(&side, node, db);
+    }
+    return side;
+}
+
+/* Returns the strongest of the sides whose strong keys differ from those of nodes[0], which is this node. */
+static mode_side_t find_strong_rival(const node_modes_t *nodes, size_t count, unsigned db)
+{
+    mode_side_t rival = {0};
+    for (const node_modes_t *node = nodes; states_strong_keys(nodes, db) && node < nodes + count; node++) {
+        if (!states_strong_keys(node, db) || strong_keys_of(node, db) == strong_keys_of(nodes, db))
+            continue;
+        const mode_side_t side = find_strong_side(nodes, count, db, strong_keys_of(node, db));
+        rival = side_wins(&side, &rival) ? side : rival;
+    }
+    return rival;
+}
+
+/* ---- Judging ----------------------------------------------------------------------------------------------------- */
+
+static void describe_dispute(const cake__resp_server_t *server, unsigned db, uint16_t other, char out[DISPUTE_TEXT])
+{
+    static const char *const modes[] = {"not consistent", "consistent"};
+    const bool is_consistent = server->context.dbs[db].capabilities.has_dataset;
+    const unsigned own = cake_node_id(server->store->node);
+    if ((atomic_load(&server->modes.strong_disputes) >> db & 1) != 0)
+        (void)snprintf(out, DISPUTE_TEXT, "database %u has other strong keys on this node (node %u) than on node %u",
+                       db, own, other);
+    else
+        (void)snprintf(out, DISPUTE_TEXT, "database %u is %s on this node (node %u), but %s on node %u", db,
+                       modes[is_consistent], own, modes[!is_consistent], other);
+}
+
+static void record_verdict(cake__resp_server_t *server, unsigned db, const mode_side_t *ours, const mode_side_t *theirs)
+{
+    cake__mode_check_t *modes = &server->modes;
+    const cake_node_t *node = server->store->node;
+    const bool is_disputed = theirs->node_count > 0, was_disputed = (modes->disputed_dbs >> db & 1) != 0;
+    const bool is_overruled = side_wins(theirs, ours);
+    const bool was_overruled = atomic_exchange(&modes->overruled_by[db], is_overruled ? theirs->oldest_id : 0) != 0;
+    char dispute[DISPUTE_TEXT];
+    if (is_disputed == was_disputed && is_overruled == was_overruled)
+        return;
+    modes->disputed_dbs = (modes->disputed_dbs & ~(1u << db)) | (uint32_t)is_disputed << db;
+    describe_dispute(server, db, theirs->oldest_id, dispute);
+    if (!is_disputed)
+        cake__log(node->log, CAKE_LOG_INFO, "the live nodes agree on the mode of Redis database %u again", db);
+    else
+        cake__log(node->log, is_overruled ? CAKE_LOG_ERROR : CAKE_LOG_WARN,
+                  "Redis %s; %s node rejects its commands until all nodes have the same --redis-db and --redis-strong "
+                  "flags",
+                  dispute, is_overruled ? "this" : "that");
+}
+
+/* The strong keys matter only on the side that has won the dispute about the mode. */
+static void judge_db(cake__resp_server_t *server, const node_modes_t *nodes, size_t count, unsigned db)
+{
+    const bool is_consistent = server->context.dbs[db].capabilities.has_dataset;
+    const mode_side_t ours = find_mode_side(nodes, count, db, is_consistent);
+    const mode_side_t theirs = find_mode_side(nodes, count, db, !is_consistent);
+    const mode_side_t rival = find_strong_rival(nodes, count, db);
+    if (side_wins(&theirs, &ours) || rival.node_count == 0) {
+        atomic_fetch_and(&server->modes.strong_disputes, ~(1u << db));
+        record_verdict(server, db, &ours, &theirs);
+        return;
+    }
+    const mode_side_t allies = find_strong_side(nodes, count, db, strong_keys_of(nodes, db));
+    atomic_fetch_or(&server->modes.strong_disputes, 1u << db);
+    record_verdict(server, db, &allies, &rival);
+}
+
+static void judge_nodes(cake__resp_server_t *server, const node_modes_t *nodes, size_t count)
+{
     cake__sharding_t *sharding = &server->consistent.sharding;
     sharding->asked_dbs = sharding->agreed_dbs = 0;
     bool lacks_db = false; /* A leader can run commands only on its own consistent databases. */
     for (unsigned db = 0; db < CAKE_REDIS_DBS_MAX; db++) {
-        const bool is_consistent = server->context.dbs[db].capabilities.has_dataset;
-        if (sides[db][1].node_count > 0 && !server->modes.is_published)
-            (void)publish_modes(server);
+        const mode_side_t consistent = find_mode_side(nodes, count, db, true);
+        const mode_side_t others = find_mode_side(nodes, count, db, false);
         if (server->context.dbs[db].exists)
-            judge_db(server, db, &sides[db][is_consistent], &sides[db][!is_consistent]);
-        lacks_db |= !is_consistent && side_wins(&sides[db][1], &sides[db][0]);
-        sharding->asked_dbs |= (uint32_t)(sides[db][1].sharded_count > 0) << db;
+            judge_db(server, nodes, count, db);
+        lacks_db |= !server->context.dbs[db].capabilities.has_dataset && side_wins(&consistent, &others);
+        sharding->asked_dbs |= (uint32_t)(consistent.sharded_count > 0) << db;
         sharding->agreed_dbs |=
-            (uint32_t)(sides[db][1].sharded_count == sides[db][1].node_count) << db & sharding->asked_dbs;
+            (uint32_t)(consistent.sharded_count == consistent.node_count) << db & sharding->asked_dbs;
     }
     cake__executor_avoid_leading(&server->consistent.home.executor, lacks_db);
 }
+
+static void on_membership(void *arg, cake_membership_kind_t kind, const cake_member_t *changed)
+{
+    cake__resp_server_t *server = arg;
+    cake_node_t *node = server->store->node;
+    cake_member_t *members;
+    size_t member_count, count = 0;
+    if (kind == CAKE_MEMBER_LEFT)
+        cake__sentinel_note_failure(server, changed);
+    if (!server->modes.is_published)
+        (void)publish_modes(server);
+    if (cake_node_members(node, &members, &member_count) != 0)
+        return;
+    node_modes_t *nodes = cake__calloc(server->alloc, member_count + 1, sizeof *nodes);
+    if (nodes != NULL) {
+        nodes[count++] = own_modes(server);
+        for (const cake_member_t *member = members; member < members + member_count; member++) {
+            if (!member->is_self && member->status != CAKE_DEAD && member->status != CAKE_LEFT)
+                nodes[count++] = read_modes(node, member->node_id);
+        }
+        judge_nodes(server, nodes, count);
+    }
+    cake__free(server->alloc, nodes);
+    cake_members_free(members);
+}
+
+/* ---- Lifetime and admission -------------------------------------------------------------------------------------- */
 
 /* Hidden keys are no reason to refuse the start, because a wrongly started node can replicate such records to every
  * node. */
@@ -167,7 +295,9 @@ static void warn_of_hidden_keys(cake__resp_server_t *server)
 int cake__mode_check_start(cake__resp_server_t *server)
 {
     warn_of_hidden_keys(server);
-    const int err = server->consistent.dbs != 0 ? publish_modes(server) : 0;
+    int err = hash_prefixes(&server->strong.prefixes, &server->modes.prefixes_hash);
+    if (err == 0)
+        err = publish_modes(server);
     if (err != 0 && err != CAKE_ENOSPC) /* A program may have used all names, and its Redis port must still open. */
         return err;
     return cake_node_watch(server->store->node, on_membership, server, &server->modes.watch);
@@ -192,12 +322,12 @@ uint32_t cake__overruled_dbs(const cake__resp_server_t *server)
 static CAKE__NOINLINE void refuse_overruled(const cake__resp_server_t *server, const cake__reply_t *reply, unsigned db,
                                             uint16_t other)
 {
-    const bool is_consistent = server->context.dbs[db].capabilities.has_dataset;
-    cake__reply_error(reply,
-                      "MISCONF database %u is %s on this node (node %u), but %s on node %u. The command has not "
-                      "run. Start all nodes with the same --redis-db flags.",
-                      db, describe_mode(is_consistent), cake_node_id(server->store->node),
-                      describe_mode(!is_consistent), other);
+    char dispute[DISPUTE_TEXT];
+    describe_dispute(server, db, other, dispute);
+    cake__reply_error(
+        reply,
+        "MISCONF %s. The command has not run. Start all nodes with the same --redis-db and --redis-strong flags.",
+        dispute);
 }
 
 bool cake__mode_check_admit(const cake__resp_server_t *server, const cake__reply_t *reply, unsigned db)

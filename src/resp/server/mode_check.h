@@ -1,11 +1,12 @@
-/* mode_check.h detects nodes that disagree on whether a database is consistent. Such nodes would keep two unrelated
- * sets of keys under one database number, so only one side may serve the database.
+/* mode_check.h detects nodes that disagree on whether a database is consistent, or on which of its keys are strong.
+ * Such nodes would keep two unrelated values under one key, so only one side may serve the database.
  *
  * Each Redis port publishes its modes by gossip. For each database, the side with more live nodes continues, and the
  * nodes of the other side reject commands. In a tie, the side with the longest-running Redis port continues. Therefore,
  * a node that is started with wrong flags never stops the nodes that were already running. A node does not count if it
- * has no Redis port, or does not serve the database. A node that lacks one of the consistent databases of the cluster
- * leaves the leadership to other nodes. */
+ * has no Redis port, or does not serve the database. Version 0.4.0 does not publish its strong keys, so it takes no
+ * side on them. A node that lacks one of the consistent databases of the cluster leaves the leadership to other
+ * nodes. */
 #ifndef CAKE_RESP_SERVER_MODE_CHECK_H
 #define CAKE_RESP_SERVER_MODE_CHECK_H
 
@@ -24,8 +25,11 @@ typedef struct cake__mode_check {
     _Atomic uint16_t overruled_by[CAKE_REDIS_DBS_MAX];
     /* Bit N is set while a live node disagrees about database N, whichever side continues. */
     uint32_t disputed_dbs;
+    /* Bit N is set if the latest dispute about database N concerns its strong keys. */
+    _Atomic uint32_t strong_disputes;
     _Atomic uint32_t held_dbs; /* Bit N is set while the keys of database N await their conversion. */
-    bool is_published;         /* A node publishes nothing until it or a peer has a consistent database. */
+    uint64_t prefixes_hash;    /* The hash identifies this node's strong prefixes, and is 0 without any. */
+    bool is_published;
 } cake__mode_check_t;
 
 /* Publishes the modes, and warns about keys that a change of mode has hidden. Call cake__mode_check_stop even after an
