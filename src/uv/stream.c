@@ -524,15 +524,37 @@ int cake__uv_listener_offload(cake_listener_t *listener, unsigned count)
     return count == 0 ? 0 : cake__io_threads_open(listener->env, count, &listener->io_threads);
 }
 
+typedef struct {
+    uint16_t port;
+    int is_found;
+} ipv4_search_t;
+
+static void find_ipv4_listener(uv_handle_t *handle, void *arg)
+{
+    ipv4_search_t *search = arg;
+    if (handle->type != UV_POLL || uv_is_closing(handle) || ((uv_poll_t *)handle)->poll_cb != on_connections)
+        return;
+    const cake_listener_t *listener = handle->data;
+    search->is_found |= listener->addr.family == 4 && listener->addr.port == search->port;
+}
+
+/* An IPv6 socket also serves IPv4, unless this environment already has an IPv4 listener on the same port. */
+static int choose_families(const cake_listener_t *listener, uint16_t port)
+{
+    ipv4_search_t search = {.port = port};
+    uv_walk(&listener->env->loop, find_ipv4_listener, &search);
+    return setsockopt(listener->socket, IPPROTO_IPV6, IPV6_V6ONLY, &search.is_found, sizeof search.is_found);
+}
+
 static int bind_and_listen(cake_listener_t *listener, const cake_addr_t *addr)
 {
     struct sockaddr_storage local;
     socklen_t size = sizeof local;
-    const int yes = 1, no = 0;
+    const int yes = 1;
     cake__uv_from_addr(addr, &local);
     listener->socket = socket(local.ss_family, SOCK_STREAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0);
     if (listener->socket < 0 || setsockopt(listener->socket, SOL_SOCKET, SO_REUSEADDR, &yes, sizeof yes) != 0 ||
-        (addr->family == 6 && setsockopt(listener->socket, IPPROTO_IPV6, IPV6_V6ONLY, &no, sizeof no) != 0) ||
+        (addr->family == 6 && choose_families(listener, addr->port) != 0) ||
         bind(listener->socket, (const struct sockaddr *)&local, size) != 0 ||
         listen(listener->socket, LISTEN_BACKLOG) != 0 ||
         getsockname(listener->socket, (struct sockaddr *)&local, &size) != 0)

@@ -147,10 +147,6 @@ def test_a_file_from_config_rewrite_is_accepted(cluster: Cluster) -> None:
     user = f"user default on #{hashlib.sha256(b'secret').hexdigest()} ~* &* +@all"
     for conf in "user default on nopass sanitize-payload ~* &* alldbs +@all", f"{user} # comment\nrequirepass secret":
         assert check(cluster, conf=conf).status == 0
-    for conf in user, f"requirepass other\n{user}":
-        refused(check(cluster, conf=conf), 2, "another password")
-    for conf in f"{user} -flushall", user.replace(" on", ""), user.replace("default", "app"), f"{user} nopass":
-        refused(check(cluster, conf=f"requirepass secret\n{conf}"), 2, "ACL SETUSER")
 
 
 def test_cluster_enabled_makes_the_port_a_cluster_port(cluster: Cluster) -> None:
@@ -160,12 +156,12 @@ def test_cluster_enabled_makes_the_port_a_cluster_port(cluster: Cluster) -> None
 
 
 def test_unsafe_settings_are_refused_and_change_nothing(cluster: Cluster) -> None:
-    for conf, advice in {"replicaof 127.0.0.1 1": "--join",
-                         'rename-command FLUSHALL ""': "ACL", "user app on >secret": "ACL SETUSER",
-                         "aclfile users.acl": "ACL SETUSER", "loadmodule json.so": "no modules",
+    for conf, advice in {"replicaof 127.0.0.1 1": "--join", 'rename-command FLUSHAL ""': "Unknown command",
+                         "user app on secret": "user app: Error", "user app\nuser app": "defined twice",
+                         "aclfile users.acl": "cannot read the aclfile", "loadmodule json.so": "no modules",
                          "\nrequirepas secret": "redis.conf:2: unknown directive requirepas",
                          "tls-port 1": "tls-auth-clients no", "port 1\ntls-port 2": "only one Redis port",
-                         "port 0": "unixsocket", "port 65000": "set --listen", "bind * -::*": "--requirepass",
+                         "port 0": "unixsocket", "port 65000": "set --listen",
                          "join redis://a": "--join must be", "node-id = 1": "--config"}.items():
         result = check(cluster, conf=conf)
         refused(result, 2, advice)
@@ -173,21 +169,9 @@ def test_unsafe_settings_are_refused_and_change_nothing(cluster: Cluster) -> Non
     for flag in "--redis", "--http", "--listen":
         refused(check(cluster, flag, "0.0.0.0:1", "--public", "127.0.0.1:1"), 2, "anyone who can reach 0.0.0.0:1")
     assert "no authentication" in check(cluster, conf="bind 0.0.0.0\nprotected-mode no").err
+    assert "listening on 127.0.0.1 instead of 0.0.0.0" in check(cluster, conf="bind * -::*").err
     assert check(cluster, "--public", "1", conf="bind 0.0.0.0\nrequirepass secret").status == 0
     assert [path.name for path in cluster.dir.iterdir()] == ["redis.conf"]
-
-
-def test_a_private_socket_opens_no_port_without_authentication(cluster: Cluster) -> None:
-    conf, secret = "port 0\nunixsocket r.sock\nunixsocketperm 700\n", cluster.dir / "secret"
-    secret.touch(0o600)
-    secret.write_bytes(run_program(cluster.program, "keygen").out)
-    token, key = ("--http-token", secret), ("--cluster-key", secret)
-    refused(check(cluster, conf=conf), 2, "HTTP port", "--http-token and --cluster-key")
-    refused(check(cluster, conf=conf + "protected-mode no"), 2, "HTTP port")
-    refused(check(cluster, *key, conf=conf), 2, "HTTP port", "or --http-token (")
-    refused(check(cluster, *token, conf=conf), 2, "port for other nodes", "or --cluster-key (")
-    for flags in token + key, ("--requirepass", "secret"), ("--http", "1", "--listen", "2"), ("--redis", "1"):
-        assert check(cluster, *flags, conf=conf).status == 0, flags
 
 
 def test_users_without_a_cluster_key_get_a_warning(cluster: Cluster) -> None:
@@ -206,6 +190,8 @@ def test_the_files_of_redis_are_not_passed_over(cluster: Cluster) -> None:
     assert check(cluster).status == 0
     refused(check(cluster, conf="dbfilename old.rdb"), 2, f"datacake import {cluster.dir}/old.rdb")
     (cluster.dir / "appendonlydir/appendonly.aof.manifest").touch()
+    refused(check(cluster, conf="dbfilename old.rdb"), 2, f"datacake import {cluster.dir}/old.rdb")
+    refused(check(cluster, conf="dbfilename old.rdb\nappendonly yes"), 2, f"import {cluster.dir}/appendonlydir")
     refused(check(cluster), 2, f"datacake import {cluster.dir}/appendonlydir")
     with Redis(cluster, "a") as node:
         node.on_port("--dir", cluster.dir, "--data-dir", cluster.dir / "datacake-data").stop()

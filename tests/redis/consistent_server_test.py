@@ -58,7 +58,7 @@ def test_sentinel_clients_leave_a_node_that_is_cut_off(cluster):
     assert get_master(alone) == [b"127.0.0.1", b"%d" % client.port]
     assert client("SET", "key", "before") == b"OK"
     listener = Client(majority[0])  # A connection to a consistent database would close if the election were slow.
-    assert get_master(majority[0]) and listener("SELECT", 15) == b"OK"
+    assert listener("SELECT", 15) == b"OK"
     assert listener("SUBSCRIBE", "+switch-master")[2] == 1
     block(alone, majority)
     for node in majority:

@@ -68,7 +68,7 @@ typedef struct shared_flag {
 static const shared_flag_t shared_flags[] = {
     {"--redis-db", SEVERITY_WARNING, "a database behaves differently on each node"},
     {"--redis-db N=consistent,sharded", SEVERITY_WARNING, "the sharding of that database neither starts nor ends"},
-    {"--redis-strong", SEVERITY_WARNING, "a key can be linearizable on one node and not on another"},
+    {"--redis-strong", SEVERITY_WARNING, "the nodes of the smaller side reject commands"},
     {"--redis-maxmemory", SEVERITY_WARNING, "the memory limit depends on which node is the leader"},
     {"--redis-maxmemory-policy", SEVERITY_WARNING, "the eviction policy depends on which node is the leader"},
     {"--redis-replicas", SEVERITY_ADVICE,
@@ -95,6 +95,33 @@ static void check_shared_flags(const survey_t *survey, findings_t *findings)
     }
 }
 
+/* Returns the node's configured value of a Redis setting, or NULL unless a stored value overrides it. */
+static const char *get_overridden(const survey_node_t *node, const char *name)
+{
+    const json_t *overrides = json_object_get(survey_section(node, "redis"), "overrides");
+    for (size_t i = 0; i < json_array_size(overrides); i++) {
+        if (strcmp(text_of(json_array_get(overrides, i), "name"), name) == 0)
+            return text_of(json_array_get(overrides, i), "configured");
+    }
+    return NULL;
+}
+
+/* The nodes that were started with the same value share one finding. */
+static void check_overrides(const survey_t *survey, const survey_node_t *node, findings_t *findings)
+{
+    const json_t *overrides = json_object_get(survey_section(node, "redis"), "overrides");
+    for (size_t i = 0; i < json_array_size(overrides); i++) {
+        const json_t *override = json_array_get(overrides, i);
+        const char *name = text_of(override, "name"), *configured = text_of(override, "configured");
+        const node_set_t nodes = find_nodes_with(survey, get_overridden, name, configured);
+        if (nodes.ids[0] == node->member.node_id)
+            findings_add(findings, "setting_overridden", SEVERITY_ADVICE, nodes,
+                         "CONFIG SET has stored %s \"%s\", which overrides the configured value \"%s\" of %s.\n"
+                         "Update the configuration, or use its value again with: CONFIG SET %s %s",
+                         name, text_of(override, "stored"), configured, phrase_nodes(&nodes).text, name, configured);
+    }
+}
+
 static void check_database_modes(const survey_t *survey, findings_t *findings)
 {
     SURVEY_FOR_EACH(node, survey)
@@ -103,7 +130,7 @@ static void check_database_modes(const survey_t *survey, findings_t *findings)
         if (is_so(survey_section(node, "redis"), "rejects_databases"))
             findings_add(findings, "database_mode_conflict", SEVERITY_CRITICAL, node_set_of(id),
                          "Node %u rejects Redis commands, because other nodes use a different mode for a database.\n"
-                         "Restart node %u with the same --redis-db flags as the other nodes.",
+                         "Restart node %u with the same --redis-db and --redis-strong flags as the other nodes.",
                          id, id);
     }
 }
@@ -227,6 +254,8 @@ void check_deployment(const survey_t *survey, findings_t *findings)
     check_database_modes(survey, findings);
     check_hidden_keys(survey, findings);
     check_shared_flags(survey, findings);
+    SURVEY_FOR_EACH(node, survey)
+    check_overrides(survey, node, findings);
     for (size_t i = 0; i < sizeof port_rules / sizeof port_rules[0]; i++)
         check_ports(survey, &port_rules[i], findings);
     check_size(survey, findings);

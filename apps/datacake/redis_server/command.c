@@ -2,10 +2,13 @@
 #include "redis_server/launch.h"
 #include "server/serve_flags.h"
 
+#include <fcntl.h>
 #include <limits.h>
+#include <signal.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <strings.h>
+#include <unistd.h>
 
 #define ID_ATTEMPTS_MAX 8u
 
@@ -27,24 +30,53 @@ static unsigned choose_line(const args_t *args, const flag_t *flag)
     return line == UINT_MAX ? 0 : line;
 }
 
+static const char *keep(launch_t *launch, const char *format, va_list list) __attribute__((format(printf, 2, 0)));
+
+static const char *keep(launch_t *launch, const char *format, va_list list)
+{
+    char *value = NULL;
+    if (launch->status == 0 && launch->owned_count == ARGS_VALUES_MAX)
+        launch->status = fail(&launch->args, EXIT_USAGE, "too many flags; the limit is %u", ARGS_VALUES_MAX);
+    if (launch->status == 0 && vasprintf(&value, format, list) < 0)
+        launch->status = fail(&launch->args, EXIT_OTHER, "out of memory");
+    if (launch->status != 0)
+        return NULL;
+    launch->owned[launch->owned_count++] = value;
+    return value;
+}
+
+const char *launch_keep(launch_t *launch, const char *format, ...)
+{
+    va_list list;
+    va_start(list, format);
+    const char *value = keep(launch, format, list);
+    va_end(list);
+    return value;
+}
+
+const char *launch_path(launch_t *launch, setting_t setting)
+{
+    const char *value = redis_conf_get(&launch->conf, setting, NULL);
+    text_t path = TEXT_INIT(0);
+    if (value == NULL)
+        return NULL;
+    redis_conf_path(&launch->conf, value, &path);
+    if (path.failed)
+        launch->status = fail(&launch->args, EXIT_OTHER, "out of memory");
+    value = path.failed ? NULL : launch_keep(launch, "%s", path.data);
+    text_free(&path);
+    return value;
+}
+
 static void add_flag(launch_t *launch, const char *name, const char *format, va_list list)
     __attribute__((format(printf, 3, 0)));
 
 static void add_flag(launch_t *launch, const char *name, const char *format, va_list list)
 {
-    char *value = NULL;
-    if (launch->status != 0)
-        return;
-    if (vasprintf(&value, format, list) < 0) {
-        launch->status = fail(&launch->args, EXIT_OTHER, "out of memory");
-        return;
-    }
+    const char *value = keep(launch, format, list);
     const flag_t *flag = find_serve_flag(name);
-    launch->status = args_add(&launch->args, flag, value, choose_line(&launch->args, flag));
-    if (launch->status == 0)
-        launch->owned[launch->owned_count++] = value;
-    else
-        free(value);
+    if (value != NULL)
+        launch->status = args_add(&launch->args, flag, value, choose_line(&launch->args, flag));
 }
 
 void launch_add(launch_t *launch, const char *name, const char *format, ...)
@@ -108,9 +140,10 @@ static int read_flag(launch_t *launch, char *const *words, size_t count, size_t 
     if (flag != NULL)
         return read_serve_flag(launch, flag, values, value_count);
     const int err = redis_conf_set(&launch->conf, name, values, value_count);
-    const bool is_secret = strcasecmp(name, "requirepass") == 0 || strcasecmp(name, "masterauth") == 0;
-    if (is_secret && value_count > 0)
-        memset(values[0], '*', strlen(values[0])); /* Other users can read the arguments with ps. */
+    const bool is_secret =
+        strcasecmp(name, "requirepass") == 0 || strcasecmp(name, "masterauth") == 0 || strcasecmp(name, "user") == 0;
+    for (size_t i = 0; is_secret && i < value_count; i++)
+        memset(values[i], '*', strlen(values[i])); /* Other users can read the arguments with ps. */
     return report_conf(launch, err);
 }
 
@@ -135,7 +168,7 @@ static int read_arguments(launch_t *launch, char *const *words, size_t count)
 static int prepare(launch_t *launch)
 {
     static int (*const steps[])(launch_t *) = {launch_choose_directory, launch_translate_settings,
-                                               launch_choose_addresses, launch_choose_id};
+                                               launch_translate_users, launch_choose_addresses, launch_choose_id};
     for (size_t i = 0; i < sizeof steps / sizeof steps[0]; i++) {
         const int status = steps[i](launch);
         if (status != 0 || launch->status != 0)
@@ -159,12 +192,31 @@ static int serve(launch_t *launch)
     }
 }
 
+/* The reason for a failure goes to the log file, so the original standard error gets a line that points there. */
+static int serve_with_log_file(launch_t *launch)
+{
+    const log_file_t *file = &launch->front.log_file;
+    const int original = file->path == NULL ? -1 : fcntl(STDERR_FILENO, F_DUPFD_CLOEXEC, STDERR_FILENO + 1);
+    const int status = serve(launch);
+    if (original >= 0 && status != 0 && file->was_opened)
+        (void)dprintf(original, "datacake redis: the node has stopped with an error; see %s\n", file->path);
+    if (original >= 0)
+        close(original);
+    return status;
+}
+
+static void request_stop(void)
+{
+    (void)kill(getpid(), SIGTERM);
+}
+
 static void free_launch(launch_t *launch)
 {
     for (size_t i = 0; i < launch->owned_count; i++)
         free(launch->owned[i]);
     cake_users_release(launch->front.users);
     explicit_bzero(launch->front.cluster_key, sizeof launch->front.cluster_key);
+    acl_file_free(&launch->front.acl);
     text_free(&launch->front.warnings);
     text_free(&launch->front.notes);
     text_free(&launch->front.seeds);
@@ -181,12 +233,13 @@ static int run(const args_t *given)
         }
     }
     const command_t command = {.name = given->command->name, .flags = serve_flags};
-    launch_t launch = {.args = {.command = &command}, .front = {.announces_redis = true}};
+    launch_t launch = {.args = {.command = &command},
+                       .front = {.announces_redis = true, .redis.shut_down = request_stop}};
     int status = read_arguments(&launch, given->operands, given->operand_count);
     if (status == 0)
         status = prepare(&launch);
     if (status == 0)
-        status = serve(&launch);
+        status = serve_with_log_file(&launch);
     free_launch(&launch);
     return status;
 }
@@ -197,8 +250,8 @@ static const flag_t flags[] = {
      "The Redis port. The port for other nodes is N + 622, and the HTTP port is N + 1622. Default: 6379, and therefore "
      "7001 and 8001."},
     {"bind", "IP",
-     "The address on which Redis clients and other nodes reach this node. An address other than loopback requires a "
-     "password. Default: 127.0.0.1."},
+     "The address on which Redis clients and other nodes reach this node. The Redis port accepts several addresses. "
+     "An address other than loopback requires a password. Default: 127.0.0.1."},
     {"dir", "DIR", "The node keeps its data in DIR/datacake-data. Default: the current directory."},
     {"join", "HOST[:PORT]",
      "Joins the cluster of the node that has this Redis address. The node remembers the address, and never creates a "

@@ -142,6 +142,25 @@ static int add_to_sum(redis_conf_t *conf, setting_t setting, const char *value)
     return err;
 }
 
+static int store_port_value(redis_conf_t *conf, const char *name, const char *value)
+{
+    const cake__redis_setting_t *setting = cake__redis_find_setting(name);
+    char *copy = strdup(value);
+    size_t kept = 0;
+    if (copy == NULL)
+        return run_out_of_memory(conf);
+    for (size_t i = 0; i < conf->port_value_count; i++) {
+        if (conf->port_values[i].setting == setting)
+            free(conf->port_values[i].text);
+        else
+            conf->port_values[kept++] = conf->port_values[i];
+    }
+    conf->port_values[kept].setting = setting;
+    conf->port_values[kept].text = copy;
+    conf->port_value_count = kept + 1;
+    return 0;
+}
+
 static int note_ignored(redis_conf_t *conf, text_t *list, const char *name)
 {
     const size_t len = strlen(name);
@@ -181,6 +200,46 @@ static bool is_plausible_name(const char *name)
            strspn(name, "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789-_.") == len;
 }
 
+bool redis_conf_hash_password(const char *password, char out[CONF_PASSWORD_RULE_MAX])
+{
+    _Static_assert(CONF_PASSWORD_RULE_MAX == 1 + CAKE__DIGEST_LEN + 1, "The rule must fit.");
+    cake__digest_t digest = cake__digest_begin();
+    cake__digest_add(&digest, password, strlen(password));
+    out[0] = '#';
+    return cake__digest_end(&digest, out + 1);
+}
+
+/* An ACL file has no quotes, so a password, which may contain spaces, becomes its digest. */
+static int add_user(redis_conf_t *conf, const origin_t *origin, char *const *words, size_t count)
+{
+    text_t *lines = &conf->user_lines;
+    if (*words[0] == 0 || strchr("><#", *words[0]) != NULL)
+        return refuse(conf, origin, "user requires a name before the rules");
+    text_add(lines, "user");
+    for (size_t i = 0; i < count; i++) {
+        char rule[CONF_PASSWORD_RULE_MAX];
+        const bool is_password = *words[i] == '>' || *words[i] == '<';
+        if (is_password && !redis_conf_hash_password(words[i] + 1, rule))
+            return run_out_of_memory(conf);
+        if (!is_password && strchr(words[i], '\n') != NULL)
+            return refuse(conf, origin, "a rule of the user contains a line break; remove it");
+        if (*words[i] == '<')
+            rule[0] = '!';
+        text_printf(lines, " %s", is_password ? rule : words[i]);
+    }
+    text_add(lines, "\n");
+    return lines->failed ? run_out_of_memory(conf) : 0;
+}
+
+static int deny_command(redis_conf_t *conf, const origin_t *origin, char *const *words, size_t count)
+{
+    char rule[1 + NAME_MAX_BYTES + 1];
+    if (count != 2 || !is_plausible_name(words[0]))
+        return refuse(conf, origin, "rename-command requires a command and its new name, which may be \"\"");
+    (void)snprintf(rule, sizeof rule, "-%s", words[0]);
+    return strcasecmp(words[0], words[1]) == 0 ? 0 : add_to_sum(conf, SETTING_DENIALS, rule);
+}
+
 /* A line with one word may be a password that has slipped to the next line, so the error does not show that word. */
 static int refuse_unknown(redis_conf_t *conf, const origin_t *origin, const char *name, size_t count)
 {
@@ -205,6 +264,8 @@ static int apply_value(redis_conf_t *conf, const origin_t *origin, const directi
         return add_to_sum(conf, directive->setting, value);
     case DIRECTIVE_INCLUDE:
         return include(conf, origin, value);
+    case DIRECTIVE_OF_PORT:
+        return store_port_value(conf, name, value);
     case DIRECTIVE_NO_EFFECT:
         return note_ignored(conf, &conf->without_effect, name);
     case DIRECTIVE_UNSUPPORTED:
@@ -216,29 +277,6 @@ static int apply_value(redis_conf_t *conf, const origin_t *origin, const directi
     }
 }
 
-/* CONFIG REWRITE adds a line such as `user default on nopass ~* &* +@all` to every file. Returns the password of such
- * a line, which is "nopass" or # and a digest. Returns NULL if the rules differ from the effect of requirepass. */
-static const char *find_default_password(char *const *words, size_t count)
-{
-    static const char *const rules[] = {"on", "~*", "&*", "+@all", "sanitize-payload", "alldbs"};
-    const size_t rule_count = sizeof rules / sizeof rules[0];
-    const unsigned required = 0xf; /* The first four rules are required. */
-    const char *password = NULL;
-    unsigned found = 0;
-    for (size_t i = 1; i < count; i++) {
-        size_t rule = 0;
-        while (rule < rule_count && strcmp(words[i], rules[rule]) != 0)
-            rule++;
-        if (rule < rule_count)
-            found |= 1u << rule;
-        else if (password == NULL && (strcmp(words[i], "nopass") == 0 || *words[i] == '#'))
-            password = words[i];
-        else
-            return NULL;
-    }
-    return (found & required) == required && strcmp(words[0], "default") == 0 ? password : NULL;
-}
-
 static int apply(redis_conf_t *conf, const origin_t *origin, const char *name, char *const *words, size_t count)
 {
     const directive_t *directive = is_plausible_name(name) ? directive_find(name) : NULL;
@@ -246,12 +284,13 @@ static int apply(redis_conf_t *conf, const origin_t *origin, const char *name, c
         return refuse(conf, origin, "write a directive without =, or pass a file of datacake serve with --config");
     if (directive == NULL)
         return refuse_unknown(conf, origin, name, count);
-    const char *password = strcmp(directive->name, "user") == 0 ? find_default_password(words, count) : NULL;
-    if (password != NULL)
-        return store(conf, SETTING_PASSWORD_HASH, *password == '#' ? password : "");
     const bool is_ignored = directive->kind == DIRECTIVE_NO_EFFECT || directive->kind == DIRECTIVE_UNSUPPORTED;
     if (count == 0 && !is_ignored && directive->kind != DIRECTIVE_REFUSED)
         return refuse(conf, origin, "%s requires a value", name);
+    if (directive->kind == DIRECTIVE_USER)
+        return add_user(conf, origin, words, count);
+    if (directive->kind == DIRECTIVE_RENAME)
+        return deny_command(conf, origin, words, count);
     if (count > 1 && directive_has_one_value(directive))
         return refuse(conf, origin, "%s accepts only one value; put a value that contains spaces in quotes", name);
     text_t value = TEXT_INIT(0);
@@ -376,6 +415,9 @@ void redis_conf_free(redis_conf_t *conf)
 {
     for (size_t i = 0; i < SETTING_COUNT; i++)
         free_value(conf->values[i]);
+    for (size_t i = 0; i < conf->port_value_count; i++)
+        free(conf->port_values[i].text);
+    text_free(&conf->user_lines);
     text_free(&conf->without_effect);
     text_free(&conf->unsupported);
     *conf = (redis_conf_t){0};

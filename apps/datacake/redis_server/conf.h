@@ -7,15 +7,25 @@
 
 #include "common/text.h"
 #include "redis_server/directives.h"
+#include "resp/server/for_server.h"
 
-#define CONF_MESSAGE_MAX 1024u
-#define CONF_WORDS_MAX   64u /* A directive may have this many values. */
+#define CONF_MESSAGE_MAX       1024u
+#define CONF_WORDS_MAX         1024u /* A directive may have this many values. */
+#define CONF_PASSWORD_RULE_MAX 66u   /* The rule has # and a SHA-256 digest in hexadecimal. */
 
 /* A zeroed struct is an empty configuration. */
 typedef struct redis_conf {
     /* Each honored setting has its last value, or NULL. Spaces separate the words of a list. Sizes are in MiB, and
      * choices such as yes and no are in lowercase. */
     char *values[SETTING_COUNT];
+    /* The Redis port reads these values itself. Each setting appears once, in the order of the last appearances. */
+    struct {
+        const cake__redis_setting_t *setting;
+        char *text;
+    } port_values[CAKE__REDIS_SETTINGS_MAX];
+    size_t port_value_count;
+    /* These are the `user` lines in the format of an ACL file, with digests in place of the passwords. */
+    text_t user_lines;
     /* These lists name the ignored directives once each, with ", " after every name. */
     text_t without_effect, unsupported;
     unsigned file_count;
@@ -36,6 +46,9 @@ int redis_conf_set(redis_conf_t *conf, const char *name, char *const *words, siz
 const char *redis_conf_get(const redis_conf_t *conf, setting_t setting, const char *otherwise);
 /* Appends a path to out. As in Redis, a relative path starts at the setting `dir`. */
 void redis_conf_path(const redis_conf_t *conf, const char *path, text_t *out);
+
+/* Writes the ACL rule that adds this password. Returns false if the process is out of memory. */
+bool redis_conf_hash_password(const char *password, char out[CONF_PASSWORD_RULE_MAX]);
 
 void redis_conf_free(redis_conf_t *conf);
 

@@ -53,6 +53,7 @@ static void values_mean_what_they_mean_in_redis(void **state)
     check_value("protected-mode NO", SETTING_PROTECTED_MODE, "no");
     check_value("bind a\nbind b  c", SETTING_BIND, "b c");
     check_value("join a\njoin b c", SETTING_JOIN, "a b c");
+    check_value("rename-command KEYS ''\nrename-command get GET\nrename-command a b", SETTING_DENIALS, "-KEYS -a");
     check_value("replicaof NO ONE\ncluster-enabled no\naclfile ''", SETTING_PORT, "");
 }
 
@@ -65,7 +66,9 @@ static void errors_name_the_line_and_hide_passwords(void **state)
     check_error("requirepass\nhunter2", "f:1: requirepass requires a value");
     check_error("hunter2", "not a directive");
     check_error("requirepass=hunter2 x", "not a directive");
-    check_error("user a >hunter2", "ACL SETUSER");
+    check_error("user >hunter2", "requires a name");
+    check_error("user a \"on\\nuser b >hunter2\"", "line break");
+    check_error("rename-command a", "its new name");
     check_error("port 65536", "from 0 to 65535");
     check_error("maxmemory 1.5gb", "a size");
     check_error("maxmemory 99999999999999999999999gb", "a size");
@@ -75,9 +78,19 @@ static void errors_name_the_line_and_hide_passwords(void **state)
 static void ignored_directives_are_named_once(void **state)
 {
     redis_conf_t conf = {0};
-    assert_int_equal(parse(&conf, "save 1 1\nhz 10\nSAVE ''\ntimeout 0\ndaemonize yes\nlogfile a"), 0);
+    assert_int_equal(parse(&conf, "save 1 1\nhz 10\nSAVE ''\ntimeout 0\ndaemonize yes\npidfile a"), 0);
     assert_string_equal(conf.without_effect.data, "save, hz, ");
-    assert_string_equal(conf.unsupported.data, "daemonize, logfile, ");
+    assert_string_equal(conf.unsupported.data, "daemonize, pidfile, ");
+    redis_conf_free(&conf);
+}
+
+static void the_last_value_of_the_port_comes_last(void **state)
+{
+    redis_conf_t conf = {0};
+    assert_int_equal(parse(&conf, "lua-time-limit 1\nbusy-reply-threshold 2\nLUA-time-limit 3"), 0);
+    assert_int_equal(conf.port_value_count, 2);
+    assert_string_equal(conf.port_values[0].text, "2");
+    assert_string_equal(conf.port_values[1].text, "3");
     redis_conf_free(&conf);
 }
 
@@ -155,6 +168,7 @@ int main(void)
         cmocka_unit_test(values_mean_what_they_mean_in_redis),
         cmocka_unit_test(errors_name_the_line_and_hide_passwords),
         cmocka_unit_test(ignored_directives_are_named_once),
+        cmocka_unit_test(the_last_value_of_the_port_comes_last),
         cmocka_unit_test(a_file_cannot_include_itself),
         cmocka_unit_test(every_quoted_value_is_read_back),
         cmocka_unit_test(random_files_are_read_or_refused_in_one_line),

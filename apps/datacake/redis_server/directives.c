@@ -1,16 +1,19 @@
 /* directives.c lists the directives of Redis 5 to 8 and of Valkey. */
 #include "redis_server/directives.h"
 
+#include "resp/server/for_server.h"
+
 #include <fnmatch.h>
 #include <stddef.h>
 #include <strings.h>
 
 #define REPLICA_ADVICE "remove it, and add a node with --join HOST, or copy a Redis server with datacake migrate"
-#define ACL_ADVICE     "remove it, and create the users with ACL SETUSER, or with --users FILE"
 
 static const directive_t directives[] = {
+    {"aclfile", DIRECTIVE_TEXT, .setting = SETTING_ACLFILE},
     {"appenddirname", DIRECTIVE_TEXT, .setting = SETTING_APPENDDIRNAME},
     {"appendfilename", DIRECTIVE_TEXT, .setting = SETTING_APPENDFILENAME},
+    {"appendonly", DIRECTIVE_TEXT, .setting = SETTING_APPENDONLY},
     {"bind", DIRECTIVE_LIST, .setting = SETTING_BIND},
     {"client-output-buffer-limit", DIRECTIVE_SUM, .setting = SETTING_OUTPUT_LIMITS},
     {"cluster-announce-hostname", DIRECTIVE_TEXT, .setting = SETTING_ANNOUNCE_HOSTNAME},
@@ -24,6 +27,7 @@ static const directive_t directives[] = {
     {"dir", DIRECTIVE_TEXT, .setting = SETTING_DIR},
     {"io-threads", DIRECTIVE_NUMBER, .setting = SETTING_IO_THREADS, .least = 1, .most = 256},
     {"join", DIRECTIVE_SUM, .setting = SETTING_JOIN},
+    {"logfile", DIRECTIVE_TEXT, .setting = SETTING_LOGFILE},
     {"loglevel", DIRECTIVE_CHOICE, .setting = SETTING_LOGLEVEL, .words = "debug verbose notice warning nothing"},
     {"maxclients", DIRECTIVE_NUMBER, .setting = SETTING_MAXCLIENTS, .least = 1, .most = UINT32_MAX},
     {"maxmemory", DIRECTIVE_SIZE, .setting = SETTING_MAXMEMORY, .most = 1u << 22},
@@ -32,8 +36,13 @@ static const directive_t directives[] = {
     {"port", DIRECTIVE_NUMBER, .setting = SETTING_PORT, .most = UINT16_MAX},
     {"protected-mode", DIRECTIVE_CHOICE, .setting = SETTING_PROTECTED_MODE, .words = "yes no"},
     {"proto-max-bulk-len", DIRECTIVE_SIZE, .setting = SETTING_MAX_BULK, .least = 1, .most = 1u << 22},
+    {"replica-announce-ip", DIRECTIVE_TEXT, .setting = SETTING_SENTINEL_HOST},
+    {"replica-announce-port", DIRECTIVE_NUMBER, .setting = SETTING_SENTINEL_PORT, .most = UINT16_MAX},
     {"requirepass", DIRECTIVE_TEXT, .setting = SETTING_REQUIREPASS},
     {"requirepass-file", DIRECTIVE_TEXT, .setting = SETTING_REQUIREPASS_FILE},
+    {"slave-announce-ip", DIRECTIVE_TEXT, .setting = SETTING_SENTINEL_HOST},
+    {"slave-announce-port", DIRECTIVE_NUMBER, .setting = SETTING_SENTINEL_PORT, .most = UINT16_MAX},
+    {"supervised", DIRECTIVE_TEXT, .setting = SETTING_SUPERVISED},
     {"tls-auth-clients", DIRECTIVE_CHOICE, .setting = SETTING_TLS_AUTH_CLIENTS, .words = "yes no optional"},
     {"tls-cert-file", DIRECTIVE_TEXT, .setting = SETTING_TLS_CERT},
     {"tls-key-file", DIRECTIVE_TEXT, .setting = SETTING_TLS_KEY},
@@ -41,9 +50,9 @@ static const directive_t directives[] = {
     {"unixsocket", DIRECTIVE_TEXT, .setting = SETTING_UNIXSOCKET},
     {"unixsocketperm", DIRECTIVE_TEXT, .setting = SETTING_UNIXSOCKETPERM},
     {"include", .kind = DIRECTIVE_INCLUDE},
+    {"rename-command", DIRECTIVE_RENAME, .setting = SETTING_DENIALS},
+    {"user", .kind = DIRECTIVE_USER},
 
-    {"aclfile", DIRECTIVE_REFUSED, .words = "", .advice = ACL_ADVICE},
-    {"user", DIRECTIVE_REFUSED, .advice = ACL_ADVICE},
     {"replicaof", DIRECTIVE_REFUSED, .words = "no one", .advice = REPLICA_ADVICE},
     {"slaveof", DIRECTIVE_REFUSED, .words = "no one", .advice = REPLICA_ADVICE},
     {"primaryof", DIRECTIVE_REFUSED, .words = "no one", .advice = REPLICA_ADVICE},
@@ -51,18 +60,13 @@ static const directive_t directives[] = {
      .advice = "run no Sentinel, because nodes that are started with --join HOST fail over by themselves"},
     {"loadmodule", DIRECTIVE_REFUSED,
      .advice = "remove it if your clients use no commands of the module, because Datacake has no modules"},
-    {"rename-command", DIRECTIVE_REFUSED,
-     .advice = "remove it, and forbid the command with an ACL rule such as -flushall"},
     {"tls-key-file-pass", DIRECTIVE_REFUSED, .words = "",
      .advice = "remove it, and decrypt the key with: openssl pkey -in KEY -out NEW_KEY"},
 
     {"daemonize", DIRECTIVE_UNSUPPORTED, .words = "no"},
     {"databases", DIRECTIVE_UNSUPPORTED, .words = "16"},
-    {"logfile", DIRECTIVE_UNSUPPORTED, .words = ""},
     {"pidfile", DIRECTIVE_UNSUPPORTED, .words = ""},
-    {"supervised", DIRECTIVE_UNSUPPORTED, .words = "no"},
     {"syslog-enabled", DIRECTIVE_UNSUPPORTED, .words = "no"},
-    {"timeout", DIRECTIVE_UNSUPPORTED, .words = "0"},
     {"tls-cluster", DIRECTIVE_UNSUPPORTED, .words = "no"},
     {"tls-replication", DIRECTIVE_UNSUPPORTED, .words = "no"},
     {"acl-pubsub-default", DIRECTIVE_UNSUPPORTED, .words = "resetchannels"},
@@ -80,11 +84,9 @@ static const char *const patterns_without_effect[] = {"*[-_]cpulist",
                                                       "always-show-logo",
                                                       "aof-*",
                                                       "appendfsync",
-                                                      "appendonly",
                                                       "auto-aof-*",
                                                       "availability-zone",
                                                       "bind-source-addr",
-                                                      "busy-reply-threshold",
                                                       "client-query-buffer-limit",
                                                       "cluster-*",
                                                       "commandlog-*",
@@ -114,7 +116,6 @@ static const char *const patterns_without_effect[] = {"*[-_]cpulist",
                                                       "masterauth",
                                                       "masteruser",
                                                       "max-new-*",
-                                                      "maxmemory-clients",
                                                       "maxmemory-eviction-tenacity",
                                                       "maxmemory-samples",
                                                       "min-replicas-max-lag",
@@ -139,7 +140,6 @@ static const char *const patterns_without_effect[] = {"*[-_]cpulist",
                                                       "set-proc-title",
                                                       "shutdown-*",
                                                       "slave-*",
-                                                      "slowlog-*",
                                                       "socket-mark-id",
                                                       "stop-writes-on-bgsave-error",
                                                       "stream-*",
@@ -153,15 +153,17 @@ static const char *const patterns_without_effect[] = {"*[-_]cpulist",
                                                       "tls-dh-params-file",
                                                       "tls-prefer-server-ciphers",
                                                       "tls-protocols",
-                                                      "tls-session-*",
-                                                      "tracking-table-max-keys"};
+                                                      "tls-session-*"};
 
 const directive_t *directive_find(const char *name)
 {
     static const directive_t without_effect = {"", .kind = DIRECTIVE_NO_EFFECT};
+    static const directive_t of_port = {"", .kind = DIRECTIVE_OF_PORT};
     for (size_t i = 0; i < sizeof directives / sizeof directives[0]; i++)
         if (strcasecmp(name, directives[i].name) == 0)
             return &directives[i];
+    if (cake__redis_find_setting(name) != NULL)
+        return &of_port;
     for (size_t i = 0; i < sizeof patterns_without_effect / sizeof patterns_without_effect[0]; i++)
         if (fnmatch(patterns_without_effect[i], name, FNM_CASEFOLD) == 0)
             return &without_effect;

@@ -6,31 +6,37 @@
 #include <stdint.h>
 
 typedef enum setting {
+    SETTING_ACLFILE,
     SETTING_ANNOUNCE_HOSTNAME,
     SETTING_ANNOUNCE_IP,
     SETTING_ANNOUNCE_PORT,
     SETTING_ANNOUNCE_TLS_PORT,
     SETTING_APPENDDIRNAME,
     SETTING_APPENDFILENAME,
+    SETTING_APPENDONLY,
     SETTING_BIND,
     SETTING_CLUSTER_ENABLED,
     SETTING_DBFILENAME,
+    SETTING_DENIALS, /* Each rename-command adds an ACL rule such as -flushall. */
     SETTING_DIR,
     SETTING_ENDPOINT_TYPE,
     SETTING_EVENTS,
     SETTING_IO_THREADS,
     SETTING_JOIN,
+    SETTING_LOGFILE,
     SETTING_LOGLEVEL,
     SETTING_MAX_BULK,
     SETTING_MAXCLIENTS,
     SETTING_MAXMEMORY,
     SETTING_MAXMEMORY_POLICY,
     SETTING_OUTPUT_LIMITS,
-    SETTING_PASSWORD_HASH, /* The line `user default` has this SHA-256 digest of the password. */
     SETTING_PORT,
     SETTING_PROTECTED_MODE,
     SETTING_REQUIREPASS,
     SETTING_REQUIREPASS_FILE,
+    SETTING_SENTINEL_HOST,
+    SETTING_SENTINEL_PORT,
+    SETTING_SUPERVISED, /* The server notifies systemd whenever systemd asks for that, whatever this value is. */
     SETTING_TLS_AUTH_CLIENTS,
     SETTING_TLS_CERT,
     SETTING_TLS_KEY,
@@ -48,6 +54,9 @@ typedef enum directive_kind {
     DIRECTIVE_LIST,   /* The value has several words. */
     DIRECTIVE_SUM,    /* The value has several words, and a repetition of the directive adds to them. */
     DIRECTIVE_INCLUDE,
+    DIRECTIVE_USER,
+    DIRECTIVE_RENAME,
+    DIRECTIVE_OF_PORT,     /* The Redis port reads the value itself, as for CONFIG SET. */
     DIRECTIVE_NO_EFFECT,   /* The directive tunes a mechanism that Datacake does not have. */
     DIRECTIVE_UNSUPPORTED, /* The directive is ignored with a warning, unless its value is `words`. */
     DIRECTIVE_REFUSED      /* The directive prevents the start, unless its value is `words`. */

@@ -43,13 +43,16 @@ static bool has_contents(const char *path)
     return has_entry;
 }
 
-/* Redis would load these files, so an empty server in their directory would look like lost data. */
+/* Redis would load these files, so an empty server in their directory would look like lost data. The first file is the
+ * one that Redis would load with this configuration, because the other files may be outdated. */
 static int refuse_redis_files(launch_t *launch, const char *data_dir)
 {
     const redis_conf_t *conf = &launch->conf;
-    const char *const names[] = {redis_conf_get(conf, SETTING_APPENDDIRNAME, "appendonlydir"),
-                                 redis_conf_get(conf, SETTING_APPENDFILENAME, "appendonly.aof"),
-                                 redis_conf_get(conf, SETTING_DBFILENAME, "dump.rdb")};
+    const char *directory = redis_conf_get(conf, SETTING_APPENDDIRNAME, "appendonlydir");
+    const char *log = redis_conf_get(conf, SETTING_APPENDFILENAME, "appendonly.aof");
+    const char *snapshot = redis_conf_get(conf, SETTING_DBFILENAME, "dump.rdb");
+    const bool appends = strcasecmp(redis_conf_get(conf, SETTING_APPENDONLY, "no"), "yes") == 0;
+    const char *const names[] = {appends ? directory : snapshot, appends ? log : directory, appends ? snapshot : log};
     int status = 0;
     for (size_t i = 0; status == 0 && i < sizeof names / sizeof names[0]; i++) {
         text_t path = TEXT_INIT(0);

@@ -7,7 +7,6 @@
 #include "redis_server/launch.h"
 #include "server/addresses.h"
 #include "datadir/for_server.h"
-#include "server/security.h"
 
 #include <errno.h>
 #include <ifaddrs.h>
@@ -18,6 +17,7 @@
 #include <unistd.h>
 
 #define LOOPBACK         "127.0.0.1"
+#define UNROUTED_HOST    "192.0.2.1" /* RFC 5737 reserves this address, so only the default route matches it. */
 #define REDIS_PORT       6379u
 #define NODE_PORT_OFFSET 622u /* The default Redis port yields 7001 and 8001, the default ports of `serve`. */
 #define HTTP_PORT_OFFSET 1622u
@@ -132,7 +132,8 @@ static int find_own_host(launch_t *launch, char out[HOST_MAX])
     }
     if (is_listed)
         freeifaddrs(all);
-    if (is_listed && count <= 1)
+    /* A systemd unit can forbid the listing. The default route then shows the address, and nothing is sent on it. */
+    if (is_listed ? count <= 1 : resolve(UNROUTED_HOST, true, out))
         return 0;
     return fail(&launch->args, EXIT_USAGE,
                 "cannot tell at which address other nodes reach this machine; set --bind IP or --public IP:PORT");
@@ -206,31 +207,116 @@ static bool find_route_to_seeds(const launch_t *launch, char out[HOST_MAX], bool
 
 /* ---- Addresses --------------------------------------------------------------------------------------------------- */
 
-/* The Redis port has one address. Of several addresses, the first that other machines can reach is the most useful. */
-static int choose_bind_host(launch_t *launch, char out[HOST_MAX])
+/* The first host is the *main* host, from which the addresses of the other two ports are derived. */
+typedef struct host_list {
+    char hosts[1 + CAKE__REDIS_MORE_ADDRS_MAX][HOST_MAX];
+    size_t count;
+} host_list_t;
+
+/* Returns 0 if this process could listen on the numeric host, and otherwise errno. */
+static int probe_address(const char *host, unsigned port)
 {
-    char *rest = NULL, *list = launch->conf.values[SETTING_BIND];
-    unsigned count = 0;
-    (void)snprintf(out, HOST_MAX, LOOPBACK);
-    for (const char *word = list == NULL ? NULL : strtok_r(list, SPACES, &rest); word != NULL;
+    char name[HOST_MAX], service[8];
+    const struct addrinfo hints = {.ai_socktype = SOCK_STREAM, .ai_flags = AI_NUMERICHOST};
+    struct addrinfo *found = NULL;
+    const int on = 1;
+    remove_brackets(host, name);
+    (void)snprintf(service, sizeof service, "%u", port);
+    if (getaddrinfo(name, service, &hints, &found) != 0)
+        return EADDRNOTAVAIL;
+    const int probe = socket(found->ai_family, SOCK_STREAM | SOCK_CLOEXEC, 0);
+    const bool is_bound = probe >= 0 && setsockopt(probe, SOL_SOCKET, SO_REUSEADDR, &on, sizeof on) == 0 &&
+                          bind(probe, found->ai_addr, found->ai_addrlen) == 0;
+    const int error = is_bound ? 0 : errno;
+    if (probe >= 0)
+        close(probe);
+    freeaddrinfo(found);
+    return error;
+}
+
+static bool is_redis_authenticated(const launch_t *launch)
+{
+    return launch->front.users != NULL || args_has(&launch->args, "users") || launch->front.acl.requires_login;
+}
+
+/* In protected mode, Redis without a password serves only local clients. */
+static void apply_protected_mode(launch_t *launch, char host[HOST_MAX])
+{
+    if (is_redis_authenticated(launch) || launch->front.trusts_network || !host_is(address_is_wildcard, host))
+        return;
+    const char *loopback = *host == '[' ? "[::1]" : LOOPBACK;
+    text_printf(&launch->front.warnings,
+                "listening on %s instead of %s, because there is no password; to serve other machines, set "
+                "--requirepass, or --protected-mode no if the network is trusted\n",
+                loopback, host);
+    (void)snprintf(host, HOST_MAX, "%s", loopback);
+}
+
+/* Of several addresses, the first that other machines can reach is the most useful main host. */
+static void add_bind_host(host_list_t *list, const char *host)
+{
+    const bool is_main =
+        list->count > 0 && host_is(address_is_loopback, list->hosts[0]) && !host_is(address_is_loopback, host);
+    if (is_main)
+        memmove(list->hosts[1], list->hosts[0], list->count * HOST_MAX);
+    memcpy(list->hosts[is_main ? 0 : list->count], host, HOST_MAX);
+    list->count++;
+}
+
+/* An address that begins with - is optional, and is skipped if this machine does not have it. */
+static int read_bind_hosts(launch_t *launch, host_list_t *list)
+{
+    char *rest = NULL, *words = launch->conf.values[SETTING_BIND];
+    for (const char *word = words == NULL ? NULL : strtok_r(words, SPACES, &rest); word != NULL;
          word = strtok_r(NULL, SPACES, &rest)) {
-        char host[HOST_MAX];
+        char host[HOST_MAX] = "";
         const bool is_optional = *word == '-';
         word += is_optional;
         const char *name = strcmp(word, "*") == 0 ? "0.0.0.0" : word;
-        if (!resolve(strcmp(name, "::*") == 0 ? "::" : name, false, host)) {
-            if (is_optional)
-                continue;
+        const bool is_resolved = resolve(strcmp(name, "::*") == 0 ? "::" : name, false, host);
+        if (is_optional && (!is_resolved || probe_address(host, 0) != 0))
+            continue;
+        if (!is_resolved)
             return fail(&launch->args, EXIT_USAGE, "cannot resolve bind %s; use an IP address without a port", word);
-        }
-        if (count == 0 || (host_is(address_is_loopback, out) && !host_is(address_is_loopback, host)))
-            memcpy(out, host, HOST_MAX);
-        count++;
+        if (list->count > CAKE__REDIS_MORE_ADDRS_MAX)
+            return fail(&launch->args, EXIT_USAGE, "bind has more than %u addresses; remove some",
+                        1 + CAKE__REDIS_MORE_ADDRS_MAX);
+        apply_protected_mode(launch, host);
+        add_bind_host(list, host);
     }
-    if (count > 1)
-        text_printf(host_is(address_is_loopback, out) ? &launch->front.notes : &launch->front.warnings,
-                    "ignoring the addresses of bind other than %s, because the Redis port has only one address\n", out);
+    if (list->count == 0)
+        (void)snprintf(list->hosts[list->count++], HOST_MAX, LOOPBACK);
     return 0;
+}
+
+/* Two sockets cannot share a port if one of them has the wildcard of their family. */
+static bool conflicts(const char *host, const char *other)
+{
+    return strcmp(host, other) == 0 || ((*host == '[') == (*other == '[') &&
+                                        (host_is(address_is_wildcard, host) || host_is(address_is_wildcard, other)));
+}
+
+/* Version 0.4.0 used only the main host, so a further host that is unusable must not prevent the start. */
+static void add_further_hosts(launch_t *launch, host_list_t *list, unsigned port)
+{
+    cake__redis_extras_t *extras = &launch->front.redis;
+    for (size_t i = 1; i < list->count; i++) {
+        char *host = list->hosts[i], address[HOST_MAX + 8];
+        size_t earlier = 0;
+        while (earlier < i && (*list->hosts[earlier] == 0 || !conflicts(host, list->hosts[earlier])))
+            earlier++;
+        const int error = earlier < i ? EADDRINUSE : probe_address(host, args_has(&launch->args, "check") ? 0 : port);
+        const bool is_covered = earlier < i && !host_is(address_is_wildcard, host);
+        (void)snprintf(address, sizeof address, "%s:%u", host, port);
+        if (error == 0 && cake_addr_parse(address, &extras->more_addrs[extras->more_addr_count]) == 0) {
+            extras->more_addr_count++;
+            continue;
+        }
+        if (!is_covered)
+            text_printf(&launch->front.warnings, "not listening on %s: %s; correct bind\n", address,
+                        strerror(error != 0 ? error : EINVAL));
+        *host = 0;
+    }
 }
 
 /* As in Redis, cluster-enabled turns `port` into the port for Cluster clients. */
@@ -246,12 +332,16 @@ static int choose_redis_address(launch_t *launch, endpoint_t *redis)
     const char *given = args_value(args, flag_of_port(launch), NULL);
     if (given != NULL && parse_endpoint(given, redis) && resolve(redis->host, false, redis->host))
         return 0;
-    const int status = choose_bind_host(launch, redis->host);
+    host_list_t list = {.count = 0};
+    const int status = read_bind_hosts(launch, &list);
+    memcpy(redis->host, list.hosts[0], HOST_MAX);
     const unsigned long tls_port = strtoul(redis_conf_get(&launch->conf, SETTING_TLS_PORT, "0"), NULL, 10);
     const unsigned long port = strtoul(redis_conf_get(&launch->conf, SETTING_PORT, "6379"), NULL, 10);
     redis->port = (unsigned)(tls_port != 0 ? tls_port : port);
     if (status == 0 && redis->port == 0 && !args_has(args, "redis-socket"))
         return fail(args, EXIT_USAGE, "port 0 disables the Redis port; set another port, tls-port or unixsocket");
+    if (redis->port != 0 && given == NULL)
+        add_further_hosts(launch, &list, redis->port);
     if (redis->port != 0)
         launch_default(launch, flag_of_port(launch), "%s:%u", redis->host, redis->port);
     else
@@ -281,6 +371,17 @@ static int choose_announced_address(launch_t *launch, const endpoint_t *redis)
     return status;
 }
 
+static int choose_sentinel_address(launch_t *launch)
+{
+    cake__redis_extras_t *extras = &launch->front.redis;
+    const char *host = redis_conf_get(&launch->conf, SETTING_SENTINEL_HOST, NULL);
+    if (host != NULL && (strlen(host) >= CAKE__REDIS_HOST_MAX || strpbrk(host, SPACES) != NULL))
+        return fail(&launch->args, EXIT_USAGE, "replica-announce-ip must be one IP address or host name");
+    extras->announced_host = host;
+    extras->announced_port = (uint16_t)strtoul(redis_conf_get(&launch->conf, SETTING_SENTINEL_PORT, "0"), NULL, 10);
+    return 0;
+}
+
 static int derive_address(launch_t *launch, const char *flag, const char *host, unsigned port, unsigned offset)
 {
     if (port + offset > UINT16_MAX && !args_has(&launch->args, flag))
@@ -290,18 +391,12 @@ static int derive_address(launch_t *launch, const char *flag, const char *host, 
     return launch->status;
 }
 
-static bool are_nodes_authenticated(const launch_t *launch)
-{
-    return launch->front.has_cluster_key || args_has(&launch->args, "cluster-key") ||
-           getenv(SECURITY_KEY_VARIABLE) != NULL;
-}
-
 static int choose_node_address(launch_t *launch, const endpoint_t *redis)
 {
     const args_t *args = &launch->args;
     char route[HOST_MAX];
     bool is_unknown = false;
-    const bool is_local = host_is(address_is_loopback, redis->host), is_safe = are_nodes_authenticated(launch);
+    const bool is_local = host_is(address_is_loopback, redis->host), is_safe = launch_has_cluster_key(launch);
     const bool has_route = find_route_to_seeds(launch, route, &is_unknown), is_given = args_has(args, "listen");
     if (has_route && !is_safe && !is_given)
         return fail(args, EXIT_USAGE,
@@ -341,30 +436,12 @@ static int check_exposure(launch_t *launch, const char *flag, bool is_authentica
     return 0;
 }
 
-/* With port 0, the permissions of the Unix socket decide who may use the data. Every local user can reach a loopback
- * port, so the HTTP port and the port for other nodes then need authentication, unless a flag asks for them. */
-static int check_socket_only(const launch_t *launch, bool is_http_authenticated)
-{
-    const args_t *args = &launch->args;
-    const bool is_http_open = !is_http_authenticated && !args_has(args, "http");
-    const bool is_listen_open = !are_nodes_authenticated(launch) && !args_has(args, "listen");
-    if (args_has(args, "redis") || args_has(args, "redis-cluster") || (!is_http_open && !is_listen_open))
-        return 0;
-    return fail(args, EXIT_USAGE,
-                "port 0 allows only the Unix socket, but every local user could read and change all data through the "
-                "%s; set requirepass, or %s (see: datacake help keygen)",
-                is_http_open ? "HTTP port" : "port for other nodes",
-                !is_listen_open ? "--http-token"
-                : is_http_open  ? "--http-token and --cluster-key"
-                                : "--cluster-key");
-}
-
 /* The port for other nodes ignores the users. A generated key would split an existing cluster, and a refusal would stop
  * nodes that released versions have started with the same flags. */
 static void warn_of_bypassed_users(launch_t *launch)
 {
     const args_t *args = &launch->args;
-    if (args_has(args, "users") && !are_nodes_authenticated(launch) && !args_has(args, "tls-cert") &&
+    if (args_has(args, "users") && !launch_has_cluster_key(launch) && !args_has(args, "tls-cert") &&
         !args_has(args, "listen"))
         text_add(&launch->front.warnings,
                  "--users does not protect the port for other nodes, through which every local user can read and "
@@ -374,22 +451,8 @@ static void warn_of_bypassed_users(launch_t *launch)
 /* The server opens the Redis port last, when the node has already created its files and joined a cluster. */
 static int check_port_is_free(const launch_t *launch, const endpoint_t *redis)
 {
-    char host[HOST_MAX], port[8];
-    const struct addrinfo hints = {.ai_socktype = SOCK_STREAM, .ai_flags = AI_NUMERICHOST};
-    struct addrinfo *found = NULL;
-    const int on = 1;
-    remove_brackets(redis->host, host);
-    (void)snprintf(port, sizeof port, "%u", redis->port);
     if (!args_has(&launch->args, flag_of_port(launch)) || args_has(&launch->args, "check") ||
-        getaddrinfo(host, port, &hints, &found) != 0)
-        return 0;
-    const int probe = socket(found->ai_family, SOCK_STREAM | SOCK_CLOEXEC, 0);
-    const bool is_in_use = probe >= 0 && setsockopt(probe, SOL_SOCKET, SO_REUSEADDR, &on, sizeof on) == 0 &&
-                           bind(probe, found->ai_addr, found->ai_addrlen) != 0 && errno == EADDRINUSE;
-    if (probe >= 0)
-        close(probe);
-    freeaddrinfo(found);
-    if (!is_in_use)
+        probe_address(redis->host, redis->port) != EADDRINUSE)
         return 0;
     return fail(&launch->args, EXIT_OTHER, "%s:%u is in use; stop the server that listens there, or use another --port",
                 redis->host, redis->port);
@@ -399,29 +462,31 @@ int launch_choose_addresses(launch_t *launch)
 {
     const args_t *args = &launch->args;
     const bool has_users = launch->front.users != NULL || args_has(args, "users");
-    const bool is_http_authenticated = has_users || args_has(args, "http-token");
     endpoint_t redis = {0};
     launch->front.trusts_network = strcmp(redis_conf_get(&launch->conf, SETTING_PROTECTED_MODE, "yes"), "no") == 0;
     int status = choose_seeds(launch);
     if (status == 0)
         status = choose_redis_address(launch, &redis);
     if (status == 0)
-        status = check_socket_only(launch, is_http_authenticated);
+        status = launch_protect_other_ports(launch);
     if (status == 0)
         warn_of_bypassed_users(launch);
     if (status == 0)
-        status = check_exposure(launch, "redis", has_users, "--requirepass");
+        status = check_exposure(launch, "redis", is_redis_authenticated(launch), "--requirepass");
     if (status == 0)
-        status = check_exposure(launch, "redis-cluster", has_users, "--requirepass");
+        status = check_exposure(launch, "redis-cluster", is_redis_authenticated(launch), "--requirepass");
     if (status == 0)
         status = choose_announced_address(launch, &redis);
     if (status == 0)
+        status = choose_sentinel_address(launch);
+    if (status == 0)
         status = choose_node_address(launch, &redis);
     if (status == 0)
-        status = check_exposure(launch, "listen", are_nodes_authenticated(launch), "--requirepass or --cluster-key");
+        status = check_exposure(launch, "listen", launch_has_cluster_key(launch), "--requirepass or --cluster-key");
     if (status == 0)
         status = derive_address(launch, "http", LOOPBACK, redis.port, HTTP_PORT_OFFSET);
     if (status == 0)
-        status = check_exposure(launch, "http", is_http_authenticated, "--requirepass or --http-token");
+        status =
+            check_exposure(launch, "http", has_users || args_has(args, "http-token"), "--requirepass or --http-token");
     return status != 0 ? status : check_port_is_free(launch, &redis);
 }

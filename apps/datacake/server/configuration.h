@@ -22,6 +22,7 @@ typedef struct configuration_source {
     uint64_t wanted_files;
     bool has_manual_acceptors;
     bool has_derived_key; /* The cluster key comes from a password. */
+    bool has_acl_login;   /* The users of a redis.conf make Redis clients log in. */
 } configuration_source_t;
 
 /* Returns the description, or NULL if the process is out of memory. */

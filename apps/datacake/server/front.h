@@ -9,6 +9,8 @@
 
 #include "command.h"
 #include "common/text.h"
+#include "server/acl_file.h"
+#include "server/log_file.h"
 
 /* A zeroed struct changes nothing. The caller owns all members. */
 typedef struct server_front {
@@ -19,6 +21,11 @@ typedef struct server_front {
     bool announces_redis;   /* The line on standard output also names the Redis port. */
     text_t warnings, notes; /* The server logs these lines once it has started. */
     text_t seeds;           /* Unless this text is empty, the server writes it to the file CAKE__DATADIR_SEEDS. */
+    cake__redis_extras_t redis;
+    /* The caller has read `acl` from these sources, and the server reads them again on SIGHUP. */
+    acl_sources_t acl_sources;
+    acl_file_t acl;
+    log_file_t log_file;
     /* The caller can choose another node ID. If the cluster rejects the ID before the node has been ready, the server
      * then sets is_id_taken. */
     bool can_change_id;

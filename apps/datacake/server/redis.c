@@ -336,8 +336,8 @@ static int fail_to_open(const args_t *args, const redis_flags_t *flags, log_t *l
                 reason_of(err));
 }
 
-int redis_open(const args_t *args, redis_flags_t *flags, cake_store_t *store, log_t *log,
-               char address[CAKE_ADDR_TEXT_MAX])
+int redis_open(const args_t *args, redis_flags_t *flags, const cake__redis_extras_t *extras, cake_store_t *store,
+               log_t *log, char address[CAKE_ADDR_TEXT_MAX])
 {
     cake_redis_options_t options = CAKE_REDIS_OPTIONS_INIT;
     cake_addr_t addr;
@@ -376,7 +376,7 @@ int redis_open(const args_t *args, redis_flags_t *flags, cake_store_t *store, lo
     options.replicas = (uint32_t)flags->replicas;
     options.max_memory_bytes = flags->max_memory_mib << 20;
     options.max_memory_policy = flags->max_memory_policy;
-    int err = cake_redis_open(store, &options, &flags->redis);
+    int err = cake__redis_open_with(store, &options, extras, &flags->redis);
     if (err != 0)
         return fail_to_open(args, flags, log, err);
     cake_redis_addr(flags->redis, &addr);

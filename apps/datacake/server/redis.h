@@ -5,6 +5,7 @@
 #include "command.h"
 #include "common/text.h"
 #include "common/log.h"
+#include "resp/server/for_server.h"
 #include "server/options/redis_flags.h"
 
 /* 0, or EXIT_USAGE, and then it has said why. */
@@ -13,8 +14,8 @@ int redis_read(const args_t *args, redis_flags_t *out);
  * joins a cluster. Returns 0 or the exit status. */
 int redis_check_socket_is_free(const args_t *args, const redis_flags_t *flags);
 /* 0, or the exit status. address: where it listens, for people */
-int redis_open(const args_t *args, redis_flags_t *flags, cake_store_t *store, log_t *log,
-               char address[CAKE_ADDR_TEXT_MAX]);
+int redis_open(const args_t *args, redis_flags_t *flags, const cake__redis_extras_t *extras, cake_store_t *store,
+               log_t *log, char address[CAKE_ADDR_TEXT_MAX]);
 /* On SIGHUP, when flags->users may be others. Returns true if the port has reloaded its certificate. */
 bool redis_reload(const args_t *args, redis_flags_t *flags, const log_t *log);
 /* Returns how many file descriptors the Redis port needs for max_clients. */

@@ -286,15 +286,24 @@ bool security_reload(cake_node_t *node, const args_t *args, const log_t *log)
 
 /* ---- datacake keygen --------------------------------------------------------------------------------------------- */
 
-static int run_keygen(const args_t *args)
+bool security_generate_key(char out[SECURITY_KEY_TEXT_MAX])
 {
     uint8_t key[CAKE_CLUSTER_KEY_LEN];
     if (getrandom(key, sizeof(key), 0) != (ssize_t)sizeof(key))
-        return fail(args, EXIT_OTHER, "cannot get random bytes from the system: %s", strerror(errno));
+        return false;
     for (size_t i = 0; i < sizeof(key); i++)
-        printf("%02x", key[i]);
-    printf("\n");
+        snprintf(out + 2 * i, sizeof "ff\n", "%02x\n", key[i]);
     explicit_bzero(key, sizeof(key));
+    return true;
+}
+
+static int run_keygen(const args_t *args)
+{
+    char text[SECURITY_KEY_TEXT_MAX];
+    if (!security_generate_key(text))
+        return fail(args, EXIT_OTHER, "cannot get random bytes from the system: %s", strerror(errno));
+    printf("%s", text);
+    explicit_bzero(text, sizeof(text));
     return EXIT_DONE;
 }
 

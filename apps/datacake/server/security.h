@@ -10,6 +10,7 @@
 #include "common/log.h"
 
 #define SECURITY_MESSAGE_MAX  512
+#define SECURITY_KEY_TEXT_MAX (2 * CAKE_CLUSTER_KEY_LEN + 2)
 #define SECURITY_KEY_VARIABLE "DATACAKE_CLUSTER_KEY"
 
 typedef struct security {
@@ -40,5 +41,8 @@ int security_read_http(security_t *security, const args_t *args, SSL_CTX **out);
 void security_warn_of_ends(const args_t *args, const log_t *log);
 /* Logs which files with keys or the token can be read by others. */
 void security_warn(const args_t *args, const log_t *log);
+
+/* Writes a line with a new random key. Returns false, and sets errno, if the system has no random bytes. */
+bool security_generate_key(char out[SECURITY_KEY_TEXT_MAX]);
 
 #endif

@@ -12,6 +12,7 @@
 #include "server/routes.h"
 #include "server/serve_flags.h"
 #include "server/server.h"
+#include "server/systemd.h"
 
 #include <errno.h>
 #include <signal.h>
@@ -29,6 +30,8 @@
 #define LEAST_FILES      40u  /* with the registers and one HTTP worker; without clients, other nodes and lanes */
 #define LANE_FILES       5u
 #define FILES_PER_WORKER 64u /* each has four itself */
+/* A node is not ready while it opens its data or waits for a majority. A restart by systemd would not help then. */
+#define START_MAX_S 86400u
 
 /* ---- start ------------------------------------------------------------------------------------------------------- */
 
@@ -267,6 +270,7 @@ static int describe_configuration(server_t *server)
         .wanted_files = server->wanted_files,
         .has_manual_acceptors = server->has_manual_acceptors,
         .has_derived_key = server->front->has_cluster_key,
+        .has_acl_login = server->front->acl.requires_login,
     };
     server->diagnosis.configuration = configuration_describe(&source);
     return server->diagnosis.configuration != NULL ? 0 : fail(server->args, EXIT_OTHER, "out of memory");
@@ -384,7 +388,7 @@ static void stop(server_t *server)
     cake__datadir_close(&server->datadir);
 }
 
-static void log_lines(const log_t *log, cake_log_level_t level, const text_t *lines)
+void server_log_lines(const log_t *log, cake_log_level_t level, const text_t *lines)
 {
     for (size_t at = 0, len = 0; at < lines->len; at += len + 1) {
         len = strcspn(lines->data + at, "\n");
@@ -394,12 +398,14 @@ static void log_lines(const log_t *log, cake_log_level_t level, const text_t *li
 
 static void log_front(const server_t *server)
 {
-    log_lines(&server->log, CAKE_LOG_INFO, &server->front->notes);
-    log_lines(&server->log, CAKE_LOG_WARN, &server->front->warnings);
+    server_log_lines(&server->log, CAKE_LOG_INFO, &server->front->notes);
+    server_log_lines(&server->log, CAKE_LOG_WARN, &server->front->warnings);
 }
 
 static int serve(server_t *server, const sigset_t *signals)
 {
+    log_file_follow(&server->front->log_file, &server->log);
+    systemd_notify("EXTEND_TIMEOUT_USEC=%llu", (unsigned long long)START_MAX_S * 1000000);
     int status = open_http(server);
     if (status == 0)
         status = redis_check_socket_is_free(server->args, &server->redis);
@@ -417,7 +423,8 @@ static int serve(server_t *server, const sigset_t *signals)
     if (status == 0 && server->redis.consistent_dbs != 0)
         status = open_groups(server);
     if (status == 0 && redis_is_enabled(&server->redis))
-        status = redis_open(server->args, &server->redis, server->store, &server->log, server->redis_address);
+        status = redis_open(server->args, &server->redis, &server->front->redis, server->store, &server->log,
+                            server->redis_address);
     if (status == 0)
         status = describe_configuration(server);
     if (status == 0)

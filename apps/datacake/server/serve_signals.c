@@ -6,9 +6,12 @@
 #include "server/faults.h"
 #include "server/memory.h"
 #include "server/server.h"
+#include "server/systemd.h"
 
 #include <stdio.h>
 #include <unistd.h>
+
+#include <xxhash.h>
 
 #define LOOK_FIRST_NS   10000000 /* between two looks whether the node is ready */
 #define LOOK_LAST_NS    200000000
@@ -54,6 +57,7 @@ typedef struct {
     bool was_ready; /* once: standard output has the line */
     int told_err;   /* why it is not ready, as the log has it; 0: nothing */
     uint64_t ready_ms;
+    uint64_t overrides_hash; /* The log has named the stored settings that have this hash. */
 } watch_t;
 
 static void look_whether_ready(const server_t *server, watch_t *watch)
@@ -67,14 +71,39 @@ static void look_whether_ready(const server_t *server, watch_t *watch)
         } else if (watch->told_err != 0) {
             log_line(&server->log, CAKE_LOG_INFO, "this node is ready, and accepts quorum writes again");
         }
-        *watch = (watch_t){.was_ready = true, .ready_ms = monotonic_ms()};
+        if (!watch->was_ready || watch->told_err != 0)
+            systemd_notify("READY=1\nSTATUS=Ready to accept connections");
+        *watch = (watch_t){.was_ready = true, .ready_ms = monotonic_ms(), .overrides_hash = watch->overrides_hash};
     } else if (watch->told_err != readiness.err && monotonic_ms() - watch->ready_ms > UNREADY_TOLD_MS) {
         watch->told_err = readiness.err;
         cake_readiness_t store = CAKE_READINESS_INIT; /* The reason may not concern the store. */
         const bool is_store_ready = cake_store_readiness(server->store, &store) == 0 && store.err == 0;
         log_line(&server->log, CAKE_LOG_WARN, "this node %s: %s",
                  is_store_ready ? "is not ready" : "cannot accept quorum writes", readiness.why);
+        systemd_notify("STATUS=Not ready: %s", readiness.why);
     }
+}
+
+static void describe_override(const cake__redis_setting_t *setting, const char *configured, const char *stored,
+                              void *lines)
+{
+    text_printf(lines,
+                "%s is \"%s\" because of CONFIG SET, although this node was started with \"%s\"; to use that value, "
+                "run: CONFIG SET %s %s\n",
+                setting->name, stored, configured, setting->name, configured);
+}
+
+static void log_overrides(const server_t *server, watch_t *watch)
+{
+    text_t lines = TEXT_INIT(0);
+    if (server->redis.consistent_dbs == 0 || !watch->was_ready)
+        return;
+    (void)cake__redis_list_overrides(server->redis.redis, describe_override, &lines);
+    const uint64_t hash = XXH64(lines.data, lines.len, 0);
+    if (hash != watch->overrides_hash)
+        server_log_lines(&server->log, CAKE_LOG_WARN, &lines);
+    watch->overrides_hash = hash;
+    text_free(&lines);
 }
 
 static void read_faults(server_t *server)
@@ -122,6 +151,25 @@ static void reload_users(server_t *server)
                  cake_users_count(users) == 1 ? "" : "s");
 }
 
+/* The addresses and the other ports were chosen for a Redis port that requires a login. */
+static void reload_acl(const server_t *server)
+{
+    const server_front_t *front = server->front;
+    acl_file_t file;
+    if (front->acl_sources.path == NULL)
+        return;
+    const char *problem = acl_file_read(&front->acl_sources, &file) ? NULL : file.message;
+    if (problem == NULL && front->acl.requires_login && !file.requires_login && server->users == NULL)
+        problem = "the default user would need no password; restart the node if you want that";
+    const int err = problem == NULL ? cake__redis_set_acl(server->redis.redis, file.text.data) : 0;
+    if (problem != NULL || err != 0)
+        log_line(&server->log, CAKE_LOG_ERROR, "cannot reload the aclfile, keeping the old users: %s",
+                 problem != NULL ? problem : cake_strerror(err));
+    else
+        log_line(&server->log, CAKE_LOG_INFO, "reloaded the aclfile %s", front->acl_sources.path);
+    acl_file_free(&file);
+}
+
 static void reload_security(server_t *server)
 {
     if (!security_reload(server->node, server->args, &server->log))
@@ -167,6 +215,9 @@ int server_run(server_t *server, const sigset_t *signals)
     for (;;) {
         int received = sigtimedwait(signals, NULL, watch.was_ready ? &second : &look);
         look.tv_nsec += look.tv_nsec < LOOK_LAST_NS ? look.tv_nsec / 16 : 0;
+        log_file_follow(&server->front->log_file, &server->log);
+        if (received == SIGINT || received == SIGTERM)
+            systemd_notify("STOPPING=1");
         if (received == SIGTERM)
             drain(server, signals);
         if (received == SIGINT || received == SIGTERM)
@@ -177,6 +228,7 @@ int server_run(server_t *server, const sigset_t *signals)
             reload_security(server);
             reload_http(server);
             reload_users(server);
+            reload_acl(server);
         }
         if (received == SIGHUP || monotonic_ms() >= certificates_ms) {
             security_warn_of_ends(server->args, &server->log);
@@ -185,5 +237,6 @@ int server_run(server_t *server, const sigset_t *signals)
         if (cake_node_is_duplicate(server->node))
             return server_fail_duplicate(server);
         look_whether_ready(server, &watch);
+        log_overrides(server, &watch);
     }
 }

@@ -73,6 +73,8 @@ int server_read_flags(server_t *server);
 int server_fail_duplicate(server_t *server);
 int server_run(server_t *server, const sigset_t *signals);
 
+/* Logs each line of the text. */
+void server_log_lines(const log_t *log, cake_log_level_t level, const text_t *lines);
 /* Prints the line that scripts wait for. The argument is the server. */
 void server_say_ready(void *arg);
 

@@ -356,7 +356,7 @@ static const char *apply_user_rule(user_draft_t *draft, cake_slice_t rule)
         draft->user.is_on = draft->user.needs_no_password = false;
         draft->digest_count = draft->selectors.len = 0;
         selector_reset(&draft->root);
-    } else if (rule.len > 0 && !cake__arg_is(rule, "sanitize-payload")) {
+    } else if (rule.len > 0 && !cake__arg_is(rule, "sanitize-payload") && !cake__arg_is(rule, "alldbs")) {
         return apply_selector_rule(&draft->root, draft->table, rule);
     }
     return NULL;
@@ -405,7 +405,9 @@ static bool edit_user(user_draft_t *draft, const cake__acl_edit_t *edit, cake__b
     draft->user.permissions = cake__buf_slice(permissions);
     if (!has_memory)
         return cake__acl_fail(outcome, "OOM " NO_MEMORY);
-    if (is_password_rule(rule) || first_byte(rule) == '(') /* A selector may hold a misplaced password. */
+    /* A selector may hold a misplaced password. The error of a file goes to the log, so it shows no unknown word. */
+    if (is_password_rule(rule) || first_byte(rule) == '(' ||
+        (edit->verb == CAKE__ACL_DEFINE_USER && strchr("+-~%&", first_byte(rule)) == NULL))
         rule = cake__slice_str(first_byte(rule) == '(' ? "(...)" : "(redacted)");
     if (problem != NULL)
         return cake__acl_fail(outcome, "ERR Error in ACL SETUSER modifier '%.*s': %s", CAKE__QUOTED(rule), problem);
@@ -448,7 +450,11 @@ static bool set_user(const cake__acl_set_t *set, const cake__acl_edit_t *edit, u
         return cake__acl_fail(outcome, "ERR a user name must be 1 to %u bytes of UTF-8 without control characters",
                               CAKE__ACL_NAME_MAX);
     const cake__acl_user_t fresh = {.name = name, .created = revision, .permissions = cake__acl_nobody.permissions};
-    const cake__acl_user_t *found = cake__acl_find(set, name), *old = found != NULL ? found : &fresh;
+    const cake__acl_user_t *found = cake__acl_find(set, name);
+    const bool is_definition = edit->verb == CAKE__ACL_DEFINE_USER;
+    if (is_definition && found != NULL && found != &cake__acl_initial_default)
+        return cake__acl_fail(outcome, "ERR the user is defined twice; merge the two lines");
+    const cake__acl_user_t *old = found != NULL && !is_definition ? found : &fresh;
     cake__buf_t permissions = {.alloc = out->alloc};
     user_draft_t draft;
     draft_init(&draft, old, out->alloc);
@@ -498,6 +504,8 @@ static bool check_result(const cake__buf_t *bytes, const cake__acl_edit_t *edit,
     if (bytes->len > CAKE__ACL_SET_MAX)
         return cake__acl_fail(outcome, "ERR all users together can have at most %u KiB of rules; delete unused users",
                               CAKE__ACL_SET_MAX >> 10);
+    if (edit->verb == CAKE__ACL_DEFINE_USER) /* An operator who can edit the file needs no administrator. */
+        return true;
     if (bytes->err != 0 || cake__acl_set_decode(cake__buf_slice(bytes), bytes->alloc, &set) != 0)
         return cake__acl_fail(outcome, "OOM " NO_MEMORY);
     bool has_admin =
@@ -514,7 +522,7 @@ bool cake__acl_apply(const cake__acl_set_t *set, const cake__acl_edit_t *edit, u
 {
     *outcome = (cake__acl_outcome_t){0};
     cake__acl_put_header(out, revision);
-    const bool is_done = edit->verb == CAKE__ACL_SET_USER ? set_user(set, edit, revision, now_ms, out, outcome)
-                                                          : delete_users(set, edit, out, outcome);
+    const bool is_done = edit->verb != CAKE__ACL_DELETE_USERS ? set_user(set, edit, revision, now_ms, out, outcome)
+                                                              : delete_users(set, edit, out, outcome);
     return is_done && check_result(out, edit, outcome);
 }

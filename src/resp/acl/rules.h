@@ -10,7 +10,14 @@
 #define CAKE__ACL_WORDS_MAX       1024u
 #define CAKE__ACL_WORDS_BYTES_MAX (32u << 10)
 
-typedef enum cake__acl_verb { CAKE__ACL_SET_USER, CAKE__ACL_DELETE_USERS } cake__acl_verb_t;
+/* This revision creates all configured users (file.h). The revisions of the replicated users are far greater. */
+#define CAKE__ACL_CONFIGURED 1u
+
+typedef enum cake__acl_verb {
+    CAKE__ACL_SET_USER,
+    CAKE__ACL_DELETE_USERS,
+    CAKE__ACL_DEFINE_USER /* A line of an ACL file adds a user, who starts without rights even if it is "default". */
+} cake__acl_verb_t;
 
 typedef struct cake__acl_edit {
     cake__acl_verb_t verb;

@@ -35,11 +35,6 @@ static void refuse_persistence(cake__resp_call_t *call)
            "the on-disk storage backends persist each write as it happens; use BGSAVE, or datacake backup for a copy");
 }
 
-static void refuse_shutdown(cake__resp_call_t *call)
-{
-    refuse(call, "clients cannot stop a node; send SIGTERM to its process");
-}
-
 /* clang-format off */
 const cake__command_t cake__unsupported_commands[] = {
     {"bgrewriteaof", refuse_persistence, -1, CMD_READONLY, GROUP_UNSUPPORTED},
@@ -49,7 +44,6 @@ const cake__command_t cake__unsupported_commands[] = {
     {"psync", refuse_replication, -1, CMD_READONLY | CMD_NO_MULTI, GROUP_UNSUPPORTED},
     {"replicaof", refuse_replication, -1, CMD_READONLY, GROUP_UNSUPPORTED},
     {"save", refuse_persistence, -1, CMD_READONLY | CMD_NO_MULTI, GROUP_UNSUPPORTED},
-    {"shutdown", refuse_shutdown, -1, CMD_READONLY | CMD_NO_MULTI, GROUP_UNSUPPORTED},
     {"slaveof", refuse_replication, -1, CMD_READONLY, GROUP_UNSUPPORTED},
     {NULL},
 };

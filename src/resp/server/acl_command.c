@@ -1,4 +1,4 @@
-/* acl_command.c implements ACL, which changes the replicated users and describes both kinds of users. */
+/* acl_command.c implements ACL, which changes the replicated users and describes all kinds of users. */
 #include "resp/acl/replies.h"
 #include "resp/commands/describe.h"
 #include "resp/server/auth.h"
@@ -45,12 +45,21 @@ static void start_change(cake__resp_call_t *call, cake__acl_edit_t edit)
                 CAKE__QUOTED(edit.words[i]));
             return;
         }
+        if (cake__find_configured_user(context, edit.words[i]) != NULL) {
+            cake__reply_error(&call->reply,
+                              "ERR user '%.*s' is defined in the aclfile or in redis.conf: edit the aclfile and send "
+                              "SIGHUP to the server, or edit redis.conf and restart the node",
+                              CAKE__QUOTED(edit.words[i]));
+            return;
+        }
     }
+    const cake__acl_user_t *user = session->access.user;
+    const bool is_configured = user != NULL && user->created == CAKE__ACL_CONFIGURED;
     edit.commands = &context->runtime.table;
     edit.has_file = context->users != NULL;
-    edit.has_file_admin = has_administrator(context->users);
+    edit.has_file_admin = is_configured || has_administrator(context->users);
     const cake__command_t *command = cake__command_find(edit.commands, call->argv[0]);
-    const cake__acl_author_t author = {session->access.user == &cake__acl_superuser ? NULL : session->access.user,
+    const cake__acl_author_t author = {user == &cake__acl_superuser || is_configured ? NULL : user,
                                        session->access.login, command,
                                        cake__command_resolve(command, call->argv, call->argc)};
     cake__acl_change_drop(session->access.change);
@@ -138,42 +147,51 @@ static void describe_file_user(const cake__resp_call_t *call, const cake_user_t 
     cake__buf_free(&permissions);
 }
 
-/* Returns the number of the replicated users that apply on this node. The function may be NULL. */
-static size_t describe_replicated_users(const cake__resp_call_t *call, describe_fn *describe)
+/* Describes the user unless another user hides it, and returns whether the user applies. */
+static bool describe_acl_user(const cake__resp_call_t *call, const cake__acl_user_t *user, describe_fn *describe)
+{
+    const bool applies = cake__find_acl_user(cake__session_of(call)->context, user->name) == user;
+    if (applies && describe != NULL)
+        describe(call, user);
+    return applies;
+}
+
+/* Returns the number of the users that apply on this node. The function may be NULL. */
+static size_t describe_users(const cake__resp_call_t *call, describe_fn *describe)
 {
     const cake__resp_context_t *context = cake__session_of(call)->context;
-    const cake__acl_set_t *set = context->access.set;
+    const cake__acl_set_t *const sets[] = {cake__server_of(context)->configured_users, context->access.set};
     size_t count = 0;
-    for (size_t i = 0; i <= cake__acl_count(set); i++) {
-        const cake__acl_user_t *user = i == 0 ? &cake__acl_initial_default : &set->users[i - 1];
-        if (cake__find_replicated_user(context, user->name) != user)
+    for (size_t i = 0; context->users != NULL && i < cake_users_count(context->users); i++) {
+        const cake_user_t *user = cake_users_at(context->users, i);
+        if (cake__find_file_user(context, cake__slice_str(cake_user_name(user))) != user)
             continue;
         count++;
         if (describe != NULL)
-            describe(call, user);
+            describe_file_user(call, user, describe);
+    }
+    count += describe_acl_user(call, &cake__acl_initial_default, describe);
+    for (size_t i = 0; i < CAKE_COUNT_OF(sets); i++) {
+        for (size_t k = 0; k < cake__acl_count(sets[i]); k++)
+            count += describe_acl_user(call, &sets[i]->users[k], describe);
     }
     return count;
 }
 
 static void list_users(cake__resp_call_t *call)
 {
-    const cake_users_t *users = cake__session_of(call)->context->users;
-    const size_t file_count = users == NULL ? 0 : cake_users_count(users);
-    describe_fn *describe = cake__arg_is(call->argv[1], "users") ? reply_name : reply_line;
-    cake__reply_array(&call->reply, file_count + describe_replicated_users(call, NULL));
-    for (size_t i = 0; i < file_count; i++)
-        describe_file_user(call, cake_users_at(users, i), describe);
-    (void)describe_replicated_users(call, describe);
+    cake__reply_array(&call->reply, describe_users(call, NULL));
+    (void)describe_users(call, cake__arg_is(call->argv[1], "users") ? reply_name : reply_line);
 }
 
 static void get_user(cake__resp_call_t *call)
 {
     const cake_user_t *of_file = cake__find_file_user(cake__session_of(call)->context, call->argv[2]);
-    const cake__acl_user_t *replicated = cake__find_replicated_user(cake__session_of(call)->context, call->argv[2]);
+    const cake__acl_user_t *of_acl = cake__find_acl_user(cake__session_of(call)->context, call->argv[2]);
     if (of_file != NULL)
         describe_file_user(call, of_file, reply_details);
-    else if (replicated != NULL)
-        reply_details(call, replicated);
+    else if (of_acl != NULL)
+        reply_details(call, of_acl);
     else
         cake__reply_null(&call->reply);
 }
@@ -225,8 +243,7 @@ static void reply_rights_of(const cake__resp_call_t *call, cake_slice_t name, co
     check.argc -= 3;
     check.reply.out = &error;
     session->user = cake__find_file_user(session->context, name);
-    session->access =
-        (cake__session_access_t){.user = cake__find_replicated_user(session->context, name), .is_probing = true};
+    session->access = (cake__session_access_t){.user = cake__find_acl_user(session->context, name), .is_probing = true};
     session->caller.subcommand = NULL;
     const bool is_allowed =
         cake__has_rights(&check, session->state.db) && cake__subcommand_check(&check) && may_use_arguments(&check);

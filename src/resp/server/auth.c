@@ -1,18 +1,48 @@
 /* auth.c implements AUTH, and applies new users to the connections. */
 #include "resp/server/auth.h"
 
+#include <stdio.h>
+
+#include "resp/acl/file.h"
 #include "resp/session/rights.h"
+
+static bool is_open(const cake__acl_user_t *user)
+{
+    return user->is_on && user->needs_no_password;
+}
+
+static bool is_ignored(const cake__resp_context_t *context, const cake__acl_user_t *user)
+{
+    return cake__acl_is_ignored(user, context->users != NULL);
+}
+
+/* A default user without a password must not open a port that the cluster has protected. With all rights, that user is
+ * only the line that CONFIG REWRITE of Redis adds to every file, and the replicated user applies instead. */
+const cake__acl_user_t *cake__find_configured_user(const cake__resp_context_t *context, cake_slice_t name)
+{
+    const cake__acl_user_t *user = cake__acl_find(cake__server_of(context)->configured_users, name);
+    if (user == NULL || is_ignored(context, user))
+        return NULL;
+    if (!cake__acl_is_default(name) || !is_open(user))
+        return user;
+    const bool is_cluster_open = !context->access.is_loading && is_open(cake__acl_find(context->access.set, name));
+    return is_cluster_open && !user->is_unrestricted ? user : NULL;
+}
 
 const cake_user_t *cake__find_file_user(const cake__resp_context_t *context, cake_slice_t name)
 {
-    return context->users == NULL ? NULL : cake_users_find(context->users, name);
+    const bool is_hidden = context->users == NULL || cake__find_configured_user(context, name) != NULL;
+    return is_hidden ? NULL : cake_users_find(context->users, name);
 }
 
-const cake__acl_user_t *cake__find_replicated_user(const cake__resp_context_t *context, cake_slice_t name)
+const cake__acl_user_t *cake__find_acl_user(const cake__resp_context_t *context, cake_slice_t name)
 {
+    const cake__acl_user_t *configured = cake__find_configured_user(context, name);
+    if (configured != NULL)
+        return configured;
     const cake__acl_user_t *user = cake__acl_find(context->access.set, name);
     const bool is_hidden = user == NULL || context->access.is_loading || cake__find_file_user(context, name) != NULL ||
-                           cake__acl_is_ignored(user, context->users != NULL);
+                           is_ignored(context, user);
     return is_hidden ? NULL : user;
 }
 
@@ -27,7 +57,7 @@ static void stop_login_timer(cake__resp_client_t *client)
 static int check_password(cake__session_t *session, cake_slice_t name, cake_slice_t password)
 {
     const cake__resp_context_t *context = session->context;
-    const cake__acl_user_t *replicated = cake__find_replicated_user(context, name);
+    const cake__acl_user_t *of_acl = cake__find_acl_user(context, name);
     const cake_user_t *of_file = NULL;
     cake__acl_login_t login = {.unix_ms = cake__wall_ms(context->store->env)};
     int err = 0;
@@ -35,14 +65,14 @@ static int check_password(cake__session_t *session, cake_slice_t name, cake_slic
         err = cake_users_login(context->users, name, password, &of_file);
     else if (password.len <= CAKE_PASSWORD_MAX)
         err = cake__acl_digest(password, login.digest);
-    else if (replicated == NULL || !replicated->needs_no_password)
+    else if (of_acl == NULL || !of_acl->needs_no_password)
         err = CAKE_EUNAUTHENTICATED;
-    if (err == 0 && of_file == NULL && (replicated == NULL || !cake__acl_accepts(replicated, login.digest)))
+    if (err == 0 && of_file == NULL && (of_acl == NULL || !cake__acl_accepts(of_acl, login.digest)))
         err = CAKE_EUNAUTHENTICATED;
     if (err != 0)
         return err;
     session->user = of_file;
-    session->access.user = replicated;
+    session->access.user = of_acl;
     session->access.login = login;
     return 0;
 }
@@ -51,7 +81,7 @@ bool cake__login(cake__resp_call_t *call, cake_slice_t name, cake_slice_t passwo
 {
     cake__resp_client_t *client = cake__client_of(call);
     const cake__resp_context_t *context = client->session.context;
-    if (context->access.is_loading && cake__find_file_user(context, name) == NULL)
+    if (context->access.is_loading && !cake__user_exists(context, name))
         return cake__reject(call, CAKE__USERS_LOADING);
     const int err = check_password(&client->session, name, password);
     if (err == CAKE_EUNAUTHENTICATED) {
@@ -104,13 +134,22 @@ static void log_denial(const cake__resp_call_t *call, cake__acl_denial_t denial)
 
 /* ---- New users --------------------------------------------------------------------------------------------------- */
 
+/* As with the users file, the login of a configured user ends together with its password. */
+static const cake__acl_user_t *renew_configured_user(const cake__session_t *session)
+{
+    const cake__acl_user_t *user = cake__find_configured_user(session->context, session->access.user->name);
+    return user != NULL && cake__acl_accepts(user, session->access.login.digest) ? user : NULL;
+}
+
 /* Returns false if the connection has to close. */
-static bool renew_replicated_user(cake__session_t *session)
+static bool renew_acl_user(cake__session_t *session)
 {
     const cake__resp_context_t *context = session->context;
     const cake__acl_user_t *old = session->access.user;
-    const cake__acl_user_t *user = cake__acl_renew(context->access.set, old, &session->access.login);
-    const bool is_hidden = user != NULL && user != cake__find_replicated_user(context, user->name);
+    const cake__acl_user_t *user = old->created == CAKE__ACL_CONFIGURED
+                                       ? renew_configured_user(session)
+                                       : cake__acl_renew(context->access.set, old, &session->access.login);
+    const bool is_hidden = user != NULL && user != cake__find_acl_user(context, user->name);
     session->access.user = is_hidden ? NULL : user;
     if (session->access.user != NULL)
         return true;
@@ -133,7 +172,7 @@ static void renew_client(cake__resp_client_t *client)
         cake__log_out(session);
         stop_login_timer(client);
     } else if (session->access.user != NULL && session->access.user != &cake__acl_superuser) {
-        may_stay = renew_replicated_user(session);
+        may_stay = renew_acl_user(session);
     }
     client->avoids_eviction &= cake__may_administer(session);
     if (!may_stay || !cake__may_keep_subscriptions(session))
@@ -143,7 +182,7 @@ static void renew_client(cake__resp_client_t *client)
 bool cake__users_have_changed(const cake__resp_server_t *server)
 {
     const cake__context_access_t *access = &server->context.access;
-    return server->next_users != NULL ||
+    return server->next_users != NULL || server->next_configured_users != NULL ||
            (access->replica != NULL && (cake__acl_replica_set(access->replica) != access->set ||
                                         cake__acl_replica_is_loading(access->replica) != access->is_loading));
 }
@@ -156,17 +195,22 @@ static void switch_users(cake__resp_server_t *server)
     cake__acl_set_t *old_set = access->replica != NULL ? access->set : NULL;
     context->users = server->next_users != NULL ? server->next_users : context->users;
     server->next_users = NULL;
+    cake__acl_set_t *old_configured = server->next_configured_users != NULL ? server->configured_users : NULL;
+    if (server->next_configured_users != NULL)
+        server->configured_users = server->next_configured_users;
+    server->next_configured_users = NULL;
     if (access->replica != NULL) {
         access->set = cake__acl_set_retain(cake__acl_replica_set(access->replica));
         access->is_loading = cake__acl_replica_is_loading(access->replica);
         cake__acl_replica_enforce(access->replica, cake__acl_revision(access->set));
     }
-    const cake__acl_user_t *user = cake__find_replicated_user(context, cake__slice_str(CAKE__ACL_DEFAULT));
-    access->open_user = user != NULL && user->is_on && user->needs_no_password ? user : NULL;
+    const cake__acl_user_t *user = cake__find_acl_user(context, cake__slice_str(CAKE__ACL_DEFAULT));
+    access->open_user = user != NULL && is_open(user) ? user : NULL;
     CAKE_LIST_FOR_EACH(link, &context->sessions)
     renew_client(CAKE_CONTAINER_OF(link, cake__resp_client_t, session.link));
     cake_users_release(old_file);
     cake__acl_set_release(old_set);
+    cake__acl_set_release(old_configured);
 }
 
 void cake__users_renew(cake__resp_server_t *server)
@@ -194,6 +238,58 @@ void cake__users_stop(cake__resp_server_t *server)
 {
     cake__acl_replica_close(server->context.access.replica);
     server->context.access.replica = NULL;
+}
+
+/* ---- Configured users -------------------------------------------------------------------------------------------- */
+
+int cake__users_init(cake__resp_server_t *server, const cake__redis_extras_t *extras)
+{
+    cake__acl_outcome_t outcome;
+    if (extras->acl == NULL)
+        return 0;
+    server->configured_users = cake__acl_file_parse(extras->acl, cake__server_commands, server->alloc, &outcome);
+    return server->configured_users != NULL ? 0 : CAKE_EINVAL;
+}
+
+int cake__redis_check_acl(const char *acl, bool *requires_login, char message[CAKE__REDIS_MESSAGE_MAX])
+{
+    cake__acl_outcome_t outcome;
+    cake__acl_set_t *set = cake__acl_file_parse(acl, cake__server_commands, cake__alloc_or_default(NULL), &outcome);
+    if (set == NULL) {
+        (void)snprintf(message, CAKE__REDIS_MESSAGE_MAX, "%s", outcome.error);
+        return CAKE_EPARSE;
+    }
+    *requires_login = !is_open(cake__acl_find(set, cake__slice_str(CAKE__ACL_DEFAULT)));
+    cake__acl_set_release(set);
+    return 0;
+}
+
+typedef struct {
+    cake__resp_server_t *server;
+    cake__acl_set_t *set;
+} replacement_t;
+
+/* Leaves a set that no session has used in the argument, for the caller to release. */
+static int replace_configured_users(void *arg)
+{
+    replacement_t *replacement = arg;
+    cake__acl_set_t *unused = replacement->server->next_configured_users;
+    replacement->server->next_configured_users = replacement->set;
+    replacement->set = unused;
+    cake__step_request(&replacement->server->merging);
+    return 0;
+}
+
+int cake__redis_set_acl(cake_redis_t *redis, const char *acl)
+{
+    cake__resp_server_t *server = (cake__resp_server_t *)redis;
+    cake__acl_outcome_t outcome;
+    replacement_t replacement = {server, cake__acl_file_parse(acl, cake__server_commands, server->alloc, &outcome)};
+    if (replacement.set == NULL)
+        return CAKE_EPARSE;
+    const int err = cake__store_run(server->store, replace_configured_users, &replacement);
+    cake__acl_set_release(replacement.set);
+    return err;
 }
 
 /* clang-format off */

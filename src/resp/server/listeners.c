@@ -14,11 +14,14 @@ static int init_socket(cake__listeners_t *listeners, cake_env_t *env, const cake
     return 0;
 }
 
+static bool may_listen_on(const cake_redis_options_t *options, const cake_addr_t *addr)
+{
+    return options->users != NULL || options->trusts_network || cake__addr_is_loopback(addr);
+}
+
 static int init_tcp(const cake_redis_options_t *options, const char *text, cake_addr_t *out)
 {
-    if (cake_addr_parse(text, out) != 0)
-        return CAKE_EINVAL;
-    return options->users != NULL || options->trusts_network || cake__addr_is_loopback(out) ? 0 : CAKE_EINVAL;
+    return cake_addr_parse(text, out) == 0 && may_listen_on(options, out) ? 0 : CAKE_EINVAL;
 }
 
 int cake__listeners_init(cake__listeners_t *listeners, cake_env_t *env, const cake_redis_options_t *options)
@@ -34,6 +37,18 @@ int cake__listeners_init(cake__listeners_t *listeners, cake_env_t *env, const ca
     if (options->unix_socket != NULL && options->listen_addr == NULL)
         return options->cert_file == NULL ? 0 : CAKE_EINVAL; /* The caller must not believe that TLS is in use. */
     return init_tcp(options, options->listen_addr != NULL ? options->listen_addr : "127.0.0.1:6379", &listeners->addr);
+}
+
+int cake__listeners_add(cake__listeners_t *listeners, const cake_redis_options_t *options,
+                        const cake__redis_extras_t *extras)
+{
+    CAKE_ASSERT(extras->more_addr_count <= CAKE__REDIS_MORE_ADDRS_MAX);
+    for (size_t i = 0; i < extras->more_addr_count; i++) {
+        if (extras->more_addrs[i].port == 0 || !may_listen_on(options, &extras->more_addrs[i]))
+            return CAKE_EINVAL;
+        listeners->more_addrs[listeners->more_count++] = extras->more_addrs[i];
+    }
+    return 0;
 }
 
 static int start_threads(const cake__listeners_t *listeners, cake_env_t *env, cake_listener_t *listener)
@@ -55,12 +70,30 @@ static int open_tcp(const cake__listeners_t *listeners, cake_env_t *env, cake_ad
     return start_threads(listeners, env, *out);
 }
 
+static int open_more(cake__listeners_t *listeners, cake_env_t *env, unsigned family, cake_accept_fn accept,
+                     cake_accept_fn accept_cluster, void *arg)
+{
+    int err = 0;
+    for (size_t i = 0; i < listeners->more_count && err == 0; i++) {
+        const cake_addr_t *addr = &listeners->more_addrs[i];
+        if (addr->family == family)
+            err = env->ops->listen(env, addr, addr->port == listeners->cluster_addr.port ? accept_cluster : accept, arg,
+                                   &listeners->more[i]);
+    }
+    return err;
+}
+
+/* The IPv4 addresses come first, because the wildcard of IPv6 would otherwise occupy the port for IPv4 too. */
 int cake__listeners_open(cake__listeners_t *listeners, cake_env_t *env, cake_accept_fn accept,
                          cake_accept_fn accept_cluster, void *arg)
 {
-    int err = open_tcp(listeners, env, &listeners->addr, accept, arg, &listeners->tcp);
+    int err = open_more(listeners, env, 4, accept, accept_cluster, arg);
+    if (err == 0)
+        err = open_tcp(listeners, env, &listeners->addr, accept, arg, &listeners->tcp);
     if (err == 0)
         err = open_tcp(listeners, env, &listeners->cluster_addr, accept_cluster, arg, &listeners->cluster);
+    if (err == 0)
+        err = open_more(listeners, env, 6, accept, accept_cluster, arg);
     if (err != 0 || listeners->socket_path[0] == '\0')
         return err;
     err = env->ops->listen_unix(env, listeners->socket_path, listeners->socket_mode, listeners->tcp, accept, arg,
@@ -68,16 +101,23 @@ int cake__listeners_open(cake__listeners_t *listeners, cake_env_t *env, cake_acc
     return err != 0 || listeners->tcp != NULL ? err : start_threads(listeners, env, listeners->socket);
 }
 
+/* Returns whether the listener was open. */
+static bool close_listener(cake_listener_t **listener, cake_env_t *env, cake_event_fn closed, void *arg)
+{
+    cake_listener_t *open = *listener;
+    *listener = NULL;
+    if (open != NULL)
+        env->ops->listener_close(open, closed, arg);
+    return open != NULL;
+}
+
 unsigned cake__listeners_close(cake__listeners_t *listeners, cake_env_t *env, cake_event_fn closed, void *arg)
 {
-    cake_listener_t *const all[] = {listeners->tcp, listeners->socket, listeners->cluster};
+    cake_listener_t **const fixed[] = {&listeners->tcp, &listeners->socket, &listeners->cluster};
     unsigned count = 0;
-    listeners->tcp = listeners->socket = listeners->cluster = NULL;
-    for (size_t i = 0; i < CAKE_COUNT_OF(all); i++) {
-        if (all[i] == NULL)
-            continue;
-        env->ops->listener_close(all[i], closed, arg);
-        count++;
-    }
+    for (size_t i = 0; i < CAKE_COUNT_OF(fixed); i++)
+        count += close_listener(fixed[i], env, closed, arg);
+    for (size_t i = 0; i < listeners->more_count; i++)
+        count += close_listener(&listeners->more[i], env, closed, arg);
     return count;
 }

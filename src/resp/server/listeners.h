@@ -2,7 +2,9 @@
 #ifndef CAKE_RESP_SERVER_LISTENERS_H
 #define CAKE_RESP_SERVER_LISTENERS_H
 
-#include <datacake/redis.h>
+#include <string.h>
+
+#include "resp/server/for_server.h"
 
 typedef struct cake__listeners {
     cake_addr_t addr;                         /* The family is 0 without a TCP port. */
@@ -13,10 +15,23 @@ typedef struct cake__listeners {
     cake_listener_t *tcp;
     cake_listener_t *socket;
     cake_listener_t *cluster;
+    /* These are further addresses of the two TCP ports. Their listeners have no I/O threads. */
+    cake_addr_t more_addrs[CAKE__REDIS_MORE_ADDRS_MAX];
+    cake_listener_t *more[CAKE__REDIS_MORE_ADDRS_MAX];
+    size_t more_count;
 } cake__listeners_t;
+
+static inline bool cake__listener_is_wildcard(const cake_addr_t *addr)
+{
+    static const uint8_t any[16] = {0};
+    return memcmp(addr->ip, any, addr->family == 4 ? 4 : 16) == 0;
+}
 
 /* Checks and copies the options. Returns 0 or CAKE_EINVAL. */
 int cake__listeners_init(cake__listeners_t *listeners, cake_env_t *env, const cake_redis_options_t *options);
+/* Checks and copies the further addresses. Returns 0 or CAKE_EINVAL. */
+int cake__listeners_add(cake__listeners_t *listeners, const cake_redis_options_t *options,
+                        const cake__redis_extras_t *extras);
 /* Starts to accept, and updates the addresses with the chosen ports. The peers of the Unix socket have the address
  * family 0. Call cake__listeners_close even after an error. */
 int cake__listeners_open(cake__listeners_t *listeners, cake_env_t *env, cake_accept_fn accept,

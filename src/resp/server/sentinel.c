@@ -6,6 +6,7 @@
 #include "resp/session/commands.h"
 #include "resp/server/server.h"
 #include "cluster/health/port.h"
+#include "node/node.h"
 
 #define CHECK_MS 100u
 #define GRACE_MS 3000u
@@ -13,26 +14,57 @@
 
 /* ---- Announcements ----------------------------------------------------------------------------------------------- */
 
+int cake__sentinel_init(cake__resp_server_t *server, const cake__redis_extras_t *extras)
+{
+    cake__sentinel_t *sentinel = &server->sentinel;
+    const char *host = extras->announced_host != NULL ? extras->announced_host : "";
+    sentinel->port = extras->announced_port;
+    return (size_t)snprintf(sentinel->host, sizeof sentinel->host, "%s", host) < sizeof sentinel->host ? 0
+                                                                                                       : CAKE_EINVAL;
+}
+
+/* Behind a wildcard, clients reach the node at the IP address that the other nodes use. */
+static void complete_address(cake__resp_server_t *server)
+{
+    cake__sentinel_t *sentinel = &server->sentinel;
+    cake_addr_t addr = server->context.addr;
+    sentinel->port = addr.family == 0 ? 0 : sentinel->port != 0 ? sentinel->port : addr.port;
+    if (addr.family == 0 || sentinel->host[0] != '\0')
+        return;
+    if (cake__listener_is_wildcard(&addr) && cake_addr_parse(cake_node_address(server->store->node), &addr) == 0)
+        sentinel->is_host_local = cake__addr_is_loopback(&addr);
+    cake__format_ip(&addr, sentinel->host);
+}
+
 void cake__sentinel_note_failure(cake__resp_server_t *server, const cake_member_t *member)
 {
     cake__sentinel_t *sentinel = &server->sentinel;
-    if (!member->is_self && atomic_load(&sentinel->has_named_itself))
+    if (!member->is_self)
         snprintf(sentinel->failed_address, sizeof sentinel->failed_address, "%s", member->address);
 }
 
 static void announce_switch(int err, cake_slice_t result, void *arg)
 {
     cake__resp_server_t *server = arg;
-    char *failed = server->sentinel.failed_address;
-    char own[CAKE_ADDR_TEXT_MAX], text[sizeof SERVICE + 4 * CAKE_ADDR_TEXT_MAX];
-    server->sentinel.is_confirming = false;
+    cake__sentinel_t *sentinel = &server->sentinel;
+    char *failed = sentinel->failed_address;
+    char text[sizeof SERVICE + 3 * CAKE_ADDR_TEXT_MAX + sizeof sentinel->host];
+    sentinel->is_confirming = false;
     if (err != 0)
         return;
-    cake_addr_format(&server->context.addr, own);
-    const char *failed_port = cake__split_address(failed), *own_port = cake__split_address(own);
-    snprintf(text, sizeof text, SERVICE " %s %s %s %s", failed, failed_port, own, own_port);
+    const char *failed_port = cake__split_address(failed);
+    snprintf(text, sizeof text, SERVICE " %s %s %s %u", failed, failed_port, sentinel->host, sentinel->port);
+    atomic_store(&sentinel->has_named_itself, true);
     failed[0] = '\0';
     cake__notices_publish(&server->consistent, cake__slice_str(CAKE__SWITCH_CHANNEL), cake__slice_str(text));
+}
+
+/* A client may subscribe on one node after it has asked another node for the master. No step may be reading. */
+static bool has_sentinel_clients(const cake__resp_server_t *server)
+{
+    return server->sentinel.port != 0 &&
+           (atomic_load(&server->sentinel.has_named_itself) ||
+            cake__topic_find(&server->context.interests, CAKE__CHANNEL, cake__slice_str(CAKE__SWITCH_CHANNEL)) != NULL);
 }
 
 /* A node that is cut off also sees the others fail, but must not attract their clients. The node therefore first reads
@@ -40,8 +72,13 @@ static void announce_switch(int err, cake_slice_t result, void *arg)
 static void confirm_switch(cake__resp_server_t *server)
 {
     cake__sentinel_t *sentinel = &server->sentinel;
-    if (sentinel->failed_address[0] == '\0' || sentinel->is_confirming || cake__overruled_dbs(server) != 0)
+    if (sentinel->failed_address[0] == '\0' || sentinel->is_confirming || cake__overruled_dbs(server) != 0 ||
+        server->context.phase.is_reading)
         return;
+    if (!has_sentinel_clients(server)) {
+        sentinel->failed_address[0] = '\0';
+        return;
+    }
     cake__shard_t *unit = cake__units_find_led(&server->consistent);
     sentinel->is_confirming = unit != NULL && cake__shard_submit(unit, &(cake__item_t){.type = CAKE__ITEM_SETTINGS},
                                                                  announce_switch, server) == 0;
@@ -96,6 +133,7 @@ void cake__sentinel_detach(cake__resp_server_t *server)
 
 void cake__sentinel_start(cake__resp_server_t *server)
 {
+    complete_address(server);
     server->sentinel.timer = CAKE_TIMER_INIT(check_leader, server);
     if (server->consistent.dbs == 0)
         return;
@@ -120,52 +158,48 @@ static bool offer_node(cake__resp_server_t *server)
 
 /* ---- The command ------------------------------------------------------------------------------------------------- */
 
-/* Returns false, and replies with the error, if the Redis port has no address that it could report. */
-static bool own_host(cake__resp_call_t *call, char host[CAKE_ADDR_TEXT_MAX])
+/* Returns false, and replies with the error, if the node has no address that it could report to this client. */
+static bool check_address(cake__resp_call_t *call)
 {
-    static const uint8_t any[16] = {0};
-    cake_addr_t addr = cake__session_of(call)->context->addr;
-    if (addr.family == 0)
+    const cake__sentinel_t *sentinel = &cake__client_of(call)->server->sentinel;
+    const cake_addr_t *peer = &cake__session_of(call)->peer;
+    if (sentinel->port == 0)
         return cake__reject(call,
                             "ERR SENTINEL cannot report an address, because this node has no TCP port: set --redis");
-    if (memcmp(addr.ip, any, addr.family == 4 ? 4 : 16) == 0) {
-        cake__reply_error(
-            &call->reply,
-            "ERR SENTINEL cannot report a wildcard address: set --redis to a specific address of this machine");
-        return false;
-    }
-    cake__format_ip(&addr, host);
+    if (sentinel->is_host_local && peer->family != 0 && !cake__addr_is_loopback(peer))
+        return cake__reject(call, "ERR SENTINEL cannot report a wildcard address: set --redis to a specific address of "
+                                  "this machine, or set replica-announce-ip");
     return true;
 }
 
 static void reply_address(cake__resp_call_t *call)
 {
-    char host[CAKE_ADDR_TEXT_MAX];
-    if (!own_host(call, host))
+    const cake__sentinel_t *sentinel = &cake__client_of(call)->server->sentinel;
+    if (!check_address(call))
         return;
     if (!offer_node(cake__client_of(call)->server)) { /* The client then asks the next node. */
         cake__reply_null_array(&call->reply);
         return;
     }
     cake__reply_array(&call->reply, 2);
-    cake__reply_text(&call->reply, host);
-    cake__reply_digits(&call->reply, cake__client_of(call)->server->context.addr.port);
+    cake__reply_text(&call->reply, sentinel->host);
+    cake__reply_digits(&call->reply, sentinel->port);
 }
 
 static void reply_master(cake__resp_call_t *call)
 {
     const cake__reply_t *reply = &call->reply;
-    char host[CAKE_ADDR_TEXT_MAX];
-    if (!own_host(call, host))
+    const cake__sentinel_t *sentinel = &cake__client_of(call)->server->sentinel;
+    if (!check_address(call))
         return;
     if (call->argc == 2)
         cake__reply_array(reply, 1);
     cake__reply_map(reply, 6);
     cake__reply_text(reply, "name");
     cake__reply_bulk(reply, call->argc == 2 ? cake__slice_str(SERVICE) : call->argv[2]);
-    cake__reply_pair(reply, "ip", host);
+    cake__reply_pair(reply, "ip", sentinel->host);
     cake__reply_text(reply, "port");
-    cake__reply_digits(reply, cake__client_of(call)->server->context.addr.port);
+    cake__reply_digits(reply, sentinel->port);
     cake__reply_pair(reply, "flags", offer_node(cake__client_of(call)->server) ? "master" : "s_down,o_down,master");
     cake__reply_pair(reply, "num-slaves", "0");
     cake__reply_pair(reply, "num-other-sentinels", "0");

@@ -8,8 +8,8 @@
  * Clients ask the sentinels again only when they reconnect. A node that has named itself therefore closes its
  * connections when it becomes unavailable, as a Redis Sentinel does on a master that it demotes.
  *
- * Some clients, such as Jedis, wait for the message +switch-master instead. When a member fails or leaves, a node with
- * consistent databases therefore announces itself to its own subscribers. */
+ * Some clients, such as Jedis and ioredis, wait for the message +switch-master instead. When a member fails or leaves,
+ * a node with consistent databases therefore announces itself to its own subscribers. */
 #ifndef CAKE_RESP_SERVER_SENTINEL_H
 #define CAKE_RESP_SERVER_SENTINEL_H
 
@@ -18,10 +18,16 @@
 #include <datacake/node.h>
 
 #include "env/env.h"
+#include "resp/server/for_server.h"
 
 struct cake__resp_server;
 
 typedef struct cake__sentinel {
+    /* The node names this address as that of the master. The members do not change while the port is open. */
+    char host[CAKE__REDIS_HOST_MAX];
+    uint16_t port;      /* The port is 0 if the node has no TCP port. */
+    bool is_host_local; /* The host is a loopback address that stands for a wildcard, so it suits only local clients. */
+
     cake_timer_t timer;
     /* The node counts as having a leader until this time. The value is 0 before the first leader. */
     uint64_t grace_until_ns;
@@ -34,6 +40,8 @@ typedef struct cake__sentinel {
     atomic_bool has_named_itself;
 } cake__sentinel_t;
 
+/* Copies the announced address. Returns 0 or CAKE_EINVAL. */
+int cake__sentinel_init(struct cake__resp_server *server, const cake__redis_extras_t *extras);
 /* Reports the state of the port to the health of its node, even without consistent databases. */
 int cake__sentinel_attach(struct cake__resp_server *server);
 void cake__sentinel_detach(struct cake__resp_server *server);

@@ -2,6 +2,7 @@
 #include "resp/server/server.h"
 
 #include "resp/server/auth.h"
+#include "resp/server/settings.h"
 #include "resp/session/commands.h"
 #include "resp/session/events.h"
 #include "resp/session/multi.h"
@@ -9,31 +10,17 @@
 #define NAME         "datacake.redis"
 #define PRIVATE_NAME "datacake.redis.private"
 
-extern const cake__command_t cake__acl_commands[], cake__cluster_commands[];
+extern const cake__command_t cake__acl_commands[], cake__cluster_commands[], cake__shutdown_commands[];
 extern const cake__command_t cake__auth_commands[], cake__client_commands[], cake__config_commands[],
     cake__handshake_commands[], cake__info_commands[], cake__pubsub_commands[], cake__sentinel_commands[],
     cake__subscribe_commands[], cake__sync_commands[];
 
 const cake__command_t *const cake__server_commands[] = {
-    cake__pubsub_commands,
-    cake__channel_commands,
-    cake__subscribe_commands,
-    cake__client_commands,
-    cake__eval_commands,
-    cake__function_commands,
-    cake__info_commands,
-    cake__level_commands,
-    cake__multi_commands,
-    cake__auth_commands,
-    cake__sentinel_commands,
-    cake__session_commands,
-    cake__handshake_commands,
-    cake__config_commands,
-    cake__statistics_commands,
-    cake__acl_commands,
-    cake__sync_commands,
-    cake__cluster_commands,
-    NULL,
+    cake__pubsub_commands,    cake__channel_commands,  cake__subscribe_commands,  cake__client_commands,
+    cake__eval_commands,      cake__function_commands, cake__info_commands,       cake__level_commands,
+    cake__multi_commands,     cake__auth_commands,     cake__sentinel_commands,   cake__session_commands,
+    cake__handshake_commands, cake__config_commands,   cake__statistics_commands, cake__acl_commands,
+    cake__sync_commands,      cake__cluster_commands,  cake__shutdown_commands,   NULL,
 };
 
 /* ---- Closing ----------------------------------------------------------------------------------------------------- */
@@ -47,6 +34,8 @@ static void free_server(cake__resp_server_t *server)
     if (server->tls != NULL)
         server->store->env->ops->tls_close(server->tls);
     cake_users_release(server->next_users);
+    cake__acl_set_release(server->configured_users);
+    cake__acl_set_release(server->next_configured_users);
     cake__relay_free(server);
     cake__redirects_free(server);
     cake__cluster_map_free(server);
@@ -167,6 +156,8 @@ static int start(cake_node_t *node, void *arg)
     cake__merging_start(&server->merging);
     cake__proxies_start(server);
     cake__sentinel_start(server);
+    if (server->protection.idle_timeout_s != 0)
+        cake__protection_review(server);
     cake__store_lend(server->store);
     return 0;
 }
@@ -252,6 +243,18 @@ static int take_options(cake__resp_server_t *server, const cake_redis_options_t 
     return err != 0 ? err : open_tls(server->store->env, options->cert_file, options->key_file, &server->tls);
 }
 
+static int take_extras(cake__resp_server_t *server, const cake_redis_options_t *options,
+                       const cake__redis_extras_t *extras)
+{
+    server->shut_down = extras->shut_down;
+    int err = cake__listeners_add(&server->listeners, options, extras);
+    if (err == 0)
+        err = cake__sentinel_init(server, extras);
+    if (err == 0)
+        err = cake__users_init(server, extras);
+    return err != 0 ? err : cake__settings_init(server, extras);
+}
+
 /* Returns a server that has no databases and does not listen, or NULL if there is no memory. */
 static cake__resp_server_t *new_server(cake_store_t *store)
 {
@@ -296,7 +299,13 @@ static int open_on_loop(void *arg)
     return err != 0 ? err : cake__merging_start_evictor(&opening->server->merging);
 }
 
-int cake_redis_open(cake_store_t *store, const cake_redis_options_t *given, cake_redis_t **redis)
+int cake_redis_open(cake_store_t *store, const cake_redis_options_t *options, cake_redis_t **redis)
+{
+    return cake__redis_open_with(store, options, &(cake__redis_extras_t){0}, redis);
+}
+
+int cake__redis_open_with(cake_store_t *store, const cake_redis_options_t *given, const cake__redis_extras_t *extras,
+                          cake_redis_t **redis)
 {
     cake_redis_options_t options = {0};
     if (store == NULL || given == NULL || redis == NULL)
@@ -309,6 +318,8 @@ int cake_redis_open(cake_store_t *store, const cake_redis_options_t *given, cake
         return err;
     opening_t opening = {.server = new_server(store)};
     err = opening.server == NULL ? CAKE_ENOMEM : take_options(opening.server, &options);
+    if (err == 0)
+        err = take_extras(opening.server, &options, extras);
     if (err == 0)
         err = cake__run_on_loop(store->env, open_on_loop, &opening);
     if (err == 0)

@@ -13,6 +13,8 @@
  *      relay.h            messages between nodes           sentinel.h     SENTINEL and health
  *      mode_check.h       nodes with other modes           output_limits.h   client-output-buffer-limit
  *      listeners.h        TCP and the Unix socket          sync.c         RDB files for redis-cli --rdb
+ *      settings.h         the table of the settings        shutdown.c     SHUTDOWN
+ *      for_server.h       what redis.conf needs besides the public options
  *      proxy.h            commands on the local shards of a sharded keyspace
  *      cluster/           the Redis Cluster port
  *      api/               the C functions for consistent databases, conversions and shards */
@@ -47,6 +49,9 @@ typedef struct cake__resp_server {
     unsigned closing_listeners;
     cake_tls_t *tls;          /* The pointer is NULL without TLS. */
     cake_users_t *next_users; /* Unless the pointer is NULL, these users apply from the next step on. */
+    /* The first set has the users of an ACL file (acl/file.h), and the second replaces it in the next step. */
+    cake__acl_set_t *configured_users, *next_configured_users;
+    void (*shut_down)(void); /* The function may be NULL. */
     uint64_t last_id;
     uint64_t accepted; /* So many clients have connected. */
     uint64_t rejected; /* So many connections have exceeded max_clients. */

@@ -4,6 +4,7 @@
 #include "common/clock.h"
 #include "conversion/record.h"
 #include "diagnosis/findings.h"
+#include "resp/server/for_server.h"
 #include "server/admin/diagnosis.h"
 #include "server/http/health.h"
 #include "server/admin/shard_check.h"
@@ -173,13 +174,22 @@ static json_t *report_quotas(const http_t *http)
     return quotas;
 }
 
+static void add_override(const cake__redis_setting_t *setting, const char *configured, const char *stored,
+                         void *overrides)
+{
+    json_array_append_new(
+        overrides, json_pack("{s:s,s:s,s:s}", "name", setting->name, "configured", configured, "stored", stored));
+}
+
 static json_t *report_redis(cake_redis_t *redis)
 {
     cake_redis_stats_t stats = CAKE_REDIS_STATS_INIT;
     if (cake_redis_stats(redis, &stats) != 0)
         return NULL;
-    return json_pack("{s:b,s:b}", "is_leaderless", stats.is_leaderless != 0, "rejects_databases",
-                     stats.misconfigured_dbs != 0);
+    json_t *overrides = json_array();
+    (void)cake__redis_list_overrides(redis, add_override, overrides);
+    return json_pack("{s:b,s:b,s:o}", "is_leaderless", stats.is_leaderless != 0, "rejects_databases",
+                     stats.misconfigured_dbs != 0, "overrides", overrides);
 }
 
 /* A node knows the backups of all nodes with the same location. Without a backup, the age is the uptime. */

@@ -11,12 +11,6 @@
 
 /* ---- Addresses --------------------------------------------------------------------------------------------------- */
 
-static bool is_wildcard(const cake_addr_t *addr)
-{
-    static const uint8_t any[16] = {0};
-    return memcmp(addr->ip, any, addr->family == 4 ? 4 : 16) == 0;
-}
-
 /* Parses "IP:PORT" or "NAME:PORT" into the host and the port of a node. */
 static bool parse_address(const char *text, cake__cluster_node_t *out)
 {
@@ -25,7 +19,7 @@ static bool parse_address(const char *text, cake__cluster_node_t *out)
     if (cake_addr_parse(text, &addr) == 0) {
         cake__format_ip(&addr, out->host);
         out->port = addr.port;
-        return !is_wildcard(&addr);
+        return !cake__listener_is_wildcard(&addr);
     }
     const size_t len = strspn(text, HOST_LETTERS);
     if (len == 0 || len >= sizeof out->host || text[len] != ':' ||
@@ -51,7 +45,7 @@ static int complete_own_address(cake__resp_server_t *server)
     self->port = self->port != 0 ? self->port : addr.port;
     if (self->host[0] != '\0')
         return 0;
-    if (is_wildcard(&addr) && cake_addr_parse(cake_node_address(server->store->node), &addr) != 0)
+    if (cake__listener_is_wildcard(&addr) && cake_addr_parse(cake_node_address(server->store->node), &addr) != 0)
         return CAKE_EINVAL;
     cake__format_ip(&addr, self->host);
     return 0;

@@ -1,0 +1,65 @@
+/* for_server.h: what the server needs from the Redis port in order to honor a redis.conf. Other programs use only
+ * <datacake/redis.h>. */
+#ifndef CAKE_RESP_SERVER_FOR_SERVER_H
+#define CAKE_RESP_SERVER_FOR_SERVER_H
+
+#include <datacake/redis.h>
+
+#define CAKE__REDIS_MORE_ADDRS_MAX 15u  /* Redis accepts 16 addresses in all. */
+#define CAKE__REDIS_SETTINGS_MAX   32u  /* The port has at most this many settings. */
+#define CAKE__REDIS_HOST_MAX       256u /* The size of a host name includes the zero byte. */
+#define CAKE__REDIS_MESSAGE_MAX    600u
+
+/* This struct describes a setting of CONFIG GET. */
+typedef struct cake__redis_setting {
+    const char *name;
+    const char *flag;    /* This flag of `datacake serve` has the same meaning, unless the pointer is NULL. */
+    int64_t least, most; /* The value is an integer in this range, unless both members are 0. */
+} cake__redis_setting_t;
+
+typedef struct cake__redis_value {
+    const cake__redis_setting_t *setting;
+    const char *text;
+} cake__redis_value_t;
+
+/* These options complete cake_redis_options_t. A zeroed struct changes nothing. */
+typedef struct cake__redis_extras {
+    /* The port also listens on these addresses. Those with the port of cluster_addr serve Cluster clients. */
+    cake_addr_t more_addrs[CAKE__REDIS_MORE_ADDRS_MAX];
+    size_t more_addr_count;
+    /* The port starts with these values, which override the options. A value that the cluster has stored still wins. */
+    cake__redis_value_t values[CAKE__REDIS_SETTINGS_MAX];
+    size_t value_count;
+    /* This text has the format of an ACL file of Redis (acl/file.h), and defines users on this node. */
+    const char *acl;
+    /* SENTINEL reports this host and this port in place of those of listen_addr. */
+    const char *announced_host;
+    uint16_t announced_port;
+    /* SHUTDOWN calls this function on the event loop thread. Without the function, the command fails. */
+    void (*shut_down)(void);
+} cake__redis_extras_t;
+
+/* Works like cake_redis_open, and copies the extras. Invalid extras cause CAKE_EINVAL. */
+int cake__redis_open_with(cake_store_t *store, const cake_redis_options_t *options, const cake__redis_extras_t *extras,
+                          cake_redis_t **redis);
+
+/* Returns the setting with this name in any case, or NULL unless CONFIG SET can change the setting. */
+const cake__redis_setting_t *cake__redis_find_setting(const char *name);
+/* Returns why the setting cannot have this value, or NULL. */
+const char *cake__redis_check_value(cake__redis_value_t value);
+
+/* A function of this type runs on the event loop thread. The strings are valid only during the call. */
+typedef void (*cake__redis_override_fn)(const cake__redis_setting_t *setting, const char *configured,
+                                        const char *stored, void *arg);
+/* Reports each setting that this node was started with, and for which the cluster has stored another value. The call
+ * blocks. Returns 0 or CAKE_ECLOSED. */
+int cake__redis_list_overrides(cake_redis_t *redis, cake__redis_override_fn fn, void *arg);
+
+/* Checks the text of an ACL file, and reports whether clients would have to log in. Returns 0, or CAKE_EPARSE with
+ * the reason in `message`. */
+int cake__redis_check_acl(const char *acl, bool *requires_login, char message[CAKE__REDIS_MESSAGE_MAX]);
+/* Replaces the users of the member `acl`. A connection closes if its user is gone or rejects its password. The call
+ * blocks. Returns 0, CAKE_EPARSE or CAKE_ECLOSED. */
+int cake__redis_set_acl(cake_redis_t *redis, const char *acl);
+
+#endif

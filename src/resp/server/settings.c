@@ -1,0 +1,349 @@
+#include "resp/server/settings.h"
+
+#include <stdio.h>
+
+#include "resp/session/events.h"
+#include "resp/session/tracking.h"
+#include "storage/storage.h"
+
+#define OUT_OF_RANGE "argument must be an integer within the allowed range"
+
+_Static_assert(CAKE__SETTING_TEXT >= CAKE__OUTPUT_LIMITS_TEXT, "The text of every value must fit.");
+
+/* ---- Reading values ---------------------------------------------------------------------------------------------- */
+
+static const cake__resp_server_t *server_of(const cake__session_t *session)
+{
+    return cake__server_of(session->context);
+}
+
+static cake__db_settings_t settings_of_db(const cake__session_t *session)
+{
+    const cake__resp_db_t *db = cake__selected_db(session);
+    return db->mode->settings(db);
+}
+
+static uint64_t get_max_clients(const cake__session_t *session)
+{
+    return server_of(session)->max_clients;
+}
+
+static uint64_t get_port(const cake__session_t *session)
+{
+    return cake__local_addr(session)->port;
+}
+
+static uint64_t get_max_string(const cake__session_t *session)
+{
+    const cake__resp_context_t *context = session->context;
+    return cake__max_u64(context->store->options.max_value_bytes,
+                         cake__selected_db(session)->capabilities.has_dataset ? context->max_string_bytes : 0);
+}
+
+static uint64_t get_db_count(const cake__session_t *session)
+{
+    return CAKE_REDIS_DBS_MAX;
+}
+
+static uint64_t get_max_memory(const cake__session_t *session)
+{
+    return settings_of_db(session).max_memory;
+}
+
+static uint64_t get_client_memory(const cake__session_t *session)
+{
+    return server_of(session)->protection.buffer_limit;
+}
+
+static uint64_t get_sample_count(const cake__session_t *session)
+{
+    return CAKE__LRU_SAMPLES;
+}
+
+static uint64_t get_max_command(const cake__session_t *session)
+{
+    return CAKE__COMMAND_MAX;
+}
+
+static uint64_t get_stream_batch(const cake__session_t *session)
+{
+    return settings_of_db(session).stream_batch;
+}
+
+static void format_events(const cake__session_t *session, char *out)
+{
+    cake__events_text(settings_of_db(session).events, out);
+}
+
+static void format_policy(const cake__session_t *session, char *out)
+{
+    (void)snprintf(out, CAKE__SETTING_TEXT, "%s", settings_of_db(session).eviction_policy);
+}
+
+static void format_bind(const cake__session_t *session, char *out)
+{
+    const cake__listeners_t *listeners = &server_of(session)->listeners;
+    const cake_addr_t *addr = cake__local_addr(session);
+    *out = '\0';
+    if (addr->family != 0)
+        cake__format_ip(addr, out);
+    for (size_t i = 0; i < listeners->more_count; i++) {
+        if (listeners->more_addrs[i].port != addr->port)
+            continue;
+        out += strlen(out);
+        *out++ = ' ';
+        cake__format_ip(&listeners->more_addrs[i], out);
+    }
+}
+
+static void format_output_limits(const cake__session_t *session, char *out)
+{
+    cake__output_limits_format(&server_of(session)->protection.output_limits, out);
+}
+
+static void format_socket_path(const cake__session_t *session, char *out)
+{
+    (void)snprintf(out, CAKE__SETTING_TEXT, "%s", server_of(session)->listeners.socket_path);
+}
+
+static void format_socket_mode(const cake__session_t *session, char *out)
+{
+    (void)snprintf(out, CAKE__SETTING_TEXT, "%o", server_of(session)->listeners.socket_mode);
+}
+
+static void format_cluster_enabled(const cake__session_t *session, char *out)
+{
+    (void)snprintf(out, CAKE__SETTING_TEXT, "%s", session->is_cluster ? "yes" : "no");
+}
+
+/* ---- Changing values --------------------------------------------------------------------------------------------- */
+
+static const char *parse_events(cake_slice_t text, uint64_t *value)
+{
+    unsigned events = 0;
+    const bool is_valid = cake__events_read(text, &events);
+    *value = events;
+    return is_valid ? NULL : "Invalid event class character. Use 'Ag$lshzxeKEtmdn'.";
+}
+
+static const char *parse_max_memory(cake_slice_t text, uint64_t *value)
+{
+    return cake__parse_size(text, value) ? NULL : "argument must be a memory value";
+}
+
+static const char *parse_policy(cake_slice_t text, uint64_t *value)
+{
+    const int policy = cake__arg_index(text, cake__eviction_policies);
+    *value = (uint64_t)policy;
+    return policy >= 0 ? NULL
+                       : "argument(s) must be one of the following: noeviction, allkeys-lru, allkeys-random, "
+                         "volatile-lru, volatile-random, volatile-ttl, allkeys-lfu, volatile-lfu";
+}
+
+static const char *parse_stream_batch(cake_slice_t text, uint64_t *value)
+{
+    return cake__parse_size(text, value) && *value <= UINT32_MAX ? NULL : OUT_OF_RANGE;
+}
+
+static const char *change_events(cake__resp_server_t *server, cake_slice_t text)
+{
+    uint64_t events;
+    const char *problem = parse_events(text, &events);
+    if (problem == NULL && server != NULL)
+        server->context.events = (unsigned)events;
+    return problem;
+}
+
+/* The value is a size, or a percentage of maxmemory. Buffers are always limited, so 0 selects the default. */
+static const char *change_client_memory(cake__resp_server_t *server, cake_slice_t text)
+{
+    const bool is_percentage = text.len > 0 && ((const char *)text.data)[text.len - 1] == '%';
+    uint64_t value;
+    if (!cake__parse_size(cake__slice(text.data, text.len - is_percentage), &value))
+        return "argument must be a memory or percent value";
+    if (is_percentage && value > 100)
+        return "percentage argument must be less or equal to 100";
+    if (server != NULL)
+        cake__protection_set_limit(
+            server, is_percentage ? server->consistent.status.settings[CAKE__SETTING_MAX_MEMORY] / 100 * value : value);
+    return NULL;
+}
+
+static const char *change_output_limits(cake__resp_server_t *server, cake_slice_t text)
+{
+    cake__output_limits_t unused = cake__output_limits_default();
+    return cake__output_limits_parse(text, server != NULL ? &server->protection.output_limits : &unused);
+}
+
+/* ---- The table --------------------------------------------------------------------------------------------------- */
+
+#define MEMBER(name) .offset = offsetof(cake__resp_server_t, name)
+
+const cake__port_setting_t cake__settings[] = {
+    {{"notify-keyspace-events", "redis-events"},
+     .format = format_events,
+     .change = change_events,
+     .parse_shared = parse_events,
+     .shared = CAKE__SETTING_EVENTS},
+    {{"maxclients", "redis-max-clients"}, .number = get_max_clients},
+    {{"port"}, .number = get_port},
+    {{"proto-max-bulk-len", "max-value-mib"}, .number = get_max_string},
+    {{"databases"}, .number = get_db_count},
+    {{"maxmemory", "redis-maxmemory"},
+     .number = get_max_memory,
+     .parse_shared = parse_max_memory,
+     .shared = CAKE__SETTING_MAX_MEMORY},
+    {{"maxmemory-clients", "redis-client-memory-mib"}, .number = get_client_memory, .change = change_client_memory},
+    {{"maxmemory-samples"}, .number = get_sample_count},
+    {{"client-query-buffer-limit"}, .number = get_max_command},
+    {{"stream-node-max-entries"},
+     .number = get_stream_batch,
+     .parse_shared = parse_stream_batch,
+     .shared = CAKE__SETTING_STREAM_BATCH},
+    {{"maxmemory-policy", "redis-maxmemory-policy"},
+     .format = format_policy,
+     .parse_shared = parse_policy,
+     .shared = CAKE__SETTING_POLICY},
+    {{"bind"}, .format = format_bind},
+    {{"client-output-buffer-limit", "redis-output-buffer-limit"},
+     .format = format_output_limits,
+     .change = change_output_limits},
+    {{"unixsocket", "redis-socket"}, .format = format_socket_path},
+    {{"unixsocketperm", "redis-socket-mode"}, .format = format_socket_mode},
+    {{"slowlog-log-slower-than", NULL, -1, INT64_MAX}, MEMBER(context.statistics.slow_us)},
+    {{"slowlog-max-len", NULL, 0, 100000}, MEMBER(context.statistics.slow_max)},
+    {{"tracking-table-max-keys", NULL, 1, CAKE__CACHED_MAX}, MEMBER(context.cached_max)},
+    {{"lua-time-limit", "redis-script-timeout-ms", 1, CAKE_REDIS_SCRIPT_TIMEOUT_MAX_MS},
+     MEMBER(context.script_timeout_ms)},
+    {{"busy-reply-threshold", "redis-script-timeout-ms", 1, CAKE_REDIS_SCRIPT_TIMEOUT_MAX_MS},
+     MEMBER(context.script_timeout_ms)},
+    {{"appendonly"}, .constant = "no"},
+    {{"save"}, .constant = ""},
+    {{"timeout", NULL, 0, INT32_MAX}, MEMBER(protection.idle_timeout_s)},
+    {{"tcp-keepalive"}, .constant = "60"},
+    {{"replicaof"}, .constant = ""},
+    {{"slaveof"}, .constant = ""},
+    {{"replica-read-only"}, .constant = "no"},
+    {{"hash-max-listpack-entries"}, .constant = "0"}, /* No hash is stored as a listpack. */
+    {{"lfu-log-factor"}, .constant = "10"},
+    {{"lfu-decay-time"}, .constant = "1"},
+    {{"cluster-enabled"}, .format = format_cluster_enabled},
+    {{NULL}},
+};
+
+_Static_assert(CAKE_COUNT_OF(cake__settings) - 1 <= CAKE__REDIS_SETTINGS_MAX, "Raise CAKE__REDIS_SETTINGS_MAX.");
+
+const cake__port_setting_t *cake__setting_find(cake_slice_t name)
+{
+    for (const cake__port_setting_t *setting = cake__settings; setting->about.name != NULL; setting++) {
+        if (cake__arg_is(name, setting->about.name))
+            return setting;
+    }
+    return NULL;
+}
+
+void cake__setting_format(const cake__port_setting_t *setting, const cake__session_t *session,
+                          char out[CAKE__SETTING_TEXT])
+{
+    int64_t number;
+    if (setting->constant != NULL) {
+        (void)snprintf(out, CAKE__SETTING_TEXT, "%s", setting->constant);
+    } else if (setting->format != NULL) {
+        setting->format(session, out);
+    } else if (setting->number != NULL) {
+        (void)snprintf(out, CAKE__SETTING_TEXT, "%llu", (unsigned long long)setting->number(session));
+    } else {
+        CAKE_ASSERT(setting->offset != 0);
+        memcpy(&number, (const char *)server_of(session) + setting->offset, sizeof number);
+        (void)snprintf(out, CAKE__SETTING_TEXT, "%lld", (long long)number);
+    }
+}
+
+const char *cake__setting_change(const cake__port_setting_t *setting, cake__resp_server_t *server, cake_slice_t text)
+{
+    int64_t number;
+    CAKE_ASSERT(cake__setting_is_local(setting));
+    if (setting->change != NULL)
+        return setting->change(server, text);
+    if (!cake__resp_integer(text, &number) || number < setting->about.least || number > setting->about.most)
+        return OUT_OF_RANGE;
+    if (server != NULL)
+        memcpy((char *)server + setting->offset, &number, sizeof number);
+    return NULL;
+}
+
+/* ---- The values that a node starts with -------------------------------------------------------------------------- */
+
+const cake__redis_setting_t *cake__redis_find_setting(const char *name)
+{
+    const cake__port_setting_t *setting = cake__setting_find(cake__slice_str(name));
+    const bool can_change = setting != NULL && (cake__setting_is_local(setting) || setting->parse_shared != NULL);
+    return can_change ? &setting->about : NULL;
+}
+
+/* Only checks the value if `server` is NULL. */
+static const char *start_with(cake__resp_server_t *server, cake__redis_value_t value)
+{
+    const cake__port_setting_t *setting = CAKE_CONTAINER_OF((uintptr_t)value.setting, cake__port_setting_t, about);
+    const cake_slice_t text = cake__slice_str(value.text);
+    uint64_t number = 0;
+    const char *problem = setting->parse_shared != NULL ? setting->parse_shared(text, &number) : NULL;
+    if (problem == NULL && setting->parse_shared != NULL && server != NULL && server->consistent.dbs != 0)
+        server->consistent.home.runner->defaults[setting->shared] =
+            server->consistent.status.settings[setting->shared] = number;
+    return problem == NULL && cake__setting_is_local(setting) ? cake__setting_change(setting, server, text) : problem;
+}
+
+const char *cake__redis_check_value(cake__redis_value_t value)
+{
+    return start_with(NULL, value);
+}
+
+int cake__settings_init(cake__resp_server_t *server, const cake__redis_extras_t *extras)
+{
+    for (size_t i = 0; i < extras->value_count; i++) {
+        if (start_with(server, extras->values[i]) != NULL)
+            return CAKE_EINVAL;
+    }
+    return 0;
+}
+
+typedef struct {
+    const cake__resp_server_t *server;
+    cake__redis_override_fn fn;
+    void *arg;
+} override_listing_t;
+
+static void format_shared(cake__shared_setting_t setting, const uint64_t values[CAKE__SETTINGS], char *out)
+{
+    if (setting == CAKE__SETTING_EVENTS)
+        cake__events_text((unsigned)values[setting], out);
+    else if (setting == CAKE__SETTING_POLICY)
+        (void)snprintf(out, CAKE__SETTING_TEXT, "%s", cake__dataset_settings(values).eviction_policy);
+    else
+        (void)snprintf(out, CAKE__SETTING_TEXT, "%llu", (unsigned long long)values[setting]);
+}
+
+static int list_overrides(void *arg)
+{
+    static const uint64_t unset[CAKE__SETTINGS] = {[CAKE__SETTING_STREAM_BATCH] = CAKE__STREAM_BATCH};
+    const override_listing_t *listing = arg;
+    const cake__consistent_t *consistent = &listing->server->consistent;
+    char configured_text[CAKE__SETTING_TEXT], stored_text[CAKE__SETTING_TEXT];
+    for (const cake__port_setting_t *row = cake__settings; consistent->dbs != 0 && row->about.name != NULL; row++) {
+        const uint64_t *configured = consistent->home.runner->defaults, *stored = consistent->status.settings;
+        if (row->parse_shared == NULL || configured[row->shared] == unset[row->shared] ||
+            configured[row->shared] == stored[row->shared])
+            continue;
+        format_shared(row->shared, configured, configured_text);
+        format_shared(row->shared, stored, stored_text);
+        listing->fn(&row->about, configured_text, stored_text, listing->arg);
+    }
+    return 0;
+}
+
+int cake__redis_list_overrides(cake_redis_t *redis, cake__redis_override_fn fn, void *arg)
+{
+    override_listing_t listing = {(const cake__resp_server_t *)redis, fn, arg};
+    return cake__store_run(listing.server->store, list_overrides, &listing);
+}

@@ -1,0 +1,195 @@
+"""Tests that the users, addresses, log file and service of a Redis deployment work with `datacake redis`."""
+import os
+import pathlib
+import signal
+import socket
+import sys
+
+sys.path.append(str(pathlib.Path(__file__).resolve().parents[1]))
+from processes import Cluster, main, refused, wait_for
+from redis_command_test import HTTP_OFFSET, Redis, check
+from support.cluster import run_program
+from support.redis_client import Client
+from support.servers import PATIENCE_S
+
+
+def start(node, conf, *words, acl=None):
+    node.dir.mkdir(exist_ok=True)
+    (node.dir / "redis.conf").write_text(f"port {node.port}\n{conf}\n")
+    if acl is not None:
+        (node.dir / "users.acl").write_text(acl)
+    node.start("redis.conf", *words).wait_log("is ready")
+
+
+def log_in(node, *words):
+    client = Client(node.port)
+    assert client("AUTH", *words) == b"OK"
+    return client
+
+
+def reload(node, acl, text, count=1):
+    (node.dir / "users.acl").write_text(acl)
+    node.process.send_signal(signal.SIGHUP)
+    node.wait_log(text, count)
+
+
+def test_the_users_of_an_acl_file_apply_and_are_reloaded(cluster: Cluster) -> None:
+    admin = "user default off\nuser anna on >a ~* &* +@all\n"
+    with Redis(cluster, "a") as node:
+        start(node, 'aclfile users.acl\nuser cron on ">two words" ~* +ping',
+              acl=f"# users\r\n\n{admin}user shop on >s ~cart:* +@all (~price +get)\nuser gone on >g +ping")
+        assert "NOAUTH" in str(Client(node.port)("GET", "key"))
+        anna, shop, gone = log_in(node, "anna", "a"), log_in(node, "shop", "s"), log_in(node, "gone", "g")
+        assert log_in(node, "cron", "two words")("PING") == b"PONG"
+        assert shop("SET", "cart:1", "x") == b"OK" and shop("GET", "price") is None
+        assert "NOPERM" in str(shop("SET", "price", "0"))
+        assert "NOPERM" in str(shop("EVAL", "return redis.call('set', 'price', 0)", 0))
+        assert "defined in the aclfile" in str(anna("ACL", "SETUSER", "shop", "allkeys"))
+        assert anna("ACL", "SETUSER", "new", "on", ">n", "+ping") == b"OK" and log_in(node, "new", "n")
+        assert sorted(anna("ACL", "USERS")) == [b"anna", b"cron", b"default", b"gone", b"new", b"shop"]
+
+        reload(node, "user shop on hunter2", "user shop: Error")
+        reload(node, "user shop on >s", "the default user would need no password")
+        assert gone("PING") == b"PONG" and "hunter2" not in node.log()
+        reload(node, f"{admin}user shop on >s ~* +@all", "reloaded the aclfile")
+        assert gone.file.read() == b"" and shop("SET", "price", "0") == b"OK"
+        reload(node, f"{admin}user shop on >other ~* +@all", "reloaded the aclfile", 2)
+        assert shop.file.read() == b"" and anna("GET", "price") == b"0"
+        node.stop()
+
+
+def test_users_and_private_sockets_protect_the_other_ports(cluster: Cluster) -> None:
+    users = "user default on >secret ~* &* +@all"
+    for conf in users, "port 0\nunixsocket r.sock":
+        assert "the HTTP port requires the secret" in check(cluster, conf=conf).err
+        assert "requires the secret" not in check(cluster, "--http", "1", "--listen", "2", conf=conf).err
+        refused(check(cluster, "--join", "1", conf=conf), 2, "needs the key of its cluster")
+    assert [path.name for path in cluster.dir.iterdir()] == ["redis.conf"]
+    with Redis(cluster, "a") as first, Redis(cluster, "b") as second:
+        start(first, users)
+        token, key = first.dir / "datacake-http-token", first.dir / "datacake-cluster-key"
+        assert token.read_text() != key.read_text() and (token.stat().st_mode | key.stat().st_mode) & 0o077 == 0
+        refused(first.run("status"), 5, "--http-token")
+        assert first.run("status", "--http-token", token).status == 0
+        assert log_in(first, "secret")("SET", "key", "value") == b"OK"
+        start(second, users, "--join", first.port, "--cluster-key", key)
+        assert log_in(second, "secret")("GET", "key") == b"value"
+
+
+def test_a_renamed_command_is_forbidden(cluster: Cluster) -> None:
+    renames = 'rename-command FLUSHALL ""\nrename-command KEYS hidden\nuser default on nopass ~* &* +@all\n'
+    with Redis(cluster, "a") as node:
+        start(node, renames + "requirepass secret\nuser app on >a ~* +@all")
+        assert "NOAUTH" in str(Client(node.port)("PING"))
+        for client in log_in(node, "secret"), log_in(node, "app", "a"):
+            for words in ("SET", "key", "value"), ("FLUSHALL",), ("EVAL", "redis.call('flushall')", 0), ("KEYS", "*"):
+                client.send(*words)
+            client.file.flush()
+            assert ["NOPERM" in str(client.read()) for _ in range(4)] == [False, True, True, True]
+            assert client("GET", "key") == b"value"
+    with Redis(cluster, "b") as node:
+        start(node, renames)
+        assert "NOPERM" in str(Client(node.port)("FLUSHALL"))
+        node.stop()
+        start(node, "")
+        node.wait_ready()
+        assert Client(node.port)("CONFIG", "SET", "requirepass", "stored") == b"OK"
+        node.stop()
+        start(node, renames)
+        assert "NOAUTH" in str(Client(node.port)("PING"))
+
+
+def has_ipv6():
+    try:
+        socket.create_server(("::1", 0), family=socket.AF_INET6).close()
+    except OSError:
+        return False
+    return True
+
+
+def ping(host, port):
+    return Client(socket.create_connection((host, port), PATIENCE_S))("PING")
+
+
+def test_the_port_listens_on_every_address_of_bind(cluster: Cluster) -> None:
+    with Redis(cluster, "a") as node:
+        start(node, "bind 127.0.0.1 -192.0.2.1 127.0.0.2 127.0.0.1 -::1\nreplica-announce-ip db.example")
+        hosts = ["127.0.0.1", "127.0.0.2"] + ["::1"] * has_ipv6()
+        assert {ping(host, node.port) for host in hosts} == {b"PONG"} and "not listening" not in node.log()
+        assert Client(node.port)("CONFIG", "GET", "bind")[1].decode().split() == hosts
+        master = wait_for("a master", lambda: Client(node.port)("SENTINEL", "get-master-addr-by-name", "mymaster"))
+        assert master == [b"db.example", b"%d" % node.port]
+    with Redis(cluster, "b") as node:
+        start(node, "bind * -::*\nrequirepass secret", "--listen", "127.0.0.1:0")
+        assert all("NOAUTH" in str(ping(host, node.port)) for host in hosts)
+        client = log_in(node, "secret")
+        assert wait_for("a master", lambda: client("SENTINEL", "get-master-addr-by-name", "any"))[0] == b"127.0.0.1"
+
+
+def test_the_values_of_config_set_can_be_in_the_file(cluster: Cluster) -> None:
+    values = {"lua-time-limit": "60000", "slowlog-max-len": "7", "slowlog-log-slower-than": "-1",
+              "stream-node-max-entries": "5", "maxmemory-clients": "50000000", "maxmemory": "104857600"}
+    conf = "".join(f"{name} {value}\n" for name, value in values.items())
+    with Redis(cluster, "a") as node:
+        start(node, conf + "tracking-table-max-keys 0")
+        client = Client(node.port)
+        assert {name: client("CONFIG", "GET", name)[1].decode() for name in values} == values
+        assert "using tracking-table-max-keys" in node.log() and "CONFIG SET" not in node.log()
+        assert client("CONFIG", "SET", "maxmemory", "200000000") == b"OK"
+        node.stop()
+        start(node, "maxmemory 500mb\ntimeout 1\nlua-time-limit 9\nmaxmemory-clients many",
+              "--redis-script-timeout-ms", 7000)
+        node.wait_log('maxmemory is "200000000" because of CONFIG SET')
+        wait_for("the finding", lambda: b"CONFIG SET maxmemory 524288000" in node.run("doctor").out)
+        assert "ignoring maxmemory-clients" in node.log() and Client(node.port).file.read() == b""
+        assert Client(node.port)("CONFIG", "GET", "lua-time-limit")[1] == b"7000"
+
+
+def test_a_service_reports_readiness_follows_its_log_and_obeys_shutdown(cluster: Cluster) -> None:
+    with Redis(cluster, "a") as node, socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as manager:
+        manager.bind(f"\0datacake-test-{os.getpid()}-{node.port}")
+        manager.settimeout(PATIENCE_S)
+        node.environment = node.environment | {"NOTIFY_SOCKET": "@" + manager.getsockname()[1:].decode()}
+        words = pathlib.Path(node.program).resolve(), "redis", f"--port={node.port}", "--logfile", "redis.log"
+        node.spawn(*words, "--supervised", "systemd", "--daemonize", "no", "--requirepass", "secret", "--drain-s", 0,
+                   "--user", "app", "on", ">a", "+@all", "-@dangerous", cwd=node.dir)
+        assert manager.recv(1024).startswith(b"EXTEND_TIMEOUT_USEC=")
+        while not manager.recv(1024).startswith(b"READY=1\n"):
+            continue
+        assert log_in(node, "secret")("SET", "key", "value") == b"OK"
+        assert b">a" not in pathlib.Path(f"/proc/{node.process.pid}/cmdline").read_bytes()
+
+        log = node.dir / "redis.log"
+        wait_for("the log", lambda: " serves http" in log.read_text())
+        log.rename(node.dir / "redis.log.1")
+        wait_for("a new log file", log.exists)
+        assert "NOPERM" in str(log_in(node, "app", "a")("SHUTDOWN"))
+        client = log_in(node, "secret")
+        assert "syntax" in str(client("SHUTDOWN", "LATER")) and "No shutdown" in str(client("SHUTDOWN", "ABORT"))
+        client.send("SHUTDOWN", "NOSAVE")
+        client.file.flush()
+        assert client.file.read() == b"" and node.process.wait(PATIENCE_S) == 0
+        while manager.recv(1024) != b"STOPPING=1":
+            continue
+        assert "default has sent SHUTDOWN" in log.read_text() and " serves http" not in node.log()
+
+        with socket.create_server(("127.0.0.1", node.port + HTTP_OFFSET)):
+            refused(run_program(*words, "--dir", node.dir), 5, f"see {log}")
+        assert "in use" in log.read_text()
+
+
+def test_a_node_with_other_strong_keys_serves_none(cluster: Cluster) -> None:
+    flags = "--storage", "memory", "--redis", "127.0.0.1:0", "--redis-db", "0=cache", "--redis-db", "1=strong"
+    first = cluster.add(*flags, "--redis-strong", "lock:", "--redis-strong", "a")
+    second = cluster.add(*flags, "--redis-strong", "a", "--redis-strong", "lock:", "--redis-strong", "ab")
+    assert "MISCONF" not in str(Client(second)("GET", "key"))
+    second.stop()
+    second.flags = flags
+    client = Client(second.start(wait=False))
+    wait_for("the conflict", lambda: "other strong keys on this node (node 2)" in str(client("SET", "lock:a", 1, "NX")))
+    assert not second.is_ready() and Client(first)("SET", "key", "value") == b"OK"
+    assert client("SELECT", 1) == b"OK" and "MISCONF" not in str(client("GET", "key"))
+
+
+if __name__ == "__main__":
+    sys.exit(main(globals()))
