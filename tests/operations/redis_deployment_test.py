@@ -60,7 +60,9 @@ def test_the_users_of_an_acl_file_apply_and_are_reloaded(cluster: Cluster) -> No
 
 def test_users_and_private_sockets_protect_the_other_ports(cluster: Cluster) -> None:
     users = "user default on >secret ~* &* +@all"
-    for conf in users, "port 0\nunixsocket r.sock":
+    assert "requires the secret" not in check(cluster, conf=f"{users}\nrequirepass secret\nrename-command KEYS ''").err
+    for conf in (users, "port 0\nunixsocket r.sock", "user default on nopass ~a +get", f"{users}\nrequirepass other",
+                 f"{users} -set\nrequirepass secret", "user default off\nrequirepass secret"):
         assert "the HTTP port requires the secret" in check(cluster, conf=conf).err
         assert "requires the secret" not in check(cluster, "--http", "1", "--listen", "2", conf=conf).err
         refused(check(cluster, "--join", "1", conf=conf), 2, "needs the key of its cluster")
@@ -77,9 +79,9 @@ def test_users_and_private_sockets_protect_the_other_ports(cluster: Cluster) -> 
 
 
 def test_a_renamed_command_is_forbidden(cluster: Cluster) -> None:
-    renames = 'rename-command FLUSHALL ""\nrename-command KEYS hidden\nuser default on nopass ~* &* +@all\n'
+    renames = 'rename-command FLUSHALL ""\nrename-command KEYS hidden\nuser default ON NOPASS ~* &* +@all\n'
     with Redis(cluster, "a") as node:
-        start(node, renames + "requirepass secret\nuser app on >a ~* +@all")
+        start(node, renames + "requirepass secret\nuser app on >a (~* +@all)")
         assert "NOAUTH" in str(Client(node.port)("PING"))
         for client in log_in(node, "secret"), log_in(node, "app", "a"):
             for words in ("SET", "key", "value"), ("FLUSHALL",), ("EVAL", "redis.call('flushall')", 0), ("KEYS", "*"):
@@ -96,7 +98,33 @@ def test_a_renamed_command_is_forbidden(cluster: Cluster) -> None:
         assert Client(node.port)("CONFIG", "SET", "requirepass", "stored") == b"OK"
         node.stop()
         start(node, renames)
-        assert "NOAUTH" in str(Client(node.port)("PING"))
+        assert "NOAUTH" in str(Client(node.port)("PING")) and "NOPERM" in str(log_in(node, "stored")("FLUSHALL"))
+        assert log_in(node, "stored")("ACL", "USERS") == [b"default"]
+
+
+def test_requirepass_does_not_lift_the_limits_of_the_default_user(cluster: Cluster) -> None:
+    with Redis(cluster, "a") as node:
+        start(node, "aclfile users.acl\nrequirepass secret", acl="")
+        assert "NOAUTH" in str(Client(node.port)("PING")) and log_in(node, "secret")("GET", "key") is None
+        reload(node, "user default on nopass ~public +get", "do not protect the HTTP port")
+        client = log_in(node, "secret")
+        assert client("GET", "public") is None and "NOPERM" in str(client("GET", "key"))
+        reload(node, "user default nopass off", "do not protect the HTTP port", 2)
+        assert client.file.read() == b"" and "WRONGPASS" in str(Client(node.port)("AUTH", "secret"))
+
+
+def test_shutdown_ends_a_script_and_does_not_pretend_to_save(cluster: Cluster) -> None:
+    with Redis(cluster, "a") as node:
+        start(node, "", "--storage", "memory", "--redis-script-timeout-ms", 600000)
+        busy, client = Client(node.port), Client(node.port)
+        assert "cannot save" in str(client("SHUTDOWN", "SAVE"))
+        assert client("CONFIG", "SET", "lua-time-limit", 50) == b"OK"
+        busy.send("EVAL", "while true do end", 0)
+        busy.file.flush()
+        wait_for("the script", lambda: "BUSY" in str(client("PING")))
+        client.send("SHUTDOWN", "NOSAVE")
+        client.file.flush()
+        assert node.process.wait(PATIENCE_S) == 0
 
 
 def has_ipv6():

@@ -12,7 +12,7 @@
 #include <expat.h>
 
 #define ATTEMPTS_MAX           4u
-#define THROTTLED_ATTEMPTS_MAX 9u /* The pauses then add up to about a minute. */
+#define THROTTLED_ATTEMPTS_MAX 9u /* Without Retry-After, the pauses add up to about a minute. */
 #define FIRST_PAUSE_MS         200u
 #define PAUSE_MAX_S            60
 #define PAUSE_STEP_NS          20000000L
@@ -66,14 +66,12 @@ static size_t receive_body(char *data, size_t size, size_t len, void *arg)
     return exchange->failure == 0 ? len : 0;
 }
 
-static void report_silence(exchange_t *exchange)
+static void report_delay(const location_t *location, const char *problem, unsigned seconds)
 {
-    const location_t *location = exchange->location;
     char message[LOCATION_MESSAGE_MAX];
-    exchange->is_silence_reported = true;
-    (void)snprintf(message, sizeof message, "%s has not responded for %u seconds; check the storage and the network",
-                   location->path, SILENCE_S);
-    if (location->on_delay != NULL && !exchange->request->is_completion)
+    (void)snprintf(message, sizeof message, "%s %s for %u seconds; check the storage and the network", location->path,
+                   problem, seconds);
+    if (location->on_delay != NULL)
         location->on_delay(location->arg, message);
 }
 
@@ -84,7 +82,9 @@ static int check_progress(void *arg, curl_off_t to_receive, curl_off_t received,
         exchange->moved_bytes = received + sent;
         exchange->moved_ms = monotonic_ms();
     } else if (!exchange->is_silence_reported && monotonic_ms() - exchange->moved_ms >= UINT64_C(1000) * SILENCE_S) {
-        report_silence(exchange);
+        exchange->is_silence_reported = true;
+        if (!exchange->request->is_completion)
+            report_delay(exchange->location, "has not responded", SILENCE_S);
     }
     if (exchange->failure == 0 && !exchange->request->is_cleanup)
         exchange->failure = location_check_canceled(exchange->location);
@@ -234,6 +234,8 @@ static int pause_before_retry(const exchange_t *exchange, unsigned failures)
     const uint64_t asked_s = exchange->retry_after_s < PAUSE_MAX_S ? (uint64_t)exchange->retry_after_s : PAUSE_MAX_S;
     const uint64_t pause_ms = 1000 * asked_s > usual_ms ? 1000 * asked_s : usual_ms + start_ms % (usual_ms / 2);
     int status = 0;
+    if (pause_ms >= UINT64_C(1000) * SILENCE_S)
+        report_delay(exchange->location, "throttles its clients, so the request pauses", (unsigned)(pause_ms / 1000));
     while (monotonic_ms() - start_ms < pause_ms && (status = location_check_canceled(exchange->location)) == 0)
         nanosleep(&(struct timespec){.tv_nsec = PAUSE_STEP_NS}, NULL);
     return status;
@@ -373,7 +375,7 @@ int s3_send(location_t *location, s3_request_t *request)
     build_url(client, request, &url);
     if (url.failed || (client->curl == NULL && (client->curl = curl_easy_init()) == NULL))
         exchange.failure = location_fail(location, EXIT_OTHER, "out of memory");
-    for (unsigned failures = 0; exchange.failure == 0;) {
+    for (unsigned failures = 0, throttlings = 0; exchange.failure == 0;) {
         const uint64_t offset = exchange.delivered;
         exchange = (exchange_t){.location = location,
                                 .request = request,
@@ -384,15 +386,17 @@ int s3_send(location_t *location, s3_request_t *request)
         attempt_request(&exchange, url.data);
         /* The response to an earlier completion may have been lost. The caller reads the file back in any case. */
         const bool was_completed =
-            request->is_completion && failures > 0 && strcmp(exchange.error_code, "NoSuchUpload") == 0;
+            request->is_completion && failures + throttlings > 0 && strcmp(exchange.error_code, "NoSuchUpload") == 0;
         if (exchange.failure != 0 || has_succeeded(&exchange) || was_completed)
             break;
-        failures = exchange.delivered - offset > PROGRESS_BYTES ? 1 : failures + 1;
-        if (failures >= (is_throttled(&exchange) ? THROTTLED_ATTEMPTS_MAX : ATTEMPTS_MAX) || request->is_cleanup ||
+        if (exchange.delivered - offset > PROGRESS_BYTES)
+            failures = throttlings = 0;
+        const unsigned count = is_throttled(&exchange) ? ++throttlings : ++failures;
+        if (failures == ATTEMPTS_MAX || throttlings == THROTTLED_ATTEMPTS_MAX || request->is_cleanup ||
             !(is_temporary(&exchange) || has_new_credentials(&exchange)))
             exchange.failure = report_failure(&exchange);
         else
-            exchange.failure = pause_before_retry(&exchange, failures);
+            exchange.failure = pause_before_retry(&exchange, count);
     }
     text_free(&url);
     return exchange.failure;

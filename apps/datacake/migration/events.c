@@ -37,12 +37,12 @@ static bool check_subscribers(redis_link_t *source, const char *value)
     link_queue(source, WORDS(WORD("PUBSUB"), WORD("NUMPAT")));
     if (!link_next(source))
         return false;
-    const bool has_patterns = source->reply->type != REDIS_REPLY_INTEGER || source->reply->integer > 0;
+    const bool may_have_patterns = source->reply->type != REDIS_REPLY_INTEGER || source->reply->integer > 0;
     const bool adds_to_keyspace = strchr(value, 'K') != NULL && strchr(value, 'A') == NULL;
-    return (!has_patterns && !adds_to_keyspace) ||
+    return (!may_have_patterns && !adds_to_keyspace) ||
            problem_set(source->problem, PROBLEM_FATAL,
                        "the source %s uses " SETTING " \"%s\", and a scan needs further events, which the subscribers "
-                       "would receive too; if they ignore such events, add EA to that setting yourself, or else use "
+                       "might receive too; if they ignore such events, add EA to that setting yourself, or else use "
                        "--method replicate",
                        source->address->name, value);
 }

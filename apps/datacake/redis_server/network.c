@@ -236,7 +236,7 @@ static int probe_address(const char *host, unsigned port)
 
 static bool is_redis_authenticated(const launch_t *launch)
 {
-    return launch->front.users != NULL || args_has(&launch->args, "users") || launch->front.acl.requires_login;
+    return launch->front.users != NULL || args_has(&launch->args, "users") || launch->front.acl.summary.requires_login;
 }
 
 /* In protected mode, Redis without a password serves only local clients. */

@@ -25,6 +25,32 @@ bool launch_has_cluster_key(const launch_t *launch)
            getenv(SECURITY_KEY_VARIABLE) != NULL;
 }
 
+/* ---- ACL users --------------------------------------------------------------------------------------------------- */
+
+static int read_acl(launch_t *launch)
+{
+    const redis_conf_t *conf = &launch->conf;
+    server_front_t *front = &launch->front;
+    front->acl_sources.path = launch_path(launch, SETTING_ACLFILE);
+    front->acl_sources.lines = conf->user_lines.data;
+    front->acl_sources.denials = redis_conf_get(conf, SETTING_DENIALS, NULL);
+    const acl_sources_t *sources = &front->acl_sources;
+    if (launch->status != 0 || (sources->path == NULL && sources->lines == NULL && sources->denials == NULL))
+        return launch->status;
+    if (front->acl_sources.denials != NULL && args_has(&launch->args, "users"))
+        return fail(&launch->args, EXIT_USAGE,
+                    "rename-command cannot restrict the users of --users; define the users in an aclfile instead");
+    if (!acl_file_read(&front->acl_sources, &front->acl))
+        return fail(&launch->args, EXIT_USAGE, "cannot define the users: %s", front->acl.summary.message);
+    front->redis.acl = front->acl.users;
+    if (front->acl_sources.denials != NULL)
+        text_printf(&front->warnings,
+                    "applying rename-command as the ACL rules \"%s\"; the commands get no new names, and users whom "
+                    "ACL SETUSER creates can still run them\n",
+                    front->acl_sources.denials);
+    return 0;
+}
+
 /* ---- The password ------------------------------------------------------------------------------------------------ */
 
 static int create_default_user(launch_t *launch, const char *password)
@@ -65,17 +91,20 @@ static int use_password(launch_t *launch, const char *password)
     if (!redis_conf_hash_password(password, launch->password_rule))
         return fail(&launch->args, EXIT_OTHER, "out of memory");
     launch->front.acl_sources.password_rule = launch->password_rule;
-    const int status = create_default_user(launch, password);
+    int status = read_acl(launch);
+    if (status != 0 || launch->front.acl.summary.limits_default) /* The password would give more rights over HTTP. */
+        return status;
+    status = create_default_user(launch, password);
     return status != 0 ? status : derive_cluster_key(launch, password);
 }
 
-static int translate_password(launch_t *launch)
+int launch_translate_users(launch_t *launch)
 {
     const char *password = redis_conf_get(&launch->conf, SETTING_REQUIREPASS, NULL);
     const char *path = launch->conf.values[SETTING_REQUIREPASS_FILE];
     char read[CAKE_PASSWORD_MAX + 1], message[PLAIN_MESSAGE_MAX];
     if (path == NULL)
-        return password == NULL ? 0 : use_password(launch, password);
+        return password == NULL ? read_acl(launch) : use_password(launch, password);
     if (password != NULL)
         return fail(&launch->args, EXIT_USAGE, "requirepass and requirepass-file are both set; remove one of them");
     if (password_read(path, read, message) != 0)
@@ -84,37 +113,6 @@ static int translate_password(launch_t *launch)
     const int status = use_password(launch, read);
     explicit_bzero(read, sizeof read);
     return status;
-}
-
-/* ---- ACL users --------------------------------------------------------------------------------------------------- */
-
-static int read_acl(launch_t *launch)
-{
-    const redis_conf_t *conf = &launch->conf;
-    server_front_t *front = &launch->front;
-    front->acl_sources.path = launch_path(launch, SETTING_ACLFILE);
-    front->acl_sources.lines = conf->user_lines.data;
-    front->acl_sources.denials = redis_conf_get(conf, SETTING_DENIALS, NULL);
-    if (launch->status != 0 || !acl_sources_exist(&front->acl_sources))
-        return launch->status;
-    if (front->acl_sources.denials != NULL && args_has(&launch->args, "users"))
-        return fail(&launch->args, EXIT_USAGE,
-                    "rename-command cannot restrict the users of --users; define the users in an aclfile instead");
-    if (!acl_file_read(&front->acl_sources, &front->acl))
-        return fail(&launch->args, EXIT_USAGE, "cannot define the users: %s", front->acl.message);
-    front->redis.acl = front->acl.text.data;
-    if (front->acl_sources.denials != NULL)
-        text_printf(&front->warnings,
-                    "applying rename-command as the ACL rules \"%s\"; the commands get no new names, and users whom "
-                    "ACL SETUSER creates can still run them\n",
-                    front->acl_sources.denials);
-    return 0;
-}
-
-int launch_translate_users(launch_t *launch)
-{
-    const int status = translate_password(launch);
-    return status != 0 ? status : read_acl(launch);
 }
 
 /* ---- Generated secrets ------------------------------------------------------------------------------------------- */
@@ -142,7 +140,7 @@ static int use_secret(launch_t *launch, const char *flag, const char *name, cons
     if (is_missing && !may_create)
         return fail(&launch->args, EXIT_USAGE,
                     "this node needs the key of its cluster in %s, or else --cluster-key; copy that file from another "
-                    "node, or give all nodes one key from datacake keygen",
+                    "node, or if no node has a key, create it with datacake keygen and copy it to all nodes",
                     path);
     text_printf(&launch->front.notes, "%s requires the secret in %s (--%s)\n", purpose, path, flag);
     if (is_missing && args_has(&launch->args, "check"))
@@ -160,7 +158,7 @@ int launch_protect_other_ports(launch_t *launch)
     const args_t *args = &launch->args;
     const bool has_users = launch->front.users != NULL || args_has(args, "users");
     int status = 0;
-    if (!launch->front.acl.requires_login && (args_has(args, "redis") || args_has(args, "redis-cluster")))
+    if (!launch->front.acl.summary.limits_default && (args_has(args, "redis") || args_has(args, "redis-cluster")))
         return 0;
     /* A generated key would separate the node from a cluster that exists already. */
     const bool creates_cluster = launch->is_new && !args_has(args, "seed");

@@ -9,22 +9,17 @@
 typedef struct acl_sources {
     const char *path;          /* This is the path of the aclfile. */
     const char *lines;         /* These are the `user` lines of redis.conf. */
-    const char *denials;       /* Every user also gets these rules, which stand for rename-command. */
-    const char *password_rule; /* This rule gives the default user the password of requirepass. */
+    const char *denials;       /* These rules stand for rename-command. */
+    const char *password_rule; /* This rule stands for requirepass. */
 } acl_sources_t;
 
 typedef struct acl_file {
     text_t text;
-    bool requires_login; /* The default user has a password, or is disabled. */
-    char message[CAKE__REDIS_MESSAGE_MAX];
+    cake__redis_acl_t users; /* This struct points to the text and to the sources. */
+    cake__redis_acl_summary_t summary;
 } acl_file_t;
 
-static inline bool acl_sources_exist(const acl_sources_t *sources)
-{
-    return sources->path != NULL || sources->lines != NULL || sources->denials != NULL;
-}
-
-/* Reads and checks the users. Returns false after an error, which file->message describes. Call acl_file_free in any
+/* Reads and checks the users. Returns false after an error, which the summary describes. Call acl_file_free in any
  * case. */
 bool acl_file_read(const acl_sources_t *sources, acl_file_t *file);
 void acl_file_free(acl_file_t *file);

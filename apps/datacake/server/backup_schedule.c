@@ -238,15 +238,20 @@ static int read_location(backup_schedule_t *schedule, location_t *location, cata
     return status;
 }
 
+static void prune_backups(backup_schedule_t *schedule, location_t *location, const catalog_entry_t *latest)
+{
+    if (catalog_prune(location, latest, schedule->settings.keep) == 0 || is_stopping(schedule))
+        return;
+    log_line(schedule->http->options.log, CAKE_LOG_WARN, "old backups were not deleted: %s", location->message);
+    atomic_fetch_add(&schedule->http->backups.failures, 1);
+}
+
 static void finish_backup(backup_schedule_t *schedule, location_t *location, const catalog_entry_t *entry,
                           const char *warnings)
 {
     const log_t *log = schedule->http->options.log;
     char name[LOCATION_NAME_MAX];
-    if (catalog_prune(location, entry, schedule->settings.keep) != 0 && !is_stopping(schedule)) {
-        log_line(log, CAKE_LOG_WARN, "old backups were not deleted: %s", location->message);
-        atomic_fetch_add(&schedule->http->backups.failures, 1);
-    }
+    prune_backups(schedule, location, entry);
     if (entry->is_partial) {
         back_off(schedule, UINT64_MAX);
     } else {
@@ -297,7 +302,7 @@ static void visit_location(backup_schedule_t *schedule, bool may_back_up)
     const bool is_due = status == 0 && may_back_up && !is_in_this_interval(schedule, schedule->status.latest_s);
     /* After --backup-keep was lowered, the surplus backups may occupy the room that the new backup needs. */
     if (is_due && latest.has_archive)
-        (void)catalog_prune(&location, &latest, schedule->settings.keep);
+        prune_backups(schedule, &location, &latest);
     if (is_due)
         status = make_backup(schedule, &location);
     if (status != 0)

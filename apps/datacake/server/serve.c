@@ -270,7 +270,7 @@ static int describe_configuration(server_t *server)
         .wanted_files = server->wanted_files,
         .has_manual_acceptors = server->has_manual_acceptors,
         .has_derived_key = server->front->has_cluster_key,
-        .has_acl_login = server->front->acl.requires_login,
+        .has_acl_login = server->front->acl.summary.requires_login,
     };
     server->diagnosis.configuration = configuration_describe(&source);
     return server->diagnosis.configuration != NULL ? 0 : fail(server->args, EXIT_OTHER, "out of memory");

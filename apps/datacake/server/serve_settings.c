@@ -30,7 +30,7 @@ static int read_users(server_t *server)
     if (path == NULL)
         server->users = cake_users_retain(server->front->users);
     server->redis.users = server->users;
-    server->redis.trusts_network = server->front->trusts_network || server->front->acl.requires_login;
+    server->redis.trusts_network = server->front->trusts_network || server->front->acl.summary.requires_login;
     return 0;
 }
 

@@ -151,20 +151,26 @@ static void reload_users(server_t *server)
                  cake_users_count(users) == 1 ? "" : "s");
 }
 
-/* The addresses and the other ports were chosen for a Redis port that requires a login. */
+/* The addresses of the Redis port, and the secrets of the other ports, were chosen for the users of the start. */
 static void reload_acl(const server_t *server)
 {
     const server_front_t *front = server->front;
+    const cake__redis_acl_summary_t *first = &front->acl.summary;
     acl_file_t file;
     if (front->acl_sources.path == NULL)
         return;
-    const char *problem = acl_file_read(&front->acl_sources, &file) ? NULL : file.message;
-    if (problem == NULL && front->acl.requires_login && !file.requires_login && server->users == NULL)
+    const char *problem = acl_file_read(&front->acl_sources, &file) ? NULL : file.summary.message;
+    if (problem == NULL && first->requires_login && !file.summary.requires_login && server->users == NULL)
         problem = "the default user would need no password; restart the node if you want that";
-    const int err = problem == NULL ? cake__redis_set_acl(server->redis.redis, file.text.data) : 0;
+    const int err = problem == NULL ? cake__redis_set_acl(server->redis.redis, &file.users) : 0;
     if (problem != NULL || err != 0)
         log_line(&server->log, CAKE_LOG_ERROR, "cannot reload the aclfile, keeping the old users: %s",
                  problem != NULL ? problem : cake_strerror(err));
+    else if (file.summary.limits_default && !first->limits_default)
+        log_line(&server->log, CAKE_LOG_WARN,
+                 "reloaded the aclfile %s, but its limits on the default user do not protect the HTTP port and the "
+                 "port for other nodes; restart the node",
+                 front->acl_sources.path);
     else
         log_line(&server->log, CAKE_LOG_INFO, "reloaded the aclfile %s", front->acl_sources.path);
     acl_file_free(&file);

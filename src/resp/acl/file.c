@@ -6,6 +6,7 @@
 #define SPACES " \t\r"
 
 typedef struct {
+    const cake__acl_file_t *file;
     cake__command_table_t commands;
     cake_slice_t words[CAKE__ACL_WORDS_MAX]; /* These are the words of the current line. */
     cake__acl_set_t *set;                    /* The set has the users of the previous lines. */
@@ -34,7 +35,12 @@ static bool replace_set(file_parser_t *parser, const cake__buf_t *bytes, cake__a
 
 static bool define_user(file_parser_t *parser, size_t count, cake__buf_t *bytes, cake__acl_outcome_t *outcome)
 {
-    const cake__acl_edit_t edit = {CAKE__ACL_DEFINE_USER, parser->words + 1, count - 1, &parser->commands};
+    const cake__acl_edit_t edit = {CAKE__ACL_DEFINE_USER,
+                                   parser->words + 1,
+                                   count - 1,
+                                   &parser->commands,
+                                   .denials = parser->file->denials,
+                                   .password_rule = parser->file->password_rule};
     cake__acl_outcome_t result;
     bytes->len = 0;
     if (cake__acl_apply(parser->set, &edit, CAKE__ACL_CONFIGURED, 0, bytes, &result))
@@ -63,21 +69,29 @@ static bool parse_lines(file_parser_t *parser, const char *text, cake__buf_t *by
     return true;
 }
 
-cake__acl_set_t *cake__acl_file_parse(const char *text, const cake__command_t *const *command_lists,
-                                      const cake_alloc_t *alloc, cake__acl_outcome_t *outcome)
+static bool add_missing_default(file_parser_t *parser, cake__buf_t *bytes, cake__acl_outcome_t *outcome)
+{
+    return cake__acl_find(parser->set, cake__slice_str(CAKE__ACL_DEFAULT)) != &cake__acl_initial_default ||
+           parse_lines(parser, "user " CAKE__ACL_DEFAULT " on nopass ~* &* +@all", bytes, outcome);
+}
+
+cake__acl_set_t *cake__acl_file_parse(const cake__acl_file_t *file, const cake_alloc_t *alloc,
+                                      cake__acl_outcome_t *outcome)
 {
     file_parser_t *parser = cake__malloc(alloc, sizeof *parser);
     if (parser == NULL) {
         (void)cake__acl_fail(outcome, "out of memory");
         return NULL;
     }
+    parser->file = file;
     parser->set = NULL;
     cake__command_table_init(&parser->commands);
     cake__command_table_add(&parser->commands, cake__data_commands);
-    cake__command_table_add(&parser->commands, command_lists);
+    cake__command_table_add(&parser->commands, file->command_lists);
     cake__buf_t bytes = {.alloc = alloc};
     cake__acl_put_header(&bytes, CAKE__ACL_CONFIGURED);
-    const bool is_valid = replace_set(parser, &bytes, outcome) && parse_lines(parser, text, &bytes, outcome);
+    const bool is_valid = replace_set(parser, &bytes, outcome) && parse_lines(parser, file->text, &bytes, outcome) &&
+                          add_missing_default(parser, &bytes, outcome);
     cake__acl_set_t *set = is_valid ? cake__acl_set_retain(parser->set) : NULL;
     cake__acl_set_release(parser->set);
     cake__buf_free(&bytes);

@@ -8,9 +8,15 @@
 
 #include "resp/acl/rules.h"
 
-/* Returns the set of the users, or NULL with the reason in outcome->error. The rules may name the data commands and
- * those of `command_lists`. Any thread may call this function. */
-cake__acl_set_t *cake__acl_file_parse(const char *text, const cake__command_t *const *command_lists,
-                                      const cake_alloc_t *alloc, cake__acl_outcome_t *outcome);
+/* The strings mean the same as in cake__redis_acl_t (server/for_server.h). */
+typedef struct cake__acl_file {
+    const char *text, *denials, *password_rule;
+    const cake__command_t *const *command_lists; /* The rules may name these commands besides the data commands. */
+} cake__acl_file_t;
+
+/* Returns the set of the users, which always has the user "default", or NULL with the reason in outcome->error. Any
+ * thread may call this function. */
+cake__acl_set_t *cake__acl_file_parse(const cake__acl_file_t *file, const cake_alloc_t *alloc,
+                                      cake__acl_outcome_t *outcome);
 
 #endif

@@ -265,6 +265,16 @@ static const char *apply_selector_rule(selector_draft_t *selector, cake__command
     return NULL;
 }
 
+/* A command is allowed if any selector allows it, so every selector has to end with the denials. */
+static const char *apply_denials(selector_draft_t *selector, const cake__acl_edit_t *edit, cake_slice_t *rule)
+{
+    const char *problem = NULL;
+    cake_slice_t rules = cake__slice_str(edit->denials != NULL ? edit->denials : "");
+    while (problem == NULL && cake__acl_next_word(&rules, rule))
+        problem = apply_selector_rule(selector, edit->commands, *rule);
+    return problem;
+}
+
 /* A selector is in parentheses, and may span several arguments. The function advances *at to the last of them. */
 static const char *add_selector(user_draft_t *draft, const cake__acl_edit_t *edit, size_t *at)
 {
@@ -282,6 +292,9 @@ static const char *add_selector(user_draft_t *draft, const cake__acl_edit_t *edi
         if (problem != NULL || is_last)
             break;
     }
+    cake_slice_t denial;
+    if (problem == NULL)
+        problem = apply_denials(&selector, edit, &denial);
     selector_finish(&selector, &draft->selectors);
     return problem;
 }
@@ -397,6 +410,11 @@ static bool edit_user(user_draft_t *draft, const cake__acl_edit_t *edit, cake__b
         rule = edit->words[at];
         problem = first_byte(rule) == '(' ? add_selector(draft, edit, &at) : apply_user_rule(draft, rule);
     }
+    if (problem == NULL)
+        problem = apply_denials(&draft->root, edit, &rule);
+    if (problem == NULL && edit->password_rule != NULL && draft->user.needs_no_password &&
+        cake__acl_is_default(draft->user.name))
+        problem = apply_password_rule(draft, cake__slice_str(edit->password_rule));
     selector_finish(&draft->root, permissions);
     cake__put_bytes(permissions, draft->selectors.data, draft->selectors.len);
     const bool has_memory = permissions->err == 0 && draft->selectors.err == 0;

@@ -160,7 +160,8 @@ static bool describe_acl_user(const cake__resp_call_t *call, const cake__acl_use
 static size_t describe_users(const cake__resp_call_t *call, describe_fn *describe)
 {
     const cake__resp_context_t *context = cake__session_of(call)->context;
-    const cake__acl_set_t *const sets[] = {cake__server_of(context)->configured_users, context->access.set};
+    const cake__resp_server_t *server = cake__server_of(context);
+    const cake__acl_set_t *const sets[] = {server->configured_users, context->access.set};
     size_t count = 0;
     for (size_t i = 0; context->users != NULL && i < cake_users_count(context->users); i++) {
         const cake_user_t *user = cake_users_at(context->users, i);
@@ -171,6 +172,8 @@ static size_t describe_users(const cake__resp_call_t *call, describe_fn *describ
             describe_file_user(call, user, describe);
     }
     count += describe_acl_user(call, &cake__acl_initial_default, describe);
+    if (server->configured_default == &server->composed_default)
+        count += describe_acl_user(call, &server->composed_default, describe);
     for (size_t i = 0; i < CAKE_COUNT_OF(sets); i++) {
         for (size_t k = 0; k < cake__acl_count(sets[i]); k++)
             count += describe_acl_user(call, &sets[i]->users[k], describe);

@@ -16,17 +16,29 @@ static bool is_ignored(const cake__resp_context_t *context, const cake__acl_user
     return cake__acl_is_ignored(user, context->users != NULL);
 }
 
-/* A default user without a password must not open a port that the cluster has protected. With all rights, that user is
- * only the line that CONFIG REWRITE of Redis adds to every file, and the replicated user applies instead. */
+/* A configured default user without a password must not open a port that the cluster has protected. That user keeps its
+ * permissions, but gets the credentials of the replicated user. With all rights, it is just the replicated user. */
+static void compose_default_user(cake__resp_server_t *server)
+{
+    const cake__context_access_t *access = &server->context.access;
+    const cake_slice_t name = cake__slice_str(CAKE__ACL_DEFAULT);
+    const cake__acl_user_t *configured = cake__acl_find(server->configured_users, name);
+    const cake__acl_user_t *replicated = cake__acl_find(access->set, name);
+    cake__acl_user_t *composed = &server->composed_default;
+    server->configured_default = is_open(configured) ? NULL : configured;
+    if (!is_open(configured) || configured->is_unrestricted)
+        return;
+    *composed = *configured;
+    composed->is_on = replicated->is_on;
+    composed->needs_no_password = replicated->needs_no_password;
+    composed->passwords = replicated->passwords;
+    server->configured_default = access->is_loading || is_ignored(&server->context, composed) ? NULL : composed;
+}
+
 const cake__acl_user_t *cake__find_configured_user(const cake__resp_context_t *context, cake_slice_t name)
 {
-    const cake__acl_user_t *user = cake__acl_find(cake__server_of(context)->configured_users, name);
-    if (user == NULL || is_ignored(context, user))
-        return NULL;
-    if (!cake__acl_is_default(name) || !is_open(user))
-        return user;
-    const bool is_cluster_open = !context->access.is_loading && is_open(cake__acl_find(context->access.set, name));
-    return is_cluster_open && !user->is_unrestricted ? user : NULL;
+    const cake__resp_server_t *server = cake__server_of(context);
+    return cake__acl_is_default(name) ? server->configured_default : cake__acl_find(server->configured_users, name);
 }
 
 const cake_user_t *cake__find_file_user(const cake__resp_context_t *context, cake_slice_t name)
@@ -157,7 +169,10 @@ static bool renew_acl_user(cake__session_t *session)
         session->access.user = &cake__acl_nobody;
         return true;
     }
-    return is_hidden && old->needs_no_password && cake__acl_is_default(old->name); /* The client can still log in. */
+    if (!is_hidden || !old->needs_no_password || !cake__acl_is_default(old->name))
+        return false;
+    cake__log_out(session); /* The client has never logged in, so it continues like a new connection. */
+    return true;
 }
 
 /* A connection closes if its user is gone, or may no longer receive what it has subscribed to. */
@@ -204,6 +219,7 @@ static void switch_users(cake__resp_server_t *server)
         access->is_loading = cake__acl_replica_is_loading(access->replica);
         cake__acl_replica_enforce(access->replica, cake__acl_revision(access->set));
     }
+    compose_default_user(server);
     const cake__acl_user_t *user = cake__find_acl_user(context, cake__slice_str(CAKE__ACL_DEFAULT));
     access->open_user = user != NULL && is_open(user) ? user : NULL;
     CAKE_LIST_FOR_EACH(link, &context->sessions)
@@ -242,26 +258,46 @@ void cake__users_stop(cake__resp_server_t *server)
 
 /* ---- Configured users -------------------------------------------------------------------------------------------- */
 
+static cake__acl_set_t *parse_acl(const cake__redis_acl_t *acl, const cake_alloc_t *alloc, cake__acl_outcome_t *outcome)
+{
+    const cake__acl_file_t file = {acl->text, acl->denials, acl->password_rule, cake__server_commands};
+    return cake__acl_file_parse(&file, alloc, outcome);
+}
+
 int cake__users_init(cake__resp_server_t *server, const cake__redis_extras_t *extras)
 {
     cake__acl_outcome_t outcome;
-    if (extras->acl == NULL)
+    if (extras->acl.text == NULL)
         return 0;
-    server->configured_users = cake__acl_file_parse(extras->acl, cake__server_commands, server->alloc, &outcome);
+    server->configured_users = parse_acl(&extras->acl, server->alloc, &outcome);
     return server->configured_users != NULL ? 0 : CAKE_EINVAL;
 }
 
-int cake__redis_check_acl(const char *acl, bool *requires_login, char message[CAKE__REDIS_MESSAGE_MAX])
+/* The set `unlimited` has the default user that the password alone would create. */
+static void summarize_acl(const cake__acl_set_t *set, const cake__acl_set_t *unlimited, cake__redis_acl_summary_t *out)
 {
+    const cake__acl_user_t *user = cake__acl_find(set, cake__slice_str(CAKE__ACL_DEFAULT)), *usual = unlimited->users;
+    const bool has_usual_login =
+        usual->needs_no_password ? is_open(user) : cake__acl_accepts(user, usual->passwords.data);
+    out->requires_login = !is_open(user);
+    out->limits_default = !has_usual_login || !user->is_unrestricted;
+}
+
+int cake__redis_check_acl(const cake__redis_acl_t *acl, cake__redis_acl_summary_t *summary)
+{
+    const cake__redis_acl_t variants[] = {*acl, {acl->text, NULL, acl->password_rule}, {"", NULL, acl->password_rule}};
+    cake__acl_set_t *sets[CAKE_COUNT_OF(variants)] = {NULL};
     cake__acl_outcome_t outcome;
-    cake__acl_set_t *set = cake__acl_file_parse(acl, cake__server_commands, cake__alloc_or_default(NULL), &outcome);
-    if (set == NULL) {
-        (void)snprintf(message, CAKE__REDIS_MESSAGE_MAX, "%s", outcome.error);
-        return CAKE_EPARSE;
-    }
-    *requires_login = !is_open(cake__acl_find(set, cake__slice_str(CAKE__ACL_DEFAULT)));
-    cake__acl_set_release(set);
-    return 0;
+    bool is_valid = true;
+    for (size_t i = 0; i < CAKE_COUNT_OF(variants) && is_valid; i++)
+        is_valid = (sets[i] = parse_acl(&variants[i], cake__alloc_or_default(NULL), &outcome)) != NULL;
+    if (is_valid)
+        summarize_acl(sets[1], sets[2], summary);
+    else
+        (void)snprintf(summary->message, sizeof summary->message, "%s", outcome.error);
+    for (size_t i = 0; i < CAKE_COUNT_OF(sets); i++)
+        cake__acl_set_release(sets[i]);
+    return is_valid ? 0 : CAKE_EPARSE;
 }
 
 typedef struct {
@@ -280,11 +316,11 @@ static int replace_configured_users(void *arg)
     return 0;
 }
 
-int cake__redis_set_acl(cake_redis_t *redis, const char *acl)
+int cake__redis_set_acl(cake_redis_t *redis, const cake__redis_acl_t *acl)
 {
     cake__resp_server_t *server = (cake__resp_server_t *)redis;
     cake__acl_outcome_t outcome;
-    replacement_t replacement = {server, cake__acl_file_parse(acl, cake__server_commands, server->alloc, &outcome)};
+    replacement_t replacement = {server, parse_acl(acl, server->alloc, &outcome)};
     if (replacement.set == NULL)
         return CAKE_EPARSE;
     const int err = cake__store_run(server->store, replace_configured_users, &replacement);

@@ -22,6 +22,20 @@ typedef struct cake__redis_value {
     const char *text;
 } cake__redis_value_t;
 
+/* This struct defines the configured users of a node (acl/file.h). Without a text, the node has none. */
+typedef struct cake__redis_acl {
+    const char *text;          /* The text has the format of an ACL file of Redis. */
+    const char *denials;       /* Optional. These rules, such as "-keys -flushall", restrict every user. */
+    const char *password_rule; /* Optional. This rule gives the default user a password, if that user needs none. */
+} cake__redis_acl_t;
+
+typedef struct cake__redis_acl_summary {
+    bool requires_login;
+    /* The text denies the default user some rights, or gives that user other credentials than password_rule. */
+    bool limits_default;
+    char message[CAKE__REDIS_MESSAGE_MAX]; /* After an error, the message has the reason. */
+} cake__redis_acl_summary_t;
+
 /* These options complete cake_redis_options_t. A zeroed struct changes nothing. */
 typedef struct cake__redis_extras {
     /* The port also listens on these addresses. Those with the port of cluster_addr serve Cluster clients. */
@@ -30,8 +44,7 @@ typedef struct cake__redis_extras {
     /* The port starts with these values, which override the options. A value that the cluster has stored still wins. */
     cake__redis_value_t values[CAKE__REDIS_SETTINGS_MAX];
     size_t value_count;
-    /* This text has the format of an ACL file of Redis (acl/file.h), and defines users on this node. */
-    const char *acl;
+    cake__redis_acl_t acl;
     /* SENTINEL reports this host and this port in place of those of listen_addr. */
     const char *announced_host;
     uint16_t announced_port;
@@ -55,11 +68,10 @@ typedef void (*cake__redis_override_fn)(const cake__redis_setting_t *setting, co
  * blocks. Returns 0 or CAKE_ECLOSED. */
 int cake__redis_list_overrides(cake_redis_t *redis, cake__redis_override_fn fn, void *arg);
 
-/* Checks the text of an ACL file, and reports whether clients would have to log in. Returns 0, or CAKE_EPARSE with
- * the reason in `message`. */
-int cake__redis_check_acl(const char *acl, bool *requires_login, char message[CAKE__REDIS_MESSAGE_MAX]);
-/* Replaces the users of the member `acl`. A connection closes if its user is gone or rejects its password. The call
- * blocks. Returns 0, CAKE_EPARSE or CAKE_ECLOSED. */
-int cake__redis_set_acl(cake_redis_t *redis, const char *acl);
+/* Checks and describes the users. Returns 0 or CAKE_EPARSE. */
+int cake__redis_check_acl(const cake__redis_acl_t *acl, cake__redis_acl_summary_t *summary);
+/* Replaces the configured users. A connection closes if its user is gone or rejects its password. The call blocks.
+ * Returns 0, CAKE_EPARSE or CAKE_ECLOSED. */
+int cake__redis_set_acl(cake_redis_t *redis, const cake__redis_acl_t *acl);
 
 #endif

@@ -300,6 +300,10 @@ int cake__mode_check_start(cake__resp_server_t *server)
         err = publish_modes(server);
     if (err != 0 && err != CAKE_ENOSPC) /* A program may have used all names, and its Redis port must still open. */
         return err;
+    if (err != 0)
+        cake__log(server->store->node->log, CAKE_LOG_WARN,
+                  "the other nodes cannot compare the modes of this Redis port, because this node publishes too many "
+                  "names; remove one of them");
     return cake_node_watch(server->store->node, on_membership, server, &server->modes.watch);
 }
 

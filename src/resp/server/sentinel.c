@@ -62,7 +62,7 @@ static void announce_switch(int err, cake_slice_t result, void *arg)
 /* A client may subscribe on one node after it has asked another node for the master. No step may be reading. */
 static bool has_sentinel_clients(const cake__resp_server_t *server)
 {
-    return server->sentinel.port != 0 &&
+    return server->sentinel.port != 0 && !server->sentinel.is_host_local &&
            (atomic_load(&server->sentinel.has_named_itself) ||
             cake__topic_find(&server->context.interests, CAKE__CHANNEL, cake__slice_str(CAKE__SWITCH_CHANNEL)) != NULL);
 }

@@ -51,6 +51,9 @@ typedef struct cake__resp_server {
     cake_users_t *next_users; /* Unless the pointer is NULL, these users apply from the next step on. */
     /* The first set has the users of an ACL file (acl/file.h), and the second replaces it in the next step. */
     cake__acl_set_t *configured_users, *next_configured_users;
+    /* The configured default user is NULL, is in the set, or is the next member (auth.c). */
+    const cake__acl_user_t *configured_default;
+    cake__acl_user_t composed_default;
     void (*shut_down)(void); /* The function may be NULL. */
     uint64_t last_id;
     uint64_t accepted; /* So many clients have connected. */

@@ -32,6 +32,14 @@ static bool kill_scripts(const cake__consistent_t *consistent, cake__script_acti
     return has_killed;
 }
 
+void cake__busy_kill_all(const cake__consistent_t *consistent)
+{
+    if (consistent->dbs == 0)
+        return;
+    (void)kill_scripts(consistent, CAKE__RUNS_SCRIPT);
+    (void)kill_scripts(consistent, CAKE__RUNS_FUNCTION);
+}
+
 /* A long script on a shard delays only that shard, so it causes no BUSY errors. */
 static cake__script_activity_t handle_inquiry(const cake__consistent_t *consistent, cake__script_activity_t victim)
 {

@@ -28,6 +28,8 @@ void cake__busy_serve_warning(cake_rpc_call_t *call, struct cake__consistent *co
 /* ---- The event loop thread of the leader ---- */
 /* Call this function when an item is about to move to a worker. */
 void cake__busy_watch(struct cake__consistent *consistent);
+/* Aborts the scripts and functions that run on this node. */
+void cake__busy_kill_all(const struct cake__consistent *consistent);
 void cake__busy_serve_inquiry(cake_rpc_call_t *call, struct cake__consistent *consistent);
 
 #endif
