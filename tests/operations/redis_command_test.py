@@ -170,6 +170,7 @@ def test_unsafe_settings_are_refused_and_change_nothing(cluster: Cluster) -> Non
         refused(check(cluster, flag, "0.0.0.0:1", "--public", "127.0.0.1:1"), 2, "anyone who can reach 0.0.0.0:1")
     assert "no authentication" in check(cluster, conf="bind 0.0.0.0\nprotected-mode no").err
     assert "listening on 127.0.0.1 instead of 0.0.0.0" in check(cluster, conf="bind * -::*").err
+    assert "whereas Redis without bind" in check(cluster, conf="requirepass secret").err
     assert check(cluster, "--public", "1", conf="bind 0.0.0.0\nrequirepass secret").status == 0
     assert [path.name for path in cluster.dir.iterdir()] == ["redis.conf"]
 
@@ -195,7 +196,8 @@ def test_the_files_of_redis_are_not_passed_over(cluster: Cluster) -> None:
     refused(check(cluster), 2, f"datacake import {cluster.dir}/appendonlydir")
     with Redis(cluster, "a") as node:
         node.on_port("--dir", cluster.dir, "--data-dir", cluster.dir / "datacake-data").stop()
-    assert check(cluster).status == 0
+    result = check(cluster)
+    assert result.status == 0 and "import it unless you already have" in result.err
 
 
 def test_a_second_node_needs_its_own_directory_and_port(cluster: Cluster) -> None:

@@ -92,9 +92,8 @@ def test_a_renamed_command_is_forbidden(cluster: Cluster) -> None:
     with Redis(cluster, "b") as node:
         start(node, renames)
         assert "NOPERM" in str(Client(node.port)("FLUSHALL"))
-        node.stop()
-        start(node, "")
-        node.wait_ready()
+        assert "defined in" in str(Client(node.port)("ACL", "SETUSER", "default", "+flushall"))
+        assert "last administrator" in str(Client(node.port)("ACL", "SETUSER", "default", "off"))
         assert Client(node.port)("CONFIG", "SET", "requirepass", "stored") == b"OK"
         node.stop()
         start(node, renames)

@@ -10,6 +10,7 @@
 #include "datadir/for_server.h"
 
 #include <dirent.h>
+#include <errno.h>
 #include <stdio.h>
 #include <strings.h>
 #include <sys/random.h>
@@ -21,12 +22,13 @@
 #define FIRST_NODE_PORT 7001u
 #define PORT_STRIDE     4099u /* The stride has no common factor with the number of IDs. */
 
-static bool exists(const char *dir, const char *name)
+/* A file that this user may not inspect counts too, so that the server then reports the missing permission. */
+static bool may_exist(const char *dir, const char *name)
 {
     char path[CAKE__DATADIR_PATH_MAX + 32];
     struct stat info;
     (void)snprintf(path, sizeof path, "%s/%s", dir, name);
-    return lstat(path, &info) == 0;
+    return lstat(path, &info) == 0 || errno == EACCES;
 }
 
 static bool has_contents(const char *path)
@@ -45,7 +47,7 @@ static bool has_contents(const char *path)
 
 /* Redis would load these files, so an empty server in their directory would look like lost data. The first file is the
  * one that Redis would load with this configuration, because the other files may be outdated. */
-static int refuse_redis_files(launch_t *launch, const char *data_dir)
+static int check_redis_files(launch_t *launch, const char *data_dir, bool refuses)
 {
     const redis_conf_t *conf = &launch->conf;
     const char *directory = redis_conf_get(conf, SETTING_APPENDDIRNAME, "appendonlydir");
@@ -54,17 +56,25 @@ static int refuse_redis_files(launch_t *launch, const char *data_dir)
     const bool appends = strcasecmp(redis_conf_get(conf, SETTING_APPENDONLY, "no"), "yes") == 0;
     const char *const names[] = {appends ? directory : snapshot, appends ? log : directory, appends ? snapshot : log};
     int status = 0;
-    for (size_t i = 0; status == 0 && i < sizeof names / sizeof names[0]; i++) {
+    bool is_found = false;
+    for (size_t i = 0; status == 0 && !is_found && i < sizeof names / sizeof names[0]; i++) {
         text_t path = TEXT_INIT(0);
         redis_conf_path(conf, names[i], &path);
+        is_found = !path.failed && has_contents(path.data);
         if (path.failed)
             status = fail(&launch->args, EXIT_OTHER, "out of memory");
-        else if (has_contents(path.data))
-            status = fail(&launch->args, EXIT_USAGE,
-                          "%s has data of Redis, which is not loaded automatically; start once with --data-dir %s, "
-                          "and then run: datacake import %s (if Redis is still running, use another --dir and "
-                          "datacake migrate)",
-                          path.data, data_dir, path.data);
+        else if (is_found && !refuses)
+            text_printf(&launch->front.warnings,
+                        "%s has data of Redis, which is not loaded automatically; import it unless you already have, "
+                        "and then move it away\n",
+                        path.data);
+        else if (is_found)
+            status =
+                fail(&launch->args, EXIT_USAGE,
+                     "%s has data of Redis, which is not loaded automatically; start once with --data-dir %s, "
+                     "and then run: datacake import %s (with a password, add --redis HOST:PORT --redis-password FILE; "
+                     "if Redis is still running, use another --dir and datacake migrate)",
+                     path.data, data_dir, path.data);
         text_free(&path);
     }
     return status;
@@ -77,7 +87,7 @@ static int choose_default_directory(launch_t *launch)
     cake__datadir_owner_t owner;
     if (*base == '~' || *base == '$')
         return fail(&launch->args, EXIT_USAGE, "dir begins with %c, which is not expanded; write the full path", *base);
-    if (cake__datadir_read_owner(base, &owner) == 0 || exists(base, CAKE__DATADIR_UNFINISHED))
+    if (cake__datadir_read_owner(base, &owner) == 0 || may_exist(base, CAKE__DATADIR_UNFINISHED))
         launch_add(launch, "data-dir", "%s", base);
     else
         launch_add(launch, "data-dir", "%s%s" DATA_DIRECTORY, base, base[strlen(base) - 1] == '/' ? "" : "/");
@@ -97,11 +107,11 @@ int launch_choose_directory(launch_t *launch)
     const char *path = args_value(args, "data-dir", "");
     if (!args_has(args, "check") && cake__datadir_is_in_use(path))
         return fail(args, EXIT_OTHER, "another node is running in %s; stop it, or use another --dir and --port", path);
-    launch->is_new = !exists(path, "node") && !exists(path, "store") && !exists(path, "registers") &&
-                     !exists(path, CAKE__DATADIR_WAL) && !exists(path, CAKE__DATADIR_SNAPSHOTS);
+    launch->is_new = !may_exist(path, "node") && !may_exist(path, "store") && !may_exist(path, "registers") &&
+                     !may_exist(path, CAKE__DATADIR_WAL) && !may_exist(path, CAKE__DATADIR_SNAPSHOTS);
     text_printf(&launch->front.notes, "the data directory is %s%s\n", path, launch->is_new ? ", which is new" : "");
     const bool joins = redis_conf_get(&launch->conf, SETTING_JOIN, NULL) != NULL;
-    return launch->is_new && !is_given && !joins ? refuse_redis_files(launch, path) : 0;
+    return joins ? 0 : check_redis_files(launch, path, launch->is_new && !is_given);
 }
 
 static int add_random_id(launch_t *launch)

@@ -284,6 +284,10 @@ static int read_bind_hosts(launch_t *launch, host_list_t *list)
         apply_protected_mode(launch, host);
         add_bind_host(list, host);
     }
+    const bool is_public_in_redis = is_redis_authenticated(launch) || launch->front.trusts_network;
+    if (words == NULL && launch->conf.file_count > 0 && is_public_in_redis)
+        text_add(&launch->front.warnings, "listening only on " LOOPBACK ", whereas Redis without bind listens on all "
+                                          "addresses; to serve other machines, set bind\n");
     if (list->count == 0)
         (void)snprintf(list->hosts[list->count++], HOST_MAX, LOOPBACK);
     return 0;

@@ -301,7 +301,7 @@ static const char *add_selector(user_draft_t *draft, const cake__acl_edit_t *edi
 
 /* ---- Passwords --------------------------------------------------------------------------------------------------- */
 
-static bool is_password_rule(cake_slice_t rule)
+bool cake__acl_is_password_rule(cake_slice_t rule)
 {
     return first_byte(rule) != '\0' && strchr("><#!", first_byte(rule)) != NULL;
 }
@@ -354,7 +354,7 @@ static const char *apply_password_rule(user_draft_t *draft, cake_slice_t rule)
 
 static const char *apply_user_rule(user_draft_t *draft, cake_slice_t rule)
 {
-    if (is_password_rule(rule))
+    if (cake__acl_is_password_rule(rule))
         return apply_password_rule(draft, rule);
     if (cake__arg_is(rule, "skip-sanitize-payload"))
         return "RESTORE always checks its payload";
@@ -424,7 +424,7 @@ static bool edit_user(user_draft_t *draft, const cake__acl_edit_t *edit, cake__b
     if (!has_memory)
         return cake__acl_fail(outcome, "OOM " NO_MEMORY);
     /* A selector may hold a misplaced password. The error of a file goes to the log, so it shows no unknown word. */
-    if (is_password_rule(rule) || first_byte(rule) == '(' ||
+    if (cake__acl_is_password_rule(rule) || first_byte(rule) == '(' ||
         (edit->verb == CAKE__ACL_DEFINE_USER && strchr("+-~%&", first_byte(rule)) == NULL))
         rule = cake__slice_str(first_byte(rule) == '(' ? "(...)" : "(redacted)");
     if (problem != NULL)

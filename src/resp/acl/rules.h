@@ -38,6 +38,8 @@ typedef struct cake__acl_outcome {
 /* Appends the encoding of the new set to `out`. Returns false if the outcome has an error. */
 bool cake__acl_apply(const cake__acl_set_t *set, const cake__acl_edit_t *edit, uint64_t revision, uint64_t now_ms,
                      cake__buf_t *out, cake__acl_outcome_t *outcome);
+/* Returns whether the rule adds or removes one password. */
+bool cake__acl_is_password_rule(cake_slice_t rule);
 /* Stores an error in the outcome, and returns false. */
 bool cake__acl_fail(cake__acl_outcome_t *outcome, const char *format, ...) CAKE_PRINTF(2, 3);
 

@@ -27,10 +27,22 @@ static void on_changed(void *client)
     cake__client_resume(client);
 }
 
+/* A composed default user (auth.c) has the credentials of the replicated user, so only those can change. */
+static bool changes_only_credentials(const cake__resp_server_t *server, const cake__acl_edit_t *edit)
+{
+    static const char *const flags[] = {"on", "off", "nopass", "resetpass", NULL};
+    bool is_allowed = edit->verb == CAKE__ACL_SET_USER && cake__acl_is_default(edit->words[0]) &&
+                      server->configured_default == &server->composed_default;
+    for (size_t i = 1; i < edit->count && is_allowed; i++)
+        is_allowed = cake__arg_index(edit->words[i], flags) >= 0 || cake__acl_is_password_rule(edit->words[i]);
+    return is_allowed;
+}
+
 static void start_change(cake__resp_call_t *call, cake__acl_edit_t edit)
 {
     cake__session_t *session = cake__session_of(call);
     cake__resp_context_t *context = session->context;
+    const cake__resp_server_t *server = cake__server_of(context);
     cake__acl_outcome_t refusal;
     if (session->state.is_in_multi) {
         cake__reply_error(&call->reply, "ERR users cannot change in a transaction; send the command on its own");
@@ -45,7 +57,7 @@ static void start_change(cake__resp_call_t *call, cake__acl_edit_t edit)
                 CAKE__QUOTED(edit.words[i]));
             return;
         }
-        if (cake__find_configured_user(context, edit.words[i]) != NULL) {
+        if (cake__find_configured_user(context, edit.words[i]) != NULL && !changes_only_credentials(server, &edit)) {
             cake__reply_error(&call->reply,
                               "ERR user '%.*s' is defined in the aclfile or in redis.conf: edit the aclfile and send "
                               "SIGHUP to the server, or edit redis.conf and restart the node",
@@ -57,7 +69,7 @@ static void start_change(cake__resp_call_t *call, cake__acl_edit_t edit)
     const bool is_configured = user != NULL && user->created == CAKE__ACL_CONFIGURED;
     edit.commands = &context->runtime.table;
     edit.has_file = context->users != NULL;
-    edit.has_file_admin = is_configured || has_administrator(context->users);
+    edit.has_file_admin = (is_configured && user != &server->composed_default) || has_administrator(context->users);
     const cake__command_t *command = cake__command_find(edit.commands, call->argv[0]);
     const cake__acl_author_t author = {user == &cake__acl_superuser || is_configured ? NULL : user,
                                        session->access.login, command,

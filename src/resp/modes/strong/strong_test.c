@@ -39,6 +39,26 @@ static int close_trio(void **state)
     return 0;
 }
 
+/* Node 3 starts again with other prefixes, so it must not grant a lock that is a register on the other nodes. */
+static void a_node_with_other_strong_keys_rejects_commands(void **state)
+{
+    static const char *const same_keys[] = {"lock:", "lock:a", "token:"}, *const other_keys[] = {"token:"};
+    trio_t *trio = *state;
+    for (int differs = 0; differs <= 1; differs++) {
+        cake_redis_options_t options = CAKE_REDIS_OPTIONS_INIT;
+        options.registers = trio->voting.nodes[3].registers;
+        options.strong_prefixes = differs ? other_keys : same_keys;
+        options.strong_prefix_count = differs ? CAKE_COUNT_OF(other_keys) : CAKE_COUNT_OF(same_keys);
+        client_close(&trio->clients[3]);
+        assert_int_equal(cake_node_remove_extension(trio->voting.cluster.members[3].store->node, "datacake.redis"), 0);
+        (void)cluster_answer_with(&trio->voting.cluster, 3, options);
+        cake__world_run_for(trio->voting.cluster.world, 3000 * CAKE_NS_PER_MS); /* Gossip spreads the modes. */
+        client_open(&trio->clients[3], &trio->voting.cluster, 3);
+        assert_contains(&trio->clients[3], "GET lock:a", differs ? "-MISCONF database 0 has other strong keys" : NIL);
+    }
+    assert_answer(&trio->clients[1], "GET lock:a", NIL);
+}
+
 static client_t *on(void **state, int id)
 {
     return &((trio_t *)*state)->clients[id];
@@ -338,6 +358,7 @@ int main(void)
         ON_THREE(a_long_script_gets_the_configured_time),
         ON_THREE(plain_commands_are_one_call_each),
         ON_THREE(of_two_nodes_one_gets_the_lock),
+        ON_THREE(a_node_with_other_strong_keys_rejects_commands),
         ON_THREE(incr_gives_each_number_once),
         ON_THREE(scripts_and_transactions_run_again_when_overtaken),
         ON_THREE(a_lease_ends_late_never_early),
