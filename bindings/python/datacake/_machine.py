@@ -12,6 +12,7 @@ from . import _c, errors
 from ._c import ffi, lib
 from ._runtime import Runtime
 from ._values import BYTES, Codec
+from ._waiting import start_thread
 
 KINDS_MAX = 63  # The C library accepts one more, which the consistent Redis databases may need.
 _MESSAGE_MAX = 1000
@@ -236,7 +237,7 @@ class MachineHost:
         lib.machine_host_close(self._host)
 
     def _start_thread(self) -> None:
-        MachineThread(target=self._serve, name=f"datacake-{self._node_id}-machine", daemon=True).start()
+        start_thread(MachineThread(target=self._serve, name=f"datacake-{self._node_id}-machine", daemon=True))
 
     def _serve(self) -> None:
         call, outcome, output = ffi.NULL, lib.MACHINE_OK, b""

@@ -11,7 +11,7 @@ from typing import Any
 from . import _c, errors
 from ._c import Letter, ffi, lib
 from ._transport import Transport
-from ._waiting import Deliver, briefly, delivery
+from ._waiting import Deliver, briefly, delivery, start_thread
 
 _LOG_LEVELS = (logging.DEBUG, logging.INFO, logging.WARNING, logging.ERROR)
 _LOG_LINES = 1024  # that wait for handlers; more are dropped
@@ -51,8 +51,8 @@ class Runtime:
             raise errors.InvalidError("a node can be started only once; create a new Node")
         self.gate.process = os.getpid()
         _running.add(self)
-        self._courier.start()
-        self._scribe.start()
+        start_thread(self._courier)
+        start_thread(self._scribe)
 
     def close(self) -> None:
         if self.gate.process == os.getpid():

@@ -20,7 +20,7 @@ from ._service import Method, Service, rpc_name
 from ._stream import Stream, check_size
 from ._transport import Event, Reader, Transport, error_code, error_message, new_inbox
 from ._values import BYTES, Duration
-from ._waiting import block, block_each, is_blocking
+from ._waiting import block, block_each, is_blocking, start_thread
 
 _log = logging.getLogger("datacake")
 _current: contextvars.ContextVar[tuple["_Server", int, int]] = contextvars.ContextVar("datacake.current_call")
@@ -112,7 +112,7 @@ class _Server:
         if False in self._inboxes:
             self._add_thread()
         if True in self._inboxes and is_blocking.get():
-            threading.Thread(target=self._run_own_loop, name=f"datacake-{self.name}-asyncio", daemon=True).start()
+            start_thread(threading.Thread(target=self._run_own_loop, name=f"datacake-{self.name}-asyncio", daemon=True))
         elif True in self._inboxes:
             self._attach(asyncio.get_running_loop())
         await self.transport.finish(pending, f"cannot add service {self.name}")
@@ -121,11 +121,12 @@ class _Server:
         if self._unstarted_threads.acquire(blocking=False):
             self._idle_threads.append(None)
             try:
-                threading.Thread(target=self._work, name=f"datacake-{self.name}", daemon=True).start()
-            except RuntimeError as error:  # The existing threads continue to serve the calls.
+                start_thread(threading.Thread(target=self._work, name=f"datacake-{self.name}", daemon=True))
+            except (RuntimeError, errors.ClosedError) as error:  # The existing threads continue to serve the calls.
                 self._idle_threads.pop()
                 self._unstarted_threads.release()
-                _log.warning("service %s cannot start a worker thread: %s", self.name, error)
+                if not isinstance(error, errors.ClosedError):
+                    _log.warning("service %s cannot start a worker thread: %s", self.name, error)
 
     def _work(self) -> None:
         """A worker takes one call at a time and leaves another worker idle, so a slow handler delays no other call."""

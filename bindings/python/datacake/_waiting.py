@@ -3,16 +3,19 @@
 Under asyncio they suspend it. Under `block` they hold up the thread instead, so it ends without ever being suspended.
 """
 import asyncio
+import atexit
 import concurrent.futures
 import contextlib
 import contextvars
 import math
+import os
 import queue
 import threading
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from typing import Any, TypeVar
 
+from . import errors
 from ._c import seconds
 from ._values import Duration
 
@@ -20,6 +23,33 @@ T = TypeVar("T")
 Deliver = Callable[[Any], None]  # any thread may call it, also when nobody waits any more
 
 is_blocking = contextvars.ContextVar("datacake.is_blocking", default=False)
+
+
+class _ThreadStarts:
+    """Before version 3.11.6, Python crashes if a thread begins to run while the interpreter is being finalized. The exit
+    therefore waits for a start that is in progress. Only the main thread, which finalizes, may start threads afterward.
+    """
+
+    def __init__(self) -> None:
+        self.reset()
+        os.register_at_fork(after_in_child=self.reset)
+        atexit.register(self.end)  # Handlers run in reverse order, so this one runs after the nodes have closed.
+
+    def reset(self) -> None:
+        self._lock, self._has_ended = threading.RLock(), False
+
+    def end(self) -> None:
+        with self._lock:
+            self._has_ended = True
+
+    def start(self, thread: threading.Thread) -> None:
+        with self._lock:
+            if self._has_ended and threading.current_thread() is not threading.main_thread():
+                raise errors.ClosedError("the interpreter is exiting")
+            thread.start()  # The call returns when the thread runs.
+
+
+start_thread = _ThreadStarts().start
 
 
 def block(operation: Awaitable[T]) -> T:

@@ -55,6 +55,25 @@ class CallsInFlight(unittest.TestCase):
     def test_the_interpreter_exits(self):
         self.check("")
 
+    def test_the_exit_waits_for_a_worker_that_is_starting(self):
+        """The worker's start continues only when the exit has begun. Python 3.11.2 would crash if it ran any later."""
+        self.check("""
+            import atexit
+            entered, exiting, events = threading.Event(), threading.Event(), []
+            class Late(threading.Thread):
+                def start(self):
+                    entered.set()
+                    exiting.wait()
+                    super().start()
+                    events.append("started")
+            threading.Thread(target=datacake._waiting.start_thread, args=[Late(daemon=True)], daemon=True).start()
+            entered.wait()
+            node.close()
+            atexit.register(exiting.set)
+            atexit._run_exitfuncs()
+            assert events == ["started"]
+        """)
+
     def test_a_forked_child_gets_closed_errors_and_the_parent_continues(self):
         self.check("""
             if os.fork() == 0:

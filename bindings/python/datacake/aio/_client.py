@@ -12,7 +12,7 @@ from .._service import rpc_name
 from .._stream import Stream, check_size
 from .._transport import Pending, new_id
 from .._values import Codec, Duration, Level, V
-from .._waiting import block, is_blocking
+from .._waiting import block, is_blocking, start_thread
 from ._cluster import node_id
 
 _PATHS_MAX = 1024
@@ -96,7 +96,7 @@ class Client(Generic[V]):
             await transport.finish(pending, about)
             sender = self._send(stream, id, requests, failures)
             if is_blocking.get():
-                threading.Thread(target=block, args=[sender], name="datacake-stream", daemon=True).start()
+                start_thread(threading.Thread(target=block, args=[sender], name="datacake-stream", daemon=True))
             else:
                 task = asyncio.create_task(sender)
             async for response in stream.read():

@@ -10,7 +10,7 @@ from .._c import ffi, lib
 from .._machine import MachineThread, StateMachine, checked_name, decode_result, kind_of
 from .._runtime import Runtime, through
 from .._values import BYTES, Codec
-from .._waiting import Deliver, briefly, delivery
+from .._waiting import Deliver, briefly, delivery, start_thread
 
 _EXPLANATIONS = {
     "CAKE_ENOTFOUND": "the group does not exist; to create it, pass its state machine to Node.group and send a request",
@@ -130,7 +130,8 @@ class Group:
             deliver(lib.group_snapshot(runtime.gate, runtime.node[0], name, is_canceled, message))
 
         try:
-            err = await delivery(lambda deliver: threading.Thread(target=run, args=[deliver], daemon=True).start())
+            err = await delivery(
+                lambda deliver: start_thread(threading.Thread(target=run, args=[deliver], daemon=True)))
         finally:
             lib.cancellation_request(is_canceled)
         if _c.text(lib.cake_err_name(err)) == "CAKE_EUNAVAILABLE":  # The code has no exception class of its own.

@@ -9,7 +9,7 @@ from .. import _c, errors
 from .._c import Letter, ffi, lib
 from .._runtime import Runtime, through
 from .._values import TEXT, Codec, Duration, Entry, V
-from .._waiting import Deadline, Deliver, delivery
+from .._waiting import Deadline, Deliver, delivery, start_thread
 
 T = TypeVar("T")
 _UPDATE_TRIES = 1000
@@ -222,7 +222,7 @@ class Lock:
 
         def order(taken: Deliver) -> None:
             holds.append(_Hold(self, deadline, taken))
-            holds[0].start()
+            start_thread(holds[0])
 
         try:
             err = await delivery(order)
