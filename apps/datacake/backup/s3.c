@@ -24,8 +24,8 @@ static int send_with_query(location_t *location, s3_request_t *request, text_t *
 
 /* ---- Uploading --------------------------------------------------------------------------------------------------- */
 
-/* All providers allow 10,000 parts of 5 MiB to 5 GiB, and Cloudflare R2 demands parts of equal size. A file of uncertain
- * size therefore gets larger parts, which grow only if the upload would otherwise run out of part numbers. */
+/* All providers allow 10,000 parts of 5 MiB to 5 GiB, and Cloudflare R2 demands parts of equal size. A file of
+ * uncertain size therefore gets larger parts, which grow only if the upload would otherwise run out of part numbers. */
 uint64_t s3_part_bytes(location_size_t size, unsigned number)
 {
     const uint64_t least_mib = size.is_exact ? PART_MIN_MIB : UNCERTAIN_PART_MIN_MIB;

@@ -12,11 +12,11 @@
 #include <expat.h>
 
 #define ATTEMPTS_MAX           4u
-#define THROTTLED_ATTEMPTS_MAX 9u /* Without Retry-After, the pauses add up to about a minute. */
+#define THROTTLED_ATTEMPTS_MAX 9u /* The usual pauses add up to about a minute. */
 #define FIRST_PAUSE_MS         200u
 #define PAUSE_MAX_S            60
 #define PAUSE_STEP_NS          20000000L
-#define SILENCE_S              10u /* The owner of the location learns of a server that has been silent for this long. */
+#define SILENCE_S              10u /* A server that has been silent for this long is reported as a delay. */
 #define CONNECT_TIMEOUT_S      10L
 #define CLEANUP_TIMEOUT_S      3L
 /* A transfer fails if it is slower than STALL_BYTES per second for STALL_S. Joining the parts of an upload can take

@@ -250,10 +250,14 @@ static int refuse_unknown(redis_conf_t *conf, const origin_t *origin, const char
     return refuse(conf, origin, "unknown directive %s; correct or remove the line", name);
 }
 
+static bool is_harmless(const directive_t *directive, const char *value)
+{
+    return directive->words != NULL && strcasecmp(value, directive->words) == 0;
+}
+
 static int apply_value(redis_conf_t *conf, const origin_t *origin, const directive_t *directive, const char *name,
                        const char *value)
 {
-    const bool is_harmless = directive->words != NULL && strcasecmp(value, directive->words) == 0;
     switch (directive->kind) {
     case DIRECTIVE_NUMBER:
     case DIRECTIVE_SIZE:
@@ -269,9 +273,11 @@ static int apply_value(redis_conf_t *conf, const origin_t *origin, const directi
     case DIRECTIVE_NO_EFFECT:
         return note_ignored(conf, &conf->without_effect, name);
     case DIRECTIVE_UNSUPPORTED:
-        return is_harmless ? 0 : note_ignored(conf, &conf->unsupported, name);
+        return is_harmless(directive, value) ? 0 : note_ignored(conf, &conf->unsupported, name);
     case DIRECTIVE_REFUSED:
-        return is_harmless ? 0 : refuse(conf, origin, "%s is not supported; %s", directive->name, directive->advice);
+        return is_harmless(directive, value)
+                   ? 0
+                   : refuse(conf, origin, "%s is not supported; %s", directive->name, directive->advice);
     default:
         return store(conf, directive->setting, value);
     }

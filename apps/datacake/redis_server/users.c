@@ -1,4 +1,4 @@
-/* users.c translates the passwords and the users of a redis.conf, and protects the two ports that Redis does not have. */
+/* users.c translates the passwords and users of a redis.conf, and protects the two ports that Redis lacks. */
 #include "datadir/for_server.h"
 #include "input/users_file.h"
 #include "redis_server/launch.h"
@@ -152,7 +152,7 @@ static int use_secret(launch_t *launch, const char *flag, const char *name, cons
 }
 
 /* ACL users, and the permissions of a Unix socket, protect only the Redis port. Every local user can reach a loopback
- * port, so the HTTP port and the port for other nodes then get secrets of their own, unless a flag asks for the port. */
+ * port, so the HTTP port and the port for other nodes then get their own secrets, unless a flag asks for the port. */
 int launch_protect_other_ports(launch_t *launch)
 {
     const args_t *args = &launch->args;

@@ -161,6 +161,8 @@ static bool offer_node(cake__resp_server_t *server)
 /* Returns false, and replies with the error, if the node has no address that it could report to this client. */
 static bool check_address(cake__resp_call_t *call)
 {
+    if (!cake__has_client(cake__session_of(call))) /* The leader runs the command for a client of any node. */
+        return cake__reject(call, "ERR SENTINEL cannot report an address in a transaction or script; send it alone");
     const cake__sentinel_t *sentinel = &cake__client_of(call)->server->sentinel;
     const cake_addr_t *peer = &cake__session_of(call)->peer;
     if (sentinel->port == 0)
@@ -174,9 +176,9 @@ static bool check_address(cake__resp_call_t *call)
 
 static void reply_address(cake__resp_call_t *call)
 {
-    const cake__sentinel_t *sentinel = &cake__client_of(call)->server->sentinel;
     if (!check_address(call))
         return;
+    const cake__sentinel_t *sentinel = &cake__client_of(call)->server->sentinel;
     if (!offer_node(cake__client_of(call)->server)) { /* The client then asks the next node. */
         cake__reply_null_array(&call->reply);
         return;
@@ -189,9 +191,9 @@ static void reply_address(cake__resp_call_t *call)
 static void reply_master(cake__resp_call_t *call)
 {
     const cake__reply_t *reply = &call->reply;
-    const cake__sentinel_t *sentinel = &cake__client_of(call)->server->sentinel;
     if (!check_address(call))
         return;
+    const cake__sentinel_t *sentinel = &cake__client_of(call)->server->sentinel;
     if (call->argc == 2)
         cake__reply_array(reply, 1);
     cake__reply_map(reply, 6);
