@@ -193,6 +193,7 @@ CHANGED_SINCE_0_4_0: list[Change] = [
         "keyspace create refuses the keyspace of a consistent database",
     ),
     *allow_binary_keys("operations/files_test.py"),
+    Change("http/access_test.py", "if listed != documented:", "if not listed >= documented:", "there are new commands"),
     Change("operations/redis_command_test.py",
            """        refused(check(cluster, conf=conf), 2, "another password")\n""",
            """        assert check(cluster, conf=conf).status == 0\n""", "redis.conf may define users"),
