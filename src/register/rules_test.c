@@ -291,9 +291,9 @@ static void many_that_form_a_set_far_apart_do_not_stop_each_other_for_ever(void 
     asking_t asked[CLUSTER_MAX + 1];
     const cake_register_request_t get = {.size = sizeof get, .keyspace = "ks", .key = cake_key_str("a")};
     voting_begin(&voting, CLUSTER_MAX, NULL);
-    pass_ms(&voting, 2 * PATIENCE_MS);
     cake__world_set_faults(voting.cluster.world,
                            &(cake__faults_t){.stall_rate = 1, .stall_max_ns = 700 * CAKE_NS_PER_MS});
+    assert_int_equal(state_of(&voting, 1).set, 0);
     for (int id = 1; id <= CLUSTER_MAX; id++)
         assert_int_equal(cake_register_async(voting.nodes[id].registers, &get, on_result, &asked[id]), 0);
     pass_ms(&voting, 90000);
