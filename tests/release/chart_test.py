@@ -18,6 +18,9 @@ OTHER_VALUES = {
     "extraVolumeMounts": [{"name": "tls", "mountPath": "/tls"}], "podAnnotations": {"a": "b"},
     "nodeSelector": {"disk": "ssd"}, "tolerations": [{"key": "database", "operator": "Exists"}],
 }
+# An upgrade from version 0.4.0 with --reuse-values has none of these values.
+NEWER_VALUES = {"drainTimeoutSeconds": 1800, "httpsSecretName": "https", "restoreFrom": "s3://acme/production",
+                "userId": 1000680000, "podLabels": {"team": "shop"}, "priorityClassName": "database"}
 
 
 def is_refused(setting):
@@ -36,8 +39,10 @@ use_tools(pathlib.Path(sys.argv[1]))
 helm("lint", "--strict")
 with tempfile.TemporaryDirectory() as work:
     values, manifest = pathlib.Path(work, "values.json"), pathlib.Path(work, "manifest.yaml")
-    values.write_text(json.dumps(OTHER_VALUES))
-    manifest.write_text(helm("template", "cake") + helm("template", "other", "--values", values))
+    values.write_text(json.dumps(OTHER_VALUES | NEWER_VALUES))
+    default = helm("template", "cake")
+    manifest.write_text(default + helm("template", "other", "--values", values))
     print(run("kubernetes-validate", "--strict", "-k", KUBERNETES, manifest))
-for mistake in ("replicas=0", "replicaCount=5", "spread=no"):
+assert helm("template", "cake", "--set", ",".join(f"{name}=null" for name in NEWER_VALUES)) == default
+for mistake in ("replicas=0", "replicaCount=5", "spread=no", "userId=0"):
     assert is_refused(mistake), mistake

@@ -18,8 +18,9 @@ PASSWORD = "correct-horse-battery"
 
 def render(*settings):
     import yaml  # The function use_tools installs the package.
-    text = helm("template", "cake", "--set", ",".join(["shutdownDelaySeconds=0", *settings]))
-    return {document["kind"]: document for document in yaml.safe_load_all(text)}
+    text = helm("template", "cake", "--namespace=default", "--set", ",".join(["shutdownDelaySeconds=0", *settings]))
+    return {document["kind"]: document for document in yaml.safe_load_all(text)
+            if document["metadata"]["name"] != "cake-trial"}
 
 
 class Pod(Container):
@@ -89,7 +90,8 @@ class Kubernetes:
 
     def publish(self):
         with self.hosts.open("r+") as file:  # A node must never read an empty file.
-            file.write("".join(f"{pod.ip} cake-{i}.cake-nodes\n" for i, pod in self.pods.items()).ljust(1000))
+            file.write("".join(f"{pod.ip} cake-{i}.cake-nodes cake-{i}.cake-nodes.default.svc\n"
+                               for i, pod in self.pods.items()).ljust(1000))
 
     def create(self, chart, *ordinals):
         self.pods.update({i: Pod(self, chart["StatefulSet"], i) for i in ordinals})
@@ -150,14 +152,21 @@ def story(kubernetes):
     kubernetes.wait()
     assert witness.exists() and pods[4].redis("INCR n") == ":4"
 
-    print("A scale-down drains the pod before the pod stops.")
+    print("A scale-down drains nothing if it needs a confirmation, or if a pod is down.")
     wait_for("the fourth replica", lambda: all(pod.status("replicas") == "4" for pod in pods.values()))
+    fails(kubernetes.hook(render("replicas=1")), "tolerate fewer failures")
+    succeeds(kubernetes.delete(4))
+    fails(kubernetes.hook(three), "datacake forget 4")
+    assert pods[1].status("replicas") == "4"
+    kubernetes.create(four, 4)
+    kubernetes.wait()
+
+    print("A scale-down drains the pod before the pod stops.")
     succeeds(kubernetes.hook(three))
     succeeds(kubernetes.delete(4))
     assert pods[1].status("replicas") == "3"
 
-    print("Fewer voters need a confirmation.")
-    fails(kubernetes.hook(render("replicas=1")), "tolerate fewer failures")
+    print("A confirmation allows fewer voters.")
     succeeds(kubernetes.hook(render("replicas=1", "allowFewerVoters=true")))
     succeeds(kubernetes.delete(3))
     succeeds(kubernetes.delete(2))

@@ -18,8 +18,22 @@ redisCluster: false
 # Lets a scale-down reduce the number of voters, after which the cluster tolerates fewer failures.
 allowFewerVoters: false
 
+# A scale-down fails after this time. Keep it 60 seconds below the --timeout of Helm, whose default is 5 minutes.
+drainTimeoutSeconds: 240
+
 # The name of an existing Secret with the entries `password` and `cluster.key`. Default: the name of the release.
 secretName: ""
+
+# Enables HTTPS with the entries `tls.crt`, `tls.key` and `ca.crt` of this existing Secret. The certificate must name
+# *.RELEASE-nodes.NAMESPACE.svc, and the names that your clients use. For TLS on the Redis port, also add
+# --redis-cert=/etc/datacake-https/tls.crt and --redis-key=/etc/datacake-https/tls.key to `extraArgs`.
+httpsSecretName: ""
+
+# An installation starts from this backup, which is a location in S3 or a path in `extraVolumeMounts`.
+restoreFrom: ""
+
+# The user ID and the group ID of the pods. The volumes belong to that group.
+userId: 7001
 
 # With `required`, each pod needs its own machine. With `preferred`, pods share a machine if there are too few.
 spread: required
@@ -35,7 +49,7 @@ resources:
 # A pod that is stopping continues to serve for this time, while the Service stops routing to it.
 shutdownDelaySeconds: 5
 
-# Further flags of `datacake redis`, such as --maxmemory=4gb.
+# Further flags of `datacake redis`, such as --maxmemory=4gb or --backup-to=s3://BUCKET/PREFIX.
 extraArgs: []
 
 # The following values go into the pod unchanged.
@@ -43,5 +57,7 @@ envFrom: []
 extraVolumes: []
 extraVolumeMounts: []
 podAnnotations: {}
+podLabels: {}
+priorityClassName: ""
 nodeSelector: {}
 tolerations: []

@@ -1,3 +1,4 @@
+{{- $timeout := .Values.drainTimeoutSeconds | default 240 | int64 -}}
 # A pod cannot tell whether it is being removed or restarted. Helm therefore runs this job before it changes the
 # StatefulSet, and changes nothing if the job fails.
 apiVersion: batch/v1
@@ -9,13 +10,17 @@ metadata:
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
 spec:
   backoffLimit: 0
+  # The script ends earlier and leaves its log. This limit also ends a job whose pod cannot start.
+  activeDeadlineSeconds: {{ add $timeout 45 }}
   template:
     spec:
       {{- include "datacake.pod" . | nindent 6 }}
       restartPolicy: Never
+      terminationGracePeriodSeconds: 1 # The shell is process 1, and so ignores SIGTERM.
       containers:
         - name: scale-down
           {{- include "datacake.container" . | nindent 10 }}
+          workingDir: / # Only the user 7001 can enter the directory of the image.
           command:
             - sh
             - -c
@@ -29,10 +34,13 @@ spec:
             - --confirm
             {{- end }}
           env:
+            - {name: SCHEME, value: {{ include "datacake.scheme" . }}}
+            - {name: DOMAIN, value: {{ include "datacake.domain" . | quote }}}
+            - {name: TIMEOUT_S, value: {{ quote $timeout }}}
             {{- include "datacake.login" . | nindent 12 }}
           resources:
             requests: {cpu: 10m, memory: 32Mi}
           volumeMounts:
-            - {name: secret, mountPath: /etc/datacake, readOnly: true}
+            {{- include "datacake.secretMounts" . | nindent 12 }}
       volumes:
-        {{- include "datacake.secret" . | nindent 8 }}
+        {{- include "datacake.secrets" . | nindent 8 }}

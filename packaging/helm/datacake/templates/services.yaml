@@ -28,3 +28,15 @@ spec:
     - {name: http, port: 8001, targetPort: http}
     - {name: rpc, port: 7001, protocol: TCP}
     - {name: gossip, port: 7001, protocol: UDP}
+---
+# This name resolves only while a pod is ready and is not being deleted. The scripts of the pods look it up.
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ include "datacake.name" . }}-ready
+  labels: {{ include "datacake.labels" . }}
+spec:
+  clusterIP: None
+  selector: {{ include "datacake.labels" . }}
+  ports:
+    - {name: rpc, port: 7001} # Monitoring that selects the port `http` must not find the pods once more.

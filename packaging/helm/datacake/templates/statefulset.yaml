@@ -1,13 +1,36 @@
-{{- $name := include "datacake.name" . }}
-{{- $seeds := min 3 .Values.replicas | int -}}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
-  name: {{ $name }}
+  name: {{ include "datacake.name" . }}
   labels: {{ include "datacake.labels" . }}
 spec:
-  serviceName: {{ $name }}-nodes
   replicas: {{ .Values.replicas }}
+  {{- include "datacake.statefulSet" . }}
+
+{{- define "datacake.nodeMounts" -}}
+- {name: data, mountPath: /var/lib/datacake}
+{{ include "datacake.secretMounts" . }}
+- {name: temporary, mountPath: /tmp}
+{{- range .Values.extraVolumeMounts }}
+- {{ toJson . }}
+{{- end }}
+{{- end }}
+
+{{- define "datacake.nodeVariables" -}}
+- name: NODE_ID
+  valueFrom:
+    fieldRef: {fieldPath: "metadata.labels['apps.kubernetes.io/pod-index']"}
+- {name: READY_SERVICE, value: {{ include "datacake.name" . }}-ready}
+{{- end }}
+
+{{- /* The trial in checks.yaml has the same specification. */}}
+{{- define "datacake.statefulSet" }}
+{{- $name := include "datacake.name" . }}
+{{- $seeds := min 3 .Values.replicas | int }}
+{{- $scheme := include "datacake.scheme" . | upper }}
+{{- $selector := (include "datacake.labels" . | printf "labels: %s" | fromYaml).labels }}
+{{- $localName := printf "localhost.%s" (include "datacake.domain" .) }}
+  serviceName: {{ $name }}-nodes
   ordinals: {start: 1} # The pod ordinal is the node ID, and node IDs start at 1.
   podManagementPolicy: Parallel # The first pod cannot become ready on its own.
   updateStrategy: {type: RollingUpdate}
@@ -18,7 +41,7 @@ spec:
     matchLabels: {{ include "datacake.labels" . }}
   template:
     metadata:
-      labels: {{ include "datacake.labels" . }}
+      labels: {{ merge $selector (.Values.podLabels | default dict) | toJson }}
       annotations: {{ toJson .Values.podAnnotations }}
     spec:
       {{- include "datacake.pod" . | nindent 6 }}
@@ -45,6 +68,29 @@ spec:
           whenUnsatisfiable: ScheduleAnyway
           labelSelector:
             matchLabels: {{ include "datacake.labels" . }}
+      {{- if .Values.httpsSecretName }}
+      # The certificate covers this name, through which commands reach their own node even while DNS is down.
+      hostAliases:
+        - {ip: 127.0.0.1, hostnames: [{{ $localName }}]}
+      {{- end }}
+      {{- if .Values.restoreFrom }}
+      initContainers: # The startup probe does not limit the time of an init container.
+        - name: restore
+          {{- include "datacake.container" . | nindent 10 }}
+          command:
+            - sh
+            - -c
+            - |
+              {{- .Files.Get "scripts/restore.sh" | trim | nindent 14 }}
+            - restore
+          args: [{{ quote .Values.restoreFrom }}, {{ quote .Values.replicas }}]
+          env:
+            {{- include "datacake.nodeVariables" . | nindent 12 }}
+          envFrom: {{ toJson .Values.envFrom }}
+          resources: {{ toJson .Values.resources }}
+          volumeMounts:
+            {{- include "datacake.nodeMounts" . | nindent 12 }}
+      {{- end }}
       containers:
         - name: datacake
           {{- include "datacake.container" . | nindent 10 }}
@@ -62,9 +108,14 @@ spec:
             - --public=$(POD_IP):7001
             - --machine=$(MACHINE)
             - --http=0.0.0.0:8001
+            {{- if .Values.httpsSecretName }}
+            - --http-cert=/etc/datacake-https/tls.crt
+            - --http-key=/etc/datacake-https/tls.key
+            - --http-name={{ $localName }}
+            {{- end }}
             - --requirepass-file=/etc/datacake/password
             - --cluster-key=/etc/datacake/cluster.key
-            - --bootstrap-expect={{ $seeds }}
+            - --bootstrap-expect={{ if .Values.restoreFrom }}0{{ else }}{{ $seeds }}{{ end }}
             {{- range until $seeds }}
             - --join={{ $name }}-{{ add1 . }}.{{ $name }}-nodes
             {{- end }}
@@ -79,9 +130,7 @@ spec:
             - {{ quote . }}
             {{- end }}
           env:
-            - name: NODE_ID
-              valueFrom:
-                fieldRef: {fieldPath: "metadata.labels['apps.kubernetes.io/pod-index']"}
+            {{- include "datacake.nodeVariables" . | nindent 12 }}
             - name: POD_IP
               valueFrom:
                 fieldRef: {fieldPath: status.podIP}
@@ -89,6 +138,9 @@ spec:
               valueFrom:
                 fieldRef: {fieldPath: status.hostIP}
             - {name: SHUTDOWN_DELAY_S, value: {{ quote .Values.shutdownDelaySeconds }}}
+            {{- if .Values.httpsSecretName }}
+            - {name: DATACAKE_HTTP, value: "https://{{ $localName }}:8001"}
+            {{- end }}
             {{- include "datacake.login" . | nindent 12 }}
           envFrom: {{ toJson .Values.envFrom }}
           ports:
@@ -100,15 +152,15 @@ spec:
             - {name: rpc, containerPort: 7001, protocol: TCP}
             - {name: gossip, containerPort: 7001, protocol: UDP}
           startupProbe: # A node with much data can take minutes to start.
-            httpGet: {path: /healthz, port: http}
+            httpGet: {path: /healthz, port: http, scheme: {{ $scheme }}}
             periodSeconds: 2
             failureThreshold: 300
           livenessProbe:
-            httpGet: {path: /healthz, port: http}
+            httpGet: {path: /healthz, port: http, scheme: {{ $scheme }}}
             timeoutSeconds: 5
             failureThreshold: 6
           readinessProbe:
-            httpGet: {path: /readyz, port: http}
+            httpGet: {path: /readyz, port: http, scheme: {{ $scheme }}}
             periodSeconds: 2
             failureThreshold: 2 # A node is briefly not ready while it syncs with a node that joins.
           lifecycle:
@@ -121,14 +173,9 @@ spec:
                     {{- .Files.Get "scripts/pre-stop.sh" | trim | nindent 20 }}
           resources: {{ toJson .Values.resources }}
           volumeMounts:
-            - {name: data, mountPath: /var/lib/datacake}
-            - {name: secret, mountPath: /etc/datacake, readOnly: true}
-            - {name: temporary, mountPath: /tmp}
-            {{- range .Values.extraVolumeMounts }}
-            - {{ toJson . }}
-            {{- end }}
+            {{- include "datacake.nodeMounts" . | nindent 12 }}
       volumes:
-        {{- include "datacake.secret" . | nindent 8 }}
+        {{- include "datacake.secrets" . | nindent 8 }}
         - {name: temporary, emptyDir: {}}
         {{- range .Values.extraVolumes }}
         - {{ toJson . }}
@@ -143,3 +190,4 @@ spec:
         {{- end }}
         resources:
           requests: {storage: {{ quote .Values.storage.size }}}
+{{- end }}
