@@ -7,6 +7,7 @@
 #include "register/calls.h"
 #include "register/shard_planner.h"
 #include "store/catching_up/want.h"
+#include "store/sending/distributor.h"
 
 #define KEYS 60
 
@@ -577,6 +578,24 @@ static void a_plan_survives_the_crash_of_its_planner(void **state)
     voting_close(&voting);
 }
 
+/* A batch to a black hole fails only after its timeout, and the move may have ended by then. */
+static void a_batch_that_fails_after_the_move_leaves_no_lag(void **state)
+{
+    voting_t voting = {0};
+    open_one_shard(&voting, 2);
+    const int source = find_node(&voting, true), target = find_node(&voting, false);
+    fill(&voting, source, 0, 1, CAKE_ALL);
+    const cake_dot_t dot = {shard_at(&voting, source)->held->actor, 1};
+    move_until(&voting, source, target, ERASING);
+    await_placement(&voting);
+    cake__acked_t *acked = cake__keyspace_acked(shard_at(&voting, source)->held, (uint16_t)target, true);
+    acked->missed_ns = 1;
+    acked->missed[0] = dot;
+    pass_ms(&voting, 15000);
+    assert_int_equal(cake__peer_oldest_ns(cake__peer_find(store_at(&voting, source), (uint16_t)target)), CAKE_NEVER);
+    voting_close(&voting);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -598,6 +617,7 @@ int main(void)
         cmocka_unit_test(shards_stay_spread_over_uneven_data_centers),
         cmocka_unit_test(a_replica_counts_in_the_data_center_that_it_has_restarted_in),
         cmocka_unit_test(a_keyspace_that_becomes_sharded_starts_no_session),
+        cmocka_unit_test(a_batch_that_fails_after_the_move_leaves_no_lag),
     };
     cmocka_set_test_filter(getenv("CAKE_TEST_ONLY"));
     return cmocka_run_group_tests(tests, NULL, NULL);

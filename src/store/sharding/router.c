@@ -29,13 +29,16 @@ static uint64_t plan_version(const cake_store_t *store)
     return store->sharding->version;
 }
 
+/* A batch can fail after this node has left the shard. The node then no longer polls the members, and would never learn
+ * that the peer has caught up. */
 static uint64_t oldest_missed_ns(const cake__peer_t *peer)
 {
     uint64_t oldest = CAKE_NEVER;
     for (size_t number = 0; number < peer->store->sharding->shard_count; number++) {
         const cake__store_shard_t *shard = peer->store->sharding->shards[number];
         const cake__acked_t *acked = cake__keyspace_acked(shard->held, peer->node_id, false);
-        if (acked != NULL && cake__acked_lacks_missed(acked) && cake__shard_sends_to(shard, peer->node_id))
+        if (shard->own != 0 && acked != NULL && cake__acked_lacks_missed(acked) &&
+            cake__shard_sends_to(shard, peer->node_id))
             oldest = cake__min_u64(oldest, acked->missed_ns);
     }
     return oldest;
