@@ -26,6 +26,12 @@ int fail(const args_t *args, int status, const char *format, ...)
     static const char no_memory[] = "datacake: out of memory\n";
     text_t line = TEXT_INIT(0); /* whole, however long: it may have what is to be typed again */
     va_list list;
+    if (args != NULL && args->message != NULL) {
+        va_start(list, format);
+        vsnprintf(args->message, ARGS_MESSAGE_MAX, format, list);
+        va_end(list);
+        return status;
+    }
     text_printf(&line, "datacake%s%s: ", args == NULL ? "" : " ", args == NULL ? "" : args->command->name);
     va_start(list, format);
     text_vprintf(&line, format, list);
@@ -310,6 +316,21 @@ size_t args_values(const args_t *args, const char *name, const char **out, size_
         count++;
     }
     return count;
+}
+
+int args_replace(args_t *args, const char *name, const char *const *values, size_t count)
+{
+    const flag_t *flag = find_flag(args->command, name);
+    size_t kept = 0;
+    assert(flag != NULL);
+    for (size_t i = 0; i < args->given_count; i++)
+        if (args->given[i].flag != flag)
+            args->given[kept++] = args->given[i];
+    args->given_count = kept;
+    int status = 0;
+    for (size_t i = 0; i < count && status == 0; i++)
+        status = args_add(args, flag, values[i], 0);
+    return status;
 }
 
 bool args_has(const args_t *args, const char *name)

@@ -49,6 +49,8 @@ typedef struct command {
 #define ARGS_FLAGS_MAX  64u  /* flags that a command knows */
 #define ARGS_VALUES_MAX 256u /* flags given in one call, repeats included */
 
+#define ARGS_MESSAGE_MAX 600u
+
 typedef struct args {
     const command_t *command;
     struct {
@@ -59,7 +61,8 @@ typedef struct args {
     size_t given_count;
     char *const *operands; /* the end of argv */
     size_t operand_count;
-    char *file; /* text of --config, which values point into */
+    char *file;    /* text of --config, which values point into */
+    char *message; /* If this buffer of ARGS_MESSAGE_MAX bytes is set, `fail` writes to it instead of printing. */
 } args_t;
 
 /* Reads argv[1...] by the command's table. Returns 0, or prints what is wrong and returns EXIT_USAGE. Call args_free in
@@ -72,6 +75,8 @@ void args_free(args_t *args);
  * functions return 0, or print an error and return EXIT_USAGE. */
 int args_add(args_t *args, const flag_t *flag, const char *value, unsigned line);
 int args_check_paths(const args_t *args);
+/* Replaces all values of the flag with this name. The caller keeps the strings. Returns the same as args_add. */
+int args_replace(args_t *args, const char *name, const char *const *values, size_t count);
 
 bool args_has(const args_t *args, const char *name);
 const char *args_value(const args_t *args, const char *name, const char *otherwise); /* the last one given */
@@ -103,7 +108,7 @@ extern const command_t serve_command, put_command, expire_command, drop_command,
     migrate_command, doctor_command, wait_command, replicas_command, recover_command;
 
 extern const command_t redis_command;
-extern const command_t convert_command, shards_command, keyspace_command;
+extern const command_t convert_command, shards_command, keyspace_command, config_command;
 
 extern const command_t *const commands[]; /* ends with NULL */
 extern const char exit_status_help[];

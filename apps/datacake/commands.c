@@ -20,25 +20,19 @@ const command_t manual_command = {
 };
 
 const command_t *const commands[] = {
-    &serve_command,    &redis_command,
-    &put_command,      &expire_command,
-    &get_command,      &del_command,
-    &ls_command,       &keyspaces_command,
-    &keyspace_command, &import_command,
-    &export_command,   &migrate_command,
-    &convert_command,  &members_command,
-    &status_command,   &doctor_command,
-    &watch_command,    &verify_command,
-    &wait_command,     &forget_command,
-    &replicas_command, &recover_command,
-    &demo_command,     &bench_command,
-    &sim_command,      &keygen_command,
-    &backup_command,   &restore_command,
-    &count_command,    &drop_command,
-    &user_command,     &register_command,
-    &lock_command,     &acceptors_command,
-    &groups_command,   &shards_command,
-    &manual_command,   NULL,
+    &serve_command,     &redis_command,     &put_command,
+    &expire_command,    &get_command,       &del_command,
+    &ls_command,        &keyspaces_command, &keyspace_command,
+    &import_command,    &export_command,    &migrate_command,
+    &convert_command,   &members_command,   &status_command,
+    &doctor_command,    &watch_command,     &verify_command,
+    &wait_command,      &forget_command,    &replicas_command,
+    &recover_command,   &demo_command,      &bench_command,
+    &sim_command,       &keygen_command,    &backup_command,
+    &restore_command,   &count_command,     &drop_command,
+    &user_command,      &register_command,  &lock_command,
+    &acceptors_command, &groups_command,    &shards_command,
+    &config_command,    &manual_command,    NULL,
 };
 
 const char exit_status_help[] =

@@ -1,11 +1,12 @@
-/* The cluster layer presents the store, the registers and the groups as one cluster. It has no protocol of its own,
- * and no program opens it: each call finds the parts that are open on the node.
+/* The cluster layer presents the store, the registers and the groups as one cluster. No program opens it:
+ * each call finds the parts that are open on the node.
  *
  *   health/          the signals and the findings of a node
  *   operations/      wait, forget, replicas, recover, and creating and copying keyspaces
  *   backup/          cake_backup and cake_restore
  *
- * The files in this folder serve those three modules:
+ * config_replica.h replicates the users and the settings, and for_server.h offers the settings to the server. The other
+ * files in this folder serve the three modules:
  *
  *   parts.c          finds the open parts                 shard_status.h   the state of the store's shards
  *   quorum_scan.c    scans that read a quorum             shard_port.h     the shards of the Redis port

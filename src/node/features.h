@@ -43,7 +43,9 @@
  *   STORE_SHARDS      follows the plan of the sharded keyspaces (store/sharding/shards.h)
  *   OWNERS            records who owns the buckets of a sharded database, and reports that after a recovery
  *   LINEAGES          records the lost shards of keyspaces and the lineage of each copy, closes a keyspace's name,
- *                     and refuses forwarded requests while its copy lags */
+ *                     and refuses forwarded requests while its copy lags
+ *   SETTINGS          follows the settings of the cluster, if it is a server (cluster/for_server.h), and deletes a
+ *                     stored setting of the consistent databases */
 #define CAKE__FEATURES(X)                                                                                              \
     X(TELLS, 0, "versions")                                                                                            \
     X(SETTLES, 1, "settling")                                                                                          \
@@ -65,7 +67,8 @@
     X(SHARDS, 32, "sharded databases")                                                                                 \
     X(STORE_SHARDS, 33, "sharded keyspaces")                                                                           \
     X(OWNERS, 34, "recorded owners of buckets")                                                                        \
-    X(LINEAGES, 35, "lost shards and lineages of keyspaces")
+    X(LINEAGES, 35, "lost shards and lineages of keyspaces")                                                           \
+    X(SETTINGS, 36, "cluster settings")
 
 typedef enum cake__feature {
 #define CAKE__FEATURE_ENUM(name, bit, text) CAKE__FEATURE_##name = (bit),

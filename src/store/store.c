@@ -312,7 +312,7 @@ static void fill_options(cake_store_options_t *options)
     options->queue_bytes = options->queue_bytes != 0 ? options->queue_bytes : 64u << 20;
     options->pending_bytes = options->pending_bytes != 0 ? options->pending_bytes : 256u << 20;
     options->max_value_bytes = options->max_value_bytes != 0 ? options->max_value_bytes : CAKE_VALUE_MAX_DEFAULT;
-    options->max_tombstones = options->max_tombstones != 0 ? options->max_tombstones : 4000000;
+    options->max_tombstones = options->max_tombstones != 0 ? options->max_tombstones : CAKE__MAX_TOMBSTONES;
     options->max_sessions = options->max_sessions != 0 ? options->max_sessions : 8;
     if (options->chunk_records == 0 || options->chunk_records > CAKE__CHUNK_RECORDS)
         options->chunk_records = CAKE__CHUNK_RECORDS;

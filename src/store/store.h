@@ -38,6 +38,8 @@
 #include "env/env.h"
 #include "node/node.h"
 
+#define CAKE__MAX_TOMBSTONES 4000000u /* This is the default of the option max_tombstones. */
+
 #define CAKE__STORE_SERVICE   "datacake.store"
 #define CAKE__STORE_EXTENSION "datacake.store"
 #define CAKE__MANY_MAX        65536u      /* documents in one call */

@@ -26,6 +26,8 @@ struct cake_user {
     size_t line;
     unsigned rights;
     cake__password_t password;
+    cake__password_t second_password; /* Only cake__users_of_passwords sets this member. */
+    bool has_second_password;
     cake_slice_t *limits; /* keyspaces, then prefixes; NULL: none */
     size_t keyspace_count, prefix_count;
 };

@@ -161,13 +161,13 @@ def test_the_values_of_config_set_can_be_in_the_file(cluster: Cluster) -> None:
         start(node, conf + "tracking-table-max-keys 0")
         client = Client(node.port)
         assert {name: client("CONFIG", "GET", name)[1].decode() for name in values} == values
-        assert "using tracking-table-max-keys" in node.log() and "CONFIG SET" not in node.log()
+        assert "using tracking-table-max-keys" in node.log() and "config unset" not in node.log()
         assert client("CONFIG", "SET", "maxmemory", "200000000") == b"OK"
         node.stop()
         start(node, "maxmemory 500mb\ntimeout 1\nlua-time-limit 9\nmaxmemory-clients many",
               "--redis-script-timeout-ms", 7000)
-        node.wait_log('maxmemory is "200000000" because of CONFIG SET')
-        wait_for("the finding", lambda: b"CONFIG SET maxmemory 524288000" in node.run("doctor").out)
+        node.wait_log('maxmemory is "200000000" in the cluster')
+        wait_for("the finding", lambda: b"config unset maxmemory" in node.run("doctor").out)
         assert "ignoring maxmemory-clients" in node.log() and Client(node.port).file.read() == b""
         assert Client(node.port)("CONFIG", "GET", "lua-time-limit")[1] == b"7000"
 

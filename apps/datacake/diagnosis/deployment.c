@@ -95,32 +95,69 @@ static void check_shared_flags(const survey_t *survey, findings_t *findings)
     }
 }
 
-/* Returns the node's configured value of a Redis setting, or NULL unless a stored value overrides it. */
-static const char *get_overridden(const survey_node_t *node, const char *name)
+/* ---- Stored settings --------------------------------------------------------------------------------------------- */
+
+/* Returns the nodes whose list of settings in the report has the name. */
+static node_set_t find_nodes_listing(const survey_t *survey, const char *list, const json_t *name)
 {
-    const json_t *overrides = json_object_get(survey_section(node, "redis"), "overrides");
-    for (size_t i = 0; i < json_array_size(overrides); i++) {
-        if (strcmp(text_of(json_array_get(overrides, i), "name"), name) == 0)
-            return text_of(json_array_get(overrides, i), "configured");
+    node_set_t nodes = {0};
+    SURVEY_FOR_EACH(node, survey)
+    {
+        const json_t *names = json_object_get(survey_section(node, "settings"), list);
+        for (size_t i = 0; i < json_array_size(names); i++) {
+            if (json_equal(json_array_get(names, i), name))
+                node_set_add(&nodes, node->member.node_id);
+        }
     }
-    return NULL;
+    return nodes;
 }
 
-/* The nodes that were started with the same value share one finding. */
-static void check_overrides(const survey_t *survey, const survey_node_t *node, findings_t *findings)
+/* The nodes that list the same setting share one finding, which the first of them adds. */
+static void check_settings_of(const survey_t *survey, const survey_node_t *node, findings_t *findings)
 {
-    const json_t *overrides = json_object_get(survey_section(node, "redis"), "overrides");
-    for (size_t i = 0; i < json_array_size(overrides); i++) {
-        const json_t *override = json_array_get(overrides, i);
-        const char *name = text_of(override, "name"), *configured = text_of(override, "configured");
-        const node_set_t nodes = find_nodes_with(survey, get_overridden, name, configured);
-        if (nodes.ids[0] == node->member.node_id)
+    const json_t *section = survey_section(node, "settings"), *name;
+    const uint16_t id = node->member.node_id;
+    size_t i;
+    json_array_foreach(json_object_get(section, "overridden"), i, name)
+    {
+        const node_set_t nodes = find_nodes_listing(survey, "overridden", name);
+        const char *text = json_is_string(name) ? json_string_value(name) : "";
+        const bool is_password = strcmp(text, "requirepass") == 0;
+        if (nodes.ids[0] == id)
             findings_add(findings, "setting_overridden", SEVERITY_ADVICE, nodes,
-                         "CONFIG SET has stored %s \"%s\", which overrides the configured value \"%s\" of %s.\n"
-                         "Update the configuration, or use its value again with: CONFIG SET %s %s",
-                         name, text_of(override, "stored"), configured, phrase_nodes(&nodes).text, name, configured);
+                         "The cluster has stored %s, which overrides the configured value of %s.\n"
+                         "Update the configuration%s%s",
+                         text, phrase_nodes(&nodes).text,
+                         is_password ? " before the next restart."
+                                     : ", or use its value again with: datacake config unset ",
+                         is_password ? "" : text);
     }
+    json_array_foreach(json_object_get(section, "needs_restart"), i, name)
+    {
+        const node_set_t nodes = find_nodes_listing(survey, "needs_restart", name);
+        if (nodes.ids[0] == id && json_is_string(name))
+            findings_add(findings, "setting_needs_restart", SEVERITY_WARNING, nodes,
+                         "The setting %s has changed since the start of %s.\nRestart the nodes, one at a time.",
+                         json_string_value(name), phrase_nodes(&nodes).text);
+    }
+    if (is_so(section, "has_problem"))
+        findings_add(findings, "settings_not_applied", SEVERITY_WARNING, node_set_of(id),
+                     "Node %u does not follow the settings of the cluster.\n"
+                     "To see the reason, read its log, or run datacake config on that node.",
+                     id);
 }
+
+static void check_settings(const survey_t *survey, findings_t *findings)
+{
+    SURVEY_FOR_EACH(node, survey)
+    check_settings_of(survey, node, findings);
+    if (is_so(survey_section(survey->local, "settings"), "is_rotating"))
+        findings_add(findings, "password_rotating", SEVERITY_ADVICE, (node_set_t){0},
+                     "The previous password is still valid.\n"
+                     "When all clients have the new one, run: datacake config unset previous-requirepass");
+}
+
+/* ---- Modes and versions ------------------------------------------------------------------------------------------ */
 
 static void check_database_modes(const survey_t *survey, findings_t *findings)
 {
@@ -254,8 +291,7 @@ void check_deployment(const survey_t *survey, findings_t *findings)
     check_database_modes(survey, findings);
     check_hidden_keys(survey, findings);
     check_shared_flags(survey, findings);
-    SURVEY_FOR_EACH(node, survey)
-    check_overrides(survey, node, findings);
+    check_settings(survey, findings);
     for (size_t i = 0; i < sizeof port_rules / sizeof port_rules[0]; i++)
         check_ports(survey, &port_rules[i], findings);
     check_size(survey, findings);

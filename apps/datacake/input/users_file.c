@@ -1,6 +1,8 @@
 /* users_file.c: see users_file.h. */
 #include "input/users_file.h"
 
+#include "datadir/for_server.h"
+
 #include <stdio.h>
 #include <string.h>
 
@@ -36,4 +38,13 @@ int password_read(const char *path, char password[CAKE_PASSWORD_MAX + 1], char m
         explicit_bzero(text.data, text.size);
     text_free(&text);
     return err;
+}
+
+bool password_to_rule(const char *password, char out[PASSWORD_RULE_MAX])
+{
+    _Static_assert(PASSWORD_RULE_MAX == 1 + CAKE__DIGEST_LEN + 1, "The rule must fit.");
+    cake__digest_t digest = cake__digest_begin();
+    cake__digest_add(&digest, password, strlen(password));
+    out[0] = '#';
+    return cake__digest_end(&digest, out + 1);
 }

@@ -214,8 +214,7 @@ static void free_launch(launch_t *launch)
 {
     for (size_t i = 0; i < launch->owned_count; i++)
         free(launch->owned[i]);
-    cake_users_release(launch->front.users);
-    explicit_bzero(launch->front.cluster_key, sizeof launch->front.cluster_key);
+    explicit_bzero(&launch->front.credential, sizeof launch->front.credential);
     acl_file_free(&launch->front.acl);
     text_free(&launch->front.warnings);
     text_free(&launch->front.notes);
@@ -258,7 +257,8 @@ static const flag_t flags[] = {
      "cluster of its own. Repeatable. Default port: 6379."},
     {"requirepass", "PASSWORD",
      "The password of the user \"default\", for Redis and HTTP clients. Without --cluster-key, the password also "
-     "protects the traffic between nodes, so all nodes need the same password. Default: no password."},
+     "protects the traffic between nodes, so all nodes need the same password. To change it, see datacake help config. "
+     "Default: no password."},
     {"requirepass-file", "FILE", "Reads that password from a file."},
     {"protected-mode", "MODE",
      "yes or no. With no, clients on other machines may connect without a password. Default: yes."},
@@ -281,7 +281,7 @@ const command_t redis_command = {
                "  datacake redis\n"
                "  datacake redis --port 6380 --dir b --join 6379\n"
                "  datacake redis --port 6381 --dir c --join 6379\n\n"
-               "To spread the keys of database 0 over the nodes, give each node --redis-db 0=consistent,sharded.",
+               "To spread the keys of database 0 over the nodes, run: datacake config set db.0 consistent,sharded",
     .flags = flags,
     .parses_arguments = true,
     .run = run,

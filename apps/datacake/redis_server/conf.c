@@ -6,6 +6,7 @@
 #include "command.h"
 #include "common/escape.h"
 #include "input/plain.h"
+#include "input/users_file.h"
 
 #include <ctype.h>
 #include <glob.h>
@@ -200,15 +201,6 @@ static bool is_plausible_name(const char *name)
            strspn(name, "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789-_.") == len;
 }
 
-bool redis_conf_hash_password(const char *password, char out[CONF_PASSWORD_RULE_MAX])
-{
-    _Static_assert(CONF_PASSWORD_RULE_MAX == 1 + CAKE__DIGEST_LEN + 1, "The rule must fit.");
-    cake__digest_t digest = cake__digest_begin();
-    cake__digest_add(&digest, password, strlen(password));
-    out[0] = '#';
-    return cake__digest_end(&digest, out + 1);
-}
-
 /* An ACL file has no quotes, so a password, which may contain spaces, becomes its digest. */
 static int add_user(redis_conf_t *conf, const origin_t *origin, char *const *words, size_t count)
 {
@@ -217,9 +209,9 @@ static int add_user(redis_conf_t *conf, const origin_t *origin, char *const *wor
         return refuse(conf, origin, "user requires a name before the rules");
     text_add(lines, "user");
     for (size_t i = 0; i < count; i++) {
-        char rule[CONF_PASSWORD_RULE_MAX];
+        char rule[PASSWORD_RULE_MAX];
         const bool is_password = *words[i] == '>' || *words[i] == '<';
-        if (is_password && !redis_conf_hash_password(words[i] + 1, rule))
+        if (is_password && !password_to_rule(words[i] + 1, rule))
             return run_out_of_memory(conf);
         if (!is_password && strchr(words[i], '\n') != NULL)
             return refuse(conf, origin, "a rule of the user contains a line break; remove it");

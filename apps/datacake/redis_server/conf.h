@@ -9,9 +9,8 @@
 #include "redis_server/directives.h"
 #include "resp/server/for_server.h"
 
-#define CONF_MESSAGE_MAX       1024u
-#define CONF_WORDS_MAX         1024u /* A directive may have this many values. */
-#define CONF_PASSWORD_RULE_MAX 66u   /* The rule has # and a SHA-256 digest in hexadecimal. */
+#define CONF_MESSAGE_MAX 1024u
+#define CONF_WORDS_MAX   1024u /* A directive may have this many values. */
 
 /* A zeroed struct is an empty configuration. */
 typedef struct redis_conf {
@@ -46,9 +45,6 @@ int redis_conf_set(redis_conf_t *conf, const char *name, char *const *words, siz
 const char *redis_conf_get(const redis_conf_t *conf, setting_t setting, const char *otherwise);
 /* Appends a path to out. As in Redis, a relative path starts at the setting `dir`. */
 void redis_conf_path(const redis_conf_t *conf, const char *path, text_t *out);
-
-/* Writes the ACL rule that adds this password. Returns false if the process is out of memory. */
-bool redis_conf_hash_password(const char *password, char out[CONF_PASSWORD_RULE_MAX]);
 
 void redis_conf_free(redis_conf_t *conf);
 

@@ -18,7 +18,6 @@ typedef struct launch {
     size_t owned_count;
     int status;  /* launch_add has failed with this exit status, or the status is 0. */
     bool is_new; /* The data directory has no data yet. */
-    char password_rule[CONF_PASSWORD_RULE_MAX];
 } launch_t;
 
 /* The next four functions print a failure, and keep it in launch->status. */

@@ -236,7 +236,8 @@ static int probe_address(const char *host, unsigned port)
 
 static bool is_redis_authenticated(const launch_t *launch)
 {
-    return launch->front.users != NULL || args_has(&launch->args, "users") || launch->front.acl.summary.requires_login;
+    return launch->front.has_default_user || args_has(&launch->args, "users") ||
+           launch->front.acl.summary.requires_login;
 }
 
 /* In protected mode, Redis without a password serves only local clients. */
@@ -465,7 +466,7 @@ static int check_port_is_free(const launch_t *launch, const endpoint_t *redis)
 int launch_choose_addresses(launch_t *launch)
 {
     const args_t *args = &launch->args;
-    const bool has_users = launch->front.users != NULL || args_has(args, "users");
+    const bool has_users = launch->front.has_default_user || args_has(args, "users");
     endpoint_t redis = {0};
     launch->front.trusts_network = strcmp(redis_conf_get(&launch->conf, SETTING_PROTECTED_MODE, "yes"), "no") == 0;
     int status = choose_seeds(launch);

@@ -7,17 +7,11 @@
 #include <errno.h>
 #include <stdio.h>
 #include <stdlib.h>
-#include <sys/random.h>
 #include <sys/stat.h>
 #include <unistd.h>
 
-#include <openssl/evp.h>
-
-/* The cluster key depends on these two values, so nodes with other values could not join. */
-#define KEY_SALT       "datacake redis cluster key"
-#define KEY_ITERATIONS 100000
-#define TOKEN_FILE     "datacake-http-token"
-#define KEY_FILE       "datacake-cluster-key"
+#define TOKEN_FILE "datacake-http-token"
+#define KEY_FILE   "datacake-cluster-key"
 
 bool launch_has_cluster_key(const launch_t *launch)
 {
@@ -53,34 +47,7 @@ static int read_acl(launch_t *launch)
 
 /* ---- The password ------------------------------------------------------------------------------------------------ */
 
-static int create_default_user(launch_t *launch, const char *password)
-{
-    uint8_t salt[CAKE_PASSWORD_SALT_LEN];
-    char hash[CAKE_PASSWORD_HASH_MAX], line[CAKE_PASSWORD_HASH_MAX + 32], message[CAKE_USERS_MESSAGE_MAX];
-    int err = getrandom(salt, sizeof salt, 0) == (ssize_t)sizeof salt ? 0 : CAKE_EIO;
-    if (err == 0)
-        err = cake_password_hash((cake_slice_t){password, strlen(password)}, salt, hash);
-    if (err == 0) {
-        (void)snprintf(line, sizeof line, "default %s admin\n", hash);
-        err = cake_users_parse((cake_slice_t){line, strlen(line)}, NULL, &launch->front.users, message);
-    }
-    return err == 0 ? 0 : fail(&launch->args, EXIT_OTHER, "cannot hash the password: %s", cake_strerror(err));
-}
-
-/* A password that protects the data must also protect the port for other nodes. The slow hash makes it expensive to
- * guess the password from recorded traffic. */
-static int derive_cluster_key(launch_t *launch, const char *password)
-{
-    server_front_t *front = &launch->front;
-    if (launch_has_cluster_key(launch))
-        return 0;
-    text_add(&front->notes, "the cluster key comes from requirepass, so all nodes need the same password\n");
-    front->has_cluster_key =
-        PKCS5_PBKDF2_HMAC(password, (int)strlen(password), (const unsigned char *)KEY_SALT, sizeof KEY_SALT - 1,
-                          KEY_ITERATIONS, EVP_sha256(), sizeof front->cluster_key, front->cluster_key) == 1;
-    return front->has_cluster_key ? 0 : fail(&launch->args, EXIT_OTHER, "cannot derive the cluster key");
-}
-
+/* A password that protects the data must also protect the port for other nodes. */
 static int use_password(launch_t *launch, const char *password)
 {
     if (args_has(&launch->args, "users"))
@@ -88,14 +55,17 @@ static int use_password(launch_t *launch, const char *password)
                     "requirepass and --users cannot be used together; add the user \"default\" to the users file");
     if (strlen(password) > CAKE_PASSWORD_MAX)
         return fail(&launch->args, EXIT_USAGE, "requirepass is too long; use at most %u bytes", CAKE_PASSWORD_MAX);
-    if (!redis_conf_hash_password(password, launch->password_rule))
-        return fail(&launch->args, EXIT_OTHER, "out of memory");
-    launch->front.acl_sources.password_rule = launch->password_rule;
-    int status = read_acl(launch);
-    if (status != 0 || launch->front.acl.summary.limits_default) /* The password would give more rights over HTTP. */
+    server_front_t *front = &launch->front;
+    if (!server_front_set_password(front, password))
+        return fail(&launch->args, EXIT_OTHER, "cannot hash the password");
+    const int status = read_acl(launch);
+    if (status != 0 || front->acl.summary.limits_default) /* The password would give more rights over HTTP. */
         return status;
-    status = create_default_user(launch, password);
-    return status != 0 ? status : derive_cluster_key(launch, password);
+    front->has_default_user = true;
+    front->has_cluster_key = !launch_has_cluster_key(launch);
+    if (front->has_cluster_key)
+        text_add(&front->notes, "the cluster key comes from requirepass, so all nodes need the same password\n");
+    return 0;
 }
 
 int launch_translate_users(launch_t *launch)
@@ -156,7 +126,7 @@ static int use_secret(launch_t *launch, const char *flag, const char *name, cons
 int launch_protect_other_ports(launch_t *launch)
 {
     const args_t *args = &launch->args;
-    const bool has_users = launch->front.users != NULL || args_has(args, "users");
+    const bool has_users = launch->front.has_default_user || args_has(args, "users");
     int status = 0;
     if (!launch->front.acl.summary.limits_default && (args_has(args, "redis") || args_has(args, "redis-cluster")))
         return 0;

@@ -6,7 +6,9 @@
 #include "common/output.h"
 #include "server/admin/backup.h"
 
+#include <errno.h>
 #include <inttypes.h>
+#include <libgen.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <unistd.h>
@@ -44,16 +46,12 @@ typedef struct status {
     uint64_t latest_s;
 } status_t;
 
-typedef struct settings {
-    const char *path;
-    uint64_t interval_s, keep;
-} settings_t;
-
 struct backup_schedule {
     http_t *http;
-    settings_t settings;
+    backup_settings_t wanted; /* The lock of the HTTP server protects these settings. */
     pthread_t thread;
     /* Only the thread uses the following members. */
+    backup_settings_t settings;
     char uuid[CAKE_UUID_TEXT_MAX];
     status_t status;
     char published[STATUS_MAX];
@@ -64,32 +62,42 @@ struct backup_schedule {
 
 /* ---- Flags ------------------------------------------------------------------------------------------------------- */
 
-static int read_settings(const args_t *args, settings_t *settings)
+int backup_schedule_read(const args_t *args, backup_settings_t *settings)
 {
     uint64_t interval_ms = DEFAULT_INTERVAL_MS;
-    *settings = (settings_t){.path = args_value(args, "backup-to", NULL), .keep = DEFAULT_KEEP};
+    *settings = (backup_settings_t){.keep = DEFAULT_KEEP};
+    snprintf(settings->path, sizeof settings->path, "%s", args_value(args, "backup-to", ""));
     if (args_time(args, "backup-every", 1000, INTERVAL_MAX_MS, &interval_ms) != 0 ||
         args_number(args, "backup-keep", 1, KEEP_MAX, &settings->keep) != 0)
         return EXIT_USAGE;
     settings->interval_s = interval_ms / 1000;
-    if (settings->path == NULL && (args_has(args, "backup-every") || args_has(args, "backup-keep")))
-        return fail(args, EXIT_USAGE, "--backup-every and --backup-keep require --backup-to");
     return 0;
 }
 
-int backup_schedule_check(const args_t *args, bool is_in_memory, uint64_t *interval_s)
+int backup_schedule_check(const args_t *args, bool is_in_memory)
 {
-    settings_t settings;
+    const char *path = args_value(args, "backup-to", NULL);
     location_t location;
-    int status = read_settings(args, &settings);
-    *interval_s = settings.path == NULL ? 0 : settings.interval_s;
-    if (status != 0 || settings.path == NULL)
-        return status;
+    if (path == NULL)
+        return 0;
     if (is_in_memory)
         return fail(args, EXIT_USAGE, "--backup-to requires --storage sqlite or lmdb; use datacake export instead");
-    status = location_open(&location, settings.path);
+    const int status = location_open(&location, path);
     location_close(&location);
     return status == 0 ? 0 : fail(args, status, "--backup-to: %s", location.message);
+}
+
+/* The first backup creates the directory, but not its parent. The suffix makes `access` fail for a file. */
+int backup_schedule_check_directory(const args_t *args)
+{
+    const char *path = args_value(args, "backup-to", NULL);
+    char own[LOCATION_PATH_MAX + 2];
+    if (path == NULL || location_is_url(path))
+        return 0;
+    snprintf(own, sizeof own, "%s/", path);
+    if (access(own, W_OK | X_OK) == 0 || (errno == ENOENT && access(dirname(own), W_OK | X_OK) == 0))
+        return 0;
+    return fail(args, EXIT_USAGE, "cannot write to %s: %s; create that directory on every node", path, strerror(errno));
 }
 
 /* ---- Choosing the node ------------------------------------------------------------------------------------------- */
@@ -310,10 +318,29 @@ static void visit_location(backup_schedule_t *schedule, bool may_back_up)
     location_close(&location);
 }
 
+/* The backups and the failures at a previous location say nothing about the next one. */
+static void take_settings(backup_schedule_t *schedule)
+{
+    http_t *http = schedule->http;
+    pthread_mutex_lock(&http->lock);
+    const bool has_moved = strcmp(schedule->wanted.path, schedule->settings.path) != 0;
+    schedule->settings = schedule->wanted;
+    pthread_mutex_unlock(&http->lock);
+    if (!has_moved)
+        return;
+    if (schedule->published[0] != '\0')
+        publish_role(schedule, ROLE_UNAVAILABLE);
+    schedule->uuid[0] = '\0';
+    schedule->retry_ms = schedule->retry_pause_s = 0;
+    atomic_store(&http->backups.latest_s, 0);
+    atomic_store(&http->backups.failed_s, 0);
+}
+
 /* A node that has never been ready may still be empty, and its backup must not displace a good one. */
 static void run_tick(backup_schedule_t *schedule)
 {
-    if (!atomic_load(&schedule->http->was_ready))
+    take_settings(schedule);
+    if (schedule->settings.path[0] == '\0' || !atomic_load(&schedule->http->was_ready))
         return;
     const bool is_resting = monotonic_ms() < schedule->retry_ms;
     if (!read_identity(schedule)) {
@@ -345,23 +372,27 @@ static void *run_schedule(void *arg)
 
 /* ---- Starting and stopping --------------------------------------------------------------------------------------- */
 
-int backup_schedule_start(http_t *http, backup_schedule_t **out)
+int backup_schedule_set(http_t *http, const backup_settings_t *settings, backup_schedule_t **schedule)
 {
-    const args_t *args = http->options.args;
-    settings_t settings;
-    const int status = read_settings(args, &settings);
-    if (status != 0 || settings.path == NULL)
-        return status;
-    backup_schedule_t *schedule = malloc(sizeof *schedule);
-    if (schedule == NULL)
-        return fail(args, EXIT_OTHER, "out of memory");
-    *schedule = (backup_schedule_t){.http = http, .settings = settings};
-    const int error = pthread_create(&schedule->thread, NULL, run_schedule, schedule);
-    if (error != 0) {
-        free(schedule);
-        return fail(args, EXIT_OTHER, "cannot start the thread for backups: %s", strerror(error));
+    backup_schedule_t *own = *schedule;
+    if (own == NULL && settings->path[0] == '\0')
+        return 0;
+    if (own == NULL && (own = calloc(1, sizeof *own)) == NULL)
+        return CAKE_ENOMEM;
+    pthread_mutex_lock(&http->lock);
+    if (strcmp(own->wanted.path, settings->path) != 0)
+        atomic_store(&http->backups.since_ms, monotonic_ms());
+    own->wanted = *settings;
+    pthread_mutex_unlock(&http->lock);
+    atomic_store(&http->backups.interval_s, settings->path[0] == '\0' ? 0 : settings->interval_s);
+    if (*schedule != NULL)
+        return 0;
+    own->http = http;
+    if (pthread_create(&own->thread, NULL, run_schedule, own) != 0) {
+        free(own);
+        return CAKE_ENOMEM;
     }
-    *out = schedule;
+    *schedule = own;
     return 0;
 }
 
@@ -374,7 +405,7 @@ void backup_schedule_stop(backup_schedule_t *schedule)
     const struct timespec deadline = {.tv_sec = (time_t)now_s() + STOP_WAIT_S};
     if (pthread_timedjoin_np(schedule->thread, NULL, &deadline) != 0) {
         log_line(schedule->http->options.log, CAKE_LOG_ERROR,
-                 "exiting although %s does not respond; check that storage", schedule->settings.path);
+                 "exiting although %s does not respond; check that storage", schedule->wanted.path);
         output_end();
         _exit(EXIT_OTHER);
     }

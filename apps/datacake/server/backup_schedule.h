@@ -10,16 +10,27 @@
 #ifndef DATACAKE_APP_BACKUP_SCHEDULE_H
 #define DATACAKE_APP_BACKUP_SCHEDULE_H
 
+#include "backup/location.h"
 #include "server/http/http.h"
 
 typedef struct backup_schedule backup_schedule_t;
 
-/* Checks the flags and the credentials, but contacts nothing. Sets *interval_s, which is 0 without --backup-to.
- * Returns 0, or prints an error and returns the exit status. */
-int backup_schedule_check(const args_t *args, bool is_in_memory, uint64_t *interval_s);
+typedef struct backup_settings {
+    char path[LOCATION_PATH_MAX]; /* The path is empty without --backup-to. */
+    uint64_t interval_s, keep;
+} backup_settings_t;
 
-/* Starts the thread if --backup-to is set. Returns 0, or prints an error and returns the exit status. */
-int backup_schedule_start(http_t *http, backup_schedule_t **out);
+/* The next three functions return 0, or report an error through `fail` and return the exit status. */
+
+int backup_schedule_read(const args_t *args, backup_settings_t *settings);
+/* Checks the location and the credentials, but contacts nothing. */
+int backup_schedule_check(const args_t *args, bool is_in_memory);
+/* Checks that the node can write to the location, if that is a directory. */
+int backup_schedule_check_directory(const args_t *args);
+
+/* Gives the schedule new settings, which apply after a running backup. The first location creates *schedule, which is
+ * NULL until then. Returns 0 or CAKE_ENOMEM. */
+int backup_schedule_set(http_t *http, const backup_settings_t *settings, backup_schedule_t **schedule);
 
 /* Waits for the thread, and frees the schedule, which may be NULL. Call it between http_quiesce and http_stop. */
 void backup_schedule_stop(backup_schedule_t *schedule);

@@ -11,16 +11,19 @@
 #include "common/text.h"
 #include "server/acl_file.h"
 #include "server/log_file.h"
+#include "server/options/passwords.h"
 
 /* A zeroed struct changes nothing. The caller owns all members. */
 typedef struct server_front {
-    cake_users_t *users; /* Without --users, the server authenticates clients as these users. */
-    bool has_cluster_key;
-    uint8_t cluster_key[CAKE_CLUSTER_KEY_LEN];
-    bool trusts_network;    /* The Redis port may listen on any address without users. */
-    bool announces_redis;   /* The line on standard output also names the Redis port. */
-    text_t warnings, notes; /* The server logs these lines once it has started. */
-    text_t seeds;           /* Unless this text is empty, the server writes it to the file CAKE__DATADIR_SEEDS. */
+    bool has_password;     /* The credential belongs to requirepass. The next two members require it. */
+    bool has_default_user; /* The password is that of the administrator "default", also over HTTP. */
+    bool has_cluster_key;  /* The password provides the cluster key. */
+    credential_t credential;
+    char password_rules[RING_MAX * PASSWORD_RULE_MAX]; /* acl_sources points to the rules of the valid passwords. */
+    bool trusts_network;                               /* The Redis port may listen on any address without users. */
+    bool announces_redis;                              /* The line on standard output also names the Redis port. */
+    text_t warnings, notes;                            /* The server logs these lines once it has started. */
+    text_t seeds; /* Unless this text is empty, the server writes it to the file CAKE__DATADIR_SEEDS. */
     cake__redis_extras_t redis;
     /* The caller has read `acl` from these sources, and the server reads them again on SIGHUP. */
     acl_sources_t acl_sources;
@@ -32,6 +35,9 @@ typedef struct server_front {
     bool is_id_taken;
     atomic_bool was_ready;
 } server_front_t;
+
+/* Sets the credential and the rules. Returns false if the process lacks memory or random bytes. */
+bool server_front_set_password(server_front_t *front, const char *password);
 
 /* Runs the server until a signal stops it, and returns the exit status. The caller has already read --config. */
 int server_serve(const args_t *given, server_front_t *front);

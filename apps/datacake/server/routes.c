@@ -11,6 +11,7 @@
 #include "server/admin/page.h"
 #include "server/http/redis.h"
 #include "server/http/register_list.h"
+#include "server/admin/settings.h"
 #include "server/admin/shard_check.h"
 #include "server/admin/shards.h"
 #include "server/http/store_shards.h"
@@ -159,6 +160,24 @@ const route_t http_routes[] = {
      .access = CAKE_ACCESS_ADMIN,
      .finish = convert_finish,
      .end = convert_end},
+    {.path = "/cluster/settings",
+     .method = METHOD_GET,
+     .access = CAKE_ACCESS_ADMIN,
+     .finish = settings_finish,
+     .end = settings_end},
+    {.path = "/cluster/settings/{}",
+     .method = METHOD_PUT,
+     .access = CAKE_ACCESS_ADMIN,
+     .max_body_bytes = SETTING_VALUE_MAX,
+     .begin = kv_expect_body,
+     .body = kv_take_body,
+     .finish = settings_finish,
+     .end = settings_end},
+    {.path = "/cluster/settings/{}",
+     .method = METHOD_DELETE,
+     .access = CAKE_ACCESS_ADMIN,
+     .finish = settings_finish,
+     .end = settings_end},
     {.path = "/cluster/shards",
      .method = METHOD_GET,
      .access = CAKE_ACCESS_STATUS,

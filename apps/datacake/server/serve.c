@@ -12,6 +12,7 @@
 #include "server/routes.h"
 #include "server/serve_flags.h"
 #include "server/server.h"
+#include "server/settings_file.h"
 #include "server/systemd.h"
 
 #include <errno.h>
@@ -84,10 +85,12 @@ static int open_data(server_t *server)
     const text_t *seeds = &server->front->seeds;
     if (path != NULL && seeds->len > 0 && cake__datadir_write_file(path, CAKE__DATADIR_SEEDS, seeds->data) != 0)
         return fail(args, EXIT_OTHER, "cannot write %s/" CAKE__DATADIR_SEEDS ": %s", path, strerror(errno));
+    if (server_save_settings(server, &server->settings.applied, &server->settings.ring) != 0)
+        return fail(args, EXIT_OTHER, "cannot write %s/" SETTINGS_FILE ": %s", path, strerror(errno));
     int status =
         is_in_memory(server) ? 0 : groups_check_modes(args, server->datadir.path, &server->redis, &server->log);
     if (status != 0)
-        return status;
+        return server_blame_settings(server, status);
     int err = open_storage(server, server->datadir.store_path, (unsigned)server->lanes, store_footprint(server));
     return err == 0 ? 0 : fail_storage(server, server->datadir.store_path, err);
 }
@@ -258,7 +261,7 @@ static void tell_address(const server_t *server, char out[HTTPD_ADDRESS_MAX])
     cake_addr_format(&node, out);
 }
 
-static int describe_configuration(server_t *server)
+int server_describe_configuration(server_t *server)
 {
     const char *listen = args_value(server->args, "listen", DEFAULT_LISTEN_ADDRESS);
     const configuration_source_t source = {
@@ -272,8 +275,14 @@ static int describe_configuration(server_t *server)
         .has_derived_key = server->front->has_cluster_key,
         .has_acl_login = server->front->acl.summary.requires_login,
     };
-    server->diagnosis.configuration = configuration_describe(&source);
-    return server->diagnosis.configuration != NULL ? 0 : fail(server->args, EXIT_OTHER, "out of memory");
+    json_t *configuration = configuration_describe(&source);
+    if (configuration == NULL)
+        return CAKE_ENOMEM;
+    pthread_mutex_lock(&server->settings.lock);
+    json_decref(server->diagnosis.configuration);
+    server->diagnosis.configuration = configuration;
+    pthread_mutex_unlock(&server->settings.lock);
+    return 0;
 }
 
 static int start_http(server_t *server)
@@ -297,7 +306,7 @@ static int start_http(server_t *server)
         .max_connections = (uint32_t)server->max_connections,
         .max_workers = server->max_workers,
         .idle_s = (uint32_t)server->idle_s,
-        .backup_interval_s = server->backup_interval_s,
+        .settings = &server->settings,
         .storage_name = server->storage_name,
         .names = server->http_names,
         .redis = server->redis.redis,
@@ -367,8 +376,10 @@ static int share_files(server_t *server)
 /* In the order that lets each finish what it does with the next. */
 static void stop(server_t *server)
 {
+    cake__cluster_settings_stop(server->settings.replica);
     http_quiesce(server->http); /* /metrics reads from the Redis port. */
     report_service_stop(server->http);
+    cake__cluster_settings_free(server->settings.replica);
     cake_redis_close(server->redis.redis);
     cake_groups_close(server->redis.groups);
     cake_registers_close(server->registers);
@@ -386,6 +397,7 @@ static void stop(server_t *server)
     if (server->env != NULL)
         server->env->ops->close(server->env);
     cake__datadir_close(&server->datadir);
+    server_free_settings(server);
 }
 
 void server_log_lines(const log_t *log, cake_log_level_t level, const text_t *lines)
@@ -425,12 +437,14 @@ static int serve(server_t *server, const sigset_t *signals)
     if (status == 0 && redis_is_enabled(&server->redis))
         status = redis_open(server->args, &server->redis, &server->front->redis, server->store, &server->log,
                             server->redis_address);
+    if (status == 0 && server_describe_configuration(server) != 0)
+        status = fail(server->args, EXIT_OTHER, "out of memory");
     if (status == 0)
-        status = describe_configuration(server);
+        status = server_open_settings(server);
     if (status == 0)
         status = start_http(server);
     if (status == 0)
-        status = backup_schedule_start(server->http, &server->backup_schedule);
+        (void)server_apply_settings(server); /* The main loop repeats a failed attempt. */
     if (status != 0)
         atomic_store(&server->log.keeps_errors, false);
     /* The rejection of the node ID can make any step fail. */
@@ -476,7 +490,12 @@ int server_serve(const args_t *given, server_front_t *front)
 {
     args_t args = *given;
     char expanded[ARGS_VALUES_MAX][SHORT_ADDRESS_MAX];
-    server_t server = {.args = &args, .front = front, .datadir = {.lock = -1}, .http_socket = -1, .log = LOG_INIT};
+    server_t server = {.args = &args,
+                       .front = front,
+                       .datadir = {.lock = -1},
+                       .http_socket = -1,
+                       .log = LOG_INIT,
+                       .settings.lock = PTHREAD_MUTEX_INITIALIZER};
     sigset_t signals;
     atomic_store(&server.log.keeps_errors, true);
     /* Before any thread starts, so that all of them leave the signals to this one. */
@@ -484,6 +503,7 @@ int server_serve(const args_t *given, server_front_t *front)
     sigaddset(&signals, SIGINT);
     sigaddset(&signals, SIGTERM);
     sigaddset(&signals, SIGHUP);
+    sigaddset(&signals, SETTINGS_SIGNAL);
     pthread_sigmask(SIG_BLOCK, &signals, NULL);
     output_begin();
 

@@ -27,8 +27,6 @@ static int read_users(server_t *server)
     char message[PLAIN_MESSAGE_MAX];
     if (path != NULL && users_file_read(path, &server->users, message) != 0)
         return fail(server->args, EXIT_USAGE, "--users %s: %s; see: datacake help user", path, message);
-    if (path == NULL)
-        server->users = cake_users_retain(server->front->users);
     server->redis.users = server->users;
     server->redis.trusts_network = server->front->trusts_network || server->front->acl.summary.requires_login;
     return 0;
@@ -39,7 +37,6 @@ static int read_numbers(server_t *server)
     const args_t *args = server->args;
     server->lanes = 1;
     server->timeout_ms = 2000;
-    server->max_value_mib = 16;
     server->max_body_mib = 256;
     server->max_connections = 1024;
     server->idle_s = 30;
@@ -53,23 +50,55 @@ static int read_numbers(server_t *server)
         args_number(args, "max-memory-mib", 1, 1u << 30, &server->max_memory_mib) != 0 ||
         args_number(args, "max-process-memory-mib", PROCESS_MIN_MIB, 1u << 30, &server->max_process_mib) != 0 ||
         args_number(args, "capacity-mib", 1, UINT64_C(1) << 40, &server->capacity_mib) != 0 ||
-        args_number(args, "max-value-mib", 1, CAKE_REDIS_STRING_MAX >> 20, &server->max_value_mib) != 0 ||
         args_number(args, "max-body-mib", 4, 1u << 20, &server->max_body_mib) != 0 ||
         args_number(args, "max-connections", 1, 1u << 20, &server->max_connections) != 0 ||
         args_number(args, "acceptors-patience-s", 1, 86400, &server->patience_s) != 0 ||
-        args_number(args, "replace-after", 1, 31536000, &server->replace_after_s) != 0 ||
         args_number(args, "bootstrap-expect", 0, UINT16_MAX, &server->bootstrap_expect) != 0 ||
-        args_number(args, "max-tombstones", 1, UINT64_C(1) << 40, &server->max_tombstones) != 0 ||
         args_number(args, "idle-s", 1, 3600, &server->idle_s) != 0 ||
         args_number(args, "drain-s", 0, 3600, &server->drain_s) != 0)
         return EXIT_USAGE;
     if (args_has(args, "bootstrap-expect") && server->bootstrap_expect == 0)
         server->bootstrap_expect = CAKE_BOOTSTRAP_NEVER;
+    return 0;
+}
+
+int server_read_cluster_flags(server_t *server)
+{
+    const args_t *args = server->args;
+    const char *acceptors = args_value(args, "acceptors", "auto");
+    server->has_manual_acceptors = strcasecmp(acceptors, "manual") == 0;
+    if (!server->has_manual_acceptors && strcasecmp(acceptors, "auto") != 0)
+        return fail(args, EXIT_USAGE, "--acceptors must be auto or manual, not \"%s\"; see: datacake help acceptors",
+                    acceptors);
+    server->max_value_mib = 16;
+    if (args_number(args, "max-value-mib", 1, CAKE_REDIS_STRING_MAX >> 20, &server->max_value_mib) != 0 ||
+        args_number(args, "replace-after", 1, 31536000, &server->replace_after_s) != 0 ||
+        args_number(args, "max-tombstones", 1, UINT64_C(1) << 40, &server->max_tombstones) != 0)
+        return EXIT_USAGE;
     server->max_document_mib = server->max_value_mib < VALUE_MAX_MIB ? server->max_value_mib : VALUE_MAX_MIB;
     server->redis.max_string_mib = server->max_value_mib;
     if (server->max_body_mib < server->max_document_mib)
         return fail(args, EXIT_USAGE, "--max-body-mib must be at least --max-value-mib");
-    return 0;
+    return backup_schedule_read(args, &server->backups) != 0 ? EXIT_USAGE : redis_read(args, &server->redis);
+}
+
+/* A stored location must not keep this node from starting, because the other nodes can make the backups. */
+static int check_backup_flags(const server_t *server)
+{
+    const args_t *flags = server->settings.flags;
+    if (json_object_get(server->settings.applied.values, "backup-to") != NULL)
+        return 0;
+    if (!args_has(flags, "backup-to") && (args_has(flags, "backup-every") || args_has(flags, "backup-keep")))
+        return fail(flags, EXIT_USAGE, "--backup-every and --backup-keep require --backup-to");
+    return backup_schedule_check(flags, is_in_memory(server));
+}
+
+bool server_front_set_password(server_front_t *front, const char *password)
+{
+    front->has_password = credential_derive(password, &front->credential);
+    memcpy(front->password_rules, front->credential.rule, sizeof front->credential.rule);
+    front->acl_sources.password_rule = front->password_rules;
+    return front->has_password;
 }
 
 static int check_name(const args_t *args, const char *flag)
@@ -113,11 +142,6 @@ int server_read_flags(server_t *server)
         return fail(args, EXIT_USAGE, "--log-level must be debug, info, warn or error, not \"%s\"", level);
     if (!server->log.is_json && strcasecmp(format, "text") != 0)
         return fail(args, EXIT_USAGE, "--log-format must be text or json, not \"%s\"", format);
-    const char *acceptors = args_value(args, "acceptors", "auto");
-    server->has_manual_acceptors = strcasecmp(acceptors, "manual") == 0;
-    if (!server->has_manual_acceptors && strcasecmp(acceptors, "auto") != 0)
-        return fail(args, EXIT_USAGE, "--acceptors must be auto or manual, not \"%s\"; see: datacake help acceptors",
-                    acceptors);
     if (read_storage(server) != 0)
         return EXIT_USAGE;
     if (args_values(args, "seed", NULL, 0) > SEEDS_MAX)
@@ -139,17 +163,15 @@ int server_read_flags(server_t *server)
         err = read_numbers(server);
     if (err == 0)
         err = read_users(server);
-    if (err == 0)
-        err = backup_schedule_check(args, is_in_memory(server), &server->backup_interval_s);
-    if (err == 0)
-        err = redis_read(args, &server->redis);
     if (err == 0 && (security_read(&server->security, args) != 0 ||
                      security_read_http(&server->security, args, &server->certificate) != 0))
         err = fail(args, EXIT_USAGE, "%s", server->security.message);
-    if (err == 0 && server->front->has_cluster_key) {
-        memcpy(server->security.keys[0], server->front->cluster_key, CAKE_CLUSTER_KEY_LEN);
-        server->security.key_count = 1;
-    }
+    if (err == 0)
+        err = server_load_settings(server);
+    if (err == 0)
+        err = server_blame_settings(server, server_read_cluster_flags(server));
+    if (err == 0)
+        err = check_backup_flags(server);
     if (err == 0) {
         security_warn(args, &server->log);
         server->scheme = server->certificate == NULL ? "http" : "https";

@@ -11,8 +11,6 @@
 #include <stdio.h>
 #include <unistd.h>
 
-#include <xxhash.h>
-
 #define LOOK_FIRST_NS   10000000 /* between two looks whether the node is ready */
 #define LOOK_LAST_NS    200000000
 #define DAY_MS          (24u * 3600u * 1000u)
@@ -57,7 +55,6 @@ typedef struct {
     bool was_ready; /* once: standard output has the line */
     int told_err;   /* why it is not ready, as the log has it; 0: nothing */
     uint64_t ready_ms;
-    uint64_t overrides_hash; /* The log has named the stored settings that have this hash. */
 } watch_t;
 
 static void look_whether_ready(const server_t *server, watch_t *watch)
@@ -73,7 +70,7 @@ static void look_whether_ready(const server_t *server, watch_t *watch)
         }
         if (!watch->was_ready || watch->told_err != 0)
             systemd_notify("READY=1\nSTATUS=Ready to accept connections");
-        *watch = (watch_t){.was_ready = true, .ready_ms = monotonic_ms(), .overrides_hash = watch->overrides_hash};
+        *watch = (watch_t){.was_ready = true, .ready_ms = monotonic_ms()};
     } else if (watch->told_err != readiness.err && monotonic_ms() - watch->ready_ms > UNREADY_TOLD_MS) {
         watch->told_err = readiness.err;
         cake_readiness_t store = CAKE_READINESS_INIT; /* The reason may not concern the store. */
@@ -82,28 +79,6 @@ static void look_whether_ready(const server_t *server, watch_t *watch)
                  is_store_ready ? "is not ready" : "cannot accept quorum writes", readiness.why);
         systemd_notify("STATUS=Not ready: %s", readiness.why);
     }
-}
-
-static void describe_override(const cake__redis_setting_t *setting, const char *configured, const char *stored,
-                              void *lines)
-{
-    text_printf(lines,
-                "%s is \"%s\" because of CONFIG SET, although this node was started with \"%s\"; to use that value, "
-                "run: CONFIG SET %s %s\n",
-                setting->name, stored, configured, setting->name, configured);
-}
-
-static void log_overrides(const server_t *server, watch_t *watch)
-{
-    text_t lines = TEXT_INIT(0);
-    if (server->redis.consistent_dbs == 0 || !watch->was_ready)
-        return;
-    (void)cake__redis_list_overrides(server->redis.redis, describe_override, &lines);
-    const uint64_t hash = XXH64(lines.data, lines.len, 0);
-    if (hash != watch->overrides_hash)
-        server_log_lines(&server->log, CAKE_LOG_WARN, &lines);
-    watch->overrides_hash = hash;
-    text_free(&lines);
 }
 
 static void read_faults(server_t *server)
@@ -154,7 +129,7 @@ static void reload_users(server_t *server)
 /* The addresses of the Redis port, and the secrets of the other ports, were chosen for the users of the start. */
 static void reload_acl(const server_t *server)
 {
-    const server_front_t *front = server->front;
+    server_front_t *front = server->front;
     const cake__redis_acl_summary_t *first = &front->acl.summary;
     acl_file_t file;
     if (front->acl_sources.path == NULL)
@@ -173,7 +148,10 @@ static void reload_acl(const server_t *server)
                  front->acl_sources.path);
     else
         log_line(&server->log, CAKE_LOG_INFO, "reloaded the aclfile %s", front->acl_sources.path);
-    acl_file_free(&file);
+    const bool is_loaded = problem == NULL && err == 0;
+    acl_file_free(is_loaded ? &front->acl : &file);
+    if (is_loaded) /* A new password is applied to the text that was loaded last. */
+        front->acl = (acl_file_t){file.text, file.users, *first};
 }
 
 static void reload_security(server_t *server)
@@ -242,7 +220,9 @@ int server_run(server_t *server, const sigset_t *signals)
         }
         if (cake_node_is_duplicate(server->node))
             return server_fail_duplicate(server);
+        (void)server_apply_settings(server);
         look_whether_ready(server, &watch);
-        log_overrides(server, &watch);
+        if (watch.was_ready)
+            server_log_settings(server);
     }
 }

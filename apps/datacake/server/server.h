@@ -1,6 +1,7 @@
-/* server.h declares the state of `datacake serve`, which three files share:
+/* server.h declares the state of `datacake serve`, which four files share:
  *
- *   serve_settings.c  reads the flags    serve.c  opens and closes the parts    serve_signals.c  runs until a signal */
+ *   serve_settings.c  reads the flags                      serve.c          opens and closes the parts
+ *   serve_cluster.c   applies the settings of the cluster  serve_signals.c  runs until a signal */
 #ifndef DATACAKE_SERVER_SERVER_H
 #define DATACAKE_SERVER_SERVER_H
 
@@ -21,9 +22,17 @@
 #include <openssl/ssl.h>
 
 #define SEEDS_MAX 64u
+/* New settings wake the main thread with this signal, which a process ignores by default. */
+#define SETTINGS_SIGNAL SIGURG
 
 typedef struct server {
-    const args_t *args;
+    const args_t *args; /* After server_load_settings, these are the merged flags. */
+    merged_flags_t merged;
+    node_settings_t settings;
+    pthread_t main_thread;
+    atomic_bool are_settings_due; /* The main thread has not applied the newest settings. */
+    bool is_ring_due;             /* The ports have not received the passwords of settings.ring. */
+    uint64_t warnings_hash;       /* The log has the warnings about settings that have this hash. */
     server_front_t *front;
     log_t log;
     cake_log_t hook;
@@ -34,7 +43,7 @@ typedef struct server {
     cake_store_t *store;
     cake_registers_t *registers; /* NULL: there was no room for them */
     unsigned max_workers;
-    uint64_t backup_interval_s; /* This is 0 without --backup-to. */
+    backup_settings_t backups;
     bool has_manual_acceptors;
     uint64_t patience_s, max_tombstones; /* 0: the default */
     uint64_t replace_after_s;            /* 0: the default */
@@ -70,8 +79,27 @@ static inline bool is_in_memory(const server_t *server)
 
 /* These functions return an exit status, and have printed a message if the status is not 0. */
 int server_read_flags(server_t *server);
+/* Reads the flags that stored settings can replace. It needs only `args`, max_body_mib and the users of `redis`. */
+int server_read_cluster_flags(server_t *server);
+/* Finds the stored settings, and merges them into the flags, the users and the cluster keys. */
+int server_load_settings(server_t *server);
+/* Explains a failure that the stored settings may have caused, and returns the same status. */
+int server_blame_settings(const server_t *server, int status);
+/* Starts to follow the settings of the cluster. */
+int server_open_settings(server_t *server);
 int server_fail_duplicate(server_t *server);
 int server_run(server_t *server, const sigset_t *signals);
+
+/* The next three functions return 0 or an error. */
+int server_save_settings(server_t *server, const stored_settings_t *stored, const password_ring_t *ring);
+/* Applies the newest settings if they are due. After an error, they stay due. */
+int server_apply_settings(server_t *server);
+/* Renews the description of the flags that the diagnosis compares. */
+int server_describe_configuration(server_t *server);
+
+/* Logs the warnings about settings if they have changed. */
+void server_log_settings(server_t *server);
+void server_free_settings(server_t *server);
 
 /* Logs each line of the text. */
 void server_log_lines(const log_t *log, cake_log_level_t level, const text_t *lines);

@@ -1,18 +1,7 @@
 /* replica.h: this node's copy of the cluster's users, and the changes that this node makes to them.
  *
- * A private register orders the changes. Every Redis port also keeps a durable copy of the newest set that it has seen,
- * and checks logins only against that copy. Logins therefore need no majority, not even after a restart.
- *
- *      QUEUED ──> READING ──> WRITING ──> SPREADING ──> DONE
- *         ^          the register │        until every live Redis port enforces the set and has stored it
- *         └───────────────────────┘ after a conflict
- *
- * A copy never goes back to a lower revision. Nodes publish their revision by gossip, and a node that lags fetches the
- * set from a peer. Every node also reads the register regularly, which finds a change whose author has crashed.
- *
- * A recovery can set the register back. A change therefore starts from the newest set among the register and all live
- * nodes, and uses the register only for its compare-and-set. Revisions begin with the time of day, so that a change
- * after a recovery also outranks a lost change that a returning node still has.
+ * The set of users is a replicated configuration (cluster/config_replica.h). A node checks logins only against its own
+ * copy, which the store keeps as its local state. It confirms a revision once it has stored the set and enforces it.
  *
  * All functions run on the event loop thread. */
 #ifndef CAKE_RESP_ACL_REPLICA_H
@@ -22,8 +11,7 @@
 
 #include "resp/acl/rules.h"
 
-#define CAKE__ACL_CHANGES_MAX 256u   /* This many changes can be in progress on one node. */
-#define CAKE__ACL_TIMEOUT_MS  15000u /* A change ends after this time, unless its register call is still running. */
+#define CAKE__ACL_CHANGES_MAX 256u /* This many changes can be in progress on one node. */
 
 typedef struct cake__acl_replica cake__acl_replica_t;
 typedef struct cake__acl_change cake__acl_change_t;

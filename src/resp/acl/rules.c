@@ -350,6 +350,14 @@ static const char *apply_password_rule(user_draft_t *draft, cake_slice_t rule)
     return NULL;
 }
 
+static const char *apply_password_rules(user_draft_t *draft, cake_slice_t rules)
+{
+    const char *problem = NULL;
+    for (cake_slice_t rule; problem == NULL && cake__acl_next_word(&rules, &rule);)
+        problem = apply_password_rule(draft, rule);
+    return problem;
+}
+
 /* ---- One user ---------------------------------------------------------------------------------------------------- */
 
 static const char *apply_user_rule(user_draft_t *draft, cake_slice_t rule)
@@ -414,7 +422,7 @@ static bool edit_user(user_draft_t *draft, const cake__acl_edit_t *edit, cake__b
         problem = apply_denials(&draft->root, edit, &rule);
     if (problem == NULL && edit->password_rule != NULL && draft->user.needs_no_password &&
         cake__acl_is_default(draft->user.name))
-        problem = apply_password_rule(draft, cake__slice_str(edit->password_rule));
+        problem = apply_password_rules(draft, cake__slice_str(edit->password_rule));
     selector_finish(&draft->root, permissions);
     cake__put_bytes(permissions, draft->selectors.data, draft->selectors.len);
     const bool has_memory = permissions->err == 0 && draft->selectors.err == 0;

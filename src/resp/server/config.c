@@ -60,11 +60,25 @@ static const cake__port_setting_t import_clock = {{"import-clock-ms"},
                                                   .parse_shared = parse_import_clock,
                                                   .shared = (cake__shared_setting_t)CAKE__SETTING_IMPORT_CLOCK};
 
+static const char *parse_shared_name(cake_slice_t text, uint64_t *value)
+{
+    const cake__port_setting_t *setting = cake__setting_find(text);
+    if (setting == NULL || setting->parse_shared == NULL)
+        return "argument must be the name of a setting that the consistent databases store";
+    *value = setting->shared;
+    return NULL;
+}
+
+/* `datacake config unset` deletes a stored value through this name. */
+static const cake__port_setting_t unset = {
+    {CAKE__REDIS_UNSET}, .parse_shared = parse_shared_name, .shared = (cake__shared_setting_t)CAKE__SETTING_UNSET};
+
 /* Returns NULL unless the selected database is consistent, and has a shared setting with this name. */
 static const cake__port_setting_t *find_shared(const cake__resp_client_t *client, cake_slice_t name)
 {
-    const cake__port_setting_t *setting =
-        cake__arg_is(name, import_clock.about.name) ? &import_clock : cake__setting_find(name);
+    const cake__port_setting_t *setting = cake__arg_is(name, import_clock.about.name) ? &import_clock
+                                          : cake__arg_is(name, unset.about.name)      ? &unset
+                                                                                      : cake__setting_find(name);
     const bool is_shared = setting != NULL && setting->parse_shared != NULL &&
                            cake__selected_db(&client->session)->capabilities.has_dataset;
     return is_shared ? setting : NULL;
@@ -78,6 +92,10 @@ static const char *set_shared(const cake__resp_client_t *client, const cake__por
     const char *problem = setting->parse_shared(text, &value);
     if (setting == &import_clock && client->session.state.is_in_multi)
         return "the import clock cannot be set in a transaction";
+    if (setting == &unset && client->session.state.is_in_multi)
+        return "a setting cannot be unset in a transaction";
+    if (setting == &unset && !cake__store_understands(client->server->store, CAKE__FEATURE_SETTINGS))
+        return "a setting cannot be unset until all nodes have been upgraded";
     if (problem == NULL && applies && client->session.state.is_in_multi &&
         client->session.state.multi.has_sent_settings)
         client->server->consistent.status.settings[setting->shared] = value;

@@ -9,6 +9,8 @@
 #define CAKE__REDIS_SETTINGS_MAX   32u  /* The port has at most this many settings. */
 #define CAKE__REDIS_HOST_MAX       256u /* The size of a host name includes the zero byte. */
 #define CAKE__REDIS_MESSAGE_MAX    600u
+/* CONFIG SET with this name deletes the stored value of the setting that its argument names. */
+#define CAKE__REDIS_UNSET "unset-setting"
 
 /* This struct describes a setting of CONFIG GET. */
 typedef struct cake__redis_setting {
@@ -26,7 +28,7 @@ typedef struct cake__redis_value {
 typedef struct cake__redis_acl {
     const char *text;          /* The text has the format of an ACL file of Redis. */
     const char *denials;       /* Optional. These rules, such as "-keys -flushall", restrict every user. */
-    const char *password_rule; /* Optional. This rule gives the default user a password, if that user needs none. */
+    const char *password_rule; /* Optional. These rules give the default user passwords, if that user needs none. */
 } cake__redis_acl_t;
 
 typedef struct cake__redis_acl_summary {
@@ -61,12 +63,20 @@ const cake__redis_setting_t *cake__redis_find_setting(const char *name);
 /* Returns why the setting cannot have this value, or NULL. */
 const char *cake__redis_check_value(cake__redis_value_t value);
 
+/* This struct describes a setting that the consistent databases can store for the whole cluster. */
+typedef struct cake__redis_shared {
+    const char *name, *value;
+    const char *configured; /* This node was started with this value. NULL means the default. */
+    bool is_stored;
+} cake__redis_shared_t;
+
 /* A function of this type runs on the event loop thread. The strings are valid only during the call. */
-typedef void (*cake__redis_override_fn)(const cake__redis_setting_t *setting, const char *configured,
-                                        const char *stored, void *arg);
-/* Reports each setting that this node was started with, and for which the cluster has stored another value. The call
- * blocks. Returns 0 or CAKE_ECLOSED. */
-int cake__redis_list_overrides(cake_redis_t *redis, cake__redis_override_fn fn, void *arg);
+typedef void (*cake__redis_shared_fn)(const cake__redis_shared_t *setting, void *arg);
+/* Reports those settings as this node last saw them. The call blocks. Returns 0 or CAKE_ECLOSED. */
+int cake__redis_list_shared(cake_redis_t *redis, cake__redis_shared_fn fn, void *arg);
+
+/* Replaces the option sharded_dbs. The call blocks. Returns 0, CAKE_ENOMEM, CAKE_ENOSPC or CAKE_ECLOSED. */
+int cake__redis_set_sharded(cake_redis_t *redis, uint32_t sharded_dbs);
 
 /* Checks and describes the users. Returns 0 or CAKE_EPARSE. */
 int cake__redis_check_acl(const cake__redis_acl_t *acl, cake__redis_acl_summary_t *summary);

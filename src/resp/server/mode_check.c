@@ -274,6 +274,27 @@ static void on_membership(void *arg, cake_membership_kind_t kind, const cake_mem
     cake_members_free(members);
 }
 
+typedef struct {
+    cake__resp_server_t *server;
+    uint32_t sharded_dbs;
+} sharding_request_t;
+
+/* Publishing the modes is a change of the membership, so every node judges them again. */
+static int set_sharded(void *arg)
+{
+    const sharding_request_t *request = arg;
+    cake__consistent_t *consistent = &request->server->consistent;
+    CAKE_ASSERT((request->sharded_dbs & ~consistent->dbs) == 0);
+    consistent->sharding.option_dbs = request->sharded_dbs;
+    return publish_modes(request->server);
+}
+
+int cake__redis_set_sharded(cake_redis_t *redis, uint32_t sharded_dbs)
+{
+    sharding_request_t request = {(cake__resp_server_t *)redis, sharded_dbs};
+    return cake__store_run(request.server->store, set_sharded, &request);
+}
+
 /* ---- Lifetime and admission -------------------------------------------------------------------------------------- */
 
 /* Hidden keys are no reason to refuse the start, because a wrongly started node can replicate such records to every

@@ -49,7 +49,7 @@ typedef struct cake__resp_server {
     unsigned closing_listeners;
     cake_tls_t *tls;          /* The pointer is NULL without TLS. */
     cake_users_t *next_users; /* Unless the pointer is NULL, these users apply from the next step on. */
-    /* The first set has the users of an ACL file (acl/file.h), and the second replaces it in the next step. */
+    /* The first set has the users of an ACL file (acl/file.h), and the second replaces it between two steps. */
     cake__acl_set_t *configured_users, *next_configured_users;
     /* The configured default user is NULL, is in the set, or is the next member (auth.c). */
     const cake__acl_user_t *configured_default;

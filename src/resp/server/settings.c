@@ -17,12 +17,6 @@ static const cake__resp_server_t *server_of(const cake__session_t *session)
     return cake__server_of(session->context);
 }
 
-static cake__db_settings_t settings_of_db(const cake__session_t *session)
-{
-    const cake__resp_db_t *db = cake__selected_db(session);
-    return db->mode->settings(db);
-}
-
 static uint64_t get_max_clients(const cake__session_t *session)
 {
     return server_of(session)->max_clients;
@@ -45,11 +39,6 @@ static uint64_t get_db_count(const cake__session_t *session)
     return CAKE_REDIS_DBS_MAX;
 }
 
-static uint64_t get_max_memory(const cake__session_t *session)
-{
-    return settings_of_db(session).max_memory;
-}
-
 static uint64_t get_client_memory(const cake__session_t *session)
 {
     return server_of(session)->protection.buffer_limit;
@@ -65,19 +54,24 @@ static uint64_t get_max_command(const cake__session_t *session)
     return CAKE__COMMAND_MAX;
 }
 
-static uint64_t get_stream_batch(const cake__session_t *session)
+static void format_max_memory(cake__db_settings_t settings, char *out)
 {
-    return settings_of_db(session).stream_batch;
+    (void)snprintf(out, CAKE__SETTING_TEXT, "%llu", (unsigned long long)settings.max_memory);
 }
 
-static void format_events(const cake__session_t *session, char *out)
+static void format_stream_batch(cake__db_settings_t settings, char *out)
 {
-    cake__events_text(settings_of_db(session).events, out);
+    (void)snprintf(out, CAKE__SETTING_TEXT, "%llu", (unsigned long long)settings.stream_batch);
 }
 
-static void format_policy(const cake__session_t *session, char *out)
+static void format_events(cake__db_settings_t settings, char *out)
 {
-    (void)snprintf(out, CAKE__SETTING_TEXT, "%s", settings_of_db(session).eviction_policy);
+    cake__events_text(settings.events, out);
+}
+
+static void format_policy(cake__db_settings_t settings, char *out)
+{
+    (void)snprintf(out, CAKE__SETTING_TEXT, "%s", settings.eviction_policy);
 }
 
 static void format_bind(const cake__session_t *session, char *out)
@@ -181,7 +175,7 @@ static const char *change_output_limits(cake__resp_server_t *server, cake_slice_
 
 const cake__port_setting_t cake__settings[] = {
     {{"notify-keyspace-events", "redis-events"},
-     .format = format_events,
+     .format_shared = format_events,
      .change = change_events,
      .parse_shared = parse_events,
      .shared = CAKE__SETTING_EVENTS},
@@ -190,18 +184,18 @@ const cake__port_setting_t cake__settings[] = {
     {{"proto-max-bulk-len", "max-value-mib"}, .number = get_max_string},
     {{"databases"}, .number = get_db_count},
     {{"maxmemory", "redis-maxmemory"},
-     .number = get_max_memory,
+     .format_shared = format_max_memory,
      .parse_shared = parse_max_memory,
      .shared = CAKE__SETTING_MAX_MEMORY},
     {{"maxmemory-clients", "redis-client-memory-mib"}, .number = get_client_memory, .change = change_client_memory},
     {{"maxmemory-samples"}, .number = get_sample_count},
     {{"client-query-buffer-limit"}, .number = get_max_command},
     {{"stream-node-max-entries"},
-     .number = get_stream_batch,
+     .format_shared = format_stream_batch,
      .parse_shared = parse_stream_batch,
      .shared = CAKE__SETTING_STREAM_BATCH},
     {{"maxmemory-policy", "redis-maxmemory-policy"},
-     .format = format_policy,
+     .format_shared = format_policy,
      .parse_shared = parse_policy,
      .shared = CAKE__SETTING_POLICY},
     {{"bind"}, .format = format_bind},
@@ -248,6 +242,9 @@ void cake__setting_format(const cake__port_setting_t *setting, const cake__sessi
     int64_t number;
     if (setting->constant != NULL) {
         (void)snprintf(out, CAKE__SETTING_TEXT, "%s", setting->constant);
+    } else if (setting->format_shared != NULL) {
+        const cake__resp_db_t *db = cake__selected_db(session);
+        setting->format_shared(db->mode->settings(db), out);
     } else if (setting->format != NULL) {
         setting->format(session, out);
     } else if (setting->number != NULL) {
@@ -308,42 +305,38 @@ int cake__settings_init(cake__resp_server_t *server, const cake__redis_extras_t 
     return 0;
 }
 
+/* ---- The values that the cluster stores -------------------------------------------------------------------------- */
+
 typedef struct {
     const cake__resp_server_t *server;
-    cake__redis_override_fn fn;
+    cake__redis_shared_fn fn;
     void *arg;
-} override_listing_t;
+} shared_listing_t;
 
-static void format_shared(cake__shared_setting_t setting, const uint64_t values[CAKE__SETTINGS], char *out)
-{
-    if (setting == CAKE__SETTING_EVENTS)
-        cake__events_text((unsigned)values[setting], out);
-    else if (setting == CAKE__SETTING_POLICY)
-        (void)snprintf(out, CAKE__SETTING_TEXT, "%s", cake__dataset_settings(values).eviction_policy);
-    else
-        (void)snprintf(out, CAKE__SETTING_TEXT, "%llu", (unsigned long long)values[setting]);
-}
-
-static int list_overrides(void *arg)
+static int list_shared(void *arg)
 {
     static const uint64_t unset[CAKE__SETTINGS] = {[CAKE__SETTING_STREAM_BATCH] = CAKE__STREAM_BATCH};
-    const override_listing_t *listing = arg;
+    const shared_listing_t *listing = arg;
     const cake__consistent_t *consistent = &listing->server->consistent;
-    char configured_text[CAKE__SETTING_TEXT], stored_text[CAKE__SETTING_TEXT];
+    char configured_text[CAKE__SETTING_TEXT], current_text[CAKE__SETTING_TEXT];
     for (const cake__port_setting_t *row = cake__settings; consistent->dbs != 0 && row->about.name != NULL; row++) {
-        const uint64_t *configured = consistent->home.runner->defaults, *stored = consistent->status.settings;
-        if (row->parse_shared == NULL || configured[row->shared] == unset[row->shared] ||
-            configured[row->shared] == stored[row->shared])
+        if (row->parse_shared == NULL)
             continue;
-        format_shared(row->shared, configured, configured_text);
-        format_shared(row->shared, stored, stored_text);
-        listing->fn(&row->about, configured_text, stored_text, listing->arg);
+        const uint64_t *configured = consistent->home.runner->defaults;
+        row->format_shared(cake__dataset_settings(configured), configured_text);
+        row->format_shared(cake__dataset_settings(consistent->status.settings), current_text);
+        const cake__redis_shared_t shared = {.name = row->about.name,
+                                             .value = current_text,
+                                             .configured =
+                                                 configured[row->shared] == unset[row->shared] ? NULL : configured_text,
+                                             .is_stored = (consistent->status.stored_settings >> row->shared & 1) != 0};
+        listing->fn(&shared, listing->arg);
     }
     return 0;
 }
 
-int cake__redis_list_overrides(cake_redis_t *redis, cake__redis_override_fn fn, void *arg)
+int cake__redis_list_shared(cake_redis_t *redis, cake__redis_shared_fn fn, void *arg)
 {
-    override_listing_t listing = {(const cake__resp_server_t *)redis, fn, arg};
-    return cake__store_run(listing.server->store, list_overrides, &listing);
+    shared_listing_t listing = {(const cake__resp_server_t *)redis, fn, arg};
+    return cake__store_run(listing.server->store, list_shared, &listing);
 }

@@ -9,7 +9,8 @@
 
 #define CAKE__SETTING_TEXT (CAKE_ADDR_TEXT_MAX * (CAKE__REDIS_MORE_ADDRS_MAX + 1)) /* `bind` has the longest value. */
 
-/* A row has exactly one of the members `constant`, `offset`, `number` and `format`, which provides the value. */
+/* A row has exactly one of the members `constant`, `offset`, `number`, `format` and `format_shared`, which
+ * provides the value. */
 typedef struct cake__port_setting {
     cake__redis_setting_t about;
     const char *constant;
@@ -18,7 +19,8 @@ typedef struct cake__port_setting {
     void (*format)(const cake__session_t *session, char *out);
     /* Optional. Changes the value on this node, unless `server` is NULL. Returns why the text is invalid, or NULL. */
     const char *(*change)(cake__resp_server_t *server, cake_slice_t text);
-    /* Only a shared setting has this function, which returns why the text is invalid, or NULL. */
+    /* Only a shared setting has the remaining members. parse_shared returns why the text is invalid, or NULL. */
+    void (*format_shared)(cake__db_settings_t settings, char *out);
     const char *(*parse_shared)(cake_slice_t text, uint64_t *value);
     cake__shared_setting_t shared;
 } cake__port_setting_t;
@@ -41,7 +43,8 @@ static inline bool cake__setting_is_local(const cake__port_setting_t *setting)
 /* Changes such a value, or only checks the text if `server` is NULL. Returns why the text is invalid, or NULL. */
 const char *cake__setting_change(const cake__port_setting_t *setting, cake__resp_server_t *server, cake_slice_t text);
 
-/* Applies the values of the extras to a server that has its modes, but has not started. Returns 0 or CAKE_EINVAL. */
+/* Applies extras->values, which come from redis.conf. The databases of the server must be initialized, and the server
+ * must not have started. Returns 0 or CAKE_EINVAL. */
 int cake__settings_init(cake__resp_server_t *server, const cake__redis_extras_t *extras);
 
 #endif

@@ -9,7 +9,7 @@
 
 /* A server has one such struct, which starts as zeros. The lock of the HTTP server protects the mutable members. */
 typedef struct diagnosis {
-    /* This is the result of configuration_describe. It does not change while the server runs. */
+    /* This is the result of configuration_describe. The lock of the node's settings protects it. */
     json_t *configuration;
     /* This is the body of the latest response. It is empty if the latest diagnosis has failed. */
     text_t latest;

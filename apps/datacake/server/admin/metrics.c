@@ -193,7 +193,7 @@ static void write_backups(http_t *http, text_t *text)
 {
     static const char interval[] = "datacake_backup_interval_seconds", failures[] = "datacake_backup_failures_total",
                       latest[] = "datacake_backup_last_success_timestamp_seconds";
-    const uint64_t interval_s = http->options.backup_interval_s;
+    const uint64_t interval_s = atomic_load(&http->backups.interval_s);
     expose_family(text, interval, "The value of --backup-every, if --backup-to is set.");
     if (interval_s != 0)
         expose_sample(text, interval, "", (double)interval_s);

@@ -2,11 +2,12 @@
 #include "server/admin/report.h"
 
 #include "common/clock.h"
+#include "common/json_fields.h"
 #include "conversion/record.h"
 #include "diagnosis/findings.h"
-#include "resp/server/for_server.h"
 #include "server/admin/diagnosis.h"
 #include "server/http/health.h"
+#include "server/admin/settings_change.h"
 #include "server/admin/shard_check.h"
 #include "server/metrics/resources.h"
 
@@ -174,11 +175,33 @@ static json_t *report_quotas(const http_t *http)
     return quotas;
 }
 
-static void add_override(const cake__redis_setting_t *setting, const char *configured, const char *stored,
-                         void *overrides)
+/* Every user may read a diagnosis, so the report has only the names of the settings. */
+static json_t *report_settings(const http_options_t *options)
 {
-    json_array_append_new(
-        overrides, json_pack("{s:s,s:s,s:s}", "name", setting->name, "configured", configured, "stored", stored));
+    json_t *description = node_settings_describe(options->settings, options->redis), *setting;
+    json_t *overridden = json_array(), *waiting = json_array();
+    bool is_rotating = false;
+    size_t i;
+    json_array_foreach(json_object_get(description, "settings"), i, setting)
+    {
+        if (json_object_get(setting, "configured") != NULL)
+            json_array_append(overridden, json_object_get(setting, "name"));
+        if (is_so(setting, "needs_restart"))
+            json_array_append(waiting, json_object_get(setting, "name"));
+        is_rotating |= strcmp(text_of(setting, "name"), "previous-" PASSWORD_SETTING) == 0;
+    }
+    json_t *report = json_pack("{s:o,s:o,s:b,s:b}", "overridden", overridden, "needs_restart", waiting, "is_rotating",
+                               is_rotating, "has_problem", json_object_get(description, "problem") != NULL);
+    json_decref(description);
+    return report;
+}
+
+static json_t *report_configuration(const http_options_t *options)
+{
+    pthread_mutex_lock(&options->settings->lock);
+    json_t *report = json_deep_copy(options->diagnosis->configuration);
+    pthread_mutex_unlock(&options->settings->lock);
+    return report;
 }
 
 static json_t *report_redis(cake_redis_t *redis)
@@ -186,21 +209,20 @@ static json_t *report_redis(cake_redis_t *redis)
     cake_redis_stats_t stats = CAKE_REDIS_STATS_INIT;
     if (cake_redis_stats(redis, &stats) != 0)
         return NULL;
-    json_t *overrides = json_array();
-    (void)cake__redis_list_overrides(redis, add_override, overrides);
-    return json_pack("{s:b,s:b,s:o}", "is_leaderless", stats.is_leaderless != 0, "rejects_databases",
-                     stats.misconfigured_dbs != 0, "overrides", overrides);
+    return json_pack("{s:b,s:b}", "is_leaderless", stats.is_leaderless != 0, "rejects_databases",
+                     stats.misconfigured_dbs != 0);
 }
 
-/* A node knows the backups of all nodes with the same location. Without a backup, the age is the uptime. */
+/* A node knows the backups of all nodes with the same location. Without a backup, the age is that of the schedule. */
 static json_t *report_backups(const http_t *http)
 {
-    const uint64_t interval_s = http->options.backup_interval_s, latest_s = atomic_load(&http->backups.latest_s);
-    const json_int_t uptime_s = (json_int_t)((monotonic_ms() - http->started_ms) / 1000);
+    const uint64_t interval_s = atomic_load(&http->backups.interval_s), latest_s = atomic_load(&http->backups.latest_s);
+    const uint64_t since_ms = atomic_load(&http->backups.since_ms);
+    const json_int_t waited_s = (json_int_t)((monotonic_ms() - since_ms) / 1000);
     if (interval_s == 0)
         return NULL;
     return json_pack("{s:I,s:I,s:b}", "interval_s", (json_int_t)interval_s, "age_s",
-                     latest_s == 0 ? uptime_s : (json_int_t)(wall_ms() / 1000) - (json_int_t)latest_s, "has_failed",
+                     latest_s == 0 ? waited_s : (json_int_t)(wall_ms() / 1000) - (json_int_t)latest_s, "has_failed",
                      atomic_load(&http->backups.failed_s) > latest_s);
 }
 
@@ -221,13 +243,13 @@ json_t *report_create(http_t *http, const json_t *body)
     json_t *findings = json_array();
     cake_health_t health;
     health_read(http, &health, add_finding, findings);
-    return json_pack("{s:o,s:o,s:o,s:o,s:o,s:o,s:o,s:o,s:o,s:o*,s:o*,s:o*,s:o}", "findings", findings, "configuration",
-                     json_deep_copy(options->diagnosis->configuration), "store", report_store(options->store), "lag_ms",
+    return json_pack("{s:o,s:o,s:o,s:o,s:o,s:o,s:o,s:o,s:o,s:o*,s:o*,s:o*,s:o,s:o}", "findings", findings,
+                     "configuration", report_configuration(options), "store", report_store(options->store), "lag_ms",
                      report_lag(options->store), "resources", report_resources(http), "quotas", report_quotas(http),
                      "certificates", report_certificates(http), "registers",
                      report_registers(options->registers, health.registers), "groups", report_groups(options->groups),
                      "group_host", report_group_host(options), "redis", report_redis(options->redis), "backups",
-                     report_backups(http), "modes",
+                     report_backups(http), "settings", report_settings(options), "modes",
                      record_report(options, atomic_load(&options->diagnosis->is_converting)));
 }
 
@@ -263,6 +285,11 @@ static void serve_shard_check(cake_rpc_call_t *call, void *http)
     serve_json(call, http, shard_check_serve);
 }
 
+static void serve_settings_check(cake_rpc_call_t *call, void *http)
+{
+    serve_json(call, http, settings_serve_check);
+}
+
 static void serve_mode_change(cake_rpc_call_t *call, void *arg)
 {
     http_t *http = arg;
@@ -283,8 +310,9 @@ int report_service_start(http_t *http)
 {
     static const cake_rpc_method_t methods[] = {{"report", serve_report, CAKE_RPC_BLOCKING},
                                                 {"record-mode", serve_mode_change, CAKE_RPC_BLOCKING},
+                                                {"settings-check", serve_settings_check, CAKE_RPC_BLOCKING},
                                                 {"shard-check", serve_shard_check, CAKE_RPC_BLOCKING}};
-    const cake_rpc_service_t service = {.name = SERVICE_NAME, .methods = methods, .count = 3, .arg = http};
+    const cake_rpc_service_t service = {.name = SERVICE_NAME, .methods = methods, .count = 4, .arg = http};
     return cake_node_add_service(http->options.node, &service);
 }
 

@@ -18,6 +18,7 @@
  *    "redis": {"is_leaderless": false, "rejects_databases": false},
  *    "backups": {"interval_s": 86400, "age_s": the age of the latest complete scheduled backup,
  *                "has_failed": whether an attempt of this node has failed since then},
+ *    "settings": {"overridden": [names], "needs_restart": [names], "is_rotating": false, "has_problem": false},
  *    "modes": {"other_dbs": the mask of the databases that are not consistent, "is_converting": false,
  *              "hidden": [{"db": 0, "mode": "data", "advice": "...", "is_held": true}]}}
  *
@@ -31,6 +32,9 @@
 #define REPORT_PATH "/datacake.server/report"
 /* Other nodes start and read a shard check through this path (admin/shard_check.h). */
 #define SHARD_CHECK_PATH "/datacake.server/shard-check"
+
+/* Other nodes check a change of the settings through this path (admin/settings_change.h). */
+#define SETTINGS_CHECK_PATH "/datacake.server/settings-check"
 
 /* A function of this type returns the response to a call, or NULL if the process is out of memory. `body` is NULL if
  * the call has no body. The caller must be inside http_enter. */

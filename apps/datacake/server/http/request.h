@@ -24,7 +24,8 @@
 #define HTTP_METHODS_MAX     40u /* "GET, HEAD, PUT, POST, DELETE, PATCH" */
 #define HTTP_BODY_LEAST_RATE 4u  /* bytes per ms, after the idle time; a slower sender is cut */
 
-#define HTTP_LATENCY_BOUNDS 14u
+#define HTTP_LATENCY_BOUNDS    14u
+#define HTTP_SETTINGS_JOBS_MAX 16u
 
 typedef enum http_method {
     METHOD_GET = 1,
@@ -193,10 +194,11 @@ struct http {
 
     atomic_bool is_stopping, is_draining, was_ready;
     bool asks_token, has_users;
-    atomic_uint asking_count; /* This many requests are asking the other voters whether a stop is safe. */
-    atomic_int inside;        /* threads that use the store right now */
-    atomic_uint group_jobs;   /* This many requests for groups are waiting for other nodes. */
-    atomic_uint relay_count;  /* The node takes part in this many relayed requests. */
+    atomic_uint asking_count;  /* This many requests are asking the other voters whether a stop is safe. */
+    atomic_int inside;         /* threads that use the store right now */
+    atomic_uint group_jobs;    /* This many requests for groups are waiting for other nodes. */
+    atomic_uint settings_jobs; /* This many requests for settings have a thread. */
+    atomic_uint relay_count;   /* The node takes part in this many relayed requests. */
     atomic_uint_fast64_t body_bytes;
     atomic_uint_fast64_t answers[HTTP_STATUS_MAX];
     atomic_uint_fast64_t received_bytes, sent_bytes;
@@ -209,6 +211,8 @@ struct http {
     atomic_bool is_backing_up; /* A request for /backup is running. */
     /* The thread of backup_schedule.h sets these metrics. */
     struct {
+        _Atomic uint64_t interval_s; /* The interval is 0 without a schedule. */
+        _Atomic uint64_t since_ms;   /* The schedule has had its location since this monotonic time. */
         _Atomic uint64_t latest_s, failures;
         _Atomic uint64_t failed_s; /* The latest attempt of this node that stored nothing has ended at this time. */
     } backups;

@@ -13,6 +13,7 @@
 #include "httpd/httpd.h"
 #include "input/token.h"
 #include "common/log.h"
+#include "server/options/node_settings.h"
 
 typedef struct http_options {
     const tokens_t *tokens; /* copied; of none, none is asked for */
@@ -35,9 +36,9 @@ typedef struct http_options {
     unsigned max_workers; /* 1 to HTTPD_WORKERS_MAX */
     uint32_t idle_s;      /* so long without a request, or in the middle of one: the connection is cut */
     const char *storage_name;
-    uint64_t backup_interval_s; /* This is 0 without --backup-to. */
-    const char *const *names;   /* NULL at the end: HOST or HOST:PORT by which browsers reach it; kept by the caller */
-    cake_redis_t *redis;        /* This is NULL if the node has no Redis port. */
+    node_settings_t *settings; /* The caller keeps the settings. */
+    const char *const *names;  /* NULL at the end: HOST or HOST:PORT by which browsers reach it; kept by the caller */
+    cake_redis_t *redis;       /* This is NULL if the node has no Redis port. */
     const cake_redis_db_t *redis_dbs; /* of --redis; the same */
     size_t redis_db_count;
     uint32_t consistent_dbs;            /* Bit N is set if database N is consistent. */

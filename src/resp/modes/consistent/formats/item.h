@@ -85,6 +85,8 @@ typedef enum cake__shared_setting {
 /* An item identifies the setting import-clock-ms by this number. The setting is not part of the status, whose encoding
  * is fixed, and a leader of an older version ignores it. See import_clock.c. */
 #define CAKE__SETTING_IMPORT_CLOCK 64u
+/* In an item, this number deletes the stored value of the setting that the item gives as its value. */
+#define CAKE__SETTING_UNSET 65u
 
 /* The members are those of cake__snapshot_report_t. */
 typedef struct cake__snapshot_status {
@@ -112,6 +114,7 @@ typedef struct cake__dataset_status {
     /* A leader of version 0.3.0 does not send the remaining members, which are then 0. */
     uint64_t snapshot_request; /* The latest BGSAVE has stored this number (saving.h). */
     cake__snapshot_status_t snapshots;
+    uint64_t stored_settings; /* Bit N is set if the group stores setting N. Version 0.4.0 does not send the mask. */
 } cake__dataset_status_t;
 
 /* Reads a varint. A number above the limit is an error of the reader, and reads as 0. */

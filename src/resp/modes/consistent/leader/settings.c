@@ -28,7 +28,11 @@ static void read_settings(const cake__runner_t *runner, const cake__dataset_t *d
 
 void cake__runner_describe(const cake__runner_t *runner, const cake__dataset_t *dataset, cake__dataset_status_t *status)
 {
+    char name[sizeof SETTING_RECORD];
     read_settings(runner, dataset, status->settings);
+    status->stored_settings = 0;
+    for (size_t i = 0; i < CAKE__SETTINGS; i++)
+        status->stored_settings |= (uint64_t)(cake__record_value(dataset, setting_record(i, name)).len == 8) << i;
     for (unsigned db = 0; db < CAKE_REDIS_DBS_MAX; db++) {
         status->keys[db] = dataset->dbs[db]->objects.count;
         status->expiring[db] = dataset->dbs[db]->by_expiry.count;
@@ -58,6 +62,9 @@ void cake__runner_store_settings(cake__runner_t *runner, cake_slice_t body)
         cake__store_le(value, cake__get_varint(&reader), sizeof value);
         if (reader.err == 0 && setting == CAKE__SETTING_IMPORT_CLOCK)
             cake__import_clock_store(runner, cake__load_le(value, sizeof value));
+        else if (reader.err == 0 && setting == CAKE__SETTING_UNSET &&
+                 cake__load_le(value, sizeof value) < CAKE__SETTINGS)
+            cake__raw_delete(&runner->context.txn, setting_record(value[0], name));
         else if (reader.err == 0 && setting < CAKE__SETTINGS)
             cake__raw_put(&runner->context.txn, setting_record(setting, name), cake__slice(value, sizeof value));
         else

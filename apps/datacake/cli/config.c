@@ -1,0 +1,222 @@
+/* config.c implements `datacake config`, which shows and changes the settings that the cluster stores. */
+#include "client/ask.h"
+#include "common/clock.h"
+#include "input/users_file.h"
+
+#include <stdio.h>
+#include <stdlib.h>
+#include <unistd.h>
+
+#define PASSWORD_SETTING   "requirepass"
+#define DEFAULT_TIMEOUT_MS 600000u
+#define POLL_NS            200000000
+
+static const json_t *find_setting(const json_t *response, const char *name)
+{
+    const json_t *list = json_object_get(response, "settings");
+    for (size_t i = 0; i < json_array_size(list); i++) {
+        if (strcmp(text_of(json_array_get(list, i), "name"), name) == 0)
+            return json_array_get(list, i);
+    }
+    return NULL;
+}
+
+static bool is_database(const char *name)
+{
+    return strncmp(name, "db.", 3) == 0;
+}
+
+/* ---- Showing ----------------------------------------------------------------------------------------------------- */
+
+static void print_setting(const json_t *setting)
+{
+    const char *value = text_of(setting, "value");
+    printf("%-24s %-20s %s", text_of(setting, "name"), *value == '\0' ? "-" : value, text_of(setting, "source"));
+    if (json_object_get(setting, "configured") != NULL)
+        printf("; this node was started with %s", text_of(setting, "configured"));
+    printf("%s\n", is_so(setting, "needs_restart") ? "; waits for a restart" : "");
+}
+
+/* The list omits the databases after 0 that nobody has configured. */
+static void print_settings(const json_t *response)
+{
+    const json_t *list = json_object_get(response, "settings");
+    printf("%-24s %-20s %s\n", "setting", "value", "source");
+    for (size_t i = 0; i < json_array_size(list); i++) {
+        const json_t *setting = json_array_get(list, i);
+        const char *name = text_of(setting, "name");
+        if (!is_database(name) || strcmp(name, "db.0") == 0 || strcmp(text_of(setting, "source"), "default") != 0 ||
+            is_so(setting, "needs_restart"))
+            print_setting(setting);
+    }
+    if (json_object_get(response, "problem") != NULL)
+        printf("This node does not follow the settings: %s\n", text_of(response, "problem"));
+}
+
+static int run_show(const args_t *args, const char *name)
+{
+    json_t *response;
+    int status = ask(args, "GET", "/cluster/settings", &response);
+    const json_t *setting = name == NULL ? NULL : find_setting(response, name);
+    if (status == 0 && name != NULL && setting == NULL)
+        status =
+            fail(args, EXIT_NOT_FOUND, "this node has no setting %s; to list its settings, run: datacake config", name);
+    if (status == 0 && !args_has(args, "json") && name != NULL)
+        printf("%s\n", text_of(setting, "value"));
+    else if (status == 0 && !args_has(args, "json"))
+        print_settings(response);
+    json_decref(response);
+    return status;
+}
+
+/* ---- Waiting for the shards -------------------------------------------------------------------------------------- */
+
+static bool has_settled(const json_t *layout, long long db, bool is_sharded)
+{
+    const json_t *databases = json_object_get(layout, "databases");
+    for (size_t i = 0; i < json_array_size(databases); i++) {
+        const json_t *database = json_array_get(databases, i);
+        if (number_of(database, "number") == db)
+            return is_sharded && !is_so(database, "returning") && number_of(layout, "misplaced_buckets") == 0 &&
+                   number_of(layout, "unserved_buckets") == 0;
+    }
+    return !is_sharded;
+}
+
+static int fetch_layout(const args_t *args, json_t **layout)
+{
+    text_t path = TEXT_INIT(0);
+    response_t response;
+    text_add(&path, "/cluster/shards");
+    const int status = client_ask(args, "GET", &path, NULL, NULL, NULL, &response);
+    *layout = status == 0 ? json_loadb(response.body.data, response.body.len, 0, NULL) : NULL;
+    response_free(&response);
+    text_free(&path);
+    return status == 0 && *layout == NULL ? fail(args, EXIT_OTHER, "the node's response is not valid JSON") : status;
+}
+
+/* The cluster moves the buckets on its own, so an interrupted command only has to be repeated. */
+static int await_shards(const args_t *args, long long db, bool is_sharded, uint64_t timeout_ms)
+{
+    const uint64_t deadline_ms = monotonic_ms() + timeout_ms;
+    for (long long reported = 0;; nanosleep(&(struct timespec){.tv_nsec = POLL_NS}, NULL)) {
+        json_t *layout;
+        const int status = fetch_layout(args, &layout);
+        const bool is_done = has_settled(layout, db, is_sharded), is_paused = is_so(layout, "paused");
+        const long long left = number_of(layout, "misplaced_buckets");
+        json_decref(layout);
+        if (status != 0 || is_done)
+            return status;
+        if (is_paused)
+            return fail(args, EXIT_OTHER,
+                        "the setting is stored, but the moves are paused; run: datacake shards --resume");
+        if (monotonic_ms() >= deadline_ms)
+            return fail(
+                args, EXIT_OTHER,
+                "the setting is stored, and the moves continue; repeat the command to wait, or see: datacake shards");
+        if (left != reported && left > 0)
+            fprintf(stderr, "Buckets left to move: %lld.\n", left);
+        reported = left;
+    }
+}
+
+/* ---- Changing ---------------------------------------------------------------------------------------------------- */
+
+static void print_result(const char *name, const json_t *response)
+{
+    const json_t *setting = find_setting(response, name);
+    if (strstr(name, PASSWORD_SETTING) == NULL && setting != NULL)
+        printf("%s is now \"%s\"\n", name, text_of(setting, "value"));
+    else if (find_setting(response, "previous-" PASSWORD_SETTING) != NULL && setting != NULL)
+        printf("Both passwords are valid now. Give the new password to the clients and to the configuration of each\n"
+               "node, and then run: datacake config unset previous-" PASSWORD_SETTING "\n");
+    else if (strstr(name, PASSWORD_SETTING) != NULL)
+        printf("Only the current password is valid.\n");
+    if (is_so(setting, "needs_restart"))
+        printf("Each node uses this value from its next start on, so restart the nodes one at a time.%s\n",
+               is_database(name) ? " To move the keys, see: datacake help convert" : "");
+    (void)fflush(stdout);
+}
+
+static int run_change(const args_t *args, const char *name, const char *value)
+{
+    text_t path = TEXT_INIT(0), body = TEXT_INIT(0);
+    uint64_t timeout_ms = DEFAULT_TIMEOUT_MS;
+    json_t *response = NULL;
+    text_add(&path, "/cluster/settings/");
+    percent_encode(&path, name, strlen(name));
+    text_add(&body, value != NULL ? value : "");
+    int status = path.failed || body.failed ? fail(args, EXIT_OTHER, "out of memory")
+                                            : args_time(args, "timeout", 1, UINT32_MAX, &timeout_ms);
+    if (status == 0)
+        status = ask_with(args, value != NULL ? "PUT" : "DELETE", path.data, value != NULL ? &body : NULL, &response);
+    if (status == 0 && !args_has(args, "json"))
+        print_result(name, response);
+    const json_t *setting = find_setting(response, name);
+    if (status == 0 && is_database(name) && !is_so(setting, "needs_restart") && !args_has(args, "no-wait"))
+        status = await_shards(args, strtoll(name + 3, NULL, 10), strstr(text_of(setting, "value"), ",sharded") != NULL,
+                              timeout_ms);
+    if (body.data != NULL)
+        explicit_bzero(body.data, body.size);
+    json_decref(response);
+    text_free(&body);
+    text_free(&path);
+    return status;
+}
+
+static int run_set_password(const args_t *args)
+{
+    char password[CAKE_PASSWORD_MAX + 1], why[PLAIN_MESSAGE_MAX];
+    if (args->operand_count != 2 || !args_has(args, "password-file"))
+        return fail(args, EXIT_USAGE,
+                    "other users can read the arguments of a process, so give the password with --password-file FILE");
+    if (password_read(args_value(args, "password-file", ""), password, why) != 0)
+        return fail(args, EXIT_USAGE, "--password-file must be the path of a file with the password: %s", why);
+    const int status = run_change(args, PASSWORD_SETTING, password);
+    explicit_bzero(password, sizeof password);
+    return status;
+}
+
+static int run_config(const args_t *args)
+{
+    const size_t count = args->operand_count;
+    const char *verb = count > 0 ? args->operands[0] : "", *name = count > 1 ? args->operands[1] : "";
+    if (strcmp(verb, "set") == 0 && strcmp(name, PASSWORD_SETTING) == 0)
+        return run_set_password(args);
+    if (args_has(args, "password-file"))
+        return fail(args, EXIT_USAGE, "--password-file requires: datacake config set " PASSWORD_SETTING);
+    if (count == 0)
+        return run_show(args, NULL);
+    if (strcmp(verb, "get") == 0 && count == 2)
+        return run_show(args, name);
+    if (strcmp(verb, "set") == 0 && count == 3 && *name != '\0')
+        return run_change(args, name, args->operands[2]);
+    if (strcmp(verb, "unset") == 0 && count == 2 && *name != '\0')
+        return run_change(args, name, NULL);
+    return fail(args, EXIT_USAGE, "usage: datacake config [get NAME | set NAME VALUE | unset NAME]");
+}
+
+static const flag_t config_flags[] = {
+    {"password-file", "FILE", "Reads the new value of requirepass from this file."},
+    {"timeout", "TIME", "How long to wait for the moves after sharding is turned on or off. Default: 10m."},
+    {"no-wait", NULL, "Returns without waiting for those moves."},
+    {"json", NULL, "Prints the node's JSON response."},
+    CLIENT_FLAGS,
+    {NULL, NULL, NULL},
+};
+
+const command_t config_command = {
+    .name = "config",
+    .operands = "[get NAME | set NAME VALUE | unset NAME]",
+    .most = 3,
+    .summary = "show or change the settings of the whole cluster",
+    .details = "Without arguments, lists each setting with its value and the source of that value. A stored value\n"
+               "overrides the flags of every node, and unset returns to the flags. Every live node checks a change\n"
+               "before it is stored, and has applied it when the command returns.\n\n"
+               "  datacake config set maxmemory 4gb\n"
+               "  datacake config set db.0 consistent,sharded\n"
+               "  datacake config set backup-to s3://bucket/prefix\n"
+               "  datacake config set requirepass --password-file new-password",
+    .flags = config_flags,
+    .run = run_config,
+};

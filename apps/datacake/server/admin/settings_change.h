@@ -1,0 +1,19 @@
+/* settings_change.h changes a stored setting of the cluster.
+ *
+ * A change edits the newest values, asks every live node whether it could honor the result, and only then writes the
+ * result with a compare-and-set. If another setting has changed meanwhile, the change starts again. If the same setting
+ * has changed, it fails. */
+#ifndef DATACAKE_APP_SERVER_ADMIN_SETTINGS_CHANGE_H
+#define DATACAKE_APP_SERVER_ADMIN_SETTINGS_CHANGE_H
+
+#include "server/http/request.h"
+
+/* Sets the setting, or unsets it if `value` is NULL, and waits until all live nodes have applied the change. The caller
+ * must be inside http_enter. Returns 0, or an error whose reason is in `why` unless that text is empty. */
+int settings_change(http_t *http, const cluster_setting_t *setting, const char *value, char why[ARGS_MESSAGE_MAX]);
+
+/* This report_fn (report.h) answers {"name": "...", "values": {...}} with {"revision": N, "problem": "..."}. The
+ * revision is the one that the node has applied. */
+json_t *settings_serve_check(http_t *http, const json_t *body);
+
+#endif

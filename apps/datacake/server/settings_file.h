@@ -1,0 +1,24 @@
+/* settings_file.h finds the cluster's settings before a node starts, and keeps them in its data directory. The file has
+ * one line of JSON, and is readable only by its owner:
+ *
+ *   {"format": 1, "revision": 117879400, "values": {"backup-keep": "30"}, "key": "BASE64"}
+ *
+ * The key opens the sealed passwords among the values (options/passwords.h), whatever requirepass the node is given. */
+#ifndef DATACAKE_APP_SERVER_SETTINGS_FILE_H
+#define DATACAKE_APP_SERVER_SETTINGS_FILE_H
+
+#include "server/options/node_settings.h"
+#include "server/security.h"
+
+#define SETTINGS_FILE "settings"
+
+/* Reads the file into *stored, and replaces a ring that is not empty with the stored one. A missing file changes
+ * nothing. Returns 0, or prints an error and returns the exit status. */
+int settings_file_read(const args_t *args, const char *dir, stored_settings_t *stored, password_ring_t *ring);
+/* Returns 0 or an error. */
+int settings_file_write(const char *dir, const stored_settings_t *stored, const password_ring_t *ring);
+
+/* Asks the seeds of a new node for the settings, for at most a few seconds. *stored stays unchanged if none has any. */
+void settings_fetch(const args_t *args, const security_t *security, stored_settings_t *stored);
+
+#endif

@@ -1,0 +1,54 @@
+/* for_server.h lets the server keep its settings in the cluster. The settings are a replicated configuration
+ * (config_replica.h) whose *body* only the server interprets. The server also stores the local copy itself, because it
+ * needs the settings before it opens any data.
+ *
+ * All functions block, and any thread except the event loop thread may call them. */
+#ifndef CAKE_CLUSTER_FOR_SERVER_H
+#define CAKE_CLUSTER_FOR_SERVER_H
+
+#include <datacake/store.h>
+
+#define CAKE__CLUSTER_SETTINGS_MAX      (64u << 10) /* The limit applies to the body. */
+#define CAKE__CLUSTER_SETTINGS_WHY_TEXT 200u
+
+typedef struct cake__cluster_settings cake__cluster_settings_t;
+
+/* The revision 0 means that nothing has ever been stored. Its body is empty. */
+typedef struct cake__settings_copy {
+    uint64_t revision;
+    cake_slice_t body;
+} cake__settings_copy_t;
+
+/* The body is valid only during the call. The result of this function becomes the result of its caller. */
+typedef int (*cake__settings_copy_fn)(cake__settings_copy_t copy, void *arg);
+
+/* Requests the settings of the node at the end of a channel, for a node that has not started yet. */
+int cake__cluster_settings_fetch(cake_channel_t *channel, cake__settings_copy_fn fn, void *arg);
+
+/* Starts to follow the cluster. `changed` runs on the event loop thread whenever the node has a newer copy. */
+int cake__cluster_settings_open(cake_store_t *store, cake__settings_copy_t stored, cake_event_fn changed, void *arg,
+                                cake__cluster_settings_t **out);
+/* Passes this node's newest copy to fn, which runs on the event loop thread. */
+int cake__cluster_settings_read(cake__cluster_settings_t *settings, cake__settings_copy_fn fn, void *arg);
+/* Reports that this node has stored and applied the revision. */
+int cake__cluster_settings_confirm(cake__cluster_settings_t *settings, uint64_t revision);
+
+/* Replaces the body, if next.revision is still the newest revision, and waits until every live node has confirmed the
+ * result. After an error, `why` has the reason. Returns 0 or one of these errors:
+ *
+ * - CAKE_EUNCERTAIN: The change may have been committed, or it is committed and a node has not confirmed it.
+ * - CAKE_ECONFLICT: There is a newer revision, and this node has it now.
+ * - CAKE_EVERSION: A node runs a version that would ignore the settings.
+ * - Any other error: Nothing has changed. */
+int cake__cluster_settings_write(cake__cluster_settings_t *settings, cake__settings_copy_t next,
+                                 char why[CAKE__CLUSTER_SETTINGS_WHY_TEXT]);
+
+/* Ends the writes and the calls of `changed`. Later calls return CAKE_ECLOSED. The settings may be NULL. */
+void cake__cluster_settings_stop(cake__cluster_settings_t *settings);
+/* Frees the stopped settings, which may be NULL. Call this function before the store closes. */
+void cake__cluster_settings_free(cake__cluster_settings_t *settings);
+
+/* Changes two options of the open parts of a node. The value 0 selects the default. */
+int cake__cluster_set_limits(cake_node_t *node, uint64_t replace_after_ms, uint64_t max_tombstones);
+
+#endif

@@ -1,0 +1,305 @@
+/* settings.c implements for_server.h. The encoding of the settings is: format u8 | revision u64 | body. */
+#include "cluster/cluster.h"
+#include "cluster/config_replica.h"
+#include "cluster/for_server.h"
+#include "group/group.h"
+#include "register/voters.h"
+#include "store/frontend.h"
+#include "store/store.h"
+
+#include <stdio.h>
+
+#define FORMAT       1u
+#define HEADER_BYTES 9u
+
+struct cake__cluster_settings {
+    cake__config_replica_t config;
+    cake__buf_t bytes;
+    cake_event_fn changed;
+    void *arg;
+};
+
+/* This struct has the arguments of any call that runs on the event loop thread. */
+typedef struct {
+    cake__cluster_settings_t *settings;
+    cake_store_t *store;
+    cake__settings_copy_t copy;
+    cake__settings_copy_fn fn;
+    void *arg;
+} settings_call_t;
+
+typedef struct {
+    cake__config_change_t config;
+    cake__cluster_settings_t *settings;
+    cake__settings_copy_t next;
+    cake_gate_t gate;
+    int err;
+    char lacking[CAKE__STORE_LACKING_TEXT];
+} settings_write_t;
+
+static cake__cluster_settings_t *settings_of(cake__config_replica_t *config)
+{
+    return CAKE_CONTAINER_OF(config, cake__cluster_settings_t, config);
+}
+
+/* ---- The encoding ------------------------------------------------------------------------------------------------ */
+
+static int encode_copy(cake__settings_copy_t copy, cake__buf_t *out)
+{
+    if (copy.body.len > CAKE__CLUSTER_SETTINGS_MAX)
+        return CAKE_ETOOBIG;
+    cake__put_u8(out, FORMAT);
+    cake__put_u64(out, copy.revision);
+    cake__put_bytes(out, copy.body.data, copy.body.len);
+    return out->err;
+}
+
+static int decode_copy(cake_slice_t bytes, cake__settings_copy_t *out)
+{
+    *out = (cake__settings_copy_t){0, cake__slice("", 0)};
+    if (bytes.len == 0)
+        return 0;
+    if (bytes.len < HEADER_BYTES || bytes.len > HEADER_BYTES + CAKE__CLUSTER_SETTINGS_MAX)
+        return CAKE_EPARSE;
+    const uint8_t *data = bytes.data;
+    *out = (cake__settings_copy_t){cake__config_revision(bytes),
+                                   cake__slice(data + HEADER_BYTES, bytes.len - HEADER_BYTES)};
+    return data[0] == FORMAT ? 0 : CAKE_EVERSION;
+}
+
+static cake__settings_copy_t own_copy(const cake__cluster_settings_t *settings)
+{
+    cake__settings_copy_t copy;
+    const int err = decode_copy(settings->config.bytes, &copy);
+    CAKE_ASSERT(err == 0);
+    return copy;
+}
+
+/* ---- The callbacks of the replica -------------------------------------------------------------------------------- */
+
+static int adopt_copy(cake__config_replica_t *config, cake_slice_t bytes)
+{
+    cake__cluster_settings_t *settings = settings_of(config);
+    cake__buf_t next = {.alloc = config->alloc};
+    cake__settings_copy_t copy;
+    int err = decode_copy(bytes, &copy);
+    if (err == 0)
+        err = encode_copy(copy, &next);
+    cake__buf_free(err == 0 ? &settings->bytes : &next);
+    if (err != 0)
+        return err;
+    settings->bytes = next;
+    config->bytes = cake__buf_slice(&next);
+    settings->changed(settings->arg);
+    return 0;
+}
+
+static int edit_copy(cake__config_change_t *change, cake__buf_t *out)
+{
+    settings_write_t *write = CAKE_CONTAINER_OF(change, settings_write_t, config);
+    const cake__settings_copy_t current = own_copy(write->settings);
+    if (cake__store_lacks(change->replica->store, CAKE__FEATURE_SETTINGS, write->lacking))
+        return CAKE_EVERSION;
+    if (current.revision != write->next.revision)
+        return CAKE_ECONFLICT;
+    if (cake__slice_equal(current.body, write->next.body))
+        return 0;
+    return encode_copy((cake__settings_copy_t){change->revision, write->next.body}, out);
+}
+
+static void finish_write(cake__config_change_t *change, int err)
+{
+    settings_write_t *write = CAKE_CONTAINER_OF(change, settings_write_t, config);
+    cake_env_t *env = change->replica->env;
+    write->err = err;
+    env->ops->gate_open(env, &write->gate);
+}
+
+static void destroy(cake__config_replica_t *config)
+{
+    cake__buf_free(&settings_of(config)->bytes);
+    cake__free(config->alloc, settings_of(config));
+}
+
+static const cake__config_kind_t settings_kind = {
+    .name = "datacake.settings",
+    .path = "/datacake.settings/sync",
+    .keyspace = "\2cluster",
+    .key = "settings",
+    .adopt = adopt_copy,
+    .edit = edit_copy,
+    .finish = finish_write,
+    .destroy = destroy,
+};
+
+/* ---- Reading ----------------------------------------------------------------------------------------------------- */
+
+int cake__cluster_settings_fetch(cake_channel_t *channel, cake__settings_copy_fn fn, void *arg)
+{
+    cake__buf_t bytes = {.alloc = cake__alloc_or_default(NULL)};
+    cake__settings_copy_t copy;
+    int err = cake__config_fetch(&settings_kind, channel, &bytes);
+    if (err == 0)
+        err = decode_copy(cake__buf_slice(&bytes), &copy);
+    if (err == 0)
+        err = fn(copy, arg);
+    cake__buf_free(&bytes);
+    return err;
+}
+
+static int read_on_loop(void *arg)
+{
+    const settings_call_t *call = arg;
+    return call->settings->config.is_closed ? CAKE_ECLOSED : call->fn(own_copy(call->settings), call->arg);
+}
+
+int cake__cluster_settings_read(cake__cluster_settings_t *settings, cake__settings_copy_fn fn, void *arg)
+{
+    return cake__run_on_loop(settings->config.env, read_on_loop, &(settings_call_t){settings, .fn = fn, .arg = arg});
+}
+
+static int confirm_on_loop(void *arg)
+{
+    const settings_call_t *call = arg;
+    if (call->settings->config.is_closed)
+        return CAKE_ECLOSED;
+    cake__config_confirm(&call->settings->config, call->copy.revision);
+    return 0;
+}
+
+int cake__cluster_settings_confirm(cake__cluster_settings_t *settings, uint64_t revision)
+{
+    return cake__run_on_loop(settings->config.env, confirm_on_loop,
+                             &(settings_call_t){settings, .copy.revision = revision});
+}
+
+/* ---- Writing ----------------------------------------------------------------------------------------------------- */
+
+static int start_write(void *arg)
+{
+    settings_write_t *write = arg;
+    if (write->settings->config.is_closed)
+        return CAKE_ECLOSED;
+    cake__config_submit(&write->settings->config, &write->config);
+    return 0;
+}
+
+static const char *describe_error(int err)
+{
+    switch (err) {
+    case CAKE_EUNCERTAIN:
+        return "a majority of the voters has not confirmed the change in time; it may or may not take effect, so "
+               "repeat it";
+    case CAKE_ENOTENOUGHNODES:
+        return "a majority of the voters is not reachable, so nothing has changed; run: datacake doctor";
+    case CAKE_EUNAVAILABLE:
+        return "changing a setting requires registers, which this node does not have; use another node";
+    case CAKE_ETIMEDOUT:
+    case CAKE_ECONFLICT:
+        return "other changes of settings have delayed this one, and it has not run; try again";
+    default:
+        return cake_strerror(err);
+    }
+}
+
+int cake__cluster_settings_write(cake__cluster_settings_t *settings, cake__settings_copy_t next,
+                                 char why[CAKE__CLUSTER_SETTINGS_WHY_TEXT])
+{
+    settings_write_t write = {.settings = settings, .next = next};
+    int err = cake__run_and_wait(settings->config.env, start_write, &write, &write.gate);
+    err = err != 0 ? err : write.err;
+    if (err == CAKE_ETIMEDOUT && write.config.is_committed) {
+        (void)snprintf(why, CAKE__CLUSTER_SETTINGS_WHY_TEXT,
+                       "the change is committed, but node %u has not confirmed it; check the log and the disk of that "
+                       "node",
+                       write.config.unconfirmed_by);
+        return CAKE_EUNCERTAIN;
+    }
+    if (err == CAKE_EVERSION && write.lacking[0] != '\0')
+        (void)snprintf(why, CAKE__CLUSTER_SETTINGS_WHY_TEXT, "settings cannot change yet, because %s", write.lacking);
+    else
+        (void)snprintf(why, CAKE__CLUSTER_SETTINGS_WHY_TEXT, "%s", describe_error(err));
+    return err;
+}
+
+/* ---- Opening and closing ----------------------------------------------------------------------------------------- */
+
+static int open_on_loop(void *arg)
+{
+    const settings_call_t *call = arg;
+    cake__cluster_settings_t *settings = call->settings;
+    const int err =
+        cake__config_open(&settings->config, &settings_kind, call->store, cake__buf_slice(&settings->bytes));
+    if (err == 0)
+        settings->config.holds++; /* cake__cluster_settings_free gives up this hold. */
+    return err;
+}
+
+int cake__cluster_settings_open(cake_store_t *store, cake__settings_copy_t stored, cake_event_fn changed, void *arg,
+                                cake__cluster_settings_t **out)
+{
+    cake__cluster_settings_t *settings = cake__malloc(store->alloc, sizeof *settings);
+    *out = NULL;
+    if (settings == NULL)
+        return CAKE_ENOMEM;
+    *settings = (cake__cluster_settings_t){
+        .config.alloc = store->alloc, .bytes.alloc = store->alloc, .changed = changed, .arg = arg};
+    int err = stored.revision == 0 ? 0 : encode_copy(stored, &settings->bytes);
+    if (err != 0)
+        destroy(&settings->config);
+    else
+        err = cake__run_on_loop(store->env, open_on_loop, &(settings_call_t){settings, store});
+    *out = err == 0 ? settings : NULL;
+    return err;
+}
+
+static int stop_on_loop(void *settings)
+{
+    cake__config_close(&((cake__cluster_settings_t *)settings)->config);
+    return 0;
+}
+
+void cake__cluster_settings_stop(cake__cluster_settings_t *settings)
+{
+    if (settings != NULL)
+        (void)cake__run_on_loop(settings->config.env, stop_on_loop, settings);
+}
+
+static int free_on_loop(void *settings)
+{
+    cake__config_end_callback(&((cake__cluster_settings_t *)settings)->config);
+    return 0;
+}
+
+void cake__cluster_settings_free(cake__cluster_settings_t *settings)
+{
+    if (settings != NULL)
+        (void)cake__run_on_loop(settings->config.env, free_on_loop, settings);
+}
+
+/* ---- Limits ------------------------------------------------------------------------------------------------------ */
+
+typedef struct {
+    cake_node_t *node;
+    uint64_t replace_after_ms, max_tombstones;
+} limits_t;
+
+static int set_limits(void *arg)
+{
+    const limits_t *limits = arg;
+    const cake__cluster_parts_t parts = cake__cluster_parts(limits->node);
+    const uint64_t replace_after_ms = limits->replace_after_ms != 0 ? limits->replace_after_ms : CAKE__REPLACE_AFTER_MS;
+    if (parts.store != NULL)
+        parts.store->options.max_tombstones =
+            limits->max_tombstones != 0 ? limits->max_tombstones : CAKE__MAX_TOMBSTONES;
+    if (parts.registers != NULL)
+        parts.registers->options.replace_after_ms = limits->replace_after_ms;
+    if (parts.groups != NULL)
+        parts.groups->options.replace_after_ms = cake__min_u64(replace_after_ms, CAKE__TIME_MAX_MS);
+    return 0;
+}
+
+int cake__cluster_set_limits(cake_node_t *node, uint64_t replace_after_ms, uint64_t max_tombstones)
+{
+    return cake__node_call(node, set_limits, &(limits_t){node, replace_after_ms, max_tombstones});
+}

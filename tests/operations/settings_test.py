@@ -1,0 +1,193 @@
+"""Tests `datacake config`, which changes the settings of a running cluster."""
+import concurrent.futures
+import contextlib
+import json
+import pathlib
+import sys
+import threading
+
+sys.path.append(str(pathlib.Path(__file__).resolve().parents[1]))
+from processes import Cluster, main, refused, wait_for
+from redis_command_test import Redis
+from support.cluster import wait_for_all
+from support.diagnosis import REDIS, diagnose, wait_finding
+from support.redis_client import Client
+
+MANUAL = pathlib.Path(__file__).resolve().parents[2] / "docs/reference/configuration.md"
+
+
+def change(node, *words):
+    result = node.run("config", *words)
+    assert result.status == 0, result.err
+    return result.out.decode()
+
+
+def settings_of(node, *words):
+    return {setting.pop("name"): setting for setting in json.loads(change(node, "--json", *words))["settings"]}
+
+
+def checks_of(node):
+    return {finding["check"] for finding in diagnose(node)["findings"]}
+
+
+@contextlib.contextmanager
+def load(clients):
+    """Each client increments its own counters until the block ends. Every reply must be the next number."""
+    is_over = threading.Event()
+
+    def increment(number, client):
+        rounds = 0
+        while rounds == 0 or not is_over.is_set():
+            rounds += 1
+            replies = [client("INCR", f"counter:{number}:{key}") for key in range(20)]
+            assert replies == [rounds] * 20, replies
+
+    with concurrent.futures.ThreadPoolExecutor(len(clients)) as pool:
+        futures = [pool.submit(increment, number, client) for number, client in enumerate(clients)]
+        try:
+            yield
+        finally:
+            is_over.set()
+        for future in futures:
+            future.result()
+
+
+def log_in(node, password):
+    client = Client(node.port)
+    reply = client("AUTH", password)
+    return client if reply == b"OK" else None
+
+
+def test_an_operator_changes_a_cluster_under_load(cluster: Cluster) -> None:
+    old, new, backups = cluster.dir / "old", cluster.dir / "new", cluster.dir / "backups"
+    old.write_text("the old password\n")
+    new.write_text("the new password\n")
+    admin = "--http-user", "default", "--http-password", old
+    with contextlib.ExitStack() as stack:
+        first, second, third, fourth = nodes = [stack.enter_context(Redis(cluster, name)) for name in "abcd"]
+        first.on_port("--requirepass-file", old, "--maxmemory", "100mb")
+        second.on_port("--requirepass-file", old, "--join", first.port, "--rename-command", "KEYS", "")
+        third.on_port("--requirepass-file", old, "--join", first.port)
+        assert all(node.run("wait", *admin).status == 0 for node in nodes[:3])
+        with load([log_in(node, "the old password") for node in (first, third)]):
+            change(second, "set", "db.0", "consistent,sharded", *admin)
+            assert b"Database 0 is sharded.\nThe shards are balanced." in second.run("shards", *admin).out
+            change(third, "set", "maxmemory", "200mb", *admin)
+            change(first, "set", "backup-to", backups, *admin)
+            assert "Both passwords" in change(first, "set", "requirepass", "--password-file", new, *admin)
+            assert all(log_in(node, f"the {age} password") for node in nodes[:3] for age in ("old", "new"))
+            fourth.on_port("--requirepass-file", new, "--join", third.port).wait_log("is ready")
+            assert b"previous password is still valid" in fourth.run("doctor", *admin).out
+            change(third, "unset", "previous-requirepass", *admin)
+        admin = *admin[:-1], new
+        assert not any(log_in(node, "the old password") for node in nodes)
+        refused(first.run("config", *admin[:-1], old), 5, "password")
+        wait_for("a backup", lambda: any("stored and verified the backup" in node.log() for node in nodes))
+        first.wait_log('maxmemory is "209715200" in the cluster, although this node was started with "104857600"')
+        change(fourth, "unset", "maxmemory", *admin)
+        assert settings_of(fourth, *admin)["maxmemory"]["source"] == "default"
+
+        for node in nodes:
+            node.kill()
+        for node in nodes:
+            node.on_port("--requirepass-file", old)  # The stored password overrides an outdated configuration.
+        assert all(node.run("wait", *admin).status == 0 for node in nodes)
+        assert int(log_in(third, "the new password")("GET", "counter:0:0")) > 0
+        assert settings_of(fourth, *admin)["db.0"] == {"value": "consistent,sharded", "source": "cluster"}
+        assert b"stored requirepass, which overrides" in first.run("doctor", *admin).out
+        files = [path for path in cluster.dir.rglob("*") if path.is_file() and path not in (old, new)]
+        assert not any(b"the new password" in path.read_bytes() for path in files if path.parent != backups)
+
+
+def test_a_rotation_ends_only_when_all_nodes_are_up(cluster: Cluster) -> None:
+    files = [cluster.dir / name for name in ("one", "two", "three")]
+    for path in files:
+        path.write_text(f"password {path.name}")
+    admin = "--http-user", "default", "--http-password", files[0]
+    with contextlib.ExitStack() as stack:
+        first, second, third = nodes = [stack.enter_context(Redis(cluster, name)) for name in "abc"]
+        for node in nodes:
+            node.on_port("--requirepass-file", files[0], *(() if node is first else ("--join", first.port)))
+        wait_for("three voters", lambda: all(node.run("wait", "--safe-to-stop", *admin).status == 0 for node in nodes))
+        third.stop()
+        refused(first.run("config", "set", "requirepass", "password two", *admin), 2, "--password-file")
+        refused(first.run("config", "unset", "requirepass", *admin), 2, "unset previous-requirepass")
+        change(first, "set", "requirepass", "--password-file", files[1], *admin)
+        refused(second.run("config", "set", "requirepass", "--password-file", files[2], *admin), 5, "end that rotation")
+        refused(first.run("config", "unset", "previous-requirepass", *admin), 4, "would be locked out")
+        third.on_port("--requirepass-file", files[0])
+        wait_for("the new password", lambda: log_in(third, "password two"))
+        assert all(node.run("wait", *admin).status == 0 for node in nodes)
+        change(second, "set", "requirepass", "--password-file", files[0], *admin)  # The operator turns back.
+        change(second, "unset", "previous-requirepass", *admin)
+        assert all(log_in(node, "password one") and not log_in(node, "password two") for node in nodes)
+
+
+def test_bad_changes_change_nothing(cluster: Cluster) -> None:
+    first, second, third = nodes = cluster.of(3, *REDIS, "--redis-db", "0=consistent", "--backup-keep", "3",
+                                              "--backup-to", cluster.dir / "backups", "--drain-s", "0")
+    wait_for_all(nodes, safe_to_stop=True)
+    before = settings_of(first)
+    assert all(f"`{name}`" in MANUAL.read_text() for name in before if not name.startswith("db."))
+    for name, value, status, text in [
+        ("colour", "red", 1, "no setting colour"), ("maxmemory", "much", 2, "memory value"),
+        ("backup-keep", "0", 2, "backup-keep must be"), ("backup-to", "backups", 2, "absolute path"),
+        ("backup-to", cluster.dir / "no/such", 2, "cannot write to"), ("db.0", "data", 2, "convert 0 --to"),
+        ("db.1", "data,sharded", 2, "only a consistent database"), ("acceptors", "a\nb", 2, "one line"),
+        ("max-value-mib", "513", 2, "max-value-mib must be"),
+    ]:
+        refused(second.run("config", "set", name, value), status, text)
+    refused(first.run("config", "unset", "previous-requirepass"), 5, "without requirepass")
+    assert all(settings_of(node) == before for node in nodes)
+
+    def put(node, name):
+        return node.ask("PUT", f"/cluster/settings/{name}", str(node.id + 3))
+
+    with concurrent.futures.ThreadPoolExecutor(3) as pool:
+        names = "backup-keep", "replace-after", "max-tombstones"
+        assert [answer.status for answer in pool.map(put, nodes, names)] == [200] * 3
+        assert [settings_of(third)[name]["value"] for name in names] == ["4", "5", "6"]
+        answers = list(pool.map(put, nodes, ["backup-every"] * 3))
+    winners = {str(node.id + 3) for node, answer in zip(nodes, answers, strict=True) if answer.status == 200}
+    assert all(answer.status == 200 or b"has just changed" in answer.body for answer in answers)
+    assert len(values := {change(node, "get", "backup-every").strip() for node in nodes}) == 1 and values <= winners
+    wait_finding(first, "setting_overridden", "advice", [1, 2, 3], "config unset backup-keep")
+
+    second.stop()
+    third.stop()
+    refused(first.run("config", "set", "backup-keep", "9"), 4, "nothing has changed")
+    first.stop()
+    first.start(wait=False)
+    wait_for("the stored value", lambda: first.run("config", "get", "backup-keep").out == b"4\n")
+
+
+def test_nodes_start_with_the_stored_settings(cluster: Cluster) -> None:
+    first = cluster.add(*REDIS, "--drain-s", "0")
+    assert "next start" in change(first, "set", "db.1", "cache")
+    change(first, "set", "redis-strong", "lock: job:")
+    wait_finding(first, "setting_needs_restart", "warning", [1], "db.1")
+    first.stop()
+    first.start()
+    second = cluster.add(*REDIS, "--drain-s", "0")
+    wait_for_all(cluster.nodes)
+    for node in first, second:
+        client = Client(node)
+        assert client("SET", f"job:{node.id}", 1, "NX") == b"OK"
+        assert isinstance(client("SET", "other", 1, "NX"), RuntimeError)
+        assert client("SELECT", 1) == b"OK"
+    assert not checks_of(first) & {"setting_needs_restart", "flags_differ"}
+    change(second, "unset", "db.1")
+    assert settings_of(first)["db.1"] == {"value": "", "source": "default", "needs_restart": True}
+
+    second.stop()
+    (second.dir / "data/settings").write_text('{"format": 1, "revision": 7')
+    second.start(wait=False).process.wait()
+    assert "move the file away" in second.log()
+    (second.dir / "data/settings").unlink()
+    second.process = None
+    second.start(wait=False)
+    wait_for("a copy", lambda: second.run("config", "get", "redis-strong").out == b"lock: job:\n")
+
+
+if __name__ == "__main__":
+    sys.exit(main(globals()))
