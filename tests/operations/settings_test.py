@@ -9,7 +9,7 @@ import threading
 sys.path.append(str(pathlib.Path(__file__).resolve().parents[1]))
 from processes import Cluster, main, refused, wait_for
 from redis_command_test import Redis
-from support.cluster import wait_for_all
+from support.cluster import run_program, wait_for_all
 from support.diagnosis import REDIS, diagnose, wait_finding
 from support.redis_client import Client
 
@@ -115,12 +115,37 @@ def test_a_rotation_ends_only_when_all_nodes_are_up(cluster: Cluster) -> None:
         change(first, "set", "requirepass", "--password-file", files[1], *admin)
         refused(second.run("config", "set", "requirepass", "--password-file", files[2], *admin), 5, "end that rotation")
         refused(first.run("config", "unset", "previous-requirepass", *admin), 4, "would be locked out")
-        third.on_port("--requirepass-file", files[0])
-        wait_for("the new password", lambda: log_in(third, "password two"))
+        third.on_port("--requirepass-file", files[1])
+        assert log_in(third, "password one") and log_in(third, "password two")
         assert all(node.run("wait", *admin).status == 0 for node in nodes)
         change(second, "set", "requirepass", "--password-file", files[0], *admin)  # The operator turns back.
         change(second, "unset", "previous-requirepass", *admin)
         assert all(log_in(node, "password one") and not log_in(node, "password two") for node in nodes)
+
+
+def test_a_password_of_an_acl_rule_does_not_rotate(cluster: Cluster) -> None:
+    password = cluster.dir / "password"
+    password.write_text("secret")
+    with Redis(cluster, "a") as node:
+        node.on_port("--requirepass", "secret", "--user", "default", "on", ">secret", "~*", "&*", "+@all")
+        refused(node.run("config", "set", "requirepass", "--password-file", password, "--http-user", "default",
+                         "--http-password", password), 2, "replace that password with nopass")
+
+
+def test_a_restored_copy_makes_no_backups_until_it_is_told_to(cluster: Cluster) -> None:
+    backups, other = cluster.dir / "backups", cluster.dir / "other"
+    with Redis(cluster, "a") as original, Redis(cluster, "b") as copy:
+        original.on_port().wait_ready()
+        change(original, "set", "backup-to", backups)
+        original.wait_log("stored and verified the backup")
+        original.stop()
+        copy.dir.mkdir()
+        assert run_program(cluster.program, "restore", "--new-cluster", "--data-dir", copy.data, backups).status == 0
+        before = sorted(backups.iterdir())
+        copy.on_port().wait_log("this cluster may be a copy")
+        change(copy, "set", "backup-to", other)
+        copy.wait_log(f"stored and verified the backup {other}")
+        assert sorted(backups.iterdir()) == before
 
 
 def test_bad_changes_change_nothing(cluster: Cluster) -> None:
@@ -159,6 +184,7 @@ def test_bad_changes_change_nothing(cluster: Cluster) -> None:
     first.stop()
     first.start(wait=False)
     wait_for("the stored value", lambda: first.run("config", "get", "backup-keep").out == b"4\n")
+    first.kill()
 
 
 def test_nodes_start_with_the_stored_settings(cluster: Cluster) -> None:
@@ -182,7 +208,7 @@ def test_nodes_start_with_the_stored_settings(cluster: Cluster) -> None:
     second.stop()
     (second.dir / "data/settings").write_text('{"format": 1, "revision": 7')
     second.start(wait=False).process.wait()
-    assert "move the file away" in second.log()
+    assert "move the file away" in (second.dir / "log").read_text()
     (second.dir / "data/settings").unlink()
     second.process = None
     second.start(wait=False)

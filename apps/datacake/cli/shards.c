@@ -246,7 +246,7 @@ static void print_layout(const json_t *layout)
                is_so(item, "returning") ? "returning to the home group, which is shard 0" : "sharded");
     }
     if (json_array_size(databases) == 0)
-        printf("No database is sharded. To shard database 0, start every node with --redis-db 0=consistent,sharded.\n");
+        printf("No database is sharded. To shard database 0, run: datacake config set db.0 consistent,sharded\n");
     else if (number_of(layout, "misplaced_buckets") > 0)
         printf("Buckets left to move: %lld.\n", number_of(layout, "misplaced_buckets"));
     else if (number_of(layout, "unserved_buckets") == 0)

@@ -137,9 +137,9 @@ static bool swap_fence(conversion_t *conversion, uint64_t desired)
     const int err = cake_redis_swap_fence(port->redis, port->db, port->fence, desired, &port->fence);
     if (err == CAKE_ECONFLICT)
         return problem_set(conversion->problem, PROBLEM_FATAL,
-                           "database %u is sharded; restart all nodes without the option sharded, wait until datacake "
+                           "database %u is sharded; run datacake config set db.%u consistent, wait until datacake "
                            "shards lists no shard, and repeat the conversion",
-                           port->db);
+                           port->db, port->db);
     conversion->result->is_unfinished = err != 0 ? conversion->result->is_unfinished || desired != 0 : port->fence != 0;
     return err == 0 ||
            problem_set(conversion->problem, PROBLEM_FATAL,

@@ -323,7 +323,8 @@ static void take_settings(backup_schedule_t *schedule)
 {
     http_t *http = schedule->http;
     pthread_mutex_lock(&http->lock);
-    const bool has_moved = strcmp(schedule->wanted.path, schedule->settings.path) != 0;
+    const bool has_moved = strcmp(schedule->wanted.path, schedule->settings.path) != 0 ||
+                           strcmp(schedule->wanted.owner, schedule->settings.owner) != 0;
     schedule->settings = schedule->wanted;
     pthread_mutex_unlock(&http->lock);
     if (!has_moved)
@@ -348,6 +349,12 @@ static void run_tick(backup_schedule_t *schedule)
             report_failure(schedule,
                            "the cluster has no UUID yet; upgrade all nodes, and check with datacake acceptors "
                            "that the cluster has voters");
+        return;
+    }
+    if (schedule->settings.owner[0] != '\0' && strcmp(schedule->settings.owner, schedule->uuid) != 0) {
+        if (!is_resting)
+            report_failure(schedule, "backup-to was stored before a restore or a recovery, so this cluster may be a "
+                                     "copy; to resume the backups, run: datacake config set backup-to LOCATION");
         return;
     }
     const bool is_available = !is_resting && !atomic_load(&schedule->http->is_backing_up);

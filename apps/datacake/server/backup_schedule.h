@@ -16,7 +16,8 @@
 typedef struct backup_schedule backup_schedule_t;
 
 typedef struct backup_settings {
-    char path[LOCATION_PATH_MAX]; /* The path is empty without --backup-to. */
+    char path[LOCATION_PATH_MAX];   /* The path is empty without --backup-to. */
+    char owner[CAKE_UUID_TEXT_MAX]; /* Unless this text is empty, only the cluster with this UUID may use the path. */
     uint64_t interval_s, keep;
 } backup_settings_t;
 

@@ -150,6 +150,8 @@ static int start_node(server_t *server)
     /* Opening the data can take minutes. Until then, the inventory of the groups must not pass over this node. */
     if (err == 0 && server->redis.consistent_dbs != 0)
         err = cake_node_publish(server->node, CAKE_GROUPS_PUBLISHED, "", 1);
+    if (err == 0 && server->front->has_password)
+        err = cake_node_publish(server->node, HAS_PASSWORD_PUBLISHED, "", 1);
     if (err != 0 && server->node != NULL && cake_node_is_duplicate(server->node))
         return server_fail_duplicate(server);
     return err == 0 ? 0 : fail_node(server, &config, err);

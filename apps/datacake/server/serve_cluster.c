@@ -97,6 +97,37 @@ static void drop_overridden_directives(cake__redis_extras_t *extras, const json_
     extras->value_count = kept;
 }
 
+/* A node that has missed the start of a rotation, and was then given the new password, cannot decrypt gossip yet. A ring
+ * that its password opens shows that the seed belongs to its cluster. */
+static void fetch_settings(server_t *server, bool is_new_node)
+{
+    node_settings_t *settings = &server->settings;
+    stored_settings_t fetched = {0};
+    password_ring_t ring = settings->ring;
+    if (!is_new_node &&
+        (!settings->has_derived_key || json_object_get(settings->applied.values, PASSWORD_SETTING) != NULL))
+        return;
+    if (!settings_fetch(server->args, &server->security, &fetched) && is_new_node && args_has(server->args, "seed"))
+        log_line(&server->log, CAKE_LOG_INFO,
+                 "no seed has sent the settings of the cluster, so the node starts with its flags");
+    const bool has_ring =
+        json_object_get(fetched.values, PASSWORD_SETTING) != NULL && follow_passwords(&ring, fetched.values);
+    const bool is_taken = fetched.revision > settings->applied.revision && (is_new_node || has_ring);
+    json_decref(is_taken ? settings->applied.values : fetched.values);
+    if (is_taken)
+        settings->applied = fetched;
+    explicit_bzero(&ring, sizeof ring);
+}
+
+/* requirepass applies only to a user "default" who would otherwise need no password. */
+static bool has_fixed_password(const server_front_t *front)
+{
+    const cake__redis_acl_t without_password = {front->acl.users.text};
+    cake__redis_acl_summary_t summary = {0};
+    return front->has_password && without_password.text != NULL &&
+           (cake__redis_check_acl(&without_password, &summary) != 0 || summary.requires_login);
+}
+
 int server_load_settings(server_t *server)
 {
     node_settings_t *settings = &server->settings;
@@ -104,13 +135,14 @@ int server_load_settings(server_t *server)
     const char *dir = args_value(args, "data-dir", NULL);
     settings->own = server->front->has_password ? &server->front->credential : NULL;
     settings->has_derived_key = server->front->has_cluster_key;
+    settings->has_fixed_password = has_fixed_password(server->front);
     settings->ring = (password_ring_t){server->front->has_password, 0, {server->front->credential}};
     int status = dir == NULL ? 0 : settings_file_read(args, dir, &settings->applied, &settings->ring);
     if (status != 0)
         return status;
     int err = settings->own == NULL ? 0 : expand_ring(server);
-    if (err == 0 && is_new(server, dir) && !args_has(args, "check"))
-        settings_fetch(args, &server->security, &settings->applied);
+    if (err == 0 && !args_has(args, "check"))
+        fetch_settings(server, is_new(server, dir));
     (void)follow_passwords(&settings->ring, settings->applied.values);
     if (err != 0 || (settings->own != NULL && expand_ring(server) != 0))
         return fail(args, EXIT_OTHER, "out of memory");
@@ -150,8 +182,11 @@ static server_t *read_trial(const server_t *server, const json_t *values, char w
     trial->max_body_mib = server->max_body_mib;
     trial->redis.trusts_network = true; /* The start has checked the addresses. */
     if (merged_flags_init(&trial->merged, server->settings.flags, values, why) == 0 &&
-        server_read_cluster_flags(trial) == 0)
+        server_read_cluster_flags(trial) == 0) {
+        const char *owner = json_string_value(json_object_get(values, BACKUP_OWNER));
+        (void)snprintf(trial->backups.owner, sizeof trial->backups.owner, "%s", owner != NULL ? owner : "");
         return trial;
+    }
     merged_flags_free(&trial->merged);
     free(trial);
     return NULL;
@@ -256,7 +291,8 @@ static void list_warnings(const json_t *description, text_t *lines)
 void server_log_settings(server_t *server)
 {
     text_t lines = TEXT_INIT(0);
-    json_t *description = node_settings_describe(&server->settings, server->redis.redis);
+    cake_redis_t *redis = atomic_load(&server->front->was_ready) ? server->redis.redis : NULL;
+    json_t *description = node_settings_describe(&server->settings, redis);
     list_warnings(description, &lines);
     const uint64_t hash = XXH64(lines.data, lines.len, 0);
     if (hash != server->warnings_hash)

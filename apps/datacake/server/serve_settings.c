@@ -88,7 +88,9 @@ static int check_backup_flags(const server_t *server)
     const args_t *flags = server->settings.flags;
     if (json_object_get(server->settings.applied.values, "backup-to") != NULL)
         return 0;
-    if (!args_has(flags, "backup-to") && (args_has(flags, "backup-every") || args_has(flags, "backup-keep")))
+    const bool may_be_unset = server->settings.applied.revision != 0; /* The cluster may have had a location. */
+    if (!may_be_unset && !args_has(flags, "backup-to") &&
+        (args_has(flags, "backup-every") || args_has(flags, "backup-keep")))
         return fail(flags, EXIT_USAGE, "--backup-every and --backup-keep require --backup-to");
     return backup_schedule_check(flags, is_in_memory(server));
 }

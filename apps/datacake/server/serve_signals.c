@@ -152,6 +152,7 @@ static void reload_acl(const server_t *server)
     acl_file_free(is_loaded ? &front->acl : &file);
     if (is_loaded) /* A new password is applied to the text that was loaded last. */
         front->acl = (acl_file_t){file.text, file.users, *first};
+    front->redis.acl = front->acl.users;
 }
 
 static void reload_security(server_t *server)
@@ -222,7 +223,6 @@ int server_run(server_t *server, const sigset_t *signals)
             return server_fail_duplicate(server);
         (void)server_apply_settings(server);
         look_whether_ready(server, &watch);
-        if (watch.was_ready)
-            server_log_settings(server);
+        server_log_settings(server);
     }
 }

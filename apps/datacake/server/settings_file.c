@@ -4,7 +4,6 @@
 #include "common/json_fields.h"
 #include "datadir/for_server.h"
 
-#include <errno.h>
 #include <stdio.h>
 #include <unistd.h>
 
@@ -77,7 +76,7 @@ int settings_file_write(const char *dir, const stored_settings_t *stored, const 
 }
 
 /* A node accepts a call with any of its keys, so either password of a rotation gets the settings. */
-void settings_fetch(const args_t *args, const security_t *security, stored_settings_t *stored)
+bool settings_fetch(const args_t *args, const security_t *security, stored_settings_t *stored)
 {
     const char *seeds[ARGS_VALUES_MAX];
     const size_t count = args_values(args, "seed", seeds, ARGS_VALUES_MAX);
@@ -86,10 +85,12 @@ void settings_fetch(const args_t *args, const security_t *security, stored_setti
     cake_channel_config_t config = CAKE_CHANNEL_CONFIG_INIT;
     config.cluster_id = args_value(args, "cluster-id", "datacake");
     config.tls = security->tls.cert_file != NULL ? &security->tls : security->key_count > 0 ? &keyed : NULL;
+    bool has_reply = false;
     for (size_t i = 0; i < count && stored->revision == 0 && monotonic_ms() < deadline_ms; i++) {
         cake_channel_t *channel = NULL;
         if (cake_channel_open(seeds[i], &config, &channel) == 0)
-            (void)cake__cluster_settings_fetch(channel, stored_settings_decode, stored);
+            has_reply |= cake__cluster_settings_fetch(channel, stored_settings_decode, stored) == 0;
         cake_channel_close(channel);
     }
+    return has_reply;
 }

@@ -18,7 +18,8 @@ int settings_file_read(const args_t *args, const char *dir, stored_settings_t *s
 /* Returns 0 or an error. */
 int settings_file_write(const char *dir, const stored_settings_t *stored, const password_ring_t *ring);
 
-/* Asks the seeds of a new node for the settings, for at most a few seconds. *stored stays unchanged if none has any. */
-void settings_fetch(const args_t *args, const security_t *security, stored_settings_t *stored);
+/* Asks the seeds for the settings until *stored has a revision, but at most for a few seconds. Returns whether a seed
+ * has replied. */
+bool settings_fetch(const args_t *args, const security_t *security, stored_settings_t *stored);
 
 #endif

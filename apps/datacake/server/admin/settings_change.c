@@ -98,10 +98,25 @@ static int edit_passwords(change_t *change)
     return err;
 }
 
+/* A restored copy of the cluster has the same settings, and must not fill the location of the original. */
+static int note_backup_owner(const change_t *change)
+{
+    char uuid[CAKE_UUID_TEXT_MAX];
+    (void)json_object_del(change->stored.values, BACKUP_OWNER);
+    if (change->value == NULL)
+        return 0;
+    if (cake_node_cluster_uuid(change->http->options.node, uuid) != 0)
+        return refuse(change, CAKE_ENOTJOINED, "the cluster has no UUID yet; run datacake wait, and try again");
+    return json_object_set_new(change->stored.values, BACKUP_OWNER, json_string(uuid)) == 0 ? 0 : CAKE_ENOMEM;
+}
+
 static int edit_values(change_t *change)
 {
     if (change->setting->flag == NULL)
         return edit_passwords(change);
+    const int err = strcmp(change->setting->name, "backup-to") == 0 ? note_backup_owner(change) : 0;
+    if (err != 0)
+        return err;
     if (change->value != NULL)
         return json_object_set_new(change->stored.values, change->setting->name, json_string(change->value)) == 0
                    ? 0
@@ -124,6 +139,10 @@ json_t *settings_serve_check(http_t *http, const json_t *body)
     bool is_fit = false;
     if (setting != NULL && setting->flag != NULL) {
         is_fit = settings->check(settings->arg, setting, values, why);
+    } else if (setting != NULL && settings->has_fixed_password) {
+        (void)snprintf(why, sizeof why,
+                       "its aclfile or user line gives the user default a password; replace that password with nopass, "
+                       "so that " PASSWORD_SETTING " applies, and restart the node");
     } else if (setting != NULL) {
         is_fit = ring.count == 0 || sealed == NULL || ring_follow(&ring, sealed);
         (void)snprintf(why, sizeof why, "it has another password; restart it with the current " PASSWORD_SETTING);
@@ -138,7 +157,13 @@ json_t *settings_serve_check(http_t *http, const json_t *body)
 static int judge_node(const change_t *change, const survey_node_t *node)
 {
     const unsigned id = node->member.node_id;
-    const bool needs_key = ends_rotation(change) && change->http->options.settings->has_derived_key;
+    const http_options_t *options = &change->http->options;
+    char published;
+    size_t len = sizeof published;
+    const bool needs_key =
+        ends_rotation(change) &&
+        (options->settings->has_derived_key ||
+         cake_node_published(options->node, node->member.node_id, HAS_PASSWORD_PUBLISHED, &published, &len) == 0);
     if (node->outcome == SURVEY_DOWN && ends_rotation(change))
         return refuse(change, CAKE_ENOTENOUGHNODES,
                       "node %u is down, and would be locked out; start it, or remove it with: datacake forget %u", id,

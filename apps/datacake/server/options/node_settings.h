@@ -11,6 +11,11 @@
 #include "server/options/passwords.h"
 #include "server/options/setting_table.h"
 
+/* A node with a requirepass publishes this name from its start on, long before it serves the settings. */
+#define HAS_PASSWORD_PUBLISHED "datacake.has-password"
+/* This stored value is the UUID of the cluster that has stored backup-to. */
+#define BACKUP_OWNER "backup-owner"
+
 /* This struct is one revision of the stored values. It owns the object. */
 typedef struct stored_settings {
     uint64_t revision;
@@ -21,6 +26,7 @@ typedef struct node_settings {
     const args_t *flags;     /* The node was given these flags. */
     const args_t *started;   /* The node has started with these flags, which include the stored values of that time. */
     const credential_t *own; /* The credential belongs to the node's requirepass, and is NULL without one. */
+    bool has_fixed_password; /* The user "default" of the node's ACL rules ignores the ring. */
     bool has_derived_key;    /* The ring provides the cluster keys. */
     cake__cluster_settings_t *replica;
     /* Returns whether the node could honor the values after a change of one setting. Any thread may call it. */

@@ -83,7 +83,7 @@ function layout({ paused, misplaced_buckets, unserved_buckets, databases, shards
   if (databases.length === 0 && keyspaces.length > 0) return keyspaces;
   if (databases.length === 0) {
     return card("Shards", null,
-      empty("No sharded databases", "To shard database 0, start every node with --redis-db 0=consistent,sharded."));
+      empty("No sharded databases", "To shard database 0, run: datacake config set db.0 consistent,sharded"));
   }
   const balance = misplaced_buckets > 0 ? badge(`${plural(misplaced_buckets, "bucket")} to move`, "info")
     : unserved_buckets === 0 && badge("Balanced", "ok");

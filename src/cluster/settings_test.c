@@ -1,0 +1,152 @@
+/* Tests the replicated settings of for_server.h on three simulated nodes, each of which plays the server. */
+#include <stdlib.h>
+
+#include "cluster/for_server.h"
+#include "register/cluster_test.h"
+
+#define NODES 3
+
+typedef struct {
+    cake__cluster_settings_t *settings;
+    cake_env_t *env;
+    cake_timer_t timer;
+    bool is_stuck; /* The node applies nothing, like a server with a full disk. */
+    uint64_t revision;
+    char body[16];
+} server_t;
+
+typedef struct {
+    voting_t voting;
+    server_t servers[NODES + 1];
+} fixture_t;
+
+static int keep_copy(cake__settings_copy_t copy, void *arg)
+{
+    server_t *server = arg;
+    server->revision = copy.revision;
+    snprintf(server->body, sizeof server->body, "%.*s", (int)copy.body.len, (const char *)copy.body.data);
+    return 0;
+}
+
+static void apply(void *arg)
+{
+    server_t *server = arg;
+    if (!server->is_stuck && cake__cluster_settings_read(server->settings, keep_copy, server) == 0)
+        assert_int_equal(cake__cluster_settings_confirm(server->settings, server->revision), 0);
+}
+
+static void on_changed(void *arg)
+{
+    server_t *server = arg;
+    cake__timer_arm_ms(server->env, &server->timer, 10);
+}
+
+static void start_server(fixture_t *fixture, int id)
+{
+    server_t *server = &fixture->servers[id];
+    cake_store_t *store = fixture->voting.cluster.members[id].store;
+    const cake__settings_copy_t stored = {server->revision, cake__slice_str(server->body)};
+    server->env = store->env;
+    server->timer = CAKE_TIMER_INIT(apply, server);
+    assert_int_equal(cake__cluster_settings_open(store, stored, on_changed, server, &server->settings), 0);
+    apply(server);
+}
+
+static int open_fixture(void **state)
+{
+    fixture_t *fixture = *state = calloc(1, sizeof *fixture);
+    voting_open(&fixture->voting, NODES);
+    for (int id = 1; id <= NODES; id++)
+        start_server(fixture, id);
+    return 0;
+}
+
+static int close_fixture(void **state)
+{
+    fixture_t *fixture = *state;
+    pass_ms(&fixture->voting, 100);
+    for (int id = 1; id <= NODES; id++) {
+        cake__cluster_settings_stop(fixture->servers[id].settings);
+        cake__cluster_settings_free(fixture->servers[id].settings);
+    }
+    voting_close(&fixture->voting);
+    free(fixture);
+    return 0;
+}
+
+static void expect_write(fixture_t *fixture, int id, uint64_t base, const char *body, int err, const char *text)
+{
+    char why[CAKE__CLUSTER_SETTINGS_WHY_TEXT];
+    const cake__settings_copy_t next = {base, cake__slice_str(body)};
+    assert_int_equal(cake__cluster_settings_write(fixture->servers[id].settings, next, why), err);
+    assert_non_null(strstr(why, text));
+}
+
+static void expect_everywhere(const fixture_t *fixture, const char *body)
+{
+    for (int id = 1; id <= NODES; id++)
+        assert_string_equal(fixture->servers[id].body, body);
+}
+
+static void a_write_from_an_outdated_copy_changes_nothing(void **state)
+{
+    fixture_t *fixture = *state;
+    expect_write(fixture, 1, 0, "first", 0, "");
+    expect_everywhere(fixture, "first");
+    expect_write(fixture, 2, 0, "second", CAKE_ECONFLICT, "has not run");
+    expect_write(fixture, 2, fixture->servers[2].revision, "third", 0, "");
+    expect_everywhere(fixture, "third");
+}
+
+static void a_write_names_the_node_that_has_not_applied_it(void **state)
+{
+    fixture_t *fixture = *state;
+    fixture->servers[3].is_stuck = true;
+    expect_write(fixture, 1, 0, "first", CAKE_EUNCERTAIN, "committed, but node 3");
+}
+
+static void a_node_that_was_down_catches_up_but_cannot_write_alone(void **state)
+{
+    fixture_t *fixture = *state;
+    expect_write(fixture, 1, 0, "first", 0, "");
+    crash(&fixture->voting, 3);
+    expect_write(fixture, 1, fixture->servers[1].revision, "second", 0, "");
+    restart(&fixture->voting, 3);
+    cluster_cut_off(&fixture->voting.cluster, 3, true);
+    start_server(fixture, 3);
+    pass_ms(&fixture->voting, 20000);
+    expect_write(fixture, 3, fixture->servers[3].revision, "alone", CAKE_ENOTENOUGHNODES, "nothing has changed");
+    assert_string_equal(fixture->servers[3].body, "first");
+    cluster_cut_off(&fixture->voting.cluster, 3, false);
+    pass_ms(&fixture->voting, 20000);
+    expect_everywhere(fixture, "second");
+}
+
+static int publish_features(void *node)
+{
+    return cake__features_publish(node);
+}
+
+static void an_old_node_prevents_writes(void **state)
+{
+    fixture_t *fixture = *state;
+    cake_node_t *node = fixture->voting.cluster.members[3].node;
+    node->version.features &= ~(UINT64_C(1) << CAKE__FEATURE_SETTINGS);
+    assert_int_equal(cake__run_on_loop(node->env, publish_features, node), 0);
+    pass_ms(&fixture->voting, 3000);
+    expect_write(fixture, 1, 0, "first", CAKE_EVERSION, "node 3");
+    expect_everywhere(fixture, "");
+}
+
+int main(void)
+{
+#define TEST(name) cmocka_unit_test_setup_teardown(name, open_fixture, close_fixture)
+    const struct CMUnitTest tests[] = {
+        TEST(a_write_from_an_outdated_copy_changes_nothing),
+        TEST(a_write_names_the_node_that_has_not_applied_it),
+        TEST(a_node_that_was_down_catches_up_but_cannot_write_alone),
+        TEST(an_old_node_prevents_writes),
+    };
+    cmocka_set_test_filter(getenv("CAKE_TEST_ONLY"));
+    return cmocka_run_group_tests(tests, NULL, NULL);
+}
