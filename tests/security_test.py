@@ -134,7 +134,7 @@ def test_a_key_keeps_strangers_out_and_both_sides_say_why(cluster):
     try:
         for (stranger, ours, theirs), node in zip(strangers, nodes):
             says(node, ours)
-            assert f"ignoring gossip from 127.0.0.1:{stranger.listen}:" in log_of(node)
+            says(node, f"ignoring gossip from 127.0.0.1:{stranger.listen}:")
             says(stranger, theirs)
             assert f"127.0.0.1:{node.listen}" in log_of(stranger)
         for node in nodes:

@@ -148,6 +148,15 @@ def test_a_restored_copy_makes_no_backups_until_it_is_told_to(cluster: Cluster) 
         assert sorted(backups.iterdir()) == before
 
 
+def test_only_an_administrator_sees_the_location_of_backups(cluster: Cluster) -> None:
+    users, password = cluster.dir / "users", cluster.dir / "password"
+    password.write_bytes(run_program(cluster.program, "user", users, "anna", "read").out)
+    node = cluster.add("--users", users, "--backup-to", cluster.dir / "backups")
+    reader = "--http-user", "anna", "--http-password", password
+    assert settings_of(node, *reader)["backup-to"] == {"value": "(hidden)", "source": "flag"}
+    refused(node.run("config", "set", "backup-keep", "1", *reader), 5, "admin right")
+
+
 def test_bad_changes_change_nothing(cluster: Cluster) -> None:
     first, second, third = nodes = cluster.of(3, *REDIS, "--redis-db", "0=consistent", "--backup-keep", "3",
                                               "--backup-to", cluster.dir / "backups", "--drain-s", "0")

@@ -9,9 +9,9 @@ static void print_result(const args_t *args, unsigned db, const char *mode, cons
 {
     const long long copied = number_of(result, "copied"), kept = number_of(result, "kept");
     if (args_has(args, "to"))
-        printf(
-            "moved %lld keys of database %u to mode %s; now run datacake config set db.%u %s, and restart each node\n",
-            copied, db, mode, db, mode);
+        printf("moved %lld keys of database %u to mode %s; now run datacake config set db.%u %s "
+               "(or use --redis-db %u=%s), and restart each node\n",
+               copied, db, mode, db, mode, db, mode);
     else if (args_has(args, "discard"))
         printf("deleted the keys that database %u had in mode %s\n", db, mode);
     else

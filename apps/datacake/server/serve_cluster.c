@@ -1,5 +1,5 @@
-/* serve_cluster.c applies the settings that the cluster stores: first to the flags of the start, and then to the running
- * node. Only the main thread applies them, so they never race with a reload on SIGHUP. */
+/* serve_cluster.c applies the settings that the cluster stores: first to the flags of the start, and then to the
+ * running node. Only the main thread applies them, so they never race with a reload on SIGHUP. */
 #include "common/json_fields.h"
 #include "server/groups.h"
 #include "server/server.h"
@@ -97,8 +97,8 @@ static void drop_overridden_directives(cake__redis_extras_t *extras, const json_
     extras->value_count = kept;
 }
 
-/* A node that has missed the start of a rotation, and was then given the new password, cannot decrypt gossip yet. A ring
- * that its password opens shows that the seed belongs to its cluster. */
+/* A node that has missed the start of a rotation, and was then given the new password, cannot decrypt gossip yet.
+ * A ring that its password opens shows that the seed belongs to its cluster. */
 static void fetch_settings(server_t *server, bool is_new_node)
 {
     node_settings_t *settings = &server->settings;

@@ -1,5 +1,6 @@
 #include "server/admin/settings.h"
 
+#include "common/json_fields.h"
 #include "resp/server/for_server.h"
 #include "server/admin/settings_change.h"
 
@@ -83,6 +84,22 @@ static int change_setting(request_t *request, char why[ARGS_MESSAGE_MAX])
     return err;
 }
 
+/* Only an administrator may learn where the backups are, and a problem may name that location too. */
+static bool hide_location(json_t *description)
+{
+    const json_t *list = json_object_get(description, "settings");
+    bool is_hidden = json_object_get(description, "problem") == NULL ||
+                     json_object_set_new(description, "problem", json_string(SETTING_HIDDEN)) == 0;
+    for (size_t i = 0; i < json_array_size(list); i++) {
+        json_t *setting = json_array_get(list, i);
+        if (strcmp(text_of(setting, "name"), "backup-to") != 0)
+            continue;
+        (void)json_object_del(setting, "configured");
+        is_hidden &= json_object_set_new(setting, "value", json_string(SETTING_HIDDEN)) == 0;
+    }
+    return is_hidden;
+}
+
 static void *run_request(void *arg)
 {
     request_t *request = arg;
@@ -92,7 +109,8 @@ static void *run_request(void *arg)
     if (err == 0) {
         refresh_dataset(&http->options);
         request->own = node_settings_describe(http->options.settings, http->options.redis);
-        err = request->own == NULL ? CAKE_ENOMEM : 0;
+        const bool is_admin = request->user == NULL || (cake_user_rights(request->user) & CAKE_MAY_ADMIN) != 0;
+        err = request->own != NULL && (is_admin || hide_location(request->own)) ? 0 : CAKE_ENOMEM;
     }
     atomic_fetch_sub(&http->settings_jobs, 1);
     http_leave(http);

@@ -2,8 +2,6 @@
 
 #include "resp/server/for_server.h"
 
-#define HIDDEN "(hidden)"
-
 int stored_settings_decode(cake__settings_copy_t copy, void *stored)
 {
     stored_settings_t *out = stored;
@@ -96,10 +94,10 @@ static void describe_passwords(const node_settings_t *settings, json_t *list)
     const bool is_current = own >= 0 && (ring->count == 1 || own != ring->previous);
     const bool is_stored = json_object_get(settings->applied.values, PASSWORD_SETTING) != NULL;
     if (ring->count > 0)
-        add_description(
-            list, (description_t){PASSWORD_SETTING, HIDDEN, is_current ? HIDDEN : "(another password)", is_stored});
+        add_description(list, (description_t){PASSWORD_SETTING, SETTING_HIDDEN,
+                                              is_current ? SETTING_HIDDEN : "(another password)", is_stored});
     if (ring->count > 1)
-        add_description(list, (description_t){"previous-" PASSWORD_SETTING, HIDDEN, NULL, true});
+        add_description(list, (description_t){"previous-" PASSWORD_SETTING, SETTING_HIDDEN, NULL, true});
 }
 
 json_t *node_settings_describe(node_settings_t *settings, cake_redis_t *redis)

@@ -9,6 +9,7 @@
 #include "common/text.h"
 
 #define SETTING_VALUE_MAX 1024u
+#define SETTING_HIDDEN    "(hidden)"
 #define PASSWORD_SETTING  "requirepass"
 
 typedef enum setting_kind {
