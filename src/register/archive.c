@@ -263,15 +263,20 @@ static int pass_stored_value(void *arg, const cake_row_t *stored)
 }
 
 /* The name of a register begins with its keyspace and a zero byte. */
-int cake__registers_list_stored(cake_storage_t *storage, const char *keyspace,
-                                void (*fn)(cake_slice_t value, void *arg), void *arg)
+int cake__registers_scan_stored(cake_storage_t *storage, const char *keyspace, cake_row_fn fn, void *arg)
 {
     char rows[CAKE__ROWS_NAME_BYTES];
     const cake_scan_t range = {.prefix = {keyspace, strlen(keyspace) + 1}};
     const int err = find_stored_rows(storage, rows);
     if (err != 0)
         return err == CAKE_ENOTFOUND ? 0 : err;
-    return storage->ops->scan(storage, cake__slice_str(rows), &range, pass_stored_value, &(stored_listing_t){fn, arg});
+    return storage->ops->scan(storage, cake__slice_str(rows), &range, fn, arg);
+}
+
+int cake__registers_list_stored(cake_storage_t *storage, const char *keyspace,
+                                void (*fn)(cake_slice_t value, void *arg), void *arg)
+{
+    return cake__registers_scan_stored(storage, keyspace, pass_stored_value, &(stored_listing_t){fn, arg});
 }
 
 /* The cluster record and the plan name nodes of the original cluster, so the new cluster starts without them. */

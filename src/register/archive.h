@@ -22,6 +22,8 @@ int cake__registers_read_stored(cake_storage_t *storage, const char *keyspace, c
  * CAKE_EUNAVAILABLE if the backend is not that of a voter, or its error. */
 int cake__registers_list_stored(cake_storage_t *storage, const char *keyspace,
                                 void (*fn)(cake_slice_t value, void *arg), void *arg);
+/* Works like cake__registers_list_stored, but passes the rows (paxos/row.h), including those of deleted registers. */
+int cake__registers_scan_stored(cake_storage_t *storage, const char *keyspace, cake_row_fn fn, void *arg);
 /* Reads the identity from such a backend. The call blocks. Returns 0, CAKE_ENOTFOUND or an error of the backend. */
 int cake__registers_read_stored_identity(cake_storage_t *storage, cake__identity_t *out);
 

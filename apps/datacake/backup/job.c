@@ -39,8 +39,8 @@ static int wait_for_child(const draft_job_t *job, pid_t child, const sigset_t *s
     while ((ended = waitpid(child, &state, WNOHANG)) == 0) {
         const int received = sigwaitinfo(signals, NULL);
         if (received == SIGINT || received == SIGTERM) {
+            kill(child, job->interruption_text != NULL && *interruption == 0 ? SIGTERM : SIGKILL);
             *interruption = received;
-            kill(child, SIGKILL);
         }
     }
     if (ended < 0 || *interruption != 0)
@@ -88,8 +88,11 @@ int job_run(draft_job_t *job, job_fill_fn fill, cake__backup_info_t *info)
     const int status =
         job_exit_status(cake__draft_end(&job->draft, fill_in_child(job, fill, info, &signals, &interruption)));
     if (interruption != 0) {
-        fail(job->args, status, "interrupted; the incomplete copy was removed, and nothing is left in %s",
-             job->draft.to);
+        if (job->interruption_text != NULL)
+            fail(job->args, status, "interrupted; %s", job->interruption_text);
+        else
+            fail(job->args, status, "interrupted; the incomplete copy was removed, and nothing is left in %s",
+                 job->draft.to);
         signal(interruption, SIG_DFL);
         raise(interruption);
         sigprocmask(SIG_UNBLOCK, &signals, NULL);

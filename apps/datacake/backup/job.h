@@ -15,6 +15,9 @@ typedef struct draft_job {
     bool is_archive;
     /* A restored node can use this much memory. The value 0 means that there is no limit. */
     uint64_t memory_mib;
+    /* If this text is set, the child changes a cluster. The first interruption then reaches the child as SIGTERM, which
+     * the child may unblock when it is safe to stop, and this text describes the outcome. */
+    const char *interruption_text;
 } draft_job_t;
 
 /* Initializes a job that prints its errors. */

@@ -3,6 +3,7 @@
 #include "cli/consistent.h"
 #include "cli/import.h"
 #include "common/lines.h"
+#include "migration/register_copy.h"
 
 #include <errno.h>
 #include <poll.h>
@@ -268,8 +269,13 @@ static int run_expire(const args_t *args)
 
 static int run_drop(const args_t *args)
 {
+    const char *root, *key;
     int status = check_place(args);
-    return status != 0 ? status : write_request(args, "DELETE", NULL, NULL);
+    status = status != 0 ? status : write_request(args, "DELETE", NULL, NULL);
+    if (status == 0 && !find_collection(args, &root, &key) && register_copy_finds_any(args, args->operands[0]))
+        fail(args, 0, "warning: the registers of keyspace \"%s\" remain; \"datacake register del\" deletes them",
+             args->operands[0]);
+    return status;
 }
 
 static int run_del(const args_t *args)

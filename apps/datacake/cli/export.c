@@ -2,6 +2,7 @@
 #include "client/client.h"
 #include "common/text.h"
 #include "migration/rdb_commands.h"
+#include "migration/register_copy.h"
 
 #include <string.h>
 
@@ -9,6 +10,7 @@
 
 static const flag_t export_flags[] = {
     {"prefix", "P", "Exports only the keys that start with this prefix."},
+    {"registers", NULL, "Exports the registers of the keyspace instead of its documents, counters and collections."},
     {"format", "FORMAT",
      "Sets the output format: ndjson, rdb or valkey. Redis 7.0 or later and Valkey load the format rdb. If hash fields "
      "have TTLs, use rdb for Redis 7.4 or later, and valkey for Valkey 9 or later. Default: ndjson."},
@@ -190,6 +192,10 @@ static int export_lines(const args_t *args, const char *level)
     if (status == 0)
         status = check_whole(&export, has_path);
     client_close(export.client);
+    if (status == 0 && register_copy_finds_any(args, args->operands[0]))
+        return fail(args, export.bytes == 0 && !args_has(args, "prefix") ? EXIT_NOT_FOUND : 0,
+                    "%sthe export omits the registers of keyspace \"%s\"; --registers exports them",
+                    export.bytes == 0 && !args_has(args, "prefix") ? "there are no documents, and " : "warning: ", args->operands[0]);
     return status == 0 && export.bytes == 0 ? check_name(args) : status;
 }
 
@@ -199,6 +205,8 @@ static int run_export(const args_t *args)
     const char *format = args_value(args, "format", "ndjson"), *level = args_value(args, "consistency", "quorum");
     if (strcmp(level, "quorum") != 0 && strcmp(level, "none") != 0)
         return fail(args, EXIT_USAGE, "--consistency must be quorum or none, not \"%s\"", level);
+    if (args_has(args, "registers") && (strcmp(format, "ndjson") != 0 || strcmp(level, "quorum") != 0))
+        return fail(args, EXIT_USAGE, "registers are read from a quorum, as JSON lines; omit --format and --consistency");
     if (strcmp(format, "rdb") == 0 || strcmp(format, "valkey") == 0)
         return export_rdb_run(args, strcmp(format, "valkey") == 0, strcmp(level, "quorum") == 0);
     if (strcmp(format, "ndjson") != 0)
@@ -207,7 +215,10 @@ static int run_export(const args_t *args)
         return fail(
             args, EXIT_USAGE,
             "too few arguments; usage: datacake export KEYSPACE [flags], or datacake export --format rdb [flags]");
-    return flags_reject(args, rdb_flags, "without --format rdb") != 0 ? EXIT_USAGE : export_lines(args, level);
+    if (flags_reject(args, rdb_flags, "without --format rdb") != 0)
+        return EXIT_USAGE;
+    return args_has(args, "registers") ? register_copy_export(args, args->operands[0], args_value(args, "prefix", ""))
+                                       : export_lines(args, level);
 }
 
 const command_t export_command = {

@@ -9,9 +9,11 @@
 
 #include "client/client.h"
 #include "common/clock.h"
+#include "common/lines.h"
 #include "common/progress.h"
 #include "input/input.h"
 #include "migration/rdb_commands.h"
+#include "migration/register_copy.h"
 
 #include <pthread.h>
 #include <signal.h>
@@ -22,6 +24,7 @@
 
 #include <datacake/key.h>
 #include <datacake/node.h>
+#include <datacake/registers.h>
 
 #define PART_DOCUMENTS 1000u
 #define PART_BYTES     (1u << 20)
@@ -77,6 +80,7 @@ static const flag_t import_flags[] = {
      "Imports only database N of an RDB file or of the output of redis-dump. Required if the output of redis-dump "
      "contains several databases."},
     {"replace", NULL, "Deletes the existing keys in the databases that an append-only file uses."},
+    {"registers", NULL, "Writes registers instead of documents."},
     TTL_FLAG,
     IMPORT_FLAGS,
     CLIENT_FLAGS,
@@ -249,6 +253,44 @@ static bool send_part(import_t *import, client_t *client, const part_t *part)
     }
 }
 
+/* Returns why a line cannot become a register, or NULL. */
+static const char *parse_register(line_t *line, const char *keyspace, const char *text, size_t len)
+{
+    if (line_parse(line, text, len, CAKE_REGISTER_VALUE_MAX) != 0)
+        return line->message;
+    if (line->kind != LINE_DOCUMENT || line->is_delete)
+        return "a register requires a key and a value";
+    return strlen(keyspace) + line->key.len > CAKE_REGISTER_NAME_MAX ? "the key is too long for a register" : NULL;
+}
+
+/* An empty line stands for a line of the file that has already been reported. */
+static bool send_registers(import_t *import, client_t *client, const part_t *part)
+{
+    const char *keyspace = import->args->operands[0], *text = part->text.data;
+    int status = 0;
+    for (size_t i = 0, len; status == 0 && i < part->count; i++, text += len + 1) {
+        line_t line = {0};
+        if ((len = strcspn(text, "\n")) == 0)
+            continue;
+        const char *refusal = parse_register(&line, keyspace, text, len);
+        const register_copy_t copy = {keyspace, line.key, line.value, line.expires_ms};
+        if (interrupted)
+            status = EXIT_OTHER;
+        else if (refusal == NULL)
+            status = register_copy_put(import->args, client, &copy, true);
+        if (status != 0)
+            end_at(import, part->first + i, status,
+                   interrupted ? cake_strerror(CAKE_ECANCELED) : "a register could not be written", true);
+        pthread_mutex_lock(&import->lock);
+        if (status == 0 && refusal != NULL)
+            show_bad_line(import, part->lines[i], refusal);
+        import->put += status == 0 && refusal == NULL;
+        pthread_mutex_unlock(&import->lock);
+        line_free(&line);
+    }
+    return status == 0;
+}
+
 static void part_free(part_t *part)
 {
     if (part != NULL)
@@ -267,7 +309,7 @@ static void *run_worker(void *arg)
     worker_t *worker = arg;
     import_t *import = worker->import;
     for (part_t *part; (part = take_part(import)) != NULL;) {
-        if (send_part(import, worker->client, part)) {
+        if ((args_has(import->args, "registers") ? send_registers : send_part)(import, worker->client, part)) {
             pthread_mutex_lock(&import->lock);
             import->bytes = part->end_offset > import->bytes ? part->end_offset : import->bytes;
             progress_show(&import->progress, import->bytes, import->put + import->deleted);
@@ -399,7 +441,8 @@ static void print_counts(const import_t *import, double spent_s)
     }
     bool is_delete = import->input.format.kind == FORMAT_KEYS;
     unsigned long long done = is_delete ? deleted : put + deleted;
-    printf("%s %llu documents in %.1f s (%.0f/s), %llu lines refused", is_delete ? "deleted" : "imported", done,
+    printf("%s %llu %s in %.1f s (%.0f/s), %llu lines refused", is_delete ? "deleted" : "imported", done,
+           args_has(import->args, "registers") ? "registers" : "documents",
            spent_s, spent_s > 0 ? (double)(import->put + import->deleted) / spent_s : 0.0, failed);
     if (is_delete && unknown > 0)
         printf("; %llu did not exist", unknown);
@@ -555,7 +598,7 @@ static int run_import(const args_t *args)
     if (kind == FORMAT_UNKNOWN && !is_rdb && strcmp(name, "auto") != 0)
         return fail(args, EXIT_USAGE, "--format must be ndjson, json, tsv, csv, etcd, consul, redis or rdb, not \"%s\"",
                     name);
-    if (args->operand_count == 1 && kind == FORMAT_UNKNOWN)
+    if (args->operand_count == 1 && kind == FORMAT_UNKNOWN && !args_has(args, "registers"))
         return import_rdb_run(args, args->operands[0]);
     if (args->operand_count == 1)
         return fail(args, EXIT_USAGE, "too few arguments; usage: datacake import KEYSPACE FILE|- [flags]");
@@ -566,6 +609,10 @@ static int run_import(const args_t *args)
             is_rdb                    ? "--format rdb"
             : args_has(args, "redis") ? "--redis"
                                       : "--replace");
+    if (args_has(args, "registers") &&
+        (flags_reject(args, (const char *const[]){"ttl", "consistency", NULL}, "to registers") != 0 ||
+         register_copy_check_keyspace(args, args->operands[0]) != 0))
+        return EXIT_USAGE;
     return import_run(args, args->operands[0], args->operands[1], kind);
 }
 

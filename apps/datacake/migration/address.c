@@ -211,6 +211,15 @@ int node_addresses_read(const args_t *args, node_addresses_t *out)
     return status;
 }
 
+int node_addresses_of_http(const args_t *args, node_addresses_t *out)
+{
+    char url[REDIS_URL_MAX] = "";
+    if (args_has(args, "redis"))
+        return node_addresses_read(args, out);
+    *out = (node_addresses_t){.count = 1};
+    return redis_url_from_http(args, true, url) != 0 ? EXIT_USAGE : address_read(args, url, &out->nodes[0]);
+}
+
 int flags_reject(const args_t *args, const char *const *names, const char *where)
 {
     for (; *names != NULL; names++)

@@ -15,7 +15,10 @@
     {"redis", "URL",                                                                                                   \
      "Sets the address of a node's Redis port, as HOST:PORT, redis://HOST:PORT or rediss://HOST:PORT (TLS). Further "  \
      "nodes are used if the first node is down. Repeatable. Default: $DATACAKE_REDIS, or the Redis port of the node "  \
-     "at --http. Without --http, 127.0.0.1:6380 is tried first."},                                                     \
+     "at --http. Without --http, 127.0.0.1:6380 is tried first."}, \
+        REDIS_LOGIN_FLAGS
+
+#define REDIS_LOGIN_FLAGS \
         {"redis-ca", "FILE",                                                                                           \
          "Verifies the certificate of the Redis port with the CA certificates in this file. Default: the system's CA " \
          "certificates."},                                                                                             \
@@ -30,6 +33,9 @@ void redis_address_set(redis_address_t *address, cake_slice_t host, uint16_t por
 /* Both functions return 0, or print what is wrong and return EXIT_USAGE. */
 int source_address_read(const args_t *args, const char *url, redis_address_t *out);
 int node_addresses_read(const args_t *args, node_addresses_t *out);
+
+/* Works like node_addresses_read, but ignores the default port and $DATACAKE_REDIS, which may be another cluster's. */
+int node_addresses_of_http(const args_t *args, node_addresses_t *out);
 
 /* Derives the URL of the Redis port from the member "node" of GET /status, which was requested from http_url. Returns
  * NULL, or what is wrong. */

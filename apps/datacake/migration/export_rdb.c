@@ -9,17 +9,12 @@
 #include <jansson.h>
 #include <stdio.h>
 #include <string.h>
-#include <time.h>
 #include <unistd.h>
 
 #define ALL_DBS UINT64_MAX
 
 /* A key is read again if its type changes between the probe and the read. */
 #define READ_ATTEMPTS 10u
-
-/* The node reports a timeout after 30 seconds, which is earlier than the last attempt. */
-#define CATCH_UP_ATTEMPTS 3000u
-#define CATCH_UP_PAUSE_NS 20000000
 
 /* These bits of a node's SCAN cursor count how often the node has lost the cursor and restarted the scan. */
 #define CURSOR_RESTARTS 31u
@@ -189,29 +184,10 @@ static uint32_t export_choose_dbs(rdb_export_t *export, uint64_t only_db)
     return dbs;
 }
 
-/* Makes the later reads of a database include every write that a quorum has acknowledged. */
 static bool export_catch_up(rdb_export_t *export, unsigned db)
 {
-    redis_link_t *link = &export->target->link;
-    if (!export->reads_quorum || target_mode(export->target, db) == DB_CONSISTENT)
-        return true;
-    if (!target_select(export->target, db))
-        return false;
-    export->is_catching_up = true;
-    for (unsigned attempt = 0; attempt < CATCH_UP_ATTEMPTS; attempt++) {
-        link_queue(link, WORDS(WORD("CLIENT"), WORD("CATCH-UP")));
-        if (!link_next(link))
-            return false;
-        const bool is_error = link->reply->type == REDIS_REPLY_ERROR;
-        export->has_old_node = is_error && strstr(link->reply->str, "unknown subcommand") != NULL;
-        if (is_error && !export->has_old_node)
-            return link_refused(link, link->reply);
-        export->is_catching_up = !is_error && link->reply->integer == 0;
-        if (!export->is_catching_up)
-            return true;
-        nanosleep(&(struct timespec){.tv_nsec = CATCH_UP_PAUSE_NS}, NULL);
-    }
-    return problem_set(&export->problem, PROBLEM_FATAL, "the node has not caught up with a quorum in time");
+    export->is_catching_up = export->reads_quorum && !target_catch_up(export->target, db, &export->has_old_node);
+    return !export->is_catching_up;
 }
 
 /* The file has the function libraries of its first database. */

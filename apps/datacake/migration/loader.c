@@ -153,6 +153,24 @@ static bool whole_key_send(target_t *target, unsigned db, const sorted_item_t *k
     return target_write(target, db, WORDS(WORD("SET"), key->name, key->value));
 }
 
+static bool on_creation_reply(void *arg, target_reply_t *answered)
+{
+    loader_t *loader = arg;
+    const bool exists = answered->reply->type == REDIS_REPLY_NIL || reply_has_code(answered->reply, "BUSYKEY");
+    loader->kept += exists;
+    return exists || target_require_success(loader->target, answered);
+}
+
+static bool whole_key_create(loader_t *loader, unsigned db, const sorted_item_t *key)
+{
+    const cake_slice_t expiry = NUMBER(key->expires_ms);
+    const cake_slice_t set[] = {WORD("SET"), key->name, key->value, WORD("NX"), WORD("PXAT"), expiry};
+    const cake_slice_t restore[] = {WORD("RESTORE"), key->name, expiry, key->value, WORD("ABSTTL")};
+    const resp_words_t command = key->is_dump ? (resp_words_t){restore, 5}
+                                              : (resp_words_t){set, key->expires_ms == 0 ? 4 : 6};
+    return target_send(loader->target, db, command, on_creation_reply, loader);
+}
+
 static bool strings_flush(loader_t *loader)
 {
     return arguments_flush(loader->target, &loader->strings, WORDS(WORD("MSET")));
@@ -181,6 +199,8 @@ bool loader_flush(loader_t *loader)
 static bool whole_key_write(loader_t *loader, const cake_rdb_record_t *key, cake_slice_t value, bool is_dump)
 {
     const sorted_item_t item = {key->name, value, key->expires_ms, is_dump};
+    if (loader->keeps_existing && target_mode(loader->target, key->db) != DB_DATA)
+        return whole_key_create(loader, key->db, &item);
     if (target_mode(loader->target, key->db) != DB_CONSISTENT || key->name.len + value.len > SORTER_ITEM_MAX)
         return whole_key_send(loader->target, key->db, &item);
     if ((loader->strings.db != key->db || sorter_is_full(&loader->small_keys)) && !loader_flush(loader))
@@ -355,16 +375,16 @@ static bool key_end(loader_t *loader)
 }
 
 /* Returns the size up to which a value is sent with RESTORE. */
-static size_t dump_limit(const target_t *target, const cake_rdb_record_t *key)
+static size_t dump_limit(const loader_t *loader, const cake_rdb_record_t *key)
 {
-    if (target_mode(target, key->db) != DB_CONSISTENT || key->type == CAKE_RDB_STRING)
+    if (target_mode(loader->target, key->db) != DB_CONSISTENT || key->type == CAKE_RDB_STRING)
         return 0;
-    return key->type == CAKE_RDB_STREAM ? STREAM_DUMP_BYTES : DUMP_BYTES;
+    return key->type == CAKE_RDB_STREAM ? STREAM_DUMP_BYTES : loader->atomic_bytes != 0 ? loader->atomic_bytes : DUMP_BYTES;
 }
 
 int loader_read(loader_t *loader, cake_rdb_reader_t *reader, const cake_rdb_record_t *key)
 {
-    const size_t limit = dump_limit(loader->target, key);
+    const size_t limit = dump_limit(loader, key);
     cake_slice_t dump = {0};
     int err = limit == 0 ? 0 : cake_rdb_read_dump(reader, limit, &dump);
     if (err != 0)
@@ -377,7 +397,7 @@ int loader_read(loader_t *loader, cake_rdb_reader_t *reader, const cake_rdb_reco
 
 bool loader_restore(loader_t *loader, const cake_rdb_record_t *key, cake_slice_t dump)
 {
-    if (dump.len <= dump_limit(loader->target, key))
+    if (dump.len <= dump_limit(loader, key))
         return whole_key_write(loader, key, dump, true);
     const int err = key_begin(loader, key) ? cake_rdb_dump_visit(dump, NULL, on_element, loader) : CAKE_ECANCELED;
     if (err != 0 && err != CAKE_ECANCELED)

@@ -34,6 +34,11 @@ typedef struct loader {
     text_t group;                 /* This is the name of the current consumer group. */
     bool has_entries;             /* The current stream has received an entry. */
     data_size_t *size;            /* loader_check adds the elements to this size. */
+    /* The caller may set the next two members. A consistent database then receives a value up to this size with one
+     * RESTORE, and a key that one command writes is left alone if it exists, except in the mode data. */
+    size_t atomic_bytes;
+    bool keeps_existing;
+    uint64_t kept; /* This many keys have been left alone. */
 } loader_t;
 
 void loader_free(loader_t *loader);

@@ -5,6 +5,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <time.h>
 
 #define BATCH_BYTES (256u << 10)
 
@@ -17,6 +18,10 @@
 /* The node ends the lease of the import clock after 30 seconds. */
 #define CLOCK_RENEWAL_MS 5000u
 #define CLOCK_LAPSE_MS   20000u
+
+/* The node reports a timeout after 30 seconds, which is earlier than the last attempt. */
+#define CATCH_UP_ATTEMPTS 3000u
+#define CATCH_UP_PAUSE_NS 20000000
 
 const char *db_mode_name(db_mode_t mode)
 {
@@ -189,7 +194,7 @@ const redisReply *target_reply_command(target_reply_t *answered)
     return answered->is_out_of_memory ? reply_at(answered->reply, SIZE_MAX) : answered->command;
 }
 
-static bool target_require_success(target_t *target, target_reply_t *answered)
+bool target_require_success(target_t *target, target_reply_t *answered)
 {
     if (answered->reply->type != REDIS_REPLY_ERROR)
         return true;
@@ -418,6 +423,28 @@ bool target_drain(target_t *target)
 bool target_select(target_t *target, unsigned db)
 {
     return target_prepare(target, db) && target_drain(target);
+}
+
+bool target_catch_up(target_t *target, unsigned db, bool *is_old_node)
+{
+    redis_link_t *link = &target->link;
+    if (target_mode(target, db) == DB_CONSISTENT)
+        return true;
+    if (!target_select(target, db))
+        return false;
+    for (unsigned attempt = 0; attempt < CATCH_UP_ATTEMPTS; attempt++) {
+        link_queue(link, WORDS(WORD("CLIENT"), WORD("CATCH-UP")));
+        if (!link_next(link))
+            return false;
+        const bool is_error = link->reply->type == REDIS_REPLY_ERROR;
+        *is_old_node = is_error && strstr(link->reply->str, "unknown subcommand") != NULL;
+        if (is_error && !*is_old_node)
+            return link_refused(link, link->reply);
+        if (is_error || link->reply->integer != 0)
+            return true;
+        nanosleep(&(struct timespec){.tv_nsec = CATCH_UP_PAUSE_NS}, NULL);
+    }
+    return problem_set(target->problem, PROBLEM_FATAL, "the node has not caught up with a quorum in time");
 }
 
 bool target_count_keys(target_t *target, unsigned db, uint64_t *count)

@@ -110,6 +110,9 @@ bool target_send(target_t *target, unsigned db, resp_words_t command, target_rep
 text_t *target_begin(target_t *target, unsigned db);
 bool target_end(target_t *target, target_reply_fn on_reply, void *arg);
 
+/* Sets the problem and returns false if the reply is an error. */
+bool target_require_success(target_t *target, target_reply_t *answered);
+
 /* Queues FLUSHDB. A sharded database rejects that command in a transaction, so no fence protects it. */
 bool target_flush(target_t *target, unsigned db);
 
@@ -118,6 +121,10 @@ bool target_drain(target_t *target);
 
 /* Selects a database, and waits for the replies to all queued commands. */
 bool target_select(target_t *target, unsigned db);
+
+/* Makes the later reads of a database include every write that a quorum has acknowledged. A node before version 0.5.0
+ * cannot do that, which sets *is_old_node and is no problem. */
+bool target_catch_up(target_t *target, unsigned db, bool *is_old_node);
 
 /* Adds the number of keys in a database to *count. */
 bool target_count_keys(target_t *target, unsigned db, uint64_t *count);

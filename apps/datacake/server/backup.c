@@ -1,4 +1,4 @@
-/* backup.c has the commands `datacake backup` and `datacake restore`. Each form of them fills a draft (backup/job.h):
+/* backup.c has `datacake backup` and the restores of a node or a cluster. Each form fills a draft (backup/job.h):
  *
  *   backup --data-dir   takes a snapshot of the data directory (snapshot.h), and adds the checksums (manifest.h).
  *   backup --http       downloads the result of the same command, which the node runs (backup_staging.h).
@@ -8,10 +8,13 @@
  *   backup --verify     restores into a temporary directory, because opening a database would change its files.
  *
  * A backup to S3 is made in a temporary directory and is then uploaded. An archive is unpacked before its restore. */
+#include "server/backup.h"
+
 #include "backup/archive.h"
 #include "backup/copy.h"
 #include "backup/download.h"
 #include "backup/location.h"
+#include "backup/source.h"
 #include "datadir/for_server.h"
 #include "client/client.h"
 #include "server/admin/backup_staging.h"
@@ -25,18 +28,6 @@
 #include <sys/prctl.h>
 #include <sys/stat.h>
 #include <unistd.h>
-
-static int take_path(const args_t *args, const char *text, char out[CAKE__DATADIR_PATH_MAX])
-{
-    size_t len = strlen(text);
-    while (len > 1 && text[len - 1] == '/')
-        len--;
-    if (len == 0 || len + 32 >= CAKE__DATADIR_PATH_MAX)
-        return fail(args, EXIT_USAGE, "a directory path is empty or too long");
-    memcpy(out, text, len);
-    out[len] = 0;
-    return 0;
-}
 
 /* Prints the rest of the line that reports a success, and then the warnings. */
 static void print_contents(const args_t *args, const cake__backup_info_t *info)
@@ -53,31 +44,7 @@ static void print_contents(const args_t *args, const cake__backup_info_t *info)
         fail(args, 0, "warning: %.*s", (int)(end - line), line);
 }
 
-/* The default directory is not /tmp, which is often in memory. */
-static int create_scratch(draft_job_t *job, const char *purpose)
-{
-    const char *variable = getenv("TMPDIR"), *parent = variable != NULL && *variable != 0 ? variable : "/var/tmp";
-    job->draft.kind = CAKE__DRAFT_SCRATCH;
-    snprintf(job->draft.to, sizeof job->draft.to, "%s/datacake-%s-XXXXXX", parent, purpose);
-    if (mkdtemp(job->draft.to) != NULL)
-        return 0;
-    return fail(job->args, EXIT_OTHER, "cannot create a directory in %s: %s; set TMPDIR to a writable directory",
-                parent, strerror(errno));
-}
-
 /* ---- Restoring and verifying ------------------------------------------------------------------------------------- */
-
-static int find_backup(draft_job_t *job)
-{
-    cake__datadir_owner_t owner;
-    int status = take_path(job->args, job->args->operands[0], job->draft.from);
-    if (status == 0 && cake__datadir_is_unfinished(job->draft.from))
-        return fail(job->args, EXIT_OTHER, "%s is an unfinished backup; use another backup, or run the backup again",
-                    job->draft.from);
-    if (status == 0)
-        status = archive_find(job);
-    return status != 0 || job->is_archive ? status : job_exit_status(cake__snapshot_read_owner(&job->draft, &owner));
-}
 
 /* A node that runs out of memory is killed without an explanation. The formula is that of docs/operations/sizing.md. */
 static int check_memory(const draft_job_t *job, const cake__backup_info_t *info)
@@ -95,23 +62,7 @@ static int check_memory(const draft_job_t *job, const cake__backup_info_t *info)
 static int restore_backup(const draft_job_t *job, cake__backup_info_t *info)
 {
     const bool is_whole = job->draft.kind == CAKE__DRAFT_SCRATCH || args_has(job->args, "new-cluster");
-    cake__chunk_sink_t chunks = CAKE__CHUNK_SINK_INIT(&job->draft);
-    cake__draft_t source = job->draft;
-    int status = 0;
-    if (job->is_archive) {
-        snprintf(source.from, sizeof source.from, "%.*s/" CAKE__DRAFT_UNPACKED, CAKE__DATADIR_PATH_MAX - 16,
-                 job->draft.path);
-        status = archive_unpack(job, source.from, &chunks);
-    }
-    const bool has_checksums = job->is_archive || cake__manifest_exists(source.from);
-    if (status == 0 && has_checksums)
-        status = cake__manifest_check(&job->draft.reporter, source.from, CAKE__MANIFEST_ADVICE, info);
-    if (status == 0)
-        status = (has_checksums ? cake__snapshot_restore : cake__snapshot_copy)(&source, info);
-    if (status == 0 && is_whole && info->is_sharded && !job->is_archive)
-        status = cake__chunks_add_directory(&chunks);
-    if (status == 0 && is_whole && info->is_sharded)
-        status = cake__chunks_finish(&chunks, info);
+    const int status = source_copy(job, is_whole, &CAKE__CHUNK_SINK_INIT(&job->draft), info);
     return status != 0 ? status : check_memory(job, info);
 }
 
@@ -141,11 +92,11 @@ static int run_restore_shards(const args_t *args)
     job_init(&job, args);
     if (args_has(args, "data-dir") || args_has(args, "new-cluster"))
         return fail(args, EXIT_USAGE, "--shards loads a running cluster; leave out --data-dir and --new-cluster");
-    const int status = find_backup(&job);
+    const int status = source_find(&job);
     return status != 0 ? status : job_exit_status(restore_shards(&job));
 }
 
-static int run_restore(const args_t *args)
+int restore_node_run(const args_t *args)
 {
     if (args_has(args, "shards"))
         return run_restore_shards(args);
@@ -155,12 +106,12 @@ static int run_restore(const args_t *args)
     cake__backup_info_t info;
     const bool is_new_cluster = args_has(args, "new-cluster");
     if (!args_has(args, "data-dir"))
-        return fail(args, EXIT_USAGE, "--data-dir is required");
+        return fail(args, EXIT_USAGE, "--data-dir is required, unless --db, --keyspace or --registers selects a part");
     if (args_number(args, "memory-mib", 1, UINT32_MAX, &job.memory_mib) != 0)
         return EXIT_USAGE;
-    int status = take_path(args, args_value(args, "data-dir", NULL), job.draft.to);
+    int status = source_take_path(args, args_value(args, "data-dir", NULL), job.draft.to);
     if (status == 0)
-        status = find_backup(&job);
+        status = source_find(&job);
     if (status == 0 && cake__datadir_is_in_use(job.draft.to))
         return fail(args, EXIT_USAGE, "a node is running in %s; restore into a new directory", job.draft.to);
     if (status == 0)
@@ -186,9 +137,9 @@ static int verify_backup(const args_t *args)
     cake__backup_info_t info;
     if (args_has(args, "data-dir") || args_has(args, "http"))
         return fail(args, EXIT_USAGE, "--verify checks an existing backup; leave out --data-dir and --http");
-    int status = find_backup(&job);
+    int status = source_find(&job);
     if (status == 0)
-        status = create_scratch(&job, "verify");
+        status = source_create_scratch(&job, "verify");
     if (status == 0)
         status = job_run(&job, restore_backup, &info);
     if (status != 0)
@@ -265,7 +216,7 @@ static int find_data_dir(draft_job_t *job)
     cake__datadir_owner_t owner;
     if (args_has(job->args, "http"))
         return fail(job->args, EXIT_USAGE, "use either --http or --data-dir, but not both");
-    const int status = take_path(job->args, args_value(job->args, "data-dir", NULL), job->draft.from);
+    const int status = source_take_path(job->args, args_value(job->args, "data-dir", NULL), job->draft.from);
     return status != 0 ? status : job_exit_status(cake__snapshot_read_owner(&job->draft, &owner));
 }
 
@@ -282,7 +233,7 @@ static int back_up_to_url(draft_job_t *job)
     memcpy(url, job->draft.to, sizeof url);
     int status = archive_check_location(job->args, url);
     if (status == 0)
-        status = create_scratch(job, "backup");
+        status = source_create_scratch(job, "backup");
     if (status == 0)
         status = job_run(job, back_up_and_upload, &info);
     if (status != 0)
@@ -314,7 +265,7 @@ static int run_backup(const args_t *args)
     job.draft.fetched_dir = node_pid != NULL ? getenv(STAGING_PARTS_VARIABLE) : NULL;
     cake__backup_info_t info;
     struct stat existing;
-    int status = take_path(args, args->operands[0], job.draft.to);
+    int status = source_take_path(args, args->operands[0], job.draft.to);
     if (status == 0)
         status = is_local ? find_data_dir(&job) : download_prepare(&job);
     if (status != 0)
@@ -348,18 +299,6 @@ static const flag_t backup_flags[] = {
     {NULL, NULL, NULL},
 };
 
-static const flag_t restore_flags[] = {
-    {"data-dir", "DIR",
-     "The data directory to restore into. It must be empty or not exist. Required without --shards."},
-    {"new-cluster", NULL, "Restores the whole cluster, as a new cluster with one node that empty nodes can join."},
-    {"memory-mib", "N",
-     "The restored node will have this much memory. A backup whose shards need more is rejected. Default: the RAM of "
-     "this machine, or a lower cgroup limit."},
-    {"shards", NULL, "Loads the sharded keyspaces into the running cluster that --new-cluster has begun."},
-    CLIENT_FLAGS,
-    {NULL, NULL, NULL},
-};
-
 const command_t backup_command = {
     .name = "backup",
     .operands = "TO",
@@ -379,23 +318,4 @@ const command_t backup_command = {
     .flags = backup_flags,
     .is_patient = true,
     .run = run_backup,
-};
-
-const command_t restore_command = {
-    .name = "restore",
-    .operands = "FROM",
-    .least = 1,
-    .most = 1,
-    .summary = "restore a data directory from a backup",
-    .details =
-        "Verifies the checksums of the backup FROM, and creates a data directory from it. FROM is a backup\n"
-        "directory, or a .tar archive on disk or in S3. FROM may also be a directory or s3://BUCKET/PREFIX that\n"
-        "holds such archives, and the command then restores the latest complete backup.\n\n"
-        "With --new-cluster, the node starts as a working cluster of one node with a new UUID. Start that node\n"
-        "first, and then the other nodes with empty data directories. If the backup has sharded keyspaces, then\n"
-        "run the command again with --shards. Those keyspaces reject all requests until they are loaded.\n\n"
-        "Without --new-cluster, the node rejoins its original cluster, fetches the writes that it missed, and\n"
-        "then counts for quorums again. The other nodes receive any documents that only the backup has.",
-    .flags = restore_flags,
-    .run = run_restore,
 };

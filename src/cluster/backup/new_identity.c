@@ -1,6 +1,7 @@
 /* new_identity.c forks the identity in the storage backends of a backup. */
 #include "cluster/backup/new_identity.h"
 
+#include "cluster/backup/for_server.h"
 #include "group/inventory/identity.h"
 #include "register/archive.h"
 #include "store/replicas/cluster_uuid.h"
@@ -21,6 +22,16 @@ static int read_original(cake_storage_t *store, cake_storage_t *registers, cake_
     if (err == CAKE_ENOTFOUND && wal != NULL)
         err = cake__wal_read_identity(wal, out);
     return err;
+}
+
+int cake__backup_read_uuid(cake_storage_t *store, cake_storage_t *registers, char uuid[CAKE_UUID_TEXT_MAX])
+{
+    cake__identity_t identity;
+    const int err = read_original(store, registers, NULL, &identity);
+    uuid[0] = 0;
+    if (err == 0)
+        cake__uuid_format(&identity.uuid, uuid);
+    return err == CAKE_ENOTFOUND ? 0 : err;
 }
 
 /* A backup from before the first voters names no original. The two clusters then count as unrelated if they meet. */

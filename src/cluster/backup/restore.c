@@ -5,10 +5,12 @@
  * first write replaces the mark. */
 #include "cluster/backup/restore.h"
 
+#include "cluster/backup/for_server.h"
 #include "cluster/backup/new_identity.h"
 #include "cluster/outcome.h"
 #include "group/group.h"
 #include "group/log/stored.h"
+#include "group/log/wal.h"
 #include "register/archive.h"
 #include "register/voters.h"
 #include "store/found.h"
@@ -109,4 +111,16 @@ int cake_restore(const cake_restore_options_t *options, cake_cluster_outcome_t *
 int cake_store_find_shards(cake_storage_t *storage)
 {
     return storage == NULL ? CAKE_EINVAL : cake__store_find_plan(storage);
+}
+
+static int note_row(void *has_log, const cake_row_t *row)
+{
+    *(bool *)has_log = true;
+    return 0;
+}
+
+int cake__backup_has_log(cake_storage_t *wal, bool *has_log)
+{
+    *has_log = false;
+    return wal->ops->scan(wal, cake__slice_str(CAKE__WAL), &(cake_scan_t){.limit = 1}, note_row, has_log);
 }

@@ -6,6 +6,7 @@
  * The pages of each keyspace stand between a BEGIN and an END section, and a LAST section ends the stream. */
 #include <datacake/backup.h>
 
+#include "cluster/backup/for_server.h"
 #include "cluster/transfer.h"
 
 #define MAGIC       "DCSHARD1"
@@ -203,13 +204,19 @@ static int load_section(reading_t *reading, const section_t *section)
                                  : cake__transfer_open(transfer, keyspace, progress->load);
 }
 
-static int take_section(reading_t *reading, cake__reader_t *reader)
+static section_t get_section(cake__reader_t *reader)
 {
-    cake_shard_progress_t *progress = reading->progress;
     section_t section = {.kind = cake__get_u8(reader)};
     section.keyspace = cake__get_string(reader, CAKE_KEYSPACE_NAME_MAX);
     section.count = cake__get_varint(reader);
     section.records = cake__get_string(reader, CAKE_SHARD_CHUNK_MAX);
+    return section;
+}
+
+static int take_section(reading_t *reading, cake__reader_t *reader)
+{
+    cake_shard_progress_t *progress = reading->progress;
+    const section_t section = get_section(reader);
     if (reader->err != 0 || section.kind < BEGIN || section.kind > LAST || progress->is_complete)
         return CAKE_ECORRUPT;
     const bool loads = reading->transfer.node != NULL && section.kind != LAST;
@@ -259,6 +266,19 @@ int cake_shard_check(cake_slice_t chunk, cake_shard_progress_t *progress, cake_c
     if (!are_valid(chunk, progress, outcome))
         return CAKE_EINVAL;
     return cake__outcome_deliver(&reading.transfer.outcome, take_chunk(&reading.transfer), outcome);
+}
+
+int cake__backup_read_pages(cake_slice_t chunk, const char *keyspace, int (*fn)(void *arg, cake_slice_t page), void *arg)
+{
+    cake__reader_t reader = cake__reader(chunk.data, chunk.len);
+    (void)cake__get_bytes(&reader, MAGIC_BYTES + 2 * sizeof(uint64_t));
+    int err = reader.err;
+    while (err == 0 && cake__reader_left(&reader) > sizeof(uint64_t)) {
+        const section_t section = get_section(&reader);
+        const bool is_wanted = section.kind <= PAGE && cake__slice_equal(section.keyspace, cake__slice_str(keyspace));
+        err = reader.err != 0 || !is_wanted ? reader.err : fn(arg, section.records);
+    }
+    return err;
 }
 
 int cake_shard_load(cake_node_t *node, cake_slice_t chunk, cake_shard_progress_t *progress,

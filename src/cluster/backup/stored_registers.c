@@ -1,4 +1,6 @@
 /* stored_registers.c searches the backend of registers that are not open. register/disk.h describes the rows. */
+#include "cluster/backup/for_server.h"
+#include "register/archive.h"
 #include "register/disk.h"
 #include "storage/storage.h"
 
@@ -48,4 +50,28 @@ int cake_registers_find_stored(cake_storage_t *storage, const char *keyspace, ca
         memcpy(cursor.after, cursor.next, sizeof cursor.after);
         cursor.next[0] = 0;
     }
+}
+
+typedef struct {
+    size_t key_at;
+    int (*fn)(void *arg, cake_slice_t key, cake_slice_t value, uint64_t expires_ms);
+    void *arg;
+} register_visitor_t;
+
+static int pass_register(void *arg, const cake_row_t *stored)
+{
+    const register_visitor_t *visitor = arg;
+    cake__paxos_row_t row;
+    if (!cake__paxos_row_read(stored->value, &row))
+        return CAKE_ECORRUPT;
+    const cake_slice_t key = {(const char *)stored->key.data + visitor->key_at, stored->key.len - visitor->key_at};
+    return row.is_deleted ? 0 : visitor->fn(visitor->arg, key, row.value, row.lease.id != 0 ? row.lease.ends_ms : 0);
+}
+
+int cake__backup_read_registers(cake_storage_t *registers, const char *keyspace,
+                                int (*fn)(void *arg, cake_slice_t key, cake_slice_t value, uint64_t expires_ms),
+                                void *arg)
+{
+    return cake__registers_scan_stored(registers, keyspace, pass_register,
+                                       &(register_visitor_t){strlen(keyspace) + 1, fn, arg});
 }

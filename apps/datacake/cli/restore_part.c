@@ -1,0 +1,317 @@
+/* restore_part.c implements restore_part.h for all kinds of data:
+ *
+ *   a checked copy of the backup ─▶ keys (backup/contents.h) ─▶ batches ─▶ the cluster (migration/destination.h)
+ *
+ * The keys are read twice. The first pass prints the plan, and finds the keys that the cluster cannot hold. The second
+ * pass asks again which keys exist, just before it writes each batch, because clients keep writing. */
+#include "cli/restore_part.h"
+
+#include "backup/contents.h"
+#include "backup/source.h"
+#include "client/ask.h"
+#include "common/lines.h"
+#include "migration/destination.h"
+#include "migration/register_copy.h"
+
+#include <signal.h>
+#include <stdio.h>
+
+#define BATCH_BYTES (1u << 20)
+#define SHOWN_MAX   20u /* Without --dry-run, the plan names this many keys. */
+#define TITLE_MAX   (CAKE_KEYSPACE_NAME_MAX + 32)
+
+typedef struct {
+    draft_job_t job;
+    contents_t contents;
+    const char *target; /* This keyspace receives the keys, unless the part is a database. */
+    char db_keyspace[CAKE_KEYSPACE_NAME_MAX + 1];
+    char uuid[CAKE_UUID_TEXT_MAX];
+    destination_t *destination;
+    bool is_writing;
+    uint64_t missing, existing; /* These members count the keys of the current pass. */
+} restore_t;
+
+static const char *describe(const contents_t *contents, const char *keyspace, char out[TITLE_MAX])
+{
+    if (contents->kind == PART_DATABASE)
+        snprintf(out, TITLE_MAX, "database %u", contents->db);
+    else
+        snprintf(out, TITLE_MAX, "%skeyspace %s", contents->kind == PART_REGISTERS ? "the registers of " : "", keyspace);
+    return out;
+}
+
+/* ---- Batches ----------------------------------------------------------------------------------------------------- */
+
+static void print_key(FILE *file, const char *verb, const key_batch_t *batch, size_t index)
+{
+    text_t name = TEXT_INIT(0);
+    line_escape(&name, batch_name(batch, index));
+    fprintf(file, "%s %s\n", verb, name.len > 0 ? name.data : "");
+    text_free(&name);
+}
+
+static uint64_t count_writes(const restore_t *restore)
+{
+    return restore->missing + (restore->destination->replaces ? restore->existing : 0);
+}
+
+static void allow_interruption(bool is_allowed)
+{
+    sigset_t signals;
+    sigemptyset(&signals);
+    sigaddset(&signals, SIGINT);
+    sigaddset(&signals, SIGTERM);
+    sigprocmask(is_allowed ? SIG_UNBLOCK : SIG_BLOCK, &signals, NULL);
+}
+
+/* A collection can take several writes. A repeated restore would keep a part of one, because its key exists. */
+static int write_batch(const restore_t *restore)
+{
+    destination_t *destination = restore->destination;
+    const key_batch_t *batch = &destination->batch;
+    allow_interruption(false);
+    const int status = destination->ops->write(destination);
+    for (size_t i = 0; status != 0 && i < batch->count; i++) {
+        const batch_key_t *key = &batch->keys[i];
+        if ((key->type != CAKE_RDB_STRING || key->is_counter) && (!key->exists || destination->replaces))
+            print_key(stderr, "possibly incomplete:", batch, i);
+    }
+    allow_interruption(true);
+    return status;
+}
+
+static int finish_batch(restore_t *restore)
+{
+    destination_t *destination = restore->destination;
+    key_batch_t *batch = &destination->batch;
+    const bool shows_all = args_has(destination->args, "dry-run");
+    if (batch->count == 0)
+        return 0;
+    int status = destination->ops->probe(destination);
+    if (status == 0 && batch->values.failed)
+        status = fail(destination->args, EXIT_OTHER, "out of memory");
+    if (status == 0 && restore->is_writing)
+        status = write_batch(restore);
+    else if (status == 0 && destination->ops->check != NULL)
+        status = destination->ops->check(destination);
+    for (size_t i = 0; status == 0 && i < batch->count; i++) {
+        const bool exists = batch->keys[i].exists;
+        if (!restore->is_writing && (!exists || destination->replaces) &&
+            (shows_all || count_writes(restore) < SHOWN_MAX))
+            print_key(stdout, exists ? "replace" : "create", batch, i);
+        ++*(exists ? &restore->existing : &restore->missing);
+    }
+    batch->count = 0;
+    text_clear(&batch->names);
+    text_clear(&batch->values);
+    return status;
+}
+
+static int take_element(void *arg, const cake_rdb_record_t *key, bool is_counter, const cake_rdb_element_t *element)
+{
+    restore_t *restore = arg;
+    destination_t *destination = restore->destination;
+    key_batch_t *batch = &destination->batch;
+    const batch_key_t *last = batch->count > 0 ? &batch->keys[batch->count - 1] : NULL;
+    const bool has_same_type = last != NULL && last->type == key->type && last->is_counter == is_counter;
+    const int order = has_same_type ? key_compare(batch_name(batch, batch->count - 1), key->name) : 1;
+    const bool is_first = order != 0 || key->type == CAKE_RDB_STRING;
+    if (is_first) {
+        const bool is_full = batch->count == BATCH_KEYS_MAX || batch->values.len + batch->names.len >= BATCH_BYTES;
+        const int status = is_full || (destination->ops->needs_order && order >= 0) ? finish_batch(restore) : 0;
+        if (status != 0)
+            return status;
+        batch->keys[batch->count++] =
+            (batch_key_t){batch->names.len, key->name.len, batch->values.len, key->type, is_counter, key->expires_ms};
+        text_append(&batch->names, key->name.data, key->name.len);
+        if (batch->names.failed)
+            return fail(destination->args, EXIT_OTHER, "out of memory");
+    }
+    return destination->ops->add(destination, is_first, element);
+}
+
+static int run_pass(restore_t *restore, bool is_writing)
+{
+    restore->is_writing = is_writing;
+    restore->missing = restore->existing = 0;
+    const int status = contents_read(&restore->contents);
+    return status != 0 ? status : finish_batch(restore);
+}
+
+/* ---- The plan and the writes ------------------------------------------------------------------------------------- */
+
+static int check_origin(const restore_t *restore, const cake__backup_info_t *info)
+{
+    const args_t *args = restore->job.args;
+    const char *uuid = restore->contents.uuid;
+    for (const char *line = info->warnings, *end; (end = strchr(line, '\n')) != NULL; line = end + 1)
+        fail(args, 0, "warning: the backup is partial: %.*s", (int)(end - line), line);
+    if (strcmp(uuid, restore->uuid) == 0 || args_has(args, "confirm"))
+        return 0;
+    return fail(args, EXIT_USAGE,
+                "the backup is of %s%s, but the node belongs to cluster %s, so nothing was changed; if this is the right "
+                "backup, for example from before a recovery or a whole restore, add --confirm",
+                *uuid != 0 ? "cluster " : "an unknown cluster", uuid, restore->uuid);
+}
+
+static int print_plan(const restore_t *restore, const cake__backup_info_t *info)
+{
+    const contents_t *contents = &restore->contents;
+    const args_t *args = restore->job.args;
+    const unsigned long long missing = restore->missing, existing = restore->existing, writes = count_writes(restore);
+    char title[TITLE_MAX];
+    if (contents->kind == PART_KEYSPACE && contents_has_registers(contents))
+        fail(args, 0, "warning: the backup also has registers in keyspace %s; --registers restores them",
+             contents->keyspace);
+    if (missing + existing == 0)
+        return fail(args, EXIT_NOT_FOUND, "%s has no unexpired key in %s%s", restore->job.draft.from,
+                    describe(contents, contents->keyspace, title), contents->pattern != NULL ? " that matches" : "");
+    if (writes > SHOWN_MAX && !args_has(args, "dry-run"))
+        printf("and %llu more, which --dry-run lists\n", writes - SHOWN_MAX);
+    printf("%s from the backup%s%s: %llu keys to create, %llu existing keys to %s\n",
+           describe(contents, restore->target, title), info->created[0] != 0 ? " of " : "", info->created, missing,
+           existing, restore->destination->replaces ? "replace" : "keep");
+    if (fflush(stdout) != 0)
+        return fail(args, EXIT_OTHER, "cannot write to standard output; nothing was changed");
+    return 0;
+}
+
+static int restore_keys(restore_t *restore, const cake__backup_info_t *info)
+{
+    const args_t *args = restore->job.args;
+    int status = run_pass(restore, false);
+    if (status != 0)
+        return fail(args, status, "nothing was changed");
+    if ((status = print_plan(restore, info)) != 0 || args_has(args, "dry-run"))
+        return status;
+    if (count_writes(restore) > 0 && (status = run_pass(restore, true)) != 0)
+        return fail(args, status,
+                    "stopped after %llu keys; run the command again, and restore any incomplete key with --replace",
+                    (unsigned long long)(count_writes(restore) - restore->destination->overtaken));
+    const uint64_t written = count_writes(restore) - restore->destination->overtaken;
+    printf("restored %llu keys", (unsigned long long)written);
+    if (written < restore->missing + restore->existing)
+        printf(", and kept %llu that exist; --replace overwrites them",
+               (unsigned long long)(restore->missing + restore->existing - written));
+    putchar('\n');
+    return 0;
+}
+
+/* This function runs in the child process of the job, which is the first member of a restore_t. */
+static int restore_in_child(const draft_job_t *job, cake__backup_info_t *info)
+{
+    restore_t restore = *(const restore_t *)job;
+    contents_t *contents = &restore.contents;
+    contents->job = &restore.job;
+    contents->visit = take_element;
+    contents->arg = &restore;
+    signal(SIGTERM, SIG_DFL);
+    allow_interruption(true);
+    int status = contents_open(contents, info);
+    status = status != 0 ? status : check_origin(&restore, info);
+    if (status == 0 && contents->kind == PART_DATABASE)
+        status = destination_open_database(job->args, contents->db, &restore.destination);
+    else if (status == 0)
+        status =
+            destination_open_keyspace(job->args, restore.target, contents->kind == PART_REGISTERS, &restore.destination);
+    if (status == 0) {
+        restore.destination->replaces = args_has(job->args, "replace");
+        status = restore_keys(&restore, info);
+    }
+    if (restore.destination != NULL) {
+        text_free(&restore.destination->batch.names);
+        text_free(&restore.destination->batch.values);
+        restore.destination->ops->close(restore.destination);
+    }
+    contents_close(contents);
+    fflush(stdout);
+    return status;
+}
+
+/* ---- The flags and the cluster ----------------------------------------------------------------------------------- */
+
+static int check_keyspace(const restore_t *restore, const char *name)
+{
+    const size_t len = strlen(name);
+    if (len == 0 || len > CAKE_KEYSPACE_NAME_MAX || !is_utf8_name(name, len))
+        return fail(restore->job.args, EXIT_USAGE,
+                    "a keyspace name must be 1 to %u bytes of UTF-8 without control characters", CAKE_KEYSPACE_NAME_MAX);
+    return restore->contents.kind == PART_REGISTERS ? register_copy_check_keyspace(restore->job.args, name) : 0;
+}
+
+static int read_flags(restore_t *restore)
+{
+    static const char *const node_flags[] = {"data-dir", "new-cluster", "memory-mib", "shards", NULL};
+    static const char *const redis_flags[] = {"redis", "redis-ca", "redis-user", "redis-password", NULL};
+    const args_t *args = restore->job.args;
+    contents_t *contents = &restore->contents;
+    uint64_t db = 0;
+    if (args_has(args, "db") + args_has(args, "keyspace") + args_has(args, "registers") > 1)
+        return fail(args, EXIT_USAGE, "use only one of --db, --keyspace and --registers");
+    if (flags_reject(args, node_flags, "to the restore of a part") != 0 ||
+        args_number(args, "db", 0, CAKE_REDIS_DBS_MAX - 1, &db) != 0)
+        return EXIT_USAGE;
+    contents->kind = args_has(args, "db") ? PART_DATABASE : args_has(args, "keyspace") ? PART_KEYSPACE : PART_REGISTERS;
+    contents->db = (unsigned)db;
+    contents->pattern = args_value(args, "match", NULL);
+    contents->keyspace = args_value(args, "keyspace", args_value(args, "registers", restore->db_keyspace));
+    restore->target = args_value(args, "as", contents->keyspace);
+    if (contents->kind == PART_DATABASE)
+        return flags_reject(args, (const char *const[]){"as", NULL}, "to --db");
+    return flags_reject(args, redis_flags, "without --db") != 0 || check_keyspace(restore, contents->keyspace) != 0
+               ? EXIT_USAGE
+               : check_keyspace(restore, restore->target);
+}
+
+/* In the keyspace of a Redis database, a key has one type, and a counter adds to the document of the same name. */
+static int find_database(restore_t *restore, const json_t *databases)
+{
+    const contents_t *contents = &restore->contents;
+    for (size_t i = 0; i < json_array_size(databases); i++) {
+        const json_t *database = json_array_get(databases, i);
+        const long long number = number_of(database, "number");
+        const char *keyspace = text_of(database, "keyspace");
+        if (contents->kind == PART_DATABASE && number == contents->db)
+            snprintf(restore->db_keyspace, sizeof restore->db_keyspace, "%s", keyspace);
+        if (contents->kind == PART_KEYSPACE && strcmp(keyspace, restore->target) == 0)
+            return fail(restore->job.args, EXIT_USAGE, "keyspace %s is a Redis database; restore it with --db %lld",
+                        keyspace, number);
+    }
+    if (contents->kind != PART_DATABASE || restore->db_keyspace[0] != 0)
+        return 0;
+    return fail(restore->job.args, EXIT_USAGE,
+                "the node does not serve database %u, or the user may not access it; name another node with --http",
+                contents->db);
+}
+
+static int ask_cluster(restore_t *restore)
+{
+    json_t *state = NULL, *session = NULL;
+    int status = ask(restore->job.args, "GET", "/status", &state);
+    snprintf(restore->uuid, sizeof restore->uuid, "%s", text_of(json_object_get(state, "node"), "cluster_uuid"));
+    status = status != 0 ? status : ask(restore->job.args, "GET", "/session", &session);
+    status = status != 0 ? status : find_database(restore, json_object_get(session, "databases"));
+    json_decref(state);
+    json_decref(session);
+    return status;
+}
+
+int restore_part_run(const args_t *args)
+{
+    restore_t restore = {.target = NULL};
+    cake__backup_info_t info;
+    job_init(&restore.job, args);
+    restore.job.interruption_text = "the keys that were written remain; run the command again for the others";
+    int status = read_flags(&restore);
+    status = status != 0 ? status : source_find(&restore.job);
+    status = status != 0 ? status : ask_cluster(&restore);
+    status = status != 0 ? status : source_create_scratch(&restore.job, "restore");
+    return status != 0 ? status : job_run(&restore.job, restore_in_child, &info);
+}
+
+int restore_part_reject_flags(const args_t *args)
+{
+    static const char *const flags[] = {"match", "as",       "replace",    "dry-run",        "confirm",
+                                        "redis", "redis-ca", "redis-user", "redis-password", NULL};
+    return flags_reject(args, flags, "without --db, --keyspace or --registers");
+}

@@ -1,0 +1,158 @@
+/* destination_redis.c writes batches to a Redis database. A batch is encoded as an RDB file, which the loader reads. */
+#include "migration/destination.h"
+
+#include "migration/address.h"
+#include "migration/loader.h"
+
+#include <stdlib.h>
+
+#define ATOMIC_BYTES (16u << 20)
+
+typedef struct {
+    destination_t base;
+    unsigned db;
+    node_addresses_t addresses;
+    problem_t problem;
+    loader_t loader;
+    cake_rdb_writer_t *writer; /* The writer is NULL between batches. */
+    size_t read_at;
+    size_t answered; /* This many keys of the batch have been probed. */
+} database_t;
+
+static int report(const database_t *database, int err)
+{
+    const problem_t *problem = &database->problem;
+    if (err == CAKE_ECANCELED)
+        return fail(database->base.args, problem->kind == PROBLEM_NODE_DOWN ? EXIT_UNREACHABLE : EXIT_OTHER, "%s",
+                    problem->message);
+    return err == 0 ? 0 : fail(database->base.args, EXIT_OTHER, "cannot encode the keys: %s", cake_strerror(err));
+}
+
+static int append_bytes(void *arg, const void *data, size_t len)
+{
+    text_t *values = arg;
+    text_append(values, data, len);
+    return values->failed ? CAKE_ENOMEM : 0;
+}
+
+static int take_bytes(void *arg, void *data, size_t capacity, size_t *len)
+{
+    database_t *database = arg;
+    const text_t *values = &database->base.batch.values;
+    *len = values->len - database->read_at < capacity ? values->len - database->read_at : capacity;
+    memcpy(data, values->data + database->read_at, *len);
+    database->read_at += *len;
+    return 0;
+}
+
+static int add_element(destination_t *destination, bool is_first, const cake_rdb_element_t *element)
+{
+    database_t *database = (database_t *)destination;
+    key_batch_t *batch = &destination->batch;
+    const batch_key_t *key = &batch->keys[batch->count - 1];
+    const cake_rdb_record_t record = {
+        .name = batch_name(batch, batch->count - 1), .type = key->type, .db = database->db, .expires_ms = key->expires_ms};
+    int err = 0;
+    if (element->expires_ms != 0 && key->type != CAKE_RDB_HASH)
+        return fail(destination->args, EXIT_OTHER,
+                    "key %s has a member with a TTL, which Redis commands cannot write; restore the keyspace of the "
+                    "database with --keyspace and --as",
+                    QUOTED(record.name));
+    if (database->writer == NULL)
+        err = cake_rdb_writer_open(append_bytes, &batch->values, CAKE_RDB_REDIS, NULL, &database->writer);
+    if (err == 0 && is_first)
+        err = cake_rdb_write(database->writer, &record);
+    return report(database, err != 0 ? err : cake_rdb_write_element(database->writer, element));
+}
+
+static bool on_exists(void *arg, target_reply_t *answered)
+{
+    database_t *database = arg;
+    database->base.batch.keys[database->answered++].exists = answered->reply->integer != 0;
+    return target_require_success(database->loader.target, answered);
+}
+
+static int probe_batch(destination_t *destination)
+{
+    database_t *database = (database_t *)destination;
+    target_t *target = database->loader.target;
+    bool is_old_node = false;
+    const int err = cake_rdb_write(database->writer, &(cake_rdb_record_t){.kind = CAKE_RDB_END});
+    cake_rdb_writer_close(database->writer);
+    database->writer = NULL;
+    database->answered = 0;
+    if (err != 0)
+        return report(database, err);
+    bool is_ok = target_mode(target, database->db) == DB_STRONG || target_catch_up(target, database->db, &is_old_node);
+    if (is_old_node)
+        return fail(destination->args, EXIT_OTHER, "the node runs a version before 0.5.0; upgrade it first");
+    for (size_t i = 0; is_ok && i < destination->batch.count; i++)
+        is_ok = target_send(target, database->db, WORDS(WORD("EXISTS"), batch_name(&destination->batch, i)), on_exists,
+                            database);
+    return is_ok && target_drain(target) ? 0 : report(database, CAKE_ECANCELED);
+}
+
+static int load_batch(database_t *database, bool writes)
+{
+    const key_batch_t *batch = &database->base.batch;
+    cake_rdb_reader_t *reader = NULL;
+    cake_rdb_record_t record;
+    data_size_t size = {0};
+    database->read_at = 0;
+    int err = cake_rdb_reader_open(take_bytes, database, NULL, &reader);
+    for (size_t i = 0; err == 0 && i < batch->count;) {
+        if ((err = cake_rdb_next(reader, &record)) != 0 || record.kind == CAKE_RDB_AUX)
+            continue;
+        if (!batch->keys[i++].exists || database->base.replaces)
+            err = writes ? loader_read(&database->loader, reader, &record)
+                         : loader_check(database->loader.target, reader, &record, &size);
+    }
+    cake_rdb_reader_close(reader);
+    return report(database, err);
+}
+
+static int check_batch(destination_t *destination)
+{
+    return load_batch((database_t *)destination, false);
+}
+
+static int write_batch(destination_t *destination)
+{
+    database_t *database = (database_t *)destination;
+    loader_t *loader = &database->loader;
+    loader->keeps_existing = !destination->replaces;
+    const int status = load_batch(database, true);
+    if (status == 0 && !(loader_flush(loader) && target_drain(loader->target)))
+        return report(database, CAKE_ECANCELED);
+    destination->overtaken = loader->kept;
+    return status;
+}
+
+static void close_database(destination_t *destination)
+{
+    database_t *database = (database_t *)destination;
+    cake_rdb_writer_close(database->writer);
+    loader_free(&database->loader);
+    target_close(database->loader.target);
+    free(database);
+}
+
+int destination_open_database(const args_t *args, unsigned db, destination_t **out)
+{
+    static const destination_ops_t ops = {false, add_element, probe_batch, check_batch, write_batch, close_database};
+    database_t *database = calloc(1, sizeof *database);
+    if (database == NULL)
+        return fail(args, EXIT_OTHER, "out of memory");
+    *out = &database->base;
+    database->base.ops = &ops;
+    database->base.args = args;
+    database->db = db;
+    if (node_addresses_of_http(args, &database->addresses) != 0)
+        return EXIT_USAGE;
+    if (!target_open(&database->addresses, &database->problem, &database->loader.target) ||
+        !loader_check_db(database->loader.target, db))
+        return report(database, CAKE_ECANCELED);
+    const uint64_t value_max = database->loader.target->value_max;
+    database->loader.atomic_bytes = value_max < ATOMIC_BYTES ? (size_t)value_max : ATOMIC_BYTES;
+    return 0;
+}
