@@ -1,4 +1,6 @@
 """Tests the restore of a part into a running cluster, and the table in docs/reference/operations.md."""
+import binascii
+import functools
 import json
 import pathlib
 import re
@@ -74,6 +76,8 @@ def can_restore_keys(kind, backup):
     assert kind.read() == expected
     assert "restored 1 keys, and kept 2" in succeed(kind.node.run(*restore))
     assert kind.read() == expected | {"key:1": "old"}
+    slot = binascii.crc_hqx(b"key:2", 0) % 16384
+    assert "restored 1 keys\n" in succeed(kind.node.run("restore", backup, *kind.part, "--lost", f"0, {slot}-{slot}"))
     assert "replace key:10\n" in succeed(kind.node.run("restore", backup, *kind.part, "--replace"))
     return kind.read() == saved | {"new": "newer"}
 
@@ -86,8 +90,13 @@ def can_export_and_import(kind, _):
     return len(before) >= len(KEYS) and kind.read() == before
 
 
+@functools.cache
+def read_omissions(node):
+    return node.run("verify").out.decode().splitlines()[-1]
+
+
 def can_verify(kind, _):
-    omitted = succeed(kind.node.run("verify")).splitlines()[-1]
+    omitted = read_omissions(kind.node)
     assert "does not check" in omitted
     return not ("registers" in omitted if kind.flags else "consistent" in omitted and "--db" in kind.part)
 
@@ -111,6 +120,10 @@ def read_table():
     return {row[0]: dict(zip(rows[0][1:], row[1:], strict=True)) for row in rows[2:]}
 
 
+def is_spread(node):
+    return sum(shard["buckets"] > 0 for shard in node.ask("GET", "/cluster/shards").json()["shards"][1:]) == 2
+
+
 def test_the_table_of_operations_is_true(cluster):
     node = start(cluster, 2, "0=consistent,sharded", "1=consistent")
     create_sharded(node, "orders")
@@ -121,8 +134,7 @@ def test_the_table_of_operations_is_true(cluster):
              "Registers": Kind(node, "names", ("--registers", "names"), "--registers")}
     for kind in kinds.values():
         kind.put(dict.fromkeys(KEYS, "old"))
-    wait_for("two shards with buckets",
-             lambda: sum(shard["buckets"] > 0 for shard in node.ask("GET", "/cluster/shards").json()["shards"][1:]) == 2)
+    wait_for("two shards with buckets", lambda: is_spread(node))
     backup = cluster.dir / "backup"
     succeed(node.run("backup", backup))
     refused(node.run("export", "names"), 1, "omits the registers", "--registers")
@@ -202,6 +214,7 @@ def check_refusals(cluster, node, backup):
                                 (("--keyspace", "dropped"), 1, "no unexpired key"),
                                 (("--registers", "datacake.locks"), 2, "cannot be copied"),
                                 (("--db", "0", "--new-cluster"), 2, "--new-cluster does not apply"),
+                                (("--db", "0", "--lost", "9-8"), 2, "ranges of hash slots"),
                                 (("--match", "*"), 2, "without --db")):
         refused(node.run("restore", backup, *words), status, text)
     with Cluster(cluster.program) as other:

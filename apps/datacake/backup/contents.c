@@ -10,6 +10,7 @@
 #include <string.h>
 
 #include <datacake/lmdb.h>
+#include <datacake/redis.h>
 #include <datacake/segments.h>
 #include <datacake/sqlite.h>
 
@@ -26,7 +27,8 @@ static int explain(const contents_t *contents, int err)
 static bool is_selected(void *arg, cake_slice_t key)
 {
     const contents_t *contents = arg;
-    return contents->pattern == NULL || cake__key_matches(cake_slice_str(contents->pattern), key);
+    return (contents->pattern == NULL || cake__key_matches(cake_slice_str(contents->pattern), key)) &&
+           !contents->omits_slot[cake_redis_slot(key)];
 }
 
 /* ---- Opening ----------------------------------------------------------------------------------------------------- */
@@ -66,10 +68,11 @@ static int open_snapshots(contents_t *contents)
     err = err != 0 || has_log ? err : cake__backup_has_log(wal, &has_log);
     cake_storage_close(wal);
     if (err == 0 && has_log && contents->is_consistent)
-        return fail(job->args, EXIT_OTHER,
-                    "%s has the consistent databases as the files of one node, which only a node can read; restore it "
-                    "with --new-cluster into a scratch directory, start a node there, and back up that node with --http",
-                    job->draft.from);
+        return fail(
+            job->args, EXIT_OTHER,
+            "%s has the consistent databases as the files of one node, which only a node can read; restore it "
+            "with --new-cluster into a scratch directory, start a node there, and back up that node with --http",
+            job->draft.from);
     return err != 0 || has_log ? err : open_database(contents, CAKE__DATADIR_SNAPSHOTS, false, &contents->snapshots);
 }
 
@@ -99,8 +102,10 @@ int contents_open(contents_t *contents, cake__backup_info_t *info)
     cake__chunk_sink_t chunks = CAKE__CHUNK_SINK_INIT(&contents->job->draft);
     chunks.take = contents->kind == PART_REGISTERS ? NULL : take_chunk;
     chunks.arg = contents;
-    contents->stored = (cake__stored_keyspace_t){
-        .name = contents->keyspace, .is_redis = contents->kind == PART_DATABASE, .selects = is_selected, .arg = contents};
+    contents->stored = (cake__stored_keyspace_t){.name = contents->keyspace,
+                                                 .is_redis = contents->kind == PART_DATABASE,
+                                                 .selects = is_selected,
+                                                 .arg = contents};
     const int status = job_exit_status(source_copy(contents->job, true, &chunks, info));
     return status != 0 ? status : explain(contents, open_databases(contents, info));
 }

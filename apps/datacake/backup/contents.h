@@ -16,6 +16,8 @@
 #include <datacake/node.h>
 #include <datacake/rdb.h>
 
+#define CONTENTS_SLOTS 16384u
+
 typedef enum part_kind { PART_DATABASE, PART_KEYSPACE, PART_REGISTERS } part_kind_t;
 
 /* The elements of a key arrive together. A counter is a string with a decimal number, and the name of a list item is
@@ -29,7 +31,8 @@ typedef struct contents {
     part_kind_t kind;
     unsigned db;
     const char *keyspace;
-    const char *pattern; /* The pattern is NULL if all keys are selected. */
+    const char *pattern;             /* The pattern is NULL if all keys match. */
+    bool omits_slot[CONTENTS_SLOTS]; /* The keys in these hash slots are not selected. */
     contents_visit_fn visit;
     void *arg;
 

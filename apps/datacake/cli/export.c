@@ -195,7 +195,8 @@ static int export_lines(const args_t *args, const char *level)
     if (status == 0 && register_copy_finds_any(args, args->operands[0]))
         return fail(args, export.bytes == 0 && !args_has(args, "prefix") ? EXIT_NOT_FOUND : 0,
                     "%sthe export omits the registers of keyspace \"%s\"; --registers exports them",
-                    export.bytes == 0 && !args_has(args, "prefix") ? "there are no documents, and " : "warning: ", args->operands[0]);
+                    export.bytes == 0 && !args_has(args, "prefix") ? "there are no documents, and " : "warning: ",
+                    args->operands[0]);
     return status == 0 && export.bytes == 0 ? check_name(args) : status;
 }
 
@@ -206,7 +207,8 @@ static int run_export(const args_t *args)
     if (strcmp(level, "quorum") != 0 && strcmp(level, "none") != 0)
         return fail(args, EXIT_USAGE, "--consistency must be quorum or none, not \"%s\"", level);
     if (args_has(args, "registers") && (strcmp(format, "ndjson") != 0 || strcmp(level, "quorum") != 0))
-        return fail(args, EXIT_USAGE, "registers are read from a quorum, as JSON lines; omit --format and --consistency");
+        return fail(args, EXIT_USAGE,
+                    "registers are read from a quorum, as JSON lines; omit --format and --consistency");
     if (strcmp(format, "rdb") == 0 || strcmp(format, "valkey") == 0)
         return export_rdb_run(args, strcmp(format, "valkey") == 0, strcmp(level, "quorum") == 0);
     if (strcmp(format, "ndjson") != 0)

@@ -442,8 +442,8 @@ static void print_counts(const import_t *import, double spent_s)
     bool is_delete = import->input.format.kind == FORMAT_KEYS;
     unsigned long long done = is_delete ? deleted : put + deleted;
     printf("%s %llu %s in %.1f s (%.0f/s), %llu lines refused", is_delete ? "deleted" : "imported", done,
-           args_has(import->args, "registers") ? "registers" : "documents",
-           spent_s, spent_s > 0 ? (double)(import->put + import->deleted) / spent_s : 0.0, failed);
+           args_has(import->args, "registers") ? "registers" : "documents", spent_s,
+           spent_s > 0 ? (double)(import->put + import->deleted) / spent_s : 0.0, failed);
     if (is_delete && unknown > 0)
         printf("; %llu did not exist", unknown);
     printf("\n");

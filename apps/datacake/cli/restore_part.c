@@ -36,7 +36,8 @@ static const char *describe(const contents_t *contents, const char *keyspace, ch
     if (contents->kind == PART_DATABASE)
         snprintf(out, TITLE_MAX, "database %u", contents->db);
     else
-        snprintf(out, TITLE_MAX, "%skeyspace %s", contents->kind == PART_REGISTERS ? "the registers of " : "", keyspace);
+        snprintf(out, TITLE_MAX, "%skeyspace %s", contents->kind == PART_REGISTERS ? "the registers of " : "",
+                 keyspace);
     return out;
 }
 
@@ -148,10 +149,11 @@ static int check_origin(const restore_t *restore, const cake__backup_info_t *inf
         fail(args, 0, "warning: the backup is partial: %.*s", (int)(end - line), line);
     if (strcmp(uuid, restore->uuid) == 0 || args_has(args, "confirm"))
         return 0;
-    return fail(args, EXIT_USAGE,
-                "the backup is of %s%s, but the node belongs to cluster %s, so nothing was changed; if this is the right "
-                "backup, for example from before a recovery or a whole restore, add --confirm",
-                *uuid != 0 ? "cluster " : "an unknown cluster", uuid, restore->uuid);
+    return fail(
+        args, EXIT_USAGE,
+        "the backup is of %s%s, but the node belongs to cluster %s, so nothing was changed; if this is the right "
+        "backup, for example from before a recovery or a whole restore, add --confirm",
+        *uuid != 0 ? "cluster " : "an unknown cluster", uuid, restore->uuid);
 }
 
 static int print_plan(const restore_t *restore, const cake__backup_info_t *info)
@@ -165,7 +167,8 @@ static int print_plan(const restore_t *restore, const cake__backup_info_t *info)
              contents->keyspace);
     if (missing + existing == 0)
         return fail(args, EXIT_NOT_FOUND, "%s has no unexpired key in %s%s", restore->job.draft.from,
-                    describe(contents, contents->keyspace, title), contents->pattern != NULL ? " that matches" : "");
+                    describe(contents, contents->keyspace, title),
+                    contents->pattern != NULL || args_has(args, "lost") ? " that matches" : "");
     if (writes > SHOWN_MAX && !args_has(args, "dry-run"))
         printf("and %llu more, which --dry-run lists\n", writes - SHOWN_MAX);
     printf("%s from the backup%s%s: %llu keys to create, %llu existing keys to %s\n",
@@ -212,8 +215,8 @@ static int restore_in_child(const draft_job_t *job, cake__backup_info_t *info)
     if (status == 0 && contents->kind == PART_DATABASE)
         status = destination_open_database(job->args, contents->db, &restore.destination);
     else if (status == 0)
-        status =
-            destination_open_keyspace(job->args, restore.target, contents->kind == PART_REGISTERS, &restore.destination);
+        status = destination_open_keyspace(job->args, restore.target, contents->kind == PART_REGISTERS,
+                                           &restore.destination);
     if (status == 0) {
         restore.destination->replaces = args_has(job->args, "replace");
         status = restore_keys(&restore, info);
@@ -235,8 +238,34 @@ static int check_keyspace(const restore_t *restore, const char *name)
     const size_t len = strlen(name);
     if (len == 0 || len > CAKE_KEYSPACE_NAME_MAX || !is_utf8_name(name, len))
         return fail(restore->job.args, EXIT_USAGE,
-                    "a keyspace name must be 1 to %u bytes of UTF-8 without control characters", CAKE_KEYSPACE_NAME_MAX);
+                    "a keyspace name must be 1 to %u bytes of UTF-8 without control characters",
+                    CAKE_KEYSPACE_NAME_MAX);
     return restore->contents.kind == PART_REGISTERS ? register_copy_check_keyspace(restore->job.args, name) : 0;
+}
+
+/* The text is a list of ranges, as `datacake recover` prints it. */
+static int read_slots(restore_t *restore, const char *text)
+{
+    bool *omits_slot = restore->contents.omits_slot;
+    memset(omits_slot, true, sizeof restore->contents.omits_slot);
+    const char *at = text;
+    do {
+        char range[16];
+        uint64_t first, last;
+        const size_t len = strcspn(at, ", \n");
+        snprintf(range, sizeof range, "%.*s", (int)len, at);
+        char *dash = strchr(range, '-');
+        if (dash != NULL)
+            *dash = 0;
+        if (len >= sizeof range || parse_number(range, 0, CONTENTS_SLOTS - 1, &first) != 0 ||
+            parse_number(dash != NULL ? dash + 1 : range, first, CONTENTS_SLOTS - 1, &last) != 0)
+            return fail(restore->job.args, EXIT_USAGE,
+                        "--lost must be ranges of hash slots from 0 to %u, such as 0-4095,8192-8207, not \"%s\"",
+                        CONTENTS_SLOTS - 1, text);
+        memset(omits_slot + first, false, (size_t)(last - first + 1));
+        at += len + strspn(at + len, ", \n");
+    } while (*at != 0);
+    return 0;
 }
 
 static int read_flags(restore_t *restore)
@@ -249,7 +278,8 @@ static int read_flags(restore_t *restore)
     if (args_has(args, "db") + args_has(args, "keyspace") + args_has(args, "registers") > 1)
         return fail(args, EXIT_USAGE, "use only one of --db, --keyspace and --registers");
     if (flags_reject(args, node_flags, "to the restore of a part") != 0 ||
-        args_number(args, "db", 0, CAKE_REDIS_DBS_MAX - 1, &db) != 0)
+        args_number(args, "db", 0, CAKE_REDIS_DBS_MAX - 1, &db) != 0 ||
+        (args_has(args, "lost") && read_slots(restore, args_value(args, "lost", NULL)) != 0))
         return EXIT_USAGE;
     contents->kind = args_has(args, "db") ? PART_DATABASE : args_has(args, "keyspace") ? PART_KEYSPACE : PART_REGISTERS;
     contents->db = (unsigned)db;
@@ -311,7 +341,7 @@ int restore_part_run(const args_t *args)
 
 int restore_part_reject_flags(const args_t *args)
 {
-    static const char *const flags[] = {"match", "as",       "replace",    "dry-run",        "confirm",
+    static const char *const flags[] = {"match", "lost",     "as",         "replace",        "dry-run", "confirm",
                                         "redis", "redis-ca", "redis-user", "redis-password", NULL};
     return flags_reject(args, flags, "without --db, --keyspace or --registers");
 }

@@ -8,15 +8,20 @@
 /* restore_part_run reads these flags. */
 #define RESTORE_PART_FLAGS                                                                                             \
     {"db", "N", "Restores the keys of Redis database N into the running cluster."},                                    \
-    {"keyspace", "NAME", "Restores the documents, counters and collections of a keyspace into the running cluster."}, \
-    {"registers", "NAME", "Restores the registers of a keyspace into the running cluster."},                          \
-    {"match", "PATTERN", "Restores only the keys that match this pattern, as in SCAN. Default: all keys."},          \
-    {"as", "NAME", "Writes to this keyspace instead of the one in --keyspace or --registers."},                       \
-    {"replace", NULL, "Overwrites the keys that exist, and loses their changes since the backup."},                   \
-    {"dry-run", NULL, "Lists every key that the command would write, and changes nothing."},                          \
-    {"confirm", NULL, "Restores a part even though the backup has another cluster's UUID."},                          \
-    {"redis", "URL", "Sets the address of the Redis port for --db. Default: the Redis port of the node at --http."},  \
-    REDIS_LOGIN_FLAGS
+        {"keyspace", "NAME",                                                                                           \
+         "Restores the documents, counters and collections of a keyspace into the running cluster."},                  \
+        {"registers", "NAME", "Restores the registers of a keyspace into the running cluster."},                       \
+        {"match", "PATTERN", "Restores only the keys that match this pattern, as in SCAN. Default: all keys."},        \
+        {"lost", "SLOTS",                                                                                              \
+         "Restores only the keys in these hash slots, such as 0-4095,8192-8207. The command recover lists the slots "  \
+         "of lost shards."},                                                                                           \
+        {"as", "NAME", "Writes to this keyspace instead of the one in --keyspace or --registers."},                    \
+        {"replace", NULL, "Overwrites the keys that exist, and loses their changes since the backup."},                \
+        {"dry-run", NULL, "Lists every key that the command would write, and changes nothing."},                       \
+        {"confirm", NULL, "Restores a part even though the backup has another cluster's UUID."},                       \
+        {"redis", "URL",                                                                                               \
+         "Sets the address of the Redis port for --db. Default: the Redis port of the node at --http."},               \
+        REDIS_LOGIN_FLAGS
 
 /* Both functions return the exit status. The second one rejects the flags above. */
 int restore_part_run(const args_t *args);

@@ -255,7 +255,8 @@ static void print_layout(const json_t *layout)
         printf("Buckets whose shard has no leader: %lld. Run: datacake doctor\n",
                number_of(layout, "unserved_buckets"));
     if (is_so(layout, "paused"))
-        printf("The moves are paused for Redis databases, but not for keyspaces. To continue, run: datacake shards --resume\n");
+        printf("The moves are paused for Redis databases, but not for keyspaces. To continue, run: datacake shards "
+               "--resume\n");
 }
 
 /* ---- --check ----------------------------------------------------------------------------------------------------- */
@@ -353,8 +354,9 @@ static int run_shards(const args_t *args)
                      : ask(args, "GET", "/cluster/shards", &result);
     const bool prints = status == 0 && !args_has(args, "json");
     if (prints && (pauses || resumes))
-        puts(pauses ? "paused the moves between the shards of Redis databases; this does not stop the shards of keyspaces"
-                    : "resumed the moves between the shards of Redis databases");
+        puts(pauses
+                 ? "paused the moves between the shards of Redis databases; this does not stop the shards of keyspaces"
+                 : "resumed the moves between the shards of Redis databases");
     else if (prints && (status = fetch_current_replicas(args, json_object_get(result, "shards"))) == 0)
         print_layout(result);
     json_decref(result);
@@ -365,7 +367,9 @@ static const flag_t shards_flags[] = {
     {"check", "DATABASE",
      "Observes the commands on this consistent database on all nodes, and lists those that sharding would reject."},
     {"seconds", "N", "The duration of --check. Default: 60."},
-    {"pause", NULL, "Stops the moves of buckets in sharded Redis databases. Moves that have started still finish, and the shards of keyspaces continue to move."},
+    {"pause", NULL,
+     "Stops the moves of buckets in sharded Redis databases. Moves that have started still finish, and the shards of "
+     "keyspaces continue to move."},
     {"resume", NULL, "Restarts the moves of buckets."},
     {"json", NULL, "Prints the node's JSON response."},
     CLIENT_FLAGS,

@@ -15,13 +15,13 @@
     {"redis", "URL",                                                                                                   \
      "Sets the address of a node's Redis port, as HOST:PORT, redis://HOST:PORT or rediss://HOST:PORT (TLS). Further "  \
      "nodes are used if the first node is down. Repeatable. Default: $DATACAKE_REDIS, or the Redis port of the node "  \
-     "at --http. Without --http, 127.0.0.1:6380 is tried first."}, \
+     "at --http. Without --http, 127.0.0.1:6380 is tried first."},                                                     \
         REDIS_LOGIN_FLAGS
 
-#define REDIS_LOGIN_FLAGS \
-        {"redis-ca", "FILE",                                                                                           \
-         "Verifies the certificate of the Redis port with the CA certificates in this file. Default: the system's CA " \
-         "certificates."},                                                                                             \
+#define REDIS_LOGIN_FLAGS                                                                                              \
+    {"redis-ca", "FILE",                                                                                               \
+     "Verifies the certificate of the Redis port with the CA certificates in this file. Default: the system's CA "     \
+     "certificates."},                                                                                                 \
         {"redis-user", "NAME", "Logs in to the Redis port as this user. Default: default."},                           \
     {                                                                                                                  \
         "redis-password", "FILE", "Reads the password for the Redis port from this file."                              \

@@ -50,8 +50,10 @@ static int add_element(destination_t *destination, bool is_first, const cake_rdb
     database_t *database = (database_t *)destination;
     key_batch_t *batch = &destination->batch;
     const batch_key_t *key = &batch->keys[batch->count - 1];
-    const cake_rdb_record_t record = {
-        .name = batch_name(batch, batch->count - 1), .type = key->type, .db = database->db, .expires_ms = key->expires_ms};
+    const cake_rdb_record_t record = {.name = batch_name(batch, batch->count - 1),
+                                      .type = key->type,
+                                      .db = database->db,
+                                      .expires_ms = key->expires_ms};
     int err = 0;
     if (element->expires_ms != 0 && key->type != CAKE_RDB_HASH)
         return fail(destination->args, EXIT_OTHER,

@@ -166,8 +166,8 @@ static bool whole_key_create(loader_t *loader, unsigned db, const sorted_item_t 
     const cake_slice_t expiry = NUMBER(key->expires_ms);
     const cake_slice_t set[] = {WORD("SET"), key->name, key->value, WORD("NX"), WORD("PXAT"), expiry};
     const cake_slice_t restore[] = {WORD("RESTORE"), key->name, expiry, key->value, WORD("ABSTTL")};
-    const resp_words_t command = key->is_dump ? (resp_words_t){restore, 5}
-                                              : (resp_words_t){set, key->expires_ms == 0 ? 4 : 6};
+    const resp_words_t command =
+        key->is_dump ? (resp_words_t){restore, 5} : (resp_words_t){set, key->expires_ms == 0 ? 4 : 6};
     return target_send(loader->target, db, command, on_creation_reply, loader);
 }
 
@@ -379,7 +379,9 @@ static size_t dump_limit(const loader_t *loader, const cake_rdb_record_t *key)
 {
     if (target_mode(loader->target, key->db) != DB_CONSISTENT || key->type == CAKE_RDB_STRING)
         return 0;
-    return key->type == CAKE_RDB_STREAM ? STREAM_DUMP_BYTES : loader->atomic_bytes != 0 ? loader->atomic_bytes : DUMP_BYTES;
+    return key->type == CAKE_RDB_STREAM ? STREAM_DUMP_BYTES
+           : loader->atomic_bytes != 0  ? loader->atomic_bytes
+                                        : DUMP_BYTES;
 }
 
 int loader_read(loader_t *loader, cake_rdb_reader_t *reader, const cake_rdb_record_t *key)

@@ -1,6 +1,6 @@
 /* register_copy.h copies registers out of a cluster and into one, through the HTTP API. A copy has the value and the
- * expiry time of a register, and gets a new version. Each function that returns an int returns 0, or prints an error and
- * returns the exit status. */
+ * expiry time of a register, and gets a new version. Each function that returns an int returns 0, or prints an error
+ * and returns the exit status. */
 #ifndef DATACAKE_APP_MIGRATION_REGISTER_COPY_H
 #define DATACAKE_APP_MIGRATION_REGISTER_COPY_H
 

@@ -268,7 +268,8 @@ int cake_shard_check(cake_slice_t chunk, cake_shard_progress_t *progress, cake_c
     return cake__outcome_deliver(&reading.transfer.outcome, take_chunk(&reading.transfer), outcome);
 }
 
-int cake__backup_read_pages(cake_slice_t chunk, const char *keyspace, int (*fn)(void *arg, cake_slice_t page), void *arg)
+int cake__backup_read_pages(cake_slice_t chunk, const char *keyspace, int (*fn)(void *arg, cake_slice_t page),
+                            void *arg)
 {
     cake__reader_t reader = cake__reader(chunk.data, chunk.len);
     (void)cake__get_bytes(&reader, MAGIC_BYTES + 2 * sizeof(uint64_t));

@@ -12,9 +12,9 @@
 #include "types/encoding/order.h"
 #include "types/encoding/owner.h"
 
-#define WALK_BYTES   (1u << 20) /* A walk holds about this many bytes of rows. */
-#define WRITES_MAX   256u
-#define HAS_MORE     1
+#define WALK_BYTES (1u << 20) /* A walk holds about this many bytes of rows. */
+#define WRITES_MAX 256u
+#define HAS_MORE   1
 
 typedef cake__page_record_t record_t;
 
