@@ -137,7 +137,7 @@ def test_the_table_of_operations_is_true(cluster):
     wait_for("two shards with buckets", lambda: is_spread(node))
     backup = cluster.dir / "backup"
     succeed(node.run("backup", backup))
-    refused(node.run("export", "names"), 1, "omits the registers", "--registers")
+    refused(node.run("export", "names"), 1, "has only registers", "--registers")
     table = read_table()
     for operation, is_supported in OPERATIONS.items():
         for title, kind in kinds.items():

@@ -53,7 +53,7 @@ static int count_and_print(void *arg, const char *data, size_t len)
 }
 
 /* A keyspace without documents and a mistyped one look the same: only the list of keyspaces tells. */
-static int check_name(const args_t *args)
+static int check_name(const args_t *args, bool has_registers)
 {
     text_t path = TEXT_INIT(0);
     response_t response;
@@ -70,6 +70,9 @@ static int check_name(const args_t *args)
     json_decref(root);
     response_free(&response);
     text_free(&path);
+    if (!is_known && has_registers)
+        return fail(args, EXIT_NOT_FOUND, "keyspace \"%s\" has only registers; --registers exports them",
+                    args->operands[0]);
     return is_known ? status
                     : fail(args, EXIT_NOT_FOUND,
                            "keyspace \"%s\" does not exist; run \"datacake keyspaces\" for a list", args->operands[0]);
@@ -192,12 +195,13 @@ static int export_lines(const args_t *args, const char *level)
     if (status == 0)
         status = check_whole(&export, has_path);
     client_close(export.client);
-    if (status == 0 && register_copy_finds_any(args, args->operands[0]))
-        return fail(args, export.bytes == 0 && !args_has(args, "prefix") ? EXIT_NOT_FOUND : 0,
-                    "%sthe export omits the registers of keyspace \"%s\"; --registers exports them",
-                    export.bytes == 0 && !args_has(args, "prefix") ? "there are no documents, and " : "warning: ",
-                    args->operands[0]);
-    return status == 0 && export.bytes == 0 ? check_name(args) : status;
+    const bool has_registers = status == 0 && register_copy_finds_any(args, args->operands[0]);
+    if (status == 0 && export.bytes == 0)
+        status = check_name(args, has_registers);
+    if (status == 0 && has_registers)
+        fail(args, 0, "warning: the export omits the registers of keyspace \"%s\"; --registers exports them",
+             args->operands[0]);
+    return status;
 }
 
 static int run_export(const args_t *args)
