@@ -49,6 +49,7 @@ typedef struct import {
     text_t url_path;
     input_t input;
     uint64_t skip;
+    bool has_registers;
     progress_t progress;
 
     pthread_mutex_t lock; /* of all below */
@@ -309,7 +310,7 @@ static void *run_worker(void *arg)
     worker_t *worker = arg;
     import_t *import = worker->import;
     for (part_t *part; (part = take_part(import)) != NULL;) {
-        if ((args_has(import->args, "registers") ? send_registers : send_part)(import, worker->client, part)) {
+        if ((import->has_registers ? send_registers : send_part)(import, worker->client, part)) {
             pthread_mutex_lock(&import->lock);
             import->bytes = part->end_offset > import->bytes ? part->end_offset : import->bytes;
             progress_show(&import->progress, import->bytes, import->put + import->deleted);
@@ -442,7 +443,7 @@ static void print_counts(const import_t *import, double spent_s)
     bool is_delete = import->input.format.kind == FORMAT_KEYS;
     unsigned long long done = is_delete ? deleted : put + deleted;
     printf("%s %llu %s in %.1f s (%.0f/s), %llu lines refused", is_delete ? "deleted" : "imported", done,
-           args_has(import->args, "registers") ? "registers" : "documents", spent_s,
+           import->has_registers ? "registers" : "documents", spent_s,
            spent_s > 0 ? (double)(import->put + import->deleted) / spent_s : 0.0, failed);
     if (is_delete && unknown > 0)
         printf("; %llu did not exist", unknown);
@@ -563,6 +564,7 @@ int import_run(const args_t *args, const char *keyspace, const char *path, forma
         args_number(args, "skip", 0, UINT64_MAX / 2, &import.skip) != 0 ||
         (kind != FORMAT_KEYS && client_ttl(args, &ttl_s) != 0))
         return EXIT_USAGE;
+    import.has_registers = kind != FORMAT_KEYS && args_has(args, "registers");
     listen_for_signals();
     int status = open_file(&import, kind);
     if (status == 0 && progress_start(&import.progress, args_value(args, "progress", NULL),

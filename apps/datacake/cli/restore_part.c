@@ -8,7 +8,7 @@
 
 #include "backup/contents.h"
 #include "backup/source.h"
-#include "client/ask.h"
+#include "common/json_fields.h"
 #include "common/lines.h"
 #include "migration/destination.h"
 #include "migration/register_copy.h"
@@ -314,12 +314,25 @@ static int find_database(restore_t *restore, const json_t *databases)
                 contents->db);
 }
 
+static int get_json(const args_t *args, const char *route, json_t **root)
+{
+    text_t path = TEXT_INIT(0);
+    response_t response;
+    text_add(&path, route);
+    int status = client_ask(args, "GET", &path, NULL, NULL, NULL, &response);
+    if (status == 0 && (*root = json_loadb(response.body.data, response.body.len, JSON_ALLOW_NUL, NULL)) == NULL)
+        status = fail(args, EXIT_OTHER, "the node's response is not valid JSON");
+    response_free(&response);
+    text_free(&path);
+    return status;
+}
+
 static int ask_cluster(restore_t *restore)
 {
     json_t *state = NULL, *session = NULL;
-    int status = ask(restore->job.args, "GET", "/status", &state);
+    int status = get_json(restore->job.args, "/status", &state);
     snprintf(restore->uuid, sizeof restore->uuid, "%s", text_of(json_object_get(state, "node"), "cluster_uuid"));
-    status = status != 0 ? status : ask(restore->job.args, "GET", "/session", &session);
+    status = status != 0 ? status : get_json(restore->job.args, "/session", &session);
     status = status != 0 ? status : find_database(restore, json_object_get(session, "databases"));
     json_decref(state);
     json_decref(session);
