@@ -10,6 +10,7 @@
 #define POLL_MS      5000u /* A node reads the register this often. */
 #define CONFIRM_MS   2u    /* The pause between two requests for a confirmation begins here, and doubles. */
 #define CALL_MS      1000u
+#define FETCH_MS     5000u
 #define NODE_ID_BITS 16
 
 typedef struct {
@@ -220,7 +221,7 @@ static int find_unconfirmed(const cake__config_replica_t *replica, uint64_t revi
 int cake__config_fetch(const cake__config_kind_t *kind, cake_channel_t *channel, cake__buf_t *out)
 {
     const uint8_t no_revision[8] = {0};
-    const cake_call_options_t options = {sizeof options, .timeout_ms = CALL_MS};
+    const cake_call_options_t options = {sizeof options, .timeout_ms = FETCH_MS};
     cake_reply_t *reply;
     const int err = cake_channel_call(channel, kind->path, no_revision, sizeof no_revision, &options, &reply);
     if (err != 0)

@@ -25,6 +25,10 @@ typedef int (*cake__settings_copy_fn)(cake__settings_copy_t copy, void *arg);
 /* Requests the settings of the node at the end of a channel, for a node that has not started yet. */
 int cake__cluster_settings_fetch(cake_channel_t *channel, cake__settings_copy_fn fn, void *arg);
 
+/* Reads the settings from the backend of a voter's registers, which no node has opened. Returns the result of fn,
+ * CAKE_ENOTFOUND, CAKE_EUNAVAILABLE if the node was no voter, or an error of the backend. */
+int cake__cluster_settings_read_stored(cake_storage_t *registers, cake__settings_copy_fn fn, void *arg);
+
 /* Starts to follow the cluster. `changed` runs on the event loop thread whenever the node has a newer copy. */
 int cake__cluster_settings_open(cake_store_t *store, cake__settings_copy_t stored, cake_event_fn changed, void *arg,
                                 cake__cluster_settings_t **out);

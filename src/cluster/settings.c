@@ -3,6 +3,7 @@
 #include "cluster/config_replica.h"
 #include "cluster/for_server.h"
 #include "group/group.h"
+#include "register/archive.h"
 #include "register/voters.h"
 #include "store/frontend.h"
 #include "store/store.h"
@@ -144,6 +145,20 @@ int cake__cluster_settings_fetch(cake_channel_t *channel, cake__settings_copy_fn
     if (err == 0)
         err = fn(copy, arg);
     cake__buf_free(&bytes);
+    return err;
+}
+
+int cake__cluster_settings_read_stored(cake_storage_t *registers, cake__settings_copy_fn fn, void *arg)
+{
+    cake_doc_t *doc = NULL;
+    cake_slice_t bytes;
+    cake__settings_copy_t copy;
+    int err = cake__registers_read_stored(registers, settings_kind.keyspace, settings_kind.key, &doc, &bytes);
+    if (err == 0)
+        err = decode_copy(bytes, &copy);
+    if (err == 0)
+        err = fn(copy, arg);
+    cake_doc_free(doc);
     return err;
 }
 

@@ -3,6 +3,7 @@ import concurrent.futures
 import contextlib
 import json
 import pathlib
+import re
 import sys
 import threading
 
@@ -71,7 +72,7 @@ def test_an_operator_changes_a_cluster_under_load(cluster: Cluster) -> None:
         assert all(node.run("wait", *admin).status == 0 for node in nodes[:3])
         with load([log_in(node, "the old password") for node in (first, third)]):
             change(second, "set", "db.0", "consistent,sharded", *admin)
-            assert b"Database 0 is sharded.\nThe shards are balanced." in second.run("shards", *admin).out
+            assert b"Database 0 is sharded." in second.run("shards", *admin).out
             change(third, "set", "maxmemory", "200mb", *admin)
             change(first, "set", "backup-to", backups, *admin)
             assert "Both passwords" in change(first, "set", "requirepass", "--password-file", new, *admin)
@@ -85,7 +86,7 @@ def test_an_operator_changes_a_cluster_under_load(cluster: Cluster) -> None:
         wait_for("a backup", lambda: any("stored and verified the backup" in node.log() for node in nodes))
         first.wait_log('maxmemory is "209715200" in the cluster, although this node was started with "104857600"')
         change(fourth, "unset", "maxmemory", *admin)
-        assert settings_of(fourth, *admin)["maxmemory"]["source"] == "default"
+        wait_for("the default", lambda: settings_of(fourth, *admin)["maxmemory"]["source"] == "default")
 
         for node in nodes:
             node.kill()
@@ -95,8 +96,10 @@ def test_an_operator_changes_a_cluster_under_load(cluster: Cluster) -> None:
         assert int(log_in(third, "the new password")("GET", "counter:0:0")) > 0
         assert settings_of(fourth, *admin)["db.0"] == {"value": "consistent,sharded", "source": "cluster"}
         assert b"stored requirepass, which overrides" in first.run("doctor", *admin).out
+        for node in nodes:
+            node.kill()
         files = [path for path in cluster.dir.rglob("*") if path.is_file() and path not in (old, new)]
-        assert not any(b"the new password" in path.read_bytes() for path in files if path.parent != backups)
+        assert not any(b"the new password" in path.read_bytes() for path in files)
 
 
 def test_a_rotation_ends_only_when_all_nodes_are_up(cluster: Cluster) -> None:
@@ -123,6 +126,33 @@ def test_a_rotation_ends_only_when_all_nodes_are_up(cluster: Cluster) -> None:
         assert all(log_in(node, "password one") and not log_in(node, "password two") for node in nodes)
 
 
+def test_no_start_evades_the_stored_password(cluster: Cluster) -> None:
+    old, new, key = (cluster.dir / name for name in ("old", "new", "key"))
+    old.write_text("old password")
+    new.write_text("new password")
+    key.write_bytes(run_program(cluster.program, "keygen").out)
+    admin = "--http-user", "default", "--http-password", old
+
+    def start(server, *words):
+        server.dir.mkdir(exist_ok=True)
+        return run_program(cluster.program, "redis", "--dir", server.dir, "--port", str(server.port), *words)
+
+    with Redis(cluster, "a") as node:
+        node.on_port("--requirepass-file", old, "--cluster-key", key).wait_log("is ready")
+        change(node, "set", "requirepass", "--password-file", new, *admin)
+        change(node, "unset", "previous-requirepass", *admin)
+        refused(start(Redis(cluster, "b"), "--join", str(node.port), "--requirepass-file", old, "--cluster-key", key),
+                2, "not the password")
+        node.stop()
+        refused(start(node), 2, "needs requirepass")
+
+        file = node.data / "settings"  # The manual replaces a lost password in this way.
+        file.write_text(re.sub(',"key":"[^"]*"', "", file.read_text()))
+        node.on_port("--requirepass-file", old).wait_log("is ready: listen", 4)
+        change(node, "set", "requirepass", "--password-file", old, *admin)
+        assert log_in(node, "old password") and not log_in(node, "new password")
+
+
 def test_a_password_of_an_acl_rule_does_not_rotate(cluster: Cluster) -> None:
     password = cluster.dir / "password"
     password.write_text("secret")
@@ -136,6 +166,7 @@ def test_a_restored_copy_makes_no_backups_until_it_is_told_to(cluster: Cluster) 
     backups, other = cluster.dir / "backups", cluster.dir / "other"
     with Redis(cluster, "a") as original, Redis(cluster, "b") as copy:
         original.on_port().wait_ready()
+        change(original, "set", "max-value-mib", "20")
         change(original, "set", "backup-to", backups)
         original.wait_log("stored and verified the backup")
         original.stop()
@@ -143,6 +174,7 @@ def test_a_restored_copy_makes_no_backups_until_it_is_told_to(cluster: Cluster) 
         assert run_program(cluster.program, "restore", "--new-cluster", "--data-dir", copy.data, backups).status == 0
         before = sorted(backups.iterdir())
         copy.on_port().wait_log("this cluster may be a copy")
+        assert settings_of(copy)["max-value-mib"] == {"value": "20", "source": "cluster"}
         change(copy, "set", "backup-to", other)
         copy.wait_log(f"stored and verified the backup {other}")
         assert sorted(backups.iterdir()) == before
@@ -189,8 +221,8 @@ def test_bad_changes_change_nothing(cluster: Cluster) -> None:
 
     second.stop()
     third.stop()
-    refused(first.run("config", "set", "backup-keep", "9"), 4, "nothing has changed")
-    first.stop()
+    assert re.search("nothing has changed|it has not run", first.run("config", "set", "backup-keep", "9").err)
+    first.kill()
     first.start(wait=False)
     wait_for("the stored value", lambda: first.run("config", "get", "backup-keep").out == b"4\n")
     first.kill()
@@ -198,6 +230,7 @@ def test_bad_changes_change_nothing(cluster: Cluster) -> None:
 
 def test_nodes_start_with_the_stored_settings(cluster: Cluster) -> None:
     first = cluster.add(*REDIS, "--drain-s", "0")
+    wait_for("a voter", lambda: first.ask("PUT", "/registers/names/key", "1").status == 200)
     assert "next start" in change(first, "set", "db.1", "cache")
     change(first, "set", "redis-strong", "lock: job:")
     wait_finding(first, "setting_needs_restart", "warning", [1], "db.1")

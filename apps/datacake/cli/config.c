@@ -80,6 +80,12 @@ static bool has_settled(const json_t *layout, long long db, bool is_sharded)
             return is_sharded && !is_so(database, "returning") && number_of(layout, "misplaced_buckets") == 0 &&
                    number_of(layout, "unserved_buckets") == 0;
     }
+    const json_t *shards = json_object_get(layout, "shards");
+    for (size_t i = 0; i < json_array_size(shards); i++) {
+        const json_t *move = json_object_get(json_array_get(shards, i), "move");
+        if (move != NULL && number_of(move, "db") == db)
+            return false;
+    }
     return !is_sharded;
 }
 

@@ -19,6 +19,7 @@
 #include "client/client.h"
 #include "server/admin/backup_staging.h"
 #include "server/metrics/resources.h"
+#include "server/settings_file.h"
 
 #include <errno.h>
 #include <signal.h>
@@ -68,8 +69,11 @@ static int restore_backup(const draft_job_t *job, cake__backup_info_t *info)
 
 static int restore_new_cluster(const draft_job_t *job, cake__backup_info_t *info)
 {
-    const int status = restore_backup(job, info);
-    return status != 0 ? status : cake__snapshot_found_cluster(&job->draft, info);
+    int status = restore_backup(job, info);
+    status = status != 0 ? status : cake__snapshot_found_cluster(&job->draft, info);
+    const int err = status != 0 ? 0 : settings_file_restore(job->draft.path);
+    return err == 0 ? status
+                    : fail(job->args, EXIT_OTHER, "cannot restore the settings of the cluster: %s", cake_strerror(err));
 }
 
 static int find_place(draft_job_t *job)

@@ -14,7 +14,7 @@
 
 #define LOST_PASSWORD                                                                                                  \
     "the cluster has stored a password that this node does not know, so the node uses its own; restart it with the "   \
-    "current requirepass"
+    "current requirepass, or replace a lost one with datacake config set requirepass"
 
 /* ---- Passwords --------------------------------------------------------------------------------------------------- */
 
@@ -97,26 +97,36 @@ static void drop_overridden_directives(cake__redis_extras_t *extras, const json_
     extras->value_count = kept;
 }
 
-/* A node that has missed the start of a rotation, and was then given the new password, cannot decrypt gossip yet.
- * A ring that its password opens shows that the seed belongs to its cluster. */
-static void fetch_settings(server_t *server, bool is_new_node)
+/* A node with data asks only if it may have missed a rotation, and has since been given the new password. It could not
+ * decrypt gossip then. A ring that its password opens shows that the seed belongs to its cluster. Returns false if a
+ * new node does not know the password of the cluster. */
+static bool fetch_settings(server_t *server, bool is_new_node)
 {
     node_settings_t *settings = &server->settings;
+    const server_front_t *front = server->front;
+    password_ring_t ring = {front->has_password, 0, {front->credential}};
     stored_settings_t fetched = {0};
-    password_ring_t ring = settings->ring;
-    if (!is_new_node &&
-        (!settings->has_derived_key || json_object_get(settings->applied.values, PASSWORD_SETTING) != NULL))
-        return;
-    if (!settings_fetch(server->args, &server->security, &fetched) && is_new_node && args_has(server->args, "seed"))
+    const bool knows_ring = json_object_get(settings->applied.values, PASSWORD_SETTING) != NULL &&
+                            ring_find(&settings->ring, &front->credential) >= 0;
+    if (front->has_cluster_key) {
+        memcpy(server->security.keys[0], front->credential.key, CAKE_CLUSTER_KEY_LEN);
+        server->security.key_count = 1;
+    }
+    const bool asks = is_new_node || (front->has_password && !knows_ring);
+    if (asks && !settings_fetch(server->args, &server->security, &fetched) && is_new_node &&
+        args_has(server->args, "seed"))
         log_line(&server->log, CAKE_LOG_INFO,
                  "no seed has sent the settings of the cluster, so the node starts with its flags");
-    const bool has_ring =
-        json_object_get(fetched.values, PASSWORD_SETTING) != NULL && follow_passwords(&ring, fetched.values);
+    const bool is_open = follow_passwords(&ring, fetched.values);
+    const bool has_ring = is_open && json_object_get(fetched.values, PASSWORD_SETTING) != NULL;
     const bool is_taken = fetched.revision > settings->applied.revision && (is_new_node || has_ring);
     json_decref(is_taken ? settings->applied.values : fetched.values);
     if (is_taken)
         settings->applied = fetched;
+    if (is_taken && has_ring)
+        settings->ring = ring;
     explicit_bzero(&ring, sizeof ring);
+    return is_open || !is_new_node;
 }
 
 /* requirepass applies only to a user "default" who would otherwise need no password. */
@@ -140,11 +150,10 @@ int server_load_settings(server_t *server)
     int status = dir == NULL ? 0 : settings_file_read(args, dir, &settings->applied, &settings->ring);
     if (status != 0)
         return status;
-    int err = settings->own == NULL ? 0 : expand_ring(server);
-    if (err == 0 && !args_has(args, "check"))
-        fetch_settings(server, is_new(server, dir));
+    if (!args_has(args, "check") && !fetch_settings(server, is_new(server, dir)))
+        return fail(args, EXIT_USAGE, "requirepass is not the password of the cluster; give this node the current one");
     (void)follow_passwords(&settings->ring, settings->applied.values);
-    if (err != 0 || (settings->own != NULL && expand_ring(server) != 0))
+    if (settings->own != NULL && expand_ring(server) != 0)
         return fail(args, EXIT_OTHER, "out of memory");
     drop_overridden_directives(&server->front->redis, settings->applied.values);
     status = merged_flags_init(&server->merged, args, settings->applied.values, NULL);

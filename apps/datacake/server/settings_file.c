@@ -50,8 +50,14 @@ int settings_file_read(const args_t *args, const char *dir, stored_settings_t *s
         *stored = (stored_settings_t){(uint64_t)number_of(file, "revision"), json_incref(values)};
         open_stored_ring(file, ring);
     }
+    const bool lacks_password = is_valid && ring->count == 0 && json_object_get(file, "key") != NULL;
     json_decref(file);
     free_secret(&text);
+    if (lacks_password)
+        return fail(args, EXIT_USAGE,
+                    "the cluster has stored a password, so this node still needs requirepass; to run it without one, "
+                    "delete the member \"key\" from %s",
+                    path);
     return is_valid ? 0
                     : fail(args, EXIT_OTHER,
                            "cannot read %s: %s; move the file away, and the node starts with its flags and then copies "
@@ -73,6 +79,25 @@ int settings_file_write(const char *dir, const stored_settings_t *stored, const 
     const int err = text.failed ? CAKE_ENOMEM : cake__datadir_write_file(dir, SETTINGS_FILE, text.data);
     free_secret(&text);
     return err;
+}
+
+int settings_file_restore(const char *dir)
+{
+    char path[CAKE__DATADIR_PATH_MAX + 32];
+    stored_settings_t stored = {0};
+    cake__datadir_owner_t owner;
+    cake_storage_t *registers = NULL;
+    (void)snprintf(path, sizeof path, "%s/registers", dir);
+    int err = access(path, F_OK) != 0 ? CAKE_ENOTFOUND : cake__datadir_read_owner(dir, &owner);
+    if (err == 0)
+        err = cake__open_backend(owner.storage, path, 1, NULL, &registers);
+    if (err == 0)
+        err = cake__cluster_settings_read_stored(registers, stored_settings_decode, &stored);
+    cake_storage_close(registers);
+    if (err == 0 && stored.revision != 0)
+        err = settings_file_write(dir, &stored, &(password_ring_t){0});
+    json_decref(stored.values);
+    return err == CAKE_ENOTFOUND || err == CAKE_EUNAVAILABLE ? 0 : err;
 }
 
 /* A node accepts a call with any of its keys, so either password of a rotation gets the settings. */

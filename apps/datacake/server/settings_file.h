@@ -13,10 +13,14 @@
 #define SETTINGS_FILE "settings"
 
 /* Reads the file into *stored, and replaces a ring that is not empty with the stored one. A missing file changes
- * nothing. Returns 0, or prints an error and returns the exit status. */
+ * nothing, and a file with a key requires a ring. Returns 0, or prints an error and returns the exit status. */
 int settings_file_read(const args_t *args, const char *dir, stored_settings_t *stored, password_ring_t *ring);
 /* Returns 0 or an error. */
 int settings_file_write(const char *dir, const stored_settings_t *stored, const password_ring_t *ring);
+
+/* Creates the file of a restored cluster from its registers, so that the first start has the modes. The file has no
+ * key. Returns 0 or an error. */
+int settings_file_restore(const char *dir);
 
 /* Asks the seeds for the settings until *stored has a revision, but at most for a few seconds. Returns whether a seed
  * has replied. */
