@@ -115,7 +115,8 @@ def test_a_node_that_cannot_store_backups_passes_its_turn(cluster: Cluster) -> N
         second = add_node(cluster, s3_environment(working.server_port), *flags)
         wait_for("the backup of node 2", lambda: stored_by(second))
         wait_for("the end of the finding", lambda: "backup_failed" not in str(diagnose(first)))
-        assert "the bucket is full" in read_log(first) and not full.objects
+        wait_for("the reason", lambda: "the bucket is full" in read_log(first))
+        assert not full.objects
 
 
 def test_retention_deletes_only_older_backups_of_this_cluster(cluster: Cluster) -> None:
@@ -163,7 +164,7 @@ def test_no_backup_is_deleted_before_a_newer_one_is_verified(cluster: Cluster) -
         assert metric(node, "failures_total") == 0
         s3.fault = "corrupt"
         wait_for("a failure", lambda: metric(node, "failures_total") > 0)
-        assert "differs from the data that was sent" in read_log(node)
+        wait_for("the reason", lambda: "differs from the data that was sent" in read_log(node))
         latest = stored_by(node)[-1]
         s3.fault = "stall"
         assert s3.is_stalled.wait(PATIENCE_S) and node.put("books", "a", b"1").status == 200
