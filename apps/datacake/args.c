@@ -376,13 +376,32 @@ int args_read_number(const char *name, const char *text, uint64_t least, uint64_
     return 0;
 }
 
-int args_number(const args_t *args, const char *name, uint64_t least, uint64_t most, uint64_t *out)
+static int read_number(const args_t *args, const char *name, const char *text, uint64_t least, uint64_t most,
+                       uint64_t *out)
 {
-    const char *text = args_value(args, name, NULL);
     if (text == NULL || args_read_number(name, text, least, most, out) == 0)
         return 0;
     return fail(args, EXIT_USAGE, "--%s must be a number from %llu to %llu, not \"%s\"", name,
                 (unsigned long long)least, (unsigned long long)most, text);
+}
+
+int args_number(const args_t *args, const char *name, uint64_t least, uint64_t most, uint64_t *out)
+{
+    return read_number(args, name, args_value(args, name, NULL), least, most, out);
+}
+
+const char *args_setting(const args_t *args, const char *name)
+{
+    const flag_t *flag = find_flag(args->command, name);
+    assert(flag != NULL);
+    return args_value(args, name, flag->fallback);
+}
+
+int args_setting_number(const args_t *args, const char *name, uint64_t *out)
+{
+    const flag_t *flag = find_flag(args->command, name);
+    assert(flag != NULL && flag->most != 0);
+    return read_number(args, name, args_value(args, name, flag->fallback), flag->least, flag->most, out);
 }
 
 uint64_t parse_group_id(const char *text)
@@ -392,7 +411,7 @@ uint64_t parse_group_id(const char *text)
 
 int args_time(const args_t *args, const char *name, uint64_t least_ms, uint64_t most_ms, uint64_t *ms)
 {
-    const char *text = args_value(args, name, NULL);
+    const char *text = args_setting(args, name);
     uint64_t seconds;
     if (text == NULL)
         return 0;
@@ -426,6 +445,28 @@ static void print_wrapped(const char *text, size_t column)
     putchar('\n');
 }
 
+static void add_fact(char out[FLAG_HELP_MAX], const char *label, const char *value)
+{
+    const size_t len = strlen(out);
+    if (value != NULL)
+        snprintf(out + len, FLAG_HELP_MAX - len, " %s: %s.", label, value);
+}
+
+void flag_describe(const flag_t *flag, char out[FLAG_HELP_MAX])
+{
+    char range[48];
+    const char *stored_name = flag->kind == KIND_DATASET    ? flag->redis_names[0]
+                              : flag->kind == KIND_DATABASE ? "db.N"
+                                                            : flag->name;
+    snprintf(out, FLAG_HELP_MAX, "%s", flag->help);
+    snprintf(range, sizeof range, "%llu to %llu", (unsigned long long)flag->least, (unsigned long long)flag->most);
+    add_fact(out, "Default", flag->fallback);
+    add_fact(out, "Range", flag->most != 0 ? range : NULL);
+    add_fact(out, "In redis.conf", flag->redis_names[0]);
+    add_fact(out, "Cluster setting", flag->kind != KIND_NODE ? stored_name : NULL);
+    assert(strlen(out) < FLAG_HELP_MAX - 1);
+}
+
 void command_help(const command_t *command)
 {
     bool has_flags = command->flags[0].name != NULL;
@@ -436,10 +477,11 @@ void command_help(const command_t *command)
     if (has_flags)
         printf("\nFlags:\n");
     for (const flag_t *flag = command->flags; flag->name != NULL; flag++) {
-        char left[64];
+        char left[64], help[FLAG_HELP_MAX];
         snprintf(left, sizeof(left), "  --%s%s%s", flag->name, flag->value != NULL ? " " : "",
                  flag->value != NULL ? flag->value : "");
         printf("%-*s", (int)HELP_FLAG_COLUMNS, left);
-        print_wrapped(flag->help, strlen(left) > HELP_FLAG_COLUMNS ? strlen(left) : HELP_FLAG_COLUMNS);
+        flag_describe(flag, help);
+        print_wrapped(help, strlen(left) > HELP_FLAG_COLUMNS ? strlen(left) : HELP_FLAG_COLUMNS);
     }
 }

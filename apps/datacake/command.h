@@ -22,6 +22,20 @@ enum exit_status {
     EXIT_CRITICAL = 10 /* datacake doctor has found a critical problem. */
 };
 
+/* This enum says whether the cluster can store a value in place of a server flag, and when that value applies. */
+typedef enum setting_kind {
+    KIND_NODE,             /* The flag belongs to one node, or to another command. */
+    KIND_LIVE,             /* The flag changes while the node runs. */
+    KIND_BACKUP,           /* The flag belongs to the backup schedule, which also changes while the node runs. */
+    KIND_AT_START,         /* The flag changes at the next start of each node. */
+    KIND_DATABASE,         /* Each database has a setting. Only its option "sharded" changes while the node runs. */
+    KIND_DATASET,          /* The consistent databases store the value, as they do for CONFIG SET. */
+    KIND_PASSWORD,         /* The setting has no flag. Its stored value is the sealed ring of passwords.h. */
+    KIND_PREVIOUS_PASSWORD /* The setting is the other password of that ring, and exists only during a rotation. */
+} setting_kind_t;
+
+#define PASSWORD_SETTING "requirepass"
+
 /* A flag: `--name value`, or `--name` alone if value is NULL. Tables of flags end with a NULL name.
  * Shells complete a value FILE or DIR. They also complete a list of choices such as "text or json", if the list is at
  * the start of the help text or follows its first colon. A configuration file may repeat a flag only if the help
@@ -30,6 +44,11 @@ typedef struct flag {
     const char *name;
     const char *value;
     const char *help;
+    /* The remaining members are optional. flag_describe adds them to the help. */
+    const char *fallback; /* This value applies if the flag is not given. */
+    uint64_t least, most; /* The value is a number in this range, unless `most` is 0. */
+    setting_kind_t kind;
+    const char *redis_names[2]; /* These directives of redis.conf, or names of CONFIG, configure the same thing. */
 } flag_t;
 
 struct args;
@@ -83,8 +102,11 @@ const char *args_value(const args_t *args, const char *name, const char *otherwi
 size_t args_values(const args_t *args, const char *name, const char **out, size_t max);
 /* Returns 0, or prints what is wrong and returns EXIT_USAGE. If the flag was not given, *out keeps its value. */
 int args_number(const args_t *args, const char *name, uint64_t least, uint64_t most, uint64_t *out);
-/* The same for a time: seconds, or 500ms, 30m, 12h. */
+/* The same for a time: seconds, or 500ms, 30m, 12h. A default in the table of flags applies. */
 int args_time(const args_t *args, const char *name, uint64_t least_ms, uint64_t most_ms, uint64_t *ms);
+/* These two functions use the default and the range from the table of flags. The first one may return NULL. */
+const char *args_setting(const args_t *args, const char *name);
+int args_setting_number(const args_t *args, const char *name, uint64_t *out);
 /* 0 or -1; text may have a unit of that flag, as 30m. */
 int args_read_number(const char *name, const char *text, uint64_t least, uint64_t most, uint64_t *out);
 /* Returns the ID of a group, which is written as 16 hexadecimal digits, or 0 if the text is not such an ID. */
@@ -97,6 +119,9 @@ int fail(const args_t *args, int status, const char *format, ...) __attribute__(
  * the process by SIGPIPE, as other programs end there. Otherwise it returns. */
 void end_without_reader(void);
 
+#define FLAG_HELP_MAX 800u
+/* Writes the whole description of a flag, which includes its default, its range and its other names. */
+void flag_describe(const flag_t *flag, char out[FLAG_HELP_MAX]);
 void command_help(const command_t *command);
 
 extern const flag_t no_flags[];

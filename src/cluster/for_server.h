@@ -52,7 +52,14 @@ void cake__cluster_settings_stop(cake__cluster_settings_t *settings);
 /* Frees the stopped settings, which may be NULL. Call this function before the store closes. */
 void cake__cluster_settings_free(cake__cluster_settings_t *settings);
 
-/* Changes two options of the open parts of a node. The value 0 selects the default. */
-int cake__cluster_set_limits(cake_node_t *node, uint64_t replace_after_ms, uint64_t max_tombstones);
+/* These options of the store, the registers and the groups can change while the parts are open. */
+typedef struct cake__cluster_options {
+    uint64_t replace_after_ms; /* The value 0 selects the default. */
+    uint64_t max_tombstones;
+    size_t max_value_bytes;
+    bool has_manual_voters;
+} cake__cluster_options_t;
+
+int cake__cluster_set_options(cake_node_t *node, cake__cluster_options_t options);
 
 #endif

@@ -7,6 +7,7 @@
 #include "register/voters.h"
 #include "store/frontend.h"
 #include "store/store.h"
+#include "store/value_limit.h"
 
 #include <stdio.h>
 
@@ -292,29 +293,34 @@ void cake__cluster_settings_free(cake__cluster_settings_t *settings)
         (void)cake__run_on_loop(settings->config.env, free_on_loop, settings);
 }
 
-/* ---- Limits ------------------------------------------------------------------------------------------------------ */
+/* ---- The options of the other parts ------------------------------------------------------------------------------ */
 
 typedef struct {
     cake_node_t *node;
-    uint64_t replace_after_ms, max_tombstones;
-} limits_t;
+    cake__cluster_options_t options;
+} options_change_t;
 
-static int set_limits(void *arg)
+static int set_options(void *arg)
 {
-    const limits_t *limits = arg;
-    const cake__cluster_parts_t parts = cake__cluster_parts(limits->node);
-    const uint64_t replace_after_ms = limits->replace_after_ms != 0 ? limits->replace_after_ms : CAKE__REPLACE_AFTER_MS;
-    if (parts.store != NULL)
-        parts.store->options.max_tombstones =
-            limits->max_tombstones != 0 ? limits->max_tombstones : CAKE__MAX_TOMBSTONES;
-    if (parts.registers != NULL)
-        parts.registers->options.replace_after_ms = limits->replace_after_ms;
+    const options_change_t *change = arg;
+    const cake__cluster_options_t *next = &change->options;
+    const cake__cluster_parts_t parts = cake__cluster_parts(change->node);
+    const uint64_t replace_after_ms = next->replace_after_ms != 0 ? next->replace_after_ms : CAKE__REPLACE_AFTER_MS;
+    if (parts.store != NULL) {
+        parts.store->options.max_tombstones = next->max_tombstones;
+        cake__store_set_value_limit(parts.store, next->max_value_bytes);
+    }
+    if (parts.registers != NULL) {
+        parts.registers->options.replace_after_ms = next->replace_after_ms;
+        parts.registers->options.is_manual = next->has_manual_voters;
+    }
     if (parts.groups != NULL)
         parts.groups->options.replace_after_ms = cake__min_u64(replace_after_ms, CAKE__TIME_MAX_MS);
     return 0;
 }
 
-int cake__cluster_set_limits(cake_node_t *node, uint64_t replace_after_ms, uint64_t max_tombstones)
+int cake__cluster_set_options(cake_node_t *node, cake__cluster_options_t options)
 {
-    return cake__node_call(node, set_limits, &(limits_t){node, replace_after_ms, max_tombstones});
+    CAKE_ASSERT(options.max_tombstones != 0 && options.max_value_bytes != 0);
+    return cake__node_call(node, set_options, &(options_change_t){node, options});
 }

@@ -36,8 +36,8 @@ class Redis(Server):
     def wait_log(self, text, count=1):
         wait_for(text, lambda: self.assert_running() or self.log().count(text) >= count)
 
-    def run(self, *words):
-        return run_program(self.program, *words, "--http", str(self.port + HTTP_OFFSET))
+    def run(self, *words, stdin=b""):
+        return run_program(self.program, *words, "--http", str(self.port + HTTP_OFFSET), stdin=stdin)
 
     def wait_ready(self):
         assert self.run("wait").status == 0

@@ -228,6 +228,45 @@ def test_bad_changes_change_nothing(cluster: Cluster) -> None:
     first.kill()
 
 
+def test_limits_change_without_a_restart(cluster: Cluster) -> None:
+    spin = "local t = redis.call('TIME')[1] while redis.call('TIME')[1] - t < 1e9 do end"
+    large, huge = b"x" * (2 << 20), b"x" * (47 << 20)
+    with Redis(cluster, "a") as node:
+        node.on_port("--max-value-mib", "1", "--redis-db", "1=data", "--lua-time-limit", "600000")
+        assert node.run("wait").status == 0
+        consistent, available = Client(node.port), Client(node.port)
+        assert available("SELECT", 1) == b"OK"
+
+        def stores(value):
+            over_http = node.run("put", "books", "a", stdin=value).status == 0
+            return [client("SET", "a", value) == b"OK" for client in (consistent, available)] + [over_http]
+
+        assert stores(large) == [False] * 3
+        change(node, "set", "max-value-mib", "48")
+        assert stores(large) == [True] * 3 and consistent("SETRANGE", "b", len(huge), "x") == len(huge) + 1
+        change(node, "unset", "max-value-mib")
+        assert stores(large) == [False] * 3 and isinstance(consistent("SETRANGE", "c", len(huge), "x"), RuntimeError)
+
+        change(node, "set", "redis-script-timeout-ms", "70")
+        assert "70 ms" in str(consistent("EVAL", spin, 0))
+        assert consistent("CONFIG", "SET", "lua-time-limit", 900) == b"OK"
+        change(node, "set", "acceptors", "manual")
+        assert consistent("CONFIG", "GET", "lua-time-limit")[1] == b"900"
+        assert json.loads(node.run("acceptors", "--json").out)["mode"] == "manual"
+        change(node, "unset", "redis-script-timeout-ms")
+        assert consistent("CONFIG", "GET", "lua-time-limit")[1] == b"600000"
+        assert not any("needs_restart" in setting for setting in settings_of(node).values())
+
+
+def test_a_stored_value_ends_a_difference_of_flags(cluster: Cluster) -> None:
+    first, _ = (cluster.add(*REDIS, "--redis-db", "0=consistent", "--redis-maxmemory", size, "--drain-s", "0")
+                for size in ("100", "200"))
+    wait_for_all(cluster.nodes)
+    wait_finding(first, "flags_differ", "warning", [2], "--redis-maxmemory")
+    change(first, "set", "maxmemory", "300mb")
+    wait_for("the end of the finding", lambda: "flags_differ" not in checks_of(first))
+
+
 def test_nodes_start_with_the_stored_settings(cluster: Cluster) -> None:
     first = cluster.add(*REDIS, "--drain-s", "0")
     wait_for("a voter", lambda: first.ask("PUT", "/registers/names/key", "1").status == 200)

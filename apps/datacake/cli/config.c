@@ -7,7 +7,6 @@
 #include <stdlib.h>
 #include <unistd.h>
 
-#define PASSWORD_SETTING   "requirepass"
 #define DEFAULT_TIMEOUT_MS 600000u
 #define POLL_NS            200000000
 
@@ -162,10 +161,8 @@ static int run_change(const args_t *args, const char *name, const char *value)
     if (status == 0 && is_database(name) && !is_so(setting, "needs_restart") && !args_has(args, "no-wait"))
         status = await_shards(args, strtoll(name + 3, NULL, 10), strstr(text_of(setting, "value"), ",sharded") != NULL,
                               timeout_ms);
-    if (body.data != NULL)
-        explicit_bzero(body.data, body.size);
     json_decref(response);
-    text_free(&body);
+    text_free_secret(&body);
     text_free(&path);
     return status;
 }

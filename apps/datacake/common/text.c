@@ -84,6 +84,13 @@ void text_free(text_t *text)
     *text = TEXT_INIT(text->max);
 }
 
+void text_free_secret(text_t *text)
+{
+    if (text->data != NULL)
+        explicit_bzero(text->data, text->size);
+    text_free(text);
+}
+
 static int hex_digit(char c)
 {
     if (c >= '0' && c <= '9')

@@ -42,6 +42,7 @@ void text_vprintf(text_t *text, const char *format, va_list list) __attribute__(
 void text_json(text_t *text, const json_t *value); /* on one line, without the newline */
 void text_clear(text_t *text);                     /* keeps its memory */
 void text_free(text_t *text);
+void text_free_secret(text_t *text); /* This function first overwrites the memory. */
 
 /* "%41b" -> "Ab". CAKE_EPARSE: a stray %; CAKE_ETOOBIG: more than size bytes. */
 int percent_decode(const char *in, size_t len, void *out, size_t size, size_t *out_len);

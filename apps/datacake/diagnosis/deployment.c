@@ -1,6 +1,7 @@
 /* deployment.c checks the flags and the versions of the nodes, and the size of the cluster. */
 #include "diagnosis/checks.h"
 #include <datacake/redis.h>
+#include <stdio.h>
 
 #define RECOMMENDED_NODES 3u
 
@@ -63,33 +64,51 @@ typedef struct shared_flag {
     const char *name;
     severity_t severity;
     const char *consequence;
+    const char *setting; /* This cluster setting replaces the flag without a restart, unless the pointer is NULL. */
 } shared_flag_t;
 
 static const shared_flag_t shared_flags[] = {
     {"--redis-db", SEVERITY_WARNING, "a database behaves differently on each node"},
-    {"--redis-db N=consistent,sharded", SEVERITY_WARNING, "the sharding of that database neither starts nor ends"},
+    {"--redis-db N=consistent,sharded", SEVERITY_WARNING, "the sharding of that database neither starts nor ends",
+     "db.N"},
     {"--redis-strong", SEVERITY_WARNING, "the nodes of the smaller side reject commands"},
-    {"--redis-maxmemory", SEVERITY_WARNING, "the memory limit depends on which node is the leader"},
-    {"--redis-maxmemory-policy", SEVERITY_WARNING, "the eviction policy depends on which node is the leader"},
+    {"--redis-maxmemory", SEVERITY_WARNING, "the memory limit depends on which node is the leader", "maxmemory"},
+    {"--redis-maxmemory-policy", SEVERITY_WARNING, "the eviction policy depends on which node is the leader",
+     "maxmemory-policy"},
     {"--redis-replicas", SEVERITY_ADVICE,
      "new databases get the count of their creator; to change it, run: datacake replicas N"},
-    {"--max-value-mib", SEVERITY_ADVICE, "some nodes reject values that other nodes accept"},
-    {"--acceptors", SEVERITY_ADVICE, "some nodes can replace voters that you have chosen manually"},
+    {"--max-value-mib", SEVERITY_ADVICE, "some nodes reject values that other nodes accept", "max-value-mib"},
+    {"--acceptors", SEVERITY_ADVICE, "some nodes can replace voters that you have chosen manually", "acceptors"},
     {"--users", SEVERITY_ADVICE, "the rights of a client depend on the node that it connects to"},
     {"--http-token", SEVERITY_ADVICE, "a token works on only some nodes"},
 };
+
+static bool is_stored(const survey_t *survey, const char *setting)
+{
+    const json_t *names = json_object_get(survey_section(survey->local, "settings"), "stored");
+    for (size_t i = 0; setting != NULL && i < json_array_size(names); i++) {
+        const char *name = json_string_value(json_array_get(names, i));
+        if (name != NULL && strcmp(name, setting) == 0)
+            return true;
+    }
+    return false;
+}
 
 static void check_shared_flags(const survey_t *survey, findings_t *findings)
 {
     for (size_t i = 0; i < sizeof shared_flags / sizeof shared_flags[0]; i++) {
         const shared_flag_t *flag = &shared_flags[i];
+        if (is_stored(survey, flag->setting))
+            continue;
+        char remedy[96] = "Use the same value on all nodes, and restart the changed nodes";
+        if (flag->setting != NULL)
+            (void)snprintf(remedy, sizeof remedy, "Choose one value with datacake config set %s VALUE", flag->setting);
         text_t values = TEXT_INIT(0);
         const node_set_t differing = compare_nodes(survey, get_setting, flag->name, &values);
         if (differing.count > 0)
             findings_add(findings, "flags_differ", flag->severity, differing,
-                         "The flag %s differs between nodes: %s.\n"
-                         "Use the same value on all nodes, and restart the changed nodes. Until then, %s.",
-                         flag->name, values.data, flag->consequence);
+                         "The flag %s differs between nodes: %s.\n%s. Until then, %s.", flag->name, values.data, remedy,
+                         flag->consequence);
         findings->has_failed |= values.failed;
         text_free(&values);
     }

@@ -46,9 +46,7 @@ int tokens_read(const char *path, tokens_t *tokens, char message[PLAIN_MESSAGE_M
     }
     if (err == 0 && tokens->count == 0)
         err = refuse(message, "the file contains no token");
-    if (text.data != NULL)
-        explicit_bzero(text.data, text.size);
-    text_free(&text);
+    text_free_secret(&text);
     return err;
 }
 

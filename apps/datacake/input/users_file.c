@@ -34,9 +34,7 @@ int password_read(const char *path, char password[CAKE_PASSWORD_MAX + 1], char m
         err = CAKE_EPARSE;
     }
     snprintf(password, CAKE_PASSWORD_MAX + 1, "%s", err == 0 ? line : "");
-    if (text.data != NULL)
-        explicit_bzero(text.data, text.size);
-    text_free(&text);
+    text_free_secret(&text);
     return err;
 }
 

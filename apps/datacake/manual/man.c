@@ -86,6 +86,8 @@ void man_command(FILE *out, const command_t *command)
     if (command->flags[0].name != NULL)
         fputs(".SH OPTIONS\n", out);
     for (const flag_t *flag = command->flags; flag->name != NULL; flag++) {
+        char help[FLAG_HELP_MAX];
+        flag_describe(flag, help);
         fputs(".TP\n\\fB\\-\\-", out);
         print_word(out, flag->name);
         if (flag->value != NULL) {
@@ -93,7 +95,7 @@ void man_command(FILE *out, const command_t *command)
             print_word(out, flag->value);
         }
         fputs("\\fR\n", out);
-        print_lines(out, flag->help);
+        print_lines(out, help);
     }
     fputs(".SH SEE ALSO\n.BR datacake (1)\n", out);
 }

@@ -1,6 +1,5 @@
 /* command.c implements `datacake redis`, as launch.h describes. */
 #include "redis_server/launch.h"
-#include "server/serve_flags.h"
 
 #include <fcntl.h>
 #include <limits.h>
@@ -11,14 +10,6 @@
 #include <unistd.h>
 
 #define ID_ATTEMPTS_MAX 8u
-
-static const flag_t *find_serve_flag(const char *name)
-{
-    for (const flag_t *flag = serve_flags; flag->name != NULL; flag++)
-        if (strcmp(flag->name, name) == 0)
-            return flag;
-    return NULL;
-}
 
 /* A flag with line 0 would hide the values that --config has for the same flag. */
 static unsigned choose_line(const args_t *args, const flag_t *flag)
@@ -74,7 +65,7 @@ static void add_flag(launch_t *launch, const char *name, const char *format, va_
 static void add_flag(launch_t *launch, const char *name, const char *format, va_list list)
 {
     const char *value = keep(launch, format, list);
-    const flag_t *flag = find_serve_flag(name);
+    const flag_t *flag = serve_flag_find(name);
     if (value != NULL)
         launch->status = args_add(&launch->args, flag, value, choose_line(&launch->args, flag));
 }
@@ -122,7 +113,7 @@ static int read_flag(launch_t *launch, char *const *words, size_t count, size_t 
 {
     char name[64], *attached = strpbrk(words[0], "= ");
     (void)snprintf(name, sizeof name, "%.*s", (int)strcspn(words[0] + 2, "= "), words[0] + 2);
-    const flag_t *flag = find_serve_flag(name);
+    const flag_t *flag = serve_flag_find(name);
     const directive_t *directive = directive_find(name);
     const bool has_one_value =
         flag != NULL ? flag->value != NULL : directive != NULL && directive_has_one_value(directive);

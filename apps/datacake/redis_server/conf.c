@@ -296,9 +296,7 @@ static int apply(redis_conf_t *conf, const origin_t *origin, const char *name, c
         text_printf(&value, "%s%s", i == 0 ? "" : " ", words[i]);
     const int err = value.failed ? run_out_of_memory(conf)
                                  : apply_value(conf, origin, directive, name, value.data == NULL ? "" : value.data);
-    if (value.data != NULL)
-        explicit_bzero(value.data, value.size);
-    text_free(&value);
+    text_free_secret(&value);
     return err;
 }
 
@@ -393,9 +391,7 @@ static int read_file(redis_conf_t *conf, const origin_t *parent, const char *pat
         err = refuse(conf, parent, "%s is not a configuration file: it contains binary data", path);
     else
         err = read_lines(conf, (origin_t){.path = path, .depth = parent->depth + 1}, text.data);
-    if (text.data != NULL)
-        explicit_bzero(text.data, text.size);
-    text_free(&text);
+    text_free_secret(&text);
     return err;
 }
 

@@ -4,9 +4,6 @@
 #include <stdio.h>
 #include <stdlib.h>
 
-#include <datacake/redis.h>
-
-#define MAX_CLIENTS        1000000u
 #define NAMES_PER_LINE_MAX 1500u /* A line of the log has room for this many bytes of names. */
 
 static void translate_text(launch_t *launch, setting_t setting, const char *flag)
@@ -17,8 +14,9 @@ static void translate_text(launch_t *launch, setting_t setting, const char *flag
 }
 
 /* Redis accepts larger values than Datacake. Such a value asks for as much as possible. */
-static void translate_number(launch_t *launch, setting_t setting, const char *flag, uint64_t less, uint64_t most)
+static void translate_number(launch_t *launch, setting_t setting, const char *flag, uint64_t less)
 {
+    const uint64_t most = serve_flag_find(flag)->most;
     const char *value = redis_conf_get(&launch->conf, setting, NULL);
     if (value == NULL)
         return;
@@ -26,6 +24,20 @@ static void translate_number(launch_t *launch, setting_t setting, const char *fl
     if (number > most)
         text_printf(&launch->front.warnings, "using --%s %llu, which is the maximum\n", flag, (unsigned long long)most);
     launch_default(launch, flag, "%llu", (unsigned long long)(number > most ? most : number));
+}
+
+/* The port reads some of these directives itself (translate_port_values). */
+static void translate_equivalents(launch_t *launch)
+{
+    for (const flag_t *flag = serve_flags; flag->name != NULL; flag++) {
+        const directive_t *directive = flag->redis_names[0] == NULL ? NULL : directive_find(flag->redis_names[0]);
+        if (directive == NULL || directive->kind == DIRECTIVE_OF_PORT)
+            continue;
+        if (flag->most != 0)
+            translate_number(launch, directive->setting, flag->name, 0);
+        else
+            translate_text(launch, directive->setting, flag->name);
+    }
 }
 
 static void translate_path(launch_t *launch, setting_t setting, const char *flag)
@@ -54,7 +66,8 @@ static void translate_port_values(launch_t *launch)
     cake__redis_extras_t *extras = &launch->front.redis;
     for (size_t i = 0; i < launch->conf.port_value_count; i++) {
         const cake__redis_setting_t *setting = launch->conf.port_values[i].setting;
-        if (setting->flag != NULL && args_has(&launch->args, setting->flag))
+        const flag_t *flag = serve_flag_of_directive(setting->name);
+        if (flag != NULL && args_has(&launch->args, flag->name))
             continue;
         const cake__redis_value_t value = {setting, fit_value(launch, setting, launch->conf.port_values[i].text)};
         const char *problem = value.text == NULL ? "out of memory" : cake__redis_check_value(value);
@@ -131,14 +144,9 @@ int launch_translate_settings(launch_t *launch)
     if (launch_is_cluster_enabled(launch) && !has_flag_for_db_0(launch))
         launch_add(launch, "redis-db", "0=consistent,sharded");
     translate_log_level(launch);
-    translate_text(launch, SETTING_MAXMEMORY, "redis-maxmemory");
-    translate_text(launch, SETTING_MAXMEMORY_POLICY, "redis-maxmemory-policy");
-    translate_text(launch, SETTING_EVENTS, "redis-events");
-    translate_text(launch, SETTING_OUTPUT_LIMITS, "redis-output-buffer-limit");
-    translate_number(launch, SETTING_MAXCLIENTS, "redis-max-clients", 0, MAX_CLIENTS);
-    translate_number(launch, SETTING_MAX_BULK, "max-value-mib", 0, CAKE_REDIS_STRING_MAX >> 20);
+    translate_equivalents(launch);
     /* Redis counts its main thread among the I/O threads. */
-    translate_number(launch, SETTING_IO_THREADS, "redis-io-threads", 1, CAKE_REDIS_IO_THREADS_MAX);
+    translate_number(launch, SETTING_IO_THREADS, "redis-io-threads", 1);
     translate_port_values(launch);
     launch->front.log_file.path = launch_path(launch, SETTING_LOGFILE);
     translate_path(launch, SETTING_UNIXSOCKET, "redis-socket");

@@ -27,7 +27,5 @@ bool acl_file_read(const acl_sources_t *sources, acl_file_t *file)
 
 void acl_file_free(acl_file_t *file)
 {
-    if (file->text.data != NULL)
-        explicit_bzero(file->text.data, file->text.size);
-    text_free(&file->text);
+    text_free_secret(&file->text);
 }

@@ -55,7 +55,7 @@ int addresses_check_syntax(const args_t *args)
             if (check_address(args, rows[i].flag, rows[i].accepts_names, given[j]) != 0)
                 return EXIT_USAGE;
     }
-    const char *listen = args_value(args, "listen", DEFAULT_LISTEN_ADDRESS), *public = args_value(args, "public", NULL);
+    const char *listen = args_setting(args, "listen"), *public = args_value(args, "public", NULL);
     if (public == NULL && address_is_wildcard(listen))
         return fail(args, EXIT_USAGE,
                     "--listen %s is a wildcard address; also set --public IP:PORT to the address at which other nodes "
@@ -118,8 +118,8 @@ static bool covers(const listening_address_t *address, const listening_address_t
 
 int addresses_check_local(const args_t *args)
 {
-    listening_address_t all[] = {{.flag = "listen", .text = args_value(args, "listen", DEFAULT_LISTEN_ADDRESS)},
-                                 {.flag = "http", .text = args_value(args, "http", DEFAULT_HTTP_ADDRESS)},
+    listening_address_t all[] = {{.flag = "listen", .text = args_setting(args, "listen")},
+                                 {.flag = "http", .text = args_setting(args, "http")},
                                  {.flag = "redis", .text = args_value(args, "redis", NULL)},
                                  {.flag = "redis-cluster", .text = args_value(args, "redis-cluster", NULL)}};
     for (size_t i = 0; i < sizeof all / sizeof all[0]; i++) {

@@ -5,9 +5,6 @@
 #include "command.h"
 #include "common/address.h"
 
-#define DEFAULT_LISTEN_ADDRESS "127.0.0.1:7001"
-#define DEFAULT_HTTP_ADDRESS   "127.0.0.1:8001"
-
 /* Replaces the short addresses in args by their full forms, which are stored in `expanded`. */
 void addresses_expand(args_t *args, char expanded[ARGS_VALUES_MAX][SHORT_ADDRESS_MAX]);
 

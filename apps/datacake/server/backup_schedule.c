@@ -15,11 +15,8 @@
 
 #include <xxhash.h>
 
-#define DEFAULT_INTERVAL_MS (UINT64_C(24) * 3600 * 1000)
-#define INTERVAL_MAX_MS     (366 * DEFAULT_INTERVAL_MS)
-#define DEFAULT_KEEP        7u
-#define KEEP_MAX            100000u
-#define TICK_MS             250u
+#define INTERVAL_MAX_MS (UINT64_C(366) * 24 * 3600 * 1000)
+#define TICK_MS         250u
 /* A node announces a backup this long before it begins, so that gossip can reveal a node with a better claim. */
 #define ANNOUNCE_MS 1000u
 /* The pause after a failure doubles between these limits, but never exceeds the interval. The pause after a partial
@@ -64,11 +61,11 @@ struct backup_schedule {
 
 int backup_schedule_read(const args_t *args, backup_settings_t *settings)
 {
-    uint64_t interval_ms = DEFAULT_INTERVAL_MS;
-    *settings = (backup_settings_t){.keep = DEFAULT_KEEP};
+    uint64_t interval_ms = 0;
+    *settings = (backup_settings_t){0};
     snprintf(settings->path, sizeof settings->path, "%s", args_value(args, "backup-to", ""));
     if (args_time(args, "backup-every", 1000, INTERVAL_MAX_MS, &interval_ms) != 0 ||
-        args_number(args, "backup-keep", 1, KEEP_MAX, &settings->keep) != 0)
+        args_setting_number(args, "backup-keep", &settings->keep) != 0)
         return EXIT_USAGE;
     settings->interval_s = interval_ms / 1000;
     return 0;

@@ -81,7 +81,7 @@ static int check_data_directory(const check_setup_t *setup, const char *path)
 {
     const args_t *args = setup->args;
     cake__datadir_t datadir;
-    if (cake__datadir_check(&datadir, &datadir_flags, path, setup->node_id, args_value(args, "cluster-id", "datacake"),
+    if (cake__datadir_check(&datadir, &datadir_flags, path, setup->node_id, args_setting(args, "cluster-id"),
                             setup->storage_name) != 0)
         return fail(args, EXIT_OTHER, "%s", datadir.message);
     if (strcmp(setup->storage_name, "memory") == 0)

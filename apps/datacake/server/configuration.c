@@ -8,8 +8,6 @@
 #include <stdio.h>
 #include <stdlib.h>
 
-#define DEFAULT_REDIS_REPLICAS 3u
-
 /* Frees the text. A Redis key prefix may contain any bytes, whereas a JSON string must be UTF-8. */
 static json_t *setting_from_text(text_t *text)
 {
@@ -104,12 +102,14 @@ static json_t *describe_settings(const configuration_source_t *source)
     if (redis->consistent_dbs != 0) {
         json_object_set_new(settings, "--redis-db N=consistent,sharded", describe_sharded_databases(redis));
         json_object_set_new(settings, "--redis-replicas",
-                            json_sprintf("%" PRIu64, redis->replicas == 0 ? DEFAULT_REDIS_REPLICAS : redis->replicas));
+                            redis->replicas == 0 ? json_string(args_setting(args, "redis-replicas"))
+                                                 : json_sprintf("%" PRIu64, redis->replicas));
         json_object_set_new(settings, "--redis-maxmemory",
                             redis->max_memory_mib == 0 ? json_string("not set")
                                                        : json_sprintf("%" PRIu64 "mb", redis->max_memory_mib));
         json_object_set_new(settings, "--redis-maxmemory-policy",
-                            json_string(redis->max_memory_policy == NULL ? "noeviction" : redis->max_memory_policy));
+                            json_string(redis->max_memory_policy == NULL ? args_setting(args, "redis-maxmemory-policy")
+                                                                         : redis->max_memory_policy));
     }
     return settings;
 }

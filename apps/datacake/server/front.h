@@ -12,6 +12,7 @@
 #include "server/acl_file.h"
 #include "server/log_file.h"
 #include "server/options/passwords.h"
+#include "server/options/serve_flags.h"
 
 /* A zeroed struct changes nothing. The caller owns all members. */
 typedef struct server_front {
@@ -38,6 +39,9 @@ typedef struct server_front {
 
 /* Sets the credential and the rules. Returns false if the process lacks memory or random bytes. */
 bool server_front_set_password(server_front_t *front, const char *password);
+
+/* Returns whether the ACL rules give the user "default" other credentials than requirepass. */
+bool server_front_has_fixed_password(const server_front_t *front);
 
 /* Runs the server until a signal stops it, and returns the exit status. The caller has already read --config. */
 int server_serve(const args_t *given, server_front_t *front);

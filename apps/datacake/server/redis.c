@@ -16,8 +16,7 @@
 #include <sys/utsname.h>
 #include <unistd.h>
 
-#define EVENT_LETTERS      "KEg$lshzxetdnmA"
-#define MAX_MEMORY_MAX_MIB (1u << 22) /* A larger --redis-maxmemory is probably a number of bytes, as in Redis. */
+#define EVENT_LETTERS "KEg$lshzxetdnmA"
 
 /* Parses N=MODE[,sharded][,keyspace=NAME][,level=LEVEL]. The buffer `name` receives the name of the keyspace. */
 static bool parse_db(const char *text, cake_redis_db_t *db, char name[CAKE_KEYSPACE_NAME_MAX + 1], bool *is_consistent,
@@ -125,10 +124,11 @@ static int read_consistent_flags(const args_t *args, redis_flags_t *out)
             return fail(args, EXIT_USAGE, "--%s requires a consistent database, such as --redis-db 0=consistent",
                         flags[i]);
     const char *size = args_value(args, "redis-maxmemory", "0");
-    if (args_read_number("-mib", size, 0, MAX_MEMORY_MAX_MIB, &out->max_memory_mib) != 0)
+    const uint64_t most_mib = serve_flag_find("redis-maxmemory")->most;
+    if (args_read_number("-mib", size, 0, most_mib, &out->max_memory_mib) != 0)
         return fail(args, EXIT_USAGE,
                     "--redis-maxmemory must be a number of MiB up to %u, or a size such as 512mb or 4gb, not \"%s\"",
-                    MAX_MEMORY_MAX_MIB, size);
+                    (unsigned)most_mib, size);
     const char *policy = args_value(args, "redis-maxmemory-policy", NULL);
     for (size_t i = 0; policy != NULL && i < sizeof(policies) / sizeof(policies[0]); i++)
         if (strcasecmp(policy, policies[i]) == 0)
@@ -138,7 +138,7 @@ static int read_consistent_flags(const args_t *args, redis_flags_t *out)
                     "--redis-maxmemory-policy must be noeviction, allkeys-lru, volatile-lru, allkeys-random, "
                     "volatile-random, volatile-ttl, allkeys-lfu or volatile-lfu, not \"%s\"",
                     policy);
-    return args_number(args, "redis-replicas", 1, CAKE_GROUP_REPLICAS_MAX, &out->replicas);
+    return args_has(args, "redis-replicas") ? args_setting_number(args, "redis-replicas", &out->replicas) : 0;
 }
 
 static int check_address(const args_t *args, const char *flag, const redis_flags_t *flags)
@@ -220,13 +220,11 @@ static int read_listening(const args_t *args, redis_flags_t *out)
     const char *events = args_value(args, "redis-events", "");
     if (events[strspn(events, EVENT_LETTERS)] != 0)
         return fail(args, EXIT_USAGE, "--redis-events accepts only the letters " EVENT_LETTERS ", not \"%s\"", events);
-    if (args_number(args, "redis-client-memory-mib", 1, 1u << 20, &out->client_memory_mib) != 0 ||
-        args_number(args, "redis-script-timeout-ms", 1, CAKE_REDIS_SCRIPT_TIMEOUT_MAX_MS, &out->script_timeout_ms) != 0)
+    if (args_setting_number(args, "redis-client-memory-mib", &out->client_memory_mib) != 0 ||
+        args_setting_number(args, "redis-script-timeout-ms", &out->script_timeout_ms) != 0 ||
+        args_setting_number(args, "redis-io-threads", &out->io_threads) != 0)
         return EXIT_USAGE;
-    if (args_number(args, "redis-io-threads", 0, CAKE_REDIS_IO_THREADS_MAX, &out->io_threads) != 0)
-        return EXIT_USAGE;
-    out->max_clients = 10000;
-    return args_number(args, "redis-max-clients", 1, 1000000, &out->max_clients);
+    return args_setting_number(args, "redis-max-clients", &out->max_clients);
 }
 
 static int read_prefixes(const args_t *args, redis_flags_t *out)

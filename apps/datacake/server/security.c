@@ -98,9 +98,7 @@ static int read_key_file(security_t *security, const char *path)
             wrong(security, "%s is not a cluster key file; each line must be %u hexadecimal digits", path, KEY_DIGITS);
     else
         err = security_parse_keys(security, path, text.data == NULL ? message : text.data);
-    if (text.data != NULL)
-        explicit_bzero(text.data, text.size);
-    text_free(&text);
+    text_free_secret(&text);
     return err;
 }
 
@@ -162,9 +160,7 @@ static int make_plain(security_t *security, size_t at, const char **path)
     int err = plain_read_file(*path, PEM_TEXT_MAX, &text, message);
     int file = err == 0 ? memfd_create("pem", MFD_CLOEXEC) : -1;
     bool is_made = file > 0 && write(file, text.data, text.len) == (ssize_t)text.len;
-    if (text.data != NULL)
-        explicit_bzero(text.data, text.size);
-    text_free(&text);
+    text_free_secret(&text);
     security->plain[at].file = file > 0 ? file : 0;
     if (!is_made)
         return wrong(security, "cannot read %s: %s", *path, err == 0 ? strerror(errno) : message);

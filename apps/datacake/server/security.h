@@ -6,12 +6,12 @@
 #include <datacake/node.h>
 
 #include "command.h"
+#include "server/options/serve_flags.h"
 #include "server/http/certificate.h"
 #include "common/log.h"
 
 #define SECURITY_MESSAGE_MAX  512
 #define SECURITY_KEY_TEXT_MAX (2 * CAKE_CLUSTER_KEY_LEN + 2)
-#define SECURITY_KEY_VARIABLE "DATACAKE_CLUSTER_KEY"
 
 typedef struct security {
     uint8_t keys[CAKE_CLUSTER_KEYS_MAX][CAKE_CLUSTER_KEY_LEN];

@@ -10,7 +10,7 @@
 #include "server/http/relay.h"
 #include "datadir/for_server.h"
 #include "server/routes.h"
-#include "server/serve_flags.h"
+#include "server/options/serve_flags.h"
 #include "server/server.h"
 #include "server/settings_file.h"
 #include "server/systemd.h"
@@ -80,7 +80,7 @@ static int open_data(server_t *server)
     const args_t *args = server->args;
     const char *path = args_value(args, "data-dir", NULL);
     if (path != NULL && cake__datadir_open(&server->datadir, &datadir_flags, path, (uint16_t)server->node_id,
-                                           args_value(args, "cluster-id", "datacake"), server->storage_name) != 0)
+                                           args_setting(args, "cluster-id"), server->storage_name) != 0)
         return fail(args, EXIT_OTHER, "%s", server->datadir.message);
     const text_t *seeds = &server->front->seeds;
     if (path != NULL && seeds->len > 0 && cake__datadir_write_file(path, CAKE__DATADIR_SEEDS, seeds->data) != 0)
@@ -133,12 +133,12 @@ static int start_node(server_t *server)
     const char *seeds[SEEDS_MAX];
     cake_node_config_t config = CAKE_NODE_CONFIG_INIT;
     config.node_id = (uint16_t)server->node_id;
-    config.listen_addr = args_value(args, "listen", DEFAULT_LISTEN_ADDRESS);
+    config.listen_addr = args_setting(args, "listen");
     config.public_addr = args_value(args, "public", NULL);
     config.seeds = seeds;
     config.seed_count = args_values(args, "seed", seeds, SEEDS_MAX);
-    config.cluster_id = args_value(args, "cluster-id", "datacake");
-    config.data_center = args_value(args, "data-center", "default");
+    config.cluster_id = args_setting(args, "cluster-id");
+    config.data_center = args_setting(args, "data-center");
     config.generation = server->datadir.generation;
     config.bootstrap_expect = server->bootstrap_expect;
     security_configure(&server->security, &config);
@@ -265,7 +265,7 @@ static void tell_address(const server_t *server, char out[HTTPD_ADDRESS_MAX])
 
 int server_describe_configuration(server_t *server)
 {
-    const char *listen = args_value(server->args, "listen", DEFAULT_LISTEN_ADDRESS);
+    const char *listen = args_setting(server->args, "listen");
     const configuration_source_t source = {
         .args = server->args,
         .redis = &server->redis,

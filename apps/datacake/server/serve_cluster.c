@@ -4,11 +4,9 @@
 #include "server/groups.h"
 #include "server/server.h"
 #include "server/settings_file.h"
-#include "users/for_server.h"
 
 #include <stdio.h>
 #include <stdlib.h>
-#include <unistd.h>
 
 #include <xxhash.h>
 
@@ -16,57 +14,7 @@
     "the cluster has stored a password that this node does not know, so the node uses its own; restart it with the "   \
     "current requirepass, or replace a lost one with datacake config set requirepass"
 
-/* ---- Passwords --------------------------------------------------------------------------------------------------- */
-
-/* Each node has hashed its own password with its own salt. A login survives only if that hash stays. */
-static const char *hash_at(const server_t *server, size_t index)
-{
-    const password_ring_t *ring = &server->settings.ring;
-    if (index >= ring->count)
-        return NULL;
-    const credential_t *own = server->settings.own;
-    return ring_find(ring, own) == (int)index ? own->hash : ring->credentials[index].hash;
-}
-
-/* Derives the cluster keys, the users and the ACL rules of the node from its ring. Returns 0 or CAKE_ENOMEM. */
-static int expand_ring(server_t *server)
-{
-    const password_ring_t *ring = &server->settings.ring;
-    server_front_t *front = server->front;
-    cake_users_t *users;
-    if (front->has_cluster_key) {
-        for (size_t i = 0; i < ring->count; i++)
-            memcpy(server->security.keys[i], ring->credentials[i].key, CAKE_CLUSTER_KEY_LEN);
-        server->security.key_count = ring->count;
-    }
-    (void)snprintf(front->password_rules, sizeof front->password_rules, "%s%s%s", ring->credentials[0].rule,
-                   ring->count > 1 ? " " : "", ring->credentials[1].rule);
-    if (!front->has_default_user)
-        return 0;
-    const int err = cake__users_of_passwords(hash_at(server, 0), hash_at(server, 1), &users);
-    if (err == 0) {
-        cake_users_release(server->users);
-        server->redis.users = server->users = users;
-    }
-    return err;
-}
-
-static int apply_ring(server_t *server)
-{
-    const server_front_t *front = server->front;
-    int err = expand_ring(server);
-    if (err == 0 && front->has_cluster_key)
-        err = cake_node_reload_keys(server->node, (const uint8_t(*)[CAKE_CLUSTER_KEY_LEN])server->security.keys,
-                                    server->security.key_count);
-    security_wipe(&server->security);
-    if (err == 0 && front->has_default_user) {
-        http_set_users(server->http, server->users);
-        err = cake_redis_set_users(server->redis.redis, server->users);
-    }
-    if (err == 0 && front->acl.users.text != NULL)
-        err = cake__redis_set_acl(server->redis.redis, &front->acl.users);
-    return err;
-}
+/* ---- The start --------------------------------------------------------------------------------------------------- */
 
 /* Returns false if the values have passwords that the ring cannot open. */
 static bool follow_passwords(password_ring_t *ring, const json_t *values)
@@ -75,67 +23,71 @@ static bool follow_passwords(password_ring_t *ring, const json_t *values)
     return sealed == NULL || ring->count == 0 || ring_follow(ring, sealed);
 }
 
-/* ---- The start --------------------------------------------------------------------------------------------------- */
-
-/* A node that has data belongs to a cluster, and must not take the settings of a seed from another cluster. */
-static bool is_new(const server_t *server, const char *dir)
+static bool has_passwords(const stored_settings_t *stored)
 {
-    char path[CAKE__DATADIR_PATH_MAX + 32];
-    (void)snprintf(path, sizeof path, "%s/node", dir == NULL ? "" : dir);
-    return dir == NULL || is_in_memory(server) || access(path, F_OK) != 0;
+    return json_object_get(stored->values, PASSWORD_SETTING) != NULL;
 }
 
-/* A directive of redis.conf would override the flag that carries the stored value. */
-static void drop_overridden_directives(cake__redis_extras_t *extras, const json_t *values)
+static bool ask_seeds(server_t *server, stored_settings_t *fetched)
 {
-    size_t kept = 0;
-    for (size_t i = 0; i < extras->value_count; i++) {
-        const char *flag = extras->values[i].setting->flag;
-        if (flag == NULL || json_object_get(values, flag) == NULL)
-            extras->values[kept++] = extras->values[i];
+    if (server->front->has_cluster_key) {
+        memcpy(server->security.keys[0], server->front->credential.key, CAKE_CLUSTER_KEY_LEN);
+        server->security.key_count = 1;
     }
-    extras->value_count = kept;
+    return settings_fetch(server->args, &server->security, fetched);
+}
+
+/* Adopts the fetched settings if they are newer, and frees them otherwise. Returns false, and adopts nothing, if they
+ * have passwords and the node's own password is not among them. */
+static bool adopt_settings(server_t *server, stored_settings_t fetched)
+{
+    node_settings_t *settings = &server->settings;
+    password_ring_t ring = {server->front->has_password, 0, {server->front->credential}};
+    const bool is_open = follow_passwords(&ring, fetched.values);
+    const bool is_adopted = is_open && fetched.revision > settings->applied.revision;
+    json_decref(is_adopted ? settings->applied.values : fetched.values);
+    if (is_adopted)
+        settings->applied = fetched;
+    if (is_adopted && has_passwords(&fetched))
+        settings->ring = ring;
+    explicit_bzero(&ring, sizeof ring);
+    return is_open;
+}
+
+static int fetch_for_new_node(server_t *server)
+{
+    stored_settings_t fetched = {0};
+    if (!ask_seeds(server, &fetched) && args_has(server->args, "seed"))
+        log_line(&server->log, CAKE_LOG_INFO,
+                 "no seed has sent the settings of the cluster, so the node starts with its flags");
+    if (adopt_settings(server, fetched))
+        return 0;
+    return fail(server->args, EXIT_USAGE,
+                "requirepass is not the password of the cluster; give this node the current one");
 }
 
 /* A node with data asks only if it may have missed a rotation, and has since been given the new password. It could not
- * decrypt gossip then. A ring that its password opens shows that the seed belongs to its cluster. Returns false if a
- * new node does not know the password of the cluster. */
-static bool fetch_settings(server_t *server, bool is_new_node)
+ * decrypt gossip then. Only passwords that include its own show that the seed belongs to its cluster. */
+static void fetch_missed_rotation(server_t *server)
 {
-    node_settings_t *settings = &server->settings;
-    const server_front_t *front = server->front;
-    password_ring_t ring = {front->has_password, 0, {front->credential}};
+    const node_settings_t *settings = &server->settings;
     stored_settings_t fetched = {0};
-    const bool knows_ring = json_object_get(settings->applied.values, PASSWORD_SETTING) != NULL &&
-                            ring_find(&settings->ring, &front->credential) >= 0;
-    if (front->has_cluster_key) {
-        memcpy(server->security.keys[0], front->credential.key, CAKE_CLUSTER_KEY_LEN);
-        server->security.key_count = 1;
-    }
-    const bool asks = is_new_node || (front->has_password && !knows_ring);
-    if (asks && !settings_fetch(server->args, &server->security, &fetched) && is_new_node &&
-        args_has(server->args, "seed"))
-        log_line(&server->log, CAKE_LOG_INFO,
-                 "no seed has sent the settings of the cluster, so the node starts with its flags");
-    const bool is_open = follow_passwords(&ring, fetched.values);
-    const bool has_ring = is_open && json_object_get(fetched.values, PASSWORD_SETTING) != NULL;
-    const bool is_taken = fetched.revision > settings->applied.revision && (is_new_node || has_ring);
-    json_decref(is_taken ? settings->applied.values : fetched.values);
-    if (is_taken)
-        settings->applied = fetched;
-    if (is_taken && has_ring)
-        settings->ring = ring;
-    explicit_bzero(&ring, sizeof ring);
-    return is_open || !is_new_node;
+    if (settings->own == NULL || (has_passwords(&settings->applied) && ring_find(&settings->ring, settings->own) >= 0))
+        return;
+    (void)ask_seeds(server, &fetched);
+    if (has_passwords(&fetched))
+        (void)adopt_settings(server, fetched);
+    else
+        json_decref(fetched.values);
 }
 
-/* requirepass applies only to a user "default" who would otherwise need no password. */
-static bool has_fixed_password(const server_front_t *front)
+static int fetch_settings(server_t *server, const char *dir)
 {
-    const cake__redis_acl_t without_password = {front->acl.users.text};
-    cake__redis_acl_summary_t summary = {0};
-    return front->has_password && without_password.text != NULL &&
-           (cake__redis_check_acl(&without_password, &summary) != 0 || summary.requires_login);
+    cake__datadir_owner_t owner;
+    if (dir == NULL || is_in_memory(server) || cake__datadir_read_owner(dir, &owner) == CAKE_ENOTFOUND)
+        return fetch_for_new_node(server);
+    fetch_missed_rotation(server);
+    return 0;
 }
 
 int server_load_settings(server_t *server)
@@ -145,17 +97,16 @@ int server_load_settings(server_t *server)
     const char *dir = args_value(args, "data-dir", NULL);
     settings->own = server->front->has_password ? &server->front->credential : NULL;
     settings->has_derived_key = server->front->has_cluster_key;
-    settings->has_fixed_password = has_fixed_password(server->front);
+    settings->has_fixed_password = server_front_has_fixed_password(server->front);
     settings->ring = (password_ring_t){server->front->has_password, 0, {server->front->credential}};
     int status = dir == NULL ? 0 : settings_file_read(args, dir, &settings->applied, &settings->ring);
+    if (status == 0 && !args_has(args, "check"))
+        status = fetch_settings(server, dir);
     if (status != 0)
         return status;
-    if (!args_has(args, "check") && !fetch_settings(server, is_new(server, dir)))
-        return fail(args, EXIT_USAGE, "requirepass is not the password of the cluster; give this node the current one");
     (void)follow_passwords(&settings->ring, settings->applied.values);
-    if (settings->own != NULL && expand_ring(server) != 0)
+    if (settings->own != NULL && server_expand_ring(server) != 0)
         return fail(args, EXIT_OTHER, "out of memory");
-    drop_overridden_directives(&server->front->redis, settings->applied.values);
     status = merged_flags_init(&server->merged, args, settings->applied.values, NULL);
     server->args = settings->started = &server->merged.args;
     return status;
@@ -177,68 +128,104 @@ int server_blame_settings(const server_t *server, int status)
                 " out of the data directory");
 }
 
-/* ---- Reading other values ---------------------------------------------------------------------------------------- */
+/* ---- Candidate values -------------------------------------------------------------------------------------------- */
 
-/* Returns a server that has only read the flags with these values, or NULL with the reason. Any thread may call this
- * function, and frees the result with free_trial. */
-static server_t *read_trial(const server_t *server, const json_t *values, char why[ARGS_MESSAGE_MAX])
+static void free_candidate(server_t *candidate)
 {
-    server_t *trial = calloc(1, sizeof *trial);
-    (void)snprintf(why, ARGS_MESSAGE_MAX, "out of memory");
-    if (trial == NULL)
-        return NULL;
-    trial->args = &trial->merged.args;
-    trial->max_body_mib = server->max_body_mib;
-    trial->redis.trusts_network = true; /* The start has checked the addresses. */
-    if (merged_flags_init(&trial->merged, server->settings.flags, values, why) == 0 &&
-        server_read_cluster_flags(trial) == 0) {
-        const char *owner = json_string_value(json_object_get(values, BACKUP_OWNER));
-        (void)snprintf(trial->backups.owner, sizeof trial->backups.owner, "%s", owner != NULL ? owner : "");
-        return trial;
-    }
-    merged_flags_free(&trial->merged);
-    free(trial);
-    return NULL;
+    if (candidate != NULL)
+        merged_flags_free(&candidate->merged);
+    free(candidate);
 }
 
-static void free_trial(server_t *trial)
+/* Returns a *candidate*, which is a server that has only read the flags with these values, or NULL with the reason. Any
+ * thread may call this function. */
+static server_t *read_candidate(const server_t *server, const json_t *values, char why[ARGS_MESSAGE_MAX])
 {
-    if (trial != NULL)
-        merged_flags_free(&trial->merged);
-    free(trial);
+    server_t *candidate = calloc(1, sizeof *candidate);
+    (void)snprintf(why, ARGS_MESSAGE_MAX, "out of memory");
+    if (candidate == NULL)
+        return NULL;
+    candidate->args = &candidate->merged.args;
+    candidate->max_body_mib = server->max_body_mib;
+    candidate->redis.trusts_network = true; /* The start has checked the addresses. */
+    if (merged_flags_init(&candidate->merged, server->settings.flags, values, why) == 0 &&
+        server_read_cluster_flags(candidate) == 0) {
+        const char *owner = json_string_value(json_object_get(values, BACKUP_OWNER));
+        (void)snprintf(candidate->backups.owner, sizeof candidate->backups.owner, "%s", owner != NULL ? owner : "");
+        return candidate;
+    }
+    free_candidate(candidate);
+    return NULL;
 }
 
 static bool check_values(void *arg, const cluster_setting_t *setting, const json_t *values, char why[ARGS_MESSAGE_MAX])
 {
     const server_t *server = arg;
-    server_t *trial = read_trial(server, values, why);
-    int status = trial == NULL ? EXIT_USAGE : 0;
+    server_t *candidate = read_candidate(server, values, why);
+    int status = candidate == NULL ? EXIT_USAGE : 0;
     if (status == 0 && setting->kind == KIND_BACKUP)
-        status = backup_schedule_check(trial->args, is_in_memory(server));
+        status = backup_schedule_check(candidate->args, is_in_memory(server));
     if (status == 0 && setting->kind == KIND_BACKUP)
-        status = backup_schedule_check_directory(trial->args);
+        status = backup_schedule_check_directory(candidate->args);
     if (status == 0 && setting->kind == KIND_DATABASE && !is_in_memory(server))
-        status = groups_check_modes(trial->args, server->datadir.path, &trial->redis, &server->log);
-    free_trial(trial);
+        status = groups_check_modes(candidate->args, server->datadir.path, &candidate->redis, &server->log);
+    free_candidate(candidate);
     return status == 0;
 }
 
 /* ---- The running node -------------------------------------------------------------------------------------------- */
 
-static int apply_flags(server_t *server, const server_t *trial, char problem[ARGS_MESSAGE_MAX])
+/* A stored script timeout also overrides the lua-time-limit of a redis.conf. */
+static uint64_t find_lua_time_limit(const server_t *server, const server_t *candidate, const json_t *values)
 {
-    const uint32_t sharded_dbs = trial->redis.sharded_dbs & server->redis.consistent_dbs;
-    int err = cake__cluster_set_limits(server->node, trial->replace_after_s * 1000, trial->max_tombstones);
-    if (err == 0 && sharded_dbs != server->redis.sharded_dbs &&
-        (err = cake__redis_set_sharded(server->redis.redis, sharded_dbs)) == 0) {
-        server->redis.sharded_dbs = sharded_dbs;
+    const flag_t *flag = serve_flag_find("redis-script-timeout-ms");
+    const cake__redis_extras_t *extras = &server->front->redis;
+    uint64_t limit_ms = candidate->redis.script_timeout_ms;
+    for (size_t i = 0; i < extras->value_count && json_object_get(values, flag->name) == NULL; i++) {
+        if (serve_flag_of_directive(extras->values[i].setting->name) == flag)
+            limit_ms = strtoull(extras->values[i].text, NULL, 10);
+    }
+    return limit_ms;
+}
+
+/* The change of another setting must not undo a CONFIG SET lua-time-limit. */
+static int apply_redis_flags(server_t *server, const server_t *candidate, const json_t *values)
+{
+    redis_flags_t *redis = &server->redis;
+    const uint32_t sharded_dbs = candidate->redis.sharded_dbs & redis->consistent_dbs;
+    const uint64_t lua_limit_ms = find_lua_time_limit(server, candidate, values);
+    const cake__redis_limits_t limits = {candidate->max_value_mib << 20, candidate->redis.script_timeout_ms,
+                                         lua_limit_ms != server->lua_time_limit_ms ? lua_limit_ms : 0};
+    int err = cake__redis_set_limits(redis->redis, limits);
+    if (err == 0)
+        server->lua_time_limit_ms = lua_limit_ms;
+    if (err == 0 && sharded_dbs != redis->sharded_dbs &&
+        (err = cake__redis_set_sharded(redis->redis, sharded_dbs)) == 0)
+        redis->sharded_dbs = sharded_dbs;
+    return err;
+}
+
+static int apply_flags(server_t *server, const server_t *candidate, const json_t *values,
+                       char problem[ARGS_MESSAGE_MAX])
+{
+    const cake__cluster_options_t options = {.replace_after_ms = candidate->replace_after_s * 1000,
+                                             .max_tombstones = candidate->max_tombstones,
+                                             .max_value_bytes = candidate->max_document_mib << 20,
+                                             .has_manual_voters = candidate->has_manual_acceptors};
+    int err = cake__cluster_set_options(server->node, options);
+    if (err == 0 && server->redis.redis != NULL)
+        err = apply_redis_flags(server, candidate, values);
+    if (err == 0) {
+        http_set_max_value(server->http, options.max_value_bytes);
+        server->max_value_mib = candidate->max_value_mib;
+        server->has_manual_acceptors = candidate->has_manual_acceptors;
         err = server_describe_configuration(server);
     }
     /* The schedule opens its location for each attempt, so it also runs while the credentials are missing. */
-    if (backup_schedule_check(trial->args, is_in_memory(server)) == 0)
+    if (backup_schedule_check(candidate->args, is_in_memory(server)) == 0)
         problem[0] = '\0';
     if (err == 0 && !is_in_memory(server))
-        err = backup_schedule_set(server->http, &trial->backups, &server->backup_schedule);
+        err = backup_schedule_set(server->http, &candidate->backups, &server->backup_schedule);
     return err;
 }
 
@@ -250,18 +237,18 @@ static int apply_revision(server_t *server, stored_settings_t *next)
     password_ring_t ring = settings->ring;
     char problem[ARGS_MESSAGE_MAX];
     const bool knows_password = follow_passwords(&ring, next->values);
-    int err = next->revision == settings->applied.revision ? 0 : server_save_settings(server, next, &ring);
-    server_t *trial = err == 0 ? read_trial(server, next->values, problem) : NULL;
-    if (trial != NULL)
-        err = apply_flags(server, trial, problem);
-    free_trial(trial);
+    int err = server_save_settings(server, next, &ring);
+    server_t *candidate = err == 0 ? read_candidate(server, next->values, problem) : NULL;
+    if (candidate != NULL)
+        err = apply_flags(server, candidate, next->values, problem);
+    free_candidate(candidate);
     if (err == 0 && memcmp(&ring, &settings->ring, sizeof ring) != 0) {
         pthread_mutex_lock(&settings->lock);
         settings->ring = ring;
         pthread_mutex_unlock(&settings->lock);
         server->is_ring_due = true;
     }
-    if (err == 0 && server->is_ring_due && (err = apply_ring(server)) == 0)
+    if (err == 0 && server->is_ring_due && (err = server_apply_ring(server)) == 0)
         server->is_ring_due = false;
     explicit_bzero(&ring, sizeof ring);
     if (err != 0)
@@ -344,6 +331,7 @@ int server_open_settings(server_t *server)
     settings->check = check_values;
     settings->arg = server;
     server->main_thread = pthread_self();
+    server->lua_time_limit_ms = find_lua_time_limit(server, server, NULL);
     atomic_store(&server->are_settings_due, true);
     if (settings->applied.revision != 0)
         text_json(&body, settings->applied.values);

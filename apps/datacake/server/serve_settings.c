@@ -2,15 +2,13 @@
 #include "common/text.h"
 #include "input/users_file.h"
 #include "server/addresses.h"
-#include "server/serve_flags.h"
 #include "server/server.h"
 
 #include <strings.h>
 #include <unistd.h>
 
-#define NAME_MAX_BYTES  63u
-#define VALUE_MAX_MIB   46u /* of the 48 that the store takes at once, as with a bulk's other lines */
-#define PROCESS_MIN_MIB 64u
+#define NAME_MAX_BYTES 63u
+#define VALUE_MAX_MIB  46u /* of the 48 that the store takes at once, as with a bulk's other lines */
 
 static int read_tokens(server_t *server)
 {
@@ -35,27 +33,21 @@ static int read_users(server_t *server)
 static int read_numbers(server_t *server)
 {
     const args_t *args = server->args;
-    server->lanes = 1;
-    server->timeout_ms = 2000;
-    server->max_body_mib = 256;
-    server->max_connections = 1024;
-    server->idle_s = 30;
-    server->drain_s = 10;
     if (!args_has(args, "node-id"))
         return fail(args, EXIT_USAGE,
                     "--node-id is required; choose a number from 1 to 65535 that no other node of the cluster uses");
-    if (args_number(args, "node-id", 1, UINT16_MAX, &server->node_id) != 0 ||
-        args_number(args, "lanes", 1, CAKE_STORAGE_LANES_MAX, &server->lanes) != 0 ||
-        args_number(args, "timeout-ms", 1, 3600000, &server->timeout_ms) != 0 ||
-        args_number(args, "max-memory-mib", 1, 1u << 30, &server->max_memory_mib) != 0 ||
-        args_number(args, "max-process-memory-mib", PROCESS_MIN_MIB, 1u << 30, &server->max_process_mib) != 0 ||
-        args_number(args, "capacity-mib", 1, UINT64_C(1) << 40, &server->capacity_mib) != 0 ||
-        args_number(args, "max-body-mib", 4, 1u << 20, &server->max_body_mib) != 0 ||
-        args_number(args, "max-connections", 1, 1u << 20, &server->max_connections) != 0 ||
-        args_number(args, "acceptors-patience-s", 1, 86400, &server->patience_s) != 0 ||
-        args_number(args, "bootstrap-expect", 0, UINT16_MAX, &server->bootstrap_expect) != 0 ||
-        args_number(args, "idle-s", 1, 3600, &server->idle_s) != 0 ||
-        args_number(args, "drain-s", 0, 3600, &server->drain_s) != 0)
+    if (args_setting_number(args, "node-id", &server->node_id) != 0 ||
+        args_setting_number(args, "lanes", &server->lanes) != 0 ||
+        args_setting_number(args, "timeout-ms", &server->timeout_ms) != 0 ||
+        args_setting_number(args, "max-memory-mib", &server->max_memory_mib) != 0 ||
+        args_setting_number(args, "max-process-memory-mib", &server->max_process_mib) != 0 ||
+        args_setting_number(args, "capacity-mib", &server->capacity_mib) != 0 ||
+        args_setting_number(args, "max-body-mib", &server->max_body_mib) != 0 ||
+        args_setting_number(args, "max-connections", &server->max_connections) != 0 ||
+        args_setting_number(args, "acceptors-patience-s", &server->patience_s) != 0 ||
+        args_setting_number(args, "bootstrap-expect", &server->bootstrap_expect) != 0 ||
+        args_setting_number(args, "idle-s", &server->idle_s) != 0 ||
+        args_setting_number(args, "drain-s", &server->drain_s) != 0)
         return EXIT_USAGE;
     if (args_has(args, "bootstrap-expect") && server->bootstrap_expect == 0)
         server->bootstrap_expect = CAKE_BOOTSTRAP_NEVER;
@@ -65,15 +57,15 @@ static int read_numbers(server_t *server)
 int server_read_cluster_flags(server_t *server)
 {
     const args_t *args = server->args;
-    const char *acceptors = args_value(args, "acceptors", "auto");
+    const char *acceptors = args_setting(args, "acceptors");
     server->has_manual_acceptors = strcasecmp(acceptors, "manual") == 0;
     if (!server->has_manual_acceptors && strcasecmp(acceptors, "auto") != 0)
         return fail(args, EXIT_USAGE, "--acceptors must be auto or manual, not \"%s\"; see: datacake help acceptors",
                     acceptors);
-    server->max_value_mib = 16;
-    if (args_number(args, "max-value-mib", 1, CAKE_REDIS_STRING_MAX >> 20, &server->max_value_mib) != 0 ||
-        args_number(args, "replace-after", 1, 31536000, &server->replace_after_s) != 0 ||
-        args_number(args, "max-tombstones", 1, UINT64_C(1) << 40, &server->max_tombstones) != 0)
+    if (args_setting_number(args, "max-value-mib", &server->max_value_mib) != 0 ||
+        (args_has(args, "replace-after") &&
+         args_setting_number(args, "replace-after", &server->replace_after_s) != 0) ||
+        args_setting_number(args, "max-tombstones", &server->max_tombstones) != 0)
         return EXIT_USAGE;
     server->max_document_mib = server->max_value_mib < VALUE_MAX_MIB ? server->max_value_mib : VALUE_MAX_MIB;
     server->redis.max_string_mib = server->max_value_mib;
@@ -95,14 +87,6 @@ static int check_backup_flags(const server_t *server)
     return backup_schedule_check(flags, is_in_memory(server));
 }
 
-bool server_front_set_password(server_front_t *front, const char *password)
-{
-    front->has_password = credential_derive(password, &front->credential);
-    memcpy(front->password_rules, front->credential.rule, sizeof front->credential.rule);
-    front->acl_sources.password_rule = front->password_rules;
-    return front->has_password;
-}
-
 static int check_name(const args_t *args, const char *flag)
 {
     const char *name = args_value(args, flag, "default");
@@ -118,7 +102,7 @@ static const char *const storages[] = {"sqlite", "lmdb", "memory"};
 static int read_storage(server_t *server)
 {
     const args_t *args = server->args;
-    const char *name = args_value(args, "storage", storages[0]);
+    const char *name = args_setting(args, "storage");
     for (size_t i = 0; i < sizeof(storages) / sizeof(storages[0]); i++)
         if (strcasecmp(name, storages[i]) == 0)
             server->storage_name = storages[i];
@@ -138,7 +122,7 @@ static int read_storage(server_t *server)
 int server_read_flags(server_t *server)
 {
     const args_t *args = server->args;
-    const char *level = args_value(args, "log-level", "info"), *format = args_value(args, "log-format", "text");
+    const char *level = args_setting(args, "log-level"), *format = args_setting(args, "log-format");
     server->log.is_json = strcasecmp(format, "json") == 0;
     if (log_level_parse(level, &server->log.least) != 0)
         return fail(args, EXIT_USAGE, "--log-level must be debug, info, warn or error, not \"%s\"", level);
@@ -150,7 +134,7 @@ int server_read_flags(server_t *server)
         return fail(args, EXIT_USAGE, "too many --seed flags; the maximum is %u", SEEDS_MAX);
     if (args_values(args, "http-name", server->http_names + 1, HTTP_NAMES_MAX) > HTTP_NAMES_MAX)
         return fail(args, EXIT_USAGE, "too many --http-name flags; the maximum is %u", HTTP_NAMES_MAX);
-    server->http_names[0] = args_value(args, "http", DEFAULT_HTTP_ADDRESS);
+    server->http_names[0] = args_setting(args, "http");
     const bool has_host_name = gethostname(server->host_name, sizeof server->host_name - 1) == 0;
     server->machine_name = args_value(args, "machine", has_host_name ? server->host_name : NULL);
     server->hook = log_hook(&server->log);

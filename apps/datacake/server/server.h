@@ -1,7 +1,8 @@
-/* server.h declares the state of `datacake serve`, which four files share:
+/* server.h declares the state of `datacake serve`, which five files share:
  *
  *   serve_settings.c  reads the flags                      serve.c          opens and closes the parts
- *   serve_cluster.c   applies the settings of the cluster  serve_signals.c  runs until a signal */
+ *   serve_cluster.c   applies the settings of the cluster  serve_signals.c  runs until a signal
+ *   serve_passwords.c applies the passwords */
 #ifndef DATACAKE_SERVER_SERVER_H
 #define DATACAKE_SERVER_SERVER_H
 
@@ -32,6 +33,7 @@ typedef struct server {
     pthread_t main_thread;
     atomic_bool are_settings_due; /* The main thread has not applied the newest settings. */
     bool is_ring_due;             /* The ports have not received the passwords of settings.ring. */
+    uint64_t lua_time_limit_ms;   /* The configuration has last given the Redis port this value. */
     uint64_t warnings_hash;       /* The log has the warnings about settings that have this hash. */
     server_front_t *front;
     log_t log;
@@ -45,9 +47,9 @@ typedef struct server {
     unsigned max_workers;
     backup_settings_t backups;
     bool has_manual_acceptors;
-    uint64_t patience_s, max_tombstones; /* 0: the default */
-    uint64_t replace_after_s;            /* 0: the default */
-    uint64_t bootstrap_expect;           /* as in cake_node_config_t */
+    uint64_t max_tombstones;
+    uint64_t patience_s, replace_after_s; /* 0: the default */
+    uint64_t bootstrap_expect;            /* as in cake_node_config_t */
     http_t *http;
     backup_schedule_t *backup_schedule;
     diagnosis_t diagnosis;
@@ -90,7 +92,12 @@ int server_open_settings(server_t *server);
 int server_fail_duplicate(server_t *server);
 int server_run(server_t *server, const sigset_t *signals);
 
-/* The next three functions return 0 or an error. */
+/* The next five functions return 0 or an error. */
+/* Derives the cluster keys, the users and the ACL rules from settings.ring. */
+int server_expand_ring(server_t *server);
+/* Does the same for a running node, and passes the results to its ports. */
+int server_apply_ring(server_t *server);
+/* Writes the settings to the data directory. */
 int server_save_settings(server_t *server, const stored_settings_t *stored, const password_ring_t *ring);
 /* Applies the newest settings if they are due. After an error, they stay due. */
 int server_apply_settings(server_t *server);

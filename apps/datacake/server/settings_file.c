@@ -4,19 +4,13 @@
 #include "common/json_fields.h"
 #include "datadir/for_server.h"
 
+#include <errno.h>
 #include <stdio.h>
 #include <unistd.h>
 
 #define FORMAT         1
 #define FILE_MAX_BYTES (2 * CAKE__CLUSTER_SETTINGS_MAX)
 #define FETCH_MS       2000u /* No further seed is asked after this time. */
-
-static void free_secret(text_t *text)
-{
-    if (text->data != NULL)
-        explicit_bzero(text->data, text->size);
-    text_free(text);
-}
 
 static void open_stored_ring(const json_t *file, password_ring_t *ring)
 {
@@ -29,7 +23,7 @@ static void open_stored_ring(const json_t *file, password_ring_t *ring)
             *ring = stored;
     }
     explicit_bzero(&stored, sizeof stored);
-    free_secret(&key);
+    text_free_secret(&key);
 }
 
 int settings_file_read(const args_t *args, const char *dir, stored_settings_t *stored, password_ring_t *ring)
@@ -37,7 +31,7 @@ int settings_file_read(const args_t *args, const char *dir, stored_settings_t *s
     char path[CAKE__DATADIR_PATH_MAX + 32], why[PLAIN_MESSAGE_MAX] = "it is damaged, or from a newer version";
     text_t text = TEXT_INIT(0);
     (void)snprintf(path, sizeof path, "%s/" SETTINGS_FILE, dir);
-    if (access(path, F_OK) != 0)
+    if (access(path, F_OK) != 0 && (errno == ENOENT || access(dir, X_OK) != 0))
         return 0; /* Opening the data directory reports an error that concerns the whole directory. */
     char read_error[PLAIN_MESSAGE_MAX];
     const int err = plain_read_file(path, FILE_MAX_BYTES, &text, read_error);
@@ -52,7 +46,7 @@ int settings_file_read(const args_t *args, const char *dir, stored_settings_t *s
     }
     const bool lacks_password = is_valid && ring->count == 0 && json_object_get(file, "key") != NULL;
     json_decref(file);
-    free_secret(&text);
+    text_free_secret(&text);
     if (lacks_password)
         return fail(args, EXIT_USAGE,
                     "the cluster has stored a password, so this node still needs requirepass; to run it without one, "
@@ -63,6 +57,18 @@ int settings_file_read(const args_t *args, const char *dir, stored_settings_t *s
                            "cannot read %s: %s; move the file away, and the node starts with its flags and then copies "
                            "the settings from the other nodes",
                            path, err != 0 ? read_error : why);
+}
+
+/* A node with a full disk must still start, so an unchanged file is not written again. */
+static bool is_unchanged(const char *dir, const text_t *text)
+{
+    char path[CAKE__DATADIR_PATH_MAX + 32], why[PLAIN_MESSAGE_MAX];
+    text_t old = TEXT_INIT(0);
+    (void)snprintf(path, sizeof path, "%s/" SETTINGS_FILE, dir);
+    const bool is_equal = plain_read_file(path, FILE_MAX_BYTES, &old, why) == 0 && old.len == text->len &&
+                          memcmp(old.data, text->data, old.len) == 0;
+    text_free_secret(&old);
+    return is_equal;
 }
 
 int settings_file_write(const char *dir, const stored_settings_t *stored, const password_ring_t *ring)
@@ -76,8 +82,10 @@ int settings_file_write(const char *dir, const stored_settings_t *stored, const 
         text_add(&text, "\"");
     }
     text_add(&text, "}\n");
-    const int err = text.failed ? CAKE_ENOMEM : cake__datadir_write_file(dir, SETTINGS_FILE, text.data);
-    free_secret(&text);
+    int err = text.failed ? CAKE_ENOMEM : 0;
+    if (err == 0 && !is_unchanged(dir, &text))
+        err = cake__datadir_write_file(dir, SETTINGS_FILE, text.data);
+    text_free_secret(&text);
     return err;
 }
 
@@ -108,7 +116,7 @@ bool settings_fetch(const args_t *args, const security_t *security, stored_setti
     const cake_tls_config_t keyed = {.cluster_key = security->keys[0], .cluster_key_len = CAKE_CLUSTER_KEY_LEN};
     const uint64_t deadline_ms = monotonic_ms() + FETCH_MS;
     cake_channel_config_t config = CAKE_CHANNEL_CONFIG_INIT;
-    config.cluster_id = args_value(args, "cluster-id", "datacake");
+    config.cluster_id = args_setting(args, "cluster-id");
     config.tls = security->tls.cert_file != NULL ? &security->tls : security->key_count > 0 ? &keyed : NULL;
     bool has_reply = false;
     for (size_t i = 0; i < count && stored->revision == 0 && monotonic_ms() < deadline_ms; i++) {

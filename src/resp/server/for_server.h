@@ -15,7 +15,6 @@
 /* This struct describes a setting of CONFIG GET. */
 typedef struct cake__redis_setting {
     const char *name;
-    const char *flag;    /* This flag of `datacake serve` has the same meaning, unless the pointer is NULL. */
     int64_t least, most; /* The value is an integer in this range, unless both members are 0. */
 } cake__redis_setting_t;
 
@@ -77,6 +76,15 @@ int cake__redis_list_shared(cake_redis_t *redis, cake__redis_shared_fn fn, void 
 
 /* Replaces the option sharded_dbs. The call blocks. Returns 0, CAKE_ENOMEM, CAKE_ENOSPC or CAKE_ECLOSED. */
 int cake__redis_set_sharded(cake_redis_t *redis, uint32_t sharded_dbs);
+
+typedef struct cake__redis_limits {
+    uint64_t max_string_bytes; /* Change max_value_bytes of the store first. */
+    uint64_t script_timeout_ms;
+    uint64_t lua_time_limit_ms; /* This is the setting of CONFIG SET. The value 0 leaves it unchanged. */
+} cake__redis_limits_t;
+
+/* Replaces the options with the same names. The call blocks. Returns 0 or CAKE_ECLOSED. */
+int cake__redis_set_limits(cake_redis_t *redis, cake__redis_limits_t limits);
 
 /* Checks and describes the users. Returns 0 or CAKE_EPARSE. */
 int cake__redis_check_acl(const cake__redis_acl_t *acl, cake__redis_acl_summary_t *summary);

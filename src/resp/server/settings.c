@@ -174,46 +174,42 @@ static const char *change_output_limits(cake__resp_server_t *server, cake_slice_
 #define MEMBER(name) .offset = offsetof(cake__resp_server_t, name)
 
 const cake__port_setting_t cake__settings[] = {
-    {{"notify-keyspace-events", "redis-events"},
+    {{"notify-keyspace-events"},
      .format_shared = format_events,
      .change = change_events,
      .parse_shared = parse_events,
      .shared = CAKE__SETTING_EVENTS},
-    {{"maxclients", "redis-max-clients"}, .number = get_max_clients},
+    {{"maxclients"}, .number = get_max_clients},
     {{"port"}, .number = get_port},
-    {{"proto-max-bulk-len", "max-value-mib"}, .number = get_max_string},
+    {{"proto-max-bulk-len"}, .number = get_max_string},
     {{"databases"}, .number = get_db_count},
-    {{"maxmemory", "redis-maxmemory"},
+    {{"maxmemory"},
      .format_shared = format_max_memory,
      .parse_shared = parse_max_memory,
      .shared = CAKE__SETTING_MAX_MEMORY},
-    {{"maxmemory-clients", "redis-client-memory-mib"}, .number = get_client_memory, .change = change_client_memory},
+    {{"maxmemory-clients"}, .number = get_client_memory, .change = change_client_memory},
     {{"maxmemory-samples"}, .number = get_sample_count},
     {{"client-query-buffer-limit"}, .number = get_max_command},
     {{"stream-node-max-entries"},
      .format_shared = format_stream_batch,
      .parse_shared = parse_stream_batch,
      .shared = CAKE__SETTING_STREAM_BATCH},
-    {{"maxmemory-policy", "redis-maxmemory-policy"},
+    {{"maxmemory-policy"},
      .format_shared = format_policy,
      .parse_shared = parse_policy,
      .shared = CAKE__SETTING_POLICY},
     {{"bind"}, .format = format_bind},
-    {{"client-output-buffer-limit", "redis-output-buffer-limit"},
-     .format = format_output_limits,
-     .change = change_output_limits},
-    {{"unixsocket", "redis-socket"}, .format = format_socket_path},
-    {{"unixsocketperm", "redis-socket-mode"}, .format = format_socket_mode},
-    {{"slowlog-log-slower-than", NULL, -1, INT64_MAX}, MEMBER(context.statistics.slow_us)},
-    {{"slowlog-max-len", NULL, 0, 100000}, MEMBER(context.statistics.slow_max)},
-    {{"tracking-table-max-keys", NULL, 1, CAKE__CACHED_MAX}, MEMBER(context.cached_max)},
-    {{"lua-time-limit", "redis-script-timeout-ms", 1, CAKE_REDIS_SCRIPT_TIMEOUT_MAX_MS},
-     MEMBER(context.script_timeout_ms)},
-    {{"busy-reply-threshold", "redis-script-timeout-ms", 1, CAKE_REDIS_SCRIPT_TIMEOUT_MAX_MS},
-     MEMBER(context.script_timeout_ms)},
+    {{"client-output-buffer-limit"}, .format = format_output_limits, .change = change_output_limits},
+    {{"unixsocket"}, .format = format_socket_path},
+    {{"unixsocketperm"}, .format = format_socket_mode},
+    {{"slowlog-log-slower-than", -1, INT64_MAX}, MEMBER(context.statistics.slow_us)},
+    {{"slowlog-max-len", 0, 100000}, MEMBER(context.statistics.slow_max)},
+    {{"tracking-table-max-keys", 1, CAKE__CACHED_MAX}, MEMBER(context.cached_max)},
+    {{"lua-time-limit", 1, CAKE_REDIS_SCRIPT_TIMEOUT_MAX_MS}, MEMBER(context.script_timeout_ms)},
+    {{"busy-reply-threshold", 1, CAKE_REDIS_SCRIPT_TIMEOUT_MAX_MS}, MEMBER(context.script_timeout_ms)},
     {{"appendonly"}, .constant = "no"},
     {{"save"}, .constant = ""},
-    {{"timeout", NULL, 0, INT32_MAX}, MEMBER(protection.idle_timeout_s)},
+    {{"timeout", 0, INT32_MAX}, MEMBER(protection.idle_timeout_s)},
     {{"tcp-keepalive"}, .constant = "60"},
     {{"replicaof"}, .constant = ""},
     {{"slaveof"}, .constant = ""},
@@ -339,4 +335,39 @@ int cake__redis_list_shared(cake_redis_t *redis, cake__redis_shared_fn fn, void 
 {
     shared_listing_t listing = {(const cake__resp_server_t *)redis, fn, arg};
     return cake__store_run(listing.server->store, list_shared, &listing);
+}
+
+/* ---- The limits that the server changes -------------------------------------------------------------------------- */
+
+typedef struct {
+    cake__resp_server_t *server;
+    cake__redis_limits_t limits;
+} limits_change_t;
+
+static int set_limits(void *arg)
+{
+    const limits_change_t *change = arg;
+    const cake__redis_limits_t *limits = &change->limits;
+    cake__resp_context_t *context = &change->server->context;
+    cake__consistent_t *consistent = &change->server->consistent;
+    const bool exceeds_store = limits->max_string_bytes > context->store->options.max_value_bytes;
+    context->max_string_bytes = exceeds_store ? limits->max_string_bytes : 0;
+    if (limits->lua_time_limit_ms != 0)
+        context->script_timeout_ms = (int64_t)limits->lua_time_limit_ms;
+    if (consistent->dbs == 0)
+        return 0;
+    consistent->script_timeout_ms = limits->script_timeout_ms;
+    CAKE__SHARDS_FOR_EACH(shard, &consistent->sharding)
+    {
+        shard->runner->max_string_bytes = context->max_string_bytes;
+        shard->runner->script_timeout_ms = limits->script_timeout_ms;
+    }
+    return 0;
+}
+
+int cake__redis_set_limits(cake_redis_t *redis, cake__redis_limits_t limits)
+{
+    limits_change_t change = {(cake__resp_server_t *)redis, limits};
+    CAKE_ASSERT(limits.max_string_bytes <= CAKE_REDIS_STRING_MAX && limits.script_timeout_ms != 0);
+    return cake__store_run(change.server->store, set_limits, &change);
 }

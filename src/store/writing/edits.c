@@ -6,6 +6,7 @@
 #include "store/documents/lease.h"
 #include "store/documents/wipe.h"
 #include "store/store.h"
+#include "store/value_limit.h"
 #include "store/writing/write.h"
 
 /* The documents of a call: edits, or their short forms. */
@@ -66,7 +67,7 @@ static int measure(cake_store_t *store, const char *keyspace, const documents_t 
         if (cake__slice_equal(cake_key_slice(&edit.key), cake__clearing_key()) != documents->is_drop)
             return CAKE_EINVAL;
         size_t head = head_len(documents, i, &edit);
-        if (value.len > store->options.max_value_bytes ||
+        if (value.len > cake__store_value_limit(store) ||
             *bytes + edit.key.len + head + value.len > CAKE__UNIT_BYTES_MAX)
             return CAKE_ETOOBIG;
         *bytes += edit.key.len + head + value.len;

@@ -1,6 +1,7 @@
 /* Writes that carry edits of the caller: elements of collections, and documents that replace counters. */
 #include "types/api/collection.h"
 
+#include "store/value_limit.h"
 #include "types/api/forwarding.h"
 #include "types/encoding/element.h"
 #include "types/engine/elements.h"
@@ -42,7 +43,7 @@ static int join_name(const cake_types_t *types, cake_edit_t *edit, cake_slice_t 
     size_t at = values->len;
     if (edit->value == NULL && edit->len > 0)
         return CAKE_EINVAL;
-    if (edit->len > types->store->options.max_value_bytes)
+    if (edit->len > cake__store_value_limit(types->store))
         return CAKE_ETOOBIG;
     cake__element_join(cake__slice(edit->value, edit->len), name, values);
     edit->value = values;
@@ -198,7 +199,7 @@ static int measure_edits(const cake_types_t *types, const records_t *records, si
         if (edit->ttl_ms > CAKE_TTL_MAX_MS || (edit->ttl_ms != 0 && edit->is_delete) ||
             (len > 0 && edit->value == NULL))
             return CAKE_EINVAL;
-        if (len > types->store->options.max_value_bytes || (*bytes += edit->key.len + len) > CAKE__UNIT_BYTES_MAX)
+        if (len > cake__store_value_limit(types->store) || (*bytes += edit->key.len + len) > CAKE__UNIT_BYTES_MAX)
             return CAKE_ETOOBIG;
     }
     return 0;

@@ -1,6 +1,7 @@
 #include "types/engine/direct.h"
 
 #include "storage/storage.h"
+#include "store/value_limit.h"
 #include "types/engine/engine.h"
 
 #define PATCH_MIN 128u /* A revised string is compared in pieces of this size. */
@@ -29,7 +30,7 @@ static bool spend_budget(cake__txn_t *txn)
 uint64_t cake__max_string_bytes(const cake__txn_t *txn)
 {
     return txn->direct != NULL && txn->direct->max_string_bytes != 0 ? txn->direct->max_string_bytes
-                                                                     : txn->store->options.max_value_bytes;
+                                                                     : cake__store_value_limit(txn->store);
 }
 
 void cake__direct_check_size(cake__txn_t *txn, uint64_t string_len, uint64_t effect_bytes)
@@ -349,7 +350,7 @@ void cake__direct_put(cake__txn_t *txn, cake__key_kind_t kind, cake_slice_t key,
     cake__scored_t member;
     if (is_set && find_member(collection, name, &member) && cake__slice_equal(member.value, value))
         return;
-    if (kind == CAKE__KEY_HASH && value.len > txn->store->options.max_value_bytes &&
+    if (kind == CAKE__KEY_HASH && value.len > cake__store_value_limit(txn->store) &&
         !(find_member(collection, name, &member) && cake__slice_equal(member.value, value)))
         cake__direct_check_size(txn, value.len, 0);
     cake__direct_change(txn, (cake__effect_t){CAKE__EFFECT_PUT, .key = key, .name = name, .value = value,

@@ -1,5 +1,6 @@
 #include "types/engine/pending.h"
 
+#include "store/value_limit.h"
 #include "types/engine/db.h"
 #include "types/engine/engine.h"
 #include "storage/storage.h"
@@ -391,7 +392,7 @@ static void add(cake__txn_t *txn, cake_slice_t key, const cake__pending_t *from)
 
 void cake__txn_put(cake__txn_t *txn, cake_slice_t key, cake_slice_t value, uint64_t expires_ms)
 {
-    if (value.len > txn->store->options.max_value_bytes)
+    if (value.len > cake__store_value_limit(txn->store))
         cake__txn_refuse(txn, "string exceeds maximum allowed size (--max-value-mib)");
     if (txn->copy != NULL)
         txn->copy->is_put = true;

@@ -169,7 +169,7 @@ static json_t *report_quotas(const http_t *http)
     if (cake_redis_stats(options->redis, &redis) != 0)
         return quotas;
     add_quota(quotas, "--redis-max-clients", redis.clients, redis.max_clients);
-    const char *policy = args_value(options->args, "redis-maxmemory-policy", "noeviction");
+    const char *policy = args_setting(options->args, "redis-maxmemory-policy");
     if (strcasecmp(policy, "noeviction") == 0 && redis.consistent_evicted_keys == 0)
         add_quota(quotas, "--redis-maxmemory", redis.consistent_bytes, redis.consistent_max_bytes);
     return quotas;
@@ -179,19 +179,22 @@ static json_t *report_quotas(const http_t *http)
 static json_t *report_settings(const http_options_t *options)
 {
     json_t *description = node_settings_describe(options->settings, options->redis), *setting;
-    json_t *overridden = json_array(), *waiting = json_array();
+    json_t *overridden = json_array(), *waiting = json_array(), *stored = json_array();
     bool is_rotating = false;
     size_t i;
     json_array_foreach(json_object_get(description, "settings"), i, setting)
     {
         if (json_object_get(setting, "configured") != NULL)
             json_array_append(overridden, json_object_get(setting, "name"));
+        if (strcmp(text_of(setting, "source"), "cluster") == 0)
+            json_array_append(stored, json_object_get(setting, "name"));
         if (is_so(setting, "needs_restart"))
             json_array_append(waiting, json_object_get(setting, "name"));
         is_rotating |= strcmp(text_of(setting, "name"), "previous-" PASSWORD_SETTING) == 0;
     }
-    json_t *report = json_pack("{s:o,s:o,s:b,s:b}", "overridden", overridden, "needs_restart", waiting, "is_rotating",
-                               is_rotating, "has_problem", json_object_get(description, "problem") != NULL);
+    json_t *report =
+        json_pack("{s:o,s:o,s:o,s:b,s:b}", "stored", stored, "overridden", overridden, "needs_restart", waiting,
+                  "is_rotating", is_rotating, "has_problem", json_object_get(description, "problem") != NULL);
     json_decref(description);
     return report;
 }

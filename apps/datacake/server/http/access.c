@@ -54,9 +54,7 @@ static int check_password(request_t *request, const char *encoded)
         err =
             cake_users_login(request->users, name, (cake_slice_t){colon + 1, plain.len - name.len - 1}, &request->user);
     }
-    if (plain.data != NULL)
-        explicit_bzero(plain.data, plain.size);
-    text_free(&plain);
+    text_free_secret(&plain);
     return err;
 }
 

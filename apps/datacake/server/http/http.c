@@ -281,3 +281,8 @@ void http_stop(http_t *http)
     explicit_bzero(&http->tokens, sizeof(http->tokens));
     free(http);
 }
+
+void http_set_max_value(http_t *http, uint64_t bytes)
+{
+    http->options.max_value_bytes = bytes;
+}

@@ -26,6 +26,8 @@ int http_start(const http_options_t *options, int socket, http_t **out);
 void http_set_tokens(http_t *http, const tokens_t *tokens);
 /* Replaces the users of a server that began with some. Retains them. */
 void http_set_users(http_t *http, cake_users_t *users);
+/* Changes the maximum size of a document. */
+void http_set_max_value(http_t *http, uint64_t bytes);
 /* For new connections; those that are there go on with the old one. Retains it. */
 void http_set_certificate(http_t *http, SSL_CTX *certificate);
 

@@ -30,8 +30,8 @@ typedef struct http_options {
     const struct route *routes;  /* This is the table of server/routes.h. */
     size_t route_count;
     const log_t *log;
-    uint64_t max_value_bytes; /* of one document */
-    uint64_t max_body_bytes;  /* held for all requests together */
+    _Atomic uint64_t max_value_bytes; /* of one document */
+    uint64_t max_body_bytes;          /* held for all requests together */
     uint32_t max_connections;
     unsigned max_workers; /* 1 to HTTPD_WORKERS_MAX */
     uint32_t idle_s;      /* so long without a request, or in the middle of one: the connection is cut */

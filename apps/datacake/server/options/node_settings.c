@@ -106,7 +106,8 @@ json_t *node_settings_describe(node_settings_t *settings, cake_redis_t *redis)
     if (redis != NULL)
         (void)cake__redis_list_shared(redis, describe_shared, list);
     pthread_mutex_lock(&settings->lock);
-    for (const cluster_setting_t *setting = cluster_settings; setting->name != NULL; setting++) {
+    CLUSTER_SETTINGS_FOR_EACH(setting)
+    {
         if (cluster_setting_applies(setting, settings->flags))
             describe_flag(settings, setting, list);
     }

@@ -16,8 +16,8 @@ typedef struct redis_flags {
     unsigned socket_mode;        /* The value 0 lets the umask decide. */
     cake_redis_db_t dbs[CAKE_REDIS_DBS_MAX];
     size_t db_count;
-    uint64_t client_memory_mib, script_timeout_ms; /* The value 0 selects the default. */
-    uint64_t max_clients;
+    uint64_t client_memory_mib; /* The value 0 selects the default. */
+    uint64_t script_timeout_ms, max_clients;
     uint64_t io_threads;
     char keyspaces[CAKE_REDIS_DBS_MAX][CAKE_KEYSPACE_NAME_MAX + 1];
     const char *prefixes[REDIS_PREFIXES_MAX + 1]; /* of strong keys */

@@ -1,42 +1,55 @@
 #include "server/options/setting_table.h"
 
+#include <assert.h>
+#include <pthread.h>
 #include <stdio.h>
 
-#define DATABASE(number)                                                                                               \
-    {                                                                                                                  \
-        "db." #number, KIND_DATABASE, "redis-db", ""                                                                   \
-    }
-#define FLAG(name, kind, fallback)                                                                                     \
-    {                                                                                                                  \
-        name, kind, name, fallback                                                                                     \
-    }
+#include <datacake/redis.h>
 
-/* clang-format off */
-const cluster_setting_t cluster_settings[] = {
-    {"maxmemory", KIND_DATASET},
-    {"maxmemory-policy", KIND_DATASET},
-    {"notify-keyspace-events", KIND_DATASET},
-    {"stream-node-max-entries", KIND_DATASET},
-    DATABASE(0), DATABASE(1), DATABASE(2), DATABASE(3), DATABASE(4), DATABASE(5), DATABASE(6), DATABASE(7),
-    DATABASE(8), DATABASE(9), DATABASE(10), DATABASE(11), DATABASE(12), DATABASE(13), DATABASE(14), DATABASE(15),
-    FLAG("backup-to", KIND_BACKUP, ""),
-    FLAG("backup-every", KIND_BACKUP, "24h"),
-    FLAG("backup-keep", KIND_BACKUP, "7"),
-    FLAG("replace-after", KIND_LIVE, "300"),
-    FLAG("max-tombstones", KIND_LIVE, "4000000"),
-    FLAG("max-value-mib", KIND_AT_START, "16"),
-    FLAG("redis-script-timeout-ms", KIND_AT_START, "5000"),
-    FLAG("redis-strong", KIND_AT_START, ""),
-    FLAG("acceptors", KIND_AT_START, "auto"),
-    {PASSWORD_SETTING, KIND_PASSWORD},
-    {"previous-" PASSWORD_SETTING, KIND_PREVIOUS_PASSWORD},
-    {NULL},
-};
-/* clang-format on */
+#define SETTINGS_MAX 48u
+
+/* ---- The list ---------------------------------------------------------------------------------------------------- */
+
+static cluster_setting_t settings[SETTINGS_MAX + 1];
+
+static cluster_setting_t *add_setting(cluster_setting_t *at, const char *name, setting_kind_t kind, const flag_t *flag)
+{
+    assert(at < settings + SETTINGS_MAX && strlen(name) < sizeof at->name);
+    *at = (cluster_setting_t){.kind = kind, .flag = flag};
+    (void)snprintf(at->name, sizeof at->name, "%s", name);
+    return at + 1;
+}
+
+static void derive_settings(void)
+{
+    cluster_setting_t *end = settings;
+    for (const flag_t *flag = serve_flags; flag->name != NULL; flag++) {
+        for (unsigned db = 0; flag->kind == KIND_DATABASE && db < CAKE_REDIS_DBS_MAX; db++) {
+            char name[16];
+            (void)snprintf(name, sizeof name, "db.%u", db);
+            end = add_setting(end, name, flag->kind, flag);
+        }
+        if (flag->kind == KIND_DATASET)
+            end = add_setting(end, flag->redis_names[0], flag->kind, NULL);
+        else if (flag->kind != KIND_NODE && flag->kind != KIND_DATABASE)
+            end = add_setting(end, flag->name, flag->kind, flag);
+    }
+    end = add_setting(end, "stream-node-max-entries", KIND_DATASET, NULL);
+    end = add_setting(end, PASSWORD_SETTING, KIND_PASSWORD, NULL);
+    (void)add_setting(end, "previous-" PASSWORD_SETTING, KIND_PREVIOUS_PASSWORD, NULL);
+}
+
+const cluster_setting_t *cluster_settings(void)
+{
+    static pthread_once_t once = PTHREAD_ONCE_INIT;
+    (void)pthread_once(&once, derive_settings);
+    return settings;
+}
 
 const cluster_setting_t *cluster_setting_find(const char *name)
 {
-    for (const cluster_setting_t *setting = cluster_settings; setting->name != NULL; setting++) {
+    CLUSTER_SETTINGS_FOR_EACH(setting)
+    {
         if (strcmp(setting->name, name) == 0)
             return setting;
     }
@@ -45,7 +58,7 @@ const cluster_setting_t *cluster_setting_find(const char *name)
 
 bool cluster_setting_applies(const cluster_setting_t *setting, const args_t *args)
 {
-    return setting->flag != NULL && (strncmp(setting->flag, "redis-", 6) != 0 || args_has(args, "redis") ||
+    return setting->flag != NULL && (strncmp(setting->flag->name, "redis-", 6) != 0 || args_has(args, "redis") ||
                                      args_has(args, "redis-cluster") || args_has(args, "redis-socket"));
 }
 
@@ -86,10 +99,11 @@ static bool read_database(const cluster_setting_t *setting, const char *const *v
 bool cluster_setting_read(const cluster_setting_t *setting, const args_t *args, text_t *out)
 {
     const char *values[ARGS_VALUES_MAX];
-    const size_t count = args_values(args, setting->flag, values, ARGS_VALUES_MAX);
+    const size_t count = args_values(args, setting->flag->name, values, ARGS_VALUES_MAX);
     if (setting->kind == KIND_DATABASE)
         return read_database(setting, values, count, out);
-    text_add(out, count == 0 ? setting->fallback : is_list(setting) ? values[0] : values[count - 1]);
+    const char *first = is_list(setting) && count > 0 ? values[0] : args_setting(args, setting->flag->name);
+    text_add(out, first != NULL ? first : "");
     for (size_t i = 1; i < count && is_list(setting); i++)
         text_printf(out, " %s", values[i]);
     return count > 0;
@@ -109,7 +123,7 @@ static size_t list_values(merged_flags_t *merged, const cluster_setting_t *setti
 {
     size_t count = 0;
     if (setting->kind == KIND_DATABASE) {
-        const size_t given = args_values(&merged->args, setting->flag, values, ARGS_VALUES_MAX);
+        const size_t given = args_values(&merged->args, setting->flag->name, values, ARGS_VALUES_MAX);
         for (size_t i = 0; i < given; i++) {
             if (mode_of(values[i], database_number(setting)) == NULL)
                 values[count++] = values[i];
@@ -119,7 +133,7 @@ static size_t list_values(merged_flags_t *merged, const cluster_setting_t *setti
         for (size_t len; count < ARGS_VALUES_MAX && (len = strcspn(stored += strspn(stored, " "), " ")) > 0;
              stored += len)
             values[count++] = keep(merged, json_stringn(stored, len));
-    } else if (*stored != '\0' || *setting->fallback != '\0') { /* An empty backup-to turns the flag off. */
+    } else if (*stored != '\0' || setting->flag->fallback != NULL) { /* An empty backup-to turns the flag off. */
         values[count++] = keep(merged, json_string(stored));
     }
     return count;
@@ -129,7 +143,8 @@ int merged_flags_init(merged_flags_t *merged, const args_t *flags, const json_t 
 {
     *merged = (merged_flags_t){*flags, json_array()};
     merged->args.message = message;
-    for (const cluster_setting_t *setting = cluster_settings; setting->name != NULL; setting++) {
+    CLUSTER_SETTINGS_FOR_EACH(setting)
+    {
         const char *value = json_string_value(json_object_get(stored, setting->name)), *values[ARGS_VALUES_MAX + 1];
         if (value == NULL || !cluster_setting_applies(setting, flags))
             continue;
@@ -138,7 +153,7 @@ int merged_flags_init(merged_flags_t *merged, const args_t *flags, const json_t 
             if (values[i] == NULL)
                 return fail(&merged->args, EXIT_OTHER, "out of memory");
         }
-        const int status = args_replace(&merged->args, setting->flag, values, count);
+        const int status = args_replace(&merged->args, setting->flag->name, values, count);
         if (status != 0)
             return status;
     }

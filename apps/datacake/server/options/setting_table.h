@@ -1,36 +1,26 @@
 /* setting_table.h lists the settings that the cluster can store, and merges their stored values into the flags.
  *
- * Most settings are flags of `datacake serve`. A stored value replaces the flag, and the code that reads the flag then
+ * The list is derived from serve_flags.h. A stored value replaces the flag, and the code that reads the flag then
  * also checks and reads the stored value. The stored values are a JSON object whose members are strings. */
 #ifndef DATACAKE_APP_SERVER_OPTIONS_SETTING_TABLE_H
 #define DATACAKE_APP_SERVER_OPTIONS_SETTING_TABLE_H
 
-#include "command.h"
 #include "common/text.h"
+#include "server/options/serve_flags.h"
 
 #define SETTING_VALUE_MAX 1024u
 #define SETTING_HIDDEN    "(hidden)"
-#define PASSWORD_SETTING  "requirepass"
-
-typedef enum setting_kind {
-    KIND_LIVE,             /* The flag changes while the node runs. */
-    KIND_BACKUP,           /* The flag belongs to the backup schedule, which also changes while the node runs. */
-    KIND_AT_START,         /* The flag changes at the next start of each node. */
-    KIND_DATABASE,         /* The setting is one --redis-db. Only its option "sharded" changes while the node runs. */
-    KIND_DATASET,          /* The consistent databases store the value, as they do for CONFIG SET. */
-    KIND_PASSWORD,         /* The stored value is the sealed ring of passwords.h. */
-    KIND_PREVIOUS_PASSWORD /* The setting is the other password of that ring, and exists only during a rotation. */
-} setting_kind_t;
 
 typedef struct cluster_setting {
-    const char *name;
+    char name[32];
     setting_kind_t kind;
-    const char *flag;     /* This pointer is NULL for the last three kinds. */
-    const char *fallback; /* This value applies without the flag. */
+    const flag_t *flag; /* The stored value replaces this flag. The pointer is NULL for the last three kinds. */
 } cluster_setting_t;
 
-/* The last row has no name. */
-extern const cluster_setting_t cluster_settings[];
+/* Returns the list, which ends with an empty name. */
+const cluster_setting_t *cluster_settings(void);
+#define CLUSTER_SETTINGS_FOR_EACH(setting)                                                                             \
+    for (const cluster_setting_t *setting = cluster_settings(); (setting)->name[0] != '\0'; (setting)++)
 
 /* Returns NULL if no setting has the name. */
 const cluster_setting_t *cluster_setting_find(const char *name);

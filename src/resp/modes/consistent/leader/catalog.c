@@ -127,7 +127,7 @@ bool cake__serve_cache_script(cake__runner_t *runner)
     cake__resp_call_t call = cake__call_of(&runner->session, argv, CAKE_COUNT_OF(argv));
     call.db = CAKE__DATASET_CAPABILITIES;
     runner->script.threshold_ms = runner->script_timeout_ms; /* Compiling causes no BUSY errors. */
-    runner->context.script_timeout_ms = (int64_t)runner->script_timeout_ms;
+    runner->context.script_timeout_ms = (int64_t)runner->script.threshold_ms;
     runner->direct.is_full = !cake__runner_evict(runner);
     cake__runner_begin_unit(runner);
     cake__script_cache_only(&call);

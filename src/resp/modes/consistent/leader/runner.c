@@ -470,9 +470,11 @@ static void begin_request(cake__runner_t *runner, const cake__execution_t *execu
     runner->direct.dataset = execution->state;
     runner->is_on_worker = context->phase.is_on_script_thread = execution->is_on_worker;
     /* Every request starts on the event loop thread, which alone may ask for the features. */
-    if (!execution->is_on_worker && runner->max_string_bytes != 0)
+    if (!execution->is_on_worker)
         runner->direct.max_string_bytes =
-            cake__store_understands(context->store, CAKE__FEATURE_BOUNDS) ? runner->max_string_bytes : 0;
+            runner->max_string_bytes != 0 && cake__store_understands(context->store, CAKE__FEATURE_BOUNDS)
+                ? runner->max_string_bytes
+                : 0;
     runner->session.out.max = execution->is_on_worker
                                   ? cake__max_u64(REPLY_MAX, runner->direct.max_string_bytes + CAKE__UNREAD_MAX)
                                   : LOOP_REPLY_MAX;

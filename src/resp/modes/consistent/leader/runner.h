@@ -37,7 +37,7 @@ typedef struct cake__runner {
     cake__session_t session;
     cake__script_ops_t ops; /* The session uses these callbacks (running_script.h). */
     cake__running_script_t script;
-    uint64_t script_timeout_ms; /* No item can lower the time limit of scripts below this value. */
+    _Atomic uint64_t script_timeout_ms; /* No item can lower the time limit of scripts below this value. */
     cake_users_t *users;
     cake__acl_user_t ticket_user; /* The user points into the current item. */
     uint64_t defaults[CAKE__SETTINGS];
