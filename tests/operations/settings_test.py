@@ -250,12 +250,27 @@ def test_limits_change_without_a_restart(cluster: Cluster) -> None:
         change(node, "set", "redis-script-timeout-ms", "70")
         assert "70 ms" in str(consistent("EVAL", spin, 0))
         assert consistent("CONFIG", "SET", "lua-time-limit", 900) == b"OK"
-        change(node, "set", "acceptors", "manual")
+        change(node, "set", "backup-keep", "3")
         assert consistent("CONFIG", "GET", "lua-time-limit")[1] == b"900"
-        assert json.loads(node.run("acceptors", "--json").out)["mode"] == "manual"
         change(node, "unset", "redis-script-timeout-ms")
         assert consistent("CONFIG", "GET", "lua-time-limit")[1] == b"600000"
         assert not any("needs_restart" in setting for setting in settings_of(node).values())
+
+
+def test_a_single_node_starts_and_ends_sharding(cluster: Cluster) -> None:
+    with Redis(cluster, "a") as node:
+        node.on_port().wait_ready()
+        change(node, "set", "db.0", "consistent,sharded", "--timeout", "40")
+        assert b"Database 0 is sharded." in node.run("shards").out
+        change(node, "unset", "db.0", "--timeout", "40")
+        assert b"Database 0 is sharded." not in node.run("shards").out
+
+
+def test_a_stored_mode_lets_the_cluster_choose_its_voters(cluster: Cluster) -> None:
+    first, *_ = (cluster.add("--acceptors", "manual", "--drain-s", "0") for _ in range(3))
+    wait_for("one voter", lambda: first.run("acceptors", "--set", "1").status == 0)
+    change(first, "set", "acceptors", "auto")
+    wait_for("three voters", lambda: len(first.ask("GET", "/acceptors").json()["acceptors"]) == 3)
 
 
 def test_a_stored_value_ends_a_difference_of_flags(cluster: Cluster) -> None:

@@ -19,6 +19,7 @@
 #define MODES_BYTES_MAX 256u
 #define ALL_KEYS_STRONG UINT64_MAX /* This value stands in for the hash of the prefixes in a strong database. */
 #define DISPUTE_TEXT    128u
+#define RETRY_MS        100u
 
 typedef struct {
     uint16_t node_id;
@@ -249,20 +250,19 @@ static void judge_nodes(cake__resp_server_t *server, const node_modes_t *nodes, 
     cake__executor_avoid_leading(&server->consistent.home.executor, lacks_db);
 }
 
-static void on_membership(void *arg, cake_membership_kind_t kind, const cake_member_t *changed)
+static void compare_modes(void *arg)
 {
     cake__resp_server_t *server = arg;
     cake_node_t *node = server->store->node;
-    cake_member_t *members;
+    cake_member_t *members = NULL;
     size_t member_count, count = 0;
-    if (kind == CAKE_MEMBER_LEFT)
-        cake__sentinel_note_failure(server, changed);
     if (!server->modes.is_published)
         (void)publish_modes(server);
-    if (cake_node_members(node, &members, &member_count) != 0)
-        return;
-    node_modes_t *nodes = cake__calloc(server->alloc, member_count + 1, sizeof *nodes);
-    if (nodes != NULL) {
+    const int err = cake_node_members(node, &members, &member_count);
+    node_modes_t *nodes = err == 0 ? cake__calloc(server->alloc, member_count + 1, sizeof *nodes) : NULL;
+    if (nodes == NULL) {
+        cake__timer_arm_ms(server->store->env, &server->modes.retry, RETRY_MS);
+    } else {
         nodes[count++] = own_modes(server);
         for (const cake_member_t *member = members; member < members + member_count; member++) {
             if (!member->is_self && member->status != CAKE_DEAD && member->status != CAKE_LEFT)
@@ -274,19 +274,28 @@ static void on_membership(void *arg, cake_membership_kind_t kind, const cake_mem
     cake_members_free(members);
 }
 
+static void on_membership(void *server, cake_membership_kind_t kind, const cake_member_t *changed)
+{
+    if (kind == CAKE_MEMBER_LEFT)
+        cake__sentinel_note_failure(server, changed);
+    compare_modes(server);
+}
+
 typedef struct {
     cake__resp_server_t *server;
     uint32_t sharded_dbs;
 } sharding_request_t;
 
-/* Publishing the modes is a change of the membership, so every node judges them again. */
+/* The other nodes see the published modes as a change of the membership, but this node gets no such event. */
 static int set_sharded(void *arg)
 {
     const sharding_request_t *request = arg;
     cake__consistent_t *consistent = &request->server->consistent;
     CAKE_ASSERT((request->sharded_dbs & ~consistent->dbs) == 0);
     consistent->sharding.option_dbs = request->sharded_dbs;
-    return publish_modes(request->server);
+    const int err = publish_modes(request->server);
+    compare_modes(request->server);
+    return err;
 }
 
 int cake__redis_set_sharded(cake_redis_t *redis, uint32_t sharded_dbs)
@@ -315,6 +324,7 @@ static void warn_of_hidden_keys(cake__resp_server_t *server)
 
 int cake__mode_check_start(cake__resp_server_t *server)
 {
+    server->modes.retry = CAKE_TIMER_INIT(compare_modes, server);
     warn_of_hidden_keys(server);
     int err = hash_prefixes(&server->strong.prefixes, &server->modes.prefixes_hash);
     if (err == 0)
@@ -332,6 +342,7 @@ void cake__mode_check_stop(cake__resp_server_t *server)
 {
     cake_watch_stop(server->modes.watch);
     server->modes.watch = NULL;
+    server->store->env->ops->timer_cancel(server->store->env, &server->modes.retry);
     if (server->modes.is_published)
         (void)cake_node_publish(server->store->node, MODES_NAME, NULL, 0);
 }

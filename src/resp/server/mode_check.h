@@ -20,6 +20,7 @@ struct cake__resp_server;
 
 typedef struct cake__mode_check {
     cake_watch_t *watch;
+    cake_timer_t retry; /* The timer runs after a comparison has failed for lack of memory. */
     /* Each element is the ID of a node whose mode overrules this node's mode of the database, or 0. The event loop
      * writes the array, and steps read it. */
     _Atomic uint16_t overruled_by[CAKE_REDIS_DBS_MAX];

@@ -10,6 +10,7 @@
 typedef struct trio {
     voting_t voting;
     client_t clients[4];
+    cake_redis_t *ports[4];
 } trio_t;
 
 static int open_trio(void **state)
@@ -22,7 +23,7 @@ static int open_trio(void **state)
         options.registers = trio->voting.nodes[id].registers;
         options.strong_prefixes = prefixes;
         options.strong_prefix_count = CAKE_COUNT_OF(prefixes);
-        (void)cluster_answer_with(&trio->voting.cluster, id, options);
+        trio->ports[id] = cluster_answer_with(&trio->voting.cluster, id, options);
         client_open(&trio->clients[id], &trio->voting.cluster, id);
         assert_answer(&trio->clients[id], "SELECT 4", OK);
     }
@@ -57,6 +58,22 @@ static void a_node_with_other_strong_keys_rejects_commands(void **state)
         assert_contains(&trio->clients[3], "GET lock:a", differs ? "-MISCONF database 0 has other strong keys" : NIL);
     }
     assert_answer(&trio->clients[1], "GET lock:a", NIL);
+}
+
+/* Each round makes up a verdict, which the next comparison must correct whichever allocation fails. */
+static void modes_are_compared_again_after_a_failed_allocation(void **state)
+{
+    trio_t *trio = *state;
+    cluster_t *cluster = &trio->voting.cluster;
+    cake__resp_server_t *server = (cake__resp_server_t *)trio->ports[3];
+    cake__world_run_for(cluster->world, 3000 * CAKE_NS_PER_MS);
+    for (unsigned nth = 1; nth <= 6; nth++) {
+        atomic_store(&server->modes.overruled_by[0], 1);
+        cake__host_fail_alloc(cluster->members[3].host, nth, false);
+        const int err = cake__redis_set_sharded(trio->ports[3], 0);
+        cake__world_run_for(cluster->world, 1000 * CAKE_NS_PER_MS);
+        assert_true(err != 0 || cake__overruled_dbs(server) == 0);
+    }
 }
 
 static client_t *on(void **state, int id)
@@ -359,6 +376,7 @@ int main(void)
         ON_THREE(plain_commands_are_one_call_each),
         ON_THREE(of_two_nodes_one_gets_the_lock),
         ON_THREE(a_node_with_other_strong_keys_rejects_commands),
+        ON_THREE(modes_are_compared_again_after_a_failed_allocation),
         ON_THREE(incr_gives_each_number_once),
         ON_THREE(scripts_and_transactions_run_again_when_overtaken),
         ON_THREE(a_lease_ends_late_never_early),
