@@ -221,7 +221,7 @@ cake_module(apps/datacake/server/http SEES common input flags httpd diagnosis op
 cake_module(apps/datacake/server/admin SEES common flags httpd backup diagnosis options metrics conversion http)
 cake_module(apps/datacake/server SEES common input flags httpd client backup server/options server/metrics
             conversion server/http server/admin)
-cake_module(apps/datacake/redis_server SEES common input flags backup server)
+cake_module(apps/datacake/redis_server SEES common input flags backup server server/options)
 cake_module(apps/datacake/cli SEES common input flags client migration backup diagnosis)
 cake_module(apps/datacake/manual SEES common flags)
 cake_module(apps/datacake SEES common flags migration server redis_server cli manual)

@@ -12,7 +12,6 @@
 #include "server/acl_file.h"
 #include "server/log_file.h"
 #include "server/options/passwords.h"
-#include "server/options/serve_flags.h"
 
 /* A zeroed struct changes nothing. The caller owns all members. */
 typedef struct server_front {

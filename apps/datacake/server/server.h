@@ -1,8 +1,8 @@
 /* server.h declares the state of `datacake serve`, which five files share:
  *
- *   serve_settings.c  reads the flags                      serve.c          opens and closes the parts
- *   serve_cluster.c   applies the settings of the cluster  serve_signals.c  runs until a signal
- *   serve_passwords.c applies the passwords */
+ *   serve_settings.c   reads the flags                      serve.c          opens and closes the parts
+ *   serve_cluster.c    applies the settings of the cluster  serve_signals.c  runs until a signal
+ *   serve_passwords.c  applies the passwords */
 #ifndef DATACAKE_SERVER_SERVER_H
 #define DATACAKE_SERVER_SERVER_H
 
@@ -93,6 +93,7 @@ int server_fail_duplicate(server_t *server);
 int server_run(server_t *server, const sigset_t *signals);
 
 /* The next five functions return 0 or an error. */
+
 /* Derives the cluster keys, the users and the ACL rules from settings.ring. */
 int server_expand_ring(server_t *server);
 /* Does the same for a running node, and passes the results to its ports. */
