@@ -248,6 +248,8 @@ def test_limits_change_without_a_restart(cluster: Cluster) -> None:
         assert stores(large) == [False] * 3 and isinstance(consistent("SETRANGE", "c", len(huge), "x"), RuntimeError)
 
         change(node, "set", "redis-script-timeout-ms", "70")
+        assert settings_of(node)["redis-script-timeout-ms"]["configured"] == "600000"
+        node.wait_log('the cluster has stored redis-script-timeout-ms as "70"')
         assert "70 ms" in str(consistent("EVAL", spin, 0))
         assert consistent("CONFIG", "SET", "lua-time-limit", 900) == b"OK"
         change(node, "set", "backup-keep", "3")

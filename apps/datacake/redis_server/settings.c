@@ -78,6 +78,15 @@ static void translate_port_values(launch_t *launch)
     }
 }
 
+/* Redis never aborts a script, so lua-time-limit can only raise the time after which Datacake does. */
+static void translate_script_timeout(launch_t *launch)
+{
+    const flag_t *flag = serve_flag_find("redis-script-timeout-ms");
+    const uint64_t limit_ms = server_front_lua_time_limit(&launch->front);
+    if (limit_ms > strtoull(flag->fallback, NULL, 10))
+        launch_default(launch, flag->name, "%llu", (unsigned long long)limit_ms);
+}
+
 static bool is_nonzero(const launch_t *launch, setting_t setting)
 {
     const char *value = redis_conf_get(&launch->conf, setting, "0");
@@ -148,6 +157,7 @@ int launch_translate_settings(launch_t *launch)
     /* Redis counts its main thread among the I/O threads. */
     translate_number(launch, SETTING_IO_THREADS, "redis-io-threads", 1);
     translate_port_values(launch);
+    translate_script_timeout(launch);
     launch->front.log_file.path = launch_path(launch, SETTING_LOGFILE);
     translate_path(launch, SETTING_UNIXSOCKET, "redis-socket");
     if (args_has(&launch->args, "redis-socket") && is_nonzero(launch, SETTING_UNIXSOCKETPERM))

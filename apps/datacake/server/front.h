@@ -42,6 +42,9 @@ bool server_front_set_password(server_front_t *front, const char *password);
 /* Returns whether the ACL rules give the user "default" other credentials than requirepass. */
 bool server_front_has_fixed_password(const server_front_t *front);
 
+/* Returns the last lua-time-limit or busy-reply-threshold among the values for the Redis port, or 0. */
+uint64_t server_front_lua_time_limit(const server_front_t *front);
+
 /* Runs the server until a signal stops it, and returns the exit status. The caller has already read --config. */
 int server_serve(const args_t *given, server_front_t *front);
 

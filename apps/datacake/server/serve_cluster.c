@@ -10,6 +10,7 @@
 
 #include <xxhash.h>
 
+#define SCRIPT_TIMEOUT "redis-script-timeout-ms"
 #define LOST_PASSWORD                                                                                                  \
     "the cluster has stored a password that this node does not know, so the node uses its own; restart it with the "   \
     "current requirepass, or replace a lost one with datacake config set requirepass"
@@ -175,17 +176,23 @@ static bool check_values(void *arg, const cluster_setting_t *setting, const json
 
 /* ---- The running node -------------------------------------------------------------------------------------------- */
 
+uint64_t server_front_lua_time_limit(const server_front_t *front)
+{
+    uint64_t limit_ms = 0;
+    for (const cake__redis_value_t *value = front->redis.values; value < front->redis.values + front->redis.value_count;
+         value++) {
+        if (serve_flag_of_directive(value->setting->name) == serve_flag_find(SCRIPT_TIMEOUT))
+            limit_ms = strtoull(value->text, NULL, 10);
+    }
+    return limit_ms;
+}
+
 /* A stored script timeout also overrides the lua-time-limit of a redis.conf. */
 static uint64_t find_lua_time_limit(const server_t *server, const server_t *candidate, const json_t *values)
 {
-    const flag_t *flag = serve_flag_find("redis-script-timeout-ms");
-    const cake__redis_extras_t *extras = &server->front->redis;
-    uint64_t limit_ms = candidate->redis.script_timeout_ms;
-    for (size_t i = 0; i < extras->value_count && json_object_get(values, flag->name) == NULL; i++) {
-        if (serve_flag_of_directive(extras->values[i].setting->name) == flag)
-            limit_ms = strtoull(extras->values[i].text, NULL, 10);
-    }
-    return limit_ms;
+    const uint64_t configured_ms = server_front_lua_time_limit(server->front);
+    const bool is_stored = json_object_get(values, SCRIPT_TIMEOUT) != NULL;
+    return is_stored || configured_ms == 0 ? candidate->redis.script_timeout_ms : configured_ms;
 }
 
 /* The change of another setting must not undo a CONFIG SET lua-time-limit. */
@@ -229,6 +236,19 @@ static int apply_flags(server_t *server, const server_t *candidate, const json_t
     return err;
 }
 
+static void log_changes(const server_t *server, const json_t *before, const json_t *after)
+{
+    CLUSTER_SETTINGS_FOR_EACH(setting)
+    {
+        const json_t *old = json_object_get(before, setting->name), *value = json_object_get(after, setting->name);
+        if (old != NULL && value == NULL)
+            log_line(&server->log, CAKE_LOG_INFO, "the cluster no longer stores %s", setting->name);
+        else if (json_is_string(value) && !json_equal(old, value))
+            log_line(&server->log, CAKE_LOG_INFO, "the cluster has stored %s as \"%s\"", setting->name,
+                     setting->flag != NULL ? json_string_value(value) : SETTING_HIDDEN);
+    }
+}
+
 /* The file comes first, so that no restart takes back what the node has done. A value that this node cannot honor does
  * not hold up the cluster: the node keeps its previous flags, and reports the problem. Takes next->values over. */
 static int apply_revision(server_t *server, stored_settings_t *next)
@@ -251,7 +271,9 @@ static int apply_revision(server_t *server, stored_settings_t *next)
     if (err == 0 && server->is_ring_due && (err = server_apply_ring(server)) == 0)
         server->is_ring_due = false;
     explicit_bzero(&ring, sizeof ring);
-    if (err != 0)
+    if (err == 0)
+        log_changes(server, settings->applied.values, next->values);
+    else
         (void)snprintf(problem, sizeof problem, "cannot store and apply the newest settings: %s", cake_strerror(err));
     pthread_mutex_lock(&settings->lock);
     (void)snprintf(settings->problem, sizeof settings->problem, "%s", knows_password ? problem : LOST_PASSWORD);

@@ -135,11 +135,12 @@ struct cake__resp_context {
     int64_t cached_max;   /* CLIENT TRACKING remembers at most this many keys. */
     cake__statistics_t statistics;
     struct cake__scripts *scripts; /* The first script creates the Lua state. */
-    int64_t script_timeout_ms;
-    uint64_t max_string_bytes; /* This limit of the consistent databases exceeds that of the store, or is 0. */
-    uint32_t fenced_dbs;       /* Bit N is set if database N has a fence. Only the runner's context knows the fences. */
-    const char *event_alias;   /* Unless it is NULL, this name replaces the keyspace events "del" and "restore". */
-    uint16_t event_origin;     /* The origin of keyspace events is 0 unless database 0 is sharded. */
+    /* The event loop may change the next two limits while a step runs. */
+    _Atomic int64_t script_timeout_ms;
+    _Atomic uint64_t max_string_bytes; /* This limit of the consistent databases exceeds that of the store, or is 0. */
+    uint32_t fenced_dbs;     /* Bit N is set if database N has a fence. Only the runner's context knows the fences. */
+    const char *event_alias; /* Unless it is NULL, this name replaces the keyspace events "del" and "restore". */
+    uint16_t event_origin;   /* The origin of keyspace events is 0 unless database 0 is sharded. */
     cake__txn_t txn;
     cake__txn_t *current_txn;   /* Commands use this transaction. Only a step makes it differ from `txn`. */
     cake__txn_t overtaking_txn; /* Reads use this transaction while a step is being written. */

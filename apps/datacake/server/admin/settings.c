@@ -77,10 +77,11 @@ static int change_setting(request_t *request, char why[ARGS_MESSAGE_MAX])
     const char *value = request->method == METHOD_DELETE ? NULL : request->body.len == 0 ? "" : request->body.data;
     const int err = setting->kind == KIND_DATASET ? change_dataset(&request->http->options, setting->name, value, why)
                                                   : settings_change(request->http, setting, value, why);
+    const bool shows_value = value != NULL && setting->kind == KIND_DATASET; /* Each node logs the other values. */
     if (err == 0)
-        log_line(request->http->options.log, CAKE_LOG_INFO, "%s has %s the setting %s",
+        log_line(request->http->options.log, CAKE_LOG_INFO, "%s has %s the setting %s%s%s",
                  request->user != NULL ? cake_user_name(request->user) : "a client", value != NULL ? "set" : "unset",
-                 setting->name);
+                 setting->name, shows_value ? " to " : "", shows_value ? value : "");
     return err;
 }
 

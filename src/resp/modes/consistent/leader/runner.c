@@ -394,7 +394,8 @@ static bool run_for_client(cake__runner_t *runner, const cake__item_t *item)
     cake__session_t *session = &runner->session;
     const cake__reply_t reply = {&session->out, session->protocol = item->protocol};
     bool has_run = true;
-    context->script_timeout_ms = (int64_t)cake__max_u64(item->script_timeout_ms, runner->script_timeout_ms);
+    const uint64_t limit_ms = cake__max_u64(item->script_timeout_ms, runner->script_timeout_ms);
+    atomic_store_explicit(&context->script_timeout_ms, (int64_t)limit_ms, memory_order_relaxed);
     runner->script.threshold_ms = item->script_timeout_ms;
     if (item->user.len > 0) {
         session->access.user = cake__acl_read_ticket(item->user, &runner->ticket_user) ? &runner->ticket_user : NULL;
