@@ -72,7 +72,7 @@ static int write_batch(const restore_t *restore)
     const key_batch_t *batch = &destination->batch;
     allow_interruption(false);
     const int status = destination->ops->write(destination);
-    for (size_t i = 0; status != 0 && i < batch->count; i++) {
+    for (size_t i = 0; status != 0 && !destination->has_atomic_keys && i < batch->count; i++) {
         const batch_key_t *key = &batch->keys[i];
         if ((key->type != CAKE_RDB_STRING || key->is_counter) && (!key->exists || destination->replaces))
             print_key(stderr, "possibly incomplete:", batch, i);

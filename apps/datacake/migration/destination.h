@@ -21,6 +21,7 @@ typedef struct batch_key {
     bool is_counter;
     uint64_t expires_ms;
     bool exists;
+    size_t largest_len; /* The largest value among the elements has this many bytes. A destination may set it. */
 } batch_key_t;
 
 /* A key is never divided between batches. */
@@ -64,6 +65,7 @@ struct destination {
     const destination_ops_t *ops;
     const args_t *args;
     bool replaces;
+    bool has_atomic_keys; /* A failed write leaves no key incomplete. */
     key_batch_t batch;
     uint64_t overtaken; /* Clients have created this many keys between the probe and the write, and have kept them. */
 };

@@ -5,6 +5,7 @@
 #include "common/json_fields.h"
 #include "common/lines.h"
 #include "migration/register_copy.h"
+#include "redis_client/problem.h"
 
 #include <stdlib.h>
 
@@ -17,6 +18,7 @@ typedef struct {
     const char *keyspace;
     bool has_registers;
     text_t path, body;
+    uint64_t value_max; /* The value is 0 until the first check. */
 } keyspace_t;
 
 static line_kind_t kind_of(const batch_key_t *key)
@@ -53,7 +55,7 @@ static int request(keyspace_t *keyspace, const char *method, const text_t *body,
 static int add_element(destination_t *destination, bool is_first, const cake_rdb_element_t *element)
 {
     key_batch_t *batch = &destination->batch;
-    const batch_key_t *key = &batch->keys[batch->count - 1];
+    batch_key_t *key = &batch->keys[batch->count - 1];
     line_t line = {.kind = kind_of(key),
                    .key = batch_name(batch, batch->count - 1),
                    .name = element->name,
@@ -61,6 +63,7 @@ static int add_element(destination_t *destination, bool is_first, const cake_rdb
                    .score = element->score,
                    .expires_ms = element->expires_ms};
     (void)is_first;
+    key->largest_len = element->value.len > key->largest_len ? element->value.len : key->largest_len;
     if (key->is_counter)
         (void)read_integer(element->value.data, element->value.len, &line.number);
     if (((keyspace_t *)destination)->has_registers)
@@ -148,6 +151,50 @@ static int probe_batch(destination_t *destination)
     }
     text_free(&last);
     return status;
+}
+
+/* ---- Checking ---------------------------------------------------------------------------------------------------- */
+
+static int read_value_limit(keyspace_t *keyspace)
+{
+    response_t response;
+    uint64_t mib = 0;
+    text_clear(&keyspace->path);
+    text_add(&keyspace->path, "/cluster/settings");
+    const int status = request(keyspace, "GET", &TEXT_INIT(0), &response);
+    json_t *root = status != 0 ? NULL : json_loadb(response.body.data, response.body.len, 0, NULL);
+    const json_t *settings = json_object_get(root, "settings");
+    for (size_t i = 0; i < json_array_size(settings); i++) {
+        const json_t *setting = json_array_get(settings, i);
+        if (strcmp(text_of(setting, "name"), "max-value-mib") == 0)
+            (void)args_read_number("-mib", text_of(setting, "value"), 1, UINT32_MAX, &mib);
+    }
+    json_decref(root);
+    response_free(&response);
+    keyspace->value_max = mib << 20;
+    return status != 0 || mib != 0 ? status
+                                   : fail(keyspace->base.args, EXIT_OTHER, "the node has not reported max-value-mib");
+}
+
+/* Every node accepts a value of 1 MiB. A rejected element would leave its collection cleared. */
+static int check_lines(destination_t *destination)
+{
+    keyspace_t *keyspace = (keyspace_t *)destination;
+    const key_batch_t *batch = &destination->batch;
+    for (size_t i = 0; i < batch->count; i++) {
+        const batch_key_t *key = &batch->keys[i];
+        if (key->largest_len <= 1u << 20 || (key->exists && !destination->replaces))
+            continue;
+        const int status = keyspace->value_max == 0 ? read_value_limit(keyspace) : 0;
+        if (status != 0)
+            return status;
+        if (key->largest_len > keyspace->value_max)
+            return fail(destination->args, EXIT_OTHER,
+                        "key %s has a value of %zu bytes, but the node accepts at most %llu; raise that limit with "
+                        "datacake config set max-value-mib N",
+                        QUOTED(batch_name(batch, i)), key->largest_len, (unsigned long long)keyspace->value_max);
+    }
+    return 0;
 }
 
 /* ---- Writing ----------------------------------------------------------------------------------------------------- */
@@ -243,7 +290,7 @@ static void close_keyspace(destination_t *destination)
 
 int destination_open_keyspace(const args_t *args, const char *name, bool has_registers, destination_t **out)
 {
-    static const destination_ops_t lines = {true, add_element, probe_batch, NULL, write_lines, close_keyspace};
+    static const destination_ops_t lines = {true, add_element, probe_batch, check_lines, write_lines, close_keyspace};
     static const destination_ops_t registers = {true, add_element, probe_batch, NULL, write_registers, close_keyspace};
     keyspace_t *keyspace = calloc(1, sizeof *keyspace);
     if (keyspace == NULL)

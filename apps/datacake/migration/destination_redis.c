@@ -16,6 +16,9 @@ typedef struct {
     loader_t loader;
     cake_rdb_writer_t *writer; /* The writer is NULL between batches. */
     size_t read_at;
+    data_size_t size;    /* The checked keys have this size. */
+    uint64_t room_bytes; /* The database had this much room below maxmemory at the first check. */
+    bool knows_room;
     size_t answered; /* This many keys of the batch have been probed. */
 } database_t;
 
@@ -99,7 +102,6 @@ static int load_batch(database_t *database, bool writes)
     const key_batch_t *batch = &database->base.batch;
     cake_rdb_reader_t *reader = NULL;
     cake_rdb_record_t record;
-    data_size_t size = {0};
     database->read_at = 0;
     int err = cake_rdb_reader_open(take_bytes, database, NULL, &reader);
     for (size_t i = 0; err == 0 && i < batch->count;) {
@@ -107,15 +109,42 @@ static int load_batch(database_t *database, bool writes)
             continue;
         if (!batch->keys[i++].exists || database->base.replaces)
             err = writes ? loader_read(&database->loader, reader, &record)
-                         : loader_check(database->loader.target, reader, &record, &size);
+                         : loader_check(database->loader.target, reader, &record, &database->size);
     }
     cake_rdb_reader_close(reader);
     return report(database, err);
 }
 
+static bool read_room(database_t *database)
+{
+    target_t *target = database->loader.target;
+    if (!target_select(target, database->db) || !link_call(&target->link, WORDS(WORD("INFO"), WORD("memory"))))
+        return false;
+    const uint64_t limit = strtoull(info_field(target->link.reply, "maxmemory"), NULL, 10);
+    const uint64_t used = strtoull(info_field(target->link.reply, "used_memory"), NULL, 10);
+    database->room_bytes = limit == 0 ? UINT64_MAX : limit > used ? limit - used : 0;
+    database->knows_room = true;
+    return true;
+}
+
+/* The estimate ignores the overhead, the values that are replaced, and the room on the other nodes of a sharded
+ * database. The user can therefore override it. */
 static int check_batch(destination_t *destination)
 {
-    return load_batch((database_t *)destination, false);
+    database_t *database = (database_t *)destination;
+    if (!database->knows_room && !read_room(database))
+        return report(database, CAKE_ECANCELED);
+    const int status = load_batch(database, false);
+    if (status != 0 || database->size.bytes <= database->room_bytes)
+        return status;
+    const unsigned long long room_bytes = database->room_bytes;
+    const bool is_confirmed = args_has(destination->args, "confirm");
+    database->room_bytes = UINT64_MAX;
+    return fail(destination->args, is_confirmed ? 0 : EXIT_USAGE,
+                "%sthe keys have more than the %llu bytes that are free below maxmemory, so the restore may fail or "
+                "evict other keys%s",
+                is_confirmed ? "warning: " : "", room_bytes,
+                is_confirmed ? "" : "; raise the limit with datacake config set maxmemory SIZE, or add --confirm");
 }
 
 static int write_batch(destination_t *destination)
@@ -124,6 +153,8 @@ static int write_batch(destination_t *destination)
     loader_t *loader = &database->loader;
     loader->keeps_existing = !destination->replaces;
     const int status = load_batch(database, true);
+    if (status != 0)
+        loader_abandon(loader);
     if (status == 0 && !(loader_flush(loader) && target_drain(loader->target)))
         return report(database, CAKE_ECANCELED);
     destination->overtaken = loader->kept;
@@ -154,6 +185,7 @@ int destination_open_database(const args_t *args, unsigned db, destination_t **o
     if (!target_open(&database->addresses, &database->problem, &database->loader.target) ||
         !loader_check_db(database->loader.target, db))
         return report(database, CAKE_ECANCELED);
+    database->base.has_atomic_keys = target_mode(database->loader.target, db) == DB_CONSISTENT;
     const uint64_t value_max = database->loader.target->value_max;
     database->loader.atomic_bytes = value_max < ATOMIC_BYTES ? (size_t)value_max : ATOMIC_BYTES;
     return 0;

@@ -2,6 +2,8 @@
 
 #include <stdio.h>
 
+#include <datacake/redis.h>
+
 #include "redis_client/redis_types.h"
 
 #define ARGUMENTS_MAX   1000u
@@ -19,6 +21,7 @@ void loader_free(loader_t *loader)
     text_free(&loader->elements.bytes);
     text_free(&loader->strings.bytes);
     text_free(&loader->group);
+    text_free(&loader->staged);
     sorter_free(&loader->members);
     sorter_free(&loader->small_keys);
 }
@@ -70,7 +73,7 @@ bool loader_check_size(target_t *target, const cake_rdb_record_t *key, size_t le
     return len <= target->value_max ||
            problem_set(target->problem, PROBLEM_FATAL,
                        "key %s in database %u has a value of %zu bytes, but the node accepts at most %llu; raise "
-                       "--max-value-mib on the nodes, or delete the key in Redis",
+                       "--max-value-mib with datacake config set max-value-mib N, or leave the key out",
                        QUOTED(key->name), key->db, len, (unsigned long long)target->value_max);
 }
 
@@ -374,6 +377,65 @@ static bool key_end(loader_t *loader)
             target_write(loader->target, key->db, WORDS(WORD("PEXPIREAT"), key->name, NUMBER(key->expires_ms))));
 }
 
+static int elements_read(loader_t *loader, cake_rdb_reader_t *reader, const cake_rdb_record_t *key)
+{
+    const int err = key_begin(loader, key) ? cake_rdb_read_value(reader, on_element, loader) : CAKE_ECANCELED;
+    return err != 0 ? err : as_error(key_end(loader));
+}
+
+/* The hash tag puts the name into the slot of the key. A repeated run chooses the same name, and so deletes a remnant. */
+static void name_staged_key(text_t *staged, cake_slice_t name)
+{
+    const unsigned slot = cake_redis_slot(name);
+    char tag[NUMBER_TEXT_MAX] = "0";
+    for (unsigned number = 1; cake_redis_slot(WORD(tag)) != slot; number++)
+        snprintf(tag, sizeof tag, "%u", number);
+    text_printf(staged, "datacake-restore:{%s}:", tag);
+    text_append(staged, name.data, name.len);
+}
+
+/* The temporary key is gone if the key has expired meanwhile. */
+static bool on_renamed(void *arg, target_reply_t *answered)
+{
+    loader_t *loader = arg;
+    const redisReply *reply = answered->reply;
+    loader->kept += reply->type == REDIS_REPLY_INTEGER && reply->integer == 0;
+    const bool has_expired = loader->key->expires_ms != 0 && reply_has_code(reply, "ERR") &&
+                             strstr(reply_text(reply), "no such key") != NULL;
+    return has_expired || target_require_success(loader->target, answered);
+}
+
+/* The key keeps its old value unless all elements have been written. */
+static int staged_read(loader_t *loader, cake_rdb_reader_t *reader, const cake_rdb_record_t *key)
+{
+    target_t *target = loader->target;
+    cake_rdb_record_t staged = *key;
+    name_staged_key(&loader->staged, key->name);
+    if (loader->staged.failed)
+        return CAKE_ENOMEM;
+    staged.name = (cake_slice_t){loader->staged.data, loader->staged.len};
+    int err = elements_read(loader, reader, &staged);
+    if (err == 0)
+        err = as_error(target_drain(target) &&
+                       target_send(target, key->db,
+                                   WORDS(WORD(loader->keeps_existing ? "RENAMENX" : "RENAME"), staged.name, key->name),
+                                   on_renamed, loader) &&
+                       loader_delete(target, key->db, staged.name) && target_drain(target));
+    loader->staged_db = key->db;
+    loader->key = NULL;
+    if (err == 0)
+        text_clear(&loader->staged);
+    return err;
+}
+
+void loader_abandon(loader_t *loader)
+{
+    const cake_slice_t name = {loader->staged.data, loader->staged.len};
+    if (name.len > 0 && !loader->staged.failed)
+        (void)(target_reconnect(loader->target) && loader_delete(loader->target, loader->staged_db, name) &&
+               target_drain(loader->target));
+}
+
 /* Returns the size up to which a value is sent with RESTORE. */
 static size_t dump_limit(const loader_t *loader, const cake_rdb_record_t *key)
 {
@@ -393,8 +455,8 @@ int loader_read(loader_t *loader, cake_rdb_reader_t *reader, const cake_rdb_reco
         return err;
     if (dump.len > 0)
         return as_error(whole_key_write(loader, key, dump, true));
-    err = key_begin(loader, key) ? cake_rdb_read_value(reader, on_element, loader) : CAKE_ECANCELED;
-    return err != 0 ? err : as_error(key_end(loader));
+    return limit != 0 && loader->atomic_bytes != 0 ? staged_read(loader, reader, key)
+                                                   : elements_read(loader, reader, key);
 }
 
 bool loader_restore(loader_t *loader, const cake_rdb_record_t *key, cake_slice_t dump)

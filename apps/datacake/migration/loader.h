@@ -33,9 +33,12 @@ typedef struct loader {
     argument_list_t strings;      /* These are the arguments of MSET for the small keys. */
     text_t group;                 /* This is the name of the current consumer group. */
     bool has_entries;             /* The current stream has received an entry. */
-    data_size_t *size;            /* loader_check adds the elements to this size. */
+    text_t staged;                /* A temporary key with this name may exist, unless the text is empty. */
+    unsigned staged_db;
+    data_size_t *size; /* loader_check adds the elements to this size. */
     /* The caller may set the next two members. A consistent database then receives a value up to this size with one
-     * RESTORE, and a key that one command writes is left alone if it exists, except in the mode data. */
+     * RESTORE, and a larger value under a temporary name first. A key that appears in one step is left alone if it
+     * exists, except in the mode data. */
     size_t atomic_bytes;
     bool keeps_existing;
     uint64_t kept; /* This many keys have been left alone. */
@@ -56,6 +59,9 @@ bool loader_check_size(target_t *target, const cake_rdb_record_t *key, size_t le
  * otherwise the result of the reader. loader_check only checks that the target can hold the key, and measures it. */
 int loader_check(target_t *target, cake_rdb_reader_t *reader, const cake_rdb_record_t *key, data_size_t *size);
 int loader_read(loader_t *loader, cake_rdb_reader_t *reader, const cake_rdb_record_t *key);
+
+/* After a failure of loader_read, tries to delete its temporary key. The function may overwrite the problem. */
+void loader_abandon(loader_t *loader);
 
 /* Replaces a key with the value of a DUMP payload. */
 bool loader_restore(loader_t *loader, const cake_rdb_record_t *key, cake_slice_t dump);
