@@ -281,9 +281,17 @@ static void on_written(const cake_register_result_t *result, void *arg)
         replica->next_poll_ns = 0;
     cake__buf_free(&change->proposal);
     change->stage = result->err == 0 ? CAKE__CONFIG_SPREADING : CAKE__CONFIG_QUEUED;
-    if (replica->is_closed || (result->err != 0 && result->err != CAKE_ECONFLICT))
-        finish(replica, change, result->err == 0 ? CAKE_EUNCERTAIN : result->err);
+    if (result->err != 0 && result->err != CAKE_ECONFLICT)
+        finish(replica, change, result->err);
+    else if (replica->is_closed)
+        finish(replica, change, result->err == 0 ? CAKE_EUNCERTAIN : CAKE_ECLOSED);
     cake__config_end_callback(replica);
+}
+
+static cake_register_request_t put_request(uint64_t version, cake_slice_t bytes)
+{
+    return (cake_register_request_t){
+        .verb = CAKE_REGISTER_PUT, .condition = CAKE_REGISTER_IF_VERSION, .expected = version, .value = bytes};
 }
 
 /* The register had this version, and this node's copy is at least as new as the register's. */
@@ -295,10 +303,7 @@ static void propose(cake__config_replica_t *replica, cake__config_change_t *chan
         cake__max_u64((base >> NODE_ID_BITS) + 1, now_ms) << NODE_ID_BITS | cake_node_id(replica->store->node);
     change->proposal = (cake__buf_t){.alloc = replica->alloc};
     int err = replica->kind->edit(change, &change->proposal);
-    const cake_register_request_t request = {.verb = CAKE_REGISTER_PUT,
-                                             .condition = CAKE_REGISTER_IF_VERSION,
-                                             .expected = version,
-                                             .value = cake__buf_slice(&change->proposal)};
+    const cake_register_request_t request = put_request(version, cake__buf_slice(&change->proposal));
     if (err == 0 && request.value.len == 0) {
         change->stage = CAKE__CONFIG_SPREADING; /* An earlier attempt of the client may not have reached every node. */
         change->revision = base;
@@ -310,11 +315,20 @@ static void propose(cake__config_replica_t *replica, cake__config_change_t *chan
         finish(replica, change, err);
 }
 
+/* After a failure, the next read of the register leads to another attempt. */
+static void on_written_back(const cake_register_result_t *result, void *replica)
+{
+    (void)end_register_call(replica);
+    cake_doc_free(result->doc);
+    cake__config_end_callback(replica);
+}
+
 static void on_read(const cake_register_result_t *result, void *arg)
 {
     cake__config_replica_t *replica = arg;
     cake__config_change_t *change = end_register_call(replica);
     const uint64_t version = result->doc == NULL ? 0 : result->version;
+    const uint64_t revision = result->doc == NULL ? 0 : cake__config_revision(cake_doc_value(result->doc));
     int err = result->err == CAKE_ENOTFOUND ? 0 : result->err == CAKE_EUNCERTAIN ? CAKE_ENOTENOUGHNODES : result->err;
     if (result->doc != NULL)
         err = adopt(replica, cake_doc_value(result->doc));
@@ -328,6 +342,8 @@ static void on_read(const cake_register_result_t *result, void *arg)
         replica->next_attempt_ns = cake__deadline_ns(replica->env, CAKE__CONFIG_RETRY_MS / 10);
     } else if (change != NULL) {
         propose(replica, change, version);
+    } else if (err == 0 && !replica->is_closed && revision < own_revision(replica)) {
+        (void)call_register(replica, put_request(version, replica->bytes), NULL, on_written_back);
     }
     cake__config_end_callback(replica);
 }

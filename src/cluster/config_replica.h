@@ -12,7 +12,8 @@
  *
  * A recovery can set the register back. A change therefore starts from the newest copy among the register and all live
  * nodes, and uses the register only for its compare-and-set. Revisions begin with the time of day, so that a change
- * after a recovery also outranks a lost change that a returning node still has.
+ * after a recovery also outranks a lost change that a returning node still has. A node whose regular read finds an
+ * older configuration writes its copy back, because backups contain only the register.
  *
  * The owner embeds the structs, and decodes, stores and applies the copy. Every encoding begins with a format byte and
  * the revision as a u64. All functions run on the event loop thread. */
@@ -82,7 +83,7 @@ struct cake__config_replica {
     cake_timer_t timer;
     uint64_t published;
     bool is_register_called;
-    cake__config_change_t *active; /* The register call belongs to this change. NULL means a regular read. */
+    cake__config_change_t *active; /* The register call belongs to this change. NULL means a regular call. */
     uint64_t next_poll_ns, next_attempt_ns;
     cake__list_t changes; /* The changes are in the order of their arrival. */
     size_t change_count;

@@ -1,11 +1,10 @@
-/* settings.c implements for_server.h. The encoding of the settings is: format u8 | revision u64 | body. */
+/* settings.c implements for_server.h and settings.h. The encoding is: format u8 | revision u64 | body. */
+#include "cluster/settings.h"
+
 #include "cluster/cluster.h"
-#include "cluster/config_replica.h"
-#include "cluster/for_server.h"
 #include "group/group.h"
 #include "register/archive.h"
 #include "register/voters.h"
-#include "store/frontend.h"
 #include "store/store.h"
 #include "store/value_limit.h"
 
@@ -31,13 +30,10 @@ typedef struct {
 } settings_call_t;
 
 typedef struct {
-    cake__config_change_t config;
-    cake__cluster_settings_t *settings;
-    cake__settings_copy_t next;
+    cake__settings_write_t write;
     cake_gate_t gate;
     int err;
-    char lacking[CAKE__STORE_LACKING_TEXT];
-} settings_write_t;
+} blocking_write_t;
 
 static cake__cluster_settings_t *settings_of(cake__config_replica_t *config)
 {
@@ -98,7 +94,7 @@ static int adopt_copy(cake__config_replica_t *config, cake_slice_t bytes)
 
 static int edit_copy(cake__config_change_t *change, cake__buf_t *out)
 {
-    settings_write_t *write = CAKE_CONTAINER_OF(change, settings_write_t, config);
+    cake__settings_write_t *write = CAKE_CONTAINER_OF(change, cake__settings_write_t, config);
     const cake__settings_copy_t current = own_copy(write->settings);
     if (cake__store_lacks(change->replica->store, CAKE__FEATURE_SETTINGS, write->lacking))
         return CAKE_EVERSION;
@@ -111,10 +107,8 @@ static int edit_copy(cake__config_change_t *change, cake__buf_t *out)
 
 static void finish_write(cake__config_change_t *change, int err)
 {
-    settings_write_t *write = CAKE_CONTAINER_OF(change, settings_write_t, config);
-    cake_env_t *env = change->replica->env;
-    write->err = err;
-    env->ops->gate_open(env, &write->gate);
+    cake__settings_write_t *write = CAKE_CONTAINER_OF(change, cake__settings_write_t, config);
+    write->done(write, err == CAKE_ETIMEDOUT && change->is_committed ? CAKE_EUNCERTAIN : err);
 }
 
 static void destroy(cake__config_replica_t *config)
@@ -191,13 +185,25 @@ int cake__cluster_settings_confirm(cake__cluster_settings_t *settings, uint64_t 
 
 /* ---- Writing ----------------------------------------------------------------------------------------------------- */
 
-static int start_write(void *arg)
+int cake__cluster_settings_start_write(cake__settings_write_t *write)
 {
-    settings_write_t *write = arg;
     if (write->settings->config.is_closed)
         return CAKE_ECLOSED;
     cake__config_submit(&write->settings->config, &write->config);
     return 0;
+}
+
+static int start_blocking_write(void *write)
+{
+    return cake__cluster_settings_start_write(write);
+}
+
+static void end_blocking_write(cake__settings_write_t *write, int err)
+{
+    blocking_write_t *blocking = CAKE_CONTAINER_OF(write, blocking_write_t, write);
+    cake_env_t *env = write->settings->config.env;
+    blocking->err = err;
+    env->ops->gate_open(env, &blocking->gate);
 }
 
 static const char *describe_error(int err)
@@ -221,18 +227,17 @@ static const char *describe_error(int err)
 int cake__cluster_settings_write(cake__cluster_settings_t *settings, cake__settings_copy_t next,
                                  char why[CAKE__CLUSTER_SETTINGS_WHY_TEXT])
 {
-    settings_write_t write = {.settings = settings, .next = next};
-    int err = cake__run_and_wait(settings->config.env, start_write, &write, &write.gate);
-    err = err != 0 ? err : write.err;
-    if (err == CAKE_ETIMEDOUT && write.config.is_committed) {
+    blocking_write_t blocking = {.write = {settings, next, end_blocking_write}};
+    const cake__settings_write_t *write = &blocking.write;
+    int err = cake__run_and_wait(settings->config.env, start_blocking_write, &blocking.write, &blocking.gate);
+    err = err != 0 ? err : blocking.err;
+    if (err == CAKE_EUNCERTAIN && write->config.unconfirmed_by != 0)
         (void)snprintf(why, CAKE__CLUSTER_SETTINGS_WHY_TEXT,
                        "the change is committed, but node %u has not confirmed it; check the log and the disk of that "
                        "node",
-                       write.config.unconfirmed_by);
-        return CAKE_EUNCERTAIN;
-    }
-    if (err == CAKE_EVERSION && write.lacking[0] != '\0')
-        (void)snprintf(why, CAKE__CLUSTER_SETTINGS_WHY_TEXT, "settings cannot change yet, because %s", write.lacking);
+                       write->config.unconfirmed_by);
+    else if (err == CAKE_EVERSION && write->lacking[0] != '\0')
+        (void)snprintf(why, CAKE__CLUSTER_SETTINGS_WHY_TEXT, "settings cannot change yet, because %s", write->lacking);
     else
         (void)snprintf(why, CAKE__CLUSTER_SETTINGS_WHY_TEXT, "%s", describe_error(err));
     return err;

@@ -1,7 +1,7 @@
 /* Tests the replicated settings of for_server.h on three simulated nodes, each of which plays the server. */
 #include <stdlib.h>
 
-#include "cluster/for_server.h"
+#include "cluster/settings.h"
 #include "register/cluster_test.h"
 
 #define NODES 3
@@ -122,6 +122,68 @@ static void a_node_that_was_down_catches_up_but_cannot_write_alone(void **state)
     expect_everywhere(fixture, "second");
 }
 
+static int compare_body(cake__settings_copy_t copy, void *body)
+{
+    return cake__slice_equal(copy.body, cake__slice_str(body)) ? 0 : CAKE_ECONFLICT;
+}
+
+/* A backup would otherwise lack the settings that the cluster uses. */
+static void a_rescued_register_gets_the_newest_copy_back(void **state)
+{
+    fixture_t *fixture = *state;
+    char body[] = "first";
+    assert_int_equal(change_to(&fixture->voting, 1, "3"), 0);
+    expect_write(fixture, 1, 0, body, 0, "");
+    crash(&fixture->voting, 3);
+    lose_disk(&fixture->voting, 3);
+    restart(&fixture->voting, 3);
+    fixture->servers[3] = (server_t){0};
+    start_server(fixture, 3);
+    pass_ms(&fixture->voting, 30000);
+    assert_int_equal(cake_registers_rescue(fixture->voting.nodes[3].registers, NULL), 0);
+    pass_ms(&fixture->voting, 15000);
+    assert_int_equal(cake__cluster_settings_read_stored(fixture->voting.nodes[3].storage, compare_body, body), 0);
+}
+
+typedef struct {
+    cake__settings_write_t write;
+    int err;
+} rival_t;
+
+static void keep_result(cake__settings_write_t *write, int err)
+{
+    CAKE_CONTAINER_OF(write, rival_t, write)->err = err;
+}
+
+static int start_rival(void *write)
+{
+    return cake__cluster_settings_start_write(write);
+}
+
+static bool is_writing(void *rival)
+{
+    return ((const rival_t *)rival)->write.config.stage == CAKE__CONFIG_WRITING;
+}
+
+/* CAKE_ECONFLICT promises a newer copy, which a stopped node no longer receives. */
+static void a_node_that_stops_reports_no_conflict(void **state)
+{
+    fixture_t *fixture = *state;
+    cake__world_t *world = fixture->voting.cluster.world;
+    server_t *loser = &fixture->servers[1];
+    rival_t rival = {{loser->settings, {0, cake__slice_str("first")}, keep_result}};
+    assert_int_equal(change_to(&fixture->voting, 2, "2"), 0);
+    cake__world_slow_link(world, 1, 2, 200 * CAKE_NS_PER_MS);
+    assert_int_equal(cake__run_on_loop(loser->env, start_rival, &rival.write), 0);
+    assert_true(cake__world_run_until(world, is_writing, &rival, cake__world_now_ns(world) + 5 * SECOND_NS));
+    cake__cluster_settings_stop(loser->settings);
+    expect_write(fixture, 2, 0, "second", 0, "");
+    pass_ms(&fixture->voting, 1000);
+    assert_int_equal(rival.err, CAKE_ECLOSED);
+    cake__cluster_settings_free(loser->settings);
+    loser->settings = NULL;
+}
+
 static int publish_features(void *node)
 {
     return cake__features_publish(node);
@@ -145,6 +207,8 @@ int main(void)
         TEST(a_write_from_an_outdated_copy_changes_nothing),
         TEST(a_write_names_the_node_that_has_not_applied_it),
         TEST(a_node_that_was_down_catches_up_but_cannot_write_alone),
+        TEST(a_rescued_register_gets_the_newest_copy_back),
+        TEST(a_node_that_stops_reports_no_conflict),
         TEST(an_old_node_prevents_writes),
     };
     cmocka_set_test_filter(getenv("CAKE_TEST_ONLY"));
