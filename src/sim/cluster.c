@@ -55,7 +55,10 @@ static cake__version_t draw_version(const cake__trial_node_t *node)
 {
     const cake__trial_t *trial = node->trial;
     uint64_t drawn = cake__mix64(trial->seed ^ (uint64_t)node->id << 32 ^ node->starts);
-    return trial->plan.has_versions && (drawn & 1) != 0 ? CAKE__VERSION_RELEASED : cake__version_own();
+    cake__version_t own = cake__version_own();
+    if (cake__lacks_settings(node))
+        own.features &= ~(UINT64_C(1) << CAKE__FEATURE_SETTINGS);
+    return trial->plan.has_versions && (drawn & 1) != 0 ? CAKE__VERSION_RELEASED : own;
 }
 
 /* Version 0.1.0 counted by its registry, and did not write by which one. So the disk of a node that counts may as well
@@ -65,6 +68,26 @@ static bool draw_upgrade(const cake__trial_node_t *node)
     uint64_t drawn = cake__mix64(node->trial->seed ^ (uint64_t)node->id << 32 ^ node->starts);
     return drawn % 8 == 0 && !cake__has_operator_workload(node->trial) && cake__scene_does_count(node) &&
            node->store->settling->is_settled[CAKE__HERE];
+}
+
+static int start_workloads(cake__trial_node_t *node)
+{
+    int err = cake__follower_start(node);
+    if (err == 0)
+        err = cake__calls_serve(node);
+    if (err == 0)
+        err = cake__streams_serve(node);
+    if (err == 0)
+        err = cake__kinds_open(node);
+    if (err == 0)
+        err = cake__redis_open(node);
+    if (err == 0)
+        err = cake__registers_open(node);
+    if (err == 0)
+        err = cake__trial_groups_open(node);
+    if (err == 0)
+        err = cake__settings_open(node);
+    return err == 0 ? cake__workload_started(node) : err;
 }
 
 static int start_node(cake__trial_node_t *node, bool with_seeds)
@@ -122,21 +145,7 @@ static int start_node(cake__trial_node_t *node, bool with_seeds)
     memset(node->written, 0, key_count(trial) * sizeof *node->written); /* watches tell only of later writes */
     if (err == 0)
         err = cake_node_watch(node->node, on_membership, node, &node->watch);
-    if (err == 0)
-        err = cake__follower_start(node);
-    if (err == 0)
-        err = cake__calls_serve(node);
-    if (err == 0)
-        err = cake__streams_serve(node);
-    if (err == 0)
-        err = cake__kinds_open(node);
-    if (err == 0)
-        err = cake__redis_open(node);
-    if (err == 0)
-        err = cake__registers_open(node);
-    if (err == 0)
-        err = cake__trial_groups_open(node);
-    return err == 0 ? cake__workload_started(node) : err;
+    return err == 0 ? start_workloads(node) : err;
 }
 
 static void retry_later(cake__trial_node_t *node);
@@ -173,6 +182,7 @@ static void forget_process(cake__trial_node_t *node)
     cake__names_gone(node);
     cake__kinds_gone(node);
     cake__registers_gone(node);
+    cake__settings_gone(node);
     node->is_forgetting = node->is_asking = node->is_streaming = false;
     node->pauses = 0;
     node->read_floor = 0; /* reads may give other nodes' stamps: no promise across restarts */
@@ -264,6 +274,7 @@ static void begin_stop(void *arg)
     cake_watch_stop(node->watch);
     cake_watch_stop(node->changes);
     cake__follower_stop(node);
+    cake__settings_close(node);
     node->watch = node->changes = NULL;
     cake__node_stop(node->node, on_stopped, node);
 }

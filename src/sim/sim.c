@@ -180,6 +180,7 @@ static void free_trial(cake__trial_t *trial)
     cake__registers_free(trial);
     cake__trial_groups_free(trial);
     cake__scenes_free(trial);
+    cake__settings_free(trial);
     cake__free(&cake__libc_alloc, trial->floors);
     cake__free(&cake__libc_alloc, trial->deleted);
     cake__free(&cake__libc_alloc, trial->key_ids);

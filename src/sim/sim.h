@@ -469,6 +469,12 @@ void cake__restore_cluster(cake__trial_node_t *node);
 void cake__restore_shards(cake__trial_node_t *node);
 void cake__operator_plan(cake__trial_t *trial);
 void cake__operator_run(cake__trial_t *trial); /* Runs all phases, from the first start to the shutdown. */
+/* The next functions do nothing in a run without cluster settings (operator_settings.c). */
+bool cake__lacks_settings(const cake__trial_node_t *node); /* Returns whether the node's version has no settings. */
+int cake__settings_open(cake__trial_node_t *node);
+void cake__settings_close(cake__trial_node_t *node); /* The caller runs on the node's event loop. */
+void cake__settings_gone(cake__trial_node_t *node);  /* The process has ended. */
+void cake__settings_free(cake__trial_t *trial);
 
 /* ---- last.c -------------------------------------------------------------------------------------------------------*/
 
@@ -564,6 +570,7 @@ typedef enum cake__trial_draw {
     CAKE__TRIAL_DRAW_LOAD,
     CAKE__TRIAL_DRAW_GROUPS,
     CAKE__TRIAL_DRAW_SHARDS,
+    CAKE__TRIAL_DRAW_SETTINGS,
     CAKE__TRIAL_DRAW_COUNT
 } cake__trial_draw_t;
 
@@ -615,6 +622,7 @@ struct cake_sim {
     struct cake__trial_groups *groups;       /* NULL: none */
     struct cake__trial_shards *shards;       /* NULL: no keyspace is sharded */
     struct cake__catastrophe *catastrophe;   /* The pointer is NULL until that phase begins. */
+    struct cake__trial_settings *settings;   /* The pointer is NULL unless the operator changes settings. */
     cake_hlc_t told;                         /* the stamp in the last answer to any client */
     uint32_t writes_left;
     void *run; /* of the workload */

@@ -162,6 +162,7 @@ static void forget_history(cake__catastrophe_t *catastrophe)
     memset(trial->floors, 0,
            (size_t)(1 + trial->plan.data_centers) * trial->plan.keyspaces * trial->plan.keys * sizeof *trial->floors);
     cake__acceptors_forget(trial);
+    cake__settings_permit_loss(trial, false);
     cake__store_shards_forget(trial);
     cake__operator_forget_logs(catastrophe->run);
     cake__observed_group(trial, CAKE_REDIS_GROUP)->id = 0;
@@ -385,6 +386,7 @@ static void check_recovered_cluster(cake__catastrophe_t *catastrophe)
     require_service(catastrophe, NULL, false);
     check_loss_is_reported(catastrophe);
     cake__check_domains(trial);
+    cake__check_settings(catastrophe->run);
 }
 
 /* A node has started without seeds by mistake, and has accepted a write. The operator then gives it the seeds. */

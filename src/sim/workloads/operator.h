@@ -4,6 +4,7 @@
  *   operator_commands.c    runs commands through cake_cluster_operate_async, and repeats interrupted commands
  *   operator_procedures.c  has the procedures, such as a replacement or a recovery
  *   operator_backup.c      backs up a cluster, and restores it on a simulated disk
+ *   operator_settings.c    changes the settings of the cluster during the procedures, and checks every copy
  *   catastrophe.h          has a last phase, in which many disks are lost together
  *   check_signals.c        checks that the signals of the nodes are true
  *
@@ -95,6 +96,16 @@ void cake__operator_replace_disk(cake__operator_run_t *run, cake__trial_node_t *
 /* Informs the checkers that a recovery may have changed the logs. */
 void cake__operator_forget_logs(cake__operator_run_t *run);
 void cake__operator_set_replicas(cake__operator_run_t *run, uint32_t count);
+
+/* operator_settings.c. Half of the runs without shards have settings. In other runs, these functions do nothing. */
+void cake__settings_begin(cake__operator_run_t *run);
+void cake__settings_lose_copy(cake__trial_node_t *node);
+/* Permits the loss of changes until cake__settings_end_loss. A restore keeps the changes that are acknowledged now. */
+void cake__settings_permit_loss(cake__trial_t *trial, bool keeps_acknowledged);
+void cake__settings_end_loss(cake__trial_t *trial);
+bool cake__have_changes_ended(const cake__trial_t *trial);
+/* Upgrades the old nodes, and requires that all copies converge and that a last change succeeds. Time passes. */
+void cake__check_settings(cake__operator_run_t *run);
 
 /* catastrophe.c. The cluster must be healthy, and its other clients must have stopped. */
 void cake__run_catastrophe(cake__operator_run_t *run);

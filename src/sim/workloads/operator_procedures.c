@@ -88,6 +88,7 @@ void cake__operator_replace_disk(cake__operator_run_t *run, cake__trial_node_t *
     node->has_lost_disk = true;
     node->has_counted = false;
     node->write_floor = 0;
+    cake__settings_lose_copy(node);
     if (has_copy)
         cake__backup_restore(&node->disk);
     else
@@ -438,6 +439,7 @@ static void recover_cluster(cake__operator_run_t *run)
     const uint32_t first_demand = run->database->demand_count;
     run->are_clients_paused = is_sharded(run);
     cake__operator_pass(run, draw_below(run, 1000));
+    cake__settings_permit_loss(trial, false);
     const uint64_t lost = lose_majority(run);
     if (draw_below(run, 4) == 0) {
         lose_registers(trial);
@@ -478,6 +480,7 @@ static void restore_cluster(cake__operator_run_t *run)
         return;
     const uint32_t first_demand = run->database->demand_count;
     run->are_clients_paused = !has_later_writes;
+    cake__settings_permit_loss(trial, true);
     cake__back_up_cluster(source);
     cake__operator_pass(run, draw_below(run, 1000));
     CAKE__MEMBERS_FOR_EACH(node, trial)
@@ -573,5 +576,6 @@ void cake__run_procedures(cake__operator_run_t *run)
         cake__storm_begin(run);
         while (!try_any_procedure(run))
             continue;
+        cake__settings_end_loss(run->trial);
     }
 }

@@ -132,7 +132,7 @@ static void on_client(void *arg)
 static bool have_requests_ended(cake__trial_t *trial, char *why, size_t size)
 {
     cake__consistent_run_t *database = trial->run;
-    bool have_ended = true;
+    bool have_ended = cake__have_changes_ended(trial);
     snprintf(why, size, "a request has not completed");
     CAKE__PIPELINES_FOR_EACH(pipeline, database)
     {
@@ -168,6 +168,7 @@ static void check_final_state(cake__operator_run_t *run)
     cake__trial_t *trial = run->trial;
     cake__note(trial, "the last round");
     cake__operator_pause_clients(run);
+    cake__check_settings(run);
     if (!cake__await_signal_of_all(run, CAKE_SIGNAL_READY))
         return;
     CAKE__MEMBERS_FOR_EACH(node, trial)
@@ -201,6 +202,7 @@ void cake__operator_run(cake__trial_t *trial)
     for (uint32_t i = 0; i < trial->options.nodes; i++)
         (void)cake__cluster_add(trial);
     on_client(&run);
+    cake__settings_begin(&run);
     cake__run_procedures(&run);
     if (!cake__has_failed(trial))
         check_final_state(&run);
