@@ -27,15 +27,16 @@ def perform(cluster, size, *names):
 
 
 def test_a_cluster_grows_to_five_voters_and_shrinks_to_one(cluster: Cluster) -> None:
-    perform(cluster, 1, *["add"] * 4, "change_replicas", "remove_dead", *["remove_running"] * 3)
+    perform(cluster, 1, "change_settings", *["add"] * 4, "change_replicas", "remove_dead", *["remove_running"] * 3)
 
 
 def test_nodes_are_restarted_replaced_and_restored(cluster: Cluster) -> None:
-    perform(cluster, 3, "restart", "replace_running", "replace_dead", "back_up_and_restore")
+    perform(cluster, 3, "change_settings", "restart", "dispute_setting", "replace_running", "replace_dead",
+            "back_up_and_restore")
 
 
 def test_a_cluster_recovers_from_a_lost_quorum(cluster: Cluster) -> None:
-    perform(cluster, 3, "recover", "add", "add")
+    perform(cluster, 3, "change_settings", "recover", "add", "add")
 
 
 def test_no_block_reaches_beyond_the_test(cluster: Cluster) -> None:

@@ -36,6 +36,7 @@ def operate(operator: Operator, seed: int) -> None:
     if OPTIONS.released and (seed - OPTIONS.seed) % 2 == 0:
         operator.perform(operator.deploy, 3, os.path.abspath(f"{OPTIONS.released}/datacake"))
         operator.perform(operator.upgrade)
+        operator.perform(operator.change_settings)
         operator.perform(operator.replace_running)
     else:
         operator.perform(operator.deploy, operator.random.choice([1, 3]))

@@ -1,5 +1,6 @@
 """An operator who knows only the manual. Each procedure runs the blocks of its section, and follows the text."""
 import collections
+import concurrent.futures
 import random
 import re
 import shutil
@@ -14,6 +15,10 @@ from processes import DATACAKE, Cluster, refused, wait_for
 
 TOUR = 1, 3, 5, 3, 1
 NEEDS_CONFIRM = 2
+# These values do not disturb the other procedures. The consistent database stores maxmemory, and max-value-mib
+# applies at the next start.
+SETTINGS = {"replace-after": range(300, 600), "max-value-mib": range(16, 40), "maxmemory": range(2**27, 2**30, 2**20)}
+LOST_RACE = "has just changed"
 
 
 class Operator:
@@ -21,6 +26,7 @@ class Operator:
         self.cluster, self.random, self.load = cluster, random.Random(seed), Load(seed)
         self.machines: list[Machine] = []  # The first three members are the seeds.
         self.replicas = 3
+        self.settings: dict[str, str | None] = {}  # None stands for a setting that was unset.
         self.has_promise = False  # The last procedure has ended with a signal that permits the next failure.
         self.done: collections.Counter[str] = collections.Counter()
         self.interruptions = 0
@@ -121,6 +127,8 @@ class Operator:
             self.run_with_safe_stop(machine, install)
             self.run(machine, wait)
             self.trust(machine)
+            if any(other.program != DATACAKE for other in self.machines):
+                refused(machine.run("config", "set", "replace-after", "400"), 5, "upgrade that node")
 
     def wait_for_old_safe_stop(self, machine: Machine) -> None:
         """Version 0.3.0 lacks the signal, which today's command must not mistake for a permission."""
@@ -211,6 +219,31 @@ class Operator:
         succeeded(self.attempt_with_interruption(self.machines[0], text, self.machines))
         wait_for("the new voters", lambda: len(self.voters()) == self.replicas)
 
+    def change_settings(self) -> None:
+        """Sets or unsets each setting. The repetition of a killed command can lose against that command."""
+        for name, values in SETTINGS.items():
+            value = None if self.settings.get(name) and self.random.random() < 0.3 else str(self.random.choice(values))
+            text = f"datacake config set {name} {value}" if value else f"datacake config unset {name}"
+            outcome = self.attempt_with_interruption(self.machines[0], text, self.machines)
+            succeeded(self.attempt(self.machines[0], text) if LOST_RACE in outcome.output else outcome)
+            self.settings[name] = value
+
+    def dispute_setting(self) -> None:
+        """Two operators change one setting concurrently. All nodes must then have the value of a successful command."""
+        name, machines = "replace-after", self.random.sample(self.machines, 2)
+        values = [str(value) for value in self.random.sample(SETTINGS[name], 2)]
+        texts = [f"datacake config set {name} {value}" for value in values]
+        with concurrent.futures.ThreadPoolExecutor(2) as pool:
+            outcomes = list(pool.map(self.attempt, machines, texts))
+        assert all(outcome.status == 0 or LOST_RACE in outcome.output for outcome in outcomes), outcomes
+        self.settings[name] = self.run(machines[0], f"datacake config get {name}").strip()
+        assert (self.settings[name], 0) in [(value, outcome.status) for value, outcome in zip(values, outcomes)]
+
+    def has_settings(self, machine: Machine) -> bool:
+        listed = request(machine, "GET", "/cluster/settings").json()["settings"]
+        stored = {setting["name"]: setting["value"] for setting in listed if setting["source"] == "cluster"}
+        return all(stored.get(name) == value for name, value in self.settings.items())
+
     def voters(self) -> list[Machine]:
         ids = re.findall(r"\d+", self.run(self.machines[0], "datacake status | grep ^voters"))
         return [machine for machine in self.machines if str(machine.id) in ids]
@@ -232,6 +265,7 @@ class Operator:
             with self.load.paused():
                 for client in self.load.clients:
                     client.roll_back(stored if client is self.load.documents else 0, client.attempted)
+            self.settings.pop("maxmemory", None)  # The surviving replica of the database may lack the last change.
             text, = blocks("nodes", "Recover from a lost quorum")
             succeeded(self.attempt_with_interruption(self.machines[0], text, self.machines))
         if self.random.random() < 0.5:
@@ -313,11 +347,14 @@ class Operator:
         assert not self.load.problems, self.load.problems
         for machine in self.machines:
             assert machine.process.poll() is None, f"node {machine.id} has exited"
+        if self.settings:
+            wait_for(f"the settings {self.settings}", lambda: all(map(self.has_settings, self.machines)))
 
     def choose_detour(self) -> Callable[[], None]:
-        choices = [self.restart, self.restart, self.back_up_and_restore]
+        choices = [self.restart, self.restart, self.back_up_and_restore, self.change_settings]
         if len(self.machines) >= 3:
             choices += [self.restart, self.recover, self.restore_one_node, self.remove_dead_and_add]
+            choices += [self.change_settings, self.dispute_setting]
             choices += [self.replace_running, self.replace_dead] * 3
         if len(self.machines) >= 5:
             choices += [self.change_replicas] * 5
