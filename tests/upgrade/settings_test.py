@@ -24,6 +24,11 @@ def change(node: Node, *words: str) -> None:
     assert result.status == 0, result.err
 
 
+def get_values(node: Node) -> dict[str, str]:
+    """The function omits the sources, because a leader of version 0.4.0 does not report that maxmemory is stored."""
+    return {setting["name"]: setting["value"] for setting in node.ask("GET", "/cluster/settings").json()["settings"]}
+
+
 def wait_for_maxmemory(nodes: list[Node], value: bytes) -> None:
     wait_for("maxmemory", lambda: all(Client(node)("CONFIG", "GET", "maxmemory")[1] == value for node in nodes))
 
@@ -40,14 +45,13 @@ def test_only_maxmemory_changes_before_the_last_node_is_upgraded(cluster: Cluste
 
     change(second, "set", "maxmemory", "200mb")
     wait_for_maxmemory(nodes, MAXMEMORY)
-    wait_for("the listed value", lambda: all(MAXMEMORY in node.run("config").out for node in (first, second)))
-    before = first.run("config").out
+    before = get_values(first) | {"maxmemory": MAXMEMORY.decode()}
     refused(first.run("config", "unset", "maxmemory"), 2, "until all nodes have been upgraded")
     refused(first.run("config", "set", "replace-after", "400"), 5, "node 3 (0.4.0)", "upgrade that node")
     assert last.run("config", "set", "replace-after", "400").status != 0
     last.stop()  # A node that is down counts with its last version.
     refused(second.run("config", "set", "db.1", "consistent,sharded"), 5, "node 3 (0.4.0)", "upgrade that node")
-    assert first.run("config").out == second.run("config").out == before
+    wait_for("unchanged values", lambda: get_values(first) == get_values(second) == before)
     assert not list(cluster.dir.glob("*/data/settings"))
 
     upgrade(last)
