@@ -304,11 +304,12 @@ def test_nodes_start_with_the_stored_settings(cluster: Cluster) -> None:
     assert settings_of(first)["db.1"] == {"value": "", "source": "default", "needs_restart": True}
 
     second.stop()
-    (second.dir / "data/settings").write_text('{"format": 1, "revision": 7')
-    second.start(wait=False).process.wait()
-    assert "move the file away" in (second.dir / "log").read_text()
+    for count, damaged in enumerate(['"revision": 7', '"revision": 7, "values": {"replace-after": 400}}'], 1):
+        (second.dir / "data/settings").write_text('{"format": 1, ' + damaged)
+        second.start(wait=False).process.wait()
+        assert (second.dir / "log").read_text().count("move the file away") == count
+        second.process = None
     (second.dir / "data/settings").unlink()
-    second.process = None
     second.start(wait=False)
     wait_for("a copy", lambda: second.run("config", "get", "redis-strong").out == b"lock: job:\n")
 

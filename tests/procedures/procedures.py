@@ -15,8 +15,7 @@ from processes import DATACAKE, Cluster, refused, wait_for
 
 TOUR = 1, 3, 5, 3, 1
 NEEDS_CONFIRM = 2
-# These values do not disturb the other procedures. The consistent database stores maxmemory, and max-value-mib
-# applies at the next start.
+# These values do not disturb the other procedures. The consistent database stores maxmemory.
 SETTINGS = {"replace-after": range(300, 600), "max-value-mib": range(16, 40), "maxmemory": range(2**27, 2**30, 2**20)}
 LOST_RACE = "has just changed"
 
@@ -220,12 +219,11 @@ class Operator:
         wait_for("the new voters", lambda: len(self.voters()) == self.replicas)
 
     def change_settings(self) -> None:
-        """Sets or unsets each setting. The repetition of a killed command can lose against that command."""
+        """Sets or unsets each setting."""
         for name, values in SETTINGS.items():
             value = None if self.settings.get(name) and self.random.random() < 0.3 else str(self.random.choice(values))
             text = f"datacake config set {name} {value}" if value else f"datacake config unset {name}"
-            outcome = self.attempt_with_interruption(self.machines[0], text, self.machines)
-            succeeded(self.attempt(self.machines[0], text) if LOST_RACE in outcome.output else outcome)
+            succeeded(self.attempt_with_interruption(self.machines[0], text, self.machines))
             self.settings[name] = value
 
     def dispute_setting(self) -> None:

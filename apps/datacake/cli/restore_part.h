@@ -18,7 +18,7 @@
         {"as", "NAME", "Writes to this keyspace instead of the one in --keyspace or --registers."},                    \
         {"replace", NULL, "Overwrites the keys that exist, and loses their changes since the backup."},                \
         {"dry-run", NULL, "Lists every key that the command would write, and changes nothing."},                       \
-        {"confirm", NULL, "Restores a part even though the backup has another cluster's UUID."},                       \
+        {"confirm", NULL, "Restores a part despite another cluster's UUID, or too little room below maxmemory."},      \
         {"redis", "URL",                                                                                               \
          "Sets the address of the Redis port for --db. Default: the Redis port of the node at --http."},               \
         REDIS_LOGIN_FLAGS

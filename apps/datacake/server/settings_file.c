@@ -26,6 +26,18 @@ static void open_stored_ring(const json_t *file, password_ring_t *ring)
     text_free_secret(&key);
 }
 
+static bool has_only_strings(json_t *values)
+{
+    const char *name;
+    json_t *value;
+    json_object_foreach(values, name, value)
+    {
+        if (!json_is_string(value))
+            return false;
+    }
+    return json_is_object(values);
+}
+
 int settings_file_read(const args_t *args, const char *dir, stored_settings_t *stored, password_ring_t *ring)
 {
     char path[CAKE__DATADIR_PATH_MAX + 32], why[PLAIN_MESSAGE_MAX] = "it is damaged, or from a newer version";
@@ -38,7 +50,7 @@ int settings_file_read(const args_t *args, const char *dir, stored_settings_t *s
     json_t *file = err == 0 ? json_loadb(text.data, text.len, 0, NULL) : NULL,
            *values = json_object_get(file, "values");
     const bool is_valid =
-        number_of(file, "format") == FORMAT && number_of(file, "revision") > 0 && json_is_object(values);
+        number_of(file, "format") == FORMAT && number_of(file, "revision") > 0 && has_only_strings(values);
     if (is_valid) {
         json_decref(stored->values);
         *stored = (stored_settings_t){(uint64_t)number_of(file, "revision"), json_incref(values)};

@@ -261,6 +261,14 @@ static int write_values(const change_t *change)
     return err;
 }
 
+/* An interrupted command can still commit, and its repetition must not lose against it. */
+static bool is_wanted(const change_t *change, const json_t *current)
+{
+    const char *text = json_string_value(current);
+    return change->setting->flag != NULL &&
+           (text == NULL || change->value == NULL ? text == change->value : strcmp(text, change->value) == 0);
+}
+
 /* `expected` has the setting's value as the change last saw or wrote it, and is empty before the first attempt. Sets
  * *must_repeat after a conflict about another setting, and before the second step of a change. */
 static int attempt_change(change_t *change, json_t *expected, bool *must_repeat)
@@ -272,7 +280,8 @@ static int attempt_change(change_t *change, json_t *expected, bool *must_repeat)
         return err;
     json_t *current = json_object_get(change->stored.values, stored_name(change));
     current = current != NULL ? current : json_null();
-    if (json_array_size(expected) > 0 && !json_equal(json_array_get(expected, 0), current))
+    if (json_array_size(expected) > 0 && !json_equal(json_array_get(expected, 0), current) &&
+        !is_wanted(change, current))
         return refuse(
             change, CAKE_ECONFLICT,
             "another client has just changed %s, so this change was not made; see its value with: datacake config",
